@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 const claimServicePath = "/warifu.v1.ClaimService/"
@@ -45,7 +47,7 @@ func TestBalancerPassesEveryKindOfCall(t *testing.T) {
 		h.set("console", "true")
 		h.set("max_connection_age", "1s")
 		var admin struct{ Key string }
-		(&operator{t, t.TempDir()}).read(&admin, "keys", "bootstrap", "--data", h.data())
+		newTerminal(t, program).read(&admin, "keys", "bootstrap", "--data", h.data())
 		b := start(t, []string{freeAddress(t), strings.TrimPrefix(h.start().url, "http://")}) // the first is down
 		expect := func(client *http.Client, path, body string, wantStatus int, want string) {
 			t.Helper()
@@ -143,7 +145,7 @@ func TestBalancerEndsAnAbandonedWait(t *testing.T) {
 		if response, err := b.tlsClient.Do(request); err == nil {
 			noError(t, response.Body.Close())
 		}
-		waitFor(t, "the server sees that the client left", ended.Load)
+		poll.Eventually(t, "the server sees that the client left", ended.Load)
 	})
 }
 
@@ -159,7 +161,7 @@ func TestBalancerLetsADrainingServerFinish(t *testing.T) {
 	if status, text := exchange(t, b.tlsClient, url, "{}"); status != http.StatusOK {
 		t.Errorf("the call in flight: %d %s", status, text)
 	}
-	waitFor(t, "the server gets no new calls", func() bool {
+	poll.Eventually(t, "the server gets no new calls", func() bool {
 		status, _ := exchange(t, b.tlsClient, url, "{}")
 		return status == http.StatusServiceUnavailable
 	})
@@ -177,7 +179,7 @@ func TestBalancerPrefersServersWithADatabase(t *testing.T) {
 	})
 	for i, wantFirstUsed := range []bool{false, true} {
 		health[i].storeDown.Store(true)
-		waitFor(t, "the check fails", func() bool { return strings.Contains(b.output(), fmt.Sprintf("servers/warifu%d is stopping", i+1)) })
+		poll.Eventually(t, "the check fails", func() bool { return strings.Contains(b.Output(), fmt.Sprintf("servers/warifu%d is stopping", i+1)) })
 		for range 10 {
 			exchange(t, b.tlsClient, b.tlsURL+claimServicePath+"Claim", "{}")
 		}

@@ -1,24 +1,23 @@
 package reliability_test
 
 import (
-	"net/http"
 	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // serverPool is three servers on one database. None is started yet.
 type serverPool struct {
-	t                  *testing.T
-	key                string
-	hosts              []*host
-	addresses, metrics []string
+	t         *testing.T
+	key       string
+	hosts     []*host
+	addresses []string
 }
 
 func newServerPool(t *testing.T) *serverPool {
@@ -27,38 +26,22 @@ func newServerPool(t *testing.T) *serverPool {
 	(&cluster{t: t, url: store}).migrate(program)
 	p := &serverPool{t: t, key: key.text}
 	for i := range 3 {
-		p.addresses, p.metrics = append(p.addresses, freeAddress(t)), append(p.metrics, freeAddress(t))
+		p.addresses = append(p.addresses, freeAddress(t))
 		h := hostOn(t, key, store)
 		h.set("listen", p.addresses[i])
-		h.set("metrics_listen", p.metrics[i])
+		h.set("metrics_listen", "127.0.0.1:0")
 		h.set("store_conns", "4") // other tests share the database server
 		p.hosts = append(p.hosts, h)
 	}
 	return p
 }
 
-// sum adds up a metric over its labels and the given servers.
-func (p *serverPool) sum(metric string, servers ...int) (total float64) {
-	p.t.Helper()
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	sample := regexp.MustCompile(`(?m)^` + metric + `\b.* (\S+)$`)
-	for _, i := range servers {
-		_, text := exchange(p.t, client, "http://"+p.metrics[i]+"/metrics", "")
-		for _, match := range sample.FindAllStringSubmatch(text, -1) {
-			value, err := strconv.ParseFloat(match[1], 64)
-			noError(p.t, err)
-			total += value
-		}
-	}
-	return total
-}
-
 // shareOfThird measures the third server's share of the claims.
-func (p *serverPool) shareOfThird(window time.Duration) float64 {
+func shareOfThird(servers []*process, window time.Duration) float64 {
 	const claims = "warifu_claims_total"
-	others, third := p.sum(claims, 0, 1), p.sum(claims, 2)
+	others, third := sumMetric(claims, servers[:2]...), sumMetric(claims, servers[2])
 	time.Sleep(window)
-	others, third = p.sum(claims, 0, 1)-others, p.sum(claims, 2)-third
+	others, third = sumMetric(claims, servers[:2]...)-others, sumMetric(claims, servers[2])-third
 	return third / (others + third)
 }
 
@@ -106,16 +89,15 @@ func (s scaleOut) test(t *testing.T, command []string, long bool) { //nolint:the
 			h.set("max_connection_age", "1s")
 		}
 	}
-	p.hosts[0].start()
-	p.hosts[1].start()
+	servers := []*process{p.hosts[0].start(), p.hosts[1].start()}
 	traffic := startTraffic(t, command, s.start(t, p.addresses, s.edits...).url, p.key, s.transport, env...)
 	traffic.await(300)
-	waitFor(t, "the clients use the expected transport", func() bool { return p.sum("warifu_streams_open", 0, 1) > 0 == s.streams })
+	poll.Eventually(t, "the clients use the expected transport", func() bool { return sumMetric("warifu_streams_open", servers...) > 0 == s.streams })
 
-	p.hosts[2].start()
+	servers = append(servers, p.hosts[2].start())
 	began := time.Now()
-	waitFor(t, "the new server has half its fair share", func() bool { return p.shareOfThird(window) >= 1.0/6 })
-	t.Logf("half the fair share within %.0f s, then %.0f%% of the claims", time.Since(began).Seconds(), 100*p.shareOfThird(2*window))
+	poll.Eventually(t, "the new server has half its fair share", func() bool { return shareOfThird(servers, window) >= 1.0/6 })
+	t.Logf("half the fair share within %.0f s, then %.0f%% of the claims", time.Since(began).Seconds(), 100*shareOfThird(servers, 2*window))
 	if n := traffic.failed.Load(); n > 0 {
 		t.Errorf("%d events failed", n)
 	}
@@ -137,11 +119,11 @@ func TestBalancerFrozenServer(t *testing.T) {
 			clients[sdk].await(100)
 		}
 		logThroughput(t, "before", clients, 5)
-		noError(t, victim.cmd.Process.Signal(syscall.SIGSTOP))
+		victim.MustSignal(t, syscall.SIGSTOP)
 		logThroughput(t, "frozen", clients, 45)
 
 		removed := regexp.MustCompile(`servers/warifu3 is DOWN|temporarily disabled.*` + p.addresses[2])
-		waitFor(t, "the balancer removes the server", func() bool { return removed.MatchString(b.output()) })
+		poll.Eventually(t, "the balancer removes the server", func() bool { return removed.MatchString(b.Output()) })
 		for _, traffic := range clients {
 			traffic.await(300)
 		}

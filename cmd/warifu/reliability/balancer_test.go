@@ -4,8 +4,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -13,18 +11,19 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
+
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // balancer is HAProxy or nginx, running a configuration from deploy/balancers. Only its addresses,
 // paths and user differ, and it has a second listener without TLS.
 type balancer struct {
-	t           *testing.T
-	dir         string
-	url, tlsURL string
-	tlsClient   *http.Client // trusts the certificate, and offers HTTP/2
+	*subprocess.Process // in its log, HAProxy names the backends warifu1, warifu2 and so on
+	t                   *testing.T
+	dir                 string
+	url, tlsURL         string
+	tlsClient           *http.Client // trusts the certificate, and offers HTTP/2
 }
 
 // startHAProxy balances over backends, which are host:port and need not be up. Edits are pairs of
@@ -135,60 +134,16 @@ func (b *balancer) run(name string, args ...string) {
 	if err != nil {
 		path = "/usr/sbin/" + name // only root has this directory in PATH
 	}
-	log, err := os.Create(filepath.Join(b.dir, "log"))
-	noError(b.t, err)
-	cmd := exec.Command(path, args...)
-	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
+	if _, err := os.Stat(path); err != nil {
 		b.t.Fatalf("%v; run `make services`", err)
 	}
-	b.t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // SIGKILL would leave nginx's workers running
-		_ = cmd.Wait()                          // reports the signal
-		if b.t.Failed() {
-			b.t.Logf("%s:\n%s", name, tail(b.output()))
-		}
-	})
-	noError(b.t, log.Close())
-	waitFor(b.t, name+" listens", func() bool {
-		conn, err := net.Dial("tcp", strings.TrimPrefix(b.tlsURL, "https://"))
-		return err == nil && conn.Close() == nil
-	})
+	b.Process = subprocess.MustStart(b.t, subprocess.Command(path, args...))
+	b.t.Cleanup(b.Stop) // outside Linux, SIGKILL would leave nginx's workers running
+	b.MustAwaitTCP(b.t, strings.TrimPrefix(b.tlsURL, "https://"))
 }
 
-// output returns the balancer's log. HAProxy names the backends warifu1, warifu2 and so on.
-func (b *balancer) output() string {
-	b.t.Helper()
-	text, err := os.ReadFile(filepath.Join(b.dir, "log"))
-	noError(b.t, err)
-	return string(text)
-}
-
-var reservedAddresses sync.Map
-
-// freeAddress returns a loopback address for a process that starts later. Its port is below the
-// range that the kernel assigns from, so no other test takes it in the meantime.
+// freeAddress returns a loopback address for a process that starts later.
 func freeAddress(t *testing.T) string {
 	t.Helper()
-	for range 100 {
-		address := fmt.Sprint("127.0.0.1:", 20000+rand.IntN(12000))
-		if _, taken := reservedAddresses.LoadOrStore(address, true); taken {
-			continue
-		}
-		if l, err := net.Listen("tcp", address); err == nil {
-			noError(t, l.Close())
-			return address
-		}
-	}
-	t.Fatal("no free port")
-	return ""
-}
-
-// set changes or adds a top-level setting for the host's next processes.
-func (h *host) set(key, value string) {
-	h.t.Helper()
-	text, err := os.ReadFile(h.config())
-	noError(h.t, err)
-	text = regexp.MustCompile(`(?m)^`+key+`:.*\n`).ReplaceAll(text, nil)
-	noError(h.t, os.WriteFile(h.config(), fmt.Appendf(text, "%s: %s\n", key, value), 0o600))
+	return "127.0.0.1:" + subprocess.MustFreePort(t)
 }

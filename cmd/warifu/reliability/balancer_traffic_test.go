@@ -3,13 +3,18 @@ package reliability_test
 import (
 	"bufio"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // trafficCommands returns the command that runs testdata/traffic with each SDK. The long form adds
@@ -26,11 +31,12 @@ func trafficCommands(t *testing.T) map[string][]string {
 		}
 		return []string{"node", "testdata/traffic/main.mjs", dist}
 	}
-	commands := map[string][]string{"Go": {buildTestdata(t, "traffic", root)}, "TypeScript": node(root)}
+	commands := map[string][]string{"Go": {buildTestdata(t, "traffic", currentVersion)}, "TypeScript": node(root)}
 	if os.Getenv(soak) == "" {
 		return commands
 	}
-	old := mustBuild(t, latestRelease).dir
+	release := mustBuild(t, latestRelease)
+	old := release.dir
 	const modules = "sdk/typescript/node_modules"
 	if err := os.Symlink(filepath.Join(root, modules), filepath.Join(old, modules)); !errors.Is(err, fs.ErrExist) {
 		noError(t, err)
@@ -38,7 +44,7 @@ func trafficCommands(t *testing.T) map[string][]string {
 	if out, err := exec.Command("npm", "--prefix", filepath.Join(old, "sdk/typescript"), "run", "build").CombinedOutput(); err != nil {
 		t.Fatalf("build the released TypeScript SDK: %v\n%s", err, out)
 	}
-	commands["Go-released"], commands["TypeScript-released"] = []string{buildTestdata(t, "traffic", old)}, node(old)
+	commands["Go-released"], commands["TypeScript-released"] = []string{buildTestdata(t, "traffic", release)}, node(old)
 	return commands
 }
 
@@ -50,15 +56,14 @@ type sdkTraffic struct {
 
 func startTraffic(t *testing.T, command []string, url, key, transport string, env ...string) *sdkTraffic {
 	t.Helper()
-	cmd := exec.Command(command[0], slices.Concat(command[1:], []string{url, key, transport})...)
-	cmd.Env, cmd.Stderr = cleanEnv(env...), t.Output()
+	cmd := subprocess.Command(command[0], slices.Concat(command[1:], []string{url, key, transport})...)
+	out, stdout := io.Pipe()
+	cmd.Env, cmd.Stdout = append(cmd.Env, env...), stdout
 	in, err := cmd.StdinPipe()
 	noError(t, err)
-	out, err := cmd.StdoutPipe()
-	noError(t, err)
-	noError(t, cmd.Start())
-	traffic, ended := &sdkTraffic{t: t}, make(chan error)
-	go func() {
+	p, traffic := subprocess.MustStart(t, cmd), &sdkTraffic{t: t}
+	var reading sync.WaitGroup
+	reading.Go(func() {
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			switch {
 			case lines.Text() == "ok":
@@ -69,9 +74,15 @@ func startTraffic(t *testing.T, command []string, url, key, transport string, en
 				t.Log(lines.Text())
 			}
 		}
-		ended <- cmd.Wait()
-	}()
-	t.Cleanup(func() { noError(t, errors.Join(in.Close(), <-ended)) })
+	})
+	t.Cleanup(func() {
+		noError(t, in.Close())
+		code := p.MustAwaitExit(t)
+		noError(t, stdout.Close())
+		if reading.Wait(); code != 0 {
+			t.Errorf("%s exits with code %d", command[0], code)
+		}
+	})
 	return traffic
 }
 
@@ -79,5 +90,5 @@ func startTraffic(t *testing.T, command []string, url, key, transport string, en
 func (s *sdkTraffic) await(n int64) {
 	s.t.Helper()
 	n += s.done.Load()
-	waitFor(s.t, "events succeed", func() bool { return s.done.Load() >= n })
+	poll.Eventually(s.t, "events succeed", func() bool { return s.done.Load() >= n })
 }

@@ -3,8 +3,6 @@ package reliability_test
 import (
 	"context"
 	"math/rand/v2"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -16,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/pebble"
@@ -24,12 +23,11 @@ import (
 )
 
 const (
-	cloneRounds = 16  // each with a crash or a lapse, and keys of its own
-	cloneSends  = 300 // of each
-	cloneData   = "data"
+	cloneSends = 300 // in each round, which has one crash or lapse and keys of its own
+	cloneData  = "data"
 )
 
-// TestLinearizableAcrossPowerCuts is TestLinearizable in one process, so that
+// TestLinearizableAcrossPowerCuts runs the server in this process, so that
 // the machine can lose what was never synced, and time can be moved: at every
 // crash a random part of the unsynced bytes survives, and at every lapse all
 // leases are over, which hands keys on under REGRANT and holds them under HOLD.
@@ -41,7 +39,7 @@ func TestLinearizableAcrossPowerCuts(t *testing.T) {
 	f.seats[0].give(m)
 	crashes, lapses := 0, 0
 	trouble := func() {
-		if f.rng.IntN(2) == 0 {
+		if crashes > lapses || crashes == lapses && f.rng.IntN(2) == 0 { // each pair of rounds has both
 			f.lapse(clock)
 			lapses++
 			return
@@ -49,7 +47,7 @@ func TestLinearizableAcrossPowerCuts(t *testing.T) {
 		m = f.crash(m, clock)
 		crashes++
 	}
-	for range times(cloneRounds) {
+	for range repeats(6, 128) {
 		f.play(cloneSends, trouble)
 	}
 	answers := slices.Concat(reached, []string{"claim GRANTED after LEASE_LAPSED", "claim IN_DOUBT"})
@@ -150,13 +148,7 @@ func runMachine(t *testing.T, s *server.Server, store *pebble.Store) (halt func(
 	ended := make(chan error, 2)
 	go func() { ended <- s.Run(ctx) }()
 	go func() { ended <- store.Run(ctx) }()
-	for ready := false; !ready; {
-		w := httptest.NewRecorder()
-		s.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz", nil))
-		if ready = w.Code == http.StatusOK; !ready && t.Context().Err() != nil {
-			t.Fatalf("the server does not become ready: %s", w.Body)
-		}
-	}
+	poll.EventuallyNoError(t, "the server to be ready", func() error { return s.Ready(ctx) })
 	return func() {
 		cancel()
 		for range cap(ended) {

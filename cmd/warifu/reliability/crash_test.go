@@ -51,9 +51,9 @@ func crashTable() []crashRow {
 	}
 }
 
-// TestCrashTable: a handler takes 3 from a stock of 100, and its process dies.
+// TestWorkerCrashOutcomeFollowsLeaseLossPolicy: a handler takes 3 from a stock of 100, and its process dies.
 // Effects, attempts and decisions are counted apart.
-func TestCrashTable(t *testing.T) {
+func TestWorkerCrashOutcomeFollowsLeaseLossPolicy(t *testing.T) {
 	t.Parallel()
 	p := newHost(t).start()
 	rows := crashTable()

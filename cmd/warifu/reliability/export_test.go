@@ -1,7 +1,6 @@
 package reliability_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,17 +8,17 @@ import (
 	"testing"
 )
 
-// This test is not in package e2e, whose servers run under the race detector. Its
-// 1,002 registry changes take many minutes there.
-func TestExportReadsAllPages(t *testing.T) {
+// Package e2e checks the same with pages of two rows.
+func TestExportReadsFullSizePages(t *testing.T) {
+	if os.Getenv(soak) == "" {
+		t.Skip("soak tier: needs WARIFU_SOAK=1")
+	}
 	t.Parallel()
 	h := newHost(t)
 	cli := terminal{t: t, program: program, home: h.dir}
 	var admin struct{ Key string }
-	if err := json.Unmarshal(cli.run("keys", "bootstrap", "--data", h.data(), "-o", "json"), &admin); err != nil {
-		t.Fatal(err)
-	}
-	cli.env = []string{"XDG_CONFIG_HOME=" + h.dir, "WARIFU_URL=" + h.start().url, "WARIFU_API_KEY=" + admin.Key}
+	cli.read(&admin, "keys", "bootstrap", "--data", h.data())
+	cli.env = []string{"WARIFU_URL=" + h.start().url, "WARIFU_API_KEY=" + admin.Key}
 	apply := func(text string, flags ...string) string {
 		t.Helper()
 		file := filepath.Join(h.dir, "tenants.yaml")

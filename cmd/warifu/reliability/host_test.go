@@ -1,20 +1,14 @@
 package reliability_test
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
-	"sync"
+	"regexp"
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
@@ -24,6 +18,7 @@ import (
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/testbinary"
+	"github.com/warifu/warifu/internal/subprocess"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/server/tenant"
 )
@@ -95,117 +90,92 @@ tenants:
 
 func (h *host) config() string { return filepath.Join(h.dir, "warifu.yaml") }
 
-// cleanEnv is our environment without what the program would read from it.
-func cleanEnv(more ...string) []string {
-	var env []string
-	for _, entry := range os.Environ() {
-		if !strings.HasPrefix(entry, "WARIFU_") {
-			env = append(env, entry)
-		}
-	}
-	return append(env, more...)
+// set changes or adds a top-level setting for the host's next processes.
+func (h *host) set(key, value string) {
+	h.t.Helper()
+	text, err := os.ReadFile(h.config())
+	noError(h.t, err)
+	text = regexp.MustCompile(`(?m)^`+key+`:.*\n`).ReplaceAll(text, nil)
+	noError(h.t, os.WriteFile(h.config(), fmt.Appendf(text, "%s: %s\n", key, value), 0o600))
 }
 
-// process is one run of the server.
+// process is one run of a server or a proxy.
 type process struct {
-	t     *testing.T
-	cmd   *exec.Cmd
-	key   string
-	url   string        // once ready
-	ready chan struct{} // closed when url is set
-	ended chan struct{}
-
-	mu struct {
-		sync.Mutex
-		said bytes.Buffer
-	}
+	*subprocess.Process
+	t   *testing.T
+	key string
+	url string // once ready
 }
 
-// launch starts a process and does not wait until it is ready.
+// launch starts a server and does not wait until it is ready.
 func (h *host) launch() *process {
 	h.t.Helper()
 	testbinary.Track(h.t)
-	cmd := exec.Command(cmp.Or(h.program, program), "serve", "--config", h.config())
-	cmd.Env, cmd.Dir = cleanEnv(), h.dir
-	return launchProcess(h.t, cmd, h.key)
+	cmd := subprocess.Command(cmp.Or(h.program, program), "serve", "--config", h.config())
+	cmd.Dir = h.dir
+	return &process{Process: subprocess.MustStart(h.t, cmd), t: h.t, key: h.key}
 }
 
-func launchProcess(t *testing.T, cmd *exec.Cmd, key string) *process {
-	t.Helper()
-	p := &process{t: t, cmd: cmd, key: key, ready: make(chan struct{}), ended: make(chan struct{})}
-	said, err := p.cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := p.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	go p.listen(said)
-	t.Cleanup(p.kill)
-	return p
-}
+// readyLog is part of the line that a server logs once it is ready.
+const readyLog = `"msg":"ready"`
 
-// start starts a process and waits until it is ready.
+// start starts a server and waits until it is ready.
 func (h *host) start() *process {
 	h.t.Helper()
 	p := h.launch()
-	p.awaitReady()
+	p.url = "http://" + p.MustAwaitOutput(h.t, readyLog+`.*?"listen":"([^"]+)"`)
 	return p
 }
 
-func (p *process) awaitReady() {
+// mustKill sends SIGKILL. It fails the test if the server had already exited by itself.
+func (p *process) mustKill() {
 	p.t.Helper()
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
-	select {
-	case <-p.ready:
-	case <-p.ended:
-		p.t.Fatalf("the server ended before it was ready:\n%s", p.output())
-	case <-timer.C:
-		p.t.Fatalf("the server does not become ready:\n%s", p.output())
+	p.Kill()
+	if !wasKilled(p.Process) {
+		p.t.Fatalf("the server ended by itself: %v\n%s", p.State(), p.Tail())
 	}
 }
 
-// listen reads what the process says until it ends.
-func (p *process) listen(said io.Reader) {
-	defer close(p.ended)
-	lines := bufio.NewScanner(said)
-	for lines.Scan() {
-		var line struct{ Msg, Listen, Address string }
-		if json.Unmarshal(lines.Bytes(), &line) == nil && (line.Msg == "ready" || line.Msg == "proxy listening") {
-			p.url = "http://" + cmp.Or(line.Listen, line.Address)
-			close(p.ready)
+func wasKilled(p *subprocess.Process) bool {
+	status, ok := p.State().Sys().(syscall.WaitStatus)
+	return ok && status.Signaled() && status.Signal() == syscall.SIGKILL
+}
+
+// mustStop sends SIGTERM and expects exit code 0.
+func (p *process) mustStop() {
+	p.t.Helper()
+	p.MustSignal(p.t, syscall.SIGTERM)
+	if code := p.MustAwaitExit(p.t); code != 0 {
+		p.t.Fatalf("the server exits with code %d\n%s", code, p.Tail())
+	}
+}
+
+// metrics scrapes the server's metrics listener.
+func (p *process) metrics() string {
+	p.t.Helper()
+	address := p.MustAwaitOutput(p.t, `"msg":"metrics".*?"listen":"([^"]+)"`)
+	client := &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
+	status, text := exchange(p.t, client, "http://"+address+"/metrics", "")
+	if status != http.StatusOK {
+		p.t.Fatalf("metrics: %d %s", status, text)
+	}
+	return text
+}
+
+// grantsMetric is the pattern of the series that count granted claims.
+const grantsMetric = `warifu_claims_total\{.*decision="granted`
+
+// sumMetric adds up the series that begin with a pattern, over the given servers.
+func sumMetric(pattern string, servers ...*process) (total float64) {
+	sample := regexp.MustCompile(`(?m)^` + pattern + `\b.* (\S+)$`)
+	for _, p := range servers {
+		for _, match := range sample.FindAllStringSubmatch(p.metrics(), -1) {
+			value, err := strconv.ParseFloat(match[1], 64)
+			noError(p.t, err)
+			total += value
 		}
-		p.mu.Lock()
-		p.mu.said.Write(append(lines.Bytes(), '\n'))
-		p.mu.Unlock()
 	}
-	_ = p.cmd.Wait() // how it ended is looked at where it matters
-}
-
-func (p *process) output() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.mu.said.String()
-}
-
-// kill is kill -9; when it returns the process is gone. Killing twice is fine.
-func (p *process) kill() {
-	p.t.Helper()
-	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		p.t.Errorf("kill the server: %v", err)
-	}
-	<-p.ended
-}
-
-// mustBeKilled fails the test when the process ended by anything but our kill:
-// a server that gives up by itself is a finding.
-func (p *process) mustBeKilled() {
-	p.t.Helper()
-	status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus)
-	if !ok || !status.Signaled() || status.Signal() != syscall.SIGKILL {
-		p.t.Fatalf("the server ended by itself: %v\n%s", p.cmd.ProcessState, p.output())
-	}
+	return total
 }
 
 // api is the generated client: what is sent and answered is seen as it is.

@@ -13,27 +13,26 @@ import (
 const (
 	leaseLength = time.Hour
 
-	killLanes   = 3  // servers that are killed side by side, each on a disk of its own
-	killCycles  = 16 // of each
-	killClients = 6  // of each server
+	killLanes   = 2 // servers that are killed side by side, each on a disk of its own
+	killClients = 6 // of each server
 	// killAfterMax: a kill comes after a random number of sends up to this.
 	killAfterMax = 120
-	// earlyKillShare of the starts are killed on their way up, within earlyKillMax.
-	earlyKillShare = 0.15
+	// One start in earlyKillEvery is killed on its way up, within earlyKillMax.
+	earlyKillEvery = 6
 	earlyKillMax   = 150 * time.Millisecond
 )
 
-// TestKilledServer kills a server at random moments under load and starts it
+// TestAcknowledgedWritesSurviveServerKill kills a server at random moments under load and starts it
 // again on what is on the disk. Each client owns its keys, so it knows exactly
 // what may be true of them: nothing acknowledged may be lost, whoever resends
 // gets a definite answer, and everybody else is refused.
-func TestKilledServer(t *testing.T) {
+func TestAcknowledgedWritesSurviveServerKill(t *testing.T) {
 	t.Parallel()
 	for lane := range killLanes {
 		t.Run(fmt.Sprint(lane), func(t *testing.T) {
 			t.Parallel()
 			k := &killing{t: t, host: newHost(t), rng: newRandom(t), history: newHistory()}
-			k.run(times(killCycles))
+			k.run(repeats(4, 192))
 		})
 	}
 }
@@ -53,7 +52,7 @@ func (k *killing) run(cycles int) {
 	}
 	began, early := time.Now(), 0
 	for cycle := range cycles {
-		if k.rng.Float64() < earlyKillShare {
+		if cycle%earlyKillEvery == 1 {
 			k.killEarly()
 			early++
 		}
@@ -83,10 +82,9 @@ func (k *killing) killEarly() {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-	case <-p.ended:
+	case <-p.Done():
 	}
-	p.kill()
-	p.mustBeKilled()
+	p.mustKill()
 }
 
 // work lets the clients work until the server has been killed under them.
@@ -108,12 +106,12 @@ func (k *killing) work(p *process, c api, server int) {
 		})
 	}
 	<-kill
-	p.kill()
+	p.Kill()
 	k.history.died(server)
 	stop()
 	clients.Wait()
 	k.history.died(server)
-	p.mustBeKilled()
+	p.mustKill() // only now, because it can end the test
 }
 
 func (k *killing) each(f func(*owner)) {

@@ -12,15 +12,14 @@ import (
 )
 
 const (
-	linearRounds = 10  // each with a kill -9 and keys of its own
-	linearSends  = 600 // of each
-	lossShare    = 0.04
+	linearSends = 600 // in each round, which has one kill -9 and keys of its own
+	lossShare   = 0.04
 )
 
-// TestLinearizable records what clients see that share keys, over a network
+// TestHistoryIsLinearizableAcrossKillsAndLostReplies records what clients see that share keys, over a network
 // that loses replies, from a server that is killed and started again, and asks
 // whether one order of the calls explains all of it.
-func TestLinearizable(t *testing.T) {
+func TestHistoryIsLinearizableAcrossKillsAndLostReplies(t *testing.T) {
 	t.Parallel()
 	f, h := newFleet(t), newHost(t)
 	seat := f.seats[0]
@@ -30,13 +29,12 @@ func TestLinearizable(t *testing.T) {
 	p := h.start()
 	client, hangUp := p.dial(wrap)
 	seat.client = client
-	for range times(linearRounds) {
+	for range repeats(2, 80) {
 		f.play(linearSends, func() {
 			seat.Lock()
 			defer seat.Unlock()
-			p.kill()
+			p.mustKill()
 			f.history.died(seat.server)
-			p.mustBeKilled()
 			hangUp()
 			p = h.start()
 			seat.client, hangUp = p.dial(wrap)
@@ -44,7 +42,7 @@ func TestLinearizable(t *testing.T) {
 		})
 	}
 	f.encores(reached, noTrouble)
-	p.kill()
+	p.Kill()
 	f.history.died(seat.server)
 	f.history.mustBeLinear(t)
 	f.history.mustHave(t, reached)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -51,10 +52,10 @@ func (l *lostLine) resent(lost int) {
 	}
 }
 
-// TestLostReplies loses the reply of every call, in every way, once and twice.
-// The SDK sends it again by itself, and its caller sees one grant, one
-// completion, one release, as if nothing had happened.
-func TestLostReplies(t *testing.T) {
+// TestSDKRetriesLostRepliesWithoutDuplicateEffects loses the reply of every call,
+// in every way, once and twice. The SDK sends it again by itself, and its caller sees one
+// grant, one completion, one release, as if nothing had happened.
+func TestSDKRetriesLostRepliesWithoutDuplicateEffects(t *testing.T) {
 	t.Parallel()
 	p := newHost(t).start()
 	for how, name := range lossNames {
@@ -100,7 +101,7 @@ func (l *lostLine) granted(lost []loss, call func(warifu.Event, ...warifu.ClaimO
 	answer, err := call(warifu.Event{Consumer: hold, ID: event})
 	if errors.Is(err, warifu.ErrUnavailable) && time.Since(began) >= time.Second {
 		attempt := cmp.Or(l.send(op{kind: lookupCall, consumer: hold, event: event}).attempt, uuid.NewString())
-		waitFor(l.t, "the circuit breaker admits the claim", func() bool {
+		poll.Eventually(l.t, "the circuit breaker admits the claim", func() bool {
 			answer, err = call(warifu.Event{Consumer: hold, ID: event}, warifu.WithAttemptID(attempt))
 			return !errors.Is(err, warifu.ErrUnavailable)
 		})

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 	if orders := os.Getenv(asWorker); orders != "" {
 		os.Exit(work(orders))
 	}
+	clitest.RunInParallel(4)
 	os.Exit(testAll(m))
 }
 
@@ -53,11 +55,14 @@ func failedMain(err error) int {
 }
 
 // times is n, or many times n in the long form.
-func times(n int) int {
+func times(n int) int { return repeats(n, n*soakFactor) }
+
+// repeats selects the number of repetitions of the quick or the long form.
+func repeats(quick, long int) int {
 	if os.Getenv(soak) != "" {
-		return n * soakFactor
+		return long
 	}
-	return n
+	return quick
 }
 
 // newRandom can be replayed from its seed. Process and network timing cannot.
@@ -69,3 +74,10 @@ func newRandom(t *testing.T) *rand.Rand {
 
 // fork is a source of its own for one goroutine.
 func fork(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64())) }
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -4,12 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -34,10 +31,10 @@ func TestRollingUpgradeAndOperationsBehindHAProxy(t *testing.T) {
 	key := newCredential()
 	servers, addresses := make([]*balancedServer, 3), make([]string, 3)
 	for i := range servers {
-		s := &balancedServer{host: hostOn(t, key, db.url), metrics: freeAddress(t)}
+		s := &balancedServer{host: hostOn(t, key, db.url)}
 		servers[i], addresses[i] = s, freeAddress(t)
 		for name, value := range map[string]string{
-			"listen": addresses[i], "metrics_listen": s.metrics, "store": `""`, "store_file": storeFile, "drain_delay": "2s",
+			"listen": addresses[i], "metrics_listen": "127.0.0.1:0", "store": `""`, "store_file": storeFile, "drain_delay": "2s",
 		} {
 			s.set(name, value)
 		}
@@ -52,11 +49,7 @@ func TestRollingUpgradeAndOperationsBehindHAProxy(t *testing.T) {
 
 	db.migrate(program)
 	for _, s := range initial {
-		s.signal(syscall.SIGTERM)
-		<-s.process.ended
-		if !s.process.cmd.ProcessState.Success() {
-			t.Fatalf("the old server did not drain:\n%s", tail(s.process.output()))
-		}
+		s.process.mustStop()
 		s.run(program)
 		ledger.awaitTraffic("an upgrade", initial...)
 	}
@@ -64,15 +57,15 @@ func TestRollingUpgradeAndOperationsBehindHAProxy(t *testing.T) {
 	if rotatePassword(db, storeFile, "second") == 0 {
 		t.Fatal("no server was connected with the password")
 	}
-	initial[0].signal(syscall.SIGHUP) // the other server must notice without a signal
+	initial[0].process.MustSignal(t, syscall.SIGHUP) // the other server must notice without a signal
 	ledger.awaitTraffic("the rotation", initial...)
 
 	added.run(program)
 	ledger.awaitTraffic("the scale-out", servers...)
 
-	servers[0].signal(syscall.SIGSTOP)
+	servers[0].process.MustSignal(t, syscall.SIGSTOP)
 	ledger.awaitTraffic("the freeze", servers[1:]...)
-	servers[0].signal(syscall.SIGCONT)
+	servers[0].process.MustSignal(t, syscall.SIGCONT)
 	ledger.awaitTraffic("the thaw", servers...)
 
 	ledger.stop()
@@ -92,36 +85,15 @@ func rotatePassword(db *cluster, storeFile, password string) int64 {
 	return ended.RowsAffected()
 }
 
-// balancedServer keeps its addresses when its process is replaced.
+// balancedServer keeps its address when its process is replaced.
 type balancedServer struct {
 	*host
 	process *process
-	metrics string
 }
 
 func (s *balancedServer) run(binary string) {
 	s.program = binary
 	s.process = s.start()
-}
-
-func (s *balancedServer) signal(sig os.Signal) { noError(s.t, s.process.cmd.Process.Signal(sig)) }
-
-var grantsMetric = regexp.MustCompile(`(?im)^warifu_claims_total\{.*decision="granted".*\} (\S+)$`)
-
-func (s *balancedServer) grants() (total float64) {
-	req, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, "http://"+s.metrics+"/metrics", http.NoBody)
-	noError(s.t, err)
-	req.Close = true
-	res, err := (&http.Client{Timeout: patience}).Do(req)
-	noError(s.t, err)
-	text, err := io.ReadAll(res.Body)
-	noError(s.t, errors.Join(err, res.Body.Close()))
-	for _, match := range grantsMetric.FindAllStringSubmatch(string(text), -1) {
-		n, err := strconv.ParseFloat(match[1], 64)
-		noError(s.t, err)
-		total += n
-	}
-	return total
 }
 
 // effectLedger delivers each event to two clients at once, and counts the runs of its handler.
@@ -151,6 +123,7 @@ func startEffectLedger(t *testing.T, url, key string) *effectLedger {
 					copies.Go(func() { l.deliver(producer+i, ledgerEvent(producer, n)) })
 				}
 				copies.Wait()
+				time.Sleep(5 * eventPause)
 			}
 		})
 	}
@@ -194,11 +167,11 @@ func (l *effectLedger) awaitTraffic(step string, servers ...*balancedServer) {
 		before[i] = l.finished[i].Load()
 	}
 	for _, s := range servers {
-		want := s.grants() + events
-		waitFor(l.t, "a server grants claims after "+step, func() bool { return s.grants() >= want || l.t.Failed() })
+		want := sumMetric(grantsMetric, s.process) + events
+		poll.Eventually(l.t, "a server grants claims after "+step, func() bool { return sumMetric(grantsMetric, s.process) >= want || l.t.Failed() })
 	}
 	for i := range before {
-		waitFor(l.t, "events finish after "+step, func() bool { return l.finished[i].Load() >= before[i]+events || l.t.Failed() })
+		poll.Eventually(l.t, "events finish after "+step, func() bool { return l.finished[i].Load() >= before[i]+events || l.t.Failed() })
 	}
 	if l.t.Failed() {
 		l.t.Fatalf("failed after %s", step)

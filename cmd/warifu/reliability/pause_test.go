@@ -31,14 +31,14 @@ func sleepThrough(t *testing.T, consumer string) *paused {
 		t.Fatalf("first grant: %+v", g)
 	}
 	first.await(isPaused)
-	first.signal(syscall.SIGSTOP)
+	first.MustSignal(t, syscall.SIGSTOP)
 	return &paused{crash: c, first: first, second: hire(t, c.orders(3, calmLease, nowhere)).finish()}
 }
 
 // wake lets the first worker go on; it returns how it ended.
 func (p *paused) wake() report {
 	p.t.Helper()
-	p.first.signal(syscall.SIGCONT)
+	p.first.MustSignal(p.t, syscall.SIGCONT)
 	if _, err := io.WriteString(p.first.stdin, "go on\n"); err != nil {
 		p.t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // TestChangesReachEveryServer: two servers share a database and a load. What is
@@ -20,33 +21,33 @@ func TestChangesReachEveryServer(t *testing.T) {
 	first := s.key("create", "--tenant", "acme", "--scope", "claim,read")
 	key := keyOf(first.Secret)
 	here, there := servers[0].team(key), servers[1].team(key)
-	eventually(t, "a new key works", func() bool {
+	poll.Eventually(t, "a new key works", func() bool {
 		_, err := there.claim("orders")
 		return err == nil
 	})
 	beside := servers[1].team(keyOf(s.key("create", "--tenant", "globex", "--scope", "claim").Secret))
-	eventually(t, "and one of another tenant", func() bool {
+	poll.Eventually(t, "and one of another tenant", func() bool {
 		_, err := beside.claim("orders")
 		return err == nil
 	})
 	neighbours, atWork := newCrew("orders", beside), newCrew("orders", here, there)
-	atWork.task()
+	atWork.task(t)
 	changePolicy(t, s, here, there)
 	second := s.key("rotate", first.Key.ID, "--tenant", "acme", "--overlap", "1h")
 	probe := servers[1].team(keyOf(second.Secret))
-	eventually(t, "the key after a rotation works", func() bool {
+	poll.Eventually(t, "the key after a rotation works", func() bool {
 		_, err := probe.claim("orders")
 		return err == nil
 	})
-	atWork.task() // with the old one
+	atWork.task(t) // with the old one
 	key.Store(&second.Secret)
-	atWork.task()
+	atWork.task(t)
 	if err := atWork.end(); err != nil {
 		t.Errorf("of %d calls while the key changed one failed: %v", atWork.calls.Load(), err)
 	}
 	revoke(t, s, first, servers)
 	stopTenant(t, s, here, there)
-	neighbours.task()
+	neighbours.task(t)
 	if err := neighbours.end(); err != nil {
 		t.Errorf("the other tenant: %v", err)
 	}
@@ -59,7 +60,7 @@ func changePolicy(t *testing.T, s *site, teams ...*team) {
 		s.change("consumers", "put", "orders", "--tenant", "acme", "--lease-default", lease)
 		version := map[string]bool{}
 		for _, m := range teams {
-			eventually(t, "a default lease of "+lease, func() bool {
+			poll.Eventually(t, "a default lease of "+lease, func() bool {
 				p, err := m.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
 				if err != nil {
 					t.Fatal(err)
@@ -83,12 +84,12 @@ func revoke(t *testing.T, s *site, old made, servers []*process) {
 	var crews []*crew
 	for _, p := range servers {
 		c := newCrew("orders", p.team(keyOf(old.Secret)))
-		c.task()
+		c.task(t)
 		crews = append(crews, c)
 	}
 	s.change("keys", "revoke", old.Key.ID, "--tenant", "acme")
 	for _, c := range crews {
-		eventually(t, "a revoked key stops", func() bool { return c.fault.Load() != nil })
+		poll.Eventually(t, "a revoked key stops", func() bool { return c.fault.Load() != nil })
 		if err := c.end(); connect.CodeOf(err) != connect.CodeUnauthenticated {
 			t.Errorf("a revoked key: %v", err)
 		}
@@ -114,7 +115,7 @@ func stopTenant(t *testing.T, s *site, teams ...*team) {
 	}
 	s.change("tenants", "suspend", "acme")
 	for i, m := range teams {
-		eventually(t, "a suspended tenant stops", func() bool {
+		poll.Eventually(t, "a suspended tenant stops", func() bool {
 			_, err := m.claim("orders")
 			reason := reasonOf(err)
 			if err != nil && reason != warifuv1.Reason_REASON_TENANT_SUSPENDED {

@@ -1,9 +1,7 @@
 package reliability_test
 
 import (
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +9,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // TestOperator is the first day of an installation, by its commands alone: from
@@ -54,28 +53,28 @@ func firstDay(t *testing.T, s *site) {
 	}
 
 	atWork, neighbours := newCrew("orders.eu", acme), newCrew("payments", globex)
-	atWork.task()
-	neighbours.task()
-	if n := granted(t, server.metrics()); n < crewTask/2 {
+	atWork.task(t)
+	neighbours.task(t)
+	if n := sumMetric(grantsMetric, server); n < crewTask/2 {
 		t.Errorf("metrics show %v grants", n)
 	}
 	next := s.key("rotate", acmeKey.Key.ID, "--tenant", "acme", "--overlap", "1h")
-	atWork.task() // with the old one
+	atWork.task(t) // with the old one
 	acme.key.Store(&next.Secret)
-	atWork.task()
+	atWork.task(t)
 	s.change("keys", "revoke", acmeKey.Key.ID, "--tenant", "acme")
 	old := server.team(keyOf(acmeKey.Secret))
-	eventually(t, "the old key is refused", func() bool {
+	poll.Eventually(t, "the old key is refused", func() bool {
 		_, err := old.claim("orders.eu")
 		return connect.CodeOf(err) == connect.CodeUnauthenticated
 	})
-	atWork.task()
+	atWork.task(t)
 	if err := atWork.end(); err != nil {
 		t.Errorf("of %d calls while the key changed one failed: %v", atWork.calls.Load(), err)
 	}
 
 	suspend(t, s, acme)
-	neighbours.task()
+	neighbours.task(t)
 	if err := neighbours.end(); err != nil {
 		t.Errorf("the other tenant: %v", err)
 	}
@@ -94,7 +93,7 @@ func suspend(t *testing.T, s *site, acme *team) {
 		begun = append(begun, o)
 	}
 	s.change("tenants", "suspend", "acme")
-	eventually(t, "nothing new is granted", func() bool {
+	poll.Eventually(t, "nothing new is granted", func() bool {
 		_, err := acme.claim("orders.eu")
 		return connect.CodeOf(err) == connect.CodePermissionDenied || connect.CodeOf(err) == connect.CodeFailedPrecondition
 	})
@@ -138,7 +137,7 @@ func readLog(t *testing.T, s *site, key string, secrets []string) {
 	if !slices.Equal(actions, want) {
 		t.Errorf("the log of acme: %v, want %v", actions, want)
 	}
-	all := string(s.run("", "audit", "list", "--limit", "0", "-o", "json"))
+	all := string(s.run("audit", "list", "--limit", "0", "-o", "json"))
 	for _, want := range []string{`"bootstrap"`, `"globex"`, `"payments"`} {
 		if !strings.Contains(all, want) {
 			t.Errorf("the log of everything has no %s", want)
@@ -149,19 +148,4 @@ func readLog(t *testing.T, s *site, key string, secrets []string) {
 			t.Error("the log has a secret")
 		}
 	}
-}
-
-var grants = regexp.MustCompile(`(?m)^warifu_claims_total\{[^}]*decision="granted"[^}]*\} (\S+)$`)
-
-// granted is how many grants metrics show.
-func granted(t *testing.T, metrics string) (n float64) {
-	t.Helper()
-	for _, m := range grants.FindAllStringSubmatch(metrics, -1) {
-		v, err := strconv.ParseFloat(m[1], 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		n += v
-	}
-	return n
 }

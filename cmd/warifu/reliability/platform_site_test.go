@@ -1,16 +1,11 @@
 package reliability_test
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -23,72 +18,19 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 )
-
-// operator is a person at a terminal: the commands of the program, with contexts
-// in a folder of its own.
-type operator struct {
-	t    *testing.T
-	home string
-}
-
-// run runs a command that has to go well, and returns what it prints.
-func (o *operator) run(stdin string, args ...string) []byte {
-	o.t.Helper()
-	ctx, cancel := context.WithTimeout(o.t.Context(), patience)
-	defer cancel()
-	var out, said bytes.Buffer
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env, cmd.Dir, cmd.Stdin = cleanEnv("XDG_CONFIG_HOME="+o.home), o.home, strings.NewReader(stdin)
-	cmd.Stdout, cmd.Stderr = &out, &said
-	if err := cmd.Run(); err != nil {
-		o.t.Fatalf("warifu %s: %v\n%s%s", strings.Join(args, " "), err, out.Bytes(), said.Bytes())
-	}
-	return out.Bytes()
-}
-
-// read runs a command and reads the JSON that it prints.
-func (o *operator) read(into any, args ...string) {
-	o.t.Helper()
-	out := o.run("", append(args, "-o", "json")...)
-	if err := json.Unmarshal(out, into); err != nil {
-		o.t.Fatalf("warifu %s: %v: %s", strings.Join(args, " "), err, out)
-	}
-}
-
-// change runs a command that changes something, with a reason.
-func (o *operator) change(args ...string) {
-	o.t.Helper()
-	o.run("", append(args, "--reason", "a test", "--yes")...)
-}
-
-// made is what the commands that make keys print.
-type made struct {
-	Key    struct{ ID string }
-	Secret string
-}
-
-// key makes a key of a tenant, or one that follows another.
-func (o *operator) key(args ...string) made {
-	o.t.Helper()
-	var m made
-	o.read(&m, append(append([]string{"keys"}, args...), "--reason", "a test", "--yes")...)
-	if m.Key.ID == "" || m.Secret == "" {
-		o.t.Fatalf("no key was made: %+v", m)
-	}
-	return m
-}
 
 // site is an installation without anything: a store and a folder for each server.
 type site struct {
-	*operator
+	terminal
 	store string // its URL; empty: a folder of the one server
 	hosts []*host
 }
 
 func newSite(t *testing.T, store string, servers int) *site {
 	t.Helper()
-	s := &site{operator: &operator{t, t.TempDir()}, store: store}
+	s := &site{terminal: newTerminal(t, program), store: store}
 	for range servers {
 		h := &host{t: t, dir: t.TempDir()}
 		place := "data: " + h.data()
@@ -119,36 +61,8 @@ func (s *site) open() []*process {
 	for _, h := range s.hosts {
 		all = append(all, h.start())
 	}
-	s.run(first.Key+"\n", "context", "add", "ops", "--url", all[0].url, "--api-key-stdin")
+	s.runWithInput(first.Key+"\n", "context", "add", "ops", "--url", all[0].url, "--api-key-stdin")
 	return all
-}
-
-// metrics are those of a server, as they are scraped.
-func (p *process) metrics() string {
-	p.t.Helper()
-	var address string
-	for line := range strings.Lines(p.output()) {
-		var said struct{ Msg, Listen string }
-		if json.Unmarshal([]byte(line), &said) == nil && said.Msg == "metrics" {
-			address = said.Listen
-		}
-	}
-	network := newNetwork()
-	defer network.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+address+"/metrics", http.NoBody)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	res, err := (&http.Client{Transport: network}).Do(req)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	var text bytes.Buffer
-	_, err = text.ReadFrom(res.Body)
-	if err := errors.Join(err, res.Body.Close()); err != nil || res.StatusCode != http.StatusOK {
-		p.t.Fatalf("metrics: status %d: %v", res.StatusCode, err)
-	}
-	return text.String()
 }
 
 // team is a tenant's program: its key may change while it works.
@@ -208,20 +122,6 @@ func (m *team) complete(o op) error {
 	return err
 }
 
-// eventually polls a condition. The tests of server/tenant check the 5 s limit on
-// propagating a change, in virtual time.
-func eventually(t *testing.T, what string, met func() bool) {
-	t.Helper()
-	ticker := time.NewTicker(lookPause)
-	defer ticker.Stop()
-	for deadline := time.Now().Add(patience); !met(); <-ticker.C {
-		if time.Now().After(deadline) {
-			t.Errorf("%s: not after %v", what, patience)
-			return
-		}
-	}
-}
-
 // crew is a team at work on several servers until it is told to stop.
 type crew struct {
 	all   sync.WaitGroup
@@ -233,6 +133,8 @@ type crew struct {
 const (
 	crewSize = 4 // programs of one team at one server
 	crewTask = 100
+	// eventPause paces steady traffic, which would otherwise take the CPU from the commands under test.
+	eventPause = 10 * time.Millisecond
 )
 
 // newCrew claims and completes, again and again.
@@ -250,6 +152,7 @@ func newCrew(consumer string, teams ...*team) *crew {
 						c.fault.CompareAndSwap(nil, &err)
 					}
 					c.calls.Add(2)
+					time.Sleep(eventPause)
 				}
 			})
 		}
@@ -258,12 +161,10 @@ func newCrew(consumer string, teams ...*team) *crew {
 }
 
 // task waits until the crew has made some more calls, or one has failed.
-func (c *crew) task() {
-	ticker := time.NewTicker(lookPause)
-	defer ticker.Stop()
-	for until := c.calls.Load() + crewTask; c.calls.Load() < until && c.fault.Load() == nil; {
-		<-ticker.C
-	}
+func (c *crew) task(t *testing.T) {
+	t.Helper()
+	until := c.calls.Load() + crewTask
+	poll.Eventually(t, "more calls", func() bool { return c.calls.Load() >= until || c.fault.Load() != nil })
 }
 
 // end stops the crew and returns the first call that failed.

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server/journal"
 )
 
@@ -95,18 +96,18 @@ type unprotected struct {
 	runs map[string]string // attempts by event
 }
 
-// TestStoreIsAway: without a store a consumer that is FAIL_OPEN works on, and each
+// TestStoreOutageFailsOpenOrClosedByPolicy: without a store a consumer that is FAIL_OPEN works on, and each
 // of its unprotected runs is in the journal before it is answered: a kill -9 loses
 // none of them. One that is FAIL_CLOSED is told when to come back, and so are both
 // when the journal is full. When the store is back, so is protection.
-func TestStoreIsAway(t *testing.T) {
+func TestStoreOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 	t.Parallel()
 	c := newDatabase(t)
 	h := journaledHost(t, c.url)
 	server := h.start()
 	m := server.team(keyOf(h.key))
 	var kept op
-	eventually(t, "a claim is granted", func() bool {
+	poll.Eventually(t, "a claim is granted", func() bool {
 		o, err := m.claim(opens) // its completion must not fail open
 		kept = o
 		return err == nil
@@ -137,8 +138,7 @@ func TestStoreIsAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.openWithoutStore(t, server, answered)
-	server.kill()
-	server.mustBeKilled()
+	server.mustKill()
 	answered.mustBeIn(t, h.journal())
 
 	if err := c.database.Start(); err != nil {
@@ -153,7 +153,7 @@ func TestStoreIsAway(t *testing.T) {
 	m.fill(t, answered, strings.Repeat("x", 400))
 	m.fill(t, answered, "")
 	m.closed(t, opens)
-	server.kill()
+	server.Kill()
 	answered.mustBeIn(t, h.journal())
 }
 
@@ -199,7 +199,7 @@ func (m *team) openWithoutStore(t *testing.T, server *process, answered *unprote
 		noError(t, err)
 		return n
 	}
-	eventually(t, "most claims skip the store", func() bool {
+	poll.Eventually(t, "most claims skip the store", func() bool {
 		before := skipped()
 		for range claims {
 			m.open(t, answered)
@@ -211,7 +211,7 @@ func (m *team) openWithoutStore(t *testing.T, server *process, answered *unprote
 // protects waits until the store is asked again, which takes no restart.
 func (m *team) protects(t *testing.T) {
 	t.Helper()
-	eventually(t, "the store is back, and protects", func() bool {
+	poll.Eventually(t, "the store is back, and protects", func() bool {
 		_, err := m.claim(opens)
 		return err == nil
 	})

@@ -17,11 +17,11 @@ import (
 // crowd is how many ask at once.
 var crowd = []int{2, 3, 8, 16, 33, 64}
 
-// TestSimultaneousClaims: of any number of attempts at one key exactly one is
+// TestConcurrentClaimsGetExactlyOneGrant: of any number of attempts at one key exactly one is
 // granted, the others are in progress, and all of them get its result once it
 // is there. One-shot claims are in progress for nobody: the others are
 // duplicates at once.
-func TestSimultaneousClaims(t *testing.T) {
+func TestConcurrentClaimsGetExactlyOneGrant(t *testing.T) {
 	t.Parallel()
 	p := newHost(t).start()
 	for name, claim := range map[string]claimer{
@@ -37,7 +37,7 @@ func TestSimultaneousClaims(t *testing.T) {
 			client, _ := p.dial(nil)
 			for _, n := range crowd {
 				for _, consumer := range []string{regrant, hold} {
-					for round := range times(2) {
+					for round := range repeats(1, 16) {
 						s := &stampede{t: t, client: client, key: op{consumer: consumer, event: fmt.Sprintf("%s %d %d", name, n, round)}}
 						s.run(n, claim)
 					}

@@ -21,11 +21,11 @@ const (
 // than a server's calls, with all their retries.
 func outageMax() time.Duration { return time.Duration(times(1)) * time.Second }
 
-// TestThreeServersOneDatabase has three servers share a PostgreSQL, and one blow
+// TestReplicasStayLinearizableUnderServerAndDatabaseFaults has three servers share a PostgreSQL, and one blow
 // after another fall on servers, connections and database while clients of two
 // kinds go on: a fleet, whose whole history is judged, and workers that use the
 // SDK under leases that really end.
-func TestThreeServersOneDatabase(t *testing.T) {
+func TestReplicasStayLinearizableUnderServerAndDatabaseFaults(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
 	c := &chaos{cluster: newCluster(t, f.rng), fleet: f}
@@ -133,7 +133,7 @@ func (c *chaos) stopServer() {
 
 func (c *chaos) signal(r *replica, s syscall.Signal) {
 	c.t.Helper()
-	c.must(r.process.cmd.Process.Signal(s))
+	r.process.MustSignal(c.t, s)
 }
 
 func (c *chaos) crashDatabase() {

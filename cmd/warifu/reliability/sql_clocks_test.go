@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/sqlstore"
@@ -102,7 +103,7 @@ func (c *cluster) runShifted(key tenant.Key, shift time.Duration) (address strin
 			c.t.Errorf("close a store: %v", err)
 		}
 	})
-	waitFor(c.t, "the server is ready", func() bool { return srv.Ready(ctx) == nil })
+	poll.Eventually(c.t, "the server is ready", func() bool { return srv.Ready(ctx) == nil })
 	return front.Listener.Addr().String()
 }
 

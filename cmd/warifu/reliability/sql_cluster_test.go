@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
@@ -111,11 +111,7 @@ func newEmptyDatabase(t *testing.T) *cluster {
 // migrate brings the schema up to a program.
 func (c *cluster) migrate(program string) {
 	c.t.Helper()
-	migrate := exec.CommandContext(c.t.Context(), program, "migrate", "up", "--store", c.url)
-	migrate.Env, migrate.Dir = cleanEnv(), c.t.TempDir()
-	if out, err := migrate.CombinedOutput(); err != nil {
-		c.t.Fatalf("migrate: %v\n%s", err, out)
-	}
+	newTerminal(c.t, program).run("migrate", "up", "--store", c.url)
 }
 
 // named has the database know whose connections these are.
@@ -195,8 +191,7 @@ func (c *cluster) start(r *replica) {
 // database has happened or never will.
 func (c *cluster) kill(r *replica) {
 	c.t.Helper()
-	r.process.kill()
-	r.process.mustBeKilled()
+	r.process.mustKill()
 	r.network.CloseIdleConnections()
 }
 
@@ -205,12 +200,10 @@ func (c *cluster) mustRecover(what string, which ...*replica) {
 	c.t.Helper()
 	for _, r := range which {
 		if !r.grants() {
-			c.t.Errorf("%s: %s grants no claim\n%s", what, r.name, tail(r.process.output()))
+			c.t.Errorf("%s: %s grants no claim\n%s", what, r.name, r.process.Tail())
 		}
-		select {
-		case <-r.process.ended:
-			c.t.Errorf("%s: %s ended by itself\n%s", what, r.name, tail(r.process.output()))
-		default:
+		if r.process.Exited() {
+			c.t.Errorf("%s: %s ended by itself\n%s", what, r.name, r.process.Tail())
 		}
 	}
 	c.t.Logf("%s: recovered", what)
@@ -220,24 +213,14 @@ func (c *cluster) mustRecover(what string, which ...*replica) {
 func (r *replica) grants() bool {
 	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
 	defer cancel()
-	ticker := time.NewTicker(lookPause)
-	defer ticker.Stop()
-	for ; ctx.Err() == nil; <-ticker.C {
+	return poll.UntilTrue(ctx, func() bool {
 		got, err := send(ctx, r.client, op{kind: claimCall, consumer: regrant, event: uuid.NewString(), attempt: uuid.NewString()})
 		if err != nil {
 			r.t.Error(err)
 		}
-		if got.verdict == "GRANTED" {
-			return true
-		}
-	}
-	return false
+		return got.verdict == "GRANTED"
+	}) == nil
 }
-
-// tailMax is how much of a server's log is shown.
-const tailMax = 4000
-
-func tail(text string) string { return text[max(0, len(text)-tailMax):] }
 
 // backends counts the connections that the database has from each server.
 func (c *cluster) backends() map[string]int {
@@ -263,16 +246,12 @@ func (c *cluster) backends() map[string]int {
 // await looks until the counts are as they have to be.
 func (c *cluster) await(what string, ok func(map[string]int) bool) {
 	c.t.Helper()
-	ticker := time.NewTicker(lookPause)
-	defer ticker.Stop()
-	end := time.Now().Add(patience)
-	counts := c.backends()
-	for ; !ok(counts); counts = c.backends() {
-		if time.Now().After(end) {
-			c.t.Fatalf("%s: the database has connections %v", what, counts)
+	poll.EventuallyNoError(c.t, "the connections "+what, func() error {
+		if counts := c.backends(); !ok(counts) {
+			return fmt.Errorf("the database has %v", counts)
 		}
-		<-ticker.C
-	}
+		return nil
+	})
 }
 
 // mustAnswer resends one call of a burst until it is answered, as a client
@@ -289,7 +268,7 @@ func (c *cluster) mustAnswer(r *replica, o op) {
 			time.Sleep(10 * lookPause) // a busy loop would starve the proxies in this process
 			continue
 		}
-		c.t.Errorf("%s, one of a crowd: %v: %+v %v\n%s", r.name, o, got, err, tail(r.process.output()))
+		c.t.Errorf("%s, one of a crowd: %v: %+v %v\n%s", r.name, o, got, err, r.process.Tail())
 		return
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
@@ -29,7 +28,7 @@ type replicatedSite struct {
 	clients          []*team // one for each server
 }
 
-func newReplicatedSite(t *testing.T, pooled bool, settings string) *replicatedSite {
+func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string) *replicatedSite {
 	t.Helper()
 	keep := func(c io.Closer, err error) {
 		noError(t, err)
@@ -48,10 +47,10 @@ func newReplicatedSite(t *testing.T, pooled bool, settings string) *replicatedSi
 	}
 	r.site = newSite(t, url, 2)
 	for _, h := range r.hosts {
-		config, err := os.ReadFile(h.config())
-		noError(t, errors.Join(err, os.WriteFile(h.config(), append(config, "store_conns: 6\n"+settings...), 0o600)))
+		h.set("store_conns", "6")
+		h.set("on_history_loss", onHistoryLoss)
 	}
-	r.run("", "migrate", "up", "--store", url)
+	r.run("migrate", "up", "--store", url)
 	r.servers = r.open()
 	r.change("tenants", "create", "acme")
 	r.clients = r.clientsWith(r.key("create", "--tenant", "acme", "--scope", "claim"))
@@ -70,7 +69,7 @@ func (r *replicatedSite) clientsWith(key made) (clients []*team) {
 // awaitGrants waits for a registry change to reach each client's server.
 func awaitGrants(clients []*team) {
 	for _, c := range clients {
-		waitFor(c.t, "a new event is granted", func() bool { _, err := c.claim("orders"); return err == nil })
+		poll.Eventually(c.t, "a new event is granted", func() bool { _, err := c.claim("orders"); return err == nil })
 	}
 }
 
@@ -79,22 +78,6 @@ func (r *replicatedSite) failOver() {
 	noError(r.t, errors.Join(r.primary.Kill(), r.standby.Start(), r.standby.Promote(r.t.Context())))
 	if r.pooler != nil {
 		noError(r.t, r.pooler.Redirect(r.t.Context(), r.standby))
-	}
-}
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func waitFor(t *testing.T, what string, met func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * patience); !met(); time.Sleep(10 * lookPause) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
 	}
 }
 
@@ -159,9 +142,9 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 	for name, pooled := range map[string]bool{"direct": false, "pgbouncer": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedSite(t, pooled, "on_history_loss: mark\n")
+			r := newReplicatedSite(t, pooled, "mark")
 			noError(t, r.primary.RequireStandby(t.Context()))
-			r.run("", "doctor", "--store", r.store)
+			r.run("doctor", "--store", r.store)
 
 			const workers = 8
 			l := &ackLedger{t: t, clients: r.clients}
@@ -177,7 +160,7 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 			}
 			advance := func(what string, counter *atomic.Int64, by int) {
 				until := counter.Load() + int64(by)
-				waitFor(t, what, func() bool { return counter.Load() >= until || t.Failed() })
+				poll.Eventually(t, what, func() bool { return counter.Load() >= until || t.Failed() })
 			}
 			for _, repair := range []func(){func() { noError(t, r.standby.Start()) }, r.failOver} {
 				advance("events complete", &l.completions, times(100))
@@ -195,10 +178,10 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 			t.Logf("%d completions, %d unknown outcomes", l.completions.Load(), l.timeouts.Load())
 			for _, p := range r.servers {
 				if !strings.Contains(p.metrics(), "\nwarifu_history_lost_total 0\n") {
-					t.Errorf("a lossless failover was reported as a loss:\n%s", tail(p.output()))
+					t.Errorf("a lossless failover was reported as a loss:\n%s", p.Tail())
 				}
 			}
-			r.run("", "doctor", "--store", r.store)
+			r.run("doctor", "--store", r.store)
 		})
 	}
 }
@@ -208,7 +191,7 @@ func TestLossyFailover(t *testing.T) {
 	for _, policy := range []string{"alert", "mark"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedSite(t, policy == "mark", "on_history_loss: "+policy+"\n")
+			r := newReplicatedSite(t, policy == "mark", policy)
 			leaked := r.key("create", "--tenant", "acme", "--scope", "claim")
 			revoked := r.clientsWith(leaked)
 			rejected := func(c *team) bool {
@@ -223,14 +206,14 @@ func TestLossyFailover(t *testing.T) {
 				l.process(t.Context())
 			}
 			r.change("keys", "revoke", leaked.Key.ID, "--tenant", "acme")
-			waitFor(t, "both servers reject the key", func() bool { return rejected(revoked[0]) && rejected(revoked[1]) })
+			poll.Eventually(t, "both servers reject the key", func() bool { return rejected(revoked[0]) && rejected(revoked[1]) })
 			r.failOver()
 
 			if policy == "mark" {
 				l.wantRestored()
 			}
 			for i, p := range r.servers {
-				waitFor(t, "the server reports the loss and reloads its keys", func() bool {
+				poll.Eventually(t, "the server reports the loss and reloads its keys", func() bool {
 					m := p.metrics()
 					return strings.Contains(m, "\nwarifu_history_lost_total 1\n") && !strings.Contains(m, "\nwarifu_registry_restored_total 0\n")
 				})
@@ -239,18 +222,14 @@ func TestLossyFailover(t *testing.T) {
 				}
 			}
 			var findings string
-			waitFor(t, "there is a finding", func() bool {
-				findings = string(r.run("", "findings", "list", "-o", "json"))
+			poll.Eventually(t, "there is a finding", func() bool {
+				findings = string(r.run("findings", "list", "-o", "json"))
 				return strings.Contains(findings, "history_lost")
 			})
 			if strings.Count(findings, "history_lost") != 1 || !strings.Contains(findings, `from`) || !strings.Contains(findings, `until`) {
 				t.Errorf("want one finding with the interval: %s", findings)
 			}
-			doctor := exec.CommandContext(t.Context(), program, "doctor", "--store", r.store)
-			doctor.Env = cleanEnv("XDG_CONFIG_HOME=" + t.TempDir())
-			if out, err := doctor.Output(); err == nil || !strings.Contains(string(out), "new_timeline") {
-				t.Errorf("doctor does not report the loss (%v): %s", err, out)
-			}
+			newTerminal(t, program).mustFail("new_timeline", "doctor", "--store", r.store)
 			if policy == "mark" {
 				r.change("restore", "accept")
 				awaitGrants(r.clients)
@@ -266,7 +245,7 @@ func (l *ackLedger) wantRestored() {
 	for event := range l.results.Range {
 		for _, c := range l.clients {
 			o := newAttempt(event.(string))
-			waitFor(l.t, fmt.Sprint(o, " is refused as RESTORED"), func() bool {
+			poll.Eventually(l.t, fmt.Sprint(o, " is refused as RESTORED"), func() bool {
 				res, err := c.Claim(l.t.Context(), o.claim())
 				if err == nil {
 					l.t.Fatalf("a lost event got %v", res)

@@ -39,7 +39,7 @@ func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 				t.Errorf("the locked key: got %v, want OVERLOADED", err)
 			}
 		}
-		neighbours.task()
+		neighbours.task(t)
 	}
 	if err := neighbours.end(); err != nil {
 		t.Errorf("the other tenant: %v", err)

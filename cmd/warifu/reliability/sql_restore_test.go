@@ -1,11 +1,9 @@
 package reliability_test
 
 import (
-	"errors"
-	"os"
-	"os/exec"
-	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
@@ -17,20 +15,13 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 			db.migrate(program)
 			s := newSite(t, db.url, 1)
 			h := s.hosts[0]
-			config, err := os.ReadFile(h.config())
-			noError(t, errors.Join(err, os.WriteFile(h.config(), append(config, "on_history_loss: mark\n"...), 0o600)))
+			h.set("on_history_loss", "mark")
 			server := s.open()[0]
 			s.change("tenants", "create", "acme")
 			key := keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret)
 			l := &ackLedger{t: t, clients: []*team{server.team(key)}}
 			awaitGrants(l.clients)
-			wantDoctorFails := func() {
-				doctor := exec.CommandContext(t.Context(), program, "doctor", "--store", db.url)
-				doctor.Env = cleanEnv("XDG_CONFIG_HOME=" + t.TempDir())
-				if out, err := doctor.Output(); err == nil || !strings.Contains(string(out), "runbook") {
-					t.Errorf("doctor does not report the restore (%v): %s", err, out)
-				}
-			}
+			wantDoctorFails := func() { newTerminal(t, program).mustFail("runbook", "doctor", "--store", db.url) }
 
 			dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
 			noError(t, err)
@@ -38,9 +29,9 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 				l.process(t.Context())
 			}
 			if stopped {
-				server.kill()
+				server.Kill()
 			}
-			waitFor(t, "pg_restore wins its locks", func() bool {
+			poll.Eventually(t, "pg_restore wins its locks", func() bool {
 				_, err := db.database.Run(t.Context(), dump, "pg_restore", "--clean", "--single-transaction", "--dbname", db.url)
 				if err != nil {
 					t.Log(err)

@@ -16,7 +16,7 @@ func TestUpgradeBackup(t *testing.T) {
 func upgradeBackup(t *testing.T, old *version) { //nolint:thelper // a subtest
 	y := newYard(t, newSite(t, "", 1), old)
 	y.days(old.program, old.program)
-	y.servers[0].end()
+	y.servers[0].mustStop()
 	h, backup := y.hosts[0], filepath.Join(t.TempDir(), "backup")
 	y.at(old.program, nil, "").run("backup", backup, "--data", h.data())
 	if err := os.RemoveAll(h.data()); err != nil {

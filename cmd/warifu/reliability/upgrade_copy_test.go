@@ -1,9 +1,6 @@
 package reliability_test
 
 import (
-	"context"
-	"os/exec"
-	"strings"
 	"testing"
 
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
@@ -15,7 +12,7 @@ import (
 // and the current version must read the last target.
 func TestUpgradeCopyLocksOutTheRelease(t *testing.T) {
 	t.Parallel()
-	fromEach(t, []string{firstRelease, latestRelease}, upgradeCopy)
+	fromEach(t, []string{firstRelease, schema6Commit, latestRelease}, upgradeCopy)
 }
 
 func upgradeCopy(t *testing.T, old *version) { //nolint:thelper // a subtest
@@ -26,13 +23,7 @@ func upgradeCopy(t *testing.T, old *version) { //nolint:thelper // a subtest
 		if old.commit != firstRelease {
 			reason = "warifu store copy" // later versions recognize the marker
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		defer cancel()
-		cmd := exec.CommandContext(ctx, old.program, args...)
-		cmd.Env, cmd.Dir = cleanEnv(), home
-		if out, err := cmd.CombinedOutput(); err == nil || ctx.Err() != nil || !strings.Contains(string(out), reason) {
-			t.Errorf("%q: %v: %s", args, err, out)
-		}
+		released.mustFail(reason, args...)
 	}
 	serve := []string{"serve", "--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0", "--store"}
 	database := testdb.Private(t, pgtest.Config{}).URL()

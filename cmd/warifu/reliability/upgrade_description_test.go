@@ -18,7 +18,11 @@ import (
 // of a described claim.
 func TestUpgradeKeepsTheHistoryOfDescribedClaims(t *testing.T) {
 	t.Parallel()
-	u := newUpgrade(t, mustBuild(t, latestRelease))
+	fromEach(t, sinceProxy, upgradeDescribedClaim)
+}
+
+func upgradeDescribedClaim(t *testing.T, release *version) { //nolint:thelper // a subtest
+	u := newUpgrade(t, release)
 	current, old := u.replicas[0], u.replicas[1]
 	u.migrate(program)
 	u.replace(current, program)

@@ -26,18 +26,17 @@ func TestUpgradeEmbedded(t *testing.T) {
 			y.days(old.program)
 			return
 		}
-		y.servers[0].end()
+		y.servers[0].mustStop()
 
 		h := y.hosts[0]
 		h.program = old.program
 		refused := h.launch()
-		select {
-		case <-refused.ready:
+		refused.MustAwait(t, "to exit", func() bool { return refused.Exited() || strings.Contains(refused.Output(), readyLog) })
+		if strings.Contains(refused.Output(), readyLog) {
 			t.Fatal("the earlier version serves the upgraded store")
-		case <-refused.ended:
 		}
-		if !strings.Contains(refused.output(), "format 3") {
-			t.Errorf("the earlier version does not name the format: %s", refused.output())
+		if !strings.Contains(refused.Output(), "format 3") {
+			t.Errorf("the earlier version does not name the format: %s", refused.Output())
 		}
 		h.program = program
 		y.servers[0] = h.start()
@@ -48,8 +47,7 @@ func TestUpgradeEmbedded(t *testing.T) {
 // crash kills a server and starts another version of it.
 func (y *yard) crash(i int, program string) {
 	y.t.Helper()
-	y.servers[i].kill()
-	y.servers[i].mustBeKilled()
+	y.servers[i].mustKill()
 	y.hosts[i].program = program
 	y.servers[i] = y.hosts[i].start()
 }

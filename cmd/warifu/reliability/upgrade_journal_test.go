@@ -29,8 +29,7 @@ func upgradeServerJournal(t *testing.T, old *version) { //nolint:thelper // a su
 	for range runs {
 		client.open(t, answered)
 	}
-	server.kill()
-	server.mustBeKilled()
+	server.mustKill()
 
 	journal := func(program, command string) []byte {
 		return terminal{t: t, program: program, home: h.dir}.run("journal", command, "--config", h.config(), "--store-timeout", patience.String(), "-o", "json")

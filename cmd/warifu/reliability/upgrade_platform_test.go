@@ -2,23 +2,20 @@ package reliability_test
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // TestUpgradePlatform has operators work with the commands of both versions, at
@@ -84,11 +81,7 @@ func (y *yard) seal() {
 	secret := sha256.Sum256([]byte(y.home))
 	y.write(key, hex.EncodeToString(secret[:]))
 	for _, h := range y.hosts {
-		text, err := os.ReadFile(h.config())
-		if err != nil {
-			y.t.Fatal(err)
-		}
-		y.write(h.config(), string(text)+"seal_key_files: k1="+key+"\n")
+		h.set("seal_key_files", "k1="+key)
 	}
 }
 
@@ -102,52 +95,18 @@ func (y *yard) write(file, text string) {
 // replace ends a server in order and starts another version of it.
 func (y *yard) replace(i int, program string) {
 	y.t.Helper()
-	y.servers[i].end()
+	y.servers[i].mustStop()
 	y.hosts[i].program = program
 	y.servers[i] = y.hosts[i].start()
 }
 
-// end is SIGTERM, and demands an end in order.
-func (p *process) end() {
-	p.t.Helper()
-	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		p.t.Fatal(err)
-	}
-	<-p.ended
-	if code := p.cmd.ProcessState.ExitCode(); code != 0 {
-		p.t.Errorf("the server ends with %d\n%s", code, tail(p.output()))
-	}
-}
-
-// terminal has one version of the commands, at one server.
-type terminal struct {
-	t       *testing.T
-	program string
-	env     []string
-	home    string
-}
-
 // at is a terminal; nil: at no server.
 func (y *yard) at(program string, p *process, keyFile string) terminal {
-	env := []string{"XDG_CONFIG_HOME=" + y.home}
+	var env []string
 	if p != nil {
 		env = append(env, "WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+keyFile)
 	}
 	return terminal{y.t, program, env, y.home}
-}
-
-// run runs a command that has to go well, and returns what it prints.
-func (x terminal) run(args ...string) []byte {
-	x.t.Helper()
-	ctx, cancel := context.WithTimeout(x.t.Context(), patience)
-	defer cancel()
-	var out, said bytes.Buffer
-	cmd := exec.CommandContext(ctx, x.program, args...)
-	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = cleanEnv(x.env...), x.home, &out, &said
-	if err := cmd.Run(); err != nil {
-		x.t.Fatalf("%s %s: %v\n%s%s", filepath.Base(x.program), strings.Join(args, " "), err, out.Bytes(), said.Bytes())
-	}
-	return out.Bytes()
 }
 
 // days are days of operators, each with the commands of a version, and in turns at
@@ -196,16 +155,10 @@ func (y *yard) work(own, other terminal) {
 	apply(own, both)
 	apply(other, 0)
 	y.mustObey(lease)
-	var k made
-	if out := own.run("keys", "create", "--tenant", "acme", "--scope", "claim,read", "--reason", "a test", "-o", "json"); json.Unmarshal(out, &k) != nil || k.Secret == "" {
-		y.t.Fatalf("no key: %s", out)
-	}
+	k := own.key("create", "--tenant", "acme", "--scope", "claim,read")
 	if len(y.keys) > 0 { // and the one before is replaced, by the other version
 		last := &y.keys[len(y.keys)-1]
-		out := other.run("keys", "rotate", last.Key.ID, "--tenant", "acme", "--overlap", "1h", "--reason", "a test", "--yes", "-o", "json")
-		if json.Unmarshal(out, last) != nil || last.Secret == "" {
-			y.t.Fatalf("no key after a rotation: %s", out)
-		}
+		*last = other.key("rotate", last.Key.ID, "--tenant", "acme", "--overlap", "1h")
 	}
 	y.keys = append(y.keys, k)
 	entries := bytes.Count(other.run("audit", "list", "--tenant", "acme", "-o", "json", "--limit", "1000"), []byte(`"a test"`))
@@ -225,7 +178,7 @@ func (y *yard) mustObey(lease time.Duration) {
 	versions := map[string]bool{}
 	for _, p := range y.servers {
 		m := p.team(key)
-		eventually(y.t, "a default lease of "+lease.String(), func() bool {
+		poll.Eventually(y.t, "a default lease of "+lease.String(), func() bool {
 			got, err := m.GetPolicy(y.t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
 			if err != nil {
 				y.t.Fatal(err)
@@ -247,7 +200,7 @@ func (y *yard) mustWork(p *process, k made) {
 	y.t.Helper()
 	m := p.team(keyOf(k.Secret))
 	var o op
-	eventually(y.t, "a key works", func() (works bool) {
+	poll.Eventually(y.t, "a key works", func() (works bool) {
 		var err error
 		o, err = m.claim("orders")
 		return err == nil

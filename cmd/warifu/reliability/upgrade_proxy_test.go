@@ -13,13 +13,18 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // TestUpgradeProxy stores responses through the released proxy and replays them through the
 // current one, before and after the server's upgrade.
 func TestUpgradeProxy(t *testing.T) {
 	t.Parallel()
-	old := mustBuild(t, latestRelease)
+	fromEach(t, sinceProxy, upgradeProxy)
+}
+
+func upgradeProxy(t *testing.T, old *version) { //nolint:thelper // a subtest
 	var runs atomic.Int32
 	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		run := runs.Add(1)
@@ -44,7 +49,7 @@ func TestUpgradeProxy(t *testing.T) {
 	fromCurrent := postToProxy(current, "new")
 	mustEqual(t, postToProxy(released, "new"), fromCurrent)
 
-	server.kill()
+	server.Kill()
 	h.program = program
 	server = h.start()
 	for _, file := range []string{routes, routes + changed} {
@@ -65,10 +70,9 @@ func startProxy(server *process, binary, upstream, routes string) *process {
 	t := server.t
 	t.Helper()
 	cmd := exec.Command(binary, "proxy", "--upstream", upstream, "--consumer", hold, "--listen", "127.0.0.1:0", "--routes", tempFile(t, routes))
-	cmd.Env = cleanEnv("XDG_CONFIG_HOME="+t.TempDir(), "WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
-	p := launchProcess(t, cmd, server.key)
-	p.awaitReady()
-	return p
+	cmd.Env = subprocess.Environ("XDG_CONFIG_HOME="+t.TempDir(), "WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
+	p := subprocess.MustStart(t, cmd)
+	return &process{p, t, server.key, "http://" + p.MustAwaitOutput(t, `"msg":"proxy listening".*?"address":"([^"]+)"`)}
 }
 
 // postToProxy sends the key to every route, and returns the responses.

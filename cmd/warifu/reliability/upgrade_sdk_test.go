@@ -11,11 +11,14 @@ import (
 // tree. The second build must read everything that the first one stored.
 func TestUpgradeSDK(t *testing.T) {
 	t.Parallel()
-	fromEach(t, sinceFirstRelease, upgradeSDK)
+	mustBuild(t, latestRelease) // skips the test outside its tier
+	current := buildTestdata(t, "app", currentVersion)
+	fromEach(t, sinceFirstRelease, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+		upgradeSDK(t, old, appBuilds{buildTestdata(t, "app", old), current})
+	})
 }
 
-func upgradeSDK(t *testing.T, old *version) { //nolint:thelper // a subtest
-	apps := appBuilds{buildTestdata(t, "app", old.dir), buildTestdata(t, "app", repositoryRoot)}
+func upgradeSDK(t *testing.T, old *version, apps appBuilds) { //nolint:thelper // a subtest
 	database := newEmptyDatabase(t)
 	database.migrate(old.program)
 
@@ -26,7 +29,7 @@ func upgradeSDK(t *testing.T, old *version) { //nolint:thelper // a subtest
 			h.program = old.program
 			server := h.start()
 			want := apps.record(t, "deliver", server.url, h.key)
-			server.kill()
+			server.Kill()
 			if store != "" {
 				(&cluster{t: t, url: store}).migrate(program)
 			}
@@ -71,8 +74,8 @@ func (a appBuilds) record(t *testing.T, command string, args ...string) string {
 	return replay
 }
 
-// buildTestdata builds a program in testdata against the module in dir.
-func buildTestdata(t *testing.T, name, dir string) string {
+// buildTestdata builds a program in testdata against a version.
+func buildTestdata(t *testing.T, name string, v *version) string {
 	t.Helper()
 	source, err := filepath.Abs("testdata/" + name)
 	if err != nil {
@@ -84,9 +87,10 @@ func buildTestdata(t *testing.T, name, dir string) string {
 	}
 	app := filepath.Join(t.TempDir(), name)
 	// Files named on the command line resolve imports in the current directory's module.
-	build := exec.CommandContext(t.Context(), "go", append([]string{"build", "-C", dir, "-buildvcs=false", "-o", app}, files...)...)
+	build := exec.CommandContext(t.Context(), "go", append([]string{"build", "-C", v.dir, "-buildvcs=false", "-o", app}, files...)...)
+	build.Env = buildEnv(v.commit)
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build testdata/%s against %s: %v\n%s", name, dir, err, out)
+		t.Fatalf("build testdata/%s against %s: %v\n%s", name, v.dir, err, out)
 	}
 	return app
 }
@@ -94,7 +98,7 @@ func buildTestdata(t *testing.T, name, dir string) string {
 // runApp runs a command whose handlers return results that contain marker.
 func runApp(t *testing.T, app, command, marker string, args ...string) string {
 	t.Helper()
-	return string(terminal{t: t, program: app, home: t.TempDir()}.run(append([]string{command, marker}, args...)...))
+	return string(newTerminal(t, app).run(append([]string{command, marker}, args...)...))
 }
 
 func mustEqual(t *testing.T, got, want string) {

@@ -2,17 +2,15 @@ package reliability_test
 
 import (
 	"context"
-	"errors"
 	"net/http"
-	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 const (
@@ -73,7 +71,7 @@ func newUpgrade(t *testing.T, old *version) *upgrade {
 	u.fleet.seats = nil
 	for _, name := range []string{"first", "second"}[:upgradeServers] {
 		r := &replica{name: name, host: hostOn(t, key, named(t, u.url, name))}
-		r.drainFor(upgradeDrain)
+		r.set("drain_delay", upgradeDrain)
 		r.program = u.before.program
 		r.connect()
 		u.start(r)
@@ -81,19 +79,6 @@ func newUpgrade(t *testing.T, old *version) *upgrade {
 		u.fleet.seats = append(u.fleet.seats, &r.seat)
 	}
 	return u
-}
-
-// drainFor changes for how long the host's next processes answer on when they end.
-func (h *host) drainFor(length string) {
-	h.t.Helper()
-	text, err := os.ReadFile(h.config())
-	changed := strings.Replace(string(text), "drain_delay: 0s", "drain_delay: "+length, 1)
-	if err == nil && changed == string(text) {
-		err = errors.New("the configuration has no drain_delay to change")
-	}
-	if err = errors.Join(err, os.WriteFile(h.config(), []byte(changed), 0o600)); err != nil {
-		h.t.Fatal(err)
-	}
 }
 
 // migrateUnderLoad brings the schema up while servers of the version before use it.
@@ -110,9 +95,8 @@ func (u *upgrade) mustRejectSchema() {
 	early := *u.replicas[0].host
 	early.program = program
 	p := early.launch()
-	<-p.ended
-	if code := p.cmd.ProcessState.ExitCode(); code != exitSchema {
-		u.t.Errorf("a server on an older schema ends with %d, and not %d\n%s", code, exitSchema, p.output())
+	if code := p.MustAwaitExit(u.t); code != exitSchema {
+		u.t.Errorf("a server on an older schema ends with %d, and not %d\n%s", code, exitSchema, p.Output())
 	}
 }
 
@@ -131,15 +115,12 @@ func (u *upgrade) replaceAll(program string) {
 
 // replace ends a server as an orchestrator does, and starts another version of it.
 func (u *upgrade) replace(r *replica, program string) {
-	if err := r.process.cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		u.t.Fatal(err)
-	}
+	r.process.MustSignal(u.t, syscall.SIGTERM)
 	r.awaitUnready()
 	r.Lock() // clients look away; the SDK's do not
 	defer r.Unlock()
-	<-r.process.ended
-	if code := r.process.cmd.ProcessState.ExitCode(); code != 0 {
-		u.t.Errorf("%s ends with %d\n%s", r.name, code, tail(r.process.output()))
+	if code := r.process.MustAwaitExit(u.t); code != 0 {
+		u.t.Errorf("%s ends with %d\n%s", r.name, code, r.process.Tail())
 	}
 	r.network.CloseIdleConnections()
 	u.ended = append(u.ended, r.server)
@@ -152,27 +133,11 @@ func (u *upgrade) replace(r *replica, program string) {
 // not ready, or is gone.
 func (r *replica) awaitUnready() {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
-	defer cancel()
-	ticker := time.NewTicker(lookPause)
-	defer ticker.Stop()
-	for {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.process.url+"/readyz", http.NoBody)
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		res, err := r.network.RoundTrip(req)
-		if ctx.Err() != nil {
-			r.t.Fatalf("%s was told to end and stays ready\n%s", r.name, tail(r.process.output()))
-		}
-		if err != nil {
-			return
-		}
-		if err := res.Body.Close(); err != nil || res.StatusCode == http.StatusServiceUnavailable {
-			return
-		}
-		<-ticker.C
-	}
+	client := &http.Client{Timeout: patience, Transport: r.network}
+	poll.Eventually(r.t, r.name+" to fail its readiness check", func() bool {
+		status, _ := exchange(r.t, client, r.process.url+"/readyz", "")
+		return status == 0 || status == http.StatusServiceUnavailable
+	})
 }
 
 // mustReplay claims, at every server, all events whose completion was acknowledged:

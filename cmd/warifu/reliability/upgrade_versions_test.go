@@ -21,11 +21,14 @@ const (
 	schema3Commit = "68fd467" // predates backups
 	firstRelease  = "080d1e5"
 	schema5Commit = "fdc1aa1"
+	schema6Commit = "bcf586f"
 	latestRelease = "released" // the commit in deploy/release/released
+	workingTree   = "current"
 )
 
 var (
-	sinceFirstRelease = []string{firstRelease, schema5Commit, latestRelease}
+	sinceProxy        = []string{schema6Commit, latestRelease} // also since claims have descriptions
+	sinceFirstRelease = append([]string{firstRelease, schema5Commit}, sinceProxy...)
 	earlierVersions   = append([]string{schema3Commit}, sinceFirstRelease...)
 	// beforeFormat3 cannot read the current format of the embedded store.
 	beforeFormat3 = []string{schema3Commit, firstRelease, schema5Commit}
@@ -34,6 +37,8 @@ var (
 // version is an earlier commit: its source tree and its binary.
 type version struct{ commit, dir, program string }
 
+var currentVersion = &version{commit: workingTree, dir: repositoryRoot}
+
 // builds maps a commit to the function that builds it once.
 var builds sync.Map
 
@@ -41,8 +46,8 @@ var builds sync.Map
 func fromEach(t *testing.T, commits []string, test func(*testing.T, *version)) {
 	t.Helper()
 	for _, commit := range commits {
-		old := mustBuild(t, commit)
 		t.Run(commit, func(t *testing.T) {
+			old := mustBuild(t, commit) // one at a time, so that the next reuses unchanged packages
 			t.Parallel()
 			test(t, old)
 		})
@@ -62,13 +67,25 @@ func mustBuild(t *testing.T, commit string) *version {
 	return v
 }
 
+// buildEnv makes the go command build a commit quickly. It keeps the caller's flags, so that
+// dependencies come from the build cache, and it omits debug information. It also compiles the
+// commit's own packages without optimization, except in the latest release, whose compiled
+// packages `make compat-check` shares.
+func buildEnv(commit string) []string {
+	flags := os.Getenv("GOFLAGS") + " '-ldflags=-s -w'"
+	if commit != latestRelease && commit != workingTree {
+		flags += " '-gcflags=github.com/warifu/warifu/...=-N -l -dwarf=false'"
+	}
+	return append(os.Environ(), "GOFLAGS="+flags)
+}
+
 func buildVersion(commit string) (*version, error) {
 	var stderr bytes.Buffer
 	cmd := exec.Command(repositoryRoot + "/deploy/release/checkout.sh")
 	if commit != latestRelease {
 		cmd.Args = append(cmd.Args, commit)
 	}
-	cmd.Stderr = &stderr
+	cmd.Env, cmd.Stderr = buildEnv(commit), &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("build %s: %w\n%s", commit, err, &stderr)

@@ -10,10 +10,13 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -142,10 +145,10 @@ func decisionOf(r *warifu.Result, err error) string {
 
 // worker is a worker process as its test sees it.
 type worker struct {
+	*subprocess.Process
 	t     *testing.T
-	cmd   *exec.Cmd
 	stdin io.WriteCloser
-	said  *bufio.Scanner
+	read  int // bytes of standard output
 }
 
 func hire(t *testing.T, o orders) *worker {
@@ -158,37 +161,25 @@ func hire(t *testing.T, o orders) *worker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &worker{t: t, cmd: exec.Command(self)}
-	w.cmd.Env, w.cmd.Stderr = cleanEnv(asWorker+"="+string(text)), os.Stderr
-	if w.stdin, err = w.cmd.StdinPipe(); err != nil {
-		t.Fatal(err)
-	}
-	said, err := w.cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.said = bufio.NewScanner(said)
-	if err := w.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if w.cmd.ProcessState == nil { // the test ended early
-			w.signal(syscall.SIGKILL)
-			_ = w.cmd.Wait() // killed
-		}
-	})
-	return w
+	cmd := exec.Command(self)
+	cmd.Env = subprocess.Environ(asWorker + "=" + string(text))
+	stdin, err := cmd.StdinPipe()
+	noError(t, err)
+	return &worker{Process: subprocess.MustStart(t, cmd), t: t, stdin: stdin}
 }
 
 // next is the worker's next report; false when it has ended.
 func (w *worker) next() (report, bool) {
 	w.t.Helper()
-	if !w.said.Scan() {
+	poll.Eventually(w.t, "a worker's report", func() bool { return w.Exited() || strings.Contains(w.Stdout()[w.read:], "\n") })
+	line, _, found := strings.Cut(w.Stdout()[w.read:], "\n")
+	if !found {
 		return report{}, false
 	}
+	w.read += len(line) + 1
 	var r report
-	if err := json.Unmarshal(w.said.Bytes(), &r); err != nil {
-		w.t.Fatalf("a worker said %q: %v", w.said.Text(), err)
+	if err := json.Unmarshal([]byte(line), &r); err != nil {
+		w.t.Fatalf("a worker said %q: %v", line, err)
 	}
 	return r, true
 }
@@ -201,13 +192,6 @@ func (w *worker) await(what string) report {
 		w.t.Fatalf("a worker reports %+v instead of %q", r, what)
 	}
 	return r
-}
-
-func (w *worker) signal(s syscall.Signal) {
-	w.t.Helper()
-	if err := w.cmd.Process.Signal(s); err != nil {
-		w.t.Fatalf("%v to a worker: %v", s, err)
-	}
 }
 
 // delivery is what came of handing an event to a worker.
@@ -230,11 +214,8 @@ func (w *worker) finish() delivery {
 			w.t.Fatalf("a worker reports %+v", r)
 		}
 	}
-	err := w.cmd.Wait()
-	status, ok := w.cmd.ProcessState.Sys().(syscall.WaitStatus)
-	killed := ok && status.Signaled() && status.Signal() == syscall.SIGKILL
-	if (err != nil && !killed) || killed != (d.done == nil) {
-		w.t.Fatalf("a worker ended in another way than it was told to: %v; %+v", err, d)
+	if killed := wasKilled(w.Process); (w.ExitCode() != 0 && !killed) || killed != (d.done == nil) {
+		w.t.Fatalf("a worker ended in another way than it was told to: %v; %+v", w.State(), d)
 	}
 	return d
 }
