@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -148,14 +149,23 @@ func decode(s *Stored, r row) error {
 	return nil
 }
 
-// fieldsOf returns the names that a row's fields have in JSON.
+// rowFields caches fieldsOf by the row's type.
+var rowFields sync.Map
+
+// fieldsOf returns the names that a row's fields have in JSON. The caller must not change them.
 func fieldsOf(r row) map[string]bool {
+	rowType := reflect.TypeOf(r).Elem()
+	cached, _ := rowFields.Load(rowType)
+	if names, ok := cached.(map[string]bool); ok {
+		return names
+	}
 	names := map[string]bool{}
-	for _, f := range reflect.VisibleFields(reflect.TypeOf(r).Elem()) {
+	for _, f := range reflect.VisibleFields(rowType) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
 			names[name] = true
 		}
 	}
+	rowFields.Store(rowType, names)
 	return names
 }
 
