@@ -1,16 +1,17 @@
 package pgtest
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // The test binary runs itself as a process that dies with a server.
@@ -64,42 +65,36 @@ func TestDeath(t *testing.T) {
 		t.Run(fmt.Sprintf("%s,group=%v", c.stage, c.group), func(t *testing.T) {
 			t.Parallel()
 			dir := openDir(t)
-			cmd, ids := startChild(t, c.stage, dir)
+			child, ids := startChild(t, c.stage, dir)
 			if len(ids) == 0 {
 				t.Fatalf("the server had the processes %v", ids)
 			}
 			if c.stage != "exits" {
-				target := cmd.Process.Pid
+				target := child.PID()
 				if c.group {
 					target = -target
 				}
 				signalled(t, target, syscall.SIGKILL)
 			}
-			_ = cmd.Wait() // it was killed
-			eventually(t, "everything is gone", func() string { return leftovers(t, ids, dir) })
+			child.MustAwaitExit(t)
+			poll.EventuallyNoError(t, "the cleanup", func() error { return leftovers(t, ids, dir) })
 		})
 	}
 }
 
 // startChild starts a process with a server, and returns the server's
 // processes once it has come to the stage.
-func startChild(t *testing.T, stage, dir string) (*exec.Cmd, []int) {
+func startChild(t *testing.T, stage, dir string) (*subprocess.Process, []int) {
 	t.Helper()
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childStage+"="+stage, childDir+"="+dir)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	out, err := cmd.StdoutPipe()
-	mustNil(t, err)
-	mustNil(t, cmd.Start())
+	cmd := subprocess.Command(os.Args[0])
+	cmd.Env = subprocess.Environ(childStage+"="+stage, childDir+"="+dir)
+	child := subprocess.MustStart(t, cmd)
 	if stage == "initdb" {
-		return cmd, stopInitdb(t, dir)
+		return child, stopInitdb(t, dir)
 	}
 	var ids []int
-	line, err := bufio.NewReader(out).ReadBytes('\n')
-	if err != nil || json.Unmarshal(line, &ids) != nil {
-		t.Fatalf("the child said %q: %v", line, err)
-	}
-	return cmd, ids
+	child.MustAwait(t, "the server's processes", func() bool { return json.Unmarshal([]byte(child.Stdout()), &ids) == nil })
+	return child, ids
 }
 
 // stopInitdb waits until an initdb is at work and stops it: then it notices
@@ -107,7 +102,7 @@ func startChild(t *testing.T, stage, dir string) (*exec.Cmd, []int) {
 func stopInitdb(t *testing.T, dir string) []int {
 	t.Helper()
 	var stopped []int
-	eventually(t, "initdb begins", func() string {
+	poll.Eventually(t, "initdb to start", func() bool {
 		for _, pid := range workingIn(t, dir) {
 			exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 			if err == nil && filepath.Base(exe) == "initdb" {
@@ -115,10 +110,7 @@ func stopInitdb(t *testing.T, dir string) []int {
 				stopped = append(stopped, pid)
 			}
 		}
-		if len(stopped) == 0 {
-			return "no process of it"
-		}
-		return ""
+		return len(stopped) > 0
 	})
 	return stopped
 }
@@ -178,9 +170,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 			ids := pids(t, s)
 			before(t, s)
 			mustNil(t, s.Close())
-			if left := leftovers(t, ids, dir); left != "" {
-				t.Errorf("left: %s", left)
-			}
+			mustNil(t, leftovers(t, ids, dir))
 			mustNil(t, s.Close())
 		})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -125,7 +126,11 @@ func TestPauseBusy(t *testing.T) {
 	}
 	defer group.Wait()
 	defer cancel()
-	for range 20 {
+	pauses := 5
+	if os.Getenv("WARIFU_SOAK") != "" {
+		pauses = 20
+	}
+	for range pauses {
 		mustNil(t, s.Pause())
 		all, err := s.mu.main.processes()
 		mustNil(t, err)

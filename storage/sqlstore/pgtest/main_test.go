@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"go.uber.org/goleak"
@@ -120,7 +119,7 @@ func lives(pid int) bool {
 
 // leftovers are what should be gone: processes, entries of a folder, and
 // shared memory that one of the processes made.
-func leftovers(t *testing.T, ids []int, dir string) string {
+func leftovers(t *testing.T, ids []int, dir string) error {
 	t.Helper()
 	var left []string
 	for _, pid := range append(workingIn(t, dir), ids...) {
@@ -146,28 +145,10 @@ func leftovers(t *testing.T, ids []int, dir string) string {
 			}
 		}
 	}
-	return strings.Join(left, ", ")
-}
-
-// eventually polls until nothing is amiss, for what other processes do in their
-// own time.
-func eventually(t *testing.T, what string, amiss func() string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	ticker := time.NewTicker(5 * time.Millisecond)
-	defer ticker.Stop()
-	for {
-		left := amiss()
-		if left == "" {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: not within a minute: %s", what, left)
-		case <-ticker.C:
-		}
+	if len(left) > 0 {
+		return fmt.Errorf("left: %s", strings.Join(left, ", "))
 	}
+	return nil
 }
 
 // signalled ends a process as the outside world would.

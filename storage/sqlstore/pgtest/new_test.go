@@ -92,6 +92,17 @@ func TestTwoServers(t *testing.T) {
 	run(t, dial(t, b.URL()), "SELECT * FROM here")
 }
 
+func TestCopiedClustersHaveDistinctSystemIdentifiers(t *testing.T) {
+	t.Parallel()
+	ids := map[string]bool{}
+	for range 3 { // the last two are copies
+		ids[value(t, dial(t, setup(t, Config{}).URL()), "SELECT system_identifier::text FROM pg_control_system()")] = true
+	}
+	if len(ids) != 3 {
+		t.Errorf("three servers have the identifiers %v", ids)
+	}
+}
+
 // TestPortTaken: New looks for another, be it that a server like ours has it.
 func TestPortTaken(t *testing.T) {
 	t.Parallel()
@@ -149,9 +160,7 @@ func TestNewFails(t *testing.T) {
 			if !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v, want %s", err, c.want)
 			}
-			if left := leftovers(t, nil, dir); left != "" {
-				t.Errorf("left: %s", left)
-			}
+			mustNil(t, leftovers(t, nil, dir))
 		})
 	}
 }
@@ -169,9 +178,7 @@ func TestNewCancelledBeforeInitdb(t *testing.T) {
 	if err := other.checkAccess(ctx, dir); !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "Config.Dir") {
 		t.Errorf("mustEnter: %v, want a cancellation that does not blame the directory", err)
 	}
-	if left := leftovers(t, nil, dir); left != "" {
-		t.Errorf("left: %s", left)
-	}
+	mustNil(t, leftovers(t, nil, dir))
 }
 
 func TestNewCancelledDuringInitdb(t *testing.T) {
@@ -185,7 +192,7 @@ func TestNewCancelledDuringInitdb(t *testing.T) {
 	var err error
 	creating.Go(func() {
 		var s *Server
-		if s, err = New(ctx, Config{Dir: dir}); err == nil {
+		if s, err = New(ctx, Config{Dir: dir, Durable: true}); err == nil { // a durable server always runs initdb
 			t.Errorf("New returned a server; Close: %v", s.Close())
 		}
 	})
@@ -198,9 +205,7 @@ func TestNewCancelledDuringInitdb(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "initdb") {
 		t.Errorf("error = %v, want one from initdb", err)
 	}
-	if left := leftovers(t, nil, dir); left != "" {
-		t.Errorf("left: %s", left)
-	}
+	mustNil(t, leftovers(t, nil, dir))
 }
 
 func TestNewBadDir(t *testing.T) {
@@ -217,7 +222,5 @@ func TestNewBadDir(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "cannot enter") || !strings.Contains(err.Error(), "Config.Dir") {
 		t.Errorf("a Dir of root alone: %v", err)
 	}
-	if left := leftovers(t, nil, dir); left != "" {
-		t.Errorf("left: %s", left)
-	}
+	mustNil(t, leftovers(t, nil, dir))
 }

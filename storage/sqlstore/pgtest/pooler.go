@@ -102,9 +102,8 @@ func (p *Pooler) Redirect(ctx context.Context, to *Server) error {
 		return err
 	}
 	// Retry, because PgBouncer may be restarting.
-	return poll(ctx, p.console, "PgBouncer to reload", func(ctx context.Context, conn *pgx.Conn) (bool, error) {
-		err := conn.PgConn().Exec(ctx, "RELOAD").Close()
-		return err == nil, err
+	return retryOn(ctx, p.console, "PgBouncer to reload", func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.PgConn().Exec(ctx, "RELOAD").Close()
 	})
 }
 

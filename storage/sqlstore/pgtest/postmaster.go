@@ -17,13 +17,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // Startup limits. readyWait allows for crash recovery on a busy machine.
 const (
 	initWait    = 2 * time.Minute
 	readyWait   = 2 * time.Minute
-	readyPoll   = 20 * time.Millisecond
 	pingTimeout = 5 * time.Second // for one connection and its query
 
 	portTries = 20
@@ -57,7 +58,7 @@ type postmaster struct {
 }
 
 func (s *Server) create(ctx context.Context) error {
-	if err := s.initdb(ctx); err != nil {
+	if err := s.initCluster(ctx); err != nil {
 		return err
 	}
 	if err := s.writeAuthRules("host" + passwordUsers + "scram-sha-256"); err != nil {
@@ -173,21 +174,23 @@ func (s *Server) args() []string {
 func (s *Server) awaitReady(ctx context.Context, main *postmaster) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()
-	ticker := time.NewTicker(readyPoll)
-	defer ticker.Stop()
-	for {
-		err := s.ping(ctx)
-		if err == nil {
-			return nil
-		}
+	exited := false
+	err := poll.Until(ctx, func() error {
 		select {
 		case <-main.exited:
-			return fmt.Errorf("it ended: %s", main.exitReport())
-		case <-ctx.Done():
-			return fmt.Errorf("it does not answer: %w: %w; its log ends with:\n%s", ctx.Err(), err, main.logTail())
-		case <-ticker.C:
+			exited = true
+			return nil
+		default:
+			return s.ping(ctx)
 		}
+	})
+	switch {
+	case exited:
+		return fmt.Errorf("it ended: %s", main.exitReport())
+	case err != nil:
+		return fmt.Errorf("it does not answer: %w; its log ends with:\n%s", err, main.logTail())
 	}
+	return nil
 }
 
 // ping checks that this server, and not another one on the same port, responds to a query.

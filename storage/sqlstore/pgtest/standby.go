@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // NewStandby starts a streaming standby from a base backup of s. It is
@@ -73,31 +74,29 @@ func (s *Server) Await(ctx context.Context, condition string) error {
 }
 
 func await(ctx context.Context, url, condition string) error {
-	return poll(ctx, url, condition, func(ctx context.Context, conn *pgx.Conn) (met bool, err error) {
-		err = conn.QueryRow(ctx, "SELECT "+condition, pgx.QueryExecModeSimpleProtocol).Scan(&met)
-		return met, err
+	return retryOn(ctx, url, condition, func(ctx context.Context, conn *pgx.Conn) error {
+		var met bool
+		if err := conn.QueryRow(ctx, "SELECT "+condition, pgx.QueryExecModeSimpleProtocol).Scan(&met); err != nil || met {
+			return err
+		}
+		return errors.New("it is false")
 	})
 }
 
-// poll calls the callback, each time with a new connection, until it returns true or readyWait has
-// passed.
-func poll(ctx context.Context, url, what string, try func(context.Context, *pgx.Conn) (bool, error)) error {
+// retryOn calls try, each time with a new connection, until it succeeds or readyWait has passed.
+func retryOn(ctx context.Context, url, what string, try func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()
-	for {
-		met := false
+	err := poll.Until(ctx, func() error {
 		conn, err := pgx.Connect(ctx, url)
-		if err == nil {
-			met, err = try(ctx, conn)
-			err = errors.Join(err, conn.Close(ctx))
+		if err != nil {
+			return err
 		}
-		if met {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w", what, errors.Join(ctx.Err(), err))
-		case <-time.After(readyPoll):
-		}
+		defer conn.Close(ctx) //nolint:errcheck // try has its result
+		return try(ctx, conn)
+	})
+	if err != nil {
+		return fmt.Errorf("wait for %s: %w", what, err)
 	}
+	return nil
 }
