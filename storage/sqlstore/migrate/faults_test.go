@@ -92,21 +92,29 @@ func TestUpFaults(t *testing.T) {
 	if least := 3 + 3*len(allIDs) - 1; len(count) < least {
 		t.Fatalf("%d statements seen, want %d or more", len(count), least)
 	}
-	for n := 1; n <= len(count); n++ {
-		for _, f := range []fault{killed, passingFaults[n%len(passingFaults)]} {
-			for _, after := range []bool{false, true} {
-				t.Run(fmt.Sprintf("%d/%s/after=%t", n, f.name, after), func(t *testing.T) {
-					t.Parallel()
-					testUpFault(t, n, f, after, want)
-				})
-			}
+	for _, kill := range []bool{true, false} {
+		for _, after := range []bool{false, true} {
+			t.Run(fmt.Sprintf("kill=%t/after=%t", kill, after), func(t *testing.T) {
+				t.Parallel()
+				pool, _ := setup(t) // shared, because new connections cost more than the migration
+				schema := strings.TrimSpace(query(t, pool, "SELECT current_schema()"))
+				for n := 1; n <= len(count); n++ {
+					f := passingFaults[n%len(passingFaults)]
+					if kill {
+						f = killed
+					}
+					t.Run(fmt.Sprintf("%d/%s", n, f.name), func(t *testing.T) {
+						mustExec(t, pool, fmt.Sprintf("DROP SCHEMA %[1]s CASCADE; CREATE SCHEMA %[1]s", schema))
+						testUpFault(t, pool, n, f, after, want)
+					})
+				}
+			})
 		}
 	}
 }
 
-func testUpFault(t *testing.T, n int, f fault, after bool, want [2]string) {
+func testUpFault(t *testing.T, pool *pgxpool.Pool, n int, f fault, after bool, want [2]string) {
 	t.Helper()
-	pool, _ := setup(t)
 	var hit string
 	faulty := &hooked{pool: pool, around: func(_ context.Context, i int, sql string, run func() error) error {
 		if i < n || i > n && !f.kill {
@@ -261,8 +269,8 @@ func TestPasses(t *testing.T) {
 			t.Errorf("%v: %t", c.err, got)
 		}
 	}
-	// An address that nobody listens on.
-	_, err := pgconn.Connect(t.Context(), "postgres://127.0.0.1:1/none")
+	// A socket that does not exist.
+	_, err := pgconn.Connect(t.Context(), "postgres:///none?host="+t.TempDir())
 	if err == nil || !isTransient(err) {
 		t.Errorf("%v: does not pass", err)
 	}

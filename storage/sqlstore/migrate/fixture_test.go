@@ -103,8 +103,9 @@ func dump(t *testing.T, db DB, lease bool) string {
 	t.Helper()
 	var b strings.Builder
 	for _, q := range []string{
-		`SELECT table_name, column_name, data_type, is_nullable, column_default FROM information_schema.columns
-		 WHERE table_schema = current_schema() ORDER BY table_name, ordinal_position`,
+		`SELECT relname, attname, format_type(atttypid, atttypmod), attnotnull, pg_get_expr(adbin, adrelid)
+		 FROM pg_class AS c JOIN pg_attribute ON attrelid = c.oid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+		 WHERE relnamespace = current_schema()::regnamespace AND relkind = 'r' AND attnum > 0 ORDER BY relname, attnum`,
 		`SELECT indexname, replace(indexdef, current_schema(), '') FROM pg_indexes WHERE schemaname = current_schema() ORDER BY indexname`,
 		`SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE connamespace = current_schema()::regnamespace ORDER BY conrelid::regclass::text, conname`,
 	} {
@@ -152,16 +153,4 @@ func mustExec(t *testing.T, db DB, sql string, args ...any) {
 func lapse(t *testing.T, db DB) {
 	t.Helper()
 	mustExec(t, db, `UPDATE warifu_schema SET lease_until = now()`)
-}
-
-// until polls ok.
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for !ok() {
-		if sleepJittered(ctx, 5*time.Millisecond) != nil {
-			t.Fatalf("waited in vain until %s", what)
-		}
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
@@ -54,13 +55,13 @@ func TestWritesContinueDuringAnIndexBuild(t *testing.T) {
 		_, err := m.Up(t.Context())
 		up <- err
 	}()
-	until(t, "the build starts", func() bool { return indexes(t, pool) != "" })
+	poll.Eventually(t, "the build starts", func() bool { return indexes(t, pool) != "" })
 	var firstEnd time.Time
 	if err := pool.QueryRow(t.Context(), "SELECT lease_until FROM warifu_schema").Scan(&firstEnd); err != nil {
 		t.Fatal(err)
 	}
 	id := 0
-	until(t, "the first lease would have ended", func() bool {
+	poll.Eventually(t, "the first lease would have ended", func() bool {
 		id++
 		mustExec(t, pool, "INSERT INTO things (id, name) VALUES ($1::INT8, $1::INT8::TEXT)", id)
 		return query(t, pool, "SELECT now() > $1", firstEnd) == "true\n"

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // shortLease is short enough to wait for, and outlasts a pause of a busy machine.
@@ -146,7 +148,7 @@ func TestRenewsMeanwhile(t *testing.T) {
 	pool, _ := setup(t)
 	m := newMigrator(t, Config{Lease: shortLease, DB: &hooked{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
 		first := query(t, pool, `SELECT lease_until FROM warifu_schema`)
-		until(t, "two leases have passed", func() bool {
+		poll.Eventually(t, "two leases have passed", func() bool {
 			if query(t, pool, `SELECT lease_until < now() FROM warifu_schema`) != "false\n" {
 				t.Error("the lease lapsed")
 				return true
