@@ -154,16 +154,29 @@ var shardJoin = regexp.MustCompile(`\b([cr])\.shard = ([ir])\.shard\b`)
 // look up each row by its key. With a plain equality, PostgreSQL may plan a merge join over the
 // whole index while the table is empty, and keep that plan as the table grows.
 func forceKeyLookup(sql string) string {
-	return shardJoin.ReplaceAllString(sql, "$1.shard = ANY (ARRAY[$2.shard])")
+	return replaceInLines(sql, ".shard = ", shardJoin, "$1.shard = ANY (ARRAY[$2.shard])")
 }
 
-// unhintedTable matches a read of a claim table that names no index.
+// unhintedTable matches a read of a claim table that names no index, within one line.
 var unhintedTable = regexp.MustCompile(`\b(FROM|JOIN|UPDATE|USING)\s+(claims|claim_results) AS\b`)
 
 // hintPrimaryKey makes CockroachDB use the primary key wherever a statement names no other index,
 // whatever the statistics say. Unlike NO_FULL_SCAN, AVOID_FULL_SCAN cannot make a claim fail.
 func hintPrimaryKey(sql string) string {
-	return unhintedTable.ReplaceAllString(sql, "$1 $2@{FORCE_INDEX=${2}_pkey,AVOID_FULL_SCAN} AS")
+	return replaceInLines(sql, "s AS", unhintedTable, "$1 $2@{FORCE_INDEX=${2}_pkey,AVOID_FULL_SCAN} AS")
+}
+
+// replaceInLines applies re only to the lines that contain literal. Every process rewrites all
+// statements at startup, and a pattern without a literal prefix scans slowly.
+func replaceInLines(sql, literal string, re *regexp.Regexp, replacement string) string {
+	var out strings.Builder
+	for line := range strings.Lines(sql) {
+		if strings.Contains(line, literal) {
+			line = re.ReplaceAllString(line, replacement)
+		}
+		out.WriteString(line)
+	}
+	return out.String()
 }
 
 func statementNames() []string {

@@ -54,7 +54,12 @@ func (s *session) commitAtRelease(released *reply) (*reply, error) {
 var systemTime = regexp.MustCompile(`(?i)\s+as\s+of\s+system\s+time\s+('[^']*'|[a-z_]+\([^)]*\))`)
 
 // WithoutSystemTime removes AS OF SYSTEM TIME, which PostgreSQL does not support.
-func WithoutSystemTime(sql string) string { return systemTime.ReplaceAllString(sql, "") }
+func WithoutSystemTime(sql string) string {
+	if !strings.Contains(strings.ToLower(sql), "system") {
+		return sql // the pattern is slow, and the proxy passes every statement through here
+	}
+	return systemTime.ReplaceAllString(sql, "")
+}
 
 var (
 	indexHint = regexp.MustCompile(`@\{FORCE_INDEX=[^}]*\}`)
