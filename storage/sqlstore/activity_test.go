@@ -55,27 +55,6 @@ func inActivitySuite(statement string) bool {
 	return strings.HasPrefix(statement, "activity_") || strings.HasPrefix(statement, "erase_") || statement == "consumer_next"
 }
 
-// Each statement meets each fault once, in a sequence of calls that runs them all.
-func TestActivityFaults(t *testing.T) {
-	t.Parallel()
-	for _, name := range statementNames(t) {
-		if !inActivitySuite(name) {
-			continue
-		}
-		for _, f := range []mitm.Fault{{Kind: mitm.RefuseAtSync, Code: "40001"}, {Kind: mitm.LoseAtSync, Code: "40003"}, {Kind: mitm.DropAfter}} {
-			t.Run(fmt.Sprint(name, "/", f), func(t *testing.T) {
-				t.Parallel()
-				d := newDoubted(t, name, f)
-				d.left.Store(1)
-				useActivity(t, d.behind.(*sqlstore.Store), d.clock)
-				if d.struck.Load() != 1 {
-					t.Error("the statement did not run")
-				}
-			})
-		}
-	}
-}
-
 func useActivity(t *testing.T, store *sqlstore.Store, clock *storagetest.Clock) {
 	t.Helper()
 	ctx, s := t.Context(), store.Activity()

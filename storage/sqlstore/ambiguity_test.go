@@ -13,7 +13,6 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
-	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -32,28 +31,13 @@ func newDoubted(t *testing.T, statement string, f mitm.Fault) *doubted {
 	t.Helper()
 	url, sql := cleanSchema(t), sqlstore.Words(statement, sqlstore.Postgres)
 	d := &doubted{clock: storagetest.NewClock(storagetest.Start)}
-	p, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr(), Decide: func(trip mitm.Trip) mitm.Fault {
+	_, through := startProxy(t, url, sqlstore.Postgres, mitm.Config{Decide: func(trip mitm.Trip) mitm.Fault {
 		if !slices.Contains(trip.SQL, sql) || d.left.Add(-1) < 0 {
 			return mitm.Fault{}
 		}
 		d.struck.Add(1)
 		return f
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := p.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := p.Close(); err != nil {
-			t.Errorf("close the proxy: %v", err)
-		}
-	})
-	through, err := p.URL(url)
-	if err != nil {
-		t.Fatal(err)
-	}
 	d.direct = open(t, url, d.clock, time.Hour, nil)
 	d.behind = open(t, through, d.clock, time.Hour, func(c *sqlstore.Config) {
 		c.Rand = func() float64 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -44,35 +43,14 @@ type hands struct {
 	mono atomic.Int64  // the same of the process, beside the time that really passes
 }
 
-// shifted are schemas with a clock of their own that are used again.
-var shifted struct {
-	sync.Mutex
-	free []string
-}
-
-// shiftedSchema returns the URL of a schema with a clock of its own and without
-// a record, until the test ends.
-func shiftedSchema(t *testing.T) string {
-	t.Helper()
-	shifted.Lock()
-	defer shifted.Unlock()
-	if n := len(shifted.free); n > 0 {
-		url := shifted.free[n-1]
-		shifted.free = shifted.free[:n-1]
-		return url
-	}
-	url, _, err := testdb.Shared(t).Schema(t.Context())
-	if err == nil {
-		err = migrated(t.Context(), url)
-	}
-	if err == nil {
-		err = execute(t.Context(), url, ownTime)
-	}
+// shifted hands out schemas that have their own clock.
+var shifted = scratch{create: func(ctx context.Context) (string, error) {
+	url, err := schemas.create(ctx)
 	if err != nil {
-		t.Fatal(err)
+		return "", err
 	}
-	return url
-}
+	return url, execute(ctx, url, ownTime)
+}}
 
 func execute(ctx context.Context, url, sql string) error {
 	conn, err := pgx.Connect(ctx, url)
@@ -85,26 +63,10 @@ func execute(ctx context.Context, url, sql string) error {
 
 func newHands(t *testing.T) *hands {
 	t.Helper()
-	h := &hands{t: t, url: shiftedSchema(t)}
-	t.Cleanup(func() {
-		ctx := context.Background()
-		if err := errors.Join(execute(ctx, h.url, "UPDATE clock_shift SET shift = INTERVAL '0'"), emptied(ctx, h.url)); err != nil {
-			t.Errorf("clean up: %v", err)
-			return
-		}
-		shifted.Lock()
-		defer shifted.Unlock()
-		shifted.free = append(shifted.free, h.url)
-	})
-	var err error
-	if h.conn, err = pgx.Connect(t.Context(), h.url); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := h.conn.Close(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
+	testdb.Require(t)
+	url := shifted.clean(t)
+	h := &hands{t: t, url: url, conn: newSession(t, url).Conn}
+	h.jump(0) // undoes the jumps of the schema's previous test
 	return h
 }
 

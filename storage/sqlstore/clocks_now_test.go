@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
@@ -91,7 +92,7 @@ func claimBehindACompletion(t *testing.T, lease time.Duration) (got storage.Foun
 	})
 	done := mustFind(t, s.Transition, []claim.Transition{{Kind: claim.Complete, Key: second, Attempt: brief.Attempt, Fence: granted.Fence, Completion: small()}})[0]
 	time.Sleep(granted.LeaseUntil.Sub(done.Now))
-	eventually(t, "store time passes the lease", func() bool { return granted.Lapsed(mustFind(t, s.Get, []claim.Key{second})[0].Now) })
+	poll.Eventually(t, "store time passes the lease", func() bool { return granted.Lapsed(mustFind(t, s.Get, []claim.Key{second})[0].Now) })
 	return w.free()[1], granted.Live(done.Now)
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -101,17 +102,12 @@ func TestPoolerThatRejectsParameters(t *testing.T) {
 	check(t, migrated(t.Context(), direct))
 	newSession(t, direct).run("ALTER TABLE claims" + requireSettings)
 	through := func(message func(name string) string) string {
-		proxy, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr(), RejectParameter: func(name string) (string, string) {
+		_, url := startProxy(t, direct, sqlstore.Postgres, mitm.Config{RejectParameter: func(name string) (string, string) {
 			if slices.Contains([]string{"user", "database", "application_name", "client_encoding", "timezone"}, name) {
 				return "", ""
 			}
 			return "0A000", message(name)
 		}})
-		check(t, err)
-		check(t, proxy.Start(t.Context()))
-		closeLater(t, proxy)
-		url, err := proxy.URL(direct)
-		check(t, err)
 		return url
 	}
 	rds := through(func(name string) string {
@@ -144,7 +140,7 @@ func TestSmallestCapKeepsClaimsApartFromBackgroundWork(t *testing.T) {
 	watcher.waited(b.holder)
 	steps(claimed(), moved(claim.Complete, large()))(t.Context(), t, s, nil)
 	check(t, s.Ready(t.Context()))
-	eventually(t, "three connections", func() bool {
+	poll.Eventually(t, "three connections", func() bool {
 		return watcher.number("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'capped' AND datname = current_database()") == sqlstore.MaxConnsMin
 	})
 	check(t, b.free())

@@ -12,34 +12,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
-
-const (
-	// waitMax bounds every wait for another session of the database.
-	waitMax = 60 * time.Second
-	// waitPoll is how often it is looked whether that has come.
-	waitPoll = 5 * time.Millisecond
-)
-
-// eventually waits until something is so.
-func eventually(t *testing.T, what string, so func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
-	defer cancel()
-	ticker := time.NewTicker(waitPoll)
-	defer ticker.Stop()
-	for !so() {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("not within %v: %s", waitMax, what)
-		case <-ticker.C:
-		}
-	}
-}
 
 // session is a connection beside those of the store.
 type session struct {
@@ -83,7 +61,7 @@ func (s *session) waiting(holder *session) int64 {
 // waited waits until a session waits for a lock of holder's.
 func (s *session) waited(holder *session) {
 	s.t.Helper()
-	eventually(s.t, "a call waits for the lock", func() bool { return s.waiting(holder) > 0 })
+	poll.Eventually(s.t, "a call waits for the lock", func() bool { return s.waiting(holder) > 0 })
 }
 
 // background is a call that waits for the lock of another session.
@@ -216,7 +194,7 @@ func TestMixedBatchesNeverDeadlock(t *testing.T) {
 		}
 	})
 	// A session tells its numbers at the latest when it ends.
-	eventually(t, "the store's sessions have ended", func() bool {
+	poll.Eventually(t, "the store's sessions have ended", func() bool {
 		return watch.number("SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND application_name LIKE 'warifu%'", name) == 0
 	})
 	if n := deadlocks(); n != 0 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
@@ -88,7 +89,7 @@ func TestRotation(t *testing.T) {
 		check(t, r.Ready(t.Context()))
 		old := r.admin.number("SELECT min(pid) FROM pg_stat_activity WHERE application_name = 'warifu'")
 		r.publish(next)
-		eventually(t, "connections are replaced again", func() bool {
+		poll.Eventually(t, "connections are replaced again", func() bool {
 			loginCheck(t.Context())
 			return !r.LoginFailing() && r.admin.number("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", old) == 0
 		})
@@ -96,7 +97,7 @@ func TestRotation(t *testing.T) {
 	t.Run("two users", func(t *testing.T) {
 		r := newRotation(t, server, time.Second)
 		r.publish(r.setPassword("green", "second"))
-		eventually(t, "the old user is disconnected", func() bool { return r.connections("green") > 1 && r.connections("blue") == 0 })
+		poll.Eventually(t, "the old user is disconnected", func() bool { return r.connections("green") > 1 && r.connections("blue") == 0 })
 		r.admin.run("DROP USER blue")
 		r.mustClaim()
 	})

@@ -3,7 +3,6 @@ package sqlstore_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,7 +14,6 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
-	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -68,58 +66,14 @@ func statementNames(t *testing.T) []string {
 	return out
 }
 
-// TestFaults: whatever becomes of the trip with a statement, once or again and
-// again, a call that says nothing was applied has applied nothing, the same
-// call sent again succeeds, and what is stored then is what the rules say of
-// it. What arrives late changes nothing that came after it.
-func TestFaults(t *testing.T) {
-	t.Parallel()
-	ops := operations()
-	for _, name := range slices.DeleteFunc(statementNames(t), inActivitySuite) { // see TestActivityFaults
-		op, ok := ops[name]
-		if !ok {
-			t.Errorf("statement %s has no operation that runs it", name)
-			continue
-		}
-		for n, d := range dialects {
-			sql := sqlstore.Words(name, d)
-			if sql == "" {
-				continue
-			}
-			sql = mitm.WithoutSystemTime(sql) // a store with a test clock reads the present
-			t.Run(fmt.Sprintf("%s/%s", name, d), func(t *testing.T) {
-				t.Parallel()
-				l, chosen := newLane(t, d), sampler(t)
-				for i, f := range faults {
-					for _, times := range []int{1, persistent} {
-						if times > 1 && (answers(f) || !lasts(name, i, n)) {
-							continue
-						}
-						if c := (&cell{lane: l, op: op, sql: sql, fault: f, times: times}); chosen() {
-							t.Run(c.String(), c.run)
-						}
-					}
-				}
-			})
-		}
-	}
-}
-
-// lasts reports whether a fault is also one that lasts. An ordinary run has a quarter
-// of those for each statement, each of them on one dialect.
-func lasts(statement string, fault, dialect int) bool {
-	return soak() || (fault+len(statement)+2*dialect)%8 == 1
-}
-
 // lane is a database with ways to it that the cells of one statement use one
 // after the other.
 type lane struct {
 	url     string
 	clock   *storagetest.Clock
 	proxy   *mitm.Proxy
-	patient storage.Store // behind the proxy
-	hasty   storage.Store // behind the proxy, for answers that are held back
-	direct  storage.Store // beside it, on the same tables
+	patient *sqlstore.Store // behind the proxy
+	direct  *sqlstore.Store // beside it, on the same tables
 	current atomic.Pointer[cell]
 	// start is when the current cell begins: stores never go back to that of
 	// an earlier one.
@@ -169,13 +123,13 @@ func (c *cell) run(t *testing.T) {
 		c.op.prepare(ctx, t, s, c.clock)
 	}
 	before := records(t, c.direct)
-	err := c.inject(t, func(s storage.Store) error {
+	err := c.inject(t, func(s *sqlstore.Store) error {
 		_, err := c.op.call(ctx, s, before[0])
 		return err
 	})
 	c.judge(t, err, before)
 
-	again, err := c.op.call(ctx, c.patient, before[0]) // no longer hasty: it has to be answered, also by a busy machine
+	again, err := c.op.call(ctx, c.patient, before[0])
 	if err != nil {
 		t.Fatalf("sent again: %v", err)
 	}
@@ -190,17 +144,19 @@ func (c *cell) run(t *testing.T) {
 
 // inject runs a call with the cell's fault and returns the call's error. It repeats
 // a call whose short timeout expired before the statement was sent.
-func (c *cell) inject(t *testing.T, call func(storage.Store) error) error {
+func (c *cell) inject(t *testing.T, call func(*sqlstore.Store) error) error {
 	t.Helper()
-	s, tries := c.patient, 1
+	tries := 1
 	if c.fault.Kind == mitm.Late {
-		s, tries = c.hasty, hastyTriesMax
+		tries = hastyTriesMax
+		c.patient.SetCallTimeout(lateTimeout)
+		defer c.patient.SetCallTimeout(testTimeout)
 	}
 	c.left.Store(int64(c.times))
 	defer c.left.Store(0)
 	var err error
 	for range tries {
-		if err = call(s); err != nil && c.struck.Load() == 0 {
+		if err = call(c.patient); err != nil && c.struck.Load() == 0 {
 			time.Sleep(lateTimeout) // the proxy may not have read the statement yet
 		}
 		if c.struck.Load() > 0 {
@@ -264,36 +220,11 @@ func (c *cell) deliverLate(t *testing.T) {
 func newLane(t *testing.T, d sqlstore.Dialect) *lane {
 	t.Helper()
 	l := &lane{url: cleanSchema(t), clock: storagetest.NewClock(storagetest.Start), start: storagetest.Start}
-	config := mitm.Config{Upstream: testdb.Shared(t).Addr(), Decide: l.decide}
-	if d == sqlstore.Cockroach {
-		config.Announce = map[string]string{"crdb_version": "CockroachDB CCL v25.2.3 (x86_64-pc-linux-gnu)"}
-	}
-	var err error
-	if l.proxy, err = mitm.New(config); err != nil {
-		t.Fatal(err)
-	}
-	if err := l.proxy.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := l.proxy.Close(); err != nil {
-			t.Errorf("close the proxy: %v", err)
-		}
-	})
-	through, err := l.proxy.URL(l.url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if d == sqlstore.Cockroach {
-		through = "cockroach" + strings.TrimPrefix(through, "postgres")
-	}
-	atOnce := func(c *sqlstore.Config) {
+	var through string
+	l.proxy, through = startProxy(t, l.url, d, mitm.Config{Decide: l.decide})
+	l.patient = open(t, through, l.clock, matrixGrace, func(c *sqlstore.Config) {
 		c.Rand, c.Retries = func() float64 { return 0 }, matrixRetries
-	}
-	l.patient = open(t, through, l.clock, matrixGrace, atOnce)
-	hasty := open(t, through, l.clock, matrixGrace, atOnce)
-	hasty.SetCallTimeout(lateTimeout)
-	l.hasty = hasty
+	})
 	l.direct = open(t, l.url, l.clock, matrixGrace, nil)
 	return l
 }

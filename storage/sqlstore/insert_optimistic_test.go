@@ -42,7 +42,7 @@ func TestFreshDisappoints(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.prepare(t.Context(), t, l.direct, l.clock)
-		s := l.patient.(*sqlstore.Store) //nolint:forcetypeassert // a lane has no others
+		s := l.patient
 		s.Trust(true)
 		l.proxy.Reset()
 		reqs := freshRequests(2)

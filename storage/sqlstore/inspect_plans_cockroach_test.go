@@ -4,25 +4,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
-	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // TestPlansOnNewCockroach imitates a cluster whose tables did not exist ten seconds
 // ago, and whose optimizer always scans claim_results.
 func TestPlansOnNewCockroach(t *testing.T) {
 	t.Parallel()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	proxy, err := mitm.New(mitm.Config{
-		Upstream: testdb.Shared(t).Addr(), Announce: map[string]string{"crdb_version": "CockroachDB CCL v25.2.17"},
+	direct := ownSchema(t)
+	_, url := startProxy(t, direct, sqlstore.Cockroach, mitm.Config{
 		Rewrite: func(sql string) string {
 			if strings.Contains(sql, "AS OF SYSTEM TIME") {
 				return "SELECT 1 FROM not_created_yet"
@@ -30,16 +21,10 @@ func TestPlansOnNewCockroach(t *testing.T) {
 			return mitm.ExplainAs(sql, "• scan\n  table: claim_results@claim_results_pkey\n  spans: FULL SCAN")
 		},
 	})
-	must(err)
-	must(proxy.Start(t.Context()))
-	t.Cleanup(func() { _ = proxy.Close() })
-	direct := ownSchema(t)
-	url, err := proxy.URL(direct)
-	must(err)
 	want := func(full, small int) {
 		t.Helper()
-		all, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: strings.Replace(url, "postgres://", "cockroach://", 1)})
-		must(err)
+		all, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
+		check(t, err)
 		for _, p := range all.Plans {
 			if p.Err != nil || len(p.FullScans) != full || len(p.SmallScans) != small {
 				t.Errorf("%+v, want %d full and %d small scans", p, full, small)
@@ -47,10 +32,6 @@ func TestPlansOnNewCockroach(t *testing.T) {
 		}
 	}
 	want(0, 1)
-	conn, err := pgx.Connect(t.Context(), direct)
-	must(err)
-	_, err = conn.Exec(t.Context(), "INSERT INTO claim_results SELECT 0, 1, 'c', n::TEXT, 1, '' FROM generate_series(0, 1000) AS n")
-	must(err)
-	must(conn.Close(t.Context()))
+	newSession(t, direct).run("INSERT INTO claim_results SELECT 0, 1, 'c', n::TEXT, 1, '' FROM generate_series(0, 1000) AS n")
 	want(1, 0)
 }

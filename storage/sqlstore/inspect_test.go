@@ -54,7 +54,7 @@ func TestInspectRefusesNothing(t *testing.T) {
 		t.Errorf("%+v, %v", seen, err)
 	}
 	for name, url := range map[string]string{
-		"no URL": "", "another scheme": "mysql://h/x", "no number": "postgres://h/x?pool_max_conns=many", "nobody": "postgres://127.0.0.1:1/x",
+		"no URL": "", "another scheme": "mysql://h/x", "no number": "postgres://h/x?pool_max_conns=many", "nobody": "postgres:///x?host=" + t.TempDir(),
 	} {
 		if seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url}, time.Now); err == nil {
 			t.Errorf("%s: %+v", name, seen)
@@ -137,15 +137,7 @@ func TestMaintenancePool(t *testing.T) {
 // a CockroachDB here. Its plans are not CockroachDB's, and are not read.
 func TestExamplesAreSQL(t *testing.T) {
 	t.Parallel()
-	p, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr(), Announce: map[string]string{"crdb_version": "CockroachDB CCL v25.2.1"}})
-	if err == nil {
-		err = p.Start(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer p.Close() //nolint:errcheck // the server is looked at, not the proxy
-	url := strings.NewReplacer("postgres://", "cockroach://", testdb.Shared(t).Addr(), p.Addr()).Replace(cleanSchema(t))
+	_, url := startProxy(t, cleanSchema(t), sqlstore.Cockroach, mitm.Config{})
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
 	if err != nil || len(got.Plans) < 20 || got.ClaimsBytes != -1 {
 		t.Fatalf("%+v, %v", got, err)

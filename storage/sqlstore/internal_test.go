@@ -273,7 +273,7 @@ func TestConfig(t *testing.T) {
 			t.Errorf("%v does not name %s", err, want)
 		}
 	}
-	if _, err := Open(context.Background(), Config{URL: "postgres://x/y?default_query_exec_mode=simple_protocol"}); !errors.Is(err, ErrMismatch) {
+	if _, err := Open(context.Background(), Config{URL: "postgres:///y?default_query_exec_mode=simple_protocol&host=" + t.TempDir()}); !errors.Is(err, ErrMismatch) {
 		t.Errorf("the simple protocol: %v", err)
 	}
 }

@@ -1,3 +1,7 @@
+//go:build !race
+
+// These tests make one call at a time, so they run in `make go-process`, without the race detector.
+
 package sqlstore_test
 
 import (
@@ -43,7 +47,9 @@ func sameList(t *testing.T, s, model storage.Store, l storage.List) {
 	if err != nil {
 		t.Fatalf("%#v: %v", l, err)
 	}
-	want, err := listed(t.Context(), model, l)
+	whole := l
+	whole.Limit = storage.ListLimitMax // the model sorts all its keys for each page
+	want, err := listed(t.Context(), model, whole)
 	if err != nil {
 		t.Fatalf("%#v: the model: %v", l, err)
 	}

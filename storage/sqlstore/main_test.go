@@ -2,7 +2,6 @@ package sqlstore_test
 
 import (
 	"context"
-	"errors"
 	"io/fs"
 	"os"
 	"strings"
@@ -120,19 +119,30 @@ func (s *scratch) clean(t storagetest.T) string {
 	return url
 }
 
+// cleaners has the connection that empties each schema, by URL. A new connection would cost more
+// than most cases do. Only one test at a time uses a schema.
+var cleaners sync.Map
+
+const emptyTables = `DELETE FROM claims; DELETE FROM claim_results; DELETE FROM activity;
+	DELETE FROM registry_meta; DELETE FROM registry_rows; DELETE FROM registry_audit;
+	DELETE FROM registry_seen; DELETE FROM registry_leases; DELETE FROM registry_notes`
+
 // emptied removes what a case has stored.
 func emptied(ctx context.Context, url string) error {
-	conn, err := pgx.Connect(ctx, strings.Replace(url, "cockroach://", "postgres://", 1))
-	if err != nil {
-		return err
-	}
-	for _, table := range []string{"claims", "claim_results", "registry_rows", "registry_audit", "registry_seen", "registry_leases", "registry_notes", "registry_meta", "activity"} {
-		if _, err := conn.Exec(ctx, "DELETE FROM "+table); err != nil {
-			return errors.Join(err, conn.Close(ctx))
+	conn, ok := cleaners.Load(url)
+	if !ok {
+		var err error
+		if conn, err = pgx.Connect(ctx, strings.Replace(url, "cockroach://", "postgres://", 1)); err != nil {
+			return err
 		}
+		cleaners.Store(url, conn)
 	}
-	return conn.Close(ctx)
+	_, err := conn.(*pgx.Conn).Exec(ctx, emptyTables)
+	return err
 }
+
+// testTimeout is so long that only a hang reaches it.
+const testTimeout = 20 * time.Second
 
 // opener opens stores whose time is the suite's.
 func opener(change func(*sqlstore.Config)) storagetest.Opener {
@@ -144,7 +154,10 @@ func opener(change func(*sqlstore.Config)) storagetest.Opener {
 
 func open(t storagetest.T, url string, clock *storagetest.Clock, grace time.Duration, change func(*sqlstore.Config)) *sqlstore.Store {
 	t.Helper()
-	c := sqlstore.Config{URL: url, SweepGrace: grace, Conns: 2, SweepConns: 1, AcquireTimeout: 20 * time.Second, CallTimeout: 20 * time.Second, SweepTimeout: 20 * time.Second, LockTimeout: 20 * time.Second}
+	c := sqlstore.Config{
+		URL: url, SweepGrace: grace, Conns: 2, SweepConns: 1,
+		AcquireTimeout: testTimeout, CallTimeout: testTimeout, SweepTimeout: testTimeout, LockTimeout: testTimeout,
+	}
 	if clock != nil {
 		c.Clock = clock.Now
 	}

@@ -3,6 +3,7 @@ package sqlstore_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,15 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
-	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
-
-// asCockroach makes a proxy pass for CockroachDB, so that its branch of the code
-// runs. What answers is PostgreSQL all the same.
-func asCockroach(c *mitm.Config) {
-	c.Announce = map[string]string{"crdb_version": "CockroachDB CCL v26.2.0 (x86_64-linux)"}
-}
 
 // faulty is a registry behind a proxy.
 type faulty struct {
@@ -51,36 +45,11 @@ func (f *faulty) inject(text string, times int32, fault mitm.Fault) {
 	f.fault.Store(&fault)
 }
 
-func behindProxy(t storagetest.T, url string, clock *storagetest.Clock, cockroach bool, change func(*sqlstore.Config)) *faulty {
+func behindProxy(t storagetest.T, url string, clock *storagetest.Clock, d sqlstore.Dialect, change func(*sqlstore.Config)) *faulty {
 	t.Helper()
 	f := &faulty{}
-	server, err := testdb.Open()
-	if err != nil {
-		t.Fatalf("PostgreSQL: %v", err)
-	}
-	cfg := mitm.Config{Upstream: server.Addr(), Decide: f.decide}
-	if cockroach {
-		asCockroach(&cfg)
-	}
-	proxy, err := mitm.New(cfg)
-	if err == nil {
-		err = proxy.Start(t.Context())
-	}
-	if err != nil {
-		t.Fatalf("%v", err)
-	}
-	t.Cleanup(func() {
-		if err := proxy.Close(); err != nil {
-			t.Errorf("close the proxy: %v", err)
-		}
-	})
-	if url, err = proxy.URL(url); err != nil {
-		t.Fatalf("%v", err)
-	}
-	if cockroach {
-		url = strings.Replace(url, "postgres://", "cockroach://", 1)
-	}
-	f.proxy, f.Registry = proxy, open(t, url, clock, 0, change).Registry()
+	f.proxy, url = startProxy(t, url, d, mitm.Config{Decide: f.decide})
+	f.Registry = open(t, url, clock, 0, change).Registry()
 	return f
 }
 
@@ -91,9 +60,9 @@ func TestRegistryInTheOtherRunner(t *testing.T) {
 	storagetest.RunRegistry(t, func(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 		url := cleanSchema(t)
 		return storagetest.RegistryHandle{
-			Registry: behindProxy(t, url, clock, true, nil),
+			Registry: behindProxy(t, url, clock, sqlstore.Cockroach, nil),
 			Reopen: func(t storagetest.T) registry.Registry {
-				return behindProxy(t, url, clock, true, nil)
+				return behindProxy(t, url, clock, sqlstore.Cockroach, nil)
 			},
 		}
 	})
@@ -109,12 +78,8 @@ func aChange(n byte, name string) registry.Change {
 // made once and answered as if nothing had been.
 func TestApplyIsMadeOnce(t *testing.T) {
 	t.Parallel()
-	for _, cockroach := range []bool{false, true} {
-		commit, name := "commit", "postgres"
-		if cockroach {
-			commit, name = "release", "cockroach"
-		}
-		t.Run(name, func(t *testing.T) {
+	for d, commit := range map[sqlstore.Dialect]string{sqlstore.Postgres: "commit", sqlstore.Cockroach: "release"} {
+		t.Run(fmt.Sprint(d), func(t *testing.T) {
 			t.Parallel()
 			early := []mitm.Fault{
 				{Kind: mitm.Refuse, Code: "40001"}, {Kind: mitm.Lose, Code: "40003"}, {Kind: mitm.DropBefore}, {Kind: mitm.DropAfter},
@@ -129,7 +94,7 @@ func TestApplyIsMadeOnce(t *testing.T) {
 				for _, fault := range faults {
 					t.Run(text+" "+fault.String(), func(t *testing.T) {
 						t.Parallel()
-						madeOnce(t, cockroach, text, fault)
+						madeOnce(t, d, text, fault)
 					})
 				}
 			}
@@ -137,19 +102,12 @@ func TestApplyIsMadeOnce(t *testing.T) {
 	}
 }
 
-func madeOnce(t *testing.T, cockroach bool, text string, fault mitm.Fault) {
+func madeOnce(t *testing.T, d sqlstore.Dialect, text string, fault mitm.Fault) {
 	t.Helper()
-	f := behindProxy(t, cleanSchema(t), nil, cockroach, func(c *sqlstore.Config) { c.CallTimeout = 20 * time.Second })
+	f := behindProxy(t, cleanSchema(t), nil, d, func(c *sqlstore.Config) { c.CallTimeout = 20 * time.Second })
+	f.inject(text, 1, fault)
 	if fault.Kind == mitm.Late {
-		// Nobody waits that long for an answer: the caller's time is up first.
-		f.inject(text, 1, fault)
-		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-		defer cancel()
-		if _, err := f.Apply(ctx, aChange(1, "one")); !errors.Is(err, storage.ErrUnknown) && !errors.Is(err, storage.ErrUnavailable) {
-			t.Fatalf("Apply: %v", err)
-		}
-	} else {
-		f.inject(text, 1, fault)
+		timeOutAtFault(t, f)
 	}
 	got, err := f.Apply(t.Context(), aChange(1, "one"))
 	if err != nil || got.Revision != 1 || got.At == 0 {
@@ -175,6 +133,23 @@ func madeOnce(t *testing.T, cockroach bool, text string, fault mitm.Fault) {
 	}
 }
 
+// timeOutAtFault has Apply time out on a trip that the proxy holds back. On a busy machine it may
+// time out before it sends that trip, and is then repeated with more time.
+func timeOutAtFault(t *testing.T, f *faulty) {
+	t.Helper()
+	for first, timeout := true, 500*time.Millisecond; f.times.Load() > 0; first, timeout = false, 2*timeout {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		_, err := f.Apply(ctx, aChange(1, "one"))
+		cancel()
+		if err == nil && !first {
+			return // the proxy read the previous try's trip after its timeout
+		}
+		if !errors.Is(err, storage.ErrUnknown) && !errors.Is(err, storage.ErrUnavailable) {
+			t.Fatalf("Apply: %v", err)
+		}
+	}
+}
+
 // TestApplySaysWhatItDoesNotKnow: when time is up, an error in front of the
 // commit says that nothing was applied, and one from the commit on says that it
 // is unknown.
@@ -194,7 +169,7 @@ func TestApplySaysWhatItDoesNotKnow(t *testing.T) {
 	} {
 		t.Run(c.text+" "+c.fault.String(), func(t *testing.T) {
 			t.Parallel()
-			f := behindProxy(t, cleanSchema(t), nil, false, func(c *sqlstore.Config) { c.CallTimeout = 4 * time.Second })
+			f := behindProxy(t, cleanSchema(t), nil, sqlstore.Postgres, func(c *sqlstore.Config) { c.CallTimeout = 4 * time.Second })
 			f.inject(c.text, 1<<20, c.fault)
 			_, err := f.Apply(t.Context(), aChange(1, "one"))
 			if !errors.Is(err, c.want) {
@@ -214,7 +189,7 @@ func TestApplySaysWhatItDoesNotKnow(t *testing.T) {
 // TestRegistryTrips counts what calls cost.
 func TestRegistryTrips(t *testing.T) {
 	t.Parallel()
-	f := behindProxy(t, cleanSchema(t), nil, false, nil)
+	f := behindProxy(t, cleanSchema(t), nil, sqlstore.Postgres, nil)
 	a, err := f.Apply(t.Context(), aChange(1, "one"))
 	if err != nil {
 		t.Fatal(err)

@@ -140,7 +140,7 @@ type registryState struct {
 // stored is what the tables have, read beside the proxy.
 func (c *registryCell) stored(t *testing.T) registryState {
 	t.Helper()
-	return readRegistry(t, registryOf(t, c.direct))
+	return readRegistry(t, c.direct.Registry())
 }
 
 func readRegistry(t *testing.T, r registry.Registry) (s registryState) {

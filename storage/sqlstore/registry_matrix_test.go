@@ -1,16 +1,12 @@
 package sqlstore_test
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
@@ -22,51 +18,6 @@ import (
 // matrixRestarts is how often CockroachDB's protocol restarts a transaction
 // within one try.
 const matrixRestarts = 5
-
-const emptyRegistry = `DELETE FROM registry_meta; DELETE FROM registry_rows; DELETE FROM registry_audit;
-	DELETE FROM registry_seen; DELETE FROM registry_leases; DELETE FROM registry_notes`
-
-// TestRegistryFaults is TestFaults for the statements of the registry. Several
-// of them make one trip of Apply's transaction: a fault strikes the whole trip,
-// and each is listed all the same, so that one that moves to another trip is
-// covered there. What the proxy breaks that no rule can hold is among
-// exceptions.
-func TestRegistryFaults(t *testing.T) {
-	t.Parallel()
-	for _, x := range exceptions() {
-		t.Logf("known exception: %s", x)
-	}
-	ops := registryOperations()
-	for _, name := range registryStatementNames(t) {
-		if len(ops[name]) == 0 {
-			t.Errorf("statement %s has no operation that runs it", name)
-		}
-		for n, d := range dialects {
-			sql := sqlstore.Words(name, d)
-			if sql == "" {
-				continue
-			}
-			t.Run(fmt.Sprintf("%s/%s", name, d), func(t *testing.T) {
-				t.Parallel()
-				l, chosen := newLane(t, d), sampler(t)
-				beside := connected(t, l.url)
-				for _, op := range ops[name] {
-					for i, f := range faults {
-						for _, times := range []int{1, persistent} {
-							if times > 1 && !lasts(name, i, n) {
-								continue
-							}
-							c := &registryCell{cell: cell{lane: l, sql: sql, fault: f, times: times}, beside: beside, statement: name, dialect: d, op: op}
-							if c.tells() && chosen() {
-								t.Run(strings.TrimSpace(op.variant+" "+c.String()), c.run)
-							}
-						}
-					}
-				}
-			})
-		}
-	}
-}
 
 // registryStatementNames are the names of the registry's statements.
 func registryStatementNames(t *testing.T) []string {
@@ -85,26 +36,10 @@ func registryStatementNames(t *testing.T) []string {
 	return out
 }
 
-// connected is a connection until the test ends.
-func connected(t *testing.T, url string) *pgx.Conn {
-	t.Helper()
-	conn, err := pgx.Connect(t.Context(), url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := conn.Close(context.Background()); err != nil {
-			t.Errorf("close: %v", err)
-		}
-	})
-	return conn
-}
-
 // registryCell is one of the matrix. Of the cell within, the proxy's decision is
 // used.
 type registryCell struct {
 	cell
-	beside    *pgx.Conn // empties the tables, without a connection for each cell
 	statement string
 	dialect   sqlstore.Dialect
 	op        registryOperation
@@ -122,19 +57,9 @@ func (c *registryCell) tells() bool {
 	return !c.op.overtaken || c.fault.Kind == mitm.TwiceLate
 }
 
-// registryOf is the registry of one of the lane's stores.
-func registryOf(t *testing.T, s storage.Store) registry.Registry {
-	t.Helper()
-	of, ok := s.(*sqlstore.Store)
-	if !ok {
-		t.Fatalf("%T has no registry", s)
-	}
-	return of.Registry()
-}
-
 func (c *registryCell) run(t *testing.T) {
 	ctx := t.Context()
-	if _, err := c.beside.Exec(ctx, emptyRegistry, pgx.QueryExecModeSimpleProtocol); err != nil {
+	if err := emptied(ctx, c.url); err != nil {
 		t.Fatal(err)
 	}
 	c.proxy.Reset()
@@ -146,13 +71,13 @@ func (c *registryCell) run(t *testing.T) {
 	same(t, "prepared", before, readRegistry(t, c.model))
 
 	var answer any
-	err := c.inject(t, func(s storage.Store) (err error) {
-		answer, err = c.op.call(ctx, registryOf(t, s), before)
+	err := c.inject(t, func(s *sqlstore.Store) (err error) {
+		answer, err = c.op.call(ctx, s.Registry(), before)
 		return err
 	})
 	c.judge(t, err, before)
 
-	again, err2 := c.op.call(ctx, registryOf(t, c.patient), before)
+	again, err2 := c.op.call(ctx, c.patient.Registry(), before)
 	if err2 != nil {
 		t.Fatalf("sent again: %v", err2)
 	}
@@ -175,7 +100,7 @@ func (c *registryCell) onBoth(t *testing.T, at time.Time, do registryStep) {
 	if do == nil {
 		return
 	}
-	for _, r := range []registry.Registry{registryOf(t, c.direct), c.model} {
+	for _, r := range []registry.Registry{c.direct.Registry(), c.model} {
 		c.clock.Set(at)
 		if err := do(t.Context(), r, c.clock); err != nil {
 			t.Fatalf("%T: %v", r, err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -80,7 +81,7 @@ func newPooler(t *testing.T, s *pgtest.Server, settings ...string) *pgtest.Poole
 func cancelReplicationWaits(admin *session, call func(context.Context) error) error {
 	done := make(chan error, 1)
 	go func() { done <- call(admin.t.Context()) }()
-	eventually(admin.t, "the call returns", func() bool {
+	poll.Eventually(admin.t, "the call returns", func() bool {
 		admin.run("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 		return len(done) > 0
 	})

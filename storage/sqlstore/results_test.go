@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
@@ -36,7 +37,7 @@ func TestForgetMeetsResend(t *testing.T) {
 	}()
 	// Either the resend has nothing to wait for, or it waits for the Forget.
 	answered := false
-	eventually(t, "the resend ends or waits", func() bool {
+	poll.Eventually(t, "the resend ends or waits", func() bool {
 		select {
 		case err := <-done:
 			if answered = true; err != nil {

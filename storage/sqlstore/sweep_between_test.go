@@ -1,3 +1,7 @@
+//go:build !race
+
+// This test makes one call at a time, so it runs in `make go-process`, without the race detector.
+
 package sqlstore_test
 
 import (
@@ -38,8 +42,7 @@ func (b *betweens) take(s storage.Store) func() {
 // deletes. Only CockroachDB's sweep has two.
 func TestSweepBetween(t *testing.T) {
 	t.Parallel()
-	upstream := testdb.Shared(t).Addr()
-	announce := map[string]string{"crdb_version": "CockroachDB CCL v25.2.3 (x86_64-pc-linux-gnu)"}
+	testdb.Require(t)
 	all := &betweens{next: map[storage.Store]func(){}}
 	proxied := func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		t.Helper()
@@ -47,7 +50,7 @@ func TestSweepBetween(t *testing.T) {
 		opened := make(chan storage.Store, 1)
 		var once sync.Once
 		var store storage.Store
-		proxy, err := mitm.New(mitm.Config{Upstream: upstream, Announce: announce, Decide: func(trip mitm.Trip) mitm.Fault {
+		_, through := startProxy(t, url, sqlstore.Cockroach, mitm.Config{Decide: func(trip mitm.Trip) mitm.Fault {
 			deletes := func(sql string) bool { return strings.Contains(sql, "DELETE FROM claims@") }
 			if slices.ContainsFunc(trip.SQL, deletes) {
 				once.Do(func() { store = <-opened })
@@ -57,22 +60,7 @@ func TestSweepBetween(t *testing.T) {
 			}
 			return mitm.Fault{}
 		}})
-		if err == nil {
-			err = proxy.Start(t.Context())
-		}
-		if err != nil {
-			t.Fatalf("start a proxy: %v", err)
-		}
-		t.Cleanup(func() {
-			if err := proxy.Close(); err != nil {
-				t.Errorf("close the proxy: %v", err)
-			}
-		})
-		through, err := proxy.URL(url)
-		if err != nil {
-			t.Fatalf("start a proxy: %v", err)
-		}
-		s := open(t, "cockroach"+strings.TrimPrefix(through, "postgres"), clock, grace, func(c *sqlstore.Config) { c.SweepConns = 2 }) // two sweeps at once
+		s := open(t, through, clock, grace, func(c *sqlstore.Config) { c.SweepConns = 2 }) // two sweeps at once
 		opened <- s
 		return s
 	}

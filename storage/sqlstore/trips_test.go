@@ -22,7 +22,7 @@ func TestTrips(t *testing.T) {
 	claims := func(change ...func(*claim.Request)) call { return claimOnce(2, change...) }
 	finished := func(c *claim.Completion) step { return steps(claimed(), moved(claim.Complete, c)) }
 	lapsed := later(matrixLease)
-	store := l.patient.(*sqlstore.Store) //nolint:forcetypeassert // a lane has no others
+	store := l.patient
 	trusting := func(context.Context, *testing.T, storage.Store, *storagetest.Clock) { store.Trust(true) }
 	for _, c := range []struct {
 		name    string

@@ -3,8 +3,8 @@ package storagetest
 import "math/rand/v2"
 
 // Share returns how many of n test cases to run: all, or a fraction under the race detector. Use it
-// in single-goroutine tests, where the detector can find nothing but is 10 to 20 times slower. All
-// cases still run in `make test`, without the detector.
+// where more cases show the detector nothing new, since it is 10 to 20 times slower. All cases still
+// run in `make test`, without the detector.
 func Share(n int) int {
 	if !RaceDetector {
 		return n

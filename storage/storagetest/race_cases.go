@@ -91,9 +91,10 @@ func raceForOne(e *env, event string, n int) {
 // before each key. They spin at first, so that they race even on a fast store, and then block, so
 // that they leave the CPU to a slow one.
 func raceKeyAfterKey(e *env) {
-	const claimants, keys, spinsMax = 8, 200, 20
+	const claimants, spinsMax = 8, 20
+	keys := Share(200)
 	var arrived atomic.Int64
-	var barriers [keys]sync.WaitGroup
+	barriers := make([]sync.WaitGroup, keys)
 	for n := range barriers {
 		barriers[n].Add(claimants)
 	}
