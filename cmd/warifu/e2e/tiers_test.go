@@ -24,7 +24,9 @@ func tierProblems(source string) []string {
 			problems = append(problems, "the skip does not name the tier that runs the test: "+call)
 		}
 	}
-	if strings.HasPrefix(source, "//go:build !race") && (strings.Contains(source, "testing.Short()") || strings.Contains(source, "testdb.")) {
+	// make go-process runs the tests of storage/sqlstore that the race tier does not build.
+	withoutRace := strings.HasPrefix(source, "//go:build !race") && !strings.Contains(source, "\npackage sqlstore")
+	if withoutRace && (strings.Contains(source, "testing.Short()") || strings.Contains(source, "testdb.")) {
 		problems = append(problems, "the file is excluded from both the short tier and the race tier")
 	}
 	return problems
@@ -57,14 +59,15 @@ func TestEveryTestHasATier(t *testing.T) {
 func TestTierProblems(t *testing.T) {
 	t.Parallel()
 	for source, want := range map[string]int{
-		`t.Skip("integration tier: needs Redis")`:   0,
-		`t.Skip("no server")`:                       1,
-		`t.Skipf("%v", err)`:                        1,
-		`t.SkipNow()`:                               1,
-		"//go:build !race\nif testing.Short() {}":   1,
-		"//go:build !race\nurl := testdb.Schema(t)": 1,
-		"package sqlstore\nurl := testdb.Schema(t)": 0,
-		`t.Skip("no run is in progress") // rapid`:  0,
+		`t.Skip("integration tier: needs Redis")`:     0,
+		`t.Skip("no server")`:                         1,
+		`t.Skipf("%v", err)`:                          1,
+		`t.SkipNow()`:                                 1,
+		"//go:build !race\nif testing.Short() {}":     1,
+		"//go:build !race\nurl := testdb.Schema(t)":   1,
+		"package sqlstore\nurl := testdb.Schema(t)":   0,
+		"//go:build !race\npackage sqlstore\ntestdb.": 0,
+		`t.Skip("no run is in progress") // rapid`:    0,
 	} {
 		if got := tierProblems(source); len(got) != want {
 			t.Errorf("%q: got %q, want %d problems", source, got, want)
