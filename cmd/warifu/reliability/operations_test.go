@@ -123,7 +123,7 @@ func startEffectLedger(t *testing.T, url, key string) *effectLedger {
 					copies.Go(func() { l.deliver(producer+i, ledgerEvent(producer, n)) })
 				}
 				copies.Wait()
-				time.Sleep(5 * eventPause)
+				time.Sleep(50 * time.Millisecond) // unpaced producers would starve the servers that start
 			}
 		})
 	}

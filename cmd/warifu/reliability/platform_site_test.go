@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
@@ -133,8 +132,6 @@ type crew struct {
 const (
 	crewSize = 4 // programs of one team at one server
 	crewTask = 100
-	// eventPause paces steady traffic, which would otherwise take the CPU from the commands under test.
-	eventPause = 10 * time.Millisecond
 )
 
 // newCrew claims and completes, again and again.
@@ -152,7 +149,6 @@ func newCrew(consumer string, teams ...*team) *crew {
 						c.fault.CompareAndSwap(nil, &err)
 					}
 					c.calls.Add(2)
-					time.Sleep(eventPause)
 				}
 			})
 		}
