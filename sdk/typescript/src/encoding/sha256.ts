@@ -4,6 +4,7 @@
  * works on another thread.
  */
 
+import { builtinLoader } from "../runtime/node-builtins.js";
 import { hex } from "./text.js";
 
 const blockBytes = 64;
@@ -27,12 +28,29 @@ computeConstants();
 
 /** Returns the digest of `data` in lower-case hexadecimal. */
 export function sha256Hex(data: Uint8Array): string {
-  const hash = new Sha256();
+  const hash = createSha256();
   hash.update(data);
   return hash.end();
 }
 
-export class Sha256 {
+export interface Hash {
+  update(bytes: Uint8Array): void;
+  /** Returns the digest in hexadecimal. The instance cannot be used afterwards. */
+  end(): string;
+}
+
+interface NodeCrypto {
+  createHash(algorithm: string): { update(bytes: Uint8Array): unknown; digest(encoding: "hex"): string };
+}
+
+/** Uses Node's implementation where it exists. The portable one blocks the event loop far longer on a large response. */
+export function createSha256(): Hash {
+  // The loader is untyped.
+  const hash = (builtinLoader()?.("node:crypto") as NodeCrypto | undefined)?.createHash("sha256");
+  return hash === undefined ? new Sha256() : { update: (bytes) => void hash.update(bytes), end: () => hash.digest("hex") };
+}
+
+export class Sha256 implements Hash {
   private readonly state = Int32Array.from(initial);
   private readonly words = new Int32Array(64);
   private readonly block = new Uint8Array(blockBytes);
@@ -51,7 +69,6 @@ export class Sha256 {
     }
   }
 
-  /** Returns the digest in hexadecimal. The instance cannot be used afterwards. */
   end(): string {
     const bits = this.total * 8;
     this.update(Uint8Array.of(0x80));

@@ -4,7 +4,7 @@
  * complete response before it is stored.
  */
 
-import { Sha256 } from "../encoding/sha256.js";
+import { createSha256, type Hash } from "../encoding/sha256.js";
 import { type Bytes, concat, copyOf } from "./bytes.js";
 import type { CapturedResponse } from "./stored-response.js";
 
@@ -20,7 +20,7 @@ export type AppendResult =
 export class BodyBuffer {
   #parts: Bytes[] = [];
   private size = 0;
-  #sum: Sha256 | undefined;
+  #sum: Hash | undefined;
   /** The Content-Length that was sent, or -1. */
   private declared = -1;
   /** The withheld end of a streamed body that has a Content-Length. */
@@ -69,7 +69,7 @@ export class BodyBuffer {
   /** Replaces an oversized or interrupted body with its running hash. */
   #dropIfUnstorable(): void {
     if (this.#sum !== undefined || (this.size <= this.max && !this.#interrupted)) return;
-    this.#sum = new Sha256();
+    this.#sum = createSha256();
     for (const part of this.#parts) this.#sum.update(part);
     this.#parts = [];
   }

@@ -3,6 +3,7 @@
 import type * as nodeHTTP from "node:http";
 import type * as nodeHTTPS from "node:https";
 import { onAbort } from "../runtime/abort.js";
+import { builtinLoader } from "../runtime/node-builtins.js";
 import { type HTTPResponse, type Pool, BodyBuffer } from "./http.js";
 
 /**
@@ -80,20 +81,4 @@ function read(response: nodeHTTP.IncomingMessage, resolve: (r: HTTPResponse) => 
   response.on("end", () => {
     end(parts.joined());
   });
-}
-
-interface Process {
-  readonly release?: { readonly name?: string };
-  readonly versions?: Readonly<Record<string, string | undefined>>;
-  readonly getBuiltinModule?: (name: string) => unknown;
-}
-
-/** Returns Node's module loader, or undefined in other runtimes, including those that emulate Node. */
-function builtinLoader(): ((name: string) => unknown) | undefined {
-  // Not every platform declares these globals, so each field is optional.
-  const { process, navigator } = globalThis as { process?: Process; navigator?: { userAgent?: string } };
-  const { release, versions } = process ?? {};
-  if (release?.name !== "node" || versions?.["bun"] !== undefined || versions?.["deno"] !== undefined) return undefined;
-  if (navigator !== undefined && navigator.userAgent?.startsWith("Node.js") !== true) return undefined; // a worker or browser
-  return process?.getBuiltinModule;
 }

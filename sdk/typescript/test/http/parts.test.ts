@@ -10,7 +10,7 @@ import { keyAction, type ServerErrors } from "../../src/http/key-action.js";
 import { compositeKey, customKey, headerKey, parseKey, pointerKey, type RequestView } from "../../src/http/key.js";
 import { settingsOf } from "../../src/http/options.js";
 import { eventId, jsonContent, pathOf } from "../../src/http/fingerprint.js";
-import { Sha256 } from "../../src/encoding/sha256.js";
+import { createSha256, Sha256 } from "../../src/encoding/sha256.js";
 import { completionOf } from "../../src/http/stored-response.js";
 import fc from "../fast-check.js";
 import { Memory } from "./memory.js";
@@ -101,10 +101,13 @@ it("event IDs are Go's, and stay apart", async () => {
   expect(joinKey("ü", Uint8Array.of(0xff))).toStrictEqual(Uint8Array.from([...utf8("2:ü1:"), 0xff]));
 });
 
-it("SHA-256 in parts is SHA-256", () => {
+it.each([
+  ["portable", () => new Sha256()],
+  ["native", createSha256],
+])("the %s SHA-256 hashes a body that arrives in parts", (_, create) => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 5 }), (parts) => {
-      const sum = new Sha256();
+      const sum = create();
       for (const part of parts) sum.update(part);
       expect(sum.end()).toBe(createHash("sha256").update(Buffer.concat(parts)).digest("hex"));
     }),
