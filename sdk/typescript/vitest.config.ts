@@ -8,11 +8,29 @@ const integration = "test/**/*.integration.test.ts";
 const heap = "test/core/completed-cache.test.ts";
 /** Background threads, the optimizer and bytecode flushing would change the heap at unpredictable times. */
 const heapFlags = ["--expose-gc", "--single-threaded", "--no-opt", "--no-flush-bytecode"];
+/** This test needs the timers of Node's `fetch`, which do not survive test/isolation.ts. */
+const frozen = "test/client/frozen.test.ts";
+/** These use sockets or processes. They run apart from the files that count fake timers, which late I/O could upset. */
+const io = [
+  "test/{http,runtimes}/*.test.ts",
+  "test/client/{http,http2,refusals,server}.test.ts",
+  "test/*/real.test.ts",
+  "test/consumer/lambda.test.ts",
+  "test/failopen/journal-node.test.ts",
+  "test/otel/server.test.ts",
+];
 const all = "test/**/*.test.ts";
 
 // Timeouts only end a test that hangs. They are far above what a busy machine needs.
 const timeoutMs = soak(300_000, 1_800_000);
-const shared = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["test/setup.ts"] };
+const common = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["test/setup.ts"] };
+const sharedProcess = {
+  ...common,
+  isolate: false,
+  setupFiles: ["test/isolation.ts", ...common.setupFiles],
+  // The tests create many short-lived objects. A larger young generation needs fewer collections.
+  execArgv: ["--min-semi-space-size=64", "--max-semi-space-size=64", "--single-threaded-gc"],
+};
 
 export default defineConfig({
   test: {
@@ -20,20 +38,20 @@ export default defineConfig({
     // Leave CPU for the Go tests, which run at the same time.
     maxWorkers: 2,
     projects: [
-      { test: { ...shared, name: "release", include: [release] } },
+      { test: { ...common, name: "release", include: [release] } },
       {
         test: {
-          ...shared,
+          ...common,
           name: "integration",
           include: [integration],
           exclude: [release],
           globalSetup: ["test/global-setup-integration.ts"],
         },
       },
-      { test: { ...shared, name: "default-heap", include: [heap], execArgv: heapFlags } },
-      // Keep Vitest's one process per file. In a shared process, a spy on a fake timer can leak into the next file and
-      // hang it.
-      { test: { ...shared, name: "default", include: [all], exclude: [release, integration, heap] } },
+      { test: { ...common, name: "default-heap", include: [heap], execArgv: heapFlags } },
+      { test: { ...common, name: "default-frozen", include: [frozen] } },
+      { test: { ...sharedProcess, name: "default-io", include: io, exclude: [integration] } },
+      { test: { ...sharedProcess, name: "default", include: [all], exclude: [release, integration, heap, frozen, ...io] } },
     ],
   },
 });

@@ -1,10 +1,9 @@
 /** A TCP balancer whose server can freeze: its connections stay open and silent, and later ones work. */
 
-import { once } from "node:events";
-import { type AddressInfo, connect, createServer, type Socket } from "node:net";
-import { onTestFinished } from "vitest";
+import { connect, createServer, type Socket } from "node:net";
+import { listen } from "./listen.js";
 
-export interface Balancer {
+export interface Balancer extends Disposable {
   readonly url: string;
   /** Silences the open connections, and the next `more`. */
   freeze(more?: number): void;
@@ -25,15 +24,15 @@ export async function balance(target: string): Promise<Balancer> {
       from.on("close", () => number > frozen && to.end());
       from.on("error", () => undefined); // "close" follows
     }
-  }).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  onTestFinished(() => {
-    for (const socket of sockets) socket.destroy();
-    server.close();
   });
+  const frontPort = await listen(server);
   return {
-    url: `${protocol}//127.0.0.1:${(server.address() as AddressInfo).port}`,
+    url: `${protocol}//127.0.0.1:${frontPort}`,
     freeze: (more = 0) => { frozen = accepted + more; },
     accepted: () => accepted,
+    [Symbol.dispose]: () => {
+      for (const socket of sockets) socket.destroy();
+      server.close();
+    },
   };
 }

@@ -5,19 +5,21 @@ import { type ClientOptions, createClient } from "../../src/index.js";
 import { http2Transport } from "../../src/node/http2.js";
 import { startDev } from "../../src/testing/dev.js";
 import { balance } from "../balancer.js";
+import { waitUntil } from "../time.js";
 
 const server = await startDev();
 afterAll(() => server[Symbol.asyncDispose]());
 
-const common = { apiKey: server.apiKey, tryTimeoutMs: 1000, retry: { tries: 2 } };
+// As long as possible for a busy machine, but below the 4 s after which an idle connection would be closed anyway.
+const common = { apiKey: server.apiKey, tryTimeoutMs: 3500, retry: { tries: 2 } };
 const transports: [string, (url: string) => ClientOptions][] = [
   ["node:http", (url) => ({ url })],
   ["fetch", (url) => ({ url, fetch, tryTimeoutMs: 5000 })], // the default, which outlasts Node's idle connections
   ["HTTP/2", (url) => ({ transport: http2Transport({ url }) })],
 ];
 
-test.each(transports)("%s leaves its open connections", async (id, options) => {
-  const balancer = await balance(server.url);
+test.concurrent.each(transports)("%s leaves its open connections", async (id, options) => {
+  using balancer = await balance(server.url);
   await using client = createClient({ ...common, ...options(balancer.url) });
   await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
   balancer.freeze();
@@ -25,16 +27,16 @@ test.each(transports)("%s leaves its open connections", async (id, options) => {
   expect(await client.do({ consumer: "frozen", id }, () => ({}))).toMatchObject({ decision: "GRANTED" });
 });
 
-test.each(transports)("%s leaves a TLS handshake", async (id, options) => {
-  const balancer = await balance(server.url);
+test.concurrent.each(transports)("%s leaves a TLS handshake", async (id, options) => {
+  using balancer = await balance(server.url);
   balancer.freeze(Infinity);
   await using client = createClient({ ...common, ...options(balancer.url.replace("http:", "https:")), tryTimeoutMs: 300 });
   await expect(client.lookup("frozen", id)).rejects.toMatchObject({ kind: "UNAVAILABLE" });
-  await expect.poll(() => balancer.accepted()).toBeGreaterThanOrEqual(2);
+  await waitUntil(() => balancer.accepted() >= 2);
 });
 
-test("an abandoned wait keeps its HTTP/2 connection", async () => {
-  const balancer = await balance(server.url);
+test.concurrent("an abandoned wait keeps its HTTP/2 connection", async () => {
+  using balancer = await balance(server.url);
   await using client = createClient({ apiKey: server.apiKey, transport: http2Transport({ url: balancer.url }) });
   const event = { consumer: "frozen", id: "held" };
   await client.claim(event);

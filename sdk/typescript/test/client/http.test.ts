@@ -3,7 +3,6 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { once } from "node:events";
 import type { IncomingMessage, RequestListener, ServerResponse } from "node:http";
-import { createServer } from "node:http";
 import { type AddressInfo, Socket } from "node:net";
 import process from "node:process";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -13,26 +12,22 @@ import type { ErrorKind } from "../../src/index.js";
 import { nodePost } from "../../src/transport/node-post.js";
 import { BatchClaimResponseSchema, Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { ErrorInfoSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import { hangTimeoutMs } from "../time.js";
+import { hangTimeoutMs, waitUntil } from "../time.js";
+import { startHttp } from "../listen.js";
 
 /** Serves claims with `listener`; policies are not found. */
 async function serving(listener: RequestListener, options: ClientOptions = {}) {
-  const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
+  const running = await startHttp((request, response) => {
     if (request.url?.endsWith("/GetPolicy") === true) response.writeHead(404).end();
     else listener(request, response);
   });
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
-  // It listens on TCP, so its address is one.
-  const { port } = server.address() as AddressInfo;
   const oneTry = { retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs };
-  const client = createClient({ url: `http://127.0.0.1:${port}/`, apiKey: "wf_test_key", ...oneTry, ...options });
+  const client = createClient({ url: `${running.url}/`, apiKey: "wf_test_key", ...oneTry, ...options });
   onTestFinished(async () => {
     await client.close();
-    server.closeAllConnections();
-    server.close();
+    await running.close();
   });
-  return { client, server };
+  return { client, server: running.server };
 }
 
 const event = { consumer: "billing", id: "e" };
@@ -171,17 +166,15 @@ describe.each(ways)("%s", (_way, way) => {
     ["IPv6", "::1", "http://[::1]"],
     ["capitals", "127.0.0.1", "HTTP://127.0.0.1"],
   ])("a URL may have %s, and a path", async (_, host, origin) => {
-    const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
+    const server = await startHttp((request, response) => {
       const found = request.url === "/a/b/warifu.v1.ClaimService/BatchClaim";
       response.writeHead(found ? 200 : 404, { "Content-Type": proto }).end(answer());
-    }).listen(0, host);
-    await once(server, "listening");
-    const { port } = server.address() as AddressInfo; // of TCP
+    }, host);
+    const { port } = new URL(server.url);
     const client = createClient({ url: `${origin}:${port}/a/b/`, apiKey: "k", retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs, ...way });
     onTestFinished(async () => {
       await client.close();
-      server.closeAllConnections();
-      server.close();
+      await server.close();
     });
     await expect(client.claim(event)).resolves.toMatchObject({ decision: "TOO_OLD" });
   });
@@ -284,10 +277,10 @@ test("Node's own client: a request ends with its caller", async () => {
   }, { tryTimeoutMs: Infinity }); // so that only the abort closes the socket
   const caller = new AbortController();
   const left = thrown(client.claim(event, { signal: caller.signal, waitMs: 1 }));
-  await vi.waitFor(() => { expect(heard).toHaveLength(1); }, hangTimeoutMs);
+  await waitUntil(() => heard.length === 1);
   caller.abort(new Error("no time"));
   expect(await left).toMatchObject({ kind: "CANCELED", cause: new Error("no time") });
-  await vi.waitFor(() => { expect(closed).toBe(1); }, hangTimeoutMs);
+  await waitUntil(() => closed === 1);
 });
 
 test("Node's own client: an answer by another protocol is one at once", async () => {

@@ -1,10 +1,10 @@
 import { once } from "node:events";
 import { type ServerHttp2Stream, constants, createServer } from "node:http2";
-import type { AddressInfo } from "node:net";
 import { Code } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ClaimService } from "../../src/gen/warifu/v1/claim_pb.js";
 import { http2Transport } from "../../src/node/http2.js";
+import { listen } from "../listen.js";
 
 interface Call {
   readonly stream: ServerHttp2Stream;
@@ -14,14 +14,13 @@ interface Call {
 
 /** Returns a function that starts a call at the given time, and resolves when the server has it. */
 async function setup(maxConnectionAgeMs: number): Promise<(atMs: number) => Promise<Call>> {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
+  const server = createServer();
+  const url = `http://127.0.0.1:${await listen(server)}`;
   const now = vi.spyOn(performance, "now");
   onTestFinished(() => {
     now.mockRestore();
     server.close();
   });
-  const url = `http://127.0.0.1:${String((server.address() as AddressInfo).port)}`;
   const transport = http2Transport({ url, maxConnectionAgeMs });
   return async (atMs) => {
     now.mockReturnValue(atMs);

@@ -17,6 +17,7 @@ test.each([true, false])("a timeout is a failure (cancellable: %s)", async (canc
     await (cancellable ? sleep(Infinity, signal) : never());
     throw retryable("cancelled");
   });
+  r.broker.expires = false;
   r.broker.send(numbered("e", 180).flatMap((id, i) => (i % 9 === 0 ? [`hung${id}`, id] : [id])));
   const { consumer } = r.start({ handlerTimeoutMs: 1000, maxAttempts: 2 });
   await elapse(10);

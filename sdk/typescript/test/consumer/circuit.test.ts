@@ -44,6 +44,7 @@ test.each([
   ["no pause", 50, 0, 16, { maxPauseMs: 0 }],
 ])("a run of poison messages is dead-lettered: %s", async (_, poison, healthy, seconds, options) => {
   const r = rig(failing("poison"));
+  r.broker.expires = false;
   r.broker.send([...numbered("poison", poison), ...numbered("e", healthy)]);
   r.start(options);
   await elapse(seconds);

@@ -32,6 +32,7 @@ test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
     if (id.startsWith("s")) suspects.push([before, running, !grant.unprotected && grant.takeover]);
   });
   await crash(r, crashes, numbered("s", 8));
+  r.broker.expires = false;
   r.broker.send([...numbered("s", 8), ...numbered("z", 50)]);
   const { consumer } = r.start({ handler });
   await elapse(15);

@@ -54,6 +54,7 @@ test.each([
 ])("restarts with a wrong %s do not use up a delivery limit of %i", async (wrong, limit) => {
   const r = rig();
   const options = wrong === "pointer" ? { id: jsonField("/id") } : { handler: withService(r.client, () => undefined, { leaseMs: 1 }) };
+  r.broker.expires = false;
   r.broker.limit = limit;
   r.broker.send(numbered("e", 60));
   for (let n = 0; n < 20; n++) {

@@ -7,10 +7,9 @@ import { sqsHandler, type SqsHandlerOptions } from "../../src/brokers/sqs-lambda
 import { sleep } from "../../src/runtime/clock.js";
 import { type ConsumerPolicy, createMemoryServer } from "../../src/testing.js";
 import { realServer } from "../testing/subject.js";
+import { waitUntil } from "../time.js";
 import { elapse } from "./rig.js";
 
-const realTimeout = setTimeout;
-const realSleep = (ms: number) => new Promise((resolve) => realTimeout(resolve, ms));
 const text = (stringValue: string) => ({ dataType: "String", stringValue });
 const remaining = (ms: number) => ({ getRemainingTimeInMillis: () => ms });
 
@@ -214,14 +213,12 @@ test("a killed and a frozen invocation, against a real server", async () => {
   await subject().declare("held", { hold: true });
   const connect = () => createClient({ url: server.url, apiKey: server.apiKey });
   const client = connect();
-  const awaitState = async (state: string) => {
-    while ((await client.lookup("held", "b")).state !== state) await realSleep(50);
-  };
+  const awaitState = (state: string) => waitUntil(async () => (await client.lookup("held", "b")).state === state, 50);
   vi.useFakeTimers(); // freezes the functions, but not the server
   const [killed, frozen] = [instance(connect()), instance(connect(), { name: "held" })];
   for (const { start, hung } of [killed, frozen]) {
     void start("a//x b/hang/x c//x", 2000);
-    while (hung.length === 0) await realSleep(10);
+    await waitUntil(() => hung.length > 0);
   }
   const { grantedAt, leaseUntil } = await client.lookup("orders", "b");
   expect(Number(leaseUntil) - Number(grantedAt)).toBeCloseTo(4000, -1);

@@ -19,6 +19,7 @@ const counts = (some: Partial<ReplayResult>) => ({ replayed: 0, failed: 0, parke
 
 test("a replay is filtered and bounded", async () => {
   const r = replayRig(failing("e", 110));
+  r.broker.expires = false;
   r.broker.send([...numbered("e", 30), ""]);
   const { consumer } = r.start({ maxPauseMs: 0 });
   await elapse(60);

@@ -32,7 +32,7 @@ export class FakeBroker implements Broker {
   readonly revoke = new AbortController();
   settings: BrokerSettings = { warnings: [] };
   keepAliveMs = 0;
-  /** Tests that hold many messages for long turn keep-alives off, which makes them quick. */
+  /** Tests that hold many messages and do not check `counts.expired` turn keep-alives off, which makes them quick. */
   expires = true;
   /** The characters that a copy's new headers may use. */
   headerRoom = Infinity;
@@ -78,6 +78,10 @@ export class FakeBroker implements Broker {
       alive = Date.now();
       if (count) this.counts[count]++;
     };
+    const extend = async () => {
+      if (this.keepAliveMs > 0) await sleep(this.keepAliveMs);
+      touch()();
+    };
     this.counts.delivered++;
     const count = this.#nextCounts.get(message) ?? this.firstCount;
     this.#nextCounts.set(message, count + 1);
@@ -88,7 +92,7 @@ export class FakeBroker implements Broker {
       position: `at-${message.key}`,
       orderKey: message.key,
       revoked: this.revoke.signal,
-      ...(this.expires && { keepAlive: { timeoutMs: ackTimeoutMs, extend: () => sleep(this.keepAliveMs).then(touch()) } }),
+      ...(this.expires && { keepAlive: { timeoutMs: ackTimeoutMs, extend } }),
       ack: touch("acked"),
       release: () => {
         touch("released")();

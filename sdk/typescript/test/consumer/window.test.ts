@@ -16,6 +16,7 @@ test.each([
 ])("%s delays only its key", async (_, trouble) => {
   const r = rig(trouble?.());
   if (trouble === undefined) await r.claimElsewhere(first);
+  r.broker.expires = false;
   r.broker.send(numbered("k", 40), { headers: { "warifu-order-key": "k" } });
   r.broker.send(numbered("e", 100));
   r.start();
@@ -27,6 +28,7 @@ test.each([
 
 test("a key that is catching up blocks no others", async () => {
   const r = rig(({ id }) => sleep(id === first ? 10_000 : 1000));
+  r.broker.expires = false;
   r.broker.send(numbered("k", 50));
   r.start({ orderKey: ({ id }) => id[0] });
   await elapse(15);

@@ -10,6 +10,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Journal } from "../../src/journal/journal.js";
 import { fileJournal } from "../../src/node/journal.js";
 import { bundleForNode } from "../bundle.js";
+import { soak } from "../soak.js";
 
 const home = mkdtempSync(join(tmpdir(), "warifu-"));
 const program = join(home, "program");
@@ -57,10 +58,10 @@ function entries(journal: Journal): Map<number, string> {
   return new Map(journal.recover().map(({ id, data }) => [id, new TextDecoder().decode(data)]));
 }
 
-test("what a process said before SIGKILL is there for the next one, a dozen times over", async () => {
+test("entries acknowledged before SIGKILL are recovered by the next process", async () => {
   const directory = newDirectory();
   let last = 0;
-  for (let round = 0; round < 12; round++) {
+  for (let round = 0; round < soak(4, 12); round++) {
     const { process: victim, lines } = start(directory);
     const ends = new Map<number, string>();
     const until = 5 + Math.floor(30 * Math.random());

@@ -7,7 +7,7 @@ import { vi } from "vitest";
 import { idempotent } from "../../src/express.js";
 import type { IdempotencyOptions } from "../../src/fetch.js";
 import { Memory } from "./memory.js";
-import { type Running, start } from "./listen.js";
+import { type Running, startHttp } from "../listen.js";
 
 const running: Running[] = [];
 const agent = new Agent({ keepAlive: false });
@@ -19,7 +19,7 @@ export async function closeAll(): Promise<void> {
 
 /** Serves on loopback. */
 export async function serve(listener: RequestListener): Promise<string> {
-  const server = await start(listener);
+  const server = await startHttp(listener);
   running.push(server);
   return server.url;
 }

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, it, vi } from "vitest";
 import { type Client, createClient } from "../../src/client.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
 import { cases, close, run, type Subject, tagged } from "./cases.js";
-import { type Running, start } from "./listen.js";
+import { type Running, startHttp } from "../listen.js";
 import { startGo, startProxy } from "./processes.js";
 import { frameworks } from "./servers.js";
 
@@ -27,7 +27,7 @@ export function conformanceTests(names: readonly string[]): (name: string) => Su
     for (const name of names.filter((n) => !(n in frameworks))) {
       servers.set(name, await (name === "proxy" ? startProxy(env) : startGo(name, env)));
     }
-    for (const [name, listener] of Object.entries(frameworks)) servers.set(name, await start(await listener(client)));
+    for (const [name, listener] of Object.entries(frameworks)) servers.set(name, await startHttp(await listener(client)));
   });
 
   afterAll(async () => {

@@ -15,10 +15,10 @@ import express from "express";
 import fastify from "fastify";
 import { Hono } from "hono";
 import { streamSSE } from "hono/streaming";
-import { afterAll, afterEach, describe, expect, it, onTestFinished, vi } from "vitest";
+import { afterAll, afterEach, describe, expect, it, onTestFinished } from "vitest";
 import { idempotency } from "../../src/fastify.js";
 import { type Backend, idempotent, transactional } from "../../src/hono.js";
-import { hangTimeoutMs } from "../time.js";
+import { waitUntil } from "../time.js";
 import { app, closeAll, options, post, serve } from "./apps.js";
 import { Memory, signal } from "./memory.js";
 
@@ -84,7 +84,7 @@ async function attempt(stack: Stack, client: Client, slowClientTimeoutMs = 600_0
   if (client === "leaves midway") await once(socket, "data");
   if (client === "resets early") socket.resetAndDestroy();
   else if (client !== "stalls") socket.destroy();
-  await vi.waitUntil(() => backend.running.size === 0, { timeout: hangTimeoutMs, interval: 5 });
+  await waitUntil(() => backend.running.size === 0);
   return { url, backend };
 }
 
@@ -126,7 +126,7 @@ describe.each<Client>(["leaves early", "leaves midway"])("if the client %s", (cl
   it.each(streams)("%s stops an endless source that never waits", async (_, stack) => {
     const source = new Readable({ read() { this.push(randomBytes(16 << 10)); } });
     await replay((await attempt(stack(() => source), client, 25)).url);
-    await vi.waitUntil(() => source.destroyed, hangTimeoutMs);
+    await waitUntil(() => source.destroyed);
   });
 
   it.each<[string, (stop: () => void) => Stack]>([
@@ -178,6 +178,6 @@ it.each(["early", "midway"])("finishes a Fastify stream if an HTTP/2 client leav
   const request = session.request({ ":method": "POST", "idempotency-key": "k1" }).on("error", () => undefined).end();
   await (when === "early" ? started.came : once(request, "data"));
   session.destroy();
-  await vi.waitUntil(() => backend.running.size === 0, hangTimeoutMs);
+  await waitUntil(() => backend.running.size === 0);
   expect([...backend.kept.values()][0]?.stored.metadata["http-length"]).toBe(String(largeBytes));
 });

@@ -1,7 +1,7 @@
 import { afterEach, expect, it, onTestFinished, vi } from "vitest";
 import { idempotent } from "../../src/fetch.js";
 import { createMemoryServer } from "../../src/testing.js";
-import { hangTimeoutMs } from "../time.js";
+import { waitUntil } from "../time.js";
 import { options } from "./apps.js";
 import { signal } from "./memory.js";
 
@@ -71,7 +71,7 @@ it.each([[201, 201, 1], [402, 402, 1], [500, 200, 2]])("a retry that takes over 
   const r = await slowRequest(status, arrives.came);
   r.server.clock.advance(31_000);
   arrives.come();
-  await vi.waitUntil(() => r.server.requests("claim") === 2, hangTimeoutMs);
+  await waitUntil(() => r.server.requests("claim") === 2);
   await r.elapse(1);
   r.finish();
   expect([await r.retry, await r.post(), r.handler.mock.calls.length]).toStrictEqual([want, want, runs]);

@@ -9,7 +9,7 @@ import { WarifuError } from "../../src/api/error.js";
 import { idempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { grantOf, type IdempotencyOptions, signalOf } from "../../src/fetch.js";
-import { hangTimeoutMs } from "../time.js";
+import { waitUntil } from "../time.js";
 import { app, begin, closeAll, options, post, serve, slug, warn } from "./apps.js";
 import { grantFor, losing, Memory, signal } from "./memory.js";
 
@@ -94,7 +94,7 @@ describe("handlers", () => {
     const backend = new Memory();
     const url = await serve(app({ backend }, (_req, res, next) => { res.status(200).write("half"); next(new Error("boom")); }).set("env", "test"));
     await expect(post(url)).rejects.toThrow();
-    await vi.waitFor(() => { expect(backend.left).toHaveLength(1); }, hangTimeoutMs);
+    await waitUntil(() => backend.left.length === 1);
   });
 
   it("that destroy their response leave the key", async () => {
@@ -293,7 +293,7 @@ describe("fastify", () => {
     expect((await post(url, { path: "/stream", headers: json, body: "{}" })).text).toBe("b".repeat(16));
     expect((await post(url, { path: "/stream", headers: json, body: "{}" })).headers.get("idempotent-body-omitted")).toBe("TOO_LARGE");
     await expect(post(url, { path: "/broken", headers: json, body: "{}" })).rejects.toThrow();
-    await vi.waitFor(() => { expect(backend.left).toHaveLength(2); }, hangTimeoutMs);
+    await waitUntil(() => backend.left.length === 2);
   });
 
   it("options are checked when it is registered", async () => {

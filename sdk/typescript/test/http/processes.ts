@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { programOf } from "../programs.js";
-import type { Running } from "./listen.js";
+import type { Running } from "../listen.js";
 import { secrets } from "./senders.js";
 
 type Env = Readonly<Record<string, string>>;

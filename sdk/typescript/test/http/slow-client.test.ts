@@ -12,7 +12,7 @@ import { afterEach, expect, it, vi } from "vitest";
 import { idempotency } from "../../src/fastify.js";
 import { idempotent } from "../../src/fetch.js";
 import { idempotent as honoIdempotent } from "../../src/hono.js";
-import { hangTimeoutMs } from "../time.js";
+import { waitUntil } from "../time.js";
 import { app, begin, closeAll, options, post, serve } from "./apps.js";
 import { Memory } from "./memory.js";
 
@@ -64,7 +64,7 @@ it.each<[string, (o: { backend: Memory; slowClientTimeoutMs: number }) => Reques
   const url = await serve(await build({ backend, slowClientTimeoutMs: 1000 }));
   const stalled = await begin(url).response;
   const whole = finished(stalled).then(() => true, () => false);
-  await vi.waitUntil(() => backend.running.size === 0, hangTimeoutMs);
+  await waitUntil(() => backend.running.size === 0);
   expect((await post(url)).headers.get("idempotent-replayed")).toBe("true");
   stalled.resume();
   expect(await whole).toBe(false);

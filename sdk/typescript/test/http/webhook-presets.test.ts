@@ -5,7 +5,8 @@ import { afterEach, expect, it, onTestFinished, vi } from "vitest";
 import { createMemoryServer } from "../../src/testing.js";
 import { createReceiver, githubWebhook, headerKey, rawContent, type ReceiverOptions, shopifyWebhook, standardWebhook, stripeWebhook } from "../../src/webhook.js";
 import { vectorsFolder } from "../vectors.js";
-import { start } from "./listen.js";
+import { waitUntil } from "../time.js";
+import { startHttp } from "../listen.js";
 import { Memory, signal } from "./memory.js";
 import { secrets, signatureHeaders, type Signing } from "./senders.js";
 
@@ -45,8 +46,6 @@ function stopClock() {
   vi.spyOn(performance, "now").mockImplementation(() => now);
   return (ms: number) => (now += ms);
 }
-
-const eventually = <T>(read: () => T) => expect.poll(read, { timeout: 60_000 });
 
 afterEach(() => vi.restoreAllMocks());
 
@@ -112,7 +111,7 @@ it.each([false, true])("describes the claim (omitKey: %s)", async (omitKey) => {
 
 it("takes 25 MiB over HTTP, and logs a larger body", async () => {
   const { receiver, post, logged } = setup();
-  const server = await start((request, response) => void receiver.node(request, response));
+  const server = await startHttp((request, response) => void receiver.node(request, response));
   onTestFinished(() => server.close());
   const body = Buffer.alloc((25 << 20) + 1, "abcdefg");
   const headers = signed("1", body.subarray(1));
@@ -147,7 +146,7 @@ it("makes a burst wait for memory, and verifies large bodies in turn", async () 
   handle.mockReturnValue(done.came);
   const deliver = (id: number) => post(signed("", "", String(id)), new Uint8Array(12 << 20));
   const burst = [1, 2, 3, 4, 5, 6].map(deliver);
-  await eventually(() => handle.mock.calls.length).toBe(5);
+  await waitUntil(() => handle.mock.calls.length === 5);
   advance(30_000);
   expect(await Promise.race(burst)).toEqual([503, 5]);
   const late = deliver(7);

@@ -4,7 +4,7 @@ import { expect, it, vi } from "vitest";
 import { reject } from "../../src/do/handler-error.js";
 import { checkAccepted, createReceiver, pointerKey, type Receiver, type ReceiverOptions } from "../../src/webhook.js";
 import { Memory } from "./memory.js";
-import { start } from "./listen.js";
+import { startHttp } from "../listen.js";
 
 const sign = (body: string | Uint8Array): string => createHmac("sha256", "shared").update(body).digest("hex");
 
@@ -65,7 +65,7 @@ it("it serves Node, behind a parser that keeps the bytes", async () => {
   const r = receiver({});
   const app = express().use(express.raw({ type: () => true }));
   app.use((req, res, next) => { r.node(req, res).catch(next); });
-  const server = await start(app);
+  const server = await startHttp(app);
   const { body, headers } = { body: '{"id":"o-1"}', headers: { "X-Shop": "a", "X-Signature": sign('{"id":"o-1"}') } };
   expect(await checkAccepted(await fetch(server.url, { method: "POST", body, headers }), "o-1")).toStrictEqual({ accepted: true, proof: true });
   const get = await fetch(server.url);

@@ -6,7 +6,7 @@ import { idempotent, transactional } from "../../src/fetch.js";
 import { createInbox, type Database } from "../../src/pg.js";
 import { sqlState } from "../../src/pg/retry.js";
 import { FakeBroker } from "../consumer/rig.js";
-import { hangTimeoutMs } from "../time.js";
+import { hangTimeoutMs, waitUntil } from "../time.js";
 import { max } from "./libraries.js";
 import { event, failure, ignore, inbox, latch, outbox, type Rig } from "./rig.js";
 
@@ -21,7 +21,7 @@ export function inboxTests(rig: Rig): void {
     const deliver = () =>
       inbox.run(library.db, event, async (tx) => {
         await library.insert(tx, "e");
-        await vi.waitUntil(async () => (await rig.column(waiting)).length > 0, { timeout: hangTimeoutMs, interval: 5 });
+        await waitUntil(async () => (await rig.column(waiting)).length > 0);
       });
     const decisions = (await Promise.all(Array.from({ length: 8 }, deliver))).map((r) => r.decision);
     expect(decisions.sort()).toEqual([...Array<string>(7).fill("DUPLICATE"), "GRANTED"]);
@@ -221,7 +221,7 @@ export function inboxTests(rig: Rig): void {
     broker.firstCount = 2;
     broker.send(["e"]);
     const running = createConsumer({ name: "orders", broker, id: messageId(), handler, logger: { warn: ignore } }).run(stop.signal);
-    await vi.waitUntil(() => broker.counts.acked === 1, hangTimeoutMs).finally(() => stop.abort());
+    await waitUntil(() => broker.counts.acked === 1).finally(() => stop.abort());
     await running;
     expect([counts, await rig.state()]).toEqual([["1"], once]);
   });

@@ -1,9 +1,9 @@
 /** Recovery from connections that are reset or go silent. */
 
-import { once } from "node:events";
-import { connect, createServer, Socket, type AddressInfo } from "node:net";
+import { connect, createServer, Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { hangTimeoutMs } from "../time.js";
+import { listen } from "../listen.js";
 import { max } from "./libraries.js";
 import { event, ignore, inbox, type Rig } from "./rig.js";
 
@@ -44,10 +44,9 @@ async function deliverDespite(rig: Rig, statement: RegExp, fault: (client: Socke
         fault(client);
       } else upstream.write(data);
     });
-  }).listen(0, "127.0.0.1");
+  });
   onTestFinished(() => void proxy.close());
-  await once(proxy, "listening");
-  const library = await rig.connect({ ...rig.place, ...settings, host: "127.0.0.1", port: (proxy.address() as AddressInfo).port });
+  const library = await rig.connect({ ...rig.place, ...settings, host: "127.0.0.1", port: await listen(proxy) });
   onTestFinished(() => library.close().then(ignore));
   await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore), { signal: AbortSignal.timeout(hangTimeoutMs) });
   expect([faults, await rig.state()]).toEqual([max, [["e"], 1]]);

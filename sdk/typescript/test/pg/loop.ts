@@ -1,10 +1,10 @@
 /** The consumer loop on the inbox. */
 
 import { getEventListeners } from "node:events";
-import { expect, it, vi } from "vitest";
+import { expect, it } from "vitest";
 import { createConsumer, messageId, unavailable, withInbox } from "../../src/consumer.js";
 import { FakeBroker, never, numbered } from "../consumer/rig.js";
-import { hangTimeoutMs } from "../time.js";
+import { waitUntil } from "../time.js";
 import { inbox, type OpenShop } from "./shop.js";
 import { change } from "./stock.js";
 
@@ -37,7 +37,7 @@ export function loopTests(open: OpenShop): void {
     const options = { handlerTimeoutMs: 500, retryDelayMs: 10, maxAttempts: 100, logger: { warn: () => undefined } };
     const consumer = createConsumer({ name: "orders", broker, id: messageId(), handler, ...options });
     const running = consumer.run(stop.signal);
-    await vi.waitUntil(() => broker.counts.acked === 5, hangTimeoutMs).finally(() => stop.abort());
+    await waitUntil(() => broker.counts.acked === 5).finally(() => stop.abort());
     await running;
     await shop.want(95, 5);
     expect(consumer.stats()).toMatchObject({ abandoned: 1, deadLettered: 0 });

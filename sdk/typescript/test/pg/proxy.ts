@@ -1,8 +1,8 @@
 /** A proxy before PostgreSQL that cuts a connection at a given statement. */
 
-import { once } from "node:events";
 import type { Socket } from "node:net";
 import { connect, createServer } from "node:net";
+import { listen } from "../listen.js";
 
 /** Where the connection is cut: before statement n reaches the database, or before its answer leaves it. */
 export interface Cut {
@@ -62,12 +62,8 @@ export async function startProxy(host: string, port: number): Promise<Proxy> {
       else if (type === "Z") cut();
     }));
   });
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const address = server.address();
-  if (address === null || typeof address === "string") throw new Error("the proxy has no port");
   return {
-    port: address.port,
+    port: await listen(server),
     arm: (cut) => {
       armed = cut;
     },

@@ -1,5 +1,6 @@
 import pg from "pg";
 import { expect, onTestFinished, test } from "vitest";
+import { waitUntil } from "../time.js";
 import { startPostgres } from "./postgres.js";
 import { Shop, deliver, inbox } from "./shop.js";
 
@@ -18,7 +19,7 @@ test("run accepts nothing that the synchronous standby lacks", async () => {
     const keep = (outcome: unknown): number => ended.push(outcome);
     const running = deliver(waiting, "E1", -3, "item", inbox({ attempts: 1 })).then(keep, keep);
     const cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-    while (ended.length === 0 && (await shop.other.query(cancel)).rowCount === 0);
+    await waitUntil(async () => ended.length > 0 || (await shop.other.query(cancel)).rowCount !== 0);
     await running;
     expect.soft(ended[0], delivery).toMatchObject({ kind: "UNAVAILABLE", notApplied: false });
   }

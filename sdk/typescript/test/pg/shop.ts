@@ -4,6 +4,7 @@ import pg from "pg";
 import { expect } from "vitest";
 import type { Inbox, InboxConfig, InboxResult } from "../../src/pg.js";
 import { createInbox, ddl } from "../../src/pg.js";
+import { waitUntil } from "../time.js";
 import type { Database, Place } from "./postgres.js";
 import { change, event } from "./stock.js";
 
@@ -82,8 +83,6 @@ export type OpenShop = () => Promise<Shop>;
 export async function untilWaits(shop: Shop, condition: string): Promise<void> {
   // pg_locks covers the whole server, which other test runs may share.
   const ours = "pid IN (SELECT pid FROM pg_stat_activity WHERE datname = current_database())";
-  for (;;) {
-    const { rows } = await shop.other.query(`SELECT 1 FROM pg_locks WHERE NOT granted AND ${ours} AND ${condition}`);
-    if (rows.length > 0) return;
-  }
+  const waiting = `SELECT 1 FROM pg_locks WHERE NOT granted AND ${ours} AND ${condition}`;
+  await waitUntil(async () => (await shop.other.query(waiting)).rows.length > 0);
 }

@@ -27,7 +27,7 @@ class Full implements Queryable {
     if (this.fails) return Promise.reject(new Error("failed"));
     const n = Math.min(this.records, Number(values?.[1]));
     this.records -= n;
-    return Promise.resolve({ rows: Array.from({ length: n }, () => ({ key_hex: "00" })), rowCount: n });
+    return Promise.resolve({ rows: new Array<unknown>(n).fill({ key_hex: "00" }), rowCount: n });
   }
 }
 

@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { waitUntil } from "../time.js";
 import { deliver, hour, inbox } from "./shop.js";
 import type { OpenShop } from "./shop.js";
 
@@ -28,7 +29,7 @@ export function sweepTests(open: OpenShop): void {
     await shop.age();
     const stop = new AbortController();
     const running = inbox().runSweeper(shop.pool, { signal: stop.signal });
-    while ((await shop.state())[1] > 0);
+    await waitUntil(async () => (await shop.state())[1] === 0);
     stop.abort();
     await running;
   });

@@ -3,6 +3,7 @@
 import { expect } from "vitest";
 import type { WarifuEvent } from "../../src/index.js";
 import { reject, retryable, textOf, WarifuError } from "../../src/index.js";
+import { waitUntil } from "../time.js";
 import type { Scene } from "./scene.js";
 import { leaseMs, refused } from "./scene.js";
 
@@ -97,7 +98,7 @@ async function waitOrFail(s: Scene): Promise<void> {
   if (failing.decision !== "IN_PROGRESS") throw new Error(failing.decision);
   expect(failing.retryAfterMs).toBeGreaterThan(0);
   const waiting = Array.from({ length: 3 }, () => s.do("e", undefined, { waitMs: 20_000 }));
-  while (s.server.waiting < waiting.length) await new Promise(setImmediate);
+  await waitUntil(() => s.server.waiting >= waiting.length);
   await s.client.complete(holder, { body: "the holder's" });
   for (const result of await Promise.all(waiting)) {
     expect("stored" in result ? textOf(result.stored) : result.decision).toBe("the holder's");

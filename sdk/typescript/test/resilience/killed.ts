@@ -2,7 +2,7 @@
 
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
-import type { AddressInfo, Socket } from "node:net";
+import type { Socket } from "node:net";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -11,6 +11,7 @@ import type { Reconciled } from "../../src/index.js";
 import { createClient, textOf } from "../../src/index.js";
 import { fileJournal } from "../../src/node.js";
 import { startDev } from "../../src/testing/dev.js";
+import { listen } from "../listen.js";
 import { event, refusal } from "./play.js";
 import { workerProgram } from "./processes.js";
 
@@ -68,10 +69,8 @@ async function newAddress(): Promise<{ url: string; leadTo: (url: string) => voi
       from.pipe(to);
     }
   });
-  address.listen(0, "127.0.0.1");
-  await once(address, "listening");
   return {
-    url: `http://127.0.0.1:${String((address.address() as AddressInfo).port)}`, // it listens on a port
+    url: `http://127.0.0.1:${await listen(address)}`,
     leadTo: (url) => {
       port = Number(new URL(url).port);
     },

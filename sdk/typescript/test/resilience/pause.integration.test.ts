@@ -1,18 +1,16 @@
 /** A worker process that is stopped past its lease, and its fence. */
 
-import { once } from "node:events";
-import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { expect, test } from "vitest";
 import { createClient, textOf } from "../../src/index.js";
 import { startDev } from "../../src/testing/dev.js";
+import { startHttp } from "../listen.js";
 import { event } from "./play.js";
 import { workerProgram } from "./processes.js";
 
 /** A stock that refuses fences smaller than one it has seen. */
-async function openShop(): Promise<{ url: string; stock: { fence: bigint; taken: number; refused: number }; close: () => void }> {
+async function openShop() {
   const stock = { fence: 0n, taken: 0, refused: 0 };
-  const shop = createServer({ keepAliveTimeout: 0 }, (request, response) => {
+  const shop = await startHttp((request, response) => {
     const fence = BigInt(new URL(request.url ?? "", "http://shop").searchParams.get("fence") ?? "0");
     if (fence < stock.fence) stock.refused++;
     else stock.taken++;
@@ -20,10 +18,7 @@ async function openShop(): Promise<{ url: string; stock: { fence: bigint; taken:
     if (fence > stock.fence) stock.fence = fence;
     response.end();
   });
-  shop.listen(0, "127.0.0.1");
-  await once(shop, "listening");
-  const { port } = shop.address() as AddressInfo; // it listens on a port
-  return { url: `http://127.0.0.1:${String(port)}/`, stock, close: () => shop.closeAllConnections() };
+  return { ...shop, stock };
 }
 
 // Who takes over acts under a larger fence. When the first goes on, whoever listens to the
@@ -32,7 +27,7 @@ async function openShop(): Promise<{ url: string; stock: { fence: bigint; taken:
 test("stopped past the lease", async () => {
   await using server = await startDev();
   const program = await workerProgram();
-  const shop = await openShop();
+  await using shop = await openShop();
   const task = { url: server.url, apiKey: server.apiKey, resource: shop.url };
   const deaf = program.hire({ ...task, work: "act", eventIds: ["deaf"] });
   const listening = program.hire({ ...task, work: "stop", eventIds: ["listening"] });
@@ -65,5 +60,4 @@ test("stopped past the lease", async () => {
     expect(textOf(kept.stored!)).toBe("by the second");
   }
   expect(shop.stock).toEqual({ fence: fences[0], taken: 1, refused: 1 });
-  shop.close();
 });

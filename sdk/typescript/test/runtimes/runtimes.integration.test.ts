@@ -26,8 +26,8 @@ test.concurrent.each(commands)("%s", async (name, program, args) => {
   expect(await runCommand(name, program(), args)).toEqual(lines);
 });
 
-test.each(commands)("%s leaves the connections of a frozen server", async (name, program, args) => {
-  const balancer = await balance(settings(name).url);
+test.concurrent.each(commands)("%s leaves the connections of a frozen server", async (name, program, args) => {
+  using balancer = await balance(settings(name).url);
   const given = JSON.stringify({ ...settings(name), url: balancer.url });
   const running = promisify(execFile)(program(), [...args, join(here, "frozen.js"), given], { cwd: here });
   running.child.stdout?.once("data", () => {

@@ -11,7 +11,7 @@ import { describe, expect, it } from "vitest";
 import { Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { startDev } from "../../src/testing/dev.js";
 import { mustBeBuilt } from "../built.js";
-import { hangTimeoutMs } from "../time.js";
+import { waitUntil } from "../time.js";
 import { rawClient } from "./raw.js";
 
 const event = { consumer: "inventory", eventId: "o-1", lease: { seconds: 600n } };
@@ -62,7 +62,7 @@ export function devTests(): void {
       await expect(startDev({ binary, startTimeoutMs: 1 })).rejects.toThrow("not ready after 1 ms");
     });
 
-    it("ends with its process, also when that is killed", async ({ expect }) => {
+    it("ends with its process, also when that is killed", async () => {
       mustBeBuilt();
       const folder = await mkdtemp(join(tmpdir(), "warifu-owner-"));
       try {
@@ -79,7 +79,7 @@ export function devTests(): void {
         owning.kill("SIGKILL");
         await closed; // by the server's end
         await expect(fetch(`${url}/livez`)).rejects.toThrow();
-        await expect.poll(() => readdirSync(folder).filter((name) => name.startsWith("warifu-dev-")), { timeout: hangTimeoutMs }).toEqual([]);
+        await waitUntil(() => !readdirSync(folder).some((name) => name.startsWith("warifu-dev-")));
       } finally {
         await rm(folder, { recursive: true, force: true });
       }

@@ -6,9 +6,8 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { Decision, OnUnavailable, State, Status } from "../../src/gen/warifu/v1/claim_pb.js";
 import { sha256Hex } from "../../src/encoding/sha256.js";
-import type { MemoryServer } from "../../src/testing.js";
 import { createMemoryServer } from "../../src/testing.js";
-import { hangTimeoutMs } from "../time.js";
+import { waitUntil } from "../time.js";
 import { rawClientOver } from "./raw.js";
 import { done, id, own, other, seconds } from "./scene.js";
 
@@ -22,10 +21,6 @@ function scene() {
 async function codeOf(call: Promise<unknown>): Promise<string> {
   return call.then(() => "ok", (error: unknown) => Code[ConnectError.from(error).code]);
 }
-
-/** Returns when one claim waits for another attempt. */
-const waited = (server: MemoryServer): Promise<void> =>
-  vi.waitFor(() => { expect(server.waiting).toBe(1); }, { interval: 1, timeout: hangTimeoutMs });
 
 afterEach(() => { vi.useRealTimers(); });
 
@@ -141,11 +136,11 @@ describe("restart and crash", () => {
     const { server, rpc } = scene();
     const { grant } = await rpc.claim({ ...event, attemptId: own });
     const waiting = rpc.claim({ ...event, attemptId: other, wait: seconds(20) });
-    await waited(server);
+    await waitUntil(() => server.waiting === 1);
     server.restart();
     expect((await waiting).decision).toBe(Decision.IN_PROGRESS);
     const lost = codeOf(rpc.claim({ ...event, attemptId: other, wait: seconds(20) }));
-    await waited(server);
+    await waitUntil(() => server.waiting === 1);
     server.crash();
     expect(await lost).toBe("Unavailable");
     expect((await rpc.claim({ ...event, attemptId: own })).grant?.fence).toBe(grant?.fence);
@@ -157,7 +152,7 @@ describe("who waits", () => {
     const { server, rpc } = scene();
     await rpc.claim({ ...event, attemptId: own });
     const waiting = rpc.claim({ ...event, attemptId: other, wait: seconds(20) });
-    await waited(server);
+    await waitUntil(() => server.waiting === 1);
     server.clock.advance(29_999);
     server.clock.advance(1);
     const { grant } = await waiting;
@@ -186,7 +181,7 @@ describe("who waits", () => {
     await rpc.claim({ ...event, attemptId: own });
     const controller = new AbortController();
     const gone = codeOf(rpc.claim({ ...event, attemptId: other, wait: seconds(20) }, { signal: controller.signal }));
-    await waited(server);
+    await waitUntil(() => server.waiting === 1);
     controller.abort();
     expect([await gone, server.waiting]).toEqual(["Canceled", 0]);
     server.resolveRetry("c", "e");
@@ -252,7 +247,7 @@ it("does not fail open for a long poll that saw a lease", async () => {
   server.consumer("c", { onUnavailable: "FAIL_OPEN" });
   await rpc.claim({ ...event, attemptId: own });
   const poll = codeOf(rpc.claim({ ...event, attemptId: other, wait: seconds(30) }));
-  await waited(server);
+  await waitUntil(() => server.waiting === 1);
   server.storeOutage();
   server.clock.advance(30_000);
   expect(await poll).toBe("ResourceExhausted");
