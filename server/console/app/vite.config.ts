@@ -18,6 +18,9 @@ export default defineConfig({
   test: {
     environment: "jsdom",
     include: ["test/**/*.test.{ts,tsx}"],
+    // Loading jsdom and the component libraries costs more than the tests. The setup file resets the rest between files.
+    isolate: false,
+    maxWorkers: 1,
     setupFiles: ["test/setup.ts"],
     testTimeout: 300_000,
   },

@@ -1,11 +1,20 @@
 import { configure } from "@testing-library/react";
-import { vi } from "vitest";
+import { afterAll, vi } from "vitest";
 
 // A machine with other work is slow, and that is no fault of a view.
 configure({ asyncUtilTimeout: 120_000 });
 
+// Test files share a process.
+afterAll(() => {
+  vi.doUnmock("@tanstack/react-router");
+  vi.resetModules();
+  localStorage.clear();
+  history.replaceState(null, "", "/");
+});
+
 // What jsdom lacks and components ask for.
 Object.defineProperty(window, "matchMedia", {
+  configurable: true,
   value: (query: string) => ({
     matches: false,
     media: query,
@@ -18,7 +27,7 @@ Object.defineProperty(window, "matchMedia", {
   }),
 });
 
-Object.defineProperty(document, "fonts", { value: new EventTarget() });
+Object.defineProperty(document, "fonts", { configurable: true, value: new EventTarget() });
 
 class Observer {
   observe(): void {

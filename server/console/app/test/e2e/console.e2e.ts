@@ -1,5 +1,5 @@
-import { createServer } from "node:http";
 import { beforeAll, describe, expect, test } from "vitest";
+import { startHttp } from "../../../../../sdk/typescript/test/listen";
 import { OnLeaseLoss, Outcome, State } from "../../src/gen/warifu/v1/claim_pb";
 import { newWorld, Visitor, type World } from "./world";
 
@@ -20,18 +20,6 @@ async function completed(consumer: string, eventId: string, result: string): Pro
     fence: granted.grant.fence,
     completion: { outcome: Outcome.SUCCEEDED, result: new TextEncoder().encode(result), contentType: "application/json" },
   });
-}
-
-/** A page of another site. */
-async function site(html: string): Promise<{ url: string } & AsyncDisposable> {
-  const server = createServer((_, reply) => reply.setHeader("Content-Type", "text/html").end(html));
-  await new Promise<void>((listening) => server.listen(0, "localhost", listening));
-  const address = server.address();
-  if (address === null || typeof address === "string") throw new Error("it listens nowhere");
-  return {
-    url: `http://localhost:${address.port}/`,
-    [Symbol.asyncDispose]: () => new Promise((closed) => server.close(() => closed())),
-  };
 }
 
 /** An event whose worker is lost, of a consumer that holds such events back. */
@@ -246,7 +234,9 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     expect(await visitor.page.evaluate(() => document.cookie)).toBe("");
 
     // "localhost" is another site than 127.0.0.1, on the same machine.
-    await using other = await site(`<iframe src="${visitor.base}"></iframe>`);
+    await using other = await startHttp((_, reply) => {
+      reply.setHeader("Content-Type", "text/html").end(`<iframe src="${visitor.base}"></iframe>`);
+    }, "localhost");
     const page = await visitor.context.newPage();
     await page.goto(other.url);
     await page.waitForLoadState("networkidle");

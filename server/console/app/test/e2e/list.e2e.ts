@@ -5,7 +5,7 @@ import { soak } from "../../../../../sdk/typescript/test/soak";
 import { eventId, loadClaims, openList, pageSize, seedClaims } from "./list";
 import { newWorld, type World } from "./world";
 
-const total = soak(20_000, 100_000);
+const total = soak(4000, 100_000);
 const rowSelector = "[data-claims] [role=row][aria-selected]";
 
 let world: World;

@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { type Locator, type Page } from "playwright-core";
-import { beforeAll, expect, test, vi } from "vitest";
-import { hangTimeoutMs } from "../../../../../sdk/typescript/test/time";
+import { beforeAll, expect, test } from "vitest";
+import { waitUntil } from "../../../../../sdk/typescript/test/time";
 import { Outcome } from "../../src/gen/warifu/v1/claim_pb";
 import { mustBeReadable } from "./readable";
 import { newWorld, Visitor, type World } from "./world";
@@ -35,7 +35,7 @@ beforeAll(async () => {
   bootstrapKey = (await keys.createKey({ scopes, change: change() })).secret;
   // The server stores its counts every few seconds.
   const stored = async (): Promise<bigint> => (await activity.getTraffic({})).totals.reduce((sum, t) => sum + t.count, 0n);
-  await vi.waitUntil(async () => (await stored()) >= 7n, { timeout: hangTimeoutMs, interval: 250 });
+  await waitUntil(async () => (await stored()) >= 7n, 250);
   return () => world.stop();
 });
 

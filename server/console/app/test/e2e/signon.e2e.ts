@@ -7,6 +7,7 @@ import process from "node:process";
 import { chromium } from "playwright-core";
 import { expect, test } from "vitest";
 import { startDev } from "../../../../../sdk/typescript/src/testing/dev";
+import { listen } from "../../../../../sdk/typescript/test/listen";
 import { Visitor } from "./world";
 
 const { privateKey, publicKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
@@ -55,10 +56,7 @@ async function provider(): Promise<{ url: string; server: Server }> {
     }
   });
   // Another site than the console's: cookies have to come back from one.
-  await new Promise<void>((listening) => server.listen(0, "localhost", listening));
-  const address = server.address();
-  if (address === null || typeof address === "string") throw new Error("it listens nowhere");
-  url = `http://localhost:${address.port}`;
+  url = `http://localhost:${await listen(server, "localhost")}`;
   return { url, server };
 }
 

@@ -1,6 +1,6 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { expect, vi } from "vitest";
-import { hangTimeoutMs } from "../../../../../sdk/typescript/test/time";
+import { hangTimeoutMs, waitUntil } from "../../../../../sdk/typescript/test/time";
 import { Resolution } from "../../src/gen/warifu/v1/admin_pb";
 import { Decision, OnLeaseLoss, Outcome, State, Status } from "../../src/gen/warifu/v1/claim_pb";
 import { type World } from "./world";
@@ -72,7 +72,7 @@ export async function sendStories(world: World, target: (story: Story) => Target
   await claim("too-old", 2, Decision.TOO_OLD, { ageDays: 30 });
 
   // The takeover's lease started first, so it has expired too.
-  await vi.waitUntil(async () => (await reader.lookup(target("resolved"))).record?.state === State.IN_DOUBT, hangTimeoutMs);
+  await waitUntil(async () => (await reader.lookup(target("resolved"))).record?.state === State.IN_DOUBT);
   await (await claim("takeover", 2, Decision.GRANTED)).complete();
   await world.api(operator.secret).admin.resolveClaim({
     ...target("resolved"),

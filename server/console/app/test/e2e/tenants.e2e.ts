@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { type Locator, type Page } from "playwright-core";
-import { beforeAll, expect, test, vi } from "vitest";
-import { hangTimeoutMs } from "../../../../../sdk/typescript/test/time";
+import { beforeAll, expect, test } from "vitest";
+import { waitUntil } from "../../../../../sdk/typescript/test/time";
 import { OnLeaseLoss, Outcome } from "../../src/gen/warifu/v1/claim_pb";
 import { mustBeReadable } from "./readable";
 import { newWorld, Visitor, type World } from "./world";
@@ -32,7 +32,7 @@ beforeAll(async () => {
   const settled = async (): Promise<boolean> =>
     (await activity.listMonthlyUsage({})).tenants.filter((t) => t.peakStoredBytes > 0n).length === names.length &&
     (await admin.listFindings({ kind: "in_doubt" })).findings.length > 0;
-  await vi.waitUntil(settled, { timeout: hangTimeoutMs, interval: 250 });
+  await waitUntil(settled, 250);
   await admin.getUsage({ tenant: "payments" }); // counts its claims now, instead of within 30 s
   const { tenant: legacy } = await platform.getTenant({ name: "legacy" });
   await platform.deleteTenant({ name: "legacy", expectedId: legacy?.id ?? 0n, change: change(legacy?.version) });
