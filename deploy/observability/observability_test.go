@@ -1,26 +1,22 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
-	"context"
 	"encoding/json"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
+
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 const repository = "../.."
@@ -111,17 +107,15 @@ func TestExpressions(t *testing.T) {
 // scrape are the metrics of a server that has answered some calls, with their labels.
 func scrape(t *testing.T) map[string]map[string]bool {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), "warifu")
-	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", binary, "./cmd/warifu")
-	build.Dir = repository
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the server: %v\n%s", err, out)
+	binary := os.Getenv("WARIFU_BINARY")
+	if binary == "" {
+		t.Fatal("WARIFU_BINARY is not set: run `make observability-check`")
 	}
-	url, key := serve(t, binary)
+	server := subprocess.MustStartDev(t, subprocess.DevCommand(binary, t.TempDir(), "--backup-dir", t.TempDir()))
 	for _, attempt := range []string{"d30d9153-e20b-4416-9b17-a6c7a32733d1", "d30d9153-e20b-4416-9b17-a6c7a32733d2"} {
-		post(t, url+"/warifu.v1.ClaimService/Claim", key, `{"consumer":"demo","eventId":"e","attemptId":"`+attempt+`","lease":"300s"}`)
+		post(t, server.URL+"/warifu.v1.ClaimService/Claim", server.Key, `{"consumer":"demo","eventId":"e","attemptId":"`+attempt+`","lease":"300s"}`)
 	}
-	res, err := http.Get(url + "/metrics")
+	res, err := http.Get(server.URL + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,43 +144,6 @@ func scrape(t *testing.T) map[string]map[string]bool {
 		t.Fatalf("only %d metrics", len(known))
 	}
 	return known
-}
-
-var (
-	listens = regexp.MustCompile(`listens on (http://\S+)`)
-	keyed   = regexp.MustCompile(`API key +(\S+)`)
-)
-
-// serve starts `warifu dev`, which ends with the test.
-func serve(t *testing.T, binary string) (url, key string) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, binary, "dev", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--backup-dir", t.TempDir())
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	cmd.WaitDelay = 10 * time.Second
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "WARIFU_") })
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cancel()
-		_, _ = io.Copy(io.Discard, out)
-		_ = cmd.Wait() // it was told to end
-	})
-	for lines := bufio.NewScanner(out); lines.Scan(); {
-		if m := listens.FindStringSubmatch(lines.Text()); m != nil {
-			url = m[1]
-		}
-		if m := keyed.FindStringSubmatch(lines.Text()); m != nil {
-			return url, m[1]
-		}
-	}
-	t.Fatal("the server ended before it said where it listens")
-	return "", ""
 }
 
 func post(t *testing.T, url, key, body string) {
@@ -289,7 +246,7 @@ func TestPromtool(t *testing.T) {
 	if tool == "" {
 		t.Fatal("PROMTOOL names no promtool: run `make observability-check`, which fetches it")
 	}
-	for _, args := range [][]string{{"check", "rules", "prometheus/warifu.rules.yaml"}, {"test", "rules", "prometheus/warifu.rules.test.yaml"}} {
+	for _, args := range [][]string{{"check", "rules", "prometheus/warifu.rules.yaml"}, {"test", "rules", "prometheus/warifu.rules.test.yaml", "prometheus/backups.rules.test.yaml"}} {
 		if out, err := exec.CommandContext(t.Context(), tool, args...).CombinedOutput(); err != nil {
 			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
