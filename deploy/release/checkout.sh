@@ -22,5 +22,5 @@ if [ ! -d "$dir" ]; then
   "${git[@]}" archive "$hash" | tar -x -C "$dir.part"
   mv "$dir.part" "$dir"
 fi
-go build -C "$dir" -buildvcs=false -o bin/warifu ./cmd/warifu
+go build -C "$dir" -buildvcs=false -ldflags='-s -w' -o bin/warifu ./cmd/warifu
 echo "$dir"

@@ -10,19 +10,23 @@ import (
 	"testing"
 )
 
+// unoptimized shortens the build of a fetched module. The version is part of each package's cache
+// key, so the working tree's compiled packages do not serve it.
+const unoptimized = "-gcflags=" + module + "/...=-N -l -dwarf=false"
+
 // TestInstall fetches the working tree as a module from a git repository, as users do.
 // This catches replace directives and embedded files that git ignores.
 func TestInstall(t *testing.T) {
 	t.Parallel()
 	commit, env := publish(t)
 	bin := t.TempDir()
-	run(t, bin, append(env, "GOBIN="+bin), "go", "install", module+"/cmd/warifu@"+commit)
+	run(t, bin, append(env, "GOBIN="+bin), "go", "install", unoptimized, "-ldflags=-s -w", module+"/cmd/warifu@"+commit)
 	binary := filepath.Join(bin, "warifu")
 	s := startServer(t, binary)
 
 	t.Run("command", func(t *testing.T) {
 		for _, text := range []string{"first", "second"} {
-			got := run(t, bin, s.env(), binary, "once", "--consumer", "orders", "--event-id", "from-cli", "--", "echo", text)
+			got := run(t, bin, s.ClientEnv(), binary, "once", "--consumer", "orders", "--event-id", "from-cli", "--", "echo", text)
 			if got != "first" {
 				t.Errorf("the %s delivery printed %q, want the first result", text, got)
 			}
@@ -34,7 +38,7 @@ func TestInstall(t *testing.T) {
 		run(t, dir, env, "go", "mod", "init", "example.com/consumer")
 		run(t, dir, env, "go", "get", module+"/sdk/go@"+commit)
 		const want = "replayed=false body=first\nreplayed=true body=first"
-		if got := run(t, dir, slices.Concat(env, s.env()), "go", "run", "."); got != want {
+		if got := run(t, dir, slices.Concat(env, s.ClientEnv()), "go", "run", unoptimized, "."); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})

@@ -7,9 +7,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 const module = "github.com/warifu/warifu"
@@ -57,7 +58,7 @@ func buildTrees() error {
 	current = tree{root, os.Getenv("WARIFU_BINARY")}
 	if current.binary == "" {
 		// With a stable path, Go skips the link step when nothing changed.
-		current.binary = filepath.Join(root, ".tools/compat/warifu")
+		current.binary = filepath.Join(root, ".tools/bin/warifu")
 		_, err = output(command(root, nil, "go", "build", "-buildvcs=false", "-o", current.binary, "./cmd/warifu"))
 	}
 	return err
@@ -67,8 +68,7 @@ func buildTrees() error {
 func command(dir string, env []string, name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.Dir = dir
-	inherited := slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "WARIFU_") })
-	cmd.Env = slices.Concat(inherited, env)
+	cmd.Env = subprocess.Environ(env...)
 	return cmd
 }
 

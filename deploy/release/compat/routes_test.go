@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // TestRoutes sends each released route, without credentials, to both servers.
@@ -26,7 +28,7 @@ func TestRoutes(t *testing.T) {
 	}
 	old, now := startServer(t, released.binary), startServer(t, current.binary)
 	for _, route := range routes {
-		want, got := old.status(t, route), now.status(t, route)
+		want, got := status(t, old.URL, route), status(t, now.URL, route)
 		if want == http.StatusNotFound || want == http.StatusNotImplemented {
 			t.Errorf("%s is not a released route: status %d", route, want)
 		}
@@ -36,10 +38,15 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-func (s server) status(t *testing.T, route string) int {
+func startServer(t *testing.T, binary string) *subprocess.Dev {
+	t.Helper()
+	return subprocess.MustStartDev(t, subprocess.DevCommand(binary, t.TempDir()))
+}
+
+func status(t *testing.T, url, route string) int {
 	t.Helper()
 	method, path, _ := strings.Cut(route, " ")
-	req, err := http.NewRequestWithContext(t.Context(), method, s.url+path, strings.NewReader("{}"))
+	req, err := http.NewRequestWithContext(t.Context(), method, url+path, strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}
