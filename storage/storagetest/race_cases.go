@@ -88,26 +88,20 @@ func raceForOne(e *env, event string, n int) {
 }
 
 // raceKeyAfterKey has several goroutines claim the same series of keys. They wait for each other
-// before each key. They spin at first, so that they race even on a fast store, and then block, so
-// that they leave the CPU to a slow one.
+// before each key, so that they race even on a fast store. They must spin: goroutines that block
+// wake too far apart to expose a non-atomic insert.
 func raceKeyAfterKey(e *env) {
-	const claimants, spinsMax = 8, 20
+	const claimants = 8
 	keys := Share(200)
 	var arrived atomic.Int64
-	barriers := make([]sync.WaitGroup, keys)
-	for n := range barriers {
-		barriers[n].Add(claimants)
-	}
 	found := callConcurrently(e, claimants, func(i int) ([]storage.Found, error) {
 		var all []storage.Found
 		var failed error
 		for n := range keys {
-			barriers[n].Done()
 			arrived.Add(1)
-			for spins := 0; spins < spinsMax && arrived.Load() < int64(claimants*(n+1)); spins++ {
-				runtime.Gosched()
+			for arrived.Load() < int64(claimants*(n+1)) {
+				runtime.Gosched() // every goroutine will arrive, because none stops after an error
 			}
-			barriers[n].Wait() // every goroutine will arrive, because none stops after an error
 			f, err := e.store.InsertOrGet(e.Context(), []claim.Request{request(fmt.Sprint(n), i)})
 			all, failed = append(all, f...), errors.Join(failed, err)
 		}
