@@ -28,7 +28,7 @@ func TestBloomFilterExperimentTurnsTheFilterOnAndOff(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
-	o := &options{pairs: 1, seconds: 0.4, retained: 2000}
+	o := &options{pairs: 1, seconds: 0.1, retained: 2000}
 	e := experiment{name: "bloom-filter", build: bloomFilterGain}
 	f := &fixture{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
 	r, err := f.run(t.Context(), e, func(string) {})

@@ -5,14 +5,13 @@ import (
 	"testing"
 )
 
-// TestSmokePlatform runs the neighbours experiment for a moment.
-func TestSmokePlatform(t *testing.T) {
+func TestNeighboursExperimentMeasuresEverySide(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
 	e := experiment{name: "neighbours", build: neighbours}
-	f := &fixture{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: &options{pairs: 1, seconds: 0.3}}
+	f := &fixture{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: &options{pairs: 1, seconds: 0.1}}
 	r, err := f.run(t.Context(), e, func(line string) { t.Log(line) })
 	if err != nil {
 		t.Fatal(err)

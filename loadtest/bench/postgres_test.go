@@ -24,8 +24,7 @@ func withPostgres(t *testing.T) (*fixture, *postgres) {
 	return f, db
 }
 
-// TestSmokeRows: events are inserted one by one, and counted.
-func TestSmokeRows(t *testing.T) {
+func TestDatabaseSideChecksItsRowCounts(t *testing.T) {
 	t.Parallel()
 	f, db := withPostgres(t)
 	if err := db.exec(t.Context(), peers.PostgresDoSchema); err != nil {
