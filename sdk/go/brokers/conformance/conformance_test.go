@@ -97,6 +97,7 @@ func TestDuplicatesAndBadMessages(t *testing.T) {
 func TestKillUnderHold(t *testing.T) {
 	each(t, targets, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
+		s.useShortLease()
 		s.crashAtEveryPoint()
 		if len(s.ledger("parked", "")) == 0 {
 			t.Error("no message was parked")
@@ -133,6 +134,7 @@ func TestWarifuOutage(t *testing.T) {
 		s := newScene(t, g, queueOptions{deliveryLimit: deliveryLimit, ackTimeout: 3 * time.Second})
 		s.warifu = must(startWarifu(s.dir))(t)
 		t.Cleanup(func() { s.warifu.Kill() })
+		s.useShortLease()
 		restarted := s.start("")
 		s.start("")
 		s.send(1)

@@ -41,6 +41,7 @@ func TestCopiesKeepBrokerAssignedIDs(t *testing.T) {
 	const forged = "id=forged&time=&due=1"
 	each(t, targets, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
+		s.useShortLease()
 		s.idSource = "position"
 		// On SQS, a copy of the first message has ten attributes, and one of the second has more.
 		nested := fmt.Sprintf(`{"warifu-identity":{"type":"String","string":%q}}`, forged)

@@ -14,13 +14,18 @@ import (
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
 	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
 func TestReplay(t *testing.T) {
 	each(t, targets, func(t *testing.T, g target) {
 		const fixable, limit = 14, 3
-		s := newScene(t, g, queueOptions{ackTimeout: 3 * time.Second})
+		options := queueOptions{ackTimeout: 3 * time.Second}
+		if g.adapter == "jetstream" || g.adapter == "sqs" || g.adapter == "redis" {
+			options.ackTimeout *= 3 // a redelivery to a slow worker would duplicate a dead letter
+		}
+		s := newScene(t, g, options)
 		s.useInbox()
 		w := s.start("")
 		s.events = s.sendFaulty(fixable, consumer.ReasonHandlerFailed, event{Fault: "bug"})
@@ -87,8 +92,13 @@ func TestInterruptedReplaysLoseNothing(t *testing.T) {
 func (s *scene) replay(options consumer.ReplayOptions) string {
 	s.t.Helper()
 	s.tuning.Replay = &options
-	w := s.start("")
-	if s.await("the replay", w.Exited); w.ExitCode() != 0 {
+	var w *subprocess.Process
+	s.await("the replay", func() bool {
+		w = s.start("")
+		// A busy server may shed the replay's first call, before anything is replayed.
+		return w.MustAwaitExit(s.t) == 0 || !strings.Contains(w.Output(), "policy: overloaded")
+	})
+	if w.ExitCode() != 0 {
 		s.t.Fatalf("the replay exited with code %d", w.ExitCode())
 	}
 	return s.ledger("replay", strconv.Itoa(len(s.workers)-1))[0]

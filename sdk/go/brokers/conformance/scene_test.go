@@ -25,8 +25,11 @@ import (
 )
 
 const (
-	lease = 3 * time.Second
-	keys  = 10
+	// shortLease is for tests that wait for a lease to expire. On a busy machine it can also expire
+	// under a healthy worker, so the other tests have longLease.
+	shortLease = 3 * time.Second
+	longLease  = 30 * time.Second
+	keys       = 10
 )
 
 // event is a message's body.
@@ -67,6 +70,8 @@ func newScene(t *testing.T, g target, o queueOptions) *scene {
 	check(t, os.WriteFile(filepath.Join(s.dir, "ledger"), nil, 0o600))
 	return s
 }
+
+func (s *scene) useShortLease() { s.tuning.Consumer, s.operator.Consumer = "hold", "hold" }
 
 func (s *scene) useInbox() {
 	s.database = must(pgx.Connect(s.t.Context(), testdb.Schema(s.t)))(s.t)

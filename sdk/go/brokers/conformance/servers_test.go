@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
@@ -124,14 +125,14 @@ type warifuServer struct {
 	data, address string
 }
 
-// startWarifu starts a server on which the consumer "orders" has the policy HOLD.
+// startWarifu starts a server that has only the consumer "hold".
 func startWarifu(dir string) (*warifuServer, error) {
 	w := &warifuServer{data: filepath.Join(dir, "warifu"), address: "127.0.0.1:" + freePort()}
 	if err := w.start(); err != nil {
 		return nil, err
 	}
 	atExit(func() { w.Kill() })
-	return w, w.declare("orders", "HOLD")
+	return w, w.declare("hold", "HOLD", shortLease)
 }
 
 func (w *warifuServer) start() error {
@@ -142,7 +143,7 @@ func (w *warifuServer) start() error {
 	return err
 }
 
-func (w *warifuServer) declare(consumer, onLeaseLoss string) error {
+func (w *warifuServer) declare(consumer, onLeaseLoss string, lease time.Duration) error {
 	return run(command(w.ClientEnv(), warifuBinary, "consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m",
 		"--on-lease-loss", onLeaseLoss, "--lease-default", lease.String()))
 }
@@ -152,7 +153,7 @@ var sharedWarifu = sync.OnceValues(func() (*warifuServer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return w, w.declare("regrant", "REGRANT")
+	return w, errors.Join(w.declare("orders", "HOLD", longLease), w.declare("regrant", "REGRANT", shortLease))
 })
 
 // natsProgram returns a JetStream server that keeps its data in dir.
