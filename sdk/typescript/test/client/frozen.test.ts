@@ -1,11 +1,11 @@
 /** A server freezes behind a TCP balancer. The clients have two tries, so it may cost only one. */
 
-import { afterAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { type ClientOptions, createClient } from "../../src/index.js";
 import { http2Transport } from "../../src/node/http2.js";
 import { startDev } from "../../src/testing/dev.js";
 import { balance } from "../balancer.js";
-import { waitUntil } from "../time.js";
+import { hangTimeoutMs, waitUntil } from "../time.js";
 
 const server = await startDev();
 afterAll(() => server[Symbol.asyncDispose]());
@@ -17,6 +17,14 @@ const transports: [string, (url: string) => ClientOptions][] = [
   ["fetch", (url) => ({ url, fetch, tryTimeoutMs: 5000 })], // the default, which outlasts Node's idle connections
   ["HTTP/2", (url) => ({ transport: http2Transport({ url }) })],
 ];
+
+// The first use of a transport loads its code, which would hold up the tries of the concurrent tests.
+beforeAll(async () => {
+  for (const [id, options] of transports) {
+    await using client = createClient({ ...common, ...options(server.url), tryTimeoutMs: hangTimeoutMs });
+    await client.lookup("frozen", id);
+  }
+});
 
 test.concurrent.each(transports)("%s leaves its open connections", async (id, options) => {
   using balancer = await balance(server.url);

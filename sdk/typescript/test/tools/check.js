@@ -14,7 +14,8 @@ const config = ts.getParsedCommandLineOfConfigFile(resolve("tsconfig.json"), {},
   ...ts.sys,
   onUnRecoverableConfigFileDiagnostic: (diagnostic) => { throw new Error(ts.formatDiagnostic(diagnostic, format)); },
 });
-const program = ts.createProgram({ rootNames: config.fileNames, options: config.options, configFileParsingDiagnostics: config.errors });
+const { fileNames, options, errors } = config;
+const program = ts.createProgram({ rootNames: fileNames, options, configFileParsingDiagnostics: errors });
 const typeErrors = ts.getPreEmitDiagnostics(program);
 process.stdout.write(ts.formatDiagnostics(typeErrors, format));
 
