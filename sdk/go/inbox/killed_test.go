@@ -1,19 +1,19 @@
 package inbox_test
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -80,32 +80,15 @@ func killed(t *testing.T, d delivery) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), childTask+"="+string(task))
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
+	cmd := subprocess.Command(os.Args[0])
+	cmd.Env = append(cmd.Env, childTask+"="+string(task))
+	p := subprocess.MustStart(t, cmd)
+	p.MustAwaitOutput(t, "(?m)^"+regexp.QuoteMeta(d.Stop)+"\n")
+	p.Kill()
+	if status, ok := p.State().Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGKILL {
+		t.Fatalf("the process was not killed at %q: %v", d.Stop, p.State())
 	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	var said []string
-	for lines := bufio.NewScanner(out); lines.Scan(); {
-		said = append(said, lines.Text())
-		if lines.Text() == d.Stop {
-			if err := cmd.Process.Kill(); err != nil {
-				t.Error(err)
-			}
-		}
-	}
-	_ = cmd.Wait()
-	status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus)
-	if !ok || !status.Signaled() || status.Signal() != syscall.SIGKILL {
-		t.Fatalf("the process was not killed at %q: %v; it said %q\n%s", d.Stop, cmd.ProcessState, said, stderr.String())
-	}
-	return said
+	return strings.Split(strings.TrimSpace(p.Stdout()), "\n")
 }
 
 // TestCutTable: a stock of 100, and E42 takes 3. Wherever the consumer is killed,

@@ -3,7 +3,6 @@ package replication_test
 import (
 	"context"
 	"errors"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/replication"
@@ -59,15 +60,6 @@ func newPrimary(t *testing.T, roles string) *primary {
 	return p
 }
 
-func until(t *testing.T, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out")
-		}
-	}
-}
-
 func (p *primary) returnsRow(t *testing.T, query string) bool {
 	t.Helper()
 	tag, err := p.admin.Exec(context.Background(), query)
@@ -78,15 +70,15 @@ func (p *primary) returnsRow(t *testing.T, query string) bool {
 }
 
 // standby connects pg_receivewal, which acknowledges WAL like a standby.
-func (p *primary) standby(t *testing.T) *exec.Cmd {
+func (p *primary) standby(t *testing.T) *subprocess.Process {
 	t.Helper()
 	var bin string
 	check(t, p.admin.QueryRow(t.Context(), "SELECT setting FROM pg_config WHERE name = 'BINDIR'").Scan(&bin))
-	cmd := exec.CommandContext(t.Context(), filepath.Join(bin, "pg_receivewal"), "--synchronous", "--no-loop", "-D", t.TempDir(), "-d", p.url)
-	check(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Wait() })
-	until(t, func() bool { return p.returnsRow(t, "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'") })
-	return cmd
+	receiver := subprocess.MustStart(t, subprocess.Command(filepath.Join(bin, "pg_receivewal"), "--synchronous", "--no-loop", "-D", t.TempDir(), "-d", p.url))
+	receiver.MustAwait(t, "to become the synchronous standby", func() bool {
+		return p.returnsRow(t, "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'")
+	})
+	return receiver
 }
 
 const cancelWaits = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
@@ -117,9 +109,9 @@ func outages(t *testing.T, test func(t *testing.T, p *primary, repair func())) {
 	t.Run("stalled, role reads statistics", func(t *testing.T) {
 		t.Parallel()
 		p := newPrimary(t, ", pg_read_all_stats")
-		standby := p.standby(t).Process
+		standby := p.standby(t)
 		check(t, standby.Signal(syscall.SIGSTOP))
-		_, err := syscall.Wait4(standby.Pid, nil, syscall.WUNTRACED, nil)
+		_, err := syscall.Wait4(standby.PID(), nil, syscall.WUNTRACED, nil)
 		check(t, err)
 		test(t, p, func() { check(t, standby.Signal(syscall.SIGCONT)) })
 	})
@@ -152,7 +144,7 @@ func TestRunAcceptsOnlyReplicatedCommits(t *testing.T) {
 			for name, run := range drivers {
 				for _, delivery := range []string{"first", "duplicate"} {
 					// A late cancel request can fail another statement instead.
-					until(t, func() bool {
+					poll.Eventually(t, "the run to fail as unconfirmed", func() bool {
 						r, err := run(name)
 						if r.Accepted {
 							t.Fatalf("%s, %s: accepted without the standby", name, delivery)
@@ -188,7 +180,7 @@ func TestCommitOfDuplicateWaitsForStandby(t *testing.T) {
 	}
 	committed := make(chan error, 1)
 	go func() { committed <- tx.Commit(t.Context()) }()
-	until(t, func() bool {
+	poll.Eventually(t, "the commit to wait for the standby", func() bool {
 		if len(committed) > 0 {
 			t.Fatal("the commit did not wait")
 		}
@@ -224,13 +216,13 @@ func TestRelayPublishesOnlyReplicatedEvents(t *testing.T) {
 		t.Cleanup(wg.Wait)
 		wg.Go(func() { _ = relay.Run(t.Context()) })
 		p.cancelling(t, func() {
-			until(t, func() bool { return relay.Stats().Failures >= 2 || b.published.Load() > 0 })
+			poll.Eventually(t, "the relay to fail or publish", func() bool { return relay.Stats().Failures >= 2 || b.published.Load() > 0 })
 		})
 		if b.published.Load() > 0 {
 			t.Error("published without the standby")
 		}
 		repair()
-		until(t, func() bool {
+		poll.Eventually(t, "the relay to publish", func() bool {
 			return relay.Stats().Sent == 1 && !p.returnsRow(t, "SELECT FROM warifu_outbox_leases WHERE token <> ''")
 		})
 	})
