@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"context"
 	"crypto/rand"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -23,7 +24,7 @@ var lostClients = []string{"leaves early", "leaves midway", "stalls"}
 func loseClient(t *testing.T, m *Middleware, client string, respond http.HandlerFunc) {
 	t.Helper()
 	started, done := make(chan struct{}), make(chan struct{})
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, outer *http.Request) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, outer *http.Request) {
 		defer close(done)
 		m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			close(started)
@@ -33,11 +34,18 @@ func loseClient(t *testing.T, m *Middleware, client string, respond http.Handler
 			respond(w, r)
 		})).ServeHTTP(w, outer)
 	}))
+	server.Config.ConnState = func(c net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			shrinkBuffers(t, c)
+		}
+	}
+	server.Start()
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", server.Listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
+	shrinkBuffers(t, conn)
 	_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nX-Account: acme\r\nIdempotency-Key: k1\r\n\r\n")
 	receive(t, started)
 	if client == "leaves midway" {
@@ -50,6 +58,15 @@ func loseClient(t *testing.T, m *Middleware, client string, respond http.Handler
 	server.Close() // not deferred, because it would wait for a handler that hangs
 }
 
+// shrinkBuffers makes a response of one MiB block its writer if the client does not read.
+func shrinkBuffers(t *testing.T, c net.Conn) {
+	t.Helper()
+	const size = 32 << 10
+	if tcp, ok := c.(*net.TCPConn); !ok || errors.Join(tcp.SetReadBuffer(size), tcp.SetWriteBuffer(size)) != nil {
+		t.Errorf("cannot shrink the buffers of a %T", c)
+	}
+}
+
 func abortOn(err error) {
 	if err != nil {
 		panic(http.ErrAbortHandler)
@@ -58,7 +75,7 @@ func abortOn(err error) {
 
 func TestLostClientCannotPreventTheCompletion(t *testing.T) {
 	t.Parallel()
-	body, file := make([]byte, 8<<20), filepath.Join(t.TempDir(), "export")
+	body, file := make([]byte, 1<<20), filepath.Join(t.TempDir(), "export")
 	if err := os.WriteFile(file, body, 0o600); err != nil {
 		t.Fatal(err)
 	}
