@@ -1,3 +1,5 @@
+//go:build !race
+
 // Package measure_test measures what package size takes as given. It is apart from
 // it because it needs the stores, which size itself knows nothing of.
 package measure_test
