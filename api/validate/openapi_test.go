@@ -1,7 +1,6 @@
 package validate
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -20,6 +18,8 @@ import (
 	"github.com/getkin/kin-openapi/routers"
 	"github.com/pb33f/libopenapi/datamodel"
 	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 const (
@@ -167,40 +167,17 @@ type server struct{ url, key string }
 
 func start(t *testing.T) *server {
 	t.Helper()
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "warifu")
+	binary, err := filepath.Abs(filepath.Join(repository, ".tools", "bin", "warifu")) // make test-binary's, so usually up to date
+	if err != nil {
+		t.Fatal(err)
+	}
 	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", binary, "./cmd/warifu")
 	build.Dir = repository
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the server: %v\n%s", err, out)
 	}
-	cmd := exec.CommandContext(t.Context(), binary, "dev", "--listen", "127.0.0.1:0", "--data", filepath.Join(dir, "data"))
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-	var said bytes.Buffer
-	for part := make([]byte, 4096); !strings.Contains(said.String(), "Stop with Ctrl-C"); {
-		n, err := out.Read(part)
-		said.Write(part[:n])
-		if err != nil {
-			t.Fatalf("%v: %s", err, &said)
-		}
-	}
-	return &server{url: match(t, `listens on (http://\S+)`, said.String()), key: match(t, `API key +(\S+)`, said.String())}
-}
-
-func match(t *testing.T, pattern, text string) string {
-	t.Helper()
-	m := regexp.MustCompile(pattern).FindStringSubmatch(text)
-	if m == nil {
-		t.Fatalf("no %s in %s", pattern, text)
-	}
-	return m[1]
+	dev := subprocess.MustStartDev(t, subprocess.DevCommand(binary, filepath.Join(t.TempDir(), "data")))
+	return &server{url: dev.URL, key: dev.Key}
 }
 
 func request(t *testing.T, url, key, path, body string) *http.Request {
