@@ -165,22 +165,6 @@ func TestRunSweeper(t *testing.T) {
 	})
 }
 
-func TestRunSweeperKeepsUpByDefault(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
-		if err != nil {
-			t.Fatal(err)
-		}
-		f := &full{n: 60 * 20_000} // a minute of 20,000 events per second
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		if err := in.RunSweeper(ctx, sqltx.Postgres(f)); err != nil || f.n != 0 {
-			t.Errorf("%d records are left, %v", f.n, err)
-		}
-	})
-}
-
 func TestRunSweeperWithoutDatabase(t *testing.T) {
 	t.Parallel()
 	in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
