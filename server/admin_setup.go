@@ -11,7 +11,6 @@ import (
 	"github.com/warifu/warifu/server/internal/erasure"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/overload"
-	"github.com/warifu/warifu/server/overview"
 	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -55,19 +54,10 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
 		Report: func() presence.Report {
 			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load()}
-			series, _, p99, _ := s.stats.Overview.Server()
-			r.ClaimsPerSecond, r.P99Seconds = latestClaimRate(&series), p99[overview.Steps-1]
+			r.ClaimsPerSecond, r.P99Seconds = s.stats.Overview.LatestStep()
 			return r
 		},
 	})
-}
-
-func latestClaimRate(s *overview.Series) float64 {
-	sum := s.QuotaExceeded[overview.Steps-1]
-	for _, n := range s.Claims[overview.Steps-1] {
-		sum += n
-	}
-	return float64(sum) / s.Step.Seconds()
 }
 
 func (s *Server) newSweeper(cfg *Config) (*sweep.Sweeper, error) {

@@ -3,6 +3,8 @@ package server
 import (
 	"math/rand/v2"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/traffic"
@@ -50,6 +52,9 @@ func (s *Server) setUpAdminStats(cfg *Config) (err error) {
 		Writable: func(id claim.TenantID) bool { return s.directory.Table().Writable(id) },
 	})
 	s.stats.Repeats = repeats.New(claim.FromTime(cfg.Clock()))
-	s.stats.Overview, err = overview.New(overview.Config{Gatherer: cfg.Registry, Clock: cfg.Clock, Pause: cfg.Platform.Pause, Logger: cfg.Logger})
+	s.stats.Overview, err = overview.New(overview.Config{
+		Gatherer: cfg.Registry, Clock: cfg.Clock, Pause: cfg.Platform.Pause, Logger: cfg.Logger,
+		Latency: func(method string) prometheus.Metric { return s.meter.Latency(method) }, // s.meter is created later
+	})
 	return err
 }

@@ -28,6 +28,8 @@ type Meter struct {
 	table   Methods
 	methods map[*Method]*methodMetrics
 	quotas  map[string]prometheus.Counter // rejections by quota name
+
+	durations *prometheus.HistogramVec
 }
 
 // NewMeter registers the metrics. If traced is true, the latencies of sampled calls carry their
@@ -47,7 +49,7 @@ func NewMeter(registry prometheus.Registerer, methods Methods, clock func() time
 		return nil, err
 	}
 	m := &Meter{
-		clock: clock, traced: traced, table: methods,
+		clock: clock, traced: traced, table: methods, durations: durations,
 		methods: make(map[*Method]*methodMetrics, len(methods)), quotas: map[string]prometheus.Counter{},
 	}
 	for _, method := range methods {
@@ -80,6 +82,12 @@ func (m *Meter) Intercept(next connect.ServerFunc) connect.ServerFunc {
 		}
 		return err
 	}
+}
+
+// Latency returns the latency histogram of the method with the given name.
+func (m *Meter) Latency(method string) prometheus.Metric {
+	metric, _ := m.durations.WithLabelValues(method).(prometheus.Metric) // every histogram implements it
+	return metric
 }
 
 // recordEarlyReject records a call that the rate-limiting HTTP middleware, Gate, rejected before it

@@ -95,10 +95,16 @@ func (r *ring) idle() bool {
 // series returns the increase in each step, oldest first.
 func (r *ring) series() (all [Steps]counts) {
 	for i := range all {
-		before, after := &r.ends[(r.at+1+i)%len(r.ends)], &r.ends[(r.at+2+i)%len(r.ends)]
-		for d := range after {
-			all[i][d] = after[d] - before[d]
-		}
+		all[i] = r.increase(i)
 	}
 	return all
+}
+
+// increase returns the increase in one step. Step 0 is the oldest.
+func (r *ring) increase(step int) (c counts) {
+	before, after := &r.ends[(r.at+1+step)%len(r.ends)], &r.ends[(r.at+2+step)%len(r.ends)]
+	for d := range after {
+		c[d] = after[d] - before[d]
+	}
+	return c
 }

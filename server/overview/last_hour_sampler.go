@@ -21,11 +21,15 @@ import (
 // a Series covers one hour.
 const StepDefault = 30 * time.Second
 
-// Config configures a Meter, which collects the statistics. Only Logger and Step are optional.
+// Config configures a Meter, which collects the statistics. Only Latency, Logger and Step are optional.
 type Config struct {
-	// Gatherer supplies the server's metrics, which are sampled after each step.
+	// Gatherer supplies the server's metrics. Gathering is expensive and calls the store, so it
+	// happens only on request, and at most once per step.
 	Gatherer prometheus.Gatherer
-	Clock    func() time.Time
+	// Latency returns an RPC method's latency histogram, which is sampled after each step. If it is
+	// nil, each step gathers all metrics to find the histograms.
+	Latency func(method string) prometheus.Metric
+	Clock   func() time.Time
 	// Pause waits, or returns the context's error.
 	Pause  func(context.Context, time.Duration) error
 	Logger *slog.Logger
@@ -42,7 +46,7 @@ type sampler struct {
 		sync.Mutex
 		until   time.Time
 		latency latencyRing
-		figures []Figure
+		figures func() []Figure // gathers on its first call
 	}
 }
 
@@ -72,7 +76,7 @@ func New(cfg Config) (*Meter, error) {
 	}
 	cfg.Step = cmp.Or(cfg.Step, StepDefault)
 	m := &Meter{sampler: sampler{Config: cfg, since: cfg.Clock()}}
-	m.sampler.mu.until = m.sampler.since
+	m.sampler.mu.until, m.sampler.mu.figures = m.sampler.since, func() []Figure { return nil }
 	return m, nil
 }
 
@@ -91,15 +95,12 @@ func (m *Meter) Run(ctx context.Context) error {
 // is still counted once.
 func (m *Meter) step() {
 	sm := &m.sampler
-	families, err := sm.Gatherer.Gather()
-	if err != nil { // Gather still returns partial results
-		sm.Logger.Debug("cannot gather some metrics for the overview", "cause", err)
-	}
+	latency := sm.sampleLatency()
 	sm.mu.Lock()
 	defer sm.mu.Unlock()
 	sm.mu.until = sm.Clock()
-	sm.mu.figures = figures(families)
-	sm.mu.latency.push(durations(families))
+	sm.mu.figures = sync.OnceValue(func() []Figure { return figures(sm.gather()) })
+	sm.mu.latency.push(latency)
 	m.total.ring.push(m.total.snapshot())
 	for i := range m.tenants {
 		t := m.tenants[i].Load()
@@ -131,10 +132,32 @@ func (m *Meter) Tenant(id claim.TenantID) (Series, bool) {
 func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, latest []Figure) {
 	sm := &m.sampler
 	sm.mu.Lock()
-	defer sm.mu.Unlock()
 	s = sm.series(&m.total)
 	p50, p99 = sm.mu.latency.quantiles()
-	return s, p50, p99, sm.mu.figures
+	read := sm.mu.figures
+	sm.mu.Unlock()
+	return s, p50, p99, read()
+}
+
+// LatestStep returns the claim rate of all tenants, including quota refusals, and the 99th
+// percentile of latency. Unlike Server, it gathers no metrics.
+func (m *Meter) LatestStep() (claimsPerSecond, p99Seconds float64) {
+	sm := &m.sampler
+	sm.mu.Lock()
+	defer sm.mu.Unlock()
+	var claims int64
+	for _, n := range m.total.ring.increase(Steps - 1) {
+		claims += n
+	}
+	return float64(claims) / sm.Step.Seconds(), sm.mu.latency.quantile(Steps-1, 0.99)
+}
+
+func (sm *sampler) gather() []*dto.MetricFamily {
+	families, err := sm.Gatherer.Gather()
+	if err != nil { // Gather still returns partial results
+		sm.Logger.Debug("cannot gather some metrics for the overview", "cause", err)
+	}
+	return families
 }
 
 // series copies t's counts for the retained steps. The caller must hold sm.mu.

@@ -329,3 +329,25 @@ func BenchmarkAdd(b *testing.B) {
 		}
 	})
 }
+
+func TestMetricsAreGatheredOnRequestAndOncePerStep(t *testing.T) {
+	t.Parallel()
+	gathered := 0
+	m, step := stepped(t, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { gathered++; return nil, nil }))
+	times := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: durationFamily, Buckets: []float64{.001, .01, .1}}, []string{"method"})
+	m.sampler.Latency = func(method string) prometheus.Metric { return times.WithLabelValues(method).(prometheus.Metric) }
+	for round := range 2 {
+		step()
+		m.Add(1, claim.Granted, 60)
+		times.WithLabelValues("BatchClaim").Observe(.05)
+		step()
+		if rate, p99 := m.LatestStep(); rate != 2 || p99 <= .01 || p99 > .1 || gathered != round {
+			t.Errorf("%v claims per second, p99 %v, after %d gatherings", rate, p99, gathered)
+		}
+		m.Server()
+		m.Server()
+		if gathered != round+1 {
+			t.Errorf("%d gatherings for requests in %d steps", gathered, round+1)
+		}
+	}
+}

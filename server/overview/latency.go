@@ -16,6 +16,22 @@ type histogram struct {
 	count      uint64
 }
 
+// sampleLatency sums the current histograms of latencyMethods.
+func (sm *sampler) sampleLatency() (h histogram) {
+	if sm.Latency == nil {
+		return durations(sm.gather())
+	}
+	for method := range latencyMethods {
+		var m dto.Metric
+		if err := sm.Latency(method).Write(&m); err != nil {
+			sm.Logger.Debug("cannot read a latency histogram for the overview", "cause", err)
+			continue
+		}
+		h.add(m.GetHistogram())
+	}
+	return h
+}
+
 // durations sums the histograms of latencyMethods.
 func durations(families []*dto.MetricFamily) (h histogram) {
 	for _, f := range families {
@@ -82,8 +98,13 @@ func (r *latencyRing) push(h histogram) {
 
 func (r *latencyRing) quantiles() (p50, p99 [Steps]float64) {
 	for i := range p50 {
-		before, after := &r.ends[(r.at+1+i)%len(r.ends)], &r.ends[(r.at+2+i)%len(r.ends)]
-		p50[i], p99[i] = after.quantile(before, 0.5), after.quantile(before, 0.99)
+		p50[i], p99[i] = r.quantile(i, 0.5), r.quantile(i, 0.99)
 	}
 	return p50, p99
+}
+
+// quantile estimates quantile q of the calls in one step. Step 0 is the oldest.
+func (r *latencyRing) quantile(step int, q float64) float64 {
+	before, after := &r.ends[(r.at+1+step)%len(r.ends)], &r.ends[(r.at+2+step)%len(r.ends)]
+	return after.quantile(before, q)
 }
