@@ -3,8 +3,6 @@ package simulation
 import (
 	"fmt"
 	"os"
-	"runtime"
-	"runtime/debug"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,9 +17,7 @@ const (
 )
 
 func TestSimulation(t *testing.T) {
-	// Few goroutines run at each instant, so more threads only add wake-ups.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	tuneRuntime(t)
 	switch {
 	case os.Getenv(testseed.Variable) != "":
 		runSeed(t, testseed.New(t))

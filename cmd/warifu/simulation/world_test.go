@@ -67,11 +67,7 @@ func newWorld(t *testing.T, p *plan) *world {
 
 // run returns when every event has ended, or at the progress bound.
 func (w *world) run() {
-	var ctx context.Context
-	ctx, w.stop = context.WithCancel(context.Background())
-	for _, h := range w.servers {
-		w.tasks.Go(func() { h.supervise(ctx, runServer) })
-	}
+	ctx := w.startServers()
 	w.operator.setUp(ctx)
 	for _, h := range w.workers {
 		w.tasks.Go(func() { h.supervise(ctx, runWorker) })
@@ -97,12 +93,24 @@ func (w *world) run() {
 	}
 }
 
+// startServers returns a context that ends when the world closes.
+func (w *world) startServers() (ctx context.Context) {
+	ctx, w.stop = context.WithCancel(context.Background())
+	for _, h := range w.servers {
+		w.tasks.Go(func() { h.supervise(ctx, runServer) })
+	}
+	return ctx
+}
+
 func (w *world) sendEvents(ctx context.Context) {
 	for _, e := range w.plan.events {
 		for i, at := range e.sentAt {
 			r := e.fork()
-			w.tasks.Go(func() {
-				if sleep(ctx, at-w.ledger.now()); e.service.entry == viaQueue {
+			w.tasks.Add(1)
+			// A timer costs less than a sleeping goroutine, and there are thousands of sends.
+			time.AfterFunc(at-w.ledger.now(), func() {
+				defer w.tasks.Done()
+				if e.service.entry == viaQueue {
 					w.brokers[e.service].publish(e)
 				} else {
 					w.request(ctx, e, r, e.slowReader && i == 0)
