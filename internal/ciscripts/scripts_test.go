@@ -1,0 +1,82 @@
+package ciscripts
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+)
+
+// script returns a command that runs a script of .ci in dir.
+func script(t *testing.T, dir, name string, args ...string) *exec.Cmd {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join("../../.ci", name))
+	must(t, err)
+	_, err = os.Stat(path) // makes a cached result depend on the script
+	must(t, err)
+	cmd := exec.CommandContext(t.Context(), path, args...)
+	cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
+	return cmd
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestStepsFailIfAnyLaneFails(t *testing.T) {
+	t.Parallel()
+	const makefile = "good: ; @touch good\nbad: ; @false\nlater: ; @touch later\n"
+	for _, tc := range []struct {
+		lanes []string
+		pass  bool
+	}{
+		{[]string{"good later", "good"}, true},
+		{[]string{"bad later", "good"}, false},
+		{[]string{"good", "good bad later"}, false},
+		{[]string{"unknown later"}, false},
+	} {
+		dir := t.TempDir()
+		must(t, os.WriteFile(filepath.Join(dir, "Makefile"), []byte(makefile), 0o600))
+		out, err := script(t, dir, "steps", tc.lanes...).CombinedOutput()
+		_, laterErr := os.Stat(filepath.Join(dir, "later"))
+		if (err == nil) != tc.pass || (laterErr == nil) != tc.pass {
+			t.Errorf("%q: error %v, last target ran: %v\n%s", tc.lanes, err, laterErr == nil, out)
+		}
+	}
+}
+
+func TestConcurrentInstallsDoNotRaceForTheAptLock(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs Debian")
+	}
+	t.Parallel()
+	// PATH holds only this directory, so the programs below are missing and the real apt is not found.
+	bin := t.TempDir()
+	for _, name := range []string{"bash", "env", "flock", "mktemp", "mkdir", "rmdir", "rm", "ln", "sleep", "tail"} {
+		path, err := exec.LookPath(name)
+		must(t, err)
+		must(t, os.Symlink(path, filepath.Join(bin, name)))
+	}
+	for name, body := range map[string]string{
+		"id": "echo 0",
+		// Like apt, it fails at once if another instance holds the lock.
+		"apt-get": `mkdir lock || exit 100; sleep 0.2; [ "$1" != install ] || ln -s id "${!#}"; rmdir lock`,
+	} {
+		must(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/usr/bin/env bash\n"+body), 0o700))
+	}
+	var group sync.WaitGroup
+	for _, program := range []string{"make", "git", "git", "buildah"} {
+		cmd := script(t, bin, "install", program)
+		cmd.Env = []string{"PATH=" + bin}
+		group.Go(func() {
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Errorf("install %s: %v\n%s", program, err, out)
+			}
+		})
+	}
+	group.Wait()
+}
