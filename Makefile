@@ -4,14 +4,19 @@ SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
 MAKEFLAGS += --no-builtin-rules --warn-undefined-variables
 .DEFAULT_GOAL := help
+.DELETE_ON_ERROR:
 
 GO ?= go
 NPM ?= npm
 
-# Tests, checks and releases compile with the same flags and so share one build cache.
-# pebblegozstd keeps a large C library out of race builds, which need cgo.
+# Builds, tests and checks compile with the same flags and so share one build cache.
+# pebblegozstd keeps a large C library out of race builds, which need cgo. The compiler is faster
+# without debug information and with fewer garbage collections.
 export CGO_ENABLED := 0
-export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -buildvcs=false -trimpath -tags=timetzdata,pebblegozstd)
+BUILD_FLAGS := -buildvcs=false -trimpath -tags=timetzdata,pebblegozstd -gcflags=all=-dwarf=false \
+  '-toolexec=env GOGC=off GOMEMLIMIT=1500MiB'
+# A nested make inherits GOFLAGS, and must not add the flags again.
+export GOFLAGS := $(strip $(filter-out $(BUILD_FLAGS),$(shell $(GO) env GOFLAGS)) $(BUILD_FLAGS))
 # The race runtime otherwise sleeps for a second whenever a process exits.
 export GORACE := atexit_sleep_ms=0
 
@@ -41,6 +46,7 @@ BUF_READY := api/tools/node_modules/.package-lock.json
 
 TS := sdk/typescript
 TS_READY := $(TS)/node_modules/.package-lock.json
+TS_BUILT := $(TS)/dist/index.mjs
 
 CONSOLE := server/console/app
 CONSOLE_READY := $(CONSOLE)/node_modules/.package-lock.json
@@ -81,39 +87,29 @@ run: build ## build and start `warifu dev` (LISTEN=127.0.0.1:8080 DATA=./warifu-
 
 .PHONY: test
 test: ## test the Go code and the TypeScript SDK on the embedded store; needs only Go, Node and make
-	@.ci/steps test-binary ts-test go-test
+	@.ci/steps test-binary ts-build
+	@.ci/steps go-test ts-test
 	@echo
 	@echo "Not run: make test-integration (race detector, PostgreSQL, brokers, faults, browser),"
 	@echo "         make test-deploy (linters, compatibility, packaging), make soak (long forms)."
 
-# Many of these tests wait for leases and restarts, so two lanes run side by side.
-.PHONY: test-integration integration-race integration-rest
-test-integration: ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
-	@$(MAKE) --no-print-directory services test-binary
-	@$(WITH_POSTGRES) $(MAKE) --no-print-directory --jobs=2 integration-race integration-rest
-	@.ci/steps broker-test
-integration-race:
-	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps go-race
-integration-rest:
-	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps framework-test ts-integration console-e2e go-process examples
+# Each argument of .ci/steps is a lane. A tier first builds what its lanes share.
+.PHONY: test-integration
+test-integration: services test-binary ts-build ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
+	@$(WITH_POSTGRES) .ci/steps go-race 'broker-test framework-test ts-integration console-e2e go-process examples'
 
 # Cheapest first.
 GO_CHECKS := fmt-check workflow-check mod-check api-check gen-check lint darwin-check
 NODE_CHECKS := console-lint console-check ts-lint
 
-# Most of these steps use one core, so the Go and Node steps run side by side.
-.PHONY: test-deploy deploy-go deploy-node
-test-deploy: test-binary ## run the linters and check types, compatibility, the image, Helm, Terraform and packaging
-	@$(MAKE) --no-print-directory --jobs=2 --output-sync deploy-go deploy-node
-deploy-go:
-	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps $(GO_CHECKS) compose-check sql-check openapi-check observability-check image-check \
-	  compat-check release-check terraform-check upgrade-check
-deploy-node:
-	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps $(NODE_CHECKS) ts-release helm-check
+.PHONY: test-deploy
+test-deploy: test-binary ts-build ## run the linters and check types, compatibility, the image, Helm, Terraform and packaging
+	@.ci/steps '$(GO_CHECKS) release-check compat-check upgrade-check' \
+	  '$(NODE_CHECKS) ts-release compose-check sql-check openapi-check observability-check image-check helm-check terraform-check'
 
 .PHONY: check
 check: ## check formatting, generated code, lint rules and types without starting a server
-	@.ci/steps $(GO_CHECKS) $(NODE_CHECKS)
+	@.ci/steps '$(GO_CHECKS)' '$(NODE_CHECKS)'
 
 .PHONY: soak
 soak: services brokers relay $(CONSOLE_READY) ts-build test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
@@ -144,9 +140,11 @@ go-process: services ts-build ## run the multi-process Go tests that are too slo
 	@$(GO) test -vet=off -timeout 30m $(patsubst ./...,$(PROCESS_PACKAGES),$(ARGS))
 
 # -exec: programs that the tests build come from the cache without cgo.
+# SQLite keeps its data outside the Go heap, where the detector cannot see it, so it is not instrumented.
+RACE_FLAGS := -race -exec 'env CGO_ENABLED=0' -gcflags='modernc.org/sqlite/lib=-dwarf=false -race=false'
 .PHONY: go-race
 go-race: services ## run all other Go tests with the race detector (ARGS=./server)
-	@CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
+	@CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
 
 # The adapters and their suite are separate modules, so that other users get no broker client.
 BROKERS := sdk/go/brokers
@@ -200,9 +198,11 @@ $(TS_READY): $(TS)/package.json $(TS)/package-lock.json
 	@cd $(TS) && $(NPM) ci --ignore-scripts --no-audit --no-fund
 	@touch $@
 
-# Some tests import the built package.
+# Some tests import the built package. The directories are prerequisites too, because a deleted
+# file changes only its directory.
 .PHONY: ts-build
-ts-build: $(TS_READY)
+ts-build: $(TS_BUILT)
+$(TS_BUILT): $(TS_READY) $(TS)/tsdown.config.js $(TS)/tsconfig.json $(shell find $(TS)/src)
 	@cd $(TS) && $(NPM) run --silent build -- --log-level warn
 
 .PHONY: ts-test ts
@@ -291,12 +291,12 @@ sql-check: ## check the SQL with CockroachDB's parser and the project's portabil
 # A separate module, because nothing else needs the validator's libraries.
 .PHONY: openapi-check
 openapi-check: ## validate api/openapi.json and check a server's responses against it
-	@cd api/validate && $(GO) vet ./... && $(GO) test -count=1 ./...
+	@cd api/validate && $(GO) vet ./... && $(GO) test -vet=off -count=1 ./...
 
 # A separate module, because nothing else needs the library that reads compose files.
 .PHONY: compose-check
 compose-check: ## validate the Compose files with Docker Compose's parser
-	@cd deploy/compose/check && $(GO) vet ./... && $(GO) test -count=1 ./...
+	@cd deploy/compose/check && $(GO) vet ./... && $(GO) test -vet=off -count=1 ./...
 
 .PHONY: helm-check
 helm-check: test-binary ## install and upgrade the Helm chart on a real control plane, and claim through its servers
@@ -304,22 +304,19 @@ helm-check: test-binary ## install and upgrade the Helm chart on a real control 
 	@GO=$(GO) WARIFU_BINARY=$(TEST_BINARY) deploy/helm/check.sh
 
 .PHONY: terraform-check
-terraform-check: ## validate and test the Terraform modules, and apply the examples to a test API server
-	@GO=$(GO) nice deploy/terraform/check.sh
-
-.PHONY: cluster-check
-cluster-check: ## apply the Terraform examples to a real control plane (needs etcd, kube-apiserver and kube-controller-manager)
-	@GO=$(GO) deploy/terraform/check.sh cluster
+terraform-check: test-binary ## validate and test the Terraform modules, and apply the examples to a real control plane
+	@.ci/install git
+	@GO=$(GO) WARIFU_BINARY=$(TEST_BINARY) deploy/terraform/check.sh
 
 .PHONY: terraform-docs
-terraform-docs: ## regenerate the tables in the Terraform modules' READMEs
+terraform-docs: ## regenerate the Terraform modules' README tables and server_embedded.tf
 	@GO=$(GO) deploy/terraform/check.sh docs
 
 # Builds earlier commits, so it needs the git history.
 .PHONY: upgrade-check
 upgrade-check: ## check that data from earlier releases opens and that a rolling upgrade loses nothing
 	@.ci/install git postgres haproxy
-	@WARIFU_UPGRADE=1 $(GO) test -count=1 -timeout 20m -run '^TestUpgrade|^TestRollingUpgrade' ./cmd/warifu/reliability
+	@WARIFU_UPGRADE=1 $(GO) test -vet=off -count=1 -timeout 20m -run '^TestUpgrade|^TestRollingUpgrade' ./cmd/warifu/reliability
 
 # A separate module, because nothing else needs Grafana's and Prometheus' libraries.
 .PHONY: observability
@@ -327,8 +324,8 @@ observability: ## regenerate the dashboard and alerts in deploy/observability
 	cd deploy/observability && $(GO) run . -out .
 
 .PHONY: observability-check
-observability-check: $(PROMTOOL) ## check that the dashboard and alerts are current, use existing metrics and pass promtool
-	@cd deploy/observability && $(GO) vet ./... && PROMTOOL=$(CURDIR)/$(PROMTOOL) $(GO) test -count=1 ./...
+observability-check: $(PROMTOOL) test-binary ## check that the dashboard and alerts are current, use existing metrics and pass promtool
+	@cd deploy/observability && $(GO) vet ./... && WARIFU_BINARY=$(TEST_BINARY) PROMTOOL=$(CURDIR)/$(PROMTOOL) $(GO) test -vet=off -count=1 ./...
 
 .PHONY: image
 image: ## build the container image offline (IMAGE=warifu:latest; needs root and buildah)
@@ -347,6 +344,7 @@ release-check: $(GORELEASER) $(CYCLONEDX) ## build an unpublished release for tw
 	@PATH="$(CURDIR)/$(dir $(GORELEASER)):$(CURDIR)/$(dir $(CYCLONEDX)):$$PATH" deploy/release/check.sh
 
 .PHONY: release
+release: GOFLAGS := # the binary records its flags, and anyone must be able to reproduce it
 release: $(GORELEASER) $(CYCLONEDX) ## upload the tagged commit's archives and packages as a draft release (needs GITHUB_TOKEN)
 	@PATH="$(CURDIR)/$(dir $(CYCLONEDX)):$$PATH" $(GORELEASER) release --clean
 
@@ -367,7 +365,7 @@ $(CYCLONEDX):
 $(PROMTOOL):
 	@echo "== promtool, from Debian's Prometheus package"
 	@mkdir -p .tools/bin && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
-	  { apt-get download -qq prometheus >log 2>&1 || { apt-get update -qq && apt-get download -qq prometheus; } >log 2>&1 || { cat log >&2; echo "missing: promtool; apt-get could not download prometheus" >&2; exit 1; }; } && \
+	  { apt-get download -qq prometheus >log 2>&1 || { flock --wait 1200 /var/lib/dpkg apt-get update -qq && apt-get download -qq prometheus; } >log 2>&1 || { cat log >&2; echo "missing: promtool; apt-get could not download prometheus" >&2; exit 1; }; } && \
 	  dpkg -x prometheus_*.deb . && mv usr/bin/promtool $(CURDIR)/$(PROMTOOL)
 
 $(BUF_READY): api/tools/package.json api/tools/package-lock.json
@@ -386,8 +384,7 @@ mod-check:
 
 .PHONY: lint
 lint: $(GOLANGCI)
-	@$(GOLANGCI) run ./...
-	@for module in deploy/release/compat $(MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI) run ./...); done
+	@.ci/lint $(GOLANGCI) deploy/release/compat $(MODULES)
 
 $(GOLANGCI):
 	@.ci/tool $(CURDIR)/$(@D) github.com/golangci/golangci-lint/v2/cmd/golangci-lint $(GOLANGCI_VERSION) golangci-lint
@@ -400,7 +397,7 @@ darwin-check: ## run go vet on the code and its tests for macOS
 .PHONY: compat-check
 compat-check: $(BUF_READY) test-binary ## check that the released Go API, RPCs, commands and settings still exist, and that go install works
 	@.ci/install git
-	@cd deploy/release/compat && WARIFU_BINARY=$(TEST_BINARY) $(GO) test -count=1 -timeout 30m ./...
+	@cd deploy/release/compat && WARIFU_BINARY=$(TEST_BINARY) $(GO) test -vet=off -count=1 -timeout 30m ./...
 
 # The published figures were measured with Go's default, which uses cgo if it can.
 proof: CGO_ENABLED :=
