@@ -8,6 +8,7 @@ MAKEFLAGS += --no-builtin-rules --warn-undefined-variables
 
 GO ?= go
 NPM ?= npm
+NPM_FLAGS := --ignore-scripts --no-audit --no-fund --loglevel error
 
 # Builds, tests and checks compile with the same flags and so share one build cache.
 # pebblegozstd keeps a large C library out of race builds, which need cgo. The compiler is faster
@@ -45,7 +46,8 @@ BUF := tools/node_modules/.bin/buf
 BUF_READY := api/tools/node_modules/.package-lock.json
 
 TS := sdk/typescript
-TS_READY := $(TS)/node_modules/.package-lock.json
+TS_CORE := $(TS)/node_modules/.core-ready
+TS_READY := $(TS)/node_modules/.tools-ready
 TS_BUILT := $(TS)/dist/index.mjs
 
 CONSOLE := server/console/app
@@ -95,7 +97,7 @@ test: ## test the Go code and the TypeScript SDK on the embedded store; needs on
 
 # Each argument of .ci/steps is a lane. A tier first builds what its lanes share.
 .PHONY: test-integration
-test-integration: services test-binary ts-build ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
+test-integration: services brokers relay ts-build $(TS_READY) ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
 	@$(WITH_POSTGRES) .ci/steps go-race 'broker-test framework-test ts-integration console-e2e go-process examples'
 
 # Cheapest first.
@@ -103,16 +105,16 @@ GO_CHECKS := fmt-check workflow-check mod-check api-check gen-check lint darwin-
 NODE_CHECKS := console-lint console-check ts-lint
 
 .PHONY: test-deploy
-test-deploy: test-binary ts-build ## run the linters and check types, compatibility, the image, Helm, Terraform and packaging
+test-deploy: test-binary ts-build $(TS_READY) ## run the linters and check types, compatibility, the image, Helm, Terraform and packaging
 	@.ci/steps '$(GO_CHECKS) release-check compat-check upgrade-check' \
 	  '$(NODE_CHECKS) ts-release compose-check sql-check openapi-check observability-check image-check helm-check terraform-check'
 
 .PHONY: check
-check: ## check formatting, generated code, lint rules and types without starting a server
+check: $(TS_READY) ## check formatting, generated code, lint rules and types without starting a server
 	@.ci/steps '$(GO_CHECKS)' '$(NODE_CHECKS)'
 
 .PHONY: soak
-soak: services brokers relay $(CONSOLE_READY) ts-build test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
+soak: services brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
 	@WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) .ci/soak $(SOAK) $(filter-out ./...,$(ARGS))
 
 .PHONY: services
@@ -135,9 +137,19 @@ PROCESS_PACKAGES := ./cmd/warifu/internal/storecmd ./cmd/warifu/reliability ./lo
   ./loadtest/proof ./storage/sqlstore/pgtest
 RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list ./...)))
 
+# These tests of the same packages are deterministic, and make test has run them with the same binary.
+REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|LostForNow|CallerLeaves|CheckerFindsFaults|RecordAcrossALapse
+# The PostgreSQL tests that go-race does not build.
+SQL_TESTS_WITHOUT_RACE = $(shell grep -lx '//go:build !race' storage/sqlstore/*_test.go | xargs sed -nE 's/^func (Test[A-Za-z0-9_]+).*/\1/p' | paste -sd'|' -)
+
 .PHONY: go-process
 go-process: services ts-build ## run the multi-process Go tests that are too slow for the race detector
-	@$(GO) test -vet=off -timeout 30m $(patsubst ./...,$(PROCESS_PACKAGES),$(ARGS))
+ifeq ($(ARGS),./...)
+	@$(GO) test -vet=off -timeout 30m -parallel 8 -skip '^Test($(REPEATED_TESTS))' $(PROCESS_PACKAGES)
+	@$(GO) test -vet=off -timeout 30m -parallel 4 -run '^($(SQL_TESTS_WITHOUT_RACE))$$' ./storage/sqlstore
+else
+	@$(GO) test -vet=off -timeout 30m $(ARGS)
+endif
 
 # -exec: programs that the tests build come from the cache without cgo.
 # SQLite keeps its data outside the Go heap, where the detector cannot see it, so it is not instrumented.
@@ -159,7 +171,7 @@ MODULES := $(BROKER_MODULES) $(FRAMEWORK_MODULES) sdk/go/sqltx/conformance cmd/w
 framework-test: ## test the HTTP middleware with Echo and Gin, and the inbox with GORM and sqlc
 	@.ci/install postgres
 	@cd sdk/go/sqltx/conformance && $(GO) test -vet=off -count=1 $(ARGS)
-	@cd sdk/go/idemhttp/conformance && $(GO) test -vet=off -parallel 16 $(ARGS)
+	@cd sdk/go/idemhttp/conformance && $(GO) test -vet=off -parallel 32 $(ARGS)
 
 proxy-bench: ## compare warifu proxy with a plain reverse proxy and measure its memory (needs an idle Linux machine)
 	@$(GO) test -vet=off -run '^$$' -bench . -benchtime 1x ./cmd/warifu/internal/proxy
@@ -172,7 +184,7 @@ broker-test: brokers relay ts-build ## test every broker adapter against local b
 	@cd $(BROKERS)/kafka && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/sqslambda && $(GO) test -vet=off ./...
 	@cd cmd/warifu-relay && $(GO) test -vet=off ./...
-	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 12 -timeout 30m $(ARGS)
+	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 32 -timeout 30m $(ARGS)
 
 broker-bench: brokers ## measure each Go adapter's speed and memory with and without deduplication (needs an idle machine)
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -run '^$$' -bench . -benchtime 1x -timeout 30m $(ARGS)
@@ -182,7 +194,7 @@ brokers: test-binary
 	@.ci/brokers kafka nats rabbitmq moto redis redis8
 
 .PHONY: examples
-examples: ## run each example from a copy outside the checkout
+examples: ts-build $(TS_READY) ## run each example from a copy outside the checkout
 	@.ci/install postgres python3-venv
 	@.ci/brokers ruff
 	@.tools/brokers/ruff/bin/ruff check --no-cache --quiet examples
@@ -193,39 +205,46 @@ demo-nats:
 	@examples/orders/run
 
 # Reinstalls the npm packages only when the manifest or lock file changes.
-$(TS_READY): $(TS)/package.json $(TS)/package-lock.json
+$(TS_CORE): $(TS)/package.json $(TS)/package-lock.json
 	@echo "== npm packages of the TypeScript client"
-	@cd $(TS) && $(NPM) ci --ignore-scripts --no-audit --no-fund
+	@cd $(TS) && $(NPM) ci --workspaces=false $(NPM_FLAGS)
+	@touch $@
+
+# The ORMs, runtimes and linters are two thirds of the download, and make test needs none of them.
+$(TS_READY): $(TS_CORE)
+	@echo "== npm packages of the TypeScript client's other checks"
+	@cd $(TS) && $(NPM) install --no-save $(NPM_FLAGS)
 	@touch $@
 
 # Some tests import the built package. The directories are prerequisites too, because a deleted
 # file changes only its directory.
 .PHONY: ts-build
 ts-build: $(TS_BUILT)
-$(TS_BUILT): $(TS_READY) $(TS)/tsdown.config.js $(TS)/tsconfig.json $(shell find $(TS)/src)
+$(TS_BUILT): $(TS_CORE) $(TS)/tsdown.config.js $(TS)/tsconfig.json $(shell find $(TS)/src)
 	@cd $(TS) && $(NPM) run --silent build -- --log-level warn
 
+# Every Node process would parse the extra certificates, and these tests use only loopback.
 .PHONY: ts-test ts
 ts-test: ts-build test-binary ## run the TypeScript part of make test (TS_ARGS='test/client')
-	@cd $(TS) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test -- $(TS_ARGS)
+	@cd $(TS) && NODE_EXTRA_CA_CERTS= WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test -- $(TS_ARGS)
 ts: ts-test
 
 .PHONY: ts-integration
-ts-integration: services ts-build test-binary ## test the TypeScript SDK with PostgreSQL, browsers and other runtimes
+ts-integration: services ts-build $(TS_READY) test-binary ## test the TypeScript SDK with PostgreSQL, browsers and other runtimes
 	@cd $(TS) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test:integration -- $(TS_ARGS)
 
 .PHONY: ts-release
-ts-release: ts-build test-binary ## check that the TypeScript SDK installs from a tarball and from git, and keeps its released API
+ts-release: ts-build $(TS_READY) test-binary ## check that the TypeScript SDK installs from a tarball and from git, and keeps its released API
 	@.ci/install git
 	@cd $(TS) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test:release -- $(TS_ARGS)
 
 .PHONY: ts-lint
-ts-lint: ts-build
-	@cd $(TS) && for script in types package lint resolutions docs; do $(NPM) run --silent $$script || exit; done
+ts-lint: ts-build $(TS_READY)
+	@cd $(TS) && for script in check package resolutions docs; do $(NPM) run --silent $$script || exit; done
 
 $(CONSOLE_READY): $(CONSOLE)/package.json $(CONSOLE)/package-lock.json
 	@echo "== npm packages of the console"
-	@cd $(CONSOLE) && $(NPM) ci --ignore-scripts --no-audit --no-fund
+	@cd $(CONSOLE) && $(NPM) ci $(NPM_FLAGS)
 	@touch $@
 
 .PHONY: console
@@ -233,24 +252,23 @@ console: $(CONSOLE_READY) ## build the console into server/console/dist, which t
 	cd $(CONSOLE) && $(NPM) run --silent build
 
 .PHONY: console-check
-console-check: $(CONSOLE_READY) $(TS_READY) ## run the console's type check and tests, and check that its bundle is current and small enough
-	@cd $(CONSOLE) && $(NPM) run --silent types
+console-check: $(CONSOLE_READY) $(TS_CORE) ## run the console's tests, and check that its bundle is current and small enough
 	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; \
 	  (cd $(CONSOLE) && $(NPM) run --silent build -- --outDir "$$fresh" --logLevel error); \
 	  diff -r "$$fresh" server/console/dist || { echo "server/console/dist is not current: run 'make console'" >&2; exit 1; }
 	@cd $(CONSOLE) && $(NPM) run --silent size && $(NPM) run --silent test
 
 .PHONY: console-lint
-console-lint: $(CONSOLE_READY) $(TS_READY)
-	@cd $(CONSOLE) && $(NPM) run --silent lint
+console-lint: $(CONSOLE_READY) $(TS_CORE)
+	@cd $(CONSOLE) && $(NPM) run --silent check
 
 .PHONY: console-e2e
-console-e2e: $(CONSOLE_READY) $(TS_READY) test-binary ## test the console in Chromium against a real server (WARIFU_SCREENSHOTS=DIR saves screenshots)
+console-e2e: $(CONSOLE_READY) $(TS_CORE) test-binary ## test the console in Chromium against a real server (WARIFU_SCREENSHOTS=DIR saves screenshots)
 	@.ci/install chromium postgres
 	@cd $(CONSOLE) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent e2e
 
 .PHONY: console-bench
-console-bench: $(CONSOLE_READY) $(TS_READY) ## compare the console's speed with 100,000 and with 1,000 claims (needs an idle machine)
+console-bench: $(CONSOLE_READY) $(TS_CORE) ## compare the console's speed with 100,000 and with 1,000 claims (needs an idle machine)
 	@.ci/install chromium
 	@cd $(CONSOLE) && $(NPM) run --silent bench
 
@@ -327,6 +345,9 @@ observability: ## regenerate the dashboard and alerts in deploy/observability
 observability-check: $(PROMTOOL) test-binary ## check that the dashboard and alerts are current, use existing metrics and pass promtool
 	@cd deploy/observability && $(GO) vet ./... && WARIFU_BINARY=$(TEST_BINARY) PROMTOOL=$(CURDIR)/$(PROMTOOL) $(GO) test -vet=off -count=1 ./...
 
+# A binary records its compiler flags, and anyone must be able to reproduce a published one.
+image release: GOFLAGS :=
+
 .PHONY: image
 image: ## build the container image offline (IMAGE=warifu:latest; needs root and buildah)
 	@.ci/install buildah
@@ -344,7 +365,6 @@ release-check: $(GORELEASER) $(CYCLONEDX) ## build an unpublished release for tw
 	@PATH="$(CURDIR)/$(dir $(GORELEASER)):$(CURDIR)/$(dir $(CYCLONEDX)):$$PATH" deploy/release/check.sh
 
 .PHONY: release
-release: GOFLAGS := # the binary records its flags, and anyone must be able to reproduce it
 release: $(GORELEASER) $(CYCLONEDX) ## upload the tagged commit's archives and packages as a draft release (needs GITHUB_TOKEN)
 	@PATH="$(CURDIR)/$(dir $(CYCLONEDX)):$$PATH" $(GORELEASER) release --clean
 
@@ -370,7 +390,7 @@ $(PROMTOOL):
 
 $(BUF_READY): api/tools/package.json api/tools/package-lock.json
 	@echo "== npm packages of the code generators"
-	@cd api/tools && $(NPM) ci --ignore-scripts --no-audit --no-fund
+	@cd api/tools && $(NPM) ci $(NPM_FLAGS)
 	@touch $@
 
 .PHONY: fmt-check
