@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/Azure/go-amqp v1.7.0
-	github.com/warifu/warifu v0.0.0-20261230104340-8dd5939793eb
+	github.com/warifu/warifu v0.0.0-20261230233042-672bdc3613cb
 )
 
 require (
