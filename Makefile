@@ -145,7 +145,7 @@ SQL_TESTS_WITHOUT_RACE = $(shell grep -lx '//go:build !race' storage/sqlstore/*_
 .PHONY: go-process
 go-process: services ts-build ## run the multi-process Go tests that are too slow for the race detector
 ifeq ($(ARGS),./...)
-	@$(GO) test -vet=off -timeout 30m -parallel 8 -skip '^Test($(REPEATED_TESTS))' $(PROCESS_PACKAGES)
+	@$(GO) test -vet=off -timeout 30m -skip '^Test($(REPEATED_TESTS))' $(PROCESS_PACKAGES)
 	@$(GO) test -vet=off -timeout 30m -parallel 4 -run '^($(SQL_TESTS_WITHOUT_RACE))$$' ./storage/sqlstore
 else
 	@$(GO) test -vet=off -timeout 30m $(ARGS)
