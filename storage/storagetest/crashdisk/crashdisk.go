@@ -2,6 +2,7 @@
 package crashdisk
 
 import (
+	"container/list"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -15,8 +16,8 @@ import (
 type Disk struct {
 	*vfs.MemFS
 	mu struct {
-		sync.Mutex // also keeps CrashClone from overlapping Link or ReuseForWrite
-		open       map[*file]bool
+		sync.Mutex           // also keeps CrashClone from overlapping Link or ReuseForWrite
+		open       list.List // of *file; with a map, Disk would not be comparable
 	}
 }
 
@@ -56,17 +57,14 @@ func (d *Disk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts .
 	if err != nil {
 		return nil, err
 	}
-	if d.mu.open == nil {
-		d.mu.open = map[*file]bool{}
-	}
 	f := &file{File: opened, disk: d}
-	d.mu.open[f] = true
+	f.entry = d.mu.open.PushBack(f)
 	return f, nil
 }
 
 func (d *Disk) applySyncs() {
-	for f := range d.mu.open {
-		if err := f.applySync(); err != nil {
+	for e := d.mu.open.Front(); e != nil; e = e.Next() {
+		if err := e.Value.(*file).applySync(); err != nil {
 			panic(err) // MemFS cannot fail within the bounds of an open file
 		}
 	}

@@ -1,6 +1,7 @@
 package crashdisk
 
 import (
+	"container/list"
 	"errors"
 	"slices"
 
@@ -13,8 +14,9 @@ type file struct {
 	vfs.File
 	disk *Disk // its mutex guards the fields below
 
-	deferred bool        // MemFS has not seen the latest sync
-	undo     []overwrite // the writes since that sync
+	entry    *list.Element // in disk.mu.open
+	deferred bool          // MemFS has not seen the latest sync
+	undo     []overwrite   // the writes since that sync
 }
 
 // overwrite is a range of a file, with the bytes that a write replaced.
@@ -55,7 +57,7 @@ func (f *file) Write(p []byte) (int, error) {
 func (f *file) Close() error {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
-	delete(f.disk.mu.open, f)
+	f.disk.mu.open.Remove(f.entry)
 	return errors.Join(f.applySync(), f.File.Close())
 }
 
