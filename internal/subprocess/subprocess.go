@@ -29,7 +29,7 @@ func Environ(extra ...string) []string {
 
 // Command returns a command whose environment is [Environ].
 func Command(program string, args ...string) *exec.Cmd {
-	cmd := exec.Command(program, args...) //nolint:gosec,noctx // the caller chooses the program, and Stop or Kill ends it
+	cmd := exec.Command(program, args...) //nolint:noctx // Stop or Kill ends it
 	cmd.Env = Environ()
 	return cmd
 }
