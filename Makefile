@@ -135,7 +135,7 @@ quick: go-test
 # make go-race ARGS=PACKAGE still runs one with it.
 PROCESS_PACKAGES := ./cmd/warifu/internal/storecmd ./cmd/warifu/reliability ./loadtest/bench ./loadtest/peers \
   ./loadtest/proof ./storage/sqlstore/pgtest
-RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list ./...)))
+RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -tags race ./...)))
 
 # These tests of the same packages are deterministic, and make test has run them with the same binary.
 REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|LostForNow|CallerLeaves|CheckerFindsFaults|RecordAcrossALapse
