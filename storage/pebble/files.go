@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
+
+const tmpSuffix = ".tmp"
 
 // makeDir creates dir and its missing parents, and syncs them so that they survive a crash.
 func makeDir(fs vfs.FS, dir string) error {
@@ -35,10 +38,17 @@ func syncDir(fs vfs.FS, dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
+// isSystemError reports whether the operating system refused an operation, for example on a full
+// disk. Unlike a missing file, that says nothing about the stored data.
+func isSystemError(err error) bool {
+	errno, ok := errors.AsType[syscall.Errno](err)
+	return ok && errno != syscall.ENOENT
+}
+
 // writeFileAtomic creates or replaces a file atomically and durably.
 func writeFileAtomic(fs vfs.FS, dir, name string, data []byte) error {
 	path := fs.PathJoin(dir, name)
-	tmp := path + ".tmp"
+	tmp := path + tmpSuffix
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err

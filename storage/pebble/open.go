@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"os"
+	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -50,13 +53,22 @@ func Open(cfg Config) (*Store, error) {
 }
 
 func (s *Store) open() error {
-	if _, err := s.cfg.FS.Stat(s.cfg.FS.PathJoin(s.cfg.Dir, restoringName)); err == nil && !s.cfg.restoring {
+	names, err := s.cfg.FS.List(s.cfg.Dir)
+	if err != nil {
+		return s.wrapOpenError(err)
+	}
+	if hasRestoreMarker(names) && !s.cfg.restoring {
 		return fmt.Errorf("open store: %w: a restore into %s did not finish; delete the directory and restore again",
 			storage.ErrDamaged, s.cfg.Dir)
 	}
 	exists, err := s.readIdentity()
 	if err != nil {
 		return err
+	}
+	if !exists {
+		if err := s.checkNeverUsed(); err != nil {
+			return err
+		}
 	}
 	if err := s.openDB(exists); err != nil {
 		return err
@@ -71,6 +83,24 @@ func (s *Store) open() error {
 
 func (s *Store) corruptOnOpen(reason string) error {
 	return fmt.Errorf("open store: %w: %s: %s; restore it from a backup", storage.ErrDamaged, s.cfg.Dir, reason)
+}
+
+// checkNeverUsed looks for tables and later log segments, which a store writes only after its
+// identity file. It runs before the engine opens, because a new engine deletes unknown tables.
+func (s *Store) checkNeverUsed() error {
+	numbers, err := segments(s.cfg.FS, s.cfg.Dir)
+	if err != nil {
+		return s.wrapOpenError(err)
+	}
+	names, err := s.cfg.FS.List(s.cfg.FS.PathJoin(s.cfg.Dir, "db"))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return s.wrapOpenError(err)
+	}
+	if slices.ContainsFunc(numbers, func(n uint64) bool { return n > firstSegment }) ||
+		slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
+		return s.corruptOnOpen("it has been used but its identity file is missing")
+	}
+	return nil
 }
 
 // create initializes a directory that has no identity file, the file that marks it as a store. It
@@ -170,6 +200,9 @@ func (s *Store) openDB(mustExist bool) error {
 	}
 	opts.EnsureDefaults()
 	db, err := pebble.Open(s.cfg.FS.PathJoin(s.cfg.Dir, "db"), opts)
+	if isSystemError(err) {
+		return s.wrapOpenError(err)
+	}
 	if err != nil {
 		return s.corruptOnOpen(err.Error())
 	}

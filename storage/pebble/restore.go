@@ -35,6 +35,11 @@ const (
 // interrupted restore for a new, empty store.
 const restoringName = "RESTORING"
 
+// hasRestoreMarker also finds a marker that a killed restore did not finish writing.
+func hasRestoreMarker(names []string) bool {
+	return slices.Contains(names, restoringName) || slices.Contains(names, restoringName+tmpSuffix)
+}
+
 // RestoreConfig configures Restore.
 type RestoreConfig struct {
 	// From is the backup directory. Dir is the store directory to create. Both are required.
@@ -89,7 +94,7 @@ func (r *RestoreConfig) checkDirEmpty() error {
 		return nil
 	case err != nil:
 		return err
-	case slices.Contains(names, restoringName):
+	case hasRestoreMarker(names):
 		return fmt.Errorf("%s contains an unfinished restore; delete the directory and restore again", r.Dir)
 	case len(names) > 0:
 		return fmt.Errorf("%s is not empty; restore into a new or empty directory", r.Dir)

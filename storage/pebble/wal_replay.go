@@ -43,6 +43,9 @@ func readSegment(fs vfs.FS, dir string, number uint64) ([]byte, uint64, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, 0, fmt.Errorf("%w: %s is missing", errCorruptLog, name)
 	}
+	if isSystemError(err) {
+		return nil, 0, fmt.Errorf("read %s: %w", name, err)
+	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("%w: read %s: %w", errCorruptLog, name, err)
 	}
