@@ -27,6 +27,10 @@ func ParseURL(address string) (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, ErrInvalid
 	}
+	// After an unescaped @, the rest of the password becomes the host, which a lookup would reveal.
+	if host := cfg.ConnConfig.Host; strings.Index(host, "@") > 0 && !strings.HasPrefix(host, "/") {
+		return nil, ErrInvalid
+	}
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 	return cfg, nil
 }

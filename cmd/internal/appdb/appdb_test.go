@@ -16,6 +16,7 @@ func TestParseURL(t *testing.T) {
 		"postgres":                             ErrScheme,
 		"mysql://u:SECRET@h/app":               ErrScheme,
 		"postgres://u:SECRET%@h/app":           ErrInvalid,
+		"postgres://u:SEC@RET@h/app":           ErrInvalid,
 	} {
 		cfg, err := ParseURL(address)
 		if !errors.Is(err, want) {
