@@ -142,6 +142,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 	if err != nil {
 		return n, last, apierr.ForRead(err)
 	}
+	var allowed []*claim.Verb
 	var swaps []claim.Swap
 	var entries []registry.AuditEntry
 	inDoubt := map[claim.Key]bool{}
@@ -159,6 +160,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 			n.conflicts++
 		case claim.SwapAllowed:
 			swaps, entries = append(swaps, sw), append(entries, s.auditEntry(actor, &vs[i].Key, &last, action, reason))
+			allowed = append(allowed, &vs[i])
 			inDoubt[sw.Key] = last.Record.Effective(last.Now) == claim.InDoubt
 		}
 	}
@@ -168,13 +170,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 	if err := s.audit(ctx, entries); err != nil {
 		return n, last, err
 	}
-	found, err = s.cfg.Store.Replace(ctx, swaps)
-	if err != nil {
-		found = make([]storage.Found, len(swaps))
-		for i := range found {
-			found[i].Err = err
-		}
-	}
+	found = writeVerbs(ctx, s.cfg.Store, allowed, swaps)
 	var resolved []claim.Key
 	var corrections []registry.AuditEntry
 	var errs []error
