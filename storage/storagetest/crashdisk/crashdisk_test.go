@@ -114,7 +114,7 @@ func TestDeferredSyncKeepsWhatMemFSKeeps(t *testing.T) {
 				err = f.Close()
 				files[i], _ = fs.OpenReadWrite("log", vfs.WriteCategoryUnspecified)
 			case 1:
-				_, err = f.Write(data)
+				_, err = f.Write(bytes.Clone(data)) // in race builds, MemFS overwrites the argument
 			case 2, 3:
 				err = f.SyncData()
 			default:
