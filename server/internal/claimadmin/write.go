@@ -14,9 +14,9 @@ func writeVerbs(ctx context.Context, store storage.Store, verbs []*claim.Verb, s
 	found := replace(ctx, store, swaps)
 	var missed []int
 	var again []claim.Swap
-	for i := range found {
+	for i, verb := range verbs {
 		if f := &found[i]; !f.Applied && f.Err == nil {
-			if ruling, swap := verbs[i].Rule(&f.Record, f.Now); ruling == claim.SwapAllowed {
+			if ruling, swap := verb.Rule(&f.Record, f.Now); ruling == claim.SwapAllowed {
 				missed, again = append(missed, i), append(again, swap)
 			}
 		}
