@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Package e2e checks the same with pages of two rows.
+// Its 1,002 registry changes are slow, so CI checks paging in package e2e, with pages of two rows.
 func TestExportReadsFullSizePages(t *testing.T) {
 	if os.Getenv(soak) == "" {
 		t.Skip("soak tier: needs WARIFU_SOAK=1")
