@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
 
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
@@ -26,12 +26,13 @@ func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 	server, address, err := StartRedis(ctx, t.TempDir())
 	check(t, err)
 	defer func() { check(t, server.Stop()) }()
-	reader := redis.NewClient(&redis.Options{Addr: address})
-	defer func() { check(t, reader.Close()) }()
+	reader, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{address}, ForceSingleClient: true})
+	check(t, err)
+	defer reader.Close()
 	for name, want := range map[string]string{
 		"appendonly": "yes", "appendfsync": "always", "save": "", "auto-aof-rewrite-percentage": "0", "bind": "127.0.0.1",
 	} {
-		if got, err := reader.ConfigGet(ctx, name).Result(); err != nil || got[name] != want {
+		if got, err := reader.Do(ctx, reader.B().ConfigGet().Parameter(name).Build()).AsStrMap(); err != nil || got[name] != want {
 			t.Errorf("%s is %q, %v; want %q", name, got[name], err, want)
 		}
 	}
@@ -44,7 +45,11 @@ func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 	defer func() { check(t, closeOp()) }()
 	claimTwice(t, op)
 	for key, want := range map[string]string{"shop:a": "digestresult", sameKey(): "1"} {
-		if value, ttl := reader.Get(ctx, key).Val(), reader.TTL(ctx, key).Val(); value != want || ttl < keyTTL-time.Hour || ttl > keyTTL {
+		value, err := reader.Do(ctx, reader.B().Get().Key(key).Build()).ToString()
+		check(t, err)
+		seconds, err := reader.Do(ctx, reader.B().Ttl().Key(key).Build()).AsInt64()
+		check(t, err)
+		if ttl := time.Duration(seconds) * time.Second; value != want || ttl < keyTTL-time.Hour || ttl > keyTTL {
 			t.Errorf("%s holds %q for %s", key, value, ttl)
 		}
 	}

@@ -7,9 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"sync"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
 
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/process"
@@ -58,12 +59,26 @@ func awaitListening(ctx context.Context, p *process.Process, address string) (*p
 //
 // Deprecated: Use [RedisDo], which also stores a result.
 func RedisClaims(address string, callers int, key func() string) (measure.Op, func() error) {
-	client := redis.NewClient(&redis.Options{Addr: address, PoolSize: callers, MinIdleConns: callers})
-	return func(ctx context.Context, _ int) (int, error) {
-		fresh, err := client.SetNX(ctx, key(), "1", keyTTL).Result()
-		if err == nil && !fresh {
-			err = fmt.Errorf("redis: a new key already existed")
+	pool := sync.OnceValues(func() (rueidis.Client, error) {
+		return rueidis.NewClient(rueidis.ClientOption{
+			InitAddress: []string{address}, ForceSingleClient: true, DisableCache: true,
+			DisableAutoPipelining: true, BlockingPoolSize: callers,
+		})
+	})
+	claim := func(ctx context.Context, _ int) (int, error) {
+		client, err := pool()
+		if err == nil {
+			err = client.Do(ctx, client.B().Set().Key(key()).Value("1").Nx().Px(keyTTL).Build()).Error()
+		}
+		if rueidis.IsRedisNil(err) {
+			err = ErrSeen
 		}
 		return 1, err
-	}, client.Close
+	}
+	return claim, func() error {
+		if client, err := pool(); err == nil {
+			client.Close()
+		}
+		return nil
+	}
 }

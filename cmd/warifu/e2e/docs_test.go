@@ -22,7 +22,7 @@ import (
 // imported is what blocks of Go may name.
 var imported = []string{
 	"context", "database/sql", "errors", "fmt", "log", "net/http", "strings", "testing", "time",
-	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool", "github.com/redis/go-redis/v9",
+	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool",
 	module + "/sdk/go", module + "/sdk/go/consumer", module + "/sdk/go/digest", module + "/sdk/go/idemhttp", module + "/sdk/go/inbox", module + "/sdk/go/outbox",
 	module + "/sdk/go/idemhttp/idemjwt", module + "/sdk/go/sqltx", module + "/sdk/go/warifutest",
 }
@@ -36,7 +36,7 @@ const world = `
 		event   warifu.Event
 		order   warifu.Event
 		id      string
-		rdb     *redis.Client
+		rdb     interface{ SetNX(context.Context, string, any, time.Duration) interface{ Result() (bool, error) } }
 		pool    *pgxpool.Pool
 		t       *testing.T
 		take    func(ctx context.Context, fence int64) (Receipt, error)
