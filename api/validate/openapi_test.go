@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,12 +19,12 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 const (
-	repository = "../.."
-	document   = "../openapi.json"
-	claims     = "/warifu.v1.ClaimService/"
+	document = "../openapi.json"
+	claims   = "/warifu.v1.ClaimService/"
 )
 
 // validator checks requests and responses against the description.
@@ -167,16 +166,7 @@ type server struct{ url, key string }
 
 func start(t *testing.T) *server {
 	t.Helper()
-	binary, err := filepath.Abs(filepath.Join(repository, ".tools", "bin", "warifu")) // make test-binary's, so usually up to date
-	if err != nil {
-		t.Fatal(err)
-	}
-	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", binary, "./cmd/warifu")
-	build.Dir = repository
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the server: %v\n%s", err, out)
-	}
-	dev := subprocess.MustStartDev(t, subprocess.DevCommand(binary, filepath.Join(t.TempDir(), "data")))
+	dev := subprocess.MustStartDev(t, subprocess.DevCommand(testbinary.Path(t), filepath.Join(t.TempDir(), "data")))
 	return &server{url: dev.URL, key: dev.Key}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 const repository = "../.."
@@ -107,11 +108,7 @@ func TestExpressions(t *testing.T) {
 // scrape are the metrics of a server that has answered some calls, with their labels.
 func scrape(t *testing.T) map[string]map[string]bool {
 	t.Helper()
-	binary := os.Getenv("WARIFU_BINARY")
-	if binary == "" {
-		t.Fatal("WARIFU_BINARY is not set: run `make observability-check`")
-	}
-	server := subprocess.MustStartDev(t, subprocess.DevCommand(binary, t.TempDir(), "--backup-dir", t.TempDir()))
+	server := subprocess.MustStartDev(t, subprocess.DevCommand(testbinary.Path(t), t.TempDir(), "--backup-dir", t.TempDir()))
 	for _, attempt := range []string{"d30d9153-e20b-4416-9b17-a6c7a32733d1", "d30d9153-e20b-4416-9b17-a6c7a32733d2"} {
 		post(t, server.URL+"/warifu.v1.ClaimService/Claim", server.Key, `{"consumer":"demo","eventId":"e","attemptId":"`+attempt+`","lease":"300s"}`)
 	}

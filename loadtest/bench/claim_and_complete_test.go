@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/cmd/warifu/testbinary"
+	"github.com/warifu/warifu/internal/testbinary"
 	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -37,11 +37,7 @@ func TestEveryClientUsesEveryConsumerFirst(t *testing.T) {
 func TestExperimentsRunAtTinySizes(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
-	testbinary.Track(t)
-	program, err := testbinary.Build()
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := testbinary.Path(t)
 	newFolder := func(t *testing.T, o *options) *fixture {
 		t.Helper()
 		dir := t.TempDir()

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/cmd/warifu/testbinary"
+	"github.com/warifu/warifu/internal/testbinary"
 	"github.com/warifu/warifu/loadtest/process"
 	"github.com/warifu/warifu/loadtest/report"
 )
@@ -46,12 +46,7 @@ func build(t *testing.T) string {
 	if testing.Short() {
 		t.Skip("integration tier: needs taskset and /proc")
 	}
-	testbinary.Track(t)
-	program, err := testbinary.Build()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return program
+	return testbinary.Path(t)
 }
 
 // environment returns this process's environment without its Warifu settings.

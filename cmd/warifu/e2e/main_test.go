@@ -24,8 +24,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
-	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 // root is the repository's top directory.
@@ -141,12 +141,7 @@ func (f *folder) spawn(args ...string) clitest.Outcome {
 // long commands whose code other tests already run under the detector.
 func (f *folder) spawnBuilt(args ...string) clitest.Outcome {
 	f.t.Helper()
-	testbinary.Track(f.t)
-	binary, err := testbinary.Build()
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	return f.finish(f.command(binary, args...))
+	return f.finish(f.command(testbinary.Path(f.t), args...))
 }
 
 // sh runs a script.

@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 // Every block of every document is run or checked by a test, or says why not in a comment
@@ -125,7 +126,8 @@ func runDocument(t *testing.T, file, script string) {
 	if err := os.Mkdir(f.path("bin"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(f.path("warifu"), f.path("bin/warifu")); err != nil {
+	// The documents run hundreds of short commands, and each starts slowly with the race detector.
+	if err := os.Symlink(testbinary.Path(t), f.path("bin/warifu")); err != nil {
 		t.Fatal(err)
 	}
 	key := teamKeyFile

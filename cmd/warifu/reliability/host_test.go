@@ -17,8 +17,8 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/server/tenant"
 )

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
-	"github.com/warifu/warifu/cmd/warifu/testbinary"
+	"github.com/warifu/warifu/internal/testbinary"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )

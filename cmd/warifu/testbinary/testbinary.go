@@ -1,80 +1,18 @@
-// Package testbinary builds the warifu program for tests that start it as a
-// separate process.
+// Package testbinary builds the warifu program for tests that start it as a separate process.
+// It keeps the released names of internal/testbinary.
 package testbinary
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
-	"sync"
 	"testing"
-	"time"
+
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
-const mainPackage = "github.com/warifu/warifu/cmd/warifu"
+// Build returns the path of a binary built from the working tree.
+func Build() (string, error) { return testbinary.Build() }
 
-// goTimeout allows for an empty build cache.
-const goTimeout = 15 * time.Minute
-
-// Build returns the path of a binary built from the working tree. The Makefile
-// builds to the same path with the same flags, so the program is linked once.
-func Build() (string, error) { return build() }
-
-var build = sync.OnceValues(func() (string, error) {
-	root, err := goCommand("list", "-m", "-f", "{{.Dir}}")
-	if err != nil {
-		return "", err
-	}
-	path := filepath.Join(root, ".tools", "bin", "warifu")
-	_, err = goCommand("build", "-buildvcs=false", "-o", path, mainPackage)
-	return path, err
-})
-
-// Track makes the test's cached result depend on the program's sources. Go's test cache records the
-// files that a running test touches, but not those that a child process such as the compiler reads.
-// Calling Track from TestMain has no effect.
+// Track makes the test's cached result depend on the program's sources.
 func Track(t testing.TB) {
 	t.Helper()
-	if err := track(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-var track = sync.OnceValue(func() error {
-	paths, err := sources()
-	for _, path := range paths {
-		_, statErr := os.Stat(path)
-		err = errors.Join(err, statErr)
-	}
-	return err
-})
-
-// sources lists go.mod and the program's directories and files in this module.
-// A directory's modification time reveals an added file.
-func sources() ([]string, error) {
-	const format = `{{if and .Module .Module.Main}}{{$dir := .Dir}}
-{{.Module.GoMod}}
-{{$dir}}
-{{range .GoFiles}}{{$dir}}/{{.}}
-{{end}}{{range .EmbedFiles}}{{$dir}}/{{.}}
-{{end}}{{end}}`
-	out, err := goCommand("list", "-buildvcs=false", "-deps", "-f", format, mainPackage)
-	return strings.FieldsFunc(out, func(r rune) bool { return r == '\n' }), err
-}
-
-func goCommand(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), goTimeout)
-	defer cancel()
-	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("go %s: %w\n%s", args[0], err, &stderr)
-	}
-	return strings.TrimSpace(string(out)), nil
+	testbinary.Track(t)
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 const module = "github.com/warifu/warifu"
@@ -55,12 +56,8 @@ func buildTrees() error {
 		return err
 	}
 	released = tree{dir, filepath.Join(dir, "bin/warifu")}
-	current = tree{root, os.Getenv("WARIFU_BINARY")}
-	if current.binary == "" {
-		// With a stable path, Go skips the link step when nothing changed.
-		current.binary = filepath.Join(root, ".tools/bin/warifu")
-		_, err = output(command(root, nil, "go", "build", "-buildvcs=false", "-o", current.binary, "./cmd/warifu"))
-	}
+	current.dir = root
+	current.binary, err = testbinary.Build()
 	return err
 }
 

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 // waitTimeout ends a test that hangs. It is far above what a busy machine needs.
@@ -39,10 +39,7 @@ type process struct {
 
 func newInstallation(t testing.TB) *installation {
 	t.Helper()
-	testbinary.Track(t)
-	binary, err := testbinary.Build()
-	must(t, err)
-	data := t.TempDir()
+	binary, data := testbinary.Path(t), t.TempDir()
 	server := subprocess.MustStartDev(t, subprocess.DevCommand(binary, data))
 	env := []string{"XDG_CONFIG_HOME=" + t.TempDir(), "WARIFU_URL=" + server.URL, "WARIFU_API_KEY_FILE=" + filepath.Join(data, "dev.key")}
 	return &installation{t, binary, env, server}

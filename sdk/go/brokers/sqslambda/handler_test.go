@@ -14,11 +14,11 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 	"github.com/aws/aws-lambda-go/lambda"
 
+	"github.com/warifu/warifu/internal/devclient"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/brokers/sqslambda"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/digest"
-	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 func newHandler(t *testing.T, client *warifu.Client, reserve func(context.Context, *consumer.Message, int64) error) sqslambda.Handler {
@@ -62,7 +62,7 @@ func batch(queue string, ids ...string) string {
 
 func TestPartialFailures(t *testing.T) {
 	t.Parallel()
-	handler := newHandler(t, warifutest.NewServer(t).Client(), succeed)
+	handler := newHandler(t, devclient.New(t), succeed)
 	for event, want := range map[string]string{
 		batch("orders", "a", "a"):          `[]`,
 		batch("orders", "a", "", "b"):      `[{"itemIdentifier":"m1"}]`,
@@ -76,7 +76,7 @@ func TestPartialFailures(t *testing.T) {
 
 func TestFailsTheInvocationByDefault(t *testing.T) {
 	t.Parallel()
-	service := consumer.Service(warifutest.NewServer(t).Client(), func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
+	service := consumer.Service(devclient.New(t), func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
 		return warifu.Completion{}, os.ErrNotExist
 	})
 	handler, err := sqslambda.New(consumer.BatchConfig{Name: "inventory", ID: consumer.JSONField("/id"), Handler: service}, sqslambda.Trigger{})
@@ -90,8 +90,7 @@ func TestFailsTheInvocationByDefault(t *testing.T) {
 
 func TestConfigurationErrors(t *testing.T) {
 	t.Parallel()
-	srv := warifutest.NewServer(t)
-	handler := newHandler(t, srv.Client(), succeed)
+	handler := newHandler(t, devclient.New(t), succeed)
 	var event events.SQSEvent
 	if err := json.Unmarshal([]byte(batch("orders", "a")), &event); err != nil {
 		t.Fatal(err)
@@ -101,7 +100,7 @@ func TestConfigurationErrors(t *testing.T) {
 	_, errs["no deadline"] = handler(t.Context(), event)
 	_, errs["no records"] = invoke(t, handler, `{"detail":{}}`)
 	_, errs["SNS event"] = invoke(t, handler, `{"Records":[{"Sns":{}}]}`)
-	_, errs["wrong key"] = invoke(t, newHandler(t, srv.Client(warifu.WithAPIKey("wrong")), succeed), batch("orders", "a"))
+	_, errs["wrong key"] = invoke(t, newHandler(t, devclient.New(t, warifu.WithAPIKey("wrong")), succeed), batch("orders", "a"))
 	for name, err := range errs {
 		if !errors.Is(err, consumer.ErrConfig) {
 			t.Errorf("%s: got %v", name, err)
@@ -111,7 +110,7 @@ func TestConfigurationErrors(t *testing.T) {
 
 func TestMessageAndDigest(t *testing.T) {
 	t.Parallel()
-	client := warifutest.NewServer(t).Client()
+	client := devclient.New(t)
 	var got consumer.Message
 	handler := newHandler(t, client, func(_ context.Context, m *consumer.Message, _ int64) error { got = *m; return nil })
 	if _, err := invoke(t, handler, batch("orders", "é")); err != nil {

@@ -12,11 +12,11 @@ import (
 	echo5 "github.com/labstack/echo/v5"
 	middleware5 "github.com/labstack/echo/v5/middleware"
 
+	"github.com/warifu/warifu/internal/devclient"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemecho"
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemecho5"
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemgin"
-	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 const (
@@ -63,10 +63,10 @@ var corsApps = map[string]func(m *idemhttp.Middleware, corsFirst bool) http.Hand
 
 func TestCORSAndRoutePattern(t *testing.T) {
 	t.Parallel()
-	srv := warifutest.NewServer(t)
+	client := devclient.New(t)
 	for name, build := range corsApps {
 		for side, corsFirst := range map[string]bool{"outside": true, "inside": false} {
-			app := build(newMiddleware(t, srv.Client()), corsFirst)
+			app := build(newMiddleware(t, client), corsFirst)
 			key, id := name+" "+side, ""
 			for _, step := range []struct {
 				method, origin, key, body string
@@ -91,8 +91,9 @@ func TestCORSAndRoutePattern(t *testing.T) {
 				}
 				id = w.Header().Get("Idempotency-Event-Id")
 			}
-			if got := srv.Lookup("orders", id).Description; got.Operation != "POST "+userRoute || got.Reference != key {
-				t.Errorf("%s: description %+v", key, got)
+			record, err := client.Lookup(t.Context(), "orders", id)
+			if got := record.Description; err != nil || got.Operation != "POST "+userRoute || got.Reference != key {
+				t.Errorf("%s: description %+v, error %v", key, got, err)
 			}
 		}
 	}

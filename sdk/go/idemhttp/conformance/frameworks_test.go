@@ -18,12 +18,12 @@ import (
 	"github.com/labstack/echo/v4/middleware"
 	echo5 "github.com/labstack/echo/v5"
 
+	"github.com/warifu/warifu/internal/devclient"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemecho"
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemecho5"
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemgin"
-	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 // These tests cover what the shared script cannot express: each framework's own ways to
@@ -131,7 +131,7 @@ func each(t *testing.T, name string, native, adapted retry, test func(t *testing
 
 func TestEcho(t *testing.T) {
 	t.Parallel()
-	m := newMiddleware(t, warifutest.NewServer(t).Client())
+	m := newMiddleware(t, devclient.New(t))
 	for name, c := range map[string]struct {
 		handler         echo.HandlerFunc
 		native, adapted retry
@@ -173,7 +173,7 @@ func TestEcho(t *testing.T) {
 
 func TestEcho5(t *testing.T) {
 	t.Parallel()
-	m := newMiddleware(t, warifutest.NewServer(t).Client())
+	m := newMiddleware(t, devclient.New(t))
 	for name, c := range map[string]struct {
 		handler         echo5.HandlerFunc
 		native, adapted retry
@@ -220,7 +220,7 @@ func TestEchoAdapterReportsNoFalseSuccess(t *testing.T) {
 		t.Errorf("rolled back: got %+v", got)
 	}
 	partial := func(c echo.Context) error { panic(errors.Join(c.String(http.StatusOK, "half"), errDatabase)) }
-	if got, _, err := tryPost(t, start(warifutest.NewServer(t).Client(), partial)); err == nil {
+	if got, _, err := tryPost(t, start(devclient.New(t), partial)); err == nil {
 		t.Errorf("partial response: got %+v", got)
 	}
 }
@@ -228,7 +228,7 @@ func TestEchoAdapterReportsNoFalseSuccess(t *testing.T) {
 func TestStalledClient(t *testing.T) {
 	t.Parallel()
 	m, err := idemhttp.New(idemhttp.Config{
-		Backend: warifutest.NewServer(t).Client(), Consumer: "orders", SlowClientTimeout: time.Second, Wait: 30 * time.Second,
+		Backend: devclient.New(t), Consumer: "orders", SlowClientTimeout: time.Second, Wait: 30 * time.Second,
 		Principal: func(*http.Request) (string, error) { return "acme", nil },
 	})
 	if err != nil {
@@ -265,7 +265,7 @@ func TestStalledClient(t *testing.T) {
 func TestEndlessGinStream(t *testing.T) {
 	t.Parallel()
 	m, err := idemhttp.New(idemhttp.Config{
-		Backend: warifutest.NewServer(t).Client(), Consumer: "orders", SlowClientTimeout: 250 * time.Millisecond, Wait: 30 * time.Second,
+		Backend: devclient.New(t), Consumer: "orders", SlowClientTimeout: 250 * time.Millisecond, Wait: 30 * time.Second,
 		Principal: func(*http.Request) (string, error) { return "acme", nil },
 	})
 	if err != nil {
@@ -298,7 +298,7 @@ func ginWith(m *idemhttp.Middleware, native bool, outer, handler gin.HandlerFunc
 
 func TestGin(t *testing.T) {
 	t.Parallel()
-	m := newMiddleware(t, warifutest.NewServer(t).Client())
+	m := newMiddleware(t, devclient.New(t))
 	for name, c := range map[string]struct {
 		handler         gin.HandlerFunc
 		native, adapted retry
@@ -341,7 +341,7 @@ func TestGin(t *testing.T) {
 
 func TestGinErrorsRenderedByOuterMiddleware(t *testing.T) {
 	t.Parallel()
-	m := newMiddleware(t, warifutest.NewServer(t).Client())
+	m := newMiddleware(t, devclient.New(t))
 	render := func(c *gin.Context) {
 		if c.Next(); len(c.Errors) > 0 {
 			c.JSON(http.StatusBadGateway, c.Errors.Last().Error())
@@ -365,7 +365,7 @@ func TestGinErrorsRenderedByOuterMiddleware(t *testing.T) {
 
 func TestGinNoRoute(t *testing.T) {
 	t.Parallel()
-	m := newMiddleware(t, warifutest.NewServer(t).Client())
+	m := newMiddleware(t, devclient.New(t))
 	t.Run("handler", func(t *testing.T) {
 		t.Parallel()
 		compare(t, m, replayed, func(m *idemhttp.Middleware, ran func()) http.Handler {
@@ -391,7 +391,7 @@ func TestGinAbortsOnlyWhenTheHandlerDidNotRun(t *testing.T) {
 	t.Parallel()
 	aborted := make(chan bool, 2)
 	outer := func(c *gin.Context) { c.Next(); aborted <- c.IsAborted() }
-	url := serve(t, ginWith(newMiddleware(t, warifutest.NewServer(t).Client()), true, outer, func(*gin.Context) {}))
+	url := serve(t, ginWith(newMiddleware(t, devclient.New(t)), true, outer, func(*gin.Context) {}))
 	for _, want := range []bool{false, true} {
 		post(t, url)
 		if got := <-aborted; got != want {

@@ -8,7 +8,7 @@ import (
 
 func TestSourcesCoverTheProgram(t *testing.T) {
 	t.Parallel()
-	root, err := goCommand("list", "-m", "-f", "{{.Dir}}")
+	root, err := moduleDir()
 	if err != nil {
 		t.Fatal(err)
 	}
