@@ -8,10 +8,9 @@ import (
 	"testing"
 )
 
-// Its 1,002 registry changes are slow, so CI checks paging in package e2e, with pages of two rows.
 func TestExportReadsFullSizePages(t *testing.T) {
-	if os.Getenv(soak) == "" {
-		t.Skip("soak tier: needs WARIFU_SOAK=1")
+	if testing.Short() {
+		t.Skip("integration tier: makes 1,002 registry changes")
 	}
 	t.Parallel()
 	h := newHost(t)
