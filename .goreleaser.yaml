@@ -1,5 +1,5 @@
 # A release: `make release` at a tag, after CONTRIBUTING.md; what comes out is
-# checked without one by `make release-check`, which builds the first two platforms only.
+# checked without one by `make release-check`, which builds only the first platform.
 # Not for Windows: the embedded store's locks, signals and disks are not tested there,
 # and the program does not build for it. The clients do.
 version: 2
@@ -16,7 +16,7 @@ builds:
     id: checked
     main: ./cmd/warifu
     binary: warifu
-    targets: [linux_amd64, darwin_arm64]
+    targets: [linux_amd64]
     env: [CGO_ENABLED=0]
     # As the image is built: time zones are in the binary. The same commit and the same
     # Go make the same bytes.
@@ -24,6 +24,10 @@ builds:
     tags: [timetzdata]
     ldflags: ["-s -w -X main.buildVersion=v{{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
+  - <<: *build
+    id: checked-in-soak
+    targets: [darwin_arm64]
+    skip: '{{ eq (envOrDefault "WARIFU_RELEASE_CHECK" "") "quick" }}'
   - <<: *build
     id: others
     targets: [linux_arm64, darwin_amd64]

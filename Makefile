@@ -10,14 +10,22 @@ GO ?= go
 NPM ?= npm
 NPM_FLAGS := --ignore-scripts --no-audit --no-fund --loglevel error
 
-# Builds, tests and checks compile with the same flags and so share one build cache.
-# pebblegozstd keeps a large C library out of race builds, which need cgo. The compiler is faster
-# without debug information and with fewer garbage collections.
+# Without inlining, a package compiles in two thirds of the time or less. The argument lists patterns.
+no_inlining = $(foreach pattern,$(1),'-gcflags=$(pattern)=-l -dwarf=false')
+
+# Builds, tests and checks compile with the same flags and so share one build cache. The tags
+# pebblegozstd and nomsgpack leave out a C library and Gin's largest dependency. The compiler is
+# faster without debug information and with fewer garbage collections.
 export CGO_ENABLED := 0
-BUILD_FLAGS := -buildvcs=false -trimpath -tags=timetzdata,pebblegozstd -gcflags=all=-dwarf=false \
+BUILD_FLAGS := -buildvcs=false -trimpath -tags=timetzdata,pebblegozstd,nomsgpack -gcflags=all=-dwarf=false \
   '-toolexec=env GOGC=off GOMEMLIMIT=1500MiB'
+# The Redis clients are the slowest packages to compile. Only benchmarks and the relay need them fast.
+ifeq ($(filter %bench relay,$(MAKECMDGOALS)),)
+BUILD_FLAGS += $(call no_inlining,github.com/redis/...)
+endif
 # A nested make inherits GOFLAGS, and must not add the flags again.
-export GOFLAGS := $(strip $(filter-out $(BUILD_FLAGS),$(shell $(GO) env GOFLAGS)) $(BUILD_FLAGS))
+GOFLAGS := $(shell $(GO) env GOFLAGS)
+export GOFLAGS += $(if $(findstring -toolexec=env,$(GOFLAGS)),,$(BUILD_FLAGS))
 # The race runtime otherwise sleeps for a second whenever a process exits.
 export GORACE := atexit_sleep_ms=0
 
@@ -34,7 +42,7 @@ CYCLONEDX := .tools/cyclonedx-gomod-$(CYCLONEDX_VERSION)/cyclonedx-gomod
 # which the exclusions in .golangci.yml do not match.
 export GOLANGCI_LINT_CACHE := $(CURDIR)/.tools/lint-cache
 
-# The server that tests start. cmd/warifu/testbinary builds to the same path.
+# The server that tests start. internal/testbinary builds to the same path.
 TEST_BINARY := $(CURDIR)/.tools/bin/warifu
 # Runs a command beside one shared PostgreSQL, or the one in WARIFU_TEST_POSTGRES.
 WITH_POSTGRES := $(GO) run ./storage/internal/withpostgres
@@ -97,11 +105,11 @@ test: ## test the Go code and the TypeScript SDK on the embedded store; needs on
 
 # Each argument of .ci/steps is a lane. A tier first builds what its lanes share.
 .PHONY: test-integration
-test-integration: services brokers relay ts-build $(TS_READY) ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
+test-integration: services test-binary ts-build $(TS_READY) ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
 	@$(WITH_POSTGRES) .ci/steps go-race 'broker-test framework-test ts-integration console-e2e go-process examples'
 
 # Cheapest first.
-GO_CHECKS := fmt-check workflow-check mod-check api-check gen-check lint darwin-check
+GO_CHECKS := fmt-check workflow-check mod-check api-check gen-check lint
 NODE_CHECKS := console-lint console-check ts-lint
 
 .PHONY: test-deploy
@@ -131,10 +139,11 @@ go-test: ## run the Go part of make test (ARGS='-run TestClaim ./server')
 	$(GO) test -short -vet=off -timeout 15m $(ARGS)
 quick: go-test
 
-# These packages mostly drive other processes, and are slow under the race detector.
+# These packages are slow under the race detector, and gain little from it: they drive other
+# processes, or commands that cmd/warifu/e2e runs with it.
 # make go-race ARGS=PACKAGE still runs one with it.
-PROCESS_PACKAGES := ./cmd/warifu/internal/storecmd ./cmd/warifu/reliability ./loadtest/bench ./loadtest/peers \
-  ./loadtest/proof ./storage/sqlstore/pgtest
+PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) ./cmd/warifu/reliability \
+  ./loadtest/bench ./loadtest/peers ./loadtest/proof ./storage/sqlstore/pgtest
 RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -tags race ./...)))
 
 # These tests of the same packages are deterministic, and make test has run them with the same binary.
@@ -153,7 +162,7 @@ endif
 
 # -exec: programs that the tests build come from the cache without cgo.
 # SQLite keeps its data outside the Go heap, where the detector cannot see it, so it is not instrumented.
-RACE_FLAGS := -race -exec 'env CGO_ENABLED=0' -gcflags='modernc.org/sqlite/lib=-dwarf=false -race=false'
+RACE_FLAGS := -race -exec 'env CGO_ENABLED=0' -gcflags='modernc.org/sqlite/lib=-l -dwarf=false -race=false'
 .PHONY: go-race
 go-race: services ## run all other Go tests with the race detector (ARGS=./server)
 	@CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
@@ -304,7 +313,7 @@ api-check: $(BUF_READY)
 # of that module, so Go would not see that a cached result is out of date.
 .PHONY: sql-check
 sql-check: ## check the SQL with CockroachDB's parser and the project's portability rules
-	@cd storage/sqlstore/dialect && $(GO) test -count=1 ./...
+	@cd storage/sqlstore/dialect && $(GO) test $(call no_inlining,github.com/... google.golang.org/...) -count=1 ./...
 
 # A separate module, because nothing else needs the validator's libraries.
 .PHONY: openapi-check
@@ -343,7 +352,7 @@ observability: ## regenerate the dashboard and alerts in deploy/observability
 
 .PHONY: observability-check
 observability-check: $(PROMTOOL) test-binary ## check that the dashboard and alerts are current, use existing metrics and pass promtool
-	@cd deploy/observability && $(GO) vet ./... && WARIFU_BINARY=$(TEST_BINARY) PROMTOOL=$(CURDIR)/$(PROMTOOL) $(GO) test -vet=off -count=1 ./...
+	@cd deploy/observability && $(GO) vet ./... && PROMTOOL=$(CURDIR)/$(PROMTOOL) $(GO) test -vet=off -count=1 ./...
 
 # A binary records its compiler flags, and anyone must be able to reproduce a published one.
 image release: GOFLAGS :=
@@ -360,7 +369,7 @@ image-check: ## check that the image runs unprivileged, keeps acknowledged claim
 	@deploy/container/check.sh
 
 .PHONY: release-check
-release-check: $(GORELEASER) $(CYCLONEDX) ## build an unpublished release for two platforms and check its contents
+release-check: $(GORELEASER) $(CYCLONEDX) ## build an unpublished release for Linux and check its contents
 	@.ci/install git
 	@PATH="$(CURDIR)/$(dir $(GORELEASER)):$(CURDIR)/$(dir $(CYCLONEDX)):$$PATH" deploy/release/check.sh
 
@@ -409,15 +418,10 @@ lint: $(GOLANGCI)
 $(GOLANGCI):
 	@.ci/tool $(CURDIR)/$(@D) github.com/golangci/golangci-lint/v2/cmd/golangci-lint $(GOLANGCI_VERSION) golangci-lint
 
-# arm64, so that it shares compiled packages with release-check.
-.PHONY: darwin-check
-darwin-check: ## run go vet on the code and its tests for macOS
-	@GOOS=darwin GOARCH=arm64 $(GO) vet ./...
-
 .PHONY: compat-check
 compat-check: $(BUF_READY) test-binary ## check that the released Go API, RPCs, commands and settings still exist, and that go install works
 	@.ci/install git
-	@cd deploy/release/compat && WARIFU_BINARY=$(TEST_BINARY) $(GO) test -vet=off -count=1 -timeout 30m ./...
+	@cd deploy/release/compat && $(GO) test -vet=off -count=1 -timeout 30m ./...
 
 # The published figures were measured with Go's default, which uses cgo if it can.
 proof: CGO_ENABLED :=

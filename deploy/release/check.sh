@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes a release without publishing it, of two platforms instead of four, and looks at
-# what came out: archives, packages, checksums, the lists of what is in the binaries.
+# Builds an unpublished release for linux/amd64, and checks its archive, packages, checksums and
+# SBOM. With WARIFU_SOAK it also builds darwin/arm64, which compiles every package again.
 #
 #   deploy/release/check.sh          goreleaser and cyclonedx-gomod are in PATH
 set -euo pipefail
@@ -8,7 +8,13 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 out=bin/release
 # Also where the checkout belongs to somebody else.
 export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=safe.directory GIT_CONFIG_VALUE_0='*'
-export WARIFU_RELEASE_CHECK=1
+export WARIFU_RELEASE_CHECK=quick
+platforms=(linux_amd64)
+if [ -n "${WARIFU_SOAK:-}" ]; then
+  WARIFU_RELEASE_CHECK=soak
+  platforms+=(darwin_arm64)
+  unset WARIFU_SOAK # the program rejects unknown variables
+fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 fail() {
@@ -30,7 +36,7 @@ version=$(sed -n 's/.*"version":"\([^"]*\)".*/\1/p' "$out/metadata.json")
 (cd "$out" && sha256sum --check --strict --quiet ./*_SHA256SUMS) || fail "checksums do not fit"
 find "$out" -maxdepth 1 -name 'warifu_*' ! -name '*_SHA256SUMS' -printf '%f\n' | sort >"$work/files"
 awk '{print $2}' "$out"/*_SHA256SUMS | sort | diff - "$work/files" >&2 || fail "checksums are not those of the files"
-[ "$(wc -l <"$work/files")" -eq 6 ] || fail "two archives, two packages and two lists are expected: $(tr '\n' ' ' <"$work/files")"
+[ "$(wc -l <"$work/files")" -eq $((2 + 2 * ${#platforms[@]})) ] || fail "want two packages, and an archive and an SBOM for each platform: $(tr '\n' ' ' <"$work/files")"
 
 # What an archive or a package has beside the program.
 commands=$(find bin/manual/man -name '*.1' | wc -l)
@@ -40,7 +46,7 @@ whole() { # folder, then files that it must have, with something in them
   shift
   for file in "$@"; do [ -s "$folder/$file" ] || fail "$folder has no $file"; done
 }
-for platform in linux_amd64 darwin_arm64; do
+for platform in "${platforms[@]}"; do
   tar -xzf "$(one "warifu_*_$platform.tar.gz")" -C "$work"
   folder=$work/warifu_${version}_$platform
   whole "$folder" warifu README.md LICENSE CHANGELOG.md SECURITY.md man/warifu.1 man/warifu-serve.1 \

@@ -24,8 +24,10 @@ func TestSimulation(t *testing.T) {
 	case os.Getenv("WARIFU_SOAK") != "":
 		soak(t)
 	default:
-		for _, seed := range fixedSeeds[:storagetest.Share(len(fixedSeeds))] {
-			runSeed(t, seed)
+		if !storagetest.RaceDetector { // it makes a seed up to ten times slower
+			for _, seed := range fixedSeeds {
+				runSeed(t, seed)
+			}
 		}
 		got := runSeed(t, recoverySeed) // nil if -run excludes it
 		for _, a := range []answer{effectFound, effectMissing, lookupFailed} {

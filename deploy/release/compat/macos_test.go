@@ -1,0 +1,27 @@
+package compat
+
+import (
+	"testing"
+
+	"golang.org/x/tools/go/packages"
+
+	"github.com/warifu/warifu/internal/subprocess"
+)
+
+// TestTypeChecksForMacOS covers the tests too, because contributors run make test there.
+// It checks from source, which is several times faster than compiling for a second platform.
+func TestTypeChecksForMacOS(t *testing.T) {
+	t.Parallel()
+	loaded, err := packages.Load(&packages.Config{
+		Context: t.Context(), Dir: current.dir, Env: subprocess.Environ("GOOS=darwin", "GOARCH=arm64"), Tests: true,
+		Mode: packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes,
+	}, "./...")
+	if err != nil || len(loaded) == 0 {
+		t.Fatalf("loaded %d packages: %v", len(loaded), err)
+	}
+	for p := range packages.Postorder(loaded) {
+		for _, err := range p.Errors {
+			t.Error(err)
+		}
+	}
+}
