@@ -24,6 +24,8 @@ const all = "test/**/*.test.ts";
 // Timeouts only end a test that hangs. They are far above what a busy machine needs.
 const timeoutMs = soak(300_000, 1_800_000);
 const common = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["test/setup.ts"] };
+// These hooks download packages and build applications, while other CI steps compete for the CPU.
+const installing = { ...common, hookTimeout: 1_800_000 };
 const sharedProcess = {
   ...common,
   isolate: false,
@@ -38,10 +40,10 @@ export default defineConfig({
     // Leave CPU for the Go tests, which run at the same time.
     maxWorkers: 2,
     projects: [
-      { test: { ...common, name: "release", include: [release] } },
+      { test: { ...installing, name: "release", include: [release] } },
       {
         test: {
-          ...common,
+          ...installing,
           name: "integration",
           include: [integration],
           exclude: [release],
