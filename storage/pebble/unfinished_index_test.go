@@ -200,6 +200,8 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 		t.Fatal("the older binary's writes went unnoticed")
 	}
 	checkUnfinished(t, s)
+	s.flusher.stop() // it would flush the empty memtable below, and so reset the stored commit number
+	s.flusher.quit, s.flusher.done = make(chan struct{}), make(chan struct{})
 	s.mu.Lock()
 	s.mu.memtables.frozen = []*memtable{newMemtable(s.seed)} // a waiting flush ends the step early
 	s.mu.Unlock()
@@ -207,6 +209,7 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	s.mu.Lock()
 	s.mu.memtables.frozen = nil
 	s.mu.Unlock()
+	go s.runFlusher() // Close waits for it
 	must(t, err)
 	completeMany(t, s, "unindexed", 200) // on both sides of the rebuild's position
 	insertMany(t, s, "early", 5)
