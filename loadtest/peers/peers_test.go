@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/warifu/warifu/loadtest/measure"
+	"github.com/warifu/warifu/loadtest/process"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
@@ -53,6 +55,26 @@ func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 			t.Errorf("%s holds %q for %s", key, value, ttl)
 		}
 	}
+}
+
+func TestRedisClaimsReconnectsAfterAFailedFirstConnection(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs redis-server")
+	}
+	port, err := process.FreePort(t.Context())
+	check(t, err)
+	op, closeOp := RedisClaims("127.0.0.1:"+port, 1, sameKey)
+	defer func() { check(t, closeOp()) }()
+	if _, err := op(t.Context(), 0); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Fatalf("before Redis starts: got %v, want a refused connection", err)
+	}
+
+	server, err := process.Start(t.Context(), "redis", t.TempDir(), nil, RedisProgram, "--bind", "127.0.0.1", "--port", port, "--save", "")
+	check(t, err)
+	defer func() { check(t, server.Stop()) }()
+	check(t, server.AwaitTCP(t.Context(), "127.0.0.1:"+port))
+	claimTwice(t, op)
 }
 
 func TestPostgresBaselineDeduplicates(t *testing.T) {

@@ -60,10 +60,14 @@ func awaitListening(ctx context.Context, p *process.Process, address string) (*p
 // Deprecated: Use [RedisDo], which also stores a result.
 func RedisClaims(address string, callers int, key func() string) (measure.Op, func() error) {
 	pool := sync.OnceValues(func() (rueidis.Client, error) {
-		return rueidis.NewClient(rueidis.ClientOption{
+		client, err := rueidis.NewClient(rueidis.ClientOption{
 			InitAddress: []string{address}, ForceSingleClient: true, DisableCache: true,
 			DisableAutoPipelining: true, BlockingPoolSize: callers,
 		})
+		if client != nil {
+			return client, nil // after a failed connection, the next call connects again
+		}
+		return nil, err
 	})
 	claim := func(ctx context.Context, _ int) (int, error) {
 		client, err := pool()
