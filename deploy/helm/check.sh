@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the chart on a real control plane, with the server in WARIFU_BINARY. Arguments go to `go test`.
+# Tests the chart on a real control plane. Arguments go to `go test`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 

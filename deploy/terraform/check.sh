@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the modules and examples with the real Terraform, providers and Kubernetes control plane.
 #
-#   deploy/terraform/check.sh [FLAG...]  test with the server in WARIFU_BINARY; flags go to `go test`
+#   deploy/terraform/check.sh [FLAG...]  run the tests; flags go to `go test`
 #   deploy/terraform/check.sh docs       regenerate the READMEs' tables and server_embedded.tf
 #
 # Providers go into .tools once: from conda-forge with micromamba, or else from source. Where

@@ -1,12 +1,12 @@
 package check
 
 import (
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/warifu/warifu/internal/controlplane"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 func helm(t *testing.T, args ...string) *exec.Cmd {
@@ -16,7 +16,7 @@ func helm(t *testing.T, args ...string) *exec.Cmd {
 
 func warifu(t *testing.T, env []string, args ...string) *exec.Cmd {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Getenv("WARIFU_BINARY"), args...)
+	cmd := exec.CommandContext(t.Context(), testbinary.Path(t), args...)
 	cmd.Dir = t.TempDir()
 	cmd.Env = append([]string{"HOME=" + cmd.Dir}, env...)
 	return cmd

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 // currentSource is the deploy directory of the working tree.
@@ -26,9 +27,9 @@ type tools struct {
 // findTools demands all of them: a check that skips itself shows nothing.
 func findTools(t *testing.T) tools {
 	t.Helper()
-	found := tools{os.Getenv("WARIFU_TERRAFORM"), os.Getenv("WARIFU_TERRAFORM_PROVIDERS"), os.Getenv("WARIFU_BINARY")}
+	found := tools{os.Getenv("WARIFU_TERRAFORM"), os.Getenv("WARIFU_TERRAFORM_PROVIDERS"), testbinary.Path(t)}
 	for name, value := range map[string]string{
-		"WARIFU_TERRAFORM": found.terraform, "WARIFU_TERRAFORM_PROVIDERS": found.providers, "WARIFU_BINARY": found.warifu,
+		"WARIFU_TERRAFORM": found.terraform, "WARIFU_TERRAFORM_PROVIDERS": found.providers,
 		"WARIFU_KUBERNETES_BIN": os.Getenv("WARIFU_KUBERNETES_BIN"),
 	} {
 		if value == "" {

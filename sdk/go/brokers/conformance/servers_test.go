@@ -17,13 +17,13 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 var (
 	repository, _ = filepath.Abs("../../../..")
 	tools         = filepath.Join(repository, ".tools")
-	warifuBinary  = filepath.Join(tools, "bin", "warifu")
 
 	scratch string
 	running struct {
@@ -122,12 +122,16 @@ func freePort() string {
 // warifuServer is a `warifu dev` server that can be killed and started again on its data.
 type warifuServer struct {
 	*subprocess.Dev
-	data, address string
+	binary, data, address string
 }
 
 // startWarifu starts a server that has only the consumer "hold".
 func startWarifu(dir string) (*warifuServer, error) {
-	w := &warifuServer{data: filepath.Join(dir, "warifu"), address: "127.0.0.1:" + freePort()}
+	binary, err := testbinary.Build()
+	if err != nil {
+		return nil, err
+	}
+	w := &warifuServer{binary: binary, data: filepath.Join(dir, "warifu"), address: "127.0.0.1:" + freePort()}
 	if err := w.start(); err != nil {
 		return nil, err
 	}
@@ -136,7 +140,7 @@ func startWarifu(dir string) (*warifuServer, error) {
 }
 
 func (w *warifuServer) start() error {
-	dev, err := subprocess.StartDev(context.Background(), subprocess.DevCommand(warifuBinary, w.data, "--listen", w.address))
+	dev, err := subprocess.StartDev(context.Background(), subprocess.DevCommand(w.binary, w.data, "--listen", w.address))
 	if err == nil {
 		w.Dev = dev
 	}
@@ -144,7 +148,7 @@ func (w *warifuServer) start() error {
 }
 
 func (w *warifuServer) declare(consumer, onLeaseLoss string, lease time.Duration) error {
-	return run(command(w.ClientEnv(), warifuBinary, "consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m",
+	return run(command(w.ClientEnv(), w.binary, "consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m",
 		"--on-lease-loss", onLeaseLoss, "--lease-default", lease.String()))
 }
 
