@@ -61,7 +61,8 @@ func selfSigned(w *world) (server, client *tls.Config) {
 	w.check(err)
 	leaf, err := x509.ParseCertificate(der)
 	w.check(err)
-	client = &tls.Config{RootCAs: x509.NewCertPool(), CurvePreferences: []tls.CurveID{tls.X25519}}
+	// P-256 is the fastest key exchange in Go, and a run has thousands of handshakes.
+	client = &tls.Config{RootCAs: x509.NewCertPool(), CurvePreferences: []tls.CurveID{tls.CurveP256}}
 	client.RootCAs.AddCert(leaf)
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}, NextProtos: []string{"h2", "http/1.1"}}, client
 }
