@@ -23,7 +23,8 @@ const all = "test/**/*.test.ts";
 
 // Timeouts only end a test that hangs. They are far above what a busy machine needs.
 const timeoutMs = soak(300_000, 1_800_000);
-const common = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["test/setup.ts"] };
+// Test code runs too briefly to repay the optimizing compiler.
+const common = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["test/setup.ts"], execArgv: ["--no-opt"] };
 // These hooks download packages and build applications, while other CI steps compete for the CPU.
 const installing = { ...common, hookTimeout: 1_800_000 };
 const sharedProcess = {
@@ -31,7 +32,7 @@ const sharedProcess = {
   isolate: false,
   setupFiles: ["test/isolation.ts", ...common.setupFiles],
   // The tests create many short-lived objects. A larger young generation needs fewer collections.
-  execArgv: ["--min-semi-space-size=64", "--max-semi-space-size=64", "--single-threaded-gc"],
+  execArgv: [...common.execArgv, "--min-semi-space-size=64", "--max-semi-space-size=64", "--single-threaded-gc"],
 };
 
 export default defineConfig({
