@@ -127,7 +127,7 @@ soak: services brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary #
 
 .PHONY: services
 services:
-	@.ci/install gcc curl redis-server postgres pgbouncer haproxy nginx chromium
+	@.ci/install gcc curl redis-server postgres pgbouncer haproxy nginx chromium-headless-shell
 
 .PHONY: test-binary
 test-binary:
@@ -273,12 +273,12 @@ console-lint: $(CONSOLE_READY) $(TS_CORE)
 
 .PHONY: console-e2e
 console-e2e: $(CONSOLE_READY) $(TS_CORE) test-binary ## test the console in Chromium against a real server (WARIFU_SCREENSHOTS=DIR saves screenshots)
-	@.ci/install chromium postgres
+	@.ci/install chromium-headless-shell postgres
 	@cd $(CONSOLE) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent e2e
 
 .PHONY: console-bench
 console-bench: $(CONSOLE_READY) $(TS_CORE) ## compare the console's speed with 100,000 and with 1,000 claims (needs an idle machine)
-	@.ci/install chromium
+	@.ci/install chromium-headless-shell
 	@cd $(CONSOLE) && $(NPM) run --silent bench
 
 .PHONY: gen
@@ -328,12 +328,12 @@ compose-check: ## validate the Compose files with Docker Compose's parser
 .PHONY: helm-check
 helm-check: test-binary ## install and upgrade the Helm chart on a real control plane, and claim through its servers
 	@.ci/install postgres
-	@GO=$(GO) WARIFU_BINARY=$(TEST_BINARY) deploy/helm/check.sh
+	@GO=$(GO) deploy/helm/check.sh
 
 .PHONY: terraform-check
 terraform-check: test-binary ## validate and test the Terraform modules, and apply the examples to a real control plane
 	@.ci/install git
-	@GO=$(GO) WARIFU_BINARY=$(TEST_BINARY) deploy/terraform/check.sh
+	@GO=$(GO) deploy/terraform/check.sh
 
 .PHONY: terraform-docs
 terraform-docs: ## regenerate the Terraform modules' README tables and server_embedded.tf

@@ -70,7 +70,8 @@ func TestChromiumReadsErrorsAndReplays(t *testing.T) {
 // browse keeps a page open in Chromium until its report arrives.
 func browse(t *testing.T, address string, report <-chan string) string {
 	t.Helper()
-	browser := subprocess.MustStart(t, subprocess.Command(cmp.Or(os.Getenv("WARIFU_CHROMIUM"), "/usr/bin/chromium"),
+	program := cmp.Or(os.Getenv("WARIFU_CHROMIUM"), "/usr/lib/chromium/chromium-headless-shell")
+	browser := subprocess.MustStart(t, subprocess.Command(program,
 		"--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-background-networking", "--no-proxy-server",
 		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--user-data-dir="+t.TempDir(), address))
 	browser.MustAwait(t, "to send the page's report", func() bool { return len(report) > 0 })

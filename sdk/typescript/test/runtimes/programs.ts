@@ -21,9 +21,9 @@ export function deno(): string {
   return program([beside(`@deno/${process.platform}-${process.arch}${libc}`, "deno")]);
 }
 
-/** Debian's, or what WARIFU_CHROMIUM names. */
+/** Debian's headless shell, or the browser that WARIFU_CHROMIUM names. */
 export function chromium(): string {
-  return program([process.env["WARIFU_CHROMIUM"] ?? "/usr/bin/chromium"]);
+  return program([process.env["WARIFU_CHROMIUM"] ?? "/usr/lib/chromium/chromium-headless-shell"]);
 }
 
 function arch(): string {

@@ -19,7 +19,7 @@ async function capture(page, name) {
 }
 
 const browser = await chromium.launch({
-  executablePath: process.env.WARIFU_CHROMIUM ?? "/usr/bin/chromium",
+  executablePath: process.env.WARIFU_CHROMIUM ?? "/usr/lib/chromium/chromium-headless-shell",
   args: ["--disable-lcd-text"],
 });
 try {

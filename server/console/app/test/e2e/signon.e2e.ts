@@ -3,12 +3,10 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer, type Server } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import process from "node:process";
-import { chromium } from "playwright-core";
 import { expect, test } from "vitest";
 import { startDev } from "../../../../../sdk/typescript/src/testing/dev";
 import { listen } from "../../../../../sdk/typescript/test/listen";
-import { Visitor } from "./world";
+import { launchBrowser, Visitor } from "./world";
 
 const { privateKey, publicKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
 const part = (x: object): string => Buffer.from(JSON.stringify(x)).toString("base64url");
@@ -82,10 +80,7 @@ test("somebody signs on with a provider, and the audit log knows their name", as
       "warifu",
     ].concat(["--oidc-client-secret-file", join(folder, "secret"), "--oidc-group-keys", `owners=${keyId}`]),
   });
-  const browser = await chromium.launch({
-    executablePath: process.env["WARIFU_CHROMIUM"] ?? "/usr/bin/chromium",
-    args: ["--no-sandbox"],
-  });
+  const browser = await launchBrowser();
   try {
     const visitor = await Visitor.in(browser, `${dev.url}/console/`);
     const { page } = visitor;

@@ -54,6 +54,12 @@ const flags = [
   "--disable-sync",
 ];
 
+/** Starts Chromium's headless shell, which needs less CPU than the full browser. */
+export function launchBrowser(): Promise<Browser> {
+  const executablePath = process.env["WARIFU_CHROMIUM"] ?? "/usr/lib/chromium/chromium-headless-shell";
+  return chromium.launch({ executablePath, args: flags });
+}
+
 /** Where pictures are kept; nowhere unless somebody says so. */
 const pictures = process.env["WARIFU_SCREENSHOTS"];
 
@@ -139,7 +145,7 @@ export async function newWorld(options: WorldOptions = {}): Promise<World> {
     options.postgres === true
       ? await postgresCluster(folder, options.servers ?? 1)
       : await embeddedCluster(folder, options.args ?? []);
-  const browser = await chromium.launch({ executablePath: process.env["WARIFU_CHROMIUM"] ?? "/usr/bin/chromium", args: flags });
+  const browser = await launchBrowser();
   return {
     server,
     servers,
