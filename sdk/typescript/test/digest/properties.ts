@@ -72,18 +72,23 @@ test.each([
   }
 });
 
-// Reading and writing are linear: what is quadratic takes seconds or minutes for these.
-test.each([
-  { name: "digits", text: `[${"1,".repeat(150_000)}1]` },
-  { name: "one string of escapes", text: `"${"\\u00e9".repeat(50_000)}"` },
-  { name: "one string of pairs", text: `"${"\u{1f600}".repeat(75_000)}"` },
-  { name: "names", text: `{${Array.from({ length: 20_000 }, (_, i) => `"name-${String(i)}":1`).join(",")}}` },
-  { name: "white space", text: `${" ".repeat(300_000)}1` },
-  { name: "one number", text: `1.${"0123456789".repeat(30_000)}` },
-])("300 kB of $name take less than half a second of CPU time", ({ text }) => {
+function cpuMs(text: string, times: number): number {
   const bytes = new TextEncoder().encode(text);
   const begin = process.cpuUsage(); // not the clock: other tests run beside these
-  digest.canonical(bytes);
+  for (let i = 0; i < times; i++) digest.canonical(bytes);
   const { user, system } = process.cpuUsage(begin);
-  expect((user + system) / 1000).toBeLessThan(500);
+  return (user + system) / 1000;
+}
+
+// A quadratic algorithm needs 100 times as long for one document as for 100 that are a hundredth of its size.
+test.each([
+  { name: "digits", document: (kB: number) => `[${"1,".repeat(kB * 500)}1]` },
+  { name: "one string of escapes", document: (kB: number) => `"${"\\u00e9".repeat(kB * 167)}"` },
+  { name: "one string of pairs", document: (kB: number) => `"${"\u{1f600}".repeat(kB * 250)}"` },
+  { name: "names", document: (kB: number) => `{${Array.from({ length: kB * 67 }, (_, i) => `"name-${String(i)}":1`).join(",")}}` },
+  { name: "white space", document: (kB: number) => `${" ".repeat(kB * 1000)}1` },
+  { name: "one number", document: (kB: number) => `1.${"0123456789".repeat(kB * 100)}` },
+])("the time for $name is linear in the document's size", ({ document }) => {
+  const garbageCollectionMs = 250;
+  expect(cpuMs(document(300), 1)).toBeLessThan(10 * cpuMs(document(3), 100) + garbageCollectionMs);
 });
