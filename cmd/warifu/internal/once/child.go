@@ -58,7 +58,7 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*childResult, error) 
 	r := &childResult{stdout: capture{to: c.sys.Stdout}, stderr: capture{to: c.sys.Stderr}}
 	cmd := exec.CommandContext(ctx, c.path, c.argv[1:]...)
 	cmd.Args[0] = c.argv[0]
-	pipes := outputPipes{timeout: cmp.Or(c.outputTimeout, killDelay)}
+	pipes := outputPipes{timeout: cmp.Or(c.outputTimeout, killDelay), log: c.sys.Stderr}
 	defer pipes.close()
 	stdout, outErr := pipes.open(&r.stdout)
 	stderr, errErr := pipes.open(&r.stderr)

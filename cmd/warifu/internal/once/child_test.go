@@ -2,11 +2,15 @@ package once
 
 import (
 	"bytes"
+	"errors"
+	"io"
+	"os"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -32,5 +36,26 @@ func TestSlowReaderGetsAllOutput(t *testing.T) {
 	}
 	if want := "first\nlast\n"; out.got.String() != want || string(r.stdout.kept) != want {
 		t.Errorf("printed %q and stored %q, want %q", out.got.String(), r.stdout.kept, want)
+	}
+}
+
+// Not parallel: each child reaps all orphans of this process.
+func TestBackgroundProcessCanWriteAfterTheOutputTimeout(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const script = `(until [ -e resume ]; do sleep 0.05; done; /bin/echo late && /bin/echo late >&2; echo $? > status) & echo first`
+	c := &child{sys: &system.System{Stdout: io.Discard, Stderr: io.Discard}, path: "/bin/sh", argv: []string{"sh", "-c", script}}
+	c.outputTimeout = 10 * time.Millisecond
+	r, err := c.run(t.Context(), &warifu.Grant{})
+	if err := errors.Join(err, os.WriteFile("resume", nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+
+	var status []byte
+	poll.Eventually(t, "the background process ends", func() bool {
+		status, _ = os.ReadFile("status")
+		return len(status) > 0
+	})
+	if string(status) != "0\n" || string(r.stdout.kept) != "first\n" {
+		t.Errorf("its writes ended with status %q, and the stored output is %q", status, r.stdout.kept)
 	}
 }

@@ -9,9 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os/exec"
-	"os/signal"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -53,9 +51,13 @@ consumer's policy applies. REGRANT grants the next claim, and HOLD marks the
 event as in doubt.
 
 If the server is unavailable when the command exits, warifu resends the outcome
-until the lease expires, and then for --complete-timeout. SIGINT or SIGTERM cancels
-that second wait. If the outcome is still not recorded, warifu exits with 74. The
-effect may have happened. Redeliver the event, and the consumer's policy applies.
+until the lease expires, and then for --complete-timeout. If the outcome is still
+not recorded, warifu exits with 74. The effect may have happened. Redeliver the
+event, and the consumer's policy applies.
+
+Warifu also retries for --complete-timeout if a release fails, or if the response
+to its claim is lost. SIGINT or SIGTERM ends these waits. If the claim does not
+reach the server, warifu exits with 75, even if the consumer fails open.
 
 A lease cannot stop a paused process from acting late. The command gets a fencing
 token in WARIFU_FENCE. Pass it to the resource that you change, and have the
@@ -67,7 +69,9 @@ and its descendants get SIGTERM, and SIGKILL 10s later. Warifu forwards SIGTERM,
 SIGINT, SIGQUIT and SIGHUP to all of them, and SIGUSR1 and SIGUSR2 to the command
 only. If the command exits after one of the first four signals, or without a
 result, warifu stops the remaining descendants and kills them 10s after the
-signal. Otherwise it leaves background processes running.
+signal. Otherwise it leaves background processes running. If they hold the
+command's output open, warifu waits up to 10s for it before it stores the result,
+and later output is discarded.
 
 On Linux, SIGKILL to warifu kills the command but not its descendants, which can
 then overlap with the next attempt. On other systems the command also keeps
@@ -94,7 +98,7 @@ lists the exit codes.`,
 	cmd.Flags().StringVar(&o.event.ID, "event-id", "", "event ID, which must be the same on every redelivery (required)")
 	cmd.Flags().DurationVar(&o.lease, "lease", 0, "lease duration (default: the consumer's)")
 	cmd.Flags().DurationVar(&o.wait, "wait", 0, "how long to wait for another attempt to finish, at most 30s")
-	cmd.Flags().DurationVar(&o.completeTimeout, "complete-timeout", 10*time.Minute, "how long to keep resending the outcome after the lease has expired")
+	cmd.Flags().DurationVar(&o.completeTimeout, "complete-timeout", 10*time.Minute, "how long to retry a claim or release in an outage, and an outcome after the lease has expired")
 	cmd.Flags().StringArrayVar(&o.digests, "digest", nil, "digest of the event's content, as `SCHEME:HEX`; repeatable")
 	cmd.Flags().StringVar(&o.eventTime, "event-time", "", "`time` at which the event was created, such as 2027-01-31T12:00:00Z")
 	cmd.Flags().StringSliceVar(&o.retryExit, "retry-exit", []string{"75"}, "exit `codes` that ask for a retry, or \"any\" for all except 0")
@@ -122,7 +126,9 @@ type once struct {
 	completeTimeout time.Duration
 
 	child child
-	grant warifu.Grant // set when the claim is granted
+	grant *warifu.Grant // nil until the handler is called
+	// releaseCause is the handler's error, if it asked the client to release the grant.
+	releaseCause error
 }
 
 func (o *once) run(ctx context.Context) error {
@@ -140,10 +146,7 @@ func (o *once) run(ctx context.Context) error {
 	o.child.sys, o.child.path, o.child.argv = o.sys, path, o.argv
 	ctx, releaseSignals := o.child.forwardSignals(ctx)
 	defer releaseSignals()
-	result, err := client.Do(ctx, o.event, o.handle, o.options()...)
-	if result.Applied && !result.Accepted && !result.Unprotected {
-		err = o.completeLate(ctx, client, &result.Stored, err)
-	}
+	result, err := o.do(ctx, client)
 	if sig, ok := errors.AsType[signalledError](context.Cause(ctx)); ok {
 		err = exit.With(exit.Signalled+int(sig.signal), fmt.Errorf("not run: %w", sig))
 	} else {
@@ -151,31 +154,6 @@ func (o *once) run(ctx context.Context) error {
 	}
 	if closeErr := client.Close(); closeErr != nil { // does not change the exit code
 		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: %v", closeErr))
-	}
-	return err
-}
-
-// completeLate resends an outcome that Do could not record within the lease. The SDK also resends
-// it in the background, but would stop when this process exits, and does not report whether it
-// succeeded.
-func (o *once) completeLate(ctx context.Context, remote *warifu.Client, s *warifu.Stored, err error) error {
-	transient := []error{warifu.ErrUnavailable, warifu.ErrOverloaded, warifu.ErrInternal, warifu.ErrReply}
-	if o.completeTimeout == 0 || !client.IsAny(err, transient...) {
-		return err
-	}
-	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, o.completeTimeout)
-	defer cancel()
-	output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: resending the outcome for up to %s (--complete-timeout): %v", o.completeTimeout, err))
-	done := warifu.Completion{Outcome: s.Outcome, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}
-	for client.IsAny(err, transient...) {
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(time.Second):
-			err = remote.Complete(ctx, o.grant, done)
-		}
 	}
 	return err
 }

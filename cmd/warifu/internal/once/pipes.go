@@ -1,11 +1,17 @@
 package once
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"sync"
+	"syscall"
 	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/output"
 )
 
 const (
@@ -21,6 +27,7 @@ const (
 // destination is slow.
 type outputPipes struct {
 	timeout          time.Duration // for new output, after expire
+	log              io.Writer
 	readers, writers []*os.File
 	copying          sync.WaitGroup
 	expiring         sync.Once
@@ -37,11 +44,28 @@ func (p *outputPipes) open(w io.Writer) (*os.File, error) {
 		defer func() { _ = reader.Close() }()
 		if _, err := io.Copy(w, reader); errors.Is(err, os.ErrDeadlineExceeded) {
 			_ = reader.SetReadDeadline(time.Now().Add(lastReadWait))
-			rest, _ := io.ReadAll(io.LimitReader(reader, pipeBytesMax))
+			rest, err := io.ReadAll(io.LimitReader(reader, pipeBytesMax))
 			_, _ = w.Write(rest)
+			if stillOpen := err != nil || len(rest) == pipeBytesMax; stillOpen {
+				if err := discardInBackground(reader); err != nil {
+					output.Row(p.log, fmt.Sprintf("warifu once: a background process will fail at its next write: %v", err))
+				}
+			}
 		}
 	})
 	return writer, nil
+}
+
+// discardInBackground hands a pipe to a process that reads it until its last writer exits. Without a
+// reader, SIGPIPE would kill the command's background processes at their next write.
+func discardInBackground(reader *os.File) error {
+	cat := exec.CommandContext(context.Background(), "cat")
+	cat.Stdin, cat.Dir = reader, "/"
+	cat.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the terminal's signals must not end it first
+	if err := cat.Start(); err != nil {
+		return err
+	}
+	return cat.Process.Release()
 }
 
 // expire sets a deadline for new output. Without one, a background process

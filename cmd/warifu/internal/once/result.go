@@ -57,15 +57,19 @@ func (e notStartedError) Unwrap() error { return e.cause }
 // handle is the handler for Client.Do. It runs the command, and after an interruption or a stop
 // signal also stops the processes that the command left behind.
 func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-	o.grant = g
+	o.grant = &g
 	r, err := o.child.run(ctx, &g)
 	switch {
 	case err != nil && o.child.hasStarted():
 		return warifu.Completion{}, err
 	case err != nil:
-		return warifu.Completion{}, warifu.Retryable(notStartedError{err}) // nothing ran, so release the claim
+		o.releaseCause = warifu.Retryable(notStartedError{err}) // nothing ran, so release the claim
+		return warifu.Completion{}, o.releaseCause
 	}
 	done, err := o.classifyExit(r)
+	if warifu.IsRetryable(err) {
+		o.releaseCause = err
+	}
 	if _, interrupted := errors.AsType[interruptedError](err); interrupted || r.stopSignal != 0 {
 		o.child.stopDescendants()
 	}

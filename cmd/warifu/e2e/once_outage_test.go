@@ -1,0 +1,111 @@
+package e2e
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
+)
+
+// resendNotice is part of the message that `warifu once` prints before it waits for the server.
+const resendNotice = "(--complete-timeout)"
+
+// loseClaimResponses starts a proxy that delivers claims to the server, but drops their responses
+// until recovered is set.
+func loseClaimResponses(t *testing.T, server string, recovered *atomic.Bool) string {
+	t.Helper()
+	target, err := url.Parse(server)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	proxy.Transport = &http.Transport{DisableKeepAlives: true}
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "Claim") && !recovered.Load() {
+			proxy.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(front.Close)
+	return front.URL
+}
+
+// holdFolder has a server whose consumer "c" puts an event in doubt when its lease expires.
+func holdFolder(t *testing.T) (*folder, string) {
+	t.Helper()
+	f, server := onceFolder(t)
+	f.warifu("consumers", "put", "c", "--on-lease-loss", "HOLD", "--reason", "test", "--yes").Want(t, 0, "HOLD", "")
+	return f, server.url
+}
+
+func (f *folder) awaitInDoubt() {
+	f.t.Helper()
+	poll.Eventually(f.t, "the event is in doubt", func() bool {
+		return strings.Contains(f.warifu("claims", "get", "c", "e").Stdout, "IN_DOUBT")
+	})
+}
+
+func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
+	t.Parallel()
+	for name, lease := range map[string]string{"within the lease": "10m", "after the lease": "5s"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, server := holdFolder(t)
+			var recovered atomic.Bool
+			p := f.startOnce([]string{"--lease", lease, "--url", loseClaimResponses(t, server, &recovered)}, "echo effect")
+			p.awaitText(p.Stderr, resendNotice)
+			if name == "after the lease" {
+				f.awaitInDoubt()
+			}
+			recovered.Store(true)
+			if code := p.wait(); code != 0 || p.Stdout() != "effect\n" {
+				t.Errorf("exit code %d, output %q: %s", code, p.Stdout(), p.Stderr())
+			}
+		})
+	}
+}
+
+func TestOnceStopsRetryingAClaimOnTimeoutOrSignal(t *testing.T) {
+	t.Parallel()
+	for timeout, want := range map[string]int{"1ms": exit.OnceLater, "1h": exit.Signalled + int(syscall.SIGTERM)} {
+		t.Run(timeout, func(t *testing.T) {
+			t.Parallel()
+			f, server := holdFolder(t)
+			p := f.startOnce([]string{"--complete-timeout", timeout, "--url", loseClaimResponses(t, server, new(atomic.Bool))}, "echo effect")
+			p.awaitText(p.Stderr, resendNotice)
+			if want != exit.OnceLater {
+				p.MustSignal(t, syscall.SIGTERM)
+			}
+			if code := p.wait(); code != want || p.Stdout() != "" {
+				t.Errorf("exit code %d, want %d; output %q: %s", code, want, p.Stdout(), p.Stderr())
+			}
+		})
+	}
+}
+
+func TestOnceResendsAReleaseAfterAnOutage(t *testing.T) {
+	t.Parallel()
+	f, server := holdFolder(t)
+	var recovered atomic.Bool
+	proxy := between(t, server, func(r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "Release") && !recovered.Load() {
+			panic(http.ErrAbortHandler)
+		}
+	})
+	p := f.startOnce([]string{"--lease", "5s", "--url", proxy}, "exit 75")
+	p.awaitText(p.Stderr, resendNotice)
+	f.awaitInDoubt()
+	recovered.Store(true)
+	if code := p.wait(); code != exit.OnceLater || strings.Contains(p.Stderr(), "releasing the claim failed") {
+		t.Fatalf("exit code %d: %s", code, p.Stderr())
+	}
+	f.once("e", nil, "echo effect").Want(t, 0, "effect", "")
+}
