@@ -113,6 +113,7 @@ func TestOnceLeaves(t *testing.T) {
 	}{
 		"Success":       {"exit 0", 0, true},
 		"Failure":       {"exit 3", 3, true},
+		"AsksForRetry":  {"exit 75", 75, false},
 		"Killed":        {"kill -9 $$", 137, false},
 		"SaysItsKilled": {"exit 137", 137, false},
 	} {
@@ -132,6 +133,22 @@ func TestOnceLeaves(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOnceStopsABackgroundProcessThatHoldsTheOutput(t *testing.T) {
+	t.Parallel()
+	for _, code := range []int{75, 137} {
+		f, _ := tenantFolder(t)
+		f.once("e", nil, "(sleep 8; echo ran >> ran) & exit "+strconv.Itoa(code)).Want(t, code, "", "")
+		f.wantRuns(1)
+	}
+}
+
+func TestOnceKeepsIgnoringSIGHUPUnderNohup(t *testing.T) {
+	t.Parallel()
+	f, _ := tenantFolder(t)
+	f.sh(`nohup ./warifu once --consumer c --event-id e -- sh -c 'kill -HUP $PPID $$; sleep 0.3; echo ran > ran'`).Want(t, 0, "", "")
+	f.wantRuns(1)
 }
 
 // TestOnceBuriesOrphans: they are adopted by once, and do not stay as zombies

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/internal/poll"
@@ -17,9 +18,9 @@ import (
 // resendNotice is part of the message that `warifu once` prints before it waits for the server.
 const resendNotice = "(--complete-timeout)"
 
-// loseClaimResponses starts a proxy that delivers claims to the server, but drops their responses
-// until recovered is set.
-func loseClaimResponses(t *testing.T, server string, recovered *atomic.Bool) string {
+// loseResponses starts a proxy that delivers requests to the server, but drops their responses until
+// recovered is set. It counts the dropped responses in lost.
+func loseResponses(t *testing.T, server string, recovered *atomic.Bool, lost *atomic.Int64) string {
 	t.Helper()
 	target, err := url.Parse(server)
 	if err != nil {
@@ -28,8 +29,9 @@ func loseClaimResponses(t *testing.T, server string, recovered *atomic.Bool) str
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "Claim") && !recovered.Load() {
+		if !recovered.Load() {
 			proxy.ServeHTTP(httptest.NewRecorder(), r)
+			lost.Add(1)
 			panic(http.ErrAbortHandler)
 		}
 		proxy.ServeHTTP(w, r)
@@ -60,7 +62,7 @@ func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
 			t.Parallel()
 			f, server := holdFolder(t)
 			var recovered atomic.Bool
-			p := f.startOnce([]string{"--lease", lease, "--url", loseClaimResponses(t, server, &recovered)}, "echo effect")
+			p := f.startOnce([]string{"--lease", lease, "--url", loseResponses(t, server, &recovered, new(atomic.Int64))}, "echo effect")
 			p.awaitText(p.Stderr, resendNotice)
 			if name == "after the lease" {
 				f.awaitInDoubt()
@@ -73,13 +75,31 @@ func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
 	}
 }
 
+func TestOnceUsesNoAttemptsWhileResponsesAreLost(t *testing.T) {
+	t.Parallel()
+	f, server := tenantFolder(t)
+	var recovered atomic.Bool
+	var lost atomic.Int64
+	p := f.startOnce([]string{"--lease", "8s", "--url", loseResponses(t, server.url, &recovered, &lost)}, "echo attempt $WARIFU_ATTEMPT")
+	p.awaitText(p.Stderr, resendNotice)
+	expired := time.Now().Add(8 * time.Second)
+	poll.Eventually(t, "the lease expires", func() bool { return time.Now().After(expired) })
+	before := lost.Load()
+	poll.Eventually(t, "another call is lost", func() bool { return lost.Load() > before })
+	recovered.Store(true)
+	if code := p.wait(); code != 0 || p.Stdout() != "attempt 2\n" {
+		t.Errorf("exit code %d, output %q: %s", code, p.Stdout(), p.Stderr())
+	}
+}
+
 func TestOnceStopsRetryingAClaimOnTimeoutOrSignal(t *testing.T) {
 	t.Parallel()
 	for timeout, want := range map[string]int{"1ms": exit.OnceLater, "1h": exit.Signalled + int(syscall.SIGTERM)} {
 		t.Run(timeout, func(t *testing.T) {
 			t.Parallel()
 			f, server := holdFolder(t)
-			p := f.startOnce([]string{"--complete-timeout", timeout, "--url", loseClaimResponses(t, server, new(atomic.Bool))}, "echo effect")
+			proxy := loseResponses(t, server, new(atomic.Bool), new(atomic.Int64))
+			p := f.startOnce([]string{"--complete-timeout", timeout, "--url", proxy}, "echo effect")
 			p.awaitText(p.Stderr, resendNotice)
 			if want != exit.OnceLater {
 				p.MustSignal(t, syscall.SIGTERM)

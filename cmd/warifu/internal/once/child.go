@@ -35,6 +35,8 @@ type child struct {
 	argv []string
 	// outputTimeout limits the wait for output after the command exits. Zero means killDelay.
 	outputTimeout time.Duration
+	// hasNoResult, if set, reports whether the command's exit leaves the event to another attempt.
+	hasNoResult func(*os.ProcessState) bool
 
 	mu struct {
 		sync.Mutex
@@ -81,6 +83,9 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*childResult, error) 
 	}
 	defer c.mu.tree.reap()()
 	err := cmd.Wait()
+	if c.hasNoResult != nil && cmd.ProcessState != nil && c.hasNoResult(cmd.ProcessState) && !c.wasStopped() {
+		pipes.timeout = lastReadWait // background processes must be stopped before they act
+	}
 	pipes.close()
 	r.state, r.stopSignal = cmd.ProcessState, c.markExited()
 	if r.state == nil {
@@ -105,6 +110,12 @@ func (c *child) hasStarted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.started
+}
+
+func (c *child) wasStopped() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.stopSignal != 0
 }
 
 // markExited records that the command has exited, and returns its stop signal or 0.
@@ -193,7 +204,11 @@ func (e signalledError) Error() string { return "terminated by signal " + e.sign
 func (c *child) forwardSignals(ctx context.Context) (running context.Context, release func()) {
 	running, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, len(forwardedSignals))
-	signal.Notify(signals, forwardedSignals...)
+	for _, sig := range forwardedSignals {
+		if sig != syscall.SIGHUP || !signal.Ignored(sig) { // nohup protects the command too
+			signal.Notify(signals, sig)
+		}
+	}
 	// Catch SIGPIPE, so that a closed stdout does not kill this process and the command.
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, syscall.SIGPIPE)

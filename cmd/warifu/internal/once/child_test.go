@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -57,5 +58,25 @@ func TestBackgroundProcessCanWriteAfterTheOutputTimeout(t *testing.T) {
 	})
 	if string(status) != "0\n" || string(r.stdout.kept) != "first\n" {
 		t.Errorf("its writes ended with status %q, and the stored output is %q", status, r.stdout.kept)
+	}
+}
+
+func TestOutputDiscarderHoldsNoInheritedDescriptor(t *testing.T) {
+	output, outputWriter, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	lock, lockWriter, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	inherited, err := syscall.Dup(int(lockWriter.Fd())) // unlike Go's own descriptors, it survives exec
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = errors.Join(discardInBackground(output), syscall.Close(inherited), lockWriter.Close(), lock.SetReadDeadline(time.Now().Add(time.Minute)))
+	_, readErr := io.ReadAll(lock)
+	if err := errors.Join(err, readErr, lock.Close(), output.Close(), outputWriter.Close()); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -56,8 +56,10 @@ not recorded, warifu exits with 74. The effect may have happened. Redeliver the
 event, and the consumer's policy applies.
 
 Warifu also retries for --complete-timeout if a release fails, or if the response
-to its claim is lost. SIGINT or SIGTERM ends these waits. If the claim does not
-reach the server, warifu exits with 75, even if the consumer fails open.
+to its claim is lost. It needs a key with the read scope if the lost grant is in
+doubt by then. SIGINT or SIGTERM ends these waits, and the consumer's policy then
+applies. If the claim does not reach the server, warifu exits with 75, even if the
+consumer fails open.
 
 A lease cannot stop a paused process from acting late. The command gets a fencing
 token in WARIFU_FENCE. Pass it to the resource that you change, and have the
@@ -71,7 +73,8 @@ only. If the command exits after one of the first four signals, or without a
 result, warifu stops the remaining descendants and kills them 10s after the
 signal. Otherwise it leaves background processes running. If they hold the
 command's output open, warifu waits up to 10s for it before it stores the result,
-and later output is discarded.
+and a cat process discards their later output. Under nohup, warifu and the command
+ignore SIGHUP.
 
 On Linux, SIGKILL to warifu kills the command but not its descendants, which can
 then overlap with the next attempt. On other systems the command also keeps
@@ -143,7 +146,7 @@ func (o *once) run(ctx context.Context) error {
 	if err != nil {
 		return exit.With(exit.OnceBroken, err)
 	}
-	o.child.sys, o.child.path, o.child.argv = o.sys, path, o.argv
+	o.child.sys, o.child.path, o.child.argv, o.child.hasNoResult = o.sys, path, o.argv, o.hasNoResult
 	ctx, releaseSignals := o.child.forwardSignals(ctx)
 	defer releaseSignals()
 	result, err := o.do(ctx, client)

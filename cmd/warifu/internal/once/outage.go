@@ -23,7 +23,11 @@ func (o *once) do(ctx context.Context, remote *warifu.Client) (warifu.Result, er
 	result, err := remote.Do(ctx, o.event, o.handle, o.options()...)
 	if o.claimFailed(err) && errors.Is(err, warifu.ErrOutcomeUnknown) {
 		// The lost response may have been a grant. The client releases it during the next claim.
-		o.retry(ctx, "retrying the claim", err, func(context.Context) bool {
+		o.retry(ctx, "retrying the claim", err, func(retrying context.Context) bool {
+			// Each unanswered claim could use up an attempt, so wait until a read gets any answer.
+			if _, lookupErr := remote.Lookup(retrying, o.event.Consumer, o.event.ID); isTransient(lookupErr) || retrying.Err() != nil {
+				return false
+			}
 			result, err = remote.Do(ctx, o.event, o.handle, o.options()...) // the timeout must not stop the command
 			return !o.claimFailed(err)
 		})

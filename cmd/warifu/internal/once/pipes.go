@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -59,8 +60,18 @@ func (p *outputPipes) open(w io.Writer) (*os.File, error) {
 // discardInBackground hands a pipe to a process that reads it until its last writer exits. Without a
 // reader, SIGPIPE would kill the command's background processes at their next write.
 func discardInBackground(reader *os.File) error {
+	descriptors, err := os.ReadDir("/dev/fd")
+	if err != nil {
+		return err
+	}
+	highest := 0
+	for _, entry := range descriptors {
+		fd, _ := strconv.Atoi(entry.Name())
+		highest = max(highest, fd)
+	}
 	cat := exec.CommandContext(context.Background(), "cat")
 	cat.Stdin, cat.Dir = reader, "/"
+	cat.ExtraFiles = make([]*os.File, highest)           // nil entries close inherited descriptors, such as the caller's flock
 	cat.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the terminal's signals must not end it first
 	if err := cat.Start(); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"syscall"
@@ -54,7 +55,7 @@ func (e notStartedError) Error() string { return e.cause.Error() }
 
 func (e notStartedError) Unwrap() error { return e.cause }
 
-// handle is the handler for Client.Do. It runs the command, and after an interruption or a stop
+// handle is the handler for Client.Do. It runs the command, and without a result or after a stop
 // signal also stops the processes that the command left behind.
 func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 	o.grant = &g
@@ -70,10 +71,16 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 	if warifu.IsRetryable(err) {
 		o.releaseCause = err
 	}
-	if _, interrupted := errors.AsType[interruptedError](err); interrupted || r.stopSignal != 0 {
+	if o.hasNoResult(r.state) || r.stopSignal != 0 {
 		o.child.stopDescendants()
 	}
 	return done, err
+}
+
+// hasNoResult reports whether the command was killed or asked for a retry.
+func (o *once) hasNoResult(state *os.ProcessState) bool {
+	code := exit.CodeOfProcess(state)
+	return !state.Exited() || code != 0 && listsExit(o.retryExit, code) || o.isSignalCode(code)
 }
 
 func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
