@@ -20,12 +20,19 @@ import (
 	"github.com/warifu/warifu/api/stream"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/warifutest"
+	"github.com/warifu/warifu/storage/storagetest"
 )
 
-const (
-	frozenTimeout = time.Second
-	frozenPool    = 8
-)
+const frozenPool = 8
+
+// frozenTimeout is the time for one try. It must allow frozenPool TLS handshakes, which are slow
+// under the race detector.
+var frozenTimeout = func() time.Duration {
+	if storagetest.RaceDetector {
+		return 8 * time.Second
+	}
+	return time.Second
+}()
 
 // balancer stands for a TCP balancer. Connections to a frozen server stay open and
 // silent, and later connections reach a healthy one.
@@ -58,7 +65,10 @@ func newBalancer(t *testing.T, protocol string) *balancer {
 			if b.lookups.Add(1) == frozenPool {
 				close(b.gathered)
 			}
-			<-b.gathered
+			select {
+			case <-b.gathered:
+			case <-t.Context().Done(): // a failed test must not block front.Close
+			}
 		}
 		proxy.ServeHTTP(w, r)
 	}))
