@@ -144,6 +144,17 @@ func TestOnceStopsABackgroundProcessThatHoldsTheOutput(t *testing.T) {
 	}
 }
 
+func TestOnceKeepsTheShutdownOutputOfASignaledDescendant(t *testing.T) {
+	t.Parallel()
+	f, _ := tenantFolder(t)
+	p := f.startOnce(nil, `sh -c 'trap "sleep 2; echo cleaned up; exit" TERM; echo up; while :; do sleep 0.1; done'; exit 1`)
+	p.awaitText(p.Stdout, "up")
+	p.MustSignal(t, syscall.SIGTERM)
+	if code := p.wait(); code != exit.Signalled+int(syscall.SIGTERM) || p.Stdout() != "up\ncleaned up\n" {
+		t.Errorf("exit code %d, output %q: %s", code, p.Stdout(), p.Stderr())
+	}
+}
+
 func TestOnceKeepsIgnoringSIGHUPUnderNohup(t *testing.T) {
 	t.Parallel()
 	f, _ := tenantFolder(t)

@@ -97,8 +97,8 @@ func TestOnceStopsRetryingAClaimOnTimeoutOrSignal(t *testing.T) {
 	for timeout, want := range map[string]int{"1ms": exit.OnceLater, "1h": exit.Signalled + int(syscall.SIGTERM)} {
 		t.Run(timeout, func(t *testing.T) {
 			t.Parallel()
-			f, server := holdFolder(t)
-			proxy := loseResponses(t, server, new(atomic.Bool), new(atomic.Int64))
+			f, server := tenantFolder(t)
+			proxy := loseResponses(t, server.url, new(atomic.Bool), new(atomic.Int64))
 			p := f.startOnce([]string{"--complete-timeout", timeout, "--url", proxy}, "echo effect")
 			p.awaitText(p.Stderr, resendNotice)
 			if want != exit.OnceLater {

@@ -49,7 +49,7 @@ func (p *outputPipes) open(w io.Writer) (*os.File, error) {
 			_, _ = w.Write(rest)
 			if stillOpen := err != nil || len(rest) == pipeBytesMax; stillOpen {
 				if err := discardInBackground(reader); err != nil {
-					output.Row(p.log, fmt.Sprintf("warifu once: a background process will fail at its next write: %v", err))
+					output.Row(p.log, fmt.Sprintf("warifu once: a background process will fail at its next write; redirect its output or install cat: %v", err))
 				}
 			}
 		}

@@ -79,8 +79,9 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 
 // hasNoResult reports whether the command was killed or asked for a retry.
 func (o *once) hasNoResult(state *os.ProcessState) bool {
-	code := exit.CodeOfProcess(state)
-	return !state.Exited() || code != 0 && listsExit(o.retryExit, code) || o.isSignalCode(code)
+	_, err := o.classifyExit(&childResult{state: state})
+	_, interrupted := errors.AsType[interruptedError](err)
+	return interrupted || warifu.IsRetryable(err)
 }
 
 func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
