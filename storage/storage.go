@@ -63,8 +63,9 @@ type Store interface {
 	// Get is an authoritative read: it sees every acknowledged write.
 	Get(ctx context.Context, keys []claim.Key) ([]Found, error)
 
-	// Transition completes, extends or releases each record. If a transition's precondition fails,
-	// it returns the current record, from which claim.Transition.Explain derives the reason.
+	// Transition completes, extends, releases or abandons each record. If a transition's
+	// precondition fails, it returns the current record, from which claim.Transition.Explain
+	// derives the reason.
 	Transition(ctx context.Context, ts []claim.Transition) ([]Found, error)
 
 	// Replace applies each claim.Swap, a compare-and-swap such as a takeover. If a swap's

@@ -35,7 +35,14 @@ function fileOf(file) {
   }
   const enums = file.enums.map((e) => e.name).filter(used);
   if (enums.length > 0) imports.push(`import type { ${enums.join(", ")} } from "./${own}_pb.js";`);
-  return [`// Made by api/tools/protoc-gen-warifu-wire.mjs of ${file.name}.proto. Do not edit.`, "", ...imports, ...body];
+  return [`// Made by api/tools/protoc-gen-warifu-wire.mjs of ${file.name}.proto. Do not edit.`, "", ...imports, ...body, ...file.enums.flatMap(namesOf)];
+}
+
+/** An enum's names by number, without UNSPECIFIED. A bundle inlines an enum's constants, and needs only this list. */
+function namesOf(e) {
+  if (e.values.some((value, i) => value.number !== i)) throw new Error(`${e}: the numbers have a gap`);
+  const names = e.values.slice(1).map((value) => `"${value.localName}"`);
+  return ["", `export const ${e.name[0].toLowerCase()}${e.name.slice(1)}Names = [undefined, ${names.join(", ")}] as const;`];
 }
 
 function isSpan(message) {

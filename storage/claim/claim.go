@@ -164,7 +164,7 @@ func (c *Completion) Same(o *Completion) bool {
 // claim, so a later policy change affects only new records.
 type Policy struct {
 	Hold           bool          // an expired lease is put in doubt instead of being granted again
-	AttemptsMax    uint32        // from this attempt on, an expired lease is put in doubt; 0: no cap
+	AttemptsMax    uint32        // from this attempt on, an expired lease is put in doubt; 0: no cap; Abandon raises it
 	Window         time.Duration // the redelivery window
 	Retention      time.Duration // how long a record is kept; at least Window
 	HoldMax        time.Duration // maximum duration of one grant, including extensions
@@ -177,6 +177,7 @@ type Record struct {
 	Version   int64 // +1 with every write
 	State     State
 	Takeover  Takeover
+	Abandoned bool   // the latest attempt was released before its work started
 	Attempt   uint32 // 1 for the first attempt of this generation
 	AttemptID AttemptID
 	Fence     Fence

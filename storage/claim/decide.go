@@ -153,7 +153,11 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 // then run twice. Store drivers need not repeat this check when they write, because the swap
 // applies only if the record is still the one that was checked here.
 func regrant(kind SwapKind, rec *Record, r *Request) Step {
-	if r.Restored != 0 && max(rec.GrantedAt, rec.EndedAt) <= r.Restored {
+	changed := rec.GrantedAt
+	if !rec.Abandoned { // a client that abandons an attempt knows nothing about later ones
+		changed = max(changed, rec.EndedAt)
+	}
+	if r.Restored != 0 && changed <= r.Restored {
 		return finalStep(Answer{Decision: TooOld})
 	}
 	return swapStep(kind, rec, r)

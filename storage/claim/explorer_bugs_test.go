@@ -155,6 +155,20 @@ func plantedBugs() []planted {
 				seen.State = InProgress
 			}
 		})},
+		{"abandon releases another attempt", "AbandonHold", "I4", pretends(func(t *Transition, seen *Record, _ Time) {
+			if t.Kind == Abandon {
+				t.Attempt = seen.AttemptID
+			}
+		})},
+		{"abandon only while the lease lives", "AbandonHold", "abandon", pretends(func(t *Transition, seen *Record, now Time) {
+			if t.Kind == Abandon && !seen.Live(now) {
+				t.Attempt = AttemptID{}
+			}
+		})},
+		{"abandoned attempt counts towards the cap", "AbandonCapOfTwo", "cap", corrupts(func(_ *Swap, _, next *Record, _ Time) {
+			next.Policy.AttemptsMax = 2
+		})},
+		{"abandoned attempt hides an expired lease", "AbandonRegrant", "takeover", misreads(func(seen *Record) { seen.Abandoned = false })},
 		{"extension after the lease", "Regrant", "I2", pretends(func(t *Transition, seen *Record, now Time) {
 			if t.Kind == Extend && seen.Lapsed(now) {
 				seen.LeaseUntil = now + 1

@@ -12,6 +12,9 @@ import (
 type past struct {
 	last     owner  // the last grant, kept after its record is swept
 	number   uint32 // its attempt number
+	counted  uint32 // the attempts of its generation that were not abandoned
+	lapse    bool   // a lease expired, and only abandoned attempts followed before the last grant
+	dropped  bool   // the last grant was abandoned
 	until    Time   // the end of its lease
 	over     bool   // completed, released, or ruled on by an operator
 	doubt    bool   // written in doubt, not resolved
@@ -30,6 +33,20 @@ func (p *past) tell(c *Completion, till Time) {
 		p.toldTill = max(p.toldTill, till)
 	}
 }
+
+// count tracks what abandoned attempts must leave as it was.
+func (p *past) count(cur, next *Record, granted bool, by cause) {
+	switch {
+	case by.owner == Abandon:
+		p.counted, p.dropped = p.counted-1, true
+	case granted && next.Attempt == 1:
+		p.counted, p.lapse, p.dropped = 1, false, false
+	case granted:
+		p.counted, p.lapse, p.dropped = p.counted+1, p.passesLapseOn(cur), false
+	}
+}
+
+func (p *past) passesLapseOn(cur *Record) bool { return cur.State != Released || p.dropped && p.lapse }
 
 func (p *past) live(now Time) bool { return p.last.fence != 0 && !p.over && now < p.until }
 
@@ -63,6 +80,7 @@ func (x *explorer) write(w *world, next Record, by cause) {
 		x.checkChange(w, &next, by)
 	}
 	w.rec = &next
+	p.count(cur, &next, granted, by)
 	p.until, p.expires = next.LeaseUntil, next.ExpiresAt
 	if granted {
 		p.last, p.number, p.over, p.told = owner{next.AttemptID, next.Fence}, next.Attempt, false, nil
@@ -102,14 +120,16 @@ func (x *explorer) checkGrant(w *world, next *Record) {
 		x.breaks("HOLD: granted again though nobody knows whether the effect happened")
 	case p.doubt:
 		x.breaks("IN_DOUBT: granted again though nobody resolved it")
-	case x.policy.AttemptsMax > 0 && p.number >= x.policy.AttemptsMax && !p.over && now < p.expires:
-		x.breaks("cap: attempt %d granted of at most %d", p.number+1, x.policy.AttemptsMax)
+	case x.policy.AttemptsMax > 0 && p.counted >= x.policy.AttemptsMax && !p.over && now < p.expires:
+		x.breaks("cap: attempt %d granted of at most %d", p.counted+1, x.policy.AttemptsMax)
 	case next.Attempt == 1 && now >= x.cutoff:
 		x.breaks("TOO_OLD: a new life for a key that may have been forgotten")
 	case next.Attempt != 1 && x.differs(p.last.attempt, next.AttemptID):
 		x.breaks("MISMATCH: the life of a key goes on with other content")
 	case next.Attempt != 1 && next.Attempt != cur.Attempt+1:
 		x.breaks("attempt %d follows attempt %d", next.Attempt, cur.Attempt)
+	case next.Attempt != 1 && (next.Takeover == LeaseLapsed) != p.passesLapseOn(cur):
+		x.breaks("takeover: the grant hides or invents an expired lease")
 	}
 }
 
@@ -127,6 +147,8 @@ func (x *explorer) checkChange(w *world, next *Record, by cause) {
 		x.breaks("I4: a claim that is not the owner's changed the record")
 	case by.kind == PutInDoubt && (p.live(now) || p.over):
 		x.breaks("a grant that is live or over was put in doubt")
+	case by.kind == PutInDoubt && !x.policy.Hold && p.counted < x.policy.AttemptsMax:
+		x.breaks("cap: in doubt after %d attempts that may have run", p.counted)
 	case by.kind == Forget && p.live(now):
 		x.breaks("a live grant was forgotten")
 	case by.kind == ResolveComplete && cur.Effective(now) != InDoubt:
@@ -199,6 +221,18 @@ func (x *explorer) checkReply(w *world, t *Transition, applied bool, r Reply) {
 		x.breaks("I3: %v for a completion of a completed record", r.Status)
 	case r.Status == OK && r.ExpiresAt < w.now && applied:
 		x.breaks("a completion was acknowledged as already expired")
+	}
+}
+
+// checkAbandon: an attempt was abandoned. Only the latest one, while unfinished, changes the record.
+func (x *explorer) checkAbandon(w *world, t *Transition, applied bool, r Reply) {
+	p := &w.past
+	holds := w.rec.State != Absent && p.last.attempt == t.Attempt && !p.over
+	switch {
+	case applied && !holds:
+		x.breaks("I4: an attempt that does not hold the event released it")
+	case holds && (!applied || r.Status != OK || r.State != Released):
+		x.breaks("abandon: an attempt that never ran still holds the event")
 	}
 }
 

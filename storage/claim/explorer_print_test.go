@@ -17,7 +17,7 @@ const graceTime = Time(shortGrace / tick)
 
 // fingerprint is a length and that many bytes. Without pointers, a set of them costs the garbage
 // collector nothing.
-type fingerprint [64]byte
+type fingerprint [72]byte
 
 func (x *explorer) fingerprint(w *world) (mark fingerprint) {
 	f := &x.printer
@@ -28,7 +28,7 @@ func (x *explorer) fingerprint(w *world) (mark fingerprint) {
 	f.add(f.since(x.cutoff, 0))
 	for i := range w.clients {
 		c := &w.clients[i]
-		f.add(c.attempt[15], f.fence(c.fence), c.late.attempt[15], f.fence(c.late.fence))
+		f.add(c.attempt[15], f.fence(c.fence), c.late.attempt[15], f.fence(c.late.fence), flag(c.gaveUp))
 		if c.trip != nil {
 			f.add('t', c.trip.req.Attempt[15], flag(c.trip.req.Record != nil))
 			f.swap(&c.trip.swap, w.rec)
@@ -51,7 +51,7 @@ func (x *explorer) fingerprint(w *world) (mark fingerprint) {
 func (f *printer) add(b ...byte) { f.out = append(f.out, b...) }
 
 func (f *printer) record(r *Record) {
-	f.add(byte(r.State), byte(r.Takeover), count(r.Attempt), r.AttemptID[15], f.fence(r.Fence), body(r.Completion))
+	f.add(byte(r.State), byte(r.Takeover)|flag(r.Abandoned)<<2|flag(r.AtCap())<<3, count(r.Attempt), r.AttemptID[15], f.fence(r.Fence), body(r.Completion))
 	if len(r.Digests) > 0 {
 		f.add(r.Digests[0].Value[0])
 	}
@@ -64,7 +64,7 @@ func (f *printer) record(r *Record) {
 
 func (f *printer) past(p *past) {
 	f.add(p.last.attempt[15], f.fence(p.last.fence), count(p.number), f.since(p.until, 0), f.since(p.expires, graceTime))
-	f.add(flag(p.over), flag(p.doubt), body(p.told), f.since(p.toldTill, 0))
+	f.add(count(p.counted), flag(p.over)|flag(p.doubt)<<1|flag(p.lapse)<<2|flag(p.dropped)<<3, body(p.told), f.since(p.toldTill, 0))
 }
 
 // swap counts its version from the record's: at three behind it is as stale as

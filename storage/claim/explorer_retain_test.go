@@ -27,7 +27,7 @@ func retaining(regrant, held Policy) (all []scenario) {
 		if long {
 			s.depth = 9
 		}
-		s.without = []act{crashes, completesLate, extendsLate, releasesLate, adminResolvesRetry}
+		s.without = []act{crashes, abandons, completesLate, extendsLate, releasesLate, adminResolvesRetry}
 		all = append(all, s)
 	}
 	return all

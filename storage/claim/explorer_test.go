@@ -87,7 +87,7 @@ func scenarios() (all []scenario) {
 		{name: "Sliding", policy: regrant, sliding: true},
 	} {
 		s.rules = contract()
-		s.without = []act{retainLooks, retainLands}
+		s.without = []act{retainLooks, retainLands, abandons}
 		whole, alone, heart := s, s, s
 		whole.name, whole.depth = s.name+"/Everything", depth
 		alone.name, alone.depth, alone.without = s.name+"/WithoutOperators", depth+2, slices.Concat(s.without, operators)
@@ -99,6 +99,12 @@ func scenarios() (all []scenario) {
 		if all = append(all, whole, alone); !s.sliding || os.Getenv("WARIFU_SOAK") != "" {
 			all = append(all, heart)
 		}
+	}
+	for name, policy := range map[string]Policy{"Regrant": regrant, "Hold": held, "CapOfTwo": capped} {
+		all = append(all, scenario{
+			name: "Abandon" + name + "/Everything", policy: policy, rules: contract(), depth: depth,
+			without: []act{retainLooks, retainLands, claimsWithOutcome},
+		})
 	}
 	return append(all, retaining(regrant, held)...)
 }

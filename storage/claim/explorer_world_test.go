@@ -25,6 +25,8 @@ type client struct {
 	fence   Fence // of its last grant that it heard of
 	late    owner // an older grant whose packets are still on their way
 	trip    *trip // a claim between its two trips
+	// gaveUp means that it will run nothing under attempt. Its claims are now delayed packets.
+	gaveUp bool
 }
 
 type owner struct {
@@ -58,6 +60,7 @@ const (
 	releases
 	releasesLate
 	crashes
+	abandons
 	timePasses
 	timeAlmostPasses
 	sweeps
@@ -75,7 +78,8 @@ const (
 var actNames = [...]string{
 	"claims", "claims with its outcome (one-shot)", "writes (second trip)", "completes", "completes with an older grant",
 	"extends", "extends with an older grant", "releases", "releases with an older grant",
-	"crashes and comes back with a new attempt", "time passes to the next boundary", "time passes to 1 µs before the next boundary",
+	"crashes and comes back with a new attempt", "abandons the attempt",
+	"time passes to the next boundary", "time passes to 1 µs before the next boundary",
 	"the sweeper sweeps", "the lease monitor looks", "the lease monitor's write lands",
 	"the operator looks and means to complete", "the operator looks and means to retry", "the operator looks and means to forget",
 	"the operator sends", "the operator's write lands", "the job that applies retention looks", "its write lands",
@@ -181,7 +185,9 @@ func (x *explorer) step(w *world, e event) bool {
 		possible = c.late.fence != 0 && x.owner(w, e, c.late)
 	case crashes:
 		possible = c.attempt == attemptA
-		c.late, c.fence, c.attempt = owner{c.attempt, c.fence}, 0, attemptA2
+		c.late, c.fence, c.attempt, c.gaveUp = owner{c.attempt, c.fence}, 0, attemptA2, false
+	case abandons:
+		possible = c.fence == 0 && x.abandon(w, c)
 	case timePasses, timeAlmostPasses:
 		possible = x.pass(w, e.act == timeAlmostPasses)
 	case sweeps:
@@ -236,7 +242,7 @@ func (x *explorer) answer(w *world, c *client, r *Request, lost bool) bool {
 	a := step.Answer
 	x.checkAnswer(w, r, a)
 	tells := a.Decision == Duplicate || a.Decision == Granted
-	if tells && !lost && r.Attempt == c.attempt { // a crashed client hears nothing
+	if tells && !lost && r.Attempt == c.attempt && !c.gaveUp { // a crashed client hears nothing
 		w.past.tell(a.Completion, a.ExpiresAt)
 		if a.Recorded {
 			w.past.tell(r.Record, a.ExpiresAt)
@@ -245,6 +251,19 @@ func (x *explorer) answer(w *world, c *client, r *Request, lost bool) bool {
 		}
 	}
 	return tells || !lost
+}
+
+// abandon is Transition for a client that has heard of no grant.
+func (x *explorer) abandon(w *world, c *client) bool {
+	c.gaveUp = true
+	t := &x.transition
+	*t = Transition{Kind: Abandon, Key: key, Attempt: c.attempt}
+	after, applied, reply := x.rules.transition(t, w.rec, w.now)
+	x.checkAbandon(w, t, applied, reply)
+	if applied {
+		x.write(w, after, cause{by: c.attempt, owner: Abandon})
+	}
+	return true
 }
 
 // owner is Transition, as one trip.

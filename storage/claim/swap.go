@@ -201,10 +201,11 @@ func (s *Swap) guard(cur *Record, now Time) bool {
 // takeOver starts the next attempt. It keeps the policy, ClaimedAt and EventTime.
 func (r *Record) takeOver(s *Swap, now Time, floor Fence) {
 	req, cause := s.Request, LeaseLapsed
-	if r.State == Released {
+	// An abandoned attempt never saw its cause, so it passes an expired lease on.
+	if r.State == Released && (!r.Abandoned || r.Takeover != LeaseLapsed) {
 		cause = AttemptReleased
 	}
-	r.Digests = s.Digests
+	r.Digests, r.Abandoned = s.Digests, false
 	r.State, r.Takeover, r.Attempt, r.AttemptID = InProgress, cause, r.Attempt+1, req.Attempt
 	r.Fence = max(r.Fence+1, floor)
 	r.GrantedAt, r.LeaseUntil, r.EndedAt = now, now.Add(req.Lease), 0

@@ -1,6 +1,9 @@
 package claim
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // TransitionKind is an operation that a worker performs on its grant.
 type TransitionKind uint8
@@ -10,9 +13,12 @@ const (
 	Complete TransitionKind = iota + 1
 	Extend
 	Release
+	// Abandon releases an attempt whose client never received the grant, and so has no fence.
+	Abandon
 )
 
-// Transition is a write by a grant's owner. Attempt and Fence must match the record.
+// Transition is a write by a grant's owner. Attempt must match the record, and so must Fence unless
+// Kind is Abandon.
 type Transition struct {
 	Kind       TransitionKind
 	Key        Key
@@ -57,6 +63,9 @@ func (t *Transition) Apply(cur *Record, now Time) (next Record, changed bool, re
 // `dated`. The two are equal unless the store's clock has jumped ahead. `dated` is then the time
 // after the jump, so that nothing expires early if the jump turns out to be correct.
 func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, changed bool, reply Reply) {
+	if t.Kind == Abandon {
+		return t.abandon(cur, now, dated)
+	}
 	if !cur.Owner(t.Attempt, t.Fence) {
 		return Record{}, false, t.stale(cur, now)
 	}
@@ -67,6 +76,7 @@ func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, chan
 		return t.extend(cur, now, dated)
 	case Release:
 		return t.release(cur, now, dated)
+	case Abandon:
 	}
 	return Record{}, false, t.stale(cur, now)
 }
@@ -133,6 +143,25 @@ func (t *Transition) release(cur *Record, now, dated Time) (Record, bool, Reply)
 	case Released:
 		return Record{}, false, t.Applied(cur, now)
 	case Absent, Completed, Forgotten:
+	}
+	return Record{}, false, t.stale(cur, now)
+}
+
+// abandon replies OK only if it writes. Clients resend it until the event is completed, because the
+// attempt's claim may still be in flight.
+func (t *Transition) abandon(cur *Record, now, dated Time) (Record, bool, Reply) {
+	if cur.AttemptID == t.Attempt && (cur.State == InProgress || cur.State == InDoubt) {
+		next := *cur
+		next.State, next.EndedAt, next.Abandoned = Released, dated, true
+		// The attempt never ran, so it must not count towards the cap. Its number is not reused,
+		// because consumers take attempt 1 to mean that the event had no record.
+		if limit := next.Policy.AttemptsMax; limit > 0 && limit < math.MaxUint32 {
+			next.Policy.AttemptsMax++
+		}
+		return t.changed(next, now, dated)
+	}
+	if cur.Expired(now) { // a delayed claim would be granted
+		return Record{}, false, Reply{Status: Stale, State: Absent}
 	}
 	return Record{}, false, t.stale(cur, now)
 }

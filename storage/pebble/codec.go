@@ -41,7 +41,7 @@ func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
 	if len(r.History) > 0 {
 		flags |= flagHistory
 	}
-	dst = append(dst, recordFormat, flags, byte(r.State), byte(r.Takeover))
+	dst = append(dst, recordFormat, flags, byte(r.State), codec.Takeover(r))
 	dst = append(dst, r.AttemptID[:]...)
 	dst = binary.AppendVarint(dst, r.Version)
 	dst = binary.AppendUvarint(dst, uint64(r.Attempt))
@@ -143,7 +143,8 @@ type decoder struct{ codec.Reader }
 
 // head reads everything before the digests.
 func (d *decoder) head(r *claim.Record, value []byte) {
-	r.State, r.Takeover = claim.State(value[stateOffset]), claim.Takeover(value[3])
+	r.State = claim.State(value[stateOffset])
+	codec.SetTakeover(r, value[3])
 	copy(r.AttemptID[:], value[4:versionOffset])
 	r.Version = d.Varint()
 	r.Attempt = uint32(d.Uvarint())

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/codec"
 	"github.com/warifu/warifu/storage/transfer"
 )
 
@@ -106,7 +107,7 @@ func recordColumns(k *keyArrays, records []claim.Record) []any {
 	return append(k.columns(),
 		int8s(column(rows, func(r *claim.Record) int64 { return r.Version })),
 		int2s(column(rows, func(r *claim.Record) int16 { return int16(r.State) })),
-		int2s(column(rows, func(r *claim.Record) int16 { return int16(r.Takeover) })),
+		int2s(column(rows, func(r *claim.Record) int16 { return int16(codec.Takeover(r)) })),
 		int8s(column(rows, func(r *claim.Record) int64 { return int64(r.Attempt) })),
 		uuids(column(rows, func(r *claim.Record) [16]byte { return r.AttemptID })),
 		int8s(column(rows, func(r *claim.Record) int64 { return int64(r.Fence) })),

@@ -381,6 +381,7 @@ func operations() map[string]operation {
 		"complete_one":     {prepare: claimed(), call: transition(claim.Complete, small()), after: supersede},
 		"extend":           {prepare: claimed(), call: transition(claim.Extend, nil), after: supersede, counts: true},
 		"release":          {prepare: claimed(), call: transition(claim.Release, nil), after: supersede},
+		"abandon":          {prepare: claimed(), call: transition(claim.Abandon, nil), after: supersede},
 		"begin_anew":       {prepare: steps(finished(large()), later(time.Hour)), call: swapped(claim.BeginAnew), after: supersede},
 		"take_over":        {prepare: steps(claimed(), lapsed), call: swapped(claim.TakeOver), after: supersede},
 		"renew":            {prepare: steps(claimed(), lapsed), call: swapped(claim.Renew), after: supersede},

@@ -131,7 +131,8 @@ func (r *row) record(rec *claim.Record, withResult bool) (outOfLine int64) {
 // grant reads the record columns that precede the completion.
 func (r *row) grant(rec *claim.Record) {
 	rec.Version = r.int8()
-	rec.State, rec.Takeover = claim.State(r.int2()), claim.Takeover(r.int2())
+	rec.State = claim.State(r.int2())
+	codec.SetTakeover(rec, uint8(r.int2()))
 	rec.Attempt = uint32(r.int8())
 	rec.AttemptID, rec.Fence = r.uuid(), claim.Fence(r.int8())
 	rec.Digests = r.digests()

@@ -30,6 +30,7 @@ var (
 	sqlCompleteOne     = statement("complete_one")
 	sqlExtend          = statement("extend")
 	sqlRelease         = statement("release")
+	sqlAbandon         = statement("abandon")
 	sqlBeginAnew       = statement("begin_anew")
 	sqlTakeOver        = statement("take_over")
 	sqlRenew           = statement("renew")

@@ -8,9 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Transition implements storage.Store: it completes, extends or releases claims. Each kind of
-// transition takes one round trip, and the kinds run concurrently. A completion that updates no row
-// needs another round trip.
+// Transition implements storage.Store: it completes, extends, releases or abandons claims. Each kind
+// of transition takes one round trip, and the kinds run concurrently. A completion that updates no
+// row needs another round trip.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
 }
@@ -24,7 +24,7 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 	}
 	k, results := sortKeys(len(ts), key), newBatchResults(len(ts))
 	var groups []updateGroup
-	for _, kind := range []claim.TransitionKind{claim.Complete, claim.Extend, claim.Release} {
+	for _, kind := range []claim.TransitionKind{claim.Complete, claim.Extend, claim.Release, claim.Abandon} {
 		groups = append(groups, transitionGroup(kind, k, ts))
 	}
 	outcomeKnown := func(i int) bool { return transitionOutcomeKnown(&ts[i], &results.items[i].Record) }
@@ -41,6 +41,9 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 // this attempt has completed rec, which it can do only once, and for a release if rec is still
 // released. An extension leaves no recognizable trace.
 func transitionOutcomeKnown(t *claim.Transition, rec *claim.Record) bool {
+	if t.Kind == claim.Abandon {
+		return rec.AttemptID == t.Attempt && rec.State == claim.Released
+	}
 	if !rec.Owner(t.Attempt, t.Fence) {
 		return false // another attempt has overwritten the record
 	}
@@ -49,7 +52,7 @@ func transitionOutcomeKnown(t *claim.Transition, rec *claim.Record) bool {
 		return rec.State == claim.Completed
 	case claim.Release:
 		return rec.State == claim.Released
-	case claim.Extend:
+	case claim.Extend, claim.Abandon:
 	}
 	return false
 }
@@ -86,6 +89,8 @@ func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transit
 		g.sql, g.args = sqlExtend, append(g.args, leases)
 	case claim.Release:
 		g.sql = sqlRelease
+	case claim.Abandon:
+		g.sql, g.args = sqlAbandon, []any{attempts}
 	}
 	return g
 }

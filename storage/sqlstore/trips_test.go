@@ -48,6 +48,7 @@ func TestTrips(t *testing.T) {
 		{"complete with a large result", claimed(), transition(claim.Complete, large()), 1},
 		{"extend", claimed(), transition(claim.Extend, nil), 1},
 		{"release", claimed(), transition(claim.Release, nil), 1},
+		{"abandon", claimed(), transition(claim.Abandon, nil), 1},
 		{"complete what is complete", finished(small()), transition(claim.Complete, small()), 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -190,6 +190,10 @@ func release(rec claim.Record) claim.Transition {
 	return claim.Transition{Kind: claim.Release, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence}
 }
 
+func abandon(rec claim.Record) claim.Transition {
+	return claim.Transition{Kind: claim.Abandon, Key: rec.Key, Attempt: rec.AttemptID}
+}
+
 func extend(rec claim.Record, by time.Duration) claim.Transition {
 	return claim.Transition{Kind: claim.Extend, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Lease: by}
 }

@@ -133,11 +133,13 @@ func drawResult(t *rapid.T) *claim.Completion {
 }
 
 func drawTransition(t *rapid.T, owner claim.Record) claim.Transition {
-	switch rapid.SampledFrom([]claim.TransitionKind{claim.Complete, claim.Extend, claim.Release}).Draw(t, "kind") {
+	switch rapid.SampledFrom([]claim.TransitionKind{claim.Complete, claim.Extend, claim.Release, claim.Abandon}).Draw(t, "kind") {
 	case claim.Extend:
 		return extend(owner, rapid.SampledFrom([]time.Duration{time.Second, 20 * time.Second, time.Hour}).Draw(t, "extend by"))
 	case claim.Release:
 		return release(owner)
+	case claim.Abandon:
+		return abandon(owner)
 	case claim.Complete:
 	}
 	return complete(owner, drawResult(t))

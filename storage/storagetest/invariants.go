@@ -184,7 +184,11 @@ func (k *keyHistory) checkGrant(ev *Event, changed bool) error {
 
 func (k *keyHistory) checkTransition(ev *Event) error {
 	t, changed := ev.Transition, !SameRecord(ev.Before, ev.After)
-	if !ev.Before.Owner(t.Attempt, t.Fence) && (changed || ev.Reply.Status == claim.OK) {
+	fence := t.Fence
+	if t.Kind == claim.Abandon { // the attempt ID alone identifies the owner
+		fence = ev.Before.Fence
+	}
+	if !ev.Before.Owner(t.Attempt, fence) && (changed || ev.Reply.Status == claim.OK) {
 		return fmt.Errorf("I4: not the owner, but answered %s, changed %t", ev.Reply.Status, changed)
 	}
 	if ev.Reply.Status != claim.OK {
@@ -193,8 +197,8 @@ func (k *keyHistory) checkTransition(ev *Event) error {
 		}
 		return nil
 	}
-	if t.Fence != k.fence || t.Attempt != k.attempt {
-		return fmt.Errorf("I4: fence %d was taken, the last grant has %d", t.Fence, k.fence)
+	if fence != k.fence || t.Attempt != k.attempt {
+		return fmt.Errorf("I4: fence %d was taken, the last grant has %d", fence, k.fence)
 	}
 	switch t.Kind {
 	case claim.Complete:
@@ -207,7 +211,7 @@ func (k *keyHistory) checkTransition(ev *Event) error {
 		k.until, k.expires = 0, ev.Reply.ExpiresAt
 	case claim.Extend:
 		k.until = ev.Now.Add(ev.Reply.Lease)
-	case claim.Release:
+	case claim.Release, claim.Abandon:
 		k.until = 0
 	}
 	return nil

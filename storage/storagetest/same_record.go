@@ -10,7 +10,7 @@ import (
 // SameRecord reports whether two records are equal, treating nil and empty slices as the same. It
 // lists the fields, because reflection is too slow for the suite's many comparisons.
 func SameRecord(a, b claim.Record) bool {
-	return a.Key == b.Key && a.Version == b.Version && a.State == b.State && a.Takeover == b.Takeover &&
+	return a.Key == b.Key && a.Version == b.Version && a.State == b.State && a.Takeover == b.Takeover && a.Abandoned == b.Abandoned &&
 		a.Attempt == b.Attempt && a.AttemptID == b.AttemptID && a.Fence == b.Fence && a.EventTime == b.EventTime &&
 		a.ClaimedAt == b.ClaimedAt && a.GrantedAt == b.GrantedAt && a.LeaseUntil == b.LeaseUntil &&
 		a.HoldUntil == b.HoldUntil && a.ExpiresAt == b.ExpiresAt && a.EndedAt == b.EndedAt && a.Policy == b.Policy &&

@@ -40,6 +40,7 @@ var stateSpecs = []stateSpec{
 	{name: "released", beforeExpiry: []step{releaseAll}},
 	{name: "released-capped", claim: capped, beforeExpiry: []step{releaseAll}},
 	{name: "taken-over", beforeExpiry: []step{releaseAll, swapAll(claim.TakeOver)}},
+	{name: "abandoned", claim: capped, beforeExpiry: []step{abandonAll}},
 	{name: "completed", beforeExpiry: []step{completeAll}},
 	{name: "completed-late", claim: short, afterExpiry: []step{completeAll}},
 	{name: "forgotten", beforeExpiry: []step{completeAll, swapAll(claim.Forget)}},
@@ -52,6 +53,10 @@ func short(r *claim.Request)  { r.Lease = shortLease }
 
 func releaseAll(e *env, recs []claim.Record) []claim.Record {
 	return inBatches(e, recs, e.transition, release)
+}
+
+func abandonAll(e *env, recs []claim.Record) []claim.Record {
+	return inBatches(e, recs, e.transition, abandon)
 }
 
 func completeAll(e *env, recs []claim.Record) []claim.Record {

@@ -193,7 +193,7 @@ func tallyStates(e *env) {
 				c.Lapsed = 1
 			case strings.HasPrefix(name, "completed"):
 				c.Completed = 1
-			case strings.HasPrefix(name, "released"), name == "forgotten":
+			case strings.HasPrefix(name, "released"), name == "abandoned", name == "forgotten":
 			default:
 				e.Fatalf("state %q is in no count", name)
 			}

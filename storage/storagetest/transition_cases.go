@@ -12,7 +12,7 @@ var transitionCases = []testCase{
 	{"transition/every-guard-at-every-boundary", transitionMatrix},
 	{"transition/absent", func(e *env) {
 		unstored := claim.Fresh(new(request("a", 1)), e.now(), 0)
-		for _, t := range []claim.Transition{complete(unstored, result("one")), extend(unstored, time.Minute), release(unstored)} {
+		for _, t := range []claim.Transition{complete(unstored, result("one")), extend(unstored, time.Minute), release(unstored), abandon(unstored)} {
 			f := e.transition(t)[0]
 			if f.Applied || f.Record.State != claim.Absent {
 				e.Fatalf("kind %d made %s of nothing", t.Kind, show(f.Record))
@@ -66,6 +66,22 @@ var transitionCases = []testCase{
 		}
 		e.wantStored(second)
 	}},
+	{"transition/abandon-keeps-the-cap-and-the-expired-lease", func(e *env) {
+		req := request("a", 1)
+		req.Policy.AttemptsMax = 2
+		first := e.granted(req)
+		e.goTo(first.LeaseUntil)
+		rec := first
+		for n := range 3 {
+			req = request("a", 2+n)
+			rec = e.mustApply(e.replace(swapOf(claim.TakeOver, rec, &req)))
+			if rec.Takeover != claim.LeaseLapsed || rec.Abandoned || rec.Policy.AttemptsMax != rec.Attempt {
+				e.Fatalf("the second attempt that may run is %s", show(rec))
+			}
+			rec = e.mustApply(e.transition(abandon(rec)))
+			e.wantStored(rec)
+		}
+	}},
 	{"transition/mixed-batch", func(e *env) {
 		a, b, c := e.granted(request("a", 1)), e.granted(request("b", 1)), e.granted(request("c", 1))
 		stale := b
@@ -97,7 +113,7 @@ var transitionCases = []testCase{
 	{"transition/empty-batch", func(e *env) { e.transition() }},
 }
 
-// transitionMatrix sends each kind of transition (complete, extend, release) as the attempt that
+// transitionMatrix sends each kind of transition as the attempt that
 // owns the record, with a wrong attempt ID, and with a wrong fencing token.
 func transitionMatrix(e *env) {
 	var ops []opBuilder[claim.Transition]
@@ -114,7 +130,7 @@ func transitionMatrix(e *env) {
 			func(rec claim.Record) claim.Transition { return extend(rec, time.Second) },
 			func(rec claim.Record) claim.Transition { return extend(rec, time.Hour) },
 			func(rec claim.Record) claim.Transition { return extend(rec, claim.LeaseMax) },
-			release,
+			release, abandon,
 		} {
 			ops = append(ops, func(rec claim.Record, _ claim.Time) claim.Transition {
 				owner(&rec)

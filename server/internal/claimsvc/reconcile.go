@@ -27,6 +27,7 @@ type reconcileResult struct {
 	record     claim.Record // the event's record before reconciliation changed it
 	now        claim.Time
 	finding    string
+	abandoned  claim.Reply // set instead of the fields above if the client abandoned the attempt
 	err        error
 }
 
@@ -51,7 +52,7 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 	b := batch[*warifuv1.ReconcileItem, wire.Run, *reconcileResult]{
 		scratchPool: &reconcileScratch,
 		validate:    func(m *warifuv1.ReconcileItem, r *wire.Run) *fault.Fault { return cs.Run(m, r, &digests) },
-		execute:     func(rs []wire.Run) []*reconcileResult { return s.reconcile(ctx, cs, rs) },
+		execute:     func(rs []wire.Run) []*reconcileResult { return s.abandonOrReconcile(ctx, cs, rs) },
 		fail: func(i int, f *fault.Fault) {
 			s.cfg.Meter.Refused(f)
 			results[i] = &warifuv1.ReconcileResult{Result: &warifuv1.ReconcileResult_Error{Error: f.Item(call.RequestID)}}
@@ -60,7 +61,9 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 			if (*a).err != nil {
 				return apierr.ForWrite((*a).err)
 			}
-			s.cfg.Stats.Reconciled(r.Evidence, (*a).settlement, cs.Now)
+			if !r.NotStarted {
+				s.cfg.Stats.Reconciled(r.Evidence, (*a).settlement, cs.Now)
+			}
 			results[i] = &warifuv1.ReconcileResult{Result: &warifuv1.ReconcileResult_Reconcile{Reconcile: (*a).message(items[i])}}
 			return nil
 		},
@@ -72,15 +75,19 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 var reconcileScratch sync.Pool // holds *scratch[wire.Run]
 
 func (r *reconcileResult) message(m *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
-	state := r.record.Effective(r.now)
+	state, settlement := r.record.Effective(r.now), wire.Enum(settlements[:], r.settlement)
 	switch {
+	case r.abandoned.Status == claim.OK:
+		state, settlement = r.abandoned.State, warifuv1.Settlement_SETTLEMENT_RELEASED
+	case r.abandoned.Status == claim.Stale:
+		state, settlement = r.abandoned.State, warifuv1.Settlement_SETTLEMENT_UNCHANGED
 	case r.settlement == claim.RunCompleted || r.settlement == claim.RunRecorded:
 		state = claim.Completed
 	case r.record.Expired(r.now):
 		state = claim.Absent
 	}
 	return &warifuv1.ReconcileAnswer{
-		Settlement: wire.Enum(settlements[:], r.settlement), Consumer: m.GetConsumer(), EventId: m.GetEventId(), AttemptId: m.GetAttemptId(),
+		Settlement: settlement, Consumer: m.GetConsumer(), EventId: m.GetEventId(), AttemptId: m.GetAttemptId(),
 		State: wire.State(state), FindingId: r.finding,
 	}
 }

@@ -47,6 +47,8 @@ func releasedSentence(r *claim.Record, t *claim.Timeline) string {
 	switch {
 	case lastVerb(t) == claim.ResolveRetry:
 		return fmt.Sprintf("An operator released attempt %d for a retry.", r.Attempt)
+	case r.Abandoned:
+		return fmt.Sprintf("Attempt %d never started, because its worker did not receive the grant.", r.Attempt)
 	case t.Partial:
 		return fmt.Sprintf("Attempt %d was released, by its worker or by an operator.", r.Attempt)
 	}
@@ -78,10 +80,13 @@ func lastVerb(t *claim.Timeline) claim.SwapKind { return t.Entries[len(t.Entries
 // causeSentence says why the latest attempt was granted, if it was not the first.
 func causeSentence(r *claim.Record, t *claim.Timeline) string {
 	var before claim.SwapKind
+	afterRelease := false
 	if i := slices.IndexFunc(t.Entries, func(e claim.Entry) bool { return e.Fence == r.Fence }); i > 0 {
-		before = t.Entries[i-1].Verb
+		before, afterRelease = t.Entries[i-1].Verb, t.Entries[i-1].Status == claim.StatusReleased && t.Entries[i-1].Attempt == r.Attempt-1
 	}
 	switch {
+	case r.Takeover == claim.LeaseLapsed && afterRelease:
+		return fmt.Sprintf("Attempt %d took over after an earlier lease expired. Attempt %d never started.", r.Attempt, r.Attempt-1)
 	case r.Takeover == claim.LeaseLapsed:
 		return fmt.Sprintf("Attempt %d took over after the lease of attempt %d expired.", r.Attempt, r.Attempt-1)
 	case r.Takeover == claim.AttemptReleased && before == claim.ResolveRetry:

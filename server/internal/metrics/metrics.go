@@ -28,7 +28,7 @@ var (
 		QuotaExceeded: "quota_exceeded",
 	}
 	evidenceLabels = [...]string{claim.MayHaveRun: "may_have_run", claim.Ran: "ran"}
-	kindLabels     = [...]string{claim.Complete: "complete", claim.Extend: "extend", claim.Release: "release"}
+	kindLabels     = [...]string{claim.Complete: "complete", claim.Extend: "extend", claim.Release: "release", claim.Abandon: "abandon"}
 	statusLabels   = [...]string{claim.NoStatus: "failed", claim.OK: "ok", claim.Stale: "stale", claim.ResultConflict: "result_conflict"}
 )
 
@@ -93,7 +93,7 @@ func New(registry prometheus.Registerer, sources *Sources, version string) (*Met
 		Help: "Claims by decision (\"failed\" means an error other than \"quota_exceeded\"), by whether the consumer is declared, and by its lease loss policy.",
 	}, []string{"decision", "consumer", "on_lease_loss"})
 	transitions := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "warifu_transitions_total", Help: "Completions, extensions and releases, by status.",
+		Name: "warifu_transitions_total", Help: "Completions, extensions, releases and abandoned attempts, by status. For kind \"abandon\", \"stale\" is normal: the attempt held no grant.",
 	}, []string{"kind", "status"})
 	beyond := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_claims_beyond_horizon_total",

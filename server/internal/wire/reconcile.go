@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	limitEvidence    = "EVIDENCE_RAN or EVIDENCE_MAY_HAVE_RUN"
+	limitEvidence    = "EVIDENCE_RAN, EVIDENCE_MAY_HAVE_RUN or EVIDENCE_NOT_STARTED"
 	limitRunAttempt  = "the ID of the attempt that ran, a non-nil UUID (36 characters or 32 hexadecimal digits)"
 	limitNotFinished = "unset unless evidence is EVIDENCE_RAN"
 )
@@ -20,6 +20,8 @@ var limitRanAt = fmt.Sprintf("a valid time after 1970-01-01T00:00:00Z and at mos
 type Run struct {
 	claim.Run
 	At claim.Time // when it ran
+	// NotStarted means that the client abandons the attempt. Only its key and ID are then set.
+	NotStarted bool
 }
 
 // Run validates a Reconcile item and writes it to r. Digests are optional: the
@@ -32,6 +34,12 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	var ok bool
 	if c.Attempt, ok = parseAttempt(m.GetAttemptId()); !ok {
 		return fault.Invalid("attempt_id", limitRunAttempt)
+	}
+	if r.NotStarted = m.GetEvidence() == warifuv1.Evidence_EVIDENCE_NOT_STARTED; r.NotStarted {
+		if m.GetCompletion() != nil {
+			return fault.Invalid("completion", limitNotFinished)
+		}
+		return nil
 	}
 	if len(m.GetDigests()) > 0 {
 		if f = v.digests(m.GetDigests(), c, digests); f != nil {
@@ -63,7 +71,7 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 		}
 		r.Evidence = claim.MayHaveRun
 		return nil
-	case warifuv1.Evidence_EVIDENCE_UNSPECIFIED:
+	case warifuv1.Evidence_EVIDENCE_UNSPECIFIED, warifuv1.Evidence_EVIDENCE_NOT_STARTED:
 	}
 	return fault.Invalid("evidence", limitEvidence)
 }

@@ -1,9 +1,10 @@
 -- Grants the next attempt after a release or lease expiry, or recovers an event in doubt. Keeps the
--- policy, the first claim's time and the event time.
+-- policy, the first claim's time and the event time. Takeover 5 is an abandoned attempt that followed
+-- an expired lease, and passes that cause on.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END,
-  takeover = CASE WHEN c.state = 2 THEN 2 ELSE 1 END, attempt = c.attempt + 1, attempt_id = i.attempt_id,
+  takeover = CASE WHEN c.state = 2 AND c.takeover <> 5 THEN 2 ELSE 1 END, attempt = c.attempt + 1, attempt_id = i.attempt_id,
   fence = greatest((extract(epoch FROM t.at) * 1000000)::INT8, c.fence + 1), digests = i.digests,
   granted_at = t.dated, lease_until = t.dated + i.lease, hold_until = t.dated + greatest(c.hold_max, i.lease),
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, t.dated + i.lease + c.redelivery_window), ended_at = CASE WHEN i.outcome = 0 THEN NULL ELSE t.dated END,

@@ -582,6 +582,11 @@ const (
 	// The run may have started, and its outcome is unknown. The server never treats this
 	// as a completion.
 	Evidence_EVIDENCE_MAY_HAVE_RUN Evidence = 2
+	// The client got no decision for this attempt, and will never run it. If the attempt
+	// holds the event, even in doubt, the server releases it, and it does not count towards
+	// attempts_max. Otherwise nothing changes. The claim may still be in flight, so resend
+	// this with backoff until the state is COMPLETED, for up to an hour.
+	Evidence_EVIDENCE_NOT_STARTED Evidence = 3
 )
 
 // Enum value maps for Evidence.
@@ -590,11 +595,13 @@ var (
 		0: "EVIDENCE_UNSPECIFIED",
 		1: "EVIDENCE_RAN",
 		2: "EVIDENCE_MAY_HAVE_RUN",
+		3: "EVIDENCE_NOT_STARTED",
 	}
 	Evidence_value = map[string]int32{
 		"EVIDENCE_UNSPECIFIED":  0,
 		"EVIDENCE_RAN":          1,
 		"EVIDENCE_MAY_HAVE_RUN": 2,
+		"EVIDENCE_NOT_STARTED":  3,
 	}
 )
 
@@ -632,7 +639,8 @@ const (
 	Settlement_SETTLEMENT_UNSPECIFIED Settlement = 0
 	// The run belongs to the attempt on record, which is now completed.
 	Settlement_SETTLEMENT_COMPLETED Settlement = 1
-	// The record already reflects the run, or an operator deliberately forgot it.
+	// The record already reflects the run, or an operator deliberately forgot it. With
+	// NOT_STARTED, the attempt does not hold the event.
 	Settlement_SETTLEMENT_UNCHANGED Settlement = 2
 	// The event had no record. It is now stored as completed for one retention period,
 	// starting now. The metadata entry "warifu.unprotected_at" holds the time of the run.
@@ -651,6 +659,8 @@ const (
 	// The evidence is MAY_HAVE_RUN and the event has no record. Nothing changed, so the
 	// next delivery of the event is granted.
 	Settlement_SETTLEMENT_UNKNOWN_RUN Settlement = 8
+	// The evidence is NOT_STARTED, and this call released the attempt's grant.
+	Settlement_SETTLEMENT_RELEASED Settlement = 9
 )
 
 // Enum value maps for Settlement.
@@ -665,6 +675,7 @@ var (
 		6: "SETTLEMENT_MAY_RUN_TWICE",
 		7: "SETTLEMENT_CANNOT_TELL",
 		8: "SETTLEMENT_UNKNOWN_RUN",
+		9: "SETTLEMENT_RELEASED",
 	}
 	Settlement_value = map[string]int32{
 		"SETTLEMENT_UNSPECIFIED":   0,
@@ -676,6 +687,7 @@ var (
 		"SETTLEMENT_MAY_RUN_TWICE": 6,
 		"SETTLEMENT_CANNOT_TELL":   7,
 		"SETTLEMENT_UNKNOWN_RUN":   8,
+		"SETTLEMENT_RELEASED":      9,
 	}
 )
 
@@ -2428,7 +2440,8 @@ type ReconcileItem struct {
 	// The digests that were sent with the claim.
 	Digests  []*Digest `protobuf:"bytes,4,rep,name=digests,proto3" json:"digests,omitempty"`
 	Evidence Evidence  `protobuf:"varint,5,opt,name=evidence,proto3,enum=warifu.v1.Evidence" json:"evidence,omitempty"`
-	// Required. When the run happened or was allowed to start, at most 5 min in the future.
+	// When the run happened or was allowed to start, at most 5 min in the future. Required
+	// unless the evidence is NOT_STARTED.
 	RanAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=ran_at,json=ranAt,proto3" json:"ran_at,omitempty"`
 	// With RAN, the completion that duplicates replay. If absent, the run is recorded as
 	// succeeded with an unknown result. To report an unknown result with any outcome, set
@@ -3124,7 +3137,7 @@ type Policy struct {
 	LeaseMax         *durationpb.Duration   `protobuf:"bytes,6,opt,name=lease_max,json=leaseMax,proto3" json:"lease_max,omitempty"`
 	HoldMax          *durationpb.Duration   `protobuf:"bytes,7,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
 	// After this many attempts, an expired lease puts the event in doubt instead of allowing
-	// another grant. 0 means unlimited.
+	// another grant. Abandoned attempts do not count. 0 means unlimited.
 	AttemptsMax    uint32 `protobuf:"varint,8,opt,name=attempts_max,json=attemptsMax,proto3" json:"attempts_max,omitempty"`
 	ResultBytesMax uint32 `protobuf:"varint,9,opt,name=result_bytes_max,json=resultBytesMax,proto3" json:"result_bytes_max,omitempty"`
 	DigestRequired bool   `protobuf:"varint,10,opt,name=digest_required,json=digestRequired,proto3" json:"digest_required,omitempty"`
@@ -3655,11 +3668,12 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\bOnTooOld\x12\x1a\n" +
 	"\x16ON_TOO_OLD_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11ON_TOO_OLD_REFUSE\x10\x01\x12\x14\n" +
-	"\x10ON_TOO_OLD_GRANT\x10\x02*Q\n" +
+	"\x10ON_TOO_OLD_GRANT\x10\x02*k\n" +
 	"\bEvidence\x12\x18\n" +
 	"\x14EVIDENCE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fEVIDENCE_RAN\x10\x01\x12\x19\n" +
-	"\x15EVIDENCE_MAY_HAVE_RUN\x10\x02*\xfe\x01\n" +
+	"\x15EVIDENCE_MAY_HAVE_RUN\x10\x02\x12\x18\n" +
+	"\x14EVIDENCE_NOT_STARTED\x10\x03*\x97\x02\n" +
 	"\n" +
 	"Settlement\x12\x1a\n" +
 	"\x16SETTLEMENT_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -3670,7 +3684,8 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x13SETTLEMENT_CONFLICT\x10\x05\x12\x1c\n" +
 	"\x18SETTLEMENT_MAY_RUN_TWICE\x10\x06\x12\x1a\n" +
 	"\x16SETTLEMENT_CANNOT_TELL\x10\a\x12\x1a\n" +
-	"\x16SETTLEMENT_UNKNOWN_RUN\x10\b2\xab\x05\n" +
+	"\x16SETTLEMENT_UNKNOWN_RUN\x10\b\x12\x17\n" +
+	"\x13SETTLEMENT_RELEASED\x10\t2\xab\x05\n" +
 	"\fClaimService\x12?\n" +
 	"\x05Claim\x12\x17.warifu.v1.ClaimRequest\x1a\x18.warifu.v1.ClaimResponse\"\x03\x90\x02\x02\x12N\n" +
 	"\n" +

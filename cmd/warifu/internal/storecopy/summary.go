@@ -84,7 +84,7 @@ func appendRecord(b []byte, r *claim.Record) []byte {
 		hold = 1
 	}
 	for _, n := range [...]int64{
-		int64(r.Key.Tenant), r.Version, int64(r.State), int64(r.Takeover), int64(r.Attempt), int64(r.Fence), int64(r.EventTime),
+		int64(r.Key.Tenant), r.Version, int64(r.State), int64(codec.Takeover(r)), int64(r.Attempt), int64(r.Fence), int64(r.EventTime),
 		int64(r.ClaimedAt), int64(r.GrantedAt), int64(r.LeaseUntil), int64(r.HoldUntil), int64(r.ExpiresAt), int64(r.EndedAt),
 		hold, int64(p.AttemptsMax), p.Window.Microseconds(), p.Retention.Microseconds(), p.HoldMax.Microseconds(), int64(p.ResultBytesMax),
 	} {

@@ -148,7 +148,8 @@ type ClaimServiceClient interface {
 	// Reconcile reports runs that happened, or may have happened, without a grant.
 	// Clients journal these runs while they fail open. A request holds up to 500 runs
 	// and at most 1 MiB. Each item gets its own result, in request order. Sending a
-	// run again gives the same settlement and creates no second finding.
+	// run again gives the same settlement and creates no second finding. Clients also
+	// use this call to abandon an attempt: see EVIDENCE_NOT_STARTED.
 	Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error)
 	// Lookup returns the record of one event without changing it.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)
@@ -182,7 +183,8 @@ type ClaimServiceHandler interface {
 	// Reconcile reports runs that happened, or may have happened, without a grant.
 	// Clients journal these runs while they fail open. A request holds up to 500 runs
 	// and at most 1 MiB. Each item gets its own result, in request order. Sending a
-	// run again gives the same settlement and creates no second finding.
+	// run again gives the same settlement and creates no second finding. Clients also
+	// use this call to abandon an attempt: see EVIDENCE_NOT_STARTED.
 	Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error)
 	// Lookup returns the record of one event without changing it.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)

@@ -953,7 +953,8 @@ export type ReconcileItem = Message<"warifu.v1.ReconcileItem"> & {
   evidence: Evidence;
 
   /**
-   * Required. When the run happened or was allowed to start, at most 5 min in the future.
+   * When the run happened or was allowed to start, at most 5 min in the future. Required
+   * unless the evidence is NOT_STARTED.
    *
    * @generated from field: google.protobuf.Timestamp ran_at = 6;
    */
@@ -1313,7 +1314,7 @@ export type Policy = Message<"warifu.v1.Policy"> & {
 
   /**
    * After this many attempts, an expired lease puts the event in doubt instead of allowing
-   * another grant. 0 means unlimited.
+   * another grant. Abandoned attempts do not count. 0 means unlimited.
    *
    * @generated from field: uint32 attempts_max = 8;
    */
@@ -1848,6 +1849,16 @@ export enum Evidence {
    * @generated from enum value: EVIDENCE_MAY_HAVE_RUN = 2;
    */
   MAY_HAVE_RUN = 2,
+
+  /**
+   * The client got no decision for this attempt, and will never run it. If the attempt
+   * holds the event, even in doubt, the server releases it, and it does not count towards
+   * attempts_max. Otherwise nothing changes. The claim may still be in flight, so resend
+   * this with backoff until the state is COMPLETED, for up to an hour.
+   *
+   * @generated from enum value: EVIDENCE_NOT_STARTED = 3;
+   */
+  NOT_STARTED = 3,
 }
 
 /**
@@ -1875,7 +1886,8 @@ export enum Settlement {
   COMPLETED = 1,
 
   /**
-   * The record already reflects the run, or an operator deliberately forgot it.
+   * The record already reflects the run, or an operator deliberately forgot it. With
+   * NOT_STARTED, the attempt does not hold the event.
    *
    * @generated from enum value: SETTLEMENT_UNCHANGED = 2;
    */
@@ -1927,6 +1939,13 @@ export enum Settlement {
    * @generated from enum value: SETTLEMENT_UNKNOWN_RUN = 8;
    */
   UNKNOWN_RUN = 8,
+
+  /**
+   * The evidence is NOT_STARTED, and this call released the attempt's grant.
+   *
+   * @generated from enum value: SETTLEMENT_RELEASED = 9;
+   */
+  RELEASED = 9,
 }
 
 /**
@@ -2012,7 +2031,8 @@ export const ClaimService: GenService<{
    * Reconcile reports runs that happened, or may have happened, without a grant.
    * Clients journal these runs while they fail open. A request holds up to 500 runs
    * and at most 1 MiB. Each item gets its own result, in request order. Sending a
-   * run again gives the same settlement and creates no second finding.
+   * run again gives the same settlement and creates no second finding. Clients also
+   * use this call to abandon an attempt: see EVIDENCE_NOT_STARTED.
    *
    * @generated from rpc warifu.v1.ClaimService.Reconcile
    */

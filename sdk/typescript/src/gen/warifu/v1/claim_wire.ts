@@ -885,3 +885,25 @@ export const methods = {
   lookup: { name: "Lookup", write: writeLookupRequest, read: readLookupResponse },
   getPolicy: { name: "GetPolicy", write: writeGetPolicyRequest, read: readGetPolicyResponse },
 } as const;
+
+export const decisionNames = [undefined, "GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "UNPROTECTED"] as const;
+
+export const takeoverNames = [undefined, "LEASE_LAPSED", "RELEASED"] as const;
+
+export const outcomeNames = [undefined, "SUCCEEDED", "REJECTED"] as const;
+
+export const resultOmittedNames = [undefined, "TOO_LARGE", "SHREDDED", "BATCH_BUDGET", "STORE_FULL", "UNREADABLE", "UNPROTECTED"] as const;
+
+export const stateNames = [undefined, "ABSENT", "IN_PROGRESS", "RELEASED", "IN_DOUBT", "COMPLETED", "FORGOTTEN"] as const;
+
+export const statusNames = [undefined, "OK", "STALE", "RESULT_CONFLICT"] as const;
+
+export const onLeaseLossNames = [undefined, "REGRANT", "HOLD"] as const;
+
+export const onUnavailableNames = [undefined, "FAIL_CLOSED", "FAIL_OPEN"] as const;
+
+export const onTooOldNames = [undefined, "REFUSE", "GRANT"] as const;
+
+export const evidenceNames = [undefined, "RAN", "MAY_HAVE_RUN", "NOT_STARTED"] as const;
+
+export const settlementNames = [undefined, "COMPLETED", "UNCHANGED", "RECORDED", "RAN_TWICE", "CONFLICT", "MAY_RUN_TWICE", "CANNOT_TELL", "UNKNOWN_RUN", "RELEASED"] as const;

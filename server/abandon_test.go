@@ -1,0 +1,58 @@
+package server_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+)
+
+func notStarted(eventID, attempt string) *warifuv1.ReconcileItem {
+	return &warifuv1.ReconcileItem{Consumer: "orders", EventId: eventID, AttemptId: attempt, Evidence: warifuv1.Evidence_EVIDENCE_NOT_STARTED}
+}
+
+func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
+	t.Parallel()
+	in := acme(t)
+	for _, event := range []string{"own", "other", "completed"} {
+		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Lease: durationpb.New(time.Minute)}
+		if event == "completed" {
+			m.Record = success("sold")
+		}
+		if _, err := in.client("acme").Claim(t.Context(), m); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const released = warifuv1.Settlement_SETTLEMENT_RELEASED
+	cases := []struct {
+		item       *warifuv1.ReconcileItem
+		settlement warifuv1.Settlement
+		state      warifuv1.State
+	}{
+		{notStarted("own", attemptA), released, warifuv1.State_STATE_RELEASED},
+		{run("unprotected", attemptB), recorded, warifuv1.State_STATE_COMPLETED},
+		{notStarted("own", attemptA), unchanged, warifuv1.State_STATE_RELEASED},
+		{notStarted("other", attemptB), unchanged, warifuv1.State_STATE_IN_PROGRESS},
+		{notStarted("completed", attemptA), unchanged, warifuv1.State_STATE_COMPLETED},
+		{notStarted("absent", attemptA), unchanged, warifuv1.State_STATE_ABSENT},
+	}
+	var items []*warifuv1.ReconcileItem
+	for _, c := range cases {
+		items = append(items, c.item)
+	}
+	for i, got := range in.reconcile("acme", items...) {
+		if got.GetSettlement() != cases[i].settlement || got.GetState() != cases[i].state {
+			t.Errorf("item %d: got %v, want %v and %v", i, got, cases[i].settlement, cases[i].state)
+		}
+	}
+	if found := in.findings(4); len(found) != 0 {
+		t.Errorf("findings: %v", found)
+	}
+	next, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "own", AttemptId: uuid.NewString()})
+	if next.GetGrant().GetTakeover() != warifuv1.Takeover_TAKEOVER_RELEASED {
+		t.Errorf("next claim: %v, %v", next, err)
+	}
+}
