@@ -31,6 +31,7 @@ type call[I, R any] struct {
 	item    I
 	bytes   int // upper bound of the encoded size
 	lastTry bool
+	resent  bool              // an earlier try had an unknown outcome
 	span    trace.SpanContext // the caller's span, if tracing is on
 
 	state atomic.Int32
@@ -95,7 +96,7 @@ func (b *batcher[I, R]) get() *call[I, R] { return b.pool.Get().(*call[I, R]) }
 // put recycles a call. No sender may still refer to it.
 func (b *batcher[I, R]) put(c *call[I, R]) {
 	var none R
-	c.reply, c.err = none, nil
+	c.reply, c.err, c.resent = none, nil, false
 	b.pool.Put(c)
 }
 

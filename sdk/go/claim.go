@@ -3,8 +3,10 @@ package warifu
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"go.opentelemetry.io/otel/trace"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -49,6 +51,9 @@ func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...C
 	}
 	defer c.gate.exit()
 	s := newClaimSettings(opts)
+	if s.generatedID {
+		s.attemptID = uuid.NewString() // both claims are one attempt, which is never abandoned
+	}
 	var result Claim
 	err := c.claim(ctx, &e, s, done.message(false), &result)
 	if tooLarge(err, &done) {
@@ -69,49 +74,57 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	if s.worker = c.worker; s.traceID == "" {
 		s.traceID = traceText(trace.SpanContextFromContext(ctx).TraceID())
 	}
-	var err *Error
-	if abandoned := c.abandoned.find(e); abandoned != nil {
-		err = c.claimWithAbandoned(ctx, e, s, record, abandoned, result)
-	} else {
-		err = c.claimWithPending(ctx, e, s, record, result)
-	}
-	// If the response was lost, the server may have granted a lease that nobody will use. Remember
-	// the attempt as abandoned, so that the event's next claim can release it.
-	//
-	// The check of err.Op excludes errors from resending an earlier completion. In that case the
-	// handler has already run, and a release would let it run again.
-	if err != nil && err.Op == opClaim && !err.NotApplied && s.generatedID && record == nil {
-		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
-	}
+	err := c.claimWithAbandoned(ctx, e, s, record, result)
 	span.endClaim(result, err)
 	return err
 }
 
-// claimWithAbandoned claims an event whose lease may still belong to an attempt that this client
-// abandoned without doing the work. It releases such attempts only after the server has reported
-// the event as in progress or in doubt, which avoids extra requests during an outage.
-func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, abandoned []*Grant, result *Claim) *Error {
+// claimWithAbandoned claims an event whose lease may belong to an attempt that this client gave up
+// without an effect. If the event is in progress or in doubt, it releases such attempts and claims
+// again. Claiming first avoids extra requests during an outage.
+func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
+	attempts, unreleased := c.abandoned.find(e), c.releases.find(e)
 	first := s
-	first.wait = 0 // waiting is pointless, because an abandoned attempt never finishes
-	if err := c.claimWithPending(ctx, e, first, record, result); err != nil || result.Local {
+	if attempts != nil || unreleased != nil {
+		first.wait = 0 // waiting is pointless, because such an attempt never finishes
+	}
+	err := c.claimWithPending(ctx, e, first, record, result)
+	decision := result.Decision
+	if err != nil || result.Local || decision != InProgress && decision != InDoubt {
 		return err
 	}
-	decision := result.Decision
-	if decision == Granted || decision == Duplicate {
-		c.abandoned.remove(e, abandoned...)
+	if decision == InDoubt {
+		attempts = c.abandoned.find(e) // the attempt in doubt may be the one that just got this answer
 	}
-	if decision != InProgress && decision != InDoubt {
+	if attempts == nil && unreleased == nil {
 		return nil
 	}
-	for _, g := range abandoned {
-		if err := c.releaseAbandoned(ctx, e, s, *g, decision); err != nil && !errors.Is(err.kind, ErrStale) && !errors.Is(err.kind, ErrAttemptEnded) {
-			c.log.WarnContext(ctx, "warifu: failed to release an abandoned attempt", "consumer", e.Consumer, "error", err)
+	s.alreadyRan, *result = true, Claim{}
+	if err := c.releaseGivenUp(ctx, e, s, attempts, unreleased, decision); temporary(err) && decision == InDoubt {
+		failed := *err // the doubt may be this client's own, so do not report it
+		failed.Op, failed.NotApplied, failed.OnUnavailable = opClaim, true, FailClosed
+		return &failed
+	}
+	return c.claimWithPending(ctx, e, s, record, result)
+}
+
+func (c *Client) releaseGivenUp(
+	ctx context.Context, e *Event, s claimSettings, attempts []*abandonedAttempt, unreleased *pendingCompletion, decision Decision,
+) *Error {
+	if unreleased != nil {
+		if err := c.releases.deliver(ctx, unreleased); err != nil {
+			return err
+		}
+	}
+	for batch := range slices.Chunk(attempts, abandonBatch) {
+		if err := c.abandoned.send(ctx, batch); temporary(err) {
+			return err
+		} else if err != nil {
+			c.releaseByFence(ctx, e, s, attempts, decision)
 			break
 		}
-		c.abandoned.remove(e, g)
 	}
-	s.alreadyRan, *result = true, Claim{}
-	return c.claimWithPending(ctx, e, s, record, result)
+	return nil
 }
 
 // claimWithPending decides a claim. If this client has finished the event but the server has not

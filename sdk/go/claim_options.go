@@ -3,7 +3,6 @@ package warifu
 import (
 	"time"
 
-	"github.com/google/uuid"
 	"go.opentelemetry.io/otel/trace"
 )
 
@@ -14,7 +13,7 @@ type claimSettings struct {
 	attemptID   string
 	worker      string
 	traceID     string
-	generatedID bool // the client generated attemptID, so the caller cannot reuse it
+	generatedID bool // Client.decide generates attemptID, so the caller cannot reuse it
 	lease       time.Duration
 	renewUntil  time.Time
 	wait        time.Duration
@@ -77,9 +76,7 @@ func newClaimSettings(opts []ClaimOption) claimSettings {
 	if len(opts) > 0 {
 		s = applyClaimOptions(opts)
 	}
-	if s.attemptID == "" {
-		s.attemptID, s.generatedID = uuid.NewString(), true
-	}
+	s.generatedID = s.attemptID == ""
 	return s
 }
 

@@ -51,7 +51,7 @@ type Client struct {
 	pending  *resender // resends completions that the server has not acknowledged
 	releases *resender
 
-	abandoned abandonedTable
+	abandoned *abandoner
 
 	// State for failing open.
 	completed   *completedCache
@@ -95,9 +95,9 @@ func New(url string, opts ...Option) (*Client, error) {
 	c.rpc = warifuv1connect.NewClaimServiceClient(connect.NewClient(c.newTransport(&cfg), interceptors(&cfg)...))
 	c.policies = newPolicyCache(c, &cfg)
 	c.pending, c.releases = newResender(c), newResender(c)
-	c.releases.releasing = true
+	c.releases.releasing, c.abandoned = true, newAbandoner(c)
 	c.claims = newBatcher(c, &cfg, opClaim, c.sendClaims)
-	c.claims.onOrphan = c.releaseOrphan
+	c.claims.onOrphan = c.abandonOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
 	c.extends = newBatcher(c, &cfg, opExtend, c.sendExtends)
 	if c.unprotected.unreconciled.Load() > 0 {
@@ -132,17 +132,22 @@ func (c *Client) initFailurePolicy(cfg *config) (err error) {
 // [ErrClosed]. To close sooner, cancel the contexts of those calls first.
 //
 // Close then resends pending completions and pending releases, and reconciles unprotected runs,
-// each for up to the [WithCloseTimeout] duration. It returns an [*UnrecordedError] if
+// each for up to the [WithCloseTimeout] duration. Abandoned attempts share the time of the
+// completions, but get at least a second. It returns an [*UnrecordedError] if
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
 // the same error.
 func (c *Client) Close() error {
 	c.closeOnce.Do(func() {
 		c.gate.close()
+		deadline := time.Now().Add(c.closeTimeout)
 		unrecorded := c.pending.close(c.closeTimeout)
 		c.deadlines.close()
 		c.policies.stop()
 		c.reconciler.stop()
+		c.abandoned.stop()
 		c.background.Wait() // batch senders, policy refreshers and the reconciler
+		c.abandoned.flush(max(time.Until(deadline), min(c.closeTimeout, abandonCloseMin)))
+		c.background.Wait() // its fallbacks
 		// Resend releases only now, because the background work may have queued more. A lost
 		// release cannot make an effect repeat, so it is logged rather than returned as an error.
 		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(c.closeTimeout)); ok {

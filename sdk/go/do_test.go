@@ -72,8 +72,10 @@ func TestDoAnswersWithoutRunning(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, f := setup(t)
 				f.edit = func(m proto.Message) {
-					r := m.(*warifuv1.BatchClaimResponse).GetResults()[0].GetClaim()
-					r.Decision, r.Grant = decision, nil
+					if batch, ok := m.(*warifuv1.BatchClaimResponse); ok {
+						r := batch.GetResults()[0].GetClaim()
+						r.Decision, r.Grant = decision, nil
+					}
 				}
 				r, err := c.Do(t.Context(), event("e"), mustNotRun(t))
 				if !errors.Is(err, want) || errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, ErrUnavailable) || r.Applied || r.Accepted {

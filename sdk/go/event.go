@@ -230,7 +230,8 @@ type Claim struct {
 	// if there is no record or the record never expires.
 	ExpiresAt time.Time
 
-	doubt *Doubt // set for InDoubt if the server allows a recovery
+	doubt  *Doubt // set for InDoubt if the server allows a recovery
+	resent bool   // an earlier try of the claim had an unknown outcome
 }
 
 // Err converts the decision to an error. It returns nil for Granted, for Unprotected

@@ -139,25 +139,30 @@ func (r *reconciler) resendStripped(ctx context.Context, resend []runjournal.Ent
 }
 
 func (r *reconciler) send(ctx context.Context, entries []runjournal.Entry) ([]*warifuv1.ReconcileResult, *Error) {
-	request := &warifuv1.ReconcileRequest{Items: make([]*warifuv1.ReconcileItem, len(entries))}
+	items := make([]*warifuv1.ReconcileItem, len(entries))
 	for i := range entries {
-		request.Items[i] = reconcileItem(&entries[i])
+		items[i] = reconcileItem(&entries[i])
 	}
-	tryCtx, cancel := context.WithTimeout(ctx, r.client.timeout)
-	defer cancel()
 	rt := r.client.breaker.Always()
-	reply, err := r.client.rpc.Reconcile(tryCtx, request)
-	var callErr *Error
+	results, err := r.client.requestReconcile(ctx, items)
+	r.client.endRoundTrip(ctx, rt, err)
+	return results, err
+}
+
+// requestReconcile makes one try. Without an error, there is one result for each item.
+func (c *Client) requestReconcile(ctx context.Context, items []*warifuv1.ReconcileItem) ([]*warifuv1.ReconcileResult, *Error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	reply, err := c.rpc.Reconcile(ctx, &warifuv1.ReconcileRequest{Items: items})
 	switch {
 	case err != nil:
-		callErr = fromRPCError(opReconcile, err)
+		return nil, fromRPCError(opReconcile, err)
 	case reply.GetProtocolVersion() != protocolVersion:
-		callErr = invalidResponse(opReconcile, errProtocol.Error())
-	case len(reply.GetResults()) != len(entries):
-		callErr = invalidResponse(opReconcile, "the response has the wrong number of results")
+		return nil, invalidResponse(opReconcile, errProtocol.Error())
+	case len(reply.GetResults()) != len(items):
+		return nil, invalidResponse(opReconcile, "the response has the wrong number of results")
 	}
-	r.client.endRoundTrip(ctx, rt, callErr)
-	return reply.GetResults(), callErr
+	return reply.GetResults(), nil
 }
 
 func reconcileItem(e *runjournal.Entry) *warifuv1.ReconcileItem {

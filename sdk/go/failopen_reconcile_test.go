@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"sync"
@@ -106,12 +107,14 @@ func TestReconciledIsTold(t *testing.T) {
 // The words are those of the contract.
 func TestSettlementsAreTheContracts(t *testing.T) {
 	t.Parallel()
-	for n, text := range warifuv1.Settlement_name {
+	names := maps.Clone(warifuv1.Settlement_name)
+	delete(names, int32(warifuv1.Settlement_SETTLEMENT_RELEASED)) // only abandoned attempts get it, and they are not runs
+	for n, text := range names {
 		if want := strings.TrimPrefix(text, "SETTLEMENT_"); n != 0 && Settlement(n).String() != want {
 			t.Errorf("%d is %s, want %s", n, Settlement(n), want)
 		}
 	}
-	if len(warifuv1.Settlement_name) != len(settlementNames) {
+	if len(names) != len(settlementNames) {
 		t.Error("there are others")
 	}
 }

@@ -1,142 +1,141 @@
 package warifu
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
-	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
 const (
-	abandonedEventsMax   = 10_000
-	abandonedAttemptsMax = 8    // per event
+	abandonedMax         = 1 << 16
 	abandonedKeyBytesMax = 1024 // consumer plus event ID; the server rejects longer ones
+	abandonedAgeMax      = 24 * time.Hour
+	// claimDelayMax is how long a claim is assumed to stay in flight, for example in a frozen server.
+	// The store's sweep grace period rests on the same bound.
+	claimDelayMax = time.Hour
+	// crowdedDelayMax replaces it above crowdedSize attempts. That leaves room for new attempts, and
+	// limits the requests of a client whose callers often cancel.
+	crowdedDelayMax = time.Minute
+	crowdedSize     = 4096
+
+	abandonDelayMin = 100 * time.Millisecond
+	abandonDelayMax = time.Minute
 )
 
-// abandonedTable remembers attempts that had no effect but may hold a lease, so that the client can
-// release them later. They are claims with an unknown outcome, stored as a Grant with Fence 0, and
-// grants whose release failed. The client generated their attempt IDs and will run no handler under
-// them, so releasing them is always safe.
+// abandonedAttempt is an attempt whose claim may be granted although no caller has the grant. The
+// client generated its ID and will run no handler under it, so releasing it is always safe.
+type abandonedAttempt struct {
+	consumer, eventID, id string
+	addedAt               time.Time
+	// fallback, if set, tries to release the attempt on a server that cannot abandon it. It must
+	// not block.
+	fallback func()
+
+	// These are guarded by the table's lock.
+	answeredAt time.Time // of the server's first answer
+	dueAt      time.Time
+	settleAt   time.Time // until when Close resends it
+}
+
+func (a *abandonedAttempt) key() leases.Key { return keyOf(a.consumer, a.eventID) }
+
+// abandonedTable holds abandoned attempts until their claims can no longer be granted.
 type abandonedTable struct {
 	size atomic.Int64 // lets claims skip the lock while the table is empty
 	mu   struct {
 		sync.Mutex
-		events map[leases.Key][]*Grant // the slices are immutable
+		events map[leases.Key][]*abandonedAttempt // oldest first
 	}
 }
 
-// add remembers an attempt. If the event already has abandonedAttemptsMax attempts, g replaces the
-// newest one. A full table evicts an arbitrary event.
-func (t *abandonedTable) add(g *Grant) {
-	if len(g.Consumer)+len(g.EventID) > abandonedKeyBytesMax {
-		return
-	}
+// add reports false if the table is full.
+func (t *abandonedTable) add(a *abandonedAttempt) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.size.Load() >= abandonedMax {
+		return false
+	}
 	if t.mu.events == nil {
-		t.mu.events = map[leases.Key][]*Grant{}
+		t.mu.events = map[leases.Key][]*abandonedAttempt{}
 	}
-	key, clone := keyOf(g.Consumer, g.EventID), *g
-	old := t.mu.events[key]
-	if old == nil && len(t.mu.events) == abandonedEventsMax {
-		for victim := range t.mu.events {
-			delete(t.mu.events, victim)
-			break
-		}
-	}
-	t.mu.events[key] = append(slices.Clip(old[:min(len(old), abandonedAttemptsMax-1)]), &clone)
-	t.size.Store(int64(len(t.mu.events)))
+	t.mu.events[a.key()] = append(t.mu.events[a.key()], a)
+	t.size.Add(1)
+	return true
 }
 
-func (t *abandonedTable) find(e *Event) []*Grant {
+func (t *abandonedTable) find(e *Event) []*abandonedAttempt {
 	if t.size.Load() == 0 {
 		return nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.mu.events[keyOf(e.Consumer, e.ID)]
+	return slices.Clone(t.mu.events[keyOf(e.Consumer, e.ID)])
 }
 
-func (t *abandonedTable) remove(e *Event, attempts ...*Grant) {
+// filter returns the attempts that keep accepts. It calls keep with the lock held.
+func (t *abandonedTable) filter(keep func(*abandonedAttempt) bool) (kept []*abandonedAttempt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	key := keyOf(e.Consumer, e.ID)
-	rest := slices.DeleteFunc(slices.Clone(t.mu.events[key]), func(g *Grant) bool { return slices.Contains(attempts, g) })
-	if t.mu.events[key] = rest; len(rest) == 0 {
-		delete(t.mu.events, key)
+	for _, attempts := range t.mu.events {
+		for _, a := range attempts {
+			if keep(a) {
+				kept = append(kept, a)
+			}
+		}
 	}
-	t.size.Store(int64(len(t.mu.events)))
+	return kept
 }
 
-// releaseAbandoned releases the abandoned attempt g if it holds the event. A release needs the
-// fencing token. If g lacks it, the decision that a later claim for the event got tells how to find
-// it. After InProgress, the lease is live, and resending g's claim returns the token. After
-// InDoubt, only Lookup returns it, which needs an API key with the read scope.
-func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings, g Grant, decision Decision) *Error {
-	if g.Fence != 0 {
-		return c.release(ctx, &g)
-	}
-	if decision == InProgress {
-		s.attemptID, s.wait, s.failClosed = g.AttemptID, 0, true
-		repeated, err := c.claimUnbatched(ctx, e, s, nil)
-		if err != nil {
-			return err
-		}
-		decision, g.Fence, g.Takeover = repeated.Decision, repeated.Grant.Fence, repeated.Grant.Takeover
-	}
-	if decision == InDoubt {
-		record, err := c.lookup(ctx, e.Consumer, e.ID)
-		if err != nil || record.AttemptID != g.AttemptID {
-			return err
-		}
-		g.Fence, g.Takeover = record.Fence, record.Takeover
-	}
-	// Do not release a grant that took over an expired lease. The next grant would then report only
-	// the release, and its handler would not learn that an earlier attempt may have run.
-	if g.Fence == 0 || g.Takeover == LeaseLapsed {
-		return nil
-	}
-	return c.release(ctx, &g)
-}
-
-// releaseOrphan releases a grant that arrived after its caller stopped waiting. No caller knows its
-// attempt ID, so the grant would otherwise block the event for a whole lease or put it in doubt.
-func (c *Client) releaseOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
-	if call.err != nil || !call.item.generatedID {
+func (t *abandonedTable) remove(a *abandonedAttempt) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	attempts := t.mu.events[a.key()]
+	i := slices.Index(attempts, a)
+	if i < 0 {
 		return
 	}
-	result, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
-	if err == nil && result.Decision == Granted && !result.Grant.Recorded {
-		c.background.Go(func() { _ = c.releaseUnused(context.Background(), &result.Grant, true) }) // releaseUnused logs the error
+	t.size.Add(-1)
+	if t.mu.events[a.key()] = slices.Delete(attempts, i, i+1); len(attempts) == 1 {
+		delete(t.mu.events, a.key())
 	}
 }
 
-// withdrawIfUnknown undoes an unbatched claim that failed but may have been granted. If the
-// client's retry budget cannot pay for the extra request, any lease is left to expire.
-func (c *Client) withdrawIfUnknown(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
-	if s.generatedID && record == nil && !err.NotApplied && c.budget.spend(err) {
-		c.withdraw(e, s)
+// reschedule sets the next send after an answer, and reports whether it was the first answer. The
+// delay grows fourfold.
+func (t *abandonedTable) reschedule(a *abandonedAttempt, released bool, now time.Time) (first bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if first = a.answeredAt.IsZero(); first {
+		a.answeredAt = now
 	}
+	if released {
+		a.settleAt = time.Time{}
+	}
+	a.dueAt = now.Add(min(max(3*now.Sub(a.answeredAt), abandonDelayMin), abandonDelayMax))
+	return first
 }
 
-// withdraw repeats a claim in the background and releases any resulting grant. A Lookup would not
-// be enough, because it could reach the server before the original request and find nothing. After
-// the release, the server rejects the original request if it still arrives.
-func (c *Client) withdraw(e *Event, s claimSettings) {
-	s.wait, s.failClosed = 0, true // no handler will run, so the server must not journal an unprotected run
-	call := c.claims.get()
-	call.item.fill(e, &s, nil)
-	call.bytes = sizeOfClaim(e, &s, nil)
-	c.background.Go(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
-		defer cancel()
-		if err := c.claims.do(ctx, call); err != nil {
-			c.log.WarnContext(ctx, "warifu: an abandoned claim may still be granted", "consumer", call.item.request.GetConsumer(), "error", err)
-			return
+// expire removes the attempts that have reached their time limit, and returns how many of them the
+// server never answered.
+func (t *abandonedTable) expire(now time.Time) (unanswered int) {
+	limit := claimDelayMax
+	if t.size.Load() > crowdedSize {
+		limit = crowdedDelayMax
+	}
+	for _, a := range t.filter(func(a *abandonedAttempt) bool {
+		if !a.answeredAt.IsZero() {
+			return now.Sub(a.answeredAt) > limit
 		}
-		c.releaseOrphan(call)
-	})
+		expired := now.Sub(a.addedAt) > abandonedAgeMax
+		if expired {
+			unanswered++
+		}
+		return expired
+	}) {
+		t.remove(a)
+	}
+	return unanswered
 }

@@ -14,6 +14,9 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// The fake server cannot abandon attempts, so these tests cover the fallback. Package warifutest
+// tests abandoning against the real server.
+
 // loseClaim makes a claim of event "e" that the server applies but does not answer.
 func loseClaim(t *testing.T, c *Client, f *fake, opts ...ClaimOption) {
 	t.Helper()
@@ -37,7 +40,7 @@ func loseRelease(t *testing.T, c *Client, f *fake, opts ...ClaimOption) {
 	}
 }
 
-func TestAbandonedClaimDoesNotBlockRedelivery(t *testing.T) {
+func TestLostClaimDoesNotBlockRedeliveryOnAnOlderServer(t *testing.T) {
 	t.Parallel()
 	for _, delay := range []time.Duration{time.Second, 2 * fakeLease} {
 		for _, wait := range []time.Duration{0, time.Second} {
@@ -143,14 +146,20 @@ func TestBreakerErrorAdmitsAnEarlierSend(t *testing.T) {
 
 func TestAbandonedAttemptsAreBounded(t *testing.T) {
 	t.Parallel()
-	var a abandonedTable
-	for range abandonedEventsMax + 1 {
-		a.add(&Grant{EventID: uuid.NewString()})
+	var table abandonedTable
+	start := time.Now()
+	answered := &abandonedAttempt{eventID: "e", addedAt: start}
+	table.add(answered)
+	table.reschedule(answered, false, start)
+	for table.add(&abandonedAttempt{eventID: uuid.NewString(), addedAt: start}) {
 	}
-	for range abandonedAttemptsMax + 1 {
-		a.add(&Grant{EventID: "e", AttemptID: uuid.NewString()})
+	if n := table.size.Load(); n != abandonedMax {
+		t.Fatalf("%d attempts", n)
 	}
-	if n := len(a.find(&Event{ID: "e"})); n != abandonedAttemptsMax || len(a.mu.events) != abandonedEventsMax {
-		t.Errorf("%d attempts, %d events", n, len(a.mu.events))
+	if n := table.expire(start.Add(crowdedDelayMax + 1)); n != 0 || table.find(&Event{ID: "e"}) != nil {
+		t.Errorf("the answered attempt was kept, or %d others expired", n)
+	}
+	if n := table.expire(start.Add(abandonedAgeMax + 1)); n != abandonedMax-1 || len(table.mu.events) != 0 {
+		t.Errorf("%d expired, %d left", n, len(table.mu.events))
 	}
 }

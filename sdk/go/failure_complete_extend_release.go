@@ -105,7 +105,6 @@ func (c *Client) releaseUnused(ctx context.Context, g *Grant, generatedID bool) 
 		c.log.WarnContext(ctx, "warifu: failed to release a grant", "consumer", g.Consumer, "fence", g.Fence, "error", err)
 	}
 	if generatedID && !conclusive(err) {
-		c.abandoned.add(g)
 		c.releases.enqueue(&pendingCompletion{grant: *g})
 	}
 	return err.orNil()

@@ -5,12 +5,17 @@ import (
 	"errors"
 	"time"
 
+	"github.com/google/uuid"
+
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
 // decide gets a claim's decision from the journal if the event has an unreconciled run, and
 // otherwise from the server. If the server cannot decide, the failure policy applies.
 func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
+	if s.attemptID == "" {
+		s.attemptID = uuid.NewString() // never one that an earlier decision of the same call abandoned
+	}
 	entry := c.policies.use(e.Consumer)
 	policy := c.policies.current(entry)
 	s.failClosed = c.policies.clientPolicy == FailClosed
@@ -23,11 +28,18 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		s.failClosed = s.failClosed || c.knownLocally(e, s.attemptID, policy) || c.mustFailClosed(e, &s) || c.unprotected.unwritable.Load()
 	}
 	err := c.requestClaim(ctx, e, s, record, result)
+	unanswered := mayBeGranted(result, err)
 	if err == nil && s.wait == 0 && result.Stored.Omitted == BatchBudget {
 		*result = c.fetchOmittedResult(ctx, e, s, record, *result)
 	}
-	if err != nil || result.Decision == Unprotected {
+	undecided := err != nil || result.Decision == Unprotected
+	if undecided {
 		*result, err = c.applyFailurePolicy(ctx, e, &s, record, c.policies.currentAfterFetch(ctx, entry), err)
+	}
+	if unanswered && s.generatedID && record == nil && result.Decision != Unprotected {
+		c.abandonClaim(e, s, err, s.wait != 0)
+	}
+	if undecided {
 		return err
 	}
 	// The policy may have arrived while the claim was in flight.
@@ -47,6 +59,22 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	return nil
 }
 
+// mayBeGranted reports whether a claim may hold the event, now or once a delayed try arrives,
+// although it returned no grant. It also clears result.resent, which callers must not see.
+func mayBeGranted(result *Claim, err *Error) bool {
+	resent := result.resent
+	result.resent = false
+	switch {
+	case err != nil:
+		return !err.NotApplied
+	case result.Decision == Granted, result.Decision == Duplicate:
+		return false
+	case result.Decision == InDoubt && result.doubt == nil: // the attempt in doubt may be its own, if a proxy resent it
+		return true
+	}
+	return resent || result.Decision == Unprotected
+}
+
 // applyFailurePolicy handles a claim that failed with claimErr. A nil claimErr means that the server
 // returned UNPROTECTED.
 func (c *Client) applyFailurePolicy(
@@ -64,7 +92,7 @@ func (c *Client) applyFailurePolicy(
 	case !closed && isOutage(claimErr) && ctx.Err() == nil:
 		return c.failOpen(ctx, e, s, record, policy, claimErr)
 	}
-	return c.failClosed(e, *s, record, policy, claimErr)
+	return failClosed(policy, claimErr)
 }
 
 // failOpen decides a claim locally during an outage. It journals and grants an unprotected run,
@@ -86,7 +114,7 @@ func (c *Client) failOpen(
 	}
 	if c.mustFailClosed(e, s) {
 		claimErr.OnUnavailable, claimErr.Message = FailClosed, joinMessages(claimErr.Message, "not failing open because this client has already seen the event")
-		return c.failClosed(e, *s, record, policy, claimErr)
+		return failClosed(policy, claimErr)
 	}
 	active := newActiveGrant(e, s.attemptID, policy)
 	c.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // best effort: the table may be full
@@ -99,7 +127,7 @@ func (c *Client) failOpen(
 		c.leases.Drop(keyOf(e.Consumer, e.ID), s.attemptID)
 		claimErr.OnUnavailable, claimErr.Message = FailClosed, joinMessages(claimErr.Message, err.Error())
 		claimErr.cause = errors.Join(claimErr.cause, err)
-		return c.failClosed(e, *s, record, policy, claimErr)
+		return failClosed(policy, claimErr)
 	}
 	if record == nil {
 		return Claim{Decision: Unprotected, Grant: active.grant()}, nil
@@ -112,15 +140,12 @@ func (c *Client) failOpen(
 }
 
 // failClosed returns err, annotated with the failure policy that applied.
-func (c *Client) failClosed(e *Event, s claimSettings, record *warifuv1.Completion, policy *Policy, err *Error) (Claim, *Error) {
+func failClosed(policy *Policy, err *Error) (Claim, *Error) {
 	if errors.Is(err.kind, ErrUnavailable) && err.OnUnavailable == AsDeclared {
 		err.OnUnavailable = FailClosed
 		if isOutage(err) {
 			err.OnUnavailable = policy.OnUnavailable
 		}
-	}
-	if s.wait != 0 {
-		c.withdrawIfUnknown(e, s, record, err)
 	}
 	return Claim{}, err
 }
@@ -138,8 +163,8 @@ func (c *Client) mustFailClosed(e *Event, s *claimSettings) bool {
 func (c *Client) fetchOmittedResult(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, partial Claim) Claim {
 	s.failClosed = true // the event is completed, so it must not fail open
 	full, err := c.claimUnbatched(ctx, e, s, record)
-	if err != nil {
-		c.withdrawIfUnknown(e, s, record, err)
+	if mayBeGranted(&full, err) && s.generatedID && record == nil {
+		c.abandonClaim(e, s, err, true)
 	}
 	if err != nil || full.Decision != Duplicate && full.Decision != Granted {
 		c.log.WarnContext(ctx, "warifu: failed to fetch a stored result", "consumer", e.Consumer, "error", err)

@@ -124,14 +124,18 @@ func (r *resender) resend(ctx context.Context, closing bool) *Error {
 		if isOutage(err) || errors.Is(err.kind, ErrOverloaded) {
 			n = 1
 		}
-		wait := min(max(err.RetryAfter, resendInterval/2), completeBackoffMax)
-		if !err.indeterminate() {
-			wait = completeBackoffMax
-		}
-		if closing && !err.indeterminate() || backoff.Sleep(ctx, wait+rand.N(resendInterval/2)) != nil {
+		if closing && !err.indeterminate() || backoff.Sleep(ctx, resendDelay(err)) != nil {
 			return err
 		}
 	}
+}
+
+func resendDelay(err *Error) time.Duration {
+	wait := min(max(err.RetryAfter, resendInterval/2), completeBackoffMax)
+	if !err.indeterminate() {
+		wait = completeBackoffMax
+	}
+	return wait + rand.N(resendInterval/2)
 }
 
 // round delivers completions concurrently, so that they share requests. It returns

@@ -347,6 +347,9 @@ func (f *fake) Reconcile(ctx context.Context, r *warifuv1.ReconcileRequest) (*wa
 }
 
 func (f *fake) refuseRun(r *warifuv1.ReconcileItem) *warifuv1.ItemError {
+	if r.GetEvidence() == warifuv1.Evidence_EVIDENCE_NOT_STARTED { // like a server that predates abandoning
+		return &warifuv1.ItemError{Code: "invalid_argument", Info: &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_INVALID_FIELD, Field: "ran_at"}}
+	}
 	if f.run == nil {
 		return nil
 	}

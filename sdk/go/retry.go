@@ -25,6 +25,7 @@ func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, re
 		return err // a failed call is never returned to its pool, because the batcher may still be using it
 	}
 	*result, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
+	result.resent = call.resent
 	call.item.reset()
 	c.claims.put(call)
 	return err
@@ -68,7 +69,9 @@ func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
 	}
 	return b.client.withRetries(ctx, func(last bool) *Error {
 		c.lastTry = last
-		return b.submit(ctx, c)
+		err := b.submit(ctx, c)
+		c.resent = c.resent || err != nil && !err.NotApplied
+		return err
 	})
 }
 

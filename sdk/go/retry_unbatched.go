@@ -12,23 +12,26 @@ import (
 // attempt to finish, and in a batch that wait would delay all the other claims.
 //
 // After an error, the server may still have granted the claim. A caller that then gives up must
-// call withdrawIfUnknown to release that possible grant.
+// abandon the attempt.
 func (c *Client) claimUnbatched(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
 	var (
 		item   claimItem
 		reply  *warifuv1.ClaimResponse
 		sentAt time.Time
+		tries  int
 	)
 	item.fill(e, &s, record)
 	err := c.callUnbatched(ctx, opClaim, s.wait, func(ctx context.Context) (err error) {
-		sentAt = time.Now()
+		sentAt, tries = time.Now(), tries+1
 		reply, err = c.rpc.Claim(ctx, &item.request)
 		return err
 	})
 	if err != nil {
 		return Claim{}, err
 	}
-	return readClaim(&item.request, reply, sentAt)
+	result, err := readClaim(&item.request, reply, sentAt)
+	result.resent = tries > 1
+	return result, err
 }
 
 func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, *Error) {

@@ -39,7 +39,7 @@ func overHTTP(t *testing.T, f *fake, wrap func(http.Handler) http.Handler) *http
 
 func dialed(t *testing.T, url string, opts ...Option) *Client {
 	t.Helper()
-	c, err := New(url, append([]Option{WithAPIKey("wf_test_key"), WithRetry(RetryPolicy{Tries: 1})}, opts...)...)
+	c, err := New(url, append([]Option{WithAPIKey("wf_test_key"), WithRetry(RetryPolicy{Tries: 1}), WithCloseTimeout(time.Millisecond)}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ const (
 	CallRelease
 	CallLookup
 	CallPolicy    // sent in the background
-	CallReconcile // sent in the background
+	CallReconcile // sent in the background; also carries abandoned attempts
 	callsEnd
 )
 

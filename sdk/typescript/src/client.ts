@@ -25,7 +25,7 @@ import { type Scope, unbounded } from "./runtime/call-scope.js";
 import { spanOf, traceHandler, withSpan } from "./tracing/tracing.js";
 import { Breaker } from "./transport/breaker.js";
 import { type Try, Failure, invalid, notAppliedError } from "./transport/errors.js";
-import { attemptOf, checkClaim, checkText, copyEvent, isResultTooLarge, prepareCompletion } from "./transport/request.js";
+import { attemptOf, checkClaim, checkText, copyEvent, isResultTooLarge, prepareCompletion, withId } from "./transport/request.js";
 import { type ClientTransport, newTransport } from "./transport/transport.js";
 
 /**
@@ -80,7 +80,7 @@ export class Client implements Doer, AsyncDisposable {
    */
   record(event: WarifuEvent, completion: Completion, options?: ClaimOptions): Promise<Claim> {
     return this.#gate.call("claim", options, async (scope) => {
-      const attempt = attemptOf(options);
+      const attempt = withId(attemptOf(options)); // both claims are one attempt, which is never abandoned
       const failure = checkClaim(event, attempt);
       if (failure !== undefined) return failure;
       const snapshot = copyEvent(event);

@@ -1,7 +1,7 @@
 /** The results ("settlements") of reconciling unprotected runs. */
 
-import { enumName } from "../encoding/enum.js";
-import * as pb from "../gen/warifu/v1/claim_pb.js";
+import type * as pb from "../gen/warifu/v1/claim_pb.js";
+import { settlementNames } from "../gen/warifu/v1/claim_wire.js";
 import type { WarifuError } from "./error.js";
 import type { State } from "./event.js";
 
@@ -36,7 +36,7 @@ interface RunInfo {
 
 /** A run that the server has reconciled. */
 export interface Settled extends RunInfo {
-  readonly settlement: Exclude<keyof typeof pb.Settlement, "UNSPECIFIED"> | "OTHER";
+  readonly settlement: Exclude<keyof typeof pb.Settlement, "UNSPECIFIED" | "RELEASED"> | "OTHER";
   /** The event's current state. */
   readonly state: State;
   /** The ID of the finding that an operator should review, or empty if there is none. */
@@ -51,7 +51,8 @@ export interface NotSettled extends RunInfo {
 }
 
 export function settlementOf(s: pb.Settlement): Settled["settlement"] {
-  return enumName(pb.Settlement, s) ?? "OTHER";
+  const name = settlementNames[s];
+  return name === undefined || name === "RELEASED" ? "OTHER" : name; // only abandoned attempts get RELEASED
 }
 
 /** Statistics on a client's unprotected runs. */

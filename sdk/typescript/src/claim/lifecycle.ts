@@ -6,6 +6,7 @@
 import type { Recovery } from "../api/call.js";
 import type { Claim, Grant, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
 import { AbandonedAttempts } from "../failure-policy/abandoned-attempts.js";
+import type { Abandoner } from "../failure-policy/abandoner.js";
 import { FailureHandler } from "../failure-policy/failure-policy.js";
 import { PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
 import type { PolicyCache } from "../failure-policy/policy-cache.js";
@@ -13,16 +14,21 @@ import type { CallRunner } from "../retry/retry.js";
 import { ClaimCalls } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";
+import { leaseClock } from "../runtime/clock.js";
 import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
 import { type Try, Failure } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, checkClaim, copyEvent } from "../transport/request.js";
 import { claimWithRecovery } from "./recovery.js";
+
+/** The time that `close` allows for abandoned attempts if earlier steps have used up its timeout. */
+const abandonCloseMinMs = 1000;
 
 export class ClaimLifecycle {
   readonly calls: LifecycleCalls;
   readonly pending: PendingCompletions;
   readonly failures: FailureHandler;
   readonly #abandoned: AbandonedAttempts;
+  readonly #abandoner: Abandoner;
   readonly #runner: CallRunner;
   readonly #policies: PolicyCache;
 
@@ -31,9 +37,10 @@ export class ClaimLifecycle {
     this.#policies = policies;
     this.calls = new LifecycleCalls(runner);
     const claimCalls = new ClaimCalls(runner, (grant, generatedId) => this.releaseUnused(grant, null, generatedId));
+    this.#abandoner = claimCalls.abandoner;
     this.pending = new PendingCompletions(runner, (scope, grant, prepared) => this.complete(scope, grant, prepared));
     this.#abandoned = new AbandonedAttempts(runner, claimCalls, this.calls, this.release.bind(this));
-    this.failures = new FailureHandler(runner, policies, claimCalls, this.pending, this.#abandoned);
+    this.failures = new FailureHandler(runner, policies, claimCalls, this.pending);
   }
 
   /**
@@ -47,7 +54,6 @@ export class ClaimLifecycle {
     const snapshot = copyEvent(event);
     return this.#runner.traced(scope, "claim", snapshot.consumer, (inner) => {
       const traced = withTrace(attempt, spanOf(inner));
-      if (!this.#abandoned.has(snapshot)) return this.#claimWithPending(inner, snapshot, traced, record);
       return this.#abandoned.claim(inner, snapshot, traced, (next) => this.#claimWithPending(inner, snapshot, next, record));
     });
   }
@@ -105,11 +111,16 @@ export class ClaimLifecycle {
     return failure;
   }
 
-  /** Resends pending completions and releases, and then reconciles the journal. See `Client.close` for the errors. */
+  /** Sends pending completions, abandoned attempts and releases, and reconciles the journal. See `Client.close`. */
   async close(): Promise<void> {
     this.#runner.closing.abort();
+    const { closeTimeoutMs } = this.#runner.config;
+    const untilMs = leaseClock() + closeTimeoutMs;
     const unrecorded = await this.pending.close();
-    await this.#runner.drain(() => this.#abandoned.close());
+    await this.#runner.drain(
+      () => this.#abandoner.flush(Math.max(untilMs - leaseClock(), Math.min(closeTimeoutMs, abandonCloseMinMs))),
+      () => this.#abandoned.close(),
+    );
     try {
       await this.failures.close();
     } catch (error) {

@@ -9,9 +9,10 @@ import { Evidence, ResultOmitted, Settlement as WireSettlement } from "../gen/wa
 import type { ReconcileItem, ReconcileResult } from "../gen/warifu/v1/claim_wire.js";
 import { runAt, withoutResult } from "../journal/entry.js";
 import type { Run } from "../journal/run-log.js";
+import { requestReconcile } from "../retry/reconcile-call.js";
 import type { CallRunner } from "../retry/retry.js";
-import { type Try, Failure, invalidResponse, fromItemError, fromRPCError } from "../transport/errors.js";
-import { checkVersion, stateOf } from "../transport/response.js";
+import { type Try, Failure, invalidResponse, fromItemError } from "../transport/errors.js";
+import { stateOf } from "../transport/response.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
 
 /** The limits of one request. A single run may exceed `bytesMax`. */
@@ -135,18 +136,9 @@ export class ReconcilePass {
 
   async #send(items: ReconcileItem[], signal: AbortSignal): Promise<Try<readonly ReconcileResult[]>> {
     const roundTrip = this.#runner.beginRoundTrip("reconcile", items.length);
-    let results: readonly ReconcileResult[] = [];
-    let failure: Failure | undefined;
-    try {
-      const reply = await this.#runner.rpc.reconcile({ items }, { signal, timeoutMs: this.#runner.config.tryTimeoutMs });
-      results = reply.results;
-      failure = checkVersion("reconcile", reply.protocolVersion);
-      if (results.length !== items.length) failure ??= invalidResponse("reconcile", "wrong number of results");
-    } catch (e) {
-      failure = fromRPCError("reconcile", e);
-    }
-    this.#runner.endRoundTrip(roundTrip, failure, signal.aborted);
-    return failure ?? results;
+    const results = await requestReconcile(this.#runner, items, signal);
+    this.#runner.endRoundTrip(roundTrip, results instanceof Failure ? results : undefined, signal.aborted);
+    return results;
   }
 
   /** Reports one run's result. Returns false if the run must be resent. */

@@ -1,33 +1,27 @@
 /**
- * Tracks abandoned attempts, which had no effect but may hold a lease: claims with an unknown outcome, and grants whose
- * release failed. The client generated their attempt IDs and will run no handler under them, so releasing them is
- * always safe.
+ * Releases attempts that had no effect but may hold a lease: abandoned attempts, and grants whose release failed. It
+ * does so before a redelivery to this client is turned away, and on `close`.
  */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { sanitizeCompletion } from "../transport/sanitize-completion.js";
-import { eventKey } from "../encoding/map-key.js";
 import type { CallRunner } from "../retry/retry.js";
 import type { ClaimCalls } from "../retry/claim-calls.js";
 import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { type Try, Failure } from "../transport/errors.js";
 import type { Attempt } from "../transport/request.js";
+import { type Abandoner, isTemporary } from "./abandoner.js";
 import { PendingCompletions } from "./pending-completions.js";
 
-const eventsMax = 10_000;
-const attemptsMax = 8;
-/** A key joins the consumer and event ID. Longer keys are not tracked, because the server rejects their claims. */
-const keyLengthMax = 1024;
+/** The attempts that one claim tries to release on a server that cannot abandon them. */
+const fallbackAttemptsMax = 8;
 
-/** The attempt ID of an unanswered claim, or a grant. */
-type Entry = string | ProtectedGrant;
 type Decide = (attempt: Attempt) => Promise<Try<Claim>>;
 type Release = (scope: Scope, grant: ProtectedGrant) => Promise<Failure | undefined>;
 
 export class AbandonedAttempts {
-  readonly #events = new Map<string, readonly Entry[]>();
-
+  readonly #abandoner: Abandoner;
   readonly #runner: CallRunner;
   readonly #claimCalls: ClaimCalls;
   readonly #lifecycleCalls: LifecycleCalls;
@@ -35,6 +29,7 @@ export class AbandonedAttempts {
   readonly #releases: PendingCompletions;
 
   constructor(runner: CallRunner, claimCalls: ClaimCalls, lifecycleCalls: LifecycleCalls, release: Release) {
+    this.#abandoner = claimCalls.abandoner;
     this.#runner = runner;
     this.#claimCalls = claimCalls;
     this.#lifecycleCalls = lifecycleCalls;
@@ -47,7 +42,6 @@ export class AbandonedAttempts {
    * grant, so this passes an empty completion.
    */
   async resend(grant: ProtectedGrant): Promise<void> {
-    this.add(eventKey(grant.consumer, grant.eventId), grant);
     await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared);
   }
 
@@ -58,48 +52,41 @@ export class AbandonedAttempts {
   }
 
   /**
-   * Records an abandoned attempt. If the event already has `attemptsMax` attempts, its last one is overwritten. Beyond
-   * `eventsMax` events, the oldest event is evicted.
-   */
-  add(key: string, entry: Entry): void {
-    if (key.length > keyLengthMax) return;
-    this.#events.set(key, [...(this.#events.get(key) ?? []).slice(0, attemptsMax - 1), entry]);
-    const [oldest = key] = this.#events.keys();
-    if (this.#events.size > eventsMax) this.#events.delete(oldest);
-  }
-
-  has(event: WarifuEvent): boolean {
-    return this.#events.size > 0 && this.#events.has(eventKey(event.consumer, event.id));
-  }
-
-  /**
-   * Claims an event that has abandoned attempts. If the server reports the event as in progress or in doubt, this
-   * releases them and claims again. Claiming first avoids additional requests during an outage.
+   * Claims an event. If it is in progress or in doubt, this releases the client's attempts that had no effect, and
+   * claims again. Claiming first avoids additional requests during an outage.
    */
   async claim(scope: Scope, event: WarifuEvent, attempt: Attempt, decide: Decide): Promise<Try<Claim>> {
-    const key = eventKey(event.consumer, event.id);
-    const entries = this.#events.get(key) ?? [];
-    const claim = await decide({ ...attempt, waitMs: undefined }); // an abandoned attempt never finishes, so do not wait
+    let abandoned = this.#abandoner.find(event);
+    const unreleased = this.#releases.find(event)?.grant;
+    const known = (): boolean => abandoned.length > 0 || unreleased !== undefined;
+    const claim = await decide(known() ? { ...attempt, waitMs: undefined } : attempt); // such an attempt never finishes, so do not wait
     if (claim instanceof Failure || claim.local) return claim;
-    if (["GRANTED", "DUPLICATE"].includes(claim.decision)) this.#remove(key, entries);
-    if (!["IN_PROGRESS", "IN_DOUBT"].includes(claim.decision)) return claim;
-    for (const entry of entries) {
-      const failure = await (typeof entry === "string"
-        ? this.#withdraw(scope, event, { ...attempt, attemptId: entry }, claim)
-        : this.#release(scope, entry));
-      if (failure !== undefined && failure.kind !== "STALE" && failure.kind !== "ATTEMPT_ENDED") {
-        this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: failure.error() });
-        break;
+    const inDoubt = claim.decision === "IN_DOUBT";
+    if (inDoubt) abandoned = this.#abandoner.find(event); // the attempt in doubt may be the one that just got this answer
+    if (!(inDoubt || claim.decision === "IN_PROGRESS") || !known()) return claim;
+    let failure = unreleased && (await this.#release(scope, unreleased));
+    if (!isTemporary(failure)) failure = await this.#abandoner.send(abandoned, scope.signal);
+    if (failure && isTemporary(failure)) {
+      // The doubt may be this client's own, so do not report it.
+      if (inDoubt) return Object.assign(failure, { op: "claim", notApplied: true, onUnavailable: "FAIL_CLOSED" });
+    } else if (failure !== undefined) {
+      // The holder is probably the first attempt under HOLD, and the last under REGRANT.
+      for (const entry of abandoned.filter((_, i) => i < fallbackAttemptsMax - 1 || i === abandoned.length - 1)) {
+        failure = await this.#withdraw(scope, event, { ...attempt, attemptId: entry.attemptId }, claim);
+        if (failure !== undefined && failure.kind !== "STALE" && failure.kind !== "ATTEMPT_ENDED") {
+          this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: failure.error() });
+          break;
+        }
+        this.#abandoner.remove(entry);
       }
-      this.#remove(key, [entry]);
     }
     return decide({ ...attempt, failClosed: true });
   }
 
   /**
-   * Releases the attempt's grant, if it has one. A release needs the fencing token. While the lease is live, repeating
-   * the claim returns the token. For an event in doubt the token comes from `lookup`, which needs an API key with the
-   * read scope.
+   * Releases the attempt's grant, if it has one, on a server that predates abandoning. That needs the fencing token.
+   * While the lease is live, repeating the claim returns the token. For an event in doubt the token comes from
+   * `lookup`, which needs an API key with the read scope.
    */
   async #withdraw(scope: Scope, event: WarifuEvent, attempt: Attempt, held: Claim): Promise<Failure | undefined> {
     const resend: Attempt = { ...attempt, waitMs: undefined, failClosed: true };
@@ -113,11 +100,5 @@ export class AbandonedAttempts {
     if (holder.attemptId !== attempt.attemptId || holder.takeover === "LEASE_LAPSED") return undefined;
     const { consumer, id: eventId } = event;
     return this.#release(scope, { ...holder, consumer, eventId, leaseUntilMs: 0, recorded: false, unprotected: false });
-  }
-
-  #remove(key: string, entries: readonly Entry[]): void {
-    const rest = (this.#events.get(key) ?? []).filter((entry) => !entries.includes(entry));
-    if (rest.length > 0) this.#events.set(key, rest);
-    else this.#events.delete(key);
   }
 }

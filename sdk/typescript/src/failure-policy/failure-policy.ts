@@ -18,8 +18,7 @@ import type { CallRunner } from "../retry/retry.js";
 import { type ClaimCalls, isResultOmitted } from "../retry/claim-calls.js";
 import { type Scope, abortFailure } from "../runtime/call-scope.js";
 import { type Try, Failure, notAppliedError } from "../transport/errors.js";
-import { type Attempt, type PreparedCompletion, encodeCompletion } from "../transport/request.js";
-import type { AbandonedAttempts } from "./abandoned-attempts.js";
+import { type Attempt, type PreparedCompletion, encodeCompletion, withId } from "../transport/request.js";
 import type { PendingCompletions } from "./pending-completions.js";
 import type { PolicyCache } from "./policy-cache.js";
 
@@ -44,20 +43,12 @@ export class FailureHandler {
   readonly #policies: PolicyCache;
   readonly #claimCalls: ClaimCalls;
   readonly #pending: PendingCompletions;
-  readonly #abandoned: AbandonedAttempts;
 
-  constructor(
-    runner: CallRunner,
-    policies: PolicyCache,
-    claimCalls: ClaimCalls,
-    pending: PendingCompletions,
-    abandoned: AbandonedAttempts,
-  ) {
+  constructor(runner: CallRunner, policies: PolicyCache, claimCalls: ClaimCalls, pending: PendingCompletions) {
     this.#runner = runner;
     this.#policies = policies;
     this.#claimCalls = claimCalls;
     this.#pending = pending;
-    this.#abandoned = abandoned;
     this.#unprotected = new UnprotectedRuns(new RunLog(runner.config.journal ?? memoryJournal()));
     this.#local = new LocalState(runner.config.memoryBytes, this.#unprotected.runs);
     this.#reconciler = new Reconciler(runner, this.#unprotected);
@@ -79,7 +70,9 @@ export class FailureHandler {
   }
 
   /** Sends the claim, and applies the failure policy if the server gives no decision. */
-  async decide(scope: Scope, event: WarifuEvent, original: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
+  async decide(scope: Scope, event: WarifuEvent, given: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
+    // A generated ID is never one that an earlier decision of the same call abandoned.
+    const original = withId(given);
     const cached = this.#policies.use(event.consumer);
     const key = eventKey(event.consumer, event.id);
     const policy = this.#policies.current(event.consumer, cached);
@@ -96,11 +89,15 @@ export class FailureHandler {
     if (attempt.waitMs === undefined && isResultOmitted(claim)) {
       claim = await this.#claimCalls.fetchOmittedResult(scope, event, attempt, record, claim);
     }
+    const context = { scope, event, key, attempt, original, record };
     if (claim instanceof Failure || claim.decision === "UNPROTECTED") {
       const loaded = await this.#policies.afterFirstLoad(scope, event.consumer, cached);
       const outage = claim instanceof Failure ? claim : undefined;
-      return this.#applyFailurePolicy({ scope, event, key, attempt, original, record }, loaded, outage);
+      const result = await this.#applyFailurePolicy(context, loaded, outage);
+      if (result instanceof Failure || result.decision !== "UNPROTECTED") this.#claimCalls.abandonIfGranted(context, claim);
+      return result;
     }
+    this.#claimCalls.abandonIfGranted(context, claim);
     // The policy may have loaded while the claim was in flight, as it does for a consumer's first claim.
     const latest = this.#policies.current(event.consumer, cached);
     // Another delivery may have failed open while this claim was in flight.
@@ -137,7 +134,7 @@ export class FailureHandler {
     const closed = policy.onUnavailable === "FAIL_CLOSED";
     if (outage !== undefined) {
       const opens = !closed && outage.isOutage && c.scope.signal?.aborted !== true;
-      return opens ? this.#failOpen(c, policy, outage) : this.#failClosed(c, policy, outage);
+      return opens ? this.#failOpen(c, policy, outage) : failClosed(policy, outage);
     }
     const storeOutage = new Failure("claim", "UNAVAILABLE");
     storeOutage.detail = "the store is unavailable";
@@ -147,15 +144,7 @@ export class FailureHandler {
     }
     // The server failed open: it ignored `failClosed`, or our cached policy differs. The stricter policy wins.
     storeOutage.detail += ", and this client fails closed";
-    return this.#failClosed(c, policy, storeOutage);
-  }
-
-  /** Adds the effective policy to the failure, and arranges to release a grant whose response may have been lost. */
-  #failClosed(c: ClaimContext, policy: Policy, failure: Failure): Failure {
-    if (failure.kind === "UNAVAILABLE") failure.onUnavailable ??= failure.isOutage ? policy.onUnavailable : "FAIL_CLOSED";
-    if (c.attempt.waitMs !== undefined) this.#claimCalls.withdrawIfUnknown(c.event, c.attempt, c.record, failure);
-    if (c.attempt.generatedId && c.record === undefined && !failure.notApplied) this.#abandoned.add(c.key, c.attempt.attemptId);
-    return failure;
+    return failClosed(policy, storeOutage);
   }
 
   /**
@@ -172,7 +161,7 @@ export class FailureHandler {
     const existing = this.#unprotected.find(attemptKey(run)); // the caller repeated its claim
     if (existing !== undefined) return unprotectedClaim(record === undefined ? existing : undefined);
     if (this.#mustFailClosed(key, event, c.original)) {
-      return this.#failClosed(c, policy, markFailClosed(outage, "the event is known, so it does not fail open"));
+      return failClosed(policy, markFailClosed(outage, "the event is known, so it does not fail open"));
     }
     const active = activeGrantOf(event, attempt.attemptId, policy);
     this.#local.hold(active);
@@ -181,7 +170,7 @@ export class FailureHandler {
       held = await this.#unprotected.begin(active, c.scope.signal);
     } catch (e) {
       this.#local.done(active, undefined);
-      return this.#failClosed(c, policy, journalFailure(c.scope, outage, e));
+      return failClosed(policy, journalFailure(c.scope, outage, e));
     }
     if (record === undefined) return unprotectedClaim(held);
     // `client.record` has no later completion call, and the caller's effect may come before or after it. The journal
@@ -281,6 +270,12 @@ export class FailureHandler {
     const detail = `${String(open + waiting)} unprotected runs are not reconciled; they are ${where}`;
     throw journalError("NOT_RECONCILED", detail, cause?.error() ?? closed);
   }
+}
+
+/** Adds the effective policy to the failure. */
+function failClosed(policy: Policy, failure: Failure): Failure {
+  if (failure.kind === "UNAVAILABLE") failure.onUnavailable ??= failure.isOutage ? policy.onUnavailable : "FAIL_CLOSED";
+  return failure;
 }
 
 function unprotectedClaim(active: ActiveGrant | undefined): Claim {

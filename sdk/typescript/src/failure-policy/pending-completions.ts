@@ -42,6 +42,10 @@ export function isConclusive(failure: Failure): boolean {
   return failure.kind === "STALE" || failure.kind === "RESULT_CONFLICT" || failure.kind === "INVALID";
 }
 
+export function resendDelayMs(failure: Failure): number {
+  return (failure.indeterminate ? Math.min(Math.max(failure.retryAfterMs, delayMs), delayMaxMs) : delayMaxMs) + Math.random() * delayMs;
+}
+
 /** Holds at most one completion for each event, from its latest grant. */
 export class PendingCompletions {
   readonly #entries = new Map<string, Entry>();
@@ -147,9 +151,8 @@ export class PendingCompletions {
       n = limit;
       if (failure === undefined || failures.includes(undefined)) continue;
       if (failure.isOutage || failure.kind === "OVERLOADED") n = 1;
-      const ms = failure.indeterminate ? Math.min(Math.max(failure.retryAfterMs, delayMs), delayMaxMs) : delayMaxMs;
       if (closing && !failure.indeterminate) return failure;
-      if (!(await sleep(ms + Math.random() * delayMs, scope.signal, !closing))) return failure;
+      if (!(await sleep(resendDelayMs(failure), scope.signal, !closing))) return failure;
     }
     this.#resending = false;
     return undefined;

@@ -1,13 +1,14 @@
-/** Sends claims with retries, and releases grants that never reach their callers. */
+/** Sends claims with retries, and gives up grants that never reach their callers. */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { type TimedResponse, Batcher } from "../batch/batch.js";
+import { Abandoner } from "../failure-policy/abandoner.js";
 import type { ClaimResponse } from "../gen/warifu/v1/claim_wire.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { type Try, Failure, fromItemError } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from "../transport/request.js";
-import { readClaim } from "../transport/response.js";
+import { doubts, readClaim } from "../transport/response.js";
 import type { CallRunner } from "./retry.js";
 
 export const releaseTimeoutMs = 5000;
@@ -19,6 +20,7 @@ interface Item {
 }
 
 export class ClaimCalls {
+  readonly abandoner: Abandoner;
   readonly #claims: Batcher<Item, ClaimResponse, Claim>;
 
   readonly #runner: CallRunner;
@@ -28,18 +30,26 @@ export class ClaimCalls {
   constructor(runner: CallRunner, releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>) {
     this.#runner = runner;
     this.releaseUnused = releaseUnused;
+    this.abandoner = new Abandoner(runner);
     this.#claims = new Batcher(runner, {
       op: "claim",
       send: async (items, options) => {
-        const request = { items: items.map((i) => claimRequest(i.event, i.attempt, i.record, runner.config.worker)) };
+        const request = { items: items.map((item) => this.#request(item)) };
         const { results } = await runner.rpc.batchClaim(request, options);
         return results.map(({ result: r }) => (r.case === "claim" ? r.value : fromItemError("claim", r)));
       },
       read,
       orphan: (item, result) => {
-        this.#releaseOrphan(item, read(item, result));
+        const grant = unusedGrant(read(item, result));
+        // A caller that chose the attempt ID can still use the grant.
+        if (grant && item.attempt.generatedId) this.abandoner.abandon(item.event, grant.attemptId, () => releaseUnused(grant, true));
       },
     });
+  }
+
+  #request({ event, attempt, record }: Item): ReturnType<typeof claimRequest> {
+    attempt.sends++;
+    return claimRequest(event, attempt, record, this.#runner.config.worker);
   }
 
   /** Sends a claim. If it is batched, a stored result may not fit in the response; `fetchOmittedResult` then gets it. */
@@ -51,19 +61,18 @@ export class ClaimCalls {
 
   /**
    * Sends a claim as a separate request, because a long poll (`waitMs`) would delay its whole batch. A caller that
-   * gives up on the attempt after a failure must call `withdrawIfUnknown`.
+   * gives up on the attempt after a failure must call `abandonIfGranted`.
    */
   async #claimUnbatched(scope: Scope, item: Item): Promise<Try<Claim>> {
-    const { event, attempt, record } = item;
     let sentAtMs = 0;
     const reply = await this.#runner.callUnbatched(
       scope,
       "claim",
       (options) => {
         sentAtMs = leaseClock();
-        return this.#runner.rpc.claim(claimRequest(event, attempt, record, this.#runner.config.worker), options);
+        return this.#runner.rpc.claim(this.#request(item), options);
       },
-      attempt.waitMs,
+      item.attempt.waitMs,
     );
     return reply instanceof Failure ? reply : read(item, { reply, sentAtMs });
   }
@@ -80,53 +89,52 @@ export class ClaimCalls {
     record: PreparedCompletion | undefined,
     partial: Claim,
   ): Promise<Claim> {
-    const closed: Attempt = { ...attempt, failClosed: true }; // a completed event must not run unprotected
+    const closed: Attempt = { ...attempt, failClosed: true, sends: 0 }; // a completed event must not run unprotected
     const full = await this.#claimUnbatched(scope, { event, attempt: closed, record });
-    if (full instanceof Failure) this.withdrawIfUnknown(event, closed, record, full);
-    else if (full.decision === "DUPLICATE" || full.decision === "GRANTED") return full;
+    if (!(full instanceof Failure) && (full.decision === "DUPLICATE" || full.decision === "GRANTED")) return full;
+    this.abandonIfGranted({ event, attempt: closed, record }, full, true);
     const error = full instanceof Failure ? full.error() : undefined;
     this.#runner.config.logger.warn("warifu: cannot fetch a stored result", { consumer: event.consumer, error });
     return partial;
   }
 
-  /** After an unbatched claim fails, releases any grant that the server may have made, if the retry budget allows it. */
-  withdrawIfUnknown(event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, failure: Failure): void {
-    if (attempt.generatedId && record === undefined && !failure.notApplied && this.#runner.budget.spend(failure)) {
-      this.#withdraw(event, attempt);
-    }
+  /** Abandons a claim's attempt if it may hold the event, now or once a delayed try arrives, although `result` is no grant. */
+  abandonIfGranted({ event, attempt, record }: Item, result: Try<Claim>, unbatched = attempt.waitMs !== undefined): void {
+    if (!attempt.generatedId || record !== undefined || !mayBeGranted(attempt, result)) return;
+    // A batched claim's late response goes to the batcher's `orphan` instead.
+    const withdraw = unbatched && result instanceof Failure ? () => this.#withdraw(event, attempt, result) : undefined;
+    this.abandoner.abandon(event, attempt.attemptId, withdraw, withdraw !== undefined);
   }
 
   /**
-   * Withdraws a claim that the server may or may not have granted: resends it in the background, and releases the
+   * Withdraws a claim from a server that predates abandoning, if the retry budget allows: resends it, and releases the
    * grant. A lookup would not do, because it could find nothing just before the delayed original request arrives and is
    * granted. After a release, the server rejects that delayed request.
    */
-  #withdraw(event: WarifuEvent, attempt: Attempt): void {
+  async #withdraw(event: WarifuEvent, attempt: Attempt, cause: Failure): Promise<void> {
+    if (!this.#runner.budget.spend(cause)) return;
+    const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
     // Set `failClosed`, or during a store outage the server could journal an unprotected run that will never happen.
-    const item: Item = { event, attempt: { ...attempt, waitMs: undefined, failClosed: true }, record: undefined };
-    const work = async (): Promise<void> => {
-      const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
-      const result = await this.#claims.do(scope, item, sizeOfClaim(event, attempt, undefined, this.#runner.config.worker));
-      scope.close();
-      if (!(result instanceof Failure)) {
-        this.#releaseOrphan(item, result);
-        return;
-      }
-      const fields = { consumer: event.consumer, error: result.error() };
-      this.#runner.config.logger.warn("warifu: an abandoned claim may be granted", fields);
-    };
-    this.#runner.background(work());
+    const result = await this.requestClaim(scope, event, { ...attempt, waitMs: undefined, failClosed: true }, undefined);
+    scope.close();
+    const grant = unusedGrant(result);
+    if (grant) await this.releaseUnused(grant, true);
+    if (result instanceof Failure) {
+      this.#runner.config.logger.warn("warifu: an abandoned claim may be granted", { consumer: event.consumer, error: result.error() });
+    }
   }
+}
 
-  /**
-   * Releases a grant that arrived after its caller gave up. The caller does not know the generated attempt ID, so it
-   * cannot recover the grant. Without a release, the grant would block the event for one lease, or put it in doubt.
-   */
-  #releaseOrphan(item: Item, claim: Try<Claim>): void {
-    if (!item.attempt.generatedId) return;
-    if (claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded) return;
-    this.#runner.background(this.releaseUnused(claim.grant, true));
-  }
+function mayBeGranted(attempt: Attempt, result: Try<Claim>): boolean {
+  if (result instanceof Failure) return !result.notApplied;
+  const { decision } = result;
+  if (decision === "GRANTED" || decision === "DUPLICATE") return false;
+  // Without a doubt's details, the attempt in doubt may be this one, if a proxy resent it.
+  return attempt.sends > 1 || decision === "UNPROTECTED" || (decision === "IN_DOUBT" && !doubts.has(result));
+}
+
+function unusedGrant(claim: Try<Claim>): ProtectedGrant | undefined {
+  return claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded ? undefined : claim.grant;
 }
 
 /** Reports whether a duplicate's body was omitted because the batch response was too large. */

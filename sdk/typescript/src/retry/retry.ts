@@ -40,12 +40,14 @@ export class CallRunner {
   }
 
   /**
-   * Waits for all background work, runs `finalStep`, and then stops the backoff timers. The order matters: background
-   * work may queue calls for `finalStep` to send, and retrying those needs the timers.
+   * Waits for all background work before each step, and then stops the backoff timers. The order matters: background
+   * work may queue calls for a step to send, and retrying those needs the timers.
    */
-  async drain(finalStep?: () => Promise<void>): Promise<void> {
-    while (this.#tasks.size > 0) await Promise.all(this.#tasks);
-    await finalStep?.();
+  async drain(...steps: (() => Promise<void>)[]): Promise<void> {
+    do {
+      while (this.#tasks.size > 0) await Promise.all(this.#tasks);
+      await steps.shift()?.();
+    } while (steps.length > 0);
     this.#closed.abort();
   }
 

@@ -12,12 +12,12 @@ import { claimReply, completeReply, extendAnswer, policyReply, protocolVersion, 
 import { type Answer, type ClaimInput, claim } from "./rules/claims.js";
 import { needsFinding, reconcile } from "./rules/reconcile.js";
 import { type Entry, type Micros, effectiveState, expired, live } from "./rules/record.js";
-import { type Reply, transition } from "./rules/transitions.js";
+import { type Reply, abandon, transition } from "./rules/transitions.js";
 import type { Store } from "./store.js";
-import { checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, resultBytesMax, runOf, waitOf, withinField } from "./validate.js";
+import { abandonedAttemptOf, checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, resultBytesMax, runOf, waitOf, withinField } from "./validate.js";
 import {
   BatchClaimRequestSchema, BatchCompleteRequestSchema, ExtendRequestSchema, ReconcileRequestSchema,
-  OnUnavailable, Settlement, State, Status,
+  Evidence, OnUnavailable, Settlement, State, Status,
 } from "../gen/warifu/v1/claim_pb.js";
 
 export interface ServiceContext {
@@ -210,12 +210,13 @@ function reconcileOne(server: ServiceContext, m: pb.ReconcileItem): {
   settlement: Settlement; consumer: string; eventId: string; attemptId: string; state: State; findingId: string;
 } {
   checkEvent(m);
-  const run = runOf(m, server.policy(m.consumer), Math.floor(server.clock.micros()));
-  const { entry, settlement } = server.store.change(m, (found, now) => reconcile(found, run, now));
+  const run = m.evidence === Evidence.NOT_STARTED ? undefined : runOf(m, server.policy(m.consumer), Math.floor(server.clock.micros()));
+  const id = run?.claim.attemptId ?? abandonedAttemptOf(m);
+  const { entry, settlement } = server.store.change(m, (found, now) => (run === undefined ? abandon(found, id, now) : reconcile(found, run, now)));
   const now = server.store.now();
   const { consumer, eventId, attemptId } = m;
   const state = entry !== undefined && expired(entry, now) ? "ABSENT" : effectiveState(entry, now);
-  const findingKey = JSON.stringify([settlement, consumer, eventId, run.claim.attemptId]);
-  const findingId = needsFinding(settlement) ? server.finding(findingKey) : "";
+  const findingKey = JSON.stringify([settlement, consumer, eventId, id]);
+  const findingId = settlement !== "RELEASED" && needsFinding(settlement) ? server.finding(findingKey) : "";
   return { settlement: Settlement[settlement], consumer, eventId, attemptId, state: State[state], findingId };
 }

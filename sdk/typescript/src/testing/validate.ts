@@ -114,18 +114,30 @@ export function parseCompletion(m: pb.Completion | undefined, p: ActivePolicy, b
 }
 
 /** Parses an unprotected run. */
-export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
+function runAttemptOf(m: pb.ReconcileItem): string {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) {
     throw invalid("attempt_id", "the ID of the attempt that ran, a non-nil UUID (36 characters or 32 hexadecimal digits)");
   }
+  return attemptId;
+}
+
+/** Returns the attempt ID of an item with the evidence NOT_STARTED. */
+export function abandonedAttemptOf(m: pb.ReconcileItem): string {
+  const attemptId = runAttemptOf(m);
+  if (m.completion !== undefined) throw invalid("completion", "unset unless evidence is EVIDENCE_RAN");
+  return attemptId;
+}
+
+export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
+  const attemptId = runAttemptOf(m);
   const digests = digestsOf(m.digests, false); // optional: the policy may not have required digests at the time of the run
   const at = m.ranAt === undefined ? NaN : timestampMicros(m.ranAt);
   if (!(at > 0 && at <= now + skewMax)) {
     throw invalid("ran_at", "a valid time after 1970-01-01T00:00:00Z and at most 5m0s in the future");
   }
   const evidence = evidences.get(m.evidence);
-  if (evidence === undefined) throw invalid("evidence", "EVIDENCE_RAN or EVIDENCE_MAY_HAVE_RUN");
+  if (evidence === undefined) throw invalid("evidence", "EVIDENCE_RAN, EVIDENCE_MAY_HAVE_RUN or EVIDENCE_NOT_STARTED");
   if (evidence === "MAY_HAVE_RUN" && m.completion !== undefined) {
     throw invalid("completion", "unset unless evidence is EVIDENCE_RAN");
   }

@@ -2,11 +2,10 @@
 
 import { type ErrorKind, type OnUnavailable, type Op, WarifuError } from "../api/error.js";
 import type { State } from "../api/event.js";
-import { enumName } from "../encoding/enum.js";
 import { Reader } from "../encoding/protobuf.js";
 import { msOf } from "../encoding/time.js";
 import { Reason } from "../gen/warifu/v1/error_pb.js";
-import { type ErrorInfo, type ItemError, readErrorInfo } from "../gen/warifu/v1/error_wire.js";
+import { type ErrorInfo, type ItemError, readErrorInfo, reasonNames } from "../gen/warifu/v1/error_wire.js";
 import { type CodeName, isCode, parseError } from "./rpc-error.js";
 
 export type Try<T> = T | Failure;
@@ -124,7 +123,7 @@ function itemFailure(op: Op, item: ItemError): Failure {
 
 function classify(failure: Failure, info: ErrorInfo | undefined, code: CodeName | ""): void {
   if (info !== undefined) {
-    if (info.reason !== Reason.UNSPECIFIED) failure.reason = enumName(Reason, info.reason) ?? String(info.reason);
+    if (info.reason !== Reason.UNSPECIFIED) failure.reason = reasonNames[info.reason] ?? String(info.reason);
     failure.field = info.field;
     failure.limit = info.limit;
     failure.requestId = info.requestId;

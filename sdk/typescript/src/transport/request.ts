@@ -7,6 +7,7 @@ import { descriptionOf } from "../encoding/description.js";
 import { isBytes, utf8, utf8LengthBound, wellFormed } from "../encoding/text.js";
 import { durationOf, timestampOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
+import { outcomeNames, resultOmittedNames } from "../gen/warifu/v1/claim_wire.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import { Failure, invalid } from "./errors.js";
 
@@ -16,9 +17,12 @@ const itemBytes = 128;
 const resultBytesMax = 512 << 10;
 
 export interface Attempt {
+  /** Empty until `withId` generates it. */
   readonly attemptId: string;
   /** True if the client generated the attempt ID, so the caller cannot reuse it. */
   readonly generatedId: boolean;
+  /** Counts the claim's tries. */
+  sends: number;
   readonly leaseMs: number | undefined;
   readonly waitMs: number | undefined;
   /** Forbids an unprotected run, regardless of the consumer's policy. */
@@ -32,13 +36,19 @@ export interface Attempt {
 /** Builds an attempt from the caller's options, treating empty strings and zeros as unset. */
 export function attemptOf(options: ClaimOptions | undefined): Attempt {
   return {
-    attemptId: options?.attemptId || crypto.randomUUID(),
+    attemptId: options?.attemptId || "",
+    sends: 0,
     generatedId: !options?.attemptId,
     leaseMs: options?.leaseMs === 0 ? undefined : options?.leaseMs, // NaN is kept for `checkClaim` to reject
     waitMs: options?.waitMs === 0 ? undefined : options?.waitMs,
     failClosed: false,
     traceId: options?.traceId ?? "",
   };
+}
+
+/** Copies an attempt, and generates its ID unless it has one. */
+export function withId(attempt: Attempt): Attempt {
+  return { ...attempt, attemptId: attempt.attemptId || crypto.randomUUID() };
 }
 
 /** Copies an event, which the caller may modify while the claim is queued or being retried, and repairs its description. */
@@ -82,11 +92,11 @@ export async function encodeCompletion(c: Completion, omit: boolean): Promise<Pr
   let bytes = estimateSize(contentType) + body.length;
   for (const entry of Object.entries(metadata)) bytes += estimateSize(...entry);
   const message = {
-    outcome: pb.Outcome[outcome],
+    outcome: outcomeNames.indexOf(outcome),
     result: body,
     contentType,
     metadata,
-    resultOmitted: omitted === "NONE" ? pb.ResultOmitted.UNSPECIFIED : pb.ResultOmitted[omitted],
+    resultOmitted: omitted === "NONE" ? pb.ResultOmitted.UNSPECIFIED : resultOmittedNames.indexOf(omitted),
     resultSha256: sha256,
   };
   return { message, stored, bytes };

@@ -6,9 +6,9 @@
 import type { Op } from "../api/error.js";
 import type { Claim, EventRecord, ProtectedGrant, State, Stored, WarifuEvent } from "../api/event.js";
 import { descriptionOf } from "../encoding/description.js";
-import { enumName } from "../encoding/enum.js";
 import { type Span, msOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
+import { outcomeNames, resultOmittedNames, stateNames, takeoverNames } from "../gen/warifu/v1/claim_wire.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import { leaseClock } from "../runtime/clock.js";
 import { type Try, Failure, invalidResponse, notAppliedError } from "./errors.js";
@@ -98,7 +98,7 @@ function readGrant(sent: SentClaim, g: wire.Grant | undefined, sentAtMs: number)
     attemptId: g.attemptId,
     fence: g.fence,
     attempt: g.attempt,
-    takeover: enumName(pb.Takeover, g.takeover) ?? "NONE",
+    takeover: takeoverNames[g.takeover] ?? "NONE",
     leaseUntilMs: g.recorded ? 0 : earliestGrantTime(g, sentAtMs) + msOf(g.leaseRemaining),
     recorded: g.recorded,
   };
@@ -113,7 +113,7 @@ function earliestGrantTime(g: wire.Grant, sentAtMs: number): number {
 }
 
 function readStored(op: Op, r: wire.StoredResult | undefined): Try<Stored> {
-  const outcome = enumName(pb.Outcome, r?.outcome ?? pb.Outcome.UNSPECIFIED);
+  const outcome = outcomeNames[r?.outcome ?? pb.Outcome.UNSPECIFIED];
   if (r === undefined || outcome === undefined) {
     return unknownEnum(op, "outcome", r?.outcome ?? pb.Outcome.UNSPECIFIED);
   }
@@ -124,13 +124,13 @@ function readStored(op: Op, r: wire.StoredResult | undefined): Try<Stored> {
     contentType: r.contentType,
     metadata: r.metadata,
     // An unknown reason from a newer server still means that the body is missing.
-    omitted: r.resultOmitted === pb.ResultOmitted.UNSPECIFIED ? "NONE" : (enumName(pb.ResultOmitted, r.resultOmitted) ?? "UNREADABLE"),
+    omitted: r.resultOmitted === pb.ResultOmitted.UNSPECIFIED ? "NONE" : (resultOmittedNames[r.resultOmitted] ?? "UNREADABLE"),
     completedAt: dateOf(r.completedAt),
   };
 }
 
 export function stateOf(s: pb.State): State {
-  return enumName(pb.State, s) ?? "UNKNOWN";
+  return stateNames[s] ?? "UNKNOWN";
 }
 
 function readStatus(op: Op, status: pb.Status, state: pb.State): Failure | undefined {
@@ -171,7 +171,7 @@ export function readLookup(consumer: string, eventId: string, r: wire.LookupResp
   const failure = checkVersion("lookup", r.protocolVersion);
   if (failure !== undefined) return failure;
   if (record?.consumer !== consumer || record.eventId !== eventId) return invalidResponse("lookup", wrongEvent);
-  const state = enumName(pb.State, record.state);
+  const state = stateNames[record.state];
   if (state === undefined) {
     return record.state === pb.State.UNSPECIFIED ? invalidResponse("lookup", "the state is missing") : unknownEnum("lookup", "state", record.state);
   }
@@ -183,7 +183,7 @@ export function readLookup(consumer: string, eventId: string, r: wire.LookupResp
     attemptId: record.attemptId,
     attempt: record.attempt,
     fence: record.fence,
-    takeover: enumName(pb.Takeover, record.takeover) ?? "NONE",
+    takeover: takeoverNames[record.takeover] ?? "NONE",
     digestSchemes: record.digestSchemes,
     claimedAt: dateOf(record.claimedAt),
     grantedAt: dateOf(record.grantedAt),

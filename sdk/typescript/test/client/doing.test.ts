@@ -153,8 +153,7 @@ describe("handlers", () => {
     };
     expect(await thrown(scene.client.do(event("e"), () => { throw new Error("it ran"); }, { signal: caller.signal }))).toMatchObject({ kind });
     await ended(scene.client.close());
-    expect(scene.state("e")).toBe(late === 0 ? "RELEASED" : scene.state("e"));
-    expect(scene.count("Release")).toBe(1);
+    expect(scene.state("e")).toBe("RELEASED");
   });
 
   test("a closed client waits for handlers and their completions, and refuses what is new", async () => {

@@ -21,7 +21,8 @@ async function serving(listener: RequestListener, options: ClientOptions = {}) {
     if (request.url?.endsWith("/GetPolicy") === true) response.writeHead(404).end();
     else listener(request, response);
   });
-  const oneTry = { retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs };
+  // These servers never recover, so `close` need not wait to abandon an attempt.
+  const oneTry = { retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs, closeTimeoutMs: 1 };
   const client = createClient({ url: `${running.url}/`, apiKey: "wf_test_key", ...oneTry, ...options });
   onTestFinished(async () => {
     await client.close();
@@ -171,7 +172,7 @@ describe.each(ways)("%s", (_way, way) => {
       response.writeHead(found ? 200 : 404, { "Content-Type": proto }).end(answer());
     }, host);
     const { port } = new URL(server.url);
-    const client = createClient({ url: `${origin}:${port}/a/b/`, apiKey: "k", retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs, ...way });
+    const client = createClient({ url: `${origin}:${port}/a/b/`, apiKey: "k", retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs, closeTimeoutMs: 1, ...way });
     onTestFinished(async () => {
       await client.close();
       await server.close();
@@ -307,7 +308,7 @@ test("Node's own client: https is spoken where a URL says so, in capitals too", 
   const { server } = await serving(() => undefined);
   const { port } = server.address() as AddressInfo; // of TCP
   const greeting = once(server, "clientError");
-  const client = createClient({ url: `HTTPS://127.0.0.1:${port}`, apiKey: "k", retry: { tries: 1 } });
+  const client = createClient({ url: `HTTPS://127.0.0.1:${port}`, apiKey: "k", retry: { tries: 1 }, closeTimeoutMs: 1 });
   onTestFinished(() => client.close());
   expect(await thrown(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE" });
   const [, socket] = await greeting as [Error, Socket];

@@ -53,7 +53,7 @@ describe("claims", () => {
     expect(await thrown(scene.client.claim(event("e")))).toMatchObject(refused);
     expect(await thrown(scene.client.claim(event("f"), { waitMs: 1 }))).toMatchObject(refused);
     expect(await thrown(scene.client.record(event("g"), {}))).toMatchObject(refused);
-    expect(scene.count("BatchClaim") + scene.count("Claim")).toBe(4); // none is sent again, but who waited gives back what it may have
+    expect(scene.count("BatchClaim") + scene.count("Claim")).toBe(3); // none is sent again
     scene.edit = () => undefined;
     await scene.client.close();
   });

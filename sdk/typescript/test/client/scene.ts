@@ -27,7 +27,7 @@ export class Scene {
   readonly server: MemoryServer = createMemoryServer();
   readonly client: Client;
   readonly warned: string[] = [];
-  /** All requests but those for policies. */
+  /** All requests but the background ones, GetPolicy and Reconcile. */
   readonly requests: Request[] = [];
   /** Before the server hears of it. */
   before: (r: Request) => Promise<void> | void = () => undefined;
@@ -36,6 +36,9 @@ export class Scene {
   /** Changes a reply on its way. */
   edit: (reply: unknown, name: string) => void = () => undefined;
   policy: (r: Request) => Promise<void> | void = () => undefined;
+  /** Runs before each Reconcile request. */
+  reconcile: () => void = () => undefined;
+  reconciles = 0;
 
   constructor(options: ClientOptions = {}) {
     this.server.clock.run();
@@ -50,12 +53,15 @@ export class Scene {
           const message = create<DescMessage>(method.input, input);
           const r: Request = { name: method.name, message, signal, timeoutMs, hang: () => hang(signal, timeoutMs) };
           if (method.name === "GetPolicy") await this.policy(r);
-          else {
+          else if (method.name === "Reconcile") {
+            this.reconciles++;
+            this.reconcile();
+          } else {
             this.requests.push(r);
             await this.before(r);
           }
           const reply = await transport.unary(method, signal, timeoutMs, header, input, values);
-          if (method.name !== "GetPolicy") {
+          if (method.name !== "GetPolicy" && method.name !== "Reconcile") {
             await this.after(r);
             this.edit(reply.message, method.name);
           }

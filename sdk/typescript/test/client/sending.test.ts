@@ -400,16 +400,19 @@ describe("lone claims", () => {
   });
 
   test.each([
-    { name: "lost", own: false, state: "RELEASED" },
-    { name: "lost, with the caller's attempt ID", own: true, state: "IN_PROGRESS" },
-  ])("a grant without a caller is given back: $name", async ({ own: mine, state }) => {
+    { name: "lost", own: false, older: false, state: "RELEASED" },
+    { name: "lost by an older server", own: false, older: true, state: "RELEASED" },
+    { name: "lost, with the caller's attempt ID", own: true, older: false, state: "IN_PROGRESS" },
+  ])("a grant without a caller is given back: $name", async ({ own: mine, older, state }) => {
     const scene = new Scene({ retry: { tries: 1 } });
+    if (older) scene.reconcile = () => { throw refusal(Reason.INVALID_FIELD); };
     scene.after = (r) => { if (r.name === "Claim") throw unavailable(false); };
     const error = await thrown(scene.client.claim(event("e"), { waitMs: 1000, ...(mine && { attemptId: own }) }));
     expect(error).toMatchObject({ kind: "UNAVAILABLE", outcomeUnknown: true });
     await ended(scene.client.close());
     expect(scene.state("e")).toBe(state);
-    if (mine) return;
+    expect(scene.claims).toHaveLength(older ? 2 : 1);
+    if (!older) return;
     expect(scene.claims.at(-1)?.onUnavailable).toBe(pb.OnUnavailable.FAIL_CLOSED); // nobody will run
     expect(scene.claims.at(-1)?.wait).toBeUndefined();
   });

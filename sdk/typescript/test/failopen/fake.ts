@@ -13,8 +13,8 @@ import { createClient } from "../../src/client.js";
 import { connectCaller } from "../../src/transport/connect.js";
 import type { Digest, WarifuEvent } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
-import type { ItemError, Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import { ErrorInfoSchema, ItemErrorSchema } from "../../src/gen/warifu/v1/error_pb.js";
+import type { ItemError } from "../../src/gen/warifu/v1/error_pb.js";
+import { ErrorInfoSchema, ItemErrorSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { ClientOptions } from "../../src/api/options.js";
 import { useConnect } from "../../src/transport/rpc.js";
 
@@ -32,6 +32,8 @@ interface Kept {
 }
 
 type Fault = (rpc: string, signal: AbortSignal) => void | Promise<void>;
+
+const predatesAbandoning = create(ItemErrorSchema, { code: "invalid_argument", info: { reason: Reason.INVALID_FIELD, field: "ran_at" } });
 
 export class Fake {
   /** Runs ahead of an RPC: what it throws means that nothing is applied. */
@@ -233,7 +235,7 @@ export class Fake {
     const out = create(pb.ReconcileResponseSchema, {
       protocolVersion: 1,
       results: items.map((item) => {
-        const value = this.run(item);
+        const value = item.evidence === pb.Evidence.NOT_STARTED ? predatesAbandoning : this.run(item);
         return { result: value === undefined ? { case: "reconcile" as const, value: this.settle(item) } : { case: "error" as const, value } };
       }),
     });

@@ -93,7 +93,7 @@ describe("one trace", () => {
     expect(new Set([...beats, rig.one("warifu release")].map(parentOf))).toEqual(new Set([idOf(done)]));
   });
 
-  test("a grant whose caller left is given back below nobody", async () => {
+  test("a grant whose caller left is given back outside the caller's trace", async () => {
     const rig = new Rig();
     let go: () => void = () => undefined;
     rig.before = (name) => (name === "BatchClaim" ? new Promise<void>((resolve) => (go = resolve)) : undefined);
@@ -106,8 +106,7 @@ describe("one trace", () => {
     go();
     await rig.client.close();
     expect(rig.server.lookup("billing", "e").state).toBe("RELEASED");
-    const release = rig.one("warifu release");
-    expect(parentOf(release)).toBe(undefined);
+    expect(rig.parents("Reconcile")).toContain(null);
     expect(rig.one("warifu claim").attributes).toMatchObject({ "error.type": "other", "warifu.not_applied": false });
   });
 });

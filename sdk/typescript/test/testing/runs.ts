@@ -14,8 +14,9 @@ interface More {
   readonly digests?: ReturnType<typeof digest>[];
   readonly completion?: typeof done;
 }
+const evidences = { ran: Evidence.RAN, may: Evidence.MAY_HAVE_RUN, abandoned: Evidence.NOT_STARTED };
 /** Of which event, by whom, how, and what it comes to: sent first, and sent again. */
-type Row = readonly [name: string, attemptId: string, kind: "ran" | "may", first: string, again: string, more?: More];
+type Row = readonly [name: string, attemptId: string, kind: keyof typeof evidences, first: string, again: string, more?: More];
 
 const secondsNow = Math.floor(Date.now() / 1000);
 const long = { ranAt: seconds(secondsNow - 72 * 3600) };
@@ -38,6 +39,11 @@ const rows: readonly Row[] = [
   ["digest", other, "ran", "RAN_TWICE COMPLETED, finding", "RAN_TWICE COMPLETED, finding", { digests: [digest("3")] }],
   ["digest", other, "ran", "CONFLICT COMPLETED, finding", "CONFLICT COMPLETED, finding", { digests: [digest("4")] }],
   ["digest", own, "may", "CONFLICT COMPLETED, finding", "CONFLICT COMPLETED, finding", { digests: [digest("4")] }],
+  ["lost", own, "abandoned", "RELEASED RELEASED", "UNCHANGED RELEASED"],
+  ["running", other, "abandoned", "UNCHANGED IN_PROGRESS", "UNCHANGED IN_PROGRESS"],
+  ["done", own, "abandoned", "UNCHANGED COMPLETED", "UNCHANGED COMPLETED"],
+  ["forgotten", own, "abandoned", "UNCHANGED FORGOTTEN", "UNCHANGED FORGOTTEN"],
+  ["nothing", own, "abandoned", "UNCHANGED ABSENT", "UNCHANGED ABSENT"],
 ];
 
 export function theRuns(onBoth: OnBoth): void {
@@ -45,6 +51,8 @@ export function theRuns(onBoth: OnBoth): void {
     const event = (name: string): Event => ({ consumer: "plain", eventId: s.prefix + name });
     await live(s, event("own"));
     await live(s, event("held"));
+    await live(s, event("lost"));
+    await live(s, event("running"));
     await completed(s, event("done"));
     await released(s, event("released"));
     await forgotten(s, event("forgotten"));
@@ -64,7 +72,7 @@ export function theRuns(onBoth: OnBoth): void {
 
 async function settled(s: Subject, event: (name: string) => Event): Promise<string[]> {
   const items = rows.map(([name, attemptId, kind, , , more]): Item => ({
-    ...event(name), attemptId, evidence: kind === "ran" ? Evidence.RAN : Evidence.MAY_HAVE_RUN, ranAt: seconds(secondsNow), ...more,
+    ...event(name), attemptId, evidence: evidences[kind], ranAt: seconds(secondsNow), ...more,
   }));
   const { results } = await s.rpc.reconcile({ items });
   return results.map(({ result }) => {

@@ -165,7 +165,9 @@ function takenOver(found: Entry, input: ClaimInput, now: Micros): Entry {
   const entry: Entry = {
     ...found,
     state: "IN_PROGRESS",
-    takeover: found.state === "RELEASED" ? "RELEASED" : "LEASE_LAPSED",
+    // An abandoned attempt never saw its cause, so it passes an expired lease on.
+    takeover: found.state === "RELEASED" && !(found.abandoned === true && found.takeover === "LEASE_LAPSED") ? "RELEASED" : "LEASE_LAPSED",
+    abandoned: false,
     attempt: found.attempt + 1,
     attemptId: input.attemptId,
     fence: larger(BigInt(now), found.fence + 1n),

@@ -48,6 +48,8 @@ export type StoredState = Exclude<State, "UNKNOWN" | "ABSENT">;
 export interface Entry {
   readonly state: StoredState;
   readonly takeover: Takeover;
+  /** Whether the latest attempt was released before its work started. */
+  readonly abandoned?: boolean;
   /** The attempt's number, starting at 1 for each new record. */
   readonly attempt: number;
   readonly attemptId: string;

@@ -35,6 +35,14 @@ export function transition(found: Found, t: Transition, now: Micros): { readonly
   return { entry, reply: ok(entry, t, now) };
 }
 
+/** Releases an attempt by its ID alone. The attempt never ran, so it does not count towards the cap. */
+export function abandon(found: Found, attemptId: string, now: Micros): { readonly entry: Found; readonly settlement: "RELEASED" | "UNCHANGED" } {
+  if (found?.attemptId !== attemptId || (found.state !== "IN_PROGRESS" && found.state !== "IN_DOUBT")) return { entry: found, settlement: "UNCHANGED" };
+  const { attemptsMax } = found.terms;
+  const terms = { ...found.terms, attemptsMax: attemptsMax > 0 ? attemptsMax + 1 : 0 };
+  return { entry: extendExpiry({ ...found, state: "RELEASED", endedAt: now, abandoned: true, terms }, now), settlement: "RELEASED" };
+}
+
 function changed(found: Entry, t: Transition, now: Micros): Entry | undefined {
   switch (t.kind) {
     case "COMPLETE": // allowed until the next grant, even if the attempt is late, in doubt or released

@@ -1,0 +1,211 @@
+package warifutest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+var oneTry = warifu.WithRetry(warifu.RetryPolicy{Tries: 1})
+
+// loseClaim makes a claim of event "e" that the server decides but does not answer.
+func loseClaim(t stage, link *warifutest.Link, c *warifu.Client, opts ...warifu.ClaimOption) {
+	t.Helper()
+	link.LoseReplies(1, warifutest.CallClaim)
+	if _, err := c.Claim(t.Context(), order("e"), opts...); !errors.Is(err, warifu.ErrOutcomeUnknown) {
+		t.Fatal(err)
+	}
+}
+
+func wantState(t stage, want warifu.State) {
+	t.Helper()
+	if got := t.srv.Lookup("inventory", "e").State; got != want {
+		t.Fatalf("the event is %s, want %s", got, want)
+	}
+}
+
+func TestAnotherClientRunsEventsWhoseGrantsWereLost(t *testing.T) {
+	bubble(t, func(t stage) {
+		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
+		link := t.srv.NewLink()
+		c, lost, blocked := link.Client(), link.LoseReplies(0), link.Unavailable(0, warifutest.CallReconcile)
+		var claims sync.WaitGroup
+		for i := range 20 {
+			claims.Go(func() {
+				if _, err := c.Do(t.Context(), order(fmt.Sprint(i)), done("first")); !errors.Is(err, warifu.ErrUnavailable) {
+					t.Errorf("event %d: %v", i, err)
+				}
+			})
+		}
+		claims.Wait()
+		time.Sleep(12 * time.Second)
+		t.srv.Clock.Advance(time.Minute)
+		lost.End()
+		blocked.End()
+		time.Sleep(2 * time.Second)
+		other := t.srv.NewLink().Client()
+		for i := range 20 {
+			if result, err := other.Do(t.Context(), order(fmt.Sprint(i)), done("second")); err != nil || !result.Applied {
+				t.Errorf("event %d: %+v, %v", i, result, err)
+			}
+		}
+		time.Sleep(time.Minute)
+		sent := link.Requests(warifutest.CallReconcile)
+		time.Sleep(time.Hour)
+		if total := link.Requests(warifutest.CallReconcile); total != sent || sent > 40 {
+			t.Errorf("%d requests until the events were completed, and %d in all", sent, total)
+		}
+	})
+}
+
+func TestAbandonedAttemptInDoubtIsReleased(t *testing.T) {
+	t.Parallel()
+	for _, by := range []string{"background", "redelivery", "close"} {
+		t.Run(by, func(t *testing.T) {
+			bubble(t, func(t stage) {
+				t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
+				link := t.srv.NewLink()
+				c, blocked := link.Client(oneTry), link.Unavailable(0, warifutest.CallReconcile)
+				loseClaim(t, link, c)
+				t.srv.Clock.Advance(time.Minute)
+				if claim, err := c.Claim(t.Context(), order("e")); !errors.Is(err, warifu.ErrUnavailable) {
+					t.Fatalf("the client's own doubt was reported: %s, %v", claim.Decision, err)
+				}
+				synctest.Wait()
+				wantState(t, warifu.StateInDoubt)
+				blocked.End()
+				switch by {
+				case "background":
+					time.Sleep(2 * time.Second)
+				case "redelivery":
+					if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.Granted {
+						t.Errorf("%s, %v", claim.Decision, err)
+					}
+					time.Sleep(2 * time.Hour)
+					wantState(t, warifu.StateInProgress)
+					return
+				case "close":
+					if err := c.Close(); err != nil {
+						t.Error(err)
+					}
+				}
+				wantState(t, warifu.StateReleased)
+			})
+		})
+	}
+}
+
+func TestRetriedClaimThatFindsItselfInDoubtIsGranted(t *testing.T) {
+	bubble(t, func(t stage) {
+		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
+		link := t.srv.NewLink()
+		c := link.Client(warifu.WithTimeout(time.Second))
+		link.Slow(1, time.Minute, warifutest.CallClaim)
+		expiry := time.AfterFunc(time.Second/2, func() { t.srv.Clock.Advance(time.Minute) })
+		defer expiry.Stop()
+		if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.Granted || claim.Grant.Attempt != 2 {
+			t.Errorf("%+v, %v", claim, err)
+		}
+	})
+}
+
+func TestAbandonedAttemptsKeepTheCapAndTheExpiredLease(t *testing.T) {
+	bubble(t, func(t stage) {
+		t.srv.Consumer("inventory", warifutest.Policy{AttemptsMax: 3})
+		link := t.srv.NewLink()
+		c := link.Client(oneTry)
+		for run, want := range []warifu.Takeover{warifu.AttemptReleased, warifu.LeaseLapsed, warifu.LeaseLapsed} {
+			for range 3 {
+				loseClaim(t, link, c)
+				time.Sleep(2 * time.Second)
+			}
+			if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.Granted || claim.Grant.Takeover != want {
+				t.Fatalf("run %d: %+v, %v", run+1, claim, err)
+			}
+			t.srv.Clock.Advance(time.Minute)
+		}
+		if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.InDoubt {
+			t.Errorf("at the cap: %s, %v", claim.Decision, err)
+		}
+	})
+}
+
+func TestClaimThatArrivesAfterItWasAbandonedIsReleased(t *testing.T) {
+	bubble(t, func(t stage) {
+		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
+		link := t.srv.NewLink()
+		loseClaim(t, link, link.Client(oneTry))
+		time.Sleep(time.Second)
+		abandoned := t.srv.Lookup("inventory", "e").AttemptID
+		other := t.srv.NewLink().Client()
+		if _, err := other.Do(t.Context(), order("e"), func(context.Context, warifu.Grant) (warifu.Completion, error) {
+			return warifu.Completion{}, warifu.Retryable(errors.New("busy"))
+		}); !warifu.IsRetryable(err) {
+			t.Fatal(err)
+		}
+		time.Sleep(30 * time.Minute)
+		// This stands for a delayed try of the first claim.
+		if claim, err := other.Claim(t.Context(), order("e"), warifu.WithAttemptID(abandoned)); claim.Decision != warifu.Granted {
+			t.Fatalf("%s, %v", claim.Decision, err)
+		}
+		time.Sleep(2 * time.Minute)
+		wantState(t, warifu.StateReleased)
+	})
+}
+
+func TestAttemptThatMayRunIsNotAbandoned(t *testing.T) {
+	t.Parallel()
+	t.Run("the caller chose its ID", func(t *testing.T) {
+		bubble(t, func(t stage) {
+			link := t.srv.NewLink()
+			loseClaim(t, link, link.Client(oneTry), warifu.WithAttemptID("0199c9a0-0000-7000-8000-000000000001"))
+			time.Sleep(time.Minute)
+			wantState(t, warifu.StateInProgress)
+		})
+	})
+	t.Run("it runs unprotected", func(t *testing.T) {
+		bubble(t, func(t stage) {
+			t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
+			link := t.srv.NewLink()
+			c := link.Client(oneTry)
+			link.LoseReplies(1, warifutest.CallClaim)
+			if _, err := c.Do(t.Context(), order("e"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+				time.Sleep(time.Minute)
+				wantState(t, warifu.StateInProgress)
+				if !g.Unprotected {
+					t.Error("the claim did not fail open")
+				}
+				return warifu.Completion{}, nil
+			}); err != nil {
+				t.Error(err)
+			}
+		})
+	})
+	t.Run("it recovers the event after a resent claim", func(t *testing.T) {
+		bubble(t, func(t stage) {
+			t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
+			link := t.srv.NewLink()
+			c := link.Client()
+			if _, err := c.Claim(t.Context(), order("e")); err != nil {
+				t.Fatal(err)
+			}
+			t.srv.Clock.Advance(time.Minute)
+			link.LoseReplies(1, warifutest.CallClaim)
+			notFound := func(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
+				return warifu.Completion{}, false, nil
+			}
+			if claim, err := c.Claim(t.Context(), order("e"), warifu.WithRecovery(0, notFound)); claim.Decision != warifu.Granted {
+				t.Fatalf("%s, %v", claim.Decision, err)
+			}
+			time.Sleep(time.Minute)
+			wantState(t, warifu.StateInProgress)
+		})
+	})
+}

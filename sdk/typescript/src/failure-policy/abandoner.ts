@@ -1,0 +1,156 @@
+/**
+ * A claim that got no answer may have been granted. The client cannot release that grant, because it has no fencing
+ * token. So it abandons the attempt: it reports that the attempt never started, and the server releases it by its ID.
+ * The claim may arrive after that report, so the client repeats the report until the event is completed.
+ */
+
+import type { WarifuEvent } from "../api/event.js";
+import { eventKey } from "../encoding/map-key.js";
+import { Evidence, Settlement, State } from "../gen/warifu/v1/claim_pb.js";
+import type { ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
+import { requestReconcile } from "../retry/reconcile-call.js";
+import type { CallRunner } from "../retry/retry.js";
+import { onAbort } from "../runtime/abort.js";
+import { backoff, deadline, leaseClock, sleep } from "../runtime/clock.js";
+import { Failure, fromItemError } from "../transport/errors.js";
+import { resendDelayMs } from "./pending-completions.js";
+
+const attemptsMax = 1 << 16;
+/** A key joins the consumer and event ID. Longer keys are not tracked, because the server rejects their claims. */
+const keyLengthMax = 1024;
+const batchMax = 256;
+const delayMinMs = 100;
+const delayMaxMs = 60_000;
+/** How long a claim is assumed to stay in flight, for example in a frozen server. */
+const claimDelayMaxMs = 3_600_000;
+/** Above this many attempts, `delayMaxMs` replaces that time. This leaves room for new attempts, and limits requests. */
+const crowdedSize = 4096;
+const ageMaxMs = 24 * claimDelayMaxMs;
+/** How long `flush` waits for a long poll that the server may be deciding. `close` has awaited the batched claims. */
+const settleTimeMs = 500;
+const notRecorded = "warifu: an abandoned attempt was not recorded; its event may go in doubt";
+
+/** The client generated this attempt's ID and will run no handler under it, so releasing it is always safe. */
+export interface Abandoned extends Readonly<ReconcileItem> {
+  readonly key: string;
+  readonly addedMs: number;
+  /** Tries to release the attempt on a server that cannot abandon it. It must not reject. */
+  readonly fallback: (() => Promise<unknown>) | undefined;
+  /** When the server first answered, or 0. */
+  answeredMs: number;
+  dueMs: number;
+  /** Until when `flush` resends it. */
+  settleMs: number;
+}
+
+/**
+ * Reports whether a failure says nothing about the server's ability to abandon attempts. An older server rejects the
+ * item as invalid, or does not know the call.
+ */
+export function isTemporary(failure: Failure | undefined): boolean {
+  return failure?.indeterminate === true && failure.kind !== "REPLY";
+}
+
+export class Abandoner {
+  readonly #events = new Map<string, readonly Abandoned[]>();
+  readonly #all = new Set<Abandoned>();
+  readonly #runner: CallRunner;
+  /** Interrupts the background loop's pause. It is undefined while there is no loop. */
+  #wake: AbortController | undefined;
+
+  constructor(runner: CallRunner) {
+    this.#runner = runner;
+    onAbort(runner.closing.signal, () => this.#wake?.abort());
+  }
+
+  /** Gives up an attempt. No handler may run under its ID afterwards. `inFlight` marks a failed long poll. */
+  abandon(event: WarifuEvent, attemptId: string, fallback?: Abandoned["fallback"], inFlight = false): void {
+    const { consumer, id: eventId } = event;
+    const key = eventKey(consumer, eventId);
+    if (key.length > keyLengthMax) return;
+    const addedMs = leaseClock();
+    const attempt: Abandoned = {
+      consumer, eventId, attemptId, digests: [], evidence: Evidence.NOT_STARTED,
+      key, addedMs, fallback, answeredMs: 0, dueMs: 0, settleMs: inFlight ? addedMs + settleTimeMs : 0,
+    };
+    this.#events.set(key, [...this.find(event), attempt]);
+    if (this.#all.add(attempt).size > attemptsMax) this.#drop(attempt);
+    if (this.#wake === undefined) this.#runner.background(this.#run());
+    else this.#wake.abort();
+  }
+
+  /** Returns an event's attempts, oldest first. */
+  find(event: WarifuEvent): readonly Abandoned[] {
+    return (this.#all.size > 0 ? this.#events.get(eventKey(event.consumer, event.id)) : undefined) ?? [];
+  }
+
+  remove(attempt: Abandoned): void {
+    this.#all.delete(attempt);
+    const rest = this.#events.get(attempt.key)?.filter((other) => other !== attempt) ?? [];
+    if (rest.length > 0) this.#events.set(attempt.key, rest);
+    else this.#events.delete(attempt.key);
+  }
+
+  #drop(attempt: Abandoned): void {
+    this.remove(attempt);
+    if (attempt.answeredMs === 0) this.#runner.config.logger.warn(notRecorded, { consumer: attempt.consumer });
+  }
+
+  /** Sends the attempts that are due until none is left. They share its timer, so that they share requests. */
+  async #run(): Promise<void> {
+    const { signal } = this.#runner.closing;
+    let failure: Failure | undefined;
+    for (let round = 0; this.#all.size > 0 && !signal.aborted; round++) {
+      this.#wake = new AbortController();
+      const now = leaseClock();
+      const limitMs = this.#all.size > crowdedSize ? delayMaxMs : claimDelayMaxMs;
+      for (const a of this.#all) if (now > (a.answeredMs > 0 ? a.answeredMs + limitMs : a.addedMs + ageMaxMs)) this.#drop(a);
+      failure = await this.send([...this.#all].filter((a) => a.dueMs <= now), signal, isTemporary(failure));
+      if (failure && isTemporary(failure)) await sleep(resendDelayMs(failure), signal, true);
+      else if (await sleep(backoff(delayMinMs, delayMaxMs, round), this.#wake.signal, true)) continue;
+      round = -1;
+    }
+    this.#wake = undefined;
+  }
+
+  /** Sends every attempt for the last time, and logs those that remain. */
+  async flush(timeoutMs: number): Promise<void> {
+    const { signal, clear } = deadline(timeoutMs);
+    for (let left = [...this.#all]; left.length > 0; ) {
+      const sentMs = leaseClock();
+      const failure = await this.send(left, signal);
+      left = [...this.#all].filter((a) => a.answeredMs === 0 || sentMs < a.settleMs);
+      if (left.length > 0 && !(await sleep(failure ? resendDelayMs(failure) : delayMinMs, signal))) break;
+    }
+    clear();
+    for (const attempt of this.#all) this.#drop(attempt);
+  }
+
+  /**
+   * Sends attempts in batches, until one fails temporarily. Returns the last failure. With `probe`, the first batch is
+   * one attempt, which keeps the load low during an outage. It bypasses the circuit breaker, because an older server's
+   * rejection would look like a working store.
+   */
+  async send(attempts: readonly Abandoned[], signal: AbortSignal | undefined, probe = false): Promise<Failure | undefined> {
+    let failure: Failure | undefined;
+    for (let start = 0, end = probe ? 1 : batchMax; start < attempts.length && !isTemporary(failure); start = end, end += batchMax) {
+      const items = attempts.slice(start, end);
+      const results = await requestReconcile(this.#runner, items, signal);
+      items.forEach((attempt, i) => {
+        const result = results instanceof Failure ? undefined : results[i]?.result;
+        if (result?.case === "reconcile" && result.value.eventId === attempt.eventId) {
+          if (result.value.settlement === Settlement.RELEASED) attempt.settleMs = 0;
+          if (result.value.state === State.COMPLETED) this.remove(attempt);
+        } else {
+          failure = results instanceof Failure ? results : fromItemError("reconcile", result ?? {});
+          if (isTemporary(failure)) return;
+          if (attempt.answeredMs === 0 && attempt.fallback) this.#runner.background(attempt.fallback());
+        }
+        const now = leaseClock();
+        attempt.answeredMs ||= now;
+        attempt.dueMs = now + Math.min(3 * (now - attempt.answeredMs), delayMaxMs);
+      });
+    }
+    return failure;
+  }
+}
