@@ -213,3 +213,10 @@ func TestOnceLosesItsLease(t *testing.T) {
 		t.Errorf("its step goes on; it said %q", p.Stdout())
 	}
 }
+
+func TestOnceReportsAFullDiskAndReplaysTheOutput(t *testing.T) {
+	t.Parallel()
+	f, _ := tenantFolder(t)
+	f.sh(`./warifu once --consumer c --event-id e -- echo effect > /dev/full`).Want(t, exit.OnceUnrecorded, "", "no space left")
+	f.once("e", nil, "echo again").Want(t, 0, "effect", "")
+}

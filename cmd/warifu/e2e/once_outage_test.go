@@ -19,7 +19,8 @@ import (
 const resendNotice = "(--complete-timeout)"
 
 // loseResponses starts a proxy that delivers requests to the server, but drops their responses until
-// recovered is set. It counts the dropped responses in lost.
+// recovered is set. It counts the dropped responses in lost. Until then it also drops requests that
+// abandon an attempt, so that its lease can expire.
 func loseResponses(t *testing.T, server string, recovered *atomic.Bool, lost *atomic.Int64) string {
 	t.Helper()
 	target, err := url.Parse(server)
@@ -30,7 +31,9 @@ func loseResponses(t *testing.T, server string, recovered *atomic.Bool, lost *at
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !recovered.Load() {
-			proxy.ServeHTTP(httptest.NewRecorder(), r)
+			if !strings.HasSuffix(r.URL.Path, "Reconcile") {
+				proxy.ServeHTTP(httptest.NewRecorder(), r)
+			}
 			lost.Add(1)
 			panic(http.ErrAbortHandler)
 		}
@@ -48,6 +51,13 @@ func holdFolder(t *testing.T) (*folder, string) {
 	return f, server.url
 }
 
+func (f *folder) claimOnlyKeyFile() string {
+	f.t.Helper()
+	var key struct{ Secret string }
+	f.warifu("keys", "create", "--scope", "claim", "--reason", "test", "-o", "json").Decode(f.t, &key)
+	return f.write("claim.key", key.Secret)
+}
+
 func (f *folder) awaitInDoubt() {
 	f.t.Helper()
 	poll.Eventually(f.t, "the event is in doubt", func() bool {
@@ -62,7 +72,7 @@ func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
 			t.Parallel()
 			f, server := holdFolder(t)
 			var recovered atomic.Bool
-			p := f.startOnce([]string{"--lease", lease, "--url", loseResponses(t, server, &recovered, new(atomic.Int64))}, "echo effect")
+			p := f.startOnce([]string{"--lease", lease, "--api-key-file", f.claimOnlyKeyFile(), "--url", loseResponses(t, server, &recovered, new(atomic.Int64))}, "echo effect")
 			p.awaitText(p.Stderr, resendNotice)
 			if name == "after the lease" {
 				f.awaitInDoubt()
@@ -104,11 +114,24 @@ func TestOnceStopsRetryingAClaimOnTimeoutOrSignal(t *testing.T) {
 			if want != exit.OnceLater {
 				p.MustSignal(t, syscall.SIGTERM)
 			}
-			if code := p.wait(); code != want || p.Stdout() != "" {
+			if code := p.wait(); code != want || p.Stdout() != "" || !strings.Contains(p.Stderr(), "may have been granted") {
 				t.Errorf("exit code %d, want %d; output %q: %s", code, want, p.Stdout(), p.Stderr())
 			}
 		})
 	}
+}
+
+func TestOnceReleasesALostGrantBeforeItExits(t *testing.T) {
+	t.Parallel()
+	f, server := holdFolder(t)
+	var recovered atomic.Bool
+	p := f.startOnce([]string{"--lease", "10m", "--complete-timeout", "0", "--url", loseResponses(t, server, &recovered, new(atomic.Int64))}, "echo effect")
+	p.awaitText(p.Stderr, "may have been granted")
+	recovered.Store(true)
+	if code := p.wait(); code != exit.OnceLater {
+		t.Fatalf("exit code %d: %s", code, p.Stderr())
+	}
+	f.once("e", nil, "echo effect").Want(t, 0, "effect", "")
 }
 
 func TestOnceResendsAReleaseAfterAnOutage(t *testing.T) {

@@ -57,6 +57,7 @@ replayed it, or with one of these:
          operator must investigate
   74     the command ran, but its outcome was not recorded, because the lease
          was lost or the server was unavailable. The effect may have happened.
+         Also used if the outcome was recorded, but stdout could not be written.
          Redeliver the event; its record and the consumer's policy decide
   75     another attempt holds the lease, the server is unavailable, or the
          command asked for a retry; redeliver the event

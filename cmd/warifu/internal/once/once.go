@@ -56,10 +56,9 @@ not recorded, warifu exits with 74. The effect may have happened. Redeliver the
 event, and the consumer's policy applies.
 
 Warifu also retries for --complete-timeout if a release fails, or if the response
-to its claim is lost. It needs a key with the read scope if the lost grant is in
-doubt by then. SIGINT or SIGTERM ends these waits, and the consumer's policy then
-applies. If the claim does not reach the server, warifu exits with 75, even if the
-consumer fails open.
+to its claim is lost. SIGINT or SIGTERM ends these waits. Warifu then tries for 5s
+to release the claim. If that fails, the consumer's policy applies. If the claim
+does not reach the server, warifu exits with 75, even if the consumer fails open.
 
 A lease cannot stop a paused process from acting late. The command gets a fencing
 token in WARIFU_FENCE. Pass it to the resource that you change, and have the
@@ -81,8 +80,9 @@ then overlap with the next attempt. On other systems the command also keeps
 running, warifu cannot find processes that leave the command's process group, and
 on a terminal only the terminal's own signals reach descendants.
 
-Output is streamed, and up to 90 KiB of each stream is stored. 'warifu exit-codes'
-lists the exit codes.`,
+Output is streamed, and up to 90 KiB of each stream is stored. If the command
+succeeds but stdout cannot be written, warifu stores the result and exits with 74.
+'warifu exit-codes' lists the exit codes.`,
 		Example: `  warifu once --consumer reports --event-id 2027-01-31 -- ./send-report.sh
   warifu once --consumer imports --event-id "$FILE" --lease 1h --retry-exit any -- ./import.sh "$FILE"`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -132,6 +132,8 @@ type once struct {
 	grant *warifu.Grant // nil until the handler is called
 	// releaseCause is the handler's error, if it asked the client to release the grant.
 	releaseCause error
+	// outputErr is set if the command's output could not be passed on.
+	outputErr error
 }
 
 func (o *once) run(ctx context.Context) error {

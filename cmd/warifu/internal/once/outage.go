@@ -22,15 +22,18 @@ const retryInterval = time.Second
 func (o *once) do(ctx context.Context, remote *warifu.Client) (warifu.Result, error) {
 	result, err := remote.Do(ctx, o.event, o.handle, o.options()...)
 	if o.claimFailed(err) && errors.Is(err, warifu.ErrOutcomeUnknown) {
-		// The lost response may have been a grant. The client releases it during the next claim.
+		// The lost response may have been a grant. The client abandons it once the server answers.
 		o.retry(ctx, "retrying the claim", err, func(retrying context.Context) bool {
-			// Each unanswered claim could use up an attempt, so wait until a read gets any answer.
+			// An older server counts each unanswered claim as an attempt, so wait until a read gets any answer.
 			if _, lookupErr := remote.Lookup(retrying, o.event.Consumer, o.event.ID); isTransient(lookupErr) || retrying.Err() != nil {
 				return false
 			}
 			result, err = remote.Do(ctx, o.event, o.handle, o.options()...) // the timeout must not stop the command
 			return !o.claimFailed(err)
 		})
+		if o.grant == nil && (isTransient(err) || ctx.Err() != nil) {
+			output.Row(o.sys.Stderr, "warifu once: the claim may have been granted; unless the server answers now, its lease will expire and the consumer's policy applies")
+		}
 	}
 	switch {
 	case !isTransient(err):

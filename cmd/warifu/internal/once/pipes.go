@@ -107,11 +107,14 @@ type capture struct {
 	to      io.Writer
 	kept    []byte
 	dropped int64 // bytes beyond the limit
+	err     error // the first failed write, unless the reader just stopped reading
 }
 
 // Write never fails, because a closed destination must not change the stored result.
 func (c *capture) Write(p []byte) (int, error) {
-	_, _ = c.to.Write(p)
+	if _, err := c.to.Write(p); c.err == nil && !errors.Is(err, syscall.EPIPE) {
+		c.err = err
+	}
 	n := min(len(p), captureBytesMax-len(c.kept))
 	c.kept = append(c.kept, p[:n]...)
 	c.dropped += int64(len(p) - n)

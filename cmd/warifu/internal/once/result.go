@@ -67,6 +67,7 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 		o.releaseCause = warifu.Retryable(notStartedError{err}) // nothing ran, so release the claim
 		return warifu.Completion{}, o.releaseCause
 	}
+	o.outputErr = r.stdout.err
 	done, err := o.classifyExit(r)
 	if warifu.IsRetryable(err) {
 		o.releaseCause = err
@@ -192,10 +193,13 @@ func (o *once) exitWithStored(stored warifu.Stored, ranNow bool) error {
 		}
 		o.announceReplay()
 	}
-	if code == 0 {
-		return nil
+	switch {
+	case code != 0:
+		return exit.With(code, nil)
+	case o.outputErr != nil:
+		return exit.With(exit.OnceUnrecorded, fmt.Errorf("the result is stored, and the next call replays it; print the output: %w", o.outputErr))
 	}
-	return exit.With(code, nil)
+	return nil
 }
 
 // announceReplay tells the user that the output was replayed, and how to run the command again. It
