@@ -42,7 +42,8 @@ function fileOf(file) {
 function namesOf(e) {
   if (e.values.some((value, i) => value.number !== i)) throw new Error(`${e}: the numbers have a gap`);
   const names = e.values.slice(1).map((value) => `"${value.localName}"`);
-  return ["", `export const ${e.name[0].toLowerCase()}${e.name.slice(1)}Names = [undefined, ${names.join(", ")}] as const;`];
+  const type = `readonly (${names.join(" | ")} | undefined)[]`;
+  return ["", `export const ${e.name[0].toLowerCase()}${e.name.slice(1)}Names: ${type} = [undefined, ${names.join(", ")}];`];
 }
 
 function isSpan(message) {

@@ -112,8 +112,10 @@ func TestWhatElseIsNotOpened(t *testing.T) {
 	} {
 		c, f := failingOpen(t)
 		f.edit = func(m proto.Message) {
-			r := m.(*warifuv1.BatchClaimResponse).GetResults()[0].GetClaim()
-			r.Decision, r.Grant = decision, nil
+			if batch, ok := m.(*warifuv1.BatchClaimResponse); ok {
+				r := batch.GetResults()[0].GetClaim()
+				r.Decision, r.Grant = decision, nil
+			}
 		}
 		if r, err := c.Do(t.Context(), event("e"), mustNotRun(t)); r.Accepted || r.Unprotected || err == nil {
 			t.Errorf("%s: %+v, %v", decision, r, err)

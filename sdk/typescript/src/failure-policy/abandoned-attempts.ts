@@ -59,7 +59,8 @@ export class AbandonedAttempts {
     let abandoned = this.#abandoner.find(event);
     const unreleased = this.#releases.find(event)?.grant;
     const known = (): boolean => abandoned.length > 0 || unreleased !== undefined;
-    const claim = await decide(known() ? { ...attempt, waitMs: undefined } : attempt); // such an attempt never finishes, so do not wait
+    // Such an attempt never finishes, so waiting is pointless.
+    const claim = await decide(known() ? { ...attempt, waitMs: undefined } : attempt);
     if (claim instanceof Failure || claim.local) return claim;
     const inDoubt = claim.decision === "IN_DOUBT";
     if (inDoubt) abandoned = this.#abandoner.find(event); // the attempt in doubt may be the one that just got this answer

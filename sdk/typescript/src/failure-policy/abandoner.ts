@@ -133,7 +133,8 @@ export class Abandoner {
    */
   async send(attempts: readonly Abandoned[], signal: AbortSignal | undefined, probe = false): Promise<Failure | undefined> {
     let failure: Failure | undefined;
-    for (let start = 0, end = probe ? 1 : batchMax; start < attempts.length && !isTemporary(failure); start = end, end += batchMax) {
+    let end = probe ? 1 : batchMax;
+    for (let start = 0; start < attempts.length && !isTemporary(failure); start = end, end += batchMax) {
       const items = attempts.slice(start, end);
       const results = await requestReconcile(this.#runner, items, signal);
       items.forEach((attempt, i) => {

@@ -43,7 +43,8 @@ export function isConclusive(failure: Failure): boolean {
 }
 
 export function resendDelayMs(failure: Failure): number {
-  return (failure.indeterminate ? Math.min(Math.max(failure.retryAfterMs, delayMs), delayMaxMs) : delayMaxMs) + Math.random() * delayMs;
+  const ms = failure.indeterminate ? Math.min(Math.max(failure.retryAfterMs, delayMs), delayMaxMs) : delayMaxMs;
+  return ms + Math.random() * delayMs;
 }
 
 /** Holds at most one completion for each event, from its latest grant. */

@@ -42,7 +42,8 @@ export class ClaimCalls {
       orphan: (item, result) => {
         const grant = unusedGrant(read(item, result));
         // A caller that chose the attempt ID can still use the grant.
-        if (grant && item.attempt.generatedId) this.abandoner.abandon(item.event, grant.attemptId, () => releaseUnused(grant, true));
+        if (!grant || !item.attempt.generatedId) return;
+        this.abandoner.abandon(item.event, grant.attemptId, () => releaseUnused(grant, true));
       },
     });
   }

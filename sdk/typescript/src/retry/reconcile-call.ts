@@ -12,8 +12,10 @@ export async function requestReconcile(
   signal: AbortSignal | undefined,
 ): Promise<Try<readonly ReconcileResult[]>> {
   try {
-    const { results, protocolVersion } = await runner.rpc.reconcile({ items }, { timeoutMs: runner.config.tryTimeoutMs, ...(signal && { signal }) });
-    return checkVersion("reconcile", protocolVersion) ?? (results.length === items.length ? results : invalidResponse("reconcile", "wrong number of results"));
+    const options = { timeoutMs: runner.config.tryTimeoutMs, ...(signal && { signal }) };
+    const { results, protocolVersion } = await runner.rpc.reconcile({ items }, options);
+    if (results.length !== items.length) return invalidResponse("reconcile", "wrong number of results");
+    return checkVersion("reconcile", protocolVersion) ?? results;
   } catch (error) {
     return fromRPCError("reconcile", error);
   }

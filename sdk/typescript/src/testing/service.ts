@@ -210,9 +210,12 @@ function reconcileOne(server: ServiceContext, m: pb.ReconcileItem): {
   settlement: Settlement; consumer: string; eventId: string; attemptId: string; state: State; findingId: string;
 } {
   checkEvent(m);
-  const run = m.evidence === Evidence.NOT_STARTED ? undefined : runOf(m, server.policy(m.consumer), Math.floor(server.clock.micros()));
+  const abandoned = m.evidence === Evidence.NOT_STARTED;
+  const run = abandoned ? undefined : runOf(m, server.policy(m.consumer), Math.floor(server.clock.micros()));
   const id = run?.claim.attemptId ?? abandonedAttemptOf(m);
-  const { entry, settlement } = server.store.change(m, (found, now) => (run === undefined ? abandon(found, id, now) : reconcile(found, run, now)));
+  const { entry, settlement } = server.store.change(m, (found, now) =>
+    run === undefined ? abandon(found, id, now) : reconcile(found, run, now),
+  );
   const now = server.store.now();
   const { consumer, eventId, attemptId } = m;
   const state = entry !== undefined && expired(entry, now) ? "ABSENT" : effectiveState(entry, now);

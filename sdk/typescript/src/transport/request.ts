@@ -7,7 +7,6 @@ import { descriptionOf } from "../encoding/description.js";
 import { isBytes, utf8, utf8LengthBound, wellFormed } from "../encoding/text.js";
 import { durationOf, timestampOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
-import { outcomeNames, resultOmittedNames } from "../gen/warifu/v1/claim_wire.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import { Failure, invalid } from "./errors.js";
 
@@ -92,11 +91,11 @@ export async function encodeCompletion(c: Completion, omit: boolean): Promise<Pr
   let bytes = estimateSize(contentType) + body.length;
   for (const entry of Object.entries(metadata)) bytes += estimateSize(...entry);
   const message = {
-    outcome: outcomeNames.indexOf(outcome),
+    outcome: { SUCCEEDED: pb.Outcome.SUCCEEDED, REJECTED: pb.Outcome.REJECTED }[outcome],
     result: body,
     contentType,
     metadata,
-    resultOmitted: omitted === "NONE" ? pb.ResultOmitted.UNSPECIFIED : resultOmittedNames.indexOf(omitted),
+    resultOmitted: omitted === "NONE" ? pb.ResultOmitted.UNSPECIFIED : pb.ResultOmitted.TOO_LARGE,
     resultSha256: sha256,
   };
   return { message, stored, bytes };

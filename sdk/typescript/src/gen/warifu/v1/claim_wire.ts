@@ -886,24 +886,24 @@ export const methods = {
   getPolicy: { name: "GetPolicy", write: writeGetPolicyRequest, read: readGetPolicyResponse },
 } as const;
 
-export const decisionNames = [undefined, "GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "UNPROTECTED"] as const;
+export const decisionNames: readonly ("GRANTED" | "DUPLICATE" | "IN_PROGRESS" | "MISMATCH" | "IN_DOUBT" | "TOO_OLD" | "UNPROTECTED" | undefined)[] = [undefined, "GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "UNPROTECTED"];
 
-export const takeoverNames = [undefined, "LEASE_LAPSED", "RELEASED"] as const;
+export const takeoverNames: readonly ("LEASE_LAPSED" | "RELEASED" | undefined)[] = [undefined, "LEASE_LAPSED", "RELEASED"];
 
-export const outcomeNames = [undefined, "SUCCEEDED", "REJECTED"] as const;
+export const outcomeNames: readonly ("SUCCEEDED" | "REJECTED" | undefined)[] = [undefined, "SUCCEEDED", "REJECTED"];
 
-export const resultOmittedNames = [undefined, "TOO_LARGE", "SHREDDED", "BATCH_BUDGET", "STORE_FULL", "UNREADABLE", "UNPROTECTED"] as const;
+export const resultOmittedNames: readonly ("TOO_LARGE" | "SHREDDED" | "BATCH_BUDGET" | "STORE_FULL" | "UNREADABLE" | "UNPROTECTED" | undefined)[] = [undefined, "TOO_LARGE", "SHREDDED", "BATCH_BUDGET", "STORE_FULL", "UNREADABLE", "UNPROTECTED"];
 
-export const stateNames = [undefined, "ABSENT", "IN_PROGRESS", "RELEASED", "IN_DOUBT", "COMPLETED", "FORGOTTEN"] as const;
+export const stateNames: readonly ("ABSENT" | "IN_PROGRESS" | "RELEASED" | "IN_DOUBT" | "COMPLETED" | "FORGOTTEN" | undefined)[] = [undefined, "ABSENT", "IN_PROGRESS", "RELEASED", "IN_DOUBT", "COMPLETED", "FORGOTTEN"];
 
-export const statusNames = [undefined, "OK", "STALE", "RESULT_CONFLICT"] as const;
+export const statusNames: readonly ("OK" | "STALE" | "RESULT_CONFLICT" | undefined)[] = [undefined, "OK", "STALE", "RESULT_CONFLICT"];
 
-export const onLeaseLossNames = [undefined, "REGRANT", "HOLD"] as const;
+export const onLeaseLossNames: readonly ("REGRANT" | "HOLD" | undefined)[] = [undefined, "REGRANT", "HOLD"];
 
-export const onUnavailableNames = [undefined, "FAIL_CLOSED", "FAIL_OPEN"] as const;
+export const onUnavailableNames: readonly ("FAIL_CLOSED" | "FAIL_OPEN" | undefined)[] = [undefined, "FAIL_CLOSED", "FAIL_OPEN"];
 
-export const onTooOldNames = [undefined, "REFUSE", "GRANT"] as const;
+export const onTooOldNames: readonly ("REFUSE" | "GRANT" | undefined)[] = [undefined, "REFUSE", "GRANT"];
 
-export const evidenceNames = [undefined, "RAN", "MAY_HAVE_RUN", "NOT_STARTED"] as const;
+export const evidenceNames: readonly ("RAN" | "MAY_HAVE_RUN" | "NOT_STARTED" | undefined)[] = [undefined, "RAN", "MAY_HAVE_RUN", "NOT_STARTED"];
 
-export const settlementNames = [undefined, "COMPLETED", "UNCHANGED", "RECORDED", "RAN_TWICE", "CONFLICT", "MAY_RUN_TWICE", "CANNOT_TELL", "UNKNOWN_RUN", "RELEASED"] as const;
+export const settlementNames: readonly ("COMPLETED" | "UNCHANGED" | "RECORDED" | "RAN_TWICE" | "CONFLICT" | "MAY_RUN_TWICE" | "CANNOT_TELL" | "UNKNOWN_RUN" | "RELEASED" | undefined)[] = [undefined, "COMPLETED", "UNCHANGED", "RECORDED", "RAN_TWICE", "CONFLICT", "MAY_RUN_TWICE", "CANNOT_TELL", "UNKNOWN_RUN", "RELEASED"];
