@@ -121,7 +121,7 @@ export class ClaimCalls {
     const grant = unusedGrant(result);
     if (grant) await this.releaseUnused(grant, true);
     if (result instanceof Failure) {
-      this.#runner.config.logger.warn("warifu: an abandoned claim may be granted", { consumer: event.consumer, error: result.error() });
+      this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: result.error() });
     }
   }
 }

@@ -91,7 +91,7 @@ export async function encodeCompletion(c: Completion, omit: boolean): Promise<Pr
   let bytes = estimateSize(contentType) + body.length;
   for (const entry of Object.entries(metadata)) bytes += estimateSize(...entry);
   const message = {
-    outcome: { SUCCEEDED: pb.Outcome.SUCCEEDED, REJECTED: pb.Outcome.REJECTED }[outcome],
+    outcome: outcome === "REJECTED" ? pb.Outcome.REJECTED : pb.Outcome.SUCCEEDED,
     result: body,
     contentType,
     metadata,
