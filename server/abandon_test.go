@@ -8,6 +8,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server"
+	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/storage/registry"
 )
 
 func notStarted(eventID, attempt string) *warifuv1.ReconcileItem {
@@ -54,5 +57,25 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 	next, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "own", AttemptId: uuid.NewString()})
 	if next.GetGrant().GetTakeover() != warifuv1.Takeover_TAKEOVER_RELEASED {
 		t.Errorf("next claim: %v, %v", next, err)
+	}
+}
+
+func TestAbandonsThatChangeNothingLeaveTheRateLimitToClaims(t *testing.T) {
+	t.Parallel()
+	r := setup(t, func(c *server.Config) {
+		var err error
+		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
+			t.Fatal(err)
+		}
+		shop, _ := c.Directory.Table().Tenant("shop")
+		shop.Limits = registry.Limits{ItemsPerSecond: 1}
+	})
+	var items []*warifuv1.ReconcileItem
+	for range 100 {
+		items = append(items, notStarted(uuid.NewString(), attemptA))
+	}
+	r.reconcile("shop", items...)
+	if _, err := r.client("shop").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "new", AttemptId: attemptB}); err != nil {
+		t.Error(err)
 	}
 }

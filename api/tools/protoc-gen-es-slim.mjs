@@ -7,7 +7,7 @@ import { spawnSync } from "node:child_process";
 import { readFileSync, writeSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
-import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import { base64Decode } from "@bufbuild/protobuf/wire";
 import { CodeGeneratorResponseSchema, FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
 
 const generator = fileURLToPath(new URL("node_modules/.bin/protoc-gen-es", import.meta.url));
@@ -16,7 +16,7 @@ if (made.status !== 0) process.exit(made.status ?? 1);
 const response = fromBinary(CodeGeneratorResponseSchema, made.stdout);
 for (const file of response.file) {
   let found = 0;
-  file.content = file.content?.replace(/(?<=fileDesc\(")[^"]+/g, (text) => {
+  file.content = file.content?.replace(/(?<=fileDesc\()"([^"]+)"/g, (_, text) => {
     found++;
     return slim(text);
   });
@@ -30,5 +30,8 @@ function slim(text) {
   for (const e of file.enumType) e.value = e.value.slice(0, 1);
   for (const m of file.service.flatMap((s) => s.method)) m.options = undefined;
   file.options = undefined;
-  return base64Encode(toBinary(FileDescriptorProtoSchema, file), "std_raw");
+  // The names compress far better as text than as base64.
+  const escape = (c) => `\\x${c.charCodeAt(0).toString(16).padStart(2, "0")}`;
+  const bytes = Buffer.from(toBinary(FileDescriptorProtoSchema, file)).toString("latin1");
+  return `/*@__PURE__*/ btoa("${bytes.replace(/[^\w .]/g, escape)}")`;
 }

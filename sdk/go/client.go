@@ -154,6 +154,7 @@ func (c *Client) Close() error {
 			c.log.Warn("warifu: releases were not recorded; their leases will expire", "count", len(left.Grants), "error", left.cause)
 		}
 		c.closeErr = c.closeUnprotected(c.closeTimeout)
+		c.background.Wait() // reconciling also sends abandoned attempts
 		if unrecorded != nil {
 			c.closeErr = errors.Join(unrecorded, c.closeErr)
 		}

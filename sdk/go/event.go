@@ -175,6 +175,8 @@ type Grant struct {
 	Unprotected bool
 
 	active *activeGrant // data for caching the completion; set only if the consumer may fail open
+	// unanswered means that a try of its claim got no answer, and may yet be granted.
+	unanswered bool
 }
 
 // Completion is the outcome and result of an attempt. It is replayed to duplicates.

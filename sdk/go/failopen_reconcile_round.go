@@ -140,8 +140,14 @@ func (r *reconciler) resendStripped(ctx context.Context, resend []runjournal.Ent
 
 func (r *reconciler) send(ctx context.Context, entries []runjournal.Entry) ([]*warifuv1.ReconcileResult, *Error) {
 	items := make([]*warifuv1.ReconcileItem, len(entries))
+	var abandoned []*abandonedAttempt
 	for i := range entries {
 		items[i] = reconcileItem(&entries[i])
+		abandoned = append(abandoned, r.client.abandoned.find(&Event{Consumer: entries[i].Consumer, ID: entries[i].EventID})...)
+	}
+	// The server records no run while another attempt holds its event, even one that never started.
+	if err := r.client.abandoned.sendAll(ctx, abandoned, false); err != nil {
+		return nil, err
 	}
 	rt := r.client.breaker.Always()
 	results, err := r.client.requestReconcile(ctx, items)

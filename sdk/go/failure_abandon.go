@@ -81,7 +81,7 @@ func (r *abandoner) run() {
 			_ = backoff.Sleep(r.ctx, resendDelay(err)) // keepRunning checks the context
 			continue
 		}
-		timer := time.NewTimer(backoff.Exponential(abandonDelayMin, abandonDelayMax, round))
+		timer := time.NewTimer(backoff.Exponential(abandonDelayMin, abandonTickMax, round))
 		select {
 		case <-r.added:
 			round = -1
@@ -195,6 +195,14 @@ func (c *Client) abandonClaim(e *Event, s claimSettings, claimErr *Error, unbatc
 		a.fallback, a.settleAt = c.withdrawal(e, s, *claimErr), time.Now().Add(abandonSettleTime)
 	}
 	c.abandoned.abandon(a)
+}
+
+// abandonReleased follows a release. The server recognizes only an event's latest attempt, so it
+// could grant a delayed try of this one after another attempt.
+func (c *Client) abandonReleased(g *Grant) {
+	if g.unanswered {
+		c.abandoned.abandon(&abandonedAttempt{consumer: g.Consumer, eventID: g.EventID, id: g.AttemptID})
+	}
 }
 
 // abandonOrphan gives up a grant that arrived after its caller stopped waiting.

@@ -3,6 +3,7 @@ package warifu
 import (
 	"context"
 	"errors"
+	"slices"
 )
 
 // A server that predates abandoning releases a grant only by its fencing token. The functions in
@@ -14,6 +15,7 @@ const fallbackAttemptsMax = 8
 // releaseByFence releases whichever of the attempts holds the event. decision is what the event's
 // latest claim got.
 func (c *Client) releaseByFence(ctx context.Context, e *Event, s claimSettings, attempts []*abandonedAttempt, decision Decision) {
+	attempts = slices.DeleteFunc(attempts, func(a *abandonedAttempt) bool { return a.triedByFence.Load() })
 	if len(attempts) > fallbackAttemptsMax { // the holder is probably the first under HOLD, and the last under REGRANT
 		attempts = append(attempts[:fallbackAttemptsMax-1], attempts[len(attempts)-1])
 	}
@@ -23,7 +25,7 @@ func (c *Client) releaseByFence(ctx context.Context, e *Event, s claimSettings, 
 			c.log.WarnContext(ctx, "warifu: failed to release an abandoned attempt", "consumer", e.Consumer, "error", err)
 			return
 		}
-		c.abandoned.remove(a)
+		a.triedByFence.Store(true) // it stays in the table, because a newer server may answer later
 	}
 }
 

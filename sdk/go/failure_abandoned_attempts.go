@@ -22,7 +22,10 @@ const (
 	crowdedSize     = 4096
 
 	abandonDelayMin = 100 * time.Millisecond
-	abandonDelayMax = time.Minute
+	// abandonDelayMax plus abandonTickMax, the longest pause of the loop, is less than the default
+	// lease. A delayed claim is then released before it goes in doubt.
+	abandonDelayMax = 20 * time.Second
+	abandonTickMax  = 5 * time.Second
 )
 
 // abandonedAttempt is an attempt whose claim may be granted although no caller has the grant. The
@@ -33,6 +36,8 @@ type abandonedAttempt struct {
 	// fallback, if set, tries to release the attempt on a server that cannot abandon it. It must
 	// not block.
 	fallback func()
+	// triedByFence keeps Client.releaseByFence from trying the attempt again.
+	triedByFence atomic.Bool
 
 	// These are guarded by the table's lock.
 	answeredAt time.Time // of the server's first answer

@@ -70,6 +70,26 @@ func TestLostClaimDoesNotBlockRedeliveryOnAnOlderServer(t *testing.T) {
 	}
 }
 
+// In a fleet of mixed versions, a later report can reach a server that knows it.
+func TestAttemptIsStillReportedAfterTheFallback(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		loseClaim(t, c, f)
+		f.record("e").attempt = uuid.NewString()
+		for range 3 {
+			if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != InProgress {
+				t.Fatalf("%s, %v", claim.Decision, err)
+			}
+		}
+		reports := f.rpcs("Reconcile")
+		time.Sleep(time.Minute)
+		if f.rpcs("Reconcile") == reports || f.rpcs("Claim") != 1 {
+			t.Errorf("%d later reports, %d repeated claims", f.rpcs("Reconcile")-reports, f.rpcs("Claim"))
+		}
+	})
+}
+
 func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
 	t.Parallel()
 	for name, prepare := range map[string]func(*testing.T, *Client, *fake){

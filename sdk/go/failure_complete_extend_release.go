@@ -70,7 +70,11 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 		return err
 	}
 	if g.Unprotected {
-		return c.releaseUnprotected(g)
+		err := c.releaseUnprotected(g)
+		if err == nil {
+			c.abandonReleased(g)
+		}
+		return err
 	}
 	var reply *warifuv1.ReleaseResponse
 	request := &warifuv1.ReleaseRequest{Consumer: g.Consumer, EventId: g.EventID, AttemptId: g.AttemptID, Fence: g.Fence}
@@ -85,8 +89,11 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 	if g.active != nil && err == nil {
 		c.denied.Drop(g.active.key(), "") // a cached InProgress decision is obsolete once the lease is released
 	}
-	if g.active != nil && (err == nil || errors.Is(err.kind, ErrStale)) {
-		c.endGrant(g.active, nil)
+	if err == nil || errors.Is(err.kind, ErrStale) {
+		if g.active != nil {
+			c.endGrant(g.active, nil)
+		}
+		c.abandonReleased(g)
 	}
 	span.endCall(err)
 	return err

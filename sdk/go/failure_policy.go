@@ -36,7 +36,11 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	if undecided {
 		*result, err = c.applyFailurePolicy(ctx, e, &s, record, c.policies.currentAfterFetch(ctx, entry), err)
 	}
-	if unanswered && s.generatedID && record == nil && result.Decision != Unprotected {
+	switch {
+	case !unanswered || !s.generatedID || record != nil:
+	case result.Decision == Granted, result.Decision == Unprotected:
+		result.Grant.unanswered = true // Client.release abandons the attempt if it has no effect
+	default:
 		c.abandonClaim(e, s, err, s.wait != 0)
 	}
 	if undecided {
@@ -59,15 +63,15 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	return nil
 }
 
-// mayBeGranted reports whether a claim may hold the event, now or once a delayed try arrives,
-// although it returned no grant. It also clears result.resent, which callers must not see.
+// mayBeGranted reports whether a try of the claim may get a grant that nobody receives, now or once
+// it arrives. It also clears result.resent, which callers must not see.
 func mayBeGranted(result *Claim, err *Error) bool {
 	resent := result.resent
 	result.resent = false
 	switch {
 	case err != nil:
 		return !err.NotApplied
-	case result.Decision == Granted, result.Decision == Duplicate:
+	case result.Decision == Duplicate:
 		return false
 	case result.Decision == InDoubt && result.doubt == nil: // the attempt in doubt may be its own, if a proxy resent it
 		return true
@@ -163,7 +167,7 @@ func (c *Client) mustFailClosed(e *Event, s *claimSettings) bool {
 func (c *Client) fetchOmittedResult(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, partial Claim) Claim {
 	s.failClosed = true // the event is completed, so it must not fail open
 	full, err := c.claimUnbatched(ctx, e, s, record)
-	if mayBeGranted(&full, err) && s.generatedID && record == nil {
+	if mayBeGranted(&full, err) && full.Decision != Granted && s.generatedID && record == nil {
 		c.abandonClaim(e, s, err, true)
 	}
 	if err != nil || full.Decision != Duplicate && full.Decision != Granted {

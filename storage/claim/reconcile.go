@@ -34,7 +34,7 @@ const (
 	Unsettled    Settlement = iota
 	RunCompleted            // the run was the record's attempt, and the record is now completed
 	RunUnchanged            // the record already reflects the run
-	RunRecorded             // there was no record, and a completed one is now stored
+	RunRecorded             // there was no record, or only an abandoned attempt, and the run is now stored
 	RanTwice                // another attempt completed the same content
 	RunConflict             // the digests differ, and the record is completed or belongs to the run's attempt
 	MayRunTwice             // the record belongs to another attempt, so both may run or have run
@@ -91,6 +91,9 @@ func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 		return Reckoning{Settlement: RunConflict}
 	case rec.State == Completed && r.Evidence == Ran:
 		return Reckoning{Settlement: RanTwice}
+	case rec.State == Released && rec.Abandoned && rec.Takeover != LeaseLapsed && !differs && r.Evidence == Ran:
+		// The record's attempt never started, so it cannot have run too.
+		return Reckoning{Settlement: RunRecorded, Swap: NewSwap(TakeOver, rec, &r.Claim)}
 	}
 	return Reckoning{Settlement: MayRunTwice}
 }

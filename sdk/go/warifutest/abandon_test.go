@@ -145,9 +145,7 @@ func TestClaimThatArrivesAfterItWasAbandonedIsReleased(t *testing.T) {
 		time.Sleep(time.Second)
 		abandoned := t.srv.Lookup("inventory", "e").AttemptID
 		other := t.srv.NewLink().Client()
-		if _, err := other.Do(t.Context(), order("e"), func(context.Context, warifu.Grant) (warifu.Completion, error) {
-			return warifu.Completion{}, warifu.Retryable(errors.New("busy"))
-		}); !warifu.IsRetryable(err) {
+		if _, err := other.Do(t.Context(), order("e"), busy); !warifu.IsRetryable(err) {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Minute)
@@ -155,8 +153,71 @@ func TestClaimThatArrivesAfterItWasAbandonedIsReleased(t *testing.T) {
 		if claim, err := other.Claim(t.Context(), order("e"), warifu.WithAttemptID(abandoned)); claim.Decision != warifu.Granted {
 			t.Fatalf("%s, %v", claim.Decision, err)
 		}
-		time.Sleep(2 * time.Minute)
+		time.Sleep(29 * time.Second) // within the default lease
 		wantState(t, warifu.StateReleased)
+	})
+}
+
+func busy(context.Context, warifu.Grant) (warifu.Completion, error) {
+	return warifu.Completion{}, warifu.Retryable(errors.New("busy"))
+}
+
+func TestDelayedTryOfAReleasedAttemptIsReleased(t *testing.T) {
+	bubble(t, func(t stage) {
+		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
+		link := t.srv.NewLink()
+		c := link.Client()
+		link.LoseReplies(1, warifutest.CallClaim)
+		var attempts []string
+		for range 2 {
+			if _, err := c.Do(t.Context(), order("e"), busy); !warifu.IsRetryable(err) {
+				t.Fatal(err)
+			}
+			attempts = append(attempts, t.srv.Lookup("inventory", "e").AttemptID)
+		}
+		if claim, err := t.srv.Client().Claim(t.Context(), order("e"), warifu.WithAttemptID(attempts[0])); claim.Decision != warifu.Granted {
+			t.Fatalf("the delayed try: %s, %v", claim.Decision, err)
+		}
+		time.Sleep(time.Second)
+		wantState(t, warifu.StateReleased)
+	})
+}
+
+func TestUnprotectedRunWithoutEffectReleasesItsLostGrant(t *testing.T) {
+	bubble(t, func(t stage) {
+		t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
+		link := t.srv.NewLink()
+		link.LoseReplies(1, warifutest.CallClaim)
+		if result, err := link.Client(oneTry).Do(t.Context(), order("e"), busy); !result.Unprotected {
+			t.Fatalf("%+v, %v", result, err)
+		}
+		time.Sleep(time.Second)
+		wantState(t, warifu.StateReleased)
+	})
+}
+
+func TestUnprotectedRunIsRecordedAfterAnAbandonedAttempt(t *testing.T) {
+	bubble(t, func(t stage) {
+		t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
+		link := t.srv.NewLink()
+		c := link.Client(oneTry)
+		link.Slow(1, time.Minute, warifutest.CallClaim)
+		blocked := link.Unavailable(0, warifutest.CallReconcile)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.Claim(ctx, order("e")); !errors.Is(err, warifu.ErrOutcomeUnknown) {
+			t.Fatal(err)
+		}
+		outage := link.Unavailable(0)
+		if result, err := c.Do(t.Context(), order("e"), done("ran")); !result.Unprotected || err != nil {
+			t.Fatalf("%+v, %v", result, err)
+		}
+		outage.End()
+		blocked.End()
+		if err := c.Close(); err != nil {
+			t.Fatal(err)
+		}
+		wantState(t, warifu.StateCompleted)
 	})
 }
 

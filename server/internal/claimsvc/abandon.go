@@ -22,7 +22,13 @@ func (s *Service) abandonOrReconcile(ctx context.Context, cs *callState, items [
 	if len(abandons) == 0 {
 		return s.reconcile(ctx, cs, items)
 	}
-	replies := s.transition(ctx, cs, abandons)
+	replies := s.applyTransitions(ctx, cs, abandons)
+	// Clients repeat these items, so charging those that change nothing would block new claims.
+	for i := range replies {
+		if replies[i].Status == claim.OK {
+			s.charge(cs, 1)
+		}
+	}
 	var settled []*reconcileResult
 	if len(runs) > 0 {
 		settled = s.reconcile(ctx, cs, runs)

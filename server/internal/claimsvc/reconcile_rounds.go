@@ -142,7 +142,8 @@ func (rc *reconciler) checkWrites(items []int, found []storage.Found, err error)
 		case run.Applied(&found[n].Record):
 			r.settlement = claim.RunRecorded
 			if q := rc.service.cfg.Quotas; q != nil {
-				q.NoteClaim(rc.state.Tenant.ID, &run.Claim, &claim.Answer{Decision: claim.Granted, Recorded: true, ExpiresAt: found[n].Record.ExpiresAt})
+				stored := &found[n].Record
+				q.NoteClaim(rc.state.Tenant.ID, &run.Claim, &claim.Answer{Decision: claim.Granted, Recorded: true, Takeover: stored.Takeover, ExpiresAt: stored.ExpiresAt})
 			}
 		default:
 			pending = append(pending, i)

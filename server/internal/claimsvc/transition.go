@@ -14,10 +14,18 @@ import (
 // transition applies completions, extensions or releases. They count against the tenant's rate
 // limit, but are never rejected for exceeding it.
 func (s *Service) transition(ctx context.Context, cs *callState, ts []claim.Transition) []arbiter.Replied {
+	s.charge(cs, len(ts))
+	return s.applyTransitions(ctx, cs, ts)
+}
+
+func (s *Service) charge(cs *callState, items int) {
 	if s.cfg.Quotas != nil {
 		limits := s.limits(cs.Tenant)
-		s.cfg.Quotas.ChargeItems(cs.Tenant.ID, &limits, len(ts))
+		s.cfg.Quotas.ChargeItems(cs.Tenant.ID, &limits, items)
 	}
+}
+
+func (s *Service) applyTransitions(ctx context.Context, cs *callState, ts []claim.Transition) []arbiter.Replied {
 	rs := s.arbiter.Transition(ctx, ts)
 	for i := range ts {
 		switch err := rs[i].Err; {

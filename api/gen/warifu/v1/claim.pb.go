@@ -642,8 +642,9 @@ const (
 	// The record already reflects the run, or an operator deliberately forgot it. With
 	// NOT_STARTED, the attempt does not hold the event.
 	Settlement_SETTLEMENT_UNCHANGED Settlement = 2
-	// The event had no record. It is now stored as completed for one retention period,
-	// starting now. The metadata entry "warifu.unprotected_at" holds the time of the run.
+	// The event had no record, or only an abandoned attempt. It is now stored as completed.
+	// A new record is kept for one retention period, starting now. The metadata entry
+	// "warifu.unprotected_at" holds the time of the run.
 	Settlement_SETTLEMENT_RECORDED Settlement = 3
 	// Another attempt completed the same content, so the side effect happened twice.
 	Settlement_SETTLEMENT_RAN_TWICE Settlement = 4

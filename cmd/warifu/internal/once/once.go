@@ -56,9 +56,13 @@ not recorded, warifu exits with 74. The effect may have happened. Redeliver the
 event, and the consumer's policy applies.
 
 Warifu also retries for --complete-timeout if a release fails, or if the response
-to its claim is lost. SIGINT or SIGTERM ends these waits. Warifu then tries for 5s
-to release the claim. If that fails, the consumer's policy applies. If the claim
-does not reach the server, warifu exits with 75, even if the consumer fails open.
+to its claim is lost. SIGINT or SIGTERM ends these waits. Warifu then tries for up
+to 5s to release the claim. If that fails, or a proxy delivers the claim after
+warifu has exited, the consumer's policy applies.
+
+If the claim fails and the consumer fails open, warifu warns and runs the command
+without deduplication. If the server is unreachable from the start, warifu cannot
+learn that policy, and exits with 75.
 
 A lease cannot stop a paused process from acting late. The command gets a fencing
 token in WARIFU_FENCE. Pass it to the resource that you change, and have the

@@ -59,6 +59,9 @@ func (e notStartedError) Unwrap() error { return e.cause }
 // signal also stops the processes that the command left behind.
 func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 	o.grant = &g
+	if g.Unprotected {
+		output.Row(o.sys.Stderr, "warifu once: the claim failed and the consumer fails open, so the command runs without deduplication")
+	}
 	r, err := o.child.run(ctx, &g)
 	switch {
 	case err != nil && o.child.hasStarted():

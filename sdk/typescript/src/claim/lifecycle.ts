@@ -94,10 +94,17 @@ export class ClaimLifecycle {
   }
 
   async release(scope: Scope, grant: Grant): Promise<Failure | undefined> {
-    if (grant.unprotected) return checkGrant("release", grant) ?? this.failures.release(grant);
+    if (grant.unprotected) {
+      const failure = checkGrant("release", grant) ?? (await this.failures.release(grant));
+      if (failure === undefined) this.#abandoner.released(grant);
+      return failure;
+    }
     const failure = await this.calls.release(scope, grant);
     if (failure === undefined) this.failures.released(grant);
-    if (failure === undefined || failure.kind === "STALE") this.failures.ended(grant, undefined);
+    if (failure === undefined || failure.kind === "STALE") {
+      this.failures.ended(grant, undefined);
+      this.#abandoner.released(grant);
+    }
     return failure;
   }
 

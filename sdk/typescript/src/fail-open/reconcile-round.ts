@@ -5,6 +5,7 @@
 
 import { type Reconciled, type Settlement, settlementOf } from "../api/settlement.js";
 import { eventKey } from "../encoding/map-key.js";
+import { type Abandoner, isTemporary } from "../failure-policy/abandoner.js";
 import { Evidence, ResultOmitted, Settlement as WireSettlement } from "../gen/warifu/v1/claim_pb.js";
 import type { ReconcileItem, ReconcileResult } from "../gen/warifu/v1/claim_wire.js";
 import { runAt, withoutResult } from "../journal/entry.js";
@@ -46,8 +47,10 @@ export class ReconcilePass {
 
   readonly #runner: CallRunner;
   readonly #unprotected: UnprotectedRuns;
+  readonly #abandoner: Abandoner;
 
-  constructor(runner: CallRunner, unprotected: UnprotectedRuns) {
+  constructor(runner: CallRunner, unprotected: UnprotectedRuns, abandoner: Abandoner) {
+    this.#abandoner = abandoner;
     this.#runner = runner;
     this.#unprotected = unprotected;
   }
@@ -135,6 +138,10 @@ export class ReconcilePass {
   }
 
   async #send(items: ReconcileItem[], signal: AbortSignal): Promise<Try<readonly ReconcileResult[]>> {
+    // The server records no run while another attempt holds its event, even one that never started.
+    const abandoned = items.flatMap(({ consumer, eventId }) => this.#abandoner.find({ consumer, id: eventId }));
+    const failure = await this.#abandoner.send(abandoned, signal);
+    if (failure && isTemporary(failure)) return failure;
     const roundTrip = this.#runner.beginRoundTrip("reconcile", items.length);
     const results = await requestReconcile(this.#runner, items, signal);
     this.#runner.endRoundTrip(roundTrip, results instanceof Failure ? results : undefined, signal.aborted);

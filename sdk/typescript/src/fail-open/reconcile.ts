@@ -1,5 +1,6 @@
 /** Sends journaled unprotected runs to the server after an outage. */
 
+import type { Abandoner } from "../failure-policy/abandoner.js";
 import type { CallRunner } from "../retry/retry.js";
 import { onAbort } from "../runtime/abort.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
@@ -28,9 +29,9 @@ export class Reconciler {
 
   readonly #runner: CallRunner;
 
-  constructor(runner: CallRunner, unprotected: UnprotectedRuns) {
+  constructor(runner: CallRunner, unprotected: UnprotectedRuns, abandoner: Abandoner) {
     this.#runner = runner;
-    this.#pass = new ReconcilePass(runner, unprotected);
+    this.#pass = new ReconcilePass(runner, unprotected, abandoner);
   }
 
   get unremoved(): number {

@@ -72,13 +72,14 @@ export class AbandonedAttempts {
       if (inDoubt) return Object.assign(failure, { op: "claim", notApplied: true, onUnavailable: "FAIL_CLOSED" });
     } else if (failure !== undefined) {
       // The holder is probably the first attempt under HOLD, and the last under REGRANT.
-      for (const entry of abandoned.filter((_, i) => i < fallbackAttemptsMax - 1 || i === abandoned.length - 1)) {
+      const untried = abandoned.filter((entry) => entry.tried !== true);
+      for (const entry of untried.filter((_, i) => i < fallbackAttemptsMax - 1 || i === untried.length - 1)) {
         failure = await this.#withdraw(scope, event, { ...attempt, attemptId: entry.attemptId }, claim);
         if (failure !== undefined && failure.kind !== "STALE" && failure.kind !== "ATTEMPT_ENDED") {
           this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: failure.error() });
           break;
         }
-        this.#abandoner.remove(entry);
+        entry.tried = true; // it is still reported, because a newer server may answer later
       }
     }
     return decide({ ...attempt, failClosed: true });

@@ -4,7 +4,7 @@
  * The claim may arrive after that report, so the client repeats the report until the event is completed.
  */
 
-import type { WarifuEvent } from "../api/event.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
 import { eventKey } from "../encoding/map-key.js";
 import { Evidence, Settlement, State } from "../gen/warifu/v1/claim_pb.js";
 import type { ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
@@ -20,11 +20,14 @@ const attemptsMax = 1 << 16;
 const keyLengthMax = 1024;
 const batchMax = 256;
 const delayMinMs = 100;
-const delayMaxMs = 60_000;
+/** Together with the loop's longest pause, this is less than the default lease, so a delayed claim does not go in doubt. */
+const delayMaxMs = 20_000;
+const tickMaxMs = 5000;
 /** How long a claim is assumed to stay in flight, for example in a frozen server. */
 const claimDelayMaxMs = 3_600_000;
-/** Above this many attempts, `delayMaxMs` replaces that time. This leaves room for new attempts, and limits requests. */
+/** Above this many attempts, `crowdedDelayMaxMs` replaces that time. This leaves room for new attempts, and limits requests. */
 const crowdedSize = 4096;
+const crowdedDelayMaxMs = 60_000;
 const ageMaxMs = 24 * claimDelayMaxMs;
 /** How long `flush` waits for a long poll that the server may be deciding. `close` has awaited the batched claims. */
 const settleTimeMs = 500;
@@ -41,6 +44,8 @@ export interface Abandoned extends Readonly<ReconcileItem> {
   dueMs: number;
   /** Until when `flush` resends it. */
   settleMs: number;
+  /** Whether a claim has tried to release it on an older server. */
+  tried?: boolean;
 }
 
 /**
@@ -54,6 +59,8 @@ export function isTemporary(failure: Failure | undefined): boolean {
 export class Abandoner {
   readonly #events = new Map<string, readonly Abandoned[]>();
   readonly #all = new Set<Abandoned>();
+  /** The IDs of recent grants for which a try of the claim got no answer. */
+  readonly #unanswered = new Set<string>();
   readonly #runner: CallRunner;
   /** Interrupts the background loop's pause. It is undefined while there is no loop. */
   #wake: AbortController | undefined;
@@ -79,12 +86,23 @@ export class Abandoner {
     else this.#wake.abort();
   }
 
+  /** Notes that a try of a grant's claim may yet be granted. */
+  watch(attemptId: string): void {
+    const [oldest = ""] = this.#unanswered.add(attemptId);
+    if (this.#unanswered.size > crowdedSize) this.#unanswered.delete(oldest);
+  }
+
+  /** The server recognizes only an event's latest attempt, so it could grant a delayed try of a released one. */
+  released({ consumer, eventId, attemptId }: Grant): void {
+    if (this.#unanswered.delete(attemptId)) this.abandon({ consumer, id: eventId }, attemptId);
+  }
+
   /** Returns an event's attempts, oldest first. */
   find(event: WarifuEvent): readonly Abandoned[] {
     return (this.#all.size > 0 ? this.#events.get(eventKey(event.consumer, event.id)) : undefined) ?? [];
   }
 
-  remove(attempt: Abandoned): void {
+  #remove(attempt: Abandoned): void {
     this.#all.delete(attempt);
     const rest = this.#events.get(attempt.key)?.filter((other) => other !== attempt) ?? [];
     if (rest.length > 0) this.#events.set(attempt.key, rest);
@@ -92,7 +110,7 @@ export class Abandoner {
   }
 
   #drop(attempt: Abandoned): void {
-    this.remove(attempt);
+    this.#remove(attempt);
     if (attempt.answeredMs === 0) this.#runner.config.logger.warn(notRecorded, { consumer: attempt.consumer });
   }
 
@@ -103,11 +121,11 @@ export class Abandoner {
     for (let round = 0; this.#all.size > 0 && !signal.aborted; round++) {
       this.#wake = new AbortController();
       const now = leaseClock();
-      const limitMs = this.#all.size > crowdedSize ? delayMaxMs : claimDelayMaxMs;
+      const limitMs = this.#all.size > crowdedSize ? crowdedDelayMaxMs : claimDelayMaxMs;
       for (const a of this.#all) if (now > (a.answeredMs > 0 ? a.answeredMs + limitMs : a.addedMs + ageMaxMs)) this.#drop(a);
       failure = await this.send([...this.#all].filter((a) => a.dueMs <= now), signal, isTemporary(failure));
       if (failure && isTemporary(failure)) await sleep(resendDelayMs(failure), signal, true);
-      else if (await sleep(backoff(delayMinMs, delayMaxMs, round), this.#wake.signal, true)) continue;
+      else if (await sleep(backoff(delayMinMs, tickMaxMs, round), this.#wake.signal, true)) continue;
       round = -1;
     }
     this.#wake = undefined;
@@ -141,7 +159,7 @@ export class Abandoner {
         const result = results instanceof Failure ? undefined : results[i]?.result;
         if (result?.case === "reconcile" && result.value.eventId === attempt.eventId) {
           if (result.value.settlement === Settlement.RELEASED) attempt.settleMs = 0;
-          if (result.value.state === State.COMPLETED) this.remove(attempt);
+          if (result.value.state === State.COMPLETED) this.#remove(attempt);
         } else {
           failure = results instanceof Failure ? results : fromItemError("reconcile", result ?? {});
           if (isTemporary(failure)) return;

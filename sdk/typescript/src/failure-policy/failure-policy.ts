@@ -51,7 +51,7 @@ export class FailureHandler {
     this.#pending = pending;
     this.#unprotected = new UnprotectedRuns(new RunLog(runner.config.journal ?? memoryJournal()));
     this.#local = new LocalState(runner.config.memoryBytes, this.#unprotected.runs);
-    this.#reconciler = new Reconciler(runner, this.#unprotected);
+    this.#reconciler = new Reconciler(runner, this.#unprotected, claimCalls.abandoner);
     runner.onResponse = () => {
       this.#reconciler.onResponse();
     };
@@ -94,10 +94,10 @@ export class FailureHandler {
       const loaded = await this.#policies.afterFirstLoad(scope, event.consumer, cached);
       const outage = claim instanceof Failure ? claim : undefined;
       const result = await this.#applyFailurePolicy(context, loaded, outage);
-      if (result instanceof Failure || result.decision !== "UNPROTECTED") this.#claimCalls.abandonIfGranted(context, claim);
+      this.#claimCalls.abandonIfGranted(context, claim, !(result instanceof Failure) && result.decision === "UNPROTECTED");
       return result;
     }
-    this.#claimCalls.abandonIfGranted(context, claim);
+    this.#claimCalls.abandonIfGranted(context, claim, claim.decision === "GRANTED");
     // The policy may have loaded while the claim was in flight, as it does for a consumer's first claim.
     const latest = this.#policies.current(event.consumer, cached);
     // Another delivery may have failed open while this claim was in flight.

@@ -93,15 +93,23 @@ export class ClaimCalls {
     const closed: Attempt = { ...attempt, failClosed: true, sends: 0 }; // a completed event must not run unprotected
     const full = await this.#claimUnbatched(scope, { event, attempt: closed, record });
     if (!(full instanceof Failure) && (full.decision === "DUPLICATE" || full.decision === "GRANTED")) return full;
-    this.abandonIfGranted({ event, attempt: closed, record }, full, true);
+    this.abandonIfGranted({ event, attempt: closed, record }, full, false, true);
     const error = full instanceof Failure ? full.error() : undefined;
     this.#runner.config.logger.warn("warifu: cannot fetch a stored result", { consumer: event.consumer, error });
     return partial;
   }
 
-  /** Abandons a claim's attempt if it may hold the event, now or once a delayed try arrives, although `result` is no grant. */
-  abandonIfGranted({ event, attempt, record }: Item, result: Try<Claim>, unbatched = attempt.waitMs !== undefined): void {
+  /**
+   * Abandons a claim's attempt if one of its tries may get a grant that nobody receives. If the caller `runs` under the
+   * attempt, that waits for its release.
+   */
+  abandonIfGranted(item: Item, result: Try<Claim>, runs: boolean, unbatched = item.attempt.waitMs !== undefined): void {
+    const { event, attempt, record } = item;
     if (!attempt.generatedId || record !== undefined || !mayBeGranted(attempt, result)) return;
+    if (runs) {
+      this.abandoner.watch(attempt.attemptId);
+      return;
+    }
     // A batched claim's late response goes to the batcher's `orphan` instead.
     const withdraw = unbatched && result instanceof Failure ? () => this.#withdraw(event, attempt, result) : undefined;
     this.abandoner.abandon(event, attempt.attemptId, withdraw, withdraw !== undefined);
@@ -129,7 +137,7 @@ export class ClaimCalls {
 function mayBeGranted(attempt: Attempt, result: Try<Claim>): boolean {
   if (result instanceof Failure) return !result.notApplied;
   const { decision } = result;
-  if (decision === "GRANTED" || decision === "DUPLICATE") return false;
+  if (decision === "DUPLICATE") return false;
   // Without a doubt's details, the attempt in doubt may be this one, if a proxy resent it.
   return attempt.sends > 1 || decision === "UNPROTECTED" || (decision === "IN_DOUBT" && !doubts.has(result));
 }

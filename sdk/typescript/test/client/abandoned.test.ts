@@ -106,13 +106,56 @@ test("a claim that arrives after it was abandoned is released, and the client st
   await thrown(scene.client.claim(event("e")));
   await vi.advanceTimersByTimeAsync(1_800_000);
   await ended(scene.granted("e", { attemptId: scene.attempts[0] ?? "" })); // stands for the delayed claim
-  await vi.advanceTimersByTimeAsync(120_000);
+  await vi.advanceTimersByTimeAsync(leaseMs - 1000);
   expect(scene.state("e")).toBe("RELEASED");
   await vi.advanceTimersByTimeAsync(1_800_000);
   const sent = scene.reconciles;
   await vi.advanceTimersByTimeAsync(1_800_000);
   expect(scene.reconciles).toBe(sent);
   await ended(scene.client.close());
+});
+
+const busy = (): never => {
+  throw retryable(new Error("busy"));
+};
+
+test("a delayed try of a released attempt is released", async () => {
+  const scene = holding(2);
+  scene.after = failing(1, () => unavailable(false));
+  for (let i = 0; i < 2; i++) await expect(ended(scene.client.do(event("e"), busy))).rejects.toMatchObject({ name: "RetryableError" });
+  await scene.granted("e", { attemptId: scene.attempts[0] ?? "" }); // stands for the delayed try
+  await vi.advanceTimersByTimeAsync(2000);
+  expect(scene.state("e")).toBe("RELEASED");
+  await ended(scene.client.close());
+});
+
+async function failingOpen(): Promise<Scene> {
+  const scene = new Scene({ retry: { tries: 1 } });
+  scene.server.consumer("billing", { onUnavailable: "FAIL_OPEN" });
+  await ended(scene.client.policy("billing"));
+  return scene;
+}
+
+test("an unprotected run without an effect releases its lost grant", async () => {
+  const scene = await failingOpen();
+  scene.after = failing(1, () => unavailable(false));
+  await expect(ended(scene.client.do(event("e"), busy))).rejects.toMatchObject({ name: "RetryableError" });
+  await vi.advanceTimersByTimeAsync(1000);
+  expect([scene.state("e"), scene.count("Release")]).toEqual(["RELEASED", 0]);
+  await ended(scene.client.close());
+});
+
+test("an unprotected run is recorded after an abandoned attempt", async () => {
+  const scene = await failingOpen();
+  const caller = new AbortController();
+  refuseAbandoning(scene, () => unavailable(true));
+  scene.after = () => { caller.abort(); };
+  await thrown(scene.client.claim(event("e"), { signal: caller.signal }));
+  scene.before = failing(1, () => unavailable(true));
+  expect(await ended(scene.client.do(event("e"), () => ({})))).toMatchObject({ decision: "UNPROTECTED" });
+  scene.reconcile = () => undefined;
+  await ended(scene.client.close());
+  expect(scene.state("e")).toBe("COMPLETED");
 });
 
 test("abandoned attempts keep the attempt cap and the expired lease", async () => {

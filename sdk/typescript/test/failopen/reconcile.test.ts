@@ -15,6 +15,7 @@ import { memoryJournal } from "../../src/journal/journal.js";
 import { configOf } from "../../src/api/options.js";
 import type { Policy } from "../../src/api/policy.js";
 import { ReconcilePass } from "../../src/fail-open/reconcile-round.js";
+import { Abandoner } from "../../src/failure-policy/abandoner.js";
 import { RunLog } from "../../src/journal/run-log.js";
 import { connectRPC } from "../../src/transport/rpc.js";
 import type { Reconciled } from "../../src/api/settlement.js";
@@ -261,7 +262,7 @@ test("a pass that did not see the first run says nothing of the journal as a who
   const end = (h: ActiveGrant): void => { unprotected.runs.endUnknown(unprotected.take(grantOf(h))?.run ?? expect.fail()); };
   const [early, late] = [await begin("early"), await begin("late")];
   end(late);
-  const reconcile = new ReconcilePass(core, unprotected);
+  const reconcile = new ReconcilePass(core, unprotected, new Abandoner(core));
   const steps = [await reconcile.round(core.closing.signal)];
   end(early); // behind the back of this pass
   for (let n = 0; n < 4; n++) steps.push(await reconcile.round(core.closing.signal));

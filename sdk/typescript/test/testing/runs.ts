@@ -40,6 +40,8 @@ const rows: readonly Row[] = [
   ["digest", other, "ran", "CONFLICT COMPLETED, finding", "CONFLICT COMPLETED, finding", { digests: [digest("4")] }],
   ["digest", own, "may", "CONFLICT COMPLETED, finding", "CONFLICT COMPLETED, finding", { digests: [digest("4")] }],
   ["lost", own, "abandoned", "RELEASED RELEASED", "UNCHANGED RELEASED"],
+  ["superseded", own, "abandoned", "RELEASED RELEASED", "UNCHANGED COMPLETED"],
+  ["superseded", other, "ran", "RECORDED COMPLETED", "UNCHANGED COMPLETED"],
   ["running", other, "abandoned", "UNCHANGED IN_PROGRESS", "UNCHANGED IN_PROGRESS"],
   ["done", own, "abandoned", "UNCHANGED COMPLETED", "UNCHANGED COMPLETED"],
   ["forgotten", own, "abandoned", "UNCHANGED FORGOTTEN", "UNCHANGED FORGOTTEN"],
@@ -52,6 +54,7 @@ export function theRuns(onBoth: OnBoth): void {
     await live(s, event("own"));
     await live(s, event("held"));
     await live(s, event("lost"));
+    await live(s, event("superseded"));
     await live(s, event("running"));
     await completed(s, event("done"));
     await released(s, event("released"));

@@ -41,6 +41,10 @@ export function reconcile(found: Found, run: Run, now: Micros): Settled {
   const settled = (settlement: Settlement): Settled => ({ entry: found, settlement });
   const differs = mismatch(found.digests, run.claim.digests, run.claim.acceptNoCommonScheme);
   if (own) return differs ? settled("CONFLICT") : reconcileOwnAttempt(found, run, now);
+  const neverStarted = found.state === "RELEASED" && found.abandoned === true && found.takeover !== "LEASE_LAPSED";
+  if (neverStarted && !differs && run.evidence === "RAN") {
+    return { entry: claim(found, run.claim, now).entry, settlement: "RECORDED" };
+  }
   if (found.state !== "COMPLETED") return settled("MAY_RUN_TWICE");
   if (differs) return settled("CONFLICT");
   return settled(run.evidence === "RAN" ? "RAN_TWICE" : "MAY_RUN_TWICE");

@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/error.proto.
  */
 export const file_warifu_v1_error: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJpZnUvdjEvZXJyb3IucHJvdG8SCXdhcmlmdS52MSKlAQoJRXJyb3JJbmZvEiEKBnJlYXNvbhgBIAEoDjIRLndhcmlmdS52MS5SZWFzb24SDQoFZmllbGQYAiABKAkSDQoFbGltaXQYAyABKAkSEgoKcmVxdWVzdF9pZBgEIAEoCRIuCgtyZXRyeV9hZnRlchgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhITCgtub3RfYXBwbGllZBgGIAEoCCJOCglJdGVtRXJyb3ISDAoEY29kZRgBIAEoCRIPCgdtZXNzYWdlGAIgASgJEiIKBGluZm8YAyABKAsyFC53YXJpZnUudjEuRXJyb3JJbmZvKiAKBlJlYXNvbhIWChJSRUFTT05fVU5TUEVDSUZJRUQQAGIGcHJvdG8z", [file_google_protobuf_duration]);
+  fileDesc(/*@__PURE__*/ btoa("\x0a\x15warifu\x2fv1\x2ferror.proto\x12\x09warifu.v1\x22\xa5\x01\x0a\x09ErrorInfo\x12\x21\x0a\x06reason\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Reason\x12\x0d\x0a\x05field\x18\x02 \x01\x28\x09\x12\x0d\x0a\x05limit\x18\x03 \x01\x28\x09\x12\x12\x0a\x0arequest_id\x18\x04 \x01\x28\x09\x12.\x0a\x0bretry_after\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x13\x0a\x0bnot_applied\x18\x06 \x01\x28\x08\x22N\x0a\x09ItemError\x12\x0c\x0a\x04code\x18\x01 \x01\x28\x09\x12\x0f\x0a\x07message\x18\x02 \x01\x28\x09\x12\x22\x0a\x04info\x18\x03 \x01\x28\x0b2\x14.warifu.v1.ErrorInfo\x2a \x0a\x06Reason\x12\x16\x0a\x12REASON_UNSPECIFIED\x10\x00b\x06proto3"), [file_google_protobuf_duration]);
 
 /**
  * ErrorInfo is the error detail attached to every API error.

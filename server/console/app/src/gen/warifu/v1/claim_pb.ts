@@ -1894,8 +1894,9 @@ export enum Settlement {
   UNCHANGED = 2,
 
   /**
-   * The event had no record. It is now stored as completed for one retention period,
-   * starting now. The metadata entry "warifu.unprotected_at" holds the time of the run.
+   * The event had no record, or only an abandoned attempt. It is now stored as completed.
+   * A new record is kept for one retention period, starting now. The metadata entry
+   * "warifu.unprotected_at" holds the time of the run.
    *
    * @generated from enum value: SETTLEMENT_RECORDED = 3;
    */
