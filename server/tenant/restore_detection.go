@@ -72,6 +72,7 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 	}
 	bounded, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
+	s.repeatFailedCheck(bounded)
 	found, err := hasCheckpoint(bounded, s.cfg.Registry, s.history.trusted)
 	if err == nil && found {
 		err = s.loadAfter(bounded, s.history.trusted)
@@ -81,14 +82,35 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 	case err != nil:
 		s.cfg.Logger.DebugContext(ctx, "cannot check whether the store was restored; reloading all tenants and keys", slog.String("cause", err.Error()))
 		s.history.needsReload = true
+		if len(s.unchecked) == 0 {
+			s.unchecked = []checkpoint{s.history.trusted, s.rows.newest()}
+		}
 	case !found:
-		s.cfg.Logger.WarnContext(ctx, "the registry lost a change that this server had loaded, so the store was restored; run 'warifu restore mark'",
-			slog.Int64("revision", int64(s.rows.Revision())), slog.Int64("missing", int64(s.history.trusted.revision)))
-		s.recordRestore(s.history.trusted)
+		s.reportLostChange(ctx, s.history.trusted)
 		s.history.needsReload = true
 	case !s.history.needsReload:
 		s.markVerified(began)
 	}
+}
+
+// repeatFailedCheck reports a restore that a failed check missed.
+func (s *Syncer) repeatFailedCheck(ctx context.Context) {
+	for len(s.unchecked) > 0 {
+		switch found, err := hasCheckpoint(ctx, s.cfg.Registry, s.unchecked[0]); {
+		case found, errors.Is(err, errTooManyAuditEntries):
+			s.unchecked = s.unchecked[1:]
+		case err != nil:
+			return
+		default:
+			s.reportLostChange(ctx, s.unchecked[0])
+		}
+	}
+}
+
+func (s *Syncer) reportLostChange(ctx context.Context, lost checkpoint) {
+	s.cfg.Logger.WarnContext(ctx, "the registry lost a change that this server had loaded, so the store was restored; run 'warifu restore mark'",
+		slog.Int64("revision", int64(s.rows.Revision())), slog.Int64("missing", int64(lost.revision)))
+	s.recordRestore(lost)
 }
 
 // loadAfter reloads all changes since the checkpoint, because the last Load may have skipped some.

@@ -367,3 +367,25 @@ func TestHistoryInACrowd(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoreIsReportedAfterItsCheckFailed(t *testing.T) {
+	t.Parallel()
+	inHistory(t, 1, func(h *history) {
+		h.write(registry.Put(h.keys[0]))
+		restore := h.registry.Backup()
+		h.write(registry.Put(h.keys[1]))
+		h.wait(1500 * time.Millisecond)
+		h.read()
+		h.registry.set(func() { h.registry.mu.auditBroken = storage.ErrUnavailable })
+		restore()
+		h.job(3) // so that the revision does not go back
+		h.wait(historyInterval + 3*time.Second)
+		h.registry.set(func() { h.registry.mu.auditBroken = nil })
+		h.wait(3 * historyInterval)
+		h.settled("a failed check")
+		h.stop()
+		if n := strings.Count(h.log.String(), "warifu restore mark"); n != 1 {
+			t.Errorf("the restore is logged %d times:\n%s", n, &h.log)
+		}
+	})
+}

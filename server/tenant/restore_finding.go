@@ -28,6 +28,7 @@ const (
 // knows whether claims were lost, to run `warifu restore mark`. That command is too disruptive to
 // automate: it blocks all new events that have no event time.
 func (s *Syncer) recordRestore(lost checkpoint) {
+	s.unchecked = nil // so that the same restore is not reported again
 	s.restores.Add(1)
 	select {
 	case s.lostChanges <- lost:

@@ -107,10 +107,13 @@ type Syncer struct {
 	}
 
 	// Only Run's loop uses these.
-	timeout       time.Duration
-	failing       bool
-	notified      bool // OnChange has received its first Load
-	history       historyState
+	timeout  time.Duration
+	failing  bool
+	notified bool // OnChange has received its first Load
+	history  historyState
+	// unchecked holds the changes whose check failed. A reload repairs the cache, but only a later
+	// check can report a restore.
+	unchecked     []checkpoint
 	marksRevision registry.Revision // the registry's revision when loadWithMarks last read the marks
 }
 
