@@ -162,6 +162,8 @@ export class Abandoner {
           if (result.value.state === State.COMPLETED) this.#remove(attempt);
         } else {
           failure = results instanceof Failure ? results : fromItemError("reconcile", result ?? {});
+          // Move it to the back, so that the next probe tries another attempt.
+          if (this.#all.delete(attempt)) this.#all.add(attempt);
           if (isTemporary(failure)) return;
           if (attempt.answeredMs === 0 && attempt.fallback) this.#runner.background(attempt.fallback());
         }

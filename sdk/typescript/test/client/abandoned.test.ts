@@ -70,6 +70,20 @@ test.each(["redelivery", "close"])("an abandoned attempt in doubt is released: %
   expect(scene.warned).toEqual([]);
 });
 
+test("an attempt that keeps failing does not block the others", async () => {
+  const scene = holding();
+  scene.reconcile = (request) => {
+    if (request.items[0]?.eventId === "e") throw unavailable(true);
+  };
+  await loseClaim(scene);
+  await vi.advanceTimersByTimeAsync(2000);
+  scene.after = failing(1, () => unavailable(false));
+  await thrown(scene.client.claim(event("f")));
+  await vi.advanceTimersByTimeAsync(5000);
+  expect(scene.state("f")).toBe("RELEASED");
+  await ended(scene.client.close());
+});
+
 test("close logs an abandoned attempt that it cannot send", async () => {
   const scene = holding();
   refuseAbandoning(scene, () => unavailable(true));

@@ -6,7 +6,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, vi } from "vitest";
 import type { Claim, Client, ClientOptions, ProtectedGrant, WarifuEvent } from "../../src/index.js";
 import { createClient, WarifuError } from "../../src/index.js";
-import type { BatchClaimRequest, ClaimRequest } from "../../src/gen/warifu/v1/claim_pb.js";
+import type { BatchClaimRequest, ClaimRequest, ReconcileRequest } from "../../src/gen/warifu/v1/claim_pb.js";
 import { ErrorInfoSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { MemoryServer } from "../../src/testing/memory-server.js";
 import { createMemoryServer } from "../../src/testing/memory-server.js";
@@ -37,7 +37,7 @@ export class Scene {
   edit: (reply: unknown, name: string) => void = () => undefined;
   policy: (r: Request) => Promise<void> | void = () => undefined;
   /** Runs before each Reconcile request. */
-  reconcile: () => void = () => undefined;
+  reconcile: (request: ReconcileRequest) => void = () => undefined;
   reconciles = 0;
 
   constructor(options: ClientOptions = {}) {
@@ -55,7 +55,7 @@ export class Scene {
           if (method.name === "GetPolicy") await this.policy(r);
           else if (method.name === "Reconcile") {
             this.reconciles++;
-            this.reconcile();
+            this.reconcile(message as ReconcileRequest);
           } else {
             this.requests.push(r);
             await this.before(r);
