@@ -23,6 +23,8 @@ const (
 	abandonSettleTime = 500 * time.Millisecond
 	// abandonCloseMin is the time that Close allows if earlier steps have used up its timeout.
 	abandonCloseMin = time.Second
+
+	messageNotAbandoned = "warifu: abandoned attempts were not recorded; their events may go in doubt; check 'warifu claims list'"
 )
 
 // abandoner sends abandoned attempts: in the background, before a redelivery is turned away, and on
@@ -51,7 +53,7 @@ func (r *abandoner) abandon(a *abandonedAttempt) {
 		return
 	}
 	if a.addedAt = time.Now(); !r.add(a) {
-		r.client.log.Warn("warifu: too many abandoned attempts; an event may go in doubt", "consumer", a.consumer)
+		r.client.log.Warn("warifu: too many abandoned attempts; an event may go in doubt; check 'warifu claims list'", "consumer", a.consumer)
 		return
 	}
 	r.runningMu.Lock()
@@ -73,7 +75,7 @@ func (r *abandoner) run() {
 	for round := 0; r.keepRunning(); round++ {
 		now := time.Now()
 		if n := r.expire(now); n > 0 {
-			r.client.log.Warn("warifu: abandoned attempts were not recorded; their events may go in doubt", "count", n)
+			r.client.log.Warn(messageNotAbandoned, "count", n)
 		}
 		due := r.filter(func(a *abandonedAttempt) bool { return !a.dueAt.After(now) })
 		if err = r.sendAll(r.ctx, due, err != nil); err != nil {
@@ -184,7 +186,7 @@ func (r *abandoner) flush(timeout time.Duration) {
 		}
 	}
 	if left := r.filter(func(a *abandonedAttempt) bool { return a.answeredAt.IsZero() }); len(left) > 0 {
-		r.client.log.Warn("warifu: abandoned attempts were not recorded; their events may go in doubt", "count", len(left), "error", err.orNil())
+		r.client.log.Warn(messageNotAbandoned, "count", len(left), "error", err.orNil())
 	}
 }
 

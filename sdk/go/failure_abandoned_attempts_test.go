@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
 // The fake server cannot abandon attempts, so these tests cover the fallback. Package warifutest
@@ -86,6 +87,34 @@ func TestAttemptIsStillReportedAfterTheFallback(t *testing.T) {
 		time.Sleep(time.Minute)
 		if f.rpcs("Reconcile") == reports || f.rpcs("Claim") != 1 {
 			t.Errorf("%d later reports, %d repeated claims", f.rpcs("Reconcile")-reports, f.rpcs("Claim"))
+		}
+	})
+}
+
+func TestCloseRepeatsTheReportForALongPollInFlight(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		loseClaim(t, c, f, WithWait(time.Second))
+		start := time.Now()
+		_ = c.Close() // checked by setup
+		if took := time.Since(start); took < abandonSettleTime || took > time.Second || f.rpcs("Reconcile") < 3 {
+			t.Errorf("%d reports in %s", f.rpcs("Reconcile"), took)
+		}
+	})
+}
+
+// The server records no run while an abandoned attempt still holds its event.
+func TestAbandonedAttemptIsReportedBeforeARunOfItsEvent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t)
+		c.abandoned.add(&abandonedAttempt{consumer: "c", eventID: "e", id: uuid.NewString(), addedAt: time.Now()}) // starts no loop
+		if _, err := c.reconciler.send(t.Context(), []runjournal.Entry{{Run: runjournal.Run{Consumer: "c", EventID: "e"}}}); err != nil {
+			t.Fatal(err)
+		}
+		if requests, runs := f.rpcs("Reconcile"), len(f.reconciled()); requests != 2 || runs != 1 {
+			t.Errorf("%d requests, %d runs", requests, runs)
 		}
 	})
 }

@@ -26,3 +26,18 @@ func TestAbandonReportsAnExpiredRecordAsAbsent(t *testing.T) {
 		}
 	}
 }
+
+func TestRunIsRecordedOverAnAbandonedAttemptUnlessALeaseExpired(t *testing.T) {
+	t.Parallel()
+	first, run := ask(AttemptID{1}), Run{Claim: ask(AttemptID{2}), Evidence: Ran}
+	run.Claim.Record = result("ran")
+	for cause, want := range map[Takeover]Settlement{NoTakeover: RunRecorded, AttemptReleased: RunRecorded, LeaseLapsed: MayRunTwice} {
+		rec := Fresh(&first, t0, 0)
+		rec.Takeover = cause
+		abandon := Transition{Kind: Abandon, Key: rec.Key, Attempt: rec.AttemptID}
+		rec, _, _ = abandon.Apply(&rec, t0+1)
+		if got := run.Reconcile(&rec, t0+2); got.Settlement != want || got.Writes() != (want == RunRecorded) {
+			t.Errorf("takeover %d: got %+v, want %s", cause, got, want)
+		}
+	}
+}
