@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -206,8 +207,14 @@ type welcome struct {
 	Examples                                             []demo.Example
 }
 
+// printWelcome uses a single write. The server is already logging, and a log line between two writes
+// would split the address or the key where both streams go to one terminal or file.
 func printWelcome(w io.Writer, data welcome) error {
-	if err := welcomeText.Execute(w, data); err != nil {
+	var text bytes.Buffer
+	if err := welcomeText.Execute(&text, data); err != nil {
+		return fmt.Errorf("render the startup message: %w", err)
+	}
+	if _, err := text.WriteTo(w); err != nil {
 		return fmt.Errorf("print the startup message: %w", err)
 	}
 	return nil

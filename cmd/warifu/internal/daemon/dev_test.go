@@ -110,3 +110,22 @@ func TestDevKeyRace(t *testing.T) {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 }
+
+// writeRecorder keeps the text of each Write call.
+type writeRecorder []string
+
+func (w *writeRecorder) Write(p []byte) (int, error) {
+	*w = append(*w, string(p))
+	return len(p), nil
+}
+
+func TestStartupMessageIsOneWriteSoLogLinesCannotSplitIt(t *testing.T) {
+	t.Parallel()
+	var writes writeRecorder
+	if err := printWelcome(&writes, welcome{URL: "http://127.0.0.1:8080"}); err != nil {
+		t.Fatal(err)
+	}
+	if len(writes) != 1 || !strings.Contains(writes[0], "listens on http://127.0.0.1:8080\n") {
+		t.Errorf("want one write with the address, got %d: %.60q", len(writes), writes)
+	}
+}
