@@ -16,7 +16,8 @@ func (p *Process) Stdout() string { return p.stdout.String() }
 // Stderr returns the standard error so far.
 func (p *Process) Stderr() string { return p.stderr.String() }
 
-// Output returns both streams, interleaved in the order in which they were read.
+// Output returns the lines of both streams in the order in which they were read. Unfinished lines
+// come last.
 func (p *Process) Output() string { return p.combined.String() }
 
 // Tail returns the end of Output, for error messages.

@@ -36,10 +36,11 @@ func Command(program string, args ...string) *exec.Cmd {
 
 // Process is a started child process. Its methods are safe for concurrent use.
 type Process struct {
-	name                     string
-	cmd                      *exec.Cmd
-	stdout, stderr, combined buffer
-	done                     chan struct{}
+	name           string
+	cmd            *exec.Cmd
+	stdout, stderr buffer
+	combined       lineMerger
+	done           chan struct{}
 }
 
 // Start starts cmd and captures its standard output and standard error. A stream that the caller
@@ -50,10 +51,10 @@ func Start(cmd *exec.Cmd) (*Process, error) { return StartNamed(filepath.Base(cm
 func StartNamed(name string, cmd *exec.Cmd) (*Process, error) {
 	p := &Process{name: name, cmd: cmd, done: make(chan struct{})}
 	if cmd.Stdout == nil {
-		cmd.Stdout = io.MultiWriter(&p.combined, &p.stdout)
+		cmd.Stdout = io.MultiWriter(p.combined.stream(0), &p.stdout)
 	}
 	if cmd.Stderr == nil {
-		cmd.Stderr = io.MultiWriter(&p.combined, &p.stderr)
+		cmd.Stderr = io.MultiWriter(p.combined.stream(1), &p.stderr)
 	}
 	if cmd.SysProcAttr == nil {
 		DieWithParent(cmd)

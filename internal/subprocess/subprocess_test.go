@@ -26,6 +26,38 @@ func TestStopSendsSIGTERMAndKeepsBothStreams(t *testing.T) {
 	}
 }
 
+func TestOutputKeepsALineWholeWhenTheOtherStreamInterruptsIt(t *testing.T) {
+	t.Parallel()
+	cmd := shell(`printf 'port '; read _; printf 'warning\nunfinished' >&2; read _; printf '81\nprompt'`)
+	stdin, err := cmd.StdinPipe()
+	must(t, err)
+	p := MustStart(t, cmd)
+	for _, step := range []struct{ await, want string }{
+		{"port ", "port "},
+		{"unfinished", "warning\nport \nunfinished"},
+	} {
+		p.MustAwaitOutput(t, step.await)
+		if got := p.Output(); got != step.want {
+			t.Errorf("output = %q, want %q", got, step.want)
+		}
+		_, err = stdin.Write([]byte("\n"))
+		must(t, err)
+	}
+	p.MustAwaitExit(t)
+	if got, want := p.Output(), "warning\nport 81\nprompt\nunfinished"; got != want {
+		t.Errorf("output = %q, want %q", got, want)
+	}
+}
+
+func TestOutputWithoutLineBreaksIsBounded(t *testing.T) {
+	t.Parallel()
+	p := MustStart(t, shell("printf first; head -c "+strconv.Itoa(8*keptBytes)+" /dev/zero; printf last"))
+	p.MustAwaitExit(t)
+	if got := p.Output(); strings.ReplaceAll(got, "\x00", "") != "first"+gapMarker+"last" || len(got) > 4*keptBytes {
+		t.Errorf("kept %d bytes", len(got))
+	}
+}
+
 func TestAwaitFailsWithStatusAndOutputWhenProcessExits(t *testing.T) {
 	t.Parallel()
 	p := MustStart(t, shell("echo no such port >&2; exit 3"))
