@@ -175,7 +175,7 @@ func (s *Store) wrapOpenError(err error) error {
 func (s *Store) openDB(mustExist bool) error {
 	cache := pebble.NewCache(s.cfg.CacheBytes)
 	defer cache.Unref()
-	s.pacer.FS = s.cfg.FS
+	s.pacer.FS = markerFS{s.cfg.FS}
 	opts := &pebble.Options{
 		FS: &s.pacer, Cache: cache, ErrorIfNotExists: mustExist, ReadOnly: s.cfg.readOnly,
 		FormatMajorVersion: formatVersion, DisableWAL: true,
