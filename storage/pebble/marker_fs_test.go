@@ -1,9 +1,11 @@
 package pebble
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -83,5 +85,25 @@ func TestClaimsSurviveACrashDuringManifestRotation(t *testing.T) {
 		must(t, s.Close())
 	}) {
 		checkClone(t, crashed, clock, map[claim.Key]claim.Record{acked.Key: acked})
+	}
+}
+
+func TestMarkerCreationFailsIfEitherDirectorySyncFails(t *testing.T) {
+	t.Parallel()
+	for failing := 1; failing <= 2; failing++ {
+		disk, syncs := vfs.NewMem(), 0
+		must(t, makeDir(disk, engineDir))
+		fs := markerFS{errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileSync {
+				if syncs++; syncs == failing {
+					return syscall.EIO
+				}
+			}
+			return nil
+		}))}
+		_, err := fs.Create(engineDir+"/marker.manifest.000001.MANIFEST-000001", vfs.WriteCategoryUnspecified)
+		if markers := markersOf(disk); !errors.Is(err, syscall.EIO) || len(markers) != failing-1 {
+			t.Errorf("sync %d failed: error %v, markers %q", failing, err, markers)
+		}
 	}
 }
