@@ -104,7 +104,7 @@ func TestUSLAtItsBounds(t *testing.T) {
 func TestUSLFindsWhatMadeTheLoads(t *testing.T) {
 	t.Parallel()
 	r := random(t)
-	laws := rounds(200) // with 60, chance alone misses the threshold in about 1 run of 500
+	laws := rounds(200) // enough fits that chance alone does not miss the threshold
 	within := 0
 	for range laws {
 		truth := USL{Lambda: math.Exp(12 * r.Float64()), Sigma: 0.01 + 0.2*r.Float64(), Kappa: math.Exp(-9 + 3*r.Float64())}
