@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/process"
 )
@@ -101,7 +102,7 @@ func (f *fixture) startDev(ctx context.Context, store ...string) (*target, error
 		profiles = "127.0.0.1:" + port
 		args = append(args, "--metrics-listen", profiles)
 	}
-	p, err := process.Start(ctx, "warifu", f.dir, cleanEnv(), f.program, args...)
+	p, err := process.Start(ctx, "warifu", f.dir, subprocess.Environ(), f.program, args...)
 	if err != nil {
 		return nil, err
 	}
@@ -121,15 +122,11 @@ func (f *fixture) startDev(ctx context.Context, store ...string) (*target, error
 	return t, nil
 }
 
-func cleanEnv() []string {
-	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "WARIFU_") })
-}
-
 // cli runs a warifu command, waits for it to exit and returns its standard output.
 func (f *fixture) cli(ctx context.Context, env []string, args ...string) ([]byte, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, f.program, args...)
-	cmd.Dir, cmd.Env, cmd.Stderr = f.dir, append(cleanEnv(), env...), &stderr
+	cmd.Dir, cmd.Env, cmd.Stderr = f.dir, subprocess.Environ(env...), &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("warifu %s: %w: %s", args[0], err, &stderr)

@@ -16,10 +16,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
 	"github.com/warifu/warifu/loadtest/process"
 	"github.com/warifu/warifu/loadtest/report"
@@ -49,11 +49,6 @@ func build(t *testing.T) string {
 	return testbinary.Path(t)
 }
 
-// environment returns this process's environment without its Warifu settings.
-func environment() []string {
-	return slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "WARIFU_") })
-}
-
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -73,7 +68,7 @@ var listens = regexp.MustCompile(`listens on (\S+)\s`)
 func serve(t *testing.T, program string) *server {
 	t.Helper()
 	dir := t.TempDir()
-	p, err := process.Start(context.WithoutCancel(t.Context()), "server", dir, append(environment(), "GOMAXPROCS=1"),
+	p, err := process.Start(context.WithoutCancel(t.Context()), "server", dir, subprocess.Environ("GOMAXPROCS=1"),
 		"taskset", "-c", serverCore, program, "dev", "--listen", "127.0.0.1:0", "--data", dir)
 	must(t, err)
 	t.Cleanup(func() { must(t, p.Kill()) })
@@ -88,7 +83,7 @@ func load(t *testing.T, yaml string, command ...string) *report.Report {
 	out := filepath.Join(t.TempDir(), "load")
 	must(t, os.WriteFile(out+".yaml", []byte(yaml), 0o600))
 	cmd := exec.CommandContext(t.Context(), command[0], slices.Concat(command[1:], []string{out + ".yaml", "--out", out, "--quiet"})...)
-	cmd.Env = environment()
+	cmd.Env = subprocess.Environ()
 	process.DieTogether(cmd)
 	if text, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, text)
