@@ -46,6 +46,9 @@ type Config struct {
 	// Rand returns a number in [0, 1) for probe jitter. It must be safe for concurrent
 	// use. The default is rand.Float64.
 	Rand func() float64
+	// Confirm keeps the breaker closed until a round trip has failed that began after the first
+	// failure. Earlier ones may all have used one dead connection, or one frozen server of several.
+	Confirm bool
 }
 
 // Breaker is a circuit breaker for claims. It is safe for concurrent use and starts
@@ -71,7 +74,9 @@ func New(cfg Config) (*Breaker, error) {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Float64
 	}
-	return &Breaker{cfg: cfg, start: cfg.Clock()}, nil
+	b := &Breaker{cfg: cfg, start: cfg.Clock()}
+	b.mu.machine.confirm = cfg.Confirm
+	return b, nil
 }
 
 // Pass is the result of [Breaker.Admit].

@@ -29,6 +29,7 @@ const (
 // call is queued, and in machine.begin when it is sent. The machine has no clock, lock or random
 // source. Callers pass times as offsets from a fixed instant, and jitter in [0, 1).
 type machine struct {
+	confirm     bool // see Config.Confirm
 	open        bool
 	lastSuccess time.Duration
 	closedAt    time.Duration // when the last outage ended
@@ -36,6 +37,7 @@ type machine struct {
 	// The current failure streak, while closed.
 	failed, succeeded int
 	streakStart       time.Duration // start of the first failed round trip, or lastSuccess if later
+	firstFailure      time.Duration // end of the first failed round trip
 	lastFailure       time.Duration // end of the latest failed round trip
 
 	// Probes, while open.
@@ -123,7 +125,7 @@ func (m *machine) probeFailed(began, now time.Duration, jitter float64) {
 func (m *machine) succeed(now time.Duration) {
 	m.lastSuccess = now
 	if m.open {
-		*m = machine{lastSuccess: now, closedAt: now, probesInFlight: m.probesInFlight}
+		*m = machine{confirm: m.confirm, lastSuccess: now, closedAt: now, probesInFlight: m.probesInFlight}
 		return
 	}
 	if m.failed > 0 {
@@ -141,11 +143,11 @@ func (m *machine) fail(began, now time.Duration, jitter float64) bool {
 		return false
 	}
 	if m.failed == 0 || began-m.lastFailure > streakTimeout {
-		m.failed, m.succeeded, m.streakStart = 0, 0, max(began, m.lastSuccess)
+		m.failed, m.succeeded, m.streakStart, m.firstFailure = 0, 0, max(began, m.lastSuccess), now
 	}
 	m.failed++
 	m.lastFailure = now
-	if m.failed < failuresMin || now-m.streakStart < outageMin {
+	if m.failed < failuresMin || now-m.streakStart < outageMin || m.confirm && began < m.firstFailure {
 		return false
 	}
 	m.open, m.probePending = true, false

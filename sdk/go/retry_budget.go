@@ -28,6 +28,9 @@ const (
 	// A retry costs more after a timeout, because the server is probably overloaded.
 	costPlain   = 1
 	costTimeout = 2
+	// A dead connection or a frozen server times out all of its calls together, and their retries go
+	// elsewhere. One such wave is retried for free in each freeWaveInterval.
+	freeWaveInterval = 30 * time.Second
 )
 
 type tokenBucket struct {
@@ -59,7 +62,11 @@ func (b *tokenBucket) spend(cost float64) bool {
 }
 
 // budgetState is the retry budget without its lock and clock.
-type budgetState struct{ shared, reserve tokenBucket }
+type budgetState struct {
+	shared, reserve tokenBucket
+	waveLength      time.Duration // a try's timeout
+	waveAt          time.Time     // the first timeout of the latest free wave
+}
 
 func newBudgetState() budgetState {
 	return budgetState{
@@ -75,8 +82,18 @@ func (s *budgetState) record(now time.Time, succeeded int, failed []*Error) {
 	s.shared.earn(succeeded)
 	s.reserve.earn(succeeded)
 	for _, e := range failed {
-		e.retryable = e.retryable && s.spend(now, e)
+		e.retryable = e.retryable && (s.inFreeWave(now, e) || s.spend(now, e))
 	}
+}
+
+func (s *budgetState) inFreeWave(now time.Time, e *Error) bool {
+	if e.Code != codeTimeout {
+		return false
+	}
+	if now.Sub(s.waveAt) >= max(freeWaveInterval, 2*s.waveLength) {
+		s.waveAt = now
+	}
+	return now.Sub(s.waveAt) < s.waveLength
 }
 
 func (s *budgetState) advance(now time.Time) {
@@ -109,9 +126,10 @@ type retryBudget struct {
 	}
 }
 
-func newRetryBudget(retryAfterMax time.Duration) *retryBudget {
+func newRetryBudget(retryAfterMax, timeout time.Duration) *retryBudget {
 	b := &retryBudget{retryAfterMax: retryAfterMax}
 	b.mu.tokens = newBudgetState()
+	b.mu.tokens.waveLength = timeout
 	return b
 }
 
