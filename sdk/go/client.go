@@ -72,6 +72,9 @@ type Client struct {
 	closeOnce    sync.Once
 	closeTimeout time.Duration
 	closeErr     error
+
+	defaultCloseTimeout bool
+	closeDeadline       atomic.Pointer[time.Time] // see closeBy
 }
 
 // New returns a client for the server at url, such as "http://127.0.0.1:8080". If
@@ -86,8 +89,9 @@ func New(url string, opts ...Option) (*Client, error) {
 		return nil, fmt.Errorf("warifu: new client: %w", err)
 	}
 	c := &Client{
-		retry: cfg.retry, timeout: cfg.timeout, log: cfg.logger, tracer: cfg.tracer, budget: newRetryBudget(cfg.retry.DelayMax),
+		retry: cfg.retry, timeout: cfg.timeout, log: cfg.logger, tracer: cfg.tracer, budget: newRetryBudget(cfg.retry.DelayMax, cfg.timeout),
 		hedgeDelay: cfg.hedgeDelay, closeTimeout: cfg.closeTimeout, gate: newCallGate(), worker: cfg.worker,
+		defaultCloseTimeout: cfg.closeTimeout == closeDefault,
 	}
 	if err := c.initFailurePolicy(&cfg); err != nil {
 		return nil, fmt.Errorf("warifu: new client: %w", err)
@@ -107,7 +111,7 @@ func New(url string, opts ...Option) (*Client, error) {
 }
 
 func (c *Client) initFailurePolicy(cfg *config) (err error) {
-	if c.breaker, err = breaker.New(breaker.Config{Clock: time.Now}); err != nil {
+	if c.breaker, err = breaker.New(breaker.Config{Clock: time.Now, Confirm: true}); err != nil {
 		return err
 	}
 	if c.completed, err = newCompletedCache(cfg.cacheBytes); err != nil {
@@ -136,25 +140,27 @@ func (c *Client) initFailurePolicy(cfg *config) (err error) {
 // completions, but get at least a second. It returns an [*UnrecordedError] if
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
 // the same error.
+//
+// After a consumer loop has used most of its time to stop, Close takes only the rest of that time.
 func (c *Client) Close() error {
 	c.closeOnce.Do(func() {
 		c.gate.close()
-		deadline := time.Now().Add(c.closeTimeout)
-		unrecorded := c.pending.close(c.closeTimeout)
+		deadline, limit := time.Now().Add(c.closeTimeout), c.closeLimit()
+		unrecorded := c.pending.close(limit.shorten(c.closeTimeout))
 		c.deadlines.close()
 		c.policies.stop()
 		c.reconciler.stop()
 		c.abandoned.stop()
-		c.background.Wait() // batch senders, policy refreshers and the reconciler
-		c.abandoned.flush(max(time.Until(deadline), min(c.closeTimeout, abandonCloseMin)))
-		c.background.Wait() // its fallbacks
+		c.awaitBackground(limit) // batch senders, policy refreshers and the reconciler
+		c.abandoned.flush(limit.shorten(max(time.Until(deadline), min(c.closeTimeout, abandonCloseMin))))
+		c.awaitBackground(limit) // its fallbacks
 		// Resend releases only now, because the background work may have queued more. A lost
 		// release cannot make an effect repeat, so it is logged rather than returned as an error.
-		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(c.closeTimeout)); ok {
+		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(limit.shorten(c.closeTimeout))); ok {
 			c.log.Warn("warifu: releases were not recorded; their leases will expire", "count", len(left.Grants), "error", left.cause)
 		}
-		c.closeErr = c.closeUnprotected(c.closeTimeout)
-		c.background.Wait() // reconciling also sends abandoned attempts
+		c.closeErr = c.closeUnprotected(limit.shorten(c.closeTimeout))
+		c.awaitBackground(limit) // reconciling also sends abandoned attempts
 		if unrecorded != nil {
 			c.closeErr = errors.Join(unrecorded, c.closeErr)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/deadline"
+	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 )
 
 // deadlineSlack is how early a timer may fire so that calls with nearly equal deadlines can share
@@ -22,8 +23,9 @@ type deadlines struct {
 
 type sharedTimer struct {
 	*deadline.Context
-	at    time.Time
-	users int
+	at       time.Time
+	shutdown *shutdown.Deadline // may be nil
+	users    int
 }
 
 // detachedContext has the values of one context, and ends only at a shared deadline.
@@ -42,14 +44,16 @@ func (d *detachedContext) Value(key any) any {
 }
 
 // detach returns a context that has the values of ctx but ignores its cancellation, and ends at or
-// just before the deadline. The caller must call d.release when it is done with that context.
+// just before the deadline. It also ends with a shutdown that ctx carries. The caller must call
+// d.release when it is done with that context.
 func (d *deadlines) detach(ctx context.Context, at time.Time) *detachedContext {
+	limit := shutdown.FromContext(ctx)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := d.latest
-	if t == nil || t.at.After(at) || at.Sub(t.at) > deadlineSlack {
+	if t == nil || t.shutdown != limit || t.at.After(at) || at.Sub(t.at) > deadlineSlack {
 		d.retire()
-		t = &sharedTimer{Context: deadline.At(context.Background(), at), at: at}
+		t = &sharedTimer{Context: deadline.At(limit.Parent(), at), at: at, shutdown: limit}
 		d.latest = t
 	}
 	t.users++
@@ -81,7 +85,7 @@ func (d *deadlines) close() {
 // uninterrupted reports whether ctx is certain not to end within d.
 func uninterrupted(ctx context.Context, d time.Duration) bool {
 	if detached, ok := ctx.(*detachedContext); ok {
-		return time.Until(detached.at) > d
+		return time.Until(detached.at) > d && !detached.shutdown.IsSet()
 	}
 	return ctx.Done() == nil
 }

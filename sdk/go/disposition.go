@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/internal/marks"
 )
 
 // ActionKind is what to do with a broker message.
@@ -129,7 +130,7 @@ func dispositionOf(r *Result, err error, jitter float64) Action {
 
 // errorAction returns the action for err. It ignores errors from a handler's nested calls.
 func errorAction(err error, jitter float64) Action {
-	callErr, ok := findMark[*Error](err)
+	callErr, ok := marks.Find[*Error](err)
 	if !ok {
 		return ruleNack.action(0, jitter)
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/marks"
 )
 
 // Handler processes one event. Its context is canceled when the caller's context is
@@ -119,13 +121,13 @@ func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, han
 	}
 	done, err := handler(renewer.ctx, *g)
 	until := renewer.stop() // a renewal must not race with the completion or release
-	if rejected, ok := findMark[*rejection](err); ok {
+	if rejected, ok := marks.Find[*rejection](err); ok {
 		done, err = rejected.rejected.completion(), nil
 	}
 	if err == nil {
 		return c.completeWithinLease(ctx, g, &done, until)
 	}
-	if _, ok := findMark[*retryableError](err); ok {
+	if _, ok := marks.Find[*marks.RetryableError](err); ok {
 		return Result{}, scopeError(errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)
 	}
 	if lost := renewer.lost(); lost != nil {
@@ -150,10 +152,10 @@ func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) 
 	ctx, cancel := context.WithCancel(ctx) // as in runGranted, the handler's context does not outlive Do
 	defer cancel()
 	done, err := handler(ctx, *g)
-	if rejected, ok := findMark[*rejection](err); ok {
+	if rejected, ok := marks.Find[*rejection](err); ok {
 		done, err = rejected.rejected.completion(), nil
 	}
-	if _, ok := findMark[*retryableError](err); ok {
+	if _, ok := marks.Find[*marks.RetryableError](err); ok {
 		releaseErr := c.release(ctx, g)
 		ended = releaseErr == nil
 		return Result{Unprotected: true}, scopeError(errors.Join(err, releaseErr.orNil()), true)

@@ -1,5 +1,7 @@
 package warifu
 
+import "github.com/warifu/warifu/sdk/go/internal/marks"
+
 // Reject returns an error that a handler uses to reject its event permanently. The
 // completion is stored with the outcome Rejected and replayed to duplicates. For a
 // failure that may be temporary, such as "out of stock today", use [Retryable].
@@ -19,19 +21,13 @@ func Retryable(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &retryableError{err}
+	return &marks.RetryableError{Err: err}
 }
 
 // IsRetryable reports whether err was marked with [Retryable]. For an error returned
 // by Do, it reports whether that call's handler marked it, in which case the message
 // can be redelivered immediately. Marks from nested Do calls are ignored.
-func IsRetryable(err error) bool {
-	if _, ok := findMark[*retryableError](err); ok {
-		return true
-	}
-	s, ok := findMark[*scopedError](err)
-	return ok && s.retryable
-}
+func IsRetryable(err error) bool { return marks.Has[*marks.RetryableError](err) }
 
 // rejection marks an error from Reject. A bare RejectedError cannot serve as the mark, because a
 // handler may also get one from a nested Do call for another event, and return it.
@@ -40,22 +36,7 @@ type rejection struct{ rejected *RejectedError }
 func (e *rejection) Error() string { return e.rejected.Error() }
 func (e *rejection) Unwrap() error { return e.rejected }
 
-type retryableError struct{ error }
-
-func (e *retryableError) Unwrap() error { return e.error }
-
-// scopedError wraps an error that Do returns, to confine its meaning to that call's event. If the
-// handler of an enclosing Do passes the error on, the outer event must not be rejected or released
-// because of it. errors.Is and errors.As see through the wrapper, but findMark, which the SDK uses,
-// does not.
-type scopedError struct {
-	error
-	retryable bool // the handler used Retryable
-}
-
-func (e *scopedError) Unwrap() error { return e.error }
-
-// scopeError wraps an error in a scopedError if it was marked by Reject or Retryable, or comes from
+// scopeError wraps an error in a marks.ScopedError if it was marked by Reject or Retryable, or comes from
 // a client call that the handler made. Callers show where the error arose through its static type
 // E: *Error for a failure of Do's own request, and plain error for one that the handler returned.
 func scopeError[E error](err E, retryable bool) error {
@@ -63,32 +44,13 @@ func scopeError[E error](err E, retryable bool) error {
 	if !retryable && !IsRetryable(err) && (ownCall || !hasCallError(err)) {
 		return err
 	}
-	return &scopedError{err, retryable}
+	return &marks.ScopedError{Err: err, Retryable: retryable}
 }
 
 func hasCallError(err error) bool {
-	_, failed := findMark[*Error](err)
-	_, rejected := findMark[*RejectedError](err)
+	_, failed := marks.Find[*Error](err)
+	_, rejected := marks.Find[*RejectedError](err)
 	return failed || rejected
-}
-
-// findMark is like errors.AsType, but does not descend into a scopedError.
-func findMark[T error](err error) (mark T, found bool) {
-	if mark, found = err.(T); found { //nolint:errorlint // this function does the unwrapping
-		return mark, true
-	}
-	switch e := err.(type) { //nolint:errorlint // as above
-	case *scopedError:
-	case interface{ Unwrap() error }:
-		return findMark[T](e.Unwrap())
-	case interface{ Unwrap() []error }:
-		for _, inner := range e.Unwrap() {
-			if mark, found = findMark[T](inner); found {
-				break
-			}
-		}
-	}
-	return mark, found
 }
 
 func (e *RejectedError) completion() Completion {

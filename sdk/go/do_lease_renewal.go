@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/internal/marks"
 )
 
 const (
@@ -36,6 +37,8 @@ type leaseRenewer struct {
 	lease  time.Duration
 	limit  time.Time // from WithRenewUntil, or zero
 	margin time.Duration
+	// startedAt is when the client received the grant.
+	startedAt time.Time
 
 	ctx      context.Context //nolint:containedctx // the handler's context
 	cancel   context.CancelCauseFunc
@@ -49,6 +52,7 @@ type leaseRenewer struct {
 		renewalsStopped bool
 		stopped         bool
 		fired           bool // the timer has fired, so its goroutine may still use this struct
+		atHoldMax       bool // the server no longer lengthens the lease
 		lost            error
 	}
 }
@@ -60,7 +64,8 @@ func (c *Client) startRenewal(ctx context.Context, g *Grant, s *claimSettings) *
 	}
 	r.client, r.grant, r.lease, r.limit = c, *g, s.lease, s.renewUntil
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
-	left := time.Until(g.LeaseUntil)
+	r.startedAt = time.Now()
+	left := g.LeaseUntil.Sub(r.startedAt)
 	r.margin = min(left/marginDivisor, marginMax)
 	first := min(nextRenewal(left), left-r.margin)
 	r.mu.Lock()
@@ -132,6 +137,9 @@ func (r *leaseRenewer) loseLease(cause error) {
 	if r.mu.stopped || r.mu.lost != nil {
 		return
 	}
+	if r.mu.atHoldMax {
+		cause = marks.ErrHoldMax
+	}
 	r.mu.lost = fmt.Errorf("warifu: %w: %w", ErrLeaseLost, cause)
 	r.cancel(r.mu.lost)
 	r.stopRenewals()
@@ -174,7 +182,7 @@ func (r *leaseRenewer) rearm() (renewCtx context.Context, expired bool) {
 // renew extends the lease until ctx is done or the server reports that this attempt no longer holds
 // it. After any other error it continues on the usual schedule.
 func (r *leaseRenewer) renew(ctx context.Context) {
-	g := r.grant
+	g, renewedAt := r.grant, r.startedAt
 	for again := true; again; again = backoff.Sleep(ctx, nextRenewal(time.Until(g.LeaseUntil))) == nil {
 		lease := r.lease
 		if !r.limit.IsZero() {
@@ -183,12 +191,15 @@ func (r *leaseRenewer) renew(ctx context.Context) {
 			}
 			lease = min(lease, max(time.Until(r.limit), leaseMin))
 		}
+		before, sentAt := g.LeaseUntil, time.Now()
 		err := r.client.extend(ctx, &g, lease)
 		switch {
 		case err == nil:
 			r.mu.Lock()
-			r.mu.until = g.LeaseUntil
+			// A renewal normally adds the time since the previous one.
+			r.mu.until, r.mu.atHoldMax = g.LeaseUntil, r.limit.IsZero() && g.LeaseUntil.Sub(before) < sentAt.Sub(renewedAt)/2
 			r.mu.Unlock()
+			renewedAt = sentAt
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err.kind, ErrStale):

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+
+	"github.com/warifu/warifu/sdk/go/internal/marks"
 )
 
 // rejectionKey is the key in a completion's metadata that holds the name of its RejectionKind. The
@@ -40,7 +42,7 @@ func Rejection[E error](name string) RejectionKind {
 	return RejectionKind{
 		name: name, typ: reflect.TypeFor[E](),
 		find: func(err error) (error, bool) {
-			e, found := findMark[E](err)
+			e, found := marks.Find[E](err)
 			return e, found && !isNil(e)
 		},
 		decode: func(body []byte) (error, error) {
@@ -114,10 +116,10 @@ func badRejections(limit string) *Error {
 
 // reject converts an error of a listed kind to [Reject]. An explicit Reject or Retryable wins.
 func (r rejections) reject(err error) error {
-	if _, ok := findMark[*rejection](err); ok {
+	if _, ok := marks.Find[*rejection](err); ok {
 		return err
 	}
-	if _, ok := findMark[*retryableError](err); ok {
+	if _, ok := marks.Find[*marks.RetryableError](err); ok {
 		return err
 	}
 	for i := range r {
@@ -132,10 +134,10 @@ func (r rejections) reject(err error) error {
 	return err
 }
 
-// replay decodes a stored rejection into its original error type. The scopedError wrapper hides it
+// replay decodes a stored rejection into its original error type. The ScopedError wrapper hides it
 // from an enclosing Do call, so a handler that passes the error on does not reject its own event.
 func (r rejections) replay(err error) error {
-	rejected, ok := findMark[*RejectedError](err)
+	rejected, ok := marks.Find[*RejectedError](err)
 	if !ok {
 		return err
 	}
@@ -144,7 +146,7 @@ func (r rejections) replay(err error) error {
 			continue
 		}
 		if e, decodeErr := r[i].decode(rejected.Stored.Body); decodeErr == nil {
-			return &scopedError{error: &typedRejectionError{rejected, e}}
+			return &marks.ScopedError{Err: &typedRejectionError{rejected, e}}
 		}
 	}
 	return err

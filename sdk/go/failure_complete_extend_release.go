@@ -7,6 +7,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 )
 
 // complete sends a completion to the server, or journals it for an unprotected grant. Like extend
@@ -105,7 +106,7 @@ const releaseTimeout = 5 * time.Second
 // client generated the attempt ID. A caller that chose the ID may claim with it again, and a late
 // release could then give up a grant that is in use.
 func (c *Client) releaseUnused(ctx context.Context, g *Grant, generatedID bool) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, releaseTimeout)
 	defer cancel()
 	err := c.release(ctx, g)
 	if err != nil {

@@ -36,11 +36,20 @@ type attempt struct {
 	invocation     *invocation // set instead of job when a Batch makes the call
 	message        Message     // a copy, because an abandoned handler may still read it
 	alone          bool
+	startedAt      time.Time
 	leave          func() // releases the lock that lets a message suspected of causing crashes run alone
 	declined       bool   // the handler was not run, because the message is suspected of crashing the worker
+	unmarked       bool   // the handler was not run, because its crash marker could not be claimed
+	number         uint32 // of its grant
 	outcomeUnknown bool
+	rolledBack     bool // an inbox has undone a failed run
+	timedOut       bool
+	lookupErr      error
 	aborted        <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
 }
+
+// costly reports whether a failed run may have had an effect, or held its slot until a time limit.
+func (a *attempt) costly() bool { return a.timedOut || !a.rolledBack && !warifu.IsRetryable(a.Err) }
 
 func attemptOf(m *Message) *attempt {
 	if m == nil || m.attempt == nil {
@@ -61,7 +70,7 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 		return nil
 	}
 	defer func() { <-j.handlers }()
-	a := &attempt{job: j, message: j.Message, alone: alone, aborted: work.Done()}
+	a := &attempt{job: j, message: j.Message, alone: alone, startedAt: time.Now(), aborted: work.Done()}
 	a.message.attempt = a
 	if alone {
 		a.leave = j.isolation.enterAlone(ctx, fullIsolation)
@@ -80,8 +89,8 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 // supervise runs fn, a wrapper around the user's function, in a goroutine. HandlerTimeout counts
 // from when fn calls started(), which it must do just before the user's function. After
 // HandlerTimeout or DrainTimeout, fn's context is cancelled. If fn still does not return, supervise
-// returns without it. Should fn succeed later, onLateResult receives its result.
-func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), onLateResult func(T)) (T, error) {
+// returns without it. Should fn return later, onLateResult receives its result.
+func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), onLateResult func(T, error)) (T, error) {
 	j := a.job
 	if j == nil {
 		return fn(ctx, func() {})
@@ -96,8 +105,8 @@ func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Conte
 		defer func() {
 			if close(done); decided.Swap(true) {
 				defer j.stats.abandoned.Add(-1)
-				if err == nil && onLateResult != nil {
-					onLateResult(result)
+				if onLateResult != nil {
+					onLateResult(result, err)
 				}
 			}
 		}()
@@ -117,7 +126,7 @@ func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Conte
 // await reports whether the handler returned in time.
 func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCauseFunc) bool {
 	j, aborted := a.job, a.aborted
-	defer j.inHandler.Store(false)
+	defer j.handlerStart.Store(nil)
 	cause := errStartTimeout
 	var timeout, grace <-chan time.Time
 	if j.cfg.HandlerTimeout > 0 {
@@ -128,13 +137,14 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 		case <-done:
 			return true
 		case <-started:
-			j.inHandler.Store(true)
+			j.handlerStart.Store(new(time.Now()))
 			j.setPaused(nil) // the claim succeeded, so resume fetching if an earlier failed claim paused it
 			if started = nil; j.cfg.HandlerTimeout > 0 {
 				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
 			}
 		case <-timeout:
 			cancel(cause)
+			a.timedOut = true
 			grace = time.After(min(cancelGrace, j.cfg.HandlerTimeout))
 		case <-aborted:
 			cancel(nil)

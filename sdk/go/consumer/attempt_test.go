@@ -64,7 +64,7 @@ func TestLateSuccessOfAnAbandonedHandlerIsStored(t *testing.T) {
 		r.start()
 		elapse(2 * time.Minute)
 		r.wantEffects("a")
-		r.wantBroker(1, 1, 0)
+		r.wantDead()
 		if s := r.consumer.Stats(); s.Abandoned != 0 {
 			r.Errorf("%+v", s)
 		}
@@ -93,7 +93,7 @@ func TestLogLinesNameTheEvent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				r.server.Consumer("orders", warifutest.Policy{Hold: true})
-				r.cfg.HideEventIDs = hide
+				r.cfg.HideEventIDs, r.cfg.MaxAttempts = hide, 5
 				r.failing("", forever, warifu.Retryable(errHandler))
 				r.claimElsewhere("secret-parked")
 				elapse(time.Minute)

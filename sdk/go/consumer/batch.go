@@ -114,18 +114,24 @@ type batchItem struct {
 func (b *Batch) plan(deliveries []Delivery) []*batchItem {
 	items := make([]*batchItem, len(deliveries))
 	lastOfKey, lastOfEvent := map[string]*batchItem{}, map[string]*batchItem{}
+	var unknownKey error // any later message may have that key
 	for i := range deliveries {
 		it := &batchItem{Delivery: deliveries[i], done: make(chan struct{})}
 		items[i] = it
 		m, log := &it.Message, func() *slog.Logger { return b.log(it) }
-		if callOr(m, log, "Skip", b.cfg.Skip, false) {
+		skip, outage := callOr(m, log, "Skip", b.cfg.Skip, false)
+		if skip {
 			close(it.done)
 			continue
 		}
-		if key := callOr(m, log, "OrderKey", b.cfg.OrderKey, cmp.Or(it.OrderKey, m.Header(HeaderOrderKey))); key != "" {
+		key, err := callOr(m, log, "OrderKey", b.cfg.OrderKey, cmp.Or(it.OrderKey, m.Header(HeaderOrderKey)))
+		if unknownKey = cmp.Or(unknownKey, err); key != "" {
 			it.previous, lastOfKey[key] = lastOfKey[key], it
 		}
-		if _, it.err = b.cfg.complete(&it.identity, m); it.err != nil {
+		if it.err = cmp.Or(unknownKey, outage); it.err == nil {
+			_, it.err = b.cfg.complete(&it.identity, m)
+		}
+		if it.err != nil {
 			close(it.done)
 			continue
 		}

@@ -32,28 +32,28 @@ const checkTimeout = 30 * time.Second
 // Check compares the broker's settings with the consumer's policy, without consuming.
 // Run does the same at start and logs the warnings.
 func (c *Consumer) Check(ctx context.Context) ([]Warning, error) {
-	settings, err := c.check(ctx)
+	settings, _, err := c.check(ctx)
 	return settings.Warnings, err
 }
 
-func (c *Consumer) check(ctx context.Context) (Settings, error) {
+func (c *Consumer) check(ctx context.Context) (Settings, warifu.Policy, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	settings, err := c.cfg.Broker.Inspect(ctx)
 	if err != nil {
-		return Settings{}, fmt.Errorf("inspect the broker: %w", err)
+		return Settings{}, warifu.Policy{}, fmt.Errorf("inspect the broker: %w", err)
 	}
 	policy, err := c.cfg.Handler.Policy(ctx, c.cfg.Name)
 	switch {
 	case err == nil:
 		settings.Warnings = slices.Concat(settings.Warnings, compare(&settings, &policy, c.cfg.ParkDelay))
-		return settings, nil
+		return settings, policy, nil
 	case isMisconfigured(err):
-		return Settings{}, ConfigError("read the policy: %w", err)
+		return Settings{}, warifu.Policy{}, ConfigError("read the policy: %w", err)
 	case policy.OnUnavailable == warifu.FailOpen:
-		return settings, nil
+		return settings, policy, nil
 	}
-	return Settings{}, fmt.Errorf("read the policy: %w", err)
+	return Settings{}, warifu.Policy{}, fmt.Errorf("read the policy: %w", err)
 }
 
 func isMisconfigured(err error) bool {

@@ -37,10 +37,11 @@ type circuit struct {
 
 	mu struct {
 		sync.Mutex
-		healthyAt int64    // logical start time of the latest successful attempt
-		streak    int      // identifies the current streak of failures; each success starts a new one
-		events    int      // how many events have failed in this streak
-		first     []string // IDs of the streak's first outageEvents events, so that duplicates count once
+		healthyAt int64     // logical start time of the latest successful attempt
+		workedAt  time.Time // the same in real time
+		streak    int       // identifies the current streak of failures; each success starts a new one
+		events    int       // how many events have failed in this streak
+		first     []string  // IDs of the streak's first outageEvents events, so that duplicates count once
 		openedAt  time.Time
 		state     circuitState
 	}
@@ -58,6 +59,7 @@ type history struct {
 	firstStreak int
 	streak      int  // the latest streak in which it failed
 	atFault     bool // a later message has succeeded, so this one's failures do not indicate an outage
+	wasAtFault  bool // in an earlier delivery
 	inPause     bool // its latest failure happened during a pause
 }
 
@@ -75,10 +77,19 @@ func (c *circuit) state() circuitState {
 	return c.mu.state
 }
 
-func (c *circuit) succeeded(start int64) {
+func (c *circuit) succeeded(start int64, startedAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.reset(start)
+	if c.reset(start); startedAt.After(c.mu.workedAt) {
+		c.mu.workedAt = startedAt
+	}
+}
+
+// workedSince reports whether an attempt that started after t has succeeded.
+func (c *circuit) workedSince(t time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.workedAt.After(t)
 }
 
 func (c *circuit) reset(healthyAt int64) {
@@ -104,7 +115,7 @@ func (c *circuit) failed(h *history, id string, err error, outcomeUnknown bool) 
 	// The message itself is at fault if the handler has worked for a later message in the meantime.
 	// Either this message failed both before and after that success, or it hung until its timeout
 	// while the later one succeeded.
-	h.atFault = h.start <= m.healthyAt && (h.firstStreak != m.streak || errors.Is(err, ErrHandlerTimeout))
+	h.atFault = h.wasAtFault || h.start <= m.healthyAt && (h.firstStreak != m.streak || errors.Is(err, ErrHandlerTimeout))
 	if !h.atFault && h.streak != m.streak && !slices.Contains(m.first, id) {
 		h.streak = m.streak
 		if m.events++; m.events <= outageEvents {

@@ -18,7 +18,7 @@ func TestNoBackoffIfThePauseEndsRightAfterAFailure(t *testing.T) {
 		c.failed(&history{start: 2}, "a", outage, false)
 		c.failed(&history{start: 3}, "b", outage, false)
 		c.failed(&j.history, "c", outage, false)
-		c.succeeded(1)
+		c.succeeded(1, time.Time{})
 		start := time.Now()
 		j.awaitProbe(t.Context(), time.Minute)
 		if waited := time.Since(start); waited != 0 {

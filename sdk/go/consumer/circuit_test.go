@@ -99,7 +99,7 @@ func TestRunOfPoisonIsDeadLettered(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
-				r.cfg.Concurrency, r.cfg.MaxPause = c.concurrency, c.maxPause
+				r.cfg.Concurrency, r.cfg.MaxPause, r.cfg.MaxAttempts = c.concurrency, c.maxPause, 5
 				r.failing("poison", forever, warifu.Retryable(errHandler))
 				r.send(append(numbered("poison", c.poison), numbered("e", c.healthy)...)...)
 				r.start()
@@ -113,6 +113,7 @@ func TestRunOfPoisonIsDeadLettered(t *testing.T) {
 
 func TestDuplicatesOfOnePoisonMessageAreNoOutage(t *testing.T) {
 	run(t, func(r *rig) {
+		r.cfg.MaxAttempts = 5
 		r.failing("", forever, warifu.Retryable(errHandler))
 		r.send("a", "a", "a", "a")
 		r.start()

@@ -13,6 +13,9 @@ import (
 
 // Config configures a [Consumer], a loop that fetches messages from a broker and runs a handler for
 // each. Name, Broker, ID and Handler are required.
+//
+// If ID, Digests or Time returns an [Unavailable] error, the loop pauses and calls it again. Skip and
+// OrderKey have no error result, and report an outage by panicking with such an error.
 type Config struct {
 	// Name is the Warifu consumer whose policy applies.
 	Name   string
@@ -36,11 +39,16 @@ type Config struct {
 	// Concurrency bounds running handlers. Up to 4,096 more messages can wait for a retry,
 	// unless Concurrency is 1. Default: 16.
 	Concurrency int
-	// MaxAttempts is the number of handler failures after which a message is
-	// dead-lettered. Default: 5.
+	// RetryPeriod is how long a message may keep failing before it is dead-lettered. The consumer's
+	// redelivery window limits it. Default: one hour, unless MaxAttempts, RetryDelay or MaxPause is
+	// set. Then only MaxAttempts limits the retries.
+	RetryPeriod time.Duration
+	// MaxAttempts is the number of handler failures after which a message is dead-lettered. With a
+	// retry period, it limits only the runs that timed out or may have had an effect, and the loop
+	// spreads them over that period. Default: 5.
 	MaxAttempts int
-	// RetryDelay is the backoff after the first failure. It doubles up to one minute.
-	// Default: 1 s.
+	// RetryDelay is the backoff after the first failure. It doubles up to one minute, and
+	// then grows slowly for the rest of a retry period. Default: 1 s.
 	RetryDelay time.Duration
 	// MaxPause limits how long the loop pauses when every event fails, which suggests an outage.
 	// Failures during a pause do not count towards MaxAttempts. If MaxPause is negative, only
@@ -54,8 +62,13 @@ type Config struct {
 	// minutes. Default: 1 minute.
 	ParkDelay time.Duration
 	// DrainTimeout is how long running handlers may continue after Run's context
-	// is done. Then the loop cancels them, and abandons them 3 s later. Default: 25 s.
+	// is done. Then the loop cancels them, and abandons them 3 s later. Run and the client's
+	// Close end within 5 s after it, or within 30 s if that is later. Default: 25 s.
 	DrainTimeout time.Duration
+	// StallTimeout is how long hung handlers may stop the consumer before [Consumer.Health] fails.
+	// Set it above the slowest handler. Default: 5 minutes, or twice DrainTimeout or HandlerTimeout
+	// if that is longer.
+	StallTimeout time.Duration
 	// MaxMissingIDs is the number of consecutive messages without a usable ID after which
 	// Run fails. A negative value disables the limit. Default: 3 until a usable ID has been
 	// seen, then 100.
@@ -75,10 +88,14 @@ const (
 
 func (c *Config) setDefaults() {
 	c.Concurrency = cmp.Or(c.Concurrency, 16)
+	if c.MaxAttempts == 0 && c.RetryDelay == 0 && c.MaxPause == 0 {
+		c.RetryPeriod = cmp.Or(c.RetryPeriod, retryPeriodDefault)
+	}
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, 5)
 	c.RetryDelay = cmp.Or(c.RetryDelay, time.Second)
 	c.ParkDelay = cmp.Or(c.ParkDelay, time.Minute)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, 25*time.Second)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, drainTimeoutDefault)
+	c.StallTimeout = cmp.Or(c.StallTimeout, max(5*time.Minute, 2*c.DrainTimeout, 2*c.HandlerTimeout))
 	c.Logger = cmp.Or(c.Logger, slog.Default()).With("consumer", c.Name)
 	if c.Digests == nil {
 		c.Digests = func(m *Message) ([]warifu.Digest, error) { return []warifu.Digest{digest.Raw(m.Body)}, nil }
@@ -98,6 +115,8 @@ func (c *Config) validate(needsBroker bool) error {
 	require(c.Handler != nil, "Handler is required: use Service or Inbox")
 	require(c.Concurrency >= 1 && c.Concurrency <= concurrencyMax, "Concurrency must be 1-%d", concurrencyMax)
 	require(c.MaxAttempts >= 1, "MaxAttempts must be positive")
+	require(c.RetryPeriod >= 0, "RetryPeriod must not be negative")
+	require(c.StallTimeout > 0, "StallTimeout must be positive")
 	require(c.RetryDelay > 0, "RetryDelay must be positive")
 	require(c.ParkDelay >= 100*time.Millisecond && c.ParkDelay <= parkDelayMax, "ParkDelay must be 100ms-%s", parkDelayMax)
 	require(c.HandlerTimeout >= 0, "HandlerTimeout must not be negative")

@@ -1,14 +1,18 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 )
 
 // parkedInFlightMax limits how many parked messages the consumer holds while it waits for their
@@ -75,7 +79,13 @@ type loop struct {
 	counting    sync.Map // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
 	subscribers []*subscriber
 	settings    Settings
-	replay      *replay // nil in Run
+	policy      warifu.Policy // as it was at the start
+	replay      *replay       // nil in Run
+	interrupted interruptedSchedules
+
+	completionDeadline, brokerDeadline *shutdown.Deadline
+	client                             atomic.Pointer[warifu.Client] // that of a Service handler, once it has run
+	stalledSince                       atomic.Pointer[time.Time]
 
 	accepted, handlerRuns atomic.Int64
 }
@@ -84,6 +94,7 @@ func newLoop(c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscri
 	l := &loop{
 		Consumer: c, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency),
 		guard: newIDGuard(c.cfg.MaxMissingIDs), circuit: newCircuit(&c.cfg), isolation: newIsolationLock(),
+		completionDeadline: shutdown.NewDeadline(), brokerDeadline: shutdown.NewDeadline(),
 	}
 	for _, s := range subscriptions {
 		l.subscribers = append(l.subscribers, newSubscriber(l, s))
@@ -96,9 +107,9 @@ func newLoop(c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscri
 // the consumer fails open.
 func (l *loop) start(ctx context.Context) bool {
 	for n := 0; ; n++ {
-		settings, err := l.check(ctx)
+		settings, policy, err := l.check(ctx)
 		if err == nil {
-			l.settings = settings
+			l.settings, l.policy = settings, policy
 			for _, w := range settings.Warnings {
 				l.cfg.Logger.WarnContext(ctx, "warifu: unsafe consumer setting", "code", w.Code, "problem", w.Message)
 			}
@@ -112,7 +123,7 @@ func (l *loop) start(ctx context.Context) bool {
 
 func (l *loop) consume(ctx context.Context) {
 	// work outlives ctx by up to DrainTimeout, so that running handlers can finish.
-	work, abort := context.WithCancel(context.WithoutCancel(ctx))
+	work, abort := context.WithCancel(shutdown.NewContext(context.WithoutCancel(ctx), l.completionDeadline))
 	defer abort()
 	var subscriptions, background sync.WaitGroup
 	for _, s := range l.subscribers {
@@ -120,6 +131,7 @@ func (l *loop) consume(ctx context.Context) {
 	}
 	background.Go(func() { l.watch(work) })
 	<-ctx.Done()
+	defer l.beginShutdown()()
 	background.Go(func() {
 		_ = backoff.Sleep(work, l.cfg.DrainTimeout) // ends early once all handlers have finished
 		abort()
@@ -127,6 +139,13 @@ func (l *loop) consume(ctx context.Context) {
 	subscriptions.Wait()
 	abort()
 	background.Wait()
+}
+
+// retryPolicy limits the period to the redelivery window. A duplicate's record is certain to last
+// only that long, and a waiting message does not check it.
+func (l *loop) retryPolicy() retryPolicy {
+	period := min(l.cfg.RetryPeriod, cmp.Or(l.policy.Window, l.cfg.RetryPeriod))
+	return retryPolicy{period: period, delay: l.cfg.RetryDelay, maxAttempts: l.cfg.MaxAttempts}
 }
 
 // awaitRetry backs off after failure n of an operation. It returns false if the

@@ -93,7 +93,11 @@ func (a *attempt) mayHaveCrashed() bool {
 // admitGrant reports whether the handler may run under g. Otherwise the caller releases g.
 func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	j := a.job
-	if j == nil || j.ran {
+	if j == nil {
+		return true
+	}
+	afterFailure := j.schedule.attempt > 0 && g.Attempt == j.schedule.attempt+1
+	if a.number = g.Attempt; j.ran {
 		return true
 	}
 	if !j.granted {
@@ -101,7 +105,9 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 		// g.Takeover describes only the previous attempt. If there were several attempts before
 		// this one, an older attempt's lease may have expired, so assume that it did.
 		j.lapsed = g.Takeover == warifu.LeaseLapsed || g.Attempt > 2
-		j.suspicion = suspectGrant(g, j.quarantined())
+		if !afterFailure { // otherwise a handler's error let the lease expire, not a crash
+			j.suspicion = suspectGrant(g, j.quarantined())
+		}
 	}
 	if j.lapsed && !g.Unprotected {
 		g.Takeover = warifu.LeaseLapsed

@@ -10,6 +10,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 // crash leaves the events as a worker does that dies while it handles them.
@@ -31,6 +32,7 @@ func TestInterruptedEventsRunAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				var running atomic.Int32
+				r.cfg.RetryPeriod = time.Second
 				r.cfg.Handler = consumer.Service(r.client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 					before := running.Add(1)
 					time.Sleep(100 * time.Millisecond)
@@ -73,7 +75,7 @@ func TestRestartsDuringAnOutageAreNoCrashes(t *testing.T) {
 		for range 4 {
 			r.start()
 			elapse(3 * time.Minute)
-			if err := r.stop(); err != nil || r.consumer.Stats().Parked > 0 {
+			if err := r.stop(); err != nil || r.logged(string(consumer.ReasonCrashed)) > 0 {
 				r.Fatalf("%v; %+v", err, r.consumer.Stats())
 			}
 		}
@@ -93,6 +95,7 @@ func TestReplayPassesADeadLetterThatCrashedIt(t *testing.T) {
 
 func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
 	run(t, func(r *rig) {
+		r.cfg.MaxAttempts = 5
 		r.crash(3, "a")
 		r.crash(2, "b")
 		r.sendKeyed("k", "a", "b")
@@ -109,6 +112,7 @@ func TestDuplicatesShareTheVerdict(t *testing.T) {
 		earlier := consumer.Message{ID: "a", Headers: map[string]string{
 			consumer.HeaderReason: string(consumer.ReasonCrashed), consumer.HeaderRetryAt: "1",
 		}}
+		r.cfg.RetryPeriod = 30 * time.Second
 		r.crash(4, "a")
 		r.sendKeyed("k", "a", "a")
 		r.start()
@@ -130,5 +134,21 @@ func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
 		r.send("b")
 		elapse(15 * time.Second)
 		r.wantEffects("a", "b")
+	})
+}
+
+// A record keeps the policy of its first claim, so an event and its marker can differ.
+func TestCrashLoopIsDetectedAfterASwitchToHold(t *testing.T) {
+	run(t, func(r *rig) {
+		r.crash(2, "a")
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		r.crash(1, "a", fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a"))))
+		r.send("a")
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects()
+		if r.logged("message parked", "reason=CRASHED") != 1 {
+			r.Errorf("log = %q", r.lines)
+		}
 	})
 }

@@ -3,10 +3,12 @@ package consumer
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 )
 
 // A message that is suspected of crashing the worker gets an isolated run, during which no other
@@ -20,23 +22,32 @@ const markerLease = time.Second
 
 // markIsolatedRun claims the event's marker, and returns a function that releases it. It reports a
 // crash if the marker's previous lease expired. The event's own lease is no evidence of a crash,
-// because it also expires after a handler error. If the claim fails, the run has no marker.
-func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event, recovers bool) (crashed bool, unmark func()) {
+// because it also expires after a handler error.
+//
+// It returns an error if the claim fails for a reason that can pass, such as a full store. The handler
+// must not run then, or it could kill one worker after another unnoticed.
+func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func(), _ error) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	marker := warifu.Event{Consumer: e.Consumer, ID: fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID))), Digests: e.Digests, Time: e.Time}
 	c, err := client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
-	if recovers && c.Decision == warifu.InDoubt { // without recovery, HOLD itself stops a crash loop
+	// Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or
+	// because its record predates that policy.
+	inDoubt := c.Decision == warifu.InDoubt
+	if inDoubt {
 		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithRecovery(0, noEffect))
 	}
 	if err != nil || c.Decision != warifu.Granted && c.Decision != warifu.Unprotected {
-		return false, func() {}
+		if errors.Is(err, warifu.ErrInvalid) {
+			err = nil
+		}
+		return inDoubt, func() {}, err
 	}
 	return c.Grant.Takeover == warifu.LeaseLapsed, func() {
-		call, cancel := context.WithTimeout(context.WithoutCancel(ctx), bookkeepingTimeout)
+		call, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
 		defer cancel()
 		_ = client.Release(call, c.Grant) // at worst, this run is later counted as a crash
-	}
+	}, nil
 }
 
 func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {

@@ -9,9 +9,9 @@
 //	completed, or a duplicate     acknowledges the message
 //	Warifu is unavailable         stops fetching and retries
 //	in progress elsewhere         retries until the other attempt finishes
-//	the handler fails or panics   backs off; dead-letters after MaxAttempts
+//	the handler fails or panics   backs off; dead-letters after RetryPeriod
 //	every event fails             pauses, and probes until one succeeds
-//	the handler hangs             warns; fails it after HandlerTimeout
+//	the handler hangs             warns; see HandlerTimeout and Consumer.Health
 //	the handler kills the worker  runs it alone, parks it, then dead-letters it
 //	in doubt                      parks it; checks again every ParkDelay
 //	no ID, reused ID, too old     dead-letters it with the reason

@@ -29,6 +29,7 @@ type fakeBroker struct {
 	settings        consumer.Settings
 	pollTime        time.Duration // after which Fetch returns nothing
 	keepAliveTime   time.Duration
+	releaseHangs    bool
 	limit           int // of deliveries; with it, a released message returns
 	headerRoom      int // for a copy, in bytes; 0 is no limit
 
@@ -138,7 +139,11 @@ func (r *fakeReceipt) Ack(context.Context, *warifu.Stored) error {
 	})
 }
 
-func (r *fakeReceipt) Release(context.Context) error {
+func (r *fakeReceipt) Release(ctx context.Context) error {
+	if r.releaseHangs {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	if count, ok := r.message.Raw.(int); ok && count < r.limit {
 		r.queue <- r.message
 	}
@@ -226,17 +231,24 @@ func run(t *testing.T, test func(*rig)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{T: t, server: warifutest.NewServer(t), broker: &fakeBroker{
+		r := &rig{T: t, broker: &fakeBroker{
 			source: make(chan consumer.Message, 5000), parking: make(chan consumer.Message, 5000), fetchErrors: make(chan error, 1),
 		}}
-		r.server.Clock.Run()
-		r.client = r.server.Client()
 		r.cfg = consumer.Config{
-			Name: "orders", Broker: r.broker, ID: consumer.MessageID(), Handler: consumer.Service(r.client, r.handle),
-			Logger: slog.New(slog.NewTextHandler(r, nil)),
+			Name: "orders", Broker: r.broker, ID: consumer.MessageID(), Logger: slog.New(slog.NewTextHandler(r, nil)),
 		}
+		r.connect(t)
 		test(r)
 	})
+}
+
+// connect gives the consumer a new server.
+func (r *rig) connect(tb testing.TB) {
+	tb.Helper()
+	r.server = warifutest.NewServer(tb)
+	r.server.Clock.Run()
+	r.client = r.server.Client()
+	r.cfg.Handler = consumer.Service(r.client, r.handle)
 }
 
 func (r *rig) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
@@ -304,6 +316,14 @@ func (r *rig) wantBroker(delivered, acked, released int, dead ...consumer.Reason
 	if s.delivered != delivered || s.acked != acked || s.released != released || s.expired != 0 || !slices.Equal(reasons, dead) {
 		r.Fatalf("delivered %d, acked %d, released %d, expired %d, dead %v; want %d, %d, %d, 0, %v",
 			s.delivered, s.acked, s.released, s.expired, reasons, delivered, acked, released, dead)
+	}
+}
+
+// wantDeadLetters is wantDead for a consumer that still holds messages.
+func (r *rig) wantDeadLetters(n int) {
+	r.Helper()
+	if got := len(r.broker.state().dead); got != n {
+		r.Fatalf("%d dead letters, want %d", got, n)
 	}
 }
 

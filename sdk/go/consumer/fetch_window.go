@@ -27,9 +27,11 @@ type window struct {
 	slots   int
 	changed chan struct{} // signalled when capacity may have grown
 
-	mu           sync.Mutex
-	held         map[*job]struct{}
-	lanes        map[string][]*job // by order key; only the first job of a lane runs
+	mu    sync.Mutex
+	held  map[*job]struct{}
+	lanes map[string][]*job // by order key; only the first job of a lane runs
+	// unassigned are the jobs without a lane, in order: one whose key is unknown, and all later ones.
+	unassigned   []*job
 	waiting      int
 	waitingBytes int
 	paused       int       // jobs that are backing off because their claims fail
@@ -43,7 +45,9 @@ type place struct {
 	firstAt  time.Time     // when the job became first in its lane
 	waiting  bool          // it uses no slot
 	blocking bool          // the jobs behind it use no slot
-	warnedAt time.Duration // its age at the last warning that it is taking too long
+	// keyUnknown means that Config.OrderKey was unavailable. The job calls it again.
+	keyUnknown bool
+	warnedAt   time.Duration // its age at the last warning that it is taking too long
 }
 
 func newWindow(slots int) *window {
@@ -55,8 +59,7 @@ func newWindow(slots int) *window {
 func (w *window) capacity(c circuitState) (free int, after time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	free = min(w.waiting, waitingMax) + w.slots - len(w.held)
-	switch {
+	switch free = w.free(); {
 	case free <= 0, w.paused > 0 && !w.probing:
 		return 0, 0
 	case w.paused > 0:
@@ -70,24 +73,61 @@ func (w *window) capacity(c circuitState) (free int, after time.Duration) {
 	return 1, 0
 }
 
+func (w *window) free() int { return min(w.waiting, waitingMax) + w.slots - len(w.held) }
+
+// full reports whether the window has no room although no outage holds its jobs up.
+func (w *window) full() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.free() <= 0 && w.paused == 0
+}
+
 // add tracks j and returns the number of held messages.
 func (w *window) add(j *job) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.held[j], w.probing = struct{}{}, false
+	if j.place.keyUnknown || len(w.unassigned) > 0 {
+		j.place.turn, w.unassigned = make(chan struct{}), append(w.unassigned, j)
+	} else if !w.join(j) {
+		j.place.turn = make(chan struct{})
+	}
+	return len(w.held)
+}
+
+// join adds j to its lane, and reports whether it is the first there. w.mu must be held.
+func (w *window) join(j *job) bool {
 	lane := w.lanes[j.OrderKey]
 	if j.OrderKey != "" {
 		w.lanes[j.OrderKey] = append(lane, j)
 	}
 	if len(lane) == 0 {
 		j.place.firstAt, w.probedAt = j.dueAt, time.Now()
-		return len(w.held)
+		return true
 	}
-	j.place.turn = make(chan struct{})
 	if first := &lane[0].place; first.blocking || first.waiting {
 		w.vacate(j)
 	}
-	return len(w.held)
+	return false
+}
+
+// setKey supplies the key that was unknown when j arrived.
+func (w *window) setKey(j *job, key string) {
+	defer notify(w.changed)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	j.OrderKey, j.place.keyUnknown = key, false
+	w.assign()
+}
+
+// assign gives lanes to the jobs that no unknown key precedes. w.mu must be held.
+func (w *window) assign() {
+	for len(w.unassigned) > 0 && !w.unassigned[0].place.keyUnknown {
+		j := w.unassigned[0]
+		if w.unassigned[0], w.unassigned = nil, w.unassigned[1:]; w.join(j) {
+			close(j.place.turn)
+		}
+	}
 }
 
 func (w *window) remove(j *job) {
@@ -101,6 +141,11 @@ func (w *window) remove(j *job) {
 	}
 	if !j.ran {
 		w.probedAt = time.Time{} // j did not test the handler, so it does not count as a probe
+	}
+	if i := slices.Index(w.unassigned, j); i >= 0 {
+		w.unassigned = slices.Delete(w.unassigned, i, i+1)
+		w.assign()
+		return
 	}
 	lane := w.lanes[j.OrderKey]
 	if len(lane) <= 1 {

@@ -67,9 +67,10 @@ func (j *job) park(ctx, work context.Context, reason Reason, cause error) bool {
 func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) error {
 	due := time.Now()
 	switch {
-	case reason != ReasonInDoubt && j.quarantined():
-		reason = ReasonCrashed
 	case reason != ReasonInDoubt:
+		if due = due.Add(min(max(j.schedule.next.Sub(due), 0), j.cfg.ParkDelay)); j.quarantined() && !j.ran {
+			reason = ReasonCrashed
+		}
 	case j.Parked && j.Message.Header(HeaderRetryAt) == "":
 		// This message was parked before, but its copy was too large to carry HeaderRetryAt, so
 		// nothing delayed its retry. Wait here, or it would be parked and retried in a busy loop.
@@ -84,13 +85,13 @@ func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) err
 	// Earlier SDK versions let a producer's own HeaderIdentity through when parking. Append the
 	// retry time, so that a reader can compare it with HeaderRetryAt and see that we wrote this
 	// one.
-	headers[HeaderIdentity] += dueField + headers[HeaderRetryAt]
+	headers[HeaderIdentity] += j.schedule.encode() + dueField + headers[HeaderRetryAt]
 	err := j.forward(ctx, work, Parking, shrink(headers))
 	if err == nil && !j.Parked {
 		j.stats.parked.Add(1)
 	}
 	switch {
-	case err != nil, j.Parked && reason == ReasonInDoubt && !j.ran:
+	case err != nil, j.Parked && reason == ReasonInDoubt && !j.ran, j.Parked && time.Until(j.schedule.next) > 0:
 	case reason == ReasonInDoubt:
 		j.log().WarnContext(work, "warifu: message parked until its event is resolved")
 	default:
@@ -114,10 +115,14 @@ func shrink(full map[string]string) []map[string]string {
 }
 
 // canPark reports whether these headers are enough for a parked copy. Its reader must be able to
-// recover the original's identity and topic, and to tell whether the message crashed a worker.
+// recover the original's identity and topic, and to tell whether the message crashed a worker. A
+// retry that lost its schedule would never end.
 func (j *job) canPark(headers map[string]string, reason Reason) bool {
 	if headers[HeaderIdentity] != "" {
 		return true
+	}
+	if reason == ReasonHandlerFailed && j.schedule.failures > 0 {
+		return false
 	}
 	return j.Message.Topic == j.settings.Topic && j.portable() && (reason != ReasonCrashed || len(headers) > 0)
 }
@@ -125,6 +130,9 @@ func (j *job) canPark(headers map[string]string, reason Reason) bool {
 // forward publishes a copy with the first header set that fits, and retries until the broker
 // confirms it. It fails if no set fits (ErrTooLarge) or the job must give up.
 func (j *job) forward(ctx, work context.Context, to Destination, variants []map[string]string) error {
+	if atLimit(j.Count, j.Limit) {
+		ctx = work // the broker drops a message that is released now, so keep trying during a shutdown
+	}
 	for variant, failures := 0, 0; !j.revoked(); {
 		err := j.call(work, "forward", func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, variants[variant]) })
 		switch {

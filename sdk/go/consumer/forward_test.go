@@ -97,3 +97,30 @@ func TestRestartsUseUpNoDeliveryLimit(t *testing.T) {
 		})
 	}
 }
+
+func TestLastDeliveryIsParkedWithoutWaitingForItsKey(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.limit = 5
+		r.claimElsewhere("a")
+		r.sendKeyed("k", "a")
+		r.broker.source <- consumer.Message{ID: "b", Key: "k", Raw: 4}
+		r.start()
+		elapse(100 * time.Millisecond)
+		if s := r.consumer.Stats(); s.Parked != 1 {
+			r.Errorf("%+v", s)
+		}
+	})
+}
+
+func TestShutdownKeepsTryingToParkALastDelivery(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.limit, r.broker.forwardErr = 5, errHandler
+		r.broker.source <- consumer.Message{ID: "a", Raw: 4}
+		r.start()
+		elapse(time.Second)
+		time.AfterFunc(10*time.Second, func() { r.broker.update(func(s *brokerState) { s.forwardErr = nil }) })
+		if err := r.stop(); err != nil || len(r.broker.parking) != 1 {
+			r.Errorf("%v; %d copies", err, len(r.broker.parking))
+		}
+	})
+}

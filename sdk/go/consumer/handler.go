@@ -5,19 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/internal/hooks"
+	"github.com/warifu/warifu/sdk/go/internal/marks"
+	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// bookkeepingTimeout bounds the auxiliary calls around a handler: completing an event whose handler
-// finished late, and recording attempts in order to detect messages that crash the worker.
+// bookkeepingTimeout bounds the calls that record attempts in order to detect messages that crash the
+// worker.
 const bookkeepingTimeout = 5 * time.Second
+
+var finishLate = hooks.FinishLate.(func(*warifu.Client, context.Context, *warifu.Grant, warifu.Completion, error, []warifu.ClaimOption) error)
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it.
 type Handler interface {
@@ -50,13 +54,12 @@ type permanentError struct{ error }
 func (e permanentError) Unwrap() error { return e.error }
 
 func isPermanent(err error) bool {
-	_, ok := errors.AsType[permanentError](err)
-	return ok
+	return marks.Has[permanentError](err)
 }
 
 // Unavailable marks a handler error as an outage of something that the handler needs, such as
-// its database. The handler must have had no effect. The failure never counts towards
-// MaxAttempts, so the loop retries the message for as long as the outage lasts.
+// its database. The handler must have had no effect. The loop retries the message for as long as
+// the outage lasts. A recovery lookup and the functions of a [Config] can use it too.
 func Unavailable(err error) error {
 	if err == nil {
 		return nil
@@ -69,8 +72,7 @@ type unavailableError struct{ error }
 func (e unavailableError) Unwrap() error { return e.error }
 
 func isUnavailable(err error) bool {
-	_, ok := errors.AsType[unavailableError](err)
-	return ok
+	return marks.Has[unavailableError](err)
 }
 
 // Service returns a handler that deduplicates with [warifu.Client.Do]. fn follows the rules
@@ -97,7 +99,10 @@ func (h *serviceHandler) Policy(ctx context.Context, name string) (warifu.Policy
 func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
 	a := attemptOf(m)
 	var ran bool
-	var cancelled error
+	var cancelled, unmarked error
+	if a.job != nil && a.job.client.Load() == nil {
+		a.job.client.Store(h.client)
+	}
 	result, err := a.invocation.do(ctx, h.client, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
 			// This message was parked or dead-lettered, so its event should have a record, yet the
@@ -110,7 +115,10 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
 		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
-			crashed, unmark := markIsolatedRun(ctx, h.client, &e, slices.ContainsFunc(h.opts, isRecovery))
+			crashed, unmark, err := markIsolatedRun(ctx, h.client, &e)
+			if unmarked = err; err != nil {
+				return warifu.Completion{}, warifu.Retryable(errCrashed)
+			}
 			defer unmark()
 			if a.declined = ctx.Err() != nil; crashed {
 				a.confirmCrash()
@@ -124,7 +132,15 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	}, h.claimOptions(a, &e, m)...)
 	failed := ran && !result.Applied
 	a.outcomeUnknown = failed && !warifu.IsRetryable(err)
-	if failed && errors.Is(cancelled, warifu.ErrLeaseLost) {
+	switch {
+	case unmarked != nil:
+		a.unmarked = true
+		return Attempt{Err: unmarked}
+	case isUnavailable(a.lookupErr):
+		return Attempt{Err: a.lookupErr, Failed: true}
+	case failed && errors.Is(cancelled, marks.ErrHoldMax):
+		a.timedOut, err = true, fmt.Errorf("%w: %w", marks.ErrHoldMax, err)
+	case failed && errors.Is(cancelled, warifu.ErrLeaseLost):
 		// An outage interrupted the handler; the message is not at fault.
 		return Attempt{Err: cancelled}
 	}
@@ -136,10 +152,8 @@ func (h *serviceHandler) run(ctx context.Context, a *attempt, m *Message, g *war
 		defer recoverTo(&err)
 		started()
 		return h.fn(ctx, m, *g)
-	}, func(done warifu.Completion) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bookkeepingTimeout)
-		defer cancel()
-		if err := h.client.Complete(ctx, *g, done); err != nil {
+	}, func(done warifu.Completion, err error) {
+		if err := finishLate(h.client, ctx, g, done, err, h.opts); err != nil {
 			a.job.log().ErrorContext(ctx, "warifu: an abandoned handler finished, and its effect may repeat", "error", err)
 		}
 	})
@@ -198,7 +212,9 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 	if result.Failed || result.Result.Accepted || a.job.suspicion == crashedParked {
 		finished = count
 	}
-	_, _ = h.addAttempts(context.WithoutCancel(ctx), &e, -finished) // after an error, the leftover count expires with the retention
+	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
+	defer cancel()
+	_, _ = h.addAttempts(ctx, &e, -finished) // after an error, the leftover count expires with the retention
 	return result
 }
 
@@ -210,6 +226,7 @@ func (h *inboxHandler[T]) addAttempts(ctx context.Context, e *warifu.Event, delt
 
 func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message) Attempt {
 	var ran atomic.Bool
+	a.rolledBack = true
 	result, err := supervise(ctx, a, func(ctx context.Context, started func()) (warifu.Result, error) {
 		return inbox.Run(ctx, h.inbox, h.db, *e, func(ctx context.Context, tx T) (_ warifu.Completion, err error) {
 			ran.Store(true)

@@ -37,7 +37,9 @@ func (j *job) identify() (Reason, error) {
 	inDoubt := m.Header(HeaderReason) == string(ReasonInDoubt)
 	if header == "" || inDoubt && due != m.Header(HeaderRetryAt) {
 		reason, err := j.readIdentity()
-		m.needsRecord = err == nil && inDoubt && dependsOnRaw(j.cfg.ID, *m, j.identity.ID)
+		if err == nil && inDoubt {
+			err = j.requireRecordIfRaw()
+		}
 		return reason, err
 	}
 	var err error
@@ -47,7 +49,13 @@ func (j *job) identify() (Reason, error) {
 	if j.identity.Complete {
 		return "", nil
 	}
-	return j.readIdentity()
+	// The ID function may have been unavailable when the message was parked, after an earlier delivery ran.
+	parkedWithoutID := j.identity.ID == ""
+	reason, err := j.readIdentity()
+	if err == nil && parkedWithoutID {
+		err = j.requireRecordIfRaw()
+	}
+	return reason, err
 }
 
 // identifyDeadLetter recomputes the identity with Config.ID, Digests and Time, because the user may
@@ -56,13 +64,15 @@ func (j *job) identify() (Reason, error) {
 // missing: a message that the broker itself dead-lettered has only the producer's headers.
 func (j *job) identifyDeadLetter() (Reason, error) {
 	reason, err := j.readIdentity()
-	if err == nil && j.portable() {
-		return "", nil
+	if isUnavailable(err) || err == nil && j.portable() {
+		return reason, err
 	}
 	header, _, _ := strings.Cut(j.Message.Header(HeaderIdentity), dueField)
 	original, invalid := identity.Decode(header)
 	if invalid != nil {
-		j.Message.needsRecord = err == nil && dependsOnRaw(j.cfg.ID, j.Message, j.identity.ID)
+		if err == nil {
+			err = j.requireRecordIfRaw()
+		}
 		return reason, err
 	}
 	if j.identity = original; original.Complete {
@@ -73,7 +83,9 @@ func (j *job) identifyDeadLetter() (Reason, error) {
 
 func (j *job) readIdentity() (Reason, error) {
 	reason, err := j.cfg.complete(&j.identity, &j.Message)
-	j.guard.observe(err == nil)
+	if !isUnavailable(err) {
+		j.guard.observe(err == nil)
+	}
 	return reason, err
 }
 
@@ -125,9 +137,15 @@ func (j *job) warnIfRenamed() {
 	}
 }
 
-// dependsOnRaw reports whether the event ID comes from a broker-assigned value, like an offset.
-func dependsOnRaw(source IDSource, m Message, id string) (depends bool) {
-	defer func() { depends = recover() != nil || depends }()
-	without, err := source(withoutOrigin(m))
-	return err != nil || without != id
+// requireRecordIfRaw sets Message.needsRecord if the event ID comes from a broker-assigned value, like
+// an offset. It fails only if the ID function is unavailable.
+func (j *job) requireRecordIfRaw() error {
+	without, err := func() (_ string, err error) {
+		defer recoverTo(&err)
+		return j.cfg.ID(withoutOrigin(j.Message))
+	}()
+	if j.Message.needsRecord = err != nil || without != j.identity.ID; isUnavailable(err) {
+		return err
+	}
+	return nil
 }

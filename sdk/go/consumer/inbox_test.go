@@ -37,7 +37,7 @@ func TestInbox(t *testing.T) {
 			_, err := tx.ExecContext(ctx, "INSERT INTO effects VALUES (?)", m.ID)
 			return warifu.Completion{}, err
 		})
-		r.cfg.HandlerTimeout = time.Second
+		r.cfg.HandlerTimeout, r.cfg.MaxAttempts = time.Second, 5
 		r.send("a", "a", "fails at commit")
 		r.start()
 		elapse(time.Minute)

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -29,17 +30,20 @@ type job struct {
 	place    place
 	history  history
 	identity identity.Identity
+	schedule schedule
 	result   *warifu.Stored
 
-	paused    bool
-	renewable bool // the message may be parked to restart its delivery count
-	granted   bool // a claim for this delivery was granted
-	lapsed    bool // an attempt before this delivery may have had an effect
-	ran       bool // the handler has run for this delivery
-	suspicion suspicion
+	paused     bool
+	renewable  bool // the message may be parked to restart its delivery count
+	granted    bool // a claim for this delivery was granted
+	lapsed     bool // an attempt before this delivery may have had an effect
+	ran        bool // the handler has run for this delivery
+	suspicion  suspicion
+	unparkable bool // a copy has no room for its schedule
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
-	identified, inHandler atomic.Bool
+	identified   atomic.Bool
+	handlerStart atomic.Pointer[time.Time] // nil unless the handler is running
 }
 
 func (j *job) run(ctx, work context.Context) {
@@ -73,15 +77,10 @@ func (j *job) process(ctx, work context.Context) bool {
 		j.awaitTurnBriefly(work)
 		return j.putBack(ctx, work)
 	}
-	if callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false) {
-		j.stats.skipped.Add(1)
+	skip, reason, err := j.read()
+	if skip {
 		return true
 	}
-	reason, err := j.identify()
-	j.identified.Store(true)
-	// Do not park a message whose event ID is uncertain. The parked copy would carry that ID in a
-	// header, and later deliveries would trust it.
-	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(err, errIdentityLost)
 	if j.renewable && nearLimit(j.Count, j.Limit) {
 		j.awaitTurnBriefly(work)
 		if atLimit(j.Count, j.Limit) {
@@ -91,6 +90,21 @@ func (j *job) process(ctx, work context.Context) bool {
 			return err == nil
 		}
 	}
+	for r := (retries{}); isUnavailable(err); {
+		if !j.place.keyUnknown && j.place.turn != nil && !isClosed(j.place.turn) {
+			j.setPaused(nil)
+			j.awaitTurn() // one message of each key is enough to test the function
+		} else {
+			j.pause(ctx, &Attempt{Err: err}, &r)
+		}
+		if ctx.Err() != nil || j.revoked() {
+			return false
+		}
+		if skip, reason, err = j.read(); skip {
+			return true
+		}
+	}
+	j.setPaused(nil)
 	j.awaitTurn()
 	if err != nil {
 		return j.deadLetterUnusable(ctx, work, reason, err)
@@ -99,17 +113,48 @@ func (j *job) process(ctx, work context.Context) bool {
 	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
 }
 
+// read calls the configured functions on the message. It can be repeated after an [Unavailable] error.
+func (j *job) read() (skip bool, reason Reason, err error) {
+	if j.place.keyUnknown {
+		var key string
+		if key, err = callOr(&j.Message, j.log, "OrderKey", j.cfg.OrderKey, j.OrderKey); err == nil {
+			j.window.setKey(j, key)
+		}
+	}
+	if err == nil {
+		skip, err = callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false)
+	}
+	if skip {
+		j.stats.skipped.Add(1)
+		return true, "", nil
+	}
+	j.identity = identity.Identity{}
+	reason, unusable := j.identify()
+	if err = cmp.Or(err, unusable); !isUnavailable(err) {
+		j.identified.Store(true)
+	}
+	// Do not park a message whose event ID is uncertain. The parked copy would carry that ID in a
+	// header, and later deliveries would trust it.
+	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
+	j.restoreSchedule()
+	return false, reason, err
+}
+
 // awaitTurnBriefly waits up to blockAfter for earlier messages with the same order key, so that
-// messages are normally republished in their original order.
+// messages are normally republished in their original order. A last delivery does not wait, because a
+// crash in that time would lose the message.
 func (j *job) awaitTurnBriefly(ctx context.Context) {
-	if j.place.turn != nil {
+	if j.place.turn != nil && !atLimit(j.Count, j.Limit) {
 		j.wait(ctx, blockAfter, j.place.turn)
 	}
 }
 
 func (j *job) awaitTurn() {
 	if j.place.turn != nil {
-		<-j.place.turn
+		select {
+		case <-j.place.turn:
+		case <-j.Revoked:
+		}
 		j.history.start = j.circuit.now()
 	}
 }
@@ -185,16 +230,19 @@ func (m *Message) traced(ctx context.Context) context.Context {
 	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": parent, "tracestate": m.Header("tracestate")})
 }
 
-// callOr calls an optional function of the configuration. It returns fallback after a
-// panic, so that the message is handled normally.
-func callOr[T any](m *Message, log func() *slog.Logger, setting string, fn func(*Message) T, fallback T) (result T) {
+// callOr calls an optional function of the configuration. It returns fallback after a panic, so that
+// the message is handled normally. If the panic reports an outage, it also returns that error.
+func callOr[T any](m *Message, log func() *slog.Logger, setting string, fn func(*Message) T, fallback T) (result T, outage error) {
 	if result = fallback; fn == nil {
-		return result
+		return result, nil
 	}
 	defer func() {
-		if p := recover(); p != nil {
+		p := recover()
+		if err, _ := p.(error); isUnavailable(err) {
+			outage = err
+		} else if p != nil {
 			log().Warn("warifu: a configured function failed, and its default applies", "setting", setting, "error", p)
 		}
 	}()
-	return fn(m)
+	return fn(m), nil
 }

@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"context"
-	"reflect"
 	"slices"
 	"time"
 
@@ -11,7 +10,7 @@ import (
 
 // WithRecovery is [warifu.WithRecovery] for [Service]. The lookup also gets the message, and
 // Config.HandlerTimeout limits it. If it fails or panics, the loop parks the message and looks
-// again after Config.ParkDelay.
+// again after Config.ParkDelay. After an [Unavailable] error, the message waits in place.
 func WithRecovery(delay time.Duration, lookup func(ctx context.Context, m *Message, d warifu.Doubt) (done warifu.Completion, found bool, err error)) warifu.ClaimOption {
 	return &recovery{warifu.WithRecovery(delay, nil), delay, lookup}
 }
@@ -20,14 +19,6 @@ type recovery struct {
 	warifu.ClaimOption // has no lookup, so a claim outside Service fails as invalid
 	delay              time.Duration
 	lookup             func(context.Context, *Message, warifu.Doubt) (warifu.Completion, bool, error)
-}
-
-// isRecovery reports whether opt comes from WithRecovery of this package or of package warifu.
-func isRecovery(opt warifu.ClaimOption) bool {
-	if r, ok := opt.(*recovery); ok {
-		opt = r.ClaimOption
-	}
-	return reflect.TypeOf(opt) == reflect.TypeOf(warifu.WithRecovery(0, nil))
 }
 
 // claimOptions returns the handler's options, with any recovery bound to the message.
@@ -54,10 +45,13 @@ func (r *recovery) bind(client *warifu.Client, a *attempt, e warifu.Event, m *Me
 			got.done, got.found, err = r.lookup(ctx, m, d)
 			return got, err
 		}, nil)
+		if a.lookupErr = err; err != nil && a.job != nil && !isUnavailable(err) {
+			a.job.log().WarnContext(ctx, "warifu: recovery lookup failed", "error", err)
+		}
 		if err == nil && got.found && d.Attempt > 2 {
 			// The attempt may have been an isolated run. No further run would clear the marker that
 			// it left in doubt.
-			_, unmark := markIsolatedRun(ctx, client, &e, true)
+			_, unmark, _ := markIsolatedRun(ctx, client, &e) // after an error, the marker stays in doubt
 			unmark()
 		}
 		return got.done, got.found, err

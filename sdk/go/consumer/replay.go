@@ -46,12 +46,13 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	defer stop(nil)
 	own := &Consumer{cfg: c.cfg}
 	// Do not stop after many messages without an ID, or pause after many handler failures. Both are
-	// normal for dead letters, and a message that fails is only dead-lettered again.
-	own.cfg.MaxMissingIDs, own.cfg.MaxPause = -1, -1
+	// normal for dead letters, and a message that fails is only dead-lettered again. It has had its
+	// retry period, too.
+	own.cfg.MaxMissingIDs, own.cfg.MaxPause, own.cfg.RetryPeriod = -1, -1, 0
 	l := newLoop(own, stop, Subscription{MaxInFlight: c.cfg.Concurrency, DeadLetters: true})
 	l.replay = &replay{reasons: opts.Reasons, left: cmp.Or(opts.Limit, math.MaxInt)}
 	var err error
-	switch l.settings, err = own.check(ctx); {
+	switch l.settings, l.policy, err = own.check(ctx); {
 	case opts.Limit < 0:
 		err = ConfigError("Limit must not be negative")
 	case err != nil:

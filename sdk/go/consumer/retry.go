@@ -1,9 +1,12 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
+	"strings"
+	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -26,19 +29,32 @@ const (
 // retries is a job's state between attempts.
 type retries struct {
 	failures int   // handler failures
-	counted  int   // failures that count towards MaxAttempts
 	waits    int   // repeated claims since the last handler failure
 	accepted int64 // the consumer's count of accepted events when this job paused fetching
 	blamed   bool  // this event's claims fail although others succeed
+	// The worker knows more about the event than the server.
+	unrecorded, interrupted bool
 }
 
 // handle runs attempts until the event has an outcome or the message is parked or dead-lettered. It
 // reports whether to acknowledge the message. Canceling ctx ends the retries, and canceling work
 // interrupts a running handler.
-func (j *job) handle(ctx, work context.Context) bool {
-	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
+func (j *job) handle(ctx, work context.Context) (settled bool) {
 	var r retries
+	switch settled = j.deferRun(ctx, work) || j.runAttempts(ctx, work, &r); {
+	case settled:
+	case ctx.Err() != nil && (r.unrecorded || r.interrupted):
+		j.reportUnfinished(work, r.unrecorded)
+	case j.revoked() && j.retryPolicy().period > 0 && !j.schedule.next.IsZero():
+		j.interrupted.put(j.identity.ID, j.schedule)
+	}
+	return settled
+}
+
+func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
+	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
 	alone := j.DeadLetters && j.quarantined()
+	j.history.wasAtFault = j.schedule.atFault || j.schedule.failures > 0 && j.circuit.workedSince(j.schedule.since)
 	if j.Parked {
 		j.history.start = j.circuit.now() // ignore how other events fared while this message was parked
 	}
@@ -47,9 +63,10 @@ func (j *job) handle(ctx, work context.Context) bool {
 		if a == nil {
 			return false
 		}
-		alone = a.declined
-		counts := j.record(ctx, a, start, &r)
-		next, reason := decide(&e, &a.Attempt, counts && r.counted >= j.cfg.MaxAttempts)
+		alone = a.declined || a.unmarked
+		r.unrecorded, r.interrupted = r.unrecorded && !a.Failed || a.Result.Applied, a.outcomeUnknown && work.Err() != nil
+		counts := j.record(ctx, a, start, r)
+		next, reason := decide(&e, &a.Attempt, counts && j.schedule.exhausted(j.retryPolicy(), time.Now()))
 		if a.declined {
 			next, reason = decideSuspect(j.suspicion)
 		}
@@ -64,17 +81,22 @@ func (j *job) handle(ctx, work context.Context) bool {
 			// If shutdown canceled the handler, let the broker redeliver the message instead.
 			return work.Err() == nil && j.deadLetter(ctx, work, reason, a.Err)
 		case actionPark:
+			// An operator's retry starts a new period. A suspect waits for one, because healthy events
+			// look the same while something else keeps killing the worker.
+			if j.schedule = (schedule{}); reason == ReasonCrashed && j.retryPolicy().period > 0 {
+				j.schedule.next = time.Now().Add(j.retryPolicy().period)
+			}
 			return j.park(ctx, work, reason, a.Err)
 		case actionStop:
 			return j.stopLoop(ctx, ConfigError("%w", a.Err))
 		case actionRetry:
-			if j.backOff(ctx, work, a.Err, counts, &r) {
+			if j.backOff(ctx, work, a.Err, counts, r) {
 				return true
 			}
 		case actionWait:
-			j.poll(ctx, &r)
+			j.poll(ctx, r)
 		case actionPause:
-			j.pause(ctx, &a.Attempt, &r)
+			j.pause(ctx, &a.Attempt, r)
 		case actionIsolate:
 			j.prepareIsolation(ctx)
 		}
@@ -88,7 +110,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	if a.Result.Accepted {
 		j.accepted.Add(1)
 	}
-	if a.Failed || a.Result.Applied {
+	if a.Failed && a.lookupErr == nil || a.Result.Applied {
 		j.ran = true
 		j.handlerRuns.Add(1)
 		if j.suspicion != unsuspected {
@@ -96,7 +118,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 		}
 	}
 	if a.Result.Applied {
-		j.circuit.succeeded(start)
+		j.circuit.succeeded(start, a.startedAt)
 	}
 	if !a.Failed || isPermanent(a.Err) {
 		return false
@@ -113,29 +135,78 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 		j.wait(ctx, min(j.cfg.RetryDelay/2, pauseDelayMax), nil)
 		counts = j.circuit.state().resumed == nil
 	}
-	if counts {
-		r.counted++
-	} else if !j.history.atFault {
-		r.counted = 0 // the earlier failures were probably the start of this outage
+	policy := j.retryPolicy()
+	// A bad message must not use other events' outages to run more often than MaxAttempts.
+	switch counts = counts || policy.period > 0 && j.history.atFault && a.costly() && !isUnavailable(a.Err); {
+	case counts:
+		j.schedule = j.schedule.failed(policy, a.costly(), time.Now(), rand.Float64())
+	case !j.history.atFault:
+		j.schedule = schedule{} // the earlier failures were probably the start of this outage
 	}
+	j.schedule.attempt, j.schedule.atFault = a.number, j.history.atFault
 	return counts
 }
 
-// backOff waits after a handler failure. If too many messages are waiting during an outage, it may
-// park the message instead, and reports whether it did.
+// backOff waits after a handler failure. It may park the message instead, if the wait is long or too
+// many messages are waiting during an outage. It reports whether it did.
 func (j *job) backOff(ctx, work context.Context, cause error, counts bool, r *retries) (parked bool) {
-	j.log().WarnContext(work, "warifu: handler failed", "attempt", r.failures, "counted", counts, "error", cause)
+	j.log().WarnContext(work, "warifu: handler failed", "attempt", max(r.failures, j.schedule.failures), "counted", counts, "error", cause)
+	if counts && j.retryPolicy().period > 0 {
+		return work.Err() == nil && j.awaitSchedule(ctx, work, ReasonHandlerFailed, cause)
+	}
 	overflow := j.window.yield(j)
 	movable := j.OrderKey == "" && !j.Parked && !j.DeadLetters
 	if overflow && movable && !counts && j.tryPark(ctx, work, ReasonHandlerFailed, cause) == nil {
 		return true
 	}
-	n := r.failures
-	if counts {
-		n = r.counted // failures during an earlier outage do not lengthen the backoff
+	delay := time.Until(j.schedule.next)
+	if !counts {
+		delay = backoff.EqualJitter(j.cfg.RetryDelay, max(j.cfg.RetryDelay, retryDelayMax), r.failures-1, rand.Float64())
 	}
-	j.awaitProbe(ctx, backoff.EqualJitter(j.cfg.RetryDelay, max(j.cfg.RetryDelay, retryDelayMax), n-1, rand.Float64()))
+	j.awaitProbe(ctx, delay)
 	return false
+}
+
+// awaitSchedule waits for the next run, or parks the message until then. It reports whether it did
+// park it. A message that later ones must follow waits in place.
+func (j *job) awaitSchedule(ctx, work context.Context, reason Reason, cause error) (parked bool) {
+	ordered := j.OrderKey != "" || j.cfg.Concurrency == 1 && !j.Parked
+	if time.Until(j.schedule.next) > holdDelayMax && j.renewable && !j.unparkable && (!ordered || reason == ReasonCrashed) {
+		err := j.tryPark(ctx, work, reason, cause)
+		if j.unparkable = errors.Is(err, ErrTooLarge); !j.unparkable {
+			return err == nil
+		}
+	}
+	j.window.yield(j)
+	j.wait(ctx, time.Until(j.schedule.next), nil)
+	return false
+}
+
+// deferRun is awaitSchedule for a message that has arrived before its next run. A parked copy does
+// that every ParkDelay, so that it does not hold up the copies behind it.
+func (j *job) deferRun(ctx, work context.Context) (parked bool) {
+	if time.Until(j.schedule.next) <= 0 {
+		return false
+	}
+	reason := ReasonHandlerFailed
+	if j.quarantined() {
+		reason = ReasonCrashed
+	}
+	return j.awaitSchedule(ctx, work, reason, errors.New(cmp.Or(j.Message.Header(HeaderError), "an earlier run failed")))
+}
+
+// restoreSchedule continues the retries of an earlier delivery.
+func (j *job) restoreSchedule() {
+	period := j.retryPolicy().period
+	if period == 0 {
+		return
+	}
+	var interrupted bool
+	if j.schedule, interrupted = j.interrupted.take(j.identity.ID); !interrupted && j.Parked {
+		if header, due, _ := strings.Cut(j.Message.Header(HeaderIdentity), dueField); due == j.Message.Header(HeaderRetryAt) {
+			j.schedule = decodeSchedule(header, time.Now(), period)
+		}
+	}
 }
 
 // poll backs off while another attempt holds the lease.
@@ -147,7 +218,7 @@ func (j *job) poll(ctx context.Context, r *retries) {
 	r.waits++
 }
 
-// pause waits after a failed claim. At first it assumes an outage and stops fetching. If this job's
+// pause waits after a failed claim, or for an unavailable function. At first it assumes an outage and stops fetching. If this job's
 // claims keep failing while other events are accepted, it blames this event and resumes fetching.
 func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 	serverDelay := retryAfter(a.Err)
@@ -161,7 +232,11 @@ func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 		r.blamed = true
 		j.setPaused(nil)
 		j.window.yield(j)
-		j.log().WarnContext(ctx, "warifu: claims fail for one event", "error", a.Err)
+		if isUnavailable(a.Err) {
+			j.log().WarnContext(ctx, "warifu: a configured function is unavailable for one message", "error", a.Err)
+		} else {
+			j.log().WarnContext(ctx, "warifu: claims fail for one event", "error", a.Err)
+		}
 	case !errors.Is(a.Err, warifu.ErrUnavailable):
 		j.window.allowProbe()
 	}
@@ -175,7 +250,10 @@ func (j *job) setPaused(cause *Attempt) {
 	case j.paused == (cause != nil):
 	case cause == nil:
 		j.window.addPaused(-1)
-	case j.window.addPaused(1) == 1:
+	case j.window.addPaused(1) > 1:
+	case isUnavailable(cause.Err):
+		j.log().Warn("warifu: fetching paused until a configured function is available", "error", cause.Err)
+	default:
 		j.log().Warn("warifu: fetching paused until claims succeed", "error", cause.Err)
 	}
 	j.paused = cause != nil

@@ -100,7 +100,9 @@ func (s *subscriber) newJob(d *Delivery) *job {
 	if s.Parked {
 		j.dueAt = j.dueAt.Add(max(0, untilDue(m.Header(HeaderRetryAt), j.dueAt, s.cfg.ParkDelay)))
 	}
-	d.OrderKey = callOr(m, j.log, "OrderKey", s.cfg.OrderKey, cmp.Or(d.OrderKey, m.Header(HeaderOrderKey)))
+	d.OrderKey = cmp.Or(d.OrderKey, m.Header(HeaderOrderKey))
+	key, err := callOr(m, j.log, "OrderKey", s.cfg.OrderKey, d.OrderKey)
+	d.OrderKey, j.place.keyUnknown = key, err != nil
 	return j
 }
 
@@ -130,7 +132,7 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 
 // callBroker runs one broker operation, even during shutdown, and logs a failure.
 func (s *subscriber) callBroker(ctx context.Context, log func() *slog.Logger, operation string, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), brokerTimeout)
+	ctx, cancel := s.brokerDeadline.Detach(ctx, brokerTimeout)
 	defer cancel()
 	err := fn(ctx)
 	if err != nil && !errors.Is(err, ErrTooLarge) {

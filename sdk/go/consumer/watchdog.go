@@ -18,9 +18,11 @@ const (
 )
 
 // watch runs until ctx ends. It logs slow messages, and logs when the consumer is paused because
-// its handler has failed for several consecutive events.
+// its handler has failed for several consecutive events. It also samples the consumer's health.
 func (l *loop) watch(ctx context.Context) {
 	var previous, logged chan struct{}
+	var runs int64
+	var drainWarnedAt time.Time
 	for backoff.Sleep(ctx, watchInterval) == nil {
 		state := l.circuit.state()
 		if logged != nil && logged != state.resumed {
@@ -34,14 +36,35 @@ func (l *loop) watch(ctx context.Context) {
 			logged = state.resumed
 		}
 		previous = state.resumed
+		inUserCode := false
 		for _, s := range l.subscribers {
+			j, running, busy := s.window.slowestHandler(time.Now())
+			if inUserCode = inUserCode || busy; time.Since(drainWarnedAt) >= warnAfterMax && l.warnIfSlowerThanDrain(ctx, j, running) {
+				drainWarnedAt = time.Now()
+			}
 			if j, age := s.window.inspect(time.Now()); j != nil {
 				free, _ := s.window.capacity(circuitState{})
 				j.log().WarnContext(ctx, "warifu: message is still unfinished",
-					"age", age.Round(time.Second), "handler_running", j.inHandler.Load(), "fetching", free > 0)
+					"age", age.Round(time.Second), "handler_running", j.handlerStart.Load() != nil, "fetching", free > 0)
 			}
 		}
+		runs = l.observeStall(inUserCode, runs)
 	}
+}
+
+// slowestHandler returns the job whose handler has run longest. It also reports whether any job is in
+// a handler or a configured function.
+func (w *window) slowestHandler(now time.Time) (slowest *job, running time.Duration, inUserCode bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for j := range w.held {
+		start := j.handlerStart.Load()
+		inUserCode = inUserCode || start != nil || !j.identified.Load() && !j.place.waiting
+		if start != nil && now.Sub(*start) > running {
+			slowest, running = j, now.Sub(*start)
+		}
+	}
+	return slowest, running, inUserCode
 }
 
 // inspect finds the slow jobs (messages in progress). The jobs queued behind them no longer count

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/marks"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -222,7 +223,7 @@ func (a *applyCall) runHandler(ctx context.Context, handler Handler) (warifu.Sto
 		done, err = rejected, nil
 	}
 	if err != nil {
-		return warifu.Stored{}, &handlerError{err, a.isRetryableHandlerError(ctx, err)}
+		return warifu.Stored{}, &handlerError{marks.Scope(err), a.isRetryableHandlerError(ctx, err)}
 	}
 	if err := checkCompletion(&done); err != nil {
 		return warifu.Stored{}, err

@@ -1,0 +1,139 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+func TestNestedVerdictDoesNotDescribeTheOuterHandler(t *testing.T) {
+	passOn := func(err error) error { return err }
+	for name, c := range map[string]struct{ inner, outer func(error) error }{
+		"unavailable":                      {consumer.Unavailable, passOn},
+		"permanent":                        {consumer.Permanent, passOn},
+		"unavailable, marked as no effect": {consumer.Unavailable, warifu.Retryable},
+		"permanent, marked as no effect":   {consumer.Permanent, warifu.Retryable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.cfg.MaxAttempts = 3
+				r.before = func(ctx context.Context, _ *consumer.Message) error {
+					_, err := r.client.Do(ctx, warifu.Event{Consumer: "inner", ID: "x"}, func(context.Context, warifu.Grant) (warifu.Completion, error) {
+						return warifu.Completion{}, c.inner(errHandler)
+					})
+					return c.outer(err)
+				}
+				r.send("a")
+				r.start()
+				elapse(5 * time.Minute)
+				if s := r.consumer.Stats(); s.Failures != 3 || s.DeadLettered != 1 {
+					r.Errorf("%+v", s)
+				}
+			})
+		})
+	}
+}
+
+type outOfStockError struct{}
+
+func (outOfStockError) Error() string { return "out of stock" }
+
+func TestOutcomeOfAnAbandonedHandlerEndsTheDoubt(t *testing.T) {
+	for name, c := range map[string]struct {
+		err     error
+		outage  bool
+		outcome warifu.Outcome
+		runs    int32
+	}{
+		"rejection":            {warifu.Reject(warifu.Completion{}), false, warifu.Rejected, 1},
+		"typed rejection":      {outOfStockError{}, false, warifu.Rejected, 1},
+		"success in an outage": {nil, true, warifu.Succeeded, 1},
+		"no effect":            {warifu.Retryable(errHandler), false, warifu.Succeeded, 2},
+		"no effect, outage":    {warifu.Retryable(errHandler), true, warifu.Succeeded, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				var runs atomic.Int32
+				r.server.Consumer("orders", warifutest.Policy{Hold: true})
+				r.cfg.HandlerTimeout = time.Second
+				r.cfg.Handler = consumer.Service(r.client, r.handle, warifu.WithRejections(warifu.Rejection[outOfStockError]("out-of-stock")))
+				r.before = func(context.Context, *consumer.Message) error {
+					if runs.Add(1) > 1 {
+						return nil
+					}
+					if time.Sleep(50 * time.Second); c.outage {
+						time.AfterFunc(time.Minute, r.server.StoreOutage().End)
+					}
+					return c.err
+				}
+				r.send("a")
+				r.start()
+				elapse(4 * time.Minute)
+				if got := r.server.Lookup("orders", "a"); got.State != warifu.StateCompleted || got.Stored.Outcome != c.outcome || runs.Load() != c.runs {
+					r.Errorf("%d runs; record %+v", runs.Load(), got)
+				}
+			})
+		})
+	}
+}
+
+func TestCancellationAtHoldMaxIsAFailure(t *testing.T) {
+	for name, holdMax := range map[string]time.Duration{"one lease": 30 * time.Second, "several leases": 100 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.server.Consumer("orders", warifutest.Policy{LeaseMax: 30 * time.Second, HoldMax: holdMax})
+				r.cfg.RetryPeriod, r.cfg.MaxAttempts = time.Minute, 3
+				r.before = func(ctx context.Context, _ *consumer.Message) error {
+					if <-ctx.Done(); !errors.Is(context.Cause(ctx), warifu.ErrLeaseLost) && r.Context().Err() == nil {
+						r.Errorf("cause = %v", context.Cause(ctx))
+					}
+					return warifu.Retryable(ctx.Err())
+				}
+				r.send("a")
+				r.start()
+				elapse(4 * holdMax)
+				if s := r.consumer.Stats(); s.Failures != 3 || s.DeadLettered != 1 {
+					r.Errorf("%+v", s)
+				}
+			})
+		})
+	}
+}
+
+func TestFailedLookupIsLoggedWithItsEvent(t *testing.T) {
+	run(t, func(r *rig) {
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		r.recovering()
+		r.crash(1, "hangs")
+		r.send("hangs")
+		r.start()
+		elapse(100 * time.Second)
+		if got := r.logged("WARN", "lookup failed", "event_id=hangs", "timed out"); got != 2 {
+			r.Errorf("%d warnings for two lookups: %q", got, r.lines)
+		}
+	})
+}
+
+// A full store refuses a marker, which is a new record, and still grants the event. Here the marker's
+// claim fails because it has less time than the event's.
+func TestSuspectDoesNotRunWithoutItsCrashMarker(t *testing.T) {
+	run(t, func(r *rig) {
+		r.crash(2, "a")
+		r.cfg.Handler = consumer.Service(r.server.Client(warifu.WithTimeout(time.Minute)), r.handle)
+		slow := r.server.Slow(1<<30, 6*time.Second, warifutest.CallClaim)
+		r.send("a")
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects()
+		slow.End()
+		elapse(time.Minute)
+		r.wantEffects("a")
+		r.wantDead()
+	})
+}

@@ -1,0 +1,232 @@
+package consumer_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// failureTimes makes every run fail, and returns a function that lists when, since now.
+func (r *rig) failureTimes(err error) func() []time.Duration {
+	var mu sync.Mutex
+	var times []time.Duration
+	start := time.Now()
+	r.before = func(context.Context, *consumer.Message) error {
+		mu.Lock()
+		defer mu.Unlock()
+		times = append(times, time.Since(start))
+		return err
+	}
+	return func() []time.Duration {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(times)
+	}
+}
+
+func TestOneMessageOutlastsAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		err            error
+		outage, within time.Duration
+	}{
+		"brief":                  {warifu.Retryable(errHandler), 25 * time.Second, 90 * time.Second},
+		"long":                   {warifu.Retryable(errHandler), 30 * time.Minute, 33 * time.Minute},
+		"brief, unknown outcome": {errHandler, 130 * time.Second, 4 * time.Minute},
+		"long, unknown outcome":  {errHandler, 30 * time.Minute, 61 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.failing("", c.outage, c.err)
+				r.send("a")
+				r.start()
+				elapse(c.within)
+				r.wantEffects("a")
+				r.wantDead()
+			})
+		})
+	}
+}
+
+func TestRetriesEndWithThePeriod(t *testing.T) {
+	const period = 10 * time.Minute
+	for name, setUp := range map[string]func(*rig){
+		"parked":            func(r *rig) { r.send("a") },
+		"ordered":           func(r *rig) { r.sendKeyed("k", "a") },
+		"too large to park": func(r *rig) { r.broker.headerRoom = 40; r.send("a") },
+		"window is shorter": func(r *rig) {
+			r.cfg.RetryPeriod = 0
+			r.server.Consumer("orders", warifutest.Policy{Window: period})
+			r.send("a")
+		},
+		"with other options": func(r *rig) { r.cfg.MaxAttempts, r.cfg.RetryDelay = 2, time.Second; r.send("a") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.cfg.RetryPeriod = period
+				failures := r.failureTimes(warifu.Retryable(errHandler))
+				setUp(r)
+				r.start()
+				elapse(period - time.Second)
+				r.wantDeadLetters(0)
+				elapse(2 * time.Second)
+				r.wantDead(consumer.ReasonHandlerFailed)
+				if n := len(failures()); n < 12 || n > 30 {
+					r.Errorf("runs at %v", failures())
+				}
+			})
+		})
+	}
+}
+
+func TestRunsThatMayHaveHadAnEffectAreSpreadOverThePeriod(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.limit = 20
+		failures := r.failureTimes(errHandler)
+		r.send("a")
+		for range 7 { // restarts neither add runs nor look like crashes
+			r.start()
+			elapse(9 * time.Minute)
+			if err := r.stop(); err != nil {
+				r.Fatal(err)
+			}
+		}
+		r.wantDeadLetters(1)
+		got := failures()
+		for i := range got {
+			got[i] = got[i].Round(time.Second)
+		}
+		if want := []time.Duration{0, 56 * time.Second, 225 * time.Second, 15 * time.Minute, time.Hour}; !slices.Equal(got, want) {
+			r.Errorf("runs at %v, want %v", got, want)
+		}
+		if r.logged("runs alone") > 0 {
+			r.Error("a failure counted as a crash")
+		}
+	})
+}
+
+func TestRetrySettingsWithoutAPeriodCountAttempts(t *testing.T) {
+	for name, set := range map[string]func(*consumer.Config){
+		"MaxAttempts": func(c *consumer.Config) { c.MaxAttempts = 5 },
+		"RetryDelay":  func(c *consumer.Config) { c.RetryDelay = time.Second },
+		"MaxPause":    func(c *consumer.Config) { c.MaxPause = time.Hour },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				set(&r.cfg)
+				r.failing("", forever, warifu.Retryable(errHandler))
+				r.send("a")
+				r.start()
+				elapse(16 * time.Second)
+				r.wantBroker(1, 1, 0, consumer.ReasonHandlerFailed)
+			})
+		})
+	}
+}
+
+func TestLongWaitReleasesTheSourceMessage(t *testing.T) {
+	run(t, func(r *rig) {
+		r.failing("", forever, warifu.Retryable(errHandler))
+		r.send("a")
+		r.start()
+		elapse(time.Minute)
+		if s := r.consumer.Stats(); s.Parked != 1 || r.broker.state().acked == 0 {
+			r.Errorf("%+v", s)
+		}
+	})
+}
+
+func TestOrderedMessageWaitsInPlace(t *testing.T) {
+	for name, key := range map[string]string{"order key": "k", "one slot": ""} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				if key == "" {
+					r.cfg.Concurrency = 1
+				}
+				r.failing("a", 5*time.Minute, warifu.Retryable(errHandler))
+				r.sendKeyed(key, "a", "b")
+				r.start()
+				elapse(7 * time.Minute)
+				r.wantBroker(2, 2, 0)
+				if got := r.ordered(); !slices.Equal(got, []string{"a", "b"}) {
+					r.Errorf("order = %v", got)
+				}
+			})
+		})
+	}
+}
+
+// RabbitMQ takes a held message back after half of the default period.
+func TestPeriodContinuesAfterTheBrokerTakesAMessageBack(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.RetryPeriod = 10 * time.Minute
+		r.failing("", forever, warifu.Retryable(errHandler))
+		r.start()
+		for range 3 {
+			revoked := make(chan struct{})
+			r.broker.update(func(s *brokerState) { s.revoked = revoked })
+			r.sendKeyed("k", "a")
+			elapse(4 * time.Minute)
+			close(revoked)
+		}
+		r.wantDeadLetters(1)
+	})
+}
+
+func TestParkedFailuresAreNoOutage(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.RetryPeriod = 10 * time.Minute
+		r.failing("poison", forever, warifu.Retryable(errHandler))
+		r.send(numbered("poison", 4)...)
+		r.start()
+		elapse(16 * time.Minute) // the pause for four events, and then the period
+		r.wantDead(poisoned(4)...)
+		if got := r.logged("paused until"); got != 1 {
+			r.Errorf("%d pauses", got)
+		}
+	})
+}
+
+func TestTimeoutsAreLimitedByMaxAttempts(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.RetryPeriod, r.cfg.HandlerTimeout = 10*time.Minute, time.Second
+		r.hanging(true)
+		r.send("hung")
+		r.start()
+		elapse(11 * time.Minute)
+		r.wantDead(consumer.ReasonHandlerFailed)
+		if got := r.consumer.Stats().Failures; got != 5 {
+			r.Errorf("%d runs", got)
+		}
+	})
+}
+
+func TestProducerCannotSetTheRetryState(t *testing.T) {
+	run(t, func(r *rig) {
+		r.failing("", 3*time.Second, warifu.Retryable(errHandler))
+		r.broker.source <- consumer.Message{ID: "a", Headers: map[string]string{
+			consumer.HeaderIdentity: "id=a&retry=1.1.9.9.1&due=1", consumer.HeaderRetryAt: "1",
+		}}
+		r.start()
+		elapse(10 * time.Second)
+		r.wantEffects("a")
+	})
+}
+
+func TestCrashSuspectRunsAgainAfterThePeriod(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.RetryPeriod = 10 * time.Minute
+		r.crash(3, "a")
+		r.send("a")
+		r.start()
+		elapse(9 * time.Minute)
+		r.wantEffects()
+		elapse(2 * time.Minute)
+		r.wantEffects("a")
+	})
+}

@@ -1,0 +1,161 @@
+package consumer_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// downFor returns a function that reports an outage until d has passed.
+func downFor(d time.Duration) func() error {
+	end := time.Now().Add(d)
+	return func() error {
+		if time.Now().Before(end) {
+			return consumer.Unavailable(errHandler)
+		}
+		return nil
+	}
+}
+
+func panicOn(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+var configuredFunctions = map[string]func(c *consumer.Config, down func() error){
+	"ID": func(c *consumer.Config, down func() error) {
+		c.ID = func(m *consumer.Message) (string, error) { return m.ID, down() }
+	},
+	"Digests": func(c *consumer.Config, down func() error) {
+		c.Digests = func(*consumer.Message) ([]warifu.Digest, error) { return nil, down() }
+	},
+	"Time": func(c *consumer.Config, down func() error) {
+		c.Time = func(*consumer.Message) (time.Time, error) { return time.Time{}, down() }
+	},
+	"Skip": func(c *consumer.Config, down func() error) {
+		c.Skip = func(*consumer.Message) bool { panicOn(down()); return false }
+	},
+	"OrderKey": func(c *consumer.Config, down func() error) {
+		c.OrderKey = func(m *consumer.Message) string { panicOn(down()); return m.Key }
+	},
+}
+
+func TestUnavailableFunctionPausesTheLoop(t *testing.T) {
+	for name, configure := range configuredFunctions {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				configure(&r.cfg, downFor(2*time.Minute))
+				r.sendKeyed("k", numbered("e", 150)...)
+				r.start()
+				elapse(time.Minute)
+				if s := r.consumer.Stats(); s.Received > 40 || s.Paused == 0 || r.logged("fetching paused") != 1 {
+					r.Errorf("%+v; log %q", s, r.lines)
+				}
+				r.wantEffects()
+				elapse(70 * time.Second)
+				r.wantBroker(150, 150, 0)
+				if got := r.ordered(); !slices.Equal(got, numbered("e", 150)) {
+					r.Errorf("order = %v", got)
+				}
+			})
+		})
+	}
+}
+
+func TestNoMessageOvertakesOneWhoseKeyIsUnavailable(t *testing.T) {
+	run(t, func(r *rig) {
+		down := downFor(time.Minute)
+		r.cfg.OrderKey = func(m *consumer.Message) string {
+			if m.ID == "a" {
+				panicOn(down())
+			}
+			return "k"
+		}
+		r.send("a", "b", "c")
+		r.start()
+		elapse(70 * time.Second)
+		if got := r.ordered(); !slices.Equal(got, []string{"a", "b", "c"}) {
+			r.Errorf("order = %v", got)
+		}
+	})
+}
+
+func TestFunctionUnavailableForOneMessageDelaysNoOthers(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.pollTime = time.Second
+		r.cfg.ID = func(m *consumer.Message) (string, error) {
+			if m.ID == "unknown schema" {
+				return "", consumer.Unavailable(errHandler)
+			}
+			return m.ID, nil
+		}
+		r.send("unknown schema")
+		r.start()
+		elapse(time.Minute)
+		r.send(numbered("e", 50)...)
+		elapse(20 * time.Second)
+		r.wantEffects(numbered("e", 50)...)
+		r.wantDeadLetters(0)
+	})
+}
+
+func TestRestartsWhileAFunctionIsUnavailableLoseNothing(t *testing.T) {
+	for name, configure := range configuredFunctions {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.broker.limit = 3
+				configure(&r.cfg, downFor(time.Minute))
+				r.send("a", "b")
+				for range 8 {
+					r.start()
+					elapse(10 * time.Second)
+					if err := r.stop(); err != nil {
+						r.Fatal(err)
+					}
+				}
+				r.wantEffects("a", "b")
+				r.wantDeadLetters(0)
+			})
+		})
+	}
+}
+
+func TestUnavailableLookupKeepsTheMessageInOrder(t *testing.T) {
+	run(t, func(r *rig) {
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		r.crash(1, "a")
+		down := downFor(2 * time.Minute)
+		r.cfg.Handler = consumer.Service(r.client, r.handle, consumer.WithRecovery(0,
+			func(context.Context, *consumer.Message, warifu.Doubt) (warifu.Completion, bool, error) {
+				return warifu.Completion{}, false, down()
+			}))
+		r.sendKeyed("k", "a", "b")
+		r.start()
+		elapse(190 * time.Second)
+		r.wantBroker(2, 2, 0)
+		if got := r.ordered(); !slices.Equal(got, []string{"a", "b"}) {
+			r.Errorf("order = %v", got)
+		}
+	})
+}
+
+func TestBatchLeavesMessagesWhileAFunctionIsUnavailable(t *testing.T) {
+	for name, configure := range configuredFunctions {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runInstance(t, warifutest.Policy{}, func(f *instance) {
+				c := consumer.Config{ID: f.cfg.ID}
+				configure(&c, downFor(forever))
+				f.cfg.ID, f.cfg.Digests, f.cfg.Time, f.cfg.Skip, f.cfg.OrderKey = c.ID, c.Digests, c.Time, c.Skip, c.OrderKey
+				f.invoke("a b", errHandler, errAny)
+				f.wantEffects()
+			})
+		})
+	}
+}

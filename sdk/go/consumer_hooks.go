@@ -1,0 +1,88 @@
+package warifu
+
+import (
+	"context"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/hooks"
+	"github.com/warifu/warifu/sdk/go/internal/marks"
+)
+
+func init() {
+	hooks.FinishLate, hooks.CloseBy = (*Client).finishLate, (*Client).closeBy
+}
+
+// finishLate reports the outcome of a handler that returned after its Do call had. Like Do, it
+// resends what the server does not acknowledge. It returns an error if an effect stays unrecorded.
+func (c *Client) finishLate(ctx context.Context, g *Grant, done Completion, err error, opts []ClaimOption) error {
+	kinds, _ := rejectionsIfAny(opts) // Do has validated them
+	if rejected, ok := marks.Find[*rejection](kinds.reject(err)); ok {
+		done, err = rejected.rejected.completion(), nil
+	}
+	_, noEffect := marks.Find[*marks.RetryableError](err)
+	if err != nil && (!noEffect || g.Unprotected) {
+		return nil
+	}
+	if !c.gate.enter() {
+		if noEffect {
+			return nil
+		}
+		return closedError(opComplete)
+	}
+	defer c.gate.exit()
+	if noEffect {
+		_ = c.releaseUnused(ctx, g, newClaimSettings(opts).generatedID) // it logs and resends a failed release
+		return nil
+	}
+	if g.Unprotected { // Do has journaled the run as one that may have happened
+		_, failed := c.complete(ctx, g, &preparedCompletion{Completion: done})
+		return failed.orNil()
+	}
+	if result, err := c.completeWithinLease(ctx, g, &done, time.Time{}); !result.Accepted {
+		return err
+	}
+	return nil
+}
+
+// closeBy makes a Close that starts before the deadline return by then, unless the application has
+// set a timeout for it.
+func (c *Client) closeBy(deadline time.Time) {
+	if c.defaultCloseTimeout {
+		c.closeDeadline.Store(&deadline)
+	}
+}
+
+// closeLimit is the time by which Close must return, or zero.
+type closeLimit time.Time
+
+func (c *Client) closeLimit() closeLimit {
+	if deadline := c.closeDeadline.Load(); deadline != nil && time.Until(*deadline) > 0 {
+		return closeLimit(*deadline)
+	}
+	return closeLimit{}
+}
+
+func (l closeLimit) shorten(timeout time.Duration) time.Duration {
+	if time.Time(l).IsZero() {
+		return timeout
+	}
+	return min(timeout, time.Until(time.Time(l)))
+}
+
+// awaitBackground waits for the client's goroutines. At the limit, it leaves those that wait for a
+// response. They end with their request's timeout, if the process lives that long.
+func (c *Client) awaitBackground(limit closeLimit) {
+	if time.Time(limit).IsZero() {
+		c.background.Wait()
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		c.background.Wait()
+	}()
+	select {
+	case <-done:
+	case <-time.After(time.Until(time.Time(limit))):
+	}
+}

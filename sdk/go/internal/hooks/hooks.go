@@ -1,0 +1,11 @@
+// Package hooks gives the consumer loop the operations of a client that are not part of its API.
+// Package warifu sets them. Each has the type any, because this package cannot import that one.
+package hooks
+
+var (
+	// FinishLate is a func(*warifu.Client, context.Context, *warifu.Grant, warifu.Completion, error,
+	// []warifu.ClaimOption) error.
+	FinishLate any
+	// CloseBy is a func(*warifu.Client, time.Time).
+	CloseBy any
+)
