@@ -37,6 +37,8 @@ type broker struct {
 	random
 	world *world
 	lossy condition
+	// copyTrap makes a worker stop or crash while it copies a message.
+	copyTrap condition
 
 	mu       sync.Mutex
 	messages []*message
@@ -176,7 +178,9 @@ func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Dura
 		default:
 			m.deliveries++
 			m.holder, m.visibleAt = s.p, time.Now().Add(ackTimeout)
-			s.world.ledger.note(m.event, "delivery %d of message %v to %s", m.deliveries, m.Raw, s.p.id)
+			s.world.ledger.record(m.event, fmt.Sprintf("delivery %d of message %v to %s", m.deliveries, m.Raw, s.p.id), func(h *history) {
+				h.deliveries = max(h.deliveries, m.deliveries)
+			})
 			d := consumer.Delivery{Message: m.Message, Receipt: receipt{s.adapter, m, m.deliveries}, AckTimeout: ackTimeout}
 			d.Count, d.Limit = m.deliveries, m.event.service.deliveryLimit
 			if d.Message.Headers = maps.Clone(m.Headers); m.queue == source {
@@ -228,13 +232,13 @@ func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map
 		return consumer.ErrTooLarge
 	}
 	reason := consumer.Reason(headers[consumer.HeaderReason])
-	return r.call(func() {
+	return r.trapCopy(r.m.event, func() {
 		switch {
 		case to == consumer.Parking:
 		case r.p.wrongID && (reason == consumer.ReasonNoID || reason == ""):
 			copied.queue = replayable
 		default:
-			r.world.ledger.deadLettered(copied.event, r.p, reason, headers[consumer.HeaderError])
+			r.world.ledger.deadLettered(copied.event, r.m.queue == replayable, reason, headers[consumer.HeaderError])
 			return
 		}
 		r.world.ledger.copied(copied.event, copied.queue, reason)

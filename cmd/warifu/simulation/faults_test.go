@@ -178,6 +178,7 @@ func (f fault) withWrongClock(during func(*host)) {
 		}
 	})
 	during(h)
+	f.ledger.clockStepped(began)
 	f.ledger.locked(func() { f.ledger.wrongClocks = append(f.ledger.wrongClocks, span{began, f.ledger.now()}) })
 	if limit := <-believed; f.sharedStore == nil && step > time.Hour && f.ledger.now()-began >= limit {
 		f.ledger.wrongClockBelieved(began)
@@ -193,16 +194,24 @@ func wakeFromSleep(_ context.Context, f fault) {
 	step := f.clockStep()
 	defer f.ledger.beginFault(fmt.Sprintf("%s (%s)", f.kind.name, step.Round(time.Second)), f.servers, outage)()
 	f.slept.Add(int64(step))
+	f.ledger.clockStepped(f.ledger.now())
 }
 
 func changePolicy(ctx context.Context, f fault) {
 	f.operator.putPolicy(ctx, pick(f.random, f.plan.services...), newPolicy(f.random))
 }
 
+// keyOverlap outlasts the sleeps of one incident.
+const keyOverlap = 28 * 24 * time.Hour
+
 // rotateKey restarts the workers with the new key, sometimes after the old one has expired.
 func rotateKey(ctx context.Context, f fault) {
-	defer f.ledger.beginFault(f.kind.name, f.workers, outage)()
-	f.operator.rotateKey(ctx, pick(f.random, time.Second, 24*time.Hour))
+	overlap, level := pick(f.random, time.Second, keyOverlap), outage
+	if overlap == keyOverlap {
+		level = harmless
+	}
+	defer f.ledger.beginFault(f.kind.name, f.workers, level)()
+	f.operator.rotateKey(ctx, overlap)
 	sleep(ctx, f.duration)
 	f.kind = &faultKind{name: "restart with the new key"}
 	f.restart(ctx, f.workers, false)

@@ -15,8 +15,11 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// killAfter is how long the supervisor lets a process drain.
-const killAfter = 45 * time.Second
+const (
+	// killAfter is how long the supervisor lets a process drain.
+	killAfter       = 45 * time.Second
+	restartDelayMax = 2 * time.Second
+)
 
 // host is a machine whose supervisor keeps one server or worker running.
 type host struct {
@@ -42,7 +45,10 @@ type process struct {
 	storeTime storetime.Keeper // set before a server listens
 	crashed   chan struct{}
 	crash     func()
-	wrongID   bool // set before a worker consumes
+	// remains returns what a power failure at its first call leaves of the disk.
+	remains    func() *crashdisk.Disk
+	writesLeft atomic.Int64 // until a power failure, if positive
+	wrongID    bool         // set before a worker consumes
 
 	life, serving context.Context //nolint:containedctx // they end with SIGKILL and SIGTERM
 	kill, drain   context.CancelFunc
@@ -71,11 +77,12 @@ func (h *host) supervise(ctx context.Context, main func(*process) error) {
 		// They are copied before the kill, so that no clean-up reaches them.
 		time.Sleep(1 + h.upTo(time.Microsecond))
 		w.ledger.exit(p)
-		p = h.newProcess(ctx, n, p.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: pick(h.random, 0, 50, 100), RNG: h.fork().Rand}))
+		w.check(w.ledger.judgeShutdown(p))
+		p = h.newProcess(ctx, n, p.remains())
 		w.check(os.CopyFS(p.dir, os.DirFS(running.dir)))
 		running.kill()
 		w.network.disconnect(running)
-		sleep(ctx, h.between(100*time.Millisecond, 2*time.Second))
+		sleep(ctx, h.between(100*time.Millisecond, restartDelayMax))
 	}
 }
 
@@ -86,6 +93,7 @@ func (p *process) awaitExit() {
 	}
 	select {
 	case <-p.crashed:
+	case <-p.life.Done():
 	case <-time.After(killAfter):
 	}
 }
@@ -93,6 +101,9 @@ func (p *process) awaitExit() {
 func (h *host) newProcess(ctx context.Context, n int, disk *crashdisk.Disk) *process {
 	p := &process{host: h, id: fmt.Sprintf("%s-%d", h.name, n), disk: disk, listener: newListener(), crashed: make(chan struct{})}
 	p.crash = sync.OnceFunc(func() { close(p.crashed) })
+	p.remains = sync.OnceValue(func() *crashdisk.Disk {
+		return disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: pick(h.random, 0, 50, 100), RNG: h.fork().Rand})
+	})
 	p.dir = filepath.Join(h.world.dir, p.id)
 	h.world.check(os.Mkdir(p.dir, 0o700))
 	p.life, p.kill = context.WithCancel(ctx)
@@ -105,6 +116,7 @@ type condition struct {
 	mu      sync.Mutex
 	count   int
 	since   time.Time
+	until   time.Time // when it last ended
 	cleared chan struct{}
 }
 
@@ -118,6 +130,7 @@ func (c *condition) set() (unset func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.count--; c.count == 0 {
+			c.until = time.Now()
 			close(c.cleared)
 		}
 	}
@@ -129,6 +142,13 @@ func (c *condition) activeFor(d time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.count > 0 && time.Since(c.since) >= d
+}
+
+// activeSince reports whether the condition has held at any time since t.
+func (c *condition) activeSince(t time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.count > 0 || c.until.After(t)
 }
 
 // awaitClear returns false if ctx has ended.

@@ -73,10 +73,11 @@ func (p *process) serveHTTP(ctx context.Context, l net.Listener, h http.Handler)
 func (p *process) serveOrder(w http.ResponseWriter, r *http.Request) {
 	e := p.world.ledger.event(r.Header.Get("Idempotency-Key"))
 	fence, _ := strconv.ParseInt(r.Header.Get("Warifu-Fence"), 10, 64)
-	if g, ok := idemhttp.Grant(r.Context()); ok {
+	g, ok := idemhttp.Grant(r.Context())
+	if ok {
 		fence = g.Fence
 	}
-	switch acted, err := p.handle(r.Context(), e, fence); {
+	switch acted, err := p.handle(r.Context(), e, fence, g.AttemptID); {
 	case !acted:
 		w.WriteHeader(http.StatusTooManyRequests)
 	case err != nil:

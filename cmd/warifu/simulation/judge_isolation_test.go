@@ -1,23 +1,17 @@
 package simulation
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"time"
-
-	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
 const (
 	// promptBound is how long bad messages may delay a healthy event.
-	promptBound  = 30 * time.Second
-	silenceBound = time.Minute
+	promptBound   = 30 * time.Second
+	silenceBound  = time.Minute
+	shutdownBound = 30 * time.Second
 	// killsPerMessage is the documented four crashes, and two for a lost release or copy.
 	killsPerMessage = 6
-	// The loop's defaults.
-	maxAttempts  = 5
-	outageEvents = 3
 )
 
 // judgeIsolation checks that a bad message harms only itself, and that no stall is silent.
@@ -34,52 +28,42 @@ func judgeIsolation(v *verdict, h *history) {
 	}
 }
 
-// explainDeadLetter returns the documented cause of a dead letter, or "".
-func (l *ledger) explainDeadLetter(h *history, d deadLetter) string {
-	// A copy of a large message has no room for its reason.
-	is := func(r consumer.Reason) bool { return d.reason == r || d.reason == "" && h.large }
-	switch {
-	case is(consumer.ReasonHandlerFailed) && h.failures == always:
-		return "poison"
-	case is(consumer.ReasonHandlerFailed) && l.lookedLikePoison(h, d):
-		return "too few failures to show an outage"
-	case is(consumer.ReasonCrashed) && h.count(func(r *run) bool { return r.outcome == interrupted || r.to >= cmp.Or(l.exits[r.process], never) }) > 1:
-		return "repeated crashes"
-	case is(consumer.ReasonTooOld) && (d.age >= h.service.window || l.believedWrongClock(span{h.sentAt[0], d.at})):
-		return "too old"
-	case h.large && h.service.brokerIDs:
-		return "no room to park a broker-assigned ID"
+// judgeKeyOrder checks that a message runs only after the earlier ones of its key. A message that
+// cannot stay in the source, such as one in doubt, has left that order.
+func (l *ledger) judgeKeyOrder(v *verdict) {
+	type lane struct {
+		*service
+		key string
 	}
-	return ""
-}
-
-// lookedLikePoison reports whether a handler failed for so few events that its worker could
-// not tell an outage from poison messages. A pause for so few ends after some minutes.
-func (l *ledger) lookedLikePoison(h *history, d deadLetter) bool {
-	failedThere := func(r *run) bool { return r.process == d.process && r.outcome == failed && r.to <= d.at }
-	if h.service.saysUnavailable || h.count(failedThere) < maxAttempts {
-		return false
-	}
-	var lastSuccess, lastFailure time.Duration
-	for _, r := range h.runs {
-		if failedThere(r) {
-			lastFailure = r.to
+	lanes := map[lane][]*history{}
+	for _, h := range l.histories {
+		if h.key != "" {
+			lanes[lane{h.service, h.key}] = append(lanes[lane{h.service, h.key}], h)
 		}
 	}
-	for _, other := range l.histories {
-		for _, r := range other.runs {
-			if r.process == d.process && r.outcome == succeeded && r.to < lastFailure {
-				lastSuccess = max(lastSuccess, r.to)
+	for _, h := range l.histories {
+		if len(h.runs) == 0 || h.leftOrder <= h.runs[0].from {
+			continue
+		}
+		start := h.runs[0].from
+		for _, earlier := range lanes[lane{h.service, h.key}] {
+			if earlier.sentAt[0] < h.sentAt[0] && earlier.leftOrder > start && earlier.count(func(r *run) bool { return r.effect && r.from <= start }) == 0 {
+				v.add(keyOrder, h, "the event overtook "+earlier.name)
+				break
 			}
 		}
 	}
-	var failures []time.Duration
-	for _, other := range l.histories {
-		if i := slices.IndexFunc(other.runs, failedThere); i >= 0 && other.runs[i].from > lastSuccess && other.runs[i].to < lastFailure-time.Second {
-			failures = append(failures, other.runs[i].to)
-		}
+}
+
+// judgeShutdown checks that a queue worker has stopped before a supervisor would kill it.
+func (l *ledger) judgeShutdown(p *process) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	drain := span{l.drains[p], l.exits[p]}
+	if drain.from == 0 || drain.to-drain.from < shutdownBound || p.service == nil || p.service.entry != viaQueue || p.paused.activeSince(l.start.Add(drain.from)) {
+		return nil
 	}
-	return len(failures) < outageEvents || d.at-slices.Min(failures) >= outageEvents*time.Minute
+	return fmt.Errorf("%s was told to stop at %s, and needed %s", p.id, drain.from, drain.to-drain.from)
 }
 
 func (h *history) count(match func(*run) bool) (n int) {

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -30,15 +31,32 @@ func TestJudge(t *testing.T) {
 			h.records = []recordState{{at: firstClaim, first: true}}
 		}
 	}
-	// The event fails five times and is dead-lettered, while some other events fail too.
-	failsWith := func(others int) change {
-		return func(l *ledger, h *history) {
-			p := h.runs[0].process
-			h.runs = slices.Repeat([]*run{{span: span{9 * s, 9 * s}, process: p, outcome: failed}}, maxAttempts)
-			h.deadLetters = []deadLetter{{at: 10 * s, reason: consumer.ReasonHandlerFailed, process: p}}
-			for range others {
-				l.histories = append(l.histories, &history{event: h.event, runs: []*run{{span: span{s, s}, process: p, outcome: failed, effect: true}}})
+	failsFor := func(d time.Duration) change {
+		return func(_ *ledger, h *history) {
+			for i, r := range h.runs {
+				r.span, r.outcome, r.effect = span{time.Duration(i) * d, time.Duration(i) * d}, failed, false
 			}
+			h.deadLetters = []deadLetter{{at: d, reason: consumer.ReasonHandlerFailed}}
+		}
+	}
+	// The operator finds the first run's grant in doubt at 300 s.
+	inDoubt := func(_ *ledger, h *history) {
+		h.records, h.doubts = []recordState{{at: 100 * s, fence: 1, holder: h.runs[0].process}}, []doubt{{300 * s, 1}}
+		h.runs = h.runs[:1]
+	}
+	neverRan := func(_ *ledger, h *history) { h.runs[0].fence = 2 }
+	losesLease := func(_ *ledger, h *history) { h.runs[0].leaseLost = 108 * s }
+	expires := func(age time.Duration, recreated bool) change {
+		return func(l *ledger, h *history) {
+			h.runs[1].began, h.records = l.start.Add(age), []recordState{{at: 200 * s, fence: 2, first: recreated}}
+		}
+	}
+	follows := func(leftOrder time.Duration) change {
+		return func(l *ledger, h *history) {
+			h.key = "k"
+			earlier := &history{event: &event{service: h.service, key: "k", sentAt: []time.Duration{-s}}, leftOrder: leftOrder}
+			earlier.runs = []*run{{span: span{150 * s, 151 * s}, effect: true}}
+			l.histories = append(l.histories, earlier)
 		}
 	}
 	recovered := func(a answer, visibleAfterLease time.Duration) change {
@@ -49,8 +67,10 @@ func TestJudge(t *testing.T) {
 	}
 	once := func(_ *ledger, h *history) { h.runs = h.runs[:1] }
 	hold, failOpen := under(policy{hold: true}), under(policy{failOpen: true})
-	unprotected := func(_ *ledger, h *history) { h.runs[0].fence, h.runs[0].unprotected = 0, true }
-	finding := func(_ *ledger, h *history) { h.finding = true }
+	failsOpen := func(_ *ledger, h *history) { h.runs[0].fence, h.runs[0].unprotected = 0, true }
+	unprotected := func(l *ledger, h *history) { failsOpen(l, h); fault(90*s, 99*s, servers, outage)(l, h) }
+	finding := func(_ *ledger, h *history) { h.findings = []string{h.runs[0].attempt} }
+	otherFinding := func(_ *ledger, h *history) { h.findings = []string{"other"} }
 	fileJournal := func(_ *ledger, h *history) { h.service.fileJournal = true }
 	sameHost := func(_ *ledger, h *history) { h.runs[1].process.host = h.runs[0].process.host }
 	completed := func(_ *ledger, h *history) { h.records = []recordState{{fence: 1, state: claim.Completed}} }
@@ -84,23 +104,41 @@ func TestJudge(t *testing.T) {
 		"falling tokens":              {fenceOrder, []change{func(_ *ledger, h *history) { h.runs, h.records = h.runs[:1], []recordState{{fence: 2}, {fence: 1}} }}},
 		"no effect":                   {noLoss, []change{func(_ *ledger, h *history) { h.runs = nil }}},
 		"still queued":                {progress, []change{func(_ *ledger, h *history) { h.runs, h.unsettled = nil, 1 }}},
-		"healthy but dead-lettered":   {progress, []change{dead(consumer.ReasonHandlerFailed)}},
-		"lone failing event":          {"", []change{failsWith(1)}},
-		"dead-lettered in an outage":  {progress, []change{failsWith(3)}},
-		"blamed without a crash":      {progress, []change{dead(consumer.ReasonCrashed)}},
+		"healthy but dead-lettered":   {unattended, []change{dead(consumer.ReasonHandlerFailed)}},
+		"failed for the period":       {"", []change{failsFor(time.Hour)}},
+		"failed for less":             {unattended, []change{failsFor(59 * time.Minute)}},
+		"blamed without a crash":      {unattended, []change{dead(consumer.ReasonCrashed)}},
+		"doubt after a success":       {unattended, []change{inDoubt}},
+		"doubt after a failure":       {"", []change{inDoubt, ends(failed)}},
+		"doubt after a crash":         {"", []change{inDoubt, exits(111 * s)}},
+		"doubt after a late crash":    {unattended, []change{inDoubt, exits(200 * s)}},
+		"doubt during an outage":      {"", []change{inDoubt, fault(105*s, 290*s, servers, outage)}},
+		"doubt after an outage":       {unattended, []change{inDoubt, fault(105*s, 200*s, servers, outage)}},
+		"doubt about an unused grant": {unattended, []change{inDoubt, neverRan, fault(99*s, 112*s, servers, outage)}},
+		"lease lost in an outage":     {"", []change{once, losesLease, fault(90*s, 100*s, servers, outage)}},
+		"lease lost after an outage":  {available, []change{once, losesLease, fault(50*s, 90*s, servers, outage)}},
+		"lease lost in a blip":        {available, []change{once, losesLease, fault(95*s, 97*s, servers, outage)}},
+		"open with one frozen server": {available, []change{once, failsOpen, fault(90*s, 120*s, servers, survivable)}},
+		"finding about another run":   {noRepeat, []change{failOpen, unprotected, otherFinding}},
+		"expired record":              {"", []change{expires(48*time.Hour, true)}},
+		"expired within retention":    {noRepeat, []change{expires(30*time.Hour, true)}},
+		"old record taken over":       {noRepeat, []change{expires(48*time.Hour, false)}},
+		"overtook its predecessor":    {keyOrder, []change{once, follows(never)}},
+		"overtook one in doubt":       {"", []change{once, follows(50 * s)}},
 		"delayed by bad messages":     {isolation, []change{once, func(_ *ledger, h *history) { h.prompt = true }}},
 		"stalled without a log line":  {noSilence, []change{once, func(_ *ledger, h *history) { h.service.entry, h.runs[0].to = viaQueue, 200*s }}},
-		"new but too old":             {progress, []change{dead(consumer.ReasonTooOld)}},
+		"new but too old":             {unattended, []change{dead(consumer.ReasonTooOld)}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			svc := &service{window: 24 * time.Hour}
+			svc := &service{window: 24 * time.Hour, retryPeriod: time.Hour}
 			l := newLedger(&plan{events: []*event{{service: svc, sentAt: []time.Duration{0}}}}, time.Now)
 			l.policies[svc] = []*policySpan{{span: span{0, never}}}
 			h := l.histories[0]
+			h.leaseLapses[1] = 130 * s
 			for i, from := range []time.Duration{100 * s, 200 * s} {
 				h.runs = append(h.runs, &run{
 					span: span{from, from + 10*s}, history: h, process: &process{host: &host{service: svc}},
-					fence: int64(i + 1), began: l.start, effect: true, outcome: succeeded, reconciled: never,
+					fence: int64(i + 1), attempt: strconv.Itoa(i), began: l.start, effect: true, outcome: succeeded, reconciled: never,
 				})
 			}
 			for _, apply := range c.changes {

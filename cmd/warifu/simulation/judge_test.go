@@ -27,6 +27,9 @@ const (
 	isolation  rule = "one message harmed others"
 	noSilence  rule = "silent stall"
 	fenceOrder rule = "fencing tokens out of order"
+	keyOrder   rule = "messages of a key out of order"
+	available  rule = "protection lost without an outage"
+	unattended rule = "a person was needed"
 )
 
 type counts map[string]int
@@ -49,12 +52,15 @@ func (l *ledger) judge() verdict {
 	for _, h := range l.histories {
 		l.judgeRepeats(&v, h)
 		l.judgeEnd(&v, h)
+		l.judgeProtection(&v, h)
+		l.judgePeople(&v, h)
 		judgeFences(&v, h)
 		judgeIsolation(&v, h)
 		for _, k := range h.lookups {
 			v.counts["lookup: "+string(k.answer)]++
 		}
 	}
+	l.judgeKeyOrder(&v)
 	return v
 }
 
@@ -76,7 +82,7 @@ func (l *ledger) judgeRepeats(v *verdict, h *history) {
 	}
 }
 
-// explain looks for one of the causes of a repeat that docs/guarantees.md allows.
+// explain looks for the cause of a repeat. It must concern these two runs.
 func (l *ledger) explain(first, second *run) (cause string, allowed bool) {
 	if first.unprotected || second.unprotected {
 		return l.explainUnprotected(first, second)
@@ -93,7 +99,7 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 	switch {
 	case l.believedWrongClock(span{first.from, second.from}):
 		return "a wrong clock outlasted the jump detection", true
-	case second.began.Sub(first.began) >= h.service.window-clockTolerance && !h.service.eventTimes:
+	case second.began.Sub(first.began) >= h.service.retention()-clockTolerance && !h.service.eventTimes && h.recreated(first.fence, second.fence):
 		return "the record expired", true
 	case first.fence == second.fence:
 		return "one grant ran twice", false
@@ -123,7 +129,7 @@ func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowe
 		return "the first run finished, and its worker had time to complete it", false
 	case stopped <= at && (r.outcome != interrupted || stopped <= r.to):
 		return "the worker stopped before the completion", true
-	case len(l.outages(r.process.host, span{r.granted() - recoveryBound, at})) > 0:
+	case l.forcedLeaseLoss(r, at):
 		return "the lease expired during an outage, pause or clock step", true
 	}
 	return "the lease was lost although a server was reachable", false
@@ -148,13 +154,13 @@ func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed b
 	switch {
 	case first.unprotected && sameJournal && l.knownFinished(first, second.from) && second.from < first.reconciled:
 		return "the worker's journal lists the event as finished", false
-	case first.history.finding:
+	case first.history.hasFinding(first) || first.history.hasFinding(second):
 		return "an unprotected run, with a finding", true
 	case first.fence != 0 && second.fence != 0:
 		return l.explainGrants(first, second)
 	case journalLost:
 		return "an unprotected run, lost with a memory journal", true
-	case age >= s.window-clockTolerance:
+	case age >= s.retention()-clockTolerance:
 		return "the record expired", true
 	case l.believedWrongClock(span{first.from, compared}):
 		return "a wrong clock outlasted the jump detection", true
@@ -178,17 +184,9 @@ func judgeFences(v *verdict, h *history) {
 func (l *ledger) judgeEnd(v *verdict, h *history) {
 	switch {
 	case h.unsettled > 0 || slices.ContainsFunc(h.runs, func(r *run) bool { return r.to == never }):
-		v.add(progress, h, fmt.Sprintf("the event is unfinished %s after the last fault", progressBound))
+		v.add(progress, h, "the event is unfinished long after the last fault")
 	case len(h.effects()) == 0 && len(h.deadLetters) == 0:
 		v.add(noLoss, h, "the event left the broker without an effect or a dead letter")
-	}
-	for _, d := range h.deadLetters {
-		cause := l.explainDeadLetter(h, d)
-		if cause == "" {
-			v.add(progress, h, "a healthy event was dead-lettered as "+string(d.reason))
-			return
-		}
-		v.counts["dead letter: "+cause]++
 	}
 }
 
@@ -201,6 +199,17 @@ func (h *history) firstSeen(match func(recordState) bool) time.Duration {
 		return h.records[i].at
 	}
 	return never
+}
+
+// recreated reports whether the event got a new record after one grant and by another.
+func (h *history) recreated(after, by int64) bool {
+	return slices.ContainsFunc(h.records, func(s recordState) bool { return s.first && s.fence > after && s.fence <= by })
+}
+
+// hasFinding reports whether a finding names the run. The proxy passes no attempt ID on, so any
+// finding about the event counts for a run behind it.
+func (h *history) hasFinding(r *run) bool {
+	return slices.Contains(h.findings, r.attempt) || r.attempt == "" && len(h.findings) > 0
 }
 
 func (r *run) granted() time.Duration {
@@ -222,34 +231,6 @@ func (l *ledger) policyAllows(r *run, since time.Duration, match func(policy) bo
 	return slices.ContainsFunc(l.policies[r.history.service], func(p *policySpan) bool {
 		return match(p.policy) && p.from <= r.from && !l.calmFor(policyDelay, r.process.host, span{p.to, since})
 	})
-}
-
-func (s span) overlaps(o span) bool { return s.from <= o.to && o.from <= s.to }
-
-// outages lists, in order, the faults during s that may have cut a worker off from Warifu.
-// Two survivable faults count if the second comes before the client has recovered.
-func (l *ledger) outages(worker *host, s span) (found []span) {
-	for _, f := range l.faults {
-		if f.severity == harmless || !f.overlaps(s) || f.hosts[0].service != nil && !slices.Contains(f.hosts, worker) {
-			continue
-		}
-		near := span{f.from - recoveryBound, f.to + recoveryBound}
-		if f.severity == outage || slices.ContainsFunc(l.faults, func(o *faultSpan) bool { return o != f && o.severity != harmless && o.overlaps(near) }) {
-			found = append(found, f.span)
-		}
-	}
-	return found
-}
-
-// calmFor reports whether s contains a period of d without an outage.
-func (l *ledger) calmFor(d time.Duration, worker *host, s span) bool {
-	for _, o := range l.outages(worker, s) {
-		if o.from-s.from >= d {
-			return true
-		}
-		s.from = max(s.from, o.to)
-	}
-	return s.to-s.from >= d
 }
 
 // knownFinished reports whether the client knew of a run's success by the given time. The

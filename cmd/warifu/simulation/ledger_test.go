@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -31,6 +32,8 @@ type ledger struct {
 	faults      []*faultSpan
 	believed    []span // a wrong clock outlasted the jump detection
 	wrongClocks []span
+	clockSteps  []span // wrong clocks, and hosts that wake from sleep
+	processes   map[string]*process
 	policies    map[*service][]*policySpan
 	drains      map[*process]time.Duration
 	exits       map[*process]time.Duration
@@ -69,12 +72,18 @@ type history struct {
 	unsettled   int // messages in the broker, and clients that still retry
 	runs        []*run
 	records     []recordState
-	retried     []int64 // fencing tokens
+	retryAsked  []int64 // fencing tokens that the operator tried to retry
+	retried     []int64 // those that the store applied
+	doubts      []doubt
 	lookups     []lookup
-	leaseEnds   map[int64]time.Time // by fencing token
+	leaseEnds   map[int64]time.Time     // by fencing token, on the store's clock
+	leaseLapses map[int64]time.Duration // the same in ledger time
 	deadLetters []deadLetter
-	finding     bool
-	logged      bool // a worker's log names the event
+	deliveries  int           // the most that one of its messages has had
+	leftOrder   time.Duration // when it was first dead-lettered, or parked because it had to be
+	findings    []string      // the attempt IDs that they name
+	replayed    bool          // a wrong ID source made it a dead letter
+	logged      bool          // a worker's log names the event
 }
 
 type outcome string
@@ -93,6 +102,9 @@ type run struct {
 	effect      bool
 	outcome     outcome
 	unprotected bool
+	attempt     string        // empty behind the proxy
+	cancelled   bool          // its context ended before it did
+	leaseLost   time.Duration // when its client reported that, or 0
 	// fence is 0 for an unprotected run, unless the store had granted it and the response was lost.
 	fence                 int64
 	reconciled            time.Duration
@@ -105,23 +117,32 @@ type recordState struct {
 	fence   int64
 	state   claim.State
 	attempt string
+	holder  *process
 	first   bool // the record's first attempt
+	hold    bool // an expired lease puts it in doubt
+}
+
+// doubt is a claim in doubt that the operator has acted on.
+type doubt struct {
+	at    time.Duration
+	fence int64
 }
 
 type deadLetter struct {
-	at      time.Duration
-	age     time.Duration // of the event, in true time
-	reason  consumer.Reason
-	process *process
+	at       time.Duration
+	age      time.Duration // of the event, in true time
+	reason   consumer.Reason
+	inReplay bool
 }
 
 func newLedger(p *plan, trueTime func() time.Time) *ledger {
 	l := &ledger{
 		start: time.Now(), trueTime: trueTime, byName: map[string]*history{}, byKey: map[recordKey]*history{},
 		policies: map[*service][]*policySpan{}, drains: map[*process]time.Duration{}, exits: map[*process]time.Duration{},
+		processes: map[string]*process{},
 	}
 	for _, e := range p.events {
-		l.byName[e.name] = &history{event: e, leaseEnds: map[int64]time.Time{}}
+		l.byName[e.name] = &history{event: e, leaseEnds: map[int64]time.Time{}, leaseLapses: map[int64]time.Duration{}, leftOrder: never}
 		l.histories = append(l.histories, l.byName[e.name])
 	}
 	return l
@@ -168,18 +189,25 @@ func (l *ledger) sent(e *event, eventID string) (created time.Time) {
 func (l *ledger) settled(e *event) { l.record(e, "settled", func(h *history) { h.unsettled-- }) }
 
 func (l *ledger) copied(e *event, to queue, reason consumer.Reason) {
-	l.record(e, fmt.Sprintf("copied to %s: %s", to, reason), func(h *history) { h.unsettled++ })
-}
-
-func (l *ledger) deadLettered(e *event, p *process, reason consumer.Reason, cause string) {
-	l.record(e, fmt.Sprintf("dead-lettered: %s %s", reason, cause), func(h *history) {
-		h.deadLetters = append(h.deadLetters, deadLetter{l.now(), l.trueTime().Sub(h.created), reason, p})
+	l.record(e, fmt.Sprintf("copied to %s: %s", to, reason), func(h *history) {
+		h.replayed = h.replayed || to == replayable
+		if h.unsettled++; reason != consumer.ReasonHandlerFailed {
+			h.leftOrder = min(h.leftOrder, l.now())
+		}
 	})
 }
 
-func (l *ledger) begin(e *event, p *process, fence int64) (r *run, earlier int) {
+func (l *ledger) deadLettered(e *event, inReplay bool, reason consumer.Reason, cause string) {
+	l.record(e, fmt.Sprintf("dead-lettered: %s %s", reason, cause), func(h *history) {
+		h.deadLetters = append(h.deadLetters, deadLetter{l.now(), l.trueTime().Sub(h.created), reason, inReplay})
+		h.leftOrder = min(h.leftOrder, l.now())
+	})
+}
+
+func (l *ledger) begin(e *event, p *process, fence int64, attempt string) (r *run, earlier int) {
 	l.record(e, fmt.Sprintf("%s starts the handler with token %d", p.id, fence), func(h *history) {
-		r = &run{span: span{l.now(), never}, history: h, process: p, fence: fence, unprotected: fence == 0, began: l.trueTime(), reconciled: never}
+		r = &run{span: span{l.now(), never}, history: h, process: p, fence: fence, unprotected: fence == 0, attempt: attempt}
+		r.began, r.reconciled = l.trueTime(), never
 		earlier, h.runs = len(h.runs), append(h.runs, r)
 	})
 	return r, earlier
@@ -193,6 +221,14 @@ func (l *ledger) end(r *run, o outcome) {
 	l.record(r.history.event, fmt.Sprintf("the handler on %s %s", r.process.id, o), func(*history) { r.to, r.outcome = l.now(), o })
 }
 
+func (l *ledger) cancelled(r *run, cause error) {
+	l.record(r.history.event, fmt.Sprintf("the handler on %s is cancelled: %v", r.process.id, cause), func(*history) {
+		if r.cancelled = true; errors.Is(cause, warifu.ErrLeaseLost) {
+			r.leaseLost = l.now()
+		}
+	})
+}
+
 func (l *ledger) hasEffect(key recordKey) (has bool) {
 	l.withKey(key, func(h *history) { has = len(h.effects()) > 0 })
 	return has
@@ -204,13 +240,21 @@ func (h *history) effects() []*run {
 
 func (l *ledger) stored(rec *claim.Record) {
 	l.withKey(recordKey{rec.Key.Consumer, rec.Key.EventID}, func(h *history) {
-		next := recordState{l.now(), int64(rec.Fence), rec.State, uuid.UUID(rec.AttemptID).String(), rec.Attempt == 1}
-		if end := rec.LeaseUntil.Std(); end.After(h.leaseEnds[next.fence]) {
-			h.leaseEnds[next.fence] = end
+		fence := int64(rec.Fence)
+		if end := rec.LeaseUntil.Std(); end.After(h.leaseEnds[fence]) {
+			h.leaseEnds[fence], h.leaseLapses[fence] = end, l.now()+end.Sub(l.trueTime())
 		}
-		if !slices.ContainsFunc(h.records, func(s recordState) bool { return s.fence == next.fence && s.state == next.state }) {
+		if !slices.ContainsFunc(h.records, func(s recordState) bool { return s.fence == fence && s.state == rec.State }) {
+			next := recordState{at: l.now(), fence: fence, state: rec.State, attempt: uuid.UUID(rec.AttemptID).String(), first: rec.Attempt == 1, hold: rec.Policy.Hold}
+			for _, e := range rec.Timeline(rec.GrantedAt).Entries {
+				if e.Verb == claim.NoSwap && e.Fence == rec.Fence {
+					next.holder = l.processes[e.Caller.Worker]
+				} else if e.Verb == claim.ResolveRetry && slices.Contains(h.retryAsked, int64(e.Fence)) {
+					h.retried = append(h.retried, int64(e.Fence))
+				}
+			}
 			h.records = append(h.records, next)
-			l.addLine(line{event: h.event, text: fmt.Sprintf("the record is %s with token %d", rec.State, rec.Fence)})
+			l.addLine(line{event: h.event, text: fmt.Sprintf("the record is %s with token %d", rec.State, fence)})
 		}
 	})
 }
@@ -232,19 +276,31 @@ func (l *ledger) reconciled(p *process, result *warifu.Reconciled) {
 	})
 }
 
-func (l *ledger) retried(key recordKey, fence int64) {
+// needsPerson reports whether waiting cannot end a doubt. It is true for a key that no sender used.
+func (l *ledger) needsPerson(key recordKey, d doubt) bool {
+	n := justified
+	l.withKey(key, func(h *history) { _, n = l.explainDoubt(h, d) })
+	return n != notYet
+}
+
+func (l *ledger) resolving(key recordKey, d doubt, retry bool) {
 	l.withKey(key, func(h *history) {
-		h.retried = append(h.retried, fence)
-		l.addLine(line{event: h.event, text: fmt.Sprint("the operator retries token ", fence)})
+		if !h.service.recovers { // there, the operator only races with a lookup
+			h.doubts = append(h.doubts, d)
+		}
+		if retry {
+			h.retryAsked = append(h.retryAsked, d.fence)
+		}
+		l.addLine(line{event: h.event, text: fmt.Sprintf("the operator resolves token %d; retry: %t", d.fence, retry)})
 	})
 }
 
-func (l *ledger) finding(key recordKey, kind string) {
+func (l *ledger) finding(key recordKey, kind string, attempts ...string) {
 	l.withKey(key, func(h *history) {
-		if !h.finding {
+		if !slices.Contains(h.findings, attempts[0]) {
 			l.addLine(line{event: h.event, text: "the operator sees finding " + kind})
 		}
-		h.finding = true
+		h.findings = append(h.findings, attempts...)
 	})
 }
 
@@ -284,6 +340,10 @@ func (l *ledger) beginFault(name string, hosts []*host, s severity) (end func())
 
 func (l *ledger) wrongClockBelieved(since time.Duration) {
 	l.locked(func() { l.believed = append(l.believed, span{since, l.now()}) })
+}
+
+func (l *ledger) clockStepped(since time.Duration) {
+	l.locked(func() { l.clockSteps = append(l.clockSteps, span{since, l.now()}) })
 }
 
 func (l *ledger) drain(p *process) { l.locked(func() { l.drains[p] = cmp.Or(l.drains[p], l.now()) }) }

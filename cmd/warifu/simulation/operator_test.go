@@ -2,9 +2,12 @@ package simulation
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +17,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -135,9 +139,10 @@ func (o *operator) rotateKey(ctx context.Context, overlap time.Duration) {
 func (o *operator) watch(ctx context.Context) {
 	for sleep(ctx, o.between(30*time.Second, 4*time.Minute)) {
 		o.checkClock(ctx)
+		asked := o.world.ledger.now()
 		page, _ := o.claims.ListClaims(ctx, &warifuv1.ListClaimsRequest{Tenant: tenantName, States: []warifuv1.State{warifuv1.State_STATE_IN_DOUBT}, PageSize: 500})
 		for _, c := range page.GetClaims() {
-			o.resolve(ctx, c)
+			o.resolve(ctx, c, asked)
 		}
 	}
 }
@@ -160,21 +165,24 @@ func (o *operator) checkClock(ctx context.Context) {
 	o.world.ledger.note(nil, "the operator accepts the clock (%s); error: %v", state, err)
 }
 
-// resolve looks up whether the effect happened. Sometimes the operator overlooks it.
-func (o *operator) resolve(ctx context.Context, c *warifuv1.ClaimRecord) {
+// resolve looks up whether the effect happened. Sometimes the operator overlooks it. The operator
+// races with the workers for a fifth of the events. For the others it waits until it is needed, so
+// that its help hides no stall.
+func (o *operator) resolve(ctx context.Context, c *warifuv1.ClaimRecord, seenAt time.Duration) {
 	recovers := slices.ContainsFunc(o.world.plan.services, func(s *service) bool { return s.recovers && s.name == c.GetConsumer() })
-	if recovers && o.chance(0.8) { // the rest race with the workers
+	key, d := recordKey{c.GetConsumer(), c.GetEventId()}, doubt{seenAt, c.GetFence()}
+	if races := crc32.ChecksumIEEE([]byte(key.eventID))%5 == 0; !races && (recovers || !o.world.ledger.needsPerson(key, d)) {
 		return
 	}
 	req := &warifuv1.ResolveClaimRequest{
 		Tenant: tenantName, Consumer: c.GetConsumer(), EventId: c.GetEventId(), ExpectedFence: c.GetFence(), ExpectedState: c.GetState(),
 		Resolution: warifuv1.Resolution_RESOLUTION_RETRY, Reason: reason,
 	}
-	if key := (recordKey{c.GetConsumer(), c.GetEventId()}); o.world.ledger.hasEffect(key) && o.chance(0.9) {
+	retry := !o.world.ledger.hasEffect(key) || o.chance(0.1)
+	if !retry {
 		req.Resolution, req.Completion = warifuv1.Resolution_RESOLUTION_COMPLETE, &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED}
-	} else {
-		o.world.ledger.retried(key, c.GetFence())
 	}
+	o.world.ledger.resolving(key, d, retry)
 	_, _ = o.claims.ResolveClaim(ctx, req)
 }
 
@@ -182,7 +190,13 @@ func (o *operator) readFindings(ctx context.Context) {
 	for req := (&warifuv1.ListFindingsRequest{Tenant: tenantName}); ; {
 		page, _ := o.tenants.ListFindings(ctx, req) // a failure shows as a missing finding
 		for _, f := range page.GetFindings() {
-			o.world.ledger.finding(recordKey{f.GetConsumer(), f.GetEventId()}, f.GetKind())
+			var details struct {
+				Attempt string `json:"attempt_id"`
+				Other   string `json:"other"`
+			}
+			if strings.HasPrefix(f.GetKind(), settle.KindPrefix) && json.Unmarshal([]byte(f.GetDetails()), &details) == nil {
+				o.world.ledger.finding(recordKey{f.GetConsumer(), f.GetEventId()}, f.GetKind(), details.Attempt, details.Other)
+			}
 		}
 		if req.PageToken = page.GetNextPageToken(); req.GetPageToken() == "" {
 			return

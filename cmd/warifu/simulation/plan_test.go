@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,6 +15,9 @@ const (
 	eventsPerIncident = 16
 	// burstSize is enough concurrent events to make the SDK batch calls and open streams.
 	burstSize = 80
+	// Most seeds set a short retry period, because the default makes a run half as long again.
+	retryPeriodDefault = time.Hour
+	retryPeriodShort   = 10 * time.Minute
 )
 
 // entry is the way an event reaches its handler.
@@ -51,8 +55,11 @@ type service struct {
 	deliveryLimit   int
 	saysUnavailable bool // the handler marks an outage of its database
 	handlerTimeout  time.Duration
+	retryPeriod     time.Duration
 	recovers        bool // workers look up events in doubt, and the policy stays HOLD
 }
+
+func (s *service) retention() time.Duration { return 2 * s.window }
 
 type policy struct {
 	hold, failOpen bool
@@ -73,6 +80,7 @@ type event struct {
 	large      bool // a message near the broker's limit, or a response above the stored size
 	slowReader bool
 	prompt     bool // nothing may delay it
+	trapped    atomic.Bool
 }
 
 type failure string
@@ -97,6 +105,11 @@ func newPlan(seed uint64) *plan {
 	for i, e := range []entry{viaQueue, viaProxy, pick(p.random, viaQueue, viaMiddleware)} {
 		p.services = append(p.services, newService(p.random, fmt.Sprintf("%s%d", e, i), e))
 	}
+	for _, s := range p.services {
+		if s.retryPeriod = retryPeriodShort; seed%8 == 7 {
+			s.retryPeriod = retryPeriodDefault
+		}
+	}
 	if seed%4 == 2 {
 		p.addRecovery()
 	}
@@ -114,6 +127,7 @@ func newPlan(seed uint64) *plan {
 	for i := range incidents {
 		p.addIncident(prologue+time.Duration(i)*slot+p.upTo(slot), kinds)
 	}
+	p.addAimedFaults(newRandom(^seed))
 	return p
 }
 
@@ -199,6 +213,20 @@ func (e *event) addTrouble() {
 	if e.large = e.chance(0.05); !e.large && e.chance(0.3) {
 		e.key = fmt.Sprint("k", e.IntN(8))
 	}
+}
+
+// progressBound is how soon after the last fault and the last send every event must have ended. Half
+// an hour covers ten minutes of clock suspicion, a stalled reader, and the operator's rounds. Each
+// bad message of a key may then hold that key for a retry period, and a crash restarts that period.
+func (p *plan) progressBound() time.Duration {
+	bad, most := map[string]int{}, 1
+	for _, e := range p.events {
+		if e.key != "" && e.failures == always {
+			bad[e.key]++
+			most = max(most, bad[e.key])
+		}
+	}
+	return 30*time.Minute + time.Duration(most+1)*p.queue().retryPeriod
 }
 
 func (p *plan) String() string {

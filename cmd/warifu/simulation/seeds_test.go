@@ -20,7 +20,7 @@ func TestFixedSeedsCoverEveryFault(t *testing.T) {
 			entries[s.entry] = true
 		}
 	}
-	if len(kinds) != len(faultKinds) || len(entries) != 3 || len(embedded) != 2 || len(https) != 2 {
-		t.Errorf("choose other seeds: these cover %d of %d faults, entries %v, embedded %v, HTTPS %v", len(kinds), len(faultKinds), entries, embedded, https)
+	if len(kinds) != len(faultKinds)+len(aimedKinds) || len(entries) != 3 || len(embedded) != 2 || len(https) != 2 {
+		t.Errorf("choose other seeds: these cover %d of %d faults, entries %v, embedded %v, HTTPS %v", len(kinds), len(faultKinds)+len(aimedKinds), entries, embedded, https)
 	}
 }

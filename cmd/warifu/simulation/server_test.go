@@ -31,7 +31,7 @@ func runServer(p *process) (err error) {
 	w := p.world
 	p.storeDown.awaitClear(p.serving) // instead of a slow crash loop
 	sys := &system.System{
-		Now: p.now, Disk: fillableDisk{p.disk, &w.storeFull}, Stderr: logWriter{p},
+		Now: p.now, Disk: fillableDisk{p.trappedDisk(), &w.storeFull}, Stderr: logWriter{p},
 		Environ: []string{"WARIFU_DATA=/data", "WARIFU_JOURNAL=" + p.dir, "WARIFU_LOG_LEVEL=warn", "WARIFU_LOG_FORMAT=text"},
 	}
 	cmd := &cobra.Command{}

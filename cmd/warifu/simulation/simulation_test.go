@@ -13,7 +13,7 @@ import (
 
 const (
 	soakDefault     = 5 * time.Minute
-	violationsShown = 3
+	violationsShown = 3 // of each rule
 )
 
 func TestSimulation(t *testing.T) {
@@ -56,6 +56,7 @@ func soak(t *testing.T) {
 		}
 	}
 	t.Log(total)
+	t.Log(total.people())
 }
 
 func runSeed(t *testing.T, seed uint64) counts {
@@ -67,8 +68,12 @@ func runSeed(t *testing.T, seed uint64) counts {
 			defer w.close()
 			w.run()
 			v = w.ledger.judge()
-			for _, bad := range v.violations[:min(len(v.violations), violationsShown)] {
-				t.Errorf("%s: %s\n%s", bad.rule, bad.text, w.ledger.timeline(bad.event))
+			t.Log(v.counts.people())
+			shown := map[rule]int{}
+			for _, bad := range v.violations {
+				if shown[bad.rule]++; shown[bad.rule] <= violationsShown {
+					t.Errorf("%s: %s\n%s", bad.rule, bad.text, w.ledger.timeline(bad.event))
+				}
 			}
 			if t.Failed() {
 				t.Logf("%d violations; replay with %s=%d\n%s", len(v.violations), testseed.Variable, seed, w.plan)

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,8 @@ const (
 	faultContext  = 3 * time.Minute
 	timelineLines = 150
 )
+
+var numbers = regexp.MustCompile(`\d+`)
 
 // line belongs to one event, to one host, or to the whole world.
 type line struct {
@@ -61,8 +64,8 @@ func (l *ledger) timeline(e *event) string {
 			continue
 		}
 		// Retries repeat their lines, with other details at the end.
-		start := fmt.Sprintf("%.60s", entry.text)
-		if seen[start]++; entry.host != nil && seen[start] > 1 || entry.event != nil && seen[start] > 6 {
+		start := fmt.Sprintf("%.60s", numbers.ReplaceAllString(entry.text, ""))
+		if seen[start]++; entry.host != nil && seen[start] > 2 {
 			continue
 		}
 		if shown = append(shown, entry); entry.event != nil {
@@ -71,10 +74,14 @@ func (l *ledger) timeline(e *event) string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of %s: work %s, cancelable %t, large %t, slow reader %t, key %q, %d times %q\n", e.name, e.service.name, e.work, e.cancelable, e.large, e.slowReader, e.key, e.failures, e.failure)
-	for _, entry := range shown[:min(len(shown), timelineLines)] {
-		if entry.at <= last || h.unsettled > 0 {
-			fmt.Fprintf(&b, "%12s %s\n", entry.at.Round(time.Millisecond), entry.text)
-		}
+	if h.unsettled == 0 {
+		shown = slices.DeleteFunc(shown, func(entry line) bool { return entry.at > last })
+	}
+	if extra := len(shown) - timelineLines; extra > 0 {
+		shown = slices.Replace(shown, timelineLines/2, timelineLines/2+extra, line{at: shown[timelineLines/2].at, text: "..."})
+	}
+	for _, entry := range shown {
+		fmt.Fprintf(&b, "%12s %s\n", entry.at.Round(time.Millisecond), entry.text)
 	}
 	return b.String()
 }

@@ -22,8 +22,9 @@ var (
 func runWorker(p *process) (err error) {
 	w, s := p.world, p.service
 	log := slog.New(slog.NewTextHandler(logWriter{p}, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	w.ledger.locked(func() { w.ledger.processes[p.id] = p })
 	opts := []warifu.Option{
-		warifu.WithAPIKey(w.operator.workerKey.Load().secret), warifu.WithLogger(log),
+		warifu.WithAPIKey(w.operator.workerKey.Load().secret), warifu.WithLogger(log), warifu.WithWorker(p.id),
 		warifu.WithReconciled(func(r warifu.Reconciled) { w.ledger.reconciled(p, &r) }),
 	}
 	if s.fileJournal {
@@ -48,7 +49,7 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 		HandlerTimeout: p.service.handlerTimeout,
 		Handler: consumer.Service(client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			e := p.world.ledger.event(strings.TrimSpace(string(m.Body)))
-			acted, err := p.handle(ctx, e, g.Fence)
+			acted, err := p.handle(ctx, e, g.Fence, g.AttemptID)
 			if errors.Is(err, errDatabase) && p.service.saysUnavailable {
 				err = consumer.Unavailable(err)
 			} else if !acted {
@@ -56,6 +57,9 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 			}
 			return warifu.Completion{Body: []byte(e.name)}, err
 		}, p.claimOptions()...),
+	}
+	if p.service.retryPeriod != retryPeriodDefault {
+		cfg.RetryPeriod = p.service.retryPeriod
 	}
 	if p.service.brokerIDs {
 		cfg.ID = func(m *consumer.Message) (string, error) { return strconv.Itoa(m.Raw.(metadata).sequence), nil }
@@ -85,14 +89,20 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 
 // handle is the application's code. Its effect is an entry in the ledger, halfway through
 // the work. The fencing token is 0 in an unprotected run.
-func (p *process) handle(ctx context.Context, e *event, fence int64) (acted bool, err error) {
+func (p *process) handle(ctx context.Context, e *event, fence int64, attempt string) (acted bool, err error) {
 	if p.exited() {
 		return false, context.Canceled
 	}
 	ledger := p.world.ledger
-	r, earlier := ledger.begin(e, p, fence)
+	r, earlier := ledger.begin(e, p, fence, attempt)
 	result := interrupted
 	defer func() { ledger.end(r, result) }()
+	given := ctx
+	defer context.AfterFunc(given, func() {
+		if !p.exited() {
+			ledger.cancelled(r, context.Cause(given))
+		}
+	})()
 	if !e.cancelable {
 		ctx = p.life
 	}

@@ -15,10 +15,6 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// progressBound is how soon after the last fault and the last send every event must have
-// ended. It covers ten minutes of clock suspicion, a stalled reader, and the operator's rounds.
-const progressBound = 30 * time.Minute
-
 // world is one run of a plan.
 type world struct {
 	t        *testing.T
@@ -85,7 +81,7 @@ func (w *world) run() {
 	faults.Wait()
 	sleep(ctx, faultPeriod-w.ledger.now())
 
-	for range progressBound / time.Minute {
+	for range w.plan.progressBound() / time.Minute {
 		sleep(ctx, time.Minute)
 		if w.operator.readFindings(ctx); len(w.ledger.judge().violations) == 0 {
 			return

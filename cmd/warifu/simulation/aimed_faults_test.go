@@ -1,0 +1,103 @@
+package simulation
+
+import (
+	"context"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+)
+
+// A fault at a random time rarely hits a step that takes a millisecond. These faults wait for one.
+
+const (
+	aimedFaults = 6
+	// drainTimeout is the consumer loop's default.
+	drainTimeout = 25 * time.Second
+)
+
+var aimedKinds = []faultKind{
+	{"trap at a copy", trapCopies},
+	{"outage during a drain", breakDrain},
+	{"crash in a disk write", crashInWrite},
+}
+
+// addAimedFaults has its own generator, so that a new kind leaves the rest of each plan unchanged.
+func (p *plan) addAimedFaults(r random) {
+	ordinary := len(p.faults)
+	for i := range aimedFaults {
+		during := p.faults[r.IntN(ordinary)]
+		p.faults = append(p.faults, plannedFault{r.fork(), &aimedKinds[i%len(aimedKinds)], during.at + r.upTo(incidentSpan), r.between(5*time.Second, 2*time.Minute)})
+	}
+}
+
+func trapCopies(ctx context.Context, f fault) {
+	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
+	defer f.brokers[f.plan.queue()].copyTrap.set()()
+	sleep(ctx, f.duration)
+}
+
+// trapCopy is call, for the publication of a copy. It hits each event once, because no client can
+// save a message whose copies all fail until its delivery limit.
+func (a adapter) trapCopy(e *event, publish func()) error {
+	if !a.copyTrap.active() || e.trapped.Swap(true) {
+		return a.call(publish)
+	}
+	stored, crash := a.chance(0.5), a.chance(0.3)
+	if stored {
+		_ = a.call(publish) // the response is lost
+	}
+	if crash {
+		a.p.crash()
+	} else {
+		a.p.drain()
+	}
+	time.Sleep(time.Millisecond)
+	return errBroker
+}
+
+// breakDrain cuts draining workers off as they stop fetching, or as they cancel their handlers.
+func breakDrain(ctx context.Context, f fault) {
+	workers, delay := f.someWorkers(), pick(f.random, 0, 0, drainTimeout-time.Millisecond)
+	cut := fault{plannedFault{random: f.fork(), kind: f.kind, duration: f.duration}, f.world}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if sleep(ctx, delay); cut.chance(0.3) {
+			loseBrokerCalls(ctx, cut)
+		} else {
+			cut.hold(ctx, workers, pick(cut.random, partitioned, lossy))
+		}
+	}()
+	f.restart(ctx, workers, false)
+	<-done
+}
+
+// crashInWrite cuts the embedded store's power between two steps of one of its next writes.
+func crashInWrite(ctx context.Context, f fault) {
+	if f.sharedStore != nil {
+		return
+	}
+	h := f.servers[0]
+	p := h.current.Load()
+	p.writesLeft.Store(1 + f.Int64N(8))
+	select {
+	case <-p.life.Done():
+		defer f.ledger.beginFault(f.kind.name, []*host{h}, outage)()
+		sleep(ctx, restartDelayMax)
+	case <-time.After(f.duration):
+		p.writesLeft.Store(0)
+	}
+}
+
+// trappedDisk is the process's disk. It fails the power before the write that uses up writesLeft.
+func (p *process) trappedDisk() vfs.FS {
+	return errorfs.Wrap(p.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && p.writesLeft.Load() > 0 && p.writesLeft.Add(-1) == 0 {
+			p.world.network.disconnect(p) // first, so that no write after the copy is acknowledged
+			p.remains()
+			p.kill()
+		}
+		return nil
+	}))
+}
