@@ -147,7 +147,11 @@ func (m *machine) fail(began, now time.Duration, jitter float64) bool {
 	}
 	m.failed++
 	m.lastFailure = now
-	if m.failed < failuresMin || now-m.streakStart < outageMin || m.confirm && began < m.firstFailure {
+	since := m.streakStart
+	if m.confirm && began < m.firstFailure {
+		since = m.firstFailure
+	}
+	if m.failed < failuresMin || now-since < outageMin {
 		return false
 	}
 	m.open, m.probePending = true, false

@@ -108,7 +108,7 @@ func WithTransport(t connect.Transport) Option {
 // 1.2 sends per call on average. Each call in a batch counts separately. A retry costs one token,
 // or two after a timeout, and a success earns 0.1 tokens. A mostly idle client has 10 tokens. A
 // busy client has one for every ten calls that succeeded in the last 10 s. Completions have an
-// extra reserve of half that size. Calls that time out together are retried for free, at most once
+// extra reserve of half that size. Claims that time out together are retried for free, at most once
 // in 30 s, because they may share a frozen server.
 //
 // When the budget is empty, [Client.Do] still resends a completion shortly before the lease

@@ -29,8 +29,10 @@ const (
 	costPlain   = 1
 	costTimeout = 2
 	// A dead connection or a frozen server times out all of its calls together, and their retries go
-	// elsewhere. One such wave is retried for free in each freeWaveInterval.
+	// elsewhere. The claims of one such wave in each freeWaveInterval are retried for free, or they could
+	// fail open. A wave lasts for waveStart, and for a try's timeout once a call has succeeded.
 	freeWaveInterval = 30 * time.Second
+	waveStart        = 500 * time.Millisecond
 )
 
 type tokenBucket struct {
@@ -66,6 +68,7 @@ type budgetState struct {
 	shared, reserve tokenBucket
 	waveLength      time.Duration // a try's timeout
 	waveAt          time.Time     // the first timeout of the latest free wave
+	recovered       bool          // a call has succeeded since then
 }
 
 func newBudgetState() budgetState {
@@ -81,19 +84,18 @@ func (s *budgetState) record(now time.Time, succeeded int, failed []*Error) {
 	s.advance(now)
 	s.shared.earn(succeeded)
 	s.reserve.earn(succeeded)
+	s.recovered = s.recovered || succeeded > 0
 	for _, e := range failed {
 		e.retryable = e.retryable && (s.inFreeWave(now, e) || s.spend(now, e))
 	}
 }
 
 func (s *budgetState) inFreeWave(now time.Time, e *Error) bool {
-	if e.Code != codeTimeout {
-		return false
+	if e.Code == codeTimeout && now.Sub(s.waveAt) >= freeWaveInterval {
+		s.waveAt, s.recovered = now, false
 	}
-	if now.Sub(s.waveAt) >= max(freeWaveInterval, 2*s.waveLength) {
-		s.waveAt = now
-	}
-	return now.Sub(s.waveAt) < s.waveLength
+	age := now.Sub(s.waveAt)
+	return e.Op == opClaim && e.RetryAfter == 0 && age < s.waveLength && (s.recovered || age < waveStart)
 }
 
 func (s *budgetState) advance(now time.Time) {

@@ -258,3 +258,24 @@ func outlast(t *testing.T, fail func(context.Context) error, rate int) {
 		t.Errorf("the circuit breaker opened %d times, want 1", n)
 	}
 }
+
+func TestOneWaveOfTimeoutsIsRetriedForFree(t *testing.T) {
+	t.Parallel()
+	b, start := newBudgetState(), time.Unix(1e9, 0)
+	b.waveLength = 5 * time.Second
+	for _, step := range []struct{ ms, succeeded, retried int }{{0, 0, 40}, {499, 0, 40}, {500, 0, 5}, {4999, 1, 40}, {5000, 0, 0}, {29_999, 0, 0}, {30_000, 0, 40}} {
+		calls, retried := make([]*Error, 40), 0
+		for i := range calls {
+			calls[i] = &Error{Op: opClaim, Code: codeTimeout, retryable: true}
+		}
+		b.record(start.Add(time.Duration(step.ms)*time.Millisecond), step.succeeded, calls)
+		for _, e := range calls {
+			if e.retryable {
+				retried++
+			}
+		}
+		if retried != step.retried {
+			t.Errorf("after %d ms: %d retries, want %d", step.ms, retried, step.retried)
+		}
+	}
+}
