@@ -43,13 +43,14 @@ type attempt struct {
 	number         uint32 // of its grant
 	outcomeUnknown bool
 	rolledBack     bool // an inbox has undone a failed run
-	timedOut       bool
 	lookupErr      error
 	aborted        <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
 }
 
 // costly reports whether a failed run may have had an effect, or held its slot until a time limit.
-func (a *attempt) costly() bool { return a.timedOut || !a.rolledBack && !warifu.IsRetryable(a.Err) }
+func (a *attempt) costly() bool {
+	return errors.Is(a.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(a.Err)
+}
 
 func attemptOf(m *Message) *attempt {
 	if m == nil || m.attempt == nil {
@@ -144,7 +145,6 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 			}
 		case <-timeout:
 			cancel(cause)
-			a.timedOut = true
 			grace = time.After(min(cancelGrace, j.cfg.HandlerTimeout))
 		case <-aborted:
 			cancel(nil)

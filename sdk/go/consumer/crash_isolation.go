@@ -96,7 +96,6 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	if j == nil {
 		return true
 	}
-	afterFailure := j.schedule.attempt > 0 && g.Attempt == j.schedule.attempt+1
 	if a.number = g.Attempt; j.ran {
 		return true
 	}
@@ -105,7 +104,8 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 		// g.Takeover describes only the previous attempt. If there were several attempts before
 		// this one, an older attempt's lease may have expired, so assume that it did.
 		j.lapsed = g.Takeover == warifu.LeaseLapsed || g.Attempt > 2
-		if !afterFailure { // otherwise a handler's error let the lease expire, not a crash
+		j.noCrashSince = j.schedule.attempt > 0 && g.Attempt == j.schedule.attempt+1
+		if !j.noCrashSince || j.quarantined() {
 			j.suspicion = suspectGrant(g, j.quarantined())
 		}
 	}

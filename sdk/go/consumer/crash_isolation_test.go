@@ -152,3 +152,16 @@ func TestCrashLoopIsDetectedAfterASwitchToHold(t *testing.T) {
 		}
 	})
 }
+
+func TestMarkerThatExpiredBeforeParkingIsNoFurtherCrash(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.RetryPeriod = 2 * time.Minute
+		r.crash(3, "a")
+		r.send("a")
+		r.start()
+		elapse(10 * time.Second)
+		r.claimElsewhere(fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))) // as if its release was lost
+		elapse(2 * time.Minute)
+		r.wantEffects("a")
+	})
+}

@@ -26,13 +26,14 @@ const markerLease = time.Second
 //
 // It returns an error if the claim fails for a reason that can pass, such as a full store. The handler
 // must not run then, or it could kill one worker after another unnoticed.
-func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func(), _ error) {
+func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	marker := warifu.Event{Consumer: e.Consumer, ID: fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID))), Digests: e.Digests, Time: e.Time}
 	c, err := client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
 	// Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or
-	// because its record predates that policy.
+	// because its record predates that policy. If the event's own lease has not expired, an operator has
+	// dealt with that crash.
 	inDoubt := c.Decision == warifu.InDoubt
 	if inDoubt {
 		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithRecovery(0, noEffect))
@@ -41,9 +42,9 @@ func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event
 		if errors.Is(err, warifu.ErrInvalid) {
 			err = nil
 		}
-		return inDoubt, func() {}, err
+		return inDoubt && eventLapsed, func() {}, err
 	}
-	return c.Grant.Takeover == warifu.LeaseLapsed, func() {
+	return c.Grant.Takeover == warifu.LeaseLapsed && (eventLapsed || !inDoubt), func() {
 		call, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
 		defer cancel()
 		_ = client.Release(call, c.Grant) // at worst, this run is later counted as a crash

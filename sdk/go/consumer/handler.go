@@ -115,12 +115,12 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
 		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
-			crashed, unmark, err := markIsolatedRun(ctx, h.client, &e)
+			crashed, unmark, err := markIsolatedRun(ctx, h.client, &e, g.Takeover == warifu.LeaseLapsed)
 			if unmarked = err; err != nil {
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 			defer unmark()
-			if a.declined = ctx.Err() != nil; crashed {
+			if a.declined = ctx.Err() != nil; crashed && !a.job.noCrashSince {
 				a.confirmCrash()
 			}
 			if a.declined {
@@ -139,7 +139,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	case isUnavailable(a.lookupErr):
 		return Attempt{Err: a.lookupErr, Failed: true}
 	case failed && errors.Is(cancelled, marks.ErrHoldMax):
-		a.timedOut, err = true, fmt.Errorf("%w: %w", marks.ErrHoldMax, err)
+		err = fmt.Errorf("%w: %w: %w", ErrHandlerTimeout, marks.ErrHoldMax, err)
 	case failed && errors.Is(cancelled, warifu.ErrLeaseLost):
 		// An outage interrupted the handler; the message is not at fault.
 		return Attempt{Err: cancelled}

@@ -1,7 +1,6 @@
 package consumer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -33,13 +32,16 @@ type job struct {
 	schedule schedule
 	result   *warifu.Stored
 
-	paused     bool
-	renewable  bool // the message may be parked to restart its delivery count
-	granted    bool // a claim for this delivery was granted
-	lapsed     bool // an attempt before this delivery may have had an effect
-	ran        bool // the handler has run for this delivery
-	suspicion  suspicion
-	unparkable bool // a copy has no room for its schedule
+	paused    bool
+	renewable bool // the message may be parked to restart its delivery count
+	granted   bool // a claim for this delivery was granted
+	lapsed    bool // an attempt before this delivery may have had an effect
+	ran       bool // the handler has run for this delivery
+	suspicion suspicion
+	// noCrashSince means that no grant came after the one in the schedule. An expired lease is then left
+	// from a handler's error, and an expired marker from a lost release.
+	noCrashSince bool
+	unparkable   bool // a copy has no room for its schedule
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	identified   atomic.Bool
@@ -111,33 +113,6 @@ func (j *job) process(ctx, work context.Context) bool {
 	}
 	j.warnIfRenamed()
 	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
-}
-
-// read calls the configured functions on the message. It can be repeated after an [Unavailable] error.
-func (j *job) read() (skip bool, reason Reason, err error) {
-	if j.place.keyUnknown {
-		var key string
-		if key, err = callOr(&j.Message, j.log, "OrderKey", j.cfg.OrderKey, j.OrderKey); err == nil {
-			j.window.setKey(j, key)
-		}
-	}
-	if err == nil {
-		skip, err = callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false)
-	}
-	if skip {
-		j.stats.skipped.Add(1)
-		return true, "", nil
-	}
-	j.identity = identity.Identity{}
-	reason, unusable := j.identify()
-	if err = cmp.Or(err, unusable); !isUnavailable(err) {
-		j.identified.Store(true)
-	}
-	// Do not park a message whose event ID is uncertain. The parked copy would carry that ID in a
-	// header, and later deliveries would trust it.
-	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
-	j.restoreSchedule()
-	return false, reason, err
 }
 
 // awaitTurnBriefly waits up to blockAfter for earlier messages with the same order key, so that
@@ -228,21 +203,4 @@ func (m *Message) traced(ctx context.Context) context.Context {
 		return ctx
 	}
 	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": parent, "tracestate": m.Header("tracestate")})
-}
-
-// callOr calls an optional function of the configuration. It returns fallback after a panic, so that
-// the message is handled normally. If the panic reports an outage, it also returns that error.
-func callOr[T any](m *Message, log func() *slog.Logger, setting string, fn func(*Message) T, fallback T) (result T, outage error) {
-	if result = fallback; fn == nil {
-		return result, nil
-	}
-	defer func() {
-		p := recover()
-		if err, _ := p.(error); isUnavailable(err) {
-			outage = err
-		} else if p != nil {
-			log().Warn("warifu: a configured function failed, and its default applies", "setting", setting, "error", p)
-		}
-	}()
-	return fn(m), nil
 }

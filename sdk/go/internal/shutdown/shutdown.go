@@ -18,7 +18,7 @@ type Deadline struct {
 // NewDeadline returns a Deadline that is not set.
 func NewDeadline() *Deadline {
 	d := &Deadline{}
-	d.Context, d.cancel = context.WithCancel(context.Background())
+	d.Context, d.cancel = context.WithCancel(context.Background()) //nolint:gosec // it holds nothing until Set starts a timer
 	return d
 }
 

@@ -1,0 +1,51 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+)
+
+// awaitSchedule waits for the next run, or parks the message until then. It reports whether it did
+// park it. A message that later ones must follow waits in place.
+func (j *job) awaitSchedule(ctx, work context.Context, reason Reason, cause error) (parked bool) {
+	ordered := j.OrderKey != "" || j.cfg.Concurrency == 1 && !j.Parked
+	if time.Until(j.schedule.next) > holdDelayMax && j.renewable && !j.unparkable && (!ordered || reason == ReasonCrashed) {
+		err := j.tryPark(ctx, work, reason, cause)
+		if j.unparkable = errors.Is(err, ErrTooLarge); !j.unparkable {
+			return err == nil
+		}
+	}
+	j.window.yield(j)
+	j.wait(ctx, time.Until(j.schedule.next), nil)
+	return false
+}
+
+// deferRun is awaitSchedule for a message that has arrived before its next run. A parked copy does
+// that every ParkDelay, so that it does not hold up the copies behind it.
+func (j *job) deferRun(ctx, work context.Context) (parked bool) {
+	if time.Until(j.schedule.next) <= 0 {
+		return false
+	}
+	reason := ReasonHandlerFailed
+	if j.quarantined() {
+		reason = ReasonCrashed
+	}
+	return j.awaitSchedule(ctx, work, reason, errors.New(cmp.Or(j.Message.Header(HeaderError), "an earlier run failed")))
+}
+
+// restoreSchedule continues the retries of an earlier delivery.
+func (j *job) restoreSchedule() {
+	period := j.retryPolicy().period
+	if period == 0 {
+		return
+	}
+	var interrupted bool
+	if j.schedule, interrupted = j.interrupted.take(j.identity.ID); !interrupted && j.Parked {
+		if header, due, _ := strings.Cut(j.Message.Header(HeaderIdentity), dueField); due == j.Message.Header(HeaderRetryAt) {
+			j.schedule = decodeSchedule(header, time.Now(), period)
+		}
+	}
+}
