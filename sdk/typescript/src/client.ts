@@ -51,7 +51,8 @@ export class Client implements Doer, AsyncDisposable {
   constructor(options: ClientOptions) {
     const config = configOf(options);
     this.#transport = newTransport(config);
-    this.#runner = new CallRunner(config, this.#transport.rpc, new RetryBudget(config.delayMaxMs), new Breaker());
+    const budget = new RetryBudget(config.delayMaxMs, config.tryTimeoutMs);
+    this.#runner = new CallRunner(config, this.#transport.rpc, budget, new Breaker());
     this.#policies = new PolicyCache(this.#runner);
     this.#claims = new ClaimLifecycle(this.#runner, this.#policies);
   }

@@ -11,9 +11,9 @@
  * | completed, or a duplicate | acknowledges the message |
  * | Warifu is unavailable | stops fetching and retries |
  * | in progress elsewhere | retries until the other attempt ends |
- * | the handler throws | backs off; dead-letters after `maxAttempts` |
+ * | the handler throws | backs off; dead-letters after `retryPeriodMs` |
  * | every event fails | pauses, and probes until one succeeds |
- * | the handler hangs | warns; fails it after `handlerTimeoutMs` |
+ * | the handler hangs | warns; see `handlerTimeoutMs` and `health` |
  * | the handler kills the worker | runs it alone, parks it, then dead-letters it |
  * | in doubt | parks it; checks again every `parkDelayMs` |
  * | no ID, reused ID, too old | dead-letters it with the reason |
@@ -25,11 +25,13 @@ export { ConfigError, EndOfReplayError, isCopyHeader, TooLargeError } from "./co
 export type { Broker, BrokerSettings, CopyWarning, Delivery, Destination, Message, Session, Subscription, Warning } from "./consumer/broker.js";
 export { createConsumer } from "./consumer/consumer.js";
 export type { Consumer } from "./consumer/consumer.js";
+export { StalledError } from "./consumer/health.js";
+export type { HealthCheck } from "./consumer/health.js";
 export type { Reason } from "./consumer/decide.js";
 export { permanent, unavailable, withInbox, withService } from "./consumer/handler.js";
 export type { Attempt, HandlerCall, MessageHandler, MessageRecovery } from "./consumer/handler.js";
 export { header, jsonField, messageId } from "./consumer/event-id.js";
-export type { IdSource } from "./consumer/event-id.js";
+export type { AsyncIdSource, IdSource } from "./consumer/event-id.js";
 export type { ConsumerOptions, ConsumerStats } from "./consumer/options.js";
 export { cloudEvents, eventBridge, headerTime, sns } from "./consumer/envelope-presets.js";
 export type { Envelope } from "./consumer/envelope-presets.js";

@@ -156,7 +156,7 @@ export class Batcher<I, R extends object, O> {
   async #sendBatch(batch: Call<I, R>[]): Promise<void> {
     const runner = this.#runner;
     const method = this.#method;
-    const roundTrip = runner.beginRoundTrip(method.op, batch.length);
+    const roundTrip = runner.beginRoundTrip(method.op);
     if (roundTrip.refused) {
       for (const call of batch) this.#finish(call, breakerOpenError()); // queued before the breaker opened
       return;

@@ -10,13 +10,12 @@ import type { Grant, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { copyHeaders } from "./broker.js";
 import { briefIsolationMs, earlyDeliveries, earlyRuns, fullIsolationMs, suspectCount, suspectGrant, type Suspicion } from "./crash-isolation.js";
-import type { Attempt } from "./handler.js";
+import { type Attempt, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
+import { cancelGraceMs } from "./shutdown.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
 
-/** How long a cancelled handler has to return. After that, the loop abandons it: it stops waiting and frees the slot. */
-export const cancelGraceMs = 3000;
 /** Added to `handlerTimeoutMs` while an inbox waits for its connection and locks. */
 const startGraceMs = 10_000;
 /** The maximum number of abandoned handlers, which may leak resources. Further hung handlers keep their slots. */
@@ -26,6 +25,10 @@ export class AttemptRunner implements Supervisor {
   outcomeUnknown = false;
   /** True if the handler did not run because the message is suspected of crashing the worker. */
   declined = false;
+  rolledBack = false;
+  unmarked = false;
+  /** The number of the attempt's grant, or 0. */
+  number = 0;
   #supervised = false;
   #unlock: (() => void) | undefined;
 
@@ -36,6 +39,10 @@ export class AttemptRunner implements Supervisor {
 
   get suspicion(): Suspicion {
     return this.job.suspicion;
+  }
+
+  get noCrashSince(): boolean {
+    return this.job.noCrashSince;
   }
 
   get counting(): Set<string> {
@@ -49,7 +56,7 @@ export class AttemptRunner implements Supervisor {
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
     const { job } = this;
-    const { settings, handlers, isolation, stop, abort, abandon } = job.loop;
+    const { settings, handlers, isolation, stop, abort, abandon, completionDeadline } = job.loop;
     if (!(await handlers.acquire(job.interrupts))) return undefined;
     try {
       this.#unlock = await (this.alone ? isolation.enterAlone(stop.signal, fullIsolationMs) : isolation.enter(stop.signal));
@@ -58,12 +65,18 @@ export class AttemptRunner implements Supervisor {
       const { message, identity: { needsRecord = false } } = job;
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
       let handling: Promise<Attempt> | undefined;
-      const wrapped = settings.around(message, () => (handling = settings.handler.handle(call)));
-      // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Keep waiting for one
-      // that runs under `supervise`, which has a time limit and may be storing a completion.
-      return (await unlessAborted(wrapped, abandon.signal)) ?? (this.#supervised ? await handling : undefined);
+      try {
+        const wrapped = settings.around(message, () => (handling = settings.handler.handle(call)));
+        // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Wait a little longer for
+        // one that runs under `supervise`, which may be storing a completion.
+        const attempt = await unlessAborted(wrapped, abandon.signal);
+        return attempt ?? (this.#supervised && handling ? await unlessAborted(handling, completionDeadline.signal) : undefined);
+      } catch (error) {
+        if (!isUnavailable(error)) throw error;
+        return (await handling?.catch(() => undefined)) ?? { outcome: "UNDECIDED", error };
+      }
     } finally {
-      job.inHandler = false;
+      job.handlerStart = undefined;
       this.#unlock?.();
       handlers.release();
     }
@@ -71,13 +84,15 @@ export class AttemptRunner implements Supervisor {
 
   async admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined> {
     const { job } = this;
+    this.number = grant.unprotected ? 0 : grant.attempt;
     if (job.ran) return grant;
     if (job.lapsed === undefined && !grant.unprotected) {
       // An expired lease suggests that the message crashed a worker, but `takeover` describes only the previous
       // attempt. If one attempt crashed and the loop released the next one's grant, this grant says RELEASED, which
       // hides the crash. So from the third attempt on, assume that a lease expired.
       job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
-      job.suspicion = suspectGrant(grant, job.quarantined());
+      job.noCrashSince = job.schedule.attempt > 0 && grant.attempt === job.schedule.attempt + 1;
+      if (!job.noCrashSince || job.quarantined()) job.suspicion = suspectGrant(grant, job.quarantined());
     }
     this.#compareWithDuplicates(true);
     if (job.suspicion === "crashedOnce") {
@@ -116,7 +131,7 @@ export class AttemptRunner implements Supervisor {
     return this.#admit();
   }
 
-  async supervise<T>(signal: AbortSignal, work: Work<T>, late?: (result: T) => Promise<void>): Promise<T> {
+  async supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T> {
     const { job } = this;
     const { settings, abandon } = job.loop;
     // Without a timeout, the existing signals are enough.
@@ -125,18 +140,21 @@ export class AttemptRunner implements Supervisor {
     this.#supervised = true;
     try {
       const working = work(cancel, () => {
-        job.inHandler = true;
+        job.handlerStart = performance.now();
         timeout?.start();
       });
       const done = await unlessAborted(working.then((result) => ({ result })), (timeout?.abandon ?? abandon).signal);
-      if (done !== undefined) return done.result;
+      if (done !== undefined) {
+        if (late) job.unrecorded = "finished"; // only a service handler has a completion to store
+        return done.result;
+      }
       void this.#abandon(working, late);
       throw cancel.reason;
     } catch (cause) {
       if (!(cancel.reason instanceof HandlerTimeoutError) || cause === cancel.reason) throw cause;
       throw new HandlerTimeoutError(`${cancel.reason.message}: ${messageOf(cause)}`, { cause });
     } finally {
-      job.inHandler = false;
+      job.handlerStart = undefined;
       timeout?.clear();
     }
   }
@@ -155,12 +173,12 @@ export class AttemptRunner implements Supervisor {
     return !this.declined;
   }
 
-  async #abandon<T>(working: Promise<T>, late?: (result: T) => Promise<void>): Promise<void> {
+  async #abandon<T>(working: Promise<T>, late?: (working: Promise<T>) => Promise<void>): Promise<void> {
     const { job } = this;
     job.loop.stats.abandoned++;
     job.warn("handler abandoned, because it ignores its cancellation");
     try {
-      await working.then(late, () => undefined); // the attempt has already counted as a failure
+      await (late ? late(working) : working.catch(() => undefined)); // the attempt has already counted as a failure
     } catch (error) {
       job.warn("an abandoned handler finished, and its effect may repeat", { error });
     }

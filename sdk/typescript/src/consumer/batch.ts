@@ -5,6 +5,7 @@ import { after, timerMaxMs } from "../runtime/clock.js";
 import { noTime } from "./batch-client.js";
 import { type Failed, Invocation } from "./batch-invocation.js";
 import { ConfigError, eventHeaders, type Message } from "./broker.js";
+import { type Called, callOr } from "./configured-function.js";
 import { headerOf } from "./event-id.js";
 import { readIdentity } from "./identity.js";
 import { type ConsumerOptions, type Settings, settingsOf } from "./options.js";
@@ -84,14 +85,19 @@ export class Batch {
     const settings = this.#settings;
     const lastOfKey = new Map<string, Promise<Failed | undefined>>();
     const lastOfEvent = new Map<string, Promise<unknown>>();
+    let unknownKey: unknown; // any later message may have that key
     for (const item of items) {
       const { message } = item;
-      if (this.#callOr("skip", () => settings.skip?.(message), false) === true) {
+      const skip = await this.#callOr("skip", () => settings.skip?.(message), false);
+      if (skip.value === true) {
         item.failed = undefined;
         continue;
       }
-      const key = this.#orderKey(item);
-      const identity = await readIdentity(settings, message, "");
+      const { value, outage } = await this.#orderKey(item);
+      const key = value ?? "";
+      unknownKey ??= outage;
+      const cause = unknownKey ?? skip.outage;
+      const identity = cause === undefined ? await readIdentity(settings, message, "") : { id: "", cause };
       if (identity.id !== "") item.eventId = identity.id;
       // A duplicate that ran beside its original would find the event in progress. With a concurrency of 1, a single
       // chain keeps the order of the whole batch.
@@ -107,19 +113,14 @@ export class Batch {
     await Promise.all(lastOfEvent.values());
   }
 
-  #orderKey({ message, orderKey }: Item): string {
+  async #orderKey({ message, orderKey }: Item): Promise<Called<string | undefined>> {
     const fallback = orderKey || headerOf(message, eventHeaders.orderKey);
     const custom = this.#settings.orderKey;
-    return custom === undefined ? fallback : this.#callOr("orderKey", () => custom(message) ?? "", fallback);
+    return custom === undefined ? { value: fallback } : this.#callOr("orderKey", () => custom(message), fallback);
   }
 
-  #callOr<T>(setting: string, call: () => T, fallback: T): T {
-    try {
-      return call();
-    } catch (error) {
-      this.#warn("a configured function failed, and its default applies", { setting, error });
-      return fallback;
-    }
+  async #callOr<T>(setting: string, call: () => T | Promise<T>, fallback: T): Promise<Called<T>> {
+    return callOr(setting, call, fallback, (text, fields) => this.#warn(text, fields));
   }
 
   #warn(text: string, fields: Readonly<Record<string, unknown>>): void {

@@ -8,11 +8,17 @@ import { within } from "./wait.js";
 const checkTimeoutMs = 30_000;
 export const misconfigured: readonly ErrorKind[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "UNKNOWN_CONSUMER", "CLOSED"];
 
-export async function check({ broker, handler, name, parkDelayMs }: Settings, stop: AbortSignal): Promise<BrokerSettings> {
+export interface Checked extends BrokerSettings {
+  /** The consumer's policy, as far as its handler knows it. */
+  readonly policy: { readonly windowMs: number; readonly hold?: boolean } | undefined;
+}
+
+export async function check({ broker, handler, name, parkDelayMs }: Settings, stop: AbortSignal): Promise<Checked> {
   const settings = await within(checkTimeoutMs, () => broker.inspect(), stop);
   try {
     const kept = await within(checkTimeoutMs, () => handler.retention(name, stop), stop);
-    return { ...settings, warnings: [...settings.warnings, ...(kept === undefined ? [] : compare(settings, kept, parkDelayMs))] };
+    const warnings = [...settings.warnings, ...(kept === undefined ? [] : compare(settings, kept, parkDelayMs))];
+    return { ...settings, policy: kept, warnings };
   } catch (cause) {
     throw cause instanceof WarifuError && misconfigured.includes(cause.kind) ? new ConfigError(cause.message, { cause }) : cause;
   }

@@ -39,6 +39,8 @@ export interface History {
   streak: number;
   /** True if a later message succeeded while this one kept failing. Its failures then do not indicate an outage. */
   atFault: boolean;
+  /** True if it was at fault in an earlier delivery. */
+  wasAtFault?: boolean;
   /** True if its latest failure happened during a pause. */
   inPause?: boolean;
 }
@@ -51,6 +53,8 @@ export class Circuit {
   /** Failed messages hold this lock in turn for one probe interval, which spaces out their retries. */
   readonly turn = new Semaphore(1);
   pause: Pause | undefined;
+  /** When the newest successful attempt started, by `Date.now`. */
+  workedAt = 0;
   #clock = 0;
   /** When the newest successful attempt started, by `now`. */
   #healthyAt = 0;
@@ -86,7 +90,7 @@ export class Circuit {
     // Whether this message has failed both before and after another message succeeded. A handler timeout is treated the
     // same way, because the handler was failing for as long as it hung.
     const outlasted = history.firstStreak !== this.#streak || cause instanceof HandlerTimeoutError;
-    history.atFault = history.start <= this.#healthyAt && outlasted;
+    history.atFault = history.wasAtFault === true || (history.start <= this.#healthyAt && outlasted);
     if (!history.atFault && history.streak !== this.#streak && !this.#first.includes(id)) {
       history.streak = this.#streak;
       if (++this.#events <= outageEvents) this.#first.push(id);

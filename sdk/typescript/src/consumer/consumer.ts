@@ -1,13 +1,13 @@
 /** Starts, checks and drains a consumer. */
 
 import { onAbort } from "../runtime/abort.js";
-import { after } from "../runtime/clock.js";
-import { cancelGraceMs } from "./attempt.js";
 import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from "./broker.js";
 import { check } from "./check-settings.js";
+import { type HealthCheck, healthCheck } from "./health.js";
 import { Loop } from "./loop-state.js";
 import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf } from "./options.js";
 import { Replay, ReplayInterruptedError, type ReplayOptions, type ReplayResult } from "./replay.js";
+import { beginShutdown } from "./shutdown.js";
 import { Subscriber } from "./subscriber.js";
 import { startWatchdog } from "./watchdog.js";
 
@@ -47,11 +47,13 @@ const parkedInFlightMax = 16;
  *
  * @throws ConfigError with every invalid option.
  */
-export function createConsumer(options: ConsumerOptions): Consumer {
+export function createConsumer(options: ConsumerOptions): Consumer & HealthCheck {
   const settings = settingsOf(options);
   const counters = emptyStats();
   let subscribers: readonly Subscriber[] = [];
+  let running: Loop | undefined;
   return {
+    ...healthCheck(() => running),
     check: async () => (await check(settings, new AbortController().signal)).warnings,
     checkCopies: async () => (await check(settings, new AbortController().signal)).copyWarnings ?? [],
     replay: (selection = {}, signal) => replay(settings, selection, signal),
@@ -63,7 +65,7 @@ export function createConsumer(options: ConsumerOptions): Consumer {
     run: async (signal) => {
       if (subscribers.length > 0) throw new ConfigError("the consumer is already running");
       if (signal.aborted) return;
-      const loop = new Loop(settings, counters);
+      const loop = (running = new Loop(settings, counters));
       subscribers = [
         new Subscriber(loop, "source", settings.concurrency),
         new Subscriber(loop, "parking", Math.min(settings.concurrency, parkedInFlightMax)),
@@ -74,6 +76,7 @@ export function createConsumer(options: ConsumerOptions): Consumer {
       } finally {
         removeListener();
         subscribers = [];
+        running = undefined;
       }
       if (loop.stop.signal.reason instanceof ConfigError) throw loop.stop.signal.reason;
     },
@@ -83,14 +86,15 @@ export function createConsumer(options: ConsumerOptions): Consumer {
 async function replay(settings: Settings, options: ReplayOptions, signal: AbortSignal | undefined): Promise<ReplayResult> {
   const [state, stats] = [new Replay(options), emptyStats()];
   // Unlike `run`, do not stop after many messages without an event ID, and do not pause after consecutive failures.
-  // Both are normal among dead letters, and a message that fails is only dead-lettered again.
-  const loop = new Loop({ ...settings, maxMissingIds: Infinity, maxPauseMs: 0 }, stats, state);
+  // Both are normal among dead letters, and a message that fails is only dead-lettered again. It has had its retry
+  // period, too.
+  const loop = new Loop({ ...settings, maxMissingIds: Infinity, maxPauseMs: 0, retryPeriodMs: 0 }, stats, state);
   const removeListener = onAbort(signal, () => loop.stop.abort(signal?.reason));
   try {
     signal?.throwIfAborted();
     const broker = await check(settings, loop.stop.signal);
     if (broker.replay !== true) throw new ConfigError("the broker adapter cannot read dead letters; upgrade it");
-    loop.topic = broker.topic ?? "";
+    [loop.topic, loop.policy] = [broker.topic ?? "", broker.policy];
     await consume(loop, [new Subscriber(loop, "deadLetter", settings.concurrency)]);
   } catch (error) {
     loop.stop.abort(error);
@@ -107,8 +111,8 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
 async function start(loop: Loop): Promise<boolean> {
   for (let n = 0; ; n++) {
     try {
-      const { warnings, copyWarnings = [], topic = "" } = await check(loop.settings, loop.stop.signal);
-      loop.topic = topic;
+      const { warnings, copyWarnings = [], topic = "", policy } = await check(loop.settings, loop.stop.signal);
+      [loop.topic, loop.policy] = [topic, policy];
       for (const { code, message } of [...warnings, ...copyWarnings]) loop.warn("unsafe consumer setting", { code, problem: message });
       return true;
     } catch (error) {
@@ -119,13 +123,7 @@ async function start(loop: Loop): Promise<boolean> {
 
 async function consume(loop: Loop, subscribers: readonly Subscriber[]): Promise<void> {
   const timers = [startWatchdog(loop, subscribers.map(({ window }) => window))];
-  onAbort(loop.stop.signal, () => {
-    const drain = after(loop.settings.drainTimeoutMs, () => {
-      timers.push(after(cancelGraceMs, () => loop.abandon.abort()));
-      loop.abort.abort();
-    });
-    timers.push(drain);
-  });
+  onAbort(loop.stop.signal, () => timers.push(...beginShutdown(loop)));
   await Promise.all(subscribers.map((subscriber) => subscriber.run()));
   for (const stop of timers) stop();
   loop.abort.abort();

@@ -4,6 +4,7 @@
  * The event's own lease cannot serve that purpose, because it also expires after a handler error.
  */
 
+import { WarifuError } from "../api/error.js";
 import type { Client } from "../client.js";
 import type { WarifuEvent } from "../api/event.js";
 import { sha256Hex } from "../encoding/sha256.js";
@@ -24,29 +25,37 @@ export interface Marker {
 }
 
 /**
- * Claims the marker for an isolated run. Returns undefined if the claim is not granted, and the run then goes ahead
- * without a marker. Under HOLD, a crash leaves the marker in doubt. A handler that `recovers` events takes it over.
- * Any other needs no marker, because every crash also puts the event itself in doubt.
+ * Claims the marker for an isolated run. Returns undefined if no claim can succeed, and the run then goes ahead without a
+ * marker. It rejects if the claim fails for a reason that can pass, such as a full store. The handler must not run then,
+ * or it could kill one worker after another unnoticed.
  */
 export async function claimMarker(
   client: MarkerClient,
   event: WarifuEvent,
   signal: AbortSignal,
-  recovers: boolean,
+  eventLapsed = false,
 ): Promise<Marker | undefined> {
   if (client.claim === undefined || client.release === undefined) return undefined;
   const id = `warifu/crash/${sha256Hex(utf8(event.id))}`; // as in the Go SDK
   const limit = { timeoutMs: bookkeepingTimeoutMs };
-  let claim = await client.claim({ ...event, id }, { ...limit, leaseMs, waitMs: 2 * leaseMs, signal }).catch(() => undefined);
-  if (recovers && claim?.decision === "IN_DOUBT") {
+  let claim = await client.claim({ ...event, id }, { ...limit, leaseMs, waitMs: 2 * leaseMs, signal }).catch(ignoreInvalid);
+  // Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or because its record
+  // predates that policy. If the event's own lease has not expired, an operator has dealt with that crash.
+  const inDoubt = claim?.decision === "IN_DOUBT";
+  if (inDoubt) {
     const recovery = { delayMs: 0, lookup: () => ({ found: false }) };
-    claim = await client.claim({ ...event, id }, { ...limit, leaseMs, recovery, signal }).catch(() => undefined);
+    claim = await client.claim({ ...event, id }, { ...limit, leaseMs, recovery, signal }).catch(ignoreInvalid);
   }
   const grant = claim && "grant" in claim ? claim.grant : undefined;
-  if (grant === undefined) return undefined;
+  if (grant === undefined) return inDoubt ? { crashed: eventLapsed, release: () => Promise.resolve() } : undefined;
   return {
-    crashed: !grant.unprotected && grant.takeover === "LEASE_LAPSED",
+    crashed: !grant.unprotected && grant.takeover === "LEASE_LAPSED" && (eventLapsed || !inDoubt),
     // A failed release looks like a crash later. At worst, the message is parked or dead-lettered one crash too early.
     release: async () => client.release?.(grant, limit).catch(() => undefined),
   };
+}
+
+function ignoreInvalid(error: unknown): undefined {
+  if (error instanceof WarifuError && error.kind === "INVALID") return undefined;
+  throw error;
 }

@@ -23,7 +23,7 @@ export interface Envelope {
    * Applies `source` to the unwrapped message. Prefer it to `id` for SNS and EventBridge, which assign a new ID each
    * time that a producer publishes the same event.
    */
-  readonly innerId: (source: IdSource) => IdSource;
+  readonly innerId: <Id extends string | Promise<string> = string>(source: (message: Message) => Id) => (message: Message) => Id;
   /** Returns a copy of the message whose body is the payload. SNS message attributes become headers. */
   readonly unwrap: (message: Message) => Message;
   /**

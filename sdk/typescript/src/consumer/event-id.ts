@@ -11,6 +11,9 @@ import { ConfigError, type Message } from "./broker.js";
  */
 export type IdSource = (message: Message) => string;
 
+/** An `IdSource` that may be async, such as one that needs a schema registry. */
+export type AsyncIdSource = (message: Message) => string | Promise<string>;
+
 /** Uses `message.id` as the event ID. */
 export function messageId(): IdSource {
   return ({ id }) => {

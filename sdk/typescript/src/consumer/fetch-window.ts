@@ -28,13 +28,15 @@ export interface WindowState {
   waiting: boolean;
   /** True if the jobs behind it in its lane have freed their slots. */
   blocking: boolean;
+  /** True until the `orderKey` option has returned. */
+  keyUnknown?: boolean;
   /** The job's age when it was last logged as stuck. */
   warnedAt: number;
 }
 
 interface Held {
   readonly place: WindowState;
-  readonly orderKey: string;
+  orderKey: string;
   readonly bytes: number;
   readonly dueAt: number;
   readonly ran: boolean;
@@ -53,6 +55,8 @@ export class Window<J extends Held> {
   paused = 0;
   /** The lanes by order key. Only the first job of a lane runs. */
   readonly #lanes = new Map<string, J[]>();
+  /** The jobs without a lane, in order: one whose key is unknown, and all later ones. */
+  readonly #unassigned = new Set<J>();
   #waitingBytes = 0;
   /** True if one probe may be fetched although `paused` is above zero. */
   #probing = false;
@@ -63,7 +67,7 @@ export class Window<J extends Held> {
 
   /** Returns how many messages to fetch now. During a pause, it may instead return the time until the next probe. */
   capacity(pause?: Pause): { free: number; afterMs?: number } {
-    const free = Math.min(this.waiting, waitingMax) + this.slots - this.held.size;
+    const free = this.#free();
     if (free <= 0) return { free: 0 };
     if (this.paused > 0) return { free: this.#probing ? 1 : 0 };
     if (pause === undefined) return { free };
@@ -71,22 +75,25 @@ export class Window<J extends Held> {
     return afterMs > 0 ? { free: 0, afterMs } : { free: 1 };
   }
 
+  /** Whether the window has no room although no outage holds its jobs up. */
+  full(): boolean {
+    return this.#free() <= 0 && this.paused === 0;
+  }
+
   add(job: J): void {
     this.held.add(job);
     this.#probing = false;
-    const lane = this.#lanes.get(job.orderKey) ?? [];
-    const [first] = lane;
-    lane.push(job);
-    if (first === undefined) {
-      if (job.orderKey !== "") this.#lanes.set(job.orderKey, lane);
-      job.place.firstAt = job.dueAt;
-      this.#probedAt = performance.now();
-      return;
-    }
+    if (job.place.keyUnknown === true || this.#unassigned.size > 0) this.#unassigned.add(job);
+    else if (this.#join(job)) return;
     job.place.turn = new AbortController();
-    // If the lane's first job is delayed, free the new job's slot. Otherwise jobs that cannot run yet could fill every
-    // slot.
-    if (first.place.blocking || first.place.waiting) this.#vacate(job);
+  }
+
+  /** Supplies the key that was unknown when the job arrived. */
+  setKey(job: J, key: string): void {
+    this.changed.notify();
+    job.orderKey = key;
+    job.place.keyUnknown = false;
+    this.#assign();
   }
 
   remove(job: J): void {
@@ -97,6 +104,10 @@ export class Window<J extends Held> {
       this.#waitingBytes -= job.bytes;
     }
     if (!job.ran) this.#probedAt = -Infinity; // a job whose handler did not run does not count as a probe
+    if (this.#unassigned.delete(job)) {
+      this.#assign();
+      return;
+    }
     const lane = this.#lanes.get(job.orderKey) ?? [];
     const index = lane.indexOf(job);
     lane.splice(index, 1);
@@ -137,6 +148,34 @@ export class Window<J extends Held> {
   allowProbe(): void {
     this.changed.notify();
     this.#probing = true;
+  }
+
+  #free(): number {
+    return Math.min(this.waiting, waitingMax) + this.slots - this.held.size;
+  }
+
+  /** Adds a job to its lane, and returns whether it is the first there. */
+  #join(job: J): boolean {
+    const lane = this.#lanes.get(job.orderKey) ?? [];
+    const [first] = lane;
+    lane.push(job);
+    if (first === undefined) {
+      if (job.orderKey !== "") this.#lanes.set(job.orderKey, lane);
+      job.place.firstAt = job.dueAt;
+      this.#probedAt = performance.now();
+    } else if (first.place.blocking || first.place.waiting) {
+      this.#vacate(job); // otherwise jobs that cannot run yet could fill every slot
+    }
+    return first === undefined;
+  }
+
+  /** Gives lanes to the jobs that no unknown key precedes. */
+  #assign(): void {
+    for (const job of this.#unassigned) {
+      if (job.place.keyUnknown === true) return;
+      this.#unassigned.delete(job);
+      if (this.#join(job)) job.place.turn?.abort(null);
+    }
   }
 
   #vacate(job: J): void {

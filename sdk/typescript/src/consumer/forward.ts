@@ -5,10 +5,12 @@
 
 import { messageOf } from "../encoding/text.js";
 import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
-import { delay, nearLimit, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
+import { atLimit, delay, nearLimit, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
 import { IdentityLostError } from "./handler.js";
 import { dueField, encodeIdentity, isPortable } from "./identity.js";
 import type { Job } from "./job.js";
+import { encodeSchedule } from "./retry-schedule.js";
+import { sleepUnless } from "./wait.js";
 
 /** Keeps the error text within 1 KiB of UTF-8. */
 const headerCharactersMax = 340;
@@ -44,20 +46,21 @@ export async function park(job: Job, reason: Reason, cause: unknown): Promise<bo
 export async function tryPark(job: Job, why: Reason, cause: unknown): Promise<boolean | TooLargeError> {
   const { settings, stats } = job.loop;
   const [inDoubt, again] = [why === "IN_DOUBT", job.from === "parking"];
-  const reason = !inDoubt && job.quarantined() ? "CRASHED" : why;
-  const retryAt = String(Math.round(Date.now() + (inDoubt ? settings.parkDelayMs : 0)));
+  const reason = !inDoubt && job.quarantined() && !job.ran ? "CRASHED" : why;
+  const waitMs = Math.max(job.schedule.next - Date.now(), 0);
+  const retryAt = String(Math.round(Date.now() + (inDoubt ? settings.parkDelayMs : Math.min(waitMs, settings.parkDelayMs))));
   // A copy whose retry-time header was dropped to fit the size limit is retried at once. Wait here to avoid a busy
   // loop.
   if (inDoubt && again && job.header(copyHeaders.retryAt) === "" && !(await job.wait(settings.parkDelayMs))) return false;
   const parked = await forward(job, "parking", {
     ...headersOf(job, reason, cause),
-    [copyHeaders.identity]: encodeIdentity(job.identity) + dueField + retryAt,
+    [copyHeaders.identity]: encodeIdentity(job.identity) + encodeSchedule(job.schedule) + dueField + retryAt,
     [copyHeaders.retryAt]: retryAt,
   });
   if (parked !== true) return parked;
   if (!again) stats.parked++;
-  if (!inDoubt) job.warn("message parked", { reason, error: cause });
-  else if (!again || job.ran) job.warn("message parked until its event is resolved");
+  if (inDoubt && (!again || job.ran)) job.warn("message parked until its event is resolved");
+  if (!inDoubt && !(again && waitMs > 0)) job.warn("message parked", { reason, error: cause });
   return true;
 }
 
@@ -93,7 +96,10 @@ async function publish(job: Job, to: Destination, headers: Headers): Promise<boo
     if (failed === undefined) return true;
     if (failed.error instanceof TooLargeError) return failed.error;
     job.window.yield(job);
-    if (!(await job.wait(delay(pauseDelays, failures, Math.random())))) break;
+    // The broker drops a last delivery that is released, so keep trying during a shutdown.
+    const { signal } = atLimit(job.delivery) ? job.loop.abort : job.loop.stop;
+    await sleepUnless(delay(pauseDelays, failures, Math.random()), [signal, job.delivery.revoked]);
+    if (signal.aborted) break;
   }
   return false;
 }
@@ -115,8 +121,10 @@ function shrink(full: Headers): Headers[] {
 }
 
 /** Whether a parked copy with only these headers would still be processed the same way as the original message. */
-async function canPark({ loop, message, identity }: Job, headers: Headers, reason: string | undefined): Promise<boolean> {
+async function canPark(job: Job, headers: Headers, reason: string | undefined): Promise<boolean> {
+  const { loop, message, identity, schedule } = job;
   if (copyHeaders.identity in headers) return true;
+  if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // a retry that lost its schedule would never end
   if (reason === "CRASHED" && !(copyHeaders.reason in headers)) return false;
   return message.topic === loop.topic && isPortable(loop.settings, message, identity);
 }

@@ -8,7 +8,7 @@ import type { ClaimOptions, Doubt, Handler, LookupResult, Recovery } from "../ap
 import type { Client } from "../client.js";
 import { deadline } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
-import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
+import type { Completion, Grant, ProtectedGrant, Result, WarifuEvent } from "../api/event.js";
 import { addAttempts } from "../pg/attempts.js";
 import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import { ping, poolOf } from "../pg/database.js";
@@ -19,7 +19,10 @@ import { findCause, isRetryable, RejectError, retryable, type RetryableError, fi
 import type { Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
 import { bookkeepingTimeoutMs, claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
-import { supervisorOf, type Work } from "./supervisor.js";
+import { reportLateOutcome } from "./late-outcome.js";
+import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
+
+const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
 export interface MessageHandler {
@@ -85,7 +88,8 @@ brand(UnavailableError, "UnavailableError");
 
 /**
  * Marks a handler error as an outage of something that the handler needs, such as its database. The handler must have
- * had no effect. The failure never counts towards `maxAttempts`, so the loop retries for as long as the outage lasts.
+ * had no effect. The loop retries for as long as the outage lasts. A recovery lookup and the functions of the options
+ * can throw it too.
  */
 export function unavailable(cause: unknown): RetryableError {
   return retryable(new UnavailableError(messageOf(cause), { cause }));
@@ -98,10 +102,10 @@ export function isUnavailable(error: unknown): boolean {
 /**
  * Whether any cause of `error` is an instance of `type`. `error` may come from the loop's own call of `client.do`.
  * Passing it to `findCause` would then find nothing: `findCause` skips errors that a `do` has thrown, in order to
- * ignore nested calls.
+ * ignore nested calls. `isRetryable` tells that call's error from a nested one that its handler passed on.
  */
 function hasMark(error: unknown, type: new () => Error): boolean {
-  if (!(error instanceof Error)) return false;
+  if (!(error instanceof Error) || !isRetryable(error)) return false;
   const others: unknown[] = error instanceof AggregateError ? error.errors : [];
   return [error.cause, ...others].some((cause) => findCause(cause, (e): e is Error => e instanceof type) !== undefined);
 }
@@ -125,19 +129,19 @@ export function withService(
     handle: async (call) => {
       const { event, message, signal, needsRecord = false } = call;
       const supervisor = supervisorOf(call);
-      const state: { failed?: boolean; leaseLost?: WarifuError } = {};
+      const state: RunState = {};
       const run: Handler = async (offered, lease) => {
         call.granted();
         const lost = needsRecord && !offered.unprotected && offered.attempt === 1;
         const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
         if (grant === undefined) throw retryable(crashedMessage);
-        const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, lease, !!options.recovery);
+        const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, grant, lease, state);
         try {
           // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
           // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
           if (lost) throw new IdentityLostError();
           const work = completing((active) => handler(message, grant, active));
-          return await supervisor.supervise(lease, work, (completion) => completeLate(client, grant, completion));
+          return await supervisor.supervise(lease, work, (working) => reportLateOutcome(client, grant, working));
         } catch (error) {
           state.failed = true;
           if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;
@@ -151,13 +155,28 @@ export function withService(
         const result = await (supervisor.adapt?.(client) ?? client).do(event, run, { ...options, recovery, signal });
         return "cause" in result ? { outcome: result.decision, cause: result.cause } : { outcome: result.decision };
       } catch (error) {
-        // Blame a lost lease on an outage, not on the message: UNDECIDED does not count as a handler failure.
-        if (state.leaseLost !== undefined) return { outcome: "UNDECIDED", error: state.leaseLost };
-        supervisor.outcomeUnknown = !isRetryable(error);
-        return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
+        return failedAttempt(error, state, supervisor);
       }
     },
   };
+}
+
+/** What happened inside one call of `client.do`. */
+interface RunState {
+  failed?: boolean;
+  leaseLost?: WarifuError;
+  /** Why the crash marker could not be claimed. */
+  unmarked?: unknown;
+}
+
+function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
+  // Blame a lost lease on an outage, not on the message: UNDECIDED does not count as a handler failure.
+  const outage = state.unmarked ?? (state.leaseLost?.reason === "HOLD_MAX" ? undefined : state.leaseLost);
+  supervisor.unmarked = state.unmarked !== undefined;
+  if (outage !== undefined) return { outcome: "UNDECIDED", error: outage };
+  supervisor.outcomeUnknown = !isRetryable(error);
+  if (state.leaseLost) return { outcome: "FAILED", error: new HandlerTimeoutError(holdMaxMessage, { cause: error }) };
+  return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
 }
 
 /** A `Recovery` whose lookup also gets the message. `handlerTimeoutMs` limits it, and a failure parks the message. */
@@ -176,7 +195,9 @@ function bindRecovery(client: MarkerClient, call: HandlerCall, recovery: Message
         return recovery.lookup(doubt, active, call.message);
       });
       // The attempt may have been an isolated run. No further run would clear the marker that it left in doubt.
-      if (result.found && doubt.attempt > 2) await (await claimMarker(client, call.event, signal, true))?.release();
+      if (result.found && doubt.attempt > 2) {
+        await claimMarker(client, call.event, signal).then((marker) => marker?.release(), () => undefined);
+      }
       return result;
     },
   };
@@ -184,19 +205,23 @@ function bindRecovery(client: MarkerClient, call: HandlerCall, recovery: Message
 
 /**
  * Detects whether a message crashes the process. A suspected message runs alone, under an extra claim called a marker,
- * which is released when the handler ends. If the previous marker expired instead, that run crashed. In that case, or
- * if the event's lease has ended in the meantime, this throws so that the handler does not run.
+ * which is released when the handler ends. If the previous marker expired instead, that run crashed. This throws, so
+ * that the handler does not run, after a crash, a failed claim of the marker, or the end of the event's lease.
  */
 async function markIsolatedRun(
   client: MarkerClient,
   call: HandlerCall,
+  grant: ProtectedGrant,
   lease: AbortSignal,
-  recovers: boolean,
+  state: RunState,
 ): Promise<Marker | undefined> {
   const supervisor = supervisorOf(call);
   if (!supervisor.needsMarker()) return undefined;
-  const marker = await claimMarker(client, call.event, lease, recovers);
-  if (marker?.crashed === true) supervisor.convict();
+  const marker = await claimMarker(client, call.event, lease, grant.takeover === "LEASE_LAPSED").catch((error: unknown) => {
+    state.unmarked = error;
+    throw retryable(crashedMessage);
+  });
+  if (marker?.crashed === true && supervisor.noCrashSince !== true) supervisor.convict();
   else if (!lease.aborted) return marker;
   await marker?.release();
   throw retryable(lease.reason ?? crashedMessage);
@@ -214,11 +239,6 @@ function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work
       throw error;
     }
   };
-}
-
-async function completeLate(client: Partial<Pick<Client, "complete">>, grant: Grant, completion: Completion): Promise<void> {
-  if (client.complete === undefined) throw new Error("the client has no complete method");
-  await client.complete(grant, completion, { timeoutMs: bookkeepingTimeoutMs });
 }
 
 /** Deduplicates with `inbox.run`: the handler's writes and the record of the event commit in one transaction. */
@@ -269,6 +289,7 @@ export function withInbox<P extends ConnectionPool>(
     },
     handle: async (call) => {
       const supervisor = supervisorOf(call);
+      supervisor.rolledBack = true;
       if (!supervisor.mayHaveCrashed()) return attempt(call);
       const { counting } = supervisor;
       if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash

@@ -8,8 +8,8 @@ import type { Digest } from "../api/event.js";
 import { hex, messageOf } from "../encoding/text.js";
 import { isEventId } from "../api/validate.js";
 import { copyHeaders, type Message, type Origin } from "./broker.js";
-import { IdentityLostError } from "./handler.js";
-import { checkId, headerOf, type IdSource } from "./event-id.js";
+import { IdentityLostError, isUnavailable } from "./handler.js";
+import { checkId, headerOf } from "./event-id.js";
 import type { Settings } from "./options.js";
 
 export interface Identity {
@@ -54,9 +54,11 @@ export async function identify(settings: Settings, message: Message, from: Origi
   const inDoubt = headerOf(message, copyHeaders.reason) === "IN_DOUBT";
   if (header === "" || (inDoubt && due !== headerOf(message, copyHeaders.retryAt))) {
     const found = await readIdentity(settings, message, "");
-    return { ...found, needsRecord: inDoubt && dependsOnRaw(settings.id, message, found.id) };
+    return inDoubt ? requireRecordIfRaw(settings, message, found) : found;
   }
-  return restore(settings, message, header);
+  const original = await restore(settings, message, header);
+  // The ID function may have been unavailable when the message was parked, after an earlier delivery ran.
+  return new URLSearchParams(header).get("id") === "" ? requireRecordIfRaw(settings, message, original) : original;
 }
 
 /**
@@ -66,10 +68,10 @@ export async function identify(settings: Settings, message: Message, from: Origi
  */
 async function identifyDeadLetter(settings: Settings, message: Message, header: string): Promise<Identified> {
   const found = await readIdentity(settings, message, "");
-  if (found.content && (await isPortable(settings, message, found))) return found;
+  if (isUnavailable(found.cause) || (found.content && (await isPortable(settings, message, found)))) return found;
   const original = await restore(settings, message, header);
   if (!(original.cause instanceof IdentityLostError)) return original;
-  return { ...found, needsRecord: dependsOnRaw(settings.id, message, found.id) };
+  return requireRecordIfRaw(settings, message, found);
 }
 
 async function restore(settings: Settings, message: Message, header: string): Promise<Identified> {
@@ -85,8 +87,8 @@ async function restore(settings: Settings, message: Message, header: string): Pr
 export async function readIdentity(settings: Pick<Settings, "id" | "time" | "digests">, message: Message, knownId: string): Promise<Identified> {
   let id = knownId;
   try {
-    id ||= checkId(settings.id(message));
-    const time = settings.time(message);
+    id ||= checkId(await settings.id(message));
+    const time = await settings.time(message);
     if (Number.isNaN(time?.getTime())) throw new Error("the event time is not a valid date");
     return { id, content: { digests: await settings.digests(message), time: time?.toISOString() ?? "" } };
   } catch (cause) {
@@ -110,12 +112,13 @@ export function isRenamed({ headers }: Message, id: string): boolean {
   return header !== undefined && ![null, "", id].includes(new URLSearchParams(header).get("id"));
 }
 
-/** Whether the event ID is derived from a broker-assigned value in `message.raw`, such as an offset. */
-function dependsOnRaw(source: IdSource, message: Message, id: string): boolean {
+/** Sets `needsRecord` if the event ID is derived from a broker-assigned value in `message.raw`, such as an offset. */
+async function requireRecordIfRaw(settings: Settings, message: Message, found: Identified): Promise<Identified> {
+  if (found.id === "") return found;
   try {
-    return source(withoutOrigin(message)) !== id;
-  } catch {
-    return true;
+    return { ...found, needsRecord: (await settings.id(withoutOrigin(message))) !== found.id };
+  } catch (cause) {
+    return isUnavailable(cause) ? { id: found.id, cause, needsRecord: true } : { ...found, needsRecord: true };
   }
 }
 

@@ -3,10 +3,13 @@
 import { messageOf } from "../encoding/text.js";
 import { type ConfigError, copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
 import type { History } from "./circuit.js";
+import { type Called, callOr } from "./configured-function.js";
 import type { Suspicion } from "./crash-isolation.js";
 import { headerOf } from "./event-id.js";
+import { IdentityLostError, isUnavailable } from "./handler.js";
 import type { Identified } from "./identity.js";
 import type { CallResult, Fields, Loop } from "./loop-state.js";
+import { emptySchedule } from "./retry-schedule.js";
 import { type Signals, sleepUnless } from "./wait.js";
 import type { WindowState, Window } from "./fetch-window.js";
 
@@ -18,7 +21,9 @@ const stopGraceMs = 500;
 
 export class Job {
   readonly message: Message;
-  readonly orderKey: string;
+  orderKey: string;
+  /** The result of the `orderKey` option on arrival, if it was no key yet. */
+  firstKeyCall: Called<string | undefined> | Promise<Called<string | undefined>> | undefined;
   readonly bytes: number;
   /** When to handle the message: on arrival or, for a parked message, at its retry time. */
   readonly dueAt: number;
@@ -32,7 +37,20 @@ export class Job {
   lapsed: boolean | undefined;
   /** Whether the handler has run for this delivery. */
   ran = false;
-  inHandler = false;
+  /** When the running handler started, by `performance.now`. */
+  handlerStart: number | undefined;
+  /** True while the loop waits for a configured function. */
+  reading = false;
+  schedule = emptySchedule;
+  /**
+   * True if no grant came after the one in the schedule. An expired lease is then left from a handler's error, and an
+   * expired marker from a lost release.
+   */
+  noCrashSince = false;
+  /** True if a copy has no room for the schedule. */
+  unparkable = false;
+  /** Set if the worker knows more about the event than the server. */
+  unrecorded: "finished" | "interrupted" | undefined;
   paused = false;
 
   constructor(
@@ -44,7 +62,10 @@ export class Job {
     const { message, orderKey = "" } = delivery;
     const { settings } = loop;
     this.message = from === "source" ? message : { ...message, topic: headerOf(message, copyHeaders.topic) || loop.topic };
-    this.orderKey = this.callOr("orderKey", settings.orderKey, orderKey || this.header(eventHeaders.orderKey)) ?? "";
+    this.orderKey = orderKey || this.header(eventHeaders.orderKey);
+    const key = this.callOr("orderKey", settings.orderKey, this.orderKey);
+    if (key instanceof Promise || "outage" in key) [this.firstKeyCall, this.place.keyUnknown] = [key, true];
+    else this.orderKey = key.value ?? "";
     this.bytes = message.body.length;
     // The retry time may come from another machine's skewed clock, so cap a parked message's wait at `parkDelayMs`.
     const dueMs = from === "parking" ? Number(this.header(copyHeaders.retryAt)) - Date.now() || 0 : 0;
@@ -60,6 +81,14 @@ export class Job {
   /** Whether the message was parked or dead-lettered because of crashes. */
   quarantined(): boolean {
     return this.from !== "source" && this.header(copyHeaders.reason) === "CRASHED";
+  }
+
+  /**
+   * Reports whether the message may be parked, which publishes a copy of it. A message whose event ID may be wrong must
+   * not be parked, because the loop trusts the event ID in a parked copy.
+   */
+  mayCopy(): boolean {
+    return this.from !== "deadLetter" && this.identity.needsRecord !== true && !(this.identity.cause instanceof IdentityLostError);
   }
 
   revoked(): boolean {
@@ -79,7 +108,8 @@ export class Job {
   /** Stops fetching until `resume`. */
   pause(cause: unknown): void {
     this.paused = true;
-    if (this.window.addPaused(1) === 1) this.warn("fetching paused until claims succeed", { error: messageOf(cause) });
+    const until = isUnavailable(cause) ? "a configured function is available" : "claims succeed";
+    if (this.window.addPaused(1) === 1) this.warn(`fetching paused until ${until}`, { error: messageOf(cause) });
   }
 
   resume(): void {
@@ -97,14 +127,14 @@ export class Job {
     return this.loop.call(operation, run, this);
   }
 
-  /** Calls an optional user callback. Returns `fallback` if it is unset or throws, so the message is handled normally. */
-  callOr<T>(setting: string, option: ((message: Message) => T) | undefined, fallback: T): T {
-    try {
-      return option === undefined ? fallback : option(this.message);
-    } catch (error) {
-      this.warn("a configured function failed, and its default applies", { setting, error });
-      return fallback;
-    }
+  /** Calls an optional function of the configuration, or returns `fallback` if it is unset. */
+  callOr<T>(
+    setting: string,
+    option: ((message: Message) => T | Promise<T>) | undefined,
+    fallback: T,
+  ): Called<T> | Promise<Called<T>> {
+    if (option === undefined) return { value: fallback };
+    return callOr(setting, () => option(this.message), fallback, (text, fields) => this.warn(text, fields));
   }
 
   /** Logs a warning with fields that identify the message and its event. The field names match the Go SDK's. */

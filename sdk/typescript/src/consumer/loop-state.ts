@@ -3,17 +3,21 @@
 import { sleep } from "../runtime/clock.js";
 import { messageOf } from "../encoding/text.js";
 import { ConfigError, TooLargeError } from "./broker.js";
+import type { Checked } from "./check-settings.js";
 import { Circuit } from "./circuit.js";
 import { delay, pauseDelays } from "./decide.js";
 import { IsolationLock } from "./isolation-lock.js";
 import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
 import type { Replay } from "./replay.js";
+import type { RetryPolicy, Schedule } from "./retry-schedule.js";
 import { Suspects } from "./crash-suspects.js";
 import { Semaphore, within } from "./wait.js";
 
 /** The time limit for one broker operation, such as acknowledging a message or closing a subscription. */
 const brokerTimeoutMs = 15_000;
+/** The limit after the shutdown's deadline. The operation still starts, or an open connection would keep the process alive. */
+const lateBrokerTimeoutMs = 200;
 
 export type Fields = Readonly<Record<string, unknown>>;
 /** The error of a broker operation, or undefined after a success. */
@@ -26,6 +30,10 @@ export class Loop {
   readonly abort = new AbortController();
   /** Ends the wait for handlers that ignore `abort`. */
   readonly abandon = new AbortController();
+  /** Ends the wait for completions. */
+  readonly completionDeadline = new AbortController();
+  /** Ends the wait for the broker. */
+  readonly brokerDeadline = new AbortController();
   readonly isolation = new IsolationLock();
   readonly suspects = new Suspects();
   /**
@@ -38,7 +46,16 @@ export class Loop {
   readonly circuit: Circuit;
   /** The topic of all source messages if they share one, otherwise "". */
   topic = "";
+  /** The consumer's policy, as it was at the start. */
+  policy: Checked["policy"];
   handlerRuns = 0;
+  /** Since when, by `performance.now`, hung handlers have stopped the loop. */
+  stalledSince: number | undefined;
+  /**
+   * The schedules of messages that the broker took back, by event ID. RabbitMQ does that after half an hour, so the
+   * period of a message that waits in place would otherwise never end.
+   */
+  readonly interrupted = new Map<string, Schedule>();
 
   constructor(
     readonly settings: Settings,
@@ -48,6 +65,12 @@ export class Loop {
     this.handlers = new Semaphore(settings.concurrency);
     this.guard = new IdGuard(settings.maxMissingIds);
     this.circuit = new Circuit(settings);
+  }
+
+  /** A duplicate's record is certain to last only for the redelivery window, and a waiting message does not check it. */
+  retryPolicy(): RetryPolicy {
+    const { retryPeriodMs, retryDelayMs, maxAttempts } = this.settings;
+    return { periodMs: Math.min(retryPeriodMs, this.policy?.windowMs ?? Infinity), delayMs: retryDelayMs, maxAttempts };
   }
 
   stopped(): boolean {
@@ -84,7 +107,8 @@ export class Loop {
   /** Runs one broker operation. An error is returned rather than thrown, since at worst it causes a redelivery. */
   async call(operation: string, run: () => Promise<void> | void, log: Pick<Loop, "warn"> = this): Promise<CallResult> {
     try {
-      await within(brokerTimeoutMs, run);
+      const { signal } = this.brokerDeadline;
+      await (signal.aborted ? within(lateBrokerTimeoutMs, run) : within(brokerTimeoutMs, run, signal));
       return undefined;
     } catch (error) {
       if (!(error instanceof TooLargeError)) {

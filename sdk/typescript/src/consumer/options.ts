@@ -6,14 +6,17 @@ import type { Logger } from "../api/options.js";
 import { isName, nameLimit } from "../api/validate.js";
 import { type Broker, ConfigError, type Message } from "./broker.js";
 import type { MessageHandler } from "./handler.js";
-import type { IdSource } from "./event-id.js";
+import type { AsyncIdSource } from "./event-id.js";
 
-/** Configures a consumer. */
+/**
+ * Configures a consumer. Each function may be async. If one throws `unavailable(...)`, the loop pauses and calls it
+ * again.
+ */
 export interface ConsumerOptions {
   /** The Warifu consumer whose policy applies. */
   readonly name: string;
   readonly broker: Broker;
-  readonly id: IdSource;
+  readonly id: AsyncIdSource;
   /** Usually the result of `withService` or `withInbox`. */
   readonly handler: MessageHandler;
   /**
@@ -22,14 +25,14 @@ export interface ConsumerOptions {
    */
   readonly digests?: (message: Message) => Promise<readonly Digest[]> | readonly Digest[];
   /** Returns when the event was created, so that Warifu can detect events older than its retention. */
-  readonly time?: (message: Message) => Date | undefined;
+  readonly time?: (message: Message) => Date | undefined | Promise<Date | undefined>;
   /** Selects messages to acknowledge without handling them. They need no ID. */
-  readonly skip?: (message: Message) => boolean;
+  readonly skip?: (message: Message) => boolean | Promise<boolean>;
   /**
    * Groups messages that this worker must handle one at a time, in order. An empty or undefined key means
    * no order. Default: the Kafka key or SQS FIFO group, or else the header `warifu-order-key`.
    */
-  readonly orderKey?: (message: Message) => string | undefined;
+  readonly orderKey?: (message: Message) => string | undefined | Promise<string | undefined>;
   /** Wraps each attempt. `continueTrace` of `@warifu/client/otel` continues the producer's trace. */
   readonly around?: <T>(message: Message, run: () => Promise<T>) => Promise<T>;
   /**
@@ -37,9 +40,17 @@ export interface ConsumerOptions {
    * retry. Default: 16.
    */
   readonly concurrency?: number;
-  /** How many handler failures dead-letter a message. Default: 5. */
+  /**
+   * How long a message may keep failing before it is dead-lettered. The consumer's redelivery window limits it. Default:
+   * one hour, unless `maxAttempts`, `retryDelayMs` or `maxPauseMs` is set. Then only `maxAttempts` limits the retries.
+   */
+  readonly retryPeriodMs?: number;
+  /**
+   * How many handler failures dead-letter a message. With a retry period, it limits only the runs that timed out or may
+   * have had an effect, and the loop spreads them over that period. Default: 5.
+   */
   readonly maxAttempts?: number;
-  /** The backoff after the first failure. It doubles up to one minute. Default: 1 s. */
+  /** The backoff after the first failure. It doubles up to one minute, and then grows slowly in a retry period. Default: 1 s. */
   readonly retryDelayMs?: number;
   /**
    * When every event fails, the loop assumes an outage and pauses, without counting the failures towards `maxAttempts`.
@@ -56,9 +67,14 @@ export interface ConsumerOptions {
   readonly parkDelayMs?: number;
   /**
    * How long running handlers may continue after the stop signal. Then their signals abort, and the
-   * loop abandons them 3 s later. Default: 25 s.
+   * loop abandons them 3 s later. `run` ends within 5 s after this time, or within 30 s if that is later. Default: 25 s.
    */
   readonly drainTimeoutMs?: number;
+  /**
+   * How long hung handlers may stop the consumer before its health check fails. Set it above the slowest handler.
+   * Default: 5 minutes, or twice `drainTimeoutMs` or `handlerTimeoutMs` if that is longer.
+   */
+  readonly stallTimeoutMs?: number;
   /**
    * How many consecutive messages without a usable ID stop the consumer. Default: 3 until a
    * usable ID has been seen, then 100. `Infinity` dead-letters them all.
@@ -106,21 +122,27 @@ export function emptyStats(): ConsumerStats {
 
 export type Settings = ConsumerOptions & Required<Omit<ConsumerOptions, "maxMissingIds" | "maxPauseMs" | "skip" | "orderKey">>;
 
+export const drainTimeoutDefaultMs = 25_000;
+const retryPeriodDefaultMs = 3_600_000;
 /** Stays below RabbitMQ's 30-minute consumer timeout, because the loop holds a parked message until it is due. */
 const parkDelayMaxMs = 900_000;
 
 /** Applies the defaults and validates the options. A serverless function has no broker. */
 export function settingsOf<O extends Omit<ConsumerOptions, "broker">>(o: O, needsBroker = true): O & Omit<Settings, "broker"> {
+  const byCount = (o.maxAttempts ?? o.retryDelayMs ?? o.maxPauseMs) !== undefined;
+  const slowestMs = Math.max(o.drainTimeoutMs ?? 0, Number.isFinite(o.handlerTimeoutMs) ? (o.handlerTimeoutMs ?? 0) : 0);
   const s = {
     ...o,
     digests: o.digests ?? (async ({ body }: Message) => [await raw(body)]),
     time: o.time ?? (() => undefined),
     around: o.around ?? (<T>(_: Message, run: () => Promise<T>) => run()),
     concurrency: o.concurrency ?? 16,
+    retryPeriodMs: o.retryPeriodMs ?? (byCount ? 0 : retryPeriodDefaultMs),
+    stallTimeoutMs: o.stallTimeoutMs ?? Math.max(300_000, 2 * slowestMs),
     maxAttempts: o.maxAttempts ?? 5,
     retryDelayMs: o.retryDelayMs ?? 1000,
     parkDelayMs: o.parkDelayMs ?? 60_000,
-    drainTimeoutMs: o.drainTimeoutMs ?? 25_000,
+    drainTimeoutMs: o.drainTimeoutMs ?? drainTimeoutDefaultMs,
     handlerTimeoutMs: o.handlerTimeoutMs ?? Infinity,
     hideEventIds: o.hideEventIds ?? false,
     logger: o.logger ?? console,
@@ -133,6 +155,8 @@ export function settingsOf<O extends Omit<ConsumerOptions, "broker">>(o: O, need
     [typeof given.handler?.handle === "function", "handler is required: use withService() or withInbox()"],
     [Number.isInteger(s.concurrency) && s.concurrency >= 1 && s.concurrency <= 10_000, "concurrency must be 1-10000"],
     [s.maxAttempts >= 1, "maxAttempts must be at least 1"],
+    [s.retryPeriodMs >= 0 && Number.isFinite(s.retryPeriodMs), "retryPeriodMs must be finite and not negative"],
+    [s.stallTimeoutMs > 0, "stallTimeoutMs must be positive"],
     [s.retryDelayMs > 0, "retryDelayMs must be positive"],
     [s.parkDelayMs >= 100 && s.parkDelayMs <= parkDelayMaxMs, `parkDelayMs must be 100-${parkDelayMaxMs}`],
     [(s.maxPauseMs ?? 0) >= 0, "maxPauseMs must not be negative; 0 disables the pause"],

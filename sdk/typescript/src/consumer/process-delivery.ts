@@ -4,10 +4,11 @@ import { ConfigError, TooLargeError } from "./broker.js";
 import { atLimit, nearLimit } from "./decide.js";
 import { deadLetter, requeueDeadLetter, park, tryPark } from "./forward.js";
 import { guardGraceMs } from "./missing-id-guard.js";
-import { IdentityLostError } from "./handler.js";
-import { identify, isRenamed } from "./identity.js";
+import { IdentityLostError, isUnavailable } from "./handler.js";
+import { type Identified, identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";
-import { handle } from "./retry.js";
+import { handle, newRetries, pause } from "./retry.js";
+import { restoreSchedule } from "./scheduled-wait.js";
 import { sleepUnless, startHeartbeat, unlessAborted } from "./wait.js";
 import { blockAfterMs } from "./watchdog.js";
 
@@ -23,7 +24,7 @@ export async function settle(job: Job): Promise<void> {
   let settled = await advance(job).catch(fail);
   if (!settled && atLimit(delivery)) {
     if (job.from === "deadLetter") settled = await requeueDeadLetter(job);
-    else if (mayCopy(job)) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);
+    else if (job.mayCopy()) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);
   }
   job.resume();
   await stopHeartbeat?.();
@@ -41,21 +42,27 @@ async function advance(job: Job): Promise<boolean> {
     await awaitTurnBriefly(job);
     return requeueDeadLetter(job);
   }
-  // Compare with true, because an async `skip` would return a truthy promise for every message.
-  if (job.callOr<unknown>("skip", loop.settings.skip, false) === true) {
-    loop.stats.skipped++;
-    return true;
-  }
-  const identity = await unlessAborted(identify(loop.settings, message, job.from), loop.abandon.signal);
-  job.identity = identity ?? { id: "", cause: new IdentityLostError() };
-  const { id, content, copied = false } = job.identity;
-  if (!copied) loop.guard.observe(content !== undefined);
-  if (nearLimit(delivery) && mayCopy(job)) {
+  let { skip, outage } = await read(job);
+  if (skip) return true;
+  if (nearLimit(delivery) && job.mayCopy()) {
     await awaitTurnBriefly(job);
     const parked = await (atLimit(delivery) ? park : tryPark)(job, "DELIVERY_LIMIT", deliveryLimit);
     if (!(parked instanceof TooLargeError)) return parked;
   }
+  for (const retries = newRetries(); outage !== undefined; ) {
+    if (job.place.keyUnknown !== true && job.place.turn?.signal.aborted === false) {
+      job.resume();
+      await awaitTurn(job); // one message of each key is enough to test the function
+    } else {
+      await pause(job, outage, retries);
+    }
+    if (!job.active()) return false;
+    ({ skip, outage } = await read(job));
+    if (skip) return true;
+  }
+  job.resume();
   await awaitTurn(job);
+  const { id, content } = job.identity;
   if (content === undefined) return deadLetterUnusable(job);
   if (job.from === "source" && isRenamed(message, id)) {
     job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
@@ -65,17 +72,45 @@ async function advance(job: Job): Promise<boolean> {
   return (await job.wait(job.dueAt - performance.now())) && handle(job, event);
 }
 
-/**
- * Reports whether the message may be parked, which publishes a copy of it. A message whose event ID may be wrong must
- * not be parked, because the loop trusts the event ID in a parked copy.
- */
-function mayCopy({ from, identity }: Job): boolean {
-  return from !== "deadLetter" && identity.needsRecord !== true && !(identity.cause instanceof IdentityLostError);
+/** Calls the configured functions on the message. It can be repeated after an outage. */
+async function read(job: Job): Promise<{ skip: boolean; outage?: unknown }> {
+  const { loop } = job;
+  job.reading = true;
+  const called = await unlessAborted(callFunctions(job), loop.abandon.signal);
+  job.reading = false;
+  if (called?.skip === true) {
+    loop.stats.skipped++;
+    return { skip: true };
+  }
+  job.identity = called?.identity ?? { id: "", cause: new IdentityLostError() };
+  const { content, cause, copied = false } = job.identity;
+  if (!copied && !isUnavailable(cause)) loop.guard.observe(content !== undefined);
+  restoreSchedule(job);
+  return { skip: false, outage: called?.outage ?? (isUnavailable(cause) ? cause : undefined) };
 }
 
-/** Waits a limited time for earlier messages with the same order key, so that messages are parked or requeued in order. */
+async function callFunctions(job: Job): Promise<{ skip?: true; outage?: unknown; identity?: Identified }> {
+  const { settings } = job.loop;
+  let outage: unknown;
+  if (job.place.keyUnknown === true) {
+    const key = await (job.firstKeyCall ?? job.callOr("orderKey", settings.orderKey, job.orderKey));
+    [outage, job.firstKeyCall] = [key.outage, undefined];
+    if (outage === undefined) job.window.setKey(job, key.value ?? "");
+  }
+  if (outage === undefined && settings.skip !== undefined) {
+    const skip = await job.callOr<unknown>("skip", settings.skip, false);
+    if (skip.value === true) return { skip: true };
+    ({ outage } = skip);
+  }
+  return { outage, identity: await identify(settings, job.message, job.from) };
+}
+
+/**
+ * Waits a limited time for earlier messages with the same order key, so that messages are parked or requeued in order.
+ * A last delivery does not wait, because a crash in that time would lose the message.
+ */
 async function awaitTurnBriefly({ place, loop, delivery }: Job): Promise<void> {
-  if (place.turn) await sleepUnless(blockAfterMs, [place.turn.signal, loop.abort.signal, delivery.revoked]);
+  if (place.turn && !atLimit(delivery)) await sleepUnless(blockAfterMs, [place.turn.signal, loop.abort.signal, delivery.revoked]);
 }
 
 async function awaitTurn({ place, history, loop, delivery }: Job): Promise<void> {

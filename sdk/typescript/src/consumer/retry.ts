@@ -8,14 +8,19 @@
 
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
+import { isRetryable } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
 import { AttemptRunner } from "./attempt.js";
 import { ConfigError } from "./broker.js";
 import { settleTimeMs } from "./crash-isolation.js";
 import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryDelayMaxMs } from "./decide.js";
 import { deadLetter, park, tryPark } from "./forward.js";
-import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
+import { type Attempt, IdentityLostError, isPermanent, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
+import { afterFailure, emptySchedule, isExhausted } from "./retry-schedule.js";
+import { awaitSchedule, deferRun, keepSchedule, restartSchedule } from "./scheduled-wait.js";
+import { reportUnfinished } from "./shutdown.js";
+import { HandlerTimeoutError } from "./supervisor.js";
 
 /** A job that waits for another attempt frees its slot after this many polls (about a second). Most waits are shorter. */
 const yieldAfterPolls = 6;
@@ -25,8 +30,6 @@ const yieldAfterPauses = 3;
 /** A job's state between attempts. */
 interface Retries {
   failures: number;
-  /** The failures that count towards `maxAttempts`. */
-  counted: number;
   /** The number of waits since the last failure, for the backoff. */
   waits: number;
   /** How many events the consumer had accepted when this job's claims began to fail. */
@@ -35,21 +38,37 @@ interface Retries {
   blamed: boolean;
 }
 
+export function newRetries(): Retries {
+  return { failures: 0, waits: 0, accepted: 0, blamed: false };
+}
+
 /** Retries until the event has an outcome, or the message is parked or dead-lettered. Returns false if the job gave up. */
 export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
-  const { settings, circuit, abort } = job.loop;
-  const retries: Retries = { failures: 0, counted: 0, waits: 0, accepted: 0, blamed: false };
+  const { loop } = job;
+  if ((job.schedule.next > Date.now() && (await deferRun(job))) || (await runAttempts(job, event))) return true;
+  if (loop.stopped() && job.unrecorded !== undefined) reportUnfinished(job);
+  if (job.revoked()) keepSchedule(job);
+  return false;
+}
+
+async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
+  const { circuit, abort } = job.loop;
+  const retries = newRetries();
+  job.history.wasAtFault = job.schedule.atFault || (job.schedule.failures > 0 && circuit.workedAt > job.schedule.since);
   let alone = job.from === "deadLetter" && job.quarantined();
   if (job.from === "parking") job.history.start = circuit.now(); // a parked message starts when it is due, not on arrival
   for (let { start } = job.history; ; start = circuit.now()) {
     const runner = new AttemptRunner(job, alone);
-    const attempt = await runner.run(event);
-    if (attempt === undefined) return false;
-    alone = runner.declined;
-    record(job, attempt, start);
+    const startedAt = Date.now();
+    const result = await runner.run(event);
+    if (result === undefined) return false;
+    alone = runner.declined || runner.unmarked;
+    record(job, result, start, startedAt);
+    if (result.outcome === "FAILED") job.unrecorded = runner.outcomeUnknown && abort.signal.aborted ? "interrupted" : undefined;
+    const attempt = withLookupFailure(job, result);
     if (retries.failures === 0) job.history.start = start;
-    const counts = attempt.outcome === "FAILED" && (await countFailure(job, attempt.error, runner.outcomeUnknown, retries));
-    const last = counts && retries.counted >= settings.maxAttempts;
+    const counts = attempt.outcome === "FAILED" && (await countFailure(job, attempt.error, runner, retries));
+    const last = counts && isExhausted(job.schedule, job.loop.retryPolicy(), Date.now());
     const step = runner.declined ? decideSuspect(job.suspicion) : decide(event, attempt, last);
     if (step.action !== "pause") job.resume();
     switch (step.action) {
@@ -59,6 +78,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
         // If shutdown aborted the handler, the message is redelivered instead.
         return !abort.signal.aborted && deadLetter(job, step.reason, step.cause);
       case "parking":
+        restartSchedule(job, step.reason, runner.number);
         return park(job, step.reason, step.cause);
       case "stop":
         return job.stopLoop(new ConfigError(messageOf(step.cause), { cause: step.cause }));
@@ -79,7 +99,15 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   }
 }
 
-function record(job: Job, attempt: Attempt, start: number): void {
+/** Logs a failed recovery lookup. An unavailable one is treated like an unavailable handler, so its message waits in place. */
+function withLookupFailure(job: Job, attempt: Attempt): Attempt {
+  if (attempt.outcome !== "IN_DOUBT" || attempt.cause === undefined) return attempt;
+  if (isUnavailable(attempt.cause)) return { outcome: "FAILED", error: attempt.cause };
+  job.warn("recovery lookup failed", { error: attempt.cause });
+  return attempt;
+}
+
+function record(job: Job, attempt: Attempt, start: number, startedAt: number): void {
   const { loop } = job;
   const { outcome } = attempt;
   const completed = outcome === "GRANTED" || outcome === "UNPROTECTED";
@@ -87,7 +115,10 @@ function record(job: Job, attempt: Attempt, start: number): void {
   if (completed) loop.stats.applied++;
   if (outcome === "DUPLICATE") loop.stats.duplicates++;
   if (outcome === "FAILED") loop.stats.failures++;
-  if (applied) loop.circuit.succeeded(start);
+  if (applied) {
+    loop.circuit.succeeded(start);
+    loop.circuit.workedAt = Math.max(loop.circuit.workedAt, startedAt);
+  }
   if (applied || outcome === "FAILED") {
     job.ran = true;
     loop.handlerRuns++;
@@ -96,31 +127,38 @@ function record(job: Job, attempt: Attempt, start: number): void {
 }
 
 /** Returns whether the failure counts towards `maxAttempts`. */
-async function countFailure(job: Job, error: unknown, outcomeUnknown: boolean, retries: Retries): Promise<boolean> {
+async function countFailure(job: Job, error: unknown, runner: AttemptRunner, retries: Retries): Promise<boolean> {
   if (isPermanent(error) || error instanceof IdentityLostError) return false;
   const { circuit, settings } = job.loop;
   retries.failures++;
   retries.waits = 0;
-  let counts = circuit.failed(job.history, job.identity.id, error, outcomeUnknown);
+  let counts = circuit.failed(job.history, job.identity.id, error, runner.outcomeUnknown);
   if (counts && settings.maxAttempts === 1 && settings.maxPauseMs !== 0) {
     // This failure would dead-letter the message at once, even if it is only the first sign of an outage. Wait briefly
     // to see whether other events fail too and open the circuit breaker.
     await job.wait(Math.min(settings.retryDelayMs / 2, pauseDelays[1]));
     counts = circuit.pause === undefined;
   }
-  if (counts) retries.counted++;
-  else if (!job.history.atFault) retries.counted = 0; // the earlier failures were probably the start of this outage
+  const [policy, { atFault }] = [job.loop.retryPolicy(), job.history];
+  const costly = error instanceof HandlerTimeoutError || (!runner.rolledBack && !isRetryable(error));
+  // A bad message must not use other events' outages to run more often than `maxAttempts`.
+  counts ||= policy.periodMs > 0 && atFault && costly && !isUnavailable(error);
+  if (counts) job.schedule = afterFailure(job.schedule, policy, costly, Date.now(), Math.random());
+  else if (!atFault) job.schedule = emptySchedule; // the earlier failures were probably the start of this outage
+  job.schedule = { ...job.schedule, attempt: runner.number, atFault };
   return counts;
 }
 
 /** Waits after a handler failure. Returns whether it parked the message instead. */
 async function backOff(job: Job, cause: unknown, counts: boolean, retries: Retries): Promise<boolean> {
-  job.warn("handler failed", { attempt: retries.failures, counted: counts, error: cause });
+  const { loop } = job;
+  job.warn("handler failed", { attempt: Math.max(retries.failures, job.schedule.failures), counted: counts, error: cause });
+  if (counts && loop.retryPolicy().periodMs > 0) return !loop.abort.signal.aborted && awaitSchedule(job, "HANDLER_FAILED", cause);
   const overflow = job.window.yield(job);
   const movable = job.orderKey === "" && job.from === "source";
   if (overflow && movable && !counts && (await tryPark(job, "HANDLER_FAILED", cause)) === true) return true;
-  const n = counts ? retries.counted : retries.failures; // probes during an outage do not lengthen the later backoff
-  await awaitProbe(job, delay([job.loop.settings.retryDelayMs, retryDelayMaxMs], n - 1, Math.random()));
+  const uncountedMs = delay([loop.settings.retryDelayMs, retryDelayMaxMs], retries.failures - 1, Math.random());
+  await awaitProbe(job, counts ? job.schedule.next - Date.now() : uncountedMs);
   return false;
 }
 
@@ -140,8 +178,8 @@ async function awaitProbe(job: Job, ms: number): Promise<void> {
   stats.paused--;
 }
 
-/** Waits after a failed claim. The consumer stops fetching meanwhile, unless claims fail only for this event. */
-async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> {
+/** Waits after a failed claim, or for an unavailable function. Fetching stops meanwhile, unless only this event is affected. */
+export async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> {
   const retryAfterMs = cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
   const persists = job.paused && retries.waits >= yieldAfterPauses && retryAfterMs === 0;
   if (!job.paused && !retries.blamed) {
@@ -152,7 +190,7 @@ async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> 
     retries.blamed = true;
     job.resume();
     job.window.yield(job);
-    job.warn("claims fail for one event", { error: messageOf(cause) });
+    job.warn(isUnavailable(cause) ? "a configured function is unavailable for one message" : "claims fail for one event", { error: messageOf(cause) });
   } else if (persists && !(cause instanceof WarifuError && cause.kind === "UNAVAILABLE")) {
     job.window.allowProbe();
   }

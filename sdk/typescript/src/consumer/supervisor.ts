@@ -30,6 +30,12 @@ export interface Supervisor {
   readonly counting: Set<string>;
   /** Set if the handler failed and may have had an effect. */
   outcomeUnknown: boolean;
+  /** True if no attempt has started since the message was parked, so an expired marker is no new crash. */
+  readonly noCrashSince?: boolean;
+  /** Set by an inbox, which undoes a failed run. */
+  rolledBack?: boolean;
+  /** Set if the handler did not run because its crash marker could not be claimed. */
+  unmarked?: boolean;
   /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */
   adapt?(client: ServiceClient): Doer;
   /**
@@ -47,10 +53,9 @@ export interface Supervisor {
   admitCount(unfinished: number): boolean;
   /**
    * Runs `work`, and aborts its signal at the handler timeout or the shutdown deadline. If `work` ignores the signal,
-   * the returned promise rejects without waiting for it. If `work` succeeds after that, its result is passed to the
-   * `late` callback.
+   * the returned promise rejects without waiting for it. It then passes the promise of `work` to the `late` callback.
    */
-  supervise<T>(signal: AbortSignal, work: Work<T>, late?: (result: T) => Promise<void>): Promise<T>;
+  supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T>;
 }
 
 /**

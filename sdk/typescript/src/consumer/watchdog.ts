@@ -1,9 +1,10 @@
-/** Logs slow messages and keeps them from stalling the consumer. Also logs pauses due to a failing handler. */
+/** Logs slow messages and keeps them from stalling the consumer. Also logs pauses and samples the consumer's health. */
 
 import { durationText } from "../encoding/text.js";
 import type { Pause } from "./circuit.js";
 import type { Job } from "./job.js";
 import type { Loop } from "./loop-state.js";
+import { warnSlowerThanDrain } from "./shutdown.js";
 import type { Window } from "./fetch-window.js";
 
 const watchIntervalMs = 1000;
@@ -20,6 +21,7 @@ const warnAfterMaxMs = 600_000;
 export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () => void {
   let previous: Pause | undefined;
   let logged: Pause | undefined;
+  let [runs, drainWarnedAt] = [0, -Infinity];
   const timer = setInterval(() => {
     const { pause } = loop.circuit;
     if (logged !== undefined && logged !== pause) {
@@ -32,7 +34,19 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
       logged = pause;
     }
     previous = pause;
-    for (const window of windows) inspect(window, performance.now());
+    const now = performance.now();
+    const jobs = windows.flatMap(({ held }) => [...held]);
+    const slow = jobs.find(({ handlerStart = now }) => now - handlerStart > loop.settings.drainTimeoutMs);
+    if (slow && now - drainWarnedAt >= warnAfterMaxMs) {
+      warnSlowerThanDrain(slow);
+      drainWarnedAt = now;
+    }
+    for (const window of windows) inspect(window, now);
+    // The loop is stalled while it has no room for a message, no handler returns, and the user's code is the reason.
+    const inUserCode = jobs.some((job) => job.handlerStart !== undefined || job.reading);
+    const stalled = inUserCode && runs === loop.handlerRuns && windows[0]?.full() === true;
+    loop.stalledSince = stalled ? (loop.stalledSince ?? now) : undefined;
+    runs = loop.handlerRuns;
   }, watchIntervalMs);
   return () => clearInterval(timer);
 }
@@ -51,5 +65,5 @@ function inspect(window: Window<Job>, now: number): void {
   if (overdue === undefined) return;
   overdue.place.warnedAt = oldest;
   const age = durationText(Math.round(oldest / 1000) * 1000);
-  overdue.warn("message is still unfinished", { age, handler_running: overdue.inHandler, fetching: window.capacity().free > 0 });
+  overdue.warn("message is still unfinished", { age, handler_running: overdue.handlerStart !== undefined, fetching: window.capacity().free > 0 });
 }

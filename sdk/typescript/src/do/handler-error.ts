@@ -69,13 +69,8 @@ export function scopeError(error: unknown, noEffect: boolean): unknown {
   if (error instanceof RetryableError && isDirectInstance(error, "RetryableError")) {
     scoped = Object.assign(new RetryableError(error.cause), { stack: error.stack });
   }
-  consumeMark(scoped, noEffect);
+  if (isObject(scoped)) consumed.set(scoped, noEffect);
   return scoped;
-}
-
-/** Hides the error's mark from enclosing handlers. */
-export function consumeMark(error: unknown, noEffect: boolean): void {
-  if (isObject(error)) consumed.set(error, noEffect);
 }
 
 const depthMax = 16;

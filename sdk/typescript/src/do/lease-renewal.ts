@@ -35,6 +35,8 @@ export class LeaseRenewer {
   #stopAlarm: () => void = () => undefined;
   #stopped = false;
   #lost = false;
+  /** True if the server no longer lengthens the lease. */
+  #atHoldMax = false;
   #current: ProtectedGrant;
 
   readonly #client: RenewalClient;
@@ -105,7 +107,7 @@ export class LeaseRenewer {
     if (this.#stopped || this.#lost) return;
     this.#lost = true;
     this.#stopTimers();
-    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", detail, notApplied: true, cause });
+    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", reason: this.#atHoldMax ? "HOLD_MAX" : "", detail, notApplied: true, cause });
     this.#controller.abort(reason);
     this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }
@@ -119,7 +121,11 @@ export class LeaseRenewer {
       const neededMs = Math.max(Math.ceil(untilMs - leaseClock()), leaseMinMs);
       const leaseMs = this.#leaseMs === undefined ? undefined : Math.min(this.#leaseMs, neededMs);
       const result = await this.#client.extend(this.#current, leaseMs, signal);
-      if (!(result instanceof Failure)) this.#current = result;
+      if (!(result instanceof Failure)) {
+        // A renewal normally adds at least the time since the previous one.
+        this.#atHoldMax = untilMs === Infinity && result.leaseUntilMs - this.#current.leaseUntilMs < nextMs / 2;
+        this.#current = result;
+      }
       if (signal.aborted) return;
       if (!(result instanceof Failure)) {
         this.#watchExpiry();

@@ -142,7 +142,7 @@ export class ReconcilePass {
     const abandoned = items.flatMap(({ consumer, eventId }) => this.#abandoner.find({ consumer, id: eventId }));
     const failure = await this.#abandoner.send(abandoned, signal);
     if (failure && isTemporary(failure)) return failure;
-    const roundTrip = this.#runner.beginRoundTrip("reconcile", items.length);
+    const roundTrip = this.#runner.beginRoundTrip("reconcile");
     const results = await requestReconcile(this.#runner, items, signal);
     this.#runner.endRoundTrip(roundTrip, results instanceof Failure ? results : undefined, signal.aborted);
     return results;

@@ -1,7 +1,7 @@
 /** Runs an event's handler and writes its inbox record, both inside an open transaction. */
 
 import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
-import { RejectError, RetryableError, consumeMark, findMark } from "../do/handler-error.js";
+import { RejectError, RetryableError, findMark, scopeError } from "../do/handler-error.js";
 import type { Answer, QueryFn, TransactionClient } from "./driver.js";
 import { withTimeout } from "./deadline.js";
 import { clockToleranceMs, isTooOldByBoth } from "./clock.js";
@@ -171,7 +171,7 @@ async function runHandler<C>(call: ApplyCall<C>, key: Uint8Array, now: Date): Pr
 
 /**
  * Returns the handler's completion or rejection, and rethrows any other error. A `retryable()` error says that this
- * handler had no effect. If the call is nested in another handler, that one may have had an effect, so `consumeMark`
+ * handler had no effect. If the call is nested in another handler, that one may have had an effect, so `scopeError`
  * stops the error from counting as retryable there too.
  */
 async function callHandler<C>(call: ApplyCall<C>, tx: C): Promise<Completion> {
@@ -180,7 +180,6 @@ async function callHandler<C>(call: ApplyCall<C>, tx: C): Promise<Completion> {
   } catch (error) {
     const mark = findMark(error);
     if (mark instanceof RejectError) return mark.completion;
-    consumeMark(error, mark instanceof RetryableError);
-    throw error;
+    throw scopeError(error, mark instanceof RetryableError);
   }
 }

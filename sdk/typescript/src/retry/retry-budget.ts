@@ -28,6 +28,13 @@ const reserveRefillPerSecond = 0.1;
 /** The cost of a retry. It is higher after a timeout, which suggests that the server is overloaded. */
 const costPlain = 1;
 const costTimeout = 2;
+/**
+ * A dead connection or a frozen server times out all of its calls together, and their retries go elsewhere. The claims
+ * of one such wave in each interval are retried for free, or they could fail open. A wave lasts for `waveStartMs`, and
+ * for a try's timeout once a call has succeeded.
+ */
+const freeWaveIntervalMs = 30_000;
+const waveStartMs = 500;
 
 export interface FailedCall {
   readonly op: Op;
@@ -80,13 +87,18 @@ export class RetryBudget {
   readonly #shared = new TokenBucket(1, 0);
   readonly #reserve = new TokenBucket(reserveScale, reserveRefillPerSecond);
   #successes = 0;
+  /** The first timeout of the latest free wave. */
+  #waveAt = -Infinity;
+  #successesAtWave = 0;
 
   readonly #retryAfterMaxMs: number;
+  readonly #waveMs: number;
   readonly #clock: () => number;
   readonly #random: () => number;
 
   /** A call is not retried, and spends no tokens, if the server requests a delay above `retryAfterMaxMs`. */
-  constructor(retryAfterMaxMs: number, clock: () => number = leaseClock, random: () => number = Math.random) {
+  constructor(retryAfterMaxMs: number, tryTimeoutMs: number, clock = leaseClock, random = Math.random) {
+    this.#waveMs = tryTimeoutMs;
     this.#retryAfterMaxMs = retryAfterMaxMs;
     this.#clock = clock;
     this.#random = random;
@@ -103,7 +115,7 @@ export class RetryBudget {
     if (succeeded > 0) this.#successes++;
     const jitter = this.#random();
     for (const call of failed) {
-      call.retryable &&= call.retryAfterMs <= this.#retryAfterMaxMs && this.spend(call);
+      call.retryable &&= call.retryAfterMs <= this.#retryAfterMaxMs && (this.#inFreeWave(call) || this.spend(call));
       call.jitter = jitter;
     }
   }
@@ -118,6 +130,17 @@ export class RetryBudget {
   /** The number of requests in which a call succeeded. */
   get successes(): number {
     return this.#successes;
+  }
+
+  #inFreeWave({ op, code, retryAfterMs }: FailedCall): boolean {
+    const now = this.#clock();
+    if (code === codeTimeout && now - this.#waveAt >= freeWaveIntervalMs) {
+      this.#waveAt = now;
+      this.#successesAtWave = this.#successes;
+    }
+    const ageMs = now - this.#waveAt;
+    const inWave = op === "claim" && retryAfterMs === 0 && ageMs < this.#waveMs;
+    return inWave && (this.#successes > this.#successesAtWave || ageMs < waveStartMs);
   }
 
   #age(): void {

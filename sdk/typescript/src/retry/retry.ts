@@ -101,8 +101,8 @@ export class CallRunner {
   }
 
   /** Registers a request with the breaker, which rejects only claims. */
-  beginRoundTrip(op: Op, items: number): RoundTrip {
-    return op === "claim" ? this.breaker.begin(items) : this.breaker.beginAlways();
+  beginRoundTrip(op: Op): RoundTrip {
+    return op === "claim" ? this.breaker.begin() : this.breaker.beginAlways();
   }
 
   roundTripTimeout(roundTrip: RoundTrip, extraMs = 0): number {
@@ -132,7 +132,7 @@ export class CallRunner {
       if (scope.signal?.aborted === true) return abortFailure(scope, op, false);
       const refused = op === "claim" ? this.checkBreaker() : undefined;
       if (refused !== undefined) return refused;
-      const roundTrip = this.beginRoundTrip(op, 1);
+      const roundTrip = this.beginRoundTrip(op);
       if (roundTrip.refused) return breakerOpenError(breakerRetryAfterMs);
       let value: T;
       try {

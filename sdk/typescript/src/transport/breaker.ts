@@ -39,8 +39,7 @@ export type BreakerState = "closed" | "half_open" | "open";
 export type Admission =
   /** Do not send the call. It may be retried after `afterMs`, which is positive. */
   | { readonly refused: true; readonly afterMs: number }
-  /** Send the call. If `probe` is set, it tests whether the server has recovered. */
-  | { readonly refused: false; readonly probe: boolean };
+  | { readonly refused: false };
 
 /** One request. Unless it is refused, the sender must report its outcome with exactly one of the methods. */
 export interface RoundTrip {
@@ -57,11 +56,6 @@ export interface RoundTrip {
 }
 
 export class Breaker {
-  /** The number of times that the breaker has opened. */
-  opened = 0;
-  /** The number of claims that it has rejected. */
-  refused = 0;
-
   #open = false;
   #respondedAt = 0;
   /** When the last outage ended. */
@@ -72,6 +66,7 @@ export class Breaker {
   #responded = 0;
   /** When the streak's first request started, but no earlier than the last response before the streak. */
   #streakStart = 0;
+  #firstFailedAt = 0;
   #failedAt = 0;
 
   // The probe schedule, while open.
@@ -91,36 +86,28 @@ export class Breaker {
     this.#random = random;
   }
 
-  get isOpen(): boolean {
-    return this.#open;
-  }
-
   get state(): BreakerState {
     if (!this.#open) return "closed";
     return this.#probePending || this.#probesInFlight > 0 ? "half_open" : "open";
   }
 
   /** Decides whether claims may be queued. A rejection includes the time until the next probe, plus jitter. */
-  admit(claims = 1): Admission {
-    if (!this.#open) return { refused: false, probe: false };
+  admit(): Admission {
+    if (!this.#open) return { refused: false };
     const now = this.#clock();
     if (now < this.#nextProbeAt) {
-      this.refused += claims;
       return { refused: true, afterMs: this.#nextProbeAt - now + (this.#random() * this.#interval) / 2 };
     }
     this.#probePending = true;
     this.#probeAdmittedAt = now;
     this.#schedule(now, Math.min(2 * this.#interval, probeIntervalMaxMs));
-    return { refused: false, probe: true };
+    return { refused: false };
   }
 
   /** Starts a request that carries claims. An open breaker allows one request for each admitted probe. */
-  begin(claims: number): RoundTrip {
+  begin(): RoundTrip {
     if (!this.#open) return this.beginAlways();
-    if (!this.#probePending) {
-      this.refused += claims;
-      return this.#roundTrip({ refused: true });
-    }
+    if (!this.#probePending) return this.#roundTrip({ refused: true });
     this.#probePending = false;
     this.#probesInFlight++;
     return this.#roundTrip({ probe: true, limitMs: this.#probesInFlight > 1 ? probeTimeoutMs : 0 });
@@ -185,13 +172,16 @@ export class Breaker {
     if (this.#failed === 0 || startedAt - this.#failedAt > streakGapMaxMs) {
       this.#failed = this.#responded = 0;
       this.#streakStart = Math.max(startedAt, this.#respondedAt);
+      this.#firstFailedAt = now;
     }
     this.#failed++;
     this.#failedAt = now;
-    if (this.#failed < failuresMin || now - this.#streakStart < streakMinMs) return;
+    // Requests that started before the first failure may all have used one dead connection, or one frozen server of
+    // several. Their retries get time to succeed.
+    const since = startedAt < this.#firstFailedAt ? this.#firstFailedAt : this.#streakStart;
+    if (this.#failed < failuresMin || now - since < streakMinMs) return;
     this.#open = true;
     this.#probePending = false;
-    this.opened++;
     this.#schedule(now, probeIntervalMinMs);
   }
 }

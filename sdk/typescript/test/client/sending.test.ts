@@ -165,7 +165,7 @@ describe("batches", () => {
   test("the queue is bounded", async () => {
     const scene = new Scene();
     const config = configOf({ transport: scene.server.transport, batching: { senders: 1 } });
-    const core = new CallRunner(config, connectRPC(scene.server.transport, ""), new RetryBudget(2000), new Breaker());
+    const core = new CallRunner(config, connectRPC(scene.server.transport, ""), new RetryBudget(2000, 0), new Breaker());
     const batcher = new Batcher<number, object, object>(core, { op: "complete", send: () => new Promise(() => undefined), read: (_, { reply }) => reply });
     void batcher.do(unbounded, 0, 1);
     await settle(); // it is sent, and never answered

@@ -128,7 +128,7 @@ test.each([false, true])("log lines name the event (hidden: %s)", async (hideEve
   await r.claimElsewhere("secret-parked");
   await elapse(60);
   r.broker.send(["secret-poison", "secret-parked"], { key: "k" });
-  r.start({ hideEventIds });
+  r.start({ hideEventIds, maxAttempts: 5 });
   await elapse(60);
   const lines = 4 + 1 + 1; // failures, dead letter, parking
   expect([r.logged('"position":"at-k"'), r.logged("secret")]).toEqual([lines, hideEventIds ? 0 : lines]);

@@ -46,7 +46,7 @@ test.each([
   const r = rig(failing("poison"));
   r.broker.expires = false;
   r.broker.send([...numbered("poison", poison), ...numbered("e", healthy)]);
-  r.start(options);
+  r.start({ maxAttempts: 5, ...options });
   await elapse(seconds);
   r.expectEffects(numbered("e", healthy));
   r.expectDead(poisoned(poison));
@@ -55,7 +55,7 @@ test.each([
 test("duplicates of one poison message are no outage", async () => {
   const r = rig(failing(""));
   r.broker.send(["a", "a", "a", "a"]);
-  r.start();
+  r.start({ maxAttempts: 5 });
   await elapse(20);
   r.expectDead(poisoned(4));
 });

@@ -34,7 +34,7 @@ test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
   await crash(r, crashes, numbered("s", 8));
   r.broker.expires = false;
   r.broker.send([...numbered("s", 8), ...numbered("z", 50)]);
-  const { consumer } = r.start({ handler });
+  const { consumer } = r.start({ handler, retryPeriodMs: 1000 });
   await elapse(15);
   expect(suspects).toEqual(numbered("s", 8).map(() => [0, 0, "LEASE_LAPSED"]));
   expect(consumer.stats()).toMatchObject({ applied: 58, failures: 0, parked: crashes === 4 ? 8 : 0 });
@@ -60,10 +60,10 @@ test("restarts during an outage are not crashes", async () => {
   r.broker.expires = false;
   r.broker.send(numbered("e", 6));
   for (let n = 0; n < 4; n++) {
-    const { consumer, stop } = r.start();
+    const { stop } = r.start();
     await elapse(180);
     expect(await stop()).toBeUndefined();
-    expect(consumer.stats().parked).toBe(0);
+    expect(r.logged("CRASHED")).toBe(0);
   }
   r.expectEffects(numbered("e", 6));
 });
@@ -93,7 +93,7 @@ test("a move settles before the next isolated run", async () => {
   await crash(r, 3, ["a"]);
   await crash(r, 2, ["b"]);
   r.broker.send(["a", "b"], { key: "k" });
-  r.start();
+  r.start({ maxAttempts: 5 });
   await elapse(0.9);
   r.expectEffects([]);
   await elapse(1);
@@ -104,7 +104,7 @@ test("duplicates share the verdict", async () => {
   const r = rig();
   await crash(r, 4, ["a"]);
   r.broker.send(["a", "a"], { key: "k" });
-  r.start();
+  r.start({ retryPeriodMs: 30_000 });
   await elapse(0.5);
   r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED", "warifu-retry-at": "1" } }, "parking"); // it caused the last crash
   await elapse(60);
@@ -141,7 +141,7 @@ test.each([
   const { handler, count } = fakeInbox(unfinished);
   r.broker.firstCount = 2;
   r.broker.send(["a"]);
-  const { consumer } = r.start({ handler });
+  const { consumer } = r.start({ handler, maxAttempts: 5 });
   await elapse(2);
   expect(consumer.stats()).toMatchObject(stats);
   expect(r.logged("runs alone")).toBeGreaterThan(0);
@@ -156,4 +156,56 @@ test("duplicates in an inbox are not crashes", async () => {
   await elapse(5);
   r.expectBroker(3, 3, 0);
   expect(r.logged("runs alone")).toBe(0);
+});
+
+// A record keeps the policy of its first claim, so an event and its marker can differ.
+test("a crash loop is detected after a switch to HOLD", async () => {
+  const r = rig();
+  await crash(r, 2, ["a"]);
+  r.server.consumer("orders", { hold: true });
+  await crash(r, 1, ["a", marker("a")]);
+  r.broker.send(["a"]);
+  r.start();
+  await elapse(60);
+  r.expectEffects([]);
+  expect(r.logged("message parked", "CRASHED")).toBe(1);
+});
+
+test("a suspect does not run while the store has no room for its marker", async () => {
+  const r = rig();
+  await crash(r, 2, ["a"]);
+  let full = true;
+  const claim = r.client.claim.bind(r.client); // the loop claims only markers this way
+  r.client.claim = (...args) => (full ? Promise.reject(new Error("the store is full")) : claim(...args));
+  r.broker.send(["a"]);
+  r.start();
+  await elapse(60);
+  r.expectEffects([]);
+  full = false;
+  await elapse(60);
+  r.expectEffects(["a"]);
+  r.expectDead([]);
+});
+
+test("a suspect runs again after the retry period", async () => {
+  const r = rig();
+  await crash(r, 3, ["a"]);
+  r.broker.expires = false;
+  r.broker.send(["a"]);
+  r.start({ retryPeriodMs: 600_000 });
+  await elapse(540);
+  r.expectEffects([]);
+  await elapse(120);
+  r.expectEffects(["a"]);
+});
+
+test("a marker that expired before the parking is no further crash", async () => {
+  const r = rig();
+  await crash(r, 3, ["a"]);
+  r.broker.send(["a"]);
+  r.start({ retryPeriodMs: 120_000 });
+  await elapse(10);
+  await r.claimElsewhere(marker("a")); // as if its release was lost
+  await elapse(120);
+  r.expectEffects(["a"]);
 });

@@ -66,3 +66,28 @@ test.each([
   await elapse(1);
   r.expectEffects(numbered("e", 60));
 });
+
+test("a last delivery is parked without waiting for its key", async () => {
+  const r = rig();
+  await r.claimElsewhere("a");
+  r.broker.limit = 5;
+  r.broker.send(["a"], { key: "k" });
+  const { consumer } = r.start();
+  await elapse(0.1);
+  r.broker.firstCount = 5;
+  r.broker.send(["b"], { key: "k" });
+  await elapse(0.1);
+  expect(consumer.stats().parked).toBe(1);
+});
+
+test("a shutdown keeps trying to park a last delivery", async () => {
+  const r = rig();
+  r.broker.limit = r.broker.firstCount = 5;
+  r.broker.failing.forward = true;
+  r.broker.send(["a"]);
+  const { stop } = r.start();
+  await elapse(1);
+  setTimeout(() => (r.broker.failing.forward = false), 10_000);
+  await stop();
+  expect(r.broker.queues.parking).toHaveLength(1);
+});

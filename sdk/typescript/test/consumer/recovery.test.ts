@@ -50,3 +50,12 @@ test.each([["charged", 0], ["kills", 1]])("the crash marker of %s is read and cl
   expect(consumer.stats().parked).toBe(parked);
   expect(r.server.lookup("orders", marker).state).toBe("RELEASED");
 });
+
+test("a failed lookup is logged with its event", async () => {
+  const { r, start } = recovering();
+  await r.claimElsewhere("throws");
+  r.broker.send(["throws"]);
+  start();
+  await elapse(120);
+  expect(r.logged("lookup failed", '"event_id":"throws"')).toBe(2);
+});

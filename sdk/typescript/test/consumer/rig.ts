@@ -29,9 +29,10 @@ export class FakeBroker implements Broker {
   readonly queues = { source: [] as Message[], parking: [] as Message[], deadLetter: [] as Message[] };
   /** `expired` counts keep-alives and settlements that came after the timeout. */
   readonly counts = { delivered: 0, acked: 0, released: 0, expired: 0 };
-  readonly revoke = new AbortController();
+  revoke = new AbortController();
   settings: BrokerSettings = { warnings: [] };
   keepAliveMs = 0;
+  releaseHangs = false;
   /** Tests that hold many messages and do not check `counts.expired` turn keep-alives off, which makes them quick. */
   expires = true;
   /** The characters that a copy's new headers may use. */
@@ -83,7 +84,7 @@ export class FakeBroker implements Broker {
       touch()();
     };
     this.counts.delivered++;
-    const count = this.#nextCounts.get(message) ?? this.firstCount;
+    const count = this.#nextCounts.get(message) ?? (from === "parking" ? 1 : this.firstCount);
     this.#nextCounts.set(message, count + 1);
     return {
       message,
@@ -98,6 +99,7 @@ export class FakeBroker implements Broker {
         touch("released")();
         if (from === "deadLetter" && count !== this.limit) this.queues[from].push(message);
         else if (count < this.limit) this.queues[from].unshift(message);
+        return this.releaseHangs ? never() : undefined;
       },
       forward: (to, headers) => {
         if (this.failing.forward) return Promise.reject(new Error("no such queue"));

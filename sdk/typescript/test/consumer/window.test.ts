@@ -87,11 +87,3 @@ test("skipped messages need no ID", async () => {
   expect([r.effects, consumer.stats().skipped]).toEqual([["a", "b"], 4]);
   r.expectBroker(6, 6, 0);
 });
-
-test("an async skip function skips nothing", async () => {
-  const r = rig();
-  r.broker.send(["a"]);
-  r.start({ skip: () => Promise.resolve(false) as unknown as boolean });
-  await elapse(1);
-  r.expectEffects(["a"]);
-});

@@ -45,8 +45,8 @@ const answers: Event = (b) => {
 
 /** A claim that comes in and goes as far as it is let. */
 const claims: Event = (b) => {
-  if (b.breaker.admit(1).refused) return;
-  const trip = b.breaker.begin(1);
+  if (b.breaker.admit().refused) return;
+  const trip = b.breaker.begin();
   if (!trip.refused) b.probes.push(trip);
 };
 
@@ -60,26 +60,36 @@ function many(n: number, what: Event): Event {
   };
 }
 
+/** A request that timed out, and a later one that failed. */
+const outage: Event = (b) => {
+  fails(2 * s)(b);
+  fails(0)(b);
+};
+
+const isOpen = (breaker: Breaker): boolean => breaker.state !== "closed";
+
 function opened(): Bench {
   const b = new Bench();
-  b.at(2 * s, many(2, fails(2 * s)));
+  b.at(2 * s, outage);
   expect(b.breaker.state).toBe("open");
   return b;
 }
 
 describe("the machine", () => {
-  const open2 = [2 * s, many(2, fails(2 * s)), "open"] as const;
+  const open2 = [2 * s, outage, "open"] as const;
   const rows: Readonly<Record<string, readonly (readonly [number, Event, BreakerState])[]>> = {
     "one trip is not enough, however long": [[100 * s, fails(99 * s), "closed"]],
-    "two that waited are": [[5 * s, fails(5 * s), "closed"], [5001, fails(5 * s), "open"]],
+    "requests that time out together leave their retries a second": [
+      [5 * s, many(9, fails(5 * s)), "closed"], [5999, fails(5 * s), "closed"], [6 * s, fails(5 * s), "open"],
+    ],
     "many within a second are not": [
       [10 * s, many(1000, fails(1)), "closed"], [10_998, fails(1), "closed"], [10_999, fails(1), "open"],
     ],
     "the silence begins with the last answer": [
-      [4 * s, answers, "closed"], [4999, fails(4 * s), "closed"], [4999, fails(4 * s), "closed"], [5 * s, fails(4 * s), "open"],
+      [4 * s, answers, "closed"], [4999, fails(4 * s), "closed"], [4999, fails(4 * s), "closed"], [5 * s, fails(1), "open"],
     ],
     "an answer ends a run": [
-      [5 * s, fails(5 * s), "closed"], [5 * s, answers, "closed"], [6 * s, fails(5 * s), "closed"], [6001, fails(5 * s), "open"],
+      [5 * s, fails(5 * s), "closed"], [5 * s, answers, "closed"], [6 * s, fails(5 * s), "closed"], [6001, fails(1), "open"],
     ],
     "one slow key among others": [
       [5 * s, fails(5 * s), "closed"], [5001, answers, "closed"], [10 * s, fails(5 * s), "closed"], [10_001, answers, "closed"],
@@ -100,13 +110,13 @@ describe("the machine", () => {
     "one answer closes": [open2, [3 * s, claims, "half_open"], [3 * s, answers, "closed"], [3 * s, fails(2 * s), "closed"]],
     "calls from the last outage do not reopen it": [
       open2, [3 * s, answers, "closed"], [7 * s, many(2, fails(4001)), "closed"],
-      [7 * s, fails(4 * s), "closed"], [7 * s, fails(4 * s), "open"],
+      [7 * s, fails(4 * s), "closed"], [7 * s, fails(0), "open"],
     ],
     "a completion closes it too, without a probe": [open2, [2 * s, answers, "closed"]],
     "what fails while it is open keeps it so": [open2, [3 * s, claims, "half_open"], [4 * s, fails(s), "half_open"]],
     "it opens again as it did at first": [
       open2, [3 * s, claims, "half_open"], [3 * s, answers, "closed"], [4 * s, leaves, "closed"],
-      [4 * s, fails(s), "closed"], [4 * s, fails(s), "open"],
+      [4 * s, fails(s), "closed"], [4 * s, fails(0), "open"],
     ],
   };
   it.each(Object.entries(rows))("%s", (_, events) => {
@@ -120,16 +130,16 @@ describe("the machine", () => {
 it.each([0, 0.5, 0.999])("the time between probes doubles up to its bound, and half is jitter: %d", (draw) => {
   const b = new Bench();
   b.draw = draw;
-  b.at(2 * s, many(2, fails(2 * s)));
+  b.at(2 * s, outage);
   let last = 2 * s;
   for (const between of [probeFirst, 500, 1000, probeLast, probeLast, probeLast]) {
     const due = last + (between * (1 + draw)) / 2;
     b.now = due - least;
-    const early = b.breaker.admit(1);
+    const early = b.breaker.admit();
     // Told to come when it is due, or up to half an interval later.
     expect(early.refused && early.afterMs).toBeCloseTo(least + (draw * between) / 2, 6);
     b.now = due;
-    expect(b.breaker.admit(1)).toEqual({ refused: false, probe: true });
+    expect(b.breaker.admit()).toEqual({ refused: false });
     last = due;
   }
 });
@@ -139,13 +149,13 @@ it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between prob
   b.now += probeLast;
   for (let i = 0; i < 10; i++) {
     b.draw = i / 10;
-    expect(b.breaker.admit(1)).toEqual({ refused: false, probe: true });
-    const probe = b.breaker.begin(1);
+    expect(b.breaker.admit()).toEqual({ refused: false });
+    const probe = b.breaker.begin();
     b.now += timeout;
     probe.failed();
     const failedAt = b.now;
     b.now = failedAt + probeFirst - least;
-    expect(b.breaker.admit(1).refused, `after probe ${String(i)}`).toBe(true);
+    expect(b.breaker.admit().refused, `after probe ${String(i)}`).toBe(true);
     b.now = failedAt + probeLast;
   }
 });
@@ -153,8 +163,8 @@ it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between prob
 it("other failures do not postpone the next probe", () => {
   const b = opened();
   const probeAfter = (failure: string): RoundTrip => {
-    expect(b.breaker.admit(1), failure).toEqual({ refused: false, probe: true });
-    return b.breaker.begin(1);
+    expect(b.breaker.admit(), failure).toEqual({ refused: false });
+    return b.breaker.begin();
   };
   b.now += probeLast;
   b.breaker.beginAlways().failed();
@@ -177,16 +187,16 @@ it("who is back is met within 2 s, and a probe is over when the next is due", ()
 
 it("of what is queued when it opens one trip is sent for each probe, and only the first under way takes its time", () => {
   const b = new Bench();
-  const asks = b.breaker.begin(1);
+  const asks = b.breaker.begin();
   expect([asks.refused, asks.limitMs]).toEqual([false, 0]);
-  b.at(2 * s, many(2, fails(2 * s)));
-  expect(b.breaker.begin(1).refused).toBe(true);
+  b.at(2 * s, outage);
+  expect(b.breaker.begin().refused).toBe(true);
   const probe = (limitMs: number): RoundTrip => {
     b.now += 2 * s;
-    expect(b.breaker.admit(1)).toEqual({ refused: false, probe: true });
-    const trip = b.breaker.begin(1);
+    expect(b.breaker.admit()).toEqual({ refused: false });
+    const trip = b.breaker.begin();
     expect([trip.refused, trip.limitMs]).toEqual([false, limitMs]);
-    expect(b.breaker.begin(1).refused, "a second trip for one probe").toBe(true);
+    expect(b.breaker.begin().refused, "a second trip for one probe").toBe(true);
     return trip;
   };
   const [first, second] = [probe(0), probe(probeTimeout)];
@@ -197,9 +207,9 @@ it("of what is queued when it opens one trip is sent for each probe, and only th
   third.failed();
   const late = probe(0);
   b.breaker.beginAlways().responded();
-  expect(b.breaker.begin(1).limitMs).toBe(0);
+  expect(b.breaker.begin().limitMs).toBe(0);
   b.now += 2 * s;
-  many(2, fails(2 * s))(b);
+  outage(b);
   const again = probe(probeTimeout); // one of the last time is still out
   late.canceled();
   again.canceled();
@@ -210,8 +220,8 @@ describe("what a trip that is over says of the other side", () => {
   const ends = [["responded", false, true], ["failed", true, false], ["canceled", false, false]] as const;
   const begins = {
     claims: (b: Breaker): RoundTrip => {
-      b.admit(1);
-      return b.begin(1);
+      b.admit();
+      return b.begin();
     },
     always: (b: Breaker): RoundTrip => b.beginAlways(),
   };
@@ -226,38 +236,37 @@ describe("what a trip that is over says of the other side", () => {
       b.now += s;
       trip[end]();
     }
-    expect([breaker.isOpen, breaker.opened, breaker.state]).toEqual([opens, opens ? 1 : 0, opens ? "open" : "closed"]);
-    while (!breaker.isOpen) b.at(b.now + s, fails(s));
+    expect(breaker.state).toBe(opens ? "open" : "closed");
+    while (!isOpen(breaker)) b.at(b.now + s, fails(s));
     b.now += probeLast;
     const trip = begin(breaker);
     expect(trip.refused).toBe(false);
     trip[end]();
-    expect([breaker.isOpen, breaker.opened]).toEqual([!closes, 1]);
+    expect(isOpen(breaker)).toBe(!closes);
   });
 });
 
 it("a probe that was let in and has not begun is none of the next time that it opens", () => {
   const b = opened();
   b.now += probeLast;
-  b.breaker.admit(1);
+  b.breaker.admit();
   answers(b);
   many(2, fails(0))(b);
   b.now += 2 * s;
   fails(s)(b);
-  expect([b.breaker.state, b.breaker.begin(1).refused]).toEqual(["open", true]);
+  expect([b.breaker.state, b.breaker.begin().refused]).toEqual(["open", true]);
 });
 
-it("while it is open neither gate lets claims through but for a probe, and refused claims are counted", () => {
-  expect(new Breaker().admit(1)).toEqual({ refused: false, probe: false });
+it("while it is open neither gate lets claims through but for a probe", () => {
+  expect(new Breaker().admit()).toEqual({ refused: false });
   const b = opened();
-  expect(b.breaker.admit(3)).toMatchObject({ refused: true });
-  expect(b.breaker.begin(4).refused).toBe(true);
-  expect(b.breaker.refused).toBe(7);
+  expect(b.breaker.admit()).toMatchObject({ refused: true });
+  expect(b.breaker.begin().refused).toBe(true);
   b.now += probeLast;
-  b.breaker.admit(1);
+  b.breaker.admit();
   expect(b.breaker.state).toBe("half_open"); // its trip has not begun
-  b.breaker.begin(1).canceled();
-  expect([b.breaker.state, b.breaker.refused]).toEqual(["open", 7]);
+  b.breaker.begin().canceled();
+  expect(b.breaker.state).toBe("open");
 });
 
 it("of a thousand that come at once as many trips are made as probes are due, and all others are told when to come", () => {
@@ -267,13 +276,12 @@ it("of a thousand that come at once as many trips are made as probes are due, an
     b.now += 100;
     b.draw = i / 20;
     for (let n = 0; n < 1000; n++) {
-      const pass = b.breaker.admit(1);
-      if (!pass.refused && !b.breaker.begin(1).refused) sent++;
+      const pass = b.breaker.admit();
+      if (!pass.refused && !b.breaker.begin().refused) sent++;
       if (pass.refused && pass.afterMs > 0 && pass.afterMs <= (3 * probeLast) / 2) told++;
     }
   }
   expect(told + sent).toBe(20_000);
-  expect(b.breaker.refused).toBe(told);
   expect(sent).toBeGreaterThanOrEqual(3);
   expect(sent).toBeLessThanOrEqual(6);
 });
@@ -289,23 +297,23 @@ it("whatever happens, an answer closes, and trips while it is open are bounded b
       for (const { passed, what, took, draw } of steps) {
         b.now += passed;
         b.draw = draw;
-        const was = breaker.isOpen;
+        const was = isOpen(breaker);
         if (what === 0) {
           answers(b);
-          if (breaker.isOpen) throw new Error("open after an answer");
+          if (isOpen(breaker)) throw new Error("open after an answer");
         } else if (what < 8) {
           fails(Math.min(took, b.now))(b);
         } else {
-          const pass = breaker.admit(1);
-          if (breaker.isOpen && !pass.refused) due = b.now + probeLast; // the next is let in by then
+          const pass = breaker.admit();
+          if (isOpen(breaker) && !pass.refused) due = b.now + probeLast; // the next is let in by then
           if (pass.refused && b.now >= due) throw new Error("no probe is let in");
-          const trip = breaker.begin(1);
+          const trip = breaker.begin();
           if (was && !trip.refused) trips++;
           if (!trip.refused) trip.canceled();
         }
-        if (breaker.isOpen && !was) [since, trips, due] = [b.now, 0, b.now + probeFirst];
+        if (isOpen(breaker) && !was) [since, trips, due] = [b.now, 0, b.now + probeFirst];
         const most = 4 + (b.now - since) / (probeLast / 2);
-        if (breaker.isOpen && trips > most) throw new Error(`${String(trips)} trips, want at most ${String(most)}`);
+        if (isOpen(breaker) && trips > most) throw new Error(`${String(trips)} trips, want at most ${String(most)}`);
       }
     }),
     { numRuns: 50 },
@@ -323,14 +331,14 @@ describe("by the real clock", () => {
   it("it opens, refuses and lets probes in", () => {
     const breaker = new Breaker();
     for (let i = 0; i < 2; i++) {
-      const trip = breaker.begin(1);
+      const trip = breaker.begin();
       vi.advanceTimersByTime(s);
       trip.failed();
     }
     expect(breaker.admit().refused).toBe(true);
     vi.advanceTimersByTime(probeFirst);
-    expect(breaker.admit()).toEqual({ refused: false, probe: true });
-    breaker.begin(1).responded();
+    expect(breaker.admit()).toEqual({ refused: false });
+    breaker.begin().responded();
     expect(breaker.state).toBe("closed");
   });
 });

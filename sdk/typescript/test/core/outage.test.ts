@@ -10,7 +10,7 @@ const [tries, delayMinMs, delayMaxMs, timeoutMs] = [3, 50, 2000, 5000];
 
 /** Calls as a client makes them, one request for each, to a server that may be away. */
 class Outage {
-  readonly budget = new RetryBudget(delayMaxMs);
+  readonly budget = new RetryBudget(delayMaxMs, timeoutMs);
   readonly breaker = new Breaker();
   down = false;
   /** Claims that were asked for, first sends, those of completions among them, and resends, while it is away. */
@@ -19,6 +19,7 @@ class Outage {
   completions = 0;
   more = 0;
   failed = 0;
+  opened = 0;
 
   /** `asks`: claims are sent whatever the breaker says, so that the budget shows alone. */
   constructor(
@@ -40,7 +41,7 @@ class Outage {
     for (let n = 1; ; n++) {
       const gated = op === "claim" && !this.asks;
       if (gated && this.breaker.admit().refused) return false;
-      const trip = gated ? this.breaker.begin(1) : this.breaker.beginAlways();
+      const trip = gated ? this.breaker.begin() : this.breaker.beginAlways();
       if (trip.refused) return false;
       const { down } = this;
       if (down && n > 1) this.more++;
@@ -52,7 +53,9 @@ class Outage {
         return true;
       }
       if (this.hangs) await sleep(trip.limitMs > 0 ? trip.limitMs : timeoutMs);
+      const before = this.breaker.state;
       trip.failed();
+      if (before === "closed" && this.breaker.state === "open") this.opened++;
       const code = this.hangs ? "deadline_exceeded" : "unavailable";
       const f: FailedCall = { op, code, retryAfterMs: 0, retryable: n < tries, jitter: 0 };
       this.budget.record(0, [f]);
@@ -98,5 +101,5 @@ it.each(rows)(title, async ({ hangs, asks, rate }) => {
   await work(5 * second);
   await vi.advanceTimersByTimeAsync(second);
   expect(o.failed, "failed after").toBe(0);
-  if (!asks) expect(o.breaker.opened).toBe(1);
+  if (!asks) expect(o.opened).toBe(1);
 });

@@ -11,7 +11,7 @@ import { Fake } from "../failopen/fake.js";
 
 test("pending completions are bounded in memory: bodies go first", async () => {
   const config = configOf({ transport: new Fake().transport });
-  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0), new Breaker());
+  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
   core.closing.abort();
   const pending = new PendingCompletions(core, () => Promise.resolve(new Failure("complete", "UNAVAILABLE")));
   const large = await encodeCompletion({ body: new Uint8Array(512 << 10) }, false);

@@ -21,7 +21,7 @@ function granted(failed: readonly FailedCall[]): number {
 
 function setup(): { budget: RetryBudget; now: { ms: number } } {
   const now = { ms: 5 };
-  return { budget: new RetryBudget(patient, () => now.ms), now };
+  return { budget: new RetryBudget(patient, 0, () => now.ms), now };
 }
 
 describe("the budget counts items", () => {
@@ -73,7 +73,7 @@ it("spent tokens come back with successes; those of the reserve, slowly, with ti
 
 it("those that failed together come back together", () => {
   const draws = [0.25, 0.75];
-  const budget = new RetryBudget(patient, () => 0, () => draws.shift() ?? 0);
+  const budget = new RetryBudget(patient, 0, () => 0, () => draws.shift() ?? 0);
   const [first, second] = [failures(20, "claim"), failures(3, "complete")];
   budget.record(0, first);
   budget.record(0, second);
@@ -122,4 +122,17 @@ it("never grants more than it had and earned, whatever happens", () => {
       }
     }),
   );
+});
+
+it("retries one wave of timeouts for free in 30 s", () => {
+  let now = 0;
+  const budget = new RetryBudget(patient, 5000, () => now);
+  const retried = [0, 499, 500, 4999, 5000, 29_999, 30_000].map((ms) => {
+    now = ms;
+    if (ms === 4999) budget.record(1, []);
+    const calls = Array.from({ length: 40 }, (): FailedCall => ({ op: "claim", code: timeout, retryAfterMs: 0, retryable: true, jitter: 0 }));
+    budget.record(0, calls);
+    return calls.filter(({ retryable }) => retryable).length;
+  });
+  expect(retried).toEqual([40, 40, 5, 40, 0, 0, 40]);
 });

@@ -256,7 +256,7 @@ test("runs that end late are not forgotten, by who reconciles nor by close", asy
 test("a pass that did not see the first run says nothing of the journal as a whole", async () => {
   const fake = new Fake();
   const config = configOf({ transport: fake.transport });
-  const core = new CallRunner(config, connectRPC(fake.transport, ""), new RetryBudget(1), new Breaker());
+  const core = new CallRunner(config, connectRPC(fake.transport, ""), new RetryBudget(1, 0), new Breaker());
   const unprotected = new UnprotectedRuns(new RunLog(memoryJournal()));
   const begin = (id: string): Promise<ActiveGrant> => unprotected.begin(activeGrantOf(event(id), `attempt-${id}`, policy), undefined);
   const end = (h: ActiveGrant): void => { unprotected.runs.endUnknown(unprotected.take(grantOf(h))?.run ?? expect.fail()); };

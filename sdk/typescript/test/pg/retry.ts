@@ -4,7 +4,7 @@ import { WarifuError } from "../../src/api/error.js";
 import type { InboxResult } from "../../src/pg.js";
 import { isRetryable } from "../../src/pg.js";
 import { invalid } from "../../src/pg/validate.js";
-import { consumeMark } from "../../src/do/handler-error.js";
+import { scopeError } from "../../src/do/handler-error.js";
 
 const coded = (code: string): Error => Object.assign(new Error("coded"), { code });
 const caused = (cause: unknown): Error => new Error("outer", { cause });
@@ -58,7 +58,7 @@ test.each<[InboxResult, string]>([
 
 test("disposition of what was thrown: the handler's other event says nothing", () => {
   const elsewhere = invalid("event_id", "short");
-  consumeMark(elsewhere, false);
+  scopeError(elsewhere, false);
   const kinds = [invalid("event_id", "short"), new TypeError("a pool"), coded("23505"), elsewhere].map((e) => dispositionOf(e).kind);
   expect(kinds).toEqual(["DEAD_LETTER", "NACK", "NACK", "NACK"]);
 });

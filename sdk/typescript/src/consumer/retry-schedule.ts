@@ -1,0 +1,66 @@
+/**
+ * Decides when a failed message runs again. A few quick attempts cannot tell a bad message from a database restart.
+ * With a retry period, the loop therefore gives a message up only after it has failed for that long.
+ */
+
+import { delay, retryDelayMaxMs } from "./decide.js";
+
+/** The longest wait for which the loop holds a message that it could park. */
+export const holdDelayMaxMs = 16_000;
+/** The backoff may exceed `retryDelayMaxMs`, up to this fraction of the time since the first failure. */
+const elapsedDivisor = 15;
+
+/** The state of a message's retries, which outlasts a delivery. Times come from `Date.now`, and 0 means none. */
+export interface Schedule {
+  /** When the first failure that counts happened. */
+  readonly since: number;
+  /** When the next run is due. */
+  readonly next: number;
+  /** The failures that count. */
+  readonly failures: number;
+  /** Those whose runs `maxAttempts` limits: they may have had an effect, or they held a slot until a time limit. */
+  readonly costly: number;
+  /** The number of the latest grant, which shows that no crash came after it. */
+  readonly attempt: number;
+  /** See `History`. */
+  readonly atFault: boolean;
+}
+
+export const emptySchedule: Schedule = { since: 0, next: 0, failures: 0, costly: 0, attempt: 0, atFault: false };
+
+export interface RetryPolicy {
+  /** With 0, only the number of failures matters. */
+  readonly periodMs: number;
+  readonly delayMs: number;
+  readonly maxAttempts: number;
+}
+
+/** Returns the schedule after a failure that counts. `random` is in [0,1). */
+export function afterFailure(before: Schedule, policy: RetryPolicy, isCostly: boolean, now: number, random: number): Schedule {
+  const { periodMs, delayMs, maxAttempts } = policy;
+  const [since, costly] = [before.since || now, before.costly + Number(isCostly)];
+  const elapsed = now - since;
+  let ms = delay([delayMs, Math.max(retryDelayMaxMs, periodMs > 0 ? elapsed / elapsedDivisor : 0)], before.failures, random);
+  if (periodMs > elapsed) ms = Math.min(ms, periodMs - elapsed);
+  // Each run comes four times as late as the one before, and the last one ends the period.
+  if (isCostly) ms = Math.max(ms, periodMs / 4 ** Math.max(maxAttempts - 1 - costly, 0) - elapsed);
+  return { ...before, since, costly, failures: before.failures + 1, next: Math.ceil(now + ms) };
+}
+
+export function isExhausted({ since, failures, costly }: Schedule, { periodMs, maxAttempts }: RetryPolicy, now: number): boolean {
+  return costly >= maxAttempts || (failures >= maxAttempts && (periodMs === 0 || now - since >= periodMs));
+}
+
+/** Returns the text to append to the identity header. sdk/vectors/README.md defines it. */
+export function encodeSchedule({ since, next, failures, costly, attempt, atFault }: Schedule): string {
+  return next === 0 ? "" : `&retry=${[since, next, failures, costly, attempt, Number(atFault)].join(".")}`;
+}
+
+/** Reads an identity header. It limits the times, which come from another machine's clock. */
+export function decodeSchedule(header: string, now: number, periodMs: number): Schedule {
+  const field = new URLSearchParams(header).get("retry") ?? "";
+  if (!/^(\d{1,15}\.){5}[01]$/.test(field)) return emptySchedule;
+  const [since = 0, next = 0, failures = 0, costly = 0, attempt = 0, atFault] = field.split(".").map(Number);
+  const latest = Math.ceil(now + periodMs);
+  return { since: Math.min(since, now), next: Math.min(next, latest), failures, costly, attempt, atFault: atFault === 1 };
+}

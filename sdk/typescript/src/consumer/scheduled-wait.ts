@@ -1,0 +1,63 @@
+/** Holds or parks a message until its next run is due, and carries its schedule from one delivery to the next. */
+
+import { copyHeaders, TooLargeError } from "./broker.js";
+import type { Reason } from "./decide.js";
+import { tryPark } from "./forward.js";
+import { dueField } from "./identity.js";
+import type { Job } from "./job.js";
+import { decodeSchedule, emptySchedule, holdDelayMaxMs } from "./retry-schedule.js";
+
+/** Bounds the schedules that the loop keeps for messages that the broker took back. */
+const interruptedMax = 4096;
+
+/** Waits for the next run, or parks the message until then. A message that later ones must follow waits in place. */
+export async function awaitSchedule(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
+  const ordered = job.orderKey !== "" || (job.loop.settings.concurrency === 1 && job.from !== "parking");
+  if (job.schedule.next - Date.now() > holdDelayMaxMs && job.mayCopy() && !job.unparkable && (!ordered || reason === "CRASHED")) {
+    const parked = await tryPark(job, reason, cause);
+    if (!(parked instanceof TooLargeError)) return parked;
+    job.unparkable = true;
+  }
+  job.window.yield(job);
+  await job.wait(job.schedule.next - Date.now());
+  return false;
+}
+
+/**
+ * Defers a message that has arrived before its next run. A parked copy does that every `parkDelayMs`, so that it does not
+ * hold up the copies behind it.
+ */
+export function deferRun(job: Job): Promise<boolean> {
+  return awaitSchedule(job, job.quarantined() ? "CRASHED" : "HANDLER_FAILED", job.header(copyHeaders.error));
+}
+
+/**
+ * Sets the schedule of a message that is parked in doubt or as a crash suspect. An operator's retry starts a new period.
+ * A suspect waits for one, because healthy events look the same while something else keeps killing the worker.
+ */
+export function restartSchedule(job: Job, reason: Reason, attempt: number): void {
+  const { periodMs } = job.loop.retryPolicy();
+  const waits = reason === "CRASHED" && periodMs > 0;
+  job.schedule = waits ? { ...emptySchedule, next: Math.ceil(Date.now() + periodMs), attempt } : emptySchedule;
+}
+
+/** Keeps the schedule of a message that the broker has taken back. */
+export function keepSchedule({ loop, identity, schedule }: Job): void {
+  if (schedule.next === 0 || loop.retryPolicy().periodMs === 0) return;
+  if (loop.interrupted.size === interruptedMax) loop.interrupted.clear();
+  loop.interrupted.set(identity.id, schedule);
+}
+
+/** Continues the retries of an earlier delivery. */
+export function restoreSchedule(job: Job): void {
+  const { interrupted } = job.loop;
+  const known = interrupted.get(job.identity.id);
+  if (known !== undefined) {
+    job.schedule = known;
+    interrupted.delete(job.identity.id);
+  } else if (job.from === "parking") {
+    const { periodMs } = job.loop.retryPolicy();
+    const [header = "", due] = job.header(copyHeaders.identity).split(dueField);
+    if (periodMs > 0 && due === job.header(copyHeaders.retryAt)) job.schedule = decodeSchedule(header, Date.now(), periodMs);
+  }
+}

@@ -1,0 +1,54 @@
+import { beforeEach, expect, test, vi } from "vitest";
+import { sleep } from "../../src/runtime/clock.js";
+import { elapse, never, numbered, rig } from "./rig.js";
+
+beforeEach(() => void vi.useFakeTimers());
+
+test.each([2, 27])("a shutdown during an outage has one deadline: handlers take %i s", async (seconds) => {
+  const r = rig(() => sleep(seconds * 1000));
+  r.server.consumer("orders", { hold: true, leaseMs: 60_000 });
+  r.broker.releaseHangs = seconds > 2;
+  r.broker.send(["a", "it's b"]);
+  const { controller, ended } = r.start();
+  await elapse(1);
+  const outage = r.server.storeOutage();
+  const done = vi.fn();
+  controller.abort();
+  void ended.then(done);
+  await elapse(29.9);
+  expect(done).toHaveBeenCalledWith(undefined);
+  expect([r.logged("warifu claims resolve", "-- orders a"), r.logged("warifu claims resolve", String.raw`-- orders 'it'\\''s b'`)]).toEqual([1, 1]);
+  outage.end();
+});
+
+test("a shutdown records completions if the outage ends in time", async () => {
+  const r = rig(() => sleep(2000));
+  r.broker.send(["a"]);
+  const { stop } = r.start();
+  await elapse(1);
+  const outage = r.server.storeOutage();
+  void sleep(15_000).then(() => outage.end());
+  await stop();
+  r.expectBroker(1, 1, 0);
+  expect(r.logged("warifu claims")).toBe(0);
+});
+
+test.each([false, true])("a shutdown names an interrupted event: hideEventIds %s", async (hideEventIds) => {
+  const r = rig(never);
+  r.broker.send(["secret"]);
+  const { stop } = r.start({ hideEventIds });
+  await elapse(1);
+  await stop();
+  expect([r.logged("warifu claims explain"), r.logged("secret") === 0]).toEqual([1, hideEventIds]);
+});
+
+test.each([[24, 0], [45, 1]])("handlers that take %i s cause %i warnings about drainTimeoutMs", async (seconds, warnings) => {
+  const r = rig(() => sleep(seconds * 1000));
+  r.broker.expires = false;
+  r.broker.send(numbered("e", 40));
+  r.start();
+  for (const later of [27, 120]) {
+    await elapse(later);
+    expect(r.logged("drainTimeoutMs", "terminationGracePeriodSeconds")).toBe(warnings);
+  }
+});
