@@ -125,6 +125,10 @@ check: $(TS_READY) ## check formatting, generated code, lint rules and types wit
 soak: services brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
 	@WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) .ci/soak $(SOAK) $(filter-out ./...,$(ARGS))
 
+.PHONY: mutants
+mutants: ## apply small bugs, and report which the simulation finds (ARGS='-limit 1m renewal-stops')
+	@$(GO) run ./cmd/warifu/simulation/mutants $(filter-out ./...,$(ARGS))
+
 .PHONY: services
 services:
 	@.ci/install gcc curl redis-server postgres pgbouncer haproxy nginx chromium-headless-shell

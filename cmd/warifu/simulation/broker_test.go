@@ -241,6 +241,9 @@ func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map
 			r.world.ledger.deadLettered(copied.event, r.m.queue == replayable, reason, headers[consumer.HeaderError])
 			return
 		}
+		if reason == consumer.ReasonInDoubt {
+			r.world.ledger.parkedInDoubt(copied.event, r.p.hasLookup())
+		}
 		r.world.ledger.copied(copied.event, copied.queue, reason)
 		r.add(copied)
 	})

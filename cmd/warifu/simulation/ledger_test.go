@@ -68,22 +68,23 @@ type policySpan struct {
 // history is what happened to one event.
 type history struct {
 	*event
-	created     time.Time
-	unsettled   int // messages in the broker, and clients that still retry
-	runs        []*run
-	records     []recordState
-	retryAsked  []int64 // fencing tokens that the operator tried to retry
-	retried     []int64 // those that the store applied
-	doubts      []doubt
-	lookups     []lookup
-	leaseEnds   map[int64]time.Time     // by fencing token, on the store's clock
-	leaseLapses map[int64]time.Duration // the same in ledger time
-	deadLetters []deadLetter
-	deliveries  int           // the most that one of its messages has had
-	leftOrder   time.Duration // when it was first dead-lettered, or parked because it had to be
-	findings    []string      // the attempt IDs that they name
-	replayed    bool          // a wrong ID source made it a dead letter
-	logged      bool          // a worker's log names the event
+	created            time.Time
+	unsettled          int // messages in the broker, and clients that still retry
+	runs               []*run
+	records            []recordState
+	retryAsked         []int64 // fencing tokens that the operator tried to retry
+	retried            []int64 // those that the store applied
+	doubts             []doubt
+	parksWithoutLookup int // in a row
+	lookups            []lookup
+	leaseEnds          map[int64]time.Time     // by fencing token, on the store's clock
+	leaseLapses        map[int64]time.Duration // the same in ledger time
+	deadLetters        []deadLetter
+	deliveries         int           // the most that one of its messages has had
+	leftOrder          time.Duration // when it was first dead-lettered, or parked because it had to be
+	findings           []string      // the attempt IDs that they name
+	replayed           bool          // a wrong ID source made it a dead letter
+	logged             bool          // a worker's log names the event
 }
 
 type outcome string
@@ -197,6 +198,15 @@ func (l *ledger) copied(e *event, to queue, reason consumer.Reason) {
 	})
 }
 
+func (l *ledger) parkedInDoubt(e *event, afterLookup bool) {
+	l.locked(func() {
+		h := l.byName[e.name]
+		if h.parksWithoutLookup++; afterLookup {
+			h.parksWithoutLookup = 0
+		}
+	})
+}
+
 func (l *ledger) deadLettered(e *event, inReplay bool, reason consumer.Reason, cause string) {
 	l.record(e, fmt.Sprintf("dead-lettered: %s %s", reason, cause), func(h *history) {
 		h.deadLetters = append(h.deadLetters, deadLetter{l.now(), l.trueTime().Sub(h.created), reason, inReplay})
@@ -279,13 +289,17 @@ func (l *ledger) reconciled(p *process, result *warifu.Reconciled) {
 // needsPerson reports whether waiting cannot end a doubt. It is true for a key that no sender used.
 func (l *ledger) needsPerson(key recordKey, d doubt) bool {
 	n := justified
-	l.withKey(key, func(h *history) { _, n = l.explainDoubt(h, d) })
+	l.withKey(key, func(h *history) {
+		if _, n = l.explainDoubt(h, d); h.recoverable() {
+			n = notYet
+		}
+	})
 	return n != notYet
 }
 
 func (l *ledger) resolving(key recordKey, d doubt, retry bool) {
 	l.withKey(key, func(h *history) {
-		if !h.service.recovers { // there, the operator only races with a lookup
+		if !h.recoverable() { // otherwise the operator only races with a lookup
 			h.doubts = append(h.doubts, d)
 		}
 		if retry {

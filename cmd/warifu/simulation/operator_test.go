@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -169,9 +168,8 @@ func (o *operator) checkClock(ctx context.Context) {
 // races with the workers for a fifth of the events. For the others it waits until it is needed, so
 // that its help hides no stall.
 func (o *operator) resolve(ctx context.Context, c *warifuv1.ClaimRecord, seenAt time.Duration) {
-	recovers := slices.ContainsFunc(o.world.plan.services, func(s *service) bool { return s.recovers && s.name == c.GetConsumer() })
 	key, d := recordKey{c.GetConsumer(), c.GetEventId()}, doubt{seenAt, c.GetFence()}
-	if races := crc32.ChecksumIEEE([]byte(key.eventID))%5 == 0; !races && (recovers || !o.world.ledger.needsPerson(key, d)) {
+	if races := crc32.ChecksumIEEE([]byte(key.eventID))%5 == 0; !races && !o.world.ledger.needsPerson(key, d) {
 		return
 	}
 	req := &warifuv1.ResolveClaimRequest{

@@ -43,10 +43,18 @@ func (p *plan) addRecovery() {
 	}
 }
 
+// hasLookup is false for a third worker, which stands for an SDK without recovery.
+func (p *process) hasLookup() bool {
+	return p.service.recovers && slices.Index(p.world.workersOf(p.service), p.host) < 2
+}
+
+// recoverable reports whether the event's message gets to a worker with a lookup. The broker can keep a
+// key with the one that has none.
+func (h *history) recoverable() bool { return h.service.recovers && h.parksWithoutLookup < 10 }
+
 func (p *process) claimOptions() []warifu.ClaimOption {
 	opts := []warifu.ClaimOption{warifu.WithWait(p.service.wait)}
-	// The third worker stands for an SDK without recovery.
-	if p.service.recovers && slices.Index(p.world.workersOf(p.service), p.host) < 2 {
+	if p.hasLookup() {
 		opts = append(opts, consumer.WithRecovery(recoveryDelay, p.lookUp))
 	}
 	return opts

@@ -45,6 +45,10 @@ func runServer(p *process) (err error) {
 		*store = *w.sharedStore
 	} else {
 		if store, err = stores.Open(p.life, sys, cfg, sys.Logger(cfg.LogFormat, slog.LevelWarn)); err != nil {
+			if errors.Is(err, storage.ErrDamaged) && !p.exited() { // a crash loop would only fill the memory with disks
+				w.check(err)
+				w.stop()
+			}
 			return err
 		}
 		defer func() { err = errors.Join(err, store.Close()) }()

@@ -1,0 +1,29 @@
+package main
+
+// mutant is a bug: a file in which one piece of text is replaced.
+type mutant struct{ name, file, correct, wrong string }
+
+var mutants = []mutant{
+	{
+		"renewal-stops", "sdk/go/do_lease_renewal.go",
+		`"warifu: failed to renew a lease", "consumer", g.Consumer, "fence", g.Fence, "error", err)`,
+		`"warifu: failed to renew a lease"); return`,
+	},
+	{"completion-not-resent", "sdk/go/do_completion.go", "c.pending.enqueue(p)", "c.pending.remove(p)"},
+	{"attempt-not-abandoned", "sdk/go/failure_policy.go", "c.abandonClaim(e, s, err, s.wait != 0)", ""},
+	{
+		"unconfirmed-copy-acked", "sdk/go/consumer/forward.go",
+		"rand.Float64()), nil) {\n\t\t\t\treturn err", "rand.Float64()), nil) {\n\t\t\t\treturn nil",
+	},
+	{"ordered-message-parked", "sdk/go/consumer/scheduled_wait.go", `j.OrderKey != "" || `, ""},
+	{
+		"unknown-outcome-released", "sdk/go/idemhttp/exchange.go",
+		"\tcase actionRelease:\n\t\treturn warifu.Completion{}, warifu.Retryable(errReleased)\n\tcase actionLeave:",
+		"\tcase actionRelease, actionLeave:\n\t\treturn warifu.Completion{}, warifu.Retryable(errReleased)\n\tcase 99:",
+	},
+	{
+		"unknown-as-not-applied", "server/arbiter/errors.go",
+		"if errors.Is(err, sentinel) {", "if errors.Is(err, storage.ErrUnknown) {\nreturn storage.ErrUnavailable\n} else if errors.Is(err, sentinel) {",
+	},
+	{"log-not-synced", "storage/pebble/wal.go", "err := s.file.SyncData();", "err := error(nil);"},
+}
