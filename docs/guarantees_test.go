@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/docs"
 )
 
-const invariants = 11
+const invariants = 12
 
 // testLink matches a link such as [`TestExplore`](../storage/claim/explorer_test.go).
 var testLink = regexp.MustCompile("\\[`(Test\\w+)`\\]\\(([^)]+_test\\.go)\\)")
