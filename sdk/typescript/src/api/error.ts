@@ -100,39 +100,40 @@ export interface ErrorFacts {
 /** The error that a failed call throws. */
 export class WarifuError extends Error {
   override readonly name = "WarifuError";
+  // `declare` keeps these fields out of the bundle, since the constructor sets them all.
   /** The call that failed. */
-  readonly op: Op;
+  declare readonly op: Op;
   /** The category of the error, which determines how to handle it. */
-  readonly kind: ErrorKind;
+  declare readonly kind: ErrorKind;
   /** The Connect code, such as "invalid_argument". Empty if the error did not come from the server or the transport. */
-  readonly code: string;
+  declare readonly code: string;
   /**
    * The server's reason code without its prefix, such as "INVALID_FIELD", or empty. The client also uses
    * RESULT_OMITTED, NOT_RECORDED, HOLD_MAX and the values of `JournalReason`.
    */
-  readonly reason: string;
+  declare readonly reason: string;
   /** A human-readable description. */
-  readonly detail: string;
+  declare readonly detail: string;
   /** The invalid request field, such as "event_id", or the exceeded quota. */
-  readonly field: string;
+  declare readonly field: string;
   /** The limit or rule that `field` breaks, such as "1-512 bytes". */
-  readonly limit: string;
+  declare readonly limit: string;
   /** Identifies the request in the server's log. */
-  readonly requestId: string;
+  declare readonly requestId: string;
   /** How long to wait before retrying, or 0 if unspecified. */
-  readonly retryAfterMs: number;
+  declare readonly retryAfterMs: number;
   /** The event's state, if the response included it (STALE and RESULT_CONFLICT). */
-  readonly state: State;
+  declare readonly state: State;
   /**
    * The failure policy that applied, set when a claim or `client.policy` fails with UNAVAILABLE. Even a FAIL_OPEN
    * consumer gets FAIL_CLOSED if the journal is full, the server refused to fail open, or this client has already seen
    * the event.
    */
-  readonly onUnavailable: OnUnavailable | undefined;
+  declare readonly onUnavailable: OnUnavailable | undefined;
   /** True if it is certain that no try of this call changed anything. See `outcomeUnknown`. */
-  readonly notApplied: boolean;
+  declare readonly notApplied: boolean;
   /** True if the handler of `do` finished and this error is about storing its completion. */
-  readonly applied: boolean;
+  declare readonly applied: boolean;
 
   constructor(facts: ErrorFacts) {
     super(textOf(facts), facts.cause === undefined ? undefined : { cause: facts.cause });

@@ -31,7 +31,7 @@ export class LeaseRenewer {
   readonly #controller = new AbortController();
   readonly #renewals = new AbortController();
   readonly #marginMs: number;
-  #renewing: Promise<void>;
+  readonly #renewing: Promise<void> | undefined;
   #stopAlarm: () => void = () => undefined;
   #stopped = false;
   #lost = false;
@@ -60,7 +60,6 @@ export class LeaseRenewer {
     this.#unsubscribe = onAbort(outer, () => {
       this.#controller.abort(outer?.reason);
     });
-    this.#renewing = Promise.resolve();
     // The negation also catches NaN, which results from a grant without `leaseUntilMs`.
     if (!(leftMs > this.#marginMs)) this.#lose("it expired before renewal");
     else {

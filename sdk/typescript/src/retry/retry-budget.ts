@@ -84,12 +84,14 @@ class TokenBucket {
 
 /** Shared by all calls of a client. */
 export class RetryBudget {
+  /** The number of requests in which a call succeeded. */
+  successes = 0;
   readonly #shared = new TokenBucket(1, 0);
   readonly #reserve = new TokenBucket(reserveScale, reserveRefillPerSecond);
-  #successes = 0;
   /** The first timeout of the latest free wave. */
   #waveAt = -Infinity;
-  #successesAtWave = 0;
+  /** Whether a call has succeeded since then. */
+  #recovered = false;
 
   readonly #retryAfterMaxMs: number;
   readonly #waveMs: number;
@@ -112,7 +114,10 @@ export class RetryBudget {
     this.#age();
     this.#shared.earn(succeeded);
     this.#reserve.earn(succeeded);
-    if (succeeded > 0) this.#successes++;
+    if (succeeded > 0) {
+      this.successes++;
+      this.#recovered = true;
+    }
     const jitter = this.#random();
     for (const call of failed) {
       call.retryable &&= call.retryAfterMs <= this.#retryAfterMaxMs && (this.#inFreeWave(call) || this.spend(call));
@@ -127,20 +132,15 @@ export class RetryBudget {
     return this.#shared.spend(cost) || (op === "complete" && this.#reserve.spend(cost));
   }
 
-  /** The number of requests in which a call succeeded. */
-  get successes(): number {
-    return this.#successes;
-  }
-
   #inFreeWave({ op, code, retryAfterMs }: FailedCall): boolean {
     const now = this.#clock();
     if (code === codeTimeout && now - this.#waveAt >= freeWaveIntervalMs) {
       this.#waveAt = now;
-      this.#successesAtWave = this.#successes;
+      this.#recovered = false;
     }
     const ageMs = now - this.#waveAt;
     const inWave = op === "claim" && retryAfterMs === 0 && ageMs < this.#waveMs;
-    return inWave && (this.#successes > this.#successesAtWave || ageMs < waveStartMs);
+    return inWave && (this.#recovered || ageMs < waveStartMs);
   }
 
   #age(): void {

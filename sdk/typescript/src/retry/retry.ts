@@ -96,8 +96,8 @@ export class CallRunner {
   }
 
   checkBreaker(): Failure | undefined {
-    const admission = this.breaker.admit();
-    return admission.refused ? breakerOpenError(admission.afterMs) : undefined;
+    const afterMs = this.breaker.admit();
+    return afterMs > 0 ? breakerOpenError(afterMs) : undefined;
   }
 
   /** Registers a request with the breaker, which rejects only claims. */

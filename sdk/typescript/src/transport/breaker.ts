@@ -36,11 +36,6 @@ const probeTimeoutMs = 500;
 /** "half_open" means that the breaker is open and a probe is in flight. */
 export type BreakerState = "closed" | "half_open" | "open";
 
-export type Admission =
-  /** Do not send the call. It may be retried after `afterMs`, which is positive. */
-  | { readonly refused: true; readonly afterMs: number }
-  | { readonly refused: false };
-
 /** One request. Unless it is refused, the sender must report its outcome with exactly one of the methods. */
 export interface RoundTrip {
   /** If true, the request must not be sent. */
@@ -91,17 +86,15 @@ export class Breaker {
     return this.#probePending || this.#probesInFlight > 0 ? "half_open" : "open";
   }
 
-  /** Decides whether claims may be queued. A rejection includes the time until the next probe, plus jitter. */
-  admit(): Admission {
-    if (!this.#open) return { refused: false };
+  /** Returns 0 if claims may be queued, or else the time until the next probe, plus jitter. */
+  admit(): number {
+    if (!this.#open) return 0;
     const now = this.#clock();
-    if (now < this.#nextProbeAt) {
-      return { refused: true, afterMs: this.#nextProbeAt - now + (this.#random() * this.#interval) / 2 };
-    }
+    if (now < this.#nextProbeAt) return this.#nextProbeAt - now + (this.#random() * this.#interval) / 2;
     this.#probePending = true;
     this.#probeAdmittedAt = now;
     this.#schedule(now, Math.min(2 * this.#interval, probeIntervalMaxMs));
-    return { refused: false };
+    return 0;
   }
 
   /** Starts a request that carries claims. An open breaker allows one request for each admitted probe. */

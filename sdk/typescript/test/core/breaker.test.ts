@@ -45,7 +45,7 @@ const answers: Event = (b) => {
 
 /** A claim that comes in and goes as far as it is let. */
 const claims: Event = (b) => {
-  if (b.breaker.admit().refused) return;
+  if (b.breaker.admit() > 0) return;
   const trip = b.breaker.begin();
   if (!trip.refused) b.probes.push(trip);
 };
@@ -137,9 +137,9 @@ it.each([0, 0.5, 0.999])("the time between probes doubles up to its bound, and h
     b.now = due - least;
     const early = b.breaker.admit();
     // Told to come when it is due, or up to half an interval later.
-    expect(early.refused && early.afterMs).toBeCloseTo(least + (draw * between) / 2, 6);
+    expect(early).toBeCloseTo(least + (draw * between) / 2, 6);
     b.now = due;
-    expect(b.breaker.admit()).toEqual({ refused: false });
+    expect(b.breaker.admit()).toBe(0);
     last = due;
   }
 });
@@ -149,13 +149,13 @@ it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between prob
   b.now += probeLast;
   for (let i = 0; i < 10; i++) {
     b.draw = i / 10;
-    expect(b.breaker.admit()).toEqual({ refused: false });
+    expect(b.breaker.admit()).toBe(0);
     const probe = b.breaker.begin();
     b.now += timeout;
     probe.failed();
     const failedAt = b.now;
     b.now = failedAt + probeFirst - least;
-    expect(b.breaker.admit().refused, `after probe ${String(i)}`).toBe(true);
+    expect(b.breaker.admit() > 0, `after probe ${String(i)}`).toBe(true);
     b.now = failedAt + probeLast;
   }
 });
@@ -163,7 +163,7 @@ it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between prob
 it("other failures do not postpone the next probe", () => {
   const b = opened();
   const probeAfter = (failure: string): RoundTrip => {
-    expect(b.breaker.admit(), failure).toEqual({ refused: false });
+    expect(b.breaker.admit(), failure).toBe(0);
     return b.breaker.begin();
   };
   b.now += probeLast;
@@ -193,7 +193,7 @@ it("of what is queued when it opens one trip is sent for each probe, and only th
   expect(b.breaker.begin().refused).toBe(true);
   const probe = (limitMs: number): RoundTrip => {
     b.now += 2 * s;
-    expect(b.breaker.admit()).toEqual({ refused: false });
+    expect(b.breaker.admit()).toBe(0);
     const trip = b.breaker.begin();
     expect([trip.refused, trip.limitMs]).toEqual([false, limitMs]);
     expect(b.breaker.begin().refused, "a second trip for one probe").toBe(true);
@@ -258,9 +258,9 @@ it("a probe that was let in and has not begun is none of the next time that it o
 });
 
 it("while it is open neither gate lets claims through but for a probe", () => {
-  expect(new Breaker().admit()).toEqual({ refused: false });
+  expect(new Breaker().admit()).toBe(0);
   const b = opened();
-  expect(b.breaker.admit()).toMatchObject({ refused: true });
+  expect(b.breaker.admit()).toBeGreaterThan(0);
   expect(b.breaker.begin().refused).toBe(true);
   b.now += probeLast;
   b.breaker.admit();
@@ -276,9 +276,9 @@ it("of a thousand that come at once as many trips are made as probes are due, an
     b.now += 100;
     b.draw = i / 20;
     for (let n = 0; n < 1000; n++) {
-      const pass = b.breaker.admit();
-      if (!pass.refused && !b.breaker.begin().refused) sent++;
-      if (pass.refused && pass.afterMs > 0 && pass.afterMs <= (3 * probeLast) / 2) told++;
+      const afterMs = b.breaker.admit();
+      if (afterMs === 0 && !b.breaker.begin().refused) sent++;
+      if (afterMs > 0 && afterMs <= (3 * probeLast) / 2) told++;
     }
   }
   expect(told + sent).toBe(20_000);
@@ -304,9 +304,9 @@ it("whatever happens, an answer closes, and trips while it is open are bounded b
         } else if (what < 8) {
           fails(Math.min(took, b.now))(b);
         } else {
-          const pass = breaker.admit();
-          if (isOpen(breaker) && !pass.refused) due = b.now + probeLast; // the next is let in by then
-          if (pass.refused && b.now >= due) throw new Error("no probe is let in");
+          const afterMs = breaker.admit();
+          if (isOpen(breaker) && afterMs === 0) due = b.now + probeLast; // the next is let in by then
+          if (afterMs > 0 && b.now >= due) throw new Error("no probe is let in");
           const trip = breaker.begin();
           if (was && !trip.refused) trips++;
           if (!trip.refused) trip.canceled();
@@ -335,9 +335,9 @@ describe("by the real clock", () => {
       vi.advanceTimersByTime(s);
       trip.failed();
     }
-    expect(breaker.admit().refused).toBe(true);
+    expect(breaker.admit() > 0).toBe(true);
     vi.advanceTimersByTime(probeFirst);
-    expect(breaker.admit()).toEqual({ refused: false });
+    expect(breaker.admit()).toBe(0);
     breaker.begin().responded();
     expect(breaker.state).toBe("closed");
   });

@@ -40,7 +40,7 @@ class Outage {
   private async call(op: "claim" | "complete"): Promise<boolean> {
     for (let n = 1; ; n++) {
       const gated = op === "claim" && !this.asks;
-      if (gated && this.breaker.admit().refused) return false;
+      if (gated && this.breaker.admit() > 0) return false;
       const trip = gated ? this.breaker.begin() : this.breaker.beginAlways();
       if (trip.refused) return false;
       const { down } = this;
