@@ -136,7 +136,7 @@ func (l *loop) consume(ctx context.Context) {
 		_ = backoff.Sleep(work, l.cfg.DrainTimeout) // ends early once all handlers have finished
 		abort()
 	})
-	subscriptions.Wait()
+	l.awaitSubscriptions(work, &subscriptions)
 	abort()
 	background.Wait()
 }

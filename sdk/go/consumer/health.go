@@ -36,8 +36,8 @@ func (c *Consumer) HealthHandler() http.Handler {
 // observeStall takes one sample. The loop is stalled while it has no room for a message, no handler
 // returns, and the user's code is the reason. It returns the number of finished runs for the next call.
 func (l *loop) observeStall(inUserCode bool, runsBefore int64) (runs int64) {
-	runs = l.handlerRuns.Load()
-	if now := time.Now(); inUserCode && runs == runsBefore && l.subscribers[0].window.full() {
+	runs, source := l.handlerRuns.Load(), l.subscribers[0]
+	if now := time.Now(); runs == runsBefore && (inUserCode && source.window.full() || source.keyStart.Load() != nil) {
 		l.stalledSince.CompareAndSwap(nil, &now)
 	} else {
 		l.stalledSince.Store(nil)

@@ -24,6 +24,10 @@ func TestHealthFailsOnlyIfHungCodeStopsTheWorker(t *testing.T) {
 			r.cfg.ID = func(*consumer.Message) (string, error) { <-r.Context().Done(); return "a", nil }
 			r.send(many...)
 		}},
+		"hung OrderKey function": {true, func(r *rig) {
+			r.cfg.OrderKey = func(*consumer.Message) string { <-r.Context().Done(); return "" }
+			r.send("a")
+		}},
 		"fifteen hung handlers": {false, func(r *rig) { r.hanging(false); r.send(numbered("hung", 15)...) }},
 		"idle":                  {false, func(*rig) {}},
 		"slow handlers": {false, func(r *rig) {

@@ -112,6 +112,7 @@ func (j *job) process(ctx, work context.Context) bool {
 		return j.deadLetterUnusable(ctx, work, reason, err)
 	}
 	j.warnIfRenamed()
+	j.restoreSchedule() // the delivery that this one replaces may have ended only now
 	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
 }
 

@@ -17,7 +17,8 @@ const (
 	// holdDelayMax is the longest wait for which the loop holds a message that it could park.
 	holdDelayMax = 16 * time.Second
 	// The backoff may exceed retryDelayMax, up to this fraction of the time since the first failure.
-	elapsedDivisor = 15
+	elapsedDivisor  = 15
+	latenessIgnored = time.Second
 	// retryField is the field of HeaderIdentity that carries a schedule.
 	retryField = "retry"
 	// interruptedMax bounds the schedules that the loop keeps for messages that the broker took back.
@@ -26,7 +27,7 @@ const (
 
 // schedule is the state of a message's retries. It outlasts a delivery.
 type schedule struct {
-	since    time.Time // the first failure that counts
+	since    time.Time // the first failure that counts, plus the time by which runs were overdue
 	next     time.Time // when the next run is due
 	failures int       // those that count
 	// costly counts the failures whose runs MaxAttempts limits: they may have had an effect, or they
@@ -43,10 +44,13 @@ type retryPolicy struct {
 	maxAttempts int
 }
 
-// failed returns the schedule after a failure that counts. jitter is in [0, 1).
-func (s schedule) failed(p retryPolicy, costly bool, now time.Time, jitter float64) schedule {
+// failed returns the schedule after a failure that counts, of a run from start until now. jitter is
+// in [0, 1).
+func (s schedule) failed(p retryPolicy, costly bool, start, now time.Time, jitter float64) schedule {
 	if s.failures++; s.since.IsZero() {
 		s.since = now
+	} else if late := start.Sub(s.next); late > latenessIgnored {
+		s.since = s.since.Add(late) // an outage or a missing worker must not use up the period
 	}
 	elapsed, limit := now.Sub(s.since), max(p.delay, retryDelayMax)
 	if p.period > 0 {

@@ -230,3 +230,23 @@ func TestCrashSuspectRunsAgainAfterThePeriod(t *testing.T) {
 		r.wantEffects("a")
 	})
 }
+
+func TestTimeWithoutRetriesDoesNotCountTowardsThePeriod(t *testing.T) {
+	for name, gap := range map[string]func(*rig){
+		"no worker":   func(r *rig) { _ = r.stop(); elapse(5 * time.Minute); r.start() },
+		"Warifu down": func(r *rig) { defer r.server.StoreOutage().End(); elapse(5 * time.Minute) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.broker.limit, r.cfg.RetryPeriod = 20, 4*time.Minute
+				r.failing("", 7*time.Minute, warifu.Retryable(errHandler))
+				r.send("a")
+				r.start()
+				elapse(time.Minute)
+				gap(r)
+				elapse(150 * time.Second)
+				r.wantEffects("a")
+			})
+		})
+	}
+}

@@ -39,7 +39,7 @@ func (j *job) deferRun(ctx, work context.Context) (parked bool) {
 // restoreSchedule continues the retries of an earlier delivery.
 func (j *job) restoreSchedule() {
 	period := j.retryPolicy().period
-	if period == 0 {
+	if period == 0 || !j.schedule.next.IsZero() {
 		return
 	}
 	var interrupted bool

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -38,6 +39,25 @@ func (l *loop) beginShutdown() (end func()) {
 	}
 }
 
+// awaitSubscriptions waits until they have ended. After the last deadline, only a hung function of the
+// user's can hold one up. The loop then leaves it running, like a handler that it has abandoned.
+func (l *loop) awaitSubscriptions(ctx context.Context, subscriptions *sync.WaitGroup) {
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		subscriptions.Wait()
+	}()
+	select {
+	case <-ended:
+	case <-l.brokerDeadline.Done():
+	}
+	select {
+	case <-ended:
+	case <-time.After((closeGrace - brokerGrace) / 2):
+		l.cfg.Logger.WarnContext(ctx, "warifu: stopped without waiting for a configured function that hangs")
+	}
+}
+
 // warnIfSlowerThanDrain tells the operator about a handler that a deploy would interrupt.
 func (l *loop) warnIfSlowerThanDrain(ctx context.Context, j *job, running time.Duration) bool {
 	if running <= l.cfg.DrainTimeout {
@@ -54,12 +74,16 @@ func (j *job) reportUnfinished(ctx context.Context, finished bool) {
 	if !j.cfg.HideEventIDs {
 		id = shellQuote(j.identity.ID)
 	}
-	event := "-- " + j.cfg.Name + " " + id
-	message, fix := "warifu: the shutdown interrupted a handler, whose effect may have happened", "warifu claims explain "+event
+	var endOfFlags string // only where needed, because it keeps the operator from adding a flag
+	if strings.HasPrefix(id, "-") || strings.HasPrefix(id, "'-") || strings.HasPrefix(j.cfg.Name, "-") {
+		endOfFlags = "-- "
+	}
+	message, fix := "warifu: the shutdown interrupted a handler, whose effect may have happened", "warifu claims explain --consumer="+j.cfg.Name+" "+endOfFlags+id
 	switch {
 	case !finished:
 	case j.policy.Hold:
-		message, fix = "warifu: a completion was not recorded, so its event may go in doubt", "warifu claims resolve --reason 'finished at shutdown' "+event
+		message = "warifu: a completion was not recorded, so its event may go in doubt"
+		fix = "warifu claims resolve --reason 'finished at shutdown' " + endOfFlags + j.cfg.Name + " " + id
 	default: // only an event in doubt can be resolved
 		message = "warifu: a completion was not recorded, so its event may run again"
 	}

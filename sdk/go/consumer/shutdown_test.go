@@ -49,7 +49,7 @@ func TestShutdownDuringAnOutageHasOneDeadline(t *testing.T) {
 					r.Errorf("Close = %v after %s", left, took)
 				}
 				elapse(5 * time.Second) // for the requests that Close has left
-				if r.logged("ERROR", "warifu claims resolve", "-- orders a") != 1 || r.logged("ERROR", "warifu claims resolve", `-- orders 'it'\\''s b'`) != 1 {
+				if r.logged("ERROR", "warifu claims resolve", "shutdown' orders a") != 1 || r.logged("ERROR", "warifu claims resolve", `shutdown' orders 'it'\\''s b'`) != 1 {
 					r.Errorf("log = %q", r.lines)
 				}
 			})
@@ -80,7 +80,7 @@ func TestShutdownNamesInterruptedEvents(t *testing.T) {
 				r.send("hung-secret")
 				r.start()
 				elapse(time.Second)
-				if err := r.stop(); err != nil || r.logged("ERROR", "warifu claims explain") != 1 || (r.logged("secret") == 0) != hide {
+				if err := r.stop(); err != nil || r.logged("ERROR", "warifu claims explain --consumer=orders ") != 1 || (r.logged("secret") == 0) != hide {
 					r.Errorf("%v; log %q", err, r.lines)
 				}
 			})
@@ -99,6 +99,26 @@ func TestHandlerThatOutlastsDrainTimeoutCausesAWarning(t *testing.T) {
 					if elapse(d); r.logged("WARN", "DrainTimeout", "terminationGracePeriodSeconds") != want {
 						r.Fatalf("log = %q", r.lines)
 					}
+				}
+			})
+		})
+	}
+}
+
+func TestHungFunctionIsLoggedAndDoesNotBlockTheShutdown(t *testing.T) {
+	for name, configure := range configuredFunctions {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				configure(&r.cfg, func() error { <-r.Context().Done(); return nil })
+				r.send("a")
+				r.start()
+				elapse(40 * time.Second)
+				began := time.Now()
+				if r.logged("WARN") != 1 {
+					r.Errorf("log = %q", r.lines)
+				}
+				if err := r.stop(); err != nil || time.Since(began) >= 30*time.Second {
+					r.Errorf("stopped after %s: %v", time.Since(began), err)
 				}
 			})
 		})

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,6 +22,8 @@ type subscriber struct {
 	workerCount   int
 	queue         chan *job
 	window        *window
+	// keyStart is set while Config.OrderKey runs for an arriving message, which blocks fetching.
+	keyStart atomic.Pointer[time.Time]
 }
 
 func newSubscriber(l *loop, sub Subscription) *subscriber {
@@ -101,6 +104,10 @@ func (s *subscriber) newJob(d *Delivery) *job {
 		j.dueAt = j.dueAt.Add(max(0, untilDue(m.Header(HeaderRetryAt), j.dueAt, s.cfg.ParkDelay)))
 	}
 	d.OrderKey = cmp.Or(d.OrderKey, m.Header(HeaderOrderKey))
+	if s.cfg.OrderKey != nil {
+		s.keyStart.Store(new(time.Now()))
+		defer s.keyStart.Store(nil)
+	}
 	key, err := callOr(m, j.log, "OrderKey", s.cfg.OrderKey, d.OrderKey)
 	d.OrderKey, j.place.keyUnknown = key, err != nil
 	return j

@@ -22,7 +22,7 @@ const (
 func (l *loop) watch(ctx context.Context) {
 	var previous, logged chan struct{}
 	var runs int64
-	var drainWarnedAt time.Time
+	var drainWarnedAt, keyWarnedAt time.Time
 	for backoff.Sleep(ctx, watchInterval) == nil {
 		state := l.circuit.state()
 		if logged != nil && logged != state.resumed {
@@ -38,6 +38,10 @@ func (l *loop) watch(ctx context.Context) {
 		previous = state.resumed
 		inUserCode := false
 		for _, s := range l.subscribers {
+			if start := s.keyStart.Load(); start != nil && time.Since(*start) >= warnAfterMin && time.Since(keyWarnedAt) >= warnAfterMax {
+				l.cfg.Logger.WarnContext(ctx, "warifu: the order key function has not returned, so no message is fetched")
+				keyWarnedAt = time.Now()
+			}
 			j, running, busy := s.window.slowestHandler(time.Now())
 			if inUserCode = inUserCode || busy; time.Since(drainWarnedAt) >= warnAfterMax && l.warnIfSlowerThanDrain(ctx, j, running) {
 				drainWarnedAt = time.Now()

@@ -6,14 +6,14 @@
  */
 
 import { headersOf, mapValues, unpack } from "./sqs-attributes.js";
-import { Batch, type BatchDelivery, type BatchOptions } from "../consumer/batch.js";
+import { type AsyncBatchOptions, Batch, type BatchDelivery, type BatchOptions } from "../consumer/batch.js";
 import { ConfigError } from "../consumer/broker.js";
 import { messageOf, utf8 } from "../encoding/text.js";
 
-export type { BatchOptions } from "../consumer/batch.js";
+export type { AsyncBatchOptions, BatchOptions } from "../consumer/batch.js";
 
 /** Configures `sqsHandler`. */
-export interface SqsHandlerOptions extends BatchOptions {
+export interface AsyncSqsHandlerOptions extends AsyncBatchOptions {
   /**
    * Declares that the event source mapping has the response type `ReportBatchItemFailures`. Set it only if it does,
    * because Lambda otherwise deletes the failed messages. By default, one failed message fails the invocation, and the
@@ -23,6 +23,9 @@ export interface SqsHandlerOptions extends BatchOptions {
   /** Becomes `message.topic`. Default: the standard URL for the queue's ARN. */
   readonly queueUrl?: string;
 }
+
+/** `AsyncSqsHandlerOptions` whose `id`, `time`, `skip` and `orderKey` are not async. */
+export interface SqsHandlerOptions extends BatchOptions, Pick<AsyncSqsHandlerOptions, "reportBatchItemFailures" | "queueUrl"> {}
 
 /** The fields of Lambda's `SQSRecord` that the handler reads. */
 export interface SqsRecord {
@@ -49,7 +52,7 @@ export type SqsHandler = (
  *
  * @throws ConfigError if an option is invalid.
  */
-export function sqsHandler(options: SqsHandlerOptions): SqsHandler {
+export function sqsHandler(options: AsyncSqsHandlerOptions): SqsHandler {
   const batch = new Batch(options);
   return async (event, context) => {
     checkArguments(event, context);

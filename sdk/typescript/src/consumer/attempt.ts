@@ -25,6 +25,7 @@ export class AttemptRunner implements Supervisor {
   outcomeUnknown = false;
   /** True if the handler did not run because the message is suspected of crashing the worker. */
   declined = false;
+  readonly startedAt = Date.now();
   rolledBack = false;
   unmarked = false;
   /** The number of the attempt's grant, or 0. */

@@ -6,13 +6,13 @@ import { noTime } from "./batch-client.js";
 import { type Failed, Invocation } from "./batch-invocation.js";
 import { ConfigError, eventHeaders, type Message } from "./broker.js";
 import { type Called, callOr } from "./configured-function.js";
-import { headerOf } from "./event-id.js";
+import { headerOf, type IdSource } from "./event-id.js";
 import { readIdentity } from "./identity.js";
 import { type ConsumerOptions, type Settings, settingsOf } from "./options.js";
 import { unlessAborted } from "./wait.js";
 
 /** The options of the consumer loop that also apply to a serverless function. */
-export interface BatchOptions
+export interface AsyncBatchOptions
   extends Pick<ConsumerOptions, "name" | "id" | "handler" | "digests" | "time" | "skip" | "orderKey" | "around" | "concurrency" | "logger" | "hideEventIds"> {
   /**
    * The time that must be left for a handler to start. A slower `withService` handler raises it for the rest of its
@@ -24,6 +24,14 @@ export interface BatchOptions
    * default it is frozen, and can act long after its lease.
    */
   readonly awaitHungHandlers?: boolean;
+}
+
+/** `AsyncBatchOptions` whose `id`, `time`, `skip` and `orderKey` are not async. */
+export interface BatchOptions extends AsyncBatchOptions {
+  readonly id: IdSource;
+  readonly time?: (message: Message) => Date | undefined;
+  readonly skip?: (message: Message) => boolean;
+  readonly orderKey?: (message: Message) => string | undefined;
 }
 
 export interface BatchDelivery {
@@ -42,11 +50,11 @@ interface Item extends BatchDelivery {
 const abandonedMax = 1024;
 
 export class Batch {
-  readonly #settings: BatchOptions & Omit<Settings, "broker">;
+  readonly #settings: AsyncBatchOptions & Omit<Settings, "broker">;
   readonly #minHandlerTimeMs: number;
   #abandoned = 0;
 
-  constructor(options: BatchOptions) {
+  constructor(options: AsyncBatchOptions) {
     this.#settings = settingsOf(options, false);
     this.#minHandlerTimeMs = options.minHandlerTimeMs ?? 500;
     if (!(this.#minHandlerTimeMs > 0)) throw new ConfigError("minHandlerTimeMs must be positive");

@@ -21,9 +21,9 @@ export interface Envelope {
   readonly id: IdSource;
   /**
    * Applies `source` to the unwrapped message. Prefer it to `id` for SNS and EventBridge, which assign a new ID each
-   * time that a producer publishes the same event.
+   * time that a producer publishes the same event. For an async source, call it on the result of `unwrap` yourself.
    */
-  readonly innerId: <Id extends string | Promise<string> = string>(source: (message: Message) => Id) => (message: Message) => Id;
+  readonly innerId: (source: IdSource) => IdSource;
   /** Returns a copy of the message whose body is the payload. SNS message attributes become headers. */
   readonly unwrap: (message: Message) => Message;
   /**

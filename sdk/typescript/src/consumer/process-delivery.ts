@@ -67,6 +67,7 @@ async function advance(job: Job): Promise<boolean> {
   if (job.from === "source" && isRenamed(message, id)) {
     job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
   }
+  restoreSchedule(job); // the delivery that this one replaces may have ended only now
   const { digests, time } = content;
   const event = { consumer: loop.settings.name, id, digests, ...(time !== "" && { time: new Date(time) }) };
   return (await job.wait(job.dueAt - performance.now())) && handle(job, event);
@@ -115,7 +116,7 @@ async function awaitTurnBriefly({ place, loop, delivery }: Job): Promise<void> {
 
 async function awaitTurn({ place, history, loop, delivery }: Job): Promise<void> {
   if (place.turn === undefined) return;
-  await sleepUnless(Infinity, [place.turn.signal, delivery.revoked]);
+  await sleepUnless(Infinity, [place.turn.signal, delivery.revoked, loop.abandon.signal]);
   history.start = loop.circuit.now();
 }
 

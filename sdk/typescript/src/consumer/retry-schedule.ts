@@ -9,10 +9,11 @@ import { delay, retryDelayMaxMs } from "./decide.js";
 export const holdDelayMaxMs = 16_000;
 /** The backoff may exceed `retryDelayMaxMs`, up to this fraction of the time since the first failure. */
 const elapsedDivisor = 15;
+const latenessIgnoredMs = 1000;
 
 /** The state of a message's retries, which outlasts a delivery. Times come from `Date.now`, and 0 means none. */
 export interface Schedule {
-  /** When the first failure that counts happened. */
+  /** When the first failure that counts happened, plus the time by which runs were overdue. */
   readonly since: number;
   /** When the next run is due. */
   readonly next: number;
@@ -35,10 +36,20 @@ export interface RetryPolicy {
   readonly maxAttempts: number;
 }
 
+export interface FailedRun {
+  readonly start: number;
+  readonly now: number;
+  readonly isCostly: boolean;
+}
+
 /** Returns the schedule after a failure that counts. `random` is in [0,1). */
-export function afterFailure(before: Schedule, policy: RetryPolicy, isCostly: boolean, now: number, random: number): Schedule {
+export function afterFailure(before: Schedule, policy: RetryPolicy, run: FailedRun, random: number): Schedule {
+  const { start, now, isCostly } = run;
   const { periodMs, delayMs, maxAttempts } = policy;
-  const [since, costly] = [before.since || now, before.costly + Number(isCostly)];
+  // An outage or a missing worker must not use up the period.
+  const lateMs = start - before.next;
+  const since = before.since === 0 ? now : before.since + (lateMs > latenessIgnoredMs ? lateMs : 0);
+  const costly = before.costly + Number(isCostly);
   const elapsed = now - since;
   let ms = delay([delayMs, Math.max(retryDelayMaxMs, periodMs > 0 ? elapsed / elapsedDivisor : 0)], before.failures, random);
   if (periodMs > elapsed) ms = Math.min(ms, periodMs - elapsed);

@@ -59,11 +59,10 @@ async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
   if (job.from === "parking") job.history.start = circuit.now(); // a parked message starts when it is due, not on arrival
   for (let { start } = job.history; ; start = circuit.now()) {
     const runner = new AttemptRunner(job, alone);
-    const startedAt = Date.now();
     const result = await runner.run(event);
     if (result === undefined) return false;
     alone = runner.declined || runner.unmarked;
-    record(job, result, start, startedAt);
+    record(job, result, start, runner.startedAt);
     if (result.outcome === "FAILED") job.unrecorded = runner.outcomeUnknown && abort.signal.aborted ? "interrupted" : undefined;
     const attempt = withLookupFailure(job, result);
     if (retries.failures === 0) job.history.start = start;
@@ -143,7 +142,8 @@ async function countFailure(job: Job, error: unknown, runner: AttemptRunner, ret
   const costly = error instanceof HandlerTimeoutError || (!runner.rolledBack && !isRetryable(error));
   // A bad message must not use other events' outages to run more often than `maxAttempts`.
   counts ||= policy.periodMs > 0 && atFault && costly && !isUnavailable(error);
-  if (counts) job.schedule = afterFailure(job.schedule, policy, costly, Date.now(), Math.random());
+  const run = { start: runner.startedAt, now: Date.now(), isCostly: costly };
+  if (counts) job.schedule = afterFailure(job.schedule, policy, run, Math.random());
   else if (!atFault) job.schedule = emptySchedule; // the earlier failures were probably the start of this outage
   job.schedule = { ...job.schedule, attempt: runner.number, atFault };
   return counts;

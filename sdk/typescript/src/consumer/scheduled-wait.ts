@@ -50,6 +50,7 @@ export function keepSchedule({ loop, identity, schedule }: Job): void {
 
 /** Continues the retries of an earlier delivery. */
 export function restoreSchedule(job: Job): void {
+  if (job.schedule.next > 0) return;
   const { interrupted } = job.loop;
   const known = interrupted.get(job.identity.id);
   if (known !== undefined) {

@@ -36,11 +36,14 @@ export function warnSlowerThanDrain(job: Job): void {
 /** Names an event whose effect the stopping worker leaves unrecorded. */
 export function reportUnfinished(job: Job): void {
   const { settings, policy } = job.loop;
-  const event = `-- ${settings.name} ${settings.hideEventIds ? "EVENT_ID" : shellQuote(job.identity.id)}`;
-  const explain = { fix: `warifu claims explain ${event}` };
+  const id = settings.hideEventIds ? "EVENT_ID" : shellQuote(job.identity.id);
+  // Only where needed, because it keeps the operator from adding a flag.
+  const endOfFlags = /^'?-/.test(id) || settings.name.startsWith("-") ? "-- " : "";
+  const explain = { fix: `warifu claims explain --consumer=${settings.name} ${endOfFlags}${id}` };
+  const resolve = { fix: `warifu claims resolve --reason 'finished at shutdown' ${endOfFlags}${settings.name} ${id}` };
   if (job.unrecorded === "interrupted") job.warn("the shutdown interrupted a handler, whose effect may have happened", explain);
-  else if (policy?.hold !== true) job.warn("a completion was not recorded, so its event may run again", explain); // only an event in doubt can be resolved
-  else job.warn("a completion was not recorded, so its event may go in doubt", { fix: `warifu claims resolve --reason 'finished at shutdown' ${event}` });
+  else if (policy?.hold === true) job.warn("a completion was not recorded, so its event may go in doubt", resolve);
+  else job.warn("a completion was not recorded, so its event may run again", explain); // only an event in doubt can be resolved
 }
 
 function shellQuote(text: string): string {

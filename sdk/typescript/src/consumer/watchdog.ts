@@ -44,7 +44,8 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
     for (const window of windows) inspect(window, now);
     // The loop is stalled while it has no room for a message, no handler returns, and the user's code is the reason.
     const inUserCode = jobs.some((job) => job.handlerStart !== undefined || job.reading);
-    const stalled = inUserCode && runs === loop.handlerRuns && windows[0]?.full() === true;
+    const awaitsKey = jobs.some((job) => job.reading && job.place.keyUnknown === true && !job.paused); // no later message can run
+    const stalled = runs === loop.handlerRuns && (awaitsKey || (inUserCode && windows[0]?.full() === true));
     loop.stalledSince = stalled ? (loop.stalledSince ?? now) : undefined;
     runs = loop.handlerRuns;
   }, watchIntervalMs);
@@ -55,7 +56,7 @@ function inspect(window: Window<Job>, now: number): void {
   let overdue: Job | undefined;
   let oldest = 0;
   for (const job of window.held) {
-    const { firstAt = now, warnedAt } = job.place;
+    const { firstAt = job.place.keyUnknown === true ? job.dueAt : now, warnedAt } = job.place;
     const age = now - Math.max(firstAt, job.dueAt);
     if (age < blockAfterMs) continue;
     window.block(job);

@@ -10,6 +10,7 @@ const stallTimeoutMs = 120_000;
 test.each<[string, boolean, number, Parameters<typeof rig>[0], Partial<ConsumerOptions>]>([
   ["sixteen hung handlers", true, 16, never, {}],
   ["a hung ID function", true, 40, undefined, { id: never }],
+  ["a hung order key function", true, 1, undefined, { orderKey: never }],
   ["fifteen hung handlers", false, 15, never, {}],
   ["no messages", false, 0, never, {}],
   ["slow handlers", false, 40, () => sleep(stallTimeoutMs - 5000), {}],

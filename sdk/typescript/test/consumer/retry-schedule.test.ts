@@ -146,3 +146,16 @@ test("schedules have the Go SDK's format", () => {
   }
   for (const header of invalid) expect(encodeSchedule(decodeSchedule(header, now, period))).toBe("");
 });
+
+test("an outage of Warifu does not count towards the period", async () => {
+  const r = rig(failing("", 420));
+  r.broker.expires = false;
+  r.broker.send(["a"]);
+  r.start({ retryPeriodMs: 240_000 });
+  await elapse(60);
+  const outage = r.server.storeOutage();
+  await elapse(300);
+  outage.end();
+  await elapse(150);
+  r.expectEffects(["a"]);
+});

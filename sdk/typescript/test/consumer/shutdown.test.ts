@@ -17,7 +17,7 @@ test.each([2, 27])("a shutdown during an outage has one deadline: handlers take 
   void ended.then(done);
   await elapse(29.9);
   expect(done).toHaveBeenCalledWith(undefined);
-  expect([r.logged("warifu claims resolve", "-- orders a"), r.logged("warifu claims resolve", String.raw`-- orders 'it'\\''s b'`)]).toEqual([1, 1]);
+  for (const id of ["a", String.raw`'it'\\''s b'`]) expect(r.logged("warifu claims resolve", `shutdown' orders ${id}`)).toBe(1);
   outage.end();
 });
 
@@ -39,7 +39,7 @@ test.each([false, true])("a shutdown names an interrupted event: hideEventIds %s
   const { stop } = r.start({ hideEventIds });
   await elapse(1);
   await stop();
-  expect([r.logged("warifu claims explain"), r.logged("secret") === 0]).toEqual([1, hideEventIds]);
+  expect([r.logged("warifu claims explain --consumer=orders "), r.logged("secret") === 0]).toEqual([1, hideEventIds]);
 });
 
 test.each([[24, 0], [45, 1]])("handlers that take %i s cause %i warnings about drainTimeoutMs", async (seconds, warnings) => {
@@ -51,4 +51,18 @@ test.each([[24, 0], [45, 1]])("handlers that take %i s cause %i warnings about d
     await elapse(later);
     expect(r.logged("drainTimeoutMs", "terminationGracePeriodSeconds")).toBe(warnings);
   }
+});
+
+test.each(["id", "skip", "orderKey"])("a hung %s is logged and does not block the shutdown", async (option) => {
+  const r = rig();
+  r.broker.send(["a", "b"]);
+  const { controller, ended } = r.start({ [option]: never });
+  await elapse(40);
+  expect(r.logged("still unfinished")).toBeGreaterThan(0);
+  const done = vi.fn();
+  controller.abort();
+  void ended.then(done);
+  await elapse(29.9);
+  expect(done).toHaveBeenCalledWith(undefined);
+  r.expectBroker(2, 0, 2);
 });

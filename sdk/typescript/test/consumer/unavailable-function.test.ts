@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from "vitest";
-import { type ConsumerOptions, cloudEvents, type Message, unavailable, withService } from "../../src/consumer.js";
+import { type ConsumerOptions, type Message, unavailable, withService } from "../../src/consumer.js";
 import { Batch } from "../../src/consumer/batch.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { elapse, numbered, rig } from "./rig.js";
@@ -81,12 +81,6 @@ test("an async skip selects messages", async () => {
   await elapse(1);
   r.expectEffects(["b"]);
   r.expectBroker(2, 2, 0);
-});
-
-test("innerId accepts an async source", async () => {
-  const body = new TextEncoder().encode('{"specversion":"1.0","source":"/s","id":"1","type":"t","data":{}}');
-  const id = cloudEvents().innerId(() => Promise.resolve("inner"));
-  expect(await id({ topic: "", id: "", key: "", headers: {}, body, raw: null })).toBe("inner");
 });
 
 test("a function that is unavailable for one message delays no others", async () => {
