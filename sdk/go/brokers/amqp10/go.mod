@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/Azure/go-amqp v1.7.0
-	github.com/warifu/warifu v0.0.0-20261231174547-9b523199955c
+	github.com/warifu/warifu v0.0.0-20261231182212-05d45a3afa05
 )
 
 require (
