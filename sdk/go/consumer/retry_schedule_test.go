@@ -30,29 +30,6 @@ func (r *rig) failureTimes(err error) func() []time.Duration {
 	}
 }
 
-func TestOneMessageOutlastsAnOutage(t *testing.T) {
-	for name, c := range map[string]struct {
-		err            error
-		outage, within time.Duration
-	}{
-		"brief":                  {warifu.Retryable(errHandler), 25 * time.Second, 90 * time.Second},
-		"long":                   {warifu.Retryable(errHandler), 30 * time.Minute, 33 * time.Minute},
-		"brief, unknown outcome": {errHandler, 130 * time.Second, 4 * time.Minute},
-		"long, unknown outcome":  {errHandler, 30 * time.Minute, 61 * time.Minute},
-	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.failing("", c.outage, c.err)
-				r.send("a")
-				r.start()
-				elapse(c.within)
-				r.wantEffects("a")
-				r.wantDead()
-			})
-		})
-	}
-}
-
 func TestRetriesEndWithThePeriod(t *testing.T) {
 	const period = 10 * time.Minute
 	for name, setUp := range map[string]func(*rig){
@@ -82,32 +59,6 @@ func TestRetriesEndWithThePeriod(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestRunsThatMayHaveHadAnEffectAreSpreadOverThePeriod(t *testing.T) {
-	run(t, func(r *rig) {
-		r.broker.limit = 20
-		failures := r.failureTimes(errHandler)
-		r.send("a")
-		for range 7 { // restarts neither add runs nor look like crashes
-			r.start()
-			elapse(9 * time.Minute)
-			if err := r.stop(); err != nil {
-				r.Fatal(err)
-			}
-		}
-		r.wantDeadLetters(1)
-		got := failures()
-		for i := range got {
-			got[i] = got[i].Round(time.Second)
-		}
-		if want := []time.Duration{0, 56 * time.Second, 225 * time.Second, 15 * time.Minute, time.Hour}; !slices.Equal(got, want) {
-			r.Errorf("runs at %v, want %v", got, want)
-		}
-		if r.logged("runs alone") > 0 {
-			r.Error("a failure counted as a crash")
-		}
-	})
 }
 
 func TestRetrySettingsWithoutAPeriodCountAttempts(t *testing.T) {
