@@ -69,13 +69,13 @@ func TestCrashAfterParkingEndsInADeadLetter(t *testing.T) {
 
 func TestRestartsDuringAnOutageAreNoCrashes(t *testing.T) {
 	run(t, func(r *rig) {
-		r.broker.limit = 20
+		r.broker.limit, r.cfg.MaxAttempts = 20, 5
 		r.failing("", 9*time.Minute, errHandler)
 		r.send(numbered("e", 6)...)
 		for range 4 {
 			r.start()
 			elapse(3 * time.Minute)
-			if err := r.stop(); err != nil || r.logged(string(consumer.ReasonCrashed)) > 0 {
+			if err := r.stop(); err != nil || r.consumer.Stats().Parked > 0 {
 				r.Fatalf("%v; %+v", err, r.consumer.Stats())
 			}
 		}

@@ -60,10 +60,10 @@ test("restarts during an outage are not crashes", async () => {
   r.broker.expires = false;
   r.broker.send(numbered("e", 6));
   for (let n = 0; n < 4; n++) {
-    const { stop } = r.start();
+    const { consumer, stop } = r.start({ maxAttempts: 5 });
     await elapse(180);
     expect(await stop()).toBeUndefined();
-    expect(r.logged("CRASHED")).toBe(0);
+    expect(consumer.stats().parked).toBe(0);
   }
   r.expectEffects(numbered("e", 6));
 });
