@@ -71,22 +71,64 @@ func TestInbox(t *testing.T) {
 	})
 }
 
+func memoryInbox(t *testing.T) (*inbox.Inbox, sqltx.DB[*sql.Conn]) {
+	t.Helper()
+	db, err := sql.Open("sqlite", ":memory:")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = db.Close() })
+	db.SetMaxOpenConns(1)
+	in, errNew := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
+	ddl, errDDL := inbox.DDL("sqlite", "")
+	_, err = db.Exec(ddl)
+	if err := errors.Join(errNew, errDDL, err); err != nil {
+		t.Fatal(err)
+	}
+	return in, sqltx.SQLiteDB(db)
+}
+
+func TestInboxFailureHasNoEffectAndIsRetriedByTime(t *testing.T) {
+	run(t, func(r *rig) {
+		in, db := memoryInbox(r.T)
+		r.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
+			return r.handle(ctx, m, warifu.Grant{})
+		})
+		r.failing("", 70*time.Second, errHandler)
+		r.send("a")
+		r.start()
+		elapse(135 * time.Second) // after an unknown outcome, the third run would come at 225 s
+		r.wantEffects("a")
+	})
+}
+
+func TestVerdictOfANestedInboxDoesNotDescribeTheOuterHandler(t *testing.T) {
+	run(t, func(r *rig) {
+		in, db := memoryInbox(r.T)
+		r.cfg.MaxAttempts = 3
+		r.before = func(ctx context.Context, _ *consumer.Message) error {
+			_, err := inbox.Run(ctx, in, db, warifu.Event{Consumer: "inner", ID: "x"}, func(context.Context, *sql.Conn) (warifu.Completion, error) {
+				return warifu.Completion{}, consumer.Unavailable(errHandler)
+			})
+			if !warifu.IsRetryable(err) {
+				r.Errorf("the inbox's own caller lost the mark: %v", err)
+			}
+			return err
+		}
+		r.send("a")
+		r.start()
+		elapse(2 * time.Minute)
+		if s := r.consumer.Stats(); s.Failures != 3 || s.DeadLettered != 1 {
+			r.Errorf("%+v", s)
+		}
+	})
+}
+
 func TestBatchWithInbox(t *testing.T) {
 	t.Parallel()
 	runInstance(t, warifutest.Policy{}, func(f *instance) {
-		db, err := sql.Open("sqlite", ":memory:")
-		if err != nil {
-			f.t.Fatal(err)
-		}
-		f.t.Cleanup(func() { _ = db.Close() })
-		db.SetMaxOpenConns(1)
-		in, errNew := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
-		ddl, errDDL := inbox.DDL("sqlite", "")
-		_, err = db.Exec(ddl)
-		if err := errors.Join(errNew, errDDL, err); err != nil {
-			f.t.Fatal(err)
-		}
-		f.cfg.Handler = consumer.Inbox(in, sqltx.SQLiteDB(db), func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
+		in, db := memoryInbox(f.t)
+		f.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
 			return f.handle(ctx, m, warifu.Grant{})
 		})
 		f.invoke("a a a///other b/panic", nil, nil, warifu.ErrMismatch, errAny)

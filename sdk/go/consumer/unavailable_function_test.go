@@ -159,3 +159,17 @@ func TestBatchLeavesMessagesWhileAFunctionIsUnavailable(t *testing.T) {
 		})
 	}
 }
+
+// An earlier delivery may have run under the original's sequence number, which the copy has lost.
+func TestCopyParkedWithoutItsBrokerAssignedIDDoesNotRun(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }
+		r.broker.parking <- consumer.Message{ID: "a", Raw: "sequence of the copy", Headers: map[string]string{
+			consumer.HeaderReason: string(consumer.ReasonDeliveryLimit), consumer.HeaderIdentity: "id=&due=1", consumer.HeaderRetryAt: "1",
+		}}
+		r.start()
+		elapse(time.Second)
+		r.wantEffects()
+		r.wantDead(consumer.ReasonNoID)
+	})
+}
