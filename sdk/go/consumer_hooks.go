@@ -12,8 +12,8 @@ func init() {
 	hooks.FinishLate, hooks.CloseBy = (*Client).finishLate, (*Client).closeBy
 }
 
-// finishLate reports the outcome of a handler that returned after its Do call had. Like Do, it
-// resends what the server does not acknowledge. It returns an error if an effect stays unrecorded.
+// finishLate reports the outcome of a handler that outlived its Do call. Like Do, it resends what
+// the server does not acknowledge. It returns an error if an effect stays unrecorded.
 func (c *Client) finishLate(ctx context.Context, g *Grant, done Completion, err error, opts []ClaimOption) error {
 	kinds, _ := rejectionsIfAny(opts) // Do has validated them
 	if rejected, ok := marks.Find[*rejection](kinds.reject(err)); ok {

@@ -19,7 +19,7 @@ func (c *Consumer) Health() error {
 		return nil
 	}
 	if since := l.stalledSince.Load(); since != nil && time.Since(*since) >= c.cfg.StallTimeout {
-		return fmt.Errorf("consumer %s: %w for %s", c.cfg.Name, ErrStalled, time.Since(*since).Round(time.Second))
+		return fmt.Errorf("consumer %s: %w for %s; restart the worker, and set HandlerTimeout", c.cfg.Name, ErrStalled, time.Since(*since).Round(time.Second))
 	}
 	return nil
 }

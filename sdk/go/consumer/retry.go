@@ -174,8 +174,9 @@ func (j *job) poll(ctx context.Context, r *retries) {
 	r.waits++
 }
 
-// pause waits after a failed claim, or for an unavailable function. At first it assumes an outage and stops fetching. If this job's
-// claims keep failing while other events are accepted, it blames this event and resumes fetching.
+// pause waits after a failed claim, or for an unavailable function. At first it assumes an outage and
+// stops fetching. If this job keeps failing while other events are accepted, it blames this event and
+// resumes fetching.
 func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 	serverDelay := retryAfter(a.Err)
 	switch {

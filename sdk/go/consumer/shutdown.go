@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"context"
-	"log/slog"
 	"regexp"
 	"strings"
 	"sync"
@@ -78,16 +77,16 @@ func (j *job) reportUnfinished(ctx context.Context, finished bool) {
 	if strings.HasPrefix(id, "-") || strings.HasPrefix(id, "'-") || strings.HasPrefix(j.cfg.Name, "-") {
 		endOfFlags = "-- "
 	}
-	message, fix := "warifu: the shutdown interrupted a handler, whose effect may have happened", "warifu claims explain --consumer="+j.cfg.Name+" "+endOfFlags+id
+	explain := "warifu claims explain --consumer=" + j.cfg.Name + " " + endOfFlags + id
 	switch {
 	case !finished:
+		j.log().ErrorContext(ctx, "warifu: the shutdown interrupted a handler, whose effect may have happened", "fix", explain)
 	case j.policy.Hold:
-		message = "warifu: a completion was not recorded, so its event may go in doubt"
-		fix = "warifu claims resolve --reason 'finished at shutdown' " + endOfFlags + j.cfg.Name + " " + id
+		j.log().ErrorContext(ctx, "warifu: a completion was not recorded, so its event may go in doubt",
+			"fix", "warifu claims resolve --reason 'finished at shutdown' "+endOfFlags+j.cfg.Name+" "+id)
 	default: // only an event in doubt can be resolved
-		message = "warifu: a completion was not recorded, so its event may run again"
+		j.log().ErrorContext(ctx, "warifu: a completion was not recorded, so its event may run again", "fix", explain)
 	}
-	j.log().LogAttrs(ctx, slog.LevelError, message, slog.String("fix", fix)) //nolint:sloglint // one of three constant messages
 }
 
 var shellWord = regexp.MustCompile(`^[\w./:@=+-]+$`)
