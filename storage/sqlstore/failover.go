@@ -38,12 +38,15 @@ func serverChanged(err error) bool {
 type HistoryLoss struct {
 	// ID is the same on all Warifu servers that saw the same failover or restore.
 	ID string
-	// Confirmed is false if the new primary no longer shows where its timeline began, or if a dump
-	// was restored and none of this store's writes is missing. A loss can then be neither proved nor
-	// excluded.
+	// Confirmed is false if the new primary shows neither where its timeline began nor this store's
+	// heartbeat, or if a dump was restored and none of this store's writes is missing. A loss can then
+	// be neither proved nor excluded.
 	Confirmed bool
 	// From and Until enclose the lost commits. From is 0 if it is unknown.
 	From, Until claim.Time
+	// LastWrite is when this store last committed before the loss. It is 0 if that is unknown, or if
+	// the loss may concern only other servers' commits.
+	LastWrite claim.Time
 	// The timelines and positions are zero unless the WAL revealed the loss.
 	OldTimeline, NewTimeline int64
 	// AcknowledgedLSN is the old primary's last acknowledged position, and RecoveredLSN is where
@@ -90,6 +93,8 @@ type walPosition struct {
 	lsn      int64
 	at       claim.Time
 	writes   int
+	// heartbeat is the latest count that Store.Heartbeat stored, or 0.
+	heartbeat int64
 }
 
 // walState is what a primary reports about its WAL.
@@ -99,18 +104,20 @@ type walState struct {
 	recoveredLSN int64      // where recovery ended; 0 after a clean start
 	recoveredAt  claim.Time // the last commit that recovery replayed
 	missing      int64      // number of acknowledged transactions that this primary lacks
+	heartbeat    int64      // the count in this store's note; 0 if there is none
 }
 
 // lostSince reports whether the new primary may lack commits that its predecessor acknowledged. The
-// loss is confirmed if a transaction is missing or the WAL ends too early. It is only suspected if
-// the timeline changed and the end of recovery is unknown.
+// loss is confirmed if a transaction is missing, the WAL ends too early or the heartbeat went back. It
+// is only suspected if the timeline changed, and neither the end of recovery nor a heartbeat is known.
 func (s *walState) lostSince(old walPosition) (loss HistoryLoss, lost bool) {
 	end := s.recoveredLSN
 	if end == 0 {
 		end = s.lsn
 	}
-	confirmed := s.missing > 0 || end <= old.lsn
-	if old.writes == 0 || !confirmed && (s.recoveredLSN != 0 || s.timeline == old.timeline) {
+	confirmed := s.missing > 0 || end <= old.lsn || s.heartbeat != 0 && s.heartbeat < old.heartbeat
+	suspected := s.timeline != old.timeline && s.recoveredLSN == 0 && (s.heartbeat == 0 || old.heartbeat == 0)
+	if old.writes == 0 || !confirmed && !suspected {
 		return HistoryLoss{}, false
 	}
 	return HistoryLoss{
@@ -124,7 +131,11 @@ func formatLSN(lsn int64) string { return fmt.Sprintf("%X/%X", lsn>>32, uint32(l
 // walTracker tracks what the current primary has acknowledged.
 type walTracker struct {
 	saved atomic.Pointer[instance] // the instance whose origin SaveOrigin stored last
-	mu    struct {
+
+	heartbeatNote string
+	heartbeats    atomic.Int64
+
+	mu struct {
 		sync.Mutex
 		instance *instance // immutable; it has the zero value on CockroachDB
 		walPosition

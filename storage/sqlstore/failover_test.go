@@ -80,3 +80,33 @@ func TestLosslessRestartsAndFailoverReportNothing(t *testing.T) {
 		}
 	})
 }
+
+// The restart hides where recovery ended, and other applications reuse the lost transaction IDs.
+func TestIdleStoreJudgesAPrimaryThatRestartedAfterItsPromotion(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ lossy, crash bool }{
+		"lossless": {}, "lossy": {lossy: true}, "lossy, then a crash": {lossy: true, crash: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newReplicaSet(t, false)
+			s := open(t, r.url, nil, time.Hour, pauseOnLoss)
+			check(t, s.Heartbeat(t.Context()))
+			r.catchUp(t)
+			if c.lossy {
+				check(t, errors.Join(r.standby.Kill(), s.Heartbeat(t.Context()), r.primary.Kill(), r.standby.Start()))
+			} else {
+				check(t, r.primary.Stop())
+			}
+			r.promote(t)
+			stop := r.standby.Stop
+			if c.crash {
+				stop = r.standby.Kill
+			}
+			check(t, errors.Join(stop(), r.standby.Start(), s.Heartbeat(t.Context())))
+			if losses := s.HistoryLosses(); c.lossy != (len(losses) > 0) || c.lossy && (!losses[0].Confirmed || losses[0].LastWrite == 0) {
+				t.Errorf("losses: %+v", losses)
+			}
+		})
+	}
+}

@@ -44,10 +44,11 @@ func (st *instanceState) lostSince(old *instance, acknowledged walPosition) (los
 	if st.writes.lost > 0 && !loss.Confirmed {
 		lost, loss.Confirmed, loss.From = true, true, st.writes.keptUntil
 	}
+	loss.LastWrite = acknowledged.at
 	switch {
 	case st.origin.replaces(old.origin):
 		// Even if the dump has all of this server's writes, it may lack another server's.
-		loss.ID, lost = st.origin.lossID(), true
+		loss.ID, loss.LastWrite, lost = st.origin.lossID(), 0, true
 	case st.started == old.started:
 		loss.ID = fmt.Sprintf("%d-%s", st.started, st.file)
 	default:
@@ -65,7 +66,7 @@ func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 	old, acknowledged, xids := m.instance, m.walPosition, slices.Clone(m.xids[:min(m.writes, len(m.xids))])
 	m.Unlock()
 
-	st, err := s.readInstance(ctx, conn, xids)
+	st, err := s.readInstance(ctx, conn, xids, acknowledged.heartbeat != 0)
 	switch {
 	case sqlState(err) == undefinedTable, err == nil && st.started != 0 && st.file == "" && old.file != "":
 		return errRestoring
@@ -88,7 +89,7 @@ func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 		s.addLoss(ctx, loss)
 	}
 	if lost || !st.continuesWAL(old) { // otherwise the next primary is checked against this position too
-		m.lsn, m.writes = 0, 0
+		m.lsn, m.writes, m.heartbeat = 0, 0, 0
 	}
 	m.instance, m.timeline = &st.instance, st.wal.timeline
 	return nil
@@ -96,7 +97,7 @@ func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 
 // readInstance reads as much of the state as the database allows. It uses one transaction, so that
 // all parts describe the same server and table.
-func (s *Store) readInstance(ctx context.Context, conn sender, xids []int64) (*instanceState, error) {
+func (s *Store) readInstance(ctx context.Context, conn sender, xids []int64, hasHeartbeat bool) (*instanceState, error) {
 	u, err := findUnavailable(ctx, conn.Conn())
 	if err != nil {
 		return nil, err
@@ -121,6 +122,9 @@ func (s *Store) readInstance(ctx context.Context, conn sender, xids []int64) (*i
 	}
 	if u.wal == "" {
 		queries = append(queries, st.wal.query(xids))
+	}
+	if hasHeartbeat {
+		queries = append(queries, heartbeatQuery(s.wal.heartbeatNote, &st.wal.heartbeat))
 	}
 	if err := s.send(ctx, conn, queries); err != nil {
 		return nil, err

@@ -24,6 +24,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/warifu/warifu/storage"
@@ -203,6 +204,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	s := &Store{cfg: c, dialect: dialer.dialect, login: &dialer.login, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
 	s.wal.mu.instance = &instance{}
 	s.fences.Store(&fenceOffset{})
+	s.wal.heartbeatNote = heartbeatNotes + uuid.NewString()
 	s.wal.mu.xids = make([]int64, c.poolSizes().total())
 	for use, p := range []**pool{poolTraffic: &s.traffic, poolSweeps: &s.sweeps, poolProbe: &s.probe, poolActivity: &s.activity} {
 		if purpose(use) == poolActivity && c.poolSizes().activity == 0 {

@@ -15,7 +15,7 @@ import (
 
 func TestLostSince(t *testing.T) {
 	t.Parallel()
-	old := walPosition{timeline: 1, lsn: 100, writes: 1}
+	old := walPosition{timeline: 1, lsn: 100, writes: 1, heartbeat: 7}
 	for name, c := range map[string]struct {
 		now             walState
 		lost, confirmed bool
@@ -28,6 +28,10 @@ func TestLostSince(t *testing.T) {
 		"ends before the commit record":    {walState{timeline: 2, lsn: 200, recoveredLSN: 100}, true, true},
 		"a concurrent commit is missing":   {walState{timeline: 2, lsn: 200, recoveredLSN: 140, missing: 1}, true, true},
 		"promoted, then restarted cleanly": {walState{timeline: 2, lsn: 200}, true, false},
+		"the same, with the heartbeat":     {walState{timeline: 2, lsn: 200, heartbeat: 7}, false, false},
+		"with an unacknowledged heartbeat": {walState{timeline: 2, lsn: 200, heartbeat: 8}, false, false},
+		"with an older heartbeat":          {walState{timeline: 2, lsn: 200, heartbeat: 6}, true, true},
+		"a lagging standby, then a crash":  {walState{timeline: 2, lsn: 200, recoveredLSN: 140, heartbeat: 6}, true, true},
 	} {
 		if loss, lost := c.now.lostSince(old); lost != c.lost || loss.Confirmed != c.confirmed {
 			t.Errorf("%s: lost %v, %+v", name, lost, loss)
