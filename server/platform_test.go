@@ -32,7 +32,8 @@ type installation struct {
 	*rig
 	rows *storagetest.RegistryModel
 	// paused is told how long background work would wait, and lets it go on.
-	paused chan time.Duration
+	paused  chan time.Duration
+	refresh func(context.Context) error
 }
 
 func install(t *testing.T, opts ...option) *installation {
@@ -45,7 +46,7 @@ func install(t *testing.T, opts ...option) *installation {
 		if err != nil {
 			t.Fatal(err)
 		}
-		refresh := func(ctx context.Context) error {
+		in.refresh = func(ctx context.Context) error {
 			changes, err := in.rows.Load(ctx, rows.Revision())
 			if err != nil {
 				return err
@@ -62,7 +63,7 @@ func install(t *testing.T, opts ...option) *installation {
 			return nil
 		}
 		c.Platform = &server.Platform{
-			Registry: in.rows, Refresh: refresh, Owner: "test", Reserved: 3,
+			Registry: in.rows, Refresh: in.refresh, Owner: "test", Reserved: 3,
 			Pause: func(ctx context.Context, d time.Duration) error {
 				select {
 				case in.paused <- d:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -29,11 +30,7 @@ const (
 	limitRestoredTo = "a time after 1970-01-01T00:00:00Z that is not in the future, or unset"
 )
 
-var errNoMark = fault.New(warifuv1.Reason_REASON_PRECONDITION, "no restore is marked, so there is nothing to accept")
-
 const noteClockBehind = "the store's clock is behind this server's, so it could repeat fencing tokens"
-
-var errClockBehind = fault.New(warifuv1.Reason_REASON_PRECONDITION, noteClockBehind+"; correct the clocks first")
 
 // GetRestore returns the current restore mark, if any.
 func (s *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
@@ -62,51 +59,16 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 	if err != nil {
 		return nil, readFault(err)
 	}
-	next, err := newMark(m, leases.Now)
+	asked, err := newMark(m, leases.Now)
 	if err != nil {
 		return nil, err
 	}
-	next.At = marks.Until(next.At)
-	next.Actor, next.Reason = actor.call.Actor(), m.GetChange().GetReason()
+	next := marks.Next(asked.At, leases.Now)
+	next.RestoredTo, next.Actor, next.Reason = asked.RestoredTo, actor.call.Actor(), m.GetChange().GetReason()
 	next.ClockBehind = tenant.ClockBehind(leases.Now, claim.FromTime(actor.call.Began))
 	c.Notes = markNotes(next)
 	restore, err := s.replaceMark(ctx, actor, "restore.mark", m, marks, next)
 	return &warifuv1.MarkRestoredResponse{Restore: restore, Consequence: c}, err
-}
-
-// AcceptRestore acknowledges the data loss, so that claims without an event time are granted again.
-// Marks are dated by the store's clock. If that clock was behind when the mark was set, the mark is
-// too early, and AcceptRestore moves it to the present. Accepting twice has no effect.
-func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
-	if err := validateChange(m.GetChange(), true); err != nil {
-		return nil, err
-	}
-	actor, marks, err := s.readMarks(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if marks.Mark == nil {
-		return nil, errNoMark
-	}
-	c := &warifuv1.Consequence{Notes: acceptNotes(marks.Mark.At)}
-	if marks.Mark.Accepted != 0 {
-		return &warifuv1.AcceptRestoreResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
-	}
-	leases, err := s.cfg.Registry.Leases(ctx)
-	if err != nil {
-		return nil, readFault(err)
-	}
-	if tenant.ClockBehind(leases.Now, claim.FromTime(actor.call.Began)) {
-		return nil, errClockBehind
-	}
-	next := *marks.Mark
-	if next.ClockBehind {
-		next.At, next.ClockBehind = marks.Until(leases.Now), false
-		c.Notes = acceptNotes(next.At)
-	}
-	next.Accepted, next.AcceptedBy, next.AcceptReason = leases.Now, actor.call.Actor(), m.GetChange().GetReason()
-	restore, err := s.replaceMark(ctx, actor, "restore.accept", m, marks, &next)
-	return &warifuv1.AcceptRestoreResponse{Restore: restore, Consequence: c}, err
 }
 
 func (s *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks, error) {
@@ -146,7 +108,7 @@ func (s *platformService) replaceMark(ctx context.Context, actor *caller, action
 }
 
 func newMark(m *warifuv1.MarkRestoredRequest, now claim.Time) (*tenant.RestoreMark, error) {
-	mark := &tenant.RestoreMark{At: now, Marked: now}
+	mark := &tenant.RestoreMark{At: now}
 	for _, f := range []struct {
 		field, limit string
 		given        *timestamppb.Timestamp
@@ -180,24 +142,23 @@ func markNotes(m *tenant.RestoreMark) []string {
 	}
 }
 
-func acceptNotes(at claim.Time) []string {
-	return []string{
-		fmt.Sprintf("events processed between the backup and %s lost their records and will run again if claimed without event_time", at.Std().UTC().Format(time.RFC3339)),
-		"claims with an event_time up to that time plus the skew allowance remain TOO_OLD, even for new events; check the dead letters",
-	}
-}
-
 func restoreMessage(m *tenant.RestoreMark, version registry.Revision) *warifuv1.Restore {
 	if m == nil {
 		return nil
 	}
+	state := warifuv1.RestoreState_RESTORE_STATE_ACCEPTED
+	if m.Accepted == 0 {
+		state = warifuv1.RestoreState_RESTORE_STATE_OPEN
+	} else if m.Withdrawn != nil {
+		state, m = warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN, m.Withdrawn
+	}
 	out := &warifuv1.Restore{
-		State: warifuv1.RestoreState_RESTORE_STATE_OPEN, At: optionalTimestamp(m.At), RestoredTo: optionalTimestamp(m.RestoredTo),
+		State: state, Provisional: m.Provisional, At: optionalTimestamp(m.At), RestoredTo: optionalTimestamp(m.RestoredTo),
 		Actor: m.Actor, Reason: m.Reason, MarkedAt: optionalTimestamp(m.Marked),
 		AcceptedBy: m.AcceptedBy, AcceptReason: m.AcceptReason, AcceptedAt: optionalTimestamp(m.Accepted), Version: int64(version),
 	}
-	if m.Accepted != 0 {
-		out.State = warifuv1.RestoreState_RESTORE_STATE_ACCEPTED
+	if m.SkewCut != 0 {
+		out.Skew = durationpb.New(claim.SkewMax - m.SkewCut)
 	}
 	return out
 }

@@ -97,6 +97,10 @@ type Consumer struct {
 	History claim.History
 	// RestoreOpen is true after a restore from a backup, until an operator accepts the data loss.
 	RestoreOpen bool
+	// RestoreProvisional is true while no operator has settled a mark that a server set by itself.
+	RestoreProvisional bool
+	// RestoreSkew is how long after History.Restored a lost event may be dated.
+	RestoreSkew time.Duration
 	// Skew is how far in the future event times may be.
 	Skew time.Duration
 	// Version is 16 hexadecimal characters that change whenever the policy does.

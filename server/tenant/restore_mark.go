@@ -27,9 +27,13 @@ type Restored struct {
 	Open bool
 	// ClockBehind blocks all new grants, because the restored store's clock was behind real time.
 	ClockBehind bool
+	// Provisional means that no operator has confirmed the loss, so no claim gets TOO_OLD for it.
+	Provisional bool
+	// SkewCut is by how much an operator has shortened the longest skew allowance, claim.SkewMax.
+	SkewCut time.Duration
 }
 
-// RestoreMark is an operator's stored declaration that the store was restored.
+// RestoreMark is a stored declaration that the store was restored.
 type RestoreMark struct {
 	At         claim.Time `json:"at_us"`
 	RestoredTo claim.Time `json:"restored_to_us,omitempty"` // time of the backup; 0 if not given
@@ -40,10 +44,19 @@ type RestoreMark struct {
 	// field may then be too early, and the store could reissue fencing tokens, which derive from
 	// its clock.
 	ClockBehind bool `json:"clock_behind,omitempty"`
+	// Provisional means that a server set the mark by itself. It has no effect once the loss is accepted.
+	Provisional bool `json:"provisional,omitempty"`
 
 	AcceptedBy   string     `json:"accepted_by,omitempty"`
 	AcceptReason string     `json:"accept_reason,omitempty"`
 	Accepted     claim.Time `json:"accepted_us,omitempty"` // 0 until the loss is accepted
+	// SkewCut is as in Restored.
+	SkewCut time.Duration `json:"skew_cut_ns,omitempty"`
+
+	// Previous is the mark that this one replaced, or nil if that is unknown.
+	Previous *RestoreMark `json:"previous,omitempty"`
+	// Withdrawn is a later mark that an operator withdrew. Its Accepted fields describe the withdrawal.
+	Withdrawn *RestoreMark `json:"withdrawn,omitempty"`
 }
 
 const (
@@ -131,7 +144,10 @@ func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	}
 	m.Mark.At = max(m.Mark.At, other.At)
 	m.Mark.ClockBehind = m.Mark.ClockBehind || other.ClockBehind
+	m.Mark.SkewCut = min(m.Mark.SkewCut, other.SkewCut)
+	m.Mark.Previous = nil // withdrawing the newest mark must not drop the others
 	if other.Accepted == 0 {
+		m.Mark.Provisional = other.Provisional || m.Mark.Provisional && m.Mark.Accepted == 0
 		m.Mark.Accepted, m.Mark.AcceptedBy, m.Mark.AcceptReason = 0, "", ""
 	}
 }
@@ -147,10 +163,12 @@ func (m *Marks) Until(at claim.Time) claim.Time {
 
 // Restored returns the marks' combined effect.
 func (m *Marks) Restored() Restored {
-	if m.Mark == nil {
+	r := m.Mark
+	if r == nil || r.At == noHorizon {
 		return Restored{}
 	}
-	return Restored{At: m.Mark.At, Open: m.Mark.Accepted == 0, ClockBehind: m.Mark.ClockBehind}
+	open := r.Accepted == 0
+	return Restored{At: r.At, Open: open, ClockBehind: r.ClockBehind, Provisional: open && r.Provisional, SkewCut: r.SkewCut}
 }
 
 // Replace returns the writes that replace all active marks with the given one.
@@ -222,6 +240,7 @@ func (c *Consumer) withRestore(r Restored) *Consumer {
 	}
 	out := *c
 	out.History.Restored, out.RestoreOpen = r.At, r.Open
+	out.RestoreProvisional, out.RestoreSkew = r.Provisional, min(c.Skew, claim.SkewMax-r.SkewCut)
 	out.Version = out.version()
 	return &out
 }

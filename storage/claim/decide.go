@@ -51,6 +51,9 @@ type Request struct {
 	// Sliding makes a duplicate extend the record's expiry. It comes from the current policy and
 	// not from the record, because keeping a record longer is always safe.
 	Sliding bool
+	// Provisional means that the loss behind Restored is only suspected. Decide ignores it. The server
+	// turns a TOO_OLD into a retryable error.
+	Provisional bool
 	// Record, if set, makes this a one-shot claim: a single write grants the claim and completes it
 	// with this result.
 	Record *Completion

@@ -81,6 +81,10 @@ func restoreMessage(r tenant.Restored) string {
 		return "A restore is marked and the store's clock was behind, so no new event is granted. " +
 			"Correct the clock, follow docs/runbooks/restore.md, then run `warifu restore accept`."
 	}
+	if r.Provisional {
+		return "The servers set a provisional restore mark, so unknown events wait unless their event time is after it. " +
+			"Follow docs/runbooks/failover.md, then run `warifu restore accept` or `warifu restore withdraw`."
+	}
 	return "A restore is marked, so claims for unknown events are rejected unless their event time is after the mark. " +
 		"Follow docs/runbooks/restore.md, then run `warifu restore accept`."
 }

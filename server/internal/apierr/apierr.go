@@ -156,6 +156,10 @@ var ErrAttemptEnded = fault.New(warifuv1.Reason_REASON_ATTEMPT_ENDED,
 var ErrRestored = fault.New(warifuv1.Reason_REASON_RESTORED,
 	"the store was restored from a backup and may have lost this event's record; nothing was applied; retry later or send event_time")
 
+// ErrRestoreProvisional rejects a claim until an operator has said whether records were lost.
+var ErrRestoreProvisional = fault.New(warifuv1.Reason_REASON_RESTORED,
+	"the store may have lost this event's record; nothing was applied; retry after an operator has accepted or withdrawn the restore mark")
+
 // ErrRestoredBehind withholds a grant because the store was restored from a backup while its clock
 // was set too early.
 var ErrRestoredBehind = fault.New(warifuv1.Reason_REASON_RESTORED,

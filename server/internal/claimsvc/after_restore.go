@@ -7,15 +7,17 @@ import (
 )
 
 // rejectAfterRestore replaces a TOO_OLD decision with a retryable error if it was caused by a
-// restore from backup and not by the event's age. There are two cases. Either withholdGrants
-// blocked the claim, or the claim has no event time and no operator has yet accepted the restore's
-// data loss. Neither is a store outage, so these errors never make a consumer fail open.
+// restore from backup and not by the event's age. Either withholdGrants blocked the claim, or no
+// operator has yet accepted the loss, and the mark is provisional or the claim has no event time. None
+// of these is a store outage, so these errors never make a consumer fail open.
 func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 	for i := range answers {
 		switch {
 		case answers[i].Err != nil || answers[i].Decision != claim.TooOld:
 		case rs[i].Restored == claim.Never:
 			answers[i] = arbiter.Answered{Err: apierr.ErrRestoredBehind}
+		case rs[i].Provisional:
+			answers[i] = arbiter.Answered{Err: apierr.ErrRestoreProvisional}
 		case rs[i].EventTime == 0:
 			answers[i] = arbiter.Answered{Err: apierr.ErrRestored}
 		}

@@ -144,13 +144,19 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 		return v.futureFault("event_time", fmt.Sprintf("at most %v in the future", v.consumer.Skew))
 	}
 	r.EventTime = created
-	if c := v.consumer; !c.GrantTooOld {
-		r.InsertBefore = c.History.InsertBefore(created, c.Skew)
-		if c.History.MayBeLost(created, c.Skew) {
-			r.Restored = c.History.Restored
-		}
+	switch c := v.consumer; {
+	case c.GrantTooOld:
+	case c.History.MayBeLost(created, c.RestoreSkew):
+		r.InsertBefore, r.Restored, r.Provisional = 0, c.History.Restored, c.RestoreProvisional
+	default:
+		r.InsertBefore = withoutRestore(c.History).InsertBefore(created, c.Skew)
 	}
 	return nil
+}
+
+func withoutRestore(h claim.History) claim.History {
+	h.Restored = 0
+	return h
 }
 
 // inFuture reports whether t is more than skew ahead of both this server's clock and the store's.

@@ -55,7 +55,11 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	p := v.consumer
 	c.Caller.KeyID = v.Principal.KeyID
 	c.Policy, c.AcceptNoCommonScheme, c.Lease = p.Policy, p.AcceptNoCommonScheme, p.LeaseDefault
-	c.InsertBefore = p.History.InsertBefore(r.At, 0) // 0: clock skew is allowed only for times set by producers
+	history := p.History
+	if p.RestoreProvisional { // the client would drop a refused run, and a withdrawal would then let its event run again
+		history = withoutRestore(history)
+	}
+	c.InsertBefore = history.InsertBefore(r.At, 0) // 0: clock skew is allowed only for times set by producers
 	switch m.GetEvidence() {
 	case warifuv1.Evidence_EVIDENCE_RAN:
 		r.Evidence = claim.Ran

@@ -44,7 +44,8 @@ const (
 	// The store's clock jumped. Grants that depend on the clock are suspended until it is
 	// trusted again.
 	Reason_REASON_CLOCK_SUSPECT Reason = 8
-	// The store was restored from a backup, and an operator has not yet accepted the data loss.
+	// The store may have lost the event's record, and an operator has not yet accepted or withdrawn
+	// the restore mark.
 	Reason_REASON_RESTORED Reason = 9
 	// The store has no disk space for new claims.
 	Reason_REASON_STORE_FULL Reason = 10

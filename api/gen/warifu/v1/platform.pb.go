@@ -150,6 +150,8 @@ const (
 	RestoreState_RESTORE_STATE_OPEN RestoreState = 1
 	// An operator accepted the data loss, so those claims are granted.
 	RestoreState_RESTORE_STATE_ACCEPTED RestoreState = 2
+	// An operator stated that nothing was lost. Only an earlier, accepted restore still applies.
+	RestoreState_RESTORE_STATE_WITHDRAWN RestoreState = 3
 )
 
 // Enum value maps for RestoreState.
@@ -158,11 +160,13 @@ var (
 		0: "RESTORE_STATE_UNSPECIFIED",
 		1: "RESTORE_STATE_OPEN",
 		2: "RESTORE_STATE_ACCEPTED",
+		3: "RESTORE_STATE_WITHDRAWN",
 	}
 	RestoreState_value = map[string]int32{
 		"RESTORE_STATE_UNSPECIFIED": 0,
 		"RESTORE_STATE_OPEN":        1,
 		"RESTORE_STATE_ACCEPTED":    2,
+		"RESTORE_STATE_WITHDRAWN":   3,
 	}
 )
 
@@ -1439,12 +1443,17 @@ type Restore struct {
 	Actor    string                 `protobuf:"bytes,4,opt,name=actor,proto3" json:"actor,omitempty"`
 	Reason   string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	MarkedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=marked_at,json=markedAt,proto3" json:"marked_at,omitempty"`
-	// Who accepted the restore. The next two fields record why and when.
+	// Who accepted or withdrew the restore. The next two fields record why and when.
 	AcceptedBy   string                 `protobuf:"bytes,7,opt,name=accepted_by,json=acceptedBy,proto3" json:"accepted_by,omitempty"`
 	AcceptReason string                 `protobuf:"bytes,8,opt,name=accept_reason,json=acceptReason,proto3" json:"accept_reason,omitempty"`
 	AcceptedAt   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=accepted_at,json=acceptedAt,proto3" json:"accepted_at,omitempty"`
 	// The current version of the mark, for use as expected_version.
-	Version       int64 `protobuf:"varint,10,opt,name=version,proto3" json:"version,omitempty"`
+	Version int64 `protobuf:"varint,10,opt,name=version,proto3" json:"version,omitempty"`
+	// True if a server set the mark by itself. While the mark is open, the claims that it affects
+	// fail with `unavailable` (REASON_RESTORED) instead of being TOO_OLD.
+	Provisional bool `protobuf:"varint,11,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	// The limit on the skew allowance that an operator set when accepting, if any.
+	Skew          *durationpb.Duration `protobuf:"bytes,12,opt,name=skew,proto3" json:"skew,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1547,6 +1556,20 @@ func (x *Restore) GetVersion() int64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *Restore) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
+}
+
+func (x *Restore) GetSkew() *durationpb.Duration {
+	if x != nil {
+		return x.Skew
+	}
+	return nil
 }
 
 type GetRestoreRequest struct {
@@ -1749,7 +1772,13 @@ func (x *MarkRestoredResponse) GetConsequence() *Consequence {
 type AcceptRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Requires expected_version, which GetRestore returns.
-	Change        *Change `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
+	Change *Change `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
+	// How far the producers' clocks were ahead at most, from 0 to 5 minutes. Events that are dated
+	// later than this after the mark are granted. Defaults to each consumer's skew allowance.
+	Skew *durationpb.Duration `protobuf:"bytes,2,opt,name=skew,proto3" json:"skew,omitempty"`
+	// Set this instead of `change` to withdraw the mark. The mark that it replaced applies again.
+	// A server that predates this field rejects the request, because `change` is missing.
+	Withdraw      *Change `protobuf:"bytes,3,opt,name=withdraw,proto3" json:"withdraw,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1787,6 +1816,20 @@ func (*AcceptRestoreRequest) Descriptor() ([]byte, []int) {
 func (x *AcceptRestoreRequest) GetChange() *Change {
 	if x != nil {
 		return x.Change
+	}
+	return nil
+}
+
+func (x *AcceptRestoreRequest) GetSkew() *durationpb.Duration {
+	if x != nil {
+		return x.Skew
+	}
+	return nil
+}
+
+func (x *AcceptRestoreRequest) GetWithdraw() *Change {
+	if x != nil {
+		return x.Withdraw
 	}
 	return nil
 }
@@ -2303,7 +2346,7 @@ const file_warifu_v1_platform_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\"^\n" +
 	"\x10ListJobsResponse\x12\"\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x0e.warifu.v1.JobR\x04jobs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa5\x03\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xf6\x03\n" +
 	"\aRestore\x12-\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.warifu.v1.RestoreStateR\x05state\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12;\n" +
@@ -2318,7 +2361,9 @@ const file_warifu_v1_platform_proto_rawDesc = "" +
 	"\vaccepted_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"acceptedAt\x12\x18\n" +
 	"\aversion\x18\n" +
-	" \x01(\x03R\aversion\"\x13\n" +
+	" \x01(\x03R\aversion\x12 \n" +
+	"\vprovisional\x18\v \x01(\bR\vprovisional\x12-\n" +
+	"\x04skew\x18\f \x01(\v2\x19.google.protobuf.DurationR\x04skew\"\x13\n" +
 	"\x11GetRestoreRequest\"B\n" +
 	"\x12GetRestoreResponse\x12,\n" +
 	"\arestore\x18\x01 \x01(\v2\x12.warifu.v1.RestoreR\arestore\"\xa9\x01\n" +
@@ -2329,9 +2374,11 @@ const file_warifu_v1_platform_proto_rawDesc = "" +
 	"\x06change\x18\x03 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"~\n" +
 	"\x14MarkRestoredResponse\x12,\n" +
 	"\arestore\x18\x01 \x01(\v2\x12.warifu.v1.RestoreR\arestore\x128\n" +
-	"\vconsequence\x18\x02 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"A\n" +
+	"\vconsequence\x18\x02 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"\x9f\x01\n" +
 	"\x14AcceptRestoreRequest\x12)\n" +
-	"\x06change\x18\x01 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"\x7f\n" +
+	"\x06change\x18\x01 \x01(\v2\x11.warifu.v1.ChangeR\x06change\x12-\n" +
+	"\x04skew\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04skew\x12-\n" +
+	"\bwithdraw\x18\x03 \x01(\v2\x11.warifu.v1.ChangeR\bwithdraw\"\x7f\n" +
 	"\x15AcceptRestoreResponse\x12,\n" +
 	"\arestore\x18\x01 \x01(\v2\x12.warifu.v1.RestoreR\arestore\x128\n" +
 	"\vconsequence\x18\x02 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"\xa2\x01\n" +
@@ -2368,11 +2415,12 @@ const file_warifu_v1_platform_proto_rawDesc = "" +
 	"\x11JOB_STATE_RUNNING\x10\x02\x12\x12\n" +
 	"\x0eJOB_STATE_DONE\x10\x03\x12\x14\n" +
 	"\x10JOB_STATE_FAILED\x10\x04\x12\x17\n" +
-	"\x13JOB_STATE_CANCELLED\x10\x05*a\n" +
+	"\x13JOB_STATE_CANCELLED\x10\x05*~\n" +
 	"\fRestoreState\x12\x1d\n" +
 	"\x19RESTORE_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RESTORE_STATE_OPEN\x10\x01\x12\x1a\n" +
-	"\x16RESTORE_STATE_ACCEPTED\x10\x02*v\n" +
+	"\x16RESTORE_STATE_ACCEPTED\x10\x02\x12\x1b\n" +
+	"\x17RESTORE_STATE_WITHDRAWN\x10\x03*v\n" +
 	"\vBackupState\x12\x1c\n" +
 	"\x18BACKUP_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BACKUP_STATE_RUNNING\x10\x01\x12\x16\n" +
@@ -2484,55 +2532,58 @@ var file_warifu_v1_platform_proto_depIdxs = []int32{
 	37, // 28: warifu.v1.Restore.restored_to:type_name -> google.protobuf.Timestamp
 	37, // 29: warifu.v1.Restore.marked_at:type_name -> google.protobuf.Timestamp
 	37, // 30: warifu.v1.Restore.accepted_at:type_name -> google.protobuf.Timestamp
-	23, // 31: warifu.v1.GetRestoreResponse.restore:type_name -> warifu.v1.Restore
-	37, // 32: warifu.v1.MarkRestoredRequest.at:type_name -> google.protobuf.Timestamp
-	37, // 33: warifu.v1.MarkRestoredRequest.restored_to:type_name -> google.protobuf.Timestamp
-	38, // 34: warifu.v1.MarkRestoredRequest.change:type_name -> warifu.v1.Change
-	23, // 35: warifu.v1.MarkRestoredResponse.restore:type_name -> warifu.v1.Restore
-	39, // 36: warifu.v1.MarkRestoredResponse.consequence:type_name -> warifu.v1.Consequence
-	38, // 37: warifu.v1.AcceptRestoreRequest.change:type_name -> warifu.v1.Change
-	23, // 38: warifu.v1.AcceptRestoreResponse.restore:type_name -> warifu.v1.Restore
-	39, // 39: warifu.v1.AcceptRestoreResponse.consequence:type_name -> warifu.v1.Consequence
-	3,  // 40: warifu.v1.Backup.state:type_name -> warifu.v1.BackupState
-	37, // 41: warifu.v1.Backup.of:type_name -> google.protobuf.Timestamp
-	38, // 42: warifu.v1.StartBackupRequest.change:type_name -> warifu.v1.Change
-	30, // 43: warifu.v1.StartBackupResponse.backup:type_name -> warifu.v1.Backup
-	30, // 44: warifu.v1.ListBackupsResponse.backups:type_name -> warifu.v1.Backup
-	40, // 45: warifu.v1.ListBackupsResponse.every:type_name -> google.protobuf.Duration
-	38, // 46: warifu.v1.DeleteBackupRequest.change:type_name -> warifu.v1.Change
-	6,  // 47: warifu.v1.PlatformAdminService.CreateTenant:input_type -> warifu.v1.CreateTenantRequest
-	8,  // 48: warifu.v1.PlatformAdminService.GetTenant:input_type -> warifu.v1.GetTenantRequest
-	10, // 49: warifu.v1.PlatformAdminService.ListTenants:input_type -> warifu.v1.ListTenantsRequest
-	12, // 50: warifu.v1.PlatformAdminService.UpdateTenant:input_type -> warifu.v1.UpdateTenantRequest
-	14, // 51: warifu.v1.PlatformAdminService.SuspendTenant:input_type -> warifu.v1.SuspendTenantRequest
-	16, // 52: warifu.v1.PlatformAdminService.ResumeTenant:input_type -> warifu.v1.ResumeTenantRequest
-	18, // 53: warifu.v1.PlatformAdminService.DeleteTenant:input_type -> warifu.v1.DeleteTenantRequest
-	21, // 54: warifu.v1.PlatformAdminService.ListJobs:input_type -> warifu.v1.ListJobsRequest
-	24, // 55: warifu.v1.PlatformAdminService.GetRestore:input_type -> warifu.v1.GetRestoreRequest
-	26, // 56: warifu.v1.PlatformAdminService.MarkRestored:input_type -> warifu.v1.MarkRestoredRequest
-	28, // 57: warifu.v1.PlatformAdminService.AcceptRestore:input_type -> warifu.v1.AcceptRestoreRequest
-	31, // 58: warifu.v1.PlatformAdminService.StartBackup:input_type -> warifu.v1.StartBackupRequest
-	33, // 59: warifu.v1.PlatformAdminService.ListBackups:input_type -> warifu.v1.ListBackupsRequest
-	35, // 60: warifu.v1.PlatformAdminService.DeleteBackup:input_type -> warifu.v1.DeleteBackupRequest
-	7,  // 61: warifu.v1.PlatformAdminService.CreateTenant:output_type -> warifu.v1.CreateTenantResponse
-	9,  // 62: warifu.v1.PlatformAdminService.GetTenant:output_type -> warifu.v1.GetTenantResponse
-	11, // 63: warifu.v1.PlatformAdminService.ListTenants:output_type -> warifu.v1.ListTenantsResponse
-	13, // 64: warifu.v1.PlatformAdminService.UpdateTenant:output_type -> warifu.v1.UpdateTenantResponse
-	15, // 65: warifu.v1.PlatformAdminService.SuspendTenant:output_type -> warifu.v1.SuspendTenantResponse
-	17, // 66: warifu.v1.PlatformAdminService.ResumeTenant:output_type -> warifu.v1.ResumeTenantResponse
-	19, // 67: warifu.v1.PlatformAdminService.DeleteTenant:output_type -> warifu.v1.DeleteTenantResponse
-	22, // 68: warifu.v1.PlatformAdminService.ListJobs:output_type -> warifu.v1.ListJobsResponse
-	25, // 69: warifu.v1.PlatformAdminService.GetRestore:output_type -> warifu.v1.GetRestoreResponse
-	27, // 70: warifu.v1.PlatformAdminService.MarkRestored:output_type -> warifu.v1.MarkRestoredResponse
-	29, // 71: warifu.v1.PlatformAdminService.AcceptRestore:output_type -> warifu.v1.AcceptRestoreResponse
-	32, // 72: warifu.v1.PlatformAdminService.StartBackup:output_type -> warifu.v1.StartBackupResponse
-	34, // 73: warifu.v1.PlatformAdminService.ListBackups:output_type -> warifu.v1.ListBackupsResponse
-	36, // 74: warifu.v1.PlatformAdminService.DeleteBackup:output_type -> warifu.v1.DeleteBackupResponse
-	61, // [61:75] is the sub-list for method output_type
-	47, // [47:61] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	40, // 31: warifu.v1.Restore.skew:type_name -> google.protobuf.Duration
+	23, // 32: warifu.v1.GetRestoreResponse.restore:type_name -> warifu.v1.Restore
+	37, // 33: warifu.v1.MarkRestoredRequest.at:type_name -> google.protobuf.Timestamp
+	37, // 34: warifu.v1.MarkRestoredRequest.restored_to:type_name -> google.protobuf.Timestamp
+	38, // 35: warifu.v1.MarkRestoredRequest.change:type_name -> warifu.v1.Change
+	23, // 36: warifu.v1.MarkRestoredResponse.restore:type_name -> warifu.v1.Restore
+	39, // 37: warifu.v1.MarkRestoredResponse.consequence:type_name -> warifu.v1.Consequence
+	38, // 38: warifu.v1.AcceptRestoreRequest.change:type_name -> warifu.v1.Change
+	40, // 39: warifu.v1.AcceptRestoreRequest.skew:type_name -> google.protobuf.Duration
+	38, // 40: warifu.v1.AcceptRestoreRequest.withdraw:type_name -> warifu.v1.Change
+	23, // 41: warifu.v1.AcceptRestoreResponse.restore:type_name -> warifu.v1.Restore
+	39, // 42: warifu.v1.AcceptRestoreResponse.consequence:type_name -> warifu.v1.Consequence
+	3,  // 43: warifu.v1.Backup.state:type_name -> warifu.v1.BackupState
+	37, // 44: warifu.v1.Backup.of:type_name -> google.protobuf.Timestamp
+	38, // 45: warifu.v1.StartBackupRequest.change:type_name -> warifu.v1.Change
+	30, // 46: warifu.v1.StartBackupResponse.backup:type_name -> warifu.v1.Backup
+	30, // 47: warifu.v1.ListBackupsResponse.backups:type_name -> warifu.v1.Backup
+	40, // 48: warifu.v1.ListBackupsResponse.every:type_name -> google.protobuf.Duration
+	38, // 49: warifu.v1.DeleteBackupRequest.change:type_name -> warifu.v1.Change
+	6,  // 50: warifu.v1.PlatformAdminService.CreateTenant:input_type -> warifu.v1.CreateTenantRequest
+	8,  // 51: warifu.v1.PlatformAdminService.GetTenant:input_type -> warifu.v1.GetTenantRequest
+	10, // 52: warifu.v1.PlatformAdminService.ListTenants:input_type -> warifu.v1.ListTenantsRequest
+	12, // 53: warifu.v1.PlatformAdminService.UpdateTenant:input_type -> warifu.v1.UpdateTenantRequest
+	14, // 54: warifu.v1.PlatformAdminService.SuspendTenant:input_type -> warifu.v1.SuspendTenantRequest
+	16, // 55: warifu.v1.PlatformAdminService.ResumeTenant:input_type -> warifu.v1.ResumeTenantRequest
+	18, // 56: warifu.v1.PlatformAdminService.DeleteTenant:input_type -> warifu.v1.DeleteTenantRequest
+	21, // 57: warifu.v1.PlatformAdminService.ListJobs:input_type -> warifu.v1.ListJobsRequest
+	24, // 58: warifu.v1.PlatformAdminService.GetRestore:input_type -> warifu.v1.GetRestoreRequest
+	26, // 59: warifu.v1.PlatformAdminService.MarkRestored:input_type -> warifu.v1.MarkRestoredRequest
+	28, // 60: warifu.v1.PlatformAdminService.AcceptRestore:input_type -> warifu.v1.AcceptRestoreRequest
+	31, // 61: warifu.v1.PlatformAdminService.StartBackup:input_type -> warifu.v1.StartBackupRequest
+	33, // 62: warifu.v1.PlatformAdminService.ListBackups:input_type -> warifu.v1.ListBackupsRequest
+	35, // 63: warifu.v1.PlatformAdminService.DeleteBackup:input_type -> warifu.v1.DeleteBackupRequest
+	7,  // 64: warifu.v1.PlatformAdminService.CreateTenant:output_type -> warifu.v1.CreateTenantResponse
+	9,  // 65: warifu.v1.PlatformAdminService.GetTenant:output_type -> warifu.v1.GetTenantResponse
+	11, // 66: warifu.v1.PlatformAdminService.ListTenants:output_type -> warifu.v1.ListTenantsResponse
+	13, // 67: warifu.v1.PlatformAdminService.UpdateTenant:output_type -> warifu.v1.UpdateTenantResponse
+	15, // 68: warifu.v1.PlatformAdminService.SuspendTenant:output_type -> warifu.v1.SuspendTenantResponse
+	17, // 69: warifu.v1.PlatformAdminService.ResumeTenant:output_type -> warifu.v1.ResumeTenantResponse
+	19, // 70: warifu.v1.PlatformAdminService.DeleteTenant:output_type -> warifu.v1.DeleteTenantResponse
+	22, // 71: warifu.v1.PlatformAdminService.ListJobs:output_type -> warifu.v1.ListJobsResponse
+	25, // 72: warifu.v1.PlatformAdminService.GetRestore:output_type -> warifu.v1.GetRestoreResponse
+	27, // 73: warifu.v1.PlatformAdminService.MarkRestored:output_type -> warifu.v1.MarkRestoredResponse
+	29, // 74: warifu.v1.PlatformAdminService.AcceptRestore:output_type -> warifu.v1.AcceptRestoreResponse
+	32, // 75: warifu.v1.PlatformAdminService.StartBackup:output_type -> warifu.v1.StartBackupResponse
+	34, // 76: warifu.v1.PlatformAdminService.ListBackups:output_type -> warifu.v1.ListBackupsResponse
+	36, // 77: warifu.v1.PlatformAdminService.DeleteBackup:output_type -> warifu.v1.DeleteBackupResponse
+	64, // [64:78] is the sub-list for method output_type
+	50, // [50:64] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_warifu_v1_platform_proto_init() }

@@ -4,8 +4,11 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -29,12 +32,15 @@ event is granted only if its event_time is after the mark. Without an event_time
 claim fails as unavailable (REASON_RESTORED) until you run 'restore accept'. Events
 that are completed, held or in doubt are not affected.
 
-'status', 'mark' and 'accept' call a server and require a platform admin key.`,
+With on_history_loss: mark, servers set a provisional mark by themselves. The events
+that it affects wait until you run 'restore accept' or 'restore withdraw'.
+
+All commands but 'from' call a server and require a platform admin key.`,
 		Example: `  warifu restore from /mnt/backups/monday --data /var/lib/warifu --reason "disk failure"
   warifu restore status
   warifu restore accept --reason "checked the lost events with their producers"`,
 	}
-	cmd.AddCommand(newRestoreStatus(sys), newRestoreMark(sys), newRestoreAccept(sys))
+	cmd.AddCommand(newRestoreStatus(sys), newRestoreMark(sys), newRestoreAccept(sys), newRestoreWithdraw(sys))
 	return cmd
 }
 
@@ -68,11 +74,17 @@ func (c *restoreCommand) print(r *warifuv1.Restore) error {
 			return
 		}
 		output.Row(w, "state", output.Enum(r.GetState(), "RESTORE_STATE_"))
+		if r.GetProvisional() && r.GetAcceptedAt() == nil {
+			output.Row(w, "provisional", "events wait until you accept or withdraw the mark")
+		}
 		output.Row(w, "at", output.Time(r.GetAt()))
 		output.Row(w, "restored to", output.Time(r.GetRestoredTo()))
 		output.Row(w, "marked", fmt.Sprintf("%s by %s: %s", output.Time(r.GetMarkedAt()), output.OrDash(output.Plain(r.GetActor())), output.OrDash(output.Plain(r.GetReason()))))
 		if r.GetAcceptedAt() != nil {
-			output.Row(w, "accepted", fmt.Sprintf("%s by %s: %s", output.Time(r.GetAcceptedAt()), output.OrDash(output.Plain(r.GetAcceptedBy())), output.OrDash(output.Plain(r.GetAcceptReason()))))
+			output.Row(w, strings.ToLower(output.Enum(r.GetState(), "RESTORE_STATE_")), fmt.Sprintf("%s by %s: %s", output.Time(r.GetAcceptedAt()), output.OrDash(output.Plain(r.GetAcceptedBy())), output.OrDash(output.Plain(r.GetAcceptReason()))))
+		}
+		if r.GetSkew() != nil {
+			output.Row(w, "skew", r.GetSkew().AsDuration().String())
 		}
 		output.Row(w, "version", output.Number(r.GetVersion()))
 	})
@@ -130,28 +142,63 @@ See 'warifu restore --help' for the effect on claims.`,
 
 func newRestoreAccept(sys *system.System) *cobra.Command {
 	var c restoreCommand
+	var skew time.Duration
 	cmd := &cobra.Command{
 		Use: "accept", Short: "Accept that events lost in a restore may run again", Args: cobra.NoArgs,
 		Long: `Accepts the data loss of a restore. Claims without an event_time are granted again, so
 events whose records were lost may run twice. Run it after you have checked those
 events with their producers, or if repeating them is harmless. Claims with an
-event_time up to the mark still return TOO_OLD.`,
-		Example: `  warifu restore accept --reason "checked the lost events with their producers"`,
+event_time up to the mark plus the skew allowance return TOO_OLD, also those that
+waited for a provisional mark. Shorten the allowance with --skew, so that events
+created just after the mark run.`,
+		Example: `  warifu restore accept --reason "checked the lost events with their producers"
+  warifu restore accept --skew 2s --reason "all producers use NTP"`,
+	}
+	c.bindBase(sys, cmd)
+	c.change.Bind(sys, cmd)
+	c.change.BindVersion(cmd)
+	cmd.Flags().DurationVar(&skew, "skew", 0, "how far the producers' clocks were ahead at most, up to 5m (default: each consumer's skew allowance)")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		return c.settle(cmd.Context(), "accept", func(change *warifuv1.Change) *warifuv1.AcceptRestoreRequest {
+			req := &warifuv1.AcceptRestoreRequest{Change: change}
+			if cmd.Flags().Changed("skew") {
+				req.Skew = durationpb.New(skew)
+			}
+			return req
+		})
+	}
+	return cmd
+}
+
+func newRestoreWithdraw(sys *system.System) *cobra.Command {
+	var c restoreCommand
+	cmd := &cobra.Command{
+		Use: "withdraw", Short: "Remove a restore mark because nothing was lost", Args: cobra.NoArgs,
+		Long: `Removes the latest restore mark, so the events that waited for it run. The mark that it
+replaced, if any, applies again. If records were lost after all, their events run twice.`,
+		Example: `  warifu restore withdraw --reason "all servers were stopped during the dump"`,
 	}
 	c.bindBase(sys, cmd)
 	c.change.Bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		return c.changeMark(cmd.Context(), "accept", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
-			if change.GetExpectedVersion() == 0 {
-				output.Row(sys.Stderr, "no restore has been marked")
-				return nil, nil, nil
-			}
-			resp, err := client.Call(ctx, &c.client, c.api.AcceptRestore, &warifuv1.AcceptRestoreRequest{Change: change})
-			return resp.GetRestore(), resp.GetConsequence(), err
+		return c.settle(cmd.Context(), "withdraw", func(change *warifuv1.Change) *warifuv1.AcceptRestoreRequest {
+			return &warifuv1.AcceptRestoreRequest{Withdraw: change}
 		})
 	}
 	return cmd
+}
+
+// settle accepts or withdraws the mark, if there is one.
+func (c *restoreCommand) settle(ctx context.Context, name string, request func(*warifuv1.Change) *warifuv1.AcceptRestoreRequest) error {
+	return c.changeMark(ctx, name, func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
+		if change.GetExpectedVersion() == 0 {
+			output.Row(c.sys.Stderr, "no restore has been marked")
+			return nil, nil, nil
+		}
+		resp, err := client.Call(ctx, &c.client, c.api.AcceptRestore, request(change))
+		return resp.GetRestore(), resp.GetConsequence(), err
+	})
 }
 
 // changeMark previews a change to the restore mark, asks for confirmation and applies it.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
@@ -19,6 +20,12 @@ import (
 // historyLossPoll is how often the server checks whether the store has detected a loss of
 // committed writes in PostgreSQL. It is also the retry interval for recording such a loss.
 const historyLossPoll = 500 * time.Millisecond
+
+// heartbeatPolls is the number of polls between two calls of sqlstore.Store.Heartbeat.
+const heartbeatPolls = 2
+
+// heartbeatTimeout keeps a database that does not answer from delaying the report of a loss.
+const heartbeatTimeout = 5 * time.Second
 
 // lossReporter reports commits that PostgreSQL lost in a failover or restore, as a finding and as
 // metrics. If configured, it also sets the restore mark: a stored declaration that records up to a
@@ -39,55 +46,59 @@ type lossReporter struct {
 }
 
 func (r *lossReporter) run(ctx context.Context) error {
-	for err := ctx.Err(); err == nil; err = backoff.Sleep(ctx, historyLossPoll) {
-		losses := r.store.HistoryLosses()
-		if len(losses) == 0 {
-			if err := r.store.SaveOrigin(ctx); err != nil {
-				r.log.DebugContext(ctx, "the note for detecting restores is not saved yet; retrying", "error", err)
+	for n, err := 0, ctx.Err(); err == nil; n, err = n+1, backoff.Sleep(ctx, historyLossPoll) {
+		if losses := r.store.HistoryLosses(); len(losses) > 0 {
+			if err := r.record(ctx, losses[0]); err != nil {
+				r.countOnce(losses[0])
+				r.log.WarnContext(ctx, "lost database history is not recorded yet; retrying", "error", err)
+				continue
 			}
-			continue
+			r.store.AcknowledgeLoss(losses[0])
+		} else if err := r.saveNotes(ctx, n%heartbeatPolls == 0); err != nil {
+			r.log.DebugContext(ctx, "the notes for detecting lost commits are not saved yet; retrying", "error", err)
 		}
-		loss := losses[0]
-		if last := r.latest.Swap(&loss); last == nil || *last != loss {
-			r.count.Add(1)
-		}
-		if err := r.record(ctx, loss); err != nil {
-			r.log.WarnContext(ctx, "lost database history is not recorded yet; retrying", "error", err)
-			continue
-		}
-		r.store.AcknowledgeLoss(loss)
 	}
 	return ctx.Err()
+}
+
+func (r *lossReporter) saveNotes(ctx context.Context, heartbeat bool) error {
+	if err := r.store.SaveOrigin(ctx); err != nil || !heartbeat {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+	defer cancel()
+	return r.store.Heartbeat(ctx)
+}
+
+func (r *lossReporter) countOnce(loss sqlstore.HistoryLoss) {
+	if last := r.latest.Swap(&loss); last == nil || *last != loss {
+		r.count.Add(1)
+	}
+}
+
+// lossResponse is what a loss still needs, given the current restore mark.
+type lossResponse struct {
+	finding string // the purpose for lossID, or "" for no finding
+	mark    bool
+}
+
+// respondToLoss keeps a server that learns of a loss late, because it was frozen, from reopening a
+// settled mark. It reports the loss again only if it can disprove a withdrawal.
+func respondToLoss(loss sqlstore.HistoryLoss, mark *tenant.RestoreMark, now claim.Time) lossResponse {
+	covered := mark.SetAfter(loss.LastWrite, now)
+	switch {
+	case loss.Confirmed && mark != nil && mark.Withdrawn != nil && covered:
+		return lossResponse{finding: "finding-after-withdrawal"}
+	case covered && mark.Accepted != 0:
+		return lossResponse{}
+	}
+	return lossResponse{finding: "finding", mark: !covered}
 }
 
 // record stores a finding for the loss and, if configured, sets the restore mark. Several servers
 // can safely record the same loss, because they derive the same registry IDs from it.
 func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) error {
 	reg := r.store.Registry()
-	details, err := json.Marshal(describeLoss(loss))
-	if err != nil {
-		return err
-	}
-	_, err = reg.Apply(ctx, registry.Change{ID: lossID(loss, "change"), Findings: []registry.Write[registry.Finding]{
-		registry.Put(registry.Finding{ID: lossID(loss, "finding"), Kind: registry.HistoryLostKind, State: registry.FindingOpen, Details: details}),
-	}})
-	if err != nil && !errors.Is(err, registry.ErrConflict) {
-		return err
-	}
-	if !r.mark {
-		return nil
-	}
-	if err := markLoss(ctx, reg, loss); err != nil {
-		return err
-	}
-	if err := r.refresh(ctx); err != nil {
-		return err
-	}
-	return backoff.Sleep(ctx, r.drain)
-}
-
-func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss) error {
-	const actor, reason = "on_history_loss", "the database lost acknowledged commits"
 	marks, err := tenant.ReadMarks(ctx, reg)
 	if err != nil {
 		return err
@@ -96,15 +107,54 @@ func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryL
 	if err != nil {
 		return err
 	}
-	jobs, err := marks.Replace(&tenant.RestoreMark{
-		At: marks.Until(loss.Until), RestoredTo: loss.From, Marked: leases.Now, Actor: actor, Reason: reason,
-		ClockBehind: tenant.ClockBehind(leases.Now, loss.Until),
-	})
+	response := respondToLoss(loss, marks.Mark, leases.Now)
+	if response.finding != "" {
+		r.countOnce(loss)
+		if err := raiseLoss(ctx, reg, loss, response.finding); err != nil {
+			return err
+		}
+	}
+	if !r.mark {
+		return nil
+	}
+	if response.mark {
+		if err := markLoss(ctx, reg, loss, marks, leases.Now); err != nil {
+			return err
+		}
+	}
+	if err := r.refresh(ctx); err != nil {
+		return err
+	}
+	return backoff.Sleep(ctx, r.drain)
+}
+
+func raiseLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss, purpose string) error {
+	details, err := json.Marshal(describeLoss(loss))
+	if err != nil {
+		return err
+	}
+	_, err = reg.Apply(ctx, registry.Change{ID: lossID(loss, "change-"+purpose), Findings: []registry.Write[registry.Finding]{
+		registry.Put(registry.Finding{ID: lossID(loss, purpose), Kind: registry.HistoryLostKind, State: registry.FindingOpen, Details: details}),
+	}})
+	if errors.Is(err, registry.ErrConflict) {
+		return nil
+	}
+	return err
+}
+
+func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss, marks *tenant.Marks, now claim.Time) error {
+	next := marks.Next(loss.Until, now)
+	next.Actor, next.Reason = "on_history_loss", "the database may have lost acknowledged commits"
+	if loss.Confirmed {
+		next.Reason = "the database lost acknowledged commits"
+	}
+	next.Provisional, next.RestoredTo, next.ClockBehind = true, loss.From, tenant.ClockBehind(now, loss.Until)
+	jobs, err := marks.Replace(next)
 	if err != nil {
 		return err
 	}
 	_, err = reg.Apply(ctx, registry.Change{
-		ID: lossID(loss, "mark"), Jobs: jobs, Audit: []registry.AuditEntry{{Actor: actor, Action: "restore.mark", Reason: reason}},
+		ID: lossID(loss, "mark"), Jobs: jobs, Audit: []registry.AuditEntry{{Actor: next.Actor, Action: "restore.mark", Reason: next.Reason}},
 	})
 	return err
 }

@@ -201,8 +201,8 @@ func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest
 	if err != nil {
 		return fmt.Errorf("read the store's time: %w", err)
 	}
-	next := &tenant.RestoreMark{At: marks.Until(leases.Now), RestoredTo: m.Of, Marked: leases.Now, Actor: restoreActor, Reason: reason}
-	next.ClockBehind = clockBehind
+	next := marks.Next(leases.Now, leases.Now)
+	next.RestoredTo, next.Actor, next.Reason, next.ClockBehind = m.Of, restoreActor, reason, clockBehind
 	jobs, err := marks.Replace(next)
 	if err != nil {
 		return err

@@ -168,7 +168,8 @@ export enum Reason {
   CLOCK_SUSPECT = 8,
 
   /**
-   * The store was restored from a backup, and an operator has not yet accepted the data loss.
+   * The store may have lost the event's record, and an operator has not yet accepted or withdrawn
+   * the restore mark.
    *
    * @generated from enum value: REASON_RESTORED = 9;
    */

@@ -1,0 +1,160 @@
+package server_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// markAs stores a mark as a server does, after the given change, and returns its version.
+func (in *installation) markAs(change func(*tenant.RestoreMark)) int64 {
+	in.t.Helper()
+	must := func(_ any, err error) {
+		in.t.Helper()
+		if err != nil {
+			in.t.Fatal(err)
+		}
+	}
+	marks, err := tenant.ReadMarks(in.t.Context(), in.rows)
+	must(marks, err)
+	now := claim.FromTime(in.clock.Now())
+	next := marks.Next(now, now)
+	change(next)
+	jobs, err := marks.Replace(next)
+	must(jobs, err)
+	must(in.rows.Apply(in.t.Context(), registry.Change{ID: registry.NewID(), Jobs: jobs, Audit: []registry.AuditEntry{{Actor: "server", Action: "restore.mark"}}}))
+	must(nil, in.refresh(in.t.Context()))
+	marks, err = tenant.ReadMarks(in.t.Context(), in.rows)
+	must(marks, err)
+	return int64(marks.Version)
+}
+
+func provisional(m *tenant.RestoreMark) { m.Provisional = true }
+
+// wantNew checks the answers to new events with these times.
+func (in *installation) wantNew(want string, times ...time.Time) {
+	in.t.Helper()
+	for _, at := range times {
+		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: uuid.NewString(), AttemptId: attemptA}
+		if !at.IsZero() {
+			m.EventTime = timestamppb.New(at)
+		}
+		res, err := in.client("acme").Claim(in.t.Context(), m)
+		if got := answered(in.t, res, err); got != want {
+			in.t.Errorf("an event of %v: got %s, want %s", at, got, want)
+		}
+	}
+}
+
+func (in *installation) settle(m *warifuv1.AcceptRestoreRequest, want warifuv1.RestoreState) int64 {
+	in.t.Helper()
+	res, err := in.platform("platform").AcceptRestore(in.t.Context(), m)
+	if err != nil || res.GetRestore().GetState() != want {
+		in.t.Fatalf("got %v, %v; want %v", res, err, want)
+	}
+	return res.GetRestore().GetVersion()
+}
+
+func TestProvisionalMarkIsWithdrawn(t *testing.T) {
+	t.Parallel()
+	in := restorable(t)
+	in.letGo("orders", "released", in.begin("orders", "released", attemptA))
+	at := in.clock.Now()
+	version := in.markAs(provisional)
+	in.clock.Advance(10 * time.Minute)
+	affected := []time.Time{{}, at.Add(-time.Minute), at.Add(claim.SkewMax)}
+	in.wantNew("RESTORED", affected...)
+	in.wantNew("GRANTED", at.Add(claim.SkewMax+time.Second))
+	released := &warifuv1.ClaimRequest{Consumer: "orders", EventId: "released", AttemptId: attemptB, EventTime: timestamppb.New(at)}
+	_, err := in.client("acme").Claim(t.Context(), released)
+	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+
+	for range 2 { // the second is a resend
+		in.settle(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
+	}
+	in.wantNew("GRANTED", affected...)
+	if res, err := in.client("acme").Claim(t.Context(), released); answered(t, res, err) != "GRANTED" {
+		t.Errorf("the released event: %v, %v", res, err)
+	}
+	page, err := in.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 2})
+	if err != nil || page.Entries[0].Action != "restore.withdraw" || page.Entries[1].Action == "restore.withdraw" {
+		t.Errorf("the audit log: %+v, %v", page.Entries, err)
+	}
+}
+
+func TestWithdrawalKeepsTheEarlierHorizon(t *testing.T) {
+	t.Parallel()
+	for state, timeless := range map[warifuv1.RestoreState]string{
+		warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN: "GRANTED", warifuv1.RestoreState_RESTORE_STATE_OPEN: "RESTORED",
+	} {
+		in := restorable(t)
+		first := in.mark()
+		if timeless == "GRANTED" {
+			in.accept(first.GetVersion())
+		}
+		in.clock.Advance(10 * time.Minute)
+		request := &warifuv1.AcceptRestoreRequest{Withdraw: reason(in.markAs(provisional))}
+		request.Withdraw.ChangeId = uuid.NewString()
+		for range 2 { // a resend must not withdraw the earlier mark
+			in.settle(request, state)
+		}
+		in.wantNew("TOO_OLD", first.GetAt().AsTime())
+		in.wantNew("GRANTED", in.clock.Now())
+		in.wantNew(timeless, time.Time{})
+	}
+}
+
+func TestAcceptanceShortensTheSkewAllowance(t *testing.T) {
+	t.Parallel()
+	in := restorable(t)
+	at, version := in.clock.Now(), in.markAs(provisional)
+	for _, skew := range []time.Duration{time.Minute, 0} {
+		request := &warifuv1.AcceptRestoreRequest{Change: reason(version), Skew: durationpb.New(skew)}
+		version = in.settle(request, warifuv1.RestoreState_RESTORE_STATE_ACCEPTED)
+		in.wantNew("TOO_OLD", at.Add(-time.Minute), at.Add(skew), at.Add(-3*time.Hour))
+		in.wantNew("GRANTED", at.Add(skew+time.Millisecond), time.Time{})
+	}
+	in.mark()
+	in.wantNew("TOO_OLD", at.Add(claim.SkewMax))
+}
+
+func TestSettlementIsRefused(t *testing.T) {
+	t.Parallel()
+	in := restorable(t)
+	version := in.markAs(func(m *tenant.RestoreMark) { m.Previous = nil }) // as an earlier release stores it
+	for request, want := range map[*warifuv1.AcceptRestoreRequest]warifuv1.Reason{
+		{Withdraw: reason(version)}:                                    warifuv1.Reason_REASON_PRECONDITION,
+		{Withdraw: reason(version), Change: reason(version)}:           warifuv1.Reason_REASON_INVALID_FIELD,
+		{Withdraw: reason(version), Skew: durationpb.New(0)}:           warifuv1.Reason_REASON_INVALID_FIELD,
+		{Change: reason(version), Skew: durationpb.New(-time.Second)}:  warifuv1.Reason_REASON_INVALID_FIELD,
+		{Change: reason(version), Skew: durationpb.New(6 * time.Hour)}: warifuv1.Reason_REASON_INVALID_FIELD,
+	} {
+		_, err := in.platform("platform").AcceptRestore(t.Context(), request)
+		mustFail(t, err, want)
+	}
+}
+
+func TestUnprotectedRunIsRecordedUnderAProvisionalMark(t *testing.T) {
+	t.Parallel()
+	in := restorable(t)
+	at, version := timestamppb.New(in.clock.Now()), in.markAs(provisional)
+	_, err := in.client("acme").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{{
+		Consumer: "open", EventId: "ran", AttemptId: attemptA, RanAt: at, Evidence: warifuv1.Evidence_EVIDENCE_RAN, Completion: success("done"),
+	}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	in.settle(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
+	res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "ran", AttemptId: attemptB})
+	if got := answered(t, res, err); got != "DUPLICATE" {
+		t.Errorf("a redelivery got %s", got)
+	}
+}
