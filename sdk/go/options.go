@@ -106,10 +106,10 @@ func WithTransport(t connect.Transport) Option {
 //
 // All calls of a client share a retry budget (a token bucket), so that a 30 s outage causes at most
 // 1.2 sends per call on average. Each call in a batch counts separately. A retry costs one token,
-// or two after a timeout, and a success earns 0.1 tokens. A mostly idle client has 10 tokens. A
-// busy client has one for every ten calls that succeeded in the last 10 s. Completions have an
-// extra reserve of half that size. Claims that time out together are retried for free, at most once
-// in 30 s, because they may share a frozen server.
+// or two after a timeout, and a success earns 0.1 tokens. A mostly idle client has 10 tokens, and
+// regains one in 10 s while its calls succeed. A busy client has one for every ten calls that succeeded
+// in the last 10 s. Completions have an extra reserve of half that size. Claims that go unanswered
+// together are retried for free, at most once in 20 s, because they may share a frozen server.
 //
 // When the budget is empty, [Client.Do] still resends a completion shortly before the lease
 // expires, and whenever another call shows that the server has recovered. After the lease expires,

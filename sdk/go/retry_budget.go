@@ -21,34 +21,34 @@ const (
 	// reserveFraction is the relative size of a second bucket, the reserve, for completions only. A
 	// failed claim just causes a redelivery, but a lost completion can repeat an effect.
 	reserveFraction = 0.5
-	// reserveRefillRate is the tokens per second that the reserve gains even without successes.
-	// Otherwise a client whose workers are all waiting to complete would stop retrying, and never
-	// discover that the server has recovered.
-	reserveRefillRate = 0.1
+	// refillRate is the tokens per second that a bucket below its initial balance gains. The main one
+	// gains them only before a success, so that a quiet client can pay for retries again after an
+	// outage. The reserve always does. Otherwise a client whose workers are all waiting to complete
+	// would stop retrying, and never discover that the server has recovered.
+	refillRate = 0.1
 	// A retry costs more after a timeout, because the server is probably overloaded.
 	costPlain   = 1
 	costTimeout = 2
-	// A dead connection or a frozen server times out all of its calls together, and their retries go
+	// A dead connection or a frozen server fails all of its calls together, and their retries go
 	// elsewhere. The claims of one such wave in each freeWaveInterval are retried for free, or they could
 	// fail open. A wave lasts for waveStart, and for a try's timeout once a call has succeeded.
-	freeWaveInterval = 30 * time.Second
+	freeWaveInterval = 20 * time.Second
 	waveStart        = 500 * time.Millisecond
 )
 
 type tokenBucket struct {
-	fraction   float64 // scales budgetTokens and budgetRatio
-	refillRate float64 // tokens per second
-	tokens     float64
-	updatedAt  time.Time
+	fraction  float64 // scales budgetTokens and budgetRatio
+	tokens    float64
+	updatedAt time.Time
 }
 
-// advance decays a balance above the initial one, and refills a balance below it.
-func (b *tokenBucket) advance(now time.Time) {
+// advance decays a balance above the initial one, and may refill a balance below it.
+func (b *tokenBucket) advance(now time.Time, refill bool) {
 	floor, passed := b.fraction*budgetTokens, max(0, now.Sub(b.updatedAt))
 	if over := b.tokens - floor; over > 0 {
 		b.tokens = floor + over*math.Exp(-float64(passed)/float64(budgetDecay))
-	} else {
-		b.tokens = min(floor, b.tokens+b.refillRate*passed.Seconds())
+	} else if refill {
+		b.tokens = min(floor, b.tokens+refillRate*passed.Seconds())
 	}
 	b.updatedAt = now
 }
@@ -67,21 +67,21 @@ func (b *tokenBucket) spend(cost float64) bool {
 type budgetState struct {
 	shared, reserve tokenBucket
 	waveLength      time.Duration // a try's timeout
-	waveAt          time.Time     // the first timeout of the latest free wave
+	waveAt          time.Time     // the first failure of the latest free wave
 	recovered       bool          // a call has succeeded since then
 }
 
 func newBudgetState() budgetState {
 	return budgetState{
 		shared:  tokenBucket{fraction: 1, tokens: budgetTokens},
-		reserve: tokenBucket{fraction: reserveFraction, tokens: reserveFraction * budgetTokens, refillRate: reserveRefillRate},
+		reserve: tokenBucket{fraction: reserveFraction, tokens: reserveFraction * budgetTokens},
 	}
 }
 
 // record credits a request's successful calls and charges for retrying its failed ones, in order.
 // It clears Error.retryable on calls that the budget cannot pay for.
 func (s *budgetState) record(now time.Time, succeeded int, failed []*Error) {
-	s.advance(now)
+	s.advance(now, succeeded > 0)
 	s.shared.earn(succeeded)
 	s.reserve.earn(succeeded)
 	s.recovered = s.recovered || succeeded > 0
@@ -91,21 +91,22 @@ func (s *budgetState) record(now time.Time, succeeded int, failed []*Error) {
 }
 
 func (s *budgetState) inFreeWave(now time.Time, e *Error) bool {
-	if e.Code == codeTimeout && now.Sub(s.waveAt) >= freeWaveInterval {
+	unanswered := e.Code == codeTimeout || e.Reason == "" && !e.NotApplied
+	if unanswered && now.Sub(s.waveAt) >= freeWaveInterval {
 		s.waveAt, s.recovered = now, false
 	}
 	age := now.Sub(s.waveAt)
 	return e.Op == opClaim && e.RetryAfter == 0 && age < s.waveLength && (s.recovered || age < waveStart)
 }
 
-func (s *budgetState) advance(now time.Time) {
-	s.shared.advance(now)
-	s.reserve.advance(now)
+func (s *budgetState) advance(now time.Time, succeeded bool) {
+	s.shared.advance(now, succeeded)
+	s.reserve.advance(now, true)
 }
 
 // spend pays for one retry and reports whether there were enough tokens.
 func (s *budgetState) spend(now time.Time, e *Error) bool {
-	s.advance(now)
+	s.advance(now, false)
 	return s.shared.spend(retryCost(e)) || e.Op == opComplete && s.reserve.spend(retryCost(e))
 }
 

@@ -3,6 +3,7 @@ package warifu
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -263,7 +264,7 @@ func TestOneWaveOfTimeoutsIsRetriedForFree(t *testing.T) {
 	t.Parallel()
 	b, start := newBudgetState(), time.Unix(1e9, 0)
 	b.waveLength = 5 * time.Second
-	for _, step := range []struct{ ms, succeeded, retried int }{{0, 0, 40}, {499, 0, 40}, {500, 0, 5}, {4999, 1, 40}, {5000, 0, 0}, {29_999, 0, 0}, {30_000, 0, 40}} {
+	for _, step := range []struct{ ms, succeeded, retried int }{{0, 0, 40}, {499, 0, 40}, {500, 0, 5}, {4999, 1, 40}, {5000, 0, 0}, {19_999, 0, 0}, {20_000, 0, 40}} {
 		calls, retried := make([]*Error, 40), 0
 		for i := range calls {
 			calls[i] = &Error{Op: opClaim, Code: codeTimeout, retryable: true}
@@ -277,5 +278,31 @@ func TestOneWaveOfTimeoutsIsRetriedForFree(t *testing.T) {
 		if retried != step.retried {
 			t.Errorf("after %d ms: %d retries, want %d", step.ms, retried, step.retried)
 		}
+	}
+}
+
+func TestQuietClientCanRetryAgainLongAfterAnOutage(t *testing.T) {
+	t.Parallel()
+	b, now := newBudgetState(), time.Unix(1e9, 0)
+	b.waveLength = 5 * time.Second
+	retried := func(n int, failure Error) (count int) {
+		for range n {
+			e := failure
+			e.Op, e.retryable = opClaim, true
+			if b.record(now, 0, []*Error{&e}); e.retryable {
+				count++
+			}
+		}
+		return count
+	}
+	refused, connectionLost := Error{NotApplied: true}, Error{}
+	got := []int{retried(20, refused)}
+	now = now.Add(time.Hour)
+	got = append(got, retried(20, refused)) // the outage may still last
+	now = now.Add(time.Hour)
+	b.record(now, 1, nil)
+	got = append(got, retried(20, refused), retried(20, connectionLost))
+	if want := []int{10, 0, 10, 20}; !slices.Equal(got, want) {
+		t.Errorf("retries: %v, want %v", got, want)
 	}
 }

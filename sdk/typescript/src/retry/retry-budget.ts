@@ -21,19 +21,20 @@ const decayMs = 10_000;
  */
 const reserveScale = 0.5;
 /**
- * The reserve also refills over time. Otherwise, if all handlers were waiting to retry their completions, no call would
- * be sent and no tokens would be earned, even after the server recovered.
+ * A bucket below its initial level refills over time. The main one does so only before a success, so that a quiet client
+ * can pay for retries again after an outage. The reserve always does. Otherwise, if all handlers were waiting to retry
+ * their completions, no call would be sent and no tokens would be earned, even after the server recovered.
  */
-const reserveRefillPerSecond = 0.1;
+const refillMsPerToken = 10_000;
 /** The cost of a retry. It is higher after a timeout, which suggests that the server is overloaded. */
 const costPlain = 1;
 const costTimeout = 2;
 /**
- * A dead connection or a frozen server times out all of its calls together, and their retries go elsewhere. The claims
+ * A dead connection or a frozen server fails all of its calls together, and their retries go elsewhere. The claims
  * of one such wave in each interval are retried for free, or they could fail open. A wave lasts for `waveStartMs`, and
  * for a try's timeout once a call has succeeded.
  */
-const freeWaveIntervalMs = 30_000;
+const freeWaveIntervalMs = 20_000;
 const waveStartMs = 500;
 
 export interface FailedCall {
@@ -41,6 +42,9 @@ export interface FailedCall {
   /** The name of the Connect code. */
   readonly code: string;
   readonly retryAfterMs: number;
+  /** Empty if the server gave none. */
+  readonly reason: string;
+  readonly notApplied: boolean;
   /** The budget can clear this flag, but never sets it. */
   retryable: boolean;
   /** The fraction of the backoff to wait, in [0,1). The budget sets it. */
@@ -53,25 +57,20 @@ class TokenBucket {
   #agedMs = 0;
 
   readonly #scale: number;
-  readonly #refillPerSecond: number;
 
-  constructor(scale: number, refillPerSecond: number) {
+  constructor(scale: number) {
     this.#scale = scale;
-    this.#refillPerSecond = refillPerSecond;
     this.#tokens = scale * idleTokens;
   }
 
-  /** Applies the decay or the refill for the elapsed time. */
-  age(nowMs: number): void {
+  /** Applies the decay or the refill for the elapsed time, and credits the successes. */
+  advance(nowMs: number, successes: number, refill: boolean): void {
     const floor = this.#scale * idleTokens;
     const elapsedMs = Math.max(0, nowMs - this.#agedMs);
     const surplus = this.#tokens - floor;
     if (surplus > 0) this.#tokens = floor + surplus * Math.exp(-elapsedMs / decayMs);
-    else this.#tokens = Math.min(floor, this.#tokens + (this.#refillPerSecond * elapsedMs) / 1000);
+    else if (refill) this.#tokens = Math.min(floor, this.#tokens + elapsedMs / refillMsPerToken);
     this.#agedMs = nowMs;
-  }
-
-  earn(successes: number): void {
     this.#tokens += this.#scale * tokensPerSuccess * successes;
   }
 
@@ -86,24 +85,22 @@ class TokenBucket {
 export class RetryBudget {
   /** The number of requests in which a call succeeded. */
   successes = 0;
-  readonly #shared = new TokenBucket(1, 0);
-  readonly #reserve = new TokenBucket(reserveScale, reserveRefillPerSecond);
-  /** The first timeout of the latest free wave. */
+  readonly #shared = new TokenBucket(1);
+  readonly #reserve = new TokenBucket(reserveScale);
+  /** The first failure of the latest free wave. */
   #waveAt = -Infinity;
-  /** Whether a call has succeeded since then. */
-  #recovered = false;
+  /** `successes` at that time. */
+  #successesBefore = 0;
 
   readonly #retryAfterMaxMs: number;
   readonly #waveMs: number;
   readonly #clock: () => number;
-  readonly #random: () => number;
 
   /** A call is not retried, and spends no tokens, if the server requests a delay above `retryAfterMaxMs`. */
-  constructor(retryAfterMaxMs: number, tryTimeoutMs: number, clock = leaseClock, random = Math.random) {
+  constructor(retryAfterMaxMs: number, tryTimeoutMs: number, clock = leaseClock) {
     this.#waveMs = tryTimeoutMs;
     this.#retryAfterMaxMs = retryAfterMaxMs;
     this.#clock = clock;
-    this.#random = random;
   }
 
   /**
@@ -111,14 +108,9 @@ export class RetryBudget {
    * failed calls get the same jitter, so that their retries are batched together again.
    */
   record(succeeded: number, failed: readonly FailedCall[]): void {
-    this.#age();
-    this.#shared.earn(succeeded);
-    this.#reserve.earn(succeeded);
-    if (succeeded > 0) {
-      this.successes++;
-      this.#recovered = true;
-    }
-    const jitter = this.#random();
+    this.#advance(succeeded);
+    if (succeeded > 0) this.successes++;
+    const jitter = Math.random();
     for (const call of failed) {
       call.retryable &&= call.retryAfterMs <= this.#retryAfterMaxMs && (this.#inFreeWave(call) || this.spend(call));
       call.jitter = jitter;
@@ -127,25 +119,26 @@ export class RetryBudget {
 
   /** Takes the tokens for one retry. Returns false if there are too few. */
   spend({ op, code }: Pick<FailedCall, "op" | "code">): boolean {
-    this.#age();
+    this.#advance(0);
     const cost = code === codeTimeout ? costTimeout : costPlain;
     return this.#shared.spend(cost) || (op === "complete" && this.#reserve.spend(cost));
   }
 
-  #inFreeWave({ op, code, retryAfterMs }: FailedCall): boolean {
+  #inFreeWave({ op, code, retryAfterMs, reason, notApplied }: FailedCall): boolean {
     const now = this.#clock();
-    if (code === codeTimeout && now - this.#waveAt >= freeWaveIntervalMs) {
+    // A timeout, or a connection that was lost before the response.
+    if ((code === codeTimeout || (reason === "" && !notApplied)) && now - this.#waveAt >= freeWaveIntervalMs) {
       this.#waveAt = now;
-      this.#recovered = false;
+      this.#successesBefore = this.successes;
     }
     const ageMs = now - this.#waveAt;
-    const inWave = op === "claim" && retryAfterMs === 0 && ageMs < this.#waveMs;
-    return inWave && (this.#recovered || ageMs < waveStartMs);
+    const recovered = this.successes > this.#successesBefore;
+    return op === "claim" && retryAfterMs === 0 && ageMs < this.#waveMs && (recovered || ageMs < waveStartMs);
   }
 
-  #age(): void {
+  #advance(succeeded: number): void {
     const now = this.#clock();
-    this.#shared.age(now);
-    this.#reserve.age(now);
+    this.#shared.advance(now, succeeded, succeeded > 0);
+    this.#reserve.advance(now, succeeded, true);
   }
 }

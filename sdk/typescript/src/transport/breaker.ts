@@ -33,9 +33,6 @@ const probeIntervalMaxMs = 1500;
  */
 const probeTimeoutMs = 500;
 
-/** "half_open" means that the breaker is open and a probe is in flight. */
-export type BreakerState = "closed" | "half_open" | "open";
-
 /** One request. Unless it is refused, the sender must report its outcome with exactly one of the methods. */
 export interface RoundTrip {
   /** If true, the request must not be sent. */
@@ -51,7 +48,7 @@ export interface RoundTrip {
 }
 
 export class Breaker {
-  #open = false;
+  open = false;
   #respondedAt = 0;
   /** When the last outage ended. */
   #closedAt = -Infinity;
@@ -81,14 +78,9 @@ export class Breaker {
     this.#random = random;
   }
 
-  get state(): BreakerState {
-    if (!this.#open) return "closed";
-    return this.#probePending || this.#probesInFlight > 0 ? "half_open" : "open";
-  }
-
   /** Returns 0 if claims may be queued, or else the time until the next probe, plus jitter. */
   admit(): number {
-    if (!this.#open) return 0;
+    if (!this.open) return 0;
     const now = this.#clock();
     if (now < this.#nextProbeAt) return this.#nextProbeAt - now + (this.#random() * this.#interval) / 2;
     this.#probePending = true;
@@ -99,7 +91,7 @@ export class Breaker {
 
   /** Starts a request that carries claims. An open breaker allows one request for each admitted probe. */
   begin(): RoundTrip {
-    if (!this.#open) return this.beginAlways();
+    if (!this.open) return this.beginAlways();
     if (!this.#probePending) return this.#roundTrip({ refused: true });
     this.#probePending = false;
     this.#probesInFlight++;
@@ -142,14 +134,14 @@ export class Breaker {
    */
   #probeFailed(startedAt: number): void {
     const now = this.#clock();
-    if (this.#open && startedAt >= this.#probeAdmittedAt && now >= this.#nextProbeAt) this.#schedule(now, this.#interval);
+    if (this.open && startedAt >= this.#probeAdmittedAt && now >= this.#nextProbeAt) this.#schedule(now, this.#interval);
   }
 
   /** One response closes the breaker. Closing too early only costs timeouts, but staying open causes unprotected runs. */
   #onResponse(): void {
     this.#respondedAt = this.#clock();
-    if (this.#open) {
-      this.#open = false;
+    if (this.open) {
+      this.open = false;
       this.#closedAt = this.#respondedAt;
       this.#failed = this.#responded = 0;
       return;
@@ -160,7 +152,7 @@ export class Breaker {
 
   #onFailure(startedAt: number): void {
     // Ignore a request that started before the breaker last closed. Its failure belongs to the outage that has ended.
-    if (this.#open || startedAt < this.#closedAt) return;
+    if (this.open || startedAt < this.#closedAt) return;
     const now = this.#clock();
     if (this.#failed === 0 || startedAt - this.#failedAt > streakGapMaxMs) {
       this.#failed = this.#responded = 0;
@@ -173,7 +165,7 @@ export class Breaker {
     // several. Their retries get time to succeed.
     const since = startedAt < this.#firstFailedAt ? this.#firstFailedAt : this.#streakStart;
     if (this.#failed < failuresMin || now - since < streakMinMs) return;
-    this.#open = true;
+    this.open = true;
     this.#probePending = false;
     this.#schedule(now, probeIntervalMinMs);
   }

@@ -1,12 +1,15 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
 import { Breaker } from "../../src/transport/breaker.js";
-import type { BreakerState, RoundTrip } from "../../src/transport/breaker.js";
+import type { RoundTrip } from "../../src/transport/breaker.js";
 import fc from "../fast-check.js";
 
 const s = 1000;
 const [probeFirst, probeLast, probeTimeout] = [250, 1500, 500];
 const least = 0.001;
+
+/** "half_open" means that the breaker is open and a probe is in flight. */
+type BreakerState = "closed" | "half_open" | "open";
 
 /** A breaker on a clock that is set by hand. */
 class Bench {
@@ -22,7 +25,8 @@ class Bench {
   at(ms: number, what: Event): BreakerState {
     this.now = ms;
     what(this);
-    return this.breaker.state;
+    if (!this.breaker.open) return "closed";
+    return this.probes.length > 0 ? "half_open" : "open";
   }
 }
 
@@ -66,12 +70,12 @@ const outage: Event = (b) => {
   fails(0)(b);
 };
 
-const isOpen = (breaker: Breaker): boolean => breaker.state !== "closed";
+const isOpen = (breaker: Breaker): boolean => breaker.open;
 
 function opened(): Bench {
   const b = new Bench();
   b.at(2 * s, outage);
-  expect(b.breaker.state).toBe("open");
+  expect(b.breaker.open).toBe(true);
   return b;
 }
 
@@ -236,7 +240,7 @@ describe("what a trip that is over says of the other side", () => {
       b.now += s;
       trip[end]();
     }
-    expect(breaker.state).toBe(opens ? "open" : "closed");
+    expect(breaker.open).toBe(opens);
     while (!isOpen(breaker)) b.at(b.now + s, fails(s));
     b.now += probeLast;
     const trip = begin(breaker);
@@ -254,7 +258,7 @@ it("a probe that was let in and has not begun is none of the next time that it o
   many(2, fails(0))(b);
   b.now += 2 * s;
   fails(s)(b);
-  expect([b.breaker.state, b.breaker.begin().refused]).toEqual(["open", true]);
+  expect([b.breaker.open, b.breaker.begin().refused]).toEqual([true, true]);
 });
 
 it("while it is open neither gate lets claims through but for a probe", () => {
@@ -264,9 +268,9 @@ it("while it is open neither gate lets claims through but for a probe", () => {
   expect(b.breaker.begin().refused).toBe(true);
   b.now += probeLast;
   b.breaker.admit();
-  expect(b.breaker.state).toBe("half_open"); // its trip has not begun
-  b.breaker.begin().canceled();
-  expect(b.breaker.state).toBe("open");
+  const probe = b.breaker.begin();
+  probe.canceled();
+  expect([probe.refused, b.breaker.open, b.breaker.begin().refused]).toEqual([false, true, true]);
 });
 
 it("of a thousand that come at once as many trips are made as probes are due, and all others are told when to come", () => {
@@ -339,6 +343,6 @@ describe("by the real clock", () => {
     vi.advanceTimersByTime(probeFirst);
     expect(breaker.admit()).toBe(0);
     breaker.begin().responded();
-    expect(breaker.state).toBe("closed");
+    expect(breaker.open).toBe(false);
   });
 });

@@ -53,11 +53,11 @@ class Outage {
         return true;
       }
       if (this.hangs) await sleep(trip.limitMs > 0 ? trip.limitMs : timeoutMs);
-      const before = this.breaker.state;
+      const wasOpen = this.breaker.open;
       trip.failed();
-      if (before === "closed" && this.breaker.state === "open") this.opened++;
+      if (!wasOpen && this.breaker.open) this.opened++;
       const code = this.hangs ? "deadline_exceeded" : "unavailable";
-      const f: FailedCall = { op, code, retryAfterMs: 0, retryable: n < tries, jitter: 0 };
+      const f: FailedCall = { op, code, reason: "", notApplied: !this.hangs, retryAfterMs: 0, retryable: n < tries, jitter: 0 };
       this.budget.record(0, [f]);
       if (!f.retryable) return false;
       await sleep(f.jitter * backoff(delayMinMs, delayMaxMs, n - 1));

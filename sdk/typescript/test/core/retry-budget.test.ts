@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 
 import { RetryBudget } from "../../src/retry/retry-budget.js";
 import type { FailedCall } from "../../src/retry/retry-budget.js";
@@ -12,7 +12,7 @@ const timeout = "deadline_exceeded";
 
 /** Failures of one kind that the budget is asked about. */
 function failures(n: number, op: Op, code = "unavailable", more: Partial<FailedCall> = {}): FailedCall[] {
-  return Array.from({ length: n }, () => ({ op, code, retryAfterMs: 0, retryable: true, jitter: -1, ...more }));
+  return Array.from({ length: n }, () => ({ op, code, reason: "", notApplied: true, retryAfterMs: 0, retryable: true, jitter: -1, ...more }));
 }
 
 function granted(failed: readonly FailedCall[]): number {
@@ -73,7 +73,9 @@ it("spent tokens come back with successes; those of the reserve, slowly, with ti
 
 it("those that failed together come back together", () => {
   const draws = [0.25, 0.75];
-  const budget = new RetryBudget(patient, 0, () => 0, () => draws.shift() ?? 0);
+  const random = vi.spyOn(Math, "random").mockImplementation(() => draws.shift() ?? 0);
+  onTestFinished(() => random.mockRestore());
+  const budget = new RetryBudget(patient, 0, () => 0);
   const [first, second] = [failures(20, "claim"), failures(3, "complete")];
   budget.record(0, first);
   budget.record(0, second);
@@ -108,31 +110,48 @@ it("never grants more than it had and earned, whatever happens", () => {
   fc.assert(
     fc.property(fc.array(step), (steps) => {
       const { budget, now } = setup();
-      let [plain, all, earned] = [0, 0, 0]; // spent on what is not a completion, and on anything
+      let [plain, all, earned, refilled] = [0, 0, 0, 0.001]; // spent on what is not a completion, and on anything
       for (const { passed, succeeded, failed, op, code } of steps) {
         now.ms += passed;
         const fs = failures(failed, op, code);
         budget.record(succeeded, fs);
         earned += succeeded / 10;
+        if (succeeded > 0) refilled += passed / 10_000;
         const spent = granted(fs) * (code === timeout ? 2 : 1);
         all += spent;
         if (op !== "complete") plain += spent;
-        expect(plain).toBeLessThanOrEqual(10 + earned + 1e-6);
-        expect(all).toBeLessThanOrEqual(15 + 1.5 * earned + now.ms / 10_000 + 1e-6);
+        expect(plain).toBeLessThanOrEqual(10 + earned + refilled);
+        expect(all).toBeLessThanOrEqual(15 + 1.5 * earned + now.ms / 10_000 + refilled);
       }
     }),
   );
 });
 
-it("retries one wave of timeouts for free in 30 s", () => {
+it("retries one wave of timeouts for free in 20 s", () => {
   let now = 0;
   const budget = new RetryBudget(patient, 5000, () => now);
-  const retried = [0, 499, 500, 4999, 5000, 29_999, 30_000].map((ms) => {
+  const retried = [0, 499, 500, 4999, 5000, 19_999, 20_000].map((ms) => {
     now = ms;
     if (ms === 4999) budget.record(1, []);
-    const calls = Array.from({ length: 40 }, (): FailedCall => ({ op: "claim", code: timeout, retryAfterMs: 0, retryable: true, jitter: 0 }));
+    const calls = failures(40, "claim", timeout);
     budget.record(0, calls);
     return calls.filter(({ retryable }) => retryable).length;
   });
   expect(retried).toEqual([40, 40, 5, 40, 0, 0, 40]);
+});
+
+it("lets a quiet client retry again long after an outage", () => {
+  let now = 0;
+  const budget = new RetryBudget(patient, 5000, () => now);
+  const retried = (notApplied: boolean) => {
+    const calls = failures(20, "claim", "unavailable", { notApplied });
+    budget.record(0, calls);
+    return granted(calls);
+  };
+  expect(retried(true)).toBe(10);
+  now += hour;
+  expect(retried(true)).toBe(0); // the outage may still last
+  now += hour;
+  budget.record(1, []);
+  expect([retried(true), retried(false)]).toEqual([10, 20]);
 });
