@@ -1,4 +1,4 @@
-// Package hooks gives the consumer loop the operations of a client that are not part of its API.
+// Package hooks gives the consumer loop and the proxy the operations of a client that are not part of its API.
 // Package warifu sets them. Each has the type any, because this package cannot import that one.
 package hooks
 
@@ -6,6 +6,6 @@ var (
 	// FinishLate is a func(*warifu.Client, context.Context, *warifu.Grant, warifu.Completion, error,
 	// []warifu.ClaimOption) error.
 	FinishLate any
-	// CloseBy is a func(*warifu.Client, time.Time).
+	// CloseBy is a func(*warifu.Client, time.Time, bool).
 	CloseBy any
 )

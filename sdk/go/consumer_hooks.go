@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/internal/hooks"
+	"github.com/warifu/warifu/internal/hooks"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
 )
 
@@ -44,10 +44,10 @@ func (c *Client) finishLate(ctx context.Context, g *Grant, done Completion, err 
 	return nil
 }
 
-// closeBy makes a Close that starts before the deadline return by then, unless the application has
-// set a timeout for it.
-func (c *Client) closeBy(deadline time.Time) {
-	if c.defaultCloseTimeout {
+// closeBy makes a Close that starts before the deadline return by then. A timeout that the
+// application has set wins, unless override is true.
+func (c *Client) closeBy(deadline time.Time, override bool) {
+	if c.defaultCloseTimeout || override {
 		c.closeDeadline.Store(&deadline)
 	}
 }

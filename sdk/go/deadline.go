@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/deadline"
-	"github.com/warifu/warifu/sdk/go/internal/shutdown"
+	"github.com/warifu/warifu/internal/shutdown"
 )
 
 // deadlineSlack is how early a timer may fire so that calls with nearly equal deadlines can share

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/shutdown"
+	"github.com/warifu/warifu/internal/shutdown"
 )
 
 // complete sends a completion to the server, or journals it for an unprotected grant. Like extend

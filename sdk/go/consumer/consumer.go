@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 )
 
 // parkedInFlightMax limits how many parked messages the consumer holds while it waits for their

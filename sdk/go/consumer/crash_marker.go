@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 )
 
 // A message that is suspected of crashing the worker gets an isolated run, during which no other

@@ -21,6 +21,7 @@ const (
 	ReasonInDoubt       Reason = "IN_DOUBT"       // parked until an operator resolves the event
 	ReasonCrashed       Reason = "CRASHED"        // its handler keeps killing the worker
 	ReasonDeliveryLimit Reason = "DELIVERY_LIMIT" // parked because the broker was about to drop it after too many deliveries
+	ReasonRestored      Reason = "RESTORED"       // parked until an operator settles a restore mark
 )
 
 type action uint8
@@ -34,6 +35,7 @@ const (
 	actionPause   // back off: Warifu or the inbox database gave no decision
 	actionStop    // stop the consumer: every message would fail in the same way
 	actionIsolate // try again while no other handler runs
+	actionDefer   // wait for an operator to settle a restore mark, while later events continue
 )
 
 // decide chooses what to do with a message after an attempt. lastAttempt means that a failed
@@ -57,6 +59,8 @@ func decide(e *warifu.Event, a *Attempt, lastAttempt bool) (action, Reason) {
 		return actionWait, ""
 	case errors.Is(a.Err, warifu.ErrInDoubt):
 		return actionPark, ReasonInDoubt
+	case !e.Time.IsZero() && isRestored(a.Err): // without event times, the mark stops later events too
+		return actionDefer, ReasonRestored
 	case errors.Is(a.Err, warifu.ErrMismatch):
 		return actionDeadLetter, ReasonMismatch
 	case errors.Is(a.Err, warifu.ErrTooOld):
@@ -71,6 +75,11 @@ func decide(e *warifu.Event, a *Attempt, lastAttempt bool) (action, Reason) {
 		return actionDeadLetter, ReasonInvalid
 	}
 	return actionPause, ""
+}
+
+func isRestored(err error) bool {
+	call, ok := errors.AsType[*warifu.Error](err)
+	return ok && call.Reason == string(ReasonRestored)
 }
 
 // decideSuspect returns the action for a message that was not run because it may crash the worker.

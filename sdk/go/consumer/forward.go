@@ -66,7 +66,12 @@ func (j *job) park(ctx, work context.Context, reason Reason, cause error) bool {
 
 func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) error {
 	due := time.Now()
+	untilSettled := reason == ReasonRestored
 	switch {
+	case untilSettled:
+		if due = due.Add(j.cfg.ParkDelay); j.quarantined() && !j.ran {
+			reason = ReasonCrashed
+		}
 	case reason != ReasonInDoubt:
 		if due = due.Add(min(max(j.schedule.next.Sub(due), 0), j.cfg.ParkDelay)); j.quarantined() && !j.ran {
 			reason = ReasonCrashed
@@ -91,7 +96,7 @@ func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) err
 		j.stats.parked.Add(1)
 	}
 	switch {
-	case err != nil, j.Parked && reason == ReasonInDoubt && !j.ran, j.Parked && time.Until(j.schedule.next) > 0:
+	case err != nil, j.Parked && (reason == ReasonInDoubt || untilSettled) && !j.ran, j.Parked && time.Until(j.schedule.next) > 0:
 	case reason == ReasonInDoubt:
 		j.log().WarnContext(work, "warifu: message parked until its event is resolved")
 	default:
@@ -116,12 +121,12 @@ func shrink(full map[string]string) []map[string]string {
 
 // canPark reports whether these headers are enough for a parked copy. Its reader must be able to
 // recover the original's identity and topic, and to tell whether the message crashed a worker. A
-// retry that lost its schedule would never end.
+// retry that lost its schedule would never end, and one without a retry time would not wait.
 func (j *job) canPark(headers map[string]string, reason Reason) bool {
 	if headers[HeaderIdentity] != "" {
 		return true
 	}
-	if reason == ReasonHandlerFailed && j.schedule.failures > 0 {
+	if reason == ReasonHandlerFailed && j.schedule.failures > 0 || reason == ReasonRestored {
 		return false
 	}
 	return j.Message.Topic == j.settings.Topic && j.portable() && (reason != ReasonCrashed || len(headers) > 0)

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/internal/hooks"
+	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
-	"github.com/warifu/warifu/sdk/go/internal/hooks"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
-	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -131,7 +131,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		return h.run(ctx, a, m, &g)
 	}, h.claimOptions(a, &e, m)...)
 	failed := ran && !result.Applied
-	a.outcomeUnknown = failed && !warifu.IsRetryable(err)
+	if a.outcomeUnknown = failed && !warifu.IsRetryable(err); failed {
+		a.record = h.record
+	}
 	switch {
 	case unmarked != nil:
 		a.unmarked = true
@@ -145,6 +147,20 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		return Attempt{Err: cancelled}
 	}
 	return Attempt{Result: result, Err: err, Failed: failed}
+}
+
+func (h *serviceHandler) record(ctx context.Context, e warifu.Event, body []byte) ([]byte, error) {
+	complete := func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+		if g.Unprotected { // an operator would get a finding about it
+			return warifu.Completion{}, warifu.Retryable(warifu.ErrUnavailable)
+		}
+		return warifu.Completion{Body: body}, nil
+	}
+	result, err := h.client.Do(ctx, e, complete)
+	if errors.Is(err, warifu.ErrInDoubt) {
+		result, err = h.client.Do(ctx, e, complete, warifu.WithRecovery(0, noEffect))
+	}
+	return result.Body, err
 }
 
 func (h *serviceHandler) run(ctx context.Context, a *attempt, m *Message, g *warifu.Grant) (warifu.Completion, error) {
@@ -224,6 +240,11 @@ func (h *inboxHandler[T]) addAttempts(ctx context.Context, e *warifu.Event, delt
 	return attempts.Add(ctx, h.inbox, h.db, e.Consumer, e.ID, delta)
 }
 
+func (h *inboxHandler[T]) record(ctx context.Context, e warifu.Event, body []byte) ([]byte, error) {
+	result, err := inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{Body: body}, nil })
+	return result.Body, err
+}
+
 func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message) Attempt {
 	var ran atomic.Bool
 	a.rolledBack = true
@@ -235,6 +256,9 @@ func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, 
 			return h.fn(ctx, m, tx)
 		})
 	}, nil)
+	if err != nil {
+		a.record = h.record
+	}
 	// A failed commit counts as a handler failure. Otherwise a violation of a deferred constraint
 	// would be retried forever.
 	return Attempt{Result: result, Err: err, Failed: ran.Load() && !result.Accepted}

@@ -30,6 +30,7 @@ type retries struct {
 	waits    int   // repeated claims since the last handler failure
 	accepted int64 // the consumer's count of accepted events when this job paused fetching
 	blamed   bool  // this event's claims fail although others succeed
+	deferred bool  // it has waited for a restore mark
 	// The worker knows more about the event than the server.
 	unrecorded, interrupted bool
 }
@@ -95,6 +96,10 @@ func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 			j.poll(ctx, r)
 		case actionPause:
 			j.pause(ctx, &a.Attempt, r)
+		case actionDefer:
+			if j.awaitSettlement(ctx, work, a.Err, r) {
+				return true
+			}
 		case actionIsolate:
 			j.prepareIsolation(ctx)
 		}
@@ -137,6 +142,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	// A bad message must not use other events' outages to run more often than MaxAttempts.
 	switch counts = counts || policy.period > 0 && j.history.atFault && a.costly() && !isUnavailable(a.Err); {
 	case counts:
+		j.adoptRetryMarker(ctx, a.record)
 		j.schedule = j.schedule.failed(policy, a.costly(), a.startedAt, time.Now(), rand.Float64())
 	case !j.history.atFault:
 		j.schedule = schedule{} // the earlier failures were probably the start of this outage

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/warifu/warifu/internal/hooks"
+	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/internal/hooks"
-	"github.com/warifu/warifu/sdk/go/internal/shutdown"
 )
 
 // Supervisors kill a process 30 s after they tell it to stop. The steps of a shutdown therefore end
@@ -22,7 +22,7 @@ const (
 	drainTimeoutDefault = shutdown.Notice
 )
 
-var closeClientBy = hooks.CloseBy.(func(*warifu.Client, time.Time))
+var closeClientBy = hooks.CloseBy.(func(*warifu.Client, time.Time, bool))
 
 // beginShutdown sets the deadlines, and returns the function to call when the loop has stopped.
 func (l *loop) beginShutdown() (end func()) {
@@ -33,7 +33,7 @@ func (l *loop) beginShutdown() (end func()) {
 		stopBroker()
 		// After a quick drain, Close has time enough. The client may also be in use for much longer.
 		if client := l.client.Load(); client != nil && time.Since(began) > drainTimeoutDefault/2 {
-			closeClientBy(client, began.Add(drain+closeGrace))
+			closeClientBy(client, began.Add(drain+closeGrace), false)
 		}
 	}
 }

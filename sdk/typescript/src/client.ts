@@ -240,6 +240,7 @@ export class Client implements Doer, AsyncDisposable {
     return {
       runner: this.#runner,
       pending: this.#claims.pending,
+      stopping: () => this.#closing !== undefined && call.signal?.aborted === true,
       complete: (scope, grant, prepared) => this.#claims.complete(withSpan(span, scope), grant, prepared),
       extend: (scope, grant, leaseMs) => this.#claims.extend(withSpan(span, scope), grant, leaseMs),
       releaseUnused: (grant) => this.#claims.releaseUnused(grant, span, generatedId),

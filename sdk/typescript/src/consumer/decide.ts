@@ -10,18 +10,22 @@ import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 /** Why a message was parked or dead-lettered. */
 export type Reason = "NO_ID" | "INVALID" | "MISMATCH" | "TOO_OLD" | "HANDLER_FAILED" | "IN_DOUBT" | "CRASHED" | "DELIVERY_LIMIT";
 
+/** A message that waits for a restore mark is only ever parked. */
+export type ParkReason = Reason | "RESTORED";
+
 /**
  * The loop's next step for a message.
  *
  * - retry: the handler failed.
  * - wait: another attempt holds the lease.
  * - pause: Warifu or the inbox database cannot decide.
+ * - defer: wait for an operator to settle a restore mark, while later events continue.
  * - stop: every message would fail in the same way.
  * - isolate: try again while no other handler runs.
  */
 export type Step =
   | { readonly action: "ack" | "wait" | "isolate" }
-  | { readonly action: "retry" | "pause" | "stop"; readonly cause: unknown }
+  | { readonly action: "retry" | "pause" | "defer" | "stop"; readonly cause: unknown }
   | { readonly action: Destination; readonly reason: Reason; readonly cause: unknown };
 
 /** Returns the step after an attempt. `last` is true if this was the last attempt that the `maxAttempts` option allows. */
@@ -52,6 +56,8 @@ export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Ste
 function undecided(event: WarifuEvent, cause: unknown): Step {
   if (!(cause instanceof WarifuError)) return { action: "pause", cause };
   if (cause.kind === "CLOSED") return { action: "stop", cause };
+  // Without event times, a restore mark stops later events too.
+  if (cause.reason === "RESTORED" && event.time !== undefined && !cause.applied) return { action: "defer", cause };
   // Pause and retry, unless the server rejected the claim itself as INVALID. With `applied` or RESULT_OMITTED, the
   // claim was valid and the handler has already run, so the next claim finds the event completed.
   if (cause.kind !== "INVALID" || cause.applied || cause.reason === "RESULT_OMITTED") return { action: "pause", cause };

@@ -5,7 +5,7 @@
 
 import { messageOf } from "../encoding/text.js";
 import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
-import { atLimit, delay, nearLimit, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
+import { atLimit, delay, nearLimit, type ParkReason, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
 import { IdentityLostError } from "./handler.js";
 import { dueField, encodeIdentity, isPortable } from "./identity.js";
 import type { Job } from "./job.js";
@@ -43,11 +43,11 @@ export async function park(job: Job, reason: Reason, cause: unknown): Promise<bo
   return parked instanceof TooLargeError ? deadLetter(job, reason, `${messageOf(cause)}; ${parked.message}`) : parked;
 }
 
-export async function tryPark(job: Job, why: Reason, cause: unknown): Promise<boolean | TooLargeError> {
+export async function tryPark(job: Job, why: ParkReason, cause: unknown): Promise<boolean | TooLargeError> {
   const { settings, stats } = job.loop;
   const [inDoubt, again] = [why === "IN_DOUBT", job.from === "parking"];
   const reason = !inDoubt && job.quarantined() && !job.ran ? "CRASHED" : why;
-  const waitMs = Math.max(job.schedule.next - Date.now(), 0);
+  const waitMs = why === "RESTORED" ? Infinity : Math.max(job.schedule.next - Date.now(), 0);
   const retryAt = String(Math.round(Date.now() + (inDoubt ? settings.parkDelayMs : Math.min(waitMs, settings.parkDelayMs))));
   // A copy whose retry-time header was dropped to fit the size limit is retried at once. Wait here to avoid a busy
   // loop.
@@ -104,7 +104,7 @@ async function publish(job: Job, to: Destination, headers: Headers): Promise<boo
   return false;
 }
 
-function headersOf(job: Job, reason: Reason, cause: unknown): Headers {
+function headersOf(job: Job, reason: ParkReason, cause: unknown): Headers {
   return {
     [copyHeaders.reason]: reason,
     [copyHeaders.error]: messageOf(cause).slice(0, headerCharactersMax).replace(/[\p{C}\p{Zl}\p{Zp}]/gu, " ").trim() || reason,
@@ -125,6 +125,7 @@ async function canPark(job: Job, headers: Headers, reason: string | undefined): 
   const { loop, message, identity, schedule } = job;
   if (copyHeaders.identity in headers) return true;
   if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // a retry that lost its schedule would never end
+  if (reason === "RESTORED") return false; // without a retry time, it would not wait
   if (reason === "CRASHED" && !(copyHeaders.reason in headers)) return false;
   return message.topic === loop.topic && isPortable(loop.settings, message, identity);
 }

@@ -1,24 +1,18 @@
 /**
- * The handlers that the consumer loop calls for each broker message. They deduplicate with the Warifu server or with
- * the transactional inbox.
+ * What the consumer loop calls for each broker message, and the handler that deduplicates with the Warifu server.
+ * inbox-handler.ts has the one for the transactional inbox.
  */
 
 import { brand } from "../runtime/dual-package.js";
 import type { ClaimOptions, Doubt, Handler, LookupResult, Recovery } from "../api/call.js";
 import type { Client } from "../client.js";
-import { deadline } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { Completion, Grant, ProtectedGrant, Result, WarifuEvent } from "../api/event.js";
-import { addAttempts } from "../pg/attempts.js";
-import type { ClientOf, ConnectionPool } from "../pg/driver.js";
-import { ping, poolOf } from "../pg/database.js";
-import type { Database, TransactionOf } from "../pg/executor.js";
-import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
 import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
-import { bookkeepingTimeoutMs, claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
+import { claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
@@ -155,10 +149,28 @@ export function withService(
         const result = await (supervisor.adapt?.(client) ?? client).do(event, run, { ...options, recovery, signal });
         return "cause" in result ? { outcome: result.decision, cause: result.cause } : { outcome: result.decision };
       } catch (error) {
+        supervisor.record = (id, body, limit) => recordMarker(client, { ...event, id }, body, limit);
         return failedAttempt(error, state, supervisor);
       }
     },
   };
+}
+
+async function recordMarker(
+  client: Pick<Client, "do">,
+  event: WarifuEvent,
+  body: Uint8Array,
+  signal: AbortSignal,
+): Promise<Uint8Array | undefined> {
+  const complete: Handler = (grant) => {
+    if (grant.unprotected) throw retryable("the store is unavailable"); // an operator would get a finding about it
+    return { body };
+  };
+  let result = await client.do(event, complete, { signal });
+  if (result.decision === "IN_DOUBT") {
+    result = await client.do(event, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
+  }
+  return result.decision === "DUPLICATE" ? result.stored.body : undefined;
 }
 
 /** What happened inside one call of `client.do`. */
@@ -239,82 +251,4 @@ function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work
       throw error;
     }
   };
-}
-
-/** Deduplicates with `inbox.run`: the handler's writes and the record of the event commit in one transaction. */
-export function withInbox<D extends Database>(
-  inbox: DatabaseInbox,
-  db: D,
-  handler: (message: Message, tx: TransactionOf<D>, signal: AbortSignal) => ReturnType<Handler>,
-): MessageHandler;
-/** The same, for an inbox that accepts only a node-postgres pool. */
-export function withInbox<P extends ConnectionPool>(
-  inbox: Inbox,
-  pool: P,
-  handler: (message: Message, tx: ClientOf<P>, signal: AbortSignal) => ReturnType<Handler>,
-): MessageHandler;
-export function withInbox<P extends ConnectionPool>(
-  inbox: Inbox,
-  pool: P,
-  handler: (message: Message, tx: ClientOf<P>, signal: AbortSignal) => ReturnType<Handler>,
-): MessageHandler {
-  const database = poolOf("withInbox", pool);
-  const attempt = async (call: HandlerCall): Promise<Attempt> => {
-    const state: { running?: Promise<unknown> } = {};
-    const work: Work<Attempt> = async (signal, started) => {
-      const run = async (tx: ClientOf<P>, active: AbortSignal): Promise<Awaited<ReturnType<Handler>>> => {
-        call.granted();
-        started();
-        return handler(call.message, tx, active);
-      };
-      try {
-        const result = await inbox.run(pool, call.event, (tx, active) => (state.running = run(tx, active)), { signal });
-        return { outcome: result.decision };
-      } finally {
-        await state.running?.catch(() => undefined); // the inbox does not await a hung handler, but the loop must track it
-      }
-    };
-    try {
-      return await supervisorOf(call).supervise(call.signal, work);
-    } catch (error) {
-      // A failed commit is also FAILED, or a message that violates a deferred constraint would be retried forever.
-      return { outcome: state.running ? "FAILED" : "UNDECIDED", error };
-    }
-  };
-  return {
-    retention: async () => {
-      await ping(database);
-      const { retentionMs } = inbox;
-      return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
-    },
-    handle: async (call) => {
-      const supervisor = supervisorOf(call);
-      supervisor.rolledBack = true;
-      if (!supervisor.mayHaveCrashed()) return attempt(call);
-      const { counting } = supervisor;
-      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
-      counting.add(call.event.id);
-      return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
-    },
-  };
-}
-
-/**
- * Detects crashes with the inbox: raises the event's attempt count in the database before the attempt and lowers it
- * afterward, so that only a crash leaves it raised. The count has its own transaction, because a crash rolls back the
- * handler's.
- */
-async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
-  const supervisor = supervisorOf(call);
-  // Errors are ignored. The attempt itself reports a database failure, and a leftover count expires.
-  const add = (delta: number, signal?: AbortSignal): Promise<number> => {
-    const limit = deadline(bookkeepingTimeoutMs, signal);
-    return addAttempts(inbox, pool, call.event.consumer, call.event.id, delta, limit.signal).catch(() => 0).finally(limit.clear);
-  };
-  const count = await add(1, call.signal);
-  if (count === 0) return attempt(call);
-  const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
-  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
-  await add(finished ? -count : -1);
-  return result;
 }

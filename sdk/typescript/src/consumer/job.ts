@@ -49,6 +49,10 @@ export class Job {
   noCrashSince = false;
   /** True if a copy has no room for the schedule. */
   unparkable = false;
+  /** True once the schedule reflects the retry marker. */
+  marked = false;
+  /** True once the message has waited in place for a restore mark. */
+  deferred = false;
   /** Set if the worker knows more about the event than the server. */
   unrecorded: "finished" | "interrupted" | undefined;
   paused = false;

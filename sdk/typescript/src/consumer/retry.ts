@@ -17,8 +17,9 @@ import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryDelayMaxMs 
 import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
+import { adoptRetryMarker } from "./retry-marker.js";
 import { afterFailure, emptySchedule, isExhausted } from "./retry-schedule.js";
-import { awaitSchedule, deferRun, keepSchedule, restartSchedule } from "./scheduled-wait.js";
+import { awaitSchedule, awaitSettlement, deferRun, keepSchedule, restartSchedule } from "./scheduled-wait.js";
 import { reportUnfinished } from "./shutdown.js";
 import { HandlerTimeoutError } from "./supervisor.js";
 
@@ -84,18 +85,28 @@ async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
       case "retry":
         if (await backOff(job, step.cause, counts, retries)) return true;
         break;
-      case "wait":
-        if (retries.waits >= yieldAfterPolls) job.window.yield(job);
-        await job.wait(delay(pollDelays, retries.waits++, Math.random()));
+      case "defer":
+        if (await awaitSettlement(job, step.cause)) return true;
         break;
       case "pause":
         await pause(job, step.cause, retries);
         break;
+      case "wait":
       case "isolate":
-        job.warn("message runs alone, because earlier attempts ended without an outcome");
-        if (job.quarantined()) await job.wait(settleTimeMs); // the message may crash the worker, so let earlier acks be stored
+        await (step.action === "wait" ? poll(job, retries) : prepareIsolation(job));
     }
   }
+}
+
+/** Backs off while another attempt holds the lease. */
+async function poll(job: Job, retries: Retries): Promise<void> {
+  if (retries.waits >= yieldAfterPolls) job.window.yield(job);
+  await job.wait(delay(pollDelays, retries.waits++, Math.random()));
+}
+
+async function prepareIsolation(job: Job): Promise<void> {
+  job.warn("message runs alone, because earlier attempts ended without an outcome");
+  if (job.quarantined()) await job.wait(settleTimeMs); // the message may crash the worker, so let earlier acks be stored
 }
 
 /** Logs a failed recovery lookup. An unavailable one is treated like an unavailable handler, so its message waits in place. */
@@ -142,6 +153,7 @@ async function countFailure(job: Job, error: unknown, runner: AttemptRunner, ret
   const costly = error instanceof HandlerTimeoutError || (!runner.rolledBack && !isRetryable(error));
   // A bad message must not use other events' outages to run more often than `maxAttempts`.
   counts ||= policy.periodMs > 0 && atFault && costly && !isUnavailable(error);
+  if (counts) await adoptRetryMarker(job, runner);
   const run = { start: runner.startedAt, now: Date.now(), isCostly: costly };
   if (counts) job.schedule = afterFailure(job.schedule, policy, run, Math.random());
   else if (!atFault) job.schedule = emptySchedule; // the earlier failures were probably the start of this outage

@@ -1,7 +1,8 @@
 /** Holds or parks a message until its next run is due, and carries its schedule from one delivery to the next. */
 
+import { WarifuError } from "../api/error.js";
 import { copyHeaders, TooLargeError } from "./broker.js";
-import type { Reason } from "./decide.js";
+import { type ParkReason, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
 import { tryPark } from "./forward.js";
 import { dueField } from "./identity.js";
 import type { Job } from "./job.js";
@@ -12,15 +13,36 @@ const interruptedMax = 4096;
 
 /** Waits for the next run, or parks the message until then. A message that later ones must follow waits in place. */
 export async function awaitSchedule(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
-  const ordered = job.orderKey !== "" || (job.loop.settings.concurrency === 1 && job.from !== "parking");
-  if (job.schedule.next - Date.now() > holdDelayMaxMs && job.mayCopy() && !job.unparkable && (!ordered || reason === "CRASHED")) {
-    const parked = await tryPark(job, reason, cause);
-    if (!(parked instanceof TooLargeError)) return parked;
-    job.unparkable = true;
-  }
+  const movable = mayPark(job) || (reason === "CRASHED" && job.mayCopy() && !job.unparkable);
+  const parked = job.schedule.next - Date.now() > holdDelayMaxMs && movable ? await parkIfFits(job, reason, cause) : undefined;
+  if (parked !== undefined) return parked;
   job.window.yield(job);
   await job.wait(job.schedule.next - Date.now());
   return false;
+}
+
+/** Like `awaitSchedule`, for an event that a restore mark affects. */
+export async function awaitSettlement(job: Job, cause: unknown): Promise<boolean> {
+  const parked = mayPark(job) ? await parkIfFits(job, "RESTORED", cause) : undefined;
+  if (parked !== undefined) return parked;
+  if (!job.deferred) job.warn("message waits until the restore mark is settled", { error: cause });
+  job.deferred = true;
+  job.window.yield(job);
+  await job.wait(Math.max(cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0, pauseDelays[1]));
+  return false;
+}
+
+/** Reports whether the message may wait in the parking destination. */
+export function mayPark(job: Job): boolean {
+  const ordered = job.orderKey !== "" || (job.loop.settings.concurrency === 1 && job.from !== "parking");
+  return job.mayCopy() && !job.unparkable && !ordered;
+}
+
+/** Returns undefined if the copy is too large. */
+async function parkIfFits(job: Job, reason: ParkReason, cause: unknown): Promise<boolean | undefined> {
+  const parked = await tryPark(job, reason, cause);
+  job.unparkable = parked instanceof TooLargeError;
+  return parked instanceof TooLargeError ? undefined : parked;
 }
 
 /**

@@ -36,6 +36,8 @@ export interface Supervisor {
   rolledBack?: boolean;
   /** Set if the handler did not run because its crash marker could not be claimed. */
   unmarked?: boolean;
+  /** Set after a failure. Records an event with this ID and no effect, and returns the body of an earlier call. */
+  record?: (id: string, body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array | undefined>;
   /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */
   adapt?(client: ServiceClient): Doer;
   /**

@@ -36,6 +36,8 @@ export function nextRoundDelay(round: number, jitter: number, retryAfterMs: numb
 export interface DoContext {
   readonly runner: CallRunner;
   readonly pending: PendingCompletions;
+  /** Whether the caller has both aborted the call and closed the client. */
+  stopping(): boolean;
   complete(scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Try<CompleteResult>>;
   extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>>;
   /** Releases the grant under a separate timeout, and logs a failure. */
@@ -110,7 +112,7 @@ async function storeCompletion<T>(
 function lateGrantError(scope: Scope): Error {
   if (scope.signal?.aborted === true) return abortFailure(scope, "do", false).error();
   const failure = new Failure("do", "UNAVAILABLE");
-  failure.detail = "the lease expired before the grant arrived";
+  failure.detail = "the grant arrived too late";
   failure.notApplied = true;
   return failure.error();
 }
@@ -149,8 +151,8 @@ export async function runUnprotected(
 
 /**
  * Sends the completion in rounds until the lease expires, because losing it would repeat the effect or leave the event
- * in doubt. Internal errors, invalid responses and the caller's cancellation do not stop the rounds. A completion that
- * is still unconfirmed afterwards is resent in the background.
+ * in doubt. Internal errors, invalid responses and the caller's cancellation do not stop the rounds, unless the caller
+ * also closes the client. A completion that is still unconfirmed afterwards is resent in the background.
  */
 async function completeWithinLease(context: DoContext, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Applied> {
   const scope = scopeOf({ timeoutMs: Math.max(grant.leaseUntilMs - leaseClock(), completeTimeoutMs) });
@@ -174,7 +176,7 @@ async function completeInRounds(
   let result = await context.complete(scope, grant, prepared);
   while (result instanceof Failure && result.indeterminate) {
     unknown ||= !result.notApplied;
-    if (!(await awaitRound(context.runner, scope, result, round, untilMs))) break;
+    if (!(await awaitRound(context, scope, result, round, untilMs))) break;
     const fields = { consumer: grant.consumer, error: result.error() };
     context.runner.config.logger.warn("warifu: resending a completion", fields);
     result = await context.complete(scope, grant, prepared);
@@ -198,18 +200,19 @@ async function completeInRounds(
  * about to expire, another call has succeeded since the failure, or the retry budget allows it.
  */
 async function awaitRound(
-  runner: CallRunner,
+  context: DoContext,
   scope: Scope,
   failed: Failure,
   round: { n: number },
   untilMs: number,
 ): Promise<boolean> {
-  const { successes } = runner.budget;
+  const { budget } = context.runner;
+  const { successes } = budget;
   for (;;) {
     const delay = nextRoundDelay(round.n, Math.random(), failed.retryAfterMs, untilMs - leaseClock());
-    if (delay === undefined || !(await sleep(delay, scope.signal))) return false;
+    if (delay === undefined || context.stopping() || !(await sleep(delay, scope.signal))) return false;
     round.n++;
-    if (untilMs - leaseClock() <= roundDelayMs / 2 || runner.budget.successes !== successes || runner.budget.spend(failed)) {
+    if (untilMs - leaseClock() <= roundDelayMs / 2 || budget.successes !== successes || budget.spend(failed)) {
       return true;
     }
   }

@@ -285,7 +285,7 @@ function unprotectedClaim(active: ActiveGrant | undefined): Claim {
 
 function stale(op: Op): Failure {
   const failure = notAppliedError(op, "STALE");
-  failure.detail = "the unprotected run has ended or belongs to another client";
+  failure.detail = "the unprotected run has ended or is another client's";
   return failure;
 }
 

@@ -159,3 +159,17 @@ test("an outage of Warifu does not count towards the period", async () => {
   await elapse(150);
   r.expectEffects(["a"]);
 });
+
+test.each([retryable("bad"), new Error("bad")])("deploys do not restart the period of an ordered message: %s", async (error) => {
+  const { r } = alwaysFailing(error);
+  r.broker.limit = 100;
+  r.broker.send(["a"], { key: "k" });
+  for (const seconds of [180, 180, 180, 300]) {
+    r.expectDead([]);
+    const { controller, ended } = r.start({ retryPeriodMs: 720_000 });
+    await elapse(seconds);
+    controller.abort();
+    await Promise.all([ended, elapse(0)]);
+  }
+  r.expectDead(poisoned(1));
+});

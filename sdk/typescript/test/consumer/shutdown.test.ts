@@ -66,3 +66,18 @@ test.each(["id", "skip", "orderKey"])("a hung %s is logged and does not block th
   expect(done).toHaveBeenCalledWith(undefined);
   r.expectBroker(2, 0, 2);
 });
+
+test("closing the client after a shutdown does not wait for the leases", async () => {
+  const r = rig(() => sleep(2000));
+  r.server.consumer("orders", { leaseMs: 600_000 });
+  r.broker.send(["a"]);
+  const { controller, ended } = r.start();
+  await elapse(1);
+  const outage = r.server.storeOutage();
+  const closed = vi.fn();
+  controller.abort();
+  void ended.then(() => r.client.close()).catch(closed);
+  await elapse(60);
+  expect(closed).toHaveBeenCalledWith(expect.objectContaining({ reason: "NOT_RECORDED" }));
+  outage.end();
+});

@@ -1,0 +1,100 @@
+/** The message handler that deduplicates with the transactional inbox. */
+
+import type { Handler } from "../api/call.js";
+import { addAttempts } from "../pg/attempts.js";
+import type { ClientOf, ConnectionPool } from "../pg/driver.js";
+import { ping, poolOf } from "../pg/database.js";
+import type { Database, TransactionOf } from "../pg/executor.js";
+import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
+import { deadline } from "../runtime/clock.js";
+import type { Message } from "./broker.js";
+import { crashedMessage } from "./crash-isolation.js";
+import { bookkeepingTimeoutMs } from "./crash-marker.js";
+import type { Attempt, HandlerCall, MessageHandler } from "./handler.js";
+import { type Supervisor, supervisorOf, type Work } from "./supervisor.js";
+
+/** Deduplicates with `inbox.run`: the handler's writes and the record of the event commit in one transaction. */
+export function withInbox<D extends Database>(
+  inbox: DatabaseInbox,
+  db: D,
+  handler: (message: Message, tx: TransactionOf<D>, signal: AbortSignal) => ReturnType<Handler>,
+): MessageHandler;
+/** The same, for an inbox that accepts only a node-postgres pool. */
+export function withInbox<P extends ConnectionPool>(
+  inbox: Inbox,
+  pool: P,
+  handler: (message: Message, tx: ClientOf<P>, signal: AbortSignal) => ReturnType<Handler>,
+): MessageHandler;
+export function withInbox<P extends ConnectionPool>(
+  inbox: Inbox,
+  pool: P,
+  handler: (message: Message, tx: ClientOf<P>, signal: AbortSignal) => ReturnType<Handler>,
+): MessageHandler {
+  const database = poolOf("withInbox", pool);
+  const attempt = async (call: HandlerCall): Promise<Attempt> => {
+    const state: { running?: Promise<unknown> } = {};
+    const work: Work<Attempt> = async (signal, started) => {
+      const run = async (tx: ClientOf<P>, active: AbortSignal): Promise<Awaited<ReturnType<Handler>>> => {
+        call.granted();
+        started();
+        return handler(call.message, tx, active);
+      };
+      try {
+        const result = await inbox.run(pool, call.event, (tx, active) => (state.running = run(tx, active)), { signal });
+        return { outcome: result.decision };
+      } finally {
+        await state.running?.catch(() => undefined); // the inbox does not await a hung handler, but the loop must track it
+      }
+    };
+    try {
+      return await supervisorOf(call).supervise(call.signal, work);
+    } catch (error) {
+      supervisorOf(call).record = markerRecorder(inbox, pool, call);
+      // A failed commit is also FAILED, or a message that violates a deferred constraint would be retried forever.
+      return { outcome: state.running ? "FAILED" : "UNDECIDED", error };
+    }
+  };
+  return {
+    retention: async () => {
+      await ping(database);
+      const { retentionMs } = inbox;
+      return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
+    },
+    handle: async (call) => {
+      const supervisor = supervisorOf(call);
+      supervisor.rolledBack = true;
+      if (!supervisor.mayHaveCrashed()) return attempt(call);
+      const { counting } = supervisor;
+      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
+      counting.add(call.event.id);
+      return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
+    },
+  };
+}
+
+function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCall): NonNullable<Supervisor["record"]> {
+  return async (id, body, signal) => {
+    const result = await inbox.run(pool, { ...event, id }, () => ({ body }), { signal });
+    return result.decision === "DUPLICATE" ? result.stored.body : undefined;
+  };
+}
+
+/**
+ * Detects crashes with the inbox: raises the event's attempt count in the database before the attempt and lowers it
+ * afterward, so that only a crash leaves it raised. The count has its own transaction, because a crash rolls back the
+ * handler's.
+ */
+async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
+  const supervisor = supervisorOf(call);
+  // Errors are ignored. The attempt itself reports a database failure, and a leftover count expires.
+  const add = (delta: number, signal?: AbortSignal): Promise<number> => {
+    const limit = deadline(bookkeepingTimeoutMs, signal);
+    return addAttempts(inbox, pool, call.event.consumer, call.event.id, delta, limit.signal).catch(() => 0).finally(limit.clear);
+  };
+  const count = await add(1, call.signal);
+  if (count === 0) return attempt(call);
+  const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
+  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
+  await add(finished ? -count : -1);
+  return result;
+}
