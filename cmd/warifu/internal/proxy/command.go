@@ -145,7 +145,7 @@ func (o *options) run(ctx context.Context, sys *system.System) (err error) {
 	defer func() { err = errors.Join(err, closeClient(ctx, backend, log)) }()
 	handler, err := New(Config{
 		Client: backend, Upstream: upstream, Routes: routes, Logger: log, UpstreamTimeout: o.upstreamTimeout, MaxInFlight: o.maxInFlight,
-		FreshConnections: o.freshConnections,
+		FreshConnections: o.freshConnections, ShutdownTimeout: o.shutdownTimeout,
 	})
 	if err != nil {
 		return exit.With(exit.Usage, err)

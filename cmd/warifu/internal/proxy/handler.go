@@ -32,6 +32,8 @@ type Handler struct {
 	slots   chan struct{}       // bounds the requests that hold a body and a response in memory
 	bodies  idemhttp.BodyBudget // shared by all webhook routes, across reloads
 	metrics *metrics
+
+	warnedOfSlowRequest atomic.Bool
 }
 
 // New validates the routes and returns the proxy. It sends no request.
@@ -103,6 +105,9 @@ func (h *Handler) limitInFlight(next http.Handler) http.Handler {
 		select {
 		case h.slots <- struct{}{}:
 			defer func() { <-h.slots }()
+			if h.config.ShutdownTimeout > 0 && !h.warnedOfSlowRequest.Load() {
+				defer time.AfterFunc(h.config.ShutdownTimeout, h.warnOfSlowRequest).Stop()
+			}
 			next.ServeHTTP(w, r)
 		default:
 			if grant, claimed := idemhttp.Grant(r.Context()); claimed {
@@ -137,6 +142,9 @@ type Config struct {
 	// that go through the idempotency middleware.
 	UpstreamTimeout time.Duration
 	MaxInFlight     int
+	// ShutdownTimeout, if set, is the time after which a request causes a warning, because a shutdown
+	// would cancel it.
+	ShutdownTimeout time.Duration
 }
 
 // DefaultRoute returns the route that `warifu proxy` uses if only --consumer is set.

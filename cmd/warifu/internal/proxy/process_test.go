@@ -232,6 +232,7 @@ func TestShutdownTimeoutIsAFailure(t *testing.T) {
 	app, fences, _ := gatedApp(t)
 	p := in.proxy(app, "--shutdown-timeout", "100ms")
 	_, response := begin(t, p, fences)
+	p.MustAwaitOutput(t, "(terminationGracePeriodSeconds)")
 	p.MustSignal(t, syscall.SIGTERM)
 	wantText(t, <-response, "cut")
 	if code := p.MustAwaitExit(t); code != 1 {

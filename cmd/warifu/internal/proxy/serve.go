@@ -18,6 +18,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/hooks"
+	"github.com/warifu/warifu/internal/shutdown"
+	warifu "github.com/warifu/warifu/sdk/go"
 )
 
 const (
@@ -30,14 +33,19 @@ const (
 	// disconnectGrace is how long a shutdown that timed out still waits for running requests, after
 	// it has disconnected their clients.
 	disconnectGrace = 2 * time.Second
+	// reportTime is how long before the end of --shutdown-timeout the proxy stops resending responses, so
+	// that it can name the unstored ones before a supervisor with the same timeout kills it.
+	reportTime = time.Second
 )
+
+var closeClientBy = hooks.CloseBy.(func(*warifu.Client, time.Time, bool))
 
 // serve runs until ctx ends or a signal arrives, and then drains.
 func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error {
 	ctx, stopSignals := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stopSignals()
 	var draining atomic.Bool
-	servers := serverGroup{log: log, failed: make(chan error, 2)}
+	servers := serverGroup{log: log, failed: make(chan error, 2), storeBy: shutdown.NewDeadline()}
 	defer servers.close()
 
 	var adminAddress string
@@ -75,6 +83,12 @@ func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error
 	_ = backoff.Sleep(ctx, o.drainDelay) // ctx cannot be canceled
 	ctx, cancel := context.WithTimeout(ctx, o.shutdownTimeout)
 	defer cancel()
+	// From then on, a request leaves an unstored response to the client's Close instead of waiting for Warifu.
+	defer servers.storeBy.Set(max(o.shutdownTimeout-minCloseTimeout, shutdown.Notice))()
+	end := time.Now().Add(o.shutdownTimeout - reportTime)
+	defer func() {
+		closeClientBy(h.config.Client, time.Now().Add(max(time.Until(end), minCloseTimeout-reportTime)), true)
+	}()
 	return h.Shutdown(ctx, server)
 }
 
@@ -97,6 +111,13 @@ func (h *Handler) Shutdown(ctx context.Context, server *http.Server) error {
 	return nil
 }
 
+func (h *Handler) warnOfSlowRequest() {
+	if !h.warnedOfSlowRequest.Swap(true) {
+		h.config.Logger.Warn("a request has run for longer than --shutdown-timeout, so a deploy would interrupt it", "shutdown_timeout", h.config.ShutdownTimeout,
+			"fix", "raise --shutdown-timeout above the slowest request, and the supervisor's stop timeout (terminationGracePeriodSeconds in Kubernetes) to 7 s more")
+	}
+}
+
 // healthHandler serves health checks that ignore the state of Warifu and of the upstream service.
 // Otherwise a load balancer would remove every proxy during a Warifu outage, which would also stop
 // the requests that have no idempotency key.
@@ -117,6 +138,7 @@ func healthHandler(draining *atomic.Bool) *http.ServeMux {
 type serverGroup struct {
 	log     *slog.Logger
 	failed  chan error
+	storeBy *shutdown.Deadline
 	servers []*http.Server
 	running sync.WaitGroup
 }
@@ -128,7 +150,8 @@ func (g *serverGroup) start(ctx context.Context, address string, h http.Handler)
 	}
 	server := &http.Server{
 		Addr: listener.Addr().String(), Handler: h, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: keepAliveTimeout,
-		ErrorLog: slog.NewLogLogger(g.log.Handler(), slog.LevelWarn),
+		ErrorLog:    slog.NewLogLogger(g.log.Handler(), slog.LevelWarn),
+		BaseContext: func(net.Listener) context.Context { return shutdown.NewContext(context.Background(), g.storeBy) },
 	}
 	g.servers = append(g.servers, server)
 	g.running.Go(func() {
