@@ -4,6 +4,8 @@ import { soak } from "./test/soak.js";
 // These patterns assign each test file to exactly one of the Vitest projects below. "default" gets all remaining files.
 const release = "test/package/**/*.test.ts";
 const integration = "test/**/*.integration.test.ts";
+/** Only `make soak` runs this test, which takes over ten minutes. */
+const workerSoak = "test/**/*.soak.test.ts";
 /** This test runs along with the default ones. It measures the heap, so it needs its own Node flags. */
 const heap = "test/core/completed-cache.test.ts";
 /** Background threads, the optimizer and bytecode flushing would change the heap at unpredictable times. */
@@ -51,10 +53,11 @@ export default defineConfig({
           globalSetup: ["test/global-setup-integration.ts"],
         },
       },
+      { test: { ...common, name: "workers", include: [workerSoak], execArgv: [] } },
       { test: { ...common, name: "default-heap", include: [heap], execArgv: heapFlags } },
       { test: { ...common, name: "default-frozen", include: [frozen] } },
       { test: { ...sharedProcess, name: "default-io", include: io, exclude: [integration] } },
-      { test: { ...sharedProcess, name: "default", include: [all], exclude: [release, integration, heap, frozen, ...io] } },
+      { test: { ...sharedProcess, name: "default", include: [all], exclude: [release, integration, workerSoak, heap, frozen, ...io] } },
     ],
   },
 });

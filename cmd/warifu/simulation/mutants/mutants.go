@@ -26,4 +26,16 @@ var mutants = []mutant{
 		"if errors.Is(err, sentinel) {", "if errors.Is(err, storage.ErrUnknown) {\nreturn storage.ErrUnavailable\n} else if errors.Is(err, sentinel) {",
 	},
 	{"log-not-synced", "storage/pebble/wal.go", "err := s.file.SyncData();", "err := error(nil);"},
+
+	// The second set. The judge was not tuned to it.
+	{"extension-not-stored", "storage/claim/transition.go", "min(dated.Add(t.Lease), next.HoldUntil))", "now)"},
+	{"hold-ignored", "storage/claim/decide.go", "case rec.Policy.Hold:", "case false:"},
+	{"any-attempt-abandoned", "storage/claim/transition.go", "cur.AttemptID == t.Attempt && (", "("},
+	{"late-completion-refused", "storage/claim/transition.go", "case InProgress, InDoubt, Released:", "case InProgress, Released:"},
+	{"retryable-not-released", "sdk/go/do.go", "errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)", "err, true)"},
+	{"journal-ignored", "sdk/go/failopen_local.go", "if !c.unprotected.hasUnreconciled(keyOf(e.Consumer, e.ID)) {", "if true {"},
+	{"recovery-delay-ignored", "sdk/go/recovery.go", "inDoubt.doubt.age; left > 0 {", "inDoubt.doubt.age; false {"},
+	{"disconnect-cancels-handler", "sdk/go/idemhttp/exchange.go", "ctx = context.WithoutCancel(r.Context())", "ctx = r.Context()"},
+	{"unstarted-message-acked", "sdk/go/consumer/retry.go", "if a == nil {\n\t\t\treturn false", "if a == nil {\n\t\t\treturn true"},
+	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.schedule.encode() + dueField", "dueField"},
 }
