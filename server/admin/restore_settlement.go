@@ -55,7 +55,11 @@ func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 		return nil, errNoPrevious
 	}
 	restore, err := s.replaceMark(ctx, actor, action, m, marks, next)
-	return settlement(restore), err
+	res := settlement(restore)
+	if withdraw && marks.Mark.Confirmed {
+		res.Consequence.Notes = append(res.Consequence.Notes, "a server has confirmed that commits were lost, so withdrawing this mark can repeat effects")
+	}
+	return res, err
 }
 
 func validateSettlement(m *warifuv1.AcceptRestoreRequest) error {

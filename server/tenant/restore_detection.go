@@ -57,7 +57,7 @@ func (s *Syncer) markVerified(began time.Time) {
 // backwards, it also reports a restore.
 func (s *Syncer) announceReset(ctx context.Context, wentBack bool, revision registry.Revision) {
 	if wentBack {
-		s.cfg.Logger.WarnContext(ctx, "the registry revision went backwards, so the store was restored; run 'warifu restore mark'",
+		s.cfg.Logger.WarnContext(ctx, "the registry revision went backwards, so the store was restored; run 'warifu restore mark' unless the servers have set a mark",
 			slog.Int64("revision", int64(revision)), slog.Int64("before", int64(s.rows.Revision())))
 		s.recordRestore(s.rows.newest())
 	}
@@ -108,7 +108,7 @@ func (s *Syncer) repeatFailedCheck(ctx context.Context) {
 }
 
 func (s *Syncer) reportLostChange(ctx context.Context, lost checkpoint) {
-	s.cfg.Logger.WarnContext(ctx, "the registry lost a change that this server had loaded, so the store was restored; run 'warifu restore mark'",
+	s.cfg.Logger.WarnContext(ctx, "the registry lost a change that this server had loaded, so the store was restored; run 'warifu restore mark' unless the servers have set a mark",
 		slog.Int64("revision", int64(s.rows.Revision())), slog.Int64("missing", int64(lost.revision)))
 	s.recordRestore(lost)
 }

@@ -46,6 +46,8 @@ type RestoreMark struct {
 	ClockBehind bool `json:"clock_behind,omitempty"`
 	// Provisional means that a server set the mark by itself. It has no effect once the loss is accepted.
 	Provisional bool `json:"provisional,omitempty"`
+	// Confirmed means that this server had proof of a loss.
+	Confirmed bool `json:"confirmed,omitempty"`
 
 	AcceptedBy   string     `json:"accepted_by,omitempty"`
 	AcceptReason string     `json:"accept_reason,omitempty"`

@@ -122,8 +122,8 @@ func (s *Store) retry(ctx context.Context, p *pool, kind txKind, fn func(context
 // try calls fn once, on a connection of p.
 func (s *Store) try(ctx context.Context, p *pool, kind txKind, ambiguous bool, fn func(context.Context, *txn) error) error {
 	return p.withConn(ctx, func(ctx context.Context, conn *pgxpool.Conn) error {
-		in, lost := s.wal.current()
-		if lost && s.cfg.PauseOnLoss && kind == writesClaimBatch {
+		in, paused := s.writableInstance()
+		if paused && kind == writesClaimBatch {
 			return notSentError{errPaused}
 		}
 		return fn(ctx, &txn{s: s, pool: p, conn: conn, instance: in, ambiguous: ambiguous})

@@ -25,7 +25,7 @@ const lossesMax = 16
 
 var (
 	errServerChanged = errors.New("the database restarted, failed over or rewrote the claims table")
-	errPaused        = errors.New("claims are paused until lost database history is recorded")
+	errPaused        = errors.New("claims are paused until the server has checked for lost database history")
 )
 
 func serverChanged(err error) bool {
@@ -144,6 +144,7 @@ type walTracker struct {
 		// whose commit records may come after lsn. They are therefore looked up by ID.
 		xids   []int64
 		losses []HistoryLoss
+		change InstanceChange // the zero value if none is pending
 	}
 }
 

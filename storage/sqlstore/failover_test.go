@@ -110,3 +110,17 @@ func TestIdleStoreJudgesAPrimaryThatRestartedAfterItsPromotion(t *testing.T) {
 		})
 	}
 }
+
+func TestClaimsPauseAfterARestartUntilItIsAcknowledged(t *testing.T) {
+	t.Parallel()
+	server := migratedServer(t)
+	s := open(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
+	check(t, errors.Join(recordEvent(t, s, "before", 1), server.Stop(), server.Start()))
+	err := recordEvent(t, s, "after", 1)
+	change, ok := s.PendingChange()
+	if !errors.Is(err, storage.ErrBusy) || !ok || change.LastWrite == 0 {
+		t.Fatalf("got %v and %+v", err, change)
+	}
+	s.AcknowledgeChange(change)
+	check(t, recordEvent(t, s, "after", 1))
+}

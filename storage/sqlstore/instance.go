@@ -48,7 +48,9 @@ func (st *instanceState) lostSince(old *instance, acknowledged walPosition) (los
 	switch {
 	case st.origin.replaces(old.origin):
 		// Even if the dump has all of this server's writes, it may lack another server's.
-		loss.ID, loss.LastWrite, lost = st.origin.lossID(), 0, true
+		if loss.ID, lost = st.origin.lossID(), true; !loss.Confirmed {
+			loss.LastWrite = 0
+		}
 	case st.started == old.started:
 		loss.ID = fmt.Sprintf("%d-%s", st.started, st.file)
 	default:
@@ -90,6 +92,12 @@ func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 	}
 	if lost || !st.continuesWAL(old) { // otherwise the next primary is checked against this position too
 		m.lsn, m.writes, m.heartbeat = 0, 0, 0
+	}
+	if s.cfg.PauseOnChange && old.started != 0 && (st.started != old.started || st.file != old.file) {
+		if m.change.to == nil {
+			m.change.LastWrite = acknowledged.at
+		}
+		m.change.to = &st.instance
 	}
 	m.instance, m.timeline = &st.instance, st.wal.timeline
 	return nil

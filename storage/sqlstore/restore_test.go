@@ -108,7 +108,7 @@ func TestRestoreInPlace(t *testing.T) {
 			})
 			check(t, err)
 			restore()
-			if l := wantLoss(t, s, true); l.From == 0 || l.From > before.Now || l.Until < before.Now {
+			if l := wantLoss(t, s, true); l.From == 0 || l.LastWrite == 0 || l.From > before.Now || l.Until < before.Now {
 				t.Errorf("%+v does not enclose %d", l, before.Now)
 			}
 			wantNoLoss(t, s)

@@ -55,7 +55,7 @@ type sharedError struct{ error }
 func (s *Store) execShared(ctx context.Context, p phase, build func(*txn) []query) error {
 	member, kind := txgroup.FromContext(ctx), p.kind()
 	// Paused writes would fail the reads that share their transaction.
-	if _, lost := s.wal.current(); p == unshared || s.dialect != Postgres || lost && s.cfg.PauseOnLoss {
+	if _, paused := s.writableInstance(); p == unshared || s.dialect != Postgres || paused {
 		member.Leave()
 	}
 	return s.retryTries(ctx, s.traffic, kind, func(ctx context.Context, ambiguous bool) error {

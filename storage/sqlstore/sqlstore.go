@@ -96,6 +96,9 @@ type Config struct {
 	// PauseOnLoss stops writes to claims once the store detects that the database has lost commits,
 	// for example in a failover. Writes fail with storage.ErrBusy until AcknowledgeLoss is called.
 	PauseOnLoss bool
+	// PauseOnChange does the same after any restart or failover, until AcknowledgeChange is called. The
+	// caller can then learn of a loss that only another server has detected.
+	PauseOnChange bool
 
 	// Monotonic returns the time elapsed since any fixed point. The store uses it to detect jumps
 	// of the database's clock. Nil disables detection.

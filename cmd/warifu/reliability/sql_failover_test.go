@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -254,4 +255,22 @@ func (l *ackLedger) wantRestored() {
 			})
 		}
 	}
+}
+
+// The frozen server's own commits all survive, so only the other server's mark tells it of the loss.
+func TestServerThatMissedALossGrantsNoLostEvent(t *testing.T) {
+	t.Parallel()
+	r := newReplicatedSite(t, false, "mark")
+	r.servers[1].MustSignal(t, syscall.SIGSTOP)
+	noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+	noError(t, r.standby.Kill())
+	l := &ackLedger{t: t, clients: r.clients[:1]}
+	for range 5 {
+		l.process(t.Context())
+	}
+	r.failOver()
+	l.wantRestored()
+	r.servers[1].MustSignal(t, syscall.SIGCONT)
+	l.clients = r.clients[1:]
+	l.wantRestored()
 }

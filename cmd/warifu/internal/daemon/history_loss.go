@@ -47,18 +47,45 @@ type lossReporter struct {
 
 func (r *lossReporter) run(ctx context.Context) error {
 	for n, err := 0, ctx.Err(); err == nil; n, err = n+1, backoff.Sleep(ctx, historyLossPoll) {
+		change, changed := r.store.PendingChange()
 		if losses := r.store.HistoryLosses(); len(losses) > 0 {
 			if err := r.record(ctx, losses[0]); err != nil {
 				r.countOnce(losses[0])
 				r.log.WarnContext(ctx, "lost database history is not recorded yet; retrying", "error", err)
 				continue
 			}
+			r.store.AcknowledgeChange(change) // record has reloaded the marks
 			r.store.AcknowledgeLoss(losses[0])
+		} else if changed {
+			if err := r.learnOfMarks(ctx, change); err != nil {
+				r.log.WarnContext(ctx, "the restore marks are not reloaded yet; retrying", "error", err)
+				continue
+			}
+			r.store.AcknowledgeChange(change)
 		} else if err := r.saveNotes(ctx, n%heartbeatPolls == 0); err != nil {
 			r.log.DebugContext(ctx, "the notes for detecting lost commits are not saved yet; retrying", "error", err)
 		}
 	}
 	return ctx.Err()
+}
+
+// learnOfMarks reloads the restore marks after a change in which this server has lost nothing. It first
+// gives the other servers time to set one.
+func (r *lossReporter) learnOfMarks(ctx context.Context, change sqlstore.InstanceChange) error {
+	if err := backoff.Sleep(ctx, 2*historyLossPoll); err != nil {
+		return err
+	}
+	if err := r.refresh(ctx); err != nil {
+		return err
+	}
+	marks, err := tenant.ReadMarks(ctx, r.store.Registry())
+	if err != nil || marks.Mark == nil || marks.Mark.Marked <= change.LastWrite {
+		return err
+	}
+	if err := r.refresh(ctx); err != nil { // the mark may be newer than the first reload
+		return err
+	}
+	return backoff.Sleep(ctx, r.drain)
 }
 
 func (r *lossReporter) saveNotes(ctx context.Context, heartbeat bool) error {
@@ -83,7 +110,7 @@ type lossResponse struct {
 }
 
 // respondToLoss keeps a server that learns of a loss late, because it was frozen, from reopening a
-// settled mark. It reports the loss again only if it can disprove a withdrawal.
+// settled mark. It reports the loss again only if it can disprove a withdrawal, or prevent a wrong one.
 func respondToLoss(loss sqlstore.HistoryLoss, mark *tenant.RestoreMark, now claim.Time) lossResponse {
 	covered := mark.SetAfter(loss.LastWrite, now)
 	switch {
@@ -91,6 +118,8 @@ func respondToLoss(loss sqlstore.HistoryLoss, mark *tenant.RestoreMark, now clai
 		return lossResponse{finding: "finding-after-withdrawal"}
 	case covered && mark.Accepted != 0:
 		return lossResponse{}
+	case covered && loss.Confirmed && mark.Provisional && !mark.Confirmed:
+		return lossResponse{finding: "finding-confirmed"}
 	}
 	return lossResponse{finding: "finding", mark: !covered}
 }
@@ -145,7 +174,7 @@ func raiseLoss(ctx context.Context, reg registry.Registry, loss sqlstore.History
 func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss, marks *tenant.Marks, now claim.Time) error {
 	next := marks.Next(loss.Until, now)
 	next.Actor, next.Reason = "on_history_loss", "the database may have lost acknowledged commits"
-	if loss.Confirmed {
+	if next.Confirmed = loss.Confirmed; loss.Confirmed {
 		next.Reason = "the database lost acknowledged commits"
 	}
 	next.Provisional, next.RestoredTo, next.ClockBehind = true, loss.From, tenant.ClockBehind(now, loss.Until)

@@ -21,6 +21,7 @@ func TestRespondToLoss(t *testing.T) {
 	}{
 		"the first loss":              {frozen, nil, fresh},
 		"another server has marked":   {frozen, open, lossResponse{finding: "finding"}},
+		"it was only a suspicion":     {disproves, &tenant.RestoreMark{Marked: 200, Provisional: true}, lossResponse{finding: "finding-confirmed"}},
 		"frozen until the acceptance": {disproves, accepted, lossResponse{}},
 		"frozen until the withdrawal": {frozen, withdrawn, lossResponse{}},
 		"the withdrawal was wrong":    {disproves, withdrawn, lossResponse{finding: "finding-after-withdrawal"}},
