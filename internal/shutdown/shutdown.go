@@ -49,7 +49,7 @@ func (d *Deadline) Detach(ctx context.Context, timeout time.Duration) (context.C
 	return ctx, func() { stop(); cancel() }
 }
 
-// Notice is the shortest timeout for [Deadline.Set]. A shorter call that starts before then need not
+// Notice is the usual minimum for [Deadline.Set]. A shorter call that starts before then does not
 // watch the deadline.
 const Notice = 25 * time.Second
 

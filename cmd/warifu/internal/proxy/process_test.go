@@ -226,6 +226,22 @@ func TestShutdownNamesUnstoredResponses(t *testing.T) {
 	}
 }
 
+func TestShutdownDoesNotWaitForTheLease(t *testing.T) {
+	t.Parallel()
+	in := newInstallation(t)
+	app, fences, proceed := gatedApp(t)
+	p := in.proxy(app, "--lease", "1h", "--shutdown-timeout", "2s")
+	_, response := begin(t, p, fences)
+	in.server.Kill()
+	close(proceed)
+	p.MustSignal(t, syscall.SIGTERM)
+	p.MustAwaitOutput(t, "(the response is not stored)")
+	<-response
+	if p.MustAwaitExit(t) == 0 {
+		t.Error("the proxy reported a clean exit")
+	}
+}
+
 func TestShutdownTimeoutIsAFailure(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)

@@ -84,7 +84,7 @@ func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error
 	ctx, cancel := context.WithTimeout(ctx, o.shutdownTimeout)
 	defer cancel()
 	// From then on, a request leaves an unstored response to the client's Close instead of waiting for Warifu.
-	defer servers.storeBy.Set(max(o.shutdownTimeout-minCloseTimeout, shutdown.Notice))()
+	defer servers.storeBy.Set(max(o.shutdownTimeout-minCloseTimeout, o.shutdownTimeout/2))()
 	end := time.Now().Add(o.shutdownTimeout - reportTime)
 	defer func() {
 		closeClientBy(h.config.Client, time.Now().Add(max(time.Until(end), minCloseTimeout-reportTime)), true)
@@ -113,7 +113,7 @@ func (h *Handler) Shutdown(ctx context.Context, server *http.Server) error {
 
 func (h *Handler) warnOfSlowRequest() {
 	if !h.warnedOfSlowRequest.Swap(true) {
-		h.config.Logger.Warn("a request has run for longer than --shutdown-timeout, so a deploy would interrupt it", "shutdown_timeout", h.config.ShutdownTimeout,
+		h.config.Logger.Warn("a request has run for longer than --shutdown-timeout, so a deploy would interrupt it", "shutdown_timeout", h.config.ShutdownTimeout.String(),
 			"fix", "raise --shutdown-timeout above the slowest request, and the supervisor's stop timeout (terminationGracePeriodSeconds in Kubernetes) to 7 s more")
 	}
 }
