@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -38,7 +39,8 @@ func trapCopies(ctx context.Context, f fault) {
 }
 
 // trapCopy is call, for the publication of a copy. It hits each event once, because no client can
-// save a message whose copies all fail until its delivery limit.
+// save a message whose copies all fail until its delivery limit. For the same reason, it only stops
+// a worker that holds a last delivery.
 func (a adapter) trapCopy(e *event, publish func()) error {
 	if !a.copyTrap.active() || e.trapped.Swap(true) {
 		return a.call(publish)
@@ -47,13 +49,19 @@ func (a adapter) trapCopy(e *event, publish func()) error {
 	if stored {
 		_ = a.call(publish) // the response is lost
 	}
-	if crash {
+	if crash && !a.holdsLastDelivery() {
 		a.p.crash()
 	} else {
 		a.p.drain()
 	}
 	time.Sleep(time.Millisecond)
 	return errBroker
+}
+
+func (a adapter) holdsLastDelivery() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.ContainsFunc(a.messages, func(m *message) bool { return m.holder == a.p && m.deliveries == m.event.service.deliveryLimit })
 }
 
 // breakDrain cuts draining workers off as they stop fetching, or as they cancel their handlers.
