@@ -30,6 +30,7 @@ type job struct {
 	history  history
 	identity identity.Identity
 	schedule schedule
+	markers  markers
 	result   *warifu.Stored
 
 	paused    bool
@@ -42,7 +43,6 @@ type job struct {
 	// from a handler's error, and an expired marker from a lost release.
 	noCrashSince bool
 	unparkable   bool // a copy has no room for its schedule
-	marked       bool // the schedule reflects the retry marker
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	identified   atomic.Bool

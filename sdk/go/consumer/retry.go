@@ -142,10 +142,11 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	// A bad message must not use other events' outages to run more often than MaxAttempts.
 	switch counts = counts || policy.period > 0 && j.history.atFault && a.costly() && !isUnavailable(a.Err); {
 	case counts:
-		j.adoptRetryMarker(ctx, a.record)
 		j.schedule = j.schedule.failed(policy, a.costly(), a.startedAt, time.Now(), rand.Float64())
+		j.beginMarkers(a.record)
+		j.recordMarkers(ctx)
 	case !j.history.atFault:
-		j.schedule = schedule{} // the earlier failures were probably the start of this outage
+		j.schedule, j.markers = schedule{}, markers{} // the earlier failures were probably the start of this outage
 	}
 	j.schedule.attempt, j.schedule.atFault = a.number, j.history.atFault
 	return counts

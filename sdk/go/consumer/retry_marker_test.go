@@ -50,23 +50,25 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 				r.cfg.RetryPeriod, r.broker.limit = 12*time.Minute, 100
 				r.failing("", forever, c.err)
 				r.sendKeyed("k", "a")
-				for deploy := range 4 {
-					r.wantDeadLetters(0)
+				deploys := 0
+				for ; deploys < 12 && len(r.broker.state().dead) == 0; deploys++ {
 					r.start()
-					if elapse(time.Duration(3+deploy/3*2) * time.Minute); r.stop() != nil {
+					if elapse(3 * time.Minute); r.stop() != nil {
 						r.Fatal(r.stop())
 					}
 				}
-				r.wantDeadLetters(1)
+				if deploys < 4 || deploys > 8 {
+					r.Errorf("the dead letter took %d deploys", deploys)
+				}
 			})
 		})
 	}
 }
 
-func TestOrderedMessageGetsSomeRetriesAfterALongStop(t *testing.T) {
+func TestTimeWithoutAWorkerDoesNotUseUpThePeriod(t *testing.T) {
 	run(t, func(r *rig) {
 		r.cfg.RetryPeriod, r.broker.limit = 20*time.Minute, 100
-		r.failing("", 63*time.Minute+40*time.Second, warifu.Retryable(errHandler))
+		r.failing("", 75*time.Minute, warifu.Retryable(errHandler))
 		r.sendKeyed("k", "a")
 		r.start()
 		if elapse(3 * time.Minute); r.stop() != nil {
@@ -74,7 +76,7 @@ func TestOrderedMessageGetsSomeRetriesAfterALongStop(t *testing.T) {
 		}
 		elapse(time.Hour)
 		r.start()
-		elapse(3 * time.Minute)
+		elapse(14 * time.Minute)
 		r.wantEffects("a")
 	})
 }

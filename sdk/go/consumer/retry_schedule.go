@@ -69,6 +69,12 @@ func (s schedule) failed(p retryPolicy, costly bool, start, now time.Time, jitte
 	return s
 }
 
+// credited returns the schedule of a message that had failed for d in an earlier delivery.
+func (s schedule) credited(p retryPolicy, d time.Duration, now time.Time) schedule {
+	s.since, s.next, s.failures = s.since.Add(-d), now.Add(max(s.next.Sub(now)-d, 0)), max(s.failures, p.maxAttempts)
+	return s
+}
+
 func (s schedule) exhausted(p retryPolicy, now time.Time) bool {
 	return s.costly >= p.maxAttempts || s.failures >= p.maxAttempts && now.Sub(s.since) >= p.period
 }

@@ -17,7 +17,7 @@ func (j *job) awaitSchedule(ctx, work context.Context, reason Reason, cause erro
 		}
 	}
 	j.window.yield(j)
-	j.wait(ctx, time.Until(j.schedule.next), nil)
+	j.awaitNextRun(ctx)
 	return false
 }
 

@@ -28,6 +28,7 @@ export class AttemptRunner implements Supervisor {
   readonly startedAt = Date.now();
   rolledBack = false;
   unmarked = false;
+  record?: NonNullable<Supervisor["record"]>;
   /** The number of the attempt's grant, or 0. */
   number = 0;
   #supervised = false;

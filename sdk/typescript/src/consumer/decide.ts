@@ -42,7 +42,7 @@ export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Ste
     case "MISMATCH":
       return { action: "deadLetter", reason: "MISMATCH", cause: "the event ID was used for different content" };
     case "TOO_OLD":
-      return { action: "deadLetter", reason: "TOO_OLD", cause: "the event is older than the retention" };
+      return { action: "deadLetter", reason: "TOO_OLD", cause: "the event is older than the retention or a restore mark" };
     case "FAILED":
       if (attempt.error instanceof IdentityLostError) return { action: "deadLetter", reason: "NO_ID", cause: attempt.error };
       return last || isPermanent(attempt.error)

@@ -10,6 +10,7 @@ import { IdentityLostError, isUnavailable } from "./handler.js";
 import type { Identified } from "./identity.js";
 import type { CallResult, Fields, Loop } from "./loop-state.js";
 import { emptySchedule } from "./retry-schedule.js";
+import type { Supervisor } from "./supervisor.js";
 import { type Signals, sleepUnless } from "./wait.js";
 import type { WindowState, Window } from "./fetch-window.js";
 
@@ -49,8 +50,8 @@ export class Job {
   noCrashSince = false;
   /** True if a copy has no room for the schedule. */
   unparkable = false;
-  /** True once the schedule reflects the retry marker. */
-  marked = false;
+  /** How to record retry markers, how many the schedule reflects, and when the job first failed. */
+  markers: { record?: Supervisor["record"]; count: number; began: number } = { count: 0, began: 0 };
   /** True once the message has waited in place for a restore mark. */
   deferred = false;
   /** Set if the worker knows more about the event than the server. */
@@ -93,6 +94,12 @@ export class Job {
    */
   mayCopy(): boolean {
     return this.from !== "deadLetter" && this.identity.needsRecord !== true && !(this.identity.cause instanceof IdentityLostError);
+  }
+
+  /** Reports whether the message may wait in the parking destination. */
+  mayPark(): boolean {
+    const ordered = this.orderKey !== "" || (this.loop.settings.concurrency === 1 && this.from !== "parking");
+    return this.mayCopy() && !this.unparkable && !ordered;
   }
 
   revoked(): boolean {

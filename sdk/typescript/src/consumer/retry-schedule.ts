@@ -58,6 +58,12 @@ export function afterFailure(before: Schedule, policy: RetryPolicy, run: FailedR
   return { ...before, since, costly, failures: before.failures + 1, next: Math.ceil(now + ms) };
 }
 
+/** Returns the schedule of a message that had failed for `ms` in an earlier delivery. */
+export function credited(before: Schedule, { maxAttempts }: RetryPolicy, ms: number, now: number): Schedule {
+  const [since, next] = [Math.round(before.since - ms), Math.round(Math.max(before.next - ms, now))];
+  return { ...before, since, next, failures: Math.max(before.failures, maxAttempts) };
+}
+
 export function isExhausted({ since, failures, costly }: Schedule, { periodMs, maxAttempts }: RetryPolicy, now: number): boolean {
   return costly >= maxAttempts || (failures >= maxAttempts && (periodMs === 0 || now - since >= periodMs));
 }

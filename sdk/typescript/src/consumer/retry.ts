@@ -17,7 +17,7 @@ import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryDelayMaxMs 
 import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
-import { adoptRetryMarker } from "./retry-marker.js";
+import { beginMarkers, recordMarkers } from "./retry-marker.js";
 import { afterFailure, emptySchedule, isExhausted } from "./retry-schedule.js";
 import { awaitSchedule, awaitSettlement, deferRun, keepSchedule, restartSchedule } from "./scheduled-wait.js";
 import { reportUnfinished } from "./shutdown.js";
@@ -153,10 +153,15 @@ async function countFailure(job: Job, error: unknown, runner: AttemptRunner, ret
   const costly = error instanceof HandlerTimeoutError || (!runner.rolledBack && !isRetryable(error));
   // A bad message must not use other events' outages to run more often than `maxAttempts`.
   counts ||= policy.periodMs > 0 && atFault && costly && !isUnavailable(error);
-  if (counts) await adoptRetryMarker(job, runner);
   const run = { start: runner.startedAt, now: Date.now(), isCostly: costly };
-  if (counts) job.schedule = afterFailure(job.schedule, policy, run, Math.random());
-  else if (!atFault) job.schedule = emptySchedule; // the earlier failures were probably the start of this outage
+  if (counts) {
+    job.schedule = afterFailure(job.schedule, policy, run, Math.random());
+    beginMarkers(job, runner.record);
+    await recordMarkers(job);
+  } else if (!atFault) {
+    // The earlier failures were probably the start of this outage.
+    [job.schedule, job.markers] = [emptySchedule, { count: 0, began: 0 }];
+  }
   job.schedule = { ...job.schedule, attempt: runner.number, atFault };
   return counts;
 }

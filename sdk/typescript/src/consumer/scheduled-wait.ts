@@ -6,6 +6,7 @@ import { type ParkReason, pauseDelays, type Reason, retryDelayMaxMs } from "./de
 import { tryPark } from "./forward.js";
 import { dueField } from "./identity.js";
 import type { Job } from "./job.js";
+import { awaitNextRun } from "./retry-marker.js";
 import { decodeSchedule, emptySchedule, holdDelayMaxMs } from "./retry-schedule.js";
 
 /** Bounds the schedules that the loop keeps for messages that the broker took back. */
@@ -13,29 +14,23 @@ const interruptedMax = 4096;
 
 /** Waits for the next run, or parks the message until then. A message that later ones must follow waits in place. */
 export async function awaitSchedule(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
-  const movable = mayPark(job) || (reason === "CRASHED" && job.mayCopy() && !job.unparkable);
+  const movable = job.mayPark() || (reason === "CRASHED" && job.mayCopy() && !job.unparkable);
   const parked = job.schedule.next - Date.now() > holdDelayMaxMs && movable ? await parkIfFits(job, reason, cause) : undefined;
   if (parked !== undefined) return parked;
   job.window.yield(job);
-  await job.wait(job.schedule.next - Date.now());
+  await awaitNextRun(job);
   return false;
 }
 
 /** Like `awaitSchedule`, for an event that a restore mark affects. */
 export async function awaitSettlement(job: Job, cause: unknown): Promise<boolean> {
-  const parked = mayPark(job) ? await parkIfFits(job, "RESTORED", cause) : undefined;
+  const parked = job.mayPark() ? await parkIfFits(job, "RESTORED", cause) : undefined;
   if (parked !== undefined) return parked;
   if (!job.deferred) job.warn("message waits until the restore mark is settled", { error: cause });
   job.deferred = true;
   job.window.yield(job);
   await job.wait(Math.max(cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0, pauseDelays[1]));
   return false;
-}
-
-/** Reports whether the message may wait in the parking destination. */
-export function mayPark(job: Job): boolean {
-  const ordered = job.orderKey !== "" || (job.loop.settings.concurrency === 1 && job.from !== "parking");
-  return job.mayCopy() && !job.unparkable && !ordered;
 }
 
 /** Returns undefined if the copy is too large. */

@@ -164,12 +164,13 @@ test.each([retryable("bad"), new Error("bad")])("deploys do not restart the peri
   const { r } = alwaysFailing(error);
   r.broker.limit = 100;
   r.broker.send(["a"], { key: "k" });
-  for (const seconds of [180, 180, 180, 300]) {
-    r.expectDead([]);
+  let deploys = 0;
+  for (; deploys < 8 && r.broker.queues.deadLetter.length === 0; deploys++) {
     const { controller, ended } = r.start({ retryPeriodMs: 720_000 });
-    await elapse(seconds);
+    await elapse(180);
     controller.abort();
-    await Promise.all([ended, elapse(0)]);
+    await Promise.all([ended, elapse(1)]);
   }
+  expect(deploys).toBeGreaterThanOrEqual(4);
   r.expectDead(poisoned(1));
 });
