@@ -17,7 +17,9 @@ const slicesPerPeriod = 20;
 /** Follows each failure that counts. A schedule that the job has inherited already reflects the markers of its own time. */
 export function beginMarkers(job: Job, record: Job["markers"]["record"]): void {
   const [sliceMs, now] = [job.loop.retryPolicy().periodMs / slicesPerPeriod, Date.now()];
-  if (sliceMs > 0 && job.markers.began === 0) job.markers = { count: Math.floor((now - job.schedule.since) / sliceMs), began: now };
+  if (sliceMs > 0 && job.markers.began === 0) {
+    job.markers = { count: Math.floor((now - job.schedule.since) / sliceMs), began: now };
+  }
   job.markers.record = record;
 }
 
@@ -35,8 +37,8 @@ function markerIntervalMs(job: Job): number {
 /** Records the markers that are due, and advances the schedule by those of earlier deliveries. */
 export async function recordMarkers(job: Job): Promise<void> {
   const [{ markers, loop }, sliceMs] = [job, markerIntervalMs(job)];
-  const isDue = (): boolean => markers.count < slicesPerPeriod && Date.now() - job.schedule.since >= (markers.count + 1) * sliceMs;
-  for (; sliceMs > 0 && isDue() && job.active(); markers.count++) {
+  const isDue = (): boolean => Date.now() - job.schedule.since >= (markers.count + 1) * sliceMs;
+  for (; sliceMs > 0 && markers.count < slicesPerPeriod && isDue() && job.active(); markers.count++) {
     const limit = deadline(bookkeepingTimeoutMs, loop.completionDeadline.signal);
     try {
       const id = `warifu/retry/${sha256Hex(utf8(job.identity.id))}/${String(markers.count + 1)}`; // as in the Go SDK

@@ -187,7 +187,8 @@ test("workers keep the invariants under random faults", { timeout: faultsMs + 2 
   const lines = (await readFile(join(folder, "ledger"), "utf8")).trim().split("\n");
   for (const line of lines) ledger.entries.push(JSON.parse(line) as Entry);
   const { violations, people } = judge(ledger);
-  console.log({ events: ledger.events.length, faults: ledger.faults.length, restarts: ledger.lives.size - workers.length, people });
+  const restarts = ledger.lives.size - workers.length;
+  console.log({ events: ledger.events.length, faults: ledger.faults.length, restarts, people });
   const report = violations.slice(0, 5).map(({ rule, subject }) => `${rule}: ${subject}\n${timeline(ledger, subject)}`);
   expect(violations, `the logs are in ${folder}\n${report.join("\n\n")}`).toEqual([]);
   await Promise.all([...workers.map((worker) => worker.stop("SIGKILL")), site.close()]);
