@@ -46,8 +46,8 @@ type Config struct {
 	// Rand returns a number in [0, 1) for probe jitter. It must be safe for concurrent
 	// use. The default is rand.Float64.
 	Rand func() float64
-	// Confirm gives retries a second to succeed before round trips that began before the first failure
-	// open the breaker. They may all have used one dead connection, or one frozen server of several.
+	// Confirm gives retries a second after the first failure to succeed. The round trips until then,
+	// early retries included, may all have used one dead connection, or one frozen server of several.
 	Confirm bool
 }
 

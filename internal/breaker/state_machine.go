@@ -148,7 +148,7 @@ func (m *machine) fail(began, now time.Duration, jitter float64) bool {
 	m.failed++
 	m.lastFailure = now
 	since := m.streakStart
-	if m.confirm && began < m.firstFailure {
+	if m.confirm {
 		since = m.firstFailure
 	}
 	if m.failed < failuresMin || now-since < outageMin {

@@ -208,3 +208,16 @@ func TestMachineHistories(t *testing.T) {
 		}
 	}
 }
+
+// A retry can go to the dead connection of its first try, and fail as that is closed.
+func TestConfirmationOutlastsAnEarlyRetry(t *testing.T) {
+	t.Parallel()
+	const timedOut = 5 * time.Second
+	m := machine{confirm: true}
+	if m.fail(0, timedOut, 0) || m.fail(timedOut+10*time.Millisecond, timedOut+40*time.Millisecond, 0) {
+		t.Error("the breaker opened before a retry could use a new connection")
+	}
+	if !m.fail(timedOut+900*time.Millisecond, timedOut+time.Second, 0) {
+		t.Error("the breaker stayed closed")
+	}
+}
