@@ -165,3 +165,36 @@ func TestMarkerThatExpiredBeforeParkingIsNoFurtherCrash(t *testing.T) {
 		r.wantEffects("a")
 	})
 }
+
+func TestDuplicateOfAParkedSuspectGetsNoRunOnAnotherWorker(t *testing.T) {
+	run(t, func(r *rig) {
+		r.crash(4, "a")
+		for range 2 {
+			r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
+			r.start()
+			if elapse(10 * time.Second); r.stop() != nil {
+				r.Fatal(r.stop())
+			}
+		}
+		r.wantEffects()
+		r.wantDeadLetters(2)
+	})
+}
+
+func TestDuplicateOfAWaitingSuspectWaitsToo(t *testing.T) {
+	run(t, func(r *rig) {
+		r.crash(3, "a")
+		r.send("a")
+		for range 2 {
+			r.start()
+			if elapse(10 * time.Second); r.stop() != nil {
+				r.Fatal(r.stop())
+			}
+			r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonDeliveryLimit)}}
+		}
+		r.wantEffects()
+		if n := r.logged("reason=CRASHED"); n != 1 || r.broker.state().acked != 2 {
+			r.Errorf("%+v, log = %q", r.broker.state(), r.lines)
+		}
+	})
+}

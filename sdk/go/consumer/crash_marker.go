@@ -29,7 +29,7 @@ const markerLease = time.Second
 func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
-	marker := warifu.Event{Consumer: e.Consumer, ID: fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID))), Digests: e.Digests, Time: e.Time}
+	marker := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e), Digests: e.Digests, Time: e.Time}
 	c, err := client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
 	// Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or
 	// because its record predates that policy. If the event's own lease has not expired, an operator has
@@ -49,6 +49,10 @@ func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event
 		defer cancel()
 		_ = client.Release(call, c.Grant) // at worst, this run is later counted as a crash
 	}, nil
+}
+
+func crashMarkerID(e *warifu.Event) string {
+	return fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID)))
 }
 
 func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {

@@ -111,7 +111,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			// redelivery would pass this check as attempt 2.
 			return warifu.Completion{}, errIdentityLost
 		}
-		if !a.admitGrant(ctx, &g) {
+		if !a.admitGrant(ctx, &g) || h.inheritsVerdict(ctx, a, &e, &g) {
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
 		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
@@ -120,9 +120,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 			defer unmark()
-			if a.declined = ctx.Err() != nil; crashed && !a.job.noCrashSince {
-				a.confirmCrash()
-			}
+			h.judgeIsolatedRun(ctx, a, &e, crashed && !a.job.noCrashSince)
 			if a.declined {
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}

@@ -9,7 +9,16 @@ import { after, deadline } from "../runtime/clock.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { copyHeaders } from "./broker.js";
-import { briefIsolationMs, earlyDeliveries, earlyRuns, fullIsolationMs, suspectCount, suspectGrant, type Suspicion } from "./crash-isolation.js";
+import {
+  briefIsolationMs,
+  earlyDeliveries,
+  earlyRuns,
+  fullIsolationMs,
+  parkAtCrashes,
+  suspectCount,
+  suspectGrant,
+  type Suspicion,
+} from "./crash-isolation.js";
 import { type Attempt, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
 import { cancelGraceMs } from "./shutdown.js";
@@ -45,6 +54,17 @@ export class AttemptRunner implements Supervisor {
 
   get noCrashSince(): boolean {
     return this.job.noCrashSince;
+  }
+
+  get copy(): Supervisor["copy"] {
+    if (this.job.from === "deadLetter") return "deadLetter";
+    return this.job.quarantined() ? "suspect" : undefined;
+  }
+
+  get verdictAgeMaxMs(): number {
+    const { job } = this;
+    const mayHaveOne = job.from === "parking" && !job.quarantined() && !job.ran && !job.noCrashSince && this.number > parkAtCrashes;
+    return mayHaveOne ? job.loop.retryPolicy().periodMs : 0;
   }
 
   get counting(): Set<string> {

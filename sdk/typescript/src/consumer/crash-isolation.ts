@@ -29,7 +29,7 @@ export const briefIsolationMs = 5000;
 export const fullIsolationMs = 30_000;
 /** How long the broker gets to persist acknowledgements before the loop runs a message that is likely to crash. */
 export const settleTimeMs = 1000;
-const parkAtCrashes = 3;
+export const parkAtCrashes = 3;
 /**
  * A crash rolls back an inbox's transaction and leaves no record. Unless the broker counts deliveries, the consumer
  * then cannot tell which messages were interrupted. It therefore suspects every message after startup, until it has run

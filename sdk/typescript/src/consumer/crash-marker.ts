@@ -36,7 +36,7 @@ export async function claimMarker(
   eventLapsed = false,
 ): Promise<Marker | undefined> {
   if (client.claim === undefined || client.release === undefined) return undefined;
-  const id = `warifu/crash/${sha256Hex(utf8(event.id))}`; // as in the Go SDK
+  const id = markerId(event);
   const limit = { timeoutMs: bookkeepingTimeoutMs };
   let claim = await client.claim({ ...event, id }, { ...limit, leaseMs, waitMs: 2 * leaseMs, signal }).catch(ignoreInvalid);
   // Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or because its record
@@ -53,6 +53,11 @@ export async function claimMarker(
     // A failed release looks like a crash later. At worst, the message is parked or dead-lettered one crash too early.
     release: async () => client.release?.(grant, limit).catch(() => undefined),
   };
+}
+
+/** The same as in the Go SDK. */
+export function markerId(event: WarifuEvent): string {
+  return `warifu/crash/${sha256Hex(utf8(event.id))}`;
 }
 
 function ignoreInvalid(error: unknown): undefined {

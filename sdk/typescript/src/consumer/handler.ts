@@ -13,6 +13,7 @@ import { findCause, isRetryable, RejectError, retryable, type RetryableError, fi
 import type { Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
 import { claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
+import { inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
@@ -221,19 +222,24 @@ function bindRecovery(client: MarkerClient, call: HandlerCall, recovery: Message
  * that the handler does not run, after a crash, a failed claim of the marker, or the end of the event's lease.
  */
 async function markIsolatedRun(
-  client: MarkerClient,
+  client: MarkerClient & Pick<Client, "do">,
   call: HandlerCall,
   grant: ProtectedGrant,
   lease: AbortSignal,
   state: RunState,
 ): Promise<Marker | undefined> {
   const supervisor = supervisorOf(call);
+  if (await inheritsVerdict(client, call.event, supervisor)) {
+    supervisor.convict();
+    throw retryable(crashedMessage);
+  }
   if (!supervisor.needsMarker()) return undefined;
   const marker = await claimMarker(client, call.event, lease, grant.takeover === "LEASE_LAPSED").catch((error: unknown) => {
     state.unmarked = error;
     throw retryable(crashedMessage);
   });
-  if (marker?.crashed === true && supervisor.noCrashSince !== true) supervisor.convict();
+  const crashed = marker?.crashed === true && supervisor.noCrashSince !== true;
+  if (await judgeIsolatedRun(client, call.event, supervisor, crashed)) supervisor.convict();
   else if (!lease.aborted) return marker;
   await marker?.release();
   throw retryable(lease.reason ?? crashedMessage);

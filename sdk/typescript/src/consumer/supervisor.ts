@@ -32,6 +32,10 @@ export interface Supervisor {
   outcomeUnknown: boolean;
   /** True if no attempt has started since the message was parked, so an expired marker is no new crash. */
   readonly noCrashSince?: boolean;
+  /** Set for a dead letter, and for a copy that was parked because of crashes. */
+  readonly copy?: "deadLetter" | "suspect" | undefined;
+  /** For how long a duplicate's verdict applies to this message. 0 if there can be none. */
+  readonly verdictAgeMaxMs?: number;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
   /** Set if the handler did not run because its crash marker could not be claimed. */

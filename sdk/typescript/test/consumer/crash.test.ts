@@ -209,3 +209,30 @@ test("a marker that expired before the parking is no further crash", async () =>
   await elapse(120);
   r.expectEffects(["a"]);
 });
+
+test("a duplicate of a parked suspect gets no run on another worker", async () => {
+  const r = rig();
+  await crash(r, 4, ["a"]);
+  for (let n = 0; n < 2; n++) {
+    r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
+    const { stop } = r.start();
+    await elapse(10);
+    await stop();
+  }
+  r.expectEffects([]);
+  r.expectDead(["CRASHED", "CRASHED"]);
+});
+
+test("a duplicate of a waiting suspect waits too", async () => {
+  const r = rig();
+  await crash(r, 3, ["a"]);
+  r.broker.send(["a"]);
+  for (let n = 0; n < 2; n++) {
+    const { stop } = r.start();
+    await elapse(10);
+    await stop();
+    r.broker.send(["a"], { headers: { "warifu-reason": "DELIVERY_LIMIT" } }, "parking");
+  }
+  r.expectEffects([]);
+  expect(r.broker.counts.acked).toBe(2);
+});

@@ -1,0 +1,60 @@
+package consumer
+
+import (
+	"context"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// A lost response can duplicate a parked copy, and only the first duplicate to arrive sees the expired
+// marker of a crash. Each other one would kill a further worker. The worker therefore records its
+// verdict as a dummy event, which the others read.
+
+// The suffixes of a verdict's event ID.
+const (
+	verdictPark       = "/parked"
+	verdictDeadLetter = "/dead"
+)
+
+// judgeIsolatedRun declines the run if an earlier one has crashed.
+func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *warifu.Event, crashed bool) {
+	switch j := a.job; {
+	case j.DeadLetters:
+	case j.quarantined():
+		crashed = !h.shareVerdict(ctx, e, verdictDeadLetter, crashed).IsZero() || crashed
+	case crashed:
+		h.shareVerdict(ctx, e, verdictPark, true)
+	}
+	if a.declined = ctx.Err() != nil; crashed {
+		a.confirmCrash()
+	}
+}
+
+// inheritsVerdict declines the run of a parked copy whose duplicate now waits as a suspect.
+func (h *serviceHandler) inheritsVerdict(ctx context.Context, a *attempt, e *warifu.Event, g *warifu.Grant) bool {
+	j := a.job
+	if j == nil || !j.Parked || j.quarantined() || j.ran || j.noCrashSince || g.Attempt <= parkAtCrashes {
+		return false
+	}
+	if time.Since(h.shareVerdict(ctx, e, verdictPark, false)) >= j.retryPolicy().period {
+		return false
+	}
+	a.confirmCrash()
+	return true
+}
+
+// shareVerdict returns when an earlier call recorded the verdict, or zero. It records it if reached is
+// true. After an error, a duplicate may crash one more worker.
+func (h *serviceHandler) shareVerdict(ctx context.Context, e *warifu.Event, suffix string, reached bool) time.Time {
+	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
+	defer cancel()
+	verdict := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e) + suffix, Digests: e.Digests, Time: e.Time}
+	result, _ := h.client.Do(ctx, verdict, func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+		if !reached || g.Unprotected {
+			return warifu.Completion{}, warifu.Retryable(errCrashed)
+		}
+		return warifu.Completion{}, nil
+	})
+	return result.CompletedAt
+}
