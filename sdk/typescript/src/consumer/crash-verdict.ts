@@ -13,7 +13,12 @@ import type { Supervisor } from "./supervisor.js";
 type Doer = Pick<Client, "do">;
 
 /** Reports whether an earlier isolated run has crashed, given what the marker has shown. */
-export async function judgeIsolatedRun(client: Doer, event: WarifuEvent, { copy }: Supervisor, crashed: boolean): Promise<boolean> {
+export async function judgeIsolatedRun(
+  client: Doer,
+  event: WarifuEvent,
+  { copy }: Supervisor,
+  crashed: boolean,
+): Promise<boolean> {
   if (copy === "suspect") return (await shareVerdict(client, event, "dead", crashed)) > 0 || crashed;
   if (crashed && copy !== "deadLetter") await shareVerdict(client, event, "parked", true);
   return crashed;
