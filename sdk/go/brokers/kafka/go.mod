@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	github.com/warifu/warifu v0.0.0-20261231214247-f766262a6e33
+	github.com/warifu/warifu v0.0.0-20261231221215-cb2b09f1b5c9
 )
 
 require (

@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/aws/aws-lambda-go v1.55.1
-	github.com/warifu/warifu v0.0.0-20261231214247-f766262a6e33
+	github.com/warifu/warifu v0.0.0-20261231221215-cb2b09f1b5c9
 )
 
 require (
