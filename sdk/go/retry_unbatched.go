@@ -58,7 +58,9 @@ func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, 
 // callUnbatched runs one RPC with retries. serverWait is how long the server may wait before it
 // responds, and is added to the timeout of each try.
 func (c *Client) callUnbatched(ctx context.Context, op string, serverWait time.Duration, call func(context.Context) error) *Error {
+	tries := 0
 	return c.withRetries(ctx, func(last bool) *Error {
+		tries++
 		if op == opClaim {
 			if err := c.checkBreaker(); err != nil {
 				return err
@@ -75,8 +77,11 @@ func (c *Client) callUnbatched(ctx context.Context, op string, serverWait time.D
 		if err != nil {
 			e = fromRPCError(op, err)
 		}
-		if op == opLookup {
-			rt.Left() // report no outcome to the circuit breaker: a lookup can succeed from the server's memory while the store is down
+		// Two outcomes say nothing to the circuit breaker. A lookup can succeed from the server's memory while
+		// the store is down. The retry of a waiting claim takes too long to disprove a dead connection.
+		awaitsRetry := serverWait > 0 && tries == 1 && !last && e != nil && isOutage(e) && !e.NotApplied && !c.breaker.Away()
+		if op == opLookup || awaitsRetry {
+			rt.Left()
 		} else {
 			c.endRoundTrip(ctx, rt, e)
 		}

@@ -198,3 +198,20 @@ func TestDuplicateOfAWaitingSuspectWaitsToo(t *testing.T) {
 		}
 	})
 }
+
+func TestVerdictOnASuspectEndsWithThePeriod(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.RetryPeriod = 2 * time.Minute
+		r.crash(3, "a")
+		r.send("a")
+		r.start()
+		if elapse(10 * time.Second); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		elapse(2 * time.Minute)
+		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonDeliveryLimit)}}
+		r.start()
+		elapse(10 * time.Second)
+		r.wantEffects("a")
+	})
+}

@@ -245,9 +245,7 @@ export class Client implements Doer, AsyncDisposable {
       extend: (scope, grant, leaseMs) => this.#claims.extend(withSpan(span, scope), grant, leaseMs),
       releaseUnused: (grant) => this.#claims.releaseUnused(grant, span, generatedId),
       completeUnprotected: (grant, prepared) => this.#claims.completeUnprotected(call, grant, prepared),
-      endUnknown: (grant) => {
-        this.#claims.failures.endUnknown(grant);
-      },
+      endUnknown: (grant) => this.#claims.failures.endUnknown(grant),
     };
   }
 }

@@ -170,15 +170,13 @@ async function completeInRounds(
   grant: ProtectedGrant,
   prepared: PreparedCompletion,
 ): Promise<Applied> {
-  const untilMs = grant.leaseUntilMs;
   const round = { n: 0 };
   let unknown = false;
   let result = await context.complete(scope, grant, prepared);
   while (result instanceof Failure && result.indeterminate) {
     unknown ||= !result.notApplied;
-    if (!(await awaitRound(context, scope, result, round, untilMs))) break;
-    const fields = { consumer: grant.consumer, error: result.error() };
-    context.runner.config.logger.warn("warifu: resending a completion", fields);
+    if (!(await awaitRound(context, scope, result, round, grant.leaseUntilMs))) break;
+    context.runner.config.logger.warn("warifu: resending a completion", { consumer: grant.consumer, error: result.error() });
     result = await context.complete(scope, grant, prepared);
   }
   if (result instanceof Failure && !isConclusive(result)) {

@@ -266,7 +266,7 @@ export class FailureHandler {
       return;
     }
     const { place } = runs.journal;
-    const where = place === "" ? "lost because the journal was in memory" : `kept in ${place} for the next client to reconcile`;
+    const where = place === "" ? "lost with the journal in memory" : `kept in ${place} for the next client`;
     const detail = `${String(open + waiting)} unprotected runs are not reconciled; they are ${where}`;
     throw journalError("NOT_RECONCILED", detail, cause?.error() ?? closed);
   }
@@ -285,7 +285,7 @@ function unprotectedClaim(active: ActiveGrant | undefined): Claim {
 
 function stale(op: Op): Failure {
   const failure = notAppliedError(op, "STALE");
-  failure.detail = "the unprotected run has ended or is another client's";
+  failure.detail = "the unprotected run is not open in this client";
   return failure;
 }
 

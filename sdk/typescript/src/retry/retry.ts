@@ -128,8 +128,9 @@ export class CallRunner {
     call: (options: RPCOptions) => Promise<T>,
     extraMs = 0,
   ): Promise<Try<T>> {
+    let tries = 0;
     return this.withRetries(scope, async (last): Promise<Try<T>> => {
-      if (scope.signal?.aborted === true) return abortFailure(scope, op, false);
+      if (isAborted(scope)) return abortFailure(scope, op, false);
       const refused = op === "claim" ? this.checkBreaker() : undefined;
       if (refused !== undefined) return refused;
       const roundTrip = this.beginRoundTrip(op);
@@ -140,7 +141,16 @@ export class CallRunner {
         const options = scope.signal === undefined ? { timeoutMs } : { timeoutMs, signal: scope.signal };
         value = await sendTraced(spanOf(scope), options, call);
       } catch (error) {
-        return this.#unbatchedFailed(scope, op, roundTrip, fromRPCError(op, error), last);
+        const failure = fromRPCError(op, error);
+        const canceled = isAborted(scope);
+        // The retry of a waiting claim takes too long to disprove a dead connection, so its first try does not count.
+        const awaitsRetry = extraMs > 0 && tries++ < 1 && !last && !this.breaker.open;
+        if (op === "lookup") roundTrip.canceled();
+        else this.endRoundTrip(roundTrip, failure, canceled || awaitsRetry);
+        if (canceled) return abortFailure(scope, op, true);
+        failure.retryable &&= !last;
+        this.budget.record(0, [failure]);
+        return failure;
       }
       // A lookup does not prove that the store is up, because a server may answer it from memory.
       if (op === "lookup") roundTrip.canceled();
@@ -148,16 +158,6 @@ export class CallRunner {
       this.budget.record(1, []);
       return value;
     });
-  }
-
-  #unbatchedFailed(scope: Scope, op: Op, roundTrip: RoundTrip, failure: Failure, last: boolean): Failure {
-    const canceled = scope.signal?.aborted === true;
-    if (op === "lookup") roundTrip.canceled();
-    else this.endRoundTrip(roundTrip, failure, canceled);
-    if (canceled) return abortFailure(scope, op, true);
-    failure.retryable &&= !last;
-    this.budget.record(0, [failure]);
-    return failure;
   }
 }
 
@@ -175,4 +175,8 @@ export function breakerOpenError(afterMs = breakerRetryAfterMs): Failure {
   failure.retryAfterMs = afterMs;
   failure.detail = "the circuit breaker is open";
   return failure;
+}
+
+function isAborted({ signal }: Scope): boolean {
+  return signal?.aborted === true;
 }

@@ -70,19 +70,16 @@ export class Breaker {
   #probesInFlight = 0;
 
   readonly #clock: () => number;
-  readonly #random: () => number;
 
-  /** `random` draws from [0, 1) for the jitter of probes. */
-  constructor(clock: () => number = leaseClock, random: () => number = Math.random) {
+  constructor(clock: () => number = leaseClock) {
     this.#clock = clock;
-    this.#random = random;
   }
 
   /** Returns 0 if claims may be queued, or else the time until the next probe, plus jitter. */
   admit(): number {
     if (!this.open) return 0;
     const now = this.#clock();
-    if (now < this.#nextProbeAt) return this.#nextProbeAt - now + (this.#random() * this.#interval) / 2;
+    if (now < this.#nextProbeAt) return this.#nextProbeAt - now + (Math.random() * this.#interval) / 2;
     this.#probePending = true;
     this.#probeAdmittedAt = now;
     this.#schedule(now, Math.min(2 * this.#interval, probeIntervalMaxMs));
@@ -125,7 +122,7 @@ export class Breaker {
 
   #schedule(now: number, interval: number): void {
     this.#interval = interval;
-    this.#nextProbeAt = now + (interval * (1 + this.#random())) / 2;
+    this.#nextProbeAt = now + (interval * (1 + Math.random())) / 2;
   }
 
   /**

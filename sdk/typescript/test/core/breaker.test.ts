@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
+import { afterEach, afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
 import { Breaker } from "../../src/transport/breaker.js";
 import type { RoundTrip } from "../../src/transport/breaker.js";
@@ -11,15 +11,21 @@ const least = 0.001;
 /** "half_open" means that the breaker is open and a probe is in flight. */
 type BreakerState = "closed" | "half_open" | "open";
 
+const random = Math.random.bind(Math);
+afterEach(() => {
+  Math.random = random;
+});
+
 /** A breaker on a clock that is set by hand. */
 class Bench {
   now = 0;
   draw = 0;
-  readonly breaker = new Breaker(
-    () => this.now,
-    () => this.draw,
-  );
+  readonly breaker = new Breaker(() => this.now);
   readonly probes: RoundTrip[] = [];
+
+  constructor() {
+    Math.random = () => this.draw;
+  }
 
   /** Something happens at a time, and the state is then. */
   at(ms: number, what: Event): BreakerState {
