@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/gin-gonic/gin v1.13.0
-	github.com/warifu/warifu v0.0.0-20261231221215-cb2b09f1b5c9
+	github.com/warifu/warifu v0.0.0-20261231222211-b8d7a1c7b3d3
 )
 
 require (
