@@ -8,7 +8,7 @@ test("waiting claims on one dead connection do not fail open", async () => {
   onTestFinished(() => void vi.useRealTimers());
   const server = createMemoryServer();
   server.clock.run();
-  server.consumer("orders", { failOpen: true, leaseMs: 3_600_000 });
+  server.consumer("orders", { onUnavailable: "FAIL_OPEN", leaseMs: 3_600_000 });
   const [holder, client] = [server.client(), server.client({ failurePolicy: "FAIL_OPEN" })];
   const events = ["a", "b"].map((id) => ({ consumer: "orders", id }));
   await Promise.all([...events.map((event) => holder.claim(event)), vi.advanceTimersByTimeAsync(100)]);

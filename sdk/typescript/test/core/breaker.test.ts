@@ -1,4 +1,4 @@
-import { afterEach, afterEach, beforeEach, describe, expect, it, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
 import { Breaker } from "../../src/transport/breaker.js";
 import type { RoundTrip } from "../../src/transport/breaker.js";
