@@ -48,10 +48,10 @@ func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 	if tenant.ClockBehind(leases.Now, claim.FromTime(actor.call.Began)) {
 		return nil, errClockBehind
 	}
-	next := marks.Mark.Withdraw(actor.call.Actor(), m.GetChange().GetReason(), leases.Now)
+	var next *tenant.RestoreMark
 	if !withdraw {
 		next = accepted(*marks.Mark, m, actor.call.Actor(), leases.Now)
-	} else if next == nil {
+	} else if next = marks.Mark.Withdraw(actor.call.Actor(), m.GetChange().GetReason(), leases.Now); next == nil {
 		return nil, errNoPrevious
 	}
 	restore, err := s.replaceMark(ctx, actor, action, m, marks, next)

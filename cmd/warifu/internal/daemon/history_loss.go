@@ -75,14 +75,11 @@ func (r *lossReporter) learnOfMarks(ctx context.Context, change sqlstore.Instanc
 	if err := backoff.Sleep(ctx, 2*historyLossPoll); err != nil {
 		return err
 	}
-	if err := r.refresh(ctx); err != nil {
-		return err
-	}
 	marks, err := tenant.ReadMarks(ctx, r.store.Registry())
-	if err != nil || marks.Mark == nil || marks.Mark.Marked <= change.LastWrite {
+	if err != nil {
 		return err
 	}
-	if err := r.refresh(ctx); err != nil { // the mark may be newer than the first reload
+	if err := r.refresh(ctx); err != nil || marks.Mark == nil || marks.Mark.Marked <= change.LastWrite {
 		return err
 	}
 	return backoff.Sleep(ctx, r.drain)

@@ -4,13 +4,11 @@
  * read.
  */
 
+import type { Doer } from "../api/call.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
-import type { Client } from "../client.js";
 import { retryable } from "../do/handler-error.js";
 import { bookkeepingTimeoutMs, markerId } from "./crash-marker.js";
 import type { Supervisor } from "./supervisor.js";
-
-type Doer = Pick<Client, "do">;
 
 /** Reports whether an earlier isolated run has crashed, given what the marker has shown. */
 export async function judgeIsolatedRun(

@@ -90,6 +90,11 @@ export const pollDelays: Delays = [20, 2000];
 export const pauseDelays: Delays = [250, 5000];
 export const retryDelayMaxMs = 60_000;
 
+/** The delay that the server asked for, or 0. */
+export function retryAfterMs(cause: unknown): number {
+  return cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
+}
+
 /** The backoff before retry `n`, counted from 0. `random` is in [0,1). */
 export function delay([baseMs, maxMs]: Delays, n: number, random: number): number {
   return (backoff(baseMs, Math.max(baseMs, maxMs), n) * (1 + random)) / 2;

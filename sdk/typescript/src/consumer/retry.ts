@@ -13,7 +13,7 @@ import { messageOf } from "../encoding/text.js";
 import { AttemptRunner } from "./attempt.js";
 import { ConfigError } from "./broker.js";
 import { settleTimeMs } from "./crash-isolation.js";
-import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryDelayMaxMs } from "./decide.js";
+import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryAfterMs, retryDelayMaxMs } from "./decide.js";
 import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
@@ -197,8 +197,8 @@ async function awaitProbe(job: Job, ms: number): Promise<void> {
 
 /** Waits after a failed claim, or for an unavailable function. Fetching stops meanwhile, unless only this event is affected. */
 export async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> {
-  const retryAfterMs = cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
-  const persists = job.paused && retries.waits >= yieldAfterPauses && retryAfterMs === 0;
+  const serverDelayMs = retryAfterMs(cause);
+  const persists = job.paused && retries.waits >= yieldAfterPauses && serverDelayMs === 0;
   if (!job.paused && !retries.blamed) {
     retries.accepted = job.loop.accepted();
     retries.waits = 0;
@@ -211,5 +211,5 @@ export async function pause(job: Job, cause: unknown, retries: Retries): Promise
   } else if (persists && !(cause instanceof WarifuError && cause.kind === "UNAVAILABLE")) {
     job.window.allowProbe();
   }
-  await job.wait(Math.max(retryAfterMs, delay(pauseDelays, retries.waits++, Math.random())));
+  await job.wait(Math.max(serverDelayMs, delay(pauseDelays, retries.waits++, Math.random())));
 }

@@ -1,8 +1,7 @@
 /** Holds or parks a message until its next run is due, and carries its schedule from one delivery to the next. */
 
-import { WarifuError } from "../api/error.js";
 import { copyHeaders, TooLargeError } from "./broker.js";
-import { type ParkReason, pauseDelays, type Reason, retryDelayMaxMs } from "./decide.js";
+import { type ParkReason, pauseDelays, type Reason, retryAfterMs } from "./decide.js";
 import { tryPark } from "./forward.js";
 import { dueField } from "./identity.js";
 import type { Job } from "./job.js";
@@ -29,7 +28,7 @@ export async function awaitSettlement(job: Job, cause: unknown): Promise<boolean
   if (!job.deferred) job.warn("message waits until the restore mark is settled", { error: cause });
   job.deferred = true;
   job.window.yield(job);
-  await job.wait(Math.max(cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0, pauseDelays[1]));
+  await job.wait(Math.max(retryAfterMs(cause), pauseDelays[1]));
   return false;
 }
 
