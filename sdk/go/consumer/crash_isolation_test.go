@@ -124,15 +124,38 @@ func TestDuplicatesShareTheVerdict(t *testing.T) {
 	})
 }
 
+// delayClaims lets every waiting message send its claim before the first one is granted. With instant
+// claims, the scheduler decides which messages wait behind the first isolation.
+func (r *rig) delayClaims() {
+	r.server.Slow(0, time.Millisecond, warifutest.CallClaim)
+}
+
 func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
 	run(t, func(r *rig) {
 		r.hanging(false)
 		r.crash(1, "a", "hung1", "hung2", "hung3", "hung4")
+		r.delayClaims()
 		r.send("hung", "hung1", "hung2", "hung3", "hung4", "a")
 		r.start()
 		elapse(time.Second)
 		r.send("b")
 		elapse(15 * time.Second)
+		r.wantEffects("a", "b")
+	})
+}
+
+func TestSuspectsThatArriveDuringAnIsolationWaitForItsEnd(t *testing.T) {
+	run(t, func(r *rig) {
+		r.hanging(false)
+		r.crash(1, "a", "hung1", "hung2", "hung3", "hung4")
+		r.delayClaims()
+		r.send("hung1")
+		r.start()
+		elapse(time.Second)
+		r.send("hung2", "hung3", "hung4", "a", "b")
+		elapse(3 * time.Second)
+		r.wantEffects()
+		elapse(12 * time.Second)
 		r.wantEffects("a", "b")
 	})
 }
