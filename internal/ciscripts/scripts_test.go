@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -46,6 +47,30 @@ func TestStepsFailIfAnyLaneFails(t *testing.T) {
 		if (err == nil) != tc.pass || (laterErr == nil) != tc.pass {
 			t.Errorf("%q: error %v, last target ran: %v\n%s", tc.lanes, err, laterErr == nil, out)
 		}
+	}
+}
+
+// A CI service may keep only the end of the output.
+func TestStepsEndWithTheFailedTests(t *testing.T) {
+	t.Parallel()
+	failures := []string{
+		"--- FAIL: TestOrder (0.21s)", "    order_test.go:136: effects = [b]", "FAIL\texample.com/orders\t21.2s",
+		"panic: test timed out after 15m0s", "\x1b[1m FAIL \x1b[22m test/breaker.test.ts",
+	}
+	dir := t.TempDir()
+	output := strings.Join(failures, "\n") + strings.Repeat("\nok a FAIL_OPEN client", 100)
+	must(t, os.WriteFile(filepath.Join(dir, "output"), []byte(output), 0o600))
+	cmd := script(t, dir, "steps", "outer")
+	makefile := "outer: ; @'" + cmd.Path + "' inner\ninner: ; @cat output; false\n"
+	must(t, os.WriteFile(filepath.Join(dir, "Makefile"), []byte(makefile), 0o600))
+
+	out, err := cmd.CombinedOutput()
+	if err == nil {
+		t.Error("the script succeeded")
+	}
+	const prefix = "\nouter| inner| "
+	if want := prefix + strings.Join(failures, prefix) + "\n"; !strings.HasSuffix(string(out), want) {
+		t.Errorf("the output does not end with %q:\n%s", want, out)
 	}
 }
 
