@@ -27,6 +27,12 @@ func (r *rig) crash(times int, ids ...string) {
 	}
 }
 
+// delayClaims lets every waiting message send its claim before the first one is granted. With instant
+// claims, the scheduler decides which messages wait behind the first isolation.
+func (r *rig) delayClaims() {
+	r.server.Slow(0, time.Millisecond, warifutest.CallClaim)
+}
+
 func TestInterruptedEventsRunAlone(t *testing.T) {
 	for name, crashes := range map[string]int{"once": 1, "twice": 2, "parked": 4} {
 		t.Run(name, func(t *testing.T) {
@@ -98,6 +104,7 @@ func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
 		r.cfg.MaxAttempts = 5
 		r.crash(3, "a")
 		r.crash(2, "b")
+		r.delayClaims()
 		r.sendKeyed("k", "a", "b")
 		r.start()
 		elapse(900 * time.Millisecond)
@@ -122,12 +129,6 @@ func TestDuplicatesShareTheVerdict(t *testing.T) {
 		r.wantEffects()
 		r.wantDead(consumer.ReasonCrashed, consumer.ReasonCrashed, consumer.ReasonCrashed)
 	})
-}
-
-// delayClaims lets every waiting message send its claim before the first one is granted. With instant
-// claims, the scheduler decides which messages wait behind the first isolation.
-func (r *rig) delayClaims() {
-	r.server.Slow(0, time.Millisecond, warifutest.CallClaim)
 }
 
 func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
