@@ -29,7 +29,7 @@ const (
 // Ten thousand callers of one event, or some: one runs it, all others get what it
 // left.
 func TestCrowd(t *testing.T) {
-	bubble(t, func(t stage) {
+	serialBubble(t, 0, func(t stage) {
 		crowd := longer(crowdShort, crowdLong)
 		var before, during runtime.MemStats
 		runtime.GC()

@@ -49,6 +49,12 @@ func bubble(t *testing.T, play func(t stage)) {
 func bubbleAt(t *testing.T, ahead time.Duration, play func(t stage)) {
 	t.Helper()
 	t.Parallel()
+	serialBubble(t, ahead, play)
+}
+
+// serialBubble is for tests that measure the whole process, to which parallel tests would add.
+func serialBubble(t *testing.T, ahead time.Duration, play func(t stage)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t, warifutest.WithStart(time.Now().Add(ahead)))
 		srv.Clock.Run()
