@@ -15,6 +15,18 @@ import (
 
 var oneTry = warifu.WithRetry(warifu.RetryPolicy{Tries: 1})
 
+// failOpenClient waits for the policy, because a client fails closed until its first fetch ends.
+func failOpenClient(t stage) (*warifutest.Link, *warifu.Client) {
+	t.Helper()
+	t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
+	link := t.srv.NewLink()
+	c := link.Client(oneTry)
+	if _, err := c.Policy(t.Context(), "inventory"); err != nil {
+		t.Fatal(err)
+	}
+	return link, c
+}
+
 // loseClaim makes a claim of event "e" that the server decides but does not answer.
 func loseClaim(t stage, link *warifutest.Link, c *warifu.Client, opts ...warifu.ClaimOption) {
 	t.Helper()
@@ -185,10 +197,9 @@ func TestDelayedTryOfAReleasedAttemptIsReleased(t *testing.T) {
 
 func TestUnprotectedRunWithoutEffectReleasesItsLostGrant(t *testing.T) {
 	bubble(t, func(t stage) {
-		t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
-		link := t.srv.NewLink()
+		link, c := failOpenClient(t)
 		link.LoseReplies(1, warifutest.CallClaim)
-		if result, err := link.Client(oneTry).Do(t.Context(), order("e"), busy); !result.Unprotected {
+		if result, err := c.Do(t.Context(), order("e"), busy); !result.Unprotected {
 			t.Fatalf("%+v, %v", result, err)
 		}
 		time.Sleep(time.Second)
@@ -198,9 +209,7 @@ func TestUnprotectedRunWithoutEffectReleasesItsLostGrant(t *testing.T) {
 
 func TestUnprotectedRunIsRecordedAfterAnAbandonedAttempt(t *testing.T) {
 	bubble(t, func(t stage) {
-		t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
-		link := t.srv.NewLink()
-		c := link.Client(oneTry)
+		link, c := failOpenClient(t)
 		link.Slow(1, time.Minute, warifutest.CallClaim)
 		blocked := link.Unavailable(0, warifutest.CallReconcile)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -233,9 +242,7 @@ func TestAttemptThatMayRunIsNotAbandoned(t *testing.T) {
 	})
 	t.Run("it runs unprotected", func(t *testing.T) {
 		bubble(t, func(t stage) {
-			t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
-			link := t.srv.NewLink()
-			c := link.Client(oneTry)
+			link, c := failOpenClient(t)
 			link.LoseReplies(1, warifutest.CallClaim)
 			if _, err := c.Do(t.Context(), order("e"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
 				time.Sleep(time.Minute)
