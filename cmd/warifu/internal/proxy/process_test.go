@@ -210,14 +210,21 @@ func TestShutdownDuringAnOutageCompletesLate(t *testing.T) {
 	}
 }
 
-func TestShutdownNamesUnstoredResponses(t *testing.T) {
-	t.Parallel()
+// respondDuringAnOutage starts a proxy whose app responds to one request after the server has died.
+func respondDuringAnOutage(t *testing.T, flags ...string) (p *process, response chan string) {
+	t.Helper()
 	in := newInstallation(t)
 	app, fences, proceed := gatedApp(t)
-	p := in.proxy(app, "--lease", "3s", "--shutdown-timeout", "1s")
-	_, response := begin(t, p, fences)
+	p = in.proxy(app, flags...)
+	_, response = begin(t, p, fences)
 	in.server.Kill()
 	close(proceed)
+	return p, response
+}
+
+func TestShutdownNamesUnstoredResponses(t *testing.T) {
+	t.Parallel()
+	p, response := respondDuringAnOutage(t, "--lease", "3s", "--shutdown-timeout", "1s")
 	<-response
 	p.MustSignal(t, syscall.SIGTERM)
 	p.MustAwaitOutput(t, `"event_id":"(http/v1/[^"]+)"`)
@@ -228,12 +235,7 @@ func TestShutdownNamesUnstoredResponses(t *testing.T) {
 
 func TestShutdownDoesNotWaitForTheLease(t *testing.T) {
 	t.Parallel()
-	in := newInstallation(t)
-	app, fences, proceed := gatedApp(t)
-	p := in.proxy(app, "--lease", "1h", "--shutdown-timeout", "2s")
-	_, response := begin(t, p, fences)
-	in.server.Kill()
-	close(proceed)
+	p, response := respondDuringAnOutage(t, "--lease", "1h", "--shutdown-timeout", "2s")
 	p.MustSignal(t, syscall.SIGTERM)
 	p.MustAwaitOutput(t, "(the response is not stored)")
 	<-response
