@@ -124,3 +124,23 @@ func TestClaimsPauseAfterARestartUntilItIsAcknowledged(t *testing.T) {
 	s.AcknowledgeChange(change)
 	check(t, recordEvent(t, s, "after", 1))
 }
+
+func TestAcknowledgingAnEarlierRestartKeepsClaimsPaused(t *testing.T) {
+	t.Parallel()
+	server := migratedServer(t)
+	s := open(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
+	check(t, recordEvent(t, s, "before", 1))
+	wantPaused := func() {
+		t.Helper()
+		if err := recordEvent(t, s, "after", 1); !errors.Is(err, storage.ErrBusy) {
+			t.Fatalf("got %v, want ErrBusy", err)
+		}
+	}
+	check(t, errors.Join(server.Stop(), server.Start()))
+	wantPaused()
+	first, _ := s.PendingChange()
+	check(t, errors.Join(server.Stop(), server.Start()))
+	check(t, s.Heartbeat(t.Context())) // detects the second restart
+	s.AcknowledgeChange(first)
+	wantPaused()
+}

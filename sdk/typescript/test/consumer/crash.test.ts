@@ -236,3 +236,18 @@ test("a duplicate of a waiting suspect waits too", async () => {
   r.expectEffects([]);
   expect(r.broker.counts.acked).toBe(2);
 });
+
+test("the verdict on a suspect ends with the period", async () => {
+  const r = rig();
+  await crash(r, 3, ["a"]);
+  r.broker.send(["a"]);
+  const { stop } = r.start({ retryPeriodMs: 120_000 });
+  await elapse(10);
+  await stop();
+  await elapse(120);
+  r.broker.queues.parking.length = 0; // only the duplicate may run the event
+  r.broker.send(["a"], { headers: { "warifu-reason": "DELIVERY_LIMIT" } }, "parking");
+  r.start({ retryPeriodMs: 120_000 });
+  await elapse(10);
+  r.expectEffects(["a"]);
+});
