@@ -93,10 +93,7 @@ func (a *attempt) mayHaveCrashed() bool {
 // admitGrant reports whether the handler may run under g. Otherwise the caller releases g.
 func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	j := a.job
-	if j == nil {
-		return true
-	}
-	if a.number = g.Attempt; j.ran {
+	if a.number = g.Attempt; j == nil || j.ran {
 		return true
 	}
 	if !j.granted {

@@ -239,3 +239,18 @@ func TestVerdictOnASuspectEndsWithThePeriod(t *testing.T) {
 		r.wantEffects("a")
 	})
 }
+
+func TestVerdictInDoubtNeedsNoOperator(t *testing.T) {
+	run(t, func(r *rig) {
+		verdict := fmt.Sprintf("warifu/crash/%x/parked", sha256.Sum256([]byte("a")))
+		r.crash(3, "a")
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		r.crash(1, verdict)
+		r.send("a")
+		r.start()
+		elapse(10 * time.Second)
+		if got := r.server.Lookup("orders", verdict).State; got != warifu.StateCompleted {
+			r.Errorf("the verdict is %v", got)
+		}
+	})
+}

@@ -54,7 +54,3 @@ func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event
 func crashMarkerID(e *warifu.Event) string {
 	return fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID)))
 }
-
-func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
-	return warifu.Completion{}, false, nil
-}

@@ -22,9 +22,9 @@ func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *wa
 	switch j := a.job; {
 	case j.DeadLetters:
 	case j.quarantined():
-		crashed = !h.shareVerdict(ctx, e, verdictDeadLetter, crashed).IsZero() || crashed
+		crashed = !h.shareVerdict(ctx, j, e, verdictDeadLetter, crashed).IsZero() || crashed
 	case crashed:
-		h.shareVerdict(ctx, e, verdictPark, true)
+		h.shareVerdict(ctx, j, e, verdictPark, true)
 	}
 	if a.declined = ctx.Err() != nil; crashed {
 		a.confirmCrash()
@@ -37,7 +37,7 @@ func (h *serviceHandler) inheritsVerdict(ctx context.Context, a *attempt, e *war
 	if j == nil || !j.Parked || j.quarantined() || j.ran || j.noCrashSince || g.Attempt <= parkAtCrashes {
 		return false
 	}
-	if time.Since(h.shareVerdict(ctx, e, verdictPark, false)) >= j.retryPolicy().period {
+	if time.Since(h.shareVerdict(ctx, j, e, verdictPark, false)) >= j.retryPolicy().period {
 		return false
 	}
 	a.confirmCrash()
@@ -46,15 +46,17 @@ func (h *serviceHandler) inheritsVerdict(ctx context.Context, a *attempt, e *war
 
 // shareVerdict returns when an earlier call recorded the verdict, or zero. It records it if reached is
 // true. After an error, a duplicate may crash one more worker.
-func (h *serviceHandler) shareVerdict(ctx context.Context, e *warifu.Event, suffix string, reached bool) time.Time {
+func (h *serviceHandler) shareVerdict(ctx context.Context, j *job, e *warifu.Event, suffix string, reached bool) time.Time {
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	verdict := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e) + suffix, Digests: e.Digests, Time: e.Time}
-	result, _ := h.client.Do(ctx, verdict, func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
-		if !reached || g.Unprotected {
-			return warifu.Completion{}, warifu.Retryable(errCrashed)
-		}
-		return warifu.Completion{}, nil
-	})
-	return result.CompletedAt
+	var done *warifu.Completion
+	if reached {
+		done = &warifu.Completion{}
+	}
+	stored, err := h.doDummy(ctx, verdict, done)
+	if err != nil {
+		j.log().WarnContext(ctx, "warifu: a crash verdict was not shared", "error", err)
+	}
+	return stored.CompletedAt
 }

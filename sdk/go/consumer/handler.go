@@ -83,13 +83,15 @@ func Service(client *warifu.Client, fn func(ctx context.Context, m *Message, g w
 	if client == nil || fn == nil {
 		return nil // New rejects a nil Handler
 	}
-	return &serviceHandler{client, fn, opts}
+	return &serviceHandler{client: client, fn: fn, opts: opts}
 }
 
 type serviceHandler struct {
 	client *warifu.Client
 	fn     func(context.Context, *Message, warifu.Grant) (warifu.Completion, error)
 	opts   []warifu.ClaimOption
+
+	finished finishedRuns
 }
 
 func (h *serviceHandler) Policy(ctx context.Context, name string) (warifu.Policy, error) {
@@ -111,6 +113,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			// redelivery would pass this check as attempt 2.
 			return warifu.Completion{}, errIdentityLost
 		}
+		if done, ok := h.finished.before(&e, &g); ok {
+			return done, nil
+		}
 		if !a.admitGrant(ctx, &g) || h.inheritsVerdict(ctx, a, &e, &g) {
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
@@ -125,9 +130,13 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 		}
+		if done, ok := h.finished.before(&e, &g); ok { // the earlier run may have ended while this one waited for isolation
+			return done, nil
+		}
 		defer func() { ran, cancelled = true, context.Cause(ctx) }()
-		return h.run(ctx, a, m, &g)
+		return h.run(ctx, a, &e, m, &g)
 	}, h.claimOptions(a, &e, m)...)
+	h.finished.update(&e, a.number, &result)
 	failed := ran && !result.Applied
 	if a.outcomeUnknown = failed && !warifu.IsRetryable(err); failed {
 		a.record = h.record
@@ -147,25 +156,14 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	return Attempt{Result: result, Err: err, Failed: failed}
 }
 
-func (h *serviceHandler) record(ctx context.Context, e warifu.Event, body []byte) ([]byte, error) {
-	complete := func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
-		if g.Unprotected { // an operator would get a finding about it
-			return warifu.Completion{}, warifu.Retryable(warifu.ErrUnavailable)
-		}
-		return warifu.Completion{Body: body}, nil
-	}
-	result, err := h.client.Do(ctx, e, complete)
-	if errors.Is(err, warifu.ErrInDoubt) {
-		result, err = h.client.Do(ctx, e, complete, warifu.WithRecovery(0, noEffect))
-	}
-	return result.Body, err
-}
-
-func (h *serviceHandler) run(ctx context.Context, a *attempt, m *Message, g *warifu.Grant) (warifu.Completion, error) {
-	return supervise(ctx, a, func(ctx context.Context, started func()) (_ warifu.Completion, err error) {
+func (h *serviceHandler) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant) (warifu.Completion, error) {
+	return supervise(ctx, a, func(ctx context.Context, started func()) (done warifu.Completion, err error) {
 		defer recoverTo(&err)
 		started()
-		return h.fn(ctx, m, *g)
+		if done, err = h.fn(ctx, m, *g); err == nil {
+			h.finished.put(e, g.Attempt, done)
+		}
+		return done, err
 	}, func(done warifu.Completion, err error) {
 		if err := finishLate(h.client, ctx, g, done, err, h.opts); err != nil {
 			a.job.log().ErrorContext(ctx, "warifu: an abandoned handler finished, and its effect may repeat", "error", err)

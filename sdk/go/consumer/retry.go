@@ -144,7 +144,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	case counts:
 		j.schedule = j.schedule.failed(policy, a.costly(), a.startedAt, time.Now(), rand.Float64())
 		j.beginMarkers(a.record)
-		j.recordMarkers(ctx)
+		j.recordMarker(ctx)
 	case !j.history.atFault:
 		j.schedule, j.markers = schedule{}, markers{} // the earlier failures were probably the start of this outage
 	}

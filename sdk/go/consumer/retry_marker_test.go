@@ -36,33 +36,55 @@ func (r *rig) useInbox() {
 }
 
 func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
+	const period = 12 * time.Minute
 	for name, c := range map[string]struct {
-		err   error
-		inbox bool
+		err           error
+		inbox, costly bool
+		lifetime      time.Duration
+		deploysMax    int
 	}{
-		"no effect": {err: warifu.Retryable(errHandler)}, "unknown outcome": {err: errHandler}, "inbox": {err: errHandler, inbox: true},
+		"no effect":           {err: warifu.Retryable(errHandler), lifetime: 3 * time.Minute, deploysMax: 6},
+		"unknown outcome":     {err: errHandler, costly: true, lifetime: 3 * time.Minute, deploysMax: 6},
+		"inbox":               {err: errHandler, inbox: true, lifetime: 3 * time.Minute, deploysMax: 6},
+		"short-lived workers": {err: warifu.Retryable(errHandler), lifetime: 20 * time.Second, deploysMax: 72},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				if c.inbox {
 					r.useInbox()
 				}
-				r.cfg.RetryPeriod, r.broker.limit = 12*time.Minute, 100
+				r.cfg.RetryPeriod, r.broker.limit = period, 100
 				r.failing("", forever, c.err)
 				r.sendKeyed("k", "a")
 				deploys := 0
-				for ; deploys < 12 && len(r.broker.state().dead) == 0; deploys++ {
+				for ; deploys <= c.deploysMax && len(r.broker.state().dead) == 0; deploys++ {
 					r.start()
-					if elapse(3 * time.Minute); r.stop() != nil {
+					if elapse(c.lifetime); r.stop() != nil {
 						r.Fatal(r.stop())
 					}
 				}
-				if deploys < 4 || deploys > 8 {
+				if deploys < int(period/c.lifetime) || deploys > c.deploysMax {
 					r.Errorf("the dead letter took %d deploys", deploys)
+				}
+				if runs := r.logged("handler failed") + 1; c.costly && runs > 5+deploys-1 {
+					r.Errorf("%d runs in %d deploys", runs, deploys)
 				}
 			})
 		})
 	}
+}
+
+func TestFailedRetryMarkerIsLogged(t *testing.T) {
+	run(t, func(r *rig) {
+		r.failing("", forever, errHandler)
+		r.sendKeyed("k", "a")
+		r.start()
+		elapse(time.Second)
+		defer r.server.StoreOutage().End()
+		if elapse(30 * time.Second); r.logged("retry marker was not recorded", "event_id=a") == 0 {
+			r.Errorf("log = %q", r.lines)
+		}
+	})
 }
 
 func TestTimeWithoutAWorkerDoesNotUseUpThePeriod(t *testing.T) {

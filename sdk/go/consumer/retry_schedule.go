@@ -44,6 +44,12 @@ type retryPolicy struct {
 	maxAttempts int
 }
 
+// costlyRunAt returns how far into the period a run comes after this many costly failures. Each comes four
+// times as late as the one before, and the last one ends the period.
+func (p retryPolicy) costlyRunAt(failures int) time.Duration {
+	return p.period >> (2 * min(max(p.maxAttempts-1-failures, 0), 32))
+}
+
 // failed returns the schedule after a failure that counts, of a run from start until now. jitter is
 // in [0, 1).
 func (s schedule) failed(p retryPolicy, costly bool, start, now time.Time, jitter float64) schedule {
@@ -61,17 +67,24 @@ func (s schedule) failed(p retryPolicy, costly bool, start, now time.Time, jitte
 		delay = min(delay, left)
 	}
 	if costly {
-		// Each run comes four times as late as the one before, and the last one ends the period.
 		s.costly++
-		delay = max(delay, p.period>>(2*min(max(p.maxAttempts-1-s.costly, 0), 32))-elapsed)
+		delay = max(delay, p.costlyRunAt(s.costly)-elapsed)
 	}
 	s.next = now.Add(delay)
 	return s
 }
 
-// credited returns the schedule of a message that had failed for d in an earlier delivery.
+// credited returns the schedule of a message that had failed for d in earlier deliveries. It skips the
+// costly runs that were due in that time, but for the last one.
 func (s schedule) credited(p retryPolicy, d time.Duration, now time.Time) schedule {
-	s.since, s.next, s.failures = s.since.Add(-d), now.Add(max(s.next.Sub(now)-d, 0)), max(s.failures, p.maxAttempts)
+	s.since, s.next, s.failures = s.since.Add(-d), s.next.Add(-d), max(s.failures, p.maxAttempts)
+	for s.costly > 0 && s.costly < p.maxAttempts-1 && p.costlyRunAt(s.costly) <= now.Sub(s.since) {
+		s.costly++
+		s.next = s.since.Add(p.costlyRunAt(s.costly))
+	}
+	if s.next.Before(now) {
+		s.next = now
+	}
 	return s
 }
 

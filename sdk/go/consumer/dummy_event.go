@@ -1,0 +1,42 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+// Workers share what they know about a message through dummy events, which have no effect.
+
+var errNotRecorded = errors.New("the dummy event has no completion")
+
+// doDummy returns the event's stored completion. If there is none, it stores done, unless that is nil.
+func (h *serviceHandler) doDummy(ctx context.Context, e warifu.Event, done *warifu.Completion) (warifu.Stored, error) {
+	complete := func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+		switch {
+		case g.Unprotected: // an operator would get a finding about it
+			return warifu.Completion{}, warifu.Retryable(warifu.ErrUnavailable)
+		case done == nil:
+			return warifu.Completion{}, warifu.Retryable(errNotRecorded)
+		}
+		return *done, nil
+	}
+	result, err := h.client.Do(ctx, e, complete)
+	if errors.Is(err, warifu.ErrInDoubt) { // under HOLD, a worker died during an earlier call
+		result, err = h.client.Do(ctx, e, complete, warifu.WithRecovery(0, noEffect))
+	}
+	if errors.Is(err, errNotRecorded) {
+		err = nil
+	}
+	return result.Stored, err
+}
+
+func (h *serviceHandler) record(ctx context.Context, e warifu.Event, body []byte) ([]byte, error) {
+	stored, err := h.doDummy(ctx, e, &warifu.Completion{Body: body})
+	return stored.Body, err
+}
+
+func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
+	return warifu.Completion{}, false, nil
+}

@@ -1,0 +1,79 @@
+package consumer_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/digest"
+)
+
+// outlastLease makes the first run take two seconds, during which a clock step ends its lease.
+func (r *rig) outlastLease(err error) *atomic.Int32 {
+	var runs atomic.Int32
+	r.cfg.Handler = consumer.Service(r.client, func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
+		if runs.Add(1) > 1 {
+			return warifu.Completion{Body: []byte("second")}, nil
+		}
+		time.Sleep(2 * time.Second)
+		return warifu.Completion{Body: []byte("first")}, err
+	})
+	r.send("a")
+	r.start()
+	elapse(time.Second)
+	r.server.Clock.Advance(time.Minute)
+	return &runs
+}
+
+func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
+	duplicate := func(r *rig) { r.send("a") }
+	elsewhere := func(r *rig) { r.claimElsewhere("a") }
+	for name, c := range map[string]struct {
+		takeOver func(*rig)
+		err      error
+		runs     int32
+		body     string
+	}{
+		"a duplicate took over":    {duplicate, nil, 1, "first"},
+		"another worker took over": {elsewhere, nil, 1, "first"},
+		"rejected":                 {elsewhere, warifu.Reject(warifu.Completion{Body: []byte("no")}), 1, "no"},
+		"failed":                   {duplicate, errHandler, 2, "second"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				runs := r.outlastLease(c.err)
+				c.takeOver(r)
+				elapse(2 * time.Minute)
+				record, s := r.server.Lookup("orders", "a"), r.broker.state()
+				if runs.Load() != c.runs || string(record.Stored.Body) != c.body || s.acked != s.delivered {
+					r.Errorf("%d runs, %d of %d acknowledged, record %+v", runs.Load(), s.acked, s.delivered, record)
+				}
+			})
+		})
+	}
+}
+
+func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
+	run(t, func(r *rig) {
+		runs := r.outlastLease(nil)
+		r.claimElsewhere("a")
+		if elapse(5 * time.Second); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		elapse(time.Minute)
+		e := warifu.Event{Consumer: "orders", ID: "a", Digests: []warifu.Digest{digest.Raw(nil)}}
+		if _, err := r.client.Record(r.Context(), e, warifu.Completion{}); err != nil {
+			r.Fatal(err)
+		}
+		r.server.Forget("orders", "a")
+		r.send("a")
+		r.start()
+		elapse(time.Minute)
+		if got := runs.Load(); got != 2 {
+			r.Errorf("%d runs", got)
+		}
+	})
+}
