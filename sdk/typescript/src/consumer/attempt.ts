@@ -21,6 +21,7 @@ import {
 } from "./crash-isolation.js";
 import { type Attempt, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
+import type { Fields } from "./loop-state.js";
 import { cancelGraceMs } from "./shutdown.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
@@ -128,6 +129,10 @@ export class AttemptRunner implements Supervisor {
     }
     if (this.declined) return undefined;
     return job.lapsed === true && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
+  }
+
+  warn(text: string, fields: Fields): void {
+    this.job.warn(text, fields);
   }
 
   needsMarker(): boolean {

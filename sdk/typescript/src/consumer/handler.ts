@@ -14,6 +14,8 @@ import type { Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
 import { claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
 import { inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
+import { doDummy } from "./dummy-event.js";
+import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
@@ -115,6 +117,7 @@ export function withService(
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
   options: Pick<ClaimOptions, "leaseMs"> & { readonly recovery?: MessageRecovery | undefined } = {},
 ): MessageHandler {
+  const service = { client, handler, finished: new FinishedRuns() };
   return {
     retention: (consumer, signal) =>
       client.policy(consumer, { signal }).catch((error: unknown) => {
@@ -122,56 +125,57 @@ export function withService(
         throw error;
       }),
     handle: async (call) => {
-      const { event, message, signal, needsRecord = false } = call;
+      const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
-      const run: Handler = async (offered, lease) => {
-        call.granted();
-        const lost = needsRecord && !offered.unprotected && offered.attempt === 1;
-        const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
-        if (grant === undefined) throw retryable(crashedMessage);
-        const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, grant, lease, state);
-        try {
-          // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
-          // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
-          if (lost) throw new IdentityLostError();
-          const work = completing((active) => handler(message, grant, active));
-          return await supervisor.supervise(lease, work, (working) => reportLateOutcome(client, grant, working));
-        } catch (error) {
-          state.failed = true;
-          if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;
-          throw error;
-        } finally {
-          await marker?.release();
-        }
-      };
+      const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         const recovery = options.recovery && bindRecovery(client, call, options.recovery);
         const result = await (supervisor.adapt?.(client) ?? client).do(event, run, { ...options, recovery, signal });
+        if (result.decision === "GRANTED" || result.decision === "DUPLICATE") service.finished.remove(event);
         return "cause" in result ? { outcome: result.decision, cause: result.cause } : { outcome: result.decision };
       } catch (error) {
-        supervisor.record = (id, body, limit) => recordMarker(client, { ...event, id }, body, limit);
+        supervisor.record = async (id, body, limit) => (await doDummy(client, { ...event, id }, { body }, limit))?.body;
         return failedAttempt(error, state, supervisor);
       }
     },
   };
 }
 
-async function recordMarker(
-  client: Pick<Client, "do">,
-  event: WarifuEvent,
-  body: Uint8Array,
-  signal: AbortSignal,
-): Promise<Uint8Array | undefined> {
-  const complete: Handler = (grant) => {
-    if (grant.unprotected) throw retryable("the store is unavailable"); // an operator would get a finding about it
-    return { body };
-  };
-  let result = await client.do(event, complete, { signal });
-  if (result.decision === "IN_DOUBT") {
-    result = await client.do(event, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
+interface Service {
+  readonly client: Parameters<typeof withService>[0];
+  readonly handler: Parameters<typeof withService>[1];
+  readonly finished: FinishedRuns;
+}
+
+async function runGranted(service: Service, call: HandlerCall, offered: Grant, lease: AbortSignal, state: RunState): Promise<Completion> {
+  const [{ client, handler, finished }, { event, message }, supervisor] = [service, call, supervisorOf(call)];
+  call.granted();
+  const earlier = finished.before(event, offered);
+  if (earlier !== undefined) return earlier;
+  const lost = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
+  const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
+  if (grant === undefined) throw retryable(crashedMessage);
+  const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, grant, lease, state);
+  try {
+    // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
+    // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
+    if (lost) throw new IdentityLostError();
+    const work: Work<Completion> = async (signal, started) => {
+      started();
+      const completion = await completionOf(() => handler(message, grant, signal));
+      finished.put(event, grant, completion);
+      return completion;
+    };
+    // The earlier run may have ended while this one waited for isolation.
+    return finished.before(event, grant) ?? (await supervisor.supervise(lease, work, (late) => reportLateOutcome(client, grant, late)));
+  } catch (error) {
+    state.failed = true;
+    if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;
+    throw error;
+  } finally {
+    await marker?.release();
   }
-  return result.decision === "DUPLICATE" ? result.stored.body : undefined;
 }
 
 /** What happened inside one call of `client.do`. */
@@ -246,15 +250,12 @@ async function markIsolatedRun(
 }
 
 /** Turns a thrown `RejectError` into its completion, so that it is stored even if the handler ends after its timeout. */
-function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work<Completion> {
-  return async (signal, started) => {
-    started();
-    try {
-      return (await handler(signal)) ?? {};
-    } catch (error) {
-      const mark = findMark(error);
-      if (mark instanceof RejectError) return mark.completion;
-      throw error;
-    }
-  };
+async function completionOf(handler: () => ReturnType<Handler>): Promise<Completion> {
+  try {
+    return (await handler()) ?? {};
+  } catch (error) {
+    const mark = findMark(error);
+    if (mark instanceof RejectError) return mark.completion;
+    throw error;
+  }
 }

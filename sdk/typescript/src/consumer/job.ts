@@ -9,8 +9,8 @@ import { headerOf } from "./event-id.js";
 import { IdentityLostError, isUnavailable } from "./handler.js";
 import type { Identified } from "./identity.js";
 import type { CallResult, Fields, Loop } from "./loop-state.js";
+import type { Markers } from "./retry-marker.js";
 import { emptySchedule } from "./retry-schedule.js";
-import type { Supervisor } from "./supervisor.js";
 import { type Signals, sleepUnless } from "./wait.js";
 import type { WindowState, Window } from "./fetch-window.js";
 
@@ -50,8 +50,7 @@ export class Job {
   noCrashSince = false;
   /** True if a copy has no room for the schedule. */
   unparkable = false;
-  /** How to record retry markers, how many the schedule reflects, and when the job first failed. */
-  markers: { record?: Supervisor["record"]; count: number; began: number } = { count: 0, began: 0 };
+  markers: Markers | undefined;
   /** True once the message has waited in place for a restore mark. */
   deferred = false;
   /** Set if the worker knows more about the event than the server. */

@@ -1,8 +1,8 @@
 /**
  * A message that waits in place has no copy to carry its schedule. Each restart would begin its period anew, so frequent
- * deploys would block its key for good. The worker therefore records a dummy event, a retry marker, for each slice of the
- * period that has passed. A later delivery gets credit for the markers that it finds. Unlike a start time, they leave out
- * outages and time without a worker.
+ * deploys would block its key for good. The worker therefore records numbered dummy events, the retry markers. Each says
+ * how much of the period has passed. A later delivery reads them up to the first free number, and continues from there.
+ * Unlike a start time, they leave out outages and time without a worker.
  */
 
 import { sha256Hex } from "../encoding/sha256.js";
@@ -11,51 +11,83 @@ import { deadline } from "../runtime/clock.js";
 import { bookkeepingTimeoutMs } from "./crash-marker.js";
 import type { Job } from "./job.js";
 import { credited } from "./retry-schedule.js";
+import type { Supervisor } from "./supervisor.js";
 
-const slicesPerPeriod = 20;
+/**
+ * The interval between a job's markers doubles from the first of these fractions of the period to the second. A job that
+ * ends at any later moment has recorded at least half of its time.
+ */
+const [divisorFirst, divisorLast] = [320, 20];
+const markersMax = 1000;
 
-/** Follows each failure that counts. A schedule that the job has inherited already reflects the markers of its own time. */
-export function beginMarkers(job: Job, record: Job["markers"]["record"]): void {
-  const [sliceMs, now] = [job.loop.retryPolicy().periodMs / slicesPerPeriod, Date.now()];
-  if (sliceMs > 0 && job.markers.began === 0) {
-    job.markers = { count: Math.floor((now - job.schedule.since) / sliceMs), began: now };
-  }
+/** A job's progress through the retry markers of its event. */
+export interface Markers {
+  record: Supervisor["record"];
+  /** Those that the job has read or recorded. */
+  count: number;
+  /** When the job first failed. */
+  readonly began: number;
+  /** The part of the period that passed in earlier deliveries. */
+  inheritedMs: number;
+  /** The next marker is due when the job has added this much. */
+  ownMs: number;
+}
+
+/** Follows each failure that counts. */
+export function beginMarkers(job: Job, record: Markers["record"]): void {
+  const [began, ownMs] = [Date.now(), job.loop.retryPolicy().periodMs / divisorFirst];
+  job.markers ??= { record, count: 0, began, inheritedMs: began - job.schedule.since, ownMs };
   job.markers.record = record;
 }
 
 /**
- * Returns how often the job records a marker, or 0 if it needs none. After an unknown outcome, even a message that may be
- * parked waits in place for its lease.
+ * Returns the time until the next marker is due, or Infinity if the job needs none. After an unknown outcome, even a
+ * message that may be parked waits in place for its lease.
  */
-function markerIntervalMs(job: Job): number {
+function untilMarkerMs(job: Job): number {
   const { markers, from, schedule } = job;
-  const needsNone = job.mayPark() && (from === "parking" || schedule.costly === 0);
-  if (markers.record === undefined || from === "deadLetter" || schedule.since === 0 || needsNone) return 0;
-  return job.loop.retryPolicy().periodMs / slicesPerPeriod;
+  const isCarried = from === "deadLetter" || (job.mayPark() && (from === "parking" || schedule.costly === 0));
+  if (markers?.record === undefined || markers.ownMs === 0 || markers.count === markersMax || isCarried) return Infinity;
+  const dueMs = markers.inheritedMs + markers.ownMs;
+  return dueMs > job.loop.retryPolicy().periodMs ? Infinity : Math.ceil(schedule.since + dueMs - Date.now());
 }
 
-/** Records the markers that are due, and advances the schedule by those of earlier deliveries. */
-export async function recordMarkers(job: Job): Promise<void> {
-  const [{ markers, loop }, sliceMs] = [job, markerIntervalMs(job)];
-  const isDue = (): boolean => Date.now() - job.schedule.since >= (markers.count + 1) * sliceMs;
-  for (; sliceMs > 0 && markers.count < slicesPerPeriod && isDue() && job.active(); markers.count++) {
-    const limit = deadline(bookkeepingTimeoutMs, loop.completionDeadline.signal);
-    try {
-      const id = `warifu/retry/${sha256Hex(utf8(job.identity.id))}/${String(markers.count + 1)}`; // as in the Go SDK
-      const at = Number(new TextDecoder().decode(await markers.record?.(id, utf8(String(Date.now())), limit.signal)));
-      // A later marker is this job's own, or a duplicate's that covers the same time.
-      if (at > 0 && at < markers.began) job.schedule = credited(job.schedule, loop.retryPolicy(), sliceMs, Date.now());
-    } catch {
-      return; // the next call tries again
-    } finally {
-      limit.clear();
+/** Records a marker if one is due. It advances the schedule by those of earlier deliveries. */
+export async function recordMarker(job: Job): Promise<void> {
+  const [{ markers }, policy] = [job, job.loop.retryPolicy()];
+  if (markers === undefined || untilMarkerMs(job) > 0) return;
+  try {
+    while (markers.count < markersMax && job.active()) {
+      const [at = 0, elapsedMs = 0] = await exchangeMarker(job, markers);
+      markers.count++;
+      if (!(at > 0 && at < markers.began)) break; // it is this job's own, or a duplicate's that covers the same time
+      const creditMs = Math.min(elapsedMs, policy.periodMs) - markers.inheritedMs;
+      if (creditMs > 0) {
+        job.schedule = credited(job.schedule, policy, creditMs, Date.now());
+        markers.inheritedMs += creditMs;
+      }
     }
+  } catch (error) {
+    job.warn("a retry marker was not recorded", { error });
+  }
+  const ownMs = Date.now() - job.schedule.since - markers.inheritedMs;
+  markers.ownMs = ownMs + Math.min(Math.max(ownMs, policy.periodMs / divisorFirst), policy.periodMs / divisorLast);
+}
+
+/** Records the next marker, and returns the numbers in an earlier call's. The Go SDK uses the same ID and body. */
+async function exchangeMarker({ identity, schedule, loop }: Job, { record, count }: Markers): Promise<number[]> {
+  const limit = deadline(bookkeepingTimeoutMs, loop.completionDeadline.signal);
+  try {
+    const id = `warifu/retry/${sha256Hex(utf8(identity.id))}/${String(count + 1)}`;
+    const body = utf8([Date.now(), Math.round(Date.now() - schedule.since)].join("."));
+    return new TextDecoder().decode(await record?.(id, body, limit.signal)).split(".").map(Number);
+  } finally {
+    limit.clear();
   }
 }
 
 /** Waits in place until the next run is due. */
 export async function awaitNextRun(job: Job): Promise<void> {
-  const sliceMs = markerIntervalMs(job);
-  while (sliceMs > 0 && job.schedule.next - Date.now() > sliceMs && (await job.wait(sliceMs))) await recordMarkers(job);
+  while (untilMarkerMs(job) < job.schedule.next - Date.now() && (await job.wait(untilMarkerMs(job)))) await recordMarker(job);
   await job.wait(job.schedule.next - Date.now());
 }

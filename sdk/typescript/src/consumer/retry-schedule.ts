@@ -45,7 +45,7 @@ export interface FailedRun {
 /** Returns the schedule after a failure that counts. `random` is in [0,1). */
 export function afterFailure(before: Schedule, policy: RetryPolicy, run: FailedRun, random: number): Schedule {
   const { start, now, isCostly } = run;
-  const { periodMs, delayMs, maxAttempts } = policy;
+  const { periodMs, delayMs } = policy;
   // An outage or a missing worker must not use up the period.
   const lateMs = start - before.next;
   const since = before.since === 0 ? now : before.since + (lateMs > latenessIgnoredMs ? lateMs : 0);
@@ -53,15 +53,29 @@ export function afterFailure(before: Schedule, policy: RetryPolicy, run: FailedR
   const elapsed = now - since;
   let ms = delay([delayMs, Math.max(retryDelayMaxMs, periodMs > 0 ? elapsed / elapsedDivisor : 0)], before.failures, random);
   if (periodMs > elapsed) ms = Math.min(ms, periodMs - elapsed);
-  // Each run comes four times as late as the one before, and the last one ends the period.
-  if (isCostly) ms = Math.max(ms, periodMs / 4 ** Math.max(maxAttempts - 1 - costly, 0) - elapsed);
+  if (isCostly) ms = Math.max(ms, costlyRunAtMs(policy, costly) - elapsed);
   return { ...before, since, costly, failures: before.failures + 1, next: Math.ceil(now + ms) };
 }
 
-/** Returns the schedule of a message that had failed for `ms` in an earlier delivery. */
-export function credited(before: Schedule, { maxAttempts }: RetryPolicy, ms: number, now: number): Schedule {
-  const [since, next] = [Math.round(before.since - ms), Math.round(Math.max(before.next - ms, now))];
-  return { ...before, since, next, failures: Math.max(before.failures, maxAttempts) };
+/**
+ * Returns how far into the period a run comes after this many costly failures. Each comes four times as late as the one
+ * before, and the last one ends the period.
+ */
+function costlyRunAtMs({ periodMs, maxAttempts }: RetryPolicy, failures: number): number {
+  return periodMs / 4 ** Math.max(maxAttempts - 1 - failures, 0);
+}
+
+/**
+ * Returns the schedule of a message that had failed for `ms` in earlier deliveries. It skips the costly runs that were due
+ * in that time, but for the last one.
+ */
+export function credited(before: Schedule, policy: RetryPolicy, ms: number, now: number): Schedule {
+  const since = Math.floor(before.since - ms);
+  let [{ costly }, next] = [before, before.next - ms];
+  while (costly > 0 && costly < policy.maxAttempts - 1 && costlyRunAtMs(policy, costly) <= now - since) {
+    next = since + costlyRunAtMs(policy, ++costly);
+  }
+  return { ...before, since, costly, next: Math.ceil(Math.max(next, now)), failures: Math.max(before.failures, policy.maxAttempts) };
 }
 
 export function isExhausted({ since, failures, costly }: Schedule, { periodMs, maxAttempts }: RetryPolicy, now: number): boolean {

@@ -17,7 +17,7 @@ import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryAfterMs, re
 import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
-import { beginMarkers, recordMarkers } from "./retry-marker.js";
+import { beginMarkers, recordMarker } from "./retry-marker.js";
 import { afterFailure, emptySchedule, isExhausted } from "./retry-schedule.js";
 import { awaitSchedule, awaitSettlement, deferRun, keepSchedule, restartSchedule } from "./scheduled-wait.js";
 import { reportUnfinished } from "./shutdown.js";
@@ -157,10 +157,10 @@ async function countFailure(job: Job, error: unknown, runner: AttemptRunner, ret
   if (counts) {
     job.schedule = afterFailure(job.schedule, policy, run, Math.random());
     beginMarkers(job, runner.record);
-    await recordMarkers(job);
+    await recordMarker(job);
   } else if (!atFault) {
     // The earlier failures were probably the start of this outage.
-    [job.schedule, job.markers] = [emptySchedule, { count: 0, began: 0 }];
+    [job.schedule, job.markers] = [emptySchedule, undefined];
   }
   job.schedule = { ...job.schedule, attempt: runner.number, atFault };
   return counts;

@@ -42,6 +42,8 @@ export interface Supervisor {
   unmarked?: boolean;
   /** Set after a failure. Records an event with this ID and no effect, and returns the body of an earlier call. */
   record?: (id: string, body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array | undefined>;
+  /** Logs a warning about the message. */
+  warn?(text: string, fields: Readonly<Record<string, unknown>>): void;
   /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */
   adapt?(client: ServiceClient): Doer;
   /**

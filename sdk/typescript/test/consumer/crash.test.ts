@@ -251,3 +251,15 @@ test("the verdict on a suspect ends with the period", async () => {
   await elapse(10);
   r.expectEffects(["a"]);
 });
+
+test("a verdict in doubt needs no operator", async () => {
+  const r = rig();
+  const verdict = `${marker("a")}/parked`;
+  await crash(r, 3, ["a"]);
+  r.server.consumer("orders", { hold: true });
+  await crash(r, 1, [verdict]);
+  r.broker.send(["a"]);
+  r.start();
+  await elapse(10);
+  expect(r.server.lookup("orders", verdict)?.state).toBe("COMPLETED");
+});

@@ -160,17 +160,22 @@ test("an outage of Warifu does not count towards the period", async () => {
   r.expectEffects(["a"]);
 });
 
-test.each([retryable("bad"), new Error("bad")])("deploys do not restart the period of an ordered message: %s", async (error) => {
-  const { r } = alwaysFailing(error);
+test.each([
+  ["no effect", retryable("bad"), 180, 6, Infinity],
+  ["unknown outcome", new Error("bad"), 180, 6, 4],
+  ["short-lived workers", retryable("bad"), 20, 72, Infinity],
+])("deploys do not restart the period of an ordered message: %s", async (_, error, lifetime, deploysMax, retriesMax) => {
+  const { r, times } = alwaysFailing(error);
   r.broker.limit = 100;
   r.broker.send(["a"], { key: "k" });
   let deploys = 0;
-  for (; deploys < 8 && r.broker.queues.deadLetter.length === 0; deploys++) {
+  for (; deploys < deploysMax && r.broker.queues.deadLetter.length === 0; deploys++) {
     const { controller, ended } = r.start({ retryPeriodMs: 720_000 });
-    await elapse(180);
+    await elapse(lifetime);
     controller.abort();
     await Promise.all([ended, elapse(1)]);
   }
-  expect(deploys).toBeGreaterThanOrEqual(4);
+  expect(deploys).toBeGreaterThanOrEqual(720 / lifetime);
+  expect(times.length).toBeLessThanOrEqual(deploys + retriesMax);
   r.expectDead(poisoned(1));
 });

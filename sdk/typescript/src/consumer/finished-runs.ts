@@ -1,0 +1,39 @@
+/**
+ * A handler can finish after its event was granted again, and the server then refuses its completion. The worker keeps that
+ * completion. If a later grant is its own, it stores the completion instead of repeating the effect.
+ */
+
+import type { Completion, Grant, WarifuEvent } from "../api/event.js";
+
+const runsMax = 1024;
+/** Keeps a completion from outliving its record, whose ID could be used again. */
+const ageMaxMs = 600_000;
+
+/** Holds the completions that the server has not accepted. */
+export class FinishedRuns {
+  readonly #byEvent = new Map<string, { readonly completion: Completion; readonly attempt: number; readonly at: number }>();
+
+  /** Ignores an unprotected run, because the journal keeps its completion. */
+  put(event: WarifuEvent, grant: Grant, completion: Completion): void {
+    if (grant.unprotected) return;
+    if (this.#byEvent.size === runsMax) this.#byEvent.clear();
+    this.#byEvent.set(keyOf(event), { completion, attempt: grant.attempt, at: Date.now() });
+  }
+
+  /** Returns the completion of an attempt that preceded `grant`. */
+  before(event: WarifuEvent, grant: Grant): Completion | undefined {
+    const run = this.#byEvent.get(keyOf(event));
+    if (run === undefined || grant.unprotected) return undefined;
+    if (grant.attempt > run.attempt && Date.now() - run.at <= ageMaxMs) return run.completion;
+    this.remove(event); // the event may have a new record
+    return undefined;
+  }
+
+  remove(event: WarifuEvent): void {
+    this.#byEvent.delete(keyOf(event));
+  }
+}
+
+function keyOf({ consumer, id }: WarifuEvent): string {
+  return `${consumer} ${id}`; // a consumer's name has no spaces
+}
