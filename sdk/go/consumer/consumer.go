@@ -82,6 +82,7 @@ type loop struct {
 	policy      warifu.Policy // as it was at the start
 	replay      *replay       // nil in Run
 	interrupted interruptedSchedules
+	lineages    lineages
 
 	completionDeadline, brokerDeadline *shutdown.Deadline
 	client                             atomic.Pointer[warifu.Client] // that of a Service handler, once it has run

@@ -32,6 +32,8 @@ type fakeBroker struct {
 	releaseHangs    bool
 	limit           int // of deliveries; with it, a released message returns
 	headerRoom      int // for a copy, in bytes; 0 is no limit
+	// publishesTwice stores each parked copy twice, as a lost confirmation does.
+	publishesTwice bool
 
 	mu sync.Mutex
 	brokerState
@@ -165,7 +167,9 @@ func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, header
 	m.Topic, m.Headers = "copies", maps.Clone(headers)
 	m.Raw = fmt.Sprint("copy of ", m.Raw)
 	if to == consumer.Parking {
-		r.parking <- m
+		if r.parking <- m; r.publishesTwice {
+			r.parking <- m
+		}
 	} else {
 		r.update(func(s *brokerState) { s.dead = append(s.dead, m) })
 	}

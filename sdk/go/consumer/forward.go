@@ -87,11 +87,13 @@ func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) err
 	}
 	headers := j.copyHeaders(reason, cause)
 	headers[HeaderRetryAt] = strconv.FormatInt(due.UnixMilli(), 10)
-	// Earlier SDK versions let a producer's own HeaderIdentity through when parking. Append the
-	// retry time, so that a reader can compare it with HeaderRetryAt and see that we wrote this
-	// one.
-	headers[HeaderIdentity] += j.schedule.encode() + dueField + headers[HeaderRetryAt]
-	err := j.forward(ctx, work, Parking, shrink(headers))
+	err := j.publishSuccessor(ctx, func(l lineage) error {
+		// Earlier SDK versions let a producer's own HeaderIdentity through when parking. Append the
+		// retry time, so that a reader can compare it with HeaderRetryAt and see that we wrote this
+		// one.
+		headers[HeaderIdentity] += j.schedule.encode() + l.encode() + dueField + headers[HeaderRetryAt]
+		return j.forward(ctx, work, Parking, shrink(headers))
+	})
 	if err == nil && !j.Parked {
 		j.stats.parked.Add(1)
 	}

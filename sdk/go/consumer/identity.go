@@ -58,6 +58,14 @@ func (j *job) identify() (Reason, error) {
 	return reason, err
 }
 
+// parkedHeader returns the HeaderIdentity of a parked copy, or "" unless a consumer has written it.
+func (j *job) parkedHeader() string {
+	if header, due, _ := strings.Cut(j.Message.Header(HeaderIdentity), dueField); j.Parked && due == j.Message.Header(HeaderRetryAt) {
+		return header
+	}
+	return ""
+}
+
 // identifyDeadLetter recomputes the identity with Config.ID, Digests and Time, because the user may
 // have corrected those functions since the message failed. It uses HeaderIdentity instead if they
 // fail, or if they read a value that differs in the copy, such as the offset. The header can be

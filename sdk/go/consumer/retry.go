@@ -58,6 +58,9 @@ func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 		j.history.start = j.circuit.now() // ignore how other events fared while this message was parked
 	}
 	for start := j.history.start; ; start = j.circuit.now() {
+		if !r.unrecorded && j.superseded() {
+			return true
+		}
 		a := j.attempt(ctx, work, &e, alone)
 		if a == nil {
 			return false

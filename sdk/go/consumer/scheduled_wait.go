@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"time"
 )
 
@@ -70,8 +69,6 @@ func (j *job) restoreSchedule() {
 	}
 	var interrupted bool
 	if j.schedule, interrupted = j.interrupted.take(j.identity.ID); !interrupted && j.Parked {
-		if header, due, _ := strings.Cut(j.Message.Header(HeaderIdentity), dueField); due == j.Message.Header(HeaderRetryAt) {
-			j.schedule = decodeSchedule(header, time.Now(), period)
-		}
+		j.schedule = decodeSchedule(j.parkedHeader(), time.Now(), period)
 	}
 }

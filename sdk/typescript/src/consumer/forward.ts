@@ -9,6 +9,7 @@ import { atLimit, delay, nearLimit, type ParkReason, pauseDelays, type Reason, r
 import { IdentityLostError } from "./handler.js";
 import { dueField, encodeIdentity, isPortable } from "./identity.js";
 import type { Job } from "./job.js";
+import { publishSuccessor } from "./lineage.js";
 import { encodeSchedule } from "./retry-schedule.js";
 import { sleepUnless } from "./wait.js";
 
@@ -52,11 +53,13 @@ export async function tryPark(job: Job, why: ParkReason, cause: unknown): Promis
   // A copy whose retry-time header was dropped to fit the size limit is retried at once. Wait here to avoid a busy
   // loop.
   if (inDoubt && again && job.header(copyHeaders.retryAt) === "" && !(await job.wait(settings.parkDelayMs))) return false;
-  const parked = await forward(job, "parking", {
-    ...headersOf(job, reason, cause),
-    [copyHeaders.identity]: encodeIdentity(job.identity) + encodeSchedule(job.schedule) + dueField + retryAt,
-    [copyHeaders.retryAt]: retryAt,
-  });
+  const parked = await publishSuccessor(job, (lineage) =>
+    forward(job, "parking", {
+      ...headersOf(job, reason, cause),
+      [copyHeaders.identity]: encodeIdentity(job.identity) + encodeSchedule(job.schedule) + lineage + dueField + retryAt,
+      [copyHeaders.retryAt]: retryAt,
+    }),
+  );
   if (parked !== true) return parked;
   if (!again) stats.parked++;
   if (inDoubt && (!again || job.ran)) job.warn("message parked until its event is resolved");

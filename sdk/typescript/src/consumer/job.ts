@@ -7,7 +7,7 @@ import { type Called, callOr } from "./configured-function.js";
 import type { Suspicion } from "./crash-isolation.js";
 import { headerOf } from "./event-id.js";
 import { IdentityLostError, isUnavailable } from "./handler.js";
-import type { Identified } from "./identity.js";
+import { dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Loop } from "./loop-state.js";
 import type { Markers } from "./retry-marker.js";
 import { emptySchedule } from "./retry-schedule.js";
@@ -145,6 +145,12 @@ export class Job {
   ): Called<T> | Promise<Called<T>> {
     if (option === undefined) return { value: fallback };
     return callOr(setting, () => option(this.message), fallback, (text, fields) => this.warn(text, fields));
+  }
+
+  /** Returns the identity header of a parked copy, or "" unless a consumer has written it. */
+  parkedHeader(): string {
+    const [header = "", due] = this.header(copyHeaders.identity).split(dueField);
+    return this.from === "parking" && due === this.header(copyHeaders.retryAt) ? header : "";
   }
 
   /** Logs a warning with fields that identify the message and its event. The field names match the Go SDK's. */

@@ -7,6 +7,7 @@ import type { Checked } from "./check-settings.js";
 import { Circuit } from "./circuit.js";
 import { delay, pauseDelays } from "./decide.js";
 import { IsolationLock } from "./isolation-lock.js";
+import type { LineageState } from "./lineage.js";
 import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
 import type { Replay } from "./replay.js";
@@ -56,6 +57,7 @@ export class Loop {
    * period of a message that waits in place would otherwise never end.
    */
   readonly interrupted = new Map<string, Schedule>();
+  readonly lineages = new Map<string, LineageState>();
 
   constructor(
     readonly settings: Settings,

@@ -17,6 +17,7 @@ import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryAfterMs, re
 import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
+import { isSuperseded } from "./lineage.js";
 import { beginMarkers, recordMarker } from "./retry-marker.js";
 import { afterFailure, emptySchedule, isExhausted } from "./retry-schedule.js";
 import { awaitSchedule, awaitSettlement, deferRun, keepSchedule, restartSchedule } from "./scheduled-wait.js";
@@ -59,6 +60,7 @@ async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
   let alone = job.from === "deadLetter" && job.quarantined();
   if (job.from === "parking") job.history.start = circuit.now(); // a parked message starts when it is due, not on arrival
   for (let { start } = job.history; ; start = circuit.now()) {
+    if (job.unrecorded === undefined && isSuperseded(job)) return true;
     const runner = new AttemptRunner(job, alone);
     const result = await runner.run(event);
     if (result === undefined) return false;

@@ -3,7 +3,6 @@
 import { copyHeaders, TooLargeError } from "./broker.js";
 import { type ParkReason, pauseDelays, type Reason, retryAfterMs } from "./decide.js";
 import { tryPark } from "./forward.js";
-import { dueField } from "./identity.js";
 import type { Job } from "./job.js";
 import { awaitNextRun } from "./retry-marker.js";
 import { decodeSchedule, emptySchedule, holdDelayMaxMs } from "./retry-schedule.js";
@@ -74,7 +73,6 @@ export function restoreSchedule(job: Job): void {
     interrupted.delete(job.identity.id);
   } else if (job.from === "parking") {
     const { periodMs } = job.loop.retryPolicy();
-    const [header = "", due] = job.header(copyHeaders.identity).split(dueField);
-    if (periodMs > 0 && due === job.header(copyHeaders.retryAt)) job.schedule = decodeSchedule(header, Date.now(), periodMs);
+    if (periodMs > 0) job.schedule = decodeSchedule(job.parkedHeader(), Date.now(), periodMs);
   }
 }

@@ -40,6 +40,8 @@ export class FakeBroker implements Broker {
   /** With a delivery limit, a released message is queued again until it has reached the limit. */
   limit = 0;
   firstCount = 1;
+  /** Stores each parked copy twice, as a lost confirmation does. */
+  publishesTwice = false;
   readonly #nextCounts = new WeakMap<Message, number>();
   failing = { forward: false, fetch: false };
   readonly #wakeups: Wakeup[] = [];
@@ -105,7 +107,9 @@ export class FakeBroker implements Broker {
         if (this.failing.forward) return Promise.reject(new Error("no such queue"));
         if (Object.entries(headers).flat().join("").length > this.headerRoom) return Promise.reject(new TooLargeError("too large"));
         const kept = Object.fromEntries(Object.entries(message.headers).filter(([name]) => !isCopyHeader(name)));
-        this.push(to, { ...message, topic: "copies", headers: { ...kept, ...headers }, raw: `copy of ${String(message.raw)}` });
+        const copy = { ...message, topic: "copies", headers: { ...kept, ...headers }, raw: `copy of ${String(message.raw)}` };
+        this.push(to, copy);
+        if (this.publishesTwice && to === "parking") this.push(to, { ...copy });
         return Promise.resolve();
       },
     };

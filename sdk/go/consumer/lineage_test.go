@@ -1,0 +1,64 @@
+package consumer_test
+
+import (
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+func TestRepeatedPublishesDoNotMultiplyParkedCopies(t *testing.T) {
+	for name, c := range map[string]struct {
+		err  error
+		hold bool
+	}{"retried": {warifu.Retryable(errHandler), false}, "in doubt": {errHandler, true}} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.server.Consumer("orders", warifutest.Policy{Hold: c.hold})
+				r.broker.publishesTwice = true
+				r.failing("", 6*time.Minute, c.err)
+				r.send("a")
+				r.start()
+				elapse(6 * time.Minute)
+				if s := r.broker.state(); s.delivered > 30 || s.delivered == s.acked {
+					r.Fatalf("%d deliveries, %d acknowledged", s.delivered, s.acked)
+				}
+				if c.hold {
+					r.server.ResolveRetry("orders", "a")
+				}
+				elapse(3 * time.Minute)
+				r.wantEffects("a")
+			})
+		})
+	}
+}
+
+func TestCopyIsDroppedOnlyForAConfirmedSuccessor(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.publishesTwice = true
+		r.failing("", 6*time.Minute, warifu.Retryable(errHandler))
+		r.send("a")
+		r.start()
+		elapse(2 * time.Minute)
+		r.broker.update(func(s *brokerState) { s.forwardErr = errHandler })
+		elapse(3 * time.Minute)
+		if s := r.broker.state(); s.delivered-s.acked != 2 {
+			r.Errorf("%d deliveries, %d acknowledged", s.delivered, s.acked)
+		}
+	})
+}
+
+func TestCopyOfAnotherLineageIsKept(t *testing.T) {
+	run(t, func(r *rig) {
+		r.failing("", forever, warifu.Retryable(errHandler))
+		r.cfg.RetryPeriod = 10 * time.Minute
+		r.send("a")
+		r.start()
+		elapse(5 * time.Minute)
+		r.send("a")
+		elapse(20 * time.Minute)
+		r.wantDead(consumer.ReasonHandlerFailed, consumer.ReasonHandlerFailed)
+	})
+}

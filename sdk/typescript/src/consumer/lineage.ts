@@ -1,0 +1,54 @@
+/**
+ * A lost response leaves two parked copies of a message. Each is parked again every `parkDelayMs`, so an unreliable broker
+ * would multiply them exponentially. Every copy therefore names its lineage and its generation. A worker drops a copy if
+ * the broker has confirmed a later generation to it. That never drops the latest generation, so one copy always remains.
+ */
+
+import { atLimit } from "./decide.js";
+import type { Job } from "./job.js";
+import { Semaphore } from "./wait.js";
+
+const lineagesMax = 16_384;
+
+/** What a worker knows about the copies that descend from one delivery. */
+export interface LineageState {
+  /** A lock, because duplicates are due at the same moment. */
+  readonly publishing: Semaphore;
+  /** The latest generation that the broker has confirmed. */
+  confirmed: number;
+}
+
+/** Returns the message's lineage. It has no state if no other copy can share it. sdk/vectors/README.md defines the field. */
+function lineageOf(job: Job): { root: string; generation: number; state?: LineageState } {
+  const [, root, generation] = /&copy=([\da-f]{1,8})\.([1-9]\d{0,8})(?:&|$)/.exec(job.parkedHeader()) ?? [];
+  if (root === undefined || job.identity.id === "") return { root: Math.floor(Math.random() * 2 ** 32).toString(16), generation: 0 };
+  const [{ lineages }, key] = [job.loop, `${root} ${job.identity.id}`];
+  const state = lineages.get(key) ?? { publishing: new Semaphore(1), confirmed: 0 };
+  if (lineages.size === lineagesMax) lineages.clear();
+  lineages.set(key, state);
+  return { root, generation: Number(generation), state };
+}
+
+/** Reports whether a later copy of this parked message exists. */
+export function isSuperseded(job: Job): boolean {
+  if (job.from !== "parking") return false;
+  const { generation, state } = lineageOf(job);
+  return state !== undefined && state.confirmed > generation;
+}
+
+/** Calls `publish` with the next generation's text for the identity header, unless a later copy exists. */
+export async function publishSuccessor<E>(job: Job, publish: (field: string) => Promise<boolean | E>): Promise<boolean | E> {
+  const { root, generation, state } = lineageOf(job);
+  const field = `&copy=${root}.${String(generation + 1)}`;
+  // A last delivery does not wait, because a crash would lose it.
+  if (state === undefined || atLimit(job.delivery)) return publish(field);
+  if (!(await state.publishing.acquire(job.interrupts))) return false;
+  try {
+    if (state.confirmed > generation) return true;
+    const result = await publish(field);
+    if (result === true) state.confirmed = generation + 1;
+    return result;
+  } finally {
+    state.publishing.release();
+  }
+}
