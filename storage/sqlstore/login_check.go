@@ -61,7 +61,7 @@ func (s *Store) runLoginChecks(ctx context.Context) {
 
 func (s *Store) ageConnections(ctx context.Context) {
 	if err := s.checkLogin(ctx); err != nil && ctx.Err() == nil {
-		s.cfg.Logger.ErrorContext(ctx, "the database login check failed; follow the rotation runbook", "error", err)
+		s.cfg.Logger.ErrorContext(ctx, "the database login check failed; if the database is reachable, follow the rotation runbook", "error", err)
 	}
 	if !s.login.failing.Load() {
 		s.login.epoch.Add(1)
