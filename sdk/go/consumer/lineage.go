@@ -90,16 +90,11 @@ func (j *job) superseded() bool {
 func (j *job) publishSuccessor(ctx context.Context, publish func(lineage) error) error {
 	l, state := j.lineage()
 	l.generation++
-	if state == nil || atLimit(j.Count, j.Limit) { // a last delivery does not wait, because a crash would lose it
+	if state == nil {
 		return publish(l)
 	}
-	select {
-	case state.publishing <- struct{}{}:
+	if j.lockLineage(ctx, state) {
 		defer func() { <-state.publishing }()
-	case <-j.Revoked:
-		return context.Canceled
-	case <-ctx.Done():
-		return context.Canceled
 	}
 	if state.confirmed.Load() >= l.generation {
 		return nil
@@ -109,4 +104,25 @@ func (j *job) publishSuccessor(ctx context.Context, publish func(lineage) error)
 		state.confirmed.Store(l.generation)
 	}
 	return err
+}
+
+// lockLineage waits for a duplicate's publish, and reports whether it holds the lock. A job that is ending
+// goes on without it, and so does a last delivery, which a crash would lose.
+func (j *job) lockLineage(ctx context.Context, state *lineageState) bool {
+	select {
+	case state.publishing <- struct{}{}:
+		return true
+	default:
+	}
+	if atLimit(j.Count, j.Limit) {
+		return false
+	}
+	j.window.yield(j)
+	select {
+	case state.publishing <- struct{}{}:
+		return true
+	case <-j.Revoked:
+	case <-ctx.Done():
+	}
+	return false
 }

@@ -1,6 +1,8 @@
 package consumer_test
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -60,5 +62,25 @@ func TestCopyOfAnotherLineageIsKept(t *testing.T) {
 		r.send("a")
 		elapse(20 * time.Minute)
 		r.wantDead(consumer.ReasonHandlerFailed, consumer.ReasonHandlerFailed)
+	})
+}
+
+func TestCopyThatFailsDuringAShutdownIsParkedAgain(t *testing.T) {
+	run(t, func(r *rig) {
+		r.before = func(context.Context, *consumer.Message) error { time.Sleep(2 * time.Second); return errHandler }
+		r.cfg.MaxPause, r.cfg.RetryPeriod = -1, time.Hour
+		for _, id := range numbered("a", 16) {
+			r.broker.parking <- consumer.Message{ID: id, Headers: map[string]string{
+				consumer.HeaderRetryAt: "1", consumer.HeaderIdentity: "id=" + id + "&copy=f.1&due=1",
+			}}
+		}
+		r.start()
+		if elapse(time.Second); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		r.wantBroker(16, 16, 0)
+		if got := (<-r.broker.parking).Headers[consumer.HeaderIdentity]; !strings.Contains(got, "&copy=f.2&") {
+			r.Errorf("header = %s", got)
+		}
 	})
 }

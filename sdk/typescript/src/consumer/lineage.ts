@@ -40,15 +40,17 @@ export function isSuperseded(job: Job): boolean {
 export async function publishSuccessor<E>(job: Job, publish: (field: string) => Promise<boolean | E>): Promise<boolean | E> {
   const { root, generation, state } = lineageOf(job);
   const field = `&copy=${root}.${String(generation + 1)}`;
-  // A last delivery does not wait, because a crash would lose it.
-  if (state === undefined || atLimit(job.delivery)) return publish(field);
-  if (!(await state.publishing.acquire(job.interrupts))) return false;
+  if (state === undefined) return publish(field);
+  // A job that is ending goes on without the lock, and so does a last delivery, which a crash would lose.
+  const locking = !atLimit(job.delivery) && state.publishing.acquire(job.interrupts);
+  if (locking instanceof Promise) job.window.yield(job);
+  const isLocked = await locking;
   try {
     if (state.confirmed > generation) return true;
     const result = await publish(field);
     if (result === true) state.confirmed = generation + 1;
     return result;
   } finally {
-    state.publishing.release();
+    if (isLocked) state.publishing.release();
   }
 }

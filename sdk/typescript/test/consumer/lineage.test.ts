@@ -1,5 +1,6 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { retryable } from "../../src/index.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { elapse, failing, poisoned, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -43,4 +44,17 @@ test("a copy of another lineage is kept", async () => {
   r.broker.send(["a"]);
   await elapse(1200);
   r.expectDead(poisoned(2));
+});
+
+test("a copy that fails during a shutdown is parked again", async () => {
+  const r = rig(async () => {
+    await sleep(2000);
+    throw new Error("failed");
+  });
+  r.broker.send(["a"], { headers: { "warifu-retry-at": "1", "warifu-identity": "id=a&copy=f.1&due=1" } }, "parking");
+  const { stop } = r.start();
+  await elapse(1);
+  await stop();
+  r.expectBroker(1, 1, 0);
+  expect(r.broker.queues.parking[0]?.headers["warifu-identity"]).toContain("&copy=f.2&");
 });
