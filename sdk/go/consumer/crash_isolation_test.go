@@ -254,3 +254,34 @@ func TestVerdictInDoubtNeedsNoOperator(t *testing.T) {
 		}
 	})
 }
+
+// An unfinished record outlasts the retention, so its event is granted although a new one of its age is not.
+func TestCrashLoopOfAnOldEventIsDetected(t *testing.T) {
+	run(t, func(r *rig) {
+		sent := time.Now()
+		marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))
+		r.cfg.Time = func(*consumer.Message) (time.Time, error) { return sent, nil }
+		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour})
+		for range 5 {
+			r.claimElsewhere("a")
+			elapse(30 * time.Minute)
+		}
+		var marked atomic.Bool
+		r.before = func(context.Context, *consumer.Message) error {
+			marked.Store(r.server.Lookup("orders", marker).State == warifu.StateInProgress)
+			return warifu.Retryable(errHandler)
+		}
+		r.send("a")
+		r.start()
+		if elapse(500 * time.Millisecond); r.stop() != nil || !marked.Load() {
+			r.Fatal("the isolated run had no marker")
+		}
+		r.crash(1, "a", marker)
+		r.send("a")
+		r.start()
+		elapse(10 * time.Second)
+		if got := r.server.Lookup("orders", marker+"/parked").State; got != warifu.StateCompleted {
+			r.Errorf("the verdict is %v", got)
+		}
+	})
+}

@@ -31,6 +31,10 @@ func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event
 	defer cancel()
 	marker := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e), Digests: e.Digests, Time: e.Time}
 	c, err := client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
+	if c.Decision == warifu.TooOld {
+		marker = redated(marker)
+		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
+	}
 	// Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or
 	// because its record predates that policy. If the event's own lease has not expired, an operator has
 	// dealt with that crash.

@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"errors"
+	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 )
@@ -23,6 +24,10 @@ func (h *serviceHandler) doDummy(ctx context.Context, e warifu.Event, done *wari
 		return *done, nil
 	}
 	result, err := h.client.Do(ctx, e, complete)
+	if errors.Is(err, warifu.ErrTooOld) {
+		e = redated(e)
+		result, err = h.client.Do(ctx, e, complete)
+	}
 	if errors.Is(err, warifu.ErrInDoubt) { // under HOLD, a worker died during an earlier call
 		result, err = h.client.Do(ctx, e, complete, warifu.WithRecovery(0, noEffect))
 	}
@@ -35,6 +40,13 @@ func (h *serviceHandler) doDummy(ctx context.Context, e warifu.Event, done *wari
 func (h *serviceHandler) record(ctx context.Context, e warifu.Event, body []byte) ([]byte, error) {
 	stored, err := h.doDummy(ctx, e, &warifu.Completion{Body: body})
 	return stored.Body, err
+}
+
+// redated gives a dummy event the current time. It normally has that of its real event, which the server
+// has accepted. But a real event that stays unfinished can outlast the retention.
+func redated(e warifu.Event) warifu.Event {
+	e.Time = time.Now()
+	return e
 }
 
 func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {

@@ -9,6 +9,7 @@ import type { Client } from "../client.js";
 import type { WarifuEvent } from "../api/event.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
+import { redated } from "./dummy-event.js";
 
 /** The time limit for claiming or releasing a marker, and for the consumer's other bookkeeping calls. */
 export const bookkeepingTimeoutMs = 5000;
@@ -36,15 +37,20 @@ export async function claimMarker(
   eventLapsed = false,
 ): Promise<Marker | undefined> {
   if (client.claim === undefined || client.release === undefined) return undefined;
-  const id = markerId(event);
+  let marker: WarifuEvent = { ...event, id: markerId(event) };
   const limit = { timeoutMs: bookkeepingTimeoutMs };
-  let claim = await client.claim({ ...event, id }, { ...limit, leaseMs, waitMs: 2 * leaseMs, signal }).catch(ignoreInvalid);
+  const waiting = { ...limit, leaseMs, waitMs: 2 * leaseMs, signal };
+  let claim = await client.claim(marker, waiting).catch(ignoreInvalid);
+  if (claim?.decision === "TOO_OLD") {
+    marker = redated(marker);
+    claim = await client.claim(marker, waiting).catch(ignoreInvalid);
+  }
   // Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or because its record
   // predates that policy. If the event's own lease has not expired, an operator has dealt with that crash.
   const inDoubt = claim?.decision === "IN_DOUBT";
   if (inDoubt) {
     const recovery = { delayMs: 0, lookup: () => ({ found: false }) };
-    claim = await client.claim({ ...event, id }, { ...limit, leaseMs, recovery, signal }).catch(ignoreInvalid);
+    claim = await client.claim(marker, { ...limit, leaseMs, recovery, signal }).catch(ignoreInvalid);
   }
   const grant = claim && "grant" in claim ? claim.grant : undefined;
   if (grant === undefined) return inDoubt ? { crashed: eventLapsed, release: () => Promise.resolve() } : undefined;

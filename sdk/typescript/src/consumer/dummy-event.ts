@@ -19,10 +19,14 @@ export async function doDummy(
     return completion;
   };
   try {
-    let result = await client.do(event, complete, { signal });
+    let [dummy, result] = [event, await client.do(event, complete, { signal })];
+    if (result.decision === "TOO_OLD") {
+      dummy = redated(event);
+      result = await client.do(dummy, complete, { signal });
+    }
     if (result.decision === "IN_DOUBT") {
       // Under HOLD, a worker died during an earlier call.
-      result = await client.do(event, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
+      result = await client.do(dummy, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
     }
     if (result.decision === "DUPLICATE") return result.stored;
     if (result.decision !== "GRANTED") throw new Error(`the dummy event is ${result.decision}`);
@@ -30,4 +34,12 @@ export async function doDummy(
     if (!state.isAbsent) throw error;
   }
   return undefined;
+}
+
+/**
+ * Gives a dummy event the current time. It normally has that of its real event, which the server has accepted. But a real
+ * event that stays unfinished can outlast the retention.
+ */
+export function redated(event: WarifuEvent): WarifuEvent {
+  return { ...event, time: new Date() };
 }

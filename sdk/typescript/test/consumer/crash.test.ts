@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { withInbox, withService } from "../../src/consumer.js";
+import { retryable } from "../../src/index.js";
 import { attemptCounter } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
@@ -262,4 +263,30 @@ test("a verdict in doubt needs no operator", async () => {
   r.start();
   await elapse(10);
   expect(r.server.lookup("orders", verdict)?.state).toBe("COMPLETED");
+});
+
+// An unfinished record outlasts the retention, so its event is granted although a new one of its age is not.
+test("a crash loop of an old event is detected", async () => {
+  const states: unknown[] = [];
+  const r = rig(() => {
+    states.push(r.server.lookup("orders", marker("a"))?.state);
+    throw retryable("failed");
+  });
+  const sent = new Date();
+  r.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000 });
+  for (let n = 0; n < 5; n++) {
+    await r.claimElsewhere("a");
+    await elapse(1800);
+  }
+  r.broker.send(["a"]);
+  const { controller } = r.start({ time: () => sent });
+  await elapse(0.4);
+  controller.abort();
+  await elapse(1);
+  expect(states).toEqual(["IN_PROGRESS"]);
+  await crash(r, 1, ["a", marker("a")]);
+  r.broker.send(["a"]);
+  r.start({ time: () => sent });
+  await elapse(10);
+  expect(r.server.lookup("orders", `${marker("a")}/parked`)?.state).toBe("COMPLETED");
 });
