@@ -28,11 +28,14 @@ func (c *Client) newTransport(cfg *config) connect.Transport {
 		return cfg.transport
 	}
 	if cfg.http != nil { // use plain HTTP only, because package streams would bypass the application's http.Client
-		return unaryTransport(cfg.http, cfg)
+		return unaryTransport(liveness.Watch(cfg.http, cfg.timeout), cfg)
 	}
 	t := newHTTPTransport()
-	h := newHTTPClient(t, cfg)
-	upgrading := streams.New(streams.Config{URL: cfg.url, Fallback: unaryTransport(h, cfg), HTTP: t, Codec: newCodec()})
+	h := liveness.Watch(newHTTPClient(t, cfg), cfg.timeout)
+	upgrading := streams.New(streams.Config{URL: cfg.url, Fallback: unaryTransport(h, cfg), HTTP: t, Codec: newCodec(), OnTimeout: func() {
+		t.CloseIdleConnections()
+		liveness.ReportTimeout(h)
+	}})
 	c.closeIdle = func() {
 		upgrading.Close()
 		t.CloseIdleConnections()
@@ -65,7 +68,6 @@ func setLivenessTimeouts(t *http.Transport) {
 }
 
 func unaryTransport(h *http.Client, cfg *config) connect.Transport {
-	h = liveness.Watch(h, cfg.timeout)
 	// Small messages on fast networks: compression costs more than it saves.
 	return connecthttp.NewTransport(h, cfg.url, connecthttp.WithCompressors(), connecthttp.WithCodecs(newCodec()))
 }

@@ -10,6 +10,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/digest"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -257,8 +258,15 @@ func TestVerdictInDoubtNeedsNoOperator(t *testing.T) {
 
 // An unfinished record outlasts the retention, so its event is granted although a new one of its age is not.
 func TestCrashLoopOfAnOldEventIsDetected(t *testing.T) {
+	t.Run("the worker's clock is behind", func(t *testing.T) { testOldCrashLoop(t, false, 24*time.Hour) })
+	t.Run("a time is required", func(t *testing.T) { testOldCrashLoop(t, true, 0) })
+}
+
+func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
+	t.Helper()
 	run(t, func(r *rig) {
-		sent := time.Now()
+		r.server.Clock.Advance(clockLag)
+		sent := time.Now().Add(clockLag)
 		marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))
 		r.cfg.Time = func(*consumer.Message) (time.Time, error) { return sent, nil }
 		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour})
@@ -266,6 +274,7 @@ func TestCrashLoopOfAnOldEventIsDetected(t *testing.T) {
 			r.claimElsewhere("a")
 			elapse(30 * time.Minute)
 		}
+		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour, EventTimeRequired: timeRequired})
 		var marked atomic.Bool
 		r.before = func(context.Context, *consumer.Message) error {
 			marked.Store(r.server.Lookup("orders", marker).State == warifu.StateInProgress)
@@ -276,7 +285,13 @@ func TestCrashLoopOfAnOldEventIsDetected(t *testing.T) {
 		if elapse(500 * time.Millisecond); r.stop() != nil || !marked.Load() {
 			r.Fatal("the isolated run had no marker")
 		}
-		r.crash(1, "a", marker)
+		for _, id := range []string{"a", marker} {
+			e := warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}, Time: time.Now()}
+			if c, err := r.client.Claim(r.Context(), e); err != nil || c.Decision != warifu.Granted {
+				r.Fatal(c.Decision, err)
+			}
+		}
+		elapse(31 * time.Second)
 		r.send("a")
 		r.start()
 		elapse(10 * time.Second)

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -30,11 +31,12 @@ func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	marker := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e), Digests: e.Digests, Time: e.Time}
-	c, err := client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
-	if c.Decision == warifu.TooOld {
-		marker = redated(marker)
+	var c warifu.Claim
+	var err error
+	_ = tryEventTimes(&marker, func() error { // c and err have the outcome
 		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
-	}
+		return cmp.Or(err, c.Err())
+	})
 	// Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or
 	// because its record predates that policy. If the event's own lease has not expired, an operator has
 	// dealt with that crash.

@@ -23,11 +23,11 @@ func (h *serviceHandler) doDummy(ctx context.Context, e warifu.Event, done *wari
 		}
 		return *done, nil
 	}
-	result, err := h.client.Do(ctx, e, complete)
-	if errors.Is(err, warifu.ErrTooOld) {
-		e = redated(e)
+	var result warifu.Result
+	err := tryEventTimes(&e, func() (err error) {
 		result, err = h.client.Do(ctx, e, complete)
-	}
+		return err
+	})
 	if errors.Is(err, warifu.ErrInDoubt) { // under HOLD, a worker died during an earlier call
 		result, err = h.client.Do(ctx, e, complete, warifu.WithRecovery(0, noEffect))
 	}
@@ -42,11 +42,19 @@ func (h *serviceHandler) record(ctx context.Context, e warifu.Event, body []byte
 	return stored.Body, err
 }
 
-// redated gives a dummy event the current time. It normally has that of its real event, which the server
-// has accepted. But a real event that stays unfinished can outlast the retention.
-func redated(e warifu.Event) warifu.Event {
-	e.Time = time.Now()
-	return e
+// tryEventTimes calls claim until the server accepts the time of the dummy event e. That is normally the time
+// of its real event. But a real event that stays unfinished can outlast the retention. The worker's clock is
+// the last resort, for a consumer that requires a time.
+func tryEventTimes(e *warifu.Event, claim func() error) error {
+	err := claim()
+	if errors.Is(err, warifu.ErrTooOld) {
+		e.Time = time.Time{}
+		if err = claim(); errors.Is(err, warifu.ErrInvalid) || isRestored(err) {
+			e.Time = time.Now()
+			err = claim()
+		}
+	}
+	return err
 }
 
 func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {

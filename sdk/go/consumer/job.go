@@ -60,6 +60,9 @@ func (j *job) run(ctx, work context.Context) {
 		settled = j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
 	}
 	j.setPaused(nil)
+	if !settled && ctx.Err() != nil {
+		j.awaitFetchEnd()
+	}
 	stopHeartbeat()
 	// After an error here, the broker redelivers the message, and deduplication absorbs that.
 	switch {

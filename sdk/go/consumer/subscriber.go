@@ -14,6 +14,9 @@ import (
 // brokerTimeout bounds one broker operation, such as acknowledging or republishing a message.
 const brokerTimeout = 15 * time.Second
 
+// fetchEndTimeout bounds the wait of a stopping loop for a fetch that it cannot cancel.
+const fetchEndTimeout = 3 * time.Second
+
 // subscriber fetches from one subscription and starts a job for each message.
 type subscriber struct {
 	*loop
@@ -24,10 +27,15 @@ type subscriber struct {
 	window        *window
 	// keyStart is set while Config.OrderKey runs for an arriving message, which blocks fetching.
 	keyStart atomic.Pointer[time.Time]
+
+	fetchEnded chan struct{} // closed when a stopping loop has no fetch open
+	endFetch   func()
 }
 
 func newSubscriber(l *loop, sub Subscription) *subscriber {
-	return &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), window: newWindow(sub.MaxInFlight)}
+	s := &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), window: newWindow(sub.MaxInFlight), fetchEnded: make(chan struct{})}
+	s.endFetch = sync.OnceFunc(func() { close(s.fetchEnded) })
+	return s
 }
 
 // run fetches until ctx is done. Handlers use the second context, which outlives ctx so that they
@@ -35,11 +43,13 @@ func newSubscriber(l *loop, sub Subscription) *subscriber {
 func (s *subscriber) run(ctx, work context.Context) {
 	defer s.workers.Wait()
 	defer close(s.queue)
+	defer s.endFetch()
 	for failures := 0; ; failures++ {
 		session, err := s.cfg.Broker.Connect(ctx, s.Subscription)
 		if err == nil {
 			connected := time.Now()
 			if err = s.fetch(ctx, work, session); ctx.Err() != nil || errors.Is(err, errReplayEnded) {
+				s.endFetch()
 				s.jobs.Wait() // the jobs need the session to acknowledge or release
 			}
 			if closeErr := s.callBroker(work, func() *slog.Logger { return s.cfg.Logger }, "close", session.Close); errors.Is(err, errReplayEnded) {
@@ -79,6 +89,17 @@ func (s *subscriber) fetch(ctx, work context.Context, session Session) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// awaitFetchEnd must precede a release. An open fetch would receive the message again, which uses up its
+// deliveries and puts it behind later messages of its key.
+func (s *subscriber) awaitFetchEnd() {
+	select {
+	case <-s.fetchEnded:
+	case <-s.completionDeadline.Done():
+	case <-time.After(fetchEndTimeout):
+		s.endFetch()
+	}
 }
 
 func (s *subscriber) awaitCapacity(ctx context.Context, state circuitState, nextProbe time.Duration) {

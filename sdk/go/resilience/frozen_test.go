@@ -172,17 +172,18 @@ func mustClaim(t *testing.T, c *warifu.Client, id string) warifu.Claim {
 // Not parallel, because it replaces http.DefaultTransport.
 func TestFrozenServerCostsOneTry(t *testing.T) {
 	for name, tt := range map[string]struct {
-		protocol                    string
-		supplied, stream, handshake bool
+		protocol                             string
+		supplied, stream, handshake, waiting bool
 	}{
-		"HTTP2":                  {protocol: "h2"},
-		"HTTP2, supplied":        {protocol: "h2", supplied: true},
-		"pool":                   {protocol: "http/1.1"},
-		"pool, supplied":         {protocol: "http/1.1", supplied: true},
-		"stream beside HTTP2":    {protocol: "h2", stream: true},
-		"stream beside the pool": {protocol: "http/1.1", stream: true},
-		"handshake":              {protocol: "h2", handshake: true},
-		"handshake, supplied":    {protocol: "h2", handshake: true, supplied: true},
+		"HTTP2":                    {protocol: "h2"},
+		"HTTP2, supplied":          {protocol: "h2", supplied: true},
+		"pool":                     {protocol: "http/1.1"},
+		"pool, supplied":           {protocol: "http/1.1", supplied: true},
+		"stream beside HTTP2":      {protocol: "h2", stream: true},
+		"stream beside busy HTTP2": {protocol: "h2", stream: true, waiting: true},
+		"stream beside the pool":   {protocol: "http/1.1", stream: true},
+		"handshake":                {protocol: "h2", handshake: true},
+		"handshake, supplied":      {protocol: "h2", handshake: true, supplied: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBalancer(t, tt.protocol)
@@ -195,6 +196,13 @@ func TestFrozenServerCostsOneTry(t *testing.T) {
 			}
 			held := mustClaim(t, c, "held")
 			b.fillPool(t, c)
+			if tt.waiting { // a connection with an open request is not idle
+				ctx, cancel := context.WithCancel(t.Context())
+				var waiting sync.WaitGroup
+				defer waiting.Wait()
+				defer cancel()
+				waiting.Go(func() { _, _ = c.Claim(ctx, event("held"), warifu.WithWait(20*time.Second)) })
+			}
 			if !tt.stream {
 				b.freeze()
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
 // The test is not parallel, because it kills the shared brokers.
@@ -195,6 +196,34 @@ func TestOrderAfterALostResponse(t *testing.T) {
 			t.Fatalf("the response had %d messages, want %d", lost, concurrency)
 		}
 		s.wantPublicationOrder()
+	})
+}
+
+// A JetStream pull cannot be cancelled, and receives whatever the worker returns while it is open.
+func TestOrderAcrossADeploy(t *testing.T) {
+	each(t, []target{{adapter: "jetstream"}, {"jetstream", "", true}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.useInbox()
+		w := s.start("")
+		s.send(1)
+		s.drain()
+		earlier := len(s.messages)
+		var keyed []outbox.Message
+		for i := range concurrency - 1 {
+			e := event{ID: fmt.Sprint("e", i), SleepMs: 300}
+			s.events, keyed = append(s.events, e.ID), append(keyed, s.message("0", e))
+		}
+		s.publish(t, keyed...)
+		s.await("the deliveries", func() bool { return len(missing(s.messages, s.ledger("delivered", ""))) == 0 })
+		s.stop(w)
+		if got := s.ledger("delivered", "")[earlier:]; len(got) != len(keyed) {
+			t.Errorf("the stopping worker received %v", got)
+		}
+		s.start("")
+		s.verify()
+		if effects := s.ledger("effect", ""); !slices.Equal(effects[keys:], s.events[keys:]) {
+			t.Errorf("order = %v", effects)
+		}
 	})
 }
 

@@ -24,6 +24,8 @@ type transport struct {
 	start     time.Time
 	responded atomic.Int64 // time of the latest response
 	timedOut  atomic.Int64 // time of the latest timeout
+	// shared is the HTTP/2 connection of the latest request.
+	shared atomic.Pointer[tls.Conn]
 }
 
 // Watch returns a copy of h that closes unresponsive connections. Pass it the client's usual
@@ -35,6 +37,18 @@ func Watch(h *http.Client, timeout time.Duration) *http.Client {
 	watched := *h
 	watched.Transport = &transport{next: h.Transport, threshold: timeout / 2, start: time.Now()}
 	return &watched
+}
+
+// ReportTimeout tells a client from [Watch] that another connection to its host has timed out. The
+// retry must not go to an HTTP/2 connection that is just as silent.
+func ReportTimeout(h *http.Client) {
+	t, ok := h.Transport.(*transport)
+	if !ok {
+		return
+	}
+	if conn := t.shared.Load(); conn != nil && t.now()-time.Duration(t.responded.Load()) >= t.threshold {
+		abort(conn)
+	}
 }
 
 type waitKey struct{}
@@ -49,7 +63,9 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var used atomic.Pointer[net.Conn]
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		used.Store(&info.Conn)
-		if t.stale(info) {
+		if secure, ok := info.Conn.(*tls.Conn); ok && isHTTP2(secure) {
+			t.shared.Store(secure)
+		} else if t.stale(info) {
 			abort(info.Conn) // nothing is written yet, so net/http takes another connection
 		}
 	}})
@@ -84,12 +100,10 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 // the same frozen server, and a new connection costs less than another timeout.
 func (t *transport) stale(info httptrace.GotConnInfo) bool {
 	timedOut := time.Duration(t.timedOut.Load())
-	if timedOut == 0 || !info.WasIdle || t.now()-info.IdleTime >= timedOut {
-		return false
-	}
-	secure, ok := info.Conn.(*tls.Conn)
-	return !ok || secure.ConnectionState().NegotiatedProtocol != "h2"
+	return timedOut != 0 && info.WasIdle && t.now()-info.IdleTime < timedOut
 }
+
+func isHTTP2(conn *tls.Conn) bool { return conn.ConnectionState().NegotiatedProtocol == "h2" }
 
 func (t *transport) now() time.Duration { return time.Since(t.start) }
 

@@ -33,10 +33,11 @@ const (
 type Config struct {
 	URL      string
 	Fallback connect.Transport
-	// HTTP supplies the dialer, proxy and TLS settings. Its idle connections are closed
-	// when a stream times out, because they may lead to the same server.
+	// HTTP supplies the dialer, proxy and TLS settings.
 	HTTP  *http.Transport
 	Codec connect.Codec
+	// OnTimeout is called when a stream times out. The fallback's connections may lead to the same server.
+	OnTimeout func()
 }
 
 // Transport implements connect.Transport. A call on a stream observes its context's deadline but
@@ -117,7 +118,7 @@ func (c *call) Receive(response any) error {
 		conn.close()
 		t.failed()
 		if errors.Is(err, context.DeadlineExceeded) {
-			t.cfg.HTTP.CloseIdleConnections()
+			t.cfg.OnTimeout()
 		}
 		if !errors.Is(err, errNotStarted) {
 			return err

@@ -6,10 +6,10 @@
 
 import { WarifuError } from "../api/error.js";
 import type { Client } from "../client.js";
-import type { WarifuEvent } from "../api/event.js";
+import type { Claim, WarifuEvent } from "../api/event.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
-import { redated } from "./dummy-event.js";
+import { tryEventTimes } from "./dummy-event.js";
 
 /** The time limit for claiming or releasing a marker, and for the consumer's other bookkeeping calls. */
 export const bookkeepingTimeoutMs = 5000;
@@ -36,21 +36,20 @@ export async function claimMarker(
   signal: AbortSignal,
   eventLapsed = false,
 ): Promise<Marker | undefined> {
-  if (client.claim === undefined || client.release === undefined) return undefined;
-  let marker: WarifuEvent = { ...event, id: markerId(event) };
+  const claimEvent = client.claim?.bind(client);
+  if (claimEvent === undefined || client.release === undefined) return undefined;
   const limit = { timeoutMs: bookkeepingTimeoutMs };
   const waiting = { ...limit, leaseMs, waitMs: 2 * leaseMs, signal };
-  let claim = await client.claim(marker, waiting).catch(ignoreInvalid);
-  if (claim?.decision === "TOO_OLD") {
-    marker = redated(marker);
-    claim = await client.claim(marker, waiting).catch(ignoreInvalid);
-  }
+  const marker = { ...event, id: markerId(event) };
+  const tried = await tryEventTimes(marker, (dated) => claimEvent(dated, waiting)).catch(ignoreInvalid);
+  if (tried === undefined) return undefined;
+  let claim: Claim | undefined = tried[1];
   // Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or because its record
   // predates that policy. If the event's own lease has not expired, an operator has dealt with that crash.
-  const inDoubt = claim?.decision === "IN_DOUBT";
+  const inDoubt = claim.decision === "IN_DOUBT";
   if (inDoubt) {
     const recovery = { delayMs: 0, lookup: () => ({ found: false }) };
-    claim = await client.claim(marker, { ...limit, leaseMs, recovery, signal }).catch(ignoreInvalid);
+    claim = await claimEvent(tried[0], { ...limit, leaseMs, recovery, signal }).catch(ignoreInvalid);
   }
   const grant = claim && "grant" in claim ? claim.grant : undefined;
   if (grant === undefined) return inDoubt ? { crashed: eventLapsed, release: () => Promise.resolve() } : undefined;

@@ -1,6 +1,7 @@
 /** Workers share what they know about a message through dummy events, which have no effect. */
 
 import type { Doer, Handler } from "../api/call.js";
+import { WarifuError } from "../api/error.js";
 import type { Completion, Stored, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 
@@ -19,11 +20,8 @@ export async function doDummy(
     return completion;
   };
   try {
-    let [dummy, result] = [event, await client.do(event, complete, { signal })];
-    if (result.decision === "TOO_OLD") {
-      dummy = redated(event);
-      result = await client.do(dummy, complete, { signal });
-    }
+    const [dummy, first] = await tryEventTimes(event, (dated) => client.do(dated, complete, { signal }));
+    let result = first;
     if (result.decision === "IN_DOUBT") {
       // Under HOLD, a worker died during an earlier call.
       result = await client.do(dummy, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
@@ -37,9 +35,21 @@ export async function doDummy(
 }
 
 /**
- * Gives a dummy event the current time. It normally has that of its real event, which the server has accepted. But a real
- * event that stays unfinished can outlast the retention.
+ * Calls `claim` until the server accepts the time of a dummy event, and returns that event with the result. The time is
+ * normally that of its real event. But a real event that stays unfinished can outlast the retention. The worker's clock is
+ * the last resort, for a consumer that requires a time.
  */
-export function redated(event: WarifuEvent): WarifuEvent {
-  return { ...event, time: new Date() };
+export async function tryEventTimes<R extends { readonly decision: string }>(
+  event: WarifuEvent,
+  claim: (dated: WarifuEvent) => Promise<R>,
+): Promise<[WarifuEvent, R]> {
+  const attempt = async (dated: WarifuEvent): Promise<[WarifuEvent, R]> => [dated, await claim(dated)];
+  const first = await attempt(event);
+  if (first[1].decision !== "TOO_OLD") return first;
+  const undated = { ...event };
+  delete undated.time;
+  return attempt(undated).catch((error: unknown) => {
+    if (!(error instanceof WarifuError) || (error.kind !== "INVALID" && error.reason !== "RESTORED")) throw error;
+    return attempt({ ...event, time: new Date() });
+  });
 }

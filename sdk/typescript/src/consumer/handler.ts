@@ -148,7 +148,13 @@ interface Service {
   readonly finished: FinishedRuns;
 }
 
-async function runGranted(service: Service, call: HandlerCall, offered: Grant, lease: AbortSignal, state: RunState): Promise<Completion> {
+async function runGranted(
+  service: Service,
+  call: HandlerCall,
+  offered: Grant,
+  lease: AbortSignal,
+  state: RunState,
+): Promise<Completion> {
   const [{ client, handler, finished }, { event, message }, supervisor] = [service, call, supervisorOf(call)];
   call.granted();
   const earlier = finished.before(event, offered);
@@ -168,7 +174,8 @@ async function runGranted(service: Service, call: HandlerCall, offered: Grant, l
       return completion;
     };
     // The earlier run may have ended while this one waited for isolation.
-    return finished.before(event, grant) ?? (await supervisor.supervise(lease, work, (late) => reportLateOutcome(client, grant, late)));
+    const meanwhile = finished.before(event, grant);
+    return meanwhile ?? (await supervisor.supervise(lease, work, (working) => reportLateOutcome(client, grant, working)));
   } catch (error) {
     state.failed = true;
     if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;

@@ -9,8 +9,8 @@ import { headerOf } from "./event-id.js";
 import { IdentityLostError, isUnavailable } from "./handler.js";
 import { dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Loop } from "./loop-state.js";
-import type { Markers } from "./retry-marker.js";
 import { emptySchedule } from "./retry-schedule.js";
+import type { Supervisor } from "./supervisor.js";
 import { type Signals, sleepUnless } from "./wait.js";
 import type { WindowState, Window } from "./fetch-window.js";
 
@@ -19,6 +19,19 @@ import type { WindowState, Window } from "./fetch-window.js";
  * limit on deliveries per message. Returning them to the broker would use up another delivery.
  */
 const stopGraceMs = 500;
+
+/** A job's progress through the retry markers of its event. */
+export interface Markers {
+  record: Supervisor["record"];
+  /** Those that the job has read or recorded. */
+  count: number;
+  /** When the job first failed. */
+  readonly began: number;
+  /** The part of the period that passed in earlier deliveries. */
+  inheritedMs: number;
+  /** The next marker is due when the job has added this much. */
+  ownMs: number;
+}
 
 export class Job {
   readonly message: Message;

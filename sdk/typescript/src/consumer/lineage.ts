@@ -6,17 +6,10 @@
 
 import { atLimit } from "./decide.js";
 import type { Job } from "./job.js";
+import type { LineageState } from "./loop-state.js";
 import { Semaphore } from "./wait.js";
 
 const lineagesMax = 16_384;
-
-/** What a worker knows about the copies that descend from one delivery. */
-export interface LineageState {
-  /** A lock, because duplicates are due at the same moment. */
-  readonly publishing: Semaphore;
-  /** The latest generation that the broker has confirmed. */
-  confirmed: number;
-}
 
 /** Returns the message's lineage. It has no state if no other copy can share it. sdk/vectors/README.md defines the field. */
 function lineageOf(job: Job): { root: string; generation: number; state?: LineageState } {

@@ -7,7 +7,6 @@ import type { Checked } from "./check-settings.js";
 import { Circuit } from "./circuit.js";
 import { delay, pauseDelays } from "./decide.js";
 import { IsolationLock } from "./isolation-lock.js";
-import type { LineageState } from "./lineage.js";
 import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
 import type { Replay } from "./replay.js";
@@ -23,6 +22,14 @@ const lateBrokerTimeoutMs = 200;
 export type Fields = Readonly<Record<string, unknown>>;
 /** The error of a broker operation, or undefined after a success. */
 export type CallResult = { readonly error: unknown } | undefined;
+
+/** What a worker knows about the parked copies that descend from one delivery. See lineage.ts. */
+export interface LineageState {
+  /** A lock, because duplicates are due at the same moment. */
+  readonly publishing: Semaphore;
+  /** The latest generation that the broker has confirmed. */
+  confirmed: number;
+}
 
 export class Loop {
   /** Ends fetching and waiting. */

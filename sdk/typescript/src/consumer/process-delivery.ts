@@ -15,7 +15,7 @@ import { blockAfterMs } from "./watchdog.js";
 const deliveryLimit = "the message is close to the broker's delivery limit";
 
 /** Processes a job while sending the broker keep-alives, then acknowledges or releases the message. It never rejects. */
-export async function settle(job: Job): Promise<void> {
+export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Promise<void> {
   const { delivery, loop } = job;
   const { keepAlive } = delivery;
   const stopHeartbeat = keepAlive && startHeartbeat(keepAlive.timeoutMs / 3, () => job.call("keep alive", keepAlive.extend));
@@ -27,6 +27,7 @@ export async function settle(job: Job): Promise<void> {
     else if (job.mayCopy()) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);
   }
   job.resume();
+  if (!settled && loop.stopped()) await awaitFetchEnd();
   await stopHeartbeat?.();
   if (job.revoked()) return;
   await (settled ? job.call("acknowledge", () => delivery.ack()) : job.call("release", () => delivery.release?.()));

@@ -9,9 +9,8 @@ import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
 import { deadline } from "../runtime/clock.js";
 import { bookkeepingTimeoutMs } from "./crash-marker.js";
-import type { Job } from "./job.js";
+import type { Job, Markers } from "./job.js";
 import { credited } from "./retry-schedule.js";
-import type { Supervisor } from "./supervisor.js";
 
 /**
  * The interval between a job's markers doubles from the first of these fractions of the period to the second. A job that
@@ -19,19 +18,6 @@ import type { Supervisor } from "./supervisor.js";
  */
 const [divisorFirst, divisorLast] = [320, 20];
 const markersMax = 1000;
-
-/** A job's progress through the retry markers of its event. */
-export interface Markers {
-  record: Supervisor["record"];
-  /** Those that the job has read or recorded. */
-  count: number;
-  /** When the job first failed. */
-  readonly began: number;
-  /** The part of the period that passed in earlier deliveries. */
-  inheritedMs: number;
-  /** The next marker is due when the job has added this much. */
-  ownMs: number;
-}
 
 /** Follows each failure that counts. */
 export function beginMarkers(job: Job, record: Markers["record"]): void {

@@ -75,7 +75,8 @@ export function credited(before: Schedule, policy: RetryPolicy, ms: number, now:
   while (costly > 0 && costly < policy.maxAttempts - 1 && costlyRunAtMs(policy, costly) <= now - since) {
     next = since + costlyRunAtMs(policy, ++costly);
   }
-  return { ...before, since, costly, next: Math.ceil(Math.max(next, now)), failures: Math.max(before.failures, policy.maxAttempts) };
+  const failures = Math.max(before.failures, policy.maxAttempts);
+  return { ...before, since, costly, failures, next: Math.ceil(Math.max(next, now)) };
 }
 
 export function isExhausted({ since, failures, costly }: Schedule, { periodMs, maxAttempts }: RetryPolicy, now: number): boolean {

@@ -9,10 +9,16 @@ import type { Loop } from "./loop-state.js";
 import type { ConsumerStats } from "./options.js";
 import { settle } from "./process-delivery.js";
 import { Window } from "./fetch-window.js";
+import { sleepUnless } from "./wait.js";
+
+/** Bounds the wait of a stopping loop for a fetch that it cannot cancel. */
+const fetchEndTimeoutMs = 3000;
 
 export class Subscriber {
   readonly window: Window<Job>;
   readonly #jobs = new Set<Promise<void>>();
+  /** Aborts when a stopping loop has no fetch open. */
+  readonly #fetchEnded = new AbortController();
 
   constructor(
     private readonly loop: Loop,
@@ -38,7 +44,7 @@ export class Subscriber {
       if (loop.replay) loop.stop.abort(error); // end a dead-letter replay: a new session would refetch requeued messages
       if (await loop.awaitRetry("fetch", error, failures)) loop.stats.reconnects++;
     }
-    await Promise.all(this.#jobs);
+    await this.#awaitJobs();
   }
 
   addGauges(stats: ConsumerStats): void {
@@ -54,9 +60,23 @@ export class Subscriber {
   async #consume(session: Session): Promise<unknown> {
     const error = await this.#fetch(session).catch((cause: unknown) => cause);
     const ended = error instanceof EndOfReplayError;
-    if (ended || this.loop.stopped()) await Promise.all(this.#jobs); // jobs need the session to acknowledge
+    if (ended || this.loop.stopped()) await this.#awaitJobs(); // jobs need the session to acknowledge
     const failed = await this.loop.call("close", () => session.close());
     return ended && failed ? failed.error : error;
+  }
+
+  async #awaitJobs(): Promise<void> {
+    this.#fetchEnded.abort();
+    await Promise.all(this.#jobs);
+  }
+
+  /**
+   * Must precede a release. An open fetch would receive the message again, which uses up its deliveries and puts it behind
+   * later messages of its key.
+   */
+  async #awaitFetchEnd(): Promise<void> {
+    await sleepUnless(fetchEndTimeoutMs, [this.#fetchEnded.signal, this.loop.completionDeadline.signal]);
+    this.#fetchEnded.abort();
   }
 
   async #fetch(session: Session): Promise<void> {
@@ -85,7 +105,7 @@ export class Subscriber {
     if (loop.replay?.selects(delivery) === true) loop.replay.left--;
     const job = new Job(loop, window, this.from, delivery);
     window.add(job);
-    const settling: Promise<void> = settle(job).then(() => {
+    const settling: Promise<void> = settle(job, () => this.#awaitFetchEnd()).then(() => {
       this.#jobs.delete(settling);
       window.remove(job);
     });

@@ -262,31 +262,38 @@ test("a verdict in doubt needs no operator", async () => {
   r.broker.send(["a"]);
   r.start();
   await elapse(10);
-  expect(r.server.lookup("orders", verdict)?.state).toBe("COMPLETED");
+  expect(r.server.lookup("orders", verdict).state).toBe("COMPLETED");
 });
 
 // An unfinished record outlasts the retention, so its event is granted although a new one of its age is not.
-test("a crash loop of an old event is detected", async () => {
+test.each([
+  ["the worker's clock is behind", false, 86_400_000],
+  ["a time is required", true, 0],
+])("a crash loop of an old event is detected: %s", async (_, eventTimeRequired, clockLagMs) => {
   const states: unknown[] = [];
   const r = rig(() => {
-    states.push(r.server.lookup("orders", marker("a"))?.state);
+    states.push(r.server.lookup("orders", marker("a")).state);
     throw retryable("failed");
   });
-  const sent = new Date();
+  r.server.clock.advance(clockLagMs);
+  const sent = new Date(Date.now() + clockLagMs);
   r.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000 });
   for (let n = 0; n < 5; n++) {
     await r.claimElsewhere("a");
     await elapse(1800);
   }
+  r.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000, eventTimeRequired });
   r.broker.send(["a"]);
   const { controller } = r.start({ time: () => sent });
   await elapse(0.4);
   controller.abort();
   await elapse(1);
   expect(states).toEqual(["IN_PROGRESS"]);
-  await crash(r, 1, ["a", marker("a")]);
+  const digests = [{ scheme: "length", value: Uint8Array.of(0) }];
+  const claims = ["a", marker("a")].map((id) => r.client.claim({ consumer: "orders", id, digests, time: new Date() }));
+  await Promise.all([...claims, elapse(31)]);
   r.broker.send(["a"]);
   r.start({ time: () => sent });
   await elapse(10);
-  expect(r.server.lookup("orders", `${marker("a")}/parked`)?.state).toBe("COMPLETED");
+  expect(r.server.lookup("orders", `${marker("a")}/parked`).state).toBe("COMPLETED");
 });
