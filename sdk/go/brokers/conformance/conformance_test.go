@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
-	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
 // The test is not parallel, because it kills the shared brokers.
@@ -207,22 +206,21 @@ func TestOrderAcrossADeploy(t *testing.T) {
 		w := s.start("")
 		s.send(1)
 		s.drain()
-		earlier := len(s.messages)
-		var keyed []outbox.Message
+		earlier := len(s.ledger("delivered", ""))
 		for i := range concurrency - 1 {
-			e := event{ID: fmt.Sprint("e", i), SleepMs: 300}
-			s.events, keyed = append(s.events, e.ID), append(keyed, s.message("0", e))
+			e := event{ID: fmt.Sprint("e", i), SleepMs: 200}
+			s.events = append(s.events, e.ID)
+			s.publish(t, s.message("0", e))
 		}
-		s.publish(t, keyed...)
 		s.await("the deliveries", func() bool { return len(missing(s.messages, s.ledger("delivered", ""))) == 0 })
 		s.stop(w)
-		if got := s.ledger("delivered", "")[earlier:]; len(got) != len(keyed) {
+		if got := s.ledger("delivered", "")[earlier:]; len(got) != concurrency-1 {
 			t.Errorf("the stopping worker received %v", got)
 		}
 		s.start("")
 		s.verify()
 		if effects := s.ledger("effect", ""); !slices.Equal(effects[keys:], s.events[keys:]) {
-			t.Errorf("order = %v", effects)
+			t.Errorf("order = %v, after the deliveries %v", effects, s.ledger("delivered", "1"))
 		}
 	})
 }
