@@ -40,6 +40,8 @@ const (
 
 var errCrashed = errors.New("attempts at this event keep ending without an outcome; its handler probably kills the worker")
 
+var errStopped = errors.New("the worker stopped before the event had an outcome")
+
 // suspectGrant derives a delivery's suspicion from its first grant.
 func suspectGrant(g *warifu.Grant, quarantined bool) suspicion {
 	lapsed := g.Takeover == warifu.LeaseLapsed
@@ -77,6 +79,19 @@ func (j *job) prepareIsolation(ctx context.Context) {
 	if j.quarantined() {
 		j.wait(ctx, settleTime, nil) // let the broker store the original message's ack, or a crash would park the message twice
 	}
+}
+
+// parkAsSurvivor replaces a suspect whose last run did not crash the stopping worker. An outage may have kept
+// the worker from releasing the marker, and the next one would then dead-letter the message. It reports
+// whether the broker stored the copy.
+func (j *job) parkAsSurvivor(ctx, work context.Context) bool {
+	if !j.Parked || !j.quarantined() || !j.renewable || j.survived == 0 || j.suspicion > crashedAgain {
+		return false
+	}
+	if j.schedule.attempt = j.survived; j.schedule.next.IsZero() {
+		j.schedule.next = time.Now()
+	}
+	return j.tryPark(ctx, work, ReasonHandlerFailed, errStopped) == nil
 }
 
 // mayHaveCrashed reports whether an earlier delivery may have crashed a worker. Only then does an

@@ -300,3 +300,38 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 		}
 	})
 }
+
+func TestDeployDuringAnOutageDoesNotConvictASuspect(t *testing.T) {
+	for name, leaseLost := range map[string]bool{"finished": false, "cancelled": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.connect(closeMayFail{r.T})
+				outages := make(chan *warifutest.Fault, 1)
+				r.broker.limit, r.cfg.RetryPeriod = 100, time.Minute
+				first := r.server.Client()
+				r.cfg.Handler = consumer.Service(first, r.handle)
+				r.before = func(ctx context.Context, _ *consumer.Message) error {
+					if outages <- r.server.StoreOutage(); leaseLost {
+						<-ctx.Done()
+					}
+					return ctx.Err()
+				}
+				r.crash(3, "a")
+				r.send("a")
+				r.start()
+				outage := <-outages
+				if elapse(time.Minute); r.stop() != nil {
+					r.Fatal(r.stop())
+				}
+				_ = first.Close() // it reports what the outage kept it from sending
+				outage.End()
+				r.before, r.cfg.Handler = nil, consumer.Service(r.client, r.handle)
+				r.start()
+				elapse(5 * time.Minute)
+				if s := r.broker.state(); len(s.dead) > 0 || r.server.Lookup("orders", "a").State != warifu.StateCompleted {
+					r.Errorf("%d dead letters; log %q", len(s.dead), r.lines)
+				}
+			})
+		})
+	}
+}

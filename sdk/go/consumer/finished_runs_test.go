@@ -77,3 +77,19 @@ func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
 		}
 	})
 }
+
+func TestFinishedRunExpires(t *testing.T) {
+	run(t, func(r *rig) {
+		runs := r.outlastLease(nil)
+		r.claimElsewhere("a")
+		if elapse(5 * time.Second); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		elapse(11 * time.Minute)
+		r.send("a")
+		r.start()
+		if elapse(time.Minute); runs.Load() != 2 {
+			r.Errorf("%d runs", runs.Load())
+		}
+	})
+}

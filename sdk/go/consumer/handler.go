@@ -137,6 +137,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		return h.run(ctx, a, &e, m, &g)
 	}, h.claimOptions(a, &e, m)...)
 	h.finished.update(&e, a.number, &result)
+	if ran && a.job != nil {
+		a.job.survived = a.number
+	}
 	failed := ran && !result.Applied
 	if a.outcomeUnknown = failed && !warifu.IsRetryable(err); failed {
 		a.record = h.record

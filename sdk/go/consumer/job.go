@@ -39,6 +39,7 @@ type job struct {
 	lapsed    bool // an attempt before this delivery may have had an effect
 	ran       bool // the handler has run for this delivery
 	suspicion suspicion
+	survived  uint32 // the number of the latest grant under which the handler ran without a crash
 	// noCrashSince means that no grant came after the one in the schedule. An expired lease is then left
 	// from a handler's error, and an expired marker from a lost release.
 	noCrashSince bool
@@ -52,6 +53,9 @@ type job struct {
 func (j *job) run(ctx, work context.Context) {
 	stopHeartbeat := startHeartbeat(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
 	settled := j.process(ctx, j.Message.traced(work))
+	if !settled && ctx.Err() != nil {
+		settled = j.parkAsSurvivor(ctx, work)
+	}
 	switch {
 	case settled || !atLimit(j.Count, j.Limit):
 	case j.DeadLetters:

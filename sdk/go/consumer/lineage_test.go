@@ -46,6 +46,9 @@ func TestCopyIsDroppedOnlyForAConfirmedSuccessor(t *testing.T) {
 		elapse(2 * time.Minute)
 		r.broker.update(func(s *brokerState) { s.forwardErr = errHandler })
 		elapse(3 * time.Minute)
+		if err := r.stop(); err != nil {
+			r.Fatal(err)
+		}
 		if s := r.broker.state(); s.delivered-s.acked != 2 {
 			r.Errorf("%d deliveries, %d acknowledged", s.delivered, s.acked)
 		}
@@ -81,6 +84,18 @@ func TestCopyThatFailsDuringAShutdownIsParkedAgain(t *testing.T) {
 		r.wantBroker(16, 16, 0)
 		if got := (<-r.broker.parking).Headers[consumer.HeaderIdentity]; !strings.Contains(got, "&copy=f.2&") {
 			r.Errorf("header = %s", got)
+		}
+	})
+}
+
+func TestDuplicateCopiesDoNotAddRuns(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.publishesTwice = true
+		r.failing("", forever, errHandler)
+		r.send("a")
+		r.start()
+		if elapse(30 * time.Minute); r.logged("handler failed\" ") != 4 {
+			r.Errorf("log = %q", r.lines)
 		}
 	})
 }

@@ -33,3 +33,14 @@ func TestScheduleVectors(t *testing.T) {
 		}
 	}
 }
+
+func TestCreditSkipsCostlyRunsButForTheLast(t *testing.T) {
+	t.Parallel()
+	p, now := retryPolicy{period: time.Hour, delay: time.Second, maxAttempts: 5}, time.Now()
+	first := schedule{}.failed(p, true, now, now, 0)
+	for credit, wait := range map[time.Duration]time.Duration{10 * time.Minute: 5 * time.Minute, 20 * time.Minute: 40 * time.Minute, time.Hour: 0} {
+		if s := first.credited(p, credit, now); s.next.Sub(now) != wait || s.costly >= p.maxAttempts {
+			t.Errorf("after %v: %d costly runs, and the next in %v", credit, s.costly, s.next.Sub(now))
+		}
+	}
+}

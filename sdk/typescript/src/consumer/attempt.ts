@@ -165,6 +165,7 @@ export class AttemptRunner implements Supervisor {
     const timeout = settings.handlerTimeoutMs === Infinity ? undefined : new Timeout(job, signal);
     const cancel = timeout?.cancel.signal ?? signal;
     this.#supervised = true;
+    if (late) job.survived = this.number; // a crash would take the job with it
     try {
       const working = work(cancel, () => {
         job.handlerStart = performance.now();

@@ -51,6 +51,8 @@ export class Job {
   lapsed: boolean | undefined;
   /** Whether the handler has run for this delivery. */
   ran = false;
+  /** The number of the latest grant under which the handler ran without a crash, or 0. */
+  survived = 0;
   /** When the running handler started, by `performance.now`. */
   handlerStart: number | undefined;
   /** True while the loop waits for a configured function. */

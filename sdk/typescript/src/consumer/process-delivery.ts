@@ -8,7 +8,7 @@ import { IdentityLostError, isUnavailable } from "./handler.js";
 import { type Identified, identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";
 import { handle, newRetries, pause } from "./retry.js";
-import { restoreSchedule } from "./scheduled-wait.js";
+import { parkAsSurvivor, restoreSchedule } from "./scheduled-wait.js";
 import { sleepUnless, startHeartbeat, unlessAborted } from "./wait.js";
 import { blockAfterMs } from "./watchdog.js";
 
@@ -22,6 +22,7 @@ export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Prom
   // Only the user's options, such as `around` or a custom handler, can throw here.
   const fail = (cause: unknown): false => loop.optionThrew(cause);
   let settled = await advance(job).catch(fail);
+  if (!settled && loop.stopped()) settled = await parkAsSurvivor(job).catch(fail);
   if (!settled && atLimit(delivery)) {
     if (job.from === "deadLetter") settled = await requeueDeadLetter(job);
     else if (job.mayCopy()) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);

@@ -56,6 +56,17 @@ export function restartSchedule(job: Job, reason: Reason, attempt: number): void
   job.schedule = waits ? { ...emptySchedule, next: Math.ceil(Date.now() + periodMs), attempt } : emptySchedule;
 }
 
+/**
+ * Replaces a suspect whose last run did not crash the stopping worker. An outage may have kept the worker from releasing the
+ * marker, and the next one would then dead-letter the message. Returns whether the broker stored the copy.
+ */
+export async function parkAsSurvivor(job: Job): Promise<boolean> {
+  const isSuspect = job.from === "parking" && job.quarantined() && job.suspicion !== "crashedParked";
+  if (!isSuspect || !job.mayCopy() || job.survived === 0) return false;
+  job.schedule = { ...job.schedule, attempt: job.survived, next: job.schedule.next || Date.now() };
+  return (await tryPark(job, "HANDLER_FAILED", "the worker stopped before the event had an outcome")) === true;
+}
+
 /** Keeps the schedule of a message that the broker has taken back. */
 export function keepSchedule({ loop, identity, schedule }: Job): void {
   if (schedule.next === 0 || loop.retryPolicy().periodMs === 0) return;

@@ -297,3 +297,30 @@ test.each([
   await elapse(10);
   expect(r.server.lookup("orders", `${marker("a")}/parked`).state).toBe("COMPLETED");
 });
+
+test.each([
+  ["finished", false],
+  ["cancelled", true],
+])("a deploy during an outage does not convict a suspect: %s", async (_, losesLease) => {
+  const r = rig();
+  const first = r.server.client();
+  const outages: { end(): void }[] = [];
+  const handler = withService(first, async (_message, _grant, signal) => {
+    outages.push(r.server.storeOutage());
+    if (losesLease) await sleep(Infinity, signal);
+    signal.throwIfAborted();
+  });
+  r.broker.limit = 100;
+  await crash(r, 3, ["a"]);
+  r.broker.send(["a"]);
+  const { stop } = r.start({ handler, retryPeriodMs: 60_000 });
+  await elapse(130);
+  await stop();
+  await Promise.all([first.close().catch(() => undefined), elapse(30)]);
+  expect(outages).toHaveLength(1);
+  outages[0]?.end();
+  r.start({ retryPeriodMs: 60_000 });
+  await elapse(300);
+  r.expectDead([]);
+  r.expectEffects(["a"]);
+});

@@ -30,10 +30,11 @@ test.each([
 test("a copy is dropped only for a confirmed successor", async () => {
   const r = failingFor(360);
   r.broker.publishesTwice = true;
-  r.start();
+  const { stop } = r.start();
   await elapse(120);
   r.broker.failing.forward = true;
   await elapse(180);
+  await stop();
   expect(r.broker.counts.delivered - r.broker.counts.acked).toBe(2);
 });
 
