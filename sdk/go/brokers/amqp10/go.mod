@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/Azure/go-amqp v1.7.0
-	github.com/warifu/warifu v0.0.0-20261231222211-b8d7a1c7b3d3
+	github.com/warifu/warifu v0.0.0-20270101043014-58b1f7505001
 )
 
 require (
