@@ -4,6 +4,7 @@ import (
 	"context"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
 func (c *Client) sendClaims(ctx context.Context, batch []*call[claimItem, *warifuv1.BatchClaimResult]) ([]*warifuv1.BatchClaimResult, error) {
@@ -29,7 +30,7 @@ func (c *Client) sendExtends(ctx context.Context, batch []*call[extendItem, *war
 	for i, call := range batch {
 		items[i] = &call.item.request
 	}
-	reply, err := c.rpc.Extend(ctx, &warifuv1.ExtendRequest{Items: items})
+	reply, err := c.rpc.Extend(liveness.WithUrgency(ctx), &warifuv1.ExtendRequest{Items: items})
 	if err == nil && reply.GetProtocolVersion() != protocolVersion {
 		return nil, errProtocol
 	}

@@ -238,3 +238,19 @@ func TestAbandonedWaitKeepsItsConnection(t *testing.T) {
 		t.Errorf("%d connections, want %d", got, before)
 	}
 }
+
+// Not parallel, because it replaces http.DefaultTransport.
+func TestRenewalAvoidsAConnectionThatWasIdle(t *testing.T) {
+	b := newBalancer(t, "http/1.1")
+	c := b.client(t, false)
+	t.Parallel()
+	held := mustClaim(t, c, "held")
+	b.fillPool(t, c)
+	b.freeze()
+	time.Sleep(4 * time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), frozenTimeout) // no time for a second try
+	defer cancel()
+	if _, err := c.Extend(ctx, held.Grant, time.Minute); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -59,13 +59,24 @@ func WithWait(ctx context.Context, wait time.Duration) context.Context {
 	return context.WithValue(ctx, waitKey{}, wait)
 }
 
+// idleMax is how long an HTTP/1.1 connection may have been idle for an urgent request.
+const idleMax = 4 * time.Second
+
+type urgentKey struct{}
+
+// WithUrgency marks a request that has no time to lose on a dead connection. HTTP/1.1 has no pings,
+// so the request avoids a connection that has not worked lately.
+func WithUrgency(ctx context.Context) context.Context {
+	return context.WithValue(ctx, urgentKey{}, true)
+}
+
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var used atomic.Pointer[net.Conn]
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		used.Store(&info.Conn)
 		if secure, ok := info.Conn.(*tls.Conn); ok && isHTTP2(secure) {
 			t.shared.Store(secure)
-		} else if t.stale(info) {
+		} else if t.stale(info) || info.IdleTime >= idleMax && r.Context().Value(urgentKey{}) != nil {
 			abort(info.Conn) // nothing is written yet, so net/http takes another connection
 		}
 	}})
