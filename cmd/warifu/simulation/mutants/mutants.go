@@ -37,5 +37,5 @@ var mutants = []mutant{
 	{"recovery-delay-ignored", "sdk/go/recovery.go", "inDoubt.doubt.age; left > 0 {", "inDoubt.doubt.age; false {"},
 	{"disconnect-cancels-handler", "sdk/go/idemhttp/exchange.go", "ctx = context.WithoutCancel(r.Context())", "ctx = r.Context()"},
 	{"unstarted-message-acked", "sdk/go/consumer/retry.go", "if a == nil {\n\t\t\treturn false", "if a == nil {\n\t\t\treturn true"},
-	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.schedule.encode() + dueField", "dueField"},
+	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.schedule.encode() + l.encode()", "l.encode()"},
 }
