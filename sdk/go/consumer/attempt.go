@@ -145,8 +145,9 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
 			}
 		case <-timeout:
-			cancel(cause)
-			grace = time.After(min(cancelGrace, j.cfg.HandlerTimeout))
+			if cancel(cause); grace == nil { // a shutdown's grace must not start again
+				grace = time.After(min(cancelGrace, j.cfg.HandlerTimeout))
+			}
 		case <-aborted:
 			cancel(nil)
 			aborted, grace = nil, time.After(cancelGrace)

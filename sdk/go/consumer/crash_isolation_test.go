@@ -226,6 +226,7 @@ func TestDuplicateOfAWaitingSuspectWaitsToo(t *testing.T) {
 
 func TestVerdictOnASuspectEndsWithThePeriod(t *testing.T) {
 	run(t, func(r *rig) {
+		r.server.Clock.Advance(24 * time.Hour) // the store's clock must not matter
 		r.cfg.RetryPeriod = 2 * time.Minute
 		r.crash(3, "a")
 		r.send("a")

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -52,11 +53,15 @@ func (h *serviceHandler) shareVerdict(ctx context.Context, j *job, e *warifu.Eve
 	verdict := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e) + suffix, Digests: e.Digests, Time: e.Time}
 	var done *warifu.Completion
 	if reached {
-		done = &warifu.Completion{}
+		done = &warifu.Completion{Body: strconv.AppendInt(nil, time.Now().UnixMilli(), 10)}
 	}
 	stored, err := h.doDummy(ctx, verdict, done)
 	if err != nil {
 		j.log().WarnContext(ctx, "warifu: a crash verdict was not shared", "error", err)
+	}
+	// The store's clock may differ from the workers', which measure the period.
+	if at, err := strconv.ParseInt(string(stored.Body), 10, 64); err == nil && !stored.CompletedAt.IsZero() {
+		return time.UnixMilli(at)
 	}
 	return stored.CompletedAt
 }

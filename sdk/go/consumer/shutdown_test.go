@@ -124,3 +124,17 @@ func TestHungFunctionIsLoggedAndDoesNotBlockTheShutdown(t *testing.T) {
 		})
 	}
 }
+
+func TestHandlerTimeoutDoesNotProlongAShutdown(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.HandlerTimeout = 28500 * time.Millisecond // it ends while the cancelled handler has its grace
+		r.before = func(context.Context, *consumer.Message) error { time.Sleep(time.Minute); return nil }
+		r.send("hung")
+		r.start()
+		elapse(time.Second)
+		if err := r.stop(); err != nil {
+			r.Fatal(err)
+		}
+		r.wantBroker(1, 0, 1)
+	})
+}

@@ -39,8 +39,10 @@ async function shareVerdict(
 ): Promise<number> {
   const limit = deadline(bookkeepingTimeoutMs);
   try {
-    const stored = await doDummy(client, { ...event, id: `${markerId(event)}/${name}` }, isReached ? {} : undefined, limit.signal);
-    return stored?.completedAt?.getTime() ?? 0;
+    const completion = isReached ? { body: String(Date.now()) } : undefined;
+    const stored = await doDummy(client, { ...event, id: `${markerId(event)}/${name}` }, completion, limit.signal);
+    // The store's clock may differ from the workers', which measure the period.
+    return Number(new TextDecoder().decode(stored?.body)) || (stored?.completedAt?.getTime() ?? 0);
   } catch (error) {
     supervisor.warn?.("a crash verdict was not shared", { error });
     return 0;

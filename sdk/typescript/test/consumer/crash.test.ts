@@ -240,6 +240,7 @@ test("a duplicate of a waiting suspect waits too", async () => {
 
 test("the verdict on a suspect ends with the period", async () => {
   const r = rig();
+  r.server.clock.advance(86_400_000); // the store's clock must not matter
   await crash(r, 3, ["a"]);
   r.broker.send(["a"]);
   const { stop } = r.start({ retryPeriodMs: 120_000 });
