@@ -17,8 +17,6 @@ import (
 const (
 	// abandonBound is how long a client may take after an outage to abandon an attempt.
 	abandonBound = 30 * time.Second
-	// crashesToPark is when the loop must park a message, with headers that a large one has no room for.
-	crashesToPark = 3
 	// personPrefix starts the counts of events that needed a person.
 	personPrefix = "person: "
 )
@@ -124,15 +122,13 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, need) {
 		return "the message is older than the retention", justified
 	case is(consumer.ReasonTooOld) && l.believedWrongClock(span{h.sentAt[0], d.at}):
 		return "the store's clock was wrong", justified
-	case h.large && (h.service.brokerIDs && h.mustBeParked(d.at) || is(consumer.ReasonCrashed) && h.count(wasInterrupted) >= crashesToPark):
+	case h.large && h.service.brokerIDs && h.mustBeParked(d.at):
 		return "the message is too large to copy", justified
 	case h.failures == always:
 		return "a bad message was dead-lettered before its retry period ended", needless
 	}
 	return "a healthy event was dead-lettered as " + string(d.reason), needless
 }
-
-func wasInterrupted(r *run) bool { return r.outcome == interrupted }
 
 // failingFor returns the time from the first run that did not succeed to the latest one.
 func (h *history) failingFor(at time.Duration) time.Duration {

@@ -44,7 +44,7 @@ type attempt struct {
 	outcomeUnknown bool
 	rolledBack     bool // an inbox has undone a failed run
 	lookupErr      error
-	record         recordFunc      // set after a failure, for the retry marker
+	record         recordFunc      // set after a failed or declined run, for markers and verdicts
 	aborted        <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
 }
 

@@ -79,10 +79,12 @@ type loop struct {
 	counting    sync.Map // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
 	subscribers []*subscriber
 	settings    Settings
-	policy      warifu.Policy // as it was at the start
-	replay      *replay       // nil in Run
-	interrupted interruptedSchedules
-	lineages    lineages
+	policy      warifu.Policy                         // as it was at the start
+	replay      *replay                               // nil in Run
+	lineages    boundedMap[lineageKey, *lineageState] // of the messages that the worker has parked again
+	// interrupted keeps the schedules of messages that the broker took back. RabbitMQ does that after half
+	// an hour, so the period of a message that waits in place would otherwise never end.
+	interrupted boundedMap[string, schedule]
 
 	completionDeadline, brokerDeadline *shutdown.Deadline
 	client                             atomic.Pointer[warifu.Client] // that of a Service handler, once it has run

@@ -91,6 +91,8 @@ func (j *job) parkAsSurvivor(ctx, work context.Context) bool {
 	if j.schedule.attempt = j.survived; j.schedule.next.IsZero() {
 		j.schedule.next = time.Now()
 	}
+	// Without a period, the next worker ignores the schedule. The copy must then lose its reason instead.
+	j.ran = j.ran || j.retryPolicy().period == 0
 	return j.tryPark(ctx, work, ReasonHandlerFailed, errStopped) == nil
 }
 
@@ -139,7 +141,7 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 // confirmCrash marks the message for parking or dead-lettering after its isolated run crashed.
 func (a *attempt) confirmCrash() {
 	j := a.job
-	if j.suspicion = crashedOften; j.quarantined() {
+	if j.suspicion = crashedOften; j.onLastTry() {
 		j.suspicion = crashedParked
 	}
 	j.compareWithDuplicates(true)
@@ -148,7 +150,7 @@ func (a *attempt) confirmCrash() {
 
 // admitCount reports whether an inbox handler may run, given the event's unfinished attempts.
 func (a *attempt) admitCount(unfinished int) bool {
-	a.job.suspicion = suspectCount(unfinished, a.job.quarantined(), a.alone)
+	a.job.suspicion = suspectCount(unfinished, a.job.onLastTry(), a.alone)
 	a.job.compareWithDuplicates(false)
 	return a.admit()
 }

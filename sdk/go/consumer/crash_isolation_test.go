@@ -28,6 +28,12 @@ func (r *rig) crash(times int, ids ...string) {
 	}
 }
 
+// crashInLastTry leaves event "a" as after a crash that followed its wait as a suspect.
+func (r *rig) crashInLastTry() {
+	r.record(markerOfA + "/tried")
+	r.crash(4, "a")
+}
+
 // delayClaims lets every waiting message send its claim before the first one is granted. With instant
 // claims, the scheduler decides which messages wait behind the first isolation.
 func (r *rig) delayClaims() {
@@ -64,7 +70,7 @@ func TestInterruptedEventsRunAlone(t *testing.T) {
 func TestCrashAfterParkingEndsInADeadLetter(t *testing.T) {
 	run(t, func(r *rig) {
 		r.broker.settings.Replay = true
-		r.crash(4, "a")
+		r.crashInLastTry()
 		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 		r.start()
 		elapse(2 * time.Second)
@@ -121,7 +127,7 @@ func TestDuplicatesShareTheVerdict(t *testing.T) {
 			consumer.HeaderReason: string(consumer.ReasonCrashed), consumer.HeaderRetryAt: "1",
 		}}
 		r.cfg.RetryPeriod = 30 * time.Second
-		r.crash(4, "a")
+		r.crashInLastTry()
 		r.sendKeyed("k", "a", "a")
 		r.start()
 		elapse(500 * time.Millisecond)
@@ -193,7 +199,7 @@ func TestMarkerThatExpiredBeforeParkingIsNoFurtherCrash(t *testing.T) {
 
 func TestDuplicateOfAParkedSuspectGetsNoRunOnAnotherWorker(t *testing.T) {
 	run(t, func(r *rig) {
-		r.crash(4, "a")
+		r.crashInLastTry()
 		for range 2 {
 			r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 			r.start()
@@ -303,16 +309,19 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 }
 
 func TestDeployDuringAnOutageDoesNotConvictASuspect(t *testing.T) {
-	for name, leaseLost := range map[string]bool{"finished": false, "cancelled": true} {
+	for name, c := range map[string]struct {
+		leaseLost bool
+		period    time.Duration
+	}{"finished": {false, time.Minute}, "cancelled": {true, time.Minute}, "cancelled, without a period": {true, 0}} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				r.connect(closeMayFail{r.T})
 				outages := make(chan *warifutest.Fault, 1)
-				r.broker.limit, r.cfg.RetryPeriod = 100, time.Minute
+				r.broker.limit, r.cfg.RetryPeriod, r.cfg.MaxAttempts = 100, c.period, 5
 				first := r.server.Client()
 				r.cfg.Handler = consumer.Service(first, r.handle)
 				r.before = func(ctx context.Context, _ *consumer.Message) error {
-					if outages <- r.server.StoreOutage(); leaseLost {
+					if outages <- r.server.StoreOutage(); c.leaseLost {
 						<-ctx.Done()
 					}
 					return ctx.Err()
@@ -335,4 +344,52 @@ func TestDeployDuringAnOutageDoesNotConvictASuspect(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCrashOfADuplicateDoesNotUseUpTheLastTry(t *testing.T) {
+	for name, detected := range map[string]bool{"the copy finds the marker": false, "the duplicate finds it": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.crash(4, "a")
+				r.start()
+				if detected {
+					r.send("a")
+					elapse(10 * time.Second)
+				}
+				r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{
+					consumer.HeaderReason: string(consumer.ReasonCrashed), consumer.HeaderRetryAt: "1",
+				}}
+				elapse(10 * time.Second)
+				r.wantEffects("a")
+				r.wantDeadLetters(0)
+			})
+		})
+	}
+}
+
+func TestLastTryWaitsUntilItCanBeRecorded(t *testing.T) {
+	run(t, func(r *rig) {
+		r.crash(3, "a")
+		r.claimElsewhere(markerOfA + "/tried") // the server refuses the worker's claim until this lease ends
+		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
+		r.start()
+		elapse(25 * time.Second)
+		r.wantEffects()
+		elapse(30 * time.Second)
+		r.wantEffects("a")
+	})
+}
+
+func TestRedeliveryOfAParkedSuspectWaitsToo(t *testing.T) {
+	run(t, func(r *rig) {
+		r.crash(3, "a")
+		for range 2 {
+			r.send("a")
+			r.runFor(10 * time.Second)
+		}
+		r.wantEffects()
+		if n := r.logged("message parked", "reason=CRASHED"); n != 2 {
+			r.Errorf("log = %q", r.lines)
+		}
+	})
 }

@@ -2,7 +2,7 @@ package consumer
 
 import (
 	"strconv"
-	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,9 +15,8 @@ const suspectsMax = 1024
 // expired lease, which only the next claim sees. Without this table, a duplicate message would look
 // harmless and crash the worker again.
 type suspects struct {
-	mu      sync.Mutex
-	byID    map[string]verdict
-	movedAt time.Time
+	byID    boundedMap[string, verdict]
+	movedAt atomic.Pointer[time.Time]
 }
 
 type verdict struct {
@@ -29,24 +28,24 @@ type verdict struct {
 // event, and records it for later ones. leased is false if the handler uses an inbox.
 func (j *job) compareWithDuplicates(leased bool) {
 	s := &j.suspects
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	v, known := s.byID[j.identity.ID]
-	if known {
-		retryAt, _ := strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
-		j.suspicion = max(j.suspicion, v.inherited(j.quarantined(), retryAt))
+	if v, known := s.byID.get(j.identity.ID); known {
+		var retryAt int64
+		if j.quarantined() && j.retryPolicy().period == 0 { // otherwise a verdict says whether the last try has begun
+			retryAt, _ = strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
+		}
+		j.suspicion = max(j.suspicion, v.inherited(j.onLastTry(), retryAt))
 	}
 	if j.suspicion < crashedAgain || j.suspicion == crashedAgain && !leased {
 		return
 	}
-	if s.byID == nil || len(s.byID) == suspectsMax {
-		s.byID = map[string]verdict{}
-	}
-	if v.suspicion = max(v.suspicion, j.suspicion); leased && v.suspicion == crashedOften && v.lapsedAt == 0 {
-		v.lapsedAt = time.Now().UnixMilli()
-	}
-	if s.byID[j.identity.ID] = v; j.suspicion >= crashedOften {
-		s.movedAt = time.Now()
+	s.byID.update(j.identity.ID, suspectsMax, func(v verdict) verdict {
+		if v.suspicion = max(v.suspicion, j.suspicion); leased && v.suspicion == crashedOften && v.lapsedAt == 0 {
+			v.lapsedAt = time.Now().UnixMilli()
+		}
+		return v
+	})
+	if j.suspicion >= crashedOften {
+		s.movedAt.Store(new(time.Now()))
 	}
 }
 
@@ -54,9 +53,10 @@ func (j *job) compareWithDuplicates(leased bool) {
 // parked or dead-lettered, the broker needs time to store its acknowledgement. A crash during that
 // time would cause the message to be redelivered.
 func (s *suspects) untilSettled() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return time.Until(s.movedAt.Add(settleTime))
+	if at := s.movedAt.Load(); at != nil {
+		return time.Until(at.Add(settleTime))
+	}
+	return 0
 }
 
 // inherited returns the suspicion that v passes on to another delivery of the event. A quarantined
@@ -71,10 +71,4 @@ func (v verdict) inherited(quarantined bool, retryAt int64) suspicion {
 		return crashedParked
 	}
 	return unsuspected // a quarantined message gets one more try
-}
-
-func (s *suspects) remove(id string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.byID, id)
 }

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"time"
 
@@ -16,52 +17,85 @@ import (
 const (
 	verdictPark       = "/parked"
 	verdictDeadLetter = "/dead"
+	verdictHold       = "/held"  // the message waits in place
+	verdictLastTry    = "/tried" // its last try, after the retry period, has begun
 )
 
-// judgeIsolatedRun declines the run if an earlier one has crashed.
-func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *warifu.Event, crashed bool) {
-	switch j := a.job; {
+// judgeIsolatedRun declines the run if an earlier one has crashed. After an error, the handler must not run:
+// its crash would not count.
+func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *warifu.Event, crashed bool) error {
+	j := a.job
+	hasPeriod := j.retryPolicy().period > 0
+	switch {
 	case j.DeadLetters:
-	case j.quarantined():
-		crashed = !h.shareVerdict(ctx, j, e, verdictDeadLetter, crashed).IsZero() || crashed
+	case j.onLastTry():
+		if hasPeriod { // before the last try, an expired marker is left from a duplicate or a lost release
+			triedAt, err := h.exchangeVerdict(ctx, e, verdictLastTry, true)
+			if err != nil && !errors.Is(err, warifu.ErrInvalid) {
+				return err
+			}
+			crashed = crashed && (err != nil || !triedAt.IsZero())
+		}
+		if j.quarantined() {
+			crashed = !h.shareVerdict(ctx, j, e, verdictDeadLetter, crashed).IsZero() || crashed
+		}
 	case crashed:
 		h.shareVerdict(ctx, j, e, verdictPark, true)
+		if hasPeriod && !h.shareVerdict(ctx, j, e, verdictLastTry, false).IsZero() {
+			h.shareVerdict(ctx, j, e, verdictDeadLetter, true) // this duplicate has taken the evidence from the parked copy
+		}
 	}
 	if a.declined = ctx.Err() != nil; crashed {
 		a.confirmCrash()
 	}
+	return nil
 }
 
-// inheritsVerdict declines the run of a parked copy whose duplicate now waits as a suspect.
+// inheritsVerdict declines the run of a message whose duplicate or earlier delivery waits as a suspect.
 func (h *serviceHandler) inheritsVerdict(ctx context.Context, a *attempt, e *warifu.Event, g *warifu.Grant) bool {
 	j := a.job
-	if j == nil || !j.Parked || j.quarantined() || j.ran || j.noCrashSince || g.Attempt <= parkAtCrashes {
+	if j == nil || j.DeadLetters || j.onLastTry() || j.ran || j.noCrashSince || g.Attempt <= parkAtCrashes {
 		return false
 	}
-	if time.Since(h.shareVerdict(ctx, j, e, verdictPark, false)) >= j.retryPolicy().period {
+	period := j.retryPolicy().period
+	if period == 0 {
+		return false
+	}
+	parkedAt := h.shareVerdict(ctx, j, e, verdictPark, false)
+	if parkedAt.IsZero() || time.Since(parkedAt) >= period && h.shareVerdict(ctx, j, e, verdictHold, false).IsZero() {
 		return false
 	}
 	a.confirmCrash()
 	return true
 }
 
-// shareVerdict returns when an earlier call recorded the verdict, or zero. It records it if reached is
-// true. After an error, a duplicate may crash one more worker.
+// shareVerdict is exchangeVerdict where an error can at worst let a duplicate crash one more worker.
 func (h *serviceHandler) shareVerdict(ctx context.Context, j *job, e *warifu.Event, suffix string, reached bool) time.Time {
-	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
-	defer cancel()
-	verdict := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e) + suffix, Digests: e.Digests, Time: e.Time}
-	var done *warifu.Completion
-	if reached {
-		done = &warifu.Completion{Body: strconv.AppendInt(nil, time.Now().UnixMilli(), 10)}
-	}
-	stored, err := h.doDummy(ctx, verdict, done)
+	at, err := h.exchangeVerdict(ctx, e, suffix, reached)
 	if err != nil {
 		j.log().WarnContext(ctx, "warifu: a crash verdict was not shared", "error", err)
 	}
-	// The store's clock may differ from the workers', which measure the period.
-	if at, err := strconv.ParseInt(string(stored.Body), 10, 64); err == nil && !stored.CompletedAt.IsZero() {
-		return time.UnixMilli(at)
-	}
-	return stored.CompletedAt
+	return at
 }
+
+// exchangeVerdict returns when an earlier call recorded the verdict, or zero. It records it if reached is true.
+func (h *serviceHandler) exchangeVerdict(ctx context.Context, e *warifu.Event, suffix string, reached bool) (time.Time, error) {
+	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
+	defer cancel()
+	var done *warifu.Completion
+	if reached {
+		done = &warifu.Completion{Body: verdictBody(time.Now())}
+	}
+	stored, err := h.doDummy(ctx, verdictEvent(e, suffix), done)
+	// The store's clock may differ from the workers', which measure the period.
+	if at, invalid := strconv.ParseInt(string(stored.Body), 10, 64); invalid == nil && !stored.CompletedAt.IsZero() {
+		return time.UnixMilli(at), err
+	}
+	return stored.CompletedAt, err
+}
+
+func verdictEvent(e *warifu.Event, suffix string) warifu.Event {
+	return warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e) + suffix, Digests: e.Digests, Time: e.Time}
+}
+
+func verdictBody(at time.Time) []byte { return strconv.AppendInt(nil, at.UnixMilli(), 10) }

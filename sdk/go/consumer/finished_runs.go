@@ -1,7 +1,8 @@
 package consumer
 
 import (
-	"sync"
+	"bytes"
+	"slices"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -20,12 +21,12 @@ const (
 
 // finishedRuns holds the completions that the server has not accepted.
 type finishedRuns struct {
-	mu      sync.Mutex
-	byEvent map[leases.Key]finishedRun
+	byEvent boundedMap[leases.Key, finishedRun]
 }
 
 type finishedRun struct {
 	done    warifu.Completion
+	digests []warifu.Digest
 	attempt uint32
 	at      time.Time
 }
@@ -34,36 +35,33 @@ func eventKey(e *warifu.Event) leases.Key { return leases.Key{Consumer: e.Consum
 
 // put ignores an unprotected run, whose attempt is 0, because the journal keeps its completion.
 func (t *finishedRuns) put(e *warifu.Event, attempt uint32, done warifu.Completion) {
-	if attempt == 0 {
-		return
+	if attempt > 0 {
+		t.byEvent.put(eventKey(e), finishedRun{done, e.Digests, attempt, time.Now()}, finishedRunsMax)
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.byEvent == nil || len(t.byEvent) == finishedRunsMax {
-		t.byEvent = map[leases.Key]finishedRun{}
-	}
-	t.byEvent[eventKey(e)] = finishedRun{done, attempt, time.Now()}
 }
 
 // before returns the completion of an attempt that preceded g.
 func (t *finishedRuns) before(e *warifu.Event, g *warifu.Grant) (warifu.Completion, bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	run, ok := t.byEvent[eventKey(e)]
-	if ok && !g.Unprotected && (g.Attempt <= run.attempt || time.Since(run.at) > finishedRunAgeMax) {
-		delete(t.byEvent, eventKey(e)) // the event may have a new record
-		ok = false
+	run, ok := t.byEvent.get(eventKey(e))
+	if !ok || g.Unprotected {
+		return warifu.Completion{}, false
 	}
-	return run.done, ok && !g.Unprotected
+	if g.Attempt <= run.attempt || time.Since(run.at) > finishedRunAgeMax || !slices.EqualFunc(run.digests, e.Digests, sameDigest) {
+		t.byEvent.take(eventKey(e)) // the event may have a new record
+		return warifu.Completion{}, false
+	}
+	return run.done, true
+}
+
+func sameDigest(a, b warifu.Digest) bool {
+	return a.Scheme == b.Scheme && bytes.Equal(a.Value, b.Value)
 }
 
 // update follows a Do call. Only its result shows that a handler's error was a rejection.
 func (t *finishedRuns) update(e *warifu.Event, attempt uint32, r *warifu.Result) {
 	switch {
 	case r.Accepted:
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.byEvent, eventKey(e))
+		t.byEvent.take(eventKey(e))
 	case r.Applied && r.Outcome == warifu.Rejected:
 		t.put(e, attempt, warifu.Completion{Outcome: r.Outcome, Body: r.Body, ContentType: r.ContentType, Metadata: r.Metadata})
 	}

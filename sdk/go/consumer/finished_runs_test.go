@@ -64,10 +64,7 @@ func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
 			r.Fatal(r.stop())
 		}
 		elapse(time.Minute)
-		e := warifu.Event{Consumer: "orders", ID: "a", Digests: []warifu.Digest{digest.Raw(nil)}}
-		if _, err := r.client.Record(r.Context(), e, warifu.Completion{}); err != nil {
-			r.Fatal(err)
-		}
+		r.record("a")
 		r.server.Forget("orders", "a")
 		r.send("a")
 		r.start()
@@ -87,6 +84,28 @@ func TestFinishedRunExpires(t *testing.T) {
 		}
 		elapse(11 * time.Minute)
 		r.send("a")
+		r.start()
+		if elapse(time.Minute); runs.Load() != 2 {
+			r.Errorf("%d runs", runs.Load())
+		}
+	})
+}
+
+func TestFinishedRunDoesNotAnswerForOtherContent(t *testing.T) {
+	run(t, func(r *rig) {
+		runs := r.outlastLease(nil)
+		r.claimElsewhere("a")
+		if elapse(5 * time.Second); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		elapse(time.Minute)
+		r.record("a")
+		r.server.Forget("orders", "a")
+		other := []byte("other")
+		if _, err := r.client.Claim(r.Context(), warifu.Event{Consumer: "orders", ID: "a", Digests: []warifu.Digest{digest.Raw(other)}}); err != nil {
+			r.Fatal(err)
+		}
+		r.broker.source <- consumer.Message{ID: "a", Body: other}
 		r.start()
 		if elapse(time.Minute); runs.Load() != 2 {
 			r.Errorf("%d runs", runs.Load())

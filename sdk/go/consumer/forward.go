@@ -128,7 +128,8 @@ func (j *job) canPark(headers map[string]string, reason Reason) bool {
 	if headers[HeaderIdentity] != "" {
 		return true
 	}
-	if reason == ReasonHandlerFailed && j.schedule.failures > 0 || reason == ReasonRestored {
+	newSuspect := reason == ReasonCrashed && !j.quarantined() && !j.schedule.next.IsZero()
+	if reason == ReasonHandlerFailed && j.schedule.failures > 0 || reason == ReasonRestored || newSuspect {
 		return false
 	}
 	return j.Message.Topic == j.settings.Topic && j.portable() && (reason != ReasonCrashed || len(headers) > 0)

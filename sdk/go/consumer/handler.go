@@ -125,8 +125,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 			defer unmark()
-			h.judgeIsolatedRun(ctx, a, &e, crashed && !a.job.noCrashSince)
-			if a.declined {
+			if unmarked = h.judgeIsolatedRun(ctx, a, &e, crashed && !a.job.noCrashSince); unmarked != nil || a.declined {
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 		}
@@ -141,7 +140,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		a.job.survived = a.number
 	}
 	failed := ran && !result.Applied
-	if a.outcomeUnknown = failed && !warifu.IsRetryable(err); failed {
+	if a.outcomeUnknown = failed && !warifu.IsRetryable(err); failed || a.declined {
 		a.record = h.record
 	}
 	switch {
@@ -219,6 +218,8 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 	result := Attempt{Err: errCrashed}
 	if a.admitCount(count - 1) {
 		result = h.run(ctx, a, &e, m)
+	} else {
+		a.record = h.record
 	}
 	// Normally, subtract only this attempt. Subtract the earlier crashes too once they no longer
 	// matter: the handler returned an error instead of crashing, the event was accepted, or the

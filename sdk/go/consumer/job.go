@@ -44,6 +44,7 @@ type job struct {
 	// from a handler's error, and an expired marker from a lost release.
 	noCrashSince bool
 	unparkable   bool // a copy has no room for its schedule
+	held         bool // as a crash suspect, it has waited in place for the retry period
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	identified   atomic.Bool

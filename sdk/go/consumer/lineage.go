@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
-	"sync"
 	"sync/atomic"
 )
 
@@ -40,12 +39,6 @@ func decodeLineage(header string) (l lineage) {
 	return l
 }
 
-// lineages holds the latest confirmed generation of the messages that the worker has parked again.
-type lineages struct {
-	mu    sync.Mutex
-	byKey map[lineageKey]*lineageState
-}
-
 type lineageKey struct {
 	eventID string
 	root    uint32
@@ -53,19 +46,7 @@ type lineageKey struct {
 
 type lineageState struct {
 	publishing chan struct{} // a lock, because duplicates are due at the same moment
-	confirmed  atomic.Uint32
-}
-
-func (t *lineages) state(key lineageKey) *lineageState {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.byKey[key] == nil {
-		if t.byKey == nil || len(t.byKey) == lineagesMax {
-			t.byKey = map[lineageKey]*lineageState{}
-		}
-		t.byKey[key] = &lineageState{publishing: make(chan struct{}, 1)}
-	}
-	return t.byKey[key]
+	confirmed  atomic.Uint32 // the latest generation that the broker has confirmed
 }
 
 // lineage returns the message's lineage. The state is nil if no other copy can share it.
@@ -74,7 +55,12 @@ func (j *job) lineage() (lineage, *lineageState) {
 	if l.generation == 0 || j.identity.ID == "" {
 		return lineage{root: rand.Uint32()}, nil
 	}
-	return l, j.lineages.state(lineageKey{j.identity.ID, l.root})
+	return l, j.lineages.update(lineageKey{j.identity.ID, l.root}, lineagesMax, func(state *lineageState) *lineageState {
+		if state == nil {
+			state = &lineageState{publishing: make(chan struct{}, 1)}
+		}
+		return state
+	})
 }
 
 // superseded reports whether a later copy of this parked message exists.

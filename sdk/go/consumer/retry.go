@@ -45,7 +45,7 @@ func (j *job) handle(ctx, work context.Context) (settled bool) {
 	case ctx.Err() != nil && (r.unrecorded || r.interrupted):
 		j.reportUnfinished(work, r.unrecorded)
 	case j.revoked() && j.retryPolicy().period > 0 && !j.schedule.next.IsZero():
-		j.interrupted.put(j.identity.ID, j.schedule)
+		j.interrupted.put(j.identity.ID, j.schedule, interruptedMax)
 	}
 	return settled
 }
@@ -83,12 +83,13 @@ func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 			// If shutdown canceled the handler, let the broker redeliver the message instead.
 			return work.Err() == nil && j.deadLetter(ctx, work, reason, a.Err)
 		case actionPark:
-			// An operator's retry starts a new period. A suspect waits for one, because healthy events
-			// look the same while something else keeps killing the worker.
-			if j.schedule = (schedule{}); reason == ReasonCrashed && j.retryPolicy().period > 0 {
-				j.schedule = schedule{next: time.Now().Add(j.retryPolicy().period), attempt: a.number}
+			if reason != ReasonCrashed || j.retryPolicy().period == 0 {
+				j.schedule = schedule{} // an operator's retry starts a new period
+				return j.park(ctx, work, reason, a.Err)
 			}
-			return j.park(ctx, work, reason, a.Err)
+			if j.deferSuspect(ctx, work, &e, a) {
+				return true
+			}
 		case actionStop:
 			return j.stopLoop(ctx, ConfigError("%w", a.Err))
 		case actionRetry:
@@ -120,7 +121,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 		j.ran = true
 		j.handlerRuns.Add(1)
 		if j.suspicion != unsuspected {
-			j.suspects.remove(j.identity.ID)
+			j.suspects.byID.take(j.identity.ID)
 		}
 	}
 	if a.Result.Applied {

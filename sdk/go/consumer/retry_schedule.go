@@ -3,7 +3,6 @@ package consumer
 import (
 	"fmt"
 	"net/url"
-	"sync"
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
@@ -119,28 +118,4 @@ func decodeSchedule(header string, now time.Time, period time.Duration) (s sched
 		s.since = now.Add(min(time.UnixMilli(since).Sub(now), 0))
 	}
 	return s
-}
-
-// interruptedSchedules keeps the schedules of messages that the broker took back. RabbitMQ does that
-// after half an hour, so the period of a message that waits in place would otherwise never end.
-type interruptedSchedules struct {
-	mu   sync.Mutex
-	byID map[string]schedule
-}
-
-func (t *interruptedSchedules) put(id string, s schedule) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.byID == nil || len(t.byID) == interruptedMax {
-		t.byID = map[string]schedule{}
-	}
-	t.byID[id] = s
-}
-
-func (t *interruptedSchedules) take(id string) (schedule, bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	s, ok := t.byID[id]
-	delete(t.byID, id)
-	return s, ok
 }

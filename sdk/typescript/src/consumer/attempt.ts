@@ -57,15 +57,19 @@ export class AttemptRunner implements Supervisor {
     return this.job.noCrashSince;
   }
 
-  get copy(): Supervisor["copy"] {
+  get role(): Supervisor["role"] {
     if (this.job.from === "deadLetter") return "deadLetter";
+    if (this.job.held) return "held";
     return this.job.quarantined() ? "suspect" : undefined;
   }
 
-  get verdictAgeMaxMs(): number {
+  get periodMs(): number {
+    return this.job.loop.retryPolicy().periodMs;
+  }
+
+  get mayHaveVerdict(): boolean {
     const { job } = this;
-    const mayHaveOne = job.from === "parking" && !job.quarantined() && !job.ran && !job.noCrashSince && this.number > parkAtCrashes;
-    return mayHaveOne ? job.loop.retryPolicy().periodMs : 0;
+    return this.number > parkAtCrashes && this.role === undefined && !job.ran && !job.noCrashSince && this.periodMs > 0;
   }
 
   get counting(): Set<string> {
@@ -140,7 +144,7 @@ export class AttemptRunner implements Supervisor {
   }
 
   convict(): void {
-    this.job.suspicion = this.job.quarantined() ? "crashedParked" : "crashedOften";
+    this.job.suspicion = this.job.onLastTry() ? "crashedParked" : "crashedOften";
     this.#compareWithDuplicates(true);
     this.#admit();
   }
@@ -153,7 +157,7 @@ export class AttemptRunner implements Supervisor {
   }
 
   admitCount(unfinished: number): boolean {
-    this.job.suspicion = suspectCount(unfinished, this.job.quarantined(), this.alone);
+    this.job.suspicion = suspectCount(unfinished, this.job.onLastTry(), this.alone);
     this.#compareWithDuplicates(false);
     return this.#admit();
   }
@@ -189,9 +193,9 @@ export class AttemptRunner implements Supervisor {
 
   #compareWithDuplicates(leased: boolean): void {
     const { job, suspicion } = this;
-    const quarantined = job.quarantined();
-    const retryAt = quarantined ? Number(job.header(copyHeaders.retryAt)) || 0 : 0;
-    job.suspicion = job.loop.suspects.compare(job.identity.id, { suspicion, quarantined, retryAt, leased });
+    // With a period, a verdict says whether the last try has begun.
+    const retryAt = job.quarantined() && this.periodMs === 0 ? Number(job.header(copyHeaders.retryAt)) || 0 : 0;
+    job.suspicion = job.loop.suspects.compare(job.identity.id, { suspicion, quarantined: job.onLastTry(), retryAt, leased });
   }
 
   #admit(): boolean {

@@ -61,7 +61,7 @@ export async function claimMarker(
 }
 
 /** The same as in the Go SDK. */
-export function markerId(event: WarifuEvent): string {
+export function markerId(event: Pick<WarifuEvent, "id">): string {
   return `warifu/crash/${sha256Hex(utf8(event.id))}`;
 }
 

@@ -3,6 +3,7 @@
  * crashes repeat, the consumer loop first runs a message in isolation, then parks it, and finally dead-letters it.
  */
 
+import { BoundedMap } from "./bounded-map.js";
 import { settleTimeMs, stronger, type Suspicion } from "./crash-isolation.js";
 
 const suspectsMax = 1024;
@@ -30,7 +31,7 @@ interface Suspect {
  * crash sees the evidence, an expired lease. Without this table, a later duplicate would crash the worker again.
  */
 export class Suspects {
-  readonly #byId = new Map<string, SuspectRecord>();
+  readonly #byId = new BoundedMap<SuspectRecord>(suspectsMax);
   #movedAt = -Infinity;
 
   /** Returns how strongly a delivery is suspected, taking into account other deliveries of the same event. */
@@ -38,7 +39,6 @@ export class Suspects {
     const known = this.#byId.get(id) ?? { suspicion: "unsuspected", lapsedAt: 0 };
     const suspicion = stronger(suspect.suspicion, inherited(known, suspect));
     if (suspicion === "crashedOften" || suspicion === "crashedParked" || (suspicion === "crashedAgain" && suspect.leased)) {
-      if (this.#byId.size === suspectsMax) this.#byId.clear();
       const lapsedAt = known.lapsedAt || (suspect.leased && suspicion === "crashedOften" ? Date.now() : 0);
       this.#byId.set(id, { suspicion: stronger(known.suspicion, suspicion), lapsedAt });
       if (suspicion !== "crashedAgain") this.#movedAt = performance.now();

@@ -4,27 +4,35 @@
  */
 
 import type { Completion, Grant, WarifuEvent } from "../api/event.js";
+import { BoundedMap } from "./bounded-map.js";
 
 const runsMax = 1024;
 /** Keeps a completion from outliving its record, whose ID could be used again. */
 const ageMaxMs = 600_000;
 
+interface Run {
+  readonly completion: Completion;
+  readonly digests: WarifuEvent["digests"];
+  readonly attempt: number;
+  readonly at: number;
+}
+
 /** Holds the completions that the server has not accepted. */
 export class FinishedRuns {
-  readonly #byEvent = new Map<string, { readonly completion: Completion; readonly attempt: number; readonly at: number }>();
+  readonly #byEvent = new BoundedMap<Run>(runsMax);
 
   /** Ignores an unprotected run, because the journal keeps its completion. */
   put(event: WarifuEvent, grant: Grant, completion: Completion): void {
     if (grant.unprotected) return;
-    if (this.#byEvent.size === runsMax) this.#byEvent.clear();
-    this.#byEvent.set(keyOf(event), { completion, attempt: grant.attempt, at: Date.now() });
+    this.#byEvent.set(keyOf(event), { completion, digests: event.digests, attempt: grant.attempt, at: Date.now() });
   }
 
   /** Returns the completion of an attempt that preceded `grant`. */
   before(event: WarifuEvent, grant: Grant): Completion | undefined {
     const run = this.#byEvent.get(keyOf(event));
     if (run === undefined || grant.unprotected) return undefined;
-    if (grant.attempt > run.attempt && Date.now() - run.at <= ageMaxMs) return run.completion;
+    const isSameContent = textOf(run.digests) === textOf(event.digests);
+    if (grant.attempt > run.attempt && Date.now() - run.at <= ageMaxMs && isSameContent) return run.completion;
     this.remove(event); // the event may have a new record
     return undefined;
   }
@@ -36,4 +44,8 @@ export class FinishedRuns {
 
 function keyOf({ consumer, id }: WarifuEvent): string {
   return `${consumer} ${id}`; // a consumer's name has no spaces
+}
+
+function textOf(digests: WarifuEvent["digests"] = []): string {
+  return digests.map(({ scheme, value }) => `${scheme} ${value.join()}`).join("\n");
 }

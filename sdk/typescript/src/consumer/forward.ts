@@ -129,6 +129,7 @@ async function canPark(job: Job, headers: Headers, reason: string | undefined): 
   if (copyHeaders.identity in headers) return true;
   if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // a retry that lost its schedule would never end
   if (reason === "RESTORED") return false; // without a retry time, it would not wait
+  if (reason === "CRASHED" && !job.quarantined() && schedule.next > 0) return false; // nor would a new suspect
   if (reason === "CRASHED" && !(copyHeaders.reason in headers)) return false;
   return message.topic === loop.topic && isPortable(loop.settings, message, identity);
 }

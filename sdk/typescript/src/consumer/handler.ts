@@ -189,7 +189,7 @@ async function runGranted(
 interface RunState {
   failed?: boolean;
   leaseLost?: WarifuError;
-  /** Why the crash marker could not be claimed. */
+  /** Why the crash marker could not be claimed, or a last try not be recorded. */
   unmarked?: unknown;
 }
 
@@ -245,13 +245,15 @@ async function markIsolatedRun(
     throw retryable(crashedMessage);
   }
   if (!supervisor.needsMarker()) return undefined;
-  const marker = await claimMarker(client, call.event, lease, grant.takeover === "LEASE_LAPSED").catch((error: unknown) => {
+  let marker: Marker | undefined;
+  try {
+    marker = await claimMarker(client, call.event, lease, grant.takeover === "LEASE_LAPSED");
+    const markerExpired = marker?.crashed === true && supervisor.noCrashSince !== true;
+    if (await judgeIsolatedRun(client, call.event, supervisor, markerExpired)) supervisor.convict();
+    else if (!lease.aborted) return marker;
+  } catch (error) {
     state.unmarked = error;
-    throw retryable(crashedMessage);
-  });
-  const crashed = marker?.crashed === true && supervisor.noCrashSince !== true;
-  if (await judgeIsolatedRun(client, call.event, supervisor, crashed)) supervisor.convict();
-  else if (!lease.aborted) return marker;
+  }
   await marker?.release();
   throw retryable(lease.reason ?? crashedMessage);
 }

@@ -93,6 +93,7 @@ async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, at
   };
   const count = await add(1, call.signal);
   if (count === 0) return attempt(call);
+  supervisor.record = markerRecorder(inbox, pool, call);
   const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
   const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
   await add(finished ? -count : -1);

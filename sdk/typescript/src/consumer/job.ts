@@ -65,6 +65,8 @@ export class Job {
   noCrashSince = false;
   /** True if a copy has no room for the schedule. */
   unparkable = false;
+  /** True once the message, as a crash suspect, has waited in place for the retry period. */
+  held = false;
   markers: Markers | undefined;
   /** True once the message has waited in place for a restore mark. */
   deferred = false;
@@ -100,6 +102,11 @@ export class Job {
   /** Whether the message was parked or dead-lettered because of crashes. */
   quarantined(): boolean {
     return this.from !== "source" && this.header(copyHeaders.reason) === "CRASHED";
+  }
+
+  /** Whether the message has had its wait, so that a further crash dead-letters it. */
+  onLastTry(): boolean {
+    return this.held || this.quarantined();
   }
 
   /**

@@ -9,15 +9,12 @@ import type { Job } from "./job.js";
 import type { LineageState } from "./loop-state.js";
 import { Semaphore } from "./wait.js";
 
-const lineagesMax = 16_384;
-
 /** Returns the message's lineage. It has no state if no other copy can share it. sdk/vectors/README.md defines the field. */
 function lineageOf(job: Job): { root: string; generation: number; state?: LineageState } {
   const [, root, generation] = /&copy=([\da-f]{1,8})\.([1-9]\d{0,8})(?:&|$)/.exec(job.parkedHeader()) ?? [];
   if (root === undefined || job.identity.id === "") return { root: Math.floor(Math.random() * 2 ** 32).toString(16), generation: 0 };
   const [{ lineages }, key] = [job.loop, `${root} ${job.identity.id}`];
   const state = lineages.get(key) ?? { publishing: new Semaphore(1), confirmed: 0 };
-  if (lineages.size === lineagesMax) lineages.clear();
   lineages.set(key, state);
   return { root, generation: Number(generation), state };
 }

@@ -2,6 +2,7 @@
 
 import { sleep } from "../runtime/clock.js";
 import { messageOf } from "../encoding/text.js";
+import { BoundedMap } from "./bounded-map.js";
 import { ConfigError, TooLargeError } from "./broker.js";
 import type { Checked } from "./check-settings.js";
 import { Circuit } from "./circuit.js";
@@ -18,6 +19,8 @@ import { Semaphore, within } from "./wait.js";
 const brokerTimeoutMs = 15_000;
 /** The limit after the shutdown's deadline. The operation still starts, or an open connection would keep the process alive. */
 const lateBrokerTimeoutMs = 200;
+const interruptedMax = 4096;
+const lineagesMax = 16_384;
 
 export type Fields = Readonly<Record<string, unknown>>;
 /** The error of a broker operation, or undefined after a success. */
@@ -63,8 +66,8 @@ export class Loop {
    * The schedules of messages that the broker took back, by event ID. RabbitMQ does that after half an hour, so the
    * period of a message that waits in place would otherwise never end.
    */
-  readonly interrupted = new Map<string, Schedule>();
-  readonly lineages = new Map<string, LineageState>();
+  readonly interrupted = new BoundedMap<Schedule>(interruptedMax);
+  readonly lineages = new BoundedMap<LineageState>(lineagesMax);
 
   constructor(
     readonly settings: Settings,

@@ -12,6 +12,7 @@ import { isRetryable } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
 import { AttemptRunner } from "./attempt.js";
 import { ConfigError } from "./broker.js";
+import { deferSuspect } from "./crash-hold.js";
 import { settleTimeMs } from "./crash-isolation.js";
 import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryAfterMs, retryDelayMaxMs } from "./decide.js";
 import { deadLetter, park, tryPark } from "./forward.js";
@@ -20,7 +21,7 @@ import type { Job } from "./job.js";
 import { isSuperseded } from "./lineage.js";
 import { beginMarkers, recordMarker } from "./retry-marker.js";
 import { afterFailure, emptySchedule, isExhausted } from "./retry-schedule.js";
-import { awaitSchedule, awaitSettlement, deferRun, keepSchedule, restartSchedule } from "./scheduled-wait.js";
+import { awaitSchedule, awaitSettlement, deferRun, keepSchedule } from "./scheduled-wait.js";
 import { reportUnfinished } from "./shutdown.js";
 import { HandlerTimeoutError } from "./supervisor.js";
 
@@ -80,8 +81,10 @@ async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
         // If shutdown aborted the handler, the message is redelivered instead.
         return !abort.signal.aborted && deadLetter(job, step.reason, step.cause);
       case "parking":
-        restartSchedule(job, step.reason, runner.number);
-        return park(job, step.reason, step.cause);
+        job.schedule = emptySchedule; // an operator's retry starts a new period
+        if (step.reason !== "CRASHED" || runner.periodMs === 0) return park(job, step.reason, step.cause);
+        if (await deferSuspect(job, runner, step.cause)) return true;
+        break;
       case "stop":
         return job.stopLoop(new ConfigError(messageOf(step.cause), { cause: step.cause }));
       case "retry":

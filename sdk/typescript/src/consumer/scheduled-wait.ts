@@ -5,10 +5,7 @@ import { type ParkReason, pauseDelays, type Reason, retryAfterMs } from "./decid
 import { tryPark } from "./forward.js";
 import type { Job } from "./job.js";
 import { awaitNextRun } from "./retry-marker.js";
-import { decodeSchedule, emptySchedule, holdDelayMaxMs } from "./retry-schedule.js";
-
-/** Bounds the schedules that the loop keeps for messages that the broker took back. */
-const interruptedMax = 4096;
+import { decodeSchedule, holdDelayMaxMs } from "./retry-schedule.js";
 
 /** Waits for the next run, or parks the message until then. A message that later ones must follow waits in place. */
 export async function awaitSchedule(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
@@ -32,7 +29,7 @@ export async function awaitSettlement(job: Job, cause: unknown): Promise<boolean
 }
 
 /** Returns undefined if the copy is too large. */
-async function parkIfFits(job: Job, reason: ParkReason, cause: unknown): Promise<boolean | undefined> {
+export async function parkIfFits(job: Job, reason: ParkReason, cause: unknown): Promise<boolean | undefined> {
   const parked = await tryPark(job, reason, cause);
   job.unparkable = parked instanceof TooLargeError;
   return parked instanceof TooLargeError ? undefined : parked;
@@ -47,16 +44,6 @@ export function deferRun(job: Job): Promise<boolean> {
 }
 
 /**
- * Sets the schedule of a message that is parked in doubt or as a crash suspect. An operator's retry starts a new period.
- * A suspect waits for one, because healthy events look the same while something else keeps killing the worker.
- */
-export function restartSchedule(job: Job, reason: Reason, attempt: number): void {
-  const { periodMs } = job.loop.retryPolicy();
-  const waits = reason === "CRASHED" && periodMs > 0;
-  job.schedule = waits ? { ...emptySchedule, next: Math.ceil(Date.now() + periodMs), attempt } : emptySchedule;
-}
-
-/**
  * Replaces a suspect whose last run did not crash the stopping worker. An outage may have kept the worker from releasing the
  * marker, and the next one would then dead-letter the message. Returns whether the broker stored the copy.
  */
@@ -64,13 +51,14 @@ export async function parkAsSurvivor(job: Job): Promise<boolean> {
   const isSuspect = job.from === "parking" && job.quarantined() && job.suspicion !== "crashedParked";
   if (!isSuspect || !job.mayCopy() || job.survived === 0) return false;
   job.schedule = { ...job.schedule, attempt: job.survived, next: job.schedule.next || Date.now() };
+  // Without a period, the next worker ignores the schedule. The copy must then lose its reason instead.
+  job.ran ||= job.loop.retryPolicy().periodMs === 0;
   return (await tryPark(job, "HANDLER_FAILED", "the worker stopped before the event had an outcome")) === true;
 }
 
 /** Keeps the schedule of a message that the broker has taken back. */
 export function keepSchedule({ loop, identity, schedule }: Job): void {
   if (schedule.next === 0 || loop.retryPolicy().periodMs === 0) return;
-  if (loop.interrupted.size === interruptedMax) loop.interrupted.clear();
   loop.interrupted.set(identity.id, schedule);
 }
 

@@ -32,15 +32,17 @@ export interface Supervisor {
   outcomeUnknown: boolean;
   /** True if no attempt has started since the message was parked, so an expired marker is no new crash. */
   readonly noCrashSince?: boolean;
-  /** Set for a dead letter, and for a copy that was parked because of crashes. */
-  readonly copy?: "deadLetter" | "suspect" | undefined;
-  /** For how long a duplicate's verdict applies to this message. 0 if there can be none. */
-  readonly verdictAgeMaxMs?: number;
+  /** Set for a dead letter, and for a message on its last try: a parked suspect, or one that was held in place. */
+  readonly role?: "deadLetter" | "suspect" | "held" | undefined;
+  /** The retry period, or 0. */
+  readonly periodMs?: number;
+  /** True if a duplicate or an earlier delivery may have left a verdict that applies to this message. */
+  readonly mayHaveVerdict?: boolean;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
   /** Set if the handler did not run because its crash marker could not be claimed. */
   unmarked?: boolean;
-  /** Set after a failure. Records an event with this ID and no effect, and returns the body of an earlier call. */
+  /** Set after a failed or declined run. Records an event with this ID and no effect, and returns the body of an earlier call. */
   record?: (id: string, body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array | undefined>;
   /** Logs a warning about the message. */
   warn?(text: string, fields: Readonly<Record<string, unknown>>): void;

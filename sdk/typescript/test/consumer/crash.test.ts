@@ -1,4 +1,3 @@
-import { createHash } from "node:crypto";
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { withInbox, withService } from "../../src/consumer.js";
@@ -6,21 +5,10 @@ import { retryable } from "../../src/index.js";
 import { attemptCounter } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
+import { crash, marker, recordLastTry } from "./crashes.js";
 import { elapse, failing, never, numbered, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
-
-/** The Go SDK uses the same ID. */
-const marker = (id: string) => `warifu/crash/${createHash("sha256").update(id).digest("hex")}`;
-
-/** Leaves the events as a worker does that dies while it handles them. */
-async function crash(r: ReturnType<typeof rig>, times: number, ids: string[]) {
-  for (let n = 0; n < times; n++) {
-    for (const id of ids) await r.claimElsewhere(id);
-    if (n >= 2) for (const id of ids) await r.claimElsewhere(marker(id)); // it ran alone
-    await elapse(31);
-  }
-}
 
 test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
   const r = rig();
@@ -44,6 +32,7 @@ test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
 test("a crash after parking ends in a dead letter, which a replay runs", async () => {
   const r = rig();
   r.broker.settings = { warnings: [], replay: true };
+  await recordLastTry(r, "a");
   await crash(r, 4, ["a"]);
   r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
   const { consumer } = r.start();
@@ -103,6 +92,7 @@ test("a move settles before the next isolated run", async () => {
 
 test("duplicates share the verdict", async () => {
   const r = rig();
+  await recordLastTry(r, "a");
   await crash(r, 4, ["a"]);
   r.broker.send(["a", "a"], { key: "k" });
   r.start({ retryPeriodMs: 30_000 });
@@ -213,6 +203,7 @@ test("a marker that expired before the parking is no further crash", async () =>
 
 test("a duplicate of a parked suspect gets no run on another worker", async () => {
   const r = rig();
+  await recordLastTry(r, "a");
   await crash(r, 4, ["a"]);
   for (let n = 0; n < 2; n++) {
     r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
@@ -300,9 +291,10 @@ test.each([
 });
 
 test.each([
-  ["finished", false],
-  ["cancelled", true],
-])("a deploy during an outage does not convict a suspect: %s", async (_, losesLease) => {
+  ["finished", false, { retryPeriodMs: 60_000 }],
+  ["cancelled", true, { retryPeriodMs: 60_000 }],
+  ["cancelled, without a period", true, { maxAttempts: 5 }],
+])("a deploy during an outage does not convict a suspect: %s", async (_, losesLease, options) => {
   const r = rig();
   const first = r.server.client();
   const outages: { end(): void }[] = [];
@@ -314,13 +306,13 @@ test.each([
   r.broker.limit = 100;
   await crash(r, 3, ["a"]);
   r.broker.send(["a"]);
-  const { stop } = r.start({ handler, retryPeriodMs: 60_000 });
+  const { stop } = r.start({ handler, ...options });
   await elapse(130);
   await stop();
   await Promise.all([first.close().catch(() => undefined), elapse(30)]);
   expect(outages).toHaveLength(1);
   outages[0]?.end();
-  r.start({ retryPeriodMs: 60_000 });
+  r.start(options);
   await elapse(300);
   r.expectDead([]);
   r.expectEffects(["a"]);

@@ -47,3 +47,19 @@ test("a forgotten event runs again after a finished run", async () => {
   await elapse(5);
   expect(state.runs).toBe(2);
 });
+
+test("a finished run does not answer for other content", async () => {
+  const { r, state, stop } = await outlastLease();
+  await r.claimElsewhere("a");
+  await elapse(5);
+  await stop();
+  const event = (length: number) => ({ consumer: "orders", id: "a", digests: [{ scheme: "length", value: Uint8Array.of(length) }] });
+  await Promise.all([r.client.do(event(0), () => undefined), elapse(1)]);
+  r.server.forget("orders", "a");
+  await Promise.all([r.client.claim(event(1)), elapse(31)]);
+  await Promise.all([r.client.claim(event(1)), elapse(31)]);
+  r.broker.send(["a"], { body: Uint8Array.of(7) });
+  r.start();
+  await elapse(5);
+  expect(state.runs).toBe(2);
+});

@@ -1,0 +1,48 @@
+package consumer
+
+import "sync"
+
+// boundedMap holds what a worker remembers about events. Each entry only saves work or time, so a full map
+// drops an arbitrary one. The zero value is empty.
+type boundedMap[K comparable, V any] struct {
+	mu      sync.Mutex
+	entries map[K]V
+}
+
+func (m *boundedMap[K, V]) get(key K) (V, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v, ok := m.entries[key]
+	return v, ok
+}
+
+func (m *boundedMap[K, V]) take(key K) (V, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v, ok := m.entries[key]
+	delete(m.entries, key)
+	return v, ok
+}
+
+func (m *boundedMap[K, V]) put(key K, v V, limit int) {
+	m.update(key, limit, func(V) V { return v })
+}
+
+// update stores and returns the result of change, which gets the zero value for a new key.
+func (m *boundedMap[K, V]) update(key K, limit int, change func(V) V) V {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.entries == nil {
+		m.entries = map[K]V{}
+	}
+	v, known := m.entries[key]
+	if !known && len(m.entries) >= limit {
+		for other := range m.entries {
+			delete(m.entries, other)
+			break
+		}
+	}
+	v = change(v)
+	m.entries[key] = v
+	return v
+}

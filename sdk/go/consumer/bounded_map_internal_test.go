@@ -1,0 +1,14 @@
+package consumer
+
+import "testing"
+
+func TestFullMapDropsOneEntryForANewKeyOnly(t *testing.T) {
+	var m boundedMap[int, int]
+	for key := range 10 {
+		m.put(key, key, 3)
+		m.update(key, 3, func(v int) int { return v + 1 })
+		if v, _ := m.get(key); v != key+1 || len(m.entries) != min(key+1, 3) {
+			t.Fatalf("after key %d: %v", key, m.entries)
+		}
+	}
+}

@@ -1,0 +1,11 @@
+/** Holds what a worker remembers about events. Each entry only saves work or time, so a full map drops its oldest one. */
+export class BoundedMap<V> extends Map<string, V> {
+  constructor(private readonly limit: number) {
+    super();
+  }
+
+  override set(key: string, value: V): this {
+    if (this.size >= this.limit && !this.has(key)) this.delete(this.keys().next().value ?? "");
+    return super.set(key, value);
+  }
+}
