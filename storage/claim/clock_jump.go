@@ -28,8 +28,11 @@ func (r *Record) extendExpiryDated(now, dated Time) {
 // postdated returns how much too late the lease's deadlines are, if it was granted while the clock
 // was ahead. Otherwise it returns 0. It measures this on HoldUntil, the time past which the lease
 // cannot be renewed: if a grant made now could be held until 13:00 at most, and HoldUntil is 15:00,
-// the result is two hours.
+// the result is two hours. The lease of a record in doubt should have ended by now.
 func (r *Record) postdated(now Time) time.Duration {
+	if excess := r.LeaseUntil.Sub(now); r.State == InDoubt && excess > SkewMax {
+		return excess
+	}
 	longest := r.Policy.HoldMax
 	if r.LeaseUntil == r.HoldUntil { // a first lease may be longer than HoldMax, which only limits renewals
 		longest = max(longest, LeaseMax)

@@ -30,3 +30,21 @@ func TestRedate(t *testing.T) {
 		}
 	}
 }
+
+func TestRecoveryDelayRestartsAfterAClockWasAhead(t *testing.T) {
+	t.Parallel()
+	for ahead, age := range map[time.Duration]time.Duration{120 * time.Hour: time.Minute, SkewMax - time.Second: 0} {
+		r := Request{Attempt: AttemptID{1}, InsertBefore: Never, Lease: time.Second, Policy: DefaultPolicy()}
+		r.Policy.Hold = true
+		rec := Fresh(&r, t0.Add(ahead), 0)
+		rec.State = InDoubt
+
+		r.Attempt = AttemptID{2}
+		if step := Decide(&rec, &r, t0); step.Swap.Kind == Redate {
+			rec, _ = step.Swap.Apply(&rec, t0, 0)
+		}
+		if a := Decide(&rec, &r, t0.Add(time.Minute)).Answer; a.Doubt == nil || a.Doubt.Age != age || rec.State != InDoubt {
+			t.Errorf("%v ahead: a minute later, the doubt is %+v; want the age %v", ahead, a.Doubt, age)
+		}
+	}
+}

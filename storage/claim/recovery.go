@@ -22,6 +22,8 @@ func decideInDoubt(rec *Record, r *Request, now Time, own bool) Step {
 		return finalStep(Answer{Decision: Doubtful})
 	case r.recovers(rec, now):
 		return swapStep(TakeOver, rec, r)
+	case rec.postdated(now) > 0: // the recovery delay would otherwise start only when that lease ends
+		return swapStep(Redate, rec, nil)
 	}
 	doubt := &Doubt{Fence: rec.Fence, Attempt: rec.Attempt, Age: max(0, now.Sub(rec.LeaseUntil))}
 	return finalStep(Answer{Decision: Doubtful, Doubt: doubt})

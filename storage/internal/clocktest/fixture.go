@@ -79,7 +79,7 @@ func result() *claim.Completion {
 // Expect claims an event with a new attempt and checks the decision. Pass claim.Undecided to expect
 // storage.ErrClockSuspect. A grant must have a larger fencing token than the event's previous
 // grant.
-func (f *Fixture) Expect(event string, want claim.Decision, options ...func(*claim.Request)) {
+func (f *Fixture) Expect(event string, want claim.Decision, options ...func(*claim.Request)) claim.Answer {
 	f.t.Helper()
 	f.attempts++
 	r := claim.Request{
@@ -91,7 +91,7 @@ func (f *Fixture) Expect(event string, want claim.Decision, options ...func(*cla
 	}
 	answers, err := storagetest.Claim(f.t.Context(), f.Store, []claim.Request{r})
 	if want == claim.Undecided && errors.Is(err, storage.ErrClockSuspect) {
-		return
+		return claim.Answer{}
 	}
 	f.Must(err)
 	a := answers[0]
@@ -99,12 +99,13 @@ func (f *Fixture) Expect(event string, want claim.Decision, options ...func(*cla
 		f.t.Fatalf("%s: %+v, want %v", event, a, want)
 	}
 	if want != claim.Granted {
-		return
+		return a
 	}
 	if last := f.grants[event].Fence; a.Fence <= last {
 		f.t.Errorf("%s: token %d after %d", event, a.Fence, last)
 	}
 	f.grants[event] = claim.Transition{Key: r.Key, Attempt: r.Attempt, Fence: a.Fence, Lease: Lease}
+	return a
 }
 
 // ApplyTransition completes, extends or releases an event's latest grant.

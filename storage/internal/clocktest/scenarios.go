@@ -19,6 +19,7 @@ func Run[H Host](t *testing.T, host func(*testing.T) H) {
 		"the jump is confirmed": func(f *Fixture) { writesSurvive(f, func() { f.Must(f.ConfirmTime(f.t.Context())) }) },
 		"repair while running":  func(f *Fixture) { repair(f, f.Jump) },
 		"repair between starts": func(f *Fixture) { repair(f, f.Restart) },
+		"repair with a doubt":   recoveryAfterRepair,
 		"a jump back is undone": backAndForth,
 		"restart while suspect": restartWhileSuspect,
 	} {
@@ -115,6 +116,31 @@ func repair(f *Fixture, jump func(time.Duration)) {
 	f.Expect("crashed", claim.HeldByOther)
 	f.Pass(Lease + time.Second)
 	f.Expect("crashed", claim.Granted)
+}
+
+// recoveryAfterRepair checks that the recovery delay of a claim in doubt does not wait for a wrong date.
+func recoveryAfterRepair(f *Fixture) {
+	ctx := f.t.Context()
+	f.Jump(JumpSize)
+	f.Must(f.ConfirmTime(ctx))
+	f.Expect("crashed", claim.Granted, func(r *claim.Request) { r.Policy.Hold = true })
+	f.Pass(Lease + time.Second)
+	found, err := f.Get(ctx, []claim.Key{f.grants["crashed"].Key})
+	f.Must(err)
+	found, err = f.Replace(ctx, []claim.Swap{claim.NewSwap(claim.PutInDoubt, &found[0].Record, nil)})
+	if f.Must(err); !found[0].Applied {
+		f.t.Fatal("the claim was not put in doubt")
+	}
+
+	f.Jump(-JumpSize)
+	f.Expect("crashed", claim.Undecided)
+	f.Must(f.RepairTime(ctx))
+	for _, want := range []time.Duration{0, Lease} {
+		f.Pass(want)
+		if age := f.Expect("crashed", claim.Doubtful).Doubt.Age; (age - want).Abs() > time.Minute {
+			f.t.Errorf("the doubt is %v old, want %v", age, want)
+		}
+	}
 }
 
 func (f *Fixture) expectWrongDirection(err error) {
