@@ -107,6 +107,13 @@ func (a *attempt) mayHaveCrashed() bool {
 	return a.alone || j.Parked || j.Count > 1 || j.Count == 0 && early
 }
 
+// needsProtection reports whether the message must wait for the end of an outage although its consumer fails
+// open. An unprotected run has no marker, so a suspect could kill one worker after another unnoticed.
+func (a *attempt) needsProtection() bool {
+	j := a.job
+	return j != nil && !j.ran && (j.onLastTry() || j.suspicion == crashedAgain)
+}
+
 // admitGrant reports whether the handler may run under g. Otherwise the caller releases g.
 func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	j := a.job

@@ -393,3 +393,20 @@ func TestRedeliveryOfAParkedSuspectWaitsToo(t *testing.T) {
 		}
 	})
 }
+
+func TestSuspectDoesNotRunUnprotected(t *testing.T) {
+	run(t, func(r *rig) {
+		r.server.Consumer("orders", warifutest.Policy{FailOpen: true})
+		r.start()
+		elapse(time.Second)
+		outage := r.server.StoreOutage()
+		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
+		elapse(time.Minute)
+		r.send("b")
+		elapse(time.Minute)
+		r.wantEffects("b")
+		outage.End()
+		elapse(time.Minute)
+		r.wantEffects("a", "b")
+	})
+}

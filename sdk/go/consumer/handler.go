@@ -100,7 +100,7 @@ func (h *serviceHandler) Policy(ctx context.Context, name string) (warifu.Policy
 
 func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
 	a := attemptOf(m)
-	var ran bool
+	var ran, postponed bool
 	var cancelled, unmarked error
 	if a.job != nil && a.job.client.Load() == nil {
 		a.job.client.Store(h.client)
@@ -115,6 +115,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		}
 		if done, ok := h.finished.before(&e, &g); ok {
 			return done, nil
+		}
+		if postponed = g.Unprotected && a.needsProtection(); postponed {
+			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
 		if !a.admitGrant(ctx, &g) || h.inheritsVerdict(ctx, a, &e, &g) {
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
@@ -144,6 +147,8 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		a.record = h.record
 	}
 	switch {
+	case postponed:
+		return Attempt{Err: warifu.ErrInProgress}
 	case unmarked != nil:
 		a.unmarked = true
 		return Attempt{Err: unmarked}

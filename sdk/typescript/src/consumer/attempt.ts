@@ -72,6 +72,10 @@ export class AttemptRunner implements Supervisor {
     return this.number > parkAtCrashes && this.role === undefined && !job.ran && !job.noCrashSince && this.periodMs > 0;
   }
 
+  get needsProtection(): boolean {
+    return !this.job.ran && (this.job.onLastTry() || this.suspicion === "crashedAgain");
+  }
+
   get counting(): Set<string> {
     return this.job.loop.counting;
   }

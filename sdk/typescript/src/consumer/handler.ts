@@ -159,6 +159,8 @@ async function runGranted(
   call.granted();
   const earlier = finished.before(event, offered);
   if (earlier !== undefined) return earlier;
+  state.postponed = offered.unprotected && supervisor.needsProtection === true;
+  if (state.postponed) throw retryable(crashedMessage);
   const lost = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
   const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
   if (grant === undefined) throw retryable(crashedMessage);
@@ -188,12 +190,14 @@ async function runGranted(
 /** What happened inside one call of `client.do`. */
 interface RunState {
   failed?: boolean;
+  postponed?: boolean;
   leaseLost?: WarifuError;
   /** Why the crash marker could not be claimed, or a last try not be recorded. */
   unmarked?: unknown;
 }
 
 function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
+  if (state.postponed === true) return { outcome: "IN_PROGRESS" };
   // Blame a lost lease on an outage, not on the message: UNDECIDED does not count as a handler failure.
   const outage = state.unmarked ?? (state.leaseLost?.reason === "HOLD_MAX" ? undefined : state.leaseLost);
   supervisor.unmarked = state.unmarked !== undefined;

@@ -38,6 +38,11 @@ export interface Supervisor {
   readonly periodMs?: number;
   /** True if a duplicate or an earlier delivery may have left a verdict that applies to this message. */
   readonly mayHaveVerdict?: boolean;
+  /**
+   * True if the message must wait for the end of an outage although its consumer fails open. An unprotected run has no
+   * marker, so a suspect could kill one worker after another unnoticed.
+   */
+  readonly needsProtection?: boolean;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
   /** Set if the handler did not run because its crash marker could not be claimed. */

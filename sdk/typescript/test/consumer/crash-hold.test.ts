@@ -125,3 +125,19 @@ test("a redelivery of a parked suspect waits too", async () => {
   r.expectEffects([]);
   expect(r.logged("message parked", "CRASHED")).toBe(2);
 });
+
+test("a suspect does not run unprotected", async () => {
+  const r = rig();
+  r.server.consumer("orders", { onUnavailable: "FAIL_OPEN" });
+  r.start();
+  await elapse(1);
+  const outage = r.server.storeOutage();
+  r.broker.send(["a"], parkedSuspect, "parking");
+  await elapse(60);
+  r.broker.send(["b"]);
+  await elapse(60);
+  r.expectEffects(["b"]);
+  outage.end();
+  await elapse(60);
+  r.expectEffects(["a", "b"]);
+});
