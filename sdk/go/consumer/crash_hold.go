@@ -36,7 +36,7 @@ func (j *job) heldSince(ctx context.Context, e *warifu.Event, record recordFunc)
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	now := time.Now()
-	stored, err := record(ctx, verdictEvent(e, verdictHold), verdictBody(now))
+	stored, err := record(ctx, crashEvent(e, verdictHold), verdictBody(now))
 	if err != nil {
 		j.log().WarnContext(ctx, "warifu: a crash verdict was not shared", "error", err)
 	}

@@ -248,17 +248,15 @@ func TestVerdictOnASuspectEndsWithThePeriod(t *testing.T) {
 	})
 }
 
-func TestVerdictInDoubtNeedsNoOperator(t *testing.T) {
+func TestBookkeepingNeverGoesIntoDoubt(t *testing.T) {
 	run(t, func(r *rig) {
-		verdict := fmt.Sprintf("warifu/crash/%x/parked", sha256.Sum256([]byte("a")))
-		r.crash(3, "a")
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.crash(1, verdict)
-		r.send("a")
-		r.start()
-		elapse(10 * time.Second)
-		if got := r.server.Lookup("orders", verdict).State; got != warifu.StateCompleted {
-			r.Errorf("the verdict is %v", got)
+		r.crash(1, "a", markerOfA, markerOfA+"/parked")
+		for id, want := range map[string]warifu.Decision{"a": warifu.InDoubt, markerOfA: warifu.Granted, markerOfA + "/parked": warifu.Granted} {
+			c, err := r.client.Claim(r.Context(), warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}})
+			if err != nil || c.Decision != want {
+				r.Errorf("%s: %v, %v", id, c.Decision, err)
+			}
 		}
 	})
 }

@@ -28,16 +28,19 @@ const markerLease = time.Second
 // It returns an error if the claim fails for a reason that can pass, such as a full store. The handler
 // must not run then, or it could kill one worker after another unnoticed.
 func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
+	return claimMarker(ctx, client, crashEvent(e, ""), eventLapsed)
+}
+
+func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
-	marker := warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e), Digests: e.Digests, Time: e.Time}
 	var c warifu.Claim
 	var err error
 	_ = tryEventTimes(&marker, func() error { // c and err have the outcome
 		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
 		return cmp.Or(err, c.Err())
 	})
-	// Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or
+	// Under HOLD, an earlier server leaves the marker in doubt. Its event can still be granted, by recovery or
 	// because its record predates that policy. If the event's own lease has not expired, an operator has
 	// dealt with that crash.
 	inDoubt := c.Decision == warifu.InDoubt

@@ -86,7 +86,7 @@ func (h *serviceHandler) exchangeVerdict(ctx context.Context, e *warifu.Event, s
 	if reached {
 		done = &warifu.Completion{Body: verdictBody(time.Now())}
 	}
-	stored, err := h.doDummy(ctx, verdictEvent(e, suffix), done)
+	stored, err := h.doDummy(ctx, crashEvent(e, suffix), done)
 	// The store's clock may differ from the workers', which measure the period.
 	if at, invalid := strconv.ParseInt(string(stored.Body), 10, 64); invalid == nil && !stored.CompletedAt.IsZero() {
 		return time.UnixMilli(at), err
@@ -94,7 +94,8 @@ func (h *serviceHandler) exchangeVerdict(ctx context.Context, e *warifu.Event, s
 	return stored.CompletedAt, err
 }
 
-func verdictEvent(e *warifu.Event, suffix string) warifu.Event {
+// crashEvent returns the marker of e or, with a suffix, a verdict.
+func crashEvent(e *warifu.Event, suffix string) warifu.Event {
 	return warifu.Event{Consumer: e.Consumer, ID: crashMarkerID(e) + suffix, Digests: e.Digests, Time: e.Time}
 }
 

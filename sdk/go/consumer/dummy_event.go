@@ -28,7 +28,7 @@ func (h *serviceHandler) doDummy(ctx context.Context, e warifu.Event, done *wari
 		result, err = h.client.Do(ctx, e, complete)
 		return err
 	})
-	if errors.Is(err, warifu.ErrInDoubt) { // under HOLD, a worker died during an earlier call
+	if errors.Is(err, warifu.ErrInDoubt) { // a worker died during a call to a server that applies HOLD to dummy events
 		result, err = h.client.Do(ctx, e, complete, warifu.WithRecovery(0, noEffect))
 	}
 	if errors.Is(err, errNotRecorded) {

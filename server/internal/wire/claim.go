@@ -27,7 +27,7 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 		return 0, f
 	}
 	c := v.consumer
-	r.Policy, r.AcceptNoCommonScheme, r.Sliding, r.InsertBefore = c.Policy, c.AcceptNoCommonScheme, c.Sliding, claim.Never
+	r.Policy, r.AcceptNoCommonScheme, r.Sliding, r.InsertBefore = policyFor(r.Key.EventID, c.Policy), c.AcceptNoCommonScheme, c.Sliding, claim.Never
 	if f = v.claimAttempt(m.GetAttemptId(), r); f != nil {
 		return 0, f
 	}

@@ -1,0 +1,20 @@
+package wire
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// bookkeepingID matches the crash markers, verdicts and retry markers of the SDKs' consumer loop.
+var bookkeepingID = regexp.MustCompile(`^warifu/(crash|retry)/[0-9a-f]{64}(/[0-9a-z]+)?$`)
+
+// policyFor returns the policy of a new record. The loop's bookkeeping events have no effect, so they never go
+// into doubt. An operator would otherwise be paged for them, and a retry would erase the evidence of a crash.
+func policyFor(eventID string, p claim.Policy) claim.Policy {
+	if strings.HasPrefix(eventID, "warifu/") && bookkeepingID.MatchString(eventID) {
+		p.Hold, p.AttemptsMax = false, 0
+	}
+	return p
+}
