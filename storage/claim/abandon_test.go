@@ -31,13 +31,22 @@ func TestRunIsRecordedOverAnAbandonedAttemptUnlessALeaseExpired(t *testing.T) {
 	t.Parallel()
 	first, run := ask(AttemptID{1}), Run{Claim: ask(AttemptID{2}), Evidence: Ran}
 	run.Claim.Record = result("ran")
-	for cause, want := range map[Takeover]Settlement{NoTakeover: RunRecorded, AttemptReleased: RunRecorded, LeaseLapsed: MayRunTwice} {
+	for _, c := range []struct {
+		attempt uint32
+		cause   Takeover
+		want    Settlement
+	}{
+		{1, NoTakeover, RunRecorded},
+		{2, AttemptReleased, RunRecorded},
+		{2, LeaseLapsed, MayRunTwice},
+		{3, AttemptReleased, MayRunTwice}, // the first attempt's lease may have expired
+	} {
 		rec := Fresh(&first, t0, 0)
-		rec.Takeover = cause
+		rec.Attempt, rec.Takeover = c.attempt, c.cause
 		abandon := Transition{Kind: Abandon, Key: rec.Key, Attempt: rec.AttemptID}
 		rec, _, _ = abandon.Apply(&rec, t0+1)
-		if got := run.Reconcile(&rec, t0+2); got.Settlement != want || got.Writes() != (want == RunRecorded) {
-			t.Errorf("takeover %d: got %+v, want %s", cause, got, want)
+		if got := run.Reconcile(&rec, t0+2); got.Settlement != c.want || got.Writes() != (c.want == RunRecorded) {
+			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
 }

@@ -91,11 +91,16 @@ func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 		return Reckoning{Settlement: RunConflict}
 	case rec.State == Completed && r.Evidence == Ran:
 		return Reckoning{Settlement: RanTwice}
-	case rec.State == Released && rec.Abandoned && rec.Takeover != LeaseLapsed && !differs && r.Evidence == Ran:
-		// The record's attempt never started, so it cannot have run too.
+	case rec.neverRan() && !differs && r.Evidence == Ran:
 		return Reckoning{Settlement: RunRecorded, Swap: NewSwap(TakeOver, rec, &r.Claim)}
 	}
 	return Reckoning{Settlement: MayRunTwice}
+}
+
+// neverRan reports whether the latest attempt was abandoned, and no earlier one can have had an effect.
+// Takeover describes only the previous attempt, so the record cannot vouch for more than two.
+func (r *Record) neverRan() bool {
+	return r.State == Released && r.Abandoned && r.Takeover != LeaseLapsed && r.Attempt <= 2
 }
 
 func (r *Run) reconcileAbsent(rec *Record, now Time) Reckoning {

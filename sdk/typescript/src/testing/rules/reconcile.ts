@@ -41,7 +41,9 @@ export function reconcile(found: Found, run: Run, now: Micros): Settled {
   const settled = (settlement: Settlement): Settled => ({ entry: found, settlement });
   const differs = mismatch(found.digests, run.claim.digests, run.claim.acceptNoCommonScheme);
   if (own) return differs ? settled("CONFLICT") : reconcileOwnAttempt(found, run, now);
-  const neverStarted = found.state === "RELEASED" && found.abandoned === true && found.takeover !== "LEASE_LAPSED";
+  // The takeover describes only the previous attempt, so the record cannot vouch for more than two.
+  const neverStarted =
+    found.state === "RELEASED" && found.abandoned === true && found.takeover !== "LEASE_LAPSED" && found.attempt <= 2;
   if (neverStarted && !differs && run.evidence === "RAN") {
     return { entry: claim(found, run.claim, now).entry, settlement: "RECORDED" };
   }
