@@ -76,8 +76,10 @@ func (j *job) quarantined() bool {
 
 func (j *job) prepareIsolation(ctx context.Context) {
 	j.log().WarnContext(ctx, "warifu: message runs alone, because earlier attempts ended without an outcome")
-	if j.quarantined() {
-		j.wait(ctx, settleTime, nil) // let the broker store the original message's ack, or a crash would park the message twice
+	if j.onLastTry() {
+		// Let the broker store the original message's ack, or a crash would park the message twice. A run that
+		// has lost its lease also gets the time to claim its marker again.
+		j.wait(ctx, settleTime, nil)
 	}
 }
 

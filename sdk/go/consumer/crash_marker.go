@@ -13,9 +13,9 @@ import (
 )
 
 // A message that is suspected of crashing the worker gets an isolated run, during which no other
-// handler runs. Before that run, the worker claims a dummy event, the marker, and afterwards it
-// releases the marker. If the worker crashes in between, the marker's lease expires, which tells
-// the next worker about the crash.
+// handler runs. Before that run, the worker claims a dummy event, the marker. It renews the marker
+// during the run, and then releases it. If the worker crashes in between, the marker's lease expires,
+// which tells the next worker about the crash.
 
 // markerLease is short, so that after a crash it has expired by the time the real event can be
 // granted again.
@@ -47,17 +47,50 @@ func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event
 	if inDoubt {
 		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithRecovery(0, noEffect))
 	}
+	if c.Decision == warifu.InProgress { // an earlier run has lost the event's lease, but is still alive
+		return false, func() {}, warifu.ErrInProgress
+	}
 	if err != nil || c.Decision != warifu.Granted && c.Decision != warifu.Unprotected {
 		if errors.Is(err, warifu.ErrInvalid) {
 			err = nil
 		}
 		return inDoubt && eventLapsed, func() {}, err
 	}
-	return c.Grant.Takeover == warifu.LeaseLapsed && (eventLapsed || !inDoubt), func() {
-		call, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
+	return c.Grant.Takeover == warifu.LeaseLapsed && (eventLapsed || !inDoubt), holdMarker(ctx, client, marker, c.Grant), nil
+}
+
+// holdMarker renews the marker until the returned function releases it. It goes on after ctx has ended,
+// because the handler may too.
+func holdMarker(ctx context.Context, client *warifu.Client, marker warifu.Event, g warifu.Grant) (release func()) {
+	holding, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
+	stop := startHeartbeat(markerLease/3, func() {
+		call, cancel := context.WithTimeout(holding, bookkeepingTimeout)
 		defer cancel()
-		_ = client.Release(call, c.Grant) // at worst, this run is later counted as a crash
-	}, nil
+		if _, err := client.Extend(call, g, markerLease); !errors.Is(err, warifu.ErrStale) {
+			return
+		}
+		// An outage or a clock step has ended the lease, which would look like a crash.
+		if c, _ := client.Claim(call, marker, warifu.WithLease(markerLease)); c.Decision == warifu.Granted {
+			g = c.Grant
+		} else if c.Decision == warifu.Unprotected {
+			releaseMarker(ctx, client, &c.Grant)
+		}
+	})
+	return func() {
+		stopCalls()
+		stop()
+		releaseMarker(ctx, client, &g)
+	}
+}
+
+func releaseMarker(ctx context.Context, client *warifu.Client, g *warifu.Grant) {
+	if !g.Unprotected {
+		_ = finishLate(client, ctx, g, warifu.Completion{}, warifu.Retryable(errNotRecorded), nil) // the client resends it after an outage
+		return
+	}
+	call, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
+	defer cancel()
+	_ = client.Release(call, *g) // at worst, an operator gets a finding about the marker
 }
 
 func crashMarkerID(e *warifu.Event) string {

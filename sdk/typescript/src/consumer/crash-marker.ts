@@ -1,28 +1,35 @@
 /**
  * A message that is suspected of repeatedly crashing the worker gets an isolated run: its handler runs while no other
- * handler does. A crash marker is an extra claim that is held during that run, so an expired marker indicates a crash.
+ * handler does. A crash marker is an extra claim that is renewed during that run, so an expired marker indicates a crash.
  * The event's own lease cannot serve that purpose, because it also expires after a handler error.
  */
 
 import { WarifuError } from "../api/error.js";
 import type { Client } from "../client.js";
-import type { Claim, WarifuEvent } from "../api/event.js";
+import type { Claim, Grant, WarifuEvent } from "../api/event.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
 import { tryEventTimes } from "./dummy-event.js";
+import { resend } from "./resend.js";
+import { startHeartbeat } from "./wait.js";
 
 /** The time limit for claiming or releasing a marker, and for the consumer's other bookkeeping calls. */
 export const bookkeepingTimeoutMs = 5000;
 /** The marker's lease is short, so that it expires no later than the event's lease. */
 const leaseMs = 1000;
 
-export type MarkerClient = Partial<Pick<Client, "claim" | "release">>;
+export type MarkerClient = Partial<Pick<Client, "claim" | "extend" | "release">>;
 
 export interface Marker {
   /** True if the previous isolated run never released its marker. */
   readonly crashed: boolean;
   /** Never rejects. */
   release(): Promise<void>;
+}
+
+/** An earlier run has lost the event's lease, but is still alive. */
+export class MarkerHeldError extends Error {
+  override readonly name = "MarkerHeldError";
 }
 
 /**
@@ -44,7 +51,8 @@ export async function claimMarker(
   const tried = await tryEventTimes(marker, (dated) => claimEvent(dated, waiting)).catch(ignoreInvalid);
   if (tried === undefined) return undefined;
   let claim: Claim | undefined = tried[1];
-  // Under HOLD, a crash leaves the marker in doubt. Its event can still be granted, by recovery or because its record
+  if (claim.decision === "IN_PROGRESS") throw new MarkerHeldError();
+  // Under HOLD, an earlier server leaves the marker in doubt. Its event can still be granted, by recovery or because its record
   // predates that policy. If the event's own lease has not expired, an operator has dealt with that crash.
   const inDoubt = claim.decision === "IN_DOUBT";
   if (inDoubt) {
@@ -55,9 +63,40 @@ export async function claimMarker(
   if (grant === undefined) return inDoubt ? { crashed: eventLapsed, release: () => Promise.resolve() } : undefined;
   return {
     crashed: !grant.unprotected && grant.takeover === "LEASE_LAPSED" && (eventLapsed || !inDoubt),
-    // A failed release looks like a crash later. At worst, the message is parked or dead-lettered one crash too early.
-    release: async () => client.release?.(grant, limit).catch(() => undefined),
+    release: holdMarker(client, tried[0], grant),
   };
+}
+
+/** Renews the marker until the returned function releases it. */
+function holdMarker(client: MarkerClient, marker: WarifuEvent, first: Grant): Marker["release"] {
+  const holding = new AbortController();
+  const options = { timeoutMs: bookkeepingTimeoutMs, leaseMs, signal: holding.signal };
+  let grant = first;
+  const renew = async (): Promise<void> => {
+    try {
+      if (!grant.unprotected) await client.extend?.(grant, options);
+    } catch (error) {
+      if (!(error instanceof WarifuError) || error.kind !== "STALE") return;
+      // An outage or a clock step has ended the lease, which would look like a crash.
+      const claim = await client.claim?.(marker, options);
+      if (claim?.decision === "GRANTED") grant = claim.grant;
+      else if (claim?.decision === "UNPROTECTED") await releaseMarker(client, claim.grant);
+    }
+  };
+  const stop = startHeartbeat(leaseMs / 3, () => renew().catch(() => undefined));
+  return async () => {
+    holding.abort();
+    await stop();
+    await releaseMarker(client, grant);
+  };
+}
+
+/** Waits for the first try only. A lost release looks like a crash later. */
+async function releaseMarker(client: MarkerClient, grant: Grant): Promise<void> {
+  const send = async (): Promise<void> => client.release?.(grant, { timeoutMs: bookkeepingTimeoutMs });
+  await send().catch(() => {
+    if (!grant.unprotected) void resend(grant, send).catch(() => undefined);
+  });
 }
 
 /** The same as in the Go SDK. */

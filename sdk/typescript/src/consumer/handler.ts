@@ -12,7 +12,7 @@ import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
-import { claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
+import { claimMarker, type Marker, type MarkerClient, MarkerHeldError } from "./crash-marker.js";
 import { inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
 import { doDummy } from "./dummy-event.js";
 import { FinishedRuns } from "./finished-runs.js";
@@ -113,7 +113,7 @@ function hasMark(error: unknown, type: new () => Error): boolean {
  * resolves the event. The loop needs `client.claim` and `client.release` to park a message that kills the process.
  */
 export function withService(
-  client: Pick<Client, "do" | "policy"> & Partial<Pick<Client, "claim" | "complete" | "release">>,
+  client: Pick<Client, "do" | "policy"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release">>,
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
   options: Pick<ClaimOptions, "leaseMs"> & { readonly recovery?: MessageRecovery | undefined } = {},
 ): MessageHandler {
@@ -197,10 +197,10 @@ interface RunState {
 }
 
 function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
-  if (state.postponed === true) return { outcome: "IN_PROGRESS" };
   // Blame a lost lease on an outage, not on the message: UNDECIDED does not count as a handler failure.
   const outage = state.unmarked ?? (state.leaseLost?.reason === "HOLD_MAX" ? undefined : state.leaseLost);
   supervisor.unmarked = state.unmarked !== undefined;
+  if (state.postponed === true || state.unmarked instanceof MarkerHeldError) return { outcome: "IN_PROGRESS" };
   if (outage !== undefined) return { outcome: "UNDECIDED", error: outage };
   supervisor.outcomeUnknown = !isRetryable(error);
   if (state.leaseLost) return { outcome: "FAILED", error: new HandlerTimeoutError(holdMaxMessage, { cause: error }) };

@@ -1,16 +1,10 @@
 /** Reports the outcome of a handler that ended after the loop had abandoned it. */
 
-import { WarifuError } from "../api/error.js";
 import type { Completion, Grant } from "../api/event.js";
 import type { Client } from "../client.js";
 import { findMark } from "../do/handler-error.js";
-import { leaseClock, sleep } from "../runtime/clock.js";
 import { bookkeepingTimeoutMs } from "./crash-marker.js";
-
-/** As long as the client resends a completion of its own. */
-const resendMaxMs = 24 * 3_600_000;
-const resendDelayMs = 1000;
-const finalKinds: readonly string[] = ["STALE", "RESULT_CONFLICT", "INVALID", "CLOSED"];
+import { resend } from "./resend.js";
 
 /** Completes the event, or releases it if the handler had no effect. It rejects if an effect stays unrecorded. */
 export async function reportLateOutcome(
@@ -30,17 +24,4 @@ export async function reportLateOutcome(
   const { complete } = client;
   if (complete === undefined) throw new Error("the client has no complete method");
   await resend(grant, () => complete.call(client, grant, completion, limit));
-}
-
-async function resend(grant: Grant, send: () => Promise<void>): Promise<void> {
-  for (const untilMs = leaseClock() + resendMaxMs; ; ) {
-    try {
-      await send();
-      return;
-    } catch (error) {
-      const mayPass = !grant.unprotected && error instanceof WarifuError && !finalKinds.includes(error.kind);
-      if (!mayPass || leaseClock() > untilMs) throw error;
-    }
-    await sleep(resendDelayMs * (1 + Math.random()), undefined, true);
-  }
 }

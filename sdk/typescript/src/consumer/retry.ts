@@ -111,7 +111,9 @@ async function poll(job: Job, retries: Retries): Promise<void> {
 
 async function prepareIsolation(job: Job): Promise<void> {
   job.warn("message runs alone, because earlier attempts ended without an outcome");
-  if (job.quarantined()) await job.wait(settleTimeMs); // the message may crash the worker, so let earlier acks be stored
+  // The message may crash the worker, so let earlier acks be stored. A run that has lost its lease also gets the time to
+  // claim its marker again.
+  if (job.onLastTry()) await job.wait(settleTimeMs);
 }
 
 /** Logs a failed recovery lookup. An unavailable one is treated like an unavailable handler, so its message waits in place. */

@@ -5,6 +5,7 @@ import type { Completion } from "../../src/index.js";
 import { attemptCounter } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { crash, marker, recordLastTry } from "./crashes.js";
 import { elapse, rig } from "./rig.js";
 
@@ -140,4 +141,28 @@ test("a suspect does not run unprotected", async () => {
   outage.end();
   await elapse(60);
   r.expectEffects(["a", "b"]);
+});
+
+test("a last try that outlasts its lease is no crash", async () => {
+  const r = rig(() => sleep(50_000));
+  r.broker.send(["a"], parkedSuspect, "parking");
+  r.start();
+  await elapse(35);
+  r.server.clock.advance(60_000);
+  r.broker.send(["a"], parkedSuspect, "parking");
+  await elapse(120);
+  r.expectBroker(2, 2, 0);
+  r.expectEffects(["a"]);
+});
+
+test("a marker is released after an outage", async () => {
+  const r = rig(() => sleep(5000));
+  r.broker.send(["a"], parkedSuspect, "parking");
+  r.start();
+  await elapse(3);
+  const outage = r.server.storeOutage();
+  await elapse(60);
+  outage.end();
+  await elapse(60);
+  expect(r.server.lookup("orders", marker("a")).state).toBe("RELEASED");
 });

@@ -1,0 +1,41 @@
+package consumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+var parkedSuspect = consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
+
+func TestLastTryThatOutlastsItsLeaseIsNoCrash(t *testing.T) {
+	run(t, func(r *rig) {
+		r.before = func(context.Context, *consumer.Message) error { time.Sleep(50 * time.Second); return nil }
+		r.broker.parking <- parkedSuspect
+		r.start()
+		elapse(35 * time.Second)
+		r.server.Clock.Advance(time.Minute)
+		r.broker.parking <- parkedSuspect
+		elapse(2 * time.Minute)
+		r.wantBroker(2, 2, 0)
+		r.wantEffects("a")
+	})
+}
+
+func TestMarkerIsReleasedAfterAnOutage(t *testing.T) {
+	run(t, func(r *rig) {
+		r.before = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Second); return nil }
+		r.broker.parking <- parkedSuspect
+		r.start()
+		elapse(3 * time.Second)
+		outage := r.server.StoreOutage()
+		elapse(time.Minute)
+		outage.End()
+		if elapse(time.Minute); r.server.Lookup("orders", markerOfA).State != warifu.StateReleased {
+			r.Errorf("the marker is %v", r.server.Lookup("orders", markerOfA).State)
+		}
+	})
+}
