@@ -48,6 +48,7 @@ type Config struct {
 	Rand func() float64
 	// Confirm gives retries a second after the first failure to succeed. The round trips until then,
 	// early retries included, may all have used one dead connection, or one frozen server of several.
+	// For the same reason, the breaker then also closes after ten seconds without a probe.
 	Confirm bool
 }
 
@@ -98,6 +99,7 @@ func (b *Breaker) Admit(claims int) Pass {
 	}
 	b.mu.Lock()
 	a, after := b.mu.machine.admit(b.now(), b.cfg.Rand())
+	b.open.Store(b.mu.machine.open)
 	b.mu.Unlock()
 	if a == refused {
 		b.refused.Add(int64(claims))

@@ -241,3 +241,23 @@ func BenchmarkClosed(b *testing.B) {
 		}
 	})
 }
+
+func TestClientForgetsAnOutageThatItHasStoppedWatching(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		confirm, closes bool
+		idle            time.Duration
+	}{{true, true, time.Minute}, {true, false, 5 * time.Second}, {false, false, time.Minute}} {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := New(Config{Clock: time.Now, Confirm: c.confirm})
+			if err != nil {
+				t.Fatal(err)
+			}
+			silence(b)
+			time.Sleep(c.idle)
+			if first, second := b.Admit(1), b.Admit(1); first.Refused || second.Refused == c.closes || b.Tripped() == c.closes {
+				t.Errorf("%+v: admitted %+v and %+v", c, first, second)
+			}
+		})
+	}
+}

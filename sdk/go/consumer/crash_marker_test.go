@@ -39,3 +39,24 @@ func TestMarkerIsReleasedAfterAnOutage(t *testing.T) {
 		}
 	})
 }
+
+// A suspect releases its grant while it waits for its turn. Another suspect's crash must not clear it.
+func TestSuspicionOutlastsTheWorker(t *testing.T) {
+	run(t, func(r *rig) {
+		r.broker.limit = 100
+		r.crash(2, "a")
+		r.before = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Second); return nil }
+		r.send("busy")
+		r.start()
+		elapse(time.Second)
+		r.send("a")
+		if elapse(time.Second); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		r.wantEffects("busy")
+		r.start()
+		if elapse(2 * time.Second); r.server.Lookup("orders", markerOfA).State != warifu.StateInProgress {
+			r.Error("the suspect runs without a marker")
+		}
+	})
+}

@@ -15,11 +15,32 @@ import (
 
 // The suffixes of a verdict's event ID.
 const (
+	verdictIsolate    = "/alone"
 	verdictPark       = "/parked"
 	verdictDeadLetter = "/dead"
 	verdictHold       = "/held"  // the message waits in place
 	verdictLastTry    = "/tried" // its last try, after the retry period, has begun
 )
+
+// admit reports whether the handler may run under g, given what earlier deliveries have recorded.
+func (h *serviceHandler) admit(ctx context.Context, a *attempt, e *warifu.Event, g *warifu.Grant) bool {
+	admitted, j := a.admitGrant(ctx, g), a.job
+	switch {
+	case j == nil || j.ran || g.Unprotected || j.onLastTry():
+		return admitted
+	case !admitted:
+		if j.suspicion == crashedAgain { // the release of g hides the expired lease from the next worker
+			h.shareVerdict(ctx, j, e, verdictIsolate, true)
+		}
+		return false
+	case j.noCrashSince || g.Attempt <= parkAtCrashes:
+		return true
+	case j.suspicion == unsuspected && !h.shareVerdict(ctx, j, e, verdictIsolate, false).IsZero():
+		j.suspicion = crashedAgain
+		return a.admit()
+	}
+	return j.suspicion == unsuspected || !h.inheritsVerdict(ctx, a, e)
+}
 
 // judgeIsolatedRun declines the run if an earlier one has crashed. After an error, the handler must not run:
 // its crash would not count.
@@ -52,13 +73,10 @@ func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *wa
 }
 
 // inheritsVerdict declines the run of a message whose duplicate or earlier delivery waits as a suspect.
-func (h *serviceHandler) inheritsVerdict(ctx context.Context, a *attempt, e *warifu.Event, g *warifu.Grant) bool {
+func (h *serviceHandler) inheritsVerdict(ctx context.Context, a *attempt, e *warifu.Event) bool {
 	j := a.job
-	if j == nil || j.DeadLetters || j.onLastTry() || j.ran || j.noCrashSince || g.Attempt <= parkAtCrashes {
-		return false
-	}
 	period := j.retryPolicy().period
-	if period == 0 {
+	if j.DeadLetters || period == 0 {
 		return false
 	}
 	parkedAt := h.shareVerdict(ctx, j, e, verdictPark, false)

@@ -119,7 +119,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		if postponed = g.Unprotected && a.needsProtection(); postponed {
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
-		if !a.admitGrant(ctx, &g) || h.inheritsVerdict(ctx, a, &e, &g) {
+		if !h.admit(ctx, a, &e, &g) {
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
 		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {

@@ -69,7 +69,7 @@ export class AttemptRunner implements Supervisor {
 
   get mayHaveVerdict(): boolean {
     const { job } = this;
-    return this.number > parkAtCrashes && this.role === undefined && !job.ran && !job.noCrashSince && this.periodMs > 0;
+    return this.number > parkAtCrashes && !job.onLastTry() && !job.ran && !job.noCrashSince;
   }
 
   get needsProtection(): boolean {
@@ -145,6 +145,11 @@ export class AttemptRunner implements Supervisor {
 
   needsMarker(): boolean {
     return this.alone && this.suspicion === "crashedAgain";
+  }
+
+  suspect(): boolean {
+    this.job.suspicion = "crashedAgain";
+    return this.#admit();
   }
 
   convict(): void {

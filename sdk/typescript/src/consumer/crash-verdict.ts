@@ -6,14 +6,33 @@
 
 import type { Doer } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
-import type { WarifuEvent } from "../api/event.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
 import { deadline } from "../runtime/clock.js";
 import { bookkeepingTimeoutMs, markerId } from "./crash-marker.js";
 import { doDummy } from "./dummy-event.js";
 import type { Supervisor } from "./supervisor.js";
 
 /** "held": the message waits in place. "tried": its last try, after the retry period, has begun. */
-type Verdict = "parked" | "held" | "tried" | "dead";
+type Verdict = "alone" | "parked" | "held" | "tried" | "dead";
+
+/** Returns the grant to run the handler with, unless this or an earlier delivery is suspected and must run alone. */
+export async function admit(
+  client: Doer,
+  event: WarifuEvent,
+  supervisor: Supervisor,
+  [offered, lease]: readonly [Grant, AbortSignal],
+): Promise<Grant | undefined> {
+  const grant = await supervisor.admitGrant(offered, lease);
+  const { suspicion, role, mayHaveVerdict = false } = supervisor;
+  if (grant === undefined) {
+    // The release of the grant hides the expired lease from the next worker.
+    const waitsForIsolation = suspicion === "crashedAgain" && !offered.unprotected && role !== "suspect" && role !== "held";
+    if (waitsForIsolation) await shareVerdict(client, event, supervisor, "alone", true);
+    return undefined;
+  }
+  if (suspicion !== "unsuspected" || !mayHaveVerdict) return grant;
+  return (await shareVerdict(client, event, supervisor, "alone", false)) === 0 || supervisor.suspect?.() === true ? grant : undefined;
+}
 
 /**
  * Reports whether an earlier isolated run has crashed, given what the marker has shown. If this rejects, the handler must
@@ -43,8 +62,9 @@ export async function judgeIsolatedRun(
 
 /** Reports whether a duplicate or an earlier delivery of this message waits as a suspect. */
 export async function inheritsVerdict(client: Doer, event: WarifuEvent, supervisor: Supervisor): Promise<boolean> {
-  const { mayHaveVerdict = false, periodMs = 0 } = supervisor;
-  const parkedAt = mayHaveVerdict ? await shareVerdict(client, event, supervisor, "parked", false) : 0;
+  const { mayHaveVerdict = false, periodMs = 0, role, suspicion } = supervisor;
+  const mayWait = mayHaveVerdict && periodMs > 0 && role === undefined && suspicion !== "unsuspected";
+  const parkedAt = mayWait ? await shareVerdict(client, event, supervisor, "parked", false) : 0;
   if (parkedAt === 0) return false;
   return Date.now() - parkedAt < periodMs || (await shareVerdict(client, event, supervisor, "held", false)) > 0;
 }

@@ -13,7 +13,7 @@ import { findCause, isRetryable, RejectError, retryable, type RetryableError, fi
 import type { Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
 import { claimMarker, type Marker, type MarkerClient, MarkerHeldError } from "./crash-marker.js";
-import { inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
+import { admit, inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
 import { doDummy } from "./dummy-event.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
@@ -162,7 +162,7 @@ async function runGranted(
   state.postponed = offered.unprotected && supervisor.needsProtection === true;
   if (state.postponed) throw retryable(crashedMessage);
   const lost = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
-  const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
+  const grant = lost ? offered : await admit(client, event, supervisor, [offered, lease]);
   if (grant === undefined) throw retryable(crashedMessage);
   const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, grant, lease, state);
   try {

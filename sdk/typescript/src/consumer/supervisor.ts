@@ -60,6 +60,8 @@ export interface Supervisor {
   admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
   /** Whether this run needs a crash marker: an extra claim that stays unfinished if the process dies during the run. */
   needsMarker(): boolean;
+  /** Suspects the event as an earlier delivery did. Reports whether this attempt may still run it. */
+  suspect?(): boolean;
   /** Blames this event for the crashes, because its marker shows that it crashed while running alone. It is not run again now. */
   convict(): void;
   /** Whether the event may have crashed before. Only then does an inbox count the attempt, which costs extra transactions. */

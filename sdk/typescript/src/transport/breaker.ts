@@ -77,8 +77,10 @@ export class Breaker {
 
   /** Returns 0 if claims may be queued, or else the time until the next probe, plus jitter. */
   admit(): number {
-    if (!this.open) return 0;
     const now = this.#clock();
+    // The outage may have ended long ago. A lone probe could meet one frozen server, and fail all claims.
+    if (this.open && now - this.#nextProbeAt > streakGapMaxMs && this.#probesInFlight === 0) this.#onResponse();
+    if (!this.open) return 0;
     if (now < this.#nextProbeAt) return this.#nextProbeAt - now + (Math.random() * this.#interval) / 2;
     this.#probePending = true;
     this.#probeAdmittedAt = now;

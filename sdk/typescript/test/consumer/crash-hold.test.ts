@@ -166,3 +166,20 @@ test("a marker is released after an outage", async () => {
   await elapse(60);
   expect(r.server.lookup("orders", marker("a")).state).toBe("RELEASED");
 });
+
+// A suspect releases its grant while it waits for its turn. Another suspect's crash must not clear it.
+test("a suspicion outlasts the worker", async () => {
+  const r = rig(() => sleep(5000));
+  r.broker.limit = 100;
+  await crash(r, 2, ["a"]);
+  r.broker.send(["busy"]);
+  const { stop } = r.start();
+  await elapse(1);
+  r.broker.send(["a"]);
+  await elapse(1);
+  await stop();
+  r.expectEffects(["busy"]);
+  r.start();
+  await elapse(2);
+  expect(r.server.lookup("orders", marker("a")).state).toBe("IN_PROGRESS");
+});

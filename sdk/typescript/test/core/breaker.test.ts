@@ -352,3 +352,13 @@ describe("by the real clock", () => {
     expect(breaker.open).toBe(false);
   });
 });
+
+it.each([
+  [60 * s, "closed"],
+  [5 * s, "open"],
+])("%i ms after an outage that no probe has watched, it is %s", (idleMs, state) => {
+  const b = new Bench();
+  b.at(s, fails(s));
+  expect(b.at(3 * s, fails(s))).toBe("open");
+  expect(b.at(3 * s + idleMs, ({ breaker }) => void breaker.admit())).toBe(state);
+});
