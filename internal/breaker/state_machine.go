@@ -75,7 +75,7 @@ func (m *machine) admit(now time.Duration, jitter float64) (admission, time.Dura
 	switch {
 	case !m.open:
 		return allowed, 0
-	case m.confirm && now-m.next > streakTimeout && m.probesInFlight == 0:
+	case m.confirm && now-m.next > streakTimeout:
 		// The outage may have ended long ago. A lone probe could meet one frozen server, and fail all claims.
 		m.succeed(now)
 		return allowed, 0

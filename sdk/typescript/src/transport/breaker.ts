@@ -79,7 +79,7 @@ export class Breaker {
   admit(): number {
     const now = this.#clock();
     // The outage may have ended long ago. A lone probe could meet one frozen server, and fail all claims.
-    if (this.open && now - this.#nextProbeAt > streakGapMaxMs && this.#probesInFlight === 0) this.#onResponse();
+    if (this.open && now - this.#nextProbeAt > streakGapMaxMs) this.#onResponse();
     if (!this.open) return 0;
     if (now < this.#nextProbeAt) return this.#nextProbeAt - now + (Math.random() * this.#interval) / 2;
     this.#probePending = true;
@@ -91,24 +91,24 @@ export class Breaker {
   /** Starts a request that carries claims. An open breaker allows one request for each admitted probe. */
   begin(): RoundTrip {
     if (!this.open) return this.beginAlways();
-    if (!this.#probePending) return this.#roundTrip({ refused: true });
+    const probe = this.#probePending;
     this.#probePending = false;
-    this.#probesInFlight++;
-    return this.#roundTrip({ probe: true, limitMs: this.#probesInFlight > 1 ? probeTimeoutMs : 0 });
+    return this.#roundTrip(!probe, probe);
   }
 
   beginAlways(): RoundTrip {
-    return this.#roundTrip({});
+    return this.#roundTrip(false, false);
   }
 
-  #roundTrip({ refused = false, probe = false, limitMs = 0 }): RoundTrip {
+  #roundTrip(refused: boolean, probe: boolean): RoundTrip {
     const startedAt = this.#clock();
+    if (probe) this.#probesInFlight++;
     const end = (): void => {
       if (probe) this.#probesInFlight--;
     };
     return {
       refused,
-      limitMs,
+      limitMs: probe && this.#probesInFlight > 1 ? probeTimeoutMs : 0,
       responded: () => {
         end();
         this.#onResponse();
