@@ -237,6 +237,8 @@ func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map
 		case to == consumer.Parking:
 		case r.p.wrongID && (reason == consumer.ReasonNoID || reason == ""):
 			copied.queue = replayable
+		case r.m.queue == replayable && reason == consumer.ReasonNoID: // put back unhandled, so a later replay must finish it
+			copied.queue = replayable
 		default:
 			r.world.ledger.deadLettered(copied.event, r.m.queue == replayable, reason, headers[consumer.HeaderError])
 			return
