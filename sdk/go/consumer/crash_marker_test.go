@@ -7,6 +7,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/digest"
 )
 
 var parkedSuspect = consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
@@ -58,5 +59,18 @@ func TestSuspicionOutlastsTheWorker(t *testing.T) {
 		if elapse(2 * time.Second); r.server.Lookup("orders", markerOfA).State != warifu.StateInProgress {
 			r.Error("the suspect runs without a marker")
 		}
+	})
+}
+
+func TestVerdictOnOtherContentDoesNotStopALastTry(t *testing.T) {
+	run(t, func(r *rig) {
+		earlier := warifu.Event{Consumer: "orders", ID: markerOfA + "/tried", Digests: []warifu.Digest{digest.Raw([]byte("other"))}}
+		if _, err := r.client.Record(r.Context(), earlier, warifu.Completion{}); err != nil {
+			r.Fatal(err)
+		}
+		r.broker.parking <- parkedSuspect
+		r.start()
+		elapse(10 * time.Second)
+		r.wantEffects("a")
 	})
 }

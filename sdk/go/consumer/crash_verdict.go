@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
@@ -52,7 +51,7 @@ func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *wa
 	case j.onLastTry():
 		if hasPeriod { // before the last try, an expired marker is left from a duplicate or a lost release
 			triedAt, err := h.exchangeVerdict(ctx, e, verdictLastTry, true)
-			if err != nil && !errors.Is(err, warifu.ErrInvalid) {
+			if err != nil && !isRefused(err) {
 				return err
 			}
 			crashed = crashed && (err != nil || !triedAt.IsZero())

@@ -57,6 +57,11 @@ func tryEventTimes(e *warifu.Event, claim func() error) error {
 	return err
 }
 
+// isRefused reports whether no retry can record the dummy event.
+func isRefused(err error) bool {
+	return errors.Is(err, warifu.ErrInvalid) || errors.Is(err, warifu.ErrMismatch) || errors.Is(err, warifu.ErrTooOld) || errors.Is(err, warifu.ErrInDoubt)
+}
+
 func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
 	return warifu.Completion{}, false, nil
 }

@@ -5,11 +5,10 @@
  */
 
 import type { Doer } from "../api/call.js";
-import { WarifuError } from "../api/error.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
 import { deadline } from "../runtime/clock.js";
 import { bookkeepingTimeoutMs, markerId } from "./crash-marker.js";
-import { doDummy } from "./dummy-event.js";
+import { doDummy, isRefused } from "./dummy-event.js";
 import type { Supervisor } from "./supervisor.js";
 
 /** "held": the message waits in place. "tried": its last try, after the retry period, has begun. */
@@ -74,7 +73,7 @@ async function recordLastTry(client: Doer, event: WarifuEvent): Promise<boolean>
   try {
     return (await exchangeVerdict(client, event, "tried", true)) > 0;
   } catch (error) {
-    if (error instanceof WarifuError && error.kind === "INVALID") return true;
+    if (isRefused(error)) return true;
     throw error;
   }
 }

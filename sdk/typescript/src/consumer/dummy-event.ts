@@ -5,6 +5,15 @@ import { WarifuError } from "../api/error.js";
 import type { Completion, Stored, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 
+class RefusedError extends Error {
+  override readonly name = "RefusedError";
+}
+
+/** Reports whether no retry can record the dummy event. */
+export function isRefused(error: unknown): boolean {
+  return error instanceof RefusedError || (error instanceof WarifuError && error.kind === "INVALID");
+}
+
 /** Returns the completion that an earlier call has stored. If there is none, it stores `completion`, if that is given. */
 export async function doDummy(
   client: Doer,
@@ -23,11 +32,12 @@ export async function doDummy(
     const [dummy, first] = await tryEventTimes(event, (dated) => client.do(dated, complete, { signal }));
     let result = first;
     if (result.decision === "IN_DOUBT") {
-      // Under HOLD, a worker died during an earlier call.
+      // A worker died during a call to a server that applies HOLD to dummy events.
       result = await client.do(dummy, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
     }
     if (result.decision === "DUPLICATE") return result.stored;
-    if (result.decision !== "GRANTED") throw new Error(`the dummy event is ${result.decision}`);
+    if (result.decision === "IN_PROGRESS") throw new Error("another worker has claimed the dummy event");
+    if (result.decision !== "GRANTED") throw new RefusedError(`the dummy event is ${result.decision}`);
   } catch (error) {
     if (!state.isAbsent) throw error;
   }

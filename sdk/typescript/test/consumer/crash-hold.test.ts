@@ -183,3 +183,13 @@ test("a suspicion outlasts the worker", async () => {
   await elapse(2);
   expect(r.server.lookup("orders", marker("a")).state).toBe("IN_PROGRESS");
 });
+
+test("a verdict on other content does not stop a last try", async () => {
+  const r = rig();
+  const earlier = { consumer: "orders", id: `${marker("a")}/tried`, digests: [{ scheme: "length", value: Uint8Array.of(9) }] };
+  await Promise.all([r.client.do(earlier, () => undefined), elapse(1)]);
+  r.broker.send(["a"], parkedSuspect, "parking");
+  r.start();
+  await elapse(10);
+  r.expectEffects(["a"]);
+});
