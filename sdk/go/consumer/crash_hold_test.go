@@ -137,3 +137,18 @@ func (r *rig) record(id string) {
 		r.Fatal(err)
 	}
 }
+
+// Another worker took the parked copy, and its last try failed without a crash.
+func TestWorkerDoesNotParkASuspectAgainFromMemory(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.RetryPeriod = 10 * time.Minute
+		r.crash(3, "a")
+		r.send("a")
+		r.broker.parksElsewhere = true
+		r.start()
+		elapse(11 * time.Minute)
+		r.send("a")
+		elapse(10 * time.Second)
+		r.wantEffects("a")
+	})
+}

@@ -29,9 +29,10 @@ type verdict struct {
 func (j *job) compareWithDuplicates(leased bool) {
 	s := &j.suspects
 	if v, known := s.byID.get(j.identity.ID); known {
-		var retryAt int64
-		if j.quarantined() && j.retryPolicy().period == 0 { // otherwise a verdict says whether the last try has begun
-			retryAt, _ = strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
+		retryAt, _ := strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
+		if v.suspicion == crashedOften && j.retryPolicy().period > 0 {
+			// Another worker may have cleared the event since. The shared verdicts, or an inbox's count, decide.
+			v = verdict{suspicion: crashedAgain}
 		}
 		j.suspicion = max(j.suspicion, v.inherited(j.onLastTry(), retryAt))
 	}

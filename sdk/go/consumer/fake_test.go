@@ -34,6 +34,7 @@ type fakeBroker struct {
 	headerRoom      int // for a copy, in bytes; 0 is no limit
 	// publishesTwice stores each parked copy twice, as a lost confirmation does.
 	publishesTwice bool
+	parksElsewhere bool // another worker gets the parked copies
 
 	mu sync.Mutex
 	brokerState
@@ -166,6 +167,9 @@ func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, header
 	m := r.message
 	m.Topic, m.Headers = "copies", maps.Clone(headers)
 	m.Raw = fmt.Sprint("copy of ", m.Raw)
+	if to == consumer.Parking && r.parksElsewhere {
+		return nil
+	}
 	if to == consumer.Parking {
 		if r.parking <- m; r.publishesTwice {
 			r.parking <- m

@@ -202,9 +202,9 @@ export class AttemptRunner implements Supervisor {
 
   #compareWithDuplicates(leased: boolean): void {
     const { job, suspicion } = this;
-    // With a period, a verdict says whether the last try has begun.
-    const retryAt = job.quarantined() && this.periodMs === 0 ? Number(job.header(copyHeaders.retryAt)) || 0 : 0;
-    job.suspicion = job.loop.suspects.compare(job.identity.id, { suspicion, quarantined: job.onLastTry(), retryAt, leased });
+    const [quarantined, hasPeriod] = [job.onLastTry(), this.periodMs > 0];
+    const retryAt = quarantined ? Number(job.header(copyHeaders.retryAt)) || 0 : 0;
+    job.suspicion = job.loop.suspects.compare(job.identity.id, { suspicion, quarantined, retryAt, leased, hasPeriod });
   }
 
   #admit(): boolean {

@@ -24,6 +24,7 @@ interface Suspect {
   readonly retryAt: number;
   /** True if the handler is deduplicated by a Warifu server, and false if by an inbox. */
   readonly leased: boolean;
+  readonly hasPeriod: boolean;
 }
 
 /**
@@ -56,7 +57,9 @@ export class Suspects {
   }
 }
 
-function inherited(known: SuspectRecord, { suspicion, quarantined, retryAt }: Suspect): Suspicion {
+function inherited(known: SuspectRecord, { suspicion, quarantined, retryAt, hasPeriod }: Suspect): Suspicion {
+  // Another worker may have cleared the event since. The shared verdicts, or an inbox's count, decide.
+  if (known.suspicion === "crashedOften" && hasPeriod) return quarantined ? suspicion : "crashedAgain";
   if (!quarantined || known.suspicion === "crashedParked") return known.suspicion;
   // This message is a parked one. If we have learned since it was parked that its event crashes the worker even when it
   // runs alone, dead-letter it without another run.

@@ -193,3 +193,17 @@ test("a verdict on other content does not stop a last try", async () => {
   await elapse(10);
   r.expectEffects(["a"]);
 });
+
+// Another worker took the parked copy, and its last try failed without a crash.
+test("a worker does not park a suspect again from memory", async () => {
+  const r = rig();
+  const push = r.broker.push.bind(r.broker);
+  r.broker.push = (to, message) => (to === "parking" ? undefined : push(to, message));
+  await crash(r, 3, ["a"]);
+  r.broker.send(["a"]);
+  r.start({ retryPeriodMs });
+  await elapse(660);
+  r.broker.send(["a"]);
+  await elapse(10);
+  r.expectEffects(["a"]);
+});
