@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	github.com/warifu/warifu v0.0.0-20270101043014-58b1f7505001
+	github.com/warifu/warifu v0.0.0-20270101082510-58ac20a7da09
 )
 
 require (

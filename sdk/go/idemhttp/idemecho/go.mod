@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/labstack/echo/v4 v4.16.6
-	github.com/warifu/warifu v0.0.0-20270101043014-58b1f7505001
+	github.com/warifu/warifu v0.0.0-20270101082510-58ac20a7da09
 )
 
 require (
