@@ -80,7 +80,7 @@ function holdMarker(client: MarkerClient, marker: WarifuEvent, first: Grant): Ma
       // An outage or a clock step has ended the lease, which would look like a crash.
       const claim = await client.claim?.(marker, options);
       if (claim?.decision === "GRANTED") grant = claim.grant;
-      else if (claim?.decision === "UNPROTECTED") await releaseMarker(client, claim.grant);
+      else if (claim?.decision === "UNPROTECTED" && claim.grant) await releaseMarker(client, claim.grant);
     }
   };
   const stop = startHeartbeat(leaseMs / 3, () => renew().catch(() => undefined));

@@ -57,10 +57,8 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
 async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
   const { circuit, abort } = job.loop;
   const retries = newRetries();
-  job.history.wasAtFault = job.schedule.atFault || (job.schedule.failures > 0 && circuit.workedAt > job.schedule.since);
   let alone = job.from === "deadLetter" && job.quarantined();
-  if (job.from === "parking") job.history.start = circuit.now(); // a parked message starts when it is due, not on arrival
-  for (let { start } = job.history; ; start = circuit.now()) {
+  for (let start = beginHistory(job); ; start = circuit.now()) {
     if (job.unrecorded === undefined && isSuperseded(job)) return true;
     const runner = new AttemptRunner(job, alone);
     const result = await runner.run(event);
@@ -101,6 +99,13 @@ async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
         await (step.action === "wait" ? poll(job, retries) : prepareIsolation(job));
     }
   }
+}
+
+/** Returns the logical time at which the message became runnable. */
+function beginHistory({ history, schedule, from, loop: { circuit } }: Job): number {
+  history.wasAtFault = schedule.atFault || (schedule.failures > 0 && circuit.workedAt > schedule.since);
+  if (from === "parking") history.start = circuit.now(); // a parked message starts when it is due, not on arrival
+  return history.start;
 }
 
 /** Backs off while another attempt holds the lease. */
