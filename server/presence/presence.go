@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -22,6 +23,7 @@ const (
 	// ForgottenAfter is the heartbeat age at which a server is no longer listed.
 	ForgottenAfter    = 15 * time.Minute
 	deregisterTimeout = 2 * time.Second
+	firstRetryDelay   = 50 * time.Millisecond
 
 	notePrefix = "server/"
 )
@@ -91,14 +93,18 @@ func New(cfg Config) (*Presence, error) {
 
 // Run writes heartbeats until ctx is done, and then deletes the server's entry.
 func (p *Presence) Run(ctx context.Context) error {
-	failing := false
-	for {
+	failing, listed := false, false
+	for n := 0; ; n++ {
 		err := p.heartbeat(ctx)
 		if ctx.Err() == nil && (err != nil) != failing {
 			failing = err != nil
 			p.Logger.Info("server heartbeat status changed", "ok", !failing, "cause", err)
 		}
-		if p.Pause(ctx, Every) != nil {
+		wait := Every
+		if listed = listed || err == nil; !listed { // a store copy would not notice this server
+			wait = backoff.Exponential(firstRetryDelay, Every, n)
+		}
+		if p.Pause(ctx, wait) != nil {
 			break
 		}
 	}
