@@ -20,6 +20,7 @@ var markerOfA = fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))
 // each release.
 func (r *rig) sendUnparkable() {
 	r.cfg.RetryPeriod, r.broker.headerRoom, r.broker.limit = 10*time.Minute, 25, 100
+	r.broker.settings.Topic = "orders"
 	r.broker.source <- consumer.Message{Topic: "orders", ID: "a", Raw: 1} // a redelivery
 }
 
@@ -97,6 +98,10 @@ func TestCrashAfterTheWaitInPlaceEndsInADeadLetter(t *testing.T) {
 		r.runFor(time.Minute)
 		r.wantEffects()
 		r.wantDeadLetters(1)
+
+		r.sendUnparkable() // an operator has fixed the handler, and moves the dead letter back
+		r.runFor(time.Minute)
+		r.wantEffects("a")
 	})
 }
 

@@ -18,7 +18,7 @@ const parkedSuspect = { headers: { "warifu-reason": "CRASHED", "warifu-retry-at"
 
 /** Sends a redelivery whose copy has room for a reason, but not for a schedule. */
 function sendUnparkable(r: Rig) {
-  Object.assign(r.broker, { headerRoom: 25, limit: 100, firstCount: 2 });
+  Object.assign(r.broker, { headerRoom: 25, limit: 100, firstCount: 2, settings: { warnings: [], topic: "orders" } });
   r.broker.send(["a"]);
 }
 
