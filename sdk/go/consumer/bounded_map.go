@@ -2,8 +2,8 @@ package consumer
 
 import "sync"
 
-// boundedMap holds what a worker remembers about events. Each entry only saves work or time, so a full map
-// drops an arbitrary one. The zero value is empty.
+// boundedMap holds what a worker remembers about events. A full map drops an arbitrary entry, as a
+// restart would drop all. The zero value is empty.
 type boundedMap[K comparable, V any] struct {
 	mu      sync.Mutex
 	entries map[K]V

@@ -22,7 +22,8 @@ func (j *job) deferSuspect(ctx, work context.Context, e *warifu.Event, a *attemp
 	j.schedule = schedule{} // a later delivery gets the time from the verdict
 	wait := min(period-time.Since(j.heldSince(ctx, e, a.record)), period)
 	if wait > 0 {
-		j.log().WarnContext(work, "warifu: message waits for its last try, because it is too large to park", "wait", wait.Round(time.Second))
+		j.log().WarnContext(work, "warifu: message waits for its last try, because it is too large to park",
+			"wait", wait.Round(time.Second), "fix", "raise the parking destination's size limit")
 		j.window.yield(j)
 	}
 	if j.wait(ctx, wait, nil) {

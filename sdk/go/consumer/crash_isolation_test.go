@@ -248,7 +248,7 @@ func TestVerdictOnASuspectEndsWithThePeriod(t *testing.T) {
 	})
 }
 
-func TestBookkeepingNeverGoesIntoDoubt(t *testing.T) {
+func TestBookkeepingIsExemptFromHold(t *testing.T) {
 	run(t, func(r *rig) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
 		r.crash(1, "a", markerOfA, markerOfA+"/parked")

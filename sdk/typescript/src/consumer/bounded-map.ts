@@ -1,4 +1,4 @@
-/** Holds what a worker remembers about events. Each entry only saves work or time, so a full map drops its oldest one. */
+/** Holds what a worker remembers about events. A full map drops its oldest entry, as a restart would drop all. */
 export class BoundedMap<V> extends Map<string, V> {
   constructor(private readonly limit: number) {
     super();

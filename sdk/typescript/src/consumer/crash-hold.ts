@@ -25,7 +25,8 @@ export async function deferSuspect(
   job.schedule = emptySchedule; // a later delivery gets the time from the verdict
   const waitMs = Math.min((await heldSince(job, run.record)) + periodMs - Date.now(), periodMs);
   if (waitMs > 0) {
-    job.warn("message waits for its last try, because it is too large to park", { wait_ms: waitMs });
+    const fields = { wait_ms: waitMs, fix: "raise the parking destination's size limit" };
+    job.warn("message waits for its last try, because it is too large to park", fields);
     job.window.yield(job);
   }
   if (await job.wait(waitMs)) [job.held, job.suspicion] = [true, "crashedAgain"];
