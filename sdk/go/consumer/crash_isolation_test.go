@@ -123,19 +123,45 @@ func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
 
 func TestDuplicatesShareTheVerdict(t *testing.T) {
 	run(t, func(r *rig) {
-		earlier := consumer.Message{ID: "a", Headers: map[string]string{
-			consumer.HeaderReason: string(consumer.ReasonCrashed), consumer.HeaderRetryAt: "1",
-		}}
 		r.cfg.RetryPeriod = 30 * time.Second
-		r.crashInLastTry()
-		r.sendKeyed("k", "a", "a")
+		r.record(markerOfA + "/tried1f")
+		r.crash(4, "a")
 		r.start()
-		elapse(500 * time.Millisecond)
-		r.broker.parking <- earlier // it caused the last crash
+		r.broker.parking <- suspectCopy("1f") // it caused the last crash
+		elapse(5 * time.Second)
+		r.broker.parking <- suspectCopy("2e")
+		r.sendKeyed("k", "a", "a")
 		elapse(time.Minute)
 		r.wantEffects()
-		r.wantDead(consumer.ReasonCrashed, consumer.ReasonCrashed, consumer.ReasonCrashed)
+		r.wantDeadLetters(4)
 	})
+}
+
+func suspectCopy(root string) consumer.Message {
+	return consumer.Message{ID: "a", Headers: map[string]string{
+		consumer.HeaderReason: string(consumer.ReasonCrashed), consumer.HeaderIdentity: "id=a&copy=" + root + ".1&due=",
+	}}
+}
+
+// The worker that ran another copy's last try may have stopped in an outage, without releasing the marker.
+func TestDuplicateGetsItsOwnLastTry(t *testing.T) {
+	for name, send := range map[string]func(*rig){
+		"parked": func(r *rig) { r.broker.parking <- suspectCopy("2e") },
+		"new":    func(r *rig) { r.send("a") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.cfg.RetryPeriod = 30 * time.Second
+				r.record(markerOfA + "/tried1f")
+				r.crashInLastTry()
+				send(r)
+				r.start()
+				elapse(2 * time.Minute)
+				r.wantEffects("a")
+				r.wantDeadLetters(0)
+			})
+		})
+	}
 }
 
 func TestHungHandlersDoNotProlongIsolation(t *testing.T) {

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -45,12 +46,11 @@ func (h *serviceHandler) admit(ctx context.Context, a *attempt, e *warifu.Event,
 // its crash would not count.
 func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *warifu.Event, crashed bool) error {
 	j := a.job
-	hasPeriod := j.retryPolicy().period > 0
 	switch {
 	case j.DeadLetters:
 	case j.onLastTry():
-		if hasPeriod { // before the last try, an expired marker is left from a duplicate or a lost release
-			triedAt, err := h.exchangeVerdict(ctx, e, verdictLastTry, true)
+		if j.retryPolicy().period > 0 { // before the last try, an expired marker is left from a duplicate or a lost release
+			triedAt, err := h.exchangeVerdict(ctx, e, lastTryVerdict(j.parkedHeader()), true)
 			if err != nil && !isRefused(err) {
 				return err
 			}
@@ -61,14 +61,20 @@ func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *wa
 		}
 	case crashed:
 		h.shareVerdict(ctx, j, e, verdictPark, true)
-		if hasPeriod && !h.shareVerdict(ctx, j, e, verdictLastTry, false).IsZero() {
-			h.shareVerdict(ctx, j, e, verdictDeadLetter, true) // this duplicate has taken the evidence from the parked copy
-		}
 	}
 	if a.declined = ctx.Err() != nil; crashed {
 		a.confirmCrash()
 	}
 	return nil
+}
+
+// lastTryVerdict gives each lineage its own last try. A worker that stops during an outage leaves an expired
+// marker, and can clear only the copy that it holds.
+func lastTryVerdict(identityHeader string) string {
+	if l := decodeLineage(identityHeader); l.generation > 0 {
+		return fmt.Sprintf("%s%x", verdictLastTry, l.root)
+	}
+	return verdictLastTry
 }
 
 // inheritsVerdict declines the run of a message whose duplicate or earlier delivery waits as a suspect.

@@ -21,6 +21,7 @@ import {
 } from "./crash-isolation.js";
 import { type Attempt, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
+import { decodeLineage } from "./lineage.js";
 import type { Fields } from "./loop-state.js";
 import { cancelGraceMs } from "./shutdown.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
@@ -61,6 +62,10 @@ export class AttemptRunner implements Supervisor {
     if (this.job.from === "deadLetter") return "deadLetter";
     if (this.job.held) return "held";
     return this.job.quarantined() ? "suspect" : undefined;
+  }
+
+  get lineageRoot(): string | undefined {
+    return decodeLineage(this.job.parkedHeader())?.root;
   }
 
   get periodMs(): number {

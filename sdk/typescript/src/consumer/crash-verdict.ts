@@ -12,7 +12,7 @@ import { doDummy, isRefused } from "./dummy-event.js";
 import type { Supervisor } from "./supervisor.js";
 
 /** "held": the message waits in place. "tried": its last try, after the retry period, has begun. */
-type Verdict = "alone" | "parked" | "held" | "tried" | "dead";
+type Verdict = "alone" | "parked" | "held" | `tried${string}` | "dead";
 
 /** Returns the grant to run the handler with, unless this or an earlier delivery is suspected and must run alone. */
 export async function admit(
@@ -48,14 +48,10 @@ export async function judgeIsolatedRun(
     (await shareVerdict(client, event, supervisor, name, isReached)) > 0;
   if (role === "suspect" || role === "held") {
     // Before the last try, an expired marker is left from a duplicate or a lost release.
-    const crashed = (periodMs === 0 || (await recordLastTry(client, event))) && markerExpired;
+    const crashed = (periodMs === 0 || (await recordLastTry(client, event, supervisor))) && markerExpired;
     return (role === "suspect" && (await share("dead", crashed))) || crashed;
   }
-  if (markerExpired && role === undefined) {
-    await share("parked", true);
-    // This duplicate may have taken the evidence from the parked copy.
-    if (periodMs > 0 && (await share("tried", false))) await share("dead", true);
-  }
+  if (markerExpired && role === undefined) await share("parked", true);
   return markerExpired;
 }
 
@@ -68,10 +64,13 @@ export async function inheritsVerdict(client: Doer, event: WarifuEvent, supervis
   return Date.now() - parkedAt < periodMs || (await shareVerdict(client, event, supervisor, "held", false)) > 0;
 }
 
-/** Reports whether a last try may have begun before this one. */
-async function recordLastTry(client: Doer, event: WarifuEvent): Promise<boolean> {
+/**
+ * Reports whether a last try may have begun before this one. Each lineage has its own: a worker that stops during an outage
+ * leaves an expired marker, and can clear only the copy that it holds.
+ */
+async function recordLastTry(client: Doer, event: WarifuEvent, { lineageRoot }: Supervisor): Promise<boolean> {
   try {
-    return (await exchangeVerdict(client, event, "tried", true)) > 0;
+    return (await exchangeVerdict(client, event, lineageRoot === undefined ? "tried" : `tried${lineageRoot}`, true)) > 0;
   } catch (error) {
     if (isRefused(error)) return true;
     throw error;

@@ -9,14 +9,20 @@ import type { Job } from "./job.js";
 import type { LineageState } from "./loop-state.js";
 import { Semaphore } from "./wait.js";
 
-/** Returns the message's lineage. It has no state if no other copy can share it. sdk/vectors/README.md defines the field. */
+/** Reads the lineage from an identity header. sdk/vectors/README.md defines the field. */
+export function decodeLineage(header: string): { root: string; generation: number } | undefined {
+  const [, root, generation] = /&copy=([\da-f]{1,8})\.([1-9]\d{0,8})(?:&|$)/.exec(header) ?? [];
+  return root === undefined ? undefined : { root, generation: Number(generation) };
+}
+
+/** Returns the message's lineage. It has no state if no other copy can share it. */
 function lineageOf(job: Job): { root: string; generation: number; state?: LineageState } {
-  const [, root, generation] = /&copy=([\da-f]{1,8})\.([1-9]\d{0,8})(?:&|$)/.exec(job.parkedHeader()) ?? [];
+  const { root, generation = 0 } = decodeLineage(job.parkedHeader()) ?? {};
   if (root === undefined || job.identity.id === "") return { root: Math.floor(Math.random() * 2 ** 32).toString(16), generation: 0 };
   const [{ lineages }, key] = [job.loop, `${root} ${job.identity.id}`];
   const state = lineages.get(key) ?? { publishing: new Semaphore(1), confirmed: 0 };
   lineages.set(key, state);
-  return { root, generation: Number(generation), state };
+  return { root, generation, state };
 }
 
 /** Reports whether a later copy of this parked message exists. */

@@ -34,6 +34,8 @@ export interface Supervisor {
   readonly noCrashSince?: boolean;
   /** Set for a dead letter, and for a message on its last try: a parked suspect, or one that was held in place. */
   readonly role?: "deadLetter" | "suspect" | "held" | undefined;
+  /** Names the parked copies that descend from the same delivery as this one. */
+  readonly lineageRoot?: string | undefined;
   /** The retry period, or 0. */
   readonly periodMs?: number;
   /** True if a duplicate or an earlier delivery may have left a verdict that applies to this message. */

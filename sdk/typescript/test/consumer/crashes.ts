@@ -14,7 +14,7 @@ export async function crash(r: ReturnType<typeof rig>, times: number, ids: strin
 }
 
 /** Records that the event's wait as a suspect has ended, and its last try has begun. */
-export async function recordLastTry(r: ReturnType<typeof rig>, id: string) {
-  const event = { consumer: "orders", id: `${marker(id)}/tried`, digests: [{ scheme: "length", value: Uint8Array.of(0) }] };
+export async function recordLastTry(r: ReturnType<typeof rig>, id: string, suffix = "") {
+  const event = { consumer: "orders", id: `${marker(id)}/tried${suffix}`, digests: [{ scheme: "length", value: Uint8Array.of(0) }] };
   await Promise.all([r.client.do(event, () => undefined), elapse(1)]);
 }
