@@ -21,6 +21,8 @@ const skewMax: Micros = 300 * second;
 export const resultBytesMax = 512 << 10;
 const batchBytesMax = 1 << 20;
 const uuid = "a non-nil UUID (36 characters or 32 hexadecimal digits)";
+/** The consumer loop's markers and verdicts have no effect, so they never go into doubt. */
+const bookkeepingId = /^warifu\/(crash|retry)\/[\da-f]{64}(\/[\da-z]+)?$/;
 
 export function checkEvent(m: { readonly consumer: string; readonly eventId: string }): void {
   checkConsumer(m.consumer);
@@ -48,7 +50,8 @@ export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): Cl
   }
   const eventTime = eventTimeOf(m.eventTime, p, now);
   const record = m.record === undefined ? undefined : withinField("record", () => parseCompletion(m.record, p));
-  const { terms, sliding, acceptNoCommonScheme } = p;
+  const { sliding, acceptNoCommonScheme } = p;
+  const terms = bookkeepingId.test(m.eventId) ? { ...p.terms, hold: false, attemptsMax: 0 } : p.terms;
   return {
     attemptId, digests, lease, eventTime, record, terms, sliding, acceptNoCommonScheme,
     description: descriptionOf(m.historyOperation, m.historyReference),

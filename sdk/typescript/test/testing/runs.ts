@@ -5,7 +5,7 @@ import { expect } from "vitest";
 import type { ReconcileItemSchema } from "../../src/gen/warifu/v1/claim_pb.js";
 import { Evidence, Outcome, ResultOmitted, Settlement, State } from "../../src/gen/warifu/v1/claim_pb.js";
 import type { Event, OnBoth } from "./scene.js";
-import { completed, digest, done, forgotten, granted, live, other, own, released, seconds } from "./scene.js";
+import { brief, completed, digest, done, forgotten, granted, id, live, other, own, released, seconds } from "./scene.js";
 import type { Subject } from "./subject.js";
 
 type Item = MessageInitShape<typeof ReconcileItemSchema>;
@@ -70,6 +70,17 @@ export function theRuns(onBoth: OnBoth): void {
     expect(replay.result?.metadata).toEqual({ order: "1", "warifu.unprotected_at": at });
     const unknown = await s.rpc.claim({ ...event("own"), attemptId: other });
     expect([unknown.result?.outcome, unknown.result?.resultOmitted]).toEqual([Outcome.SUCCEEDED, ResultOmitted.UNPROTECTED]);
+  });
+
+  onBoth("a released attempt does not hide an earlier one's expired lease", async (s) => {
+    const event = { consumer: "plain", eventId: `${s.prefix}hidden` };
+    await brief(s, event);
+    await s.pass();
+    await s.rpc.release({ ...event, attemptId: id(3), fence: (await granted(s, { ...event, attemptId: id(3) })).fence });
+    await granted(s, { ...event, attemptId: id(4) });
+    await s.rpc.reconcile({ items: [{ ...event, attemptId: id(4), evidence: Evidence.NOT_STARTED }] });
+    const { results } = await s.rpc.reconcile({ items: [{ ...event, attemptId: other, evidence: Evidence.RAN, ranAt: seconds(secondsNow) }] });
+    expect(results[0]?.result.value).toMatchObject({ settlement: Settlement.MAY_RUN_TWICE });
   });
 }
 
