@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -41,10 +40,7 @@ func (j *job) heldSince(ctx context.Context, e *warifu.Event, record recordFunc)
 	if err != nil {
 		j.log().WarnContext(ctx, "warifu: a crash verdict was not shared", "error", err)
 	}
-	if at, err := strconv.ParseInt(string(stored), 10, 64); err == nil {
-		return time.UnixMilli(at)
-	}
-	return now
+	return verdictTime(stored, now)
 }
 
 // onLastTry reports whether the message has had its wait, so that a further crash dead-letters it.

@@ -99,10 +99,28 @@ func TestRestartsDuringAnOutageAreNoCrashes(t *testing.T) {
 func TestReplayPassesADeadLetterThatCrashedIt(t *testing.T) {
 	run(t, func(r *rig) {
 		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{{ID: "a"}, {ID: "b"}}
-		r.crash(3, "a")
+		r.crash(2, "a")
+		r.crash(1, "a", markerOfA+"/replay")
 		r.start()
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1, Failed: 1})
 		r.wantDead(consumer.ReasonCrashed)
+	})
+}
+
+// A worker would dead-letter a message that is published again, without a run, if it saw a replay's crash.
+func TestReplayHasItsOwnMarker(t *testing.T) {
+	run(t, func(r *rig) {
+		var workers, replays warifu.State
+		r.before = func(context.Context, *consumer.Message) error {
+			workers, replays = r.server.Lookup("orders", markerOfA).State, r.server.Lookup("orders", markerOfA+"/replay").State
+			return nil
+		}
+		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{suspectCopy("1f")}
+		r.start()
+		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
+		if workers != warifu.StateAbsent || replays != warifu.StateInProgress {
+			r.Errorf("the workers' marker is %v, and the replay's %v", workers, replays)
+		}
 	})
 }
 

@@ -21,16 +21,24 @@ import (
 // granted again.
 const markerLease = time.Second
 
-// markIsolatedRun claims the event's marker, and returns a function that releases it. It reports a
+// replayMarker is the suffix of a replay's marker. A worker that saw a replay's crash would take it for the
+// last try of a message that someone has published again.
+const replayMarker = "/replay"
+
+// marker returns the event that marks an isolated run of e.
+func (a *attempt) marker(e *warifu.Event) warifu.Event {
+	if a.job != nil && a.job.DeadLetters {
+		return crashEvent(e, replayMarker)
+	}
+	return crashEvent(e, "")
+}
+
+// claimMarker claims a marker, and returns a function that releases it. It reports a
 // crash if the marker's previous lease expired. The event's own lease is no evidence of a crash,
 // because it also expires after a handler error.
 //
 // It returns an error if the claim fails for a reason that can pass, such as a full store. The handler
 // must not run then, or it could kill one worker after another unnoticed.
-func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
-	return claimMarker(ctx, client, crashEvent(e, ""), eventLapsed)
-}
-
 func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()

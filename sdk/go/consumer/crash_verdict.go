@@ -110,11 +110,10 @@ func (h *serviceHandler) exchangeVerdict(ctx context.Context, e *warifu.Event, s
 		done = &warifu.Completion{Body: verdictBody(time.Now())}
 	}
 	stored, err := h.doDummy(ctx, crashEvent(e, suffix), done)
-	// The store's clock may differ from the workers', which measure the period.
-	if at, invalid := strconv.ParseInt(string(stored.Body), 10, 64); invalid == nil && !stored.CompletedAt.IsZero() {
-		return time.UnixMilli(at), err
+	if stored.CompletedAt.IsZero() {
+		return time.Time{}, err
 	}
-	return stored.CompletedAt, err
+	return verdictTime(stored.Body, stored.CompletedAt), err
 }
 
 // crashEvent returns the marker of e or, with a suffix, a verdict.
@@ -123,3 +122,12 @@ func crashEvent(e *warifu.Event, suffix string) warifu.Event {
 }
 
 func verdictBody(at time.Time) []byte { return strconv.AppendInt(nil, at.UnixMilli(), 10) }
+
+// verdictTime prefers the time in the body, because the store's clock may differ from the workers', which
+// measure the period.
+func verdictTime(body []byte, fallback time.Time) time.Time {
+	if at, err := strconv.ParseInt(string(body), 10, 64); err == nil {
+		return time.UnixMilli(at)
+	}
+	return fallback
+}

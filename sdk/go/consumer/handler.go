@@ -123,7 +123,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
 		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
-			crashed, unmark, err := markIsolatedRun(ctx, h.client, &e, g.Takeover == warifu.LeaseLapsed)
+			crashed, unmark, err := claimMarker(ctx, h.client, a.marker(&e), g.Takeover == warifu.LeaseLapsed)
 			if unmarked = err; err != nil {
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}

@@ -11,6 +11,7 @@ import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
 import { tryEventTimes } from "./dummy-event.js";
 import { resend } from "./resend.js";
+import type { Supervisor } from "./supervisor.js";
 import { startHeartbeat } from "./wait.js";
 
 /** The time limit for claiming or releasing a marker, and for the consumer's other bookkeeping calls. */
@@ -39,7 +40,7 @@ export class MarkerHeldError extends Error {
  */
 export async function claimMarker(
   client: MarkerClient,
-  event: WarifuEvent,
+  marker: WarifuEvent,
   signal: AbortSignal,
   eventLapsed = false,
 ): Promise<Marker | undefined> {
@@ -47,7 +48,6 @@ export async function claimMarker(
   if (claimEvent === undefined || client.release === undefined) return undefined;
   const limit = { timeoutMs: bookkeepingTimeoutMs };
   const waiting = { ...limit, leaseMs, waitMs: 2 * leaseMs, signal };
-  const marker = { ...event, id: markerId(event) };
   const tried = await tryEventTimes(marker, (dated) => claimEvent(dated, waiting)).catch(ignoreInvalid);
   if (tried === undefined) return undefined;
   let claim: Claim | undefined = tried[1];
@@ -97,6 +97,14 @@ async function releaseMarker(client: MarkerClient, grant: Grant): Promise<void> 
   await send().catch(() => {
     if (!grant.unprotected) void resend(grant, send).catch(() => undefined);
   });
+}
+
+/**
+ * Returns the event that marks an isolated run. A replay has its own: a worker that saw a replay's crash would take it for
+ * the last try of a message that someone has published again.
+ */
+export function markerOf(event: WarifuEvent, { role }: Pick<Supervisor, "role">): WarifuEvent {
+  return { ...event, id: markerId(event) + (role === "deadLetter" ? "/replay" : "") };
 }
 
 /** The same as in the Go SDK. */

@@ -12,7 +12,7 @@ import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
-import { claimMarker, type Marker, type MarkerClient, MarkerHeldError } from "./crash-marker.js";
+import { claimMarker, type Marker, type MarkerClient, MarkerHeldError, markerOf } from "./crash-marker.js";
 import { admit, inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
 import { doDummy } from "./dummy-event.js";
 import { FinishedRuns } from "./finished-runs.js";
@@ -224,7 +224,7 @@ function bindRecovery(client: MarkerClient, call: HandlerCall, recovery: Message
       });
       // The attempt may have been an isolated run. No further run would clear the marker that it left in doubt.
       if (result.found && doubt.attempt > 2) {
-        await claimMarker(client, call.event, signal).then((marker) => marker?.release(), () => undefined);
+        await claimMarker(client, markerOf(call.event, supervisorOf(call)), signal).then((marker) => marker?.release(), () => undefined);
       }
       return result;
     },
@@ -251,7 +251,7 @@ async function markIsolatedRun(
   if (!supervisor.needsMarker()) return undefined;
   let marker: Marker | undefined;
   try {
-    marker = await claimMarker(client, call.event, lease, grant.takeover === "LEASE_LAPSED");
+    marker = await claimMarker(client, markerOf(call.event, supervisor), lease, grant.takeover === "LEASE_LAPSED");
     const markerExpired = marker?.crashed === true && supervisor.noCrashSince !== true;
     if (await judgeIsolatedRun(client, call.event, supervisor, markerExpired)) supervisor.convict();
     else if (!lease.aborted) return marker;

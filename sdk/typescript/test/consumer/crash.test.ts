@@ -62,20 +62,21 @@ test("a replay passes a dead letter that crashed it", async () => {
   const r = rig();
   r.broker.settings = { warnings: [], replay: true };
   r.broker.send(["注文", "b"], {}, "deadLetter");
-  await crash(r, 3, ["注文"]);
+  await crash(r, 2, ["注文"]);
+  await crash(r, 1, ["注文", `${marker("注文")}/replay`]);
   const [result] = await Promise.all([r.start().consumer.replay(), elapse(5)]);
   expect(result).toEqual({ replayed: 1, failed: 1, parked: 0, kept: 0 });
   r.expectDead(["CRASHED"]);
 });
 
-test("a marker in doubt does not block the replay of its event", async () => {
-  const r = rig();
-  r.server.consumer("orders", { hold: true });
+// A worker would dead-letter a message that is published again, without a run, if it saw a replay's crash.
+test("a replay has its own marker", async () => {
+  const states: string[] = [];
+  const r = rig(() => states.push(...["", "/replay"].map((suffix) => r.server.lookup("orders", marker("a") + suffix).state)));
   r.broker.settings = { warnings: [], replay: true };
   r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "deadLetter");
-  await crash(r, 1, [marker("a")]);
   await Promise.all([r.start().consumer.replay(), elapse(5)]);
-  r.expectEffects(["a"]);
+  expect(states).toEqual(["ABSENT", "IN_PROGRESS"]);
 });
 
 test("a move settles before the next isolated run", async () => {
