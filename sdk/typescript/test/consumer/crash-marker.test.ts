@@ -13,7 +13,8 @@ async function inDoubt() {
   await elapse(31);
   const state = () => r.server.lookup("orders", "dummy").state;
   expect(state()).toBe("IN_DOUBT");
-  return { client: r.client, event: { consumer: "orders", id: "dummy" }, signal: new AbortController().signal, state };
+  const event = { consumer: "orders", id: "dummy", digests: [{ scheme: "length", value: Uint8Array.of(0) }] };
+  return { client: r.client, event, signal: new AbortController().signal, state };
 }
 
 test.each([true, false])("a marker in doubt shows a crash only if its event's lease has expired too: %s", async (eventLapsed) => {
