@@ -224,7 +224,8 @@ function bindRecovery(client: MarkerClient, call: HandlerCall, recovery: Message
       });
       // The attempt may have been an isolated run. No further run would clear the marker that it left in doubt.
       if (result.found && doubt.attempt > 2) {
-        await claimMarker(client, markerOf(call.event, supervisorOf(call)), signal).then((marker) => marker?.release(), () => undefined);
+        const marker = markerOf(call.event, supervisorOf(call));
+        await claimMarker(client, marker, signal).then((held) => held?.release(), () => undefined);
       }
       return result;
     },
