@@ -106,6 +106,9 @@ func (p *process) handle(ctx context.Context, e *event, fence int64, attempt str
 	if !e.cancelable {
 		ctx = p.life
 	}
+	ctx, kill := context.WithCancel(ctx)
+	defer kill()
+	defer context.AfterFunc(p.life, kill)() // the loop of a killed process would let the handler drain
 	fails := earlier < e.failures
 	if !sleep(ctx, e.work/2) || !p.awake() {
 		return false, context.Canceled
