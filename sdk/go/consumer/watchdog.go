@@ -72,10 +72,12 @@ func (w *window) slowestHandler(now time.Time) (slowest *job, running time.Durat
 }
 
 // inspect finds the slow jobs (messages in progress). The jobs queued behind them no longer count
-// towards the concurrency limit. It returns the oldest slow job that is due a warning.
+// towards the concurrency limit. It returns the oldest slow job that is due a warning. One with a running
+// handler comes first, because thousands of older ones can be waiting for a retry.
 func (w *window) inspect(now time.Time) (overdue *job, oldest time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	overdueRuns := false
 	for j := range w.held {
 		p := &j.place
 		age := min(now.Sub(p.firstAt), now.Sub(j.dueAt))
@@ -83,8 +85,10 @@ func (w *window) inspect(now time.Time) (overdue *job, oldest time.Duration) {
 			continue
 		}
 		w.block(j)
-		if age > oldest && age-p.warnedAt >= min(max(p.warnedAt, warnAfterMin), warnAfterMax) {
-			overdue, oldest = j, age
+		runs := j.handlerStart.Load() != nil
+		precedes := runs && !overdueRuns || runs == overdueRuns && age > oldest
+		if precedes && age-p.warnedAt >= min(max(p.warnedAt, warnAfterMin), warnAfterMax) {
+			overdue, oldest, overdueRuns = j, age, runs
 		}
 	}
 	if overdue != nil {

@@ -61,7 +61,9 @@ function inspect(window: Window<Job>, now: number): void {
     if (age < blockAfterMs) continue;
     window.block(job);
     const due = age - warnedAt >= Math.min(Math.max(warnedAt, warnAfterMinMs), warnAfterMaxMs);
-    if (due && age > oldest) [overdue, oldest] = [job, age];
+    // A running handler comes first, because thousands of older messages can be waiting for a retry.
+    const [runs, overdueRuns] = [job.handlerStart !== undefined, overdue?.handlerStart !== undefined];
+    if (due && (runs === overdueRuns ? age > oldest : runs)) [overdue, oldest] = [job, age];
   }
   if (overdue === undefined) return;
   overdue.place.warnedAt = oldest;

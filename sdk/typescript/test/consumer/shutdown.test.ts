@@ -1,5 +1,6 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
+import { retryable } from "../../src/index.js";
 import { elapse, never, numbered, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -51,6 +52,17 @@ test.each([[24, 0], [45, 1]])("handlers that take %i s cause %i warnings about d
     await elapse(later);
     expect(r.logged("drainTimeoutMs", "terminationGracePeriodSeconds")).toBe(warnings);
   }
+});
+
+test("a hung handler is logged before older messages that wait", async () => {
+  const r = rig(({ id }) => (id === "hung" ? never() : Promise.reject(retryable("down"))));
+  r.broker.expires = false;
+  r.broker.send(numbered("e", 100));
+  r.start({ maxAttempts: 100, retryDelayMs: 60_000, maxPauseMs: 0 });
+  await elapse(2);
+  r.broker.send(["hung"]);
+  await elapse(35);
+  expect(r.logged("still unfinished", "hung")).toBe(1);
 });
 
 test.each(["id", "skip", "orderKey"])("a hung %s is logged and does not block the shutdown", async (option) => {
