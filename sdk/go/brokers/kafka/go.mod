@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	github.com/warifu/warifu v0.0.0-20270101105346-3fa551d54a12
+	github.com/warifu/warifu v0.0.0-20270101112456-d282c7a4d2cf
 )
 
 require (
