@@ -74,6 +74,11 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 	defer func() { <-j.handlers }()
 	a := &attempt{job: j, message: j.Message, alone: alone, startedAt: time.Now(), aborted: work.Done()}
 	a.message.attempt = a
+	if alone && j.onLastTry() { // a neighbour's crash would dead-letter the message, so allow for the slowest handler
+		defer j.lastTry.enterAlone(ctx, max(fullIsolation, j.cfg.StallTimeout))()
+	} else {
+		defer j.lastTry.enter(ctx)()
+	}
 	if alone {
 		a.leave = j.isolation.enterAlone(ctx, fullIsolation)
 		j.wait(ctx, j.suspects.untilSettled(), nil)

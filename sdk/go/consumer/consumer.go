@@ -70,11 +70,14 @@ func (c *Consumer) Run(ctx context.Context) error {
 // loop is the state of one call of Run or Replay, which its subscriptions share.
 type loop struct {
 	*Consumer
-	stop        context.CancelCauseFunc
-	handlers    chan struct{} // a semaphore that limits concurrent handlers
-	guard       *idGuard
-	circuit     *circuit
-	isolation   *isolationLock
+	stop      context.CancelCauseFunc
+	handlers  chan struct{} // a semaphore that limits concurrent handlers
+	guard     *idGuard
+	circuit   *circuit
+	isolation *isolationLock
+	// lastTry is a second lock, which only a last try holds alone. It also excludes the handlers that
+	// have outlasted their own isolation.
+	lastTry     *isolationLock
 	suspects    suspects
 	counting    sync.Map // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
 	subscribers []*subscriber
@@ -96,7 +99,7 @@ type loop struct {
 func newLoop(c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscription) *loop {
 	l := &loop{
 		Consumer: c, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency),
-		guard: newIDGuard(c.cfg.MaxMissingIDs), circuit: newCircuit(&c.cfg), isolation: newIsolationLock(),
+		guard: newIDGuard(c.cfg.MaxMissingIDs), circuit: newCircuit(&c.cfg), isolation: newIsolationLock(), lastTry: newIsolationLock(),
 		completionDeadline: shutdown.NewDeadline(), brokerDeadline: shutdown.NewDeadline(),
 	}
 	for _, s := range subscriptions {

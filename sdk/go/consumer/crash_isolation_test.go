@@ -142,16 +142,15 @@ func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
 func TestDuplicatesShareTheVerdict(t *testing.T) {
 	run(t, func(r *rig) {
 		r.cfg.RetryPeriod = 30 * time.Second
-		r.record(markerOfA + "/tried1f")
+		r.record(markerOfA + "/tried1fx0")
 		r.crash(4, "a")
 		r.start()
 		r.broker.parking <- suspectCopy("1f") // it caused the last crash
 		elapse(5 * time.Second)
 		r.broker.parking <- suspectCopy("2e")
-		r.sendKeyed("k", "a", "a")
 		elapse(time.Minute)
 		r.wantEffects()
-		r.wantDeadLetters(4)
+		r.wantDeadLetters(2)
 	})
 }
 
@@ -170,7 +169,7 @@ func TestDuplicateGetsItsOwnLastTry(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				r.cfg.RetryPeriod = 30 * time.Second
-				r.record(markerOfA + "/tried1f")
+				r.record(markerOfA + "/tried1fx0")
 				r.crashInLastTry()
 				send(r)
 				r.start()

@@ -30,8 +30,9 @@ func (j *job) compareWithDuplicates(leased bool) {
 	s := &j.suspects
 	if v, known := s.byID.get(j.identity.ID); known {
 		retryAt, _ := strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
-		if v.suspicion == crashedOften && j.retryPolicy().period > 0 {
-			// Another worker may have cleared the event since. The shared verdicts, or an inbox's count, decide.
+		if (v.suspicion == crashedOften || v.suspicion == crashedParked && !j.onLastTry()) && j.retryPolicy().period > 0 {
+			// Another worker may have cleared the event since, or a person may have published it again. The
+			// shared verdicts, or an inbox's count, decide.
 			v = verdict{suspicion: crashedAgain}
 		}
 		j.suspicion = max(j.suspicion, v.inherited(j.onLastTry(), retryAt))

@@ -50,7 +50,7 @@ func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *wa
 	case j.DeadLetters:
 	case j.onLastTry():
 		if j.retryPolicy().period > 0 { // before the last try, an expired marker is left from a duplicate or a lost release
-			triedAt, err := h.exchangeVerdict(ctx, e, lastTryVerdict(j.parkedHeader()), true)
+			triedAt, err := h.exchangeVerdict(ctx, e, lastTryVerdict(decodeLineage(j.parkedHeader()), j.schedule.attempt), true)
 			if err != nil && !isRefused(err) {
 				return err
 			}
@@ -68,13 +68,13 @@ func (h *serviceHandler) judgeIsolatedRun(ctx context.Context, a *attempt, e *wa
 	return nil
 }
 
-// lastTryVerdict gives each lineage its own last try. A worker that stops during an outage leaves an expired
-// marker, and can clear only the copy that it holds.
-func lastTryVerdict(identityHeader string) string {
-	if l := decodeLineage(identityHeader); l.generation > 0 {
-		return fmt.Sprintf("%s%x", verdictLastTry, l.root)
+// lastTryVerdict names the last try of one copy. A worker that stops during an outage leaves an expired marker,
+// which must convict neither a duplicate, which has another root, nor the survivor, which has a later attempt.
+func lastTryVerdict(l lineage, parkedAtAttempt uint32) string {
+	if l.generation == 0 {
+		return verdictLastTry
 	}
-	return verdictLastTry
+	return fmt.Sprintf("%s%xx%d", verdictLastTry, l.root, parkedAtAttempt)
 }
 
 // inheritsVerdict declines the run of a message whose duplicate or earlier delivery waits as a suspect.

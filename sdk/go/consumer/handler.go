@@ -128,7 +128,10 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 			defer unmark()
-			if unmarked = h.judgeIsolatedRun(ctx, a, &e, crashed && !a.job.noCrashSince); unmarked != nil || a.declined {
+			// After a run of its own, the job may be looking at its own lost release.
+			crashed = crashed && !a.job.noCrashSince && a.job.survived == 0
+			a.job.survived = a.number
+			if unmarked = h.judgeIsolatedRun(ctx, a, &e, crashed); unmarked != nil || a.declined {
 				return warifu.Completion{}, warifu.Retryable(errCrashed)
 			}
 		}

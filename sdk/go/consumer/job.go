@@ -39,7 +39,7 @@ type job struct {
 	lapsed    bool // an attempt before this delivery may have had an effect
 	ran       bool // the handler has run for this delivery
 	suspicion suspicion
-	survived  uint32 // the number of the latest grant under which the handler ran without a crash
+	survived  uint32 // the number of the latest grant under which the job ran the handler or held the marker
 	// noCrashSince means that no grant came after the one in the schedule. An expired lease is then left
 	// from a handler's error, and an expired marker from a lost release.
 	noCrashSince bool

@@ -55,7 +55,7 @@ export class AttemptRunner implements Supervisor {
   }
 
   get noCrashSince(): boolean {
-    return this.job.noCrashSince;
+    return this.job.noCrashSince || this.job.survived > 0;
   }
 
   get role(): Supervisor["role"] {
@@ -64,8 +64,9 @@ export class AttemptRunner implements Supervisor {
     return this.job.quarantined() ? "suspect" : undefined;
   }
 
-  get lineageRoot(): string | undefined {
-    return decodeLineage(this.job.parkedHeader())?.root;
+  get copyName(): string {
+    const lineage = decodeLineage(this.job.parkedHeader());
+    return lineage === undefined ? "" : `${lineage.root}x${String(this.job.schedule.attempt)}`;
   }
 
   get periodMs(): number {
@@ -92,8 +93,12 @@ export class AttemptRunner implements Supervisor {
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
     const { job } = this;
-    const { settings, handlers, isolation, stop, abort, abandon, completionDeadline } = job.loop;
+    const { settings, handlers, isolation, lastTry, stop, abort, abandon, completionDeadline } = job.loop;
     if (!(await handlers.acquire(job.interrupts))) return undefined;
+    // A neighbour's crash during a last try would dead-letter the message, so allow for the slowest handler.
+    const leave = await (this.alone && job.onLastTry()
+      ? lastTry.enterAlone(stop.signal, Math.max(fullIsolationMs, settings.stallTimeoutMs))
+      : lastTry.enter(stop.signal));
     try {
       this.#unlock = await (this.alone ? isolation.enterAlone(stop.signal, fullIsolationMs) : isolation.enter(stop.signal));
       if (this.alone) await job.wait(job.loop.suspects.untilSettledMs());
@@ -114,6 +119,7 @@ export class AttemptRunner implements Supervisor {
     } finally {
       job.handlerStart = undefined;
       this.#unlock?.();
+      leave();
       handlers.release();
     }
   }
@@ -150,6 +156,10 @@ export class AttemptRunner implements Supervisor {
 
   needsMarker(): boolean {
     return this.alone && this.suspicion === "crashedAgain";
+  }
+
+  markerClaimed(): void {
+    this.job.survived = this.number;
   }
 
   suspect(): boolean {

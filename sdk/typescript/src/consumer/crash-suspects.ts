@@ -60,6 +60,8 @@ export class Suspects {
 function inherited(known: SuspectRecord, { suspicion, quarantined, retryAt, hasPeriod }: Suspect): Suspicion {
   // Another worker may have cleared the event since. The shared verdicts, or an inbox's count, decide.
   if (known.suspicion === "crashedOften" && hasPeriod) return quarantined ? suspicion : "crashedAgain";
+  // A person may have published a dead letter again.
+  if (known.suspicion === "crashedParked" && hasPeriod && !quarantined) return "crashedAgain";
   if (!quarantined || known.suspicion === "crashedParked") return known.suspicion;
   // This message is a parked one. If we have learned since it was parked that its event crashes the worker even when it
   // runs alone, dead-letter it without another run.

@@ -65,12 +65,12 @@ export async function inheritsVerdict(client: Doer, event: WarifuEvent, supervis
 }
 
 /**
- * Reports whether a last try may have begun before this one. Each lineage has its own: a worker that stops during an outage
- * leaves an expired marker, and can clear only the copy that it holds.
+ * Reports whether a last try may have begun before this one. Each copy has its own: a worker that stops during an outage
+ * leaves an expired marker, which must convict neither a duplicate nor the survivor.
  */
-async function recordLastTry(client: Doer, event: WarifuEvent, { lineageRoot }: Supervisor): Promise<boolean> {
+async function recordLastTry(client: Doer, event: WarifuEvent, { copyName = "" }: Supervisor): Promise<boolean> {
   try {
-    return (await exchangeVerdict(client, event, lineageRoot === undefined ? "tried" : `tried${lineageRoot}`, true)) > 0;
+    return (await exchangeVerdict(client, event, `tried${copyName}`, true)) > 0;
   } catch (error) {
     if (isRefused(error)) return true;
     throw error;

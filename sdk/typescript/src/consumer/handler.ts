@@ -254,6 +254,7 @@ async function markIsolatedRun(
   try {
     marker = await claimMarker(client, markerOf(call.event, supervisor), lease, grant.takeover === "LEASE_LAPSED");
     const markerExpired = marker?.crashed === true && supervisor.noCrashSince !== true;
+    supervisor.markerClaimed?.();
     if (await judgeIsolatedRun(client, call.event, supervisor, markerExpired)) supervisor.convict();
     else if (!lease.aborted) return marker;
   } catch (error) {

@@ -51,7 +51,7 @@ export class Job {
   lapsed: boolean | undefined;
   /** Whether the handler has run for this delivery. */
   ran = false;
-  /** The number of the latest grant under which the handler ran without a crash, or 0. */
+  /** The number of the latest grant under which the job ran the handler or held the marker, or 0. */
   survived = 0;
   /** When the running handler started, by `performance.now`. */
   handlerStart: number | undefined;

@@ -46,6 +46,8 @@ export class Loop {
   /** Ends the wait for the broker. */
   readonly brokerDeadline = new AbortController();
   readonly isolation = new IsolationLock();
+  /** Only a last try holds this lock alone. It also excludes the handlers that have outlasted their own isolation. */
+  readonly lastTry = new IsolationLock();
   readonly suspects = new Suspects();
   /**
    * The IDs of the events for which a running attempt has raised the inbox's count of unfinished attempts. A concurrent

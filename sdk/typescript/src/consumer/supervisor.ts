@@ -30,12 +30,12 @@ export interface Supervisor {
   readonly counting: Set<string>;
   /** Set if the handler failed and may have had an effect. */
   outcomeUnknown: boolean;
-  /** True if no attempt has started since the message was parked, so an expired marker is no new crash. */
+  /** True if an expired marker is no new crash: no attempt has started since the message was parked, or this delivery's has. */
   readonly noCrashSince?: boolean;
   /** Set for a dead letter, and for a message on its last try: a parked suspect, or one that was held in place. */
   readonly role?: "deadLetter" | "suspect" | "held" | undefined;
-  /** Names the parked copies that descend from the same delivery as this one. */
-  readonly lineageRoot?: string | undefined;
+  /** Tells a parked copy from its duplicates, by its lineage, and from its survivor, by its attempt. It can be empty. */
+  readonly copyName?: string;
   /** The retry period, or 0. */
   readonly periodMs?: number;
   /** True if a duplicate or an earlier delivery may have left a verdict that applies to this message. */
@@ -62,6 +62,8 @@ export interface Supervisor {
   admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
   /** Whether this run needs a crash marker: an extra claim that stays unfinished if the process dies during the run. */
   needsMarker(): boolean;
+  /** From now on, an expired marker may be this delivery's own. */
+  markerClaimed?(): void;
   /** Suspects the event as an earlier delivery did. Reports whether this attempt may still run it. */
   suspect?(): boolean;
   /** Blames this event for the crashes, because its marker shows that it crashed while running alone. It is not run again now. */

@@ -5,7 +5,7 @@ import { retryable } from "../../src/index.js";
 import { attemptCounter } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
-import { crash, marker, recordLastTry } from "./crashes.js";
+import { crash, marker, recordLastTry, suspectCopy } from "./crashes.js";
 import { elapse, failing, never, numbered, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -91,27 +91,24 @@ test("a move settles before the next isolated run", async () => {
   r.expectEffects(["a", "b"]);
 });
 
-const suspectCopy = (root: string) => ({ headers: { "warifu-reason": "CRASHED", "warifu-identity": `id=a&copy=${root}.1&due=` } });
-
 test("duplicates share the verdict", async () => {
   const r = rig();
-  await recordLastTry(r, "a", "1f");
+  await recordLastTry(r, "a", "1fx0");
   await crash(r, 4, ["a"]);
   r.broker.send(["a"], suspectCopy("1f"), "parking"); // it caused the last crash
   r.start({ retryPeriodMs: 30_000 });
   await elapse(5);
   r.broker.send(["a"], suspectCopy("2e"), "parking");
-  r.broker.send(["a", "a"], { key: "k" });
   await elapse(60);
   r.expectEffects([]);
-  r.expectDead(["CRASHED", "CRASHED", "CRASHED", "CRASHED"]);
+  r.expectDead(["CRASHED", "CRASHED"]);
 });
 
 // The worker that ran another copy's last try may have stopped in an outage, without releasing the marker.
 test.each([true, false])("a duplicate gets its own last try (parked: %s)", async (isParked) => {
   const r = rig();
   await recordLastTry(r, "a");
-  await recordLastTry(r, "a", "1f");
+  await recordLastTry(r, "a", "1fx0");
   await crash(r, 4, ["a"]);
   if (isParked) r.broker.send(["a"], suspectCopy("2e"), "parking");
   else r.broker.send(["a"]);

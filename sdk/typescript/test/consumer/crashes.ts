@@ -18,3 +18,8 @@ export async function recordLastTry(r: ReturnType<typeof rig>, id: string, suffi
   const event = { consumer: "orders", id: `${marker(id)}/tried${suffix}`, digests: [{ scheme: "length", value: Uint8Array.of(0) }] };
   await Promise.all([r.client.do(event, () => undefined), elapse(1)]);
 }
+
+/** The headers of a parked suspect with the given lineage. */
+export const suspectCopy = (root: string) => ({
+  headers: { "warifu-reason": "CRASHED", "warifu-identity": `id=a&copy=${root}.1&due=` },
+});
