@@ -122,7 +122,7 @@ func (v *invocation) handle(ctx context.Context, it *batchItem) error {
 	for n, start := 0, time.Now(); ; n++ {
 		a := v.cfg.Handler.Handle(ctx, e, &it.Message)
 		err := cmp.Or(a.Err, errors.New("the handler did not accept the event"))
-		switch next, _ := decide(&e, &a, true); {
+		switch next, _ := decide(&e, &a, true, time.Now()); {
 		case next == actionAck:
 			return nil
 		case next == actionStop, next == actionPause && isMisconfigured(err):

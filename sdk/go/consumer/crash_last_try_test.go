@@ -57,6 +57,7 @@ func TestDeploysDuringOutagesDoNotConvictDuplicates(t *testing.T) {
 func TestOwnLostReleaseDoesNotConvictASuspect(t *testing.T) {
 	run(t, func(r *rig) {
 		r.connect(closeMayFail{r.T})
+		r.cfg.Handler = consumer.Service(r.server.Client(), r.handle) // the outage must not open the breaker of r.client
 		outages := r.loseLeaseInOutage()
 		r.crash(3, "a")
 		r.broker.parking <- suspectCopy("1f")

@@ -38,9 +38,12 @@ const (
 	actionDefer   // wait for an operator to settle a restore mark, while later events continue
 )
 
+// skewMax is how far ahead of its own clock a server allows an event time to be, at most.
+const skewMax = 5 * time.Minute
+
 // decide chooses what to do with a message after an attempt. lastAttempt means that a failed
 // handler gets no further retry.
-func decide(e *warifu.Event, a *Attempt, lastAttempt bool) (action, Reason) {
+func decide(e *warifu.Event, a *Attempt, lastAttempt bool, now time.Time) (action, Reason) {
 	switch {
 	case a.Result.Accepted:
 		return actionAck, ""
@@ -71,6 +74,9 @@ func decide(e *warifu.Event, a *Attempt, lastAttempt bool) (action, Reason) {
 		// message.
 		if call, ok := errors.AsType[*warifu.Error](a.Err); e.Time.IsZero() || ok && !strings.HasSuffix(call.Field, "event_time") {
 			return actionStop, ""
+		}
+		if e.Time.After(time.Unix(0, 0)) && e.Time.Sub(now) <= skewMax { // the server's clock is behind, and will get there
+			return actionPause, ""
 		}
 		return actionDeadLetter, ReasonInvalid
 	}

@@ -68,7 +68,8 @@ func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 		alone = a.declined || a.unmarked
 		r.unrecorded, r.interrupted = r.unrecorded && !a.Failed || a.Result.Applied, a.outcomeUnknown && work.Err() != nil
 		counts := j.record(ctx, a, start, r)
-		next, reason := decide(&e, &a.Attempt, counts && j.schedule.exhausted(j.retryPolicy(), time.Now()))
+		now := time.Now()
+		next, reason := decide(&e, &a.Attempt, counts && j.schedule.exhausted(j.retryPolicy(), now), now)
 		if a.declined {
 			next, reason = decideSuspect(j.suspicion)
 		}

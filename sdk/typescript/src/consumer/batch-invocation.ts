@@ -77,7 +77,7 @@ export class Invocation {
     if (!this.client.canStart()) return { cause: noTime };
     const startMs = leaseClock();
     for (let n = 0; ; n++) {
-      const step = decide(event, await this.#attempt(message, event), true);
+      const step = decide(event, await this.#attempt(message, event), true, Date.now());
       if (step.action === "ack") return undefined;
       const cause = "cause" in step ? step.cause : "another attempt is in progress";
       const failedCall = step.action === "pause" && cause instanceof WarifuError ? cause : undefined;

@@ -28,8 +28,11 @@ export type Step =
   | { readonly action: "retry" | "pause" | "defer" | "stop"; readonly cause: unknown }
   | { readonly action: Destination; readonly reason: Reason; readonly cause: unknown };
 
+/** How far ahead of its own clock a server allows an event time to be, at most. */
+const skewMaxMs = 300_000;
+
 /** Returns the step after an attempt. `last` is true if this was the last attempt that the `maxAttempts` option allows. */
-export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Step {
+export function decide(event: WarifuEvent, attempt: Attempt, last: boolean, now: number): Step {
   switch (attempt.outcome) {
     case "GRANTED":
     case "UNPROTECTED":
@@ -49,11 +52,11 @@ export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Ste
         ? { action: "deadLetter", reason: "HANDLER_FAILED", cause: attempt.error }
         : { action: "retry", cause: attempt.error };
     case "UNDECIDED":
-      return undecided(event, attempt.error);
+      return undecided(event, attempt.error, now);
   }
 }
 
-function undecided(event: WarifuEvent, cause: unknown): Step {
+function undecided(event: WarifuEvent, cause: unknown, now: number): Step {
   if (!(cause instanceof WarifuError)) return { action: "pause", cause };
   if (cause.kind === "CLOSED") return { action: "stop", cause };
   // Without event times, a restore mark stops later events too.
@@ -62,8 +65,10 @@ function undecided(event: WarifuEvent, cause: unknown): Step {
   // claim was valid and the handler has already run, so the next claim finds the event completed.
   if (cause.kind !== "INVALID" || cause.applied || cause.reason === "RESULT_OMITTED") return { action: "pause", cause };
   // Only an invalid event time can be this message's fault, because its event ID was validated earlier.
-  if (event.time !== undefined && cause.field.endsWith("event_time")) return { action: "deadLetter", reason: "INVALID", cause };
-  return { action: "stop", cause };
+  if (event.time === undefined || !cause.field.endsWith("event_time")) return { action: "stop", cause };
+  const time = Number(event.time);
+  if (time > 0 && time - now <= skewMaxMs) return { action: "pause", cause }; // the server's clock is behind, and will get there
+  return { action: "deadLetter", reason: "INVALID", cause };
 }
 
 /** Returns the step for a message whose handler was not run because the message may have crashed a worker before. */

@@ -70,7 +70,7 @@ async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
     if (retries.failures === 0) job.history.start = start;
     const counts = attempt.outcome === "FAILED" && (await countFailure(job, attempt.error, runner, retries));
     const last = counts && isExhausted(job.schedule, job.loop.retryPolicy(), Date.now());
-    const step = runner.declined ? decideSuspect(job.suspicion) : decide(event, attempt, last);
+    const step = runner.declined ? decideSuspect(job.suspicion) : decide(event, attempt, last, Date.now());
     if (step.action !== "pause") job.resume();
     switch (step.action) {
       case "ack":

@@ -35,16 +35,20 @@ test("deploys during outages do not convict duplicates", async () => {
 });
 
 test("a worker's own lost release does not convict a suspect", async () => {
+  const r = rig();
   const outages: { end(): void }[] = [];
-  const r = rig(async (_, signal) => {
-    if (outages.length > 0) return;
-    outages.push(r.server.storeOutage());
-    await sleep(Infinity, signal);
+  // The outage must not open the breaker of r.client.
+  const handler = withService(r.server.client(), async ({ id }, _, signal) => {
+    if (outages.length === 0) {
+      outages.push(r.server.storeOutage());
+      await sleep(Infinity, signal);
+    }
     signal.throwIfAborted();
+    r.effects.push(id);
   });
   await crash(r, 3, ["a"]);
   r.broker.send(["a"], suspectCopy("1f"), "parking");
-  r.start();
+  r.start({ handler });
   await elapse(60);
   outages[0]?.end();
   await r.claimElsewhere(marker("a")); // as if the release did not arrive

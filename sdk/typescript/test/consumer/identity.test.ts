@@ -89,3 +89,18 @@ test("an ID is exact or unusable", () => {
   for (const id of [2 ** 53, 1n, "é".repeat(257)]) expect(() => checkId(id)).toThrow();
   expect(checkId("x".repeat(512))).toHaveLength(512);
 });
+
+test("an event waits for a server whose clock is behind", async () => {
+  const r = rig();
+  r.server.clock.stop();
+  await elapse(600);
+  r.server.clock.run();
+  const times = new Map([["new", Date.now()], ["future", Date.now() + 3_600_000], ["epoch", 0]]);
+  r.broker.send([...times.keys()]);
+  r.start({ time: ({ id }) => new Date(times.get(id) ?? NaN) });
+  await elapse(240);
+  r.expectEffects([]);
+  await elapse(120);
+  r.expectEffects(["new"]);
+  r.expectDead(["INVALID", "INVALID"]);
+});
