@@ -151,6 +151,9 @@ func TestDuplicatesShareTheVerdict(t *testing.T) {
 		elapse(time.Minute)
 		r.wantEffects()
 		r.wantDeadLetters(2)
+		if r.server.Lookup("orders", markerOfA+"/tried2ex0").State != warifu.StateAbsent {
+			r.Error("the duplicate stopped other handlers for a last try")
+		}
 	})
 }
 

@@ -72,6 +72,22 @@ func TestOwnLostReleaseDoesNotConvictASuspect(t *testing.T) {
 	})
 }
 
+func TestDeployBeforeTheLastTryRunsDoesNotConvictASuspect(t *testing.T) {
+	run(t, func(r *rig) {
+		tried := markerOfA + "/tried1fx0"
+		r.broker.limit = 100
+		r.crash(3, "a")
+		r.claimElsewhere(tried) // the worker gets no confirmation of its verdict
+		r.broker.parking <- suspectCopy("1f")
+		r.runFor(10 * time.Second)
+		r.wantEffects()
+		r.crash(1, "a", markerOfA) // as if its releases were lost
+		r.record(tried)
+		r.runFor(time.Minute)
+		r.wantEffects("a")
+	})
+}
+
 // A neighbour's crash would count against the last try.
 func TestSlowLastTryHasNoNeighbour(t *testing.T) {
 	for name, crashes := range map[string]int{"ordinary": 0, "interrupted once": 1, "interrupted twice": 2} {
@@ -117,6 +133,19 @@ func TestHungLastTryBlocksOthersOnlyForTheStallTimeout(t *testing.T) {
 		elapse(50 * time.Second)
 		r.wantEffects()
 		elapse(10 * time.Second)
+		r.wantEffects("b")
+	})
+}
+
+func TestHungSuspectBlocksOthersBrieflyBeforeItsLastTry(t *testing.T) {
+	run(t, func(r *rig) {
+		r.hanging(true)
+		r.crash(2, "hung")
+		r.send("hung")
+		r.start()
+		elapse(time.Second)
+		r.send("b")
+		elapse(31 * time.Second)
 		r.wantEffects("b")
 	})
 }

@@ -156,11 +156,11 @@ func TestEventWaitsForAServerWhoseClockIsBehind(t *testing.T) {
 		r.server.Clock.Stop()
 		elapse(10 * time.Minute)
 		r.server.Clock.Run()
-		times := map[string]time.Time{"new": time.Now(), "future": time.Now().Add(time.Hour), "epoch": time.Unix(0, 0)}
+		times := map[string]time.Time{"new": time.Now().Add(4 * time.Minute), "future": time.Now().Add(time.Hour), "epoch": time.Unix(0, 0)}
 		r.cfg.Time = func(m *consumer.Message) (time.Time, error) { return times[m.ID], nil }
 		r.send("new", "future", "epoch")
 		r.start()
-		elapse(4 * time.Minute)
+		elapse(8 * time.Minute)
 		r.wantEffects()
 		elapse(2 * time.Minute)
 		r.wantEffects("new")

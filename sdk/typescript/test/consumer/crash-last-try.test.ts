@@ -57,6 +57,23 @@ test("a worker's own lost release does not convict a suspect", async () => {
   r.expectEffects(["a"]);
 });
 
+test("a deploy before the last try runs does not convict a suspect", async () => {
+  const r = rig();
+  r.broker.limit = 100;
+  await crash(r, 3, ["a"]);
+  await r.claimElsewhere(`${marker("a")}/tried1fx0`); // the worker gets no confirmation of its verdict
+  r.broker.send(["a"], suspectCopy("1f"), "parking");
+  const { stop } = r.start();
+  await elapse(10);
+  await stop();
+  r.expectEffects([]);
+  await crash(r, 1, ["a", marker("a")]); // as if its releases were lost
+  await recordLastTry(r, "a", "1fx0");
+  r.start();
+  await elapse(60);
+  r.expectEffects(["a"]);
+});
+
 // A neighbour's crash would count against the last try.
 test.each([0, 1, 2])("a slow last try has no neighbour that was interrupted %i times", async (crashes) => {
   let running = 0;
@@ -89,6 +106,17 @@ test("a hung last try blocks others only for the stall timeout", async () => {
   await elapse(50);
   r.expectEffects([]);
   await elapse(10);
+  r.expectEffects(["b"]);
+});
+
+test("a hung suspect blocks others briefly before its last try", async () => {
+  const r = rig(({ id }) => id === "hung" && never());
+  await crash(r, 2, ["hung"]);
+  r.broker.send(["hung"]);
+  r.start();
+  await elapse(1);
+  r.broker.send(["b"]);
+  await elapse(31);
   r.expectEffects(["b"]);
 });
 

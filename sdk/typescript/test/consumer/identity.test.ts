@@ -95,10 +95,10 @@ test("an event waits for a server whose clock is behind", async () => {
   r.server.clock.stop();
   await elapse(600);
   r.server.clock.run();
-  const times = new Map([["new", Date.now()], ["future", Date.now() + 3_600_000], ["epoch", 0]]);
+  const times = new Map([["new", Date.now() + 240_000], ["future", Date.now() + 3_600_000], ["epoch", 0]]);
   r.broker.send([...times.keys()]);
   r.start({ time: ({ id }) => new Date(times.get(id) ?? NaN) });
-  await elapse(240);
+  await elapse(480);
   r.expectEffects([]);
   await elapse(120);
   r.expectEffects(["new"]);
