@@ -78,7 +78,8 @@ export function theRuns(onBoth: OnBoth): void {
     await s.pass();
     await s.rpc.release({ ...event, attemptId: id(3), fence: (await granted(s, { ...event, attemptId: id(3) })).fence });
     await granted(s, { ...event, attemptId: id(4) });
-    await s.rpc.reconcile({ items: [{ ...event, attemptId: id(4), evidence: Evidence.NOT_STARTED }] });
+    const abandoned = await s.rpc.reconcile({ items: [{ ...event, attemptId: id(4), evidence: Evidence.NOT_STARTED }] });
+    expect(abandoned.results[0]?.result.value).toMatchObject({ settlement: Settlement.RELEASED });
     const run = { ...event, attemptId: other, evidence: Evidence.RAN, ranAt: seconds(secondsNow) };
     const { results } = await s.rpc.reconcile({ items: [run] });
     expect(results[0]?.result.value).toMatchObject({ settlement: Settlement.MAY_RUN_TWICE });
