@@ -150,7 +150,7 @@ func TestDuplicatesShareTheVerdict(t *testing.T) {
 		r.broker.parking <- suspectCopy("2e")
 		elapse(time.Minute)
 		r.wantEffects()
-		r.wantDeadLetters(2)
+		r.wantDead(consumer.ReasonCrashed, consumer.ReasonCrashed)
 		if r.server.Lookup("orders", markerOfA+"/tried2ex0").State != warifu.StateAbsent {
 			r.Error("the duplicate stopped other handlers for a last try")
 		}
