@@ -6,6 +6,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
 // Reason is why a message was parked or dead-lettered: the value of [HeaderReason].
@@ -37,9 +38,6 @@ const (
 	actionIsolate // try again while no other handler runs
 	actionDefer   // wait for an operator to settle a restore mark, while later events continue
 )
-
-// skewMax is how far ahead of its own clock a server allows an event time to be, at most.
-const skewMax = 5 * time.Minute
 
 // decide chooses what to do with a message after an attempt. lastAttempt means that a failed
 // handler gets no further retry.
@@ -75,7 +73,7 @@ func decide(e *warifu.Event, a *Attempt, lastAttempt bool, now time.Time) (actio
 		if call, ok := errors.AsType[*warifu.Error](a.Err); e.Time.IsZero() || ok && !strings.HasSuffix(call.Field, "event_time") {
 			return actionStop, ""
 		}
-		if e.Time.After(time.Unix(0, 0)) && e.Time.Sub(now) <= skewMax { // the server's clock is behind, and will get there
+		if e.Time.After(time.Unix(0, 0)) && e.Time.Sub(now) <= validate.EventTimeSkewMax { // the server's clock is behind, and will get there
 			return actionPause, ""
 		}
 		return actionDeadLetter, ReasonInvalid

@@ -13,8 +13,6 @@ const (
 	contentTypeCharsMax = 255
 	metadataEntriesMax  = 16
 	metadataBytesMax    = 4 << 10
-	// eventTimeSkewMax is the clock error allowed for the producer of an event.
-	eventTimeSkewMax = 5 * time.Minute
 )
 
 func checkEvent(e *warifu.Event) error {
@@ -33,9 +31,9 @@ func checkTime(eventTime, now time.Time, retention time.Duration) error {
 	switch {
 	case eventTime.IsZero():
 		return nil
-	case eventTime.After(now.Add(eventTimeSkewMax)):
+	case eventTime.After(now.Add(validate.EventTimeSkewMax)):
 		return validate.FieldError("event_time", "at most 5 minutes in the future")
-	case !eventTime.After(now.Add(-retention).Add(eventTimeSkewMax)):
+	case !eventTime.After(now.Add(-retention).Add(validate.EventTimeSkewMax)):
 		return warifu.ErrTooOld
 	}
 	return nil

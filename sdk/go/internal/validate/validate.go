@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -20,6 +21,9 @@ const (
 
 // EventIDBytesMax is the maximum length of an event ID.
 const EventIDBytesMax = 512
+
+// EventTimeSkewMax is the clock error allowed for the producer of an event.
+const EventTimeSkewMax = 5 * time.Minute
 
 const (
 	digestsMax     = 8

@@ -1,10 +1,13 @@
-/** The server's limits on names and event IDs. */
+/** The server's limits on names, event IDs and event times. */
 
 import { utf8, wellFormed } from "../encoding/text.js";
 
 // The limits, as error messages state them.
 export const nameLimit = "1-128 characters of [A-Za-z0-9._/-]";
 export const eventIdLimit = "1-512 bytes of UTF-8 without NUL";
+
+/** The clock error allowed for the producer of an event. */
+export const eventTimeSkewMaxMs = 300_000;
 
 /** Whether `name` is a valid consumer or tenant name. */
 export function isName(name: string): boolean {

@@ -3,6 +3,7 @@
 import { backoff } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
+import { eventTimeSkewMaxMs } from "../api/validate.js";
 import type { Delivery, Destination } from "./broker.js";
 import { crashedMessage, type Suspicion } from "./crash-isolation.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
@@ -27,9 +28,6 @@ export type Step =
   | { readonly action: "ack" | "wait" | "isolate" }
   | { readonly action: "retry" | "pause" | "defer" | "stop"; readonly cause: unknown }
   | { readonly action: Destination; readonly reason: Reason; readonly cause: unknown };
-
-/** How far ahead of its own clock a server allows an event time to be, at most. */
-const skewMaxMs = 300_000;
 
 /** Returns the step after an attempt. `last` is true if this was the last attempt that the `maxAttempts` option allows. */
 export function decide(event: WarifuEvent, attempt: Attempt, last: boolean, now: number): Step {
@@ -67,7 +65,8 @@ function undecided(event: WarifuEvent, cause: unknown, now: number): Step {
   // Only an invalid event time can be this message's fault, because its event ID was validated earlier.
   if (event.time === undefined || !cause.field.endsWith("event_time")) return { action: "stop", cause };
   const time = Number(event.time);
-  if (time > 0 && time - now <= skewMaxMs) return { action: "pause", cause }; // the server's clock is behind, and will get there
+  // A time that is right by the worker's clock means that the server's is behind, and will get there.
+  if (time > 0 && time - now <= eventTimeSkewMaxMs) return { action: "pause", cause };
   return { action: "deadLetter", reason: "INVALID", cause };
 }
 

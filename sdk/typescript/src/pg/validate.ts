@@ -3,7 +3,7 @@
 import { WarifuError } from "../api/error.js";
 import type { Completion, WarifuEvent } from "../api/event.js";
 import { isBytes, utf8, wellFormed } from "../encoding/text.js";
-import { eventIdLimit, isEventId, isName, isText, nameLimit } from "../api/validate.js";
+import { eventIdLimit, eventTimeSkewMaxMs, isEventId, isName, isText, nameLimit } from "../api/validate.js";
 
 const digestsMax = 8;
 const schemeCharsMax = 64;
@@ -11,8 +11,6 @@ const digestBytesMax = 64;
 const contentTypeCharsMax = 255;
 const metadataEntriesMax = 16;
 const metadataBytesMax = 4 << 10;
-/** The clock error allowed for the producer of an event. */
-const eventTimeSkewMaxMs = 5 * 60_000;
 
 /** A validation error, worded like the server's. */
 export function invalid(field: string, limit: string): WarifuError {
