@@ -11,7 +11,7 @@ require (
 	github.com/redis/go-redis/v9 v9.24.0
 	github.com/spf13/pflag v1.0.9
 	github.com/twmb/franz-go v1.22.3
-	github.com/warifu/warifu v0.0.0-20270101114755-96df3d97216f
+	github.com/warifu/warifu v0.0.0-20270101133724-085d0983a235
 	github.com/warifu/warifu/sdk/go/brokers/amqp10 v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/brokers/jetstream v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/brokers/kafka v0.0.0-00010101000000-000000000000
