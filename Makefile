@@ -202,8 +202,13 @@ broker-test: brokers relay ts-build ## test every broker adapter against local b
 broker-bench: brokers ## measure each Go adapter's speed and memory with and without deduplication (needs an idle machine)
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -run '^$$' -bench . -benchtime 1x -timeout 30m $(ARGS)
 
-brokers: test-binary
-	@.ci/install postgres
+OTHER_CLIENTS := $(foreach versions,oldest newest,$(TS)/test/consumer/clients/$(versions)/node_modules/.package-lock.json)
+$(OTHER_CLIENTS): %/node_modules/.package-lock.json: %/package-lock.json
+	@cd $* && $(NPM) ci $(NPM_FLAGS)
+
+brokers: test-binary $(OTHER_CLIENTS)
+	@.ci/brokers node22
+	@.ci/install postgres javac
 	@.ci/brokers kafka nats rabbitmq moto redis redis8
 
 .PHONY: examples

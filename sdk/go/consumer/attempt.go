@@ -43,9 +43,11 @@ type attempt struct {
 	number         uint32 // of its grant
 	outcomeUnknown bool
 	rolledBack     bool // an inbox has undone a failed run
-	lookupErr      error
-	record         recordFunc      // set after a failed or declined run, for markers and verdicts
-	aborted        <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
+	// anySchemeMatches means that the consumer's policy accepts digests with no scheme in common.
+	anySchemeMatches bool
+	lookupErr        error
+	record           recordFunc      // set after a failed or declined run, for markers and verdicts
+	aborted          <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
 }
 
 // costly reports whether a failed run may have had an effect, or held its slot until a time limit.

@@ -92,6 +92,8 @@ type Delivery struct {
 	Limit int
 	// Position locates the message in the broker, for logs. It may be empty.
 	Position string
+	// Entry is set if the broker can give the message's position to a later message.
+	Entry LogEntry
 }
 
 // Receipt acknowledges, releases or forwards one delivery. The loop never calls KeepAlive

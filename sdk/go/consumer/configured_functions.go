@@ -26,7 +26,7 @@ func (j *job) read() (skip bool, reason Reason, err error) {
 	j.identity = identity.Identity{}
 	reason, unusable := j.identify()
 	if err = cmp.Or(err, unusable); !isUnavailable(err) {
-		j.identified.Store(true)
+		j.eventID.Store(new(j.identity.ID))
 	}
 	// Do not park a message whose event ID is uncertain. The parked copy would carry that ID in a
 	// header, and later deliveries would trust it.

@@ -96,8 +96,9 @@ func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.De
 			m.Raw = count
 		}
 		s.update(func(s *brokerState) { s.delivered++ })
+		entry, _ := m.Raw.(consumer.LogEntry)
 		deliver(consumer.Delivery{
-			Message: m, OrderKey: m.Key, AckTimeout: ackTimeout, Revoked: s.state().revoked,
+			Entry: entry, Message: m, OrderKey: m.Key, AckTimeout: ackTimeout, Revoked: s.state().revoked,
 			Receipt: &fakeReceipt{s, m, time.Now()}, Count: count, Limit: s.limit, Position: "at-" + m.Key,
 		})
 		return nil

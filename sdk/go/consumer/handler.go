@@ -105,6 +105,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if a.job != nil && a.job.client.Load() == nil {
 		a.job.client.Store(h.client)
 	}
+	if err := a.checkReuse(ctx, e, h.exists); err != nil {
+		return Attempt{Err: err}
+	}
 	result, err := a.invocation.do(ctx, h.client, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
 			// This message was parked or dead-lettered, so its event should have a record, yet the
@@ -209,6 +212,9 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 
 func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
 	a := attemptOf(m)
+	if err := a.checkReuse(ctx, e, h.exists); err != nil {
+		return Attempt{Err: err}
+	}
 	if !a.mayHaveCrashed() {
 		return h.run(ctx, a, &e, m)
 	}

@@ -30,7 +30,11 @@ func (j *job) identify() (Reason, error) {
 		return j.identifyDeadLetter()
 	}
 	if !j.Parked {
-		return j.readIdentity()
+		reason, err := j.readIdentity()
+		if err == nil {
+			err = j.addEntryDigest()
+		}
+		return reason, err
 	}
 	m := &j.Message
 	header, due, _ := strings.Cut(m.Header(HeaderIdentity), dueField)
@@ -148,12 +152,14 @@ func (j *job) warnIfRenamed() {
 // requireRecordIfRaw sets Message.needsRecord if the event ID comes from a broker-assigned value, like
 // an offset. It fails only if the ID function is unavailable.
 func (j *job) requireRecordIfRaw() error {
-	without, err := func() (_ string, err error) {
-		defer recoverTo(&err)
-		return j.cfg.ID(withoutOrigin(j.Message))
-	}()
+	without, err := j.cfg.callID(withoutOrigin(j.Message))
 	if j.Message.needsRecord = err != nil || without != j.identity.ID; isUnavailable(err) {
 		return err
 	}
 	return nil
+}
+
+func (c *Config) callID(m *Message) (_ string, err error) {
+	defer recoverTo(&err)
+	return c.ID(m)
 }

@@ -45,9 +45,10 @@ type job struct {
 	noCrashSince bool
 	unparkable   bool // a copy has no room for its schedule
 	held         bool // as a crash suspect, it has waited in place for the retry period
+	reuse        reuse
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
-	identified   atomic.Bool
+	eventID      atomic.Pointer[string]    // nil until the message is identified
 	handlerStart atomic.Pointer[time.Time] // nil unless the handler is running
 }
 
@@ -167,8 +168,8 @@ func (j *job) stopLoop(ctx context.Context, cause error) (settled bool) {
 
 func (j *job) log() *slog.Logger {
 	attrs := []any{"topic", j.Message.Topic}
-	if j.identified.Load() && j.identity.ID != "" && !j.cfg.HideEventIDs {
-		attrs = append(attrs, "event_id", j.identity.ID)
+	if id := j.eventID.Load(); id != nil && *id != "" && !j.cfg.HideEventIDs {
+		attrs = append(attrs, "event_id", *id)
 	}
 	if j.Position != "" {
 		attrs = append(attrs, "position", j.Position)

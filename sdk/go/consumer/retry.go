@@ -52,6 +52,7 @@ func (j *job) handle(ctx, work context.Context) (settled bool) {
 
 func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
+	j.reuse = reuseOf(&e)
 	alone := j.DeadLetters && j.quarantined()
 	j.history.wasAtFault = j.schedule.atFault || j.schedule.failures > 0 && j.circuit.workedSince(j.schedule.since)
 	if j.Parked {
@@ -64,6 +65,9 @@ func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 		a := j.attempt(ctx, work, &e, alone)
 		if a == nil {
 			return false
+		}
+		if j.requalify(a, &e) {
+			continue
 		}
 		alone = a.declined || a.unmarked
 		r.unrecorded, r.interrupted = r.unrecorded && !a.Failed || a.Result.Applied, a.outcomeUnknown && work.Err() != nil

@@ -63,7 +63,7 @@ func (w *window) slowestHandler(now time.Time) (slowest *job, running time.Durat
 	defer w.mu.Unlock()
 	for j := range w.held {
 		start := j.handlerStart.Load()
-		inUserCode = inUserCode || start != nil || !j.identified.Load() && !j.place.waiting
+		inUserCode = inUserCode || start != nil || j.eventID.Load() == nil && !j.place.waiting
 		if start != nil && now.Sub(*start) > running {
 			slowest, running = j, now.Sub(*start)
 		}

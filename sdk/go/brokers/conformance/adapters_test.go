@@ -8,7 +8,6 @@ import (
 	"time"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/warifu/warifu/internal/poll"
@@ -86,26 +85,6 @@ func (q *queue) wantUnavailable(t *testing.T) {
 	if !errors.Is(errs[0], outbox.ErrUnavailable) {
 		t.Errorf("%s: %v", q.target, errs[0])
 	}
-}
-
-// RabbitMQ confirms a message that no queue receives.
-func TestDeletedDeadLetterQueueLosesNothing(t *testing.T) {
-	each(t, []target{{"rabbitmq", "classic", false}, {"rabbitmq", "classic", true}, {"amqp10", "classic", false}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		w := s.start("")
-		s.send(1)
-		s.drain()
-		must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
-			_, err := ch.QueueDelete(s.dead.Name, false, false, false)
-			return amqp.Queue{}, err
-		}))(t)
-		s.sendBad(consumer.ReasonNoID, event{}, nil)
-		s.await("a failed copy", func() bool { return strings.Contains(w.Output(), "forward") })
-		must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
-			return ch.QueueDeclare(s.dead.Name, true, false, false, false, nil)
-		}))(t)
-		s.verify()
-	})
 }
 
 func TestJetStreamRejectsBackOff(t *testing.T) {

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -54,6 +55,7 @@ type scene struct {
 	workers  []*subprocess.Process
 	slow     time.Duration // added to the handler time of new events
 	idSource string        // see workerConfig
+	clients  string        // see clientsEnv
 	tuning   tuning        // of the workers that start next
 
 	events   []string          // the good ones, in the order of publication
@@ -97,6 +99,9 @@ func (s *scene) start(crash string) *subprocess.Process {
 	args := []string{must(os.Executable())(s.t)}
 	if s.typescript {
 		args, env = must(typeScriptWorker())(s.t), append(env, "NODE_EXTRA_CA_CERTS=") // parsing them takes longer than starting Node
+		if versions := cmp.Or(s.clients, os.Getenv(clientsEnv)); versions != "" {
+			args, env = workerWithClients(versions), append(env, clientsEnv+"="+versions)
+		}
 	}
 	w := subprocess.MustStart(s.t, command(env, args...))
 	s.workers = append(s.workers, w)

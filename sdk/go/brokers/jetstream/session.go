@@ -40,7 +40,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	} else if err != nil {
 		return nil, fatalIfClosed(err)
 	}
-	s.limits = s.pull.CachedInfo().Config
+	s.limits, s.guard = s.pull.CachedInfo().Config, newAckGuard(b.js, s.pull.CachedInfo())
 	return s, nil
 }
 
@@ -57,6 +57,7 @@ func (b *broker) parkingConsumer(ctx context.Context, ackWait time.Duration) (na
 type session struct {
 	*broker
 	pull      natsjs.Consumer
+	guard     *ackGuard
 	limits    natsjs.ConsumerConfig
 	idleSince time.Time // when a message last arrived or session.checkIdle last queried the server
 	name      string    // what the session reads: the source, the parking subject or the dead-letter subject
@@ -81,6 +82,9 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 }
 
 func (s *session) receive(limit int, each func(natsjs.Msg)) error {
+	if s.guard.replaced.Load() {
+		return errConsumerReplaced
+	}
 	batch, err := s.pull.Fetch(min(limit, cmp.Or(s.limits.MaxRequestBatch, limit)), natsjs.FetchMaxWait(min(pullWait, cmp.Or(s.limits.MaxRequestExpires, pullWait))))
 	if err != nil {
 		return fatalIfClosed(err)
@@ -92,6 +96,7 @@ func (s *session) receive(limit int, each func(natsjs.Msg)) error {
 		return s.access.Denied(s.name, err)
 	}
 	s.access.Granted(s.name)
+	s.guard.observe(batch.Error())
 	return batch.Error()
 }
 
@@ -99,11 +104,12 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 	headers := restoreHeaders(m.Headers())
 	d := consumer.Delivery{
 		Message: consumer.Message{Topic: m.Subject(), ID: headers[natsjs.MsgIDHeader], Headers: headers, Body: m.Data(), Raw: m},
-		Receipt: receipt{s.broker, m}, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
+		Receipt: receipt{s.broker, s.guard, m}, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
 	}
 	if meta, err := m.Metadata(); err == nil {
 		d.Count = int(meta.NumDelivered) //nolint:gosec // far below 2^31
 		d.Position = meta.Stream + "/" + strconv.FormatUint(meta.Sequence.Stream, 10)
+		d.Entry = logEntry{m, meta}
 	}
 	return d
 }
@@ -134,13 +140,19 @@ func (s *session) Close(ctx context.Context) error {
 
 type receipt struct {
 	broker *broker
+	guard  *ackGuard
 	msg    natsjs.Msg
 }
 
 func (r receipt) KeepAlive(context.Context) error { return r.msg.InProgress() }
 
 // Ack does not wait for the server: a lost acknowledgement only causes a duplicate.
-func (r receipt) Ack(context.Context, *warifu.Stored) error { return r.msg.Ack() }
+func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+	if err := r.guard.allow(ctx); err != nil {
+		return err
+	}
+	return r.msg.Ack()
+}
 
 func (r receipt) Release(context.Context) error { return r.msg.Nak() }
 

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -35,7 +36,7 @@ type Config struct {
 
 // New returns the adapter for a topic. opts are the client's connection options, such
 // as kgo.SeedBrokers. The adapter sets the group, topic, isolation level, commit mode,
-// producer batching and rebalance callbacks.
+// producer batching, rebalance callbacks and the offset to resume at after a loss of records.
 func New(cfg Config, opts ...kgo.Opt) consumer.Broker {
 	prefix := cfg.Topic + "." + cfg.Group
 	return &broker{cfg: cfg, opts: slices.Clone(opts), topics: adapter.Names{
@@ -58,6 +59,9 @@ type broker struct {
 	// finished records beyond that offset. prefixOnly is set once Kafka has rejected the metadata
 	// as too large. Commits then omit the list.
 	prefixOnly atomic.Bool
+	// uncompressed is set once the broker has rejected compression, as Azure Event Hubs does.
+	uncompressed atomic.Bool
+	firstLogs    sync.Map // each topic's logID when this worker first read it
 }
 
 func (b *broker) logger() *slog.Logger { return cmp.Or(b.cfg.Logger, slog.Default()) }

@@ -37,6 +37,12 @@ func (c checkpoint) finished(offset int64) bool {
 	return offset < c.next && !open
 }
 
+// truncate forgets the records from this offset on.
+func (c checkpoint) truncate(offset int64) checkpoint {
+	kept, _ := slices.BinarySearch(c.open, offset)
+	return checkpoint{slices.Clip(c.open[:kept]), min(c.next, offset)}
+}
+
 func (c checkpoint) equal(other checkpoint) bool {
 	return c.next == other.next && slices.Equal(c.open, other.open)
 }

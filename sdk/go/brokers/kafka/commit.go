@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -70,10 +71,15 @@ func (s *session) commit(ctx context.Context, offsets []progress, inTransaction 
 		send = s.commitInTransaction
 	}
 	for {
-		err := send(ctx, s.topic, member, generation, offsets)
+		err := s.checkUnnamedLog(ctx, offsets)
+		if err == nil {
+			err = send(ctx, s.topic, s.log, member, generation, offsets)
+		}
 		switch {
 		case err == nil:
 			return nil
+		case errors.Is(err, kerr.UnknownTopicOrPartition): // a retry could reach a new topic of this name
+			return fmt.Errorf("commit offsets: %w", err)
 		case rebalancing(err):
 			return errNotCommitted
 		case errors.Is(err, kerr.OffsetMetadataTooLarge):
@@ -85,15 +91,33 @@ func (s *session) commit(ctx context.Context, offsets []progress, inTransaction 
 	}
 }
 
+// metadata lists the unfinished offsets or, without any, names the log. It cannot hold both, because
+// workers of earlier releases would then ignore the list.
+func (s *session) metadata(c commit, log logID) *string {
+	if len(c.open) > 0 || s.prefixOnly.Load() {
+		return new(c.metadata())
+	}
+	return new(log.metadata())
+}
+
+// checkUnnamedLog keeps a commit that does not name its log away from a recreated topic.
+func (s *session) checkUnnamedLog(ctx context.Context, offsets []progress) error {
+	if !s.prefixOnly.Load() && !slices.ContainsFunc(offsets, func(p progress) bool { return len(p.open) > 0 }) {
+		return nil
+	}
+	log, _, err := describeLog(ctx, s.client, s.topic)
+	return cmp.Or(err, s.checkTopicID(log.topic))
+}
+
 func rebalancing(err error) bool {
 	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.StaleMemberEpoch)
 }
 
-func (s *session) commitPlain(ctx context.Context, name, member string, generation int32, offsets []progress) error {
+func (s *session) commitPlain(ctx context.Context, name string, log logID, member string, generation int32, offsets []progress) error {
 	topic := kmsg.OffsetCommitRequestTopic{Topic: name}
 	for _, p := range offsets {
 		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{
-			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: new(p.metadata()),
+			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: s.metadata(p.commit, log),
 		})
 	}
 	req := kmsg.NewPtrOffsetCommitRequest()
@@ -110,7 +134,7 @@ func (s *session) commitPlain(ctx context.Context, name, member string, generati
 	return err
 }
 
-func (s *session) commitInTransaction(ctx context.Context, name, member string, generation int32, offsets []progress) error {
+func (s *session) commitInTransaction(ctx context.Context, name string, log logID, member string, generation int32, offsets []progress) error {
 	id, epoch, err := s.client.ProducerID(ctx)
 	if err != nil {
 		return err
@@ -126,7 +150,7 @@ func (s *session) commitInTransaction(ctx context.Context, name, member string, 
 	topic := kmsg.TxnOffsetCommitRequestTopic{Topic: name}
 	for _, p := range offsets {
 		topic.Partitions = append(topic.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{
-			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: new(p.metadata()),
+			Partition: p.partition.id, Offset: p.offset(), LeaderEpoch: p.epoch, Metadata: s.metadata(p.commit, log),
 		})
 	}
 	req := kmsg.TxnOffsetCommitRequest{

@@ -31,8 +31,7 @@ type batch struct {
 
 type progress struct {
 	partition *partition
-	checkpoint
-	epoch int32
+	commit
 }
 
 // topicState caches whether a topic can be written. A nil error means that it can.
@@ -170,7 +169,7 @@ func (s *session) plan() (b batch) {
 	b.outputs = slices.DeleteFunc(slices.Clone(s.mu.copies), func(o *output) bool { return o.state != due })
 	for _, p := range s.mu.partitions {
 		if c, outputs := p.plan(overdue); !c.equal(p.committed) {
-			b.progress, b.outputs = append(b.progress, progress{p, c, p.epoch}), append(b.outputs, outputs...)
+			b.progress, b.outputs = append(b.progress, progress{p, commit{c, p.epoch}}), append(b.outputs, outputs...)
 		}
 	}
 	return b

@@ -34,10 +34,12 @@ type partition struct {
 	revoked chan struct{}
 	leaving bool
 	paused  bool
+	moved   bool // it starts at another offset than the group has stored
+	rewound bool // the commit has turned out to cover lost records, and that is not logged yet
 
 	committed checkpoint
 	fetched   int64 // the offset after the last fetched record or transaction marker
-	epoch     int32
+	epoch     int32 // the latest leader epoch of the fetched and committed records
 
 	buffered      []*kgo.Record // not yet delivered
 	bufferedBytes int
@@ -61,10 +63,13 @@ func (p *partition) add(records []*kgo.Record) error {
 		if r.Offset < p.fetched {
 			return fmt.Errorf("partition %d went back from offset %d to %d", p.id, p.fetched, r.Offset)
 		}
-		if r.Offset < p.committed.offset() { // the Kafka client has reset its position, so the checkpoint no longer applies
-			p.committed = checkpoint{next: r.Offset}
+		// The Kafka client has reset its position, or this record replaces one that the checkpoint covers.
+		if r.Offset < p.committed.offset() || r.Offset < p.committed.next && p.epoch != noEpoch && r.LeaderEpoch > p.epoch {
+			p.committed, p.rewound = p.committed.truncate(r.Offset), true
 		}
-		p.fetched, p.epoch = min(r.Offset+1, p.end), r.LeaderEpoch
+		if p.fetched = min(r.Offset+1, p.end); r.Offset+1 >= p.committed.next {
+			p.epoch = r.LeaderEpoch
+		}
 		if r.Offset < p.end && !r.Attrs.IsControl() && !p.committed.finished(r.Offset) {
 			p.buffered, p.bufferedBytes = append(p.buffered, r), p.bufferedBytes+recordBytes(r)
 		}

@@ -142,3 +142,27 @@ func TestCheckpointMetadata(t *testing.T) {
 		t.Errorf("committed %v", p.committed)
 	}
 }
+
+// The commit's offset is still in the log, so only the new epoch shows that the records after it are new.
+func TestRecordsThatReplaceFinishedOnesAreDelivered(t *testing.T) {
+	t.Parallel()
+	p := &partition{end: math.MaxInt64, committed: checkpoint{[]int64{5, 8}, 10}, epoch: 3}
+	if err := p.add([]*kgo.Record{{Offset: 5, LeaderEpoch: 2}, {Offset: 6, LeaderEpoch: 3}, {Offset: 7, LeaderEpoch: 4}}); err != nil {
+		t.Fatal(err)
+	}
+	if slots := deliverAll(p); len(slots) != 2 || slots[1].offset != 7 || !p.committed.equal(checkpoint{[]int64{5}, 7}) || p.epoch != 4 {
+		t.Errorf("%d records, commit %v, epoch %d", len(slots), p.committed, p.epoch)
+	}
+}
+
+func TestOnlyAnotherTopicOfTheSameClusterInvalidatesACommit(t *testing.T) {
+	t.Parallel()
+	log := logID{"a", [16]byte{1}}
+	for metadata, want := range map[string]bool{
+		log.metadata(): false, logID{"a", [16]byte{2}}.metadata(): true, logID{"ab", [16]byte{2}}.metadata(): false, "": false, "warifu1:CgQG": false,
+	} {
+		if log.replaces(metadata) != want || (logID{cluster: "a"}).replaces(metadata) {
+			t.Errorf("%q: want %t", metadata, want)
+		}
+	}
+}

@@ -42,9 +42,10 @@ func fallbackCodecs(original *kgo.Record) []kgo.CompressionCodec {
 // for one bad record, so the writer must control which records are sent together. It therefore
 // flushes manually, and nothing else produces through its client.
 type writer struct {
-	client     *kgo.Client
-	compressor atomic.Pointer[kgo.Compressor]
-	loaded     map[string]bool // the topics whose partitions the client knows
+	client       *kgo.Client
+	compressor   atomic.Pointer[kgo.Compressor]
+	uncompressed bool
+	loaded       map[string]bool // the topics whose partitions the client knows
 }
 
 // options returns the producer options. They keep the user's compression setting, and leave size
@@ -62,7 +63,7 @@ func (w *writer) options(configured *kgo.Client) []kgo.Opt {
 
 // Compress implements kgo.Compressor.
 func (w *writer) Compress(dst *bytes.Buffer, src []byte, flags ...kgo.CompressFlag) ([]byte, kgo.CompressionCodecType) {
-	if c := *w.compressor.Load(); c != nil {
+	if c := *w.compressor.Load(); c != nil && !w.uncompressed {
 		return c.Compress(dst, src, flags...)
 	}
 	return src, kgo.CodecNone

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -48,6 +50,9 @@ func publishTopic(ctx context.Context, client *kgo.Client, messages []outbox.Mes
 		}
 	})
 	errs := produce(ctx, client, records)
+	if slices.ContainsFunc(errs, func(err error) bool { return errors.Is(err, kerr.UnknownTopicID) }) {
+		client.PurgeTopicsFromProducing(topic) // otherwise the client never accepts a recreated topic
+	}
 	for i, err := range errs {
 		if errors.Is(err, context.Canceled) {
 			err = cmp.Or(context.Cause(ctx), err)
@@ -92,6 +97,8 @@ func classifyPublish(err error) error {
 		return adapter.Forbidden(err)
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID), errors.Is(err, kerr.InvalidTopicException):
 		return adapter.NoTopic(err)
+	case errors.Is(err, kerr.UnsupportedForMessageFormat), errors.Is(err, kerr.UnsupportedCompressionType):
+		return adapter.Unavailable(fmt.Errorf("the broker may not support compression; turn it off in the client: %w", err))
 	case errors.Is(err, kerr.MessageTooLarge), errors.Is(err, kerr.RecordListTooLarge), errors.Is(err, kerr.InvalidRecord):
 		return err // not marked permanent, because another record in the same batch may be the cause
 	}

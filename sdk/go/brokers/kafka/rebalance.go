@@ -10,26 +10,30 @@ import (
 )
 
 // groupOptions includes the rebalance callbacks, so ctx must last as long as the session.
-func (s *session) groupOptions(ctx context.Context) []kgo.Opt {
+func (s *session) groupOptions(ctx context.Context, configured *kgo.Client) []kgo.Opt {
 	release := func(commit bool) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { s.release(ctx, lost[s.topic], commit) }
 	}
-	opts := []kgo.Opt{
+	// The user's start offset applies only to a new group. Anything that could skip records after a
+	// loss is replaced.
+	start, _ := configured.OptValue(kgo.ConsumeStartOffset).(kgo.Offset)
+	if s.topic != s.topics.Source || s.recreated {
+		start = kgo.NewOffset().AtStart()
+	}
+	return []kgo.Opt{
 		kgo.ConsumerGroup(s.group), kgo.ConsumeTopics(s.topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.OnOffsetsFetched(s.assign), kgo.OnPartitionsRevoked(release(true)), kgo.OnPartitionsLost(release(false)),
+		kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.AdjustFetchOffsetsFn(s.startOffsets),
 	}
-	if s.topic != s.topics.Source {
-		start := kgo.NewOffset().AtStart()
-		opts = append(opts, kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(start))
-	}
-	if s.replay != nil {
-		opts = append(opts, kgo.AdjustFetchOffsetsFn(s.restore))
-	}
-	return opts
 }
 
-func (s *session) assign(_ context.Context, client *kgo.Client, offsets *kmsg.OffsetFetchResponse) error {
-	committed := checkpoints(offsets, s.topic)
+func (s *session) assign(ctx context.Context, client *kgo.Client, offsets *kmsg.OffsetFetchResponse) (err error) {
+	committed := commits(offsets, s.topic, s.log)
+	if s.replay != nil {
+		if committed, _, err = s.replayed(ctx, client); err != nil {
+			return err
+		}
+	}
 	member, _ := client.GroupMetadata()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -38,19 +42,30 @@ func (s *session) assign(_ context.Context, client *kgo.Client, offsets *kmsg.Of
 			if t.Topic != s.topic || s.mu.partitions[o.Partition] != nil {
 				continue
 			}
-			p := &partition{
-				id: o.Partition, member: member, end: math.MaxInt64, revoked: make(chan struct{}),
-				committed: committed[o.Partition],
+			p := &partition{id: o.Partition, member: member, end: math.MaxInt64, revoked: make(chan struct{}), epoch: noEpoch}
+			if c, ok := committed[p.id]; ok {
+				p.committed, p.epoch = c.checkpoint, c.epoch
+				p.moved, p.rewound = c.offset() != o.Offset, c.offset() < o.Offset
 			}
 			if s.replay != nil {
-				if p.end = s.replay.ends[p.id]; o.Offset < 0 {
-					p.committed = s.replay.starts[p.id]
-				}
+				p.end = s.replay.ends[p.id]
 			}
 			s.mu.partitions[p.id] = p
 		}
 	}
 	return nil
+}
+
+// startOffsets replaces the group's offsets where assign has found better ones.
+func (s *session) startOffsets(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id := range offsets[s.topic] {
+		if p := s.mu.partitions[id]; p != nil && p.moved {
+			offsets[s.topic][id] = kgo.NewOffset().At(p.committed.offset())
+		}
+	}
+	return offsets, nil
 }
 
 // release gives up partitions in a rebalance. It waits for any offset commit in progress, which

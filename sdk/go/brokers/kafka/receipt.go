@@ -56,7 +56,15 @@ func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consume
 		slot.orderKey = s.topic
 	}
 	record.Context = context.WithValue(context.Background(), originKey{}, cmp.Or(r.origin, position))
-	return consumer.Delivery{Message: m, OrderKey: m.Key, Revoked: p.revoked, Position: position, Receipt: r}
+	return consumer.Delivery{Message: m, OrderKey: m.Key, Revoked: p.revoked, Position: position, Entry: r, Receipt: r}
+}
+
+func (r *receipt) Stamp() string { return strconv.FormatInt(r.record.Timestamp.UnixMilli(), 10) }
+
+func (r *receipt) Moved() any {
+	moved := *r.record
+	moved.Offset++
+	return &moved
 }
 
 // detach copies a record, so that holding it does not keep its whole fetch response in memory.

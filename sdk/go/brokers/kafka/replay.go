@@ -25,8 +25,7 @@ const (
 
 // replay holds the offset ranges that a dead-letter replay must read.
 type replay struct {
-	starts map[int32]checkpoint // each partition's committed progress when the replay began
-	ends   map[int32]int64      // each partition's end offset when the replay began
+	ends map[int32]int64 // each partition's end offset when the replay began
 	// passed is the offset in each partition below which all records are committed or deleted. It
 	// is guarded by session.mu.
 	passed map[int32]int64
@@ -45,12 +44,11 @@ func (b *broker) newReplay(ctx context.Context, client *kgo.Client) (*replay, er
 	for _, p := range topics[topic].Partitions {
 		partitions = append(partitions, p.Partition)
 	}
-	starts, err := b.replayed(ctx, client)
-	if err != nil {
+	if _, _, err := b.replayed(ctx, client); err != nil { // fails early without access to the groups
 		return nil, err
 	}
 	ends, err := listOffsets(ctx, client, topic, partitions, latest)
-	return &replay{starts: starts, ends: ends}, cmp.Or(kerr.ErrorForCode(topics[topic].ErrorCode), err)
+	return &replay{ends: ends}, cmp.Or(kerr.ErrorForCode(topics[topic].ErrorCode), err)
 }
 
 // watchReplay polls the consumer group's committed offsets to update replay.passed. Local progress
@@ -61,7 +59,7 @@ func (s *session) watchReplay(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	replayed, err := s.replayed(ctx, s.client)
+	replayed, _, err := s.replayed(ctx, s.client)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,13 +31,13 @@ func (s *session) backUpReplay(ctx context.Context) error {
 	if generation <= 0 {
 		return backoff.Sleep(ctx, time.Second)
 	}
-	replayed, err := s.replayed(ctx, s.client)
+	replayed, log, err := s.replayed(ctx, s.client)
 	if err == nil && len(replayed) > 0 {
 		var offsets []progress
 		for id, c := range replayed {
-			offsets = append(offsets, progress{&partition{id: id}, c, -1})
+			offsets = append(offsets, progress{&partition{id: id}, c})
 		}
-		err = s.commitPlain(ctx, s.topics.DeadLetter, member, generation, offsets)
+		err = s.commitPlain(ctx, s.topics.DeadLetter, log, member, generation, offsets)
 	}
 	if rebalancing(err) {
 		return backoff.Sleep(ctx, time.Second)
@@ -52,44 +51,24 @@ func (s *session) backUpReplay(ctx context.Context) error {
 
 // replayed returns how far each partition of the dead-letter topic has been replayed. It uses the
 // replay group's offset if there is one, and otherwise the backup.
-func (b *broker) replayed(ctx context.Context, client *kgo.Client) (map[int32]checkpoint, error) {
-	merged := map[int32]checkpoint{}
+func (b *broker) replayed(ctx context.Context, client *kgo.Client) (map[int32]commit, logID, error) {
+	topic := b.topics.DeadLetter
+	log, partitions, err := describeLog(ctx, client, topic)
+	if err != nil {
+		return nil, log, err
+	}
+	merged := map[int32]commit{}
 	for _, group := range []string{b.cfg.Group + parkedSuffix, b.cfg.Group + deadSuffix} {
 		resp, err := (&kmsg.OffsetFetchRequest{Group: group}).RequestWith(ctx, client)
 		if err == nil {
 			err = kerr.ErrorForCode(resp.ErrorCode)
 		}
 		if errors.Is(err, kerr.GroupAuthorizationFailed) {
-			return nil, groupDenied(group, err)
+			return nil, log, groupDenied(group, err)
 		} else if err != nil {
-			return nil, fmt.Errorf("read the offsets of group %s: %w", group, err)
+			return nil, log, fmt.Errorf("read the offsets of group %s: %w", group, err)
 		}
-		maps.Copy(merged, checkpoints(resp, b.topics.DeadLetter))
+		maps.Copy(merged, commits(resp, topic, log))
 	}
-	return merged, nil
-}
-
-// checkpoints returns the progress of each partition that has a committed offset.
-func checkpoints(resp *kmsg.OffsetFetchResponse, topic string) map[int32]checkpoint {
-	found := map[int32]checkpoint{}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			if t.Topic == topic && p.Offset >= 0 {
-				found[p.Partition] = parseCheckpoint(p.Offset, *cmp.Or(p.Metadata, new("")))
-			}
-		}
-	}
-	return found
-}
-
-// restore starts each partition of a replay at its committed or backed-up offset.
-func (s *session) restore(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id := range offsets[s.topic] {
-		if p := s.mu.partitions[id]; p != nil && p.committed.offset() > 0 {
-			offsets[s.topic][id] = kgo.NewOffset().At(p.committed.offset())
-		}
-	}
-	return offsets, nil
+	return merged, log, locate(ctx, client, topic, partitions, merged)
 }

@@ -29,6 +29,9 @@ type session struct {
 	*broker
 	topic, group, transactionalID string
 
+	log       logID
+	recreated bool // the topic is not the one that this worker first read
+
 	client *kgo.Client
 	opened chan struct{} // closed once client is set
 	replay *replay       // nil unless the session replays the dead-letter topic
@@ -108,7 +111,11 @@ func (s *session) open(ctx, sessionCtx context.Context) error {
 			return err
 		}
 	}
-	opts := slices.Concat([]kgo.Opt{kgo.FetchMaxWait(fetchMaxWait)}, s.opts, s.writer.options(admin), s.groupOptions(sessionCtx), []kgo.Opt{
+	if s.log, _, err = describeLog(ctx, admin, s.topic); err != nil {
+		return err
+	}
+	s.recreated, s.writer.uncompressed = s.noteLog(s.topic, s.log), s.uncompressed.Load()
+	opts := slices.Concat([]kgo.Opt{kgo.FetchMaxWait(fetchMaxWait)}, s.opts, s.writer.options(admin), s.groupOptions(sessionCtx, admin), []kgo.Opt{
 		// Keep transaction markers (control records) so that their offsets are committed too.
 		// Otherwise the group's lag would never reach 0.
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), requestVersions(admin),
@@ -137,6 +144,10 @@ func (s *session) fail(err error) {
 		err = consumer.ConfigError("access to transactional ID %q is denied; grant WRITE on it with kafka-acls.sh: %w", s.transactionalID, err)
 	case errors.Is(err, kerr.InconsistentGroupProtocol):
 		err = fmt.Errorf("the members of group %q use another assignor; upgrade its TypeScript workers, or set kgo.Balancers: %w", s.group, err)
+	case errors.Is(err, kerr.UnsupportedForMessageFormat), errors.Is(err, kerr.UnsupportedCompressionType):
+		if !s.uncompressed.Swap(true) {
+			err = fmt.Errorf("the broker may not support compression, so the adapter turns it off: %w", err)
+		}
 	case errors.Is(err, io.EOF): // a bare io.EOF from Fetch would mean that a dead-letter replay is complete
 		err = fmt.Errorf("connection closed: %w", err)
 	}
@@ -151,6 +162,14 @@ func groupDenied(group string, err error) error {
 func (s *session) poll(ctx context.Context) (err error) {
 	defer s.client.AllowRebalance()
 	fetches := s.client.PollFetches(ctx)
+	for _, f := range fetches.Errors() {
+		if loss, ok := errors.AsType[*kgo.ErrDataLoss](f.Err); ok {
+			return s.recoverFromLoss(ctx, loss)
+		}
+	}
+	if fetches.EachTopic(func(t kgo.FetchTopic) { err = cmp.Or(err, s.checkTopicID(t.TopicID)) }); err != nil {
+		return err
+	}
 	defer s.fetchable.notify()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,7 +178,10 @@ func (s *session) poll(ctx context.Context) (err error) {
 		case f.Err != nil:
 			err = errors.Join(err, fmt.Errorf("fetch %s: %w", s.topic, f.Err))
 		case p != nil:
-			err = errors.Join(err, p.add(f.Records))
+			if err = errors.Join(err, p.add(f.Records)); p.rewound {
+				p.rewound = false
+				s.logger().WarnContext(ctx, "warifu: a partition has lost records that the group had read", "topic", s.topic, "partition", p.id)
+			}
 			s.setPaused(p, p.paused || p.bufferedBytes >= bufferBytesMax || p.fetched >= p.end)
 		case len(f.Records) > 0:
 			err = errors.Join(err, fmt.Errorf("fetch %s/%d: %w", s.topic, f.Partition, errRevoked))

@@ -156,8 +156,17 @@ func (s *session) readNew(ctx context.Context, limit int64) ([]redis.XMessage, e
 
 // reclaim takes over the entries of dead workers.
 func (s *session) reclaim(ctx context.Context, limit int64) ([]redis.XMessage, error) {
+	// XAUTOCLAIM reports a trimmed entry even while a live worker handles it, so start at an idle one.
+	idle, err := s.client.XPendingExt(ctx, &redis.XPendingExtArgs{Stream: s.stream, Group: s.group, Idle: s.cfg.ClaimAfter, Start: s.cursor, End: "+", Count: limit}).Result()
+	if err != nil {
+		return nil, err
+	}
+	if len(idle) == 0 {
+		s.cursor, s.nextScan = scanStart, time.Now().Add(s.cfg.ClaimAfter/2)
+		return nil, nil
+	}
 	entries, cursor, trimmed, err := s.client.XAutoClaimWithDeleted(ctx, &redis.XAutoClaimArgs{
-		Stream: s.stream, Group: s.group, Consumer: s.cfg.Consumer, MinIdle: s.cfg.ClaimAfter, Start: s.cursor, Count: limit,
+		Stream: s.stream, Group: s.group, Consumer: s.cfg.Consumer, MinIdle: s.cfg.ClaimAfter, Start: idle[0].ID, Count: int64(len(idle)),
 	}).Result()
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import { headers as newHeaders, type NatsConnection } from "@nats-io/transport-n
 import type { Delivery, Names, Session } from "../consumer/broker.js";
 import { EndOfReplayError, isCopyHeader, TooLargeError } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
+import { AckGuard } from "./jetstream-ack-guard.js";
 import { type AckLimitWatch, ping, responseTimeoutMs } from "./jetstream-health.js";
 import { DeniedError } from "./permissions.js";
 
@@ -38,6 +39,7 @@ export function explain(error: unknown): never {
 
 export class JetStreamSession implements Session {
   readonly #pull: Consumer;
+  readonly #guard: AckGuard;
   #ended = false;
   #mayAcknowledge = false;
 
@@ -50,6 +52,7 @@ export class JetStreamSession implements Session {
     private readonly last = Infinity,
   ) {
     this.#pull = jetstream(connection).consumers.getConsumerFromInfo(info);
+    this.#guard = new AckGuard(this.#pull, info.created);
   }
 
   /**
@@ -58,6 +61,7 @@ export class JetStreamSession implements Session {
    */
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
     if (this.#ended) throw new EndOfReplayError();
+    this.#guard.throwIfReplaced();
     const { max_batch: batchMax = 0 } = this.info.config;
     const batch = await this.#pull.fetch({ max_messages: batchMax > 0 ? Math.min(limit, batchMax) : limit, expires: pullWaitMs });
     const newer: JsMsg[] = [];
@@ -73,6 +77,7 @@ export class JetStreamSession implements Session {
     // The timeout is needed because a pull never ends while the client is disconnected.
     const empty = await within(pullWaitMs + responseTimeoutMs, receive).catch((error: unknown) => {
       batch.stop();
+      this.#guard.doubt();
       throw error;
     });
     if (empty) await this.ackLimit?.check(this.#pull);
@@ -99,6 +104,7 @@ export class JetStreamSession implements Session {
       count: raw.info.deliveryCount,
       limit: Math.max(maxDeliver, 0),
       position: `${raw.info.stream}/${raw.seq}`,
+      entry: { stamp: () => BigInt(raw.info.timestampNanos).toString(), moved: () => moved(raw) },
       keepAlive: { timeoutMs: ackWait / nanosPerMs, extend: () => raw.working() },
       ack: () => this.#ack(raw),
       release: () => raw.nak(),
@@ -111,6 +117,7 @@ export class JetStreamSession implements Session {
    * permission. After that it does not wait, because a lost acknowledgement only causes a redelivery.
    */
   async #ack(raw: JsMsg): Promise<void> {
+    await this.#guard.allow();
     if (this.#mayAcknowledge) raw.ack();
     else await raw.ackAck().catch(explain);
     this.#mayAcknowledge = true;
@@ -125,6 +132,11 @@ export class JetStreamSession implements Session {
     for (const [name, value] of Object.entries(extra)) headers.set(name, value);
     await jetstream(this.connection).publish(subject, raw.data, { headers }).catch(failCopy);
   }
+}
+
+function moved(raw: JsMsg): unknown {
+  const seq = raw.seq + 1;
+  return Object.create(raw, { seq: { value: seq }, info: { value: { ...raw.info, streamSequence: seq } } });
 }
 
 function failCopy(cause: unknown): never {

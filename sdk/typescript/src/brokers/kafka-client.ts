@@ -1,12 +1,12 @@
 /** Typed access to the protocol requests and errors of `@platformatic/kafka`. */
 
 import type * as Kafka from "@platformatic/kafka";
+import { ConfigError } from "../consumer/broker.js";
 
 /** The `@platformatic/kafka` module, which is loaded on first use. */
 export type Library = typeof Kafka;
 
 interface Requests {
-  Fetch: typeof Kafka.fetchV17.api.async;
   FindCoordinator: typeof Kafka.findCoordinatorV6.api.async;
   Heartbeat: typeof Kafka.heartbeatV4.api.async;
   JoinGroup: typeof Kafka.joinGroupV9.api.async;
@@ -20,37 +20,82 @@ type Arguments<Name extends keyof Requests> = Parameters<Requests[Name]> extends
 type Response<Name extends keyof Requests> = Awaited<ReturnType<Requests[Name]>>;
 export type TopicMetadata = Response<"Metadata">["topics"][number];
 
+/** The library's exports that the adapter uses. Most are its protocol layer, which changes more than its clients. */
+const needed = [
+  "Base", "Reader", "Writer", "ResponseError", "createAPI", "parseBroker", "readRecord", "compressionsAlgorithms",
+  "fetchV12", "fetchV13",
+] as const;
+
+/** Loads the library. It is an ES module, which a CommonJS program can only import dynamically. */
+export async function loadLibrary(): Promise<Library> {
+  const library = await import("@platformatic/kafka");
+  const missing = needed.find((name) => !(name in library)) ?? ("connections" in library.Base.prototype ? undefined : "connections");
+  if (missing === undefined) return library;
+  throw new ConfigError(`this version of @platformatic/kafka has no "${missing}"; install a version from 1.34 to 2.15`);
+}
+
+/** One life of a topic. Its ID changes when it is deleted and created again. */
+export interface Log {
+  readonly cluster: string;
+  readonly topic: TopicMetadata;
+}
+
 /** Sends single requests over a client's connections, in the newest protocol version that client and broker support. */
 export class Requester {
+  readonly #seeds: Kafka.Broker[];
+  #brokers: Response<"Metadata">["brokers"] = [];
+  #versions: Awaited<ReturnType<Kafka.Base["listApis"]>> | undefined;
+
   constructor(
-    private readonly library: Library,
-    private readonly client: Pick<Kafka.Base, "connections" | typeof Kafka.kGetApi | typeof Kafka.kGetBootstrapConnection>,
-  ) {}
+    readonly library: Library,
+    private readonly client: Pick<Kafka.Base, "connections" | "listApis">,
+    options: Kafka.BaseOptions,
+  ) {
+    this.#seeds = options.bootstrapBrokers.map((broker) => library.parseBroker(broker));
+  }
 
   async send<Name extends keyof Requests>(to: Kafka.Broker | "any", name: Name, ...args: Arguments<Name>): Promise<Response<Name>> {
-    const { client, library } = this;
-    const getApi: typeof Kafka.kGetApi = library.kGetApi;
-    const getAny: typeof Kafka.kGetBootstrapConnection = library.kGetBootstrapConnection;
-    const api = await promised<Kafka.API<unknown[], Response<Name>>>((done) => client[getApi](name, done));
-    const connection = await (to === "any" ? promised<Kafka.Connection>((done) => client[getAny](done)) : client.connections.get(to));
-    return api.async(connection, ...args);
+    // The library exports each version of a request under a name such as "metadataV12".
+    const apis = this.library as unknown as Partial<Record<string, { api: Kafka.API<unknown[], Response<Name>> }>>;
+    const prefix = `${name.charAt(0).toLowerCase()}${name.slice(1)}V`;
+    const api = (await this.versions(name)).map((version) => apis[prefix + String(version)]?.api).find(Boolean);
+    if (api === undefined) throw new ConfigError(`the broker and @platformatic/kafka have no version of ${name} in common`);
+    return api.async(await this.connection(to), ...args);
+  }
+
+  /** Returns the versions of a request that the broker supports, newest first. */
+  async versions(request: string): Promise<number[]> {
+    this.#versions ??= await this.client.listApis();
+    const { minVersion = 0, maxVersion = -1 } = this.#versions.find(({ name }) => name === request) ?? {};
+    return Array.from({ length: maxVersion - minVersion + 1 }, (_, i) => maxVersion - i);
+  }
+
+  connection(to: Kafka.Broker | "any"): Promise<Kafka.Connection> {
+    const { connections } = this.client;
+    return to === "any" ? connections.getFirstAvailable([...this.#seeds, ...this.#brokers]) : connections.get(to);
   }
 
   /** Unlike the client's `metadata` method, this returns per-topic and per-partition errors as data. */
   async topics(names: readonly string[]): Promise<Map<string, TopicMetadata>> {
-    const { topics } = await this.send("any", "Metadata", [...names], false, true).catch((error: unknown) => {
-      // A ResponseError carries the whole response; other errors have none.
-      const { response } = error as { response?: Partial<Response<"Metadata">> };
-      if (response?.topics === undefined) throw error;
-      return { topics: response.topics };
-    });
-    return new Map(topics.map((topic) => [topic.name ?? "", topic]));
+    return new Map((await this.#metadata(names)).topics.map((topic) => [topic.name ?? "", topic]));
   }
-}
 
-function promised<T>(call: (done: Kafka.Callback<T>) => void): Promise<T> {
-  // The client passes a value whenever it passes no error.
-  return new Promise((resolve, reject) => call((error, value) => (error ? reject(error) : resolve(value as T))));
+  async log(name: string): Promise<Log> {
+    const { clusterId, topics: [topic] } = await this.#metadata([name]);
+    if (topic?.errorCode !== 0) throw new Error(`topic ${name} is missing or unreadable (error ${String(topic?.errorCode)})`);
+    return { cluster: clusterId ?? "", topic };
+  }
+
+  async #metadata(names: readonly string[]): Promise<Response<"Metadata">> {
+    const metadata = await this.send("any", "Metadata", [...names], false, true).catch((error: unknown) => {
+      // A ResponseError carries the whole response; other errors have none.
+      const { response } = error as { response?: Response<"Metadata"> };
+      if (response?.topics === undefined) throw error;
+      return response;
+    });
+    this.#brokers = metadata.brokers;
+    return metadata;
+  }
 }
 
 type ProtocolError = Error & { readonly apiId?: string; readonly memberId?: string };

@@ -1,9 +1,11 @@
 /** Parks or dead-letters a Kafka record by publishing a copy of it to another topic. */
 
+import zlib from "node:zlib";
 import type { Producer } from "@platformatic/kafka";
 import { type Destination, isCopyHeader, type Names, TooLargeError } from "../consumer/broker.js";
 import { explain, findCode } from "./kafka-client.js";
 import type { KafkaRecord } from "./kafka-partition.js";
+import { codecs } from "./kafka-records.js";
 
 /**
  * The header with the original record's topic, partition and offset. Only Go workers use it. Their handlers can return
@@ -11,8 +13,10 @@ import type { KafkaRecord } from "./kafka-partition.js";
  * produced, from a duplicate at another offset, for which they are not.
  */
 const originHeader = "warifu-origin";
-/** The compression codecs, indexed by their number in a record batch. */
-const codecs = ["none", "gzip", "snappy", "lz4", "zstd"] as const;
+const tooLargeCodes = ["MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE"];
+/** Azure Event Hubs rejects compression with these. */
+const uncompressedOnlyCodes = ["UNSUPPORTED_FOR_MESSAGE_FORMAT", "UNSUPPORTED_COMPRESSION_TYPE"];
+const zstdAvailable = "zstdCompressSync" in zlib;
 
 export function positionOf({ topic, partition, offset }: KafkaRecord): string {
   return `${topic}/${partition}/${offset}`;
@@ -39,8 +43,10 @@ export async function sendCopy(producer: CopyProducer, names: Names, copy: Copy)
       await producer.send({ messages: [message], compression });
       return;
     } catch (error) {
-      if (!findCode(error, "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE")) throw explain(error);
-      cause = error;
+      producer.clearMetadata(); // the topic may have been recreated
+      const unsupported = findCode(error, ...uncompressedOnlyCodes) ?? (compression === "zstd" && !zstdAvailable);
+      if (!findCode(error, ...tooLargeCodes) && (compression === "none" || !unsupported)) throw explain(error);
+      cause ??= error;
     }
   }
   throw new TooLargeError(`the copy exceeds max.message.bytes of topic ${message.topic}`, { cause });

@@ -22,7 +22,9 @@ export interface MemberOptions {
 export interface Commit {
   readonly index: number;
   readonly offset: bigint;
-  readonly metadata?: string | null;
+  /** The latest leader epoch of the records before the offset, or -1. */
+  readonly epoch: number;
+  readonly metadata: string | null;
 }
 
 /**
@@ -58,7 +60,7 @@ export class GroupMember {
   ) {
     const { library, connection, membership } = options;
     this.#client = new library.Base({ ...connection, requestTimeout: joinTimeoutMs + membership.rebalanceTimeout });
-    this.#requester = new Requester(library, this.#client);
+    this.#requester = new Requester(library, this.#client, connection);
   }
 
   /** Joins the group and returns the assigned partitions. The caller must first stop work on its previous ones. */
@@ -92,14 +94,16 @@ export class GroupMember {
     const query = { groupId: this.options.group, memberEpoch: -1, topics: null };
     const { groups } = await this.#request((to) => this.#requester.send(to, "OffsetFetch", [query], false));
     const partitions = groups[0]?.topics.find(({ name }) => name === this.options.topic)?.partitions ?? [];
-    return partitions.map((p) => ({ index: p.partitionIndex, offset: p.committedOffset, metadata: p.metadata ?? null }));
+    return partitions.map(({ partitionIndex: index, committedOffset: offset, committedLeaderEpoch: epoch, metadata }) => {
+      return { index, offset, epoch, metadata: metadata ?? null };
+    });
   }
 
   async commit(offsets: readonly Commit[], name = this.options.topic): Promise<void> {
     const { group } = this.options;
     const [id, generation] = [this.#id, this.#generation]; // fixed for all retries, so Kafka rejects one after a rebalance
-    const partitions = offsets.map(({ index, offset, metadata = null }) => {
-      return { partitionIndex: index, committedOffset: offset, committedLeaderEpoch: -1, committedMetadata: metadata };
+    const partitions = offsets.map(({ index, offset, epoch, metadata }) => {
+      return { partitionIndex: index, committedOffset: offset, committedLeaderEpoch: epoch, committedMetadata: metadata };
     });
     await this.#request((to) => this.#requester.send(to, "OffsetCommit", group, generation, id, null, [{ name, partitions }]));
   }

@@ -14,7 +14,7 @@ const errorCodes = { unknownTopic: 3, invalidTopic: 17, denied: 29 };
 export async function inspect(library: Library, connection: BaseOptions, names: Names): Promise<BrokerSettings> {
   const admin = new library.Admin(connection);
   try {
-    const topics = await new Requester(library, admin).topics(Object.values(names));
+    const topics = await new Requester(library, admin, connection).topics(Object.values(names));
     checkTopic(topics, names.source, "READ");
     checkTopic(topics, names.deadLetter, "WRITE");
     checkTopic(topics, names.parking, "READ");

@@ -1,6 +1,7 @@
 /** Buffers a partition's records and tracks its commit offset, for as long as the partition is assigned. */
 
-import type { RecordsBatch } from "@platformatic/kafka";
+import type { Fetched, Position } from "./kafka-fetch.js";
+import { type Batch, codecBits } from "./kafka-records.js";
 
 /** A fetched record. */
 export interface KafkaRecord {
@@ -13,15 +14,12 @@ export interface KafkaRecord {
   readonly headers: readonly (readonly [Buffer | null, Buffer | null])[];
 }
 
-export interface Fetched {
-  readonly records?: readonly RecordsBatch[];
-  readonly abortedTransactions: readonly { readonly producerId: bigint; readonly firstOffset: bigint }[];
-}
-
 export interface Delivered {
   readonly record: KafkaRecord;
   /** The compression of the record's batch. */
   readonly codec: number;
+  /** The record's timestamp. Unlike `record.timestamp`, it is the broker's if the topic has LogAppendTime. */
+  readonly stamp: bigint;
   readonly settle: () => void;
 }
 
@@ -29,7 +27,7 @@ export interface Delivered {
 const bufferBytesMax = 2 << 20;
 /** Approximates the memory of an empty record. */
 const recordOverhead = 256;
-const codecBits = 0x07;
+const appendTimeBit = 0x08;
 const transactionalBit = 0x10;
 const controlBit = 0x20;
 
@@ -37,7 +35,7 @@ export class Partition {
   readonly revoked = new AbortController();
   /** The offset that Kafka has stored. */
   committed: bigint;
-  readonly #buffered: { readonly record: KafkaRecord; readonly codec: number; readonly bytes: number }[] = [];
+  readonly #buffered: (Omit<Delivered, "settle"> & { readonly bytes: number })[] = [];
   #bufferedBytes = 0;
   /** The offsets of the records that are delivered but not yet finished (settled), in ascending order. */
   readonly #unsettled = new Set<bigint>();
@@ -49,6 +47,8 @@ export class Partition {
     public position: bigint,
     /** A dead-letter replay stops before this offset. */
     private readonly end = 1n << 63n,
+    /** The leader epoch of the last fetched record, or -1. */
+    public epoch = -1,
   ) {
     this.committed = position;
   }
@@ -71,7 +71,7 @@ export class Partition {
   }
 
   /** Buffers the records of a fetch response, except those of aborted transactions. */
-  add({ records: batches = [], abortedTransactions }: Fetched): void {
+  add({ records: batches, abortedTransactions }: Pick<Fetched, "records" | "abortedTransactions">): void {
     const pending = [...abortedTransactions].sort((a, b) => Number(a.firstOffset - b.firstOffset));
     const aborting = new Set<bigint>(); // producers inside an aborted transaction, until its control batch ends it
     for (const batch of batches) {
@@ -79,17 +79,26 @@ export class Partition {
       for (; pending[0] !== undefined && pending[0].firstOffset <= last; pending.shift()) aborting.add(pending[0].producerId);
       if ((batch.attributes & controlBit) !== 0) aborting.delete(batch.producerId);
       else if ((batch.attributes & transactionalBit) === 0 || !aborting.has(batch.producerId)) this.#buffer(batch);
-      if (last >= this.position) this.position = last < this.end ? last + 1n : this.end;
+      if (last >= this.position) [this.position, this.epoch] = [last < this.end ? last + 1n : this.end, batch.partitionLeaderEpoch];
     }
   }
 
-  #buffer({ records, attributes, firstOffset, firstTimestamp }: RecordsBatch): void {
+  /** Forgets the records from this position on, because the log has lost them. */
+  rewind({ position, epoch }: Position): void {
+    const first = this.commit;
+    [this.position, this.epoch] = [first < position ? first : position, epoch];
+    this.#buffered.length = 0;
+    this.#unsettled.clear();
+  }
+
+  #buffer({ records, attributes, firstOffset, firstTimestamp, maxTimestamp }: Batch): void {
     for (const { offsetDelta, timestampDelta, key, value, headers, length } of records) {
       const offset = firstOffset + BigInt(offsetDelta);
       const timestamp = firstTimestamp + timestampDelta;
       if (offset < this.position || offset >= this.end) continue; // a batch can start before the requested offset
       const record = { topic: this.topic, partition: this.index, offset, timestamp, key, value, headers };
-      this.#buffered.push({ record, codec: attributes & codecBits, bytes: length + recordOverhead });
+      const stamp = (attributes & appendTimeBit) === 0 ? timestamp : maxTimestamp;
+      this.#buffered.push({ record, stamp, codec: attributes & codecBits, bytes: length + recordOverhead });
       this.#bufferedBytes += length + recordOverhead;
     }
   }
@@ -101,7 +110,7 @@ export class Partition {
     const { offset } = next.record;
     this.#bufferedBytes -= next.bytes;
     this.#unsettled.add(offset);
-    return { record: detach(next.record), codec: next.codec, settle: () => void this.#unsettled.delete(offset) };
+    return { record: detach(next.record), codec: next.codec, stamp: next.stamp, settle: () => void this.#unsettled.delete(offset) };
   }
 }
 

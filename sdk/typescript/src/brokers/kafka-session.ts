@@ -6,14 +6,16 @@
  * `fetch` throws an uncatchable error on the control record of an empty aborted transaction.
  */
 
-import type { ClusterMetadata, Consumer } from "@platformatic/kafka";
+import type { Consumer } from "@platformatic/kafka";
 import { sleep } from "../runtime/clock.js";
 import { type Delivery, type Destination, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";
-import { explain, findCode, Requester } from "./kafka-client.js";
+import { explain, findCode, type Log, Requester } from "./kafka-client.js";
 import { type CopyProducer, positionOf, sendCopy } from "./kafka-copy.js";
+import { type Fetched, fetchError, fetchFrom, type Position } from "./kafka-fetch.js";
 import { type Commit, GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
 import { checkTopic } from "./kafka-inspect.js";
+import { corrected, isReplaced, metadataOf } from "./kafka-log-change.js";
 import { type Delivered, Partition } from "./kafka-partition.js";
 
 interface SessionOptions extends MemberOptions {
@@ -31,9 +33,6 @@ const idleMs = 50;
 const fetchMaxWaitMs = 500;
 /** How many consecutive failed fetches are retried. It is enough to outlast a leader election. */
 const fetchRetries = 20;
-const fetchMaxBytes = 10 << 20;
-const partitionMaxBytes = 1 << 20;
-const readCommitted = 1;
 const earliest = -2n;
 const latest = -1n;
 
@@ -48,6 +47,8 @@ export class KafkaSession implements Session {
   readonly #ended = new AbortController();
   #partitions: Partition[] = [];
   #fetchFailures = 0;
+  /** The topic as it was when the session began. Set by `#start`. */
+  #log!: Log;
   #background: Promise<unknown> | undefined;
   /** Set only in a replay: each partition's end offset, and whether the group has committed up to it. */
   #replay: { readonly end: bigint; passed: boolean }[] | undefined;
@@ -66,7 +67,7 @@ export class KafkaSession implements Session {
   private constructor(private readonly options: SessionOptions) {
     const { library, connection, group } = options;
     this.#client = new library.Consumer({ ...connection, groupId: group });
-    this.#requester = new Requester(library, this.#client);
+    this.#requester = new Requester(library, this.#client, connection);
     this.#producer = new library.Producer({ ...connection, acks: -1 });
     this.#member = new GroupMember(options, this.#ended.signal);
   }
@@ -112,6 +113,7 @@ export class KafkaSession implements Session {
       checkTopic(await this.#requester.topics([topic]), topic, "READ");
       this.#replay = (await this.#offsets(latest)).map((end) => ({ end, passed: end === 0n }));
     }
+    this.#log = await this.#requester.log(topic);
     const repeat = async (step: () => Promise<void>): Promise<void> => {
       while (!this.#ended.signal.aborted) await step().catch((error: unknown) => this.#fail(error));
     };
@@ -146,7 +148,7 @@ export class KafkaSession implements Session {
     const starts = await this.#starts(await this.#member.join());
     const endOf = (index: number): bigint | undefined => this.#replay && (this.#replay[index]?.end ?? 0n);
     this.#ended.signal.throwIfAborted();
-    this.#partitions = [...starts].map(([index, start]) => new Partition(topic, index, start, endOf(index)));
+    this.#partitions = starts.map(({ index, position, epoch }) => new Partition(topic, index, position, endOf(index), epoch));
     this.#changed.notify();
     for (let beatAt = 0; await sleep(Math.min(commitIntervalMs, membership.heartbeatInterval), this.#ended.signal); ) {
       await this.#commit(this.#partitions);
@@ -161,7 +163,7 @@ export class KafkaSession implements Session {
   async #watchReplay(): Promise<void> {
     if (this.#replay === undefined || this.#partitions.length === this.#replay.length) return;
     const starts = await this.#starts([...this.#replay.keys()]);
-    for (const [index, partition] of this.#replay.entries()) partition.passed = (starts.get(index) ?? 0n) >= partition.end;
+    for (const [index, partition] of this.#replay.entries()) partition.passed = (starts[index]?.position ?? 0n) >= partition.end;
     this.#changed.notify();
   }
 
@@ -192,18 +194,26 @@ export class KafkaSession implements Session {
     return byIndex([...(await read(groups.parking)), ...(await read(groups.deadLetter))]);
   }
 
-  /** Returns each partition's committed offset. If that is missing or out of range, returns its earliest offset. */
-  async #starts(partitions: number[]): Promise<Map<number, bigint>> {
-    if (partitions.length === 0) return new Map();
+  /** Returns each partition's committed position or, if that is missing or no longer applies, its earliest offset. */
+  async #starts(partitions: number[]): Promise<Position[]> {
+    if (partitions.length === 0) return [];
     const committed = this.#replay ? await this.#replayed() : byIndex(await this.#member.committed());
     this.#client.clearMetadata(); // the partitions may be new
-    const [first, end] = await Promise.all([this.#offsets(earliest), this.#offsets(latest)]);
-    return new Map(
-      partitions.map((index) => {
-        const [at = -1n, low = 0n, high = at] = [committed.get(index)?.offset, first[index], end[index]];
-        return [index, at >= low && at <= high ? at : low];
-      }),
-    );
+    const first = await this.#offsets(earliest);
+    const inLog = (at: Position): Position => {
+      const low = first[at.index] ?? 0n;
+      return at.position > low ? at : { index: at.index, position: low, epoch: -1 };
+    };
+    const starts = partitions.map((index) => {
+      const commit = committed.get(index);
+      const { offset = 0n, epoch = -1 } = commit && !isReplaced(commit, this.#log) ? commit : {};
+      return inLog({ index, position: offset, epoch });
+    });
+    if (this.#replay === undefined) return starts;
+    // A replay does not fetch a partition that seems to be finished, so it must look for a loss now.
+    const located = new Map<number, Position>();
+    await this.#fetch(starts, 0, async (at, fetched) => void located.set(at.index, (await this.#check(at, fetched)) ?? at));
+    return starts.map((at) => inLog(located.get(at.index) ?? at));
   }
 
   async #offsets(timestamp: bigint): Promise<bigint[]> {
@@ -212,17 +222,13 @@ export class KafkaSession implements Session {
   }
 
   async #poll(): Promise<void> {
-    const { topic } = this.options;
     const wanted = this.#partitions.filter((partition) => !partition.full);
     if (wanted.length === 0) {
       await sleep(idleMs, this.#ended.signal);
       return;
     }
     try {
-      const metadata = await this.#client.metadata({ topics: [topic] });
-      const leaderOf = ({ index }: Partition): number => metadata.topics.get(topic)?.partitions[index]?.leader ?? -1;
-      const leaders = [...new Set(wanted.map(leaderOf))];
-      await Promise.all(leaders.map((node) => this.#fetchFrom(node, metadata, wanted.filter((p) => leaderOf(p) === node))));
+      await this.#fetch(wanted, fetchMaxWaitMs, (partition, fetched) => this.#receive(partition, fetched));
       this.#fetchFailures = 0;
     } catch (error) {
       const moved = findCode(error, "NOT_LEADER_OR_FOLLOWER", "LEADER_NOT_AVAILABLE") !== undefined;
@@ -232,34 +238,70 @@ export class KafkaSession implements Session {
     }
   }
 
-  async #fetchFrom(node: number, metadata: ClusterMetadata, wanted: readonly Partition[]): Promise<void> {
-    const [leader, topicId] = [metadata.brokers.get(node), metadata.topics.get(this.options.topic)?.id];
-    if (leader === undefined || topicId === undefined) throw new Error(`a partition of ${this.options.topic} has no leader`);
-    const partitions = wanted.map(({ index, position }) => {
-      return { partition: index, fetchOffset: position, currentLeaderEpoch: -1, lastFetchedEpoch: -1, partitionMaxBytes };
-    });
-    const topics = [{ topicId, partitions }];
-    // Session 0 with epoch -1 creates no fetch session on the broker.
-    const { responses } = await this.#requester.send(leader, "Fetch", fetchMaxWaitMs, 1, fetchMaxBytes, readCommitted, 0, -1, topics, [], "");
-    for (const fetched of responses.flatMap((response) => response.partitions)) {
-      wanted.find(({ index }) => index === fetched.partitionIndex)?.add(fetched);
+  /** Waits for every leader, even after an error, so that no partition is fetched twice at once. */
+  async #fetch<P extends Position>(
+    wanted: readonly P[],
+    maxWaitMs: number,
+    receive: (at: P, fetched: Fetched) => Promise<void>,
+  ): Promise<void> {
+    const { topic } = this.options;
+    const metadata = await this.#client.metadata({ topics: [topic] });
+    const leaderOf = ({ index }: P): number => metadata.topics.get(topic)?.partitions[index]?.leader ?? -1;
+    const ask = async (node: number): Promise<void> => {
+      const [leader, led] = [metadata.brokers.get(node), wanted.filter((at) => leaderOf(at) === node)];
+      if (leader === undefined) throw new Error(`a partition of ${topic} has no leader`);
+      for (const fetched of await fetchFrom(this.#requester, leader, this.#log, led, maxWaitMs)) {
+        const at = led.find(({ index }) => index === fetched.index);
+        if (at !== undefined) await receive(at, fetched);
+      }
+    };
+    for (const result of await Promise.allSettled([...new Set(wanted.map(leaderOf))].map(ask))) {
+      if (result.status === "rejected") throw result.reason;
     }
-    this.#changed.notify();
+  }
+
+  /** Returns another position if the log has changed. Throws the response's other errors. */
+  async #check(at: Position, fetched: Fetched): Promise<Position | undefined> {
+    const { topic } = fetched.diverging ? await this.#requester.log(this.options.topic) : this.#log;
+    const valid = corrected(at, fetched, topic.partitions.find((p) => p.partitionIndex === at.index)?.leaderEpoch ?? -1);
+    if (valid === undefined && fetched.errorCode !== 0) throw fetchError(this.options.library, fetched.errorCode);
+    return valid;
+  }
+
+  /** After a loss, commits the corrected offset and ends the session. If the commit fails, the next one finds the loss again. */
+  async #receive(partition: Partition, fetched: Fetched): Promise<void> {
+    const valid = await this.#check(partition, fetched);
+    if (valid === undefined) {
+      partition.add(fetched);
+      this.#changed.notify();
+    } else if (valid.position === partition.position) {
+      if (fetched.errorCode !== 0) throw new Error(`${partition.topic}/${partition.index} no longer has its first records`);
+      partition.epoch = valid.epoch;
+    } else if (!partition.revoked.signal.aborted) {
+      const { topic, index, position } = partition;
+      partition.rewind(valid);
+      partition.committed = -1n;
+      await this.#commit([partition]).catch(() => undefined);
+      throw new Error(`${topic}/${index} has lost records around offset ${position}; reading resumes at offset ${partition.position}`);
+    }
   }
 
   async #commit(partitions: readonly Partition[]): Promise<void> {
     const advanced = partitions.filter(({ commit, committed }) => commit > committed);
-    const offsets = advanced.map((partition) => ({ partition, index: partition.index, offset: partition.commit }));
+    const offsets = advanced.map((partition) => {
+      return { partition, index: partition.index, offset: partition.commit, epoch: partition.epoch, metadata: metadataOf(this.#log) };
+    });
     if (offsets.length > 0) await this.#member.commit(offsets);
     for (const { partition, offset } of offsets) partition.committed = offset;
   }
 
-  #delivery(partition: Partition, { record: raw, codec, settle }: Delivered): Delivery {
+  #delivery(partition: Partition, { record: raw, codec, stamp, settle }: Delivered): Delivery {
     const headers = Object.fromEntries(raw.headers.map(([name, value]) => [name?.toString() ?? "", value?.toString() ?? ""]));
     return {
       message: { topic: raw.topic, id: "", key: raw.key?.toString() ?? "", headers, body: raw.value ?? new Uint8Array(), raw },
       orderKey: raw.key?.toString("latin1") ?? "",
       position: positionOf(raw),
+      entry: { stamp: () => stamp.toString(), moved: () => ({ ...raw, offset: raw.offset + 1n }) },
       revoked: partition.revoked.signal,
       ack: () => {
         settle();

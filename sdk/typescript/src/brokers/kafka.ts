@@ -8,6 +8,7 @@
 import type { BaseOptions, GroupOptions } from "@platformatic/kafka";
 import type { Broker, Message } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
+import { loadLibrary } from "./kafka-client.js";
 import { inspect } from "./kafka-inspect.js";
 import { KafkaSession } from "./kafka-session.js";
 
@@ -43,13 +44,11 @@ export function kafka(connection: BaseOptions, options: KafkaOptions): Broker {
   const membership = { sessionTimeout, rebalanceTimeout, heartbeatInterval };
   const groups = { source: group, parking: `${group}.parked`, deadLetter: `${group}.dead` };
   const shared = { connection, names, groups, membership, ordered: options.orderByPartition ?? false };
-  // The Kafka library is an ES module, which a CommonJS program can only import dynamically.
-  const load = () => import("@platformatic/kafka");
   return {
-    inspect: async () => inspect(await load(), connection, names),
+    inspect: async () => inspect(await loadLibrary(), connection, names),
     connect: async (subscription, stop) => {
       const selected = { topic: nameFor(names, subscription), group: nameFor(groups, subscription) };
-      return KafkaSession.open({ ...shared, ...selected, library: await load(), stop });
+      return KafkaSession.open({ ...shared, ...selected, library: await loadLibrary(), stop });
     },
   };
 }

@@ -2,9 +2,9 @@
 
 import { Duplex } from "node:stream";
 import type { ChannelModel, ConfirmChannel, Message, Options } from "amqplib";
-import { isCopyHeader, TooLargeError } from "../consumer/broker.js";
+import { ConfigError, isCopyHeader, TooLargeError } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
-import { encodedEntries, frameOverhead, headersOf, isTable, tableOffset } from "./rabbitmq-headers.js";
+import { encodedEntries, frameOverhead, headersOf, isTable, readExactly, tableOffset } from "./rabbitmq-headers.js";
 
 type Extra = Readonly<Record<string, string>>;
 
@@ -27,8 +27,19 @@ export function hasCode(error: unknown, code: number): error is Error {
  */
 export async function disconnect(model: ChannelModel): Promise<void> {
   await within(closeTimeoutMs, () => model.close()).catch(ignore);
+  socketOf(model)?.destroy(new Error("closed"));
+}
+
+function socketOf(model: ChannelModel): Duplex | undefined {
   const connection: unknown = model.connection;
-  if (isTable(connection) && connection["stream"] instanceof Duplex) connection["stream"].destroy(new Error("closed"));
+  return isTable(connection) && connection["stream"] instanceof Duplex ? connection["stream"] : undefined;
+}
+
+/** Refuses a version of amqplib that lacks the private members that the adapter needs. It has no public ones for these jobs. */
+export async function checkInternals(model: ChannelModel): Promise<void> {
+  const channel = (await model.createChannel()).on("error", ignore);
+  if (readExactly(model.connection) && socketOf(model) !== undefined && outputOf(channel) !== undefined) return;
+  throw new ConfigError("this version of amqplib would round large IDs and drop headers; install amqplib 2.4");
 }
 
 /** Publishes copies on a separate connection from the consumer's, because a resource alarm blocks every publishing connection. */

@@ -34,20 +34,22 @@ export function isTable(value: unknown): value is Table {
 
 /**
  * Makes one amqplib connection deliver integers beyond 2^53 as decimal strings, by patching its private frame reader.
- * If amqplib's internals change, this does nothing, and `headersOf` omits such integers.
+ * Returns false if amqplib's internals have changed.
  */
-export function readExactly(connection: unknown): void {
-  if (!isTable(connection)) return;
+export function readExactly(connection: unknown): boolean {
+  if (!isTable(connection)) return false;
   const { recvFrame, unparsed } = connection;
-  if (typeof recvFrame !== "function" || !isTable(unparsed)) return;
+  const pending = (): unknown => (isTable(unparsed) ? unparsed["bytes"] : connection["rest"]); // renamed in amqplib 2.4
+  if (typeof recvFrame !== "function" || !Buffer.isBuffer(pending())) return false;
   // A frame may take several socket reads. amqplib calls `recvFrame` again after each read, so this wrapper eventually
-  // sees the whole frame in `unparsed`, just before amqplib decodes it.
+  // sees the whole frame, just before amqplib decodes it.
   connection["recvFrame"] = (): unknown => {
-    const { bytes } = unparsed;
+    const bytes = pending();
     const frame: unknown = recvFrame.call(connection);
     if (isHeaderFrame(bytes) && isTable(frame) && isTable(frame["fields"])) replaceHeaders(frame["fields"], bytes);
     return frame;
   };
+  return true;
 }
 
 function isHeaderFrame(bytes: unknown): bytes is Buffer {

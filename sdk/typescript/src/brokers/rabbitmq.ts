@@ -9,7 +9,7 @@ import type { ChannelModel } from "amqplib";
 import type { Broker } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
-import { Copier, disconnect, hasCode } from "./rabbitmq-copier.js";
+import { checkInternals, Copier, disconnect, hasCode } from "./rabbitmq-copier.js";
 import { readExactly } from "./rabbitmq-headers.js";
 import { isDenied, RabbitSession } from "./rabbitmq-session.js";
 import { Access } from "./permissions.js";
@@ -51,6 +51,7 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
     inspect: async () => {
       const connection = await open().catch(failLogin);
       try {
+        await checkInternals(connection);
         for (const name of Object.values(names)) await checkQueue(connection, name);
         await checkWrite(open);
         return { warnings: [], replay: true };

@@ -39,6 +39,7 @@ export class AttemptRunner implements Supervisor {
   readonly startedAt = Date.now();
   rolledBack = false;
   unmarked = false;
+  reuseCertain = false;
   record?: NonNullable<Supervisor["record"]>;
   /** The number of the attempt's grant, or 0. */
   number = 0;
@@ -48,6 +49,7 @@ export class AttemptRunner implements Supervisor {
   constructor(
     private readonly job: Job,
     private readonly alone: boolean,
+    readonly qualified?: WarifuEvent,
   ) {}
 
   get suspicion(): Suspicion {

@@ -143,6 +143,8 @@ export interface Delivery {
   readonly limit?: number;
   /** Locates the message in the broker, for logs. */
   readonly position?: string;
+  /** Set if the broker can give the message's position to a later message. */
+  readonly entry?: LogEntry;
   readonly keepAlive?: {
     /** How long the broker waits before it redelivers. */
     readonly timeoutMs: number;
@@ -158,6 +160,14 @@ export interface Delivery {
    * that match `isCopyHeader`, and adds none of its own if `headers` is empty. Resolves when the broker has stored the copy.
    */
   forward(to: Destination, headers: Readonly<Record<string, string>>): Promise<void>;
+}
+
+/** A message's place in a broker that can reuse positions, such as Kafka. */
+export interface LogEntry {
+  /** The same on every delivery of the message, and different for a later message at its position. A timestamp will do. */
+  stamp(): string;
+  /** Returns `message.raw` as it would be at another position, to show whether the event ID depends on the position. */
+  moved(): unknown;
 }
 
 /** The queue or topic names of a consumer's source and two destinations. */

@@ -17,6 +17,7 @@ import { admit, inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
 import { doDummy } from "./dummy-event.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
+import { isQualified } from "./qualified-record.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
@@ -130,6 +131,7 @@ export function withService(
       const state: RunState = {};
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
+        if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
         const recovery = options.recovery && bindRecovery(client, call, options.recovery);
         const result = await (supervisor.adapt?.(client) ?? client).do(event, run, { ...options, recovery, signal });
         if (result.decision === "GRANTED" || result.decision === "DUPLICATE") service.finished.remove(event);

@@ -40,7 +40,7 @@ export interface Identified extends Identity {
  * without replacing that header, so it may hold whatever the producer put there.
  */
 export const dueField = "&due=";
-const digestsMax = 8;
+export const digestsMax = 8;
 
 /**
  * Returns a message's identity. The configured functions may derive it from the offset or timestamp, which differ in a
@@ -149,5 +149,9 @@ export function decodeIdentity(header: string): Identity {
 function decodeDigest(field: string): Digest {
   const [, digits, scheme] = /^((?:[\da-f]{2}){1,64})\.([^\0]{1,64})$/iu.exec(field) ?? [];
   if (digits === undefined || scheme === undefined) throw new Error("invalid digest");
-  return { scheme, value: Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16)) };
+  return { scheme, value: unhex(digits) };
+}
+
+export function unhex(digits: string): Uint8Array {
+  return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }

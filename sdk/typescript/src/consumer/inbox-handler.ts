@@ -1,6 +1,7 @@
 /** The message handler that deduplicates with the transactional inbox. */
 
 import type { Handler } from "../api/call.js";
+import type { WarifuEvent } from "../api/event.js";
 import { addAttempts } from "../pg/attempts.js";
 import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import { ping, poolOf } from "../pg/database.js";
@@ -63,6 +64,8 @@ export function withInbox<P extends ConnectionPool>(
     handle: async (call) => {
       const supervisor = supervisorOf(call);
       supervisor.rolledBack = true;
+      const diverted = supervisor.qualified && (await checkInbox(inbox, pool, supervisor.qualified, call));
+      if (diverted) return diverted;
       if (!supervisor.mayHaveCrashed()) return attempt(call);
       const { counting } = supervisor;
       if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
@@ -70,6 +73,25 @@ export function withInbox<P extends ConnectionPool>(
       return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
     },
   };
+}
+
+/** Returns MISMATCH if the qualified ID has a record, so that the loop switches to it. The check stores nothing. */
+async function checkInbox(inbox: Inbox, pool: ConnectionPool, qualified: WarifuEvent, call: HandlerCall): Promise<Attempt | undefined> {
+  const state = { absent: false };
+  const limit = deadline(bookkeepingTimeoutMs, call.signal);
+  const rollBack = (): never => {
+    state.absent = true;
+    throw new Error("the event has no record");
+  };
+  try {
+    const { decision } = await inbox.run(pool, qualified, rollBack, { signal: limit.signal });
+    supervisorOf(call).reuseCertain = decision === "DUPLICATE";
+    return decision === "DUPLICATE" ? { outcome: "MISMATCH" } : undefined;
+  } catch (error) {
+    return state.absent ? undefined : { outcome: "UNDECIDED", error };
+  } finally {
+    limit.clear();
+  }
 }
 
 function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCall): NonNullable<Supervisor["record"]> {

@@ -7,6 +7,7 @@ import { guardGraceMs } from "./missing-id-guard.js";
 import { IdentityLostError, isUnavailable } from "./handler.js";
 import { type Identified, identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";
+import { withEntryDigest } from "./position-reuse.js";
 import { handle, newRetries, pause } from "./retry.js";
 import { parkAsSurvivor, restoreSchedule } from "./scheduled-wait.js";
 import { sleepUnless, startHeartbeat, unlessAborted } from "./wait.js";
@@ -105,7 +106,9 @@ async function callFunctions(job: Job): Promise<{ skip?: true; outage?: unknown;
     if (skip.value === true) return { skip: true };
     ({ outage } = skip);
   }
-  return { outage, identity: await identify(settings, job.message, job.from) };
+  const identity = await identify(settings, job.message, job.from);
+  const { entry } = job.delivery;
+  return { outage, identity: job.from === "source" && entry ? await withEntryDigest(job, entry, identity) : identity };
 }
 
 /**

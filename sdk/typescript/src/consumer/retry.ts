@@ -19,6 +19,7 @@ import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent, isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
 import { isSuperseded } from "./lineage.js";
+import { Claims } from "./position-reuse.js";
 import { beginMarkers, recordMarker } from "./retry-marker.js";
 import { afterFailure, emptySchedule, isExhausted } from "./retry-schedule.js";
 import { awaitSchedule, awaitSettlement, deferRun, keepSchedule } from "./scheduled-wait.js";
@@ -54,15 +55,16 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   return false;
 }
 
-async function runAttempts(job: Job, event: WarifuEvent): Promise<boolean> {
+async function runAttempts(job: Job, first: WarifuEvent): Promise<boolean> {
   const { circuit, abort } = job.loop;
-  const retries = newRetries();
+  const [retries, claims] = [newRetries(), new Claims(job, first)];
   let alone = job.from === "deadLetter" && job.quarantined();
   for (let start = beginHistory(job); ; start = circuit.now()) {
     if (job.unrecorded === undefined && isSuperseded(job)) return true;
-    const runner = new AttemptRunner(job, alone);
+    const [runner, { event }] = [new AttemptRunner(job, alone, claims.qualified), claims];
     const result = await runner.run(event);
     if (result === undefined) return false;
+    if (result.outcome === "MISMATCH" && claims.requalify(runner.reuseCertain)) continue;
     alone = runner.declined || runner.unmarked;
     record(job, result, start, runner.startedAt);
     if (result.outcome === "FAILED") job.unrecorded = runner.outcomeUnknown && abort.signal.aborted ? "interrupted" : undefined;

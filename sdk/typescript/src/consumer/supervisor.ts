@@ -9,7 +9,7 @@
 import { brand } from "../runtime/dual-package.js";
 import type { Doer } from "../api/call.js";
 import type { Client } from "../client.js";
-import type { Grant } from "../api/event.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
 import type { Suspicion } from "./crash-isolation.js";
 
 /** The abort reason of a handler's signal when the handler exceeds `handlerTimeoutMs`. */
@@ -45,6 +45,10 @@ export interface Supervisor {
    * marker, so a suspect could kill one worker after another unnoticed.
    */
   readonly needsProtection?: boolean;
+  /** The event under its qualified ID, if its own ID depends on a position that the broker can reuse. */
+  readonly qualified?: WarifuEvent | undefined;
+  /** Set if a MISMATCH can only mean a reused position. */
+  reuseCertain?: boolean;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
   /** Set if the handler did not run because its crash marker could not be claimed. */

@@ -25,6 +25,16 @@ export function failing(prefix: string, seconds = Infinity, error: Error = retry
   };
 }
 
+/** A raw message of a broker that reuses positions. */
+export class Entry {
+  constructor(
+    readonly offset: number,
+    readonly time: string,
+  ) {}
+  stamp = () => this.time;
+  moved = () => new Entry(this.offset + 1, this.time);
+}
+
 export class FakeBroker implements Broker {
   readonly queues = { source: [] as Message[], parking: [] as Message[], deadLetter: [] as Message[] };
   /** `expired` counts keep-alives and settlements that came after the timeout. */
@@ -93,6 +103,7 @@ export class FakeBroker implements Broker {
       count,
       limit: this.limit,
       position: `at-${message.key}`,
+      ...(message.raw instanceof Entry && { entry: message.raw }),
       orderKey: message.key,
       revoked: this.revoke.signal,
       ...(this.expires && { keepAlive: { timeoutMs: ackTimeoutMs, extend } }),

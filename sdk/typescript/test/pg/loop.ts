@@ -3,7 +3,7 @@
 import { getEventListeners } from "node:events";
 import { expect, it } from "vitest";
 import { createConsumer, messageId, unavailable, withInbox } from "../../src/consumer.js";
-import { FakeBroker, never, numbered } from "../consumer/rig.js";
+import { Entry, FakeBroker, never, numbered } from "../consumer/rig.js";
 import { waitUntil } from "../time.js";
 import { inbox, type OpenShop } from "./shop.js";
 import { change } from "./stock.js";
@@ -41,5 +41,20 @@ export function loopTests(open: OpenShop): void {
     await running;
     await shop.want(95, 5);
     expect(consumer.stats()).toMatchObject({ abandoned: 1, deadLettered: 0 });
+  });
+
+  it("tells the messages at a reused position apart, also after the earlier record has expired", async () => {
+    const shop = await open();
+    const [broker, stop] = [new FakeBroker(), new AbortController()];
+    const handler = withInbox(inbox(), shop.pool, async (_, tx) => void (await change(tx, "item", -1)));
+    const running = createConsumer({ name: "orders", broker, id: ({ raw }) => String((raw as Entry).offset), handler }).run(stop.signal);
+    for (const [n, stamp] of ["t1", "t2", "t1", "t2"].entries()) {
+      if (n === 3) await shop.pool.query("DELETE FROM warifu_inbox WHERE event_id = '0'");
+      broker.send([stamp], { raw: new Entry(0, stamp) });
+      await waitUntil(() => broker.counts.acked > n);
+    }
+    stop.abort();
+    await running;
+    await shop.want(98, 1);
   });
 }

@@ -1,0 +1,40 @@
+package conformance
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// clientsEnv selects "oldest" or "newest" broker clients for every TypeScript worker of a run.
+const clientsEnv = "WARIFU_TEST_CLIENTS"
+
+// workerWithClients returns the command of a TypeScript worker that loads other versions of the clients.
+func workerWithClients(versions string) []string {
+	node, dir := "node", filepath.Join(repository, "sdk/typescript/test/consumer")
+	if versions == "newest" {
+		node = filepath.Join(tools, "brokers/node22/bin/node")
+	}
+	return []string{node, "--import", filepath.Join(dir, "clients/register.mjs"), filepath.Join(dir, "worker.mjs")}
+}
+
+func TestOtherClientVersions(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		target
+		versions string
+	}{{target{"kafka", "", true}, "oldest"}, {target{"kafka", "", true}, "newest"}, {target{"rabbitmq", "quorum", true}, "oldest"}} {
+		t.Run(c.adapter+"-"+c.versions, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, c.target, queueOptions{})
+			s.clients = c.versions
+			everydayOperations(s)
+			clear(s.bad)
+			s.stop(s.lastWorker())
+			s.topic = s.dead.Name
+			s.sendOnce(2, 0)
+			s.wantReplay(consumer.ReplayOptions{}, "replayed=2,")
+		})
+	}
+}

@@ -1,0 +1,89 @@
+package conformance
+
+import (
+	"crypto/rand"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/warifu/warifu/sdk/go/brokers/kafka"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// Each batch spans several blocks of its codec.
+func TestKafkaReadsEveryCodecOfTheJavaProducer(t *testing.T) {
+	t.Parallel()
+	var scenes []*scene
+	var input strings.Builder
+	for _, clients := range []string{"go", "", "newest"} {
+		s := newScene(t, target{adapter: "kafka", typescript: clients != "go"}, queueOptions{})
+		s.clients, scenes = clients, append(scenes, s)
+		for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
+			for i := range 4 {
+				e := event{ID: fmt.Sprint(s.name, "-", codec, i), Padding: strings.Repeat(rand.Text(), 4000)}
+				m := s.message("", e)
+				s.events = append(s.events, e.ID)
+				fmt.Fprintf(&input, "%s %s %s %s\n", s.name, codec, m.ID, m.Body)
+			}
+		}
+	}
+	producer := command(nil, "java", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Djava.io.tmpdir="+t.TempDir(),
+		"-cp", filepath.Join(tools, "brokers/kafka/*"), "testdata/Produce.java", scenes[0].URL)
+	producer.Stdin = strings.NewReader(input.String())
+	check(t, run(producer))
+	codecs := map[uint8]bool{}
+	for _, r := range readCommitted(t, scenes[0].URL, scenes[0].name) {
+		codecs[r.Attrs.CompressionType()] = true
+	}
+	if len(codecs) != 5 {
+		t.Fatalf("the topic has the codecs %v", codecs)
+	}
+	for _, s := range scenes {
+		s.start("")
+	}
+	for _, s := range scenes {
+		s.verifyUnordered()
+	}
+}
+
+// Azure Event Hubs cannot run locally. This fake broker gives its answer to a compressed batch.
+func TestKafkaBrokerWithoutCompression(t *testing.T) {
+	each(t, bothKafka, func(t *testing.T, g target) {
+		cluster := must(kfake.NewCluster(kfake.NumBrokers(1), kfake.GroupMinSessionTimeout(ackTimeout)))(t)
+		t.Cleanup(cluster.Close)
+		cluster.ControlKey(int16(kmsg.Produce), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			cluster.KeepControl()
+			resp, rejected := rejectCompressed(req.(*kmsg.ProduceRequest))
+			return resp, nil, rejected
+		})
+		s := newScene(t, g, queueOptions{server: func() (*server, error) { return &server{url: cluster.ListenAddrs()[0]}, nil }})
+		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL, kgo.ProducerBatchCompression(kgo.NoCompression())))
+		s.sendOnce(3, 0)
+		s.sendBad(consumer.ReasonNoID, event{Padding: strings.Repeat("x", 1000)}, nil)
+		s.start("")
+		s.verifyUnordered()
+	})
+}
+
+func rejectCompressed(req *kmsg.ProduceRequest) (_ kmsg.Response, rejected bool) {
+	const codecByte, codecBits = 22, 7
+	resp := kmsg.NewPtrProduceResponse()
+	resp.Version = req.Version
+	for _, topic := range req.Topics {
+		answer := kmsg.ProduceResponseTopic{Topic: topic.Topic, TopicID: topic.TopicID}
+		for _, p := range topic.Partitions {
+			rejected = rejected || p.Records[codecByte]&codecBits != 0
+			partition := kmsg.NewProduceResponseTopicPartition()
+			partition.Partition, partition.ErrorCode = p.Partition, kerr.UnsupportedForMessageFormat.Code
+			answer.Partitions = append(answer.Partitions, partition)
+		}
+		resp.Topics = append(resp.Topics, answer)
+	}
+	return resp, rejected
+}

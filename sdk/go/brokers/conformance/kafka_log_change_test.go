@@ -1,0 +1,119 @@
+package conformance
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/warifu/warifu/sdk/go/brokers/kafka"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// segmentSizes returns the size of each log segment of the topics.
+func segmentSizes(t *testing.T, dir string, topics ...string) map[string]int64 {
+	t.Helper()
+	sizes := map[string]int64{}
+	for _, topic := range topics {
+		for _, file := range must(filepath.Glob(filepath.Join(dir, "0/data", topic+"-?", "*.log")))(t) {
+			sizes[file] = must[fs.FileInfo](os.Stat(file))(t).Size()
+		}
+	}
+	return sizes
+}
+
+// A broker loses the writes that it had not flushed, and producers then fill the same offsets. Each SDK has
+// a worker that reconnects, one that was frozen, one that starts afterwards, and a replay.
+func TestKafkaLosesItsTail(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	node := must(formatKafka(dir, "", freePort()))(t)[0]
+	t.Cleanup(node.kill)
+	check(t, node.start())
+	var scenes, replays []*scene
+	var topics []string
+	for _, g := range bothKafka {
+		for role := range 4 {
+			s := newScene(t, g, queueOptions{server: func() (*server, error) { return node, nil }, ackTimeout: time.Minute})
+			if role == 3 {
+				s.topic, replays = s.dead.Name, append(replays, s)
+			} else {
+				s.idSource, scenes = "position", append(scenes, s)
+				s.start("")
+			}
+			s.sendOnce(9, 0)
+			topics = append(topics, s.topic)
+		}
+	}
+	kept := segmentSizes(t, dir, topics...)
+	for i, s := range scenes {
+		s.sendOnce(15, 0)
+		s.await("a lag of 0", func() bool { return s.backlog() == 0 })
+		if i%3 == 2 {
+			s.stop(s.lastWorker())
+		}
+	}
+	for _, s := range replays {
+		s.sendOnce(15, 0)
+		s.wantReplay(consumer.ReplayOptions{}, "replayed=24,")
+	}
+	signalFrozen := func(signal syscall.Signal) {
+		for i := 1; i < len(scenes); i += 3 {
+			scenes[i].lastWorker().MustSignal(t, signal)
+		}
+	}
+	signalFrozen(syscall.SIGSTOP)
+	node.kill()
+	var errs []error
+	for file, size := range kept {
+		errs = append(errs, os.Truncate(file, size))
+	}
+	check(t, errors.Join(append(errs, node.start())...))
+	awaitTopics(t, node.url, topics...)
+	for _, s := range append(replays, scenes...) {
+		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL))
+		s.sendOnce(30, 0)
+	}
+	signalFrozen(syscall.SIGCONT)
+	for i, s := range scenes {
+		if i%3 == 2 {
+			s.start("")
+		}
+	}
+	for _, s := range replays {
+		s.wantReplay(consumer.ReplayOptions{}, "replayed=30,")
+	}
+	for _, s := range scenes {
+		s.verifyUnordered()
+		s.await("a lag of 0", func() bool { return s.backlog() == 0 })
+		if n := strings.Count(strings.Join(s.ledger("delivered", ""), " ")+" ", "m0 "); n != 1 {
+			t.Errorf("%s: a record from before the loss was delivered %d times", s.target, n)
+		}
+		s.wantLogLine("has lost records")
+	}
+}
+
+// Nothing shows where these logs diverge, so the workers must read them from the start.
+func TestKafkaOffsetOfAnotherLog(t *testing.T) {
+	each(t, bothKafka, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.sendOnce(30, 0)
+		admin := kafkaAdmin(t, s.URL)
+		cluster := must(admin.BrokerMetadata(t.Context()))(t).Cluster
+		var offsets kadm.Offsets
+		offsets.Add(kadm.Offset{Topic: s.name, Partition: 0, At: 500, LeaderEpoch: 0})
+		offsets.Add(kadm.Offset{Topic: s.name, Partition: 1, At: 500, LeaderEpoch: -1})
+		offsets.Add(kadm.Offset{Topic: s.name, Partition: 2, At: 2, LeaderEpoch: 0, Metadata: "warifu-log:" + cluster + "/" + strings.Repeat("1", 32)})
+		check(t, admin.CommitAllOffsets(t.Context(), s.Group, offsets))
+		s.start("")
+		s.verifyUnordered()
+		s.await("the new offsets", func() bool { return s.backlog() == 0 })
+		s.wantLogLine("has lost records")
+	})
+}

@@ -1,0 +1,225 @@
+package conformance
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	natsjs "github.com/nats-io/nats.go/jetstream"
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// remove deletes a queue, topic or stream, and returns a function that creates it again.
+func (s *scene) remove(name string) (create func()) {
+	t, ctx := s.t, s.t.Context()
+	t.Helper()
+	switch s.adapter {
+	case "kafka":
+		admin := kafkaAdmin(t, s.URL)
+		must(admin.DeleteTopic(ctx, name))(t)
+		return func() {
+			poll.Eventually(t, "the new topic", func() bool {
+				_, err := admin.CreateTopic(ctx, 3, -1, nil, name)
+				return !errors.Is(err, kerr.TopicAlreadyExists)
+			})
+			awaitTopics(t, s.URL, name)
+		}
+	case "jetstream":
+		stream := s.stream(name)
+		reader := must(stream.Consumer(ctx, group))(t).CachedInfo().Config
+		check(t, s.nats().DeleteStream(ctx, name))
+		return func() {
+			must(must(s.nats().CreateStream(ctx, stream.CachedInfo().Config))(t).CreateConsumer(ctx, reader))(t)
+		}
+	case "sqs":
+		client, kept := connectSQS(s.URL), map[string]string{}
+		for key, value := range must(client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &name, AttributeNames: []types.QueueAttributeName{"All"}}))(t).Attributes {
+			if key == "FifoQueue" || key == "VisibilityTimeout" {
+				kept[key] = value
+			}
+		}
+		must(client.DeleteQueue(ctx, &awssqs.DeleteQueueInput{QueueUrl: &name}))(t)
+		return func() {
+			must(client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: new(name[strings.LastIndex(name, "/")+1:]), Attributes: kept}))(t)
+		}
+	case "redis":
+		client := connectRedis(s.URL)
+		t.Cleanup(func() { _ = client.Close() })
+		check(t, client.Del(ctx, name).Err())
+		return func() { check(t, client.XGroupCreateMkStream(ctx, name, group, "0").Err()) }
+	}
+	s.onRabbit(func(ch *amqp.Channel) (int, error) { return ch.QueueDelete(name, false, false, false) })
+	return func() {
+		must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
+			return ch.QueueDeclare(name, true, false, false, false, amqp.Table{"x-queue-type": s.variant})
+		}))(t)
+	}
+}
+
+func (s *scene) purge() {
+	t, ctx := s.t, s.t.Context()
+	t.Helper()
+	switch s.adapter {
+	case "kafka":
+		admin := kafkaAdmin(t, s.URL)
+		check(t, must(admin.DeleteRecords(ctx, must(admin.ListEndOffsets(ctx, s.name))(t).Offsets()))(t).Error())
+	case "jetstream":
+		check(t, s.stream(s.name).Purge(ctx))
+	case "sqs":
+		must(connectSQS(s.URL).PurgeQueue(ctx, &awssqs.PurgeQueueInput{QueueUrl: &s.Name}))(t)
+	case "redis":
+		client := connectRedis(s.URL)
+		check(t, errors.Join(client.XTrimMaxLen(ctx, s.name, 0).Err(), client.Close()))
+	default:
+		s.onRabbit(func(ch *amqp.Channel) (int, error) { return ch.QueuePurge(s.name, false) })
+	}
+}
+
+func (s *scene) onRabbit(do func(*amqp.Channel) (int, error)) {
+	s.t.Helper()
+	must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
+		_, err := do(ch)
+		return amqp.Queue{}, err
+	}))(s.t)
+}
+
+func (s *scene) nats() natsjs.JetStream {
+	s.t.Helper()
+	js := must(connectNATS(s.URL))(s.t)
+	s.t.Cleanup(js.Conn().Close)
+	return js
+}
+
+func (s *scene) stream(name string) natsjs.Stream {
+	s.t.Helper()
+	return must(s.nats().Stream(s.t.Context(), name))(s.t)
+}
+
+// sendOnce publishes n new events without duplicates, each with its own key.
+func (s *scene) sendOnce(n int, handlerTime time.Duration) {
+	s.t.Helper()
+	for range n {
+		e := event{ID: fmt.Sprint(s.name, "-", len(s.events)), SleepMs: int(handlerTime.Milliseconds())}
+		s.events = append(s.events, e.ID)
+		s.publish(s.t, s.message(e.ID, e))
+	}
+}
+
+// hold returns while slow handlers run. Their messages need not be acknowledged.
+func (s *scene) hold(n int) {
+	s.t.Helper()
+	messages, granted := len(s.messages), len(s.ledger("granted", ""))
+	s.sendOnce(n, 2*time.Second)
+	s.await("the slow handlers", func() bool { return len(s.ledger("granted", "")) >= granted+n })
+	for i := messages; i < len(s.messages); i++ {
+		s.messages[i] = s.messages[0]
+	}
+}
+
+// verifyUnordered is verify for events that do not share keys.
+func (s *scene) verifyUnordered() {
+	s.t.Helper()
+	s.drain()
+	s.awaitEffects()
+	if effects := s.ledger("effect", ""); len(effects) != len(s.events) {
+		s.t.Errorf("%s: %d effects of %d events: %v", s.target, len(effects), len(s.events), effects)
+	}
+	s.verifyDeadLetters()
+}
+
+// One worker lives through every operation, while its handlers still have messages from before it.
+func TestEverydayOperations(t *testing.T) {
+	each(t, targets, func(t *testing.T, g target) {
+		everydayOperations(newScene(t, g, queueOptions{}))
+	})
+}
+
+func everydayOperations(s *scene) {
+	s.t.Helper()
+	w := s.start("")
+	s.sendOnce(12, 0)
+	s.sendBad(consumer.ReasonNoID, event{}, nil)
+	s.verifyUnordered()
+	clear(s.bad)
+
+	for _, operation := range []func(){s.purge, func() { s.remove(s.Name)() }} {
+		s.hold(3)
+		operation()
+		s.sendOnce(30, 0) // beyond the old offsets
+		s.verifyUnordered()
+	}
+
+	create := s.remove(s.dead.Name)
+	if s.adapter == "redis" { // a copy creates the stream
+		create()
+	}
+	failures := strings.Count(w.Output(), "forward")
+	s.sendBad(consumer.ReasonNoID, event{}, nil)
+	if s.adapter != "redis" {
+		s.await("a failed copy", func() bool { return strings.Count(w.Output(), "forward") > failures })
+		create()
+	}
+	s.sendOnce(3, 0)
+	s.verifyUnordered()
+}
+
+var positionTargets = targetsWhere(func(g target) bool { return g.variant == "" && (g.adapter == "kafka" || g.adapter == "jetstream") })
+
+// The worker makes both the ID and the digest from the position, so nothing else tells the messages apart.
+func TestReusedPositionsAreNewEvents(t *testing.T) {
+	each(t, positionTargets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.idSource = "position"
+		w := s.start("")
+		s.sendOnce(9, 0)
+		s.drain()
+		s.remove(s.Name)()
+		before := len(s.messages)
+		s.sendOnce(12, 0)
+		s.verifyUnordered()
+		if !slices.ContainsFunc(s.ledger("granted", ""), func(id string) bool { return strings.Contains(id, "@") }) {
+			t.Error("no position was reused")
+		}
+
+		// The other SDK reads the messages again, and must find them under the same IDs.
+		s.stop(w)
+		if g.adapter == "kafka" {
+			must(kafkaAdmin(t, s.URL).DeleteGroup(t.Context(), s.Group))(t)
+		} else {
+			stream := s.stream(s.name)
+			reader := must(stream.Consumer(t.Context(), group))(t).CachedInfo().Config
+			check(t, stream.DeleteConsumer(t.Context(), group))
+			must(stream.CreateConsumer(t.Context(), reader))(t)
+		}
+		s.typescript = !g.typescript
+		s.start("")
+		s.await("the second reading", func() bool { return len(missing(s.messages[before:], s.ledger("settled", "1"))) == 0 })
+		s.verifyUnordered()
+	})
+}
+
+func TestJetStreamAcknowledgesNothingInARecreatedStream(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{ackTimeout: time.Minute})
+		w := s.start("")
+		s.sendOnce(1, 5*time.Second)
+		s.await("the slow handler", func() bool { return len(s.ledger("granted", "")) == 1 })
+		s.remove(s.Name)()
+		s.publish(t, s.message("", event{ID: s.name + "-unfinished", Fault: "hang"}))
+		s.await("the withheld acknowledgement", func() bool {
+			return len(s.ledger("hang", "")) == 1 && (strings.Contains(w.Output(), "acknowledge") || s.backlog() == 0)
+		})
+		if s.backlog() != 1 {
+			t.Error("the old message's acknowledgement removed the new one")
+		}
+	})
+}

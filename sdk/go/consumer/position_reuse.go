@@ -1,0 +1,158 @@
+package consumer
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/inbox"
+)
+
+// A broker reuses offsets and sequence numbers after its log is truncated or recreated. An event ID
+// made from such a position then names two messages. The first keeps the ID, so that stored IDs stay
+// valid. Every claim of such an ID has an extra digest of the log entry, so a later message at the same
+// position gets MISMATCH. The loop then gives it a qualified ID. sdk/vectors/README.md defines both.
+
+const (
+	entryScheme = "warifu-entry/1"
+	digestsMax  = 8
+	// qualifiedPrefixMax keeps a qualified ID within 512 bytes.
+	qualifiedPrefixMax = 479
+	// strangerAttempt owns no event, so an extension in its name only returns the event's state.
+	// Unlike a lookup, that needs no other scope than a claim.
+	strangerAttempt = "00000000-0000-4000-8000-000000000001"
+)
+
+var errPositionReused = fmt.Errorf("%w: an earlier message had this position", warifu.ErrMismatch)
+
+// LogEntry is a message's place in a broker that can reuse positions, such as Kafka.
+type LogEntry interface {
+	// Stamp is the same on every delivery of the message, and differs for a later message at its
+	// position. A timestamp will do.
+	Stamp() string
+	// Moved returns Message.Raw as it would be at another position. With it, the loop finds out
+	// whether the event ID depends on the position.
+	Moved() any
+}
+
+func entryDigest(id, stamp string, body []byte) warifu.Digest {
+	sum := sha256.Sum256(slices.Concat([]byte(id+"\x00"+stamp+"\x00"), body))
+	return warifu.Digest{Scheme: entryScheme, Value: sum[:16]}
+}
+
+func qualifiedID(id string, entry warifu.Digest) string {
+	suffix := "@" + hex.EncodeToString(entry.Value)
+	switch {
+	case strings.HasSuffix(id, suffix):
+		return id
+	case len(id) > qualifiedPrefixMax:
+		return suffix
+	}
+	return id + suffix
+}
+
+// addEntryDigest adds the digest if the event ID depends on the position. It fails only if the ID
+// function is unavailable.
+func (j *job) addEntryDigest() error {
+	i := &j.identity
+	if j.Entry == nil || len(i.Digests) >= digestsMax {
+		return nil
+	}
+	moved := j.Message
+	moved.Raw = j.Entry.Moved()
+	switch other, err := j.cfg.callID(&moved); {
+	case isUnavailable(err):
+		return err
+	case err == nil && other != i.ID:
+		i.Digests = append(slices.Clip(i.Digests), entryDigest(i.ID, j.Entry.Stamp(), j.Message.Body))
+	}
+	return nil
+}
+
+// reuse is what a job needs if its position turns out to be reused.
+type reuse struct {
+	id        string // the qualified ID; empty if the event ID needs none or has it
+	entry     warifu.Digest
+	rechecked bool
+}
+
+func reuseOf(e *warifu.Event) reuse {
+	for _, d := range e.Digests {
+		if d.Scheme == entryScheme && qualifiedID(e.ID, d) != e.ID {
+			return reuse{id: qualifiedID(e.ID, d), entry: d}
+		}
+	}
+	return reuse{}
+}
+
+// next returns the claim that follows a mismatch. Unless the reuse is certain, one more claim rules out
+// the other cause: the entry's own record has other content digests, or is from a release and has none.
+func (r reuse) next(e warifu.Event, certain bool) (warifu.Event, reuse) {
+	hadContent := len(e.Digests) > 1
+	e.Digests = []warifu.Digest{r.entry}
+	if certain || r.rechecked {
+		e.ID = r.id
+		return e, reuse{}
+	}
+	if r.rechecked = true; !hadContent {
+		e.Digests = nil
+	}
+	return e, r
+}
+
+// requalify changes e after a mismatch that a reused position can explain, and reports whether it did.
+func (j *job) requalify(a *attempt, e *warifu.Event) bool {
+	if j.reuse.id == "" || a.Failed || !errors.Is(a.Err, warifu.ErrMismatch) {
+		return false
+	}
+	if *e, j.reuse = j.reuse.next(*e, a.anySchemeMatches || errors.Is(a.Err, errPositionReused)); j.reuse.id == "" {
+		j.identity.ID, j.identity.Digests, j.schedule = e.ID, e.Digests, schedule{}
+		j.eventID.Store(new(e.ID))
+		j.restoreSchedule()
+	}
+	return true
+}
+
+// checkReuse returns errPositionReused if the qualified ID has a record. A claim cannot show this once
+// the earlier message's record has expired.
+func (a *attempt) checkReuse(ctx context.Context, e warifu.Event, exists func(context.Context, *attempt, warifu.Event) (bool, error)) error {
+	if a.job == nil || a.job.reuse.id == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
+	defer cancel()
+	e.ID, e.Digests = a.job.reuse.id, []warifu.Digest{a.job.reuse.entry}
+	found, err := exists(ctx, a, e)
+	if found {
+		return errPositionReused
+	}
+	return err
+}
+
+func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
+	policy, _ := h.client.Policy(ctx, e.Consumer) // after an error, it is the fallback
+	a.anySchemeMatches = policy.AcceptNoCommonScheme
+	_, err := h.client.Extend(ctx, warifu.Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: strangerAttempt, Fence: 1}, 0)
+	if call, ok := errors.AsType[*warifu.Error](err); ok && errors.Is(err, warifu.ErrStale) {
+		return call.State != warifu.StateAbsent, nil
+	}
+	if policy.OnUnavailable == warifu.FailOpen {
+		return false, nil
+	}
+	return false, err
+}
+
+var errNoRecord = errors.New("the event has no record")
+
+func (h *inboxHandler[T]) exists(ctx context.Context, _ *attempt, e warifu.Event) (bool, error) {
+	_, err := inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{}, errNoRecord })
+	if errors.Is(err, errNoRecord) {
+		return false, nil
+	}
+	return err == nil, err
+}

@@ -1,0 +1,179 @@
+package consumer_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/sqltx"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// entry is the raw message of a broker that reuses positions.
+type entry struct {
+	offset int
+	time   string
+}
+
+func (e entry) Stamp() string { return e.time }
+func (e entry) Moved() any    { return entry{e.offset + 1, e.time} }
+
+func offsetID(m *consumer.Message) (string, error) {
+	if e, ok := m.Raw.(entry); ok {
+		return strconv.Itoa(e.offset), nil
+	}
+	return "", fmt.Errorf("no offset in %v", m.Raw)
+}
+
+// deliverAt delivers messages at offset 0. Each is named after its stamp.
+func (r *rig) deliverAt(body string, stamps ...string) {
+	for _, stamp := range stamps {
+		r.broker.source <- consumer.Message{ID: stamp, Body: []byte(body), Raw: entry{0, stamp}}
+		elapse(time.Minute)
+	}
+}
+
+func noDigests(*consumer.Message) ([]warifu.Digest, error) { return nil, nil }
+
+func TestReusedPositionIsANewEvent(t *testing.T) {
+	t.Parallel()
+	for name, setUp := range map[string]func(*rig){
+		"default":    func(*rig) {},
+		"no digests": func(r *rig) { r.cfg.Digests = noDigests },
+		"any scheme matches": func(r *rig) {
+			r.cfg.Digests = noDigests
+			r.server.Consumer("orders", warifutest.Policy{AcceptNoCommonScheme: true})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.cfg.ID = offsetID
+				setUp(r)
+				r.start()
+				r.deliverAt("", "t1", "t2", "t1", "t2", "t3")
+				r.wantEffects("t1", "t2", "t3")
+				r.wantBroker(5, 5, 0)
+				// TypeScript's test has the same ID.
+				if state := r.server.Lookup("orders", "0@349b5e966bf52f9df5ee665d77df0efe").State; state != warifu.StateCompleted {
+					r.Errorf("the qualified ID is %s", state)
+				}
+			})
+		})
+	}
+}
+
+func TestReusedPositionOutlivesTheEarlierRecord(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.ID = offsetID
+		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour})
+		r.start()
+		r.deliverAt("", "t1")
+		elapse(100 * time.Minute)
+		r.deliverAt("", "t2")
+		elapse(30 * time.Minute)
+		r.deliverAt("", "t2")
+		r.wantEffects("t1", "t2")
+	})
+}
+
+func TestPositionsThatAReleaseStoredStayValid(t *testing.T) {
+	t.Parallel()
+	for _, digests := range [][]warifu.Digest{nil, {digest.Raw([]byte("old"))}} {
+		t.Run(fmt.Sprint(len(digests)), func(t *testing.T) {
+			run(t, func(r *rig) {
+				if _, err := r.client.Record(r.Context(), warifu.Event{Consumer: "orders", ID: "0", Digests: digests}, warifu.Completion{}); err != nil {
+					r.Fatal(err)
+				}
+				if r.cfg.ID = offsetID; digests == nil {
+					r.cfg.Digests = noDigests
+				}
+				r.start()
+				r.deliverAt("old", "t1")
+				r.wantEffects()
+				if digests != nil {
+					r.deliverAt("new", "t2")
+					r.wantEffects("t2")
+				}
+				r.wantDeadLetters(0)
+			})
+		})
+	}
+}
+
+func TestChangedDigestIsNoReusedPosition(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.ID = offsetID
+		r.cfg.Digests = func(*consumer.Message) ([]warifu.Digest, error) {
+			return []warifu.Digest{digest.Raw([]byte(time.Now().String()))}, nil
+		}
+		r.start()
+		r.deliverAt("", "t1", "t1")
+		r.wantEffects("t1")
+	})
+}
+
+func TestProducerIDFromTheRawMessageIsNoPosition(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(entry).time[:1], nil }
+		r.start()
+		r.deliverAt("same", "t1", "t2")
+		r.deliverAt("other", "t3")
+		r.wantEffects("t1")
+		r.wantBroker(3, 3, 0, consumer.ReasonMismatch)
+	})
+}
+
+func TestReusedPositionKeepsItsIDWhenParked(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.ID = offsetID
+		r.failing("t2", 10*time.Minute, warifu.Retryable(context.DeadlineExceeded))
+		r.start()
+		r.deliverAt("", "t1", "t2", "t3")
+		elapse(time.Hour)
+		r.deliverAt("", "t2")
+		r.wantEffects("t1", "t2", "t3")
+		if r.consumer.Stats().Parked == 0 {
+			r.Error("nothing was parked")
+		}
+	})
+}
+
+func TestReusedPositionInAnInbox(t *testing.T) {
+	run(t, func(r *rig) {
+		must := func(_ any, err error) {
+			r.Helper()
+			if err != nil {
+				r.Fatal(err)
+			}
+		}
+		db, err := sql.Open("sqlite", filepath.Join(r.TempDir(), "inbox.db")+"?_pragma=synchronous(0)")
+		must(db, err)
+		r.Cleanup(func() { must(nil, db.Close()) })
+		db.SetMaxOpenConns(1)
+		ddl, err := inbox.DDL("sqlite", "")
+		must(ddl, err)
+		must(db.Exec(ddl))
+		in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
+		must(in, err)
+		r.cfg.ID = offsetID
+		r.cfg.Handler = consumer.Inbox(in, sqltx.SQLiteDB(db), func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
+			return r.handle(ctx, m, warifu.Grant{})
+		})
+		r.start()
+		r.deliverAt("", "t1", "t2", "t1")
+		must(db.Exec("DELETE FROM warifu_inbox WHERE event_id = '0'")) // as the sweep would
+		r.deliverAt("", "t2")
+		if r.wantBroker(4, 4, 0); !slices.Equal(r.ordered(), []string{"t1", "t2"}) {
+			r.Errorf("effects = %v", r.ordered())
+		}
+	})
+}
