@@ -66,12 +66,37 @@ func testNetworkFault(t *testing.T, g target, inject func(*network)) {
 	s.stop(w)
 }
 
+// basicCancel is the class and method of that AMQP frame.
+var basicCancel = []byte{0, 60, 0, 30}
+
+// RabbitMQ sends no basic.cancel if it takes the queue for down and forces its deletion.
+func TestSilentlyDroppedSubscriptionIsReplaced(t *testing.T) {
+	each(t, []target{{"rabbitmq", "classic", false}, {"rabbitmq", "classic", true}}, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		direct := s.URL
+		n := newNetwork(t, strings.TrimPrefix(direct, "amqp://"))
+		s.URL = "amqp://" + n.address
+		s.start("")
+		s.URL = direct
+		s.sendOnce(1, 0)
+		s.drain()
+		n.cancels.Store(1)
+		s.remove(s.Name)()
+		s.sendOnce(3, 0)
+		s.verifyUnordered()
+		if n.cancels.Load() > 0 {
+			t.Error("the proxy saw no basic.cancel")
+		}
+	})
+}
+
 // network is a TCP proxy in front of a broker.
 type network struct {
 	address string
 	down    atomic.Bool  // closes every connection that carries data
 	frozen  atomic.Bool  // delays all data
 	epoch   atomic.Int32 // the clients of earlier epochs receive nothing, not even a close
+	cancels atomic.Int32 // how many more of RabbitMQ's basic.cancel frames to drop
 }
 
 func newNetwork(t *testing.T, broker string) *network {
@@ -116,6 +141,9 @@ func (n *network) relay(to, from net.Conn, epoch int32) {
 		}
 		if err != nil || n.down.Load() || n.epoch.Load() != epoch {
 			return
+		}
+		if size > 11 && bytes.Equal(buffer[7:11], basicCancel) && n.cancels.Add(-1) >= 0 {
+			continue
 		}
 		_, _ = to.Write(bytes.ReplaceAll(buffer[:size], advertised, own)) // the other direction notices a close
 	}

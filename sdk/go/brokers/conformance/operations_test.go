@@ -26,12 +26,11 @@ func (s *scene) remove(name string) (create func()) {
 	case "kafka":
 		admin := kafkaAdmin(t, s.URL)
 		must(admin.DeleteTopic(ctx, name))(t)
+		poll.Eventually(t, "the deletion", func() bool { // the broker follows its controller with a delay
+			return errors.Is(must(kafkaAdmin(t, s.URL).ListTopics(ctx, name))(t)[name].Err, kerr.UnknownTopicOrPartition)
+		})
 		return func() {
-			poll.Eventually(t, "the new topic", func() bool {
-				_, err := admin.CreateTopic(ctx, 3, -1, nil, name)
-				return !errors.Is(err, kerr.TopicAlreadyExists)
-			})
-			awaitTopics(t, s.URL, name)
+			createTopics(t, s.URL, 3, nil, name)
 		}
 	case "jetstream":
 		stream := s.stream(name)
@@ -128,12 +127,17 @@ func (s *scene) hold(n int) {
 // verifyUnordered is verify for events that do not share keys.
 func (s *scene) verifyUnordered() {
 	s.t.Helper()
+	s.verifyEffects()
+	s.verifyDeadLetters()
+}
+
+func (s *scene) verifyEffects() {
+	s.t.Helper()
 	s.drain()
 	s.awaitEffects()
 	if effects := s.ledger("effect", ""); len(effects) != len(s.events) {
 		s.t.Errorf("%s: %d effects of %d events: %v", s.target, len(effects), len(s.events), effects)
 	}
-	s.verifyDeadLetters()
 }
 
 // One worker lives through every operation, while its handlers still have messages from before it.
@@ -148,15 +152,15 @@ func everydayOperations(s *scene) {
 	w := s.start("")
 	s.sendOnce(12, 0)
 	s.sendBad(consumer.ReasonNoID, event{}, nil)
-	s.verifyUnordered()
-	clear(s.bad)
-
+	s.verifyEffects()
 	for _, operation := range []func(){s.purge, func() { s.remove(s.Name)() }} {
 		s.hold(3)
 		operation()
 		s.sendOnce(30, 0) // beyond the old offsets
-		s.verifyUnordered()
+		s.verifyEffects()
 	}
+	s.verifyDeadLetters()
+	clear(s.bad)
 
 	create := s.remove(s.dead.Name)
 	if s.adapter == "redis" { // a copy creates the stream

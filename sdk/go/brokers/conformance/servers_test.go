@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
@@ -209,7 +211,21 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 	// RabbitMQ would start epmd as a daemon that outlives the tests.
 	epmd := program("tcp", epmdPort, env, prefix+"/bin/epmd")
 	atExit(epmd.kill)
-	return program("amqp", port, env, prefix+"/lib/rabbitmq/sbin/rabbitmq-server"), epmd.start()
+	node := program("amqp", port, env, prefix+"/lib/rabbitmq/sbin/rabbitmq-server")
+	listen := node.start
+	// RabbitMQ listens before it has booted. Deleting a classic queue in that time corrupts the next one of its name.
+	node.start = func() error {
+		boots := func() int {
+			log, _ := os.ReadFile(dir + "/log/test@localhost.log") // none before the first start
+			return bytes.Count(log, []byte("Time to start RabbitMQ"))
+		}
+		before := boots()
+		if err := listen(); err != nil {
+			return err
+		}
+		return poll.UntilTrue(context.Background(), func() bool { return boots() > before })
+	}
+	return node, epmd.start()
 })
 
 // motoServer keeps its queues in memory, so a proxy that drops every connection stands

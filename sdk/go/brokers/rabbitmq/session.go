@@ -20,6 +20,9 @@ import (
 // callTimeout bounds each synchronous AMQP call on a session's channel.
 const callTimeout = 15 * time.Second
 
+// idleCheckInterval is how often a session that receives nothing checks that its queue has consumers.
+const idleCheckInterval = 5 * time.Second
+
 type session struct {
 	*broker
 	consumer.Subscription
@@ -32,6 +35,8 @@ type session struct {
 	copies *connection
 	// unread counts the dead letters that existed at Connect and are not yet fetched.
 	unread int
+	// orphaned is set if the queue had no consumers at the last check.
+	orphaned bool
 
 	// calls serializes synchronous calls on the channel, so that their replies cannot be mixed up.
 	calls  sync.Mutex
@@ -137,6 +142,9 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	var open bool
 	select {
 	case d, open = <-s.window.deliveries:
+		s.orphaned = false
+	case <-time.After(idleCheckInterval):
+		return s.call(s.checkSubscribed)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -152,6 +160,21 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 		}
 	}
 	return errors.New("the broker closed the subscription")
+}
+
+// checkSubscribed fails if the queue has no consumers. RabbitMQ drops one without telling it when
+// it forces the deletion of a queue that seems to be down. One reading is not enough, because a quorum queue
+// reports none during an election.
+func (s *session) checkSubscribed() error {
+	q, err := s.channel.QueueDeclarePassive(s.queue(), true, false, false, false, nil)
+	if err != nil {
+		return s.readError(err)
+	}
+	if q.Consumers == 0 && s.orphaned {
+		return errors.New("the broker has dropped the subscription")
+	}
+	s.orphaned = q.Consumers == 0
+	return nil
 }
 
 func (s *session) full() bool { return s.window.unacked.Load() >= int64(s.MaxInFlight) }

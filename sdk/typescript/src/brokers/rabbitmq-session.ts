@@ -50,6 +50,8 @@ export class RabbitSession implements Session {
   #windows = 0;
   /** The number of dead letters left to replay. It excludes those that this session adds to the queue. */
   #unread = 0;
+  /** True if the queue had no consumers at the last check. */
+  #orphaned = false;
   #removeListener: () => void = ignore;
 
   constructor(
@@ -82,6 +84,7 @@ export class RabbitSession implements Session {
     if (this.settings.deadLetters === true) return this.#nextDeadLetter().then(deliver);
     if (this.#window.unacked >= this.settings.maxInFlight) return this.#renew();
     if (this.#received.length === 0) return this.#awaitMessage();
+    this.#orphaned = false;
     for (const message of this.#received.splice(0, limit)) deliver(this.#delivery(message));
   }
 
@@ -95,15 +98,19 @@ export class RabbitSession implements Session {
   }
 
   /**
-   * Waits for a message. If none arrives, tests the connection with a call that changes nothing, because the default
-   * AMQP heartbeat takes minutes to detect a dead one.
+   * Waits for a message. If none arrives, counts the queue's consumers. That tests the connection, because the default
+   * AMQP heartbeat takes minutes to detect a dead one. RabbitMQ also drops a consumer without telling it when it forces
+   * the deletion of a queue that seems to be down. One count of 0 is not enough, because a quorum queue reports that
+   * during an election.
    */
   async #awaitMessage(): Promise<void> {
     const stopTimer = after(idleCheckIntervalMs, () => this.#changed.notify());
     await this.#changed.wait(this.stop);
     stopTimer();
     if (this.#received.length > 0 || this.stop.aborted || this.#lost.signal.aborted) return;
-    await within(silenceMaxMs, () => this.channel.prefetch(this.settings.maxInFlight), this.stop);
+    const { consumerCount } = await within(silenceMaxMs, () => this.channel.checkQueue(this.#queue), this.stop);
+    if (consumerCount === 0 && this.#orphaned) throw new Error("the broker has dropped the subscription");
+    this.#orphaned = consumerCount === 0;
   }
 
   async #consume(): Promise<void> {
