@@ -134,7 +134,8 @@ function writerOf(m) {
     }
     if (f.fieldKind === "list") return `  for (const one of ${v} ?? []) ${f.scalar === undefined ? k.write(tagOf(f), "one") : `w.text(${tagOf(f)}, one, true);`}`;
     if (optional(f) && f.fieldKind !== "message") throw new Error(`${f}: not for a request`);
-    return `  if (${v} !== undefined) ${k.write(tagOf(f), v)}`;
+    // The writer's methods skip an undefined value.
+    return f.message && !isSpan(f.message) ? `  if (${v} !== undefined) ${k.write(tagOf(f), v)}` : `  ${k.write(tagOf(f), v)}`;
   });
   return [`export function write${m.name}(w: Writer, m: Partial<${m.name}>): void {`, ...lines, "}"];
 }
@@ -146,27 +147,23 @@ function singleOrMap(f) {
 function readerOf(m) {
   const made = [];
   const cases = [];
-  const lists = [];
   for (const f of m.fields) {
     const k = kindOf(f);
     let act;
     if (f.fieldKind === "map") act = `r.entry(r.until(end), m.${f.localName})`;
-    else if (f.fieldKind === "list") act = `${f.localName}.push(${singleOf(f).read()})`;
+    else if (f.fieldKind === "list") act = `(m.${f.localName} as ${singleOf(f).type}[]).push(${singleOf(f).read()})`;
     else if (f.oneof !== undefined) {
       const o = f.oneof.localName;
       act = `m.${o} = { case: "${f.localName}", value: ${k.read(`m.${o}.case === "${f.localName}" ? m.${o}.value : undefined`)} }`;
     } else act = `m.${f.localName} = ${k.read(f.message ? `m.${f.localName}` : undefined)}`;
-    if (f.fieldKind === "list") lists.push(`  const ${f.localName}: ${singleOf(f).type}[] = [...(from?.${f.localName} ?? [])];`);
     cases.push(`      case ${tagOf(f)}: ${act}; break;`);
-    if (f.oneof === undefined) made.push(f.fieldKind === "list" ? f.localName : `${f.localName}: ${optional(f) ? "undefined" : k.none}`);
+    if (f.oneof === undefined && !optional(f)) made.push(`${f.localName}: ${k.none}`);
   }
   for (const o of m.oneofs) made.push(`${o.localName}: {}`);
   // Half a message may come twice: the second adds to the first.
-  const from = lists.length > 0 ? `from === undefined ? { ${made.join(", ")} } : { ...from, ${m.fields.filter((f) => f.fieldKind === "list").map((f) => f.localName).join(", ")} }` : `from ?? { ${made.join(", ")} }`;
   return [
     `export function read${m.name}(r: Reader, end: number, from?: ${m.name}): ${m.name} {`,
-    ...lists,
-    `  const m: ${m.name} = ${from};`,
+    `  const m: ${m.name} = from ?? { ${made.join(", ")} };`,
     "  while (r.more(end)) {",
     "    const tag = r.uint();",
     "    switch (tag) {",

@@ -1,6 +1,6 @@
 /** Returns an event's map key. The length prefix prevents collisions. */
 export function eventKey(consumer: string, eventId: string): string {
-  return `${String(consumer.length)}/${consumer}/${eventId}`;
+  return `${consumer.length}/${consumer}/${eventId}`;
 }
 
 /** Returns an attempt's map key. It includes the event, in case a caller reuses one attempt ID for several events. */

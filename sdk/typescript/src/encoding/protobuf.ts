@@ -8,7 +8,7 @@ import type { Span } from "./time.js";
 
 const decoder = /* @__PURE__ */ new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** Writes one message. As proto3 specifies, it omits fields that have their default value. */
+/** Writes one message. As proto3 specifies, it omits fields that are undefined or have their default value. */
 export class Writer {
   #bytes: Uint8Array<ArrayBuffer>;
   #at = 0;
@@ -21,12 +21,8 @@ export class Writer {
     return this.#bytes.subarray(0, this.#at);
   }
 
-  text(tag: number, text: string, always = false): void {
-    if (text !== "" || always) this.#text(tag, text);
-  }
-
-  bytes(tag: number, bytes: Uint8Array): void {
-    if (bytes.length === 0) return;
+  bytes(tag: number, bytes?: Uint8Array): void {
+    if (!bytes?.length) return;
     this.#reserve(bytes.length + 10);
     this.#varint(tag);
     this.#varint(bytes.length);
@@ -38,7 +34,7 @@ export class Writer {
   }
 
   /** Writes an enum, a uint32 or an int32. */
-  int(tag: number, n: number): void {
+  int(tag: number, n = 0): void {
     if (n === 0) return;
     if (n < 0) {
       this.big(tag, BigInt(n));
@@ -49,12 +45,12 @@ export class Writer {
     this.#varint(n);
   }
 
-  flag(tag: number, value: boolean): void {
+  flag(tag: number, value?: boolean): void {
     this.int(tag, value ? 1 : 0);
   }
 
   /** Writes an int64. */
-  big(tag: number, n: bigint): void {
+  big(tag: number, n = 0n): void {
     if (n === 0n) return;
     this.#reserve(15);
     this.#varint(tag);
@@ -67,7 +63,8 @@ export class Writer {
     this.#bytes[this.#at++] = Number(left);
   }
 
-  span(tag: number, span: Span): void {
+  span(tag: number, span?: Span): void {
+    if (span === undefined) return;
     const start = this.begin(tag);
     this.big(8, span.seconds);
     this.int(16, span.nanos);
@@ -94,7 +91,8 @@ export class Writer {
     } else this.#bytes[start - 1] = length;
   }
 
-  #text(tag: number, text: string): void {
+  text(tag: number, text = "", always = false): void {
+    if (text === "" && !always) return;
     const { length } = text;
     this.#reserve(3 * length + 10);
     this.#varint(tag);

@@ -35,12 +35,12 @@ export function textOf(stored: { readonly body: Uint8Array }): string {
 
 /** Formats a duration as Go does: "1.5s", "1m30s". */
 export function durationText(ms: number): string {
-  if (ms < 1000) return `${String(ms)}ms`;
+  if (ms < 1000) return `${ms}ms`;
   const hours = Math.floor(ms / 3_600_000);
   const minutes = Math.floor(ms / 60_000) % 60;
   const seconds = (ms % 60_000) / 1000;
-  const large = hours > 0 ? `${String(hours)}h${String(minutes)}m` : minutes > 0 ? `${String(minutes)}m` : "";
-  return `${large}${String(seconds)}s`;
+  const large = hours > 0 ? `${hours}h${minutes}m` : minutes > 0 ? `${minutes}m` : "";
+  return `${large}${seconds}s`;
 }
 
 /** Returns the message of any thrown value. It never throws. */

@@ -14,9 +14,6 @@ export interface Holder {
 
 /** Maps event keys to their holders. Leases expire lazily, without timers. */
 export class LeaseTable {
-  /** The number of keys that were not tracked because the table was full. */
-  untracked = 0;
-
   readonly #keys = new Map<string, { readonly attemptId: string; readonly untilMs: number }>();
   #sweptAt = -Infinity;
 
@@ -33,10 +30,7 @@ export class LeaseTable {
   add(key: string, attemptId: string, untilMs: number): boolean {
     const now = this.#clock();
     const lease = this.#keys.get(key);
-    if (lease === undefined && !this.#ensureCapacity(now)) {
-      this.untracked++;
-      return false;
-    }
+    if (lease === undefined && !this.#ensureCapacity(now)) return false;
     if (lease !== undefined && lease.attemptId !== attemptId && now < lease.untilMs) return false;
     this.#keys.set(key, { attemptId, untilMs });
     return true;

@@ -1,7 +1,7 @@
 /** Extracts the idempotency key from a request. */
 
-import { key as joinParts } from "../digest/event-id.js";
 import { isBytes, messageOf, utf8, wellFormed } from "../encoding/text.js";
+import { joinKey } from "./bytes.js";
 import { canonicalName, isToken } from "./headers.js";
 import { lookUp, parsePointer } from "./json-pointer.js";
 
@@ -140,7 +140,7 @@ export function compositeKey<R>(...parts: readonly KeySource<R>[]): KeySource<R>
         if (found.found !== "KEY") return found;
         keys.push(found.key);
       }
-      return { found: "KEY", key: joinParts(...keys) };
+      return { found: "KEY", key: new TextDecoder().decode(joinKey(...keys)) };
     },
   };
 }

@@ -71,7 +71,7 @@ export function memoryJournal(options: JournalOptions = {}): Journal {
 
 export function journalBytes({ bytesMax = journalBytesDefault }: JournalOptions): number {
   if (!Number.isSafeInteger(bytesMax) || bytesMax < journalBytesMin) {
-    throw new TypeError(`warifu: journal: bytesMax must be an integer of at least ${String(journalBytesMin)}`);
+    throw new TypeError(`warifu: journal: bytesMax must be an integer of at least ${journalBytesMin}`);
   }
   return bytesMax;
 }

@@ -13,9 +13,10 @@ import { WarifuError } from "../api/error.js";
 import { eventKey } from "../encoding/map-key.js";
 import { Evidence } from "../gen/warifu/v1/claim_pb.js";
 import type { Completion, ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
+import { waitUnlessAborted } from "../runtime/call-scope.js";
 import { decodeEntry, encodeEntry, runAt, trimCompletion, trimLevels, withinLimits } from "./entry.js";
 import { type Journal, journalError } from "./journal.js";
-import { abortable, withTimeout } from "./timeout.js";
+import { withTimeout } from "./timeout.js";
 
 /** The overhead of one entry. */
 const entryBytes = 40;
@@ -101,7 +102,7 @@ export class RunLog {
     }
     try {
       void this.#flushRemovals().catch(ignored); // pending removals share the next write
-      await abortable(this.#put(run.id, data), signal);
+      if (!(await waitUnlessAborted(this.#put(run.id, data), signal))) signal?.throwIfAborted();
       run.state = "open";
       return run;
     } catch (e) {
@@ -115,7 +116,7 @@ export class RunLog {
   #reserve(run: TrackedRun): void {
     if (this.#closed) throw closedError();
     if (this.#bytes + run.bytes > this.journal.bytesMax) {
-      throw journalError("FULL", `${String(this.#bytes)} bytes of unprotected runs are not reconciled`);
+      throw journalError("FULL", `${this.#bytes} bytes of unprotected runs are not reconciled`);
     }
     if (this.#removals.size >= removalsMax) throw journalError("FULL", "too many removals are pending");
     this.#add(run);

@@ -36,16 +36,9 @@ export function abortFailure(scope: Scope, op: Op, sent: boolean): Failure {
 }
 
 /** Waits for `work`. Returns false if the signal aborts first. */
-export async function waitUnlessAborted(work: Promise<void>, signal: AbortSignal | undefined): Promise<boolean> {
-  if (signal === undefined) return work.then(() => true);
-  if (signal.aborted) return false;
-  let unsubscribe = (): void => undefined;
-  const aborted = new Promise<false>((resolve) => {
-    unsubscribe = onAbort(signal, () => {
-      resolve(false);
-    });
+export function waitUnlessAborted(work: Promise<unknown>, signal: AbortSignal | undefined): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    if (signal?.aborted) resolve(false);
+    void work.then(() => resolve(true), reject).finally(onAbort(signal, () => resolve(false)));
   });
-  const result = await Promise.race([work.then(() => true), aborted]);
-  unsubscribe();
-  return result;
 }

@@ -125,7 +125,7 @@ const codeOfStatus: Readonly<Record<number, CodeName>> = {
 function errorOf({ status, body }: HTTPResponse): RPCError {
   const { message, code, details } = parseJSON(body);
   return new RPCError(
-    typeof message === "string" ? message : `HTTP ${String(status)}`,
+    typeof message === "string" ? message : `HTTP ${status}`,
     isCode(code) ? code : (codeOfStatus[status] ?? "unknown"),
     Array.isArray(details) ? details.flatMap(detailOf) : [],
   );

@@ -33,7 +33,7 @@ function checkEcho(op: Op, reply: Echo, consumer: string, eventId: string): Fail
 /** Checks a response's protocol version, which is undefined for response types that do not carry one. */
 export function checkVersion(op: Op, version: number | undefined): Failure | undefined {
   if (version === undefined || version === protocolVersion) return undefined;
-  return invalidResponse(op, `protocol version ${String(version)} instead of ${String(protocolVersion)}`);
+  return invalidResponse(op, `protocol version ${version} instead of ${protocolVersion}`);
 }
 
 /** The parts of a claim that its response must match. */

@@ -61,14 +61,6 @@ export function connectRPC(transport: Transport, apiKey: string): RPC {
 }
 
 function bindMethods(call: Caller): RPC {
-  return {
-    claim: (m, o) => call("claim", m, o),
-    batchClaim: (m, o) => call("batchClaim", m, o),
-    batchComplete: (m, o) => call("batchComplete", m, o),
-    extend: (m, o) => call("extend", m, o),
-    release: (m, o) => call("release", m, o),
-    reconcile: (m, o) => call("reconcile", m, o),
-    lookup: (m, o) => call("lookup", m, o),
-    getPolicy: (m, o) => call("getPolicy", m, o),
-  };
+  const bound = Object.keys(methods).map((name) => [name, call.bind(undefined, name as keyof Methods)]); // its own keys
+  return Object.fromEntries(bound) as RPC; // `Caller` ties each input and output to its method
 }

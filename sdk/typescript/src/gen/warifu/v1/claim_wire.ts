@@ -11,8 +11,8 @@ export interface Digest {
 }
 
 export function writeDigest(w: Writer, m: Partial<Digest>): void {
-  if (m.scheme !== undefined) w.text(10, m.scheme);
-  if (m.value !== undefined) w.bytes(18, m.value);
+  w.text(10, m.scheme);
+  w.bytes(18, m.value);
 }
 
 export function readDigest(r: Reader, end: number, from?: Digest): Digest {
@@ -38,12 +38,12 @@ export interface Completion {
 }
 
 export function writeCompletion(w: Writer, m: Partial<Completion>): void {
-  if (m.outcome !== undefined) w.int(8, m.outcome);
-  if (m.result !== undefined) w.bytes(18, m.result);
-  if (m.contentType !== undefined) w.text(26, m.contentType);
+  w.int(8, m.outcome);
+  w.bytes(18, m.result);
+  w.text(26, m.contentType);
   for (const [key, value] of Object.entries(m.metadata ?? {})) { const at = w.begin(34); w.text(10, key, true); w.text(18, value, true); w.end(at); }
-  if (m.resultOmitted !== undefined) w.int(40, m.resultOmitted);
-  if (m.resultSha256 !== undefined) w.bytes(50, m.resultSha256);
+  w.int(40, m.resultOmitted);
+  w.bytes(50, m.resultSha256);
 }
 
 export function readCompletion(r: Reader, end: number, from?: Completion): Completion {
@@ -73,7 +73,7 @@ export interface StoredResult {
 }
 
 export function readStoredResult(r: Reader, end: number, from?: StoredResult): StoredResult {
-  const m: StoredResult = from ?? { outcome: 0, result: new Uint8Array(), contentType: "", metadata: {}, resultOmitted: 0, completedAt: undefined };
+  const m: StoredResult = from ?? { outcome: 0, result: new Uint8Array(), contentType: "", metadata: {}, resultOmitted: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -107,32 +107,31 @@ export interface ClaimRequest {
 }
 
 export function writeClaimRequest(w: Writer, m: Partial<ClaimRequest>): void {
-  if (m.consumer !== undefined) w.text(10, m.consumer);
-  if (m.eventId !== undefined) w.text(18, m.eventId);
-  if (m.attemptId !== undefined) w.text(26, m.attemptId);
+  w.text(10, m.consumer);
+  w.text(18, m.eventId);
+  w.text(26, m.attemptId);
   for (const one of m.digests ?? []) { const at = w.begin(34); writeDigest(w, one); w.end(at); }
-  if (m.eventTime !== undefined) w.span(42, m.eventTime);
-  if (m.lease !== undefined) w.span(50, m.lease);
-  if (m.wait !== undefined) w.span(58, m.wait);
+  w.span(42, m.eventTime);
+  w.span(50, m.lease);
+  w.span(58, m.wait);
   if (m.record !== undefined) { const at = w.begin(66); writeCompletion(w, m.record); w.end(at); }
-  if (m.onUnavailable !== undefined) w.int(72, m.onUnavailable);
-  if (m.historyWorker !== undefined) w.text(82, m.historyWorker);
-  if (m.historyTraceId !== undefined) w.text(90, m.historyTraceId);
-  if (m.historyOperation !== undefined) w.text(98, m.historyOperation);
-  if (m.historyReference !== undefined) w.text(106, m.historyReference);
-  if (m.recoverFence !== undefined) w.big(112, m.recoverFence);
+  w.int(72, m.onUnavailable);
+  w.text(82, m.historyWorker);
+  w.text(90, m.historyTraceId);
+  w.text(98, m.historyOperation);
+  w.text(106, m.historyReference);
+  w.big(112, m.recoverFence);
 }
 
 export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): ClaimRequest {
-  const digests: Digest[] = [...(from?.digests ?? [])];
-  const m: ClaimRequest = from === undefined ? { consumer: "", eventId: "", attemptId: "", digests, eventTime: undefined, lease: undefined, wait: undefined, record: undefined, onUnavailable: 0, historyWorker: "", historyTraceId: "", historyOperation: "", historyReference: "", recoverFence: 0n } : { ...from, digests };
+  const m: ClaimRequest = from ?? { consumer: "", eventId: "", attemptId: "", digests: [], onUnavailable: 0, historyWorker: "", historyTraceId: "", historyOperation: "", historyReference: "", recoverFence: 0n };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
       case 10: m.consumer = r.text(end); break;
       case 18: m.eventId = r.text(end); break;
       case 26: m.attemptId = r.text(end); break;
-      case 34: digests.push(readDigest(r, r.until(end))); break;
+      case 34: (m.digests as Digest[]).push(readDigest(r, r.until(end))); break;
       case 42: m.eventTime = r.span(r.until(end), m.eventTime); break;
       case 50: m.lease = r.span(r.until(end), m.lease); break;
       case 58: m.wait = r.span(r.until(end), m.wait); break;
@@ -160,7 +159,7 @@ export interface Grant {
 }
 
 export function readGrant(r: Reader, end: number, from?: Grant): Grant {
-  const m: Grant = from ?? { fence: 0n, attempt: 0, takeover: 0, leaseRemaining: undefined, recorded: false, attemptId: "", waited: undefined };
+  const m: Grant = from ?? { fence: 0n, attempt: 0, takeover: 0, recorded: false, attemptId: "" };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -184,7 +183,7 @@ export interface Doubt {
 }
 
 export function readDoubt(r: Reader, end: number, from?: Doubt): Doubt {
-  const m: Doubt = from ?? { fence: 0n, attempt: 0, age: undefined };
+  const m: Doubt = from ?? { fence: 0n, attempt: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -212,7 +211,7 @@ export interface ClaimResponse {
 }
 
 export function readClaimResponse(r: Reader, end: number, from?: ClaimResponse): ClaimResponse {
-  const m: ClaimResponse = from ?? { decision: 0, consumer: "", eventId: "", accepted: undefined, protocolVersion: 0, grant: undefined, result: undefined, ownAttempt: false, retryAfter: undefined, expiresAt: undefined, doubt: undefined };
+  const m: ClaimResponse = from ?? { decision: 0, consumer: "", eventId: "", protocolVersion: 0, ownAttempt: false };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -242,12 +241,11 @@ export function writeBatchClaimRequest(w: Writer, m: Partial<BatchClaimRequest>)
 }
 
 export function readBatchClaimRequest(r: Reader, end: number, from?: BatchClaimRequest): BatchClaimRequest {
-  const items: ClaimRequest[] = [...(from?.items ?? [])];
-  const m: BatchClaimRequest = from === undefined ? { items } : { ...from, items };
+  const m: BatchClaimRequest = from ?? { items: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: items.push(readClaimRequest(r, r.until(end))); break;
+      case 10: (m.items as ClaimRequest[]).push(readClaimRequest(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -276,12 +274,11 @@ export interface BatchClaimResponse {
 }
 
 export function readBatchClaimResponse(r: Reader, end: number, from?: BatchClaimResponse): BatchClaimResponse {
-  const results: BatchClaimResult[] = [...(from?.results ?? [])];
-  const m: BatchClaimResponse = from === undefined ? { results } : { ...from, results };
+  const m: BatchClaimResponse = from ?? { results: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: results.push(readBatchClaimResult(r, r.until(end))); break;
+      case 10: (m.results as BatchClaimResult[]).push(readBatchClaimResult(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -297,15 +294,15 @@ export interface CompleteRequest {
 }
 
 export function writeCompleteRequest(w: Writer, m: Partial<CompleteRequest>): void {
-  if (m.consumer !== undefined) w.text(10, m.consumer);
-  if (m.eventId !== undefined) w.text(18, m.eventId);
-  if (m.attemptId !== undefined) w.text(26, m.attemptId);
-  if (m.fence !== undefined) w.big(32, m.fence);
+  w.text(10, m.consumer);
+  w.text(18, m.eventId);
+  w.text(26, m.attemptId);
+  w.big(32, m.fence);
   if (m.completion !== undefined) { const at = w.begin(42); writeCompletion(w, m.completion); w.end(at); }
 }
 
 export function readCompleteRequest(r: Reader, end: number, from?: CompleteRequest): CompleteRequest {
-  const m: CompleteRequest = from ?? { consumer: "", eventId: "", attemptId: "", fence: 0n, completion: undefined };
+  const m: CompleteRequest = from ?? { consumer: "", eventId: "", attemptId: "", fence: 0n };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -331,7 +328,7 @@ export interface CompleteResponse {
 }
 
 export function readCompleteResponse(r: Reader, end: number, from?: CompleteResponse): CompleteResponse {
-  const m: CompleteResponse = from ?? { status: 0, consumer: "", eventId: "", accepted: undefined, protocolVersion: 0, state: 0, expiresAt: undefined };
+  const m: CompleteResponse = from ?? { status: 0, consumer: "", eventId: "", protocolVersion: 0, state: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -357,12 +354,11 @@ export function writeBatchCompleteRequest(w: Writer, m: Partial<BatchCompleteReq
 }
 
 export function readBatchCompleteRequest(r: Reader, end: number, from?: BatchCompleteRequest): BatchCompleteRequest {
-  const items: CompleteRequest[] = [...(from?.items ?? [])];
-  const m: BatchCompleteRequest = from === undefined ? { items } : { ...from, items };
+  const m: BatchCompleteRequest = from ?? { items: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: items.push(readCompleteRequest(r, r.until(end))); break;
+      case 10: (m.items as CompleteRequest[]).push(readCompleteRequest(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -391,12 +387,11 @@ export interface BatchCompleteResponse {
 }
 
 export function readBatchCompleteResponse(r: Reader, end: number, from?: BatchCompleteResponse): BatchCompleteResponse {
-  const results: BatchCompleteResult[] = [...(from?.results ?? [])];
-  const m: BatchCompleteResponse = from === undefined ? { results } : { ...from, results };
+  const m: BatchCompleteResponse = from ?? { results: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: results.push(readBatchCompleteResult(r, r.until(end))); break;
+      case 10: (m.results as BatchCompleteResult[]).push(readBatchCompleteResult(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -412,15 +407,15 @@ export interface ExtendItem {
 }
 
 export function writeExtendItem(w: Writer, m: Partial<ExtendItem>): void {
-  if (m.consumer !== undefined) w.text(10, m.consumer);
-  if (m.eventId !== undefined) w.text(18, m.eventId);
-  if (m.attemptId !== undefined) w.text(26, m.attemptId);
-  if (m.fence !== undefined) w.big(32, m.fence);
-  if (m.lease !== undefined) w.span(42, m.lease);
+  w.text(10, m.consumer);
+  w.text(18, m.eventId);
+  w.text(26, m.attemptId);
+  w.big(32, m.fence);
+  w.span(42, m.lease);
 }
 
 export function readExtendItem(r: Reader, end: number, from?: ExtendItem): ExtendItem {
-  const m: ExtendItem = from ?? { consumer: "", eventId: "", attemptId: "", fence: 0n, lease: undefined };
+  const m: ExtendItem = from ?? { consumer: "", eventId: "", attemptId: "", fence: 0n };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -444,12 +439,11 @@ export function writeExtendRequest(w: Writer, m: Partial<ExtendRequest>): void {
 }
 
 export function readExtendRequest(r: Reader, end: number, from?: ExtendRequest): ExtendRequest {
-  const items: ExtendItem[] = [...(from?.items ?? [])];
-  const m: ExtendRequest = from === undefined ? { items } : { ...from, items };
+  const m: ExtendRequest = from ?? { items: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: items.push(readExtendItem(r, r.until(end))); break;
+      case 10: (m.items as ExtendItem[]).push(readExtendItem(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -465,7 +459,7 @@ export interface ExtendAnswer {
 }
 
 export function readExtendAnswer(r: Reader, end: number, from?: ExtendAnswer): ExtendAnswer {
-  const m: ExtendAnswer = from ?? { status: 0, consumer: "", eventId: "", state: 0, leaseRemaining: undefined };
+  const m: ExtendAnswer = from ?? { status: 0, consumer: "", eventId: "", state: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -503,12 +497,11 @@ export interface ExtendResponse {
 }
 
 export function readExtendResponse(r: Reader, end: number, from?: ExtendResponse): ExtendResponse {
-  const results: ExtendResult[] = [...(from?.results ?? [])];
-  const m: ExtendResponse = from === undefined ? { results, protocolVersion: 0 } : { ...from, results };
+  const m: ExtendResponse = from ?? { results: [], protocolVersion: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: results.push(readExtendResult(r, r.until(end))); break;
+      case 10: (m.results as ExtendResult[]).push(readExtendResult(r, r.until(end))); break;
       case 16: m.protocolVersion = r.uint(); break;
       default: r.skip(tag, end);
     }
@@ -524,10 +517,10 @@ export interface ReleaseRequest {
 }
 
 export function writeReleaseRequest(w: Writer, m: Partial<ReleaseRequest>): void {
-  if (m.consumer !== undefined) w.text(10, m.consumer);
-  if (m.eventId !== undefined) w.text(18, m.eventId);
-  if (m.attemptId !== undefined) w.text(26, m.attemptId);
-  if (m.fence !== undefined) w.big(32, m.fence);
+  w.text(10, m.consumer);
+  w.text(18, m.eventId);
+  w.text(26, m.attemptId);
+  w.big(32, m.fence);
 }
 
 export function readReleaseRequest(r: Reader, end: number, from?: ReleaseRequest): ReleaseRequest {
@@ -580,25 +573,24 @@ export interface ReconcileItem {
 }
 
 export function writeReconcileItem(w: Writer, m: Partial<ReconcileItem>): void {
-  if (m.consumer !== undefined) w.text(10, m.consumer);
-  if (m.eventId !== undefined) w.text(18, m.eventId);
-  if (m.attemptId !== undefined) w.text(26, m.attemptId);
+  w.text(10, m.consumer);
+  w.text(18, m.eventId);
+  w.text(26, m.attemptId);
   for (const one of m.digests ?? []) { const at = w.begin(34); writeDigest(w, one); w.end(at); }
-  if (m.evidence !== undefined) w.int(40, m.evidence);
-  if (m.ranAt !== undefined) w.span(50, m.ranAt);
+  w.int(40, m.evidence);
+  w.span(50, m.ranAt);
   if (m.completion !== undefined) { const at = w.begin(58); writeCompletion(w, m.completion); w.end(at); }
 }
 
 export function readReconcileItem(r: Reader, end: number, from?: ReconcileItem): ReconcileItem {
-  const digests: Digest[] = [...(from?.digests ?? [])];
-  const m: ReconcileItem = from === undefined ? { consumer: "", eventId: "", attemptId: "", digests, evidence: 0, ranAt: undefined, completion: undefined } : { ...from, digests };
+  const m: ReconcileItem = from ?? { consumer: "", eventId: "", attemptId: "", digests: [], evidence: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
       case 10: m.consumer = r.text(end); break;
       case 18: m.eventId = r.text(end); break;
       case 26: m.attemptId = r.text(end); break;
-      case 34: digests.push(readDigest(r, r.until(end))); break;
+      case 34: (m.digests as Digest[]).push(readDigest(r, r.until(end))); break;
       case 40: m.evidence = r.int(); break;
       case 50: m.ranAt = r.span(r.until(end), m.ranAt); break;
       case 58: m.completion = readCompletion(r, r.until(end), m.completion); break;
@@ -617,12 +609,11 @@ export function writeReconcileRequest(w: Writer, m: Partial<ReconcileRequest>): 
 }
 
 export function readReconcileRequest(r: Reader, end: number, from?: ReconcileRequest): ReconcileRequest {
-  const items: ReconcileItem[] = [...(from?.items ?? [])];
-  const m: ReconcileRequest = from === undefined ? { items } : { ...from, items };
+  const m: ReconcileRequest = from ?? { items: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: items.push(readReconcileItem(r, r.until(end))); break;
+      case 10: (m.items as ReconcileItem[]).push(readReconcileItem(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -678,12 +669,11 @@ export interface ReconcileResponse {
 }
 
 export function readReconcileResponse(r: Reader, end: number, from?: ReconcileResponse): ReconcileResponse {
-  const results: ReconcileResult[] = [...(from?.results ?? [])];
-  const m: ReconcileResponse = from === undefined ? { results, protocolVersion: 0 } : { ...from, results };
+  const m: ReconcileResponse = from ?? { results: [], protocolVersion: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
-      case 10: results.push(readReconcileResult(r, r.until(end))); break;
+      case 10: (m.results as ReconcileResult[]).push(readReconcileResult(r, r.until(end))); break;
       case 16: m.protocolVersion = r.uint(); break;
       default: r.skip(tag, end);
     }
@@ -697,8 +687,8 @@ export interface LookupRequest {
 }
 
 export function writeLookupRequest(w: Writer, m: Partial<LookupRequest>): void {
-  if (m.consumer !== undefined) w.text(10, m.consumer);
-  if (m.eventId !== undefined) w.text(18, m.eventId);
+  w.text(10, m.consumer);
+  w.text(18, m.eventId);
 }
 
 export function readLookupRequest(r: Reader, end: number, from?: LookupRequest): LookupRequest {
@@ -735,8 +725,7 @@ export interface ClaimRecord {
 }
 
 export function readClaimRecord(r: Reader, end: number, from?: ClaimRecord): ClaimRecord {
-  const digestSchemes: string[] = [...(from?.digestSchemes ?? [])];
-  const m: ClaimRecord = from === undefined ? { consumer: "", eventId: "", state: 0, attemptId: "", attempt: 0, fence: 0n, takeover: 0, digestSchemes, claimedAt: undefined, grantedAt: undefined, leaseUntil: undefined, expiresAt: undefined, eventTime: undefined, result: undefined, onLeaseLoss: 0, operation: "", reference: "" } : { ...from, digestSchemes };
+  const m: ClaimRecord = from ?? { consumer: "", eventId: "", state: 0, attemptId: "", attempt: 0, fence: 0n, takeover: 0, digestSchemes: [], onLeaseLoss: 0, operation: "", reference: "" };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -747,7 +736,7 @@ export function readClaimRecord(r: Reader, end: number, from?: ClaimRecord): Cla
       case 40: m.attempt = r.uint(); break;
       case 48: m.fence = r.big(); break;
       case 56: m.takeover = r.int(); break;
-      case 66: digestSchemes.push(r.text(end)); break;
+      case 66: (m.digestSchemes as string[]).push(r.text(end)); break;
       case 74: m.claimedAt = r.span(r.until(end), m.claimedAt); break;
       case 82: m.grantedAt = r.span(r.until(end), m.grantedAt); break;
       case 90: m.leaseUntil = r.span(r.until(end), m.leaseUntil); break;
@@ -769,7 +758,7 @@ export interface LookupResponse {
 }
 
 export function readLookupResponse(r: Reader, end: number, from?: LookupResponse): LookupResponse {
-  const m: LookupResponse = from ?? { record: undefined, protocolVersion: 0 };
+  const m: LookupResponse = from ?? { protocolVersion: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -786,7 +775,7 @@ export interface GetPolicyRequest {
 }
 
 export function writeGetPolicyRequest(w: Writer, m: Partial<GetPolicyRequest>): void {
-  if (m.consumer !== undefined) w.text(10, m.consumer);
+  w.text(10, m.consumer);
 }
 
 export function readGetPolicyRequest(r: Reader, end: number, from?: GetPolicyRequest): GetPolicyRequest {
@@ -819,7 +808,7 @@ export interface Policy {
 }
 
 export function readPolicy(r: Reader, end: number, from?: Policy): Policy {
-  const m: Policy = from ?? { onLeaseLoss: 0, onUnavailable: 0, redeliveryWindow: undefined, retention: undefined, leaseDefault: undefined, leaseMax: undefined, holdMax: undefined, attemptsMax: 0, resultBytesMax: 0, digestRequired: false, acceptNoCommonScheme: false, sliding: false, onTooOld: 0, eventTimeRequired: false };
+  const m: Policy = from ?? { onLeaseLoss: 0, onUnavailable: 0, attemptsMax: 0, resultBytesMax: 0, digestRequired: false, acceptNoCommonScheme: false, sliding: false, onTooOld: 0, eventTimeRequired: false };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -854,8 +843,7 @@ export interface GetPolicyResponse {
 }
 
 export function readGetPolicyResponse(r: Reader, end: number, from?: GetPolicyResponse): GetPolicyResponse {
-  const labels: string[] = [...(from?.labels ?? [])];
-  const m: GetPolicyResponse = from === undefined ? { consumer: "", policy: undefined, version: "", declared: false, protocolVersion: 0, refreshAfter: undefined, labels } : { ...from, labels };
+  const m: GetPolicyResponse = from ?? { consumer: "", version: "", declared: false, protocolVersion: 0, labels: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -865,7 +853,7 @@ export function readGetPolicyResponse(r: Reader, end: number, from?: GetPolicyRe
       case 32: m.declared = r.flag(); break;
       case 40: m.protocolVersion = r.uint(); break;
       case 50: m.refreshAfter = r.span(r.until(end), m.refreshAfter); break;
-      case 58: labels.push(r.text(end)); break;
+      case 58: (m.labels as string[]).push(r.text(end)); break;
       default: r.skip(tag, end);
     }
   }

@@ -14,7 +14,7 @@ export interface ErrorInfo {
 }
 
 export function readErrorInfo(r: Reader, end: number, from?: ErrorInfo): ErrorInfo {
-  const m: ErrorInfo = from ?? { reason: 0, field: "", limit: "", requestId: "", retryAfter: undefined, notApplied: false };
+  const m: ErrorInfo = from ?? { reason: 0, field: "", limit: "", requestId: "", notApplied: false };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -37,7 +37,7 @@ export interface ItemError {
 }
 
 export function readItemError(r: Reader, end: number, from?: ItemError): ItemError {
-  const m: ItemError = from ?? { code: "", message: "", info: undefined };
+  const m: ItemError = from ?? { code: "", message: "" };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
