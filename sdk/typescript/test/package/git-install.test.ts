@@ -1,38 +1,68 @@
-/** `npm install git+<url>`, which reads the package.json at the root of the repository. */
+/** Installation from a git URL, which reads the package.json at the root of the repository. */
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, relative } from "node:path";
+import { delimiter, join, relative } from "node:path";
+import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, test } from "vitest";
 import { mustBeBuilt, root } from "../built.js";
+import { type Fixture, installFixture } from "../fixture.js";
 import { moduleFolder } from "../programs.js";
+import { bun } from "../runtimes/programs.js";
+import { soak } from "../soak.js";
 import { commitWorkingTree } from "./git.js";
 import { manifestOf } from "./manifest.js";
 import { claimAndReplayTests, newProject, type Project } from "./project.js";
 
-describe("the package installed from git", () => {
+let url: string;
+let npm12: Fixture;
+beforeAll(async () => {
+  mustBeBuilt();
+  const repository = mkdtempSync(join(tmpdir(), "warifu-git-"));
+  commitWorkingTree(repository);
+  url = `git+${pathToFileURL(repository).href}`;
+  npm12 = await installFixture("test/package/npm12");
+  return async () => {
+    rmSync(repository, { recursive: true });
+    await npm12.remove();
+  };
+});
+
+const npmInstall = ["install", "--allow-git=root", "--prefer-offline", "--no-audit", "--no-fund"];
+
+/** npm 12 needs a newer Node than the SDK does. */
+function installWithNpm12(project: Project): Promise<unknown> {
+  const modules = join(npm12.folder, "node_modules");
+  const bin = join(modules, `node-${process.platform}-${process.arch}/bin`);
+  const PATH = [bin, process.env["PATH"]].join(delimiter);
+  return project.run(join(bin, "node"), [join(modules, "npm/bin/npm-cli.js"), ...npmInstall, url], { PATH });
+}
+
+/** The commands of docs/sdk-typescript.md. Each builds the package, so only `make soak` adds the older npm. */
+const installers = {
+  ...(soak(0, 1) === 1 && { "the machine's npm": (project: Project) => project.run("npm", [...npmInstall, url]) }),
+  "npm 12": installWithNpm12,
+  Bun: (project: Project) => project.run(bun(), ["add", "--trust", url], { BUN_INSTALL_CACHE_DIR: join(project.folder, ".cache") }),
+};
+
+describe.each(Object.entries(installers))("the package installed from git by %s", (name, install) => {
   let project: Project;
   beforeAll(async () => {
-    mustBeBuilt();
-    const repository = mkdtempSync(join(tmpdir(), "warifu-git-"));
     project = await newProject();
-    try {
-      commitWorkingTree(repository);
-      await project.install(`git+${pathToFileURL(repository).href}`);
-    } finally {
-      rmSync(repository, { recursive: true });
-    }
+    await install(project);
     return () => project[Symbol.asyncDispose]();
   });
 
   claimAndReplayTests(() => project);
 
   // A type package that the root does not list would change the declarations without failing the build.
-  test("holds the same build as the tarball, and no sources", () => {
+  test("holds the same build as the tarball, and no development dependencies", () => {
     const installed = join(project.folder, "node_modules/@warifu/client");
     const built = filesIn(join(root, "dist")).map((file) => join("dist", file));
-    expect(filesIn(installed).filter((file) => !/(^|\/)(LICENSE|README\.md|package\.json)$/.test(file))).toEqual(
+    // Bun ignores `files`, and keeps the whole repository.
+    const ignored = name === "Bun" ? /^(?!node_modules\/|sdk\/typescript\/dist\/)/ : /(^|\/)(LICENSE|README\.md|package\.json)$/;
+    expect(filesIn(installed).filter((file) => !ignored.test(file))).toEqual(
       built.map((file) => join("sdk/typescript", file)),
     );
     for (const file of built) {
