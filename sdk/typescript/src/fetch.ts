@@ -20,7 +20,7 @@ import { Exchange } from "./http/exchange.js";
 import { fromFetch } from "./http/headers.js";
 import { attachRun } from "./http/key-action.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
-import { thrownResponse } from "./http/thrown-response.js";
+import { restoreTarget, thrownResponse } from "./http/thrown-response.js";
 import { readWebBody, requestWith, serveWeb, toResponse, webStatusMax, webView } from "./http/web-adapter.js";
 
 export * from "./http/public-api.js";
@@ -29,8 +29,8 @@ export * from "./http/public-api.js";
  * Wraps a handler with idempotency keys. The handler receives the request with a buffered body and a signal that
  * aborts when the lease is lost. Further arguments, such as a Cloudflare `env`, are passed through.
  *
- * A thrown Response counts as the handler's response, and so do `redirect()`, `notFound()` and the like in Next.js.
- * `principal` may also throw them. Its response is sent without a claim.
+ * A thrown Response counts as the handler's response, and so do the redirects and HTTP errors of Next.js, SvelteKit,
+ * React Router, TanStack Start, Hono and h3. `principal` may also throw them. Its response is sent without a claim.
  *
  * @throws TypeError that lists every invalid option.
  */
@@ -51,7 +51,7 @@ export function idempotent<Rest extends readonly unknown[], R extends Request>(
   return async (request, ...rest) => {
     const exchange = new Exchange(settings, webView(request), request, new Map());
     const found = await exchange.identify((max) => readWebBody(request, max), request);
-    if (found.found === "REFUSED") return thrownResponse(found.error, request) ?? toResponse(found.reply);
+    if (found.found === "REFUSED") return restoreTarget(thrownResponse(found.error, request) ?? toResponse(found.reply));
     if (found.found === "PASS") {
       const response = await handler(requestWith(request, exchange), ...rest);
       if (request.method === "OPTIONS") exchange.observePreflight(fromFetch(response.headers));
@@ -66,13 +66,14 @@ export function idempotent<Rest extends readonly unknown[], R extends Request>(
         const fresh = requestWith(request, exchange, run.signal);
         attachRun(run, request, fresh);
         try {
-          return await handler(fresh, ...rest);
+          const returned = await handler(fresh, ...rest);
+          return thrownResponse(returned, request) ?? returned; // TanStack and React Router also return theirs
         } catch (error) {
           const response = thrownResponse(error, request);
           if (response === undefined) throw error;
           return response;
         }
       },
-    });
+    }).then(restoreTarget);
   };
 }

@@ -4,6 +4,7 @@
  * its end is held back until it is stored.
  */
 
+import { utf8 } from "../encoding/text.js";
 import { copyOf } from "./bytes.js";
 import { restrictEncodings } from "./content-encoding.js";
 import { copyRequest } from "./copy-request.js";
@@ -22,6 +23,8 @@ import type { CapturedResponse } from "./stored-response.js";
 
 /** The largest status that a Response can have. */
 export const webStatusMax = 599;
+
+const onBun = /* @__PURE__ */ Reflect.has(globalThis, "Bun");
 
 /** Wraps a Request. The runtime normalizes its URL, so `target` may differ from the URL that the client sent. */
 export function webView(request: Request): RequestView {
@@ -111,6 +114,20 @@ function settle(
   }
 }
 
+/**
+ * Bun omits the Content-Type of a string body from `headers`, and adds it only when it sends the original response. Its
+ * API cannot tell such a body from bytes, so a body that starts with valid UTF-8 counts as text.
+ */
+function addTextType(headers: HeaderLines, first: Uint8Array): void {
+  if (headers.has("Content-Type") || headers.has("Content-Encoding") || first.length === 0) return;
+  try {
+    new TextDecoder("utf-8", { fatal: true }).decode(first, { stream: true });
+    set(headers, "Content-Type", "text/plain;charset=utf-8");
+  } catch {
+    // Bun sends bytes as application/octet-stream.
+  }
+}
+
 class WebCapture {
   private readonly buffer: BodyBuffer;
   private readonly reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
@@ -150,8 +167,10 @@ class WebCapture {
       for (;;) {
         const part = await reader?.read();
         if (part === undefined || part.done) break;
-        const value: unknown = part.value; // a stream can yield any value, despite its type
+        let value: unknown = part.value; // a stream can yield any value, despite its type
+        if (onBun && typeof value === "string") value = utf8(value); // Bun sends these too
         if (!(value instanceof Uint8Array)) throw new TypeError("response chunks must be Uint8Array");
+        if (onBun && this.#largestPart === 0 && !buffer.streaming) addTextType(this.headers, value);
         this.#largestPart = Math.max(this.#largestPart, value.length);
         const appended = buffer.append(value);
         if (appended === "FULL") ensureStreaming();

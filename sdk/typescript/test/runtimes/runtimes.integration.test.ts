@@ -37,6 +37,13 @@ test.concurrent.each(commands)("%s leaves the connections of a frozen server", a
   expect((await running).stdout).toBe("connected\nABSENT\n");
 });
 
+test.concurrent("bun sends the same content types with the middleware, and in a replay", async () => {
+  const args = ["--no-install", join(here, "content-types.js"), JSON.stringify(settings("bun"))];
+  const received = JSON.parse((await promisify(execFile)(bun(), args, { cwd: here })).stdout) as Record<string, string[]>;
+  expect(received["text"]![0]).toBe("200 text/plain;charset=utf-8 4");
+  for (const [kind, [bare, ...wrapped]] of Object.entries(received)) expect(new Set(wrapped), kind).toEqual(new Set([bare]));
+});
+
 test.concurrent("Chromium: a page, and a worker of it", async () => {
   await using site = await serveSite(await bundled(join(here, "browser.js")), settings("site").url);
   await using browser = await browsers.launch({
