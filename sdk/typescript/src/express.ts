@@ -33,6 +33,7 @@ import { maskPath, maskPattern } from "./http/description.js";
 import { Exchange } from "./http/exchange.js";
 import { fromNode } from "./http/headers.js";
 import { nodeStatusMax, serveNode } from "./http/node-adapter.js";
+import { checkInternals, installedOnFinished } from "./http/node-internals.js";
 import { keepReadable, nodeView, readNodeBody } from "./http/node-request.js";
 import { sendReply } from "./http/node-reply.js";
 import { type IdempotencyOptions, settingsOf } from "./http/options.js";
@@ -42,9 +43,10 @@ export * from "./http/public-api.js";
 /**
  * Creates the middleware.
  *
- * @throws TypeError that lists every invalid option.
+ * @throws TypeError that lists every invalid option, or an Error if the runtime or Express is incompatible.
  */
 export function idempotent(options: IdempotencyOptions<Request>): RequestHandler {
+  checkInternals(installedOnFinished());
   const settings = { ...settingsOf(options, nodeStatusMax), pattern };
   return (request, response, next) => {
     const before = fromNode(response.getHeaders());

@@ -29,6 +29,7 @@ import { Exchange } from "./http/exchange.js";
 import type { Identified } from "./http/adapter.js";
 import { fromNode } from "./http/headers.js";
 import { nodeStatusMax, serveNode } from "./http/node-adapter.js";
+import { checkInternals } from "./http/node-internals.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
 import { sendReply } from "./http/node-reply.js";
 import { type IdempotencyOptions, type RequestSettings, settingsOf } from "./http/options.js";
@@ -46,6 +47,7 @@ interface Inspected {
 export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyRequest>> = (app, options, done) => {
   let settings: RequestSettings<FastifyRequest>;
   try {
+    checkInternals();
     settings = { ...settingsOf(options, nodeStatusMax), pattern: (request) => maskPattern(request.routeOptions.url) };
   } catch (error) {
     done(error instanceof Error ? error : new Error(String(error)));

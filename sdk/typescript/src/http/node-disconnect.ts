@@ -3,7 +3,7 @@
  * for the client's retry.
  */
 
-import type { ServerResponse } from "node:http";
+import type { OutgoingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 
 /** Passes every read of a property through `view`. Writes work as before. */
@@ -40,8 +40,8 @@ export function hideDisconnect(response: ServerResponse, requests: readonly obje
 }
 
 function asOpen(socket: Socket): Socket {
-  // Node writes only to a socket whose `_httpMessage` is the response, so null prevents writes to the closed socket.
-  const open = new Map<PropertyKey, unknown>([["writable", true], ["destroyed", false], ["_httpMessage", null]]);
+  // Node writes to a socket that looks open, and a write to the closed one would fail.
+  const open = new Map<PropertyKey, unknown>([["writable", true], ["destroyed", false], ["write", () => false]]);
   return new Proxy(socket, {
     get: (_, name): unknown => {
       const value: unknown = open.has(name) ? open.get(name) : Reflect.get(socket, name);
@@ -53,14 +53,15 @@ function asOpen(socket: Socket): Socket {
 /**
  * Express's `res.sendFile` stops when the on-finished package sees the socket close. That package does not watch the
  * socket if the response already has a listener queue, `__onFinished`. This function installs such a queue, and runs it
- * on the response's own "finish" or "close" event, which the middleware delays after a disconnect.
+ * on the response's own "finish" or "close" event, which the middleware delays after a disconnect. Returns the queue.
  */
-function deferOnFinished(response: ServerResponse): void {
-  const queue: ((error: null, response: ServerResponse) => void)[] = [];
+export function deferOnFinished(response: OutgoingMessage): readonly unknown[] {
+  const queue: ((error: null, response: OutgoingMessage) => void)[] = [];
   const finish = (): void => {
     Reflect.set(response, "__onFinished", null);
     for (const listener of queue.splice(0)) listener(null, response);
   };
   Reflect.set(response, "__onFinished", { queue });
   response.once("finish", finish).once("close", finish);
+  return queue;
 }

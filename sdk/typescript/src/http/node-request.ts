@@ -61,6 +61,8 @@ export async function readNodeBody(
   if (source.readableDidRead || source.readableEnded) return { read: "READ_BEFORE" };
   // resume() discards the rest of a rejected body, so that the connection can be reused.
   if (collect) return collect(source.iterator({ destroyOnReturn: false })).finally(() => source.resume());
+  // A stream from another library may lack the field that `hasArrived` reads, and the request would then hang.
+  if (!("_readableState" in source)) throw new TypeError("warifu: the request's body must be a stream of node:stream");
   const read = await readAll(source, max);
   if (read.read === "BODY") bodies.set(request, read.body);
   if (hasBody(request)) deferRequestDestroy(request);
@@ -135,6 +137,6 @@ function readAll(request: Readable, max: number): Promise<BodyRead> {
  * Whether the whole body has arrived, read or not. It uses a private field, because the only public signal of a plain
  * stream (such as a request from Fastify's `inject`) is "end", which comes too late to put the body back.
  */
-function hasArrived(request: Readable & { readonly _readableState?: { readonly ended: boolean } }): boolean {
+export function hasArrived(request: Readable & { readonly _readableState?: { readonly ended?: boolean } }): boolean {
   return request._readableState?.ended === true;
 }

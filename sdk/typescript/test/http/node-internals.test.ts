@@ -1,0 +1,32 @@
+import { createRequire } from "node:module";
+import { Readable } from "node:stream";
+import Fastify from "fastify";
+import { afterEach, expect, it, vi } from "vitest";
+import { idempotent } from "../../src/express.js";
+import { idempotency } from "../../src/fastify.js";
+import { installedOnFinished } from "../../src/http/node-internals.js";
+import { options } from "./apps.js";
+
+const require = createRequire(import.meta.url);
+
+afterEach(() => vi.restoreAllMocks());
+
+it("Express and Fastify refuse to start if a stream does not report that its data has arrived", async () => {
+  const push = vi.spyOn(Readable.prototype, "push").mockReturnValue(false);
+  expect(() => idempotent(options())).toThrow("_readableState");
+  await expect(Fastify().register(idempotency, options())).rejects.toThrow("_readableState");
+  push.mockRestore();
+  expect(idempotent(options())).toBeTypeOf("function");
+});
+
+it("Express refuses to start if its on-finished package ignores the queue", () => {
+  const real = installedOnFinished();
+  const loaded = require.cache[createRequire(require.resolve("express")).resolve("on-finished")]!;
+  expect(loaded.exports).toBe(real);
+  loaded.exports = () => undefined;
+  try {
+    expect(() => idempotent(options())).toThrow("on-finished");
+  } finally {
+    loaded.exports = real;
+  }
+});
