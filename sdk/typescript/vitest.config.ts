@@ -15,7 +15,7 @@ const frozen = "test/client/frozen.test.ts";
 /** These use sockets or processes. They run apart from the files that count fake timers, which late I/O could upset. */
 const io = [
   "test/{http,runtimes}/*.test.ts",
-  "test/client/{http,http2,refusals,server}.test.ts",
+  "test/client/{blocked,http,http2,refusals,server}.test.ts",
   "test/*/real.test.ts",
   "test/consumer/lambda.test.ts",
   "test/failopen/journal-node.test.ts",

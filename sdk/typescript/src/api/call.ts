@@ -79,6 +79,7 @@ export type LookupResult = { readonly found: true; readonly completion?: Complet
 /**
  * Processes one event. `signal` aborts when the caller's signal does, or when the lease is lost. For a lost lease,
  * its reason is a `WarifuError` of kind LEASE_LOST. After an abort, the handler must make no more changes.
+ * `signal.aborted` and `signal.throwIfAborted()` read the clock, so they also work after long synchronous work.
  *
  * - Return a completion, or nothing, on success. Warifu stores it and replays it to every duplicate.
  * - Throw `reject(completion)` to reject the event permanently. The rejection is also stored and replayed.

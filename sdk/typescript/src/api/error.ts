@@ -109,7 +109,7 @@ export class WarifuError extends Error {
   declare readonly code: string;
   /**
    * The server's reason code without its prefix, such as "INVALID_FIELD", or empty. The client also uses
-   * RESULT_OMITTED, NOT_RECORDED, HOLD_MAX and the values of `JournalReason`.
+   * RESULT_OMITTED, NOT_RECORDED, HOLD_MAX, BLOCKED and the values of `JournalReason`.
    */
   declare readonly reason: string;
   /** A human-readable description. */

@@ -90,7 +90,7 @@ export interface RetryPolicy {
 
 /**
  * Configures how concurrent calls are batched. A call is sent at once if fewer than `senders` requests are in flight.
- * Otherwise it waits and shares the next request with other waiting calls.
+ * Otherwise it waits and shares the next request with other waiting calls. On workerd, calls never wait.
  */
 export interface Batching {
   /** The maximum number of calls in one request: 1-500. Default: 500. */
@@ -165,11 +165,11 @@ export function configOf(o: ClientOptions): Config {
 
 function validate(c: Config): string[] {
   const rules: readonly (readonly [valid: boolean, message: string])[] = [
-    [inRange(c.tries, 1, triesMax), `retry tries must be 1-${String(triesMax)}`],
+    [inRange(c.tries, 1, triesMax), `retry tries must be 1-${triesMax}`],
     [c.delayMinMs >= 0 && c.delayMaxMs >= c.delayMinMs, "minimum retry delay must be between 0 and the maximum delay"],
     [c.tryTimeoutMs > 0, "timeout must be positive"],
-    [inRange(c.itemsMax, 1, itemsMax), `batch size must be 1-${String(itemsMax)}`],
-    [inRange(c.senders, 1, sendersMax), `batch senders must be 1-${String(sendersMax)}`],
+    [inRange(c.itemsMax, 1, itemsMax), `batch size must be 1-${itemsMax}`],
+    [inRange(c.senders, 1, sendersMax), `batch senders must be 1-${sendersMax}`],
     [["AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"].includes(c.failurePolicy), "unknown failure policy"],
     [c.memoryBytes >= 0, "memory size must not be negative"],
     [c.closeTimeoutMs > 0, "close timeout must be positive"],

@@ -9,6 +9,7 @@ import { type CallRunner, breakerOpenError } from "../retry/retry.js";
 import { onAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
+import { onWorkerd } from "../runtime/workerd.js";
 import { sendTraced, spanOf } from "../tracing/tracing.js";
 import { type Try, Failure, notAppliedError, fromRPCError } from "../transport/errors.js";
 import type { RPCOptions } from "../transport/rpc-caller.js";
@@ -118,7 +119,9 @@ export class Batcher<I, R extends object, O> {
 
   #enqueue(call: Call<I, R>): void {
     this.#queue.push(call);
-    if (this.#senders >= this.#runner.config.senders) return;
+    // On workerd, a call must not wait for another request's sender. With a sender for each call, the queue is empty
+    // before the next request runs, so a batch holds the calls of one request.
+    if (this.#senders >= this.#runner.config.senders && !onWorkerd) return;
     this.#senders++;
     this.#runner.background(this.#runSender());
   }
@@ -186,7 +189,7 @@ export class Batcher<I, R extends object, O> {
     try {
       const replies = await sendTraced(span, { timeoutMs }, (options) => this.#method.send(items, options));
       if (replies.length !== batch.length) {
-        throw new Error(`${String(replies.length)} responses for ${String(batch.length)} items`);
+        throw new Error(`${replies.length} responses for ${batch.length} items`);
       }
       span?.end({ failed: false, value: undefined });
       return replies.map((reply) => (reply instanceof Failure ? reply : { reply, sentAtMs }));

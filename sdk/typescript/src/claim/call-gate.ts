@@ -3,6 +3,7 @@
 import type { CallOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import { keepAlive } from "../runtime/workerd.js";
 import { type Try, Failure, notAppliedError } from "../transport/errors.js";
 import { checkMs } from "../transport/request.js";
 
@@ -22,7 +23,7 @@ export class CallGate {
     const scope = scopeOf(options);
     this.#calls++;
     // An async function would allocate one more promise for every claim.
-    return promiseTry(work, scope).then(
+    return keepAlive(promiseTry(work, scope)).then(
       (result) => {
         this.#finish(scope);
         if (result instanceof Failure) throw result.error();

@@ -4,7 +4,7 @@
  * blamed on it.
  */
 
-import { onAbort } from "../runtime/abort.js";
+import { checkOnRead, onAbort } from "../runtime/abort.js";
 import { after, deadline } from "../runtime/clock.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
@@ -255,6 +255,7 @@ class Timeout {
     outer: AbortSignal,
   ) {
     this.#listeners = [follow(outer, this.cancel), follow(job.loop.abandon.signal, this.abandon)];
+    checkOnRead(this.cancel.signal, () => outer.aborted); // the lease's signal reads the clock
     this.#cancelAfter(startGraceMs, "the transaction did not start in time");
   }
 

@@ -3,6 +3,7 @@
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
+import { checkOnRead } from "../runtime/abort.js";
 import { after, type Deadline, deadline, leaseClock, sleep } from "../runtime/clock.js";
 import { InvocationClient, noTime } from "./batch-client.js";
 import { ConfigError, type Message } from "./broker.js";
@@ -48,7 +49,11 @@ export class Invocation {
     const reserveMs = Math.min(remainingMs / reserveDivisor, reserveMaxMs);
     const deadlineMs = leaseClock() + remainingMs;
     this.client = new InvocationClient(deadlineMs - reserveMs, deadlineMs, minHandlerTimeMs);
-    this.#stopTimer = after(remainingMs - reserveMs, () => this.#cancel.abort(new HandlerTimeoutError("the handler timed out")));
+    const cancel = (): void => this.#cancel.abort(new HandlerTimeoutError("the handler timed out"));
+    this.#stopTimer = after(remainingMs - reserveMs, cancel);
+    checkOnRead(this.#cancel.signal, () => {
+      if (leaseClock() >= deadlineMs - reserveMs) cancel();
+    });
     this.limit = deadline(remainingMs - reserveMs / 4);
     this.#slots = new Semaphore(settings.concurrency);
   }

@@ -198,12 +198,13 @@ interface RunState {
 
 function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
   // Blame a lost lease on an outage, not on the message: UNDECIDED does not count as a handler failure.
-  const outage = state.unmarked ?? (state.leaseLost?.reason === "HOLD_MAX" ? undefined : state.leaseLost);
+  // HOLD_MAX and BLOCKED are no outage. A handler that always takes too long would otherwise be retried for ever.
+  const outage = state.unmarked ?? (state.leaseLost?.reason === "" ? state.leaseLost : undefined);
   supervisor.unmarked = state.unmarked !== undefined;
   if (state.postponed === true || state.unmarked instanceof MarkerHeldError) return { outcome: "IN_PROGRESS" };
   if (outage !== undefined) return { outcome: "UNDECIDED", error: outage };
   supervisor.outcomeUnknown = !isRetryable(error);
-  if (state.leaseLost) return { outcome: "FAILED", error: new HandlerTimeoutError(holdMaxMessage, { cause: error }) };
+  if (state.leaseLost?.reason === "HOLD_MAX") return { outcome: "FAILED", error: new HandlerTimeoutError(holdMaxMessage, { cause: error }) };
   return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
 }
 

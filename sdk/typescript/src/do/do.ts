@@ -5,9 +5,10 @@ import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, St
 import { type PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
 import type { CallRunner } from "../retry/retry.js";
 import type { CompleteResult } from "../retry/lifecycle-calls.js";
-import { onAbort } from "../runtime/abort.js";
+import { checkOnRead, onAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure, scopeOf } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
+import { keepAlive } from "../runtime/workerd.js";
 import { type Try, Failure } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { RejectError, findMark, scopeError } from "./handler-error.js";
@@ -133,7 +134,8 @@ export async function runUnprotected(
   const unsubscribe = onAbort(scope.signal, () => {
     controller.abort(scope.signal?.reason);
   });
-  const result = await callHandler(handler, grant, controller.signal);
+  checkOnRead(controller.signal, () => scope.signal?.aborted);
+  const result = await keepAlive(callHandler(handler, grant, controller.signal), () => context.endUnknown(grant));
   unsubscribe();
   if (result.effect === "completed") {
     return storeCompletion<AppliedUnprotected>(context, grant, result.completion, async (prepared) => {
@@ -158,7 +160,7 @@ async function completeWithinLease(context: DoContext, grant: ProtectedGrant, pr
   const scope = scopeOf({ timeoutMs: Math.max(grant.leaseUntilMs - leaseClock(), completeTimeoutMs) });
   context.pending.track(grant, prepared);
   try {
-    return await completeInRounds(context, scope, grant, prepared);
+    return await keepAlive(completeInRounds(context, scope, grant, prepared), () => context.pending.retain(grant, prepared));
   } finally {
     scope.close();
   }

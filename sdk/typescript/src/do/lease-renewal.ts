@@ -3,7 +3,7 @@
 import { WarifuError } from "../api/error.js";
 import type { Completion, ProtectedGrant } from "../api/event.js";
 import type { Logger } from "../api/options.js";
-import { onAbort } from "../runtime/abort.js";
+import { checkOnRead, onAbort } from "../runtime/abort.js";
 import { alarm, leaseClock, sleep } from "../runtime/clock.js";
 import { type Try, Failure } from "../transport/errors.js";
 
@@ -37,6 +37,8 @@ export class LeaseRenewer {
   #lost = false;
   /** True if the server no longer lengthens the lease. */
   #atHoldMax = false;
+  /** True from when a renewal is due until one succeeds. */
+  #overdue = false;
   #current: ProtectedGrant;
 
   readonly #client: RenewalClient;
@@ -61,11 +63,15 @@ export class LeaseRenewer {
       this.#controller.abort(outer?.reason);
     });
     // The negation also catches NaN, which results from a grant without `leaseUntilMs`.
-    if (!(leftMs > this.#marginMs)) this.#lose("it expired before renewal");
+    if (!(leftMs > this.#marginMs)) this.#lose();
     else {
       this.#watchExpiry();
       this.#renewing = this.#renew(leftMs, untilMs);
     }
+    // Reading `outer` lets it check its own clock. If not even the renewal's timer has run, the event loop is blocked.
+    checkOnRead(this.signal, () => {
+      if (outer?.aborted !== true && !this.alive) this.#lose(this.#overdue ? "" : "BLOCKED");
+    });
   }
 
   /** Aborts when the lease is lost or the caller's signal aborts. */
@@ -98,15 +104,16 @@ export class LeaseRenewer {
   #watchExpiry(): void {
     this.#stopAlarm();
     this.#stopAlarm = alarm(this.#current.leaseUntilMs - this.#marginMs, () => {
-      this.#lose("it expired before renewal");
+      this.#lose();
     });
   }
 
-  #lose(detail: string, cause?: unknown): void {
+  #lose(why = "", cause?: unknown): void {
     if (this.#stopped || this.#lost) return;
     this.#lost = true;
     this.#stopTimers();
-    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", reason: this.#atHoldMax ? "HOLD_MAX" : "", detail, notApplied: true, cause });
+    const detail = cause ? "it expired or was taken over" : "it expired before renewal";
+    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", reason: this.#atHoldMax ? "HOLD_MAX" : why, detail, notApplied: true, cause });
     this.#controller.abort(reason);
     this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }
@@ -116,6 +123,7 @@ export class LeaseRenewer {
     const { signal } = this.#renewals;
     let nextMs = renewalDelay(leftMs);
     while (await sleep(nextMs, signal, true)) {
+      this.#overdue = true;
       if (untilMs - this.#current.leaseUntilMs < leaseMinMs) return;
       const neededMs = Math.max(Math.ceil(untilMs - leaseClock()), leaseMinMs);
       const leaseMs = this.#leaseMs === undefined ? undefined : Math.min(this.#leaseMs, neededMs);
@@ -124,12 +132,13 @@ export class LeaseRenewer {
         // A renewal normally adds at least the time since the previous one.
         this.#atHoldMax = untilMs === Infinity && result.leaseUntilMs - this.#current.leaseUntilMs < nextMs / 2;
         this.#current = result;
+        this.#overdue = false;
       }
       if (signal.aborted) return;
       if (!(result instanceof Failure)) {
         this.#watchExpiry();
       } else if (result.kind === "STALE") {
-        this.#lose("it expired or was taken over", result.error());
+        this.#lose("", result.error());
         return;
       } else {
         const fields = { consumer: this.#current.consumer, error: result.error() };
@@ -179,15 +188,12 @@ export class Lease implements AsyncDisposable {
     return this.#renewer.grant.fence;
   }
 
-  /** Aborts when the lease is lost. Stop and make no more changes. */
+  /** Aborts when the lease is lost. Stop and make no more changes. `aborted` and `throwIfAborted` read the clock. */
   get signal(): AbortSignal {
     return this.#renewer.signal;
   }
 
-  /**
-   * True if the lease has not expired, as far as the client knows. It reads the clock, so it is accurate even if a
-   * blocked event loop delays `signal`.
-   */
+  /** True if the lease has not expired, as far as the client knows. It reads the clock. */
   get alive(): boolean {
     return this.#renewer.alive;
   }

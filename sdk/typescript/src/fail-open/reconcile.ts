@@ -3,7 +3,7 @@
 import type { Abandoner } from "../failure-policy/abandoner.js";
 import type { CallRunner } from "../retry/retry.js";
 import { onAbort } from "../runtime/abort.js";
-import { backoff, leaseClock, sleep } from "../runtime/clock.js";
+import { backoff, deadline, leaseClock, sleep } from "../runtime/clock.js";
 import type { Failure } from "../transport/errors.js";
 import { ReconcilePass } from "./reconcile-round.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
@@ -21,7 +21,7 @@ const drainRetryMaxMs = 1000;
  * request at a time, and follows each with a pause of the same duration.
  */
 export class Reconciler {
-  readonly #pass: ReconcilePass;
+  readonly pass: ReconcilePass;
   #running = false;
   #woken = false;
   /** Set during a backoff from an outage. Aborting it ends the backoff early. */
@@ -31,15 +31,7 @@ export class Reconciler {
 
   constructor(runner: CallRunner, unprotected: UnprotectedRuns, abandoner: Abandoner) {
     this.#runner = runner;
-    this.#pass = new ReconcilePass(runner, unprotected, abandoner);
-  }
-
-  get unremoved(): number {
-    return this.#pass.unremoved;
-  }
-
-  get counts(): ReconcilePass["counts"] {
-    return this.#pass.counts;
+    this.pass = new ReconcilePass(runner, unprotected, abandoner);
   }
 
   /** Signals that there is a run to reconcile, and starts the loop if necessary. */
@@ -47,7 +39,7 @@ export class Reconciler {
     this.#woken = true;
     if (this.#running || this.#runner.closing.signal.aborted) return; // a closing client uses `drain` instead
     this.#running = true;
-    this.#runner.background(this.#run());
+    this.#runner.loop(() => this.#run());
   }
 
   /** Ends an outage backoff early, because another request got a response. */
@@ -60,7 +52,7 @@ export class Reconciler {
     await Promise.resolve(); // lets the caller of `wake` continue first
     for (let failures = 0; ; ) {
       const startedAt = leaseClock();
-      const round = await this.#pass.round(signal);
+      const round = await this.pass.round(signal);
       if (round.progressed) failures = 0; // only progress resets the backoff
       if (round.failure !== undefined) {
         if (!(await this.#backOff(round.failure, failures++))) break;
@@ -101,14 +93,11 @@ export class Reconciler {
    */
   async drain(timeoutMs: number): Promise<Failure | undefined> {
     const until = leaseClock() + timeoutMs;
-    const timeout = new AbortController();
-    const timer = setTimeout(() => {
-      timeout.abort();
-    }, timeoutMs);
+    const timeout = deadline(timeoutMs);
     try {
       let last: Failure | undefined;
       for (let failures = 0; ; failures++) {
-        const round = await this.#pass.round(timeout.signal);
+        const round = await this.pass.round(timeout.signal);
         if (round.failure === undefined) {
           if (!round.more) return undefined;
           if (timeout.signal.aborted) return last;
@@ -120,7 +109,7 @@ export class Reconciler {
         if (until - leaseClock() <= delayMs || !(await sleep(delayMs, timeout.signal))) return last;
       }
     } finally {
-      clearTimeout(timer);
+      timeout.clear();
     }
   }
 }

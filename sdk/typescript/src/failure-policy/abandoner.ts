@@ -82,7 +82,7 @@ export class Abandoner {
     };
     this.#events.set(key, [...this.find(event), attempt]);
     if (this.#all.add(attempt).size > attemptsMax) this.#drop(attempt);
-    if (this.#wake === undefined) this.#runner.background(this.#run());
+    if (this.#wake === undefined) this.#runner.loop(() => this.#run());
     else this.#wake.abort();
   }
 

@@ -248,7 +248,8 @@ export class FailureHandler {
 
   stats(): UnprotectedStats {
     const { waiting, ...stats } = this.#unprotected.runs.stats();
-    return { ...stats, waiting: Math.max(0, waiting - this.#reconciler.unremoved), settled: { ...this.#reconciler.counts } };
+    const { unremoved, counts } = this.#reconciler.pass;
+    return { ...stats, waiting: Math.max(0, waiting - unremoved), settled: { ...counts } };
   }
 
   /** Reconciles and closes the journal. Throws a `WarifuError` if any runs remain unreconciled. */
@@ -267,7 +268,7 @@ export class FailureHandler {
     }
     const { place } = runs.journal;
     const where = place === "" ? "lost with the journal in memory" : `kept in ${place} for the next client`;
-    const detail = `${String(open + waiting)} unprotected runs are not reconciled; they are ${where}`;
+    const detail = `${open + waiting} unprotected runs are not reconciled; they are ${where}`;
     throw journalError("NOT_RECONCILED", detail, cause?.error() ?? closed);
   }
 }

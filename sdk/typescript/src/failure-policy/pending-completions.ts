@@ -96,7 +96,7 @@ export class PendingCompletions {
     if (this.#resending) return;
     this.#resending = true;
     const { signal } = this.#runner.closing;
-    this.#runner.background(sleep(delayMs, signal, true).then(() => this.#resend(scopeOf({ signal }), false)));
+    this.#runner.loop(() => sleep(delayMs, signal, true).then(() => this.#resend(scopeOf({ signal }), false)));
   }
 
   /**
@@ -137,7 +137,7 @@ export class PendingCompletions {
     if (cause === undefined) return undefined;
     const failure = new Failure("complete", cause.kind);
     failure.reason = "NOT_RECORDED";
-    failure.detail = `${String(this.#entries.size)} completions are not recorded; their events may run again`;
+    failure.detail = `${this.#entries.size} completions are not recorded; their events may run again`;
     failure.cause = cause.error();
     this.#entries.clear();
     return failure;

@@ -1,6 +1,7 @@
 /**
  * Caches the policies of the consumers in use. Each policy is loaded in the background, so that it does not delay
- * claims, and is refreshed at the interval that the server specifies.
+ * claims, and is refreshed at the interval that the server specifies. On workerd, no timer outlives its request, so a
+ * policy is refreshed by its first use after that interval.
  */
 
 import type { OnUnavailable } from "../api/error.js";
@@ -11,6 +12,7 @@ import type { GetPolicyResponse } from "../gen/warifu/v1/claim_wire.js";
 import type { CallRunner } from "../retry/retry.js";
 import { type Scope, abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
+import { onWorkerd } from "../runtime/workerd.js";
 import { type Try, Failure, invalidResponse, fromRPCError } from "../transport/errors.js";
 import { checkVersion } from "../transport/response.js";
 
@@ -39,6 +41,8 @@ export interface CachedPolicy {
   readonly firstLoad: Promise<void>;
   attempted: boolean;
   failures: number;
+  /** When the next load is due. */
+  dueMs: number;
 }
 
 /**
@@ -69,6 +73,7 @@ export class PolicyCache {
     const entry = this.#entries.get(consumer);
     if (entry === undefined) return this.#add(consumer);
     entry.used = true;
+    if (onWorkerd && leaseClock() > entry.dueMs) this.#runner.background(this.#load(consumer, entry));
     return entry;
   }
 
@@ -79,16 +84,29 @@ export class PolicyCache {
       policy: this.#fallback(consumer),
       failure: undefined,
       firstLoad: Promise.resolve().then(async () => {
-        const delayMs = await this.#refresh(consumer, entry);
-        entry.attempted = true;
-        this.#runner.background(this.#refreshLoop(consumer, entry, delayMs));
+        const delayMs = await this.#load(consumer, entry);
+        if (!onWorkerd) this.#runner.background(this.#refreshLoop(consumer, entry, delayMs));
       }),
       attempted: false,
       failures: 0,
+      dueMs: Infinity,
     };
     this.#entries.set(consumer, entry);
     this.#runner.background(entry.firstLoad);
     return entry;
+  }
+
+  async #load(consumer: string, entry: CachedPolicy): Promise<number> {
+    entry.dueMs = leaseClock() + retryMinMs; // in case this load ends with its request
+    const delayMs = await this.#refresh(consumer, entry);
+    entry.dueMs = leaseClock() + delayMs;
+    entry.attempted = true;
+    return delayMs;
+  }
+
+  /** Returns false if the call is aborted first. On workerd, the first load may be another request's. */
+  #awaitLoad(scope: Scope, consumer: string, entry: CachedPolicy): Promise<boolean> {
+    return waitUnlessAborted(onWorkerd ? this.#load(consumer, entry) : entry.firstLoad, scope.signal);
   }
 
   async #refreshLoop(consumer: string, entry: CachedPolicy, firstMs: number): Promise<void> {
@@ -158,7 +176,7 @@ export class PolicyCache {
       if (!(result instanceof Failure)) return result.policy;
       return scope.signal?.aborted === true ? abortFailure(scope, "policy", false) : result;
     }
-    if (!entry.attempted && !(await waitUnlessAborted(entry.firstLoad, scope.signal))) {
+    if (!entry.attempted && !(await this.#awaitLoad(scope, consumer, entry))) {
       return abortFailure(scope, "policy", false);
     }
     return entry.failure ?? { ...entry.policy }; // a copy, so that the caller cannot change the cache
@@ -177,7 +195,7 @@ export class PolicyCache {
    */
   async afterFirstLoad(scope: Scope, consumer: string, entry: CachedPolicy | undefined): Promise<Policy> {
     if (entry !== undefined && !entry.attempted && this.clientPolicy === "FAIL_OPEN") {
-      await waitUnlessAborted(entry.firstLoad, scope.signal);
+      await this.#awaitLoad(scope, consumer, entry);
     }
     return this.current(consumer, entry);
   }

@@ -1,6 +1,8 @@
 /** Copies a fetch request with a new body and signal, and keeps what frameworks have added to it. */
 export function copyRequest<R extends Request>(request: R, init: RequestInit): R {
   const copy = nativeCopy(request, init);
+  // The copy's own signal only follows the lease's, and would not read the clock.
+  if (init.signal) Object.defineProperty(copy, "signal", { configurable: true, value: init.signal });
   const forward = (name: string): void => {
     Object.defineProperty(copy, name, {
       configurable: true,

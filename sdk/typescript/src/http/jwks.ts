@@ -1,6 +1,8 @@
 /** A cache of an identity provider's public keys. Unlike jose's own, it keeps working during an outage of the provider. */
 
 import { createLocalJWKSet, errors, type JSONWebKeySet, type JWTVerifyGetKey } from "jose";
+import { keepAlive } from "../runtime/workerd.js";
+import { poll } from "./poll.js";
 import { PrincipalUnavailableError } from "./principal.js";
 import { readStream } from "./read-stream.js";
 
@@ -16,8 +18,10 @@ export function remoteKeys(url: string): JWTVerifyGetKey {
   let cached: { readonly find: JWTVerifyGetKey; readonly atMs: number } | undefined;
   let failure: unknown;
   let nextDownloadMs = 0;
-  let pending: Promise<void> | undefined;
+  /** When the download in flight times out, or 0. On workerd, it can end with its request and never reset this. */
+  let downloadEndMs = 0;
   const update = async (): Promise<void> => {
+    downloadEndMs = Date.now() + timeoutMs;
     try {
       cached = { find: await download(url), atMs: Date.now() };
       failure = undefined;
@@ -25,12 +29,13 @@ export function remoteKeys(url: string): JWTVerifyGetKey {
       failure = error;
     }
     nextDownloadMs = Date.now() + cooldownMs;
-    pending = undefined;
+    downloadEndMs = 0;
   };
   const unavailable = (): Error => new PrincipalUnavailableError("warifu: cannot download the JWKS", { cause: failure });
   const keys = async (ageMaxMs: number): Promise<JWTVerifyGetKey> => {
     const due = cached === undefined || Date.now() - cached.atMs >= ageMaxMs;
-    if (due && Date.now() >= nextDownloadMs) await (pending ??= update());
+    if (due && Date.now() < downloadEndMs) await poll(timeoutMs, () => Date.now() >= downloadEndMs);
+    else if (due && Date.now() >= nextDownloadMs) await keepAlive(update());
     if (cached === undefined || Date.now() - cached.atMs >= staleMaxMs) throw unavailable();
     return cached.find;
   };

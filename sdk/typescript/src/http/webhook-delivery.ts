@@ -3,6 +3,7 @@
 import type { Grant, Result, WarifuEvent } from "../api/event.js";
 import { isRetryable, retryable } from "../do/handler-error.js";
 import { messageOf, utf8, wellFormed } from "../encoding/text.js";
+import { keepAlive } from "../runtime/workerd.js";
 import { traceIdOf } from "../tracing/traceparent.js";
 import { declaredLength } from "./body-buffer.js";
 import { describe } from "./description.js";
@@ -102,15 +103,15 @@ export class DeliveryHandler {
     }
     const ids = { id: "", eventId: "" };
     const budgeted = new BudgetedBody(this.#budget, declaredLength(view.lines("Content-Length")[0] ?? ""), client);
-    try {
+    const respond = async (): Promise<Reply> => {
       const read = await readBody((chunks) => budgeted.read(chunks));
       const delivery = read.read === "BODY"
         ? (await budgeted.inspect(read.body.length, () => this.#identify(view, read.body, ids))) ?? this.#unread("NO_MEMORY")
         : this.#unread(read.read);
-      return await this.#reply(view, ids, "problem" in delivery ? delivery : await this.#run(delivery, ids, client));
-    } finally {
-      budgeted.release();
-    }
+      return this.#reply(view, ids, "problem" in delivery ? delivery : await this.#run(delivery, ids, client));
+    };
+    const release = (): void => budgeted.release();
+    return keepAlive(respond(), release).finally(release);
   }
 
   #unread(failure: ReadFailure): Rejection {

@@ -40,6 +40,7 @@ export class BudgetedBody {
   #held = 0;
   /** Bytes that may still arrive. */
   #remaining = 0;
+  #inspecting = 0;
   #yields = 0;
   #evicted = false;
   readonly #startedMs = performance.now();
@@ -86,13 +87,19 @@ export class BudgetedBody {
     if (size < blockBytes) return work();
     const admitted = await this.#until(() => {
       if (this.budget.inspecting >= inspectBytesMax) return false;
-      this.budget.inspecting += size;
+      this.budget.inspecting += this.#inspecting = size;
       return true;
     });
-    return admitted ? work().finally(() => (this.budget.inspecting -= size)) : undefined;
+    return admitted ? work().finally(() => this.#endInspection()) : undefined;
+  }
+
+  #endInspection(): void {
+    this.budget.inspecting -= this.#inspecting;
+    this.#inspecting = 0;
   }
 
   release(): void {
+    this.#endInspection();
     this.budget.uploads.delete(this);
     this.budget.free += this.#held;
     this.#blocks = [];

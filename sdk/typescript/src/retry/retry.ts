@@ -4,6 +4,7 @@ import type { Op } from "../api/error.js";
 import type { Config } from "../api/options.js";
 import { type Scope, abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep, timerMaxMs } from "../runtime/clock.js";
+import { keepAlive, onWorkerd } from "../runtime/workerd.js";
 import { sendTraced, spanOf, traced } from "../tracing/tracing.js";
 import type { Breaker, RoundTrip } from "../transport/breaker.js";
 import { type Try, Failure, notAppliedError, fromRPCError } from "../transport/errors.js";
@@ -34,9 +35,15 @@ export class CallRunner {
   ) {}
 
   /** Registers background work for `drain` to await. `work` must not reject. */
-  background(work: Promise<unknown>): void {
+  background(work: Promise<unknown>, onLost?: () => void): void {
+    const end = (): boolean => this.#tasks.delete(work);
     this.#tasks.add(work);
-    void work.finally(() => this.#tasks.delete(work));
+    void keepAlive(work, () => end() && onLost?.()).finally(end);
+  }
+
+  /** Runs a background loop. If workerd ends it with its request, a later request starts it again. */
+  loop(run: () => Promise<unknown>): void {
+    this.background(run(), () => this.loop(run));
   }
 
   /**
@@ -83,9 +90,9 @@ export class CallRunner {
     if (scope.deadline - leaseClock() <= ms) return false;
     logger.debug("warifu: retrying", { op: failure.op, reason: failure.reason, code: failure.code, try: n + 1, afterMs: ms });
     // Calls that failed in one batch have the same delay. They share a timer so that they are batched together again.
-    // Separate timers would wake them one at a time.
+    // Separate timers would wake them one at a time. On workerd, the timer could be another request's.
     let wait = this.#backoffs.get(ms);
-    if (wait === undefined) {
+    if (wait === undefined || onWorkerd) {
       wait = sleep(ms, this.#closed.signal).then(() => void this.#backoffs.delete(ms));
       this.#backoffs.set(ms, wait);
     }
@@ -107,7 +114,8 @@ export class CallRunner {
 
   roundTripTimeout(roundTrip: RoundTrip, extraMs = 0): number {
     const ms = Math.min(this.config.tryTimeoutMs + extraMs, timerMaxMs);
-    return roundTrip.limitMs > 0 ? Math.min(roundTrip.limitMs, ms) : ms;
+    // On workerd, probes use up no sender, and one that ends with its request would count as in flight for ever.
+    return roundTrip.limitMs > 0 && !onWorkerd ? Math.min(roundTrip.limitMs, ms) : ms;
   }
 
   /** Reports a request's outcome to the breaker. An outage error does not count if the caller canceled the request. */

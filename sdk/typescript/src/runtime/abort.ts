@@ -37,3 +37,18 @@ function listen(signal: AbortSignal): Subscribers {
   signal.addEventListener("abort", dispatch, { once: true });
   return entry;
 }
+
+/**
+ * Makes `aborted` and `throwIfAborted` call `check` first, which may abort the signal. Synchronous work delays the timer
+ * that would abort it, so without this the signal would let a handler continue after its time is up.
+ */
+export function checkOnRead(signal: AbortSignal, check: () => unknown): void {
+  const get = (): boolean => {
+    check();
+    return Reflect.get(AbortSignal.prototype, "aborted", signal);
+  };
+  const value = (): void => {
+    if (get()) throw signal.reason;
+  };
+  Object.defineProperties(signal, { aborted: { get }, throwIfAborted: { value } });
+}

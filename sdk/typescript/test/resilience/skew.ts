@@ -80,8 +80,9 @@ describe("a clock jumps under a lease", () => {
     await play(async () => {
       const began = performance.now();
       const work = server.client().do(event("e"), async (_grant, signal) => {
+        const slept = sleep(minute, signal); // reading the signal after the jump would abort it at once
         vi.setSystemTime(Date.now() + jumpMs);
-        if (!(await sleep(minute, signal))) throw signal.reason;
+        if (!(await slept)) throw signal.reason;
       }, { leaseMs: 40 * second });
       expect(await refusal(work)).toMatchObject({ kind: "LEASE_LOST" });
       expect(Math.abs(performance.now() - began - lostAfterMs)).toBeLessThan(10);

@@ -18,7 +18,7 @@ export function serveSite(script: string, api: string): Promise<RunningHttp> {
   });
 }
 
-function forward(req: IncomingMessage, res: ServerResponse, api: string): void {
+export function forward(req: IncomingMessage, res: ServerResponse, api: string): void {
   const onward = request(new URL(req.url ?? "/", api), { method: req.method, headers: req.headers }, (answer) => {
     res.writeHead(answer.statusCode ?? 502, answer.headers);
     answer.pipe(res);
