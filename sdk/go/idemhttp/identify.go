@@ -24,8 +24,8 @@ func (x *exchange) identify() (*problem, error) {
 	}
 	deferPrincipal := inBody && x.m.cfg.Optional // a request without a key needs no principal
 	if !deferPrincipal {
-		if principal, p = x.principal(); p != nil {
-			return p, nil
+		if principal, p, err = x.principal(); p != nil {
+			return p, err
 		}
 	}
 	if x.body, p, err = readBody(x.w, x.r, x.m.cfg.RequestBytesMax); p != nil {
@@ -41,8 +41,8 @@ func (x *exchange) identify() (*problem, error) {
 		}
 	}
 	if deferPrincipal {
-		if principal, p = x.principal(); p != nil {
-			return p, nil
+		if principal, p, err = x.principal(); p != nil {
+			return p, err
 		}
 	}
 	return x.buildEvent(principal, key)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/warifu/warifu/sdk/go/internal/cookie"
+	"github.com/warifu/warifu/sdk/go/internal/idem"
 )
 
 // Errors that [Config.Principal] can return or wrap to get a status other than 403.
@@ -29,19 +30,22 @@ func CookiePrincipal(name string) func(*http.Request) (string, error) {
 	}
 }
 
-func (x *exchange) principal() (string, *problem) {
+func (x *exchange) principal() (string, *problem, error) {
 	principal, err := x.m.cfg.Principal(withoutBody(x.r))
 	if err == nil && principal != "" {
-		return principal, nil
+		return principal, nil, nil
 	}
 	x.m.cfg.Logger.WarnContext(x.r.Context(), "idemhttp: request has no principal", "error", err)
 	switch {
 	case errors.Is(err, ErrPrincipalUnavailable):
-		return "", &unavailable
+		return "", &unavailable, nil
 	case errors.Is(err, ErrInvalidToken):
-		return "", &tokenInvalid
+		return "", &tokenInvalid, nil
 	}
-	return "", &callerUnknown
+	if missing, ok := errors.AsType[*idem.ClaimError](err); ok {
+		return "", &callerUnknown, missing
+	}
+	return "", &callerUnknown, nil
 }
 
 // withoutBody returns a copy of r for a callback that must not consume the body.

@@ -1,5 +1,5 @@
 /**
- * `@warifu/client/jwt`: identifies the caller by a claim of a verified JSON Web Token, so that a retry with a refreshed
+ * `@warifu/client/jwt`: identifies the caller by claims of a verified JSON Web Token, so that a retry with a refreshed
  * token is still a retry. Only this entry point needs the `jose` package, in version 5 or 6.
  *
  * ```ts
@@ -14,6 +14,7 @@ import { errors, importSPKI, importX509, type JWTPayload, jwtVerify, type JWTVer
 import { messageOf, utf8 } from "./encoding/text.js";
 import { isToken } from "./http/headers.js";
 import { remoteKeys } from "./http/jwks.js";
+import { parseClaims, principalOf } from "./http/jwt-claims.js";
 import { cookieOf, headerOf, type HeaderSource, InvalidTokenError, PrincipalUnavailableError } from "./http/principal.js";
 import { parseUrl } from "./http/redirect.js";
 
@@ -38,6 +39,12 @@ export interface JwtOptions {
   readonly anyAudience?: boolean;
   /** The top-level claim that identifies the caller, with a string or an integer. Default: sub. */
   readonly claim?: string;
+  /**
+   * Several claims in place of `claim`, such as `["sub", "org_id"]`. Set it if a user can act for more than one
+   * organization, or their keys are shared between them. A token must have every claim. A name that starts with a slash
+   * is a JSON pointer into nested objects, such as "/o/id". After a change, keep the earlier principal in `previous`.
+   */
+  readonly claims?: readonly string[];
   /** The header that holds the token, with or without "Bearer". Default: Authorization. */
   readonly header?: string;
   /** The cookie that holds the token, instead of a header. */
@@ -55,15 +62,17 @@ const pemBlock = /^\s*-----BEGIN (PUBLIC KEY|CERTIFICATE)-----[A-Za-z0-9+/=\s]+-
 
 /**
  * Returns a `principal` for the middleware of any framework. A token must have `exp`. A missing, invalid or expired
- * token gets 401, and a valid one without the claim gets 403. If the keys cannot be downloaded, the response is 503.
+ * token gets 401, and a valid one without a claim gets 403. If the keys cannot be downloaded, the response is 503.
  *
  * @throws TypeError that lists every invalid option.
  */
 export function jwtPrincipal(options: JwtOptions): (request: HeaderSource) => Promise<string> {
   const supported = options.secrets?.length ? hmacAlgorithms : publicAlgorithms;
   const faults = validate(options, supported);
-  if (faults.length > 0) throw new TypeError(`warifu: jwt: ${faults.join("\n")}`);
-  const { issuer, audience, cookie, claim = "sub", header = "Authorization", leewayMs = 30_000 } = options;
+  const claims = parseClaims(options.claim, options.claims);
+  if (typeof claims === "string") faults.push(claims);
+  if (typeof claims === "string" || faults.length > 0) throw new TypeError(`warifu: jwt: ${faults.join("\n")}`);
+  const { issuer, audience, cookie, header = "Authorization", leewayMs = 30_000 } = options;
   const keys = keysOf(options);
   const checks: JWTVerifyOptions = {
     algorithms: options.algorithms?.length ? [...options.algorithms] : supported,
@@ -82,11 +91,9 @@ export function jwtPrincipal(options: JwtOptions): (request: HeaderSource) => Pr
       // jose's error is not attached, because it contains the token's claims and would be logged.
       throw new InvalidTokenError(`warifu: invalid token: ${messageOf(error)}`);
     }
-    const { iss = "", [claim]: value } = payload;
+    const { iss = "" } = payload;
     if (typeof iss !== "string" || iss.includes("\n")) throw new InvalidTokenError("warifu: invalid token: malformed issuer");
-    const caller = Number.isSafeInteger(value) ? String(value) : value;
-    if (typeof caller !== "string" || caller === "") throw new Error(`warifu: claim ${claim} must be a string or a safe integer`);
-    return `jwt\n${iss}\n${caller}`;
+    return principalOf(iss, claims, payload);
   };
 }
 

@@ -1,9 +1,11 @@
 package proxy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,6 +31,7 @@ type JWT struct {
 	Audience       string        `yaml:"audience"`
 	AnyAudience    bool          `yaml:"any_audience"`
 	Claim          string        `yaml:"claim"`
+	Claims         []string      `yaml:"claims"`
 	Header         string        `yaml:"header"`
 	Cookie         string        `yaml:"cookie"`
 	Algorithms     []string      `yaml:"algorithms"`
@@ -53,6 +56,20 @@ func (c *Caller) principal(files secretFiles) (principalFunc, error) {
 		return idemhttp.CookiePrincipal(c.PrincipalCookie), nil
 	}
 	return headerPrincipal(c.PrincipalHeader)
+}
+
+// names returns what the caller's ID is made of, without the settings that only verify it.
+func (c *Caller) names() []string {
+	switch jwt := c.PrincipalJWT; {
+	case c.SingleCaller:
+		return nil
+	case jwt == nil:
+		return []string{"request", strings.ToLower(c.PrincipalHeader), c.PrincipalCookie}
+	case len(jwt.Claims) == 0:
+		return []string{"jwt", cmp.Or(jwt.Claim, "sub")}
+	default:
+		return append([]string{"jwt"}, slices.Sorted(slices.Values(jwt.Claims))...)
+	}
 }
 
 func headerPrincipal(name string) (principalFunc, error) {
@@ -85,7 +102,7 @@ func (j *JWT) principal(files secretFiles) (principalFunc, error) {
 	verifier, err := idemjwt.New(idemjwt.Config{
 		JWKSURL: j.JWKSURL, PublicKeys: keys, Secrets: secrets, Algorithms: j.Algorithms, Leeway: j.Leeway,
 		Issuer: j.Issuer, AnyIssuer: j.AnyIssuer, Audience: j.Audience, AnyAudience: j.AnyAudience,
-		Claim: j.Claim, Header: j.Header, Cookie: j.Cookie,
+		Claim: j.Claim, Claims: j.Claims, Header: j.Header, Cookie: j.Cookie,
 	})
 	if err != nil {
 		return nil, errors.New("principal_jwt: " + jwtFieldNames.Replace(err.Error()))

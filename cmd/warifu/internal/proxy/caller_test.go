@@ -6,8 +6,11 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -58,6 +61,64 @@ func TestJWTCallerSurvivesARefresh(t *testing.T) {
 	r.want(pay("/pay", bearer(jwtSecret, "bob", time.Hour)), "200 ok", 2)
 	for path, secret := range map[string]string{"/pay": "wrong", "/issuer": jwtSecret, "/audience": jwtSecret, "/algorithm": jwtSecret + jwtSecret} {
 		r.want(pay(path, bearer(secret, "alice", time.Hour)), "401 token-invalid", 2)
+	}
+}
+
+func memberOf(org string) string {
+	token := base64URL([]byte(`{"alg":"HS256"}`)) + "." +
+		base64URL(fmt.Appendf(nil, `{"iss":"idp","aud":"shop","sub":"alice","org":%q,"exp":%d}`, org, time.Now().Add(time.Hour).Unix()))
+	return "Authorization: Bearer " + token + "." + base64URL(sign(jwtSecret, token))
+}
+
+func TestOneUserInTwoOrganizations(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, rigOptions{routes: "routes: [{path: /, principal_jwt: {claims: [sub, org], issuer: idp, audience: shop, secret_files: [" +
+		writeFile(t, jwtSecret) + "]}}]"}, respond(func(r *http.Request) string { return r.Header.Get("X-Run") }))
+	r.want(r.send("POST /pay", "x", key, memberOf("acme"), "X-Run: 1"), "200 1", 1)
+	r.want(r.send("POST /pay", "x", key, memberOf("globex"), "X-Run: 2"), "200 2", 2)
+	r.want(r.send("POST /pay", "x", key, memberOf("acme"), "X-Run: 3"), "200 1", 2)
+	r.want(r.send("POST /pay", "x", key, memberOf("")), "403 caller-unknown", 2)
+	_, reader := r.open("POST /pay", "x", key, memberOf(""))
+	response, err := http.ReadResponse(reader, nil)
+	must(t, err)
+	var p struct{ Detail string }
+	must(t, errors.Join(json.NewDecoder(response.Body).Decode(&p), response.Body.Close()))
+	if !strings.Contains(p.Detail, `"org"`) {
+		t.Errorf("the detail does not name the claim: %q", p.Detail)
+	}
+}
+
+func TestAddingAClaimWhileRequestsRun(t *testing.T) {
+	t.Parallel()
+	jwt := "{issuer: idp, audience: shop, secret_files: [" + writeFile(t, jwtSecret) + "]}"
+	started, proceed := make(chan struct{}), make(chan struct{})
+	r := newRig(t, rigOptions{routes: "routes: [{path: /, principal_jwt: " + jwt + "}]"}, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/slow" {
+			close(started)
+			<-proceed
+		}
+		ok(w, r)
+	})
+	var log strings.Builder
+	r.handler.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	r.want(r.send("POST /done", "x", key, memberOf("acme")), "200 ok", 1)
+	_, slow := r.open("POST /slow", "x", key, memberOf("acme"))
+	<-started
+	r.reload("routes: [{path: /, previous: {principal_jwt: &jwt " + jwt + "}, principal_jwt: {<<: *jwt, claims: [sub, org]}}]")
+	during := r.send("POST /slow", "x", key, memberOf("acme"))
+	close(proceed)
+	r.want(during, "409 in-flight", 2)
+	r.want(summary(http.ReadResponse(slow, nil)), "200 ok", 2)
+	r.want(r.send("POST /slow", "x", key, memberOf("acme")), "200 ok", 2)
+	r.want(r.send("POST /done", "x", key, memberOf("acme")), "200 ok", 2)
+	r.want(r.send("POST /new", "x", key, memberOf("acme")), "200 ok", 3)
+	r.want(r.send("POST /new", "x", key, memberOf("globex")), "200 ok", 4)
+
+	r.reload("routes: [{path: /, principal_jwt: {<<: " + jwt + ", claims: [org, sub]}}]")
+	wantText(t, log.String(), "")
+	r.reload("routes: [{path: /, principal_jwt: " + jwt + "}]")
+	if !strings.Contains(log.String(), "previous") {
+		t.Errorf("no warning of a change without previous: %q", &log)
 	}
 }
 
@@ -162,6 +223,7 @@ func TestRouteErrorsNameTheField(t *testing.T) {
 		{"jwks_url", jwt + "jwks_url: keys.json}"},
 		{"principal_jwt", jwt + "secret_files: [" + short + "]}"},
 		{"principal_jwt", jwt + "public_key_files: [" + short + "]}"},
+		{"claims", jwt + "claim: sub, claims: [org]}"},
 		{"scope_headers", "scope_headers: ['X Org']"},
 		{"retry_redirects", "retry_redirects: [login]"},
 		{"trailing_slash", "trailing_slash: true"},

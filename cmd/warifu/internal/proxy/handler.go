@@ -57,8 +57,7 @@ func New(c Config) (*Handler, error) {
 func (h *Handler) Close() { h.forward.close() }
 
 func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
-	target, routes := segments(r.URL.Path), *h.routes.Load()
-	route := routes[slices.IndexFunc(routes, func(route *compiledRoute) bool { return matches(route.pattern, target) })] // the last route matches every path
+	route := routeFor(*h.routes.Load(), segments(r.URL.Path))
 	w, r := observe(out, r)
 	defer h.metrics.record(route.Path, cmp.Or(route.ReplayedHeader, "Idempotent-Replayed"), w, time.Now())
 	if route.Webhook == "" && wasPreflighted(r, route.keyHeader()) {
@@ -73,6 +72,11 @@ func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	default:
 		h.serveKeyed(route, w, r)
 	}
+}
+
+// routeFor returns the first route that matches. The last one matches every path.
+func routeFor(routes []*compiledRoute, target []string) *compiledRoute {
+	return routes[slices.IndexFunc(routes, func(route *compiledRoute) bool { return matches(route.pattern, target) })]
 }
 
 // mayClaim reports whether the request must go through the idempotency middleware.

@@ -406,4 +406,8 @@ func TestDocumentedRoutesLoad(t *testing.T) {
 	r := newRig(t, rigOptions{routes: strings.ReplaceAll(block, "/run/secrets/stripe", writeFile(t, "whsec_test"))}, ok)
 	r.want(r.send("POST /payments", "{}", alice), "400 key-missing", 0)
 	r.want(r.send("POST /hooks/stripe", "{}"), "403 caller-unknown", 0)
+	for _, block := range strings.Split(string(page), "```yaml\n")[2:] {
+		block, _, _ = strings.Cut(block, "```")
+		r.reload(block)
+	}
 }

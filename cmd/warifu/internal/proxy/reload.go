@@ -69,8 +69,21 @@ func (h *Handler) reloadRoutes(ctx context.Context, file string, defaults *Route
 	if err := h.loadPolicies(ctx, compiled); err != nil {
 		return err
 	}
-	h.routes.Store(&compiled)
+	h.warnOfChangedCallers(ctx, *h.routes.Swap(&compiled), compiled)
 	return nil
+}
+
+// warnOfChangedCallers reports each route that cannot find the keys that it has stored.
+func (h *Handler) warnOfChangedCallers(ctx context.Context, before, after []*compiledRoute) {
+	for _, route := range after {
+		old := routeFor(before, route.pattern)
+		keyed := route == routeFor(after, route.pattern) && !old.PassThrough && !route.PassThrough && route.Webhook == ""
+		kept := route.Previous != nil && route.Previous.Caller != Caller{}
+		if keyed && !kept && !slices.Equal(old.names(), route.names()) {
+			h.config.Logger.WarnContext(ctx, "a route's caller has changed, so a retry of an earlier request would run again",
+				"route", route.Path, "fix", "keep the earlier caller under previous")
+		}
+	}
 }
 
 // compileAll reuses the current routes that are unchanged, because a new middleware would not know

@@ -50,6 +50,11 @@ type Config struct {
 	AnyIssuer, AnyAudience bool
 	// Claim is the top-level claim that identifies the caller. Default: sub.
 	Claim string
+	// Claims replaces Claim with several, such as {"sub", "org_id"}. Set it if a user can act for
+	// more than one organization, or their keys are shared between them. A token must have every
+	// claim. A name that starts with a slash is a JSON pointer into nested objects, such as "/o/id".
+	// After a change, keep the earlier Verifier in [idemhttp.Config.Previous].
+	Claims []string
 	// Header holds the token, with or without "Bearer ". Default: Authorization.
 	Header string
 	// Cookie holds the token, instead of Header.
@@ -66,7 +71,6 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
-	c.Claim = cmp.Or(c.Claim, "sub")
 	c.Header = cmp.Or(c.Header, "Authorization")
 	c.Leeway = cmp.Or(c.Leeway, leewayDefault)
 	c.HTTPClient = cmp.Or(c.HTTPClient, http.DefaultClient)

@@ -1,9 +1,11 @@
-// Package idemjwt identifies the caller of an idempotent request by a claim of its verified JSON
+// Package idemjwt identifies the caller of an idempotent request by claims of its verified JSON
 // Web Token. A retry with a refreshed token is then still the same caller.
 //
 //	verifier, err := idemjwt.New(idemjwt.Config{JWKSURL: keysURL, Issuer: issuer, Audience: "orders"})
 //	…
 //	idempotent, err := idemhttp.New(idemhttp.Config{Principal: verifier.Principal, …})
+//
+// If a claim names the caller's organization, list it in [Config.Claims].
 //
 // It does not replace authentication: the middleware checks only requests that have a key.
 package idemjwt
@@ -12,9 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/go-jose/go-jose/v4"
@@ -24,12 +24,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/cookie"
 )
 
-// safeIntegerMax is the largest integer that no other JSON integer is rounded to.
-const safeIntegerMax = 1<<53 - 1
-
 // Verifier verifies tokens. It is safe for concurrent use.
 type Verifier struct {
 	cfg        Config
+	claims     []claim
 	algorithms []jose.SignatureAlgorithm
 	keys       []jose.JSONWebKey
 	remote     *remoteKeys // replaces keys if JWKSURL is set
@@ -39,11 +37,12 @@ type Verifier struct {
 func New(c Config) (*Verifier, error) {
 	keys, keysErr := c.staticKeys()
 	algorithms, algorithmsErr := c.algorithms()
-	if err := errors.Join(c.validate(), keysErr, algorithmsErr); err != nil {
+	claims, claimsErr := c.claims()
+	if err := errors.Join(c.validate(), keysErr, algorithmsErr, claimsErr); err != nil {
 		return nil, fmt.Errorf("idemjwt: %w", err)
 	}
 	c.setDefaults()
-	v := &Verifier{cfg: c, algorithms: algorithms, keys: keys}
+	v := &Verifier{cfg: c, claims: claims, algorithms: algorithms, keys: keys}
 	if c.JWKSURL != "" {
 		v.remote = newRemoteKeys(&c)
 	}
@@ -85,12 +84,7 @@ func (v *Verifier) caller(token *jwt.JSONWebToken) (string, error) {
 	if err := claims.ValidateWithLeeway(expected, v.cfg.Leeway); err != nil {
 		return "", invalid(err)
 	}
-	caller := claimText(all[v.cfg.Claim])
-	if caller == "" {
-		return "", fmt.Errorf("the token's claim %q must be a non-empty string or an integer below 2^53", v.cfg.Claim)
-	}
-	// No header can contain a newline, so a principal that is read from one never equals this.
-	return "jwt\n" + claims.Issuer + "\n" + caller, nil
+	return principalOf(claims.Issuer, v.claims, all)
 }
 
 func (v *Verifier) token(r *http.Request) (*jwt.JSONWebToken, error) {
@@ -151,15 +145,6 @@ func signedBy(token *jwt.JSONWebToken, keys []jose.JSONWebKey) bool {
 		}
 	}
 	return false
-}
-
-// claimText returns "" unless value can identify a caller.
-func claimText(value any) string {
-	if n, ok := value.(float64); ok && n == math.Trunc(n) && math.Abs(n) <= safeIntegerMax {
-		return strconv.FormatInt(int64(n), 10)
-	}
-	text, _ := value.(string)
-	return text
 }
 
 func invalid(cause error) error { return fmt.Errorf("%w: %w", idemhttp.ErrInvalidToken, cause) }

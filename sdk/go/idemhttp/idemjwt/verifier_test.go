@@ -9,11 +9,13 @@ import (
 	"crypto/rsa"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -118,6 +120,27 @@ func TestRefreshedTokenIsTheSameCaller(t *testing.T) {
 	}
 }
 
+func TestPrincipalVectors(t *testing.T) {
+	t.Parallel()
+	var vectors struct {
+		Cases []struct {
+			Name, Principal string
+			Claims          []string
+			Payload         claims
+		}
+	}
+	if err := json.Unmarshal(must(os.ReadFile("../../../vectors/jwt.json")), &vectors); err != nil || len(vectors.Cases) == 0 {
+		t.Fatalf("no cases: %v", err)
+	}
+	for _, c := range vectors.Cases {
+		c.Payload["iss"] = "idp"
+		v := verifier(Config{Secrets: [][]byte{secret}, AnyIssuer: true, AnyAudience: true, Claims: c.Claims})
+		if got, err := v.Principal(bearer(hs256(c.Payload))); got != c.Principal || (err == nil) != (got != "") {
+			t.Errorf("%s: got %q, %v; want %q", c.Name, got, err, c.Principal)
+		}
+	}
+}
+
 func TestTokenValidation(t *testing.T) {
 	t.Parallel()
 	older := []byte(strings.Repeat("o", 32))
@@ -201,6 +224,11 @@ func TestInvalidConfig(t *testing.T) {
 		"no audience":       func(c *Config) { c.Audience = "" },
 		"mixed algorithms":  func(c *Config) { c.Algorithms = []string{"HS256", "RS256"} },
 		"header and cookie": func(c *Config) { c.Header, c.Cookie = "a", "b" },
+		"claim and claims":  func(c *Config) { c.Claim, c.Claims = "sub", []string{"org"} },
+		"no claims":         func(c *Config) { c.Claims = []string{} },
+		"repeated claim":    func(c *Config) { c.Claims = []string{"sub", "sub"} },
+		"empty claim":       func(c *Config) { c.Claims = []string{"sub", ""} },
+		"invalid pointer":   func(c *Config) { c.Claims = []string{"/a~"} },
 		"not PEM":           public(secret),
 		"private key":       public(toPEM("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(newKey())))),
 		"weak key":          public(publicPEM(must(rsa.GenerateKey(rand.Reader, 1024)))),

@@ -10,7 +10,7 @@ import { doRelaxed, hashEventId, pathOf, queryOf, requestDigest, schemeForm } fr
 import { alreadyClaimed } from "./key-action.js";
 import type { KeyFound, RequestView } from "./key.js";
 import type { RequestSettings } from "./options.js";
-import { InvalidTokenError, PrincipalUnavailableError } from "./principal.js";
+import { InvalidTokenError, MissingClaimError, PrincipalUnavailableError } from "./principal.js";
 import { type Problem, problems } from "./problem.js";
 import { type BodyRead, problemForBody } from "./request-body.js";
 import { type Keying, normalizeSlash, scopeParts } from "./scope.js";
@@ -123,6 +123,9 @@ export class Identifier<R> {
       if (typeof name === "string" && wellFormed(name) && name !== "") return name;
       return { found: "REFUSED", problem: problems.callerUnknown };
     } catch (error) {
+      if (error instanceof MissingClaimError) {
+        return { found: "REFUSED", problem: problems.callerUnknown, detail: error.message, error };
+      }
       if (error instanceof PrincipalUnavailableError) return { found: "REFUSED", problem: problems.unavailable, error };
       return { found: "REFUSED", problem: error instanceof InvalidTokenError ? problems.tokenInvalid : problems.callerUnknown, error };
     }

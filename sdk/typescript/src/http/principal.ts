@@ -21,6 +21,10 @@ export class PrincipalUnavailableError extends Error {
 }
 brand(PrincipalUnavailableError, "PrincipalUnavailableError");
 
+/** A valid token lacks a claim of the principal. Unlike other errors about a principal, its message is sent to the client. */
+export class MissingClaimError extends Error {}
+brand(MissingClaimError, "MissingClaimError");
+
 /**
  * Returns a `principal` that identifies the caller by one session cookie, and ignores other cookies. A request without
  * it gets 403. The cookie is neither verified nor stored. If its value changes between retries, the request runs again.

@@ -1,9 +1,11 @@
 import { generateKeyPairSync, type KeyObject } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { inspect } from "node:util";
 import { SignJWT, UnsecuredJWT } from "jose";
 import { afterEach, expect, it, vi } from "vitest";
 import { InvalidTokenError, PrincipalUnavailableError } from "../../src/fetch.js";
 import { type JwtOptions, jwtPrincipal } from "../../src/jwt.js";
+import { vectorsFolder } from "../vectors.js";
 import { closeAll, serve } from "./apps.js";
 
 afterEach(async () => {
@@ -30,6 +32,15 @@ it.each(Object.entries(pairs))("finds the %s key among several", async (alg, { p
   const request = bearer(await sign({}, privateKey, alg));
   expect(await jwtPrincipal({ ...checks, publicKeys })(request)).toBe(ann);
   await expect(jwtPrincipal({ ...checks, publicKeys, algorithms: ["PS512"] })(request)).rejects.toThrow(InvalidTokenError);
+});
+
+const vectors = JSON.parse(readFileSync(new URL("jwt.json", vectorsFolder), "utf8")) as {
+  cases: { name: string; claims: string[]; payload: object; principal: string }[];
+};
+
+it.each(vectors.cases)("principal: $name", async (c) => {
+  const principal = jwtPrincipal({ ...checks, issuer: "idp", secrets: [secret], claims: c.claims });
+  expect(await principal(bearer(await sign({ ...c.payload, iss: "idp" }))).catch(() => "")).toBe(c.principal);
 });
 
 it("reads another claim from a cookie or another header", async () => {
@@ -105,6 +116,10 @@ it.each<[string, JwtOptions]>([
   ["a public key as a secret", { secrets: publicKeys }],
   ["a file name as a key", { secrets: [], publicKeys: ["key.pem"] }],
   ["plain HTTP", { secrets: [], jwksUrl: "http://login.test/keys" }],
+  ["claim and claims", { claim: "sub", claims: ["org"] }],
+  ["no claims", { claims: [] }],
+  ["a repeated claim", { claims: ["sub", "sub"] }],
+  ["an invalid pointer", { claims: ["/a~"] }],
   ["no issuer", { issuer: "" }],
   ["no audience", { audience: "" }],
   ["two sources", { header: "X-Token", cookie: "jwt" }],

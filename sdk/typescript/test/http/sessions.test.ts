@@ -97,6 +97,20 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
     expect((await post()).headers["www-authenticate"]).toBe('Bearer error="invalid_token"');
   });
 
+  it("a second claim separates one user's organizations, and previous keeps the earlier keys", async () => {
+    const secret = Buffer.alloc(32, 1);
+    const member = async (org: string) =>
+      ({ Authorization: await new SignJWT({ sub: "ann", org }).setProtectedHeader({ alg: "HS256" }).setExpirationTime("1h").sign(secret) });
+    const jwt = { secrets: [secret], anyIssuer: true, anyAudience: true };
+    const [acme, globex] = [await member("acme"), await member("globex")];
+    const before = await setup({ principal: jwtPrincipal(jwt) });
+    await before.post(acme, "/orders/1");
+    const principal = jwtPrincipal({ ...jwt, claims: ["sub", "org"] });
+    const { post, outcomes } = await setup({ principal, previous: { principal: jwtPrincipal(jwt) } }, before.key);
+    expect(await outcomes({ ...acme, path: "/orders/1" }, acme, globex, acme)).toEqual(["201 replay", "201", "201", "201 replay"]);
+    expect(JSON.parse((await post(await member(""))).body)).toMatchObject({ status: 403, detail: expect.stringContaining('"org"') as string });
+  });
+
   it.each<[Partial<Options>, string[]]>([
     [{}, ["201", "201 replay", "201 replay", "201 replay"]],
     [{ scope: { host: true } }, ["201", "201 replay", "201", "201 replay"]],
