@@ -13,6 +13,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/idem"
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
@@ -38,8 +39,8 @@ const (
 	leaseMax             = 24 * time.Hour
 	schemeBytesMax       = 64
 
-	headerKey      = "Idempotency-Key"
-	headerReplayed = "Idempotent-Replayed"
+	headerKey      = idem.HeaderKey
+	headerReplayed = idem.HeaderReplayed
 	headerExpires  = "Idempotency-Expires"
 	headerEventID  = "Idempotency-Event-Id"
 	headerOmitted  = "Idempotent-Body-Omitted"
@@ -96,7 +97,8 @@ type Config struct {
 	// text, so that an operator can find an unfinished request by it.
 	OmitKey bool
 	// Fingerprint defines what must be identical in every retry. The default is like
-	// RawContent, but it ignores a multipart boundary and the order of form fields.
+	// RawContent, but it ignores a multipart boundary, and the order of form fields and of
+	// Protobuf map entries.
 	Fingerprint Fingerprint
 	// Time returns when the request was first sent, for example from a UUIDv7 key. It must
 	// return the same time for every retry. A request that is too old to deduplicate
@@ -241,7 +243,7 @@ func (c *Config) validate() error {
 		failIf(!isToken(name), "invalid header name %q", name)
 	}
 	for _, name := range c.AllowHeaders {
-		failIf(slices.Contains(neverStoredHeaders, http.CanonicalHeaderKey(name)), "AllowHeaders: %s is never stored", name)
+		failIf(slices.Contains(idem.NeverStoredHeaders, http.CanonicalHeaderKey(name)), "AllowHeaders: %s is never stored", name)
 	}
 	_, err := url.Parse(c.ProblemBase)
 	failIf(err != nil || strings.ContainsAny(c.ProblemBase, "<> \""), "ProblemBase must be a URI")

@@ -65,28 +65,35 @@ func acceptsCoding(acceptEncoding, coding string) bool {
 // decodeFor decompresses the replay if r does not accept its coding.
 func (p *replay) decodeFor(r *http.Request) {
 	coding := strings.ToLower(strings.Join(p.header["Content-Encoding"], ","))
-	if coding == "" || acceptsCoding(strings.Join(r.Header["Accept-Encoding"], ","), coding) {
+	if coding == "" || coding == "identity" || acceptsCoding(strings.Join(r.Header["Accept-Encoding"], ","), coding) {
 		return
 	}
-	var reader io.Reader
+	if body, ok := decompress(p.header, p.body, decodedBytesMax); ok {
+		p.body = body
+		for _, name := range encodedHeaders {
+			p.header.Del(name)
+		}
+	}
+}
+
+// decompress undoes h's Content-Encoding. It returns false for an unknown coding, invalid data, or
+// a result above limit.
+func decompress(h http.Header, body []byte, limit int64) ([]byte, bool) {
+	var reader io.ReadCloser
 	var err error
-	switch coding {
+	switch strings.ToLower(strings.Join(h["Content-Encoding"], ",")) {
+	case "", "identity":
+		return body, true
 	case "gzip":
-		reader, err = gzip.NewReader(bytes.NewReader(p.body))
+		reader, err = gzip.NewReader(bytes.NewReader(body))
 	case "deflate":
-		reader, err = zlib.NewReader(bytes.NewReader(p.body))
+		reader, err = zlib.NewReader(bytes.NewReader(body))
 	default:
-		return
+		return nil, false
 	}
 	if err != nil {
-		return
+		return nil, false
 	}
-	body, err := io.ReadAll(io.LimitReader(reader, decodedBytesMax+1))
-	if err != nil || len(body) > decodedBytesMax {
-		return
-	}
-	p.body = body
-	for _, name := range encodedHeaders {
-		p.header.Del(name)
-	}
+	body, err = io.ReadAll(http.MaxBytesReader(nil, reader, limit))
+	return body, err == nil
 }

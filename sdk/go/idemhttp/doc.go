@@ -13,7 +13,8 @@
 // [Config.Stripe] it responds as Stripe's clients expect. Its own error responses are
 // application/problem+json, and PROBLEMS.md in this directory lists their types.
 //
-// For Echo and Gin, use the modules idemecho, idemecho5 and idemgin under this package.
+// For Echo and Gin, use the modules idemecho, idemecho5 and idemgin under this package. For gRPC
+// and Connect, see package idemrpc. [Transport] is the client's half.
 //
 // # Guarantees
 //

@@ -11,12 +11,14 @@ import (
 	"net/http"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/warifu/warifu/internal/cors"
+	"github.com/warifu/warifu/internal/rpcwire"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -29,6 +31,7 @@ type exchange struct {
 	next http.Handler
 
 	body  []byte      // nil when it was not read
+	proto []byte      // the normalized form of a binary Protobuf body, or nil
 	begin func() bool // called as the handler starts; false if the client has disconnected
 
 	event     warifu.Event // the event to claim; claim may replace it with previous
@@ -278,9 +281,9 @@ func (x *exchange) replay(s *warifu.Stored) {
 	if err != nil {
 		x.logFailure(&internal, err)
 	}
-	if p.status == 0 || err != nil { // the event is completed, but has no usable HTTP response
+	if p.status == 0 || err != nil || p.lacksMessage(x.r) { // the event is completed, but has no usable HTTP response
 		// Webhooks get 200 instead of 410 Gone, which could make their sender disable the endpoint.
-		if (s.Outcome != warifu.Succeeded || err != nil) && x.m.cfg.Webhook == nil {
+		if (s.Outcome != warifu.Succeeded || err != nil || p.status != 0) && x.m.cfg.Webhook == nil {
 			x.w.Header().Set(x.m.cfg.ReplayedHeader, "true")
 			x.writeProblem(&responseGone, nil, 0)
 			return
@@ -309,6 +312,9 @@ func (x *exchange) writeProblem(p *problem, cause error, retryAfter time.Duratio
 	}
 	d := p.document(x.m.cfg.ProblemBase, x.m.cfg.Stripe, detail)
 	d.EventID = x.event.ID
+	if rpcwire.ProtocolOf(x.r.Header) == rpcwire.ConnectUnary {
+		d.Code, d.Message = rpcwire.CodeFor(d.Status).Name, strings.TrimSpace(p.slug+": "+p.title+" "+detail)
+	}
 	x.addCORS()
 	x.addCommonHeaders(x.w.Header())
 	p.write(x.w, &d, retryAfter)

@@ -18,6 +18,7 @@ import (
 const (
 	schemeRaw    = "http-raw-sha256/v1"
 	schemeForm   = "http-form-sha256/v1"
+	schemeProto  = "http-proto-sha256/v1"
 	schemeIDOnly = "http-id-only/v1"
 )
 
@@ -33,7 +34,7 @@ type Fingerprint struct {
 	Content func(r *http.Request, body []byte) ([]byte, error)
 }
 
-// RawContent compares the query and the body byte for byte, even for forms.
+// RawContent compares the query and the body byte for byte, even for forms and Protobuf.
 func RawContent() Fingerprint {
 	return Fingerprint{Scheme: schemeRaw, Content: func(r *http.Request, body []byte) ([]byte, error) {
 		return []byte(digest.Key(r.URL.RawQuery, string(body))), nil

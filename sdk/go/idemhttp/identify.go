@@ -75,6 +75,11 @@ func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 	if err != nil {
 		return &bodyInvalid, err
 	}
+	if x.m.defaultFingerprint {
+		if x.proto, err = x.protoContent(); err != nil {
+			return &rpcUnsupported, err
+		}
+	}
 	x.event = warifu.Event{Consumer: c.Consumer, ID: x.eventID(principal, key, c.Scope, c.TrailingSlash), Digests: x.digests(content, c.TrailingSlash)}
 	x.currentID = x.event.ID
 	if c.Time != nil {
@@ -103,6 +108,9 @@ func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 func (x *exchange) digests(content []byte, slash TrailingSlash) []warifu.Digest {
 	path := slash.apply(x.m.cfg.Path(x.r))
 	digests := []warifu.Digest{requestDigest(x.m.cfg.Fingerprint.Scheme, x.r.Method, path, content)}
+	if x.proto != nil {
+		return append(digests, requestDigest(schemeProto, x.r.Method, path, x.proto))
+	}
 	if x.m.defaultFingerprint {
 		if form, ok := canonicalForm(x.r, x.body); ok {
 			digests = append(digests, requestDigest(schemeForm, x.r.Method, path, form))

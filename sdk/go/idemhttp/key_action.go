@@ -56,6 +56,7 @@ var transientStatuses = []int{
 }
 
 func (c *Config) keyAction(r *http.Request, status int, h http.Header) keyAction {
+	status = c.connectStatus(r, status)
 	final := slices.Contains(c.FinalStatuses, status)
 	retry := slices.Contains(c.RetryStatuses, status) || slices.Contains(transientStatuses, status) ||
 		c.Webhook != nil && status >= http.StatusMultipleChoices && status < http.StatusInternalServerError

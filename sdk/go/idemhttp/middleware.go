@@ -71,6 +71,9 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 			x.serveWebhook()
 			return
 		}
+		if x.refusesRPC() {
+			return
+		}
 		if p, err := x.identify(); p != nil {
 			x.writeProblem(p, err, 0)
 			return

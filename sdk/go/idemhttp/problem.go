@@ -41,6 +41,8 @@ var (
 		stripeType: "invalid_request_error", stripeCode: "body_invalid"}
 	bodyTooLarge = problem{slug: "body-too-large", status: http.StatusRequestEntityTooLarge, title: "The request body is too large.",
 		stripeType: "invalid_request_error", stripeCode: "body_too_large"}
+	rpcUnsupported = problem{slug: "rpc-unsupported", status: http.StatusUnsupportedMediaType, title: "The call cannot be deduplicated.",
+		stripeType: "invalid_request_error", stripeCode: "rpc_unsupported"}
 	callerUnknown = problem{slug: "caller-unknown", status: http.StatusForbidden, title: "The caller could not be identified.",
 		stripeType: "invalid_request_error", stripeCode: "caller_unknown"}
 	tokenInvalid = problem{slug: "token-invalid", status: http.StatusUnauthorized, title: "The token is missing, invalid or expired.",
@@ -98,7 +100,7 @@ func problemForError(err error) (*problem, time.Duration) {
 }
 
 // problemDocument is an RFC 9457 response body. Error is set only in Stripe mode. ID and Accepted
-// are set only by a [Receiver].
+// are set only by a [Receiver]. Code and Message make it an error of the Connect protocol too.
 type problemDocument struct {
 	Type     string       `json:"type"`
 	Title    string       `json:"title"`
@@ -107,6 +109,8 @@ type problemDocument struct {
 	EventID  string       `json:"event_id,omitempty"`
 	Error    *stripeError `json:"error,omitempty"`
 	ID       string       `json:"id,omitempty"`
+	Code     string       `json:"code,omitempty"`
+	Message  string       `json:"message,omitempty"`
 	Accepted *bool        `json:"accepted,omitempty"`
 }
 
@@ -141,6 +145,9 @@ func (p *problem) write(w http.ResponseWriter, d *problemDocument, retryAfter ti
 	}
 	h.Add("Link", "<"+d.Type+`>; rel="describedby"`)
 	h.Set("Content-Type", "application/problem+json")
+	if d.Code != "" { // Connect clients read no other type
+		h.Set("Content-Type", "application/json")
+	}
 	h.Set("Cache-Control", "no-store")
 	body, err := json.Marshal(d)
 	if err != nil { // these field types always encode

@@ -216,7 +216,7 @@ func TestProblemsAreDescribed(t *testing.T) {
 	t.Parallel()
 	problems := []*problem{
 		&keyMissing, &keyInvalid, &bodyInvalid, &bodyTooLarge, &callerUnknown, &tokenInvalid, &keyReused, &inFlight,
-		&inDoubt, &tooOld, &responseGone, &outcomeUnknown, &unavailable, &internal,
+		&inDoubt, &tooOld, &responseGone, &outcomeUnknown, &unavailable, &internal, &rpcUnsupported,
 	}
 	source, err := os.ReadFile("problem.go")
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/idem"
 )
 
 // The metadata keys of a stored response. The response body is stored unchanged as the result's
@@ -40,16 +41,6 @@ const (
 // body's hash is in the metadata, so different responses stay distinguishable. The array is never
 // written, so it uses no physical memory.
 var oversizedBody [512<<10 + 1]byte
-
-// neverStoredHeaders are specific to one connection, credential or response. The middleware's
-// headers, and any header listed in Connection or Trailer, are not stored either.
-var neverStoredHeaders = []string{
-	"Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
-	"Proxy-Authorization", "Proxy-Authenticate", "Proxy-Authentication-Info",
-	"Connection", "Proxy-Connection", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
-	"Date", "Content-Length", "Idempotency-Key",
-	"X-Middleware-Set-Cookie", // Next.js copies cookies here
-}
 
 // completion returns the stored form of a response, and the names of the headers that did not fit.
 func (m *Middleware) completion(r *capturedResponse, expires time.Time) (c warifu.Completion, dropped []string) {
@@ -78,9 +69,10 @@ func isStorableContentType(contentType string) bool {
 		!strings.ContainsFunc(contentType, func(r rune) bool { return r < ' ' || r == 0x7f })
 }
 
+// storableHeaders also omits the middleware's headers, and any header listed in Connection or Trailer.
 func (m *Middleware) storableHeaders(h http.Header) http.Header {
 	kept := http.Header{}
-	deny := slices.Concat(neverStoredHeaders, m.deny)
+	deny := slices.Concat(idem.NeverStoredHeaders, m.deny)
 	deny = append(append(deny, headerNamesIn(h, "Connection")...), headerNamesIn(h, "Trailer")...)
 	for name, values := range h {
 		name = http.CanonicalHeaderKey(name)

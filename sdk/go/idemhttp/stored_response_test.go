@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/idem"
 )
 
 // Complaint 28: nobody gets another's cookie, and no header of one connection or
@@ -18,7 +19,7 @@ func TestHeadersThatAreNotReplayed(t *testing.T) {
 	t.Parallel()
 	m, srv := setup(t, func(c *Config) { c.DenyHeaders = []string{"x-request-id"} })
 	h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
-		for _, name := range slices.Concat(neverStoredHeaders, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
+		for _, name := range slices.Concat(idem.NeverStoredHeaders, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
 			w.Header().Set(name, "secret")
 		}
 		w.Header().Del("Content-Length")

@@ -3,6 +3,8 @@ package proxy
 import (
 	"fmt"
 	"net/http"
+
+	"github.com/warifu/warifu/internal/rpcwire"
 )
 
 const problemBase = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#"
@@ -31,4 +33,18 @@ func (p *problem) write(w http.ResponseWriter) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(p.status)
 	_, _ = fmt.Fprintf(w, `{"type":%q,"title":%q,"status":%d}`, problemBase+p.slug, p.title, p.status)
+}
+
+// refuseHTTP2 answers in a form that gRPC and Connect clients can show.
+func refuseHTTP2(w http.ResponseWriter, r *http.Request) {
+	switch protocol := rpcwire.ProtocolOf(r.Header); {
+	case protocol.Framed():
+		rpcwire.Refuse(w, r, fmt.Sprintf("rpc-unsupported: warifu proxy does not forward %s over HTTP/2; use Warifu's RPC interceptors", protocol))
+	case protocol == rpcwire.ConnectUnary:
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusNotImplemented)
+		_, _ = fmt.Fprint(w, `{"code":"unimplemented","message":"rpc-unsupported: warifu proxy forwards Connect calls only over HTTP/1.1"}`)
+	default:
+		http.Error(w, "warifu proxy serves only HTTP/1.1", http.StatusHTTPVersionNotSupported)
+	}
 }

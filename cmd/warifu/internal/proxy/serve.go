@@ -64,6 +64,10 @@ func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error
 			health.ServeHTTP(w, r)
 			return
 		}
+		if r.ProtoMajor > 1 {
+			refuseHTTP2(w, r)
+			return
+		}
 		h.ServeHTTP(w, r)
 	}))
 	if err != nil {
@@ -153,6 +157,9 @@ func (g *serverGroup) start(ctx context.Context, address string, h http.Handler)
 		ErrorLog:    slog.NewLogLogger(g.log.Handler(), slog.LevelWarn),
 		BaseContext: func(net.Listener) context.Context { return shutdown.NewContext(context.Background(), g.storeBy) },
 	}
+	server.Protocols = new(http.Protocols)
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true) // only so that refuseHTTP2 can tell a gRPC client why it fails
 	g.servers = append(g.servers, server)
 	g.running.Go(func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

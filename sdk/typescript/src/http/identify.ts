@@ -6,13 +6,14 @@ import { retryable } from "../do/handler-error.js";
 import { messageOf, wellFormed } from "../encoding/text.js";
 import { canonicalForm } from "./canonical-form.js";
 import { describe } from "./description.js";
-import { doRelaxed, hashEventId, pathOf, queryOf, requestDigest, schemeForm } from "./fingerprint.js";
+import { doRelaxed, hashEventId, pathOf, queryOf, requestDigest, schemeForm, schemeProto } from "./fingerprint.js";
 import { alreadyClaimed } from "./key-action.js";
 import type { KeyFound, RequestView } from "./key.js";
 import type { RequestSettings } from "./options.js";
 import { InvalidTokenError, MissingClaimError, PrincipalUnavailableError } from "./principal.js";
 import { type Problem, problems } from "./problem.js";
 import { type BodyRead, problemForBody } from "./request-body.js";
+import { framedProtocol, protoContent } from "./rpc.js";
 import { type Keying, normalizeSlash, scopeParts } from "./scope.js";
 
 interface Refused {
@@ -47,6 +48,9 @@ export class Identifier<R> {
     const { settings, view, request } = this;
     if (!settings.methods.includes(view.method)) return { found: "PASS" };
     let key = settings.key.needsBody ? undefined : await settings.key.extract(view, request, new Uint8Array());
+    if (framedProtocol(view) !== undefined && !(settings.optional && key?.found === "MISSING")) {
+      return { found: "REFUSED", problem: problems.rpcUnsupported };
+    }
     if (key !== undefined && key.found !== "KEY") return this.#withoutKey(key);
     // A request without a key needs no principal, so wait until the body shows whether it has one.
     let principal = key === undefined && settings.optional ? undefined : await this.#principal(settings);
@@ -62,15 +66,25 @@ export class Identifier<R> {
     if (key.found !== "KEY") return this.#withoutKey(key);
     principal ??= await this.#principal(settings);
     if (typeof principal === "object") return this.#withoutPrincipal(principal);
+    const contents = await this.#contents(body.body);
+    return Array.isArray(contents) ? this.#buildEvents(principal, key.key, contents, requests) : contents;
+  }
+
+  async #contents(body: Uint8Array): Promise<Content[] | Refused> {
+    const { settings, view, request } = this;
     const contents: Content[] = [];
     try {
-      contents.push([settings.fingerprint.scheme, await settings.fingerprint.content(body.body, queryOf(view), request)]);
+      contents.push([settings.fingerprint.scheme, await settings.fingerprint.content(body, queryOf(view), request)]);
     } catch (error) {
       return { found: "REFUSED", problem: problems.bodyInvalid, detail: messageOf(error) };
     }
-    const form = settings.defaultFingerprint ? canonicalForm(view, body.body) : undefined;
+    if (!settings.defaultFingerprint) return contents;
+    const form = canonicalForm(view, body);
     if (form !== undefined) contents.push([schemeForm, form]);
-    return this.#buildEvents(principal, key.key, contents, requests);
+    const proto = await protoContent(view, body, settings.requestBytesMax);
+    if (typeof proto === "string") return { found: "REFUSED", problem: problems.rpcUnsupported, detail: proto };
+    if (proto !== undefined) contents.push([schemeProto, proto]);
+    return contents;
   }
 
   /** Whether the middleware is mounted twice, and the outer one has claimed the key. */
