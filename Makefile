@@ -175,13 +175,13 @@ go-race: services ## run all other Go tests with the race detector (ARGS=./serve
 BROKERS := sdk/go/brokers
 BROKER_MODULES := $(patsubst %/go.mod,%,$(wildcard $(BROKERS)/*/go.mod))
 
-# Echo and Gin have separate modules for the same reason.
+# Echo, Gin and grpc-go have separate modules for the same reason.
 FRAMEWORK_MODULES := $(patsubst %/go.mod,%,$(wildcard sdk/go/idemhttp/*/go.mod))
 
 MODULES := $(BROKER_MODULES) $(FRAMEWORK_MODULES) sdk/go/sqltx/conformance cmd/warifu-relay $(patsubst %/go.mod,%,$(wildcard examples/*/go.mod))
 
 .PHONY: framework-test proxy-bench
-framework-test: ## test the HTTP middleware with Echo and Gin, and the inbox with GORM and sqlc
+framework-test: ## test the HTTP middleware with Echo and Gin, the RPC interceptors, and the inbox with GORM and sqlc
 	@.ci/install postgres
 	@cd sdk/go/sqltx/conformance && $(GO) test -vet=off -count=1 $(ARGS)
 	@cd sdk/go/idemhttp/conformance && $(GO) test -vet=off -parallel 32 $(ARGS)

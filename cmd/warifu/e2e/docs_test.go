@@ -24,6 +24,7 @@ var imported = []string{
 	"context", "database/sql", "errors", "fmt", "log", "net/http", "strings", "testing", "time",
 	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool",
 	module + "/sdk/go", module + "/sdk/go/consumer", module + "/sdk/go/digest", module + "/sdk/go/idemhttp", module + "/sdk/go/inbox", module + "/sdk/go/outbox",
+	module + "/sdk/go/idemhttp/idemconnect", module + "/sdk/go/idemhttp/idemrpc",
 	module + "/sdk/go/idemhttp/idemjwt", module + "/sdk/go/sqltx", module + "/sdk/go/warifutest",
 }
 

@@ -3,6 +3,8 @@ module github.com/warifu/warifu/sdk/go/idemhttp/conformance
 go 1.26.0
 
 require (
+	connectrpc.com/connect v1.19.1
+	connectrpc.com/connect/v2 v2.0.2
 	github.com/gin-gonic/gin v1.13.0
 	github.com/gwatts/gin-adapter v1.0.0
 	github.com/labstack/echo/v4 v4.16.6
@@ -11,10 +13,12 @@ require (
 	github.com/warifu/warifu/sdk/go/idemhttp/idemecho v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/idemhttp/idemgin v0.0.0-00010101000000-000000000000
+	github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc v0.0.0-00010101000000-000000000000
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20261110000943-09e21b237f2c
+	google.golang.org/grpc v1.83.2
 )
 
 require (
-	connectrpc.com/connect/v2 v2.0.2 // indirect
 	github.com/bytedance/gopkg v0.1.3 // indirect
 	github.com/bytedance/sonic v1.15.0 // indirect
 	github.com/bytedance/sonic/loader v0.5.0 // indirect
@@ -54,7 +58,6 @@ require (
 	golang.org/x/sys v0.50.0 // indirect
 	golang.org/x/text v0.44.0 // indirect
 	golang.org/x/time v0.15.0 // indirect
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20261110000943-09e21b237f2c // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
@@ -65,3 +68,5 @@ replace github.com/warifu/warifu/sdk/go/idemhttp/idemecho => ../idemecho
 replace github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 => ../idemecho5
 
 replace github.com/warifu/warifu/sdk/go/idemhttp/idemgin => ../idemgin
+
+replace github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc => ../idemgrpc

@@ -1,0 +1,332 @@
+package rpc
+
+import (
+	"context"
+	"crypto/rand"
+	"net/http"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/code"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	pb "google.golang.org/grpc/interop/grpc_testing"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/warifu/warifu/internal/devclient"
+	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/internal/testbinary"
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
+	"github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc"
+	"github.com/warifu/warifu/sdk/go/idemhttp/idemrpc"
+)
+
+const headerKey = "Idempotency-Key"
+
+// scene is one server with an account of its own.
+type scene struct {
+	t       *testing.T
+	backend *warifu.Client
+	server  string
+	account string
+	runs    atomic.Int32
+}
+
+func (s *scene) start(c idemrpc.Config, handle func(ctx context.Context, run int32) *status.Status) (address string) {
+	c.Backend, c.Consumer = s.backend, "orders"
+	c.Principal = func(r *http.Request) (string, error) { return s.account + r.Header.Get("X-Org"), nil }
+	return servers[s.server](s.t, must(idemrpc.New(c)), func(ctx context.Context) (string, *status.Status) {
+		run := s.runs.Add(1)
+		failure := handle(ctx, run)
+		if failure.Code() == codes.Unavailable { // without metadata, which would stop gRPC's own retries
+			return "", failure
+		}
+		return "run " + strconv.Itoa(int(run)), failure
+	})
+}
+
+func (s *scene) want(got result, want string, runs int32) {
+	s.t.Helper()
+	if got.text != want || s.runs.Load() != runs {
+		s.t.Fatalf("got %+v after %d runs, want %q after %d", got, s.runs.Load(), want, runs)
+	}
+}
+
+func succeed(context.Context, int32) *status.Status { return nil }
+
+func order() *pb.SimpleRequest {
+	return &pb.SimpleRequest{ResponseSize: 1, OrcaPerQueryReport: &pb.TestOrcaReport{RequestCost: map[string]float64{"a": 1, "b": 2, "c": 3, "d": 4}}}
+}
+
+func keyed(key string) http.Header { return http.Header{headerKey: {key}} }
+
+type connectFunc = func(address string, c *idemrpc.ClientConfig) client
+
+var cases = map[string]func(*scene, connectFunc){
+	"replay": testReplay, "key field": testKeyField, "transient error": testTransientError, "panic": testPanic,
+	"concurrent duplicates": testConcurrentDuplicates, "caller leaves": testCallerLeaves, "client retries": testClientRetries,
+	"client stops": testClientStops,
+}
+
+// speaks reports whether the server knows the client's protocol.
+func speaks(server, library string) bool {
+	return server != "grpc-go" || library == "grpc-go" || library == "connect-go v2 gRPC"
+}
+
+func TestEveryClientWithEveryServer(t *testing.T) {
+	t.Parallel()
+	backend := devclient.New(t)
+	for server := range servers {
+		for library, connect := range clients {
+			if !speaks(server, library) {
+				continue
+			}
+			for name, run := range cases {
+				t.Run(server+"/"+library+"/"+name, func(t *testing.T) {
+					t.Parallel()
+					run(&scene{t: t, backend: backend, server: server, account: rand.Text()},
+						func(address string, c *idemrpc.ClientConfig) client { return connect(t, address, c) })
+				})
+			}
+		}
+	}
+}
+
+func declined(context.Context, int32) *status.Status {
+	return must(status.New(codes.FailedPrecondition, "declined: 100% ✗").WithDetails(&errdetails.ErrorInfo{Reason: "NO_FUNDS"}))
+}
+
+func testReplay(s *scene, connect connectFunc) {
+	for want, handle := range map[string]func(context.Context, int32) *status.Status{"run 1": succeed, "FailedPrecondition NO_FUNDS": declined} {
+		s.runs.Store(0)
+		call, ctx, key := connect(s.start(idemrpc.Config{}, handle), nil), s.t.Context(), keyed(want)
+		s.want(call(ctx, order(), nil), "InvalidArgument KEY_MISSING", 0)
+		first := call(ctx, order(), key)
+		s.want(first, want, 1)
+		if h := first.metadata; h.Get("Set-Cookie") == "" || h.Get("Authentication-Info") == "" || h.Get("Idempotent-Replayed") != "" {
+			s.t.Errorf("first metadata %v", h)
+		}
+		for range 3 {
+			again := call(ctx, order(), key)
+			s.want(again, want, 1)
+			wantReplayOf(s.t, first, again)
+		}
+		s.want(call(ctx, &pb.SimpleRequest{ResponseSize: 2}, key), "InvalidArgument KEY_REUSED", 1)
+		key.Set("X-Org", "other")
+		s.want(call(ctx, order(), key), strings.Replace(want, "run 1", "run 2", 1), 2)
+	}
+}
+
+func wantReplayOf(t *testing.T, first, again result) {
+	t.Helper()
+	for _, name := range []string{"X-Run", "X-Cost", "X-Raw-Bin", "Idempotency-Event-Id", "Idempotency-Expires"} {
+		if got := again.metadata.Get(name); got == "" || got != first.metadata.Get(name) {
+			t.Errorf("%s: replayed %q for %q", name, got, first.metadata.Get(name))
+		}
+	}
+	h := again.metadata
+	if again.message != first.message || h.Get("Idempotent-Replayed") != "true" || h.Get("Set-Cookie")+h.Get("Authentication-Info")+h.Get("Warifu-Code") != "" {
+		t.Errorf("replayed %+v for %+v", again, first)
+	}
+}
+
+func testKeyField(s *scene, connect connectFunc) {
+	call := connect(s.start(idemrpc.Config{KeyField: "response_status.message", Optional: true}, succeed), nil)
+	ctx, request := s.t.Context(), order()
+	s.want(call(ctx, request, nil), "run 1", 1)
+	s.want(call(ctx, request, nil), "run 2", 2)
+	s.want(call(ctx, request, keyed("header")), "run 3", 3)
+	s.want(call(ctx, request, keyed("header")), "run 3", 3)
+	request.ResponseStatus = &pb.EchoStatus{Message: "field"}
+	s.want(call(ctx, request, nil), "run 4", 4)
+	s.want(call(ctx, request, keyed("ignored")), "run 4", 4)
+	request.ResponseStatus.Message = "a\nb"
+	s.want(call(ctx, request, nil), "InvalidArgument KEY_INVALID", 4)
+}
+
+func failOnce(c codes.Code) func(context.Context, int32) *status.Status {
+	return func(_ context.Context, run int32) *status.Status {
+		if run == 1 {
+			return status.New(c, "busy")
+		}
+		return nil
+	}
+}
+
+func testTransientError(s *scene, connect connectFunc) {
+	call := connect(s.start(idemrpc.Config{}, failOnce(codes.ResourceExhausted)), nil)
+	s.want(call(s.t.Context(), order(), keyed("k")), "ResourceExhausted", 1)
+	s.want(call(s.t.Context(), order(), keyed("k")), "run 2", 2)
+	s.want(call(s.t.Context(), order(), keyed("k")), "run 2", 2)
+}
+
+func testPanic(s *scene, connect connectFunc) {
+	call := connect(s.start(idemrpc.Config{}, func(context.Context, int32) *status.Status { panic("after the effect") }), nil)
+	s.want(call(s.t.Context(), order(), keyed("k")), "Internal", 1)
+	s.want(call(s.t.Context(), order(), keyed("k")), "Aborted IN_FLIGHT", 1)
+}
+
+func testConcurrentDuplicates(s *scene, connect connectFunc) {
+	call := connect(s.start(idemrpc.Config{Wait: 30 * time.Second}, succeed), nil)
+	results := make([]result, 8)
+	var running sync.WaitGroup
+	for i := range results {
+		running.Go(func() { results[i] = call(s.t.Context(), order(), keyed("k")) })
+	}
+	running.Wait()
+	for _, got := range results {
+		s.want(got, "run 1", 1)
+	}
+}
+
+func testCallerLeaves(s *scene, connect connectFunc) {
+	ctx, leave := context.WithTimeout(s.t.Context(), time.Minute)
+	defer leave()
+	proceed := make(chan struct{})
+	address := s.start(idemrpc.Config{}, func(ctx context.Context, _ int32) *status.Status {
+		leave()
+		<-proceed
+		if deadline, _ := ctx.Deadline(); ctx.Err() != nil || time.Until(deadline) < 2*time.Minute {
+			return status.New(codes.OutOfRange, "the caller can stop the handler")
+		}
+		return nil
+	})
+	call := connect(address, nil)
+	first, second := call(ctx, order(), keyed("k")), call(s.t.Context(), order(), keyed("k"))
+	close(proceed)
+	s.want(first, "Canceled", 1)
+	s.want(second, "Aborted IN_FLIGHT", 1)
+	s.want(connect(address, &idemrpc.ClientConfig{})(s.t.Context(), order(), keyed("k")), "run 1", 1)
+}
+
+// The first run is refused, and the second outlasts its attempt and the next one.
+func testClientRetries(s *scene, connect connectFunc) {
+	const attemptTimeout = time.Second
+	call := connect(s.start(idemrpc.Config{}, func(ctx context.Context, run int32) *status.Status {
+		if run == 2 {
+			time.Sleep(attemptTimeout * 3 / 2)
+		}
+		return failOnce(codes.ResourceExhausted)(ctx, run)
+	}), &idemrpc.ClientConfig{Retry: idemhttp.Retry{Attempts: 20, Delay: time.Millisecond, AttemptTimeout: attemptTimeout}})
+	s.want(call(s.t.Context(), order(), nil), "run 2", 2)
+	s.want(call(s.t.Context(), order(), nil), "run 3", 3)
+	for range 2 {
+		s.want(call(idemhttp.WithKey(s.t.Context(), "mine"), order(), nil), "run 4", 4)
+	}
+}
+
+func testClientStops(s *scene, connect connectFunc) {
+	var attempts atomic.Int32
+	count := func(*http.Request, string) time.Time { attempts.Add(1); return time.Time{} }
+	for _, c := range []struct {
+		code           codes.Code
+		runs, attempts int32
+	}{{codes.ResourceExhausted, 3, 3}, {codes.Aborted, 1, 1}, {codes.Internal, 1, 1}, {codes.Unavailable, 1, 2}} {
+		s.runs.Store(0)
+		attempts.Store(0)
+		address := s.start(idemrpc.Config{Time: count, FinalCodes: []code.Code{code.Code_UNAVAILABLE}},
+			func(context.Context, int32) *status.Status { return status.New(c.code, "no") })
+		call := connect(address, &idemrpc.ClientConfig{Retry: idemhttp.Retry{Attempts: 3, Delay: time.Millisecond}})
+		if s.want(call(s.t.Context(), order(), nil), c.code.String(), c.runs); attempts.Load() != c.attempts {
+			s.t.Errorf("%s: %d attempts, want %d", c.code, attempts.Load(), c.attempts)
+		}
+	}
+}
+
+func TestLibrariesReplayEachOther(t *testing.T) {
+	t.Parallel()
+	s := &scene{t: t, backend: devclient.New(t), account: "acme"}
+	for first := range servers {
+		s.runs.Store(0)
+		s.server = first
+		original := grpcClient(t, s.start(idemrpc.Config{}, declined), nil)(t.Context(), order(), keyed(first))
+		for s.server = range servers {
+			for library, connect := range clients {
+				if !speaks(s.server, library) {
+					continue
+				}
+				again := connect(t, s.start(idemrpc.Config{}, succeed), nil)(t.Context(), order(), keyed(first))
+				s.want(again, original.text, 1)
+				wantReplayOf(t, original, again)
+			}
+		}
+	}
+}
+
+func TestStreamsAndUnprotectedMethods(t *testing.T) {
+	t.Parallel()
+	s := &scene{t: t, backend: devclient.New(t), account: "acme"}
+	withKey := metadata.AppendToOutgoingContext(t.Context(), headerKey, "k")
+	stream := func(ctx context.Context, c idemrpc.Config, key string) codes.Code {
+		service := pb.NewTestServiceClient(dial(t, s.start(c, succeed)))
+		_, err := must(service.StreamingOutputCall(ctx, &pb.StreamingOutputCallRequest{ResponseStatus: &pb.EchoStatus{Message: key}})).Recv()
+		return status.Code(err)
+	}
+	for s.server = range servers {
+		all, other := idemrpc.Config{KeyField: "response_status.message"}, idemrpc.Config{Methods: []string{pb.TestService_EmptyCall_FullMethodName}}
+		got := [...]codes.Code{stream(t.Context(), all, ""), stream(withKey, all, ""), stream(t.Context(), all, "k"), stream(withKey, other, "")}
+		if got != [...]codes.Code{codes.OK, codes.Unimplemented, codes.Unimplemented, codes.OK} {
+			t.Errorf("%s: streams got %v", s.server, got)
+		}
+		s.runs.Store(0)
+		s.want(grpcClient(t, s.start(other, succeed), nil)(t.Context(), order(), nil), "run 1", 1)
+	}
+	s.server = "grpc-go"
+	if _, err := grpc_health_v1.NewHealthClient(dial(t, s.start(idemrpc.Config{}, succeed))).Check(t.Context(), nil); err != nil {
+		t.Errorf("health check without a key: %v", err)
+	}
+	c := idemrpc.Config{Backend: s.backend, Consumer: "orders", Principal: idemhttp.CookiePrincipal("sid"), Methods: []string{streamCall}}
+	if _, err := idemrpc.New(c); err == nil {
+		t.Error("a streaming method was accepted")
+	}
+}
+
+func TestServiceConfigRetriesKeepTheKey(t *testing.T) {
+	t.Parallel()
+	s := &scene{t: t, backend: devclient.New(t), server: "grpc-go", account: "acme"}
+	keys := make(chan string, 2)
+	address := s.start(idemrpc.Config{RetryCodes: []code.Code{code.Code_UNAVAILABLE}}, func(ctx context.Context, run int32) *status.Status {
+		keys <- metadata.ValueFromIncomingContext(ctx, headerKey)[0]
+		return failOnce(codes.Unavailable)(ctx, run)
+	})
+	conn := dial(t, address, grpc.WithUnaryInterceptor(idemgrpc.UnaryClientInterceptor(idemrpc.ClientConfig{Retry: idemhttp.Retry{Attempts: 1}})),
+		grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {"maxAttempts": 2, "initialBackoff": "0.01s",
+			"maxBackoff": "0.01s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`))
+	if _, err := pb.NewTestServiceClient(conn).UnaryCall(t.Context(), order()); err != nil {
+		t.Fatal(err)
+	}
+	if first, second := <-keys, <-keys; first != second {
+		t.Errorf("keys %q and %q", first, second)
+	}
+}
+
+func TestMiddlewareAndProxyRefuseGRPC(t *testing.T) {
+	t.Parallel()
+	m := must(idemhttp.New(idemhttp.Config{Backend: devclient.New(t), Consumer: "orders", Principal: idemhttp.CookiePrincipal("sid")}))
+	middleware := serveHTTP(t, m.Wrap(grpc.NewServer()))
+	program := testbinary.Path(t)
+	dev := subprocess.MustStartDev(t, subprocess.DevCommand(program, t.TempDir()))
+	cmd := exec.Command(program, "proxy", "--upstream", "http://"+middleware, "--consumer", "orders", "--listen", "127.0.0.1:0")
+	cmd.Env = []string{"XDG_CONFIG_HOME=" + t.TempDir(), "WARIFU_URL=" + dev.URL, "WARIFU_API_KEY=" + dev.Key}
+	proxy := subprocess.MustStart(t, cmd).MustAwaitOutput(t, `"address":"([^"]+)"`)
+	for address, libraries := range map[string][]string{
+		middleware: {"grpc-go", "connect-go gRPC-Web", "connect-go v2 gRPC"},
+		proxy:      {"grpc-go", "connect-go gRPC-Web", "connect-go v2 gRPC", "connect-go"},
+	} {
+		for _, library := range libraries {
+			got := clients[library](t, address, nil)(t.Context(), order(), keyed("k"))
+			if got.text != "Unimplemented" || !strings.HasPrefix(got.message, "rpc-unsupported") {
+				t.Errorf("%s: got %+v", library, got)
+			}
+		}
+	}
+}
