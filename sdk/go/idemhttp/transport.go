@@ -107,6 +107,9 @@ func (t *Transport) prepare(r *http.Request) (*http.Request, error) {
 		return nil, err
 	}
 	r = r.Clone(r.Context())
+	if r.Header == nil {
+		r.Header = http.Header{}
+	}
 	switch name := cmp.Or(t.KeyHeader, headerKey); {
 	case len(r.Header.Values(name)) > 0:
 	case r.Response != nil && r.Response.Request != nil && r.Response.Request.Header.Get(name) != "": // a redirect
@@ -133,6 +136,9 @@ func (t *Transport) attempt(r *http.Request) (*http.Response, error) {
 		defer time.AfterFunc(t.Retry.AttemptTimeout, func() { cancel(context.DeadlineExceeded) }).Stop()
 	}
 	response, err := t.base().RoundTrip(r.WithContext(ctx))
+	if err == nil && response.Body == nil { // http.Client tolerates this from a RoundTripper
+		response.Body = http.NoBody
+	}
 	if err == nil && (response.ContentLength <= 0 || response.ContentLength > transportBytesMax) {
 		response.Body = cancelOnClose{response.Body, cancel}
 		return response, nil

@@ -16,11 +16,15 @@ import (
 // This file encodes a request in a canonical form of the Protobuf wire format. Digests of it are
 // stored, so it must not change. proto.Marshal promises no stable output, even in deterministic mode.
 
-// depthMax is the nesting limit of the Protobuf libraries for Java and C++. Each level copies the
-// levels below it.
-const depthMax = 100
+const (
+	// depthMax is the nesting limit of the Protobuf libraries for Java and C++. Each level copies the
+	// levels below it.
+	depthMax = 100
+	// anyDepth is the levels that an Any counts as, because it keeps its copy in memory meanwhile.
+	anyDepth = 10
+)
 
-var errTooDeep = fmt.Errorf("the request nests more than %d messages", depthMax)
+var errTooDeep = fmt.Errorf("the request nests more than %d messages, where an Any counts as %d", depthMax, anyDepth)
 
 // canonicalizer writes fields in the order of their numbers, map entries in the order of their bytes,
 // and lists of numbers packed.
@@ -45,7 +49,7 @@ func canonical(m proto.Message, ignore []string, withUnknown bool) ([]byte, erro
 }
 
 func (c *canonicalizer) message(m protoreflect.Message, depth int) []byte {
-	if depth == 0 {
+	if depth <= 0 {
 		c.tooDeep = true
 		return nil
 	}
@@ -84,7 +88,7 @@ func (c *canonicalizer) anyContent(m protoreflect.Message, value []byte, depth i
 	if err != nil { // this build does not know the type
 		return value
 	}
-	return c.message(content.ProtoReflect(), depth-1)
+	return c.message(content.ProtoReflect(), depth-anyDepth)
 }
 
 func (c *canonicalizer) field(field protoreflect.FieldDescriptor, v protoreflect.Value, depth int) (b []byte) {

@@ -84,7 +84,7 @@ func TestCanonicalFormIsFixed(t *testing.T) {
 func TestCanonicalFormLimitsNesting(t *testing.T) {
 	t.Parallel()
 	var m proto.Message = wrapperspb.Bool(true)
-	for range depthMax {
+	for range depthMax / anyDepth {
 		m = must(anypb.New(m))
 	}
 	if _, err := canonical(m, nil, false); !errors.Is(err, errTooDeep) {

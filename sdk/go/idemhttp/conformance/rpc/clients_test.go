@@ -66,9 +66,11 @@ func grpcClient(t *testing.T, address string, c *idemrpc.ClientConfig) client {
 	}
 	service := pb.NewTestServiceClient(dial(t, address, options...))
 	return func(ctx context.Context, request *pb.SimpleRequest, header http.Header) result {
+		sent := metadata.MD{}
 		for name, values := range header {
-			ctx = metadata.AppendToOutgoingContext(ctx, name, values[0])
+			sent.Set(name, values...)
 		}
+		ctx = metadata.NewOutgoingContext(ctx, sent)
 		var head, trailer metadata.MD
 		response, err := service.UnaryCall(ctx, request, grpc.Header(&head), grpc.Trailer(&trailer))
 		got := http.Header{}

@@ -1,0 +1,36 @@
+package proxy
+
+import (
+	"context"
+	"net/http"
+	"testing"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+func TestConnectIsDeduplicatedAndGRPCWebIsRefused(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, rigOptions{}, connect.NewUnaryHandlerSimple("/s.S/Pay", func(_ context.Context, m *structpb.Struct) (*structpb.Struct, error) {
+		return m, nil
+	}).ServeHTTP)
+	message, err := structpb.NewStruct(map[string]any{"a": 1, "b": 2, "c": 3, "d": 4})
+	must(t, err)
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	pay := func(key string, options ...connect.ClientOption) string {
+		request := connect.NewRequest(message)
+		request.Header().Set("Authorization", "Bearer alice")
+		if key != "" {
+			request.Header().Set("Idempotency-Key", key)
+		}
+		if _, err := connect.NewClient[structpb.Struct, structpb.Struct](client, r.url+"/s.S/Pay", options...).CallUnary(t.Context(), request); err != nil {
+			return connect.CodeOf(err).String()
+		}
+		return "ok"
+	}
+	for range 20 {
+		r.want(pay("k1"), "ok", 1)
+	}
+	r.want(pay("k2", connect.WithGRPCWeb()), "unimplemented", 1)
+	r.want(pay("", connect.WithGRPCWeb()), "ok", 2)
+}
