@@ -46,8 +46,8 @@ it.each(vectors.cases)("canonical Protobuf: $name", ({ body, canonical }) => {
 async function setup(change: Partial<IdempotencyOptions<express.Request>> = {}) {
   const complete = vi.fn(() => ({}));
   const handler = connectNodeAdapter({ routes: (router) => router.rpc(ClaimService.method.complete, complete) });
-  const protectedApp = app({ backend, consumer: randomUUID(), ...change }, (request, response) => { handler(request, response); });
-  const to = { baseUrl: await serve(protectedApp), httpVersion: "1.1" } as const;
+  const guarded = app({ backend, consumer: randomUUID(), ...change }, (request, response) => { handler(request, response); });
+  const to = { baseUrl: await serve(guarded), httpVersion: "1.1" } as const;
   const call = (transport: Transport, key: string, metadata: Record<string, string> = {}) =>
     createClient(ClaimService, transport)
       .complete({ completion: { metadata } }, { headers: key ? { "Idempotency-Key": key } : {} })
