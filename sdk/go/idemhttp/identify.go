@@ -24,8 +24,8 @@ func (x *exchange) identify() (*problem, error) {
 	}
 	deferPrincipal := inBody && x.m.cfg.Optional // a request without a key needs no principal
 	if !deferPrincipal {
-		if principal, p = x.principal(); p != nil {
-			return p, nil
+		if principal, p, err = x.principal(); p != nil {
+			return p, err
 		}
 	}
 	if x.body, p, err = readBody(x.w, x.r, x.m.cfg.RequestBytesMax); p != nil {
@@ -41,8 +41,8 @@ func (x *exchange) identify() (*problem, error) {
 		}
 	}
 	if deferPrincipal {
-		if principal, p = x.principal(); p != nil {
-			return p, nil
+		if principal, p, err = x.principal(); p != nil {
+			return p, err
 		}
 	}
 	return x.buildEvent(principal, key)
@@ -75,6 +75,11 @@ func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 	if err != nil {
 		return &bodyInvalid, err
 	}
+	if x.m.defaultFingerprint {
+		if x.proto, err = x.protoContent(); err != nil {
+			return &rpcUnsupported, err
+		}
+	}
 	x.event = warifu.Event{Consumer: c.Consumer, ID: x.eventID(principal, key, c.Scope, c.TrailingSlash), Digests: x.digests(content, c.TrailingSlash)}
 	x.currentID = x.event.ID
 	if c.Time != nil {
@@ -103,6 +108,9 @@ func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 func (x *exchange) digests(content []byte, slash TrailingSlash) []warifu.Digest {
 	path := slash.apply(x.m.cfg.Path(x.r))
 	digests := []warifu.Digest{requestDigest(x.m.cfg.Fingerprint.Scheme, x.r.Method, path, content)}
+	if x.proto != nil {
+		return append(digests, requestDigest(schemeProto, x.r.Method, path, x.proto))
+	}
 	if x.m.defaultFingerprint {
 		if form, ok := canonicalForm(x.r, x.body); ok {
 			digests = append(digests, requestDigest(schemeForm, x.r.Method, path, form))
