@@ -10,7 +10,7 @@ import (
 )
 
 // This file normalizes binary Protobuf without its schema, because encoders write a map's entries
-// in a different order on each call. The TypeScript SDK must produce the same bytes.
+// in a different order on each call. sdk/vectors/README.md defines the result.
 // sdk/vectors/README.md defines the format.
 
 const (

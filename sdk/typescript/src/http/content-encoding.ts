@@ -1,6 +1,5 @@
 /** Keeps a compressed response replayable to a retry that has a different Accept-Encoding. */
 
-import type { Bytes } from "./bytes.js";
 import { joined } from "./headers.js";
 import { readStream } from "./read-stream.js";
 import type { RequestView } from "./key.js";
@@ -29,16 +28,9 @@ function accepts(acceptEncoding: string, coding: string): boolean {
 export async function decodeFor(view: RequestView, replay: Replay): Promise<Replay> {
   const coding = joined(replay.headers, "Content-Encoding").toLowerCase();
   if ((coding !== "gzip" && coding !== "deflate") || accepts(view.lines("Accept-Encoding").join(","), coding)) return replay;
-  const body = await decompress(coding, replay.body, decodedBytesMax);
-  if (body === undefined) return replay;
+  const stream = new Blob([replay.body]).stream().pipeThrough(new DecompressionStream(coding));
+  const decoded = await readStream(stream, decodedBytesMax);
+  if (decoded.read !== "BODY") return replay;
   const headers = new Map([...replay.headers].filter(([name]) => !encodedHeaders.includes(name)));
-  return { ...replay, headers, body };
-}
-
-/** Returns undefined for an unknown coding, invalid data, or a result above `max`. */
-export async function decompress(coding: string, body: Bytes, max: number): Promise<Bytes | undefined> {
-  if (coding === "" || coding === "identity") return body;
-  if (coding !== "gzip" && coding !== "deflate") return undefined;
-  const decoded = await readStream(new Blob([body]).stream().pipeThrough(new DecompressionStream(coding)), max);
-  return decoded.read === "BODY" ? new Uint8Array(decoded.body) : undefined;
+  return { ...replay, headers, body: new Uint8Array(decoded.body) };
 }

@@ -20,7 +20,6 @@ import { headerEventId, headerExpires, type RequestSettings } from "./options.js
 import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply } from "./problem.js";
 import { doRelaxed } from "./fingerprint.js";
 import { isRetryRedirect } from "./redirect.js";
-import { connectStatus, framedProtocol, isConnectUnary, refusalReply } from "./rpc.js";
 import { completionOf, readStored, replayReply, type CapturedResponse } from "./stored-response.js";
 
 /** Bounds how long fetching an uncached policy delays the handler. */
@@ -138,7 +137,7 @@ export class Exchange<R> {
 
   #keyAction(run: RunState, status: number, headers: HeaderLines): KeyAction {
     const retry = run.failed === undefined && isRetryRedirect(this.settings, this.view, status, joined(headers, "Location"));
-    return retry ? "RELEASED" : run.keyAction(connectStatus(this.view, status, this.settings), this.settings);
+    return retry ? "RELEASED" : run.keyAction(status, this.settings);
   }
 
   /** The earliest expiry of a record that is created now, or undefined if the retention is unknown. */
@@ -192,9 +191,6 @@ export class Exchange<R> {
     set(headers, this.settings.replayedHeader, "true");
     let replay = readStored(this.settings, stored);
     if (replay.error !== "") this.log(problems.internal, new Error(replay.error));
-    if (replay.status === 200 && replay.omitted !== "NONE" && isConnectUnary(this.view)) {
-      return { send: "REPLY", reply: this.#problemReply(problems.responseGone, "", 0, headers) }; // not an empty message
-    }
     if (replay.status === 0) {
       // The event is completed, but has no usable HTTP response.
       if (stored.outcome !== "SUCCEEDED" || replay.error !== "" || stored.omitted === "UNPROTECTED") {
@@ -227,11 +223,8 @@ export class Exchange<R> {
 
   #problemReply(p: Problem, detail = "", afterMs = 0, headers = this.baseHeaders()): Reply {
     this.#addCommonHeaders(headers);
-    const protocol = framedProtocol(this.view);
-    if (protocol !== undefined) return refusalReply(this.view, protocol, headers);
     const { problemBase: base, stripe } = this.settings;
-    const connect = isConnectUnary(this.view);
-    return problemReply(p, { base, stripe, detail, afterMs, connect, eventId: this.#identifier.event.id }, headers);
+    return problemReply(p, { base, stripe, detail, afterMs, eventId: this.#identifier.event.id }, headers);
   }
 
   private baseHeaders(): HeaderLines {

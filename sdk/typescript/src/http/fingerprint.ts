@@ -10,7 +10,6 @@ import type { RequestView } from "./key.js";
 // A scheme names how a digest was computed, and is stored with it. Change its version if the hashed content changes.
 const schemeRaw = "http-raw-sha256/v1";
 export const schemeForm = "http-form-sha256/v1";
-export const schemeProto = "http-proto-sha256/v1";
 export const schemeIdOnly = "http-id-only/v1";
 
 const schemeBytesMax = 64;

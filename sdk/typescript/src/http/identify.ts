@@ -6,14 +6,13 @@ import { retryable } from "../do/handler-error.js";
 import { messageOf, wellFormed } from "../encoding/text.js";
 import { canonicalForm } from "./canonical-form.js";
 import { describe } from "./description.js";
-import { doRelaxed, hashEventId, pathOf, queryOf, requestDigest, schemeForm, schemeProto } from "./fingerprint.js";
+import { doRelaxed, hashEventId, pathOf, queryOf, requestDigest, schemeForm } from "./fingerprint.js";
 import { alreadyClaimed } from "./key-action.js";
 import type { KeyFound, RequestView } from "./key.js";
 import type { RequestSettings } from "./options.js";
 import { InvalidTokenError, MissingClaimError, PrincipalUnavailableError } from "./principal.js";
 import { type Problem, problems } from "./problem.js";
 import { type BodyRead, problemForBody } from "./request-body.js";
-import { framedProtocol, protoContent } from "./rpc.js";
 import { type Keying, normalizeSlash, scopeParts } from "./scope.js";
 
 interface Refused {
@@ -48,10 +47,11 @@ export class Identifier<R> {
     const { settings, view, request } = this;
     if (!settings.methods.includes(view.method)) return { found: "PASS" };
     let key = settings.key.needsBody ? undefined : await settings.key.extract(view, request, new Uint8Array());
-    if (framedProtocol(view) !== undefined && !(settings.optional && key?.found === "MISSING")) {
+    if (key !== undefined && key.found !== "KEY") return this.#withoutKey(key);
+    // These protocols report errors under status 200, and can stream.
+    if (/^application\/(grpc|connect)/i.test(view.lines("Content-Type").join())) {
       return { found: "REFUSED", problem: problems.rpcUnsupported };
     }
-    if (key !== undefined && key.found !== "KEY") return this.#withoutKey(key);
     // A request without a key needs no principal, so wait until the body shows whether it has one.
     let principal = key === undefined && settings.optional ? undefined : await this.#principal(settings);
     if (typeof principal === "object") return this.#withoutPrincipal(principal);
@@ -66,25 +66,15 @@ export class Identifier<R> {
     if (key.found !== "KEY") return this.#withoutKey(key);
     principal ??= await this.#principal(settings);
     if (typeof principal === "object") return this.#withoutPrincipal(principal);
-    const contents = await this.#contents(body.body);
-    return Array.isArray(contents) ? this.#buildEvents(principal, key.key, contents, requests) : contents;
-  }
-
-  async #contents(body: Uint8Array): Promise<Content[] | Refused> {
-    const { settings, view, request } = this;
     const contents: Content[] = [];
     try {
-      contents.push([settings.fingerprint.scheme, await settings.fingerprint.content(body, queryOf(view), request)]);
+      contents.push([settings.fingerprint.scheme, await settings.fingerprint.content(body.body, queryOf(view), request)]);
     } catch (error) {
       return { found: "REFUSED", problem: problems.bodyInvalid, detail: messageOf(error) };
     }
-    if (!settings.defaultFingerprint) return contents;
-    const form = canonicalForm(view, body);
+    const form = settings.defaultFingerprint ? canonicalForm(view, body.body) : undefined;
     if (form !== undefined) contents.push([schemeForm, form]);
-    const proto = await protoContent(view, body, settings.requestBytesMax);
-    if (typeof proto === "string") return { found: "REFUSED", problem: problems.rpcUnsupported, detail: proto };
-    if (proto !== undefined) contents.push([schemeProto, proto]);
-    return contents;
+    return this.#buildEvents(principal, key.key, contents, requests);
   }
 
   /** Whether the middleware is mounted twice, and the outer one has claimed the key. */
@@ -138,7 +128,7 @@ export class Identifier<R> {
       return { found: "REFUSED", problem: problems.callerUnknown };
     } catch (error) {
       if (error instanceof MissingClaimError) {
-        return { found: "REFUSED", problem: problems.callerUnknown, detail: error.message, error };
+        return { found: "REFUSED", problem: problems.callerUnknown, error, detail: error.message };
       }
       if (error instanceof PrincipalUnavailableError) return { found: "REFUSED", problem: problems.unavailable, error };
       return { found: "REFUSED", problem: error instanceof InvalidTokenError ? problems.tokenInvalid : problems.callerUnknown, error };

@@ -1,15 +1,11 @@
 import type { ServerResponse } from "node:http";
-import { type HeaderLines, joined } from "./headers.js";
+import type { HeaderLines } from "./headers.js";
 import type { Reply } from "./problem.js";
 
 export function sendReply(response: ServerResponse, reply: Reply): void {
   if (response.headersSent) return; // outer middleware, such as a timeout, has already responded
   response.statusCode = reply.status;
   replaceHeaders(response, reply.headers);
-  if (reply.headers.has("Grpc-Status") && response.req.httpVersionMajor >= 2) {
-    // Node cannot end an HTTP/2 stream with its headers, and gRPC clients then look for the status in the trailers.
-    response.addTrailers({ "grpc-status": joined(reply.headers, "Grpc-Status"), "grpc-message": joined(reply.headers, "Grpc-Message") });
-  }
   response.end(reply.body);
 }
 

@@ -151,19 +151,8 @@ export interface ProblemOptions {
   readonly detail?: string;
   readonly afterMs?: number;
   readonly eventId?: string;
-  /** Makes the response an error of the Connect protocol too. */
-  readonly connect?: boolean;
   /** Set by a webhook receiver to the delivery that it did not accept. */
   readonly delivery?: { readonly id: string };
-}
-
-const connectCodes: Readonly<Record<number, string>> = {
-  400: "invalid_argument", 401: "unauthenticated", 403: "permission_denied", 409: "aborted", 410: "failed_precondition",
-  413: "resource_exhausted", 415: "unimplemented", 422: "invalid_argument", 503: "unavailable",
-};
-
-function connectError(p: Problem, detail = ""): { readonly code: string; readonly message: string } {
-  return { code: connectCodes[p.status] ?? "internal", message: `${p.slug}: ${p.title} ${detail}`.trim() };
 }
 
 /** Builds an RFC 9457 response, adding to the given headers. */
@@ -176,7 +165,6 @@ export function problemReply(p: Problem, options: ProblemOptions, headers: Heade
     status,
     ...(options.detail ? { detail: options.detail } : {}),
     ...(options.eventId ? { event_id: options.eventId } : {}),
-    ...(options.connect ? connectError(p, options.detail) : {}),
     ...(options.stripe ? { error: { type: p.stripeType, code: p.stripeCode, message: p.title } } : {}),
     ...(options.delivery ? { ...(options.delivery.id ? { id: options.delivery.id } : {}), accepted: false } : {}),
   };
@@ -184,7 +172,7 @@ export function problemReply(p: Problem, options: ProblemOptions, headers: Heade
   if (p === problems.tokenInvalid) set(headers, "Www-Authenticate", 'Bearer error="invalid_token"');
   if (options.stripe) set(headers, "Stripe-Should-Retry", String(p.retryAfterMinMs > 0));
   headers.set("Link", [...(headers.get("Link") ?? []), `<${type}>; rel="describedby"`]);
-  set(headers, "Content-Type", options.connect ? "application/json" : "application/problem+json"); // Connect reads no other type
+  set(headers, "Content-Type", "application/problem+json");
   set(headers, "Cache-Control", "no-store");
   return completeReply(status, headers, utf8(JSON.stringify(document)));
 }
