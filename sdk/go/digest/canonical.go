@@ -134,8 +134,8 @@ func canonicalNumber(text string) (string, Kind) {
 	if err != nil {
 		return "", Range
 	}
-	// Also reject a number such as 1e20, whose canonical form is an unsafe integer. Otherwise the
-	// canonical form of a valid document would itself be invalid.
+	// Also reject a number such as 1e20, whose canonical form is an unsafe integer. After rounding,
+	// it could equal a different integer that another document writes in digits.
 	if math.Abs(f) > integerMax && !strings.ContainsAny(formatted, ".e") {
 		return "", Integer
 	}

@@ -16,11 +16,12 @@
 //
 //   - invalid JSON, trailing data, invalid UTF-8, lone surrogates and duplicate keys
 //   - nesting deeper than [DepthMax]
-//   - selected integers beyond ±(2^53-1), in any notation
+//   - selected integers beyond ±(2^53-1) that have a fraction or an exponent, or come from a Go value
 //   - selected numbers that overflow a float64 or underflow to zero
 //
-// Other numbers are rounded to a float64, as RFC 8785 requires. Represent monetary
-// amounts as integers or strings.
+// An integer that a document writes in digits stays exact at any size, although RFC 8785
+// would round it. Other numbers are rounded to a float64. Represent monetary amounts as
+// integers or strings.
 //
 // # Changing a scheme
 //
@@ -148,7 +149,7 @@ func (s *Scheme) Canonical(document []byte) ([]byte, error) {
 }
 
 // CanonicalLossless is like Canonical, but it copies a number that Canonical rejects,
-// such as a 64-bit ID, as it is written. The result is then not RFC 8785. For any
+// such as 1e400, as it is written. The result is then not RFC 8785. For any
 // document that Canonical accepts, both return the same text.
 func (s *Scheme) CanonicalLossless(document []byte) ([]byte, error) {
 	root, err := parse(document, false)

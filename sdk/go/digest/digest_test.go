@@ -64,7 +64,7 @@ func TestValues(t *testing.T) {
 // Errors name members and never hold content.
 func TestErrorsHoldNoContent(t *testing.T) {
 	t.Parallel()
-	for _, document := range []string{`{"pin":"canary\ud800"}`, `{"pin":1234567890123456789}`, `{"pin":"canary",}`, `{"pin":canary}`} {
+	for _, document := range []string{`{"pin":"canary\ud800"}`, `{"pin":1234567890123456789.0}`, `{"pin":"canary",}`, `{"pin":canary}`} {
 		_, err := JSON("order", 1, []byte(document))
 		if err == nil || strings.Contains(err.Error(), "canary") || strings.Contains(err.Error(), "123") {
 			t.Errorf("%v", err)

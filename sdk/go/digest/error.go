@@ -20,7 +20,7 @@ const (
 	Surrogate Kind = "SURROGATE"
 	// DuplicateKey means that an object has the same key twice.
 	DuplicateKey Kind = "DUPLICATE_KEY"
-	// Integer means that an integer is beyond ±(2^53-1), where a float64 loses precision.
+	// Integer means that an integer beyond ±(2^53-1) may have been rounded to a float64.
 	Integer Kind = "INTEGER"
 	// Range means that a number overflows a float64 or underflows to zero.
 	Range Kind = "RANGE"

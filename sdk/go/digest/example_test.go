@@ -36,7 +36,7 @@ func ExampleNew() {
 
 // An integer that a float64 cannot represent exactly is rejected.
 func ExampleError() {
-	_, err := digest.JSON("payment", 1, []byte(`{"payment": {"amount": 9007199254740993}}`))
+	_, err := digest.JSON("payment", 1, []byte(`{"payment": {"amount": 9007199254740993.0}}`))
 	var refused *digest.Error
 	if errors.As(err, &refused) {
 		fmt.Println(refused.Kind, refused.Pointer)

@@ -26,6 +26,9 @@ func FuzzCanonical(f *testing.F) {
 		if again, err := Canonical(text); err != nil || !bytes.Equal(again, text) {
 			t.Errorf("%q becomes %q, and that %q: %v", document, text, again, err)
 		}
+		if hasUnsafeInteger(document) {
+			return // the other implementations round it
+		}
 		var before, after any
 		if err := json.Unmarshal(document, &before); err != nil {
 			t.Fatalf("%q is no JSON: %v", document, err)

@@ -11,7 +11,7 @@ const DepthMax = 128
 type kind uint8
 
 const (
-	literal kind = iota // node.text is true, false or null
+	literal kind = iota // node.text is canonical: true, false, null or a long integer
 	number              // node.text is the number as written
 	str                 // node.text is the unescaped string
 	array
@@ -199,7 +199,12 @@ func (p *parser) number() (node, error) {
 	if !ok {
 		return node{}, p.fail(Syntax)
 	}
-	return node{kind: number, text: p.text[start:p.pos]}, nil
+	text := p.text[start:p.pos]
+	// A document's integers keep their digits. json.Marshal also writes a rounded float64 as digits.
+	if !p.fromMarshal && len(text) > safeIntegerCharsMax && !strings.ContainsAny(text, ".eE") {
+		return node{kind: literal, text: text}, nil
+	}
+	return node{kind: number, text: text}, nil
 }
 
 // digits skips digits, and reports whether there was at least one.

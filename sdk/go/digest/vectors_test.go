@@ -139,9 +139,23 @@ func checkCanonical(t *testing.T, text []byte) {
 	if err != nil || !bytes.Equal(again, text) {
 		t.Errorf("canonical form of the canonical form: %s, %v", again, err)
 	}
-	if other, err := jcs.Transform(text); err != nil || !bytes.Equal(other, text) {
+	if other, err := jcs.Transform(text); !hasUnsafeInteger(text) && (err != nil || !bytes.Equal(other, text)) {
 		t.Errorf("jcs writes %s: %v", other, err)
 	}
+}
+
+// hasUnsafeInteger reports whether a document has an integer that RFC 8785 would round.
+func hasUnsafeInteger(document []byte) bool {
+	d := json.NewDecoder(bytes.NewReader(document))
+	d.UseNumber()
+	for token, err := d.Token(); err == nil; token, err = d.Token() {
+		if n, ok := token.(json.Number); ok {
+			if _, kind := canonicalNumber(string(n)); kind == Integer {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func TestSchemeVectors(t *testing.T) {

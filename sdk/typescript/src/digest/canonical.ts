@@ -19,7 +19,7 @@ function write(node: Node, path: (string | number)[], lossless: boolean): string
   }
   const written = canonicalNumber(node.number);
   if (written.kind === "") return written.text;
-  if (lossless) return node.number;
+  if (lossless || (node.parsed && !/[.eE]/.test(node.number))) return node.number;
   throw new DigestError({ kind: written.kind, pointer: pointerTo(path) });
 }
 
@@ -43,7 +43,7 @@ function canonicalNumber(text: string): Written {
   if (unsafe && !/[.eE]/.test(text)) return { kind: "INTEGER" }; // includes overflow to Infinity
   if (!Number.isFinite(value) || (value === 0 && /^[^eE]*[1-9]/.test(text))) return { kind: "RANGE" };
   const written = String(value); // -0 becomes "0"
-  // Also reject a number such as 1e20, whose canonical form is an unsafe integer. Otherwise the canonical form of a
-  // valid document would itself be invalid.
+  // Also reject a number such as 1e20, whose canonical form is an unsafe integer. After rounding, it could equal a
+  // different integer that another document writes in digits.
   return unsafe && !/[.e]/.test(written) ? { kind: "INTEGER" } : { kind: "", text: written };
 }

@@ -15,9 +15,11 @@
  * Ambiguous input is rejected, because two contents with the same digest would hide a mismatch. A
  * {@link DigestError} reports the problem and its location. The causes are invalid JSON, trailing data, duplicate
  * names, lone surrogates, invalid UTF-8 and nesting deeper than {@link depthMax}. In the selected parts, numbers
- * that overflow or underflow a double are also rejected, as are integers outside ±(2^53-1) in any notation.
+ * that overflow or underflow a double are also rejected, as are integers outside ±(2^53-1) that have a fraction or an
+ * exponent, or come from a JavaScript value.
  *
- * Other numbers are rounded to the nearest double, as RFC 8785 specifies, so send amounts as integers or strings.
+ * An integer that a document writes in digits stays exact at any size, although RFC 8785 would round it. Other
+ * numbers are rounded to the nearest double, so send amounts as integers or strings.
  * Pass the body exactly as you received it. `JSON.parse` silently rounds large integers and drops duplicate names.
  *
  * A scheme's name identifies its schema and selection. Increase `version` when you change the selection or the

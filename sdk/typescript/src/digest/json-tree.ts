@@ -8,6 +8,8 @@ export type Node = string | boolean | null | NumberText | readonly Node[] | Obje
 /** A number as it was written. */
 export interface NumberText {
   readonly number: string;
+  /** Set if the text comes from a document. The digits of a JavaScript number may have been rounded. */
+  readonly parsed?: true;
 }
 
 /** A Map instead of an object, so that `__proto__` is an ordinary name. */

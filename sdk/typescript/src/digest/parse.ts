@@ -143,7 +143,7 @@ class Parser {
       if (!this.skip("+")) this.skip("-");
       this.digits();
     }
-    return { number: this.text.slice(start, this.pos) };
+    return { number: this.text.slice(start, this.pos), parsed: true };
   }
 
   private skip(c: string): boolean {

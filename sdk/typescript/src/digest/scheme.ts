@@ -58,7 +58,7 @@ export interface Scheme {
   value(value: unknown): Promise<Digest>;
   /**
    * Returns the canonical text. The digest is the SHA-256 of its UTF-8 encoding. With `lossless`, a number that would
-   * lose precision, such as a 64-bit ID, is copied as written instead of rejected. The result then does not conform to
+   * lose precision, such as 1e400, is copied as written instead of rejected. The result then does not conform to
    * RFC 8785.
    *
    * @throws {@link DigestError} if the document cannot be digested.

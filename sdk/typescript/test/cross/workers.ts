@@ -74,7 +74,7 @@ describe.each([
   });
 
   test("what cannot have a digest is refused in the same words", async () => {
-    const command = { ...newEvent(), op: "claim", content: `{"é":[9007199254740993]}` } as const;
+    const command = { ...newEvent(), op: "claim", content: `{"é":[9007199254740993.0]}` } as const;
     const refused = await first().send(command);
     expect(refused).toEqual({ error: `scheme jcs-sha256/order.v1: digest: integer magnitude exceeds 2^53-1 at "/é/0"` });
     expect(await second().send(command)).toEqual(refused);

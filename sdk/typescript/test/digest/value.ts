@@ -120,7 +120,7 @@ describe("texts with half a surrogate pair have no digest", () => {
 });
 
 describe("errors hold no content", () => {
-  const documents = [`{"pin":"canary\\ud800"}`, `{"pin":1234567890123456789}`, `{"pin":"canary",}`, `{"pin":canary}`];
+  const documents = [`{"pin":"canary\\ud800"}`, `{"pin":1234567890123456789.0}`, `{"pin":"canary",}`, `{"pin":canary}`];
   test.each(documents)("%s", async (document) => {
     await expect(digest.json("order", 1, document)).rejects.toThrow(/^(?!.*(canary|123))/s);
   });
