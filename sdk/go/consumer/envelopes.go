@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
-// Envelope reads a standard message format. [CloudEvents], [SNS] and [EventBridge] create
-// one, and its methods fit the fields of [Config]:
+// Envelope reads a standard message format. [CloudEvents], [SNS], [EventBridge] and
+// [Debezium] create one, and its methods fit the fields of [Config]:
 //
 //	format := consumer.CloudEvents()
 //	cfg := consumer.Config{ID: format.ID, Digests: format.Digests, Time: format.Time}
@@ -23,12 +23,16 @@ import (
 type Envelope struct {
 	scheme string
 	open   func(*Message) (parsedEnvelope, error)
+	skip   func(*Message) bool // may be nil
 }
 
 type parsedEnvelope struct {
 	id, time   string
 	attributes []string // the part of the envelope that the digest covers
 	inner      Message
+	// attributesOnly leaves the payload out of the digest, because a resend changes parts of it.
+	attributesOnly bool
+	noID           error // why a message that is otherwise usable has no ID
 }
 
 // ID returns the event ID that the envelope carries.
@@ -37,6 +41,8 @@ func (e Envelope) ID(m *Message) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
+	case parsed.noID != nil:
+		return "", parsed.noID
 	case parsed.id == "":
 		return "", errors.New("the message has no envelope ID, as with SNS raw message delivery; read the ID from the payload with InnerID")
 	case strings.ContainsRune(parsed.id, utf8.RuneError): // decoding turns invalid text into U+FFFD, which would merge IDs
@@ -78,16 +84,27 @@ func (e Envelope) Digests(m *Message) ([]warifu.Digest, error) {
 	if err != nil {
 		return nil, err
 	}
-	payload, err := wholeDocument.CanonicalLossless(parsed.inner.Body)
-	if err != nil {
-		payload = parsed.inner.Body
+	content := []byte(digest.Key(parsed.attributes...))
+	if !parsed.attributesOnly {
+		content = append(content, canonicalPayload(parsed.inner.Body)...)
 	}
-	if string(payload) == "null" { // serializers either omit an absent payload or write null
-		payload = nil
-	}
-	sum := digest.Raw(append([]byte(digest.Key(parsed.attributes...)), payload...))
-	return []warifu.Digest{{Scheme: e.scheme, Value: sum.Value}}, nil
+	return []warifu.Digest{{Scheme: e.scheme, Value: digest.Raw(content).Value}}, nil
 }
+
+func canonicalPayload(body []byte) []byte {
+	payload, err := wholeDocument.CanonicalLossless(body)
+	switch {
+	case err != nil:
+		return body
+	case string(payload) == "null": // serializers either omit an absent payload or write null
+		return nil
+	}
+	return payload
+}
+
+// Skip reports whether m carries no event: a tombstone, heartbeat or transaction boundary of
+// [Debezium]. The other formats have no such messages.
+func (e Envelope) Skip(m *Message) bool { return e.skip != nil && e.skip(m) }
 
 // MigrationDigests returns both the envelope's digest and the default digest, a hash of the raw
 // body. If a consumer has records with the default digest, use MigrationDigests for one retention

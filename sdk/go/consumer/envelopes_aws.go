@@ -11,7 +11,7 @@ import (
 // "Timestamp", and the digest from "Message". With SNS raw message delivery the digest is the same,
 // but there is no time or ID, so read the ID from the payload with [Envelope.InnerID].
 func SNS() Envelope {
-	return Envelope{"sns-sha256.v1", func(m *Message) (parsedEnvelope, error) {
+	return Envelope{scheme: "sns-sha256.v1", open: func(m *Message) (parsedEnvelope, error) {
 		parsed, _ := openSNS(m, jsonptr.ParseObject(m.Body))
 		return parsed, nil
 	}}
@@ -49,13 +49,13 @@ func withoutSNS(m *Message) (Message, jsonptr.Object) {
 // EventBridge archive keeps its digest. Its "id" may change, so to deduplicate it, read the ID from
 // the payload with [Envelope.InnerID].
 func EventBridge() Envelope {
-	return Envelope{"eventbridge-sha256.v1", func(m *Message) (parsedEnvelope, error) {
+	return Envelope{scheme: "eventbridge-sha256.v1", open: func(m *Message) (parsedEnvelope, error) {
 		inner, body := withoutSNS(m)
 		if !body.IsString("source") || !body.IsString("detail-type") || body["detail"] == nil {
 			return parsedEnvelope{}, errors.New("the body is not an EventBridge event with source, detail-type and detail; make the rule send the whole event")
 		}
 		inner.Body = body["detail"]
 		attributes := []string{body.Text("account"), body.Text("source"), body.Text("detail-type")}
-		return parsedEnvelope{body.Text("id"), body.Text("time"), attributes, inner}, nil
+		return parsedEnvelope{id: body.Text("id"), time: body.Text("time"), attributes: attributes, inner: inner}, nil
 	}}
 }

@@ -19,7 +19,7 @@ import (
 // SNS notification. The event ID joins the "source" and "id" attributes with [digest.Key], and is
 // hashed if it exceeds 512 bytes. The digest covers "source", "type", "subject" and the data. An
 // event has the same ID and digest in either mode.
-func CloudEvents() Envelope { return Envelope{"cloudevents-sha256.v1", openCloudEvent} }
+func CloudEvents() Envelope { return Envelope{scheme: "cloudevents-sha256.v1", open: openCloudEvent} }
 
 func openCloudEvent(m *Message) (parsed parsedEnvelope, err error) {
 	inner, body := withoutSNS(m)
@@ -45,7 +45,7 @@ func openCloudEvent(m *Message) (parsed parsedEnvelope, err error) {
 	if validate.EventID(id) != nil {
 		id = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(id))) // no clash with unhashed IDs, which start with a digit
 	}
-	return parsedEnvelope{id, attribute("time"), []string{attribute("source"), attribute("type"), attribute("subject")}, inner}, nil
+	return parsedEnvelope{id: id, time: attribute("time"), attributes: []string{attribute("source"), attribute("type"), attribute("subject")}, inner: inner}, nil
 }
 
 // binaryAttributes returns a function that reads attributes from the CloudEvents headers of a

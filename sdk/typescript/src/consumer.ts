@@ -34,8 +34,8 @@ export type { Attempt, HandlerCall, MessageHandler, MessageRecovery } from "./co
 export { header, jsonField, messageId } from "./consumer/event-id.js";
 export type { AsyncIdSource, IdSource } from "./consumer/event-id.js";
 export type { ConsumerOptions, ConsumerStats } from "./consumer/options.js";
-export { cloudEvents, eventBridge, headerTime, sns } from "./consumer/envelope-presets.js";
-export type { Envelope } from "./consumer/envelope-presets.js";
+export { cloudEvents, debezium, eventBridge, headerTime, sns } from "./consumer/envelope-presets.js";
+export type { DebeziumEnvelope, Envelope } from "./consumer/envelope-presets.js";
 export { ReplayInterruptedError } from "./consumer/replay.js";
 export type { ReplayOptions, ReplayResult } from "./consumer/replay.js";
 export { HandlerTimeoutError } from "./consumer/supervisor.js";

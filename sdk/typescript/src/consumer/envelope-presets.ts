@@ -1,13 +1,11 @@
 /** Event IDs, digests and times of standard message formats. sdk/vectors/README.md defines them. */
 
-import { canonicalText } from "../digest/canonical.js";
-import { parse } from "../digest/parse.js";
 import { raw } from "../digest/scheme.js";
 import type { Digest } from "../api/event.js";
-import { utf8 } from "../encoding/text.js";
 import type { Message } from "./broker.js";
 import { checkId, headerOf, type IdSource } from "./event-id.js";
-import { openCloudEvent, type Opened, openEventBridge, openSns } from "./envelopes.js";
+import { isDebeziumMarker, openDebezium } from "./envelope-debezium.js";
+import { canonicalPayload, joinAttributes, openCloudEvent, type Opened, openEventBridge, openSns } from "./envelopes.js";
 
 /**
  * Reads a standard format that wraps a payload in metadata. Pass its `id`, `digests` and `time` as the consumer options
@@ -67,6 +65,21 @@ export function eventBridge(): Envelope {
   return envelope("eventbridge-sha256.v1", openEventBridge);
 }
 
+/** The preset that {@link debezium} returns. */
+export interface DebeziumEnvelope extends Envelope {
+  /** Selects tombstones, heartbeats and transaction boundaries, which have no ID. Pass it as the option `skip`. */
+  readonly skip: (message: Message) => boolean;
+}
+
+/**
+ * Reads Debezium's JSON change events from PostgreSQL, MySQL, MariaDB, SQL Server, MongoDB and Oracle. The payload is the
+ * event without its schema. The event ID hashes the table, the operation, the log position, the record key and the row.
+ * A change that Debezium emits again keeps its ID and digest. Each snapshot gives its rows new IDs.
+ */
+export function debezium(): DebeziumEnvelope {
+  return { ...envelope("debezium-sha256.v1", openDebezium), skip: isDebeziumMarker };
+}
+
 /** Reads the event time from an RFC 3339 header. A message without the header has no event time. */
 export function headerTime(name: string): (message: Message) => Date | undefined {
   return (message) => parseTime(headerOf(message, name), `header ${JSON.stringify(name)}`);
@@ -74,11 +87,9 @@ export function headerTime(name: string): (message: Message) => Date | undefined
 
 function envelope(scheme: string, open: (message: Message) => Opened): Envelope {
   const digests = async (message: Message): Promise<Digest[]> => {
-    const { attributes, inner } = open(message);
-    // Length-prefix each attribute like `digest.key`. That function rejects lone surrogates, but here they must become
-    // U+FFFD so that the digest matches the Go SDK's.
-    const head = utf8(attributes.map((value) => `${utf8(value).length}:${value}`).join(""));
-    const payload = canonicalPayload(inner.body);
+    const { attributes, attributesOnly, inner } = open(message);
+    const head = joinAttributes(attributes);
+    const payload = attributesOnly ? new Uint8Array() : canonicalPayload(inner.body);
     const content = new Uint8Array(head.length + payload.length);
     content.set(head);
     content.set(payload, head.length);
@@ -87,6 +98,7 @@ function envelope(scheme: string, open: (message: Message) => Opened): Envelope 
   return {
     id: (message) => {
       const { id } = open(message);
+      if (typeof id === "function") return id();
       if (id === "") throw new Error("the message has no envelope ID, as with SNS raw message delivery; read the ID from the payload with innerId");
       return checkId(id);
     },
@@ -96,15 +108,6 @@ function envelope(scheme: string, open: (message: Message) => Opened): Envelope 
     migrationDigests: async (message) => [...(await digests(message)), await raw(message.body)],
     time: (message) => parseTime(open(message).time, "the envelope's time"),
   };
-}
-
-function canonicalPayload(body: Uint8Array): Uint8Array {
-  try {
-    const root = parse(body);
-    return utf8(root === null ? "" : canonicalText(root, true)); // null and an empty body both mean no payload
-  } catch {
-    return body;
-  }
 }
 
 const rfc3339 = /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-](?:[01]\d|2[0-3]):[0-5]\d)$/;

@@ -3,7 +3,9 @@
  * headers (binary mode) or in a JSON body (structured mode).
  */
 
+import { canonicalText } from "../digest/canonical.js";
 import { key } from "../digest/event-id.js";
+import { parse } from "../digest/parse.js";
 import { lookUp, members } from "../http/json-pointer.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { base64Decode, utf8, wellFormed } from "../encoding/text.js";
@@ -12,15 +14,32 @@ import type { Message } from "./broker.js";
 import { headerOf } from "./event-id.js";
 
 export interface Opened {
-  readonly id: string;
+  /** A function throws if a message that is otherwise usable has no ID. */
+  readonly id: string | (() => string);
   readonly time: string;
   /** The part of the envelope that the digest covers. */
   readonly attributes: readonly string[];
+  /** Leaves the payload out of the digest, because a resend changes parts of it. */
+  readonly attributesOnly?: true;
   readonly inner: Message;
 }
 
+/** Joins values like `digest.key`. That function rejects lone surrogates, but here they become U+FFFD, as in the Go SDK. */
+export function joinAttributes(values: readonly string[]): Uint8Array {
+  return utf8(values.map((value) => `${utf8(value).length}:${value}`).join(""));
+}
+
+export function canonicalPayload(body: Uint8Array): Uint8Array {
+  try {
+    const root = parse(body);
+    return utf8(root === null ? "" : canonicalText(root, true)); // null and an empty body both mean no payload
+  } catch {
+    return body;
+  }
+}
+
 /** The members of a JSON object as they were written, so numbers stay exact. */
-class JsonObject {
+export class JsonObject {
   /** Empty unless the body is a JSON object with distinct member names. */
   readonly members: ReadonlyMap<string, string>;
 

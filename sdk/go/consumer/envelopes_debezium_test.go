@@ -1,0 +1,70 @@
+package consumer_test
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"os"
+	"testing"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+type debeziumCase struct{ Name, Origin, Key, Body, ID, Digest, Time string }
+
+func (c *debeziumCase) message() *consumer.Message {
+	return &consumer.Message{Key: c.Key, Body: []byte(c.Body)}
+}
+
+func TestDebeziumVectors(t *testing.T) {
+	t.Parallel()
+	var vectors struct {
+		Format                    int
+		Changes, Skipped, Refused []debeziumCase
+	}
+	text, err := os.ReadFile("../../vectors/debezium.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&vectors); err != nil || vectors.Format != 1 || len(vectors.Changes) == 0 {
+		t.Fatalf("format %d, %v", vectors.Format, err)
+	}
+	format := consumer.Debezium()
+	names, first := map[string]string{}, map[string]debeziumCase{}
+	for _, c := range vectors.Changes {
+		id, err := format.ID(c.message())
+		digests, _ := format.Digests(c.message())
+		if err != nil || id != c.ID || hex.EncodeToString(digests[0].Value) != c.Digest || format.Skip(c.message()) {
+			t.Errorf("%s: ID %s, digests %x, %v", c.Name, id, digests, err)
+		}
+		if got := vectorTime(format.Time(c.message())); got != c.Time {
+			t.Errorf("%s: time %q", c.Name, got)
+		}
+		if other, ok := names[id]; ok && other != c.Name {
+			t.Errorf("%q and %q have one ID", c.Name, other)
+		}
+		if earlier, ok := first[c.Name]; ok && (earlier.ID != id || earlier.Digest != c.Digest) {
+			t.Errorf("%s: a resend is no duplicate", c.Name)
+		}
+		names[id], first[c.Name] = c.Name, c
+	}
+	for skip, cases := range map[bool][]debeziumCase{true: vectors.Skipped, false: vectors.Refused} {
+		for _, c := range cases {
+			if id, err := format.ID(c.message()); err == nil || format.Skip(c.message()) != skip {
+				t.Errorf("%s: ID %q, skipped %t", c.Name, id, !skip)
+			}
+		}
+	}
+}
+
+func TestDebeziumInnerIDWorksWithAnyConnector(t *testing.T) {
+	t.Parallel()
+	format := consumer.Debezium()
+	m := &consumer.Message{Body: []byte(`{"schema":{},"payload":{"op":"c","source":{"connector":"db2"},"after":{"id":7}}}`)}
+	id, err := format.InnerID(consumer.JSONField("/after/id"))(m)
+	if digests, _ := format.Digests(m); id != "7" || len(digests) != 1 {
+		t.Errorf("ID %q, digests %v, %v", id, digests, err)
+	}
+}
