@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/warifu/warifu/cmd/internal/appdb"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
@@ -45,7 +46,7 @@ func parseConfig(args []string, getenv func(string) string) (*config, error) {
 	errs := make([]error, 3)
 	cfg.databaseURL, errs[0] = database()
 	cfg.brokerURL, errs[1] = broker()
-	cfg.relay.Outbox, errs[2] = outbox.New(outbox.Config{Table: *table})
+	cfg.relay.Outbox, errs[2] = outbox.New(outbox.Config{Table: appdb.Table(cfg.databaseURL, *table)})
 	err := errors.Join(errs...)
 	if flags.NArg() > 0 {
 		err = errors.Join(err, errors.New("warifu-relay takes only flags; see --help"))

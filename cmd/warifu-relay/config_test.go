@@ -33,6 +33,9 @@ func TestInvalidConfigurationKeepsPasswordsSecret(t *testing.T) {
 		"--broker u:SECRET@h", "--broker http://u:SECRET@h", "--broker kafka://", "--broker kafka://a,", "--broker kafka://u:SECRET@h?sasl=gssapi",
 		"--broker amqp://u:SECRET/x@h", "--broker amqp://u:SECRET#x@h", "--broker amqp://u:SECRET@h?exchagne=x", "--broker amqp://h?exchange=a;b",
 		"--broker amqp://a,b", "--broker amqp10://h?x=1", "--broker redis://u:SECRET@h/x", "--broker nats://h?creds=missing",
+		"--broker kafka://u:SECRET@h?sasl=oauthbearer", "--broker kafka://h?sasl=oauthbearer&token_url=https://127.0.0.1", "--broker kafka://u:SECRET@h?token_url=https://127.0.0.1",
+		"--broker kafka://u:SECRET@h?sasl=oauthbearer&token_url=https://127.0.0.1&extension=x", "--broker kafka://h?sasl=aws-msk-iam",
+		"--broker kafka+tls://u:SECRET@h?sasl=aws-msk-iam", "--database postgres://h?sslidentity=x&sslpassword=SECRET",
 		"--broker sqs://h/1/queue", "--broker sqs://u:SECRET@h/1",
 	} {
 		if err := start(args); !errors.Is(err, errConfig) || strings.Contains(err.Error(), "SECRET") {

@@ -3,6 +3,7 @@ module github.com/warifu/warifu/cmd/warifu-relay
 go 1.26.0
 
 require (
+	github.com/aws/aws-sdk-go-v2 v1.51.1
 	github.com/aws/aws-sdk-go-v2/service/sqs v1.55.2
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/nats-io/nats.go v1.56.0
@@ -11,6 +12,7 @@ require (
 	github.com/redis/go-redis/v9 v9.24.0
 	github.com/spf13/pflag v1.0.9
 	github.com/twmb/franz-go v1.22.3
+	github.com/twmb/franz-go/pkg/kmsg v1.15.1
 	github.com/warifu/warifu v0.0.0-20270101133724-085d0983a235
 	github.com/warifu/warifu/sdk/go/brokers/amqp10 v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/brokers/jetstream v0.0.0-00010101000000-000000000000
@@ -18,11 +20,11 @@ require (
 	github.com/warifu/warifu/sdk/go/brokers/rabbitmq v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/brokers/redisstream v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/brokers/sqs v0.0.0-00010101000000-000000000000
+	golang.org/x/oauth2 v0.38.0
 )
 
 require (
 	github.com/Azure/go-amqp v1.7.0 // indirect
-	github.com/aws/aws-sdk-go-v2 v1.51.1 // indirect
 	github.com/aws/aws-sdk-go-v2/credentials v1.21.7 // indirect
 	github.com/aws/aws-sdk-go-v2/feature/ec2/imds v1.20.12 // indirect
 	github.com/aws/aws-sdk-go-v2/internal/v4a v1.5.15 // indirect
@@ -37,7 +39,6 @@ require (
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.72.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
-	github.com/twmb/franz-go/pkg/kmsg v1.15.1 // indirect
 )
 
 require (

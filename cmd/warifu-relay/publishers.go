@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,9 +17,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/redis/go-redis/v9"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/warifu/warifu/cmd/internal/appdb"
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
@@ -49,7 +45,7 @@ func newPublisher(ctx context.Context, address string, log *slog.Logger) (*publi
 	}
 	switch u.Scheme {
 	case "kafka", "kafka+tls":
-		return newKafka(u, log)
+		return newKafka(ctx, u, log)
 	case "nats", "nats+tls":
 		return newJetStream(u, log)
 	}
@@ -71,28 +67,16 @@ func newPublisher(ctx context.Context, address string, log *slog.Logger) (*publi
 	return nil, errScheme
 }
 
-func newKafka(u brokerURL, log *slog.Logger) (*publisher, error) {
-	if err := u.allow("sasl"); err != nil {
+func newKafka(ctx context.Context, u brokerURL, log *slog.Logger) (*publisher, error) {
+	mechanisms, err := kafkaSASL(ctx, u)
+	if err != nil {
 		return nil, err
 	}
 	// Only the client's log has the cause of a failed login or TLS handshake.
 	warnings := kgo.BasicLogger(slog.NewLogLogger(log.Handler(), slog.LevelWarn).Writer(), kgo.LogLevelWarn, nil)
-	options := []kgo.Opt{kgo.SeedBrokers(u.hosts...), kgo.ClientID("warifu-relay"), kgo.WithLogger(warnings)}
+	options := []kgo.Opt{kgo.SeedBrokers(u.hosts...), kgo.ClientID("warifu-relay"), kgo.WithLogger(warnings), kgo.SASL(mechanisms...)}
 	if u.Scheme == "kafka+tls" {
 		options = append(options, kgo.DialTLSConfig(&tls.Config{MinVersion: tls.VersionTLS12}))
-	}
-	if name := u.take("sasl"); u.User != nil || name != "" {
-		user := u.User.Username()
-		password, _ := u.User.Password()
-		mechanism, ok := map[string]sasl.Mechanism{
-			"plain":         plain.Auth{User: user, Pass: password}.AsMechanism(),
-			"scram-sha-256": scram.Auth{User: user, Pass: password}.AsSha256Mechanism(),
-			"scram-sha-512": scram.Auth{User: user, Pass: password}.AsSha512Mechanism(),
-		}[strings.ToLower(cmp.Or(name, "plain"))]
-		if !ok || user == "" {
-			return nil, errors.New("sasl must be plain, scram-sha-256 or scram-sha-512, and needs a user")
-		}
-		options = append(options, kgo.SASL(mechanism))
 	}
 	client, err := kgo.NewClient(options...)
 	if err != nil {

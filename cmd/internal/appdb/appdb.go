@@ -16,14 +16,18 @@ var (
 	ErrInvalid = errors.New("the URL is invalid; check its parameters, and percent-encode special characters in the password")
 )
 
-// ParseURL returns settings that also work behind a transaction pooler. Its errors never contain a
-// part of the URL.
+// ParseURL returns settings that also work behind a transaction pooler. It accepts Prisma's
+// parameters. Its errors never contain a part of the URL.
 func ParseURL(address string) (*pgxpool.Config, error) {
 	scheme, rest, found := strings.Cut(address, "://")
 	if !found || scheme != "postgres" && scheme != "postgresql" && scheme != "cockroach" {
 		return nil, ErrScheme
 	}
-	cfg, err := pgxpool.ParseConfig("postgres://" + rest)
+	address, err := fromPrisma("postgres://" + rest)
+	if err != nil {
+		return nil, err
+	}
+	cfg, err := pgxpool.ParseConfig(address)
 	if err != nil {
 		return nil, ErrInvalid
 	}

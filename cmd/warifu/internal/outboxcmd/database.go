@@ -58,13 +58,13 @@ func (s *session) bind(cmd *cobra.Command, run func(ctx context.Context, args []
 }
 
 func (s *session) open(ctx context.Context) (closeDB func() error, err error) {
-	if s.box, err = outbox.New(outbox.Config{Table: s.table}); err != nil {
-		return nil, exit.With(exit.Usage, err)
-	}
 	if s.urlFile != "" {
 		if s.url, err = system.ReadSecretFile(s.urlFile); err != nil {
 			return nil, exit.Usagef("--database-file: %v", err)
 		}
+	}
+	if s.box, err = outbox.New(outbox.Config{Table: appdb.Table(s.url, s.table)}); err != nil {
+		return nil, exit.With(exit.Usage, err)
 	}
 	if path, ok := strings.CutPrefix(s.url, "sqlite:"); ok {
 		return s.openSQLite(strings.TrimPrefix(path, "//"))
