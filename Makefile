@@ -204,7 +204,7 @@ broker-bench: brokers ## measure each Go adapter's speed and memory with and wit
 
 brokers: test-binary
 	@.ci/install postgres
-	@.ci/brokers kafka nats rabbitmq moto redis redis8
+	@.ci/brokers kafka artemis nats rabbitmq moto redis redis8
 
 .PHONY: examples
 examples: ts-build $(TS_READY) ## run each example from a copy outside the checkout

@@ -100,6 +100,7 @@ func (c *Config) setDefaults() {
 	if c.Digests == nil {
 		c.Digests = func(m *Message) ([]warifu.Digest, error) { return []warifu.Digest{digest.Raw(m.Body)}, nil }
 	}
+	c.ID, c.Digests = readLegacyBody(c.ID), readLegacyBody(c.Digests)
 }
 
 func (c *Config) validate(needsBroker bool) error {

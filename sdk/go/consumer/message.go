@@ -23,6 +23,10 @@ type Message struct {
 	Key     string
 	Headers map[string]string
 	Body    []byte
+	// LegacyBody is the text that earlier releases of an adapter gave as Body, or nil if it is the
+	// same. Config.ID and Config.Digests get it as Body first, so that stored records still match.
+	// They get Body itself if they fail on that text or ignore it.
+	LegacyBody []byte
 	// Raw is the broker client's message. Each adapter documents its type.
 	Raw any
 

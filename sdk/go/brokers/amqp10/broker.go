@@ -1,15 +1,16 @@
-// Package amqp10 connects package consumer and the outbox to an AMQP 1.0 broker. It is
-// tested against RabbitMQ 4, where a queue's address is "/queues/NAME". It does not
-// renew the message locks of Azure Service Bus. Message.Raw is an *amqp.Message.
+// Package amqp10 connects package consumer and the outbox to an AMQP 1.0 broker. It is tested
+// against RabbitMQ 4, where a queue's address is "/queues/NAME", against Artemis, and against an
+// emulation of Azure Service Bus.
+//
+// Message.Raw is an *amqp.Message. Message.Body holds the bytes of a data, binary or string body.
+// A map, list, sequence or other typed body is JSON, as docs/brokers.md describes.
 package amqp10
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"strconv"
 	"strings"
 	"syscall"
@@ -78,7 +79,12 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	case err != nil:
 		return consumer.Settings{}, fmt.Errorf("connect: %w", err)
 	}
-	defer conn.Close() //nolint:errcheck // nothing was sent
+	defer conn.Close()   //nolint:errcheck // nothing was sent
+	if isArtemis(conn) { // before a link creates a queue
+		if err := checkArtemisNames(b.addresses); err != nil {
+			return consumer.Settings{}, err
+		}
+	}
 	errs := []error{b.addresses.Check()}
 	for _, address := range []string{b.addresses.Source, b.addresses.DeadLetter, b.addresses.Parking} {
 		session, err := conn.NewSession(ctx, nil) // one per address, because failing to open a link can end the session
@@ -87,18 +93,27 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		case err != nil:
 		case address == b.addresses.Source:
 			permission = "read"
-			_, err = session.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: -1})
+			_, err = session.NewReceiver(ctx, address, receiverOptions(conn, address))
 		default:
-			_, err = session.NewSender(ctx, address, nil)
+			_, err = session.NewSender(ctx, address, &amqp.SenderOptions{TargetCapabilities: queueCapabilities(conn, address)})
 		}
-		if condition(err) == amqp.ErrCondNotFound {
+		switch c := condition(err); {
+		case isArtemis(conn) && (c == amqp.ErrCondNotFound || c == amqp.ErrCondIllegalState):
+			err = consumer.ConfigError("%q is no anycast queue; create one, or name a queue as ADDRESS::QUEUE: %w", address, err)
+		case c == amqp.ErrCondNotFound:
 			err = consumer.ConfigError("address %q does not exist; declare it as a durable queue", address)
-		} else if condition(err) == amqp.ErrCondUnauthorizedAccess {
+		case c == amqp.ErrCondUnauthorizedAccess:
 			return consumer.Settings{}, consumer.ConfigError("%w", denied(permission, address, err))
 		}
 		errs = append(errs, err)
 	}
 	return consumer.Settings{Replay: true}, errors.Join(errs...)
+}
+
+// receiverOptions selects manual link credit (-1), so that the broker stops sending while the
+// consumer is paused or shutting down.
+func receiverOptions(conn *amqp.Conn, address string) *amqp.ReceiverOptions {
+	return &amqp.ReceiverOptions{Credit: -1, SourceCapabilities: queueCapabilities(conn, address)}
 }
 
 // isLoginDenied reports whether the broker refused the login. It matches error text, because the
@@ -114,6 +129,9 @@ func denied(permission, address string, err error) error {
 
 func condition(err error) amqp.ErrCond {
 	if e, ok := errors.AsType[*amqp.Error](err); ok && e != nil {
+		if strings.Contains(e.Description, "does not have permission") { // Artemis reports some denials as internal errors
+			return amqp.ErrCondUnauthorizedAccess
+		}
 		return e.Condition
 	}
 	return ""
@@ -127,11 +145,9 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	address := b.addresses.From(sub)
-	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial}}
+	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial, queuesOnly: true}}
 	if s.session, err = conn.NewSession(ctx, nil); err == nil {
-		// Issue link credit manually (-1), so that the broker stops sending while the consumer is
-		// paused or shutting down.
-		s.receiver, err = s.session.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: -1})
+		s.receiver, err = s.session.NewReceiver(ctx, address, receiverOptions(conn, address))
 	}
 	if condition(err) == amqp.ErrCondUnauthorizedAccess {
 		err = b.access.Denied(address, denied("read", address, err))
@@ -140,6 +156,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, errors.Join(fmt.Errorf("consume %s: %w", address, err), conn.Close())
 	}
 	b.access.Granted(address)
+	s.locks.conn, s.locks.receiver = conn, s.receiver
 	if sub.DeadLetters {
 		s.replay = &replay{started: time.Now()}
 	}
@@ -155,6 +172,7 @@ type session struct {
 	// copies publishes parked and dead-lettered messages. It is a separate connection, so that a
 	// blocked publisher does not delay acknowledgements.
 	copies *connection
+	locks  locks
 	replay *replay // nil unless the session reads dead letters
 }
 
@@ -171,6 +189,7 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	m, err := s.receiver.Receive(ctx, nil)
 	for m != nil {
 		s.credit--
+		restoreIDs(m)
 		deliver(s.delivery(m))
 		if limit--; limit == 0 {
 			break
@@ -181,7 +200,7 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 }
 
 func (s *session) delivery(m *amqp.Message) consumer.Delivery {
-	d := consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done()}
+	d := consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done(), AckTimeout: lockDuration(m)}
 	d.Position = d.Message.ID
 	switch h := m.Header; {
 	case h == nil:
@@ -207,14 +226,7 @@ func (s *session) message(m *amqp.Message) consumer.Message {
 	if m.Properties != nil {
 		message.ID = adapter.Text(m.Properties.MessageID)
 	}
-	switch {
-	case m.Value != nil:
-		message.Body = []byte(adapter.Text(m.Value))
-	case len(m.Sequence) > 0:
-		message.Body = []byte(adapter.Text(m.Sequence))
-	default:
-		message.Body = bytes.Join(m.Data, nil)
-	}
+	message.Body, message.LegacyBody = bodies(m)
 	return message
 }
 
@@ -231,7 +243,12 @@ type receipt struct {
 	message *amqp.Message
 }
 
-func (receipt) KeepAlive(context.Context) error { return nil }
+func (r receipt) KeepAlive(ctx context.Context) error {
+	if lockDuration(r.message) == 0 {
+		return nil
+	}
+	return r.session.locks.renew(ctx, r.message)
+}
 
 func (receipt) Release(context.Context) error { return nil } // session.Close requeues all messages in order
 
@@ -240,39 +257,10 @@ func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 }
 
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
-	m := r.message
-	headers := adapter.OriginalHeaders(m.ApplicationProperties)
-	for name, value := range extra {
-		headers[name] = value
-	}
-	// Drop x-cc, with which RabbitMQ would route the forwarded copy to more queues, and the
-	// annotations that describe only this delivery.
-	annotations := maps.Clone(m.Annotations)
-	for _, name := range []string{"x-cc", "x-exchange", "x-routing-key", countAnnotation, timeAnnotation} {
-		delete(annotations, name)
-	}
-	// The copy has no TTL, so that it cannot expire.
-	copied := &amqp.Message{
-		Header: &amqp.MessageHeader{Durable: true, Priority: defaultPriority}, Annotations: omitEmpty(annotations), ApplicationProperties: omitEmpty(headers),
-		Data: m.Data, Value: m.Value, Sequence: m.Sequence, Footer: m.Footer,
-	}
-	if m.Properties != nil {
-		properties := *m.Properties
-		properties.UserID, properties.AbsoluteExpiryTime = nil, nil
-		copied.Properties = &properties
-	}
 	if to == consumer.DeadLetter {
-		return r.session.sendDeadLetter(ctx, copied)
+		return r.session.sendDeadLetter(ctx, copyOf(r.message, extra))
 	}
-	return r.session.sendCopy(ctx, to, copied)
-}
-
-// omitEmpty returns nil for an empty message section, so that it is not encoded.
-func omitEmpty[M ~map[K]any, K comparable](section M) M {
-	if len(section) == 0 {
-		return nil
-	}
-	return section
+	return r.session.sendCopy(ctx, to, copyOf(r.message, extra))
 }
 
 func (s *session) sendCopy(ctx context.Context, to consumer.Destination, m *amqp.Message) error {

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/Azure/go-amqp"
 
@@ -63,7 +65,11 @@ func convert(m *outbox.Message) *amqp.Message {
 // connection is a sending connection that is opened on demand.
 type connection struct {
 	dial Dial
-	mu   struct {
+	// queuesOnly means that no address is an Artemis topic.
+	queuesOnly bool
+	// managementDenied is when Artemis last denied a management request.
+	managementDenied atomic.Pointer[time.Time]
+	mu               struct {
 		sync.Mutex
 		conn   *amqp.Conn
 		closed bool
@@ -106,12 +112,18 @@ func (c *connection) send(ctx context.Context, address string, batch []*amqp.Mes
 	if err != nil {
 		return fail(err)
 	}
+	capabilities := queueCapabilities(conn, address)
+	if !c.queuesOnly {
+		if capabilities, err = c.eventCapabilities(ctx, conn, address); err != nil {
+			return fail(err)
+		}
+	}
 	session, err := conn.NewSession(ctx, nil)
 	if err != nil {
 		return fail(err)
 	}
 	defer session.Close(ctx) //nolint:errcheck // every outcome is known by then
-	sender, err := session.NewSender(ctx, address, nil)
+	sender, err := session.NewSender(ctx, address, &amqp.SenderOptions{TargetCapabilities: capabilities})
 	if err != nil {
 		return fail(err)
 	}
@@ -137,9 +149,12 @@ func outcome(state amqp.DeliveryState, err error) error {
 		return err
 	case *amqp.StateReleased:
 		return ErrUnroutable
-	default:
-		return errors.Join(err, fmt.Errorf("the broker did not accept the message: %+v", state))
+	case *amqp.StateRejected:
+		if state.Error != nil {
+			return fmt.Errorf("the broker rejected the message: %w", state.Error)
+		}
 	}
+	return errors.Join(err, fmt.Errorf("the broker did not accept the message: %+v", state))
 }
 
 func classify(err error) error {

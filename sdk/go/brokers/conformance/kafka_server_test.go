@@ -23,7 +23,9 @@ const kafkaProperties = `process.roles=broker,controller
 controller.listener.names=CONTROLLER
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 allow.everyone.if.no.acl.found=true
-sasl.enabled.mechanisms=SCRAM-SHA-256
+sasl.enabled.mechanisms=SCRAM-SHA-256,OAUTHBEARER
+listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=broker unsecuredValidatorRequiredScope=publish;
+listener.name.sasl_plaintext.oauthbearer.connections.max.reauth.ms=3600000
 listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT
 auto.create.topics.enable=false
@@ -39,7 +41,8 @@ num.network.threads=2
 num.io.threads=4
 `
 
-// kafkaSASLPort is a listener of the shared broker that requires SCRAM-SHA-256. It has no users.
+// kafkaSASLPort is a listener of the shared broker that requires SCRAM-SHA-256, for which it
+// has no users, or an unsigned OAuth token with the scope "publish".
 var kafkaSASLPort = sync.OnceValue(freePort)
 
 var kafkaServer = shared("kafka", func(dir, port string) (*server, error) {

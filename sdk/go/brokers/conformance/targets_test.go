@@ -68,6 +68,7 @@ var adapters = map[string]struct {
 }{
 	"rabbitmq": {rabbitServer, createRabbit}, "amqp10": {rabbitServer, createRabbit}, "kafka": {kafkaServer, createKafka},
 	"jetstream": {natsServer, createJetStream}, "sqs": {motoServer, createSQS}, "redis": {redisServer, createRedis},
+	"artemis": {artemisServer, createArtemis}, "servicebus": {serviceBusServer, createServiceBus},
 }
 
 func each(t *testing.T, targets []target, test func(*testing.T, target)) {
@@ -95,6 +96,8 @@ func (s source) open() (_ consumer.Broker, closeClient func(), _ error) {
 		return rabbitmq.New(rabbitmq.URL(s.URL), rabbitmq.Config{Queue: s.Name}), func() {}, nil
 	case "amqp10":
 		return amqp10.New(amqp10URL(s.URL), amqp10.Config{Address: "/queues/" + s.Name}), func() {}, nil
+	case "artemis", "servicebus":
+		return amqp10.New(amqp10URL(s.URL), amqp10.Config{Address: s.Name}), func() {}, nil
 	case "kafka":
 		return kafka.New(kafka.Config{Topic: s.Name, Group: s.Group, TransactionalID: s.TransactionalID}, kafkaOptions(s.URL, s.AckTimeout)...), func() {}, nil
 	case "jetstream":

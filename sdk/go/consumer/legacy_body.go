@@ -1,0 +1,35 @@
+package consumer
+
+import "reflect"
+
+// readLegacyBody keeps the results of Config.ID and Config.Digests for a message that has a
+// LegacyBody, because stored records have them. A function that derives nothing from that text gets
+// Body instead: it fails, or returns what it would for an empty body.
+func readLegacyBody[T any](read func(*Message) (T, error)) func(*Message) (T, error) {
+	if read == nil {
+		return nil
+	}
+	withBody := func(m Message, body []byte) (_ T, err error) {
+		defer recoverTo(&err)
+		m.Body, m.LegacyBody = body, nil
+		return read(&m)
+	}
+	return func(m *Message) (T, error) {
+		if m.LegacyBody == nil {
+			return read(m)
+		}
+		legacy, err := withBody(*m, m.LegacyBody)
+		if isUnavailable(err) {
+			return legacy, err
+		}
+		if err == nil {
+			// Take no guess during an outage: the ID must be the same on every delivery.
+			if empty, err := withBody(*m, nil); isUnavailable(err) {
+				return empty, err
+			} else if err != nil || !reflect.DeepEqual(empty, legacy) {
+				return legacy, nil
+			}
+		}
+		return withBody(*m, m.Body)
+	}
+}
