@@ -64,7 +64,7 @@ function changeId(change: Change, content: readonly string[]): string {
   const { event, source, connector, key } = change;
   const position = logPositions.get(connector);
   if (position === undefined) {
-    throw new Error(`the Debezium connector ${JSON.stringify(connector)} is not supported; read the ID from the row with innerId`);
+    throw new Error(`the Debezium connector ${JSON.stringify(connector)} is not supported; read the row's ID with innerId`);
   }
   const read = event.text("op") === "r";
   if (!read && source.text(position[0]) === "") throw new Error(`the change has no log position in source.${position[0]}`);

@@ -28,7 +28,8 @@ test.each([...skipped, ...refused])("no ID: $name", (c) => {
 });
 
 test("innerId works with any connector", async () => {
-  const message = messageOf({ key: "", body: `{"schema":{},"payload":{"op":"c","source":{"connector":"db2"},"after":{"id":7}}}` });
+  const body = `{"schema":{},"payload":{"op":"c","source":{"connector":"db2"},"after":{"id":7}}}`;
+  const message = messageOf({ key: "", body });
   expect(format.innerId(jsonField("/after/id"))(message)).toBe("7");
   expect(await format.digests(message)).toHaveLength(1);
 });
