@@ -22,14 +22,15 @@ func readLegacyBody[T any](read func(*Message) (T, error)) func(*Message) (T, er
 		if isUnavailable(err) {
 			return legacy, err
 		}
-		if err == nil {
-			// Take no guess during an outage: the ID must be the same on every delivery.
-			if empty, err := withBody(*m, nil); isUnavailable(err) {
-				return empty, err
-			} else if err != nil || !reflect.DeepEqual(empty, legacy) {
-				return legacy, nil
-			}
+		if err != nil {
+			return withBody(*m, m.Body)
 		}
-		return withBody(*m, m.Body)
+		switch empty, err := withBody(*m, nil); {
+		case isUnavailable(err): // take no guess: the ID must be the same on every delivery
+			return empty, err
+		case err == nil && reflect.DeepEqual(empty, legacy):
+			return withBody(*m, m.Body)
+		}
+		return legacy, nil
 	}
 }
