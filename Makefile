@@ -207,9 +207,8 @@ $(OTHER_CLIENTS): %/node_modules/.package-lock.json: %/package-lock.json
 	@cd $* && $(NPM) ci $(NPM_FLAGS)
 
 brokers: test-binary $(OTHER_CLIENTS)
-	@.ci/brokers node22
 	@.ci/install postgres javac
-	@.ci/brokers kafka nats rabbitmq moto redis redis8
+	@.ci/brokers kafka artemis nats rabbitmq moto redis redis8 node22
 
 .PHONY: examples
 examples: ts-build $(TS_READY) ## run each example from a copy outside the checkout
