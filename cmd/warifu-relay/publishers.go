@@ -68,13 +68,17 @@ func newPublisher(ctx context.Context, address string, log *slog.Logger) (*publi
 }
 
 func newKafka(ctx context.Context, u brokerURL, log *slog.Logger) (*publisher, error) {
+	codec, err := kafkaCompression(u)
+	if err != nil {
+		return nil, err
+	}
 	mechanisms, err := kafkaSASL(ctx, u)
 	if err != nil {
 		return nil, err
 	}
 	// Only the client's log has the cause of a failed login or TLS handshake.
 	warnings := kgo.BasicLogger(slog.NewLogLogger(log.Handler(), slog.LevelWarn).Writer(), kgo.LogLevelWarn, nil)
-	options := []kgo.Opt{kgo.SeedBrokers(u.hosts...), kgo.ClientID("warifu-relay"), kgo.WithLogger(warnings), kgo.SASL(mechanisms...)}
+	options := []kgo.Opt{kgo.SeedBrokers(u.hosts...), kgo.ClientID("warifu-relay"), kgo.WithLogger(warnings), kgo.SASL(mechanisms...), kgo.ProducerBatchCompression(codec)}
 	if u.Scheme == "kafka+tls" {
 		options = append(options, kgo.DialTLSConfig(&tls.Config{MinVersion: tls.VersionTLS12}))
 	}
@@ -83,6 +87,18 @@ func newKafka(ctx context.Context, u brokerURL, log *slog.Logger) (*publisher, e
 		return nil, err
 	}
 	return &publisher{kafka.NewPublisher(client), client.Close}, nil
+}
+
+// kafkaCompression defaults to none for Azure Event Hubs, which rejects snappy.
+func kafkaCompression(u brokerURL) (kgo.CompressionCodec, error) {
+	switch name := u.take("compression"); {
+	case name == "none", name == "" && strings.Contains(u.Hostname(), ".servicebus."):
+		return kgo.NoCompression(), nil
+	case name == "snappy", name == "":
+		return kgo.SnappyCompression(), nil
+	default:
+		return kgo.NoCompression(), fmt.Errorf("compression %q: use snappy or none", name)
+	}
 }
 
 func newJetStream(u brokerURL, log *slog.Logger) (*publisher, error) {
