@@ -9,9 +9,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
@@ -102,8 +100,7 @@ func TestGORM(t *testing.T) {
 			if c.apply {
 				recipe = gormApply
 			}
-			db := must(gorm.Open(postgres.Open(pool.Config().ConnString()), &gorm.Config{PrepareStmt: c.prepare, Logger: logger.Discard}))
-			t.Cleanup(func() { _ = must(db.DB()).Close() })
+			db := openGORM(t, pool, c.prepare)
 			checkRecipe(t, pool, func(reserved outbox.Event) (warifu.Result, error) {
 				return recipe(t.Context(), db, order, func(tx *gorm.DB) error { return reserveNested(tx, reserved) })
 			})
