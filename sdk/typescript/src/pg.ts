@@ -38,5 +38,6 @@ export type { Database, Executor, Transaction, TransactionOf } from "./pg/execut
 export { OutboxError, type OutboxEvent } from "./pg/outbox/event.js";
 export { createOutbox, type Outbox, type OutboxConfig } from "./pg/outbox/outbox.js";
 export { isRetryable } from "./pg/retry.js";
+export { transaction } from "./pg/transaction.js";
 export type { Dialect } from "./pg/statements.js";
 export { ddl } from "./pg/statements.js";

@@ -6,8 +6,9 @@ import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import { ping, poolOf } from "../pg/database.js";
 import type { Database, TransactionOf } from "../pg/executor.js";
 import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
+import { UnsupportedLibraryError } from "../pg/unsupported.js";
 import { deadline } from "../runtime/clock.js";
-import type { Message } from "./broker.js";
+import { ConfigError, type Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
 import { bookkeepingTimeoutMs } from "./crash-marker.js";
 import type { Attempt, HandlerCall, MessageHandler } from "./handler.js";
@@ -56,7 +57,9 @@ export function withInbox<P extends ConnectionPool>(
   };
   return {
     retention: async () => {
-      await ping(database);
+      await ping(database).catch((cause: unknown) => {
+        throw cause instanceof UnsupportedLibraryError ? new ConfigError(cause.message, { cause }) : cause;
+      });
       const { retentionMs } = inbox;
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },

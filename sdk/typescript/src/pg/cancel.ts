@@ -1,6 +1,8 @@
 /** Cancels a running statement. Closing its connection is not enough: PostgreSQL notices that only between statements. */
 
 import { withTimeout } from "./deadline.js";
+import { hasMethods, member } from "./shape.js";
+import { UnsupportedLibraryError } from "./unsupported.js";
 
 /** The parts of node-postgres's `Connection` that its own `Client.cancel` uses. */
 interface Wire {
@@ -19,6 +21,18 @@ interface Cancellable {
 }
 
 const cancelTimeoutMs = 2000;
+
+/**
+ * Throws if node-postgres lacks the internals that `cancelStatement` uses. Its public alternative, pg_cancel_backend, could
+ * hit another client's statement behind a connection pooler. Wrappers and pg-native never have those internals.
+ */
+export function checkCancellable(pool: object, client: object): void {
+  if (!("totalCount" in pool) || !hasMethods(client, "escapeLiteral") || "native" in client) return;
+  const connection = member(client, "connection");
+  const canSend = hasMethods(connection, "connect", "cancel") && member(connection, "stream") !== undefined;
+  if (canSend && "processID" in client && "secretKey" in client) return;
+  throw new UnsupportedLibraryError("pg", "a hung handler's statement cannot be cancelled");
+}
 
 /** Sends a cancel request over a new connection outside the pool. It does nothing for drivers other than node-postgres. */
 export async function cancelStatement(client: object): Promise<void> {

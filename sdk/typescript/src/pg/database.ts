@@ -1,6 +1,7 @@
 /** Recognizes the database or transaction that a caller passed, and gives it the interface of node-postgres. */
 
 import { isBytes } from "../encoding/text.js";
+import { checkCancellable } from "./cancel.js";
 import type { ConnectionPool, Queryable, QueryFn, TransactionClient } from "./driver.js";
 import type { Executor } from "./executor.js";
 import { drizzle } from "./libraries/drizzle.js";
@@ -52,10 +53,16 @@ export function queryableOf(caller: string, db: object): Queryable {
   return db as Queryable; // checked above
 }
 
-/** Throws unless the database can be reached. */
+/** Throws unless the database can be reached and its library is supported. */
 export async function ping(db: ConnectionPool | Executor<object>): Promise<void> {
-  if (isExecutor(db)) await db.runQuery("SELECT 1", []);
-  else (await db.connect()).release();
+  if (isExecutor(db)) {
+    await db.runQuery("SELECT 1", []);
+    await db.runTransaction(() => Promise.resolve());
+    return;
+  }
+  const client = await db.connect();
+  client.release();
+  checkCancellable(db, client);
 }
 
 /** Returns the client of an open transaction. Throws for anything else, on which each statement would commit separately. */
@@ -64,9 +71,13 @@ export async function transactionOf(caller: string, tx: object): Promise<Transac
   if (known !== undefined) return known;
   const client = queryableOf(caller, tx);
   // A pool is not asked, because the caller's transaction may hold its last connection. totalCount marks node-postgres's.
-  const isPool = libraries.find((l) => l.matches(tx))?.isPool(tx) ?? (isExecutor(tx) || "totalCount" in tx);
-  if (!isPool && (await isInTransaction(client))) return client;
-  throw new TypeError(`${caller} requires a connection with an open transaction, not a pool or an idle connection`);
+  const library = libraries.find((l) => l.matches(tx));
+  const isPool = library?.isPool(tx) ?? (isExecutor(tx) || "totalCount" in tx);
+  if (isPool || !(await isInTransaction(client))) {
+    throw new TypeError(`${caller} requires a connection with an open transaction, not a pool or an idle connection`);
+  }
+  await library?.watchCommit?.(tx);
+  return client;
 }
 
 /**

@@ -45,7 +45,8 @@ export interface Inbox {
    * on `client`, so you commit or roll them back together.
    *
    * If it returns, commit, and then acknowledge the message if `accepted` is true. The result holds only after the
-   * commit. A rejection is stored too, so it must also be committed.
+   * commit. A rejection is stored too, so it must also be committed. Open the transaction with `transaction`, because
+   * after a caught SQL error a plain COMMIT rolls back without throwing.
    *
    * Commit after a duplicate as well. With a synchronous standby, that commit waits until the standby has the
    * record. PostgreSQL reports a cancelled wait as success with a warning. If your commits can be cancelled, call
@@ -156,7 +157,7 @@ export interface DatabaseInbox extends Inbox {
   /** See {@link Inbox.forTenant}. */
   forTenant(name: string): DatabaseInbox;
 
-  /** Creates the table on PostgreSQL, unless it exists. Every process can call it at startup. */
+  /** Creates the table and its schema on PostgreSQL, unless they exist. Every process can call it at startup. */
   createTables(db: Database): Promise<void>;
 
   /** See {@link Inbox.sweep}. */
@@ -207,7 +208,7 @@ function inboxOf(settings: Settings, tenant: string): DatabaseInbox & CountsAtte
       return inboxOf(settings, name);
     },
     ddl: (dialect) => ddl(dialect, settings.table),
-    createTables: (db) => createTables("inbox: createTables", db, settings.table, ddl("postgres", settings.table)),
+    createTables: (db) => createTables("inbox", db, settings.table, ddl("postgres", settings.table)),
     sweep: async (db, limit = settings.sweepBatch) => sweepOnce(settings, queryableOf("inbox: sweep", db), limit),
     runSweeper: async (db, { signal }) => sweepUntil(settings, queryableOf("inbox: runSweeper", db), signal),
   };

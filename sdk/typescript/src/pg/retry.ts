@@ -97,7 +97,7 @@ export function driverError(error: unknown): unknown {
 
 export function isConnectionLost(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
-  if (/^QueryRunner(Provider)?AlreadyReleasedError$/.test(error.name)) return true; // TypeORM releases a broken connection
+  if (releasedMessage.test(error.message)) return true;
   if (lostKinds.has(member(prismaCause(error), "kind"))) return true;
   return lostCodes.has(codeOf(error)) || lostMessage.test(error.message);
 }
@@ -126,6 +126,9 @@ const lostCodes: ReadonlySet<string> = new Set([
 /** Matches node-postgres's errors for a lost connection, which have a message but no code. Knex prepends the SQL. */
 const lostMessage =
   /(^| - )(Connection terminated( unexpectedly)?|Client has encountered a connection error and is not queryable|Client was closed and is not queryable)$/;
+
+/** TypeORM releases a broken connection. Its errors have no code, and their names are class names, which a minifier changes. */
+const releasedMessage = /^(Query runner|Database connection provided by a query runner was) already released/;
 
 /** The details from Prisma's driver adapter, whose error is wrapped except at COMMIT. */
 function prismaCause(error: unknown): unknown {

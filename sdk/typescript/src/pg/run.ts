@@ -5,7 +5,7 @@ import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
-import { cancelStatement } from "./cancel.js";
+import { cancelStatement, checkCancellable } from "./cancel.js";
 import type { Answer, ConnectionPool, PooledClient, QueryFn } from "./driver.js";
 import { isExecutor, queryableOf } from "./database.js";
 import type { Executor } from "./executor.js";
@@ -92,13 +92,14 @@ function gaveUpError(transactions: number, maybeCommitted: boolean, cause: unkno
 }
 
 /** Runs `work` in a transaction, and rolls back unless `work` commits. */
-async function transact<T>(
+export async function transact<T>(
   pool: ConnectionPool,
   signal: AbortSignal | undefined,
   work: (connection: Connection) => Promise<T>,
 ): Promise<T> {
   const connection = new Connection(await connect(pool, signal), signal);
   try {
+    checkCancellable(pool, connection.client);
     await connection.query("BEGIN");
     return await work(connection);
   } finally {

@@ -38,8 +38,8 @@ export const max = 4;
 /** The OIDs of bool, bytea, int8, int2 and timestamptz, whose parsers applications often replace. */
 const parsed = [16, 17, 20, 21, 1184];
 const parse = (value: string) => ({ custom: value });
-const types = new pg.TypeOverrides();
-for (const oid of parsed) types.setTypeParser(oid, parse);
+const builtIn: (oid: number) => unknown = pg.types.getTypeParser;
+const types = { getTypeParser: (oid: number) => (parsed.includes(oid) ? parse : builtIn(oid)) };
 const ledger = pgTable("ledger", { eventId: text() });
 const ignore = (): undefined => undefined;
 
@@ -121,7 +121,7 @@ export const libraries: Record<string, (place: Place) => Library | Promise<Libra
   Knex: (place) => {
     const db = knex({
       client: "pg",
-      connection: { ...place, types: { getTypeParser: (oid: number) => types.getTypeParser(oid) } },
+      connection: { ...place, types },
       pool: { min: 0, max },
       log: { warn: ignore },
       wrapIdentifier: (name, quote) => quote(postgres.fromCamel(name)),
@@ -141,7 +141,7 @@ export const libraries: Record<string, (place: Place) => Library | Promise<Libra
       name: "ledger",
       columns: { id: { type: Number, primary: true, generated: true }, eventId: { type: String, name: "event_id" } },
     });
-    const db = await new DataSource({ type: "postgres", entities: [entry], extra: { ...place, max, types } }).initialize();
+    const db = await new DataSource({ type: "postgres", driver: pg, entities: [entry], extra: { ...place, max, types } }).initialize();
     expectTypeOf<TransactionOf<typeof db | typeof db.manager>>().toEqualTypeOf<EntityManager>();
     return library(db, {
       insert: (tx, eventId) => tx.getRepository(entry).save({ eventId }),

@@ -1,16 +1,19 @@
 /** One suite for the inbox and the outbox over every supported library, on a real PostgreSQL. */
 
 import { drizzle } from "drizzle-orm/node-postgres";
+import type { Knex } from "knex";
 import postgres from "postgres";
 import type { DataSource } from "typeorm";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { Executor } from "../../src/pg.js";
 import { openDatabase, type Database } from "../pg/postgres.js";
+import { commitTests, ownCommitTests } from "./commit.js";
 import { caughtErrorTests, inboxTests } from "./inbox.js";
 import { libraries } from "./libraries.js";
+import { changedLibraryTests } from "./changed-libraries.js";
 import { networkTests } from "./network.js";
 import { outboxFormatTests, outboxTests } from "./outbox.js";
-import { event, inbox, outbox, Rig } from "./rig.js";
+import { event, ignore, inbox, outbox, Rig } from "./rig.js";
 
 let database: Database;
 beforeAll(async () => {
@@ -23,8 +26,15 @@ describe.each(Object.entries(libraries))("%s", (name, connect) => {
   inboxTests(rig);
   outboxTests(rig);
   networkTests(rig, name);
+  commitTests(rig);
+  // Prisma has no hook between its callback and its COMMIT.
+  if (name !== "node-postgres" && name !== "Prisma") ownCommitTests(rig);
   // A node-postgres caller sends the COMMIT itself, and sees its ROLLBACK tag.
   if (name !== "node-postgres") caughtErrorTests(rig);
+});
+
+describe("libraries whose internals have changed", () => {
+  changedLibraryTests(new Rig(() => database, libraries["Kysely"]!));
 });
 
 describe("single cases", () => {
@@ -39,6 +49,16 @@ describe("single cases", () => {
     await inbox.apply(runner, event, (tx) => rig.insert(tx.manager));
     await runner.commitTransaction();
     expect(await rig.state()).toEqual([["e"], 1]);
+  });
+
+  test.each(["raise 23505", "defer 23505"])("Knex's commit() throws after %s", async (id) => {
+    const library = await libraries["Knex"]!(rig.place);
+    onTestFinished(() => library.close().then(ignore));
+    const tx = await (library.db as Knex).transaction();
+    await rig.apply(tx, ignore);
+    await library.insert(tx, id).then(ignore, ignore);
+    await expect(tx.commit()).rejects.toMatchObject({ code: id.startsWith("raise") ? "25P02" : "23505" });
+    expect(await rig.state()).toEqual([[], 0]);
   });
 
   test("rejects Drizzle over an idle connection, and values that are no database", async () => {

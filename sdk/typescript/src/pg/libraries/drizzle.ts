@@ -2,21 +2,26 @@
 
 import type { ConnectionPool, PooledClient } from "../driver.js";
 import { hasMethods, member } from "../shape.js";
+import { UnsupportedLibraryError } from "../unsupported.js";
 import { QueryGuard, rowsOf, type Library } from "./library.js";
-import { guardSql } from "./postgres-js.js";
+import { guardsItself, guardSql } from "./postgres-js.js";
 
 interface Drizzle {
   /** Set by `withReplicas`. */
   readonly $primary?: Drizzle;
+  /** Internal: no public API reaches a transaction's connection. `clientOf` and `QueryGuard.verify` check it. */
   readonly session: { client: object };
   execute(query: unknown): Promise<unknown> & { getSQL(): { readonly queryChunks: unknown[] } };
   transaction(work: (tx: Drizzle) => Promise<void>): Promise<unknown>;
 }
 
+/** The sessions whose commits are watched. */
+const watched = new WeakSet<object>();
+
 export const drizzle: Library<Drizzle> = {
   matches: (db) => hasMethods(db, "execute", "transaction", "selectDistinctOn"),
   // Only a single node-postgres client has escapeLiteral, and only a postgres.js transaction has savepoint.
-  isPool: (db) => !hasMethods(db, "rollback") && !["escapeLiteral", "savepoint"].some((name) => hasMethods(db.session.client, name)),
+  isPool: (db) => !hasMethods(db, "rollback") && !["escapeLiteral", "savepoint"].some((name) => hasMethods(clientOf(db), name)),
   query: async (db, text, values) => {
     // `execute` sends nothing until it is awaited, so it can stand in for `sql.raw`, which would need an import.
     const query = db.execute("").getSQL();
@@ -27,18 +32,53 @@ export const drizzle: Library<Drizzle> = {
   },
   transaction: (db, work) => {
     const guard = new QueryGuard();
-    return guard.run(work, (guarded) =>
+    const verifying = async (tx: Drizzle): Promise<void> => {
+      if (!guardsItself(clientOf(tx))) await guard.verify(db, "Drizzle", (text) => tx.execute(text));
+      await work(tx);
+    };
+    return guard.run(verifying, (guarded) =>
       withoutLeak(db.$primary ?? db, (own) => own.transaction((tx) => {
-        if (tx.session === own.session) throw new TypeError("Drizzle gave the transaction no connection of its own; create it over a Pool");
-        tx.session.client = guardClient(tx.session.client, guard);
+        if (tx.session === own.session) throw noConnectionError();
+        tx.session.client = guardClient(clientOf(tx), guard);
         return guarded(tx);
       })));
   },
+  watchCommit: (tx) => {
+    const client = clientOf(tx);
+    if ("totalCount" in client) throw noConnectionError();
+    // postgres.js reports the rollback itself.
+    if (!hasMethods(client, "escapeLiteral") || watched.has(tx.session)) return;
+    watched.add(tx.session);
+    tx.session.client = withQuery(client, checkingCommit(client as Client)); // a node-postgres client
+  },
 };
+
+interface Client {
+  query(...args: unknown[]): Promise<unknown>;
+}
+
+function clientOf(db: Drizzle): object {
+  const client = member(member(db, "session"), "client");
+  if (typeof client === "function" || (typeof client === "object" && client !== null)) return client;
+  throw new UnsupportedLibraryError("Drizzle", "it has no session.client");
+}
+
+/** Drizzle recognizes a pool of another copy of node-postgres only by its class name, which a minifier changes. */
+function noConnectionError(): TypeError {
+  return new TypeError("Drizzle gave the transaction no connection of its own; create it over a Pool, and bundle one copy of pg");
+}
+
+function checkingCommit(client: Client): Client["query"] {
+  return async (...args) => {
+    const result = await client.query(...args);
+    if (member(result, "command") !== "ROLLBACK" || !/^commit/i.test(String(member(args[0], "text")))) return result;
+    throw Object.assign(new Error("the database rolled back instead of committing, because a statement had failed"), { code: "25P02" });
+  };
+}
 
 /** Closes a node-postgres connection that `use` acquires and does not release, as Drizzle does when BEGIN fails. */
 async function withoutLeak(db: Drizzle, use: (db: Drizzle) => Promise<unknown>): Promise<unknown> {
-  if (!hasMethods(db.session.client, "connect")) return use(db);
+  if (!hasMethods(clientOf(db), "connect")) return use(db);
   const pool = db.session.client as ConnectionPool; // checked above
   const held = new Set<PooledClient>();
   const connect = async (): Promise<PooledClient> => {
@@ -66,6 +106,9 @@ function overriding<T extends object, K extends keyof T>(base: T, name: K, value
 
 function guardClient(client: object, guard: QueryGuard): object {
   if (hasMethods(client, "unsafe")) return guardSql(client, guard);
-  const query = guard.queryOf(client as { query(): unknown }); // a node-postgres client
+  return withQuery(client, guard.queryOf(client as Client)); // a node-postgres client
+}
+
+function withQuery(client: object, query: unknown): object {
   return new Proxy(client, { get: (_, name: string) => (name === "query" ? query : member(client, name)) });
 }

@@ -3,6 +3,7 @@
 import { member } from "../shape.js";
 import { TransactionControlError } from "../transaction-control.js";
 import { controlStatement } from "../transaction-control-sql.js";
+import { UnsupportedLibraryError } from "../unsupported.js";
 
 /** Adapts one library. `H` declares the members that the adapter uses, of both its pools and its transactions. */
 export interface Library<H extends object> {
@@ -13,6 +14,8 @@ export interface Library<H extends object> {
   query(handle: H, text: string, values: (string | null)[]): Promise<readonly unknown[]>;
   /** Keeps the contract of `Executor.runTransaction`. */
   transaction(pool: H, work: (tx: H) => Promise<void>): Promise<unknown>;
+  /** Makes the commit of the caller's own transaction throw if PostgreSQL rolls back instead. */
+  watchCommit?(tx: H): void | Promise<void>;
 }
 
 /** Returns the rows of a result, which some drivers and hooks have already unwrapped. */
@@ -22,6 +25,9 @@ export function rowsOf(result: unknown): readonly unknown[] {
   return rows;
 }
 
+/** The pools whose queries are known to pass through their guard. */
+const verified = new WeakSet<object>();
+
 /**
  * Stops the queries of code that outlives its transaction, such as the other branches of a failed `Promise.all`. Several
  * libraries would send them after the ROLLBACK, so they would commit at every delivery.
@@ -30,6 +36,19 @@ export class QueryGuard {
   /** In the two middle states, the library is about to send that statement. */
   private state: "open" | "COMMIT" | "ROLLBACK" | "ended" = "open";
   private violation: Error | undefined;
+  private queries = 0;
+
+  /**
+   * Throws unless the statement that `send` runs passes through the guard. A guard hooks into its library's internals, so an
+   * upgrade could bypass it. Each pool is checked once. SHOW takes no snapshot, so SET TRANSACTION still works afterwards.
+   */
+  async verify(pool: object, library: string, send: (text: string) => Promise<unknown>): Promise<void> {
+    if (verified.has(pool)) return;
+    const before = this.queries;
+    await send("SHOW server_version");
+    if (this.queries === before) throw new UnsupportedLibraryError(library, "queries cannot be stopped after their transaction");
+    verified.add(pool);
+  }
 
   /** Runs `work` in the transaction that `begin` opens. */
   async run<H>(work: (tx: H) => Promise<void>, begin: (guarded: (tx: H) => Promise<void>) => Promise<unknown>): Promise<void> {
@@ -48,6 +67,7 @@ export class QueryGuard {
 
   /** Returns the error for a query that comes too late or, if its text is known, would end the transaction early. */
   errorFor(text?: unknown): Error | undefined {
+    this.queries++;
     const control = typeof text === "string" ? controlStatement(text) : undefined;
     if (this.state === "open") {
       if (control !== undefined) this.violation ??= new TransactionControlError(`run ${control}`);

@@ -20,13 +20,22 @@ export const postgresJs: Library<Sql> = {
   query: (sql, text, values) => sql.unsafe(text, values),
   transaction: (sql, work) => {
     const guard = new QueryGuard();
-    return guard.run(work, (guarded) => sql.begin((tx) => guarded(guardSql(tx, guard))));
+    const verifying = async (tx: Sql): Promise<void> => {
+      if (!guardsItself(tx)) await guard.verify(sql, "postgres.js", (text) => tx.unsafe(text, []));
+      await work(tx);
+    };
+    return guard.run(verifying, (guarded) => sql.begin((tx) => guarded(guardSql(tx, guard))));
   },
 };
 
-/** Guards a transaction of postgres.js 3 and its savepoints. Version 4, which added `rollback`, guards itself. */
+/** Whether `tx` is a transaction of postgres.js 4, which added `rollback`. */
+export function guardsItself(tx: object): boolean {
+  return hasMethods(tx, "unsafe", "rollback");
+}
+
+/** Guards a transaction of postgres.js 3 and its savepoints. */
 export function guardSql<S extends object>(sql: S, guard: QueryGuard): S {
-  if (hasMethods(sql, "rollback")) return sql;
+  if (guardsItself(sql)) return sql;
   // Every caller passes a function.
   const call = (method: unknown, args: unknown[]): unknown => Reflect.apply(method as () => unknown, sql, args);
   const savepoint = (...args: unknown[]): Promise<unknown> =>

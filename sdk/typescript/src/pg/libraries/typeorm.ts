@@ -2,6 +2,7 @@
 
 import { hasMethods, member } from "../shape.js";
 import { QueryGuard, rowsOf, type Library } from "./library.js";
+import { watchNextCommit, type Send } from "./silent-rollback.js";
 
 interface TypeOrm {
   readonly queryRunner?: QueryRunner;
@@ -17,6 +18,9 @@ interface QueryRunner {
   release(): Promise<void>;
 }
 
+/** The query runners of the SDK's own transactions, whose commits it confirms in another way. */
+const ownRunners = new WeakSet<object>();
+
 export const typeOrm: Library<TypeOrm> = {
   matches: (db) => hasMethods(db, "query", "getRepository") || hasMethods(db, "query", "startTransaction", "hasTable"),
   isPool: (db) => hasMethods(db, "transaction") && db.queryRunner === undefined,
@@ -28,7 +32,15 @@ export const typeOrm: Library<TypeOrm> = {
     // An EntityManager refers to its DataSource, which version 0.3 calls its connection.
     const source = (member(db, "dataSource") ?? member(db, "connection") ?? db) as { createQueryRunner(): QueryRunner };
     const guard = new QueryGuard();
-    return guard.run(work, (guarded) => transact(source.createQueryRunner(), guard, guarded));
+    const verifying = async (tx: TypeOrm): Promise<void> => {
+      await guard.verify(db, "TypeORM", (text) => tx.query(text, []));
+      await work(tx);
+    };
+    return guard.run(verifying, (guarded) => transact(source.createQueryRunner(), guard, guarded));
+  },
+  watchCommit: (tx) => {
+    const runner = (tx.queryRunner ?? tx) as { query: Send }; // `tx` is an EntityManager or its QueryRunner
+    if (!ownRunners.has(runner)) watchNextCommit(runner, "query", "SELECT 1");
   },
 };
 
@@ -38,6 +50,7 @@ export const typeOrm: Library<TypeOrm> = {
  */
 async function transact(runner: QueryRunner, guard: QueryGuard, work: (tx: TypeOrm) => Promise<void>): Promise<void> {
   const unguarded = runner.query.bind(runner);
+  ownRunners.add(runner);
   try {
     await runner.startTransaction();
     runner.query = guard.queryOf(runner);

@@ -17,6 +17,7 @@ export interface OutboxConfig {
 export interface Outbox {
   /**
    * Adds events to an open transaction, and returns their IDs in the same order. Roll back if it throws.
+   * Outside an inbox handler, open the transaction with `transaction`, which confirms the commit.
    *
    * Other transactions that write the same keys wait for this one. A call locks its keys in sorted order, so pass all of a
    * transaction's events in one call to avoid deadlocks. At REPEATABLE READ and SERIALIZABLE, the waiting transaction gets
@@ -31,7 +32,7 @@ export interface Outbox {
   /** Returns the statements that create the tables, the same as the Go SDK's. They are safe to run again. */
   ddl(dialect?: Dialect): string;
 
-  /** Creates the tables on PostgreSQL, unless the events table exists. Every process can call it at startup. */
+  /** Creates the tables and their schema on PostgreSQL, unless the events table exists. Every process can call it at startup. */
   createTables(db: Database): Promise<void>;
 }
 
@@ -47,7 +48,7 @@ export function createOutbox({ table = defaultTable }: OutboxConfig = {}): Outbo
   return {
     write: (tx, ...events) => write(statement, tx, events),
     ddl: (dialect = "postgres") => ddl(dialect, table),
-    createTables: (db) => createTables("outbox: createTables", db, table, ddl("postgres", table)),
+    createTables: (db) => createTables("outbox", db, table, ddl("postgres", table)),
   };
 }
 
