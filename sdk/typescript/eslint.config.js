@@ -38,7 +38,7 @@ const explainedAssertions = {
 };
 
 export default tseslint.config(
-  { ignores: ["dist/", "docs/", "src/gen/", "test/orm/generated/", "test/package/consumers/", "test/http/next/"] },
+  { ignores: ["dist/", "docs/", "src/gen/", "test/**/generated/", "test/package/consumers/", "test/http/next/"] },
   ...tseslint.configs.strictTypeChecked,
   {
     plugins: { warifu: { rules: { "explained-assertions": explainedAssertions } } },

@@ -1,5 +1,6 @@
 import { defineConfig } from "vitest/config";
 import { soak } from "./test/soak.js";
+import { resolveFrom } from "./test/versions/resolve.js";
 
 // These patterns assign each test file to exactly one of the Vitest projects below. "default" gets all remaining files.
 const release = "test/package/**/*.test.ts";
@@ -22,6 +23,9 @@ const io = [
   "test/otel/server.test.ts",
 ];
 const all = "test/**/*.test.ts";
+const elsewhere = [release, integration, workerSoak, heap, frozen, ...io];
+/** Some test folders install their own packages, which can include tests. */
+const installed = "**/node_modules/**";
 
 // Timeouts only end a test that hangs. They are far above what a busy machine needs.
 const timeoutMs = soak(300_000, 1_800_000);
@@ -37,6 +41,32 @@ const sharedProcess = {
   execArgv: [...common.execArgv, "--min-semi-space-size=64", "--max-semi-space-size=64", "--single-threaded-gc"],
 };
 
+const ormTests = "test/orm/orm.integration.test.ts";
+/** The tests that use a peer or a database library. */
+const peerTests = [
+  "test/http/{apps,conformance,disconnect,jwt,native-request,node,sessions,slow-client,stacks,web,webhook}.test.ts",
+  "test/otel/*.test.ts",
+  "test/client/http2.test.ts",
+  "test/pg/inbox.integration.test.ts",
+  ormTests,
+];
+/** These repeat tests with the versions in a folder of test/versions. */
+const versionProjects = [
+  { name: "versions-quick", folder: "oldest", include: ["test/versions/too-old.ts", "test/http/{jwt,node,web}.test.ts"] },
+  { name: "versions-oldest", folder: "oldest", include: peerTests },
+  { name: "versions-oldest-prisma", folder: "oldest-prisma", include: [ormTests] },
+  { name: "versions-newest", folder: "newest", include: peerTests },
+].map(({ name, folder, include }) => ({
+  plugins: [resolveFrom(folder)],
+  test: {
+    ...installing,
+    name,
+    include: ["test/versions/resolved.ts", ...include],
+    provide: { versionsFolder: folder },
+    globalSetup: ["test/global-setup-integration.ts", "test/versions/global-setup.ts"],
+  },
+}));
+
 export default defineConfig({
   test: {
     globalSetup: ["test/global-setup.ts"],
@@ -49,15 +79,16 @@ export default defineConfig({
           ...installing,
           name: "integration",
           include: [integration],
-          exclude: [release],
+          exclude: [installed, release],
           globalSetup: ["test/global-setup-integration.ts"],
         },
       },
+      ...versionProjects,
       { test: { ...common, name: "workers", include: [workerSoak], execArgv: [] } },
       { test: { ...common, name: "default-heap", include: [heap], execArgv: heapFlags } },
       { test: { ...common, name: "default-frozen", include: [frozen] } },
       { test: { ...sharedProcess, name: "default-io", include: io, exclude: [integration] } },
-      { test: { ...sharedProcess, name: "default", include: [all], exclude: [release, integration, workerSoak, heap, frozen, ...io] } },
+      { test: { ...sharedProcess, name: "default", include: [all], exclude: [installed, ...elsewhere] } },
     ],
   },
 });

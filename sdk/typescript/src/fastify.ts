@@ -84,6 +84,8 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
 };
 // Disables Fastify's encapsulation, so that the hooks apply to the instance that registers the plugin.
 Object.defineProperty(idempotency, Symbol.for("skip-override"), { value: true });
+// Makes Fastify refuse the plugin in versions without `request.originalUrl`, where every keyed request would fail.
+Object.defineProperty(idempotency, Symbol.for("plugin-meta"), { value: { name: "@warifu/client/fastify", fastify: ">=4.19" } });
 
 async function inspect(
   settings: RequestSettings<FastifyRequest>,

@@ -6,7 +6,7 @@ import { Readable } from "node:stream";
 import { gunzipSync, gzipSync } from "node:zlib";
 import express from "express";
 import fastify from "fastify";
-import { afterEach, describe, expect, it, vi } from "vitest";
+import { afterEach, describe, expect, inject, it, vi } from "vitest";
 import { idempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { app, begin, closeAll, options, post, serve } from "./apps.js";
@@ -139,7 +139,8 @@ describe("a client that leaves before the handler has read the body", () => {
       const body: unknown = req.body;
       res.status(body === "x" ? 200 : 400).send("seen");
     });
-    expect([got.status, got.text, backend.left.length]).toStrictEqual([200, "seen", 1]);
+    const readsAnyway = inject("versions")?.["express"]?.startsWith("4.17.") === true; // its parser ignores the socket
+    expect([got.status, got.text, backend.left.length]).toStrictEqual([200, "seen", readsAnyway ? 0 : 1]);
   });
 
   it("does not stop a file from being stored", async () => {

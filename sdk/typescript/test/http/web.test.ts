@@ -319,9 +319,10 @@ describe("hono", () => {
     });
     app.use(honoIdempotent(options()));
     app.post("/orders", async (c) => c.json(await c.req.json(), 201));
+    const json = (await new Hono().get("/", (c) => c.json({})).request("/")).headers.get("content-type"); // depends on the version
     for (const run of ["1", "2"]) {
       const got = await app.fetch(post('{"a":1}', { "content-type": "application/json" }));
-      expect([got.status, await got.text(), got.headers.get("content-type")]).toStrictEqual([201, '{"a":1}', "application/json"]);
+      expect([got.status, await got.text(), got.headers.get("content-type")]).toStrictEqual([201, '{"a":1}', json]);
       expect([got.headers.get("x-request-id"), got.headers.get("x-after"), got.headers.get("idempotent-replayed")]).toStrictEqual([run, run, run === "1" ? null : "true"]);
       expect(got.headers.get("access-control-expose-headers")).toContain("X-Request-Id, Idempotent-Replayed");
     }
