@@ -6,6 +6,7 @@ import type { Inbox, TransactionClient } from "../../src/pg.js";
 import { createInbox } from "../../src/pg.js";
 import { WarifuError } from "../../src/api/error.js";
 import { reject, retryable } from "../../src/do/handler-error.js";
+import { reportsStatus } from "./postgres.js";
 import type { OpenShop, Shop } from "./shop.js";
 import { bodyOf, deliver, hour, inbox } from "./shop.js";
 import { change, event } from "./stock.js";
@@ -94,10 +95,14 @@ export function applyTests(open: OpenShop): void {
         await change(tx, "item", -3);
         await query("COMMIT");
       });
-      await expect(apply).rejects.toThrow("the handler ended the transaction");
+      // An older pg hides the COMMIT. The handler has succeeded, so the inbox then completes the committed record.
+      if (reportsStatus) await expect(apply).rejects.toThrow("the handler ended the transaction");
+      else expect((await apply).decision).toBe("GRANTED");
     });
     await shop.want(97, 1);
-    expect(await deliver(shop.pool, "E1", -3)).toMatchObject({ decision: "IN_DOUBT", accepted: false });
+    const decided = reportsStatus ? { decision: "IN_DOUBT", accepted: false } : { decision: "DUPLICATE" };
+    expect(await deliver(shop.pool, "E1", -3)).toMatchObject(decided);
+    if (!reportsStatus) return;
     await shop.age();
     expect(await inbox().sweep(shop.pool)).toBe(0);
     await shop.want(97, 1);

@@ -33,6 +33,9 @@ const portMin = 12_000;
 const portMax = 32_000;
 const portTries = 20;
 
+/** False for the older versions of pg in test/versions. */
+export const reportsStatus = "getTransactionStatus" in pg.Client.prototype;
+
 /** A database that the caller owns until `stop`. */
 export interface Database {
   readonly url: string;

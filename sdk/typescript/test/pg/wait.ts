@@ -3,6 +3,7 @@ import { expect, test, vi } from "vitest";
 import type { ConnectionPool, InboxResult, PooledClient } from "../../src/pg.js";
 import { isRetryable } from "../../src/pg.js";
 import { thrownBy } from "./apply.js";
+import { reportsStatus } from "./postgres.js";
 import type { OpenShop, Shop } from "./shop.js";
 import { bodyOf, deliver, inbox, untilWaits } from "./shop.js";
 import { change, event } from "./stock.js";
@@ -160,7 +161,8 @@ export function waitTests(open: OpenShop): void {
             }),
           );
           await untilWaits(shop, "locktype = 'advisory' AND objid = 4300");
-          await vi.advanceTimersByTimeAsync(5000);
+          // Without the driver's status, the inbox first waits for the database to say whether the transaction is open.
+          await vi.advanceTimersByTimeAsync(reportsStatus ? 5000 : 10_000);
           expect(await apply).toMatchObject({ message: "failed" });
           await holder.query("ROLLBACK");
           expect(isRetryable(await thrownBy(tx.query("COMMIT")))).toBe(true); // there is no connection any more
