@@ -99,7 +99,7 @@ export default tseslint.config(
   },
   {
     // NestJS and TypeORM declare their options as classes, and document object literals for them.
-    files: ["test/http/nestjs-app.ts", "test/http/servers.ts", "test/http/stacks.test.ts", "test/orm/libraries.ts"],
+    files: ["test/http/nestjs-app.ts", "test/http/servers.ts", "test/http/stacks.test.ts", "test/orm/{libraries,migrations.*}.ts"],
     rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" },
   },
   {

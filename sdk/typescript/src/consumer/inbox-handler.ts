@@ -57,9 +57,7 @@ export function withInbox<P extends ConnectionPool>(
   };
   return {
     retention: async () => {
-      await ping(database).catch((cause: unknown) => {
-        throw cause instanceof UnsupportedLibraryError ? new ConfigError(cause.message, { cause }) : cause;
-      });
+      await ping(database).catch(failStart);
       const { retentionMs } = inbox;
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },
@@ -101,4 +99,9 @@ async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, at
   const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
   await add(finished ? -count : -1);
   return result;
+}
+
+/** Stops the consumer for an unsupported library, and lets it retry after any other error. */
+function failStart(cause: unknown): never {
+  throw cause instanceof UnsupportedLibraryError ? new ConfigError(cause.message, { cause }) : cause;
 }

@@ -44,7 +44,7 @@ export function commitTests(rig: Rig): void {
     "a raw ROLLBACK": (tx: object) => rig.raw(tx, "ROLLBACK").catch(ignore),
     "a deferred constraint": (tx: object) => rig.insert(tx, "defer 23505"),
   }))("transaction throws after %s", async (_, step) => {
-    await expect(run((tx) => rig.apply(tx, rig.insert).then(() => step(tx)))).rejects.toThrow();
+    await expect(run((tx) => rig.apply(tx, rig.insert).then<unknown>(() => step(tx)))).rejects.toThrow();
     expect(await rig.state()).toEqual(nothing);
   });
 

@@ -14,6 +14,7 @@ import { createInbox, createOutbox } from "../../src/pg.js";
 import { install } from "../install.js";
 import { openDatabase, type Database } from "../pg/postgres.js";
 import { prismaEnv } from "./prisma-env.js";
+import { ignore } from "./rig.js";
 
 const migrators = fileURLToPath(new URL("migrators", import.meta.url));
 const event = { consumer: "orders", id: "e" };
@@ -36,7 +37,7 @@ afterAll(() => pool.end().then(() => database.stop()));
 async function setUp({ inbox, outbox }: typeof defaults): Promise<void> {
   await pool.query("DROP SCHEMA IF EXISTS public, warifu_events, drizzle CASCADE; CREATE SCHEMA public");
   await Promise.all([inbox.createTables(pool), outbox.createTables(pool)]);
-  await inbox.run(pool, event, async (tx) => void (await outbox.write(tx, { id: "out", key: "k" })));
+  await inbox.run(pool, event, (tx) => outbox.write(tx, { id: "out", key: "k" }).then(ignore));
 }
 
 async function indexes(): Promise<unknown[]> {
@@ -110,7 +111,8 @@ const tools: Record<string, (filter: boolean) => Promise<unknown>> = {
   "Kysely's migrator": async () => {
     const db = new Kysely({ dialect: new PostgresDialect({ pool }) });
     const orders = { up: (tx: Kysely<unknown>) => tx.schema.createTable("orders").addColumn("id", "text").execute() };
-    const { error } = await new Migrator({ db, provider: { getMigrations: () => Promise.resolve({ orders }) } }).migrateToLatest();
+    const provider = { getMigrations: () => Promise.resolve({ orders }) };
+    const { error } = await new Migrator({ db, provider }).migrateToLatest();
     expect(error).toBeUndefined();
   },
 };
@@ -123,7 +125,7 @@ describe.each([["their own schema", ownSchema], ["the default names", defaults]]
     await pool.query("SELECT id FROM orders");
     expect(await indexes()).toEqual(before);
     expect((await boxes.inbox.run(pool, event, () => undefined)).decision).toBe("DUPLICATE");
-    const rewriting = boxes.inbox.run(pool, { ...event, id: "2" }, async (tx) => void (await boxes.outbox.write(tx, { id: "out" })));
+    const rewriting = boxes.inbox.run(pool, { ...event, id: "2" }, (tx) => boxes.outbox.write(tx, { id: "out" }).then(ignore));
     await expect(rewriting).rejects.toMatchObject({ code: "EXISTS" });
   });
 

@@ -16,7 +16,7 @@ interface Drizzle {
 }
 
 /** The sessions whose commits are watched. */
-const watched = new WeakSet<object>();
+const watched = new WeakSet();
 
 export const drizzle: Library<Drizzle> = {
   matches: (db) => hasMethods(db, "execute", "transaction", "selectDistinctOn"),

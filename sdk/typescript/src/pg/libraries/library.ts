@@ -26,7 +26,7 @@ export function rowsOf(result: unknown): readonly unknown[] {
 }
 
 /** The pools whose queries are known to pass through their guard. */
-const verified = new WeakSet<object>();
+const verified = new WeakSet();
 
 /**
  * Stops the queries of code that outlives its transaction, such as the other branches of a failed `Promise.all`. Several

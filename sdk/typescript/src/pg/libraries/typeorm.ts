@@ -19,7 +19,7 @@ interface QueryRunner {
 }
 
 /** The query runners of the SDK's own transactions, whose commits it confirms in another way. */
-const ownRunners = new WeakSet<object>();
+const ownRunners = new WeakSet();
 
 export const typeOrm: Library<TypeOrm> = {
   matches: (db) => hasMethods(db, "query", "getRepository") || hasMethods(db, "query", "startTransaction", "hasTable"),

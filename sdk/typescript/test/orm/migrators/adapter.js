@@ -29,7 +29,8 @@ async function connect(connectionString, afterwards) {
   const queryRaw = adapter.queryRaw.bind(adapter);
   adapter.queryRaw = async (statement) => {
     const result = await queryRaw(statement);
-    return { ...result, columnTypes: result.columnTypes.map((type, i) => (characters.has(result.columnNames[i]) ? character : type)) };
+    const columnTypes = result.columnTypes.map((type, i) => (characters.has(result.columnNames[i]) ? character : type));
+    return { ...result, columnTypes };
   };
   adapter.dispose = () => pool.end().then(afterwards);
   return adapter;
