@@ -41,7 +41,9 @@ const accessLog: express.RequestHandler = (_req, res, next) => { onFinished(res,
 const gzip = compression({ level: 0 });
 
 const inExpress = (respond: (res: express.Response) => unknown, outer = pass, inner = pass): Stack => (o, effect) =>
-  express().set("env", "test").use(outer, app(o, inner, async (_req, res) => { await effect(); await respond(res.type("text")); }));
+  express().set("env", "test").use(outer, app(o, inner, (_req, res, next) => {
+    Promise.resolve(effect()).then(() => respond(res.type("text"))).catch(next); // Express 4 ignores a returned promise
+  }));
 
 const inFastify = (body: () => unknown): Stack => async (o, effect) => {
   const server = fastify();

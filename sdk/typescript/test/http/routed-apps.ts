@@ -46,7 +46,8 @@ export const routedApps: Record<string, CreateApp> = {
     });
   },
   async fastify(options, handle, cors) {
-    const app = fastify({ routerOptions: { ignoreTrailingSlash: true } });
+    const routerOptions = { ignoreTrailingSlash: true };
+    const app = fastify(fastify().version.startsWith("4.") ? routerOptions : { routerOptions });
     // With its default hook, the CORS plugin would run first in either order.
     if (cors?.mounted === "before") await app.register(fastifyCors, { ...policy(cors), hook: "preHandler" });
     await app.register(idempotency, options);

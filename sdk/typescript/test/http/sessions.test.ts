@@ -6,7 +6,7 @@ import { type IncomingMessage, request } from "node:http";
 import { inspect } from "node:util";
 import express from "express";
 import { SignJWT } from "jose";
-import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, inject, it, vi } from "vitest";
 import { type Client, createClient } from "../../src/client.js";
 import { idempotent as expressIdempotent } from "../../src/express.js";
 import { type Backend, compositeKey, cookiePrincipal, headerKey, idempotent, PrincipalUnavailableError } from "../../src/fetch.js";
@@ -60,7 +60,8 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
     const send = () => post({ Cookie: "sid=secret" }, "/orders/secret1?token=secret");
     const { eventId } = await send();
     const record = await client.lookup("orders", eventId);
-    expect(record.description).toEqual({ operation: name === "fetch" ? "POST /orders/*" : "POST /orders/:id", reference: key });
+    const hidesRoute = name === "fetch" || (name === "hono" && inject("versions")?.["hono"]?.startsWith("5.") === true);
+    expect(record.description).toEqual({ operation: hidesRoute ? "POST /orders/*" : "POST /orders/:id", reference: key });
     expect(warn).toHaveBeenLastCalledWith(expect.any(String), expect.objectContaining({ problem: "outcome-unknown", eventId }));
     expect(inspect([record, warn.mock.lastCall], { depth: null })).not.toContain("secret");
     expect(JSON.parse((await send()).body)).toMatchObject({ status: 409, event_id: eventId });
@@ -88,11 +89,12 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
 
   it("a refreshed token gets the replay, and an expired one gets 401", async () => {
     const secret = Buffer.alloc(32, 1);
-    const bearer = async (sub: string, expires: string) =>
+    const bearer = async (sub: string, expires: string | number) =>
       ({ Authorization: `Bearer ${await new SignJWT({ sub }).setProtectedHeader({ alg: "HS256" }).setExpirationTime(expires).sign(secret)}` });
     const principal = jwtPrincipal({ secrets: [secret], anyIssuer: true, anyAudience: true });
     const { post, outcomes } = await setup({ principal });
-    const requests = await Promise.all([bearer("ann", "1h"), bearer("ann", "-1h"), bearer("ann", "2h"), bearer("bob", "1h")]);
+    const past = Math.floor(Date.now() / 1000) - 3600;
+    const requests = await Promise.all([bearer("ann", "1h"), bearer("ann", past), bearer("ann", "2h"), bearer("bob", "1h")]);
     expect(await outcomes(...requests)).toEqual(["201", "401", "201 replay", "201"]);
     expect((await post()).headers["www-authenticate"]).toBe('Bearer error="invalid_token"');
   });
