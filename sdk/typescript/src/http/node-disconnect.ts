@@ -34,14 +34,18 @@ export function hideDisconnect(response: ServerResponse, requests: readonly obje
     shadow(response, "socket", socket);
     // Fastify checks its own request's socket before it sends an empty response.
     for (const request of requests) if (request !== response.req) shadow<{ socket?: Socket | null }, "socket">(request, "socket", socket);
+  } else {
+    // Fastify drops a streamed body if the HTTP/2 stream is closed. Node itself does not read this property.
+    shadow(response as { stream?: { readonly closed: boolean } }, "stream", (actual) =>
+      (hidden && actual?.closed === true ? asOpen(actual) : actual));
   }
   deferOnFinished(response);
   return () => { hidden = false; };
 }
 
-function asOpen(socket: Socket): Socket {
+function asOpen<T extends object>(socket: T): T {
   // Node writes only to a socket whose `_httpMessage` is the response, so null prevents writes to the closed socket.
-  const open = new Map<PropertyKey, unknown>([["writable", true], ["destroyed", false], ["_httpMessage", null]]);
+  const open = new Map<PropertyKey, unknown>([["writable", true], ["destroyed", false], ["closed", false], ["_httpMessage", null]]);
   return new Proxy(socket, {
     get: (_, name): unknown => {
       const value: unknown = open.has(name) ? open.get(name) : Reflect.get(socket, name);
