@@ -13,6 +13,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { createInbox, createOutbox } from "../../src/pg.js";
 import { install } from "../install.js";
 import { openDatabase, type Database } from "../pg/postgres.js";
+import { soak } from "../soak.js";
 import { prismaEnv } from "./prisma-env.js";
 import { ignore } from "./rig.js";
 
@@ -118,7 +119,8 @@ const tools: Record<string, (filter: boolean) => Promise<unknown>> = {
 };
 
 describe.each([["their own schema", ownSchema], ["the default names", defaults]])("tables with %s", (_, boxes) => {
-  test.each(Object.entries(tools))("survive %s", async (_, migrate) => {
+  // The short form tries the default names only with the tools that drop tables unasked.
+  test.each(Object.entries(tools).filter(([name]) => soak(0, 1) === 1 || boxes === ownSchema || name.endsWith("push")))("survive %s", async (_, migrate) => {
     await setUp(boxes);
     const before = await indexes();
     await migrate(boxes === defaults);
