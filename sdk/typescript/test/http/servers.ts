@@ -72,7 +72,7 @@ function expressApp(client: Client): express.Express {
   for (const [name, options] of expressMounts(client)) app.use(`/${name}`, expressIdempotent(options));
   addControls(app, client, script);
   app.use(express.text({ type: () => true })); // it finds the body as if nobody had read it
-  app.use((req, res) => handleExpress(script, req, res));
+  app.use((req, res, next) => { handleExpress(script, req, res).catch(next); }); // Express 4 ignores a returned promise
   return app;
 }
 
