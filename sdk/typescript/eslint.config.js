@@ -38,7 +38,7 @@ const explainedAssertions = {
 };
 
 export default tseslint.config(
-  { ignores: ["dist/", "docs/", "src/gen/", "test/orm/generated/", "test/package/consumers/", "test/http/next/"] },
+  { ignores: ["dist/", "docs/", "src/gen/", "test/**/generated/", "test/package/consumers/", "test/http/next/"] },
   ...tseslint.configs.strictTypeChecked,
   {
     plugins: { warifu: { rules: { "explained-assertions": explainedAssertions } } },
@@ -99,7 +99,7 @@ export default tseslint.config(
   },
   {
     // NestJS and TypeORM declare their options as classes, and document object literals for them.
-    files: ["test/http/nestjs-app.ts", "test/http/servers.ts", "test/http/stacks.test.ts", "test/orm/libraries.ts"],
+    files: ["test/http/nestjs-app.ts", "test/http/servers.ts", "test/http/stacks.test.ts", "test/orm/{libraries,migrations.*}.ts"],
     rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" },
   },
   {

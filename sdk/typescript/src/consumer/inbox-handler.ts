@@ -7,8 +7,9 @@ import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import { ping, poolOf } from "../pg/database.js";
 import type { Database, TransactionOf } from "../pg/executor.js";
 import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
+import { UnsupportedLibraryError } from "../pg/unsupported.js";
 import { deadline } from "../runtime/clock.js";
-import type { Message } from "./broker.js";
+import { ConfigError, type Message } from "./broker.js";
 import { crashedMessage } from "./crash-isolation.js";
 import { bookkeepingTimeoutMs } from "./crash-marker.js";
 import type { Attempt, HandlerCall, MessageHandler } from "./handler.js";
@@ -57,7 +58,7 @@ export function withInbox<P extends ConnectionPool>(
   };
   return {
     retention: async () => {
-      await ping(database);
+      await ping(database).catch(failStart);
       const { retentionMs } = inbox;
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },
@@ -120,4 +121,9 @@ async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, at
   const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
   await add(finished ? -count : -1);
   return result;
+}
+
+/** Stops the consumer for an unsupported library, and lets it retry after any other error. */
+function failStart(cause: unknown): never {
+  throw cause instanceof UnsupportedLibraryError ? new ConfigError(cause.message, { cause }) : cause;
 }
