@@ -102,7 +102,7 @@ func (s *session) checkTopicID(id [16]byte) error {
 // this worker first read.
 func (b *broker) noteLog(topic string, log logID) (recreated bool) {
 	first, _ := b.firstLogs.LoadOrStore(topic, log)
-	return log.replaces(first.(logID).metadata()) //nolint:errcheck,forcetypeassert // only logIDs are stored
+	return log.replaces(first.(logID).metadata()) //nolint:forcetypeassert // only logIDs are stored
 }
 
 // recoverFromLoss commits the offset at which a truncated partition diverges. The caller ends the

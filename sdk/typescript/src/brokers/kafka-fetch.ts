@@ -3,7 +3,7 @@
  * version 1 skips the field that reports a truncated log.
  */
 
-import type { Broker, Reader } from "@platformatic/kafka";
+import type { Broker, ClusterMetadata, Reader } from "@platformatic/kafka";
 import { ConfigError } from "../consumer/broker.js";
 import type { Library, Log, Requester } from "./kafka-client.js";
 import { type Batch, decodeBatches } from "./kafka-records.js";
@@ -32,7 +32,35 @@ const partitionMaxBytes = 1 << 20;
 const readCommitted = 1;
 const divergingEpochTag = 0;
 
-export async function fetchFrom(
+export interface Cluster {
+  readonly requester: Requester;
+  readonly metadata: ClusterMetadata;
+  readonly log: Log;
+}
+
+/** Fetches from each partition's leader. It waits for all of them even after an error, so that no fetches overlap. */
+export async function fetchAll<P extends Position>(
+  { requester, metadata, log }: Cluster,
+  wanted: readonly P[],
+  maxWaitMs: number,
+  receive: (at: P, fetched: Fetched) => Promise<void>,
+): Promise<void> {
+  const topic = log.topic.name ?? "";
+  const leaderOf = ({ index }: P): number => metadata.topics.get(topic)?.partitions[index]?.leader ?? -1;
+  const ask = async (node: number): Promise<void> => {
+    const [leader, led] = [metadata.brokers.get(node), wanted.filter((at) => leaderOf(at) === node)];
+    if (leader === undefined) throw new Error(`a partition of ${topic} has no leader`);
+    for (const fetched of await fetchFrom(requester, leader, log, led, maxWaitMs)) {
+      const at = led.find(({ index }) => index === fetched.index);
+      if (at !== undefined) await receive(at, fetched);
+    }
+  };
+  for (const result of await Promise.allSettled([...new Set(wanted.map(leaderOf))].map(ask))) {
+    if (result.status === "rejected") throw result.reason;
+  }
+}
+
+async function fetchFrom(
   requester: Requester,
   leader: Broker,
   { topic }: Log,
@@ -41,7 +69,7 @@ export async function fetchFrom(
 ): Promise<Fetched[]> {
   const { library } = requester;
   const version = (await requester.versions("Fetch")).find((v) => v === byId || v === byName);
-  if (version === undefined) throw new ConfigError("the broker does not support Fetch version 12 or 13; it needs Kafka 2.7 or later");
+  if (version === undefined) throw new ConfigError("the broker lacks Fetch version 12 or 13; use Kafka 2.7 or later");
   const partitions = wanted.map(({ index, position, epoch }) => {
     return { partition: index, fetchOffset: position, currentLeaderEpoch: -1, lastFetchedEpoch: epoch, partitionMaxBytes };
   });
@@ -49,7 +77,7 @@ export async function fetchFrom(
   const topics = [{ topicId: version === byId ? topic.topicId : (topic.name ?? ""), partitions }];
   // Session 0 with epoch -1 creates no fetch session on the broker.
   const request = () => createRequest(maxWaitMs, 1, fetchMaxBytes, readCommitted, 0, -1, topics, [], "");
-  const api = library.createAPI<[], Fetched[]>(fetchKey, version, request, (_id, _key, _version, r) => parse(library, version, r));
+  const api = library.createAPI<[], Fetched[]>(fetchKey, version, request, (_id, _key, _v, r) => parse(library, version, r));
   return api.async(await requester.connection(leader));
 }
 
@@ -72,7 +100,9 @@ function parsePartition(library: Library, r: Reader): Fetched {
   let fetched: Fetched = { index, errorCode, abortedTransactions, records: decodeBatches(library, r.readBytes()) };
   for (let tags = r.readUnsignedVarInt(); tags > 0; tags--) {
     const [tag, size] = [r.readUnsignedVarInt(), r.readUnsignedVarInt()];
-    if (tag === divergingEpochTag) fetched = { ...fetched, diverging: { epoch: r.peekInt32(), end: r.peekInt64(r.position + 4) } };
+    if (tag === divergingEpochTag) {
+      fetched = { ...fetched, diverging: { epoch: r.peekInt32(), end: r.peekInt64(r.position + 4) } };
+    }
     r.skip(size);
   }
   return fetched;

@@ -79,7 +79,8 @@ export class Partition {
       for (; pending[0] !== undefined && pending[0].firstOffset <= last; pending.shift()) aborting.add(pending[0].producerId);
       if ((batch.attributes & controlBit) !== 0) aborting.delete(batch.producerId);
       else if ((batch.attributes & transactionalBit) === 0 || !aborting.has(batch.producerId)) this.#buffer(batch);
-      if (last >= this.position) [this.position, this.epoch] = [last < this.end ? last + 1n : this.end, batch.partitionLeaderEpoch];
+      if (last < this.position) continue;
+      [this.position, this.epoch] = [last < this.end ? last + 1n : this.end, batch.partitionLeaderEpoch];
     }
   }
 
@@ -107,10 +108,11 @@ export class Partition {
   next(oneAtATime: boolean): Delivered | undefined {
     const next = oneAtATime && this.#unsettled.size > 0 ? undefined : this.#buffered.shift();
     if (next === undefined) return undefined;
-    const { offset } = next.record;
+    const { record, codec, stamp } = next;
+    const { offset } = record;
     this.#bufferedBytes -= next.bytes;
     this.#unsettled.add(offset);
-    return { record: detach(next.record), codec: next.codec, stamp: next.stamp, settle: () => void this.#unsettled.delete(offset) };
+    return { record: detach(record), codec, stamp, settle: () => void this.#unsettled.delete(offset) };
   }
 }
 

@@ -14,7 +14,9 @@ export const codecBits = 0x07;
 export const codecs = ["none", "gzip", "snappy", "lz4", "zstd"] as const;
 
 /** The offset of each field in a batch's header. */
-const at = { length: 8, epoch: 12, magic: 16, attributes: 21, lastOffsetDelta: 23, firstTime: 27, maxTime: 35, producer: 43, count: 57 };
+const at = {
+  length: 8, epoch: 12, magic: 16, attributes: 21, lastOffsetDelta: 23, firstTime: 27, maxTime: 35, producer: 43, count: 57,
+};
 const headerBytes = 61;
 const xerialMagic = Buffer.from("\x82SNAPPY\0", "latin1");
 const xerialHeaderBytes = 16;

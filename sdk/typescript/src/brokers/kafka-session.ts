@@ -12,7 +12,7 @@ import { type Delivery, type Destination, EndOfReplayError, type Names, type Ses
 import { Wakeup, within } from "../consumer/wait.js";
 import { explain, findCode, type Log, Requester } from "./kafka-client.js";
 import { type CopyProducer, positionOf, sendCopy } from "./kafka-copy.js";
-import { type Fetched, fetchError, fetchFrom, type Position } from "./kafka-fetch.js";
+import { type Cluster, fetchAll, type Fetched, fetchError, type Position } from "./kafka-fetch.js";
 import { type Commit, GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
 import { checkTopic } from "./kafka-inspect.js";
 import { corrected, isReplaced, metadataOf } from "./kafka-log-change.js";
@@ -212,7 +212,9 @@ export class KafkaSession implements Session {
     if (this.#replay === undefined) return starts;
     // A replay does not fetch a partition that seems to be finished, so it must look for a loss now.
     const located = new Map<number, Position>();
-    await this.#fetch(starts, 0, async (at, fetched) => void located.set(at.index, (await this.#check(at, fetched)) ?? at));
+    await fetchAll(await this.#cluster(), starts, 0, async (at, fetched) => {
+      located.set(at.index, (await this.#check(at, fetched)) ?? at);
+    });
     return starts.map((at) => inLog(located.get(at.index) ?? at));
   }
 
@@ -228,7 +230,7 @@ export class KafkaSession implements Session {
       return;
     }
     try {
-      await this.#fetch(wanted, fetchMaxWaitMs, (partition, fetched) => this.#receive(partition, fetched));
+      await fetchAll(await this.#cluster(), wanted, fetchMaxWaitMs, (partition, fetched) => this.#receive(partition, fetched));
       this.#fetchFailures = 0;
     } catch (error) {
       const moved = findCode(error, "NOT_LEADER_OR_FOLLOWER", "LEADER_NOT_AVAILABLE") !== undefined;
@@ -238,26 +240,8 @@ export class KafkaSession implements Session {
     }
   }
 
-  /** Waits for every leader, even after an error, so that no partition is fetched twice at once. */
-  async #fetch<P extends Position>(
-    wanted: readonly P[],
-    maxWaitMs: number,
-    receive: (at: P, fetched: Fetched) => Promise<void>,
-  ): Promise<void> {
-    const { topic } = this.options;
-    const metadata = await this.#client.metadata({ topics: [topic] });
-    const leaderOf = ({ index }: P): number => metadata.topics.get(topic)?.partitions[index]?.leader ?? -1;
-    const ask = async (node: number): Promise<void> => {
-      const [leader, led] = [metadata.brokers.get(node), wanted.filter((at) => leaderOf(at) === node)];
-      if (leader === undefined) throw new Error(`a partition of ${topic} has no leader`);
-      for (const fetched of await fetchFrom(this.#requester, leader, this.#log, led, maxWaitMs)) {
-        const at = led.find(({ index }) => index === fetched.index);
-        if (at !== undefined) await receive(at, fetched);
-      }
-    };
-    for (const result of await Promise.allSettled([...new Set(wanted.map(leaderOf))].map(ask))) {
-      if (result.status === "rejected") throw result.reason;
-    }
+  async #cluster(): Promise<Cluster> {
+    return { requester: this.#requester, metadata: await this.#client.metadata({ topics: [this.options.topic] }), log: this.#log };
   }
 
   /** Returns another position if the log has changed. Throws the response's other errors. */
@@ -289,7 +273,8 @@ export class KafkaSession implements Session {
   async #commit(partitions: readonly Partition[]): Promise<void> {
     const advanced = partitions.filter(({ commit, committed }) => commit > committed);
     const offsets = advanced.map((partition) => {
-      return { partition, index: partition.index, offset: partition.commit, epoch: partition.epoch, metadata: metadataOf(this.#log) };
+      const { index, commit: offset, epoch } = partition;
+      return { partition, index, offset, epoch, metadata: metadataOf(this.#log) };
     });
     if (offsets.length > 0) await this.#member.commit(offsets);
     for (const { partition, offset } of offsets) partition.committed = offset;

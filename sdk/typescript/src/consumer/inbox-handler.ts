@@ -62,22 +62,30 @@ export function withInbox<P extends ConnectionPool>(
       const { retentionMs } = inbox;
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },
-    handle: async (call) => {
-      const supervisor = supervisorOf(call);
-      supervisor.rolledBack = true;
-      const diverted = supervisor.qualified && (await checkInbox(inbox, pool, supervisor.qualified, call));
-      if (diverted) return diverted;
-      if (!supervisor.mayHaveCrashed()) return attempt(call);
-      const { counting } = supervisor;
-      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
-      counting.add(call.event.id);
-      return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
-    },
+    handle: (call) => guarded(inbox, pool, call, attempt),
   };
 }
 
+/** Makes the attempt after the checks for a reused position and for a crash. */
+async function guarded(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
+  const supervisor = supervisorOf(call);
+  supervisor.rolledBack = true;
+  const diverted = supervisor.qualified && (await checkReuse(inbox, pool, supervisor.qualified, call));
+  if (diverted) return diverted;
+  if (!supervisor.mayHaveCrashed()) return attempt(call);
+  const { counting } = supervisor;
+  if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
+  counting.add(call.event.id);
+  return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
+}
+
 /** Returns MISMATCH if the qualified ID has a record, so that the loop switches to it. The check stores nothing. */
-async function checkInbox(inbox: Inbox, pool: ConnectionPool, qualified: WarifuEvent, call: HandlerCall): Promise<Attempt | undefined> {
+async function checkReuse(
+  inbox: Inbox,
+  pool: ConnectionPool,
+  qualified: WarifuEvent,
+  call: HandlerCall,
+): Promise<Attempt | undefined> {
   const state = { absent: false };
   const limit = deadline(bookkeepingTimeoutMs, call.signal);
   const rollBack = (): never => {

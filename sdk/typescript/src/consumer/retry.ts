@@ -56,8 +56,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
 }
 
 async function runAttempts(job: Job, first: WarifuEvent): Promise<boolean> {
-  const { circuit, abort } = job.loop;
-  const [retries, claims] = [newRetries(), new Claims(job, first)];
+  const [{ circuit, abort }, retries, claims] = [job.loop, newRetries(), new Claims(job, first)];
   let alone = job.from === "deadLetter" && job.quarantined();
   for (let start = beginHistory(job); ; start = circuit.now()) {
     if (job.unrecorded === undefined && isSuperseded(job)) return true;

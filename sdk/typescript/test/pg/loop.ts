@@ -46,7 +46,9 @@ export function loopTests(open: OpenShop): void {
   it("tells the messages at a reused position apart, also after the earlier record has expired", async () => {
     const shop = await open();
     const [broker, stop] = [new FakeBroker(), new AbortController()];
-    const handler = withInbox(inbox(), shop.pool, async (_, tx) => void (await change(tx, "item", -1)));
+    const handler = withInbox(inbox(), shop.pool, async (_, tx) => {
+      await change(tx, "item", -1);
+    });
     const running = createConsumer({ name: "orders", broker, id: ({ raw }) => String((raw as Entry).offset), handler }).run(stop.signal);
     for (const [n, stamp] of ["t1", "t2", "t1", "t2"].entries()) {
       if (n === 3) await shop.pool.query("DELETE FROM warifu_inbox WHERE event_id = '0'");
