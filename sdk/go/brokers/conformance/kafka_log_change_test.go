@@ -40,7 +40,7 @@ func TestKafkaLosesItsTail(t *testing.T) {
 	var topics []string
 	for _, g := range bothKafka {
 		for role := range 4 {
-			s := newScene(t, g, queueOptions{server: func() (*server, error) { return node, nil }, ackTimeout: time.Minute})
+			s := newScene(t, g, queueOptions{server: func() (*server, error) { return node, nil }, ackTimeout: 10 * time.Second})
 			if role == 3 {
 				s.topic, replays = s.dead.Name, append(replays, s)
 			} else {
