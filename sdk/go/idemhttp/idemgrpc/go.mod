@@ -3,7 +3,7 @@ module github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc
 go 1.26.0
 
 require (
-	github.com/warifu/warifu v0.0.0-20270101154021-ce072dea2d65
+	github.com/warifu/warifu v0.0.0-20270101161044-c6d62bea0d9f
 	google.golang.org/grpc v1.83.2
 )
 
