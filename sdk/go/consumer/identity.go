@@ -27,7 +27,11 @@ var errIdentityLost = errors.New("the copy does not have its original event ID, 
 // messages from the source queue, where a producer could have set it.
 func (j *job) identify() (Reason, error) {
 	if j.DeadLetters {
-		return j.identifyDeadLetter()
+		reason, err := j.identifyDeadLetter()
+		if err == nil && j.Message.Header(HeaderReason) == string(ReasonMismatch) { // earlier releases dead-letter a reused position
+			err = j.addEntryDigest()
+		}
+		return reason, err
 	}
 	if !j.Parked {
 		reason, err := j.readIdentity()

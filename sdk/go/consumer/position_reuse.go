@@ -60,18 +60,36 @@ func qualifiedID(id string, entry warifu.Digest) string {
 // function is unavailable.
 func (j *job) addEntryDigest() error {
 	i := &j.identity
-	if j.Entry == nil || len(i.Digests) >= digestsMax {
+	if j.Entry == nil || len(i.Digests) >= digestsMax || slices.ContainsFunc(i.Digests, isEntryDigest) {
 		return nil
 	}
 	moved := j.Message
 	moved.Raw = j.Entry.Moved()
-	switch other, err := j.cfg.callID(&moved); {
+	other, err := j.cfg.callID(&moved)
+	own := i.ID
+	if err == nil && j.DeadLetters {
+		own, err = j.cfg.callID(&j.Message)
+	}
+	switch {
 	case isUnavailable(err):
 		return err
-	case err == nil && other != i.ID:
+	case err != nil || other == own:
+	case j.DeadLetters: // the original's stamp is unknown, and the copy's changes when it is put back
+		i.Digests = append(slices.Clip(i.Digests), entryDigest(i.ID, "", j.Message.Body))
+	default:
 		i.Digests = append(slices.Clip(i.Digests), entryDigest(i.ID, j.Entry.Stamp(), j.Message.Body))
 	}
 	return nil
+}
+
+func isEntryDigest(d warifu.Digest) bool { return d.Scheme == entryScheme }
+
+// eventName is the event ID, qualified if it has an entry digest, so that no other message shares it.
+func (j *job) eventName() string {
+	if at := slices.IndexFunc(j.identity.Digests, isEntryDigest); at >= 0 {
+		return qualifiedID(j.identity.ID, j.identity.Digests[at])
+	}
+	return j.identity.ID
 }
 
 // reuse is what a job needs if its position turns out to be reused.
@@ -83,7 +101,7 @@ type reuse struct {
 
 func reuseOf(e *warifu.Event) reuse {
 	for _, d := range e.Digests {
-		if d.Scheme == entryScheme && qualifiedID(e.ID, d) != e.ID {
+		if isEntryDigest(d) && qualifiedID(e.ID, d) != e.ID {
 			return reuse{id: qualifiedID(e.ID, d), entry: d}
 		}
 	}
@@ -111,9 +129,8 @@ func (j *job) requalify(a *attempt, e *warifu.Event) bool {
 		return false
 	}
 	if *e, j.reuse = j.reuse.next(*e, a.anySchemeMatches || errors.Is(a.Err, errPositionReused)); j.reuse.id == "" {
-		j.identity.ID, j.identity.Digests, j.schedule = e.ID, e.Digests, schedule{}
+		j.identity.ID, j.identity.Digests = e.ID, e.Digests
 		j.eventID.Store(new(e.ID))
-		j.restoreSchedule()
 	}
 	return true
 }

@@ -177,3 +177,39 @@ func TestReusedPositionInAnInbox(t *testing.T) {
 		}
 	})
 }
+
+func TestReplayRunsAReusedPositionThatAReleaseDeadLettered(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.ID, r.broker.settings.Replay = offsetID, true
+		r.start()
+		r.deliverAt("old", "t1")
+		header := fmt.Sprintf("id=0&digest=%x.%s&time=", digest.Raw([]byte("new")).Value, digest.Raw(nil).Scheme)
+		for i := range 2 { // a copy and its duplicate
+			r.broker.update(func(s *brokerState) {
+				s.dead = append(s.dead, consumer.Message{ID: "t2", Body: []byte("new"), Raw: entry{7 + i, fmt.Sprint("copy", i)},
+					Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonMismatch), consumer.HeaderIdentity: header}})
+			})
+		}
+		if result, err := r.consumer.Replay(r.Context(), consumer.ReplayOptions{}); err != nil || result.Replayed != 2 {
+			r.Errorf("%+v, %v", result, err)
+		}
+		r.wantEffects("t1", "t2")
+	})
+}
+
+func TestReusedPositionInheritsNoRetrySchedule(t *testing.T) {
+	run(t, func(r *rig) {
+		revoked := make(chan struct{})
+		r.cfg.ID, r.cfg.Concurrency, r.broker.revoked = offsetID, 1, revoked
+		r.failing("t1", time.Hour, warifu.Retryable(context.DeadlineExceeded))
+		r.start()
+		r.deliverAt("", "t1")
+		elapse(10 * time.Minute)
+		r.broker.update(func(s *brokerState) { s.revoked = nil })
+		close(revoked)
+		elapse(time.Millisecond)
+		r.broker.source <- consumer.Message{ID: "t2", Raw: entry{0, "t2"}}
+		elapse(100 * time.Millisecond)
+		r.wantEffects("t2")
+	})
+}

@@ -45,7 +45,7 @@ func (j *job) handle(ctx, work context.Context) (settled bool) {
 	case ctx.Err() != nil && (r.unrecorded || r.interrupted):
 		j.reportUnfinished(work, r.unrecorded)
 	case j.revoked() && j.retryPolicy().period > 0 && !j.schedule.next.IsZero():
-		j.interrupted.put(j.identity.ID, j.schedule, interruptedMax)
+		j.interrupted.put(j.eventName(), j.schedule, interruptedMax)
 	}
 	return settled
 }

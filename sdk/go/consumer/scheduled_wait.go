@@ -68,7 +68,7 @@ func (j *job) restoreSchedule() {
 		return
 	}
 	var interrupted bool
-	if j.schedule, interrupted = j.interrupted.take(j.identity.ID); !interrupted && j.Parked {
+	if j.schedule, interrupted = j.interrupted.take(j.eventName()); !interrupted && j.Parked {
 		j.schedule = decodeSchedule(j.parkedHeader(), time.Now(), period)
 	}
 }

@@ -1,17 +1,21 @@
 package conformance
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/warifu/warifu/internal/poll"
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
@@ -115,5 +119,31 @@ func TestKafkaOffsetOfAnotherLog(t *testing.T) {
 		s.verifyUnordered()
 		s.await("the new offsets", func() bool { return s.backlog() == 0 })
 		s.wantLogLine("has lost records")
+	})
+}
+
+// The source record never comes back, so the output has no second chance.
+func TestKafkaOutputOutlivesItsSourceTopic(t *testing.T) {
+	each(t, goKafka, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		p, deleted := newPipeline(t, s.queue), make(chan struct{})
+		var running atomic.Int32
+		background(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+			if strings.HasPrefix(string(m.Body), "slow") {
+				running.Add(1)
+				<-deleted
+				time.Sleep(time.Duration(len(m.Body)-3) * 2 * time.Second) // before and after the client notices
+			}
+			return p.handle(ctx, m, g)
+		}).Run)
+		p.publish(t, keyed("", "first")...)
+		p.want([]string{"first"})
+		p.publish(t, keyed("", "slow", "slower")...)
+		poll.Eventually(t, "the slow handlers", func() bool { return running.Load() == 2 })
+		create := s.remove(s.name)
+		close(deleted)
+		create()
+		p.publish(t, keyed("", "new")...)
+		p.want([]string{"first"}, []string{"slow"}, []string{"slower"}, []string{"new"})
 	})
 }

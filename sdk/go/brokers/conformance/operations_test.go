@@ -10,6 +10,7 @@ import (
 
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -214,16 +215,45 @@ func TestReusedPositionsAreNewEvents(t *testing.T) {
 func TestJetStreamAcknowledgesNothingInARecreatedStream(t *testing.T) {
 	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{ackTimeout: time.Minute})
-		w := s.start("")
+		s.start("")
 		s.sendOnce(1, 5*time.Second)
 		s.await("the slow handler", func() bool { return len(s.ledger("granted", "")) == 1 })
 		s.remove(s.Name)()
 		s.publish(t, s.message("", event{ID: s.name + "-unfinished", Fault: "hang"}))
-		s.await("the withheld acknowledgement", func() bool {
-			return len(s.ledger("hang", "")) == 1 && (strings.Contains(w.Output(), "acknowledge") || s.backlog() == 0)
-		})
+		s.await("both handlers", func() bool { return len(s.ledger("hang", "")) == 1 && len(s.ledger("effect", "")) == 1 })
+		time.Sleep(time.Second) // in which no acknowledgement may arrive
 		if s.backlog() != 1 {
 			t.Error("the old message's acknowledgement removed the new one")
 		}
 	})
+}
+
+func TestDeletedMessageStopsBlockingItsKey(t *testing.T) {
+	each(t, positionTargets, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		s.tuning.MaxAttempts = 100_000
+		s.start("")
+		s.publish(t, s.message("key", event{ID: s.name + "-poison", Poison: true}))
+		s.await("the first run", func() bool { return len(s.ledger("granted", "")) > 0 })
+		s.remove(s.Name)()
+		s.events = []string{s.name + "-next"}
+		s.publish(t, s.message("key", event{ID: s.events[0]}))
+		s.awaitEffects()
+	})
+}
+
+func TestJetStreamMovesTheSequenceOfTheReplySubject(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, target{adapter: "jetstream"}, queueOptions{})
+	s.sendOnce(1, 0)
+	session := must(s.broker(t).Connect(t.Context(), consumer.Subscription{MaxInFlight: 1}))(t)
+	var moved natsjs.Msg
+	poll.Eventually(t, "the message", func() bool {
+		check(t, session.Fetch(t.Context(), 1, func(d consumer.Delivery) { moved = d.Entry.Moved().(natsjs.Msg) }))
+		return moved != nil
+	})
+	parsed := must((&nats.Msg{Reply: moved.Reply(), Sub: &nats.Subscription{}}).Metadata())(t)
+	if parsed.Sequence != (nats.SequencePair{Stream: 2, Consumer: 1}) {
+		t.Errorf("%s", moved.Reply())
+	}
 }

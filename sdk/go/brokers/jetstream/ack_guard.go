@@ -3,6 +3,7 @@ package jetstream
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,11 +22,13 @@ type ackGuard struct {
 	info      *natsjs.ConsumerInfo
 	checking  chan struct{} // a lock, so that concurrent acknowledgements share one check
 	checkedAt atomic.Pointer[time.Time]
-	replaced  atomic.Bool
+	replaced  chan struct{} // closed once the consumer is known to be deleted
+	replace   func()
 }
 
 func newAckGuard(js natsjs.JetStream, info *natsjs.ConsumerInfo) *ackGuard {
-	g := &ackGuard{js: js, info: info, checking: make(chan struct{}, 1)}
+	g := &ackGuard{js: js, info: info, checking: make(chan struct{}, 1), replaced: make(chan struct{})}
+	g.replace = sync.OnceFunc(func() { close(g.replaced) })
 	g.checkedAt.Store(new(time.Now()))
 	return g
 }
@@ -33,19 +36,28 @@ func newAckGuard(js natsjs.JetStream, info *natsjs.ConsumerInfo) *ackGuard {
 // observe notes an error that shows the consumer's deletion.
 func (g *ackGuard) observe(err error) {
 	if errors.Is(err, natsjs.ErrConsumerDeleted) || errors.Is(err, natsjs.ErrConsumerNotFound) || errors.Is(err, natsjs.ErrStreamNotFound) {
-		g.replaced.Store(true)
+		g.replace()
+	}
+}
+
+func (g *ackGuard) isReplaced() bool {
+	select {
+	case <-g.replaced:
+		return true
+	default:
+		return false
 	}
 }
 
 func (g *ackGuard) due() bool {
-	return !g.replaced.Load() && time.Since(*g.checkedAt.Load()) >= guardInterval
+	return !g.isReplaced() && time.Since(*g.checkedAt.Load()) >= guardInterval
 }
 
 func (g *ackGuard) allow(ctx context.Context) (err error) {
 	if g.due() {
 		err = g.check(ctx)
 	}
-	if g.replaced.Load() {
+	if g.isReplaced() {
 		return errConsumerReplaced
 	}
 	return err
@@ -66,7 +78,7 @@ func (g *ackGuard) check(ctx context.Context) error {
 		return err
 	}
 	if !current.CachedInfo().Created.Equal(g.info.Created) {
-		g.replaced.Store(true)
+		g.replace()
 	}
 	g.checkedAt.Store(new(time.Now()))
 	return nil

@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"strconv"
+	"strings"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 )
@@ -24,3 +25,13 @@ func (e logEntry) Moved() any {
 }
 
 func (e logEntry) Metadata() (*natsjs.MsgMetadata, error) { return e.metadata, nil }
+
+// Reply holds the sequence number too, as the sixth of nine tokens or the eighth of more.
+func (e logEntry) Reply() string {
+	tokens, at := strings.Split(e.Msg.Reply(), "."), 7
+	if len(tokens) == 9 {
+		at = 5
+	}
+	tokens[at] = strconv.FormatUint(e.metadata.Sequence.Stream, 10) // Metadata has checked the length
+	return strings.Join(tokens, ".")
+}

@@ -82,7 +82,7 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 }
 
 func (s *session) receive(limit int, each func(natsjs.Msg)) error {
-	if s.guard.replaced.Load() {
+	if s.guard.isReplaced() {
 		return errConsumerReplaced
 	}
 	batch, err := s.pull.Fetch(min(limit, cmp.Or(s.limits.MaxRequestBatch, limit)), natsjs.FetchMaxWait(min(pullWait, cmp.Or(s.limits.MaxRequestExpires, pullWait))))
@@ -105,6 +105,9 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 	d := consumer.Delivery{
 		Message: consumer.Message{Topic: m.Subject(), ID: headers[natsjs.MsgIDHeader], Headers: headers, Body: m.Data(), Raw: m},
 		Receipt: receipt{s.broker, s.guard, m}, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
+	}
+	if s.name == s.subjects.Source { // a deleted message must not block its key, but a parked one is the only copy of its event
+		d.Revoked = s.guard.replaced
 	}
 	if meta, err := m.Metadata(); err == nil {
 		d.Count = int(meta.NumDelivered) //nolint:gosec // far below 2^31
@@ -144,7 +147,13 @@ type receipt struct {
 	msg    natsjs.Msg
 }
 
-func (r receipt) KeepAlive(context.Context) error { return r.msg.InProgress() }
+func (r receipt) KeepAlive(ctx context.Context) error {
+	err := r.msg.InProgress()
+	ctx, cancel := context.WithTimeout(ctx, guardInterval) // the next keep-alive must not be late
+	defer cancel()
+	_ = r.guard.allow(ctx) // only to notice a deletion
+	return err
+}
 
 // Ack does not wait for the server: a lost acknowledgement only causes a duplicate.
 func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {

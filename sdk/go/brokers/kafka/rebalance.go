@@ -75,6 +75,9 @@ func (s *session) release(ctx context.Context, partitions []int32, commit bool) 
 		return
 	}
 	<-s.opened
+	if ctx.Err() == nil && s.checkDeleted(ctx) {
+		<-ctx.Done()
+	}
 	lost := func(id int32) bool { return slices.Contains(partitions, id) }
 	s.update(func() {
 		for id, p := range s.mu.partitions {

@@ -59,7 +59,14 @@ func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consume
 	return consumer.Delivery{Message: m, OrderKey: m.Key, Revoked: p.revoked, Position: position, Entry: r, Receipt: r}
 }
 
-func (r *receipt) Stamp() string { return strconv.FormatInt(r.record.Timestamp.UnixMilli(), 10) }
+// Stamp includes the key and the headers, because a producer can give many records one timestamp.
+func (r *receipt) Stamp() string {
+	stamp := fmt.Appendf(nil, "%d/%x", r.record.Timestamp.UnixMilli(), r.record.Key)
+	for _, h := range r.record.Headers {
+		stamp = fmt.Appendf(stamp, "/%x/%x", h.Key, h.Value)
+	}
+	return string(stamp)
+}
 
 func (r *receipt) Moved() any {
 	moved := *r.record
@@ -137,6 +144,7 @@ func (r *receipt) copyTo(to consumer.Destination, extra map[string]string) *outg
 func (r *receipt) Ack(ctx context.Context, result *warifu.Stored) error {
 	var o *output
 	if records, err := outputs(result, r.origin); err != nil || len(records) > 0 {
+		r.session.hasOutput.Store(true)
 		o = &output{receipt: r, identity: identity.FromContext(ctx).Encode(), bytes: recordBytes(r.record)}
 		for _, record := range records {
 			o.records, o.bytes = append(o.records, &outgoing{record: record}), o.bytes+recordBytes(record)

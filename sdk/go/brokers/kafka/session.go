@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -42,6 +43,9 @@ type session struct {
 	background sync.WaitGroup
 	fetchable  signal
 	flushable  signal
+	drainable  signal
+	deleted    atomic.Bool // the topic is gone
+	draining   atomic.Bool
 
 	flushing sync.Mutex // keeps commits in order, and guards the next two fields
 	writer   writer
@@ -68,7 +72,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	sessionCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	s := &session{
 		broker: b, topic: b.topics.From(sub), cancel: cancel, failed: sessionCtx.Done(), cause: func() error { return context.Cause(sessionCtx) },
-		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), writable: map[string]topicState{},
+		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), drainable: make(signal, 1), writable: map[string]topicState{},
 	}
 	s.mu.partitions = map[int32]*partition{}
 	suffix := map[string]string{b.topics.Parking: parkedSuffix, b.topics.DeadLetter: deadSuffix}[s.topic]
@@ -81,7 +85,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		}
 		return nil, s.cause()
 	}
-	loops := []func(context.Context) error{s.poll, s.flushWhenDue}
+	loops := []func(context.Context) error{s.poll, s.flushWhenDue, s.endAfterDeletion}
 	if s.replay != nil {
 		loops = append(loops, s.watchReplay)
 	} else if sub.Parked {
@@ -161,6 +165,11 @@ func groupDenied(group string, err error) error {
 // poll buffers records for Fetch.
 func (s *session) poll(ctx context.Context) (err error) {
 	defer s.client.AllowRebalance()
+	defer func() {
+		if err != nil && ctx.Err() == nil && s.checkDeleted(ctx) {
+			<-ctx.Done()
+		}
+	}()
 	fetches := s.client.PollFetches(ctx)
 	for _, f := range fetches.Errors() {
 		if loss, ok := errors.AsType[*kgo.ErrDataLoss](f.Err); ok {
@@ -217,7 +226,7 @@ func (s *session) take(limit int) (deliveries []consumer.Delivery) {
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for more := true; more; {
+	for more := !s.draining.Load(); more; {
 		more = false
 		for _, p := range s.mu.partitions {
 			if len(deliveries) == limit {

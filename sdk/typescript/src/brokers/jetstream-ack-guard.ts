@@ -12,36 +12,41 @@ const missing: readonly number[] = [JetStreamApiCodes.StreamNotFound, JetStreamA
 export class AckGuard {
   #checkedAt = performance.now();
   #checking: Promise<void> | undefined;
-  #replaced = false;
+  readonly #replaced = new AbortController();
 
   constructor(
     private readonly pull: Consumer,
     private readonly created: string,
   ) {}
 
+  /** Aborts once the consumer is known to be deleted. */
+  get replaced(): AbortSignal {
+    return this.#replaced.signal;
+  }
+
+  /** Looks for a deletion in the background. */
+  watch(): void {
+    this.allow().catch(() => undefined);
+  }
+
   /** Makes the next acknowledgement check the consumer. */
   doubt(): void {
     this.#checkedAt = -Infinity;
   }
 
-  throwIfReplaced(): void {
-    if (this.#replaced) throw new Error("the consumer was deleted after it delivered a message");
-  }
-
   async allow(): Promise<void> {
-    if (!this.#replaced && performance.now() - this.#checkedAt >= intervalMs) {
+    if (!this.replaced.aborted && performance.now() - this.#checkedAt >= intervalMs) {
       await (this.#checking ??= this.#check().finally(() => (this.#checking = undefined)));
     }
-    this.throwIfReplaced();
+    this.replaced.throwIfAborted();
   }
 
   async #check(): Promise<void> {
-    try {
-      this.#replaced = (await this.pull.info()).created !== this.created;
-      this.#checkedAt = performance.now();
-    } catch (error) {
-      this.#replaced = error instanceof JetStreamApiError && missing.includes(error.code);
+    const created = await this.pull.info().then((info) => info.created, (error: unknown) => {
+      if (error instanceof JetStreamApiError && missing.includes(error.code)) return undefined;
       throw error;
-    }
+    });
+    this.#checkedAt = performance.now();
+    if (created !== this.created) this.#replaced.abort(new Error("the consumer was deleted after it delivered a message"));
   }
 }

@@ -61,7 +61,7 @@ export class JetStreamSession implements Session {
    */
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
     if (this.#ended) throw new EndOfReplayError();
-    this.#guard.throwIfReplaced();
+    this.#guard.replaced.throwIfAborted();
     const { max_batch: batchMax = 0 } = this.info.config;
     const batch = await this.#pull.fetch({ max_messages: batchMax > 0 ? Math.min(limit, batchMax) : limit, expires: pullWaitMs });
     const newer: JsMsg[] = [];
@@ -105,7 +105,15 @@ export class JetStreamSession implements Session {
       limit: Math.max(maxDeliver, 0),
       position: `${raw.info.stream}/${raw.seq}`,
       entry: { stamp: () => BigInt(raw.info.timestampNanos).toString(), moved: () => moved(raw) },
-      keepAlive: { timeoutMs: ackWait / nanosPerMs, extend: () => raw.working() },
+      // A deleted message must not block its key, but a parked one is the only copy of its event.
+      ...(this.info.stream_name === this.names.source && { revoked: this.#guard.replaced }),
+      keepAlive: {
+        timeoutMs: ackWait / nanosPerMs,
+        extend: () => {
+          raw.working();
+          this.#guard.watch();
+        },
+      },
       ack: () => this.#ack(raw),
       release: () => raw.nak(),
       forward: (to, extra) => this.#copy(raw, this.names[to], extra),

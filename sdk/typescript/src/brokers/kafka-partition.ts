@@ -122,3 +122,8 @@ function detach(record: KafkaRecord): KafkaRecord {
   const headers = record.headers.map(([name, value]) => [copy(name), copy(value)] as const);
   return { ...record, key: copy(record.key), value: copy(record.value), headers };
 }
+
+/** Includes the key and the headers, because a producer can give many records one timestamp. */
+export function stampOf({ key, headers }: KafkaRecord, timestamp: bigint): string {
+  return [timestamp.toString(), ...[key, ...headers.flat()].map((data) => data?.toString("hex") ?? "")].join("/");
+}

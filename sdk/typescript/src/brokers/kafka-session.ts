@@ -16,7 +16,7 @@ import { type Cluster, fetchAll, type Fetched, fetchError, type Position } from 
 import { type Commit, GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
 import { checkTopic } from "./kafka-inspect.js";
 import { corrected, isReplaced, metadataOf } from "./kafka-log-change.js";
-import { type Delivered, Partition } from "./kafka-partition.js";
+import { type Delivered, Partition, stampOf } from "./kafka-partition.js";
 
 interface SessionOptions extends MemberOptions {
   readonly names: Names;
@@ -241,7 +241,8 @@ export class KafkaSession implements Session {
   }
 
   async #cluster(): Promise<Cluster> {
-    return { requester: this.#requester, metadata: await this.#client.metadata({ topics: [this.options.topic] }), log: this.#log };
+    const metadata = await this.#client.metadata({ topics: [this.options.topic] });
+    return { requester: this.#requester, metadata, log: this.#log };
   }
 
   /** Returns another position if the log has changed. Throws the response's other errors. */
@@ -286,7 +287,7 @@ export class KafkaSession implements Session {
       message: { topic: raw.topic, id: "", key: raw.key?.toString() ?? "", headers, body: raw.value ?? new Uint8Array(), raw },
       orderKey: raw.key?.toString("latin1") ?? "",
       position: positionOf(raw),
-      entry: { stamp: () => stamp.toString(), moved: () => ({ ...raw, offset: raw.offset + 1n }) },
+      entry: { stamp: () => stampOf(raw, stamp), moved: () => ({ ...raw, offset: raw.offset + 1n }) },
       revoked: partition.revoked.signal,
       ack: () => {
         settle();

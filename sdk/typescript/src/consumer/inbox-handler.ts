@@ -62,12 +62,12 @@ export function withInbox<P extends ConnectionPool>(
       const { retentionMs } = inbox;
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },
-    handle: (call) => guarded(inbox, pool, call, attempt),
+    handle: (call) => guard(inbox, pool, call, attempt),
   };
 }
 
 /** Makes the attempt after the checks for a reused position and for a crash. */
-async function guarded(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
+async function guard(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
   const supervisor = supervisorOf(call);
   supervisor.rolledBack = true;
   const diverted = supervisor.qualified && (await checkReuse(inbox, pool, supervisor.qualified, call));

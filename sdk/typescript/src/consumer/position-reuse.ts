@@ -8,12 +8,10 @@
 import type { Digest, WarifuEvent } from "../api/event.js";
 import { createSha256 } from "../encoding/sha256.js";
 import { hex, utf8 } from "../encoding/text.js";
-import type { LogEntry } from "./broker.js";
+import { copyHeaders } from "./broker.js";
 import { isUnavailable } from "./handler.js";
-import { digestsMax, type Identified, unhex } from "./identity.js";
+import { digestsMax, type Identified, type Identity, unhex } from "./identity.js";
 import type { Job } from "./job.js";
-import { emptySchedule } from "./retry-schedule.js";
-import { restoreSchedule } from "./scheduled-wait.js";
 
 const entryScheme = "warifu-entry/1";
 /** Keeps a qualified ID within 512 bytes. */
@@ -26,25 +24,33 @@ function entryDigest(id: string, stamp: string, body: Uint8Array): Digest {
   return { scheme: entryScheme, value: unhex(hash.end()).slice(0, 16) };
 }
 
-/** Returns undefined if the event needs no qualified ID, or has it. */
-function qualify(event: WarifuEvent): WarifuEvent | undefined {
-  const entry = event.digests?.find(({ scheme }) => scheme === entryScheme);
-  if (entry === undefined) return undefined;
-  const suffix = `@${hex(entry.value)}`;
-  if (event.id.endsWith(suffix)) return undefined;
-  return { ...event, id: utf8(event.id).length > qualifiedPrefixMax ? suffix : event.id + suffix, digests: [entry] };
+const isEntryDigest = ({ scheme }: Digest): boolean => scheme === entryScheme;
+
+/** The event ID, qualified if it has an entry digest, so that no other message shares it. */
+export function eventName({ id, content }: Identity): string {
+  const entry = content?.digests.find(isEntryDigest);
+  const suffix = entry && `@${hex(entry.value)}`;
+  if (suffix === undefined || id.endsWith(suffix)) return id;
+  return utf8(id).length > qualifiedPrefixMax ? suffix : id + suffix;
 }
 
 /** Adds the entry's digest if the event ID depends on the position. */
-export async function withEntryDigest({ loop, message }: Job, entry: LogEntry, identity: Identified): Promise<Identified> {
-  const { id, content } = identity;
-  if (content === undefined || content.digests.length >= digestsMax) return identity;
+export async function withEntryDigest(job: Job, identity: Identified): Promise<Identified> {
+  const [{ loop, message, from, delivery: { entry } }, { id, content }] = [job, identity];
+  if (entry === undefined || content === undefined) return identity;
+  // Earlier releases dead-letter a message at a reused position.
+  const isReplay = from === "deadLetter" && job.header(copyHeaders.reason) === "MISMATCH";
+  if (from !== "source" && !isReplay) return identity;
+  if (content.digests.length >= digestsMax || content.digests.some(isEntryDigest)) return identity;
   try {
-    if ((await loop.settings.id({ ...message, raw: entry.moved() })) === id) return identity;
+    const own = isReplay ? await loop.settings.id(message) : id;
+    if ((await loop.settings.id({ ...message, raw: entry.moved() })) === own) return identity;
   } catch (cause) {
     return isUnavailable(cause) ? { id, cause } : identity;
   }
-  return { id, content: { ...content, digests: [...content.digests, entryDigest(id, entry.stamp(), message.body)] } };
+  // In a replay, the original's stamp is unknown, and the copy's changes when it is put back.
+  const digest = entryDigest(id, isReplay ? "" : entry.stamp(), message.body);
+  return { ...identity, content: { ...content, digests: [...content.digests, digest] } };
 }
 
 /** The event that a job claims, which changes if its position turns out to be reused. */
@@ -56,7 +62,8 @@ export class Claims {
     private readonly job: Job,
     public event: WarifuEvent,
   ) {
-    this.qualified = qualify(event);
+    const id = eventName(job.identity);
+    if (id !== event.id) this.qualified = { ...event, id, digests: event.digests?.filter(isEntryDigest) ?? [] };
   }
 
   /**
@@ -75,8 +82,6 @@ export class Claims {
     }
     [this.event, this.qualified] = [qualified, undefined];
     job.identity = { ...job.identity, id, content: { digests, time: job.identity.content?.time ?? "" } };
-    job.schedule = emptySchedule;
-    restoreSchedule(job);
     return true;
   }
 }

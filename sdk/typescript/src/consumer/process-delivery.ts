@@ -106,9 +106,7 @@ async function callFunctions(job: Job): Promise<{ skip?: true; outage?: unknown;
     if (skip.value === true) return { skip: true };
     ({ outage } = skip);
   }
-  const identity = await identify(settings, job.message, job.from);
-  const { entry } = job.delivery;
-  return { outage, identity: job.from === "source" && entry ? await withEntryDigest(job, entry, identity) : identity };
+  return { outage, identity: await withEntryDigest(job, await identify(settings, job.message, job.from)) };
 }
 
 /**

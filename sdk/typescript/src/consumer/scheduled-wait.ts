@@ -4,6 +4,7 @@ import { copyHeaders, TooLargeError } from "./broker.js";
 import { type ParkReason, pauseDelays, type Reason, retryAfterMs } from "./decide.js";
 import { tryPark } from "./forward.js";
 import type { Job } from "./job.js";
+import { eventName } from "./position-reuse.js";
 import { awaitNextRun } from "./retry-marker.js";
 import { decodeSchedule, holdDelayMaxMs } from "./retry-schedule.js";
 
@@ -59,17 +60,17 @@ export async function parkAsSurvivor(job: Job): Promise<boolean> {
 /** Keeps the schedule of a message that the broker has taken back. */
 export function keepSchedule({ loop, identity, schedule }: Job): void {
   if (schedule.next === 0 || loop.retryPolicy().periodMs === 0) return;
-  loop.interrupted.set(identity.id, schedule);
+  loop.interrupted.set(eventName(identity), schedule);
 }
 
 /** Continues the retries of an earlier delivery. */
 export function restoreSchedule(job: Job): void {
   if (job.schedule.next > 0) return;
   const { interrupted } = job.loop;
-  const known = interrupted.get(job.identity.id);
+  const known = interrupted.get(eventName(job.identity));
   if (known !== undefined) {
     job.schedule = known;
-    interrupted.delete(job.identity.id);
+    interrupted.delete(eventName(job.identity));
   } else if (job.from === "parking") {
     const { periodMs } = job.loop.retryPolicy();
     if (periodMs > 0) job.schedule = decodeSchedule(job.parkedHeader(), Date.now(), periodMs);

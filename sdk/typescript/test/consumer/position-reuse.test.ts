@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from "vitest";
-import type { ConsumerOptions, Message } from "../../src/consumer.js";
+import { type ConsumerOptions, createConsumer, type Message } from "../../src/consumer.js";
 import { elapse, Entry, failing, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -76,4 +76,20 @@ test("a reused position keeps its ID when it is parked", async () => {
   await deliver(r, "", "t2");
   r.expectEffects(["t1", "t2", "t3"]);
   expect(consumer.stats().parked).toBeGreaterThan(0);
+});
+
+test("a replay runs a reused position that a release dead-lettered", async () => {
+  const r = rig();
+  const { stop } = r.start({ id });
+  await deliver(r, "old", "t1");
+  await stop();
+  r.broker.settings = { warnings: [], replay: true };
+  const headers = { "warifu-reason": "MISMATCH", "warifu-identity": "id=0&digest=06.length&time=" };
+  for (const offset of [7, 8]) {
+    const raw = new Entry(offset, `copy${offset}`);
+    r.broker.send(["t2"], { headers, body: new TextEncoder().encode("longer"), raw }, "deadLetter");
+  }
+  const [result] = await Promise.all([createConsumer({ ...r.options, id }).replay({}, new AbortController().signal), elapse(60)]);
+  expect(result.replayed).toBe(2);
+  r.expectEffects(["t1", "t2"]);
 });

@@ -10,7 +10,8 @@ it.each(types)("refuses %s, unless the call has no key and needs none", async (t
   const send = (headers: Record<string, string>) =>
     guarded(new Request("http://api.example/s.S/Pay", { method: "POST", headers: { ...headers, "Content-Type": type } }));
   const refused = await send({ "Idempotency-Key": "k1" });
-  expect([refused.status, await refused.json()]).toMatchObject([415, { type: expect.stringMatching(/rpc-unsupported$/) as string }]);
+  expect(refused.status).toBe(415);
+  expect(await refused.text()).toContain("rpc-unsupported");
   expect((await send({})).status).toBe(200);
   expect(handler).toHaveBeenCalledOnce();
 });
