@@ -1,9 +1,8 @@
 /** Parks or dead-letters a Kafka record by publishing a copy of it to another topic. */
 
-import zlib from "node:zlib";
 import type { Producer } from "@platformatic/kafka";
 import { type Destination, isCopyHeader, type Names, TooLargeError } from "../consumer/broker.js";
-import { explain, findCode } from "./kafka-client.js";
+import { explain, findCode, type Library } from "./kafka-client.js";
 import type { KafkaRecord } from "./kafka-partition.js";
 import { codecs } from "./kafka-records.js";
 
@@ -16,7 +15,6 @@ const originHeader = "warifu-origin";
 const tooLargeCodes = ["MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE"];
 /** Azure Event Hubs rejects compression with these. */
 const uncompressedOnlyCodes = ["UNSUPPORTED_FOR_MESSAGE_FORMAT", "UNSUPPORTED_COMPRESSION_TYPE"];
-const zstdAvailable = "zstdCompressSync" in zlib;
 
 export function positionOf({ topic, partition, offset }: KafkaRecord): string {
   return `${topic}/${partition}/${offset}`;
@@ -32,20 +30,20 @@ export interface Copy {
   readonly added: Readonly<Record<string, string>>;
 }
 
-export async function sendCopy(producer: CopyProducer, names: Names, copy: Copy): Promise<void> {
+export async function sendCopy(library: Library, producer: CopyProducer, names: Names, copy: Copy): Promise<void> {
   const { record, codec, to } = copy;
   const headers = headersOf(copy, record.topic === names.source);
   const message = { topic: names[to], key: record.key, value: record.value, headers };
   let cause: unknown;
   // If the copy is too large, retry with compression. The original may have fitted only because it was compressed.
   for (const compression of new Set(["none", "gzip", codecs[codec] ?? "none"] as const)) {
+    if (!library.compressionsAlgorithms[compression].available) continue; // zstd before Node 22
     try {
       await producer.send({ messages: [message], compression });
       return;
     } catch (error) {
       producer.clearMetadata(); // the topic may have been recreated
-      const unsupported = findCode(error, ...uncompressedOnlyCodes) ?? (compression === "zstd" && !zstdAvailable);
-      if (!findCode(error, ...tooLargeCodes) && (compression === "none" || !unsupported)) throw explain(error);
+      if (!findCode(error, ...tooLargeCodes, ...(compression === "none" ? [] : uncompressedOnlyCodes))) throw explain(error);
       cause ??= error;
     }
   }

@@ -293,7 +293,7 @@ export class KafkaSession implements Session {
         settle();
         this.#changed.notify();
       },
-      forward: (to, added) => sendCopy(this.#producer, this.options.names, { record: raw, codec, to, added }),
+      forward: (to, added) => sendCopy(this.options.library, this.#producer, this.options.names, { record: raw, codec, to, added }),
     };
   }
 }
