@@ -201,7 +201,7 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 
 func (s *session) delivery(m *amqp.Message) consumer.Delivery {
 	d := consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done(), AckTimeout: lockDuration(m)}
-	d.Position = d.Message.ID
+	d.Position, d.Entry = d.Message.ID, entryOf(m)
 	switch h := m.Header; {
 	case h == nil:
 	case h.FirstAcquirer:

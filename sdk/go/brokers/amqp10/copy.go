@@ -25,7 +25,7 @@ var droppedAnnotations = []string{
 	// Artemis
 	"x-opt-routing-type", "x-opt-jms-dest", "x-opt-delivery-time", "x-opt-delivery-delay",
 	// Service Bus
-	lockAnnotation, sequenceAnnotation, "x-opt-enqueued-time", "x-opt-enqueue-sequence-number",
+	lockAnnotation, sequenceAnnotation, enqueuedAnnotation, "x-opt-enqueue-sequence-number",
 	"x-opt-scheduled-enqueue-time", "x-opt-message-state", "x-opt-deadletter-source",
 }
 

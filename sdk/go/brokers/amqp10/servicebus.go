@@ -3,12 +3,15 @@ package amqp10
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/Azure/go-amqp"
 
+	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
 
@@ -19,12 +22,38 @@ import (
 const (
 	lockAnnotation     = "x-opt-locked-until"
 	sequenceAnnotation = "x-opt-sequence-number"
+	enqueuedAnnotation = "x-opt-enqueued-time"
 	// The lock's end comes from the broker's clock. These bounds keep the renewals timely and few
 	// when the worker's clock differs.
 	lockMin, lockMax = 5 * time.Second, time.Minute
 )
 
 func isFromServiceBus(m *amqp.Message) bool { return m.Annotations[lockAnnotation] != nil }
+
+// logEntry implements consumer.LogEntry. A recreated queue numbers its messages from the start.
+type logEntry struct {
+	message  *amqp.Message
+	sequence int64
+	enqueued time.Time
+}
+
+func entryOf(m *amqp.Message) consumer.LogEntry {
+	sequence, ok := m.Annotations[sequenceAnnotation].(int64)
+	if !ok {
+		return nil
+	}
+	enqueued, _ := m.Annotations[enqueuedAnnotation].(time.Time)
+	return logEntry{m, sequence, enqueued}
+}
+
+func (e logEntry) Stamp() string { return strconv.FormatInt(e.enqueued.UnixMilli(), 10) }
+
+func (e logEntry) Moved() any {
+	moved := *e.message
+	moved.Annotations = maps.Clone(moved.Annotations)
+	moved.Annotations[sequenceAnnotation] = e.sequence + 1
+	return &moved
+}
 
 // lockDuration returns how long a message stays locked, or 0 if it has no lock.
 func lockDuration(m *amqp.Message) time.Duration {

@@ -237,3 +237,24 @@ func TestServiceBusLockOutlastsParking(t *testing.T) {
 		t.Errorf("%d runs, %+v", runs.Load(), stats)
 	}
 }
+
+// The emulation passes annotations on, so the test sets those that Service Bus would.
+func TestServiceBusSequenceNumberIsReused(t *testing.T) {
+	t.Parallel()
+	q := newQueue(t, serviceBus, queueOptions{})
+	var runs atomic.Int32
+	id := func(m *consumer.Message) (string, error) {
+		return fmt.Sprint(q.name, m.Raw.(*goamqp.Message).Annotations["x-opt-sequence-number"]), nil
+	}
+	c, _ := q.consume(t, consumer.Config{ID: id}, func(*consumer.Message) error { runs.Add(1); return nil })
+	for n, enqueued := range []int64{1, 2, 2} {
+		q.sendAMQP(t, &goamqp.Message{
+			Value: "same", Properties: &goamqp.MessageProperties{MessageID: fmt.Sprint(n)},
+			Annotations: goamqp.Annotations{"x-opt-sequence-number": int64(1), "x-opt-enqueued-time": time.Unix(enqueued, 0)},
+		})
+	}
+	poll.Eventually(t, "the messages", func() bool { stats := c.Stats(); return stats.Received >= 3 && stats.InFlight == 0 })
+	if runs.Load() != 2 {
+		t.Errorf("%d runs", runs.Load())
+	}
+}
