@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/redis/go-redis/v9"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/warifu/warifu/internal/poll"
@@ -255,5 +256,43 @@ func TestJetStreamMovesTheSequenceOfTheReplySubject(t *testing.T) {
 	parsed := must((&nats.Msg{Reply: moved.Reply(), Sub: &nats.Subscription{}}).Metadata())(t)
 	if parsed.Sequence != (nats.SequencePair{Stream: 2, Consumer: 1}) {
 		t.Errorf("%s", moved.Reply())
+	}
+}
+
+// Another worker has the new message, so the old one's session has seen no error.
+func TestJetStreamChecksItsConsumerBeforeALateAcknowledgement(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, target{adapter: "jetstream"}, queueOptions{ackTimeout: time.Minute})
+	take := func() (session consumer.Session, d consumer.Delivery) {
+		s.sendOnce(1, 0)
+		session = must(s.broker(t).Connect(t.Context(), consumer.Subscription{MaxInFlight: 1}))(t)
+		poll.Eventually(t, "the message", func() bool {
+			check(t, session.Fetch(t.Context(), 1, func(got consumer.Delivery) { d = got }))
+			return d.Receipt != nil
+		})
+		return session, d
+	}
+	session, old := take()
+	s.remove(s.Name)()
+	take()
+	time.Sleep(time.Second) // the interval between checks
+	err := old.Receipt.Ack(deadline(t), nil)
+	if check(t, session.Close(deadline(t))); err == nil || s.backlog() != 1 {
+		t.Errorf("acknowledged with %v, and the backlog is %d", err, s.backlog())
+	}
+}
+
+func TestRedisReportsNoTrimmedEntryOfALiveWorker(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, target{adapter: "redis"}, queueOptions{ackTimeout: time.Hour})
+	client := connectRedis(s.URL)
+	t.Cleanup(func() { _ = client.Close() })
+	s.sendOnce(1, 0)
+	check(t, client.XReadGroup(t.Context(), &redis.XReadGroupArgs{Group: group, Consumer: "live", Streams: []string{s.name, ">"}}).Err())
+	s.purge()
+	session := must(s.broker(t).Connect(t.Context(), consumer.Subscription{MaxInFlight: 1}))(t)
+	check(t, session.Fetch(t.Context(), 1, func(consumer.Delivery) { t.Error("a trimmed entry was delivered") }))
+	if n := s.deadLetters(); n != 0 {
+		t.Errorf("%d dead letters", n)
 	}
 }
