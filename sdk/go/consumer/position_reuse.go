@@ -70,14 +70,15 @@ func (j *job) addEntryDigest() error {
 	if err == nil && j.DeadLetters {
 		own, err = j.cfg.callID(&j.Message)
 	}
-	switch {
-	case isUnavailable(err):
+	if isUnavailable(err) {
 		return err
-	case err != nil || other == own:
-	case j.DeadLetters: // the original's stamp is unknown, and the copy's changes when it is put back
-		i.Digests = append(slices.Clip(i.Digests), entryDigest(i.ID, "", j.Message.Body))
-	default:
-		i.Digests = append(slices.Clip(i.Digests), entryDigest(i.ID, j.Entry.Stamp(), j.Message.Body))
+	}
+	if err == nil && other != own {
+		var stamp string // in a replay, the original's is unknown, and the copy's changes when it is put back
+		if !j.DeadLetters {
+			stamp = j.Entry.Stamp()
+		}
+		i.Digests = append(slices.Clip(i.Digests), entryDigest(i.ID, stamp, j.Message.Body))
 	}
 	return nil
 }
