@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/warifu/warifu v0.0.0-20270101171050-a15611152171
+	github.com/warifu/warifu v0.0.0-20270101171823-b4c24d03eb4e
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/gorm v1.31.2
 )
