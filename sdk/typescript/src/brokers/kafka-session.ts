@@ -282,6 +282,7 @@ export class KafkaSession implements Session {
   }
 
   #delivery(partition: Partition, { record: raw, codec, stamp, settle }: Delivered): Delivery {
+    const { library, names } = this.options;
     const headers = Object.fromEntries(raw.headers.map(([name, value]) => [name?.toString() ?? "", value?.toString() ?? ""]));
     return {
       message: { topic: raw.topic, id: "", key: raw.key?.toString() ?? "", headers, body: raw.value ?? new Uint8Array(), raw },
@@ -293,7 +294,7 @@ export class KafkaSession implements Session {
         settle();
         this.#changed.notify();
       },
-      forward: (to, added) => sendCopy(this.options.library, this.#producer, this.options.names, { record: raw, codec, to, added }),
+      forward: (to, added) => sendCopy(library, this.#producer, names, { record: raw, codec, to, added }),
     };
   }
 }
