@@ -72,7 +72,8 @@ func (s *session) drain(ctx context.Context) {
 		}
 		if backoff.Sleep(wait, drainPollInterval) != nil {
 			s.logger().ErrorContext(ctx, "warifu: the output of deleted records may be missing", "topic", s.topic,
-				"records", len(unfinished), "positions", unfinished[:min(len(unfinished), 100)])
+				"records", len(unfinished), "positions", unfinished[:min(len(unfinished), 100)],
+				"fix", "check the output topics; a completed event has its output in its stored result")
 			return
 		}
 	}

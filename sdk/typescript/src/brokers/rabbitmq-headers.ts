@@ -39,7 +39,7 @@ export function isTable(value: unknown): value is Table {
 export function readExactly(connection: unknown): boolean {
   if (!isTable(connection)) return false;
   const { recvFrame, unparsed } = connection;
-  const pending = (): unknown => (isTable(unparsed) ? unparsed["bytes"] : connection["rest"]); // renamed in amqplib 2.4
+  const pending = (): unknown => (isTable(unparsed) ? unparsed["bytes"] : connection["rest"]); // older versions use rest
   if (typeof recvFrame !== "function" || !Buffer.isBuffer(pending())) return false;
   // A frame may take several socket reads. amqplib calls `recvFrame` again after each read, so this wrapper eventually
   // sees the whole frame, just before amqplib decodes it.
