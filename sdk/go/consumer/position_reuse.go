@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -11,6 +12,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
 // A broker reuses offsets and sequence numbers after its log is truncated or recreated. An event ID
@@ -60,7 +62,7 @@ func qualifiedID(id string, entry warifu.Digest) string {
 // function is unavailable.
 func (j *job) addEntryDigest() error {
 	i := &j.identity
-	if j.Entry == nil || len(i.Digests) >= digestsMax || slices.ContainsFunc(i.Digests, isEntryDigest) {
+	if j.Entry == nil || len(i.Digests) > digestsMax || slices.ContainsFunc(i.Digests, isEntryDigest) {
 		return nil
 	}
 	moved := j.Message
@@ -78,7 +80,8 @@ func (j *job) addEntryDigest() error {
 		if !j.DeadLetters {
 			stamp = j.Entry.Stamp()
 		}
-		i.Digests = append(slices.Clip(i.Digests), entryDigest(i.ID, stamp, j.Message.Body))
+		kept := i.Digests[:min(len(i.Digests), digestsMax-1)] // the entry's digest covers the body too
+		i.Digests = append(slices.Clip(kept), entryDigest(i.ID, stamp, j.Message.Body))
 	}
 	return nil
 }
@@ -86,12 +89,7 @@ func (j *job) addEntryDigest() error {
 func isEntryDigest(d warifu.Digest) bool { return d.Scheme == entryScheme }
 
 // eventName is the event ID, qualified if it has an entry digest, so that no other message shares it.
-func (j *job) eventName() string {
-	if at := slices.IndexFunc(j.identity.Digests, isEntryDigest); at >= 0 {
-		return qualifiedID(j.identity.ID, j.identity.Digests[at])
-	}
-	return j.identity.ID
-}
+func (j *job) eventName() string { return cmp.Or(reuseOf(&j.identity).id, j.identity.ID) }
 
 // reuse is what a job needs if its position turns out to be reused.
 type reuse struct {
@@ -100,10 +98,10 @@ type reuse struct {
 	rechecked bool
 }
 
-func reuseOf(e *warifu.Event) reuse {
-	for _, d := range e.Digests {
-		if isEntryDigest(d) && qualifiedID(e.ID, d) != e.ID {
-			return reuse{id: qualifiedID(e.ID, d), entry: d}
+func reuseOf(i *identity.Identity) reuse {
+	for _, d := range i.Digests {
+		if isEntryDigest(d) && qualifiedID(i.ID, d) != i.ID {
+			return reuse{id: qualifiedID(i.ID, d), entry: d}
 		}
 	}
 	return reuse{}

@@ -49,6 +49,14 @@ func TestReusedPositionIsANewEvent(t *testing.T) {
 	for name, setUp := range map[string]func(*rig){
 		"default":    func(*rig) {},
 		"no digests": func(r *rig) { r.cfg.Digests = noDigests },
+		"eight digests": func(r *rig) {
+			r.cfg.Digests = func(*consumer.Message) (digests []warifu.Digest, _ error) {
+				for n := range 8 {
+					digests = append(digests, warifu.Digest{Scheme: fmt.Sprint("own/", n), Value: make([]byte, 16)})
+				}
+				return digests, nil
+			}
+		},
 		"any scheme matches": func(r *rig) {
 			r.cfg.Digests = noDigests
 			r.server.Consumer("orders", warifutest.Policy{AcceptNoCommonScheme: true})

@@ -52,7 +52,7 @@ func (j *job) handle(ctx, work context.Context) (settled bool) {
 
 func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
-	j.reuse = reuseOf(&e)
+	j.reuse = reuseOf(&j.identity)
 	alone := j.DeadLetters && j.quarantined()
 	j.history.wasAtFault = j.schedule.atFault || j.schedule.failures > 0 && j.circuit.workedSince(j.schedule.since)
 	if j.Parked {

@@ -41,7 +41,7 @@ export async function withEntryDigest(job: Job, identity: Identified): Promise<I
   // Earlier releases dead-letter a message at a reused position.
   const isReplay = from === "deadLetter" && job.header(copyHeaders.reason) === "MISMATCH";
   if (from !== "source" && !isReplay) return identity;
-  if (content.digests.length >= digestsMax || content.digests.some(isEntryDigest)) return identity;
+  if (content.digests.length > digestsMax || content.digests.some(isEntryDigest)) return identity;
   try {
     const own = isReplay ? await loop.settings.id(message) : id;
     if ((await loop.settings.id({ ...message, raw: entry.moved() })) === own) return identity;
@@ -50,7 +50,8 @@ export async function withEntryDigest(job: Job, identity: Identified): Promise<I
   }
   // In a replay, the original's stamp is unknown, and the copy's changes when it is put back.
   const digest = entryDigest(id, isReplay ? "" : entry.stamp(), message.body);
-  return { ...identity, content: { ...content, digests: [...content.digests, digest] } };
+  // The entry's digest covers the body too, so it can replace the last one that fits.
+  return { ...identity, content: { ...content, digests: [...content.digests.slice(0, digestsMax - 1), digest] } };
 }
 
 /** The event that a job claims, which changes if its position turns out to be reused. */

@@ -17,6 +17,7 @@ async function deliver(r: ReturnType<typeof rig>, body: string, ...stamps: strin
 test.each<[string, Partial<ConsumerOptions>, boolean]>([
   ["the default settings", {}, false],
   ["no digests", { digests: () => [] }, false],
+  ["eight digests", { digests: () => Array.from("abcdefgh", (scheme) => ({ scheme, value: Uint8Array.of(1) })) }, false],
   ["a policy under which any scheme matches", { digests: () => [] }, true],
 ])("a reused position is a new event with %s", async (_, options, acceptNoCommonScheme) => {
   const r = rig();
