@@ -94,6 +94,9 @@ type Delivery struct {
 	Position string
 	// Entry is set if the broker can give the message's position to a later message.
 	Entry LogEntry
+	// Unreadable is set if the adapter could not decode the message. The loop then dead-letters it as
+	// [ReasonInvalid].
+	Unreadable error
 }
 
 // Receipt acknowledges, releases or forwards one delivery. The loop never calls KeepAlive
@@ -110,6 +113,13 @@ type Receipt interface {
 	// headers are given, the adapter must not add any either. It returns nil once the broker has
 	// stored the copy.
 	Forward(ctx context.Context, to Destination, headers map[string]string) error
+}
+
+// RevokedReceipt is a Receipt that needs an event's result even after Delivery.Revoked is closed,
+// because the broker may not deliver the message again.
+type RevokedReceipt interface {
+	// AckRevoked takes the place of Ack, and may come after Session.Close. The loop repeats it after an error.
+	AckRevoked(ctx context.Context, result *warifu.Stored) error
 }
 
 // Destination is where a copy of a message goes.

@@ -13,7 +13,7 @@ func TestNoBackoffIfThePauseEndsRightAfterAFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCircuit(&Config{RetryDelay: time.Second})
-		j := &job{subscriber: &subscriber{loop: &loop{circuit: c}}, Delivery: &Delivery{}}
+		j := &job{subscriber: &subscriber{loop: &loop{circuit: c}}, Delivery: Delivery{}}
 		outage := errors.New("outage")
 		c.failed(&history{start: 2}, "a", outage, false)
 		c.failed(&history{start: 3}, "b", outage, false)

@@ -16,7 +16,7 @@ func (j *job) read() (skip bool, reason Reason, err error) {
 			j.window.setKey(j, key)
 		}
 	}
-	if err == nil {
+	if err == nil && j.Unreadable == nil {
 		skip, err = callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false)
 	}
 	if skip {

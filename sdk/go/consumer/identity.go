@@ -26,6 +26,9 @@ var errIdentityLost = errors.New("the copy does not have its original event ID, 
 // identify sets j.identity. For a parked copy, it uses HeaderIdentity. It ignores that header on
 // messages from the source queue, where a producer could have set it.
 func (j *job) identify() (Reason, error) {
+	if j.Unreadable != nil {
+		return ReasonInvalid, j.Unreadable
+	}
 	if j.DeadLetters {
 		reason, err := j.identifyDeadLetter()
 		if err == nil && j.Message.Header(HeaderReason) == string(ReasonMismatch) { // earlier releases dead-letter a reused position

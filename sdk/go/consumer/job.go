@@ -24,7 +24,7 @@ const stopGrace = 500 * time.Millisecond
 // job processes one delivery until it is acknowledged or released.
 type job struct {
 	*subscriber
-	*Delivery
+	Delivery
 	dueAt    time.Time // when the message arrived or, for a parked copy, when to retry it
 	place    place
 	history  history
@@ -73,8 +73,9 @@ func (j *job) run(ctx, work context.Context) {
 	// After an error here, the broker redelivers the message, and deduplication absorbs that.
 	switch {
 	case j.revoked():
+		j.ackRevoked(work)
 	case settled:
-		_ = j.call(identity.NewContext(work, &j.identity), "acknowledge", func(ctx context.Context) error { return j.Receipt.Ack(ctx, j.result) })
+		j.ack(work)
 	default:
 		_ = j.call(work, "release", j.Receipt.Release)
 	}
@@ -85,7 +86,7 @@ func (j *job) run(ctx, work context.Context) {
 // so messages stay in order. The handler and broker calls use `work`, which outlives ctx at
 // shutdown.
 func (j *job) process(ctx, work context.Context) bool {
-	if j.DeadLetters && !j.replay.selects(j.Delivery) {
+	if j.DeadLetters && !j.replay.selects(&j.Delivery) {
 		j.awaitTurnBriefly(work)
 		return j.putBack(ctx, work)
 	}

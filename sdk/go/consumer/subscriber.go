@@ -28,6 +28,8 @@ type subscriber struct {
 	// keyStart is set while Config.OrderKey runs for an arriving message, which blocks fetching.
 	keyStart atomic.Pointer[time.Time]
 
+	acks atomic.Pointer[sharedDeadline]
+
 	fetchEnded chan struct{} // closed when a stopping loop has no fetch open
 	endFetch   func()
 }
@@ -116,21 +118,21 @@ func (s *subscriber) awaitCapacity(ctx context.Context, state circuitState, next
 }
 
 func (s *subscriber) newJob(d *Delivery) *job {
-	j := &job{subscriber: s, Delivery: d, dueAt: time.Now(), history: history{start: s.circuit.now()}}
-	m := &d.Message
+	j := &job{subscriber: s, Delivery: *d, dueAt: time.Now(), history: history{start: s.circuit.now()}}
+	m := &j.Message
 	if s.Parked || s.DeadLetters {
 		m.Topic = cmp.Or(m.Header(HeaderTopic), s.settings.Topic)
 	}
 	if s.Parked {
 		j.dueAt = j.dueAt.Add(max(0, untilDue(m.Header(HeaderRetryAt), j.dueAt, s.cfg.ParkDelay)))
 	}
-	d.OrderKey = cmp.Or(d.OrderKey, m.Header(HeaderOrderKey))
+	j.OrderKey = cmp.Or(j.OrderKey, m.Header(HeaderOrderKey))
 	if s.cfg.OrderKey != nil {
 		s.keyStart.Store(new(time.Now()))
 		defer s.keyStart.Store(nil)
 	}
-	key, err := callOr(m, j.log, "OrderKey", s.cfg.OrderKey, d.OrderKey)
-	d.OrderKey, j.place.keyUnknown = key, err != nil
+	key, err := callOr(m, j.log, "OrderKey", s.cfg.OrderKey, j.OrderKey)
+	j.OrderKey, j.place.keyUnknown = key, err != nil
 	return j
 }
 
@@ -162,7 +164,10 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 func (s *subscriber) callBroker(ctx context.Context, log func() *slog.Logger, operation string, fn func(context.Context) error) error {
 	ctx, cancel := s.brokerDeadline.Detach(ctx, brokerTimeout)
 	defer cancel()
-	err := fn(ctx)
+	return s.report(ctx, log, operation, fn(ctx))
+}
+
+func (s *subscriber) report(ctx context.Context, log func() *slog.Logger, operation string, err error) error {
 	if err != nil && !errors.Is(err, ErrTooLarge) {
 		s.stats.brokerErrors.Add(1)
 		log().WarnContext(ctx, "warifu: broker operation failed", "operation", operation, "error", err)

@@ -23,16 +23,6 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
 
-// Dial opens a new connection, which the adapter closes.
-type Dial func(context.Context) (*amqp.Conn, error)
-
-// URL returns a Dial for an amqp:// or amqps:// URL.
-func URL(url string) Dial {
-	return func(ctx context.Context) (*amqp.Conn, error) {
-		return amqp.Dial(ctx, url, &amqp.ConnOptions{IdleTimeout: idleTimeout})
-	}
-}
-
 // Config names the addresses of the source, dead-letter and parking queues. All three must exist.
 type Config struct {
 	Address string
@@ -196,12 +186,12 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 		}
 		m = s.receiver.Prefetched()
 	}
-	return err
+	return explainLinkError(err)
 }
 
 func (s *session) delivery(m *amqp.Message) consumer.Delivery {
 	d := consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done(), AckTimeout: lockDuration(m)}
-	d.Position, d.Entry = d.Message.ID, entryOf(m)
+	d.Position, d.Entry, d.Unreadable = d.Message.ID, entryOf(m), unreadable(m)
 	switch h := m.Header; {
 	case h == nil:
 	case h.FirstAcquirer:

@@ -52,7 +52,7 @@ func (s *session) fetchDeadLetter(ctx context.Context, deliver func(consumer.Del
 		m = s.receiver.Prefetched()
 	}
 	if err != nil {
-		return fmt.Errorf("read dead letters: %w", err)
+		return fmt.Errorf("read dead letters: %w", explainLinkError(err))
 	}
 	if s.replay.ended = m == nil || s.isNew(m); s.replay.ended {
 		return io.EOF

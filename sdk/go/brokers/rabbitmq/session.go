@@ -37,6 +37,7 @@ type session struct {
 	unread int
 	// orphaned is set if the queue had no consumers at the last check.
 	orphaned bool
+	idle     *time.Timer
 
 	// calls serializes synchronous calls on the channel, so that their replies cannot be mixed up.
 	calls  sync.Mutex
@@ -140,10 +141,14 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	}
 	var d amqp.Delivery
 	var open bool
+	if s.idle == nil {
+		s.idle = time.NewTimer(idleCheckInterval)
+	}
+	s.idle.Reset(idleCheckInterval)
 	select {
 	case d, open = <-s.window.deliveries:
 		s.orphaned = false
-	case <-time.After(idleCheckInterval):
+	case <-s.idle.C:
 		return s.call(s.checkSubscribed)
 	case <-ctx.Done():
 		return ctx.Err()

@@ -1,0 +1,122 @@
+package amqp10
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"encoding/hex"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/Azure/go-amqp"
+)
+
+const valueSection = "005377"
+
+func unhex(t *testing.T, text string) []byte {
+	t.Helper()
+	b, err := hex.DecodeString(strings.ReplaceAll(text, " ", ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// rewrittenBodies has "" for a body that stays unreadable.
+var rewrittenBodies = map[string]string{
+	"73 00000041":                                      "A",
+	"73 0001f600":                                      "😀",
+	"a1 02 41ff":                                       "A\xff",
+	"c0 05 01 a302 41ff":                               `["Qf8="]`,
+	"74 32800001":                                      "1",
+	"74 77f8967f":                                      "9999999E+90",
+	"74 00000001":                                      "1E-101",
+	"74 f8000000":                                      "-Inf",
+	"84 31c0000000000001":                              "1",
+	"84 b1800000000004e2":                              "-12.50",
+	"84 77fb86f26fc0ffff":                              "9999999999999999E+369",
+	"84 7c00000000000000":                              "NaN",
+	"94 3034000000000000 00000000000004d2":             "0.001234",
+	"94 2ffc3cde6fff9732 de825cd07e96aff2":             "0.1234567890123456789012345678901234",
+	"94 6c10000000000000 0000000000000000":             "0",
+	"e0 0a 02 73 00000041 00000042":                    `["A","B"]`,
+	"e0 08 02 c0 020141 020142":                        `[[true],[false]]`,
+	"e0 08 02 00a30175 50 01 02":                       `[{"descriptor":"u","value":1},{"descriptor":"u","value":2}]`,
+	"c1 0c 02 7300000041 c0 04 01 a10178":              `{"A":["x"]}`,
+	"00 a30175 c0 0b 02 7432800002 7300000041":         `{"descriptor":"u","value":["2","A"]}`,
+	"d1 0000000d 00000002 a10161 74 31800005 ffffffff": "",
+	"c1 05 02 a001ff 41":                               "", // a binary key
+	"c1 09 02 00a30175 a001ff 41":                      "", // the library panics on this key
+	"f0 00000005 ffffffff 40":                          "", // four billion nulls
+	"c0 06 01 73 0000":                                 "",
+}
+
+func TestDecodableBodies(t *testing.T) {
+	for encoded, want := range rewrittenBodies {
+		original := unhex(t, valueSection+encoded)
+		var m amqp.Message
+		if !decode(decodable(original), &m) {
+			t.Fatalf("%s stays undecodable", encoded)
+		}
+		switch body, _ := bodies(&m); {
+		case want == "" && (unreadable(&m) == nil || !bytes.Equal(body, original)):
+			t.Errorf("%s is not kept whole: %x", encoded, body)
+		case want != "" && (unreadable(&m) != nil || string(body) != want):
+			t.Errorf("%s is %q, want %q", encoded, body, want)
+		}
+	}
+}
+
+// A message that the adapter can read must also have a copy, or it could not be dead-lettered.
+func TestEveryMessageIsDecodableAndHasACopy(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var seeds [][]byte
+	for encoded := range rewrittenBodies {
+		seeds = append(seeds, unhex(t, valueSection+encoded), unhex(t, "005374 c1 20 02 a10161"+encoded))
+	}
+	slices.SortFunc(seeds, bytes.Compare)
+	for range 20_000 {
+		original := slices.Clone(seeds[random.IntN(len(seeds))])
+		original[random.IntN(len(original))] = byte(random.Uint32())
+		var m amqp.Message
+		if !decode(decodable(original), &m) {
+			t.Fatalf("%x stays undecodable", original)
+		}
+		bodies(&m)
+		if _, err := copyOf(&m, nil).MarshalBinary(); err != nil {
+			t.Fatalf("%x has no copy: %v", original, err)
+		}
+	}
+}
+
+func TestTransfersOfSeveralFrames(t *testing.T) {
+	frame := func(channel byte, body string) []byte {
+		b := unhex(t, body)
+		return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(8+len(b))), []byte{2, 0, 0, channel}, b)
+	}
+	const (
+		more, last = "005314 c0 07 06 43 40404040 41", "005314 c0 02 01 43"
+		aborted    = "005314 c0 0b 0a 43 40404040 41 404040 41"
+		attach     = "005312 c0 05 02 a10161 43"
+	)
+	received, want := []byte("AMQP\x00\x01\x00\x00"), []byte("AMQP\x00\x01\x00\x00")
+	for _, f := range []struct {
+		channel                     byte
+		performative, payload, want string
+	}{
+		{0, more, "ffff", ""}, {0, aborted, "ff", ""},
+		{1, more, "ffff", ""}, {1, attach, "", ""},
+		{0, more, valueSection + "7300", ""}, {1, more, valueSection, ""}, {0, "", "", ""}, {0, more, "00", ""},
+		{0, last, "0041", valueSection + "a10141"}, {1, last, "41", valueSection + "41"}, {0, last, valueSection + "42", valueSection + "42"},
+	} {
+		received, want = append(received, frame(f.channel, f.performative+f.payload)...), append(want, frame(f.channel, f.performative+f.want)...)
+	}
+	conn := &transcodingConn{frames: bufio.NewReader(iotest.OneByteReader(bytes.NewReader(received))), partial: map[linkID][]byte{}}
+	if got, err := io.ReadAll(conn); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("read %x (%v), want %x", got, err, want)
+	}
+}

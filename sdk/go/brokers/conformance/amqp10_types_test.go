@@ -1,0 +1,91 @@
+package conformance
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+
+	goamqp "github.com/Azure/go-amqp"
+
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/consumer"
+)
+
+// splicer sends values that the AMQP library cannot encode, in place of binaries of the same length.
+type splicer struct {
+	net.Conn
+	values sync.Map
+}
+
+func (s *splicer) value(t *testing.T, encoding string) []byte {
+	t.Helper()
+	encoded := must(hex.DecodeString(strings.ReplaceAll(encoding, " ", "")))(t)
+	placeholder := bytes.Repeat([]byte{'Z'}, len(encoded)-2)
+	s.values.Store(string(append([]byte{0xa0, byte(len(placeholder))}, placeholder...)), encoded)
+	return placeholder
+}
+
+func (s *splicer) Write(frame []byte) (int, error) {
+	for placeholder, encoded := range s.values.Range {
+		frame = bytes.ReplaceAll(frame, []byte(placeholder.(string)), encoded.([]byte))
+	}
+	return s.Conn.Write(frame)
+}
+
+func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
+	const (
+		char      = "73 000020ac"
+		decimal64 = "84 31800000000004e2"
+		binaryKey = "c1 05 02 a001ff 41"
+	)
+	each(t, amqp10Targets, func(t *testing.T, g target) {
+		q := newQueue(t, g, queueOptions{})
+		s := &splicer{Conn: must(new(net.Dialer).DialContext(deadline(t), "tcp", must(url.Parse(q.URL))(t).Host))(t)}
+		conn := must(goamqp.NewConn(deadline(t), s, &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain("guest", "guest")}))(t)
+		t.Cleanup(func() { _ = conn.Close() })
+		sender := must(must(conn.NewSession(deadline(t), nil))(t).NewSender(deadline(t), q.topic, nil))(t)
+		long := strings.Repeat("x", 300_000) // several frames
+		for id, m := range map[string]*goamqp.Message{
+			"body":       {Value: map[string]any{"currency": s.value(t, char), "total": s.value(t, decimal64)}},
+			"header":     {Value: "text", ApplicationProperties: map[string]any{"total": s.value(t, decimal64)}},
+			"long":       {Value: []any{s.value(t, char), long}},
+			"plain":      {Value: long},
+			"unreadable": {Value: s.value(t, binaryKey)},
+		} {
+			m.Properties = &goamqp.MessageProperties{MessageID: q.name + id}
+			check(t, sender.Send(deadline(t), m, nil))
+		}
+		var mu sync.Mutex
+		got := map[string]string{}
+		c, stop := q.consume(t, consumer.Config{ID: consumer.MessageID()}, func(m *consumer.Message) error {
+			mu.Lock()
+			defer mu.Unlock()
+			got[strings.TrimPrefix(m.ID, q.name)] += strings.Replace(string(m.Body), long, "long", 1) + m.Header("total")
+			return nil
+		})
+		poll.Eventually(t, "the outcomes", func() bool {
+			stats := c.Stats()
+			return stats.Reconnects > 0 || stats.Received == 5 && stats.InFlight == 0
+		})
+		stop()
+		want := map[string]string{"body": `{"currency":"€","total":"12.50"}`, "header": "text12.50", "long": `["€","long"]`, "plain": "long"}
+		if !maps.Equal(got, want) || c.Stats().Reconnects > 0 {
+			t.Fatalf("handled %.200s, %+v", fmt.Sprint(got), c.Stats())
+		}
+		if result, err := c.Replay(context.Background(), consumer.ReplayOptions{}); err != nil || len(got) > len(want) {
+			t.Errorf("the replay: %+v, %v", result, err)
+		}
+		dead := fetch(t, q.dead, 1)[0]
+		original := must(hex.DecodeString(strings.ReplaceAll(binaryKey, " ", "")))(t)
+		if dead.ID != q.name+"unreadable" || dead.Header(consumer.HeaderReason) != string(consumer.ReasonInvalid) || !bytes.HasSuffix(dead.Body, original) {
+			t.Errorf("the dead letter: %s, %v, %x", dead.ID, dead.Headers, dead.Body)
+		}
+	})
+}
