@@ -3,6 +3,7 @@ package conformance
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -146,4 +147,59 @@ func TestKafkaOutputOutlivesItsSourceTopic(t *testing.T) {
 		p.publish(t, keyed("", "new")...)
 		p.want([]string{"first"}, []string{"slow"}, []string{"slower"}, []string{"new"})
 	})
+}
+
+// The worker has given the record up, and reads the new topic, by the time that the handler returns.
+func TestKafkaOutputOfAHandlerThatOutlastsItsSourceTopic(t *testing.T) {
+	each(t, goKafka, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		p := newPipeline(t, s.queue)
+		var running atomic.Int32
+		release, finish := context.WithCancel(t.Context())
+		background(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+			if string(m.Body) != "new" {
+				running.Add(1)
+				<-release.Done()
+			}
+			return p.handle(ctx, m, g)
+		}).Run)
+		p.publish(t, keyed("", "slow", "large")...)
+		poll.Eventually(t, "the slow handlers", func() bool { return running.Load() == 2 })
+		s.remove(s.name)()
+		p.publish(t, keyed("", "new")...)
+		p.want([]string{"new"})
+		finish()
+		p.wantDeadLetter("large", kafka.ReasonOutputRejected)
+		p.want([]string{"new", "slow"})
+	})
+}
+
+// The record's next owner produces its output, unless the record has been purged.
+func TestKafkaOutputOfARevokedRecord(t *testing.T) {
+	t.Parallel()
+	for _, purged := range []bool{false, true} {
+		t.Run(fmt.Sprint("purged=", purged), func(t *testing.T) {
+			t.Parallel()
+			p, ctx := newPipeline(t, newQueue(t, goKafka[0], queueOptions{})), deadline(t)
+			p.publish(t, keyed("", "first")...)
+			session := must(p.broker(t).Connect(ctx, consumer.Subscription{}))(t)
+			var d consumer.Delivery
+			check(t, session.Fetch(ctx, 1, func(got consumer.Delivery) { d = got }))
+			check(t, session.Close(ctx))
+			var want []string
+			if purged {
+				var offsets kadm.Offsets
+				offsets.AddOffset(p.name, 0, 1, -1)
+				check(t, must(kafkaAdmin(t, p.URL).DeleteRecords(ctx, offsets))(t).Error())
+				want = []string{"first"}
+			}
+			done := must(transform(&d.Message))(t)
+			result := &warifu.Stored{ContentType: done.ContentType, Body: done.Body, Metadata: done.Metadata}
+			if d.Receipt.Ack(ctx, result) == nil {
+				t.Error("a closed session accepted output")
+			}
+			check(t, d.Receipt.(consumer.RevokedReceipt).AckRevoked(ctx, result))
+			p.want(want)
+		})
+	}
 }

@@ -13,11 +13,14 @@ import (
 
 // Output that is not produced normally comes back with its source record. If that record has been
 // deleted or truncated away, it does not. The session therefore drains its output before it ends.
+// A handler that finishes later gets receipt.AckRevoked.
 
 const (
 	// drainTimeout is below the default rebalance timeout, because draining can hold up a rebalance.
 	drainTimeout      = 30 * time.Second
 	drainPollInterval = 50 * time.Millisecond
+	// deletionCheckTimeout is short, because in an outage the check delays a revocation.
+	deletionCheckTimeout = 5 * time.Second
 )
 
 // checkDeleted reports whether the session's topic is gone, and then starts to end the session. It
@@ -26,7 +29,7 @@ func (s *session) checkDeleted(ctx context.Context) bool {
 	if !s.hasOutput.Load() || s.deleted.Load() {
 		return s.deleted.Load()
 	}
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	ctx, cancel := context.WithTimeout(ctx, deletionCheckTimeout)
 	defer cancel()
 	log, _, err := describeLog(ctx, s.client, s.topic)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) || s.checkTopicID(log.topic) != nil {
@@ -57,24 +60,25 @@ func (s *session) drain(ctx context.Context) {
 	wait, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	for {
-		var unfinished []string
+		var running bool
+		var unstored []string
 		s.update(func() {
 			for _, p := range s.mu.partitions {
 				for _, slot := range p.slots {
-					if !slot.settled || slot.output != nil {
-						unfinished = append(unfinished, fmt.Sprint(p.id, "/", slot.offset))
+					if running = running || !slot.settled; slot.output != nil {
+						unstored = append(unstored, fmt.Sprint(p.id, "/", slot.offset))
 					}
 				}
 			}
 		})
-		if len(unfinished) == 0 {
-			return
+		if (running || len(unstored) > 0) && backoff.Sleep(wait, drainPollInterval) == nil {
+			continue
 		}
-		if backoff.Sleep(wait, drainPollInterval) != nil {
+		if len(unstored) > 0 {
 			s.logger().ErrorContext(ctx, "warifu: the output of deleted records may be missing", "topic", s.topic,
-				"records", len(unfinished), "positions", unfinished[:min(len(unfinished), 100)],
+				"records", len(unstored), "positions", unstored[:min(len(unstored), 100)],
 				"fix", "check the output topics; a completed event has its output in its stored result")
-			return
 		}
+		return
 	}
 }

@@ -39,6 +39,7 @@ type receipt struct {
 	position  string
 	origin    string  // the original's position; empty if this is a copy that had no room for headerOrigin
 	pending   *output // a copy that is still being produced after its Forward call timed out
+	late      *output // what AckRevoked has yet to produce
 }
 
 func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consumer.Delivery {
@@ -141,22 +142,34 @@ func (r *receipt) copyTo(to consumer.Destination, extra map[string]string) *outg
 	}
 }
 
-func (r *receipt) Ack(ctx context.Context, result *warifu.Stored) error {
-	var o *output
-	if records, err := outputs(result, r.origin); err != nil || len(records) > 0 {
-		r.session.hasOutput.Store(true)
-		o = &output{receipt: r, identity: identity.FromContext(ctx).Encode(), bytes: recordBytes(r.record)}
-		for _, record := range records {
-			o.records, o.bytes = append(o.records, &outgoing{record: record}), o.bytes+recordBytes(record)
-		}
-		if err != nil {
-			o.deadLetter(ReasonOutputLost, err)
-		}
+// outputOf returns nil if the result has no output.
+func (r *receipt) outputOf(ctx context.Context, result *warifu.Stored) *output {
+	records, err := outputs(result, r.origin)
+	if err == nil && len(records) == 0 {
+		return nil
 	}
-	s := r.session
+	r.session.hasOutput.Store(true)
+	o := &output{receipt: r, identity: identity.FromContext(ctx).Encode(), bytes: recordBytes(r.record)}
+	for _, record := range records {
+		o.records, o.bytes = append(o.records, &outgoing{record: record}), o.bytes+recordBytes(record)
+	}
+	if err != nil {
+		o.deadLetter(ReasonOutputLost, err)
+	}
+	return o
+}
+
+func (r *receipt) Ack(ctx context.Context, result *warifu.Stored) error {
+	s, o := r.session, r.outputOf(ctx, result)
+	if o != nil && s.cause() != nil { // no flush will come
+		s.revoke(func(int32) bool { return true })
+	}
 	defer s.fetchable.notify()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if o != nil && s.mu.partitions[r.partition.id] != r.partition {
+		return errRevoked // the loop then calls AckRevoked
+	}
 	r.partition.settle(r.slot, o)
 	if o != nil || s.mu.forwarding {
 		s.flushable.notify()

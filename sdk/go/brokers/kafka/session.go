@@ -37,6 +37,8 @@ type session struct {
 	opened chan struct{} // closed once client is set
 	replay *replay       // nil unless the session replays the dead-letter topic
 
+	taken []consumer.Delivery // Fetch's buffer
+
 	cancel     context.CancelCauseFunc // ends the background work
 	failed     <-chan struct{}
 	cause      func() error
@@ -201,10 +203,11 @@ func (s *session) poll(ctx context.Context) (err error) {
 
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	for s.cause() == nil {
-		if deliveries := s.take(limit); len(deliveries) > 0 {
-			for _, d := range deliveries {
+		if s.taken = s.take(s.taken[:0], limit); len(s.taken) > 0 {
+			for _, d := range s.taken {
 				deliver(d)
 			}
+			clear(s.taken)
 			return nil
 		}
 		if s.replay != nil && s.replayEnded() {
@@ -220,9 +223,9 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	return s.cause()
 }
 
-// take returns buffered records up to the limit. It takes one from each partition in turn, so that
+// take appends buffered records up to the limit. It takes one from each partition in turn, so that
 // a partition with a backlog does not starve the others.
-func (s *session) take(limit int) (deliveries []consumer.Delivery) {
+func (s *session) take(deliveries []consumer.Delivery, limit int) []consumer.Delivery {
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()

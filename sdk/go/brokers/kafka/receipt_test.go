@@ -1,0 +1,22 @@
+package kafka
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func TestStampTellsRecordsWithOneTimestampApart(t *testing.T) {
+	at := time.UnixMilli(7)
+	for want, record := range map[string]*kgo.Record{
+		"7/":       {Timestamp: at},
+		"7/6b":     {Timestamp: at, Key: []byte("k")},
+		"7//68/":   {Timestamp: at, Headers: []kgo.RecordHeader{{Key: "h"}}},
+		"7//68/76": {Timestamp: at, Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("v")}}},
+	} {
+		if got := (&receipt{record: record}).Stamp(); got != want {
+			t.Errorf("stamp %q, want %q", got, want)
+		}
+	}
+}
