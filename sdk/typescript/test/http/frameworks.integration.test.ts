@@ -9,7 +9,7 @@ import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { idempotent } from "../../src/fetch.js";
 import { idempotent as honoIdempotent } from "../../src/hono.js";
 import { createMemoryServer } from "../../src/testing.js";
-import { installFixture } from "../fixture.js";
+import { installFixture } from "../install.js";
 import { soak } from "../soak.js";
 import { options } from "./apps.js";
 

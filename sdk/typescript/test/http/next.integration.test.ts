@@ -2,14 +2,14 @@
 
 import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { cp, mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { cp } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { type Client, createClient } from "../../src/client.js";
 import { startDev } from "../../src/testing/dev.js";
 import { mustBeBuilt, root } from "../built.js";
+import { installFixture } from "../install.js";
 import { manifestOf } from "../package/manifest.js";
 import { closeAll, serve } from "./apps.js";
 import { startProcess } from "./processes.js";
@@ -21,8 +21,8 @@ let url: string;
 
 beforeAll(async () => {
   mustBeBuilt();
-  const cwd = await mkdtemp(join(tmpdir(), "warifu-next-"));
-  cleanups.push(() => rm(cwd, { recursive: true }));
+  const { folder: cwd, remove } = await installFixture("test/http/next");
+  cleanups.push(remove);
   const dev = await startDev();
   client = createClient({ url: dev.url, apiKey: dev.apiKey });
   cleanups.push(() => dev.stop(), () => client.close());
@@ -34,8 +34,6 @@ beforeAll(async () => {
   const run = (program: string, ...args: string[]) =>
     promisify(execFile)(program, args, { cwd, env: { ...process.env, ...env } });
   const copy = (from: string, to: string) => cp(join(root, from), join(cwd, to), { recursive: true });
-  await copy("test/http/next", ".");
-  await run("npm", "ci", "--ignore-scripts", "--no-audit", "--prefer-offline");
   for (const name of ["package.json", "dist"]) await copy(name, `node_modules/@warifu/client/${name}`);
   for (const name of Object.keys(manifestOf(root).dependencies)) await copy(`node_modules/${name}`, `node_modules/${name}`);
   const next = join(cwd, "node_modules/.bin/next");

@@ -29,7 +29,7 @@ const ownSchema = {
 let database: Database;
 let pool: pg.Pool;
 beforeAll(async () => {
-  install(migrators);
+  await install(migrators);
   database = await openDatabase();
   pool = new pg.Pool({ connectionString: database.url });
 });

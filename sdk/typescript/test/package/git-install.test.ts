@@ -7,7 +7,7 @@ import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, test } from "vitest";
 import { mustBeBuilt, root } from "../built.js";
-import { type Fixture, installFixture } from "../fixture.js";
+import { type Fixture, installFixture } from "../install.js";
 import { moduleFolder } from "../programs.js";
 import { bun } from "../runtimes/programs.js";
 import { soak } from "../soak.js";

@@ -11,7 +11,7 @@ import type { Readable } from "node:stream";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { rolldown } from "rolldown";
 import { root } from "../built.js";
-import { type Fixture, installFixture } from "../fixture.js";
+import { type Fixture, installFixture } from "../install.js";
 import { startHttp } from "../listen.js";
 import { forward } from "./site.js";
 

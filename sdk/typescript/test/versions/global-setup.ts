@@ -15,10 +15,10 @@ declare module "vitest" {
 }
 
 /** Installs the project's packages, and generates a client with its version of Prisma. */
-export default function setup(project: TestProject): void {
+export default async function setup(project: TestProject): Promise<void> {
   const { versionsFolder } = project.getProvidedContext();
   const [cwd, versions] = [folderOf(versionsFolder), versionsOf(versionsFolder)];
-  install(cwd);
+  await install(cwd);
   project.provide("versions", versions);
   if (!("prisma" in versions)) return;
   copyFileSync(new URL("../orm/schema.prisma", import.meta.url), join(cwd, "schema.prisma"));
