@@ -13,6 +13,8 @@ const heap = "test/core/completed-cache.test.ts";
 const heapFlags = ["--expose-gc", "--single-threaded", "--no-opt", "--no-flush-bytecode"];
 /** This test needs the timers of Node's `fetch`, which do not survive test/isolation.ts. */
 const frozen = "test/client/frozen.test.ts";
+/** These replace or reload modules, which must not affect other files. */
+const mocking = ["test/consumer/library-checks.test.ts", "test/core/lost-work.test.ts"];
 /** These use sockets or processes. They run apart from the files that count fake timers, which late I/O could upset. */
 const io = [
   "test/{http,runtimes}/*.test.ts",
@@ -23,7 +25,7 @@ const io = [
   "test/otel/server.test.ts",
 ];
 const all = "test/**/*.test.ts";
-const elsewhere = [release, integration, workerSoak, heap, frozen, ...io];
+const elsewhere = [release, integration, workerSoak, heap, frozen, ...mocking, ...io];
 /** Some test folders install their own packages, which can include tests. */
 const installed = "**/node_modules/**";
 
@@ -87,6 +89,7 @@ export default defineConfig({
       { test: { ...common, name: "workers", include: [workerSoak], execArgv: [] } },
       { test: { ...common, name: "default-heap", include: [heap], execArgv: heapFlags } },
       { test: { ...common, name: "default-frozen", include: [frozen] } },
+      { test: { ...common, name: "default-mocking", include: mocking } },
       { test: { ...sharedProcess, name: "default-io", include: io, exclude: [integration] } },
       { test: { ...sharedProcess, name: "default", include: [all], exclude: [installed, ...elsewhere] } },
     ],

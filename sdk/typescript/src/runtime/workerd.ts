@@ -14,7 +14,14 @@ const silenceMs = 3000;
 /** Lets overdue heartbeats run, in case the event loop was blocked. */
 const confirmMs = 100;
 
-const tasks = new Set<{ seenMs: number; readonly onLost: (() => unknown) | undefined }>();
+interface Task {
+  seenMs: number;
+  readonly onLost: (() => unknown) | undefined;
+}
+
+const tasks = new Set<Task>();
+/** A time and not a flag, because the request that runs a check can end too. */
+let nextCheckMs = 0;
 
 /**
  * On workerd, keeps the current request alive until `work` settles, even if its response is sent or its client leaves.
@@ -34,12 +41,16 @@ export function keepAlive<T>(work: Promise<T>, onLost?: () => unknown): Promise<
   return work;
 }
 
-/** Calls `onLost` for work whose request has ended. */
+/**
+ * Calls `onLost` for work whose request has ended. Calls share one check, because on a busy event loop all work looks
+ * silent, and a timer for each call and task would make the loop busier still.
+ */
 export function recoverLostWork(): void {
-  for (const task of tasks) {
-    const silent = (): boolean => Date.now() - task.seenMs > silenceMs;
-    if (silent()) waitUntil(sleep(confirmMs).then(() => silent() && tasks.delete(task) && task.onLost?.()));
-  }
+  const now = Date.now();
+  if (tasks.size === 0 || now < nextCheckMs) return;
+  nextCheckMs = now + confirmMs;
+  const check = (task: Task): unknown => now - task.seenMs > silenceMs && tasks.delete(task) && task.onLost?.();
+  waitUntil(sleep(confirmMs).then(() => Promise.all([...tasks].map(check))));
 }
 
 /**

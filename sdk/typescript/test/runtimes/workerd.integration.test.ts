@@ -7,7 +7,7 @@ import { type Client, createClient } from "../../src/client.js";
 import { eventId } from "../../src/fetch.js";
 import type { ConsumerPolicy } from "../../src/testing.js";
 import { mustBeBuilt } from "../built.js";
-import type { Fixture } from "../fixture.js";
+import type { Fixture } from "../install.js";
 import { realServer } from "../testing/subject.js";
 import { waitUntil } from "../time.js";
 import { installWorkerd, type Settings, startWorker } from "./workerd.js";
@@ -55,6 +55,18 @@ test.each([["fetch", current], ["hono", current], ["webhook", current], ["do", c
     expect(w.site.effects.sort()).toEqual(keys(60));
   },
 );
+
+test("a burst of 600 requests has 600 recorded effects, if clients retry those that the server sheds", async () => {
+  const w = await start();
+  const send = async (key: string): Promise<string> => {
+    let reply = await w.post("fetch", key);
+    while (reply.status === 503 || reply.status === 409) reply = await sleep(1000).then(() => w.post("fetch", key));
+    expect(reply.text).toBe("done");
+    return reply.eventId;
+  };
+  for (const id of await Promise.all(keys(600).map(send))) expect(await w.recorded(id)).toBe(true);
+  expect(w.site.effects.sort()).toEqual(keys(600));
+});
 
 describe.concurrent("when requests overlap", () => {
   test.each([current, old])("retries wait for a handler that outlasts its first lease (%s)", async (compatibilityDate) => {
