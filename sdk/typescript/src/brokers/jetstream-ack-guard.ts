@@ -3,11 +3,11 @@
  * sequence number, so in a recreated stream it would remove another message.
  */
 
-import { type Consumer, JetStreamApiCodes, JetStreamApiError } from "@nats-io/jetstream";
+import type { Consumer } from "@nats-io/jetstream";
+import { isMissing } from "./jetstream-errors.js";
 
 /** Limits the checks, because each is a request to the consumer's leader. */
 const intervalMs = 1000;
-const missing: readonly number[] = [JetStreamApiCodes.StreamNotFound, JetStreamApiCodes.ConsumerNotFound];
 
 export class AckGuard {
   #checkedAt = performance.now();
@@ -43,7 +43,7 @@ export class AckGuard {
 
   async #check(): Promise<void> {
     const created = await this.pull.info().then((info) => info.created, (error: unknown) => {
-      if (error instanceof JetStreamApiError && missing.includes(error.code)) return undefined;
+      if (isMissing(error)) return undefined;
       throw error;
     });
     this.#checkedAt = performance.now();

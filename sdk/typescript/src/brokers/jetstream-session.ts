@@ -1,13 +1,13 @@
 /** Reads one JetStream consumer. To park or dead-letter a message, it publishes a copy of it to another subject. */
 
-import { type Consumer, type ConsumerInfo, jetstream, JetStreamApiError, type JsMsg } from "@nats-io/jetstream";
+import { type Consumer, type ConsumerInfo, jetstream, type JsMsg } from "@nats-io/jetstream";
 import { headers as newHeaders, type NatsConnection } from "@nats-io/transport-node";
 import type { Delivery, Names, Session } from "../consumer/broker.js";
 import { EndOfReplayError, isCopyHeader, TooLargeError } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
 import { AckGuard } from "./jetstream-ack-guard.js";
+import { denial, explain, hasCode } from "./jetstream-errors.js";
 import { type AckLimitWatch, ping, responseTimeoutMs } from "./jetstream-health.js";
-import { DeniedError } from "./permissions.js";
 
 export const nanosPerMs = 1e6;
 export const ackWaitDefaultNanos = 30e9;
@@ -23,19 +23,6 @@ const shortPrefix = "Wrfu-";
 const renamed = new RegExp(`^(?:${savedPrefix}|${shortPrefix})`);
 const messageTooLarge = 10054;
 const headersTooLarge = 10097;
-
-export function hasCode(error: unknown, ...codes: number[]): boolean {
-  return error instanceof JetStreamApiError && codes.includes(error.code);
-}
-
-export function denial(cause: unknown): DeniedError | undefined {
-  const violation = cause instanceof Error && [cause, cause.cause].find((e) => e instanceof Error && e.name === "PermissionViolationError");
-  return violation instanceof Error ? new DeniedError(`${violation.message}; give the user this permission`, { cause }) : undefined;
-}
-
-export function explain(error: unknown): never {
-  throw denial(error) ?? error;
-}
 
 export class JetStreamSession implements Session {
   readonly #pull: Consumer;
@@ -142,9 +129,16 @@ export class JetStreamSession implements Session {
   }
 }
 
-function moved(raw: JsMsg): unknown {
+/** The type `JsMsg` omits `reply`, `di` and `msg`, but an ID function can still read the sequence number from them. */
+function moved(raw: JsMsg & { reply?: string; msg?: object }): unknown {
   const seq = raw.seq + 1;
-  return Object.create(raw, { seq: { value: seq }, info: { value: { ...raw.info, streamSequence: seq } } });
+  const info = { value: { ...raw.info, streamSequence: seq } };
+  // The number is the sixth of nine tokens, or the eighth of more.
+  const tokens = raw.reply?.split(".");
+  tokens?.splice(tokens.length === 9 ? 5 : 7, 1, String(seq));
+  const reply = { value: tokens?.join(".") };
+  const msg: unknown = raw.msg && Object.create(raw.msg, { reply });
+  return Object.create(raw, { seq: { value: seq }, info, di: info, reply, msg: { value: msg } });
 }
 
 function failCopy(cause: unknown): never {

@@ -4,13 +4,14 @@
  * @module
  */
 
-import { JetStreamApiCodes, jetstreamManager } from "@nats-io/jetstream";
+import { jetstreamManager } from "@nats-io/jetstream";
 import type { ConsumerConfig, ConsumerInfo, JetStreamManager, StreamConfig } from "@nats-io/jetstream";
 import { headers, type NatsConnection } from "@nats-io/transport-node";
 import type { Broker, BrokerSettings, CopyWarning, Names, Session, Subscription, Warning } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
+import { denial, explain, hasCode, isMissing } from "./jetstream-errors.js";
 import { AckLimitWatch, ping } from "./jetstream-health.js";
-import { ackWaitDefaultNanos, denial, explain, hasCode, JetStreamSession, nanosPerMs } from "./jetstream-session.js";
+import { ackWaitDefaultNanos, JetStreamSession, nanosPerMs } from "./jetstream-session.js";
 import { Access, failStart } from "./permissions.js";
 
 /**
@@ -116,10 +117,6 @@ async function replayConsumer(
     }
     throw new ConfigError(`another consumer of stream ${stream.name} reads the dead letters; delete it to replay`, { cause });
   }
-}
-
-function isMissing(error: unknown): boolean {
-  return hasCode(error, JetStreamApiCodes.StreamNotFound, JetStreamApiCodes.ConsumerNotFound);
 }
 
 async function inspect(jsm: JetStreamManager, consumer: string, names: Names): Promise<BrokerSettings> {
