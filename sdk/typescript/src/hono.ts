@@ -39,6 +39,7 @@ export * from "./http/public-api.js";
 export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Context<E>>): MiddlewareHandler<E> {
   const settings = { ...settingsOf(options, webStatusMax), pattern };
   return async (c, next) => {
+    if (!Reflect.has(c.req, "matchedRoutes")) routeHelper ??= await loadRouteHelper();
     const { raw } = c.req;
     const before = fromFetch(c.newResponse(null).headers); // headers from earlier middleware
     const exchange = new Exchange<Context<E>>(settings, viewOf(c), c, before);
@@ -69,10 +70,26 @@ export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Cont
   };
 }
 
+type Routes = readonly { readonly method: string; readonly path: string }[];
+interface RouteHelper {
+  readonly matchedRoutes?: (c: Context) => Routes;
+}
+
+let routeHelper: RouteHelper | undefined;
+
+/**
+ * Hono 5 shows its routes only through hono/route. The specifier is not a literal, because Hono 4.7 and earlier lack
+ * that module, and bundlers would fail to resolve it. A bundled app therefore gets no helper.
+ */
+function loadRouteHelper(specifier = "hono/route"): Promise<RouteHelper> {
+  return import(/* webpackIgnore: true */ /* @vite-ignore */ specifier).then((helper: RouteHelper) => helper, () => ({}));
+}
+
 /** Returns the pattern of the route that comes next. Middleware is registered for the method "ALL". */
-function pattern({ req }: Pick<Context, "req">): string {
-  // eslint-disable-next-line @typescript-eslint/no-deprecated -- its successor, hono/route, is missing in early Hono 4
-  return maskPattern(req.matchedRoutes.slice(req.routeIndex).find((route) => route.method !== "ALL")?.path);
+function pattern(c: Context): string {
+  const req: { routeIndex: number; matchedRoutes?: Routes } = c.req;
+  const routes = req.matchedRoutes ?? routeHelper?.matchedRoutes?.(c);
+  return maskPattern(routes?.slice(req.routeIndex).find((route) => route.method !== "ALL")?.path);
 }
 
 /** Sets the response. Clearing it first stops Hono from merging in the previous response's headers. */

@@ -6,7 +6,7 @@ import { type IncomingMessage, request } from "node:http";
 import { inspect } from "node:util";
 import express from "express";
 import { SignJWT } from "jose";
-import { afterAll, beforeAll, describe, expect, inject, it, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { type Client, createClient } from "../../src/client.js";
 import { idempotent as expressIdempotent } from "../../src/express.js";
 import { type Backend, compositeKey, cookiePrincipal, headerKey, idempotent, PrincipalUnavailableError } from "../../src/fetch.js";
@@ -60,8 +60,7 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
     const send = () => post({ Cookie: "sid=secret" }, "/orders/secret1?token=secret");
     const { eventId } = await send();
     const record = await client.lookup("orders", eventId);
-    const hidesRoute = name === "fetch" || (name === "hono" && inject("versions")?.["hono"]?.startsWith("5.") === true);
-    expect(record.description).toEqual({ operation: hidesRoute ? "POST /orders/*" : "POST /orders/:id", reference: key });
+    expect(record.description).toEqual({ operation: name === "fetch" ? "POST /orders/*" : "POST /orders/:id", reference: key });
     expect(warn).toHaveBeenLastCalledWith(expect.any(String), expect.objectContaining({ problem: "outcome-unknown", eventId }));
     expect(inspect([record, warn.mock.lastCall], { depth: null })).not.toContain("secret");
     expect(JSON.parse((await send()).body)).toMatchObject({ status: 409, event_id: eventId });
