@@ -20,6 +20,7 @@ export default defineConfig({
     node: "src/node.ts",
     otel: "src/otel.ts",
     pg: "src/pg.ts",
+    protobuf: "src/protobuf.ts",
     rabbitmq: "src/brokers/rabbitmq.ts",
     sqs: "src/brokers/sqs.ts",
     testing: "src/testing.ts",

@@ -32,11 +32,11 @@ import type { Request, RequestHandler } from "express";
 import { maskPath, maskPattern } from "./http/description.js";
 import { Exchange } from "./http/exchange.js";
 import { fromNode } from "./http/headers.js";
-import { nodeStatusMax, serveNode } from "./http/node-adapter.js";
+import { nodeSettings, serveNode } from "./http/node-adapter.js";
 import { checkInternals, installedOnFinished } from "./http/node-internals.js";
 import { keepReadable, nodeView, readNodeBody } from "./http/node-request.js";
 import { sendReply } from "./http/node-reply.js";
-import { type IdempotencyOptions, settingsOf } from "./http/options.js";
+import type { IdempotencyOptions } from "./http/options.js";
 
 export * from "./http/public-api.js";
 
@@ -47,7 +47,7 @@ export * from "./http/public-api.js";
  */
 export function idempotent(options: IdempotencyOptions<Request>): RequestHandler {
   checkInternals(installedOnFinished());
-  const settings = { ...settingsOf(options, nodeStatusMax), pattern };
+  const settings = { ...nodeSettings(options), pattern };
   return (request, response, next) => {
     const before = fromNode(response.getHeaders());
     const exchange = new Exchange(settings, nodeView(request, request.originalUrl || request.url), request, before);

@@ -28,11 +28,11 @@ import { maskPattern } from "./http/description.js";
 import { Exchange } from "./http/exchange.js";
 import type { Identified } from "./http/adapter.js";
 import { fromNode } from "./http/headers.js";
-import { nodeStatusMax, serveNode } from "./http/node-adapter.js";
+import { nodeSettings, serveNode } from "./http/node-adapter.js";
 import { checkInternals } from "./http/node-internals.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
 import { sendReply } from "./http/node-reply.js";
-import { type IdempotencyOptions, type RequestSettings, settingsOf } from "./http/options.js";
+import type { IdempotencyOptions, RequestSettings } from "./http/options.js";
 import type { Reply } from "./http/problem.js";
 
 export * from "./http/public-api.js";
@@ -48,7 +48,7 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
   let settings: RequestSettings<FastifyRequest>;
   try {
     checkInternals();
-    settings = { ...settingsOf(options, nodeStatusMax), pattern: (request) => maskPattern(request.routeOptions.url) };
+    settings = { ...nodeSettings(options), pattern: (request) => maskPattern(request.routeOptions.url) };
   } catch (error) {
     done(error instanceof Error ? error : new Error(String(error)));
     return;

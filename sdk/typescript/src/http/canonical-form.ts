@@ -4,10 +4,10 @@
  * same bytes; sdk/vectors/README.md defines it. Every string here holds one byte per character.
  */
 
-import { type Bytes, latin1, latin1Text } from "./bytes.js";
+import { latin1, latin1Text } from "./bytes.js";
 import { unescape } from "./form-encoding.js";
 import type { RequestView } from "./key.js";
-import { queryOf } from "./fingerprint.js";
+import { type Content, queryOf, schemeForm } from "./fingerprint.js";
 
 /** Bounds the memory that a form of tiny fields can take. */
 const fieldsMax = 10_000;
@@ -19,7 +19,7 @@ interface Field {
 }
 
 /** Returns the canonical bytes of the query string and form body, or undefined if the body is not a well-formed form. */
-export function canonicalForm(view: RequestView, body: Uint8Array): Bytes | undefined {
+export function relaxedForm(view: RequestView, body: Uint8Array): Content | undefined {
   if (view.lines("Content-Encoding")[0]) return undefined;
   const contentType = view.lines("Content-Type")[0] ?? "";
   const mediaType = contentType.replace(/;.*/s, "").trim().toLowerCase();
@@ -28,7 +28,7 @@ export function canonicalForm(view: RequestView, body: Uint8Array): Bytes | unde
   else if (mediaType.startsWith("multipart/")) fields = multipartFields(contentType, latin1Text(body));
   if (mediaType === "multipart/form-data") fields = sorted(fields);
   if (fields.length === 0) return undefined;
-  return latin1(withLengths([latin1Text(queryOf(view)), mediaType, ...fields.map((field) => field.content)]));
+  return [schemeForm, latin1(withLengths([latin1Text(queryOf(view)), mediaType, ...fields.map((field) => field.content)]))];
 }
 
 function withLengths(parts: readonly string[]): string {

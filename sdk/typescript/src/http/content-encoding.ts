@@ -1,5 +1,6 @@
 /** Keeps a compressed response replayable to a retry that has a different Accept-Encoding. */
 
+import { type Bytes, copyOf } from "./bytes.js";
 import { joined } from "./headers.js";
 import { readStream } from "./read-stream.js";
 import type { RequestView } from "./key.js";
@@ -27,10 +28,16 @@ function accepts(acceptEncoding: string, coding: string): boolean {
 /** Decompresses the replay if the request does not accept its coding. */
 export async function decodeFor(view: RequestView, replay: Replay): Promise<Replay> {
   const coding = joined(replay.headers, "Content-Encoding").toLowerCase();
-  if ((coding !== "gzip" && coding !== "deflate") || accepts(view.lines("Accept-Encoding").join(","), coding)) return replay;
-  const stream = new Blob([replay.body]).stream().pipeThrough(new DecompressionStream(coding));
-  const decoded = await readStream(stream, decodedBytesMax);
-  if (decoded.read !== "BODY") return replay;
+  if (accepts(view.lines("Accept-Encoding").join(","), coding)) return replay;
+  const body = await decompress(replay.body, coding, decodedBytesMax);
+  if (body === undefined) return replay;
   const headers = new Map([...replay.headers].filter(([name]) => !encodedHeaders.includes(name)));
-  return { ...replay, headers, body: new Uint8Array(decoded.body) };
+  return { ...replay, headers, body };
+}
+
+/** Returns undefined unless the body is valid gzip or deflate, and holds at most `max` bytes. */
+export async function decompress(body: Uint8Array, coding: string, max: number): Promise<Bytes | undefined> {
+  if (coding !== "gzip" && coding !== "deflate") return undefined;
+  const decoded = await readStream(new Blob([copyOf(body)]).stream().pipeThrough(new DecompressionStream(coding)), max);
+  return decoded.read === "BODY" ? copyOf(decoded.body) : undefined;
 }

@@ -10,6 +10,7 @@ import type { RequestView } from "./key.js";
 // A scheme names how a digest was computed, and is stored with it. Change its version if the hashed content changes.
 const schemeRaw = "http-raw-sha256/v1";
 export const schemeForm = "http-form-sha256/v1";
+export const schemeProtobuf = "http-proto-sha256/v1";
 export const schemeIdOnly = "http-id-only/v1";
 
 const schemeBytesMax = 64;
@@ -32,7 +33,15 @@ export interface Fingerprint<R> {
   readonly content: (body: Uint8Array, query: Uint8Array, request: R) => Uint8Array | Promise<Uint8Array>;
 }
 
-/** Compares the query and the body byte for byte, even for forms. */
+/** The bytes that one digest covers. */
+export type Content = readonly [scheme: string, bytes: Uint8Array];
+
+export interface RelaxedFingerprint<R> extends Fingerprint<R> {
+  /** Returns the content of a second digest for `doRelaxed`, if the body has one. It decompresses at most `max` bytes. */
+  readonly relaxed?: (view: RequestView, body: Uint8Array, max: number) => Content | undefined | Promise<Content | undefined>;
+}
+
+/** Compares the query and the body byte for byte, even for forms and Protobuf. */
 export function rawContent(): Fingerprint<unknown> {
   return { scheme: schemeRaw, content: (body, query) => joinKey(query, body) };
 }

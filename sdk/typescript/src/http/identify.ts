@@ -4,9 +4,9 @@ import type { ClaimOptions } from "../api/call.js";
 import type { Grant, Result, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 import { messageOf, wellFormed } from "../encoding/text.js";
-import { canonicalForm } from "./canonical-form.js";
+import { relaxedForm } from "./canonical-form.js";
 import { describe } from "./description.js";
-import { doRelaxed, hashEventId, pathOf, queryOf, requestDigest, schemeForm } from "./fingerprint.js";
+import { type Content, doRelaxed, hashEventId, pathOf, queryOf, requestDigest } from "./fingerprint.js";
 import { alreadyClaimed } from "./key-action.js";
 import type { KeyFound, RequestView } from "./key.js";
 import type { RequestSettings } from "./options.js";
@@ -24,9 +24,6 @@ interface Refused {
 }
 
 type Found = { readonly found: "PASS" | "EVENT" } | Refused;
-
-/** The bytes that one digest covers. */
-type Content = readonly [scheme: string, bytes: Uint8Array];
 
 export class Identifier<R> {
   /** Undefined until the body has been read. */
@@ -72,8 +69,9 @@ export class Identifier<R> {
     } catch (error) {
       return { found: "REFUSED", problem: problems.bodyInvalid, detail: messageOf(error) };
     }
-    const form = settings.defaultFingerprint ? canonicalForm(view, body.body) : undefined;
-    if (form !== undefined) contents.push([schemeForm, form]);
+    const relax = settings.defaultFingerprint ? relaxedForm : settings.fingerprint.relaxed;
+    const relaxed = await relax?.(view, body.body, settings.requestBytesMax);
+    if (relaxed !== undefined) contents.push(relaxed);
     return this.#buildEvents(principal, key.key, contents, requests);
   }
 

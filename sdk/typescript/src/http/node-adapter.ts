@@ -1,6 +1,7 @@
 /** The code shared by the Express and Fastify adapters, whose handlers write to a Node.js response. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { protobufContent } from "../protobuf.js";
 import { restrictEncodings } from "./content-encoding.js";
 import type { Exchange } from "./exchange.js";
 import type { SendAction } from "./adapter.js";
@@ -10,11 +11,16 @@ import { hasBody } from "./node-request.js";
 import { sendReply } from "./node-reply.js";
 import { NodeCapture } from "./node-capture.js";
 import { disconnectSignal } from "./node-socket.js";
-import type { ResponseLimits } from "./options.js";
+import { type IdempotencyOptions, type RequestSettings, type ResponseLimits, settingsOf } from "./options.js";
 import type { Reply } from "./problem.js";
 
 /** The largest status that Node sends. */
-export const nodeStatusMax = 999;
+const nodeStatusMax = 999;
+
+export function nodeSettings<R>(options: IdempotencyOptions<R>): RequestSettings<R> {
+  const settings = settingsOf(options, nodeStatusMax);
+  return settings.defaultFingerprint ? { ...settings, fingerprint: protobufContent(), defaultFingerprint: false } : settings;
+}
 
 export interface NodeAdapter {
   readonly response: ServerResponse;

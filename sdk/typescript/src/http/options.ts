@@ -11,7 +11,7 @@ import { guardInFlight } from "./in-flight.js";
 import type { ServerErrors, StatusRules } from "./key-action.js";
 import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
-import { type Fingerprint, validateFingerprint, rawContent } from "./fingerprint.js";
+import { type Fingerprint, type RelaxedFingerprint, validateFingerprint, rawContent } from "./fingerprint.js";
 import { isRedirectTarget, type RedirectRules } from "./redirect.js";
 import { type Keying, type Scope, type TrailingSlash, validateKeying } from "./scope.js";
 
@@ -111,8 +111,8 @@ export interface IdempotencyOptions<R> {
   /** Paths or URLs, such as "/login". A redirect to one releases the key, so the app must send it before any effect. */
   readonly retryRedirects?: readonly string[];
   /**
-   * Defines what must be identical in every retry. The default is like `rawContent()`, but it
-   * ignores a multipart boundary and the order of form fields.
+   * Defines what must be identical in every retry. The default is like `rawContent()`, but it ignores a multipart boundary
+   * and the order of form fields. In Express and Fastify it is `protobufContent()`, from `@warifu/client/protobuf`.
    */
   readonly fingerprint?: Fingerprint<R>;
   /**
@@ -211,7 +211,7 @@ export interface RequestSettings<R> extends Settings, Keying<R> {
   readonly cors: IdempotencyOptions<R>["cors"];
   readonly key: KeySource<R>;
   readonly path: ((request: R) => string) | undefined;
-  readonly fingerprint: Fingerprint<R>;
+  readonly fingerprint: RelaxedFingerprint<R>;
   readonly time: ((request: R, key: string) => Date | undefined) | undefined;
 }
 

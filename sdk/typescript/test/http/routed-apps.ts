@@ -52,6 +52,7 @@ export const routedApps: Record<string, CreateApp> = {
     if (cors?.mounted === "before") await app.register(fastifyCors, { ...policy(cors), hook: "preHandler" });
     await app.register(idempotency, options);
     if (cors?.mounted === "after") await app.register(fastifyCors, { ...policy(cors), hook: "preHandler" });
+    app.addContentTypeParser("*", { parseAs: "buffer" }, (_, body, done) => done(null, body));
     app.post(path, async (_, reply) => {
       const { status, headers = {} } = await handle();
       return reply.code(status).headers(headers).send();
