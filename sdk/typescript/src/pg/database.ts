@@ -4,6 +4,7 @@ import { isBytes } from "../encoding/text.js";
 import { checkCancellable } from "./cancel.js";
 import type { ConnectionPool, Queryable, QueryFn, TransactionClient } from "./driver.js";
 import type { Executor } from "./executor.js";
+import { Checkout } from "./libraries/checkout.js";
 import { drizzle } from "./libraries/drizzle.js";
 import { knex } from "./libraries/knex.js";
 import { kysely } from "./libraries/kysely.js";
@@ -22,6 +23,27 @@ const supported = "node-postgres, Drizzle, Kysely, Knex, TypeORM, postgres.js or
 /** The transactions that `inbox.run` has open through an executor. They need no check and may come from any library. */
 export const openTransactions = new WeakMap<object, Queryable>();
 
+/** The executor of a built-in library. Its `runTransaction` needs no checkout, but only then can the connection be closed. */
+class LibraryExecutor implements Executor<object> {
+  constructor(private readonly library: Library<object>, private readonly db: object) {}
+
+  runTransaction(work: (tx: object) => Promise<void>, checkout = new Checkout()): Promise<unknown> {
+    return this.library.transaction(this.db, work, checkout);
+  }
+
+  runQuery(text: string, values: (string | null)[], tx = this.db): Promise<readonly unknown[]> {
+    return this.library.query(tx, text, values);
+  }
+}
+
+/** One executor for each pool, so that it can identify the pool. */
+const executors = new WeakMap<object, LibraryExecutor>();
+
+/** Calls `runTransaction`. A caller's own executor gets no second argument, which it could mistake for options. */
+export function runTransaction(executor: Executor<object>, work: (tx: object) => Promise<void>, checkout: Checkout): Promise<unknown> {
+  return executor instanceof LibraryExecutor ? executor.runTransaction(work, checkout) : executor.runTransaction(work);
+}
+
 export function isExecutor(db: object): db is Executor<object> {
   return hasMethods(db, "runTransaction", "runQuery");
 }
@@ -31,10 +53,9 @@ export function poolOf(caller: string, db: object): ConnectionPool | Executor<ob
   if (isExecutor(db)) return db;
   const library = libraries.find((l) => l.matches(db));
   if (library?.isPool(db) === true) {
-    return {
-      runTransaction: (work) => library.transaction(db, work),
-      runQuery: (text, values, tx = db) => library.query(tx, text, values),
-    };
+    const executor = executors.get(db) ?? new LibraryExecutor(library, db);
+    executors.set(db, executor);
+    return executor;
   }
   // A nested transaction would commit nothing, and concurrent ones on a single connection would mix.
   if (library !== undefined || hasMethods(db, "escapeLiteral")) {

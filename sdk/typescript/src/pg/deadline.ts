@@ -6,6 +6,8 @@ import { WarifuError } from "../api/error.js";
 
 /** Bounds a COMMIT or ROLLBACK. Both ignore the caller's signal, because an interrupted commit has an unknown outcome. */
 export const endTimeoutMs = 10_000;
+/** Bounds the wait for a library's connection while abandoned transactions hold part of its pool. */
+export const stuckPoolTimeoutMs = 30_000;
 /** How long a cancelled handler has to return before it loses its connection. */
 export const abandonAfterMs = 250;
 

@@ -7,9 +7,9 @@ import type { InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
 import { cancelStatement, checkCancellable } from "./cancel.js";
 import type { Answer, ConnectionPool, PooledClient, QueryFn } from "./driver.js";
-import { isExecutor, queryableOf } from "./database.js";
+import { isExecutor } from "./database.js";
 import type { Executor } from "./executor.js";
-import { transactThrough } from "./executor-transaction.js";
+import { readBack, transactThrough } from "./executor-transaction.js";
 import { DeadlineError, endTimeoutMs, supervise, withTimeout, abortError, throwIfAborted, unlessAborted } from "./deadline.js";
 import { isTxEnded } from "./driver.js";
 import { microseconds, type Settings } from "./config.js";
@@ -146,14 +146,8 @@ async function runOnceThrough(executor: Executor<object>, run: RunCall): Promise
  * instead, and the libraries still report success.
  */
 async function confirmCommit(executor: Executor<object>, run: RunCall, recordedAt: Date | undefined): Promise<void> {
-  try {
-    const key = await keyHash(run.tenant, run.event);
-    const reading = queryableOf("inbox: run", executor).query(run.settings.statements.recorded, [key]);
-    const { rows } = await withTimeout(reading, endTimeoutMs, "confirm the commit");
-    if (rows.some((row) => Number(rowReader(row)("recorded_ms")) === recordedAt?.getTime())) return;
-  } catch (error) {
-    throw new CommitError(error);
-  }
+  const rows = await readBack(executor, run.settings.statements.recorded, [await keyHash(run.tenant, run.event)]);
+  if (rows.some((row) => Number(rowReader(row)("recorded_ms")) === recordedAt?.getTime())) return;
   throw new CommitError(new Error("inbox: the database rolled back instead of committing; await every query"));
 }
 

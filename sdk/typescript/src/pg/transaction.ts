@@ -2,10 +2,9 @@
 
 import { WarifuError } from "../api/error.js";
 import { messageOf } from "../encoding/text.js";
-import { isExecutor, poolOf, queryableOf } from "./database.js";
-import { endTimeoutMs, withTimeout } from "./deadline.js";
+import { isExecutor, poolOf } from "./database.js";
 import type { ConnectionPool } from "./driver.js";
-import { transactThrough } from "./executor-transaction.js";
+import { readBack, transactThrough } from "./executor-transaction.js";
 import type { Database, Executor, TransactionOf } from "./executor.js";
 import { savepoint } from "./queries.js";
 import { rowReader } from "./record.js";
@@ -54,10 +53,7 @@ async function commitThrough<T>(executor: Executor<object>, work: (tx: object) =
     const { rows } = await query("SELECT pg_current_xact_id()::TEXT AS id");
     return { result, id: rowReader(rows[0])("id") };
   });
-  const reading = queryableOf("transaction", executor).query("SELECT pg_xact_status($1::XID8) AS status", [id]);
-  const { rows } = await withTimeout(reading, endTimeoutMs, "confirm the commit").catch((error: unknown) => {
-    throw new CommitError(error);
-  });
+  const rows = await readBack(executor, "SELECT pg_xact_status($1::XID8) AS status", [id]);
   if (rowReader(rows[0]).raw("status") === "committed") return result;
   throw new CommitError(new Error("the database rolled back instead of committing; await every query"));
 }

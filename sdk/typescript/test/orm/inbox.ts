@@ -112,6 +112,18 @@ export function inboxTests(rig: Rig): void {
     expect(await rig.state()).toEqual(once);
   });
 
+  test("queries that arrive while the ROLLBACK waits commit nothing", async () => {
+    const late: Promise<unknown>[] = [];
+    let timer: NodeJS.Timeout | undefined;
+    await expect(rig.run((tx) => {
+      late.push(rig.raw(tx, "DO 'BEGIN PERFORM pg_sleep(0.05); END'").catch(ignore));
+      timer = setInterval(() => late.push(rig.insert(tx).catch(ignore), rig.library.nested(tx, rig.insert).catch(ignore)), 5);
+      return rig.column("SELECT 1").then(() => Promise.reject(failure));
+    }).finally(() => clearInterval(timer))).rejects.toThrow();
+    await Promise.all(late);
+    expect(await rig.state()).toEqual(nothing);
+  });
+
   test.each([true, false])("an unfinished nested transaction does not affect later ones (handler throws: %s)", async (throws) => {
     const [entered, resume] = [latch(), latch()];
     let nested: Promise<unknown> | undefined;

@@ -12,6 +12,7 @@ import postgres3 from "postgres3";
 import { DataSource, EntitySchema, type EntityManager } from "typeorm";
 import { expectTypeOf } from "vitest";
 import type { Database, Transaction, TransactionOf } from "../../src/pg.js";
+import { hasMethods } from "../../src/pg/shape.js";
 import type { Place } from "../pg/postgres.js";
 import { PrismaClient } from "./generated/client.js";
 
@@ -44,12 +45,12 @@ const ledger = pgTable("ledger", { eventId: text() });
 const ignore = (): undefined => undefined;
 
 function poolAt(place: Place): pg.Pool {
-  return new pg.Pool({ ...place, max, types }).on("error", ignore).on("connect", (client) => client.on("error", ignore));
+  return new pg.Pool({ ...place, max, types }).on("error", ignore);
 }
 
 function postgresOptions({ options, ...place }: Place) {
   const custom = { to: 17, from: parsed, parse, serialize: String };
-  return { ...place, max, onnotice: ignore, connection: { options }, types: { custom } };
+  return { ...place, max, backoff: () => 0, onnotice: ignore, connection: { options }, types: { custom } };
 }
 
 /** Converts keys at every depth, as a typical postProcessResponse hook does. */
@@ -108,7 +109,8 @@ export const libraries: Record<string, (place: Place) => Library | Promise<Libra
   Kysely: (place) => {
     type Tables = { ledger: { eventId: string } };
     const plugins = [new CamelCasePlugin(), new ParseJSONResultsPlugin()];
-    const db = new Kysely<Tables>({ dialect: new PostgresDialect({ pool: poolAt(place) }), plugins });
+    const pool = poolAt(place).on("connect", (client) => client.on("error", ignore));
+    const db = new Kysely<Tables>({ dialect: new PostgresDialect({ pool }), plugins });
     expectTypeOf<TransactionOf<typeof db>>().toEqualTypeOf<KyselyTransaction<Tables>>();
     return library(db, {
       insert: (tx, eventId) => tx.insertInto("ledger").values({ eventId }).execute(),
@@ -180,7 +182,10 @@ export const libraries: Record<string, (place: Place) => Library | Promise<Libra
       insert: (tx, eventId) => tx.entry.create({ data: { eventId } }),
       raw: (tx, statement) => tx.$executeRawUnsafe(statement),
       transaction: (work) => db.$transaction(work),
-      nested: (tx, work) => tx.$transaction(work),
+      // Nested transactions need Prisma 7.5.
+      nested: (tx, work) => hasMethods(tx, "$transaction")
+        ? tx.$transaction(work)
+        : withSavepoint((statement) => tx.$executeRawUnsafe(statement), () => work(tx)),
       close: () => db.$disconnect(),
     });
   },

@@ -1,21 +1,33 @@
 /** Recovery from connections that are reset or go silent. */
 
 import { connect, createServer, Socket } from "node:net";
-import { expect, onTestFinished, test } from "vitest";
-import { hangTimeoutMs } from "../time.js";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { transaction } from "../../src/pg.js";
+import { endTimeoutMs, stuckPoolTimeoutMs } from "../../src/pg/deadline.js";
+import { hangTimeoutMs, waitUntil } from "../time.js";
 import { listen } from "../listen.js";
-import { max } from "./libraries.js";
-import { event, ignore, inbox, type Rig } from "./rig.js";
+import { max, type Library } from "./libraries.js";
+import { event, failure, ignore, inbox, latch, type Rig } from "./rig.js";
 
 const statements = { BEGIN: /begin|start transaction/i, "the record": /warifu_inbox/, "the effect": /ledger/, COMMIT: /\bcommit;?\0/i };
 
 export function networkTests(rig: Rig, name: string): void {
-  // docs/orms.md states that postgres.js 3 itself can hang after a reset.
-  if (!name.endsWith("postgres.js 3")) {
-    test.each(Object.entries(statements))("retries and frees the connection after a reset at %s", async (_, statement) => {
-      await deliverDespite(rig, statement, (client) => client.resetAndDestroy());
-    });
-  }
+  test.each(Object.entries(statements))("retries and frees the connection after a reset at %s", async (_, statement) => {
+    await deliverDespite(rig, statement, (client) => client.resetAndDestroy());
+  });
+
+  test("retries after a reset with queued queries, or in a nested transaction", async () => {
+    const burst = (library: Library, tx: object) => Promise.all(["e", "e", "e"].map(async (id) => library.insert(tx, id)));
+    for (const statement of [/ledger/, /savepoint/i]) {
+      const { library } = await connectThrough(rig, statement, (client) => client.resetAndDestroy());
+      await inbox.run(library.db, { ...event, id: statement.source }, (tx) => library.nested(tx, (t) => burst(library, t)).then(ignore));
+    }
+    expect(await rig.state()).toEqual([Array<string>(6).fill("e"), 2]);
+  });
+
+  if (name === "Drizzle") readBackTest(rig);
+  if (name === "Kysely" || name === "Prisma") hiddenConnectionTests(rig);
+  else abortTests(rig, name);
 
   if (!name.includes("postgres.js")) {
     test("a socket timeout frees silent connections", async () => {
@@ -31,16 +43,139 @@ export function networkTests(rig: Rig, name: string): void {
   }
 }
 
-/** Delivers an event through a proxy that replaces `statement` with `fault`, once for each slot of the pool. */
+function abortTests(rig: Rig, name: string): void {
+  // postgres.js reveals a transaction's connection only after BEGIN.
+  const silent = Object.entries(statements).slice(name.includes("postgres.js") ? 1 : 0, -1);
+  test.each(silent)("an abort frees a connection that is silent at %s", async (_, statement) => {
+    const { library } = await fillPool(rig, statement);
+    await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore));
+    expect(await rig.state()).toEqual([["e"], 1]);
+  });
+
+  test.each(["COMMIT", "ROLLBACK"])("closes a connection that is silent at %s", async (end) => {
+    const silenced = latch();
+    let closed = false;
+    const { library } = await connectThrough(rig, new RegExp(`${end};?\0`, "i"), (client) => {
+      client.on("close", () => (closed = true));
+      silenced.open();
+    });
+    useFakeTimeouts();
+    const ending = transaction(library.db, () => (end === "COMMIT" ? Promise.resolve() : Promise.reject(failure))).catch(ignore);
+    await silenced.opened;
+    await vi.advanceTimersByTimeAsync(endTimeoutMs);
+    await ending;
+    await waitUntil(() => closed);
+  });
+
+  // Version 3 crashes the process if its cancel request fails.
+  if (name.endsWith("postgres.js 3")) return;
+  test("an abort cancels the running statement", async () => {
+    const abort = new AbortController();
+    const sleeping = () => rig.column("SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'");
+    const running = rig.run((tx) => rig.raw(tx, "DO 'BEGIN PERFORM pg_sleep(3600); END'"), abort.signal);
+    await waitUntil(async () => (await sleeping()).length > 0);
+    abort.abort();
+    await expect(running).rejects.toThrow();
+    await waitUntil(async () => (await sleeping()).length === 0);
+  });
+}
+
+function hiddenConnectionTests(rig: Rig): void {
+  test("a delivery fails instead of waiting for a pool of silent connections", async () => {
+    const { library, sockets } = await fillPool(rig, /ledger/);
+    useFakeTimeouts();
+    const handler = vi.fn();
+    const failing = inbox.run(library.db, event, handler).catch((error: unknown) => error);
+    await vi.advanceTimersByTimeAsync(stuckPoolTimeoutMs);
+    expect(await failing).toMatchObject({ kind: "UNAVAILABLE", notApplied: true });
+    vi.useRealTimers();
+    for (const socket of sockets) socket.destroy();
+    await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore));
+    expect([handler.mock.calls, await rig.state()]).toEqual([[], [["e"], 1]]);
+  });
+
+  test("a delivery keeps waiting for a pool that is only busy", async () => {
+    const [full, resume] = [latch(), latch()];
+    let held = 0;
+    const holders = Array.from({ length: max }, () => transaction(rig.library.db, () => {
+      if (++held === max) full.open();
+      return resume.opened;
+    }));
+    await full.opened;
+    useFakeTimeouts();
+    const waiting = rig.run(rig.insert);
+    await vi.advanceTimersByTimeAsync(2 * stuckPoolTimeoutMs).finally(resume.open);
+    await Promise.all([...holders, waiting]);
+    expect(await rig.state()).toEqual([["e"], 1]);
+  });
+}
+
+function readBackTest(rig: Rig): void {
+  test("a delivery fails instead of waiting for connections that went silent after their commits", async () => {
+    const { library, sockets } = await connectThrough(rig, /pg_xact_status/, ignore);
+    onTestFinished(() => sockets.forEach((socket) => socket.destroy()));
+    useFakeTimeouts();
+    for (let i = 0; i <= max; i++) {
+      const failing = transaction(library.db, () => Promise.resolve()).catch((error: unknown) => error);
+      await waitUntil(() => sockets.length > i || i === max);
+      await vi.advanceTimersByTimeAsync(stuckPoolTimeoutMs);
+      expect(await failing).toMatchObject({ kind: "UNAVAILABLE", notApplied: i === max });
+    }
+  });
+}
+
+function useFakeTimeouts(): void {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"], shouldAdvanceTime: true, advanceTimeDelta: 1 });
+  onTestFinished(() => void vi.useRealTimers());
+}
+
+/** Aborts one delivery for each slot of the pool, once its connection is silent at `statement`. */
+async function fillPool(rig: Rig, statement: RegExp): Promise<Proxied> {
+  const abort = new AbortController();
+  const proxied = await connectThrough(rig, statement, ignore);
+  const { library, sockets } = proxied;
+  const deliveries: Promise<unknown>[] = [];
+  for (let i = 0; i < max; i++) {
+    const insert = async (tx: object) => library.insert(tx, "aborted").then(ignore);
+    deliveries.push(inbox.run(library.db, { ...event, id: String(i) }, insert, { signal: abort.signal }).catch((e: unknown) => e));
+    await waitUntil(() => sockets.length > i);
+  }
+  abort.abort();
+  expect(await Promise.all(deliveries)).toMatchObject(Array<object>(max).fill({ kind: "CANCELED" }));
+  return proxied;
+}
+
+/** Delivers an event, although each slot of the pool meets `fault` once. */
 async function deliverDespite(rig: Rig, statement: RegExp, fault: (client: Socket) => unknown, settings = {}): Promise<void> {
-  let faults = 0;
+  const { library, sockets } = await connectThrough(rig, statement, fault, settings);
+  await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore), { signal: AbortSignal.timeout(hangTimeoutMs) });
+  expect([sockets.length, await rig.state()]).toEqual([max, [["e"], 1]]);
+  // Every slot still works.
+  const full = latch();
+  let held = 0;
+  await Promise.all(Array.from({ length: max }, () => transaction(library.db, () => {
+    if (++held === max) full.open();
+    return full.opened;
+  })));
+}
+
+interface Proxied {
+  readonly library: Library;
+  /** The connections that met the fault. They forward nothing afterwards. */
+  readonly sockets: Socket[];
+}
+
+/** Connects through a proxy that replaces `statement` with `fault`, once for each slot of the pool. */
+async function connectThrough(rig: Rig, statement: RegExp, fault: (client: Socket) => unknown, settings = {}): Promise<Proxied> {
+  const sockets: Socket[] = [];
   const proxy = createServer({ noDelay: true }, (client) => {
     const upstream = connect(rig.place.port, rig.place.host).setNoDelay();
     upstream.on("error", ignore).pipe(client);
     client.on("error", ignore).on("close", () => upstream.destroy());
     client.on("data", (data: Buffer) => {
-      if (faults < max && statement.test(data.toString("latin1"))) {
-        faults++;
+      if (sockets.includes(client)) return;
+      if (sockets.length < max && statement.test(data.toString("latin1"))) {
+        sockets.push(client);
         fault(client);
       } else upstream.write(data);
     });
@@ -48,6 +183,5 @@ async function deliverDespite(rig: Rig, statement: RegExp, fault: (client: Socke
   onTestFinished(() => void proxy.close());
   const library = await rig.connect({ ...rig.place, ...settings, host: "127.0.0.1", port: await listen(proxy) });
   onTestFinished(() => library.close().then(ignore));
-  await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore), { signal: AbortSignal.timeout(hangTimeoutMs) });
-  expect([faults, await rig.state()]).toEqual([max, [["e"], 1]]);
+  return { library, sockets };
 }

@@ -3,8 +3,9 @@
 import type { ConnectionPool, PooledClient } from "../driver.js";
 import { hasMethods, member } from "../shape.js";
 import { UnsupportedLibraryError } from "../unsupported.js";
+import type { Checkout } from "./checkout.js";
 import { QueryGuard, rowsOf, type Library } from "./library.js";
-import { guardsItself, guardSql } from "./postgres-js.js";
+import { guardTransaction, type Sql } from "./postgres-js.js";
 
 interface Drizzle {
   /** Set by `withReplicas`. */
@@ -17,6 +18,8 @@ interface Drizzle {
 
 /** The sessions whose commits are watched. */
 const watched = new WeakSet();
+/** The node-postgres clients that have an error listener. */
+const listened = new WeakSet();
 
 export const drizzle: Library<Drizzle> = {
   matches: (db) => hasMethods(db, "execute", "transaction", "selectDistinctOn"),
@@ -30,16 +33,19 @@ export const drizzle: Library<Drizzle> = {
     }
     return rowsOf(await db.execute(query));
   },
-  transaction: (db, work) => {
+  transaction: (db, work, checkout) => {
     const guard = new QueryGuard();
     const verifying = async (tx: Drizzle): Promise<void> => {
-      if (!guardsItself(clientOf(tx))) await guard.verify(db, "Drizzle", (text) => tx.execute(text));
+      await guard.verify(db, "Drizzle", (text) => tx.execute(text));
       await work(tx);
     };
     return guard.run(verifying, (guarded) =>
-      withoutLeak(db.$primary ?? db, (own) => own.transaction((tx) => {
+      withoutLeak(db.$primary ?? db, checkout, (own) => own.transaction((tx) => {
         if (tx.session === own.session) throw noConnectionError();
-        tx.session.client = guardClient(clientOf(tx), guard);
+        const client = clientOf(tx);
+        tx.session.client = hasMethods(client, "unsafe")
+          ? guardTransaction(clientOf(own), client as Sql, guard, checkout)
+          : withQuery(client, guard.queryOf(client as Client)); // a node-postgres client
         return guarded(tx);
       })));
   },
@@ -49,6 +55,7 @@ export const drizzle: Library<Drizzle> = {
     // postgres.js reports the rollback itself.
     if (!hasMethods(client, "escapeLiteral") || watched.has(tx.session)) return;
     watched.add(tx.session);
+    survive(client);
     tx.session.client = withQuery(client, checkingCommit(client as Client)); // a node-postgres client
   },
 };
@@ -76,18 +83,32 @@ function checkingCommit(client: Client): Client["query"] {
   };
 }
 
+/** A checked-out connection that breaks emits "error". Drizzle adds no listener, so that would crash the process. */
+function survive(client: Pick<PooledClient, "on">): void {
+  if (!listened.has(client)) client.on?.("error", () => undefined); // its next statement fails
+  listened.add(client);
+}
+
 /** Closes a node-postgres connection that `use` acquires and does not release, as Drizzle does when BEGIN fails. */
-async function withoutLeak(db: Drizzle, use: (db: Drizzle) => Promise<unknown>): Promise<unknown> {
+async function withoutLeak(db: Drizzle, checkout: Checkout, use: (db: Drizzle) => Promise<unknown>): Promise<unknown> {
   if (!hasMethods(clientOf(db), "connect")) return use(db);
   const pool = db.session.client as ConnectionPool; // checked above
   const held = new Set<PooledClient>();
   const connect = async (): Promise<PooledClient> => {
     const client = await pool.connect();
     const release = client.release.bind(client);
+    try {
+      checkout.holdClient(client);
+    } catch (error) {
+      release();
+      throw error;
+    }
+    survive(client);
     held.add(client);
     // The pool assigns a new `release` at every checkout.
     client.release = (destroy) => {
       held.delete(client);
+      checkout.release();
       release(destroy);
     };
     return client;
@@ -102,11 +123,6 @@ async function withoutLeak(db: Drizzle, use: (db: Drizzle) => Promise<unknown>):
 /** Returns a view of `base` with one property replaced. */
 function overriding<T extends object, K extends keyof T>(base: T, name: K, value: T[K]): T {
   return Object.create(base, { [name]: { value } }) as T; // it inherits everything else
-}
-
-function guardClient(client: object, guard: QueryGuard): object {
-  if (hasMethods(client, "unsafe")) return guardSql(client, guard);
-  return withQuery(client, guard.queryOf(client as Client)); // a node-postgres client
 }
 
 function withQuery(client: object, query: unknown): object {

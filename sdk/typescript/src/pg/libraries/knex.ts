@@ -1,9 +1,15 @@
 /** Knex, which itself rejects queries that outlive their transaction. */
 
 import { hasMethods } from "../shape.js";
+import type { Checkout } from "./checkout.js";
 import { rowsOf, type Library } from "./library.js";
 
+interface Connection {
+  query(text: string): Promise<unknown>;
+}
+
 interface Knex {
+  readonly client: { acquireConnection(): Promise<Connection>; releaseConnection(connection: Connection): Promise<unknown> };
   readonly isTransaction?: boolean;
   readonly parentTransaction?: Knex;
   readonly executionPromise: Promise<unknown>;
@@ -11,7 +17,7 @@ interface Knex {
   commit: (value?: unknown) => Promise<unknown>;
   rollback(error: unknown): Promise<unknown>;
   raw(text: string, bindings: unknown[]): Promise<unknown>;
-  transaction(work: (tx: Knex) => Promise<void>): Promise<unknown>;
+  transaction(work: (tx: Knex) => Promise<void>, config: { connection: Connection }): Promise<unknown>;
 }
 
 /** The transactions whose commits are watched. */
@@ -24,9 +30,24 @@ export const knex: Library<Knex> = {
     const bindings = Array.from(text.matchAll(/\$(\d+)/g), (match) => values[Number(match[1]) - 1]);
     return rowsOf(await db.raw(text.replace(/\$\d+/g, "?"), bindings));
   },
-  transaction: (db, work) => db.transaction(work),
+  transaction,
   watchCommit,
 };
+
+async function transaction(db: Knex, work: (tx: Knex) => Promise<void>, checkout: Checkout): Promise<void> {
+  const connection = await db.client.acquireConnection();
+  try {
+    checkout.holdClient(connection);
+    await db.transaction(work, { connection }).catch(async (error: unknown) => {
+      // Knex stops waiting for a ROLLBACK after 5 s. The connection must not return to the pool before it answers.
+      await connection.query("SELECT 1").catch(() => undefined);
+      throw error;
+    });
+  } finally {
+    checkout.release();
+    await db.client.releaseConnection(connection);
+  }
+}
 
 /** Knex's own `commit` resolves even if the COMMIT fails. Only `executionPromise` has the error. */
 function watchCommit(tx: Knex): void {

@@ -4,6 +4,7 @@ import { member } from "../shape.js";
 import { TransactionControlError } from "../transaction-control.js";
 import { controlStatement } from "../transaction-control-sql.js";
 import { UnsupportedLibraryError } from "../unsupported.js";
+import type { Checkout } from "./checkout.js";
 
 /** Adapts one library. `H` declares the members that the adapter uses, of both its pools and its transactions. */
 export interface Library<H extends object> {
@@ -12,8 +13,8 @@ export interface Library<H extends object> {
   /** False for a transaction or a single connection. */
   isPool(handle: H): boolean;
   query(handle: H, text: string, values: (string | null)[]): Promise<readonly unknown[]>;
-  /** Keeps the contract of `Executor.runTransaction`. */
-  transaction(pool: H, work: (tx: H) => Promise<void>): Promise<unknown>;
+  /** Keeps the contract of `Executor.runTransaction`, and registers the connection with `checkout` if it can reach it. */
+  transaction(pool: H, work: (tx: H) => Promise<void>, checkout: Checkout): Promise<unknown>;
   /** Makes the commit of the caller's own transaction throw if PostgreSQL rolls back instead. */
   watchCommit?(tx: H): void | Promise<void>;
 }
@@ -37,6 +38,8 @@ export class QueryGuard {
   private state: "open" | "COMMIT" | "ROLLBACK" | "ended" = "open";
   private violation: Error | undefined;
   private queries = 0;
+  private lost: Error | undefined;
+  private onLost: ((error: Error) => void) | undefined;
 
   /**
    * Throws unless the statement that `send` runs passes through the guard. A guard hooks into its library's internals, so an
@@ -52,17 +55,27 @@ export class QueryGuard {
 
   /** Runs `work` in the transaction that `begin` opens. */
   async run<H>(work: (tx: H) => Promise<void>, begin: (guarded: (tx: H) => Promise<void>) => Promise<unknown>): Promise<void> {
+    const lost = new Promise<never>((_, reject) => (this.onLost = reject));
     try {
-      await begin(async (tx) => {
+      await Promise.race([lost, begin(async (tx) => {
         const [result] = await Promise.allSettled([work(tx)]);
-        // postgres.js 3 has already reported a lost connection. If this returned, it would write to the closed socket and crash.
+        // The connection is lost. If this returned, postgres.js 3 would write to the closed socket and crash.
         if (this.state === "ended") await new Promise(() => undefined);
         this.state = result.status === "fulfilled" ? "COMMIT" : "ROLLBACK";
         if (result.status === "rejected") throw result.reason;
-      });
+      })]);
     } finally {
       this.state = "ended";
     }
+  }
+
+  /** Ends the transaction with `error`, without the library. Returns false if it has already ended. */
+  lose(error: Error): boolean {
+    if (this.state === "ended") return false;
+    this.state = "ended";
+    this.lost = error;
+    this.onLost?.(error);
+    return true;
   }
 
   /** Returns the error for a query that comes too late or, if its text is known, would end the transaction early. */
@@ -74,7 +87,7 @@ export class QueryGuard {
       return this.violation;
     }
     if (this.state !== "ended" && (control === this.state || control === "ROLLBACK")) return undefined;
-    return new TransactionControlError("use tx after its transaction has ended; await every query");
+    return this.lost ?? new TransactionControlError("use tx after its transaction has ended; await every query");
   }
 
   /** Returns a guarded form of the `query` method of a node-postgres client or a TypeORM query runner. */

@@ -1,6 +1,7 @@
 /** TypeORM's DataSource, EntityManager and QueryRunner. */
 
 import { hasMethods, member } from "../shape.js";
+import type { Checkout } from "./checkout.js";
 import { QueryGuard, rowsOf, type Library } from "./library.js";
 import { watchNextCommit, type Send } from "./silent-rollback.js";
 
@@ -12,6 +13,7 @@ interface TypeOrm {
 interface QueryRunner {
   readonly manager: TypeOrm;
   query: (...args: unknown[]) => unknown;
+  connect(): Promise<object>;
   startTransaction(): Promise<void>;
   commitTransaction(): Promise<void>;
   rollbackTransaction(): Promise<void>;
@@ -28,7 +30,7 @@ export const typeOrm: Library<TypeOrm> = {
     const rows = rowsOf(await db.query(text, values));
     return Array.isArray(rows[0]) ? rowsOf(rows[0]) : rows; // UPDATE and DELETE return [rows, count]
   },
-  transaction: (db, work) => {
+  transaction: (db, work, checkout) => {
     // An EntityManager refers to its DataSource, which version 0.3 calls its connection.
     const source = (member(db, "dataSource") ?? member(db, "connection") ?? db) as { createQueryRunner(): QueryRunner };
     const guard = new QueryGuard();
@@ -36,7 +38,7 @@ export const typeOrm: Library<TypeOrm> = {
       await guard.verify(db, "TypeORM", (text) => tx.query(text, []));
       await work(tx);
     };
-    return guard.run(verifying, (guarded) => transact(source.createQueryRunner(), guard, guarded));
+    return guard.run(verifying, (guarded) => transact(source.createQueryRunner(), guard, checkout, guarded));
   },
   watchCommit: (tx) => {
     const runner = (tx.queryRunner ?? tx) as { query: Send }; // `tx` is an EntityManager or its QueryRunner
@@ -48,10 +50,11 @@ export const typeOrm: Library<TypeOrm> = {
  * Replaces TypeORM's `transaction`. While a nested transaction is unfinished, that ends only the savepoint, and returns the
  * connection to the pool with its transaction open.
  */
-async function transact(runner: QueryRunner, guard: QueryGuard, work: (tx: TypeOrm) => Promise<void>): Promise<void> {
+async function transact(runner: QueryRunner, guard: QueryGuard, checkout: Checkout, work: (tx: TypeOrm) => Promise<void>): Promise<void> {
   const unguarded = runner.query.bind(runner);
   ownRunners.add(runner);
   try {
+    checkout.holdClient(await runner.connect());
     await runner.startTransaction();
     runner.query = guard.queryOf(runner);
     await work(runner.manager);
@@ -61,6 +64,7 @@ async function transact(runner: QueryRunner, guard: QueryGuard, work: (tx: TypeO
     await runner.rollbackTransaction().catch(() => unguarded("ROLLBACK")).catch(() => undefined);
     throw error;
   } finally {
+    checkout.release();
     await runner.release();
   }
 }
