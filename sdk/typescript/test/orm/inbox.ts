@@ -124,6 +124,24 @@ export function inboxTests(rig: Rig): void {
     expect(await rig.state()).toEqual(nothing);
   });
 
+  test("a nested transaction that ends during the ROLLBACK commits nothing", async () => {
+    const [entered, resume] = [latch(), latch()];
+    const late: Promise<unknown>[] = [];
+    await expect(rig.run(async (tx) => {
+      await rig.insert(tx);
+      late.push(rig.library.nested(tx, (inner) => {
+        late.push(rig.raw(inner, "DO 'BEGIN PERFORM pg_sleep(0.05); END'").catch(ignore));
+        entered.open();
+        return resume.opened;
+      }).catch(ignore));
+      await entered.opened;
+      setTimeout(resume.open, 10);
+      throw failure;
+    })).rejects.toThrow();
+    await Promise.all(late);
+    expect(await rig.state()).toEqual(nothing);
+  });
+
   test.each([true, false])("an unfinished nested transaction does not affect later ones (handler throws: %s)", async (throws) => {
     const [entered, resume] = [latch(), latch()];
     let nested: Promise<unknown> | undefined;

@@ -5,15 +5,17 @@ import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promis
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
+import { PrismaPg } from "@prisma/adapter-pg";
 import knex from "knex";
 import { Kysely, Migrator, PostgresDialect } from "kysely";
 import pg from "pg";
 import { DataSource, EntitySchema } from "typeorm";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { createInbox, createOutbox } from "../../src/pg.js";
 import { install } from "../install.js";
 import { openDatabase, type Database } from "../pg/postgres.js";
 import { soak } from "../soak.js";
+import type * as generated from "./generated/client.js";
 import { prismaEnv } from "./prisma-env.js";
 import { ignore } from "./rig.js";
 
@@ -117,6 +119,20 @@ const tools: Record<string, (filter: boolean) => Promise<unknown>> = {
     expect(error).toBeUndefined();
   },
 };
+
+// This file has the only installation of Prisma 6.
+test("the inbox refuses the JavaScript engine of Prisma 6", async () => {
+  const { cwd, run } = await project({
+    "schema.prisma": `generator client {\n provider = "prisma-client"\n engineType = "client"\n output = "generated"\n}
+      datasource db {\n provider = "postgresql"\n url = "${database.url}"\n}\nmodel orders {\n id String @id\n}\n`,
+  });
+  await run("prisma", "generate");
+  const { PrismaClient } = (await import(join(cwd, "generated/client.ts"))) as typeof generated;
+  const [db, handler] = [new PrismaClient({ adapter: new PrismaPg(pool) }), vi.fn()];
+  await expect(defaults.inbox.createTables(db)).rejects.toMatchObject({ code: "UNSUPPORTED_LIBRARY" });
+  await expect(defaults.inbox.run(db, event, handler)).rejects.toMatchObject({ code: "UNSUPPORTED_LIBRARY" });
+  expect(handler).not.toHaveBeenCalled();
+});
 
 describe.each([["their own schema", ownSchema], ["the default names", defaults]])("tables with %s", (_, boxes) => {
   // The short form tries the default names only with the tools that drop tables unasked.
