@@ -112,35 +112,7 @@ export function inboxTests(rig: Rig): void {
     expect(await rig.state()).toEqual(once);
   });
 
-  test("queries that arrive while the ROLLBACK waits commit nothing", async () => {
-    const late: Promise<unknown>[] = [];
-    let timer: NodeJS.Timeout | undefined;
-    await expect(rig.run((tx) => {
-      late.push(rig.raw(tx, "DO 'BEGIN PERFORM pg_sleep(0.05); END'").catch(ignore));
-      timer = setInterval(() => late.push(rig.insert(tx).catch(ignore), rig.library.nested(tx, rig.insert).catch(ignore)), 5);
-      return rig.column("SELECT 1").then(() => Promise.reject(failure));
-    }).finally(() => clearInterval(timer))).rejects.toThrow();
-    await Promise.all(late);
-    expect(await rig.state()).toEqual(nothing);
-  });
-
-  test("a nested transaction that ends during the ROLLBACK commits nothing", async () => {
-    const [entered, resume] = [latch(), latch()];
-    const late: Promise<unknown>[] = [];
-    await expect(rig.run(async (tx) => {
-      await rig.insert(tx);
-      late.push(rig.library.nested(tx, (inner) => {
-        late.push(rig.raw(inner, "DO 'BEGIN PERFORM pg_sleep(0.05); END'").catch(ignore));
-        entered.open();
-        return resume.opened;
-      }).catch(ignore));
-      await entered.opened;
-      setTimeout(resume.open, 10);
-      throw failure;
-    })).rejects.toThrow();
-    await Promise.all(late);
-    expect(await rig.state()).toEqual(nothing);
-  });
+  lateWorkTests(rig);
 
   test.each([true, false])("an unfinished nested transaction does not affect later ones (handler throws: %s)", async (throws) => {
     const [entered, resume] = [latch(), latch()];
@@ -280,6 +252,38 @@ export function inboxTests(rig: Rig): void {
       expect([response.status, await response.text()]).toEqual([status, "done"]);
     }
     expect(await rig.state()).toEqual(once);
+  });
+}
+
+function lateWorkTests(rig: Rig): void {
+  const block = (tx: object) => rig.raw(tx, "DO 'BEGIN PERFORM pg_advisory_xact_lock(7); END'").catch(ignore);
+  const blocked = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
+
+  /** Fails a handler after `start` has called `block`, and calls `late` while that holds up the ROLLBACK. */
+  async function expectNothing(start: (tx: object) => Promise<unknown>, late: (tx: object) => unknown): Promise<void> {
+    const [holder, failing] = [await rig.observer.connect(), latch()];
+    onTestFinished(() => holder.release(true));
+    await holder.query("SELECT pg_advisory_lock(7)");
+    const left: unknown[] = [];
+    const running = rig.run(async (tx) => {
+      await rig.insert(tx);
+      left.push(start(tx).catch(ignore), failing.opened.then(() => late(tx)).catch(ignore));
+      await waitUntil(async () => (await rig.column(blocked)).length > 0);
+      setTimeout(failing.open, 10);
+      throw failure;
+    }).catch(ignore);
+    await failing.opened;
+    await holder.query("SELECT pg_sleep(0.01), pg_advisory_unlock(7)");
+    await Promise.all(left);
+    expect([await running, await rig.state()]).toEqual([undefined, nothing]);
+  }
+
+  test("queries that arrive while the ROLLBACK waits commit nothing", () =>
+    expectNothing(block, (tx) => Promise.allSettled([rig.insert(tx), rig.library.nested(tx, rig.insert)])));
+
+  test("a nested transaction that ends while the ROLLBACK waits commits nothing", () => {
+    const resume = latch();
+    return expectNothing((tx) => rig.library.nested(tx, (inner) => Promise.race([block(inner), resume.opened])), resume.open);
   });
 }
 

@@ -16,13 +16,17 @@ export function networkTests(rig: Rig, name: string): void {
     await deliverDespite(rig, statement, (client) => client.resetAndDestroy());
   });
 
-  test("retries after a reset with queued queries, or in a nested transaction", async () => {
-    const burst = (library: Library, tx: object) => Promise.all(["e", "e", "e"].map(async (id) => library.insert(tx, id)));
-    for (const statement of [/ledger/, /savepoint/i]) {
-      const { library } = await connectThrough(rig, statement, (client) => client.resetAndDestroy());
-      await inbox.run(library.db, { ...event, id: statement.source }, (tx) => library.nested(tx, (t) => burst(library, t)).then(ignore));
-    }
-    expect(await rig.state()).toEqual([Array<string>(6).fill("e"), 2]);
+  const steps: Record<string, [RegExp, (library: Library, tx: object) => PromiseLike<unknown>]> = {
+    "a statement without parameters": [/SELECT 42/, (library, tx) => library.raw(tx, "SELECT 42")],
+    "a savepoint": [/savepoint/i, (library, tx) => library.nested(tx, () => Promise.resolve())],
+    "the first of several queued statements": [/ledger/, (library, tx) =>
+      Promise.allSettled([library.insert(tx, "e"), library.raw(tx, "DELETE FROM ledger")])],
+  };
+  test.each(Object.entries(steps))("retries and frees the connection after a reset at %s", async (_, [statement, step]) => {
+    const { library } = await connectThrough(rig, statement, (client) => client.resetAndDestroy());
+    await inbox.run(library.db, event, async (tx) => step(library, tx).then(ignore));
+    await useEverySlot(library);
+    expect(await rig.column("SELECT event_id FROM warifu_inbox")).toEqual(["e"]);
   });
 
   if (name === "Drizzle") readBackTest(rig);
@@ -90,6 +94,7 @@ function hiddenConnectionTests(rig: Rig): void {
     expect(await failing).toMatchObject({ kind: "UNAVAILABLE", notApplied: true });
     vi.useRealTimers();
     for (const socket of sockets) socket.destroy();
+    await useEverySlot(library);
     await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore));
     expect([handler.mock.calls, await rig.state()]).toEqual([[], [["e"], 1]]);
   });
@@ -150,7 +155,11 @@ async function deliverDespite(rig: Rig, statement: RegExp, fault: (client: Socke
   const { library, sockets } = await connectThrough(rig, statement, fault, settings);
   await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore), { signal: AbortSignal.timeout(hangTimeoutMs) });
   expect([sockets.length, await rig.state()]).toEqual([max, [["e"], 1]]);
-  // Every slot still works.
+  await useEverySlot(library);
+}
+
+/** Hangs unless all of the pool's slots are free and work. */
+async function useEverySlot(library: Library): Promise<void> {
   const full = latch();
   let held = 0;
   await Promise.all(Array.from({ length: max }, () => transaction(library.db, () => {
