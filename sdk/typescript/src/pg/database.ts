@@ -40,7 +40,11 @@ class LibraryExecutor implements Executor<object> {
 const executors = new WeakMap<object, LibraryExecutor>();
 
 /** Calls `runTransaction`. A caller's own executor gets no second argument, which it could mistake for options. */
-export function runTransaction(executor: Executor<object>, work: (tx: object) => Promise<void>, checkout: Checkout): Promise<unknown> {
+export function runTransaction(
+  executor: Executor<object>,
+  work: (tx: object) => Promise<void>,
+  checkout: Checkout,
+): Promise<unknown> {
   return executor instanceof LibraryExecutor ? executor.runTransaction(work, checkout) : executor.runTransaction(work);
 }
 

@@ -61,7 +61,8 @@ export async function transactThrough<T>(
     return checkout.abandon(cancel);
   };
   const neverStarted = ending.then(() => Promise.reject(new TypeError("inbox: runTransaction did not call its argument")));
-  const { working } = await waitForStart(executor, Promise.race([started, neverStarted]), signal).catch(async (error: unknown) => {
+  const starting = Promise.race([started, neverStarted]);
+  const { working } = await waitForStart(executor, starting, signal).catch(async (error: unknown) => {
     await abandon(false);
     throw error;
   });

@@ -1,9 +1,9 @@
 /** The inbox's behavior, which is the same with every library. */
 
-import { expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { createConsumer, messageId, withInbox } from "../../src/consumer.js";
 import { idempotent, transactional } from "../../src/fetch.js";
-import { createInbox, type Database } from "../../src/pg.js";
+import { createInbox, transaction, type Database } from "../../src/pg.js";
 import { sqlState } from "../../src/pg/retry.js";
 import { FakeBroker } from "../consumer/rig.js";
 import { hangTimeoutMs, waitUntil } from "../time.js";
@@ -112,7 +112,8 @@ export function inboxTests(rig: Rig): void {
     expect(await rig.state()).toEqual(once);
   });
 
-  lateWorkTests(rig);
+  describe("inbox.run", () => lateWorkTests(rig, (work) => rig.run(work)));
+  describe("transaction", () => lateWorkTests(rig, (work) => transaction(rig.library.db, work)));
 
   test.each([true, false])("an unfinished nested transaction does not affect later ones (handler throws: %s)", async (throws) => {
     const [entered, resume] = [latch(), latch()];
@@ -255,7 +256,7 @@ export function inboxTests(rig: Rig): void {
   });
 }
 
-function lateWorkTests(rig: Rig): void {
+function lateWorkTests(rig: Rig, run: (work: (tx: object) => Promise<void>) => Promise<unknown>): void {
   const block = (tx: object) => rig.raw(tx, "DO 'BEGIN PERFORM pg_advisory_xact_lock(7); END'").catch(ignore);
   const blocked = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
 
@@ -265,7 +266,7 @@ function lateWorkTests(rig: Rig): void {
     onTestFinished(() => holder.release(true));
     await holder.query("SELECT pg_advisory_lock(7)");
     const left: unknown[] = [];
-    const running = rig.run(async (tx) => {
+    const running = run(async (tx) => {
       await rig.insert(tx);
       left.push(start(tx).catch(ignore), failing.opened.then(() => late(tx)).catch(ignore));
       await waitUntil(async () => (await rig.column(blocked)).length > 0);

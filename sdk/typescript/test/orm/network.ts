@@ -142,7 +142,8 @@ async function fillPool(rig: Rig, statement: RegExp): Promise<Proxied> {
   const deliveries: Promise<unknown>[] = [];
   for (let i = 0; i < max; i++) {
     const insert = async (tx: object) => library.insert(tx, "aborted").then(ignore);
-    deliveries.push(inbox.run(library.db, { ...event, id: String(i) }, insert, { signal: abort.signal }).catch((e: unknown) => e));
+    const delivery = inbox.run(library.db, { ...event, id: String(i) }, insert, { signal: abort.signal });
+    deliveries.push(delivery.catch((error: unknown) => error));
     await waitUntil(() => sockets.length > i);
   }
   abort.abort();

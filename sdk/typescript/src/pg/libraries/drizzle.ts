@@ -44,7 +44,7 @@ export const drizzle: Library<Drizzle> = {
         if (tx.session === own.session) throw noConnectionError();
         const client = clientOf(tx);
         tx.session.client = hasMethods(client, "unsafe")
-          ? guardTransaction(clientOf(own), client as Sql, guard, checkout)
+          ? guardTransaction(clientOf(own), client as Sql, guard, checkout) // only postgres.js has `unsafe`
           : withQuery(client, guard.queryOf(client as Client)); // a node-postgres client
         return guarded(tx);
       })));

@@ -50,7 +50,12 @@ export const typeOrm: Library<TypeOrm> = {
  * Replaces TypeORM's `transaction`. While a nested transaction is unfinished, that ends only the savepoint, and returns the
  * connection to the pool with its transaction open.
  */
-async function transact(runner: QueryRunner, guard: QueryGuard, checkout: Checkout, work: (tx: TypeOrm) => Promise<void>): Promise<void> {
+async function transact(
+  runner: QueryRunner,
+  guard: QueryGuard,
+  checkout: Checkout,
+  work: (tx: TypeOrm) => Promise<void>,
+): Promise<void> {
   const unguarded = runner.query.bind(runner);
   ownRunners.add(runner);
   try {
