@@ -1,7 +1,7 @@
 /** Lets the SDK close the connection of a transaction that it has stopped waiting for. */
 
 import { cancelStatement } from "../cancel.js";
-import { hasMethods, member } from "../shape.js";
+import { hasMethods } from "../shape.js";
 
 /** Closes a connection. With `cancel`, it also stops the running statement, which would keep its server process. */
 type Close = (cancel: boolean) => Promise<void>;
@@ -38,17 +38,18 @@ export class Checkout {
 }
 
 interface Client {
-  readonly connection?: { readonly stream?: { destroy(): void } };
-  end(): Promise<void>;
+  readonly connection?: { readonly stream?: { destroy(error: Error): void } };
+  on(event: "error", listener: () => void): unknown;
 }
 
 /** Closes without waiting for the cancel request, which could otherwise hit the connection's next user. */
 async function closeClient(client: object, cancel: boolean): Promise<void> {
-  if (!hasMethods(client, "escapeLiteral", "end") || member(client, "native") !== undefined) return;
+  if (!hasMethods(client, "escapeLiteral", "on")) return;
   const pg = client as Client; // checked above
   const cancelling = cancel ? cancelStatement(pg) : undefined;
-  pg.end().catch(ignore);
-  pg.connection?.stream?.destroy(); // in pipeline mode, `end` waits for the queries
+  // An error fails the queries before the socket closes. With older versions, the pool wakes no waiter after a later release.
+  pg.on("error", ignore);
+  pg.connection?.stream?.destroy(new Error("Connection terminated"));
   await cancelling;
 }
 
