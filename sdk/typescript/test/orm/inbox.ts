@@ -1,9 +1,9 @@
 /** The inbox's behavior, which is the same with every library. */
 
-import { expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { createConsumer, messageId, withInbox } from "../../src/consumer.js";
 import { idempotent, transactional } from "../../src/fetch.js";
-import { createInbox, type Database } from "../../src/pg.js";
+import { createInbox, transaction, type Database } from "../../src/pg.js";
 import { sqlState } from "../../src/pg/retry.js";
 import { FakeBroker } from "../consumer/rig.js";
 import { hangTimeoutMs, waitUntil } from "../time.js";
@@ -111,6 +111,9 @@ export function inboxTests(rig: Rig): void {
     await rig.run(rig.insert);
     expect(await rig.state()).toEqual(once);
   });
+
+  describe("inbox.run", () => lateWorkTests(rig, (work) => rig.run(work)));
+  describe("transaction", () => lateWorkTests(rig, (work) => transaction(rig.library.db, work)));
 
   test.each([true, false])("an unfinished nested transaction does not affect later ones (handler throws: %s)", async (throws) => {
     const [entered, resume] = [latch(), latch()];
@@ -250,6 +253,38 @@ export function inboxTests(rig: Rig): void {
       expect([response.status, await response.text()]).toEqual([status, "done"]);
     }
     expect(await rig.state()).toEqual(once);
+  });
+}
+
+function lateWorkTests(rig: Rig, run: (work: (tx: object) => Promise<void>) => Promise<unknown>): void {
+  const block = (tx: object) => rig.raw(tx, "DO 'BEGIN PERFORM pg_advisory_xact_lock(7); END'").catch(ignore);
+  const blocked = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
+
+  /** Fails a handler after `start` has called `block`, and calls `late` while that holds up the ROLLBACK. */
+  async function expectNothing(start: (tx: object) => Promise<unknown>, late: (tx: object) => unknown): Promise<void> {
+    const [holder, failing] = [await rig.observer.connect(), latch()];
+    onTestFinished(() => holder.release(true));
+    await holder.query("SELECT pg_advisory_lock(7)");
+    const left: unknown[] = [];
+    const running = run(async (tx) => {
+      await rig.insert(tx);
+      left.push(start(tx).catch(ignore), failing.opened.then(() => late(tx)).catch(ignore));
+      await waitUntil(async () => (await rig.column(blocked)).length > 0);
+      setTimeout(failing.open, 10);
+      throw failure;
+    }).catch(ignore);
+    await failing.opened;
+    await holder.query("SELECT pg_sleep(0.01), pg_advisory_unlock(7)");
+    await Promise.all(left);
+    expect([await running, await rig.state()]).toEqual([undefined, nothing]);
+  }
+
+  test("queries that arrive while the ROLLBACK waits commit nothing", () =>
+    expectNothing(block, (tx) => Promise.allSettled([rig.insert(tx), rig.library.nested(tx, rig.insert)])));
+
+  test("a nested transaction that ends while the ROLLBACK waits commits nothing", () => {
+    const resume = latch();
+    return expectNothing((tx) => rig.library.nested(tx, (inner) => Promise.race([block(inner), resume.opened])), resume.open);
   });
 }
 
