@@ -142,7 +142,7 @@ func decimalText(encoded []byte) string {
 	if implied { // two marker bits stand for the coefficient's leading 100
 		coefficientBits -= 2
 	}
-	high, coefficient := new(big.Int).DivMod(new(big.Int).SetBytes(encoded), new(big.Int).Lsh(big.NewInt(1), uint(coefficientBits)), new(big.Int)) //nolint:gosec // positive
+	high, coefficient := new(big.Int).DivMod(new(big.Int).SetBytes(encoded), new(big.Int).Lsh(big.NewInt(1), uint(coefficientBits)), new(big.Int))
 	if implied {
 		coefficient.SetBit(coefficient, coefficientBits+2, 1)
 	}

@@ -60,7 +60,7 @@ func (r *receipt) isGone(ctx context.Context, client *kgo.Client) (bool, error) 
 	s := r.session
 	log, partitions, err := describeLog(ctx, client, s.topic)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) || s.checkTopicID(log.topic) != nil {
-		return true, nil
+		return true, nil //nolint:nilerr // the error is the answer
 	}
 	at := slices.IndexFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Partition == r.record.Partition })
 	if at < 0 {
