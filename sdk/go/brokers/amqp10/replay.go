@@ -22,6 +22,8 @@ const (
 	timeAnnotation = "x-opt-warifu-time"
 	// idleWait is how long a replay waits for a message before it checks for an empty queue.
 	idleWait = 250 * time.Millisecond
+	// artemisIdleWait replaces that check, because Artemis does not answer the library's request to drain.
+	artemisIdleWait = 10 * time.Second
 )
 
 // replay holds the state that a dead-letter replay needs to know when to stop.
@@ -42,13 +44,17 @@ func (s *session) fetchDeadLetter(ctx context.Context, deliver func(consumer.Del
 	if err := s.receiver.IssueCredit(1); err != nil {
 		return err
 	}
-	idle, cancel := context.WithTimeout(ctx, idleWait)
+	wait, confirmEmpty := idleWait, func(ctx context.Context) error { return s.receiver.DrainCredit(ctx, nil) }
+	if isArtemis(s.conn) {
+		wait, confirmEmpty = artemisIdleWait, s.ping
+	}
+	idle, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	m, err := s.receiver.Receive(idle, nil)
 	if errors.Is(err, context.DeadlineExceeded) {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
-		err = s.receiver.DrainCredit(ctx, nil)
+		err = confirmEmpty(ctx)
 		m = s.receiver.Prefetched()
 	}
 	if err != nil {
@@ -60,6 +66,15 @@ func (s *session) fetchDeadLetter(ctx context.Context, deliver func(consumer.Del
 	restoreIDs(m)
 	deliver(s.delivery(m))
 	return nil
+}
+
+// ping tells an idle broker from one that hangs.
+func (s *session) ping(ctx context.Context) error {
+	session, err := s.conn.NewSession(ctx, nil)
+	if err != nil {
+		return err
+	}
+	return session.Close(ctx)
 }
 
 func (s *session) isNew(m *amqp.Message) bool {

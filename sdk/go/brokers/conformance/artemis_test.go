@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -156,5 +157,19 @@ func TestArtemisCopiesOfTopicMessages(t *testing.T) {
 	defer stop()
 	if m := fetch(t, q.dead, 1)[0]; string(m.Body) != "x" {
 		t.Errorf("dead letter %+v", m)
+	}
+}
+
+func TestArtemisReplayEndsAtAnEmptyQueue(t *testing.T) {
+	t.Parallel()
+	q := newQueue(t, artemisTargets[0], queueOptions{})
+	c, stop := q.consume(t, consumer.Config{ID: consumer.MessageID()}, func(*consumer.Message) error { return nil })
+	stop()
+	q.topic = q.dead.Name
+	for n := range 3 {
+		q.sendAMQP(t, &goamqp.Message{Properties: &goamqp.MessageProperties{MessageID: fmt.Sprint(q.name, "-", n)}, Data: [][]byte{make([]byte, 3<<20)}})
+	}
+	if result, err := c.Replay(deadline(t), consumer.ReplayOptions{}); err != nil || result.Replayed != 3 {
+		t.Errorf("%+v, %v", result, err)
 	}
 }
