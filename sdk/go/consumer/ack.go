@@ -4,17 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
-const (
-	// deadlineShareTime is how long acknowledgements share one deadline. A timer for each would cost
-	// more than the acknowledgement itself on Kafka and JetStream.
-	deadlineShareTime = 100 * time.Millisecond
-	// revokedAckPeriod bounds the retries of RevokedReceipt.AckRevoked.
-	revokedAckPeriod = 10 * time.Minute
-)
+// deadlineShareTime is how long acknowledgements share one deadline. A timer for each would cost
+// more than the acknowledgement itself on Kafka and JetStream.
+const deadlineShareTime = 100 * time.Millisecond
 
 type sharedDeadline struct {
 	ctx   context.Context //nolint:containedctx // several calls share it
@@ -35,26 +30,15 @@ func (s *subscriber) ackContext(work context.Context) context.Context {
 
 func (j *job) ack(work context.Context) {
 	ctx := identity.NewContext(j.ackContext(work), &j.identity)
-	if err := j.Receipt.Ack(ctx, j.result); j.report(ctx, j.log, "acknowledge", err) != nil && j.revoked() {
-		j.ackRevoked(work)
-	}
+	_ = j.report(ctx, j.log, "acknowledge", j.Receipt.Ack(ctx, j.result))
 }
 
-func (j *job) ackRevoked(work context.Context) {
-	receipt, ok := j.Receipt.(RevokedReceipt)
-	if !ok || j.result == nil {
-		return
+func (j *job) ackRevoked(work context.Context, settled bool) {
+	result := j.applied
+	if settled {
+		result = j.result // nil if a copy has taken the message's place
 	}
-	work, cancel := context.WithTimeout(identity.NewContext(work, &j.identity), revokedAckPeriod)
-	defer cancel()
-	for {
-		err := j.call(work, "acknowledge", func(ctx context.Context) error { return receipt.AckRevoked(ctx, j.result) })
-		if err == nil {
-			return
-		}
-		if backoff.Sleep(work, pauseDelayMax) != nil {
-			j.log().ErrorContext(work, "warifu: the output of a completed event may be missing", "error", err)
-			return
-		}
+	if receipt, ok := j.Receipt.(RevokedReceipt); ok && result != nil {
+		receipt.AckRevoked(identity.NewContext(work, &j.identity), result)
 	}
 }

@@ -2,7 +2,6 @@ package consumer_test
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -32,14 +31,13 @@ func (b editingBroker) Fetch(ctx context.Context, limit int, deliver func(consum
 
 type scriptedReceipt struct {
 	consumer.Receipt
-	ack, ackRevoked func(context.Context) error
+	ack        func(context.Context) error
+	ackRevoked func(*warifu.Stored)
 }
 
 func (r scriptedReceipt) Ack(ctx context.Context, _ *warifu.Stored) error { return r.ack(ctx) }
 
-func (r scriptedReceipt) AckRevoked(ctx context.Context, _ *warifu.Stored) error {
-	return r.ackRevoked(ctx)
-}
+func (r scriptedReceipt) AckRevoked(_ context.Context, result *warifu.Stored) { r.ackRevoked(result) }
 
 func TestEveryAcknowledgementHasItsFullTimeout(t *testing.T) {
 	run(t, func(r *rig) {
@@ -63,26 +61,29 @@ func TestEveryAcknowledgementHasItsFullTimeout(t *testing.T) {
 	})
 }
 
-func TestRevocationDuringAnAcknowledgementIsRetried(t *testing.T) {
-	run(t, func(r *rig) {
-		var calls atomic.Int32
-		revoked, errDown := make(chan struct{}), errors.New("the broker is down")
-		r.cfg.Broker = editingBroker{Broker: r.broker, edit: func(d *consumer.Delivery) {
-			d.Revoked, d.Receipt = revoked, scriptedReceipt{
-				Receipt: d.Receipt,
-				ack:     func(context.Context) error { close(revoked); return errDown },
-				ackRevoked: func(context.Context) error {
-					if calls.Add(1) < 3 {
-						return errDown
+func TestRevokedMessageReportsItsResult(t *testing.T) {
+	t.Parallel()
+	for name, outage := range map[string]bool{"recorded": false, "unrecorded": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				var got atomic.Value
+				revoked := make(chan struct{})
+				r.cfg.Broker = editingBroker{Broker: r.broker, edit: func(d *consumer.Delivery) {
+					d.Revoked, d.Receipt = revoked, scriptedReceipt{Receipt: d.Receipt, ackRevoked: func(s *warifu.Stored) { got.Store(string(s.Body)) }}
+				}}
+				r.cfg.Handler = consumer.Service(r.client, func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
+					if outage {
+						r.server.Unavailable(0)
 					}
-					return nil
-				},
-			}
-		}}
-		r.start()
-		r.broker.source <- consumer.Message{ID: "a"}
-		if elapse(time.Minute); calls.Load() != 3 {
-			r.Errorf("%d calls of AckRevoked", calls.Load())
-		}
-	})
+					close(revoked)
+					return warifu.Completion{Body: []byte("output")}, nil
+				})
+				r.start()
+				r.broker.source <- consumer.Message{ID: "a"}
+				if elapse(5 * time.Minute); got.Load() != "output" {
+					r.Errorf("AckRevoked got %v", got.Load())
+				}
+			})
+		})
+	}
 }

@@ -46,7 +46,7 @@ type attempt struct {
 	// anySchemeMatches means that the consumer's policy accepts digests with no scheme in common.
 	anySchemeMatches bool
 	lookupErr        error
-	record           recordFunc      // set after a failed or declined run, for markers and verdicts
+	record           recordFunc      // for dummy events; set after a failed or declined run, and for an ID made from a position
 	aborted          <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
 }
 

@@ -118,8 +118,9 @@ type Receipt interface {
 // RevokedReceipt is a Receipt that needs an event's result even after Delivery.Revoked is closed,
 // because the broker may not deliver the message again.
 type RevokedReceipt interface {
-	// AckRevoked takes the place of Ack, and may come after Session.Close. The loop repeats it after an error.
-	AckRevoked(ctx context.Context, result *warifu.Stored) error
+	// AckRevoked takes the place of Ack for an event that is complete, or whose handler has succeeded.
+	// It may come after Session.Close, and must not block.
+	AckRevoked(ctx context.Context, result *warifu.Stored)
 }
 
 // Destination is where a copy of a message goes.

@@ -32,6 +32,7 @@ type job struct {
 	schedule schedule
 	markers  markers
 	result   *warifu.Stored
+	applied  *warifu.Stored // what the handler returned, even if Warifu has not accepted it
 
 	paused    bool
 	renewable bool // the message may be parked to restart its delivery count
@@ -73,7 +74,7 @@ func (j *job) run(ctx, work context.Context) {
 	// After an error here, the broker redelivers the message, and deduplication absorbs that.
 	switch {
 	case j.revoked():
-		j.ackRevoked(work)
+		j.ackRevoked(work, settled)
 	case settled:
 		j.ack(work)
 	default:

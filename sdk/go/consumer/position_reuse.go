@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -123,15 +124,43 @@ func (r reuse) next(e warifu.Event, certain bool) (warifu.Event, reuse) {
 }
 
 // requalify changes e after a mismatch that a reused position can explain, and reports whether it did.
-func (j *job) requalify(a *attempt, e *warifu.Event) bool {
+func (j *job) requalify(ctx context.Context, a *attempt, e *warifu.Event) bool {
 	if j.reuse.id == "" || a.Failed || !errors.Is(a.Err, warifu.ErrMismatch) {
 		return false
 	}
-	if *e, j.reuse = j.reuse.next(*e, a.anySchemeMatches || errors.Is(a.Err, errPositionReused)); j.reuse.id == "" {
+	certain := a.anySchemeMatches || errors.Is(a.Err, errPositionReused)
+	if certain || j.reuse.rechecked {
+		if err := j.agreeOnEntry(ctx, a.record); err != nil {
+			a.Err = err
+			return false
+		}
+	}
+	if *e, j.reuse = j.reuse.next(*e, certain); j.reuse.id == "" {
 		j.identity.ID, j.identity.Digests = e.ID, e.Digests
 		j.eventID.Store(new(e.ID))
 	}
 	return true
+}
+
+// agreeOnEntry gives a message one qualified ID in the source and in a replay, where a dead letter of an
+// earlier release has no stamp. Whichever comes first records its digest in a dummy event.
+func (j *job) agreeOnEntry(ctx context.Context, record recordFunc) error {
+	if record == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
+	defer cancel()
+	own, unstamped := j.reuse.entry.Value, entryDigest(j.identity.ID, "", j.Message.Body)
+	dummy := warifu.Event{Consumer: j.cfg.Name, ID: fmt.Sprintf("warifu/reuse/%x", unstamped.Value), Digests: []warifu.Digest{unstamped}, Time: j.identity.Time}
+	first, err := record(ctx, dummy, own)
+	if err != nil && !isRefused(err) {
+		return err
+	}
+	if len(first) == len(own) && (bytes.Equal(own, unstamped.Value) || bytes.Equal(first, unstamped.Value)) {
+		j.reuse.entry.Value = first
+		j.reuse.id = qualifiedID(j.identity.ID, j.reuse.entry)
+	}
+	return nil
 }
 
 // checkReuse returns errPositionReused if the qualified ID has a record. A claim cannot show this once
@@ -151,6 +180,7 @@ func (a *attempt) checkReuse(ctx context.Context, e warifu.Event, exists func(co
 }
 
 func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
+	a.record = h.record
 	policy, _ := h.client.Policy(ctx, e.Consumer) // after an error, it is the fallback
 	a.anySchemeMatches = policy.AcceptNoCommonScheme
 	_, err := h.client.Extend(ctx, warifu.Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: strangerAttempt, Fence: 1}, 0)
@@ -165,7 +195,8 @@ func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event)
 
 var errNoRecord = errors.New("the event has no record")
 
-func (h *inboxHandler[T]) exists(ctx context.Context, _ *attempt, e warifu.Event) (bool, error) {
+func (h *inboxHandler[T]) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
+	a.record = h.record
 	_, err := inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{}, errNoRecord })
 	if errors.Is(err, errNoRecord) {
 		return false, nil

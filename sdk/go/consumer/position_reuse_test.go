@@ -187,22 +187,32 @@ func TestReusedPositionInAnInbox(t *testing.T) {
 }
 
 func TestReplayRunsAReusedPositionThatAReleaseDeadLettered(t *testing.T) {
-	run(t, func(r *rig) {
-		r.cfg.ID, r.broker.settings.Replay = offsetID, true
-		r.start()
-		r.deliverAt("old", "t1")
-		header := fmt.Sprintf("id=0&digest=%x.%s&time=", digest.Raw([]byte("new")).Value, digest.Raw(nil).Scheme)
-		for i := range 2 { // a copy and its duplicate
-			r.broker.update(func(s *brokerState) {
-				s.dead = append(s.dead, consumer.Message{ID: "t2", Body: []byte("new"), Raw: entry{7 + i, fmt.Sprint("copy", i)},
-					Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonMismatch), consumer.HeaderIdentity: header}})
+	t.Parallel()
+	for _, order := range []string{"replay first", "source first"} {
+		t.Run(order, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.cfg.ID, r.broker.settings.Replay = offsetID, true
+				r.start()
+				r.deliverAt("old", "t1")
+				if order == "source first" {
+					r.deliverAt("new", "t2")
+				}
+				header := fmt.Sprintf("id=0&digest=%x.%s&time=", digest.Raw([]byte("new")).Value, digest.Raw(nil).Scheme)
+				for i := range 2 { // a copy and its duplicate
+					r.broker.update(func(s *brokerState) {
+						s.dead = append(s.dead, consumer.Message{ID: "t2", Body: []byte("new"), Raw: entry{7 + i, fmt.Sprint("copy", i)},
+							Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonMismatch), consumer.HeaderIdentity: header}})
+					})
+				}
+				if result, err := r.consumer.Replay(r.Context(), consumer.ReplayOptions{}); err != nil || result.Replayed != 2 {
+					r.Errorf("%+v, %v", result, err)
+				}
+				r.wantEffects("t1", "t2")
+				r.deliverAt("new", "t2") // the group is reset
+				r.wantEffects("t1", "t2")
 			})
-		}
-		if result, err := r.consumer.Replay(r.Context(), consumer.ReplayOptions{}); err != nil || result.Replayed != 2 {
-			r.Errorf("%+v, %v", result, err)
-		}
-		r.wantEffects("t1", "t2")
-	})
+		})
+	}
 }
 
 func TestReusedPositionInheritsNoRetrySchedule(t *testing.T) {

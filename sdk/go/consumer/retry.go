@@ -66,7 +66,7 @@ func (j *job) runAttempts(ctx, work context.Context, r *retries) bool {
 		if a == nil {
 			return false
 		}
-		if j.requalify(a, &e) {
+		if j.requalify(work, a, &e) {
 			continue
 		}
 		alone = a.declined || a.unmarked
@@ -130,6 +130,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 		}
 	}
 	if a.Result.Applied {
+		j.applied = &a.Result.Stored
 		j.circuit.succeeded(start, a.startedAt)
 	}
 	if !a.Failed || isPermanent(a.Err) {

@@ -7,8 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// bookkeepingID matches the crash markers, verdicts and retry markers of the SDKs' consumer loop.
-var bookkeepingID = regexp.MustCompile(`^warifu/(crash|retry)/[0-9a-f]{64}(/[0-9a-z]+)?$`)
+// bookkeepingID matches the crash markers, verdicts, retry markers and reuse markers of the SDKs' consumer loop.
+var bookkeepingID = regexp.MustCompile(`^warifu/((crash|retry)/[0-9a-f]{64}(/[0-9a-z]+)?|reuse/[0-9a-f]{32})$`)
 
 // policyFor returns the policy of a new record. The loop's bookkeeping events have no effect, so they never go
 // into doubt. An operator would otherwise be paged for them, and a retry would erase the evidence of a crash.

@@ -3,7 +3,6 @@ package conformance
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -175,31 +174,44 @@ func TestKafkaOutputOfAHandlerThatOutlastsItsSourceTopic(t *testing.T) {
 }
 
 // The record's next owner produces its output, unless the record has been purged.
-func TestKafkaOutputOfARevokedRecord(t *testing.T) {
+func TestKafkaOutputOfAClosedSession(t *testing.T) {
+	each(t, goKafka, func(t *testing.T, g target) {
+		s := newScene(t, g, queueOptions{})
+		p, ctx := newPipeline(t, s.queue), deadline(t)
+		broker := kafka.New(kafka.Config{Topic: p.name, Group: p.Group, TransactionalID: map[string]string{"transactional": p.name}[g.variant]}, kafkaOptions(p.URL, 10*time.Second)...)
+		p.publish(t, keyed("", "waiting", "late", "revoked", "kept")...)
+		session := must(broker.Connect(ctx, consumer.Subscription{}))(t)
+		var deliveries []consumer.Delivery
+		var results []*warifu.Stored
+		for len(deliveries) < 4 {
+			check(t, session.Fetch(ctx, 4, func(d consumer.Delivery) {
+				done := must(transform(&d.Message))(t)
+				deliveries, results = append(deliveries, d), append(results, &warifu.Stored{ContentType: done.ContentType, Body: done.Body, Metadata: done.Metadata})
+			}))
+		}
+		s.remove(p.out)
+		check(t, errors.Join(deliveries[0].Receipt.Ack(ctx, results[0]), session.Close(ctx), deliveries[1].Receipt.Ack(ctx, results[1])))
+		for i := 2; i < 4; i++ {
+			deliveries[i].Receipt.(consumer.RevokedReceipt).AckRevoked(ctx, results[i])
+		}
+		var offsets kadm.Offsets
+		offsets.AddOffset(p.name, 0, 3, -1)
+		check(t, must(kafkaAdmin(t, p.URL).DeleteRecords(ctx, offsets))(t).Error())
+		check(t, must(broker.Connect(ctx, consumer.Subscription{Parked: true}))(t).Close(ctx)) // it adopts the output, and cannot produce it
+		createTopics(t, p.URL, 1, nil, p.out)
+		check(t, must(broker.Connect(ctx, consumer.Subscription{Parked: true}))(t).Close(ctx))
+		p.want([]string{"waiting", "late", "revoked"})
+	})
+}
+
+func TestKafkaResendAtTheSameOffsetHasNoOutput(t *testing.T) {
 	t.Parallel()
-	for _, purged := range []bool{false, true} {
-		t.Run(fmt.Sprint("purged=", purged), func(t *testing.T) {
-			t.Parallel()
-			p, ctx := newPipeline(t, newQueue(t, goKafka[0], queueOptions{})), deadline(t)
-			p.publish(t, keyed("", "first")...)
-			session := must(p.broker(t).Connect(ctx, consumer.Subscription{}))(t)
-			var d consumer.Delivery
-			check(t, session.Fetch(ctx, 1, func(got consumer.Delivery) { d = got }))
-			check(t, session.Close(ctx))
-			var want []string
-			if purged {
-				var offsets kadm.Offsets
-				offsets.AddOffset(p.name, 0, 1, -1)
-				check(t, must(kafkaAdmin(t, p.URL).DeleteRecords(ctx, offsets))(t).Error())
-				want = []string{"first"}
-			}
-			done := must(transform(&d.Message))(t)
-			result := &warifu.Stored{ContentType: done.ContentType, Body: done.Body, Metadata: done.Metadata}
-			if d.Receipt.Ack(ctx, result) == nil {
-				t.Error("a closed session accepted output")
-			}
-			check(t, d.Receipt.(consumer.RevokedReceipt).AckRevoked(ctx, result))
-			p.want(want)
-		})
-	}
+	s := newScene(t, goKafka[1], queueOptions{})
+	p := newPipeline(t, s.queue)
+	background(t, kafkaConsumer(t, p.queue, kafka.Config{}, p.handle).Run)
+	p.publish(t, keyed("k", "a")...)
+	p.want([]string{"a"})
+	s.remove(s.name)()
+	p.publish(t, keyed("k", "a", "b")...)
+	p.want([]string{"a", "b"})
 }

@@ -39,11 +39,9 @@ type Config struct {
 // producer batching, rebalance callbacks and the offset to resume at after a loss of records.
 func New(cfg Config, opts ...kgo.Opt) consumer.Broker {
 	prefix := cfg.Topic + "." + cfg.Group
-	b := &broker{cfg: cfg, opts: slices.Clone(opts), topics: adapter.Names{
+	return &broker{cfg: cfg, opts: slices.Clone(opts), topics: adapter.Names{
 		Source: cfg.Topic, DeadLetter: cmp.Or(cfg.DeadLetter, prefix+".dead"), Parking: cmp.Or(cfg.Parking, prefix+".parked"),
 	}}
-	b.hasOutput.Store(cfg.TransactionalID != "")
-	return b
 }
 
 // IsTombstone reports whether m is a Kafka record with a null value. An empty value is
@@ -63,8 +61,8 @@ type broker struct {
 	prefixOnly atomic.Bool
 	// uncompressed is set once the broker has rejected compression, as Azure Event Hubs does.
 	uncompressed atomic.Bool
-	hasOutput    atomic.Bool // the consumer uses transactions, or a handler has returned Output
-	firstLogs    sync.Map    // each topic's logID when this worker first read it
+	orphans      orphans
+	firstLogs    sync.Map // each topic's logID when this worker first read it
 }
 
 func (b *broker) logger() *slog.Logger { return cmp.Or(b.cfg.Logger, slog.Default()) }

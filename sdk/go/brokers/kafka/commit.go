@@ -57,7 +57,7 @@ func (s *session) transact(ctx context.Context, work func() error) error {
 // commit stores offsets. It sends the group member ID and generation, so that Kafka rejects the
 // commit if this worker has lost its partitions.
 func (s *session) commit(ctx context.Context, offsets []progress, inTransaction bool) error {
-	if len(offsets) == 0 || s.deleted.Load() {
+	if len(offsets) == 0 {
 		return nil
 	}
 	member, generation := s.client.GroupMetadata()
@@ -78,8 +78,6 @@ func (s *session) commit(ctx context.Context, offsets []progress, inTransaction 
 		switch {
 		case err == nil:
 			return nil
-		case s.checkDeleted(ctx):
-			return errNotCommitted
 		case errors.Is(err, kerr.UnknownTopicOrPartition): // a retry could reach a new topic of this name
 			return fmt.Errorf("commit offsets: %w", err)
 		case rebalancing(err):

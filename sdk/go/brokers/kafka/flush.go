@@ -62,6 +62,7 @@ func (s *session) flush(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
+	s.adopt(ctx)
 	err := s.admit(ctx)
 	// The loop repeats only after Kafka rejects an output. It terminates because each rejection
 	// removes or shrinks that output.

@@ -108,7 +108,6 @@ func (b *broker) noteLog(topic string, log logID) (recreated bool) {
 // recoverFromLoss commits the offset at which a truncated partition diverges. The caller ends the
 // session, and the next one reads from there. If this commit fails, that session finds the loss again.
 func (s *session) recoverFromLoss(ctx context.Context, loss *kgo.ErrDataLoss) error {
-	s.drain(ctx)
 	s.flushing.Lock()
 	defer s.flushing.Unlock()
 	_, leaderEpoch, _ := s.client.PartitionLeader(s.topic, loss.Partition) // an unknown epoch is -1, which rewinds to the start

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -42,13 +43,13 @@ type storedHeader struct {
 // transaction or a crash. A duplicate of the event at another offset produces nothing.
 //
 // With Config.TransactionalID, a read_committed reader sees each record once; without
-// it, at least once. Base64 encoding adds a third to the size of the result.
+// it, at least once. docs/broker-operations.md has the exceptions for deleted records. Base64 encoding adds a third to the size of the result.
 func Output(m *consumer.Message, records ...*kgo.Record) (warifu.Completion, error) {
-	var origin string
+	var origin *receipt
 	if source, ok := m.Raw.(*kgo.Record); ok && source.Context != nil {
-		origin, _ = source.Context.Value(originKey{}).(string)
+		origin, _ = source.Context.Value(receiptKey{}).(*receipt)
 	}
-	if origin == "" {
+	if origin == nil {
 		return warifu.Completion{}, errors.New("kafka: Output needs a message from this adapter")
 	}
 	stored := make([]storedRecord, len(records))
@@ -62,18 +63,22 @@ func Output(m *consumer.Message, records ...*kgo.Record) (warifu.Completion, err
 		}
 	}
 	body, err := json.Marshal(stored)
-	return warifu.Completion{ContentType: outputContentType, Body: body, Metadata: map[string]string{headerOrigin: origin}}, err
+	metadata := map[string]string{headerOrigin: cmp.Or(origin.origin, origin.position)}
+	if at := origin.timeOfOrigin(); at != "" {
+		metadata[headerOriginTime] = at
+	}
+	return warifu.Completion{ContentType: outputContentType, Body: body, Metadata: metadata}, err
 }
 
-// outputs decodes the [Output] records in a stored result. origin is the delivered message's
-// position in Kafka. If the result was stored for a message at another position, this one is a
-// duplicate and yields no records. If either position is unknown, the records are returned, because
-// repeating them is better than losing them.
-func outputs(result *warifu.Stored, origin string) ([]*kgo.Record, error) {
+// outputs decodes the [Output] records in a stored result. If the result was stored for a message
+// with another position or timestamp, this one is a duplicate and yields no records. What is unknown
+// counts as equal, because repeating the records is better than losing them.
+func (r *receipt) outputs(result *warifu.Stored) ([]*kgo.Record, error) {
 	if result == nil || result.ContentType != outputContentType {
 		return nil, nil
 	}
-	if stored, known := result.Metadata[headerOrigin]; known && origin != "" && stored != origin {
+	differs := func(name, own string) bool { return own != "" && cmp.Or(result.Metadata[name], own) != own }
+	if differs(headerOrigin, r.origin) || differs(headerOriginTime, r.timeOfOrigin()) {
 		return nil, nil
 	}
 	var stored []storedRecord

@@ -30,6 +30,7 @@ type output struct {
 	state   outputState
 	retryAt time.Time
 	result  chan error // set only if a Forward call waits for this output
+	gone    bool       // it is an orphan whose source record Kafka no longer has
 
 	// If the records cannot be produced, the message is dead-lettered with these details instead.
 	identity string

@@ -75,9 +75,6 @@ func (s *session) release(ctx context.Context, partitions []int32, commit bool) 
 		return
 	}
 	<-s.opened
-	if ctx.Err() == nil && s.checkDeleted(ctx) {
-		<-ctx.Done()
-	}
 	lost := func(id int32) bool { return slices.Contains(partitions, id) }
 	s.update(func() {
 		for id, p := range s.mu.partitions {
@@ -99,6 +96,9 @@ func (s *session) revoke(lost func(int32) bool) {
 	for id, p := range s.mu.partitions {
 		if lost(id) {
 			close(p.revoked)
+			for _, slot := range p.slots {
+				s.orphans.add(slot.output)
+			}
 			s.setPaused(p, false) // otherwise the partition would still be paused if it is assigned again
 			delete(s.mu.partitions, id)
 		}

@@ -23,23 +23,26 @@ import (
 // that the handler wants produced (its "output"). Forward parks or dead-letters the record by
 // producing a copy to another topic.
 
-// headerOrigin carries the original record's "topic/partition/offset" on a copy.
-const headerOrigin = "warifu-origin"
+// These headers of a copy, and metadata of a result, identify the original record.
+const (
+	headerOrigin     = "warifu-origin"      // its "topic/partition/offset"
+	headerOriginTime = "warifu-origin-time" // its timestamp, which tells it from a later record at that position
+)
 
-// originKey is the key for the original's position in kgo.Record.Context.
-type originKey struct{}
+// receiptKey is the key for a record's receipt in kgo.Record.Context.
+type receiptKey struct{}
 
 var errRevoked = errors.New("the partition was revoked")
 
 type receipt struct {
-	session   *session
-	partition *partition
-	slot      *slot
-	record    *kgo.Record
-	position  string
-	origin    string  // the original's position; empty if this is a copy that had no room for headerOrigin
-	pending   *output // a copy that is still being produced after its Forward call timed out
-	late      *output // what AckRevoked has yet to produce
+	session    *session
+	partition  *partition
+	slot       *slot
+	record     *kgo.Record
+	position   string
+	origin     string  // the original's position; empty if this is a copy that had no room for headerOrigin
+	originTime string  // empty if unknown; a record from the source uses its own timestamp instead
+	pending    *output // a copy that is still being produced after its Forward call timed out
 }
 
 func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consumer.Delivery {
@@ -51,13 +54,20 @@ func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consume
 	position := record.Topic + "/" + strconv.Itoa(int(p.id)) + "/" + strconv.FormatInt(record.Offset, 10)
 	r := &receipt{session: s, partition: p, slot: slot, record: record, position: position, origin: position}
 	if s.topic != s.topics.Source {
-		r.origin = m.Headers[headerOrigin]
+		r.origin, r.originTime = m.Headers[headerOrigin], m.Headers[headerOriginTime]
 	}
 	if slot.orderKey = cmp.Or(m.Key, m.Headers[consumer.HeaderOrderKey]); s.cfg.OrderByPartition {
 		slot.orderKey = s.topic
 	}
-	record.Context = context.WithValue(context.Background(), originKey{}, cmp.Or(r.origin, position))
+	record.Context = context.WithValue(context.Background(), receiptKey{}, r)
 	return consumer.Delivery{Message: m, OrderKey: m.Key, Revoked: p.revoked, Position: position, Entry: r, Receipt: r}
+}
+
+func (r *receipt) timeOfOrigin() string {
+	if s := r.session; s.topic == s.topics.Source {
+		return strconv.FormatInt(r.record.Timestamp.UnixMilli(), 10)
+	}
+	return r.originTime
 }
 
 // Stamp includes the key and the headers, because a producer can give many records one timestamp.
@@ -130,11 +140,14 @@ func (r *receipt) enqueue(o *output) {
 func (r *receipt) copyTo(to consumer.Destination, extra map[string]string) *outgoing {
 	if len(extra) > 0 && r.origin != "" {
 		extra = maps.Clone(extra)
-		extra[headerOrigin] = r.origin
+		if extra[headerOrigin] = r.origin; r.timeOfOrigin() != "" {
+			extra[headerOriginTime] = r.timeOfOrigin()
+		}
 	}
 	headers := slices.DeleteFunc(slices.Clone(r.record.Headers), func(h kgo.RecordHeader) bool {
 		_, replaced := extra[h.Key]
-		return replaced || consumer.IsCopyHeader(h.Key) || h.Key == headerOrigin && string(h.Value) != r.origin
+		return replaced || consumer.IsCopyHeader(h.Key) || h.Key == headerOrigin && string(h.Value) != r.origin ||
+			h.Key == headerOriginTime && string(h.Value) != r.originTime
 	})
 	return &outgoing{
 		record: &kgo.Record{Topic: r.session.topics.To(to), Key: r.record.Key, Value: r.record.Value, Headers: append(headers, recordHeaders(extra)...)},
@@ -144,11 +157,10 @@ func (r *receipt) copyTo(to consumer.Destination, extra map[string]string) *outg
 
 // outputOf returns nil if the result has no output.
 func (r *receipt) outputOf(ctx context.Context, result *warifu.Stored) *output {
-	records, err := outputs(result, r.origin)
+	records, err := r.outputs(result)
 	if err == nil && len(records) == 0 {
 		return nil
 	}
-	r.session.hasOutput.Store(true)
 	o := &output{receipt: r, identity: identity.FromContext(ctx).Encode(), bytes: recordBytes(r.record)}
 	for _, record := range records {
 		o.records, o.bytes = append(o.records, &outgoing{record: record}), o.bytes+recordBytes(record)
@@ -161,14 +173,12 @@ func (r *receipt) outputOf(ctx context.Context, result *warifu.Stored) *output {
 
 func (r *receipt) Ack(ctx context.Context, result *warifu.Stored) error {
 	s, o := r.session, r.outputOf(ctx, result)
-	if o != nil && s.cause() != nil { // no flush will come
-		s.revoke(func(int32) bool { return true })
-	}
 	defer s.fetchable.notify()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if o != nil && s.mu.partitions[r.partition.id] != r.partition {
-		return errRevoked // the loop then calls AckRevoked
+	if s.mu.partitions[r.partition.id] != r.partition {
+		s.orphans.add(o)
+		return nil
 	}
 	r.partition.settle(r.slot, o)
 	if o != nil || s.mu.forwarding {

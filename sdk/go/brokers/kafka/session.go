@@ -8,7 +8,6 @@ import (
 	"io"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -45,9 +44,6 @@ type session struct {
 	background sync.WaitGroup
 	fetchable  signal
 	flushable  signal
-	drainable  signal
-	deleted    atomic.Bool // the topic is gone
-	draining   atomic.Bool
 
 	flushing sync.Mutex // keeps commits in order, and guards the next two fields
 	writer   writer
@@ -56,7 +52,7 @@ type session struct {
 	mu struct {
 		sync.Mutex
 		partitions map[int32]*partition
-		copies     []*output // records to produce to the parking or dead-letter topic, independently of an offset commit
+		copies     []*output // copies and adopted orphans, which are produced independently of an offset commit
 		forwarding bool      // a record to be parked or dead-lettered may be waiting for earlier records
 	}
 }
@@ -74,7 +70,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	sessionCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	s := &session{
 		broker: b, topic: b.topics.From(sub), cancel: cancel, failed: sessionCtx.Done(), cause: func() error { return context.Cause(sessionCtx) },
-		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), drainable: make(signal, 1), writable: map[string]topicState{},
+		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), writable: map[string]topicState{},
 	}
 	s.mu.partitions = map[int32]*partition{}
 	suffix := map[string]string{b.topics.Parking: parkedSuffix, b.topics.DeadLetter: deadSuffix}[s.topic]
@@ -87,7 +83,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		}
 		return nil, s.cause()
 	}
-	loops := []func(context.Context) error{s.poll, s.flushWhenDue, s.endAfterDeletion}
+	loops := []func(context.Context) error{s.poll, s.flushWhenDue}
 	if s.replay != nil {
 		loops = append(loops, s.watchReplay)
 	} else if sub.Parked {
@@ -100,6 +96,8 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 					s.fail(err)
 				}
 			}
+			s.flushing.Lock() // only a finished flush shows which output is an orphan
+			defer s.flushing.Unlock()
 			s.revoke(func(int32) bool { return true })
 		})
 	}
@@ -167,11 +165,6 @@ func groupDenied(group string, err error) error {
 // poll buffers records for Fetch.
 func (s *session) poll(ctx context.Context) (err error) {
 	defer s.client.AllowRebalance()
-	defer func() {
-		if err != nil && ctx.Err() == nil && s.checkDeleted(ctx) {
-			<-ctx.Done()
-		}
-	}()
 	fetches := s.client.PollFetches(ctx)
 	for _, f := range fetches.Errors() {
 		if loss, ok := errors.AsType[*kgo.ErrDataLoss](f.Err); ok {
@@ -229,7 +222,7 @@ func (s *session) take(deliveries []consumer.Delivery, limit int) []consumer.Del
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for more := !s.draining.Load(); more; {
+	for more := true; more; {
 		more = false
 		for _, p := range s.mu.partitions {
 			if len(deliveries) == limit {
@@ -270,6 +263,7 @@ func (s *session) Close(ctx context.Context) (err error) {
 	s.fail(errClosed)
 	s.flushing.Unlock()
 	s.background.Wait()
+	s.releaseAdopted(ctx)
 	s.client.AllowRebalance()
 	_ = s.client.LeaveGroupContext(ctx) // unlike client.Close, this honours ctx; on failure, the membership times out
 	s.client.Close()

@@ -129,6 +129,8 @@ export function withService(
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
+      supervisor.record = async (id, body, limit, digests) =>
+        (await doDummy(client, { ...event, id, ...(digests && { digests }) }, { body }, limit))?.body;
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
@@ -137,7 +139,6 @@ export function withService(
         if (result.decision === "GRANTED" || result.decision === "DUPLICATE") service.finished.remove(event);
         return "cause" in result ? { outcome: result.decision, cause: result.cause } : { outcome: result.decision };
       } catch (error) {
-        supervisor.record = async (id, body, limit) => (await doDummy(client, { ...event, id }, { body }, limit))?.body;
         return failedAttempt(error, state, supervisor);
       }
     },

@@ -51,7 +51,6 @@ export function withInbox<P extends ConnectionPool>(
     try {
       return await supervisorOf(call).supervise(call.signal, work);
     } catch (error) {
-      supervisorOf(call).record = markerRecorder(inbox, pool, call);
       // A failed commit is also FAILED, or a message that violates a deferred constraint would be retried forever.
       return { outcome: state.running ? "FAILED" : "UNDECIDED", error };
     }
@@ -70,6 +69,7 @@ export function withInbox<P extends ConnectionPool>(
 async function guard(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
   const supervisor = supervisorOf(call);
   supervisor.rolledBack = true;
+  supervisor.record = markerRecorder(inbox, pool, call);
   const diverted = supervisor.qualified && (await checkReuse(inbox, pool, supervisor.qualified, call));
   if (diverted) return diverted;
   if (!supervisor.mayHaveCrashed()) return attempt(call);
@@ -104,8 +104,8 @@ async function checkReuse(
 }
 
 function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCall): NonNullable<Supervisor["record"]> {
-  return async (id, body, signal) => {
-    const result = await inbox.run(pool, { ...event, id }, () => ({ body }), { signal });
+  return async (id, body, signal, digests) => {
+    const result = await inbox.run(pool, { ...event, id, ...(digests && { digests }) }, () => ({ body }), { signal });
     return result.decision === "DUPLICATE" ? result.stored.body : undefined;
   };
 }
@@ -124,7 +124,6 @@ async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, at
   };
   const count = await add(1, call.signal);
   if (count === 0) return attempt(call);
-  supervisor.record = markerRecorder(inbox, pool, call);
   const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
   const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
   await add(finished ? -count : -1);

@@ -8,10 +8,14 @@
 import type { Digest, WarifuEvent } from "../api/event.js";
 import { createSha256 } from "../encoding/sha256.js";
 import { hex, utf8 } from "../encoding/text.js";
+import { deadline } from "../runtime/clock.js";
 import { copyHeaders } from "./broker.js";
-import { isUnavailable } from "./handler.js";
+import { bookkeepingTimeoutMs } from "./crash-marker.js";
+import { isRefused } from "./dummy-event.js";
+import { type Attempt, isUnavailable } from "./handler.js";
 import { digestsMax, type Identified, type Identity, unhex } from "./identity.js";
 import type { Job } from "./job.js";
+import type { Supervisor } from "./supervisor.js";
 
 const entryScheme = "warifu-entry/1";
 /** Keeps a qualified ID within 512 bytes. */
@@ -68,21 +72,48 @@ export class Claims {
   }
 
   /**
-   * Changes the event after a mismatch that a reused position can explain, and reports whether it did. Unless the reuse is
-   * certain, one more claim rules out the other cause: the entry's own record has other content digests, or is from a
-   * release and has none.
+   * Changes the event after a mismatch that a reused position can explain, and returns undefined. Otherwise it returns the
+   * attempt's outcome.
    */
-  requalify(certain: boolean): boolean {
-    const { job, event, qualified } = this;
-    if (qualified === undefined) return false;
+  async afterMismatch(mismatch: Attempt, { reuseCertain, record }: Supervisor): Promise<Attempt | undefined> {
+    if (this.qualified === undefined) return mismatch;
+    try {
+      if (record !== undefined && (reuseCertain === true || this.#rechecked)) await this.#agreeOnEntry(this.qualified, record);
+    } catch (error) {
+      if (!isRefused(error)) return { outcome: "UNDECIDED", error };
+    }
+    this.#requalify(this.qualified, reuseCertain === true);
+    return undefined;
+  }
+
+  /**
+   * Gives a message one qualified ID in the source and in a replay, where a dead letter of an earlier release has no stamp.
+   * Whichever comes first records its digest in a dummy event.
+   */
+  async #agreeOnEntry(qualified: WarifuEvent, record: NonNullable<Supervisor["record"]>): Promise<void> {
+    const { identity: { id }, message, loop } = this.job;
+    const unstamped = entryDigest(id, "", message.body);
+    const [name, own] = [hex(unstamped.value), qualified.digests?.[0] ?? unstamped];
+    const limit = deadline(bookkeepingTimeoutMs, loop.abort.signal);
+    const first = await record(`warifu/reuse/${name}`, own.value, limit.signal, [unstamped]).finally(limit.clear);
+    if (first?.length !== own.value.length || ![hex(own.value), hex(first)].includes(name)) return;
+    const digests = [{ scheme: entryScheme, value: first }];
+    this.qualified = { ...qualified, id: eventName({ id, content: { digests, time: "" } }), digests };
+  }
+
+  /**
+   * Unless the reuse is certain, one more claim rules out the other cause of a mismatch: the entry's own record has other
+   * content digests, or is from a release and has none.
+   */
+  #requalify(qualified: WarifuEvent, certain: boolean): void {
+    const { job, event } = this;
     const { id, digests = [] } = qualified;
     if (!certain && !this.#rechecked) {
       this.#rechecked = true;
       this.event = { ...event, digests: event.digests?.length === 1 ? [] : digests };
-      return true;
+      return;
     }
     [this.event, this.qualified] = [qualified, undefined];
     job.identity = { ...job.identity, id, content: { digests, time: job.identity.content?.time ?? "" } };
-    return true;
   }
 }

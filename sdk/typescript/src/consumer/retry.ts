@@ -61,9 +61,9 @@ async function runAttempts(job: Job, first: WarifuEvent): Promise<boolean> {
   for (let start = beginHistory(job); ; start = circuit.now()) {
     if (job.unrecorded === undefined && isSuperseded(job)) return true;
     const [runner, { event }] = [new AttemptRunner(job, alone, claims.qualified), claims];
-    const result = await runner.run(event);
+    let result = await runner.run(event);
     if (result === undefined) return false;
-    if (result.outcome === "MISMATCH" && claims.requalify(runner.reuseCertain)) continue;
+    if (result.outcome === "MISMATCH" && (result = await claims.afterMismatch(result, runner)) === undefined) continue;
     alone = runner.declined || runner.unmarked;
     record(job, result, start, runner.startedAt);
     if (result.outcome === "FAILED") job.unrecorded = runner.outcomeUnknown && abort.signal.aborted ? "interrupted" : undefined;

@@ -9,7 +9,7 @@
 import { brand } from "../runtime/dual-package.js";
 import type { Doer } from "../api/call.js";
 import type { Client } from "../client.js";
-import type { Grant, WarifuEvent } from "../api/event.js";
+import type { Digest, Grant, WarifuEvent } from "../api/event.js";
 import type { Suspicion } from "./crash-isolation.js";
 
 /** The abort reason of a handler's signal when the handler exceeds `handlerTimeoutMs`. */
@@ -53,8 +53,11 @@ export interface Supervisor {
   rolledBack?: boolean;
   /** Set if the handler did not run because its crash marker could not be claimed. */
   unmarked?: boolean;
-  /** Set after a failed or declined run. Records an event with this ID and no effect, and returns the body of an earlier call. */
-  record?: (id: string, body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array | undefined>;
+  /**
+   * Records an event with this ID and no effect, and returns the body of an earlier call. The digests default to the
+   * message's.
+   */
+  record?: (id: string, body: Uint8Array, signal: AbortSignal, digests?: readonly Digest[]) => Promise<Uint8Array | undefined>;
   /** Logs a warning about the message. */
   warn?(text: string, fields: Readonly<Record<string, unknown>>): void;
   /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */

@@ -79,10 +79,11 @@ test("a reused position keeps its ID when it is parked", async () => {
   expect(consumer.stats().parked).toBeGreaterThan(0);
 });
 
-test("a replay runs a reused position that a release dead-lettered", async () => {
+test.each(["replay", "source"])("a reused position that a release dead-lettered runs once (%s first)", async (first) => {
   const r = rig();
   const { stop } = r.start({ id });
   await deliver(r, "old", "t1");
+  if (first === "source") await deliver(r, "longer", "t2");
   await stop();
   r.broker.settings = { warnings: [], replay: true };
   const headers = { "warifu-reason": "MISMATCH", "warifu-identity": "id=0&digest=06.length&time=" };
@@ -92,5 +93,8 @@ test("a replay runs a reused position that a release dead-lettered", async () =>
   }
   const [result] = await Promise.all([createConsumer({ ...r.options, id }).replay({}, new AbortController().signal), elapse(60)]);
   expect(result.replayed).toBe(2);
+  r.expectEffects(["t1", "t2"]);
+  r.start({ id });
+  await deliver(r, "longer", "t2"); // the group is reset
   r.expectEffects(["t1", "t2"]);
 });
