@@ -14,7 +14,7 @@ import (
 
 const (
 	frameHeaderBytes = 8
-	frameBytesMax    = 1 << 30
+	frameBytesMax    = 1 << 27
 
 	attachCode   = 0x12
 	transferCode = 0x14
@@ -59,9 +59,12 @@ func (c *transcodingConn) readFrame() error {
 		return fmt.Errorf("invalid AMQP frame header %x", header)
 	}
 	c.frame.Reset()
-	if _, err := io.CopyN(&c.frame, c.frames, int64(size)); err != nil {
+	c.frame.Grow(int(size))
+	frame := c.frame.AvailableBuffer()[:size]
+	if _, err := io.ReadFull(c.frames, frame); err != nil {
 		return err
 	}
+	c.frame.Write(frame)
 	c.transcode(int(body))
 	return nil
 }

@@ -23,7 +23,7 @@ var errUnreadable = errors.New("the AMQP library cannot decode the message; the 
 // decimals and chars become strings, arrays become lists, and invalid text becomes binary. If that does not
 // help, the original becomes the body of a message that [unreadable] recognises.
 func decodable(original []byte) []byte {
-	if decode(original, new(amqp.Message)) {
+	if isPlain(original) || decode(original, new(amqp.Message)) {
 		return original
 	}
 	var rewritten, readable []byte // all sections, and those that the library can decode

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/Azure/go-amqp"
 )
@@ -79,8 +80,23 @@ func TestEveryMessageIsDecodableAndHasACopy(t *testing.T) {
 		seeds = append(seeds, unhex(t, valueSection+encoded), unhex(t, "005374 c1 20 02 a10161"+encoded))
 	}
 	slices.SortFunc(seeds, bytes.Compare)
-	for range 20_000 {
-		original := slices.Clone(seeds[random.IntN(len(seeds))])
+	at, text := time.UnixMilli(1), "a"
+	plain, err := (&amqp.Message{
+		Header: &amqp.MessageHeader{Durable: true, Priority: 1, TTL: time.Second, FirstAcquirer: true, DeliveryCount: 1},
+		Properties: &amqp.MessageProperties{
+			MessageID: "a", UserID: []byte{1}, To: &text, Subject: &text, ReplyTo: &text, CorrelationID: uint64(1), ContentType: &text,
+			ContentEncoding: &text, AbsoluteExpiryTime: &at, CreationTime: &at, GroupID: &text, GroupSequence: new(uint32(1)), ReplyToGroupID: &text,
+		},
+		Annotations: amqp.Annotations{"a": 1}, ApplicationProperties: map[string]any{"a": "b"}, Data: [][]byte{{1}},
+	}).MarshalBinary()
+	if err != nil || !isPlain(plain) {
+		t.Fatalf("%x is not plain: %v", plain, err)
+	}
+	for n := range 100_000 {
+		original := slices.Clone(plain)
+		if n%5 == 0 {
+			original = slices.Clone(seeds[random.IntN(len(seeds))])
+		}
 		original[random.IntN(len(original))] = byte(random.Uint32())
 		var m amqp.Message
 		if !decode(decodable(original), &m) {
