@@ -66,11 +66,7 @@ func attemptOf(m *Message) *attempt {
 // back, before the handler starts. Losing the message later does not cancel the handler: the lease
 // protects the event, and an interruption would leave the effect in doubt.
 func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *attempt {
-	select {
-	case j.handlers <- struct{}{}:
-	case <-j.Revoked:
-		return nil
-	case <-ctx.Done():
+	if !j.acquireHandler(ctx) {
 		return nil
 	}
 	defer func() { <-j.handlers }()
@@ -93,6 +89,21 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 	}
 	a.Attempt = j.cfg.Handler.Handle(work, *e, &a.message)
 	return a
+}
+
+func (j *job) acquireHandler(ctx context.Context) bool {
+	select {
+	case j.handlers <- struct{}{}: // the full select would also lock two channels that all jobs share
+		return true
+	default:
+	}
+	select {
+	case j.handlers <- struct{}{}:
+		return true
+	case <-j.Revoked:
+	case <-ctx.Done():
+	}
+	return false
 }
 
 // supervise runs fn, a wrapper around the user's function, in a goroutine. HandlerTimeout counts

@@ -43,6 +43,10 @@ func (j *job) identify() (Reason, error) {
 		}
 		return reason, err
 	}
+	return j.identifyParked()
+}
+
+func (j *job) identifyParked() (Reason, error) {
 	m := &j.Message
 	header, due, _ := strings.Cut(m.Header(HeaderIdentity), dueField)
 	inDoubt := m.Header(HeaderReason) == string(ReasonInDoubt)

@@ -22,10 +22,25 @@ type isolationLock struct {
 type cohort struct {
 	size    int
 	drained chan struct{} // created by drain; closed when size reaches 0
+	leave   func()        // shared, to save an allocation for each attempt
 }
 
 func newIsolationLock() *isolationLock {
-	return &isolationLock{turn: make(chan struct{}, 1), running: &cohort{}}
+	l := &isolationLock{turn: make(chan struct{}, 1)}
+	l.running = l.newCohort()
+	return l
+}
+
+func (l *isolationLock) newCohort() *cohort {
+	c := &cohort{}
+	c.leave = func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if c.size--; c.size == 0 && c.drained != nil {
+			close(c.drained)
+		}
+	}
+	return c
 }
 
 // enter waits until no attempt wants to run alone, or ctx ends.
@@ -41,15 +56,8 @@ func (l *isolationLock) enter(ctx context.Context) (leave func()) {
 		}
 		l.mu.Lock()
 	}
-	c := l.running
-	c.size++
-	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if c.size--; c.size == 0 && c.drained != nil {
-			close(c.drained)
-		}
-	}
+	l.running.size++
+	return l.running.leave
 }
 
 // enterAlone acquires the lock exclusively. After earlier suspects have had their turn, it waits up
@@ -97,7 +105,7 @@ func (l *isolationLock) drain() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.running
-	l.running, c.drained = &cohort{}, make(chan struct{})
+	l.running, c.drained = l.newCohort(), make(chan struct{})
 	if c.size == 0 {
 		close(c.drained)
 	}

@@ -14,24 +14,27 @@ type logEntry struct {
 }
 
 // Stamp rounds the time to a double, because that is all that the JavaScript client keeps.
-func (e logEntry) Stamp() string {
+func (e *logEntry) Stamp() string {
 	return strconv.FormatInt(int64(float64(e.metadata.Timestamp.UnixNano())), 10)
 }
 
-func (e logEntry) Moved() any {
+func (e *logEntry) Moved() any { return (*movedMsg)(e) }
+
+// movedMsg is a message as it would be at the next sequence number.
+type movedMsg logEntry
+
+func (e *movedMsg) Metadata() (*natsjs.MsgMetadata, error) {
 	moved := *e.metadata
 	moved.Sequence.Stream++
-	return logEntry{e.Msg, &moved}
+	return &moved, nil
 }
 
-func (e logEntry) Metadata() (*natsjs.MsgMetadata, error) { return e.metadata, nil }
-
 // Reply holds the sequence number too, as the sixth of nine tokens or the eighth of more.
-func (e logEntry) Reply() string {
+func (e *movedMsg) Reply() string {
 	tokens, at := strings.Split(e.Msg.Reply(), "."), 7
 	if len(tokens) == 9 {
 		at = 5
 	}
-	tokens[at] = strconv.FormatUint(e.metadata.Sequence.Stream, 10) // Metadata has checked the length
+	tokens[at] = strconv.FormatUint(e.metadata.Sequence.Stream+1, 10) // Metadata has checked the length
 	return strings.Join(tokens, ".")
 }

@@ -112,7 +112,7 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 	if meta, err := m.Metadata(); err == nil {
 		d.Count = int(meta.NumDelivered) //nolint:gosec // far below 2^31
 		d.Position = meta.Stream + "/" + strconv.FormatUint(meta.Sequence.Stream, 10)
-		d.Entry = logEntry{m, meta}
+		d.Entry = &logEntry{m, meta}
 	}
 	return d
 }

@@ -51,7 +51,7 @@ type partition struct {
 // slot tracks a delivered record. Acknowledging, parking or dead-lettering it settles the slot.
 type slot struct {
 	offset      int64
-	orderKey    string
+	orderKey    string // set without the lock, so read it only once the slot is settled
 	deliveredAt time.Time
 	settled     bool
 	output      *output // committed together with the record's offset

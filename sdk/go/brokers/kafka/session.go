@@ -36,7 +36,7 @@ type session struct {
 	opened chan struct{} // closed once client is set
 	replay *replay       // nil unless the session replays the dead-letter topic
 
-	taken []consumer.Delivery // Fetch's buffer
+	taken []takenRecord // Fetch's buffer
 
 	cancel     context.CancelCauseFunc // ends the background work
 	failed     <-chan struct{}
@@ -197,8 +197,8 @@ func (s *session) poll(ctx context.Context) (err error) {
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	for s.cause() == nil {
 		if s.taken = s.take(s.taken[:0], limit); len(s.taken) > 0 {
-			for _, d := range s.taken {
-				deliver(d)
+			for _, t := range s.taken { // outside the lock, which acknowledgements need
+				deliver(s.delivery(t.partition, t.record, t.slot))
 			}
 			clear(s.taken)
 			return nil
@@ -216,27 +216,33 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	return s.cause()
 }
 
+type takenRecord struct {
+	partition *partition
+	record    *kgo.Record
+	slot      *slot
+}
+
 // take appends buffered records up to the limit. It takes one from each partition in turn, so that
 // a partition with a backlog does not starve the others.
-func (s *session) take(deliveries []consumer.Delivery, limit int) []consumer.Delivery {
+func (s *session) take(taken []takenRecord, limit int) []takenRecord {
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for more := true; more; {
 		more = false
 		for _, p := range s.mu.partitions {
-			if len(deliveries) == limit {
-				return deliveries
+			if len(taken) == limit {
+				return taken
 			}
 			if record, slot := p.next(s.cfg.OrderByPartition, now); record != nil {
-				deliveries, more = append(deliveries, s.delivery(p, record, slot)), true
+				taken, more = append(taken, takenRecord{p, record, slot}), true
 			}
 			if p.bufferedBytes <= bufferBytesMax/2 && p.fetched < p.end {
 				s.setPaused(p, false)
 			}
 		}
 	}
-	return deliveries
+	return taken
 }
 
 func (s *session) setPaused(p *partition, paused bool) {
