@@ -1,12 +1,16 @@
 package consumer
 
-import "sync"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // boundedMap holds what a worker remembers about events. A full map drops an arbitrary entry, as a
 // restart would drop all. The zero value is empty.
 type boundedMap[K comparable, V any] struct {
 	mu      sync.Mutex
 	entries map[K]V
+	used    atomic.Bool // every message looks into maps that are normally empty
 }
 
 func (m *boundedMap[K, V]) get(key K) (V, bool) {
@@ -17,6 +21,9 @@ func (m *boundedMap[K, V]) get(key K) (V, bool) {
 }
 
 func (m *boundedMap[K, V]) take(key K) (V, bool) {
+	if !m.used.Load() {
+		return *new(V), false
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v, ok := m.entries[key]
@@ -34,6 +41,7 @@ func (m *boundedMap[K, V]) update(key K, limit int, change func(V) V) V {
 	defer m.mu.Unlock()
 	if m.entries == nil {
 		m.entries = map[K]V{}
+		m.used.Store(true)
 	}
 	v, known := m.entries[key]
 	if !known && len(m.entries) >= limit {

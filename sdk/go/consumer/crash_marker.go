@@ -71,7 +71,8 @@ func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event
 // because the handler may too.
 func holdMarker(ctx context.Context, client *warifu.Client, marker warifu.Event, g warifu.Grant) (release func()) {
 	holding, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
-	stop := startHeartbeat(markerLease/3, func() {
+	var renewal heartbeat
+	renewal.start(markerLease/3, func() {
 		call, cancel := context.WithTimeout(holding, bookkeepingTimeout)
 		defer cancel()
 		if _, err := client.Extend(call, g, markerLease); !errors.Is(err, warifu.ErrStale) {
@@ -86,7 +87,7 @@ func holdMarker(ctx context.Context, client *warifu.Client, marker warifu.Event,
 	})
 	return func() {
 		stopCalls()
-		stop()
+		renewal.stop()
 		releaseMarker(ctx, client, &g)
 	}
 }

@@ -47,6 +47,7 @@ type job struct {
 	unparkable   bool // a copy has no room for its schedule
 	held         bool // as a crash suspect, it has waited in place for the retry period
 	reuse        reuse
+	heartbeat    heartbeat
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	eventID      atomic.Pointer[string]    // nil until the message is identified
@@ -54,7 +55,7 @@ type job struct {
 }
 
 func (j *job) run(ctx, work context.Context) {
-	stopHeartbeat := startHeartbeat(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
+	j.heartbeat.start(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
 	settled := j.process(ctx, j.Message.traced(work))
 	if !settled && ctx.Err() != nil {
 		settled = j.parkAsSurvivor(ctx, work)
@@ -70,7 +71,7 @@ func (j *job) run(ctx, work context.Context) {
 	if !settled && ctx.Err() != nil {
 		j.awaitFetchEnd()
 	}
-	stopHeartbeat()
+	j.heartbeat.stop()
 	// After an error here, the broker redelivers the message, and deduplication absorbs that.
 	switch {
 	case j.revoked():

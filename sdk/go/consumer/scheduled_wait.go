@@ -51,7 +51,7 @@ func (j *job) parkIfFits(ctx, work context.Context, reason Reason, cause error) 
 // deferRun is awaitSchedule for a message that has arrived before its next run. A parked copy does
 // that every ParkDelay, so that it does not hold up the copies behind it.
 func (j *job) deferRun(ctx, work context.Context) (parked bool) {
-	if time.Until(j.schedule.next) <= 0 {
+	if j.schedule.next.IsZero() || time.Until(j.schedule.next) <= 0 {
 		return false
 	}
 	reason := ReasonHandlerFailed

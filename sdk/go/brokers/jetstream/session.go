@@ -102,9 +102,10 @@ func (s *session) receive(limit int, each func(natsjs.Msg)) error {
 
 func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 	headers := restoreHeaders(m.Headers())
+	r := &receipt{broker: s.broker, guard: s.guard, logEntry: logEntry{Msg: m}}
 	d := consumer.Delivery{
 		Message: consumer.Message{Topic: m.Subject(), ID: headers[natsjs.MsgIDHeader], Headers: headers, Body: m.Data(), Raw: m},
-		Receipt: receipt{s.broker, s.guard, m}, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
+		Receipt: r, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
 	}
 	if s.name == s.subjects.Source { // a deleted message must not block its key, but a parked one is the only copy of its event
 		d.Revoked = s.guard.replaced
@@ -112,7 +113,7 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 	if meta, err := m.Metadata(); err == nil {
 		d.Count = int(meta.NumDelivered) //nolint:gosec // far below 2^31
 		d.Position = meta.Stream + "/" + strconv.FormatUint(meta.Sequence.Stream, 10)
-		d.Entry = &logEntry{m, meta}
+		r.logEntry.metadata, d.Entry = meta, &r.logEntry
 	}
 	return d
 }
@@ -121,14 +122,16 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 // or dead-letters a message. It skips a header whose original name is already in use.
 func restoreHeaders(received nats.Header) map[string]string {
 	headers := make(map[string]string, len(received))
-	for name := range received {
+	for name, values := range received {
 		restored := name
 		for _, prefix := range []string{savedPrefix, shortPrefix} {
 			if rest, ok := strings.CutPrefix(name, prefix); ok && received[natsPrefix+rest] == nil {
 				restored = natsPrefix + rest
 			}
 		}
-		headers[restored] = received.Get(name)
+		if len(values) > 0 {
+			headers[restored] = values[0]
+		}
 	}
 	return headers
 }
@@ -142,13 +145,13 @@ func (s *session) Close(ctx context.Context) error {
 }
 
 type receipt struct {
-	broker *broker
-	guard  *ackGuard
-	msg    natsjs.Msg
+	broker   *broker
+	guard    *ackGuard
+	logEntry logEntry
 }
 
-func (r receipt) KeepAlive(ctx context.Context) error {
-	err := r.msg.InProgress()
+func (r *receipt) KeepAlive(ctx context.Context) error {
+	err := r.logEntry.InProgress()
 	ctx, cancel := context.WithTimeout(ctx, guardInterval) // the next keep-alive must not be late
 	defer cancel()
 	_ = r.guard.allow(ctx) // only to notice a deletion
@@ -156,22 +159,22 @@ func (r receipt) KeepAlive(ctx context.Context) error {
 }
 
 // Ack does not wait for the server: a lost acknowledgement only causes a duplicate.
-func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+func (r *receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 	if err := r.guard.allow(ctx); err != nil {
 		return err
 	}
-	return r.msg.Ack()
+	return r.logEntry.Ack()
 }
 
-func (r receipt) Release(context.Context) error { return r.msg.Nak() }
+func (r *receipt) Release(context.Context) error { return r.logEntry.Nak() }
 
-func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
-	copied := &nats.Msg{Subject: r.broker.subjects.To(to), Header: nats.Header{}, Data: r.msg.Data()}
+func (r *receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
+	copied := &nats.Msg{Subject: r.broker.subjects.To(to), Header: nats.Header{}, Data: r.logEntry.Data()}
 	prefix := savedPrefix
 	if len(extra) == 0 {
 		prefix = shortPrefix
 	}
-	for name, values := range adapter.OriginalHeaders(r.msg.Headers()) {
+	for name, values := range adapter.OriginalHeaders(r.logEntry.Headers()) {
 		if rest, ok := strings.CutPrefix(name, natsPrefix); ok {
 			name = prefix + rest
 		}
