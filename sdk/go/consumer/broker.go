@@ -123,6 +123,12 @@ type RevokedReceipt interface {
 	AckRevoked(ctx context.Context, result *warifu.Stored)
 }
 
+// Flusher is a Broker that holds work outside its sessions, such as that of a [RevokedReceipt].
+type Flusher interface {
+	// Flush finishes that work. The loop calls it when it stops, after it has closed its sessions.
+	Flush(ctx context.Context) error
+}
+
 // Destination is where a copy of a message goes.
 type Destination uint8
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -143,6 +144,9 @@ func (l *loop) consume(ctx context.Context) {
 		abort()
 	})
 	l.awaitSubscriptions(work, &subscriptions)
+	if flusher, ok := l.cfg.Broker.(Flusher); ok {
+		_ = l.subscribers[0].callBroker(work, func() *slog.Logger { return l.cfg.Logger }, "flush", flusher.Flush)
+	}
 	abort()
 	background.Wait()
 }

@@ -148,28 +148,36 @@ func TestKafkaOutputOutlivesItsSourceTopic(t *testing.T) {
 	})
 }
 
-// The worker has given the record up, and reads the new topic, by the time that the handler returns.
+// The worker has given the record up, and reads the new topic, by the time that a handler returns. The last
+// handler returns after the stopping worker has closed its sessions.
 func TestKafkaOutputOfAHandlerThatOutlastsItsSourceTopic(t *testing.T) {
 	each(t, goKafka, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
 		p := newPipeline(t, s.queue)
 		var running atomic.Int32
 		release, finish := context.WithCancel(t.Context())
-		background(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
-			if string(m.Body) != "new" {
-				running.Add(1)
+		stopping, beginStop := context.WithCancel(t.Context())
+		stop := background(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+			if running.Add(1); string(m.Body) != "new" {
 				<-release.Done()
+			}
+			if string(m.Body) == "last" {
+				<-stopping.Done()
+				time.Sleep(3 * time.Second)
 			}
 			return p.handle(ctx, m, g)
 		}).Run)
-		p.publish(t, keyed("", "slow", "large")...)
-		poll.Eventually(t, "the slow handlers", func() bool { return running.Load() == 2 })
+		p.publish(t, keyed("", "slow", "large", "last")...)
+		poll.Eventually(t, "the slow handlers", func() bool { return running.Load() == 3 })
 		s.remove(s.name)()
 		p.publish(t, keyed("", "new")...)
 		p.want([]string{"new"})
 		finish()
 		p.wantDeadLetter("large", kafka.ReasonOutputRejected)
 		p.want([]string{"new", "slow"})
+		beginStop()
+		stop()
+		p.want([]string{"new", "slow", "last"})
 	})
 }
 
@@ -199,7 +207,7 @@ func TestKafkaOutputOfAClosedSession(t *testing.T) {
 		check(t, must(kafkaAdmin(t, p.URL).DeleteRecords(ctx, offsets))(t).Error())
 		check(t, must(broker.Connect(ctx, consumer.Subscription{Parked: true}))(t).Close(ctx)) // it adopts the output, and cannot produce it
 		createTopics(t, p.URL, 1, nil, p.out)
-		check(t, must(broker.Connect(ctx, consumer.Subscription{Parked: true}))(t).Close(ctx))
+		check(t, broker.(consumer.Flusher).Flush(ctx))
 		p.want([]string{"waiting", "late", "revoked"})
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
 // Output is an orphan if its partition was revoked before it was stored. Normally the partition's next
@@ -43,6 +44,15 @@ func (l *orphans) take() (outputs []*output) {
 	defer l.mu.Unlock()
 	outputs, l.outputs = l.outputs, nil
 	return outputs
+}
+
+func (l *orphans) positions() (positions []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, o := range l.outputs {
+		positions = append(positions, o.receipt.position)
+	}
+	return positions
 }
 
 // AckRevoked implements consumer.RevokedReceipt.
@@ -103,21 +113,19 @@ func (r *receipt) retained(ctx context.Context, client *kgo.Client) (offsetRange
 	return offsetRange{starts[id], end.Offset}, err
 }
 
-// releaseAdopted returns a closed session's adopted output to the orphans.
-func (s *session) releaseAdopted(ctx context.Context) {
-	var positions []string
-	s.update(func() {
-		s.orphans.add(s.mu.copies...)
-		for _, o := range s.mu.copies {
-			if o.gone {
-				positions = append(positions, o.receipt.position)
-			}
-		}
-		s.mu.copies = nil
-	})
-	if len(positions) > 0 {
-		s.logger().ErrorContext(ctx, "warifu: the output of deleted records is not produced yet", "topic", s.topics.Source,
-			"records", len(positions), "positions", positions[:min(len(positions), 100)],
-			"fix", "if this worker has stopped, take the output from the events' stored results")
+// Flush implements consumer.Flusher. It uses a session on the parking topic, because the source may be gone.
+func (b *broker) Flush(ctx context.Context) error {
+	if len(b.orphans.positions()) == 0 {
+		return nil
 	}
+	s, err := b.Connect(ctx, consumer.Subscription{Parked: true})
+	if err == nil {
+		err = s.Close(ctx)
+	}
+	if positions := b.orphans.positions(); len(positions) > 0 {
+		b.logger().ErrorContext(ctx, "warifu: the output of these records is missing if they have been deleted", "topic", b.topics.Source,
+			"records", len(positions), "positions", positions[:min(len(positions), 100)],
+			"fix", "take the output of deleted records from their events' stored results")
+	}
+	return err
 }

@@ -269,7 +269,10 @@ func (s *session) Close(ctx context.Context) (err error) {
 	s.fail(errClosed)
 	s.flushing.Unlock()
 	s.background.Wait()
-	s.releaseAdopted(ctx)
+	s.update(func() { // for the next session
+		s.orphans.add(s.mu.copies...)
+		s.mu.copies = nil
+	})
 	s.client.AllowRebalance()
 	_ = s.client.LeaveGroupContext(ctx) // unlike client.Close, this honours ctx; on failure, the membership times out
 	s.client.Close()
