@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/Azure/go-amqp v1.7.0
 	github.com/google/uuid v1.6.0
-	github.com/warifu/warifu v0.0.0-20270101211035-7a1f8f08e9d7
+	github.com/warifu/warifu v0.0.0-20270101212008-725f4af509a7
 )
 
 require (

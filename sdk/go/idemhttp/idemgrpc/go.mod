@@ -3,7 +3,7 @@ module github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc
 go 1.26.0
 
 require (
-	github.com/warifu/warifu v0.0.0-20270101211035-7a1f8f08e9d7
+	github.com/warifu/warifu v0.0.0-20270101212008-725f4af509a7
 	google.golang.org/grpc v1.83.2
 )
 
