@@ -73,6 +73,7 @@ func (s *session) adopt(ctx context.Context) {
 		epoch     int32
 	}
 	known := map[origin]func() (offsetRange, error){}
+	var adopted []*output
 	for _, o := range outputs {
 		r := o.receipt
 		at := origin{r.partition, r.record.LeaderEpoch}
@@ -82,14 +83,16 @@ func (s *session) adopt(ctx context.Context) {
 		if !o.gone {
 			retained, err := known[at]()
 			if err != nil {
-				s.orphans.add(o)
+				s.orphans.add(o) // another session may take it from here on
+				continue
 			}
-			o.gone = err == nil && (r.record.Offset < retained.start || r.record.Offset >= retained.end)
+			o.gone = r.record.Offset < retained.start || r.record.Offset >= retained.end
+		}
+		if o.gone {
+			adopted = append(adopted, o)
 		}
 	}
-	s.update(func() {
-		s.mu.copies = append(s.mu.copies, slices.DeleteFunc(outputs, func(o *output) bool { return !o.gone })...)
-	})
+	s.update(func() { s.mu.copies = append(s.mu.copies, adopted...) })
 }
 
 type offsetRange struct{ start, end int64 }
