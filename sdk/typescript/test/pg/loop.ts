@@ -57,6 +57,6 @@ export function loopTests(open: OpenShop): void {
     }
     stop.abort();
     await running;
-    await shop.want(98, 1);
+    await shop.want(98, 2); // the qualified ID and its reuse marker
   });
 }
