@@ -43,6 +43,8 @@ func jsonValue(value any) any {
 	switch v := value.(type) {
 	case nil, []byte:
 		return v
+	case *boxedKey:
+		return jsonValue(v.key)
 	case time.Time:
 		return v.UTC().Format("2006-01-02T15:04:05.000Z")
 	case amqp.UUID:

@@ -190,8 +190,9 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 }
 
 func (s *session) delivery(m *amqp.Message) consumer.Delivery {
-	d := consumer.Delivery{Message: s.message(m), Receipt: receipt{s, m}, Revoked: s.conn.Done(), AckTimeout: lockDuration(m)}
-	d.Position, d.Entry, d.Unreadable = d.Message.ID, entryOf(m), unreadable(m)
+	d := consumer.Delivery{Receipt: receipt{s, m}, Revoked: s.conn.Done(), AckTimeout: lockDuration(m)}
+	d.Message, d.Unreadable = s.message(m)
+	d.Position, d.Entry = d.Message.ID, entryOf(m)
 	switch h := m.Header; {
 	case h == nil:
 	case h.FirstAcquirer:
@@ -209,15 +210,15 @@ func (s *session) delivery(m *amqp.Message) consumer.Delivery {
 	return d
 }
 
-func (s *session) message(m *amqp.Message) consumer.Message {
-	message := consumer.Message{
+func (s *session) message(m *amqp.Message) (message consumer.Message, unreadable error) {
+	message = consumer.Message{
 		Topic: cmp.Or(adapter.Text(m.Annotations["x-routing-key"]), s.receiver.Address()), Headers: adapter.TextHeaders(m.ApplicationProperties), Raw: m,
 	}
 	if m.Properties != nil {
 		message.ID = adapter.Text(m.Properties.MessageID)
 	}
-	message.Body, message.LegacyBody = bodies(m)
-	return message
+	message.Body, message.LegacyBody, unreadable = readBodies(m)
+	return message, unreadable
 }
 
 // Close requeues every unacknowledged message.

@@ -86,7 +86,7 @@ func (s *session) isNew(m *amqp.Message) bool {
 }
 
 func (s *session) fingerprint(m *amqp.Message) [sha256.Size]byte {
-	message := s.message(m)
+	message, _ := s.message(m) // an unreadable message has its encoding as its body
 	return sha256.Sum256(append(fmt.Appendf(nil, "%q %q", message.ID, message.Headers), message.Body...))
 }
 

@@ -2,7 +2,6 @@ package amqp10
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/big"
 	"strings"
@@ -11,17 +10,15 @@ import (
 	"github.com/Azure/go-amqp"
 )
 
-// encodedContentType marks a message whose data section holds the encoding of an unreadable one.
+// encodedContentType marks a message whose data section holds the encoding of one that the library cannot decode.
 const encodedContentType = "application/vnd.warifu.amqp-message"
 
 // growthMax bounds a rewritten message, because an array of nulls of any length takes only a few bytes.
 const growthMax = 64
 
-var errUnreadable = errors.New("the AMQP library cannot decode the message; the dead letter's body is its encoding")
-
 // decodable returns an encoded message that the library can decode. If it cannot decode the original,
 // decimals and chars become strings, arrays become lists, and invalid text becomes binary. If that does not
-// help, the original becomes the body of a message that [unreadable] recognises.
+// help, the original becomes the body of a message that [readBodies] recognises.
 func decodable(original []byte) []byte {
 	if isPlain(original) || decode(original, new(amqp.Message)) {
 		return original
@@ -69,13 +66,6 @@ func wrap(original []byte, kept *amqp.Message) []byte {
 		return encoded
 	}
 	return wrap(original, &amqp.Message{}) // which cannot fail
-}
-
-func unreadable(m *amqp.Message) error {
-	if p := m.Properties; p != nil && p.ContentType != nil && *p.ContentType == encodedContentType {
-		return errUnreadable
-	}
-	return nil
 }
 
 // appendRewritten fails if v is malformed or too deep, or if the result would exceed the limit.

@@ -16,7 +16,7 @@ import (
 	"github.com/Azure/go-amqp"
 )
 
-const valueSection = "005377"
+const valueHex = "005377"
 
 func unhex(t *testing.T, text string) []byte {
 	t.Helper()
@@ -50,23 +50,23 @@ var rewrittenBodies = map[string]string{
 	"c1 0c 02 7300000041 c0 04 01 a10178":              `{"A":["x"]}`,
 	"00 a30175 c0 0b 02 7432800002 7300000041":         `{"descriptor":"u","value":["2","A"]}`,
 	"d1 0000000d 00000002 a10161 74 31800005 ffffffff": "",
-	"c1 05 02 a001ff 41":                               "", // a binary key
-	"c1 09 02 00a30175 a001ff 41":                      "", // the library panics on this key
-	"f0 00000005 ffffffff 40":                          "", // four billion nulls
+	"c1 05 02 a001ff 41":                               `[["/w==",true]]`,
+	"c1 09 02 00a30175 a001ff 41":                      `[[{"descriptor":"u","value":"/w=="},true]]`, // the library panics on this key
+	"f0 00000005 ffffffff 40":                          "",                                           // four billion nulls
 	"c0 06 01 73 0000":                                 "",
 }
 
 func TestDecodableBodies(t *testing.T) {
 	for encoded, want := range rewrittenBodies {
-		original := unhex(t, valueSection+encoded)
+		original := unhex(t, valueHex+encoded)
 		var m amqp.Message
 		if !decode(decodable(original), &m) {
 			t.Fatalf("%s stays undecodable", encoded)
 		}
-		switch body, _ := bodies(&m); {
-		case want == "" && (unreadable(&m) == nil || !bytes.Equal(body, original)):
+		switch body, _, err := readBodies(&m); {
+		case want == "" && (err == nil || !bytes.Equal(body, original)):
 			t.Errorf("%s is not kept whole: %x", encoded, body)
-		case want != "" && (unreadable(&m) != nil || string(body) != want):
+		case want != "" && (err != nil || string(body) != want):
 			t.Errorf("%s is %q, want %q", encoded, body, want)
 		}
 	}
@@ -77,7 +77,7 @@ func TestEveryMessageIsDecodableAndHasACopy(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var seeds [][]byte
 	for encoded := range rewrittenBodies {
-		seeds = append(seeds, unhex(t, valueSection+encoded), unhex(t, "005374 c1 20 02 a10161"+encoded))
+		seeds = append(seeds, unhex(t, valueHex+encoded), unhex(t, "005374 c1 20 02 a10161"+encoded))
 	}
 	slices.SortFunc(seeds, bytes.Compare)
 	at, text := time.UnixMilli(1), "a"
@@ -102,7 +102,7 @@ func TestEveryMessageIsDecodableAndHasACopy(t *testing.T) {
 		if !decode(decodable(original), &m) {
 			t.Fatalf("%x stays undecodable", original)
 		}
-		bodies(&m)
+		_, _, _ = readBodies(&m) // it must not panic
 		if _, err := copyOf(&m, nil).MarshalBinary(); err != nil {
 			t.Fatalf("%x has no copy: %v", original, err)
 		}
@@ -126,13 +126,25 @@ func TestTransfersOfSeveralFrames(t *testing.T) {
 	}{
 		{0, more, "ffff", ""}, {0, aborted, "ff", ""},
 		{1, more, "ffff", ""}, {1, attach, "", ""},
-		{0, more, valueSection + "7300", ""}, {1, more, valueSection, ""}, {0, "", "", ""}, {0, more, "00", ""},
-		{0, last, "0041", valueSection + "a10141"}, {1, last, "41", valueSection + "41"}, {0, last, valueSection + "42", valueSection + "42"},
+		{0, more, valueHex + "7300", ""}, {1, more, valueHex, ""}, {0, "", "", ""}, {0, more, "00", ""},
+		{0, last, "0041", valueHex + "a10141"}, {1, last, "41", valueHex + "41"}, {0, last, valueHex + "42", valueHex + "42"},
 	} {
 		received, want = append(received, frame(f.channel, f.performative+f.payload)...), append(want, frame(f.channel, f.performative+f.want)...)
 	}
 	conn := &transcodingConn{frames: bufio.NewReader(iotest.OneByteReader(bytes.NewReader(received))), partial: map[linkID][]byte{}}
 	if got, err := io.ReadAll(conn); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("read %x (%v), want %x", got, err, want)
+	}
+}
+
+func TestListBeyondTheLibrarysLimit(t *testing.T) {
+	const items = 70_000
+	for _, section := range []string{valueSection, sequenceSection} {
+		original := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(append([]byte(section), list32Code), 4+items), items)
+		var m amqp.Message
+		decode(decodable(append(original, bytes.Repeat([]byte{trueCode}, items)...)), &m)
+		if body, _, err := readBodies(&m); err != nil || string(body) != "["+strings.Repeat("true,", items-1)+"true]" {
+			t.Errorf("%.40s, %v", body, err)
+		}
 	}
 }

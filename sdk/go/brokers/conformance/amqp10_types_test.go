@@ -45,6 +45,10 @@ func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
 		decimal64 = "84 31800000000004e2"
 		binaryKey = "c1 05 02 a001ff 41"
 	)
+	tooDeep := binaryKey
+	for range 70 {
+		tooDeep = fmt.Sprintf("c0 %02x 01 %s", len(strings.ReplaceAll(tooDeep, " ", ""))/2+1, tooDeep)
+	}
 	each(t, amqp10Targets, func(t *testing.T, g target) {
 		q := newQueue(t, g, queueOptions{})
 		s := &splicer{Conn: must(new(net.Dialer).DialContext(deadline(t), "tcp", must(url.Parse(q.URL))(t).Host))(t)}
@@ -57,7 +61,8 @@ func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
 			"header":     {Value: "text", ApplicationProperties: map[string]any{"total": s.value(t, decimal64)}},
 			"long":       {Value: []any{s.value(t, char), long}},
 			"plain":      {Value: long},
-			"unreadable": {Value: s.value(t, binaryKey)},
+			"key":        {Value: s.value(t, binaryKey)},
+			"unreadable": {Value: s.value(t, tooDeep)},
 		} {
 			m.Properties = &goamqp.MessageProperties{MessageID: q.name + id}
 			check(t, sender.Send(deadline(t), m, nil))
@@ -72,10 +77,10 @@ func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
 		})
 		poll.Eventually(t, "the outcomes", func() bool {
 			stats := c.Stats()
-			return stats.Reconnects > 0 || stats.Received == 5 && stats.InFlight == 0
+			return stats.Reconnects > 0 || stats.Received == 6 && stats.InFlight == 0
 		})
 		stop()
-		want := map[string]string{"body": `{"currency":"€","total":"12.50"}`, "header": "text12.50", "long": `["€","long"]`, "plain": "long"}
+		want := map[string]string{"body": `{"currency":"€","total":"12.50"}`, "header": "text12.50", "long": `["€","long"]`, "plain": "long", "key": `[["/w==",true]]`}
 		if !maps.Equal(got, want) || c.Stats().Reconnects > 0 {
 			t.Fatalf("handled %.200s, %+v", fmt.Sprint(got), c.Stats())
 		}
