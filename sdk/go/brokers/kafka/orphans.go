@@ -102,7 +102,7 @@ func (r *receipt) retained(ctx context.Context, client *kgo.Client) (offsetRange
 	s, id := r.session, r.record.Partition
 	log, partitions, err := describeLog(ctx, client, s.topic)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) || s.checkTopicID(log.topic) != nil {
-		return offsetRange{}, nil //nolint:nilerr // the error is the answer
+		return offsetRange{}, nil //nolint:nilerr // a missing topic retains nothing
 	}
 	at := slices.IndexFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Partition == id })
 	if at < 0 {
