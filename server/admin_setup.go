@@ -41,7 +41,7 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 		Registry: p.Registry, Records: cfg.Store, Activity: s.stats.Traffic.ArchivingStore(), Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
 		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, Configured: p.Configured, Logger: cfg.Logger,
 		StoreTime: cfg.StoreTime, Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.stats.Redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
-		Eraser: p.Eraser, Served: func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) },
+		Presence: s.presence, Eraser: p.Eraser, Served: func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) },
 	})
 	return err
 }
@@ -53,7 +53,7 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 	return presence.New(presence.Config{
 		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
 		Report: func() presence.Report {
-			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load()}
+			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load(), Features: presence.Supported}
 			r.ClaimsPerSecond, r.P99Seconds = s.stats.Overview.LatestStep()
 			return r
 		},

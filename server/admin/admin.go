@@ -28,6 +28,7 @@ import (
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/pagetoken"
+	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/server/tenant"
@@ -86,6 +87,8 @@ type Config struct {
 	// Configured reports whether the configuration file defines a tenant with this name. Such a
 	// tenant takes precedence over one of the same name in the registry. Configured may be nil.
 	Configured func(name string) bool
+	// Presence lists the servers that share the store. It may be nil.
+	Presence *presence.Presence
 	// Logger may be nil.
 	Logger *slog.Logger
 }

@@ -46,6 +46,8 @@ type Report struct {
 	// ClaimsPerSecond and P99Seconds cover the latest sampling interval of package overview.
 	ClaimsPerSecond float64 `json:"claims_per_second"`
 	P99Seconds      float64 `json:"p99_seconds"`
+	// Features is what the server supports. Earlier releases report none.
+	Features Feature `json:"features,omitempty"`
 }
 
 // Member is a server with its latest heartbeat.

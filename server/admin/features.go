@@ -1,0 +1,25 @@
+package admin
+
+import (
+	"context"
+	"errors"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/presence"
+)
+
+// requireFeature refuses a change that a running server of an earlier release would misread.
+func (a *Admin) requireFeature(ctx context.Context, feature presence.Feature) error {
+	if a.cfg.Presence == nil {
+		return nil
+	}
+	err := a.cfg.Presence.Require(ctx, feature)
+	if _, ok := errors.AsType[*presence.UnsupportedError](err); ok {
+		return fault.New(warifuv1.Reason_REASON_PRECONDITION, err.Error())
+	}
+	if err != nil {
+		return readFault(err)
+	}
+	return nil
+}

@@ -1,0 +1,55 @@
+package presence
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// Feature is a set of features whose stored data servers of earlier releases would misread. The
+// values appear in heartbeats, so they must not change.
+type Feature uint64
+
+// The features that the API refuses while any server lacks them.
+const (
+	ConsumerAliases Feature = 1 << iota
+	GroupBindings
+	TenantWebhooks
+
+	// Supported is what this release supports.
+	Supported = ConsumerAliases | GroupBindings | TenantWebhooks
+)
+
+var featureNames = map[Feature]string{
+	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",
+}
+
+// UnsupportedError names a server that lacks a feature.
+type UnsupportedError struct {
+	Feature Feature
+	Server  Member
+}
+
+// Error implements error.
+func (e *UnsupportedError) Error() string {
+	text := fmt.Sprintf("server %q, version %q, does not support %s; upgrade or stop it first", e.Server.Name, e.Server.Version, featureNames[e.Feature])
+	if e.Server.Silent() {
+		text += fmt.Sprintf("; it is silent, and counts as gone in %v", (ForgottenAfter - e.Server.Heard).Round(time.Second))
+	}
+	return text
+}
+
+// Require returns an *UnsupportedError if a listed server lacks the feature. A silent server counts,
+// because it may only be paused or cut off from the store.
+func (p *Presence) Require(ctx context.Context, feature Feature) error {
+	members, err := p.Members(ctx)
+	if err != nil {
+		return err
+	}
+	for _, m := range members {
+		if m.Features&feature != feature {
+			return &UnsupportedError{Feature: feature, Server: m}
+		}
+	}
+	return nil
+}
