@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/storage"
@@ -21,19 +22,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// services are all that this API has: a new one in these files is tested by
-// being there.
+// services returns every service of the API, so that a new one is tested without being listed.
 func services() []protoreflect.ServiceDescriptor {
 	var out []protoreflect.ServiceDescriptor
-	for _, file := range []protoreflect.FileDescriptor{
-		warifuv1.File_warifu_v1_claim_proto, warifuv1.File_warifu_v1_admin_proto, warifuv1.File_warifu_v1_platform_proto,
-		warifuv1.File_warifu_v1_plan_proto, warifuv1.File_warifu_v1_retention_proto, warifuv1.File_warifu_v1_overview_proto,
-		warifuv1.File_warifu_v1_history_proto, warifuv1.File_warifu_v1_activity_proto, warifuv1.File_warifu_v1_erasure_proto,
-	} {
+	protoregistry.GlobalFiles.RangeFilesByPackage("warifu.v1", func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
 			out = append(out, file.Services().Get(i))
 		}
-	}
+		return true
+	})
+	slices.SortFunc(out, func(a, b protoreflect.ServiceDescriptor) int { return strings.Compare(string(a.Name()), string(b.Name())) })
 	return out
 }
 
@@ -183,6 +181,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"reason": "r", "change_id": "", "new_name": "", "note": "", "environment": "", "assignee": "", "consumer_prefix": "",
 		"content_type": "", "scheme": "s", "labels": "l", "expected_version": int64(1), "expected_id": int64(4), "scopes": "claim", "kind": "",
 		"history_worker": "w", "history_trace_id": "", "history_operation": "POST /", "history_reference": "k", "reference": "", "month": "",
+		"alias": n.consumer + "x",
 	}
 	if list == "UpdateFindingRequest" {
 		values["id"] = n.finding

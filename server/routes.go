@@ -96,11 +96,11 @@ func (s *Server) register(cfg *Config) error {
 		chain = append(chain, interceptor.Quota(s.quotas, s.quotaDefaults, s.limiter))
 	}
 	s.claims = claimsvc.New(claimsvc.Config{
-		Store: s.store, Directory: s.directory, Registry: s.registry, Journal: cfg.Journal, Clock: s.clock,
+		Store: s.store, Directory: s.directory, Syncer: s.syncer, Registry: s.registry, Journal: cfg.Journal, Clock: s.clock,
 		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Quotas: s.quotas, QuotaDefaults: s.quotaDefaults,
 		Metrics: s.stats.Metrics, Meter: s.meter, Stats: &s.stats, StoreTime: s.storeTime,
 	})
-	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
+	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout), interceptor.ResolveAliases(s.directory))...)
 	s.registerServices(cfg)
 	grpcreflect.Register(s.connect)
 	// With a handler, unknown methods reach the RequestID interceptor, which rejects them.

@@ -43,6 +43,8 @@ import (
 type Config struct {
 	Registry registry.Registry
 	Records  Records
+	// List reads records, to check a new alias. Without it, no alias can be added.
+	List func(context.Context, storage.List) (storage.Page, error)
 	// StoreTime serves ClockService. It may be nil.
 	StoreTime storetime.Keeper
 	// Activity holds traffic counts and event history, which are deleted with their tenant. It may
@@ -145,6 +147,7 @@ func New(cfg Config) (*Admin, error) {
 // Register adds the administration services to s.
 func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterTenantAdminServiceHandler(s, &tenantService{a})
+	warifuv1connect.RegisterAliasServiceHandler(s, &aliasService{a})
 	warifuv1connect.RegisterPlatformAdminServiceHandler(s, &platformService{a})
 	warifuv1connect.RegisterRetentionServiceHandler(s, &retentionService{a})
 	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweepService{a})
@@ -170,6 +173,9 @@ func Methods() interceptor.Methods {
 			warifuv1connect.TenantAdminServiceUpdateFindingProcedure:  "UpdateFinding",
 			warifuv1connect.TenantAdminServiceRotateDataKeyProcedure:  "RotateDataKey",
 			warifuv1connect.TenantAdminServiceShredResultsProcedure:   "ShredResults",
+
+			warifuv1connect.AliasServiceAddAliasProcedure:    "AddAlias",
+			warifuv1connect.AliasServiceRemoveAliasProcedure: "RemoveAlias",
 
 			warifuv1connect.RetentionServicePreviewRetentionProcedure:   "PreviewRetention",
 			warifuv1connect.RetentionServiceApplyRetentionProcedure:     "ApplyRetention",

@@ -40,6 +40,9 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err != nil {
 		return nil, err
 	}
+	if err := actor.checkNotAlias(m.GetName()); err != nil {
+		return nil, err
+	}
 	before := actor.consumers[actor.tenantID()][m.GetName()] // may be a deleted consumer, whose row stays and is marked as retired
 	count := len(actor.consumers[actor.tenantID()])
 	if before != nil {
@@ -220,10 +223,13 @@ func (a *Admin) readConsumer(ctx context.Context, id claim.TenantID, name string
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if snap.declared(id, name) == nil {
+	row := snap.declared(id, snap.storedName(id, name))
+	if row == nil {
 		return nil, errNoConsumer
 	}
-	return a.consumerMessage(snap.declared(id, name)), nil
+	c := a.consumerMessage(row)
+	c.Aliases = snap.aliasesOf(id, row.Name)
+	return c, nil
 }
 
 // GetConsumer returns a declared consumer.
@@ -248,8 +254,11 @@ func (s *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsu
 	}
 	rows, cursor := firstPage(actor.consumersOf(actor.tenantID(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
 	res := &warifuv1.ListConsumersResponse{NextPageToken: s.nextPageToken(&p, cursor)}
-	for _, c := range rows {
-		res.Consumers = append(res.Consumers, s.consumerMessage(c))
+	aliases := actor.aliases(actor.tenantID())
+	for _, row := range rows {
+		c := s.consumerMessage(row)
+		c.Aliases = aliases[row.Name]
+		res.Consumers = append(res.Consumers, c)
 	}
 	return res, nil
 }
@@ -270,6 +279,13 @@ func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 	if before == nil {
 		return nil, errNoConsumer
 	}
+	if err := actor.checkNotAlias(m.GetName()); err != nil {
+		return nil, err
+	}
+	if aliases := actor.aliasesOf(actor.tenantID(), m.GetName()); len(aliases) > 0 {
+		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION,
+			fmt.Sprintf("workers may still use this consumer under the name %s; remove its aliases first", aliases[0]))
+	}
 	then := "new claims use the default policy"
 	if actor.tenant.StrictConsumers {
 		then = "new claims are rejected"
@@ -278,9 +294,7 @@ func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.DeleteConsumerResponse{Consequence: c}, checkVersion(m.GetChange(), before.Version)
 	}
-	row := registry.Consumer{
-		Head: before.Head, Tenant: before.Tenant, Name: before.Name, Retired: true, Raises: before.Raises, DataKeys: before.DataKeys,
-	}
+	row := retired(before)
 	if old := previousRetention(before); tenant.EffectiveRetention(&row) > old {
 		if err := s.recordRetentionRaise(&row, old); err != nil {
 			return nil, err
@@ -295,6 +309,10 @@ func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 		return nil, writeFault(err)
 	}
 	return &warifuv1.DeleteConsumerResponse{Consequence: c}, nil
+}
+
+func retired(row *registry.Consumer) registry.Consumer {
+	return registry.Consumer{Head: row.Head, Tenant: row.Tenant, Name: row.Name, Retired: true, Raises: row.Raises, DataKeys: row.DataKeys}
 }
 
 // windowChangeNotes reports how many observed redeliveries would have missed a consumer's new

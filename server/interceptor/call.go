@@ -2,7 +2,7 @@
 // body is read, so an unauthenticated call costs no decoding.
 //
 // Chain them in this order, outermost first: RequestID, Log, Meter.Intercept, Recover,
-// Authenticate, Fresh, Quota, Limit, Deadline.
+// Authenticate, Fresh, Quota, Limit, Deadline, ResolveAliases.
 package interceptor
 
 import (

@@ -5,7 +5,6 @@ import (
 	"crypto/hkdf"
 	"crypto/sha256"
 	"crypto/subtle"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -24,9 +23,6 @@ type Principal struct {
 	// Stored is true if the key comes from the registry, not the configuration file.
 	Stored bool
 }
-
-// Consumer reports whether the key may access the named consumer. If not, callers deny permission.
-func (p *Principal) Consumer(name string) bool { return strings.HasPrefix(name, p.ConsumerPrefix) }
 
 // TenantName returns the tenant's name, or "" for a platform admin key.
 func (p *Principal) TenantName() string {

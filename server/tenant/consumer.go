@@ -29,6 +29,8 @@ const retentionPerWindow = 2
 type ConsumerConfig struct {
 	// Name is 1-128 characters of [A-Za-z0-9._/-].
 	Name string
+	// Aliases are other names for the same records and policy.
+	Aliases []string
 	// Window is the redelivery window, including dead-letter redrives. It ranges from 1 s to 400
 	// days, and defaults to 24 h.
 	Window time.Duration
@@ -108,6 +110,8 @@ type Consumer struct {
 	Version string
 	// retired marks a deleted consumer, which has the default policy but keeps its History.
 	retired bool
+	// aliasOf marks the row of an alias, which has no policy.
+	aliasOf string
 }
 
 // newConsumer fills in the defaults and returns every rule that c breaks.

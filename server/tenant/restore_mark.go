@@ -230,6 +230,10 @@ func (t *Tenant) withConsumers(consumers map[string]*Consumer, r Restored) *Tena
 	out.fallback = t.fallback.withRestore(r)
 	out.consumers = make(map[string]*Consumer, len(consumers))
 	for name, c := range consumers {
+		if c != nil && c.aliasOf != "" {
+			out.addAlias(name, c.aliasOf)
+			continue
+		}
 		out.consumers[name] = c.withRestore(r)
 	}
 	return &out

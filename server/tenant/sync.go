@@ -96,6 +96,9 @@ type Syncer struct {
 
 	loads, loadFailures, seenFailures, restores atomic.Int64
 
+	lastLoaded atomic.Int64 // the value of loads when the last successful Load began
+	undeclared undeclaredNames
+
 	// asOf is when the last successful Load began, or nil.
 	asOf atomic.Pointer[time.Time]
 
@@ -233,7 +236,7 @@ func (s *Syncer) waitForNextLoad(ctx context.Context, d time.Duration) {
 
 // load reads the registry's changes and publishes them.
 func (s *Syncer) load(ctx context.Context, began time.Time) error {
-	s.loads.Add(1)
+	number := s.loads.Add(1)
 	since := s.rows.Revision()
 	if s.history.needsReload {
 		since = 0
@@ -251,6 +254,7 @@ func (s *Syncer) load(ctx context.Context, began time.Time) error {
 		s.cfg.Logger.InfoContext(ctx, "tenants and keys are up to date again")
 	}
 	s.applyLoad(ctx, &c, marks, began)
+	s.lastLoaded.Store(number)
 	return nil
 }
 

@@ -65,6 +65,9 @@ type Tenant struct {
 
 	fallback  *Consumer
 	consumers map[string]*Consumer // a nil value marks an invalid row
+
+	storedNames map[string]string   // by alias
+	aliases     map[string][]string // by stored name
 }
 
 // Suspended reports whether new claims are rejected. A suspended tenant can still read, and finish
@@ -79,7 +82,7 @@ func (t *Tenant) acceptsKeys() bool {
 // undeclared consumer gets the default policy, or ErrUnknownConsumer if the tenant is strict. An
 // invalid policy yields ErrFaultyConsumer. It does not allocate.
 func (t *Tenant) Consumer(name string) (c *Consumer, declared bool, err error) {
-	if c, ok := t.consumers[name]; ok {
+	if c, ok := t.consumers[t.StoredName(name)]; ok {
 		if c == nil {
 			return nil, true, ErrFaultyConsumer
 		}
@@ -211,6 +214,9 @@ func (c *Config) build() (*Tenant, []error) {
 		built, errs := newConsumer(cc)
 		addErrs(subject, errs)
 		t.consumers[cc.Name] = built
+	}
+	for i := range c.Consumers {
+		addErrs(fmt.Sprintf("consumer %q", c.Consumers[i].Name), t.addConfiguredAliases(&c.Consumers[i]))
 	}
 	return t, allErrs
 }

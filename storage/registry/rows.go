@@ -183,6 +183,8 @@ type Consumer struct {
 	// Retired means that the consumer is no longer declared. The row remains for its retention
 	// history and its shredded keys.
 	Retired bool `json:"retired,omitempty"`
+	// AliasOf, if set, is the consumer whose records and policy this name refers to.
+	AliasOf string `json:"alias_of,omitempty"`
 
 	Note string `json:"note,omitempty"`
 	// Labels are sorted tags for use by clients. No decision depends on them.

@@ -55,7 +55,7 @@ func (c *Consumer) check() error {
 	}
 	return cmp.Or(
 		checkTenant("consumer.tenant", c.Tenant, 1), checkName("consumer.name", c.Name), checkText("consumer.note", c.Note, TextBytesMax),
-		checkDataKeys("consumer.data_keys", c.DataKeys),
+		checkDataKeys("consumer.data_keys", c.DataKeys), checkChars("consumer.alias_of", c.AliasOf),
 	)
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
@@ -13,28 +14,24 @@ import (
 // marked bash because they start their own server, which TestSnippetsRun does not allow for.
 func TestStartGuideInstallation(t *testing.T) {
 	if testing.Short() {
-		t.Skip("integration tier: needs bash and curl")
+		t.Skip("integration tier: needs bash and PostgreSQL")
 	}
 	t.Parallel()
 	f := newFolder(t)
-	addresses := strings.NewReplacer("127.0.0.1:8080", "127.0.0.1:"+subprocess.MustFreePort(t), "127.0.0.1:9090", "127.0.0.1:"+subprocess.MustFreePort(t))
-	// The trap stops the server when a step fails.
-	script := "set -euo pipefail; trap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n"
+	listen := "127.0.0.1:" + subprocess.MustFreePort(t)
+	addresses := strings.NewReplacer("127.0.0.1:8080", listen, "postgres://warifu@db.internal/warifu", "'"+clitest.Database(t)+"'")
+	// The trap stops the server.
+	script := "set -euo pipefail; trap 'kill $(jobs -p) 2> /dev/null || true; wait' EXIT\n"
 	for _, b := range readBlocks(t, "docs/start.md") {
-		switch b.kind() {
-		case "yaml config":
-			f.write("warifu.yaml", addresses.Replace(b.text))
-		case "bash":
+		if b.kind() == "bash" {
 			script += addresses.Replace(b.text)
 		}
-		if strings.Contains(b.text, "warifu tenants create shop") {
-			// The restore runbook lists claims with the key that this guide creates.
-			script += "warifu claims list --tenant shop | grep order-1\n"
-		}
-		if strings.Contains(b.text, "warifu apply") {
-			script += "warifu consumers get invoices --tenant billing\n"
+		if commands := strings.Count(b.text, "\n"); strings.Contains(b.text, "warifu init") && commands > 4 {
+			t.Errorf("the first claim takes %d commands", commands)
 		}
 	}
+	script += "warifu claims list --tenant shop | grep order-1\nwarifu consumers get invoices --tenant billing\n"
+	f.setenv("WARIFU_LISTEN="+listen, "WARIFU_URL=http://"+listen, "WARIFU_METRICS_LISTEN=127.0.0.1:0")
 	f.setenv("PATH="+f.dir+string(filepath.ListSeparator)+os.Getenv("PATH"), "WARIFU_DRAIN_DELAY=0s")
 	got := f.finish(f.command("bash", "-c", script))
 	if got.Code != 0 {

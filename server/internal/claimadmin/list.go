@@ -83,7 +83,7 @@ func (s *Service) readPage(ctx context.Context, l *listing) (storage.Page, error
 	}
 	from, cursor, _ := strings.Cut(string(l.Cursor), "\x00")
 	names, err := s.cfg.Consumers.Consumers(ctx, storage.ConsumerQuery{Tenant: l.Tenant, From: max(from, l.consumerPrefix), Limit: 2})
-	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, l.consumerPrefix) })
+	names = l.key.Accessible(names, from, 2)
 	if err != nil || len(names) == 0 {
 		return storage.Page{}, err
 	}
@@ -119,6 +119,7 @@ type filter interface {
 type listing struct {
 	storage.List
 	consumerPrefix string // set if the API key has one and the request names no consumer
+	key            *tenant.Principal
 	ageMin         time.Duration
 	outcomes       []claim.Outcome // empty matches every record
 	attemptsMin    uint32
@@ -181,7 +182,7 @@ func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit
 		return l, fault.Invalid("consumer", wire.LimitConsumer)
 	}
 	if l.Consumer == "" && s.cfg.Consumers != nil {
-		l.consumerPrefix = actor.Call.Principal.ConsumerPrefix
+		l.key, l.consumerPrefix = actor.Call.Principal, actor.Call.Principal.ConsumerPrefix
 	} else if !actor.Call.Principal.Consumer(l.Consumer) {
 		return l, wire.OtherConsumerFilter(actor.Call.Principal)
 	}

@@ -21,7 +21,7 @@ import (
 // attempt to finish.
 func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	cs := s.newCallState(call)
+	cs := newCallState(ctx, s, call, m)
 	rec := s.cfg.Stats.Recorder(cs.Tenant, cs.Now)
 	defer rec.Flush()
 	var r claim.Request
@@ -77,6 +77,7 @@ func recordFailure(rec *stats.Recorder, cs *callState, consumer string, class me
 	if !tenant.ValidConsumer(consumer) || !cs.Principal.Consumer(consumer) {
 		consumer = ""
 	}
+	consumer = cs.Tenant.StoredName(consumer)
 	switch f.Reason {
 	case warifuv1.Reason_REASON_ATTEMPT_ENDED:
 		rec.Failed(consumer, class, claim.AttemptEnded)

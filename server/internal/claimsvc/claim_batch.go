@@ -29,7 +29,7 @@ func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest)
 		return nil, f
 	}
 	call.Items(len(items))
-	cb := newClaimBatch(s, call, items)
+	cb := newClaimBatch(ctx, s, call, items)
 	b := batch[*warifuv1.ClaimRequest, claim.Request, arbiter.Answered]{
 		scratchPool: &claimScratch, validate: cb.validate, respond: cb.respond, fail: cb.fail,
 		needsRevalidation: func() bool { return s.readGrants(ctx, cb.state) },
@@ -58,13 +58,13 @@ type claimBatch struct {
 	stats   stats.Recorder
 }
 
-func newClaimBatch(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimBatch {
+func newClaimBatch(ctx context.Context, s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimBatch {
 	digests := 0
 	for _, m := range items {
 		digests += min(len(m.GetDigests()), claim.DigestsMax)
 	}
 	cb := &claimBatch{
-		state: s.newCallState(call), service: s, call: call, items: items, budget: newBodyBudget(),
+		state: newCallState(ctx, s, call, items...), service: s, call: call, items: items, budget: newBodyBudget(),
 		digests: make([]claim.Digest, 0, digests),
 		slab:    make([]batchItem, len(items)),
 		results: make([]*warifuv1.BatchClaimResult, len(items)),

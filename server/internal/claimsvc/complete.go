@@ -14,7 +14,7 @@ import (
 // Complete stores the outcome of a granted attempt.
 func (s *Service) Complete(ctx context.Context, m *warifuv1.CompleteRequest) (*warifuv1.CompleteResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	cs := s.newCallState(call)
+	cs := newCallState(ctx, s, call, m)
 	cs.PostGrant = true
 	ts := make([]claim.Transition, 1)
 	f := cs.Complete(m, &ts[0])
@@ -58,7 +58,7 @@ func (s *Service) BatchComplete(ctx context.Context, m *warifuv1.BatchCompleteRe
 	fail := func(i int, f *fault.Fault) {
 		slab[i].result.Result = &warifuv1.BatchCompleteResult_Error{Error: f.Item(call.RequestID)}
 	}
-	cs := s.newCallState(call)
+	cs := newCallState(ctx, s, call, items...)
 	cs.PostGrant = true
 	runTransitionBatch(ctx, s, cs, claim.Complete, items, cs.Complete, fail, func(i int, r *claim.Reply) {
 		item := &slab[i]

@@ -36,7 +36,7 @@ func (s *Service) Extend(ctx context.Context, m *warifuv1.ExtendRequest) (*warif
 	fail := func(i int, f *fault.Fault) {
 		slab[i].result.Result = &warifuv1.ExtendResult_Error{Error: f.Item(call.RequestID)}
 	}
-	cs := s.newCallState(call)
+	cs := newCallState(ctx, s, call, items...)
 	cs.PostGrant = true
 	runTransitionBatch(ctx, s, cs, claim.Extend, items, cs.Extend, fail, func(i int, r *claim.Reply) { slab[i].fill(items[i], r) })
 	return &warifuv1.ExtendResponse{Results: results, ProtocolVersion: wire.ProtocolVersion}, nil

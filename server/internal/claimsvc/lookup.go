@@ -14,7 +14,7 @@ import (
 // Lookup reads one record and changes nothing.
 func (s *Service) Lookup(ctx context.Context, m *warifuv1.LookupRequest) (*warifuv1.LookupResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	cs := s.newCallState(call)
+	cs := newCallState(ctx, s, call, m)
 	cs.PostGrant = true
 	key, f := cs.Key(m.GetConsumer(), m.GetEventId())
 	if f != nil {
@@ -36,6 +36,6 @@ func (s *Service) Lookup(ctx context.Context, m *warifuv1.LookupRequest) (*warif
 		return nil, apierr.ForRead(found[0].Err)
 	}
 	record := wire.RecordMessage(&found[0].Record, found[0].Now)
-	record.Consumer, record.EventId = key.Consumer, key.EventID
+	record.Consumer, record.EventId = m.GetConsumer(), key.EventID
 	return &warifuv1.LookupResponse{Record: record, ProtocolVersion: wire.ProtocolVersion}, nil
 }

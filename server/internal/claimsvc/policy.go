@@ -23,7 +23,9 @@ func (s *Service) GetPolicy(ctx context.Context, m *warifuv1.GetPolicyRequest) (
 	if !tenant.ValidConsumer(name) {
 		return nil, fault.Invalid("consumer", wire.LimitConsumer)
 	}
-	p := interceptor.CallFrom(ctx).Principal
+	call := interceptor.CallFrom(ctx)
+	confirmConsumers(ctx, s, call, m) // during an outage, the cached policy must do
+	p := call.Principal
 	if !p.Consumer(name) {
 		return nil, wire.OtherConsumer(p)
 	}

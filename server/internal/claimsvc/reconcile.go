@@ -46,7 +46,7 @@ func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (
 	}
 	call.Items(len(items))
 	results := make([]*warifuv1.ReconcileResult, len(items))
-	cs := s.newCallState(call)
+	cs := newCallState(ctx, s, call, items...)
 	cs.PostGrant = true
 	var digests []claim.Digest
 	b := batch[*warifuv1.ReconcileItem, wire.Run, *reconcileResult]{

@@ -13,7 +13,7 @@ import (
 // Release gives up a grant without completing it, so that another attempt can claim the event.
 func (s *Service) Release(ctx context.Context, m *warifuv1.ReleaseRequest) (*warifuv1.ReleaseResponse, error) {
 	call := interceptor.CallFrom(ctx)
-	cs := s.newCallState(call)
+	cs := newCallState(ctx, s, call, m)
 	cs.PostGrant = true
 	ts := []claim.Transition{{Kind: claim.Release}}
 	if f := cs.Owner(&ts[0], m.GetConsumer(), m.GetEventId(), m.GetAttemptId(), m.GetFence()); f != nil {

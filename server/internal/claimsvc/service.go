@@ -11,12 +11,10 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/stats"
-	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
-	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storetime"
 )
@@ -25,6 +23,7 @@ import (
 type Config struct {
 	Store     storage.Store
 	Directory *tenant.Directory
+	Syncer    *tenant.Syncer    // optional: reloads Directory
 	Registry  registry.Registry // optional: stores the findings of Reconcile
 	Journal   *journal.Journal  // optional: without it, every claim fails closed
 	StoreTime storetime.Keeper  // optional
@@ -53,14 +52,4 @@ type Service struct {
 // New returns a Service.
 func New(cfg Config) *Service {
 	return &Service{cfg: cfg, arbiter: breakerArbiter{cfg.Arbiter, cfg.Breaker}}
-}
-
-type callState struct {
-	wire.Validator
-	// seen holds the keys for which an earlier read in this call found a record.
-	seen map[claim.Key]bool
-}
-
-func (s *Service) newCallState(call *interceptor.Call) *callState {
-	return &callState{Validator: wire.Validator{Tenant: call.Principal.Tenant, Principal: call.Principal, Now: claim.FromTime(call.Began), StoreTime: s.cfg.StoreTime}}
 }

@@ -115,15 +115,18 @@ func (s *Service) page(ctx context.Context, actor *wire.Actor, m *warifuv1.Expla
 	if c := m.GetConsumer(); c != "" {
 		return page{first: c, last: c, consumers: []string{c}}, nil
 	}
-	p := page{first: actor.Call.Principal.ConsumerPrefix}
+	key, from := actor.Call.Principal, ""
 	if token := m.GetPageToken(); token != "" {
-		p.first = max(p.first, token+"!") // the next possible name: "!" sorts before every valid character
+		from = token + "!" // the next possible name: "!" sorts before every valid character
 	}
+	p := page{first: max(from, key.ConsumerPrefix)}
 	names, err := s.consumers(ctx, actor.Tenant, p.first)
 	if err != nil {
 		return page{}, err
 	}
-	p.consumers = slices.DeleteFunc(names, func(name string) bool { return !actor.Call.Principal.Consumer(name) })
+	if p.consumers = key.Accessible(names, from, pageConsumers); len(p.consumers) > 0 {
+		p.first = min(p.first, p.consumers[0])
+	}
 	if len(p.consumers) == pageConsumers {
 		p.last = p.consumers[pageConsumers-1]
 		p.nextToken = p.last

@@ -71,7 +71,7 @@ func (v *Validator) Claim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[
 	// The claim failed validation, but may be a resend of one that an earlier policy allowed. First
 	// check it against the loosest possible policy: if it fails that too, it was never granted, and
 	// there is no need to read its record.
-	lenient := Validator{Tenant: v.Tenant, Principal: v.Principal, Now: v.Now, StoreTime: v.StoreTime, PostGrant: true}
+	lenient := Validator{Tenant: v.Tenant, Principal: v.Principal, Now: v.Now, StoreTime: v.StoreTime, PostGrant: true, Unconfirmed: v.Unconfirmed}
 	if _, f := lenient.Key(m.GetConsumer(), m.GetEventId()); f != nil {
 		return 0, rejected
 	}

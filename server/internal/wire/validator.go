@@ -42,6 +42,9 @@ const (
 	limitAttemptRequired = "a client-generated UUID, because this consumer's on_lease_loss is HOLD"
 )
 
+var errUnconfirmed = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,
+	"the store is unavailable, so this server cannot look up a consumer name that it has not seen before; nothing was applied")
+
 // Validator validates and converts the messages of one call. It caches the last
 // consumer it looked up, because most batches name only one.
 type Validator struct {
@@ -56,18 +59,25 @@ type Validator struct {
 	// even if the tenant requires declared consumers and this one is no longer declared. Rejecting
 	// it would only make the event run again.
 	PostGrant bool
+	// Unconfirmed holds the undeclared names that may be aliases which this server has not loaded.
+	Unconfirmed map[string]bool
 
-	name     string
+	name     string // as requested
+	stored   string // differs from name if that is an alias
 	consumer *tenant.Consumer
 	closed   map[claim.AttemptID]struct{} // attempts that asked to fail closed although their consumer fails open
 	grants   grants
 }
 
-// Key validates a consumer and event ID, and selects that consumer's policy.
+// Key validates a consumer and event ID, and selects that consumer's policy. The key has the
+// consumer's stored name.
 func (v *Validator) Key(consumer, eventID string) (claim.Key, *fault.Fault) {
 	if v.consumer == nil || consumer != v.name {
 		if !tenant.ValidConsumer(consumer) {
 			return claim.Key{}, fault.Invalid("consumer", LimitConsumer)
+		}
+		if v.Unconfirmed[consumer] {
+			return claim.Key{}, errUnconfirmed
 		}
 		if !v.Principal.Consumer(consumer) {
 			return claim.Key{}, OtherConsumer(v.Principal)
@@ -79,12 +89,12 @@ func (v *Validator) Key(consumer, eventID string) (claim.Key, *fault.Fault) {
 		if err != nil {
 			c = v.Tenant.Fallback()
 		}
-		v.name, v.consumer = consumer, c
+		v.name, v.stored, v.consumer = consumer, v.Tenant.StoredName(consumer), c
 	}
 	if !ValidEventID(eventID) {
 		return claim.Key{}, fault.Invalid("event_id", LimitEventID)
 	}
-	return claim.Key{Tenant: v.Tenant.ID, Consumer: consumer, EventID: eventID}, nil
+	return claim.Key{Tenant: v.Tenant.ID, Consumer: v.stored, EventID: eventID}, nil
 }
 
 // OtherConsumer rejects a consumer that the API key may not access.
@@ -116,8 +126,8 @@ func prefixRule(p *tenant.Principal) string {
 
 // Policy returns the policy of a consumer that Key has accepted.
 func (v *Validator) Policy(consumer string) *tenant.Consumer {
-	if consumer != v.name {
-		v.name = consumer
+	if consumer != v.stored {
+		v.name, v.stored = consumer, consumer
 		v.consumer, _, _ = v.Tenant.Consumer(consumer)
 	}
 	if v.consumer == nil { // a resend for a consumer that was deleted

@@ -1317,7 +1317,9 @@ type Consumer struct {
 	// The policy version that GetPolicy returns to clients.
 	PolicyVersion string `protobuf:"bytes,7,opt,name=policy_version,json=policyVersion,proto3" json:"policy_version,omitempty"`
 	// Sorted. See PutConsumerRequest.
-	Labels        []string `protobuf:"bytes,8,rep,name=labels,proto3" json:"labels,omitempty"`
+	Labels []string `protobuf:"bytes,8,rep,name=labels,proto3" json:"labels,omitempty"`
+	// The consumer's other names, sorted. See AliasService.
+	Aliases       []string `protobuf:"bytes,9,rep,name=aliases,proto3" json:"aliases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1404,6 +1406,13 @@ func (x *Consumer) GetPolicyVersion() string {
 func (x *Consumer) GetLabels() []string {
 	if x != nil {
 		return x.Labels
+	}
+	return nil
+}
+
+func (x *Consumer) GetAliases() []string {
+	if x != nil {
+		return x.Aliases
 	}
 	return nil
 }
@@ -3861,7 +3870,7 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\amatched\x18\x01 \x01(\rR\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\rR\achanged\x12\x19\n" +
 	"\bmoved_on\x18\x03 \x01(\rR\amovedOn\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xb4\x02\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xce\x02\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
 	"\x06policy\x18\x02 \x01(\v2\x19.warifu.v1.ConsumerPolicyR\x06policy\x12\x12\n" +
@@ -3872,7 +3881,8 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"updated_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt\x12%\n" +
 	"\x0epolicy_version\x18\a \x01(\tR\rpolicyVersion\x12\x16\n" +
-	"\x06labels\x18\b \x03(\tR\x06labels\"\x99\x06\n" +
+	"\x06labels\x18\b \x03(\tR\x06labels\x12\x18\n" +
+	"\aaliases\x18\t \x03(\tR\aaliases\"\x99\x06\n" +
 	"\x0eConsumerPolicy\x12:\n" +
 	"\ron_lease_loss\x18\x01 \x01(\x0e2\x16.warifu.v1.OnLeaseLossR\vonLeaseLoss\x12?\n" +
 	"\x0eon_unavailable\x18\x02 \x01(\x0e2\x18.warifu.v1.OnUnavailableR\ronUnavailable\x121\n" +

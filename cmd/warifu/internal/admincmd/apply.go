@@ -30,6 +30,7 @@ are reset to their defaults. 'warifu export' prints such a file.
           redelivery_window: 4h
           on_lease_loss: HOLD
           labels: [stock]
+          aliases: [warehouse]   # new names; see 'warifu consumers rename'
       keys:
         - name: workers          # stored as the key's note
           scopes: [claim, read]
@@ -44,7 +45,7 @@ only to [TENANT.]NAME.ID.key in the --keys directory. The file cannot declare
 platform admin keys.
 
 Nothing is deleted without --prune. With it, the command deletes the consumers and
-revokes the keys that are missing from a tenant's lists. An empty list, such as
+aliases, and revokes the keys, that are missing from a tenant's lists. An empty list, such as
 'consumers: []', removes all of them, and an omitted list removes none. Tenants and
 the key that runs the command are never removed.
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -162,10 +163,17 @@ func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bo
 			return nil, err
 		}
 		if s != nil {
-			s.skipDryRun = !exists
 			steps = append(steps, s)
 		}
+		steps = append(steps, a.compareAliases(tenant, stored[wanted[i].Name], &wanted[i], prune)...)
 		delete(stored, wanted[i].Name)
+	}
+	for _, s := range steps {
+		s.skipDryRun = !exists
+	}
+	if len(stored) > 0 && slices.ContainsFunc(steps, func(s *step) bool { return s.Action == stepCreate }) {
+		output.Row(a.sys.Stderr, fmt.Sprintf("note: the file adds a consumer and omits %s; a renamed consumer runs its events again, "+
+			"unless it keeps its name and lists the new one in 'aliases'", output.Plain(slices.Min(slices.Collect(maps.Keys(stored))))))
 	}
 	if prune {
 		steps = append(steps, a.deleteConsumerSteps(tenant, stored)...)

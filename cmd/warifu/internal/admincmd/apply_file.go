@@ -59,10 +59,11 @@ func declaredQuotasOf(q *warifuv1.Quotas) declaredQuotas {
 }
 
 type declaredConsumer struct {
-	Name   string         `yaml:"name"`
-	Note   string         `yaml:"note"`
-	Labels []string       `yaml:"labels"`
-	Policy declaredPolicy `yaml:",inline"`
+	Name    string         `yaml:"name"`
+	Aliases []string       `yaml:"aliases"`
+	Note    string         `yaml:"note"`
+	Labels  []string       `yaml:"labels"`
+	Policy  declaredPolicy `yaml:",inline"`
 }
 
 const declarationBytesMax = 4 << 20
@@ -131,6 +132,11 @@ func checkConsumers(errPrefix string, all []declaredConsumer) (errs []error) {
 		c := &all[i]
 		if err := checkName(c.Name, seen); err != nil {
 			errs = append(errs, fmt.Errorf("%sconsumers[%d]: %w", errPrefix, i, err))
+		}
+		for _, alias := range c.Aliases {
+			if err := checkName(alias, seen); err != nil {
+				errs = append(errs, fmt.Errorf("%sconsumer %q: aliases: %w", errPrefix, c.Name, err))
+			}
 		}
 		_, err := c.Policy.message()
 		if err := errors.Join(err, registry.CheckLabels(c.Labels)); err != nil {

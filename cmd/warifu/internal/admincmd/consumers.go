@@ -24,6 +24,7 @@ func ConsumersCommand(sys *system.System) *cobra.Command {
   warifu consumers list`,
 	}
 	cmd.AddCommand(newConsumersPut(sys), newConsumersGet(sys), newConsumersList(sys), newConsumersDelete(sys), newConsumersApplyRetention(sys))
+	cmd.AddCommand(newConsumersRename(sys), newConsumersRemoveAlias(sys))
 	return cmd
 }
 
@@ -35,6 +36,9 @@ func (c *tenantAdminCommand) consumer(ctx context.Context, name string) (*warifu
 func (c *tenantAdminCommand) printConsumer(consumer *warifuv1.Consumer) error {
 	return client.PrintMessage(c.sys, &c.out, consumer, func(w io.Writer) {
 		output.Row(w, "name", output.Plain(consumer.GetName()))
+		if aliases := consumer.GetAliases(); len(aliases) > 0 {
+			output.Row(w, "aliases", labelText(aliases))
+		}
 		for _, field := range declaredPolicyOf(consumer.GetPolicy()).rows() {
 			output.Row(w, field[0], field[1])
 		}

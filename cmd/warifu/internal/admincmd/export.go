@@ -119,7 +119,9 @@ func (e *exporter) consumers(ctx context.Context, tenant string) ([]declaredCons
 	found, err := allConsumers(ctx, &e.client, e.tenantAPI, tenant)
 	consumers := make([]declaredConsumer, len(found))
 	for i, c := range found {
-		consumers[i] = declaredConsumer{Name: c.GetName(), Note: c.GetNote(), Labels: c.GetLabels(), Policy: *declaredPolicyOf(c.GetPolicy())}
+		consumers[i] = declaredConsumer{
+			Name: c.GetName(), Aliases: c.GetAliases(), Note: c.GetNote(), Labels: c.GetLabels(), Policy: *declaredPolicyOf(c.GetPolicy()),
+		}
 	}
 	return consumers, err
 }

@@ -101,7 +101,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		admincmd.ExportCommand(sys), admincmd.SweepCommand(sys), admincmd.TenantsCommand(sys), admincmd.UsageCommand(sys),
 
 		storecmd.BackupCommand(sys), storecmd.ConformanceCommand(sys), storecmd.JournalCommand(sys), storecmd.MigrateCommand(sys),
-		storecmd.StoreCommand(sys),
+		storecmd.InitCommand(sys), storecmd.StoreCommand(sys),
 
 		// These commands call a server, but get one subcommand that works on the store or its
 		// backups directly.

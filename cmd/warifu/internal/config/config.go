@@ -71,6 +71,11 @@ func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) stri
 	return c, nil
 }
 
+// LoadFile reads a configuration file alone, without flags or environment variables.
+func LoadFile(path string) (*Config, error) {
+	return Load(&system.System{Environ: []string{"WARIFU_CONFIG=" + path}}, &pflag.FlagSet{}, ServeDefault)
+}
+
 type validationErrors []error
 
 func (e *validationErrors) addf(key, format string, args ...any) {

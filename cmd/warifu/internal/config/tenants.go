@@ -34,9 +34,10 @@ type keyConfig struct {
 }
 
 type consumerConfig struct {
-	Name   string       `yaml:"name"`
-	Labels []string     `yaml:"labels"`
-	Policy policyConfig `yaml:",inline"`
+	Name    string       `yaml:"name"`
+	Aliases []string     `yaml:"aliases"`
+	Labels  []string     `yaml:"labels"`
+	Policy  policyConfig `yaml:",inline"`
 }
 
 // policyConfig uses the same field names as the API's Policy message.
@@ -102,7 +103,7 @@ func (c *Tenant) build() (tenant.Config, error) {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("consumer %q: %w", c.Consumers[i].Name, err))
 		}
-		cc.Labels = c.Consumers[i].Labels
+		cc.Aliases, cc.Labels = c.Consumers[i].Aliases, c.Consumers[i].Labels
 		out.Consumers = append(out.Consumers, cc)
 	}
 	return out, errors.Join(errs...)

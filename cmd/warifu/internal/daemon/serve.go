@@ -15,9 +15,9 @@ import (
 func ServeCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "serve", Short: "Run a production server", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
-		Long: `Runs a server for the tenants in the store. For a new store, create the first
-platform admin key with 'warifu keys bootstrap'. Then use 'warifu tenants create'
-and 'warifu keys create'. Changes take effect on every server within 5s.
+		Long: `Runs a server for the tenants in the store. 'warifu init' sets up a new store and
+writes a configuration file. Changes to tenants and keys take effect on every
+server within 5s.
 
 Flags override WARIFU_* variables, which override the configuration file. The
 flag --log-level is log_level in the file. An unknown name is an error.

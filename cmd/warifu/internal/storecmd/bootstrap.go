@@ -129,14 +129,14 @@ func (b *bootstrapCommand) print(created bootstrapKey) error {
 }
 
 func (b *bootstrapCommand) createKey(ctx context.Context, reg registry.Registry) (text string, created registry.Key, err error) {
-	lease, held, err := reg.Lease(ctx, bootstrapLease, uuid.NewString(), bootstrapLeaseTTL)
-	if err != nil {
-		return "", created, err
-	}
-	if !held {
-		return "", created, exit.With(exit.Conflict, errors.New("another bootstrap is running or was interrupted; try again in a minute"))
-	}
-	defer b.releaseLease(ctx, reg, lease)
+	err = withBootstrapLease(ctx, b.sys, reg, func() error {
+		text, created, err = b.addKey(ctx, reg)
+		return err
+	})
+	return text, created, err
+}
+
+func (b *bootstrapCommand) addKey(ctx context.Context, reg registry.Registry) (text string, created registry.Key, err error) {
 	all, err := reg.Load(ctx, 0)
 	if err != nil {
 		return "", created, err
@@ -153,14 +153,28 @@ func (b *bootstrapCommand) createKey(ctx context.Context, reg registry.Registry)
 		}
 	}
 	created = registry.Key{ID: key.ID, Secret: registry.Hash(key.SecretSHA256), Scopes: scopes, Note: "made by keys bootstrap"}
-	return text, created, b.apply(ctx, reg, created)
+	return text, created, applyChange(ctx, reg, registry.Change{
+		Keys:  []registry.Write[registry.Key]{registry.Put(created)},
+		Audit: []registry.AuditEntry{keyAuditEntry(&created, bootstrapActor, b.reason)},
+	})
 }
 
-// releaseLease only warns on failure: the lease expires anyway, and the new key must be printed.
-func (b *bootstrapCommand) releaseLease(ctx context.Context, reg registry.Registry, lease registry.Lease) {
-	if err := reg.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
-		output.Row(b.sys.Stderr, fmt.Sprintf("warning: could not release the bootstrap lock, which expires within %v: %v", bootstrapLeaseTTL, err))
+// withBootstrapLease only warns if it cannot release the lease: that expires anyway, and the new key
+// must not be lost.
+func withBootstrapLease(ctx context.Context, sys *system.System, reg registry.Registry, run func() error) error {
+	lease, held, err := reg.Lease(ctx, bootstrapLease, uuid.NewString(), bootstrapLeaseTTL)
+	if err != nil {
+		return err
 	}
+	if !held {
+		return exit.With(exit.Conflict, errors.New("another bootstrap is running or was interrupted; try again in a minute"))
+	}
+	defer func() {
+		if err := reg.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
+			output.Row(sys.Stderr, fmt.Sprintf("warning: could not release the bootstrap lock, which expires within %v: %v", bootstrapLeaseTTL, err))
+		}
+	}()
+	return run()
 }
 
 // activePlatformKey returns a platform admin key that is valid at now, or nil.
@@ -174,20 +188,13 @@ func activePlatformKey(keys []registry.Key, now claim.Time) *registry.Key {
 	return nil
 }
 
-func (b *bootstrapCommand) apply(ctx context.Context, reg registry.Registry, key registry.Key) error {
-	after, err := json.Marshal(struct {
+func keyAuditEntry(key *registry.Key, actor, reason string) registry.AuditEntry {
+	after, _ := json.Marshal(struct { //nolint:errchkjson // strings always encode
 		ID     string   `json:"id"`
 		Scopes []string `json:"scopes"`
 		Note   string   `json:"note"`
 	}{key.ID, key.Scopes, key.Note})
-	if err != nil {
-		return fmt.Errorf("write the audit entry: %w", err)
-	}
-	change := registry.Change{
-		Keys:  []registry.Write[registry.Key]{registry.Put(key)},
-		Audit: []registry.AuditEntry{{Actor: bootstrapActor, Action: "key.create", Target: key.ID, Reason: b.reason, After: after}},
-	}
-	return applyChange(ctx, reg, change)
+	return registry.AuditEntry{Tenant: key.Tenant, Actor: actor, Action: "key.create", Target: key.ID, Reason: reason, After: after}
 }
 
 // applyChange retries a change whose outcome is unknown. The change ID makes that idempotent.
@@ -195,6 +202,9 @@ func applyChange(ctx context.Context, reg registry.Registry, change registry.Cha
 	change.ID = registry.NewID()
 	for try := 1; ; try++ {
 		_, err := reg.Apply(ctx, change)
+		if err != nil && try > 1 && !errors.Is(err, storage.ErrUnknown) { // an earlier try may have committed
+			return fmt.Errorf("%w: %w", storage.ErrUnknown, err)
+		}
 		if err == nil || !errors.Is(err, storage.ErrUnknown) || try == changeAttemptsMax {
 			return err
 		}

@@ -1,0 +1,260 @@
+package server_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/server"
+	"github.com/warifu/warifu/server/presence"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// renaming is an installation whose tenant "acme" has the HOLD consumer "old".
+type renaming struct{ *installation }
+
+func newRenaming(t *testing.T, opts ...option) renaming {
+	t.Helper()
+	r := renaming{install(t, opts...)}
+	r.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
+	_, err := r.team("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{
+		Name: "old", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func (r renaming) aliases() warifuv1connect.AliasServiceClient {
+	return warifuv1connect.NewAliasServiceClient(r.connectClient("acme"))
+}
+
+func (r renaming) rename(consumer, alias string) error {
+	_, err := r.aliases().AddAlias(r.t.Context(), &warifuv1.AddAliasRequest{Consumer: consumer, Alias: alias, Change: reason(0)})
+	return err
+}
+
+func (r renaming) mustRename(consumer, alias string) {
+	r.t.Helper()
+	if err := r.rename(consumer, alias); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r renaming) claim(key, consumer, event string, want warifuv1.Decision) *warifuv1.Grant {
+	r.t.Helper()
+	res, err := r.client(key).Claim(r.t.Context(), &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString()})
+	if err != nil || res.GetDecision() != want || res.GetConsumer() != consumer {
+		r.t.Fatalf("claim of %s/%s: got %v, %v; want %v", consumer, event, res, err, want)
+	}
+	return res.GetGrant()
+}
+
+func (r renaming) finish(consumer, event string, g *warifuv1.Grant) {
+	r.t.Helper()
+	res, err := r.client("acme").BatchComplete(r.t.Context(), &warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{
+		{Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: success("done")},
+	}})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	if got := res.GetResults()[0].GetComplete(); got.GetStatus() != warifuv1.Status_STATUS_OK || got.GetConsumer() != consumer {
+		r.t.Fatalf("completion of %s/%s: %v", consumer, event, res)
+	}
+}
+
+const (
+	decisionGranted    = warifuv1.Decision_DECISION_GRANTED
+	decisionDuplicate  = warifuv1.Decision_DECISION_DUPLICATE
+	decisionInProgress = warifuv1.Decision_DECISION_IN_PROGRESS
+)
+
+func TestOldAndNewNamesShareRecords(t *testing.T) {
+	t.Parallel()
+	r, ctx := newRenaming(t), t.Context()
+	r.finish("old", "before", r.claim("acme", "old", "before", decisionGranted))
+	running := r.claim("acme", "old", "during", decisionGranted)
+	r.mustRename("old", "new")
+	r.mustRename("old", "new")
+	r.mustRename("new", "newer")
+
+	r.claim("acme", "new", "before", decisionDuplicate)
+	r.claim("acme", "newer", "during", decisionInProgress)
+	r.finish("old", "during", running)
+	r.finish("new", "after", r.claim("acme", "new", "after", decisionGranted))
+	r.claim("acme", "old", "after", decisionDuplicate)
+
+	batch, err := r.client("acme").BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
+		{Consumer: "new", EventId: "batch", AttemptId: attemptA}, {Consumer: "old", EventId: "batch", AttemptId: attemptB},
+	}})
+	if err != nil || batch.GetResults()[1].GetClaim().GetDecision() != decisionInProgress {
+		t.Errorf("both names in one batch: %v, %v", batch, err)
+	}
+	policy, err := r.client("acme").GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: "new"})
+	if err != nil || policy.GetConsumer() != "new" || policy.GetPolicy().GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
+		t.Errorf("the alias's policy: %v, %v", policy, err)
+	}
+	found, err := r.client("acme").Lookup(ctx, &warifuv1.LookupRequest{Consumer: "new", EventId: "before"})
+	if err != nil || found.GetRecord().GetConsumer() != "new" || found.GetRecord().GetState() != warifuv1.State_STATE_COMPLETED {
+		t.Errorf("lookup by alias: %v, %v", found, err)
+	}
+	for _, key := range []string{"acme", "platform"} {
+		list, err := r.adminClient(key).ListClaims(ctx, &warifuv1.ListClaimsRequest{Tenant: "acme", Consumer: "newer"})
+		if err != nil || len(list.GetClaims()) != 4 || list.GetClaims()[0].GetConsumer() != "old" {
+			t.Errorf("list by alias with the key %s: %v, %v", key, list, err)
+		}
+	}
+	all, err := r.team("acme").ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
+	if err != nil || len(all.GetConsumers()) != 1 || !slices.Equal(all.GetConsumers()[0].GetAliases(), []string{"new", "newer"}) {
+		t.Errorf("consumers: %v, %v", all, err)
+	}
+}
+
+func TestUnsafeRenamesAreRefused(t *testing.T) {
+	t.Parallel()
+	r, ctx := newRenaming(t), t.Context()
+	r.claim("acme", "undeclared", "e", decisionGranted)
+	mustFail(t, r.rename("mistyped", "new"), warifuv1.Reason_REASON_NOT_FOUND)
+	mustFail(t, r.rename("old", "undeclared"), warifuv1.Reason_REASON_ALREADY_EXISTS)
+	mustFail(t, r.rename("undeclared", "old"), warifuv1.Reason_REASON_ALREADY_EXISTS)
+	mustFail(t, r.rename("old", "old"), warifuv1.Reason_REASON_INVALID_FIELD)
+
+	if err := r.rows.PutNote(ctx, "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
+		t.Fatal(err)
+	}
+	mustFail(t, r.rename("old", "new"), warifuv1.Reason_REASON_PRECONDITION)
+	if err := r.rows.DropNote(ctx, "server/released"); err != nil {
+		t.Fatal(err)
+	}
+
+	r.mustRename("old", "new")
+	mustFail(t, r.rename("undeclared", "new"), warifuv1.Reason_REASON_ALREADY_EXISTS)
+	_, err := r.team("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "new", Change: reason(0)})
+	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	for _, name := range []string{"old", "new"} {
+		_, err = r.team("acme").DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: name, Change: reason(2)})
+		mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	}
+	r.mustRename("undeclared", "other")
+	r.claim("acme", "other", "e", decisionInProgress)
+}
+
+func TestRemovedAliasIsAFreeName(t *testing.T) {
+	t.Parallel()
+	r := newRenaming(t)
+	r.mustRename("old", "new")
+	r.claim("acme", "new", "e", decisionGranted)
+	remove := &warifuv1.RemoveAliasRequest{Alias: "new", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
+	for range 2 {
+		if _, err := r.aliases().RemoveAlias(t.Context(), remove); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err := r.aliases().RemoveAlias(t.Context(), &warifuv1.RemoveAliasRequest{Alias: "new", Change: reason(0)})
+	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	r.claim("acme", "old", "e", decisionInProgress)
+	r.claim("acme", "new", "e", decisionGranted)
+}
+
+func TestPrefixKeyReachesAConsumerByAnyName(t *testing.T) {
+	t.Parallel()
+	index := &struct{ storage.ConsumerIndex }{}
+	r, ctx := newRenaming(t, func(c *server.Config) { c.Platform.Consumers = index }), t.Context()
+	index.ConsumerIndex = r.model
+	r.claim("acme", "old", "e", decisionGranted)
+	r.claim("acme", "private", "e", decisionGranted)
+	r.claim("acme", "team/other", "e", decisionGranted)
+	r.mustRename("old", "team/new")
+	key, err := r.team("acme").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim", "read"}, ConsumerPrefix: "team/", Change: reason(0)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.keys["team"] = key.GetSecret()
+	r.claim("team", "team/new", "e", decisionInProgress)
+
+	var listed, explained []string
+	for token := ""; ; {
+		page, err := r.adminClient("team").ListClaims(ctx, &warifuv1.ListClaimsRequest{PageSize: 1, PageToken: token})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range page.GetClaims() {
+			listed = append(listed, c.GetConsumer())
+		}
+		if token = page.GetNextPageToken(); token == "" {
+			break
+		}
+	}
+	history, err := warifuv1connect.NewHistoryServiceClient(r.connectClient("team")).ExplainEvent(ctx, &warifuv1.ExplainEventRequest{EventId: "e"})
+	for _, h := range history.GetHistories() {
+		explained = append(explained, h.GetConsumer())
+	}
+	if want := []string{"old", "team/other"}; !slices.Equal(listed, want) || !slices.Equal(explained, want) {
+		t.Errorf("listed %v and explained %v (%v), want %v", listed, explained, err, want)
+	}
+}
+
+// laggingRegistry fails every Load while it has an error.
+type laggingRegistry struct {
+	registry.Registry
+	fault settable
+}
+
+func (l *laggingRegistry) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
+	if err := l.fault.get(); err != nil {
+		return registry.Changes{}, err
+	}
+	return l.Registry.Load(ctx, since)
+}
+
+// A server that has not loaded an alias must not take it for a new consumer.
+func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
+	t.Parallel()
+	rows := &laggingRegistry{}
+	var syncer *tenant.Syncer
+	r := newRenaming(t, func(c *server.Config) {
+		rows.Registry = c.Platform.Registry
+		syncer = orFatal(tenant.NewSyncer(tenant.SyncConfig{
+			Registry: rows, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, Interval: tenant.IntervalMax,
+		}))(t)
+		c.Synced, c.Platform.Refresh = syncer, syncer.Refresh
+		var running sync.WaitGroup
+		running.Go(func() { _ = syncer.Run(t.Context()) })
+		t.Cleanup(running.Wait)
+		poll.Eventually(t, "the first load", func() bool { return syncer.Ready() == nil })
+	})
+	grant := r.claim("acme", "old", "e", decisionGranted)
+	r.claim("acme", "undeclared", "e", decisionGranted)
+
+	rows.fault.set(storage.ErrUnavailable)
+	r.mustRename("old", "new")
+	r.mustRename("old", "newer")
+	_, err := r.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "new", EventId: "e", AttemptId: attemptA})
+	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	r.clock.Advance(3 * time.Second)
+	r.claim("acme", "undeclared", "e", decisionInProgress)
+
+	rows.fault.set(nil)
+	r.finish("newer", "e", grant)
+	r.claim("acme", "new", "e", decisionDuplicate)
+}
+
+func orFatal[T any](value T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return value
+	}
+}

@@ -1,0 +1,80 @@
+package tenant
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// AliasesMax bounds the aliases of one consumer.
+const AliasesMax = 16
+
+// StoredName returns the name under which a consumer's records are stored. That is the name itself,
+// unless it is an alias.
+func (t *Tenant) StoredName(name string) string {
+	if stored, ok := t.storedNames[name]; ok {
+		return stored
+	}
+	return name
+}
+
+// HasAliases reports whether any of the tenant's consumers has an alias.
+func (t *Tenant) HasAliases() bool { return len(t.storedNames) > 0 }
+
+func (t *Tenant) addAlias(alias, stored string) {
+	if t.storedNames == nil {
+		t.storedNames, t.aliases = map[string]string{}, map[string][]string{}
+	}
+	t.storedNames[alias] = stored
+	t.aliases[stored] = append(t.aliases[stored], alias)
+}
+
+// addConfiguredAliases must run after all consumers of the configuration file have been added.
+func (t *Tenant) addConfiguredAliases(c *ConsumerConfig) (errs []error) {
+	if len(c.Aliases) > AliasesMax {
+		return []error{fmt.Errorf("has more than %d aliases", AliasesMax)}
+	}
+	for _, alias := range c.Aliases {
+		_, declared := t.consumers[alias]
+		switch {
+		case !ValidConsumer(alias):
+			errs = append(errs, fmt.Errorf("alias %q: %w", alias, errConsumerName))
+		case declared || t.StoredName(alias) != alias:
+			errs = append(errs, fmt.Errorf("alias %q is already the name of a consumer", alias))
+		default:
+			t.addAlias(alias, c.Name)
+		}
+	}
+	return errs
+}
+
+// Consumer reports whether the key may access the named consumer. If not, callers deny permission.
+// Any of the consumer's names may have the key's prefix.
+func (p *Principal) Consumer(name string) bool {
+	if p.hasPrefix(name) {
+		return true
+	}
+	if p.Tenant == nil {
+		return false
+	}
+	stored := p.Tenant.StoredName(name)
+	return p.hasPrefix(stored) || slices.ContainsFunc(p.Tenant.aliases[stored], p.hasPrefix)
+}
+
+func (p *Principal) hasPrefix(name string) bool { return strings.HasPrefix(name, p.ConsumerPrefix) }
+
+// Accessible completes a page of sorted consumer names, which was read from max(from,
+// ConsumerPrefix). It drops the names without the key's prefix, adds the consumers that only an
+// alias makes accessible, and returns at most limit names.
+func (p *Principal) Accessible(names []string, from string, limit int) []string {
+	names = slices.DeleteFunc(names, func(name string) bool { return !p.hasPrefix(name) })
+	if p.Tenant != nil {
+		for stored := range p.Tenant.aliases {
+			if stored >= from && !p.hasPrefix(stored) && p.Consumer(stored) {
+				names = append(names, stored)
+			}
+		}
+	}
+	slices.Sort(names)
+	return names[:min(len(names), limit)]
+}

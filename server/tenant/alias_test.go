@@ -1,0 +1,27 @@
+package tenant
+
+import "testing"
+
+func TestConfiguredAliases(t *testing.T) {
+	t.Parallel()
+	build := func(consumers ...ConsumerConfig) (*Table, error) {
+		return NewTable([]Config{{ID: 1, Name: "shop", Strict: true, Consumers: consumers}})
+	}
+	table, err := build(ConsumerConfig{Name: "old", Hold: true, Aliases: []string{"new"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	shop, _ := table.withRestore(Restored{At: 1}).Tenant("shop")
+	if c, declared, err := shop.Consumer("new"); err != nil || !declared || !c.Policy.Hold || shop.StoredName("new") != "old" {
+		t.Errorf("the alias has the policy %+v and the stored name %q: %v", c, shop.StoredName("new"), err)
+	}
+	for name, other := range map[string]ConsumerConfig{
+		"a consumer's name": {Name: "new"},
+		"another's alias":   {Name: "other", Aliases: []string{"new"}},
+		"an invalid name":   {Name: "other", Aliases: []string{"a b"}},
+	} {
+		if _, err := build(ConsumerConfig{Name: "old", Aliases: []string{"new"}}, other); err == nil {
+			t.Errorf("%s was accepted as an alias", name)
+		}
+	}
+}
