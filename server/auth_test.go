@@ -127,7 +127,7 @@ var scopeOf = map[string]string{
 	"ListMonthlyUsage": "admin:platform", "GetInstallationStatus": "admin:platform",
 	"Claim": "claim", "BatchClaim": "claim", "Complete": "claim", "BatchComplete": "claim", "Extend": "claim", "Release": "claim",
 	"Reconcile": "claim", "GetPolicy": "claim", "Lookup": "read", "ListClaims": "read", "ResolveClaim": "resolve", "ForgetClaim": "resolve", "ResolveClaims": "resolve",
-	"AssignClaim": "resolve", "ListAssignments": "read",
+	"AssignClaim": "resolve", "ListAssignments": "read", "AddAlias": "admin:tenant", "RemoveAlias": "admin:tenant",
 	"PutConsumer": "admin:tenant", "GetConsumer": "admin:tenant", "ListConsumers": "admin:tenant", "DeleteConsumer": "admin:tenant",
 	"CreateKey": "admin:tenant", "RotateKey": "admin:tenant", "RevokeKey": "admin:tenant", "ListKeys": "admin:tenant", "GetUsage": "admin:tenant",
 	"ListAudit": "admin:tenant", "ListFindings": "admin:tenant", "UpdateFinding": "admin:tenant", "RotateDataKey": "admin:tenant",

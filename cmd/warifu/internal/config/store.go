@@ -69,6 +69,11 @@ func (c *Config) validateStore() error {
 // Target returns the store selected by the settings "data", "store" and "store_file".
 func (c *Config) Target() Target { return c.target }
 
+// NamesStore reports whether a setting selects the store. Otherwise Target is the default directory.
+func (c *Config) NamesStore() bool {
+	return c.Store != "" || c.StoreFile != "" || c.raw["data"].isSet()
+}
+
 func (c *Config) resolveTarget() error {
 	name := c.Store
 	if c.StoreFile != "" {

@@ -66,8 +66,8 @@ type installer struct {
 func (i *installer) path(name string) string { return system.Absolute(filepath.Join(i.dir, name)) }
 
 func (i *installer) validate() error {
-	switch t := i.config.Target(); {
-	case !t.IsSQL() && t.Dir == "":
+	switch {
+	case !i.config.NamesStore():
 		return exit.Usagef("pass --store, --store-file or --data")
 	case i.tenant != "" && !tenant.ValidName(i.tenant):
 		return exit.Usagef("--tenant must be 1-%d characters of [A-Za-z0-9._-], not %q", tenant.NameCharsMax, i.tenant)
