@@ -3,11 +3,13 @@ package server
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/warifu/warifu/retention/sweep"
 	adminapi "github.com/warifu/warifu/server/admin"
+	"github.com/warifu/warifu/server/console"
 	"github.com/warifu/warifu/server/internal/erasure"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/overload"
@@ -41,6 +43,9 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 		Registry: p.Registry, Records: cfg.Store, Activity: s.stats.Traffic.ArchivingStore(), Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
 		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, Configured: p.Configured, Logger: cfg.Logger,
 		StoreTime: cfg.StoreTime, Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.stats.Redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
+		SignOnKey: func(id string) bool {
+			return cfg.SignOn != nil && slices.ContainsFunc(cfg.SignOn.Grants, func(g console.Grant) bool { return g.KeyID == id })
+		},
 		Presence: s.presence, Eraser: p.Eraser, Served: func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) },
 	})
 	return err

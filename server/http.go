@@ -89,7 +89,7 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	}
 	page, err := console.New(console.Config{
 		Files: console.Files(), PublicPath: cfg.PublicPath, Directory: cfg.Directory, Throttle: s.throttle, Notes: s.registry, API: api,
-		Clock: cfg.Clock, Version: cfg.Version, Logger: cfg.Logger, SignOn: cfg.SignOn,
+		Clock: cfg.Clock, Version: cfg.Version, Logger: cfg.Logger, SignOn: cfg.SignOn, CatchUp: s.catchUp,
 	})
 	if err != nil {
 		return nil, err

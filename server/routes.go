@@ -162,6 +162,14 @@ func (s *Server) outerInterceptors(cfg *Config, table interceptor.Methods) (chai
 		interceptor.Log(cfg.Logger, cfg.Clock, cfg.EventHashKey),
 		s.meter.Intercept,
 		interceptor.Recover(cfg.Logger),
-		interceptor.Authenticate(cfg.Directory, s.throttle),
+		interceptor.AuthenticateNew(cfg.Directory, s.throttle, s.catchUp),
 	), nil
+}
+
+// catchUp waits until the tenant and key cache includes the changes that other servers have made.
+func (s *Server) catchUp(ctx context.Context) error {
+	if s.syncer == nil {
+		return nil
+	}
+	return s.syncer.CatchUp(ctx)
 }

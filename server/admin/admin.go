@@ -87,6 +87,9 @@ type Config struct {
 	// Configured reports whether the configuration file defines a tenant with this name. Such a
 	// tenant takes precedence over one of the same name in the registry. Configured may be nil.
 	Configured func(name string) bool
+	// SignOnKey reports whether the sign-on settings name this API key. Its row is then kept after
+	// it ends, because it leads to the keys that replaced it. SignOnKey may be nil.
+	SignOnKey func(id string) bool
 	// Presence lists the servers that share the store. It may be nil.
 	Presence *presence.Presence
 	// Logger may be nil.
@@ -126,6 +129,9 @@ func New(cfg Config) (*Admin, error) {
 	}
 	if cfg.Configured == nil {
 		cfg.Configured = func(string) bool { return false }
+	}
+	if cfg.SignOnKey == nil {
+		cfg.SignOnKey = func(string) bool { return false }
 	}
 	if cfg.Served == nil {
 		cfg.Served = func(id claim.TenantID) bool { return id <= cfg.Reserved }

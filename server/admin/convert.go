@@ -82,10 +82,15 @@ func keyMessage(k *registry.Key, used claim.Time) *warifuv1.Key {
 	if k == nil {
 		return nil
 	}
-	return &warifuv1.Key{
+	m := &warifuv1.Key{
 		Id: k.ID, Scopes: k.Scopes, ConsumerPrefix: k.ConsumerPrefix, ExpiresAt: optionalTimestamp(k.Expires), RevokedAt: optionalTimestamp(k.Revoked),
 		LastUsedAt: optionalTimestamp(used), CreatedAt: optionalTimestamp(k.Created), Note: k.Note, Version: k.Version,
+		RotatedAt: optionalTimestamp(k.Rotated),
 	}
+	if k.Origin != "" {
+		m.FirstExpiresAt = optionalTimestamp(k.FirstExpires)
+	}
+	return m
 }
 
 var findingStates = map[registry.FindingState]warifuv1.FindingState{

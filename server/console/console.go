@@ -7,6 +7,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -38,6 +39,8 @@ type Config struct {
 	PublicPath string
 	// Directory authenticates API keys.
 	Directory *tenant.Directory
+	// CatchUp waits until Directory includes other servers' changes. It may be nil.
+	CatchUp func(context.Context) error
 	// Throttle limits attempts with invalid keys. Share it with the API.
 	Throttle *interceptor.Throttle
 	// Notes stores the sessions. Servers with the same store share their sessions.
@@ -79,6 +82,9 @@ func New(cfg Config) (*Console, error) {
 	cfg.Absolute = cmp.Or(cfg.Absolute, AbsoluteDefault)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.CatchUp == nil {
+		cfg.CatchUp = func(context.Context) error { return nil }
 	}
 	c := &Console{
 		Config: cfg, base: cfg.PublicPath + Path, mux: http.NewServeMux(),

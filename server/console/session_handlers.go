@@ -92,6 +92,9 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 	now := c.Clock()
 	user, ok := c.Directory.Authenticate(key, now)
+	if !ok && c.Directory.MayBeNew(key, now) && c.CatchUp(r.Context()) == nil {
+		user, ok = c.Directory.Authenticate(key, now)
+	}
 	switch {
 	case !ok && !c.Throttle.Failed(r.RemoteAddr, now):
 		w.Header().Set("Retry-After", "60")

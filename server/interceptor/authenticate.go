@@ -20,6 +20,8 @@ var (
 		"no valid API key; send one as 'Authorization: Bearer wf_...'")
 	errThrottled = fault.New(warifuv1.Reason_REASON_UNAUTHENTICATED,
 		"too many calls with an invalid API key came from this address; nothing was applied; correct the key and retry in a minute").After(throttleWindow)
+	errUnverified = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,
+		"this server does not know the API key and cannot check whether it is new; nothing was applied; retry after retry_after").After(staleRetryAfter)
 	errSuspended = fault.New(warifuv1.Reason_REASON_TENANT_SUSPENDED,
 		"the tenant is suspended, so new claims are rejected until a platform administrator resumes it; "+
 			"granted attempts can still be completed, extended or released")
@@ -39,11 +41,26 @@ func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerIn
 	if len(failures) > 0 {
 		throttle = failures[0]
 	}
+	return AuthenticateNew(dir, throttle, nil)
+}
+
+// AuthenticateNew is like Authenticate, but also accepts a key that another server has just created.
+// Before it rejects a key that may be new, it calls catchUp, which is tenant.Syncer.CatchUp or nil.
+// It does so for a throttled address too, because clients behind a proxy share one.
+func AuthenticateNew(dir *tenant.Directory, throttle *Throttle, catchUp func(context.Context) error) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			call := CallFrom(ctx)
 			info, _ := connect.CallInfoForServerContext(ctx)
-			caller, ok := resolvePrincipal(ctx, dir, info.RequestHeader().Get("Authorization"), call.Began)
+			authorization := info.RequestHeader().Get("Authorization")
+			caller, ok := resolvePrincipal(ctx, dir, authorization, call.Began)
+			if !ok && catchUp != nil && dir.MayBeNew(bearerToken(authorization), call.Began) {
+				err := catchUp(ctx)
+				if caller, ok = resolvePrincipal(ctx, dir, authorization, call.Began); !ok && err != nil {
+					throttle.Failed(info.PeerAddr, call.Began)
+					return errUnverified
+				}
+			}
 			if !ok {
 				if !throttle.Failed(info.PeerAddr, call.Began) {
 					return errThrottled

@@ -62,8 +62,18 @@ func (d *Directory) Tenant(name string) (*Tenant, bool) { return d.table.Load().
 // expired, unknown and malformed keys. An unknown key is compared with a decoy, so that timing does
 // not reveal which IDs exist. It does no I/O and does not allocate.
 func (d *Directory) Authenticate(credential string, now time.Time) (*Principal, bool) {
-	id, secret, wellFormed := ParseKey(credential)
-	c, known := d.table.Load().keys[id]
+	c, _ := d.table.Load().verify(credential)
+	if c == nil || !c.valid(now) {
+		return nil, false
+	}
+	c.use.record(claim.FromTime(now))
+	return &c.principal, true
+}
+
+// verify returns the cached key whose ID and secret match, or nil. The key may be revoked or expired.
+func (t *Table) verify(key string) (c *credential, wellFormed bool) {
+	id, secret, wellFormed := ParseKey(key)
+	c, known := t.keys[id]
 	if !known {
 		c = &decoy
 	}
@@ -71,18 +81,17 @@ func (d *Directory) Authenticate(credential string, now time.Time) (*Principal, 
 	copy(text[:], secret)
 	sum := sha256.Sum256(text[:])
 	same := subtle.ConstantTimeCompare(sum[:], c.sum[:]) == 1
-	if !wellFormed || !known || !same || c.revoked || (!c.expiresAt.IsZero() && !now.Before(c.expiresAt)) {
-		return nil, false
+	if !wellFormed || !known || !same {
+		return nil, wellFormed
 	}
-	c.use.record(claim.FromTime(now))
-	return &c.principal, true
+	return c, true
 }
 
 // Current returns the latest principal of a previously authenticated key and records its use. It
 // returns false if the key is no longer valid.
 func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
 	c, known := d.table.Load().keys[keyID]
-	if !known || c.revoked || !c.expiresAt.IsZero() && !now.Before(c.expiresAt) {
+	if !known || !c.valid(now) {
 		return nil, false
 	}
 	c.use.record(claim.FromTime(now))
@@ -126,6 +135,12 @@ type credential struct {
 	principal Principal
 	use       *lastUsed
 	note      string
+	origin    string // see registry.Key
+	rotations int
+}
+
+func (c *credential) valid(now time.Time) bool {
+	return !c.revoked && (c.expiresAt.IsZero() || now.Before(c.expiresAt))
 }
 
 var decoy credential

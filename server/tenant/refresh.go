@@ -17,26 +17,42 @@ type pendingLoad struct {
 // the Load's error, ErrStopped or the context's error.
 func (s *Syncer) Refresh(ctx context.Context) error {
 	s.mu.Lock()
+	waiting, err := s.joinNextLoad()
+	s.wakeLoader()
+	s.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	return waiting.wait(ctx)
+}
+
+// joinNextLoad requires s.mu.
+func (s *Syncer) joinNextLoad() (*pendingLoad, error) {
 	if s.mu.stopped {
-		s.mu.Unlock()
-		return fmt.Errorf("refresh tenants: %w", ErrStopped)
+		return nil, fmt.Errorf("refresh tenants: %w", ErrStopped)
 	}
 	if s.mu.next == nil {
 		s.mu.next = &pendingLoad{done: make(chan struct{})}
 	}
-	waiting := s.mu.next
+	return s.mu.next, nil
+}
+
+// wakeLoader requires s.mu.
+func (s *Syncer) wakeLoader() {
 	select {
 	case s.wake <- struct{}{}:
 	default: // a wake-up is already pending
 	}
-	s.mu.Unlock()
+}
+
+func (l *pendingLoad) wait(ctx context.Context) error {
 	select {
-	case <-waiting.done:
+	case <-l.done:
 	case <-ctx.Done():
 		return fmt.Errorf("refresh tenants: %w", context.Cause(ctx))
 	}
-	if waiting.err != nil {
-		return fmt.Errorf("refresh tenants: %w", waiting.err)
+	if l.err != nil {
+		return fmt.Errorf("refresh tenants: %w", l.err)
 	}
 	return nil
 }

@@ -23,10 +23,18 @@ type revocations struct {
 	// written again. The new write can also be lost, so a key stays here until Registry.Load shows
 	// it as revoked.
 	unwritten map[string]struct{}
+	// deletedKeys lists the entries of keys whose rows are deleted, oldest first.
+	deletedKeys []string
 }
 
+// deletedKeysMax bounds the memory that keys take after their rows are deleted.
+const deletedKeysMax = 100_000
+
 // keyEnd is when a key was revoked and when it expires; 0 means never.
-type keyEnd struct{ revoked, expires claim.Time }
+type keyEnd struct {
+	revoked, expires claim.Time
+	deleted          bool // the key is in deletedKeys
+}
 
 // tenantIdentity identifies a tenant. It includes the creation time, because after a rollback a new
 // tenant can get the ID of a lost one.
@@ -114,6 +122,10 @@ func (r *revocations) recordKey(row *registry.Key) keyEnd {
 	end.revoked, end.expires = earliest(end.revoked, row.Revoked), earliest(end.expires, row.Expires)
 	if row.Deleted {
 		end.revoked = earliest(end.revoked, row.Updated)
+		if !end.deleted {
+			end.deleted = true
+			r.recordDeletedKey(row.ID)
+		}
 	}
 	owner := r.tenants[row.Tenant]
 	if at, was := r.deleted[owner.tenantIdentity]; was && !owner.deleted && row.Created <= at {
@@ -123,6 +135,14 @@ func (r *revocations) recordKey(row *registry.Key) keyEnd {
 		r.keys[row.ID] = end
 	}
 	return end
+}
+
+func (r *revocations) recordDeletedKey(id string) {
+	if len(r.deletedKeys) == deletedKeysMax {
+		delete(r.keys, r.deletedKeys[0])
+		r.deletedKeys = r.deletedKeys[1:]
+	}
+	r.deletedKeys = append(r.deletedKeys, id)
 }
 
 func (r *revocations) end(keyID string) keyEnd {

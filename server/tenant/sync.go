@@ -104,7 +104,10 @@ type Syncer struct {
 		running bool
 		stopped bool
 		next    *pendingLoad // nil unless a Refresh call is waiting
+
+		catchUpAt time.Time // when CatchUp last started a Load, or will start the next
 	}
+	catchingUp atomic.Int64 // calls of CatchUp in progress
 
 	// Only Run's loop uses these.
 	timeout  time.Duration

@@ -53,6 +53,9 @@ type keyRow struct {
 	key    *Key // nil if the row is invalid
 	prefix string
 	note   string
+
+	origin    string
+	rotations int
 }
 
 // NewRows returns Rows with only the configured tenants, which may be nil. Configured tenants and
@@ -230,7 +233,7 @@ func (r *Rows) mergeKey(row *registry.Key) []error {
 	if row.Deleted {
 		return nil
 	}
-	k := keyRow{tenant: row.Tenant, prefix: row.ConsumerPrefix, note: row.Note}
+	k := keyRow{tenant: row.Tenant, prefix: row.ConsumerPrefix, note: row.Note, origin: row.Origin, rotations: row.Rotations}
 	key, usable, errs := rowKey(row)
 	if _, taken := r.mu.configured.keys[row.ID]; taken {
 		usable, errs = false, append(errs, errors.New("the key ID is already used by a configured key"))
@@ -326,7 +329,7 @@ func (r *Rows) rebuildKeys(t, last *Table) {
 		}
 		c := newCredential(k.key, owner)
 		c.principal.Stored, c.principal.Scopes, c.principal.ConsumerPrefix = true, k.key.Scopes, k.prefix
-		c.note = k.note
+		c.note, c.origin, c.rotations = k.note, k.origin, k.rotations
 		if before, was := last.keys[id]; was {
 			c.use = before.use
 		}

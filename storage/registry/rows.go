@@ -218,7 +218,21 @@ type Key struct {
 	Expires        claim.Time `json:"expires_us,omitempty"` // 0: never
 	Revoked        claim.Time `json:"revoked_us,omitempty"` // 0 if not revoked
 	Note           string     `json:"note,omitempty"`
+
+	// Lifetime is how long a key that replaces this one is valid: positive, LifetimeUnlimited, or 0
+	// if it was not recorded. Expires cannot tell, because a rotation shortens it.
+	Lifetime time.Duration `json:"lifetime_ns,omitempty"`
+	// Origin is the ID of the first key in a chain of rotations, and Rotations is the distance from
+	// it. Both are zero in the first key.
+	Origin    string `json:"origin,omitempty"`
+	Rotations int    `json:"rotations,omitempty"`
+	// FirstExpires is the expiry with which the first key was created.
+	FirstExpires claim.Time `json:"first_expires_us,omitempty"`
+	Rotated      claim.Time `json:"rotated_us,omitempty"` // when a rotation last replaced this key
 }
+
+// LifetimeUnlimited is the Lifetime of a key that was created without an expiry.
+const LifetimeUnlimited time.Duration = -1
 
 // AuditEntry records an administrative action. The store sets Change, N, Revision and At. It sets
 // Err if the entry cannot be decoded, and then only those four fields and Tenant are valid.

@@ -2060,12 +2060,17 @@ type Key struct {
 	ExpiresAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	RevokedAt      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoked_at,json=revokedAt,proto3" json:"revoked_at,omitempty"`
 	// Accurate to about a minute.
-	LastUsedAt    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_used_at,json=lastUsedAt,proto3" json:"last_used_at,omitempty"`
-	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	Note          string                 `protobuf:"bytes,8,opt,name=note,proto3" json:"note,omitempty"`
-	Version       int64                  `protobuf:"varint,9,opt,name=version,proto3" json:"version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LastUsedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_used_at,json=lastUsedAt,proto3" json:"last_used_at,omitempty"`
+	CreatedAt  *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	Note       string                 `protobuf:"bytes,8,opt,name=note,proto3" json:"note,omitempty"`
+	Version    int64                  `protobuf:"varint,9,opt,name=version,proto3" json:"version,omitempty"`
+	// When a rotation last replaced this key.
+	RotatedAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=rotated_at,json=rotatedAt,proto3" json:"rotated_at,omitempty"`
+	// For a key that a rotation created: the expiry with which the first key of the chain
+	// was created, if it had one.
+	FirstExpiresAt *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=first_expires_at,json=firstExpiresAt,proto3" json:"first_expires_at,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Key) Reset() {
@@ -2159,6 +2164,20 @@ func (x *Key) GetVersion() int64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *Key) GetRotatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RotatedAt
+	}
+	return nil
+}
+
+func (x *Key) GetFirstExpiresAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstExpiresAt
+	}
+	return nil
 }
 
 type CreateKeyRequest struct {
@@ -3920,7 +3939,7 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
 	"\x06change\x18\x03 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"R\n" +
 	"\x16DeleteConsumerResponse\x128\n" +
-	"\vconsequence\x18\x01 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"\xf3\x02\n" +
+	"\vconsequence\x18\x01 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"\xf4\x03\n" +
 	"\x03Key\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06scopes\x18\x02 \x03(\tR\x06scopes\x12'\n" +
@@ -3934,7 +3953,11 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x12\n" +
 	"\x04note\x18\b \x01(\tR\x04note\x12\x18\n" +
-	"\aversion\x18\t \x01(\x03R\aversion\"\x87\x02\n" +
+	"\aversion\x18\t \x01(\x03R\aversion\x129\n" +
+	"\n" +
+	"rotated_at\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\trotatedAt\x12D\n" +
+	"\x10first_expires_at\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x0efirstExpiresAt\"\x87\x02\n" +
 	"\x10CreateKeyRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06scopes\x18\x02 \x03(\tR\x06scopes\x12'\n" +
@@ -4218,79 +4241,81 @@ var file_warifu_v1_admin_proto_depIdxs = []int32{
 	53, // 38: warifu.v1.Key.revoked_at:type_name -> google.protobuf.Timestamp
 	53, // 39: warifu.v1.Key.last_used_at:type_name -> google.protobuf.Timestamp
 	53, // 40: warifu.v1.Key.created_at:type_name -> google.protobuf.Timestamp
-	53, // 41: warifu.v1.CreateKeyRequest.expires_at:type_name -> google.protobuf.Timestamp
-	3,  // 42: warifu.v1.CreateKeyRequest.change:type_name -> warifu.v1.Change
-	28, // 43: warifu.v1.CreateKeyResponse.key:type_name -> warifu.v1.Key
-	55, // 44: warifu.v1.RotateKeyRequest.overlap:type_name -> google.protobuf.Duration
-	3,  // 45: warifu.v1.RotateKeyRequest.change:type_name -> warifu.v1.Change
-	28, // 46: warifu.v1.RotateKeyResponse.key:type_name -> warifu.v1.Key
-	28, // 47: warifu.v1.RotateKeyResponse.old:type_name -> warifu.v1.Key
-	3,  // 48: warifu.v1.RevokeKeyRequest.change:type_name -> warifu.v1.Change
-	28, // 49: warifu.v1.RevokeKeyResponse.key:type_name -> warifu.v1.Key
-	28, // 50: warifu.v1.ListKeysResponse.keys:type_name -> warifu.v1.Key
-	38, // 51: warifu.v1.GetUsageResponse.usage:type_name -> warifu.v1.Usage
-	39, // 52: warifu.v1.GetUsageResponse.consumers:type_name -> warifu.v1.ConsumerUsage
-	53, // 53: warifu.v1.GetUsageResponse.counted_at:type_name -> google.protobuf.Timestamp
-	53, // 54: warifu.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	53, // 55: warifu.v1.ListAuditRequest.from:type_name -> google.protobuf.Timestamp
-	53, // 56: warifu.v1.ListAuditRequest.until:type_name -> google.protobuf.Timestamp
-	41, // 57: warifu.v1.ListAuditResponse.entries:type_name -> warifu.v1.AuditEntry
-	2,  // 58: warifu.v1.Finding.state:type_name -> warifu.v1.FindingState
-	53, // 59: warifu.v1.Finding.created_at:type_name -> google.protobuf.Timestamp
-	53, // 60: warifu.v1.Finding.updated_at:type_name -> google.protobuf.Timestamp
-	2,  // 61: warifu.v1.ListFindingsRequest.states:type_name -> warifu.v1.FindingState
-	44, // 62: warifu.v1.ListFindingsResponse.findings:type_name -> warifu.v1.Finding
-	2,  // 63: warifu.v1.UpdateFindingRequest.state:type_name -> warifu.v1.FindingState
-	3,  // 64: warifu.v1.UpdateFindingRequest.change:type_name -> warifu.v1.Change
-	44, // 65: warifu.v1.UpdateFindingResponse.finding:type_name -> warifu.v1.Finding
-	3,  // 66: warifu.v1.RotateDataKeyRequest.change:type_name -> warifu.v1.Change
-	3,  // 67: warifu.v1.ShredResultsRequest.change:type_name -> warifu.v1.Change
-	4,  // 68: warifu.v1.ShredResultsResponse.consequence:type_name -> warifu.v1.Consequence
-	5,  // 69: warifu.v1.ClaimAdminService.ListClaims:input_type -> warifu.v1.ListClaimsRequest
-	7,  // 70: warifu.v1.ClaimAdminService.ResolveClaim:input_type -> warifu.v1.ResolveClaimRequest
-	9,  // 71: warifu.v1.ClaimAdminService.ForgetClaim:input_type -> warifu.v1.ForgetClaimRequest
-	16, // 72: warifu.v1.ClaimAdminService.ResolveClaims:input_type -> warifu.v1.ResolveClaimsRequest
-	11, // 73: warifu.v1.ClaimAdminService.AssignClaim:input_type -> warifu.v1.AssignClaimRequest
-	13, // 74: warifu.v1.ClaimAdminService.ListAssignments:input_type -> warifu.v1.ListAssignmentsRequest
-	20, // 75: warifu.v1.TenantAdminService.PutConsumer:input_type -> warifu.v1.PutConsumerRequest
-	22, // 76: warifu.v1.TenantAdminService.GetConsumer:input_type -> warifu.v1.GetConsumerRequest
-	24, // 77: warifu.v1.TenantAdminService.ListConsumers:input_type -> warifu.v1.ListConsumersRequest
-	26, // 78: warifu.v1.TenantAdminService.DeleteConsumer:input_type -> warifu.v1.DeleteConsumerRequest
-	29, // 79: warifu.v1.TenantAdminService.CreateKey:input_type -> warifu.v1.CreateKeyRequest
-	31, // 80: warifu.v1.TenantAdminService.RotateKey:input_type -> warifu.v1.RotateKeyRequest
-	33, // 81: warifu.v1.TenantAdminService.RevokeKey:input_type -> warifu.v1.RevokeKeyRequest
-	35, // 82: warifu.v1.TenantAdminService.ListKeys:input_type -> warifu.v1.ListKeysRequest
-	37, // 83: warifu.v1.TenantAdminService.GetUsage:input_type -> warifu.v1.GetUsageRequest
-	42, // 84: warifu.v1.TenantAdminService.ListAudit:input_type -> warifu.v1.ListAuditRequest
-	45, // 85: warifu.v1.TenantAdminService.ListFindings:input_type -> warifu.v1.ListFindingsRequest
-	47, // 86: warifu.v1.TenantAdminService.UpdateFinding:input_type -> warifu.v1.UpdateFindingRequest
-	49, // 87: warifu.v1.TenantAdminService.RotateDataKey:input_type -> warifu.v1.RotateDataKeyRequest
-	51, // 88: warifu.v1.TenantAdminService.ShredResults:input_type -> warifu.v1.ShredResultsRequest
-	6,  // 89: warifu.v1.ClaimAdminService.ListClaims:output_type -> warifu.v1.ListClaimsResponse
-	8,  // 90: warifu.v1.ClaimAdminService.ResolveClaim:output_type -> warifu.v1.ResolveClaimResponse
-	10, // 91: warifu.v1.ClaimAdminService.ForgetClaim:output_type -> warifu.v1.ForgetClaimResponse
-	17, // 92: warifu.v1.ClaimAdminService.ResolveClaims:output_type -> warifu.v1.ResolveClaimsResponse
-	12, // 93: warifu.v1.ClaimAdminService.AssignClaim:output_type -> warifu.v1.AssignClaimResponse
-	14, // 94: warifu.v1.ClaimAdminService.ListAssignments:output_type -> warifu.v1.ListAssignmentsResponse
-	21, // 95: warifu.v1.TenantAdminService.PutConsumer:output_type -> warifu.v1.PutConsumerResponse
-	23, // 96: warifu.v1.TenantAdminService.GetConsumer:output_type -> warifu.v1.GetConsumerResponse
-	25, // 97: warifu.v1.TenantAdminService.ListConsumers:output_type -> warifu.v1.ListConsumersResponse
-	27, // 98: warifu.v1.TenantAdminService.DeleteConsumer:output_type -> warifu.v1.DeleteConsumerResponse
-	30, // 99: warifu.v1.TenantAdminService.CreateKey:output_type -> warifu.v1.CreateKeyResponse
-	32, // 100: warifu.v1.TenantAdminService.RotateKey:output_type -> warifu.v1.RotateKeyResponse
-	34, // 101: warifu.v1.TenantAdminService.RevokeKey:output_type -> warifu.v1.RevokeKeyResponse
-	36, // 102: warifu.v1.TenantAdminService.ListKeys:output_type -> warifu.v1.ListKeysResponse
-	40, // 103: warifu.v1.TenantAdminService.GetUsage:output_type -> warifu.v1.GetUsageResponse
-	43, // 104: warifu.v1.TenantAdminService.ListAudit:output_type -> warifu.v1.ListAuditResponse
-	46, // 105: warifu.v1.TenantAdminService.ListFindings:output_type -> warifu.v1.ListFindingsResponse
-	48, // 106: warifu.v1.TenantAdminService.UpdateFinding:output_type -> warifu.v1.UpdateFindingResponse
-	50, // 107: warifu.v1.TenantAdminService.RotateDataKey:output_type -> warifu.v1.RotateDataKeyResponse
-	52, // 108: warifu.v1.TenantAdminService.ShredResults:output_type -> warifu.v1.ShredResultsResponse
-	89, // [89:109] is the sub-list for method output_type
-	69, // [69:89] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	53, // 41: warifu.v1.Key.rotated_at:type_name -> google.protobuf.Timestamp
+	53, // 42: warifu.v1.Key.first_expires_at:type_name -> google.protobuf.Timestamp
+	53, // 43: warifu.v1.CreateKeyRequest.expires_at:type_name -> google.protobuf.Timestamp
+	3,  // 44: warifu.v1.CreateKeyRequest.change:type_name -> warifu.v1.Change
+	28, // 45: warifu.v1.CreateKeyResponse.key:type_name -> warifu.v1.Key
+	55, // 46: warifu.v1.RotateKeyRequest.overlap:type_name -> google.protobuf.Duration
+	3,  // 47: warifu.v1.RotateKeyRequest.change:type_name -> warifu.v1.Change
+	28, // 48: warifu.v1.RotateKeyResponse.key:type_name -> warifu.v1.Key
+	28, // 49: warifu.v1.RotateKeyResponse.old:type_name -> warifu.v1.Key
+	3,  // 50: warifu.v1.RevokeKeyRequest.change:type_name -> warifu.v1.Change
+	28, // 51: warifu.v1.RevokeKeyResponse.key:type_name -> warifu.v1.Key
+	28, // 52: warifu.v1.ListKeysResponse.keys:type_name -> warifu.v1.Key
+	38, // 53: warifu.v1.GetUsageResponse.usage:type_name -> warifu.v1.Usage
+	39, // 54: warifu.v1.GetUsageResponse.consumers:type_name -> warifu.v1.ConsumerUsage
+	53, // 55: warifu.v1.GetUsageResponse.counted_at:type_name -> google.protobuf.Timestamp
+	53, // 56: warifu.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	53, // 57: warifu.v1.ListAuditRequest.from:type_name -> google.protobuf.Timestamp
+	53, // 58: warifu.v1.ListAuditRequest.until:type_name -> google.protobuf.Timestamp
+	41, // 59: warifu.v1.ListAuditResponse.entries:type_name -> warifu.v1.AuditEntry
+	2,  // 60: warifu.v1.Finding.state:type_name -> warifu.v1.FindingState
+	53, // 61: warifu.v1.Finding.created_at:type_name -> google.protobuf.Timestamp
+	53, // 62: warifu.v1.Finding.updated_at:type_name -> google.protobuf.Timestamp
+	2,  // 63: warifu.v1.ListFindingsRequest.states:type_name -> warifu.v1.FindingState
+	44, // 64: warifu.v1.ListFindingsResponse.findings:type_name -> warifu.v1.Finding
+	2,  // 65: warifu.v1.UpdateFindingRequest.state:type_name -> warifu.v1.FindingState
+	3,  // 66: warifu.v1.UpdateFindingRequest.change:type_name -> warifu.v1.Change
+	44, // 67: warifu.v1.UpdateFindingResponse.finding:type_name -> warifu.v1.Finding
+	3,  // 68: warifu.v1.RotateDataKeyRequest.change:type_name -> warifu.v1.Change
+	3,  // 69: warifu.v1.ShredResultsRequest.change:type_name -> warifu.v1.Change
+	4,  // 70: warifu.v1.ShredResultsResponse.consequence:type_name -> warifu.v1.Consequence
+	5,  // 71: warifu.v1.ClaimAdminService.ListClaims:input_type -> warifu.v1.ListClaimsRequest
+	7,  // 72: warifu.v1.ClaimAdminService.ResolveClaim:input_type -> warifu.v1.ResolveClaimRequest
+	9,  // 73: warifu.v1.ClaimAdminService.ForgetClaim:input_type -> warifu.v1.ForgetClaimRequest
+	16, // 74: warifu.v1.ClaimAdminService.ResolveClaims:input_type -> warifu.v1.ResolveClaimsRequest
+	11, // 75: warifu.v1.ClaimAdminService.AssignClaim:input_type -> warifu.v1.AssignClaimRequest
+	13, // 76: warifu.v1.ClaimAdminService.ListAssignments:input_type -> warifu.v1.ListAssignmentsRequest
+	20, // 77: warifu.v1.TenantAdminService.PutConsumer:input_type -> warifu.v1.PutConsumerRequest
+	22, // 78: warifu.v1.TenantAdminService.GetConsumer:input_type -> warifu.v1.GetConsumerRequest
+	24, // 79: warifu.v1.TenantAdminService.ListConsumers:input_type -> warifu.v1.ListConsumersRequest
+	26, // 80: warifu.v1.TenantAdminService.DeleteConsumer:input_type -> warifu.v1.DeleteConsumerRequest
+	29, // 81: warifu.v1.TenantAdminService.CreateKey:input_type -> warifu.v1.CreateKeyRequest
+	31, // 82: warifu.v1.TenantAdminService.RotateKey:input_type -> warifu.v1.RotateKeyRequest
+	33, // 83: warifu.v1.TenantAdminService.RevokeKey:input_type -> warifu.v1.RevokeKeyRequest
+	35, // 84: warifu.v1.TenantAdminService.ListKeys:input_type -> warifu.v1.ListKeysRequest
+	37, // 85: warifu.v1.TenantAdminService.GetUsage:input_type -> warifu.v1.GetUsageRequest
+	42, // 86: warifu.v1.TenantAdminService.ListAudit:input_type -> warifu.v1.ListAuditRequest
+	45, // 87: warifu.v1.TenantAdminService.ListFindings:input_type -> warifu.v1.ListFindingsRequest
+	47, // 88: warifu.v1.TenantAdminService.UpdateFinding:input_type -> warifu.v1.UpdateFindingRequest
+	49, // 89: warifu.v1.TenantAdminService.RotateDataKey:input_type -> warifu.v1.RotateDataKeyRequest
+	51, // 90: warifu.v1.TenantAdminService.ShredResults:input_type -> warifu.v1.ShredResultsRequest
+	6,  // 91: warifu.v1.ClaimAdminService.ListClaims:output_type -> warifu.v1.ListClaimsResponse
+	8,  // 92: warifu.v1.ClaimAdminService.ResolveClaim:output_type -> warifu.v1.ResolveClaimResponse
+	10, // 93: warifu.v1.ClaimAdminService.ForgetClaim:output_type -> warifu.v1.ForgetClaimResponse
+	17, // 94: warifu.v1.ClaimAdminService.ResolveClaims:output_type -> warifu.v1.ResolveClaimsResponse
+	12, // 95: warifu.v1.ClaimAdminService.AssignClaim:output_type -> warifu.v1.AssignClaimResponse
+	14, // 96: warifu.v1.ClaimAdminService.ListAssignments:output_type -> warifu.v1.ListAssignmentsResponse
+	21, // 97: warifu.v1.TenantAdminService.PutConsumer:output_type -> warifu.v1.PutConsumerResponse
+	23, // 98: warifu.v1.TenantAdminService.GetConsumer:output_type -> warifu.v1.GetConsumerResponse
+	25, // 99: warifu.v1.TenantAdminService.ListConsumers:output_type -> warifu.v1.ListConsumersResponse
+	27, // 100: warifu.v1.TenantAdminService.DeleteConsumer:output_type -> warifu.v1.DeleteConsumerResponse
+	30, // 101: warifu.v1.TenantAdminService.CreateKey:output_type -> warifu.v1.CreateKeyResponse
+	32, // 102: warifu.v1.TenantAdminService.RotateKey:output_type -> warifu.v1.RotateKeyResponse
+	34, // 103: warifu.v1.TenantAdminService.RevokeKey:output_type -> warifu.v1.RevokeKeyResponse
+	36, // 104: warifu.v1.TenantAdminService.ListKeys:output_type -> warifu.v1.ListKeysResponse
+	40, // 105: warifu.v1.TenantAdminService.GetUsage:output_type -> warifu.v1.GetUsageResponse
+	43, // 106: warifu.v1.TenantAdminService.ListAudit:output_type -> warifu.v1.ListAuditResponse
+	46, // 107: warifu.v1.TenantAdminService.ListFindings:output_type -> warifu.v1.ListFindingsResponse
+	48, // 108: warifu.v1.TenantAdminService.UpdateFinding:output_type -> warifu.v1.UpdateFindingResponse
+	50, // 109: warifu.v1.TenantAdminService.RotateDataKey:output_type -> warifu.v1.RotateDataKeyResponse
+	52, // 110: warifu.v1.TenantAdminService.ShredResults:output_type -> warifu.v1.ShredResultsResponse
+	91, // [91:111] is the sub-list for method output_type
+	71, // [71:91] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_warifu_v1_admin_proto_init() }

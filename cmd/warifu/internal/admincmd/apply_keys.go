@@ -60,15 +60,22 @@ func (d *declaredKey) expiry() *timestamppb.Timestamp {
 
 // allows reports whether k has the declared name and permissions, and expires no later than
 // declared. An earlier expiry is accepted because rotating a key leaves the old one valid for a
-// limited time.
+// limited time. A key that a rotation created is judged by the expiry that it descends from.
 func (d *declaredKey) allows(k *warifuv1.Key) bool {
-	ends := d.expiry() == nil || (k.GetExpiresAt() != nil && !k.GetExpiresAt().AsTime().After(d.Expires))
+	ends := d.expiry() == nil || notAfter(k.GetExpiresAt(), d.Expires) || notAfter(k.GetFirstExpiresAt(), d.Expires)
 	return ends && k.GetNote() == d.Name && k.GetConsumerPrefix() == d.ConsumerPrefix && scopeText(k.GetScopes()) == scopeText(d.Scopes)
 }
 
-// matches reports whether k has exactly the declared name, permissions and expiry.
+func notAfter(t *timestamppb.Timestamp, limit time.Time) bool {
+	return t != nil && !t.AsTime().After(limit)
+}
+
+// matches reports whether k has exactly the declared name, permissions and expiry, or is the latest
+// rotation of such a key.
 func (d *declaredKey) matches(k *warifuv1.Key) bool {
-	return d.allows(k) && k.GetExpiresAt().AsTime().Equal(d.expiry().AsTime())
+	declared := d.expiry().AsTime()
+	renewed := k.GetFirstExpiresAt() != nil && k.GetRotatedAt() == nil && k.GetFirstExpiresAt().AsTime().Equal(declared)
+	return d.allows(k) && (renewed || k.GetExpiresAt().AsTime().Equal(declared))
 }
 
 func scopeText(scopes []string) string {

@@ -24,15 +24,17 @@ func newKeysCreate(sys *system.System) *cobra.Command {
 	var c tenantAdminCommand
 	req := &warifuv1.CreateKeyRequest{}
 	var expires string
+	var out keyOutput
 	cmd := &cobra.Command{
 		Use: "create", Short: "Create an API key and print it once", Args: cobra.NoArgs,
-		Long: `Creates an API key and prints it. The server stores only a hash, so the key cannot be
-shown again. With a platform admin key and no tenant, the new key belongs to the
-platform instead of a tenant.`,
-		Example: `  warifu keys create --tenant shop --scope claim,read --reason "key for the workers"
+		Long: `Creates an API key and prints it, or writes it to the --out file. The server stores only
+a hash, so the key cannot be shown again. With a platform admin key and no tenant, the
+new key belongs to the platform instead of a tenant.`,
+		Example: `  warifu keys create --tenant shop --scope claim,read --out workers.key --reason "key for the workers"
   warifu keys create --scope read --consumer-prefix billing --expires 90d --reason "support access"`,
 	}
 	c.bind(sys, cmd)
+	out.bind(cmd)
 	cmd.Flags().StringSliceVar(&req.Scopes, "scope", nil, "permissions of the key (required): claim, read, resolve, admin:tenant, admin:platform")
 	cmd.Flags().StringVar(&req.ConsumerPrefix, "consumer-prefix", "", "restrict the key to consumers whose names have this prefix")
 	cmd.Flags().StringVar(&expires, "expires", "", "`time` when the key expires: "+futureForms+" such as 90d (default: never)")
@@ -51,6 +53,10 @@ platform instead of a tenant.`,
 		if err := c.prepare(); err != nil {
 			return err
 		}
+		if err := out.open(); err != nil {
+			return err
+		}
+		defer out.close()
 		req.Tenant = c.client.Tenant()
 		var created *warifuv1.CreateKeyResponse
 		err = c.change.Apply(cmd.Context(), "", false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
@@ -61,7 +67,10 @@ platform instead of a tenant.`,
 		if err != nil {
 			return err
 		}
-		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) { describeSecret(w, created.GetKey(), created.GetSecret()) })
+		if err := out.save(cmd.Context(), &c, created.GetKey(), &created.Secret); err != nil {
+			return err
+		}
+		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) { out.describe(w, created.GetKey(), created.GetSecret()) })
 	}
 	return cmd
 }
@@ -71,17 +80,6 @@ func foldScopes(scopes []string) {
 	for i, name := range scopes {
 		scopes[i] = input.Fold(name)
 	}
-}
-
-func describeSecret(w io.Writer, k *warifuv1.Key, secret string) {
-	if secret == "" {
-		output.Row(w, "# Dry run: no key was created.")
-	} else {
-		output.Row(w, "# Give this key to the client. It is shown only once.")
-		output.Row(w, "WARIFU_API_KEY="+secret)
-	}
-	output.Row(w, "")
-	describeKey(w, k)
 }
 
 func describeKey(w io.Writer, k *warifuv1.Key) {
@@ -163,15 +161,21 @@ func checkKeyID(id string) error {
 func newKeysRotate(sys *system.System) *cobra.Command {
 	var c tenantAdminCommand
 	var overlap, env string
+	var out keyOutput
 	cmd := &cobra.Command{
-		Use: "rotate ID", Short: "Replace an API key, keeping the old one valid for an overlap period", Args: cobra.ExactArgs(1),
+		Use: "rotate [ID]", Short: "Replace an API key, keeping the old one valid for an overlap period", Args: cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteKeys),
-		Long: `Creates a key with the same permissions and prints it once. The old key expires after
---overlap. Deploy the new key within that period so that no request fails.`,
-		Example: `  warifu keys rotate 7k2m9q4xw8d3hb5t --tenant shop --overlap 2d --reason "quarterly rotation"`,
+		Long: `Creates a key with the same permissions and the same lifetime, starting now. It prints the
+key once, or writes it to the --out file. Without an ID, it rotates the key in that file.
+
+The old key expires after --overlap. Deploy the new key within that period so that no
+request fails.`,
+		Example: `  warifu keys rotate --tenant shop --out workers.key --reason "quarterly rotation"
+  warifu keys rotate 7k2m9q4xw8d3hb5t --tenant shop --overlap 2d --reason "quarterly rotation"`,
 	}
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
+	out.bind(cmd)
 	cmd.Flags().StringVar(&overlap, "overlap", "24h", "`duration` for which the old key stays valid, from 0s to 90d")
 	cmd.Flags().StringVar(&env, "env", "", envHelp+" (default live)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -179,28 +183,36 @@ func newKeysRotate(sys *system.System) *cobra.Command {
 		if err != nil || length < 0 {
 			return exit.Usagef("--overlap must be a duration such as 24h, not %q", overlap)
 		}
-		if err := checkKeyID(args[0]); err != nil {
+		id, err := out.keyToRotate(args)
+		if err != nil {
 			return err
 		}
 		if err := c.prepare(); err != nil {
 			return err
 		}
-		version, err := c.change.Version(func() (int64, error) { return c.keyVersion(cmd.Context(), args[0]) })
+		if err := out.open(); err != nil {
+			return err
+		}
+		defer out.close()
+		version, err := c.change.Version(func() (int64, error) { return c.keyVersion(cmd.Context(), id) })
 		if err != nil {
 			return err
 		}
 		var created *warifuv1.RotateKeyResponse
-		err = c.change.Apply(cmd.Context(), args[0], length == 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		err = c.change.Apply(cmd.Context(), id, length == 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 			created, err = client.Call(ctx, &c.client, c.api.RotateKey, &warifuv1.RotateKeyRequest{
-				Tenant: c.client.Tenant(), Id: args[0], Overlap: durationpb.New(length), Environment: env, Change: c.change.Message(version, dryRun),
+				Tenant: c.client.Tenant(), Id: id, Overlap: durationpb.New(length), Environment: env, Change: c.change.Message(version, dryRun),
 			})
 			return nil, err
 		})
 		if err != nil {
 			return err
 		}
+		if err := out.save(cmd.Context(), &c, created.GetKey(), &created.Secret); err != nil {
+			return fmt.Errorf("%w\nthe old key expires at %s; rotate it again before then", err, output.Time(created.GetOld().GetExpiresAt()))
+		}
 		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) {
-			describeSecret(w, created.GetKey(), created.GetSecret())
+			out.describe(w, created.GetKey(), created.GetSecret())
 			output.Row(w, "old key", fmt.Sprintf("%s, until %s", output.Plain(created.GetOld().GetId()), output.Time(created.GetOld().GetExpiresAt())))
 		})
 	}

@@ -33,10 +33,15 @@ func WriteSecretFile(path, text string) error {
 	if err != nil {
 		return fmt.Errorf("save the API key: %w", err)
 	}
-	_, err = f.WriteString(text + "\n")
+	return finishSecretFile(f, path, text, renameNoReplace)
+}
+
+// finishSecretFile writes a temporary file and moves it to path.
+func finishSecretFile(f *os.File, path, text string, rename func(from, to string) error) error {
+	_, err := f.WriteString(text + "\n")
 	err = errors.Join(err, f.Sync(), f.Close())
 	if err == nil {
-		err = renameNoReplace(f.Name(), path)
+		err = rename(f.Name(), path)
 	} else {
 		err = errors.Join(err, os.Remove(f.Name()))
 	}

@@ -485,12 +485,12 @@ type TenantAdminServiceClient interface {
 	DeleteConsumer(context.Context, *v1.DeleteConsumerRequest) (*v1.DeleteConsumerResponse, error)
 	// CreateKey creates an API key. The secret is returned only in this response.
 	CreateKey(context.Context, *v1.CreateKeyRequest) (*v1.CreateKeyResponse, error)
-	// RotateKey replaces an API key with a new one that has the same permissions. The old
-	// key expires after an overlap period.
+	// RotateKey replaces an API key with a new one that has the same permissions, and the
+	// same lifetime starting now. The old key expires after an overlap period.
 	RotateKey(context.Context, *v1.RotateKeyRequest) (*v1.RotateKeyResponse, error)
 	// RevokeKey revokes an API key. Every server rejects the key within 5 s.
 	RevokeKey(context.Context, *v1.RevokeKeyRequest) (*v1.RevokeKeyResponse, error)
-	// ListKeys lists API keys, including revoked and expired ones, ordered by ID.
+	// ListKeys lists API keys, including the latest 1,000 revoked and expired ones, ordered by ID.
 	ListKeys(context.Context, *v1.ListKeysRequest) (*v1.ListKeysResponse, error)
 	// GetUsage returns the tenant's usage and quotas.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)
@@ -528,12 +528,12 @@ type TenantAdminServiceHandler interface {
 	DeleteConsumer(context.Context, *v1.DeleteConsumerRequest) (*v1.DeleteConsumerResponse, error)
 	// CreateKey creates an API key. The secret is returned only in this response.
 	CreateKey(context.Context, *v1.CreateKeyRequest) (*v1.CreateKeyResponse, error)
-	// RotateKey replaces an API key with a new one that has the same permissions. The old
-	// key expires after an overlap period.
+	// RotateKey replaces an API key with a new one that has the same permissions, and the
+	// same lifetime starting now. The old key expires after an overlap period.
 	RotateKey(context.Context, *v1.RotateKeyRequest) (*v1.RotateKeyResponse, error)
 	// RevokeKey revokes an API key. Every server rejects the key within 5 s.
 	RevokeKey(context.Context, *v1.RevokeKeyRequest) (*v1.RevokeKeyResponse, error)
-	// ListKeys lists API keys, including revoked and expired ones, ordered by ID.
+	// ListKeys lists API keys, including the latest 1,000 revoked and expired ones, ordered by ID.
 	ListKeys(context.Context, *v1.ListKeysRequest) (*v1.ListKeysResponse, error)
 	// GetUsage returns the tenant's usage and quotas.
 	GetUsage(context.Context, *v1.GetUsageRequest) (*v1.GetUsageResponse, error)

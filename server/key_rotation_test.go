@@ -1,0 +1,245 @@
+package server_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server"
+	"github.com/warifu/warifu/server/console"
+	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+const keyDay = 24 * time.Hour
+
+// rotate rotates a key of the tenant acme, and checks that the new key has the lifetime. 0 means no expiry.
+func (in *installation) rotate(id string, lifetime time.Duration) *warifuv1.Key {
+	in.t.Helper()
+	res, err := in.team("platform").RotateKey(in.t.Context(), &warifuv1.RotateKeyRequest{
+		Tenant: "acme", Id: id, Overlap: durationpb.New(keyDay), Change: reason(0),
+	})
+	if err != nil {
+		in.t.Fatal(err)
+	}
+	var got time.Duration
+	if expires := res.GetKey().GetExpiresAt(); expires != nil {
+		got = expires.AsTime().Sub(in.clock.Now())
+	}
+	if got != lifetime {
+		in.t.Fatalf("the new key is valid for %v, want %v", got, lifetime)
+	}
+	return res.GetKey()
+}
+
+func (in *installation) putKeys(entry registry.AuditEntry, keys ...registry.Key) {
+	in.t.Helper()
+	entry.Actor = "test"
+	for part := range slices.Chunk(keys, registry.ChangeRowsMax) {
+		c := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{entry}}
+		for _, k := range part {
+			k.Secret = registry.Hash{1}
+			c.Keys = append(c.Keys, registry.Put(k))
+		}
+		if _, err := in.rows.Apply(in.t.Context(), c); err != nil {
+			in.t.Fatal(err)
+		}
+	}
+}
+
+func TestRotationKeepsTheLifetime(t *testing.T) {
+	t.Parallel()
+	for _, lifetime := range []time.Duration{90 * keyDay, 0} {
+		in := install(t)
+		in.tenant("acme", nil)
+		create := &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim"}, Change: reason(0)}
+		if lifetime > 0 {
+			create.ExpiresAt = timestamppb.New(in.clock.Now().Add(lifetime))
+		}
+		created, err := in.team("platform").CreateKey(t.Context(), create)
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := created.GetKey()
+		for range 3 {
+			in.clock.Advance(80 * keyDay)
+			// The response is lost, and the resend must not create a second key.
+			lost := &warifuv1.RotateKeyRequest{Tenant: "acme", Id: key.GetId(), Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
+			if _, err := in.team("platform").RotateKey(t.Context(), lost); err != nil {
+				t.Fatal(err)
+			}
+			_, err := in.team("platform").RotateKey(t.Context(), lost)
+			mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+			in.clock.Advance(time.Hour)
+			key = in.rotate(key.GetId(), lifetime) // the key is in its overlap
+			if !key.GetFirstExpiresAt().AsTime().Equal(create.GetExpiresAt().AsTime()) {
+				t.Errorf("first expiry %v, want %v", key.GetFirstExpiresAt(), create.GetExpiresAt())
+			}
+		}
+	}
+}
+
+// Earlier releases record no lifetime, and their rotation passes the expiry on to the new key.
+func TestRotationOfAnEarlierReleasesKey(t *testing.T) {
+	t.Parallel()
+	for _, lifetime := range []time.Duration{90 * keyDay, 0} {
+		in := install(t)
+		id := claim.TenantID(in.tenant("acme", nil).GetId())
+		first := registry.Key{ID: "first", Tenant: id, Scopes: []string{"claim"}}
+		audited := &warifuv1.Key{Id: first.ID}
+		if lifetime > 0 {
+			first.Expires = claim.FromTime(in.clock.Now().Add(lifetime))
+			audited.ExpiresAt = timestamppb.New(first.Expires.Std())
+		}
+		in.putKeys(registry.AuditEntry{Tenant: id, Action: "key.create", Target: first.ID, After: []byte(protojson.Format(audited))}, first)
+		audited.CreatedAt = timestamppb.New(in.clock.Now())
+
+		in.clock.Advance(80 * keyDay)
+		second := first
+		second.ID, first.Version, first.Expires = "second", 1, claim.FromTime(in.clock.Now().Add(keyDay))
+		in.putKeys(registry.AuditEntry{
+			Tenant: id, Action: "key.rotate", Target: first.ID, Before: []byte(protojson.Format(audited)),
+			After: []byte(protojson.Format(&warifuv1.Key{Id: second.ID, ExpiresAt: audited.GetExpiresAt()})),
+		}, first, second)
+
+		in.clock.Advance(time.Hour)
+		in.rotate(first.ID, lifetime)
+		in.rotate(second.ID, lifetime)
+	}
+}
+
+func TestOnlyValidKeysCountTowardsTheLimit(t *testing.T) {
+	t.Parallel()
+	in := install(t, withConsole, func(c *server.Config) {
+		c.SignOn = &console.SignOn{
+			Issuer: "https://id.example", ClientID: "c", ClientSecret: "s", URL: "https://h", Grants: []console.Grant{{Group: "g", KeyID: "ended-0"}},
+		}
+	})
+	id, now := claim.TenantID(in.tenant("acme", nil).GetId()), claim.FromTime(in.clock.Now())
+	var keys []registry.Key
+	for i := range 1003 {
+		k := registry.Key{ID: fmt.Sprint("ended-", i), Tenant: id, Scopes: []string{"claim"}}
+		if at := now.Add(time.Duration(i-2000) * time.Second); i%2 == 0 {
+			k.Revoked = at
+		} else {
+			k.Expires = at
+		}
+		keys = append(keys, k)
+	}
+	for i := range 998 {
+		keys = append(keys, registry.Key{ID: fmt.Sprint("valid-", i), Tenant: id, Scopes: []string{"claim"}})
+	}
+	in.putKeys(registry.AuditEntry{Action: "test"}, keys...)
+	create := func() error {
+		_, err := in.team("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim"}, Change: reason(0)})
+		return err
+	}
+	in.rotate("valid-0", 0)
+	if err := create(); err != nil {
+		t.Fatal(err)
+	}
+	mustFail(t, create(), warifuv1.Reason_REASON_PRECONDITION)
+
+	stored, err := in.rows.Load(t.Context(), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var deleted []string
+	for _, k := range keys {
+		if !slices.ContainsFunc(stored.Keys, func(s registry.Key) bool { return s.ID == k.ID }) {
+			deleted = append(deleted, k.ID)
+		}
+	}
+	if want := []string{"ended-1", "ended-2"}; !slices.Equal(deleted, want) {
+		t.Errorf("deleted %v, want %v", deleted, want)
+	}
+}
+
+// The test's server learns of a key only by loading the registry, as a second server does.
+func TestNewKeyWorksAtOnceOnAnotherServer(t *testing.T) {
+	t.Parallel()
+	var synced *tenant.Syncer
+	in := install(t, withConsole, func(c *server.Config) {
+		var err error
+		synced, err = tenant.NewSyncer(tenant.SyncConfig{
+			Registry: c.Platform.Registry, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, Interval: tenant.IntervalMax,
+		})
+		if err == nil {
+			_, err = synced.First(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Synced, c.Platform.Refresh = synced, func(context.Context) error { return nil }
+	})
+	ctx, stop := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = synced.Run(ctx) })
+	defer running.Wait()
+	defer stop()
+
+	for range interceptor.FailuresPerMinute { // the address is throttled from here on
+		in.post("none", "Claim", "{}")
+	}
+	for i := range 3 {
+		name := fmt.Sprint("team", i)
+		in.tenant(name, map[string][]string{name: {"claim"}})
+		if _, err := in.client(name).Claim(t.Context(), request("e", attemptA)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	in.tenant("acme", map[string][]string{"acme": {"read"}})
+	(&browser{rig: in.rig}).signIn("acme")
+
+	in.keys["wrong"], _ = tenant.NewKey("test")
+	_, err := in.client("wrong").Claim(t.Context(), request("e", attemptA))
+	mustFail(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
+	stop()
+	running.Wait()
+	_, err = in.client("wrong").Claim(t.Context(), request("e", attemptA))
+	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+}
+
+// earlierRelease adds the heartbeat of a server that reports no features.
+func (in *installation) earlierRelease() {
+	in.t.Helper()
+	if err := in.rows.PutNote(in.t.Context(), "server/old", []byte(`{"name":"old","version":"v0"}`), time.Minute); err != nil {
+		in.t.Fatal(err)
+	}
+}
+
+func TestNewKeyWaitsForEarlierReleases(t *testing.T) {
+	t.Parallel()
+	var waits atomic.Int64
+	in := install(t, func(c *server.Config) {
+		c.Platform.Pause = func(ctx context.Context, d time.Duration) error {
+			if interceptor.CallFrom(ctx) == nil {
+				<-ctx.Done()
+			} else if d > tenant.IntervalDefault {
+				waits.Add(1)
+			}
+			return ctx.Err()
+		}
+	})
+	in.tenant("acme", map[string][]string{"acme": {"claim"}})
+	id, _, _ := tenant.ParseKey(in.keys["acme"])
+	if in.rotate(id, 0); waits.Load() != 0 {
+		t.Error("a call waited although every server is current")
+	}
+	in.earlierRelease()
+	if in.rotate(id, 0); waits.Load() != 1 {
+		t.Errorf("%d waits, want 1", waits.Load())
+	}
+}
