@@ -134,6 +134,7 @@ var scopeOf = map[string]string{
 	"ShredResults": "admin:tenant", "CreateTenant": "admin:platform", "GetTenant": "admin:platform", "ListTenants": "admin:platform",
 	"UpdateTenant": "admin:platform", "SuspendTenant": "admin:platform", "ResumeTenant": "admin:platform", "DeleteTenant": "admin:platform",
 	"ListJobs": "admin:platform", "PlanWindow": "read", "PlanSize": "read", "PlanRetention": "read", "PlanCapacity": "read", "GetOverview": "read", "ListServers": "admin:platform", "ListRepeats": "read",
+	"PutGroupBinding": "admin:tenant", "DeleteGroupBinding": "admin:tenant", "ListGroupBindings": "admin:tenant",
 	"GetClock": "admin:platform", "ConfirmClock": "admin:platform", "RepairClock": "admin:platform",
 	"GetRestore": "admin:platform", "MarkRestored": "admin:platform", "AcceptRestore": "admin:platform",
 	"StartBackup": "admin:platform", "ListBackups": "admin:platform", "DeleteBackup": "admin:platform",

@@ -155,6 +155,7 @@ func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterRetentionServiceHandler(s, &retentionService{a})
 	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweepService{a})
 	warifuv1connect.RegisterClockServiceHandler(s, &clockService{a})
+	warifuv1connect.RegisterGroupServiceHandler(s, &groupService{a})
 }
 
 // Methods returns the scope that each RPC requires.
@@ -181,6 +182,10 @@ func Methods() interceptor.Methods {
 			warifuv1connect.RetentionServiceApplyRetentionProcedure:     "ApplyRetention",
 			warifuv1connect.RetentionServiceGetRetentionJobProcedure:    "GetRetentionJob",
 			warifuv1connect.RetentionServiceUpdateRetentionJobProcedure: "UpdateRetentionJob",
+
+			warifuv1connect.GroupServicePutGroupBindingProcedure:    "PutGroupBinding",
+			warifuv1connect.GroupServiceDeleteGroupBindingProcedure: "DeleteGroupBinding",
+			warifuv1connect.GroupServiceListGroupBindingsProcedure:  "ListGroupBindings",
 		},
 		tenant.ScopeAdminPlatform: {
 			warifuv1connect.PlatformAdminServiceCreateTenantProcedure:  "CreateTenant",

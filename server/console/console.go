@@ -2,7 +2,8 @@
 // users.
 //
 // A user exchanges an API key for a session cookie. The session stores only the key's ID, and each
-// call checks the key's current permissions.
+// call checks the key's current permissions. After single sign-on, it also stores the person's
+// groups, and each call checks their current bindings.
 package console
 
 import (
@@ -88,9 +89,9 @@ func New(cfg Config) (*Console, error) {
 	}
 	c := &Console{
 		Config: cfg, base: cfg.PublicPath + Path, mux: http.NewServeMux(),
-		sessions:    &sessions{notes: cfg.Notes, secrets: cfg.Directory.Secret, idle: cfg.Idle, absolute: cfg.Absolute},
 		crossOrigin: http.NewCrossOriginProtection(),
 	}
+	c.sessions = &sessions{notes: cfg.Notes, secrets: c.sessionSecret, idle: cfg.Idle, absolute: cfg.Absolute}
 	var err error
 	if c.page, err = newPage(cfg.Files, c.base, cfg.SignOn != nil); err != nil {
 		return nil, fmt.Errorf("console: %w", err)
@@ -103,7 +104,11 @@ func New(cfg Config) (*Console, error) {
 		c.mux.HandleFunc(Path+"oidc/callback", c.endSignOn)
 	}
 	c.mux.HandleFunc(Path+"session", c.session)
-	c.mux.Handle(Path+"api/", http.StripPrefix(Path+"api", http.HandlerFunc(c.api)))
+	// Calls as a member have their own path. A release without group bindings would ignore the
+	// tenant's header, and act for the tenant of the session's key.
+	for prefix, asMember := range map[string]bool{Path + "api": false, Path + "member-api": true} {
+		c.mux.Handle(prefix+"/", http.StripPrefix(prefix, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.api(w, r, asMember) })))
+	}
 	c.mux.Handle(Path, http.StripPrefix(strings.TrimSuffix(Path, "/"), c.page))
 	return c, nil
 }
@@ -125,9 +130,9 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mux.ServeHTTP(w, r)
 }
 
-// api forwards an RPC with the permissions of the session's key. The required
+// api forwards an RPC with the permissions of the session's key or group bindings. The required
 // Connect-Protocol-Version header prevents CSRF, because it forces a CORS preflight.
-func (c *Console) api(w http.ResponseWriter, r *http.Request) {
+func (c *Console) api(w http.ResponseWriter, r *http.Request, asMember bool) {
 	switch {
 	case r.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
@@ -140,13 +145,23 @@ func (c *Console) api(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, "console API calls use the session cookie, not an API key; to use a key, call the API directly", "")
 		return
 	}
-	t, s, err := c.current(r)
+	t, s, allowed, err := c.current(r)
 	if err != nil {
 		c.writeSessionError(w, err)
+		return
+	}
+	shown := r.Header.Get(tenantHeader)
+	caller, ok := allowed.caller(&s.sessionRecord, shown, asMember)
+	if !ok && c.CatchUp(r.Context()) == nil { // the binding may be new
+		allowed = c.accessOf(&s.sessionRecord, c.Clock())
+		caller, ok = allowed.caller(&s.sessionRecord, shown, asMember)
+	}
+	if !ok {
+		writeError(w, http.StatusForbidden, "your session has no access to this tenant; nothing was changed; reload the page", "permission_denied")
 		return
 	}
 	if err := c.sessions.confirmRotation(r.Context(), &t, &s, c.Clock()); err != nil { // the next call tries again
 		c.Logger.Warn("console: cannot record the first use of a session token", "cause", err)
 	}
-	c.API.ServeHTTP(w, r.WithContext(interceptor.WithSession(r.Context(), interceptor.Session{KeyID: s.KeyID, Person: s.Person})))
+	c.API.ServeHTTP(w, r.WithContext(interceptor.WithSession(r.Context(), caller)))
 }

@@ -23,7 +23,8 @@ const (
 	activeHeader = "Warifu-There"
 )
 
-// identity describes the signed-in user to the app.
+// identity describes the signed-in user to the app. The fields about the API key are empty if the
+// user has only memberships.
 type identity struct {
 	KeyID    string   `json:"keyId"`
 	Person   string   `json:"person"`
@@ -36,6 +37,15 @@ type identity struct {
 	ExpiresAt   time.Time `json:"expiresAt"`
 	IdleSeconds int       `json:"idleSeconds"`
 	Version     string    `json:"version"`
+
+	Memberships []membership `json:"memberships,omitempty"`
+}
+
+// membership is a tenant that group bindings open to the user.
+type membership struct {
+	Tenant string   `json:"tenant"`
+	Scopes []string `json:"scopes"`
+	Role   string   `json:"role"`
 }
 
 func (c *Console) session(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +65,7 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 
 // getSession returns the user's identity, and rotates the session token if it is old enough.
 func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
-	t, s, err := c.current(r)
+	t, s, _, err := c.current(r)
 	if err != nil {
 		c.writeSessionError(w, err)
 		return
@@ -183,33 +193,43 @@ func (c *Console) existingSessionName(r *http.Request) string {
 	return t.name
 }
 
-// current returns the request's token and session, if the session and its API key are still valid.
-func (c *Console) current(r *http.Request) (t token, s cachedSession, err error) {
+// current returns the request's token and session, if the session is valid and gives any access.
+func (c *Console) current(r *http.Request) (t token, s cachedSession, a access, err error) {
 	t, ok := c.cookie(r)
 	if !ok {
-		return t, s, errSessionEnded
+		return t, s, a, errSessionEnded
 	}
 	now := c.Clock()
-	if _, ok := c.Directory.Current(t.keyID, now); !ok {
-		return t, s, errSessionEnded
+	if _, ok := c.Directory.Current(t.keyID, now); !ok && c.signOn == nil { // only single sign-on outlives a key
+		return t, s, a, errSessionEnded
 	}
-	s, err = c.sessions.use(r.Context(), &t, now, r.Header.Get(activeHeader) != "")
-	if err == nil && !c.signOn.grants(&s.sessionRecord) {
-		err = errSessionEnded
+	if s, err = c.sessions.use(r.Context(), &t, now, r.Header.Get(activeHeader) != ""); err != nil {
+		return t, s, a, err
 	}
-	return t, s, err
+	if a = c.accessOf(&s.sessionRecord, now); a.none() && s.Person != "" && c.CatchUp(r.Context()) == nil { // the binding may be new
+		a = c.accessOf(&s.sessionRecord, now)
+	}
+	if a.none() {
+		return t, s, a, errSessionEnded
+	}
+	return t, s, a, nil
 }
 
 func (c *Console) writeIdentity(w http.ResponseWriter, s *cachedSession) {
-	user, ok := c.Directory.Current(s.KeyID, c.Clock())
-	if !ok {
+	a := c.accessOf(&s.sessionRecord, c.Clock())
+	if a.none() {
 		unauthenticated(w)
 		return
 	}
-	writeJSON(w, http.StatusOK, identity{
-		KeyID: user.KeyID, Person: s.Person, Tenant: user.TenantName(), Platform: user.Tenant == nil, Scopes: user.Scopes.Names(), Prefix: user.ConsumerPrefix,
-		Role: roleOf(user.Scopes), ExpiresAt: s.absoluteExpiry, IdleSeconds: int(c.Idle / time.Second), Version: c.Version,
-	})
+	id := identity{Person: s.Person, Scopes: []string{}, ExpiresAt: s.absoluteExpiry, IdleSeconds: int(c.Idle / time.Second), Version: c.Version}
+	if key := a.key; key != nil {
+		id.KeyID, id.Tenant, id.Platform = key.KeyID, key.TenantName(), key.Tenant == nil
+		id.Scopes, id.Prefix, id.Role = key.Scopes.Names(), key.ConsumerPrefix, roleOf(key.Scopes)
+	}
+	for _, p := range a.memberships {
+		id.Memberships = append(id.Memberships, membership{Tenant: p.Tenant.Name, Scopes: p.Scopes.Names(), Role: roleOf(p.Scopes)})
+	}
+	writeJSON(w, http.StatusOK, id)
 }
 
 // roleOf returns the role that the app displays, or "" if the scopes do not allow console access.

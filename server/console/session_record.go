@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -22,11 +23,14 @@ const (
 // sessionRecord is a console session as stored in a registry.Note, a small document with an expiry.
 // It uses store time, because server clocks differ.
 type sessionRecord struct {
+	// KeyID is an API key's ID, or the result of keylessID.
 	KeyID string `json:"key"`
-	// Group and Person are set only for an OpenID Connect user.
-	Group   string     `json:"group,omitempty"`
-	Person  string     `json:"person,omitempty"`
-	Created claim.Time `json:"created"`
+	// Person and Groups are set only for an OpenID Connect user. Group is the one that the sign-on
+	// settings map to the key.
+	Groups  tenant.Groups `json:"groups,omitempty"`
+	Group   string        `json:"group,omitempty"`
+	Person  string        `json:"person,omitempty"`
+	Created claim.Time    `json:"created"`
 
 	Token  []byte     `json:"token"` // hash of the current token
 	Issued claim.Time `json:"made"`

@@ -2,11 +2,14 @@ package console
 
 import (
 	"cmp"
+	"crypto/hkdf"
+	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,9 +21,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// SignOn configures OpenID Connect sign-on. The provider reports a user's groups, and each group
-// maps to an API key whose permissions the user gets. Revoking the key or removing the mapping ends
-// those users' sessions.
+// SignOn configures OpenID Connect sign-on. The provider reports a user's groups. The user gets the
+// permissions of their bindings in the registry, and of the API key that Grants names.
 type SignOn struct {
 	// Issuer is the provider's URL, and must use HTTPS or localhost. ClientID and ClientSecret are
 	// the console's OAuth credentials. All three are required.
@@ -33,8 +35,8 @@ type SignOn struct {
 	// Scopes are requested in addition to "openid". Nil selects email, profile and groups. Some
 	// providers reject unknown scopes.
 	Scopes []string
-	// Grants maps groups to API keys, and must not be empty. The first entry that matches one of
-	// the user's groups applies.
+	// Grants maps groups to API keys. The first entry that matches one of the user's groups applies.
+	// After a rotation, it stands for the new key.
 	Grants []Grant
 }
 
@@ -47,7 +49,9 @@ const (
 	stateCookie = "__Host-warifu-sign-on"
 	claimGroups = "groups"
 	// groupMax bounds a group name in bytes, because sessions store it.
-	groupMax = 512
+	groupMax = registry.GroupBytesMax
+	// deepLinkBytesMax keeps stateCookie within the 4,096 bytes that browsers accept.
+	deepLinkBytesMax = 2400
 )
 
 // signOn is a validated SignOn with its runtime state.
@@ -62,8 +66,8 @@ type signOn struct {
 
 // Validate returns the first error in the configuration.
 func (s *SignOn) Validate() error {
-	if s.ClientID == "" || s.ClientSecret == "" || len(s.Grants) == 0 {
-		return errors.New("sign-on: a client ID, a client secret and at least one group with a key are required")
+	if s.ClientID == "" || s.ClientSecret == "" {
+		return errors.New("sign-on: a client ID and a client secret are required")
 	}
 	for _, g := range s.Grants {
 		if g.Group == "" || len(g.Group) > groupMax || !registry.IsKeyID(g.KeyID) {
@@ -106,14 +110,28 @@ func newSignOn(cfg *SignOn, base string) (*signOn, error) {
 	return s, nil
 }
 
-// grants reports whether the session's group still maps to its key. A session that was started with
-// an API key always passes.
-func (s *signOn) grants(record *sessionRecord) bool {
-	if record.Group == "" && record.Person == "" {
-		return true
-	}
-	return s != nil && slices.Contains(s.Grants, Grant{record.Group, record.KeyID})
+// secret derives the key that authenticates the tokens of a session without an API key. It changes
+// with the provider, whose group names would mean something else.
+func (s *signOn) secret(keyID, purpose string) ([]byte, bool) {
+	secret, err := hkdf.Key(sha256.New, []byte(s.ClientSecret), []byte(s.Issuer), purpose+" "+keyID, sha256.Size)
+	return secret, err == nil // HKDF fails only for much longer outputs
 }
+
+// deepLink returns next if it is one of the app's pages with an optional query, relative to the
+// console's path. Otherwise it returns "", the first page. It drops a query that is too long.
+func deepLink(next string) string {
+	page, query, _ := strings.Cut(next, "?")
+	if !pagePath.MatchString(page) || strings.HasPrefix(page, "oidc/") || len(page) > deepLinkBytesMax {
+		return ""
+	}
+	values, err := url.ParseQuery(query)
+	if query = values.Encode(); err != nil || query == "" || len(page+query) > deepLinkBytesMax {
+		return page
+	}
+	return page + "?" + query
+}
+
+var pagePath = regexp.MustCompile(`^([A-Za-z0-9_-]+/?)*$`)
 
 // startSignOn sends a browser to the provider.
 func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
@@ -126,6 +144,7 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 	// Remember the browser's current session, so that the callback can replace it. The redirect
 	// from the provider will not include the session cookie, which is SameSite=Strict.
 	state := newSignOnState(c.Clock(), c.existingSessionName(r))
+	state.Next = deepLink(r.URL.Query().Get("next"))
 	sealed, err := c.signOn.sealer.seal(state)
 	if err != nil {
 		c.Logger.Error("console: cannot start sign-on", "cause", err)
@@ -167,18 +186,23 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider did not confirm your identity; try again, and contact your administrator if it keeps failing")
 		return
 	}
-	c.admit(w, r, user, state.Before)
+	c.admit(w, r, user, &state)
 }
 
-// admit starts a session if one of the user's groups maps to a usable key.
-func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, previous string) {
+// admit starts a session if one of the user's groups has a binding or maps to a usable key.
+func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, state *signOnState) {
+	_ = c.CatchUp(r.Context()) // a binding may be new; if this fails, the cached ones apply
 	record, ok := c.grant(user)
 	if !ok {
-		c.Logger.Info("console: none of the user's groups has a usable API key", "person", user.person)
+		record = sessionRecord{KeyID: keylessID(user.person), Person: user.person}
+	}
+	record.Groups = c.Directory.Table().Groups(user.groups)
+	if a := c.accessOf(&record, c.Clock()); a.none() {
+		c.Logger.Info("console: none of the user's groups has a binding or a usable API key", "person", user.person)
 		c.signOnFailed(w, http.StatusForbidden, "none of your groups has access to this console; contact your administrator")
 		return
 	}
-	switch _, err := c.startSession(w, r, record, previous); {
+	switch _, err := c.startSession(w, r, record, state.Before); {
 	case errors.Is(err, errTooManySignIns):
 		c.signOnFailed(w, http.StatusTooManyRequests, "you signed in too many times within a minute; try again in a minute")
 	case err != nil:
@@ -186,7 +210,7 @@ func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, p
 		c.signOnFailed(w, http.StatusServiceUnavailable, "cannot save your session because the store is unavailable; try again in a minute")
 	default:
 		w.Header().Set("Cache-Control", "no-store")
-		http.Redirect(w, r, c.base, http.StatusFound)
+		http.Redirect(w, r, c.base+state.Next, http.StatusFound)
 	}
 }
 
@@ -196,12 +220,12 @@ func (c *Console) grant(user oidcUser) (record sessionRecord, ok bool) {
 		if !slices.Contains(user.groups, g.Group) {
 			continue
 		}
-		key, ok := c.Directory.Current(g.KeyID, c.Clock())
+		key, ok := c.Directory.Successor(g.KeyID, c.Clock())
 		if !ok || roleOf(key.Scopes) == "" {
 			c.Logger.Warn("console: a group's API key is invalid or lacks a scope that the console requires", "group", g.Group, "key", g.KeyID)
 			continue
 		}
-		return sessionRecord{KeyID: g.KeyID, Group: g.Group, Person: user.person}, true
+		return sessionRecord{KeyID: key.KeyID, Group: g.Group, Person: user.person}, true
 	}
 	return record, false
 }

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/hkdf"
@@ -28,6 +29,8 @@ type signOnState struct {
 	Began    time.Time `json:"began"`
 	// Before names the browser's previous session, which ends when the new one starts.
 	Before string `json:"before,omitempty"`
+	// Next is the page to open afterwards, as returned by deepLink.
+	Next string `json:"next,omitempty"`
 }
 
 func newSignOnState(now time.Time, previous string) signOnState {
@@ -60,11 +63,13 @@ func newSealer(secret string) (sealer, error) {
 
 // seal returns the cookie value for p.
 func (s sealer) seal(p signOnState) (string, error) {
-	plain, err := json.Marshal(p)
-	if err != nil {
+	var plain bytes.Buffer
+	enc := json.NewEncoder(&plain)
+	enc.SetEscapeHTML(false) // each & in Next would take six bytes of the cookie
+	if err := enc.Encode(p); err != nil {
 		return "", fmt.Errorf("encode sign-on state: %w", err)
 	}
-	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain, nil)), nil // this AEAD generates its own nonces
+	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain.Bytes(), nil)), nil // this AEAD generates its own nonces
 }
 
 // open decrypts a cookie value and checks its age.

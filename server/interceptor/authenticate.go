@@ -80,7 +80,11 @@ func AuthenticateNew(dir *tenant.Directory, throttle *Throttle, catchUp func(con
 // Still repeats authentication and authorization during a long poll, in case the key was revoked
 // meanwhile. It returns nil if the call is still allowed.
 func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
-	principal, ok := dir.Current(call.Principal.KeyID, now)
+	s, ok := call.Value(sessionKey{}).(Session)
+	if !ok {
+		s.KeyID = call.Principal.KeyID
+	}
+	principal, ok := s.principal(dir, now)
 	if !ok {
 		return errUnauthenticated
 	}
@@ -150,6 +154,17 @@ type Session struct {
 	KeyID string
 	// Person is the signed-in user's name for the audit log, if known.
 	Person string
+	// Tenant is set if the call uses the scopes that this tenant's bindings give to Groups. KeyID
+	// may then be empty.
+	Tenant string
+	Groups tenant.Groups
+}
+
+func (s *Session) principal(dir *tenant.Directory, now time.Time) (*tenant.Principal, bool) {
+	if s.Tenant != "" {
+		return dir.Member(s.Tenant, s.Groups, s.KeyID, now)
+	}
+	return dir.Current(s.KeyID, now)
 }
 
 type sessionKey struct{}
@@ -162,7 +177,7 @@ func WithSession(ctx context.Context, s Session) context.Context {
 // resolvePrincipal uses the session in ctx if there is one, and otherwise the bearer key.
 func resolvePrincipal(ctx context.Context, dir *tenant.Directory, authorization string, now time.Time) (*tenant.Principal, bool) {
 	if s, ok := ctx.Value(sessionKey{}).(Session); ok {
-		return dir.Current(s.KeyID, now)
+		return s.principal(dir, now)
 	}
 	return dir.Authenticate(bearerToken(authorization), now)
 }

@@ -25,6 +25,9 @@ type revocations struct {
 	unwritten map[string]struct{}
 	// deletedKeys lists the entries of keys whose rows are deleted, oldest first.
 	deletedKeys []string
+	bindings    bindingHistory
+	// rebound holds the tenants whose rows have ended bindings again, until a Load shows none.
+	rebound map[claim.TenantID]struct{}
 }
 
 // deletedKeysMax bounds the memory that keys take after their rows are deleted.
@@ -52,7 +55,7 @@ type tenantSeen struct {
 func newRevocations() *revocations {
 	return &revocations{
 		keys: map[string]keyEnd{}, tenants: map[claim.TenantID]tenantSeen{}, deleted: map[tenantIdentity]claim.Time{},
-		unwritten: map[string]struct{}{},
+		unwritten: map[string]struct{}{}, rebound: map[claim.TenantID]struct{}{},
 	}
 }
 
@@ -80,6 +83,14 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 	}
 	if c.Full {
 		clear(r.unwritten)
+		clear(r.rebound)
+	}
+	for i := range out.Tenants {
+		row := &out.Tenants[i]
+		r.bindings.record(row)
+		if delete(r.rebound, row.ID); len(r.bindings.dropEnded(row)) > 0 {
+			r.rebound[row.ID] = struct{}{}
+		}
 	}
 	for i := range out.Keys {
 		if row := &out.Keys[i]; r.recordKey(row).apply(row) {
@@ -93,7 +104,7 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 			delete(r.unwritten, ref.Name)
 		}
 	}
-	out.writeBack = len(r.unwritten) > 0
+	out.writeBack = len(r.unwritten)+len(r.rebound) > 0
 	return out
 }
 

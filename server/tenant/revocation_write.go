@@ -44,7 +44,7 @@ func (s *Syncer) writeBackRevocations(ctx context.Context) {
 
 // writeBack stores every remembered revocation or expiry that the registry lacks. It is safe to run
 // concurrently with other servers and administrators: it only shortens the validity of existing
-// keys, and each write checks the row's version.
+// keys and removes group bindings, and each write checks the row's version.
 func (s *Syncer) writeBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, LoadTimeoutMax)
 	defer cancel()
@@ -62,6 +62,13 @@ func (s *Syncer) writeBack(ctx context.Context) error {
 			continue
 		}
 		s.cfg.Logger.WarnContext(ctx, "wrote a lost key revocation or expiry back to the registry", slog.String("key_id", key.ID))
+	}
+	for i := range stored.Tenants {
+		if c, needed := s.revocations.unbindChange(stored.Tenants[i]); needed {
+			if _, err := s.cfg.Registry.Apply(ctx, c); err != nil {
+				failed = fmt.Errorf("write the group bindings of tenant %d: %w", stored.Tenants[i].ID, err)
+			}
+		}
 	}
 	return failed
 }

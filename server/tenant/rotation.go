@@ -12,13 +12,13 @@ func (d *Directory) Successor(keyID string, now time.Time) (*Principal, bool) {
 		return p, true
 	}
 	t := d.table.Load()
-	origin, rotations := keyID, 0 // the first key of a chain is known by its ID even after it is deleted
+	origin, rotations := t.originOf(keyID), 0
 	if named := t.keys[keyID]; named != nil {
-		origin, rotations = cmp.Or(named.origin, keyID), named.rotations
+		rotations = named.rotations
 	}
 	var latest *credential
 	for _, c := range t.keys {
-		if c.origin == "" || c.origin != origin || c.rotations <= rotations || !c.valid(now) {
+		if c.origin != origin || c.rotations <= rotations || !c.valid(now) {
 			continue
 		}
 		if latest == nil || cmp.Or(cmp.Compare(c.rotations, latest.rotations), cmp.Compare(c.principal.KeyID, latest.principal.KeyID)) > 0 {
@@ -29,4 +29,19 @@ func (d *Directory) Successor(keyID string, now time.Time) (*Principal, bool) {
 		return nil, false
 	}
 	return d.Current(latest.principal.KeyID, now)
+}
+
+// SameChain reports whether two keys are the same or descend from the same key by rotations.
+func (d *Directory) SameChain(a, b string) bool {
+	t := d.table.Load()
+	return t.originOf(a) == t.originOf(b)
+}
+
+// originOf returns the ID of the first key in a key's chain of rotations. That key is known by its
+// ID even after it is deleted.
+func (t *Table) originOf(keyID string) string {
+	if c := t.keys[keyID]; c != nil && c.origin != "" {
+		return c.origin
+	}
+	return keyID
 }

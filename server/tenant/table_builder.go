@@ -190,7 +190,7 @@ func (r *Rows) mergeTenant(row *registry.Tenant) error {
 	}
 	t.bare = &Tenant{
 		ID: row.ID, Name: row.Name, Strict: row.StrictConsumers, State: row.State, Limits: row.Limits,
-		Version: row.Version, fallback: r.base.fallback,
+		Version: row.Version, fallback: r.base.fallback, groups: boundGroups(row.GroupBindings),
 	}
 	return nil
 }

@@ -65,6 +65,7 @@ type Tenant struct {
 
 	fallback  *Consumer
 	consumers map[string]*Consumer // a nil value marks an invalid row
+	groups    map[string]Scope     // the group bindings, by groupHash
 }
 
 // Suspended reports whether new claims are rejected. A suspended tenant can still read, and finish

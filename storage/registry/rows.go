@@ -82,6 +82,8 @@ type Tenant struct {
 	Note string `json:"note,omitempty"`
 	// DataKeys encrypt the results of undeclared consumers.
 	DataKeys []DataKey `json:"data_keys,omitempty"`
+	// GroupBindings are sorted by group.
+	GroupBindings []GroupBinding `json:"group_bindings,omitempty"`
 }
 
 // PurgedName replaces a tenant's name at the end of its purge.

@@ -43,7 +43,6 @@ func TestServersRefuseEarly(t *testing.T) {
 		{"sign-on without an issuer", []string{"--oidc-client-id", "x"}, "oidc_issuer"},
 		{"sign-on without a console", []string{"--console=false", "--oidc-issuer", "https://i"}, "requires console"},
 		{"sign-on without a secret", []string{"--console", "--oidc-issuer", "https://i"}, "oidc_client_secret_file"},
-		{"sign-on of nobody", []string{"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text}, "oidc_group_keys"},
 		{"sign-on from nowhere", []string{
 			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text, "--oidc-group-keys", "owners=",
 		}, "is not group=KEY_ID"},

@@ -35,6 +35,9 @@ are reset to their defaults. 'warifu export' prints such a file.
           scopes: [claim, read]
           consumer_prefix: inv
           expires: 2030-01-01
+      groups:                    # see 'warifu groups'
+        - name: shop-oncall
+          scopes: [read, resolve]
   consumers: []                  # consumers of the API key's tenant, or of --tenant
   keys: []                       # keys of that tenant
 
@@ -43,8 +46,8 @@ prefix and expiry. A rotated key still matches. The secret of a new key is writt
 only to [TENANT.]NAME.ID.key in the --keys directory. The file cannot declare
 platform admin keys.
 
-Nothing is deleted without --prune. With it, the command deletes the consumers and
-revokes the keys that are missing from a tenant's lists. An empty list, such as
+Nothing is deleted without --prune. With it, the command removes the consumers, keys
+and groups that are missing from a tenant's lists. An empty list, such as
 'consumers: []', removes all of them, and an omitted list removes none. Tenants and
 the key that runs the command are never removed.
 
@@ -65,7 +68,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	}
 	a.bind(sys, cmd)
 	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file` to apply, or - for standard input (required)")
-	cmd.Flags().BoolVar(&prune, "prune", false, "delete consumers and revoke keys that are missing from the file's lists")
+	cmd.Flags().BoolVar(&prune, "prune", false, "delete consumers, revoke keys and unbind groups that are missing from the file's lists")
 	cmd.Flags().StringVar(&a.keyDir, "keys", "", "`directory` for the secrets of new keys (required if a key is created)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if file == "" {
@@ -90,6 +93,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 type applier struct {
 	baseCommand
 	keyDir      string
+	groupAPI    warifuv1connect.GroupServiceClient
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
 }
@@ -111,6 +115,7 @@ func (a *applier) connect() error {
 		return err
 	}
 	a.tenantAPI, a.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
+	a.groupAPI = warifuv1connect.NewGroupServiceClient(c)
 	return nil
 }
 
@@ -144,6 +149,13 @@ func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, 
 		if steps, err = a.compareConsumers(ctx, tenant, exists, wanted.Consumers, prune); err != nil {
 			return nil, err
 		}
+	}
+	if wanted.Groups != nil {
+		groups, err := a.compareGroups(ctx, tenant, exists, wanted.Groups, prune)
+		if err != nil {
+			return nil, err
+		}
+		steps = append(steps, groups...)
 	}
 	if wanted.Keys == nil {
 		return steps, nil

@@ -25,6 +25,7 @@ type step struct {
 	Tenant   string        `json:"tenant,omitempty"`
 	Consumer string        `json:"consumer,omitempty"`
 	Key      string        `json:"key,omitempty"` // the API key's name
+	Group    string        `json:"group,omitempty"`
 	KeyID    string        `json:"keyId,omitempty"`
 	File     string        `json:"file,omitempty"` // path of a new key's secret
 	Fields   []fieldChange `json:"fields,omitempty"`
@@ -57,6 +58,8 @@ func (s *step) name() string {
 	switch {
 	case s.Consumer != "":
 		return "consumer " + prefix + output.Plain(s.Consumer)
+	case s.Group != "":
+		return "group " + prefix + output.Plain(s.Group)
 	case s.KeyID != "":
 		return fmt.Sprintf("key %s%s (%s)", prefix, output.OrDash(output.Plain(s.Key)), output.Plain(s.KeyID))
 	case s.Key != "":

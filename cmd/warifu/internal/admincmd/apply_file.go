@@ -3,6 +3,7 @@ package admincmd
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/input"
@@ -18,11 +19,12 @@ type declaration struct {
 	declaredLists `yaml:",inline"`
 }
 
-// declaredLists holds a tenant's desired consumers and keys. A nil list was omitted from the file
+// declaredLists holds a tenant's desired consumers, keys and groups. A nil list was omitted from the file
 // and changes nothing, whereas an empty list lets --prune remove every entry.
 type declaredLists struct {
 	Consumers []declaredConsumer `yaml:"consumers"`
 	Keys      []declaredKey      `yaml:"keys"`
+	Groups    []declaredGroup    `yaml:"groups"`
 }
 
 // declaredTenant shares its field names with the server's configuration file where possible.
@@ -96,7 +98,7 @@ func parseDeclaration(text []byte) (*declaration, error) {
 
 func (d *declaration) check() error {
 	var errs []error
-	if d.Tenants == nil && d.Consumers == nil && d.Keys == nil {
+	if d.Tenants == nil && d.Consumers == nil && d.Keys == nil && d.Groups == nil {
 		errs = append(errs, errors.New("the file declares no tenants, consumers or keys"))
 	}
 	seen := map[string]bool{}
@@ -122,7 +124,7 @@ func checkName(name string, seen map[string]bool) error {
 }
 
 func (l *declaredLists) validate(errPrefix string) []error {
-	return append(checkConsumers(errPrefix, l.Consumers), checkKeys(errPrefix, l.Keys)...)
+	return slices.Concat(checkConsumers(errPrefix, l.Consumers), checkKeys(errPrefix, l.Keys), checkGroups(errPrefix, l.Groups))
 }
 
 func checkConsumers(errPrefix string, all []declaredConsumer) (errs []error) {

@@ -38,16 +38,20 @@ func checkKeys(errPrefix string, all []declaredKey) (errs []error) {
 		} else if !tenant.ValidName(k.Name) {
 			errs = append(errs, fmt.Errorf("%skeys[%d]: name %q must be 1-%d characters of [A-Za-z0-9._-]", errPrefix, i, k.Name, tenant.NameCharsMax))
 		}
-		foldScopes(k.Scopes)
-		disallowed := func(name string) bool {
-			s, ok := tenant.ParseScope(name)
-			return !ok || s == tenant.ScopeAdminPlatform
-		}
-		if len(k.Scopes) == 0 || slices.ContainsFunc(k.Scopes, disallowed) {
-			errs = append(errs, fmt.Errorf("%skey %q: scopes must be one or more of claim, read, resolve, admin:tenant", errPrefix, k.Name))
+		if foldScopes(k.Scopes); !validTenantScopes(k.Scopes) {
+			errs = append(errs, fmt.Errorf("%skey %q: scopes must be one or more of %s", errPrefix, k.Name, tenantScopes))
 		}
 	}
 	return errs
+}
+
+const tenantScopes = "claim, read, resolve, admin:tenant"
+
+func validTenantScopes(names []string) bool {
+	return len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool {
+		s, ok := tenant.ParseScope(name)
+		return !ok || s == tenant.ScopeAdminPlatform
+	})
 }
 
 // expiry returns Expires at the server's precision, or nil if the key never expires.

@@ -23,10 +23,10 @@ func ExportCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export", Short: "Print tenants and consumers as a file for 'warifu apply'", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
 		Long: `Prints a YAML file that 'warifu apply' accepts with no change on this server, and
-that recreates the same tenants and consumers on another.
+that recreates the same tenants, consumers and group bindings on another.
 
 A platform admin key exports every tenant, or the one that --tenant names. A tenant's
-key exports that tenant's consumers, and needs the admin:tenant scope.
+key exports that tenant's consumers and groups, and needs the admin:tenant scope.
 
 The file has no API keys, secrets or claims. It omits tenants that are being deleted,
 and tenants defined in a server's configuration file, which 'warifu apply' cannot
@@ -43,6 +43,7 @@ manage. It cannot record that a tenant is suspended, so the command prints a war
 type exporter struct {
 	sys         *system.System
 	client      client.Flags
+	groupAPI    warifuv1connect.GroupServiceClient
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
 }
@@ -53,7 +54,11 @@ func (e *exporter) run(ctx context.Context) error {
 		return err
 	}
 	e.tenantAPI, e.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
+	e.groupAPI = warifuv1connect.NewGroupServiceClient(c)
 	d, err := e.read(ctx)
+	if err == nil {
+		err = e.addGroups(ctx, d)
+	}
 	if err != nil {
 		return err
 	}

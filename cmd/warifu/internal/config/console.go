@@ -48,6 +48,9 @@ func (c *Config) validateConsole() error {
 // parseGroupKeys parses group=KEY_ID pairs. Each gives the members of an identity provider's group
 // the permissions of an API key.
 func parseGroupKeys(text string) (grants []console.Grant, err error) {
+	if strings.TrimSpace(text) == "" {
+		return nil, nil
+	}
 	for _, part := range splitCommas(text) {
 		at := strings.LastIndex(part, "=") // LDAP group names contain "="
 		if at < 1 || at == len(part)-1 {

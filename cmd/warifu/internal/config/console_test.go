@@ -10,6 +10,9 @@ import (
 // TestGroupKeys: names of groups may have what separates them.
 func TestGroupKeys(t *testing.T) {
 	t.Parallel()
+	if got, err := parseGroupKeys(""); got != nil || err != nil {
+		t.Errorf("without the setting: %v, %v", got, err)
+	}
 	for text, want := range map[string][]console.Grant{
 		"a=k":                    {{Group: "a", KeyID: "k"}},
 		"a=k, b = l":             {{Group: "a", KeyID: "k"}, {Group: "b", KeyID: "l"}},
@@ -20,7 +23,6 @@ func TestGroupKeys(t *testing.T) {
 		"=k":                     nil,
 		"a=k,":                   nil,
 		`a=k\,b=l`:               {{Group: `a=k,b`, KeyID: "l"}},
-		"":                       nil,
 	} {
 		got, err := parseGroupKeys(text)
 		if (err == nil) != (want != nil) || err == nil && !reflect.DeepEqual(got, want) {

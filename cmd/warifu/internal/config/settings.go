@@ -102,7 +102,7 @@ var Groups = []Group{
 		{"oidc_client_secret_file", "file with the OpenID Connect client secret", "", ""},
 		{"oidc_claim", "ID token claim that lists the user's groups", "groups", "groups"},
 		{"oidc_scopes", "space-separated scopes to request in addition to openid; some providers reject unknown scopes", "email profile groups", "email profile groups"},
-		{"oidc_group_keys", `comma-separated group=KEY_ID pairs; a user gets the permissions of the first matching group's key (write a comma in a name as \,)`, "", ""},
+		{"oidc_group_keys", `comma-separated group=KEY_ID pairs; a user gets the permissions of the first matching group's key, or of its latest rotation, beside those of 'warifu groups' (write a comma in a name as \,)`, "", ""},
 	}},
 	{"Logging", []Setting{
 		{"log_level", "debug, info, warn or error", "warn", "info"},

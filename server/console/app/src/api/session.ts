@@ -2,10 +2,18 @@ import { basePath } from "../app/server-config";
 
 export type Scope = "claim" | "read" | "resolve" | "admin:tenant" | "admin:platform";
 
-/** The signed-in user, as returned by the session endpoint. */
+/** A tenant that a person's groups are bound to. */
+export interface Membership {
+  readonly tenant: string;
+  readonly scopes: readonly string[];
+  readonly role: string;
+}
+
+/** The signed-in user, as returned by the session endpoint or narrowed to one tenant by activeSession. */
 export interface Session {
+  /** Empty if the permissions come from group bindings. */
   readonly keyId: string;
-  /** The single sign-on user, who has the permissions of keyId. Empty after a sign-in with an API key. */
+  /** The single sign-on user. Empty after a sign-in with an API key. */
   readonly person: string;
   readonly tenant: string;
   readonly platform: boolean;
@@ -15,6 +23,10 @@ export interface Session {
   readonly expiresAt: string;
   readonly idleSeconds: number;
   readonly version: string;
+  readonly memberships?: readonly Membership[];
+  /** Set if the session was narrowed to a membership. keyTenant then keeps the tenant of its API key, or "". */
+  readonly member?: true;
+  readonly keyTenant?: string;
 }
 
 /** Use this only to hide controls. The server enforces the permissions. */

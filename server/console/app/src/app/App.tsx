@@ -3,10 +3,13 @@ import { Alert, Button, Center, Loader, Stack } from "@mantine/core";
 import { Notifications, notifications } from "@mantine/notifications";
 import { QueryClient, QueryClientProvider, queryOptions, useQuery, useQueryClient } from "@tanstack/react-query";
 import { RouterProvider } from "@tanstack/react-router";
-import { useCallback, useMemo, useSyncExternalStore, type ReactNode } from "react";
+import { useCallback, useEffect, useMemo, useSyncExternalStore, type ReactNode } from "react";
 import { fetchSession, signOut, type Session } from "../api/session";
 import { shouldRetry } from "../api/errors";
 import { consoleTransport } from "../api/transport";
+import { activeSession, defaultTenant } from "./active-session";
+import { parseSearch, stringifySearch } from "./query-string";
+import { NoAccess } from "./tenant-switching";
 import { router } from "./routes";
 import { SettingsProvider } from "./settings";
 import { SignIn } from "./SignIn";
@@ -84,7 +87,6 @@ function AuthGate(): ReactNode {
     clearUserData(queries);
     queries.setQueryData<Session | null>(sessionKey, null);
   }, [queries, session]);
-  const transport = useMemo(() => consoleTransport(clearSession), [clearSession]);
   if (query.isPending) {
     return (
       <Center mih="100vh">
@@ -108,11 +110,9 @@ function AuthGate(): ReactNode {
     );
   }
   if (query.data === null) return <SignIn onSignedIn={(session) => queries.setQueryData(sessionKey, session)} />;
-  return (
-    <TransportProvider transport={transport}>
-      <SignedIn key={`${query.data.keyId} ${query.data.person}`} session={query.data} clearSession={clearSession} />
-    </TransportProvider>
-  );
+  // A person stays the same user when the group's key is rotated.
+  const user = query.data.person === "" ? `key ${query.data.keyId}` : `person ${query.data.person}`;
+  return <SignedIn key={user} session={query.data} clearSession={clearSession} />;
 }
 
 function useTenant(session: Session): string {
@@ -144,8 +144,44 @@ export async function endSession(clearSession: () => void): Promise<void> {
   }
 }
 
-function SignedIn({ session, clearSession }: { readonly session: Session; readonly clearSession: () => void }): ReactNode {
+/**
+ * Returns the URL's parameters, or null while it adds the default tenant. With the tenant in the URL, a reload or a
+ * copied link opens the same one.
+ */
+function usePinnedSearch(session: Session): Readonly<Record<string, string>> | null {
+  const subscribe = useCallback((onChange: () => void) => router.history.subscribe(onChange), []);
+  const search = parseSearch(useSyncExternalStore(subscribe, () => router.history.location.search));
+  const missing = (search["tenant"] ?? "") === "" ? defaultTenant(session) : "";
+  useEffect(() => {
+    const { pathname, search: query } = router.history.location;
+    if (missing !== "") router.history.replace(pathname + stringifySearch({ ...parseSearch(query), tenant: missing }));
+  }, [missing]);
+  return missing === "" ? search : null;
+}
+
+interface SignedInProps {
+  readonly session: Session;
+  readonly clearSession: () => void;
+}
+
+function SignedIn({ session, clearSession }: SignedInProps): ReactNode {
+  const search = usePinnedSearch(session);
+  const [tenant, as] = [search?.["tenant"], search?.["as"]];
+  const active = useMemo(() => activeSession(session, { tenant, as }), [session, tenant, as]);
+  if (search === null) return null;
+  if (active === null) return <NoAccess session={session} signOut={() => void endSession(clearSession)} />;
+  return <Console session={active} clearSession={clearSession} />;
+}
+
+function Console({ session, clearSession }: SignedInProps): ReactNode {
+  const queries = useQueryClient();
   const tenant = useTenant(session);
+  const [shown, member] = [session.platform ? "*" : session.tenant, session.member === true];
+  const transport = useMemo(() => {
+    // A refusal can mean that a binding was removed, or that another tab signed in as someone else.
+    const onDenied = (): void => void queries.invalidateQueries({ queryKey: sessionKey }, { cancelRefetch: false });
+    return consoleTransport({ shown, member, onUnauthenticated: clearSession, onDenied });
+  }, [queries, shown, member, clearSession]);
   const auth = useMemo(
     () => ({
       session,
@@ -155,8 +191,10 @@ function SignedIn({ session, clearSession }: { readonly session: Session; readon
     [session, tenant, clearSession],
   );
   return (
-    <AuthContext value={auth}>
-      <RouterProvider router={router} />
-    </AuthContext>
+    <TransportProvider transport={transport}>
+      <AuthContext value={auth}>
+        <RouterProvider router={router} />
+      </AuthContext>
+    </TransportProvider>
   );
 }

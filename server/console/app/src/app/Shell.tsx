@@ -1,4 +1,4 @@
-import { Anchor, AppShell, Badge, Burger, Group, NavLink, Text, useMantineColorScheme } from "@mantine/core";
+import { Anchor, AppShell, Burger, Group, NavLink, Text, useMantineColorScheme } from "@mantine/core";
 import { useDisclosure } from "@mantine/hooks";
 import { Spotlight, type SpotlightActionData } from "@mantine/spotlight";
 import { Link, Outlet, useNavigate, useRouterState } from "@tanstack/react-router";
@@ -12,6 +12,7 @@ import { useSettings } from "./settings";
 import classes from "./Shell.module.css";
 import { ShortcutsDialog, useShortcut, useListShortcuts } from "./shortcuts";
 import { TenantPicker } from "../components/TenantPicker";
+import { TenantSwitcher } from "./tenant-switching";
 import { useAuth } from "./auth-context";
 
 /** The header, navigation and dialogs around every view. */
@@ -39,13 +40,7 @@ export function Shell(): ReactNode {
         <Group wrap="nowrap" gap="xs" miw={0}>
           <Burger opened={navOpen} onClick={toggle} hiddenFrom="sm" size="sm" aria-label="Navigation" aria-expanded={navOpen} />
           <Logo />
-          {session.platform ? (
-            <TenantPicker />
-          ) : (
-            <Badge variant="default" size="lg" fw={500} fz="xs" title="Tenant">
-              {session.tenant}
-            </Badge>
-          )}
+          {session.platform ? <TenantPicker /> : <TenantSwitcher />}
         </Group>
         <div className={classes["search"]}>
           <EventSearch onSearch={close} />

@@ -1,8 +1,15 @@
 import { Alert, Button, Card, Center, Code, List, PasswordInput, Stack, Text, Title } from "@mantine/core";
 import { useState, type ReactNode, type SubmitEvent } from "react";
+import { currentPage } from "./active-session";
+import { stringifySearch } from "./query-string";
 import { basePath, ssoEnabled } from "./server-config";
 import { Logo } from "../components/Logo";
 import { signIn, type Session } from "../api/session";
+
+/** Starts single sign-on, which returns to the current page. */
+function signOnUrl(): string {
+  return `${basePath}oidc/start${stringifySearch({ next: currentPage() + window.location.search })}`;
+}
 
 /** The sign-in page. It exchanges an API key for a session and does not store the key. */
 export function SignIn({ onSignedIn }: { readonly onSignedIn: (session: Session) => void }): ReactNode {
@@ -32,7 +39,7 @@ export function SignIn({ onSignedIn }: { readonly onSignedIn: (session: Session)
               Sign in to the console
             </Title>
             {ssoEnabled && (
-              <Button component="a" href={`${basePath}oidc/start`} variant="default">
+              <Button component="a" href={signOnUrl()} variant="default">
                 Sign in with SSO
               </Button>
             )}

@@ -4,6 +4,7 @@ import { Command, Keyboard, LogOut, Pause, RefreshCw, UserRound } from "lucide-r
 import { type ReactNode } from "react";
 import { formatTimeOfDay, formatMillis } from "../format/time";
 import { type Interval, intervals, useSettings } from "./settings";
+import { MemberToggle } from "./tenant-switching";
 import { useAuth } from "./auth-context";
 
 const intervalLabels: Readonly<Record<Interval, string>> = { 0: "Paused", 5000: "5 s", 15_000: "15 s", 60_000: "1 min" };
@@ -48,9 +49,11 @@ export function AccountMenu({ openShortcuts }: { readonly openShortcuts: () => v
       <Menu.Dropdown>
         <Menu.Label fw={400}>
           Signed in as {session.person !== "" && `${session.person}, `}
-          {session.role}, with key {session.keyId}. The session ends at {formatTimeOfDay(Date.parse(session.expiresAt), zone)}, or after{" "}
-          {formatMillis(session.idleSeconds * 1000)} of inactivity.
+          {session.role}
+          {session.keyId !== "" && `, with key ${session.keyId}`}. The session ends at{" "}
+          {formatTimeOfDay(Date.parse(session.expiresAt), zone)}, or after {formatMillis(session.idleSeconds * 1000)} of inactivity.
         </Menu.Label>
+        <MemberToggle />
         <Menu.Divider />
         <Menu.CheckboxItem checked={zone === "UTC"} onChange={(on) => setZone(on ? "UTC" : "local")}>
           Show times in UTC

@@ -10,6 +10,7 @@ import {
   type LucideIcon,
   PieChart,
   ScrollText,
+  Users,
   Workflow,
 } from "lucide-react";
 import { hasScope, type Scope, type Session } from "../api/session";
@@ -22,6 +23,7 @@ interface NavItem {
     | "/findings"
     | "/consumers"
     | "/keys"
+    | "/groups"
     | "/usage"
     | "/audit"
     | "/tenants"
@@ -40,6 +42,7 @@ const navItems: readonly NavItem[] = [
   { path: "/findings", label: "Findings", scope: "admin:tenant", group: "Monitor", icon: Flag },
   { path: "/consumers", label: "Consumers", scope: "admin:tenant", group: "Manage", icon: Workflow },
   { path: "/keys", label: "API keys", scope: "admin:tenant", group: "Manage", icon: KeyRound },
+  { path: "/groups", label: "Groups", scope: "admin:tenant", group: "Manage", icon: Users },
   { path: "/usage", label: "Usage", scope: "admin:tenant", group: "Manage", icon: PieChart },
   { path: "/audit", label: "Audit log", scope: "admin:tenant", group: "Manage", icon: ScrollText },
   { path: "/tenants", label: "Tenants", scope: "admin:platform", group: "Manage", icon: Building2 },

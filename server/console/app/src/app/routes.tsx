@@ -22,6 +22,8 @@ import { useAuth } from "./auth-context";
 /** URL parameters that every route accepts. */
 interface CommonSearch {
   readonly tenant?: string | undefined;
+  /** Makes a platform admin act through the tenant's group bindings. */
+  readonly as?: "member" | undefined;
 }
 
 /** URL parameters of a claims list. `open` and `of` are the event ID and consumer of the claim in the drawer. */
@@ -49,9 +51,9 @@ const root = createRootRoute({
   component: Shell,
   validateSearch: (search: Record<string, unknown>): CommonSearch => {
     const tenant = nonEmptyString(search["tenant"]);
-    return tenant === undefined ? {} : { tenant };
+    return { ...(tenant === undefined ? {} : { tenant }), ...(search["as"] === "member" ? { as: "member" } : {}) };
   },
-  search: { middlewares: [retainSearchParams(["tenant"])] },
+  search: { middlewares: [retainSearchParams(["tenant", "as"])] },
   notFoundComponent: Home,
 });
 
@@ -154,6 +156,12 @@ const keys = createRoute({
   component: lazyRouteComponent(() => import("../keys/KeysView"), "KeysView"),
 });
 
+const groups = createRoute({
+  getParentRoute: () => root,
+  path: "/groups",
+  component: lazyRouteComponent(() => import("../groups/GroupsView"), "GroupsView"),
+});
+
 interface OverviewSearch extends CommonSearch {
   readonly range?: string | undefined;
   readonly consumer?: string | undefined;
@@ -248,6 +256,7 @@ export const router = createRouter({
     findings,
     consumers,
     keys,
+    groups,
     usage,
     audit,
     tenants,

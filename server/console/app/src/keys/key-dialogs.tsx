@@ -6,6 +6,7 @@ import { changeMetadata, useChangeId } from "../api/change-metadata";
 import { ChangeForm } from "../components/ChangeForm";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
+import { scopes } from "./scopes";
 
 /** Shows a new key's secret. Only the Done button closes it, because the secret cannot be retrieved again. */
 function SecretDialog({
@@ -48,15 +49,6 @@ function SecretDialog({
     </Modal>
   );
 }
-
-/** The API key scopes, from least to most privileged. */
-const scopes: readonly { readonly scope: string; readonly description: string; readonly platform: boolean }[] = [
-  { scope: "claim", description: "claim, complete, extend, release", platform: false },
-  { scope: "read", description: "look up and list claims, with their results", platform: false },
-  { scope: "resolve", description: "resolve in-doubt claims, forget claims", platform: false },
-  { scope: "admin:tenant", description: "consumers, keys, usage and the audit log", platform: false },
-  { scope: "admin:platform", description: "all tenants", platform: true },
-];
 
 const expiryOptions = [
   { value: "", label: "Never" },
@@ -157,7 +149,9 @@ export function RotateKey({ apiKey: key, close }: { readonly apiKey: Key; readon
       submit={submit}
       close={close}
     >
-      <Text size="sm">This creates a key with the same permissions. Deploy it before the old key expires.</Text>
+      <Text size="sm">
+        This creates a key with the same permissions and the same lifetime, starting now. Deploy it before the old key expires.
+      </Text>
       <Select
         label="The old key"
         data={overlaps}

@@ -38,6 +38,7 @@ const views = [
   "consumers",
   "consumers?name=loadtest",
   "keys",
+  "groups",
   "usage",
   "audit",
 ];

@@ -1,108 +1,132 @@
-import { createSign, generateKeyPairSync } from "node:crypto";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { createServer, type Server } from "node:http";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { expect, test } from "vitest";
-import { startDev } from "../../../../../sdk/typescript/src/testing/dev";
-import { listen } from "../../../../../sdk/typescript/test/listen";
-import { launchBrowser, Visitor } from "./world";
+import { type Page } from "playwright-core";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { type IdentityProvider, signOn, startIdentityProvider } from "./identity-provider";
+import { newWorld, Visitor, type World } from "./world";
 
-const { privateKey, publicKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
-const part = (x: object): string => Buffer.from(JSON.stringify(x)).toString("base64url");
+const change = { reason: "a test" };
+let provider: IdentityProvider;
+let world: World;
+let operator: ReturnType<World["api"]>;
+/** The key that `oidc_group_keys` names. */
+let ownersKey: string;
 
-/** A provider at whose page everybody is Ann, of the group "owners". */
-async function provider(): Promise<{ url: string; server: Server }> {
-  let nonce = "";
-  let url = "";
-  const server = createServer((request, reply) => {
-    const asked = new URL(request.url ?? "/", url);
-    const json = (x: object): unknown => reply.setHeader("Content-Type", "application/json").end(JSON.stringify(x));
-    switch (asked.pathname) {
-      case "/.well-known/openid-configuration":
-        return json({
-          issuer: url,
-          authorization_endpoint: `${url}/auth`,
-          token_endpoint: `${url}/token`,
-          jwks_uri: `${url}/keys`,
-          id_token_signing_alg_values_supported: ["RS256"],
-        });
-      case "/keys":
-        return json({ keys: [{ ...publicKey.export({ format: "jwk" }), kid: "k", alg: "RS256", use: "sig" }] });
-      case "/auth": {
-        nonce = asked.searchParams.get("nonce") ?? "";
-        const back = `${asked.searchParams.get("redirect_uri") ?? ""}?code=c&state=${asked.searchParams.get("state") ?? ""}`;
-        return reply.setHeader("Content-Type", "text/html").end(`<a href="${back}">I am Ann</a>`);
-      }
-      default: {
-        const now = Math.floor(Date.now() / 1000);
-        const claims = {
-          iss: url,
-          aud: "warifu",
-          sub: "u1",
-          iat: now,
-          exp: now + 3600,
-          nonce,
-          email: "ann@example.com",
-          email_verified: true,
-          groups: ["owners"],
-        };
-        const body = `${part({ alg: "RS256", kid: "k" })}.${part(claims)}`;
-        const idToken = `${body}.${createSign("RSA-SHA256").update(body).sign(privateKey).toString("base64url")}`;
-        return json({ access_token: "a", token_type: "Bearer", id_token: idToken });
-      }
-    }
-  });
-  // Another site than the console's: cookies have to come back from one.
-  url = `http://localhost:${await listen(server, "localhost")}`;
-  return { url, server };
+// The browser uses the first server, and the operator the second.
+beforeAll(async () => {
+  provider = await startIdentityProvider({ Ann: ["owners"], Bob: ["shop-devs", "shop-leads", "bank-devs"], Olga: ["ops", "shop-devs"] });
+  world = await newWorld({ postgres: true, servers: 2 });
+  const platformKey = await world.platformKey();
+  operator = world.api(platformKey, world.servers[1]?.url);
+  ownersKey = (await operator.tenant.createKey({ tenant: "dev", scopes: ["read", "admin:tenant"], change })).key?.id ?? "";
+  const groupKeys = `owners=${ownersKey},ops=${platformKey.split("_")[2] ?? ""}`;
+  await world.restart([...provider.args(world.server.url), "--oidc-group-keys", groupKeys]);
+  for (const name of ["shop", "bank"]) await operator.platform.createTenant({ name, change });
+  await operator.groups.putGroupBinding({ tenant: "shop", group: "shop-devs", scopes: ["read"], change });
+  await operator.groups.putGroupBinding({ tenant: "shop", group: "shop-leads", scopes: ["admin:tenant"], change });
+});
+
+afterAll(async () => {
+  await world.stop();
+  await provider.stop();
+});
+
+async function declareConsumer(page: Page, name: string): Promise<void> {
+  await page.getByRole("button", { name: "Declare a consumer" }).click();
+  await page.getByRole("dialog").getByLabel("Name").fill(name);
+  await page.getByRole("dialog").getByLabel("Reason").fill("a test");
+  await page.getByRole("button", { name: "Declare", exact: true }).click();
 }
 
-test("somebody signs on with a provider, and the audit log knows their name", async () => {
-  const folder = await mkdtemp(join(tmpdir(), "warifu-signon-"));
-  const { url, server } = await provider();
-  await writeFile(join(folder, "secret"), "s3cret", { mode: 0o600 });
-  const first = await startDev({ args: ["--data", join(folder, "data")] });
-  const keyId = first.apiKey.split("_")[2] ?? "";
-  const { host } = new URL(first.url);
-  await first.stop();
-  const dev = await startDev({
-    args: [
-      "--data",
-      join(folder, "data"),
-      "--listen",
-      host,
-      "--public-url",
-      first.url,
-      "--oidc-issuer",
-      url,
-      "--oidc-client-id",
-      "warifu",
-    ].concat(["--oidc-client-secret-file", join(folder, "secret"), "--oidc-group-keys", `owners=${keyId}`]),
-  });
-  const browser = await launchBrowser();
-  try {
-    const visitor = await Visitor.in(browser, `${dev.url}/console/`);
-    const { page } = visitor;
-    await page.goto(visitor.base, { waitUntil: "load" });
-    await visitor.picture("sign-in");
-    await page.getByRole("link", { name: "Sign in with SSO" }).click();
-    await page.getByRole("link", { name: "I am Ann" }).click();
-    await page.getByRole("heading", { name: "Overview" }).waitFor();
-    await page.goto(`${visitor.base}consumers`);
-    await page.getByRole("button", { name: "Declare a consumer" }).click();
-    await page.getByRole("dialog").getByLabel("Name").fill("annes");
-    await page.getByRole("dialog").getByLabel("Reason").fill("it is hers");
-    await page.getByRole("button", { name: "Declare", exact: true }).click();
-    await page.waitForURL(/name=annes/); // leaving earlier would cancel the request
-    await page.goto(`${visitor.base}audit`);
-    await page.getByText(`${keyId} (ann@example.com)`).waitFor();
-    expect(await page.evaluate(() => document.cookie)).toBe("");
-    await visitor.leave();
-  } finally {
-    await browser.close();
-    await dev.stop();
-    server.close();
-    await rm(folder, { recursive: true, force: true });
-  }
+async function consumersOf(tenant: string): Promise<string[]> {
+  return (await operator.tenant.listConsumers({ tenant })).consumers.map((c) => c.name);
+}
+
+test("a group that the settings map to a key stays signed in through rotations", async () => {
+  const visitor = await Visitor.at(world);
+  const { page } = visitor;
+  await signOn(page, visitor.base, "Ann");
+  await page.getByRole("heading", { name: "Overview" }).waitFor();
+  expect(page.url()).toBe(`${visitor.base}overview?tenant=dev`);
+  let id = ownersKey;
+  for (let i = 0; i < 2; i++)
+    id = (await world.api().tenant.rotateKey({ id, overlap: { seconds: 0n }, change })).key?.id ?? "";
+  await page.goto(`${visitor.base}consumers`);
+  await declareConsumer(page, "annes");
+  await page.waitForURL(/name=annes/); // leaving earlier would cancel the request
+  await page.goto(`${visitor.base}audit`);
+  await page.getByText(`${id} (ann@example.com)`).waitFor();
+  expect(await page.evaluate(() => document.cookie)).toBe("");
+  await visitor.leave();
+});
+
+test("a platform admin binds a group, and can act as a member", async () => {
+  const visitor = await Visitor.at(world);
+  const { page } = visitor;
+  await signOn(page, `${visitor.base}groups?tenant=bank`, "Olga");
+  await page.getByRole("button", { name: "Bind a group" }).click();
+  await page.getByRole("dialog").getByRole("textbox", { name: "Group" }).fill("bank-devs");
+  await page.getByRole("dialog").getByLabel("admin:tenant:").check();
+  await page.getByRole("dialog").getByLabel("Reason").fill("a new team");
+  await page.getByRole("button", { name: "Save" }).click();
+  await page.getByRole("row", { name: /bank-devs/ }).getByText("read, admin:tenant").waitFor();
+  await visitor.picture("groups");
+
+  await page.goto(`${visitor.base}overview?tenant=shop`);
+  await page.getByRole("button", { name: "Account and preferences" }).click();
+  await page.getByRole("menuitem", { name: "Act as a member of shop" }).click();
+  await page.getByTitle("Tenant", { exact: true }).getByText("shop").waitFor();
+  await page.getByRole("link", { name: "Claims", exact: true }).click();
+  await page.waitForURL(/claims\?tenant=shop&as=member$/);
+  expect(await page.getByRole("link", { name: "Tenants" }).count()).toBe(0);
+  await visitor.leave();
+});
+
+test("a member of two teams works in two tabs, until one binding is removed", async () => {
+  const visitor = await Visitor.at(world);
+  const [shop, bank] = [visitor.page, await visitor.context.newPage()];
+  const deepLink = `${visitor.base}events?tenant=shop&id=a%26b%2F%C3%A9+1`;
+  await signOn(shop, deepLink, "Bob");
+  expect(Object.fromEntries(new URL(shop.url()).searchParams)).toEqual({ tenant: "shop", id: "a&b/é 1" });
+  expect(new URL(shop.url()).pathname).toBe("/console/events");
+  await shop.getByRole("link", { name: "Consumers" }).click();
+
+  await bank.goto(`${visitor.base}consumers?tenant=shop`);
+  await bank.getByRole("combobox", { name: "Tenant" }).click();
+  await bank.getByRole("option", { name: "bank" }).click();
+  await bank.waitForURL(/consumers\?tenant=bank$/);
+  await declareConsumer(bank, "loans");
+  await declareConsumer(shop, "orders");
+  await expect.poll(async () => [await consumersOf("shop"), await consumersOf("bank")]).toEqual([["orders"], ["loans"]]);
+  expect((await operator.tenant.listAudit({ tenant: "shop" })).entries[0]?.actor).toBe("sso (bob@example.com)");
+  await visitor.picture("tenant-switcher");
+
+  await bank.goto(`${visitor.base}groups?tenant=bank`);
+  await bank.getByRole("button", { name: "Unbind…" }).click();
+  expect(await bank.getByRole("button", { name: "Bind a group" }).count()).toBe(0);
+  await bank.getByRole("dialog").getByLabel("Type the group to confirm").fill("bank-devs");
+  await bank.getByRole("dialog").getByLabel("Reason").fill("the team has moved");
+  await bank.getByRole("dialog").getByRole("button", { name: "Unbind" }).click();
+  await bank.getByRole("heading", { name: "No access to this tenant" }).waitFor();
+  await bank.getByRole("link", { name: "Open shop" }).click();
+  await bank.waitForURL(/overview\?tenant=shop$/);
+  await visitor.leave();
+});
+
+test("a tab does not act for the key that another tab signed in with", async () => {
+  const visitor = await Visitor.at(world);
+  await visitor.signIn(world.server.apiKey, "consumers");
+  const { secret } = await operator.tenant.createKey({ tenant: "bank", scopes: ["admin:tenant"], change });
+  const other = await visitor.context.newPage();
+  await other.goto(visitor.base);
+  await other.getByRole("button", { name: "Account and preferences" }).click();
+  await visitor.page.getByRole("button", { name: /^Auto-refresh/ }).click();
+  await visitor.page.getByRole("menuitemradio", { name: "Paused" }).click();
+  await other.getByRole("menuitem", { name: "Sign out" }).click();
+  await other.getByLabel("API key").fill(secret);
+  await other.getByRole("button", { name: "Sign in", exact: true }).click();
+  await other.getByRole("banner").waitFor();
+
+  await declareConsumer(visitor.page, "meant-for-dev");
+  await visitor.page.getByTitle("Tenant", { exact: true }).getByText("bank").waitFor();
+  expect(await consumersOf("bank")).not.toContain("meant-for-dev");
+  await visitor.leave();
 });

@@ -15,6 +15,7 @@ import { hangTimeoutMs } from "../../../../../sdk/typescript/test/time";
 import { ActivityService } from "../../src/gen/warifu/v1/activity_pb";
 import { ClaimAdminService, TenantAdminService } from "../../src/gen/warifu/v1/admin_pb";
 import { ClaimService } from "../../src/gen/warifu/v1/claim_pb";
+import { GroupService } from "../../src/gen/warifu/v1/groups_pb";
 import { PlatformAdminService } from "../../src/gen/warifu/v1/platform_pb";
 
 /** A running server. */
@@ -34,13 +35,14 @@ export interface World {
     activity: Client<typeof ActivityService>;
     claims: Client<typeof ClaimService>;
     admin: Client<typeof ClaimAdminService>;
+    groups: Client<typeof GroupService>;
     tenant: Client<typeof TenantAdminService>;
     platform: Client<typeof PlatformAdminService>;
   };
   /** The key of the platform that `warifu dev` keeps beside its data. */
   platformKey(): Promise<string>;
-  /** Stops all servers, then starts them on the same addresses. */
-  readonly restart: () => Promise<void>;
+  /** Stops all servers, then starts them on the same addresses. On PostgreSQL, it can add flags. */
+  readonly restart: (args?: readonly string[]) => Promise<void>;
   readonly stop: () => Promise<void>;
 }
 
@@ -68,10 +70,10 @@ const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !n
 const program = process.env["WARIFU_BINARY"] ?? "warifu";
 
 /** `warifu dev` over a database. It ends with this process at the latest: it is told by the end of a pipe. */
-async function startOn(store: string, folder: string, listen = "127.0.0.1:0"): Promise<Running> {
+async function startOn(store: string, folder: string, listen = "127.0.0.1:0", args: readonly string[] = []): Promise<Running> {
   const script =
-    'exec 3<&0; "$0" dev --listen "$2" --store "$1" & p=$!; (read -r _ <&3; kill -TERM $p 2>/dev/null) & wait $p';
-  const child = spawn("/bin/sh", ["-c", script, program, store, listen], {
+    'exec 3<&0; "$0" dev "$@" & p=$!; (read -r _ <&3; kill -TERM $p 2>/dev/null) & wait $p';
+  const child = spawn("/bin/sh", ["-c", script, program, "--store", store, "--listen", listen, ...args], {
     cwd: folder,
     env,
     stdio: ["pipe", "pipe", "inherit"],
@@ -120,9 +122,9 @@ async function postgresCluster(folder: string, count: number): Promise<Cluster> 
     server,
     servers,
     keys: join(folder, "warifu-data"),
-    restart: async () => {
+    restart: async (args) => {
       await stopAll();
-      running = await Promise.all(servers.map((s) => startOn(database.url, folder, new URL(s.url).host)));
+      running = await Promise.all(servers.map((s) => startOn(database.url, folder, new URL(s.url).host, args)));
     },
     stop: async () => {
       await stopAll();
@@ -166,6 +168,7 @@ export async function newWorld(options: WorldOptions = {}): Promise<World> {
         activity: createClient(ActivityService, transport),
         claims: createClient(ClaimService, transport),
         admin: createClient(ClaimAdminService, transport),
+        groups: createClient(GroupService, transport),
         tenant: createClient(TenantAdminService, transport),
         platform: createClient(PlatformAdminService, transport),
       };

@@ -1,0 +1,77 @@
+//go:build !race
+
+package server_test
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/interceptor"
+)
+
+// TestNoSessionReachesAnotherTenant calls every procedure from a console tab that names another
+// tenant, and as a group's member with another tenant in the request.
+func TestNoSessionReachesAnotherTenant(t *testing.T) {
+	t.Parallel()
+	in := install(t, withConsole)
+	victim := in.victim()
+	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+	in.bind("intruder", "intruders", "claim", "read", "resolve", "admin:tenant")
+	prefixed, err := in.team("victim").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read"}, ConsumerPrefix: "x", Change: reason(0)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	in.keys["prefix"] = prefixed.GetSecret()
+	intruder, prefix := &browser{rig: in.rig}, &browser{rig: in.rig}
+	intruder.signIn("intruder")
+	prefix.signIn("prefix")
+	member := interceptor.WithSession(t.Context(), interceptor.Session{Person: "eve", Tenant: "intruder", Groups: in.dir.Table().Groups([]string{"intruders"})})
+
+	before := in.everythingOf(4)
+	for _, service := range services() {
+		for i := range service.Methods().Len() {
+			method := service.Methods().Get(i)
+			path := fmt.Sprintf("/%s/%s", service.FullName(), method.Name())
+			for _, tab := range []struct {
+				*browser
+				api string
+			}{{intruder, "api"}, {intruder, "member-api"}, {prefix, "member-api"}} {
+				w := tab.do(http.MethodPost, "/warifu/console/"+tab.api+path, "{}",
+					"Content-Type", "application/json", "Connect-Protocol-Version", "1", "Warifu-Tenant", "victim")
+				if w.Code != http.StatusForbidden {
+					t.Errorf("%s%s: %d %s", tab.api, path, w.Code, w.Body)
+				}
+			}
+			if method.Input().Fields().ByName("tenant") == nil {
+				continue
+			}
+			call := func(named names) string {
+				m := dynamicpb.NewMessage(method.Input())
+				in.fill(m, &named, []protoreflect.Name{"tenant"})
+				req := httptest.NewRequestWithContext(member, http.MethodPost, path, bytes.NewReader(orPanic(protojson.Marshal(m))))
+				req.Header.Set("Content-Type", "application/json")
+				req.Header.Set("X-Request-Id", "r")
+				w := httptest.NewRecorder()
+				in.server.Handler().ServeHTTP(w, req)
+				if w.Code == http.StatusUnauthorized {
+					t.Fatalf("%s: the member is not signed in", path)
+				}
+				return fmt.Sprint(w.Code, " ", named.hide(t, w.Body.String()))
+			}
+			if got, want := call(victim), call(nobody(victim)); got != want {
+				t.Errorf("%s, of another tenant:\n%s\nof nobody:\n%s", path, got, want)
+			}
+		}
+	}
+	if after := in.everythingOf(4); after != before {
+		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
+	}
+}
