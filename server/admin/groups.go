@@ -160,7 +160,7 @@ func (s *groupService) changeBinding(ctx context.Context, action string, m bindi
 		})
 		switch conflict := errors.Is(err, registry.ErrConflict) && !errors.Is(err, storage.ErrUnknown); {
 		case err == nil && stale != nil:
-			return old, nil
+			return old, nil //nolint:nilerr // a resend, whose first send changed the version
 		case err == nil:
 			return next, nil
 		case conflict && stale != nil:

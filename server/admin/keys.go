@@ -89,7 +89,7 @@ func (s *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequ
 func (a *Admin) afterNewKey(ctx context.Context, actor *caller) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2) //nolint:forbidigo // deadlines are in real time
 		defer cancel()
 	}
 	if err := a.pruneKeys(ctx, actor); err != nil && !errors.Is(err, registry.ErrConflict) {

@@ -29,7 +29,7 @@ func (s *Syncer) CatchUp(ctx context.Context) error {
 	defer cancel()
 	s.mu.Lock()
 	waiting, err := s.joinNextLoad()
-	now := time.Now() // not Clock, because a timer measures the delay
+	now := time.Now() //nolint:forbidigo // not Clock, because a timer measures the delay
 	s.mu.catchUpAt = nextCatchUp(s.mu.catchUpAt, now)
 	due := time.NewTimer(s.mu.catchUpAt.Sub(now))
 	s.mu.Unlock()

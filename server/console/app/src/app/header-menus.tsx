@@ -51,7 +51,8 @@ export function AccountMenu({ openShortcuts }: { readonly openShortcuts: () => v
           Signed in as {session.person !== "" && `${session.person}, `}
           {session.role}
           {session.keyId !== "" && `, with key ${session.keyId}`}. The session ends at{" "}
-          {formatTimeOfDay(Date.parse(session.expiresAt), zone)}, or after {formatMillis(session.idleSeconds * 1000)} of inactivity.
+          {formatTimeOfDay(Date.parse(session.expiresAt), zone)}, or after {formatMillis(session.idleSeconds * 1000)} of
+          inactivity.
         </Menu.Label>
         <MemberToggle />
         <Menu.Divider />

@@ -130,3 +130,13 @@ test("a tab does not act for the key that another tab signed in with", async () 
   expect(await consumersOf("bank")).not.toContain("meant-for-dev");
   await visitor.leave();
 });
+
+test("a key that one server has just rotated works on the other", async () => {
+  let id = (await operator.tenant.createKey({ tenant: "dev", scopes: ["claim"], change })).key?.id ?? "";
+  for (let i = 0; i < 10; i++) {
+    const { key, secret } = await operator.tenant.rotateKey({ tenant: "dev", id, change });
+    const claim = { consumer: "rotation", eventId: `event-${i}`, attemptId: crypto.randomUUID() };
+    expect((await world.api(secret).claims.claim(claim)).grant).toBeDefined();
+    id = key?.id ?? "";
+  }
+});
