@@ -120,6 +120,7 @@ func (in *installation) victim() names {
 		}
 		n.key = key.GetKey().GetId()
 	}
+	in.bind("victim", n.consumer, "read")
 	in.tokensOf(&n)
 	return n
 }
@@ -183,6 +184,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"history_worker": "w", "history_trace_id": "", "history_operation": "POST /", "history_reference": "k", "reference": "", "month": "",
 		"alias": n.consumer + "x",
 	}
+	values["group"] = n.consumer
 	if list == "UpdateFindingRequest" {
 		values["id"] = n.finding
 	}

@@ -89,6 +89,9 @@ type Config struct {
 	// Configured reports whether the configuration file defines a tenant with this name. Such a
 	// tenant takes precedence over one of the same name in the registry. Configured may be nil.
 	Configured func(name string) bool
+	// SignOnKey reports whether the sign-on settings name this API key. Its row is then kept after
+	// it ends, because it leads to the keys that replaced it. SignOnKey may be nil.
+	SignOnKey func(id string) bool
 	// Presence lists the servers that share the store. It may be nil.
 	Presence *presence.Presence
 	// Logger may be nil.
@@ -129,6 +132,9 @@ func New(cfg Config) (*Admin, error) {
 	if cfg.Configured == nil {
 		cfg.Configured = func(string) bool { return false }
 	}
+	if cfg.SignOnKey == nil {
+		cfg.SignOnKey = func(string) bool { return false }
+	}
 	if cfg.Served == nil {
 		cfg.Served = func(id claim.TenantID) bool { return id <= cfg.Reserved }
 	}
@@ -152,6 +158,7 @@ func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterRetentionServiceHandler(s, &retentionService{a})
 	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweepService{a})
 	warifuv1connect.RegisterClockServiceHandler(s, &clockService{a})
+	warifuv1connect.RegisterGroupServiceHandler(s, &groupService{a})
 }
 
 // Methods returns the scope that each RPC requires.
@@ -181,6 +188,10 @@ func Methods() interceptor.Methods {
 			warifuv1connect.RetentionServiceApplyRetentionProcedure:     "ApplyRetention",
 			warifuv1connect.RetentionServiceGetRetentionJobProcedure:    "GetRetentionJob",
 			warifuv1connect.RetentionServiceUpdateRetentionJobProcedure: "UpdateRetentionJob",
+
+			warifuv1connect.GroupServicePutGroupBindingProcedure:    "PutGroupBinding",
+			warifuv1connect.GroupServiceDeleteGroupBindingProcedure: "DeleteGroupBinding",
+			warifuv1connect.GroupServiceListGroupBindingsProcedure:  "ListGroupBindings",
 		},
 		tenant.ScopeAdminPlatform: {
 			warifuv1connect.PlatformAdminServiceCreateTenantProcedure:  "CreateTenant",

@@ -20,6 +20,8 @@ var (
 		"no valid API key; send one as 'Authorization: Bearer wf_...'")
 	errThrottled = fault.New(warifuv1.Reason_REASON_UNAUTHENTICATED,
 		"too many calls with an invalid API key came from this address; nothing was applied; correct the key and retry in a minute").After(throttleWindow)
+	errUnverified = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,
+		"this server does not know the API key and cannot check whether it is new; nothing was applied; retry after retry_after").After(staleRetryAfter)
 	errSuspended = fault.New(warifuv1.Reason_REASON_TENANT_SUSPENDED,
 		"the tenant is suspended, so new claims are rejected until a platform administrator resumes it; "+
 			"granted attempts can still be completed, extended or released")
@@ -39,11 +41,26 @@ func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerIn
 	if len(failures) > 0 {
 		throttle = failures[0]
 	}
+	return AuthenticateNew(dir, throttle, nil)
+}
+
+// AuthenticateNew is like Authenticate, but also accepts a key that another server has just created.
+// Before it rejects a key that may be new, it calls catchUp, which is tenant.Syncer.CatchUp or nil.
+// It does so for a throttled address too, because clients behind a proxy share one.
+func AuthenticateNew(dir *tenant.Directory, throttle *Throttle, catchUp func(context.Context) error) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			call := CallFrom(ctx)
 			info, _ := connect.CallInfoForServerContext(ctx)
-			caller, ok := resolvePrincipal(ctx, dir, info.RequestHeader().Get("Authorization"), call.Began)
+			authorization := info.RequestHeader().Get("Authorization")
+			caller, ok := resolvePrincipal(ctx, dir, authorization, call.Began)
+			if !ok && catchUp != nil && dir.MayBeNew(bearerToken(authorization), call.Began) {
+				err := catchUp(ctx)
+				if caller, ok = resolvePrincipal(ctx, dir, authorization, call.Began); !ok && err != nil {
+					throttle.Failed(info.PeerAddr, call.Began)
+					return errUnverified
+				}
+			}
 			if !ok {
 				if !throttle.Failed(info.PeerAddr, call.Began) {
 					return errThrottled
@@ -63,7 +80,11 @@ func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerIn
 // Still repeats authentication and authorization during a long poll, in case the key was revoked
 // meanwhile. It returns nil if the call is still allowed.
 func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
-	principal, ok := dir.Current(call.Principal.KeyID, now)
+	s, ok := call.Value(sessionKey{}).(Session)
+	if !ok {
+		s.KeyID = call.Principal.KeyID
+	}
+	principal, ok := s.principal(dir, now)
 	if !ok {
 		return errUnauthenticated
 	}
@@ -133,6 +154,17 @@ type Session struct {
 	KeyID string
 	// Person is the signed-in user's name for the audit log, if known.
 	Person string
+	// Tenant is set if the call uses the scopes that this tenant's bindings give to Groups. KeyID
+	// may then be empty.
+	Tenant string
+	Groups tenant.Groups
+}
+
+func (s *Session) principal(dir *tenant.Directory, now time.Time) (*tenant.Principal, bool) {
+	if s.Tenant != "" {
+		return dir.Member(s.Tenant, s.Groups, s.KeyID, now)
+	}
+	return dir.Current(s.KeyID, now)
 }
 
 type sessionKey struct{}
@@ -145,7 +177,7 @@ func WithSession(ctx context.Context, s Session) context.Context {
 // resolvePrincipal uses the session in ctx if there is one, and otherwise the bearer key.
 func resolvePrincipal(ctx context.Context, dir *tenant.Directory, authorization string, now time.Time) (*tenant.Principal, bool) {
 	if s, ok := ctx.Value(sessionKey{}).(Session); ok {
-		return dir.Current(s.KeyID, now)
+		return s.principal(dir, now)
 	}
 	return dir.Authenticate(bearerToken(authorization), now)
 }

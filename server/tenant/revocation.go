@@ -23,10 +23,21 @@ type revocations struct {
 	// written again. The new write can also be lost, so a key stays here until Registry.Load shows
 	// it as revoked.
 	unwritten map[string]struct{}
+	// deletedKeys lists the entries of keys whose rows are deleted, oldest first.
+	deletedKeys []string
+	bindings    bindingHistory
+	// rebound holds the tenants whose rows have ended bindings again, until a Load shows none.
+	rebound map[claim.TenantID]struct{}
 }
 
+// deletedKeysMax bounds the memory that keys take after their rows are deleted.
+const deletedKeysMax = 100_000
+
 // keyEnd is when a key was revoked and when it expires; 0 means never.
-type keyEnd struct{ revoked, expires claim.Time }
+type keyEnd struct {
+	revoked, expires claim.Time
+	deleted          bool // the key is in deletedKeys
+}
 
 // tenantIdentity identifies a tenant. It includes the creation time, because after a rollback a new
 // tenant can get the ID of a lost one.
@@ -44,7 +55,7 @@ type tenantSeen struct {
 func newRevocations() *revocations {
 	return &revocations{
 		keys: map[string]keyEnd{}, tenants: map[claim.TenantID]tenantSeen{}, deleted: map[tenantIdentity]claim.Time{},
-		unwritten: map[string]struct{}{},
+		unwritten: map[string]struct{}{}, rebound: map[claim.TenantID]struct{}{},
 	}
 }
 
@@ -72,6 +83,14 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 	}
 	if c.Full {
 		clear(r.unwritten)
+		clear(r.rebound)
+	}
+	for i := range out.Tenants {
+		row := &out.Tenants[i]
+		r.bindings.record(row)
+		if delete(r.rebound, row.ID); len(r.bindings.dropEnded(row)) > 0 {
+			r.rebound[row.ID] = struct{}{}
+		}
 	}
 	for i := range out.Keys {
 		if row := &out.Keys[i]; r.recordKey(row).apply(row) {
@@ -85,7 +104,7 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 			delete(r.unwritten, ref.Name)
 		}
 	}
-	out.writeBack = len(r.unwritten) > 0
+	out.writeBack = len(r.unwritten)+len(r.rebound) > 0
 	return out
 }
 
@@ -114,6 +133,10 @@ func (r *revocations) recordKey(row *registry.Key) keyEnd {
 	end.revoked, end.expires = earliest(end.revoked, row.Revoked), earliest(end.expires, row.Expires)
 	if row.Deleted {
 		end.revoked = earliest(end.revoked, row.Updated)
+		if !end.deleted {
+			end.deleted = true
+			r.recordDeletedKey(row.ID)
+		}
 	}
 	owner := r.tenants[row.Tenant]
 	if at, was := r.deleted[owner.tenantIdentity]; was && !owner.deleted && row.Created <= at {
@@ -123,6 +146,14 @@ func (r *revocations) recordKey(row *registry.Key) keyEnd {
 		r.keys[row.ID] = end
 	}
 	return end
+}
+
+func (r *revocations) recordDeletedKey(id string) {
+	if len(r.deletedKeys) == deletedKeysMax {
+		delete(r.keys, r.deletedKeys[0])
+		r.deletedKeys = r.deletedKeys[1:]
+	}
+	r.deletedKeys = append(r.deletedKeys, id)
 }
 
 func (r *revocations) end(keyID string) keyEnd {

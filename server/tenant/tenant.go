@@ -65,6 +65,7 @@ type Tenant struct {
 
 	fallback  *Consumer
 	consumers map[string]*Consumer // a nil value marks an invalid row
+	groups    map[string]Scope     // the group bindings, by groupHash
 
 	storedNames map[string]string   // by alias
 	aliases     map[string][]string // by stored name

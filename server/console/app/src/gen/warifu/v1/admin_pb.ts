@@ -1082,6 +1082,21 @@ export type Key = Message<"warifu.v1.Key"> & {
    * @generated from field: int64 version = 9;
    */
   version: bigint;
+
+  /**
+   * When a rotation last replaced this key.
+   *
+   * @generated from field: google.protobuf.Timestamp rotated_at = 10;
+   */
+  rotatedAt?: Timestamp | undefined;
+
+  /**
+   * For a key that a rotation created: the expiry with which the first key of the chain
+   * was created, if it had one.
+   *
+   * @generated from field: google.protobuf.Timestamp first_expires_at = 11;
+   */
+  firstExpiresAt?: Timestamp | undefined;
 };
 
 /**
@@ -2111,8 +2126,8 @@ export const TenantAdminService: GenService<{
     output: typeof CreateKeyResponseSchema;
   },
   /**
-   * RotateKey replaces an API key with a new one that has the same permissions. The old
-   * key expires after an overlap period.
+   * RotateKey replaces an API key with a new one that has the same permissions, and the
+   * same lifetime starting now. The old key expires after an overlap period.
    *
    * @generated from rpc warifu.v1.TenantAdminService.RotateKey
    */
@@ -2132,7 +2147,7 @@ export const TenantAdminService: GenService<{
     output: typeof RevokeKeyResponseSchema;
   },
   /**
-   * ListKeys lists API keys, including revoked and expired ones, ordered by ID.
+   * ListKeys lists API keys, including the latest 1,000 revoked and expired ones, ordered by ID.
    *
    * @generated from rpc warifu.v1.TenantAdminService.ListKeys
    */
