@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/warifu/warifu/retention/doubt"
 	adminapi "github.com/warifu/warifu/server/admin"
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/backup"
@@ -130,6 +131,9 @@ type Platform struct {
 	// reports whether that file defines a tenant.
 	Reserved   claim.TenantID
 	Configured func(name string) bool
+	// Webhooks decides which addresses the tenants' webhooks can reach. To deliver to them, run a
+	// doubt.Notifier with the same value.
+	Webhooks doubt.Network
 	// Backups enables online backups if it is not nil.
 	Backups *backup.Keeper
 	// SweepPeriod is the delay between sweeps of each part (shard) of the store. The default is

@@ -172,6 +172,7 @@ func (s *site) serve(name string, test func(*served)) {
 			c.Store, c.Clock, c.Quotas = in.driver, s.clock.Now, quotas
 			c.Platform = &server.Platform{
 				Registry: reg, Activity: in.driver.Activity(), Eraser: in.driver, Refresh: syncer.Refresh, Owner: "test", Reserved: 3, Pause: briefPause,
+				Webhooks: doubt.Network{Allow: []string{"127.0.0.1"}},
 			}
 		})
 		in.clock, in.keys = s.clock, s.keys

@@ -36,7 +36,7 @@ func TestErasure(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)
 			s.serve("fill", func(in *served) { in.fill("KEPT"); in.fill("GONE"); in.fill("OLDER") })
-			s.wantDump("GONE-name GONE-note a-GONE-result b-GONE-worker GONE-assignee GONE-person d-GONE", "")
+			s.wantDump("GONE-name GONE-note GONE-hook a-GONE-result b-GONE-worker GONE-assignee GONE-person d-GONE", "")
 
 			s.serve("erase events", eraseEvents)
 			s.wantDump("e-GONE-result", "a-GONE-result a-GONE-worker b-GONE-worker c-GONE-worker GONE-assignee")
@@ -52,7 +52,7 @@ func TestErasure(t *testing.T) {
 			audit = s.wantDump("KEPT-name KEPT-note a-KEPT-result KEPT-assignee KEPT-person d-KEPT", "GONE OLDER")
 			for text, kept := range map[string]bool{
 				"GONE-name": true, "GONE-consumer": true, "b-GONE": true, "GONE-assignee": true, "GONE-key": true,
-				"GONE-note": false, "GONE-result": false, "GONE-worker": false, "e-GONE": false,
+				"GONE-note": false, "GONE-hook": false, "GONE-result": false, "GONE-worker": false, "e-GONE": false,
 			} {
 				if (containing(audit, text) != nil) != kept {
 					t.Errorf("%s in the audit log: the runbook says %v", text, kept)
@@ -101,6 +101,7 @@ func (in *served) fill(marker string) {
 	orPanic(in.team(marker).PutConsumer(ctx, &warifuv1.PutConsumerRequest{
 		Name: marker + "-consumer", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
 	}))
+	orPanic(in.webhooks(marker).PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: "http://127.0.0.1/" + marker + "-hook", Change: reason(0)}))
 	for letter := range strings.SplitSeq("abcef", "") {
 		if in.claimEvent(marker, key(letter), attemptA); strings.ContainsAny(letter, "ace") {
 			in.completeEvent(marker, key(letter), attemptA, in.record(key(letter)).Fence)
@@ -158,6 +159,15 @@ func (in *served) awaitJobs() {
 }
 
 func eraseEvents(in *served) {
+	for letter, want := range map[string]bool{"d": true, "z": false} { // neither has a record
+		k := eventKey(goneID, "GONE", letter)
+		res := orPanic(warifuv1connect.NewErasureServiceClient(in.connectClient("GONE")).EraseEvent(in.t.Context(), &warifuv1.EraseEventRequest{
+			Consumer: k.Consumer, EventId: k.EventID, DryRun: true,
+		}))
+		if res.GetTracesFound() != want {
+			in.t.Errorf("traces of %s: got %v", k.EventID, res)
+		}
+	}
 	for letter := range strings.SplitSeq("abcda", "") { // the last is a resend
 		k := eventKey(goneID, "GONE", letter)
 		if err := in.erase("GONE", k, in.record(k).Fence); err != nil {
@@ -176,7 +186,7 @@ func (in *served) tenantRow(id claim.TenantID) registry.Tenant {
 // deleted, with tombstones for its consumers and keys.
 func purgeTenants(in *served) {
 	ctx := in.t.Context()
-	orPanic(in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "GONE-name", ExpectedId: int64(goneID), Change: reason(1)}))
+	orPanic(in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "GONE-name", ExpectedId: int64(goneID), Change: reason(2)}))
 	old, rows := in.tenantRow(oldID), orPanic(in.driver.Registry().Load(ctx, 0))
 	old.State = registry.TenantDeleted
 	key := rows.Keys[slices.IndexFunc(rows.Keys, func(k registry.Key) bool { return k.Tenant == oldID })]

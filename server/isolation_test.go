@@ -29,6 +29,7 @@ func services() []protoreflect.ServiceDescriptor {
 		warifuv1.File_warifu_v1_claim_proto, warifuv1.File_warifu_v1_admin_proto, warifuv1.File_warifu_v1_platform_proto,
 		warifuv1.File_warifu_v1_plan_proto, warifuv1.File_warifu_v1_retention_proto, warifuv1.File_warifu_v1_overview_proto,
 		warifuv1.File_warifu_v1_history_proto, warifuv1.File_warifu_v1_activity_proto, warifuv1.File_warifu_v1_erasure_proto,
+		warifuv1.File_warifu_v1_webhook_proto, warifuv1.File_warifu_v1_claim_file_proto,
 	} {
 		for i := range file.Services().Len() {
 			out = append(out, file.Services().Get(i))
@@ -123,6 +124,7 @@ func (in *installation) victim() names {
 		n.key = key.GetKey().GetId()
 	}
 	in.tokensOf(&n)
+	in.storeWebhook(4)
 	return n
 }
 
@@ -184,6 +186,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"content_type": "", "scheme": "s", "labels": "l", "expected_version": int64(1), "expected_id": int64(4), "scopes": "claim", "kind": "",
 		"history_worker": "w", "history_trace_id": "", "history_operation": "POST /", "history_reference": "k", "reference": "", "month": "",
 	}
+	values["url"] = "http://hook.example/" // refused before any lookup
 	if list == "UpdateFindingRequest" {
 		values["id"] = n.finding
 	}

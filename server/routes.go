@@ -44,6 +44,8 @@ func methods() interceptor.Methods {
 		warifuv1connect.ClaimAdminServiceResolveClaimsProcedure:   {Name: "ResolveClaims", Scope: tenant.ScopeResolve, Class: overload.Console},
 		warifuv1connect.ClaimAdminServiceAssignClaimProcedure:     {Name: "AssignClaim", Scope: tenant.ScopeResolve, Class: overload.Console},
 		warifuv1connect.ClaimAdminServiceListAssignmentsProcedure: {Name: "ListAssignments", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.ClaimFileServiceExportClaimFileProcedure:  {Name: "ExportClaimFile", Scope: tenant.ScopeRead, Class: overload.Console},
+		warifuv1connect.ClaimFileServiceResolveClaimFileProcedure: {Name: "ResolveClaimFile", Scope: tenant.ScopeResolve, Class: overload.Console},
 		warifuv1connect.PlanServicePlanWindowProcedure:            {Name: "PlanWindow", Scope: tenant.ScopeRead, Class: overload.Console},
 		warifuv1connect.PlanServicePlanSizeProcedure:              {Name: "PlanSize", Scope: tenant.ScopeRead, Class: overload.Console},
 		warifuv1connect.PlanServicePlanCapacityProcedure:          {Name: "PlanCapacity", Scope: tenant.ScopeRead, Class: overload.Console},
@@ -119,9 +121,11 @@ func (s *Server) registerServices(cfg *Config) {
 	if cfg.Platform != nil {
 		consumers = cfg.Platform.Consumers
 	}
-	warifuv1connect.RegisterClaimAdminServiceHandler(s.connect, claimadmin.New(claimadmin.Config{
+	claimAdmin := claimadmin.New(claimadmin.Config{
 		Store: s.store, Consumers: consumers, Directory: s.directory, Registry: s.registry, Quotas: s.quotas, Tokens: s.tokens, Logger: s.logger,
-	}))
+	})
+	warifuv1connect.RegisterClaimAdminServiceHandler(s.connect, claimAdmin)
+	warifuv1connect.RegisterClaimFileServiceHandler(s.connect, claimAdmin)
 	warifuv1connect.RegisterPlanServiceHandler(s.connect, plansvc.New(plansvc.Config{
 		Directory: s.directory, Redeliveries: s.stats.Redeliveries, Clock: s.clock,
 	}))

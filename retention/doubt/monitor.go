@@ -10,7 +10,7 @@
 // Marked claims are counted in one finding per consumer, and logged with a keyed hash of the event
 // ID. If the operator has configured a webhook, they are sent to it at least once, through an
 // outbox in the registry. Marking continues even if writing the finding or calling the webhook
-// fails.
+// fails. A Notifier serves the tenants' own webhooks, independently of the Monitor.
 package doubt
 
 import (

@@ -39,38 +39,48 @@ type Event struct {
 }
 
 // Data identifies the claim. EventID, Operation and Reference may be personal data, so they are set
-// only with Config.EventIDs.
+// only with Config.EventIDs, or for a tenant's webhook that does not omit them. TenantID and
+// EventHash are only for the operator.
 type Data struct {
 	Tenant    string `json:"tenant,omitempty"`
-	TenantID  string `json:"tenant_id"`
+	TenantID  string `json:"tenant_id,omitempty"`
 	Consumer  string `json:"consumer"`
 	EventID   string `json:"event_id,omitempty"`
 	Operation string `json:"operation,omitempty"`
 	Reference string `json:"reference,omitempty"`
 	// EventHash is a keyed hash of the event ID. If log_hash_key_file is set, it matches the
 	// request logs and the output of 'warifu claims hash'.
-	EventHash  string    `json:"event_hash"`
+	EventHash  string    `json:"event_hash,omitempty"`
 	Fence      string    `json:"fence"`
 	Attempt    uint32    `json:"attempt"`
 	LeaseUntil time.Time `json:"lease_until"`
 	Why        Why       `json:"why"`
 }
 
-func (m *Monitor) message(r *claim.Record) webhook.Message {
-	e := Event{Type: EventType, Timestamp: r.EndedAt.Std(), Data: Data{
-		Tenant: m.cfg.TenantName(r.Key.Tenant), TenantID: strconv.FormatInt(int64(r.Key.Tenant), 10), Consumer: r.Key.Consumer,
-		EventHash: m.cfg.Hash(r.Key.EventID), Fence: strconv.FormatInt(int64(r.Fence), 10), Attempt: r.Attempt,
+func newEvent(r *claim.Record, tenant string, eventIDs bool) *Event {
+	e := &Event{Type: EventType, Timestamp: r.EndedAt.Std(), Data: Data{
+		Tenant: tenant, Consumer: r.Key.Consumer, Fence: strconv.FormatInt(int64(r.Fence), 10), Attempt: r.Attempt,
 		LeaseUntil: r.LeaseUntil.Std(), Why: doubtReason(r),
 	}}
-	if m.cfg.EventIDs {
+	if eventIDs {
 		d := r.Description()
 		e.Data.EventID, e.Data.Operation, e.Data.Reference = r.Key.EventID, d.Operation, d.Reference
 	}
-	body, err := json.Marshal(&e)
+	return e
+}
+
+func (e *Event) encode() []byte {
+	body, err := json.Marshal(e)
 	if err != nil { // only for years outside 0-9999, which stores do not produce
 		body = fmt.Appendf(nil, `{"type":%q}`, EventType)
 	}
-	return webhook.Message{ID: messageID(r), Body: body, Group: int64(r.Key.Tenant), Withdrawn: m.withdrawn(r)}
+	return body
+}
+
+func (m *Monitor) message(r *claim.Record) webhook.Message {
+	e := newEvent(r, m.cfg.TenantName(r.Key.Tenant), m.cfg.EventIDs)
+	e.Data.TenantID, e.Data.EventHash = strconv.FormatInt(int64(r.Key.Tenant), 10), m.cfg.Hash(r.Key.EventID)
+	return webhook.Message{ID: messageID(r), Body: e.encode(), Group: int64(r.Key.Tenant), Withdrawn: m.withdrawn(r)}
 }
 
 // messageID is stable across servers and retries. It does not reveal the event ID, because the hash

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 )
 
 // ErrPrivate means that the host resolves to a blocked address. To deliver to a private network,
@@ -30,14 +30,13 @@ func (s *Sender) dial(ctx context.Context, network, address string) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	addrs, err := s.addresses(ctx, host)
+	addrs, err := s.addresses(ctx, host, port)
 	if err != nil {
 		return nil, err
 	}
-	dialer := net.Dialer{Timeout: TryMax / 2, KeepAlive: 30 * time.Second}
 	var errs []error
 	for _, addr := range addrs {
-		conn, err := dialer.DialContext(ctx, network, net.JoinHostPort(addr.String(), port))
+		conn, err := s.cfg.Dial(ctx, network, net.JoinHostPort(addr.String(), port))
 		if err == nil {
 			return conn, nil
 		}
@@ -46,21 +45,39 @@ func (s *Sender) dial(ctx context.Context, network, address string) (net.Conn, e
 	return nil, errors.Join(errs...)
 }
 
+// CheckAddress resolves the URL's host and checks its addresses, without connecting. Each connection
+// repeats the check.
+func (s *Sender) CheckAddress(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, TryMax)
+	defer cancel()
+	port := "443"
+	if s.url.Scheme == "http" {
+		port = "80"
+	}
+	_, err := s.addresses(ctx, s.url.Hostname(), cmp.Or(s.url.Port(), port))
+	return err
+}
+
 // addresses resolves and checks host. One blocked address rejects the host, because a mix of public
 // and private addresses suggests an attack.
-func (s *Sender) addresses(ctx context.Context, host string) ([]netip.Addr, error) {
+func (s *Sender) addresses(ctx context.Context, host, port string) ([]netip.Addr, error) {
 	addrs, err := s.lookup(ctx, host)
 	if err != nil {
 		return nil, err
 	}
-	allowed := slices.ContainsFunc(s.cfg.Allow, func(name string) bool { return strings.EqualFold(name, host) })
+	allowed := slices.ContainsFunc(s.cfg.Allow, func(entry string) bool {
+		return strings.EqualFold(entry, host) || strings.EqualFold(entry, net.JoinHostPort(host, port))
+	})
 	for i, addr := range addrs {
 		addr = addr.Unmap().WithZone("")
 		addrs[i] = addr
 		switch {
 		case isLocalHost(host) && !addr.IsLoopback(): // localhost URLs may use plain HTTP, which must stay on this machine
 			return nil, fmt.Errorf("%w: %s must resolve to a loopback address", ErrPrivate, host)
-		case !isLocalHost(host) && !allowed && !isPublic(addr):
+		case allowed || isPublic(addr):
+		case s.cfg.Tenant:
+			return nil, fmt.Errorf("%w: %s has a private address, and the operator has not listed it in tenant_webhook_allow_hosts", ErrPrivate, host)
+		case !isLocalHost(host):
 			return nil, fmt.Errorf("%w: %s has a private address and is not in webhook_allow_hosts", ErrPrivate, host)
 		}
 	}

@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
@@ -25,6 +26,13 @@ func (Secret) String() string { return "********" }
 
 // GoString implements fmt.GoStringer.
 func (Secret) GoString() string { return "webhook.Secret{********}" }
+
+// NewSecretText returns a random secret, in the form that ParseSecret reads.
+func NewSecretText() string {
+	key := make([]byte, sha256.Size)
+	_, _ = rand.Read(key) // never returns an error
+	return secretPrefix + base64.StdEncoding.EncodeToString(key)
+}
 
 // ParseSecret parses "whsec_" followed by a base64 key.
 func ParseSecret(text string) (Secret, error) {

@@ -8,7 +8,7 @@
 //
 // A Sender makes one attempt. A Courier adds a non-blocking queue and retries.
 //
-// The operator sets the URL, but may not control its DNS records. Each connection therefore rejects
+// The operator may control neither the URL nor its DNS records. Each connection therefore rejects
 // private, loopback and cloud metadata addresses, unless the host is allowed; see Config.Allow. A
 // Sender follows no redirects and uses no proxy.
 package webhook
@@ -48,7 +48,12 @@ type Config struct {
 	// Allow lists hosts, spelled as in the URL, that may resolve to private addresses. "localhost",
 	// 127.0.0.1 and ::1 need no entry.
 	Allow []string
-	Clock func() time.Time
+	// Tenant means that a tenant chose the URL. Loopback hosts then need an entry in Allow too, and
+	// an entry may be host:port, which allows only that port.
+	Tenant bool
+	Clock  func() time.Time
+	// Dial connects to an address that has passed the checks. The default uses a net.Dialer.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Resolve defaults to the system resolver.
 	Resolve func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// TLS can supply a private certificate authority. If nil, the system roots are used.
@@ -74,11 +79,7 @@ func New(cfg Config) (*Sender, error) {
 			errs = append(errs, errors.New("a secret is empty; create secrets with ParseSecret"))
 		}
 	}
-	for _, host := range cfg.Allow {
-		if host == "" || strings.ContainsAny(host, "/*: ") && net.ParseIP(host) == nil {
-			errs = append(errs, fmt.Errorf("%q is not a valid host name; write it as in the URL, without scheme or port", host))
-		}
-	}
+	errs = append(errs, cfg.CheckAllow())
 	if cfg.Clock == nil {
 		errs = append(errs, errors.New("the Clock is missing"))
 	}
@@ -87,6 +88,9 @@ func New(cfg Config) (*Sender, error) {
 	}
 	if cfg.Resolve == nil {
 		cfg.Resolve = net.DefaultResolver.LookupNetIP
+	}
+	if cfg.Dial == nil {
+		cfg.Dial = (&net.Dialer{Timeout: TryMax / 2, KeepAlive: 30 * time.Second}).DialContext
 	}
 	cfg.Allow = slices.Clone(cfg.Allow)
 	s := &Sender{cfg: cfg, url: u}
@@ -99,6 +103,24 @@ func New(cfg Config) (*Sender, error) {
 		},
 	}
 	return s, nil
+}
+
+// CheckAllow validates the entries of Allow.
+func (c *Config) CheckAllow() error {
+	var errs []error
+	for _, entry := range c.Allow {
+		host, without := entry, "scheme or port"
+		if c.Tenant {
+			without = "scheme or path"
+			if name, port, err := net.SplitHostPort(entry); err == nil && port != "" && strings.Trim(port, "0123456789") == "" {
+				host = name
+			}
+		}
+		if host == "" || strings.ContainsAny(host, "/*: ") && net.ParseIP(host) == nil {
+			errs = append(errs, fmt.Errorf("%q is not a valid host name; write it as in the URL, without %s", entry, without))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // parseURL validates the URL. Its errors never include the URL, whose path may be a secret.
@@ -119,6 +141,9 @@ func parseURL(raw string) (*url.URL, error) {
 
 // Host returns the receiver's host and port, which are safe to log.
 func (s *Sender) Host() string { return s.url.Host }
+
+// CloseIdle closes the connections that the Sender keeps for later attempts.
+func (s *Sender) CloseIdle() { s.client.CloseIdleConnections() }
 
 // FailureError is a response with a status other than 2xx.
 type FailureError struct {

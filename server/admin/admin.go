@@ -24,6 +24,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/sweep"
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/server/interceptor"
@@ -73,6 +74,8 @@ type Config struct {
 	Redeliveries *redelivery.Meter
 	// Sweeper is nil if this server does not delete expired records.
 	Sweeper *sweep.Sweeper
+	// Webhooks decides which addresses the tenants' webhooks can reach.
+	Webhooks doubt.Network
 	// Backups is nil if backups are disabled.
 	Backups *backup.Keeper
 	// Restored reports whether the store was restored from a backup, which affects the policy
@@ -149,6 +152,7 @@ func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterRetentionServiceHandler(s, &retentionService{a})
 	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweepService{a})
 	warifuv1connect.RegisterClockServiceHandler(s, &clockService{a})
+	warifuv1connect.RegisterWebhookServiceHandler(s, &webhookService{Admin: a})
 }
 
 // Methods returns the scope that each RPC requires.
@@ -175,6 +179,11 @@ func Methods() interceptor.Methods {
 			warifuv1connect.RetentionServiceApplyRetentionProcedure:     "ApplyRetention",
 			warifuv1connect.RetentionServiceGetRetentionJobProcedure:    "GetRetentionJob",
 			warifuv1connect.RetentionServiceUpdateRetentionJobProcedure: "UpdateRetentionJob",
+
+			warifuv1connect.WebhookServiceGetWebhookProcedure:    "GetWebhook",
+			warifuv1connect.WebhookServicePutWebhookProcedure:    "PutWebhook",
+			warifuv1connect.WebhookServiceDeleteWebhookProcedure: "DeleteWebhook",
+			warifuv1connect.WebhookServiceTestWebhookProcedure:   "TestWebhook",
 		},
 		tenant.ScopeAdminPlatform: {
 			warifuv1connect.PlatformAdminServiceCreateTenantProcedure:  "CreateTenant",

@@ -135,7 +135,7 @@ func (a *Admin) markDeleted(ctx context.Context, t claim.TenantID) error {
 		}
 	}
 	deleted := *row
-	deleted.State, deleted.DataKeys = registry.TenantDeleted, nil
+	deleted.State, deleted.DataKeys, deleted.Webhook = registry.TenantDeleted, nil, nil
 	for _, key := range row.DataKeys { // destroy the encryption keys; the results that they protected are gone
 		key.Wrapped = nil
 		if key.Shredded == 0 {

@@ -134,6 +134,10 @@ func (s *slotStream) Send(msg any) error {
 	return s.ServerStream.Send(msg)
 }
 
+// ReleaseSlot frees the call's slot early. A handler calls it before it waits for a third party, so
+// that the wait keeps no other call from the store.
+func (c *Call) ReleaseSlot() { c.slot.ticket.Done(overload.Silent, 0) }
+
 // outcome classifies the finished call for the algorithm that adjusts the number of slots.
 func (s *slotStream) outcome(err error) overload.Outcome {
 	switch {

@@ -187,7 +187,7 @@ func (r *Rows) mergeTenant(row *registry.Tenant) error {
 	}
 	t.bare = &Tenant{
 		ID: row.ID, Name: row.Name, Strict: row.StrictConsumers, State: row.State, Limits: row.Limits,
-		Version: row.Version, fallback: r.base.fallback,
+		Version: row.Version, Webhook: row.Webhook, fallback: r.base.fallback,
 	}
 	return nil
 }

@@ -62,6 +62,8 @@ type Tenant struct {
 	Limits registry.Limits
 	// Version is the registry row's version, or 0 for a tenant from the configuration file.
 	Version int64
+	// Webhook receives the tenant's claims in doubt. It may be nil.
+	Webhook *registry.Webhook
 
 	fallback  *Consumer
 	consumers map[string]*Consumer // a nil value marks an invalid row

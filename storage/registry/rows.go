@@ -82,6 +82,8 @@ type Tenant struct {
 	Note string `json:"note,omitempty"`
 	// DataKeys encrypt the results of undeclared consumers.
 	DataKeys []DataKey `json:"data_keys,omitempty"`
+	// Webhook is nil if the tenant has none. It must not appear in audit entries: see Audited.
+	Webhook *Webhook `json:"webhook,omitempty"`
 }
 
 // PurgedName replaces a tenant's name at the end of its purge.
@@ -103,10 +105,10 @@ type DataKey struct {
 	Shredded claim.Time `json:"shredded_us,omitempty"` // 0 if not shredded
 }
 
-// Audited returns a copy without wrapped keys, for audit entries.
+// Audited returns a copy without wrapped keys and the webhook, for audit entries.
 func (t *Tenant) Audited() Tenant {
 	c := *t
-	c.DataKeys = AuditedKeys(t.DataKeys)
+	c.DataKeys, c.Webhook = AuditedKeys(t.DataKeys), nil
 	return c
 }
 

@@ -159,7 +159,10 @@ func EraseAssignment(ctx context.Context, reg registry.Registry, k *claim.Key, e
 		return err
 	}
 	var a assignment
-	if json.Unmarshal(found.Notes[0].Doc, &a) == nil && !erased(a.Fence) {
+	if json.Unmarshal(found.Notes[0].Doc, &a) != nil {
+		a.Fence = 0 // an unreadable assignment counts as the oldest
+	}
+	if !erased(a.Fence) {
 		return nil
 	}
 	return reg.DropNote(ctx, assignmentName(k))

@@ -1,5 +1,6 @@
 // Package claimadmin implements warifu.v1.ClaimAdminService, with which operators list, assign,
-// resolve and forget claims. Every change is written to the audit log before it is applied.
+// resolve and forget claims, and warifu.v1.ClaimFileService. Every change is written to the audit log
+// before it is applied.
 package claimadmin
 
 import (

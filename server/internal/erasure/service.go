@@ -74,10 +74,15 @@ func (s *Service) EraseEvent(ctx context.Context, m *warifuv1.EraseEventRequest)
 		return nil, err
 	}
 	res := &warifuv1.EraseEventResponse{State: wire.State(found.Record.Effective(found.Now)), Fence: int64(found.Record.Fence), Warning: warning}
+	e := &event{Tenant: key.Tenant, Consumer: key.Consumer, EventID: key.EventID, Fence: found.Record.Fence}
+	if found.Record.State == claim.Absent {
+		if res.TracesFound, err = s.hasTraces(ctx, e); err != nil {
+			return nil, apierr.ForRead(err)
+		}
+	}
 	if m.GetDryRun() {
 		return res, nil
 	}
-	e := &event{Tenant: key.Tenant, Consumer: key.Consumer, EventID: key.EventID, Fence: found.Record.Fence}
 	entry := e.auditEntry(action)
 	entry.Actor, entry.Reason, entry.RequestID = actor.Call.Actor(), m.GetReason(), actor.Call.RequestID
 	if err := s.forget(ctx, found, entry); err != nil {

@@ -48,7 +48,30 @@ func (s *Service) eraseTraces(ctx context.Context, e *event, until claim.Time) e
 	)
 }
 
+// hasTraces reports whether the store names the event outside its record. It looks where eraseTraces
+// does, with conditions that erase nothing.
+func (s *Service) hasTraces(ctx context.Context, e *event) (found bool, err error) {
+	key := e.key()
+	logged, err := s.cfg.Deliveries.Find(ctx, e.Tenant, e.EventID, e.Consumer, e.Consumer)
+	if err != nil || len(logged.Entries) > 0 {
+		return err == nil, err
+	}
+	err = errors.Join(
+		claimadmin.EraseAssignment(ctx, s.cfg.Registry, &key, func(claim.Fence) bool { found = true; return false }),
+		doubt.Withdraw(ctx, s.cfg.Registry, func(k claim.Key, _ claim.Fence) bool { found = found || k == key; return false }),
+		s.eachRedaction(ctx, e, claim.Never, func(registry.Write[registry.Finding]) error { found = true; return nil }),
+	)
+	return found, err
+}
+
 func (s *Service) redactFindings(ctx context.Context, e *event, until claim.Time) error {
+	return s.eachRedaction(ctx, e, until, func(write registry.Write[registry.Finding]) error {
+		return s.apply(ctx, registry.Change{Findings: []registry.Write[registry.Finding]{write}, Audit: []registry.AuditEntry{e.auditEntry(action + ".finding")}})
+	})
+}
+
+// eachRedaction passes to the callback the writes that would remove the event from findings.
+func (s *Service) eachRedaction(ctx context.Context, e *event, until claim.Time, visit func(registry.Write[registry.Finding]) error) error {
 	q := registry.FindingQuery{Scope: registry.Of(e.Tenant), Limit: registry.PageMax}
 	for range pagesMax {
 		page, err := s.cfg.Registry.Findings(ctx, q)
@@ -60,8 +83,7 @@ func (s *Service) redactFindings(ctx context.Context, e *event, until claim.Time
 			if !needed {
 				continue
 			}
-			c := registry.Change{Findings: []registry.Write[registry.Finding]{write}, Audit: []registry.AuditEntry{e.auditEntry(action + ".finding")}}
-			if err := s.apply(ctx, c); err != nil {
+			if err := visit(write); err != nil {
 				return fmt.Errorf("redact a finding: %w", err)
 			}
 		}

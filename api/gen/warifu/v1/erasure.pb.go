@@ -121,7 +121,10 @@ type EraseEventResponse struct {
 	// The consequence to show to the operator. The wording may change.
 	Warning string `protobuf:"bytes,3,opt,name=warning,proto3" json:"warning,omitempty"`
 	// The background job that finishes the erasure. ListJobs shows it until then. Empty in a dry run.
-	JobId         string `protobuf:"bytes,4,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	JobId string `protobuf:"bytes,4,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// Whether the event has no record, but a delivery, finding, assignment or queued webhook names
+	// it. If this is false and the state is STATE_ABSENT, nothing matched the request.
+	TracesFound   bool `protobuf:"varint,5,opt,name=traces_found,json=tracesFound,proto3" json:"traces_found,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -184,6 +187,13 @@ func (x *EraseEventResponse) GetJobId() string {
 	return ""
 }
 
+func (x *EraseEventResponse) GetTracesFound() bool {
+	if x != nil {
+		return x.TracesFound
+	}
+	return false
+}
+
 var File_warifu_v1_erasure_proto protoreflect.FileDescriptor
 
 const file_warifu_v1_erasure_proto_rawDesc = "" +
@@ -195,12 +205,13 @@ const file_warifu_v1_erasure_proto_rawDesc = "" +
 	"\bevent_id\x18\x03 \x01(\tR\aeventId\x12%\n" +
 	"\x0eexpected_fence\x18\x04 \x01(\x03R\rexpectedFence\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x17\n" +
-	"\adry_run\x18\x06 \x01(\bR\x06dryRun\"\x83\x01\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\"\xa6\x01\n" +
 	"\x12EraseEventResponse\x12&\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x10.warifu.v1.StateR\x05state\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x03R\x05fence\x12\x18\n" +
 	"\awarning\x18\x03 \x01(\tR\awarning\x12\x15\n" +
-	"\x06job_id\x18\x04 \x01(\tR\x05jobId2`\n" +
+	"\x06job_id\x18\x04 \x01(\tR\x05jobId\x12!\n" +
+	"\ftraces_found\x18\x05 \x01(\bR\vtracesFound2`\n" +
 	"\x0eErasureService\x12N\n" +
 	"\n" +
 	"EraseEvent\x12\x1c.warifu.v1.EraseEventRequest\x1a\x1d.warifu.v1.EraseEventResponse\"\x03\x90\x02\x02B5Z3github.com/warifu/warifu/api/gen/warifu/v1;warifuv1b\x06proto3"

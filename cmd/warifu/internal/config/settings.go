@@ -93,6 +93,7 @@ var Groups = []Group{
 		{"webhook_secret_file", "file with one signing secret per line (whsec_ and 24-64 bytes in base64); list two during a rotation", "", ""},
 		{"webhook_allow_hosts", "comma-separated host names that may resolve to private addresses", "", ""},
 		{"webhook_include_event_ids", "send event IDs and claim descriptions, which may be personal data, in addition to hashes", "false", "false"},
+		{"tenant_webhook_allow_hosts", "comma-separated hosts, each with an optional port, that tenants' webhooks may reach at a private or loopback address", "", ""},
 	}},
 	{"Console", []Setting{
 		{"console", "serve the admin console at /console/", "true", "false"},

@@ -17,6 +17,8 @@ type webhookConfig struct {
 	WebhookSecrets  string `yaml:"webhook_secret_file"`
 	WebhookAllow    string `yaml:"webhook_allow_hosts"`
 	WebhookEventIDs bool   `yaml:"webhook_include_event_ids"`
+
+	TenantWebhookAllow string `yaml:"tenant_webhook_allow_hosts"`
 }
 
 // validateWebhook does not read the secret file, because store maintenance commands load the same
@@ -27,6 +29,9 @@ func (c *Config) validateWebhook() error {
 		return errors.New("webhook_url: is required when other webhook settings are set")
 	case c.WebhookURL != "" && c.WebhookSecrets == "":
 		return errors.New("webhook_secret_file: is required when webhook_url is set, because every message is signed")
+	}
+	if err := (&webhook.Config{Allow: c.TenantWebhookHosts(), Tenant: true}).CheckAllow(); err != nil {
+		return fmt.Errorf("tenant_webhook_allow_hosts: %w", err)
 	}
 	return nil
 }
@@ -44,13 +49,19 @@ func (c *Config) Webhook(sys *system.System) (*webhook.Sender, error) {
 	if err != nil {
 		return nil, fmt.Errorf("webhook_secret_file: %s: %w", c.WebhookSecrets, err)
 	}
-	var allow []string
-	for name := range strings.SplitSeq(c.WebhookAllow, ",") {
+	return webhook.New(webhook.Config{URL: c.WebhookURL, Secrets: secrets, Allow: hostList(c.WebhookAllow), Clock: sys.Now})
+}
+
+// TenantWebhookHosts returns the private hosts that the tenants' webhooks may reach.
+func (c *Config) TenantWebhookHosts() []string { return hostList(c.TenantWebhookAllow) }
+
+func hostList(text string) (hosts []string) {
+	for name := range strings.SplitSeq(text, ",") {
 		if name = strings.TrimSpace(name); name != "" {
-			allow = append(allow, name)
+			hosts = append(hosts, name)
 		}
 	}
-	return webhook.New(webhook.Config{URL: c.WebhookURL, Secrets: secrets, Allow: allow, Clock: sys.Now})
+	return hosts
 }
 
 // maskWebhook keeps only a URL's scheme and host, since the rest may contain a secret.

@@ -38,6 +38,7 @@ type components struct {
 	usageScan    *quotas.Census
 	losses       *lossReporter
 	leaseMonitor *doubt.Monitor
+	notifier     *doubt.Notifier
 	webhooks     *webhook.Courier // nil without a webhook
 	journal      *journal.Journal // nil if the journal is off
 	reconciler   *settle.Settler  // nil if the journal is off
@@ -69,6 +70,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },
 		SweepPeriod: d.config.SweepPeriod, Activity: store.Activity, Consumers: store.Consumers, Eraser: store.Eraser,
 	}
+	d.openNotifier(comps, store, owner)
 	if comps.ring != nil {
 		comps.admin.DataKeys = comps.ring
 	}
@@ -142,6 +144,7 @@ func (c *components) start(loop *workers.Group) {
 	if c.webhooks != nil {
 		loop.Start("webhook", c.webhooks.Run)
 	}
+	loop.Start("tenant webhooks", c.notifier.Run)
 	loop.Start("census", c.afterTenantsLoad(c.usageScan.Run))
 	if c.reconciler != nil {
 		loop.Start("journal", c.afterTenantsLoad(c.reconciler.Run))

@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 	quotas "github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
 )
 
 // openLeaseMonitor creates the monitor that marks claims as in doubt when their leases expire, and
@@ -46,6 +47,22 @@ func (d *daemon) openLeaseMonitor(comps *components, store *stores.Store, owner 
 	}
 	comps.leaseMonitor, err = doubt.New(c)
 	return err
+}
+
+// openNotifier creates the job that delivers claims in doubt to the tenants' own webhooks.
+func (d *daemon) openNotifier(comps *components, store *stores.Store, owner string) {
+	comps.admin.Webhooks = doubt.Network{Allow: d.config.TenantWebhookHosts()}
+	comps.notifier = doubt.NewNotifier(doubt.NotifierConfig{
+		Store: comps.store, Registry: store.Registry, Network: comps.admin.Webhooks, Owner: owner, Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
+		Receivers: func() (all []doubt.Receiver) {
+			for t := range comps.directory.Table().Tenants() {
+				if t.Webhook != nil && t.State != registry.TenantDeleting {
+					all = append(all, doubt.Receiver{Tenant: t.ID, Name: t.Name, Webhook: *t.Webhook})
+				}
+			}
+			return all
+		},
+	})
 }
 
 func (t *telemetry) registerLeaseMonitor(comps *components) error {

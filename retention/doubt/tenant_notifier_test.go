@@ -1,0 +1,268 @@
+package doubt_test
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/retention/doubt"
+	"github.com/warifu/warifu/retention/webhook"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// team is a tenant's receiver. It checks that each message is signed with the tenant's own secret.
+type team struct {
+	doubt.Receiver
+	respond atomic.Pointer[func(*http.Request, *doubt.Event) int]
+
+	mu       sync.Mutex
+	accepted map[string]int // by event ID
+}
+
+func newTeam(t *testing.T, id claim.TenantID) *team {
+	t.Helper()
+	tm := &team{accepted: map[string]int{}}
+	secret, name := webhook.NewSecretText(), fmt.Sprint("team-", id)
+	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(secret, "whsec_"))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return
+		}
+		mac := hmac.New(sha256.New, key)
+		_, _ = fmt.Fprintf(mac, "%s.%s.%s", r.Header.Get("Webhook-Id"), r.Header.Get("Webhook-Timestamp"), body)
+		var e doubt.Event
+		if json.Unmarshal(body, &e) != nil || e.Data.Tenant != name || e.Data.TenantID != "" ||
+			r.Header.Get("Webhook-Signature") != "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)) {
+			t.Errorf("%s got %s with %v", name, body, r.Header)
+		}
+		if status := (*tm.respond.Load())(r, &e); status != http.StatusOK {
+			w.WriteHeader(status)
+			return
+		}
+		tm.mu.Lock()
+		defer tm.mu.Unlock()
+		tm.accepted[e.Data.EventID]++
+	}))
+	t.Cleanup(server.Close)
+	tm.Receiver = doubt.Receiver{Tenant: id, Name: name, Webhook: registry.Webhook{ID: registry.NewID(), URL: server.URL, Secret: secret}}
+	tm.respondWith(http.StatusOK)
+	return tm
+}
+
+func (tm *team) respondWith(status int) {
+	tm.respond.Store(new(func(*http.Request, *doubt.Event) int { return status }))
+}
+
+func (tm *team) counts() (events, messages int) {
+	tm.mu.Lock()
+	defer tm.mu.Unlock()
+	for _, n := range tm.accepted {
+		messages += n
+	}
+	return len(tm.accepted), messages
+}
+
+func (tm *team) await(t *testing.T, want int) {
+	t.Helper()
+	poll.Eventually(t, fmt.Sprint(tm.Name, " to accept ", want, " claims"), func() bool { events, _ := tm.counts(); return events == want })
+}
+
+// doubtful puts n claims of a tenant in doubt.
+func (w *world) doubtful(t *testing.T, tenant claim.TenantID, prefix string, n int) []claim.Record {
+	t.Helper()
+	reqs := make([]claim.Request, n)
+	for i := range reqs {
+		reqs[i] = request(fmt.Sprint(prefix, i), hold)
+		reqs[i].Key.Tenant = tenant
+	}
+	records := w.claim(t, reqs...)
+	w.clock.Advance(lease)
+	for i := range records {
+		records[i] = w.swap(t, claim.PutInDoubt, &records[i])
+	}
+	return records
+}
+
+func (w *world) swap(t *testing.T, kind claim.SwapKind, r *claim.Record) claim.Record {
+	t.Helper()
+	found, err := w.store.Replace(t.Context(), []claim.Swap{claim.NewSwap(kind, r, nil)})
+	if err != nil || !found[0].Applied {
+		t.Fatal(found, err)
+	}
+	return found[0].Record
+}
+
+func (w *world) notifier(owner string, teams ...*team) doubt.NotifierConfig {
+	return doubt.NotifierConfig{
+		Store: w.store, Registry: w.registry, Network: doubt.Network{Allow: []string{"127.0.0.1"}}, Owner: owner, Clock: w.clock.Now,
+		Pause: func(ctx context.Context, d time.Duration) error {
+			return backoff.Sleep(ctx, min(d, 20*time.Millisecond))
+		},
+		Receivers: func() (all []doubt.Receiver) {
+			for _, tm := range teams {
+				tm.mu.Lock()
+				all = append(all, tm.Receiver)
+				tm.mu.Unlock()
+			}
+			return all
+		},
+	}
+}
+
+func start(t *testing.T, cfg doubt.NotifierConfig) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = doubt.NewNotifier(cfg).Run(ctx) })
+	stop = func() { cancel(); running.Wait() }
+	t.Cleanup(stop)
+	return stop
+}
+
+func (w *world) awaitStatus(t *testing.T, tm *team, what string, ok func(doubt.Status) bool) {
+	t.Helper()
+	poll.Eventually(t, what, func() bool {
+		s, err := doubt.ReadStatus(t.Context(), w.registry, &tm.Receiver)
+		return err == nil && s.CheckedAt != 0 && ok(s)
+	})
+}
+
+func TestAStuckReceiverDelaysNoOtherAndLosesNothing(t *testing.T) {
+	t.Parallel()
+	w, stuck, healthy := newWorld(t), newTeam(t, 1), newTeam(t, 2)
+	asked, recovered := make(chan struct{}, 1), make(chan struct{})
+	stuck.respond.Store(new(func(r *http.Request, _ *doubt.Event) int {
+		select {
+		case asked <- struct{}{}:
+		default:
+		}
+		select {
+		case <-recovered:
+			return http.StatusOK
+		case <-r.Context().Done():
+			return http.StatusGatewayTimeout
+		}
+	}))
+	w.doubtful(t, 1, "flood-", 10_000)
+	w.clock.Advance(time.Hour) // the watermark may now pass all of them
+	start(t, w.notifier("server-1", stuck, healthy))
+	<-asked
+	w.doubtful(t, 2, "few-", 3)
+	healthy.await(t, 3)
+	if events, _ := stuck.counts(); events != 0 || w.full(t) != 0 {
+		t.Errorf("the stuck receiver accepted %d claims, and the operator's outbox has %d rows", events, w.full(t))
+	}
+	close(recovered)
+	stuck.await(t, 10_000)
+	if _, messages := stuck.counts(); messages != 10_000 {
+		t.Errorf("sent %d messages", messages)
+	}
+}
+
+// crashable is a registry that a crashed server cannot reach.
+type crashable struct {
+	registry.Registry
+	crashed atomic.Bool
+}
+
+func (c *crashable) Unlease(ctx context.Context, name string, fence claim.Fence) error {
+	if c.crashed.Load() {
+		return context.Canceled
+	}
+	return c.Registry.Unlease(ctx, name, fence)
+}
+
+func (c *crashable) PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error {
+	if c.crashed.Load() {
+		return context.Canceled
+	}
+	return c.Registry.PutNote(ctx, name, doc, ttl)
+}
+
+func TestDeliveriesSurviveAnOutageAndACrash(t *testing.T) {
+	t.Parallel()
+	w, tm := newWorld(t), newTeam(t, 1)
+	first, reg := w.notifier("server-1", tm), &crashable{Registry: w.registry}
+	first.Registry = reg
+	stop := start(t, first)
+	early := w.doubtful(t, 1, "early-", 2)
+	w.awaitStatus(t, tm, "the first deliveries", func(s doubt.Status) bool { return s.Pending == 0 && s.DeliveredAt != 0 })
+	tm.await(t, 2)
+
+	tm.respondWith(http.StatusServiceUnavailable)
+	late := w.doubtful(t, 1, "late-", 10)
+	w.clock.Advance(30 * 24 * time.Hour)
+	w.awaitStatus(t, tm, "the failure to show", func(s doubt.Status) bool {
+		return s.Pending == 10 && s.FailingSince != 0 && strings.Contains(s.Error, "503") && s.Through >= early[0].EndedAt
+	})
+	reg.crashed.Store(true)
+	stop()
+
+	w.swap(t, claim.Forget, &late[0])
+	tm.respondWith(http.StatusOK)
+	start(t, w.notifier("server-2", tm))
+	w.clock.Advance(time.Minute)
+	w.awaitStatus(t, tm, "the failure to clear", func(s doubt.Status) bool { return s.Pending == 0 && s.FailingSince == 0 && s.Error == "" })
+	if events, messages := tm.counts(); events != 11 || messages != 11 {
+		t.Errorf("got %d messages for %d claims, want one for each that is still in doubt", messages, events)
+	}
+}
+
+func TestRefusedMessagesHoldUpNoOthers(t *testing.T) {
+	t.Parallel()
+	w, tm := newWorld(t), newTeam(t, 1)
+	tm.respond.Store(new(func(_ *http.Request, e *doubt.Event) int {
+		if strings.HasPrefix(e.Data.EventID, "poison") {
+			return http.StatusBadRequest
+		}
+		return http.StatusOK
+	}))
+	w.doubtful(t, 1, "poison-", 9)
+	w.doubtful(t, 1, "good-", 5)
+	w.clock.Advance(time.Hour)
+	start(t, w.notifier("server-1", tm))
+	start(t, w.notifier("server-2", tm))
+	w.awaitStatus(t, tm, "the others to be delivered", func(s doubt.Status) bool { return s.Pending == 9 })
+
+	// A changed webhook gets only what is pending.
+	moved := newTeam(t, 1)
+	tm.mu.Lock()
+	tm.Webhook.URL, tm.Webhook.Secret = moved.Webhook.URL, moved.Webhook.Secret
+	tm.mu.Unlock()
+	w.awaitStatus(t, tm, "the rest to be delivered", func(s doubt.Status) bool { return s.Pending == 0 })
+	_, before := tm.counts()
+	if _, after := moved.counts(); before != 5 || after != 9 {
+		t.Errorf("the old URL accepted %d messages, and the new one %d", before, after)
+	}
+}
+
+func TestTheWatermarkAllowsForLateMarks(t *testing.T) {
+	t.Parallel()
+	w, tm := newWorld(t), newTeam(t, 1)
+	tm.Webhook.OmitEventIDs = true
+	start(t, w.notifier("server-1", tm))
+	w.awaitStatus(t, tm, "a search", func(doubt.Status) bool { return true })
+	w.clock.Advance(time.Hour)
+	now := claim.FromTime(w.clock.Now())
+	w.awaitStatus(t, tm, "another search", func(s doubt.Status) bool { return s.CheckedAt == now })
+	if s, _ := doubt.ReadStatus(t.Context(), w.registry, &tm.Receiver); now.Sub(s.Through) < time.Minute {
+		t.Errorf("the watermark is only %v behind", now.Sub(s.Through))
+	}
+	w.doubtful(t, 1, "omitted-", 2)
+	poll.Eventually(t, "two messages without event IDs", func() bool { events, messages := tm.counts(); return events == 1 && messages == 2 })
+}

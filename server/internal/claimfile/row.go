@@ -1,0 +1,80 @@
+package claimfile
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// Action is the decision about a claim.
+type Action uint8
+
+// The actions.
+const (
+	Undecided Action = iota // the cell is empty
+	Skip
+	Resolve
+	Retry
+	Reject
+)
+
+var actions = map[string]Action{"": Undecided, "skip": Skip, "resolve": Resolve, "retry": Retry, "reject": Reject}
+
+// Row is one row of a file.
+type Row struct {
+	Line uint32
+	// Problem says why the row cannot be used. Key and Fence are then set if they are known.
+	Problem             string
+	Key                 claim.Key
+	Fence               claim.Fence
+	Action              Action
+	Result, ContentType string
+}
+
+// quotedRunesMax limits how much of a cell a problem quotes.
+const quotedRunesMax = 80
+
+// parseRow returns false for a line that is no row: a blank one, or a repeated header.
+func (p *Position) parseRow(cells []string) (row Row, ok bool) {
+	for i := range cells {
+		cells[i] = cleanCell(cells[i])
+	}
+	get := func(column string) string {
+		if i, ok := p.Columns[column]; ok && i >= 0 && i < len(cells) {
+			return cells[i]
+		}
+		return ""
+	}
+	key := get(columnKey)
+	if !slices.ContainsFunc(cells, func(s string) bool { return s != "" }) || columnName(key) == columnKey {
+		return row, false
+	}
+	if row.Key, row.Fence, ok = parseRowKey(key); !ok {
+		return Row{Problem: p.keyProblem(key, len(cells))}, true
+	}
+	for _, shown := range [][2]string{{columnEventID, row.Key.EventID}, {columnConsumer, row.Key.Consumer}, {columnFence, fenceText(row.Fence)}} {
+		column, value := shown[0], shown[1]
+		if _, present := p.Columns[column]; present && !shows(get(column), value) {
+			row.Problem = fmt.Sprintf("%s is %.*q, but the row was exported with %.*q; restore it, sort only whole rows, and save the file as UTF-8",
+				column, quotedRunesMax, get(column), quotedRunesMax, cell(value))
+			return row, true
+		}
+	}
+	if row.Action, ok = actions[strings.ToLower(get(columnAction))]; !ok {
+		row.Problem = fmt.Sprintf("action is %.*q; write resolve, retry, reject or skip, or leave it empty", quotedRunesMax, get(columnAction))
+	}
+	row.Result, row.ContentType = strings.TrimPrefix(get(columnResult), textMarker), get(columnContentType)
+	return row, true
+}
+
+func (p *Position) keyProblem(key string, cells int) string {
+	switch {
+	case cells != p.Width:
+		return fmt.Sprintf("the header has %d cells and this row has %d; quote cells that contain the separator, or delete the row", p.Width, cells)
+	case key == "":
+		return columnKey + " is empty; delete the row, or copy it again from the exported file"
+	}
+	return columnKey + " is damaged; copy the row again from the exported file"
+}
