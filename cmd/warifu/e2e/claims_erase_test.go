@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -25,7 +27,15 @@ func TestClaimsErase(t *testing.T) {
 	erase(0, "runs again", "e", "--dry-run")
 	erase(exit.Declined, "runs again", "e")
 	erase(exit.Conflict, "", "e", "--yes", "--expected-fence", "1")
-	erase(0, "no record", "other", "--yes")
+	erase(exit.NotFound, "nothing matched", "other", "--yes")
+	for _, args := range [][]string{
+		{"erase", "pya", "e"}, {"erase", "pya", "e", "--dry-run"}, {"forget-all", "pya", "--states", "COMPLETED"}, {"retry-all", "pay", "--states", "IN_DOUBT"},
+	} {
+		o := f.warifu(slices.Concat([]string{"claims"}, args, []string{"--reason", "case 1", "--yes"})...)
+		if o.Want(t, exit.NotFound, "", "nothing matched"); strings.Contains(o.Stdout, "erased") {
+			t.Errorf("%v printed %q", args, o.Stdout)
+		}
+	}
 	want("DECISION_DUPLICATE")
 	erase(0, "runs again", "e", "--yes")
 	f.warifu("claims", "explain", "e").Want(t, 0, "the event was erased", "")

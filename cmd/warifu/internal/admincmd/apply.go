@@ -35,6 +35,8 @@ are reset to their defaults. 'warifu export' prints such a file.
           scopes: [claim, read]
           consumer_prefix: inv
           expires: 2030-01-01
+      webhook:                   # receives the tenant's claims in doubt
+        url: https://shop.example.com/warifu
   consumers: []                  # consumers of the API key's tenant, or of --tenant
   keys: []                       # keys of that tenant
 
@@ -42,6 +44,9 @@ A key is created unless an active key already has the same name, scopes, consume
 prefix and expiry. A rotated key still matches. The secret of a new key is written
 only to [TENANT.]NAME.ID.key in the --keys directory. The file cannot declare
 platform admin keys.
+
+The secret of a new webhook is written to [TENANT.]webhook.VERSION.secret in the same
+directory. With --prune, 'webhook: {}' deletes a tenant's webhook.
 
 Nothing is deleted without --prune. With it, the command deletes the consumers and
 revokes the keys that are missing from a tenant's lists. An empty list, such as
@@ -66,7 +71,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	a.bind(sys, cmd)
 	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file` to apply, or - for standard input (required)")
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete consumers and revoke keys that are missing from the file's lists")
-	cmd.Flags().StringVar(&a.keyDir, "keys", "", "`directory` for the secrets of new keys (required if a key is created)")
+	cmd.Flags().StringVar(&a.keyDir, "keys", "", "`directory` for the secrets of new keys and webhooks (required if one is created)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if file == "" {
 			return exit.Usagef("--file is required")
@@ -92,6 +97,7 @@ type applier struct {
 	keyDir      string
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
+	webhookAPI  warifuv1connect.WebhookServiceClient
 }
 
 func (a *applier) bind(sys *system.System, cmd *cobra.Command) {
@@ -110,6 +116,7 @@ func (a *applier) connect() error {
 	if err != nil {
 		return err
 	}
+	a.webhookAPI = warifuv1connect.NewWebhookServiceClient(c)
 	a.tenantAPI, a.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
 	return nil
 }
@@ -145,6 +152,11 @@ func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, 
 			return nil, err
 		}
 	}
+	webhook, err := a.compareWebhook(ctx, tenant, exists, wanted.Webhook, prune)
+	if err != nil {
+		return nil, err
+	}
+	steps = append(steps, webhook...)
 	if wanted.Keys == nil {
 		return steps, nil
 	}

@@ -26,6 +26,7 @@ type step struct {
 	Consumer string        `json:"consumer,omitempty"`
 	Key      string        `json:"key,omitempty"` // the API key's name
 	KeyID    string        `json:"keyId,omitempty"`
+	Webhook  bool          `json:"webhook,omitempty"`
 	File     string        `json:"file,omitempty"` // path of a new key's secret
 	Fields   []fieldChange `json:"fields,omitempty"`
 	Done     bool          `json:"done"`
@@ -57,6 +58,8 @@ func (s *step) name() string {
 	switch {
 	case s.Consumer != "":
 		return "consumer " + prefix + output.Plain(s.Consumer)
+	case s.Webhook:
+		return strings.TrimSpace("webhook " + output.Plain(s.Tenant))
 	case s.KeyID != "":
 		return fmt.Sprintf("key %s%s (%s)", prefix, output.OrDash(output.Plain(s.Key)), output.Plain(s.KeyID))
 	case s.Key != "":

@@ -23,6 +23,7 @@ type declaration struct {
 type declaredLists struct {
 	Consumers []declaredConsumer `yaml:"consumers"`
 	Keys      []declaredKey      `yaml:"keys"`
+	Webhook   *declaredWebhook   `yaml:"webhook"`
 }
 
 // declaredTenant shares its field names with the server's configuration file where possible.
@@ -96,7 +97,7 @@ func parseDeclaration(text []byte) (*declaration, error) {
 
 func (d *declaration) check() error {
 	var errs []error
-	if d.Tenants == nil && d.Consumers == nil && d.Keys == nil {
+	if d.Tenants == nil && d.Consumers == nil && d.Keys == nil && d.Webhook == nil {
 		errs = append(errs, errors.New("the file declares no tenants, consumers or keys"))
 	}
 	seen := map[string]bool{}

@@ -178,10 +178,10 @@ func (a *applier) revokeKeyStep(tenantName string, k *warifuv1.Key) *step {
 // prepareKeyDir checks that new secrets can be saved, before any change is applied.
 func (a *applier) prepareKeyDir(steps []*step) error {
 	switch {
-	case !slices.ContainsFunc(steps, func(s *step) bool { return s.Action == stepCreate && s.Key != "" }):
+	case !slices.ContainsFunc(steps, func(s *step) bool { return s.Action == stepCreate && (s.Key != "" || s.Webhook) }):
 		return nil
 	case a.keyDir == "":
-		return exit.Usagef("--keys is required: name a directory for the secrets of the new keys; nothing was changed")
+		return exit.Usagef("--keys is required: name a directory for the secrets of the new keys and webhooks; nothing was changed")
 	}
 	return system.PrepareKeyDir(a.keyDir)
 }

@@ -32,6 +32,7 @@ the downstream system, then use 'resolve' if the work happened or 'retry' if it 
   warifu claims retry payments order-1042 --reason "the provider has no such charge"`,
 	}
 	cmd.AddCommand(newClaimsExplain(sys), newClaimsGet(sys), newClaimsList(sys), newClaimsHash(sys), newClaimsErase(sys))
+	cmd.AddCommand(newClaimsExport(sys), newClaimsResolveFile(sys))
 	for _, verb := range []claimVerb{resolveVerb, retryVerb, forgetVerb} {
 		cmd.AddCommand(newClaimAction(sys, verb), newBulkClaimAction(sys, verb))
 	}

@@ -2,6 +2,7 @@ package admincmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -10,6 +11,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
@@ -28,7 +30,10 @@ event. If the event is delivered again, it runs again. A background job removes 
 event ID itself, by default within about an hour.
 
 The command needs the admin:tenant scope, and fails while a worker holds the lease.
-The audit log keeps the reason, so leave the event ID out of it.`,
+The audit log keeps the reason, so leave the event ID out of it.
+
+If the record has expired, the command erases what is left of the event. If nothing
+matches the consumer and the event ID, the exit code is 5.`,
 		Example: `  warifu claims erase payments order-1042 --dry-run
   warifu claims erase payments order-1042 --reason "case 4711"`,
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
@@ -63,13 +68,20 @@ func (c *eraseCommand) run(ctx context.Context, consumer, eventID string) error 
 	if err != nil {
 		return err
 	}
-	status := fmt.Sprintf("is %s, with fence %d", output.Enum(res.GetState(), "STATE_"), res.GetFence())
-	if res.GetState() == warifuv1.State_STATE_ABSENT {
-		status = "has no record (IDs must match exactly); only rejected deliveries and findings can be left"
+	subject, matched := output.Plain(eventID)+" of "+output.Plain(consumer), eraseMatched(res)
+	switch {
+	case res.GetState() != warifuv1.State_STATE_ABSENT:
+		output.Row(c.sys.Stderr, fmt.Sprintf("%s is %s, with fence %d", subject, output.Enum(res.GetState(), "STATE_"), res.GetFence()))
+	case matched:
+		output.Row(c.sys.Stderr, subject+" has no record, but its deliveries or findings are left")
+	default:
+		output.Row(c.sys.Stderr, subject+" has no record, and no trace of it was found")
 	}
-	output.Row(c.sys.Stderr, fmt.Sprintf("%s of %s %s", output.Plain(eventID), output.Plain(consumer), status))
-	output.Row(c.sys.Stderr, "- "+output.Plain(res.GetWarning()))
+	if matched {
+		output.Row(c.sys.Stderr, "- "+output.Plain(res.GetWarning()))
+	}
 	summary := "dry run: nothing was changed"
+	// The erasure runs even without a match, because servers may still hold traces in their buffers.
 	if !c.change.DryRun {
 		if err := c.change.Confirm(eventID); err != nil {
 			return err
@@ -79,5 +91,12 @@ func (c *eraseCommand) run(ctx context.Context, consumer, eventID string) error 
 		}
 		summary = "erased; job " + output.Plain(res.GetJobId()) + " will remove the event ID"
 	}
+	if !matched && !eraseMatched(res) {
+		return exit.With(exit.NotFound, errors.New("nothing matched; the consumer and the event ID must match exactly; `warifu claims explain` searches all consumers"))
+	}
 	return client.PrintMessage(c.sys, &c.out, res, func(w io.Writer) { output.Row(w, summary) })
+}
+
+func eraseMatched(res *warifuv1.EraseEventResponse) bool {
+	return res.GetState() != warifuv1.State_STATE_ABSENT || res.GetTracesFound()
 }

@@ -23,7 +23,7 @@ func ExportCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export", Short: "Print tenants and consumers as a file for 'warifu apply'", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
 		Long: `Prints a YAML file that 'warifu apply' accepts with no change on this server, and
-that recreates the same tenants and consumers on another.
+that recreates the same tenants, consumers and webhooks on another.
 
 A platform admin key exports every tenant, or the one that --tenant names. A tenant's
 key exports that tenant's consumers, and needs the admin:tenant scope.
@@ -45,6 +45,7 @@ type exporter struct {
 	client      client.Flags
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
+	webhookAPI  warifuv1connect.WebhookServiceClient
 }
 
 func (e *exporter) run(ctx context.Context) error {
@@ -52,6 +53,7 @@ func (e *exporter) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	e.webhookAPI = warifuv1connect.NewWebhookServiceClient(c)
 	e.tenantAPI, e.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
 	d, err := e.read(ctx)
 	if err != nil {
@@ -75,7 +77,9 @@ func (e *exporter) read(ctx context.Context) (*declaration, error) {
 	d := &declaration{}
 	tenants, err := e.tenants(ctx)
 	if exit.CodeOf(err) == exit.Denied { // not a platform admin key
-		d.Consumers, err = e.consumers(ctx, e.client.Tenant())
+		if d.Consumers, err = e.consumers(ctx, e.client.Tenant()); err == nil {
+			d.Webhook, err = e.webhook(ctx, e.client.Tenant())
+		}
 		return d, err
 	}
 	if err != nil {
@@ -88,6 +92,9 @@ func (e *exporter) read(ctx context.Context) (*declaration, error) {
 		}
 		declared := declaredTenant{Name: t.GetName(), Strict: t.GetStrictConsumers(), Note: t.GetNote(), Quotas: declaredQuotasOf(t.GetQuotas())}
 		if declared.Consumers, err = e.consumers(ctx, t.GetName()); err != nil {
+			return nil, fmt.Errorf("tenant %s: %w", output.Plain(t.GetName()), err)
+		}
+		if declared.Webhook, err = e.webhook(ctx, t.GetName()); err != nil {
 			return nil, fmt.Errorf("tenant %s: %w", output.Plain(t.GetName()), err)
 		}
 		d.Tenants = append(d.Tenants, declared)

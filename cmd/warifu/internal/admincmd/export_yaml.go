@@ -51,6 +51,8 @@ func nodeOf(v reflect.Value) *yaml.Node {
 			node.Content = append(node.Content, nodeOf(v.Index(i)))
 		}
 		return node
+	case reflect.Pointer:
+		return nodeOf(v.Elem())
 	case reflect.String:
 		return stringNode(v.String())
 	default:

@@ -142,7 +142,11 @@ func TestAdminRequests(t *testing.T) {
 			if hasFlag(t, args, "reason") {
 				args = append(args, "--reason", "why")
 			}
-			f.do(args...).Want(t, exit.OK, "", "")
+			code := exit.OK
+			if strings.HasSuffix(args[min(1, len(args)-1)], "-all") { // the fake has no claim that matches
+				code = exit.NotFound
+			}
+			f.do(args...).Want(t, code, "", "")
 			f.lastIs(c.want)
 		})
 	}

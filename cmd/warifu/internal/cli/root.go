@@ -99,6 +99,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		admincmd.ApplyCommand(sys), admincmd.AuditCommand(sys), admincmd.ClaimsCommand(sys), admincmd.ConsumersCommand(sys),
 		admincmd.ContextCommand(sys), admincmd.FindingsCommand(sys), admincmd.JobsCommand(sys), admincmd.ResultsCommand(sys),
 		admincmd.ExportCommand(sys), admincmd.SweepCommand(sys), admincmd.TenantsCommand(sys), admincmd.UsageCommand(sys),
+		admincmd.WebhookCommand(sys),
 
 		storecmd.BackupCommand(sys), storecmd.ConformanceCommand(sys), storecmd.JournalCommand(sys), storecmd.MigrateCommand(sys),
 		storecmd.StoreCommand(sys),

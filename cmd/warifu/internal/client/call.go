@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	callAttemptsMax = 3
+	callAttemptsMax  = 3
+	pacedAttemptsMax = 10
 	// retryDelay doubles after each retry. A server can request more, up to retryAfterMax.
 	retryDelay    = 200 * time.Millisecond
 	retryAfterMax = 2 * time.Second
@@ -33,6 +34,17 @@ func Call[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) 
 // CallOnce is like Call for a write without a change ID. It retries only if nothing was applied.
 func CallOnce[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
 	return callWithRetry(ctx, f, do, request, notApplied)
+}
+
+// CallPaced is like Call, but also waits for the tenant's rate limit. Use it for one of many requests
+// in a row, which could otherwise never get past a low limit.
+func CallPaced[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
+	for try := 1; ; try++ {
+		resp, err := Call(ctx, f, do, request)
+		if exit.CodeOf(err) != exit.Quota || try == pacedAttemptsMax || backoff.Sleep(ctx, max(retryDelay, retryAfter(err))) != nil {
+			return resp, err
+		}
+	}
 }
 
 func callWithRetry[Q, A any](

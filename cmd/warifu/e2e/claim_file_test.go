@@ -1,0 +1,80 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
+)
+
+func TestClaimFile(t *testing.T) {
+	t.Parallel()
+	t.Run("embedded", func(t *testing.T) {
+		t.Parallel()
+		f := newFolder(t)
+		resolveFromFile(f, f.dev(), 1500)
+	})
+	t.Run("postgres", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("integration tier: needs PostgreSQL")
+		}
+		t.Parallel()
+		f := newFolder(t)
+		resolveFromFile(f, f.dev("--store-file", f.write("store.url", f.migratedDatabase()+"\n")), 10_000)
+	})
+}
+
+func resolveFromFile(f *folder, server *process, n int) {
+	t := f.t
+	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
+	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "r", "--yes").Want(t, 0, "", "")
+	f.warifu("claims", "export", "--consumer", "pya").Want(t, exit.NotFound, "", "")
+	for first := 0; first < n; first += 500 {
+		items := make([]map[string]any, 500)
+		for i := range items {
+			items[i] = map[string]any{"consumer": "pay", "eventId": fmt.Sprintf("%020d", first+i), "attemptId": attempt(1), "lease": "1s"}
+		}
+		server.call("BatchClaim", map[string]any{"items": items})
+	}
+	last := fmt.Sprintf("%020d", n-1)
+	poll.Eventually(t, "the last lease to expire", func() bool { return f.warifu("claims", "export", "--consumer", "pay", "--prefix", last).Code == 0 })
+	f.warifu("claims", "export", f.path("doubt.csv")).Want(t, 0, "", fmt.Sprint(n))
+	f.warifu("claims", "export", f.path("doubt.csv")).Want(t, exit.Conflict, "", "")
+	exported, err := os.ReadFile(f.path("doubt.csv"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := strings.SplitAfter(string(exported), "\n")[:n+1]
+	lines[1] = "retry" + lines[1]
+	file := strings.Join(lines, "")
+	run := func(text string, code int, stderr, want string, more ...string) {
+		t.Helper()
+		o := f.warifu(append([]string{"claims", "resolve-file", f.write("decided.csv", text), "--reason", "r", "-o", "json"}, more...)...)
+		o.Want(t, code, "", stderr)
+		var r struct{ Resolved, Retried, AlreadyResolved int }
+		if err := json.Unmarshal([]byte(o.Stdout), &r); want != "" && (err != nil || fmt.Sprint(r) != want) {
+			t.Fatalf("got %.500s, want %s", o.Stdout, want)
+		}
+	}
+	all := []string{"--default-action", "resolve", "--yes"}
+	run(string(exported), exit.NotFound, "no row has an action", "{0 0 0}", "--yes")
+	run(strings.Replace(file, "text:"+last, fmt.Sprint(n-1), 1), exit.Usage, fmt.Sprint("line ", n+1), "{0 0 0}", all...)
+	run(file+lines[2], exit.Usage, "line 3 lists the same claim", "{0 0 0}", all...)
+	run(file, exit.Declined, "to retry: 1", "")
+	run(file, 0, "", fmt.Sprintf("{%d 1 0}", n-1), append(all, "--dry-run")...)
+	run(strings.Join(lines[:101], ""), 0, "", "{99 1 0}", all...) // as if it were interrupted
+	if a := server.call("Claim", claimOf("pay", fmt.Sprintf("%020d", 0), 2)); a.Decision != "DECISION_GRANTED" {
+		t.Errorf("the retried event: %+v", a)
+	}
+	run(file, 0, "", fmt.Sprintf("{%d 0 100}", n-100), all...)
+	f.warifu("claims", "export").Want(t, exit.NotFound, "", "")
+	run(lines[0]+"retry"+lines[2], exit.Conflict, "line 2", "{0 0 0}", "--yes")
+	if n < 10_000 { // a rate limit that the parts of the file exceed
+		f.warifu("tenants", "update", "dev", "--requests-per-second", "1", "--api-key-file", f.path(operatorKeyFile), "--reason", "r", "--yes").Want(t, 0, "", "")
+	}
+	run(file, 0, "", fmt.Sprintf("{0 0 %d}", n), all...)
+}
