@@ -41,10 +41,10 @@ test.each([
   [["read"], ["Overview", "Claims", "In doubt", "Capacity"]],
   [
     ["read", "resolve", "admin:tenant"],
-    ["Overview", "Claims", "In doubt", "Findings", "Consumers", "API keys", "Usage", "Audit log", "Capacity"],
+    ["Overview", "Claims", "In doubt", "Findings", "Consumers", "API keys", "Usage", "Webhook", "Audit log", "Capacity"],
   ],
   [["claim"], ["Playground"]],
-  [["admin:tenant"], ["Findings", "Consumers", "API keys", "Usage", "Audit log"]],
+  [["admin:tenant"], ["Findings", "Consumers", "API keys", "Usage", "Webhook", "Audit log"]],
   [["admin:platform"], ["Overview", "Tenants"]],
 ])("%j sees %j", (scopes, want) => {
   expect(navItemsFor(session(scopes)).map((p) => p.label)).toEqual(want);

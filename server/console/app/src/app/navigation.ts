@@ -10,6 +10,7 @@ import {
   type LucideIcon,
   PieChart,
   ScrollText,
+  Webhook,
   Workflow,
 } from "lucide-react";
 import { hasScope, type Scope, type Session } from "../api/session";
@@ -23,6 +24,7 @@ interface NavItem {
     | "/consumers"
     | "/keys"
     | "/usage"
+    | "/webhook"
     | "/audit"
     | "/tenants"
     | "/playground"
@@ -41,6 +43,7 @@ const navItems: readonly NavItem[] = [
   { path: "/consumers", label: "Consumers", scope: "admin:tenant", group: "Manage", icon: Workflow },
   { path: "/keys", label: "API keys", scope: "admin:tenant", group: "Manage", icon: KeyRound },
   { path: "/usage", label: "Usage", scope: "admin:tenant", group: "Manage", icon: PieChart },
+  { path: "/webhook", label: "Webhook", scope: "admin:tenant", group: "Manage", icon: Webhook },
   { path: "/audit", label: "Audit log", scope: "admin:tenant", group: "Manage", icon: ScrollText },
   { path: "/tenants", label: "Tenants", scope: "admin:platform", group: "Manage", icon: Building2 },
   { path: "/capacity", label: "Capacity", scope: "read", group: "Tools", icon: Gauge },

@@ -187,6 +187,12 @@ const usage = createRoute({
   component: lazyRouteComponent(() => import("./lazy-routes"), "Usage"),
 });
 
+const webhook = createRoute({
+  getParentRoute: () => root,
+  path: "/webhook",
+  component: lazyRouteComponent(() => import("../webhook/WebhookView"), "WebhookRoute"),
+});
+
 interface AuditSearch extends CommonSearch {
   readonly days?: string | undefined;
 }
@@ -249,6 +255,7 @@ export const router = createRouter({
     consumers,
     keys,
     usage,
+    webhook,
     audit,
     tenants,
     capacity,

@@ -12,10 +12,16 @@ import { outcomeName, stateLabel } from "../format/claim";
 import { applyToFilter, type BulkActionName, emptyTally, statesFor, type Tally, applyToSelection } from "./bulk-requests";
 import { type Filter } from "./filter";
 
-const labels: Readonly<Record<BulkActionName, string>> = { retry: "Retry all", forget: "Forget all" };
+const labels: Readonly<Record<BulkActionName, string>> = { resolve: "Resolve all", retry: "Retry all", forget: "Forget all" };
+
+const warnings: Readonly<Record<BulkActionName, string>> = {
+  resolve: "Each event counts as succeeded, with an empty result. An event that did not take effect will never run.",
+  retry: "Each event is granted to its next claim. An event that already took effect will take effect twice.",
+  forget: "Each event runs again if it is redelivered.",
+};
 
 function allowedStates(action: BulkActionName): readonly State[] {
-  return action === "retry" ? [State.IN_DOUBT] : [State.IN_DOUBT, State.COMPLETED, State.RELEASED];
+  return action === "forget" ? [State.IN_DOUBT, State.COMPLETED, State.RELEASED] : [State.IN_DOUBT];
 }
 
 interface BulkActionsProps {
@@ -24,13 +30,13 @@ interface BulkActionsProps {
   readonly done: () => void;
 }
 
-/** Retries or forgets the selected claims, or all claims that match the filter if none is selected. */
+/** Resolves, retries or forgets the selected claims, or all claims that match the filter if none is selected. */
 export function BulkActions({ filter, selected, done }: BulkActionsProps): ReactNode {
   const [action, setAction] = useState<BulkActionName | null>(null);
   // Once an action has started, closing the dialog must reload the list, even if the action did not finish.
   const [started, setStarted] = useState(false);
   const hasSelection = selected.size > 0;
-  const actions = (["retry", "forget"] as const).filter((a) =>
+  const actions = (["resolve", "retry", "forget"] as const).filter((a) =>
     hasSelection
       ? [...selected.values()].every((c) => allowedStates(a).includes(c.state))
       : filter.consumer !== "" && statesFor(a, filter, allowedStates).length > 0,
@@ -134,11 +140,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
       )}
       {stage === "confirming" && (
         <>
-          <Alert color={action === "forget" ? "red" : "yellow"}>
-            {action === "forget"
-              ? "Each event runs again if it is redelivered."
-              : "Each event is granted to its next claim. An event that already took effect will take effect twice."}
-          </Alert>
+          <Alert color={action === "forget" ? "red" : "yellow"}>{warnings[action]}</Alert>
           <Textarea
             label="Reason"
             required
@@ -158,6 +160,9 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
             {tally.skipped > 0 && `, ${formatCount(tally.skipped)} skipped because they changed in the meantime`}.
           </Text>
         </>
+      )}
+      {(stage === "done" ? handled === 0 : stage === "confirming" && found.matched === 0) && (
+        <Alert color="yellow">Nothing matched, so nothing was changed.</Alert>
       )}
       {error !== null && <ErrorAlert error={error} />}
       <Group justify="flex-end">

@@ -2,7 +2,7 @@ import { useInfiniteQuery } from "@connectrpc/connect-query";
 import { Alert, Button, Group, Loader, Text, TextInput } from "@mantine/core";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { CircleCheck, ListFilter, SearchX } from "lucide-react";
-import { useCallback, useEffect, useMemo, useRef, useState, type ReactNode, type SubmitEvent } from "react";
+import { lazy, Suspense, useCallback, useEffect, useMemo, useRef, useState, type ReactNode, type SubmitEvent } from "react";
 import { hasScope } from "../api/session";
 import { ExampleClaim } from "../components/ExampleClaim";
 import { Empty, Page } from "../components/Page";
@@ -27,6 +27,8 @@ import { ClaimDrawer, type ClaimId } from "./ClaimDrawer";
 import { toRequest, emptyFilter, type Filter, parseFilter, formatFilter } from "./filter";
 import { SavedViews } from "./SavedViews";
 import { ClaimsTable, claimKey } from "./ClaimsTable";
+
+const FileActions = lazy(async () => ({ default: (await import("./FileActions")).FileActions }));
 
 const pageSize = 200;
 
@@ -145,6 +147,14 @@ export function ClaimsView({
       )}
       {assignments.error !== null && <ErrorAlert error={assignments.error} onRetry={assignments.refetch} />}
       {fixed === undefined && <SavedViews filter={filter} onFilter={onFilter} />}
+      {queue !== undefined && (
+        <Suspense fallback={<Group h={30} />}>
+          <FileActions
+            filter={ignoredParams === "" && assignment === "all" && filter.outcomes.length === 0 ? effective : undefined}
+            done={() => void query.refetch()}
+          />
+        </Suspense>
+      )}
       <Group justify="space-between" gap="xs" mih={30} my={-6}>
         <Text size="sm" fw={500} aria-live="polite">
           {query.isPending && "Loading…"}

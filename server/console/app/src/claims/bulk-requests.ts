@@ -1,9 +1,16 @@
 import { type Client, Code, ConnectError } from "@connectrpc/connect";
 import { BulkAction, type ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
-import { type ClaimRecord, State } from "../gen/warifu/v1/claim_pb";
+import { type ClaimRecord, Outcome, State } from "../gen/warifu/v1/claim_pb";
 import { toRequest, type Filter } from "./filter";
 
-export type BulkActionName = "retry" | "forget";
+export type BulkActionName = "resolve" | "retry" | "forget";
+
+const bulkActions = { resolve: BulkAction.COMPLETE, retry: BulkAction.RETRY, forget: BulkAction.FORGET } as const;
+
+/** Resolving in bulk stores a success without a result. */
+function completionFor(action: BulkActionName): { completion?: { outcome: Outcome } } {
+  return action === "resolve" ? { completion: { outcome: Outcome.SUCCEEDED } } : {};
+}
 
 export interface Tally {
   readonly matched: number;
@@ -51,7 +58,8 @@ export async function applyToFilter(
         tenant: job.tenant,
         ...toRequest(job.filter),
         states: [...job.states],
-        action: job.action === "retry" ? BulkAction.RETRY : BulkAction.FORGET,
+        action: bulkActions[job.action],
+        ...completionFor(job.action),
         reason: job.reason,
         dryRun: job.dryRun,
         pageToken,
@@ -94,9 +102,10 @@ export async function applyToSelection(
       reason: job.reason,
     };
     try {
-      await (job.action === "retry"
-        ? admin.resolveClaim({ ...request, resolution: Resolution.RETRY }, { signal })
-        : admin.forgetClaim(request, { signal }));
+      const resolution = job.action === "retry" ? Resolution.RETRY : Resolution.COMPLETE;
+      await (job.action === "forget"
+        ? admin.forgetClaim(request, { signal })
+        : admin.resolveClaim({ ...request, resolution, ...completionFor(job.action) }, { signal }));
       tally = { ...tally, changed: tally.changed + 1 };
     } catch (err) {
       const { code } = ConnectError.from(err);

@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/erasure.proto.
  */
 export const file_warifu_v1_erasure: GenFile = /*@__PURE__*/
-  fileDesc("Chd3YXJpZnUvdjEvZXJhc3VyZS5wcm90bxIJd2FyaWZ1LnYxIoABChFFcmFzZUV2ZW50UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSFgoOZXhwZWN0ZWRfZmVuY2UYBCABKAMSDgoGcmVhc29uGAUgASgJEg8KB2RyeV9ydW4YBiABKAgiZQoSRXJhc2VFdmVudFJlc3BvbnNlEh8KBXN0YXRlGAEgASgOMhAud2FyaWZ1LnYxLlN0YXRlEg0KBWZlbmNlGAIgASgDEg8KB3dhcm5pbmcYAyABKAkSDgoGam9iX2lkGAQgASgJMmAKDkVyYXN1cmVTZXJ2aWNlEk4KCkVyYXNlRXZlbnQSHC53YXJpZnUudjEuRXJhc2VFdmVudFJlcXVlc3QaHS53YXJpZnUudjEuRXJhc2VFdmVudFJlc3BvbnNlIgOQAgJCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_warifu_v1_claim]);
+  fileDesc("Chd3YXJpZnUvdjEvZXJhc3VyZS5wcm90bxIJd2FyaWZ1LnYxIoABChFFcmFzZUV2ZW50UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSFgoOZXhwZWN0ZWRfZmVuY2UYBCABKAMSDgoGcmVhc29uGAUgASgJEg8KB2RyeV9ydW4YBiABKAgiewoSRXJhc2VFdmVudFJlc3BvbnNlEh8KBXN0YXRlGAEgASgOMhAud2FyaWZ1LnYxLlN0YXRlEg0KBWZlbmNlGAIgASgDEg8KB3dhcm5pbmcYAyABKAkSDgoGam9iX2lkGAQgASgJEhQKDHRyYWNlc19mb3VuZBgFIAEoCDJgCg5FcmFzdXJlU2VydmljZRJOCgpFcmFzZUV2ZW50Ehwud2FyaWZ1LnYxLkVyYXNlRXZlbnRSZXF1ZXN0Gh0ud2FyaWZ1LnYxLkVyYXNlRXZlbnRSZXNwb25zZSIDkAICQjVaM2dpdGh1Yi5jb20vd2FyaWZ1L3dhcmlmdS9hcGkvZ2VuL3dhcmlmdS92MTt3YXJpZnV2MWIGcHJvdG8z", [file_warifu_v1_claim]);
 
 /**
  * @generated from message warifu.v1.EraseEventRequest
@@ -98,6 +98,14 @@ export type EraseEventResponse = Message<"warifu.v1.EraseEventResponse"> & {
    * @generated from field: string job_id = 4;
    */
   jobId: string;
+
+  /**
+   * Whether the event has no record, but a delivery, finding, assignment or queued webhook names
+   * it. If this is false and the state is STATE_ABSENT, nothing matched the request.
+   *
+   * @generated from field: bool traces_found = 5;
+   */
+  tracesFound: boolean;
 };
 
 /**

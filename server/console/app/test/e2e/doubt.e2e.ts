@@ -1,0 +1,113 @@
+import { once } from "node:events";
+import { readFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import { type AddressInfo } from "node:net";
+import { type Page } from "playwright-core";
+import { beforeAll, expect, test } from "vitest";
+import { Decision, OnLeaseLoss, State } from "../../src/gen/warifu/v1/claim_pb";
+import { newWorld, Visitor, type World } from "./world";
+
+let world: World;
+beforeAll(async () => {
+  world = await newWorld({ args: ["--tenant-webhook-allow-hosts", "127.0.0.1"] });
+  return () => world.stop();
+});
+
+/** Puts the events 0000, 0001 and so on in doubt. */
+async function putInDoubt(consumer: string, count: number): Promise<void> {
+  const { claims, tenant, admin } = world.api();
+  await tenant.putConsumer({ name: consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
+  const ids = Array.from({ length: count }, (_, i) => String(i).padStart(4, "0"));
+  for (let first = 0; first < count; first += 500) {
+    const batch = ids.slice(first, first + 500);
+    await claims.batchClaim({
+      items: batch.map((eventId) => ({ consumer, eventId, attemptId: crypto.randomUUID(), lease: { seconds: 1n } })),
+    });
+  }
+  const last = { consumer, eventIdPrefix: ids.at(-1) ?? "", states: [State.IN_DOUBT] };
+  await expect.poll(async () => (await admin.listClaims(last)).claims.length, { timeout: 20_000 }).toBe(1);
+}
+
+async function submit(page: Page, button: string): Promise<void> {
+  await page.getByRole("dialog").last().getByLabel("Reason").fill("a test");
+  await page.getByRole("button", { name: button, exact: true }).click();
+}
+
+function upload(page: Page, text: string): Promise<void> {
+  return page.getByLabel("CSV file").setInputFiles({ name: "decided.csv", mimeType: "text/csv", buffer: Buffer.from(text) });
+}
+
+test("claims in doubt are exported, and resolved from the file", async () => {
+  await putInDoubt("file", 1000);
+  const visitor = await Visitor.at(world);
+  const { page } = visitor;
+  await visitor.signIn(world.server.apiKey, "in-doubt?consumer=file");
+  const download = page.waitForEvent("download");
+  await page.getByRole("button", { name: "Export all that match" }).click();
+  const exported = await readFile(await (await download).path(), "utf8");
+  expect(exported).toMatch(/^\ufeffaction,event_id,/);
+  const file = exported.replace("\n,text:0000,", "\nretry,text:0000,");
+
+  await page.getByRole("button", { name: "Resolve from a file…" }).click();
+  await upload(page, `${file.replace("text:0998", "998")}${file.split("\n")[2] ?? ""}`);
+  await page.getByText("Line 1000 (0998):").waitFor();
+  await page.getByText("line 3 lists the same claim").waitFor();
+  await page.getByRole("dialog").getByLabel("Reason").fill("a test");
+  expect(await page.getByRole("button", { name: "Apply" }).isDisabled()).toBe(true);
+  await visitor.picture("file-invalid");
+  await upload(page, file);
+  await page.getByLabel("Rows without an action").selectOption("resolve");
+  await page.getByText("999 to resolve, 1 to retry").waitFor();
+  await submit(page, "Apply");
+  await page.getByText("999 resolved, 1 retried").waitFor();
+  await page.getByRole("button", { name: "Done" }).click();
+  await page.getByText("No matching claims").waitFor();
+
+  await page.getByRole("button", { name: "Export all that match" }).click();
+  await page.getByText("nothing was exported").waitFor();
+  await page.getByRole("button", { name: "Resolve from a file…" }).click();
+  await upload(page, file);
+  await page.getByText("1 already resolved, 999 skipped").waitFor();
+  await visitor.leave();
+});
+
+test("a team adds a webhook, sees that it fails, and resolves all claims that match", async ({ onTestFinished }) => {
+  let status = 200;
+  const receiver = createServer((_, response) => response.writeHead(status, { connection: "close" }).end()).listen(0, "127.0.0.1");
+  onTestFinished(() => void receiver.close());
+  await once(receiver, "listening");
+  const visitor = await Visitor.at(world);
+  const { page } = visitor;
+  await visitor.signIn(world.server.apiKey, "webhook");
+  await page.getByRole("button", { name: "Add a webhook" }).click();
+  await page.getByLabel("URL").fill(`http://127.0.0.1:${(receiver.address() as AddressInfo).port}/hook`);
+  await submit(page, "Save");
+  await page.getByText(/^whsec_/).waitFor();
+  await page.getByRole("button", { name: "Done" }).click();
+  await page.getByRole("button", { name: "Send a test message" }).click();
+  await page.getByText("accepted the test message").waitFor();
+  status = 503;
+  await putInDoubt("hook", 1);
+  const failing = page.getByText("Deliveries have been failing since");
+  const reloaded = async (): Promise<boolean> => {
+    await page.reload();
+    await page.getByRole("button", { name: "Delete…" }).waitFor();
+    return failing.isVisible();
+  };
+  await expect.poll(reloaded, { timeout: 30_000, interval: 1000 }).toBe(true);
+  await visitor.picture("webhook");
+  await page.getByRole("button", { name: "Delete…" }).click();
+  await submit(page, "Delete");
+  await page.getByText("No webhook yet").waitFor();
+
+  await page.goto(`${visitor.base}in-doubt?consumer=hook`);
+  await page.getByRole("button", { name: "Resolve all that match…" }).click();
+  await submit(page, "Resolve all");
+  await page.getByText("1 changed").waitFor();
+  const again = await world.api().claims.claim({ consumer: "hook", eventId: "0000", attemptId: crypto.randomUUID() });
+  expect(again.decision).toBe(Decision.DUPLICATE);
+  await page.reload();
+  await page.getByRole("button", { name: "Resolve all that match…" }).click();
+  await page.getByText("Nothing matched").waitFor();
+  await visitor.leave();
+});
