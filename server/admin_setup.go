@@ -46,7 +46,7 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 		SignOnKey: func(id string) bool {
 			return cfg.SignOn != nil && slices.ContainsFunc(cfg.SignOn.Grants, func(g console.Grant) bool { return g.KeyID == id })
 		},
-		List: cfg.Store.List, Presence: s.presence, Eraser: p.Eraser, Served: func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) },
+		Webhooks: p.Webhooks, List: cfg.Store.List, Presence: s.presence, Eraser: p.Eraser, Served: func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) },
 	})
 	return err
 }

@@ -122,6 +122,7 @@ func (in *installation) victim() names {
 	}
 	in.bind("victim", n.consumer, "read")
 	in.tokensOf(&n)
+	in.storeWebhook(4)
 	return n
 }
 
@@ -185,6 +186,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"alias": n.consumer + "x",
 	}
 	values["group"] = n.consumer
+	values["url"] = "http://hook.example/" // refused before any lookup
 	if list == "UpdateFindingRequest" {
 		values["id"] = n.finding
 	}

@@ -84,6 +84,8 @@ type Tenant struct {
 	DataKeys []DataKey `json:"data_keys,omitempty"`
 	// GroupBindings are sorted by group.
 	GroupBindings []GroupBinding `json:"group_bindings,omitempty"`
+	// Webhook is nil if the tenant has none. It must not appear in audit entries: see Audited.
+	Webhook *Webhook `json:"webhook,omitempty"`
 }
 
 // PurgedName replaces a tenant's name at the end of its purge.
@@ -105,10 +107,10 @@ type DataKey struct {
 	Shredded claim.Time `json:"shredded_us,omitempty"` // 0 if not shredded
 }
 
-// Audited returns a copy without wrapped keys, for audit entries.
+// Audited returns a copy without wrapped keys and the webhook, for audit entries.
 func (t *Tenant) Audited() Tenant {
 	c := *t
-	c.DataKeys = AuditedKeys(t.DataKeys)
+	c.DataKeys, c.Webhook = AuditedKeys(t.DataKeys), nil
 	return c
 }
 

@@ -39,6 +39,8 @@ are reset to their defaults. 'warifu export' prints such a file.
       groups:                    # see 'warifu groups'
         - name: shop-oncall
           scopes: [read, resolve]
+      webhook:                   # receives the tenant's claims in doubt
+        url: https://shop.example.com/warifu
   consumers: []                  # consumers of the API key's tenant, or of --tenant
   keys: []                       # keys of that tenant
 
@@ -46,6 +48,9 @@ A key is created unless an active key already has the same name, scopes, consume
 prefix and expiry. A rotated key still matches. The secret of a new key is written
 only to [TENANT.]NAME.ID.key in the --keys directory. The file cannot declare
 platform admin keys.
+
+The secret of a new webhook is written to [TENANT.]webhook.VERSION.secret in the same
+directory. With --prune, 'webhook: {}' deletes a tenant's webhook.
 
 Nothing is deleted without --prune. With it, the command removes the consumers, aliases,
 keys and groups that are missing from a tenant's lists. An empty list, such as
@@ -70,7 +75,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	a.bind(sys, cmd)
 	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file` to apply, or - for standard input (required)")
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete consumers, revoke keys and unbind groups that are missing from the file's lists")
-	cmd.Flags().StringVar(&a.keyDir, "keys", "", "`directory` for the secrets of new keys (required if a key is created)")
+	cmd.Flags().StringVar(&a.keyDir, "keys", "", "`directory` for the secrets of new keys and webhooks (required if one is created)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if file == "" {
 			return exit.Usagef("--file is required")
@@ -97,6 +102,7 @@ type applier struct {
 	groupAPI    warifuv1connect.GroupServiceClient
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
+	webhookAPI  warifuv1connect.WebhookServiceClient
 }
 
 func (a *applier) bind(sys *system.System, cmd *cobra.Command) {
@@ -115,6 +121,7 @@ func (a *applier) connect() error {
 	if err != nil {
 		return err
 	}
+	a.webhookAPI = warifuv1connect.NewWebhookServiceClient(c)
 	a.tenantAPI, a.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
 	a.groupAPI = warifuv1connect.NewGroupServiceClient(c)
 	return nil
@@ -158,6 +165,11 @@ func (a *applier) compareLists(ctx context.Context, tenant string, exists bool, 
 		}
 		steps = append(steps, groups...)
 	}
+	webhook, err := a.compareWebhook(ctx, tenant, exists, wanted.Webhook, prune)
+	if err != nil {
+		return nil, err
+	}
+	steps = append(steps, webhook...)
 	if wanted.Keys == nil {
 		return steps, nil
 	}

@@ -28,6 +28,7 @@ type step struct {
 	Key      string        `json:"key,omitempty"` // the API key's name
 	Group    string        `json:"group,omitempty"`
 	KeyID    string        `json:"keyId,omitempty"`
+	Webhook  bool          `json:"webhook,omitempty"`
 	File     string        `json:"file,omitempty"` // path of a new key's secret
 	Fields   []fieldChange `json:"fields,omitempty"`
 	Done     bool          `json:"done"`
@@ -61,6 +62,8 @@ func (s *step) name() string {
 		return "consumer " + prefix + output.Plain(s.Consumer)
 	case s.Group != "":
 		return "group " + prefix + output.Plain(s.Group)
+	case s.Webhook:
+		return strings.TrimSpace("webhook " + output.Plain(s.Tenant))
 	case s.KeyID != "":
 		return fmt.Sprintf("key %s%s (%s)", prefix, output.OrDash(output.Plain(s.Key)), output.Plain(s.KeyID))
 	case s.Key != "":

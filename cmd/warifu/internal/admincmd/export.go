@@ -23,7 +23,7 @@ func ExportCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export", Short: "Print tenants and consumers as a file for 'warifu apply'", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
 		Long: `Prints a YAML file that 'warifu apply' accepts with no change on this server, and
-that recreates the same tenants, consumers and group bindings on another.
+that recreates the same tenants, consumers, group bindings and webhooks on another.
 
 A platform admin key exports every tenant, or the one that --tenant names. A tenant's
 key exports that tenant's consumers and groups, and needs the admin:tenant scope.
@@ -46,6 +46,7 @@ type exporter struct {
 	groupAPI    warifuv1connect.GroupServiceClient
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
+	webhookAPI  warifuv1connect.WebhookServiceClient
 }
 
 func (e *exporter) run(ctx context.Context) error {
@@ -53,6 +54,7 @@ func (e *exporter) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	e.webhookAPI = warifuv1connect.NewWebhookServiceClient(c)
 	e.tenantAPI, e.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
 	e.groupAPI = warifuv1connect.NewGroupServiceClient(c)
 	d, err := e.read(ctx)
@@ -80,7 +82,9 @@ func (e *exporter) read(ctx context.Context) (*declaration, error) {
 	d := &declaration{}
 	tenants, err := e.tenants(ctx)
 	if exit.CodeOf(err) == exit.Denied { // not a platform admin key
-		d.Consumers, err = e.consumers(ctx, e.client.Tenant())
+		if d.Consumers, err = e.consumers(ctx, e.client.Tenant()); err == nil {
+			d.Webhook, err = e.webhook(ctx, e.client.Tenant())
+		}
 		return d, err
 	}
 	if err != nil {
@@ -93,6 +97,9 @@ func (e *exporter) read(ctx context.Context) (*declaration, error) {
 		}
 		declared := declaredTenant{Name: t.GetName(), Strict: t.GetStrictConsumers(), Note: t.GetNote(), Quotas: declaredQuotasOf(t.GetQuotas())}
 		if declared.Consumers, err = e.consumers(ctx, t.GetName()); err != nil {
+			return nil, fmt.Errorf("tenant %s: %w", output.Plain(t.GetName()), err)
+		}
+		if declared.Webhook, err = e.webhook(ctx, t.GetName()); err != nil {
 			return nil, fmt.Errorf("tenant %s: %w", output.Plain(t.GetName()), err)
 		}
 		d.Tenants = append(d.Tenants, declared)

@@ -11,6 +11,7 @@ import {
   PieChart,
   ScrollText,
   Users,
+  Webhook,
   Workflow,
 } from "lucide-react";
 import { hasScope, type Scope, type Session } from "../api/session";
@@ -25,6 +26,7 @@ interface NavItem {
     | "/keys"
     | "/groups"
     | "/usage"
+    | "/webhook"
     | "/audit"
     | "/tenants"
     | "/playground"
@@ -44,6 +46,7 @@ const navItems: readonly NavItem[] = [
   { path: "/keys", label: "API keys", scope: "admin:tenant", group: "Manage", icon: KeyRound },
   { path: "/groups", label: "Groups", scope: "admin:tenant", group: "Manage", icon: Users },
   { path: "/usage", label: "Usage", scope: "admin:tenant", group: "Manage", icon: PieChart },
+  { path: "/webhook", label: "Webhook", scope: "admin:tenant", group: "Manage", icon: Webhook },
   { path: "/audit", label: "Audit log", scope: "admin:tenant", group: "Manage", icon: ScrollText },
   { path: "/tenants", label: "Tenants", scope: "admin:platform", group: "Manage", icon: Building2 },
   { path: "/capacity", label: "Capacity", scope: "read", group: "Tools", icon: Gauge },

@@ -195,6 +195,12 @@ const usage = createRoute({
   component: lazyRouteComponent(() => import("./lazy-routes"), "Usage"),
 });
 
+const webhook = createRoute({
+  getParentRoute: () => root,
+  path: "/webhook",
+  component: lazyRouteComponent(() => import("../webhook/WebhookView"), "WebhookRoute"),
+});
+
 interface AuditSearch extends CommonSearch {
   readonly days?: string | undefined;
 }
@@ -258,6 +264,7 @@ export const router = createRouter({
     keys,
     groups,
     usage,
+    webhook,
     audit,
     tenants,
     capacity,
