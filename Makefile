@@ -47,8 +47,10 @@ TEST_BINARY := $(CURDIR)/.tools/bin/warifu
 # Runs a command beside one shared PostgreSQL, or the one in WARIFU_TEST_POSTGRES.
 WITH_POSTGRES := $(GO) run ./storage/internal/withpostgres
 
-# promtool tests the alert rules.
+# promtool and Prometheus test the alert rules.
 PROMTOOL := .tools/bin/promtool
+PROMETHEUS := .tools/bin/prometheus
+PROMETHEUS_VERSION := 2.34.0
 
 BUF := tools/node_modules/.bin/buf
 BUF_READY := api/tools/node_modules/.package-lock.json
@@ -399,12 +401,26 @@ $(GORELEASER):
 $(CYCLONEDX):
 	@.ci/tool $(CURDIR)/$(@D) github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod $(CYCLONEDX_VERSION)
 
-# Extracted from Debian's package, because installing that would start a Prometheus server.
+# Extracts the target from Debian's package, because installing that would start a Prometheus server.
+define extract_from_prometheus_package
+@echo "== $(@F), from Debian's Prometheus package"
+@mkdir -p $(@D) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
+  { apt-get download -qq prometheus >log 2>&1 || { flock --wait 1200 /var/lib/dpkg apt-get update -qq && apt-get download -qq prometheus; } >log 2>&1 || { cat log >&2; echo "missing: $(@F); apt-get could not download prometheus" >&2; exit 1; }; } && \
+  dpkg -x prometheus_*.deb . && mv usr/bin/$(@F) $(CURDIR)/$@
+endef
+
 $(PROMTOOL):
-	@echo "== promtool, from Debian's Prometheus package"
-	@mkdir -p .tools/bin && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
-	  { apt-get download -qq prometheus >log 2>&1 || { flock --wait 1200 /var/lib/dpkg apt-get update -qq && apt-get download -qq prometheus; } >log 2>&1 || { cat log >&2; echo "missing: promtool; apt-get could not download prometheus" >&2; exit 1; }; } && \
-	  dpkg -x prometheus_*.deb . && mv usr/bin/promtool $(CURDIR)/$(PROMTOOL)
+	$(extract_from_prometheus_package)
+
+$(PROMETHEUS):
+ifeq ($(shell command -v micromamba),)
+	$(extract_from_prometheus_package)
+else
+	@echo "== Prometheus $(PROMETHEUS_VERSION), from conda-forge"
+	@mkdir -p $(@D) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
+	  micromamba create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix "$$dir/env" prometheus=$(PROMETHEUS_VERSION) && \
+	  cp "$$dir/env/bin/prometheus" $@
+endif
 
 $(BUF_READY): api/tools/package.json api/tools/package-lock.json
 	@echo "== npm packages of the code generators"
