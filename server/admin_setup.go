@@ -54,6 +54,7 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
 		Report: func() presence.Report {
 			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load(), Features: presence.Supported}
+			r.NoJournal = cfg.Journal == nil
 			r.ClaimsPerSecond, r.P99Seconds = s.stats.Overview.LatestStep()
 			return r
 		},

@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/grpchealth"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/storage"
 )
 
@@ -67,6 +68,15 @@ func (s *Server) ready(ctx context.Context, p probe) (bool, []readinessCheck) {
 		s.started.Store(true)
 	}
 	return ok, checks
+}
+
+// readyForScrape returns the result of /readyz. Its timeout is short, because a scrape also waits for
+// the store's statistics.
+func (s *Server) readyForScrape() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout/4)
+	defer cancel()
+	ok, _ := s.ready(ctx, probe{})
+	return ok
 }
 
 func (s *Server) processChecks() []readinessCheck {
@@ -139,7 +149,7 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) { writeHealth(w, 
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	p := probeOf(r)
 	ok, checks := s.ready(r.Context(), p)
-	s.writeChecks(w, p, ok, checks)
+	s.writeChecks(r.Context(), w, p, ok, checks)
 }
 
 // startupz reports whether the server has ever been ready.
@@ -148,10 +158,10 @@ func (s *Server) startupz(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		ok, checks = s.ready(r.Context(), p)
 	}
-	s.writeChecks(w, p, ok, checks)
+	s.writeChecks(r.Context(), w, p, ok, checks)
 }
 
-func (s *Server) writeChecks(w http.ResponseWriter, p probe, ok bool, checks []readinessCheck) {
+func (s *Server) writeChecks(ctx context.Context, w http.ResponseWriter, p probe, ok bool, checks []readinessCheck) {
 	var text strings.Builder
 	if p.verbose {
 		for _, c := range checks {
@@ -165,6 +175,7 @@ func (s *Server) writeChecks(w http.ResponseWriter, p probe, ok bool, checks []r
 			}
 		}
 		text.WriteString(s.clockLine())
+		text.WriteString(s.journalLine(ctx, checks))
 	}
 	if ok {
 		text.WriteString("ok\n")
@@ -186,6 +197,22 @@ func (s *Server) clockLine() string {
 		return "[!] clock behind\n"
 	case at.Offset > 0:
 		return "[!] clock ahead\n"
+	}
+	return ""
+}
+
+// journalLine returns the line of /readyz?verbose that tells `warifu doctor` of FAIL_OPEN consumers
+// that some server cannot serve in an outage.
+func (s *Server) journalLine(ctx context.Context, checks []readinessCheck) string {
+	// After a failed check, another wait for the store would only delay the response.
+	failed := slices.ContainsFunc(checks, func(c readinessCheck) bool { return c.err != nil })
+	if s.registry == nil || failed || !s.directory.Table().FailsOpen() {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if missing, _ := presence.JournalMissing(ctx, s.registry); missing { // the store has its own check
+		return "[!] journal missing\n"
 	}
 	return ""
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/codec"
 	"github.com/warifu/warifu/server/internal/streams"
+	"github.com/warifu/warifu/server/internal/tenantmetrics"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -77,6 +78,9 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	mux.Handle("/livez", getOnly(s.livez))
 	mux.Handle("/readyz", getOnly(s.readyz))
 	mux.Handle("/startupz", getOnly(s.startupz))
+	if s.tenantMetrics != nil {
+		mux.Handle(tenantmetrics.Path, getOnly(s.tenantMetrics.ServeHTTP))
+	}
 	api := s.withEarlyReject(codec.ReportUnknownFields(mux, func(method string) { s.stats.Metrics.UnknownFields(method).Inc() }))
 	if cfg.Streams {
 		api = s.streams.Handler(api)

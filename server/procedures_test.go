@@ -175,6 +175,31 @@ func TestNoProcedureRevealsOrChangesAnotherTenant(t *testing.T) {
 	}
 }
 
+// TestTenantMetricsRevealNoOtherTenant is the same check for /v1/metrics, which is not a procedure.
+func TestTenantMetricsRevealNoOtherTenant(t *testing.T) {
+	withTraffic(t, func(r *trafficRig) {
+		victim := r.victim()
+		r.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+		r.prefixKey("intruder with a prefix", "intruder", "secret")
+		r.prefixKey("victim with a prefix", "victim", "public")
+		awaitTrafficFlush()
+		if _, body := r.tenantMetrics("victim", ""); !strings.Contains(body, victim.consumer) {
+			r.t.Fatalf("the victim's own metrics:\n%s", body)
+		}
+		for _, key := range []string{"intruder", "intruder with a prefix", "victim with a prefix"} {
+			if status, body := r.tenantMetrics(key, ""); status != http.StatusOK || strings.Contains(body, victim.consumer) || strings.Contains(body, "victim") {
+				r.t.Errorf("%s: %d\n%s", key, status, body)
+			}
+		}
+		for _, key := range []string{"intruder", "intruder with a prefix"} {
+			status, got := r.tenantMetrics(key, "?tenant=victim")
+			if _, want := r.tenantMetrics(key, "?tenant=nobody"); status != http.StatusNotFound || got != want {
+				r.t.Errorf("%s, of another tenant: %d %s\nof nobody: %s", key, status, got, want)
+			}
+		}
+	})
+}
+
 var readOnly = regexp.MustCompile(`^(Get|List|Lookup|Explain|Plan|Preview)`)
 
 // twoTenants is an installation with the tenants "victim" and "intruder".

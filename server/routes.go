@@ -18,6 +18,7 @@ import (
 	"github.com/warifu/warifu/server/internal/overviewsvc"
 	"github.com/warifu/warifu/server/internal/plansvc"
 	"github.com/warifu/warifu/server/internal/problemsvc"
+	"github.com/warifu/warifu/server/internal/tenantmetrics"
 	"github.com/warifu/warifu/server/overload"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
@@ -29,10 +30,10 @@ func methods() interceptor.Methods {
 	reflection := &interceptor.Method{Name: "ServerReflectionInfo"}
 	return interceptor.Methods{
 		warifuv1connect.ClaimServiceClaimProcedure:         {Name: "Claim", Waits: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Claim},
-		warifuv1connect.ClaimServiceBatchClaimProcedure:    {Name: "BatchClaim", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Claim},
+		warifuv1connect.ClaimServiceBatchClaimProcedure:    {Name: "BatchClaim", Batch: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Claim},
 		warifuv1connect.ClaimServiceCompleteProcedure:      {Name: "Complete", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
-		warifuv1connect.ClaimServiceBatchCompleteProcedure: {Name: "BatchComplete", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
-		warifuv1connect.ClaimServiceExtendProcedure:        {Name: "Extend", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
+		warifuv1connect.ClaimServiceBatchCompleteProcedure: {Name: "BatchComplete", Batch: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
+		warifuv1connect.ClaimServiceExtendProcedure:        {Name: "Extend", Batch: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
 		warifuv1connect.ClaimServiceReleaseProcedure:       {Name: "Release", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
 		// Reconciliation can wait, so its priority is below claims and completions.
 		warifuv1connect.ClaimServiceReconcileProcedure:            {Name: "Reconcile", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
@@ -81,6 +82,7 @@ func (s *Server) register(cfg *Config) error {
 	if s.admin != nil {
 		maps.Copy(table, adminapi.Methods())
 		maps.Copy(table, reportingMethods())
+		table[tenantmetrics.Path] = tenantmetrics.Method()
 	}
 	for _, method := range table {
 		s.stats.Metrics.UnknownFields(method.Name) // export the counter at zero, so that its first increase is visible
@@ -100,7 +102,13 @@ func (s *Server) register(cfg *Config) error {
 		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Quotas: s.quotas, QuotaDefaults: s.quotaDefaults,
 		Metrics: s.stats.Metrics, Meter: s.meter, Stats: &s.stats, StoreTime: s.storeTime,
 	})
-	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
+	chain = append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))
+	s.connect = connect.NewServer(chain...)
+	if s.admin != nil {
+		s.tenantMetrics = tenantmetrics.New(tenantmetrics.Config{
+			Interceptors: chain, Directory: s.directory, Traffic: s.stats.Traffic, Usage: s.usage, QuotaDefaults: s.quotaDefaults,
+		})
+	}
 	s.registerServices(cfg)
 	grpcreflect.Register(s.connect)
 	// With a handler, unknown methods reach the RequestID interceptor, which rejects them.
@@ -141,6 +149,7 @@ func (s *Server) registerServices(cfg *Config) {
 	warifuv1connect.RegisterOverviewServiceHandler(s.connect, overviewsvc.New(overviewsvc.Config{
 		Name: s.name, Directory: s.directory, Quotas: s.quotas, QuotaDefaults: s.quotaDefaults,
 		Overview: s.stats.Overview, Presence: s.presence, Repeats: s.stats.Repeats, Clock: s.clock,
+		Traffic: s.stats.Traffic, Usage: s.usage,
 	}))
 }
 

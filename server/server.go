@@ -24,6 +24,7 @@ import (
 	"github.com/warifu/warifu/server/breaker"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/claimsvc"
+	"github.com/warifu/warifu/server/internal/consumerusage"
 	"github.com/warifu/warifu/server/internal/erasure"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/stats"
@@ -62,6 +63,9 @@ type Server struct {
 	presence *presence.Presence
 	backups  *backup.Keeper // optional
 	name     string         // display name of this server
+
+	usage         *consumerusage.Cache
+	tenantMetrics http.Handler
 
 	logger *slog.Logger
 	meter  *interceptor.Meter
@@ -118,7 +122,7 @@ func New(cfg Config) (*Server, error) {
 		Store: s.store, Directory: s.directory, Syncer: s.syncer, Journal: cfg.Journal,
 		Arbiter: s.arbiter, Breaker: s.breaker, Limiter: s.limiter, Throttle: s.throttle,
 		Streams: func() int { return s.streams.Open() },
-		Ready:   func() bool { return s.running() && !s.draining.Load() },
+		Ready:   s.readyForScrape,
 	}
 	if s.stats.Metrics, err = metrics.New(cfg.Registry, sources, cfg.Version); err != nil {
 		return nil, fmt.Errorf("server: register metrics: %w", err)

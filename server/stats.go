@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/warifu/warifu/server/internal/consumerusage"
 	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/traffic"
@@ -40,6 +41,7 @@ func (s *Server) setUpAdminStats(cfg *Config) (err error) {
 		recorder.StoredBytes = s.quotas.StoredBytes
 	}
 	s.stats.Traffic = traffic.New(recorder)
+	s.usage = consumerusage.NewCache(s.store, s.quotas, s.clock)
 	s.stats.Deliveries = deliveries.New(deliveries.Config{
 		Activity: s.activity, Records: s.store, Clock: s.clock, Logger: cfg.Logger,
 		Tenants: func(yield func(claim.TenantID) bool) {

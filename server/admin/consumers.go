@@ -61,6 +61,7 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 		return nil, fault.InvalidBecause("policy", err.Error())
 	}
 	c := s.consequence(ctx, actor.tenant, row.Name, append(policyChangeNotes(before, &row), s.windowChangeNotes(ctx, before, &row)...))
+	c.Notes = append(c.Notes, s.failOpenNotes(ctx, &row)...)
 	if m.GetChange().GetDryRun() {
 		version := int64(0)
 		if d := actor.declared(actor.tenantID(), m.GetName()); d != nil {
@@ -247,7 +248,7 @@ func (s *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsu
 		return nil, err
 	}
 	rows, cursor := firstPage(actor.consumersOf(actor.tenantID(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
-	res := &warifuv1.ListConsumersResponse{NextPageToken: s.nextPageToken(&p, cursor)}
+	res := &warifuv1.ListConsumersResponse{NextPageToken: s.nextPageToken(&p, cursor), JournalMissing: s.journalMissing(ctx)}
 	for _, c := range rows {
 		res.Consumers = append(res.Consumers, s.consumerMessage(c))
 	}

@@ -27,6 +27,8 @@ type Method struct {
 	// Waits marks a method that can long-poll. Calls that may wait (see Call.Park) have a separate
 	// latency histogram.
 	Waits bool
+	// Batch marks a method whose items can fail while the call succeeds. See Meter.ItemFailed.
+	Batch bool
 	// Class is the priority under overload. The zero value is shed first. Suspended tenants cannot
 	// call methods of class overload.Claim.
 	Class overload.Class

@@ -28,6 +28,7 @@ type Meter struct {
 	table   Methods
 	methods map[*Method]*methodMetrics
 	quotas  map[string]prometheus.Counter // rejections by quota name
+	full    prometheus.Counter
 
 	durations *prometheus.HistogramVec
 }
@@ -45,15 +46,23 @@ func NewMeter(registry prometheus.Registerer, methods Methods, clock func() time
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_quota_refused_total", Help: "Calls and batch items rejected because the tenant exceeded a quota.",
 	}, []string{"quota"})
-	if err := errors.Join(registry.Register(requests), registry.Register(durations), registry.Register(refused)); err != nil {
+	partial := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "warifu_rpc_partial_failures_total",
+		Help: "Failures inside batch RPCs whose status is ok, by the items' status code. An RPC counts as the fraction of its items that failed.",
+	}, []string{"method", "code"})
+	full := prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "warifu_store_full_refused_total", Help: "Calls and batch items rejected because the store's disk is full.",
+	})
+	if err := errors.Join(registry.Register(requests), registry.Register(durations), registry.Register(refused),
+		registry.Register(partial), registry.Register(full)); err != nil {
 		return nil, err
 	}
 	m := &Meter{
-		clock: clock, traced: traced, table: methods, durations: durations,
+		clock: clock, traced: traced, table: methods, durations: durations, full: full,
 		methods: make(map[*Method]*methodMetrics, len(methods)), quotas: map[string]prometheus.Counter{},
 	}
 	for _, method := range methods {
-		m.methods[method] = newMethodMetrics(method, requests, durations)
+		m.methods[method] = newMethodMetrics(method, requests, partial, durations)
 	}
 	for kind := quota.Requests; kind <= quota.Share; kind++ {
 		m.quotas[kind.String()] = refused.WithLabelValues(kind.String())
@@ -99,9 +108,20 @@ func (m *Meter) recordEarlyReject(method *Method, f *fault.Fault, elapsed time.D
 	m.Refused(f)
 }
 
-// Refused counts f if it is a quota error. Handlers call it only for batch items, because Intercept
-// counts the error of a whole call.
+// ItemFailed counts the error of one item of a batch, which Intercept does not see. The item counts
+// as its share of the call, because the size of a batch that fails as a whole is often unknown.
+func (m *Meter) ItemFailed(call *Call, f *fault.Fault) {
+	if call.Method.Batch {
+		m.methods[call.Method].partial[int(f.Code())].Add(1 / float64(max(call.items, 1)))
+	}
+	m.Refused(f)
+}
+
+// Refused counts f if a quota or a full disk caused it. Intercept and ItemFailed call it.
 func (m *Meter) Refused(f *fault.Fault) {
+	if f.Reason == warifuv1.Reason_REASON_STORE_FULL {
+		m.full.Inc()
+	}
 	if f.Reason != warifuv1.Reason_REASON_QUOTA_EXCEEDED {
 		return
 	}
@@ -125,6 +145,7 @@ func (m *Meter) sampledTraceID(ctx context.Context) string {
 type methodMetrics struct {
 	latency, waitLatency histogram                    // waitLatency is for long polls
 	codes                [codesMax]prometheus.Counter // indexed by Connect code; 0 is success
+	partial              [codesMax]prometheus.Counter // likewise, for the items of a batch
 }
 
 type histogram struct {
@@ -137,7 +158,7 @@ func newHistogram(o prometheus.Observer) histogram {
 	return histogram{o, exemplar}
 }
 
-func newMethodMetrics(m *Method, requests *prometheus.CounterVec, durations *prometheus.HistogramVec) *methodMetrics {
+func newMethodMetrics(m *Method, requests, partial *prometheus.CounterVec, durations *prometheus.HistogramVec) *methodMetrics {
 	out := &methodMetrics{latency: newHistogram(durations.WithLabelValues(m.Name))}
 	if m.Waits {
 		out.waitLatency = newHistogram(durations.WithLabelValues(m.Name + "Wait"))
@@ -145,6 +166,9 @@ func newMethodMetrics(m *Method, requests *prometheus.CounterVec, durations *pro
 	out.codes[0] = requests.WithLabelValues(m.Name, "ok")
 	for code := 1; code < codesMax; code++ {
 		out.codes[code] = requests.WithLabelValues(m.Name, connect.Code(code).String())
+		if m.Batch {
+			out.partial[code] = partial.WithLabelValues(m.Name, connect.Code(code).String())
+		}
 	}
 	return out
 }

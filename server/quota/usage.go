@@ -131,6 +131,17 @@ func (q *Quotas) Refresh(ctx context.Context, tenant claim.TenantID) error {
 	return c.countUnfinished(ctx, tenant)
 }
 
+// Read is Usage with the tenant's stored counters read anew. Unlike Refresh, it neither counts the
+// unfinished claims nor prompts Census to.
+func (q *Quotas) Read(ctx context.Context, tenant claim.TenantID) (Usage, error) {
+	if c := q.census.Load(); c != nil {
+		if _, err := c.read(ctx, tenant); err != nil {
+			return Usage{}, err
+		}
+	}
+	return q.cached(q.entry(tenant), &Limits{}), nil
+}
+
 // Recount asks for an urgent audit of a tenant, after many of its records have
 // changed in a way that the counters do not see.
 func (q *Quotas) Recount(tenant claim.TenantID) {

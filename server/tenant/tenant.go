@@ -156,6 +156,18 @@ func (t *Table) TenantByID(id claim.TenantID) (*Tenant, bool) {
 // Tenants returns all tenants in no order, including those that are being deleted.
 func (t *Table) Tenants() iter.Seq[*Tenant] { return maps.Values(t.byID) }
 
+// FailsOpen reports whether any consumer has the failure policy FailOpen.
+func (t *Table) FailsOpen() bool {
+	for _, owner := range t.byID {
+		for _, c := range owner.consumers {
+			if c != nil && c.OnUnavailable == FailOpen {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Writable reports whether background work may store data for a tenant. Data written
 // for a tenant that is being deleted might never be purged.
 func (t *Table) Writable(id claim.TenantID) bool {

@@ -84,23 +84,11 @@ func (s *Service) installationTraffic(ctx context.Context, span time.Duration) (
 
 // trafficResponse fills in everything except the rows by consumer or tenant.
 func trafficResponse(r *traffic.Report) *warifuv1.GetTrafficResponse {
-	total := r.Names.Total()
-	res := &warifuv1.GetTrafficResponse{
+	return &warifuv1.GetTrafficResponse{
 		StartTime: timestamppb.New(r.Start), EndTime: timestamppb.New(r.End), Step: durationpb.New(r.Step),
 		Steps:  uint32(len(r.Steps)), //nolint:gosec // about 200 at most
-		Totals: totals(total),
+		Totals: totals(r.Names.Total()), Series: r.Series(),
 	}
-	for d := range claim.Decision(metrics.Decisions) {
-		if total[d] == 0 {
-			continue
-		}
-		series := &warifuv1.DecisionCounts{Decision: metrics.DecisionLabel(d), Counts: make([]int64, len(r.Steps))}
-		for i := range r.Steps {
-			series.Counts[i] = r.Steps[i][d]
-		}
-		res.Series = append(res.Series, series)
-	}
-	return res
 }
 
 // totals lists the decisions that occurred.

@@ -2,6 +2,8 @@ package claimsvc
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/interceptor"
@@ -31,7 +33,21 @@ func (s *Service) checkQuotas(ctx context.Context, cs *callState, rs []claim.Req
 	if status.Tight() {
 		copy(errs, s.cfg.Quotas.Screen(ctx, trackingReader{s.arbiter.Arbiter, cs}, status, rs[:n]))
 	}
+	if cs.Principal.ConsumerPrefix != "" {
+		hideTenantUsage(errs)
+	}
 	return errs
+}
+
+// hideTenantUsage removes the tenant's totals from the messages of quota errors.
+func hideTenantUsage(errs []error) {
+	for i, err := range errs {
+		if over, ok := errors.AsType[quota.Exceeded](err); ok {
+			f := interceptor.QuotaFault(over)
+			f.Message = fmt.Sprintf("quota exceeded: the tenant has reached its %s quota; nothing was applied; ask the tenant's administrator", over.What)
+			errs[i] = f
+		}
+	}
 }
 
 func (s *Service) limits(t *tenant.Tenant) quota.Limits { return s.cfg.QuotaDefaults.Resolve(t.Limits) }

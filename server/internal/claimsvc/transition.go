@@ -46,7 +46,11 @@ func runTransitionBatch[M any](
 	check func(M, *claim.Transition) *fault.Fault, fail func(int, *fault.Fault), respond func(int, *claim.Reply),
 ) {
 	b := batch[M, claim.Transition, arbiter.Replied]{
-		scratchPool: &transitionScratch, validate: check, fail: fail,
+		scratchPool: &transitionScratch, validate: check,
+		fail: func(i int, f *fault.Fault) {
+			s.cfg.Meter.ItemFailed(interceptor.CallFrom(ctx), f)
+			fail(i, f)
+		},
 		needsRevalidation: func() bool { return s.readGrants(ctx, cs) },
 		execute:           func(ts []claim.Transition) []arbiter.Replied { return s.transition(ctx, cs, ts) },
 		respond: func(i int, _ *claim.Transition, r *arbiter.Replied) *fault.Fault {

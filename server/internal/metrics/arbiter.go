@@ -8,7 +8,7 @@ import (
 
 func arbiterGauges() []scrapedMetric {
 	out := []scrapedMetric{
-		newGauge("warifu_ready", "1 if this server is running and not draining.", func(s *snapshot) float64 { return boolValue(s.src.Ready()) }),
+		newGauge("warifu_ready", "1 if /readyz passes: this server has finished starting and is not draining.", func(s *snapshot) float64 { return boolValue(s.src.Ready()) }),
 		newGauge("warifu_waiters", "Claims waiting for another attempt to finish.", func(s *snapshot) float64 { return float64(s.arbiter.Waiters) }),
 		newGauge("warifu_watched_keys", "Keys that have waiting claims.", func(s *snapshot) float64 { return float64(s.arbiter.WatchedKeys) }),
 		newCounter("warifu_waiters_refused_total", "Claims that returned without waiting because too many were already waiting.", func(s *snapshot) float64 { return float64(s.arbiter.WaitersRefused) }),

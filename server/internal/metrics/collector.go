@@ -28,7 +28,7 @@ type Sources struct {
 	Limiter   *interceptor.Limiter
 	Throttle  *interceptor.Throttle
 	Streams   func() int // returns the number of open streams
-	// Ready reports whether the server is running and not draining.
+	// Ready reports whether the server passes its readiness check.
 	Ready func() bool
 }
 

@@ -21,7 +21,7 @@ func platformGauges() []scrapedMetric {
 		newGauge("warifu_journal_up", "1 if the journal is writable. Otherwise FAIL_OPEN consumers fail closed.", func(s *snapshot) float64 { return boolValue(!s.journal.Broken) }),
 		newGauge("warifu_journal_entries", "Unprotected runs waiting for reconciliation.", func(s *snapshot) float64 { return float64(s.journal.Entries) }),
 		newGauge("warifu_journal_bytes", "Size of the journal.", func(s *snapshot) float64 { return float64(s.journal.Bytes) }),
-		newGauge("warifu_journal_limit_bytes", "Maximum size of the journal.", func(s *snapshot) float64 { return float64(s.journal.BytesMax) }),
+		newGauge("warifu_journal_limit_bytes", "Maximum size of the journal; 0 if the server has none.", func(s *snapshot) float64 { return float64(s.journal.BytesMax) }),
 		newGauge("warifu_journal_oldest_timestamp_seconds", "Time of the oldest journal entry; absent if the journal is empty.", oldestEntry),
 		newCounter("warifu_journal_removed_total", "Journal entries that were reconciled and removed.", func(s *snapshot) float64 { return float64(s.journal.Removed) }),
 		newGauge("warifu_restore_open", "1 if a restore is marked but not accepted. Claims without event_time are not granted for keys that are unknown or were unfinished in the backup.", func(s *snapshot) float64 { return boolValue(s.src.Directory.Table().Restored().Open) }),

@@ -11,7 +11,9 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/consumerusage"
 	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/server/internal/traffic"
 	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/overview"
 	"github.com/warifu/warifu/server/presence"
@@ -30,6 +32,8 @@ type Config struct {
 	Overview      *overview.Meter
 	Presence      *presence.Presence
 	Repeats       *repeats.Meter
+	Traffic       *traffic.Recorder
+	Usage         *consumerusage.Cache
 	Clock         func() time.Time
 }
 
@@ -49,6 +53,9 @@ func (s *Service) GetOverview(ctx context.Context, m *warifuv1.GetOverviewReques
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
+	}
+	if p.ConsumerPrefix != "" {
+		return s.prefixOverview(ctx, actor)
 	}
 	series, counted := s.cfg.Overview.Tenant(actor.Tenant.ID)
 	res := seriesOf(&series)

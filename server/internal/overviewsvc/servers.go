@@ -27,6 +27,7 @@ func (s *Service) ListServers(ctx context.Context, _ *warifuv1.ListServersReques
 		res.Servers = append(res.Servers, &warifuv1.InstalledServer{
 			Id: m.ID, Name: m.Name, Version: m.Version, StartTime: startTime(m.Started), Heard: durationpb.New(m.Heard), Silent: m.Silent(),
 			Draining: m.Draining, ClaimsPerSecond: m.ClaimsPerSecond, P99Seconds: m.P99Seconds, Answers: m.ID == s.cfg.Presence.ID,
+			JournalMissing: m.NoJournal,
 		})
 	}
 	return res, nil

@@ -40,11 +40,18 @@ func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRe
 	if err != nil {
 		return nil, planFault(err)
 	}
-	observed, err := s.cfg.Redeliveries.Observed(ctx, actor.Tenant.ID, stats.RedeliveryConsumer(actor.Tenant, c, name))
-	if err != nil {
-		return nil, apierr.ForRead(err)
+	var observed redelivery.Observed
+	measuredAs := stats.RedeliveryConsumer(actor.Tenant, c, name)
+	visible := actor.Call.Principal.Consumer(measuredAs)
+	if visible {
+		if observed, err = s.cfg.Redeliveries.Observed(ctx, actor.Tenant.ID, measuredAs); err != nil {
+			return nil, apierr.ForRead(err)
+		}
 	}
 	res := retentionPlan(c, observed, upstream, claim.FromTime(s.cfg.Clock()))
+	if !visible {
+		res.Notes = append(res.Notes, "undeclared consumers are measured together, which a key with a consumer prefix cannot see; declare this consumer")
+	}
 	res.Consumer, res.Declared = name, declared
 	return res, nil
 }

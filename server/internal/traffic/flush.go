@@ -97,6 +97,9 @@ func (r *Recorder) store(ctx context.Context, p *pending) error {
 	for _, key := range keys {
 		read = append(read, refusalsKey(key))
 	}
+	if p.tenant != activity.Installation {
+		read = append(read, totalsKey)
+	}
 	err := r.update(ctx, p.tenant, read, func(g *guard, values [][]byte) (activity.Batch, bool) {
 		if slices.Contains(g.flushes, id) {
 			return activity.Batch{}, false
@@ -113,6 +116,9 @@ func (r *Recorder) store(ctx context.Context, p *pending) error {
 				b.Puts = append(b.Puts, activity.Row{Key: refusalsKey(key), Value: refusals.encode()})
 			}
 			b.Puts = append(b.Puts, activity.Row{Key: key, Value: sum.encode()})
+		}
+		if p.tenant != activity.Installation {
+			b.Puts = append(b.Puts, activity.Row{Key: totalsKey, Value: r.addToTotals(ctx, p.tenant, values[len(read)-1], p.sealed)})
 		}
 		return b, true
 	})

@@ -228,7 +228,7 @@ func TestRestartsKeepTheGuardBounded(t *testing.T) {
 	}
 	f.mustTotal(1, time.Hour, 2*guardWritersMax)
 	values, _ := f.rows.Get(t.Context(), 1, []string{guardKey})
-	if g, err := decodeGuard(values[0]); err != nil || len(g.flushes) != guardWritersMax || f.count(1, "t") != len(allTiers)+1 {
+	if g, err := decodeGuard(values[0]); err != nil || len(g.flushes) != guardWritersMax || f.count(1, "t") != len(allTiers)+2 { // the guard and the totals
 		t.Errorf("%d writers in %d rows: %v", len(g.flushes), f.count(1, "t"), err)
 	}
 }

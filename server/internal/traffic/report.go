@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"time"
 
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -16,6 +18,22 @@ type Report struct {
 	Step       time.Duration
 	Steps      []Counts // oldest first; the last one contains End
 	Names      Rollup
+}
+
+// Series returns the counts of each decision that occurred.
+func (r *Report) Series() (all []*warifuv1.DecisionCounts) {
+	total := r.Names.Total()
+	for d := range claim.Decision(metrics.Decisions) {
+		if total[d] == 0 {
+			continue
+		}
+		series := &warifuv1.DecisionCounts{Decision: metrics.DecisionLabel(d), Counts: make([]int64, len(r.Steps))}
+		for i := range r.Steps {
+			series.Counts[i] = r.Steps[i][d]
+		}
+		all = append(all, series)
+	}
+	return all
 }
 
 // Report returns a tenant's traffic by consumer, for the consumer names that the callback accepts.

@@ -1896,8 +1896,10 @@ type ListConsumersResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Consumers     []*Consumer            `protobuf:"bytes,1,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// True if a running server has no journal. Such a server cannot fail open.
+	JournalMissing bool `protobuf:"varint,3,opt,name=journal_missing,json=journalMissing,proto3" json:"journal_missing,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListConsumersResponse) Reset() {
@@ -1942,6 +1944,13 @@ func (x *ListConsumersResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListConsumersResponse) GetJournalMissing() bool {
+	if x != nil {
+		return x.JournalMissing
+	}
+	return false
 }
 
 type DeleteConsumerRequest struct {
@@ -3911,10 +3920,11 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"r\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\"\x9b\x01\n" +
 	"\x15ListConsumersResponse\x121\n" +
 	"\tconsumers\x18\x01 \x03(\v2\x13.warifu.v1.ConsumerR\tconsumers\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"n\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12'\n" +
+	"\x0fjournal_missing\x18\x03 \x01(\bR\x0ejournalMissing\"n\n" +
 	"\x15DeleteConsumerRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +

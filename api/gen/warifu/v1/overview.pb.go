@@ -202,7 +202,8 @@ type GetOverviewResponse struct {
 	Figures []*Figure `protobuf:"bytes,7,rep,name=figures,proto3" json:"figures,omitempty"`
 	// When the server started counting.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// Record counts for the tenant, or for all tenants. Absent if records are not counted.
+	// Record counts for the tenant, for the consumers of a key with a consumer prefix, or for
+	// all tenants. Absent if records are not counted.
 	Standing *Standing `protobuf:"bytes,9,opt,name=standing,proto3" json:"standing,omitempty"`
 	// The name of the responding server, as in ListServers. Behind a load balancer, the
 	// next call may reach a different server. Set only for platform admin keys.
@@ -784,9 +785,12 @@ type InstalledServer struct {
 	ClaimsPerSecond float64 `protobuf:"fixed64,8,opt,name=claims_per_second,json=claimsPerSecond,proto3" json:"claims_per_second,omitempty"`
 	P99Seconds      float64 `protobuf:"fixed64,9,opt,name=p99_seconds,json=p99Seconds,proto3" json:"p99_seconds,omitempty"`
 	// True for the server that handled this request.
-	Answers       bool `protobuf:"varint,10,opt,name=answers,proto3" json:"answers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Answers bool `protobuf:"varint,10,opt,name=answers,proto3" json:"answers,omitempty"`
+	// True if the server has no journal, and so cannot fail open. Earlier releases do not
+	// report this.
+	JournalMissing bool `protobuf:"varint,11,opt,name=journal_missing,json=journalMissing,proto3" json:"journal_missing,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *InstalledServer) Reset() {
@@ -885,6 +889,13 @@ func (x *InstalledServer) GetP99Seconds() float64 {
 func (x *InstalledServer) GetAnswers() bool {
 	if x != nil {
 		return x.Answers
+	}
+	return false
+}
+
+func (x *InstalledServer) GetJournalMissing() bool {
+	if x != nil {
+		return x.JournalMissing
 	}
 	return false
 }
@@ -993,7 +1004,7 @@ const file_warifu_v1_overview_proto_rawDesc = "" +
 	"\x13ListRepeatsResponse\x12+\n" +
 	"\arepeats\x18\x01 \x03(\v2\x11.warifu.v1.RepeatR\arepeats\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\x14\n" +
-	"\x12ListServersRequest\"\xd6\x02\n" +
+	"\x12ListServersRequest\"\xff\x02\n" +
 	"\x0fInstalledServer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1007,7 +1018,8 @@ const file_warifu_v1_overview_proto_rawDesc = "" +
 	"\vp99_seconds\x18\t \x01(\x01R\n" +
 	"p99Seconds\x12\x18\n" +
 	"\aanswers\x18\n" +
-	" \x01(\bR\aanswers\"K\n" +
+	" \x01(\bR\aanswers\x12'\n" +
+	"\x0fjournal_missing\x18\v \x01(\bR\x0ejournalMissing\"K\n" +
 	"\x13ListServersResponse\x124\n" +
 	"\aservers\x18\x01 \x03(\v2\x1a.warifu.v1.InstalledServerR\aservers2\x8a\x02\n" +
 	"\x0fOverviewService\x12Q\n" +

@@ -82,6 +82,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		a.warnOfFailOpen(cmd.Context(), wanted)
 		return a.run(cmd.Context(), steps)
 	}
 	return cmd

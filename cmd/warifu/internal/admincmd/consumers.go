@@ -128,6 +128,9 @@ func (c *tenantAdminCommand) put(ctx context.Context, stored, next *warifuv1.Con
 		})
 		if err == nil && resp.GetConsumer() != nil && !dryRun {
 			next = resp.GetConsumer()
+			if len(warnings) == 0 { // otherwise the preview has shown it
+				printJournalNote(c.sys.Stderr, resp.GetConsequence())
+			}
 		}
 		return resp.GetConsequence(), err
 	})

@@ -159,7 +159,7 @@ func (d *doctor) checkHealth(ctx context.Context) ([]checkResult, bool) {
 	default:
 		results = append(results, checkResult{"ready", statusOK, strings.Join(strings.Fields(ready.body), " ")})
 	}
-	return append(results, checkServerStoreTime(ready.body)...), true
+	return slices.Concat(results, checkServerStoreTime(ready.body), checkServerJournal(ready.body)), true
 }
 
 func checkClockSkew(date time.Time, before, after time.Time) checkResult {

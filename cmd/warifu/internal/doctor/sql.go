@@ -56,6 +56,9 @@ func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []checkRes
 	if info.Dialect == sqlstore.Postgres && schema.Status == statusOK && !info.ReadOnly {
 		results = append(results, checkHistoryLoss(ctx, c, info.Durability))
 	}
+	if schema.Status == statusOK && !info.ReadOnly {
+		results = append(results, checkDatabaseJournal(ctx, c)...)
+	}
 	if !migrated {
 		return append(results, checkResult{"plans", statusWarn, "not checked, because migrations are pending"})
 	}

@@ -68,7 +68,8 @@ var (
 type OverviewServiceClient interface {
 	// GetOverview returns claim counts for a tenant over the last hour. With a platform
 	// admin key and no tenant, it covers all tenants. Each server counts only the claims
-	// that it has handled since it started. Scope: read or admin:platform.
+	// that it has handled since it started. A key with a consumer prefix gets the counts
+	// of its own consumers on all servers instead. Scope: read or admin:platform.
 	GetOverview(context.Context, *v1.GetOverviewRequest) (*v1.GetOverviewResponse, error)
 	// ListRepeats lists the events that were redelivered most often in the last hour. It
 	// includes the decisions that those claims received. Each server tracks only its own
@@ -89,7 +90,8 @@ func NewOverviewServiceClient(client *connect.Client) OverviewServiceClient {
 type OverviewServiceHandler interface {
 	// GetOverview returns claim counts for a tenant over the last hour. With a platform
 	// admin key and no tenant, it covers all tenants. Each server counts only the claims
-	// that it has handled since it started. Scope: read or admin:platform.
+	// that it has handled since it started. A key with a consumer prefix gets the counts
+	// of its own consumers on all servers instead. Scope: read or admin:platform.
 	GetOverview(context.Context, *v1.GetOverviewRequest) (*v1.GetOverviewResponse, error)
 	// ListRepeats lists the events that were redelivered most often in the last hour. It
 	// includes the decisions that those claims received. Each server tracks only its own

@@ -1,0 +1,72 @@
+package server_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/storage"
+)
+
+// failBatches sends each batch method one invalid item, and three that the store fails.
+func failBatches(r *rig, cause error) {
+	r.t.Helper()
+	claims, completions, extensions := &warifuv1.BatchClaimRequest{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.ExtendRequest{}
+	for _, event := range []string{"", "a", "b", "c"} {
+		claims.Items = append(claims.Items, request(event, attemptA))
+		completions.Items = append(completions.Items, &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1, Completion: success("r")})
+		extensions.Items = append(extensions.Items, &warifuv1.ExtendItem{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1})
+	}
+	r.failing(failAll(cause))
+	defer r.failing(nil)
+	c, ctx := r.client("shop"), r.t.Context()
+	_, claimErr := c.BatchClaim(ctx, claims)
+	_, completeErr := c.BatchComplete(ctx, completions)
+	if _, err := c.Extend(ctx, extensions); err != nil || claimErr != nil || completeErr != nil {
+		r.t.Fatal(claimErr, completeErr, err)
+	}
+}
+
+func TestFailedItemsCountAsTheirShareOfTheCall(t *testing.T) {
+	t.Parallel()
+	r := setup(t)
+	failBatches(r, storage.ErrUnavailable)
+	for _, method := range []string{"BatchClaim", "BatchComplete", "Extend"} {
+		for code, want := range map[string]float64{"unavailable": 0.75, "invalid_argument": 0.25} {
+			if got := metric(t, r, fmt.Sprintf("warifu_rpc_partial_failures_total{code=%q,method=%q}", code, method)); got != want {
+				t.Errorf("%s, %s: %v, want %v", method, code, got, want)
+			}
+		}
+	}
+}
+
+// Prometheus cannot see the increase that creates a series.
+func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
+	t.Parallel()
+	in := install(t)
+	counters := func() map[string]bool {
+		all := map[string]bool{}
+		for line := range strings.Lines(scrape(t, in.rig)) {
+			if series, _, _ := strings.Cut(line, " "); strings.Contains(series, "_total") || strings.Contains(series, "_count") {
+				all[series] = true
+			}
+		}
+		return all
+	}
+	before := counters()
+	in.victim()
+	failBatches(in.rig, storage.ErrFull)
+	in.tenantMetrics("none", "")
+	in.post("shop", "Claim", `{"unknown":1}`)
+	after := counters()
+	maps.DeleteFunc(after, func(series string, _ bool) bool { return before[series] })
+	if len(after) > 0 || len(before) == 0 {
+		t.Errorf("%d series at the start; new ones: %v", len(before), slices.Sorted(maps.Keys(after)))
+	}
+	if got := metric(t, in.rig, "warifu_store_full_refused_total"); got != 9 {
+		t.Errorf("%v items were refused for a full disk, want 9", got)
+	}
+}

@@ -1,0 +1,115 @@
+package consumerusage
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+const (
+	// A Usage is reused for reuseFactor times as long as it took to read, within these limits.
+	reuseMin, reuseMax = 10 * time.Second, time.Minute
+	reuseFactor        = 20
+)
+
+// Cache reads the usage of tenants and reuses it for a short time. It is safe for concurrent use.
+type Cache struct {
+	store  serialStore
+	quotas *quota.Quotas
+	clock  func() time.Time
+
+	mu      sync.Mutex
+	entries map[claim.TenantID]entry
+}
+
+type entry struct {
+	reading     chan struct{} // closed when the read ends; nil afterwards
+	usage       *Usage
+	from, until time.Time
+}
+
+func (e entry) fresh(now time.Time) bool { return !now.Before(e.from) && now.Before(e.until) }
+
+// NewCache returns an empty Cache. quotas is optional.
+func NewCache(store storage.Store, quotas *quota.Quotas, clock func() time.Time) *Cache {
+	return &Cache{store: serialStore{store, make(chan struct{}, 1)}, quotas: quotas, clock: clock, entries: map[claim.TenantID]entry{}}
+}
+
+// Usage returns a tenant's usage. Concurrent calls share one read. If that read fails, Usage returns
+// the error and never an older result.
+func (c *Cache) Usage(ctx context.Context, id claim.TenantID) (*Usage, error) {
+	for {
+		e, mine := c.lookUp(id)
+		switch {
+		case mine:
+			return c.fill(ctx, id, e)
+		case e.reading == nil:
+			return e.usage, nil
+		}
+		select {
+		case <-e.reading:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// lookUp returns an entry that is fresh or being read. If mine is true, the caller must fill it.
+func (c *Cache) lookUp(id claim.TenantID) (e entry, mine bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.clock()
+	if e = c.entries[id]; e.reading != nil || e.fresh(now) {
+		return e, false
+	}
+	maps.DeleteFunc(c.entries, func(_ claim.TenantID, e entry) bool { return e.reading == nil && !e.fresh(now) })
+	c.entries[id] = entry{reading: make(chan struct{}), from: now}
+	return c.entries[id], true
+}
+
+func (c *Cache) fill(ctx context.Context, id claim.TenantID, started entry) (*Usage, error) {
+	var result entry // stays stale after an error
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.entries[id] = result
+		close(started.reading)
+	}()
+	u, err := read(ctx, c.store, c.quotas, id)
+	if err != nil {
+		return nil, err
+	}
+	now := c.clock()
+	result = entry{usage: u, from: now, until: now.Add(min(max(reuseFactor*now.Sub(started.from), reuseMin), reuseMax))}
+	return u, nil
+}
+
+// serialStore makes one call at a time, because a SQL store has few connections for scans. Tenants
+// take turns call by call, so a large one cannot hold up the others.
+type serialStore struct {
+	store storage.Store
+	turn  chan struct{}
+}
+
+func (s serialStore) tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
+	return inTurn(ctx, s.turn, s.store.Tally, step)
+}
+
+func (s serialStore) list(ctx context.Context, l storage.List) (storage.Page, error) {
+	return inTurn(ctx, s.turn, s.store.List, l)
+}
+
+func inTurn[In, Out any](ctx context.Context, turn chan struct{}, call func(context.Context, In) (Out, error), in In) (out Out, err error) {
+	select {
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+		return call(ctx, in)
+	case <-ctx.Done():
+		return out, ctx.Err()
+	}
+}
