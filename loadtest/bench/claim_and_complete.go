@@ -102,7 +102,7 @@ func (c wholeJob) warifuSide(ctx context.Context, f *fixture, name string) (side
 	}
 	j := t.job("whole-sdk", c.callers)
 	j.Workload = c.workload
-	if j.TenantKeys, err = f.createTenants(ctx, t, c.tenants); err != nil {
+	if j.TenantKeys, err = f.createTenants(ctx, t, c.tenants, "claim"); err != nil {
 		return side, nil, err
 	}
 	if c.nginx {

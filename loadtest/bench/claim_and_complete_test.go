@@ -60,6 +60,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 	}{
 		{experiment{name: "embedded", build: wholeJob{store: embedded, callers: 16, workload: workload{Clients: 2}}.build}, totalCompletions},
 		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
+		{experiment{name: "fleet-scraped", build: scraping{workload: workload{Clients: 2}, callers: 4, tenants: 2, interval: time.Second}.build}, totalCompletions},
 		{experiment{name: "baseline", build: wholeJob{store: embedded, callers: 8}.build}, totalCompletions},
 		{experiment{name: "storage-size", build: storageSize}, bytesRatio},
 		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},

@@ -97,6 +97,7 @@ var experiments = []experiment{
 	{name: "sweep", alias: "P7", build: embeddedSweep},
 	{name: "sweep-sql", alias: "P7-sql", build: sqlSweep},
 	{name: "typescript", alias: "P10", build: typeScriptClient},
+	{name: "fleet-scraped", build: scraping{workload: smallWorkers, callers: callersFleet, tenants: 20, interval: 15 * time.Second}.build},
 	{name: "neighbours", build: neighbours},
 	// These run late, because their databases stay up and autovacuum would disturb the others.
 	{name: "list", alias: "W6", build: listScaling(embedded)},

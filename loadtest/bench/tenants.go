@@ -10,14 +10,14 @@ import (
 )
 
 // createTenants returns one API key for each of n new tenants.
-func (f *fixture) createTenants(ctx context.Context, t *target, n int) (keys []string, err error) {
+func (f *fixture) createTenants(ctx context.Context, t *target, n int, scopes string) (keys []string, err error) {
 	env := []string{"WARIFU_URL=" + t.url, "WARIFU_API_KEY_FILE=" + filepath.Join(f.dir, "warifu-data", "dev-platform.key")}
 	for i := range n {
 		name := fmt.Sprint("team-", i)
 		if _, err := f.cli(ctx, env, "tenants", "create", name, "--reason", "benchmark", "--yes"); err != nil {
 			return nil, err
 		}
-		out, err := f.cli(ctx, env, "keys", "create", "--tenant", name, "--scope", "claim", "--reason", "benchmark", "--yes", "-o", "json")
+		out, err := f.cli(ctx, env, "keys", "create", "--tenant", name, "--scope", scopes, "--reason", "benchmark", "--yes", "-o", "json")
 		if err != nil {
 			return nil, err
 		}
