@@ -124,7 +124,7 @@ check: $(TS_READY) ## check formatting, generated code, lint rules and types wit
 	@.ci/steps '$(GO_CHECKS)' '$(NODE_CHECKS)'
 
 .PHONY: soak
-soak: services brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
+soak: services $(PROMETHEUS) brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
 	@WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) .ci/soak $(SOAK) $(filter-out ./...,$(ARGS))
 
 .PHONY: mutants
@@ -148,7 +148,7 @@ quick: go-test
 # These packages are slow under the race detector, and gain little from it: they drive other
 # processes, or commands that cmd/warifu/e2e runs with it.
 # make go-race ARGS=PACKAGE still runs one with it.
-PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) ./cmd/warifu/reliability \
+PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) ./cmd/warifu/reliability ./cmd/warifu/monitoring \
   ./loadtest/bench ./loadtest/peers ./loadtest/proof ./storage/sqlstore/pgtest
 RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -tags race ./...)))
 
@@ -158,7 +158,7 @@ REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|LostForN
 SQL_TESTS_WITHOUT_RACE = $(shell grep -lx '//go:build !race' storage/sqlstore/*_test.go | xargs sed -nE 's/^func (Test[A-Za-z0-9_]+).*/\1/p' | paste -sd'|' -)
 
 .PHONY: go-process
-go-process: services ts-build ## run the multi-process Go tests that are too slow for the race detector
+go-process: services ts-build $(PROMETHEUS) ## run the multi-process Go tests that are too slow for the race detector
 ifeq ($(ARGS),./...)
 	@$(GO) test -vet=off -timeout 30m -skip '^Test($(REPEATED_TESTS))' $(PROCESS_PACKAGES)
 	@$(GO) test -vet=off -timeout 30m -parallel 4 -run '^($(SQL_TESTS_WITHOUT_RACE))$$' ./storage/sqlstore

@@ -1,6 +1,11 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+
+	"github.com/prometheus/common/model"
+)
 
 // runbooks is the base URL of the runbooks that alerts link to.
 const runbooks = "https://github.com/warifu/warifu/blob/main/docs/runbooks/"
@@ -39,10 +44,13 @@ var windows = []window{"5m", "30m", "1h", "6h", "3d"}
 // recording is a Prometheus recording rule.
 type recording struct{ name, expr string }
 
+// recordings returns the error ratios. A batch succeeds even if all its items fail, so its failures
+// have their own counter, which earlier releases lack.
 func recordings() (all []recording) {
 	for _, w := range windows {
 		all = append(all, recording{errorRatio(w), fmt.Sprintf(
-			`sum(rate(warifu_rpc_requests_total{%s,%s}[%s])) / (sum(rate(warifu_rpc_requests_total{%s}[%s])) > 0)`, served, failed, w, served, w,
+			`(sum(rate(warifu_rpc_requests_total{%[1]s,%[2]s}[%[3]s])) + (sum(rate(warifu_rpc_partial_failures_total{%[1]s,%[2]s}[%[3]s])) or vector(0)))`+
+				` / (sum(rate(warifu_rpc_requests_total{%[1]s}[%[3]s])) > 0)`, served, failed, w,
 		)})
 	}
 	return all
@@ -62,8 +70,32 @@ func burning(name string, factor float64, long, short window, severity string) a
 	}
 }
 
+// rose selects the servers whose counter rose in w, as far as Prometheus can tell. increase() needs
+// samples from before and after. The second branch covers what a process counted before its first
+// scrape, and the third what it counted while its scrapes failed.
+func rose(counter string, w time.Duration) string {
+	return fmt.Sprintf("(increase(%[1]s[%[2]s]) > 0"+
+		" or (last_over_time(%[1]s[%[2]s]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[%[2]s]) < %[3]g * 60)"+
+		" or %[1]s - last_over_time(%[1]s[1d] offset %[2]s) > 0)", counter, model.Duration(w), w.Minutes())
+}
+
 func alerts() []alert {
 	return []alert{
+		{
+			// A failed scrape and a removed target both end warifu_ready, whatever the job's name. The
+			// first branch finds one installation among several. The second outlasts its range.
+			name: "WarifuDown", wait: "2m", severity: page, runbook: "down",
+			expr: "(count by (job, namespace) (last_over_time(warifu_ready[1d])) unless count by (job, namespace) (warifu_ready))" +
+				" or on () absent(warifu_ready)",
+			summary:     "no server is up",
+			description: "Prometheus cannot scrape any server. If the servers are down, FAIL_CLOSED consumers process no events.",
+		},
+		{
+			name: "WarifuServerDown", wait: "5m", severity: ticket, runbook: "down",
+			expr:        "up == 0 and on (job, instance) last_over_time(warifu_ready[1d])",
+			summary:     "a server is down",
+			description: "Prometheus has not been able to scrape {{ $labels.instance }} for five minutes.",
+		},
 		burning("WarifuErrorBudgetBurnsFast", 14.4, "1h", "5m", page),
 		burning("WarifuErrorBudgetBurns", 6, "6h", "30m", page),
 		burning("WarifuErrorBudgetLeaks", 1, "3d", "6h", ticket),
@@ -73,17 +105,21 @@ func alerts() []alert {
 			description: "{{ $labels.instance }} has not been ready for five minutes.",
 		},
 		{
-			name: "WarifuStoreDown", expr: `warifu_store_up == 0 or warifu_breaker_state{state="open"} == 1`, wait: "1m", severity: page, runbook: "store-down",
+			// The breaker alternates between open and half open in an outage. Only a claim closes it, so
+			// its state says nothing on a server without claims.
+			name: "WarifuStoreDown", wait: "1m", severity: page, runbook: "store-down",
+			expr: `warifu_store_up == 0 or max without (state) (warifu_breaker_state{state!="closed"}) == 1` +
+				" unless on (job, instance) sum by (job, instance) (rate(warifu_claims_total[5m])) == 0",
 			summary:     "the store is unavailable",
 			description: "{{ $labels.instance }} cannot reach its store. Each consumer's failure policy applies.",
 		},
 		{
-			name: "WarifuUnprotectedRuns", expr: "increase(warifu_unprotected_runs_total[10m]) > 0", severity: page, runbook: "unprotected-runs",
+			name: "WarifuUnprotectedRuns", expr: rose("warifu_unprotected_runs_total", 10*time.Minute), severity: page, runbook: "unprotected-runs",
 			summary:     "events are running without deduplication",
 			description: "{{ $value | humanize }} claims got UNPROTECTED in the last ten minutes. These events may run twice.",
 		},
 		{
-			name: "WarifuJournalDown", expr: "warifu_journal_up == 0", wait: "10m", severity: ticket, runbook: "unprotected-runs",
+			name: "WarifuJournalDown", expr: "warifu_journal_up == 0 unless warifu_journal_limit_bytes == 0", wait: "10m", severity: ticket, runbook: "unprotected-runs",
 			summary:     "the journal is not writable",
 			description: "FAIL_OPEN consumers are failing closed on {{ $labels.instance }}.",
 		},
@@ -93,7 +129,7 @@ func alerts() []alert {
 			description: "{{ $value | humanize }} runs have waited for reconciliation on {{ $labels.instance }} for 30 minutes.",
 		},
 		{
-			name: "WarifuInDoubt", expr: "increase(warifu_in_doubt_put_total[15m]) > 0", severity: ticket, runbook: "in-doubt",
+			name: "WarifuInDoubt", expr: rose("warifu_in_doubt_put_total", 15*time.Minute), severity: ticket, runbook: "in-doubt",
 			summary:     "claims are in doubt",
 			description: "{{ $value | humanize }} events may or may not have had their effect. An operator must resolve or retry them.",
 		},
@@ -103,7 +139,7 @@ func alerts() []alert {
 			description: "Leases that expired under HOLD up to {{ $value | humanizeDuration }} ago are not yet marked in doubt.",
 		},
 		{
-			name: "WarifuInDoubtUntold", expr: "increase(warifu_in_doubt_untold_total[30m]) > 0", severity: ticket, runbook: "in-doubt",
+			name: "WarifuInDoubtUntold", expr: rose("warifu_in_doubt_untold_total", 30*time.Minute), severity: ticket, runbook: "in-doubt",
 			summary:     "webhook notifications are failing",
 			description: "{{ $value | humanize }} in-doubt claims were not delivered to the webhook.",
 		},
@@ -141,27 +177,30 @@ func alerts() []alert {
 			description: "{{ $value | humanizePercentage }} of new keys need a store read. Claims are slower but still correct.",
 		},
 		{
-			name: "WarifuFilterWrong", expr: "increase(warifu_filter_audit_hits_total[10m]) > 0", severity: page, runbook: "filter-saturated",
+			name: "WarifuFilterWrong", expr: rose("warifu_filter_audit_hits_total", 10*time.Minute), severity: page, runbook: "filter-saturated",
 			summary:     "the key filter reported a stored key as absent",
 			description: "Memory or disk is corrupt on {{ $labels.instance }}. Stop the server now.",
 		},
 		{
+			// A new store fills its log quickly, so the forecast needs an hour of samples. A database
+			// reports no free space, so only its refusals show that it is full.
 			name: "WarifuDiskFull", severity: page, wait: "5m", runbook: "disk-full",
-			expr:        "warifu_store_free_bytes < 5e9 or predict_linear(warifu_store_free_bytes[6h], 24 * 3600) < 1e9",
+			expr: "warifu_store_free_bytes < 5e9 or (predict_linear(warifu_store_free_bytes[6h], 24 * 3600) < 1e9 and last_over_time(warifu_store_free_bytes[1h] offset 1h))" +
+				" or rate(warifu_store_full_refused_total[5m]) > 0",
 			summary:     "the store's disk is almost full or will be within a day",
 			description: "Below 1 GiB of free space, new claims are rejected. Below 256 MiB, results are not stored.",
 		},
 		{
-			name: "WarifuRestored", expr: "increase(warifu_registry_restored_total[10m]) > 0", severity: page, runbook: "restore",
+			name: "WarifuRestored", expr: rose("warifu_registry_restored_total", 10*time.Minute), severity: page, runbook: "restore",
 			summary:     "the store reverted to an earlier state",
 			description: "Events processed since that state would be granted again. Run 'warifu restore mark' now.",
 		},
 		{
 			name: "WarifuHistoryLost", severity: page, runbook: "failover",
-			expr:    "warifu_history_lost_from_timestamp_seconds and increase(warifu_history_lost_total[30m]) > 0",
+			expr:    "last_over_time(warifu_history_lost_from_timestamp_seconds[30m]) and " + rose("warifu_history_lost_total", 30*time.Minute),
 			summary: "the database lost acknowledged commits",
 			description: "Events completed from {{ $value | humanizeTimestamp }} until " +
-				`{{ with printf "warifu_history_lost_until_timestamp_seconds{instance=%q}" $labels.instance | query }}{{ . | first | value | humanizeTimestamp }}{{ end }} look new.`,
+				`{{ with printf "last_over_time(warifu_history_lost_until_timestamp_seconds{instance=%q}[30m])" $labels.instance | query }}{{ . | first | value | humanizeTimestamp }}{{ end }} look new.`,
 		},
 		{
 			name: "WarifuRestoreOpen", expr: "warifu_restore_open == 1", wait: "1h", severity: ticket, runbook: "restore",
@@ -199,17 +238,18 @@ func alerts() []alert {
 			description: "The {{ $labels.quota }} quota rejected {{ $value | humanize }} requests and batch items in the last 15 minutes.",
 		},
 		{
-			name: "WarifuLostCompletions", expr: "increase(warifu_lost_completions_total[15m]) > 0", severity: ticket, runbook: "lost-completions",
+			name: "WarifuLostCompletions", expr: rose("warifu_lost_completions_total", 15*time.Minute), severity: ticket, runbook: "lost-completions",
 			summary:     "completed events have no record",
 			description: "{{ $value | humanize }} events were completed after their records were gone. They will run again if redelivered.",
 		},
 		{
-			name: "WarifuLateRedeliveries", expr: "increase(warifu_redelivery_late_total[1h]) > 0", severity: ticket, runbook: "windows-outgrown",
+			name: "WarifuLateRedeliveries", expr: rose("warifu_redelivery_late_total", time.Hour), severity: ticket, runbook: "windows-outgrown",
 			summary:     "redeliveries are arriving late",
 			description: "{{ $value | humanize }} duplicates arrived after their consumer's redelivery window.",
 		},
 		{
-			name: "WarifuSealedUnreadable", expr: "increase(warifu_sealed_damaged_total[15m]) > 0 or increase(warifu_sealed_unavailable_total[15m]) > 0", severity: page, runbook: "sealed-results",
+			name: "WarifuSealedUnreadable", severity: page, runbook: "sealed-results",
+			expr:        rose("warifu_sealed_damaged_total", 15*time.Minute) + " or " + rose("warifu_sealed_unavailable_total", 15*time.Minute),
 			summary:     "stored results cannot be decrypted",
 			description: "{{ $labels.instance }} is returning DUPLICATE without the stored result.",
 		},

@@ -54,7 +54,10 @@ func sections() []section {
 				{quantile(0.5, "warifu_rpc_duration_seconds", "method", `,method=~"Claim|BatchClaim|Complete|BatchComplete"`), "{{method}} p50"},
 				{quantile(0.99, "warifu_rpc_duration_seconds", "method", `,method=~"Claim|BatchClaim|Complete|BatchComplete"`), "{{method}} p99"},
 			}},
-			{"Failed requests", "By status code, including client errors.", "reqps", []query{{sumBy("code", rate("warifu_rpc_requests_total", `,code!="ok"`)), "{{code}}"}}},
+			{"Failed requests", "By status code, including client errors.", "reqps", []query{
+				{sumBy("code", rate("warifu_rpc_requests_total", `,code!="ok"`)), "{{code}}"},
+				{sumBy("code", rate("warifu_rpc_partial_failures_total", "")), "{{code}}, inside batches"},
+			}},
 			{"Error budget burn rate", "A rate of 1 uses exactly the budget of 0.1% over 30 days.", "none", []query{
 				{errorRatio("1h") + fmt.Sprintf(" / %g", budget), "last 1h"}, {errorRatio("6h") + fmt.Sprintf(" / %g", budget), "last 6h"},
 			}},

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -64,6 +65,7 @@ func expressions() (all []expression) {
 func TestExpressions(t *testing.T) {
 	t.Parallel()
 	known := scrape(t)
+	known["up"] = map[string]bool{}
 	for _, r := range recordings() {
 		known[r.name] = map[string]bool{}
 	}
@@ -95,7 +97,7 @@ func TestExpressions(t *testing.T) {
 					continue
 				}
 				for _, label := range agg.Grouping {
-					if label != "instance" && !has[label] {
+					if !slices.Contains([]string{"instance", "job", "namespace"}, label) && !has[label] { // Prometheus adds these
 						t.Errorf("%s: %s is summed by %s, which it has not", e.where, v.Name, label)
 					}
 				}
@@ -243,7 +245,7 @@ func TestPromtool(t *testing.T) {
 	if tool == "" {
 		t.Fatal("PROMTOOL names no promtool: run `make observability-check`, which fetches it")
 	}
-	for _, args := range [][]string{{"check", "rules", "prometheus/warifu.rules.yaml"}, {"test", "rules", "prometheus/warifu.rules.test.yaml", "prometheus/backups.rules.test.yaml"}} {
+	for _, args := range [][]string{{"check", "rules", "prometheus/warifu.rules.yaml"}, {"test", "rules", "prometheus/warifu.rules.test.yaml", "prometheus/backups.rules.test.yaml", "prometheus/outages.rules.test.yaml"}} {
 		if out, err := exec.CommandContext(t.Context(), tool, args...).CombinedOutput(); err != nil {
 			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 		}

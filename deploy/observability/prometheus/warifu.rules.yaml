@@ -3,17 +3,35 @@ groups:
     - name: warifu-objectives
       rules:
         - record: warifu:rpc_errors:ratio_rate5m
-          expr: sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[5m])) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[5m])) > 0)
+          expr: (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[5m])) + (sum(rate(warifu_rpc_partial_failures_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[5m])) or vector(0))) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[5m])) > 0)
         - record: warifu:rpc_errors:ratio_rate30m
-          expr: sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[30m])) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[30m])) > 0)
+          expr: (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[30m])) + (sum(rate(warifu_rpc_partial_failures_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[30m])) or vector(0))) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[30m])) > 0)
         - record: warifu:rpc_errors:ratio_rate1h
-          expr: sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[1h])) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[1h])) > 0)
+          expr: (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[1h])) + (sum(rate(warifu_rpc_partial_failures_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[1h])) or vector(0))) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[1h])) > 0)
         - record: warifu:rpc_errors:ratio_rate6h
-          expr: sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[6h])) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[6h])) > 0)
+          expr: (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[6h])) + (sum(rate(warifu_rpc_partial_failures_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[6h])) or vector(0))) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[6h])) > 0)
         - record: warifu:rpc_errors:ratio_rate3d
-          expr: sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[3d])) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[3d])) > 0)
+          expr: (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[3d])) + (sum(rate(warifu_rpc_partial_failures_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[3d])) or vector(0))) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[3d])) > 0)
     - name: warifu
       rules:
+        - alert: WarifuDown
+          expr: (count by (job, namespace) (last_over_time(warifu_ready[1d])) unless count by (job, namespace) (warifu_ready)) or on () absent(warifu_ready)
+          for: 2m
+          labels:
+            severity: page
+          annotations:
+            description: Prometheus cannot scrape any server. If the servers are down, FAIL_CLOSED consumers process no events.
+            runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/down.md
+            summary: no server is up
+        - alert: WarifuServerDown
+          expr: up == 0 and on (job, instance) last_over_time(warifu_ready[1d])
+          for: 5m
+          labels:
+            severity: ticket
+          annotations:
+            description: Prometheus has not been able to scrape {{ $labels.instance }} for five minutes.
+            runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/down.md
+            summary: a server is down
         - alert: WarifuErrorBudgetBurnsFast
           expr: warifu:rpc_errors:ratio_rate1h > 0.014400000000000001 and warifu:rpc_errors:ratio_rate5m > 0.014400000000000001
           for: 2m
@@ -51,7 +69,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/not-ready.md
             summary: a server is not ready
         - alert: WarifuStoreDown
-          expr: warifu_store_up == 0 or warifu_breaker_state{state="open"} == 1
+          expr: warifu_store_up == 0 or max without (state) (warifu_breaker_state{state!="closed"}) == 1 unless on (job, instance) sum by (job, instance) (rate(warifu_claims_total[5m])) == 0
           for: 1m
           labels:
             severity: page
@@ -60,7 +78,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/store-down.md
             summary: the store is unavailable
         - alert: WarifuUnprotectedRuns
-          expr: increase(warifu_unprotected_runs_total[10m]) > 0
+          expr: (increase(warifu_unprotected_runs_total[10m]) > 0 or (last_over_time(warifu_unprotected_runs_total[10m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[10m]) < 10 * 60) or warifu_unprotected_runs_total - last_over_time(warifu_unprotected_runs_total[1d] offset 10m) > 0)
           labels:
             severity: page
           annotations:
@@ -68,7 +86,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/unprotected-runs.md
             summary: events are running without deduplication
         - alert: WarifuJournalDown
-          expr: warifu_journal_up == 0
+          expr: warifu_journal_up == 0 unless warifu_journal_limit_bytes == 0
           for: 10m
           labels:
             severity: ticket
@@ -85,7 +103,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/unprotected-runs.md
             summary: unprotected runs are not being reconciled
         - alert: WarifuInDoubt
-          expr: increase(warifu_in_doubt_put_total[15m]) > 0
+          expr: (increase(warifu_in_doubt_put_total[15m]) > 0 or (last_over_time(warifu_in_doubt_put_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_in_doubt_put_total - last_over_time(warifu_in_doubt_put_total[1d] offset 15m) > 0)
           labels:
             severity: ticket
           annotations:
@@ -102,7 +120,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/in-doubt.md
             summary: the lease monitor is behind
         - alert: WarifuInDoubtUntold
-          expr: increase(warifu_in_doubt_untold_total[30m]) > 0
+          expr: (increase(warifu_in_doubt_untold_total[30m]) > 0 or (last_over_time(warifu_in_doubt_untold_total[30m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[30m]) < 30 * 60) or warifu_in_doubt_untold_total - last_over_time(warifu_in_doubt_untold_total[1d] offset 30m) > 0)
           labels:
             severity: ticket
           annotations:
@@ -164,7 +182,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/filter-saturated.md
             summary: the key filter is saturated
         - alert: WarifuFilterWrong
-          expr: increase(warifu_filter_audit_hits_total[10m]) > 0
+          expr: (increase(warifu_filter_audit_hits_total[10m]) > 0 or (last_over_time(warifu_filter_audit_hits_total[10m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[10m]) < 10 * 60) or warifu_filter_audit_hits_total - last_over_time(warifu_filter_audit_hits_total[1d] offset 10m) > 0)
           labels:
             severity: page
           annotations:
@@ -172,7 +190,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/filter-saturated.md
             summary: the key filter reported a stored key as absent
         - alert: WarifuDiskFull
-          expr: warifu_store_free_bytes < 5e9 or predict_linear(warifu_store_free_bytes[6h], 24 * 3600) < 1e9
+          expr: warifu_store_free_bytes < 5e9 or (predict_linear(warifu_store_free_bytes[6h], 24 * 3600) < 1e9 and last_over_time(warifu_store_free_bytes[1h] offset 1h)) or rate(warifu_store_full_refused_total[5m]) > 0
           for: 5m
           labels:
             severity: page
@@ -181,7 +199,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/disk-full.md
             summary: the store's disk is almost full or will be within a day
         - alert: WarifuRestored
-          expr: increase(warifu_registry_restored_total[10m]) > 0
+          expr: (increase(warifu_registry_restored_total[10m]) > 0 or (last_over_time(warifu_registry_restored_total[10m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[10m]) < 10 * 60) or warifu_registry_restored_total - last_over_time(warifu_registry_restored_total[1d] offset 10m) > 0)
           labels:
             severity: page
           annotations:
@@ -189,11 +207,11 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/restore.md
             summary: the store reverted to an earlier state
         - alert: WarifuHistoryLost
-          expr: warifu_history_lost_from_timestamp_seconds and increase(warifu_history_lost_total[30m]) > 0
+          expr: last_over_time(warifu_history_lost_from_timestamp_seconds[30m]) and (increase(warifu_history_lost_total[30m]) > 0 or (last_over_time(warifu_history_lost_total[30m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[30m]) < 30 * 60) or warifu_history_lost_total - last_over_time(warifu_history_lost_total[1d] offset 30m) > 0)
           labels:
             severity: page
           annotations:
-            description: Events completed from {{ $value | humanizeTimestamp }} until {{ with printf "warifu_history_lost_until_timestamp_seconds{instance=%q}" $labels.instance | query }}{{ . | first | value | humanizeTimestamp }}{{ end }} look new.
+            description: Events completed from {{ $value | humanizeTimestamp }} until {{ with printf "last_over_time(warifu_history_lost_until_timestamp_seconds{instance=%q}[30m])" $labels.instance | query }}{{ . | first | value | humanizeTimestamp }}{{ end }} look new.
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/failover.md
             summary: the database lost acknowledged commits
         - alert: WarifuRestoreOpen
@@ -260,7 +278,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/overload.md
             summary: a tenant is over its quota
         - alert: WarifuLostCompletions
-          expr: increase(warifu_lost_completions_total[15m]) > 0
+          expr: (increase(warifu_lost_completions_total[15m]) > 0 or (last_over_time(warifu_lost_completions_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_lost_completions_total - last_over_time(warifu_lost_completions_total[1d] offset 15m) > 0)
           labels:
             severity: ticket
           annotations:
@@ -268,7 +286,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/lost-completions.md
             summary: completed events have no record
         - alert: WarifuLateRedeliveries
-          expr: increase(warifu_redelivery_late_total[1h]) > 0
+          expr: (increase(warifu_redelivery_late_total[1h]) > 0 or (last_over_time(warifu_redelivery_late_total[1h]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[1h]) < 60 * 60) or warifu_redelivery_late_total - last_over_time(warifu_redelivery_late_total[1d] offset 1h) > 0)
           labels:
             severity: ticket
           annotations:
@@ -276,7 +294,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/windows-outgrown.md
             summary: redeliveries are arriving late
         - alert: WarifuSealedUnreadable
-          expr: increase(warifu_sealed_damaged_total[15m]) > 0 or increase(warifu_sealed_unavailable_total[15m]) > 0
+          expr: (increase(warifu_sealed_damaged_total[15m]) > 0 or (last_over_time(warifu_sealed_damaged_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_sealed_damaged_total - last_over_time(warifu_sealed_damaged_total[1d] offset 15m) > 0) or (increase(warifu_sealed_unavailable_total[15m]) > 0 or (last_over_time(warifu_sealed_unavailable_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_sealed_unavailable_total - last_over_time(warifu_sealed_unavailable_total[1d] offset 15m) > 0)
           labels:
             severity: page
           annotations:

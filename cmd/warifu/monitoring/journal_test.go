@@ -1,0 +1,48 @@
+package monitoring
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/server/presence"
+	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+)
+
+// The commands reach a server with a journal, so they can learn of the other only from its heartbeat.
+func TestCommandsWarnOfFailOpenWithoutAJournal(t *testing.T) {
+	testbinary.Track(t)
+	t.Parallel()
+	s := onDatabase(t, pgtest.Config{Durable: true}) // or doctor would fail
+	without := s.serve()
+	s.serve("--journal", t.TempDir())
+	warnings := func(stdout, stderr string) int { return strings.Count(stdout+stderr, presence.NoJournalWarning) }
+	const declared = "tenants: [{name: team, consumers: [{name: mail, on_unavailable: POLICY}]}]"
+	check := func(policy string, want int) {
+		t.Helper()
+		file := s.write("team.yaml", strings.Replace(declared, "POLICY", policy, 1))
+		put := []string{"consumers", "put", "mail", "--tenant", "team", "--on-unavailable", policy}
+		for _, args := range [][]string{{"apply", "-f", file}, put, append(put, "--dry-run")} {
+			if got := warnings(s.change(args...)); min(got, 1) != want {
+				t.Errorf("%s: %v printed %d warnings, want %d", policy, args, got, want)
+			}
+		}
+		poll.Eventually(t, "doctor has the expected result with a worker's key", func() bool { return warnings(s.cliAs(s.key, "doctor")) == want })
+		if got := warnings(s.cli("doctor", "--store", s.store)); got != want {
+			t.Errorf("%s: doctor --store printed %d warnings, want %d", policy, got, want)
+		}
+	}
+
+	file := s.write("new.yaml", strings.Replace(declared, "POLICY", "FAIL_OPEN", 1))
+	if got := warnings(s.change("apply", "-f", file, "--dry-run")); got != 1 {
+		t.Errorf("the preview of a new tenant printed %d warnings", got)
+	}
+	check("FAIL_CLOSED", 0)
+	check("FAIL_OPEN", 1)
+	if got := warnings(s.change("apply", "-f", file)); got != 1 {
+		t.Errorf("an unchanged file printed %d warnings", got)
+	}
+	without.Stop()
+	check("FAIL_OPEN", 0)
+}
