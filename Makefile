@@ -47,8 +47,10 @@ TEST_BINARY := $(CURDIR)/.tools/bin/warifu
 # Runs a command beside one shared PostgreSQL, or the one in WARIFU_TEST_POSTGRES.
 WITH_POSTGRES := $(GO) run ./storage/internal/withpostgres
 
-# promtool tests the alert rules.
+# promtool and Prometheus test the alert rules.
 PROMTOOL := .tools/bin/promtool
+PROMETHEUS := .tools/bin/prometheus
+PROMETHEUS_VERSION := 2.34.0
 
 BUF := tools/node_modules/.bin/buf
 BUF_READY := api/tools/node_modules/.package-lock.json
@@ -122,7 +124,7 @@ check: $(TS_READY) ## check formatting, generated code, lint rules and types wit
 	@.ci/steps '$(GO_CHECKS)' '$(NODE_CHECKS)'
 
 .PHONY: soak
-soak: services brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
+soak: services $(PROMETHEUS) brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
 	@WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) .ci/soak $(SOAK) $(filter-out ./...,$(ARGS))
 
 .PHONY: mutants
@@ -146,7 +148,7 @@ quick: go-test
 # These packages are slow under the race detector, and gain little from it: they drive other
 # processes, or commands that cmd/warifu/e2e runs with it.
 # make go-race ARGS=PACKAGE still runs one with it.
-PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) ./cmd/warifu/reliability \
+PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) ./cmd/warifu/reliability ./cmd/warifu/monitoring \
   ./loadtest/bench ./loadtest/peers ./loadtest/proof ./storage/sqlstore/pgtest
 RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -tags race ./...)))
 
@@ -156,7 +158,7 @@ REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|LostForN
 SQL_TESTS_WITHOUT_RACE = $(shell grep -lx '//go:build !race' storage/sqlstore/*_test.go | xargs sed -nE 's/^func (Test[A-Za-z0-9_]+).*/\1/p' | paste -sd'|' -)
 
 .PHONY: go-process
-go-process: services ts-build ## run the multi-process Go tests that are too slow for the race detector
+go-process: services ts-build $(PROMETHEUS) ## run the multi-process Go tests that are too slow for the race detector
 ifeq ($(ARGS),./...)
 	@$(GO) test -vet=off -timeout 30m -skip '^Test($(REPEATED_TESTS))' $(PROCESS_PACKAGES)
 	@$(GO) test -vet=off -timeout 30m -parallel 4 -run '^($(SQL_TESTS_WITHOUT_RACE))$$' ./storage/sqlstore
@@ -399,12 +401,26 @@ $(GORELEASER):
 $(CYCLONEDX):
 	@.ci/tool $(CURDIR)/$(@D) github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod $(CYCLONEDX_VERSION)
 
-# Extracted from Debian's package, because installing that would start a Prometheus server.
+# Extracts the target from Debian's package, because installing that would start a Prometheus server.
+define extract_from_prometheus_package
+@echo "== $(@F), from Debian's Prometheus package"
+@mkdir -p $(@D) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
+  { apt-get download -qq prometheus >log 2>&1 || { flock --wait 1200 /var/lib/dpkg apt-get update -qq && apt-get download -qq prometheus; } >log 2>&1 || { cat log >&2; echo "missing: $(@F); apt-get could not download prometheus" >&2; exit 1; }; } && \
+  dpkg -x prometheus_*.deb . && mv usr/bin/$(@F) $(CURDIR)/$@
+endef
+
 $(PROMTOOL):
-	@echo "== promtool, from Debian's Prometheus package"
-	@mkdir -p .tools/bin && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
-	  { apt-get download -qq prometheus >log 2>&1 || { flock --wait 1200 /var/lib/dpkg apt-get update -qq && apt-get download -qq prometheus; } >log 2>&1 || { cat log >&2; echo "missing: promtool; apt-get could not download prometheus" >&2; exit 1; }; } && \
-	  dpkg -x prometheus_*.deb . && mv usr/bin/promtool $(CURDIR)/$(PROMTOOL)
+	$(extract_from_prometheus_package)
+
+$(PROMETHEUS):
+ifeq ($(shell command -v micromamba),)
+	$(extract_from_prometheus_package)
+else
+	@echo "== Prometheus $(PROMETHEUS_VERSION), from conda-forge"
+	@mkdir -p $(@D) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
+	  micromamba create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix "$$dir/env" prometheus=$(PROMETHEUS_VERSION) && \
+	  cp "$$dir/env/bin/prometheus" $@
+endif
 
 $(BUF_READY): api/tools/package.json api/tools/package-lock.json
 	@echo "== npm packages of the code generators"
