@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/keyfile"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -31,6 +33,8 @@ type Target struct {
 type TargetConfig struct {
 	URL string
 	Key string
+	// KeyFile optionally names the file that holds Key. The clients then follow changes to it.
+	KeyFile string
 	// Transport defaults to http.DefaultTransport.
 	Transport *http.Transport
 	// Through optionally wraps the transport, for example in a load balancer.
@@ -63,8 +67,12 @@ func NewTarget(c TargetConfig) (*Target, error) {
 	if c.Through != nil {
 		client.Transport = c.Through(transport)
 	}
+	credentials := warifu.WithAPIKey(c.Key)
+	if keyfile.CanFollow(c.KeyFile) {
+		credentials = warifu.WithAPIKeyFile(c.KeyFile)
+	}
 	newClient := func(options ...warifu.Option) (*warifu.Client, error) {
-		return warifu.New(c.URL, append(options, warifu.WithAPIKey(c.Key), warifu.WithTimeout(c.Timeout))...)
+		return warifu.New(c.URL, append(options, credentials, warifu.WithTimeout(c.Timeout))...)
 	}
 	sdk, err := newClient(warifu.WithHTTPClient(client))
 	if err != nil {
@@ -81,7 +89,7 @@ func NewTarget(c TargetConfig) (*Target, error) {
 			return newClient(warifu.WithHTTPClient(client))
 		},
 		rpc: warifuv1connect.NewClaimServiceClient(connect.NewClient(
-			connecthttp.NewTransport(&raw, c.URL, connecthttp.WithCompressors()), bearer(c.Key))),
+			connecthttp.NewTransport(&raw, c.URL, connecthttp.WithCompressors()), bearer(keyfile.Follow(c.KeyFile, c.Key, slog.New(slog.DiscardHandler))))),
 	}, nil
 }
 
@@ -122,11 +130,11 @@ func (t *Target) Policy(ctx context.Context, consumer string) (warifu.Policy, er
 	return t.sdk.Policy(ctx, consumer)
 }
 
-func bearer(key string) connect.ClientInterceptor {
+func bearer(file *keyfile.File) connect.ClientInterceptor {
 	return func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
 			ctx, info := connect.NewClientContext(ctx)
-			info.RequestHeader().Set("Authorization", "Bearer "+key)
+			info.RequestHeader().Set("Authorization", "Bearer "+file.Key())
 			return next(ctx, spec)
 		}
 	}

@@ -78,8 +78,8 @@ type Client struct {
 }
 
 // New returns a client for the server at url, such as "http://127.0.0.1:8080". If
-// url is empty, New reads WARIFU_URL. Without [WithAPIKey], it reads WARIFU_API_KEY.
-// The error lists all invalid arguments.
+// url is empty, New reads WARIFU_URL. Without [WithAPIKey] or [WithAPIKeyFile], it reads
+// WARIFU_API_KEY or WARIFU_API_KEY_FILE. The error lists all invalid arguments.
 //
 // New does not contact the server. However, if the journal (see [WithJournal]) holds
 // unreconciled runs, the client starts reconciling them in the background.

@@ -14,11 +14,15 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/warifu/warifu/internal/keyfile"
 )
 
 const (
 	envURL    = "WARIFU_URL"
 	envAPIKey = "WARIFU_API_KEY" //nolint:gosec // the name of the variable, not a key
+
+	envAPIKeyFile = "WARIFU_API_KEY_FILE" //nolint:gosec // the name of the variable, not a key
 )
 
 const (
@@ -46,6 +50,8 @@ func (f optionFunc) apply(c *config) { f(c) }
 type config struct {
 	url       string
 	apiKey    string
+	keyPath   string
+	keyFile   *keyfile.File // nil without keyPath
 	worker    string
 	http      *http.Client
 	transport connect.Transport
@@ -67,9 +73,19 @@ type config struct {
 }
 
 // WithAPIKey sets the API key, which also identifies the tenant. The default is the
-// WARIFU_API_KEY environment variable.
+// WARIFU_API_KEY environment variable, or else the file that WARIFU_API_KEY_FILE names.
 func WithAPIKey(key string) Option {
-	return optionFunc(func(c *config) { c.apiKey = key })
+	return optionFunc(func(c *config) { c.apiKey, c.keyPath = key, "" })
+}
+
+// WithAPIKeyFile reads the API key from a file, and follows changes to it. [New] fails if the file
+// holds no key. Of this option and [WithAPIKey], the later one applies.
+//
+// The client rereads the file every second while it makes calls, and at once if the server refuses
+// the key. It then resends the refused call with the new key. While the file is missing, empty or
+// half written, the last key stays in use. A new key must belong to the same tenant.
+func WithAPIKeyFile(path string) Option {
+	return optionFunc(func(c *config) { c.apiKey, c.keyPath = "", path })
 }
 
 // WithWorker names this process in the history of each event that it claims. Use a
@@ -222,12 +238,20 @@ func newConfig(rawURL string, opts []Option) (config, error) {
 		c.fromEnvironment()
 	}
 	c.setDefaults()
-	return c, c.validate()
+	var err error
+	if c.keyPath != "" {
+		c.keyFile, err = keyfile.Open(c.keyPath, c.logger)
+	}
+	return c, errors.Join(c.validate(), err)
 }
 
 func (c *config) fromEnvironment() {
 	c.url = cmp.Or(c.url, os.Getenv(envURL))
-	c.apiKey = cmp.Or(c.apiKey, os.Getenv(envAPIKey))
+	if c.apiKey == "" && c.keyPath == "" {
+		if c.apiKey = os.Getenv(envAPIKey); c.apiKey == "" {
+			c.keyPath = os.Getenv(envAPIKeyFile)
+		}
+	}
 	c.apiKey = strings.TrimSpace(c.apiKey) // a key read from a file may end in a newline
 }
 
@@ -275,7 +299,7 @@ func (c *config) validate() error {
 		u, err := url.Parse(c.url)
 		check(err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"),
 			"URL must be http(s)://host:port; pass it as an argument or set %s", envURL)
-		check(c.apiKey == "", "API key is missing; use WithAPIKey or %s", envAPIKey)
+		check(c.apiKey == "" && c.keyPath == "", "API key is missing; use WithAPIKey, WithAPIKeyFile, %s or %s", envAPIKey, envAPIKeyFile)
 	}
 	return errors.Join(errs...)
 }

@@ -115,10 +115,14 @@ func (t singleWriteTransport) RoundTrip(r *http.Request) (*http.Response, error)
 }
 
 func interceptors(cfg *config) []connect.ClientInterceptor {
-	if cfg.tracer == nil {
-		return []connect.ClientInterceptor{authorize(cfg.apiKey)}
+	auth := authorize(cfg.apiKey)
+	if cfg.keyFile != nil {
+		auth = authorizeFromFile(cfg.keyFile)
 	}
-	return []connect.ClientInterceptor{authorize(cfg.apiKey), propagate}
+	if cfg.tracer == nil {
+		return []connect.ClientInterceptor{auth}
+	}
+	return []connect.ClientInterceptor{auth, propagate}
 }
 
 func authorize(apiKey string) connect.ClientInterceptor {

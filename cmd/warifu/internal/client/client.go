@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -23,6 +24,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
+	"github.com/warifu/warifu/internal/keyfile"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/server/tenant"
 )
@@ -54,6 +56,8 @@ type Flags struct {
 	contextLoaded bool // true once loadContext has set the next two fields
 	savedContext  *Context
 	contextErr    error
+
+	keyPath string // the file that Key has read, if any
 
 	KeyID string // the API key's ID; Connection saves it because a key file may be a read-once pipe
 }
@@ -148,8 +152,12 @@ func (f *Flags) Key() (string, error) {
 	hasSavedKey := saved != nil && saved.hasKey()
 	switch {
 	case f.APIKeyFile != "":
-		return ReadKey(f.APIKeyFile)
+		f.keyPath = f.APIKeyFile
+		return ReadKey(f.keyPath)
 	case hasSavedKey && (f.context != "" || !variables):
+		if saved.APIKey == "" {
+			f.keyPath = saved.APIKeyFile
+		}
 		return saved.keyFor(f.Server())
 	case f.sys.Env("WARIFU_API_KEY") != "":
 		return input.Secret([]byte(f.sys.Env("WARIFU_API_KEY"))), f.checkEnvKeyDestination("WARIFU_API_KEY")
@@ -157,10 +165,14 @@ func (f *Flags) Key() (string, error) {
 		if err := f.checkEnvKeyDestination("WARIFU_API_KEY_FILE"); err != nil {
 			return "", err
 		}
-		return ReadKey(f.sys.Env("WARIFU_API_KEY_FILE"))
+		f.keyPath = f.sys.Env("WARIFU_API_KEY_FILE")
+		return ReadKey(f.keyPath)
 	}
 	return "", exit.With(exit.Denied, errors.New("no API key: set WARIFU_API_KEY or WARIFU_API_KEY_FILE, or see 'warifu context add'; 'warifu dev' prints one"))
 }
+
+// KeyPath returns the file that [Flags.Key] has read, or "" if the key came from elsewhere.
+func (f *Flags) KeyPath() string { return f.keyPath }
 
 // ReadKey reads an API key from a file. A failure is a usage error.
 func ReadKey(path string) (string, error) {
@@ -177,7 +189,11 @@ func (f *Flags) SDK(options ...warifu.Option) (*warifu.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	options = append(options, warifu.WithAPIKey(key), warifu.WithTimeout(f.Timeout), warifu.WithWorker(f.worker))
+	credentials := warifu.WithAPIKey(key)
+	if key != "" && keyfile.CanFollow(f.keyPath) {
+		credentials = warifu.WithAPIKeyFile(f.keyPath)
+	}
+	options = append(options, credentials, warifu.WithTimeout(f.Timeout), warifu.WithWorker(f.worker))
 	transport, err := f.RoundTripper()
 	if err != nil {
 		return nil, err
@@ -240,19 +256,23 @@ func (f *Flags) Connection() (*connect.Client, error) {
 	if transport == nil && strings.HasPrefix(strings.ToLower(f.Server()), "https:") { // only TLS negotiates HTTP/2
 		transport = newTransport(nil, f.Timeout)
 	}
-	return Authorized(&http.Client{Timeout: f.Timeout, Transport: transport, CheckRedirect: NoRedirect}, f.Server(), key), nil
+	file := keyfile.Follow(f.keyPath, key, slog.New(slog.DiscardHandler))
+	return authorized(&http.Client{Timeout: f.Timeout, Transport: transport, CheckRedirect: NoRedirect}, f.Server(), file.Key), nil
 }
 
 // Authorized returns a client that sends an API key with every call.
 func Authorized(httpClient *http.Client, url, key string) *connect.Client {
-	bearer := "Bearer " + key
+	return authorized(httpClient, url, func() string { return key })
+}
+
+func authorized(httpClient *http.Client, url string, key func() string) *connect.Client {
 	authorize := func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
 			info, ok := connect.CallInfoForClientContext(ctx)
 			if !ok {
 				ctx, info = connect.NewClientContext(ctx)
 			}
-			info.RequestHeader().Set("Authorization", bearer)
+			info.RequestHeader().Set("Authorization", "Bearer "+key())
 			return next(ctx, spec)
 		}
 	}

@@ -225,8 +225,12 @@ func (f *runFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func
 			closeAll()
 			return nil, nil, err
 		}
+		keyFile := files[name]
+		if name == "" {
+			keyFile = f.client.KeyPath()
+		}
 		target, err := drive.NewTarget(drive.TargetConfig{
-			URL: f.client.Server(), Key: key, Transport: transport, Through: f.balancer(s), Timeout: f.client.Timeout,
+			URL: f.client.Server(), Key: key, KeyFile: keyFile, Transport: transport, Through: f.balancer(s), Timeout: f.client.Timeout,
 		})
 		if err != nil { // creating a client sends no request, so the cause must be an invalid flag
 			closeAll()
