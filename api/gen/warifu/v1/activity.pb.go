@@ -873,7 +873,9 @@ type Problem struct {
 	Count    int64                  `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	LastTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
 	// The sender of the latest claim.
-	Caller        *Caller `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller *Caller `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`
+	// How many of count came from clients in observe mode, whose handlers ran anyway.
+	ObservedCount int64 `protobuf:"varint,7,opt,name=observed_count,json=observedCount,proto3" json:"observed_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -950,6 +952,13 @@ func (x *Problem) GetCaller() *Caller {
 	return nil
 }
 
+func (x *Problem) GetObservedCount() int64 {
+	if x != nil {
+		return x.ObservedCount
+	}
+	return 0
+}
+
 var File_warifu_v1_activity_proto protoreflect.FileDescriptor
 
 const file_warifu_v1_activity_proto_rawDesc = "" +
@@ -1012,14 +1021,15 @@ const file_warifu_v1_activity_proto_rawDesc = "" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\"F\n" +
 	"\x14ListProblemsResponse\x12.\n" +
-	"\bproblems\x18\x01 \x03(\v2\x12.warifu.v1.ProblemR\bproblems\"\xeb\x01\n" +
+	"\bproblems\x18\x01 \x03(\v2\x12.warifu.v1.ProblemR\bproblems\"\x92\x02\n" +
 	"\aProblem\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12/\n" +
 	"\bdecision\x18\x03 \x01(\x0e2\x13.warifu.v1.DecisionR\bdecision\x12\x14\n" +
 	"\x05count\x18\x04 \x01(\x03R\x05count\x127\n" +
 	"\tlast_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12)\n" +
-	"\x06caller\x18\x06 \x01(\v2\x11.warifu.v1.CallerR\x06caller*\xb2\x01\n" +
+	"\x06caller\x18\x06 \x01(\v2\x11.warifu.v1.CallerR\x06caller\x12%\n" +
+	"\x0eobserved_count\x18\a \x01(\x03R\robservedCount*\xb2\x01\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cALERT_KIND_STORE_UNAVAILABLE\x10\x01\x12\x16\n" +

@@ -1001,9 +1001,16 @@ type ClaimRequest struct {
 	// still in doubt, this claim takes the event over. Otherwise it is an ordinary claim.
 	// Set record if the effect happened. Without record, the event stays in doubt at the
 	// attempt cap. A claim with this field never fails open.
-	RecoverFence  int64 `protobuf:"varint,14,opt,name=recover_fence,json=recoverFence,proto3" json:"recover_fence,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RecoverFence int64 `protobuf:"varint,14,opt,name=recover_fence,json=recoverFence,proto3" json:"recover_fence,omitempty"`
+	// True if the handler runs whatever the decision is, as in observe mode. Set record too.
+	// It changes no decision. Statistics and history count the claim apart from those that
+	// prevented a run. They omit an IN_PROGRESS, after which the client sends the claim again.
+	Observed bool `protobuf:"varint,15,opt,name=observed,proto3" json:"observed,omitempty"`
+	// With observed, true if the client follows a MISMATCH with another form of this claim,
+	// such as one with a more lenient digest. Statistics and history omit that MISMATCH.
+	HasAlternative bool `protobuf:"varint,16,opt,name=has_alternative,json=hasAlternative,proto3" json:"has_alternative,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClaimRequest) Reset() {
@@ -1132,6 +1139,20 @@ func (x *ClaimRequest) GetRecoverFence() int64 {
 		return x.RecoverFence
 	}
 	return 0
+}
+
+func (x *ClaimRequest) GetObserved() bool {
+	if x != nil {
+		return x.Observed
+	}
+	return false
+}
+
+func (x *ClaimRequest) GetHasAlternative() bool {
+	if x != nil {
+		return x.HasAlternative
+	}
+	return false
 }
 
 // Grant is an attempt's permission to process an event.
@@ -3408,7 +3429,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\fcompleted_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vcompletedAt\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9d\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe2\x05\n" +
 	"\fClaimRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1d\n" +
@@ -3426,7 +3447,9 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x10history_trace_id\x18\v \x01(\tR\x0ehistoryTraceId\x12+\n" +
 	"\x11history_operation\x18\f \x01(\tR\x10historyOperation\x12+\n" +
 	"\x11history_reference\x18\r \x01(\tR\x10historyReference\x12#\n" +
-	"\rrecover_fence\x18\x0e \x01(\x03R\frecoverFenceB\r\n" +
+	"\rrecover_fence\x18\x0e \x01(\x03R\frecoverFence\x12\x1a\n" +
+	"\bobserved\x18\x0f \x01(\bR\bobserved\x12'\n" +
+	"\x0fhas_alternative\x18\x10 \x01(\bR\x0ehasAlternativeB\r\n" +
 	"\v_event_timeB\b\n" +
 	"\x06_leaseB\a\n" +
 	"\x05_wait\"\x9a\x02\n" +

@@ -727,7 +727,9 @@ type Deliveries struct {
 	// The sender of the latest claim.
 	Caller *Caller `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
 	// The event time of the latest claim, if it had one.
-	EventTime     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=event_time,json=eventTime,proto3" json:"event_time,omitempty"`
+	EventTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=event_time,json=eventTime,proto3" json:"event_time,omitempty"`
+	// How many of count came from clients in observe mode, whose handlers ran anyway.
+	ObservedCount int64 `protobuf:"varint,6,opt,name=observed_count,json=observedCount,proto3" json:"observed_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -797,6 +799,13 @@ func (x *Deliveries) GetEventTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Deliveries) GetObservedCount() int64 {
+	if x != nil {
+		return x.ObservedCount
+	}
+	return 0
+}
+
 var File_warifu_v1_history_proto protoreflect.FileDescriptor
 
 const file_warifu_v1_history_proto_rawDesc = "" +
@@ -844,7 +853,7 @@ const file_warifu_v1_history_proto_rawDesc = "" +
 	"\x04verb\x18\x01 \x01(\x0e2\x17.warifu.v1.OperatorVerbR\x04verb\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x19\n" +
 	"\bkey_name\x18\x03 \x01(\tR\akeyName\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xf2\x01\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x99\x02\n" +
 	"\n" +
 	"Deliveries\x12/\n" +
 	"\bdecision\x18\x01 \x01(\x0e2\x13.warifu.v1.DecisionR\bdecision\x12\x14\n" +
@@ -852,7 +861,8 @@ const file_warifu_v1_history_proto_rawDesc = "" +
 	"\tlast_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12)\n" +
 	"\x06caller\x18\x04 \x01(\v2\x11.warifu.v1.CallerR\x06caller\x129\n" +
 	"\n" +
-	"event_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\teventTime*\xe5\x01\n" +
+	"event_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\teventTime\x12%\n" +
+	"\x0eobserved_count\x18\x06 \x01(\x03R\robservedCount*\xe5\x01\n" +
 	"\rAttemptStatus\x12\x1e\n" +
 	"\x1aATTEMPT_STATUS_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16ATTEMPT_STATUS_RUNNING\x10\x01\x12\x1c\n" +

@@ -76,7 +76,8 @@ type DecisionCounts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The decision in lower case, such as "granted". Claims without a decision count as
 	// "quota_exceeded" if a quota refused them, and otherwise as "failed". Calls rejected as
-	// a whole by authentication, rate limits or load shedding are not counted.
+	// a whole by authentication, rate limits or load shedding are not counted. In observe
+	// mode, a decision that would have stopped the handler has the prefix "observed_".
 	Decision string `protobuf:"bytes,1,opt,name=decision,proto3" json:"decision,omitempty"`
 	// One count per step, oldest first.
 	Counts        []int64 `protobuf:"varint,2,rep,packed,name=counts,proto3" json:"counts,omitempty"`

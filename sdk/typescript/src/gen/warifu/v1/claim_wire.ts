@@ -104,6 +104,8 @@ export interface ClaimRequest {
   historyOperation: string;
   historyReference: string;
   recoverFence: bigint;
+  observed: boolean;
+  hasAlternative: boolean;
 }
 
 export function writeClaimRequest(w: Writer, m: Partial<ClaimRequest>): void {
@@ -121,10 +123,12 @@ export function writeClaimRequest(w: Writer, m: Partial<ClaimRequest>): void {
   w.text(98, m.historyOperation);
   w.text(106, m.historyReference);
   w.big(112, m.recoverFence);
+  w.flag(120, m.observed);
+  w.flag(128, m.hasAlternative);
 }
 
 export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): ClaimRequest {
-  const m: ClaimRequest = from ?? { consumer: "", eventId: "", attemptId: "", digests: [], onUnavailable: 0, historyWorker: "", historyTraceId: "", historyOperation: "", historyReference: "", recoverFence: 0n };
+  const m: ClaimRequest = from ?? { consumer: "", eventId: "", attemptId: "", digests: [], onUnavailable: 0, historyWorker: "", historyTraceId: "", historyOperation: "", historyReference: "", recoverFence: 0n, observed: false, hasAlternative: false };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -142,6 +146,8 @@ export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): C
       case 98: m.historyOperation = r.text(end); break;
       case 106: m.historyReference = r.text(end); break;
       case 112: m.recoverFence = r.big(); break;
+      case 120: m.observed = r.flag(); break;
+      case 128: m.hasAlternative = r.flag(); break;
       default: r.skip(tag, end);
     }
   }

@@ -47,7 +47,8 @@ export type DecisionCounts = Message<"warifu.v1.DecisionCounts"> & {
   /**
    * The decision in lower case, such as "granted". Claims without a decision count as
    * "quota_exceeded" if a quota refused them, and otherwise as "failed". Calls rejected as
-   * a whole by authentication, rate limits or load shedding are not counted.
+   * a whole by authentication, rate limits or load shedding are not counted. In observe
+   * mode, a decision that would have stopped the handler has the prefix "observed_".
    *
    * @generated from field: string decision = 1;
    */
