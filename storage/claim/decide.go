@@ -54,6 +54,9 @@ type Request struct {
 	// Provisional means that the loss behind Restored is only suspected. Decide ignores it. The server
 	// turns a TOO_OLD into a retryable error.
 	Provisional bool
+	// Observed means that the handler runs whatever the decision is. HasAlternative means that the
+	// client claims again in another form after a mismatch. Only statistics read them.
+	Observed, HasAlternative bool
 	// Record, if set, makes this a one-shot claim: a single write grants the claim and completes it
 	// with this result.
 	Record *Completion

@@ -111,6 +111,9 @@ func (b *buffer) add(r *claim.Request, a *claim.Answer, now claim.Time) {
 		b.size[c]++
 	}
 	d.Count++
+	if r.Observed {
+		d.Observed++
+	}
 	d.First = min(d.First, now)
 	if now < d.Last {
 		return

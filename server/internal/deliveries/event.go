@@ -32,6 +32,7 @@ type Entry struct {
 	Consumer    string
 	Decision    claim.Decision
 	Count       int64
+	Observed    int64 // how many of Count came from clients in observe mode
 	First, Last claim.Time
 	Caller      claim.Caller // from the latest claim
 	EventTime   claim.Time   // from the latest claim
@@ -170,6 +171,7 @@ func (e *event) add(d *delta, found *storage.Found, now claim.Time) {
 	}
 	x := &e.entries[i]
 	x.Count += d.Count
+	x.Observed += d.Observed
 	x.First = min(x.First, d.First)
 	if d.Last >= x.Last {
 		x.Last, x.Caller, x.EventTime = d.Last, d.Caller, d.EventTime

@@ -77,13 +77,21 @@ func (e *event) encode() []byte {
 		b = appendInts(b, x.First, x.Last, x.EventTime)
 		b = codec.AppendBytes(b, x.Caller.KeyID)
 		b = codec.AppendBytes(b, x.Caller.Worker)
-		if x.Caller.TraceID == (claim.TraceID{}) {
-			b = codec.AppendBytes(b, "")
-		} else {
-			b = codec.AppendBytes(b, x.Caller.TraceID[:])
-		}
+		b = codec.AppendBytes(b, x.encodeTail())
 	}
 	return b
+}
+
+// encodeTail returns an entry's last field: the trace ID, and then the observed count if there is one.
+// An earlier release ignores what follows the ID, but could not read a row with another field.
+func (x *Entry) encodeTail() []byte {
+	switch {
+	case x.Observed > 0:
+		return binary.AppendVarint(slices.Clone(x.Caller.TraceID[:]), x.Observed)
+	case x.Caller.TraceID == (claim.TraceID{}):
+		return nil
+	}
+	return x.Caller.TraceID[:]
 }
 
 // decodeEvent returns an empty event and false for a value that it cannot read.
@@ -107,7 +115,8 @@ func decodeEvent(consumer string, value []byte) (event, bool) {
 			First: claim.Time(r.Varint()), Last: claim.Time(r.Varint()), EventTime: claim.Time(r.Varint()),
 			Caller: claim.Caller{KeyID: string(r.Bytes()), Worker: string(r.Bytes())},
 		}
-		copy(x.Caller.TraceID[:], r.Bytes())
+		tail := r.Bytes()
+		x.Observed, _ = binary.Varint(tail[copy(x.Caller.TraceID[:], tail):])
 		e.entries = append(e.entries, x)
 	}
 	if !r.Done() {

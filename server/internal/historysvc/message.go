@@ -51,7 +51,7 @@ func (e *event) message(table *tenant.Table, key claim.Key) *warifuv1.EventHisto
 		h.Entries = append(h.Entries, &warifuv1.HistoryEntry{
 			Time: timestamp(first),
 			Kind: &warifuv1.HistoryEntry_Deliveries{Deliveries: &warifuv1.Deliveries{
-				Decision: wire.Decision(d.Decision), Count: d.Count, LastTime: timestamp(max(d.Last, first)),
+				Decision: wire.Decision(d.Decision), Count: d.Count, ObservedCount: d.Observed, LastTime: timestamp(max(d.Last, first)),
 				Caller: wire.Caller(table, key.Tenant, d.Caller), EventTime: timestamp(d.EventTime),
 			}},
 		})

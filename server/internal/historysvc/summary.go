@@ -13,7 +13,7 @@ import (
 func (e *event) summary(t *claim.Timeline) string {
 	sentences := []string{e.stateSentence(t), causeSentence(&e.record, t)}
 	for _, d := range e.deliveries {
-		sentences = append(sentences, deliverySentence(&d))
+		sentences = append(sentences, deliverySentence(&d), observedSentence(&d))
 	}
 	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
 }
@@ -99,10 +99,22 @@ func causeSentence(r *claim.Record, t *claim.Timeline) string {
 	return ""
 }
 
+func observedSentence(d *deliveries.Entry) string {
+	switch {
+	case d.Observed == 0, d.Decision == claim.Granted:
+		return ""
+	case d.Observed == 1:
+		return fmt.Sprintf("In observe mode, 1 delivery would have been %s, and the handler ran.", d.Decision)
+	}
+	return fmt.Sprintf("In observe mode, %d deliveries would have been %s, and the handler ran each time.", d.Observed, d.Decision)
+}
+
 func deliverySentence(d *deliveries.Entry) string {
 	subject := "1 delivery was"
-	if d.Count != 1 {
-		subject = fmt.Sprintf("%d deliveries were", d.Count)
+	if n := d.Count - d.Observed; n == 0 {
+		return ""
+	} else if n != 1 {
+		subject = fmt.Sprintf("%d deliveries were", n)
 	}
 	switch d.Decision {
 	case claim.Duplicate:

@@ -25,7 +25,8 @@ var (
 		claim.Undecided: "failed", claim.Granted: "granted", claim.Duplicate: "duplicate",
 		claim.HeldByOther: "in_progress", claim.Mismatch: "mismatch", claim.Doubtful: "in_doubt",
 		claim.TooOld: "too_old", claim.Unprotected: "unprotected", claim.AttemptEnded: "attempt_ended",
-		QuotaExceeded: "quota_exceeded",
+		QuotaExceeded: "quota_exceeded", ObservedDuplicate: "observed_duplicate", ObservedMismatch: "observed_mismatch",
+		ObservedInDoubt: "observed_in_doubt", ObservedTooOld: "observed_too_old",
 	}
 	evidenceLabels = [...]string{claim.MayHaveRun: "may_have_run", claim.Ran: "ran"}
 	kindLabels     = [...]string{claim.Complete: "complete", claim.Extend: "extend", claim.Release: "release", claim.Abandon: "abandon"}

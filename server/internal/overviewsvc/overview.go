@@ -79,7 +79,7 @@ func (s *Service) serverOverview() *warifuv1.GetOverviewResponse {
 
 func seriesOf(s *overview.Series) *warifuv1.GetOverviewResponse {
 	res := &warifuv1.GetOverviewResponse{Until: timestamppb.New(s.Until), Step: durationpb.New(s.Step)}
-	for d := range claim.Decision(metrics.Decisions) {
+	for d := range claim.Decision(overview.Decisions + 1) { // the last counts quota refusals
 		row, occurred := make([]int64, overview.Steps), false
 		for i := range row {
 			if d == metrics.QuotaExceeded {

@@ -54,7 +54,7 @@ func (s *Service) ListProblems(ctx context.Context, m *warifuv1.ListProblemsRequ
 	for i := range problems {
 		p := &problems[i]
 		res.Problems = append(res.Problems, &warifuv1.Problem{
-			Consumer: p.Consumer, EventId: p.EventID, Decision: wire.Decision(p.Decision), Count: p.Count,
+			Consumer: p.Consumer, EventId: p.EventID, Decision: wire.Decision(p.Decision), Count: p.Count, ObservedCount: p.Observed,
 			LastTime: timestamppb.New(p.Last.Std()), Caller: wire.Caller(table, actor.Tenant.ID, p.Caller),
 		})
 	}

@@ -4,6 +4,8 @@
 package stats
 
 import (
+	"cmp"
+
 	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/traffic"
@@ -55,7 +57,11 @@ func (s *Sinks) Recorder(t *tenant.Tenant, now claim.Time) Recorder {
 // Decided records the decision on a claim of consumer c.
 func (rec *Recorder) Decided(c *tenant.Consumer, r *claim.Request, a *claim.Answer) {
 	s, class := rec.sinks, ClassOf(rec.tenant, c, r)
-	rec.count(r.Key.Consumer, class, a.Decision)
+	d, final := countedAs(r, a)
+	if !final {
+		return
+	}
+	rec.count(r.Key.Consumer, class, d)
 	if beyondHorizon(c, r, a, rec.now) {
 		s.Metrics.BeyondHorizon(class)
 	}
@@ -68,6 +74,18 @@ func (rec *Recorder) Decided(c *tenant.Consumer, r *claim.Request, a *claim.Answ
 	if a.Decision == claim.Duplicate && !a.OwnAttempt || a.Decision == claim.TooOld {
 		rec.recordDelay(c, r, a)
 	}
+}
+
+// countedAs returns the decision under which a claim is counted. It returns false if an observing client
+// will claim again for the same run, which must count once.
+func countedAs(r *claim.Request, a *claim.Answer) (d claim.Decision, final bool) {
+	switch {
+	case !r.Observed:
+		return a.Decision, true
+	case a.Decision == claim.HeldByOther, a.Decision == claim.Mismatch && r.HasAlternative, a.OwnAttempt:
+		return a.Decision, false
+	}
+	return cmp.Or(metrics.ObservedAs[a.Decision], a.Decision), true
 }
 
 // Failed records a claim that returned an error. d is claim.Undecided, claim.AttemptEnded or
@@ -87,7 +105,7 @@ func (rec *Recorder) Flush() {
 		rec.pending[d] = 0
 		s.Metrics.Claims(rec.class, d, n)
 		if s.Overview != nil {
-			s.Overview.Add(rec.tenant.ID, d, n)
+			s.Overview.Add(rec.tenant.ID, metrics.Plain(d), n)
 		}
 		if s.Traffic != nil {
 			s.Traffic.Add(rec.tenant.ID, rec.consumer, d, n, rec.now)

@@ -32,13 +32,13 @@ func (r *Recorder) archive(ctx context.Context, id claim.TenantID) error {
 	if err != nil {
 		return err
 	}
-	refusals, err := r.readRefusals(ctx, id, months)
+	further, err := r.readSubtotals(ctx, id, months)
 	if err != nil {
 		return err
 	}
 	rows := map[string]usageRow{}
 	for i, month := range months {
-		rows[usageKey(month.Key, id)] = r.decodeMonth(ctx, id, month.Key, month.Value, refusals[i])
+		rows[usageKey(month.Key, id)] = r.decodeMonth(ctx, id, month.Key, month.Value, subtotalsOf(further, i))
 	}
 	return r.mergeUsage(ctx, rows)
 }

@@ -93,10 +93,7 @@ func (r *Recorder) flush(ctx context.Context, n, workers int) error {
 func (r *Recorder) store(ctx context.Context, p *pending) error {
 	id, deltas := flushID{r.writer, p.flush}, downsample(p.sealed)
 	keys := slices.Sorted(maps.Keys(deltas))
-	read := slices.Clone(keys)
-	for _, key := range keys {
-		read = append(read, refusalsKey(key))
-	}
+	read := slices.Concat(keys, subtotalKeys(keys...))
 	err := r.update(ctx, p.tenant, read, func(g *guard, values [][]byte) (activity.Batch, bool) {
 		if slices.Contains(g.flushes, id) {
 			return activity.Batch{}, false
@@ -104,13 +101,15 @@ func (r *Recorder) store(ctx context.Context, p *pending) error {
 		g.record(id)
 		var b activity.Batch
 		for i, key := range keys {
-			sum := rollupOf(r.decode(ctx, nil, p.tenant, key, values[i], values[len(keys)+i]))
+			sum := rollupOf(r.decode(ctx, nil, p.tenant, key, values[i], subtotalsOf(values[len(keys):], i)))
 			for name, counts := range deltas[key] {
 				sum.Add(name, counts)
 			}
 			sum.Trim(r.limits(p.tenant))
-			if refusals := sum.splitRefusals(); len(refusals) > 0 {
-				b.Puts = append(b.Puts, activity.Row{Key: refusalsKey(key), Value: refusals.encode()})
+			for _, s := range subtotals {
+				if parts := s.split(sum); len(parts) > 0 {
+					b.Puts = append(b.Puts, activity.Row{Key: s.key(key), Value: parts.encode()})
+				}
 			}
 			b.Puts = append(b.Puts, activity.Row{Key: key, Value: sum.encode()})
 		}
@@ -123,10 +122,18 @@ func (r *Recorder) store(ctx context.Context, p *pending) error {
 }
 
 // downsample sums per-minute counts into the rows of every time resolution (tier), by row key.
+// It omits the rows that are too old for any report, so that the rest fit in one write.
 func downsample(minutes map[minute]Rollup) map[string]Rollup {
 	rows := map[string]Rollup{}
+	var latest minute
+	for m := range minutes {
+		latest = max(latest, m)
+	}
 	for m, rollup := range minutes {
 		for _, t := range allTiers {
+			if t != monthTier && latest.start().Sub(m.start()) > time.Duration(t.keep)*t.step {
+				continue
+			}
 			key := t.key(m.start())
 			if rows[key] == nil {
 				rows[key] = Rollup{}
@@ -136,6 +143,9 @@ func downsample(minutes map[minute]Rollup) map[string]Rollup {
 					name = Overflow
 				}
 				rows[key].Add(name, counts)
+			}
+			if t == monthTier { // usage rows keep the larger of two counts, so all releases must count alike
+				observed.split(rows[key])
 			}
 		}
 	}
@@ -169,15 +179,17 @@ func (r *Recorder) update(ctx context.Context, id claim.TenantID, keys []string,
 	return errContended
 }
 
-// decode overwrites buf with the entries of a traffic row and its row of quota refusals. It treats
+// decode overwrites buf with the entries of a traffic row and its subtotals. It treats
 // an unreadable row as empty, so that it blocks neither flushes nor reports.
-func (r *Recorder) decode(ctx context.Context, buf []entry, id claim.TenantID, key string, value, refusals []byte) []entry {
+func (r *Recorder) decode(ctx context.Context, buf []entry, id claim.TenantID, key string, value []byte, further [][]byte) []entry {
 	entries, err := decodeRollup(buf, value)
 	r.logUnreadable(ctx, id, key, err)
-	if refusals != nil {
-		refused, err := decodeRollup(nil, refusals)
-		r.logUnreadable(ctx, id, refusalsKey(key), err)
-		joinRefusals(entries, rollupOf(refused))
+	for i, s := range subtotals {
+		if further[i] != nil {
+			parts, err := decodeRollup(nil, further[i])
+			r.logUnreadable(ctx, id, s.key(key), err)
+			s.join(entries, rollupOf(parts))
+		}
 	}
 	return entries
 }

@@ -74,17 +74,17 @@ func (m *Month) PeakBytes(id claim.TenantID) int64 { return m.rows[id].peakBytes
 
 // Claims returns a tenant's totals. It makes one store call.
 func (m *Month) Claims(ctx context.Context, id claim.TenantID) (Counts, error) {
-	values, err := m.recorder.cfg.Store.Get(ctx, id, []string{m.key, refusalsKey(m.key)})
+	values, err := m.recorder.cfg.Store.Get(ctx, id, append([]string{m.key}, subtotalKeys(m.key)...))
 	if err != nil {
 		return Counts{}, err
 	}
 	u := m.rows[id]
-	u.merge(m.recorder.decodeMonth(ctx, id, m.key, values[0], values[1]))
+	u.merge(m.recorder.decodeMonth(ctx, id, m.key, values[0], values[1:]))
 	return u.parts.Total(), nil
 }
 
 // decodeMonth returns a tenant's own row in monthTier as a usage row.
-func (r *Recorder) decodeMonth(ctx context.Context, id claim.TenantID, key string, value, refusals []byte) usageRow {
-	total := rollupOf(r.decode(ctx, nil, id, key, value, refusals)).Total()
+func (r *Recorder) decodeMonth(ctx context.Context, id claim.TenantID, key string, value []byte, further [][]byte) usageRow {
+	total := rollupOf(r.decode(ctx, nil, id, key, value, further)).Total()
 	return usageRow{parts: Rollup{storedPart: &total}}
 }

@@ -17,7 +17,7 @@ import (
 const (
 	pruneFirstTicks = int(time.Minute / flushInterval)
 	pruneTicks      = int(time.Hour / flushInterval)
-	// pruneRowsMax bounds the rows of one key prefix that a tick deletes, so that all fit in one write.
+	// pruneRowsMax bounds the rows of one key prefix that a tick deletes.
 	pruneRowsMax = 180
 )
 
@@ -73,7 +73,10 @@ func (r *Recorder) cutoffs(ctx context.Context) (map[string]string, error) {
 		}
 		if len(rows) == t.keep {
 			oldest := rows[t.keep-1].Key
-			cutoffs[t.prefix], cutoffs[refusalsKey(t.prefix)] = oldest, refusalsKey(oldest)
+			cutoffs[t.prefix] = oldest
+			for _, s := range subtotals {
+				cutoffs[s.key(t.prefix)] = s.key(oldest)
+			}
 			if t == monthTier {
 				cutoffs[usagePrefix] = usageMonth(oldest)
 			}
@@ -86,6 +89,10 @@ func (r *Recorder) cutoffs(ctx context.Context) (map[string]string, error) {
 func (r *Recorder) pruneTenant(ctx context.Context, id claim.TenantID) (more bool, err error) {
 	var old []string
 	for prefix, cutoff := range r.pruning.cutoffs {
+		if len(old)+pruneRowsMax >= activity.RowsMax { // the write is full
+			more = true
+			break
+		}
 		rows, err := r.cfg.Store.Range(ctx, activity.Range{Tenant: id, From: prefix, To: cutoff, Limit: pruneRowsMax})
 		if err != nil {
 			return false, err

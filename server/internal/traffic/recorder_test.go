@@ -275,8 +275,11 @@ func TestLargestRowFits(t *testing.T) {
 		tenants.Add(name[len(name)-19:], &huge)
 	}
 	for id, r := range map[claim.TenantID]Rollup{1: consumers, activity.Installation: tenants} {
-		if r.Trim(f.limits(id)); len(r.encode()) > activity.ValueBytesMax {
-			t.Errorf("tenant %d: %d bytes", id, len(r.encode()))
+		r.Trim(f.limits(id))
+		for _, row := range []Rollup{observed.split(r), r} {
+			if len(row.encode()) > activity.ValueBytesMax {
+				t.Errorf("tenant %d: %d bytes", id, len(row.encode()))
+			}
 		}
 	}
 }
@@ -411,7 +414,7 @@ func TestPruning(t *testing.T) {
 	f.pruneRound()
 	for _, tier := range allTiers {
 		for id, want := range []int{tier.keep + 1, tier.keep + 1, 0} {
-			for _, prefix := range []string{tier.prefix, refusalsKey(tier.prefix)} {
+			for _, prefix := range []string{tier.prefix, refusals.key(tier.prefix)} {
 				if got := f.count(claim.TenantID(id), prefix); got != want {
 					t.Errorf("tenant %d has %d rows in %s, want %d", id, got, prefix, want)
 				}

@@ -23,7 +23,7 @@ func TestRefusalsSurviveAnEarlierRelease(t *testing.T) {
 	// The earlier release drops unknown counts, adds a failure and merges "typo" into Overflow.
 	key := seriesTiers[0].key(f.now)
 	err := f.update(t.Context(), 1, []string{key}, func(_ *guard, values [][]byte) (activity.Batch, bool) {
-		row := rollupOf(f.decode(t.Context(), nil, 1, key, values[0], nil))
+		row := rollupOf(f.decode(t.Context(), nil, 1, key, values[0], make([][]byte, len(subtotals))))
 		for _, c := range row {
 			c[metrics.QuotaExceeded] = 0
 		}
@@ -49,6 +49,7 @@ func TestLongestBacklogFitsOneWrite(t *testing.T) {
 	f := newFixture(t, 1)
 	for range pendingMinutesMax {
 		f.now = f.now.Add(day)
+		f.Add(1, "orders", metrics.ObservedDuplicate, 1, claim.FromTime(f.now))
 		f.refuse(1, "orders", 1)
 	}
 	if err := f.tick(t.Context()); err != nil {

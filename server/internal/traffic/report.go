@@ -32,13 +32,13 @@ func (r *Recorder) Report(ctx context.Context, id claim.TenantID, span time.Dura
 	if err != nil {
 		return nil, err
 	}
-	refusals, err := r.readRefusals(ctx, id, rows)
+	further, err := r.readSubtotals(ctx, id, rows)
 	if err != nil {
 		return nil, err
 	}
 	var entries []entry
 	for n, row := range rows {
-		entries = r.decode(ctx, entries, id, row.Key, row.Value, refusals[n])
+		entries = r.decode(ctx, entries, id, row.Key, row.Value, subtotalsOf(further, n))
 		step := steps[row.Key]
 		for i := range entries {
 			if e := &entries[i]; step != nil && include(e.name) {

@@ -167,13 +167,23 @@ func describeEntry(entry *warifuv1.HistoryEntry) (headline string, details []str
 		if d.GetCount() != 1 {
 			headline = fmt.Sprintf("%d deliveries: %s, latest at %s", d.GetCount(), output.Enum(d.GetDecision(), "DECISION_"), output.Time(d.GetLastTime()))
 		}
-		details = []string{describeCaller(d.GetCaller())}
+		details = []string{describeObserved(d), describeCaller(d.GetCaller())}
 		if d.GetDecision() == warifuv1.Decision_DECISION_TOO_OLD && d.GetEventTime() != nil {
 			details = append(details, "event time "+output.Time(d.GetEventTime()))
 		}
 		return headline, details
 	}
 	return "unknown entry; upgrade warifu to see it", nil
+}
+
+func describeObserved(d *warifuv1.Deliveries) string {
+	switch d.GetObservedCount() {
+	case 0:
+		return ""
+	case d.GetCount():
+		return "only observed: the handler ran"
+	}
+	return fmt.Sprintf("%d of them only observed: the handler ran", d.GetObservedCount())
 }
 
 func describeCaller(c *warifuv1.Caller) string {

@@ -1,0 +1,34 @@
+package traffic
+
+import (
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/server/internal/metrics"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+func TestObservedClaimsStayOutOfTheRowsOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, 1)
+	for range 2 {
+		for d, n := range map[claim.Decision]int{claim.Duplicate: 1, metrics.ObservedDuplicate: 2, metrics.ObservedMismatch: 3} {
+			f.Add(1, "orders", d, n, claim.FromTime(f.now))
+		}
+		f.step()
+	}
+	if got := *f.mustTotal(1, time.Hour, 12)["orders"]; got != (Counts{claim.Duplicate: 2, metrics.ObservedDuplicate: 4, metrics.ObservedMismatch: 6}) {
+		t.Errorf("report: %v", got)
+	}
+	month := monthTier.key(f.now)
+	values, err := f.cfg.Store.Get(t.Context(), 1, []string{seriesTiers[2].key(f.now), month, observed.key(month)})
+	if err != nil || values[2] != nil {
+		t.Fatalf("monthly subtotal %v, %v", values[2], err)
+	}
+	for _, value := range values[:2] {
+		entries, err := decodeRollup(nil, value)
+		if got := rollupOf(entries).Total(); err != nil || got != (Counts{claim.Duplicate: 6, claim.Mismatch: 6}) {
+			t.Errorf("shared row: %v, %v", got, err)
+		}
+	}
+}
