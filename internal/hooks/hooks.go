@@ -8,4 +8,6 @@ var (
 	FinishLate any
 	// CloseBy is a func(*warifu.Client, time.Time, bool).
 	CloseBy any
+	// ObserveHints is a func(error, ...warifu.Event) warifu.ClaimOption.
+	ObserveHints any
 )

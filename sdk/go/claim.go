@@ -27,6 +27,9 @@ import (
 // recovers. Until then, it decides claims for those events from the journal, whatever
 // the failure policy is by then.
 func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim, error) {
+	if c.observer != nil {
+		return c.claimObserved(ctx, &e, opts), nil
+	}
 	if !c.gate.enter() {
 		return Claim{}, closedError(opClaim)
 	}
@@ -46,6 +49,9 @@ func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim
 // happened. Reconciliation never treats such a run as a completion. To have the
 // completion stored after an outage, use Claim and Complete instead.
 func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...ClaimOption) (Claim, error) {
+	if c.observer != nil {
+		return c.recordObserved(ctx, &e, &done, opts), nil
+	}
 	if !c.gate.enter() {
 		return Claim{}, closedError(opClaim)
 	}

@@ -15,6 +15,10 @@ import (
 // the server. It succeeds only once per grant. If the journal cannot be written,
 // Complete returns [ErrUnavailable] and the run counts as one that may have happened.
 func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
+	if c.observes(&g) {
+		c.completeObserved(ctx, &g, &done)
+		return nil
+	}
 	if !c.gate.enter() {
 		return closedError(opComplete)
 	}
@@ -30,6 +34,9 @@ func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
 // Extend returns [ErrStale] if the lease has expired or another attempt owns the event. An
 // unprotected grant has no lease and is returned unchanged.
 func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Grant, error) {
+	if c.observes(&g) {
+		return g, nil
+	}
 	if !c.gate.enter() {
 		return g, closedError(opExtend)
 	}
@@ -45,6 +52,9 @@ func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Gran
 // immediately. Call it only if you know that the attempt had no side effects. For an
 // unprotected grant, Release journals that nothing happened and does not call the server.
 func (c *Client) Release(ctx context.Context, g Grant) error {
+	if c.observes(&g) {
+		return nil
+	}
 	if !c.gate.enter() {
 		return closedError(opRelease)
 	}

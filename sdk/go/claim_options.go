@@ -22,6 +22,9 @@ type claimSettings struct {
 
 	recovery     *recovery
 	recoverFence int64 // of the attempt in doubt whose effect was looked up
+
+	observed, hasAlternative bool // as in the request
+	hints                    *observeHints
 }
 
 type claimOptionFunc func(*claimSettings)

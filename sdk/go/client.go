@@ -52,6 +52,7 @@ type Client struct {
 	releases *resender
 
 	abandoned *abandoner
+	observer  *observer // nil unless the client is in observe mode
 
 	// State for failing open.
 	completed   *completedCache
@@ -104,6 +105,9 @@ func New(url string, opts ...Option) (*Client, error) {
 	c.claims.onOrphan = c.abandonOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
 	c.extends = newBatcher(c, &cfg, opExtend, c.sendExtends)
+	if cfg.observe {
+		c.observer = newObserver(c, cfg.observeLog)
+	}
 	if c.unprotected.unreconciled.Load() > 0 {
 		c.reconciler.wake()
 	}
@@ -141,11 +145,16 @@ func (c *Client) initFailurePolicy(cfg *config) (err error) {
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
 // the same error.
 //
+// In observe mode, Close resends reports in place of completions, and only logs those that remain.
+//
 // After a consumer loop has used most of its time to stop, Close takes only the rest of that time.
 func (c *Client) Close() error {
 	c.closeOnce.Do(func() {
 		c.gate.close()
 		deadline, limit := time.Now().Add(c.closeTimeout), c.closeLimit()
+		if c.observer != nil {
+			c.observer.close(limit.shorten(c.closeTimeout))
+		}
 		unrecorded := c.pending.close(limit.shorten(c.closeTimeout))
 		c.deadlines.close()
 		c.policies.stop()

@@ -10,6 +10,7 @@ import (
 
 func init() {
 	hooks.FinishLate, hooks.CloseBy = (*Client).finishLate, (*Client).closeBy
+	hooks.ObserveHints = newObserveHints
 }
 
 // finishLate reports the outcome of a handler that outlived its Do call. Like Do, it resends what
@@ -21,6 +22,10 @@ func (c *Client) finishLate(ctx context.Context, g *Grant, done Completion, err 
 	}
 	_, noEffect := marks.Find[*marks.RetryableError](err)
 	if err != nil && (!noEffect || g.Unprotected) {
+		return nil
+	}
+	if c.observes(g) {
+		c.completeObserved(ctx, g, &done)
 		return nil
 	}
 	if !c.gate.enter() {

@@ -74,7 +74,12 @@ type Result struct {
 // completion or Reject as a finished run, Retryable as no run, and any other error
 // or panic as a run that may have happened. If it cannot journal the completion, Do
 // returns ErrUnavailable with Applied set.
+//
+// In observe mode, the handler always runs. See [WithObserve].
 func (c *Client) Do(ctx context.Context, e Event, handler Handler, opts ...ClaimOption) (Result, error) {
+	if c.observer != nil {
+		return c.doObserved(ctx, &e, handler, opts)
+	}
 	if !c.gate.enter() {
 		return Result{}, closedError(opDo)
 	}

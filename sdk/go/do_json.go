@@ -67,6 +67,8 @@ func DoJSON[T any](ctx context.Context, c *Client, e Event, fn func(context.Cont
 	}, opts...)
 	switch {
 	case err != nil:
+	case unencodable != nil && c.observer != nil:
+		c.observer.tally.note(problemUnusable, e.Consumer, unencodable)
 	case unencodable != nil:
 		err = noResult(&result.Stored, unencodable)
 	case result.Replayed:

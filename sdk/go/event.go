@@ -173,6 +173,11 @@ type Grant struct {
 	// Unprotected reports that the claim failed open. The grant has no lease and no
 	// fencing token, and only AttemptID identifies the attempt.
 	Unprotected bool
+	// Observed reports that the client is in observe mode, so the event may be a duplicate.
+	// Unprotected is set too.
+	Observed bool
+
+	observation *observation // set with Observed
 
 	active *activeGrant // data for caching the completion; set only if the consumer may fail open
 	// unanswered means that a try of its claim got no answer, and may yet be granted.

@@ -60,10 +60,13 @@ func (u *unprotectedRuns) track(k leases.Key) {
 	u.unreconciled.Add(1)
 }
 
-// untrack reverses track once the run is reconciled or released.
+// untrack reverses track once the run is reconciled or released. Observed runs are not tracked.
 func (u *unprotectedRuns) untrack(k leases.Key) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	if u.mu.keys[k] == 0 {
+		return
+	}
 	if u.mu.keys[k]--; u.mu.keys[k] <= 0 {
 		delete(u.mu.keys, k)
 	}

@@ -69,6 +69,9 @@ type config struct {
 	closeTimeout time.Duration
 	hedgeDelay   time.Duration // 0 disables hedging
 
+	observe    bool
+	observeLog *slog.Logger
+
 	adaptiveSenders bool // Batching.Senders was not set
 }
 
@@ -153,7 +156,7 @@ func WithTimeout(d time.Duration) Option {
 
 // WithLogger sets the logger for retries, lost leases and problems with unprotected
 // runs. The client never logs event IDs, results or API keys. By default, it logs
-// nothing.
+// nothing, except in observe mode.
 func WithLogger(l *slog.Logger) Option {
 	return optionFunc(func(c *config) { c.logger = l })
 }
@@ -265,6 +268,7 @@ func (c *config) setDefaults() {
 	setDefault(&c.batching.Senders, sendersDefault)
 	setDefault(&c.journalBytes, journalDefault)
 	setDefault(&c.closeTimeout, closeDefault)
+	c.observeLog = cmp.Or(c.logger, slog.Default())
 	setDefault(&c.logger, slog.New(slog.DiscardHandler))
 }
 

@@ -36,7 +36,7 @@ func (i *claimItem) fill(e *Event, s *claimSettings, record *warifuv1.Completion
 	if s.failClosed {
 		r.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
 	}
-	r.RecoverFence = s.recoverFence
+	r.RecoverFence, r.Observed, r.HasAlternative = s.recoverFence, s.observed, s.hasAlternative
 	if !e.Time.IsZero() {
 		i.time.Seconds, i.time.Nanos = e.Time.Unix(), int32(e.Time.Nanosecond()) //nolint:gosec // below 1e9
 		r.EventTime = &i.time

@@ -11,6 +11,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/identity"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
 )
 
 // BatchConfig configures a [Batch]. Name, ID and Handler are required. A field that [Config] also
@@ -129,7 +130,9 @@ func (b *Batch) plan(deliveries []Delivery) []*batchItem {
 			it.previous, lastOfKey[key] = lastOfKey[key], it
 		}
 		if it.err = cmp.Or(unknownKey, outage); it.err == nil {
-			_, it.err = b.cfg.complete(&it.identity, m)
+			if _, it.err = b.cfg.complete(&it.identity, m); observe.On(b.cfg.Handler) {
+				m.unusable, it.err = it.err, nil
+			}
 		}
 		if it.err != nil {
 			close(it.done)
@@ -139,6 +142,8 @@ func (b *Batch) plan(deliveries []Delivery) []*batchItem {
 		event := it.identity.ID
 		if b.cfg.Concurrency == 1 {
 			event = "" // a single chain keeps the order of the whole batch
+		} else if event == "" { // an observed message without an ID
+			continue
 		}
 		it.after, lastOfEvent[event] = lastOfEvent[event], it
 	}

@@ -72,8 +72,7 @@ func (v *invocation) runGranted(ctx context.Context, g *warifu.Grant, handler wa
 		}
 		return warifu.Completion{}, warifu.Retryable(ErrNoTime)
 	}
-	v.inHandler.Add(1)
-	defer v.inHandler.Add(-1)
+	defer v.enterHandler()()
 	start := time.Now()
 	done, err := handler(ctx, *g)
 	if err == nil {
@@ -82,13 +81,23 @@ func (v *invocation) runGranted(ctx context.Context, g *warifu.Grant, handler wa
 	return done, err
 }
 
-// awaitReconciliation gives the client time to empty its journal, which a frozen process cannot do.
+func (v *invocation) enterHandler() (leave func()) {
+	v.inHandler.Add(1)
+	return func() { v.inHandler.Add(-1) }
+}
+
+// unsent counts the runs that the server does not know yet.
+func unsent(client *warifu.Client) int {
+	return max(client.Unprotected().Waiting, client.Observed().Waiting) // a report may be in the journal too
+}
+
+// awaitReconciliation gives the client time to send its runs, which a frozen process cannot do.
 func (v *invocation) awaitReconciliation(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileWait)
 	defer cancel()
-	for client := v.client.Load(); client != nil && client.Unprotected().Waiting > 0; {
+	for client := v.client.Load(); client != nil && unsent(client) > 0; {
 		if backoff.Sleep(ctx, pollDelayMin) != nil {
-			v.cfg.Logger.WarnContext(ctx, "warifu: unprotected runs are not reconciled, and are lost if this instance ends", "runs", client.Unprotected().Waiting)
+			v.cfg.Logger.WarnContext(ctx, "warifu: unprotected runs are not reconciled, and are lost if this instance ends", "runs", unsent(client))
 			return
 		}
 	}

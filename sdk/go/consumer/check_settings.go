@@ -8,6 +8,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
 )
 
 // Warning describes a setting that can lose or repeat events, although the consumer can run.
@@ -42,6 +43,13 @@ func (c *Consumer) check(ctx context.Context) (Settings, warifu.Policy, error) {
 	settings, err := c.cfg.Broker.Inspect(ctx)
 	if err != nil {
 		return Settings{}, warifu.Policy{}, fmt.Errorf("inspect the broker: %w", err)
+	}
+	if observe.On(c.cfg.Handler) {
+		policy, known := c.observedPolicy(ctx)
+		if known {
+			settings.Warnings = slices.Concat(settings.Warnings, compare(&settings, &policy, c.cfg.ParkDelay))
+		}
+		return settings, policy, nil
 	}
 	policy, err := c.cfg.Handler.Policy(ctx, c.cfg.Name)
 	switch {

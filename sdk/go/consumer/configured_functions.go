@@ -25,7 +25,7 @@ func (j *job) read() (skip bool, reason Reason, err error) {
 	}
 	j.identity = identity.Identity{}
 	reason, unusable := j.identify()
-	if err = cmp.Or(err, unusable); !isUnavailable(err) {
+	if err = cmp.Or(err, j.excuse(unusable)); !isUnavailable(err) {
 		j.eventID.Store(new(j.identity.ID))
 	}
 	// Do not park a message whose event ID is uncertain. The parked copy would carry that ID in a

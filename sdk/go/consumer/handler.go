@@ -23,7 +23,9 @@ const bookkeepingTimeout = 5 * time.Second
 
 var finishLate = hooks.FinishLate.(func(*warifu.Client, context.Context, *warifu.Grant, warifu.Completion, error, []warifu.ClaimOption) error)
 
-// Handler deduplicates and processes events. [Service] and [Inbox] implement it.
+// Handler deduplicates and processes events. [Service] and [Inbox] implement it. A handler
+// that wraps a Service handler must forward its method Observing() bool, or observe mode still
+// dead-letters messages without an ID.
 type Handler interface {
 	// Policy returns the consumer's policy. As long as Policy returns an error, the consumer loop
 	// does not connect to the broker, unless the policy returned with the error fails open.
@@ -104,6 +106,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var cancelled, unmarked error
 	if a.job != nil && a.job.client.Load() == nil {
 		a.job.client.Store(h.client)
+	}
+	if h.Observing() {
+		return h.handleObserved(ctx, a, e, m)
 	}
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}

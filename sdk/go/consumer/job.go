@@ -29,10 +29,12 @@ type job struct {
 	place    place
 	history  history
 	identity identity.Identity
-	schedule schedule
-	markers  markers
-	result   *warifu.Stored
-	applied  *warifu.Stored // what the handler returned, even if Warifu has not accepted it
+	// anonymous stands in for the event ID in the worker's own tables, if an observed message has none.
+	anonymous string
+	schedule  schedule
+	markers   markers
+	result    *warifu.Stored
+	applied   *warifu.Stored // what the handler returned, even if Warifu has not accepted it
 
 	paused    bool
 	renewable bool // the message may be parked to restart its delivery count

@@ -30,7 +30,8 @@ type Message struct {
 	// Raw is the broker client's message. Each adapter documents its type.
 	Raw any
 
-	attempt *attempt
+	attempt  *attempt
+	unusable error // why an observed message has no complete identity
 	// needsRecord is set on a parked or dead-lettered message whose event ID had to be derived
 	// again and may differ from the original ID. Under a different ID, the event would look new and
 	// could run twice. A handler created by Service therefore runs the message only if Warifu

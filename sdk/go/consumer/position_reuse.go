@@ -90,7 +90,9 @@ func (j *job) addEntryDigest() error {
 func isEntryDigest(d warifu.Digest) bool { return d.Scheme == entryScheme }
 
 // eventName is the event ID, qualified if it has an entry digest, so that no other message shares it.
-func (j *job) eventName() string { return cmp.Or(reuseOf(&j.identity).id, j.identity.ID) }
+func (j *job) eventName() string {
+	return cmp.Or(reuseOf(&j.identity).id, j.identity.ID, j.anonymous)
+}
 
 // reuse is what a job needs if its position turns out to be reused.
 type reuse struct {

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -140,7 +141,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 		j.history.start = start
 	}
 	r.failures, r.waits = r.failures+1, 0
-	counts = j.circuit.failed(&j.history, j.identity.ID, a.Err, a.outcomeUnknown)
+	counts = j.circuit.failed(&j.history, cmp.Or(j.identity.ID, j.anonymous), a.Err, a.outcomeUnknown)
 	if counts && j.cfg.MaxAttempts == 1 && j.cfg.MaxPause >= 0 {
 		// With MaxAttempts at 1, this failure would dead-letter the message, even if it is only the
 		// first failure of an outage. Wait briefly. If other events fail meanwhile and open the

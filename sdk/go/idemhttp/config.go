@@ -21,6 +21,9 @@ import (
 // Backend. While Warifu is unavailable, the consumer's failure policy decides whether a
 // request gets 503 or runs unprotected. To store responses in the handler's own
 // database, use [Transactional].
+//
+// A Backend that wraps a client must forward its Observing method. Otherwise observe mode still
+// refuses requests without a usable key.
 type Backend interface {
 	Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error)
 }

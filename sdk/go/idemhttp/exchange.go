@@ -37,6 +37,8 @@ type exchange struct {
 	event     warifu.Event // the event to claim; claim may replace it with previous
 	previous  warifu.Event // the event under Config.Previous, if any
 	currentID string       // the event ID under the current settings
+	unusable  error        // in observe mode, why the event has no digests
+	authentic bool         // the request is a webhook with a valid signature
 
 	state   *runState
 	expires time.Time

@@ -28,11 +28,13 @@ func (x *exchange) identify() (*problem, error) {
 			return p, err
 		}
 	}
-	if x.body, p, err = readBody(x.w, x.r, x.m.cfg.RequestBytesMax); p != nil {
+	if x.body, p, err = x.readBody(); p != nil {
 		if errors.Is(err, errBodyRead) && x.alreadyClaimed(x.eventID(principal, key, x.m.cfg.Scope, x.m.cfg.TrailingSlash)) {
 			return nil, nil // the middleware is mounted twice, and the outer one has already claimed this request
 		}
-		x.logFailure(p, err)
+		if !x.m.observing {
+			x.logFailure(p, err)
+		}
 		return p, err
 	}
 	if inBody {
@@ -71,16 +73,16 @@ func (x *exchange) eventID(principal, key string, scope Scope, slash TrailingSla
 // buildEvent sets x.event, and x.previous if Config.Previous identifies the caller.
 func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 	c := &x.m.cfg
-	content, err := c.Fingerprint.Content(x.r, x.body)
-	if err != nil {
-		return &bodyInvalid, err
+	content, p, err := x.content()
+	if p != nil && !x.m.observing {
+		return p, err
 	}
-	if x.m.defaultFingerprint {
-		if x.proto, err = x.protoContent(); err != nil {
-			return &rpcUnsupported, err
-		}
+	x.event = warifu.Event{Consumer: c.Consumer, ID: x.eventID(principal, key, c.Scope, c.TrailingSlash)}
+	if p != nil {
+		x.unusable = p.because(err)
+	} else {
+		x.event.Digests = x.digests(content, c.TrailingSlash)
 	}
-	x.event = warifu.Event{Consumer: c.Consumer, ID: x.eventID(principal, key, c.Scope, c.TrailingSlash), Digests: x.digests(content, c.TrailingSlash)}
 	x.currentID = x.event.ID
 	if c.Time != nil {
 		x.event.Time = c.Time(x.r, key)
@@ -90,7 +92,7 @@ func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 		reference = ""
 	}
 	describe(&x.event, x.r, c.Route, reference)
-	if c.Previous == nil {
+	if c.Previous == nil || x.m.observing { // a record under either ID deduplicates after the switch
 		return nil, nil
 	}
 	switch principal, err := c.Previous.principal(x.r, principal); {
@@ -103,6 +105,19 @@ func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 		x.previous.Digests = x.digests(content, c.Previous.TrailingSlash)
 	}
 	return nil, nil
+}
+
+func (x *exchange) content() ([]byte, *problem, error) {
+	content, err := x.m.cfg.Fingerprint.Content(x.r, x.body)
+	if err != nil {
+		return nil, &bodyInvalid, err
+	}
+	if x.m.defaultFingerprint {
+		if x.proto, err = x.protoContent(); err != nil {
+			return nil, &rpcUnsupported, err
+		}
+	}
+	return content, nil, nil
 }
 
 func (x *exchange) digests(content []byte, slash TrailingSlash) []warifu.Digest {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
 )
 
 // Middleware makes handlers idempotent. It can wrap any number of handlers, and is safe
@@ -25,6 +26,7 @@ type Middleware struct {
 	cors               *cors.Cache
 	opts               []warifu.ClaimOption
 	defaultFingerprint bool
+	observing          bool
 	errorLog           *slog.Logger // for setup errors and panics
 }
 
@@ -39,6 +41,7 @@ func New(c Config) (*Middleware, error) {
 		return nil, fmt.Errorf("idemhttp: %w", err)
 	}
 	m.backend, m.cors = newInFlightGuard(c.Backend, c.Wait), cors.NewCache(corsEntriesMax)
+	m.observing = observe.On(c.Backend)
 	m.cfg, m.expose = c, []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link", headerEventID}
 	for _, name := range c.AllowHeaders {
 		m.allow = append(m.allow, http.CanonicalHeaderKey(name))
@@ -69,6 +72,10 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 		x := &exchange{m: m, w: w, r: r, next: next}
 		if m.webhook != nil {
 			x.serveWebhook()
+			return
+		}
+		if m.observing {
+			x.serveObserved()
 			return
 		}
 		if x.refusesRPC() {

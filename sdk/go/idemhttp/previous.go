@@ -44,7 +44,11 @@ func (p *Previous) principal(r *http.Request, current string) (string, error) {
 func (x *exchange) claim(ctx context.Context) (warifu.Result, error) {
 	do := func(e warifu.Event, handler warifu.Handler) (warifu.Result, error) {
 		x.event = e
-		return doRelaxed(ctx, x.m.cfg.Webhook.backendFor(x.r, x.m.backend, &x.event.ID), e, new(bool), handler, x.claimOptions())
+		opts := x.claimOptions()
+		if x.m.observing {
+			opts = append(x.observeHints(), opts...)
+		}
+		return doRelaxed(ctx, x.m.cfg.Webhook.backendFor(x.r, x.m.backend, &x.event.ID), e, new(bool), handler, opts)
 	}
 	current := x.event
 	if x.previous.ID == "" || x.previous.ID == current.ID {

@@ -13,6 +13,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
 )
 
 // metaBodyVaries is a metadata key of the stored result. It is set if the sender changed the body
@@ -131,7 +132,10 @@ func (rc *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body := &budgetedBody{budget: rc.endpoint.budget}
 	defer body.release()
 	d, event, p, err := rc.identify(w, r, body)
-	if p != nil {
+	var opts []warifu.ClaimOption
+	if p != nil && d.Sender != "" && p != &callerUnknown && observe.On(rc.cfg.Backend) { // the delivery is authentic
+		opts = append(opts, observe.Unusable(p.because(err)))
+	} else if p != nil {
 		rc.reject(w, r, p, d.ID, "", err)
 		return
 	}
@@ -140,7 +144,6 @@ func (rc *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, begin, end := detachContext(r)
 	defer end()
 	ran, differs := false, false
-	var opts []warifu.ClaimOption
 	if rc.cfg.Lease > 0 {
 		opts = append(opts, warifu.WithLease(rc.cfg.Lease))
 	}
@@ -178,34 +181,44 @@ func (rc *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // identify reads the body, authenticates the sender and builds the delivery's event.
 func (rc *Receiver) identify(w http.ResponseWriter, r *http.Request, budgeted *budgetedBody) (Delivery, warifu.Event, *problem, error) {
 	defer budgeted.inspected()
-	d := Delivery{Header: r.Header}
-	none := warifu.Event{}
+	d, event := Delivery{Header: r.Header}, warifu.Event{Consumer: rc.cfg.Consumer}
 	body, p, err := budgeted.read(w, r, rc.cfg.RequestBytesMax)
 	if p != nil {
-		return d, none, p, err
+		return d, event, p, err
 	}
 	d.Body = body
 	if d.Sender, err = rc.cfg.Sender(r, body); err != nil || d.Sender == "" {
-		return d, none, &callerUnknown, err
+		return d, event, &callerUnknown, err
 	}
-	if d.ID, err = rc.cfg.ID.extract(r, body); err != nil {
-		return d, none, keyProblem(err), err
+	build := func() (*problem, error) { return rc.buildEvent(r, &d, &event) }
+	if observe.On(rc.cfg.Backend) {
+		p, err = recovered(build)
+	} else {
+		p, err = build()
 	}
-	content, err := rc.cfg.Fingerprint.Content(r, body)
+	return d, event, p, err
+}
+
+// buildEvent fills in the delivery's ID and as much of the event as it can.
+func (rc *Receiver) buildEvent(r *http.Request, d *Delivery, event *warifu.Event) (_ *problem, err error) {
+	if d.ID, err = rc.cfg.ID.extract(r, d.Body); err != nil {
+		return keyProblem(err), err
+	}
+	event.ID = EventID(d.Sender, "", "", d.ID)
+	content, err := rc.cfg.Fingerprint.Content(r, d.Body)
 	if err != nil {
-		return d, none, &bodyInvalid, err
+		return &bodyInvalid, err
 	}
-	digests := []warifu.Digest{requestDigest(rc.cfg.Fingerprint.Scheme, "", "", content)}
+	event.Digests = []warifu.Digest{requestDigest(rc.cfg.Fingerprint.Scheme, "", "", content)}
 	if rc.defaultFingerprint {
-		digests = append(digests, requestDigest(schemeIDOnly, "", "", nil))
+		event.Digests = append(event.Digests, requestDigest(schemeIDOnly, "", "", nil))
 	}
-	event := warifu.Event{Consumer: rc.cfg.Consumer, ID: EventID(d.Sender, "", "", d.ID), Digests: digests}
 	reference := d.ID
 	if rc.cfg.OmitKey || rc.cfg.ID.secret {
 		reference = ""
 	}
-	describe(&event, r, rc.cfg.Route, reference)
-	return d, event, nil, nil
+	describe(event, r, rc.cfg.Route, reference)
+	return nil, nil
 }
 
 // reject logs and sends a problem. The sender sees the cause only if its request could not be read.

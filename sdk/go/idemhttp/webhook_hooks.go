@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
 )
 
 const (
@@ -46,6 +48,9 @@ func (b *hookBackend) Do(ctx context.Context, e warifu.Event, handler warifu.Han
 	// The hook's digest comes first, because the guard recognizes a retry by that one.
 	shared.Digests = append([]warifu.Digest{requestDigest(schemeHook, "", "", []byte(b.hook))}, e.Digests...)
 	e.ID = EventID(e.ID, "", "", b.hook)
+	if observe.On(b.guard.next) {
+		return b.observe(ctx, shared, e, handler, opts)
+	}
 	if !b.hasRecord(ctx, &e) {
 		if result, mismatch, err := b.try(ctx, &shared, handler, opts); !mismatch {
 			return result, err
@@ -61,6 +66,15 @@ func (b *hookBackend) Do(ctx context.Context, e warifu.Event, handler warifu.Han
 	}
 	*b.eventID = e.ID
 	return b.guard.Do(ctx, e, handler, opts...)
+}
+
+func (b *hookBackend) observe(ctx context.Context, shared, separate warifu.Event, handler warifu.Handler, opts []warifu.ClaimOption) (warifu.Result, error) {
+	if shared.ID == "" {
+		return b.guard.Do(ctx, shared, handler, opts...)
+	}
+	sameHook := shared // with other content, which must not get a separate record
+	sameHook.Digests = shared.Digests[:1]
+	return b.guard.Do(ctx, shared, handler, append(slices.Clip(opts), observe.Alternatives(sameHook, separate))...)
 }
 
 func declineChanged(context.Context, warifu.Grant) (warifu.Completion, error) {

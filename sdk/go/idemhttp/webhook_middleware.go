@@ -7,7 +7,12 @@ func (x *exchange) serveWebhook() {
 		body.budget = new(BodyBudget).grow(x.m.cfg.RequestBytesMax)
 	}
 	defer body.release()
-	if p, err := x.identifyWebhook(body); p != nil {
+	p, err := x.identifyWebhook(body)
+	if p != nil && x.m.observing && x.authentic {
+		x.passUnusable(p, err)
+		return
+	}
+	if p != nil {
 		x.logFailure(p, err)
 		if p == &callerUnknown { // the reason is only for the log
 			err = nil
@@ -34,9 +39,16 @@ func (x *exchange) identifyWebhook(body *budgetedBody) (p *problem, err error) {
 	if err != nil {
 		return &callerUnknown, err
 	}
-	key, p, err := x.key()
-	if p != nil {
-		return p, err
+	x.authentic = true
+	identify := func() (*problem, error) {
+		key, p, err := x.key()
+		if p != nil {
+			return p, err
+		}
+		return x.buildEvent(sender, key)
 	}
-	return x.buildEvent(sender, key)
+	if x.m.observing {
+		return recovered(identify)
+	}
+	return identify()
 }

@@ -32,6 +32,7 @@ type options struct {
 	upstream         string
 	upstreamTimeout  time.Duration
 	freshConnections bool
+	observe          bool
 	listen           string
 	adminListen      string
 	maxInFlight      int
@@ -94,6 +95,7 @@ docs/proxy.md describes the --routes file, JWT callers and the webhook presets.`
 	f.IntVar(&o.maxInFlight, "max-in-flight", defaultMaxInFlight, "concurrent requests with a key; further ones get 503")
 	f.DurationVar(&o.upstreamTimeout, "upstream-timeout", defaultUpstreamTimeout, "time limit for the service's whole response to a request with a key")
 	f.BoolVar(&o.freshConnections, "fresh-connections", false, "open a new connection to the service for every request, for servers that recycle workers")
+	f.BoolVar(&o.observe, "observe", false, "forward every request, and only report what would have been a duplicate or a mismatch")
 	f.StringVar(&o.journal, "journal", "", "directory for the journal of fail-open requests; default: in memory")
 	f.StringVar(&o.adminListen, "admin-listen", "", "address for /metrics, /livez and /readyz; default: none")
 	f.DurationVar(&o.drainDelay, "drain-delay", 0, "how long to keep accepting requests after SIGTERM")
@@ -134,7 +136,7 @@ func (o *options) run(ctx context.Context, sys *system.System) (err error) {
 		return exit.With(exit.Usage, err)
 	}
 	log := sys.Logger(o.logFormat, slog.LevelInfo)
-	sdkOptions := []warifu.Option{warifu.WithLogger(log), warifu.WithCloseTimeout(max(o.shutdownTimeout, minCloseTimeout))}
+	sdkOptions := []warifu.Option{warifu.WithLogger(log), warifu.WithObserve(o.observe), warifu.WithCloseTimeout(max(o.shutdownTimeout, minCloseTimeout))}
 	if o.journal != "" {
 		sdkOptions = append(sdkOptions, warifu.WithJournal(o.journal, 0))
 	}

@@ -92,7 +92,7 @@ func (f *forwarder) close() {
 
 func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	grant, keyed := idemhttp.Grant(r.Context())
-	noteForwarded(r.Context(), keyed, grant.Unprotected)
+	noteForwarded(r.Context(), keyed, &grant)
 	ctx := r.Context()
 	if keyed {
 		var stop func()

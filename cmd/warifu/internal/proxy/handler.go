@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,9 @@ import (
 // Config.MaxInFlight indefinitely.
 const bodyTimeout = time.Minute
 
+// observePolicyWait limits how long an observing proxy waits for Warifu as it starts.
+const observePolicyWait = time.Second
+
 // Handler applies the first matching route to each request.
 type Handler struct {
 	config  Config
@@ -33,7 +37,9 @@ type Handler struct {
 	bodies  idemhttp.BodyBudget // shared by all webhook routes, across reloads
 	metrics *metrics
 
+	observing           bool
 	warnedOfSlowRequest atomic.Bool
+	warnedOfUnobserved  sync.Once
 }
 
 // New validates the routes and returns the proxy. It sends no request.
@@ -44,6 +50,9 @@ func New(c Config) (*Handler, error) {
 	}
 	h := &Handler{config: c, forward: newForwarder(&c), slots: make(chan struct{}, c.MaxInFlight)}
 	h.metrics = newMetrics(func() int { return len(h.slots) })
+	if h.observing = c.Client != nil && c.Client.Observing(); h.observing {
+		h.metrics.addObserved(c.Client.Observed)
+	}
 	routes, err := h.compileAll(c.Routes, nil)
 	if err != nil {
 		return nil, err
@@ -96,7 +105,7 @@ func (c *compiledRoute) mayClaim(r *http.Request) bool {
 }
 
 func (h *Handler) serveKeyed(route *compiledRoute, w http.ResponseWriter, r *http.Request) {
-	if r.ContentLength != 0 {
+	if r.ContentLength != 0 && !h.observing {
 		// net/http clears the deadline when the body ends.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
 	}
@@ -114,6 +123,13 @@ func (h *Handler) limitInFlight(next http.Handler) http.Handler {
 			}
 			next.ServeHTTP(w, r)
 		default:
+			if h.observing { // a webhook is still observed, and any other request is neither buffered nor recorded
+				h.warnedOfUnobserved.Do(func() {
+					h.config.Logger.WarnContext(r.Context(), "observe mode: requests beyond --max-in-flight may not be recorded")
+				})
+				h.forward.ServeHTTP(w, r)
+				return
+			}
 			if grant, claimed := idemhttp.Grant(r.Context()); claimed {
 				idemhttp.Release(r.Context())
 				h.config.Logger.WarnContext(r.Context(), "a webhook delivery exceeded --max-in-flight", "event_id", grant.EventID)
@@ -172,9 +188,16 @@ func (h *Handler) LoadPolicies(ctx context.Context) error {
 }
 
 func (h *Handler) loadPolicies(ctx context.Context, routes []*compiledRoute) error {
+	if h.observing {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, observePolicyWait)
+		defer cancel()
+	}
 	for _, route := range routes {
 		consumer := route.Consumer
 		switch policy, err := h.config.Client.Policy(ctx, consumer); {
+		case err != nil && h.observing:
+			h.config.Logger.WarnContext(ctx, "observe mode: cannot read the policy; requests are forwarded anyway", "consumer", consumer, "error", err)
 		case client.IsAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
 			return exit.With(exit.Denied, fmt.Errorf("consumer %s: %w", consumer, err))
 		case client.IsAny(err, warifu.ErrUnknownConsumer, warifu.ErrInvalid):
@@ -187,7 +210,7 @@ func (h *Handler) loadPolicies(ctx context.Context, routes []*compiledRoute) err
 				h.config.Logger.WarnContext(ctx, "a late webhook redelivery would run again", "route", route.Path, "error", err)
 			}
 		}
-		if route.Previous != nil { // every request on this route depends on a lookup
+		if route.Previous != nil && !h.observing { // every request on this route depends on a lookup
 			if _, err := h.config.Client.Lookup(ctx, consumer, "permission-check"); errors.Is(err, warifu.ErrPermissionDenied) {
 				return exit.With(exit.Denied, fmt.Errorf("route %s: previous needs an API key with the read scope: %w", route.Path, err))
 			}

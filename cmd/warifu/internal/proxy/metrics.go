@@ -6,6 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	warifu "github.com/warifu/warifu/sdk/go"
 )
 
 // Values of the label "result".
@@ -13,6 +15,7 @@ const (
 	resultPassed      = "passed"
 	resultExecuted    = "executed"
 	resultUnprotected = "unprotected"
+	resultObserved    = "observed"
 	resultReplayed    = "replayed"
 	resultRejected    = "rejected"
 )
@@ -39,6 +42,26 @@ func newMetrics(inFlight func() int) *metrics {
 		}, func() float64 { return float64(inFlight()) }),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
+}
+
+// addObserved exports the counts of an observing client.
+func (m *metrics) addObserved(stats func() warifu.ObserveStats) {
+	for result, count := range map[string]func() uint64{
+		"recorded":  func() uint64 { return stats().Recorded },
+		"duplicate": func() uint64 { return stats().Duplicates },
+		"mismatch":  func() uint64 { return stats().Mismatches },
+		"too_old":   func() uint64 { return stats().TooOld },
+		"in_doubt":  func() uint64 { return stats().InDoubt },
+		"unusable":  func() uint64 { return stats().Unusable },
+		"dropped":   func() uint64 { return stats().Dropped },
+	} {
+		m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "warifu_proxy_observed_total", Help: "Requests in observe mode, by what Warifu found.", ConstLabels: prometheus.Labels{"result": result},
+		}, func() float64 { return float64(count()) }))
+	}
+	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "warifu_proxy_observed_waiting", Help: "Reports of observe mode that Warifu has not accepted yet.",
+	}, func() float64 { return float64(stats().Waiting) }))
 }
 
 func (m *metrics) record(route, replayedHeader string, rec *responseRecorder, start time.Time) {

@@ -3,6 +3,8 @@ package proxy
 import (
 	"context"
 	"net/http"
+
+	warifu "github.com/warifu/warifu/sdk/go"
 )
 
 // responseRecorder notes how a request was answered.
@@ -35,11 +37,13 @@ func (r *responseRecorder) WriteHeader(status int) {
 	r.ResponseWriter.WriteHeader(status)
 }
 
-func noteForwarded(ctx context.Context, keyed, unprotected bool) {
+func noteForwarded(ctx context.Context, keyed bool, grant *warifu.Grant) {
 	rec, ok := ctx.Value(recorderKey{}).(*responseRecorder)
 	switch {
 	case !ok:
-	case unprotected:
+	case grant.Observed:
+		rec.result = resultObserved
+	case grant.Unprotected:
 		rec.result = resultUnprotected
 	case keyed:
 		rec.result = resultExecuted

@@ -5,9 +5,11 @@ import (
 	"crypto/sha256"
 	"errors"
 	"net/http"
+	"slices"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
 )
 
 // A request has two digests, and is a retry if either matches. During a rolling deploy, a client can
@@ -58,7 +60,15 @@ func newBackend(next idemhttp.Backend) idemhttp.Backend {
 // Do claims with both digests, and after a mismatch with each alone, because Warifu requires all
 // the digests of a claim to match.
 func (b backend) Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (result warifu.Result, err error) {
+	if len(e.Digests) == 0 { // an observed call without a key or a fingerprint
+		return b.next.Do(ctx, e, handler, opts...)
+	}
 	known, all := e.Digests[0], warifu.Digest{Scheme: schemeAll, Value: exchangeOf(ctx).digestOfAll[:]}
+	if b.Observing() {
+		onlyKnown, onlyAll := e, e
+		onlyKnown.Digests, onlyAll.Digests = []warifu.Digest{known}, []warifu.Digest{all}
+		opts = append(slices.Clip(opts), observe.Alternatives(onlyKnown, onlyAll))
+	}
 	ran := false
 	for _, e.Digests = range [][]warifu.Digest{{known, all}, {known}, {all}} {
 		result, err = b.next.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
@@ -71,6 +81,9 @@ func (b backend) Do(ctx context.Context, e warifu.Event, handler warifu.Handler,
 	}
 	return result, err
 }
+
+// Observing tells idemhttp whether the backend is in observe mode.
+func (b backend) Observing() bool { return observe.On(b.next) }
 
 // Policy tells idemhttp the consumer's retention.
 func (b backend) Policy(ctx context.Context, consumer string) (warifu.Policy, error) {

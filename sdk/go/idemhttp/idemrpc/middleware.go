@@ -19,6 +19,7 @@ import (
 
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/internal/idem"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
 	"github.com/warifu/warifu/sdk/go/internal/rpc"
 )
 
@@ -79,7 +80,17 @@ func (m *Middleware) CheckStream(header http.Header, request any) *status.Status
 	if len(m.cfg.keys(header, rpc.AsProto(request))) == 0 {
 		return nil
 	}
-	return unsupported("A streaming call cannot be deduplicated. Send it without a key.")
+	return m.refuse(context.Background(), "A streaming call cannot be deduplicated. Send it without a key.")
+}
+
+// refuse returns the error for a call that cannot be deduplicated. In observe mode, it counts the call
+// and returns nil.
+func (m *Middleware) refuse(ctx context.Context, reason string) *status.Status {
+	if !observe.On(m.cfg.Backend) {
+		return unsupported(reason)
+	}
+	observe.CountUnusable(ctx, m.cfg.Backend, m.cfg.Consumer, errors.New(reason))
+	return nil
 }
 
 // Unary runs the call's handler once per key.
@@ -91,10 +102,16 @@ func (m *Middleware) Unary(ctx context.Context, call *rpc.Call) rpc.Outcome {
 	case len(keys) == 0 && (m.cfg.Optional || harmless):
 		return rpc.Outcome{Pass: true}
 	case x.request == nil:
-		return rpc.Outcome{Reply: &rpc.Reply{Status: unsupported("Only a method with a Protobuf schema can be deduplicated.")}}
+		if refusal := m.refuse(ctx, "Only a method with a Protobuf schema can be deduplicated."); refusal != nil {
+			return rpc.Outcome{Reply: &rpc.Reply{Status: refusal}}
+		}
+		return rpc.Outcome{Pass: true}
 	}
-	ctx, cancel := m.replaceDeadline(ctx)
-	defer cancel()
+	if !observe.On(m.cfg.Backend) { // HandlerTimeout could fail the handler
+		var cancel func()
+		ctx, cancel = m.replaceDeadline(ctx)
+		defer cancel()
+	}
 	w := &recorder{header: http.Header{}}
 	m.engine.ServeHTTP(w, m.httpRequest(call, keys).WithContext(context.WithValue(ctx, exchangeKey{}, x)))
 	return m.outcome(w, call.Method)

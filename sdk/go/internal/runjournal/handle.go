@@ -14,6 +14,9 @@ type Handle struct {
 	item    *item
 }
 
+// Mark identifies the run to Journal.Settled.
+func (h *Handle) Mark() Mark { return Mark{ids: []uint64{h.item.id}} }
+
 // Ran records that the run finished, waiting at most 10 s for the disk. A result body that does not
 // fit in the journal is replaced by its SHA-256.
 //

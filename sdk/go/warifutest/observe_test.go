@@ -1,0 +1,244 @@
+package warifutest_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// observing is a server on virtual time, and the log of its observing clients.
+type observing struct {
+	*testing.T
+	srv *warifutest.Server
+	log bytes.Buffer
+}
+
+func runObserving(t *testing.T, policy warifutest.Policy, test func(*observing)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := &observing{T: t, srv: warifutest.NewServer(t)}
+		o.srv.Consumer("c", policy)
+		test(o)
+	})
+}
+
+func (o *observing) options(more ...warifu.Option) []warifu.Option {
+	return append(more, warifu.WithObserve(true), warifu.WithLogger(slog.New(slog.NewTextHandler(&o.log, nil))))
+}
+
+func (o *observing) client(opts ...warifu.Option) *warifu.Client {
+	return o.srv.Client(o.options(opts...)...)
+}
+
+func observedEvent(id, content string) warifu.Event {
+	return warifu.Event{Consumer: "c", ID: id, Digests: []warifu.Digest{digest.Raw([]byte(content))}}
+}
+
+// run returns the delay that Do added.
+func (o *observing) run(c *warifu.Client, e warifu.Event, done warifu.Completion) time.Duration {
+	o.Helper()
+	start, ran := time.Now(), false
+	r, err := c.Do(o.Context(), e, func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+		ran = g.Observed && g.Unprotected
+		return done, nil
+	})
+	if err != nil || !ran || !r.Applied || !r.Accepted {
+		o.Fatalf("event %.20q: ran %t, %+v, %v", e.ID, ran, r, err)
+	}
+	return time.Since(start)
+}
+
+func (o *observing) wantStats(c *warifu.Client, want warifu.ObserveStats) {
+	o.Helper()
+	if got := c.Observed(); got != want {
+		o.Errorf("stats = %+v, want %+v", got, want)
+	}
+}
+
+func (o *observing) wantState(id string, want warifu.State) {
+	o.Helper()
+	if got := o.srv.Lookup("c", id).State; got != want {
+		o.Errorf("event %s is %s, want %s", id, got, want)
+	}
+}
+
+func TestObservedEventsReplayAfterTheSwitch(t *testing.T) {
+	runObserving(t, warifutest.Policy{Hold: true, ResultBytesMax: 1024}, func(o *observing) {
+		c := o.client()
+		o.run(c, observedEvent("a", "x"), warifu.Completion{Body: []byte("first")})
+		o.run(c, observedEvent("a", "x"), warifu.Completion{Body: []byte("second")})
+		o.run(c, observedEvent("a", "y"), warifu.Completion{})
+		o.run(c, observedEvent("large", "x"), warifu.Completion{Body: make([]byte, 2048)})
+		for id, failure := range map[string]error{"failed": errors.ErrUnsupported, "rejected": warifu.Reject(warifu.Completion{})} {
+			r, err := c.Do(o.Context(), observedEvent(id, "x"), func(context.Context, warifu.Grant) (warifu.Completion, error) { return warifu.Completion{}, failure })
+			if rejected := id == "rejected"; err == nil || r.Accepted != rejected || errors.Is(err, warifu.ErrRejected) != rejected {
+				o.Errorf("%s: %+v, %v", id, r, err)
+			}
+		}
+		o.wantStats(c, warifu.ObserveStats{Recorded: 3, Duplicates: 1, Mismatches: 1})
+		o.wantState("failed", warifu.StateAbsent)
+
+		enforcing := o.srv.Client()
+		for id, want := range map[string]string{"a": "SUCCEEDED first NONE", "large": "SUCCEEDED  TOO_LARGE", "rejected": "REJECTED  NONE"} {
+			r, _ := enforcing.Do(o.Context(), observedEvent(id, "x"), once)
+			if got := fmt.Sprintf("%s %s %s", r.Outcome, r.Body, r.Omitted); !r.Replayed || got != want {
+				o.Errorf("%s: %q, replayed %t", id, got, r.Replayed)
+			}
+		}
+	})
+}
+
+func TestBadInputFailsNoObservedHandler(t *testing.T) {
+	runObserving(t, warifutest.Policy{DigestRequired: true}, func(o *observing) {
+		c, old := o.client(), observedEvent("old", "x")
+		old.Time = time.Now().AddDate(-5, 0, 0)
+		for _, e := range []warifu.Event{
+			observedEvent("", "x"), observedEvent("\xff", "x"), observedEvent(strings.Repeat("x", 2<<20), "x"), {Consumer: "c", ID: "no digest"}, old,
+		} {
+			o.run(c, e, warifu.Completion{})
+		}
+		o.run(c, observedEvent("bad result", "x"), warifu.Completion{ContentType: "\n"})
+		if _, _, err := warifu.DoJSON(o.Context(), c, observedEvent("bad JSON", "x"), func(context.Context, warifu.Grant) (func(), error) { return func() {}, nil }); err != nil {
+			o.Error(err)
+		}
+		o.wantStats(c, warifu.ObserveStats{Recorded: 2, TooOld: 1, Unusable: 6})
+		if n := strings.Count(o.log.String(), "unusable"); n != 1 {
+			o.Errorf("%d lines in:\n%s", n, &o.log)
+		}
+	})
+}
+
+func TestObservingAddsLittleDelayInAnOutage(t *testing.T) {
+	for name, fault := range map[string]func(*warifutest.Server) *warifutest.Fault{
+		"unreachable": func(s *warifutest.Server) *warifutest.Fault { return s.Unavailable(0) },
+		"hung":        func(s *warifutest.Server) *warifutest.Fault { return s.Slow(0, time.Hour) },
+		"store down":  (*warifutest.Server).StoreOutage,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runObserving(t, warifutest.Policy{FailOpen: true}, func(o *observing) {
+				c, down := o.client(), fault(o.srv)
+				var delay time.Duration
+				for i := range 600 {
+					delay += o.run(c, observedEvent(fmt.Sprint(i), "x"), warifu.Completion{})
+					time.Sleep(100 * time.Millisecond)
+				}
+				if delay > 100*time.Millisecond {
+					o.Errorf("all events together waited %s", delay)
+				}
+				o.wantStats(c, warifu.ObserveStats{Waiting: 600})
+				down.End()
+				time.Sleep(time.Minute)
+				o.wantStats(c, warifu.ObserveStats{Recorded: 600})
+				o.srv.Slow(1, 50*time.Millisecond)
+				o.run(c, observedEvent("after", "x"), warifu.Completion{})
+				o.wantState("after", warifu.StateCompleted)
+			})
+		})
+	}
+}
+
+func TestObservedReportsAreBounded(t *testing.T) {
+	runObserving(t, warifutest.Policy{}, func(o *observing) {
+		c := o.client(warifu.WithAPIKey("wrong"))
+		for i := range 130 {
+			o.run(c, observedEvent(fmt.Sprint(i), "x"), warifu.Completion{Body: make([]byte, 512<<10)})
+		}
+		o.wantStats(c, warifu.ObserveStats{Waiting: 127, Dropped: 3})
+		if err := c.Close(); err != nil {
+			o.Error(err)
+		}
+		o.run(c, observedEvent("closed", "x"), warifu.Completion{})
+		o.wantStats(c, warifu.ObserveStats{Dropped: 131})
+	})
+}
+
+func TestCloseFlushesObservedReports(t *testing.T) {
+	runObserving(t, warifutest.Policy{}, func(o *observing) {
+		c, down := o.client(), o.srv.Unavailable(0)
+		o.run(c, observedEvent("a", "x"), warifu.Completion{})
+		time.Sleep(time.Minute)
+		time.AfterFunc(time.Second, down.End)
+		if err := c.Close(); err != nil {
+			o.Error(err)
+		}
+		o.wantState("a", warifu.StateCompleted)
+	})
+}
+
+func TestObservedReportsSurviveInTheJournal(t *testing.T) {
+	srv, journal := warifutest.NewServer(t), warifu.WithJournal(filepath.Join(t.TempDir(), "journal"), 0)
+	o := &observing{T: t, srv: srv}
+	c, err := warifu.New(srv.Listen(), o.options(journal, warifu.WithAPIKey("wrong"), warifu.WithCloseTimeout(time.Millisecond))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.run(c, observedEvent("a", "x"), warifu.Completion{Body: []byte("kept")})
+	if left, ok := errors.AsType[*warifu.JournaledError](c.Close()); !ok || left.Entries != 1 {
+		t.Fatalf("close: %v", left)
+	}
+	if r, err := srv.Client(journal).Do(t.Context(), observedEvent("a", "x"), once); err != nil || string(r.Body) != "kept" {
+		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+func TestADeliveredReportLeavesTheJournal(t *testing.T) {
+	runObserving(t, warifutest.Policy{}, func(o *observing) {
+		c, down := o.client(warifu.WithJournal(filepath.Join(o.TempDir(), "journal"), 0)), o.srv.Unavailable(0)
+		o.run(c, observedEvent("a", "x"), warifu.Completion{})
+		time.Sleep(time.Minute)
+		during := c.Unprotected().Waiting
+		down.End()
+		time.Sleep(time.Minute)
+		if after := c.Unprotected().Waiting; during != 1 || after != 0 || o.srv.Requests(warifutest.CallReconcile) != 0 {
+			o.Errorf("%d journaled, and then %d", during, after)
+		}
+	})
+}
+
+func TestObservingBesideAnEnforcingWorker(t *testing.T) {
+	runObserving(t, warifutest.Policy{Hold: true}, func(o *observing) {
+		c, enforcing := o.client(), o.srv.Client()
+		released, err1 := enforcing.Claim(o.Context(), observedEvent("released", "x"))
+		completed, err2 := enforcing.Claim(o.Context(), observedEvent("completed", "x"))
+		o.run(c, observedEvent("released", "x"), warifu.Completion{})
+		o.run(c, observedEvent("completed", "x"), warifu.Completion{})
+		time.Sleep(10 * time.Second)
+		if err := errors.Join(err1, err2, enforcing.Release(o.Context(), released.Grant), enforcing.Complete(o.Context(), completed.Grant, warifu.Completion{})); err != nil {
+			o.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		o.wantState("released", warifu.StateCompleted)
+		o.wantStats(c, warifu.ObserveStats{Recorded: 1, Duplicates: 1})
+	})
+}
+
+func TestRawCallsObserve(t *testing.T) {
+	runObserving(t, warifutest.Policy{}, func(o *observing) {
+		c := o.client()
+		for range 2 {
+			claim, err := c.Claim(o.Context(), observedEvent("a", "x"))
+			if err != nil || claim.Err() != nil || warifu.Disposition(claim, err).Kind != warifu.ActionKeep {
+				o.Fatalf("%+v, %v", claim, err)
+			}
+			if err := c.Complete(o.Context(), claim.Grant, warifu.Completion{}); err != nil {
+				o.Fatal(err)
+			}
+		}
+		if claim, err := c.Record(o.Context(), observedEvent("a", "y"), warifu.Completion{}); err != nil || claim.Decision != warifu.Granted {
+			o.Errorf("%+v, %v", claim, err)
+		}
+		o.wantStats(c, warifu.ObserveStats{Recorded: 1, Duplicates: 1, Mismatches: 1})
+	})
+}
