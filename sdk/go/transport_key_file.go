@@ -3,11 +3,15 @@ package warifu
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/internal/keyfile"
 )
+
+// keysPerCallMax allows for a file that changes again while a call is resent.
+const keysPerCallMax = 3
 
 // authorizeFromFile sends the file's current key with each call, on a stream too.
 func authorizeFromFile(file *keyfile.File) connect.ClientInterceptor {
@@ -19,7 +23,7 @@ func authorizeFromFile(file *keyfile.File) connect.ClientInterceptor {
 }
 
 // keyedCall implements connect.ClientStream for one unary call. Receive performs the whole round trip,
-// and repeats it once with another key if the server refuses the first. A refused call has no effect,
+// and repeats it once for each other key if the server refuses one. A refused call has no effect,
 // so the layers above need not know.
 type keyedCall struct {
 	ctx     context.Context //nolint:containedctx // ClientStream's methods take no context
@@ -39,14 +43,19 @@ func (c *keyedCall) Send(request any) error {
 }
 
 func (c *keyedCall) Receive(response any) error {
-	key := c.file.Key()
-	err := c.roundTrip(key, response)
-	if refused, ok := errors.AsType[*connect.Error](err); ok && refused.Code() == connect.CodeUnauthenticated {
-		if other, ok := c.file.Instead(key); ok {
-			return c.roundTrip(other, response)
+	var refused []string
+	for key := c.file.Key(); ; {
+		err := c.roundTrip(key, response)
+		if failed, ok := errors.AsType[*connect.Error](err); !ok || failed.Code() != connect.CodeUnauthenticated {
+			return err
 		}
+		refused = append(refused, key)
+		other, ok := c.file.Instead(key)
+		if !ok || len(refused) == keysPerCallMax || slices.Contains(refused, other) {
+			return err
+		}
+		key = other
 	}
-	return err
 }
 
 func (c *keyedCall) roundTrip(key string, response any) (err error) {
