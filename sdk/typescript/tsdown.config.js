@@ -18,6 +18,7 @@ export default defineConfig({
     kafka: "src/brokers/kafka.ts",
     lambda: "src/brokers/sqs-lambda.ts",
     node: "src/node.ts",
+    observe: "src/observe.ts",
     otel: "src/otel.ts",
     pg: "src/pg.ts",
     protobuf: "src/protobuf.ts",

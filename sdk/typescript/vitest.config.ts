@@ -18,7 +18,7 @@ const mocking = ["test/consumer/library-checks.test.ts", "test/core/lost-work.te
 /** These use sockets or processes. They run apart from the files that count fake timers, which late I/O could upset. */
 const io = [
   "test/{http,runtimes}/*.test.ts",
-  "test/client/{blocked,http,http2,refusals,server}.test.ts",
+  "test/client/{blocked,http,http2,key-file,refusals,server}.test.ts",
   "test/*/real.test.ts",
   "test/consumer/lambda.test.ts",
   "test/failopen/journal-node.test.ts",

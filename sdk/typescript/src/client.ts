@@ -11,6 +11,7 @@
 
 import type { CallOptions, ClaimOptions, Doer, Handler } from "./api/call.js";
 import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, WarifuEvent } from "./api/event.js";
+import type { Observing } from "./api/observing.js";
 import { type ClientOptions, configOf } from "./api/options.js";
 import type { Policy } from "./api/policy.js";
 import type { UnprotectedStats } from "./api/settlement.js";
@@ -35,11 +36,13 @@ import { type ClientTransport, newTransport } from "./transport/transport.js";
  * @throws TypeError that lists every invalid option.
  */
 export function createClient(options: ClientOptions = {}): Client {
-  return new Client(options);
+  return (options.observe?.(options) as Client | undefined) ?? new Client(options); // the type of `observe` cannot name Client
 }
 
 /** A Warifu client. Create one with `createClient`. */
 export class Client implements Doer, AsyncDisposable {
+  /** Set in observe mode. */
+  declare readonly observing?: Observing;
   readonly #runner: CallRunner;
   readonly #policies: PolicyCache;
   readonly #claims: ClaimLifecycle;

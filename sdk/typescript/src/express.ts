@@ -57,7 +57,7 @@ export function idempotent(options: IdempotencyOptions<Request>): RequestHandler
       next();
     };
     const act = async (): Promise<void> => {
-      const found = await exchange.identify((max) => readNodeBody(request, max), request);
+      const found = await exchange.identify((max, keep) => readNodeBody(request, max, keep), request);
       if (found.found === "REFUSED") {
         sendReply(response, found.reply);
       } else if (found.found === "PASS") {

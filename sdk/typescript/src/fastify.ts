@@ -98,7 +98,7 @@ async function inspect(
   const view = nodeView(request.raw, request.originalUrl);
   const exchange = new Exchange(settings, view, request, headersOf(reply));
   if (request.method === "OPTIONS") reply.raw.once("finish", () => exchange.observePreflight(headersOf(reply)));
-  const found = await exchange.identify((max) => readNodeBody(request.raw, max, payload), request, request.raw);
+  const found = await exchange.identify((max, keep) => readNodeBody(request.raw, max, keep, payload), request, request.raw);
   return { exchange, found };
 }
 

@@ -50,7 +50,7 @@ export function idempotent<Rest extends readonly unknown[], R extends Request>(
   const settings = settingsOf(options, webStatusMax);
   return async (request, ...rest) => {
     const exchange = new Exchange(settings, webView(request), request, new Map());
-    const found = await exchange.identify((max) => readWebBody(request, max), request);
+    const found = await exchange.identify((max, keep) => readWebBody(request, max, keep), request);
     if (found.found === "REFUSED") return restoreTarget(thrownResponse(found.error, request) ?? toResponse(found.reply));
     if (found.found === "PASS") {
       const response = await handler(requestWith(request, exchange), ...rest);

@@ -43,7 +43,7 @@ export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Cont
     const { raw } = c.req;
     const before = fromFetch(c.newResponse(null).headers); // headers from earlier middleware
     const exchange = new Exchange<Context<E>>(settings, viewOf(c), c, before);
-    const found = await exchange.identify((max) => readBody(c, max), c);
+    const found = await exchange.identify((max, keep) => readBody(c, max, keep), c);
     if (found.found === "REFUSED") {
       replace(c, toResponse(found.reply));
       return;
@@ -109,8 +109,8 @@ function isIncoming(value: unknown): value is Parameters<typeof nodeView>[0] {
   return typeof value === "object" && value !== null && "rawHeaders" in value && Array.isArray(value.rawHeaders);
 }
 
-async function readBody<E extends Env>(c: Context<E>, max: number): Promise<BodyRead> {
+async function readBody<E extends Env>(c: Context<E>, max: number, keep?: boolean): Promise<BodyRead> {
   const kept: ArrayBuffer | undefined = await Promise.resolve(c.req.bodyCache.arrayBuffer);
-  if (kept === undefined) return readWebBody(c.req.raw, max);
+  if (kept === undefined) return readWebBody(c.req.raw, max, keep);
   return kept.byteLength > max ? { read: "TOO_LARGE" } : { read: "BODY", body: new Uint8Array(kept) };
 }

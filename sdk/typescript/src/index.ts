@@ -29,7 +29,7 @@ export type * from "./api/event.js";
 export { memoryJournal } from "./journal/journal.js";
 export type { Journal, JournalEntry, JournalOptions, JournalReason } from "./journal/journal.js";
 export { Lease } from "./do/lease-renewal.js";
-export type { Batching, ClientOptions, Logger, RetryPolicy } from "./api/options.js";
+export type { Batching, ClientOptions, KeySource, Logger, RetryPolicy } from "./api/options.js";
 export type { FailurePolicy, Policy } from "./api/policy.js";
 export type { NotSettled, Reconciled, Settled, Settlement, UnprotectedStats } from "./api/settlement.js";
 export { textOf } from "./encoding/text.js";

@@ -105,7 +105,10 @@ export async function doJSON<T, E extends Error = never>(
     case "GRANTED":
     case "UNPROTECTED":
       if (result.stored.outcome === "REJECTED" || returned === undefined) return decodeResult(result, options);
-      if (returned.problem !== undefined) return { is: "NO_RESULT", why: returned.problem, result };
+      if (returned.problem !== undefined) {
+        if (!client.observing) return { is: "NO_RESULT", why: returned.problem, result };
+        client.observing.unusable(event.consumer, returned.problem);
+      }
       return { is: "VALUE", value: returned.value, result };
     case "DUPLICATE":
       return decodeResult(result, options);

@@ -60,9 +60,9 @@ export function createReceiver(options: ReceiverOptions): Receiver {
   const handler = new DeliveryHandler(settings, options);
   return {
     fetch: async (request) =>
-      toResponse(await handler.receive(webView(request), (collect) => readWebBody(request, max, collect), request.signal)),
+      toResponse(await handler.receive(webView(request), (collect) => readWebBody(request, max, false, collect), request.signal)),
     node: async (request, response) => {
-      const read = (collect: Collect): Promise<BodyRead> => readNodeBody(request, max, request, collect);
+      const read = (collect: Collect): Promise<BodyRead> => readNodeBody(request, max, false, request, collect);
       sendReply(response, await handler.receive(nodeView(request, request.url ?? ""), read, disconnectSignal(response)));
     },
   };

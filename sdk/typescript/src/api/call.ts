@@ -1,6 +1,7 @@
 /** The options and the handler that a client's calls accept. */
 
 import type { Completion, Grant, Result, WarifuEvent } from "./event.js";
+import type { Observing } from "./observing.js";
 
 /** Options that every call accepts. */
 export interface CallOptions {
@@ -92,6 +93,8 @@ export type Handler = (grant: Grant, signal: AbortSignal) => Completion | void |
 
 /** The part of a client that the middleware and adapters use. */
 export interface Doer {
+  /** Set in observe mode. */
+  readonly observing?: Observing | undefined;
   /** See `Client.do`. */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result>;
 }

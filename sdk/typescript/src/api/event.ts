@@ -103,6 +103,8 @@ export interface ProtectedGrant {
 /** A grant for a run that fails open during an outage. It has no lease and no fencing token. */
 export interface UnprotectedGrant {
   readonly unprotected: true;
+  /** Set in observe mode, where the event may be a duplicate. */
+  readonly observed?: true;
   readonly consumer: string;
   readonly eventId: string;
   /** The UUID of this attempt. */

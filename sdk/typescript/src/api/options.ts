@@ -5,6 +5,7 @@ import { utf8, wellFormed } from "../encoding/text.js";
 import type { Journal } from "../journal/journal.js";
 import { timerMaxMs } from "../runtime/clock.js";
 import type { Tracing } from "../tracing/tracing.js";
+import type { Doer } from "./call.js";
 import type { FailurePolicy } from "./policy.js";
 import type { Reconciled } from "./settlement.js";
 
@@ -12,8 +13,13 @@ import type { Reconciled } from "./settlement.js";
 export interface ClientOptions {
   /** The server's URL, such as "http://127.0.0.1:8080". Default: the environment variable WARIFU_URL. */
   readonly url?: string;
-  /** The API key, which also identifies the tenant. Default: the environment variable WARIFU_API_KEY. */
-  readonly apiKey?: string;
+  /**
+   * The API key, which also identifies the tenant. Pass `keyFile()` from `@warifu/client/node` to follow a file. Default:
+   * the environment variable WARIFU_API_KEY.
+   */
+  readonly apiKey?: string | KeySource;
+  /** Pass `observe` from `@warifu/client/observe` to run every handler and only report duplicates. Default: off. */
+  readonly observe?: ((options: ClientOptions) => Doer) | undefined;
   /**
    * A name for this process in the history of each event that it claims, such as a pod name. At most 128 bytes of
    * UTF-8 without NUL. Default: none.
@@ -67,6 +73,9 @@ export interface ClientOptions {
   readonly tracing?: Tracing;
 }
 
+/** Calls `send` with the current API key. It may call it again with another key if the server refuses the first. */
+export type KeySource = <T>(send: (key: string) => Promise<T>) => Promise<T>;
+
 /**
  * Configures retries of calls that got no decision. A retry always uses the same attempt ID. The client does not retry
  * a definite rejection.
@@ -109,7 +118,7 @@ export interface Logger {
 
 export interface Config {
   readonly url: string;
-  readonly apiKey: string;
+  readonly apiKey: string | KeySource;
   readonly worker: string;
   readonly transport: Transport | undefined;
   readonly fetch: typeof globalThis.fetch | undefined;
@@ -136,10 +145,11 @@ const sendersMax = 64;
 /** Fills in the defaults. Throws one TypeError that lists every invalid option. */
 export function configOf(o: ClientOptions): Config {
   const environment = o.transport === undefined;
+  const apiKey = o.apiKey ?? (environment ? env("WARIFU_API_KEY") : "");
   const delayMinMs = o.retry?.delayMinMs ?? 50;
   const config: Config = {
     url: o.url ?? (environment ? env("WARIFU_URL") : ""),
-    apiKey: (o.apiKey ?? (environment ? env("WARIFU_API_KEY") : "")).trim(), // a key file may end in a newline
+    apiKey: typeof apiKey === "function" ? apiKey : apiKey.trim(), // a key from a file may end in a newline
     worker: o.worker ?? "",
     transport: o.transport,
     fetch: o.fetch,
@@ -174,7 +184,7 @@ function validate(c: Config): string[] {
     [c.memoryBytes >= 0, "memory size must not be negative"],
     [c.closeTimeoutMs > 0, "close timeout must be positive"],
     [c.hedgingMs >= 0, "hedging delay must not be negative"],
-    [/^[!-~]*$/.test(c.apiKey), "API key must be printable ASCII without spaces"],
+    [typeof c.apiKey === "function" || /^[!-~]*$/.test(c.apiKey), "API key must be printable ASCII without spaces"],
     [isWorker(c.worker), "worker name must be at most 128 bytes of UTF-8 without NUL"],
     [c.transport !== undefined || isURL(c.url), "URL must be http(s)://host:port; pass it as an argument or set WARIFU_URL"],
     [c.transport !== undefined || c.apiKey !== "", "apiKey or WARIFU_API_KEY is required"],

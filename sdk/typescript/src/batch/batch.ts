@@ -61,8 +61,7 @@ export class Batcher<I, R extends object, O> {
   /** Sends an item, with retries. `bytes` is its estimated size. */
   do(scope: Scope, item: I, bytes: number): Promise<Try<O>> {
     if (bytes > batchBytesMax) {
-      const failure = notAppliedError(this.#method.op, "INVALID");
-      failure.detail = "request is too large";
+      const failure = notAppliedError(this.#method.op, "INVALID", "request is too large");
       failure.limit = "1 MiB";
       return Promise.resolve(failure);
     }
@@ -112,9 +111,7 @@ export class Batcher<I, R extends object, O> {
     const { op } = this.#method;
     const refused = op === "claim" ? this.#runner.checkBreaker() : undefined;
     if (refused !== undefined || this.#queue.length < queueMax) return refused;
-    const failure = notAppliedError(op, "OVERLOADED");
-    failure.detail = "the client's queue is full";
-    return failure;
+    return notAppliedError(op, "OVERLOADED", "the client's queue is full");
   }
 
   #enqueue(call: Call<I, R>): void {

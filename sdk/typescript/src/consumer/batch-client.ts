@@ -39,16 +39,17 @@ export class InvocationClient {
   /** Returns a client whose leases end with the invocation. */
   adapt(client: ServiceClient): Doer {
     this.#client = client;
+    if (client.observing) return { do: (event, handler, options) => client.do(event, (g, signal) => this.#run(() => handler(g, signal)), options) };
     return {
       do: (event, handler, options = {}) => this.#do(client, event, handler, options).finally(() => this.#claimed.abort()),
     };
   }
 
-  /** Gives the client time to empty its journal, which a frozen process cannot do. Returns the number of runs left. */
+  /** Gives the client time to send its runs, which a frozen process cannot do. Returns the number of runs left. */
   async awaitReconciliation(stop: AbortSignal): Promise<number> {
     const untilMs = leaseClock() + reconcileWaitMs;
     for (;;) {
-      const runs = this.#client?.unprotected?.().waiting ?? 0;
+      const runs = (this.#client?.unprotected?.().waiting ?? 0) + (this.#client?.observing?.waiting() ?? 0);
       if (runs === 0 || leaseClock() >= untilMs || !(await sleep(reconcilePollMs, stop))) return runs;
     }
   }
@@ -82,6 +83,10 @@ export class InvocationClient {
   async #runGranted<T>(grant: Grant, run: () => T | Promise<T>): Promise<T> {
     // After an expired lease, a release would hide from the next attempt that an earlier one may have run.
     if (!this.canStart()) throw !grant.unprotected && grant.takeover === "LEASE_LAPSED" ? new Error(noTime) : retryable(noTime);
+    return this.#run(run);
+  }
+
+  async #run<T>(run: () => T | Promise<T>): Promise<T> {
     const startMs = leaseClock();
     this.inHandler++;
     try {

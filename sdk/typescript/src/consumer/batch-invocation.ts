@@ -11,6 +11,7 @@ import { misconfigured } from "./check-settings.js";
 import { decide, delay, type Delays } from "./decide.js";
 import type { Attempt } from "./handler.js";
 import type { Identified } from "./identity.js";
+import { eventOf } from "./observed.js";
 import type { Settings } from "./options.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, supervisorOf } from "./supervisor.js";
 import { Semaphore } from "./wait.js";
@@ -65,9 +66,9 @@ export class Invocation {
   }
 
   /** Returns undefined if the message may be acknowledged. It never rejects. */
-  async process(message: Message, { id, content, cause }: Identified): Promise<Failed | undefined> {
-    if (content === undefined) return { cause };
-    const event = { consumer: this.settings.name, id, digests: content.digests, ...(content.time !== "" && { time: new Date(content.time) }) };
+  async process(message: Message, identity: Identified): Promise<Failed | undefined> {
+    const event = eventOf(this.settings.name, identity, this.settings.handler);
+    if (event === undefined) return { cause: identity.cause };
     if (!(await this.#slots.acquire([this.#cancel.signal]))) return { cause: noTime };
     const handling = this.#handle(message, event).catch((error: unknown) => ({ cause: error }));
     this.running.add(handling);

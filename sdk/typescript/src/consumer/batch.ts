@@ -92,7 +92,7 @@ export class Batch {
   async #run(invocation: Invocation, items: readonly Item[]): Promise<void> {
     const settings = this.#settings;
     const lastOfKey = new Map<string, Promise<Failed | undefined>>();
-    const lastOfEvent = new Map<string, Promise<unknown>>();
+    const lastOfEvent = new Map<string | Item, Promise<unknown>>();
     let unknownKey: unknown; // any later message may have that key
     for (const item of items) {
       const { message } = item;
@@ -105,13 +105,14 @@ export class Batch {
       const key = value ?? "";
       unknownKey ??= outage;
       const cause = unknownKey ?? skip.outage;
-      const identity = cause === undefined ? await readIdentity(settings, message, "") : { id: "", cause };
+      const identity = cause === undefined ? await readIdentity(settings, message, "") : { id: "" };
       if (identity.id !== "") item.eventId = identity.id;
       // A duplicate that ran beside its original would find the event in progress. With a concurrency of 1, a single
       // chain keeps the order of the whole batch.
-      const event = settings.concurrency === 1 ? "" : identity.id;
+      const event = settings.concurrency === 1 ? "" : identity.id || item;
       const done = Promise.all([lastOfKey.get(key), lastOfEvent.get(event)]).then(async ([blocked]) => {
         if (blocked) return (item.failed = { cause: "an earlier message with the same order key failed" });
+        if (cause !== undefined) return (item.failed = { cause });
         item.failed = { cause: "the handler timed out, or its completion was not confirmed in time" };
         return (item.failed = await invocation.process(message, identity));
       });

@@ -4,7 +4,7 @@
  */
 
 import { brand } from "../runtime/dual-package.js";
-import type { ClaimOptions, Doubt, Handler, LookupResult, Recovery } from "../api/call.js";
+import type { ClaimOptions, Doer, Doubt, Handler, LookupResult, Recovery } from "../api/call.js";
 import type { Client } from "../client.js";
 import { WarifuError } from "../api/error.js";
 import type { Completion, Grant, ProtectedGrant, Result, WarifuEvent } from "../api/event.js";
@@ -17,13 +17,14 @@ import { admit, inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
 import { doDummy } from "./dummy-event.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
+import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { isQualified } from "./qualified-record.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
-export interface MessageHandler {
+export interface MessageHandler extends Pick<Doer, "observing"> {
   /**
    * Returns the consumer's retention and redelivery window, or undefined if they are unknown. The window is also how
    * long an event is kept after an operator resolves it. The loop does not connect to the broker while this throws.
@@ -114,11 +115,12 @@ function hasMark(error: unknown, type: new () => Error): boolean {
  * resolves the event. The loop needs `client.claim` and `client.release` to park a message that kills the process.
  */
 export function withService(
-  client: Pick<Client, "do" | "policy"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release">>,
+  client: Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release">>,
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
   options: Pick<ClaimOptions, "leaseMs"> & { readonly recovery?: MessageRecovery | undefined } = {},
 ): MessageHandler {
   const service = { client, handler, finished: new FinishedRuns() };
+  if (client.observing) return observingHandler(service);
   return {
     retention: (consumer, signal) =>
       client.policy(consumer, { signal }).catch((error: unknown) => {
@@ -149,6 +151,31 @@ interface Service {
   readonly client: Parameters<typeof withService>[0];
   readonly handler: Parameters<typeof withService>[1];
   readonly finished: FinishedRuns;
+}
+
+/** See observed.ts. */
+function observingHandler({ client, handler }: Service): MessageHandler {
+  return {
+    observing: client.observing,
+    retention: (consumer, signal) => client.policy(consumer, { signal, timeoutMs: observePolicyWaitMs }).catch(() => undefined),
+    handle: async (call) => {
+      const supervisor = supervisorOf(call);
+      const run: Handler = (grant, signal) => {
+        call.granted();
+        const work: Work<Completion> = (active, started) => {
+          started();
+          return completionOf(() => handler(call.message, grant, active));
+        };
+        return supervisor.supervise(signal, work, (working) => reportLateOutcome(client, grant, working));
+      };
+      try {
+        const event = withQualified(call.event, supervisor.qualified);
+        return { outcome: (await (supervisor.adapt?.(client) ?? client).do(event, run, { signal: call.signal })).decision };
+      } catch (error) {
+        return failedAttempt(error, { failed: true }, supervisor);
+      }
+    },
+  };
 }
 
 async function runGranted(

@@ -46,6 +46,8 @@ export class Job {
   readonly place: WindowState = { waiting: false, blocking: false, warnedAt: 0 };
   readonly history: History;
   identity: Identified = { id: "" };
+  /** Stands in for the event ID in the circuit breaker, if an observed message has none. */
+  anonymous: string | undefined;
   suspicion: Suspicion = "unsuspected";
   /** True if an earlier attempt's lease may have expired, so its effect is unknown. Undefined until the first grant. */
   lapsed: boolean | undefined;

@@ -7,6 +7,7 @@ import { guardGraceMs } from "./missing-id-guard.js";
 import { IdentityLostError, isUnavailable } from "./handler.js";
 import { type Identified, identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";
+import { eventOf } from "./observed.js";
 import { withEntryDigest } from "./position-reuse.js";
 import { handle, newRetries, pause } from "./retry.js";
 import { parkAsSurvivor, restoreSchedule } from "./scheduled-wait.js";
@@ -65,14 +66,12 @@ async function advance(job: Job): Promise<boolean> {
   }
   job.resume();
   await awaitTurn(job);
-  const { id, content } = job.identity;
-  if (content === undefined) return deadLetterUnusable(job);
-  if (job.from === "source" && isRenamed(message, id)) {
+  const event = eventOf(loop.settings.name, job.identity, loop.settings.handler);
+  if (event === undefined) return deadLetterUnusable(job);
+  if (job.from === "source" && isRenamed(message, event.id)) {
     job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
   }
   restoreSchedule(job); // the delivery that this one replaces may have ended only now
-  const { digests, time } = content;
-  const event = { consumer: loop.settings.name, id, digests, ...(time !== "" && { time: new Date(time) }) };
   return (await job.wait(job.dueAt - performance.now())) && handle(job, event);
 }
 
@@ -90,7 +89,7 @@ async function read(job: Job): Promise<{ skip: boolean; outage?: unknown }> {
   const { content, cause, copied = false } = job.identity;
   if (!copied && !isUnavailable(cause)) loop.guard.observe(content !== undefined);
   restoreSchedule(job);
-  return { skip: false, outage: called?.outage ?? (isUnavailable(cause) ? cause : undefined) };
+  return { skip: false, outage: called?.outage ?? (isUnavailable(cause) && !loop.settings.handler.observing ? cause : undefined) };
 }
 
 async function callFunctions(job: Job): Promise<{ skip?: true; outage?: unknown; identity?: Identified }> {

@@ -60,7 +60,7 @@ export async function parkAsSurvivor(job: Job): Promise<boolean> {
 /** Keeps the schedule of a message that the broker has taken back. */
 export function keepSchedule({ loop, identity, schedule }: Job): void {
   if (schedule.next === 0 || loop.retryPolicy().periodMs === 0) return;
-  loop.interrupted.set(eventName(identity), schedule);
+  if (identity.id !== "") loop.interrupted.set(eventName(identity), schedule);
 }
 
 /** Continues the retries of an earlier delivery. */

@@ -9,7 +9,7 @@ import { checkOnRead, onAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure, scopeOf } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
 import { keepAlive } from "../runtime/workerd.js";
-import { type Try, Failure } from "../transport/errors.js";
+import { type Try, Failure, notAppliedError } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { RejectError, findMark, scopeError } from "./handler-error.js";
 import { LeaseRenewer } from "./lease-renewal.js";
@@ -52,7 +52,7 @@ type HandlerOutcome =
   | { readonly effect: "nothing"; readonly error: unknown }
   | { readonly effect: "unknown"; readonly error: unknown };
 
-async function callHandler(
+export async function callHandler(
   handler: Handler,
   grant: ProtectedGrant | UnprotectedGrant,
   signal: AbortSignal,
@@ -112,10 +112,7 @@ async function storeCompletion<T>(
 /** Returns the error for a grant that arrived after the caller canceled or the lease expired. */
 function lateGrantError(scope: Scope): Error {
   if (scope.signal?.aborted === true) return abortFailure(scope, "do", false).error();
-  const failure = new Failure("do", "UNAVAILABLE");
-  failure.detail = "the grant arrived too late";
-  failure.notApplied = true;
-  return failure.error();
+  return notAppliedError("do", "UNAVAILABLE", "the grant arrived too late").error();
 }
 
 /** Runs the handler without a lease, and journals its outcome. */

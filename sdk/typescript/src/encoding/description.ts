@@ -1,8 +1,8 @@
 /** Applies the server's limits to a claim's description. */
 
 import type { Description } from "../api/event.js";
+import { encoder } from "./text.js";
 
-const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const bytesMax = 256;
 

@@ -1,6 +1,6 @@
 /** Conversions between strings and bytes, and formatting for error messages. */
 
-const encoder = new TextEncoder();
+export const encoder = new TextEncoder();
 
 /** Encodes a string as UTF-8. Lone surrogates become U+FFFD; see `wellFormed`. */
 export function utf8(text: string): Uint8Array<ArrayBuffer> {

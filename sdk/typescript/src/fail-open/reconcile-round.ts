@@ -12,7 +12,7 @@ import { runAt, withoutResult } from "../journal/entry.js";
 import type { Run } from "../journal/run-log.js";
 import { requestReconcile } from "../retry/reconcile-call.js";
 import type { CallRunner } from "../retry/retry.js";
-import { type Try, Failure, invalidResponse, fromItemError } from "../transport/errors.js";
+import { type Try, Failure, invalidResponse, fromItemError, notAppliedError } from "../transport/errors.js";
 import { stateOf } from "../transport/response.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
 
@@ -101,8 +101,7 @@ export class ReconcilePass {
       return undefined;
     } catch (e) {
       // These runs may be resent after a restart.
-      const failure = new Failure("reconcile", "UNAVAILABLE");
-      failure.notApplied = true;
+      const failure = notAppliedError("reconcile", "UNAVAILABLE");
       failure.cause = e;
       return failure;
     }

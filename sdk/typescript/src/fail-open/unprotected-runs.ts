@@ -7,6 +7,7 @@ import { attemptKey, eventKey } from "../encoding/map-key.js";
 import { timestampOf } from "../encoding/time.js";
 import { Evidence } from "../gen/warifu/v1/claim_pb.js";
 import type { Run, RunLog } from "../journal/run-log.js";
+import { copyDigests } from "../transport/request.js";
 import { windowOf } from "./completed-cache.js";
 
 /** Stands in for `Policy.holdMaxMs`, the limit on a grant's total duration, until the consumer's policy is loaded. */
@@ -125,8 +126,4 @@ export class UnprotectedRuns {
   openGrants(): UnprotectedGrant[] {
     return [...this.#open.values()].map((openRun) => grantOf(openRun.active));
   }
-}
-
-function copyDigests(digests: readonly Digest[]): { scheme: string; value: Uint8Array<ArrayBuffer> }[] {
-  return digests.map(({ scheme, value }) => ({ scheme, value: new Uint8Array(value) }));
 }

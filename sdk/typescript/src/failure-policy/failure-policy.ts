@@ -136,8 +136,7 @@ export class FailureHandler {
       const opens = !closed && outage.isOutage && c.scope.signal?.aborted !== true;
       return opens ? this.#failOpen(c, policy, outage) : failClosed(policy, outage);
     }
-    const storeOutage = new Failure("claim", "UNAVAILABLE");
-    storeOutage.detail = "the store is unavailable";
+    const storeOutage = new Failure("claim", "UNAVAILABLE", "the store is unavailable");
     // An empty version means that no policy is loaded yet, so follow the server unless the client is set to fail closed.
     if (!closed || (this.#policies.clientPolicy !== "FAIL_CLOSED" && policy.version === "")) {
       return this.#failOpen(c, policy, storeOutage);
@@ -285,9 +284,7 @@ function unprotectedClaim(active: ActiveGrant | undefined): Claim {
 }
 
 function stale(op: Op): Failure {
-  const failure = notAppliedError(op, "STALE");
-  failure.detail = "the unprotected run is not open in this client";
-  return failure;
+  return notAppliedError(op, "STALE", "the unprotected run is not open in this client");
 }
 
 function journalFailure(scope: Scope, outage: Failure, e: unknown): Failure {

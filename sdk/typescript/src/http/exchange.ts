@@ -12,10 +12,10 @@ import { decodeFor } from "./content-encoding.js";
 import { allowOrigin, applyCors, exposeHeaders, mergeStored, originOf, withoutOuterExposed } from "./cors.js";
 import { addToList, changedHeaders, fromFetch, type HeaderLines, joined, set } from "./headers.js";
 import type { SendAction, Identified, Adapter } from "./adapter.js";
-import { Identifier } from "./identify.js";
+import { type Found, Identifier } from "./identify.js";
 import { type KeyAction, RunState } from "./key-action.js";
 import type { RequestView } from "./key.js";
-import { type BodyRead, logFailure } from "./request-body.js";
+import { logFailure, type ReadBody } from "./request-body.js";
 import { headerEventId, headerExpires, type RequestSettings } from "./options.js";
 import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply } from "./problem.js";
 import { doRelaxed } from "./fingerprint.js";
@@ -48,8 +48,9 @@ export class Exchange<R> {
   }
 
   /** Extracts the principal and the key, and builds the event. `requests` are the framework's objects for this request. */
-  async identify(readBody: (max: number) => Promise<BodyRead>, ...requests: readonly object[]): Promise<Identified> {
-    const found = await this.#identifier.identify(readBody, requests);
+  async identify(readBody: ReadBody, ...requests: readonly object[]): Promise<Identified> {
+    const observed = this.settings.backend.observing?.identify(this.#identifier as never, readBody as never, requests);
+    const found = await ((observed as Promise<Found> | undefined) ?? this.#identifier.identify(readBody, requests)); // see `Observing`
     if (found.found !== "REFUSED") return found;
     const reply = this.#problemReply(found.problem, found.detail);
     await this.#addCors(reply.headers);

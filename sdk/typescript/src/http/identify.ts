@@ -2,6 +2,7 @@
 
 import type { ClaimOptions } from "../api/call.js";
 import type { Grant, Result, WarifuEvent } from "../api/event.js";
+import type { ObservedEvent } from "../api/observing.js";
 import { retryable } from "../do/handler-error.js";
 import { messageOf, wellFormed } from "../encoding/text.js";
 import { relaxedForm } from "./canonical-form.js";
@@ -12,7 +13,7 @@ import type { KeyFound, RequestView } from "./key.js";
 import type { RequestSettings } from "./options.js";
 import { InvalidTokenError, MissingClaimError, PrincipalUnavailableError } from "./principal.js";
 import { type Problem, problems } from "./problem.js";
-import { type BodyRead, problemForBody } from "./request-body.js";
+import { problemForBody, type ReadBody } from "./request-body.js";
 import { type Keying, normalizeSlash, scopeParts } from "./scope.js";
 
 interface Refused {
@@ -23,24 +24,24 @@ interface Refused {
   readonly error?: unknown;
 }
 
-type Found = { readonly found: "PASS" | "EVENT" } | Refused;
+export type Found = { readonly found: "PASS" | "EVENT" } | Refused;
 
 export class Identifier<R> {
   /** Undefined until the body has been read. */
   body: Uint8Array | undefined;
   /** The ID is empty until it is known. */
-  event: WarifuEvent = { consumer: "", id: "" };
+  event: ObservedEvent = { consumer: "", id: "" };
   /** The same request under the `previous` settings. */
   #previous: WarifuEvent | undefined;
 
   constructor(
-    private readonly settings: RequestSettings<R>,
-    private readonly view: RequestView,
-    private readonly request: R,
+    readonly settings: RequestSettings<R>,
+    readonly view: RequestView,
+    readonly request: R,
   ) {}
 
   /** Builds the event. Checks that need no body come first, so that a rejected or keyless request is not read into memory. */
-  async identify(readBody: (max: number) => Promise<BodyRead>, requests: readonly object[]): Promise<Found> {
+  async identify(readBody: ReadBody, requests: readonly object[]): Promise<Found> {
     const { settings, view, request } = this;
     if (!settings.methods.includes(view.method)) return { found: "PASS" };
     let key = settings.key.needsBody ? undefined : await settings.key.extract(view, request, new Uint8Array());
@@ -147,7 +148,8 @@ export class Identifier<R> {
       return { consumer, id, digests, description, ...(time === undefined ? {} : { time }) };
     };
     this.event = await eventOf(settings, principal);
-    if (previous !== undefined) {
+    // While observing, a record under either ID deduplicates after the switch.
+    if (previous && !settings.backend.observing) {
       const caller = previous.principal === settings.principal ? principal : await this.#principal(previous);
       if (typeof caller === "string") this.#previous = await eventOf(previous, caller);
       else if (caller.problem === problems.unavailable) return this.#withoutPrincipal(caller);

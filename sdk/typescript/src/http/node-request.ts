@@ -46,6 +46,7 @@ const bodies = new WeakMap<IncomingMessage, Uint8Array>();
 export async function readNodeBody(
   request: ParsedMessage,
   max: number,
+  keep = false,
   source: Readable = request,
   collect?: Collect,
 ): Promise<BodyRead> {
@@ -63,7 +64,7 @@ export async function readNodeBody(
   if (collect) return collect(source.iterator({ destroyOnReturn: false })).finally(() => source.resume());
   // A stream from another library may lack the field that `hasArrived` reads, and the request would then hang.
   if (!("_readableState" in source)) throw new TypeError("warifu: the request's body must be a stream of node:stream");
-  const read = await readAll(source, max);
+  const read = await readAll(source, max, keep);
   if (read.read === "BODY") bodies.set(request, read.body);
   if (hasBody(request)) deferRequestDestroy(request);
   return read;
@@ -95,7 +96,7 @@ function deferRequestDestroy(request: IncomingMessage): void {
 }
 
 /** Reads the whole stream, and unshifts the data before "end" is emitted, so that a later parser can read it. */
-function readAll(request: Readable, max: number): Promise<BodyRead> {
+function readAll(request: Readable, max: number, keep: boolean): Promise<BodyRead> {
   return new Promise((resolve) => {
     const parts: Uint8Array[] = [];
     let size = 0;
@@ -115,7 +116,8 @@ function readAll(request: Readable, max: number): Promise<BodyRead> {
         size += part.length;
         if (size > max) {
           finish({ read: "TOO_LARGE" });
-          request.resume(); // discards the rest, so that the connection can be reused
+          if (keep) request.unshift(concat(parts));
+          else request.resume(); // discards the rest, so that the connection can be reused
           return;
         }
       }

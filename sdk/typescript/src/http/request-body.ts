@@ -7,6 +7,9 @@ export type BodyRead =
   | { readonly read: "BODY"; readonly body: Uint8Array }
   | { readonly read: ReadFailure };
 
+/** With `keep`, a body that exceeds `max` stays readable for the handler. */
+export type ReadBody = (max: number, keep?: boolean) => Promise<BodyRead>;
+
 export type ReadFailure = "TOO_LARGE" | "BROKEN" | "READ_BEFORE" | "NO_MEMORY";
 
 /** Collects a body's chunks, for a caller that accounts for their memory. */

@@ -39,11 +39,11 @@ export function webView(request: Request): RequestView {
   };
 }
 
-export async function readWebBody(request: Request, max: number, collect?: Collect): Promise<BodyRead> {
+export async function readWebBody(request: Request, max: number, keep?: boolean, collect?: Collect): Promise<BodyRead> {
   const declared = declaredLength(request.headers.get("content-length") ?? "");
   if (declared > max) return { read: "TOO_LARGE" };
   if (request.bodyUsed) return { read: "READ_BEFORE" };
-  const read = await (collect && request.body ? collect(chunksOf(request.body)) : readStream(request.body, max));
+  const read = await (collect && request.body ? collect(chunksOf(request.body)) : readStream((keep ? request.clone() : request).body, max));
   return read.read === "BODY" && declared >= 0 && declared !== read.body.length ? { read: "READ_BEFORE" } : read;
 }
 

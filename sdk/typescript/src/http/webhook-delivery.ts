@@ -1,6 +1,7 @@
 /** The framework-independent handling of one webhook delivery. */
 
 import type { Grant, Result, WarifuEvent } from "../api/event.js";
+import type { ObservedEvent } from "../api/observing.js";
 import { isRetryable, retryable } from "../do/handler-error.js";
 import { messageOf, utf8, wellFormed } from "../encoding/text.js";
 import { keepAlive } from "../runtime/workerd.js";
@@ -128,9 +129,25 @@ export class DeliveryHandler {
       return { problem: problems.callerUnknown, error };
     }
     if (typeof sender !== "string" || !wellFormed(sender) || sender === "") return { problem: problems.callerUnknown };
+    const { backend, consumer } = this.s;
+    let event: ObservedEvent;
+    try {
+      const built = await this.#event(view, body, sender, ids);
+      if ("problem" in built && !backend.observing) return built;
+      event = "problem" in built ? { consumer, id: ids.eventId, unusable: `${built.problem.slug}: ${built.detail ?? ""}` } : built;
+    } catch (unusable) {
+      if (!backend.observing) throw unusable;
+      event = { consumer, id: ids.eventId, unusable };
+    }
+    return { id: ids.id, sender, request: view, body, event };
+  }
+
+  async #event(view: RequestView, body: Uint8Array, sender: string, ids: Ids): Promise<WarifuEvent | Rejection> {
     const key = await this.s.key.extract(view, view, body);
     if (key.found !== "KEY") return { problem: key.found === "MISSING" ? problems.keyMissing : problems.keyInvalid, detail: key.detail };
     ids.id = key.key;
+    const id = await eventId(sender, "", "", ids.id);
+    if (this.s.backend.observing) ids.eventId = id; // the ID is recorded even without a fingerprint
     let content: Uint8Array;
     try {
       content = await this.s.fingerprint.content(body, queryOf(view), view);
@@ -139,10 +156,8 @@ export class DeliveryHandler {
     }
     const digests = [await requestDigest(this.s.fingerprint.scheme, "", "", content)];
     if (this.s.defaultFingerprint) digests.push(await requestDigest(schemeIdOnly, "", "", new Uint8Array()));
-    ids.eventId = await eventId(sender, "", "", ids.id);
-    const description = describe(this.s, view, this.#route(view), ids.id);
-    const event = { consumer: this.s.consumer, id: ids.eventId, digests, description };
-    return { id: ids.id, sender, request: view, body, event };
+    ids.eventId = id;
+    return { consumer: this.s.consumer, id, digests, description: describe(this.s, view, this.#route(view), ids.id) };
   }
 
   #route(view: RequestView): string {

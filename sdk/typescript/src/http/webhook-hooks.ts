@@ -21,13 +21,15 @@ export function hookBackend(s: Settings, hook: string, ids: { eventId: string })
   return {
     async do(event, handler, options) {
       const separate = { ...event, id: await eventId(event.id, "", "", hook) };
-      if (!(await hasRecord(s, separate))) {
+      if (s.backend.observing || !(await hasRecord(s, separate))) {
         // The hook's digest comes first, because the guard recognizes a retry by that one.
         const digest = await requestDigest(schemeHook, "", "", utf8(hook));
-        const result = await s.guarded.do({ ...event, digests: [digest, ...(event.digests ?? [])] }, handler, options);
+        const sameHook = { ...event, digests: [digest] };
+        const shared = { ...event, digests: [digest, ...(event.digests ?? [])], alternatives: [sameHook, separate] };
+        const result = await s.guarded.do(shared, handler, options);
         if (result.decision !== "MISMATCH") return result;
         const comparesContent = event.digests?.[0]?.scheme !== schemeIdOnly; // then that may differ instead of the hook
-        if (comparesContent && (await matches(s, { ...event, digests: [digest] }))) return result;
+        if (comparesContent && (await matches(s, sameHook))) return result;
       }
       ids.eventId = separate.id;
       return s.guarded.do(separate, handler, options);

@@ -3,8 +3,10 @@
 import type { Stored } from "../api/event.js";
 import { Reader, Writer } from "../encoding/protobuf.js";
 import { utf8 } from "../encoding/text.js";
+import { msOf } from "../encoding/time.js";
 import { Outcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
 import { type Completion, type ReconcileItem, readReconcileItem, writeReconcileItem } from "../gen/warifu/v1/claim_wire.js";
+import { sha256Of } from "../transport/request.js";
 
 /** Upper bounds on the values that the server accepts. `digests` is a count, and the others are bytes. */
 const limits = { consumer: 512, event: 512, attempt: 64, digests: 8, scheme: 256, value: 64 };
@@ -13,8 +15,7 @@ const completionLimits = { body: 512 << 10, contentType: 4 * 255, metadata: 16, 
 
 /** Returns when an unprotected run was allowed to start, in Unix milliseconds. */
 export function runAt(item: ReconcileItem): number {
-  const at = item.ranAt;
-  return at === undefined ? 0 : Number(at.seconds) * 1000 + Math.floor(at.nanos / 1e6);
+  return msOf(item.ranAt);
 }
 
 export function withinLimits(item: ReconcileItem): boolean {
@@ -73,8 +74,7 @@ export async function trimCompletion(c: Completion, level: number): Promise<Comp
   const trimmed = { ...withoutResult(c), resultSha256: c.resultSha256 };
   if (c.result.length > 0 || c.resultOmitted === ResultOmitted.UNSPECIFIED) {
     trimmed.resultOmitted = ResultOmitted.TOO_LARGE;
-    // Hash a copy, because WebCrypto rejects a view of shared memory.
-    trimmed.resultSha256 = new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(c.result)));
+    trimmed.resultSha256 = await sha256Of(c.result);
   }
   if (level > 1) {
     trimmed.resultSha256 = trimmed.resultSha256.slice(0, completionLimits.sha256);

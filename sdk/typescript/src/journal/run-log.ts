@@ -19,7 +19,7 @@ import { type Journal, journalError } from "./journal.js";
 import { withTimeout } from "./timeout.js";
 
 /** The overhead of one entry. */
-const entryBytes = 40;
+export const entryBytes = 40;
 /** The bytes reserved for a run's completion. A larger result is kept only if the journal has free space. */
 const completionReserve = 1 << 10;
 /** New runs are rejected while this many deletions of old entries have yet to be written to the journal. */

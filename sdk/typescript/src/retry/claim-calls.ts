@@ -6,7 +6,7 @@ import { Abandoner } from "../failure-policy/abandoner.js";
 import type { ClaimResponse } from "../gen/warifu/v1/claim_wire.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
-import { type Try, Failure, fromItemError } from "../transport/errors.js";
+import { type Try, Failure, itemsOf } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from "../transport/request.js";
 import { doubts, readClaim } from "../transport/response.js";
 import type { CallRunner } from "./retry.js";
@@ -35,8 +35,7 @@ export class ClaimCalls {
       op: "claim",
       send: async (items, options) => {
         const request = { items: items.map((item) => this.#request(item)) };
-        const { results } = await runner.rpc.batchClaim(request, options);
-        return results.map(({ result: r }) => (r.case === "claim" ? r.value : fromItemError("claim", r)));
+        return itemsOf<ClaimResponse>("claim", (await runner.rpc.batchClaim(request, options)).results);
       },
       read,
       orphan: (item, result) => {

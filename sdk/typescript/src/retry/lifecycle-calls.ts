@@ -6,7 +6,7 @@ import { Batcher } from "../batch/batch.js";
 import { durationOf } from "../encoding/time.js";
 import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
-import { type Try, Failure, invalid, fromItemError } from "../transport/errors.js";
+import { type Try, Failure, invalid, itemsOf } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { checkMs, checkNames, checkText, encodeCompletion, estimateSize, isResultTooLarge } from "../transport/request.js";
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
@@ -43,7 +43,7 @@ export class LifecycleCalls {
       send: async (items, options) => {
         const request = { items: items.map((i) => ({ ...grantFields(i.grant), completion: i.prepared.message })) };
         const { results } = await runner.rpc.batchComplete(request, options);
-        return results.map(({ result: r }) => (r.case === "complete" ? r.value : fromItemError("complete", r)));
+        return itemsOf<CompleteResponse>("complete", results);
       },
       read: ({ grant, prepared }, { reply }) =>
         readComplete(grant, reply) ?? { stored: prepared.stored, expiresAt: dateOf(reply.expiresAt) },
@@ -55,7 +55,7 @@ export class LifecycleCalls {
         const request = { items: items.map((i) => ({ ...grantFields(i.grant), ...lease(i.leaseMs) })) };
         const reply = await runner.rpc.extend(request, options);
         if (checkVersion("extend", reply.protocolVersion) !== undefined) throw new Error("wrong protocol version");
-        return reply.results.map(({ result: r }) => (r.case === "extend" ? r.value : fromItemError("extend", r)));
+        return itemsOf<ExtendAnswer>("extend", reply.results);
       },
       read: ({ grant }, { reply, sentAtMs }) => readExtend(grant, reply, sentAtMs),
     });

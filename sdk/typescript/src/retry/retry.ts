@@ -146,7 +146,7 @@ export class CallRunner {
       let value: T;
       try {
         const timeoutMs = this.roundTripTimeout(roundTrip, extraMs);
-        const options = scope.signal === undefined ? { timeoutMs } : { timeoutMs, signal: scope.signal };
+        const options = { timeoutMs, ...(scope.signal && { signal: scope.signal }) };
         value = await sendTraced(spanOf(scope), options, call);
       } catch (error) {
         const failure = fromRPCError(op, error);
@@ -179,9 +179,8 @@ function failureToReport(scope: Scope, last: Failure, received: Failure | undefi
 }
 
 export function breakerOpenError(afterMs = breakerRetryAfterMs): Failure {
-  const failure = notAppliedError("claim", "UNAVAILABLE");
+  const failure = notAppliedError("claim", "UNAVAILABLE", "the circuit breaker is open");
   failure.retryAfterMs = afterMs;
-  failure.detail = "the circuit breaker is open";
   return failure;
 }
 

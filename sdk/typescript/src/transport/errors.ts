@@ -14,7 +14,6 @@ export type Try<T> = T | Failure;
 export class Failure {
   code = "";
   reason = "";
-  detail = "";
   field = "";
   limit = "";
   requestId = "";
@@ -32,6 +31,7 @@ export class Failure {
   constructor(
     public op: Op,
     public kind: ErrorKind,
+    public detail = "",
   ) {}
 
   copy(): Failure {
@@ -62,8 +62,8 @@ const indeterminateKinds: ReadonlySet<ErrorKind> = new Set(["UNAVAILABLE", "OVER
 const outageReasons: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OUTCOME_UNKNOWN"]);
 
 /** Returns the failure of a call that certainly changed nothing. */
-export function notAppliedError(op: Op, kind: ErrorKind): Failure {
-  const failure = new Failure(op, kind);
+export function notAppliedError(op: Op, kind: ErrorKind, detail?: string): Failure {
+  const failure = new Failure(op, kind, detail);
   failure.notApplied = true;
   return failure;
 }
@@ -77,17 +77,14 @@ export function invalid(op: Op, field: string, limit: string): Failure {
 }
 
 export function invalidResponse(op: Op, detail: string): Failure {
-  const failure = new Failure(op, "REPLY");
-  failure.detail = detail;
-  return failure;
+  return new Failure(op, "REPLY", detail);
 }
 
 /** Converts the error of a whole request. */
 export function fromRPCError(op: Op, error: unknown): Failure {
   const parsed = parseError(error);
-  const failure = new Failure(op, "REPLY");
+  const failure = new Failure(op, "REPLY", parsed.message);
   failure.code = parsed.code;
-  failure.detail = parsed.message;
   failure.cause = parsed.cause;
   let info: ErrorInfo | undefined;
   for (const { type, value } of parsed.details) {
@@ -104,19 +101,19 @@ export function fromRPCError(op: Op, error: unknown): Failure {
   return failure;
 }
 
+type ItemResult<T> = { readonly case: Op; readonly value: T } | { readonly case?: "error" | undefined; readonly value?: unknown };
+
+/** Returns each item's response or failure. The API names a response after its operation. */
+export function itemsOf<T>(op: Op, results: readonly { readonly result: ItemResult<T> }[]): Try<T>[] {
+  return results.map(({ result }) => (result.case === op ? result.value : fromItemError(op, result)));
+}
+
 /** Converts a batch item that has an error or no result. */
 export function fromItemError(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
-  return isItemError(result) ? itemFailure(op, result.value) : invalidResponse(op, "an item has no result");
-}
-
-function isItemError(r: { readonly case?: string | undefined }): r is { readonly case: "error"; readonly value: ItemError } {
-  return r.case === "error";
-}
-
-function itemFailure(op: Op, item: ItemError): Failure {
-  const failure = new Failure(op, "REPLY");
+  if (result.case !== "error") return invalidResponse(op, "an item has no result");
+  const item = result.value as ItemError; // the case determines the type
+  const failure = new Failure(op, "REPLY", item.message);
   failure.code = item.code;
-  failure.detail = item.message;
   classify(failure, item.info, isCode(item.code) ? item.code : "");
   return failure;
 }

@@ -14,7 +14,7 @@ const responseBytesMax = 4 << 20;
 /** Sends an encoded request to a path under the server's URL, and returns the encoded response. */
 export type UnaryCall = (
   path: string,
-  headers: Readonly<Record<string, string>>,
+  headers: Readonly<Record<string, string>> | undefined,
   body: Uint8Array<ArrayBuffer>,
   options: { readonly signal?: AbortSignal; readonly timeoutMs: number },
 ) => Promise<Uint8Array>;

@@ -2,7 +2,7 @@
 
 import type { ClaimOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
-import type { Completion, Omission, Stored, WarifuEvent } from "../api/event.js";
+import type { Completion, Digest, Omission, Stored, WarifuEvent } from "../api/event.js";
 import { descriptionOf } from "../encoding/description.js";
 import { isBytes, utf8, utf8LengthBound, wellFormed } from "../encoding/text.js";
 import { durationOf, timestampOf } from "../encoding/time.js";
@@ -53,9 +53,13 @@ export function withId(attempt: Attempt): Attempt {
 /** Copies an event, which the caller may modify while the claim is queued or being retried, and repairs its description. */
 export function copyEvent(e: WarifuEvent): WarifuEvent {
   const { consumer, id } = e;
-  const digests = (e.digests ?? []).map(({ scheme, value }) => ({ scheme, value: new Uint8Array(value) }));
+  const digests = copyDigests(e.digests ?? []);
   const copy = e.time === undefined ? { consumer, id, digests } : { consumer, id, digests, time: new Date(e.time) };
   return e.description ? { ...copy, description: descriptionOf(e.description.operation, e.description.reference) } : copy;
+}
+
+export function copyDigests(digests: readonly Digest[]): Digest[] {
+  return digests.map(({ scheme, value }) => ({ scheme, value: new Uint8Array(value) }));
 }
 
 /** A completion as a request message and as a stored result, with the message's estimated size. */
@@ -84,7 +88,7 @@ export async function encodeCompletion(c: Completion, omit: boolean): Promise<Pr
   let sha256 = new Uint8Array();
   if (omit || body.length > resultBytesMax) {
     omitted = "TOO_LARGE";
-    sha256 = new Uint8Array(await crypto.subtle.digest("SHA-256", body));
+    sha256 = await sha256Of(body);
   }
   const stored: Stored = { outcome, body, contentType, metadata, omitted, completedAt: undefined };
   if (omitted !== "NONE") body = new Uint8Array();
@@ -99,6 +103,11 @@ export async function encodeCompletion(c: Completion, omit: boolean): Promise<Pr
     resultSha256: sha256,
   };
   return { message, stored, bytes };
+}
+
+/** Hashes a copy, because WebCrypto rejects a view of shared memory. */
+export async function sha256Of(body: Uint8Array): Promise<Uint8Array<ArrayBuffer>> {
+  return new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(body)));
 }
 
 /** Reports whether the server rejected the body for exceeding the consumer's limit. */
@@ -128,7 +137,7 @@ export function claimRequest(
     historyTraceId: a.traceId,
     historyOperation: e.description?.operation ?? "",
     historyReference: e.description?.reference ?? "",
-  };
+  } as wire.ClaimRequest; // only observe mode sets the other fields, and an absent flag is false
 }
 
 export function sizeOfClaim(e: WarifuEvent, a: Attempt, record: PreparedCompletion | undefined, worker: string): number {

@@ -17,8 +17,4 @@ export type Output<M extends keyof Methods> = ReturnType<Methods[M]["read"]>;
 /** Sends one request to the named method. */
 export type Caller = <M extends keyof Methods>(method: M, input: Input<M>, options: RPCOptions) => Promise<Output<M>>;
 
-export function headersOf(apiKey: string, { headers }: RPCOptions): Record<string, string> {
-  return { ...headers, ...(apiKey !== "" && { authorization: `Bearer ${apiKey}` }) };
-}
-
-export type ConnectAdapter = (transport: Transport, apiKey: string) => Caller;
+export type ConnectAdapter = (transport: Transport) => Caller;

@@ -190,7 +190,8 @@ test.each([0, 1, 64, 65, 122, 123, 128, 16_377, 16_378, 16_384, 2_097_144, 2_097
     { consumer: "é".repeat(n % 1000), digests: [], onUnavailable: 1, recoverFence: 0n, historyWorker: "", historyTraceId: "" },
   ];
   const w = new Writer(0);
-  methods.batchClaim.write(w, { items: items.map((i) => ({ ...i, eventId: "e", attemptId: "", historyOperation: "", historyReference: "" })) });
+  const unset = { attemptId: "", historyOperation: "", historyReference: "", observed: false, hasAlternative: false };
+  methods.batchClaim.write(w, { items: items.map((i) => ({ ...i, ...unset, eventId: "e" })) });
   const want = toBinary(BatchClaimRequestSchema, create(BatchClaimRequestSchema, { items: items.map((i) => ({ ...i, eventId: "e" })) }));
   expect(Buffer.compare(w.finish(), want)).toBe(0);
 });

@@ -1,0 +1,102 @@
+/** `keyFile` on the real file system, against the real server. */
+
+import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { createClient, type KeySource } from "../../src/index.js";
+import { keyFile } from "../../src/node.js";
+import { type DevServer, startDev } from "../../src/testing/dev.js";
+import { RPCError } from "../../src/transport/rpc-error.js";
+
+let server: DevServer;
+beforeAll(async () => void (server = await startDev()));
+afterAll(() => server.stop());
+afterEach(() => void vi.restoreAllMocks());
+
+async function admin(method: string, body: object): Promise<{ secret: string }> {
+  const headers = { authorization: `Bearer ${server.apiKey}`, "content-type": "application/json" };
+  const request = { method: "POST", headers, body: JSON.stringify({ ...body, change: { reason: "a test" } }) };
+  const response = await fetch(`${server.url}/warifu.v1.TenantAdminService/${method}`, request);
+  if (!response.ok) throw new Error(await response.text());
+  return (await response.json()) as { secret: string }; // as the API declares
+}
+
+const newKey = async () => (await admin("CreateKey", { scopes: ["claim"] })).secret;
+
+/** A folder that is updated as Kubernetes updates a Secret volume. */
+function volume(first: string) {
+  const home = mkdtempSync(join(tmpdir(), "warifu-"));
+  onTestFinished(() => rmSync(home, { recursive: true }));
+  let versions = 0;
+  const swap = (text: string): void => {
+    const version = `..${String(++versions)}`;
+    mkdirSync(join(home, version));
+    writeFileSync(join(home, version, "key"), text);
+    symlinkSync(version, join(home, "..data_tmp"));
+    renameSync(join(home, "..data_tmp"), join(home, "..data"));
+  };
+  swap(`${first}\n`);
+  symlinkSync("..data/key", join(home, "key"));
+  return { path: join(home, "key"), swap };
+}
+
+/** Returns the keys that a call tries if the server refuses them all. */
+async function tried(source: KeySource): Promise<string[]> {
+  const keys: string[] = [];
+  await expect(source((key) => (keys.push(key), Promise.reject(new RPCError("refused", "unauthenticated"))))).rejects.toThrow(RPCError);
+  return keys;
+}
+
+test("rotation under load fails no call", async () => {
+  let key = await newKey();
+  const { path, swap } = volume(key);
+  await using client = createClient({ url: server.url, apiKey: keyFile(path), retry: { tries: 1 }, tryTimeoutMs: 60_000 });
+  const held = await client.claim({ consumer: "c", id: "held" });
+  const load = { on: true, events: 0 };
+  const workers = Promise.all(Array.from({ length: 8 }, async () => {
+    while (load.on) expect((await client.do({ consumer: "c", id: String(load.events++) }, () => undefined)).decision).toBe("GRANTED");
+  }));
+  workers.catch(() => undefined); // awaited below
+  for (let i = 0; i < 3; i++) {
+    const [id, events] = [key.split("_")[2], load.events];
+    await Promise.race([workers, vi.waitUntil(() => load.events > events + 40, { timeout: 60_000 })]);
+    swap((key = await newKey()));
+    await admin("RevokeKey", { id });
+  }
+  if (held.decision !== "GRANTED") throw new Error(held.decision);
+  await client.complete(await client.extend(held.grant)).finally(() => (load.on = false));
+  await workers;
+});
+
+test("a missing, empty or half-written file keeps the last key", async () => {
+  const [first, second, warn] = [await newKey(), await newKey(), vi.fn()];
+  const { path, swap } = volume(first);
+  const source = keyFile(path, { warn });
+  for (const length of [0, 10, second.length - 9, second.length - 1]) {
+    swap(second.slice(0, length));
+    expect(await tried(source)).toEqual([first]);
+  }
+  rmSync(path);
+  expect(await tried(source)).toEqual([first]);
+  expect(warn).toHaveBeenCalledOnce();
+  writeFileSync(path, Buffer.from(`\ufeff${second}\r\n`, "utf16le"));
+  expect(await tried(source)).toEqual([first, second]);
+});
+
+test("a new key is used without a refusal, and the old one remains a fallback for a minute", async () => {
+  const now = vi.spyOn(performance, "now").mockReturnValue(0);
+  const { path, swap } = volume("first");
+  const source = keyFile(path);
+  swap("second");
+  now.mockReturnValue(1000);
+  await expect.poll(() => source((key) => Promise.resolve(key)), { timeout: 60_000 }).toBe("second");
+  expect(await tried(source)).toEqual(["second", "first"]);
+  now.mockReturnValue(61_000);
+  expect(await tried(source)).toEqual(["second"]);
+});
+
+test("a file without a key is refused at once", () => {
+  expect(() => keyFile(volume("").path)).toThrow(TypeError);
+  expect(() => keyFile("")).toThrow(TypeError);
+});
