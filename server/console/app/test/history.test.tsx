@@ -83,3 +83,11 @@ test("an audit actor is named by its key, with or without a person", () => {
   const names = new Map([["k1", "deploy"]]);
   expect(["k1", "k1 (ann@example.com)", "k2", "warifu dev"].map((a) => keyNameOf(names, a))).toEqual(["deploy", "deploy", "", ""]);
 });
+
+test.each([
+  [3n, "3 deliveries would have been suppressed"],
+  [1n, "2 deliveries suppressed, and 1 delivery would have been suppressed"],
+])("%d observed deliveries are not shown as suppressed", (observedCount, title) => {
+  const step = lastStep({ kind: { case: "deliveries", value: { decision: Decision.DUPLICATE, count: 3n, observedCount } } });
+  expect(step).toMatchObject({ title, note: "In observe mode, the handler ran anyway." });
+});

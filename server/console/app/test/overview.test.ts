@@ -8,11 +8,18 @@ import { type DecisionCount, DecisionCountSchema, GetOverviewResponseSchema } fr
 import { TenantSchema, TenantState } from "../src/gen/warifu/v1/platform_pb";
 import { stepLabel, timeTicks } from "../src/overview/time-axis";
 import { shortlist } from "../src/overview/PanelTable";
-import { activeSeconds, formatRate, formatRatio, parseRange, summarize, timeline } from "../src/overview/traffic";
+import { activeSeconds, describeObserved, formatRate, formatRatio, parseRange, summarize, timeline } from "../src/overview/traffic";
 import { falsePositives, latencyTimeline, readings } from "../src/platform/server-metrics";
 import { tenantRows } from "../src/platform/tenant-rows";
 import { claim, complete } from "../src/playground/simulated-worker";
 import { readMonth, recentMonths, usageCsv } from "../src/usage/monthly-report";
+
+test("observed duplicates are not counted as prevented", () => {
+  const totals = Object.entries({ granted: 5n, observed_duplicate: 4n, observed_mismatch: 1n }).map(([decision, count]) => ({ decision, count }));
+  expect(summarize(totals)).toMatchObject({ claims: 10, duplicates: 0, problems: 1 });
+  expect(describeObserved(totals)).toMatch(/^4 deliveries would have been a duplicate, and 1 delivery would have been a mismatch\./);
+  expect(describeObserved([{ decision: "duplicate", count: 1n }])).toBeUndefined();
+});
 
 const minute = 60_000;
 const start = Date.UTC(2026, 2, 2, 12);

@@ -1,6 +1,6 @@
 import { type Timestamp } from "@bufbuild/protobuf/wkt";
 import { Alert, Badge, Group, Stack, Text, ThemeIcon } from "@mantine/core";
-import { Ban, Check, Circle, Copy, Info, type LucideIcon, Play, TimerOff, Undo2, UserRound } from "lucide-react";
+import { Ban, Check, Circle, Copy, Eye, Info, type LucideIcon, Play, TimerOff, Undo2, UserRound } from "lucide-react";
 import { type ReactNode } from "react";
 import { useSettings } from "../app/settings";
 import { EscapedCode, KeyName, EscapedText } from "../components/formatted-text";
@@ -113,6 +113,7 @@ function iconOf({ kind }: HistoryEntry): LucideIcon {
     case "operatorAction":
       return UserRound;
     case "deliveries":
+      if (kind.value.observedCount === kind.value.count) return Eye;
       return [Decision.MISMATCH, Decision.TOO_OLD, Decision.IN_DOUBT].includes(kind.value.decision) ? Ban : Copy;
     case undefined:
       return Circle;

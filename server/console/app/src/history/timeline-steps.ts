@@ -61,8 +61,13 @@ function attemptStep(attempt: Attempt, previous: HistoryEntry | undefined): Step
   return { title: `Attempt ${attempt.number}`, badge, color, note: (takeover + note).trim() };
 }
 
-function deliveriesStep({ decision, count: n }: Deliveries): Step {
+function deliveriesStep({ decision, count, observedCount }: Deliveries): Step {
   const [verb, color, note] = decisions[decision] ?? ["not granted", "gray", ""];
   const badge = decision in Decision ? Decision[decision] : "Unknown";
-  return { title: `${formatCount(n)} ${n === 1n ? "delivery" : "deliveries"} ${verb}`, badge, color, note };
+  const deliveries = (n: bigint): string => `${formatCount(n)} ${n === 1n ? "delivery" : "deliveries"}`;
+  const enforced = `${deliveries(count - observedCount)} ${verb}`;
+  if (observedCount === 0n) return { title: enforced, badge, color, note };
+  const observed = `${deliveries(observedCount)} would have been ${verb}`;
+  const title = observedCount < count ? `${enforced}, and ${observed}` : observed;
+  return { title, badge, color: "blue", note: "In observe mode, the handler ran anyway." };
 }

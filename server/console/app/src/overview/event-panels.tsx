@@ -45,11 +45,19 @@ export function RecentProblems({ consumer }: { readonly consumer: string }): Rea
 
 function Kind({ problem }: { readonly problem: Problem }): ReactNode {
   const [label, color] = kinds[problem.decision] ?? ["Other", "gray"];
+  const { count, observedCount } = problem;
   return (
-    <Badge variant="light" color={color}>
-      {label}
-      {problem.count > 1n && ` ×${formatCount(problem.count)}`}
-    </Badge>
+    <>
+      <Badge variant="light" color={color}>
+        {label}
+        {count > 1n && ` ×${formatCount(count)}`}
+      </Badge>
+      {observedCount > 0n && (
+        <Text size="xs" c="dimmed">
+          {observedCount < count ? `${formatCount(observedCount)} only observed` : "Only observed"}: the handler ran
+        </Text>
+      )}
+    </>
   );
 }
 

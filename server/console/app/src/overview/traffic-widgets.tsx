@@ -1,4 +1,4 @@
-import { Paper, SegmentedControl, SimpleGrid, Text } from "@mantine/core";
+import { Alert, Paper, SegmentedControl, SimpleGrid, Text } from "@mantine/core";
 import { getRouteApi, Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
@@ -9,7 +9,18 @@ import { Chart } from "./Chart";
 import { type Column } from "./PanelTable";
 import classes from "./overview.module.css";
 import { Panel } from "./Panel";
-import { decisions, formatRatio, parseRange, type Range, ranges, summarize, timeline, total, type Totals } from "./traffic";
+import {
+  decisions,
+  describeObserved,
+  formatRatio,
+  parseRange,
+  type Range,
+  ranges,
+  summarize,
+  timeline,
+  total,
+  type Totals,
+} from "./traffic";
 import { type Traffic } from "./useTraffic";
 
 // Components shared by the tenant overview and the platform overview.
@@ -95,7 +106,32 @@ export function Tiles({ traffic, currentCounts, linked }: TilesProps): ReactNode
         )}
         alarm
       />
+      <ObservedNotice totals={traffic.data?.totals ?? []} />
     </SimpleGrid>
+  );
+}
+
+function ObservedNotice({ totals }: { readonly totals: Totals }): ReactNode {
+  const text = describeObserved(totals);
+  if (text === undefined) return null;
+  return (
+    <Alert color="blue" title="Observe mode" role="status" style={{ gridColumn: "1 / -1" }}>
+      {text}
+    </Alert>
+  );
+}
+
+function DuplicateRatio({ totals }: { readonly totals: Totals }): ReactNode {
+  const observed = total(totals, (d) => d === "observed_duplicate");
+  return (
+    <>
+      {formatRatio(summarize(totals).duplicateRatio)}
+      {observed > 0 && (
+        <Text size="xs" c="dimmed">
+          {formatCount(observed)} observed, not prevented
+        </Text>
+      )}
+    </>
   );
 }
 
@@ -133,7 +169,7 @@ export function trafficColumns<Row extends { readonly totals: Totals }>(rate: (r
   return [
     { label: "Claims", numeric: true, cell: (row) => formatCount(summarize(row.totals).claims) },
     { label: "Rate (5 min)", numeric: true, secondary: true, cell: rate },
-    { label: "Duplicate ratio", numeric: true, secondary: true, cell: (row) => formatRatio(summarize(row.totals).duplicateRatio) },
+    { label: "Duplicate ratio", numeric: true, secondary: true, cell: (row) => <DuplicateRatio totals={row.totals} /> },
     {
       label: "Problems",
       numeric: true,

@@ -38,6 +38,10 @@ export const decisions: readonly (Series & { readonly problem: boolean })[] = [
   { key: "mismatch", label: "Mismatch", color: "var(--mantine-color-orange-6)", problem: true },
   { key: "too_old", label: "Too old", color: "var(--mantine-color-grape-5)", problem: true },
   { key: "in_doubt", label: "In doubt", color: "var(--mantine-color-red-7)", problem: true },
+  { key: "observed_duplicate", label: "Would be duplicate (ran)", color: "var(--mantine-color-blue-8)", problem: false },
+  { key: "observed_mismatch", label: "Would be mismatch (ran)", color: "var(--mantine-color-orange-3)", problem: true },
+  { key: "observed_too_old", label: "Would be too old (ran)", color: "var(--mantine-color-grape-2)", problem: true },
+  { key: "observed_in_doubt", label: "Would be in doubt (ran)", color: "var(--mantine-color-red-3)", problem: true },
   { key: "unprotected", label: "Unprotected", color: "var(--mantine-color-yellow-5)", problem: true },
   { key: "failed", label: "Failed", color: "var(--mantine-color-pink-9)", problem: true },
   { key: "quota_exceeded", label: "Over quota", color: "var(--mantine-color-violet-8)", problem: true },
@@ -82,6 +86,17 @@ export function summarize(totals: Totals): Summary {
     problems: total(totals, (d) => problemKeys.has(d)),
     duplicateRatio: decided === 0 ? undefined : duplicates / decided,
   };
+}
+
+const observedOutcomes = { duplicate: "a duplicate", mismatch: "a mismatch", too_old: "too old", in_doubt: "in doubt" };
+
+/** Says what clients in observe mode found, or returns undefined if they found nothing. */
+export function describeObserved(totals: Totals): string | undefined {
+  const found = Object.entries(observedOutcomes).flatMap(([decision, outcome]) => {
+    const n = total(totals, (d) => d === `observed_${decision}`);
+    return n === 0 ? [] : [`${formatCount(n)} ${n === 1 ? "delivery" : "deliveries"} would have been ${outcome}`];
+  });
+  return found.length === 0 ? undefined : `${found.join(", and ")}. Warifu prevented none of these: the handler ran each time.`;
 }
 
 /** A chart shows at least this many steps, so that a single step does not fill its width. */
