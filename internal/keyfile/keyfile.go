@@ -29,6 +29,7 @@ var errIncomplete = errors.New("it holds no complete API key")
 // symbolic link too. It is safe for concurrent use and starts no goroutine.
 type File struct {
 	path string
+	now  func() time.Time
 	log  *slog.Logger
 	keys atomic.Pointer[keys]
 	mu   struct {
@@ -43,21 +44,22 @@ type keys struct {
 }
 
 // Open reads the key. A file that is not regular, such as a pipe, is read only this once.
-func Open(path string, log *slog.Logger) (*File, error) {
+func Open(path string, now func() time.Time, log *slog.Logger) (*File, error) {
 	key, err := read(path)
 	if err != nil {
 		return nil, fmt.Errorf("API key file: %w", err)
 	}
-	return Follow(path, key, log), nil
+	return Follow(path, key, now, log), nil
 }
 
 // Follow is Open for a caller that has already read the key. With an empty path, the key is fixed.
-func Follow(path, key string, log *slog.Logger) *File {
-	f := &File{log: log}
+func Follow(path, key string, now func() time.Time, log *slog.Logger) *File {
+	f, first := &File{now: now, log: log}, &keys{current: key}
 	if CanFollow(path) {
 		f.path, _ = filepath.Abs(path) // the program may change its directory
+		first.readAt = now()
 	}
-	f.keys.Store(&keys{current: key, readAt: time.Now()})
+	f.keys.Store(first)
 	return f
 }
 
@@ -69,7 +71,7 @@ func CanFollow(path string) bool {
 
 // Key returns the key. One caller a second rereads the file, and the others do not wait for it.
 func (f *File) Key() string {
-	if f.path != "" && time.Since(f.keys.Load().readAt) >= rereadInterval && f.mu.TryLock() {
+	if f.path != "" && f.now().Sub(f.keys.Load().readAt) >= rereadInterval && f.mu.TryLock() {
 		f.reread()
 		f.mu.Unlock()
 	}
@@ -88,12 +90,12 @@ func (f *File) Instead(refused string) (string, bool) {
 	if k.current != refused {
 		return k.current, true
 	}
-	return k.previous, k.previous != "" && time.Since(k.changedAt) < previousKept
+	return k.previous, k.previous != "" && f.now().Sub(k.changedAt) < previousKept
 }
 
 func (f *File) reread() {
 	next := *f.keys.Load()
-	next.readAt = time.Now()
+	next.readAt = f.now()
 	key, err := read(f.path)
 	if err == nil && hasChecksum(next.current) && !hasChecksum(key) {
 		err = fmt.Errorf("%s: %w", f.path, errIncomplete)

@@ -34,7 +34,7 @@ func write(t *testing.T, path, text string) {
 func open(t *testing.T, path string) (*File, *bytes.Buffer) {
 	t.Helper()
 	var log bytes.Buffer
-	f, err := Open(path, slog.New(slog.NewTextHandler(&log, nil)))
+	f, err := Open(path, time.Now, slog.New(slog.NewTextHandler(&log, nil)))
 	must(t, err)
 	return f, &log
 }
@@ -107,7 +107,7 @@ func TestOpenNeedsAKey(t *testing.T) {
 	for _, text := range []string{"", " \n", "two words", strings.Repeat("k", bytesMax+1)} {
 		path := filepath.Join(t.TempDir(), "key")
 		write(t, path, text)
-		if _, err := Open(path, slog.Default()); err == nil {
+		if _, err := Open(path, time.Now, slog.Default()); err == nil {
 			t.Errorf("accepted %.20q", text)
 		}
 	}

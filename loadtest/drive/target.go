@@ -89,7 +89,7 @@ func NewTarget(c TargetConfig) (*Target, error) {
 			return newClient(warifu.WithHTTPClient(client))
 		},
 		rpc: warifuv1connect.NewClaimServiceClient(connect.NewClient(
-			connecthttp.NewTransport(&raw, c.URL, connecthttp.WithCompressors()), bearer(keyfile.Follow(c.KeyFile, c.Key, slog.New(slog.DiscardHandler))))),
+			connecthttp.NewTransport(&raw, c.URL, connecthttp.WithCompressors()), bearer(keyfile.Follow(c.KeyFile, c.Key, time.Now, slog.New(slog.DiscardHandler))))),
 	}, nil
 }
 

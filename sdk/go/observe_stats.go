@@ -86,7 +86,7 @@ func (t *tally) note(p observeProblem, consumer string, cause error) {
 	if cause != nil {
 		args = append(args, "error", cause)
 	}
-	t.log.Warn("warifu: observe mode: "+observeMessages[p], args...)
+	t.log.Warn("warifu: observe mode: "+observeMessages[p], args...) //nolint:sloglint // one of a few constants
 }
 
 func (t *tally) closed(dropped int) {

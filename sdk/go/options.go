@@ -243,7 +243,7 @@ func newConfig(rawURL string, opts []Option) (config, error) {
 	c.setDefaults()
 	var err error
 	if c.keyPath != "" {
-		c.keyFile, err = keyfile.Open(c.keyPath, c.logger)
+		c.keyFile, err = keyfile.Open(c.keyPath, time.Now, c.logger)
 	}
 	return c, errors.Join(c.validate(), err)
 }

@@ -75,6 +75,7 @@ func TestObservingRefusesNoRequest(t *testing.T) {
 func TestObservedWebhooksAreStillAuthenticated(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
+		t.Helper()
 		srv := warifutest.NewServer(t)
 		c := observingClient(srv)
 		e := newEndpoint(t, kind, c)

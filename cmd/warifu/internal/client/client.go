@@ -256,7 +256,7 @@ func (f *Flags) Connection() (*connect.Client, error) {
 	if transport == nil && strings.HasPrefix(strings.ToLower(f.Server()), "https:") { // only TLS negotiates HTTP/2
 		transport = newTransport(nil, f.Timeout)
 	}
-	file := keyfile.Follow(f.keyPath, key, slog.New(slog.DiscardHandler))
+	file := keyfile.Follow(f.keyPath, key, f.sys.Now, slog.New(slog.DiscardHandler))
 	return authorized(&http.Client{Timeout: f.Timeout, Transport: transport, CheckRedirect: NoRedirect}, f.Server(), file.Key), nil
 }
 
