@@ -39,7 +39,9 @@ export class InvocationClient {
   /** Returns a client whose leases end with the invocation. */
   adapt(client: ServiceClient): Doer {
     this.#client = client;
-    if (client.observing) return { do: (event, handler, options) => client.do(event, (g, signal) => this.#run(() => handler(g, signal)), options) };
+    if (client.observing) {
+      return { do: (event, handler, options) => client.do(event, (...args) => this.#run(() => handler(...args)), options) };
+    }
     return {
       do: (event, handler, options = {}) => this.#do(client, event, handler, options).finally(() => this.#claimed.abort()),
     };

@@ -10,8 +10,7 @@ import { ConfigError, type Message } from "./broker.js";
 import { misconfigured } from "./check-settings.js";
 import { decide, delay, type Delays } from "./decide.js";
 import type { Attempt } from "./handler.js";
-import type { Identified } from "./identity.js";
-import { eventOf } from "./observed.js";
+import { eventOf, type Identified } from "./identity.js";
 import type { Settings } from "./options.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, supervisorOf } from "./supervisor.js";
 import { Semaphore } from "./wait.js";
@@ -67,7 +66,7 @@ export class Invocation {
 
   /** Returns undefined if the message may be acknowledged. It never rejects. */
   async process(message: Message, identity: Identified): Promise<Failed | undefined> {
-    const event = eventOf(this.settings.name, identity, this.settings.handler);
+    const event = eventOf(this.settings, identity);
     if (event === undefined) return { cause: identity.cause };
     if (!(await this.#slots.acquire([this.#cancel.signal]))) return { cause: noTime };
     const handling = this.#handle(message, event).catch((error: unknown) => ({ cause: error }));

@@ -5,6 +5,7 @@
  */
 
 import type { Digest } from "../api/event.js";
+import type { ObservedEvent } from "../api/observing.js";
 import { hex, messageOf } from "../encoding/text.js";
 import { isEventId } from "../api/validate.js";
 import { copyHeaders, type Message, type Origin } from "./broker.js";
@@ -94,6 +95,14 @@ export async function readIdentity(settings: Pick<Settings, "id" | "time" | "dig
   } catch (cause) {
     return { id, cause };
   }
+}
+
+/** Returns undefined if the identity is incomplete, unless the handler is observing. */
+export function eventOf(settings: Pick<Settings, "name" | "handler">, identity: Identified): ObservedEvent | undefined {
+  const { name: consumer, handler } = settings;
+  const { id, content, cause = "the message has no identity" } = identity;
+  if (content === undefined) return handler.observing && { consumer, id, unusable: cause };
+  return { consumer, id, digests: content.digests, ...(content.time !== "" && { time: new Date(content.time) }) };
 }
 
 /** Whether a copy of the message would get the same identity without the identity header. */

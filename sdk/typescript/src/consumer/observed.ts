@@ -3,19 +3,11 @@
  * does not detect messages that crash the worker.
  */
 
-import type { Doer } from "../api/call.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { ObservedEvent } from "../api/observing.js";
-import type { Identified } from "./identity.js";
 
 /** Limits how long an observing consumer waits for its policy as it starts. */
 export const observePolicyWaitMs = 1000;
-
-/** Returns undefined if the identity is incomplete, unless the handler is observing. */
-export function eventOf(consumer: string, { id, content, cause }: Identified, handler: Pick<Doer, "observing">): ObservedEvent | undefined {
-  if (content === undefined) return handler.observing && { consumer, id, unusable: cause ?? new Error("the message has no identity") };
-  return { consumer, id, digests: content.digests, ...(content.time !== "" && { time: new Date(content.time) }) };
-}
 
 /** Names the forms that `Claims` would try if the event's position is reused. */
 export function withQualified(event: WarifuEvent, qualified: WarifuEvent | undefined): ObservedEvent {

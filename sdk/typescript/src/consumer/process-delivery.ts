@@ -5,9 +5,8 @@ import { atLimit, nearLimit } from "./decide.js";
 import { deadLetter, requeueDeadLetter, park, tryPark } from "./forward.js";
 import { guardGraceMs } from "./missing-id-guard.js";
 import { IdentityLostError, isUnavailable } from "./handler.js";
-import { type Identified, identify, isRenamed } from "./identity.js";
+import { eventOf, type Identified, identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";
-import { eventOf } from "./observed.js";
 import { withEntryDigest } from "./position-reuse.js";
 import { handle, newRetries, pause } from "./retry.js";
 import { parkAsSurvivor, restoreSchedule } from "./scheduled-wait.js";
@@ -66,7 +65,7 @@ async function advance(job: Job): Promise<boolean> {
   }
   job.resume();
   await awaitTurn(job);
-  const event = eventOf(loop.settings.name, job.identity, loop.settings.handler);
+  const event = eventOf(loop.settings, job.identity);
   if (event === undefined) return deadLetterUnusable(job);
   if (job.from === "source" && isRenamed(message, event.id)) {
     job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
@@ -89,7 +88,8 @@ async function read(job: Job): Promise<{ skip: boolean; outage?: unknown }> {
   const { content, cause, copied = false } = job.identity;
   if (!copied && !isUnavailable(cause)) loop.guard.observe(content !== undefined);
   restoreSchedule(job);
-  return { skip: false, outage: called?.outage ?? (isUnavailable(cause) && !loop.settings.handler.observing ? cause : undefined) };
+  const waits = isUnavailable(cause) && !loop.settings.handler.observing;
+  return { skip: false, outage: called?.outage ?? (waits ? cause : undefined) };
 }
 
 async function callFunctions(job: Job): Promise<{ skip?: true; outage?: unknown; identity?: Identified }> {

@@ -155,7 +155,8 @@ async function countFailure(job: Job, error: unknown, runner: AttemptRunner, ret
   const { circuit, settings } = job.loop;
   retries.failures++;
   retries.waits = 0;
-  let counts = circuit.failed(job.history, job.identity.id || (job.anonymous ??= crypto.randomUUID()), error, runner.outcomeUnknown);
+  const name = job.identity.id || (job.anonymous ??= crypto.randomUUID());
+  let counts = circuit.failed(job.history, name, error, runner.outcomeUnknown);
   if (counts && settings.maxAttempts === 1 && settings.maxPauseMs !== 0) {
     // This failure would dead-letter the message at once, even if it is only the first sign of an outage. Wait briefly
     // to see whether other events fail too and open the circuit breaker.

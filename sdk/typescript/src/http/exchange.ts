@@ -49,8 +49,10 @@ export class Exchange<R> {
 
   /** Extracts the principal and the key, and builds the event. `requests` are the framework's objects for this request. */
   async identify(readBody: ReadBody, ...requests: readonly object[]): Promise<Identified> {
+    // `Observing` hides these types from the client.
     const observed = this.settings.backend.observing?.identify(this.#identifier as never, readBody as never, requests);
-    const found = await ((observed as Promise<Found> | undefined) ?? this.#identifier.identify(readBody, requests)); // see `Observing`
+    // It resolves to what `identify` would.
+    const found = await ((observed as Promise<Found> | undefined) ?? this.#identifier.identify(readBody, requests));
     if (found.found !== "REFUSED") return found;
     const reply = this.#problemReply(found.problem, found.detail);
     await this.#addCors(reply.headers);

@@ -43,7 +43,8 @@ export async function readWebBody(request: Request, max: number, keep?: boolean,
   const declared = declaredLength(request.headers.get("content-length") ?? "");
   if (declared > max) return { read: "TOO_LARGE" };
   if (request.bodyUsed) return { read: "READ_BEFORE" };
-  const read = await (collect && request.body ? collect(chunksOf(request.body)) : readStream((keep ? request.clone() : request).body, max));
+  const { body } = keep ? request.clone() : request;
+  const read = await (collect && body ? collect(chunksOf(body)) : readStream(body, max));
   return read.read === "BODY" && declared >= 0 && declared !== read.body.length ? { read: "READ_BEFORE" } : read;
 }
 

@@ -117,13 +117,15 @@ export class ObservingClient extends Client {
     const { prepared, failure } = await sanitizeCompletion(completion);
     const cause = unusable ?? failure?.error();
     if (cause !== undefined) this.observing.unusable(grant.consumer, cause);
-    if (report) await this.#queue.submit({ ...report, alternatives: [...report.alternatives], completion: prepared, ranAtMs: Date.now() });
+    if (report) {
+      await this.#queue.submit({ ...report, alternatives: [...report.alternatives], completion: prepared, ranAtMs: Date.now() });
+    }
     return prepared.stored;
   }
 }
 brand(ObservingClient, "ObservingClient");
 
-function observationOf(event: ObservedEvent, options: Pick<ClaimOptions, "attemptId" | "traceId"> | undefined, scope?: Scope): Observation {
+function observationOf(event: ObservedEvent, options: ClaimOptions | undefined, scope?: Scope): Observation {
   const given = withId({ ...attemptOf(options), leaseMs: undefined, waitMs: undefined, failClosed: true });
   const attempt = scope ? withTrace(given, spanOf(scope)) : given;
   const grant = { unprotected: true, observed: true, consumer: event.consumer, eventId: event.id, attemptId: attempt.attemptId } as const;
@@ -133,8 +135,8 @@ function observationOf(event: ObservedEvent, options: Pick<ClaimOptions, "attemp
     if (failure !== undefined || (unusable !== undefined && event.id === "")) {
       return { grant, report: undefined, unusable: unusable ?? failure?.error() };
     }
-    const report = { event: copyEvent(event), alternatives: alternatives.map(copyEvent), incomplete: unusable !== undefined, attempt };
-    return { grant, report, unusable };
+    const forms = { event: copyEvent(event), alternatives: alternatives.map(copyEvent) };
+    return { grant, report: { ...forms, incomplete: unusable !== undefined, attempt }, unusable };
   } catch (error) {
     return { grant, report: undefined, unusable: error }; // an untyped caller can pass anything
   }

@@ -9,7 +9,11 @@ import { type Found, Identifier } from "../http/identify.js";
 import type { BodyRead, ReadBody } from "../http/request-body.js";
 import { thrownResponse } from "../http/thrown-response.js";
 
-export async function identifyObserved(identifier: Identifier<unknown>, readBody: ReadBody, requests: readonly object[]): Promise<Found> {
+export async function identifyObserved(
+  identifier: Identifier<unknown>,
+  readBody: ReadBody,
+  requests: readonly object[],
+): Promise<Found> {
   const { settings, request } = identifier;
   const last: { read?: BodyRead["read"] } = {};
   const read: ReadBody = async (max) => {
@@ -43,9 +47,10 @@ function withRelaxed(event: ObservedEvent): ObservedEvent {
 }
 
 /** Returns the event if only its fingerprint is unusable. Its ID alone prevents a second run after the switch. */
-async function withoutDigests({ settings, view, request, body }: Identifier<unknown>, requests: readonly object[]): Promise<ObservedEvent | undefined> {
+async function withoutDigests(identifier: Identifier<unknown>, requests: readonly object[]): Promise<ObservedEvent | undefined> {
+  const { settings, view, request, body } = identifier;
   if (body === undefined) return undefined;
-  const again = new Identifier({ ...settings, fingerprint: rawContent(), defaultFingerprint: false, previous: undefined }, view, request);
+  const again = new Identifier({ ...settings, fingerprint: rawContent(), defaultFingerprint: false }, view, request);
   const { found } = await again.identify(() => Promise.resolve({ read: "BODY", body }), requests);
   return found === "EVENT" ? { ...again.event, digests: [] } : undefined;
 }

@@ -46,7 +46,8 @@ export class ReportSender {
         }));
         return itemsOf<ClaimResponse>("claim", (await rpc.batchClaim({ items }, options)).results);
       },
-      read: ({ event, attempt: { attemptId } }, { reply, sentAtMs }) => readClaim({ event, attemptId, recording: true }, reply, sentAtMs),
+      read: ({ event, attempt: { attemptId } }, { reply, sentAtMs }) =>
+        readClaim({ event, attemptId, recording: true }, reply, sentAtMs),
     });
   }
 

@@ -7,8 +7,9 @@ import { type ConsumerPolicy, createMemoryServer, type MemoryServer } from "../.
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
-const none: ObserveStats = { recorded: 0, duplicates: 0, mismatches: 0, tooOld: 0, inDoubt: 0, unusable: 0, dropped: 0, waiting: 0 };
-const event = (id: string, content = 1): WarifuEvent => ({ consumer: "c", id, digests: [{ scheme: "s", value: Uint8Array.of(content) }] });
+const none = { recorded: 0, duplicates: 0, mismatches: 0, tooOld: 0, inDoubt: 0, unusable: 0, dropped: 0, waiting: 0 };
+const event = (id: string, content = 1): WarifuEvent =>
+  ({ consumer: "c", id, digests: [{ scheme: "s", value: Uint8Array.of(content) }] });
 
 /** Advances the timers until the work ends. */
 async function settled<T>(work: Promise<T>): Promise<T> {
@@ -112,7 +113,7 @@ test("the journal keeps a report until it is delivered, by this client or the ne
     bytesMax: 1 << 20,
     recover: () => [...entries].map(([id, data]) => ({ id, data })),
     put: (id, data) => Promise.resolve(void entries.set(id, data)),
-    remove: (ids) => Promise.resolve(ids.forEach((id) => entries.delete(id))),
+    remove: (ids) => Promise.resolve(void ids.map((id) => entries.delete(id))),
     close: () => Promise.resolve(),
   };
   const { server, client, run, expectStats } = setup({}, { journal });

@@ -15,7 +15,7 @@ const keyed = { "Idempotency-Key": "k", Account: "acme" };
 function setup() {
   const server = createMemoryServer();
   const [client, enforcing] = [server.client({ observe, logger: { debug: vi.fn(), warn: vi.fn() } }), server.client()];
-  onTestFinished(async () => void (await Promise.all([client.close(), enforcing.close()])));
+  onTestFinished(() => client.close().then(() => enforcing.close()));
   const stats = async () => flushReports(client, 60_000).then(() => observeStats(client));
   return { client, enforcing, stats };
 }
