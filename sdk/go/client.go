@@ -52,6 +52,7 @@ type Client struct {
 	releases *resender
 
 	abandoned *abandoner
+	observer  *observer // nil unless the client is in observe mode
 
 	// State for failing open.
 	completed   *completedCache
@@ -78,8 +79,8 @@ type Client struct {
 }
 
 // New returns a client for the server at url, such as "http://127.0.0.1:8080". If
-// url is empty, New reads WARIFU_URL. Without [WithAPIKey], it reads WARIFU_API_KEY.
-// The error lists all invalid arguments.
+// url is empty, New reads WARIFU_URL. Without [WithAPIKey] or [WithAPIKeyFile], it reads
+// WARIFU_API_KEY or WARIFU_API_KEY_FILE. The error lists all invalid arguments.
 //
 // New does not contact the server. However, if the journal (see [WithJournal]) holds
 // unreconciled runs, the client starts reconciling them in the background.
@@ -104,6 +105,9 @@ func New(url string, opts ...Option) (*Client, error) {
 	c.claims.onOrphan = c.abandonOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
 	c.extends = newBatcher(c, &cfg, opExtend, c.sendExtends)
+	if cfg.observe {
+		c.observer = newObserver(c, cfg.observeLog)
+	}
 	if c.unprotected.unreconciled.Load() > 0 {
 		c.reconciler.wake()
 	}
@@ -141,11 +145,16 @@ func (c *Client) initFailurePolicy(cfg *config) (err error) {
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
 // the same error.
 //
+// In observe mode, Close resends reports in place of completions, and only logs those that remain.
+//
 // After a consumer loop has used most of its time to stop, Close takes only the rest of that time.
 func (c *Client) Close() error {
 	c.closeOnce.Do(func() {
 		c.gate.close()
 		deadline, limit := time.Now().Add(c.closeTimeout), c.closeLimit()
+		if c.observer != nil {
+			c.observer.close(limit.shorten(c.closeTimeout))
+		}
 		unrecorded := c.pending.close(limit.shorten(c.closeTimeout))
 		c.deadlines.close()
 		c.policies.stop()

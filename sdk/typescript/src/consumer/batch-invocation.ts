@@ -10,7 +10,7 @@ import { ConfigError, type Message } from "./broker.js";
 import { misconfigured } from "./check-settings.js";
 import { decide, delay, type Delays } from "./decide.js";
 import type { Attempt } from "./handler.js";
-import type { Identified } from "./identity.js";
+import { eventOf, type Identified } from "./identity.js";
 import type { Settings } from "./options.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, supervisorOf } from "./supervisor.js";
 import { Semaphore } from "./wait.js";
@@ -65,9 +65,9 @@ export class Invocation {
   }
 
   /** Returns undefined if the message may be acknowledged. It never rejects. */
-  async process(message: Message, { id, content, cause }: Identified): Promise<Failed | undefined> {
-    if (content === undefined) return { cause };
-    const event = { consumer: this.settings.name, id, digests: content.digests, ...(content.time !== "" && { time: new Date(content.time) }) };
+  async process(message: Message, identity: Identified): Promise<Failed | undefined> {
+    const event = eventOf(this.settings, identity);
+    if (event === undefined) return { cause: identity.cause };
     if (!(await this.#slots.acquire([this.#cancel.signal]))) return { cause: noTime };
     const handling = this.#handle(message, event).catch((error: unknown) => ({ cause: error }));
     this.running.add(handling);
