@@ -1,1 +1,0 @@
-import{X as e,s as t}from"./index-fP1J1-ZV.js";import{A as n,nt as r}from"./settings-BfHnawRe.js";r();var i=n(),a={[t.ACTIVE]:[`Active`,`green`],[t.SUSPENDED]:[`Suspended`,`yellow`],[t.DELETING]:[`Deleting`,`red`],[t.DELETED]:[`Deleted`,`gray`]};function o({state:t}){let[n,r]=a[t]??[`Unknown`,`gray`];return(0,i.jsx)(e,{variant:`light`,color:r,children:n})}export{o as t};
