@@ -128,11 +128,11 @@ brand(ObservingClient, "ObservingClient");
 function observationOf(event: ObservedEvent, options: ClaimOptions | undefined, scope?: Scope): Observation {
   const given = withId({ ...attemptOf(options), leaseMs: undefined, waitMs: undefined, failClosed: true });
   const attempt = scope ? withTrace(given, spanOf(scope)) : given;
-  const grant = { unprotected: true, observed: true, consumer: event.consumer, eventId: event.id, attemptId: attempt.attemptId } as const;
-  const { unusable, alternatives = [] } = event;
+  const { consumer, id, unusable, alternatives = [] } = event;
+  const grant = { unprotected: true, observed: true, consumer, eventId: id, attemptId: attempt.attemptId } as const;
   try {
     const failure = checkClaim(event, attempt);
-    if (failure !== undefined || (unusable !== undefined && event.id === "")) {
+    if (failure !== undefined || (unusable !== undefined && id === "")) {
       return { grant, report: undefined, unusable: unusable ?? failure?.error() };
     }
     const forms = { event: copyEvent(event), alternatives: alternatives.map(copyEvent) };

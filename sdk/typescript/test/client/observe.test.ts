@@ -71,7 +71,7 @@ test.each([
   ["hung", (s: MemoryServer) => s.slow(0, 3_600_000)],
   ["without its store", (s: MemoryServer) => s.storeOutage()],
 ])("a server that is %s adds little delay, and gets the reports later", async (_, fault) => {
-  const { server, run, expectStats } = setup({ failOpen: true });
+  const { server, run, expectStats } = setup({ onUnavailable: "FAIL_OPEN" });
   const down = fault(server);
   let delayMs = 0;
   for (let i = 0; i < 60; i++) {

@@ -15,7 +15,8 @@ import { claim, complete } from "../src/playground/simulated-worker";
 import { readMonth, recentMonths, usageCsv } from "../src/usage/monthly-report";
 
 test("observed duplicates are not counted as prevented", () => {
-  const totals = Object.entries({ granted: 5n, observed_duplicate: 4n, observed_mismatch: 1n }).map(([decision, count]) => ({ decision, count }));
+  const counts = { granted: 5n, observed_duplicate: 4n, observed_mismatch: 1n };
+  const totals = Object.entries(counts).map(([decision, count]) => ({ decision, count }));
   expect(summarize(totals)).toMatchObject({ claims: 10, duplicates: 0, problems: 1 });
   expect(describeObserved(totals)).toMatch(/^4 deliveries would have been a duplicate, and 1 delivery would have been a mismatch\./);
   expect(describeObserved([{ decision: "duplicate", count: 1n }])).toBeUndefined();

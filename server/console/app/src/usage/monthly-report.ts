@@ -32,7 +32,7 @@ export async function readMonth(client: Client<typeof ActivityService>, month: s
 
 /** One row per tenant, with the total and a column for every decision, so that all months have the same columns. */
 export function usageCsv(month: string, tenants: readonly TenantTraffic[]): string {
-  const keys = decisions.map((d) => d.key);
+  const keys = decisions.map((d) => d.key).filter((key) => !key.startsWith("observed_")); // usage does not tell them apart
   const rows = tenants.map(({ tenant, totals, peakStoredBytes, tenantId, deleted }) => [
     month,
     tenant,
