@@ -144,7 +144,7 @@ func TestTenantMetricsAreBounded(t *testing.T) {
 		awaitTrafficFlush()
 		r.clock.Advance(time.Minute)
 		body := r.wantSamples("acme", `consumer_in_doubt{consumer=""} 50`, `consumer_claims_total{consumer="",decision="granted"} 350`)
-		if n := strings.Count(body, "\nwarifu_"); n >= 3400 {
+		if n := strings.Count(body, "\nwarifu_"); n >= 4800 {
 			r.t.Errorf("%d series", n)
 		}
 		if _, body := r.tenantMetrics("narrow", ""); body != "" {

@@ -114,6 +114,7 @@ func TestExportRoundTrip(t *testing.T) {
 			AcceptHoldFailOpen: true, DigestRequired: true, AcceptNoCommonScheme: true, Sliding: true, EventTimeRequired: true,
 		},
 	}))
+	from.warifu("consumers", "rename", "a/b", "007", "--tenant", "full", "--reason", "test").Want(t, exit.OK, "", "")
 	for _, m := range from.state("full") {
 		wantAllSet(t, m.ProtoReflect())
 	}
@@ -133,7 +134,7 @@ func TestExportRoundTrip(t *testing.T) {
 	key, err := from.team.CreateKey(ctx, &warifuv1.CreateKeyRequest{Tenant: "full", Scopes: []string{"admin:tenant"}, Change: change})
 	from.must(key, err)
 
-	to.warifu("apply", "-f", from.export(), "--reason", "test", "--yes").Want(t, exit.OK, "applied 14 changes", "")
+	to.warifu("apply", "-f", from.export(), "--reason", "test", "--yes").Want(t, exit.OK, "applied 15 changes", "")
 	for _, tenant := range []string{"full", "null", "empty"} {
 		if want, got := from.state(tenant), to.state(tenant); !slices.EqualFunc(want, got, proto.Equal) {
 			t.Errorf("tenant %s:\n%v\nwant\n%v", tenant, got, want)

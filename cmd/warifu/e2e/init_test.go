@@ -60,3 +60,15 @@ func TestInitKeepsAnotherInstallationsKey(t *testing.T) {
 	}
 	f.warifu(args...).Want(t, exit.OK, "shop.key", "")
 }
+
+func TestBootstrapWritesItsKeyToAFile(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	f.warifu("keys", "bootstrap", "--data", f.path("data"), "--out", f.dir).Want(t, exit.Usage, "", "")
+	got := f.warifu("keys", "bootstrap", "--data", f.path("data"), "--out", f.path("admin.key"))
+	if got.Code != exit.OK || strings.Contains(got.Stdout, "wf_") {
+		t.Fatalf("%+v", got)
+	}
+	f.setenv("WARIFU_URL="+f.serve("--data", f.path("data")).url, "WARIFU_API_KEY_FILE="+f.path("admin.key"))
+	f.warifu("tenants", "create", "shop", "--reason", "r").Want(t, exit.OK, "shop", "")
+}

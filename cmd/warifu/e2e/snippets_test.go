@@ -28,6 +28,7 @@ var elsewhere = map[string]string{
 	"go":                             "TestDocumentsCompile",
 	"ts":                             "sdk/typescript/test/package/readme.test.ts",
 	"docs/proxy.md yaml":             "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
+	"docs/team-metrics.md yaml":      "followTeamGuide in cmd/warifu/monitoring",
 	"README.md sh":                   "TestREADMECommands",
 	"docs/start.md bash":             "TestStartGuideInstallation",
 	"docs/runbooks/store-copy.md sh": "TestStoreCopyRunbook",

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"reflect"
+	"slices"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -16,12 +17,14 @@ import (
 // number of repeated submessages to messagesMax.
 //
 // Its arrays are indexed by field number. Fields from fieldNumberLimit up have multi-byte tags, and
-// are treated as unknown.
+// are treated as unknown unless they are varints.
 type schema struct {
 	kinds    [fieldNumberLimit]fieldKind
 	tags     [fieldNumberLimit]byte // expected wire tags
 	repeated [fieldNumberLimit]bool // repeated messages, which count toward messagesMax
 	nested   [fieldNumberLimit]*schema
+
+	laterVarints []protowire.Number // from fieldNumberLimit up
 }
 
 const fieldNumberLimit = 16
@@ -57,6 +60,9 @@ func newSchema(d protoreflect.MessageDescriptor) *schema {
 		f := d.Fields().Get(i)
 		n := f.Number()
 		if n >= fieldNumberLimit {
+			if kindOf(f) == kindVarint {
+				s.laterVarints = append(s.laterVarints, n)
+			}
 			continue
 		}
 		s.kinds[n] = kindOf(f)
@@ -112,7 +118,7 @@ func (s *schema) scanInto(r *scanResult, data []byte) {
 		tag := data[0]
 		kind := s.kinds[tag>>3&(fieldNumberLimit-1)]
 		if kind == kindUnknown || tag != s.tags[tag>>3&(fieldNumberLimit-1)] {
-			data = s.scanIrregular(r, data)
+			data = s.scanOther(r, data)
 			continue
 		}
 		value, size := consumeValue(kind, data[1:])
@@ -162,16 +168,17 @@ func countFields(data []byte) (n int) {
 	return n
 }
 
-// scanIrregular skips a field with an unknown number, a wrong wire type or an overlong tag. It
-// still counts the messages that reflection would decode. It returns nil for malformed data.
-func (s *schema) scanIrregular(r *scanResult, data []byte) (rest []byte) {
-	r.irregular = true
+// scanOther skips a field without a known one-byte tag. Unless it is one of laterVarints, it has an
+// unknown number, a wrong wire type or an overlong tag. scanOther still counts the messages that
+// reflection would decode. It returns nil for malformed data.
+func (s *schema) scanOther(r *scanResult, data []byte) (rest []byte) {
 	number, wire, size := protowire.ConsumeTag(data)
-	if size < 0 {
-		return nil
+	known := wire == protowire.VarintType && size == protowire.SizeTag(number) && slices.Contains(s.laterVarints, number)
+	if size >= 0 {
+		data = data[size:]
+		size = protowire.ConsumeFieldValue(number, wire, data)
 	}
-	data = data[size:]
-	if size = protowire.ConsumeFieldValue(number, wire, data); size < 0 {
+	if r.irregular = r.irregular || !known || size < 0; size < 0 {
 		return nil
 	}
 	if wire == protowire.BytesType && number < fieldNumberLimit && s.kinds[number] == kindMessage {

@@ -36,7 +36,7 @@ const (
 )
 
 type bootstrapKey struct {
-	Key    string   `json:"key"`
+	Key    string   `json:"key,omitempty"`
 	ID     string   `json:"id"`
 	Scopes []string `json:"scopes"`
 	Store  string   `json:"store"`
@@ -47,14 +47,14 @@ func KeysBootstrapCommand(sys *system.System) *cobra.Command {
 	b := &bootstrapCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "bootstrap", Short: "Create the first platform admin key directly in the store", Args: cobra.NoArgs,
-		Long: `Creates a platform admin key directly in the store and prints it once. Use that key with
-'warifu context add', 'warifu tenants create' and 'warifu keys create' to set up
-everything else. The command fails if an active platform admin key exists. If that
+		Long: `Creates a platform admin key directly in the store, and prints it once or writes it to
+the --out file. 'warifu init' does this too, and sets up the rest of an installation.
+The command fails if an active platform admin key exists. If that
 key is lost, pass --force.
 
 Only one process can open an embedded store, so stop its server first. Servers on a
 database can keep running, and accept the key within 5 s.`,
-		Example: `  warifu keys bootstrap --data /var/lib/warifu --scope read,resolve
+		Example: `  warifu keys bootstrap --data /var/lib/warifu --scope read,resolve --out admin.key
   warifu keys bootstrap --store-file /run/secrets/store-url --force --reason "the admin key was lost"`,
 	}
 	config.BindStoreFlags(cmd)
@@ -63,9 +63,13 @@ database can keep running, and accept the key within 5 s.`,
 	cmd.Flags().StringVar(&b.reason, "reason", "first platform admin key", reasonHelp)
 	cmd.Flags().StringSliceVar(&b.extraScopes, "scope", nil, "scopes to add to admin:platform and admin:tenant: read, resolve")
 	cmd.Flags().StringVar(&b.env, "env", "live", "environment label in the key's text, 1-16 characters of [a-z0-9]")
+	cmd.Flags().StringVar(&b.file, "out", "", "write the key to this `file` with mode 0600, replacing it atomically, instead of printing it")
 	cmd.Flags().BoolVar(&b.force, "force", false, "create a key even if an active platform admin key exists")
 	_ = cmd.RegisterFlagCompletionFunc("scope", cobra.FixedCompletions([]string{"read", "resolve"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
+		if cmd.Flags().Changed("out") && (b.file == "" || b.file == "-") {
+			return exit.Usagef("--out must name a file; omit it to print the key")
+		}
 		if err := b.validate(); err != nil {
 			return err
 		}
@@ -84,6 +88,7 @@ type bootstrapCommand struct {
 	reason      string
 	extraScopes []string
 	env         string
+	file        string
 	force       bool
 }
 
@@ -103,6 +108,13 @@ func (b *bootstrapCommand) validate() error {
 }
 
 func (b *bootstrapCommand) run(ctx context.Context, c *config.Config) (err error) {
+	var file *system.PendingSecret
+	if b.file != "" {
+		if file, err = system.OpenPendingSecret(b.file); err != nil {
+			return exit.Usagef("--out: %w; nothing was changed", err)
+		}
+		defer file.Close()
+	}
 	reg, closeStore, err := stores.OpenRegistry(ctx, b.sys, c)
 	if err != nil {
 		return err
@@ -112,16 +124,27 @@ func (b *bootstrapCommand) run(ctx context.Context, c *config.Config) (err error
 	if err != nil {
 		return c.Target().WrapError("create a key in", err)
 	}
-	if err := b.print(bootstrapKey{Key: text, ID: row.ID, Scopes: row.Scopes, Store: c.Target().String()}); err != nil {
-		return fmt.Errorf("key %s was created but could not be printed; run the command again with --force, then revoke the lost key: %w", row.ID, err)
+	created := bootstrapKey{Key: text, ID: row.ID, Scopes: row.Scopes, Store: c.Target().String()}
+	if file != nil {
+		created.Key, err = "", file.Write(text)
+	}
+	if err == nil {
+		err = b.print(created)
+	}
+	if err != nil {
+		return fmt.Errorf("key %s was created but could not be printed or saved; run the command again with --force, then revoke the lost key: %w", row.ID, err)
 	}
 	return nil
 }
 
 func (b *bootstrapCommand) print(created bootstrapKey) error {
 	return b.out.Write(b.sys.Stdout, created, func(w io.Writer) {
-		output.Row(w, "# This key is shown only once. It can administer all tenants in "+created.Store)
-		output.Row(w, "WARIFU_API_KEY="+created.Key)
+		if b.file != "" {
+			output.Row(w, "# The key was written to "+output.Plain(b.file)+". It can administer all tenants in "+created.Store)
+		} else {
+			output.Row(w, "# This key is shown only once. It can administer all tenants in "+created.Store)
+			output.Row(w, "WARIFU_API_KEY="+created.Key)
+		}
 		output.Row(w, "")
 		output.Row(w, "id", created.ID)
 		output.Row(w, "scopes", strings.Join(created.Scopes, ", "))

@@ -99,6 +99,11 @@ function Row({
             </Badge>
           ))}
         </Group>
+        {c.aliases.length > 0 && (
+          <Text size="xs" c="dimmed" style={{ overflowWrap: "anywhere" }}>
+            Also named {c.aliases.join(", ")}
+          </Text>
+        )}
         {c.note !== "" && (
           <Text size="xs" c="dimmed">
             <EscapedText text={c.note} />
