@@ -134,7 +134,7 @@ test("a new team rotates its key, learns of its claims in doubt and resolves the
   await visitor.leave();
 
   const redelivered = await Promise.all(inDoubt.map((id) => client.do({ consumer: "payments", id }, () => ({ body: "paid" }))));
-  expect(redelivered.map((result) => result.replayed)).toEqual([true, true, true, false]);
+  expect(redelivered.map((result) => result.decision)).toEqual(["DUPLICATE", "DUPLICATE", "DUPLICATE", "GRANTED"]);
   const audit = await site.warifu(["audit", "list", "--tenant", "shop"]);
   expect(audit.split("\n").filter((line) => line.includes("sam@example.com"))).toHaveLength(inDoubt.length);
   await expect.poll(() => valueByJob("warifu_consumer_in_doubt")).toEqual({ "team-shop": 0, "team-mail": 0 });
