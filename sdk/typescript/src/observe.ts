@@ -13,6 +13,7 @@ import type { Client } from "./client.js";
 import { ObservingClient } from "./observe/client.js";
 import { type ObserveStats, Tally } from "./observe/stats.js";
 
+export type { Observing } from "./api/observing.js";
 export type { ObserveStats } from "./observe/stats.js";
 
 /**

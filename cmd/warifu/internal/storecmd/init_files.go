@@ -15,7 +15,7 @@ import (
 const (
 	configFile    = "warifu.yaml"
 	storeURLFile  = "store.url"
-	pageTokenFile = "page-token.key" //nolint:gosec // a file name
+	pageTokenFile = "page-token.key"
 )
 
 const configTemplate = `# 'warifu serve --help' lists every setting.

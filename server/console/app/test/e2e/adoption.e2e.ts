@@ -15,7 +15,7 @@ beforeAll(async () => {
 test("a team observes its duplicates, and then enforces under a new name", async () => {
   const { url, apiKey } = world.server;
   const [observing, enforcing] = [createClient({ url, apiKey, observe }), createClient({ url, apiKey })];
-  onTestFinished(async () => void (await Promise.all([observing.close(), enforcing.close()])));
+  for (const client of [observing, enforcing]) onTestFinished(() => client.close());
   let runs = 0;
   const handler = (): { body: string } => ({ body: String(++runs) });
   for (const content of [1, 1, 2]) {

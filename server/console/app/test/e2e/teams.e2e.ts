@@ -31,15 +31,15 @@ afterAll(async () => {
 /** Starts a webhook receiver, and returns the event IDs that each path has received. */
 async function startReceiver(): Promise<{ url: string; received: Map<string, Set<string>> }> {
   const received = new Map<string, Set<string>>();
-  const { url, close } = await startHttp((request, reply) => {
+  const server = await startHttp((request, reply) => {
     void text(request).then((body) => {
       const { data } = JSON.parse(body) as { data: { event_id: string } };
       received.set(request.url ?? "", (received.get(request.url ?? "") ?? new Set<string>()).add(data.event_id));
       reply.end();
     });
   });
-  onTestFinished(close);
-  return { url, received };
+  onTestFinished(() => server.close());
+  return { url: server.url, received };
 }
 
 async function addTeam(receiver: string): Promise<void> {
