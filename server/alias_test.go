@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -236,15 +235,34 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	grant := r.claim("acme", "old", "e", decisionGranted)
 	r.claim("acme", "undeclared", "e", decisionGranted)
 
+	// An idle worker may already run under the new name.
+	if _, err := r.client("acme").GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "new"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.client("acme").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "new", EventId: "e"}); err != nil {
+		t.Fatal(err)
+	}
+
 	rows.fault.set(storage.ErrUnavailable)
 	r.mustRename("old", "new")
-	r.mustRename("old", "newer")
 	_, err := r.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "new", EventId: "e", AttemptId: attemptA})
 	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
-	r.clock.Advance(3 * time.Second)
 	r.claim("acme", "undeclared", "e", decisionInProgress)
 
 	rows.fault.set(nil)
+	if err := syncer.Refresh(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	r.claim("acme", "new", "e", decisionInProgress)
+
+	// Another server adds this alias.
+	_, err = r.rows.Apply(t.Context(), registry.Change{
+		ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "test", Action: "alias.add"}},
+		Consumers: []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 4, Name: "newer", AliasOf: "old"})},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	r.finish("newer", "e", grant)
 	r.claim("acme", "new", "e", decisionDuplicate)
 }

@@ -14,10 +14,6 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// aliasFailurePolicy is invalid on purpose. A server of an earlier release that returns after a
-// rollback rejects the alias's claims, instead of granting them to a new consumer.
-const aliasFailurePolicy registry.OnUnavailable = 255
-
 var (
 	errNoAlias       = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no alias has this name")
 	errNothingToName = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "the consumer is not declared and has no records; check its name")
@@ -48,7 +44,7 @@ func (s *aliasService) AddAlias(ctx context.Context, m *warifuv1.AddAliasRequest
 	})
 	consumer, alias := actor.consumerRow(id, name), actor.consumerRow(id, m.GetAlias())
 	consumer.Retired = false
-	alias.AliasOf, alias.OnUnavailable, alias.Retired = name, aliasFailurePolicy, true
+	alias.AliasOf, alias.OnUnavailable, alias.Retired = name, registry.PolicyOfAlias, true
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.AddAliasResponse{Consumer: s.consumerMessage(&consumer), Consequence: c}, nil
 	}

@@ -96,7 +96,7 @@ type Syncer struct {
 
 	loads, loadFailures, seenFailures, restores atomic.Int64
 
-	lastLoaded atomic.Int64 // the value of loads when the last successful Load began
+	failing    atomic.Bool // the latest Load failed
 	undeclared undeclaredNames
 
 	// asOf is when the last successful Load began, or nil.
@@ -114,7 +114,6 @@ type Syncer struct {
 
 	// Only Run's loop uses these.
 	timeout  time.Duration
-	failing  bool
 	notified bool // OnChange has received its first Load
 	history  historyState
 	// unchecked holds the changes whose check failed. A reload repairs the cache, but only a later
@@ -239,7 +238,7 @@ func (s *Syncer) waitForNextLoad(ctx context.Context, d time.Duration) {
 
 // load reads the registry's changes and publishes them.
 func (s *Syncer) load(ctx context.Context, began time.Time) error {
-	number := s.loads.Add(1)
+	s.loads.Add(1)
 	since := s.rows.Revision()
 	if s.history.needsReload {
 		since = 0
@@ -252,12 +251,10 @@ func (s *Syncer) load(ctx context.Context, began time.Time) error {
 		s.recordLoadFailure(ctx, bounded, err)
 		return err
 	}
-	if s.timeout = LoadTimeout; s.failing {
-		s.failing = false
+	if s.timeout = LoadTimeout; s.failing.Swap(false) {
 		s.cfg.Logger.InfoContext(ctx, "tenants and keys are up to date again")
 	}
 	s.applyLoad(ctx, &c, marks, began)
-	s.lastLoaded.Store(number)
 	return nil
 }
 
@@ -332,8 +329,7 @@ func (s *Syncer) recordLoadFailure(ctx, bounded context.Context, err error) {
 	if bounded.Err() != nil {
 		s.timeout = min(2*s.timeout, LoadTimeoutMax)
 	}
-	if !s.failing { // warn once per outage
-		s.failing = true
+	if !s.failing.Swap(true) { // warn once per outage
 		s.cfg.Logger.WarnContext(ctx, "cannot reload tenants and keys; using the cached copy",
 			slog.String("cause", err.Error()))
 	}

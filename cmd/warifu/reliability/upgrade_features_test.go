@@ -56,6 +56,9 @@ func TestUpgradeRefusesWhatAReleaseWouldMisread(t *testing.T) {
 		t.Errorf("the released server accepted the alias, and printed %q", got)
 	}
 	released := y.at(old.program, y.servers[1], y.opsKey)
+	if _, _, err := released.try("", "consumers", "put", "sales", "--tenant", "acme", "--reason", "a test", "--yes"); err == nil {
+		t.Error("the released server replaced the alias with a consumer")
+	}
 	released.change("tenants", "suspend", "acme")
 	released.change("tenants", "resume", "acme")
 	if after := operator().run("export"); string(after) != string(before) {

@@ -13,52 +13,63 @@ type callState struct {
 	wire.Validator
 	// seen holds the keys for which an earlier read in this call found a record.
 	seen map[claim.Key]bool
+	// unnoted holds the undeclared names whose next record the Syncer should learn of.
+	unnoted map[string]bool
 }
 
 type consumerRequest interface{ GetConsumer() string }
 
+// newCallState reloads the call's tenant if an item names an unknown consumer, because another server
+// may just have made that name an alias. See tenant.Syncer.HasRecords.
 func newCallState[M consumerRequest](ctx context.Context, s *Service, call *interceptor.Call, items ...M) *callState {
-	unconfirmed := confirmConsumers(ctx, s, call, items...)
-	return &callState{Validator: wire.Validator{
-		Tenant: call.Principal.Tenant, Principal: call.Principal, Now: claim.FromTime(call.Began), StoreTime: s.cfg.StoreTime,
-		Unconfirmed: unconfirmed,
-	}}
-}
-
-// confirmConsumers updates the call's tenant if an item names a consumer that it does not declare,
-// because another server may just have added the name. It returns the names that it could not
-// confirm. See tenant.Syncer.Confirm.
-func confirmConsumers[M consumerRequest](ctx context.Context, s *Service, call *interceptor.Call, items ...M) (unconfirmed map[string]bool) {
-	if s.cfg.Syncer == nil || !call.Principal.Stored {
-		return nil
-	}
-	previous := ""
-	for _, m := range items {
-		name, t := m.GetConsumer(), call.Principal.Tenant
-		if name == previous {
-			continue
-		}
-		previous = name
-		if _, declared, _ := t.Consumer(name); declared || !tenant.ValidConsumer(name) {
-			continue
-		}
-		// After one failure, do not wait again for each name of a batch.
-		if !s.cfg.Syncer.Confirm(ctx, t.ID, name) {
-			if unconfirmed == nil {
-				unconfirmed, ctx = map[string]bool{}, canceled(ctx)
+	cs := &callState{Validator: wire.Validator{Now: claim.FromTime(call.Began), StoreTime: s.cfg.StoreTime}}
+	if s.cfg.Syncer != nil && call.Principal.Stored {
+		previous := ""
+		for _, m := range items {
+			if name := m.GetConsumer(); name != previous {
+				s.classifyName(cs, call, name)
+				previous = name
 			}
-			unconfirmed[name] = true
-		} else if current, ok := s.cfg.Directory.Table().TenantByID(t.ID); ok && current != t {
+		}
+	}
+	if cs.Unconfirmed != nil && s.cfg.Syncer.RefreshForName(ctx) == nil {
+		cs.Unconfirmed = nil
+		if current, ok := s.cfg.Directory.Table().TenantByID(call.Principal.Tenant.ID); ok {
 			updated := *call.Principal
 			updated.Tenant = current
 			call.Principal = &updated
 		}
 	}
-	return unconfirmed
+	cs.Tenant, cs.Principal = call.Principal.Tenant, call.Principal
+	return cs
 }
 
-func canceled(ctx context.Context) context.Context {
-	ctx, cancel := context.WithCancel(ctx)
-	cancel()
-	return ctx
+func (s *Service) classifyName(cs *callState, call *interceptor.Call, name string) {
+	t := call.Principal.Tenant
+	if _, declared, _ := t.Consumer(name); declared || !tenant.ValidConsumer(name) {
+		return
+	}
+	known, renew := s.cfg.Syncer.HasRecords(t.ID, name, call.Began)
+	if !known {
+		cs.Unconfirmed = withName(cs.Unconfirmed, name)
+	}
+	if renew {
+		cs.unnoted = withName(cs.unnoted, name)
+	}
+}
+
+func withName(names map[string]bool, name string) map[string]bool {
+	if names == nil {
+		names = map[string]bool{}
+	}
+	names[name] = true
+	return names
+}
+
+// noteRecord reports that the store has a record of the key.
+func (s *Service) noteRecord(cs *callState, key *claim.Key) {
+	if len(cs.unnoted) > 0 && cs.unnoted[key.Consumer] {
+		delete(cs.unnoted, key.Consumer)
+		s.cfg.Syncer.NoteRecord(key.Tenant, key.Consumer, s.cfg.Clock())
+	}
 }

@@ -35,6 +35,9 @@ func (s *Service) Lookup(ctx context.Context, m *warifuv1.LookupRequest) (*warif
 		apierr.NoteFailure(call, found[0].Err)
 		return nil, apierr.ForRead(found[0].Err)
 	}
+	if r := &found[0].Record; r.State != claim.Absent && !r.Expired(found[0].Now) {
+		s.noteRecord(cs, &key)
+	}
 	record := wire.RecordMessage(&found[0].Record, found[0].Now)
 	record.Consumer, record.EventId = m.GetConsumer(), key.EventID
 	return &warifuv1.LookupResponse{Record: record, ProtocolVersion: wire.ProtocolVersion}, nil

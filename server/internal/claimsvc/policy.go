@@ -23,9 +23,7 @@ func (s *Service) GetPolicy(ctx context.Context, m *warifuv1.GetPolicyRequest) (
 	if !tenant.ValidConsumer(name) {
 		return nil, fault.Invalid("consumer", wire.LimitConsumer)
 	}
-	call := interceptor.CallFrom(ctx)
-	confirmConsumers(ctx, s, call, m) // during an outage, the cached policy must do
-	p := call.Principal
+	p := newCallState(ctx, s, interceptor.CallFrom(ctx), m).Principal // during an outage, the cached policy must do
 	if !p.Consumer(name) {
 		return nil, wire.OtherConsumer(p)
 	}

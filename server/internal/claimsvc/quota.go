@@ -53,11 +53,14 @@ func hideTenantUsage(errs []error) {
 func (s *Service) limits(t *tenant.Tenant) quota.Limits { return s.cfg.QuotaDefaults.Resolve(t.Limits) }
 
 func (s *Service) recordUsage(cs *callState, rs []claim.Request, answers []arbiter.Answered) {
-	if s.cfg.Quotas == nil {
-		return
-	}
 	for i := range answers {
-		if answers[i].Err == nil {
+		if answers[i].Err != nil {
+			continue
+		}
+		if answers[i].Decision != claim.TooOld { // the only decision without a record
+			s.noteRecord(cs, &rs[i].Key)
+		}
+		if s.cfg.Quotas != nil {
 			s.cfg.Quotas.NoteClaim(cs.Tenant.ID, &rs[i], &answers[i].Answer)
 		}
 	}

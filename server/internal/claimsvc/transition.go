@@ -28,6 +28,9 @@ func (s *Service) charge(cs *callState, items int) {
 func (s *Service) applyTransitions(ctx context.Context, cs *callState, ts []claim.Transition) []arbiter.Replied {
 	rs := s.arbiter.Transition(ctx, ts)
 	for i := range ts {
+		if rs[i].Status == claim.OK {
+			s.noteRecord(cs, &ts[i].Key)
+		}
 		switch err := rs[i].Err; {
 		case err != nil:
 			apierr.NoteFailure(interceptor.CallFrom(ctx), err)
