@@ -54,30 +54,46 @@ func newObserver(c *Client, log *slog.Logger) *observer {
 	return o
 }
 
-// submit sends a report in the background, and waits for its first try for at most reportWait.
+// submit sends a report in the background. It waits until the report is delivered or journaled, and
+// at most reportWait for each.
 func (o *observer) submit(ctx context.Context, r *report) {
 	r.ranAt, r.bytes = time.Now(), r.size()
-	slow, tried := o.slow.Load(), make(chan struct{})
-	if err := o.start(r, func() {
-		defer close(tried)
-		if slow { // the try may hang
-			o.journal(r)
-		}
-		o.try(r)
-	}); err != nil {
+	serverWait, safe := reportWait, make(chan struct{})
+	if o.slow.Load() {
+		serverWait = 0
+	}
+	if err := o.start(r, func() { o.tryFirst(r, serverWait, sync.OnceFunc(func() { close(safe) })) }); err != nil {
 		o.tally.note(problemDropped, r.event().Consumer, err)
 		return
 	}
-	if slow {
-		return
-	}
-	timer := time.NewTimer(reportWait)
+	timer := time.NewTimer(serverWait + reportWait)
 	defer timer.Stop()
 	select {
-	case <-tried:
+	case <-safe:
 	case <-ctx.Done():
 	case <-timer.C:
+	}
+}
+
+// tryFirst journals the report if its first try outlasts the wait, because that try may hang. It calls
+// release when the caller need wait no longer.
+func (o *observer) tryFirst(r *report, wait time.Duration, release func()) {
+	defer release()
+	if wait == 0 {
+		o.journal(r)
+		release()
+		o.try(r)
+		return
+	}
+	journaled := make(chan struct{})
+	timer := time.AfterFunc(wait, func() {
+		defer close(journaled)
 		o.slow.Store(true)
+		o.journal(r)
+		release()
+	})
+	if o.try(r); !timer.Stop() {
+		<-journaled
 	}
 }
 
@@ -123,6 +139,11 @@ func (o *observer) try(r *report) (ended bool) {
 }
 
 func (o *observer) journal(r *report) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ended {
+		return
+	}
 	// The journal bounds its own wait, and must still take the reports that close has interrupted.
 	if err := o.client.journalReport(context.WithoutCancel(o.ctx), r); err != nil {
 		o.tally.note(problemUnjournaled, r.event().Consumer, err)
@@ -130,6 +151,9 @@ func (o *observer) journal(r *report) {
 }
 
 func (o *observer) end(r *report) {
+	r.mu.Lock()
+	r.ended = true
+	r.mu.Unlock()
 	if r.journaled.Any() {
 		_ = o.client.unprotected.journal.Settled(r.journaled) // after an error it may be sent again, which is harmless
 	}

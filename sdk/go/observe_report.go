@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"sync"
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -13,14 +14,18 @@ import (
 // reportOverheadBytes estimates the memory of a report besides its request.
 const reportOverheadBytes = 512
 
-// report is an observed run that the server does not know yet. One goroutine at a time owns it.
+// report is an observed run that the server does not know yet. One goroutine at a time sends it.
 type report struct {
 	*observation
-	completion *warifuv1.Completion
-	form       int // the index of the form to send
 	bytes      int
 	ranAt, due time.Time
+
+	// The sender holds mu to write these fields, because a timer may journal the report meanwhile.
+	mu         sync.Mutex
+	completion *warifuv1.Completion
+	form       int // the index of the form to send
 	journaled  runjournal.Mark
+	ended      bool
 }
 
 func (r *report) event() *Event { return &r.forms[r.form] }
@@ -44,12 +49,16 @@ func (c *Client) sendReport(ctx context.Context, r *report) (Decision, *Error) {
 		switch m := r.completion; {
 		case tooLarge(err, &Completion{Body: m.GetResult()}):
 			sum := sha256.Sum256(m.GetResult())
+			r.mu.Lock()
 			r.completion = &warifuv1.Completion{
 				Outcome: m.GetOutcome(), ContentType: m.GetContentType(), Metadata: m.GetMetadata(),
 				ResultSha256: sum[:], ResultOmitted: warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE,
 			}
+			r.mu.Unlock()
 		case result.Decision == Mismatch && !last:
+			r.mu.Lock()
 			r.form++
+			r.mu.Unlock()
 		case result.Decision == Mismatch && s.hasAlternative:
 			return Duplicate, nil
 		case result.OwnAttempt: // the reconciler has sent it from the journal

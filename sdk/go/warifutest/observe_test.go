@@ -193,6 +193,19 @@ func TestObservedReportsSurviveInTheJournal(t *testing.T) {
 	}
 }
 
+func TestAReportToAHungServerIsJournaledBeforeDoReturns(t *testing.T) {
+	runObserving(t, warifutest.Policy{}, func(o *observing) {
+		c, hung := o.client(warifu.WithJournal(filepath.Join(o.TempDir(), "journal"), 0)), o.srv.Slow(0, time.Minute)
+		defer hung.End()
+		for i, id := range []string{"waited for", "not waited for"} {
+			o.run(c, observedEvent(id, "x"), warifu.Completion{})
+			if got := c.Unprotected().Waiting; got != i+1 {
+				o.Errorf("%d reports are journaled after event %q", got, id)
+			}
+		}
+	})
+}
+
 func TestADeliveredReportLeavesTheJournal(t *testing.T) {
 	runObserving(t, warifutest.Policy{}, func(o *observing) {
 		c, down := o.client(warifu.WithJournal(filepath.Join(o.TempDir(), "journal"), 0)), o.srv.Unavailable(0)
