@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
@@ -21,7 +22,7 @@ import (
 
 const (
 	feedSendsMax = 4 // concurrent requests to one receiver
-	// A round ends after roundFailuresMax failures in a row, or when it has sent for roundMax.
+	// A round ends after roundFailuresMax signs of an outage in a row, or when it has sent for roundMax.
 	roundFailuresMax = 4
 	roundMax         = 15 * time.Second
 	// feedWaitMax limits the delay between rounds, unless the receiver asks for more.
@@ -124,7 +125,7 @@ func (f *feed) search(ctx context.Context) (b *backlog, began claim.Time, err er
 
 type roundResult struct {
 	accepted   int
-	inARow     int   // failures since the last accepted message
+	inARow     int   // signs of an outage since any other response
 	failure    error // the latest
 	retryAfter time.Duration
 }
@@ -146,7 +147,7 @@ func (f *feed) deliver(ctx context.Context, claims []pending) (result roundResul
 	defer sender.CloseIdle()
 	finished, sending, started := make(chan attempt, feedSendsMax), 0, f.cfg.Clock()
 	for i := range claims {
-		// Send one at a time until the receiver has accepted a message, and again after a failure.
+		// Send one at a time until the receiver has accepted a message, and again after a sign of an outage.
 		for ; sending == feedSendsMax || sending > 0 && (result.accepted == 0 || result.inARow > 0); sending-- {
 			f.record(ctx, <-finished, &result)
 		}
@@ -181,9 +182,17 @@ func (f *feed) record(ctx context.Context, a attempt, result *roundResult) {
 		f.known[a.id] = delivery{failedAt: f.attempts}
 		result.failure, result.inARow = a.err, result.inARow+1
 		if refusal, ok := errors.AsType[*webhook.FailureError](a.err); ok {
-			result.retryAfter = max(result.retryAfter, refusal.RetryAfter)
+			if result.retryAfter = max(result.retryAfter, refusal.RetryAfter); !meansOutage(refusal.Status) {
+				result.inARow = 0
+			}
 		}
 	}
+}
+
+// meansOutage reports whether a status says that the receiver takes no message now. Any other may
+// concern one message, and must not keep the rest from being tried.
+func meansOutage(status int) bool {
+	return status == http.StatusTooManyRequests || status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout
 }
 
 // message reads a claim again and returns its message, or nil if it has since been resolved or erased.

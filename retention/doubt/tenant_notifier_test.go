@@ -251,6 +251,21 @@ func TestRefusedMessagesHoldUpNoOthers(t *testing.T) {
 	}
 }
 
+func TestOneRoundGetsPastRefusedMessages(t *testing.T) {
+	t.Parallel()
+	w, tm := newWorld(t), newTeam(t, 1)
+	tm.respond.Store(new(func(_ *http.Request, e *doubt.Event) int {
+		return map[byte]int{'a': http.StatusBadRequest, 'b': http.StatusInternalServerError, 'c': http.StatusOK}[e.Data.EventID[0]]
+	}))
+	for _, prefix := range []string{"a", "b", "c"} {
+		w.doubtful(t, 1, prefix, 50)
+	}
+	cfg := w.notifier("server-1", tm)
+	cfg.Pause = func(ctx context.Context, _ time.Duration) error { <-ctx.Done(); return ctx.Err() }
+	start(t, cfg)
+	tm.await(t, 50)
+}
+
 func TestTheWatermarkAllowsForLateMarks(t *testing.T) {
 	t.Parallel()
 	w, tm := newWorld(t), newTeam(t, 1)
