@@ -58,6 +58,9 @@ func TestResolveClaimFile(t *testing.T) {
 	in := install(t)
 	fences := in.inDoubt("a", "b", "c", "d", "e", "f")
 	file := in.decidedFile("acme", "resolve", "retry", "reject", "", "resolve", "skip")
+	if strings.Contains(string(file), "1970-") {
+		t.Errorf("a time is missing:\n%s", file)
+	}
 	file = []byte(strings.Replace(string(file), ",1,,,", ",1,text:007,text/plain,", 1))
 	// Claim e runs again and is in doubt again, so only its fencing token differs from the export.
 	orPanic(in.adminClient("resolver").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/apierr"
@@ -22,9 +24,13 @@ func (s *Service) ExportClaimFile(ctx context.Context, m *warifuv1.ExportClaimFi
 	if err != nil {
 		return nil, err
 	}
-	page, err := s.ListClaims(ctx, &warifuv1.ListClaimsRequest{
+	page, err := s.listClaims(ctx, &warifuv1.ListClaimsRequest{
 		Tenant: m.GetTenant(), Consumer: m.GetConsumer(), EventIdPrefix: m.GetEventIdPrefix(), AgeMin: m.GetAgeMin(), AttemptsMin: m.GetAttemptsMin(),
 		States: []warifuv1.State{warifuv1.State_STATE_IN_DOUBT}, PageSize: storage.ListLimitMax, PageToken: m.GetPageToken(),
+	}, func(r *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
+		message := wire.RecordMessage(r, now)
+		message.LeaseUntil = timestamppb.New(r.LeaseUntil.Std()) // the API omits an expired lease
+		return message
 	})
 	if err != nil {
 		return nil, err

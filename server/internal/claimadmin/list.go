@@ -27,6 +27,12 @@ const (
 
 // ListClaims pages through the tenant's records. Result bodies are not loaded.
 func (s *Service) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest) (*warifuv1.ListClaimsResponse, error) {
+	return s.listClaims(ctx, m, wire.RecordMessage)
+}
+
+func (s *Service) listClaims(
+	ctx context.Context, m *warifuv1.ListClaimsRequest, message func(*claim.Record, claim.Time) *warifuv1.ClaimRecord,
+) (*warifuv1.ListClaimsResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
@@ -42,7 +48,7 @@ func (s *Service) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest)
 			return nil, apierr.ForRead(err)
 		}
 		for i := range page.Records {
-			res.Claims = append(res.Claims, wire.RecordMessage(&page.Records[i], page.Now))
+			res.Claims = append(res.Claims, message(&page.Records[i], page.Now))
 		}
 		if l.Cursor = page.Cursor; l.Cursor == nil || len(res.Claims) == size {
 			break

@@ -41,6 +41,9 @@ func checkKeys(errPrefix string, all []declaredKey) (errs []error) {
 		if foldScopes(k.Scopes); !validTenantScopes(k.Scopes) {
 			errs = append(errs, fmt.Errorf("%skey %q: scopes must be one or more of %s", errPrefix, k.Name, tenantScopes))
 		}
+		if p := k.ConsumerPrefix; p != "" && (!tenant.ValidConsumer(p) || slices.Contains(k.Scopes, "admin:tenant")) {
+			errs = append(errs, fmt.Errorf("%skey %q: consumer_prefix must start a consumer's name, and an admin key cannot have one", errPrefix, k.Name))
+		}
 	}
 	return errs
 }

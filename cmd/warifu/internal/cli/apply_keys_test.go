@@ -24,9 +24,10 @@ func TestApplyLosesNoKey(t *testing.T) {
 		"keys: [{name: ../a, scopes: [read]}]":                         "keys[0]: name",
 		"keys: [{name: a, scopes: [read]}, {name: a, scopes: [read]}]": "keys[1]: name",
 		"keys: [{name: a}]": "scopes must be",
-		"tenants: [{name: t, keys: [{name: a, scopes: [write]}]}]": `tenant "t": key "a": scopes must be`,
-		`keys: [{name: a, scopes: ["admin:platform"]}]`:            "scopes must be",
-		"keys: [{name: a, scopes: [read], expires: 90d}]":          "90d",
+		"tenants: [{name: t, keys: [{name: a, scopes: [write]}]}]":        `tenant "t": key "a": scopes must be`,
+		`keys: [{name: a, scopes: ["admin:platform"]}]`:                   "scopes must be",
+		`keys: [{name: a, scopes: ["admin:tenant"], consumer_prefix: p}]`: "consumer_prefix",
+		"keys: [{name: a, scopes: [read], expires: 90d}]":                 "90d",
 	} {
 		f.apply(text, "--keys", dir).Want(t, exit.Usage, "", says)
 	}
