@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/warifu/warifu v0.0.0-20270102001117-d13226a65b5f
+	github.com/warifu/warifu v0.0.0-20270102003651-68cf302b2f11
 )
 
 require (

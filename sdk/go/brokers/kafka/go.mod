@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	github.com/warifu/warifu v0.0.0-20270102001117-d13226a65b5f
+	github.com/warifu/warifu v0.0.0-20270102003651-68cf302b2f11
 )
 
 require (

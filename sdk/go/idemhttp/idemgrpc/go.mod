@@ -3,7 +3,7 @@ module github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc
 go 1.26.0
 
 require (
-	github.com/warifu/warifu v0.0.0-20270102001117-d13226a65b5f
+	github.com/warifu/warifu v0.0.0-20270102003651-68cf302b2f11
 	google.golang.org/grpc v1.83.2
 )
 
