@@ -22,7 +22,7 @@ import (
 // [Client.Do] reports the event after its handler has finished. It waits up to 100 ms for that, and not
 // at all while the server is slow or down. The client resends a failed report for up to 24 hours, and
 // keeps up to 64 MiB of them. With [WithJournal], Do writes a delayed report to disk, and waits up to
-// another 100 ms for that.
+// another 500 ms for that.
 //
 // [Client.Claim] returns Unprotected without calling the server, and [Client.Complete] reports.
 // [Client.Record] reports, and returns Granted. Lookup and Policy work as usual.

@@ -17,7 +17,9 @@ import (
 const (
 	// reportWait is how long a caller waits for its report, so that the report is normally durable
 	// before the message is acknowledged.
-	reportWait     = 100 * time.Millisecond
+	reportWait = 100 * time.Millisecond
+	// journalWait is how long a caller waits for the journal to store a report that the server has not taken.
+	journalWait    = 500 * time.Millisecond
 	reportBytesMax = 64 << 20
 	reportAgeMax   = 24 * time.Hour
 	// The pause after a round that delivers no report doubles between these bounds. While the client
@@ -54,8 +56,7 @@ func newObserver(c *Client, log *slog.Logger) *observer {
 	return o
 }
 
-// submit sends a report in the background. It waits until the report is delivered or journaled, and
-// at most reportWait for each.
+// submit sends a report in the background. It waits briefly until the report is delivered or journaled.
 func (o *observer) submit(ctx context.Context, r *report) {
 	r.ranAt, r.bytes = time.Now(), r.size()
 	serverWait, safe := reportWait, make(chan struct{})
@@ -66,7 +67,7 @@ func (o *observer) submit(ctx context.Context, r *report) {
 		o.tally.note(problemDropped, r.event().Consumer, err)
 		return
 	}
-	timer := time.NewTimer(serverWait + reportWait)
+	timer := time.NewTimer(serverWait + journalWait)
 	defer timer.Stop()
 	select {
 	case <-safe:

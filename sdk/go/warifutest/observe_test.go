@@ -141,6 +141,8 @@ func TestObservingAddsLittleDelayInAnOutage(t *testing.T) {
 				down.End()
 				time.Sleep(time.Minute)
 				o.wantStats(c, warifu.ObserveStats{Recorded: 600})
+				o.run(c, observedEvent("prompt", "x"), warifu.Completion{}) // the last report may have needed a retry, and so counted as slow
+				time.Sleep(time.Second)
 				o.srv.Slow(1, 50*time.Millisecond)
 				o.run(c, observedEvent("after", "x"), warifu.Completion{})
 				o.wantState("after", warifu.StateCompleted)

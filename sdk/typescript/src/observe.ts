@@ -23,7 +23,8 @@ export type { ObserveStats } from "./observe/stats.js";
  *
  * `do` reports the event after its handler has finished, and resolves with the decision UNPROTECTED. It waits up to
  * 100 ms for the report, and not at all while the server is slow or down. The client resends a failed report for up to
- * 24 hours, and keeps up to 64 MiB of them. With a file journal, it also keeps them on disk.
+ * 24 hours, and keeps up to 64 MiB of them. With a file journal, `do` writes a delayed report to disk, and waits up to
+ * another 500 ms for that.
  *
  * `claim` returns UNPROTECTED without calling the server, and `complete` reports. `record` reports, and returns GRANTED.
  * `lookup` and `policy` work as usual.

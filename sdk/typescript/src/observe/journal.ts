@@ -31,8 +31,7 @@ export class ReportJournal {
   }
 
   async add(report: Report): Promise<void> {
-    if (this.#entries.has(report)) return;
-    const writing = this.#write(report);
+    const writing = this.#entries.get(report) ?? this.#write(report);
     this.#entries.set(report, writing);
     try {
       await writing;

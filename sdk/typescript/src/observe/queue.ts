@@ -13,6 +13,8 @@ import type { Problem, Tally } from "./stats.js";
 
 /** How long a caller waits for its report, so that the report is normally durable before the message is acknowledged. */
 const reportWaitMs = 100;
+/** How long a caller waits for the journal to store a report that the server has not taken. */
+const journalWaitMs = 500;
 const bytesMax = 64 << 20;
 /** Estimates the memory of a report besides its request. */
 const overheadBytes = 512;
@@ -24,6 +26,11 @@ const pauseMaxMs = 5000;
 const pollMs = 20;
 
 const problems = { DUPLICATE: "duplicates", MISMATCH: "mismatches", TOO_OLD: "tooOld", IN_DOUBT: "inDoubt" } as const;
+
+function endsWithin(work: Promise<unknown>, ms: number): Promise<boolean> {
+  const limit = deadline(ms);
+  return waitUnlessAborted(work, limit.signal).finally(limit.clear);
+}
 
 export class ReportQueue {
   /** Every undelivered report, and its size. */
@@ -47,7 +54,7 @@ export class ReportQueue {
     return this.#waiting.size;
   }
 
-  /** Sends a report in the background, and waits for its first try for at most `reportWaitMs`. */
+  /** Sends a report in the background, and waits briefly until it is delivered or journaled. */
   async submit(report: Report): Promise<void> {
     const bytes = (1 + report.alternatives.length) * overheadBytes + this.sender.sizeOf(report);
     if (this.#closed || this.#bytes + bytes > bytesMax) {
@@ -57,12 +64,9 @@ export class ReportQueue {
     this.#waiting.set(report, bytes);
     this.#bytes += bytes;
     const tried = this.#try(report);
-    if (!this.#slow) {
-      const limit = deadline(reportWaitMs);
-      if (await waitUnlessAborted(tried, limit.signal).finally(limit.clear)) return;
-      this.#slow = true;
-    }
-    this.#keep(report); // the try may hang
+    if (!this.#slow && !(await endsWithin(tried, reportWaitMs))) this.#slow = true;
+    const journaled = this.#keep(report); // the try may hang
+    if (journaled) await endsWithin(journaled, journalWaitMs);
   }
 
   /** Resolves when no report is left, or after the timeout. It polls, because on workerd another request may send them. */
@@ -78,7 +82,7 @@ export class ReportQueue {
     await this.flush(timeoutMs);
     this.#closed = true;
     const left = [...this.#waiting.keys()];
-    for (const report of left) this.#keep(report);
+    for (const report of left) void this.#keep(report);
     await this.journal?.settled();
     this.#waiting.clear();
     this.#backlog.clear();
@@ -118,14 +122,14 @@ export class ReportQueue {
     return true;
   }
 
-  #keep(report: Report): void {
-    if (!this.#waiting.has(report)) return;
-    this.journal?.add(report).catch((error: unknown) => this.tally.note("unjournaled", report.event.consumer, error));
+  #keep(report: Report): Promise<void> | undefined {
+    if (!this.#waiting.has(report)) return undefined;
+    return this.journal?.add(report).catch((error: unknown) => this.tally.note("unjournaled", report.event.consumer, error));
   }
 
   #postpone(report: Report, delayMs: number): void {
     if (!this.#waiting.has(report)) return;
-    this.#keep(report);
+    void this.#keep(report);
     this.#backlog.set(report, leaseClock() + Math.min(delayMs, pauseMaxMs));
     if (!this.#resending) this.#startResending();
   }

@@ -83,6 +83,8 @@ test.each([
   down.end();
   await vi.advanceTimersByTimeAsync(60_000);
   expectStats({ recorded: 60 });
+  await run(event("prompt")); // the last of those reports may have needed a retry, and so counted as slow
+  await vi.advanceTimersByTimeAsync(10);
   server.slow(1, 50);
   expect(await run(event("after"))).toBe(50);
 });
@@ -132,6 +134,15 @@ test("the journal keeps a report until it is delivered, by this client or the ne
   const next = server.client({ journal });
   onTestFinished(() => void next.close());
   expect(await replayed(next, event("b"))).toMatchObject({ body: "kept" });
+});
+
+test.each([[300, 300], [60_000, 500]])("do waits for a journal write of %d ms for %d ms", async (writeMs, waitMs) => {
+  const put = () => new Promise<void>((resolve) => setTimeout(resolve, writeMs));
+  const done = () => Promise.resolve();
+  const { server, run } = setup({}, { journal: { place: "slow", bytesMax: 1 << 20, recover: () => [], put, remove: done, close: done } });
+  server.unavailable(0);
+  await run(event("a"));
+  expect(await run(event("b"))).toBe(waitMs);
 });
 
 test("a report waits for an enforcing worker that holds the event", async () => {
