@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/testbinary"
 )
 
 func TestClaimFile(t *testing.T) {
@@ -24,6 +26,10 @@ func TestClaimFile(t *testing.T) {
 		}
 		t.Parallel()
 		f := newFolder(t)
+		// The race detector makes this many rows take minutes. The other case runs the same code with it.
+		if err := errors.Join(os.Remove(f.path("warifu")), os.Symlink(testbinary.Path(t), f.path("warifu"))); err != nil {
+			t.Fatal(err)
+		}
 		resolveFromFile(f, f.dev("--store-file", f.write("store.url", f.migratedDatabase()+"\n")), 10_000)
 	})
 }
@@ -53,7 +59,9 @@ func resolveFromFile(f *folder, server *process, n int) {
 	file := strings.Join(lines, "")
 	run := func(text string, code int, stderr, want string, more ...string) {
 		t.Helper()
-		o := f.warifu(append([]string{"claims", "resolve-file", f.write("decided.csv", text), "--reason", "r", "-o", "json"}, more...)...)
+		// After a timeout, the resend would count applied rows as already resolved.
+		args := []string{"claims", "resolve-file", f.write("decided.csv", text), "--reason", "r", "-o", "json", "--timeout", "5m"}
+		o := f.warifu(append(args, more...)...)
 		o.Want(t, code, "", stderr)
 		var r struct{ Resolved, Retried, AlreadyResolved int }
 		if err := json.Unmarshal([]byte(o.Stdout), &r); want != "" && (err != nil || fmt.Sprint(r) != want) {

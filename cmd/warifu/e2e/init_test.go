@@ -70,5 +70,5 @@ func TestBootstrapWritesItsKeyToAFile(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	f.setenv("WARIFU_URL="+f.serve("--data", f.path("data")).url, "WARIFU_API_KEY_FILE="+f.path("admin.key"))
-	f.warifu("tenants", "create", "shop", "--reason", "r").Want(t, exit.OK, "shop", "")
+	f.warifu("tenants", "create", "ink", "--reason", "r").Want(t, exit.OK, "ink", "")
 }

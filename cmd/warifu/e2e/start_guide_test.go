@@ -14,7 +14,7 @@ import (
 // marked bash because they start their own server, which TestSnippetsRun does not allow for.
 func TestStartGuideInstallation(t *testing.T) {
 	if testing.Short() {
-		t.Skip("integration tier: needs bash and PostgreSQL")
+		t.Skip("integration tier: needs bash, curl and PostgreSQL")
 	}
 	t.Parallel()
 	f := newFolder(t)

@@ -48,6 +48,9 @@ func InitCommand(sys *system.System) *cobra.Command {
 		if i.config, err = config.Load(sys, cmd.Flags(), config.ServeDefault); err != nil {
 			return err
 		}
+		if sys.Env("WARIFU_LOG_LEVEL") == "" {
+			i.config.LogLevel = "warn" // a line for each migration would bury the next steps
+		}
 		if err := i.validate(); err != nil {
 			return err
 		}
