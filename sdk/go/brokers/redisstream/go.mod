@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/redis/go-redis/v9 v9.24.0
-	github.com/warifu/warifu v0.0.0-20270102003651-68cf302b2f11
+	github.com/warifu/warifu v0.0.0-20270102005503-7642a3da41d7
 )
 
 require (
