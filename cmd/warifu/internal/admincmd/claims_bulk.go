@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -38,8 +37,7 @@ func newBulkClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
 
 The command counts the matching claims and asks for confirmation. Claims that change
 in the meantime are skipped and counted, and the exit code is then 7. If the command
-is interrupted, run it again to process the claims that still match. If no claim
-matches, the exit code is 5.`,
+is interrupted, run it again to process the claims that still match.`,
 		Example:           verb.exampleAll,
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
@@ -82,7 +80,7 @@ func (c *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveC
 	output.Row(c.sys.Stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, output.Plain(req.GetConsumer())))
 	if c.change.DryRun || counted.Matched == 0 {
 		counted.DryRun = c.change.DryRun
-		return c.report(counted)
+		return c.printCounts(counted)
 	}
 	if err := c.change.Confirm(req.GetConsumer()); err != nil {
 		return err
@@ -92,16 +90,8 @@ func (c *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveC
 		return exit.With(exit.CodeOf(err),
 			fmt.Errorf("stopped after %d claims: %w\nrun the command again to process the claims that still match", done.Changed, err))
 	}
-	return c.report(done)
-}
-
-// report prints the counts, and returns an error if no claim matched or some were skipped.
-func (c *claimActionCommand) report(done bulkCounts) error {
 	if err := c.printCounts(done); err != nil {
 		return err
-	}
-	if done.Matched == 0 {
-		return exit.With(exit.NotFound, errors.New("nothing matched, so nothing was changed; check the consumer and the filters with 'warifu claims list'"))
 	}
 	if done.MovedOn > 0 {
 		return exit.With(exit.Conflict, fmt.Errorf("%d claims changed concurrently and were skipped; check them with 'warifu claims list'", done.MovedOn))

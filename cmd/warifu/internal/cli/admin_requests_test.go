@@ -142,11 +142,7 @@ func TestAdminRequests(t *testing.T) {
 			if hasFlag(t, args, "reason") {
 				args = append(args, "--reason", "why")
 			}
-			code := exit.OK
-			if strings.HasSuffix(args[min(1, len(args)-1)], "-all") { // the fake has no claim that matches
-				code = exit.NotFound
-			}
-			f.do(args...).Want(t, code, "", "")
+			f.do(args...).Want(t, exit.OK, "", "")
 			f.lastIs(c.want)
 		})
 	}

@@ -41,7 +41,7 @@ const Help = `  0      success
   3      the server or its database is unavailable; retry later
   4      the API key is missing or invalid, or lacks a permission
   5      the event, tenant, consumer, key, finding or context was not found,
-         or nothing matched the change
+         or nothing matched an erasure, export or claim file
   6      the database schema is too old; run 'warifu migrate up'
          (serve, dev, conformance, keys bootstrap, migrate status)
   7      conflict: the object has changed since it was read, or already exists

@@ -109,9 +109,6 @@ func bindChange(sys *system.System, cmd *cobra.Command, pastTense string, apply 
 		if err != nil {
 			return err
 		}
-		if len(ids) == 0 {
-			return exit.With(exit.NotFound, errors.New("no parked event matched, so nothing was changed; check with 'warifu outbox list'"))
-		}
 		if !*confirmed {
 			return exit.With(exit.Declined, fmt.Errorf("the selected events (%d) would never be published; pass --yes to confirm; nothing was changed", len(ids)))
 		}

@@ -78,8 +78,6 @@ func testCommands(t *testing.T, driver, dsn, url string) {
 		{"retry absent e100 e100", exit.NotFound, "retried 1 of 2"},
 		{"discard e100 --yes", exit.NotFound, "discarded 0 of 1"},
 		{"discard --topic t6 --yes", exit.OK, "discarded 10 of 10"},
-		{"retry --topic typo", exit.NotFound, "no parked event matched"},
-		{"discard --topic typo --yes", exit.NotFound, "no parked event matched"},
 		{"retry --all", exit.OK, "retried 499 of 499"},
 		{"list --output json", exit.OK, "[]"},
 	} {
