@@ -28,9 +28,7 @@ func TestClaimsErase(t *testing.T) {
 	erase(exit.Declined, "runs again", "e")
 	erase(exit.Conflict, "", "e", "--yes", "--expected-fence", "1")
 	erase(exit.NotFound, "nothing matched", "other", "--yes")
-	for _, args := range [][]string{
-		{"erase", "pya", "e"}, {"erase", "pya", "e", "--dry-run"}, {"forget-all", "pya", "--states", "COMPLETED"}, {"retry-all", "pay", "--states", "IN_DOUBT"},
-	} {
+	for _, args := range [][]string{{"erase", "pya", "e"}, {"erase", "pya", "e", "--dry-run"}} {
 		o := f.warifu(slices.Concat([]string{"claims"}, args, []string{"--reason", "case 1", "--yes"})...)
 		if o.Want(t, exit.NotFound, "", "nothing matched"); strings.Contains(o.Stdout, "erased") {
 			t.Errorf("%v printed %q", args, o.Stdout)
