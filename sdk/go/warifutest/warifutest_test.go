@@ -206,7 +206,7 @@ func TestWaitLongerThanTheLease(t *testing.T) {
 }
 
 func TestManyEventsAndDuplicatesAtOnce(t *testing.T) {
-	t.Parallel()
+	// Not parallel: beside the package's other large tests, a store call can time out on a busy machine.
 	const events, copies = 200, 8
 	srv := warifutest.NewServer(t)
 	c := srv.Client(warifu.WithTimeout(10 * time.Minute)) // so that no claim times out on a slow machine
