@@ -169,6 +169,9 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
+// Started is closed once Run accepts claims.
+func (s *Server) Started() <-chan struct{} { return s.arbiter.Started() }
+
 // running reports whether calls reach the store.
 func (s *Server) running() bool {
 	select {

@@ -184,7 +184,13 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 		})
 	}
 	api := server.NewHTTPServer(d.handler(srv, public.Addr()))
-	listeners.Start("listener", func(context.Context) error { return api.Serve(public) })
+	listeners.Start("listener", func(ctx context.Context) error {
+		select { // requests have queued since the port was opened, and would fail if they came first
+		case <-srv.Started():
+		case <-ctx.Done():
+		}
+		return api.Serve(public)
+	})
 	metrics, err := d.openMetrics(stop, srv, listeners)
 	if err == nil {
 		d.awaitReady(stop, srv)
