@@ -223,9 +223,9 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	var syncer *tenant.Syncer
 	r := newRenaming(t, func(c *server.Config) {
 		rows.Registry = c.Platform.Registry
-		syncer = orFatal(tenant.NewSyncer(tenant.SyncConfig{
+		syncer = orPanic(tenant.NewSyncer(tenant.SyncConfig{
 			Registry: rows, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, Interval: tenant.IntervalMax,
-		}))(t)
+		}))
 		c.Synced, c.Platform.Refresh = syncer, syncer.Refresh
 		var running sync.WaitGroup
 		running.Go(func() { _ = syncer.Run(t.Context()) })
@@ -265,14 +265,4 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	}
 	r.finish("newer", "e", grant)
 	r.claim("acme", "new", "e", decisionDuplicate)
-}
-
-func orFatal[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
 }
