@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -38,8 +39,6 @@ type job struct {
 	Keys int
 	// NoFilter turns the store's Bloom filter off.
 	NoFilter bool
-	// Ordered makes eventID return time-ordered UUIDs instead of random ones.
-	Ordered bool
 	// Workload applies to jobs that claim and complete. If TenantKeys is set, their clients use
 	// those API keys in turn, instead of Key.
 	Workload   workload
@@ -50,6 +49,11 @@ type job struct {
 	// offers its profile, if it does.
 	Profile  string
 	PprofURL string
+
+	program string   // the build of this command that runs the job; empty for the running one
+	env     []string // additions to the child's environment
+	// wholeProcess makes Sample.ClientCPU cover the child's lifetime, instead of the window.
+	wholeProcess bool
 }
 
 func (j *job) plan() measure.Plan {
@@ -89,6 +93,7 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"retained":       measureInserts,
 	roleNodeClaim:    nodeClaims("warifu"),
 	roleNodeRedis:    nodeClaims("redis"),
+	roleNodeFleet:    nodeFleet,
 	roleSweepFill:    sweepFill,
 	roleSweepWithout: claimsWithoutSweep,
 	roleSweepDuring:  claimsDuringSweep,
@@ -181,6 +186,9 @@ func (j *job) run(ctx context.Context) (measure.Sample, error) {
 	if err := errors.Join(c.stop(), decodeErr); err != nil {
 		return s, fmt.Errorf("%s: %w", j.Role, err)
 	}
+	if j.wholeProcess {
+		s.ClientCPU = (c.cmd.ProcessState.UserTime() + c.cmd.ProcessState.SystemTime()).Seconds()
+	}
 	return s, nil
 }
 
@@ -196,7 +204,8 @@ func startChild(ctx context.Context, j *job) (*childProcess, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start child: %w", err)
 	}
-	c := &childProcess{cmd: exec.CommandContext(ctx, program, childArgument)}
+	c := &childProcess{cmd: exec.CommandContext(ctx, cmp.Or(j.program, program), childArgument)}
+	c.cmd.Env = append(os.Environ(), j.env...)
 	c.cmd.Stderr, c.cmd.WaitDelay = &c.stderr, time.Second
 	process.DieTogether(c.cmd)
 	if c.in, err = c.cmd.StdinPipe(); err != nil {

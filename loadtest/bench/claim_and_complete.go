@@ -106,9 +106,11 @@ func (c wholeJob) warifuSide(ctx context.Context, f *fixture, name string) (side
 		return side, nil, err
 	}
 	if c.nginx {
-		if j.Address, err = f.startNginx(ctx, t.url); err != nil {
+		proxy, err := f.startNginx(ctx, t.url)
+		if err != nil {
 			return side, nil, err
 		}
+		j.Address = proxy.plainURL
 	}
 	if db == nil {
 		side = f.withCooldown(f.longWarmUpSide(name, j), t)
@@ -119,18 +121,25 @@ func (c wholeJob) warifuSide(ctx context.Context, f *fixture, name string) (side
 }
 
 func (c wholeJob) compare(id string, ours, theirs ratio.Side) *ratio.Experiment {
+	e := versus(id, ours, theirs, c.minRate)
+	if c.store == postgreSQL {
+		e = compareDatabases(id, ours, theirs, c.minRate, c.maxCPU)
+	}
+	e.Floors = append(e.Floors, c.serverFigures(id, ours.Name)...)
+	return e
+}
+
+// compareDatabases returns an experiment that compares the rates and the database CPU time of two sides.
+func compareDatabases(id string, ours, theirs ratio.Side, minRate, maxCPU float64) *ratio.Experiment {
 	ours, theirs = paired(ours, theirs, func(a, b *measure.Sample) {
 		if b.DatabaseCPU > 0 { // a very short round can be below the clock's resolution
 			b.Extra[databaseCPURatio] = a.DatabaseCPU / float64(a.Ops) / (b.DatabaseCPU / float64(b.Ops))
 		}
 	})
-	e := versus(id, ours, theirs, c.minRate)
-	if c.store == postgreSQL {
-		e.Floors = []ratio.Floor{{
-			ID: id, What: "database CPU per event ÷ " + theirs.Name, Side: theirs.Name, Key: databaseCPURatio, Budget: c.maxCPU, AtMost: true,
-		}}
-	}
-	e.Floors = append(e.Floors, c.serverFigures(id, ours.Name)...)
+	e := versus(id, ours, theirs, minRate)
+	e.Floors = []ratio.Floor{{
+		ID: id, What: "database CPU per event ÷ " + theirs.Name, Side: theirs.Name, Key: databaseCPURatio, Budget: maxCPU, AtMost: true,
+	}}
 	return e
 }
 

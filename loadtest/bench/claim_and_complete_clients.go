@@ -33,13 +33,6 @@ func randomUUID() (id uuid.UUID) {
 	return id
 }
 
-func (j *job) eventID() uuid.UUID {
-	if j.Ordered {
-		return uuid.Must(uuid.NewV7())
-	}
-	return randomUUID()
-}
-
 func randomResult() []byte {
 	var raw [randomResultLen/2 + 8]byte
 	for i := 0; i < randomResultLen/2; i += 8 {
@@ -67,16 +60,22 @@ func (w *workload) handle() []byte {
 	return randomResult()
 }
 
+// consumerNames returns n names, and at least one.
+func consumerNames(n int) []string {
+	names := []string{consumer}
+	for len(names) < n {
+		names = append(names, fmt.Sprint(consumer, len(names)))
+	}
+	return names
+}
+
 // measureClaimAndComplete measures concurrent callers that each claim and complete events. It stops after
 // j.Keys new events if that is set, and otherwise at the end of the measurement window.
 func measureClaimAndComplete(ctx context.Context, j *job, clients ...peers.Do) (s measure.Sample, err error) {
 	// The Redis and PostgreSQL clients are slower with a cancellable context. If a call hangs, the
 	// parent process kills this one when the benchmark times out.
 	plain := context.WithoutCancel(ctx)
-	consumers, handle := []string{consumer}, j.Workload.handle
-	for len(consumers) < j.Workload.Consumers {
-		consumers = append(consumers, fmt.Sprint(consumer, len(consumers)))
-	}
+	consumers, handle := consumerNames(j.Workload.Consumers), j.Workload.handle
 	var total atomic.Int64
 	deliver := func(last *delivery) error {
 		if last.do != nil && rand.Float64() < j.Workload.Duplicates {
@@ -86,7 +85,7 @@ func measureClaimAndComplete(ctx context.Context, j *job, clients ...peers.Do) (
 			return nil
 		}
 		total.Add(1)
-		*last = delivery{clients[rand.N(len(clients))], consumers[rand.N(len(consumers))], j.eventID()}
+		*last = delivery{clients[rand.N(len(clients))], consumers[rand.N(len(consumers))], randomUUID()}
 		return last.run(plain, handle)
 	}
 	if j.Keys > 0 {
@@ -101,7 +100,7 @@ func measureClaimAndComplete(ctx context.Context, j *job, clients ...peers.Do) (
 		n := max(j.Workload.Clients*len(consumers), j.Callers*firstEventsPerCaller)
 		total.Add(int64(n))
 		if err := parallel(ctx, j.Callers, n, func(i int) error {
-			first := delivery{clients[i%len(clients)], consumers[i/len(clients)%len(consumers)], j.eventID()}
+			first := delivery{clients[i%len(clients)], consumers[i/len(clients)%len(consumers)], randomUUID()}
 			return first.run(plain, handle)
 		}); err != nil {
 			return s, err

@@ -41,8 +41,8 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 	newFolder := func(t *testing.T, o *options) *fixture {
 		t.Helper()
 		dir := t.TempDir()
-		f := &fixture{dir: filepath.Join(dir, "experiment"), opts: o, program: program}
-		home := &fixture{dir: filepath.Join(dir, "preloads"), opts: o, program: program}
+		f := &fixture{dir: filepath.Join(dir, "experiment"), opts: o, program: program, root: "../.."}
+		home := &fixture{dir: filepath.Join(dir, "preloads"), opts: o, program: program, root: "../.."}
 		f.preloads = &preloads{fixture: home, stores: map[string]*preloadedStore{}, progress: func(string) {}}
 		t.Cleanup(func() {
 			for _, f := range []*fixture{f, home} {
@@ -61,6 +61,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		{experiment{name: "embedded", build: wholeJob{store: embedded, callers: 16, workload: workload{Clients: 2}}.build}, totalCompletions},
 		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
 		{experiment{name: "fleet-scraped", build: scraping{workload: workload{Clients: 2}, callers: 4, tenants: 2, interval: time.Second}.build}, totalCompletions},
+		{experiment{name: "production", build: fullStore{tenants: 2, nginx: true, sweeps: true}.build}, deletedOverAdded},
 		{experiment{name: "baseline", build: wholeJob{store: embedded, callers: 8}.build}, totalCompletions},
 		{experiment{name: "storage-size", build: storageSize}, bytesRatio},
 		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},
@@ -85,7 +86,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 	}
 	throughServer := tiny
 	throughServer.binary = program
-	for kind, o := range map[storeKind]*options{embedded: &tiny, postgreSQL: &throughServer} {
+	for kind, o := range map[storeKind]*options{embedded: &throughServer, postgreSQL: &tiny} {
 		t.Run("Preload/"+string(kind), func(t *testing.T) {
 			t.Parallel()
 			checkPreload(t, newFolder(t, o), kind)

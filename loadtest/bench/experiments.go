@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -52,6 +53,18 @@ func experimentNames() string {
 
 // experiments lists the experiments in running order.
 var experiments = []experiment{
+	{
+		name: "production", title: "Production: full store, nginx, restarts",
+		build: fullStore{tenants: fullStoreTenants, nginx: true, sweeps: true, againstRelease: 1.4}.build,
+	},
+	{
+		name: "production-typescript", title: "Production with TypeScript clients",
+		build: fullStore{tenants: fullStoreTenants, nginx: true, sweeps: true, typeScript: true}.build,
+	},
+	{
+		name: "fleet-full", title: "PostgreSQL, 64 clients, full store, restarts",
+		build: fullStore{tenants: 1, minRate: 0.9, maxCPU: 0.45}.build,
+	},
 	{
 		name: "postgres", alias: "W3", title: "PostgreSQL, one client, 64 callers",
 		build: wholeJob{store: postgreSQL, callers: callersSQL, minRate: 2.2}.build,
@@ -147,7 +160,7 @@ func (f *fixture) runJob(ctx context.Context, name string, round int, j job) (me
 	if f.opts.profile == "" {
 		return j.run(ctx)
 	}
-	j.PprofURL = f.pprofURLs[j.PID]
+	j.PprofURL = cmp.Or(j.PprofURL, f.pprofURLs[j.PID])
 	j.Profile = filepath.Join(f.opts.profile, fmt.Sprintf("%s-%s-%d", f.name, unsafeFileChars.ReplaceAllString(name, "-"), round))
 	return j.run(ctx)
 }

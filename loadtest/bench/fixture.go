@@ -23,6 +23,7 @@ type fixture struct {
 	dir             string
 	opts            *options
 	program         string         // the warifu binary
+	root            string         // the checkout whose deploy/ files go with the binary
 	pprofURLs       map[int]string // pprof base URL by server PID
 	postgresVersion string         // set once a database was started
 	cleanups        []func() error // run in reverse order by fixture.close
@@ -39,7 +40,7 @@ func (f *fixture) subdir(name string) string {
 // nested returns a child fixture. Children use the same directory, so only one may be open at a
 // time.
 func (f *fixture) nested() *fixture {
-	return &fixture{name: f.name, dir: f.subdir("nested"), opts: f.opts, program: f.program, pprofURLs: f.pprofURLs}
+	return &fixture{name: f.name, dir: f.subdir("nested"), opts: f.opts, program: f.program, root: f.root, pprofURLs: f.pprofURLs}
 }
 
 // close stops the fixture's processes and deletes its data.

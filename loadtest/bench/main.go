@@ -51,6 +51,7 @@ type options struct {
 	pause     time.Duration
 	binary    string
 	baseline  string
+	release   string
 	server    string
 	quick     bool
 	profile   string
@@ -64,13 +65,14 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	flags.SetOutput(out)
 	flags.StringVar(&o.only, "only", "", "comma-separated experiments to run (default all): summary, for those with figures in docs/performance.md, or "+experimentNames())
 	flags.IntVar(&o.pairs, "pairs", 5, "number of measured rounds after the warm-up round")
-	flags.Float64Var(&o.seconds, "seconds", 3, "length of one measurement in seconds")
+	flags.Float64Var(&o.seconds, "seconds", 3, "length of one measurement in seconds; on the full stores, ten times as long")
 	flags.IntVar(&o.retained, "retained", 2_000_000, "number of stored records in bloom-filter")
 	flags.IntVar(&o.completed, "completed", 50_000, "unit for the number of expired records: sweep deletes 10 times as many, and sweep-sql 4 times")
 	flags.IntVar(&o.sized, "sized", 100_000, "number of events on each side of storage-size")
-	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of list, large-store and console; the small ones have a tenth; 10 million need about 20 GB")
+	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of production, fleet-full, list, large-store and console; the small ones have a tenth; 10 million need about 20 GB")
 	flags.DurationVar(&o.pause, "pause", 4*time.Second, "pause after each whole-job measurement of the embedded store, which flushes within 4s")
 	flags.StringVar(&o.baseline, "baseline", "", "warifu binary that the whole-job experiments compare with, instead of Redis or the plain table")
+	flags.StringVar(&o.release, "release", releaseDefault, "commit whose server, Go SDK and nginx configuration production also measures; empty for none")
 	flags.StringVar(&o.binary, "binary", "", "warifu binary to measure (default: built from this checkout)")
 	flags.StringVar(&o.server, "server-flags", "", "extra flags for every warifu server, separated by spaces")
 	flags.String("tools", "", "deprecated and ignored")
@@ -84,7 +86,7 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	}
 	if o.quick {
 		o.pairs, o.seconds, o.retained, o.completed = 1, 0.5, 100_000, 5_000
-		o.sized, o.records, o.pause = 10_000, 20_000, 0
+		o.sized, o.records, o.pause, o.release = 10_000, 20_000, 0, ""
 		if err := flags.Parse(args); err != nil { // again, so that explicit flags win
 			return nil, err
 		}
@@ -163,7 +165,7 @@ func measureAll(ctx context.Context, o *options, info *runInfo, dir string, out 
 	}
 	progress := func(line string) { _, _ = fmt.Fprintln(out, line) } // progress output is best effort
 	newFixture := func(name string) *fixture {
-		return &fixture{name: name, dir: filepath.Join(dir, name), opts: o, program: program, pprofURLs: map[int]string{}}
+		return &fixture{name: name, dir: filepath.Join(dir, name), opts: o, program: program, root: ".", pprofURLs: map[int]string{}}
 	}
 	stores := &preloads{fixture: newFixture("preloads"), stores: map[string]*preloadedStore{}, progress: progress}
 	defer func() {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -31,10 +32,13 @@ type postgres struct {
 // startPostgres starts an empty database. Its files are outside the experiment's private directory,
 // because PostgreSQL may run as another user.
 func (f *fixture) startPostgres(ctx context.Context) (*postgres, error) {
-	server, err := pgtest.New(ctx, pgtest.Config{
-		Durable: true, Dir: f.opts.dir,
-		Settings: map[string]string{"max_connections": connsMax, "synchronous_commit": "on"},
-	})
+	return f.startPostgresWith(ctx, nil)
+}
+
+func (f *fixture) startPostgresWith(ctx context.Context, extra map[string]string) (*postgres, error) {
+	settings := map[string]string{"max_connections": connsMax, "synchronous_commit": "on"}
+	maps.Copy(settings, extra)
+	server, err := pgtest.New(ctx, pgtest.Config{Durable: true, Dir: f.opts.dir, Settings: settings})
 	if err != nil {
 		return nil, err
 	}

@@ -37,6 +37,7 @@ type preloads struct {
 	fixture  *fixture
 	db       *postgres
 	stores   map[string]*preloadedStore
+	full     *fullDatabases
 	notes    []string // how each store was loaded, for the report
 	progress func(string)
 }
@@ -68,15 +69,20 @@ func (p *preloads) get(ctx context.Context, kind storeKind, records int) (store 
 	if err != nil {
 		return nil, fmt.Errorf("load %s: %w", name, err)
 	}
-	progress := fmt.Sprintf("%s: loaded in %s. Each record was claimed and then completed %s.", name, time.Since(began).Round(time.Second), how)
-	p.progress(progress)
-	p.stores[name], p.notes = store, append(p.notes, progress)
+	p.loaded(name, began, how)
+	p.stores[name] = store
 	return store, nil
+}
+
+func (p *preloads) loaded(name string, began time.Time, how string) {
+	note := fmt.Sprintf("%s: loaded in %s. %s.", name, time.Since(began).Round(time.Second), how)
+	p.progress(note)
+	p.notes = append(p.notes, note)
 }
 
 func (p *preloads) createDatabase(ctx context.Context, store *preloadedStore) (err error) {
 	if p.db == nil {
-		if p.db, err = p.fixture.startPostgres(ctx); err != nil {
+		if p.db, err = p.fixture.startPostgresWith(ctx, largeDatabaseSettings); err != nil {
 			return err
 		}
 	}
@@ -112,37 +118,39 @@ func (f *fixture) withServer(ctx context.Context, store *preloadedStore, fn func
 // to keep the SDK's batches full.
 const loadCallers = 2 * batchLen
 
-// load fills the store and returns a description of how it did so. It normally writes through the storage
-// driver, which is fastest. If the -binary flag selects another server build, it writes through
-// that server, which may use another storage format.
+// load fills the store and returns a description of how it did so. It writes to the embedded store
+// through the storage driver, which is fastest. If the -binary flag selects another server build,
+// it writes through that server, which may use another storage format.
 func (f *fixture) load(ctx context.Context, store *preloadedStore, records int) (how string, err error) {
-	// PostgreSQL gets ordered IDs, because random ones load many times slower once the primary key
-	// outgrows the cache. The embedded store gets random IDs, which give its LSM tree a realistic
-	// shape.
-	j := job{Role: "preload", Dir: store.dir, Address: store.url, Keys: records, Ordered: store.url != ""}
-	how = "through the driver, in batches of 500"
 	if err := f.withServer(ctx, store, func(t *target) error { return leaveInDoubt(ctx, t) }); err != nil {
 		return "", err
 	}
-	if f.opts.binary == "" {
-		_, err = j.run(ctx)
-	} else {
-		how = "by Do through the server"
-		err = f.withServer(ctx, store, func(t *target) error {
-			j.Role, j.Callers, j.Address, j.Key = "whole-sdk", loadCallers, t.url, t.key
-			_, err := j.run(ctx)
+	throughServer := func(events int) error {
+		return f.withServer(ctx, store, func(t *target) error {
+			_, err := (&job{Role: "whole-sdk", Callers: loadCallers, Address: t.url, Key: t.key, Keys: events}).run(ctx)
 			return err
 		})
+	}
+	if store.url != "" {
+		if err := throughServer(1); err != nil {
+			return "", err
+		}
+		return loadedInBulk, bulkLoad(ctx, store.url, claimsTable, population{rows: records - 1, consumers: 1, now: time.Now()})
+	}
+	how = "Each record has a random UUID, and was claimed and then completed "
+	if f.opts.binary == "" {
+		how += "through the driver, in batches of 500"
+		_, err = (&job{Role: "preload", Dir: store.dir, Keys: records}).run(ctx)
+	} else {
+		how += "by Do through the server"
+		err = throughServer(records)
 	}
 	if err != nil {
 		return "", err
 	}
-	if j.Ordered {
-		return how + ", with time-ordered UUIDs. Autovacuum was on, and no manual VACUUM ran", nil
-	}
 	// Wait for the compactions that the load triggered, so that later experiments do not measure
 	// them.
-	return how + ", with random UUIDs", f.withServer(ctx, store, func(t *target) error { return awaitIdle(ctx, t.cpu) })
+	return how, f.withServer(ctx, store, func(t *target) error { return awaitIdle(ctx, t.cpu) })
 }
 
 // inDoubtID is the ID of the only in-doubt event in a preloaded store.
@@ -172,7 +180,7 @@ func preload(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unp
 		return parallel(ctx, 2*runtime.NumCPU(), (j.Keys+batchLen-1)/batchLen, func(batch int) error {
 			reqs := make([]claim.Request, min(batchLen, j.Keys-batch*batchLen))
 			for i := range reqs {
-				id := j.eventID()
+				id := randomUUID()
 				digest := sha256.Sum256(id[:])
 				reqs[i] = claim.Request{
 					Key: claim.Key{Tenant: tenant, Consumer: consumer, EventID: id.String()}, Attempt: claim.AttemptID(randomUUID()),

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,12 +22,14 @@ import (
 const (
 	roleNodeClaim = "node-claim"
 	roleNodeRedis = "node-redis"
+	roleNodeFleet = "node-fleet"
 )
 
-// The Node benchmark script and the built SDK that it imports, relative to the repository root.
+// The Node benchmark scripts and the built SDK that they import, relative to the repository root.
 const (
-	nodeProgram = "sdk/typescript/bench/claims.mjs"
-	nodePackage = "sdk/typescript/dist/index.mjs"
+	nodeProgram      = "sdk/typescript/bench/claims.mjs"
+	nodeFleetProgram = "sdk/typescript/bench/fleet.mjs"
+	nodePackage      = "sdk/typescript/dist/index.mjs"
 )
 
 // typeScriptClient compares claims through the TypeScript SDK with SET NX through ioredis.
@@ -93,6 +96,26 @@ func readNode(out *bufio.Reader, serverPID int, s *measure.Sample) error {
 	after, err := process.CPUSeconds(serverPID)
 	s.ServerCPU = after - before
 	return err
+}
+
+// nodeFleet claims and completes events from Node. The script reads the job, and chooses between the
+// SDK and the plain table by the address.
+func nodeFleet(ctx context.Context, j *job) (s measure.Sample, err error) {
+	input, err := json.Marshal(j)
+	if err != nil {
+		return s, err
+	}
+	cmd := exec.CommandContext(ctx, "node", nodeFleetProgram)
+	process.DieTogether(cmd)
+	var stderr strings.Builder
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &stderr
+	waitForProfile := j.profileServer(ctx)
+	out, err := cmd.Output()
+	if err := errors.Join(err, waitForProfile()); err != nil {
+		return s, fmt.Errorf("node: %w: %s", err, &stderr)
+	}
+	err = json.Unmarshal(out, &s)
+	return s, err
 }
 
 func milliseconds(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }

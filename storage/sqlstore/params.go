@@ -6,40 +6,20 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/warifu/warifu/internal/claimshard"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/codec"
 	"github.com/warifu/warifu/storage/storetime"
 )
 
 const (
-	// shards is the number of index ranges over which keys are spread, so that sequential event IDs
-	// do not all land in one. It must never change, or lookups would search the wrong shard for
-	// existing rows.
-	shards = 16
+	shards = claimshard.Count
 	// inlineMax is the size of the largest result body that is stored in its record's row. Larger
 	// ones are stored out of line, in the claim_results table.
 	inlineMax = 4 << 10
 )
 
-// shardOf hashes the key with FNV-1a, and folds the hash so that sequential IDs spread evenly. The
-// result is stored in the primary key, so the function must never change.
-func shardOf(k *claim.Key) int16 {
-	const offset, prime = 14695981039346656037, 1099511628211
-	h := uint64(offset)
-	for i := 0; i < 64; i += 8 {
-		h = (h ^ uint64(byte(k.Tenant>>i))) * prime
-	}
-	for i := range len(k.Consumer) {
-		h = (h ^ uint64(k.Consumer[i])) * prime
-	}
-	h *= prime // separator between consumer and event ID
-	for i := range len(k.EventID) {
-		h = (h ^ uint64(k.EventID[i])) * prime
-	}
-	h ^= h >> 32
-	h ^= h >> 16
-	return int16((h ^ h>>8) % shards)
-}
+func shardOf(k *claim.Key) int16 { return claimshard.Of(k) }
 
 // keyArrays holds a batch's keys as array parameters. They are sorted by primary key, so that all
 // statements lock rows in the same order. An item is an index into the caller's batch, and a

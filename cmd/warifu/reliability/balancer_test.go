@@ -1,18 +1,13 @@
 package reliability_test
 
 import (
-	"crypto/x509"
-	"encoding/pem"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/warifu/warifu/internal/balancerconf"
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
@@ -31,10 +26,10 @@ type balancer struct {
 func startHAProxy(t *testing.T, backends []string, edits ...string) *balancer {
 	t.Helper()
 	b, plain, secure := newBalancer(t)
-	config := b.configure("haproxy.cfg", backends, append([]string{
-		"user haproxy", "", "group haproxy", "", "/dev/log", "stderr",
-		"bind :443", "bind " + plain + "\nbind " + secure,
-	}, edits...))
+	config, err := balancerconf.HAProxy(balancerconf.Local{
+		Root: repositoryRoot, Dir: b.dir, Plain: plain, TLS: secure, Backends: backends, Edits: edits,
+	})
+	noError(t, err)
 	b.run("haproxy", "-db", "-f", config)
 	return b
 }
@@ -43,14 +38,10 @@ func startHAProxy(t *testing.T, backends []string, edits ...string) *balancer {
 func startNginx(t *testing.T, backends []string, edits ...string) *balancer {
 	t.Helper()
 	b, plain, secure := newBalancer(t)
-	var paths strings.Builder
-	for _, module := range []string{"client_body", "proxy", "fastcgi", "scgi", "uwsgi"} {
-		fmt.Fprintf(&paths, "%s_temp_path %s;", module, module)
-	}
-	config := b.configure("nginx.conf", backends, append([]string{
-		"user www-data;", "", "/run/", "", "/var/log/nginx/error.log", "stderr", "http {", "http {" + paths.String(),
-		"listen 443", "listen " + plain + "; listen " + secure,
-	}, edits...))
+	config, err := balancerconf.Nginx(balancerconf.Local{
+		Root: repositoryRoot, Dir: b.dir, Plain: plain, TLS: secure, Backends: backends, Edits: edits,
+	})
+	noError(t, err)
 	b.run("nginx", "-p", b.dir, "-c", config, "-g", "daemon off;")
 	return b
 }
@@ -83,57 +74,18 @@ func newBalancer(t *testing.T) (b *balancer, plain, secure string) {
 	plain, secure = freeAddress(t), freeAddress(t)
 	b = &balancer{t: t, dir: t.TempDir(), url: "http://" + plain, tlsURL: "https://" + secure}
 
-	// Borrow httptest's certificate for 127.0.0.1.
-	s := httptest.NewUnstartedServer(nil)
+	s := httptest.NewUnstartedServer(nil) // it has the same certificate as the balancer
 	s.EnableHTTP2 = true
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	b.tlsClient = s.Client()
-	key, err := x509.MarshalPKCS8PrivateKey(s.TLS.Certificates[0].PrivateKey)
-	noError(t, err)
-	noError(t, os.WriteFile(b.certificate(), append(
-		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}),
-		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), 0o600))
 	return b, plain, secure
-}
-
-func (b *balancer) certificate() string { return filepath.Join(b.dir, "warifu.pem") }
-
-// exampleServers matches a list of servers in a shipped configuration.
-var exampleServers = regexp.MustCompile(`(.* 192\.0\.2\.\d+:8080.*\n)+`)
-
-// configure writes a copy of a shipped file and returns its path.
-func (b *balancer) configure(name string, backends, edits []string) string {
-	b.t.Helper()
-	shipped, err := os.ReadFile(filepath.Join(repositoryRoot, "deploy/balancers", name))
-	noError(b.t, err)
-	text := exampleServers.ReplaceAllStringFunc(string(shipped), func(list string) string {
-		first, _, _ := strings.Cut(list, "\n")
-		var lines strings.Builder
-		for i, address := range backends {
-			fmt.Fprintln(&lines, strings.NewReplacer("warifu1", fmt.Sprint("warifu", i+1), "192.0.2.1:8080", address).Replace(first))
-		}
-		return lines.String()
-	})
-	edits = append(edits, "/etc/ssl/private/warifu.pem", b.certificate())
-	for i := 0; i < len(edits); i += 2 {
-		if !strings.Contains(text, edits[i]) {
-			b.t.Fatalf("%s does not contain %q", name, edits[i])
-		}
-		text = strings.ReplaceAll(text, edits[i], edits[i+1])
-	}
-	path := filepath.Join(b.dir, name)
-	noError(b.t, os.WriteFile(path, []byte(text), 0o600))
-	return path
 }
 
 // run starts the program and waits until it listens. It stops with the test.
 func (b *balancer) run(name string, args ...string) {
 	b.t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil {
-		path = "/usr/sbin/" + name // only root has this directory in PATH
-	}
+	path := balancerconf.Program(name)
 	if _, err := os.Stat(path); err != nil {
 		b.t.Fatalf("%v; run `make services`", err)
 	}

@@ -1,0 +1,201 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/warifu/warifu/loadtest/measure"
+	"github.com/warifu/warifu/loadtest/process"
+	"github.com/warifu/warifu/loadtest/ratio"
+	"github.com/warifu/warifu/retention/sweep"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// releaseDefault is the release that the production target refers to.
+const releaseDefault = "f092f76f"
+
+// fullRoundFactor lengthens the rounds, so that they include checkpoints, vacuums and sweeps.
+const fullRoundFactor = 10
+
+// Keys of Sample.Extra.
+const (
+	walPerEvent      = "wal_bytes_per_event"
+	bytesPerRow      = "table_bytes_per_row"
+	deletedOverAdded = "deleted_over_added"
+	proxyCPU         = "nginx_cpu_s"
+)
+
+// fullStore is an experiment that runs the fleet on a full PostgreSQL database. Each measurement
+// starts its own server, proxy and clients, and counts all of their time and work.
+type fullStore struct {
+	tenants                   int
+	nginx, sweeps, typeScript bool
+	minRate, maxCPU           float64 // targets, relative to the plain table
+	againstRelease            float64 // target relative to -release; 0 leaves that side out
+}
+
+// contender is one side of a fullStore experiment.
+type contender struct {
+	name    string
+	db      *fullDatabase
+	keys    []string // nil for the plain table
+	server  string   // the warifu binary
+	root    string   // the checkout with its nginx configuration
+	clients string   // see job.program
+	added   int      // events in the previous round
+}
+
+func (c fullStore) build(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	dbs, err := f.preloads.fullDatabases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	keys := dbs.tenantKeys[:c.tenants]
+	ours := c.side(f, &contender{name: "Warifu", db: dbs.warifu, keys: keys, server: f.program, root: f.root})
+	plain := c.side(f, &contender{name: "plain table", db: dbs.plain})
+	e := compareDatabases(f.name, ours, plain, c.minRate, c.maxCPU)
+	if c.againstRelease > 0 && f.opts.release != "" {
+		release, err := buildRelease(ctx, f.opts.release)
+		if err != nil {
+			return nil, err
+		}
+		release.db, release.keys = dbs.warifu, keys
+		e.Sides = append(e.Sides, c.side(f, release))
+		e.Comparisons = append(e.Comparisons, ratio.Comparison{ID: f.name, Unit: "events", Ours: ours.Name, Against: release.name, Budget: c.againstRelease})
+	}
+	for _, side := range e.Sides {
+		figure := func(what, key string, budget float64) {
+			e.Floors = append(e.Floors, ratio.Floor{ID: f.name, What: side.Name + ": " + what, Side: side.Name, Key: key, Budget: budget})
+		}
+		figure("WAL bytes per event", walPerEvent, 0)
+		figure("table and index bytes per row", bytesPerRow, 0)
+		if c.sweeps {
+			figure("rows deleted ÷ rows added", deletedOverAdded, 0.9)
+		}
+		if side.Name != plain.Name {
+			figure("peak RSS, MiB", peakMiB, 0)
+		}
+	}
+	return e, nil
+}
+
+// buildRelease builds a commit's server, and its version of this command, which has its SDK.
+func buildRelease(ctx context.Context, commit string) (*contender, error) {
+	run := func(name string, args ...string) (string, error) {
+		var stderr strings.Builder
+		cmd := exec.CommandContext(ctx, name, args...)
+		cmd.Stderr = &stderr
+		out, err := cmd.Output()
+		if err != nil {
+			return "", fmt.Errorf("-release: build %s: %w\n%s", commit, err, &stderr)
+		}
+		return strings.TrimSpace(string(out)), nil
+	}
+	dir, err := run("deploy/release/checkout.sh", commit)
+	if err != nil {
+		return nil, err
+	}
+	release := &contender{name: commit, root: dir, server: filepath.Join(dir, "bin/warifu"), clients: filepath.Join(dir, "bin/bench")}
+	_, err = run("go", "build", "-C", dir, "-buildvcs=false", "-o", release.clients, "./loadtest/bench")
+	return release, err
+}
+
+// side measures a contender, and checks that its table has gained exactly the acknowledged events.
+func (c fullStore) side(f *fixture, who *contender) ratio.Side {
+	return ratio.Side{Name: who.name, Measure: func(ctx context.Context, round int) (s measure.Sample, err error) {
+		db := who.db
+		if err := db.server.Resume(); err != nil {
+			return s, err
+		}
+		defer func() { err = errors.Join(err, db.server.Pause()) }()
+		if c.sweeps {
+			db.due += who.added
+		}
+		recent := time.Now().Add(claim.RetentionDefault)
+		before, err := db.state(ctx, recent)
+		if err != nil {
+			return s, err
+		}
+		nested := f.nested()
+		nested.program, nested.root = who.server, who.root
+		s, err = c.measure(ctx, nested, who, round)
+		if err := errors.Join(err, nested.close()); err != nil {
+			return s, err
+		}
+		after, err := db.state(ctx, recent)
+		if err != nil {
+			return s, err
+		}
+		deleted := before.due - after.due
+		who.added, db.rowCount = int(s.Ops), db.rowCount+s.Ops-deleted
+		s.Extra[walPerEvent] = (after.walBytes - before.walBytes) / float64(s.Ops)
+		s.Extra[bytesPerRow] = after.size / float64(db.rowCount)
+		s.Extra[deletedOverAdded] = float64(deleted) / float64(s.Ops)
+		return s, checkRows(before.recent, after.recent, s.Extra)
+	}}
+}
+
+// measure runs one round. The sample counts new events, and spans from before the server's start to
+// the clients' exit.
+func (c fullStore) measure(ctx context.Context, f *fixture, who *contender, round int) (s measure.Sample, err error) {
+	databaseCPU, err := who.db.cpu()
+	if err != nil {
+		return s, err
+	}
+	began := time.Now()
+	j := job{
+		Role: "whole-table", Address: who.db.url, Callers: callersFleet, Workload: smallWorkers, TenantKeys: who.keys,
+		Seconds: fullRoundFactor * f.opts.seconds, program: who.clients, wholeProcess: true,
+	}
+	background, finish := who.db.sweepPlainTable, func(*measure.Sample) error { return nil }
+	if who.keys != nil {
+		background = func(context.Context) error { return nil }
+		if finish, err = c.startServer(ctx, f, who.db, &j); err != nil {
+			return s, err
+		}
+	}
+	if c.typeScript {
+		j.Role = roleNodeFleet
+	}
+	if err := withBackground(ctx, background, func(ctx context.Context) (err error) {
+		s, err = f.runJob(ctx, who.name, round, j)
+		return err
+	}); err != nil {
+		return s, err
+	}
+	s.Ops, s.Seconds = int64(s.Extra[totalClaims]), time.Since(began).Seconds()
+	after, err := who.db.cpu()
+	s.DatabaseCPU, s.ServerCPU = after-databaseCPU, after-databaseCPU
+	return s, errors.Join(err, finish(&s))
+}
+
+// startServer starts Warifu and its proxy, and points j at them. The result adds their costs to a sample.
+func (c fullStore) startServer(ctx context.Context, f *fixture, db *fullDatabase, j *job) (finish func(*measure.Sample) error, err error) {
+	// With the default period, a round could end before the shards that the previous one swept are due.
+	period := max(sweep.PeriodMin, time.Duration(j.Seconds*float64(time.Second))/6)
+	grace := time.Since(db.cutoff()).Round(time.Second)
+	t, err := f.startDev(ctx, "--store", db.url, "--sweep-grace", grace.String(), "--sweep-period", period.String())
+	if err != nil {
+		return nil, err
+	}
+	j.Role, j.Address, j.PprofURL = "whole-sdk", t.url, f.pprofURLs[t.pid]
+	var proxy *nginx
+	if c.nginx {
+		if proxy, err = f.startNginx(ctx, t.url); err != nil {
+			return nil, err
+		}
+		j.Address, j.env = proxy.tlsURL, proxy.trust
+	}
+	return func(s *measure.Sample) error {
+		cpu, err := t.cpu()
+		if s.ServerCPU += cpu; err == nil && proxy != nil {
+			s.Extra[proxyCPU], err = process.FamilyCPUSeconds(proxy.pid)
+		}
+		return errors.Join(err, t.recordState(ctx, s))
+	}, nil
+}
