@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"net"
@@ -13,6 +14,8 @@ import (
 // impairedAgeMax limits connections to a server that is draining or cannot reach its store. It is
 // not zero, because a client with no other server would then reconnect for every call.
 const impairedAgeMax = 2 * time.Second
+
+const balancedAgeDefault = 30 * time.Second
 
 // connectionAge decides when a connection has carried calls for long enough. A balancer that picks
 // a server once per connection can give work to a new server only when clients reconnect.
@@ -36,6 +39,17 @@ func (a connectionAge) start() (expired func() bool) {
 		}
 		return a.clock().Sub(began).Seconds() >= fraction*limit.Seconds()
 	}
+}
+
+// startStream is like start. A balancer cannot take calls away from an open stream, so a stream
+// through one always has a limit, and ends as soon as the server is impaired.
+func (a connectionAge) startStream(balanced bool) (expired func() bool) {
+	if !balanced {
+		return a.start()
+	}
+	a.limit = cmp.Or(a.limit, balancedAgeDefault)
+	tooOld := a.start()
+	return func() bool { return a.impaired() || tooOld() }
 }
 
 // lifetime is shared by the requests of one HTTP connection. The first one starts it.

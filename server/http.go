@@ -57,7 +57,7 @@ func CheckPublicPath(p string) error {
 
 func (s *Server) newStreams(cfg *Config, age connectionAge) *streams.Server {
 	return streams.New(streams.Config{
-		Dispatcher: s.connect, Codec: codec.NewBinary(), StartLifetime: age.start,
+		Dispatcher: s.connect, Codec: codec.NewBinary(), StartLifetime: age.startStream,
 		HeaderBytesMax: headerBytesMax, MessageBytesMax: requestBytesMax, CallTimeout: cfg.CallTimeout,
 	})
 }

@@ -5,6 +5,9 @@
 // parsing and goroutine handoffs of an HTTP request. A frame is one byte of [Kind],
 // a four-byte big-endian length and a payload. The client sends a Header frame and
 // a Message frame. The server responds with one Message, Error or GoAway frame.
+//
+// If both sides have [Features], the client may also send a Pair frame and two calls. The server
+// runs them concurrently, and then responds to the second and to the first. One GoAway declines both.
 package stream
 
 import (
@@ -30,6 +33,15 @@ const (
 	// the header, so the server rejects the upgrade. Calls then stay on HTTP, where the proxy can
 	// route, log and balance each one. HAProxy passes the header on.
 	Connection = "Upgrade, Warifu-Direct"
+	// ConnectionBalanced replaces Connection at a balancer that is configured for streams. The server
+	// accepts it only from a client that has Features.
+	ConnectionBalanced = "Upgrade, Warifu-Balanced"
+
+	// FeaturesHeader is Features in the upgrade request. The response has FeaturesDirect, or Features
+	// behind a balancer. Releases without the header support neither.
+	FeaturesHeader = "Warifu-Stream-Features"
+	Features       = "pair, ping"
+	FeaturesDirect = "pair"
 )
 
 // Carries reports whether a procedure may be called on a stream. Long polls stay on HTTP, where the
@@ -53,7 +65,12 @@ const (
 	Message Kind = 2 // a request or response in binary protobuf
 	Error   Kind = 3 // see MarshalError
 	GoAway  Kind = 4 // empty; the server has not started a call since its last response
+	Pair    Kind = 5 // empty; two calls follow
+	Ping    Kind = 6 // empty; the server is alive, and may still be running a call
 )
+
+// PairBytesMax limits the message of a pair's first call, which the server holds while it reads the second.
+const PairBytesMax = 16 << 10
 
 const prefixBytes = 5
 

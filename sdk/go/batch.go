@@ -58,7 +58,9 @@ type batcher[I, R any] struct {
 	client   *Client
 	itemsMax int
 	senders  int
-	adaptive bool // the application did not set Batching.Senders
+	adaptive bool        // the application did not set Batching.Senders
+	lane     *sharedLane // may be nil
+	far      atomic.Bool // a copy of mu.distance.far()
 	// send makes one RPC; it returns one reply for each call, in order.
 	send    func(context.Context, []*call[I, R]) ([]R, error)
 	errorOf func(R) *Error
@@ -72,7 +74,7 @@ type batcher[I, R any] struct {
 	mu struct {
 		sync.Mutex
 		queue    []*call[I, R]
-		active   int  // running senders; at least one while calls are queued
+		active   int  // running senders; while calls are queued, at least one runs here or in the lane
 		sent     int  // calls in the requests that are in flight
 		holding  bool // expireHold is scheduled
 		overdue  bool // holdMax has passed, so the queue is sent whatever its length
@@ -112,11 +114,12 @@ func (b *batcher[I, R]) submit(ctx context.Context, c *call[I, R]) *Error {
 		}
 	}
 	// An inline send cannot be canceled, so it needs a ctx that outlasts the request's timeout.
-	if b.client.gate.singleCaller() && uninterrupted(ctx, b.client.timeout) && b.sendInline(c) {
+	shared := b.lane.suits()
+	if (shared || b.client.gate.callers() == 1) && uninterrupted(ctx, b.client.timeout) && b.sendInline(c, shared) {
 		return c.err
 	}
 	c.state.Store(callQueued)
-	if !b.enqueue(c) {
+	if !b.enqueue(c, shared) {
 		return &Error{Op: b.op, kind: ErrOverloaded, NotApplied: true, Message: "the client's queue is full"}
 	}
 	if ctx.Done() == nil { // a receive is cheaper than a select
@@ -140,20 +143,29 @@ func (b *batcher[I, R]) submit(ctx context.Context, c *call[I, R]) *Error {
 
 // sendInline sends the call on the caller's goroutine if no sender is running, which saves starting
 // one. The caller then blocks until the response or the timeout.
-func (b *batcher[I, R]) sendInline(c *call[I, R]) bool {
-	b.mu.Lock()
-	idle := b.mu.active == 0
-	if idle {
-		b.mu.active++
-	}
-	b.mu.Unlock()
-	if !idle {
+func (b *batcher[I, R]) sendInline(c *call[I, R], shared bool) bool {
+	switch {
+	case shared && b.lane.takeOver():
+		defer b.lane.handOver()
+	case !shared && b.takeOver():
+		defer b.handOver()
+	default:
 		return false
 	}
-	defer b.handOver()
 	c.state.Store(callSent)
-	b.sendBatch([]*call[I, R]{c})
+	b.sendBatch(context.Background(), []*call[I, R]{c})
 	<-c.done
+	return true
+}
+
+// takeOver makes the caller the only sender, if none is running.
+func (b *batcher[I, R]) takeOver() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.active > 0 {
+		return false
+	}
+	b.mu.active++
 	return true
 }
 
@@ -168,18 +180,21 @@ func (b *batcher[I, R]) handOver() {
 	b.mu.active--
 }
 
-func (b *batcher[I, R]) enqueue(c *call[I, R]) bool {
+func (b *batcher[I, R]) enqueue(c *call[I, R], shared bool) bool {
 	b.mu.Lock()
 	if len(b.mu.queue) >= queueMax {
 		b.mu.Unlock()
 		return false
 	}
 	b.mu.queue = append(b.mu.queue, c)
-	if b.needsSender() {
+	if !shared && b.needsSender() {
 		b.mu.active++
 		b.client.background.Go(b.run)
 	}
 	b.mu.Unlock()
+	if shared {
+		b.lane.queued()
+	}
 	return true
 }
 
@@ -192,7 +207,7 @@ func (b *batcher[I, R]) run() {
 		if batch = b.take(batch); len(batch) == 0 {
 			return
 		}
-		b.sendBatch(batch)
+		b.sendBatch(context.Background(), batch)
 		b.mu.Lock()
 		b.mu.sent -= len(batch)
 		b.mu.Unlock()
@@ -210,6 +225,10 @@ func growStack(i int) byte {
 
 func (b *batcher[I, R]) yield() int {
 	runtime.Gosched()
+	return b.waiting()
+}
+
+func (b *batcher[I, R]) waiting() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.mu.queue)
@@ -265,7 +284,7 @@ func (b *batcher[I, R]) fill(batch []*call[I, R]) []*call[I, R] {
 }
 
 // sendBatch sends one request and wakes its callers. Their contexts cannot cancel it.
-func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
+func (b *batcher[I, R]) sendBatch(parent context.Context, batch []*call[I, R]) {
 	rt := b.client.beginRoundTrip(b.op, len(batch))
 	if rt.Refused() { // the breaker opened after these calls were queued
 		for _, c := range batch {
@@ -275,7 +294,7 @@ func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
 		return
 	}
 	sentAt := time.Now()
-	bounded := deadline.At(context.Background(), sentAt.Add(roundTripTimeout(b.client.timeout, rt)))
+	bounded := deadline.At(parent, sentAt.Add(roundTripTimeout(b.client.timeout, rt)))
 	defer bounded.Cancel()
 	ctx, span := b.startSpan(bounded, batch)
 	replies, err := b.send(ctx, batch)
@@ -308,7 +327,7 @@ func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
 	if len(failed) == 0 {
 		b.observeLatency(time.Since(sentAt))
 	}
-	b.client.endRoundTrip(context.Background(), rt, breakerErr)
+	b.client.endRoundTrip(parent, rt, breakerErr)
 	b.onResults(len(batch)-len(failed), failed)
 	for _, c := range batch {
 		b.wake(c)

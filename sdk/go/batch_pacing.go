@@ -66,7 +66,13 @@ func (b *batcher[I, R]) worthSending() bool {
 func (b *batcher[I, R]) expireHold() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.mu.holding, b.mu.overdue = false, len(b.mu.queue) > 0
+	b.mu.holding = false
+	b.sendOverdue()
+}
+
+// sendOverdue has the queued calls sent, however few they are. The caller holds mu.
+func (b *batcher[I, R]) sendOverdue() {
+	b.mu.overdue = len(b.mu.queue) > 0
 	if b.mu.overdue && b.mu.active < b.senders {
 		b.mu.active++
 		b.client.background.Go(b.run)
@@ -77,4 +83,5 @@ func (b *batcher[I, R]) observeLatency(latency time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.distance.observe(latency)
+	b.far.Store(b.mu.distance.far())
 }

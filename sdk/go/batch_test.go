@@ -351,7 +351,7 @@ func TestQueueIsBounded(t *testing.T) {
 		wg.Go(func() { _, _ = c.Claim(ctx, event("first")) })
 		synctest.Wait()
 		for range queueMax {
-			if !c.claims.enqueue(&call[claimItem, *warifuv1.BatchClaimResult]{done: make(chan struct{}, 1)}) {
+			if !c.claims.enqueue(&call[claimItem, *warifuv1.BatchClaimResult]{done: make(chan struct{}, 1)}, false) {
 				t.Fatal("the queue is full too early")
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/internal/breaker"
 	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/streams"
 )
 
 const protocolVersion = 1
@@ -68,7 +69,8 @@ type Client struct {
 	hedgeDelay time.Duration
 	gate       *callGate
 	background sync.WaitGroup
-	closeIdle  func() // nil if the application owns the connections
+	closeIdle  func()             // nil if the application owns the connections
+	streams    *streams.Transport // likewise
 
 	closeOnce    sync.Once
 	closeTimeout time.Duration
@@ -105,6 +107,10 @@ func New(url string, opts ...Option) (*Client, error) {
 	c.claims.onOrphan = c.abandonOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
 	c.extends = newBatcher(c, &cfg, opExtend, c.sendExtends)
+	if c.streams != nil && cfg.adaptiveSenders {
+		c.claims.lane = newSharedLane(c)
+		c.completes.lane = c.claims.lane
+	}
 	if cfg.observe {
 		c.observer = newObserver(c, cfg.observeLog)
 	}
@@ -203,7 +209,7 @@ func (g *callGate) exit() {
 	}
 }
 
-func (g *callGate) singleCaller() bool { return g.state.Load()>>1 == 1 }
+func (g *callGate) callers() int64 { return g.state.Load() >> 1 }
 
 // close waits for the calls in flight.
 func (g *callGate) close() {

@@ -36,6 +36,7 @@ func (c *Client) newTransport(cfg *config) connect.Transport {
 		t.CloseIdleConnections()
 		liveness.ReportTimeout(h)
 	}})
+	c.streams = upgrading
 	c.closeIdle = func() {
 		upgrading.Close()
 		t.CloseIdleConnections()

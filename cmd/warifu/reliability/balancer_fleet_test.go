@@ -1,30 +1,35 @@
 package reliability_test
 
 import (
+	"crypto/rand"
 	"os"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/warifu/warifu/internal/poll"
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // serverPool is three servers on one database. None is started yet.
 type serverPool struct {
-	t         *testing.T
-	key       string
-	hosts     []*host
-	addresses []string
+	t          *testing.T
+	store, key string
+	hosts      []*host
+	addresses  []string
 }
 
 func newServerPool(t *testing.T) *serverPool {
 	t.Helper()
 	store, key := testdb.Schema(t), newCredential()
 	(&cluster{t: t, url: store}).migrate(program)
-	p := &serverPool{t: t, key: key.text}
+	p := &serverPool{t: t, store: store, key: key.text}
 	for i := range 3 {
 		p.addresses = append(p.addresses, freeAddress(t))
 		h := hostOn(t, key, store)
@@ -45,19 +50,17 @@ func shareOfThird(servers []*process, window time.Duration) float64 {
 	return third / (others + third)
 }
 
-// TestBalancerScaleOut adds a third server under load. The shipped configurations balance each
-// call. The others depend on max_connection_age, which has its default in the long form.
+// TestBalancerScaleOut adds a third server under load. The shipped configurations balance each HTTP
+// call. Streams and TCP balancers depend on max_connection_age, which has its default in the long form.
 func TestBalancerScaleOut(t *testing.T) {
 	t.Parallel()
-	const hideOffer = "http-response del-header Warifu-Stream"
-	tcp := []string{hideOffer, "", "mode http", "mode tcp"}
+	tcp := []string{"http-request set-header", "#", "mode http", "mode tcp"}
 	long := os.Getenv(soak) != ""
 	for sdk, command := range trafficCommands(t) {
 		isGo := strings.HasPrefix(sdk, "Go")
 		for name, tc := range map[string]scaleOut{
-			"haproxy": {run: long, start: startHAProxy, transport: "default"},
-			"nginx":   {run: long, start: startNginx, transport: "default"},
-			"streams": {run: isGo, start: startHAProxy, edits: []string{hideOffer, ""}, transport: "default", streams: true},
+			"haproxy": {run: long || isGo, start: startHAProxy, transport: "default", streams: sdk == "Go"},
+			"nginx":   {run: long || isGo, start: startNginx, transport: "default", streams: sdk == "Go"},
 			"tcp":     {run: long || !isGo, start: startHAProxy, edits: tcp, transport: "default", streams: isGo},
 			// The released http2Transport keeps its connection.
 			"tcp-http2": {run: long && isGo || sdk == "TypeScript", start: startHAProxy, edits: tcp, transport: "http2"},
@@ -118,6 +121,7 @@ func TestBalancerFrozenServer(t *testing.T) {
 			clients[sdk] = startTraffic(t, command, b.url, p.key, "default")
 			clients[sdk].await(100)
 		}
+		poll.Eventually(t, "the server has a stream", func() bool { return sumMetric("warifu_streams_open", victim) > 0 })
 		logThroughput(t, "before", clients, 5)
 		victim.MustSignal(t, syscall.SIGSTOP)
 		logThroughput(t, "frozen", clients, 45)
@@ -128,6 +132,60 @@ func TestBalancerFrozenServer(t *testing.T) {
 			traffic.await(300)
 		}
 	})
+}
+
+// TestBalancerDrainsStreams shuts one of two servers down under load.
+func TestBalancerDrainsStreams(t *testing.T) {
+	command := trafficCommands(t)["Go"]
+	eachBalancer(t, func(t *testing.T, start startBalancer) { //nolint:thelper // a subtest
+		p := newServerPool(t)
+		p.hosts[1].set("drain_delay", "3s")
+		stays, leaves := p.hosts[0].start(), p.hosts[1].start()
+		traffic := startTraffic(t, command, start(t, p.addresses[:2]).url, p.key, "default")
+		poll.Eventually(t, "the server has a stream", func() bool { return sumMetric("warifu_streams_open", leaves) > 0 })
+		leaves.MustSignal(t, syscall.SIGTERM)
+		poll.Eventually(t, "the server exits", leaves.Exited)
+		poll.Eventually(t, "the other server has the streams", func() bool { return sumMetric("warifu_streams_open", stays) >= 4 })
+		if traffic.await(300); traffic.failed.Load() > 0 || leaves.ExitCode() != 0 {
+			t.Errorf("%d events failed, and the server exited with %d", traffic.failed.Load(), leaves.ExitCode())
+		}
+	})
+}
+
+// TestBalancerKeepsASlowCallOnItsStream delays the database for longer than nginx lets a stream be silent.
+func TestBalancerKeepsASlowCallOnItsStream(t *testing.T) {
+	skipBalancersIfShort(t)
+	t.Parallel()
+	p := newServerPool(t)
+	p.hosts[0].set("store_lock_timeout", "4s")
+	server := p.hosts[0].start()
+	client, err := warifu.New(startNginx(t, p.addresses[:1]).url,
+		warifu.WithAPIKey(p.key), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}), warifu.WithTimeout(time.Minute))
+	noError(t, err)
+	defer func() { noError(t, client.Close()) }()
+	db, err := pgx.Connect(t.Context(), p.store)
+	noError(t, err)
+	defer func() { noError(t, db.Close(t.Context())) }()
+	claim := func() {
+		_, err := client.Claim(t.Context(), warifu.Event{Consumer: regrant, ID: rand.Text()})
+		noError(t, err)
+	}
+	poll.Eventually(t, "the client has a stream", func() bool {
+		for range 40 {
+			claim()
+		}
+		return sumMetric("warifu_streams_open", server) > 0
+	})
+	_, err = db.Exec(t.Context(), "BEGIN; LOCK TABLE claims")
+	noError(t, err)
+	var unlocking sync.WaitGroup
+	defer unlocking.Wait()
+	unlocking.Go(func() {
+		if _, err := db.Exec(t.Context(), "SELECT pg_sleep(2.7); COMMIT"); err != nil {
+			t.Error(err)
+		}
+	})
+	claim()
 }
 
 func logThroughput(t *testing.T, phase string, clients map[string]*sdkTraffic, seconds int) {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"errors"
 	"net"
 	"sync"
 	"time"
@@ -20,10 +19,13 @@ const responseBytesKept = 64 << 10
 // conn is a stream: a long-lived client connection that carries one RPC after another. One
 // goroutine reads a call, runs it and writes the response.
 type conn struct {
-	cfg  *Config
-	peer string
-	in   *bufio.Reader
-	out  bytes.Buffer
+	cfg      *Config
+	peer     string
+	balanced bool
+	expired  func() bool
+	in       *bufio.Reader
+	out      bytes.Buffer
+	partner  partner
 
 	// mu keeps the serve method from overwriting a socket deadline that the drain method has set
 	// for a shutdown.
@@ -31,6 +33,7 @@ type conn struct {
 		sync.Mutex
 		socket   net.Conn // set once, before the first call is served
 		idle     bool
+		requests int
 		draining bool
 		closing  bool
 	}
@@ -67,6 +70,7 @@ func (c *conn) setIdle(idle bool) bool {
 	timeout := c.cfg.CallTimeout
 	if idle {
 		timeout = idleTimeout
+		c.mu.requests++
 	}
 	return !c.mu.draining && c.mu.socket.SetReadDeadline(deadlineIn(timeout)) == nil
 }
@@ -87,76 +91,130 @@ func (c *conn) write(b []byte) error {
 }
 
 func (c *conn) serve(ctx context.Context) {
-	expired := c.cfg.StartLifetime()
+	defer c.partner.stop()
+	if c.balanced {
+		defer c.startPings()()
+	}
 	for c.setIdle(true) {
 		if _, err := c.in.Peek(1); err != nil || !c.setIdle(false) {
 			break
 		}
-		if expired() {
-			c.skipCall()
+		if c.expired() {
+			c.skipRequest()
 			break
 		}
-		if !c.serveCall(ctx) {
+		if !c.serveRequest(ctx) {
 			return
 		}
 	}
-	c.out.Reset()
-	stream.BeginFrame(&c.out, stream.GoAway)
-	_ = c.write(c.out.Bytes()) // the client may have closed the stream
+	_ = c.write(emptyFrame(stream.GoAway)) // the client may have closed the stream
 }
 
-// skipCall reads a call without running it. Closing a socket with unread data resets it, and the
-// client could then miss the GoAway frame that tells it to resend the call.
-func (c *conn) skipCall() {
-	if _, _, size, err := c.readHeader(&connect.Header{}); err == nil {
-		_, _ = c.in.Discard(size) // the stream ends either way
+func emptyFrame(kind stream.Kind) []byte {
+	var b bytes.Buffer
+	stream.BeginFrame(&b, kind)
+	return b.Bytes()
+}
+
+// startPings sends a Ping at each interval in which one request has been running throughout.
+func (c *conn) startPings() (stop func()) {
+	var pinging sync.WaitGroup
+	done := make(chan struct{})
+	pinging.Go(func() {
+		ticker := time.NewTicker(pingInterval)
+		defer ticker.Stop()
+		for last := 0; ; {
+			select {
+			case <-done:
+				return
+			case <-ticker.C:
+			}
+			c.mu.Lock()
+			slow := !c.mu.idle && c.mu.requests == last
+			last = c.mu.requests
+			c.mu.Unlock()
+			if slow && c.write(emptyFrame(stream.Ping)) != nil {
+				return
+			}
+		}
+	})
+	return func() {
+		close(done)
+		pinging.Wait()
 	}
 }
 
-// serveCall serves one call, and reports whether the stream can carry another. A failed call ends
-// the stream. The client then falls back to ordinary HTTP requests, on which rate limits are
-// cheaper to enforce.
-func (c *conn) serveCall(ctx context.Context) bool {
-	info := &connect.CallInfo{PeerAddr: c.peer, Protocol: connect.ProtocolNameConnect, Codec: connect.CodecNameProto}
-	procedure, timeout, size, err := c.readHeader(info.RequestHeader())
+// skipRequest reads a request without running it. Closing a socket with unread data resets it, and
+// the client could then miss the GoAway frame that tells it to resend the request.
+func (c *conn) skipRequest() {
+	if _, last, err := c.readRequest(); err == nil {
+		_, _ = c.in.Discard(last.unread) // the stream ends either way
+	}
+}
+
+// serveRequest serves one call or a pair, and reports whether the stream can carry more. A failed
+// call ends the stream. The client then falls back to ordinary HTTP requests, on which rate limits
+// are cheaper to enforce.
+func (c *conn) serveRequest(ctx context.Context) bool {
+	first, last, err := c.readRequest()
 	if err != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	c.out.Reset()
-	rpc := &call{ctx: ctx, conn: c, info: info, unread: size}
-	if stream.Carries(procedure) {
-		err = c.cfg.Dispatcher.Call(ctx, procedure, info, rpc)
-	} else {
-		err = connect.NewError(connect.CodeUnimplemented, "this method is not available on a stream")
+	if first != nil {
+		c.partner.start(ctx, first)
 	}
-	if err != nil {
-		c.fail(err, rpc.unread)
+	ok := last.run(ctx)
+	if first != nil {
+		ok = c.partner.wait() && ok
+		c.out.Write(first.out.Bytes())
+	}
+	// Closing a socket with unread data resets it and can discard the response.
+	if _, err := c.in.Discard(last.unread); err != nil {
 		return false
 	}
 	err = c.write(c.out.Bytes())
-	if c.out.Cap() > responseBytesKept {
-		c.out = bytes.Buffer{}
+	for _, b := range []*bytes.Buffer{&c.out, &c.partner.out} {
+		if b.Cap() > responseBytesKept {
+			*b = bytes.Buffer{}
+		}
 	}
-	return err == nil
+	return ok && err == nil
 }
 
-// readHeader reads a call's Header frame and the prefix of its Message frame. It returns the size
-// of the message, which is still unread.
-func (c *conn) readHeader(header *connect.Header) (procedure string, timeout time.Duration, size int, err error) {
-	if size, err = c.expect(stream.Header, c.cfg.HeaderBytesMax); err != nil {
-		return "", 0, 0, err
+// readRequest reads a request up to its last message. The first result is nil unless it is a pair.
+func (c *conn) readRequest() (first, last *call, err error) {
+	if prefix, _ := c.in.Peek(1); stream.Kind(prefix[0]) == stream.Pair { // the serve method has waited for this byte
+		if _, err := c.expect(stream.Pair, 0); err != nil {
+			return nil, nil, err
+		}
+		if first, err = c.readHeader(&c.partner.out, stream.PairBytesMax); err != nil {
+			return nil, nil, err
+		}
+		if err := first.buffer(&c.partner.message); err != nil {
+			return nil, nil, err
+		}
+	}
+	last, err = c.readHeader(&c.out, c.cfg.MessageBytesMax)
+	return first, last, err
+}
+
+// readHeader reads a call's Header frame and the prefix of its Message frame.
+func (c *conn) readHeader(out *bytes.Buffer, messageBytesMax int) (*call, error) {
+	size, err := c.expect(stream.Header, c.cfg.HeaderBytesMax)
+	if err != nil {
+		return nil, err
 	}
 	payload, err := stream.ReadPayload(c.in, size)
 	if err != nil {
-		return "", 0, 0, err
+		return nil, err
 	}
-	if procedure, timeout, err = stream.ParseHeader(payload, c.cfg.CallTimeout, header); err != nil {
-		return "", 0, 0, err
+	rpc := &call{cfg: c.cfg, in: c.in, out: out}
+	rpc.info.PeerAddr, rpc.info.Protocol, rpc.info.Codec = c.peer, connect.ProtocolNameConnect, connect.CodecNameProto
+	if rpc.procedure, rpc.timeout, err = stream.ParseHeader(payload, c.cfg.CallTimeout, rpc.info.RequestHeader()); err != nil {
+		return nil, err
 	}
-	size, err = c.expect(stream.Message, c.cfg.MessageBytesMax)
-	return procedure, timeout, size, err
+	rpc.unread, err = c.expect(stream.Message, messageBytesMax)
+	return rpc, err
 }
 
 func (c *conn) expect(want stream.Kind, sizeMax int) (size int, err error) {
@@ -165,60 +223,4 @@ func (c *conn) expect(want stream.Kind, sizeMax int) (size int, err error) {
 		err = stream.ErrMalformed
 	}
 	return size, err
-}
-
-// fail sends an error. It skips the unread part of the request first, because
-// closing a socket with unread data resets it and can discard the response.
-func (c *conn) fail(cause error, unread int) {
-	public, ok := errors.AsType[*connect.Error](cause)
-	if !ok {
-		public = connect.NewError(connect.CodeUnknown, "")
-	}
-	payload, err := stream.MarshalError(public)
-	if err != nil {
-		return
-	}
-	if _, err := c.in.Discard(unread); err != nil {
-		return
-	}
-	c.out.Reset()
-	frame := stream.BeginFrame(&c.out, stream.Error)
-	c.out.Write(payload)
-	stream.EndFrame(&c.out, frame)
-	_ = c.write(c.out.Bytes()) // the stream ends either way
-}
-
-// call implements connect.ServerStream for one unary call. It reads the message only
-// on Receive, so that the interceptors can refuse a call before it takes memory.
-type call struct {
-	ctx    context.Context //nolint:containedctx // ServerStream's methods have no context parameter
-	conn   *conn
-	info   *connect.CallInfo
-	unread int
-}
-
-func (c *call) Receive(msg any) error {
-	size := c.unread
-	c.unread = 0
-	payload, err := stream.ReadPayload(c.conn.in, size)
-	if err != nil {
-		return connect.NewError(connect.CodeCanceled, "the request is incomplete").WithCause(err)
-	}
-	c.info.ReceiveStats.Size = size
-	if err := c.conn.cfg.Codec.UnmarshalRead(c.ctx, bytes.NewBuffer(payload), msg); err != nil {
-		return connect.NewError(connect.CodeInvalidArgument, "cannot decode the request").WithCause(err)
-	}
-	return nil
-}
-
-func (*call) SendHeaders() error { return nil }
-
-func (c *call) Send(msg any) error {
-	out := &c.conn.out
-	frame := stream.BeginFrame(out, stream.Message)
-	if err := c.conn.cfg.Codec.MarshalWrite(c.ctx, out, msg); err != nil {
-		return err
-	}
-	stream.EndFrame(out, frame)
-	return nil
 }

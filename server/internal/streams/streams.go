@@ -22,7 +22,9 @@ const (
 	// idleTimeout is longer than the SDK's, so that the client normally closes an idle stream.
 	idleTimeout = 5 * time.Second
 	// closeTimeout is how long Close lets a slow client send or read one message.
-	closeTimeout    = time.Second
+	closeTimeout = time.Second
+	// pingInterval lets a balancer tell a slow call from a frozen server. See deploy/balancers.
+	pingInterval    = 250 * time.Millisecond
 	readBufferBytes = 16 << 10 // small, because each of many clients keeps several streams
 )
 
@@ -35,7 +37,7 @@ type Config struct {
 	CallTimeout     time.Duration
 	// StartLifetime is called for each new stream. Its result reports whether the stream is too old
 	// for another call.
-	StartLifetime func() (expired func() bool)
+	StartLifetime func(balanced bool) (expired func() bool)
 }
 
 // Server accepts and tracks streams, which http.Server forgets once they are upgraded.
@@ -73,15 +75,27 @@ func (s *Server) Handler(next http.Handler) http.Handler {
 	})
 }
 
-const switchingProtocols = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + stream.Protocol + "\r\n\r\n"
+// switchingProtocols returns the response that accepts an upgrade.
+func switchingProtocols(pairs, balanced bool) []byte {
+	response := "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + stream.Protocol + "\r\n"
+	switch {
+	case balanced:
+		response += stream.FeaturesHeader + ": " + stream.Features + "\r\n"
+	case pairs:
+		response += stream.FeaturesHeader + ": " + stream.FeaturesDirect + "\r\n"
+	}
+	return []byte(response + "\r\n")
+}
 
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodGet || r.Header.Get("Upgrade") != stream.Protocol || r.Header.Get("Connection") != stream.Connection {
-		http.Error(w, "streams require a direct HTTP/1.1 connection from the Go SDK", http.StatusBadRequest)
+	connection, features := r.Header.Get("Connection"), r.Header.Get(stream.FeaturesHeader) == stream.Features
+	balanced := features && connection == stream.ConnectionBalanced
+	if r.Method != http.MethodGet || r.Header.Get("Upgrade") != stream.Protocol || connection != stream.Connection && !balanced {
+		http.Error(w, "streams require the Go SDK, and a direct HTTP/1.1 connection or a balancer that is configured for them", http.StatusBadRequest)
 		return
 	}
-	c := &conn{cfg: &s.cfg, peer: r.RemoteAddr}
-	if !s.add(c) {
+	c := &conn{cfg: &s.cfg, peer: r.RemoteAddr, balanced: balanced, expired: s.cfg.StartLifetime(balanced)}
+	if c.expired() || !s.add(c) {
 		http.Error(w, "the server accepts no more streams", http.StatusServiceUnavailable)
 		return
 	}
@@ -95,7 +109,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	}
 	defer socket.Close() //nolint:errcheck // the client resends any call that got no response
 	c.attach(socket, bufio.NewReaderSize(socket, readBufferBytes))
-	if c.write([]byte(switchingProtocols)) == nil {
+	if c.write(switchingProtocols(features, balanced)) == nil {
 		// AllowInline lets store calls run on this goroutine, where they may outlast their
 		// deadline. That is safe, because the client enforces the deadline itself.
 		c.serve(storage.AllowInline(context.WithoutCancel(r.Context())))

@@ -30,33 +30,61 @@ type conn struct {
 	in     *bufio.Reader
 	out    bytes.Buffer
 	used   time.Time
+
+	pairs    bool // the server accepts pairs
+	balanced bool // a balancer chose the server
 }
 
 func (c *conn) close() { _ = c.body.Close() } // no call is in flight, so the error does not matter
 
-// call sends one request and reads its response. An error leaves the connection unusable.
-func (c *conn) call(ctx context.Context, codec connect.Codec, procedure string, header *connect.Header, request, response any) error {
-	deadline, _ := ctx.Deadline()
+// roundTrip sends one call and reads its response. An error leaves the connection unusable.
+func (c *conn) roundTrip(rpc *call, response any) error {
 	c.out.Reset()
-	frame := stream.BeginFrame(&c.out, stream.Header)
-	c.out.Write(stream.AppendHeader(c.out.AvailableBuffer(), procedure, time.Until(deadline), header))
-	stream.EndFrame(&c.out, frame)
-	frame = stream.BeginFrame(&c.out, stream.Message)
-	if codec.MarshalWrite(ctx, &c.out, request) != nil || c.socket.SetDeadline(deadline) != nil {
+	if _, ok := c.encode(rpc); !ok {
 		return errNotStarted
 	}
-	stream.EndFrame(&c.out, frame)
-	if n, err := c.body.Write(c.out.Bytes()); err != nil {
-		if n < c.out.Len() && !errors.Is(err, os.ErrDeadlineExceeded) {
-			return errNotStarted // the server runs only whole requests
-		}
-		return networkError(err)
+	if err := c.flush(rpc.ctx, c.out.Len()); err != nil {
+		return err
 	}
-	return c.receive(ctx, codec, response)
+	return c.receive(rpc, response)
 }
 
-func (c *conn) receive(ctx context.Context, codec connect.Codec, response any) error {
+// encode appends a call to the output, and returns the size of its message. A failure appends nothing.
+func (c *conn) encode(rpc *call) (size int, ok bool) {
+	deadline, _ := rpc.ctx.Deadline()
+	start := stream.BeginFrame(&c.out, stream.Header)
+	c.out.Write(stream.AppendHeader(c.out.AvailableBuffer(), rpc.spec.Procedure, time.Until(deadline), rpc.info.RequestHeader()))
+	stream.EndFrame(&c.out, start)
+	frame := stream.BeginFrame(&c.out, stream.Message)
+	size = c.out.Len()
+	if rpc.transport.cfg.Codec.MarshalWrite(rpc.ctx, &c.out, rpc.request) != nil {
+		c.out.Truncate(start)
+		return 0, false
+	}
+	stream.EndFrame(&c.out, frame)
+	return c.out.Len() - size, true
+}
+
+// flush writes the output. The server starts no call before it has the given number of bytes.
+func (c *conn) flush(ctx context.Context, startsAt int) error {
+	if deadline, _ := ctx.Deadline(); c.socket.SetDeadline(deadline) != nil {
+		return errNotStarted
+	}
+	n, err := c.body.Write(c.out.Bytes())
+	switch {
+	case err == nil:
+		return nil
+	case n < startsAt && !errors.Is(err, os.ErrDeadlineExceeded):
+		return errNotStarted
+	}
+	return networkError(err)
+}
+
+func (c *conn) receive(rpc *call, response any) error {
 	kind, size, err := stream.ReadPrefix(c.in, responseBytesMax)
+	for err == nil && kind == stream.Ping && size == 0 { // the socket's deadline bounds this
+		kind, size, err = stream.ReadPrefix(c.in, responseBytesMax)
+	}
 	if err != nil {
 		return networkError(err)
 	}
@@ -68,7 +96,7 @@ func (c *conn) receive(ctx context.Context, codec connect.Codec, response any) e
 	case stream.GoAway:
 		return errNotStarted
 	case stream.Message:
-		if err = codec.UnmarshalRead(ctx, bytes.NewBuffer(payload), response); err == nil {
+		if err = rpc.transport.cfg.Codec.UnmarshalRead(rpc.ctx, bytes.NewBuffer(payload), response); err == nil {
 			return nil
 		}
 	case stream.Error:
@@ -80,6 +108,12 @@ func (c *conn) receive(ctx context.Context, codec connect.Codec, response any) e
 		err = stream.ErrMalformed
 	}
 	return connect.NewError(connect.CodeUnknown, "cannot decode the response").WithCause(err)
+}
+
+// fromServer reports whether err came in an Error frame.
+func fromServer(err error) bool {
+	e, ok := errors.AsType[*connect.Error](err)
+	return ok && e.IsRemote()
 }
 
 // networkError gives err the code that the HTTP transport uses for the same failure.

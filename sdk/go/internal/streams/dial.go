@@ -47,17 +47,22 @@ func (d *dialer) dial(ctx context.Context) (*conn, error) {
 	}
 	request.Header.Set("Connection", stream.Connection)
 	request.Header.Set("Upgrade", stream.Protocol)
+	request.Header.Set(stream.FeaturesHeader, stream.Features)
 	response, err := d.http.RoundTrip(request)
 	if err != nil {
 		return nil, err
 	}
 	body, upgraded := response.Body.(io.ReadWriteCloser)
 	if upgraded && socket != nil && response.Header.Get("Upgrade") == stream.Protocol {
-		return &conn{socket: socket, body: body, in: bufio.NewReaderSize(body, readBufferBytes)}, nil
+		features := response.Header.Get(stream.FeaturesHeader)
+		return &conn{
+			socket: socket, body: body, in: bufio.NewReaderSize(body, readBufferBytes),
+			pairs: features == stream.Features || features == stream.FeaturesDirect, balanced: features == stream.Features,
+		}, nil
 	}
 	err = errRefused
-	if response.StatusCode == http.StatusServiceUnavailable {
-		err = fmt.Errorf("upgrade: %s", response.Status) // the server is full or restarting
+	if response.StatusCode >= http.StatusBadGateway {
+		err = fmt.Errorf("upgrade: %s", response.Status) // the server is full, restarting or out of its balancer's reach
 	}
 	return nil, errors.Join(err, response.Body.Close())
 }

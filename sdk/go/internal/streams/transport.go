@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -24,6 +25,8 @@ const (
 	// finds out only when it sends the next call on it.
 	idleTimeout = time.Second
 	dialTimeout = 5 * time.Second
+	// replaceTimeout covers the time after which the shipped nginx gives an upgrade to another server.
+	replaceTimeout = 2500 * time.Millisecond
 	// After a failed upgrade the client stays on HTTP for this long.
 	redialAfterError   = 5 * time.Second
 	redialAfterRefusal = 5 * time.Minute
@@ -48,16 +51,20 @@ type Transport struct {
 	cancel  context.CancelFunc
 	closing context.Context //nolint:containedctx // ends dials on Close
 	dials   sync.WaitGroup
+	pairs   atomic.Bool
 
 	mu struct {
 		sync.Mutex
-		idle    []*conn // the most recently used is last
-		reaper  *time.Timer
-		calls   int // successful calls in the current busyWindow
-		window  time.Time
-		dialing bool
-		redial  time.Time
-		closed  bool
+		idle      []*conn // the most recently used is last
+		open      int     // streams, idle or not
+		reaper    *time.Timer
+		calls     int  // successful calls in the current busyWindow
+		wasBusy   bool // the previous window had busyCalls
+		window    time.Time
+		dialing   chan struct{} // closed when the dial ends; nil if there is none
+		replacing bool          // calls wait for that dial
+		redial    time.Time
+		closed    bool
 	}
 }
 
@@ -94,6 +101,7 @@ type call struct {
 	ctx       context.Context //nolint:containedctx // ClientStream's methods take no context
 	transport *Transport
 	spec      connect.Spec
+	info      *connect.CallInfo
 	request   any
 }
 
@@ -108,30 +116,94 @@ func (c *call) Send(request any) error {
 
 func (c *call) Receive(response any) error {
 	t := c.transport
-	info, _ := connect.CallInfoForClientContext(c.ctx)
-	if conn := t.take(); conn != nil {
-		err := conn.call(c.ctx, t.cfg.Codec, c.spec.Procedure, info.RequestHeader(), c.request, response)
-		if err == nil {
-			t.put(conn)
-			return nil
-		}
-		conn.close()
-		t.failed()
-		if errors.Is(err, context.DeadlineExceeded) {
-			t.cfg.OnTimeout()
-		}
-		if !errors.Is(err, errNotStarted) {
-			return err
-		}
+	c.info, _ = connect.CallInfoForClientContext(c.ctx)
+	if err := c.onStream(response); !errors.Is(err, errNotStarted) {
+		return err
 	}
 	if err := c.overHTTP(response); err != nil {
 		t.failed()
 		return err
 	}
-	if info.ResponseHeader().Get(stream.OfferHeader) == stream.Protocol {
+	if c.info.ResponseHeader().Get(stream.OfferHeader) == stream.Protocol {
 		t.offered()
 	}
 	return nil
+}
+
+func (c *call) onStream(response any) (err error) {
+	t := c.transport
+	p, _ := c.ctx.Value(pairKey{}).(*pair)
+	if p != nil && p.state == pairOpen {
+		return p.sendSecond(c, response)
+	}
+	conn := t.take()
+	if conn == nil || !conn.pairs {
+		p.split()
+	}
+	if conn == nil {
+		if conn = t.awaitReplacement(c.ctx); conn == nil {
+			return errNotStarted
+		}
+	}
+	var reusable bool
+	if p != nil && p.state == pairNew {
+		reusable, err = p.sendFirst(conn, c, response)
+	} else {
+		err = conn.roundTrip(c, response)
+		reusable = err == nil
+	}
+	if reusable {
+		t.put(conn)
+	} else {
+		t.discard(conn, err)
+	}
+	return err
+}
+
+// discard closes a stream whose latest call ended with err.
+func (t *Transport) discard(c *conn, err error) {
+	t.mu.Lock()
+	t.close(c)
+	t.closeIdle(time.Now())
+	t.mu.Unlock()
+	if errors.Is(err, errNotStarted) { // most often the stream is just old, and the client is as busy as before
+		return
+	}
+	t.failed()
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		t.cfg.OnTimeout()
+	case c.balanced && connect.CodeOf(err) == connect.CodeUnavailable && !fromServer(err):
+		t.replace()
+	}
+}
+
+// replace opens a stream after a balancer has cut one off. nginx does that to a frozen server, but
+// would still give it the retries. It marks the server as down only when a request times out, and it
+// can pass an upgrade on to another server, unlike a call.
+func (t *Transport) replace() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.startDial()
+	t.mu.replacing = t.mu.dialing != nil
+}
+
+// awaitReplacement waits for the stream that replace opens, for at most half of the call's time.
+func (t *Transport) awaitReplacement(ctx context.Context) *conn {
+	t.mu.Lock()
+	dialing, replacing := t.mu.dialing, t.mu.replacing
+	t.mu.Unlock()
+	if !replacing {
+		return nil
+	}
+	deadline, _ := ctx.Deadline()
+	timer := time.NewTimer(min(replaceTimeout, time.Until(deadline)/2))
+	defer timer.Stop()
+	select {
+	case <-dialing:
+	case <-timer.C:
+	}
+	return t.take()
 }
 
 func (c *call) overHTTP(response any) (err error) {
@@ -152,6 +224,7 @@ func (c *call) overHTTP(response any) (err error) {
 func (t *Transport) take() *conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.closeIdle(time.Now().Add(-idleTimeout)) // the reaper is late if the process was paused
 	last := len(t.mu.idle) - 1
 	if last < 0 {
 		return nil
@@ -165,10 +238,11 @@ func (t *Transport) put(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.mu.closed {
-		c.close()
+		t.close(c)
 		return
 	}
 	c.used = time.Now()
+	t.pairs.Store(c.pairs)
 	t.countCall(c.used)
 	t.mu.idle = append(t.mu.idle, c)
 	if t.mu.reaper == nil {
@@ -191,8 +265,16 @@ func (t *Transport) reap() {
 // closeIdle closes the idle streams that were not used after the cutoff. The caller holds mu.
 func (t *Transport) closeIdle(cutoff time.Time) {
 	for len(t.mu.idle) > 0 && !t.mu.idle[0].used.After(cutoff) {
-		t.mu.idle[0].close()
+		t.close(t.mu.idle[0])
 		t.mu.idle[0], t.mu.idle = nil, t.mu.idle[1:]
+	}
+}
+
+// close closes a stream. The caller holds mu.
+func (t *Transport) close(c *conn) {
+	c.close()
+	if t.mu.open--; t.mu.open == 0 {
+		t.pairs.Store(false)
 	}
 }
 
@@ -202,7 +284,7 @@ func (t *Transport) failed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closeIdle(time.Now())
-	t.mu.calls = 0
+	t.mu.calls, t.mu.wasBusy = 0, false
 }
 
 // offered counts an HTTP call whose response offered an upgrade, and opens a stream if the client
@@ -212,16 +294,23 @@ func (t *Transport) offered() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.countCall(now)
-	if t.mu.calls < busyCalls || t.mu.dialing || t.mu.closed || now.Before(t.mu.redial) {
-		return
+	if (t.mu.wasBusy || t.mu.calls >= busyCalls) && !now.Before(t.mu.redial) {
+		t.startDial()
 	}
-	t.mu.dialing = true
-	t.dials.Go(t.dial)
+}
+
+// startDial opens a stream in the background, unless one is being opened. The caller holds mu.
+func (t *Transport) startDial() {
+	if t.mu.dialing == nil && !t.mu.closed {
+		t.mu.dialing = make(chan struct{})
+		t.dials.Go(t.dial)
+	}
 }
 
 // countCall counts a successful call, over HTTP or a stream. The caller holds mu.
 func (t *Transport) countCall(now time.Time) {
-	if now.Sub(t.mu.window) > busyWindow {
+	if age := now.Sub(t.mu.window); age > busyWindow {
+		t.mu.wasBusy = t.mu.calls >= busyCalls && age < 2*busyWindow
 		t.mu.window, t.mu.calls = now, 0
 	}
 	t.mu.calls++
@@ -234,6 +323,9 @@ func (t *Transport) dial() {
 	var pause time.Duration
 	switch {
 	case err == nil:
+		t.mu.Lock()
+		t.mu.open++
+		t.mu.Unlock()
 		t.put(c)
 	case errors.Is(err, errRefused):
 		pause = redialAfterRefusal
@@ -242,5 +334,6 @@ func (t *Transport) dial() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.mu.dialing, t.mu.redial = false, time.Now().Add(pause)
+	close(t.mu.dialing)
+	t.mu.dialing, t.mu.replacing, t.mu.redial = nil, false, time.Now().Add(pause)
 }

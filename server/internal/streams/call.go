@@ -1,0 +1,127 @@
+package streams
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/warifu/warifu/api/stream"
+	"github.com/warifu/warifu/internal/deadline"
+)
+
+// call implements connect.ServerStream for one unary call. It reads the message only
+// on Receive, so that the interceptors can refuse a call before it takes memory.
+type call struct {
+	ctx       context.Context //nolint:containedctx // ServerStream's methods have no context parameter
+	cfg       *Config
+	info      connect.CallInfo
+	procedure string
+	timeout   time.Duration
+
+	in      *bufio.Reader // nil once the message is buffered
+	unread  int
+	message []byte
+	out     *bytes.Buffer
+}
+
+// buffer reads the message in advance, and reuses the given memory.
+func (c *call) buffer(memory *[]byte) error {
+	payload, err := stream.ReadPayload(c.in, c.unread)
+	*memory = append((*memory)[:0], payload...)
+	c.in, c.unread, c.message = nil, 0, *memory
+	return err
+}
+
+// run leaves the response in c.out, and reports whether the call succeeded.
+func (c *call) run(ctx context.Context) bool {
+	bounded := deadline.At(ctx, deadlineIn(c.timeout))
+	defer bounded.Cancel()
+	c.ctx = bounded
+	c.out.Reset()
+	var err error
+	if stream.Carries(c.procedure) {
+		err = c.cfg.Dispatcher.Call(bounded, c.procedure, &c.info, c)
+	} else {
+		err = connect.NewError(connect.CodeUnimplemented, "this method is not available on a stream")
+	}
+	if err != nil {
+		c.fail(err)
+	}
+	return err == nil
+}
+
+func (c *call) fail(cause error) {
+	public, ok := errors.AsType[*connect.Error](cause)
+	if !ok {
+		public = connect.NewError(connect.CodeUnknown, "")
+	}
+	payload, err := stream.MarshalError(public)
+	if err != nil {
+		payload = []byte{0xff} // malformed, so the client learns only that the outcome is unknown
+	}
+	c.out.Reset()
+	frame := stream.BeginFrame(c.out, stream.Error)
+	c.out.Write(payload)
+	stream.EndFrame(c.out, frame)
+}
+
+func (c *call) Receive(msg any) (err error) {
+	if c.in != nil {
+		size := c.unread
+		c.unread = 0
+		if c.message, err = stream.ReadPayload(c.in, size); err != nil {
+			return connect.NewError(connect.CodeCanceled, "the request is incomplete").WithCause(err)
+		}
+	}
+	c.info.ReceiveStats.Size = len(c.message)
+	if err := c.cfg.Codec.UnmarshalRead(c.ctx, bytes.NewBuffer(c.message), msg); err != nil {
+		return connect.NewError(connect.CodeInvalidArgument, "cannot decode the request").WithCause(err)
+	}
+	return nil
+}
+
+func (*call) SendHeaders() error { return nil }
+
+func (c *call) Send(msg any) error {
+	frame := stream.BeginFrame(c.out, stream.Message)
+	if err := c.cfg.Codec.MarshalWrite(c.ctx, c.out, msg); err != nil {
+		return err
+	}
+	stream.EndFrame(c.out, frame)
+	return nil
+}
+
+// partner runs the first call of each pair. Its goroutine lasts as long as the stream, because a new
+// one would have to grow its stack for every call.
+type partner struct {
+	calls   chan *call
+	results chan bool // closed when the goroutine ends
+	message []byte
+	out     bytes.Buffer
+}
+
+func (p *partner) start(ctx context.Context, c *call) {
+	if p.calls == nil {
+		p.calls, p.results = make(chan *call, 1), make(chan bool, 1)
+		go func() {
+			defer close(p.results)
+			for c := range p.calls {
+				p.results <- c.run(ctx)
+			}
+		}()
+	}
+	p.calls <- c
+}
+
+func (p *partner) wait() bool { return <-p.results }
+
+func (p *partner) stop() {
+	if p.calls != nil {
+		close(p.calls)
+		p.wait()
+	}
+}

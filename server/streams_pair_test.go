@@ -1,0 +1,330 @@
+package server_test
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/proto"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/api/stream"
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/server"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+// rawStream sends frames of the test's choice.
+type rawStream struct {
+	*streamRig
+	socket net.Conn
+	in     *bufio.Reader
+}
+
+func (r *streamRig) upgrade(connection, features string) (s *rawStream, status int) {
+	r.t.Helper()
+	socket, err := net.Dial("tcp", strings.TrimPrefix(r.url, "http://"))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(func() { _ = socket.Close() })
+	_, _ = fmt.Fprintf(socket, "GET %s HTTP/1.1\r\nHost: x\r\nConnection: %s\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
+		stream.Path, connection, stream.Protocol, stream.FeaturesHeader, features)
+	s = &rawStream{r, socket, bufio.NewReader(socket)}
+	response, err := http.ReadResponse(s.in, nil)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	_ = response.Body.Close()
+	return s, response.StatusCode
+}
+
+// claim sends one call for each event, as a pair if there are two. "" is an invalid call.
+func (s *rawStream) claim(events ...string) {
+	var b bytes.Buffer
+	frame := func(kind stream.Kind, payload []byte) {
+		start := stream.BeginFrame(&b, kind)
+		b.Write(payload)
+		stream.EndFrame(&b, start)
+	}
+	if len(events) == 2 {
+		frame(stream.Pair, nil)
+	}
+	var h connect.Header
+	h.Set("Authorization", "Bearer "+s.keys["shop"])
+	for _, event := range events {
+		batch := &warifuv1.BatchClaimRequest{}
+		if event != "" {
+			batch.Items = []*warifuv1.ClaimRequest{request(event, attemptA)}
+		}
+		message, _ := proto.Marshal(batch)
+		frame(stream.Header, stream.AppendHeader(nil, warifuv1connect.ClaimServiceBatchClaimProcedure, time.Minute, &h))
+		frame(stream.Message, message)
+	}
+	_, _ = s.socket.Write(b.Bytes()) // the responses show a failure
+}
+
+// next describes the next frame: an event ID, an error code, a kind or the end.
+func (s *rawStream) next() string {
+	kind, size, err := stream.ReadPrefix(s.in, 1<<20)
+	if err != nil {
+		return "end"
+	}
+	payload, _ := stream.ReadPayload(s.in, size)
+	var response warifuv1.BatchClaimResponse
+	if kind == stream.Message && proto.Unmarshal(payload, &response) == nil {
+		return response.GetResults()[0].GetClaim().GetEventId()
+	}
+	if e, err := stream.UnmarshalError(payload); kind == stream.Error && err == nil {
+		return e.Code().String()
+	}
+	return map[stream.Kind]string{stream.GoAway: "go away", stream.Ping: "ping"}[kind]
+}
+
+func (s *rawStream) expect(frames ...string) {
+	s.t.Helper()
+	for _, want := range frames {
+		got := s.next()
+		for got == "ping" && want != "ping" {
+			got = s.next()
+		}
+		if got != want {
+			s.t.Fatalf("got %q, want %q of %q", got, want, frames)
+		}
+	}
+}
+
+func TestPairGetsBothResponses(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct{ events, want []string }{
+		"both succeed":     {[]string{"a", "b"}, []string{"b", "a", "c"}},
+		"the first fails":  {[]string{"", "b"}, []string{"b", "invalid_argument", "end"}},
+		"the second fails": {[]string{"a", ""}, []string{"invalid_argument", "a", "end"}},
+		"first too large":  {[]string{strings.Repeat("a", stream.PairBytesMax), "b"}, []string{"end", "end", "end"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _ := setupStreams(t, true).upgrade(stream.Connection, stream.Features)
+			s.claim(tc.events...)
+			s.expect(tc.want[:2]...)
+			s.claim("c")
+			s.expect(tc.want[2])
+		})
+	}
+}
+
+func TestBalancedStreamNeedsAClientThatKnowsPings(t *testing.T) {
+	t.Parallel()
+	if _, status := setupStreams(t, true).upgrade(stream.ConnectionBalanced, ""); status != http.StatusBadRequest {
+		t.Errorf("status %d", status)
+	}
+}
+
+func TestBalancedStreamGetsPingsDuringASlowCall(t *testing.T) {
+	t.Parallel()
+	r := setupStreams(t, true)
+	s, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
+	slow := make(chan struct{})
+	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+		return storagetest.Fault{Then: func() { <-slow }}
+	})
+	s.claim("a")
+	got := []string{s.next(), s.next()}
+	close(slow)
+	if s.expect("a"); got[0] != "ping" || got[1] != "ping" {
+		t.Errorf("got %q during the call", got)
+	}
+}
+
+func TestBalancedStreamEndsWithoutAConnectionAge(t *testing.T) {
+	t.Parallel()
+	var later atomic.Int64
+	r := setupStreams(t, true, func(c *server.Config) {
+		clock := c.Clock
+		c.ConnectionAgeMax, c.Clock = 0, func() time.Time { return clock().Add(time.Duration(later.Load())) }
+	})
+	direct, _ := r.upgrade(stream.Connection, stream.Features)
+	balanced, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
+	later.Store(int64(time.Minute))
+	r.failing(func(_ context.Context, call storagetest.Call) storagetest.Fault {
+		t.Errorf("a declined call reached the store: %+v", call)
+		return storagetest.Fault{}
+	})
+	balanced.claim("a", "b")
+	balanced.expect("go away", "end")
+	r.failing(nil)
+	direct.claim("a")
+	direct.expect("a")
+}
+
+// tap forwards connections, and counts the pairs that clients send. It can cut a pair's response off.
+type tap struct {
+	pairs    atomic.Int64
+	cut      atomic.Bool
+	balanced bool // rewrite upgrade requests as the shipped balancers do
+}
+
+func (p *tap) start(t *testing.T, url string) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var forwarding sync.WaitGroup
+	t.Cleanup(func() {
+		_ = listener.Close()
+		forwarding.Wait()
+	})
+	forwarding.Go(func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			upstream, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			forwarding.Go(func() {
+				_, _ = io.Copy(client, upstream)
+				_ = client.Close()
+			})
+			forwarding.Go(func() { p.forward(client, upstream) })
+		}
+	})
+	return "http://" + listener.Addr().String()
+}
+
+func (p *tap) forward(client, upstream net.Conn) {
+	defer func() { _ = upstream.Close() }()
+	for buffer := make([]byte, 1<<20); ; {
+		n, err := client.Read(buffer)
+		if bytes.HasPrefix(buffer[:n], []byte{byte(stream.Pair), 0, 0, 0, 0}) {
+			if p.pairs.Add(1); p.cut.CompareAndSwap(true, false) {
+				_ = client.Close()
+			}
+		}
+		data := buffer[:n]
+		if p.balanced {
+			data = bytes.Replace(data, []byte(stream.Connection), []byte(stream.ConnectionBalanced), 1)
+		}
+		if _, writeErr := upstream.Write(data); err != nil || writeErr != nil {
+			return
+		}
+	}
+}
+
+// untilPairs runs a few concurrent callers until the tap has seen more pairs.
+func (p *tap) untilPairs(t *testing.T, more int64, call func()) {
+	t.Helper()
+	want := p.pairs.Load() + more
+	var callers sync.WaitGroup
+	for range 4 {
+		callers.Go(func() {
+			for n := 0; n < 20_000 && p.pairs.Load() < want && !t.Failed(); n++ {
+				call()
+			}
+		})
+	}
+	if callers.Wait(); p.pairs.Load() < want {
+		t.Fatalf("%d pairs, want %d", p.pairs.Load(), want)
+	}
+}
+
+func TestSmallClientPairsClaimsWithCompletions(t *testing.T) {
+	t.Parallel()
+	r, p := setupStreams(t, true), &tap{}
+	c := r.sdk(p.start(t, r.url))
+	p.untilPairs(t, 20, func() { r.do(c, fmt.Append(nil, r.events.Load())) })
+}
+
+func TestLostPairIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	r, p := setupStreams(t, true), &tap{}
+	c := r.sdk(p.start(t, r.url))
+	var lost sync.Map
+	p.cut.Store(true)
+	p.untilPairs(t, 2, func() {
+		claim, err := c.Claim(t.Context(), r.nextEvent())
+		if err == nil {
+			err = c.Complete(t.Context(), claim.Grant, warifu.Completion{})
+		}
+		if e, ok := errors.AsType[*warifu.Error](err); ok && errors.Is(err, warifu.ErrOutcomeUnknown) {
+			lost.Store(e.Op, true)
+		} else if err != nil {
+			t.Error(err)
+		}
+	})
+	for _, op := range []string{"claim", "complete"} {
+		if _, ok := lost.Load(op); !ok {
+			t.Errorf("no %s had an unknown outcome", op)
+		}
+	}
+}
+
+// A call over HTTP could go to the frozen server that the balancer has just cut the stream off from.
+func TestCallAfterALostBalancedStreamWaitsForANewOne(t *testing.T) {
+	t.Parallel()
+	r, p := setupStreams(t, true), &tap{balanced: true}
+	c := r.sdk(p.start(t, r.url))
+	r.warm(c)
+	r.socketsMu.Lock()
+	for _, socket := range r.upgraded {
+		_ = socket.Close()
+	}
+	r.socketsMu.Unlock()
+	before := r.batches.Load()
+	if _, err := c.Claim(t.Context(), r.nextEvent()); !errors.Is(err, warifu.ErrOutcomeUnknown) {
+		t.Fatalf("on the lost stream: %v", err)
+	}
+	if _, err := c.Claim(t.Context(), r.nextEvent()); err != nil || r.batches.Load() != before {
+		t.Errorf("%d calls used HTTP; error %v", r.batches.Load()-before, err)
+	}
+}
+
+func TestStuckClaimDoesNotHoldBackACompletion(t *testing.T) {
+	t.Parallel()
+	r := setupStreams(t, true)
+	c := r.sdk(r.url, warifu.WithTimeout(time.Minute))
+	r.warm(c)
+	granted, err := c.Claim(t.Context(), r.nextEvent())
+	if err != nil {
+		t.Fatal(err)
+	}
+	stuck, completed := make(chan struct{}), make(chan struct{})
+	var first atomic.Bool
+	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+		if !first.CompareAndSwap(false, true) {
+			return storagetest.Fault{}
+		}
+		return storagetest.Fault{Then: func() {
+			close(stuck)
+			<-completed
+		}}
+	})
+	var completing sync.WaitGroup
+	completing.Go(func() {
+		defer close(completed)
+		<-stuck
+		if err := c.Complete(t.Context(), granted.Grant, warifu.Completion{}); err != nil {
+			t.Error(err)
+		}
+	})
+	if _, err := c.Claim(t.Context(), r.nextEvent()); err != nil {
+		t.Error(err)
+	}
+	completing.Wait()
+}
