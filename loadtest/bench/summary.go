@@ -45,9 +45,36 @@ func summary(results []*ratio.Result) string {
 			})
 		}
 	}
-	return section("Throughput", "| Experiment | Events/s | p50, ms | p99, ms | Baseline/s | Ratio | Target |\n|---|--:|--:|--:|--:|--:|---|", rates) +
+	return section("Production", productionHeader, productionRows(results)) +
+		section("Throughput", "| Experiment | Events/s | p50, ms | p99, ms | Baseline/s | Ratio | Target |\n|---|--:|--:|--:|--:|--:|---|", rates) +
 		section("Where the time goes", "| Experiment | Client | Server | Database | Baseline client | Baseline store | Database ratio | Limit |\n|---|--:|--:|--:|--:|--:|--:|---|", cpu) +
 		section("Storage size", "| Warifu, bytes | Plain table, bytes | Ratio | Limit |\n|--:|--:|--:|---|", sizes)
+}
+
+const productionHeader = "| Side | Events/s | p99, ms | Database CPU per event, µs | nginx CPU per event, µs | WAL per event, bytes " +
+	"| Stored per event, bytes | Deleted ÷ added | Peak memory, MiB |\n|---|--:|--:|--:|--:|--:|--:|--:|--:|"
+
+// productionRows has a row for each side of the experiments with sweeps.
+func productionRows(results []*ratio.Result) (rows [][]string) {
+	for _, r := range results {
+		if floorOf(r, deletedOverAdded) == nil {
+			continue
+		}
+		for _, side := range r.Order {
+			median := func(number func(*measure.Sample) float64) float64 { return r.Of(side, number).Median }
+			extra := func(key string) float64 { return median(func(s *measure.Sample) float64 { return s.Extra[key] }) }
+			unlessZero := func(v float64) string { return strings.TrimPrefix(rounded(v), "0") }
+			rows = append(rows, []string{
+				"`" + r.Name + "`, " + side,
+				rounded(median((*measure.Sample).Rate)),
+				rounded(median(func(s *measure.Sample) float64 { return s.P99 / 1000 })),
+				rounded(median(func(s *measure.Sample) float64 { return s.DatabaseCPU * 1e6 / float64(s.Ops) })),
+				unlessZero(median(func(s *measure.Sample) float64 { return s.Extra[proxyCPU] * 1e6 / float64(s.Ops) })),
+				rounded(extra(walPerEvent)), rounded(extra(bytesPerRow)), fmt.Sprintf("%.2f", extra(deletedOverAdded)), unlessZero(extra(peakMiB)),
+			})
+		}
+	}
+	return rows
 }
 
 func section(heading, header string, rows [][]string) string {

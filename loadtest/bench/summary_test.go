@@ -51,6 +51,25 @@ func TestSummary(t *testing.T) {
 	}
 }
 
+func TestSummaryHasARowForEachProductionSide(t *testing.T) {
+	t.Parallel()
+	sample := func(ops int64, extra map[string]float64) []measure.Sample {
+		return []measure.Sample{{Ops: ops, Seconds: 2, P99: 31_400, DatabaseCPU: 1, Extra: extra}}
+	}
+	got := summary([]*ratio.Result{{
+		Name: "production", Order: []string{"Warifu", "table"}, Floors: []ratio.Floor{{Key: deletedOverAdded}},
+		Samples: map[string][]measure.Sample{
+			"Warifu": sample(5000, map[string]float64{proxyCPU: 0.25, walPerEvent: 4321, bytesPerRow: 800, deletedOverAdded: 0.987, peakMiB: 120}),
+			"table":  sample(4000, map[string]float64{walPerEvent: 2000, bytesPerRow: 450, deletedOverAdded: 1}),
+		},
+	}})
+	const want = "| `production`, Warifu | 2,500 | 31 | 200 | 50 | 4,320 | 800 | 0.99 | 120 |\n" +
+		"| `production`, table | 2,000 | 31 | 250 |  | 2,000 | 450 | 1.00 |  |\n"
+	if !strings.Contains(got, want) {
+		t.Errorf("no rows\n%s\nin:\n%s", want, got)
+	}
+}
+
 func TestChart(t *testing.T) {
 	t.Parallel()
 	svg := chart(summaryRows(fleetResult(t, wholeJob{minRate: 1.5})))
