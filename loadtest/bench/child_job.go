@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/process"
 )
@@ -45,6 +46,8 @@ type job struct {
 	TenantKeys []string
 	// Vacuum applies to jobs that claim and complete a fixed number of events.
 	Vacuum vacuum
+	// Locks applies to the role locked-rows.
+	Locks lockLoad
 	// Profile is the path prefix for CPU profiles, or empty for none. PprofURL is where the server
 	// offers its profile, if it does.
 	Profile  string
@@ -54,6 +57,8 @@ type job struct {
 	env     []string // additions to the child's environment
 	// wholeProcess makes Sample.ClientCPU cover the child's lifetime, instead of the window.
 	wholeProcess bool
+	// duringWindow, if a role sets it, runs from the end of the warm-up until its context is done.
+	duringWindow func(context.Context) error
 }
 
 func (j *job) plan() measure.Plan {
@@ -64,7 +69,16 @@ func (j *job) plan() measure.Plan {
 // loop measures op, and profiles the server during the measurement window.
 func (j *job) loop(ctx context.Context, op measure.Op) (measure.Sample, error) {
 	wait := j.profileServer(ctx)
-	s, err := measure.Loop(ctx, j.plan(), op)
+	var s measure.Sample
+	err := withBackground(ctx, func(ctx context.Context) error {
+		if j.duringWindow != nil && backoff.Sleep(ctx, j.plan().Warm) == nil {
+			return j.duringWindow(ctx)
+		}
+		return nil
+	}, func(ctx context.Context) (err error) {
+		s, err = measure.Loop(ctx, j.plan(), op)
+		return err
+	})
 	return s, errors.Join(err, wait())
 }
 
@@ -94,6 +108,7 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	roleNodeClaim:    nodeClaims("warifu"),
 	roleNodeRedis:    nodeClaims("redis"),
 	roleNodeFleet:    nodeFleet,
+	roleLockedRows:   measureBesideLocks,
 	roleSweepFill:    sweepFill,
 	roleSweepWithout: claimsWithoutSweep,
 	roleSweepDuring:  claimsDuringSweep,

@@ -125,7 +125,9 @@ func measureSDK(ctx context.Context, j *job) (s measure.Sample, err error) {
 			return s, err
 		}
 		defer func() { err = errors.Join(err, client.Close()) }()
-		clients[i] = doWith(client)
+		if clients[i] = doWith(client); j.Locks.Key != "" {
+			clients[i] = retryRefused(clients[i])
+		}
 	}
 	return measureClaimAndComplete(ctx, j, clients...)
 }

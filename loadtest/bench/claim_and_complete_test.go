@@ -63,6 +63,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		{experiment{name: "fleet-scraped", build: scraping{workload: workload{Clients: 2}, callers: 4, tenants: 2, interval: time.Second}.build}, totalCompletions},
 		{experiment{name: "production", build: fullStore{tenants: 2, nginx: true, sweeps: true}.build}, deletedOverAdded},
 		{experiment{name: "baseline", build: wholeJob{store: embedded, callers: 8}.build}, totalCompletions},
+		{experiment{name: "locked-rows", build: lockedRows{workload: workload{Clients: 2}, callers: 4, tenants: 2}.build}, p99OverUsual},
 		{experiment{name: "storage-size", build: storageSize}, bytesRatio},
 		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},
 		{experiment{name: "large-store", build: largeStoreThroughput}, peakMiB},

@@ -112,6 +112,7 @@ var experiments = []experiment{
 	{name: "typescript", alias: "P10", build: typeScriptClient},
 	{name: "fleet-scraped", build: scraping{workload: smallWorkers, callers: callersFleet, tenants: 20, interval: 15 * time.Second}.build},
 	{name: "neighbours", build: neighbours},
+	{name: "locked-rows", build: lockedRows{workload: smallWorkers, callers: callersFleet, tenants: 7}.build},
 	// These run late, because their databases stay up and autovacuum would disturb the others.
 	{name: "list", alias: "W6", build: listScaling(embedded)},
 	{name: "large-store", alias: "W7", build: largeStoreThroughput},
