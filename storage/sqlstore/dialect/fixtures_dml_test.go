@@ -79,6 +79,10 @@ var keyedFixtures = []fixture{
 	{"write-by-key", query("DELETE FROM claims WHERE shard <> ALL ($1::INT2[]);"), query("DELETE FROM claims WHERE shard = ANY ($1::INT2[]);")},
 	{"write-by-key", query("DELETE FROM claims WHERE shard > ANY ($1::INT2[]);"), query("DELETE FROM claims WHERE (shard) = (1);")},
 	{"write-by-key", query("DELETE FROM claims WHERE shard NOT IN (1);"), query("DELETE FROM claims WHERE (id, shard) = ('', 1);")},
+	{
+		"not-in-subquery", query("SELECT id FROM claims WHERE (shard, id) NOT IN (SELECT b.shard, b.id FROM bodies AS b);"),
+		query("SELECT shard, id FROM claims EXCEPT SELECT b.shard, b.id FROM bodies AS b;"),
+	},
 	{ // true for every row
 		"write-by-key", query("DELETE FROM claims WHERE shard = shard;"), query("DELETE FROM claims WHERE shard = 1 + 1;"),
 	},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/parser"
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
+	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree/treecmp"
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree/treebin"
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/types"
 )
@@ -107,6 +108,16 @@ func checkAnyArraySubquery(s statement) []string {
 	for _, n := range nodesOf[*tree.ComparisonExpr](s.ast) {
 		if _, ok := strip(n.Right).(*tree.ArrayFlatten); ok {
 			return []string{"ANY (ARRAY(SELECT ...)) scans the table: pass the keys as a parameter"}
+		}
+	}
+	return nil
+}
+
+// checkNotInSubquery: if a value may be NULL, CockroachDB compares every pair of rows.
+func checkNotInSubquery(s statement) []string {
+	for _, n := range nodesOf[*tree.ComparisonExpr](s.ast) {
+		if _, ok := strip(n.Right).(*tree.Subquery); ok && (n.Operator.Symbol == treecmp.NotIn || n.Operator.Symbol == treecmp.All) {
+			return []string{"NOT IN (SELECT ...) can be planned as a cross join: use EXCEPT, GROUP BY or NOT EXISTS"}
 		}
 	}
 	return nil

@@ -22,6 +22,7 @@ var rules = []rule{
 	{"no-star", checkNoStar},
 	{"no-locking", checkNoLocking},
 	{"any-array-subquery", checkAnyArraySubquery},
+	{"not-in-subquery", checkNotInSubquery},
 	{"functions", checkFunctions},
 	{"cast-at-first-use", checkFirstCast},
 	{"casts-agree", checkCastsAgree},

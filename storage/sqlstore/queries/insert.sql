@@ -1,7 +1,9 @@
 -- Inserts first claims, in key order, so that batches cannot deadlock. The primary key lets exactly
 -- one concurrent caller succeed. Returns a row for each key that it did not insert, or else one row
 -- without a position. A key committed after this statement started looks absent, and the caller
--- retries. In a FROM clause, unnest would copy each array into a table first.
+-- retries. Unnesting the arrays side by side keeps their order, and copies none into a table.
+-- The keys that were not inserted are found by grouping. An anti-join could compare every pair of
+-- keys: NOT IN on CockroachDB, and NOT EXISTS on PostgreSQL, where the store turns hash joins off.
 WITH
   t AS MATERIALIZED (
     SELECT h.at, h.dated, (extract(epoch FROM h.at) * 1000000)::INT8 AS fence
@@ -35,14 +37,19 @@ WITH
           unnest($23::BYTEA[]) AS result_sum, unnest($24::BYTEA[]) AS result, unnest($25::INT8[]) AS aside_bytes, unnest($26::BYTEA[]) AS history
       ) AS i
     WHERE i.insert_before IS NULL OR t.at < i.insert_before
-    ORDER BY i.n
     ON CONFLICT (shard, tenant_id, consumer, event_id) DO NOTHING
-    RETURNING tenant_id, consumer, event_id
+    RETURNING shard, tenant_id, consumer, event_id
   ),
-  i AS MATERIALIZED (
-    SELECT a.n, a.shard, a.tenant_id, a.consumer, a.event_id
-    FROM (SELECT unnest($3::INT2[]) AS n, unnest($4::INT2[]) AS shard, unnest($5::INT8[]) AS tenant_id, unnest($6::TEXT[]) AS consumer, unnest($7::TEXT[]) AS event_id) AS a
-    WHERE (a.tenant_id, a.consumer, a.event_id) NOT IN (SELECT d.tenant_id, d.consumer, d.event_id FROM inserted AS d)
+  i AS (
+    SELECT max(a.n) AS n, a.shard, a.tenant_id, a.consumer, a.event_id
+    FROM (
+      SELECT unnest($3::INT2[]) AS n, unnest($4::INT2[]) AS shard, unnest($5::INT8[]) AS tenant_id, unnest($6::TEXT[]) AS consumer, unnest($7::TEXT[]) AS event_id
+      UNION ALL
+      SELECT NULL::INT2, d.shard, d.tenant_id, d.consumer, d.event_id FROM inserted AS d
+    ) AS a
+    WHERE (SELECT count(*) FROM inserted) < array_length($3::INT2[], 1)
+    GROUP BY a.shard, a.tenant_id, a.consumer, a.event_id
+    HAVING count(*) = 1
   )
 SELECT
   t.fence, i.n, now(),
