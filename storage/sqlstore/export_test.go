@@ -21,6 +21,12 @@ const RecentWritesMax = recentWritesMax
 // Words is a statement of the store in a dialect's words; "" where it has none.
 func Words(name string, d Dialect) string { return statement(name).of(d) }
 
+// PlannedStatements names the statements whose plans are checked.
+func PlannedStatements(d Dialect) []string { return claimStatements(d) }
+
+// SampleArgs returns the values for which CockroachDB plans a statement.
+func SampleArgs(sql string) ([]any, error) { return exampleArgs(sql) }
+
 // ShardOf is where a key is written: statements take keys in the order of shards.
 func ShardOf(k claim.Key) int16 { return shardOf(&k) }
 

@@ -152,7 +152,7 @@ func explainPostgres(ctx context.Context, conn *pgx.Conn, sql string) (found sca
 	if err := conn.QueryRow(ctx, "EXPLAIN (FORMAT JSON) "+execute, pgx.QueryExecModeSimpleProtocol).Scan(&text); err != nil {
 		return scans{}, err
 	}
-	return postgresScans(text)
+	return postgresScans(text, joinsByKey.MatchString(sql))
 }
 
 // planNode is a node of PostgreSQL's JSON plan.
@@ -164,8 +164,12 @@ type planNode struct {
 	Children []planNode `json:"Plans"`
 }
 
-// postgresScans parses a plan. Unrecognized output is an error, so it cannot pass as a good plan.
-func postgresScans(text string) (found scans, err error) {
+// joinsByKey matches a statement that looks up single records.
+var joinsByKey = regexp.MustCompile(`\.event_id = `)
+
+// postgresScans parses a plan. Unrecognized output is an error, so it cannot pass as a good plan. If
+// byKey is set, a scan of a primary key must use the whole key.
+func postgresScans(text string, byKey bool) (found scans, err error) {
 	var explained []struct{ Plan planNode }
 	if err := json.Unmarshal([]byte(text), &explained); err != nil {
 		return scans{}, fmt.Errorf("read the plan: %w", err)
@@ -180,8 +184,9 @@ func postgresScans(text string) (found scans, err error) {
 				found.full = append(found.full, n.Table)
 			}
 		case "Index Scan", "Index Only Scan", "Bitmap Index Scan":
+			partialKey := byKey && strings.HasSuffix(n.Index, "_pkey") && !strings.Contains(n.Cond, "event_id")
 			switch {
-			case !isClaims(n.Index), narrows(n.Index, n.Cond):
+			case !isClaims(n.Index), narrows(n.Index, n.Cond) && !partialKey:
 			case n.Cond == "":
 				found.full = append(found.full, n.Index)
 			default:
@@ -232,12 +237,26 @@ var examples = map[string]string{
 	"INTERVAL[]":    `{"1 second","2 seconds"}`,
 }
 
+// upperExamples replace examples for a parameter that ends a range. With equal bounds, a range holds
+// one key or none, and the optimizer plans a lookup or no read at all, whatever the indexes are.
+var upperExamples = map[string]string{"TEXT": "z", "TIMESTAMPTZ": "2026-01-03 00:00:00+00"}
+
+var upperBound = regexp.MustCompile(`<=? \(?\$(\d+)`)
+
 func exampleArgs(sql string) (args []any, err error) {
+	isUpper := map[string]bool{}
+	for _, m := range upperBound.FindAllStringSubmatch(sql, -1) {
+		isUpper[m[1]] = true
+	}
 	for i, t := range parameterTypes(sql) {
 		if examples[t] == "" {
 			return nil, fmt.Errorf("no sample value for $%d of type %q", i+1, t)
 		}
-		args = append(args, examples[t])
+		value := examples[t]
+		if upper, ok := upperExamples[t]; ok && isUpper[strconv.Itoa(i+1)] {
+			value = upper
+		}
+		args = append(args, value)
 	}
 	return args, nil
 }
@@ -262,6 +281,7 @@ func explainCockroach(ctx context.Context, conn *pgx.Conn, sql string) (scans, e
 
 var (
 	cockroachTable = regexp.MustCompile(`\btable: (\S+)`)
+	cockroachIndex = regexp.MustCompile(`\btable: \S+@`)
 	cockroachFull  = regexp.MustCompile(`\bspans: FULL SCAN\b`)
 	cockroachPlan  = regexp.MustCompile(`(?m)^distribution: |• `)
 )
@@ -271,6 +291,9 @@ var (
 func cockroachScans(text string) (found scans, err error) {
 	if !cockroachPlan.MatchString(text) {
 		return scans{}, errors.New("read the plan: the output is not a CockroachDB query plan")
+	}
+	if strings.Contains(text, "• norows") && !cockroachIndex.MatchString(text) {
+		return scans{}, errors.New("the plan reads nothing for the sample values, so it cannot be checked")
 	}
 	table := "claims" // assume the worst about a full scan that names no table
 	for line := range strings.Lines(text) {

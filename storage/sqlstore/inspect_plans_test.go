@@ -45,17 +45,18 @@ func TestPostgresScans(t *testing.T) {
 		{"by shard alone", planBodyDelete, nil, []string{"claims_expiry_idx"}},
 		{"all of an index", strings.Replace(planGet, `"Index Cond"`, `"Filter"`, 1), []string{"claims_pkey"}, nil},
 		{"the expiry index in order", strings.NewReplacer("claims_pkey", "claims_expiry_idx", "(shard = i.shard)", "(expiry_shard = $3)", "tenant_id = i.tenant_id", "expires_at <= $1").Replace(planGet), nil, nil},
+		{"by tenant instead of by key", strings.Replace(planGet, " AND (event_id = i.event_id)", "", 1), nil, []string{"claims_pkey"}},
 		{"all leases of a tenant", strings.Replace(planGet, "claims_pkey", "claims_in_progress_idx", 1), nil, []string{"claims_in_progress_idx"}},
 		{"one state of a tenant", strings.NewReplacer("claims_pkey", "claims_unfinished_idx", "shard = i.shard", "state = 3").Replace(planGet), nil, nil},
 		{"another table", strings.Replace(planGetWithoutKey, `"claims"`, `"pg_class"`, 1), nil, nil},
 	} {
-		got, err := postgresScans(c.text)
+		got, err := postgresScans(c.text, true)
 		if err != nil || !slices.Equal(got.full, c.full) || !slices.Equal(got.wide, c.wide) {
 			t.Errorf("%s: %+v, %v; want %v and %v", c.name, got, err, c.full, c.wide)
 		}
 	}
 	for _, text := range []string{"", "[]", "{}", "[{}]", `[{"Plan": {}}]`, "Nested Loop  (cost=0.14..8.2)", planGet + "x"} {
-		if got, err := postgresScans(text); err == nil {
+		if got, err := postgresScans(text, true); err == nil {
 			t.Errorf("%q was taken for a plan: %+v", text, got)
 		}
 	}
@@ -122,7 +123,7 @@ func TestCockroachScans(t *testing.T) {
 			t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.full)
 		}
 	}
-	for _, text := range []string{"", "Index Scan using claims_pkey on claims c", "spans: FULL SCAN"} {
+	for _, text := range []string{"", "Index Scan using claims_pkey on claims c", "spans: FULL SCAN", "• group (scalar)\n└── • norows", "• update\n│ table: claims\n└── • norows"} {
 		if got, err := cockroachScans(text); err == nil {
 			t.Errorf("%q was taken for a plan: %+v", text, got)
 		}

@@ -2,6 +2,8 @@ package sqlstore_test
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
 // TestPlansServeATableOfAnySize: connections keep their plans, so those made for an empty table
@@ -60,4 +63,68 @@ func TestPlansServeATableOfAnySize(t *testing.T) {
 	plans("grown since it was analyzed")
 	exec("ANALYZE claims")
 	plans("with thousands of records")
+}
+
+func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
+	t.Parallel()
+	url := ownSchema(t)
+	db := newSession(t, url)
+	plans := func() []sqlstore.Plan {
+		got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
+		check(t, err)
+		return got.Plans
+	}
+	db.run("ALTER TABLE claims DROP CONSTRAINT claims_pkey", "ALTER TABLE claim_results DROP CONSTRAINT claim_results_pkey",
+		"DROP INDEX claims_expiry_idx, claims_in_progress_idx, claims_unfinished_idx, claims_overdue_idx")
+	for _, p := range plans() {
+		if p.Statement == "copy/write_results" { // a plain INSERT, which reads nothing
+			continue
+		}
+		needsKey := strings.Contains(sqlstore.Words(p.Statement, sqlstore.Postgres), "ON CONFLICT")
+		if needsKey && p.Err == nil || !needsKey && len(p.FullScans) == 0 {
+			t.Errorf("without indexes: %+v", p)
+		}
+	}
+
+	db.run("CREATE INDEX claims_pkey ON claims (shard, tenant_id)", "CREATE INDEX claims_expiry_idx ON claims (expiry_shard)")
+	for _, p := range plans() {
+		if slices.Contains([]string{"get", "complete", "take_over", "sweep_oldest", "sweep_scan", "sweep_delete"}, p.Statement) && len(p.WideScans) == 0 {
+			t.Errorf("with shortened indexes: %+v", p)
+		}
+	}
+}
+
+// CockroachDB plans for the sample values, and drops a read whose conditions contradict each other.
+// Such a plan would pass whatever the indexes are. With constraint_exclusion, PostgreSQL does the same.
+func TestSampleValuesLeaveEveryReadInThePlan(t *testing.T) {
+	t.Parallel()
+	conn, err := pgx.Connect(t.Context(), with(cleanSchema(t), "constraint_exclusion=on"))
+	check(t, err)
+	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
+	for _, name := range sqlstore.PlannedStatements(sqlstore.Cockroach) {
+		sql := sqlstore.Words(name, sqlstore.Cockroach)
+		args, err := sqlstore.SampleArgs(sql)
+		check(t, err)
+		var plan string
+		check(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+mitm.ForPostgres(sql), args...).Scan(&plan))
+		if strings.Contains(plan, `"One-Time Filter": "false"`) {
+			t.Errorf("%s drops a read for %q", name, args)
+		}
+	}
+}
+
+// The store turns hash and merge joins off, so a join between two lists would compare every pair.
+func TestInsertJoinsOnlyByKey(t *testing.T) {
+	t.Parallel()
+	conn, err := pgx.Connect(t.Context(), with(cleanSchema(t), "enable_hashjoin=off&enable_mergejoin=off&enable_seqscan=off"))
+	check(t, err)
+	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
+	sql := sqlstore.Words("insert", sqlstore.Postgres)
+	args, err := sqlstore.SampleArgs(sql)
+	check(t, err)
+	var plan string
+	check(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+sql, args...).Scan(&plan))
+	if strings.Contains(plan, `"Join Type": "Anti"`) || strings.Contains(plan, "SubPlan") {
+		t.Errorf("the insert searches its own result for each key:\n%s", plan)
+	}
 }
