@@ -41,6 +41,9 @@ func (s *Store) checkDatabase(ctx context.Context) error {
 	if v := parseVersion(serverVersion); !v.atLeast(oldest) {
 		return fmt.Errorf("sqlstore: %w: found %q, but %d.%d or later is required", ErrVersion, serverVersion, oldest.major, oldest.minor)
 	}
+	if found := advisoriesFor(serverVersion); s.dialect == Cockroach && found != "" {
+		s.cfg.Logger.WarnContext(ctx, "this CockroachDB release can lose data", "version", serverVersion, "advisories", found)
+	}
 	if s.dialect == Postgres && encoding != "UTF8" {
 		return fmt.Errorf("sqlstore: %w: found %s; create the database with ENCODING 'UTF8'", ErrEncoding, encoding)
 	}

@@ -24,6 +24,8 @@ type Inspection struct {
 	Version    string  // as reported by the server
 	VersionMin string
 	TooOld     bool
+	// Advisories describes the known ways in which this CockroachDB release can lose data, if any.
+	Advisories string
 	// Isolation is the level in effect, and Wanted is the level that the store requests.
 	Isolation, Wanted Isolation
 	Encoding          string // empty on CockroachDB, which has only UTF-8
@@ -88,6 +90,7 @@ func inspectHandshake(c Config, conn *pgx.Conn) Inspection {
 	oldest := version{PostgresMajorMin, 0}
 	if out.Dialect == Cockroach {
 		out.Version = pg.ParameterStatus("crdb_version")
+		out.Advisories = advisoriesFor(out.Version)
 		oldest = version{CockroachMajorMin, CockroachMinorMin}
 	} else {
 		out.Encoding = pg.ParameterStatus("server_encoding")

@@ -2,6 +2,7 @@ package sqlstore_test
 
 import (
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -150,5 +151,20 @@ func TestExamplesAreSQL(t *testing.T) {
 	seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url}, time.Now)
 	if err != nil || seen.Dialect != sqlstore.Cockroach || seen.VersionMin != "25.2" || seen.Isolation != sqlstore.Serializable {
 		t.Errorf("%+v, %v", seen, err)
+	}
+}
+
+func TestOpenWarnsOfAReleaseThatCanLoseData(t *testing.T) {
+	t.Parallel()
+	for _, d := range dialects {
+		_, url := startProxy(t, cleanSchema(t), d, mitm.Config{})
+		var log strings.Builder
+		s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) {
+			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		})
+		check(t, s.Close())
+		if warned := strings.Contains(log.String(), "A-162085"); warned != (d == sqlstore.Cockroach) {
+			t.Errorf("%s logged %q", d, &log)
+		}
 	}
 }

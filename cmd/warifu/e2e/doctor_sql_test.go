@@ -199,10 +199,10 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	made := f.durableDatabase()
-	url := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.2.1 (x86_64-pc-linux-gnu)")
+	url := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.2.13 (x86_64-pc-linux-gnu)")
 	found := f.doctor(exit.Failed, "--store", url) // PostgreSQL's plans and files are not CockroachDB's
 	for check, detail := range map[string]string{
-		"dialect": "cockroach", "version": "v25.2.1 (x86_64-pc-linux-gnu); 25.2 or newer", "isolation": "serializable", "encoding": "UTF8",
+		"dialect": "cockroach", "version": "v25.2.13 (x86_64-pc-linux-gnu); 25.2 or newer", "isolation": "serializable", "encoding": "UTF8",
 	} {
 		if got := found[check]; got.Status != statusOK || !strings.Contains(got.Detail, detail) {
 			t.Errorf("%s: %+v, want %q", check, got, detail)
@@ -215,6 +215,8 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 		t.Errorf("CockroachDB says nothing of connections: %+v", got)
 	}
 	wantFinding(t, f.doctor(exit.Failed, "--store", clitest.WithScheme("postgres", url)), "dialect", statusFail, "use cockroach://")
+	affected := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.4.4 (x86_64-pc-linux-gnu)")
+	wantFinding(t, f.doctor(exit.Failed, "--store", affected), "version", statusFail, "A-162085")
 	old := clitest.CockroachProxy(t, made, "CockroachDB CCL v24.3.5 (x86_64-pc-linux-gnu)")
 	if got := f.doctor(exit.Failed, "--store", old)["version"]; got.Status != statusFail {
 		t.Errorf("version: %+v", got)

@@ -77,7 +77,8 @@ func checkConnection(info sqlstore.Inspection) checkResult {
 	return checkResult{"connect", statusWarn, info.Address + ", without TLS, so traffic can be read and modified in transit; add sslmode=verify-full to the URL"}
 }
 
-// checkDialect checks that the database matches the URL's scheme and is new enough.
+// checkDialect checks that the database matches the URL's scheme, is new enough, and has no known
+// way to lose data.
 func checkDialect(info sqlstore.Inspection) []checkResult {
 	dialect := checkResult{"dialect", statusOK, string(info.Dialect)}
 	if info.Dialect != info.Named {
@@ -87,6 +88,8 @@ func checkDialect(info sqlstore.Inspection) []checkResult {
 	if info.TooOld {
 		version.Status = statusFail
 		version.Detail += ": upgrade the database"
+	} else if info.Advisories != "" {
+		version = checkResult{"version", statusFail, output.Plain(info.Version) + " can lose data; " + info.Advisories}
 	}
 	return []checkResult{dialect, version}
 }
