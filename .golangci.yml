@@ -104,7 +104,7 @@ linters:
         arbiter:
           files: ["**/server/arbiter/*.go", "!$test"]
           list-mode: strict
-          allow: [$gostd, github.com/warifu/warifu/internal/txgroup, github.com/warifu/warifu/storage$, github.com/warifu/warifu/storage/claim]
+          allow: [$gostd, github.com/warifu/warifu/internal/lockwait, github.com/warifu/warifu/internal/txgroup, github.com/warifu/warifu/storage$, github.com/warifu/warifu/storage/claim]
         shared:
           # The server and the drivers import these, so they must not pull in the client.
           files: ["**/internal/backoff/*.go", "**/internal/breaker/*.go", "**/internal/deadline/*.go", "**/internal/txgroup/*.go", "!$test"]

@@ -60,7 +60,8 @@ type Config struct {
 	Senders     int
 	SendersFull int
 	// PacingClock is a monotonic clock. If it is set, batches overlap only while they are full, or
-	// the store is slow or far away.
+	// the store is slow or far away. A tenant that meets locked rows then also gets separate queues
+	// for a while, with half as many senders.
 	PacingClock func() time.Duration
 	// ShareTransactions lets small batches of claims and transitions share a transaction. Set it,
 	// with PacingClock, only for the SQL store on PostgreSQL. Other stores gain nothing for the wait.
@@ -165,6 +166,15 @@ func New(cfg Config) (*Arbiter, error) {
 	if cfg.ShareTransactions {
 		a.claims.follower = a.transitions
 	}
+	if cfg.PacingClock != nil {
+		q := &quarantine{clock: cfg.PacingClock}
+		a.claims.addSide(cfg, q, func(a *Answered) error { return a.Err })
+		a.transitions.addSide(cfg, q, func(r *Replied) error { return r.Err })
+		a.lookups.addSide(cfg, q, func(f *storage.Found) error { return f.Err })
+		if cfg.ShareTransactions {
+			a.claims.side.follower = a.transitions.side
+		}
+	}
 	return a, nil
 }
 
@@ -177,14 +187,9 @@ func (a *Arbiter) Run(ctx context.Context) error {
 		return errors.New("arbiter: Run was already called")
 	}
 	var senders sync.WaitGroup
-	for range a.cfg.SendersFull {
-		senders.Go(func() { a.claims.runSender((&claimSender{a: a}).do) })
-		senders.Go(func() { a.transitions.runSender(a.transitionBatch) })
-		senders.Go(func() { a.lookups.runSender(a.lookupBatch) })
-	}
-	a.claims.open((&claimSender{a: a}).do)
-	a.transitions.open(a.transitionBatch)
-	a.lookups.open(a.lookupBatch)
+	a.claims.open(&senders, a.cfg.SendersFull, func() func(context.Context, *claimBatch) { return (&claimSender{a: a}).do })
+	a.transitions.open(&senders, a.cfg.SendersFull, func() func(context.Context, *transitionBatch) { return a.transitionBatch })
+	a.lookups.open(&senders, a.cfg.SendersFull, func() func(context.Context, *lookupBatch) { return a.lookupBatch })
 	close(a.started)
 
 	<-ctx.Done()

@@ -39,6 +39,11 @@ type lane[Q, A any] struct {
 	follower    follower             // may be nil
 	followTimer *time.Timer          // calls unfollow
 
+	// These are set together, or not at all. See addSide.
+	side       *lane[Q, A]
+	quarantine *quarantine
+	errOf      func(*A) error
+
 	// inlineBatch and inlineWork belong to the caller that set mu.inline.
 	inlineBatch *batch[Q, A]
 	inlineWork  func(context.Context, *batch[Q, A])
@@ -120,7 +125,7 @@ func (l *lane[Q, A]) do(ctx context.Context, reqs []Q) []A {
 func (l *lane[Q, A]) doOne(ctx context.Context, req Q) (out A) {
 	c := l.calls.Get().(*call[Q, A])
 	c.oneReq[0] = req
-	if err := l.wait(ctx, c, c.oneReq[:], c.oneOut[:]); err != nil {
+	if err := l.route(ctx, c, c.oneReq[:], c.oneOut[:]); err != nil {
 		l.fail(&out, err)
 		return out
 	}
@@ -135,7 +140,7 @@ func (l *lane[Q, A]) doInto(ctx context.Context, reqs []Q, out []A) error {
 		return nil
 	}
 	c := l.calls.Get().(*call[Q, A])
-	if err := l.wait(ctx, c, reqs, out); err != nil {
+	if err := l.route(ctx, c, reqs, out); err != nil {
 		return err
 	}
 	l.recycle(c)
@@ -230,16 +235,25 @@ func (l *lane[Q, A]) abandon(c *call[Q, A]) error {
 	}
 }
 
-// open starts accepting calls. The callback processes inline calls. It may own buffers, so it must
-// not be shared with a sender.
-func (l *lane[Q, A]) open(work func(context.Context, *batch[Q, A])) {
+// open starts n senders and accepts calls. Each sender gets its own function from newWork, and so do
+// inline calls, because that function may own buffers.
+func (l *lane[Q, A]) open(senders *sync.WaitGroup, n int, newWork func() func(context.Context, *batch[Q, A])) {
+	if l.side != nil {
+		l.side.open(senders, l.side.senders, newWork)
+	}
+	for range n {
+		senders.Go(func() { l.runSender(newWork()) })
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.inlineBatch, l.inlineWork = newBatch(l), work
+	l.inlineBatch, l.inlineWork = newBatch(l), newWork()
 	l.mu.state = laneOpen
 }
 
 func (l *lane[Q, A]) close() {
+	if l.side != nil {
+		defer l.side.close()
+	}
 	l.mu.Lock()
 	l.mu.state = laneClosed
 	l.mu.Unlock()
@@ -250,7 +264,7 @@ func (l *lane[Q, A]) close() {
 func (l *lane[Q, A]) runSender(work func(context.Context, *batch[Q, A])) {
 	b := newBatch(l)
 	for l.nextBatch(b) {
-		l.pass(txgroup.NewContext(context.Background(), b.member), b, work)
+		l.pass(txgroup.NewContext(l.batchContext(b), b.member), b, work)
 		l.finishBatch(b)
 	}
 }

@@ -38,14 +38,16 @@ func (a *Arbiter) Stats() Stats {
 	return s
 }
 
-func (l *lane[Q, A]) stats() LaneStats {
-	c := &l.count
-	s := LaneStats{
-		Batches: c.batches.Load(), Items: c.items.Load(), Folded: c.folded.Load(), Trips: c.trips.Load(),
-		Again: c.again.Load(), Overloaded: c.overloaded.Load(), Dropped: c.dropped.Load(), Left: c.left.Load(),
+// stats includes the side lane.
+func (l *lane[Q, A]) stats() (s LaneStats) {
+	for ; l != nil; l = l.side {
+		c := &l.count
+		s.Batches, s.Items, s.Folded, s.Trips = s.Batches+c.batches.Load(), s.Items+c.items.Load(), s.Folded+c.folded.Load(), s.Trips+c.trips.Load()
+		s.Again, s.Overloaded = s.Again+c.again.Load(), s.Overloaded+c.overloaded.Load()
+		s.Dropped, s.Left = s.Dropped+c.dropped.Load(), s.Left+c.left.Load()
+		l.mu.Lock()
+		s.Queued += int64(l.mu.items)
+		l.mu.Unlock()
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	s.Queued = int64(l.mu.items)
 	return s
 }

@@ -60,6 +60,9 @@ func (s *Store) pipeline(kind txKind, build func(*txn) []query) func(context.Con
 	return func(ctx context.Context, t *txn) error {
 		t.bounds = s.bounds()
 		queries := build(t)
+		if kind == writesClaimBatch {
+			queries = s.limitLockWait(ctx, queries)
+		}
 		err := t.run(ctx, kind, queries...)
 		switch {
 		case err == nil && kind.isClaimBatch():

@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"github.com/warifu/warifu/internal/lockwait"
 	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -24,10 +25,36 @@ const (
 	lockRoundsMax = 32
 	// lockedKeysMax bounds the keys that are remembered as locked.
 	lockedKeysMax = 4096
+	// briefLockTimeout applies to a lockwait.Brief call. It outlasts most commits.
+	briefLockTimeout = 10 * time.Millisecond
+	// searchLockTimeout applies to the retries that look for the locked keys, since their batch has
+	// already waited.
+	searchLockTimeout = 2 * time.Millisecond
 )
 
 // errLocked marks a call that a lock timeout rolled back.
-var errLocked = fmt.Errorf("another transaction holds a lock on the key: %w", storage.ErrBusy)
+var errLocked = lockwait.ErrLocked
+
+// sqlLockTimeout lasts until the end of the transaction. CockroachDB has no such setting for an
+// implicit transaction.
+var sqlLockTimeout = sqlText{postgres: "SELECT set_config('lock_timeout', $1::TEXT, true)"}
+
+type searchingKey struct{}
+
+// limitLockWait starts a batch's writes with a shorter lock timeout, if ctx asks for one.
+func (s *Store) limitLockWait(ctx context.Context, queries []query) []query {
+	timeout := s.cfg.LockTimeout
+	switch {
+	case ctx.Value(searchingKey{}) != nil:
+		timeout = searchLockTimeout
+	case lockwait.IsBrief(ctx):
+		timeout = briefLockTimeout
+	}
+	if s.dialect != Postgres || timeout >= s.cfg.LockTimeout {
+		return queries
+	}
+	return slices.Insert(queries, 0, query{sql: sqlLockTimeout, args: []any{millis(timeout)}})
+}
 
 // sqlLocked returns, without waiting, the keys whose rows other transactions have locked. It cannot
 // see uncommitted inserts. There is no CockroachDB version, because a plain read there waits for
@@ -39,9 +66,8 @@ WHERE (` + selectByKey + `) AND (` + selectByKey + ` FOR UPDATE SKIP LOCKED) IS 
 const selectByKey = `SELECT true FROM claims AS c
   WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id`
 
-// lockedKeys remembers the keys that were locked when last checked. If a later batch contains such
-// a key, it checks for locks before it runs. Otherwise every batch with that key would wait for the
-// full lock timeout.
+// lockedKeys remembers the keys that were locked when last checked. A later batch runs without such
+// keys, and then checks them. Otherwise every batch with one would wait for the full lock timeout.
 type lockedKeys struct {
 	mu struct {
 		sync.RWMutex
@@ -49,15 +75,16 @@ type lockedKeys struct {
 	}
 }
 
-func (l *lockedKeys) containsAny(n int, key func(int) *claim.Key) bool {
+// among returns the indexes, in order, of the remembered ones among n keys.
+func (l *lockedKeys) among(n int, key func(int) *claim.Key) (known []int) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	for i := 0; i < n && len(l.mu.keys) > 0; i++ {
 		if l.mu.keys[*key(i)] {
-			return true
+			known = append(known, i)
 		}
 	}
-	return false
+	return known
 }
 
 func (l *lockedKeys) set(k claim.Key, locked bool) {
@@ -101,8 +128,9 @@ func runBatch[T any](ctx context.Context, s *Store, items []T, key func(*T) *cla
 }
 
 func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
+	known := b.s.locked.among(len(b.items), func(i int) *claim.Key { return b.key(&b.items[i]) })
 	err := errLocked
-	if !b.s.locked.containsAny(len(b.items), func(i int) *claim.Key { return b.key(&b.items[i]) }) {
+	if len(known) == 0 {
 		b.out, err = b.call(ctx, b.items)
 	}
 	if err != nil {
@@ -113,9 +141,12 @@ func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
 	}
 	var blocked []int
 	for i := range b.out {
-		if errors.Is(b.out[i].Err, errLocked) {
+		if _, isKnown := slices.BinarySearch(known, i); !isKnown && errors.Is(b.out[i].Err, errLocked) {
 			blocked = append(blocked, i)
 		}
+	}
+	if len(known) > 0 {
+		blocked = append(b.retry(ctx, blocked), known...) // the first try of the other keys
 	}
 	if len(blocked) > 0 {
 		b.isolate(ctx, blocked)
@@ -124,25 +155,39 @@ func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
 }
 
 // isolate retries the blocked items without the locked keys. If sqlLocked cannot identify those
-// keys, it bisects the items, first by tenant and then within a tenant.
+// keys, it bisects the items, first by tenant and then within a tenant. A lockwait.Brief call stops
+// at the tenant, so that the other tenants need not wait for the rest.
 func (b *batch[T]) isolate(ctx context.Context, blocked []int) {
 	txgroup.FromContext(ctx).Leave() // these retries may wait for the lock again
-	ctx, cancel := context.WithTimeout(ctx, b.pool.callTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, searchingKey{}, true), b.pool.callTimeout)
 	defer cancel()
 	tenant := func(i int) claim.TenantID { return b.key(&b.items[i]).Tenant }
 	slices.SortStableFunc(blocked, func(i, j int) int { return cmp.Compare(tenant(i), tenant(j)) })
 	queue := [][]int{b.withoutLocked(ctx, blocked)}
 	for round := 0; round < min(len(queue), lockRoundsMax) && ctx.Err() == nil; round++ {
 		left := b.retry(ctx, queue[round])
-		if len(left) == 0 || len(queue[round]) == 1 {
+		if len(left) == 0 {
+			continue
+		}
+		if len(queue[round]) == 1 {
+			b.remember(ctx, left[0])
 			continue
 		}
 		cut := len(left) / 2
 		if first := tenant(left[0]); first != tenant(left[len(left)-1]) {
 			from := max(tenant(left[cut]), first+1)
 			cut = slices.IndexFunc(left, func(i int) bool { return tenant(i) >= from })
+		} else if lockwait.IsBrief(ctx) {
+			continue
 		}
 		queue = append(queue, left[:cut], left[cut:])
+	}
+}
+
+// remember notes that an item's key is locked, unless it has yet to wait for the full lock timeout.
+func (b *batch[T]) remember(ctx context.Context, i int) {
+	if !lockwait.IsBrief(ctx) {
+		b.s.locked.set(*b.key(&b.items[i]), true)
 	}
 }
 
@@ -168,7 +213,9 @@ func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int
 		return indexes // the retry reports the outage
 	}
 	for n, i := range indexes {
-		if b.s.locked.set(*key(n), locked[n]); !locked[n] {
+		if locked[n] {
+			b.remember(ctx, i)
+		} else {
 			free = append(free, i)
 		}
 	}
@@ -192,6 +239,8 @@ func (b *batch[T]) retry(ctx context.Context, indexes []int) (blocked []int) {
 		}
 		if errors.Is(result.Err, errLocked) {
 			blocked = append(blocked, i)
+		} else {
+			b.s.locked.set(*b.key(&b.items[i]), false)
 		}
 		if result.Err == nil || !errors.Is(b.out[i].Err, storage.ErrUnknown) { // if the retry fails, keep ErrUnknown: the earlier try may have been applied
 			b.out[i] = result

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/warifu/warifu/internal/lockwait"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
@@ -98,6 +100,78 @@ func TestAnUncommittedInsertFailsOnlyItsOwnItem(t *testing.T) {
 		found, err := s.InsertOrGet(t.Context(), reqs)
 		wantOnlyFirstBusy(t, found, err, claim.InProgress)
 	}
+}
+
+// The store's own lock timeout is far away, so a call that waited for it would fail the test.
+func TestABriefCallFailsOnlyTheLockedTenant(t *testing.T) {
+	t.Parallel()
+	for name, lock := range map[string][]string{
+		"row lock": {"BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE"},
+		"update":   {"BEGIN", "UPDATE claims SET version = 9 WHERE event_id = 'e0'"},
+		"delete":   {"BEGIN", "DELETE FROM claims WHERE event_id = 'e0'"},
+		"insert":   {"CREATE TEMP TABLE saved AS SELECT * FROM claims WHERE event_id = 'e0'", "DELETE FROM claims WHERE event_id = 'e0'", "BEGIN", "INSERT INTO claims TABLE saved"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url, reqs := cleanSchema(t), requestsOf(3)
+			s := open(t, url, nil, time.Hour, nil)
+			grants, err := recordsOf(s.InsertOrGet(t.Context(), reqs))
+			check(t, err)
+			var completions []claim.Transition
+			for _, g := range grants {
+				completions = append(completions, claim.Transition{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: small()})
+			}
+			call := func(ctx context.Context) ([]storage.Found, error) {
+				if name == "insert" {
+					return s.InsertOrGet(ctx, reqs)
+				}
+				return s.Transition(ctx, completions)
+			}
+			holder := newSession(t, url)
+			holder.run(lock...)
+			found, err := call(lockwait.Brief(t.Context()))
+			check(t, err)
+			for i := range found {
+				if err := found[i].Err; i == 0 && !errors.Is(err, lockwait.ErrLocked) || reqs[i].Key.Tenant != 1 && err != nil {
+					t.Errorf("item %d: %v", i, err)
+				}
+			}
+
+			// The retry must still wait for the lock.
+			var retry sync.WaitGroup
+			retry.Go(func() { _, err = recordsOf(call(t.Context())) })
+			newSession(t, url).waited(holder)
+			holder.run("ROLLBACK")
+			retry.Wait()
+			check(t, err)
+		})
+	}
+}
+
+func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
+	t.Parallel()
+	l, reqs := newLane(t, sqlstore.Postgres), requestsOf(1)
+	url, err := l.proxy.URL(l.url)
+	check(t, err)
+	s := open(t, url, l.clock, matrixGrace, shortLockTimeout)
+	s.Trust(false)
+	must(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
+	holder := newSession(t, l.url)
+	holder.run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
+	tries := func() int {
+		inserts := func(trip mitm.Trip) bool {
+			return slices.Contains(trip.SQL, sqlstore.Words("insert", sqlstore.Postgres))
+		}
+		before := l.proxy.Count(inserts)
+		found, err := s.InsertOrGet(t.Context(), reqs)
+		wantOnlyFirstBusy(t, found, err, claim.InProgress)
+		return l.proxy.Count(inserts) - before
+	}
+	if first, second := tries(), tries(); second != 2 {
+		t.Errorf("%d and then %d tries; want one for the locked key and one for the rest", first, second)
+	}
+	holder.run("ROLLBACK")
+	must(t.Context(), t, s, reqs, storage.Store.InsertOrGet)
 }
 
 func TestSweepSkipsALockedRow(t *testing.T) {
