@@ -6,12 +6,15 @@
 # CockroachDB throttles an unlicensed cluster after 7 days. Set
 # COCKROACH_LICENSE_FILE to the absolute path of a file with your licence key.
 #
+# Nodes refuse to start on volumes from CockroachDB 25.2. Upgrade those through
+# 25.4 with COCKROACH_IMAGE: docs/runbooks/cockroach-upgrade.md.
+#
 # The servers listen on 127.0.0.1:8081 and :8082. CI does not run this file,
 # because it has no container engine or CockroachDB.
 name: warifu-cockroach
 
 x-node: &node
-  image: cockroachdb/cockroach:v25.2.19
+  image: &cockroach ${COCKROACH_IMAGE:-cockroachdb/cockroach:v26.2.7}
   stop_grace_period: 60s # time for the node to drain
 
 x-warifu: &warifu
@@ -40,7 +43,7 @@ services:
 
   # Initializes the cluster, installs the licence key and creates the database.
   init:
-    image: cockroachdb/cockroach:v25.2.19
+    image: *cockroach
     restart: on-failure # retry until the nodes are reachable
     depends_on:
       node1: { condition: service_started }

@@ -111,3 +111,17 @@ func TestLicenseKeyIsASecretOfInit(t *testing.T) {
 		}
 	}
 }
+
+func TestCockroachImageCanBeChosenForAnUpgrade(t *testing.T) {
+	t.Parallel()
+	const image = "cockroachdb/cockroach:v25.4.17"
+	p, err := load(t, "../cockroach.yaml", "COCKROACH_IMAGE="+image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"node1", "node2", "node3", "init"} {
+		if got := p.Services[name].Image; got != image {
+			t.Errorf("%s runs %s", name, got)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	kube "github.com/warifu/warifu/internal/controlplane"
@@ -45,6 +46,8 @@ func testReleasedState(t *testing.T, found tools, c *kube.Cluster) {
 			w.run(t, e.folder, nil, "get")
 			if plan := e.run(t, "plan"); !destroysNothing.MatchString(plan) {
 				t.Errorf("the current modules would destroy or replace a resource:\n%s", plan)
+			} else if strings.Contains(plan, "-> \"cockroachdb/") {
+				t.Errorf("the current modules would change the CockroachDB version:\n%s", plan)
 			} else {
 				t.Log(destroysNothing.FindString(plan))
 			}

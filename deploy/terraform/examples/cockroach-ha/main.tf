@@ -56,6 +56,8 @@ module "database" {
   nodes        = 3
   license_key  = var.cockroach_license_key
   metrics_from = [var.monitoring_namespace]
+
+  # To upgrade CockroachDB, set image and cluster_version: docs/runbooks/cockroach-upgrade.md.
 }
 
 module "warifu" {

@@ -6,7 +6,7 @@ locals {
     "CREATE DATABASE IF NOT EXISTS ${var.database}",
     "CREATE USER IF NOT EXISTS ${var.user}",
     "ALTER DATABASE ${var.database} OWNER TO ${var.user}",
-    # A drain that is kind to connections, as docs/runbooks/cockroach.md has it.
+    # A drain that is kind to connections, as docs/runbooks/cockroach-upgrade.md has it.
     "SET CLUSTER SETTING server.shutdown.initial_wait = '8s'",
     "SET CLUSTER SETTING server.shutdown.connections.timeout = '7m'",
   ] : "--execute=\"${statement}\""])
@@ -32,7 +32,7 @@ resource "kubernetes_job_v1" "init" {
   wait_for_completion = true
 
   metadata {
-    name      = "${var.name}-init-${substr(sha256(jsonencode([var.image, local.init_script, local.license_hash, var.node_selector, var.tolerations])), 0, 10)}"
+    name      = "${var.name}-init-${substr(sha256(jsonencode([local.image, local.init_script, local.license_hash, var.node_selector, var.tolerations])), 0, 10)}"
     namespace = var.namespace
     labels    = merge(local.labels, { "app.kubernetes.io/component" = "init" })
   }
@@ -72,7 +72,7 @@ resource "kubernetes_job_v1" "init" {
         }
         container {
           name    = "init"
-          image   = var.image
+          image   = local.image
           command = ["/bin/bash", "-ec", local.init_script]
 
           resources {

@@ -101,7 +101,7 @@ resource "kubernetes_stateful_set_v1" "nodes" {
         }
         init_container {
           name    = "certs"
-          image   = var.image
+          image   = local.image
           command = ["/bin/bash", "-ec", local.copy_certs]
 
           resources {
@@ -128,7 +128,7 @@ resource "kubernetes_stateful_set_v1" "nodes" {
         }
         container {
           name    = "cockroach"
-          image   = var.image
+          image   = local.image
           command = ["/cockroach/cockroach"]
           args = concat([
             "start", "--logtostderr=INFO", "--certs-dir=${local.certs}", "--store=/cockroach/cockroach-data",
@@ -226,6 +226,11 @@ resource "kubernetes_stateful_set_v1" "nodes" {
   # A volume cannot be changed through it: a plan of another size would replace the set.
   lifecycle {
     ignore_changes = [spec[0].volume_claim_template]
+
+    precondition {
+      condition     = local.can_upgrade
+      error_message = "The cluster cannot change to this image in one step. Upgrade through each Regular release, and set cluster_version to the result of SHOW CLUSTER SETTING version. See docs/runbooks/cockroach-upgrade.md."
+    }
   }
 
   depends_on = [kubernetes_network_policy_v1.nodes]

@@ -124,9 +124,15 @@ resource "kubernetes_network_policy_v1" "nodes" {
 
 resource "kubernetes_service_account_v1" "nodes" {
   metadata {
-    name      = var.name
-    namespace = var.namespace
-    labels    = local.labels
+    name        = var.name
+    namespace   = var.namespace
+    labels      = local.labels
+    annotations = { "warifu/first-image" = coalesce(var.image, local.new_cluster_image) }
   }
   automount_service_account_token = false
+
+  # The annotation is written once, with the cluster. See image.tf.
+  lifecycle {
+    ignore_changes = [metadata[0].annotations["warifu/first-image"]]
+  }
 }

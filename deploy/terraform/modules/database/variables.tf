@@ -20,13 +20,24 @@ variable "namespace" {
 }
 
 variable "image" {
-  description = "CockroachDB image with a tag or digest. Warifu needs 25.2.17 or later. Read CockroachDB's upgrade guide before you change it, and upgrade one major version at a time."
+  description = "CockroachDB image with a tag or digest. If null, a new cluster gets 26.2.7 and an existing one keeps the image that it was created with. Read docs/runbooks/cockroach-upgrade.md before you change it."
   type        = string
-  default     = "cockroachdb/cockroach:v25.2.19"
+  default     = null
 
   validation {
-    condition     = can(regex("[^/](:[A-Za-z0-9_][A-Za-z0-9_.-]*|@sha256:[0-9a-f]{64})$", var.image)) && !can(regex(":latest", var.image))
+    condition     = var.image == null || can(regex("[^/](:[A-Za-z0-9_][A-Za-z0-9_.-]*|@sha256:[0-9a-f]{64})$", var.image)) && !can(regex(":latest", var.image))
     error_message = "image must have a fixed tag or a digest. A latest tag could upgrade the database unexpectedly."
+  }
+}
+
+variable "cluster_version" {
+  description = "Result of SHOW CLUSTER SETTING version, such as 25.4. The plan fails unless image is at most one upgrade ahead of it. If null, it is the version that the cluster was created with."
+  type        = string
+  default     = null
+
+  validation {
+    condition     = var.cluster_version == null || can(regex("^[0-9]{2}\\.[1-4]$", var.cluster_version))
+    error_message = "cluster_version must look like 25.4. A longer result means that an upgrade is not finalized yet."
   }
 }
 
