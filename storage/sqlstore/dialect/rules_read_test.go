@@ -23,6 +23,7 @@ var allowedFunctions = map[string]string{
 	"coalesce":        "standard",
 	"nullif":          "standard",
 	"unnest":          "how a batch is passed; arrays of one length, which Go checks",
+	"array_length":    "of dimension 1; NULL for an empty array on both",
 	"count":           "INT8 on both",
 	"min":             "standard",
 	"max":             "standard",
