@@ -161,7 +161,7 @@ func (l *locker) hold(ctx context.Context, conn *pgx.Conn, scripts []string, tur
 	if err != nil {
 		return fmt.Errorf("claim the events to lock: %w", err)
 	}
-	choose := fmt.Sprintf(`SET enable_seqscan = off; CREATE TEMP TABLE chosen AS
+	choose := fmt.Sprintf(`SET enable_seqscan = off; SET jit = off; CREATE TEMP TABLE chosen AS
 SELECT * FROM claims WHERE state + 0 = 1 AND NOT hold AND consumer = 'locked' AND starts_with(event_id, '%s'); ANALYZE chosen`, prefix)
 	for _, sql := range []string{choose, scripts[turn%len(scripts)]} {
 		if _, err := conn.Exec(ctx, sql); err != nil {
