@@ -216,7 +216,9 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 	}
 	wantFinding(t, f.doctor(exit.Failed, "--store", clitest.WithScheme("postgres", url)), "dialect", statusFail, "use cockroach://")
 	affected := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.4.4 (x86_64-pc-linux-gnu)")
-	wantFinding(t, f.doctor(exit.Failed, "--store", affected), "version", statusFail, "A-162085")
+	if got := f.doctor(exit.Failed, "--store", affected)["version"]; got.Status != statusFail || !strings.Contains(got.Detail, "A-162085") {
+		t.Errorf("version: %+v", got)
+	}
 	old := clitest.CockroachProxy(t, made, "CockroachDB CCL v24.3.5 (x86_64-pc-linux-gnu)")
 	if got := f.doctor(exit.Failed, "--store", old)["version"]; got.Status != statusFail {
 		t.Errorf("version: %+v", got)
