@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/parser"
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree/treebin"
+	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree/treecmp"
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/types"
 )
 
@@ -22,6 +23,7 @@ var allowedFunctions = map[string]string{
 	"coalesce":        "standard",
 	"nullif":          "standard",
 	"unnest":          "how a batch is passed; arrays of one length, which Go checks",
+	"array_length":    "of dimension 1; NULL for an empty array on both",
 	"count":           "INT8 on both",
 	"min":             "standard",
 	"max":             "standard",
@@ -107,6 +109,16 @@ func checkAnyArraySubquery(s statement) []string {
 	for _, n := range nodesOf[*tree.ComparisonExpr](s.ast) {
 		if _, ok := strip(n.Right).(*tree.ArrayFlatten); ok {
 			return []string{"ANY (ARRAY(SELECT ...)) scans the table: pass the keys as a parameter"}
+		}
+	}
+	return nil
+}
+
+// checkNotInSubquery: if a value may be NULL, CockroachDB compares every pair of rows.
+func checkNotInSubquery(s statement) []string {
+	for _, n := range nodesOf[*tree.ComparisonExpr](s.ast) {
+		if _, ok := strip(n.Right).(*tree.Subquery); ok && (n.Operator.Symbol == treecmp.NotIn || n.Operator.Symbol == treecmp.All) {
+			return []string{"NOT IN (SELECT ...) can be planned as a cross join: use EXCEPT, GROUP BY or NOT EXISTS"}
 		}
 	}
 	return nil
