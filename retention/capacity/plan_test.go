@@ -64,7 +64,7 @@ func figures(p *capacity.Plan) map[string]capacity.Figure {
 func TestFiguresByHand(t *testing.T) {
 	t.Parallel()
 	const keys = 86400 * 22500 // 100,000 ÷ 4 × 0.9 a second, for 23 h and one of grace
-	filter := size.FilterOf(keys, 0.01)
+	const filter = 2 << 20
 	got := figures(plan(t, demand(), measured(capacity.StorePostgreSQL)))
 	for name, want := range map[string]struct {
 		value float64
@@ -90,11 +90,11 @@ func TestFiguresByHand(t *testing.T) {
 		"record_bytes":             {100, capacity.Given},
 		"disk_bytes":               {keys * 150 * 1.5, capacity.Extrapolated},
 		"sweep_per_second":         {33_750, capacity.Rule},
-		"filter_bytes":             {float64(filter.Bytes), capacity.Rule},
+		"filter_bytes":             {filter, capacity.Rule},
 		"syncs_per_second":         {2000, capacity.Measured},
 		"written_bytes_per_second": {50e6, capacity.Measured},
 		"process_bytes":            {280e6, capacity.Measured},
-		"memory_bytes":             {(280e6 + float64(filter.Bytes)) * 1.5, capacity.Extrapolated},
+		"memory_bytes":             {(280e6 + filter) * 1.5, capacity.Extrapolated},
 		"network_in":               {240e6, capacity.Measured},
 		"network_out":              {160e6, capacity.Measured},
 		"connections":              {15, capacity.Measured}, // 2000 × 3 ms × 1.5 = 9: 3 for each of 4, and of the spare one
@@ -119,7 +119,7 @@ func TestStoredIsWhatRetentionSays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p.Disk != float64(want.Bytes) || p.FilterBytes != float64(want.Filter.Bytes) || p.SweepPerSecond != want.SweepPerSecond {
+	if p.Disk != float64(want.Bytes) || p.FilterBytes != 2<<20 || p.SweepPerSecond != want.SweepPerSecond {
 		t.Errorf("%v, %v, %v; want %+v", p.Disk, p.FilterBytes, p.SweepPerSecond, want)
 	}
 }

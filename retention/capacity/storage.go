@@ -69,16 +69,14 @@ func (p *planner) storage() error {
 // embeddedFilterBits is the most bits per key that the embedded store's Bloom filter uses.
 const embeddedFilterBits = 16
 
-// sqlFilterBits is the bits per key that a server needs to filter lookups in a SQL store. It keeps
-// two Bloom filters, an older and a newer one, with a false positive rate of 0.05 % each.
-const sqlFilterBits = 32
+// sqlFilterBytes is the default of the filter_memory setting.
+const sqlFilterBytes = 2 << 20
 
 func (p *planner) filter(f size.Filter, keys int64) {
-	p.FilterBytes = float64(f.Bytes)
-	why := fmt.Sprintf("−keys × ln p ÷ (ln 2)² ÷ 8, the theoretical size; a server runs without this optional filter "+
-		"unless filter_memory is at least %s (%d bits per key)", bytesText(float64(keys)*sqlFilterBits/8), sqlFilterBits)
+	p.FilterBytes = sqlFilterBytes
+	why := "the default filter_memory; in front of a database, the filter holds only recent keys, whatever the store's size"
 	if p.demand.Store == StoreEmbedded {
-		p.FilterBytes = math.Max(p.FilterBytes, float64(keys)*embeddedFilterBits/8)
+		p.FilterBytes = math.Max(float64(f.Bytes), float64(keys)*embeddedFilterBits/8)
 		why = "16 bits per key, the largest size of the embedded store's filter"
 	}
 	p.add("Storage", figure("filter_bytes", p.FilterBytes, size.UnitBytes, Rule, "docs/retention.md#sizing", "%s", why))

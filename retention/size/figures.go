@@ -41,7 +41,7 @@ func (s *Size) Figures() []Figure {
 		{"stored_bytes", float64(s.Bytes), UnitBytes, "keys × (record bytes + result bytes) × replication × overhead", sizingSource},
 		{"filter_bits", float64(s.Filter.Bits), UnitBits, "−keys × ln p / (ln 2)², where p is the Bloom filter's false positive rate", filterSource},
 		{"filter_bytes", float64(s.Filter.Bytes), UnitBytes,
-			"filter size in memory; the embedded store's filter uses 10 to 16 bits per key", filterSource},
+			"size of a filter of all keys; the embedded store's uses 10 to 16 bits per key, and a database needs none", filterSource},
 		{"filter_hashes", float64(s.Filter.Hashes), UnitCount, "bits per key × ln 2", filterSource},
 		{"expired_per_second", s.SweptPerSecond, UnitPerSecond, "in a steady state, records expire as fast as they are created", designSource},
 		{"sweep_per_second", s.SweepPerSecond, UnitPerSecond, "1.5 × expired_per_second, so that a delayed sweep catches up", designSource},

@@ -1,7 +1,7 @@
 // Package bloom is a store decorator that uses a Bloom filter to choose between inserting first and
-// reading first. A key that the filter has not seen is inserted. Any other key is probably a
-// duplicate, so it is read first and inserted only if absent. In a distributed store, a read is
-// cheaper than a conflicting insert.
+// reading first. The filter holds the recently claimed keys in bounded memory, whatever the size of
+// the store. A key that it has seen is probably a duplicate, and a read is cheaper than a
+// conflicting insert. Where that pays, such keys are read first and inserted only if absent.
 //
 // The filter never decides a claim, because each false positive would then lose a message. The
 // store enforces uniqueness on both paths, so a wrong guess costs at most a round trip. It is
@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -43,24 +44,24 @@ const (
 type Config struct {
 	Store storage.Store // required
 
-	// Capacity is the initial size in keys. The filter grows with the store, up to MemoryMaxBytes.
+	// Capacity is the size of the first generation in keys. Each later one is twice as large, up to
+	// MemoryMaxBytes.
 	Capacity int
 	// FalsePositives is the target false-positive rate, strictly between 0 and 1.
 	FalsePositives float64
 	// MemoryMaxBytes bounds the filter's memory. The filter consists of two Bloom filters
 	// (generations), which get half each. When the newer one is full, an empty one replaces the
-	// older. If the stored keys do not fit in one generation, the filter is bypassed.
+	// older.
 	MemoryMaxBytes int64
 	// TenantShareMax is the fraction of the capacity, in (0, 1], that one tenant may use. Its
 	// further keys are not added, so it cannot saturate the filter. Default: 1.
 	TenantShareMax float64
-	// RetryAfter is the delay after a failure of the store scan that first fills the filter. It
-	// doubles with each failure, up to an hour.
+	// RetryAfter has no effect.
 	RetryAfter time.Duration
 
-	// Filter, if set, replaces the built-in filter, and the store is not scanned.
+	// Filter, if set, replaces the built-in filter. Every key that it may have is read first.
 	Filter Filter
-	Logger *slog.Logger // nil: no log
+	Logger *slog.Logger // unused
 }
 
 func (c Config) withDefaults() (Config, error) {
@@ -69,9 +70,6 @@ func (c Config) withDefaults() (Config, error) {
 	c.MemoryMaxBytes = cmp.Or(c.MemoryMaxBytes, MemoryDefault)
 	c.TenantShareMax = cmp.Or(c.TenantShareMax, 1)
 	c.RetryAfter = cmp.Or(c.RetryAfter, RetryAfterDefault)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
@@ -90,15 +88,16 @@ func (c Config) withDefaults() (Config, error) {
 // Store overrides InsertOrGet of the wrapped store. It is safe for concurrent use.
 type Store struct {
 	storage.Store
-	filter  Filter
-	builtin *rotating // nil if Config.Filter is set
+	filter   Filter    // Config.Filter
+	builtin  *rotating // nil if Config.Filter is set
+	accuracy accuracy  // of builtin
 
 	skipped, passed, falsePositives atomic.Int64
 }
 
 var _ storage.Store = (*Store)(nil)
 
-// New returns a decorator of c.Store. The filter is bypassed until Run starts.
+// New returns a decorator of c.Store.
 func New(c Config) (*Store, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -107,74 +106,98 @@ func New(c Config) (*Store, error) {
 	s := &Store{Store: c.Store, filter: c.Filter}
 	if c.Filter == nil {
 		s.builtin = newRotating(c)
-		s.filter = s.builtin
 	}
 	return s, nil
 }
 
-// Run fills the filter from a rate-limited scan of the store, and then replaces generations as they
-// fill up. While the stored keys do not fit in its memory, the filter is bypassed. Run returns when
-// ctx ends.
+// Run returns when ctx ends. The filter has no background work, so calling Run is optional.
 func (s *Store) Run(ctx context.Context) error {
-	if s.builtin == nil {
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	return s.builtin.run(ctx)
+	<-ctx.Done()
+	return ctx.Err()
 }
 
-// InsertOrGet implements storage.Store. It concurrently inserts unseen keys and reads the others,
-// and then inserts the false positives. If one of several store calls fails, only its items fail,
+// InsertOrGet implements storage.Store. If one of several store calls fails, only its items fail,
 // because the other items may have been stored.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	if s.builtin != nil && s.builtin.bypassed() {
-		return s.Store.InsertOrGet(ctx, reqs)
+	maybe := s.probableDuplicates(reqs)
+	s.skipped.Add(int64(len(reqs) - len(maybe)))
+	switch {
+	case len(maybe) == 0:
+		return s.insertAll(ctx, reqs)
+	case s.builtin == nil:
+		return s.readFirst(ctx, reqs, maybe)
+	case !readPays(len(maybe), len(reqs)):
+		return s.insertAll(ctx, reqs)
+	case s.accuracy.trusted():
+		return s.readFirst(ctx, reqs, maybe)
 	}
+	found, err := s.insertAll(ctx, reqs)
+	if err == nil { // an insert also shows whether a read would have found the records
+		s.accuracy.record(!slices.ContainsFunc(maybe, func(i int) bool {
+			return found[i].Record.State == claim.Absent || found[i].Record.AttemptID == reqs[i].Attempt
+		}))
+	}
+	return found, err
+}
+
+// probableDuplicates returns the indexes of the requests whose keys the filter may have seen.
+func (s *Store) probableDuplicates(reqs []claim.Request) (maybe []int) {
+	if s.builtin != nil {
+		return s.builtin.testAndAdd(reqs)
+	}
+	for i := range reqs {
+		if s.filter.MaybeHas(reqs[i].Key) {
+			maybe = append(maybe, i)
+		}
+	}
+	return maybe
+}
+
+// readFirst reads the requests at the given indexes while it inserts the others. It then inserts
+// the false positives.
+func (s *Store) readFirst(ctx context.Context, reqs []claim.Request, maybe []int) ([]storage.Found, error) {
 	if err := storage.CheckBatch(len(reqs), func(i int) claim.Key { return reqs[i].Key }); err != nil {
 		return nil, err
 	}
-	unseen, maybe := s.partition(reqs)
-	if len(maybe) == 0 {
-		return s.insertAll(ctx, reqs)
-	}
+	s.passed.Add(int64(len(maybe)))
 	out := make([]storage.Found, len(reqs))
-	var reading sync.WaitGroup
 	var absent []int
 	var err error
-	inserter := txgroup.FromContext(ctx)
-	reader := inserter.Add() // if the insert shares a transaction, so does the read
-	reading.Go(func() {
-		defer reader.Leave()
-		absent, err = s.read(txgroup.NewContext(ctx, reader), reqs, maybe, out)
-	})
-	if len(unseen) > 0 {
-		s.insertSome(ctx, reqs, unseen, out)
+	if len(maybe) == len(reqs) {
+		if absent, err = s.read(ctx, reqs, maybe, out); err != nil {
+			return nil, err
+		}
+	} else {
+		var reading sync.WaitGroup
+		inserter := txgroup.FromContext(ctx)
+		reader := inserter.Add() // if the insert shares a transaction, so does the read
+		reading.Go(func() {
+			defer reader.Leave()
+			if absent, err = s.read(txgroup.NewContext(ctx, reader), reqs, maybe, out); err != nil {
+				fail(out, maybe, err)
+			}
+		})
+		s.insertSome(ctx, reqs, complement(maybe, len(reqs)), out)
+		inserter.Leave()
+		reading.Wait()
 	}
-	inserter.Leave()
-	reading.Wait()
-	switch {
-	case err != nil && len(unseen) == 0:
-		return nil, err
-	case err != nil:
-		fail(out, maybe, err)
-	case len(absent) > 0:
+	if len(absent) > 0 {
 		s.insertSome(ctx, reqs, absent, out)
 	}
 	return out, nil
 }
 
-// partition splits the requests' indexes by whether the filter may have seen their keys.
-func (s *Store) partition(reqs []claim.Request) (unseen, maybe []int) {
-	for i := range reqs {
-		if s.filter.MaybeHas(reqs[i].Key) {
-			maybe = append(maybe, i)
+// complement returns the indexes below n that are not in the sorted list.
+func complement(indexes []int, n int) []int {
+	rest := make([]int, 0, n-len(indexes))
+	for i := range n {
+		if len(indexes) > 0 && indexes[0] == i {
+			indexes = indexes[1:]
 		} else {
-			unseen = append(unseen, i)
+			rest = append(rest, i)
 		}
 	}
-	s.skipped.Add(int64(len(unseen)))
-	s.passed.Add(int64(len(maybe)))
-	return unseen, maybe
+	return rest
 }
 
 // read fetches the records for the requests at the given indexes, and stores them at the same
@@ -196,6 +219,7 @@ func (s *Store) read(ctx context.Context, reqs []claim.Request, indexes []int, o
 		out[i] = found[j]
 	}
 	s.falsePositives.Add(int64(len(absent)))
+	s.accuracy.record(len(absent) == 0)
 	return absent, nil
 }
 
@@ -214,13 +238,11 @@ func (s *Store) insertSome(ctx context.Context, reqs []claim.Request, indexes []
 	}
 }
 
-// insertAll inserts reqs and only then adds their keys to the filter. In the opposite order, a new
-// filter could be built from a scan of the store between the two steps. It would lack these keys,
-// because they were added to the old filter and were not yet in the store.
+// insertAll inserts reqs, and tells Config.Filter which keys are stored.
 func (s *Store) insertAll(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	found, err := s.Store.InsertOrGet(ctx, reqs)
-	if err != nil {
-		return nil, err
+	if err != nil || s.filter == nil {
+		return found, err
 	}
 	for i := range found {
 		if found[i].Err == nil && found[i].Record.State != claim.Absent {
@@ -237,7 +259,7 @@ func fail(out []storage.Found, indexes []int, err error) {
 }
 
 // FilterStats describes this filter, not one inside the wrapped store. With Config.Filter, only the
-// counters are set. A bypassed filter reports that it is not ready and uses no memory.
+// counters are set.
 func (s *Store) FilterStats() storage.FilterStats {
 	var stats storage.FilterStats
 	if s.builtin != nil {

@@ -74,32 +74,14 @@ func opener(filter func() Filter) storagetest.Opener {
 	}
 }
 
-// openBuiltin opens a store whose filter is off (built never), or on: built,
-// and so small that it is rotated by Run all the time.
-func openBuiltin(on bool) storagetest.Opener {
-	return func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
-		t.Helper()
-		s, err := New(Config{Store: storagetest.NewModel(clock.Now, grace), Capacity: 4})
-		if err != nil {
-			t.Fatalf("%v", err)
-		}
-		if !on {
-			return s
-		}
-		if err := s.builtin.build(t.Context()); err != nil {
-			t.Fatalf("%v", err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
-		go func() { ended <- s.Run(ctx) }()
-		t.Cleanup(func() {
-			cancel()
-			if err := <-ended; !errors.Is(err, context.Canceled) {
-				t.Errorf("Run: %v", err)
-			}
-		})
-		return s
+// openBuiltin opens a store whose filter is so small that it rotates and errs often.
+func openBuiltin(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
+	t.Helper()
+	s, err := New(Config{Store: storagetest.NewModel(clock.Now, grace), Capacity: 4, FalsePositives: 0.5})
+	if err != nil {
+		t.Fatalf("%v", err)
 	}
+	return s
 }
 
 func TestConformance(t *testing.T) {
@@ -110,13 +92,9 @@ func TestConformance(t *testing.T) {
 			storagetest.Run(t, opener(filter))
 		})
 	}
-	t.Run("off", func(t *testing.T) {
-		t.Parallel()
-		storagetest.Run(t, openBuiltin(false))
-	})
 	t.Run("on", func(t *testing.T) {
 		t.Parallel()
-		storagetest.Run(t, openBuiltin(true))
+		storagetest.Run(t, openBuiltin)
 	})
 }
 
@@ -124,8 +102,7 @@ func TestConformance(t *testing.T) {
 func TestDecisionsAreIndependentOfTheFilter(t *testing.T) {
 	t.Parallel()
 	backends := map[string]storagetest.Backend{
-		"off": {Open: openBuiltin(false), Reopen: reopen(nil)},
-		"on":  {Open: openBuiltin(true)},
+		"on": {Open: openBuiltin, Reopen: reopen(nil)},
 	}
 	for name, filter := range filters {
 		backends[name] = storagetest.Backend{Open: opener(filter), Reopen: reopen(filter)}
@@ -156,13 +133,13 @@ type bench struct {
 	clock    *storagetest.Clock
 }
 
-// setup returns a store that counts its trips, with its filter built.
+// setup returns a store that counts its trips.
 func setup(t *testing.T, change func(*Config)) *bench {
 	t.Helper()
 	b := &bench{clock: storagetest.NewClock(storagetest.Start)}
 	b.model = storagetest.NewModel(b.clock.Now, time.Minute)
 	b.counting = storagetest.NewCounting(b.model)
-	c := Config{Store: b.counting, Capacity: 1000}
+	c := Config{Store: b.counting, Capacity: 1000, FalsePositives: 1e-9}
 	if change != nil {
 		change(&c)
 	}
@@ -171,11 +148,6 @@ func setup(t *testing.T, change func(*Config)) *bench {
 		t.Fatal(err)
 	}
 	b.Store = s
-	if s.builtin != nil {
-		if err := s.builtin.build(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
 	return b
 }
 
@@ -204,25 +176,67 @@ func (b *bench) wantTrips(t *testing.T, inserts, gets int) {
 	}
 }
 
+// events returns one attempt at each event from first to last.
+func events(first, last int, attempt byte) (reqs []claim.Request) {
+	for event := first; event <= last; event++ {
+		reqs = append(reqs, request(1, event, attempt))
+	}
+	return reqs
+}
+
 func TestTrips(t *testing.T) {
 	t.Parallel()
+	for name, c := range map[string]struct{ duplicates, fresh, inserted, read int }{
+		"NewKeys":            {0, 2, 2, 0},
+		"OneDuplicate":       {1, 0, 0, 1},
+		"OnlyDuplicates":     {3, 0, 0, 3},
+		"FewDuplicates":      {15, 1, 16, 0},
+		"ManyDuplicates":     {16, 20, 20, 16},
+		"SmallShareOfABatch": {16, 200, 216, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := setup(t, nil)
+			b.insert(t, events(1, 16, 1)...)
+			reqs := append(events(1, c.duplicates, 2), events(101, 100+c.fresh, 2)...)
+			rand.Shuffle(len(reqs), func(i, j int) { reqs[i], reqs[j] = reqs[j], reqs[i] })
+			for i, f := range b.insert(t, reqs...) {
+				if fresh := len(reqs[i].Key.EventID) == 3; f.Record.Key != reqs[i].Key || (f.Record.AttemptID[1] == 2) != fresh {
+					t.Errorf("%v got %+v", reqs[i].Key, f)
+				}
+			}
+			b.wantTrips(t, min(c.inserted, 1), min(c.read, 1))
+			if i, r := b.counting.Items(storagetest.InsertOrGet), b.counting.Items(storagetest.Get); i != c.inserted || r != c.read {
+				t.Errorf("%d inserted and %d read, want %d and %d", i, r, c.inserted, c.read)
+			}
+			keys := int64(16 + c.fresh)
+			if got := b.FilterStats(); got.Skipped != keys || got.Passed != int64(c.read) || got.FalsePositives != 0 || got.Keys != keys || !got.Ready {
+				t.Errorf("%+v", got)
+			}
+		})
+	}
+}
+
+// TestReadsStopWhileTheyFindNothing: the filter still holds keys whose records are gone.
+func TestReadsStopWhileTheyFindNothing(t *testing.T) {
+	t.Parallel()
+	const n = 200
 	b := setup(t, nil)
-	b.insert(t, request(1, 1, 1), request(1, 2, 1))
-	b.wantTrips(t, 1, 0) // fresh keys are not read
-	b.insert(t, request(1, 1, 2), request(1, 2, 2))
-	b.wantTrips(t, 0, 1) // known keys are not inserted
-	found := b.insert(t, request(1, 2, 3), request(1, 3, 3), request(1, 1, 3))
-	b.wantTrips(t, 1, 1)
-	if b.counting.Items(storagetest.InsertOrGet) != 1 || b.counting.Items(storagetest.Get) != 2 {
-		t.Errorf("%d inserted and %d read, want 1 and 2", b.counting.Items(storagetest.InsertOrGet), b.counting.Items(storagetest.Get))
+	b.insert(t, events(1, n, 1)...)
+	if _, err := b.model.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: n}); err != nil {
+		t.Fatal(err)
 	}
-	for i, attempt := range []byte{1, 3, 1} {
-		if found[i].Record.AttemptID[1] != attempt {
-			t.Errorf("item %d is of attempt %d, want %d", i, found[i].Record.AttemptID[1], attempt)
-		}
+	for _, r := range events(1, n, 2) {
+		b.insert(t, r)
 	}
-	if got := b.FilterStats(); got.Skipped != 3 || got.Passed != 4 || got.FalsePositives != 0 || got.Keys != 3 || !got.Ready {
-		t.Errorf("%+v", got)
+	if got := b.FilterStats(); got.Passed != 1 || got.FalsePositives != 1 {
+		t.Errorf("new events with old IDs: %+v", got)
+	}
+	for _, r := range events(1, n, 3) {
+		b.insert(t, r)
+	}
+	if got := b.FilterStats(); got.Passed != 1+n-balanceMax {
+		t.Errorf("their duplicates: %+v", got)
 	}
 }
 
@@ -238,20 +252,6 @@ func TestTripsOfAWrongGuess(t *testing.T) {
 	no.insert(t, request(1, 1, 1))
 	no.insert(t, request(1, 1, 2))
 	no.wantTrips(t, 1, 0) // the insert answers for a key that was there
-}
-
-func TestBypassedBeforeRun(t *testing.T) {
-	t.Parallel()
-	b := &bench{counting: storagetest.NewCounting(storagetest.NewModel(time.Now, time.Minute))}
-	var err error
-	if b.Store, err = New(Config{Store: b.counting}); err != nil {
-		t.Fatal(err)
-	}
-	b.insert(t, request(1, 1, 1))
-	b.wantTrips(t, 1, 0)
-	if got := b.FilterStats(); got != (storage.FilterStats{}) {
-		t.Errorf("%+v", got)
-	}
 }
 
 // TestKeysOfOthers: what another replica has written is not in this filter
@@ -334,83 +334,6 @@ func failsAlone(t *testing.T, m storagetest.Method, fault storagetest.Fault, wan
 	}
 }
 
-// TestWritesDuringAScanAreKept: a key that is written when the
-// scan has passed it must not be lost.
-func TestWritesDuringAScanAreKept(t *testing.T) {
-	t.Parallel()
-	var b *bench
-	b = setup(t, func(c *Config) {
-		c.Store = storagetest.NewFaulty(c.Store, storagetest.FaultAt(storagetest.Scan, 1, storagetest.Fault{
-			Then: func() { // the scan has ended, the build has not
-				if !b.filter.MaybeHas(request(1, 1, 1).Key) {
-					t.Error("the filter forgot during a rebuild")
-				}
-				b.insert(t, request(1, 2, 1))
-			},
-		}))
-	})
-	b.insert(t, request(1, 1, 1))
-	if err := b.builtin.build(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	for event := 1; event <= 2; event++ {
-		if !b.filter.MaybeHas(request(1, event, 1).Key) {
-			t.Errorf("event %d is not in the new generation", event)
-		}
-	}
-}
-
-// TestNoFalseNegativesUnderConcurrency: a key survives one rotation, whenever that
-// happens.
-func TestNoFalseNegativesUnderConcurrency(t *testing.T) {
-	t.Parallel()
-	const writers, each = 8, 300
-	b := setup(t, func(c *Config) { c.Capacity = writers * each })
-	var writing sync.WaitGroup
-	for w := range writers {
-		writing.Go(func() {
-			for i := range each {
-				if w == 0 && i == each/2 {
-					b.builtin.rotate(0)
-				}
-				if _, err := b.InsertOrGet(t.Context(), []claim.Request{request(claim.TenantID(w), i, 1)}); err != nil {
-					t.Error(err)
-				}
-			}
-		})
-	}
-	writing.Wait()
-	for n := range writers * each {
-		if k := request(claim.TenantID(n/each), n%each, 1).Key; !b.filter.MaybeHas(k) {
-			t.Errorf("%+v is stored, but not seen", k)
-		}
-	}
-}
-
-func TestFalsePositivesAndMemory(t *testing.T) {
-	t.Parallel()
-	const n, rate = 50_000, 0.01
-	g := newGeneration(n, rate, 1)
-	for i := range n {
-		g.add(request(1, i, 1).Key)
-	}
-	wrong := 0
-	for i := range n {
-		if g.maybeHas(request(2, i, 1).Key) {
-			wrong++
-		}
-	}
-	if got := float64(wrong) / n; got > 1.5*rate || got == 0 {
-		t.Errorf("%.4f false positives, want about %.2f", got, rate)
-	}
-	if g.bytes > 2*n || g.fill() < 0.4 || g.fill() > 0.6 {
-		t.Errorf("%d bytes, fill %.2f", g.bytes, g.fill())
-	}
-	if small := newGeneration(keysWithin(memoryMin/2, rate), rate, 1); small.bytes > memoryMin/2 || small.bytes < memoryMin/2-filterShards {
-		t.Errorf("%d bytes and capacity %d, want at most %d bytes", small.bytes, small.capacity, memoryMin/2)
-	}
-}
-
 func TestTenantShare(t *testing.T) {
 	t.Parallel()
 	b := setup(t, func(c *Config) { c.Capacity, c.TenantShareMax = 100, 0.25 })
@@ -426,19 +349,6 @@ func TestTenantShare(t *testing.T) {
 	}
 }
 
-func TestKeysAreNotMixedUp(t *testing.T) {
-	t.Parallel()
-	g := newGeneration(1000, 1e-9, 1)
-	g.add(claim.Key{Tenant: 1, Consumer: "a", EventID: "b/c"})
-	for _, other := range []claim.Key{
-		{Tenant: 1, Consumer: "a/b", EventID: "c"}, {Tenant: 1, Consumer: "ab", EventID: "/c"}, {Tenant: 2, Consumer: "a", EventID: "b/c"},
-	} {
-		if g.maybeHas(other) {
-			t.Errorf("%+v is taken for another key", other)
-		}
-	}
-}
-
 func TestConfig(t *testing.T) {
 	t.Parallel()
 	_, err := New(Config{Capacity: -1, FalsePositives: 1, MemoryMaxBytes: 1, TenantShareMax: 2, RetryAfter: -1})
@@ -449,36 +359,12 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-func TestRunWithAGivenFilterEndsWithItsContext(t *testing.T) {
+func TestRunEndsWithItsContext(t *testing.T) {
 	t.Parallel()
-	b := setup(t, func(c *Config) { c.Filter = newStale() })
+	b := setup(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := b.Run(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("Run: %v", err)
-	}
-}
-
-func BenchmarkMaybeHas(b *testing.B) {
-	g := newGeneration(1_000_000, 0.01, 1)
-	for i := range 1_000_000 {
-		g.add(request(1, i, 1).Key)
-	}
-	k := request(2, 1, 1).Key
-	b.ReportAllocs()
-	for b.Loop() {
-		g.maybeHas(k)
-	}
-}
-
-func BenchmarkAdd(b *testing.B) {
-	g := newGeneration(1_000_000, 0.01, 1)
-	keys := make([]claim.Key, 1<<16)
-	for i := range keys {
-		keys[i] = request(1, i, 1).Key
-	}
-	b.ReportAllocs()
-	for i := 0; b.Loop(); i++ {
-		g.add(keys[i%len(keys)])
 	}
 }

@@ -1,8 +1,6 @@
 package sqlstore_test
 
 import (
-	"context"
-	"errors"
 	"math/rand/v2"
 	"sync"
 
@@ -22,20 +20,10 @@ func decorated(t storagetest.T, s storage.Store, f bloom.Filter) *bloom.Store {
 	return d
 }
 
-// filterOn is built, and so small that it is built again all the time.
+// filterOn is so small that it rotates.
 func filterOn(t storagetest.T, s storage.Store) storage.Store {
 	t.Helper()
-	d := decorated(t, s, nil)
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- d.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("run the filter: %v", err)
-		}
-	})
-	return d
+	return decorated(t, s, nil)
 }
 
 // filterStale knows only what it was told before it last looked.

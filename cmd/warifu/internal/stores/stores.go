@@ -70,7 +70,7 @@ const (
 	sqlSendersFull = 16
 	// sqlFalsePositives is low because one Bloom filter false positive costs its whole batch an
 	// extra round trip.
-	sqlFalsePositives = 0.001
+	sqlFalsePositives = 0.0001
 )
 
 func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *slog.Logger) (*Store, error) {
@@ -97,11 +97,11 @@ func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *s
 	if cfg.Filter == config.FilterOff {
 		return out, nil
 	}
-	filter, err := bloom.New(bloom.Config{Store: store, FalsePositives: sqlFalsePositives, MemoryMaxBytes: cfg.FilterMemory, Logger: log})
+	filter, err := bloom.New(bloom.Config{Store: store, FalsePositives: sqlFalsePositives, MemoryMaxBytes: cfg.FilterMemory})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create the Bloom filter: %w", err), store.Close())
 	}
-	out.Store, out.Run = filteredStore{filter}, filter.Run
+	out.Store = filteredStore{filter}
 	return out, nil
 }
 

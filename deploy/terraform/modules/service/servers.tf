@@ -196,7 +196,7 @@ resource "kubernetes_deployment_v1" "servers" {
               drop = ["ALL"]
             }
           }
-          # Until it is up: a store is opened, a filter is filled. Ten minutes.
+          # Until it is up: a store is opened. Ten minutes.
           startup_probe {
             period_seconds    = 5
             timeout_seconds   = 3
