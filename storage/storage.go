@@ -212,6 +212,9 @@ type TenantStep struct {
 	Tenant claim.TenantID
 	Cursor []byte // nil at first, then the previous step's Cursor
 	Limit  int    // records to examine; 1–TenantStepMax
+	// LimitMax, if above Limit, allows Tally to examine up to that many records. A store may use it
+	// to spread a high cost per step, or ignore it. Purge ignores the field.
+	LimitMax int
 	// Unfinished makes Tally fill in only Counts.Live and Counts.InDoubt, without reading completed
 	// records. A store may then count all leases in the first step, even if they exceed Limit. A
 	// record that changes during the tally may be counted twice. Purge ignores the field.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"math"
+	"math/bits"
 	"slices"
 	"strconv"
 
@@ -133,22 +134,29 @@ func (h histogram) compact(now claim.Time, consumers int) {
 	}
 }
 
-// coarsen reduces the number of bins to the limit. It divides time into cells, merges the bins that
-// start in the same cell, and doubles the cell width until few enough remain. Cells are aligned to
+// coarsen reduces the number of bins to the limit. It divides time into the narrowest cells that
+// leave few enough bins, and merges the bins that start in the same cell. Cells are aligned to
 // powers of two, so repeated merging never widens a bin beyond its cell.
 func coarsen(bins []bin, limit int) []bin {
 	slices.SortFunc(bins, func(a, b bin) int { return cmp.Compare(a.from, b.from) })
-	for shift := 0; ; shift++ {
-		merged := bins[:0]
-		for _, b := range bins {
-			if last := len(merged) - 1; last >= 0 && merged[last].from>>shift == b.from>>shift {
-				merged[last].add(&b)
-			} else {
-				merged = append(merged, b)
-			}
-		}
-		if bins = merged; len(bins) <= limit {
-			return bins
+	var joinedAt [65]int // by shift: the pairs of neighbours that first share a cell of that width
+	for i := 1; i < len(bins); i++ {
+		joinedAt[bits.Len64(uint64(bins[i-1].from^bins[i].from))]++ //nolint:gosec // only the bits matter
+	}
+	shift := 0
+	for left := len(bins) - joinedAt[0]; left > limit; left -= joinedAt[shift] {
+		shift++
+	}
+	merged := bins[:0]
+	for i := range bins {
+		if last := len(merged) - 1; last >= 0 && merged[last].from>>shift == bins[i].from>>shift {
+			merged[last].add(&bins[i])
+		} else {
+			merged = append(merged, bins[i])
 		}
 	}
+	if cap(merged) > 4*consumerBinsMax { // an audit would keep a whole step's memory for each consumer
+		return slices.Clone(merged)
+	}
+	return merged
 }

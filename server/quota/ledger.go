@@ -152,16 +152,28 @@ func (l *ledger) best(now claim.Time) histogram {
 	return l.Counts
 }
 
-// addTally adds one page of an audit's scan, counting only records first claimed before cutoff.
-func (h histogram) addTally(t *storage.Tallied, cutoff claim.Time) {
+// addTally adds one page of an audit's scan, counting only records first claimed before cutoff. It
+// returns their number.
+func (h histogram) addTally(t *storage.Tallied, cutoff claim.Time) (added int) {
 	if t.Records == nil { // a store that reports only sums
 		for name, c := range t.Counts {
 			h.add(name, bin{claim.Never, claim.Never, Counts(c)})
 		}
 	}
-	for i := range t.Records {
-		if r := &t.Records[i]; r.ClaimedAt < cutoff {
-			h.add(r.Consumer, bin{r.ExpiresAt, r.ExpiresAt, Counts(r.Counts)})
+	for rest := t.Records; len(rest) > 0; { // stores return long runs of one consumer
+		name, n := rest[0].Consumer, 1
+		for n < len(rest) && rest[n].Consumer == name {
+			n++
+		}
+		bins := slices.Grow(h[name], n)
+		for i := range rest[:n] {
+			if r := &rest[i]; r.ClaimedAt < cutoff {
+				bins, added = append(bins, bin{r.ExpiresAt, r.ExpiresAt, Counts(r.Counts)}), added+1
+			}
+		}
+		if rest = rest[n:]; len(bins) > 0 {
+			h[name] = bins
 		}
 	}
+	return added
 }

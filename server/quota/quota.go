@@ -157,6 +157,7 @@ type Quotas struct {
 	rejectedAt atomic.Int64 // monotonic time of the last rate-limit rejection, or 0
 	epoch      atomic.Int64 // the store's time when monotonic was 0; set by Census
 	surveyed   atomic.Bool  // Survey was called since Census last polled
+	claims     atomic.Int64 // calls of NoteClaim, which pace the audits
 	census     atomic.Pointer[Census]
 	shards     [shardsMax]shard
 }

@@ -25,9 +25,9 @@ const (
 	// routineStepDelay is the pause after each step of a routine audit. Only one server audits at a
 	// time, so this limits the installation to 30,000 records a minute.
 	routineStepDelay = 2 * time.Second
-	// After each step, an urgent audit sleeps urgentDelayFactor times the step's duration.
-	urgentDelayFactor = 3
-	stepDelayMax      = 10 * time.Second
+	stepDelayMax     = 10 * time.Second
+	// urgentStepMax is how many records an urgent step may read, if the store prefers long steps.
+	urgentStepMax = 16 * storage.TenantStepMax
 	// turnMax is how long one tenant is audited before the progress is saved and
 	// another tenant gets a turn.
 	turnMax = 30 * time.Second
@@ -67,6 +67,12 @@ type auditor struct {
 	renewAt time.Duration // on the monotonic clock; 0 while the lease is not held
 	round   claim.Time    // for the metrics: the current round of audits ends once every tenant has an audit newer than this
 	retryAt map[claim.TenantID]time.Duration
+	claims  rateMeter
+}
+
+// claimRate returns this server's recent claims per second.
+func (a *auditor) claimRate() float64 {
+	return a.claims.read(a.cfg.Quotas.monotonic(), a.cfg.Quotas.claims.Load())
 }
 
 // auditLoop audits tenants until ctx is done. It holds the lease only while audits are due.
@@ -199,6 +205,7 @@ func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, minCut
 	if err != nil || r.Audit == nil {
 		return err
 	}
+	a.claimRate() // ends the long measurement since the previous audit
 	if err := backoff.Sleep(ctx, max(r.Audit.Cutoff.Sub(a.now())+commitDelay, 0)); err != nil {
 		return err
 	}
@@ -226,17 +233,21 @@ func (a *auditor) count(ctx context.Context, r *row) (counted histogram, cursor 
 	clock := a.cfg.Quotas.monotonic
 	counted, cursor = histogram{}, r.Audit.Cursor
 	for end := clock() + turnMax; ; {
-		began := clock()
-		tallied, err := callWithTimeout(ctx, a.cfg.Store.Tally, storage.TenantStep{Tenant: r.job.Tenant, Cursor: cursor, Limit: storage.TenantStepMax})
+		began, isUrgent := clock(), a.priority(&r.ledger) == urgent
+		step := storage.TenantStep{Tenant: r.job.Tenant, Cursor: cursor, Limit: storage.TenantStepMax}
+		if isUrgent {
+			step.LimitMax = urgentStepMax
+		}
+		tallied, err := callWithTimeout(ctx, a.cfg.Store.Tally, step)
 		if err != nil {
 			return counted, cursor, steps, fmt.Errorf("count the records of tenant %d: %w", r.job.Tenant, err)
 		}
 		a.stats.steps.Add(1)
-		counted.addTally(&tallied, r.Audit.Cutoff)
+		added := counted.addTally(&tallied, r.Audit.Cutoff)
 		counted.compact(tallied.Now, auditConsumersMax)
 		cursor, steps = tallied.Cursor, steps+1
-		delay := max(a.cfg.Pause, min(urgentDelayFactor*(clock()-began), stepDelayMax))
-		if a.priority(&r.ledger) != urgent {
+		delay := max(a.cfg.Pause, auditStep{clock() - began, len(tallied.Records), added}.urgentDelay(a.claimRate()))
+		if !isUrgent {
 			delay = max(delay, routineStepDelay)
 		}
 		if err := backoff.Sleep(ctx, delay); err != nil || cursor == nil || clock() >= end {

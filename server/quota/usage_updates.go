@@ -33,6 +33,7 @@ func (q *Quotas) Note(tenant claim.TenantID, d Delta) {
 // shorter than requested. A claim that completes its event in the same call has no lease to
 // compare. Resending it counts the usage twice, until the record expires or the next audit runs.
 func (q *Quotas) NoteClaim(tenant claim.TenantID, r *claim.Request, a *claim.Answer) {
+	q.claims.Add(1)
 	if a.Decision != claim.Granted || !a.Recorded && a.Lease < r.Lease {
 		return
 	}

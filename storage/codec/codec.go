@@ -141,6 +141,16 @@ func (r *Reader) Metadata() []claim.Pair {
 	return ps
 }
 
+// SkipPairs passes over a digest set or metadata. It returns their number and their encoded size.
+func (r *Reader) SkipPairs() (n, size int) {
+	before := len(r.rest)
+	n = r.count(before)
+	for range 2 * n {
+		r.Bytes()
+	}
+	return n, before - len(r.rest)
+}
+
 // Clone copies b. Unlike bytes.Clone, it returns nil for an empty slice.
 func Clone(b []byte) []byte {
 	if len(b) == 0 {

@@ -74,30 +74,63 @@ const (
 	windowGrowth = 16
 )
 
-// newestOps builds a window: the newest operation on each of the range's first keys, up to the
-// limit, in the range's order. If the range has more keys, it also returns the remaining range.
-func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRange, more bool) {
-	type numbered struct {
-		raw, key []byte
-		chunk    int
+// chunkOp is an operation, and the number of its chunk.
+type chunkOp struct {
+	raw, key []byte
+	chunk    int
+}
+
+// middleKey estimates the operations' median key from a sample. At least one of them has a smaller
+// key. It returns nil if it finds no such key.
+func middleKey(all []chunkOp) []byte {
+	var sample [63][]byte
+	for i := range sample {
+		sample[i] = all[i*len(all)/len(sample)].key
 	}
-	var all []numbered
+	slices.SortFunc(sample[:], bytes.Compare)
+	if middle := sample[len(sample)/2]; !bytes.Equal(middle, sample[0]) {
+		return middle
+	}
+	return nil
+}
+
+// newestOps builds a window: the newest operation on each of the range's first keys, at most
+// limit of them, in the range's order. If the range has more keys, it also returns the remaining range.
+func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRange, more bool) {
+	var all []chunkOp
 	rest = span
+	cutAt := func(key []byte) {
+		if more = true; span.reverse {
+			span.lower, rest.upper = key, key
+		} else {
+			span.upper, rest.lower = key, key
+		}
+	}
 	trim := func() {
 		// Sort by key, then newest first. Within a chunk, newer operations are nearer the end. The
 		// raw field runs from an operation to the end of its chunk, so shorter means newer.
-		slices.SortFunc(all, func(a, b numbered) int {
+		slices.SortFunc(all, func(a, b chunkOp) int {
 			return cmp.Or(span.compare(a.key, b.key), cmp.Compare(b.chunk, a.chunk), cmp.Compare(len(a.raw), len(b.raw)))
 		})
-		if all = slices.CompactFunc(all, func(a, b numbered) bool { return bytes.Equal(a.key, b.key) }); len(all) <= limit {
+		if all = slices.CompactFunc(all, func(a, b chunkOp) bool { return bytes.Equal(a.key, b.key) }); len(all) <= limit {
 			return
 		}
 		if span.reverse {
-			span.lower, rest.upper = all[limit-1].key, all[limit-1].key
+			cutAt(all[limit-1].key)
 		} else {
-			span.upper, rest.lower = all[limit].key, all[limit].key
+			cutAt(all[limit].key)
 		}
-		all, more = all[:limit], true
+		all = all[:limit]
+	}
+	// halve drops about half of the operations, which costs a tenth of sorting them.
+	halve := func() {
+		if key := middleKey(all); key != nil {
+			cutAt(key)
+			all = slices.DeleteFunc(all, func(o chunkOp) bool { return !span.contains(o.key) })
+		}
+		if len(all) > limit+limit/2 { // the sample was poor, or most operations are on a few keys
+			trim()
+		}
 	}
 	ordered := slices.All(chunks)
 	if span.reverse { // start with the newest chunks, which tend to have the largest keys
@@ -106,8 +139,8 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 	for n, chunk := range ordered {
 		for o, ok := parseOp(chunk); ok; o, ok = parseOp(chunk) {
 			if o.kind != opDeleteRange && span.contains(o.key) {
-				if all = append(all, numbered{chunk, o.key, n}); len(all) > 2*limit {
-					trim()
+				if all = append(all, chunkOp{chunk, o.key, n}); len(all) > 2*limit {
+					halve()
 				}
 			}
 			chunk = chunk[o.size:]
@@ -155,6 +188,9 @@ func (v *view) next() bool {
 		}
 	}
 }
+
+// windowEnded reports whether the next call of next needs another pass over the memtables.
+func (v *view) windowEnded() bool { return len(v.memory) == 0 && v.more }
 
 func (v *view) advance() {
 	if v.rest.reverse {

@@ -21,6 +21,7 @@ import (
 // Purge implements storage.Store. The cursor is the last key deleted.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
 	var batch purgeBatch
+	step.LimitMax = 0
 	cursor, err := s.walkTenant(ctx, "purge", step, batch.add, func() {})
 	if err != nil {
 		return storage.Purged{}, err

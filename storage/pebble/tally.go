@@ -19,18 +19,32 @@ import (
 // their sizes. tallyBodyBytesMax limits those reads per call.
 const tallyBodyBytesMax = 32 << 20
 
+// A step that may exceed its Limit reads up to longStepMax records, through a window of longStepWindow.
+const (
+	longStepMax    = 16 * storage.TenantStepMax
+	longStepWindow = 4 * windowMin
+)
+
 // Tally implements storage.Store. It counts one page of a tenant's records. The cursor is the last
 // key scanned.
+//
+// Each step costs a pass over the memtables, however few records it counts. It therefore continues
+// beyond step.Limit if it may, until it would need another pass.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if step.Unfinished {
 		return s.tallyUnfinished(ctx, step)
 	}
 	out := storage.Tallied{Counts: map[string]storage.Counts{}}
+	var rec claim.Record
 	bodies := int64(0)
+	step.LimitMax = min(step.LimitMax, longStepMax)
 	cursor, err := s.walkTenant(ctx, "tally", step, func(v *view) (stop bool, err error) {
-		separateBytes, err := s.tallyOne(v, &out)
+		if len(out.Records) == step.Limit { // one allocation for the rest of a long step
+			out.Records = slices.Grow(out.Records, step.LimitMax-step.Limit)
+		}
+		separateBytes, err := s.tallyOne(v, &rec, &out)
 		bodies += separateBytes
-		return bodies >= tallyBodyBytesMax, err
+		return bodies >= tallyBodyBytesMax || len(out.Records) >= step.Limit && v.windowEnded(), err
 	}, func() { out.Now, _ = s.clock.now() })
 	if err != nil {
 		return storage.Tallied{}, err
@@ -67,28 +81,53 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (s
 }
 
 // tallyOne counts the record that the iterator v is positioned on. It returns the size of the
-// record's body if that is stored separately, or else 0.
-func (s *Store) tallyOne(v *view, out *storage.Tallied) (separateBytes int64, err error) {
-	key, err := parseRecordKey(v.key)
+// record's body if that is stored separately, or else 0. It decodes into rec, and reuses the
+// consumer name that the previous call left there.
+func (s *Store) tallyOne(v *view, rec *claim.Record, out *storage.Tallied) (separateBytes int64, err error) {
+	consumer, eventID, ok := bytes.Cut(v.key[min(recordKeyPrefixLen, len(v.key)):], []byte{0})
+	if !ok {
+		return 0, errBadKey
+	}
+	if string(consumer) != rec.Key.Consumer {
+		rec.Key.Consumer = string(consumer)
+	}
+	size, err := summarizeWithSize(rec, v.value)
+	if err == nil && hasSeparateBody(v.value) {
+		separateBytes, err = s.bodyBytes(v.key)
+	}
 	if err != nil {
 		return 0, err
 	}
-	var rec claim.Record
-	separateBody, err := decodeRecord(&rec, key, v.value)
-	if err != nil {
-		return 0, err
-	}
-	inline := int64(0)
-	switch {
-	case separateBody:
-		if separateBytes, err = s.bodyBytes(v.key); err != nil {
-			return 0, err
-		}
-	case rec.Completion != nil:
-		inline = int64(len(rec.Completion.Body))
-	}
-	out.Add(&rec, codec.RecordBytes(&rec, inline+separateBytes))
+	out.Add(rec, codec.RecordBytesFixed+int64(len(consumer)+len(eventID)+size)+separateBytes)
 	return separateBytes, nil
+}
+
+// summarizeWithSize is summarize, and also returns the size of the digests and the completion as
+// codec.RecordBytes counts them.
+func summarizeWithSize(r *claim.Record, value []byte) (size int, err error) {
+	if len(value) < versionOffset || value[0] != recordFormat {
+		return 0, errBadRecord
+	}
+	d, flags := decoder{codec.NewReader(value[versionOffset:])}, value[1]
+	d.head(r, value)
+	if n, encoded := d.SkipPairs(); n > 0 {
+		size = encoded
+	}
+	if flags&flagHistory != 0 {
+		d.Bytes()
+	}
+	if flags&flagCompletion != 0 {
+		d.Fixed(2 + len(claim.Completion{}.Sum))
+		size += len(d.Bytes()) // the content type
+		_, metadata := d.SkipPairs()
+		if size += metadata; flags&flagBodySeparate == 0 {
+			size += len(d.Bytes())
+		}
+	}
+	if !d.Done() || r.State == claim.Absent || r.State > claim.Forgotten {
+		return 0, errBadRecord
+	}
+	return size, nil
 }
 
 // bodyBytes returns the size of a separately stored body, or 0 if it has been deleted. It looks in
@@ -113,9 +152,9 @@ func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	return n, closer.Close()
 }
 
-// walkTenant calls onStart, and then passes up to step.Limit of a tenant's records to the other
-// callback, which can stop the walk early. It returns the cursor for the next page, or nil after
-// the tenant's last record.
+// walkTenant calls onStart, and then passes a tenant's records to the other callback, up to
+// step.Limit or step.LimitMax. That callback can stop the walk early. It returns the cursor for the
+// next page, or nil after the tenant's last record.
 func (s *Store) walkTenant(ctx context.Context, action string, step storage.TenantStep,
 	visit func(v *view) (stop bool, err error), onStart func(),
 ) (cursor []byte, err error) {
@@ -133,15 +172,20 @@ func (s *Store) walkTenant(ctx context.Context, action string, step storage.Tena
 		return nil, s.wrapError(action, err)
 	}
 	defer func() { err = errors.Join(err, s.wrapError(action, v.close())) }()
-	stop := false
+	stop, limit := false, step.Limit
+	if step.LimitMax > limit {
+		limit, v.window = step.LimitMax, longStepWindow
+	}
 	for scanned := 0; v.next(); scanned++ {
-		if stop || scanned == step.Limit {
+		if stop || scanned == limit {
 			return cursor, s.waitDurable(ctx, s.latestCommit(nil))
 		}
 		if stop, err = visit(v); err != nil {
 			return nil, s.wrapError(action, err)
 		}
-		cursor = append(cursor[:0], v.key...)
+		if cursor = append(cursor[:0], v.key...); stop && v.windowEnded() { // looking ahead would cost a pass
+			return cursor, s.waitDurable(ctx, s.latestCommit(nil))
+		}
 	}
 	return nil, s.waitDurable(ctx, s.latestCommit(nil))
 }

@@ -39,12 +39,6 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	return out, nil
 }
 
-// sizedRecord is the part of a record that a tally needs.
-type sizedRecord struct {
-	claim.Record
-	bytes int64
-}
-
 // tallyAll counts records in every state. It reads one key range from each of several shards. If a
 // range reaches its row limit, counting stops there, and the cursor resumes after that range's last
 // row.
@@ -53,41 +47,42 @@ func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *stor
 	if err != nil {
 		return err
 	}
-	var found [][]sizedRecord
-	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
-		found = make([][]sizedRecord, len(parts))
+	return s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+		clear(out.Counts) // discard the counts of a failed try
+		out.Records, out.Cursor = nil, cursorAfterShard(tallyCursor, parts[len(parts)-1].shard, step.Tenant)
+		stopped := false
 		queries := make([]query, len(parts))
 		for i := range parts {
-			queries[i] = parts[i].tally(&found[i])
+			queries[i] = parts[i].tally(out, &stopped)
 		}
 		return queries
 	})
-	if err != nil {
-		return err
-	}
-	for i, records := range found {
-		for n := range records {
-			out.Add(&records[n].Record, records[n].bytes)
-		}
-		if len(records) >= parts[i].limit {
-			out.Cursor = cursorAfterKey(tallyCursor, parts[i].shard, records[len(records)-1].Key)
-			return nil
-		}
-	}
-	out.Cursor = cursorAfterShard(tallyCursor, parts[len(parts)-1].shard, step.Tenant)
-	return nil
 }
 
-func (s *span) tally(found *[]sizedRecord) query {
+// tally counts the span's records, unless an earlier span has stopped at its limit.
+func (s *span) tally(out *storage.Tallied, stopped *bool) query {
+	rec, left := claim.Record{Key: s.after}, s.limit
 	return query{
 		sql:  sqlTally,
 		args: []any{s.shard, int64(s.after.Tenant), s.after.Consumer, s.after.EventID, int64(s.limit), int64(codec.RecordBytesFixed)},
 		row: func(r row) error {
-			var rec sizedRecord
-			rec.Key = claim.Key{Tenant: s.after.Tenant, Consumer: r.text(), EventID: r.text()}
+			if *stopped {
+				return nil
+			}
+			if out.Records == nil {
+				out.Records = make([]storage.TalliedRecord, 0, s.limit)
+			}
+			consumer, eventID := r.value(), r.value()
+			if string(consumer) != rec.Key.Consumer {
+				rec.Key.Consumer = string(consumer)
+			}
 			rec.State, rec.Policy.Hold = claim.State(r.int2()), r.bool()
-			rec.ClaimedAt, rec.LeaseUntil, rec.ExpiresAt, rec.bytes = r.time(), r.time(), r.time(), r.int8()
-			*found = append(*found, rec)
+			rec.ClaimedAt, rec.LeaseUntil, rec.ExpiresAt = r.time(), r.time(), r.time()
+			out.Add(&rec, r.int8())
+			if left--; left == 0 {
+				rec.Key.EventID = string(eventID)
+				out.Cursor, *stopped = cursorAfterKey(tallyCursor, s.shard, rec.Key), true
+			}
 			return r.end()
 		},
 	}

@@ -1,0 +1,70 @@
+package quota
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warifu/warifu/storage/claim"
+)
+
+func TestUrgentDelay(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		step      auditStep
+		claimRate float64
+		want      time.Duration
+	}{
+		"Idle":              {auditStep{5 * ms, 1000, 1000}, 999, 15 * ms},
+		"Busy":              {auditStep{5 * ms, 1000, 1000}, 1000, 245 * ms},
+		"VeryBusy":          {auditStep{5 * ms, 15_000, 15_000}, 60_000, 495 * ms},
+		"SlowStore":         {auditStep{200 * ms, 1000, 1000}, 1000, 600 * ms},
+		"StalledStore":      {auditStep{time.Minute, 1000, 1000}, 0, stepDelayMax},
+		"TenantHasDoubled":  {auditStep{5 * ms, 1000, 500}, 1000, 245 * ms},
+		"TenantOutgrewScan": {auditStep{5 * ms, 1000, 125}, 1000, 57*ms + ms/2},
+		"OnlyNewerRecords":  {auditStep{5 * ms, 1000, 0}, 1000, 15 * ms},
+	} {
+		if got := c.step.urgentDelay(c.claimRate); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// TestUrgentAuditYieldsToClaims: another tenant's claims slow the audit, and it speeds up when they end.
+func TestUrgentAuditYieldsToClaims(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const records = 12_000
+		w := newWorld(t, 1)
+		w.fill(1, "mail", records)
+		a := w.replica("a")
+		duplicate := request("e")
+		for range 200 { // 2,000 a second for 2 s; the audit begins after 1.2 s
+			for range 20 {
+				a.quotas.NoteClaim(2, &duplicate, &claim.Answer{Decision: claim.Duplicate})
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		if got := a.Stats().Steps; got != 4 {
+			t.Errorf("%d steps under load, want 4", got)
+		}
+		time.Sleep(time.Second)
+		if u := a.usage(); u.Keys != records || u.Report == nil {
+			t.Errorf("a second after the load: %+v", u)
+		}
+	})
+}
+
+// TestCompactionFreesAStepsBins: an audit compacts after each step, and may meet hundreds of consumers.
+func TestCompactionFreesAStepsBins(t *testing.T) {
+	t.Parallel()
+	h := histogram{}
+	for i := range claim.Time(urgentStepMax) {
+		h.add("mail", bin{1000 + i, 1000 + i, Counts{Keys: 1}})
+	}
+	h.compact(0, auditConsumersMax)
+	if bins := h["mail"]; len(bins) <= consumerBinsMax/2 || len(bins) > consumerBinsMax || cap(bins) > 4*consumerBinsMax || h.total(0).Keys != urgentStepMax {
+		t.Errorf("%d bins with room for %d hold %+v", len(bins), cap(bins), h.total(0))
+	}
+}
