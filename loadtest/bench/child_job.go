@@ -32,6 +32,8 @@ type job struct {
 	Key      string
 	PID      int
 	Database int
+	// SecondAddress is another server on the same store.
+	SecondAddress string
 	// Dir is the directory of the job's embedded store.
 	Dir string
 	// Jobs with the same Seed use the same events. Keys is the number of events.
@@ -84,6 +86,7 @@ const warmMax = 400 * time.Millisecond
 // roles maps job.Role to the function that the child process runs.
 var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"whole-sdk":      measureSDK,
+	roleTwoServers:   measureTwoServers,
 	"whole-redis":    measureRedis,
 	"whole-table":    measurePlainTable,
 	"preload":        preload,

@@ -67,6 +67,8 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},
 		{experiment{name: "large-store", build: largeStoreThroughput}, peakMiB},
 		{experiment{name: "console", build: consoleQueryScaling(embedded)}, callGrowth},
+		{experiment{name: "bloom-filter-sql", build: sqlFilter{callers: 4, duplicates: []float64{0.5}}.build}, totalCompletions},
+		{experiment{name: "usage-audit", build: usageAudit{store: postgreSQL, callers: 4}.build}, auditRate},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

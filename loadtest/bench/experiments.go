@@ -120,6 +120,11 @@ var experiments = []experiment{
 	// also use.
 	{name: "console", build: consoleQueryScaling(embedded)},
 	{name: "console-sql", build: consoleQueryScaling(postgreSQL)},
+	{name: "bloom-filter-sql", build: sqlFilter{workload: workload{Clients: 32, Consumers: 32}, callers: callersFleet, duplicates: duplicateShares}.build},
+	{name: "bloom-filter-sql-serial", build: sqlFilter{callers: 1, duplicates: duplicateShares}.build},
+	{name: "bloom-filter-sql-batches", build: sqlFilter{callers: callersSDK, duplicates: duplicateShares}.build},
+	{name: "usage-audit", build: usageAudit{store: embedded, callers: callersSDK}.build},
+	{name: "usage-audit-sql", build: usageAudit{store: postgreSQL, callers: callersSQL}.build},
 }
 
 // side returns a ratio.Side, which is one of the setups that an experiment compares. Each of its

@@ -9,8 +9,17 @@ import (
 	"github.com/warifu/warifu/loadtest/internal/audit"
 )
 
-// createTenants returns one API key for each of n new tenants.
-func (f *fixture) createTenants(ctx context.Context, t *target, n int, scopes string) (keys []string, err error) {
+// createTenants is addTenants, and then waits for the tenants' first usage audits.
+func (f *fixture) createTenants(ctx context.Context, t *target, n int, scopes string) ([]string, error) {
+	keys, err := f.addTenants(ctx, t, n, scopes)
+	if err != nil {
+		return nil, err
+	}
+	return keys, f.awaitAudits(ctx, t, 1+n) // warifu dev has a tenant of its own
+}
+
+// addTenants returns one API key for each of n new tenants.
+func (f *fixture) addTenants(ctx context.Context, t *target, n int, scopes string) (keys []string, err error) {
 	env := []string{"WARIFU_URL=" + t.url, "WARIFU_API_KEY_FILE=" + filepath.Join(f.dir, "warifu-data", "dev-platform.key")}
 	for i := range n {
 		name := fmt.Sprint("team-", i)
@@ -27,7 +36,7 @@ func (f *fixture) createTenants(ctx context.Context, t *target, n int, scopes st
 		}
 		keys = append(keys, key.Secret)
 	}
-	return keys, f.awaitAudits(ctx, t, 1+n) // warifu dev has a tenant of its own
+	return keys, nil
 }
 
 func (f *fixture) awaitAudits(ctx context.Context, t *target, tenants int) error {
