@@ -145,7 +145,7 @@ func TestNewestOpsInWindows(t *testing.T) {
 		chunks[i/500] = putOp(chunks[i/500], opRecord, 0, key, want[key])
 	}
 	for _, reverse := range []bool{false, true} {
-		for _, limit := range []int{1, 7, len(want), 1000} {
+		for _, limit := range []int{1, 7, 60, len(want), 1000} {
 			var keys []string
 			for rest, more := (keyRange{recordLower, recordUpper, reverse}), true; more; {
 				var ops []op

@@ -122,13 +122,14 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 		}
 		all = all[:limit]
 	}
-	// halve drops about half of the operations, which costs a tenth of sorting them.
+	// halve drops about half of the operations, which is much cheaper than sorting them. A
+	// record usually has two, so those that are left still fill most of the window.
 	halve := func() {
 		if key := middleKey(all); key != nil {
 			cutAt(key)
 			all = slices.DeleteFunc(all, func(o chunkOp) bool { return !span.contains(o.key) })
 		}
-		if len(all) > limit+limit/2 { // the sample was poor, or most operations are on a few keys
+		if len(all) > 3*limit { // the sample was poor, or most operations are on a few keys
 			trim()
 		}
 	}
@@ -139,7 +140,7 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 	for n, chunk := range ordered {
 		for o, ok := parseOp(chunk); ok; o, ok = parseOp(chunk) {
 			if o.kind != opDeleteRange && span.contains(o.key) {
-				if all = append(all, chunkOp{chunk, o.key, n}); len(all) > 2*limit {
+				if all = append(all, chunkOp{chunk, o.key, n}); len(all) > 4*limit {
 					halve()
 				}
 			}

@@ -22,7 +22,7 @@ const tallyBodyBytesMax = 32 << 20
 // A step that may exceed its Limit reads up to longStepMax records, through a window of longStepWindow.
 const (
 	longStepMax    = 16 * storage.TenantStepMax
-	longStepWindow = 4 * windowMin
+	longStepWindow = 2 * windowMin
 )
 
 // Tally implements storage.Store. It counts one page of a tenant's records. The cursor is the last
