@@ -32,8 +32,8 @@ const (
 
 const (
 	auditShareMax = 5 // percent
-	// auditRoundFactor lengthens the rounds, because a new tenant's audit begins after up to 6 s.
-	auditRoundFactor = 3.5
+	// auditRoundFactor lengthens the rounds, so that they span several steps of the audit.
+	auditRoundFactor = 3
 	// auditFunction is on the stack of all the server's work for an audit.
 	auditFunction = "quota.(*Census).auditLoop"
 )
@@ -95,10 +95,7 @@ func (c usageAudit) side(f *fixture, name string, store *preloadedStore) ratio.S
 		j := w.job("whole-sdk", c.callers)
 		j.Seconds = auditRoundFactor * opts.seconds
 		if store == nil {
-			if err := nested.awaitAudits(ctx, w.target, 1); err != nil {
-				return s, err
-			}
-			if j.TenantKeys, err = nested.addTenants(ctx, w.target, 1, "claim"); err != nil {
+			if j.TenantKeys, err = w.addTenant(ctx, nested); err != nil {
 				return s, err
 			}
 		}
@@ -136,7 +133,19 @@ func forgetUsage(ctx context.Context, store *preloadedStore) error {
 // auditWatch observes the audit of a server.
 type auditWatch struct {
 	*target
-	store *preloadedStore
+	store   *preloadedStore
+	earlier auditCounters // before the audit
+}
+
+// addTenant creates the tenant to audit, once the server has audited its own.
+func (w *auditWatch) addTenant(ctx context.Context, f *fixture) (keys []string, err error) {
+	if err := f.awaitAudits(ctx, w.target, 1); err != nil {
+		return nil, err
+	}
+	if w.earlier, err = w.counters(ctx); err != nil {
+		return nil, err
+	}
+	return f.addTenants(ctx, w.target, 1, "claim")
 }
 
 // auditCounters are cumulative. The database's audit time is that of the connections for background
@@ -145,13 +154,9 @@ type auditCounters struct{ steps, records, tenants, databaseCPU, databaseAuditCP
 
 // watch profiles the server from the audit's first step until end, and for at least a second.
 func (w *auditWatch) watch(ctx context.Context, end time.Time) (figures map[string]float64, cpuProfile []byte, err error) {
-	idle, err := w.counters(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
 	if err := poll.UntilTrue(ctx, func() bool {
 		steps, err := w.metric(ctx, "warifu_census_steps_total")
-		return err == nil && steps > idle.steps
+		return err == nil && steps > w.earlier.steps
 	}); err != nil {
 		return nil, nil, fmt.Errorf("wait for the usage audit: %w", err)
 	}
@@ -167,7 +172,9 @@ func (w *auditWatch) watch(ctx context.Context, end time.Time) (figures map[stri
 	if err != nil {
 		return nil, nil, err
 	}
-	figures = map[string]float64{auditRate: (after.records - before.records) / time.Since(began).Seconds(), auditFinished: after.tenants - idle.tenants}
+	figures = map[string]float64{
+		auditRate: (after.records - w.earlier.records) / time.Since(began).Seconds(), auditFinished: after.tenants - w.earlier.tenants,
+	}
 	if spent := after.databaseCPU - before.databaseCPU; spent > 0 {
 		figures[auditDatabaseShare] = 100 * (after.databaseAuditCPU - before.databaseAuditCPU) / spent
 	}

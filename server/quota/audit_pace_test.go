@@ -56,6 +56,24 @@ func TestUrgentAuditYieldsToClaims(t *testing.T) {
 	})
 }
 
+func TestFirstClaimStartsANewTenantsAudit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 2)
+		all := w.tenants()
+		w.set(func() { w.mu.tenants = all[:1] })
+		a := w.replica("a")
+		time.Sleep(2 * time.Second) // the first tenant's audit has ended
+		w.set(func() { w.mu.tenants = all })
+		first := request("e")
+		a.quotas.NoteClaim(2, &first, &claim.Answer{Decision: claim.Granted, Lease: first.Lease})
+		time.Sleep(1500 * time.Millisecond)
+		if got := a.Stats().Tenants; got != 2 {
+			t.Errorf("%d tenants were audited, want 2", got)
+		}
+	})
+}
+
 // TestCompactionFreesAStepsBins: an audit compacts after each step, and may meet hundreds of consumers.
 func TestCompactionFreesAStepsBins(t *testing.T) {
 	t.Parallel()

@@ -154,10 +154,11 @@ type Config struct {
 type Quotas struct {
 	monotonic  func() time.Duration
 	fair       fairness
-	rejectedAt atomic.Int64 // monotonic time of the last rate-limit rejection, or 0
-	epoch      atomic.Int64 // the store's time when monotonic was 0; set by Census
-	surveyed   atomic.Bool  // Survey was called since Census last polled
-	claims     atomic.Int64 // calls of NoteClaim, which pace the audits
+	rejectedAt atomic.Int64  // monotonic time of the last rate-limit rejection, or 0
+	epoch      atomic.Int64  // the store's time when monotonic was 0; set by Census
+	surveyed   atomic.Bool   // Survey was called since Census last polled
+	claims     atomic.Int64  // calls of NoteClaim, which pace the audits
+	newTenant  chan struct{} // signalled when a tenant gets an entry
 	census     atomic.Pointer[Census]
 	shards     [shardsMax]shard
 }
@@ -201,7 +202,7 @@ func New(cfg Config) (*Quotas, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("quota: %w", err)
 	}
-	q := &Quotas{monotonic: cfg.Monotonic, fair: fairness{share: cfg.Share}}
+	q := &Quotas{monotonic: cfg.Monotonic, fair: fairness{share: cfg.Share}, newTenant: make(chan struct{}, 1)}
 	for i := range q.shards {
 		q.shards[i].mu.entries = map[claim.TenantID]*entry{}
 	}
@@ -227,6 +228,10 @@ func (q *Quotas) entry(id claim.TenantID) *entry {
 	if e = s.mu.entries[id]; e == nil {
 		e = &entry{}
 		s.mu.entries[id] = e
+		select {
+		case q.newTenant <- struct{}{}:
+		default: // already signalled
+		}
 	}
 	return e
 }

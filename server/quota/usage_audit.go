@@ -80,7 +80,7 @@ func (c *Census) auditLoop(ctx context.Context) {
 	a := &auditor{Census: c, retryAt: map[claim.TenantID]time.Duration{}}
 	a.lease = leasejob.Lease{Registry: c.cfg.Registry, Name: auditLease, Owner: c.cfg.Owner, TTL: leaseTTL, ReleaseTimeout: stopTimeout}
 	defer a.release(ctx)
-	_ = leasejob.Run(ctx, backoff.Sleep, func(ctx context.Context) (time.Duration, error) { // never fails
+	_ = leasejob.Run(ctx, a.sleepUntilNewTenant, func(ctx context.Context) (time.Duration, error) { // never fails
 		wait := syncPeriod
 		if due := a.due(); len(due) > 0 {
 			if a.pass(ctx, due) {
@@ -91,6 +91,19 @@ func (c *Census) auditLoop(ctx context.Context) {
 		a.release(ctx)
 		return a.jitter(wait), nil
 	})
+}
+
+// sleepUntilNewTenant sleeps for at most d. A new tenant's first request wakes it, because that
+// tenant's audit is cheapest before it has many records.
+func (a *auditor) sleepUntilNewTenant(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-a.cfg.Quotas.newTenant:
+	case <-ctx.Done():
+	}
+	return ctx.Err()
 }
 
 func (a *auditor) priority(l *ledger) priority {
