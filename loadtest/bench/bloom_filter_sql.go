@@ -81,8 +81,9 @@ const roleTwoServers = "whole-two-servers"
 // measureTwoServers is measureSDK with a random server for each delivery.
 func measureTwoServers(ctx context.Context, j *job) (s measure.Sample, err error) {
 	clients := make([]peers.Do, max(1, j.Workload.Clients))
+	pairs := make([][2]peers.Do, len(clients))
 	for i := range clients {
-		var either [2]peers.Do
+		either := &pairs[i]
 		for n, address := range []string{j.Address, j.SecondAddress} {
 			var client *warifu.Client
 			if client, err = warifu.New(address, warifu.WithAPIKey(j.Key)); err != nil {
@@ -94,6 +95,14 @@ func measureTwoServers(ctx context.Context, j *job) (s measure.Sample, err error
 		clients[i] = func(ctx context.Context, consumer, id string, digest []byte, handle peers.Handler) error {
 			return either[rand.N(len(either))](ctx, consumer, id, digest, handle)
 		}
+	}
+	// The usual first events would make only one client of each pair fetch a consumer's policy.
+	consumers := consumerNames(j.Workload.Consumers)
+	if err := parallel(ctx, j.Callers, 2*len(pairs)*len(consumers), func(i int) error {
+		first := delivery{pairs[i/2%len(pairs)][i%2], consumers[i/2/len(pairs)], randomUUID()}
+		return first.run(ctx, randomResult)
+	}); err != nil {
+		return s, err
 	}
 	return measureClaimAndComplete(ctx, j, clients...)
 }

@@ -120,7 +120,7 @@ var experiments = []experiment{
 	// also use.
 	{name: "console", build: consoleQueryScaling(embedded)},
 	{name: "console-sql", build: consoleQueryScaling(postgreSQL)},
-	{name: "bloom-filter-sql", build: sqlFilter{workload: workload{Clients: 32, Consumers: 32}, callers: callersFleet, duplicates: duplicateShares}.build},
+	{name: "bloom-filter-sql", build: sqlFilter{workload: workload{Clients: 32, Consumers: 8}, callers: callersFleet, duplicates: duplicateShares}.build},
 	{name: "bloom-filter-sql-serial", build: sqlFilter{callers: 1, duplicates: duplicateShares}.build},
 	{name: "bloom-filter-sql-batches", build: sqlFilter{callers: callersSDK, duplicates: duplicateShares}.build},
 	{name: "usage-audit", build: usageAudit{store: embedded, callers: callersSDK}.build},
