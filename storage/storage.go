@@ -194,10 +194,19 @@ type List struct {
 	States   []claim.State // effective states, which account for expiry as of Page.Now; nil lists all
 	Cursor   []byte        // nil for the first page
 	Limit    int           // 1–ListLimitMax
+	// Filter lets the store skip records. A store may ignore it, so check the page's records again.
+	Filter ListFilter
+	// ScanLimit is about how many records the call may examine to find matches. 0 selects the
+	// store's default, which is a few thousand. Values above ListScanMax count as ListScanMax.
+	ScanLimit int
 }
 
-// ListLimitMax bounds one page.
-const ListLimitMax = 500
+const (
+	// ListLimitMax bounds one page.
+	ListLimitMax = 500
+	// ListScanMax bounds the records that one page examines.
+	ListScanMax = 1 << 18
+)
 
 // Page is the result of Store.List. Only a nil Cursor ends the list. A page may be short or empty,
 // because a filtered call examines a bounded number of records.
@@ -205,6 +214,7 @@ type Page struct {
 	Records []claim.Record
 	Now     claim.Time
 	Cursor  []byte
+	Scanned int // about how many records the page covers, matching or not
 }
 
 // TenantStep is the request for one step of Store.Tally or Store.Purge.

@@ -8,12 +8,13 @@ import (
 	"fmt"
 	"hash/maphash"
 	"slices"
+	"time"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// listScannedMax bounds the keys scanned for one page when few match the filters.
+// listScannedMax is the default bound on the keys scanned for one page when few match the filters.
 const listScannedMax = 10_000
 
 // List implements storage.Store. The cursor is the last key scanned.
@@ -30,6 +31,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, er
 		return page, err
 	}
 	page.Now, _ = s.clock.now()
+	l.ScanLimit = l.ScanLimitOr(listScannedMax)
 	if len(l.States) > 0 && !slices.Contains(l.States, claim.Completed) {
 		return s.listUnfinished(ctx, &l, lower, upper, page.Now)
 	}
@@ -38,13 +40,14 @@ func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, er
 		return page, s.wrapError("list", err)
 	}
 	defer func() { err = errors.Join(err, s.wrapError("list", v.close())) }()
-	scanned := 0
 	for v.next() {
-		if len(page.Records) == l.Limit || scanned == listScannedMax {
+		if len(page.Records) == l.Limit || page.Scanned == l.ScanLimit {
 			return page, s.waitDurable(ctx, s.latestCommit(nil))
 		}
-		scanned++
-		if err := listOne(v, l.States, &page); err != nil {
+		if page.Scanned++; page.Scanned%scanPauseEvery == 0 {
+			time.Sleep(pauseDuration) // with few cores, a scan that never blocks would delay requests
+		}
+		if err := listOne(v, &l, &page); err != nil {
 			return storage.Page{}, s.wrapError("list", err)
 		}
 		page.Cursor = append(page.Cursor[:0], v.key...)
@@ -58,7 +61,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, er
 func (s *Store) listUnfinished(ctx context.Context, l *storage.List, lower, upper []byte, now claim.Time) (storage.Page, error) {
 	page := storage.Page{Now: now}
 	cursor, err := s.walkUnfinished(ctx, lower, upper, listScannedMax, func(encoded []byte, summary *claim.Record) (bool, error) {
-		if !slices.Contains(l.States, summary.Effective(now)) {
+		if page.Scanned++; !slices.Contains(l.States, summary.Effective(now)) {
 			return false, nil
 		}
 		key, err := parseRecordKey(encoded)
@@ -73,7 +76,7 @@ func (s *Store) listUnfinished(ctx context.Context, l *storage.List, lower, uppe
 			return false, err
 		}
 		if rec.State != claim.Absent {
-			addToPage(&page, &rec, l.States)
+			addToPage(&page, &rec, l)
 		}
 		return len(page.Records) == l.Limit, nil
 	})
@@ -84,22 +87,26 @@ func (s *Store) listUnfinished(ctx context.Context, l *storage.List, lower, uppe
 	return page, s.waitDurable(ctx, s.latestCommit(nil))
 }
 
-func listOne(v *view, states []claim.State, page *storage.Page) error {
+// listOne rejects most records by their summary, which takes no allocation to read.
+func listOne(v *view, l *storage.List, page *storage.Page) error {
+	var rec claim.Record
+	if err := summarize(&rec, v.value); err != nil || !l.Filter.MayMatch(&rec, page.Now) {
+		return err
+	}
 	key, err := parseRecordKey(v.key)
 	if err != nil {
 		return err
 	}
-	var rec claim.Record
 	if _, err := decodeRecord(&rec, key, v.value); err != nil {
 		return err
 	}
-	addToPage(page, &rec, states)
+	addToPage(page, &rec, l)
 	return nil
 }
 
-// addToPage adds rec without its result body, unless the state filter excludes it.
-func addToPage(page *storage.Page, rec *claim.Record, states []claim.State) {
-	if len(states) > 0 && !slices.Contains(states, rec.Effective(page.Now)) {
+// addToPage adds rec without its result body, unless a filter excludes it.
+func addToPage(page *storage.Page, rec *claim.Record, l *storage.List) {
+	if len(l.States) > 0 && !slices.Contains(l.States, rec.Effective(page.Now)) || !l.Filter.Matches(rec, page.Now) {
 		return
 	}
 	if rec.Completion != nil && len(rec.Completion.Body) > 0 {

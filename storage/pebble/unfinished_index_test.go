@@ -161,6 +161,21 @@ func TestListOfUnfinishedSkipsCompleted(t *testing.T) {
 	}
 }
 
+func TestListSkipsRecordsUpToTheScanLimit(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, Config{Dir: t.TempDir(), Clock: storagetest.NewClock(epoch).Now})
+	completeMany(t, s, "a", 50)
+	for _, filter := range []storage.ListFilter{{AttemptsMin: 2}, {Outcomes: []claim.Outcome{claim.Rejected}}} {
+		l := storage.List{Tenant: testRequest("", claim.AttemptID{}).Key.Tenant, Limit: 1, Filter: filter, ScanLimit: 30}
+		for _, want := range []int{30, 20} {
+			page, err := s.List(t.Context(), l)
+			if l.Cursor = page.Cursor; err != nil || len(page.Records) > 0 || page.Scanned != want || (page.Cursor == nil) != (want < l.ScanLimit) {
+				t.Errorf("%+v: %+v, %v; want no match in %d records", filter, page, err, want)
+			}
+		}
+	}
+}
+
 // flushAsOlderBinary writes the active memtable without maintaining the index, and closes s.
 func flushAsOlderBinary(t *testing.T, s *Store) {
 	t.Helper()

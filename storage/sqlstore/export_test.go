@@ -38,6 +38,23 @@ func (s *Store) Trust(trusting bool) {
 // Config.CallTimeout would also bound Open.
 func (s *Store) SetCallTimeout(d time.Duration) { s.traffic.callTimeout, s.sweeps.callTimeout = d, d }
 
+// AwaitTableScan waits for the table scan of a search, and reports whether there is one with a result.
+func (s *Store) AwaitTableScan() bool {
+	s.tableScans.mu.Lock()
+	scan := s.tableScans.mu.current
+	s.tableScans.mu.Unlock()
+	if scan == nil {
+		return false
+	}
+	<-scan.done
+	return scan.result != nil
+}
+
+// ReleasedListCursor is the cursor with which a released server continues on the primary key.
+func ReleasedListCursor(after claim.Key) []byte {
+	return cursorPos{expiry: primaryKeyScan, key: after}.encode(listCursor)
+}
+
 // SetListLeasesMax changes how many leases a page sorts, on an idle store.
 func (s *Store) SetListLeasesMax(n int64) { s.listLeasesMax = n }
 

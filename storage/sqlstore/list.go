@@ -5,27 +5,33 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
 // Records are spread over hash shards, and the primary key starts with the shard. To list them in
-// key order, a page reads some records from every shard and merges them. A list that excludes
+// key order, a page reads some records from every shard and merges them. With a filter, it first
+// finds a key that limits how many records each shard examines. A list that excludes
 // completed records normally uses the partial indexes of unfinished claims instead.
 
 const (
-	// filteredScanLimit is how many records per shard a filtered page examines.
-	filteredScanLimit = 200
+	// filteredScanLimit is how many records a filtered page examines by default. It also bounds the
+	// records read from the partial indexes, which are filtered here and not in the database.
+	filteredScanLimit = 200 * shards
 	// listLeasesMax bounds the in-progress records that one page reads from an index and sorts. If
 	// there are more, matches are frequent enough to scan the primary key instead.
 	listLeasesMax = 50_000
 	// primaryKeyScan, in a cursor, tells later pages to scan the primary key and not try the
 	// partial indexes again. It is stored in the cursor's expiry field, which lists do not
-	// otherwise use.
+	// otherwise use. A larger value means the same, and is the store time at which a search began.
 	primaryKeyScan = 1
 )
 
@@ -36,17 +42,21 @@ var everyState = []int16{
 	int16(claim.InProgress), int16(claim.Released), int16(claim.InDoubt), int16(claim.Completed), int16(claim.Forgotten),
 }
 
+// everyOutcome includes 0, which is stored for a record without a completion.
+var everyOutcome = []int16{0, int16(claim.Succeeded), int16(claim.Rejected)}
+
 // listing is the state of one List call.
 type listing struct {
 	storage.List
-	after     claim.Key // the cursor's key, which is excluded from the page
-	from, to  claim.Key // the inclusive key range to scan
-	states    []int16
-	indexed   bool // the partial indexes of unfinished claims cover the requested states
-	scanLimit int  // records to examine per shard
-	records   []claim.Record
-	horizon   *claim.Key // every shard was scanned up to this key; nil if all were scanned to the end
-	now       claim.Time
+	after    claim.Key // the cursor's key, which is excluded from the page
+	from, to claim.Key // the inclusive key range to scan
+	states   []int16
+	indexed  bool // the partial indexes of unfinished claims cover the requested states
+	scanned  int  // about how many records precede the horizon, if that is known
+	records  []claim.Record
+	horizon  *claim.Key // every shard was scanned up to this key; nil if all were scanned to the end
+	now      claim.Time
+	began    claim.Time // when the search read its first page from the primary key; 0 without a filter
 }
 
 // List implements storage.Store.
@@ -65,12 +75,16 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 		err = s.listUnfinished(ctx, list)
 	}
 	if err == nil && !list.indexed {
-		err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query { return list.queries() })
+		err = s.listShards(ctx, list)
 	}
 	if err != nil {
 		return storage.Page{}, err
 	}
-	return list.page(), nil
+	page := list.page()
+	if page.Cursor == nil {
+		s.tableScans.finish(list)
+	}
+	return page, nil
 }
 
 // listUnfinished reads a page from the partial indexes. It clears list.indexed if there are too many
@@ -78,8 +92,9 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 func (s *Store) listUnfinished(ctx context.Context, list *listing) error {
 	scanLimit := list.Limit + 2 // add the cursor's own record, and one to detect a further page
 	if list.Prefix != validPrefix(list.Prefix) {
-		scanLimit = shards * filteredScanLimit
+		scanLimit = filteredScanLimit
 	}
+	scanLimit = max(scanLimit, min(list.ScanLimit, filteredScanLimit))
 	var leases int64
 	read := query{
 		sql: sqlListUnfinished,
@@ -130,21 +145,18 @@ func newListing(l storage.List) (*listing, error) {
 		return nil, storage.ErrCursor
 	}
 	list := &listing{List: l, after: after.key, to: claim.Key{Consumer: maxText}, states: everyState}
+	if after.expiry > primaryKeyScan {
+		list.began = after.expiry
+	}
 	if l.Consumer != "" {
 		list.restrict(l.Consumer, l.Prefix)
 	}
 	if less(&list.from, &list.after) {
 		list.from = list.after
 	}
-	// Keys spread evenly over the shards. From each, read twice its average share of the page plus
-	// a margin, to allow for variance.
-	list.scanLimit = l.Limit/shards*2 + shards
-	if len(l.States) > 0 || l.Prefix != validPrefix(l.Prefix) {
-		list.scanLimit = filteredScanLimit
-	}
 	if len(l.States) > 0 {
 		list.states = nil
-		list.indexed = !slices.Contains(l.States, claim.Completed) && after.expiry != primaryKeyScan
+		list.indexed = !slices.Contains(l.States, claim.Completed) && after.expiry < primaryKeyScan
 		for _, state := range l.States {
 			list.states = append(list.states, int16(state))
 		}
@@ -167,26 +179,109 @@ func validPrefix(s string) string {
 	return s
 }
 
-// queries returns two statements per shard: one for its records and one for the last key examined.
-func (l *listing) queries() []query {
-	l.records, l.horizon = l.records[:0], nil
-	var queries []query
+// listShards reads a page from the primary key.
+func (s *Store) listShards(ctx context.Context, list *listing) error {
+	list.horizon = nil // listUnfinished may have set it
+	if len(list.States) > 0 || !list.Filter.IsZero() {
+		if list.began = cmp.Or(list.began, list.now); s.tableScans.fill(ctx, list) {
+			return nil
+		}
+		if err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query { return list.horizonQueries() }); err != nil {
+			return err
+		}
+	}
+	horizon, scanned := list.horizon, list.scanned
+	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+		list.records, list.horizon, list.scanned = list.records[:0], horizon, scanned
+		return list.recordQueries()
+	})
+	if err == nil {
+		s.startTableScan(ctx, list)
+	}
+	return err
+}
+
+// horizonQueries lower the horizon until no shard has more than its share of the scan limit before
+// it. They read only the index.
+func (l *listing) horizonQueries() []query {
+	l.horizon, l.scanned = nil, 0
+	share := max(l.ScanLimitOr(filteredScanLimit)/shards, 1)
+	read := func(r row) error {
+		if k := (claim.Key{Tenant: l.Tenant, Consumer: r.text(), EventID: r.text()}); less(&k, &l.to) {
+			l.lowerHorizon(k)
+			// The fullest of 16 shards is about 1.8 standard deviations above their mean.
+			l.scanned = shards * max(share-int(1.8*math.Sqrt(float64(share))), 0)
+		}
+		return r.end()
+	}
+	queries := make([]query, shards)
 	for shard := range int16(shards) {
-		where := []any{shard, int64(l.Tenant), l.from.Consumer, l.from.EventID, l.to.Consumer, l.to.EventID}
-		queries = append(queries,
-			query{sql: sqlList, args: append(where[:len(where):len(where)], int64(l.scanLimit), timestamp(l.now), l.states), row: l.readRecord},
-			query{sql: sqlListHorizon, args: append(where[:len(where):len(where)], int64(l.scanLimit-1)), row: l.readHorizon})
+		args := []any{shard, int64(l.Tenant), l.from.Consumer, l.from.EventID, l.to.Consumer, int64(share)}
+		queries[shard] = query{sql: sqlListHorizon, args: args, row: read}
 	}
 	return queries
 }
 
-// readHorizon reads the last key examined in one shard, and keeps the smallest in l.horizon.
-func (l *listing) readHorizon(r row) error {
-	k := claim.Key{Tenant: l.Tenant, Consumer: r.text(), EventID: r.text()}
+func (l *listing) lowerHorizon(k claim.Key) {
 	if l.horizon == nil || less(&k, l.horizon) {
 		l.horizon = &k
 	}
-	return r.end()
+}
+
+// recordQueries read each shard's first matches up to the horizon. A shard that may have more of
+// them lowers the horizon.
+func (l *listing) recordQueries() []query {
+	// Keys spread evenly over the shards. From each, read twice its average share of the page plus
+	// a margin, to allow for variance.
+	limit := l.Limit/shards*2 + shards
+	to := cmp.Or(l.horizon, &l.to)
+	where := append(l.rangeAndFilterArgs(to, limit), firstEventID(&l.from, to))
+	queries := make([]query, shards)
+	for shard := range int16(shards) {
+		rows := 0
+		queries[shard] = query{sql: sqlList, args: append([]any{shard}, where...), row: func(r row) error {
+			err := l.readRecord(r)
+			if rows++; rows == limit {
+				l.lowerHorizon(l.records[len(l.records)-1].Key)
+				l.scanned = 0
+			}
+			return err
+		}}
+	}
+	return queries
+}
+
+// firstEventID returns where a key range starts within its last consumer.
+func firstEventID(from, to *claim.Key) string {
+	if from.Consumer == to.Consumer {
+		return from.EventID
+	}
+	return ""
+}
+
+// rangeAndFilterArgs returns parameters $2 to $13 of list.sql. They may let through more than the
+// filter does, because the page method applies it again.
+func (l *listing) rangeAndFilterArgs(to *claim.Key, limit int) []any {
+	f, now := &l.Filter, l.now
+	claimedBy := pgtype.Timestamptz{Time: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), Valid: true}
+	if f.AgeMin != 0 {
+		claimedBy = timestamp(now.Add(-f.AgeMin))
+	}
+	var expiresAfter claim.Time
+	if f.Unexpired {
+		expiresAfter = now
+	}
+	outcomes := everyOutcome
+	if len(f.Outcomes) > 0 {
+		outcomes = nil
+		for _, o := range f.Outcomes {
+			outcomes = append(outcomes, int16(o))
+		}
+	}
+	return []any{
+		int64(l.Tenant), l.from.Consumer, l.from.EventID, to.Consumer, to.EventID, int64(limit), timestamp(now), l.states,
+		int64(f.AttemptsMin), claimedBy, timestamp(expiresAfter), outcomes,
+	}
 }
 
 func (l *listing) readRecord(r row) error {
@@ -215,8 +310,11 @@ func (l *listing) page() storage.Page {
 			page.Cursor = l.cursor(page.Records[l.Limit-1].Key)
 			return page
 		}
-		page.Records = append(page.Records, *rec)
+		if page.Scanned++; l.Filter.Matches(rec, l.now) {
+			page.Records = append(page.Records, *rec)
+		}
 	}
+	page.Scanned = max(page.Scanned, l.scanned)
 	if l.horizon != nil {
 		page.Cursor = l.cursor(*l.horizon)
 	}
@@ -226,7 +324,7 @@ func (l *listing) page() storage.Page {
 func (l *listing) cursor(after claim.Key) []byte {
 	at := cursorPos{key: after}
 	if !l.indexed {
-		at.expiry = primaryKeyScan
+		at.expiry = max(primaryKeyScan, l.began)
 	}
 	return at.encode(listCursor)
 }

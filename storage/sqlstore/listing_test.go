@@ -150,6 +150,9 @@ func TestListsLikeTheModel(t *testing.T) {
 			{Consumer: "b"},
 			{Consumer: "b", Prefix: "é", States: []claim.State{claim.InProgress, claim.Completed}},
 			{Consumer: "é", Prefix: "x"},
+			{Filter: storage.ListFilter{Outcomes: []claim.Outcome{claim.Succeeded}}, ScanLimit: 32},
+			{Consumer: "b", Prefix: "x", Filter: storage.ListFilter{Unexpired: true, AgeMin: time.Second}, ScanLimit: 1},
+			{States: []claim.State{claim.Released}, Filter: storage.ListFilter{AttemptsMin: 2}, ScanLimit: 20},
 			{Consumer: "a", Prefix: "\xe6\x97"},
 		} {
 			l.Tenant, l.Limit = 1, limit

@@ -233,7 +233,7 @@ func completeWithAMiss(ctx context.Context, s storage.Store, seen claim.Record) 
 }
 
 func listAll(ctx context.Context, s storage.Store, _ claim.Record) ([]claim.Record, error) {
-	page, err := s.List(ctx, storage.List{Tenant: 1, Limit: 10})
+	page, err := s.List(ctx, storage.List{Tenant: 1, Limit: 10, Filter: storage.ListFilter{AttemptsMin: 1}})
 	return page.Records, err
 }
 
@@ -393,6 +393,7 @@ func operations() map[string]operation {
 		"slide":            {prepare: steps(finished(large()), later(matrixLease)), call: swapped(claim.Slide), after: supersede},
 		"redate":           {prepare: claimed(), call: swapped(claim.Redate), after: supersede}, // a miss; TestClockJumps applies it
 		"retain":           {prepare: finished(large()), call: retained, after: supersede},
+		"purge_before":     {prepare: finished(large()), call: purgeAll, after: othersGoOn},
 		"sweep_scan":       {prepare: steps(finished(small()), later(time.Hour)), call: previewAll, reads: true},
 		"sweep_oldest":     {prepare: steps(finished(small()), later(time.Hour)), call: previewAll, reads: true},
 		"ready": {prepare: claimed(), reads: true, call: func(ctx context.Context, s storage.Store, _ claim.Record) ([]claim.Record, error) {
@@ -416,5 +417,7 @@ func operations() map[string]operation {
 			_, err := s.Stats(ctx)
 			return nil, err
 		}},
+
+		"purge_bodies_before": {prepare: finished(large()), call: purgeAll, after: othersGoOn},
 	}
 }

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -51,7 +52,7 @@ func (s *Store) spanEnds(ctx context.Context, parts []span) ([]*claim.Key, error
 		for i := range parts {
 			ends[i] = nil
 			queries[i] = query{
-				sql: sqlListHorizon, args: append(parts[i].rangeArgs(nil), int64(parts[i].limit-1)),
+				sql: sqlListHorizon, args: append(parts[i].argsUpTo(maxText), int64(parts[i].limit-1)),
 				row: func(r row) error {
 					ends[i] = &claim.Key{Tenant: parts[i].after.Tenant, Consumer: r.text(), EventID: r.text()}
 					return r.end()
@@ -63,13 +64,9 @@ func (s *Store) spanEnds(ctx context.Context, parts []span) ([]*claim.Key, error
 	return ends, err
 }
 
-// rangeArgs returns the SQL parameters for the range from the span's start through the given key. A
-// nil key means the end of the shard.
-func (s *span) rangeArgs(end *claim.Key) []any {
-	if end == nil {
-		end = &claim.Key{Consumer: maxText}
-	}
-	return []any{s.shard, int64(s.after.Tenant), s.after.Consumer, s.after.EventID, end.Consumer, end.EventID}
+// argsUpTo returns the SQL parameters for the range from the span's start to a consumer.
+func (s *span) argsUpTo(consumer string) []any {
+	return []any{s.shard, int64(s.after.Tenant), s.after.Consumer, s.after.EventID, consumer}
 }
 
 // deleteSpans atomically deletes the spans' records and their result bodies, and returns the number
@@ -78,11 +75,15 @@ func (s *Store) deleteSpans(ctx context.Context, parts []span, ends []*claim.Key
 	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query {
 		deleted = 0
 		var queries []query
-		for i := range parts {
-			where := parts[i].rangeArgs(ends[i])
+		add := func(records, bodies sqlText, where []any) {
 			queries = append(queries,
-				query{sql: sqlPurge, args: where, affected: func(n int64) { deleted += int(n) }},
-				query{sql: sqlPurgeBodies, args: where})
+				query{sql: records, args: where, affected: func(n int64) { deleted += int(n) }},
+				query{sql: bodies, args: where})
+		}
+		for i := range parts {
+			part, end := &parts[i], cmp.Or(ends[i], &claim.Key{Consumer: maxText})
+			add(sqlPurgeBefore, sqlPurgeBodiesBefore, part.argsUpTo(end.Consumer))
+			add(sqlPurge, sqlPurgeBodies, []any{part.shard, int64(part.after.Tenant), end.Consumer, firstEventID(&part.after, end), end.EventID})
 		}
 		return queries
 	})

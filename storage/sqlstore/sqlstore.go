@@ -175,6 +175,7 @@ type Store struct {
 	fences     atomic.Pointer[fenceOffset]
 	// listLeasesMax is a field so that tests can lower it.
 	listLeasesMax int64
+	tableScans    tableScans
 
 	loginChecks     sync.WaitGroup
 	stopLoginChecks context.CancelFunc // nil without Config.ReadURL
@@ -231,6 +232,7 @@ func (s *Store) pools() []*pool { return []*pool{s.traffic, s.sweeps, s.probe, s
 // Close implements storage.Store. It waits for calls in flight to finish or time out.
 func (s *Store) Close() error {
 	s.closing.Store(true)
+	s.tableScans.close()
 	if s.stopLoginChecks != nil {
 		s.stopLoginChecks()
 		s.loginChecks.Wait()

@@ -100,6 +100,9 @@ var (
 	sqlActivityPurge        = statement("activity_purge")
 	sqlConsumerNext         = statement("consumer_next")
 
+	sqlPurgeBefore       = statement("purge_before")
+	sqlPurgeBodiesBefore = statement("purge_bodies_before")
+
 	sqlEraseRecord    = statement("erase_record")
 	sqlEraseHistory   = statement("erase_history")
 	sqlEraseConsumers = statement("erase_consumers")

@@ -37,6 +37,7 @@ var listCases = []testCase{
 	}},
 	{"list/consumer-and-prefix", listPrefixes},
 	{"list/states", listStates},
+	{"list/filters-lose-no-match", listFilters},
 	{"list/expired-until-swept", func(e *env) {
 		rec := e.mustApply(e.transition(release(e.granted(request("a", 1)))))
 		e.goTo(rec.ExpiresAt.Add(e.grace))
@@ -169,6 +170,46 @@ func listStates(e *env) {
 	all := e.list(storage.List{Tenant: testTenant, Limit: 5}, func() {})
 	for i, rec := range recs {
 		e.wantRecord(all[i], WithoutBody(rec))
+	}
+}
+
+// listFilters applies each filter again, as callers must, because a store may ignore it.
+func listFilters(e *env) {
+	rejected := *result("no")
+	rejected.Outcome = claim.Rejected
+	rejected = rejected.Summed()
+	expired := e.mustApply(e.transition(complete(e.granted(request("expired", 1)), result("one"))))
+	old := request("old", 1)
+	old.Policy.Retention = 100 * testRetention
+	e.mustApply(e.transition(complete(e.granted(old), result("one"))))
+	e.goTo(expired.ExpiresAt)
+	e.mustApply(e.transition(complete(e.granted(request("rejected", 1)), &rejected)))
+	e.granted(request("running", 1))
+	age := e.now().Sub(expired.ClaimedAt)
+	for _, c := range []struct {
+		filter storage.ListFilter
+		want   string
+	}{
+		{storage.ListFilter{Unexpired: true}, "old rejected running"},
+		{storage.ListFilter{AgeMin: age}, "expired old"},
+		{storage.ListFilter{AgeMin: age + 1}, ""},
+		{storage.ListFilter{AttemptsMin: 1}, "expired old rejected running"},
+		{storage.ListFilter{AttemptsMin: 2}, ""},
+		{storage.ListFilter{Outcomes: []claim.Outcome{claim.Rejected}}, "rejected"},
+		{storage.ListFilter{Outcomes: []claim.Outcome{claim.Succeeded, claim.Rejected}, Unexpired: true}, "old rejected"},
+		{storage.ListFilter{Reference: "none"}, ""},
+	} {
+		for _, scanLimit := range []int{0, 1} {
+			var got []string
+			for _, rec := range e.list(storage.List{Tenant: testTenant, Limit: 2, Filter: c.filter, ScanLimit: scanLimit}, func() {}) {
+				if c.filter.Matches(&rec, e.now()) {
+					got = append(got, rec.Key.EventID)
+				}
+			}
+			if strings.Join(got, " ") != c.want {
+				e.Errorf("%+v, scanning %d: got %q, want %q", c.filter, scanLimit, got, c.want)
+			}
+		}
 	}
 }
 

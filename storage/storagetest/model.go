@@ -224,6 +224,7 @@ func (m *Model) List(ctx context.Context, l storage.List) (storage.Page, error) 
 		}
 		after = key
 		page.Records = append(page.Records, WithoutBody(rec))
+		page.Scanned++
 	}
 	return page, nil
 }
@@ -232,7 +233,8 @@ func selects(l *storage.List, rec *claim.Record, now claim.Time) bool {
 	return rec.Key.Tenant == l.Tenant &&
 		(l.Consumer == "" || rec.Key.Consumer == l.Consumer) &&
 		strings.HasPrefix(rec.Key.EventID, l.Prefix) &&
-		(len(l.States) == 0 || slices.Contains(l.States, rec.Effective(now)))
+		(len(l.States) == 0 || slices.Contains(l.States, rec.Effective(now))) &&
+		l.Filter.Matches(rec, now)
 }
 
 // WithoutBody returns rec without its result body, as List does.

@@ -1,0 +1,92 @@
+//go:build !race
+
+package sqlstore_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+// haystack copies a record. Those after the 1000th whose number is a multiple of $2 have two
+// attempts. Every tenth number also has a record of another tenant.
+const haystack = `
+INSERT INTO claims
+SELECT other.*
+FROM claims AS c CROSS JOIN generate_series(1, $1::INT4) AS g CROSS JOIN generate_series(1, CASE g % 10 WHEN 0 THEN 2 ELSE 1 END) AS tenant
+  CROSS JOIN LATERAL jsonb_populate_record(c, jsonb_build_object('shard', g % 16, 'tenant_id', tenant, 'event_id', lpad(g::TEXT, 5, '0'),
+    'attempt', CASE WHEN g > 1000 AND g % $2::INT4 = 0 THEN 2 ELSE 1 END)) AS other`
+
+func TestLongSearchScansTheTable(t *testing.T) {
+	t.Parallel()
+	const records = 5000
+	for name, c := range map[string]struct {
+		every, pagesMax int
+		prefix          string
+		scans           bool
+	}{
+		"no match":                       {every: 2 * records, pagesMax: 2, scans: true},
+		"few matches":                    {every: 500, pagesMax: 2, scans: true},
+		"more matches than a scan holds": {every: 1, pagesMax: 80, scans: true},
+		"a small part of the table":      {every: 7, pagesMax: 9, prefix: "000"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
+			s := open(t, url, clock, time.Hour, nil)
+			must(t.Context(), t, s, []claim.Request{matrixRequest(matrixKeys[0], 1)}, storage.Store.InsertOrGet)
+			if _, err := newSession(t, url).Exec(t.Context(), haystack, records, c.every); err != nil {
+				t.Fatal(err)
+			}
+			l := storage.List{
+				Tenant: 1, Consumer: "c", Prefix: c.prefix, Limit: storage.ListLimitMax, Filter: storage.ListFilter{AttemptsMin: 2}, ScanLimit: 16,
+				Cursor: sqlstore.ReleasedListCursor(claim.Key{Tenant: 1, Consumer: "c", EventID: "00001"}),
+			}
+			var got, want []string
+			next := func() {
+				page, err := s.List(t.Context(), l)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for i := range page.Records {
+					got = append(got, page.Records[i].Key.EventID)
+				}
+				l.Cursor = page.Cursor
+			}
+			if next(); s.AwaitTableScan() {
+				t.Fatal("the first page started a scan")
+			}
+			clock.Advance(time.Second)
+			if next(); s.AwaitTableScan() != c.scans {
+				t.Fatalf("a scan has a result: %v, want %v", !c.scans, c.scans)
+			}
+			other := l
+			other.Filter.AttemptsMin = 1
+			if page, err := s.List(t.Context(), other); err != nil || len(page.Records) == 0 || page.Records[0].Attempt != 1 {
+				t.Fatalf("another search got %d records of the wrong kind, %v", len(page.Records), err)
+			}
+			for pages := 0; l.Cursor != nil; pages++ {
+				if next(); pages == c.pagesMax {
+					t.Fatalf("no end after %d pages", pages)
+				}
+			}
+			for n := 1001; n <= records && c.prefix == ""; n++ {
+				if n%c.every == 0 {
+					want = append(want, fmt.Sprintf("%05d", n))
+				}
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("got %d records, want %d", len(got), len(want))
+			}
+			if s.AwaitTableScan() {
+				t.Error("the scan outlives its search")
+			}
+		})
+	}
+}
