@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -41,41 +40,15 @@ func (s *Service) listClaims(
 	if f != nil {
 		return nil, f
 	}
-	res, size := &warifuv1.ListClaimsResponse{}, l.Limit
-	for range storePagesMax {
-		page, err := s.readMatches(ctx, &l, size-len(res.Claims))
-		if err != nil {
-			return nil, apierr.ForRead(err)
-		}
-		for i := range page.Records {
-			res.Claims = append(res.Claims, message(&page.Records[i], page.Now))
-		}
-		if l.Cursor = page.Cursor; l.Cursor == nil || len(res.Claims) == size {
-			break
-		}
+	found, err := s.search(ctx, actor, &l)
+	if err != nil {
+		return nil, apierr.ForRead(err)
 	}
-	if l.Cursor != nil {
-		res.NextPageToken = s.cfg.Tokens.Seal(l.Cursor, l.tokenScope()...)
+	res := &warifuv1.ListClaimsResponse{Scanned: found.scanned, NextPageToken: found.nextPageToken}
+	for rec, now := range found.all {
+		res.Claims = append(res.Claims, message(rec, now))
 	}
 	return res, nil
-}
-
-// readMatches reads the next page from the store, and keeps its matching records, at most limit.
-func (s *Service) readMatches(ctx context.Context, l *listing, limit int) (storage.Page, error) {
-	read := func(size int) (storage.Page, error) {
-		l.Limit = size
-		page, err := s.readPage(ctx, l)
-		page.Records = slices.DeleteFunc(page.Records, func(rec claim.Record) bool { return !l.matches(&rec, page.Now) })
-		return page, err
-	}
-	// Few records share a reference, so the matches of the largest page usually fit. If they do
-	// not, read again, because a cursor can point only to the end of a page.
-	if l.reference != "" {
-		if page, err := read(storage.ListLimitMax); err != nil || len(page.Records) <= limit {
-			return page, err
-		}
-	}
-	return read(limit)
 }
 
 // readPage reads the next page from the store.
@@ -107,9 +80,6 @@ func (s *Service) readPage(ctx context.Context, l *listing) (storage.Page, error
 	return page, err
 }
 
-// storePagesMax limits the store pages that one call reads when few records match the filter.
-const storePagesMax = 10
-
 // filter holds the request fields that ListClaims and ResolveClaims share.
 type filter interface {
 	GetConsumer() string
@@ -121,39 +91,29 @@ type filter interface {
 	GetPageToken() string
 }
 
-// listing is a store query plus the filters that the server applies afterwards.
+// listing is a store query, and what its page tokens are valid for.
 type listing struct {
 	storage.List
 	consumerPrefix string // set if the API key has one and the request names no consumer
 	key            *tenant.Principal
-	ageMin         time.Duration
-	outcomes       []claim.Outcome // empty matches every record
-	attemptsMin    uint32
-	reference      string
 	purpose        string // names the operation, so that its page tokens are not valid for another
-}
-
-func (l *listing) matches(rec *claim.Record, now claim.Time) bool {
-	return !rec.Expired(now) && (l.ageMin == 0 || now.Sub(rec.ClaimedAt) >= l.ageMin) && rec.Attempt >= l.attemptsMin &&
-		(l.reference == "" || rec.Description().Reference == l.reference) &&
-		(len(l.outcomes) == 0 || rec.State == claim.Completed && slices.Contains(l.outcomes, rec.Completion.Outcome))
 }
 
 // tokenScope encodes the tenant and filter that a page token is valid for.
 func (l *listing) tokenScope() [][]byte {
-	states, outcomes := make([]byte, 0, len(l.States)), make([]byte, 0, len(l.outcomes))
+	states, outcomes := make([]byte, 0, len(l.States)), make([]byte, 0, len(l.Filter.Outcomes))
 	for _, s := range l.States {
 		states = append(states, byte(s))
 	}
-	for _, o := range l.outcomes {
+	for _, o := range l.Filter.Outcomes {
 		outcomes = append(outcomes, byte(o))
 	}
 	number := func(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) } //nolint:gosec // only the bit pattern matters
 	scope := [][]byte{
-		[]byte(l.purpose + l.consumerPrefix), number(int64(l.Tenant)), []byte(l.Consumer), []byte(l.Prefix), states, number(int64(l.ageMin)), outcomes, number(int64(l.attemptsMin)),
+		[]byte(l.purpose + l.consumerPrefix), number(int64(l.Tenant)), []byte(l.Consumer), []byte(l.Prefix), states, number(int64(l.Filter.AgeMin)), outcomes, number(int64(l.Filter.AttemptsMin)),
 	}
-	if l.reference != "" { // other tokens stay valid on older servers
-		scope = append(scope, []byte(l.reference))
+	if l.Filter.Reference != "" { // other tokens stay valid on older servers
+		scope = append(scope, []byte(l.Filter.Reference))
 	}
 	return scope
 }
@@ -164,12 +124,12 @@ func (l *listing) setReference(reference string) *fault.Fault {
 	switch {
 	case slices.Contains(l.States, claim.Completed) || slices.Contains(l.States, claim.Forgotten):
 		return fault.Invalid("states", "IN_PROGRESS, RELEASED or IN_DOUBT when searching by reference")
-	case len(l.outcomes) > 0:
+	case len(l.Filter.Outcomes) > 0:
 		return fault.Invalid("outcomes", "empty when searching by reference")
 	case len(l.States) == 0:
 		l.States = []claim.State{claim.InProgress, claim.Released, claim.InDoubt}
 	}
-	l.reference = claim.DescriptionText(reference)
+	l.Filter.Reference = claim.DescriptionText(reference)
 	return nil
 }
 
@@ -184,6 +144,7 @@ func (s *Service) list(actor *wire.Actor, m *warifuv1.ListClaimsRequest) (listin
 // parseFilter validates a filter and verifies its page token.
 func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit int) (listing, *fault.Fault) {
 	l := listing{purpose: purpose, List: storage.List{Tenant: actor.Tenant.ID, Consumer: m.GetConsumer(), Prefix: m.GetEventIdPrefix(), Limit: limit}}
+	l.Filter.Unexpired = true
 	if l.Consumer != "" && !tenant.ValidConsumer(l.Consumer) {
 		return l, fault.Invalid("consumer", wire.LimitConsumer)
 	}
@@ -197,7 +158,7 @@ func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit
 	}
 	if m.GetAgeMin() != nil {
 		var ok bool
-		if l.ageMin, ok = wire.ParseDuration(m.GetAgeMin()); !ok || l.ageMin < 0 {
+		if l.Filter.AgeMin, ok = wire.ParseDuration(m.GetAgeMin()); !ok || l.Filter.AgeMin < 0 {
 			return l, fault.Invalid("age_min", "a non-negative duration")
 		}
 	}
@@ -216,12 +177,12 @@ func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit
 		if !ok {
 			return l, fault.Invalid(fmt.Sprintf("outcomes[%d]", i), limitOutcomes)
 		}
-		if !slices.Contains(l.outcomes, outcome) {
-			l.outcomes = append(l.outcomes, outcome)
+		if !slices.Contains(l.Filter.Outcomes, outcome) {
+			l.Filter.Outcomes = append(l.Filter.Outcomes, outcome)
 		}
 	}
-	slices.Sort(l.outcomes)
-	l.attemptsMin = m.GetAttemptsMin()
+	slices.Sort(l.Filter.Outcomes)
+	l.Filter.AttemptsMin = m.GetAttemptsMin()
 	// ResolveClaims has no such filter, because an older server would ignore it and change every claim.
 	if list, ok := m.(*warifuv1.ListClaimsRequest); ok && list.GetReference() != "" {
 		if f := l.setReference(list.GetReference()); f != nil {

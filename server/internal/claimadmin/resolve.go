@@ -270,21 +270,19 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 	if f != nil {
 		return nil, f
 	}
-	page, listErr := s.readPage(ctx, &l)
-	if listErr != nil {
-		return nil, apierr.ForRead(listErr)
+	found, err := s.search(ctx, actor, &l)
+	if err != nil {
+		return nil, apierr.ForRead(err)
 	}
 	var vs []claim.Verb
-	for i := range page.Records {
-		rec := &page.Records[i]
-		v.Key, v.Fence, v.State = rec.Key, rec.Fence, rec.Effective(page.Now)
-		if ruling, _ := v.Rule(rec, page.Now); l.matches(rec, page.Now) && ruling == claim.SwapAllowed {
+	for rec, now := range found.all {
+		v.Key, v.Fence, v.State = rec.Key, rec.Fence, rec.Effective(now)
+		if ruling, _ := v.Rule(rec, now); ruling == claim.SwapAllowed {
 			vs = append(vs, v)
 		}
 	}
-	res := &warifuv1.ResolveClaimsResponse{Matched: uint32(len(vs))} //nolint:gosec // at most bulkMax
-	if page.Cursor != nil {
-		res.NextPageToken = s.cfg.Tokens.Seal(page.Cursor, l.tokenScope()...)
+	res := &warifuv1.ResolveClaimsResponse{
+		Matched: uint32(len(vs)), Scanned: found.scanned, NextPageToken: found.nextPageToken, //nolint:gosec // at most bulkMax
 	}
 	if m.GetDryRun() || len(vs) == 0 {
 		return res, nil

@@ -25,7 +25,12 @@ type Config struct {
 }
 
 // Service implements warifuv1connect.ClaimAdminServiceHandler.
-type Service struct{ cfg Config }
+type Service struct {
+	cfg Config
+	// largeStep is held during a large step of a search. All searches together thus keep at most one
+	// core and one database connection busy.
+	largeStep chan struct{}
+}
 
 // New returns a Service.
-func New(cfg Config) *Service { return &Service{cfg} }
+func New(cfg Config) *Service { return &Service{cfg: cfg, largeStep: make(chan struct{}, 1)} }

@@ -479,6 +479,8 @@ type ListClaimsResponse struct {
 	Claims []*ClaimRecord `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// About how many records this call examined, for showing progress. Older servers send 0.
+	Scanned       uint32 `protobuf:"varint,3,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -525,6 +527,13 @@ func (x *ListClaimsResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListClaimsResponse) GetScanned() uint32 {
+	if x != nil {
+		return x.Scanned
+	}
+	return 0
 }
 
 type ResolveClaimRequest struct {
@@ -1243,6 +1252,8 @@ type ResolveClaimsResponse struct {
 	MovedOn uint32 `protobuf:"varint,3,opt,name=moved_on,json=movedOn,proto3" json:"moved_on,omitempty"`
 	// If not empty, more claims may match. Repeat the request with this token.
 	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// As in ListClaimsResponse.
+	Scanned       uint32 `protobuf:"varint,5,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1303,6 +1314,13 @@ func (x *ResolveClaimsResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ResolveClaimsResponse) GetScanned() uint32 {
+	if x != nil {
+		return x.Scanned
+	}
+	return 0
 }
 
 // Consumer is a declared consumer with its policy.
@@ -3830,10 +3848,11 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\boutcomes\x18\b \x03(\x0e2\x12.warifu.v1.OutcomeR\boutcomes\x12!\n" +
 	"\fattempts_min\x18\t \x01(\rR\vattemptsMin\x12\x1c\n" +
 	"\treference\x18\n" +
-	" \x01(\tR\treference\"l\n" +
+	" \x01(\tR\treference\"\x86\x01\n" +
 	"\x12ListClaimsResponse\x12.\n" +
 	"\x06claims\x18\x01 \x03(\v2\x16.warifu.v1.ClaimRecordR\x06claims\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xca\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
+	"\ascanned\x18\x03 \x01(\rR\ascanned\"\xca\x02\n" +
 	"\x13ResolveClaimRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
@@ -3893,12 +3912,13 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"page_token\x18\n" +
 	" \x01(\tR\tpageToken\x12.\n" +
 	"\boutcomes\x18\v \x03(\x0e2\x12.warifu.v1.OutcomeR\boutcomes\x12!\n" +
-	"\fattempts_min\x18\f \x01(\rR\vattemptsMin\"\x8e\x01\n" +
+	"\fattempts_min\x18\f \x01(\rR\vattemptsMin\"\xa8\x01\n" +
 	"\x15ResolveClaimsResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\rR\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\rR\achanged\x12\x19\n" +
 	"\bmoved_on\x18\x03 \x01(\rR\amovedOn\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xce\x02\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\x12\x18\n" +
+	"\ascanned\x18\x05 \x01(\rR\ascanned\"\xce\x02\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
 	"\x06policy\x18\x02 \x01(\v2\x19.warifu.v1.ConsumerPolicyR\x06policy\x12\x12\n" +

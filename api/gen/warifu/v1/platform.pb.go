@@ -1898,7 +1898,9 @@ type Backup struct {
 	Files uint32                 `protobuf:"varint,4,opt,name=files,proto3" json:"files,omitempty"`
 	// The total size of the backup's files. Files shared with the live store use disk space
 	// only once.
-	Bytes         int64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes int64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// While the backup is running, the percentage of its files that have been checksummed.
+	PercentDone   uint32 `protobuf:"varint,6,opt,name=percent_done,json=percentDone,proto3" json:"percent_done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1964,6 +1966,13 @@ func (x *Backup) GetFiles() uint32 {
 func (x *Backup) GetBytes() int64 {
 	if x != nil {
 		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Backup) GetPercentDone() uint32 {
+	if x != nil {
+		return x.PercentDone
 	}
 	return 0
 }
@@ -2381,13 +2390,14 @@ const file_warifu_v1_platform_proto_rawDesc = "" +
 	"\bwithdraw\x18\x03 \x01(\v2\x11.warifu.v1.ChangeR\bwithdraw\"\x7f\n" +
 	"\x15AcceptRestoreResponse\x12,\n" +
 	"\arestore\x18\x01 \x01(\v2\x12.warifu.v1.RestoreR\arestore\x128\n" +
-	"\vconsequence\x18\x02 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"\xa2\x01\n" +
+	"\vconsequence\x18\x02 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"\xc5\x01\n" +
 	"\x06Backup\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.warifu.v1.BackupStateR\x05state\x12*\n" +
 	"\x02of\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02of\x12\x14\n" +
 	"\x05files\x18\x04 \x01(\rR\x05files\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"?\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12!\n" +
+	"\fpercent_done\x18\x06 \x01(\rR\vpercentDone\"?\n" +
 	"\x12StartBackupRequest\x12)\n" +
 	"\x06change\x18\x01 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"@\n" +
 	"\x13StartBackupResponse\x12)\n" +

@@ -1,0 +1,89 @@
+package claimadmin
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/wire"
+	"github.com/warifu/warifu/server/pagetoken"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// endlessStore ignores filters, and has one record with one attempt in each page.
+type endlessStore struct {
+	storage.Store
+	perRecord         time.Duration
+	large, overlapped atomic.Int32
+}
+
+func (s *endlessStore) List(_ context.Context, l storage.List) (storage.Page, error) {
+	scanned := l.ScanLimitOr(stepRecordsMin)
+	if scanned > stepRecordsMin {
+		s.overlapped.Add(s.large.Add(1) - 1)
+		defer s.large.Add(-1)
+	}
+	time.Sleep(time.Duration(scanned) * s.perRecord)
+	return storage.Page{Records: []claim.Record{{State: claim.InDoubt, Attempt: 1}}, Cursor: []byte("more"), Scanned: scanned}, nil
+}
+
+func searchInVain(ctx context.Context, t *testing.T, s *Service) *matches {
+	t.Helper()
+	l := listing{List: storage.List{Limit: 50, Filter: storage.ListFilter{AttemptsMin: 2}}}
+	found, err := s.search(ctx, &wire.Actor{Call: &interceptor.Call{}}, &l)
+	if err != nil || found.nextPageToken == "" {
+		t.Errorf("found %+v, %v", found, err)
+		return &matches{}
+	}
+	for rec := range found.all {
+		t.Errorf("%+v does not match", rec)
+	}
+	return found
+}
+
+func TestSearchFitsItsStepsToTheStoreAndTheDeadline(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		perRecord, deadline, tookMax time.Duration
+		scannedMin                   uint32
+	}{
+		{time.Microsecond, time.Minute, searchTime + stepTime, 500_000},
+		{time.Microsecond, 300 * time.Millisecond, 250 * time.Millisecond, 150_000},
+		{100 * time.Microsecond, time.Minute, 2 * searchTime, 5000},
+		{0, time.Minute, 0, storage.ListScanMax},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), c.deadline)
+			defer cancel()
+			began := time.Now()
+			found := searchInVain(ctx, t, New(Config{Store: &endlessStore{perRecord: c.perRecord}, Tokens: pagetoken.New(nil)}))
+			if took := time.Since(began); took > c.tookMax || found.scanned < c.scannedMin {
+				t.Errorf("%+v: scanned %d in %v", c, found.scanned, took)
+			}
+		})
+	}
+}
+
+func TestSearchesTakeOneLargeStepAtATime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := &endlessStore{perRecord: time.Microsecond}
+		s := New(Config{Store: store, Tokens: pagetoken.New(nil)})
+		var wg sync.WaitGroup
+		for range 20 {
+			wg.Go(func() {
+				if searchInVain(t.Context(), t, s).scanned == 0 {
+					t.Error("a search made no progress")
+				}
+			})
+		}
+		if wg.Wait(); store.overlapped.Load() > 0 {
+			t.Error("large steps ran at the same time")
+		}
+	})
+}
