@@ -55,7 +55,11 @@ func (s *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequ
 		res.Every = durationpb.New(stats.Every)
 	}
 	for i := range all[:min(len(all), backup.KeepMax)] {
-		res.Backups = append(res.Backups, backupMessage(&all[i], running))
+		b := backupMessage(&all[i], running)
+		if b.GetName() == running {
+			b.PercentDone = uint32(backups.PercentDone()) //nolint:gosec // 0-100
+		}
+		res.Backups = append(res.Backups, b)
 	}
 	return res, nil
 }

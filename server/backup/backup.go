@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -94,6 +95,7 @@ type Config struct {
 type Keeper struct {
 	Config
 	requests chan string
+	percent  atomic.Int64 // of the running backup
 
 	mu struct {
 		sync.Mutex
@@ -153,6 +155,9 @@ func (k *Keeper) Running() string {
 	return k.mu.running
 }
 
+// PercentDone returns how far the backup in progress is, from 0 to 100.
+func (k *Keeper) PercentDone() int { return int(k.percent.Load()) }
+
 // Stats returns the current status.
 func (k *Keeper) Stats() Stats {
 	k.mu.Lock()
@@ -195,6 +200,7 @@ func (k *Keeper) Start() (string, error) {
 		return "", ErrNamed
 	}
 	k.mu.running, k.mu.lastName, k.mu.lastAttempt = name, name, now
+	k.percent.Store(0)
 	k.requests <- name // cannot block, because no backup is running
 	return name, nil
 }

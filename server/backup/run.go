@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/warifu/warifu/internal/progress"
 )
 
 // Run performs requested and scheduled backups until ctx is done.
@@ -54,7 +56,7 @@ func (k *Keeper) create(ctx context.Context, name string) {
 	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()
 	k.Logger.Info("backup started", "name", name)
-	m, err := k.Store.Backup(ctx, name)
+	m, err := k.Store.Backup(progress.NewContext(ctx, func(s progress.Step) { k.percent.Store(s.Percent()) }), name)
 	if err != nil {
 		k.recordFailure(name, err)
 		return

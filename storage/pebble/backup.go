@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/progress"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -152,7 +153,8 @@ func checksumFiles(ctx context.Context, fs vfs.FS, dir string, rate int64) ([]Ma
 	}
 	slices.Sort(names)
 	var files []ManifestFile
-	for _, name := range names {
+	for i, name := range names {
+		progress.Report(ctx, progress.Step{Phase: "checksumming files", Done: int64(i), Total: int64(len(names))})
 		if err := context.Cause(ctx); err != nil {
 			return nil, err
 		}

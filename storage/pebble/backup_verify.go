@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/internal/progress"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -25,7 +26,8 @@ func VerifyBackup(ctx context.Context, fs vfs.FS, dir string) (m *Manifest, reco
 	if err := m.checkNoExtraFiles(fs, from); err != nil {
 		return nil, 0, err
 	}
-	for _, want := range m.Files {
+	for i, want := range m.Files {
+		progress.Report(ctx, progress.Step{Phase: "checksumming files", Done: int64(i), Total: int64(len(m.Files))})
 		if err := context.Cause(ctx); err != nil {
 			return nil, 0, err
 		}
@@ -87,8 +89,11 @@ func (s *Store) verifyEngine(ctx context.Context) (records int64, err error) {
 	}()
 	n := 0
 	for valid := it.First(); valid; valid = it.Next() {
-		if n++; n%cancelCheckEvery == 0 && ctx.Err() != nil {
-			return 0, context.Cause(ctx)
+		if n++; n%cancelCheckEvery == 0 {
+			if ctx.Err() != nil {
+				return 0, context.Cause(ctx)
+			}
+			progress.Report(ctx, progress.Step{Phase: "checking records", Done: records})
 		}
 		value, err := it.ValueAndErr()
 		if err == nil {

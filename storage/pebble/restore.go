@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/internal/progress"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -137,7 +138,8 @@ func (r *RestoreConfig) copyFiles(ctx context.Context, m *Manifest) error {
 	if err := makeDir(r.FS, to); err != nil {
 		return err
 	}
-	for _, f := range m.Files {
+	for i, f := range m.Files {
+		progress.Report(ctx, progress.Step{Phase: "copying files", Done: int64(i), Total: int64(len(m.Files))})
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}

@@ -27,6 +27,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/warifu/warifu/internal/progress"
 )
 
 // Errors that the caller can act on. All others come from the database.
@@ -141,7 +143,8 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 		return nil, fmt.Errorf("migrate: %w", err)
 	}
 	var applied []Step
-	for _, s := range found.pending {
+	for i, s := range found.pending {
+		progress.Report(ctx, progress.Step{Phase: fmt.Sprintf("applying %s (%s), step %d of %d", s.ID(), s.File, i+1, len(found.pending))})
 		if err := m.apply(ctx, l, s, found.at == position{}); err != nil {
 			return applied, fmt.Errorf("migrate: step %s (%s): %w", s.ID(), s.File, err)
 		}

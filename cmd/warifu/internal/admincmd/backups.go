@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 	"github.com/warifu/warifu/internal/backoff"
 )
 
@@ -100,6 +101,8 @@ func (c *backupsCommand) create(ctx context.Context, noWait bool) error {
 }
 
 func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backup, error) {
+	work := task.Start(c.sys, "backing up", "the backup continues on the server, and 'warifu backups list' shows its state")
+	defer work.Stop()
 	for {
 		all, err := c.list(ctx)
 		if err != nil {
@@ -110,6 +113,7 @@ func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backu
 		case warifuv1.BackupState_BACKUP_STATE_WHOLE:
 			return b, nil
 		case warifuv1.BackupState_BACKUP_STATE_RUNNING:
+			work.Setf("backing up: %d%%", b.GetPercentDone())
 		default:
 			return nil, fmt.Errorf("the backup failed: %s", output.OrDash(output.Plain(all.GetLastError())))
 		}

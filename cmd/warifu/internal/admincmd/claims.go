@@ -148,12 +148,16 @@ const claimStateNames = "IN_PROGRESS, RELEASED, IN_DOUBT, COMPLETED, FORGOTTEN"
 func newClaimsList(sys *system.System) *cobra.Command {
 	var remote client.Flags
 	var out output.Flag
-	var list client.ListFlags
+	list := client.ListFlags{Narrow: "--consumer, --prefix or a --state other than COMPLETED narrows the search"}
 	var req warifuv1.ListClaimsRequest
 	var states, outcomes []string
 	var age string
 	cmd := &cobra.Command{
 		Use: "list", Short: "List claims, ordered by consumer and event ID", Args: cobra.NoArgs,
+		Long: `Lists claims, ordered by consumer and event ID. --consumer, --prefix and every state but
+COMPLETED have an index. With the other filters, the server may have to read every record.
+A slow list shows its progress on standard error. If you interrupt it, it prints a token
+for --resume-from.`,
 		Example: `  warifu claims list --state IN_DOUBT
   warifu claims list --consumer payments --prefix order- --age 36h
   warifu claims list --reference customer-key-4711`,

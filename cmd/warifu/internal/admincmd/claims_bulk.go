@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 )
 
 // bulkCounts is a bulk command's output. MovedOn counts claims that changed concurrently.
@@ -104,6 +105,13 @@ func (c *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.Resolv
 	var sum bulkCounts
 	request := proto.CloneOf(req)
 	request.DryRun = dryRun
+	status, advice := "changing claims", "run the command again to process the claims that still match"
+	if dryRun {
+		status, advice = "counting", "nothing has been changed; --prefix, or --states without COMPLETED, narrows the search"
+	}
+	work := task.Start(c.sys, status, advice)
+	defer work.Stop()
+	var scanned int64
 	for {
 		resp, err := client.CallOnce(ctx, &c.client, c.api.ResolveClaims, request)
 		if err != nil {
@@ -112,6 +120,8 @@ func (c *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.Resolv
 		sum.Matched += uint64(resp.GetMatched())
 		sum.Changed += uint64(resp.GetChanged())
 		sum.MovedOn += uint64(resp.GetMovedOn())
+		scanned += int64(resp.GetScanned())
+		work.Setf("%s: %s", status, client.SearchStatus(int64(sum.Matched), scanned)) //nolint:gosec // a count of claims
 		next := resp.GetNextPageToken()
 		if next == "" {
 			return sum, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 )
 
 func newClaimsExport(sys *system.System) *cobra.Command {
@@ -43,7 +44,7 @@ formula. The value is what follows.`,
 		if req.AgeMin, err = parseAge(age); err != nil {
 			return err
 		}
-		data, count, err := exportClaims(cmd.Context(), &remote, &req)
+		data, count, err := exportClaims(cmd.Context(), sys, &remote, &req)
 		switch {
 		case err != nil:
 			return err
@@ -63,19 +64,22 @@ formula. The value is what follows.`,
 }
 
 // exportClaims returns the whole file, so that a failed call cannot leave one that lacks claims.
-func exportClaims(ctx context.Context, remote *client.Flags, req *warifuv1.ExportClaimFileRequest) (data []byte, count int, err error) {
+func exportClaims(ctx context.Context, sys *system.System, remote *client.Flags, req *warifuv1.ExportClaimFileRequest) (data []byte, count int, err error) {
 	conn, err := remote.Connection()
 	if err != nil {
 		return nil, 0, err
 	}
 	api := warifuv1connect.NewClaimFileServiceClient(conn)
 	req.Tenant = remote.Tenant()
+	work := task.Start(sys, "exporting", "nothing has been written; --consumer or --prefix narrows the export")
+	defer work.Stop()
 	for {
 		page, err := client.CallPaced(ctx, remote, api.ExportClaimFile, req)
 		if err != nil {
 			return nil, 0, err
 		}
 		data, count = append(data, page.GetData()...), count+int(page.GetClaims())
+		work.Setf("exporting: %d claims", count)
 		switch page.GetNextPageToken() {
 		case "":
 			return data, count, nil

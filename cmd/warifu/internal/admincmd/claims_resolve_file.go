@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 )
 
 const (
@@ -137,6 +138,12 @@ func (c *resolveFileCommand) run(ctx context.Context) error {
 func (c *resolveFileCommand) send(ctx context.Context, dryRun bool) (*fileReport, error) {
 	report := &fileReport{MovedOn: []namedRow{}, Invalid: []namedRow{}, lines: map[[2]string]uint32{}}
 	req := &warifuv1.ResolveClaimFileRequest{Tenant: c.client.Tenant(), DefaultAction: c.action, Reason: c.change.Reason, DryRun: dryRun}
+	status, advice := "applying the file", "run the command again to apply the remaining rows"
+	if dryRun {
+		status, advice = "checking the file", "nothing has been changed; a shorter file takes less time"
+	}
+	work := task.Start(c.sys, status, advice)
+	defer work.Stop()
 	for rest := c.data; ; {
 		req.Data, req.Last = rest[:min(len(rest), claimFilePart)], len(rest) <= claimFilePart
 		res, err := client.CallPaced(ctx, &c.client, c.api.ResolveClaimFile, req)
@@ -158,6 +165,7 @@ func (c *resolveFileCommand) send(ctx context.Context, dryRun bool) (*fileReport
 			return report, client.ErrSamePage
 		}
 		rest = rest[res.GetConsumed():]
+		work.Setf("%s: %d%%", status, 100*(len(c.data)-len(rest))/len(c.data))
 	}
 }
 

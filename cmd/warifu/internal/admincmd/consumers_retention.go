@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 	"github.com/warifu/warifu/internal/backoff"
 )
 
@@ -23,7 +24,7 @@ type applyRetentionCommand struct {
 	tenantAdminCommand
 	retention                     warifuv1connect.RetentionServiceClient
 	status, pause, resume, cancel bool
-	wait                          bool
+	wait, noCount                 bool
 }
 
 func newConsumersApplyRetention(sys *system.System) *cobra.Command {
@@ -34,7 +35,8 @@ func newConsumersApplyRetention(sys *system.System) *cobra.Command {
 		Long: `A policy change affects only new records. This command applies the consumer's current
 redelivery window and retention to existing records too. They keep the rest of the
 policy that they were granted under. The command first counts the affected records,
-and asks for confirmation if any would expire sooner.
+and asks for confirmation if any would expire sooner. The count reads all of the
+consumer's records. --no-count skips it, and the command then always asks.
 
 The server does the work in a background job, one at a time for each consumer.
 Cancelling a job does not undo its changes. With --wait, the exit code is 1 if the
@@ -50,7 +52,9 @@ job fails, is cancelled or is paused.`,
 	cmd.Flags().BoolVar(&c.resume, "resume", false, "resume the paused job")
 	cmd.Flags().BoolVar(&c.cancel, "cancel", false, "cancel the job")
 	cmd.Flags().BoolVar(&c.wait, "wait", false, "wait for the job to stop, and fail unless it succeeded")
+	cmd.Flags().BoolVar(&c.noCount, "no-count", false, "start the job without counting the affected records first")
 	cmd.MarkFlagsMutuallyExclusive("status", "pause", "resume", "cancel")
+	cmd.MarkFlagsMutuallyExclusive("no-count", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("wait", "pause")
 	cmd.MarkFlagsMutuallyExclusive("wait", "cancel")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -137,12 +141,16 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 		output.Row(c.sys.Stderr, "dry run: nothing was changed")
 		return nil, client.PrintMessage(c.sys, &c.out, effect, func(w io.Writer) { describeEffect(w, effect) })
 	}
-	output.Row(c.sys.Stderr, fmt.Sprintf("%d records: %d will expire later, %d sooner", effect.GetLooked(), effect.GetLonger(), effect.GetShorter()))
+	if c.noCount {
+		output.Row(c.sys.Stderr, "the records were not counted; some may expire sooner")
+	} else {
+		output.Row(c.sys.Stderr, effectSummary(effect))
+	}
 	if effect.GetLonger() > 0 {
 		output.Row(c.sys.Stderr, "a record that expires before the job reaches it is not extended")
 	}
 	var job *warifuv1.RetentionJob
-	err = c.change.Apply(ctx, name, effect.GetShorter() > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+	err = c.change.Apply(ctx, name, c.noCount || effect.GetShorter() > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 		resp, err := client.Call(ctx, &c.client, c.retention.ApplyRetention, &warifuv1.ApplyRetentionRequest{
 			Tenant: c.client.Tenant(), Consumer: name, Change: c.change.Message(version, dryRun),
 		})
@@ -152,9 +160,16 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 	return job, err
 }
 
-// preview counts the records that the job would change. It also returns the consumer's version.
+func effectSummary(e *warifuv1.RetentionEffect) string {
+	return fmt.Sprintf("%d records: %d will expire later, %d sooner", e.GetLooked(), e.GetLonger(), e.GetShorter())
+}
+
+// preview counts the records that the job would change. It also returns the consumer's version,
+// for which the first page is enough.
 func (c *applyRetentionCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
 	sum = &warifuv1.RetentionEffect{}
+	work := task.Start(c.sys, "counting", "nothing has been changed; --no-count starts the job without this count")
+	defer work.Stop()
 	for token := ""; ; {
 		resp, err := client.Call(ctx, &c.client, c.retention.PreviewRetention, &warifuv1.PreviewRetentionRequest{
 			Tenant: c.client.Tenant(), Consumer: name, PageToken: token,
@@ -163,11 +178,12 @@ func (c *applyRetentionCommand) preview(ctx context.Context, name string) (sum *
 			return nil, 0, err
 		}
 		addEffect(sum, resp.GetEffect())
+		work.Setf("counted %s", effectSummary(sum))
 		if token == "" {
 			version = resp.GetVersion()
 		}
 		switch next := resp.GetNextPageToken(); {
-		case next == "":
+		case next == "", c.noCount:
 			return sum, version, nil
 		case next == token:
 			return nil, 0, client.ErrSamePage
@@ -216,7 +232,10 @@ const jobPollInterval = time.Second
 
 // await polls until the job has finished or is paused.
 func (c *applyRetentionCommand) await(ctx context.Context, job *warifuv1.RetentionJob) (*warifuv1.RetentionJob, error) {
+	work := task.Start(c.sys, "waiting for the job", "the job continues on the server; --status --wait follows it, and --pause or --cancel stops it")
+	defer work.Stop()
 	for !job.GetPaused() && (job.GetState() == warifuv1.JobState_JOB_STATE_PENDING || job.GetState() == warifuv1.JobState_JOB_STATE_RUNNING) {
+		work.Setf("the job has scanned %d records and changed %d", job.GetLooked(), job.GetChanged())
 		if err := backoff.Sleep(ctx, jobPollInterval); err != nil {
 			return job, err
 		}

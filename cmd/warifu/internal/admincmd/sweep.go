@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 )
 
 // SweepCommand returns `warifu sweep`.
@@ -114,6 +115,8 @@ command waits for it. Claims take priority over the sweep.`,
 		if err := c.connect(); err != nil {
 			return err
 		}
+		work := task.Start(sys, "sweeping", "run the command again to continue, or leave the rest to the background sweep")
+		defer work.Stop()
 		var sum sweepTotals
 		for !sum.Complete {
 			resp, err := client.Call(cmd.Context(), &c.client, c.api.RunSweep, &warifuv1.RunSweepRequest{TimeMax: c.timeMax()})
@@ -123,6 +126,7 @@ command waits for it. Claims take priority over the sweep.`,
 			sum.Looked += resp.GetLooked()
 			sum.Deleted += resp.GetDeleted()
 			sum.Held, sum.Complete = int64(resp.GetHeld()), resp.GetComplete()
+			work.Setf("sweeping: %d records deleted", sum.Deleted)
 		}
 		return c.out.Write(sys.Stdout, sum, func(w io.Writer) {
 			output.Row(w, "scanned", output.Number(sum.Looked))
@@ -144,6 +148,8 @@ func newSweepPreview(sys *system.System) *cobra.Command {
 		if err := c.connect(); err != nil {
 			return err
 		}
+		work := task.Start(sys, fmt.Sprintf("counting for at most %v", c.timeMax().AsDuration()), "a shorter --timeout gives a lower bound sooner")
+		defer work.Stop()
 		p, err := client.Call(cmd.Context(), &c.client, c.api.PreviewSweep, &warifuv1.PreviewSweepRequest{TimeMax: c.timeMax()})
 		if err != nil {
 			return err

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"connectrpc.com/connect/v2"
@@ -20,6 +21,39 @@ type fakeRetention struct {
 
 func (f *fakeRetention) GetRetentionJob(context.Context, *warifuv1.GetRetentionJobRequest) (*warifuv1.GetRetentionJobResponse, error) {
 	return &warifuv1.GetRetentionJobResponse{Job: f.job}, nil
+}
+
+// PreviewRetention has no last page.
+func (*fakeRetention) PreviewRetention(_ context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
+	if m.GetPageToken() != "" {
+		return nil, errors.New("a second page was read")
+	}
+	return &warifuv1.PreviewRetentionResponse{Version: 7, NextPageToken: "more"}, nil
+}
+
+func (f *fakeRetention) ApplyRetention(_ context.Context, m *warifuv1.ApplyRetentionRequest) (*warifuv1.ApplyRetentionResponse, error) {
+	if !m.GetChange().GetDryRun() {
+		f.job = &warifuv1.RetentionJob{Version: m.GetChange().GetExpectedVersion()}
+	}
+	return &warifuv1.ApplyRetentionResponse{Job: f.job}, nil
+}
+
+func TestApplyRetentionWithoutCountAlwaysAsks(t *testing.T) {
+	t.Parallel()
+	fake := &fakeRetention{}
+	f := newFakeAPI(t)
+	api := connect.NewServer()
+	warifuv1connect.RegisterRetentionServiceHandler(api, fake)
+	connecthttp.Mount(f.mux, api)
+	args := []string{"consumers", "apply-retention", "orders", "--no-count", "--reason", "r"}
+	f.typing("no\n", args...).Want(t, exit.Declined, "", "not counted")
+	if fake.job != nil {
+		t.Fatal("the job started without a confirmation")
+	}
+	f.typing("orders\n", args...).Want(t, exit.OK, "state", "")
+	if fake.job.GetVersion() != 7 {
+		t.Errorf("the job expects version %d of the consumer, want 7", fake.job.GetVersion())
+	}
 }
 
 // TestApplyRetentionWait: scripts learn from the exit code alone that a job that they

@@ -36,6 +36,9 @@ func Main(version string) int {
 		Stdout:  os.Stdout,
 		Stderr:  os.Stderr,
 		Now:     time.Now,
+
+		ProgressAfter: 2 * time.Second,
+		Raise:         exit.BySignal,
 	})
 }
 

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,16 +11,21 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 )
 
 const pageSizeMax = 500
 
 // ListFlags select how much of a list is fetched.
 type ListFlags struct {
-	limit int
-	size  uint32
-	token string
-	cmd   *cobra.Command
+	// Narrow says how to shorten a slow list. It is optional.
+	Narrow string
+
+	limit      int
+	size       uint32
+	token      string
+	resumeFrom string
+	cmd        *cobra.Command
 }
 
 // Bind adds the flags, with limit as the default of --limit.
@@ -30,6 +34,9 @@ func (l *ListFlags) Bind(cmd *cobra.Command, limit int) {
 	cmd.Flags().IntVar(&l.limit, "limit", limit, "maximum number of rows (0 = all)")
 	cmd.Flags().Uint32Var(&l.size, "page-size", 0, "fetch one page of this many rows (1-500) and print the next page's token")
 	cmd.Flags().StringVar(&l.token, "page-token", "", "fetch the page that this token identifies")
+	cmd.Flags().StringVar(&l.resumeFrom, "resume-from", "", "continue an interrupted list from the `token` that it printed")
+	cmd.MarkFlagsMutuallyExclusive("resume-from", "page-size")
+	cmd.MarkFlagsMutuallyExclusive("resume-from", "page-token")
 	cmd.MarkFlagsMutuallyExclusive("limit", "page-size")
 	cmd.MarkFlagsMutuallyExclusive("limit", "page-token")
 }
@@ -60,25 +67,36 @@ var ErrSamePage = errors.New("the server returned the same page token twice, so 
 // Collect fetches pages until the number of rows reaches the limit. A limit of 0 fetches all rows.
 // nextToken is "" at the end of the list.
 func Collect[R proto.Message, P pageResponse](limit int, fetch func(size uint32, token string) (P, error), rows func(P) []R) (found []R, nextToken string, err error) {
-	for limit == 0 || len(found) < limit {
-		size := uint32(pageSizeMax)
-		if limit > 0 {
-			size = uint32(min(pageSizeMax, limit-len(found))) //nolint:gosec // 1-500
-		}
-		p, err := fetch(size, nextToken)
-		if err != nil {
-			return nil, "", err
-		}
+	nextToken, err = eachPage(limit, "", fetch, func(p P) (int, error) {
 		found = append(found, rows(p)...)
-		if p.GetNextPageToken() == "" {
-			return found, "", nil
-		}
-		if p.GetNextPageToken() == nextToken {
-			return nil, "", ErrSamePage
-		}
-		nextToken = p.GetNextPageToken()
+		return len(found), nil
+	})
+	if err != nil {
+		return nil, "", err
 	}
 	return found, nextToken, nil
+}
+
+// eachPage is Collect from a token on. The callback returns the number of rows so far.
+func eachPage[P pageResponse](limit int, token string, fetch func(size uint32, token string) (P, error), visit func(P) (int, error)) (nextToken string, err error) {
+	for count := 0; limit == 0 || count < limit; {
+		size := uint32(pageSizeMax)
+		if limit > 0 {
+			size = uint32(min(pageSizeMax, limit-count)) //nolint:gosec // 1-500
+		}
+		p, err := fetch(size, token)
+		if err != nil {
+			return "", err
+		}
+		if token != "" && p.GetNextPageToken() == token {
+			return "", ErrSamePage
+		}
+		if count, err = visit(p); err != nil || p.GetNextPageToken() == "" {
+			return "", err
+		}
+		token = p.GetNextPageToken()
+	}
+	return token, nil
 }
 
 // PrintList fetches a list and prints all rows as one array, or a single page as
@@ -101,20 +119,18 @@ func PrintList[R proto.Message, P pageResponse](
 		}
 		return out.Write(sys.Stdout, v, tableOf(rows(p), head, cells))
 	}
-	found, nextToken, err := Collect(l.limit, fetch, rows)
+	printer := listPrinter[R]{flags: l, writer: output.ListWriter{Flag: out, To: sys.Stdout, Head: head}, cells: cells, token: l.resumeFrom}
+	printer.task = task.Start(sys, "listing", printer.advice())
+	defer printer.task.Stop()
+	nextToken, err := eachPage(l.limit, l.resumeFrom, fetch, func(p P) (int, error) { return printer.add(p, rows(p)) })
+	printer.task.Stop()
 	if err != nil {
-		return err
+		return printer.withAdvice(err)
 	}
 	if nextToken != "" && system.IsTerminal(sys.Stderr) {
 		output.Row(sys.Stderr, fmt.Sprintf("showing the first %d rows; pass --limit 0 to show all", l.limit))
 	}
-	values := make([]json.RawMessage, len(found))
-	for i, r := range found {
-		if values[i], err = output.ProtoJSON(r); err != nil {
-			return err
-		}
-	}
-	return out.Write(sys.Stdout, values, tableOf(found, head, cells))
+	return printer.flush(true)
 }
 
 func tableOf[R any](rows []R, head []string, cells func(R) []string) func(io.Writer) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"syscall"
+	"time"
 )
 
 // Exit codes are a stable interface. [Help] documents each of them.
@@ -125,4 +126,14 @@ func CodeOfProcess(state *os.ProcessState) int {
 		return Signalled + int(status.Signal())
 	}
 	return state.ExitCode()
+}
+
+// BySignal ends the process by a signal that it has stopped catching. An exit code would not do,
+// because a shell continues a script unless the signal itself ended the command.
+func BySignal(sig os.Signal) {
+	if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(sig) == nil {
+		time.Sleep(time.Second) // the signal arrives asynchronously
+	}
+	number, _ := sig.(syscall.Signal)
+	os.Exit(Signalled + int(number))
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/pebble"
@@ -105,6 +106,8 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	if _, err := os.Stat(dir); err == nil {
 		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
 	}
+	work := task.Start(c.sys, "opening the store", "the store is unharmed; to start over, delete "+output.Plain(dir)+" and run the command again")
+	defer work.Stop()
 	// If the wall clock has jumped, the store accepts the new time after a waiting period, measured
 	// on its monotonic clock. Freeze that clock, or the period could run out during a long backup,
 	// and the store would adopt a time that may be wrong.
@@ -113,7 +116,7 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 		return exit.With(exit.Precondition, err)
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	m, err := store.Backup(ctx, dir, 0)
+	m, err := store.Backup(work.Watch(ctx), dir, 0)
 	if err != nil {
 		return err
 	}
@@ -162,13 +165,16 @@ func checkReason(reason string) error {
 
 func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 	var behind bool
-	m, err := pebble.Restore(ctx, pebble.RestoreConfig{
+	work := task.Start(c.sys, "restoring", "the backup is unharmed; to start over, delete the unfinished restore in "+output.Plain(c.data)+" and run the command again")
+	defer work.Stop()
+	m, err := pebble.Restore(work.Watch(ctx), pebble.RestoreConfig{
 		From: from, Dir: c.data, Clock: c.sys.Now, FS: c.sys.Disk,
 		Finish: func(ctx context.Context, s *pebble.Store, m *pebble.Manifest) error {
 			behind = tenant.ClockBehind(claim.FromTime(c.sys.Now()), m.Of)
 			return markRestored(ctx, s.Registry(), m, reason, behind)
 		},
 	})
+	work.Stop()
 	if errors.Is(err, pebble.ErrBackup) {
 		return exit.With(exit.Precondition, err)
 	}
@@ -242,7 +248,9 @@ if the backup cannot be restored.`,
 			return err
 		}
 		disk := cmp.Or(sys.Disk, vfs.Default)
-		m, records, err := pebble.VerifyBackup(cmd.Context(), disk, args[0])
+		work := task.Start(sys, "verifying", "the backup is unharmed; run the command again to start over")
+		defer work.Stop()
+		m, records, err := pebble.VerifyBackup(work.Watch(cmd.Context()), disk, args[0])
 		if err != nil {
 			return exit.With(exit.Precondition, err)
 		}

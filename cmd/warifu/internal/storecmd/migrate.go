@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 	"github.com/warifu/warifu/storage/sqlstore/migrate"
 )
 
@@ -54,7 +55,9 @@ the command at any point and run it again. Concurrent runs wait for each other.`
 			return err
 		}
 		defer s.Close()
-		applied, err := s.Migrator.Up(ctx)
+		work := task.StartWithoutSignals(sys, "waiting to migrate", "run the command again to continue with the unfinished step")
+		applied, err := s.Migrator.Up(work.Watch(ctx))
+		work.Stop()
 		for _, step := range applied {
 			if _, err := fmt.Fprintf(sys.Stdout, "applied %s (%s)\n", step.ID(), step.File); err != nil {
 				return fmt.Errorf("print: %w", err)

@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/storecopy"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/cmd/warifu/internal/task"
 )
 
 const (
@@ -70,6 +71,7 @@ func (c *copyCommand) run(ctx context.Context) error {
 	if sameStore(from, to) {
 		return exit.Usagef("--from and --to name the same store")
 	}
+	defer task.StartWithoutProgress(c.sys, "the copy is unfinished", "run the command again to resume").Stop()
 	var result storecopy.Result
 	err := withStore(ctx, c.sys, from, stores.CopySource, func(source *storecopy.Store) error {
 		return withStore(ctx, c.sys, to, stores.CopyTarget, func(target *storecopy.Store) (err error) {

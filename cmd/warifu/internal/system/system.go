@@ -30,6 +30,10 @@ type System struct {
 	// CompletionTimeout is how long shell completion waits for a server. Zero
 	// means one second.
 	CompletionTimeout time.Duration
+	// ProgressAfter is how long a command works before it shows progress. Zero shows none.
+	ProgressAfter time.Duration
+	// Raise ends the process by a signal that was caught. If it is nil, package task catches none.
+	Raise func(os.Signal)
 }
 
 // Env returns an environment variable's value, or "" if it is unset.
