@@ -295,20 +295,14 @@ func TestListClaims(t *testing.T) {
 			t.Errorf("%v: %s, want %s", m, got, want)
 		}
 	}
-	// What is rare is looked for in several pages of the store by one call.
+	// The store skips what does not match, so the call reads one page.
 	for i := range 12 {
 		r.grant(request(fmt.Sprintf("c%02d", i), attemptA))
 	}
 	rare := &warifuv1.ListClaimsRequest{Outcomes: []warifuv1.Outcome{warifuv1.Outcome_OUTCOME_SUCCEEDED}, PageSize: 1}
 	r.store.Reset()
-	first, res1 := list(rare)
-	rare.PageToken = res1.GetNextPageToken()
-	none, res2 := list(rare)
-	if fmt.Sprint(first) != "[a2]" || len(none) != 0 || res2.GetNextPageToken() == "" || r.store.Calls(storagetest.ListPage) != 2+10 {
-		t.Errorf("%v, then %v; %d looks", first, none, r.store.Calls(storagetest.ListPage))
-	}
-	if rest := all(rare); len(rest) != 0 {
-		t.Errorf("%v", rest)
+	if got := all(rare); fmt.Sprint(got) != "[a2]" || r.store.Calls(storagetest.ListPage) != 1 {
+		t.Errorf("%v in %d pages", got, r.store.Calls(storagetest.ListPage))
 	}
 	_, res := list(&warifuv1.ListClaimsRequest{Consumer: "orders", PageSize: 1})
 	token := res.GetNextPageToken()

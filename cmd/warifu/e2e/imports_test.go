@@ -36,7 +36,7 @@ var rules = []rule{
 	// os, net and the clock come with time and crypto; import lines are depguard's.
 	{packages: []string{"storage/claim"}, std: true, never: []string{"context", "net", "database/sql"}},
 	{packages: []string{"storage"}, ours: []string{"storage/claim"}, std: true},
-	{packages: drivers, ours: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff", "internal/progress", "internal/txgroup"}},
+	{packages: drivers, ours: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff", "internal/claimshard", "internal/progress", "internal/txgroup"}},
 	{packages: []string{"storage/transfer"}, ours: []string{"storage/claim", "storage/registry"}, std: true},
 	{packages: []string{"storage/activity", "storage/codec", "storage/registry", "storage/storetime"}, ours: []string{"storage/claim"}, std: true},
 	{

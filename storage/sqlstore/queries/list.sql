@@ -11,7 +11,13 @@ SELECT
   l.omitted, l.content_type, l.metadata, l.result_sum, l.aside_bytes
 FROM (
   (
-    SELECT c.* FROM claims AS c
+    SELECT
+      c.consumer, c.event_id,
+      c.version, c.state, c.takeover, c.attempt, c.attempt_id, c.fence, c.digests, c.event_time,
+      c.claimed_at, c.granted_at, c.lease_until, c.hold_until, c.expires_at, c.ended_at, c.hold,
+      c.attempts_max, c.redelivery_window, c.retention, c.hold_max, c.result_bytes_max, c.history, c.outcome,
+      c.omitted, c.content_type, c.metadata, c.result_sum, c.aside_bytes
+    FROM claims AS c
     WHERE c.shard = $1::INT2 AND c.tenant_id = $2::INT8
       AND (c.consumer, c.event_id) >= ($3::TEXT, $4::TEXT) AND c.consumer < $5::TEXT
       AND c.attempt >= $10::INT8 AND c.claimed_at <= $11::TIMESTAMPTZ AND (c.expires_at > $12::TIMESTAMPTZ OR c.state IN (1, 3))
@@ -22,7 +28,13 @@ FROM (
   )
   UNION ALL
   (
-    SELECT c.* FROM claims AS c
+    SELECT
+      c.consumer, c.event_id,
+      c.version, c.state, c.takeover, c.attempt, c.attempt_id, c.fence, c.digests, c.event_time,
+      c.claimed_at, c.granted_at, c.lease_until, c.hold_until, c.expires_at, c.ended_at, c.hold,
+      c.attempts_max, c.redelivery_window, c.retention, c.hold_max, c.result_bytes_max, c.history, c.outcome,
+      c.omitted, c.content_type, c.metadata, c.result_sum, c.aside_bytes
+    FROM claims AS c
     WHERE c.shard = $1::INT2 AND c.tenant_id = $2::INT8
       AND c.consumer = $5::TEXT AND c.event_id >= $14::TEXT AND c.event_id <= $6::TEXT
       AND c.attempt >= $10::INT8 AND c.claimed_at <= $11::TIMESTAMPTZ AND (c.expires_at > $12::TIMESTAMPTZ OR c.state IN (1, 3))
