@@ -87,6 +87,8 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"whole-redis":    measureRedis,
 	"whole-table":    measurePlainTable,
 	"preload":        preload,
+	"scan":           scanKeys,
+	"purge":          purgeSteps,
 	"complete":       completeEvents,
 	"unary":          unary,
 	"fill":           fillStore,

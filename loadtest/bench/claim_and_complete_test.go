@@ -67,6 +67,8 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},
 		{experiment{name: "large-store", build: largeStoreThroughput}, peakMiB},
 		{experiment{name: "console", build: consoleQueryScaling(embedded)}, callGrowth},
+		{experiment{name: "commands", build: commandScaling(embedded)}, purgeStepName + growthKey},
+		{experiment{name: "commands-sql", build: commandScaling(postgreSQL)}, purgeStepName + growthKey},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

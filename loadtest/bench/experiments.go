@@ -120,6 +120,8 @@ var experiments = []experiment{
 	// also use.
 	{name: "console", build: consoleQueryScaling(embedded)},
 	{name: "console-sql", build: consoleQueryScaling(postgreSQL)},
+	{name: "commands", build: commandScaling(embedded)},
+	{name: "commands-sql", build: commandScaling(postgreSQL)}, // deletes records
 }
 
 // side returns a ratio.Side, which is one of the setups that an experiment compares. Each of its
