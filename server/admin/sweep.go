@@ -146,7 +146,7 @@ func withSweepTimeout(ctx context.Context, d *durationpb.Duration) (context.Cont
 // and the caller returns the partial result.
 func sweepFault(ctx, bounded context.Context, err error) error {
 	switch {
-	case err == nil, bounded.Err() != nil && ctx.Err() == nil:
+	case err == nil, pastDeadline(bounded) && ctx.Err() == nil:
 		return nil
 	case errors.Is(err, sweep.ErrPaused):
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeps are paused; resume them first")
@@ -154,6 +154,12 @@ func sweepFault(ctx, bounded context.Context, err error) error {
 		return fault.New(warifuv1.Reason_REASON_CLOCK_SUSPECT, "the store's clock jumped and is not confirmed yet, so the sweep deletes nothing; retry later").WithCause(err)
 	}
 	return readFault(fmt.Errorf("sweep: %w", err))
+}
+
+// pastDeadline reads the clock, because a store call's own timer can fire before that of ctx.
+func pastDeadline(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ok && time.Until(deadline) <= 0 //nolint:forbidigo // context deadlines use the real clock
 }
 
 var sweepStates = map[sweep.State]warifuv1.SweepState{
