@@ -41,7 +41,7 @@ var rules = []rule{
 	{packages: []string{"storage/activity", "storage/codec", "storage/registry", "storage/storetime"}, ours: []string{"storage/claim"}, std: true},
 	{
 		packages: []string{"storage/sqlstore/migrate"},
-		ours:     []string{"storage", "storage/claim", "internal/backoff"},
+		ours:     []string{"storage", "storage/claim", "internal/backoff", "internal/progress"},
 		never:    []string{"testing"},
 	},
 	{packages: []string{"retention/leasejob"}, ours: []string{"storage", "storage/claim", "storage/registry"}, std: true},
