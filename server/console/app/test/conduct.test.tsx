@@ -60,6 +60,7 @@ describe("refreshing", () => {
       false,
       false,
     ]);
+    expect(on.refetchInterval({ state: { data: { pages: [{ scanned: 60_000 }, { scanned: 60_000 }] } } })).toBe(false);
     expect(listRefreshOptions(0).refetchInterval(pages(1))).toBe(false);
   });
 });

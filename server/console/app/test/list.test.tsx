@@ -40,6 +40,25 @@ describe("a list of claims", () => {
     await waitFor(() => expect(screen.getByText("1 claim")).toBeDefined());
   });
 
+  test("shows how far a long search is, and can stop and continue it", async () => {
+    const replies: (() => void)[] = [];
+    draw(view({ ...emptyFilter, attempts: 2 }), (router) => {
+      router.rpc(ClaimAdminService.method.listClaims, async (m) => {
+        if (m.pageToken !== "") await new Promise<void>((resolve) => replies.push(resolve));
+        return { claims: [], scanned: 150_000, nextPageToken: `${m.pageToken}x` };
+      });
+    });
+    await screen.findByText(/Searched about 150.000 records/);
+    await waitFor(() => expect(replies).toHaveLength(1));
+    fireEvent.click(screen.getByText("Stop"));
+    replies[0]?.();
+    await screen.findByText(/Searched about 300.000 records/);
+    for (let i = 0; i < 10; i++) await new Promise(requestAnimationFrame);
+    expect(replies).toHaveLength(1);
+    fireEvent.click(screen.getByText("Continue"));
+    await waitFor(() => expect(replies).toHaveLength(2));
+  });
+
   test("requests a rejected next page once, and again only on request", async () => {
     let rejected = 0;
     draw(view(emptyFilter), (router) => {

@@ -59,6 +59,18 @@ export function refreshOptions(interval: Interval): RefreshOptions {
 /** Lists with more loaded pages than this stop auto-refreshing, because a refresh costs one call per page. */
 export const maxAutoRefreshPages = 5;
 
+/** A search that examined more records than this is long, and too costly to repeat. */
+export const longSearchRecords = 100_000;
+
+/** Returns about how many records the server examined for the pages, or 0 if it does not say. */
+export function scannedIn(pages: readonly unknown[]): number {
+  return pages.reduce((sum: number, page) => sum + ((page as { scanned?: number } | null | undefined)?.scanned ?? 0), 0);
+}
+
+export function autoRefreshes(pages: readonly unknown[]): boolean {
+  return pages.length <= maxAutoRefreshPages && scannedIn(pages) <= longSearchRecords;
+}
+
 /** Like RefreshOptions, for paginated queries. */
 interface ListRefreshOptions {
   readonly refetchInterval: (query: PagedQuery) => number | false;
@@ -71,7 +83,7 @@ interface PagedQuery {
 }
 
 export function listRefreshOptions(interval: Interval): ListRefreshOptions {
-  const on = (query: PagedQuery): boolean => interval > 0 && (query.state.data?.pages.length ?? 0) <= maxAutoRefreshPages;
+  const on = (query: PagedQuery): boolean => interval > 0 && autoRefreshes(query.state.data?.pages ?? []);
   return { refetchInterval: (query) => on(query) && interval, refetchOnWindowFocus: on, refetchOnReconnect: on };
 }
 

@@ -91,6 +91,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
   const [stage, setStage] = useState<Stage>(claims.length > 0 ? "confirming" : "counting");
   const [found, setFound] = useState<Tally>({ ...emptyTally, matched: claims.length });
   const [tally, setTally] = useState<Tally>(emptyTally);
+  const [scanned, setScanned] = useState(0);
   const [reason, setReason] = useState("");
   const [error, setError] = useState<unknown>(null);
   const states = statesFor(action, filter, allowedStates);
@@ -101,7 +102,11 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
     stop.current = controller;
     if (claims.length === 0) {
       const admin = createClient(ClaimAdminService, transport);
-      applyToFilter(admin, { tenant, filter, states, action, reason: "count", dryRun: true }, controller.signal, setFound).then(
+      const counted = (sum: Tally, records: number): void => {
+        setFound(sum);
+        setScanned(records);
+      };
+      applyToFilter(admin, { tenant, filter, states, action, reason: "count", dryRun: true }, controller.signal, counted).then(
         () => setStage("confirming"),
         (err: unknown) => !controller.signal.aborted && setError(err),
       );
@@ -130,7 +135,12 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
   const handled = tally.changed + tally.skipped;
   return (
     <Stack>
-      {stage === "counting" && error === null && <Text>Counting… {formatCount(found.matched)} so far.</Text>}
+      {stage === "counting" && error === null && (
+        <Text>
+          Counting… {formatCount(found.matched)} so far.
+          {scanned > found.matched && ` Searched about ${formatCount(scanned)} records. An ID prefix narrows the search.`}
+        </Text>
+      )}
       {stage !== "counting" && (
         <Text>
           {formatCount(found.matched)} claims of{" "}

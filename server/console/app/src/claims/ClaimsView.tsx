@@ -7,7 +7,7 @@ import { hasScope } from "../api/session";
 import { ExampleClaim } from "../components/ExampleClaim";
 import { Empty, Page } from "../components/Page";
 import { ErrorAlert } from "../components/ErrorAlert";
-import { maxAutoRefreshPages, useListAutoRefresh } from "../app/settings";
+import { autoRefreshes, longSearchRecords, scannedIn, useListAutoRefresh } from "../app/settings";
 import { useFocusOnSlash } from "../app/shortcuts";
 import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
@@ -110,6 +110,7 @@ export function ClaimsView({
     setCurrent({ key: claim === undefined ? "" : claimKey(claim), row });
   };
   const [selected, setSelected] = useState<ReadonlyMap<string, ClaimRecord>>(new Map());
+  const [stopped, setStopped] = useState(false);
   // Clear the selection when the filter changes, so that bulk actions do not affect hidden claims.
   const listKey = `${formatFilter(effective)} ${assignment}`;
   const [selectionKey, setSelectionKey] = useState(listKey);
@@ -117,19 +118,21 @@ export function ClaimsView({
     setSelectionKey(listKey);
     setSelected(new Map());
     setCurrent({ key: "", row: -1 });
+    setStopped(false);
   }
   const { fetchNextPage, hasNextPage, isFetchingNextPage } = query;
   // After an error, stop paging until the next refresh. Otherwise the table would request the failed page in a loop.
   const failed = query.error !== null;
   const loadMore = useCallback(() => {
-    if (hasNextPage && !isFetchingNextPage && !failed) void fetchNextPage({ cancelRefetch: false });
-  }, [fetchNextPage, hasNextPage, isFetchingNextPage, failed]);
+    if (hasNextPage && !isFetchingNextPage && !failed && !stopped) void fetchNextPage({ cancelRefetch: false });
+  }, [fetchNextPage, hasNextPage, isFetchingNextPage, failed, stopped]);
   // With a selective filter, a page can be short or empty although later pages have matches.
   const needsMoreRows = claims.length < minRows && !failed;
   const pages = listed?.pages.length ?? 0;
   useEffect(() => {
     if (needsMoreRows && pages > 0) loadMore();
   }, [needsMoreRows, loadMore, pages]);
+  const scanned = scannedIn(listed?.pages ?? []);
   const select = (claim: ClaimRecord, on: boolean): void => {
     const next = new Map(selected);
     if (on) next.set(claimKey(claim), claim);
@@ -160,9 +163,9 @@ export function ClaimsView({
           {query.isPending && "Loading…"}
           {listed !== undefined &&
             `${formatCount(claims.length)}${hasNextPage ? "+" : ""} ${claims.length === 1 ? "claim" : "claims"}`}
-          {hasNextPage && needsMoreRows && ", still searching…"}
+          {hasNextPage && needsMoreRows && !stopped && ", still searching…"}
           {selected.size > 0 && `, ${formatCount(selected.size)} selected`}
-          {pages > maxAutoRefreshPages && ". Auto-refresh is off for long lists."}
+          {!autoRefreshes(listed?.pages ?? []) && ". Auto-refresh is off for long lists."}
         </Text>
         {canResolve && ignoredParams === "" && (assignment === "all" || selected.size > 0) && (
           <BulkActions
@@ -176,6 +179,7 @@ export function ClaimsView({
           />
         )}
       </Group>
+      {hasNextPage && scanned > longSearchRecords && <SearchProgress scanned={scanned} stopped={stopped} onStop={setStopped} />}
       {query.error !== null && <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />}
       {query.isPending && <Loader aria-label="Loading" />}
       {listed !== undefined && claims.length === 0 && !hasNextPage && (
@@ -199,6 +203,26 @@ export function ClaimsView({
         </Link>
       </ClaimDrawer>
     </Page>
+  );
+}
+
+interface SearchProgressProps {
+  readonly scanned: number;
+  readonly stopped: boolean;
+  readonly onStop: (stopped: boolean) => void;
+}
+
+function SearchProgress({ scanned, stopped, onStop }: SearchProgressProps): ReactNode {
+  return (
+    <Group gap="xs">
+      <Text size="sm">
+        Searched about {formatCount(scanned)} records so far. A consumer, an ID prefix or a state other than COMPLETED narrows the
+        search.
+      </Text>
+      <Button size="xs" variant="default" onClick={() => onStop(!stopped)}>
+        {stopped ? "Continue" : "Stop"}
+      </Button>
+    </Group>
   );
 }
 

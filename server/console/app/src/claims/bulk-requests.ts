@@ -48,9 +48,10 @@ export async function applyToFilter(
   admin: Admin,
   job: FilterJob,
   signal: AbortSignal,
-  progress: (tally: Tally) => void,
+  progress: (tally: Tally, scanned: number) => void,
 ): Promise<Tally> {
   let tally = emptyTally;
+  let scanned = 0;
   let pageToken = "";
   do {
     const page = await admin.resolveClaims(
@@ -71,7 +72,8 @@ export async function applyToFilter(
       changed: tally.changed + page.changed,
       skipped: tally.skipped + page.movedOn,
     };
-    progress(tally);
+    scanned += page.scanned;
+    progress(tally, scanned);
     pageToken = page.nextPageToken;
   } while (pageToken !== "");
   return tally;
