@@ -123,13 +123,13 @@ var onlineCommands = []operatorCommand{
 // emptySearches read every record and find nothing.
 var emptySearches = []operatorCommand{
 	{line: "claims list --state COMPLETED --attempts-min 2", long: true, toTheEnd: true},
-	{line: "claims list --outcome REJECTED", long: true, toTheEnd: true},
-	{line: "claims forget-all {full} --states COMPLETED --age 30d --dry-run", long: true, toTheEnd: true},
 }
 
 // longOnlineCommands run once.
 var longOnlineCommands = []operatorCommand{
 	{line: "claims list --age 30d", long: true},
+	{line: "claims list --outcome REJECTED", long: true},
+	{line: "claims forget-all {full} --states COMPLETED --age 30d --dry-run", long: true},
 	{line: "claims list --limit 0 -o json", long: true},
 	{line: "claims forget-all {full} --states COMPLETED --dry-run", long: true},
 	{line: "consumers apply-retention {full} --dry-run", long: true},

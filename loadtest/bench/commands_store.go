@@ -66,7 +66,7 @@ func (s *commandStore) start(ctx context.Context, rounds int) (err error) {
 	if s.target, err = s.server.startDev(ctx, s.expand(flags)...); err != nil {
 		return err
 	}
-	if err := errors.Join(s.leaveInDoubt(ctx, rounds), s.target.awaitFilter(ctx)); err != nil {
+	if err := s.leaveInDoubt(ctx, rounds); err != nil {
 		return err
 	}
 	_, err = s.run(ctx, &operatorCommand{line: "claims list --consumer {full} --limit 1 -o json", save: "{id}", field: "eventId"})
