@@ -17,6 +17,10 @@ import (
 // listScannedMax is the default bound on the keys scanned for one page when few match the filters.
 const listScannedMax = 10_000
 
+// listPauseEvery is a few milliseconds of work. Someone waits for a list, so it pauses less often
+// than a background scan: on a busy machine, each pause lasts much longer than it asks for.
+const listPauseEvery = 8192
+
 // List implements storage.Store. The cursor is the last key scanned.
 func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, err error) {
 	if err := s.enter(ctx, 0); err != nil {
@@ -44,7 +48,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, er
 		if len(page.Records) == l.Limit || page.Scanned == l.ScanLimit {
 			return page, s.waitDurable(ctx, s.latestCommit(nil))
 		}
-		if page.Scanned++; page.Scanned%scanPauseEvery == 0 {
+		if page.Scanned++; page.Scanned%listPauseEvery == 0 {
 			time.Sleep(pauseDuration) // with few cores, a scan that never blocks would delay requests
 		}
 		if err := listOne(v, &l, &page); err != nil {
