@@ -70,6 +70,8 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		{experiment{name: "console", build: consoleQueryScaling(embedded)}, callGrowth},
 		{experiment{name: "bloom-filter-sql", build: sqlFilter{callers: 4, duplicates: []float64{0.5}}.build}, totalCompletions},
 		{experiment{name: "usage-audit", build: usageAudit{store: postgreSQL, callers: 4}.build}, auditRate},
+		{experiment{name: "commands", build: commandScaling(embedded)}, purgeStepName + growthKey},
+		{experiment{name: "commands-sql", build: commandScaling(postgreSQL)}, purgeStepName + growthKey},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

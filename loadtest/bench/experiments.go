@@ -126,6 +126,8 @@ var experiments = []experiment{
 	{name: "bloom-filter-sql-batches", build: sqlFilter{callers: callersSDK, duplicates: duplicateShares}.build},
 	{name: "usage-audit", build: usageAudit{store: embedded, callers: callersSDK}.build},
 	{name: "usage-audit-sql", build: usageAudit{store: postgreSQL, callers: callersSQL}.build},
+	{name: "commands", build: commandScaling(embedded)},
+	{name: "commands-sql", build: commandScaling(postgreSQL)}, // deletes records
 }
 
 // side returns a ratio.Side, which is one of the setups that an experiment compares. Each of its
