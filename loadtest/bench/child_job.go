@@ -91,6 +91,7 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"unary":          unary,
 	"fill":           fillStore,
 	"retained":       measureInserts,
+	roleFromStart:    measureSDKFromStart,
 	roleNodeClaim:    nodeClaims("warifu"),
 	roleNodeRedis:    nodeClaims("redis"),
 	roleNodeFleet:    nodeFleet,

@@ -66,6 +66,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		{experiment{name: "storage-size", build: storageSize}, bytesRatio},
 		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},
 		{experiment{name: "large-store", build: largeStoreThroughput}, peakMiB},
+		{experiment{name: "embedded-restart", build: embeddedRestart}, liveSeconds},
 		{experiment{name: "console", build: consoleQueryScaling(embedded)}, callGrowth},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -115,6 +115,7 @@ var experiments = []experiment{
 	// These run late, because their databases stay up and autovacuum would disturb the others.
 	{name: "list", alias: "W6", build: listScaling(embedded)},
 	{name: "large-store", alias: "W7", build: largeStoreThroughput},
+	{name: "embedded-restart", build: embeddedRestart},
 	{name: "list-sql", alias: "W6-sql", build: listScaling(postgreSQL)},
 	// These run last, because they add records to the preloaded stores that earlier experiments
 	// also use.

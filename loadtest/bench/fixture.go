@@ -58,6 +58,7 @@ type target struct {
 	metrics     string // base URL of /metrics
 	pid         int
 	databasePID int // 0 if the server has no database
+	kill        func() error
 }
 
 func (t *target) job(role string, callers int) job {
@@ -108,7 +109,7 @@ func (f *fixture) startDev(ctx context.Context, store ...string) (*target, error
 		return nil, err
 	}
 	f.cleanups = append(f.cleanups, p.Stop)
-	t := &target{pid: p.PID()}
+	t := &target{pid: p.PID(), kill: p.Kill}
 	if t.url, err = p.AwaitOutput(ctx, "to print its address", matchOf(listenPattern)); err != nil {
 		return nil, err
 	}
