@@ -19,7 +19,7 @@ type copyStore struct{ registryStore }
 // OpenCopy opens or creates the source or destination of a store copy. Unlike Open, it accepts a
 // store that a copy has locked.
 func OpenCopy(cfg Config) (transfer.Store, error) {
-	cfg.copying, cfg.NoFilter = true, true // the next server to open the store builds the Bloom filter
+	cfg.copying, cfg.NoFilter = true, true // imports do not add their keys to the Bloom filter
 	s, err := Open(cfg)
 	if err != nil {
 		return nil, err

@@ -26,7 +26,7 @@ func TestCopyKnowsEveryKeyPrefix(t *testing.T) {
 	t.Parallel()
 	copied := []string{"recordPrefix", "bodyPrefix", "registryPrefix", "tagState", "tagRow", "tagAudit", "tagKeyUsed", "tagNote", "tagActivity"}
 	rebuilt := []string{
-		"expiryPrefix", "metaPrefix", "metaPrefix, 'i'", "metaPrefix, 'u'",
+		"expiryPrefix", "metaPrefix", "metaPrefix, 'c'", "metaPrefix, 'i'", "metaPrefix, 'u'",
 		"tagLabel", "tagByOwner", "tagByTime", "tagAuditByTime", "tagProof",
 	}
 	dropped := []string{"tagLease"}

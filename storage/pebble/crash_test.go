@@ -134,6 +134,9 @@ func verify(s *Store, acked map[claim.Key]claim.Record) error {
 	for k := range acked {
 		keys = append(keys, k)
 	}
+	if err := checkFilter(s, keys); err != nil {
+		return err
+	}
 	for len(keys) > 0 {
 		n := min(len(keys), claim.BatchItemsMax)
 		found, err := s.Get(context.Background(), keys[:n])

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/warifu/warifu/storage"
 )
 
@@ -21,12 +19,16 @@ const (
 	// store, to detect a corrupt filter.
 	auditEvery   = 1024
 	rebuildRetry = 10 * time.Second
+	// A store with fewer than FilterKeysMin/scanDivisor records is scanned at its start, which takes
+	// a fraction of a second and also counts and verifies them.
+	scanDivisor = 8
 )
 
 // filter is a Bloom filter of all stored record keys, which lets the claim of a new key skip its
 // read. A false negative would grant an event twice, so three rules apply:
 //
-//   - The filter is used only after a full scan has built it.
+//   - The filter is used only once it has the keys from before Open. They come from the filters of
+//     the engine's tables (table_filters.go), or from a full scan.
 //   - Every key is added before its record is written.
 //   - During a rebuild, writes add their keys to both the old and the new bit array (generation).
 //
@@ -39,7 +41,9 @@ type filter struct {
 	// Guarded by Store.mu.
 	current  *blockedBloom // nil until built
 	next     *blockedBloom // non-nil during a rebuild
+	tables   tableFilters  // the keys from before Open, until a rebuild adds them to current
 	capacity int64         // key count that triggers a rebuild
+	counted  bool          // records did not start from an estimate
 
 	isReady        atomic.Bool
 	count          atomic.Int64 // keys in the filter, including deleted ones
@@ -66,6 +70,33 @@ func (f *filter) init(cfg Config, empty bool) {
 	}
 }
 
+// loadFilter makes the filter ready without a scan. Recovery has flushed the log and nothing has
+// been written since, so every record is in a table. If a table's filter is unusable, runFilter
+// scans instead.
+func (s *Store) loadFilter(records int64) {
+	f := &s.filter
+	if f.off || f.ready() {
+		return
+	}
+	counted := records != countUnknown
+	if !counted {
+		records = s.estimateRecords()
+	}
+	if records < f.keysMin/scanDivisor {
+		return
+	}
+	const tablesShare = 7 // eighths of the memory; the rest is for new keys
+	tables, err := s.readTableFilters(s.cfg.FilterBytesMax * tablesShare / 8)
+	if err != nil {
+		s.cfg.Logger.Warn("cannot load the filter from the tables; building it from a full scan", "cause", err)
+		return
+	}
+	room := min(max(f.keysMin, filterCapacity(records))-records, (s.cfg.FilterBytesMax-tables.bytes)*8/filterBitsPerKey)
+	f.install(f.newGeneration(room), records+room, records, 0)
+	f.tables, f.counted = tables, counted
+	f.size.Add(tables.bytes)
+}
+
 func (f *filter) newGeneration(keys int64) *blockedBloom {
 	return newBlockedBloom(min(uint64(keys)*filterBitsPerKey, f.bitsMax))
 }
@@ -73,7 +104,7 @@ func (f *filter) newGeneration(keys int64) *blockedBloom {
 // install makes b the current generation. count is the number of records that its scan found, and
 // delta is the net change since the scan started. Store.mu is held.
 func (f *filter) install(b *blockedBloom, capacity, count, delta int64) {
-	f.current, f.capacity = b, capacity
+	f.current, f.tables, f.capacity, f.counted = b, tableFilters{}, capacity, true
 	f.count.Store(count)
 	f.records.Store(count + delta)
 	f.size.Store(int64(b.bitCount() / 8))
@@ -82,17 +113,36 @@ func (f *filter) install(b *blockedBloom, capacity, count, delta int64) {
 
 func (f *filter) ready() bool { return f.current != nil }
 
-// testAndAdd adds a key's hash and reports whether the key may already have been in the filter. If
-// audit is true, the caller must verify the negative result with a read.
-func (f *filter) testAndAdd(hash uint64) (seen, audit bool) {
-	if seen = f.current.add(hash); seen {
-		return true, false
+// verdict is the filter's answer for a key.
+type verdict uint8
+
+const (
+	verdictAbsent verdict = iota
+	verdictAudit          // absent, but the caller must verify that with a read
+	verdictSeen           // may be in the current generation
+	// verdictInTable means that a table may have the key. Each level of tables adds 1% of false
+	// positives, however empty the filter is, so they are not counted as a sign of saturation.
+	verdictInTable
+)
+
+// testAndAdd adds a key and reports whether it may already have been in the filter.
+func (f *filter) testAndAdd(hash uint64, key []byte) verdict {
+	if f.current.add(hash) {
+		return verdictSeen
 	}
 	if f.next != nil {
 		f.next.add(hash)
 	}
 	f.countKey()
-	return false, f.skipped.Add(1)%auditEvery == 0
+	switch {
+	case f.tables.mayContain(key):
+		f.positives.Add(1)
+		return verdictInTable
+	case f.skipped.Add(1)%auditEvery == 0:
+		f.audited.Add(1)
+		return verdictAudit
+	}
+	return verdictAbsent
 }
 
 // add inserts the hash of a key that is about to be written.
@@ -127,6 +177,14 @@ func (f *filter) recordCount() int64 {
 	return max(f.records.Load(), 0)
 }
 
+// countToSave returns the number of records, unless it is an estimate. Store.mu is held.
+func (f *filter) countToSave() int64 {
+	if !f.counted {
+		return countUnknown
+	}
+	return max(f.records.Load(), 0)
+}
+
 func (f *filter) stats() storage.FilterStats {
 	keys, size := f.count.Load(), f.size.Load()
 	var fill float64
@@ -145,19 +203,19 @@ func (f *filter) stats() storage.FilterStats {
 func (s *Store) auditFailed(ks *keyset) error {
 	clear(ks.values) // discard the values already read, because the whole batch fails
 	s.filter.auditHit.Add(1)
-	s.filter.current = nil
+	s.filter.current, s.filter.tables = nil, tableFilters{}
 	s.filter.isReady.Store(false)
 	s.cfg.Logger.Error("the filter missed a stored key and is being rebuilt; keys may have been granted twice since the last rebuild")
 	notify(s.filter.rebuild)
 	return fmt.Errorf("filter audit: %w", storage.KeySeen(storage.ErrUnavailable))
 }
 
-// runFilter builds the filter, and rebuilds it when it is full or fails an audit. It also loads the
-// in-memory index of leases, even if the filter is off.
+// runFilter builds the filter if Open did not, and rebuilds it when it is full or fails an audit.
+// It also loads the in-memory index of leases, even if the filter is off.
 func (s *Store) runFilter(ctx context.Context) error {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
-	failed := false
+	requested := false
 	for {
 		select {
 		case <-ctx.Done():
@@ -165,13 +223,11 @@ func (s *Store) runFilter(ctx context.Context) error {
 		case <-s.closing:
 			return nil
 		case <-s.filter.rebuild:
+			requested = true
 		case <-retry.C:
-			if s.isScanned() && !failed {
-				continue
-			}
 		}
-		err := s.RebuildFilter(ctx)
-		failed = err != nil
+		err := s.buildIndexes(ctx, requested)
+		requested = requested && err != nil
 		switch {
 		case err == nil, ctx.Err() != nil, errors.Is(err, storage.ErrClosed):
 		case errors.Is(err, storage.ErrDamaged):
@@ -183,20 +239,17 @@ func (s *Store) runFilter(ctx context.Context) error {
 	}
 }
 
-// isScanned reports whether the filter and the lease index have been loaded.
-func (s *Store) isScanned() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.leases.loaded && (s.filter.off || s.filter.ready())
-}
-
 // RebuildFilter replaces the Bloom filter with one built from a full scan, while writes continue.
 // The first call after Open also loads the lease index, even if the filter is off.
-func (s *Store) RebuildFilter(ctx context.Context) error {
+func (s *Store) RebuildFilter(ctx context.Context) error { return s.buildIndexes(ctx, true) }
+
+// buildIndexes loads the lease index and builds the filter, unless they are ready. With rebuild, it
+// replaces a ready filter.
+func (s *Store) buildIndexes(ctx context.Context, rebuild bool) error {
 	f := &s.filter
 	f.building.Lock()
 	defer f.building.Unlock()
-	if err := s.loadLeases(ctx); err != nil || f.off {
+	if err := s.loadLeases(ctx); err != nil || f.off || f.isReady.Load() && !rebuild {
 		return err
 	}
 	estimate := f.count.Load()
@@ -232,23 +285,4 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 func filterCapacity(keys int64) int64 {
 	const small = 16 << 20 // keys; their filter takes 20 MiB
 	return max(keys*8/5, min(keys*4, small))
-}
-
-// estimateRecords estimates the record count from SSTable statistics, which also count old versions
-// that are not compacted yet. An overestimate wastes filter memory, and an underestimate costs a
-// second scan.
-func (s *Store) estimateRecords() (n int64) {
-	levels, err := s.db.SSTables(pebble.WithProperties())
-	if err != nil {
-		s.cfg.Logger.Warn("cannot estimate the number of keys; the filter may be built twice", "cause", err)
-		return 0
-	}
-	for _, tables := range levels {
-		for i := range tables {
-			if p := tables[i].Properties; p != nil {
-				n += int64(p.NumEntries) - 2*int64(p.NumDeletions)
-			}
-		}
-	}
-	return max(n, 0)
 }

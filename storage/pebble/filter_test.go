@@ -56,7 +56,7 @@ func TestFilterIsNotUsedBeforeItsScan(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	s = mustOpen(t, Config{FS: fs, Clock: clock.Now})
+	s = mustOpen(t, Config{FS: fs, Clock: clock.Now, FilterKeysMin: 1000 * scanDivisor})
 	if st := filterStats(t, s); st.Ready {
 		t.Fatalf("ready before a scan: %+v", st)
 	}
@@ -179,7 +179,7 @@ func TestFilterFalsePositiveRate(t *testing.T) {
 	var hits int
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range n {
-		s.filter.testAndAdd(rng.Uint64())
+		s.filter.testAndAdd(rng.Uint64(), nil)
 	}
 	for range n {
 		if s.filter.current.has(rng.Uint64()) {
@@ -203,6 +203,7 @@ func TestFilterIsSizedBeforeItsScan(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = mustOpen(t, cfg)
+	s.filter.isReady.Store(false) // as if a table's filter were unusable
 	if err := s.RebuildFilter(context.Background()); err != nil {
 		t.Fatal(err)
 	}
@@ -211,4 +212,11 @@ func TestFilterIsSizedBeforeItsScan(t *testing.T) {
 		t.Fatalf("full as soon as it was built: %+v", filterStats(t, s))
 	default:
 	}
+}
+
+// isScanned reports whether the filter and the lease index have been loaded.
+func (s *Store) isScanned() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.leases.loaded && (s.filter.off || s.filter.ready())
 }

@@ -52,6 +52,7 @@ func (s *Store) freeze() {
 		return
 	}
 	s.wal.wantsFlush.Store(false)
+	tables.active.records = s.filter.countToSave()
 	tables.frozen = append(tables.frozen, tables.active)
 	s.pacer.onFreeze(len(tables.frozen), s.cfg.Clock())
 	tables.active = newMemtable(s.seed)

@@ -32,6 +32,9 @@ func (s *Store) writeTable(w *sstable.Writer, m *memtable, segment uint64) error
 	if err := w.Set(metaKey, binary.BigEndian.AppendUint64(m.meta.append(nil), segment)); err != nil {
 		return err
 	}
+	if err := writeRecordCount(w, m); err != nil {
+		return err
+	}
 	if err := s.writeUnfinished(w, m); err != nil {
 		return err
 	}

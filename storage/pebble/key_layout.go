@@ -15,7 +15,7 @@ const (
 	recordPrefix   = 'r' // tenant, consumer, 0, event ID → record
 	bodyPrefix     = 'b' // same as the record key → result body larger than inlineBodyMax
 	expiryPrefix   = 'x' // expiry bucket, sequence number, part → record keys
-	metaPrefix     = 'm' // (empty) → engineMeta; unfinished_index.go defines longer keys with this prefix
+	metaPrefix     = 'm' // (empty) → engineMeta; unfinished_index.go and record_count.go define longer keys
 )
 
 // inlineBodyMax is the largest result body stored inside its record. Larger bodies are stored under

@@ -35,6 +35,8 @@ type memtable struct {
 	ranges  []op
 	meta    meta          // store metadata as of the last commit; zero while the memtable is empty
 	flushed chan struct{} // closed when the flush has finished
+	growth  int64         // records inserted minus records deleted, except by ranges
+	records int64         // records in the store after the last commit, or countUnknown; set before the flush
 
 	unfinished map[ref]struct{} // current versions of the records that are not COMPLETED
 	registry   []byte           // copy of the registry operations, so that registry scans skip records
@@ -99,14 +101,20 @@ func appendRun(runs [][]byte, part []byte) [][]byte {
 	return append(runs, part)
 }
 
-// track updates m.unfinished, m.inherited and m.consumers for an operation on a record. The last
-// argument is the kind of the previous operation on that key, or 0 if there was none.
+// track updates m.unfinished, m.inherited, m.consumers and m.growth for an operation on a record. The
+// last argument is the kind of the previous operation on that key, or 0 if there was none.
 func (m *memtable) track(o *op, r ref, replaced byte) {
 	switch was, is := hasBucket(replaced), hasBucket(o.kind); {
 	case is && !was:
 		m.consumers.add(o.key, 1)
 	case was && !is:
 		m.consumers.add(o.key, -1)
+	}
+	switch {
+	case o.kind == opDelete:
+		m.growth--
+	case !hasBucket(replaced) && isFirstVersion(o.value):
+		m.growth++
 	}
 	if isUnfinished(o.value) {
 		m.unfinished[r] = struct{}{}

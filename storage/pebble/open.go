@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/bloom"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/storetime"
@@ -141,7 +140,7 @@ func (s *Store) hasCommits() (bool, error) {
 // start recovers the commits in the log, and starts the goroutines that sync the log and flush
 // memtables. It closes the engine if it fails.
 func (s *Store) start() error {
-	last, err := s.recover()
+	last, records, err := s.recover()
 	if err != nil {
 		return errors.Join(s.wrapOpenError(err), s.db.Close())
 	}
@@ -151,6 +150,7 @@ func (s *Store) start() error {
 	s.mu.last = last
 	s.mu.floor = last.ceil // new fencing tokens must exceed all that were issued before
 	s.filter.init(s.cfg, last.seq == 0)
+	s.loadFilter(records)
 	s.mu.leases.init(last.seq == 0)
 	s.syncer.start(s)
 	go s.runFlusher()
@@ -220,7 +220,7 @@ func shapeLevels(opts *pebble.Options) {
 	opts.Experimental.LevelMultiplier = 5
 	opts.TargetFileSizes[0] = 4 << 20
 	for i := range opts.Levels {
-		opts.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
+		opts.Levels[i].FilterPolicy = tablePolicy
 		opts.Levels[i].BlockSize = 16 << 10 // fewer blocks make compactions cheaper
 	}
 	opts.Levels[len(opts.Levels)-1].BlockSize = 4 << 10 // small, because each read of this level decompresses a whole block

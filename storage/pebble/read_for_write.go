@@ -88,20 +88,20 @@ func (s *Store) lookUpFiltered(ks *keyset) error {
 	s.filter.current.prefetch(ks.hashes)
 	s.mu.memtables.active.prefetchSlots(ks.hashes)
 	for i := range ks.values {
-		seen, audit := s.filter.testAndAdd(ks.hashes[i])
-		switch {
-		case seen:
+		verdict := s.filter.testAndAdd(ks.hashes[i], ks.key(i))
+		switch verdict {
+		case verdictSeen:
 			ks.positives = append(ks.positives, i)
-		case audit:
-			s.filter.audited.Add(1)
+		case verdictInTable:
+		case verdictAudit:
 			ks.audits = append(ks.audits, i)
-		default:
+		case verdictAbsent:
 			ks.values[i] = deleted // the empty value, which stands for any absent record
 			continue
 		}
 		if ks.values[i] = s.memtableValue(ks.hashes[i], ks.key(i)); ks.values[i] == nil {
 			ks.engine = append(ks.engine, i)
-		} else if audit && len(ks.values[i]) > 0 {
+		} else if verdict == verdictAudit && len(ks.values[i]) > 0 {
 			return s.auditFailed(ks)
 		}
 	}

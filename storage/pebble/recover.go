@@ -36,21 +36,27 @@ func (s *Store) readMeta() (engineMeta, error) {
 	return engineMeta{m, binary.BigEndian.Uint64(v[metaLen:])}, errors.Join(err, closer.Close())
 }
 
-// recover flushes the logged commits, starts a new log and returns the last commit's metadata.
-func (s *Store) recover() (meta, error) {
+// recover flushes the logged commits, starts a new log and returns the last commit's metadata. It
+// also returns the number of records, or countUnknown.
+func (s *Store) recover() (last meta, records int64, err error) {
 	m, err := s.readMeta()
 	if err != nil {
-		return meta{}, err
+		return meta{}, 0, err
 	}
 	if err := s.loadIndexState(m.seq); err != nil {
-		return meta{}, err
+		return meta{}, 0, err
+	}
+	if records, err = s.readRecordCount(m.seq); err != nil {
+		return meta{}, 0, err
 	}
 	if err := s.cfg.FS.Remove(s.cfg.FS.PathJoin(s.cfg.Dir, flushName)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return meta{}, fmt.Errorf("remove files left by an interrupted flush: %w", err)
+		return meta{}, 0, fmt.Errorf("remove files left by an interrupted flush: %w", err)
 	}
 	last, mem, segment := m.meta, newMemtable(s.seed), m.segment
 	err = replay(s.cfg.FS, s.cfg.Dir, m.segment, m.seq, func(commitSegment uint64, c meta, ops []byte) error {
 		if mem.bytes >= int64(s.cfg.MemTableBytes) {
+			records = mem.countAfter(records)
+			mem.records = records
 			if err := s.flush(mem, commitSegment); err != nil {
 				return err
 			}
@@ -64,10 +70,10 @@ func (s *Store) recover() (meta, error) {
 		return nil
 	})
 	if err != nil {
-		return meta{}, err
+		return meta{}, 0, err
 	}
-	mem.meta = last
-	return last, s.beginLog(mem, segment)
+	mem.meta, mem.records = last, mem.countAfter(records)
+	return last, mem.records, s.beginLog(mem, segment)
 }
 
 // beginLog starts a new segment, flushes the memtable and deletes the old segments. The deletion

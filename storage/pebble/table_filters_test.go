@@ -1,0 +1,309 @@
+package pebble
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest"
+	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/storage/transfer"
+)
+
+// checkFilter fails if a ready filter rules out one of the keys. It does not add them.
+func checkFilter(s *Store, keys []claim.Key) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range keys {
+		key := appendRecordKey(nil, &keys[i])
+		if s.filter.ready() && !s.filter.current.has(maphash.Bytes(s.seed, key)) && !s.filter.tables.mayContain(key) {
+			return fmt.Errorf("%w: the filter rules out %v", errLost, keys[i])
+		}
+	}
+	return nil
+}
+
+// wantTaken claims the events of insertMany again, and fails if one is granted.
+func wantTaken(t *testing.T, s *Store, prefix string, n int) {
+	t.Helper()
+	for i := range n {
+		found, err := s.InsertOrGet(t.Context(), []claim.Request{testRequest(fmt.Sprintf("%s-%d", prefix, i), claim.AttemptID{2})})
+		if err != nil || found[0].Record.AttemptID != (claim.AttemptID{1}) {
+			t.Fatalf("%s-%d: %+v, %v", prefix, i, found, err)
+		}
+	}
+}
+
+func wantLoaded(t *testing.T, s *Store) {
+	t.Helper()
+	if st := filterStats(t, s); !st.Ready || st.Rebuilds != 0 || s.filter.tables.bytes == 0 {
+		t.Fatalf("the filter did not come from the tables: %+v", st)
+	}
+}
+
+func wantRecords(t *testing.T, s *Store, n int64) {
+	t.Helper()
+	if got := s.filter.recordCount(); got != n {
+		t.Fatalf("%d records, want %d", got, n)
+	}
+}
+
+// filledStore returns the configuration of a closed store that has 500 events "old".
+func filledStore(t *testing.T, fs vfs.FS) Config {
+	t.Helper()
+	cfg := Config{FS: fs, Clock: storagetest.NewClock(epoch).Now, hooks: smallBlocks}
+	s := mustOpen(t, cfg)
+	insertMany(t, s, "old", 500)
+	flushAll(t, s)
+	must(t, s.Close())
+	return cfg
+}
+
+func TestStartDoesNotScan(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		fs := crashdisk.New()
+		cfg := filledStore(t, fs)
+		s := mustOpen(t, cfg)
+		must(t, s.db.Compact(t.Context(), recordLower, recordUpper, false))
+		insertMany(t, s, "flushed", 100)
+		flushAll(t, s)
+		insertMany(t, s, "logged", 10)
+		cfg.FS = fs.CrashClone(vfs.CrashCloneCfg{})
+		s = mustOpen(t, cfg)
+		ctx, cancel := context.WithCancel(t.Context())
+		ran := make(chan error, 1)
+		go func() { ran <- s.runFilter(ctx) }()
+		time.Sleep(time.Second)
+		wantLoaded(t, s)
+		wantRecords(t, s, 610)
+		if _, err := s.Lapsed(ctx, storage.LapseStep{Limit: 1}); err != nil {
+			t.Errorf("the leases are not loaded: %v", err)
+		}
+		wantTaken(t, s, "old", 500)
+		wantTaken(t, s, "flushed", 100)
+		wantTaken(t, s, "logged", 10)
+		insertMany(t, s, "new", 300)
+		if st := filterStats(t, s); st.Skipped < 270 {
+			t.Errorf("new keys were read: %+v", st)
+		}
+		insertMany(t, s, "more", 2000)
+		time.Sleep(time.Second)
+		if st := filterStats(t, s); st.Rebuilds == 0 || s.filter.tables.bytes != 0 {
+			t.Errorf("the full filter was not replaced: %+v", st)
+		}
+		wantTaken(t, s, "old", 500)
+		cancel()
+		must(t, <-ran)
+	})
+}
+
+func TestTableFiltersFindKeysInOverlappingTables(t *testing.T) {
+	t.Parallel()
+	rng := rand.New(rand.NewPCG(testseed.New(t), 1))
+	for range 200 {
+		var tables []tableFilter
+		var all [][]byte
+		for range 1 + rng.IntN(20) {
+			from := byte(rng.IntN(30))
+			keys := [][]byte{{from}, {from + byte(rng.IntN(3))}, {from + byte(2+rng.IntN(4))}}[:1+rng.IntN(3)]
+			w := tablePolicy.NewWriter(pebble.TableFilter)
+			for _, key := range keys {
+				w.AddKey(key)
+			}
+			tables, all = append(tables, tableFilter{keys[0], keys[len(keys)-1], w.Finish(nil)}), append(all, keys...)
+		}
+		f := newTableFilters(tables)
+		if i := slices.IndexFunc(all, func(key []byte) bool { return !f.mayContain(key) }); i >= 0 {
+			t.Fatalf("%v is missing from %v", all[i], f.runs)
+		}
+	}
+}
+
+// The engine can cut a range out of a table, which leaves virtual tables on one backing file.
+func TestFilterCoversVirtualTables(t *testing.T) {
+	t.Parallel()
+	cfg := filledStore(t, vfs.NewMem())
+	s := mustOpen(t, cfg)
+	key := testRequest("old-25!", claim.AttemptID{}).Key
+	gap := appendRecordKey(nil, &key)
+	must(t, s.db.Excise(t.Context(), pebble.KeyRange{Start: gap, End: successor(gap)}))
+	must(t, s.Close())
+	s = mustOpen(t, cfg)
+	levels, err := s.db.SSTables()
+	if err != nil || !slices.ContainsFunc(slices.Concat(levels...), func(table pebble.SSTableInfo) bool { return table.Virtual }) {
+		t.Fatalf("no virtual table: %v", err)
+	}
+	wantLoaded(t, s)
+	wantTaken(t, s, "old", 500)
+}
+
+func TestFilterIsCompleteAfterACrashAtAnyStep(t *testing.T) {
+	t.Parallel()
+	disk := crashdisk.New()
+	cfg := filledStore(t, disk)
+	for _, left := range crashes(t, disk, func(fs vfs.FS) {
+		s := mustOpen(t, Config{FS: fs, Clock: cfg.Clock})
+		insertMany(t, s, "new", 40)
+		flushAll(t, s)
+		must(t, s.db.Compact(t.Context(), recordLower, recordUpper, false))
+		must(t, s.Close())
+	}) {
+		s := mustOpen(t, Config{FS: left, Clock: cfg.Clock})
+		wantLoaded(t, s)
+		var keys []claim.Key
+		must(t, s.Scan(t.Context(), func(key claim.Key) error { keys = append(keys, key); return nil }))
+		if len(keys) != 500 && len(keys) != 540 {
+			t.Fatalf("%d records", len(keys))
+		}
+		wantRecords(t, s, int64(len(keys)))
+		must(t, errors.Join(checkFilter(s, keys), s.Close()))
+	}
+}
+
+// A filter of zeros would rule out every key.
+func TestCorruptTableFilterIsNotUsed(t *testing.T) {
+	t.Parallel()
+	cfg := filledStore(t, vfs.NewMem())
+	s := mustOpen(t, cfg)
+	var largest []byte
+	for _, table := range slices.Concat(s.filter.tables.runs...) {
+		if len(table.data) > len(largest) {
+			largest = table.data
+		}
+	}
+	must(t, s.Close())
+	const trailer = 5 // the filter's parameters
+	zeroed := append(make([]byte, len(largest)-trailer), largest[len(largest)-trailer:]...)
+	for _, file := range listFiles(t, cfg.FS, "store/db") {
+		rewrite(t, cfg.FS, file, func(data []byte) []byte { return bytes.Replace(data, largest, zeroed, 1) })
+	}
+	s = mustOpen(t, cfg)
+	if st := filterStats(t, s); st.Ready {
+		t.Fatalf("the filter is in use: %+v", st)
+	}
+	if _, err := s.InsertOrGet(t.Context(), []claim.Request{testRequest("old-1", claim.AttemptID{2})}); !errors.Is(err, storage.ErrDamaged) {
+		t.Errorf("error %v, want %v", err, storage.ErrDamaged)
+	}
+}
+
+func TestFilterIsNotLoadedInPart(t *testing.T) {
+	t.Parallel()
+	v := newTrouble()
+	cfg := filledStore(t, errorfs.Wrap(vfs.NewMem(), v))
+	s := mustOpen(t, cfg)
+	insertMany(t, s, "new", 200)
+	flushAll(t, s)
+	whole, err := s.readTableFilters(1 << 20)
+	must(t, err)
+	if _, err := s.readTableFilters(whole.bytes - 1); !errors.Is(err, errFiltersTooLarge) {
+		t.Errorf("with too little memory: %v", err)
+	}
+	opened := 0
+	v.fail(func(op errorfs.Op) bool {
+		if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".sst") {
+			opened++
+		}
+		return op.Kind == errorfs.OpOpen && opened == 2
+	})
+	if _, err := s.readTableFilters(1 << 20); err == nil {
+		t.Error("an unreadable table was skipped")
+	}
+	v.end()
+}
+
+func TestLoadedFilterKeepsToItsMemory(t *testing.T) {
+	t.Parallel()
+	cfg := filledStore(t, vfs.NewMem())
+	for limit, loaded := range map[int64]bool{512: false, 2000: true} {
+		cfg.FilterBytesMax = limit
+		s := mustOpen(t, cfg)
+		if st := filterStats(t, s); st.Ready != loaded || st.Bytes > limit {
+			t.Errorf("with %d bytes: %+v", limit, st)
+		}
+		wantTaken(t, s, "old", 500)
+		must(t, s.Close())
+	}
+}
+
+// Like an older release, a store without a filter saves no count.
+func TestFilterCoversWritesMadeWithoutIt(t *testing.T) {
+	t.Parallel()
+	cfg := filledStore(t, vfs.NewMem())
+	s := mustOpen(t, Config{FS: cfg.FS, Clock: cfg.Clock, NoFilter: true})
+	insertMany(t, s, "unfiltered", 500)
+	flushAll(t, s)
+	must(t, s.Close())
+	s = mustOpen(t, cfg)
+	wantLoaded(t, s)
+	wantTaken(t, s, "unfiltered", 500)
+	if n := s.filter.recordCount(); n < 1000 || s.filter.countToSave() != countUnknown {
+		t.Errorf("%d records, and it would save %d", n, s.filter.countToSave())
+	}
+}
+
+func TestFilterCoversCopiedAndRestoredRecords(t *testing.T) {
+	t.Parallel()
+	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)
+	target, err := OpenCopy(small(Config{Dir: "store", FS: fs, Clock: clock.Now}))
+	must(t, err)
+	var batch transfer.Batch
+	for i := range 300 {
+		req := testRequest(fmt.Sprint("copied-", i), claim.AttemptID{1})
+		rec := claim.FreshDated(&req, claim.FromTime(epoch), claim.FromTime(epoch), 0)
+		rec.Version = 2
+		batch.Records = append(batch.Records, rec)
+	}
+	must(t, errors.Join(target.Import(t.Context(), &batch, nil, nil), target.Close()))
+	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
+	insertMany(t, s, "old", 500)
+	_, err = s.Backup(t.Context(), "backup", 0)
+	must(t, err)
+	for _, s := range []*Store{s, restored(t, fs, "backup", "restored", clock)} {
+		wantLoaded(t, s)
+		wantTaken(t, s, "old", 500)
+		wantTaken(t, s, "copied", 300)
+		if n := s.filter.recordCount(); n < 800 {
+			t.Errorf("%d records", n)
+		}
+	}
+}
+
+func TestRecordCountSurvivesACrash(t *testing.T) {
+	t.Parallel()
+	fs, clock := crashdisk.New(), storagetest.NewClock(epoch)
+	cfg := Config{FS: fs, Clock: clock.Now, Monotonic: func() time.Duration { return clock.Now().Sub(epoch) }, MemTableBytes: 1 << 20}
+	s := mustOpen(t, cfg)
+	insertMany(t, s, "expired", 50)
+	clock.Advance(100 * time.Hour)
+	insertMany(t, s, "flushed", 300)
+	sweepAll(t, s, 100)
+	for i := range 200 {
+		rec := claimHeld(t, s, fmt.Sprint("logged-", i))
+		transition(t, s, claim.Release, rec, nil)
+	}
+	cfg.FS, cfg.MemTableBytes = fs.CrashClone(vfs.CrashCloneCfg{}), 16<<10 // so that the replay needs several flushes
+	wantRecords(t, mustOpen(t, cfg), 500)
+
+	_, err := s.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: 100})
+	must(t, err)
+	cfg.FS = fs.CrashClone(vfs.CrashCloneCfg{})
+	if n := mustOpen(t, cfg).filter.countToSave(); n != countUnknown && n != 400 {
+		t.Errorf("after a part of a purge, it would save the count %d", n)
+	}
+}
