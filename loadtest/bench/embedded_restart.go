@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/peers"
+	"github.com/warifu/warifu/loadtest/process"
 	"github.com/warifu/warifu/loadtest/ratio"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
@@ -20,8 +22,11 @@ const roleFromStart = "whole-sdk-from-start"
 
 // Keys of Sample.Extra.
 const (
-	firstHalfEvents = "first_half_events"
-	liveSeconds     = "seconds_until_live"
+	halfEvents    = "first_half_events"
+	halfSeconds   = "first_half_seconds"
+	halfClientCPU = "first_half_client_cpu_s"
+	halfServerCPU = "first_half_server_cpu_s"
+	liveSeconds   = "seconds_until_live"
 )
 
 // restartBudget is the lowest acceptable rate after a crash, relative to the usual rate.
@@ -51,7 +56,8 @@ func embeddedRestart(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 		}
 	}
 	half := part(0.5, func() measure.Sample {
-		return measure.Sample{Ops: int64(restarted.Extra[firstHalfEvents]), Seconds: restarted.Seconds / 2}
+		x := restarted.Extra
+		return measure.Sample{Ops: int64(x[halfEvents]), Seconds: x[halfSeconds], ClientCPU: x[halfClientCPU], ServerCPU: x[halfServerCPU]}
 	})
 	whole := part(1, func() measure.Sample { return restarted })
 	return &ratio.Experiment{
@@ -63,7 +69,7 @@ func embeddedRestart(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 		Floors: []ratio.Floor{
 			{ID: f.name, What: "seconds from the start until live", Side: whole.Name, Key: liveSeconds},
 			{ID: f.name, What: whole.Name + ": peak RSS, MiB", Side: whole.Name, Key: peakMiB},
-			{ID: f.name, What: "peak RSS a minute later, MiB", Side: usual.Name, Key: peakMiB},
+			{ID: f.name, What: "peak RSS at the end, MiB", Side: usual.Name, Key: peakMiB},
 		},
 	}, nil
 }
@@ -132,31 +138,45 @@ func (f *fixture) killUnderLoad(ctx context.Context, t *target) error {
 	})
 }
 
-// measureSDKFromStart is measureSDK without an uncounted warm-up. It also counts the events of the
-// first half separately.
+// measureSDKFromStart is measureSDK without an uncounted warm-up. Sample.Extra has the figures of
+// the first half.
 func measureSDKFromStart(ctx context.Context, j *job) (s measure.Sample, err error) {
-	began, half := time.Now(), j.plan().Window/2
+	began := time.Now()
+	serverCPU, err := process.CPUSeconds(j.PID)
+	if err != nil {
+		return s, err
+	}
 	client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))
 	if err != nil {
 		return s, err
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
-	var halves [2]atomic.Int64
-	do := doWith(client)
+	var (
+		events, ended atomic.Int64
+		halves        [2]measure.Sample // each is counted from the start
+	)
+	do, half := doWith(client), j.plan().Window/2
 	s, err = measureClaimAndComplete(ctx, j, func(ctx context.Context, consumer, id string, digest []byte, handle peers.Handler) error {
-		err := do(ctx, consumer, id, digest, handle)
-		if i := int(time.Since(began) / half); i < len(halves) {
-			halves[i].Add(1)
+		if err := do(ctx, consumer, id, digest, handle); err != nil {
+			return err
 		}
-		return err
+		n, took := events.Add(1), time.Since(began)
+		// The first event after the end of a half takes that half's sample.
+		i := ended.Load()
+		if int(i) == len(halves) || took < time.Duration(i+1)*half || !ended.CompareAndSwap(i, i+1) {
+			return nil
+		}
+		own, ownErr := process.CPUSeconds(os.Getpid())
+		server, serverErr := process.CPUSeconds(j.PID)
+		halves[i] = measure.Sample{Ops: n, Seconds: took.Seconds(), ClientCPU: own, ServerCPU: server - serverCPU}
+		return errors.Join(ownErr, serverErr)
 	})
 	if err != nil {
 		return s, err
 	}
-	// The CPU times belong to the window after the warm-up, so scale them to the new count.
-	events := halves[0].Load() + halves[1].Load()
-	scale := float64(events) / float64(max(s.Ops, 1))
-	s.Ops, s.Seconds, s.ClientCPU, s.ServerCPU = events, j.Seconds, s.ClientCPU*scale, s.ServerCPU*scale
-	s.Extra[firstHalfEvents] = float64(halves[0].Load())
+	first, whole := halves[0], halves[1]
+	s.Ops, s.Seconds, s.ClientCPU, s.ServerCPU = whole.Ops, whole.Seconds, whole.ClientCPU, whole.ServerCPU
+	s.Extra[halfEvents], s.Extra[halfSeconds] = float64(first.Ops), first.Seconds
+	s.Extra[halfClientCPU], s.Extra[halfServerCPU] = first.ClientCPU, first.ServerCPU
 	return s, nil
 }
