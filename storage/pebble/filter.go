@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,8 +28,8 @@ const (
 // filter is a Bloom filter of all stored record keys, which lets the claim of a new key skip its
 // read. A false negative would grant an event twice, so three rules apply:
 //
-//   - The filter is used only once it has the keys from before Open. They come from the filters of
-//     the engine's tables (table_filters.go), or from a full scan.
+//   - The filter is used only once it has the keys from before Open. They come from the engine's
+//     tables and their filters (table_filters.go), or from a full scan.
 //   - Every key is added before its record is written.
 //   - During a rebuild, writes add their keys to both the old and the new bit array (generation).
 //
@@ -41,7 +42,7 @@ type filter struct {
 	// Guarded by Store.mu.
 	current  *blockedBloom // nil until built
 	next     *blockedBloom // non-nil during a rebuild
-	tables   tableFilters  // the keys from before Open, until a rebuild adds them to current
+	tables   tableFilters  // most keys from before Open, until a rebuild adds them to current
 	capacity int64         // key count that triggers a rebuild
 	counted  bool          // records did not start from an estimate
 
@@ -70,8 +71,8 @@ func (f *filter) init(cfg Config, empty bool) {
 	}
 }
 
-// loadFilter makes the filter ready without a scan. Recovery has flushed the log and nothing has
-// been written since, so every record is in a table. If a table's filter is unusable, runFilter
+// loadFilter makes the filter ready without a full scan. Recovery has flushed the log and nothing has
+// been written since, so every record is in a table. If a table is unreadable, runFilter
 // scans instead.
 func (s *Store) loadFilter(records int64) {
 	f := &s.filter
@@ -86,15 +87,20 @@ func (s *Store) loadFilter(records int64) {
 		return
 	}
 	const tablesShare = 7 // eighths of the memory; the rest is for new keys
-	tables, err := s.readTableFilters(s.cfg.FilterBytesMax * tablesShare / 8)
+	keys, err := s.readFlushedKeys(cmp.Or(s.cfg.hooks.keysRead, compactSublevels*s.cfg.MemTableBytes), s.cfg.FilterBytesMax*tablesShare/8)
 	if err != nil {
 		s.cfg.Logger.Warn("cannot load the filter from the tables; building it from a full scan", "cause", err)
 		return
 	}
-	room := min(max(f.keysMin, filterCapacity(records))-records, (s.cfg.FilterBytesMax-tables.bytes)*8/filterBitsPerKey)
-	f.install(f.newGeneration(room), records+room, records, 0)
-	f.tables, f.counted = tables, counted
-	f.size.Add(tables.bytes)
+	read := int64(len(keys.hashes))
+	room := min(max(f.keysMin, filterCapacity(records))-records, (s.cfg.FilterBytesMax-keys.tables.bytes)*8/filterBitsPerKey-read)
+	generation := f.newGeneration(read + room)
+	for _, hash := range keys.hashes {
+		generation.add(hash)
+	}
+	f.install(generation, records+room, records, 0)
+	f.tables, f.counted = keys.tables, counted
+	f.size.Add(keys.tables.bytes)
 }
 
 func (f *filter) newGeneration(keys int64) *blockedBloom {

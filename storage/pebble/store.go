@@ -97,6 +97,7 @@ type hooks struct {
 	registryRead func() // between reading the registry's revision and its rows
 	fetched      func() // after a write has read the engine, before it locks Store.mu
 	noBackfill   bool   // leave it to the test to rebuild the index of unfinished records
+	keysRead     uint64 // bytes of tables whose keys Open reads instead of their filters
 	tableBlock   int    // bytes of a table block, in place of the tuned sizes
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"os"
 	"slices"
 	"sort"
@@ -23,7 +24,7 @@ import (
 // tablePolicy is the format of the tables' filters.
 const tablePolicy = bloom.FilterPolicy(filterBitsPerKey)
 
-// tableReadTries bounds the tries to read the filters while compactions delete tables.
+// tableReadTries bounds the tries to read the keys while compactions delete tables.
 const tableReadTries = 3
 
 var errFiltersTooLarge = errors.New("the filters of the tables exceed the filter's memory")
@@ -60,60 +61,93 @@ func (f *tableFilters) mayContain(key []byte) bool {
 	return false
 }
 
-// readTableFilters returns the filters of all tables that may hold records, or an error.
-func (s *Store) readTableFilters(bytesMax int64) (f tableFilters, err error) {
+// flushedKeys covers every record key in the engine. Each table adds to one of the fields.
+type flushedKeys struct {
+	hashes []uint64
+	tables tableFilters
+}
+
+// readFlushedKeys reads the keys of the upper tables, up to readBytes of tables, and the filters of
+// the others. Upper tables are small but overlap, so their filters would cause most of the false
+// positives. The result needs at most bytesMax as Bloom filters.
+func (s *Store) readFlushedKeys(readBytes uint64, bytesMax int64) (keys flushedKeys, err error) {
 	for range tableReadTries {
-		if f, err = s.tryTableFilters(bytesMax); !errors.Is(err, os.ErrNotExist) {
+		if keys, err = s.tryFlushedKeys(readBytes, bytesMax); !errors.Is(err, os.ErrNotExist) {
 			break
 		}
 	}
-	return f, err
+	return keys, err
 }
 
-func (s *Store) tryTableFilters(bytesMax int64) (_ tableFilters, err error) {
+func (s *Store) tryFlushedKeys(readBytes uint64, bytesMax int64) (_ flushedKeys, err error) {
 	// An iterator keeps its tables from being deleted. The list differs from them only if a
 	// compaction ends between the two calls.
 	pin, err := s.db.NewIter(nil)
 	if err != nil {
-		return tableFilters{}, err
+		return flushedKeys{}, err
 	}
 	defer func() { err = errors.Join(err, pin.Close()) }()
 	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(recordLower, recordUpper))
 	if err != nil {
-		return tableFilters{}, err
+		return flushedKeys{}, err
 	}
+	var hashes []uint64
 	var filters []tableFilter
 	for _, table := range slices.Concat(levels...) {
 		// A virtual table is a part of its backing file, so that file's filter covers it.
 		name := table.BackingSSTNum.String() + ".sst"
-		data, err := s.readTableFilter(s.cfg.FS.PathJoin(s.cfg.Dir, "db", name))
+		err := s.readTable(name, func(r *sstable.Reader) (err error) {
+			if !table.Virtual && table.Size <= readBytes {
+				readBytes -= table.Size
+				hashes, err = appendKeyHashes(hashes, r, s.seed)
+				return err
+			}
+			data, err := readTableFilter(r)
+			filters = append(filters, tableFilter{table.Smallest.UserKey, table.Largest.UserKey, data})
+			bytesMax -= int64(len(data))
+			return err
+		})
 		if err != nil {
-			return tableFilters{}, fmt.Errorf("%s: %w", name, err)
+			return flushedKeys{}, fmt.Errorf("%s: %w", name, err)
 		}
-		if bytesMax -= int64(len(data)); bytesMax < 0 {
-			return tableFilters{}, errFiltersTooLarge
+		if int64(len(hashes))*filterBitsPerKey/8 > bytesMax {
+			return flushedKeys{}, errFiltersTooLarge
 		}
-		filters = append(filters, tableFilter{table.Smallest.UserKey, table.Largest.UserKey, data})
 	}
-	return newTableFilters(filters), nil
+	return flushedKeys{hashes, newTableFilters(filters)}, nil
 }
 
-// readTableFilter returns a table file's filter, after the engine's reader has verified its checksum.
-func (s *Store) readTableFilter(path string) (data []byte, err error) {
-	ctx := context.Background()
-	file, err := s.cfg.FS.Open(path)
+// readTable opens a table file for the callback. The reader verifies the checksum of each block.
+func (s *Store) readTable(name string, read func(*sstable.Reader) error) error {
+	file, err := s.cfg.FS.Open(s.cfg.FS.PathJoin(s.cfg.Dir, "db", name))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	readable, err := sstable.NewSimpleReadable(file)
 	if err != nil {
-		return nil, errors.Join(err, file.Close())
+		return errors.Join(err, file.Close())
 	}
-	r, err := sstable.NewReader(ctx, readable, s.opts.MakeReaderOptions())
+	r, err := sstable.NewReader(context.Background(), readable, s.opts.MakeReaderOptions())
 	if err != nil {
-		return nil, errors.Join(err, readable.Close())
+		return errors.Join(err, readable.Close())
 	}
-	defer func() { err = errors.Join(err, r.Close()) }()
+	return errors.Join(read(r), r.Close())
+}
+
+func appendKeyHashes(hashes []uint64, r *sstable.Reader, seed maphash.Seed) ([]uint64, error) {
+	it, err := r.NewIter(sstable.NoTransforms, nil, recordUpper, sstable.AssertNoBlobHandles)
+	if err != nil {
+		return nil, err
+	}
+	for kv := it.SeekGE(recordLower, 0); kv != nil; kv = it.Next() {
+		if kv.Kind() != pebble.InternalKeyKindDelete {
+			hashes = append(hashes, maphash.Bytes(seed, kv.K.UserKey))
+		}
+	}
+	return hashes, errors.Join(it.Error(), it.Close())
+}
+
+func readTableFilter(r *sstable.Reader) ([]byte, error) {
 	layout, err := r.Layout()
 	if err != nil {
 		return nil, err
@@ -122,7 +156,8 @@ func (s *Store) readTableFilter(path string) (data []byte, err error) {
 	if !ok {
 		return nil, errors.New("the table has no Bloom filter")
 	}
-	buf, err := r.BlockReader().Read(ctx, block.NoReadEnv, nil, handle, blockkind.Filter, func(*block.Metadata, []byte) error { return nil })
+	noMetadata := func(*block.Metadata, []byte) error { return nil }
+	buf, err := r.BlockReader().Read(context.Background(), block.NoReadEnv, nil, handle, blockkind.Filter, noMetadata)
 	if err != nil {
 		return nil, err
 	}

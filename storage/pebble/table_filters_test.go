@@ -51,7 +51,7 @@ func wantTaken(t *testing.T, s *Store, prefix string, n int) {
 
 func wantLoaded(t *testing.T, s *Store) {
 	t.Helper()
-	if st := filterStats(t, s); !st.Ready || st.Rebuilds != 0 || s.filter.tables.bytes == 0 {
+	if st := filterStats(t, s); !st.Ready || st.Rebuilds != 0 {
 		t.Fatalf("the filter did not come from the tables: %+v", st)
 	}
 }
@@ -63,10 +63,13 @@ func wantRecords(t *testing.T, s *Store, n int64) {
 	}
 }
 
+// onlyFilters makes Open use the filter of every table, as it does for the lower levels of a large store.
+var onlyFilters = hooks{keysRead: 1, tableBlock: smallBlocks.tableBlock}
+
 // filledStore returns the configuration of a closed store that has 500 events "old".
 func filledStore(t *testing.T, fs vfs.FS) Config {
 	t.Helper()
-	cfg := Config{FS: fs, Clock: storagetest.NewClock(epoch).Now, hooks: smallBlocks}
+	cfg := Config{FS: fs, Clock: storagetest.NewClock(epoch).Now, hooks: onlyFilters}
 	s := mustOpen(t, cfg)
 	insertMany(t, s, "old", 500)
 	flushAll(t, s)
@@ -84,8 +87,12 @@ func TestStartDoesNotScan(t *testing.T) {
 		insertMany(t, s, "flushed", 100)
 		flushAll(t, s)
 		insertMany(t, s, "logged", 10)
-		cfg.FS = fs.CrashClone(vfs.CrashCloneCfg{})
+		cfg.FS, cfg.hooks.keysRead = fs.CrashClone(vfs.CrashCloneCfg{}), 8<<10 // enough for the upper tables
 		s = mustOpen(t, cfg)
+		logged := testRequest("logged-1", claim.AttemptID{}).Key
+		if s.filter.tables.bytes == 0 || !s.filter.current.has(maphash.Bytes(s.seed, appendRecordKey(nil, &logged))) {
+			t.Fatal("the test needs both tables whose keys were read and tables with filters")
+		}
 		ctx, cancel := context.WithCancel(t.Context())
 		ran := make(chan error, 1)
 		go func() { ran <- s.runFilter(ctx) }()
@@ -157,14 +164,14 @@ func TestFilterIsCompleteAfterACrashAtAnyStep(t *testing.T) {
 	t.Parallel()
 	disk := crashdisk.New()
 	cfg := filledStore(t, disk)
-	for _, left := range crashes(t, disk, func(fs vfs.FS) {
+	for i, left := range crashes(t, disk, func(fs vfs.FS) {
 		s := mustOpen(t, Config{FS: fs, Clock: cfg.Clock})
 		insertMany(t, s, "new", 40)
 		flushAll(t, s)
 		must(t, s.db.Compact(t.Context(), recordLower, recordUpper, false))
 		must(t, s.Close())
 	}) {
-		s := mustOpen(t, Config{FS: left, Clock: cfg.Clock})
+		s := mustOpen(t, Config{FS: left, Clock: cfg.Clock, hooks: hooks{keysRead: uint64(i % 2)}})
 		wantLoaded(t, s)
 		var keys []claim.Key
 		must(t, s.Scan(t.Context(), func(key claim.Key) error { keys = append(keys, key); return nil }))
@@ -202,6 +209,20 @@ func TestCorruptTableFilterIsNotUsed(t *testing.T) {
 	}
 }
 
+func TestKeysOfACorruptTableAreNotUsed(t *testing.T) {
+	t.Parallel()
+	cfg := filledStore(t, vfs.NewMem())
+	for _, file := range listFiles(t, cfg.FS, "store/db") {
+		if info, err := cfg.FS.Stat(file); err == nil && class(file) == ".sst" && info.Size() > 16<<10 {
+			rewrite(t, cfg.FS, file, func(data []byte) []byte { data[len(data)/2] ^= 1; return data })
+		}
+	}
+	cfg.hooks.keysRead = 1 << 20
+	if st := filterStats(t, mustOpen(t, cfg)); st.Ready {
+		t.Fatalf("the filter is in use: %+v", st)
+	}
+}
+
 func TestFilterIsNotLoadedInPart(t *testing.T) {
 	t.Parallel()
 	v := newTrouble()
@@ -209,9 +230,9 @@ func TestFilterIsNotLoadedInPart(t *testing.T) {
 	s := mustOpen(t, cfg)
 	insertMany(t, s, "new", 200)
 	flushAll(t, s)
-	whole, err := s.readTableFilters(1 << 20)
+	whole, err := s.readFlushedKeys(0, 1<<20)
 	must(t, err)
-	if _, err := s.readTableFilters(whole.bytes - 1); !errors.Is(err, errFiltersTooLarge) {
+	if _, err := s.readFlushedKeys(0, whole.tables.bytes-1); !errors.Is(err, errFiltersTooLarge) {
 		t.Errorf("with too little memory: %v", err)
 	}
 	opened := 0
@@ -221,7 +242,7 @@ func TestFilterIsNotLoadedInPart(t *testing.T) {
 		}
 		return op.Kind == errorfs.OpOpen && opened == 2
 	})
-	if _, err := s.readTableFilters(1 << 20); err == nil {
+	if _, err := s.readFlushedKeys(0, 1<<20); err == nil {
 		t.Error("an unreadable table was skipped")
 	}
 	v.end()
@@ -270,7 +291,7 @@ func TestFilterCoversCopiedAndRestoredRecords(t *testing.T) {
 		batch.Records = append(batch.Records, rec)
 	}
 	must(t, errors.Join(target.Import(t.Context(), &batch, nil, nil), target.Close()))
-	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
+	s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: onlyFilters})
 	insertMany(t, s, "old", 500)
 	_, err = s.Backup(t.Context(), "backup", 0)
 	must(t, err)

@@ -39,8 +39,9 @@ func reclaimAll(t *testing.T, dir, newEvent string) int {
 			t.Fatal(err)
 		}
 	}
-	// With the default FilterKeysMin, the driver would scan a store this small.
-	store, err := pebble.Open(pebble.Config{Dir: dir, Clock: time.Now, FilterKeysMin: 4})
+	// With the default FilterKeysMin, the driver would scan a store this small. With the default
+	// MemTableBytes, it would read the tables' keys instead of their filters.
+	store, err := pebble.Open(pebble.Config{Dir: dir, Clock: time.Now, FilterKeysMin: 4, MemTableBytes: 64})
 	must(err)
 	defer func() { must(store.Close()) }()
 	if stats, err := store.Stats(t.Context()); err != nil || !stats.Filter.Ready {
