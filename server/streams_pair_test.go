@@ -83,6 +83,9 @@ func (s *rawStream) next() string {
 		return "end"
 	}
 	payload, _ := stream.ReadPayload(s.in, size)
+	if kind == stream.Elapsed {
+		return s.next()
+	}
 	var response warifuv1.BatchClaimResponse
 	if kind == stream.Message && proto.Unmarshal(payload, &response) == nil {
 		return response.GetResults()[0].GetClaim().GetEventId()

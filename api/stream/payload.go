@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"encoding/binary"
 	"strings"
 	"time"
 
@@ -46,6 +47,24 @@ func ParseHeader(b []byte, timeoutMax time.Duration, header *connect.Header) (pr
 		header.Add(next(), next())
 	}
 	return procedure, timeout, err
+}
+
+// ElapsedBytes is the size of a whole Elapsed frame.
+const ElapsedBytes = prefixBytes + 4
+
+// PutElapsed writes an Elapsed frame, whose payload is big-endian microseconds.
+func PutElapsed(frame []byte, d time.Duration) {
+	frame[0] = byte(Elapsed)
+	binary.BigEndian.PutUint32(frame[1:], ElapsedBytes-prefixBytes)
+	binary.BigEndian.PutUint32(frame[prefixBytes:], uint32(d.Microseconds())) //nolint:gosec // calls end within a minute
+}
+
+// ParseElapsed reads the payload of an Elapsed frame.
+func ParseElapsed(payload []byte) (time.Duration, error) {
+	if len(payload) != ElapsedBytes-prefixBytes {
+		return 0, ErrMalformed
+	}
+	return time.Duration(binary.BigEndian.Uint32(payload)) * time.Microsecond, nil
 }
 
 const typeURLPrefix = "type.googleapis.com/"

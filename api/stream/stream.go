@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
@@ -38,10 +39,10 @@ const (
 	ConnectionBalanced = "Upgrade, Warifu-Balanced"
 
 	// FeaturesHeader is Features in the upgrade request. The response has FeaturesDirect, or Features
-	// behind a balancer. Releases without the header support neither.
+	// behind a balancer. Releases without the header have no features.
 	FeaturesHeader = "Warifu-Stream-Features"
-	Features       = "pair, ping"
-	FeaturesDirect = "pair"
+	Features       = "pair, elapsed, ping"
+	FeaturesDirect = "pair, elapsed"
 )
 
 // Carries reports whether a procedure may be called on a stream. Long polls stay on HTTP, where the
@@ -67,7 +68,13 @@ const (
 	GoAway  Kind = 4 // empty; the server has not started a call since its last response
 	Pair    Kind = 5 // empty; two calls follow
 	Ping    Kind = 6 // empty; the server is alive, and may still be running a call
+	// Elapsed precedes a response to a client with Features, while the server's store is near. It holds
+	// the time that the server took, so the client can tell load from distance. See PutElapsed.
+	Elapsed Kind = 7
 )
+
+// NearLatency is the time within which a near server or store responds when it has no other work.
+const NearLatency = 5 * time.Millisecond
 
 // PairBytesMax limits the message of a pair's first call, which the server holds while it reads the second.
 const PairBytesMax = 16 << 10

@@ -60,7 +60,6 @@ type batcher[I, R any] struct {
 	senders  int
 	adaptive bool        // the application did not set Batching.Senders
 	lane     *sharedLane // may be nil
-	far      atomic.Bool // a copy of mu.distance.far()
 	// send makes one RPC; it returns one reply for each call, in order.
 	send    func(context.Context, []*call[I, R]) ([]R, error)
 	errorOf func(R) *Error

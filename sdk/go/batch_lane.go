@@ -45,7 +45,7 @@ func newSharedLane(c *Client) *sharedLane {
 // suits reports whether calls should use the lane, which may be nil. On a far server, waiting for
 // the request in flight would cost more than a request does.
 func (l *sharedLane) suits() bool {
-	return l != nil && l.client.gate.callers() <= laneCallersMax && l.client.streams.Pairs() && !l.client.claims.far.Load()
+	return l != nil && l.client.gate.callers() <= laneCallersMax && l.client.streams.Pairs()
 }
 
 // takeOver makes the caller the sender, if there is none. It must then call handOver.
@@ -116,7 +116,9 @@ func (l *sharedLane) run() {
 		default:
 			l.client.streams.Pair(l.sendClaims, l.sendCompletes)
 		}
-		gather(laneCallersMax, l.yield)
+		if len(l.claims)+len(l.completes) > 1 || l.waiting() > 0 { // a lone caller has nobody to wait for
+			gather(laneCallersMax, l.yield)
+		}
 	}
 }
 

@@ -83,5 +83,4 @@ func (b *batcher[I, R]) observeLatency(latency time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.distance.observe(latency)
-	b.far.Store(b.mu.distance.far())
 }

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync"
 
 	"github.com/warifu/warifu/server/static"
 )
@@ -27,7 +28,7 @@ const (
 
 // page serves the single-page app and its static files.
 type page struct {
-	files  map[string]*static.File
+	files  map[string]lazyFile
 	base   string
 	signOn bool
 	index  *template.Template
@@ -49,7 +50,7 @@ func newPage(files fs.FS, base string, signOn bool) (*page, error) {
 		return nil, fmt.Errorf("parse the console page template: %w", err)
 	}
 	p := &page{base: base, signOn: signOn, index: index}
-	if p.files, err = readFiles(files); err != nil {
+	if p.files, err = listFiles(files); err != nil {
 		return nil, err
 	}
 	if _, err := p.render("nonce"); err != nil {
@@ -78,8 +79,12 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	name := strings.TrimPrefix(path.Clean(r.URL.Path), "/")
-	if f := p.files[name]; f != nil {
-		f.ServeHTTP(w, r)
+	if load := p.files[name]; load != nil {
+		if f, err := load(); err != nil {
+			http.Error(w, "cannot read the file", http.StatusInternalServerError)
+		} else {
+			f.ServeHTTP(w, r)
+		}
 		return
 	}
 	switch {
@@ -115,15 +120,14 @@ func contentSecurityPolicy(nonce string) string {
 		"connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 }
 
-// readFiles loads every file except index.html.
-func readFiles(build fs.FS) (map[string]*static.File, error) {
-	files := map[string]*static.File{}
+// lazyFile reads a file on its first call. Most servers never serve the console, and so save the memory.
+type lazyFile func() (*static.File, error)
+
+// listFiles returns every file except index.html.
+func listFiles(build fs.FS) (map[string]lazyFile, error) {
+	files := map[string]lazyFile{}
 	err := fs.WalkDir(build, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || name == indexFile {
-			return err
-		}
-		body, err := fs.ReadFile(build, name)
-		if err != nil {
 			return err
 		}
 		contentType, cacheControl := mime.TypeByExtension(path.Ext(name)), static.Asked
@@ -133,7 +137,10 @@ func readFiles(build fs.FS) (map[string]*static.File, error) {
 		if strings.HasPrefix(name, assets) {
 			cacheControl = static.Kept
 		}
-		files[name] = static.New(contentType, cacheControl, body)
+		files[name] = sync.OnceValues(func() (*static.File, error) {
+			body, err := fs.ReadFile(build, name)
+			return static.New(contentType, cacheControl, body), err
+		})
 		return nil
 	})
 	if err != nil {

@@ -1,10 +1,12 @@
 package pebble
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/warifu/warifu/storage/storagetest"
@@ -80,5 +82,14 @@ func TestPaceRestsAgain(t *testing.T) {
 	}
 	if s.pacer.lastFreeze.IsZero() {
 		t.Error("nobody told when memory was full")
+	}
+}
+
+func TestClosedStoreCancelsCompactions(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
+	must(t, s.Close())
+	if _, err := s.pacer.Create("table", backgroundWrites); !errors.Is(err, pebble.ErrCancelledCompaction) {
+		t.Errorf("a compaction's next table: %v", err)
 	}
 }

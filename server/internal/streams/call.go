@@ -36,12 +36,12 @@ func (c *call) buffer(memory *[]byte) error {
 	return err
 }
 
-// run leaves the response in c.out, and reports whether the call succeeded.
+// run appends the response to c.out, and reports whether the call succeeded.
 func (c *call) run(ctx context.Context) bool {
 	bounded := deadline.At(ctx, deadlineIn(c.timeout))
 	defer bounded.Cancel()
 	c.ctx = bounded
-	c.out.Reset()
+	start := c.out.Len()
 	var err error
 	if stream.Carries(c.procedure) {
 		err = c.cfg.Dispatcher.Call(bounded, c.procedure, &c.info, c)
@@ -49,6 +49,7 @@ func (c *call) run(ctx context.Context) bool {
 		err = connect.NewError(connect.CodeUnimplemented, "this method is not available on a stream")
 	}
 	if err != nil {
+		c.out.Truncate(start)
 		c.fail(err)
 	}
 	return err == nil
@@ -63,7 +64,6 @@ func (c *call) fail(cause error) {
 	if err != nil {
 		payload = []byte{0xff} // malformed, so the client learns only that the outcome is unknown
 	}
-	c.out.Reset()
 	frame := stream.BeginFrame(c.out, stream.Error)
 	c.out.Write(payload)
 	stream.EndFrame(c.out, frame)

@@ -20,7 +20,9 @@ const responseBytesKept = 64 << 10
 // goroutine reads a call, runs it and writes the response.
 type conn struct {
 	cfg      *Config
+	store    *storeDistance
 	peer     string
+	features bool // the client has stream.Features
 	balanced bool
 	expired  func() bool
 	in       *bufio.Reader
@@ -45,7 +47,9 @@ func (c *conn) attach(socket net.Conn, in *bufio.Reader) {
 	c.mu.socket, c.in = socket, in
 }
 
-func deadlineIn(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // socket deadlines use the real clock
+func now() time.Time { return time.Now() } //nolint:forbidigo // socket deadlines and latencies use the real clock
+
+func deadlineIn(d time.Duration) time.Time { return now().Add(d) }
 
 // drain ends the stream once its current call is done, or at once if it is idle. If closing is
 // true, the current call must finish reading and writing within closeTimeout.
@@ -55,7 +59,7 @@ func (c *conn) drain(closing bool) {
 	c.mu.draining, c.mu.closing = true, c.mu.closing || closing
 	switch {
 	case c.mu.idle:
-		_ = c.mu.socket.SetReadDeadline(deadlineIn(0)) // wakes the idle read; fails only on a closed socket
+		_ = c.mu.socket.SetReadDeadline(now()) // wakes the idle read; fails only on a closed socket
 	case closing && c.mu.socket != nil:
 		_ = c.mu.socket.SetDeadline(deadlineIn(closeTimeout)) // fails only on a closed socket
 	}
@@ -160,6 +164,10 @@ func (c *conn) serveRequest(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
+	c.partner.out.Reset()
+	c.out.Reset()
+	c.out.Write(make([]byte, stream.ElapsedBytes)) // room for that frame
+	began := now()
 	if first != nil {
 		c.partner.start(ctx, first)
 	}
@@ -168,11 +176,17 @@ func (c *conn) serveRequest(ctx context.Context) bool {
 		ok = c.partner.wait() && ok
 		c.out.Write(first.out.Bytes())
 	}
+	response := c.out.Bytes()
+	if ended := now(); ok && c.store.observe(last.procedure, began, ended) && c.features {
+		stream.PutElapsed(response[:stream.ElapsedBytes], ended.Sub(began))
+	} else {
+		response = response[stream.ElapsedBytes:]
+	}
 	// Closing a socket with unread data resets it and can discard the response.
 	if _, err := c.in.Discard(last.unread); err != nil {
 		return false
 	}
-	err = c.write(c.out.Bytes())
+	err = c.write(response)
 	for _, b := range []*bytes.Buffer{&c.out, &c.partner.out} {
 		if b.Cap() > responseBytesKept {
 			*b = bytes.Buffer{}

@@ -25,7 +25,7 @@ const (
 	closeTimeout = time.Second
 	// pingInterval lets a balancer tell a slow call from a frozen server. See deploy/balancers.
 	pingInterval    = 250 * time.Millisecond
-	readBufferBytes = 16 << 10 // small, because each of many clients keeps several streams
+	readBufferBytes = 8 << 10 // small, because there are many clients
 )
 
 // Config configures a Server. All fields are required.
@@ -43,6 +43,7 @@ type Config struct {
 // Server accepts and tracks streams, which http.Server forgets once they are upgraded.
 type Server struct {
 	cfg     Config
+	store   storeDistance
 	serving sync.WaitGroup
 	mu      struct {
 		sync.Mutex
@@ -94,7 +95,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "streams require the Go SDK, and a direct HTTP/1.1 connection or a balancer that is configured for them", http.StatusBadRequest)
 		return
 	}
-	c := &conn{cfg: &s.cfg, peer: r.RemoteAddr, balanced: balanced, expired: s.cfg.StartLifetime(balanced)}
+	c := &conn{cfg: &s.cfg, store: &s.store, peer: r.RemoteAddr, features: features, balanced: balanced, expired: s.cfg.StartLifetime(balanced)}
 	if c.expired() || !s.add(c) {
 		http.Error(w, "the server accepts no more streams", http.StatusServiceUnavailable)
 		return

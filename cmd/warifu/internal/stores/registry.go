@@ -33,7 +33,7 @@ func OpenRegistry(ctx context.Context, sys *system.System, c *config.Config) (re
 	var fatal string // set by a disk error, after which the store rejects writes
 	store, err := pebble.Open(pebble.Config{
 		Dir: c.Target().Dir, Clock: sys.Now, Logger: sys.Logger(c.LogFormat, level), Monotonic: monotonicOf(sys),
-		Fatal: func(cause string) { fatal = cause },
+		Fatal: func(cause string) { fatal = cause }, NoFilter: true, // loading it takes seconds on a large store
 	})
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the store in %s: %w", c.Target().Dir, err)

@@ -29,7 +29,8 @@ type conn struct {
 	body   io.ReadWriteCloser
 	in     *bufio.Reader
 	out    bytes.Buffer
-	used   time.Time
+	used   time.Time // when the latest call began or ended
+	near   bool      // apart from load, the server and its store were near during that call
 
 	pairs    bool // the server accepts pairs
 	balanced bool // a balancer chose the server
@@ -70,6 +71,7 @@ func (c *conn) flush(ctx context.Context, startsAt int) error {
 	if deadline, _ := ctx.Deadline(); c.socket.SetDeadline(deadline) != nil {
 		return errNotStarted
 	}
+	c.used, c.near = time.Now(), false
 	n, err := c.body.Write(c.out.Bytes())
 	switch {
 	case err == nil:
@@ -81,14 +83,7 @@ func (c *conn) flush(ctx context.Context, startsAt int) error {
 }
 
 func (c *conn) receive(rpc *call, response any) error {
-	kind, size, err := stream.ReadPrefix(c.in, responseBytesMax)
-	for err == nil && kind == stream.Ping && size == 0 { // the socket's deadline bounds this
-		kind, size, err = stream.ReadPrefix(c.in, responseBytesMax)
-	}
-	if err != nil {
-		return networkError(err)
-	}
-	payload, err := stream.ReadPayload(c.in, size)
+	kind, payload, err := c.readResponse()
 	if err != nil {
 		return networkError(err)
 	}
@@ -108,6 +103,22 @@ func (c *conn) receive(rpc *call, response any) error {
 		err = stream.ErrMalformed
 	}
 	return connect.NewError(connect.CodeUnknown, "cannot decode the response").WithCause(err)
+}
+
+// readResponse returns the next frame other than Ping and Elapsed. The socket's deadline bounds it.
+func (c *conn) readResponse() (kind stream.Kind, payload []byte, err error) {
+	for {
+		var size int
+		if kind, size, err = stream.ReadPrefix(c.in, responseBytesMax); err == nil {
+			payload, err = stream.ReadPayload(c.in, size)
+		}
+		if err != nil || kind != stream.Ping && kind != stream.Elapsed {
+			return kind, payload, err
+		}
+		if elapsed, err := stream.ParseElapsed(payload); err == nil {
+			c.near = time.Since(c.used)-elapsed < stream.NearLatency
+		}
+	}
 }
 
 // fromServer reports whether err came in an Error frame.

@@ -25,6 +25,8 @@ const (
 	// finds out only when it sends the next call on it.
 	idleTimeout = time.Second
 	dialTimeout = 5 * time.Second
+	// nearCalls is for how many calls a server counts as near after one has shown it.
+	nearCalls = 256
 	// replaceTimeout covers the time after which the shipped nginx gives an upgrade to another server.
 	replaceTimeout = 2500 * time.Millisecond
 	// After a failed upgrade the client stays on HTTP for this long.
@@ -58,7 +60,8 @@ type Transport struct {
 		idle      []*conn // the most recently used is last
 		open      int     // streams, idle or not
 		reaper    *time.Timer
-		calls     int  // successful calls in the current busyWindow
+		calls     int // successful calls in the current busyWindow
+		nearCalls int
 		wasBusy   bool // the previous window had busyCalls
 		window    time.Time
 		dialing   chan struct{} // closed when the dial ends; nil if there is none
@@ -242,7 +245,10 @@ func (t *Transport) put(c *conn) {
 		return
 	}
 	c.used = time.Now()
-	t.pairs.Store(c.pairs)
+	if t.mu.nearCalls = max(t.mu.nearCalls-1, 0); c.near {
+		t.mu.nearCalls = nearCalls
+	}
+	t.pairs.Store(c.pairs && t.mu.nearCalls > 0)
 	t.countCall(c.used)
 	t.mu.idle = append(t.mu.idle, c)
 	if t.mu.reaper == nil {
