@@ -119,7 +119,7 @@ func (o *options) wants(e experiment) bool {
 	return o.only == "" || slices.ContainsFunc(strings.Split(o.only, ","), e.matches)
 }
 
-const runTimeout = 2 * time.Hour
+const runTimeout = 4 * time.Hour
 
 func bench(ctx context.Context, args []string, out io.Writer) (err error) {
 	o, err := parseOptions(args, out)
