@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/redis/go-redis/v9 v9.24.0
-	github.com/warifu/warifu v0.0.0-20270102012144-f8f6290f0139
+	github.com/warifu/warifu v0.0.0-20270102045210-658ee9045b16
 )
 
 require (
