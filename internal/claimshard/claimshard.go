@@ -14,7 +14,7 @@ func Of(k *claim.Key) int16 {
 	const offset, prime = 14695981039346656037, 1099511628211
 	h := uint64(offset)
 	for i := 0; i < 64; i += 8 {
-		h = (h ^ uint64(byte(k.Tenant>>i))) * prime
+		h = (h ^ uint64(byte(k.Tenant>>i))) * prime //nolint:gosec // takes one byte at a time
 	}
 	for i := range len(k.Consumer) {
 		h = (h ^ uint64(k.Consumer[i])) * prime
