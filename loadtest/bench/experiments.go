@@ -55,15 +55,15 @@ func experimentNames() string {
 var experiments = []experiment{
 	{
 		name: "production", title: "Production: full store, nginx, restarts",
-		build: fullStore{tenants: fullStoreTenants, nginx: true, sweeps: true, againstRelease: 1.4}.build,
+		build: fullStore{workload: smallWorkers, callers: callersFleet, tenants: fullStoreTenants, nginx: true, sweeps: true, againstRelease: 1.4}.build,
 	},
 	{
 		name: "production-typescript", title: "Production with TypeScript clients",
-		build: fullStore{tenants: fullStoreTenants, nginx: true, sweeps: true, typeScript: true}.build,
+		build: fullStore{workload: smallWorkers, callers: callersFleet, tenants: fullStoreTenants, nginx: true, sweeps: true, typeScript: true}.build,
 	},
 	{
 		name: "fleet-full", title: "PostgreSQL, 64 clients, full store, restarts",
-		build: fullStore{tenants: 1, minRate: 0.9, maxCPU: 0.45}.build,
+		build: fullStore{workload: smallWorkers, callers: callersFleet, tenants: 1, minRate: 0.9, maxCPU: 0.45}.build,
 	},
 	{
 		name: "postgres", alias: "W3", title: "PostgreSQL, one client, 64 callers",

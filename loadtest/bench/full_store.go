@@ -33,7 +33,8 @@ const (
 // fullStore is an experiment that runs the fleet on a full PostgreSQL database. Each measurement
 // starts its own server, proxy and clients, and counts all of their time and work.
 type fullStore struct {
-	tenants                   int
+	workload
+	callers, tenants          int
 	nginx, sweeps, typeScript bool
 	minRate, maxCPU           float64 // targets, relative to the plain table
 	againstRelease            float64 // target relative to -release; 0 leaves that side out
@@ -149,7 +150,7 @@ func (c fullStore) measure(ctx context.Context, f *fixture, who *contender, roun
 	}
 	began := time.Now()
 	j := job{
-		Role: "whole-table", Address: who.db.url, Callers: callersFleet, Workload: smallWorkers, TenantKeys: who.keys,
+		Role: "whole-table", Address: who.db.url, Callers: c.callers, Workload: c.workload, TenantKeys: who.keys,
 		Seconds: fullRoundFactor * f.opts.seconds, program: who.clients, wholeProcess: true,
 	}
 	background, finish := who.db.sweepPlainTable, func(*measure.Sample) error { return nil }
