@@ -206,7 +206,7 @@ resource "kubernetes_stateful_set_v1" "server" {
               drop = ["ALL"]
             }
           }
-          # Until it is up: a store is opened, a filter is filled. Ten minutes.
+          # Until it is up: a store is opened. Ten minutes.
           startup_probe {
             period_seconds    = 5
             timeout_seconds   = 3
