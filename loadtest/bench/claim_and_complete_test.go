@@ -92,7 +92,11 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 	}
 	throughServer := tiny
 	throughServer.binary = program
-	for kind, o := range map[storeKind]*options{embedded: &throughServer, postgreSQL: &tiny} {
+	t.Run("Preload/through a server", func(t *testing.T) {
+		t.Parallel()
+		checkPreload(t, newFolder(t, &throughServer), embedded)
+	})
+	for kind, o := range map[storeKind]*options{embedded: &tiny, postgreSQL: &throughServer} {
 		t.Run("Preload/"+string(kind), func(t *testing.T) {
 			t.Parallel()
 			checkPreload(t, newFolder(t, o), kind)

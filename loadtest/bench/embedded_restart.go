@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -35,18 +34,13 @@ const restartBudget = 0.7
 // embeddedRestart kills a loaded server on the large embedded store, and compares the rate after
 // its start with the usual rate. A crash takes two minutes to measure, so there is only one.
 func embeddedRestart(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-	large, err := f.preloads.get(ctx, embedded, f.opts.records)
+	large, err := f.copyLargeStore(ctx)
 	if err != nil {
-		return nil, err
-	}
-	// This experiment adds records, so it works on a copy.
-	dir := filepath.Join(f.dir, "copy")
-	if err := linkTree(large.dir, dir); err != nil {
 		return nil, err
 	}
 	var restarted measure.Sample
 	usual := ratio.Side{Name: "usual", Measure: func(ctx context.Context, _ int) (s measure.Sample, err error) {
-		s, restarted, err = f.measureCrash(ctx, dir)
+		s, restarted, err = f.measureCrash(ctx, large.dir)
 		return s, err
 	}}
 	part := func(fraction float64, sample func() measure.Sample) ratio.Side {

@@ -96,19 +96,24 @@ func checkList(out []byte) error {
 	return nil
 }
 
-// largeStoreThroughput compares the claim-and-complete rates of a large and an empty embedded
-// store.
-func largeStoreThroughput(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+// copyLargeStore returns a copy of the large embedded store, for an experiment that adds records.
+func (f *fixture) copyLargeStore(ctx context.Context) (*preloadedStore, error) {
 	large, err := f.preloads.get(ctx, embedded, f.opts.records)
 	if err != nil {
 		return nil, err
 	}
-	// This experiment adds records, so it works on a copy.
-	dir := filepath.Join(f.dir, "copy")
-	if err := linkTree(large.dir, dir); err != nil {
+	copied := &preloadedStore{name: large.name, dir: filepath.Join(f.dir, "copy")}
+	return copied, linkTree(large.dir, copied.dir)
+}
+
+// largeStoreThroughput compares the claim-and-complete rates of a large and an empty embedded
+// store.
+func largeStoreThroughput(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	large, err := f.copyLargeStore(ctx)
+	if err != nil {
 		return nil, err
 	}
-	t, err := f.startDev(ctx, "--data", dir)
+	t, err := f.startDev(ctx, "--data", large.dir)
 	if err != nil {
 		return nil, err
 	}
