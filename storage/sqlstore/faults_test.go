@@ -217,13 +217,16 @@ func (c *cell) deliverLate(t *testing.T) {
 	c.same(t, "after a late delivery", records(t, c.direct), records(t, c.model))
 }
 
-func newLane(t *testing.T, d sqlstore.Dialect) *lane {
+func newLane(t *testing.T, d sqlstore.Dialect, changes ...func(*sqlstore.Config)) *lane {
 	t.Helper()
 	l := &lane{url: cleanSchema(t), clock: storagetest.NewClock(storagetest.Start), start: storagetest.Start}
 	var through string
 	l.proxy, through = startProxy(t, l.url, d, mitm.Config{Decide: l.decide})
 	l.patient = open(t, through, l.clock, matrixGrace, func(c *sqlstore.Config) {
 		c.Rand, c.Retries = func() float64 { return 0 }, matrixRetries
+		for _, change := range changes {
+			change(c)
+		}
 	})
 	l.direct = open(t, l.url, l.clock, matrixGrace, nil)
 	return l

@@ -76,7 +76,8 @@ func TestSharedTransactionTrips(t *testing.T) {
 		result  *claim.Completion
 		trips   int
 	}{{sqlstore.Postgres, small(), 1}, {sqlstore.Postgres, large(), 2}, {sqlstore.Cockroach, small(), 3}} {
-		l := newLane(t, c.dialect)
+		// Under SERIALIZABLE, the concurrent calls can abort each other, and the retry adds a trip.
+		l := newLane(t, c.dialect, func(cfg *sqlstore.Config) { cfg.Isolation = sqlstore.ReadCommitted })
 		calls := newSharedCalls(t, l.direct)
 		calls.completions[0].Completion = c.result
 		l.proxy.Reset()
