@@ -44,6 +44,23 @@ func (s *Store) Trust(trusting bool) {
 // Config.CallTimeout would also bound Open.
 func (s *Store) SetCallTimeout(d time.Duration) { s.traffic.callTimeout, s.sweeps.callTimeout = d, d }
 
+// AwaitConnections waits for the connections that Open starts in the background. Each runs a set-up
+// statement, which a proxy would otherwise count among the trips of a later call.
+func (s *Store) AwaitConnections(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for _, p := range []*pool{s.traffic, s.sweeps, s.probe} { // the activity pool connects on first use
+		for range p.Config().MinConns {
+			conn, err := p.Acquire(ctx)
+			if err != nil {
+				return err
+			}
+			defer conn.Release() // held, so that the next Acquire needs another connection
+		}
+	}
+	return nil
+}
+
 // AwaitTableScan waits for the table scan of a search, and reports whether there is one with a result.
 func (s *Store) AwaitTableScan() bool {
 	s.tableScans.mu.Lock()

@@ -229,6 +229,7 @@ func newLane(t *testing.T, d sqlstore.Dialect, changes ...func(*sqlstore.Config)
 		}
 	})
 	l.direct = open(t, l.url, l.clock, matrixGrace, nil)
+	check(t, l.patient.AwaitConnections(t.Context()))
 	return l
 }
 

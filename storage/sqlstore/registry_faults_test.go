@@ -49,7 +49,11 @@ func behindProxy(t storagetest.T, url string, clock *storagetest.Clock, d sqlsto
 	t.Helper()
 	f := &faulty{}
 	f.proxy, url = startProxy(t, url, d, mitm.Config{Decide: f.decide})
-	f.Registry = open(t, url, clock, 0, change).Registry()
+	s := open(t, url, clock, 0, change)
+	if err := s.AwaitConnections(t.Context()); err != nil {
+		t.Fatalf("connect: %v", err)
+	}
+	f.Registry = s.Registry()
 	return f
 }
 
