@@ -212,10 +212,18 @@ func (m *Model) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	if len(l.Cursor) > 0 && after.Tenant != l.Tenant {
 		return storage.Page{}, storage.ErrCursor
 	}
+	// Sorting other tenants' keys under the lock would starve concurrent calls.
+	var keys []claim.Key
+	for key := range m.mu.records {
+		if key.Tenant == l.Tenant && (len(l.Cursor) == 0 || compareKeys(key, after) > 0) {
+			keys = append(keys, key)
+		}
+	}
+	slices.SortFunc(keys, compareKeys)
 	page := storage.Page{Now: now}
-	for _, key := range m.sorted() {
+	for _, key := range keys {
 		rec := m.mu.records[key]
-		if !selects(&l, &rec, now) || (len(l.Cursor) > 0 && compareKeys(key, after) <= 0) {
+		if !selects(&l, &rec, now) {
 			continue
 		}
 		if len(page.Records) == l.Limit {
@@ -230,8 +238,7 @@ func (m *Model) List(ctx context.Context, l storage.List) (storage.Page, error) 
 }
 
 func selects(l *storage.List, rec *claim.Record, now claim.Time) bool {
-	return rec.Key.Tenant == l.Tenant &&
-		(l.Consumer == "" || rec.Key.Consumer == l.Consumer) &&
+	return (l.Consumer == "" || rec.Key.Consumer == l.Consumer) &&
 		strings.HasPrefix(rec.Key.EventID, l.Prefix) &&
 		(len(l.States) == 0 || slices.Contains(l.States, rec.Effective(now))) &&
 		l.Filter.Matches(rec, now)
