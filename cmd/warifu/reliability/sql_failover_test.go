@@ -86,22 +86,26 @@ func (r *replicatedSite) failOver() {
 type ackLedger struct {
 	t       *testing.T
 	clients []*team
-	// timeouts counts unknown outcomes.
-	timeouts, completions atomic.Int64
-	results               sync.Map // event ID to acknowledged result
+	// repeatedTimeouts counts the unknown outcomes of operations that already had one.
+	repeatedTimeouts, completions atomic.Int64
+	results                       sync.Map // event ID to acknowledged result
 }
 
 // resend sends o to the servers in turn until one decides.
 func (l *ackLedger) resend(ctx context.Context, o op) reply {
 	ctx, cancel := context.WithTimeout(ctx, 2*patience)
 	defer cancel()
+	timedOut := false
 	for n := int(o.attempt[0]); ctx.Err() == nil; n++ {
 		got, err := send(ctx, l.clients[n%len(l.clients)], o)
 		switch {
 		case err != nil:
 			return reply{verdict: err.Error()}
 		case got.verdict == unknown:
-			l.timeouts.Add(1)
+			if timedOut {
+				l.repeatedTimeouts.Add(1)
+			}
+			timedOut = true
 		case got.verdict != notApplied:
 			return got
 		}
@@ -128,10 +132,17 @@ func newAttempt(event string) op {
 }
 
 // process handles one event, with a redelivery while it is in progress.
-func (l *ackLedger) process(ctx context.Context) {
+func (l *ackLedger) process(ctx context.Context) { l.complete(ctx, l.begin(ctx)) }
+
+// begin claims a new event and redelivers it. It returns the granted attempt.
+func (l *ackLedger) begin(ctx context.Context) op {
 	o := newAttempt(uuid.NewString())
 	o.fence = l.want(ctx, o, "GRANTED", "").fence
 	l.want(ctx, newAttempt(o.event), "IN_PROGRESS", "")
+	return o
+}
+
+func (l *ackLedger) complete(ctx context.Context, o op) {
 	o.kind, o.body = completeCall, o.attempt
 	l.want(ctx, o, "OK", "")
 	l.results.Store(o.event, o.body)
@@ -165,8 +176,12 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 			}
 			for _, repair := range []func(){func() { noError(t, r.standby.Start()) }, r.failOver} {
 				advance("events complete", &l.completions, times(100))
+				// The workers may all be at redeliveries, which only read and so have no unknown
+				// outcome. A completion always writes, even while the circuit breaker is open.
+				granted := l.begin(t.Context())
 				noError(t, r.standby.Kill())
-				advance("a resend times out too", &l.timeouts, workers+1)
+				load.Go(func() { l.complete(t.Context(), granted) })
+				advance("a resend times out too", &l.repeatedTimeouts, 1)
 				repair()
 			}
 			advance("events complete on the new primary", &l.completions, times(100))
@@ -176,7 +191,7 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 			for event, result := range l.results.Range {
 				l.want(t.Context(), newAttempt(event.(string)), "DUPLICATE", result.(string))
 			}
-			t.Logf("%d completions, %d unknown outcomes", l.completions.Load(), l.timeouts.Load())
+			t.Logf("%d completions, %d repeated timeouts", l.completions.Load(), l.repeatedTimeouts.Load())
 			for _, p := range r.servers {
 				if !strings.Contains(p.metrics(), "\nwarifu_history_lost_total 0\n") {
 					t.Errorf("a lossless failover was reported as a loss:\n%s", p.Tail())
