@@ -212,7 +212,8 @@ func (m *Model) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	if len(l.Cursor) > 0 && after.Tenant != l.Tenant {
 		return storage.Page{}, storage.ErrCursor
 	}
-	// Sorting other tenants' keys under the lock would starve concurrent calls.
+	// Slow work under the lock starves concurrent calls. So this sorts only the tenant's keys, and
+	// avoids sortedWhere, which copies every record.
 	var keys []claim.Key
 	for key := range m.mu.records {
 		if key.Tenant == l.Tenant && (len(l.Cursor) == 0 || compareKeys(key, after) > 0) {
