@@ -51,26 +51,42 @@ func (r *streamRig) upgrade(connection, features string) (s *rawStream, status i
 	return s, response.StatusCode
 }
 
-// claim sends one call for each event, as a pair if there are two. "" is an invalid call.
+// claim sends one call for each event. "" is an invalid call.
 func (s *rawStream) claim(events ...string) {
+	var calls []proto.Message
+	for _, event := range events {
+		calls = append(calls, claimBatch(event))
+	}
+	s.send(calls...)
+}
+
+func claimBatch(event string) proto.Message {
+	if event == "" {
+		return &warifuv1.BatchClaimRequest{}
+	}
+	return &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{request(event, attemptA)}}
+}
+
+// send sends batches of claims or completions, as a pair if there are two.
+func (s *rawStream) send(calls ...proto.Message) {
 	var b bytes.Buffer
 	frame := func(kind stream.Kind, payload []byte) {
 		start := stream.BeginFrame(&b, kind)
 		b.Write(payload)
 		stream.EndFrame(&b, start)
 	}
-	if len(events) == 2 {
+	if len(calls) == 2 {
 		frame(stream.Pair, nil)
 	}
 	var h connect.Header
 	h.Set("Authorization", "Bearer "+s.keys["shop"])
-	for _, event := range events {
-		batch := &warifuv1.BatchClaimRequest{}
-		if event != "" {
-			batch.Items = []*warifuv1.ClaimRequest{request(event, attemptA)}
+	for _, batch := range calls {
+		procedure := warifuv1connect.ClaimServiceBatchClaimProcedure
+		if _, ok := batch.(*warifuv1.BatchCompleteRequest); ok {
+			procedure = warifuv1connect.ClaimServiceBatchCompleteProcedure
 		}
 		message, _ := proto.Marshal(batch)
-		frame(stream.Header, stream.AppendHeader(nil, warifuv1connect.ClaimServiceBatchClaimProcedure, time.Minute, &h))
+		frame(stream.Header, stream.AppendHeader(nil, procedure, time.Minute, &h))
 		frame(stream.Message, message)
 	}
 	_, _ = s.socket.Write(b.Bytes()) // the responses show a failure
@@ -125,6 +141,36 @@ func TestPairGetsBothResponses(t *testing.T) {
 			s.claim("c")
 			s.expect(tc.want[2])
 		})
+	}
+}
+
+func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
+	t.Parallel()
+	r := setupStreams(t, true)
+	s, _ := r.upgrade(stream.Connection, stream.Features)
+	stuck, release := context.WithCancel(t.Context())
+	defer release()
+	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+		return storagetest.Fault{Then: func() { <-stuck.Done() }}
+	})
+	_ = s.socket.SetReadDeadline(time.Now().Add(20 * time.Second)) // a failure shows as the end
+	s.claim("a", "")
+	s.expect("invalid_argument")
+	release()
+	s.expect("a", "end")
+}
+
+// Such a batch is fast however far the store is.
+func TestBatchOfInvalidCompletionsDoesNotMakeTheStoreNear(t *testing.T) {
+	t.Parallel()
+	s, _ := setupStreams(t, true).upgrade(stream.Connection, stream.Features)
+	for range 20 {
+		s.send(&warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{{}}})
+		kind, size, err := stream.ReadPrefix(s.in, 1<<20)
+		if err != nil || kind != stream.Message {
+			t.Fatalf("frame of kind %d, error %v", kind, err)
+		}
+		_, _ = s.in.Discard(size) // the next read shows a failure
 	}
 }
 

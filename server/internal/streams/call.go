@@ -26,6 +26,8 @@ type call struct {
 	unread  int
 	message []byte
 	out     *bytes.Buffer
+
+	committed bool // the response shows that the store was written to
 }
 
 // buffer reads the message in advance, and reuses the given memory.
@@ -87,41 +89,11 @@ func (c *call) Receive(msg any) (err error) {
 func (*call) SendHeaders() error { return nil }
 
 func (c *call) Send(msg any) error {
+	c.committed = hasCompletion(msg)
 	frame := stream.BeginFrame(c.out, stream.Message)
 	if err := c.cfg.Codec.MarshalWrite(c.ctx, c.out, msg); err != nil {
 		return err
 	}
 	stream.EndFrame(c.out, frame)
 	return nil
-}
-
-// partner runs the first call of each pair. Its goroutine lasts as long as the stream, because a new
-// one would have to grow its stack for every call.
-type partner struct {
-	calls   chan *call
-	results chan bool // closed when the goroutine ends
-	message []byte
-	out     bytes.Buffer
-}
-
-func (p *partner) start(ctx context.Context, c *call) {
-	if p.calls == nil {
-		p.calls, p.results = make(chan *call, 1), make(chan bool, 1)
-		go func() {
-			defer close(p.results)
-			for c := range p.calls {
-				p.results <- c.run(ctx)
-			}
-		}()
-	}
-	p.calls <- c
-}
-
-func (p *partner) wait() bool { return <-p.results }
-
-func (p *partner) stop() {
-	if p.calls != nil {
-		close(p.calls)
-		p.wait()
-	}
 }

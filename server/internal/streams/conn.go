@@ -172,21 +172,22 @@ func (c *conn) serveRequest(ctx context.Context) bool {
 		c.partner.start(ctx, first)
 	}
 	ok := last.run(ctx)
-	if first != nil {
-		ok = c.partner.wait() && ok
-		c.out.Write(first.out.Bytes())
-	}
-	response := c.out.Bytes()
-	if ended := now(); ok && c.store.observe(last.procedure, began, ended) && c.features {
-		stream.PutElapsed(response[:stream.ElapsedBytes], ended.Sub(began))
-	} else {
-		response = response[stream.ElapsedBytes:]
-	}
 	// Closing a socket with unread data resets it and can discard the response.
 	if _, err := c.in.Discard(last.unread); err != nil {
 		return false
 	}
-	err = c.write(response)
+	start := stream.ElapsedBytes // of the bytes to write
+	if first != nil {
+		ok = c.partner.wait(func() { err, start = c.write(c.out.Bytes()[start:]), c.out.Len() }) && ok
+		c.out.Write(first.out.Bytes())
+	}
+	if ended := now(); ok && c.store.observe(last.committed, began, ended) && c.features && start == stream.ElapsedBytes {
+		stream.PutElapsed(c.out.Bytes()[:start], ended.Sub(began))
+		start = 0
+	}
+	if err == nil {
+		err = c.write(c.out.Bytes()[start:])
+	}
 	for _, b := range []*bytes.Buffer{&c.out, &c.partner.out} {
 		if b.Cap() > responseBytesKept {
 			*b = bytes.Buffer{}
