@@ -111,7 +111,7 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	// If the wall clock has jumped, the store accepts the new time after a waiting period, measured
 	// on its monotonic clock. Freeze that clock, or the period could run out during a long backup,
 	// and the store would adopt a time that may be wrong.
-	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now, Monotonic: func() time.Duration { return 0 }})
+	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now, Monotonic: func() time.Duration { return 0 }, NoFilter: true})
 	if err != nil {
 		return exit.With(exit.Precondition, err)
 	}

@@ -69,7 +69,7 @@ func (jc *journalCommand) settle(ctx context.Context, c *config.Config) (err err
 	if err != nil {
 		return exit.With(exit.Usage, err)
 	}
-	store, err := stores.Open(ctx, jc.sys, c, stores.Redacted(jc.sys.Logger(c.LogFormat, level)))
+	store, err := stores.OpenForCommand(ctx, jc.sys, c, stores.Redacted(jc.sys.Logger(c.LogFormat, level)))
 	if err != nil {
 		return err
 	}

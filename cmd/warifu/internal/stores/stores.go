@@ -46,11 +46,21 @@ type Store struct {
 // Open opens the configured store. The caller runs Run and closes the store. A
 // disk error in the embedded store exits the process with exit.Store.
 func Open(ctx context.Context, sys *system.System, cfg *config.Config, log *slog.Logger) (*Store, error) {
+	return open(ctx, sys, cfg, log, false)
+}
+
+// OpenForCommand is Open without the embedded store's Bloom filter, which takes seconds to load on a
+// large store.
+func OpenForCommand(ctx context.Context, sys *system.System, cfg *config.Config, log *slog.Logger) (*Store, error) {
+	return open(ctx, sys, cfg, log, true)
+}
+
+func open(ctx context.Context, sys *system.System, cfg *config.Config, log *slog.Logger, noFilter bool) (*Store, error) {
 	if cfg.Target().IsSQL() {
 		return openSQL(ctx, sys, cfg, log)
 	}
 	store, err := pebble.Open(withMemoryLimit(pebble.Config{
-		Dir: cfg.Data, FS: sys.Disk, Clock: sys.Now, Logger: log, Monotonic: monotonicOf(sys), SweepGrace: cfg.SweepGrace,
+		Dir: cfg.Data, FS: sys.Disk, Clock: sys.Now, Logger: log, Monotonic: monotonicOf(sys), SweepGrace: cfg.SweepGrace, NoFilter: noFilter,
 		Fatal: func(cause string) {
 			log.Error("exiting after a disk error; check the disk, then restart the server", "cause", cause)
 			os.Exit(exit.Store)
