@@ -199,7 +199,9 @@ func (s *Store) openDB(mustExist bool) error {
 		},
 	}
 	opts.EnsureDefaults()
+	s.pacer.cancelling.Store(true)
 	db, err := pebble.Open(s.cfg.FS.PathJoin(s.cfg.Dir, "db"), opts)
+	s.pacer.cancelling.Store(false)
 	if isSystemError(err) {
 		return s.wrapOpenError(err)
 	}

@@ -40,7 +40,7 @@ type pacer struct {
 	vfs.FS
 	fillingFast atomic.Bool  // the last memtable filled within fastFillInterval
 	backlogged  atomic.Bool  // more than one memtable awaits a flush
-	closing     atomic.Bool  // the last flush has ended
+	cancelling  atomic.Bool  // the engine is opening or closing
 	sublevels   atomic.Int32 // L0 sublevels at the last flush
 	lastFreeze  time.Time    // guarded by Store.mu
 }
@@ -56,7 +56,7 @@ func (p *pacer) onFreeze(waiting int, now time.Time) {
 func (p *pacer) bytesPerPause() int {
 	sublevels := p.sublevels.Load()
 	switch {
-	case sublevels >= unpacedSublevels || p.fillingFast.Load() || p.backlogged.Load() || p.closing.Load():
+	case sublevels >= unpacedSublevels || p.fillingFast.Load() || p.backlogged.Load() || p.cancelling.Load():
 		return math.MaxInt
 	case sublevels >= busySublevels:
 		return busyPauseEvery
@@ -66,8 +66,8 @@ func (p *pacer) bytesPerPause() int {
 
 // Create implements vfs.FS. Files for background writes are buffered and paced.
 func (p *pacer) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	if category == backgroundWrites && p.closing.Load() {
-		// Pebble's Close waits for a compaction, which can take a minute. The next start repeats it.
+	if category == backgroundWrites && p.cancelling.Load() {
+		// Pebble's Open and Close wait for a compaction, which can take a minute. Pebble retries it later.
 		return nil, pebble.ErrCancelledCompaction
 	}
 	f, err := p.FS.Create(name, category)

@@ -1,7 +1,9 @@
 package pebble
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,5 +93,47 @@ func TestClosedStoreCancelsCompactions(t *testing.T) {
 	must(t, s.Close())
 	if _, err := s.pacer.Create("table", backgroundWrites); !errors.Is(err, pebble.ErrCancelledCompaction) {
 		t.Errorf("a compaction's next table: %v", err)
+	}
+}
+
+// compactionHook calls onTable before a compaction creates a table.
+type compactionHook struct {
+	vfs.FS
+	onTable func() error
+}
+
+func (h compactionHook) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == backgroundWrites && h.PathBase(name) != flushName {
+		if err := h.onTable(); err != nil {
+			return nil, err
+		}
+	}
+	return h.FS.Create(name, category)
+}
+
+func TestOpenDoesNotWaitForACompaction(t *testing.T) {
+	t.Parallel()
+	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch).Now
+	s := mustOpen(t, Config{Clock: clock, FS: compactionHook{fs, func() error { return pebble.ErrCancelledCompaction }}})
+	for i := range 2 * compactSublevels {
+		insertMany(t, s, fmt.Sprint("event", i), 5)
+		flushAll(t, s)
+	}
+	must(t, s.Close())
+
+	blocked, release := context.WithTimeout(t.Context(), 20*time.Second)
+	defer release()
+	resumed := make(chan struct{}, 1)
+	mustOpen(t, Config{Clock: clock, FS: compactionHook{fs, func() error {
+		notify(resumed)
+		<-blocked.Done()
+		return nil
+	}}})
+	select {
+	case <-resumed:
+	case <-blocked.Done():
+	}
+	if blocked.Err() != nil {
+		t.Error("Open waited for the compaction, or did not start it")
 	}
 }

@@ -314,7 +314,7 @@ func (s *Store) Close() error {
 func (s *Store) stop() error {
 	err := s.syncer.stop()
 	s.flusher.stop()
-	s.pacer.closing.Store(true)
+	s.pacer.cancelling.Store(true)
 	return errors.Join(err, s.db.Close())
 }
 
