@@ -2,7 +2,7 @@ package quota
 
 import "time"
 
-// An urgent audit competes with claims for CPU time. Counting a record costs a few percent of
+// An urgent audit competes with claims for CPU time. Counting a record costs up to a sixth of
 // claiming one, so a pace that follows the rate of claims keeps the audit's share that small.
 
 const (
@@ -11,8 +11,8 @@ const (
 	// From busyClaimRate claims per second, an urgent audit reads busyRecordsPerClaim records for each
 	// claim, and at least busyRecordRateMin per second.
 	busyClaimRate       = 1000
-	busyRecordsPerClaim = 0.5
-	busyRecordRateMin   = 4000
+	busyRecordsPerClaim = 0.25
+	busyRecordRateMin   = 2000
 	// claimRateWindow is long enough to span several large batches.
 	claimRateWindow = 250 * time.Millisecond
 )

@@ -17,12 +17,12 @@ func TestUrgentDelay(t *testing.T) {
 		want      time.Duration
 	}{
 		"Idle":              {auditStep{5 * ms, 1000, 1000}, 999, 15 * ms},
-		"Busy":              {auditStep{5 * ms, 1000, 1000}, 1000, 245 * ms},
-		"VeryBusy":          {auditStep{5 * ms, 15_000, 15_000}, 60_000, 495 * ms},
+		"Busy":              {auditStep{5 * ms, 1000, 1000}, 1000, 495 * ms},
+		"VeryBusy":          {auditStep{5 * ms, 15_000, 15_000}, 60_000, 995 * ms},
 		"SlowStore":         {auditStep{200 * ms, 1000, 1000}, 1000, 600 * ms},
 		"StalledStore":      {auditStep{time.Minute, 1000, 1000}, 0, stepDelayMax},
-		"TenantHasDoubled":  {auditStep{5 * ms, 1000, 500}, 1000, 245 * ms},
-		"TenantOutgrewScan": {auditStep{5 * ms, 1000, 125}, 1000, 57*ms + ms/2},
+		"TenantHasDoubled":  {auditStep{5 * ms, 1000, 500}, 1000, 495 * ms},
+		"TenantOutgrewScan": {auditStep{5 * ms, 1000, 125}, 1000, 120 * ms},
 		"OnlyNewerRecords":  {auditStep{5 * ms, 1000, 0}, 1000, 15 * ms},
 	} {
 		if got := c.step.urgentDelay(c.claimRate); got != c.want {
@@ -46,8 +46,8 @@ func TestUrgentAuditYieldsToClaims(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if got := a.Stats().Steps; got != 4 {
-			t.Errorf("%d steps under load, want 4", got)
+		if got := a.Stats().Steps; got != 2 {
+			t.Errorf("%d steps under load, want 2", got)
 		}
 		time.Sleep(time.Second)
 		if u := a.usage(); u.Keys != records || u.Report == nil {
