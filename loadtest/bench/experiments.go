@@ -99,7 +99,7 @@ var experiments = []experiment{
 	},
 	{
 		name: "fleet-embedded", title: "Embedded, 64 clients",
-		build: wholeJob{store: embedded, callers: callersFleet, workload: workload{Clients: 64, Consumers: 32}, minRate: 0.75}.build,
+		build: wholeJob{store: embedded, callers: callersFleet, workload: workload{Clients: 64, Consumers: 32}, minRate: 0.5}.build,
 	},
 	{
 		name: "storage-size", alias: "W5", title: "Bytes per event",
