@@ -37,6 +37,8 @@ type job struct {
 	SecondAddress string
 	// Dir is the directory of the job's embedded store.
 	Dir string
+	// Root is the checkout that has the job's Node script.
+	Root string
 	// Jobs with the same Seed use the same events. Keys is the number of events.
 	Seed uint64
 	Keys int

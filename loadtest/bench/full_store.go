@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/warifu/warifu/loadtest/measure"
@@ -46,7 +44,7 @@ type contender struct {
 	db      *fullDatabase
 	keys    []string // nil for the plain table
 	server  string   // the warifu binary
-	root    string   // the checkout with its nginx configuration
+	root    string   // the checkout with its nginx configuration and Node scripts
 	clients string   // see job.program
 	added   int      // events in the previous round
 }
@@ -58,7 +56,7 @@ func (c fullStore) build(ctx context.Context, f *fixture) (*ratio.Experiment, er
 	}
 	keys := dbs.tenantKeys[:c.tenants]
 	ours := c.side(f, &contender{name: "Warifu", db: dbs.warifu, keys: keys, server: f.program, root: f.root})
-	plain := c.side(f, &contender{name: "plain table", db: dbs.plain})
+	plain := c.side(f, &contender{name: "plain table", db: dbs.plain, root: f.root})
 	e := compareDatabases(f.name, ours, plain, c.minRate, c.maxCPU)
 	if c.againstRelease > 0 && f.opts.release != "" {
 		release, err := buildRelease(ctx, f.opts.release)
@@ -87,23 +85,15 @@ func (c fullStore) build(ctx context.Context, f *fixture) (*ratio.Experiment, er
 
 // buildRelease builds a commit's server, and its version of this command, which has its SDK.
 func buildRelease(ctx context.Context, commit string) (*contender, error) {
-	run := func(name string, args ...string) (string, error) {
-		var stderr strings.Builder
-		cmd := exec.CommandContext(ctx, name, args...)
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err != nil {
-			return "", fmt.Errorf("-release: build %s: %w\n%s", commit, err, &stderr)
-		}
-		return strings.TrimSpace(string(out)), nil
-	}
-	dir, err := run("deploy/release/checkout.sh", commit)
-	if err != nil {
-		return nil, err
-	}
+	dir, err := command(ctx, "deploy/release/checkout.sh", commit)
 	release := &contender{name: commit, root: dir, server: filepath.Join(dir, "bin/warifu"), clients: filepath.Join(dir, "bin/bench")}
-	_, err = run("go", "build", "-C", dir, "-buildvcs=false", "-o", release.clients, "./loadtest/bench")
-	return release, err
+	if err == nil {
+		_, err = command(ctx, "go", "build", "-C", dir, "-buildvcs=false", "-o", release.clients, "./loadtest/bench")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("-release: build %s: %w", commit, err)
+	}
+	return release, nil
 }
 
 // side measures a contender, and checks that its table has gained exactly the acknowledged events.
@@ -161,7 +151,7 @@ func (c fullStore) measure(ctx context.Context, f *fixture, who *contender, roun
 		}
 	}
 	if c.typeScript {
-		j.Role = roleNodeFleet
+		j.Role, j.Root = roleNodeFleet, who.root
 	}
 	if err := withBackground(ctx, background, func(ctx context.Context) (err error) {
 		s, err = f.runJob(ctx, who.name, round, j)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -105,7 +106,7 @@ func nodeFleet(ctx context.Context, j *job) (s measure.Sample, err error) {
 	if err != nil {
 		return s, err
 	}
-	cmd := exec.CommandContext(ctx, "node", nodeFleetProgram)
+	cmd := exec.CommandContext(ctx, "node", filepath.Join(j.Root, nodeFleetProgram))
 	process.DieTogether(cmd)
 	var stderr strings.Builder
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &stderr
