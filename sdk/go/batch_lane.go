@@ -94,6 +94,10 @@ func (l *sharedLane) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stopHolding()
+	l.startOwnSenders()
+}
+
+func (l *sharedLane) startOwnSenders() {
 	l.client.completes.expireHold()
 	l.client.claims.expireHold()
 }
@@ -138,8 +142,7 @@ func (l *sharedLane) take() bool {
 	if l.suits() {
 		l.claims, l.completes = l.client.claims.takeForLane(l.claims), l.client.completes.takeForLane(l.completes)
 	} else {
-		l.client.completes.expireHold()
-		l.client.claims.expireHold()
+		l.startOwnSenders()
 	}
 	l.mu.sending = len(l.claims)+len(l.completes) > 0
 	return l.mu.sending
