@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/gin-gonic/gin v1.13.0
-	github.com/warifu/warifu v0.0.0-20270102045210-658ee9045b16
+	github.com/warifu/warifu v0.0.0-20270102103158-d75d27d8aa60
 )
 
 require (

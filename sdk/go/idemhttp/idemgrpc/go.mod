@@ -3,7 +3,7 @@ module github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc
 go 1.26.0
 
 require (
-	github.com/warifu/warifu v0.0.0-20270102045210-658ee9045b16
+	github.com/warifu/warifu v0.0.0-20270102103158-d75d27d8aa60
 	google.golang.org/grpc v1.83.2
 )
 
