@@ -154,6 +154,9 @@ func (s *Store) retryTries(ctx context.Context, p *pool, kind txKind, try func(c
 		if kind.isClaimBatch() && sqlState(err) == lockNotAvailable && (!ambiguous || !kind.isWrite()) {
 			return errLocked // the batch retries without the locked keys
 		}
+		if kind.isClaimBatch() && c == classPermanent {
+			s.warnOfRejection(ctx, sqlState(err))
+		}
 		if c.final(sent) || n == s.cfg.Retries || !s.waitToRetry(ctx, call, c, n) {
 			if errors.Is(err, context.DeadlineExceeded) && previous != nil {
 				err = fmt.Errorf("%w, after %w", err, previous) // the earlier error explains the timeout
@@ -162,6 +165,14 @@ func (s *Store) retryTries(ctx context.Context, p *pool, kind txKind, try func(c
 		}
 		previous = err
 		s.cfg.Logger.DebugContext(ctx, "retrying a database call", "try", n+1, "error", err)
+	}
+}
+
+// warnOfRejection logs at most once a minute. Clients see only an unknown outcome, and keep
+// retrying. The database's message is left out, because it may quote an event ID.
+func (s *Store) warnOfRejection(ctx context.Context, code string) {
+	if minute := s.localTime().Unix() / 60; code != "" && s.rejectionLogged.Swap(minute) != minute {
+		s.cfg.Logger.WarnContext(ctx, "the database rejects a statement on claims; its log has the cause", "sqlstate", code)
 	}
 }
 

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/warifu/warifu/internal/lockwait"
@@ -23,8 +21,6 @@ const (
 	// lockRoundsMax limits the retries for one batch. Bisecting the largest batch to find one
 	// locked key takes 19 retries.
 	lockRoundsMax = 32
-	// lockedKeysMax bounds the keys that are remembered as locked.
-	lockedKeysMax = 4096
 	// briefLockTimeout applies to a lockwait.Brief call. It outlasts most commits.
 	briefLockTimeout = 10 * time.Millisecond
 	// searchLockTimeout applies to the retries that look for the locked keys, since their batch has
@@ -65,41 +61,6 @@ WHERE (` + selectByKey + `) AND (` + selectByKey + ` FOR UPDATE SKIP LOCKED) IS 
 
 const selectByKey = `SELECT true FROM claims AS c
   WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id`
-
-// lockedKeys remembers the keys that were locked when last checked. A later batch runs without such
-// keys, and then checks them. Otherwise every batch with one would wait for the full lock timeout.
-type lockedKeys struct {
-	mu struct {
-		sync.RWMutex
-		keys map[claim.Key]bool
-	}
-}
-
-// among returns the indexes, in order, of the remembered ones among n keys.
-func (l *lockedKeys) among(n int, key func(int) *claim.Key) (known []int) {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	for i := 0; i < n && len(l.mu.keys) > 0; i++ {
-		if l.mu.keys[*key(i)] {
-			known = append(known, i)
-		}
-	}
-	return known
-}
-
-func (l *lockedKeys) set(k claim.Key, locked bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !locked {
-		delete(l.mu.keys, k)
-		return
-	}
-	if l.mu.keys == nil || len(l.mu.keys) >= lockedKeysMax {
-		l.mu.keys = map[claim.Key]bool{}
-	}
-	k.Consumer, k.EventID = strings.Clone(k.Consumer), strings.Clone(k.EventID) // they share memory with the request
-	l.mu.keys[k] = true
-}
 
 // batch is one store call on distinct keys.
 type batch[T any] struct {

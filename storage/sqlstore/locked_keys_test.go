@@ -200,3 +200,45 @@ func TestADeadlineAfterLostRacesIsNotAnOutage(t *testing.T) {
 		t.Errorf("got %v, want ErrBusy", err)
 	}
 }
+
+// The holder could neither renew nor complete while its row was locked. It resends to another server.
+func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
+	t.Parallel()
+	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
+	s, other := open(t, url, clock, matrixGrace, shortLockTimeout), open(t, url, clock, matrixGrace, nil)
+	grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(1)[:3]))
+	check(t, err)
+	takeOver := func(i int) storage.Found {
+		t.Helper()
+		found, err := s.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &grants[i], new(matrixRequest(grants[i].Key, 2)))})
+		check(t, err)
+		return found[0]
+	}
+	wantBusy := func(when string) {
+		t.Helper()
+		for i := range 2 {
+			if found := takeOver(i); !errors.Is(found.Err, storage.ErrBusy) {
+				t.Fatalf("%s: event %d: applied %v, error %v", when, i, found.Applied, found.Err)
+			}
+		}
+	}
+	locker := newSession(t, url)
+	locker.run("BEGIN", "SELECT FROM claims WHERE event_id IN ('e0', 'e1') FOR UPDATE")
+	clock.Advance(matrixLease + time.Second)
+	wantBusy("during the lock")
+	clock.Advance(time.Minute)
+	locker.run("ROLLBACK")
+
+	wantBusy("after the lock")
+	if found := takeOver(2); !found.Applied {
+		t.Errorf("a row that was never locked: %v", found.Err)
+	}
+	clock.Advance(9 * time.Second)
+	wantBusy("at the holder's next resend")
+	done := claim.Transition{Kind: claim.Complete, Key: grants[0].Key, Attempt: grants[0].AttemptID, Fence: grants[0].Fence, Completion: small()}
+	must(ctx, t, other, []claim.Transition{done}, storage.Store.Transition)
+	clock.Advance(2 * time.Second)
+	if completed, silent := takeOver(0), takeOver(1); completed.Record.State != claim.Completed || !silent.Applied {
+		t.Errorf("after the wait: %+v, and with a silent holder: %+v", completed, silent)
+	}
+}

@@ -28,22 +28,36 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 	}
 	key := func(i int) *claim.Key { return &swaps[i].Key }
 	k, results := sortKeys(len(swaps), key), newBatchResults(len(swaps))
-	suspect := s.time.Suspect()
+	refusals := s.refusals(swaps)
 	var groups []updateGroup
 	for _, kind := range swapKinds {
-		groups = append(groups, swapGroup(kind, k, swaps, suspect))
+		groups = append(groups, swapGroup(kind, k, swaps, refusals))
 	}
 	if err := s.updateAll(ctx, k, results, groups, func(i int) bool { return swapOutcomeKnown(&swaps[i], &results.items[i].Record) }); err != nil {
 		return nil, err
 	}
-	for i := range swaps {
-		if suspect && storetime.TrustsClock(swaps[i].Kind, swaps[i].From) {
-			results.set(i, storage.Found{Err: storage.ErrClockSuspect})
+	for i, err := range refusals {
+		if err != nil {
+			results.set(i, storage.Found{Err: err})
 		}
 	}
 	s.failIfBehind(results, func(i int) bool { return results.items[i].Applied })
 	s.fillRecords(ctx, k, results, key, func(i int) *claim.Completion { return swapCompletion(&swaps[i]) }, storage.ErrUnknown)
 	return results.items, nil
+}
+
+// refusals returns, for each swap, the reason not to send it, or nil.
+func (s *Store) refusals(swaps []claim.Swap) []error {
+	errs, suspect := make([]error, len(swaps)), s.time.Suspect()
+	for i := range swaps {
+		switch sw := &swaps[i]; {
+		case suspect && storetime.TrustsClock(sw.Kind, sw.From):
+			errs[i] = storage.ErrClockSuspect
+		case sw.Kind == claim.TakeOver && sw.From == claim.InProgress && s.locked.defersTakeover(&sw.Key):
+			errs[i] = errTakeoverGrace
+		}
+	}
+	return errs
 }
 
 // swapOutcomeKnown reports whether a record, reread after a commit with an unknown outcome, shows
@@ -84,12 +98,12 @@ type swapArrays struct {
 	requests       requestArrays
 }
 
-func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, suspect bool) updateGroup {
+func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals []error) updateGroup {
 	var g updateGroup
 	var a swapArrays
 	for p, i := range k.order {
 		sw := &swaps[i]
-		if sw.Kind != kind || suspect && storetime.TrustsClock(sw.Kind, sw.From) || kind == claim.ResolveComplete && noOutcome(sw.Result) {
+		if sw.Kind != kind || refusals[i] != nil || kind == claim.ResolveComplete && noOutcome(sw.Result) {
 			continue
 		}
 		g.positions = append(g.positions, p)

@@ -176,6 +176,8 @@ type Store struct {
 	// listLeasesMax is a field so that tests can lower it.
 	listLeasesMax int64
 	tableScans    tableScans
+	// rejectionLogged is the Unix minute of the last warning about a rejected statement.
+	rejectionLogged atomic.Int64
 
 	loginChecks     sync.WaitGroup
 	stopLoginChecks context.CancelFunc // nil without Config.ReadURL
@@ -186,6 +188,14 @@ type Store struct {
 }
 
 var _ storage.Store = (*Store)(nil)
+
+// localTime times waits within this process. Decisions about records use the database's clock.
+func (s *Store) localTime() time.Time {
+	if s.cfg.Clock != nil {
+		return s.cfg.Clock()
+	}
+	return time.Now() //nolint:forbidigo // Config.WallClock is optional
+}
 
 // Open connects to the database, checks its dialect, version and settings, and reads its clock.
 // Package migrate checks and changes the schema.
@@ -206,7 +216,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", storageError(readsUnconfirmed, classDisconnected, false, err))
 	}
 	s := &Store{cfg: c, dialect: dialer.dialect, login: &dialer.login, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
-	s.wal.mu.instance = &instance{}
+	s.wal.mu.instance, s.locked.now = &instance{}, s.localTime
 	s.fences.Store(&fenceOffset{})
 	s.wal.heartbeatNote = heartbeatNotes + uuid.NewString()
 	s.wal.mu.xids = make([]int64, c.poolSizes().total())

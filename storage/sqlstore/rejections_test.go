@@ -1,0 +1,32 @@
+package sqlstore_test
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+func TestRejectedStatementIsLoggedOnceWithoutItsValues(t *testing.T) {
+	t.Parallel()
+	url := ownSchema(t)
+	var log bytes.Buffer
+	s := open(t, url, storagetest.NewClock(storagetest.Start), time.Hour, func(c *sqlstore.Config) {
+		c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	})
+	newSession(t, url).run("ALTER TABLE claims ADD CHECK (event_id <> 'e11')")
+	for range 2 {
+		if _, err := s.InsertOrGet(t.Context(), requestsOf(1)); !errors.Is(err, storage.ErrUnknown) {
+			t.Fatalf("error %v, want %v", err, storage.ErrUnknown)
+		}
+	}
+	if got := log.String(); strings.Count(got, "sqlstate=23514") != 1 || strings.Contains(got, "e11") {
+		t.Errorf("log: %s", got)
+	}
+}
