@@ -37,16 +37,21 @@ func (l *listPrinter[R]) add(page pageResponse, rows []R) (int, error) {
 	if page.GetNextPageToken() == "" {
 		return l.found, nil
 	}
+	return l.found, l.task.Uninterruptible(func() error { return l.advance(page.GetNextPageToken()) })
+}
+
+// advance prints the held rows if they are due, and moves the resume token past what is printed.
+func (l *listPrinter[R]) advance(nextToken string) error {
 	if len(l.held) >= heldRowsMax || l.task.Slow() {
 		if err := l.flush(false); err != nil {
-			return 0, err
+			return err
 		}
 	}
 	if len(l.held) == 0 {
-		l.token = page.GetNextPageToken()
+		l.token = nextToken
 		l.task.Advise(l.advice())
 	}
-	return l.found, nil
+	return nil
 }
 
 // SearchStatus is the progress line of a search. scanned is 0 if the server does not report it.

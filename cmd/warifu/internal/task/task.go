@@ -17,8 +17,12 @@ import (
 	"github.com/warifu/warifu/internal/progress"
 )
 
-// intervalGrowthMax keeps a log short: the interval between lines doubles up to this multiple.
-const intervalGrowthMax = 4
+const (
+	// intervalGrowthMax keeps a log short: the interval between lines doubles up to this multiple.
+	intervalGrowthMax = 4
+	// stepWaitMax bounds how long a signal waits for an uninterruptible step.
+	stepWaitMax = 5 * time.Second
+)
 
 // Task is a running part of a command. It is safe for concurrent use.
 type Task struct {
@@ -26,6 +30,7 @@ type Task struct {
 	status, advice atomic.Pointer[string]
 	slow           atomic.Bool
 	signals        chan os.Signal
+	step           chan struct{} // a lock that can time out
 	stop           func()
 }
 
@@ -56,7 +61,7 @@ func catchSignals(sys *system.System) chan os.Signal {
 }
 
 func start(sys *system.System, status, advice string, after time.Duration, signals chan os.Signal) *Task {
-	t := &Task{sys: sys, signals: signals}
+	t := &Task{sys: sys, signals: signals, step: make(chan struct{}, 1)}
 	t.status.Store(&status)
 	t.advice.Store(&advice)
 	var wg sync.WaitGroup
@@ -74,6 +79,14 @@ func (t *Task) Setf(format string, args ...any) { t.status.Store(new(fmt.Sprintf
 
 // Advise replaces the advice.
 func (t *Task) Advise(advice string) { t.advice.Store(&advice) }
+
+// Uninterruptible runs a step that changes both the output and the advice, so that the two agree
+// when a signal ends the process. A second signal ends it at once.
+func (t *Task) Uninterruptible(step func() error) error {
+	t.step <- struct{}{}
+	defer func() { <-t.step }()
+	return step()
+}
 
 // Watch returns a context whose operations set the progress lines.
 func (t *Task) Watch(ctx context.Context) context.Context {
@@ -111,11 +124,21 @@ func (t *Task) run(after time.Duration) {
 			interval = min(2*interval, intervalGrowthMax*after)
 		case sig, received := <-t.signals:
 			if received {
-				signal.Stop(t.signals)
-				output.Row(t.sys.Stderr, fmt.Sprintf("interrupted (%s); %s", *t.status.Load(), *t.advice.Load()))
-				t.sys.Raise(sig)
+				t.interrupt(sig)
 			}
 			return
 		}
 	}
+}
+
+func (t *Task) interrupt(sig os.Signal) {
+	signal.Stop(t.signals)
+	select {
+	case t.step <- struct{}{}:
+		defer func() { <-t.step }()
+	case <-time.After(stepWaitMax):
+		output.Row(t.sys.Stderr, "the output is blocked, so its last part is incomplete; resuming prints that part again")
+	}
+	output.Row(t.sys.Stderr, fmt.Sprintf("interrupted (%s); %s", *t.status.Load(), *t.advice.Load()))
+	t.sys.Raise(sig)
 }
