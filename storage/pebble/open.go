@@ -166,7 +166,7 @@ func (s *Store) wrapOpenError(err error) error {
 		return err
 	}
 	if errors.Is(err, errCorruptLog) || errors.Is(err, errBadKey) || errors.Is(err, errBadRecord) || pebble.IsCorruptionError(err) {
-		return s.corruptOnOpen(err.Error())
+		return s.corruptOnOpen(corruptionCause(err).Error())
 	}
 	return fmt.Errorf("open store: %s: %w", s.cfg.Dir, err)
 }

@@ -267,9 +267,17 @@ func (s *Store) wrapError(action string, err error) error {
 	case errors.Is(err, pebble.ErrClosed):
 		return storage.ErrClosed
 	case pebble.IsCorruptionError(err), errors.Is(err, errBadRecord), errors.Is(err, errBadKey):
-		return s.markCorrupt(fmt.Errorf("%s: %w: %w", action, storage.ErrDamaged, err))
+		return s.markCorrupt(fmt.Errorf("%s: %w: %w", action, storage.ErrDamaged, corruptionCause(err)))
 	}
 	return fmt.Errorf("%s: %w: %w", action, storage.ErrUnavailable, err)
+}
+
+// corruptionCause removes the placeholder lines that Pebble joins to a corruption error.
+func corruptionCause(err error) error {
+	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
+		return fmt.Errorf("%s: %w", info.Path, info.Details)
+	}
+	return err
 }
 
 func (s *Store) markCorrupt(err error) error {

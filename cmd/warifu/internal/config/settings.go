@@ -61,7 +61,7 @@ var Groups = []Group{
 		{"store_lock_timeout", "how long a call waits for a locked row before that event fails with OVERLOADED", "100ms", "100ms"},
 		{"on_history_loss", "action after a PostgreSQL failover or restore that lost commits: alert (raise a finding) or mark (also set the restore mark)", HistoryLossAlert, HistoryLossAlert},
 		{"filter", "on or off: use a Bloom filter to answer recent duplicates with a read of the database instead of an insert", FilterOn, FilterOn},
-		{"filter_memory", "memory for the Bloom filter in front of a database; each MiB holds at least the last 150,000 keys", "2MiB", "2MiB"},
+		{"filter_memory", "memory for the Bloom filter in front of a database, from 1 MiB; each MiB holds at least the last 150,000 keys", "2MiB", "2MiB"},
 	}},
 	{"TLS and encryption", []Setting{
 		{"tls_cert_file", "PEM file with the server certificate; enables TLS, and the server reloads it when it changes", "", ""},

@@ -18,6 +18,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
+	"github.com/warifu/warifu/storage"
 )
 
 const (
@@ -80,6 +81,9 @@ func (c *copyCommand) run(ctx context.Context) error {
 			return err
 		})
 	})
+	if errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable) {
+		return fmt.Errorf("%w\nthe copy is unfinished; run the command again to resume", err)
+	}
 	if err != nil {
 		return err
 	}
