@@ -62,7 +62,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
 		{experiment{name: "fleet-scraped", build: scraping{workload: workload{Clients: 2}, callers: 4, tenants: 2, interval: time.Second}.build}, totalCompletions},
 		{experiment{name: "production", build: fullStore{workload: workload{Clients: 2}, callers: 4, tenants: 2, nginx: true, sweeps: true}.build}, deletedOverAdded},
-		{experiment{name: "production-typescript", build: fullStore{workload: workload{Clients: 2}, callers: 4, tenants: 2, nginx: true, typeScript: true}.build}, walPerEvent},
+		{experiment{name: "production-typescript", build: fullStore{workload: workload{Clients: 2, Consumers: 2}, callers: 4, tenants: 2, nginx: true, typeScript: true}.build}, walPerEvent},
 		{experiment{name: "baseline", build: wholeJob{store: embedded, callers: 8}.build}, totalCompletions},
 		{experiment{name: "locked-rows", build: lockedRows{workload: workload{Clients: 2}, callers: 4, tenants: 2}.build}, p99OverUsual},
 		{experiment{name: "storage-size", build: storageSize}, bytesRatio},
