@@ -37,16 +37,21 @@ func trafficCommands(t *testing.T) map[string][]string {
 	}
 	release := mustBuild(t, latestRelease)
 	old := release.dir
-	const modules = "sdk/typescript/node_modules"
-	if err := os.Symlink(filepath.Join(root, modules), filepath.Join(old, modules)); !errors.Is(err, fs.ErrExist) {
-		noError(t, err)
-	}
-	if out, err := exec.Command("npm", "--prefix", filepath.Join(old, "sdk/typescript"), "run", "build").CombinedOutput(); err != nil {
-		t.Fatalf("build the released TypeScript SDK: %v\n%s", err, out)
-	}
+	releasedTypeScript.Do(func() {
+		const modules = "sdk/typescript/node_modules"
+		if err := os.Symlink(filepath.Join(root, modules), filepath.Join(old, modules)); !errors.Is(err, fs.ErrExist) {
+			noError(t, err)
+		}
+		if out, err := exec.Command("npm", "--prefix", filepath.Join(old, "sdk/typescript"), "run", "build").CombinedOutput(); err != nil {
+			t.Fatalf("build the released TypeScript SDK: %v\n%s", err, out)
+		}
+	})
 	commands["Go-released"], commands["TypeScript-released"] = []string{buildTestdata(t, "traffic", release)}, node(old)
 	return commands
 }
+
+// releasedTypeScript is built once, because a build first deletes the files that other tests import.
+var releasedTypeScript sync.Once
 
 // sdkTraffic counts the events of a running testdata/traffic.
 type sdkTraffic struct {
