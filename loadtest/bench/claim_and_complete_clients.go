@@ -125,9 +125,7 @@ func measureSDK(ctx context.Context, j *job) (s measure.Sample, err error) {
 			return s, err
 		}
 		defer func() { err = errors.Join(err, client.Close()) }()
-		if clients[i] = doWith(client); j.Locks.Key != "" {
-			clients[i] = retryRefused(clients[i])
-		}
+		clients[i] = retryRefused(doWith(client))
 	}
 	return measureClaimAndComplete(ctx, j, clients...)
 }

@@ -64,7 +64,8 @@ func (c fullStore) build(ctx context.Context, f *fixture) (*ratio.Experiment, er
 			return nil, err
 		}
 		release.db, release.keys = dbs.warifu, keys
-		e.Sides = append(e.Sides, c.side(f, release))
+		e.Sides = append(e.Sides, repeatShedRounds(c.side(f, release)))
+		e.Floors = append(e.Floors, ratio.Floor{ID: f.name, What: release.name + ": repeats of a round after shed load", Side: release.name, Key: repeatedRounds})
 		e.Comparisons = append(e.Comparisons, ratio.Comparison{ID: f.name, Unit: "events", Ours: ours.Name, Against: release.name, Budget: c.againstRelease})
 	}
 	for _, side := range e.Sides {
@@ -115,15 +116,16 @@ func (c fullStore) side(f *fixture, who *contender) ratio.Side {
 		nested := f.nested()
 		nested.program, nested.root = who.server, who.root
 		s, err = c.measure(ctx, nested, who, round)
-		if err := errors.Join(err, nested.close()); err != nil {
-			return s, err
-		}
+		failed := errors.Join(err, nested.close())
 		after, err := db.state(ctx, recent)
 		if err != nil {
-			return s, err
+			return s, errors.Join(failed, err)
 		}
-		deleted := before.due - after.due
-		who.added, db.rowCount = int(s.Ops), db.rowCount+s.Ops-deleted
+		added, deleted := after.recent.claims-before.recent.claims, before.due-after.due
+		if db.rowCount += added - deleted; failed != nil { // the round may be repeated
+			return s, failed
+		}
+		who.added = int(added)
 		s.Extra[walPerEvent] = (after.walBytes - before.walBytes) / float64(s.Ops)
 		s.Extra[bytesPerRow] = after.size / float64(db.rowCount)
 		s.Extra[deletedOverAdded] = float64(deleted) / float64(s.Ops)

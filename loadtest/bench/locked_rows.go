@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"sync"
@@ -19,9 +18,7 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
-	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/ratio"
-	warifu "github.com/warifu/warifu/sdk/go"
 )
 
 const (
@@ -29,7 +26,6 @@ const (
 	lockedRetryPause = 50 * time.Millisecond
 	lockMoveInterval = 250 * time.Millisecond
 	lockedP99Budget  = 3
-	refusedTriesMax  = 20
 )
 
 // Keys of Sample.Extra.
@@ -127,19 +123,6 @@ func measureBesideLocks(ctx context.Context, j *job) (measure.Sample, error) {
 		s.Extra[lockRefusals] = float64(l.refusals.Load())
 	}
 	return s, err
-}
-
-// retryRefused turns a refused claim into latency. A stalled server may shed any tenant's calls.
-func retryRefused(do peers.Do) peers.Do {
-	return func(ctx context.Context, consumer, id string, digest []byte, handle peers.Handler) error {
-		for try := 1; ; try++ {
-			err := do(ctx, consumer, id, digest, handle)
-			if try == refusedTriesMax || !errors.Is(err, warifu.ErrQuotaExceeded) && !errors.Is(err, warifu.ErrOverloaded) {
-				return err
-			}
-			time.Sleep(lockedRetryPause)
-		}
-	}
 }
 
 type locker struct {

@@ -8,12 +8,25 @@
 import { createHash, randomBytes, randomUUID } from "node:crypto";
 import process from "node:process";
 import { json } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
 
 const job = await json(process.stdin);
 const { Clients, Consumers, Duplicates } = job.Workload;
 
 const handle = () => new TextEncoder().encode(randomBytes(100).toString("hex"));
 const pick = (list) => list[Math.floor(Math.random() * list.length)];
+
+/** Turns a refused claim into latency, as the Go clients do. */
+async function retryRefused(call) {
+  for (let tries = 1; ; tries++) {
+    try {
+      return await call();
+    } catch (error) {
+      if (tries === 20 || !["QUOTA_EXCEEDED", "OVERLOADED"].includes(error.kind)) throw error;
+    }
+    await sleep(50);
+  }
+}
 
 /** Each backend returns clients, whose `deliver` reports whether the handler ran. */
 async function warifuClients() {
@@ -23,7 +36,7 @@ async function warifuClients() {
     return {
       async deliver(consumer, id, value) {
         const digests = [{ scheme: "jcs-sha256/order.v2", value }];
-        const { decision } = await client.do({ consumer, id, digests }, () => ({ body: handle() }));
+        const { decision } = await retryRefused(() => client.do({ consumer, id, digests }, () => ({ body: handle() })));
         if (decision !== "GRANTED" && decision !== "DUPLICATE") throw new Error(`${id}: ${decision}`);
         return decision === "GRANTED";
       },

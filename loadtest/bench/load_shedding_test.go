@@ -1,0 +1,32 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/warifu/warifu/loadtest/measure"
+	"github.com/warifu/warifu/loadtest/ratio"
+)
+
+func TestOnlyShedRoundsAreRepeated(t *testing.T) {
+	t.Parallel()
+	shed, wrong := errors.New("exit status 1: warifu: claim: try again later: QUOTA_EXCEEDED: the tenant"), errors.New("a duplicate ran again")
+	for name, c := range map[string]struct {
+		results []error
+		want    error
+	}{
+		"shed once":   {[]error{shed, nil}, nil},
+		"always shed": {[]error{shed, shed, shed}, shed},
+		"wrong":       {[]error{wrong}, wrong},
+	} {
+		tries := 0
+		s, err := repeatShedRounds(ratio.Side{Measure: func(context.Context, int) (measure.Sample, error) {
+			tries++
+			return measure.Sample{Extra: map[string]float64{}}, c.results[tries-1]
+		}}).Measure(t.Context(), 1)
+		if !errors.Is(err, c.want) || tries != len(c.results) || err == nil && s.Extra[repeatedRounds] != 1 {
+			t.Errorf("%s: %d tries, %v, error %v", name, tries, s.Extra, err)
+		}
+	}
+}
