@@ -194,7 +194,7 @@ func (s *Store) localTime() time.Time {
 	if s.cfg.Clock != nil {
 		return s.cfg.Clock()
 	}
-	return time.Now() //nolint:forbidigo // Config.WallClock is optional
+	return time.Now() //nolint:forbidigo // the injected clocks may be nil, and these waits must still end
 }
 
 // Open connects to the database, checks its dialect, version and settings, and reads its clock.
