@@ -197,7 +197,7 @@ func (t *Transport) awaitReplacement(ctx context.Context) *conn {
 	dialing, replacing := t.mu.dialing, t.mu.replacing
 	t.mu.Unlock()
 	if !replacing {
-		return nil
+		return t.take() // the dial may have ended since the caller found no stream
 	}
 	deadline, _ := ctx.Deadline()
 	timer := time.NewTimer(min(replaceTimeout, time.Until(deadline)/2))
@@ -240,6 +240,11 @@ func (t *Transport) take() *conn {
 func (t *Transport) put(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.addIdle(c)
+}
+
+// addIdle makes a stream available to calls. The caller holds mu.
+func (t *Transport) addIdle(c *conn) {
 	if t.mu.closed {
 		t.close(c)
 		return
@@ -326,20 +331,20 @@ func (t *Transport) dial() {
 	ctx, cancel := context.WithTimeout(t.closing, dialTimeout)
 	defer cancel()
 	c, err := t.dialer.dial(ctx)
+	// One critical section: if a call could lose the new stream while the dial still counted as
+	// running, replace would wait for this dial instead of starting another.
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	var pause time.Duration
 	switch {
 	case err == nil:
-		t.mu.Lock()
 		t.mu.open++
-		t.mu.Unlock()
-		t.put(c)
+		t.addIdle(c)
 	case errors.Is(err, errRefused):
 		pause = redialAfterRefusal
 	default:
 		pause = redialAfterError
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	close(t.mu.dialing)
 	t.mu.dialing, t.mu.replacing, t.mu.redial = nil, false, time.Now().Add(pause)
 }

@@ -1,12 +1,18 @@
 package streams
 
 import (
+	"bufio"
 	"context"
+	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/warifu/warifu/api/stream"
 )
 
 // A busy client makes few HTTP calls once it has a stream. They must still grow the pool.
@@ -27,6 +33,57 @@ func TestCallsOnStreamsCountAsBusy(t *testing.T) {
 			if synctest.Wait(); dialed != want {
 				t.Errorf("after %v: dialed %t, want %t", pause, dialed, want)
 			}
+		})
+	}
+}
+
+// upgradingAfter returns a Transport whose server accepts each upgrade after the delay.
+func upgradingAfter(t *testing.T, delay time.Duration) *Transport {
+	t.Helper()
+	var serving sync.WaitGroup
+	t.Cleanup(serving.Wait)
+	transport := New(Config{URL: "http://127.0.0.1", HTTP: &http.Transport{
+		DialContext: func(context.Context, string, string) (net.Conn, error) {
+			client, server := net.Pipe()
+			serving.Go(func() { // an error shows as a failed dial
+				_, _ = http.ReadRequest(bufio.NewReader(server))
+				time.Sleep(delay)
+				_, _ = fmt.Fprintf(server, "HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: %s\r\n\r\n", stream.Protocol)
+				_, _ = io.Copy(io.Discard, server)
+			})
+			return client, nil
+		},
+	}})
+	t.Cleanup(transport.Close)
+	return transport
+}
+
+func TestAwaitReplacement(t *testing.T) {
+	for name, tc := range map[string]struct {
+		upgrade, timeout, wantWait time.Duration
+		wantStream                 bool
+	}{
+		"the dial has just ended":  {upgrade: 0, timeout: time.Minute, wantWait: 0, wantStream: true},
+		"the dial ends in time":    {upgrade: 2 * time.Second, timeout: time.Minute, wantWait: 2 * time.Second, wantStream: true},
+		"the dial is too slow":     {upgrade: 4 * time.Second, timeout: time.Minute, wantWait: replaceTimeout},
+		"the call has little time": {upgrade: 2 * time.Second, timeout: 2 * time.Second, wantWait: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				transport := upgradingAfter(t, tc.upgrade)
+				ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
+				defer cancel()
+				start := time.Now()
+				transport.replace()
+				synctest.Wait()
+				c := transport.awaitReplacement(ctx)
+				if c != nil {
+					defer c.close()
+				}
+				if waited := time.Since(start); (c != nil) != tc.wantStream || waited != tc.wantWait {
+					t.Errorf("stream %t after %v, want %t after %v", c != nil, waited, tc.wantStream, tc.wantWait)
+				}
+			})
 		})
 	}
 }
