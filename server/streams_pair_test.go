@@ -329,16 +329,13 @@ func TestCallAfterALostBalancedStreamWaitsForANewOne(t *testing.T) {
 	t.Parallel()
 	r, p := setupStreams(t, true), &tap{balanced: true}
 	c := r.sdk(p.start(t, r.url))
-	r.warm(c)
-	r.socketsMu.Lock()
-	for _, socket := range r.upgraded {
-		_ = socket.Close()
-	}
-	r.socketsMu.Unlock()
+	release := r.warmOne(c)
+	r.cutStreams()
 	before := r.batches.Load()
 	if _, err := c.Claim(t.Context(), r.nextEvent()); !errors.Is(err, warifu.ErrOutcomeUnknown) {
 		t.Fatalf("on the lost stream: %v", err)
 	}
+	release()
 	if _, err := c.Claim(t.Context(), r.nextEvent()); err != nil || r.batches.Load() != before {
 		t.Errorf("%d calls used HTTP; error %v", r.batches.Load()-before, err)
 	}

@@ -35,6 +35,7 @@ type streamRig struct {
 	url               string
 	batches, upgrades atomic.Int64
 	events            atomic.Int64
+	spareUpgrades     chan struct{} // if set, every upgrade but the first waits until it is closed
 
 	socketsMu sync.Mutex
 	upgraded  []net.Conn
@@ -46,8 +47,8 @@ func setupStreams(t *testing.T, enabled bool, opts ...option) *streamRig {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if stream.Carries(req.URL.Path) {
 			r.batches.Add(1)
-		} else if req.URL.Path == stream.Path {
-			r.upgrades.Add(1)
+		} else if req.URL.Path == stream.Path && r.upgrades.Add(1) > 1 && r.spareUpgrades != nil {
+			<-r.spareUpgrades
 		}
 		r.server.Handler().ServeHTTP(w, req)
 	}))
@@ -103,6 +104,26 @@ func (r *streamRig) warm(c *warifu.Client) {
 		}
 	}
 	r.t.Fatal("the client never used a stream")
+}
+
+// warmOne leaves a new client with exactly one stream until release is called. After warm, a second
+// upgrade may be in flight, and the client may get that stream only after a test has cut it.
+func (r *streamRig) warmOne(c *warifu.Client) (release func()) {
+	r.t.Helper()
+	r.spareUpgrades = make(chan struct{})
+	release = sync.OnceFunc(func() { close(r.spareUpgrades) })
+	r.t.Cleanup(release)
+	r.warm(c)
+	return release
+}
+
+// cutStreams closes the server's end of every stream.
+func (r *streamRig) cutStreams() {
+	r.socketsMu.Lock()
+	defer r.socketsMu.Unlock()
+	for _, socket := range r.upgraded {
+		_ = socket.Close()
+	}
 }
 
 func TestStreamsCarryConcurrentCallsAndLargeResults(t *testing.T) {
@@ -205,17 +226,13 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 			t.Parallel()
 			r := setupStreams(t, true)
 			c := r.sdk(r.url, warifu.WithTimeout(2*time.Second))
-			r.warm(c)
+			r.warmOne(c)
 			returned := make(chan struct{})
 			r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
 				return storagetest.Fault{Then: func() {
-					r.socketsMu.Lock()
-					for _, socket := range r.upgraded {
-						if cut {
-							_ = socket.Close()
-						}
+					if cut {
+						r.cutStreams()
 					}
-					r.socketsMu.Unlock()
 					<-returned
 				}}
 			})
