@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/Azure/go-amqp v1.7.0
 	github.com/google/uuid v1.6.0
-	github.com/warifu/warifu v0.0.0-20270102103158-d75d27d8aa60
+	github.com/warifu/warifu v0.0.0-20270102130056-31ee0e5cd7dd
 )
 
 require (
