@@ -61,6 +61,9 @@ func (s *Store) AwaitConnections(ctx context.Context) error {
 	return nil
 }
 
+// TableScanLock is the first key of the advisory lock that a table scan takes.
+const TableScanLock = tableScanLock
+
 // AwaitTableScan waits for the table scan of a search, and reports whether there is one with a result.
 func (s *Store) AwaitTableScan() bool {
 	s.tableScans.mu.Lock()

@@ -39,11 +39,13 @@ var (
 
 	// sqlTableScan has the parameters of list.sql, with a lock's key in place of the shard. It scans
 	// only if a sample of 256 pages shows more records in the key range than pages in the table, and
-	// no other server is scanning. Each row starts with that decision, and there is always a row.
+	// no other server is scanning it. The lock includes the table's OID, because all schemas of a
+	// database share advisory locks. Each row starts with the decision, and there is always a row.
 	sqlTableScan = sqlText{postgres: `WITH
   size AS MATERIALIZED (SELECT greatest(pg_relation_size('claims') / current_setting('block_size')::INT8, 1) AS pages),
   decision AS MATERIALIZED (
-    SELECT CASE WHEN count(*) >= (SELECT least(pages, 256) FROM size) THEN pg_try_advisory_xact_lock($1::INT8) ELSE false END AS scan
+    SELECT CASE WHEN count(*) >= (SELECT least(pages, 256) FROM size)
+      THEN pg_try_advisory_xact_lock($1::INT4, 'claims'::REGCLASS::INT4) ELSE false END AS scan
     FROM claims AS c TABLESAMPLE SYSTEM ((SELECT least(100, 25600.0 / pages) FROM size))
     WHERE ` + inTableScanRange + `
   )
@@ -67,7 +69,7 @@ SELECT d.scan, l.* FROM decision AS d LEFT JOIN (
 const (
 	inTableScanRange = `c.tenant_id = $2::INT8
     AND (c.consumer, c.event_id) >= ($3::TEXT, $4::TEXT) AND (c.consumer, c.event_id) <= ($5::TEXT, $6::TEXT)`
-	tableScanLock int64 = 0x7761726966750001 // "warifu" and a number
+	tableScanLock int32 = 0x77617269 // "wari"
 )
 
 // tableScans holds a store's one scan.

@@ -29,20 +29,27 @@ func TestLongSearchScansTheTable(t *testing.T) {
 	for name, c := range map[string]struct {
 		every, pagesMax int
 		prefix          string
+		lockedTable     string // another server is scanning it
 		scans           bool
 	}{
 		"no match":                       {every: 2 * records, pagesMax: 2, scans: true},
 		"few matches":                    {every: 500, pagesMax: 2, scans: true},
 		"more matches than a scan holds": {every: 1, pagesMax: 80, scans: true},
 		"a small part of the table":      {every: 7, pagesMax: 9, prefix: "000"},
+		"a scan of the same table":       {every: 500, pagesMax: records / 16, lockedTable: "claims"},
+		"a scan of another table":        {every: 500, pagesMax: 2, lockedTable: "pg_class", scans: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
+			// A reused table may have so many empty pages that a scan would not pay.
+			url, clock := ownSchema(t), storagetest.NewClock(storagetest.Start)
 			s := open(t, url, clock, time.Hour, nil)
 			must(t.Context(), t, s, []claim.Request{matrixRequest(matrixKeys[0], 1)}, storage.Store.InsertOrGet)
 			if _, err := newSession(t, url).Exec(t.Context(), haystack, records, c.every); err != nil {
 				t.Fatal(err)
+			}
+			if c.lockedTable != "" {
+				newSession(t, url).run(fmt.Sprintf("SELECT pg_advisory_lock(%d, '%s'::REGCLASS::INT4)", sqlstore.TableScanLock, c.lockedTable))
 			}
 			l := storage.List{
 				Tenant: 1, Consumer: "c", Prefix: c.prefix, Limit: storage.ListLimitMax, Filter: storage.ListFilter{AttemptsMin: 2}, ScanLimit: 16,
