@@ -236,12 +236,12 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 					<-returned
 				}}
 			})
-			e := r.nextEvent()
+			e, before := r.nextEvent(), r.batches.Load()
 			_, err := c.Claim(t.Context(), e, warifu.WithAttemptID(attemptA))
 			r.failing(nil)
 			close(returned)
-			if !errors.Is(err, warifu.ErrOutcomeUnknown) {
-				t.Fatalf("first send: %v", err)
+			if !errors.Is(err, warifu.ErrOutcomeUnknown) || r.batches.Load() != before {
+				t.Fatalf("first send: %d calls used HTTP; error %v", r.batches.Load()-before, err)
 			}
 			if got, err := c.Claim(t.Context(), e, warifu.WithAttemptID(attemptA)); err != nil || got.Decision != warifu.Granted {
 				t.Fatalf("resend: %v, %v", got.Decision, err)
