@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/warifu/warifu/loadtest/measure"
+	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/ratio"
+	warifu "github.com/warifu/warifu/sdk/go"
 )
 
 func TestOnlyShedRoundsAreRepeated(t *testing.T) {
@@ -28,5 +31,21 @@ func TestOnlyShedRoundsAreRepeated(t *testing.T) {
 		if !errors.Is(err, c.want) || tries != len(c.results) || err == nil && s.Extra[repeatedRounds] != 1 {
 			t.Errorf("%s: %d tries, %v, error %v", name, tries, s.Extra, err)
 		}
+	}
+}
+
+func TestOnlyRefusedClaimsAreRetried(t *testing.T) {
+	t.Parallel()
+	for failure, want := range map[error]int{nil: 1, warifu.ErrOutcomeUnknown: 1, warifu.ErrOverloaded: 20, warifu.ErrQuotaExceeded: 20} {
+		synctest.Test(t, func(t *testing.T) {
+			tries := 0
+			err := retryRefused(func(context.Context, string, string, []byte, peers.Handler) error {
+				tries++
+				return failure
+			})(t.Context(), "orders", "event", nil, nil)
+			if !errors.Is(err, failure) || tries != want {
+				t.Errorf("%v: %d tries, want %d; error %v", failure, tries, want, err)
+			}
+		})
 	}
 }

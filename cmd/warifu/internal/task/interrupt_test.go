@@ -1,0 +1,33 @@
+package task
+
+import (
+	"io"
+	"os"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/system"
+)
+
+func TestSignalWaitsForAStepWithinABound(t *testing.T) {
+	for step, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			began, raisedAfter := time.Now(), time.Duration(-1)
+			sys := &system.System{Stderr: io.Discard, Raise: func(os.Signal) { raisedAfter = time.Since(began) }}
+			task := &Task{sys: sys, step: make(chan struct{}, 1)}
+			task.Setf("listing")
+			task.Advise("resume")
+			var printing sync.WaitGroup
+			printing.Go(func() {
+				_ = task.Uninterruptible(func() error { time.Sleep(step); return nil }) // the step cannot fail
+			})
+			synctest.Wait()
+			task.interrupt(os.Interrupt)
+			if printing.Wait(); raisedAfter != want {
+				t.Errorf("a step of %v: raised after %v, want %v", step, raisedAfter, want)
+			}
+		})
+	}
+}
