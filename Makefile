@@ -375,7 +375,7 @@ image: ## build the container image offline (IMAGE=warifu:latest; needs root and
 
 .PHONY: image-check
 image-check: ## check that the image runs unprivileged, keeps acknowledged claims and writes only to /data
-	@.ci/install buildah pkill
+	@.ci/install buildah pgrep
 	@[ "$$(id -u)" -eq 0 ] || { echo "missing: root, without which nothing is run in a chroot: sudo make image-check" >&2; exit 1; }
 	@deploy/container/check.sh
 
