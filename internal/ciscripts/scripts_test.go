@@ -57,21 +57,37 @@ func TestStepsEndWithTheFailedTests(t *testing.T) {
 		"--- FAIL: TestOrder (0.21s)", "    order_test.go:136: effects = [b]", "FAIL\texample.com/orders\t21.2s",
 		"panic: test timed out after 15m0s", "\x1b[1m FAIL \x1b[22m test/breaker.test.ts",
 	}
+	out := runFailingStep(t, strings.Join(failures, "\n")+strings.Repeat("\nok a FAIL_OPEN client", 100))
+	const prefix = "\nouter| inner| "
+	if want := prefix + strings.Join(failures, prefix) + "\n"; !strings.HasSuffix(out, want) {
+		t.Errorf("the output does not end with %q:\n%s", want, out)
+	}
+}
+
+// Linters and shell scripts name no failed test.
+func TestStepsEndWithTheLastOutputOfOtherFailures(t *testing.T) {
+	t.Parallel()
+	const reason = "image: the server exited during startup"
+	out := runFailingStep(t, strings.Repeat("progress\n", 100)+reason+"\n")
+	_, end, _ := strings.Cut(out[strings.LastIndex(out, "\nFAILED  outer")+1:], "\n")
+	if !strings.Contains(end, "outer| inner| "+reason) || strings.Count(end, "\n") > 12 {
+		t.Errorf("after the summary, want at most 12 lines that include %q:\n%s", reason, end)
+	}
+}
+
+// runFailingStep returns what two nested scripts print when the inner step prints output and fails.
+func runFailingStep(t *testing.T, output string) string {
+	t.Helper()
 	dir := t.TempDir()
-	output := strings.Join(failures, "\n") + strings.Repeat("\nok a FAIL_OPEN client", 100)
 	must(t, os.WriteFile(filepath.Join(dir, "output"), []byte(output), 0o600))
 	cmd := script(t, dir, "steps", "outer")
 	makefile := "outer: ; @'" + cmd.Path + "' inner\ninner: ; @cat output; false\n"
 	must(t, os.WriteFile(filepath.Join(dir, "Makefile"), []byte(makefile), 0o600))
-
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		t.Error("the script succeeded")
 	}
-	const prefix = "\nouter| inner| "
-	if want := prefix + strings.Join(failures, prefix) + "\n"; !strings.HasSuffix(string(out), want) {
-		t.Errorf("the output does not end with %q:\n%s", want, out)
-	}
+	return string(out)
 }
 
 func TestConcurrentInstallsDoNotRaceForTheAptLock(t *testing.T) {
