@@ -1,6 +1,6 @@
 /** A web site on loopback: a page, its script, and the API under the same origin, as a browser wants it. */
 
-import { type IncomingMessage, request, type ServerResponse } from "node:http";
+import { type Agent, type IncomingMessage, request, type ServerResponse } from "node:http";
 import { type RunningHttp, startHttp } from "../listen.js";
 
 export function serveSite(script: string, api: string): Promise<RunningHttp> {
@@ -18,8 +18,8 @@ export function serveSite(script: string, api: string): Promise<RunningHttp> {
   });
 }
 
-export function forward(req: IncomingMessage, res: ServerResponse, api: string): void {
-  const onward = request(new URL(req.url ?? "/", api), { method: req.method, headers: req.headers }, (answer) => {
+export function forward(req: IncomingMessage, res: ServerResponse, api: string, agent?: Agent): void {
+  const onward = request(new URL(req.url ?? "/", api), { method: req.method, headers: req.headers, agent }, (answer) => {
     res.writeHead(answer.statusCode ?? 502, answer.headers);
     answer.pipe(res);
   });

@@ -44,11 +44,14 @@ const pollMs = 200;
 // Before 2024-10-14, a promise that another request resolves continues in that request.
 const [current, old] = ["2026-06-01", "2024-01-01"];
 
-// These run one at a time, because the server would shed the load of all of them.
+// On a busy machine, the server's adaptive limit can fall to 7 concurrent claims, and it sheds the rest. These tests
+// stay below that limit and run one at a time. Their requests still overlap in the worker.
+const callsInFlightMax = 6;
+
 test.each([["fetch", current], ["hono", current], ["webhook", current], ["do", current], ["jwt", current], ["jwt", old]])(
   "60 concurrent requests to %s have 60 recorded effects (compatibility date %s)",
   async (route, compatibilityDate) => {
-    const w = await start({ compatibilityDate });
+    const w = await start({ compatibilityDate, callsInFlightMax });
     const replies = await Promise.all(keys(60).map((key) => w.post(route, key)));
     expect(replies.filter(({ status }) => status !== 200)).toEqual([]);
     for (const reply of replies) expect(await w.recorded(reply.eventId)).toBe(true);

@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
-import type { IncomingMessage, ServerResponse } from "node:http";
+import { Agent, type IncomingMessage, type ServerResponse } from "node:http";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import type { Readable } from "node:stream";
@@ -34,6 +34,8 @@ export interface Settings {
   readonly apiKey: string;
   readonly consumer: string;
   readonly compatibilityDate?: string;
+  /** The site queues calls to Warifu beyond this number. Default: no limit. */
+  readonly callsInFlightMax?: number;
   readonly leaseMs?: number;
   readonly waitMs?: number;
 }
@@ -48,7 +50,7 @@ export class Site {
   /** Each belongs to a request with the header X-End, and ends it. */
   readonly endings: ServerResponse[] = [];
 
-  constructor(private readonly api: string) {}
+  constructor(private readonly api: string, private readonly agent: Agent) {}
 
   readonly serve = (request: IncomingMessage, response: ServerResponse): void => {
     const [, route, key = ""] = request.url!.split("/");
@@ -60,12 +62,14 @@ export class Site {
     else if (this.down) {
       if (key === "BatchComplete") this.failedCompletions++;
       response.writeHead(503).end();
-    } else forward(request, response, this.api);
+    } else forward(request, response, this.api, this.agent);
   };
 }
 
-export async function startWorker({ folder }: Fixture, { compatibilityDate = "2026-06-01", ...settings }: Settings) {
-  const site = new Site(settings.url);
+export async function startWorker({ folder }: Fixture, options: Settings) {
+  const { compatibilityDate = "2026-06-01", callsInFlightMax = Infinity, ...settings } = options;
+  const agent = new Agent({ keepAlive: true, maxSockets: callsInFlightMax });
+  const site = new Site(settings.url, agent);
   const server = await startHttp(site.serve);
   const binding = JSON.stringify(JSON.stringify({ ...settings, url: server.url, site: server.url }));
   const config = join(folder, `${randomUUID()}.capnp`);
@@ -95,6 +99,7 @@ export async function startWorker({ folder }: Fixture, { compatibilityDate = "20
     child.kill("SIGKILL");
     await closed;
     await server.close();
+    agent.destroy();
   };
   return { site, post, stop };
 }
