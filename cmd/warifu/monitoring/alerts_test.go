@@ -1,6 +1,7 @@
 package monitoring
 
 import (
+	"net/url"
 	"os"
 	"regexp"
 	"slices"
@@ -98,6 +99,11 @@ func rollingRestart(t *testing.T, _ []string) {
 	}
 	if len(m.Query("up == 0")) > 0 {
 		t.Error("a server is down after the restart")
+	}
+	if t.Failed() {
+		const failures = `last_over_time({__name__=~"warifu_rpc_(requests|partial_failures)_total",code!="ok"}[1d]) > 0`
+		_, series := s.get(m.URL + "/api/v1/query?query=" + url.QueryEscape(failures))
+		t.Errorf("failed calls: %s", series)
 	}
 }
 
