@@ -2,6 +2,7 @@ package warifu
 
 import (
 	"context"
+	"math"
 	"runtime"
 	"sync"
 	"time"
@@ -37,7 +38,7 @@ type sharedLane struct {
 
 func newSharedLane(c *Client) *sharedLane {
 	l := &sharedLane{client: c}
-	l.hold = time.AfterFunc(laneHoldMax, l.release)
+	l.hold = time.AfterFunc(math.MaxInt64, l.release) // must not fire while the client is incomplete
 	l.hold.Stop()
 	return l
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"math"
 	"runtime"
 	"sync"
 	"time"
@@ -99,9 +100,10 @@ func newLane[Q, A any](action string, cfg *Config, fallbackErr error, key func(*
 		fallbackErr: fallbackErr, key: key, fail: fail, clock: cfg.PacingClock,
 	}
 	l.workReady.L = &l.mu
-	l.holdTimer = time.AfterFunc(holdMax, l.expireHold)
+	// The timers must not fire before they are stopped, because their functions use these fields.
+	l.holdTimer = time.AfterFunc(math.MaxInt64, l.expireHold)
 	l.holdTimer.Stop()
-	l.followTimer = time.AfterFunc(holdMax, l.unfollow)
+	l.followTimer = time.AfterFunc(math.MaxInt64, l.unfollow)
 	l.followTimer.Stop()
 	l.calls.New = func() any {
 		return &call[Q, A]{done: make(chan struct{}, 1), watchTimer: time.NewTimer(contextWatchDelay)}
