@@ -2,6 +2,7 @@ package claimsvc
 
 import (
 	"context"
+	"errors"
 
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/wire"
@@ -40,6 +41,7 @@ func newCallState[M consumerRequest](ctx context.Context, s *Service, call *inte
 			call.Principal = &updated
 		}
 	}
+	cs.Canceled = cs.Unconfirmed != nil && errors.Is(ctx.Err(), context.Canceled)
 	cs.Tenant, cs.Principal = call.Principal.Tenant, call.Principal
 	return cs
 }

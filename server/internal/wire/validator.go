@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -61,6 +62,8 @@ type Validator struct {
 	PostGrant bool
 	// Unconfirmed holds the undeclared names that may be aliases which this server has not loaded.
 	Unconfirmed map[string]bool
+	// Canceled means that the client left before those names were loaded, which is no store failure.
+	Canceled bool
 
 	name     string // as requested
 	stored   string // differs from name if that is an alias
@@ -77,6 +80,9 @@ func (v *Validator) Key(consumer, eventID string) (claim.Key, *fault.Fault) {
 			return claim.Key{}, fault.Invalid("consumer", LimitConsumer)
 		}
 		if v.Unconfirmed[consumer] {
+			if v.Canceled {
+				return claim.Key{}, apierr.ForRead(context.Canceled)
+			}
 			return claim.Key{}, errUnconfirmed
 		}
 		if !v.Principal.Consumer(consumer) {
