@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -176,6 +177,9 @@ func (s *Store) openDB(mustExist bool) error {
 	cache := pebble.NewCache(s.cfg.CacheBytes)
 	defer cache.Unref()
 	s.pacer.FS = markerFS{s.cfg.FS}
+	if mustExist {
+		s.pacer.catchUpEnd = time.Now().Add(catchUpPeriod)
+	}
 	opts := &pebble.Options{
 		FS: &s.pacer, Cache: cache, ErrorIfNotExists: mustExist, ReadOnly: s.cfg.readOnly,
 		FormatMajorVersion: formatVersion, DisableWAL: true,

@@ -31,6 +31,10 @@ const (
 	// Pauses also stop if a memtable fills within fastFillInterval, because such a write rate keeps
 	// all cores busy anyway.
 	fastFillInterval = time.Second
+	// A restart faces the redeliveries that built up meanwhile, and repeats an interrupted compaction
+	// from its beginning. Compactions therefore pause longer at first.
+	catchUpPeriod = 30 * time.Second
+	catchUpPause  = 8 * pauseDuration
 	// backgroundWrites is Pebble's write category for compactions. Flushes use it too.
 	backgroundWrites vfs.DiskWriteCategory = "pebble-compaction"
 )
@@ -43,6 +47,7 @@ type pacer struct {
 	cancelling  atomic.Bool  // the engine is opening or closing
 	sublevels   atomic.Int32 // L0 sublevels at the last flush
 	lastFreeze  time.Time    // guarded by Store.mu
+	catchUpEnd  time.Time    // set before the engine opens
 }
 
 // onFreeze records that a memtable was closed to writes (frozen), and how many memtables await a
@@ -64,6 +69,15 @@ func (p *pacer) bytesPerPause() int {
 	return pauseEvery
 }
 
+// pause returns how long a file's writer sleeps. A flush is never slowed further, because writes
+// can wait for it.
+func (p *pacer) pause(flush bool, now time.Time) time.Duration {
+	if !flush && now.Before(p.catchUpEnd) {
+		return catchUpPause
+	}
+	return pauseDuration
+}
+
 // Create implements vfs.FS. Files for background writes are buffered and paced.
 func (p *pacer) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if category == backgroundWrites && p.cancelling.Load() {
@@ -76,7 +90,7 @@ func (p *pacer) Create(name string, category vfs.DiskWriteCategory) (vfs.File, e
 	}
 	buf := tableBuffers.Get().(*bufio.Writer)
 	buf.Reset(f)
-	return &pacedFile{File: f, pacer: p, buf: buf}, nil
+	return &pacedFile{File: f, pacer: p, buf: buf, flush: p.PathBase(name) == flushName}, nil
 }
 
 // tableBuffers holds buffers that combine Pebble's block-sized writes to an SSTable. A system call
@@ -90,13 +104,14 @@ type pacedFile struct {
 	vfs.File
 	pacer   *pacer
 	buf     *bufio.Writer
-	written int // bytes since the last pause
+	flush   bool // otherwise a compaction writes the file
+	written int  // bytes since the last pause
 }
 
 func (f *pacedFile) Write(b []byte) (int, error) {
 	if f.written += len(b); f.written >= f.pacer.bytesPerPause() {
 		f.written = 0
-		time.Sleep(pauseDuration)
+		time.Sleep(f.pacer.pause(f.flush, time.Now()))
 	}
 	return f.buf.Write(b)
 }

@@ -87,6 +87,36 @@ func TestPaceRestsAgain(t *testing.T) {
 	}
 }
 
+func TestCompactionsYieldAfterARestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now}
+		wantPause := func(what string, s *Store, name string, want time.Duration) {
+			t.Helper()
+			f, err := s.pacer.Create(name, backgroundWrites)
+			must(t, err)
+			began := time.Now()
+			_, err = f.Write(make([]byte, pauseEvery))
+			must(t, errors.Join(err, f.Close()))
+			if took := time.Since(began); took != want {
+				t.Errorf("%s paused for %v, want %v", what, took, want)
+			}
+		}
+		s := mustOpen(t, cfg)
+		wantPause("a new store's compaction", s, "table", pauseDuration)
+		must(t, s.Close())
+
+		s = mustOpen(t, cfg)
+		wantPause("a compaction", s, "table", catchUpPause)
+		wantPause("a flush", s, flushName, pauseDuration)
+		s.pacer.sublevels.Store(unpacedSublevels)
+		wantPause("an overdue compaction", s, "table", 0)
+		s.pacer.sublevels.Store(0)
+		time.Sleep(catchUpPeriod)
+		wantPause("a later compaction", s, "table", pauseDuration)
+	})
+}
+
 func TestClosedStoreCancelsCompactions(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
