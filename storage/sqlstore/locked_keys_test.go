@@ -201,44 +201,66 @@ func TestADeadlineAfterLostRacesIsNotAnOutage(t *testing.T) {
 	}
 }
 
-// The holder could neither renew nor complete while its row was locked. It resends to another server.
+// The holder could neither renew nor complete while its row was locked. The server that gets the next
+// delivery has not seen the lock.
 func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
-	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
-	s, other := open(t, url, clock, matrixGrace, shortLockTimeout), open(t, url, clock, matrixGrace, nil)
-	grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(1)[:3]))
-	check(t, err)
-	takeOver := func(i int) storage.Found {
-		t.Helper()
-		found, err := s.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &grants[i], new(matrixRequest(grants[i].Key, 2)))})
-		check(t, err)
-		return found[0]
-	}
-	wantBusy := func(when string) {
-		t.Helper()
-		for i := range 2 {
-			if found := takeOver(i); !errors.Is(found.Err, storage.ErrBusy) {
-				t.Fatalf("%s: event %d: applied %v, error %v", when, i, found.Applied, found.Err)
+	for name, lock := range map[string]string{
+		"rows": "SELECT FROM claims FOR UPDATE", "table": "LOCK TABLE claims",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
+			s, other := open(t, url, clock, matrixGrace, shortLockTimeout), open(t, url, clock, matrixGrace, nil)
+			const completing, extending, releasing, silent = 0, 1, 2, 3
+			grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(2)[:4]))
+			check(t, err)
+			transition := func(kind claim.TransitionKind, i int) claim.Transition {
+				return claim.Transition{Kind: kind, Key: grants[i].Key, Attempt: grants[i].AttemptID, Fence: grants[i].Fence, Completion: small(), Lease: matrixLease}
 			}
-		}
-	}
-	locker := newSession(t, url)
-	locker.run("BEGIN", "SELECT FROM claims WHERE event_id IN ('e0', 'e1') FOR UPDATE")
-	clock.Advance(matrixLease + time.Second)
-	wantBusy("during the lock")
-	clock.Advance(time.Minute)
-	locker.run("ROLLBACK")
+			takeOver := func(i int) storage.Found {
+				t.Helper()
+				found, err := other.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &grants[i], new(matrixRequest(grants[i].Key, 2)))})
+				check(t, err)
+				return found[0]
+			}
+			wantBusy := func(when string) {
+				t.Helper()
+				for _, i := range []int{completing, extending} {
+					if found := takeOver(i); !errors.Is(found.Err, storage.ErrBusy) {
+						t.Fatalf("%s: event %d: applied %v, error %v", when, i, found.Applied, found.Err)
+					}
+				}
+			}
+			locker := newSession(t, url)
+			locker.run("BEGIN", lock)
+			for range 2 { // the resend must extend the delay
+				clock.Advance(matrixLease - time.Second)
+				found, err := s.Transition(ctx, []claim.Transition{
+					transition(claim.Complete, completing), transition(claim.Extend, extending), transition(claim.Release, releasing),
+				})
+				if check(t, err); !errors.Is(found[completing].Err, storage.ErrBusy) {
+					t.Fatalf("a completion during the lock: %+v", found[completing])
+				}
+			}
+			locker.run("ROLLBACK")
 
-	wantBusy("after the lock")
-	if found := takeOver(2); !found.Applied {
-		t.Errorf("a row that was never locked: %v", found.Err)
-	}
-	clock.Advance(9 * time.Second)
-	wantBusy("at the holder's next resend")
-	done := claim.Transition{Kind: claim.Complete, Key: grants[0].Key, Attempt: grants[0].AttemptID, Fence: grants[0].Fence, Completion: small()}
-	must(ctx, t, other, []claim.Transition{done}, storage.Store.Transition)
-	clock.Advance(2 * time.Second)
-	if completed, silent := takeOver(0), takeOver(1); completed.Record.State != claim.Completed || !silent.Applied {
-		t.Errorf("after the wait: %+v, and with a silent holder: %+v", completed, silent)
+			wantBusy("after the lock")
+			for _, i := range []int{releasing, silent} {
+				if found := takeOver(i); !found.Applied {
+					t.Errorf("event %d, whose holder has no result: %v", i, found.Err)
+				}
+			}
+			clock.Advance(14 * time.Second)
+			wantBusy("at the holder's next resend")
+			must(ctx, t, s, []claim.Transition{transition(claim.Complete, completing)}, storage.Store.Transition)
+			if found := takeOver(completing); found.Err != nil || found.Record.State != claim.Completed {
+				t.Errorf("after the completion: %+v", found)
+			}
+			clock.Advance(2 * time.Second)
+			if found := takeOver(extending); !found.Applied {
+				t.Errorf("after the delay: %+v", found)
+			}
+		})
 	}
 }

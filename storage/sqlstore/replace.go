@@ -37,8 +37,11 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		return nil, err
 	}
 	for i, err := range refusals {
-		if err != nil {
+		switch {
+		case err != nil:
 			results.set(i, storage.Found{Err: err})
+		case delayedByNote(&swaps[i], &results.items[i]):
+			results.set(i, storage.Found{Err: errHolderBlocked})
 		}
 	}
 	s.failIfBehind(results, func(i int) bool { return results.items[i].Applied })
@@ -50,11 +53,8 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 func (s *Store) refusals(swaps []claim.Swap) []error {
 	errs, suspect := make([]error, len(swaps)), s.time.Suspect()
 	for i := range swaps {
-		switch sw := &swaps[i]; {
-		case suspect && storetime.TrustsClock(sw.Kind, sw.From):
+		if suspect && storetime.TrustsClock(swaps[i].Kind, swaps[i].From) {
 			errs[i] = storage.ErrClockSuspect
-		case sw.Kind == claim.TakeOver && sw.From == claim.InProgress && s.locked.defersTakeover(&sw.Key):
-			errs[i] = errTakeoverGrace
 		}
 	}
 	return errs
@@ -90,6 +90,7 @@ func swapOutcomeKnown(sw *claim.Swap, rec *claim.Record) bool {
 type swapArrays struct {
 	fence, version []int64
 	recoverFence   []int64
+	takeoverNote   []string
 	attempt        [][16]byte
 	digests        [][]byte
 	history        [][]byte
@@ -115,6 +116,7 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals [
 		if sw.Request != nil {
 			a.attempt, a.lease = append(a.attempt, sw.Request.Attempt), append(a.lease, sw.Request.Lease)
 			a.recoverFence = append(a.recoverFence, int64(sw.Request.Recover))
+			a.takeoverNote = append(a.takeoverNote, takeoverNote(sw))
 			a.requests.add(sw.Request)
 		}
 	}
@@ -141,7 +143,7 @@ func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 		g.args = append(append(g.args, a.requests.args()...), completed...)
 	case claim.TakeOver:
 		g.sql, g.args = sqlTakeOver, append(append(g.args, a.attempt, a.digests, a.lease), completed...)
-		g.args = append(g.args, a.recoverFence)
+		g.args = append(g.args, a.recoverFence, a.takeoverNote)
 	case claim.Renew:
 		g.sql, g.args = sqlRenew, append(append(g.args, a.attempt, a.lease), completed...)
 	case claim.RecordOwn:

@@ -216,7 +216,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", storageError(readsUnconfirmed, classDisconnected, false, err))
 	}
 	s := &Store{cfg: c, dialect: dialer.dialect, login: &dialer.login, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
-	s.wal.mu.instance, s.locked.now = &instance{}, s.localTime
+	s.wal.mu.instance = &instance{}
 	s.fences.Store(&fenceOffset{})
 	s.wal.heartbeatNote = heartbeatNotes + uuid.NewString()
 	s.wal.mu.xids = make([]int64, c.poolSizes().total())
