@@ -15,7 +15,7 @@ var (
 	ErrBusy = fmt.Errorf("store is busy: %w", ErrUnavailable)
 	// ErrUnknown: the call may or may not have been applied. Resend it with the
 	// same attempt ID.
-	ErrUnknown = errors.New("outcome unknown; resend with the same attempt ID")
+	ErrUnknown = errors.New("outcome unknown; the call may have been applied")
 	// ErrNotDurable: the store holds a record for the key, but cannot confirm
 	// that it has reached the required replicas. It also matches ErrUnknown. The
 	// key may be completed, so the claim must not fail open.

@@ -19,9 +19,9 @@ var (
 	// response was lost. Do not process the event. Nack the message with a delay of
 	// at least [Error.RetryAfter].
 	ErrUnavailable = errors.New("service unavailable; try again later")
-	// ErrOverloaded means that the server is overloaded or the client's queue is
-	// full. Handle it like ErrUnavailable, and reduce the request rate.
-	ErrOverloaded = errors.New("overloaded; reduce the request rate")
+	// ErrOverloaded means that the server is overloaded, the event's record is locked or
+	// the client's queue is full. Handle it like ErrUnavailable, and reduce the request rate.
+	ErrOverloaded = errors.New("overloaded or busy; try again later")
 	// ErrQuotaExceeded means that the tenant exceeded the quota or rate limit named
 	// in [Error.Field]. Handle it like ErrUnavailable. Quotas never block completions.
 	ErrQuotaExceeded = errors.New("tenant quota exceeded; try again later")

@@ -46,7 +46,7 @@ export type ErrorKind =
 
 const advice: Readonly<Record<ErrorKind, string>> = {
   UNAVAILABLE: "service unavailable; try again later",
-  OVERLOADED: "overloaded; reduce the request rate",
+  OVERLOADED: "overloaded or busy; try again later",
   QUOTA_EXCEEDED: "tenant quota exceeded; try again later",
   UNAUTHENTICATED: "the API key is missing, invalid or revoked",
   PERMISSION_DENIED: "permission denied",
