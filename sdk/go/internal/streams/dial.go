@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"strings"
+	"time"
 
 	"github.com/warifu/warifu/api/stream"
 )
@@ -56,7 +57,7 @@ func (d *dialer) dial(ctx context.Context) (*conn, error) {
 	if upgraded && socket != nil && response.Header.Get("Upgrade") == stream.Protocol {
 		features := response.Header.Get(stream.FeaturesHeader)
 		return &conn{
-			socket: socket, body: body, in: bufio.NewReaderSize(body, readBufferBytes),
+			socket: socket, body: body, in: bufio.NewReaderSize(body, readBufferBytes), used: time.Now(),
 			pairs: features == stream.Features || features == stream.FeaturesDirect, balanced: features == stream.Features,
 		}, nil
 	}

@@ -21,6 +21,10 @@ const (
 	// A slower client would not gain enough to pay for the connection.
 	busyCalls  = 32
 	busyWindow = time.Second
+	// A call counts once more for each slowCall that it took, up to callWeightMax times. Otherwise a
+	// saturated server would slow its clients until they stayed on HTTP, which costs it most.
+	slowCall      = 20 * time.Millisecond
+	callWeightMax = 4
 	// idleTimeout is short because idle streams have no health check. If one breaks, the client
 	// finds out only when it sends the next call on it.
 	idleTimeout = time.Second
@@ -60,7 +64,7 @@ type Transport struct {
 		idle      []*conn // the most recently used is last
 		open      int     // streams, idle or not
 		reaper    *time.Timer
-		calls     int // successful calls in the current busyWindow
+		calls     int // weighted successful calls in the current busyWindow
 		nearCalls int
 		wasBusy   bool // the previous window had busyCalls
 		window    time.Time
@@ -123,12 +127,13 @@ func (c *call) Receive(response any) error {
 	if err := c.onStream(response); !errors.Is(err, errNotStarted) {
 		return err
 	}
+	began := time.Now()
 	if err := c.overHTTP(response); err != nil {
 		t.failed()
 		return err
 	}
 	if c.info.ResponseHeader().Get(stream.OfferHeader) == stream.Protocol {
-		t.offered()
+		t.offered(time.Since(began))
 	}
 	return nil
 }
@@ -249,12 +254,13 @@ func (t *Transport) addIdle(c *conn) {
 		t.close(c)
 		return
 	}
-	c.used = time.Now()
+	now := time.Now()
+	t.countCall(now, now.Sub(c.used))
+	c.used = now
 	if t.mu.nearCalls = max(t.mu.nearCalls-1, 0); c.near {
 		t.mu.nearCalls = nearCalls
 	}
 	t.pairs.Store(c.pairs && t.mu.nearCalls > 0)
-	t.countCall(c.used)
 	t.mu.idle = append(t.mu.idle, c)
 	if t.mu.reaper == nil {
 		t.mu.reaper = time.AfterFunc(idleTimeout, t.reap)
@@ -300,11 +306,11 @@ func (t *Transport) failed() {
 
 // offered counts an HTTP call whose response offered an upgrade, and opens a stream if the client
 // is busy. Calls use HTTP only if no stream is free, so the pool grows with concurrency.
-func (t *Transport) offered() {
+func (t *Transport) offered(took time.Duration) {
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.countCall(now)
+	t.countCall(now, took)
 	if (t.mu.wasBusy || t.mu.calls >= busyCalls) && !now.Before(t.mu.redial) {
 		t.startDial()
 	}
@@ -319,12 +325,12 @@ func (t *Transport) startDial() {
 }
 
 // countCall counts a successful call, over HTTP or a stream. The caller holds mu.
-func (t *Transport) countCall(now time.Time) {
+func (t *Transport) countCall(now time.Time, took time.Duration) {
 	if age := now.Sub(t.mu.window); age > busyWindow {
 		t.mu.wasBusy = t.mu.calls >= busyCalls && age < 2*busyWindow
 		t.mu.window, t.mu.calls = now, 0
 	}
-	t.mu.calls++
+	t.mu.calls += int(min(1+took/slowCall, callWeightMax))
 }
 
 func (t *Transport) dial() {

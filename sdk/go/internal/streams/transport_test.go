@@ -25,13 +25,33 @@ func TestCallsOnStreamsCountAsBusy(t *testing.T) {
 			}})
 			defer transport.Close()
 			for range busyCalls {
-				transport.put(new(conn))
+				transport.put(&conn{used: time.Now()})
 				transport.take()
 			}
 			time.Sleep(pause)
-			transport.offered()
+			transport.offered(0)
 			if synctest.Wait(); dialed != want {
 				t.Errorf("after %v: dialed %t, want %t", pause, dialed, want)
+			}
+		})
+	}
+}
+
+func TestSlowCallsOpenAStreamSooner(t *testing.T) {
+	for took, want := range map[time.Duration]int{0: 32, 19 * time.Millisecond: 32, 20 * time.Millisecond: 16, time.Minute: 8} {
+		synctest.Test(t, func(t *testing.T) {
+			transport, calls := upgradingAfter(t, 0), 0
+			var c *conn
+			for ; c == nil && calls < 100; calls++ {
+				transport.offered(took)
+				synctest.Wait()
+				c = transport.take()
+			}
+			if c != nil {
+				c.close()
+			}
+			if calls != want {
+				t.Errorf("a stream opened after %d calls of %v, want %d", calls, took, want)
 			}
 		})
 	}
