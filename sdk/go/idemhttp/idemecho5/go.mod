@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/labstack/echo/v5 v5.4.7
-	github.com/warifu/warifu v0.0.0-20270102193715-f261efde33c3
+	github.com/warifu/warifu v0.0.0-20270102200530-118aed2dac49
 )
 
 require (

@@ -3,7 +3,7 @@ module github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc
 go 1.26.0
 
 require (
-	github.com/warifu/warifu v0.0.0-20270102193715-f261efde33c3
+	github.com/warifu/warifu v0.0.0-20270102200530-118aed2dac49
 	google.golang.org/grpc v1.83.2
 )
 
