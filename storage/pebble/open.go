@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -178,7 +177,8 @@ func (s *Store) openDB(mustExist bool) error {
 	defer cache.Unref()
 	s.pacer.FS = markerFS{s.cfg.FS}
 	if mustExist {
-		s.pacer.catchUpEnd = time.Now().Add(catchUpPeriod)
+		end := s.cfg.Clock().Add(catchUpPeriod)
+		s.pacer.catchingUp = func() bool { return s.cfg.Clock().Before(end) }
 	}
 	opts := &pebble.Options{
 		FS: &s.pacer, Cache: cache, ErrorIfNotExists: mustExist, ReadOnly: s.cfg.readOnly,

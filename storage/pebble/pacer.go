@@ -47,7 +47,7 @@ type pacer struct {
 	cancelling  atomic.Bool  // the engine is opening or closing
 	sublevels   atomic.Int32 // L0 sublevels at the last flush
 	lastFreeze  time.Time    // guarded by Store.mu
-	catchUpEnd  time.Time    // set before the engine opens
+	catchingUp  func() bool  // reports whether catchUpPeriod still lasts; nil for a new store
 }
 
 // onFreeze records that a memtable was closed to writes (frozen), and how many memtables await a
@@ -71,8 +71,8 @@ func (p *pacer) bytesPerPause() int {
 
 // pause returns how long a file's writer sleeps. A flush is never slowed further, because writes
 // can wait for it.
-func (p *pacer) pause(flush bool, now time.Time) time.Duration {
-	if !flush && now.Before(p.catchUpEnd) {
+func (p *pacer) pause(flush bool) time.Duration {
+	if !flush && p.catchingUp != nil && p.catchingUp() {
 		return catchUpPause
 	}
 	return pauseDuration
@@ -111,7 +111,7 @@ type pacedFile struct {
 func (f *pacedFile) Write(b []byte) (int, error) {
 	if f.written += len(b); f.written >= f.pacer.bytesPerPause() {
 		f.written = 0
-		time.Sleep(f.pacer.pause(f.flush, time.Now()))
+		time.Sleep(f.pacer.pause(f.flush))
 	}
 	return f.buf.Write(b)
 }

@@ -90,7 +90,8 @@ func TestPaceRestsAgain(t *testing.T) {
 func TestCompactionsYieldAfterARestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cfg := Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now}
+		clock := storagetest.NewClock(epoch)
+		cfg := Config{FS: vfs.NewMem(), Clock: clock.Now}
 		wantPause := func(what string, s *Store, name string, want time.Duration) {
 			t.Helper()
 			f, err := s.pacer.Create(name, backgroundWrites)
@@ -112,7 +113,7 @@ func TestCompactionsYieldAfterARestart(t *testing.T) {
 		s.pacer.sublevels.Store(unpacedSublevels)
 		wantPause("an overdue compaction", s, "table", 0)
 		s.pacer.sublevels.Store(0)
-		time.Sleep(catchUpPeriod)
+		clock.Advance(catchUpPeriod)
 		wantPause("a later compaction", s, "table", pauseDuration)
 	})
 }
