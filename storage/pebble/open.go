@@ -64,10 +64,11 @@ func (s *Store) open() error {
 	if err != nil {
 		return err
 	}
-	if !exists {
-		if err := s.checkNeverUsed(); err != nil {
-			return err
-		}
+	if exists {
+		end := s.cfg.Clock().Add(catchUpPeriod)
+		s.pacer.catchingUp = func() bool { return s.cfg.Clock().Before(end) }
+	} else if err := s.checkNeverUsed(); err != nil {
+		return err
 	}
 	if err := s.openDB(exists); err != nil {
 		return err
@@ -176,10 +177,6 @@ func (s *Store) openDB(mustExist bool) error {
 	cache := pebble.NewCache(s.cfg.CacheBytes)
 	defer cache.Unref()
 	s.pacer.FS = markerFS{s.cfg.FS}
-	if mustExist {
-		end := s.cfg.Clock().Add(catchUpPeriod)
-		s.pacer.catchingUp = func() bool { return s.cfg.Clock().Before(end) }
-	}
 	opts := &pebble.Options{
 		FS: &s.pacer, Cache: cache, ErrorIfNotExists: mustExist, ReadOnly: s.cfg.readOnly,
 		FormatMajorVersion: formatVersion, DisableWAL: true,
