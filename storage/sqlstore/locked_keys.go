@@ -159,16 +159,19 @@ func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int
 	}
 	key := func(n int) *claim.Key { return b.key(&b.items[indexes[n]]) }
 	k, locked := sortKeys(len(indexes), key), make([]bool, len(indexes))
+	tableLocked := false
+	// A retry would only wait for the table again, and delay the notes of blocked holders.
+	stopAtTableLock := func(err error) bool { tableLocked = sqlState(err) == lockNotAvailable; return tableLocked }
 	err := b.s.exec(ctx, b.pool, readsUnconfirmed, func(*txn) []query {
 		clear(locked)
-		return []query{{sql: sqlLocked, args: k.args(), row: func(r row) error {
+		return []query{{sql: sqlLocked, args: k.args(), tolerate: stopAtTableLock, row: func(r row) error {
 			n, err := k.item(r.int2())
 			locked[n] = err == nil
 			return err
 		}}}
 	})
-	if errors.Is(err, storage.ErrBusy) {
-		return nil // the whole table is locked
+	if tableLocked || errors.Is(err, storage.ErrBusy) {
+		return nil
 	}
 	if err != nil {
 		return indexes // the retry reports the outage

@@ -213,7 +213,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
 			s, other := open(t, url, clock, matrixGrace, shortLockTimeout), open(t, url, clock, matrixGrace, nil)
 			const completing, extending, releasing, silent = 0, 1, 2, 3
-			grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(2)[:4]))
+			grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(1)[:4]))
 			check(t, err)
 			transition := func(kind claim.TransitionKind, i int) claim.Transition {
 				return claim.Transition{Kind: kind, Key: grants[i].Key, Attempt: grants[i].AttemptID, Fence: grants[i].Fence, Completion: small(), Lease: matrixLease}
@@ -234,11 +234,12 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			}
 			locker := newSession(t, url)
 			locker.run("BEGIN", lock)
-			for range 2 { // the resend must extend the delay
+			all := []claim.Transition{
+				transition(claim.Complete, completing), transition(claim.Extend, extending), transition(claim.Release, releasing),
+			}
+			for _, sent := range [][]claim.Transition{all, all[:1]} { // one resend must extend the delay for all
 				clock.Advance(matrixLease - time.Second)
-				found, err := s.Transition(ctx, []claim.Transition{
-					transition(claim.Complete, completing), transition(claim.Extend, extending), transition(claim.Release, releasing),
-				})
+				found, err := s.Transition(ctx, sent)
 				if check(t, err); !errors.Is(found[completing].Err, storage.ErrBusy) {
 					t.Fatalf("a completion during the lock: %+v", found[completing])
 				}
