@@ -168,6 +168,12 @@ func (s *scene) await(what string, done func() bool) {
 // drain waits until every message has settled, while an operator resolves in-doubt events.
 func (s *scene) drain() {
 	s.t.Helper()
+	s.drainUntil(func() bool { return true })
+}
+
+// drainUntil is drain with one more condition.
+func (s *scene) drainUntil(done func() bool) {
+	s.t.Helper()
 	s.await("all messages", func() bool {
 		if last := s.lastWorker(); last.Exited() {
 			s.t.Fatalf("%s: the worker exited with code %d", s.target, last.ExitCode())
@@ -176,7 +182,7 @@ func (s *scene) drain() {
 			s.operator.Warifu = s.warifu
 			check(s.t, s.operator.Resolve(s.t.Context(), func() []string { return s.ledger("effect", "") }))
 		}
-		return len(missing(s.messages, s.ledger("settled", ""))) == 0
+		return len(missing(s.messages, s.ledger("settled", ""))) == 0 && done()
 	})
 }
 
@@ -194,7 +200,10 @@ func (s *scene) stop(w *subprocess.Process) {
 // dead-lettered. It returns the dead letters by outbox ID.
 func (s *scene) verify() map[string]consumer.Message {
 	s.t.Helper()
-	s.drain()
+	// A worker acknowledges a superseded parked copy. That counts as settled, although its successor still waits.
+	s.drainUntil(func() bool {
+		return len(s.ledger("parked", "")) == 0 || len(missing(s.events, s.ledger("effect", ""))) == 0
+	})
 	effects := s.ledger("effect", "")
 	if lost := missing(s.events, effects); len(lost) > 0 || len(effects) != len(s.events) {
 		s.t.Errorf("%s: %d effects of %d events; lost: %v; effects: %v", s.target, len(effects), len(s.events), lost, effects)
