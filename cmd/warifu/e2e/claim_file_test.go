@@ -75,7 +75,9 @@ func resolveFromFile(f *folder, server *process, n int) {
 	run(file, exit.Declined, "to retry: 1", "")
 	run(file, 0, "", fmt.Sprintf("{%d 1 0}", n-1), append(all, "--dry-run")...)
 	run(strings.Join(lines[:101], ""), 0, "", "{99 1 0}", all...) // as if it were interrupted
-	if a := server.call("Claim", claimOf("pay", fmt.Sprintf("%020d", 0), 2)); a.Decision != "DECISION_GRANTED" {
+	retried := claimOf("pay", fmt.Sprintf("%020d", 0), 2)
+	retried["lease"] = "3600s" // on a busy machine, the default would expire and put it in doubt again
+	if a := server.call("Claim", retried); a.Decision != "DECISION_GRANTED" {
 		t.Errorf("the retried event: %+v", a)
 	}
 	run(file, 0, "", fmt.Sprintf("{%d 0 100}", n-100), all...)
