@@ -1,6 +1,7 @@
 package warifu
 
 import (
+	"container/list"
 	"sync"
 	"time"
 
@@ -22,9 +23,10 @@ const (
 type pendingCompletion struct {
 	grant Grant
 	done  preparedCompletion
-	// expires and bytes are zero while Do itself is still sending the completion.
+	// The other fields are zero while Do itself is still sending the completion.
 	expires time.Time
 	bytes   int
+	queued  *list.Element
 }
 
 var pendingCompletions = sync.Pool{New: func() any { return new(pendingCompletion) }}
@@ -54,7 +56,8 @@ type pendingTable struct {
 	mu struct {
 		sync.Mutex
 		entries   map[leases.Key]*pendingCompletion
-		bytes     int // total size of the retained entries
+		queue     list.List // the retained entries, least recently sent first
+		bytes     int       // their total size
 		resending bool
 	}
 }
@@ -87,7 +90,7 @@ func (t *pendingTable) retain(g *Grant, done preparedCompletion) (ok, start bool
 		return false, false
 	}
 	p.done.detach()
-	t.mu.entries[p.key()] = p
+	t.mu.entries[p.key()], p.queued = p, t.mu.queue.PushBack(p)
 	t.mu.bytes += p.bytes
 	start, t.mu.resending = !t.mu.resending, true
 	return true, start
@@ -106,7 +109,10 @@ func (t *pendingTable) vacate(p *pendingCompletion) bool {
 		if old.grant.Fence > p.grant.Fence {
 			return false
 		}
-		t.mu.bytes -= old.bytes
+		if old.retained() {
+			t.mu.queue.Remove(old.queued)
+			t.mu.bytes -= old.bytes
+		}
 		delete(t.mu.entries, p.key())
 	}
 	return true
@@ -125,18 +131,21 @@ func (t *pendingTable) find(e *Event) *pendingCompletion {
 	return &clone
 }
 
-// sample returns up to n retained completions. Map order varies, so one that keeps
-// failing does not block the others. An empty result ends the resend loop.
-func (t *pendingTable) sample(n int) (entries []*pendingCompletion) {
+func (t *pendingTable) retainedCount() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, p := range t.mu.entries {
-		if len(entries) == n {
-			break
-		}
-		if p.retained() {
-			entries = append(entries, p)
-		}
+	return t.mu.queue.Len()
+}
+
+// next returns up to n retained completions and moves them to the back of the queue, so that one
+// that keeps failing does not block the others. An empty result ends the resend loop.
+func (t *pendingTable) next(n int) (entries []*pendingCompletion) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for range min(n, t.mu.queue.Len()) {
+		first := t.mu.queue.Front()
+		t.mu.queue.MoveToBack(first)
+		entries = append(entries, first.Value.(*pendingCompletion))
 	}
 	t.mu.resending = len(entries) > 0
 	return entries

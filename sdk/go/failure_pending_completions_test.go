@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,6 +59,47 @@ func TestPendingCompletionsExpire(t *testing.T) {
 	})
 }
 
+// A server delays takeovers for 15 minutes after a lock blocked a completion, so none may wait that long for its turn.
+func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const events = 300
+		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		locked := itemError(warifuv1.Reason_REASON_OVERLOADED, connect.CodeResourceExhausted, "")
+		locked.Info.RetryAfter = durationOf(time.Minute) // for the longest pause between rounds
+		var calls sync.WaitGroup
+		for i := range events {
+			calls.Go(func() {
+				_, _ = c.Do(t.Context(), event(strconv.Itoa(i)), func(context.Context, Grant) (Completion, error) {
+					time.Sleep(2 * time.Second)
+					return Completion{}, nil
+				})
+			})
+		}
+		time.Sleep(time.Second)
+		sends := map[string]int{}
+		f.mu.Lock()
+		f.item = func(id string) *warifuv1.ItemError { sends[id]++; return locked }
+		f.mu.Unlock()
+		calls.Wait()
+		time.Sleep(time.Minute)
+		for period := range 4 {
+			f.mu.Lock()
+			clear(sends)
+			f.mu.Unlock()
+			time.Sleep(5 * time.Minute)
+			f.mu.Lock()
+			if len(sends) != events || sends["0"] > 2 {
+				t.Errorf("period %d: %d of %d completions were resent, the first %d times", period, len(sends), events, sends["0"])
+			}
+			f.mu.Unlock()
+		}
+		f.mu.Lock()
+		f.item = nil
+		f.mu.Unlock()
+	})
+}
+
 func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	t.Parallel()
 	r := newResender(nil)
@@ -73,7 +115,7 @@ func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	if r.mu.bytes > pendingBytesMax || first.done.Body == nil || last.done.Body != nil || last.done.omittedSHA256 == nil {
 		t.Errorf("%d entries in %d bytes; bodies of %d and %d bytes", n, r.mu.bytes, len(first.done.Body), len(last.done.Body))
 	}
-	for _, p := range r.sample(n) {
+	for _, p := range r.next(n) {
 		r.remove(p)
 	}
 	if r.mu.bytes != 0 {

@@ -25,6 +25,9 @@ const (
 	resendBatch = 256
 	// releaseBatch is smaller than resendBatch, because each release needs its own request.
 	releaseBatch = 16
+	// overloadRounds is the most rounds that a completion waits for its turn under ErrOverloaded. If a
+	// database lock blocks it, the server delays other attempts for only 15 minutes after each send.
+	overloadRounds = 32
 )
 
 // resender delivers pending completions: in the background, before a redelivery of the event is
@@ -104,7 +107,7 @@ func (r *resender) send(ctx context.Context, p *pendingCompletion) *Error {
 }
 
 // resend delivers the queued completions until none is left or ctx is done. During an outage or
-// overload, it sends one per round until the server recovers. While the client is closing, it gives
+// overload, it sends small rounds until the server recovers. While the client is closing, it gives
 // up on errors that need an operator, such as a revoked API key.
 func (r *resender) resend(ctx context.Context, closing bool) *Error {
 	n, batch := resendBatch, resendBatch
@@ -112,7 +115,7 @@ func (r *resender) resend(ctx context.Context, closing bool) *Error {
 		n, batch = 1, releaseBatch
 	}
 	for {
-		entries := r.sample(n)
+		entries := r.next(n)
 		if len(entries) == 0 {
 			return nil
 		}
@@ -121,7 +124,10 @@ func (r *resender) resend(ctx context.Context, closing bool) *Error {
 		if err == nil {
 			continue
 		}
-		if isOutage(err) || errors.Is(err.kind, ErrOverloaded) {
+		switch overloaded := errors.Is(err.kind, ErrOverloaded); {
+		case overloaded && !r.releasing:
+			n = 1 + r.retainedCount()/overloadRounds
+		case overloaded || isOutage(err):
 			n = 1
 		}
 		if closing && !err.indeterminate() || backoff.Sleep(ctx, resendDelay(err)) != nil {
@@ -165,7 +171,7 @@ func (r *resender) close(timeout time.Duration) error {
 		return nil
 	}
 	err := &UnrecordedError{cause: cause}
-	for _, p := range r.sample(math.MaxInt) {
+	for _, p := range r.next(math.MaxInt) {
 		err.Grants = append(err.Grants, p.grant)
 		r.remove(p)
 	}

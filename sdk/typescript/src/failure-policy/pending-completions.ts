@@ -26,6 +26,11 @@ const delayMaxMs = 8000;
 const batchMax = 256;
 /** The maximum number of releases in one round. It is lower because each release needs its own request. */
 const releaseBatchMax = 16;
+/**
+ * The most rounds that a completion waits for its turn under OVERLOADED. If a database lock blocks it, the server delays
+ * other attempts for only 15 minutes after each send.
+ */
+const overloadRounds = 32;
 
 interface Entry {
   readonly grant: ProtectedGrant;
@@ -151,7 +156,8 @@ export class PendingCompletions {
       const [failure] = failures;
       n = limit;
       if (failure === undefined || failures.includes(undefined)) continue;
-      if (failure.isOutage || failure.kind === "OVERLOADED") n = 1;
+      if (failure.isOutage) n = 1;
+      if (failure.kind === "OVERLOADED") n = this.#releasing ? 1 : Math.ceil(this.#entries.size / overloadRounds);
       if (closing && !failure.indeterminate) return failure;
       if (!(await sleep(resendDelayMs(failure), scope.signal, !closing))) return failure;
     }

@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { Breaker } from "../../src/transport/breaker.js";
 import { RetryBudget } from "../../src/retry/retry-budget.js";
 import { CallRunner } from "../../src/retry/retry.js";
@@ -9,6 +9,8 @@ import { PendingCompletions } from "../../src/failure-policy/pending-completions
 import { newTransport } from "../../src/transport/transport.js";
 import { Fake } from "../failopen/fake.js";
 
+const grant = { unprotected: false, consumer: "c", attemptId: "", fence: 1n, attempt: 1, takeover: "NONE", leaseUntilMs: 0, recorded: false } as const;
+
 test("pending completions are bounded in memory: bodies go first", async () => {
   const config = configOf({ transport: new Fake().transport });
   const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
@@ -16,8 +18,35 @@ test("pending completions are bounded in memory: bodies go first", async () => {
   const pending = new PendingCompletions(core, () => Promise.resolve(new Failure("complete", "UNAVAILABLE")));
   const large = await encodeCompletion({ body: new Uint8Array(512 << 10) }, false);
   const small = await encodeCompletion({ metadata: { k: "v".repeat(4000) } }, false);
-  const grant = { unprotected: false, consumer: "c", attemptId: "", fence: 1n, attempt: 1, takeover: "NONE", leaseUntilMs: 0, recorded: false } as const;
   for (let n = 0; n < 9000; n++) await pending.retain({ ...grant, eventId: String(n) }, n <= 64 ? large : small);
   const kept = ["0", "64", "8999"].map((id) => pending.find({ consumer: "c", id })?.prepared.stored);
   expect(kept.map((s) => s && [s.omitted, s.body.length])).toEqual([["NONE", 512 << 10], ["TOO_LARGE", 0], undefined]);
+});
+
+// A server delays takeovers for 15 minutes after a lock blocked a completion, so none may wait that long for its turn.
+test.each([
+  { kind: "OVERLOADED", releasing: false, least: 300, most: 600 },
+  { kind: "OVERLOADED", releasing: true, least: 30, most: 40 },
+  { kind: "UNAVAILABLE", releasing: false, least: 30, most: 40 },
+] as const)("under $kind, five minutes resend $least of 300 entries (releases: $releasing)", async ({ kind, releasing, least, most }) => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const config = configOf({ transport: new Fake().transport });
+  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
+  const failure = new Failure("complete", kind);
+  failure.retryAfterMs = 60_000; // for the longest pause between rounds
+  const sent: string[] = [];
+  const send = (_: unknown, { eventId }: { eventId: string }) => {
+    sent.push(eventId);
+    return Promise.resolve(failure);
+  };
+  const pending = new PendingCompletions(core, send, releasing);
+  const prepared = await encodeCompletion({}, false);
+  for (let n = 0; n < 300; n++) await pending.retain({ ...grant, eventId: String(n) }, prepared);
+  await vi.advanceTimersByTimeAsync(60_000);
+  sent.length = 0;
+  await vi.advanceTimersByTimeAsync(300_000);
+  core.closing.abort();
+  expect(new Set(sent).size).toBeGreaterThanOrEqual(least);
+  expect(sent.length).toBeLessThanOrEqual(most);
 });
