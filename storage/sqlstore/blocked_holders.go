@@ -18,7 +18,7 @@ import (
 // lock ends, a redelivery could overtake the holder's resend and repeat the effect. So a blocked
 // holder leaves a registry note, which the lock does not cover, and take_over.sql respects it.
 //
-// An SDK that meets OVERLOADED resends only one of its completions at a time. A holder's note
+// An SDK that meets OVERLOADED resends its completions in turns, which can take minutes. A holder's note
 // therefore lasts long, but counts only while its tenant's note lives, which any blocked resend renews.
 
 const (
@@ -65,14 +65,17 @@ func (s *Store) noteBlockedHolders(ctx context.Context, notes map[string]time.Du
 		return
 	}
 	defer s.leave()
-	// The items have failed anyway, and each resend writes its note again.
-	_ = s.exec(ctx, s.traffic, writes, func(t *txn) []query {
+	err := s.exec(ctx, s.traffic, writes, func(t *txn) []query {
 		queries := make([]query, len(notes))
 		for i, name := range slices.Sorted(maps.Keys(notes)) { // sorted, so that concurrent writers cannot deadlock
 			queries[i] = query{sql: sqlRegistryNotePut, args: clockArgs(t.bounds, name, []byte{}, notes[name])}
 		}
 		return queries
 	})
+	// The items have failed anyway, and each resend writes its note again.
+	if err != nil && s.startsMinute(&s.noteFailureLogged) {
+		s.cfg.Logger.WarnContext(ctx, "cannot record that a lock blocks completions; their events may run twice under REGRANT", "error", err)
+	}
 }
 
 // takeoverNote returns the holder's note that would delay a swap, or "" if none can.

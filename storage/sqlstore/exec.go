@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -171,9 +172,15 @@ func (s *Store) retryTries(ctx context.Context, p *pool, kind txKind, try func(c
 // warnOfRejection logs at most once a minute. Clients see only an unknown outcome, and keep
 // retrying. The database's message is left out, because it may quote an event ID.
 func (s *Store) warnOfRejection(ctx context.Context, code string) {
-	if minute := s.localTime().Unix() / 60; code != "" && s.rejectionLogged.Swap(minute) != minute {
+	if code != "" && s.startsMinute(&s.rejectionLogged) {
 		s.cfg.Logger.WarnContext(ctx, "the database rejects a statement on claims; its log has the cause", "sqlstate", code)
 	}
+}
+
+// startsMinute reports whether this is the first call with last in the current minute.
+func (s *Store) startsMinute(last *atomic.Int64) bool {
+	minute := s.localTime().Unix() / 60
+	return last.Swap(minute) != minute
 }
 
 // waitToRetry sleeps for the backoff. It returns false if the call times out or ctx is cancelled.

@@ -1,9 +1,11 @@
 package sqlstore_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -261,6 +263,37 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			clock.Advance(2 * time.Second)
 			if found := takeOver(extending); !found.Applied {
 				t.Errorf("after the delay: %+v", found)
+			}
+		})
+	}
+}
+
+// Retries would delay the holder's note, and only a warning tells the operator that it is missing.
+func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
+	t.Parallel()
+	for tables, want := range map[string]int{"claims": 0, "claims, registry_notes": 1} {
+		t.Run(tables, func(t *testing.T) {
+			t.Parallel()
+			url, ctx := cleanSchema(t), t.Context()
+			var log bytes.Buffer
+			s := open(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, func(c *sqlstore.Config) {
+				shortLockTimeout(c)
+				c.Logger, c.Retries = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})), 1
+			})
+			grants, err := recordsOf(s.InsertOrGet(ctx, requestsOf(1)[:1]))
+			check(t, err)
+			g := grants[0]
+			newSession(t, url).run("BEGIN", "LOCK TABLE "+tables)
+			log.Reset()
+			for range 2 {
+				found, err := s.Transition(ctx, []claim.Transition{{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: small()}})
+				if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+					t.Fatalf("a completion during the lock: %+v", found[0])
+				}
+			}
+			warnings, retries := strings.Count(log.String(), "level=WARN"), strings.Count(log.String(), "level=DEBUG")
+			if warnings != want || want == 0 && retries > 0 {
+				t.Errorf("%d warnings and %d retries:\n%s", warnings, retries, &log)
 			}
 		})
 	}

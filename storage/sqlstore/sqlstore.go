@@ -176,8 +176,8 @@ type Store struct {
 	// listLeasesMax is a field so that tests can lower it.
 	listLeasesMax int64
 	tableScans    tableScans
-	// rejectionLogged is the Unix minute of the last warning about a rejected statement.
-	rejectionLogged atomic.Int64
+	// The Unix minutes of the last warnings about a rejected statement and an unwritten holder's note.
+	rejectionLogged, noteFailureLogged atomic.Int64
 
 	loginChecks     sync.WaitGroup
 	stopLoginChecks context.CancelFunc // nil without Config.ReadURL
