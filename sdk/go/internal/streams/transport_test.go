@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/warifu/warifu/api/stream"
 )
 
@@ -52,6 +54,46 @@ func TestSlowCallsOpenAStreamSooner(t *testing.T) {
 			}
 			if calls != want {
 				t.Errorf("a stream opened after %d calls of %v, want %d", calls, took, want)
+			}
+		})
+	}
+}
+
+// slowHTTP is a fallback transport whose calls take the given time and offer an upgrade.
+type slowHTTP struct {
+	*call
+	took time.Duration
+}
+
+func (s slowHTTP) NewClientStream(context.Context, connect.Spec) (connect.ClientStream, error) {
+	return s, nil
+}
+
+func (s slowHTTP) Receive(any) error {
+	time.Sleep(s.took)
+	s.info.ResponseHeader().Set(stream.OfferHeader, stream.Protocol)
+	return nil
+}
+
+func TestTheDurationOfAnHTTPCallCounts(t *testing.T) {
+	for took, wantStream := range map[time.Duration]bool{0: false, 20 * time.Millisecond: true} {
+		synctest.Test(t, func(t *testing.T) {
+			transport := upgradingAfter(t, 0)
+			for range busyCalls / 2 {
+				ctx, _ := connect.NewClientContext(t.Context())
+				c := &call{ctx: ctx, transport: transport}
+				transport.cfg.Fallback = slowHTTP{c, took}
+				if err := c.Receive(nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			synctest.Wait()
+			c := transport.take()
+			if c != nil {
+				c.close()
+			}
+			if (c != nil) != wantStream {
+				t.Errorf("calls of %v: stream %t, want %t", took, c != nil, wantStream)
 			}
 		})
 	}
