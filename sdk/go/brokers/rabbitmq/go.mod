@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/rabbitmq/amqp091-go v1.17.0
-	github.com/warifu/warifu v0.0.0-20270102200530-118aed2dac49
+	github.com/warifu/warifu v0.0.0-20270102234310-2fa27bb00ade
 )
 
 require (
