@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/mitm"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
@@ -125,6 +126,25 @@ func TestAllConnectionsBusy(t *testing.T) {
 	}
 	if err := b.free(); err != nil {
 		t.Errorf("the call that has the connection: %v", err)
+	}
+}
+
+// The pool pings an idle connection. That is no wait for a free one, so AcquireTimeout must not stop a sweep or Open.
+func TestASlowPingDoesNotFailBackgroundWork(t *testing.T) {
+	t.Parallel()
+	const acquire = 500 * time.Millisecond
+	var slowNext atomic.Bool
+	_, url := startProxy(t, cleanSchema(t), sqlstore.Postgres, mitm.Config{Decide: func(mitm.Trip) mitm.Fault {
+		if slowNext.Swap(false) {
+			time.Sleep(2 * acquire)
+		}
+		return mitm.Fault{}
+	}})
+	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.AcquireTimeout, c.ConnectTimeout = acquire, testTimeout })
+	time.Sleep(1100 * time.Millisecond) // pgxpool pings after one idle second
+	slowNext.Store(true)
+	if _, err := s.Sweep(t.Context(), storage.Sweep{Limit: 1}); err != nil || slowNext.Load() {
+		t.Errorf("sweep: %v; the delay was unused: %t", err, slowNext.Load())
 	}
 }
 

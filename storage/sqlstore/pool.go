@@ -21,6 +21,7 @@ type pool struct {
 	acquireTimeout time.Duration
 	connectTimeout time.Duration
 	callTimeout    time.Duration
+	background     bool // no claim waits for this pool's calls
 	// Behind a pooler such as PgBouncer, session settings do not persist, so each transaction
 	// starts with these two statements to apply them.
 	begin, setLocal query
@@ -45,7 +46,7 @@ func newPool(ctx context.Context, c Config, use purpose, r *route) (*pool, error
 	sizes := c.poolSizes()
 	switch use {
 	case poolSweeps:
-		cfg.MaxConns = sizes.sweeps
+		cfg.MaxConns, p.background = sizes.sweeps, true
 		if sizes.sweeps < c.SweepConns || sizes.activity == 0 {
 			p.acquireTimeout = max(c.AcquireTimeout, c.CallTimeout) // under MaxConns, background jobs take turns
 		}
@@ -139,10 +140,11 @@ func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 func (s *Store) SchemaPool() *pgxpool.Pool { return s.sweeps.Pool }
 
 // acquireConn acquires a connection. It waits up to the acquire timeout for a busy connection to
-// become free, or up to the connect timeout for a new one.
+// become free, or up to the connect timeout for a new one. Background work also waits that long for
+// the ping of an idle connection, so that a server can start and sweep on a slow database.
 func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
 	timeout := p.acquireTimeout
-	if st := p.Stat(); st.TotalConns()-st.ConstructingConns() < st.MaxConns() {
+	if st := p.Stat(); st.TotalConns()-st.ConstructingConns() < st.MaxConns() || p.background && st.IdleConns() > 0 {
 		timeout = p.connectTimeout
 	}
 	calls := p.calls.Load()
