@@ -100,6 +100,22 @@ func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 	})
 }
 
+func TestOverloadedReleasesAreResentOneAtATime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		overloaded := rpcError(t, connect.CodeResourceExhausted, &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_OVERLOADED, NotApplied: true})
+		f.fail(func(context.Context, string) error { return overloaded })
+		for i := range 10 * overloadRounds {
+			c.releases.enqueue(&pendingCompletion{grant: Grant{Consumer: "c", EventID: strconv.Itoa(i)}})
+		}
+		time.Sleep(10 * resendInterval)
+		if sent := f.rpcs("Release"); sent < 10 || sent > 20 {
+			t.Errorf("%d releases in 10 to 20 rounds", sent)
+		}
+	})
+}
+
 func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	t.Parallel()
 	r := newResender(nil)
@@ -118,7 +134,7 @@ func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	for _, p := range r.next(n) {
 		r.remove(p)
 	}
-	if r.mu.bytes != 0 {
-		t.Errorf("%d bytes are left", r.mu.bytes)
+	if r.mu.bytes != 0 || r.retainedCount() != 0 {
+		t.Errorf("%d bytes and %d entries are left", r.mu.bytes, r.retainedCount())
 	}
 }
