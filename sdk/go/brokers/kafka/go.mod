@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	github.com/warifu/warifu v0.0.0-20270102234310-2fa27bb00ade
+	github.com/warifu/warifu v0.0.0-20270102235304-46f754458a1d
 )
 
 require (

@@ -6,7 +6,7 @@ require (
 	github.com/aws/aws-sdk-go-v2 v1.48.0
 	github.com/aws/aws-sdk-go-v2/service/sqs v1.53.0
 	github.com/aws/smithy-go v1.28.9
-	github.com/warifu/warifu v0.0.0-20270102234310-2fa27bb00ade
+	github.com/warifu/warifu v0.0.0-20270102235304-46f754458a1d
 )
 
 require (

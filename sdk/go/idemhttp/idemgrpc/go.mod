@@ -3,7 +3,7 @@ module github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc
 go 1.26.0
 
 require (
-	github.com/warifu/warifu v0.0.0-20270102234310-2fa27bb00ade
+	github.com/warifu/warifu v0.0.0-20270102235304-46f754458a1d
 	google.golang.org/grpc v1.83.2
 )
 
