@@ -8,6 +8,7 @@ import (
 	"net/http/cookiejar"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -127,6 +128,49 @@ func TestBalancerNeverResendsACall(t *testing.T) {
 			}
 		}
 	})
+}
+
+// After a rolling restart nginx counts every server as down. It then prefers the one with the fewest
+// connections, even if that one is frozen. A renewal must get through while its lease lasts.
+func TestBalancerLeavesAFrozenServerAfterAllHaveFailed(t *testing.T) {
+	t.Parallel()
+	var frozen, holding atomic.Bool
+	release := make(chan struct{})
+	backend := func(blocks func(body string) bool) string {
+		return fakeBackend(t, &fakeHealth{}, func(_ context.Context, body string) {
+			if body == "crash" {
+				panic(http.ErrAbortHandler)
+			}
+			if blocks(body) {
+				<-release
+			}
+		})
+	}
+	b := startNginx(t, []string{
+		backend(func(string) bool { return frozen.Load() }),
+		backend(func(body string) bool { return body == "stream" && !holding.Swap(true) }),
+	})
+	var stream sync.WaitGroup
+	defer stream.Wait()
+	defer close(release)
+	url := b.tlsURL + claimServicePath
+	for range 2 {
+		exchange(t, b.tlsClient, url+"Claim", "crash")
+	}
+	stream.Go(func() {
+		for try := 0; try < 10 && !holding.Load(); try++ {
+			exchange(t, b.tlsClient, url+"Claim", "stream")
+		}
+	})
+	poll.Eventually(t, "the healthy server has a long call", holding.Load)
+	frozen.Store(true)
+	const tries = 5 // of 4 s each, in the 20 s that a default lease has left at its first renewal
+	for range tries {
+		if status, _ := exchange(t, b.tlsClient, url+"Extend", "{}"); status == http.StatusOK {
+			return
+		}
+	}
+	t.Errorf("%d calls in a row went to the frozen server", tries)
 }
 
 func TestBalancerEndsAnAbandonedWait(t *testing.T) {
