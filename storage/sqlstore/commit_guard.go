@@ -65,11 +65,11 @@ type txn struct {
 // are durable. So is the data read, unless kind is readsUnconfirmed, which skips sqlGuard's wait
 // for the standbys.
 func (t *txn) run(ctx context.Context, kind txKind, queries ...query) error {
-	switch {
-	case behindPooler(t.conn.Conn()):
-		queries = slices.Concat([]query{t.pool.begin, t.pool.setLocal}, queries, []query{t.guard(kind), {sql: sqlCommit}})
-	case t.s.dialect == Postgres:
+	if t.s.dialect == Postgres {
 		queries = append(slices.Clip(queries), t.guard(kind))
+	}
+	if behindPooler(t.conn.Conn()) {
+		return t.finish(ctx, t.sendPooled(ctx, queries))
 	}
 	return t.finish(ctx, t.s.send(ctx, t.conn, queries))
 }

@@ -87,10 +87,16 @@ func (s *Store) send(ctx context.Context, to sender, queries []query) error {
 	registerArrayCodecs(to.Conn().TypeMap())
 	b := &pgx.Batch{}
 	for _, q := range queries {
-		b.Queue(s.fences.Load().apply(q.sql.of(s.dialect)), q.args...).Query(func(rows pgx.Rows) error { return readRows(rows, q) })
+		b.Queue(s.textOf(q), q.args...).Query(func(rows pgx.Rows) error { return readRows(rows, q) })
 	}
-	return to.SendBatch(ctx, b).Close()
+	err := to.SendBatch(ctx, b).Close()
+	if behindPooler(to.Conn()) {
+		noteDescribed(to.Conn(), b, err)
+	}
+	return err
 }
+
+func (s *Store) textOf(q query) string { return s.fences.Load().apply(q.sql.of(s.dialect)) }
 
 func readRows(rows pgx.Rows, q query) error {
 	for first := true; rows.Next(); first = false {
