@@ -59,14 +59,14 @@ func TestPendingCompletionsExpire(t *testing.T) {
 	})
 }
 
-// A server delays takeovers for 15 minutes after a lock blocked a completion, so none may wait that long for its turn.
+// A server delays takeovers for one minute after a lock blocked a completion, so none may wait that long for its turn.
 func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const events = 300
 		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
 		locked := itemError(warifuv1.Reason_REASON_OVERLOADED, connect.CodeResourceExhausted, "")
-		locked.Info.RetryAfter = durationOf(time.Minute) // for the longest pause between rounds
+		locked.Info.RetryAfter = durationOf(200 * time.Millisecond)
 		var calls sync.WaitGroup
 		for i := range events {
 			calls.Go(func() {
@@ -87,9 +87,9 @@ func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 			f.mu.Lock()
 			clear(sends)
 			f.mu.Unlock()
-			time.Sleep(5 * time.Minute)
+			time.Sleep(10 * time.Second)
 			f.mu.Lock()
-			if len(sends) != events || sends["0"] > 2 {
+			if len(sends) != events || sends["0"] > 3 {
 				t.Errorf("period %d: %d of %d completions were resent, the first %d times", period, len(sends), events, sends["0"])
 			}
 			f.mu.Unlock()
@@ -106,7 +106,7 @@ func TestOverloadedReleasesAreResentOneAtATime(t *testing.T) {
 		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
 		overloaded := rpcError(t, connect.CodeResourceExhausted, &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_OVERLOADED, NotApplied: true})
 		f.fail(func(context.Context, string) error { return overloaded })
-		for i := range 10 * overloadRounds {
+		for i := range 100 {
 			c.releases.enqueue(&pendingCompletion{grant: Grant{Consumer: "c", EventID: strconv.Itoa(i)}})
 		}
 		time.Sleep(10 * resendInterval)

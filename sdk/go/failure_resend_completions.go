@@ -26,8 +26,8 @@ const (
 	// releaseBatch is smaller than resendBatch, because each release needs its own request.
 	releaseBatch = 16
 	// overloadRounds is the most rounds that a completion waits for its turn under ErrOverloaded. If a
-	// database lock blocks it, the server delays other attempts for only 15 minutes after each send.
-	overloadRounds = 32
+	// database lock blocks it, the server delays other attempts for only one minute after each send.
+	overloadRounds = 8
 )
 
 // resender delivers pending completions: in the background, before a redelivery of the event is

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -17,16 +16,12 @@ import (
 // A lock can outlast the lease of a live holder, who can then neither renew nor complete. When the
 // lock ends, a redelivery could overtake the holder's resend and repeat the effect. So a blocked
 // holder leaves a registry note, which the lock does not cover, and take_over.sql respects it.
-//
-// An SDK that meets OVERLOADED resends its completions in turns, which can take minutes. A holder's note
-// therefore lasts long, but counts only while its tenant's note lives, which any blocked resend renews.
 
 const (
 	blockedHolderNotes = "store/blocked/"
-	// blockedTenantTTL outlasts a failed call and the longest pause between an SDK's resends.
-	blockedTenantTTL = 15 * time.Second
-	// blockedHolderTTL bounds the wait for a dead holder, if other locks keep renewing the tenant's note.
-	blockedHolderTTL = 15 * time.Minute
+	// blockedHolderTTL covers the wait for a completion's turn in an SDK's resends, plus a default
+	// lease in which to get past a failed server. It is also how long a dead holder's event waits.
+	blockedHolderTTL = time.Minute
 )
 
 var errHolderBlocked = fmt.Errorf("%w: the record was locked, so its holder gets time to report", storage.ErrBusy)
@@ -38,37 +33,28 @@ func blockedHolderNote(k *claim.Key, fence claim.Fence) string {
 	return fmt.Sprintf("%s%x", blockedHolderNotes, sum[:16])
 }
 
-func blockedTenantNote(k *claim.Key) string {
-	return fmt.Sprintf("%stenant/%d", blockedHolderNotes, k.Tenant)
-}
-
-// blockedHolders returns the notes, with their lifetimes, for the completions and extensions that a
-// lock blocked.
-func blockedHolders(ts []claim.Transition, found []storage.Found) (notes map[string]time.Duration) {
+// blockedHolders returns the notes for the completions and extensions that a lock blocked.
+func blockedHolders(ts []claim.Transition, found []storage.Found) (notes []string) {
 	for i := range found {
-		t := &ts[i]
-		if !errors.Is(found[i].Err, errLocked) || t.Kind != claim.Complete && t.Kind != claim.Extend {
-			continue
+		if t := &ts[i]; errors.Is(found[i].Err, errLocked) && (t.Kind == claim.Complete || t.Kind == claim.Extend) {
+			notes = append(notes, blockedHolderNote(&t.Key, t.Fence))
 		}
-		if notes == nil {
-			notes = map[string]time.Duration{}
-		}
-		notes[blockedHolderNote(&t.Key, t.Fence)], notes[blockedTenantNote(&t.Key)] = blockedHolderTTL, blockedTenantTTL
 	}
+	slices.Sort(notes) // so that concurrent writers cannot deadlock
 	return notes
 }
 
 // noteBlockedHolders skips a lockwait.Brief call, because other tenants wait for it. Its caller
 // repeats the blocked items.
-func (s *Store) noteBlockedHolders(ctx context.Context, notes map[string]time.Duration) {
+func (s *Store) noteBlockedHolders(ctx context.Context, notes []string) {
 	if len(notes) == 0 || lockwait.IsBrief(ctx) || s.enter(ctx) != nil {
 		return
 	}
 	defer s.leave()
 	err := s.exec(ctx, s.traffic, writes, func(t *txn) []query {
 		queries := make([]query, len(notes))
-		for i, name := range slices.Sorted(maps.Keys(notes)) { // sorted, so that concurrent writers cannot deadlock
-			queries[i] = query{sql: sqlRegistryNotePut, args: clockArgs(t.bounds, name, []byte{}, notes[name])}
+		for i, name := range notes {
+			queries[i] = query{sql: sqlRegistryNotePut, args: clockArgs(t.bounds, name, []byte{}, blockedHolderTTL)}
 		}
 		return queries
 	})

@@ -20,6 +20,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
+	"github.com/warifu/warifu/storage/sqlstore/pgtest"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -203,19 +205,37 @@ func TestADeadlineAfterLostRacesIsNotAnOutage(t *testing.T) {
 	}
 }
 
+// directAndPooled returns a database's URL twice. The second goes through PgBouncer if pooled is set.
+func directAndPooled(t *testing.T, pooled bool) (direct, second string) {
+	t.Helper()
+	if !pooled {
+		direct = cleanSchema(t)
+		return direct, direct
+	}
+	server := testdb.Private(t, pgtest.Config{})
+	check(t, migrated(t.Context(), server.URL()))
+	return server.URL(), newPooler(t, server).URL(server.URL())
+}
+
 // The holder could neither renew nor complete while its row was locked. The server that gets the next
 // delivery has not seen the lock.
 func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
-	for name, lock := range map[string]string{
-		"rows": "SELECT FROM claims FOR UPDATE", "table": "LOCK TABLE claims",
+	for name, tc := range map[string]struct {
+		lock   string
+		pooled bool
+	}{
+		"rows": {lock: "SELECT FROM claims FOR UPDATE"}, "table": {lock: "LOCK TABLE claims"},
+		"table behind PgBouncer": {lock: "LOCK TABLE claims", pooled: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
-			s, other := open(t, url, clock, matrixGrace, shortLockTimeout), open(t, url, clock, matrixGrace, nil)
-			const completing, extending, releasing, silent = 0, 1, 2, 3
-			grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(1)[:4]))
+			url, holderURL := directAndPooled(t, tc.pooled)
+			ctx, clock := t.Context(), storagetest.NewClock(storagetest.Start)
+			s := open(t, holderURL, clock, matrixGrace, func(c *sqlstore.Config) { shortLockTimeout(c); c.Conns = 1 })
+			other := open(t, url, clock, matrixGrace, nil)
+			const completing, extending, releasing, silent, dead, earlier = 0, 1, 2, 3, 4, 5
+			grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(1)[:6]))
 			check(t, err)
 			transition := func(kind claim.TransitionKind, i int) claim.Transition {
 				return claim.Transition{Kind: kind, Key: grants[i].Key, Attempt: grants[i].AttemptID, Fence: grants[i].Fence, Completion: small(), Lease: matrixLease}
@@ -226,43 +246,49 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 				check(t, err)
 				return found[0]
 			}
-			wantBusy := func(when string) {
+			wantBusy := func(when string, events ...int) {
 				t.Helper()
-				for _, i := range []int{completing, extending} {
+				for _, i := range events {
 					if found := takeOver(i); !errors.Is(found.Err, storage.ErrBusy) {
 						t.Fatalf("%s: event %d: applied %v, error %v", when, i, found.Applied, found.Err)
 					}
 				}
 			}
-			locker := newSession(t, url)
-			locker.run("BEGIN", lock)
-			all := []claim.Transition{
-				transition(claim.Complete, completing), transition(claim.Extend, extending), transition(claim.Release, releasing),
-			}
-			for _, sent := range [][]claim.Transition{all, all[:1]} { // one resend must extend the delay for all
-				clock.Advance(matrixLease - time.Second)
+			blocked := func(after time.Duration, sent ...claim.Transition) {
+				t.Helper()
+				clock.Advance(after)
 				found, err := s.Transition(ctx, sent)
-				if check(t, err); !errors.Is(found[completing].Err, storage.ErrBusy) {
-					t.Fatalf("a completion during the lock: %+v", found[completing])
+				if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+					t.Fatalf("a call during the lock: %+v", found[0])
 				}
 			}
+			// The connection has used one statement before the lock, and a failure makes pgx forget it.
+			must(ctx, t, s, []claim.Transition{transition(claim.Extend, earlier)}, storage.Store.Transition)
+			locker := newSession(t, url)
+			locker.run("BEGIN", tc.lock)
+			blocked(0, transition(claim.Extend, earlier))
+			blocked(0, transition(claim.Extend, earlier))
+			blocked(time.Second, transition(claim.Complete, dead), transition(claim.Complete, completing))
+			blocked(28*time.Second, transition(claim.Extend, extending))
+			blocked(33*time.Second, transition(claim.Complete, completing), transition(claim.Release, releasing))
 			locker.run("ROLLBACK")
 
-			wantBusy("after the lock")
-			for _, i := range []int{releasing, silent} {
+			wantBusy("after the lock", completing, extending)
+			for _, i := range []int{releasing, silent, dead} {
 				if found := takeOver(i); !found.Applied {
-					t.Errorf("event %d, whose holder has no result: %v", i, found.Err)
+					t.Errorf("event %d, whose holder has no result or stopped resending: %v", i, found.Err)
 				}
 			}
-			clock.Advance(14 * time.Second)
-			wantBusy("at the holder's next resend")
+			clock.Advance(26 * time.Second)
+			wantBusy("59 s after the extension", extending)
+			clock.Advance(2 * time.Second)
+			if found := takeOver(extending); !found.Applied {
+				t.Errorf("61 s after the extension: %+v", found)
+			}
+			wantBusy("28 s after the resend", completing)
 			must(ctx, t, s, []claim.Transition{transition(claim.Complete, completing)}, storage.Store.Transition)
 			if found := takeOver(completing); found.Err != nil || found.Record.State != claim.Completed {
 				t.Errorf("after the completion: %+v", found)
-			}
-			clock.Advance(2 * time.Second)
-			if found := takeOver(extending); !found.Applied {
-				t.Errorf("after the delay: %+v", found)
 			}
 		})
 	}

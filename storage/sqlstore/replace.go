@@ -91,7 +91,6 @@ type swapArrays struct {
 	fence, version []int64
 	recoverFence   []int64
 	takeoverNote   []string
-	tenantNote     []string
 	attempt        [][16]byte
 	digests        [][]byte
 	history        [][]byte
@@ -117,7 +116,7 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals [
 		if sw.Request != nil {
 			a.attempt, a.lease = append(a.attempt, sw.Request.Attempt), append(a.lease, sw.Request.Lease)
 			a.recoverFence = append(a.recoverFence, int64(sw.Request.Recover))
-			a.takeoverNote, a.tenantNote = append(a.takeoverNote, takeoverNote(sw)), append(a.tenantNote, blockedTenantNote(&sw.Key))
+			a.takeoverNote = append(a.takeoverNote, takeoverNote(sw))
 			a.requests.add(sw.Request)
 		}
 	}
@@ -144,7 +143,7 @@ func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 		g.args = append(append(g.args, a.requests.args()...), completed...)
 	case claim.TakeOver:
 		g.sql, g.args = sqlTakeOver, append(append(g.args, a.attempt, a.digests, a.lease), completed...)
-		g.args = append(g.args, a.recoverFence, a.takeoverNote, a.tenantNote)
+		g.args = append(g.args, a.recoverFence, a.takeoverNote)
 	case claim.Renew:
 		g.sql, g.args = sqlRenew, append(append(g.args, a.attempt, a.lease), completed...)
 	case claim.RecordOwn:

@@ -1,6 +1,6 @@
 -- Grants the next attempt after a release or lease expiry, or recovers an event in doubt. Keeps the
 -- policy, the first claim's time and the event time. Takeover 5 is an abandoned attempt that followed
--- an expired lease, and passes that cause on. Two live notes mean that a lock blocked the holder.
+-- an expired lease, and passes that cause on. A live note means that a lock blocked the holder.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END,
@@ -15,16 +15,15 @@ FROM
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,
   unnest(
     $3::INT2[], $4::INT2[], $5::INT8[], $6::TEXT[], $7::TEXT[],
-    $8::INT8[], $9::INT8[], $10::UUID[], $11::BYTEA[], $12::INTERVAL[], $13::INT2[], $14::INT2[], $15::TEXT[], $16::BYTEA[], $17::BYTEA[], $18::BYTEA[], $19::INT8[], $20::INT8[], $21::TEXT[], $22::TEXT[], $23::BYTEA[]
+    $8::INT8[], $9::INT8[], $10::UUID[], $11::BYTEA[], $12::INTERVAL[], $13::INT2[], $14::INT2[], $15::TEXT[], $16::BYTEA[], $17::BYTEA[], $18::BYTEA[], $19::INT8[], $20::INT8[], $21::TEXT[], $22::BYTEA[]
   ) AS i (
     n, shard, tenant_id, consumer, event_id,
-    fence, version, attempt_id, digests, lease, outcome, omitted, content_type, metadata, result_sum, result, aside_bytes, recover_fence, holder_note, tenant_note, history
+    fence, version, attempt_id, digests, lease, outcome, omitted, content_type, metadata, result_sum, result, aside_bytes, recover_fence, holder_note, history
   )
 WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id
   AND c.fence = i.fence AND c.version = i.version
   AND (c.state = 2 OR (c.state = 1 AND c.lease_until <= t.at AND NOT c.hold AND (c.attempts_max = 0 OR c.attempt < c.attempts_max))
     OR (i.recover_fence = c.fence AND (c.state = 3 OR (c.state = 1 AND c.lease_until <= t.at AND c.hold))
       AND (i.outcome <> 0 OR c.attempts_max = 0 OR c.attempt < c.attempts_max)))
-  AND NOT EXISTS (SELECT 1 FROM registry_notes AS h JOIN registry_notes AS b ON b.until_at > t.at
-    WHERE h.name = i.holder_note AND h.until_at > t.at AND b.name = i.tenant_note)
+  AND NOT EXISTS (SELECT 1 FROM registry_notes AS h WHERE h.name = i.holder_note AND h.until_at > t.at)
 RETURNING i.n

@@ -28,9 +28,9 @@ const batchMax = 256;
 const releaseBatchMax = 16;
 /**
  * The most rounds that a completion waits for its turn under OVERLOADED. If a database lock blocks it, the server delays
- * other attempts for only 15 minutes after each send.
+ * other attempts for only one minute after each send.
  */
-const overloadRounds = 32;
+const overloadRounds = 8;
 
 interface Entry {
   readonly grant: ProtectedGrant;

@@ -23,18 +23,18 @@ test("pending completions are bounded in memory: bodies go first", async () => {
   expect(kept.map((s) => s && [s.omitted, s.body.length])).toEqual([["NONE", 512 << 10], ["TOO_LARGE", 0], undefined]);
 });
 
-// A server delays takeovers for 15 minutes after a lock blocked a completion, so none may wait that long for its turn.
+// A server delays takeovers for one minute after a lock blocked a completion, so none may wait that long for its turn.
 test.each([
-  { kind: "OVERLOADED", releasing: false, least: 300, most: 600 },
-  { kind: "OVERLOADED", releasing: true, least: 30, most: 40 },
-  { kind: "UNAVAILABLE", releasing: false, least: 30, most: 40 },
-] as const)("under $kind, five minutes resend $least of 300 entries (releases: $releasing)", async ({ kind, releasing, least, most }) => {
+  { kind: "OVERLOADED", releasing: false, least: 300, most: 800 },
+  { kind: "OVERLOADED", releasing: true, least: 10, most: 20 },
+  { kind: "UNAVAILABLE", releasing: false, least: 10, most: 20 },
+] as const)("under $kind, ten seconds resend $least of 300 entries (releases: $releasing)", async ({ kind, releasing, least, most }) => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const config = configOf({ transport: new Fake().transport });
   const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
   const failure = new Failure("complete", kind);
-  failure.retryAfterMs = 60_000; // for the longest pause between rounds
+  failure.retryAfterMs = 200;
   const sent: string[] = [];
   const send = (_: unknown, { eventId }: { eventId: string }) => {
     sent.push(eventId);
@@ -45,7 +45,7 @@ test.each([
   for (let n = 0; n < 300; n++) await pending.retain({ ...grant, eventId: String(n) }, prepared);
   await vi.advanceTimersByTimeAsync(60_000);
   sent.length = 0;
-  await vi.advanceTimersByTimeAsync(300_000);
+  await vi.advanceTimersByTimeAsync(10_000);
   core.closing.abort();
   expect(new Set(sent).size).toBeGreaterThanOrEqual(least);
   expect(sent.length).toBeLessThanOrEqual(most);
