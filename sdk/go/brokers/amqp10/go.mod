@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/Azure/go-amqp v1.7.0
 	github.com/google/uuid v1.6.0
-	github.com/warifu/warifu v0.0.0-20270102235304-46f754458a1d
+	github.com/warifu/warifu v0.0.0-20270103003034-38482f11427f
 )
 
 require (

@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/warifu/warifu v0.0.0-20270102235304-46f754458a1d
+	github.com/warifu/warifu v0.0.0-20270103003034-38482f11427f
 )
 
 require (

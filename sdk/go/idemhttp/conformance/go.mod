@@ -9,7 +9,7 @@ require (
 	github.com/gwatts/gin-adapter v1.0.0
 	github.com/labstack/echo/v4 v4.16.6
 	github.com/labstack/echo/v5 v5.4.7
-	github.com/warifu/warifu v0.0.0-20270102235304-46f754458a1d
+	github.com/warifu/warifu v0.0.0-20270103003034-38482f11427f
 	github.com/warifu/warifu/sdk/go/idemhttp/idemecho v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 v0.0.0-00010101000000-000000000000
 	github.com/warifu/warifu/sdk/go/idemhttp/idemgin v0.0.0-00010101000000-000000000000
