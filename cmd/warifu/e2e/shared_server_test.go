@@ -57,7 +57,12 @@ func tenantFolder(t *testing.T) (*folder, *process) {
 	tenant := fmt.Sprint("tenant-", shared.tenants.Add(1))
 	f.warifu("tenants", "create", tenant, "--reason", "test").Want(t, exit.OK, "", "")
 	var key struct{ Secret string }
-	f.warifu("keys", "create", "--tenant", tenant, "--scope", "claim,read,resolve", "--reason", "test", "-o", "json").Decode(t, &key)
+	create := []string{"keys", "create", "--tenant", tenant, "--scope", "claim,read,resolve", "--reason", "test", "-o", "json"}
+	created := f.warifu(create...)
+	if created.Code == exit.Precondition { // a disk stall outlasted the call, and its resend cannot return the secret
+		created = f.warifu(create...)
+	}
+	created.Decode(t, &key)
 	f.setenv("WARIFU_API_KEY_FILE=" + f.write("tenant.key", key.Secret))
 	return f, &process{t: t, url: shared.server.URL, key: key.Secret}
 }
