@@ -66,7 +66,7 @@ func (s *Store) noteBlockedHolders(ctx context.Context, notes []string) {
 
 // takeoverNote returns the holder's note that would delay a swap, or "" if none can.
 func takeoverNote(sw *claim.Swap) string {
-	if sw.Kind != claim.TakeOver || sw.From != claim.InProgress {
+	if sw.Kind != claim.TakeOver || sw.From != claim.InProgress && sw.From != claim.InDoubt {
 		return ""
 	}
 	return blockedHolderNote(&sw.Key, sw.Fence)

@@ -324,3 +324,28 @@ func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 		})
 	}
 }
+
+func TestRecoveryAfterALockWaitsForTheHolder(t *testing.T) {
+	t.Parallel()
+	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
+	s := open(t, url, clock, matrixGrace, shortLockTimeout)
+	request := requestsOf(1)[0]
+	request.Policy.Hold = true
+	grant := mustFind(t, s.InsertOrGet, []claim.Request{request})[0].Record
+	locker := newSession(t, url)
+	locker.run("BEGIN", "SELECT FROM claims FOR UPDATE")
+	_, err := s.Transition(ctx, []claim.Transition{{Kind: claim.Extend, Key: grant.Key, Attempt: grant.AttemptID, Fence: grant.Fence, Lease: matrixLease}})
+	check(t, err)
+	locker.run("ROLLBACK")
+	clock.Advance(matrixLease)
+	inDoubt := mustFind(t, s.Replace, []claim.Swap{claim.NewSwap(claim.PutInDoubt, &grant, nil)})[0].Record
+	recovery := matrixRequest(grant.Key, 2)
+	recovery.Recover = grant.Fence
+	for _, wantErr := range []error{storage.ErrBusy, nil} {
+		found, err := s.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &inDoubt, &recovery)})
+		if check(t, err); !errors.Is(found[0].Err, wantErr) || found[0].Applied != (wantErr == nil) {
+			t.Fatalf("applied %v with error %v, want %v", found[0].Applied, found[0].Err, wantErr)
+		}
+		clock.Advance(31 * time.Second)
+	}
+}
