@@ -37,8 +37,6 @@ var sqlGuard = sqlText{postgres: `SELECT
   x.id, CASE WHEN x.id IS NOT NULL THEN (` + callInsertLSN + ` - '0/0')::INT8 END, now()
 FROM (SELECT ` + callTransactionID + `::TEXT::INT8 AS id OFFSET 0) AS x`}
 
-var sqlCommit = sqlText{postgres: "COMMIT"}
-
 var errNotReplicated = errors.New("the commit did not reach the synchronous standbys")
 
 // noteMissedReplication flags a connection whose commit stopped waiting for the standbys.

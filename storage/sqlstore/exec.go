@@ -89,11 +89,7 @@ func (s *Store) send(ctx context.Context, to sender, queries []query) error {
 	for _, q := range queries {
 		b.Queue(s.textOf(q), q.args...).Query(func(rows pgx.Rows) error { return readRows(rows, q) })
 	}
-	err := to.SendBatch(ctx, b).Close()
-	if behindPooler(to.Conn()) {
-		noteDescribed(to.Conn(), b, err)
-	}
-	return err
+	return to.SendBatch(ctx, b).Close()
 }
 
 func (s *Store) textOf(q query) string { return s.fences.Load().apply(q.sql.of(s.dialect)) }

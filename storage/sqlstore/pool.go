@@ -24,8 +24,8 @@ type pool struct {
 	background     bool // no claim waits for this pool's calls
 	// Behind a pooler such as PgBouncer, session settings do not persist, so each transaction
 	// starts with these two statements to apply them.
-	begin, setLocal query
-	calls           atomic.Int32 // number of calls that hold a connection
+	setIsolation, setLocal query
+	calls                  atomic.Int32 // number of calls that hold a connection
 	// unresponsive is set while the latest call lost its connection or timed out.
 	// A full pool then indicates an outage and not load.
 	unresponsive atomic.Bool
@@ -42,7 +42,7 @@ func newPool(ctx context.Context, c Config, use purpose, r *route) (*pool, error
 	if mode != pgx.QueryExecModeCacheStatement && mode != pgx.QueryExecModeCacheDescribe {
 		return nil, fmt.Errorf("sqlstore: %w: default_query_exec_mode must be cache_statement or cache_describe", ErrMismatch)
 	}
-	p := &pool{dialer: dialer, acquireTimeout: c.AcquireTimeout, connectTimeout: c.ConnectTimeout, callTimeout: c.timeout(use), begin: dialer.begin(), setLocal: dialer.setLocal()}
+	p := &pool{dialer: dialer, acquireTimeout: c.AcquireTimeout, connectTimeout: c.ConnectTimeout, callTimeout: c.timeout(use), setIsolation: dialer.setIsolation(), setLocal: dialer.setLocal()}
 	sizes := c.poolSizes()
 	switch use {
 	case poolSweeps:

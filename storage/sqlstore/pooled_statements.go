@@ -1,46 +1,99 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Behind a pooler, lock_timeout applies only inside a transaction that has set it. But pgx describes
-// a statement that it has not cached before it sends any of the batch, and that step waits for table
-// locks. pgx does not expose its cache, so each pooled connection keeps its own list.
+// Behind a pooler, settings last for one transaction, and no transaction may outlast its round
+// trip: a frozen server would keep the pooler's connection from the others. A pgx batch cannot do
+// both, because it describes new statements before it sends the settings, and that step waits for
+// table locks. So this file describes statements itself, and sends them in a pipeline.
 
-// describedKey names that list in a connection's CustomData.
-const describedKey = "warifu.described"
+// descriptionsKey names a connection's descriptions in its CustomData.
+const descriptionsKey = "warifu.descriptions"
 
-func describedOn(conn *pgx.Conn) map[string]bool {
-	data := conn.PgConn().CustomData()
-	described, ok := data[describedKey].(map[string]bool)
-	if !ok {
-		described = map[string]bool{}
-		data[describedKey] = described
-	}
-	return described
-}
+// descriptions are keyed by SQL text.
+type descriptions map[string]*pgconn.StatementDescription
 
-// noteDescribed follows pgx, which caches a batch's statements unless the batch fails.
-func noteDescribed(conn *pgx.Conn, b *pgx.Batch, err error) {
-	described := describedOn(conn)
-	for _, q := range b.QueuedQueries {
-		described[q.SQL] = err == nil
-	}
-}
-
-// sendPooled sends the queries in a transaction with the store's settings. If one of them must be
-// described, the transaction starts in a round trip of its own.
+// sendPooled is Store.send for a connection behind a pooler. It applies the session's settings.
 func (t *txn) sendPooled(ctx context.Context, queries []query) error {
-	start, described := []query{t.pool.begin, t.pool.setLocal}, describedOn(t.conn.Conn())
-	if slices.ContainsFunc(queries, func(q query) bool { return !described[t.s.textOf(q)] }) {
-		if err := t.s.send(ctx, t.conn, start); err != nil {
-			return err
-		}
-		start = nil
+	conn := t.conn.Conn()
+	registerArrayCodecs(conn.TypeMap())
+	queries = slices.Concat([]query{t.pool.setIsolation, t.pool.setLocal}, queries)
+	texts := make([]string, len(queries))
+	for i, q := range queries {
+		texts[i] = t.s.textOf(q)
 	}
-	return t.s.send(ctx, t.conn, slices.Concat(start, queries, []query{{sql: sqlCommit}}))
+	described, err := t.describe(ctx, texts)
+	if err != nil {
+		return notSentError{err}
+	}
+	pipeline := conn.PgConn().StartPipeline(ctx)
+	var args pgx.ExtendedQueryBuilder
+	for i, q := range queries {
+		d := described[texts[i]]
+		if err := args.Build(conn.TypeMap(), d, q.args); err != nil {
+			return cmp.Or(err, pipeline.Close())
+		}
+		pipeline.SendQueryParams(texts[i], args.ParamValues, d.ParamOIDs, args.ParamFormats, args.ResultFormats)
+	}
+	err = pipeline.Sync()
+	for i := 0; i < len(queries) && err == nil; i++ {
+		if err = readResult(pipeline, queries[i]); err == nil && t.s.cfg.Coverage != nil {
+			t.s.cfg.Coverage.ran.Store(texts[i], true) // pgx's tracer does not see a pipeline
+		}
+	}
+	return cmp.Or(err, pipeline.Close()) // Close reports a failed commit
+}
+
+// describe returns the connection's descriptions, after adding the missing ones in one round trip.
+func (t *txn) describe(ctx context.Context, texts []string) (descriptions, error) {
+	pg := t.conn.Conn().PgConn()
+	described, ok := pg.CustomData()[descriptionsKey].(descriptions)
+	if !ok {
+		described = descriptions{}
+		pg.CustomData()[descriptionsKey] = described
+	}
+	missing := slices.DeleteFunc(slices.Clone(texts), func(sql string) bool { return described[sql] != nil })
+	if len(missing) == 0 {
+		return described, nil
+	}
+	pipeline := pg.StartPipeline(ctx)
+	pipeline.SendQueryParams(sqlLockTimeout.postgres, [][]byte{[]byte(t.pool.dialer.pinned["lock_timeout"])}, nil, nil, nil)
+	for _, sql := range missing {
+		pipeline.SendPrepare("", sql, nil)
+	}
+	err := pipeline.Sync()
+	if err == nil {
+		err = readResult(pipeline, query{})
+	}
+	for i := 0; i < len(missing) && err == nil; i++ {
+		described[missing[i]], err = nextResult[*pgconn.StatementDescription](pipeline)
+	}
+	return described, cmp.Or(err, pipeline.Close())
+}
+
+func readResult(pipeline *pgconn.Pipeline, q query) error {
+	result, err := nextResult[*pgconn.ResultReader](pipeline)
+	if err != nil {
+		return err
+	}
+	rows := pgx.RowsFromResultReader(nil, result) // readRows decodes the raw values itself
+	defer rows.Close()
+	return readRows(rows, q)
+}
+
+func nextResult[T any](pipeline *pgconn.Pipeline) (T, error) {
+	next, err := pipeline.GetResults()
+	result, ok := next.(T)
+	if err == nil && !ok {
+		err = fmt.Errorf("expected %T from the database, got %T", result, next)
+	}
+	return result, err
 }

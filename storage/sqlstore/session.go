@@ -108,6 +108,12 @@ func (s session) begin() query {
 	return query{sql: sqlText{postgres: "BEGIN ISOLATION LEVEL " + s.pinned["default_transaction_isolation"]}}
 }
 
+// setIsolation sets the session's isolation level for the current transaction, which it must start.
+// SET TRANSACTION would log a warning in an implicit transaction.
+func (s session) setIsolation() query {
+	return query{sql: sqlText{postgres: "SET transaction_isolation = '" + s.pinned["default_transaction_isolation"] + "'"}}
+}
+
 // setLocal applies the pinned settings to the current transaction.
 func (s session) setLocal() query {
 	const sql = "SELECT count(set_config(name, value, true)) FROM unnest($1::TEXT[], $2::TEXT[]) AS s (name, value)"

@@ -1,0 +1,55 @@
+package sqlstore_test
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/mitm"
+)
+
+// A server that froze inside a transaction would keep one of the pooler's connections from the others.
+func TestNoTransactionStaysOpenBehindAPooler(t *testing.T) {
+	t.Parallel()
+	direct, ctx := cleanSchema(t), t.Context()
+	proxy, url := startProxy(t, direct, sqlstore.Postgres, mitm.Config{})
+	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { shortLockTimeout(c); c.Pooler = true })
+	must(ctx, t, s, requestsOf(1)[:1], storage.Store.InsertOrGet)
+	newSession(t, direct).run("BEGIN", "LOCK TABLE claims")
+	for range 2 {
+		found, err := s.InsertOrGet(ctx, requestsOf(1)[1:2])
+		if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+			t.Fatalf("a claim during the lock: %+v", found[0])
+		}
+	}
+	if n := proxy.Count(func(trip mitm.Trip) bool { return trip.InTransaction }); n > 0 {
+		t.Errorf("%d round trips began inside a transaction", n)
+	}
+}
+
+// The rows of a grant arrive before its commit.
+func TestAFailedCommitBehindAPoolerGrantsNothing(t *testing.T) {
+	t.Parallel()
+	var refusing atomic.Bool
+	_, url := startProxy(t, cleanSchema(t), sqlstore.Postgres, mitm.Config{Decide: func(mitm.Trip) mitm.Fault {
+		if refusing.Load() {
+			return mitm.Fault{Kind: mitm.RefuseAtSync}
+		}
+		return mitm.Fault{}
+	}})
+	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Pooler, c.Conns = true, 1 })
+	requests := requestsOf(1)
+	mustFind(t, s.InsertOrGet, requests[:1]) // describes the statements
+	refusing.Store(true)
+	if found, err := s.InsertOrGet(t.Context(), requests[1:2]); !errors.Is(err, storage.ErrUnknown) {
+		t.Errorf("got %+v and %v, want ErrUnknown", found, err)
+	}
+	refusing.Store(false)
+	if found := mustFind(t, s.Get, []claim.Key{requests[1].Key}); found[0].Record.State != claim.Absent {
+		t.Errorf("after the rollback: %+v", found[0])
+	}
+}
