@@ -61,10 +61,14 @@ func (s *Store) pipeline(kind txKind, build func(*txn) []query) func(context.Con
 	return func(ctx context.Context, t *txn) error {
 		t.bounds = s.bounds()
 		queries := build(t)
-		if kind == writesClaimBatch {
+		tableLocked := s.tableLocked.Load()
+		if kind == writesClaimBatch || kind == readsClaimBatch && tableLocked {
 			queries = s.limitLockWait(ctx, queries)
 		}
 		err := t.run(ctx, kind, queries...)
+		if err == nil && kind == writesClaimBatch && tableLocked {
+			s.tableLocked.Store(false)
+		}
 		switch {
 		case err == nil && kind.isClaimBatch():
 			return t.checkClock(ctx, t.bounds, verdictAgeMax)

@@ -24,7 +24,7 @@ const (
 	// briefLockTimeout applies to a lockwait.Brief call. It outlasts most commits.
 	briefLockTimeout = 10 * time.Millisecond
 	// searchLockTimeout applies to the retries that look for the locked keys, since their batch has
-	// already waited.
+	// already waited. It also applies during a table lock, when full waits could fill a pooler's pool.
 	searchLockTimeout = 2 * time.Millisecond
 )
 
@@ -37,11 +37,11 @@ var sqlLockTimeout = sqlText{postgres: "SELECT set_config('lock_timeout', $1::TE
 
 type searchingKey struct{}
 
-// limitLockWait starts a batch's writes with a shorter lock timeout, if ctx asks for one.
+// limitLockWait starts a transaction with a shorter lock timeout, if ctx or a table lock calls for one.
 func (s *Store) limitLockWait(ctx context.Context, queries []query) []query {
 	timeout := s.cfg.LockTimeout
 	switch {
-	case ctx.Value(searchingKey{}) != nil:
+	case ctx.Value(searchingKey{}) != nil, s.tableLocked.Load():
 		timeout = searchLockTimeout
 	case lockwait.IsBrief(ctx):
 		timeout = briefLockTimeout
@@ -164,12 +164,19 @@ func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int
 	stopAtTableLock := func(err error) bool { tableLocked = sqlState(err) == lockNotAvailable; return tableLocked }
 	err := b.s.exec(ctx, b.pool, readsUnconfirmed, func(*txn) []query {
 		clear(locked)
-		return []query{{sql: sqlLocked, args: k.args(), tolerate: stopAtTableLock, row: func(r row) error {
+		queries := []query{{sql: sqlLocked, args: k.args(), tolerate: stopAtTableLock, row: func(r row) error {
 			n, err := k.item(r.int2())
 			locked[n] = err == nil
 			return err
 		}}}
+		if b.s.tableLocked.Load() {
+			return b.s.limitLockWait(ctx, queries)
+		}
+		return queries
 	})
+	if err == nil {
+		b.s.tableLocked.Store(tableLocked)
+	}
 	if tableLocked || errors.Is(err, storage.ErrBusy) {
 		return nil
 	}

@@ -64,8 +64,12 @@ func (t *txn) describe(ctx context.Context, texts []string) (descriptions, error
 	if len(missing) == 0 {
 		return described, nil
 	}
+	lockTimeout := t.pool.dialer.pinned["lock_timeout"]
+	if t.s.tableLocked.Load() {
+		lockTimeout = millis(searchLockTimeout)
+	}
 	pipeline := pg.StartPipeline(ctx)
-	pipeline.SendQueryParams(sqlLockTimeout.postgres, [][]byte{[]byte(t.pool.dialer.pinned["lock_timeout"])}, nil, nil, nil)
+	pipeline.SendQueryParams(sqlLockTimeout.postgres, [][]byte{[]byte(lockTimeout)}, nil, nil, nil)
 	for _, sql := range missing {
 		pipeline.SendPrepare("", sql, nil)
 	}

@@ -2,6 +2,7 @@ package sqlstore_test
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -51,5 +52,35 @@ func TestAFailedCommitBehindAPoolerGrantsNothing(t *testing.T) {
 	refusing.Store(false)
 	if found := mustFind(t, s.Get, []claim.Key{requests[1].Key}); found[0].Record.State != claim.Absent {
 		t.Errorf("after the rollback: %+v", found[0])
+	}
+}
+
+// Calls that each waited the full timeout would fill a small pool, and the lock would become an outage.
+func TestAKnownTableLockIsNotAwaitedBehindAPooler(t *testing.T) {
+	t.Parallel()
+	direct, ctx := cleanSchema(t), t.Context()
+	proxy, url := startProxy(t, direct, sqlstore.Postgres, mitm.Config{})
+	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { shortLockTimeout(c); c.Pooler, c.Conns = true, 1 })
+	requests := requestsOf(1)
+	// claimAndRead returns how many of its trips on the claims table kept the full lock timeout.
+	claimAndRead := func(i int) (full int) {
+		proxy.Reset()
+		_, insertErr := s.InsertOrGet(ctx, requests[i:i+1])
+		_, getErr := s.Get(ctx, []claim.Key{requests[i].Key})
+		check(t, errors.Join(insertErr, getErr))
+		return proxy.Count(func(trip mitm.Trip) bool {
+			sql := strings.Join(trip.SQL, ";")
+			return strings.Contains(sql, "claims") && !strings.Contains(sql, "set_config('lock_timeout'")
+		})
+	}
+	claimAndRead(0)
+	locker := newSession(t, direct)
+	locker.run("BEGIN", "LOCK TABLE claims")
+	claimAndRead(1)
+	known := claimAndRead(2)
+	locker.run("ROLLBACK")
+	claimAndRead(3)
+	if after := claimAndRead(4); known != 0 || after < 2 {
+		t.Errorf("full waits: %d once the lock is known, %d after it", known, after)
 	}
 }

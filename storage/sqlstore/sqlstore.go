@@ -176,6 +176,8 @@ type Store struct {
 	// listLeasesMax is a field so that tests can lower it.
 	listLeasesMax int64
 	tableScans    tableScans
+	// tableLocked is set from a timeout on a lock of the whole claims table until a write gets through.
+	tableLocked atomic.Bool
 	// The Unix minutes of the last warnings about a rejected statement and an unwritten holder's note.
 	rejectionLogged, noteFailureLogged atomic.Int64
 
