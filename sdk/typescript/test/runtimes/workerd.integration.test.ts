@@ -93,7 +93,8 @@ describe.concurrent("when a request ends", () => {
     };
     await expect(w.post(route, "k", { signal: leave.signal })).rejects.toThrow();
     await waitUntil(async () => w.recorded(await eventId("ann", "POST", `/${route}`, "k")), pollMs);
-    expect((await w.post(route)).text).toBe("done");
+    // The isolate answers 409 until it has the reply to its completion. The limit is far below the lease.
+    await expect.poll(async () => (await w.post(route)).text, { timeout: 5000 }).toBe("done");
     expect(w.site.effects).toEqual(["k"]);
   });
 
