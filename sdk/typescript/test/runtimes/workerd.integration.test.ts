@@ -94,7 +94,9 @@ describe.concurrent("when a request ends", () => {
     await expect(w.post(route, "k", { signal: leave.signal })).rejects.toThrow();
     await waitUntil(async () => w.recorded(await eventId("ann", "POST", `/${route}`, "k")), pollMs);
     // The isolate answers 409 until it has the reply to its completion. The limit is far below the lease.
-    await expect.poll(async () => (await w.post(route)).text, { timeout: 5000 }).toBe("done");
+    await vi.waitFor(async () => {
+      expect((await w.post(route)).text).toBe("done");
+    }, 5000);
     expect(w.site.effects).toEqual(["k"]);
   });
 
