@@ -60,7 +60,7 @@ func (s *Store) noteBlockedHolders(ctx context.Context, notes []string) {
 	})
 	// The items have failed anyway, and each resend writes its note again.
 	if err != nil && s.startsMinute(&s.noteFailureLogged) {
-		s.cfg.Logger.WarnContext(ctx, "cannot record that a lock blocks completions; their events may run twice under REGRANT", "error", err)
+		s.cfg.Logger.WarnContext(ctx, "cannot record that a lock blocks completions; end the lock, or their events may run twice under REGRANT", "error", err)
 	}
 }
 

@@ -262,7 +262,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 					t.Fatalf("a call during the lock: %+v", found[0])
 				}
 			}
-			// The connection has used one statement before the lock, and a failure makes pgx forget it.
+			// The connection knows the extension from before the lock, but must describe the completion during it.
 			must(ctx, t, s, []claim.Transition{transition(claim.Extend, earlier)}, storage.Store.Transition)
 			locker := newSession(t, url)
 			locker.run("BEGIN", tc.lock)
