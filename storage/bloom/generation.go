@@ -2,84 +2,60 @@ package bloom
 
 import (
 	"math"
-	"math/bits"
+
+	"github.com/bits-and-blooms/bloom/v3"
 
 	"github.com/warifu/warifu/storage/claim"
 )
 
 const (
-	blockWords = 8
-	blockBytes = 8 * blockWords
 	// memoryMin is the smallest memory limit that holds a useful number of keys.
 	memoryMin = 64 << 10
+	// wordBits is the unit in which the library allocates a filter.
+	wordBits = 64
 )
 
-// block is one cache line. A key sets one bit in each word of one block.
-type block [blockWords]uint64
-
-// generation is a split-block Bloom filter of key hashes. Keys cannot be removed from it, so it is
-// eventually replaced by a new generation. The zero value has no keys and no room.
+// generation is one Bloom filter of key hashes. Keys cannot be removed from it, so it is eventually
+// replaced by a new generation. The zero value has no keys and no room.
 type generation struct {
-	blocks   []block
-	capacity int64 // number of keys up to which the false positive rate holds
-	keys     int64 // approximate number of distinct keys added
-	bitsSet  int64
+	filter   *bloom.BloomFilter
+	capacity int64                    // number of keys up to which the false positive rate holds
+	keys     int64                    // approximate number of distinct keys added
 	tenants  map[claim.TenantID]int64 // keys by tenant, if their shares are limited
 }
 
-// keysPerBlock returns the mean load at which blocks have the given false positive rate.
-func keysPerBlock(falsePositives float64) float64 {
-	low, high := 0.0, 8.0*blockBytes
-	for range 32 {
-		if mean := (low + high) / 2; falsePositiveRate(mean) > falsePositives {
-			high = mean
-		} else {
-			low = mean
-		}
-	}
-	return low
+// capacityWithin returns the largest capacity of a generation that fits in the given memory.
+func capacityWithin(bytes int64, falsePositives float64) int64 {
+	bits := 8*float64(bytes) - wordBits // the library rounds up to a whole word
+	bitsPerKey := -math.Log(falsePositives) / (math.Ln2 * math.Ln2)
+	const overflowGuard = 1 << 56
+	return int64(min(bits/bitsPerKey, overflowGuard))
 }
 
-// falsePositiveRate averages over the loads of the blocks, which have a Poisson distribution.
-func falsePositiveRate(meanLoad float64) (rate float64) {
-	share, unset := math.Exp(-meanLoad), 1.0
-	for load := 1.0; load < 2*meanLoad+32; load++ {
-		share, unset = share*meanLoad/load, unset*63/64
-		rate += share * math.Pow(1-unset, blockWords)
+// newGeneration returns an empty generation. It takes over the memory of spare if that has the same capacity.
+func newGeneration(capacity int64, falsePositives float64, spare generation) generation {
+	if spare.capacity == capacity {
+		return generation{filter: spare.filter.ClearAll(), capacity: capacity}
 	}
-	return rate
+	return generation{filter: bloom.NewWithEstimates(uint(capacity), falsePositives), capacity: capacity} //nolint:gosec // positive
 }
 
-// locate returns a hash's block, and a number whose upper bits select the bit in each word.
-func (g *generation) locate(hash uint64) (b *block, positions uint64) {
-	i, _ := bits.Mul64(hash, uint64(len(g.blocks)))
-	return &g.blocks[i], hash * 0x9e3779b97f4a7c15 // the hashes of one block have the same upper bits
-}
-
-func (g *generation) maybeHas(hash uint64) bool {
-	if len(g.blocks) == 0 {
-		return false
-	}
-	b, positions := g.locate(hash)
-	for i := range b {
-		if b[i]&(1<<(positions>>58)) == 0 {
-			return false
-		}
-		positions <<= 6
-	}
-	return true
-}
+func (g *generation) maybeHas(hash []byte) bool { return g.filter != nil && g.filter.Test(hash) }
 
 // add adds a hash for which maybeHas is false.
-func (g *generation) add(hash uint64) {
-	b, positions := g.locate(hash)
-	for i := range b {
-		bit := uint64(1) << (positions >> 58)
-		g.bitsSet += int64(bits.OnesCount64(bit &^ b[i]))
-		b[i] |= bit
-		positions <<= 6
-	}
+func (g *generation) add(hash []byte) {
+	g.filter.Add(hash)
 	g.keys++
 }
 
-func (g *generation) bytes() int64 { return int64(len(g.blocks)) * blockBytes }
+func (g *generation) bytes() int64 {
+	if g.filter == nil {
+		return 0
+	}
+	return int64(len(g.filter.BitSet().Words())) * wordBits / 8
+}
+
+// fill estimates the fraction of bits that are set. Counting them would block claims for too long.
+func (g *generation) fill() float64 {
+	return 1 - math.Exp(-float64(g.keys)*float64(g.filter.K())/float64(g.filter.Cap()))
+}

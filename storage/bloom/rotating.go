@@ -1,8 +1,8 @@
 package bloom
 
 import (
+	"encoding/binary"
 	"hash/maphash"
-	"math"
 	"sync"
 
 	"github.com/warifu/warifu/storage"
@@ -13,10 +13,10 @@ import (
 // never reads the store. When the current generation is full, an empty one replaces the older.
 // Forgetting a stored key is harmless: its next duplicate attempts an insert, which finds the record.
 type rotating struct {
-	seed         maphash.Seed // random, so that clients cannot craft collisions
-	keysPerBlock float64
-	blocksMax    int64 // per generation
-	tenantShare  float64
+	seed           maphash.Seed // random, because clients could craft collisions for the library's hash
+	falsePositives float64      // per generation
+	capacityMax    int64        // per generation
+	tenantShare    float64
 
 	mu struct {
 		sync.Mutex
@@ -26,35 +26,32 @@ type rotating struct {
 }
 
 func newRotating(c Config) *rotating {
+	falsePositives := c.FalsePositives / 2 // the rates of the two generations add up
 	r := &rotating{
-		seed: maphash.MakeSeed(), blocksMax: c.MemoryMaxBytes / 2 / blockBytes, tenantShare: c.TenantShareMax,
-		keysPerBlock: keysPerBlock(c.FalsePositives / 2), // the rates of the two generations add up
+		seed: maphash.MakeSeed(), falsePositives: falsePositives, tenantShare: c.TenantShareMax,
+		capacityMax: capacityWithin(c.MemoryMaxBytes/2, falsePositives),
 	}
-	r.mu.current = r.newGeneration(int64(c.Capacity), nil)
+	r.rotate(int64(c.Capacity))
 	return r
 }
 
-// newGeneration returns a generation for as many of the keys as fit. It reuses spare if it can.
-func (r *rotating) newGeneration(keys int64, spare []block) generation {
-	n := int(min(math.Ceil(float64(keys)/r.keysPerBlock), float64(r.blocksMax)))
-	g := generation{blocks: spare, capacity: max(1, min(keys, int64(float64(n)*r.keysPerBlock)))}
-	if len(spare) == n {
-		clear(spare)
-	} else {
-		g.blocks = make([]block, n)
-	}
+// rotate drops the previous generation, and starts one for as many of the keys as fit.
+func (r *rotating) rotate(keys int64) {
+	next := newGeneration(min(keys, r.capacityMax), r.falsePositives, r.mu.previous)
 	if r.tenantShare < 1 {
-		g.tenants = map[claim.TenantID]int64{}
+		next.tenants = map[claim.TenantID]int64{}
 	}
-	return g
+	r.mu.previous = r.mu.current
+	r.mu.current = next
 }
 
 // testAndAdd adds the requests' keys, and returns the indexes of those that it may have held before.
 func (r *rotating) testAndAdd(reqs []claim.Request) (seen []int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	hash := make([]byte, 8)
 	for i := range reqs {
-		hash := maphash.Comparable(r.seed, reqs[i].Key)
+		binary.LittleEndian.PutUint64(hash, maphash.Comparable(r.seed, reqs[i].Key))
 		current := r.mu.current.maybeHas(hash)
 		if current || r.mu.previous.maybeHas(hash) {
 			seen = append(seen, i)
@@ -66,10 +63,10 @@ func (r *rotating) testAndAdd(reqs []claim.Request) (seen []int) {
 	return seen
 }
 
-func (r *rotating) add(tenant claim.TenantID, hash uint64) {
+func (r *rotating) add(tenant claim.TenantID, hash []byte) {
 	g := &r.mu.current
 	if g.keys >= g.capacity {
-		r.mu.previous, *g = *g, r.newGeneration(2*g.capacity, r.mu.previous.blocks)
+		r.rotate(2 * g.capacity)
 		r.mu.rotations++
 	}
 	if g.tenants != nil {
@@ -87,6 +84,6 @@ func (r *rotating) stats() storage.FilterStats {
 	current, previous := &r.mu.current, &r.mu.previous
 	return storage.FilterStats{
 		Ready: true, Rebuilds: r.mu.rotations, Keys: current.keys + previous.keys, Bytes: current.bytes() + previous.bytes(),
-		Fill: float64(current.bitsSet) / float64(8*current.bytes()),
+		Fill: current.fill(),
 	}
 }

@@ -1,6 +1,7 @@
 package bloom
 
 import (
+	"math"
 	"sync"
 	"testing"
 
@@ -33,6 +34,31 @@ func TestHoldsRecentKeysInBoundedMemory(t *testing.T) {
 	}
 	if got := b.counting.Trips(); got != 0 {
 		t.Errorf("the filter made %d store calls of its own", got)
+	}
+}
+
+func TestGenerationFitsItsMemoryLimit(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int64{memoryMin / 2, memoryMin/2 + 1, memoryMin/2 + 7, 100_003, 1 << 20} {
+		for _, rate := range []float64{0.49, 0.005, 0.00005, 1e-9, 1e-300} {
+			g := newGeneration(capacityWithin(limit, rate), rate, generation{})
+			if got := g.bytes(); got > limit || got < limit*99/100 {
+				t.Errorf("at rate %v, a generation has %d bytes, want just under %d", rate, got, limit)
+			}
+		}
+	}
+}
+
+func TestFillIsCloseToTheFractionOfSetBits(t *testing.T) {
+	t.Parallel()
+	b := setup(t, func(c *Config) { c.Capacity, c.FalsePositives = 10_000, 0.0001 })
+	for first := 0; first < 10_000; first += 2000 {
+		b.builtin.testAndAdd(events(first, first+1999, 1))
+		bits := b.builtin.mu.current.filter.BitSet()
+		want := float64(bits.Count()) / float64(bits.Len())
+		if got := b.FilterStats().Fill; math.Abs(got-want) > 0.01 {
+			t.Errorf("after %d keys, the fill is %.3f, want about %.3f", first+2000, got, want)
+		}
 	}
 }
 

@@ -78,6 +78,7 @@ var excused = []string{"sdk/go/warifutest", "storage/storagetest"}
 type listed struct {
 	ImportPath string
 	Standard   bool
+	Imports    []string
 	Deps       []string
 }
 
@@ -113,6 +114,28 @@ func TestImports(t *testing.T) {
 	for i, rule := range rules {
 		if !used[i] {
 			t.Errorf("no package matches %v: is the rule out of date?", rule.packages)
+		}
+	}
+}
+
+// The design names these libraries. No other implementation may replace one.
+func TestServerLinksTheRequiredLibraries(t *testing.T) {
+	t.Parallel()
+	all := listPackages(t)
+	server := all[slices.IndexFunc(all, func(p listed) bool { return p.ImportPath == module+"/cmd/warifu" })]
+	for _, library := range []string{
+		"connectrpc.com/connect/v2",
+		"github.com/bits-and-blooms/bloom/v3",
+		"github.com/cockroachdb/cockroach-go/v2/crdb",
+		"github.com/prometheus/client_golang/prometheus",
+	} {
+		// Another dependency could link the library without our use of it.
+		imported := slices.ContainsFunc(all, func(p listed) bool {
+			ours := strings.HasPrefix(p.ImportPath, module+"/")
+			return ours && slices.Contains(server.Deps, p.ImportPath) && slices.Contains(p.Imports, library)
+		})
+		if !imported {
+			t.Errorf("no package of the server imports %s", library)
 		}
 	}
 }
@@ -239,7 +262,7 @@ func sourceFiles(t *testing.T, root fs.FS) (files []string) {
 
 func listPackages(t *testing.T) []listed {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-buildvcs=false", "-deps", "-json=ImportPath,Standard,Deps", module+"/...")
+	cmd := exec.Command("go", "list", "-buildvcs=false", "-deps", "-json=ImportPath,Standard,Imports,Deps", module+"/...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
