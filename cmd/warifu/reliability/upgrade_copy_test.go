@@ -12,7 +12,7 @@ import (
 // and the current version must read the last target.
 func TestUpgradeCopyLocksOutTheRelease(t *testing.T) {
 	t.Parallel()
-	fromEach(t, []string{firstRelease, schema6Commit, latestRelease}, upgradeCopy)
+	fromEach(t, append([]string{firstRelease}, sinceProxy...), upgradeCopy)
 }
 
 func upgradeCopy(t *testing.T, old *version) { //nolint:thelper // a subtest

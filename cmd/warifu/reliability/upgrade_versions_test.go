@@ -22,12 +22,14 @@ const (
 	firstRelease  = "080d1e5"
 	schema5Commit = "fdc1aa1"
 	schema6Commit = "bcf586f"
+	schema7Commit = "f092f76f" // predates aliases, group bindings and team webhooks
 	latestRelease = "released" // the commit in deploy/release/released
 	workingTree   = "current"
 )
 
 var (
-	sinceProxy        = []string{schema6Commit, latestRelease} // also since claims have descriptions
+	sinceAliases      = []string{latestRelease}
+	sinceProxy        = append([]string{schema6Commit, schema7Commit}, sinceAliases...) // also since claims have descriptions
 	sinceFirstRelease = append([]string{firstRelease, schema5Commit}, sinceProxy...)
 	earlierVersions   = append([]string{schema3Commit}, sinceFirstRelease...)
 	// beforeFormat3 cannot read the current format of the embedded store.
