@@ -106,7 +106,7 @@ func TestKillUnderHold(t *testing.T) {
 }
 
 func TestKillWithInbox(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
+	each(t, loopTargets(), func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
 		s.useInbox()
 		s.crashAtEveryPoint()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -47,6 +48,15 @@ var goTargets = []target{
 var targets = append([]target{
 	{"rabbitmq", "quorum", true}, {"rabbitmq", "classic", true}, {"kafka", "", true}, {"jetstream", "", true}, {"sqs", "", true}, {"sqs", "fifo", true},
 }, goTargets...)
+
+// loopTargets are for scenarios that test the consumer loop and not the adapter. Those need one
+// broker for each language, so only make soak runs them on every target.
+func loopTargets() []target {
+	if os.Getenv("WARIFU_SOAK") != "" {
+		return targets
+	}
+	return targetsWhere(func(g target) bool { return g.adapter == "jetstream" })
+}
 
 func (g target) String() string {
 	language := "go"

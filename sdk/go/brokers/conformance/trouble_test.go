@@ -33,7 +33,7 @@ func (s *scene) awaitEffects() {
 
 // An outage and a run of poison messages look alike, but only the second may end in dead letters.
 func TestHandlerOutageThenPoison(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
+	each(t, loopTargets(), func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{deliveryLimit: 5, ackTimeout: 10 * time.Second})
 		s.tuning.Outage, s.tuning.MaxAttempts = filepath.Join(s.dir, "outage"), 5
 		outage := func(kind string, failures int, begin func()) {
@@ -90,7 +90,7 @@ func TestWrongIDUnderASupervisor(t *testing.T) {
 
 // More handlers hang than there are slots, and they ignore their cancellation.
 func TestHungHandlers(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
+	each(t, loopTargets(), func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{ackTimeout: 10 * time.Second})
 		s.tuning = tuning{Consumer: "regrant", MaxAttempts: 2, DrainTimeout: 100 * time.Millisecond}
 		hung := s.sendFaulty(1, consumer.ReasonHandlerFailed, event{Fault: "hang"})
