@@ -82,10 +82,15 @@ SOAK ?= 30m
 # The new version: make set-version TO=0.2.0-rc.1
 TO ?=
 
+EVERYDAY_TARGETS := run build test go-test ts-test check test-changed test-full
+
 .PHONY: help
 help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1\t/' | \
-	  while IFS=$$'\t' read -r name text; do printf '  make %-20s %s\n' "$$name" "$$text"; done
+	@describe() { sed -nE "s/^($$1):.*## /\1 /p" $(MAKEFILE_LIST) | while read -r name text; do printf '  make %-20s %s\n' "$$name" "$$text"; done; }; \
+	  echo "Everyday targets:"; \
+	  for name in $(EVERYDAY_TARGETS); do describe "$$name"; done; \
+	  printf '\nOther targets:\n'; \
+	  describe '[a-z0-9-]+' | grep -v $(foreach name,$(EVERYDAY_TARGETS),-e '^  make $(name) ') | sort
 
 .PHONY: build
 build: ## build bin/warifu
@@ -100,31 +105,7 @@ relay: ## build bin/warifu-relay, which publishes an outbox to a broker
 run: build ## build and start `warifu dev` (LISTEN=127.0.0.1:8080 DATA=./warifu-data)
 	@exec bin/warifu dev --listen $(LISTEN) --data $(DATA)
 
-.PHONY: test
-test: ## test the Go code and the TypeScript SDK on the embedded store; needs only Go, Node and make
-	@.ci/steps test-binary ts-build
-	@.ci/steps go-test ts-test
-	@echo
-	@echo "Not run: make test-integration (race detector, PostgreSQL, brokers, faults, browser),"
-	@echo "         make test-deploy (linters, compatibility, packaging), make soak (long forms)."
-
-# Each argument of .ci/steps is a lane. A tier first builds what its lanes share.
-.PHONY: test-integration
-test-integration: services test-binary ts-build $(TS_READY) ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
-	@$(WITH_POSTGRES) .ci/steps go-race 'broker-test framework-test ts-integration console-e2e go-process examples'
-
-# Cheapest first.
-GO_CHECKS := fmt-check workflow-check mod-check api-check gen-check lint
-NODE_CHECKS := console-lint console-check ts-lint
-
-.PHONY: test-deploy
-test-deploy: test-binary ts-build $(TS_READY) ## run the linters and check types, compatibility, the image, Helm, Terraform and packaging
-	@.ci/steps '$(GO_CHECKS) release-check compat-check upgrade-check' \
-	  '$(NODE_CHECKS) ts-release compose-check sql-check openapi-check observability-check image-check helm-check terraform-check'
-
-.PHONY: check
-check: $(TS_READY) ## check formatting, generated code, lint rules and types without starting a server
-	@.ci/steps '$(GO_CHECKS)' '$(NODE_CHECKS)'
+include .ci/tiers.mk
 
 .PHONY: soak
 soak: services $(PROMETHEUS) brokers relay $(CONSOLE_READY) ts-build $(TS_READY) test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
@@ -143,19 +124,34 @@ test-binary:
 	@$(GO) build -o $(TEST_BINARY) ./cmd/warifu
 
 # -vet=off: the linter runs all of vet.
+SHORT_TEST := $(GO) test -short -vet=off -timeout 15m
+
 .PHONY: go-test quick
-go-test: ## run the Go part of make test (ARGS='-run TestClaim ./server')
-	$(GO) test -short -vet=off -timeout 15m $(ARGS)
+go-test: ## run the Go part of make test, or any package's tests that need no service (ARGS='-run TestClaim ./server')
+	@$(SHORT_TEST) $(if $(filter file,$(origin ARGS)),$(core_packages),$(ARGS))
 quick: go-test
+
+.PHONY: readme-test go-extended go-tools simulation
+readme-test:
+	@$(SHORT_TEST) -run '^TestREADMECommands$$' ./cmd/warifu/e2e
+
+go-extended:
+	@$(SHORT_TEST) $(extended_packages)
+
+go-tools:
+	@$(SHORT_TEST) $(tool_packages)
+
+simulation: ## run the simulation's fixed seeds
+	@$(GO) test -vet=off -timeout 15m ./cmd/warifu/simulation
 
 # These packages are slow under the race detector, and gain little from it: they drive other
 # processes, or commands that cmd/warifu/e2e runs with it.
 # make go-race ARGS=PACKAGE still runs one with it.
 PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) ./cmd/warifu/reliability ./cmd/warifu/monitoring \
   ./loadtest/bench ./loadtest/peers ./loadtest/proof ./storage/sqlstore/pgtest
-RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -tags race ./...)))
+RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -find -tags race ./...)))
 
-# These tests of the same packages are deterministic, and make test has run them with the same binary.
+# These tests of the same packages are deterministic, and go-extended runs them with the same binary.
 REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|LostForNow|CallerLeaves|CheckerFindsFaults|RecordAcrossALapse
 # The PostgreSQL tests that go-race does not build.
 SQL_TESTS_WITHOUT_RACE = $(shell grep -lx '//go:build !race' storage/sqlstore/*_test.go | xargs sed -nE 's/^func (Test[A-Za-z0-9_]+).*/\1/p' | paste -sd'|' -)
@@ -175,6 +171,18 @@ RACE_FLAGS := -race -exec 'env CGO_ENABLED=0' -gcflags='modernc.org/sqlite/lib=-
 .PHONY: go-race
 go-race: services ## run all other Go tests with the race detector (ARGS=./server)
 	@CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
+
+.PHONY: race-subset
+race-subset:
+	@.ci/install gcc
+	@CGO_ENABLED=1 $(SHORT_TEST) $(RACE_FLAGS) $(CONCURRENT_PACKAGES)
+
+# The store suite, and a cluster whose servers and database crash under load.
+.PHONY: postgres-subset
+postgres-subset:
+	@.ci/install postgres
+	@$(GO) test -vet=off -timeout 15m -run '^Test(Conformance|RegistryConformance|ActivityConformance)$$' ./storage/sqlstore
+	@$(GO) test -vet=off -timeout 15m -run '^TestReplicasStayLinearizableUnderServerAndDatabaseFaults$$' ./cmd/warifu/reliability
 
 # The adapters and their suite are separate modules, so that other users get no broker client.
 BROKERS := sdk/go/brokers
@@ -204,6 +212,14 @@ broker-test: brokers relay ts-build ## test every broker adapter against local b
 	@cd $(BROKERS)/sqslambda && $(GO) test -vet=off ./...
 	@cd cmd/warifu-relay && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 16 -timeout 30m $(ARGS)
+
+# NATS JetStream with both SDKs. It is the quickest broker to install and start.
+.PHONY: broker-subset
+broker-subset: test-binary ts-build
+	@.ci/install postgres
+	@.ci/brokers nats
+	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 16 -timeout 15m \
+	  -run '^Test(DuplicatesAndBadMessages|KillUnderHold|KillWithInbox|WarifuOutage|OrderAcrossADeploy|Rebalance|MessageKillsAServiceWorker|Replay)$$/-jetstream$$' .
 
 broker-bench: brokers ## measure each Go adapter's speed and memory with and without deduplication (needs an idle machine)
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -run '^$$' -bench . -benchtime 1x -timeout 30m $(ARGS)
@@ -249,10 +265,14 @@ $(TS_BUILT): $(TS_CORE) $(TS)/tsdown.config.js $(TS)/tsconfig.json $(shell find 
 	@cd $(TS) && $(NPM) run --silent build -- --log-level warn
 
 # Every Node process would parse the extra certificates, and these tests use only loopback.
-.PHONY: ts-test ts
-ts-test: ts-build test-binary ## run the TypeScript part of make test (TS_ARGS='test/client')
-	@cd $(TS) && NODE_EXTRA_CA_CERTS= WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test -- $(TS_ARGS)
+TS_TEST := cd $(TS) && NODE_EXTRA_CA_CERTS= WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent
+.PHONY: ts-test ts ts-extended
+ts-test: ts-build test-binary ## run the TypeScript part of make test, or any of its tests that need no service (TS_ARGS='test/client')
+	@$(TS_TEST) $(if $(TS_ARGS),test -- $(TS_ARGS),test:short)
 ts: ts-test
+
+ts-extended: ts-build test-binary
+	@$(TS_TEST) test:long
 
 .PHONY: ts-integration
 ts-integration: services ts-build $(TS_READY) test-binary ## test the TypeScript SDK with PostgreSQL, browsers and other runtimes
@@ -262,6 +282,11 @@ ts-integration: services ts-build $(TS_READY) test-binary ## test the TypeScript
 ts-release: ts-build $(TS_READY) test-binary ## check that the TypeScript SDK installs from a tarball and from git, and keeps its released API
 	@.ci/install git
 	@cd $(TS) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test:release -- $(TS_ARGS)
+
+.PHONY: ts-release-subset
+ts-release-subset: ts-build $(TS_READY) test-binary
+	@.ci/install git
+	@$(TS_TEST) test:release -- test/package/compatibility.test.ts
 
 .PHONY: ts-lint
 ts-lint: ts-build $(TS_READY)

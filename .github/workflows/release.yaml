@@ -21,15 +21,15 @@ jobs:
           persist-credentials: false
       - run: deploy/release/version.sh
 
-  test:
+  full:
     needs: version
-    uses: ./.github/workflows/test.yaml
+    uses: ./.github/workflows/full.yaml
   cockroach:
     needs: version
     uses: ./.github/workflows/cockroach.yaml
 
   draft:
-    needs: [test, cockroach]
+    needs: [full, cockroach]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:

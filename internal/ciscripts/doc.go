@@ -1,2 +1,3 @@
-// Package ciscripts tests the scripts in .ci. Go ignores a directory whose name starts with a dot.
+// Package ciscripts tests the scripts in .ci and the test tiers. Go ignores a directory whose name
+// starts with a dot.
 package ciscripts

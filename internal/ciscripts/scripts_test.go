@@ -50,6 +50,39 @@ func TestStepsFailIfAnyLaneFails(t *testing.T) {
 	}
 }
 
+func TestStepsLeaveOutSkippedTargets(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "Makefile"), []byte("go-test: ; @false\ntest: ; @touch test\n"), 0o600))
+	cmd := script(t, dir, "steps", "go-test test")
+	cmd.Env = append(cmd.Env, "SKIP_STEPS=go-test")
+	out, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "skipped go-test") {
+		t.Errorf("error %v, want success and a line about the skipped target:\n%s", err, out)
+	}
+	_, err = os.Stat(filepath.Join(dir, "test"))
+	must(t, err)
+}
+
+func TestQuietStepsPrintCountsAndOnlyTheOutputOfFailures(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	const passed = "ok  \ta\t1s\nok  \tb\t(cached)\nok  \tc\t1s [no tests to run]\n\x1b[2m      Tests \x1b[32m31 passed\x1b[39m (31)\nnoise\n"
+	must(t, os.WriteFile(filepath.Join(dir, "output"), []byte(passed), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "Makefile"), []byte("good: ; @cat output\nbad: ; @echo reason; seq 20; false\n"), 0o600))
+	cmd := script(t, dir, "steps", "good bad")
+	cmd.Env = append(cmd.Env, "QUIET=1")
+	out, err := cmd.CombinedOutput()
+	if err == nil || strings.Contains(string(out), "noise") {
+		t.Errorf("error %v, want a failure, and no output of the target that passed:\n%s", err, out)
+	}
+	for _, want := range []string{" 2 Go packages passed", " 31 TypeScript tests passed", "bad| reason"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("the output lacks %q:\n%s", want, out)
+		}
+	}
+}
+
 // A CI service may keep only the end of the output.
 func TestStepsEndWithTheFailedTests(t *testing.T) {
 	t.Parallel()

@@ -19,13 +19,18 @@ const mocking = ["test/consumer/library-checks.test.ts", "test/core/lost-work.te
 const io = [
   "test/{http,runtimes}/*.test.ts",
   "test/client/{blocked,http,http2,key-file,refusals,server}.test.ts",
-  "test/*/real.test.ts",
   "test/consumer/lambda.test.ts",
   "test/failopen/journal-node.test.ts",
   "test/otel/server.test.ts",
 ];
+/** Long end-to-end scenarios, which `make test` leaves to `.ci/run`. None of them may hold shared vectors. */
+const long = [
+  "test/consumer/{circuit,crash,crash-hold,crash-last-try,health,retry-schedule,unavailable-function}.test.ts",
+  "test/resilience/resilience.test.ts",
+];
+const longIo = ["test/*/real.test.ts", "test/http/{disconnect,sessions,slow-client}.test.ts"];
 const all = "test/**/*.test.ts";
-const elsewhere = [release, integration, workerSoak, heap, frozen, ...mocking, ...io];
+const elsewhere = [release, integration, workerSoak, heap, frozen, ...mocking, ...io, ...long, ...longIo];
 /** Some test folders install their own packages, which can include tests. */
 const installed = "**/node_modules/**";
 
@@ -90,8 +95,10 @@ export default defineConfig({
       { test: { ...common, name: "default-heap", include: [heap], execArgv: heapFlags } },
       { test: { ...common, name: "default-frozen", include: [frozen] } },
       { test: { ...common, name: "default-mocking", include: mocking } },
-      { test: { ...sharedProcess, name: "default-io", include: io, exclude: [integration] } },
+      { test: { ...sharedProcess, name: "default-io", include: io, exclude: [integration, ...longIo] } },
       { test: { ...sharedProcess, name: "default", include: [all], exclude: [installed, ...elsewhere] } },
+      { test: { ...sharedProcess, name: "long", include: long } },
+      { test: { ...sharedProcess, name: "long-io", include: longIo } },
     ],
   },
 });

@@ -4,7 +4,7 @@ import "math/rand/v2"
 
 // Share returns how many of n test cases to run: all, or a fraction under the race detector. Use it
 // where more cases show the detector nothing new, since it is 10 to 20 times slower. All cases still
-// run in `make test`, without the detector.
+// run in another step, without the detector.
 func Share(n int) int {
 	if !RaceDetector {
 		return n

@@ -45,6 +45,13 @@ const (
 const asWarifu = "GO_TEST_AS_WARIFU"
 
 func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "curl" {
+		if err := curl(os.Args[1:]); err != nil {
+			fmt.Fprintln(os.Stderr, "curl:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	if os.Getenv(asWarifu) != "" {
 		os.Exit(cli.Main(""))
 	}

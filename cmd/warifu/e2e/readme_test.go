@@ -29,11 +29,11 @@ func blocks(t *testing.T, language string) []string {
 // TestREADMECommands runs what the README says, in its order and in one shell,
 // against a server with the README's data folder.
 func TestREADMECommands(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration tier: needs curl")
-	}
 	t.Parallel()
 	f, server := onceFolder(t)
+	if testing.Short() {
+		f.provideCurl()
+	}
 	f.followREADME(server, server)
 }
 

@@ -24,7 +24,7 @@ func TestSimulation(t *testing.T) {
 	case os.Getenv("WARIFU_SOAK") != "":
 		soak(t)
 	default:
-		if !storagetest.RaceDetector { // it makes a seed up to ten times slower
+		if !testing.Short() && !storagetest.RaceDetector { // the detector makes a seed up to ten times slower
 			for _, seed := range fixedSeeds {
 				runSeed(t, seed)
 			}

@@ -1,6 +1,4 @@
-import { readFileSync } from "node:fs";
 import { beforeEach, expect, test, vi } from "vitest";
-import { decodeSchedule, encodeSchedule } from "../../src/consumer/retry-schedule.js";
 import { retryable } from "../../src/index.js";
 import { elapse, failing, numbered, poisoned, rig } from "./rig.js";
 
@@ -132,19 +130,6 @@ test("a producer cannot set the schedule", async () => {
   r.start();
   await elapse(10);
   r.expectEffects(["a"]);
-});
-
-test("schedules have the Go SDK's format", () => {
-  const { now, period, valid, invalid } = JSON.parse(readFileSync(new URL("../../../vectors/schedules.json", import.meta.url), "utf8")) as {
-    now: number;
-    period: number;
-    valid: { header: string; encoded: string }[];
-    invalid: string[];
-  };
-  for (const { header, encoded } of valid) {
-    expect(encodeSchedule(decodeSchedule(header, now, period))).toBe(encoded);
-  }
-  for (const header of invalid) expect(encodeSchedule(decodeSchedule(header, now, period))).toBe("");
 });
 
 test("an outage of Warifu does not count towards the period", async () => {

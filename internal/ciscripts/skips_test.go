@@ -1,10 +1,6 @@
-//go:build !race
-
-package e2e
+package ciscripts
 
 import (
-	"io/fs"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -34,25 +30,13 @@ func tierProblems(source string) []string {
 
 func TestEveryTestHasATier(t *testing.T) {
 	t.Parallel()
-	root, files := os.DirFS("../../.."), 0
-	err := fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case entry.IsDir() && (entry.Name() == "node_modules" || path != "." && strings.HasPrefix(entry.Name(), ".")):
-			return fs.SkipDir
-		case !strings.HasSuffix(path, ".go") || path == "cmd/warifu/e2e/tiers_test.go":
-			return nil
+	for _, name := range goFiles(t) {
+		if name == "internal/ciscripts/skips_test.go" {
+			continue
 		}
-		files++
-		source, err := fs.ReadFile(root, path)
-		for _, problem := range tierProblems(string(source)) {
-			t.Errorf("%s: %s", path, problem)
+		for _, problem := range tierProblems(readFile(t, name)) {
+			t.Errorf("%s: %s", name, problem)
 		}
-		return err
-	})
-	if err != nil || files == 0 {
-		t.Fatalf("read %d files: %v", files, err)
 	}
 }
 

@@ -1,0 +1,16 @@
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { decodeSchedule, encodeSchedule } from "../../src/consumer/retry-schedule.js";
+
+test("schedules have the Go SDK's format", () => {
+  const { now, period, valid, invalid } = JSON.parse(readFileSync(new URL("../../../vectors/schedules.json", import.meta.url), "utf8")) as {
+    now: number;
+    period: number;
+    valid: { header: string; encoded: string }[];
+    invalid: string[];
+  };
+  for (const { header, encoded } of valid) {
+    expect(encodeSchedule(decodeSchedule(header, now, period))).toBe(encoded);
+  }
+  for (const header of invalid) expect(encodeSchedule(decodeSchedule(header, now, period))).toBe("");
+});
