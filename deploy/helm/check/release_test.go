@@ -58,7 +58,9 @@ func (r *release) helm(t *testing.T, args ...string) bool {
 	t.Helper()
 	p := subprocess.MustStart(t, helm(t, append(args, "--namespace="+r.namespace, "--kubeconfig="+filepath.Join(r.Dir, "kubeconfig"))...))
 	r.await(t, "Helm", p.Exited)
-	if strings.Contains(p.Output(), "Warning:") {
+	// Helm's client logs this when the control plane ends a watch, and then watches again. It is not about the chart.
+	const watchRestart = "Warning: watch ended with error"
+	if strings.Contains(strings.ReplaceAll(p.Output(), watchRestart, ""), "Warning:") {
 		t.Errorf("Kubernetes warned:\n%s", p.Output())
 	}
 	return p.ExitCode() == 0
