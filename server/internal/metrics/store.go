@@ -17,6 +17,6 @@ func storeGauges() []scrapedMetric {
 		newCounter("warifu_filter_false_positives_total", "Store reads that found no record for a key that the filter reported as possibly present.", func(s *snapshot) float64 { return float64(s.store.Filter.FalsePositives) }),
 		newCounter("warifu_filter_audited_total", "Store reads that spot-checked a key that the filter reported as absent.", func(s *snapshot) float64 { return float64(s.store.Filter.Audited) }),
 		newCounter("warifu_filter_audit_hits_total", "Spot checks that found a key that the filter reported as absent. This indicates corruption.", func(s *snapshot) float64 { return float64(s.store.Filter.AuditHits) }),
-		newCounter("warifu_filter_rebuilds_total", "Rebuilds of the filter.", func(s *snapshot) float64 { return float64(s.store.Filter.Rebuilds) }),
+		newCounter("warifu_filter_rebuilds_total", "Rebuilds of the filter. In front of a database, each one replaces the older of two generations.", func(s *snapshot) float64 { return float64(s.store.Filter.Rebuilds) }),
 	}
 }
