@@ -40,7 +40,7 @@ test: ## test the server and both SDKs on the embedded store; needs only Go, Nod
 
 # The steps that end in -subset run a part of a step of make test-full.
 .PHONY: test-ci
-test-ci: test-binary ts-build $(TS_READY) ## run what .ci/run adds to make test
+test-ci: test-binary ts-build $(TS_READY) ## run the checks that .ci/run adds to make test
 	@.ci/steps '$(GO_CHECKS) compat-check broker-subset postgres-subset' '$(NODE_CHECKS) ts-release-subset ts-extended go-extended race-subset'
 
 EXTENDED_LANE_1 := go-extended go-tools
@@ -74,8 +74,7 @@ SKIP_STEPS ?=
 test-full: ## run every check, as each night and before a release; needs Debian, root and micromamba
 	@.ci/steps '$(foreach part,$(FULL_PARTS),$(if $(filter-out $(SKIP_STEPS),$($(part)_steps)),$(part)))'
 
-BASE ?=
 .PHONY: test-changed
 test-changed: ## run the steps of make test-full whose inputs have changed since a commit (BASE=origin/main)
-	@skipped=$$(.ci/changed '$(BASE)' $(foreach part,$(FULL_PARTS),$($(part)_steps))); \
+	@skipped=$$(.ci/changed "$${BASE:-}" $(foreach part,$(FULL_PARTS),$($(part)_steps))); \
 	  SKIP_STEPS=$$skipped $(MAKE) --no-print-directory test-full

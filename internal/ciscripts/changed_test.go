@@ -21,7 +21,7 @@ type checkout struct {
 func fullSteps(t *testing.T) []string {
 	t.Helper()
 	out := runMake(t, "--dry-run", "test-changed", "BASE=HEAD", "MAKE=true")
-	return strings.Fields(submatches(t, `\.ci/changed 'HEAD' ([^)]+)\)`, out)[0])
+	return strings.Fields(submatches(t, `\.ci/changed \S+ ([^)]+)\)`, out)[0])
 }
 
 func newCheckout(t *testing.T, steps []string) *checkout {
@@ -92,12 +92,14 @@ func TestChangedFileSelectsTheStepsThatReadIt(t *testing.T) {
 	steps := fullSteps(t)
 	for _, tc := range []struct{ file, run, skip string }{
 		{"docs/build/kafka.md", "test go-race broker-test", "helm-check upgrade-check"},
+		{"docs/docs.go", "fmt-check lint go-race", "helm-check"},
 		{"README.md", "test go-race ts-release", "broker-test lint"},
 		{"deploy/helm/warifu/a name with spaces.yaml", "helm-check release-check", "terraform-check go-race"},
 		{"sdk/go/brokers/kafka/kafka.go", "broker-test lint compat-check", "console-e2e helm-check"},
 		{"sdk/go/brokers/conformance/kafka_test.go", "broker-test", "go-race"},
 		{"sdk/go/idemhttp/idemecho5/echo.go", "framework-test", "broker-test"},
 		{"sdk/go/inbox/sql/postgres.sql", "sql-check upgrade-check ts-integration", "workflow-check"},
+		{"sdk/go/internal/attempts/queries/add.sql", "sql-check", "ts-lint"},
 		{"sdk/typescript/src/client.ts", "ts-extended ts-integration broker-test", "terraform-check"},
 		{"sdk/vectors/failopen.json", "test ts-integration", "sql-check"},
 		{"server/console/app/src/App.tsx", "console-check console-e2e", "go-race"},
