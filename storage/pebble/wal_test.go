@@ -243,6 +243,8 @@ func TestLogTakesLargeFrames(t *testing.T) {
 	if err := l.wal.releaseBefore(l.wal.replayStart(l.seq - 1)); err != nil {
 		t.Fatal(err)
 	}
+	l.wal.mu.Lock() // the preallocation of the next segment may be taking a spare
+	defer l.wal.mu.Unlock()
 	if len(l.wal.mu.spare) > 0 && l.wal.mu.spare[0].size != testSegmentBytes {
 		t.Error("an outsized segment is kept")
 	}
