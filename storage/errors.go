@@ -13,6 +13,9 @@ var (
 	// connection pool kept this call from running. Nothing was applied. It also
 	// matches ErrUnavailable, so test for it first: it is not an outage.
 	ErrBusy = fmt.Errorf("store is busy: %w", ErrUnavailable)
+	// ErrOutdated: a restore mark or an alias differs from the claim.Basis of an item in the batch.
+	// Reload the registry and build the request again. It also matches ErrBusy.
+	ErrOutdated = fmt.Errorf("the server's restore marks or aliases are out of date: %w", ErrBusy)
 	// ErrUnknown: the call may or may not have been applied. Resend it with the
 	// same attempt ID.
 	ErrUnknown = errors.New("outcome unknown; the call may have been applied")

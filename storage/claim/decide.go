@@ -38,9 +38,11 @@ type Request struct {
 	// History.InsertBefore. Without an event time, it is the constant Never.
 	InsertBefore Time
 	// Restored is the time of a backup restore that may have lost this event's completion, or 0. A
-	// record that has not been granted or released since then yields TOO_OLD instead of a new
-	// grant.
+	// record that has not been granted, or retried by an operator, since then yields TOO_OLD instead
+	// of a new grant.
 	Restored Time
+	// Basis, if set, must still be current when a store writes the grant.
+	Basis *Basis
 	// Recover is the fence of an attempt in doubt whose effect the caller has looked up, or 0.
 	Recover Fence
 	Lease   time.Duration
@@ -63,6 +65,16 @@ type Request struct {
 	// Caller and Description are stored in the record's history with a grant.
 	Caller      Caller
 	Description Description
+}
+
+// Basis is the cached registry state from which a server built a request. Another server may have
+// changed that state, so a shared store checks it; see storage.ErrOutdated.
+type Basis struct {
+	// Marks holds the IDs of the active restore marks.
+	Marks []string
+	// Consumer is the requested name: the key's consumer, or an alias of it. It is empty if the
+	// registry does not define the tenant.
+	Consumer string
 }
 
 // Answer is a decision and its details. A field labeled with a decision applies only to it.
@@ -154,16 +166,12 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 	return regrant(TakeOver, rec, r)
 }
 
-// regrant grants an unfinished record again. It returns TOO_OLD instead if the record is unchanged
-// since a backup restore: the event may have been completed after the backup was taken, and would
-// then run twice. Store drivers need not repeat this check when they write, because the swap
-// applies only if the record is still the one that was checked here.
+// regrant grants an unfinished record again. It returns TOO_OLD instead if the record predates a
+// backup restore: a later attempt may have completed the event, which would then run twice. Its
+// holder knows nothing about later attempts, so only an operator's release after the restore counts.
+// The swap applies only if the record is still the one that was checked here.
 func regrant(kind SwapKind, rec *Record, r *Request) Step {
-	changed := rec.GrantedAt
-	if !rec.Abandoned { // a client that abandons an attempt knows nothing about later ones
-		changed = max(changed, rec.EndedAt)
-	}
-	if r.Restored != 0 && changed <= r.Restored {
+	if r.Restored != 0 && rec.GrantedAt <= r.Restored && rec.retriedAt() <= r.Restored {
 		return finalStep(Answer{Decision: TooOld})
 	}
 	return swapStep(kind, rec, r)

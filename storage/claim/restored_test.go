@@ -86,10 +86,13 @@ func TestRestoredHorizon(t *testing.T) {
 	}
 }
 
-// TestUnfinishedInABackup: what a backup has as released or lapsed may have been completed
-// since. Only a grant or a release after the restore says that it was not.
-func TestUnfinishedInABackup(t *testing.T) {
+func TestUnfinishedRecordNeedsAGrantOrAnOperatorAfterTheRestore(t *testing.T) {
 	t.Parallel()
+	retried := func(r *Record) {
+		verb := Verb{Kind: ResolveRetry, Fence: r.Fence, State: InProgress, Actor: "operator"}
+		_, swap := verb.Rule(r, t0+1)
+		*r, _ = swap.Apply(r, t0+1, 0)
+	}
 	for name, c := range map[string]struct {
 		rec           Record
 		who           AttemptID
@@ -102,7 +105,10 @@ func TestUnfinishedInABackup(t *testing.T) {
 		"lapsed, own, since":    {live(), mine, t0 - 1, leaseEnd, Granted},
 		"released":              {with(live(), released), other, t0 + 1, leaseEnd, TooOld},
 		"released, own":         {with(live(), released), mine, t0 + 1, leaseEnd, AttemptEnded},
-		"released since":        {with(live(), released), other, t0, leaseEnd, Granted},
+		"released since":        {with(live(), released), other, t0, leaseEnd, TooOld},
+		"granted since":         {with(live(), released), other, t0 - 1, leaseEnd, Granted},
+		"retried before":        {with(live(), retried), other, t0 + 1, leaseEnd, TooOld},
+		"retried since":         {with(live(), retried), other, t0, leaseEnd, Granted},
 		"live":                  {live(), other, t0, leaseEnd - 1, HeldByOther},
 		"live, own":             {live(), mine, t0, leaseEnd - 1, Granted},
 		"lapsed under HOLD":     {with(live(), hold), other, t0, leaseEnd, Doubtful},

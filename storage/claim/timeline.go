@@ -26,7 +26,7 @@ const (
 	StatusInterrupted // an operator released its live lease
 )
 
-// Timeline is the decoded history of a record. No decision depends on it.
+// Timeline is the decoded history of a record.
 type Timeline struct {
 	Entries []Entry // oldest first
 	// Truncated means that entries were dropped to stay within the limits.
@@ -75,6 +75,16 @@ func (r *Record) Timeline(now Time) Timeline {
 		t.Entries[i] = latest // the worker completed late, after an operator had allowed a retry
 	}
 	return t
+}
+
+// retriedAt returns when an operator released the latest attempt, or 0.
+func (r *Record) retriedAt() Time {
+	t, _ := decodeHistory(r)
+	i := slices.IndexFunc(t.Entries, func(e Entry) bool { return e.Fence == r.Fence && e.Verb == ResolveRetry })
+	if i < 0 {
+		return 0
+	}
+	return t.Entries[i].At
 }
 
 func (r *Record) attemptEnd(now Time) (AttemptStatus, Time) {

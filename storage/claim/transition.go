@@ -26,6 +26,7 @@ type Transition struct {
 	Fence      Fence
 	Lease      time.Duration // for Extend, measured from the store's current time
 	Completion *Completion   // for Complete
+	Basis      *Basis        // if set, must still be current for the reply to be Stale
 }
 
 // Status is the result of a transition.

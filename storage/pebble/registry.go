@@ -143,7 +143,7 @@ func (s registryStore) Load(ctx context.Context, since registry.Revision) (regis
 	if err != nil {
 		return registry.Changes{}, err
 	}
-	c := registry.Changes{Revision: state.last.Revision, LastTenant: state.lastTenant}
+	c := registry.Changes{Revision: state.last.Revision, At: state.last.At, LastTenant: state.lastTenant}
 	if since <= 0 || since > c.Revision {
 		c.Full, since = true, 0
 	}

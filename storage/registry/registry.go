@@ -132,6 +132,9 @@ type Registry interface {
 type Changes struct {
 	// Revision is the argument for the next Load.
 	Revision Revision
+	// At is when that revision was committed. A restore or failover reuses revisions, so only both
+	// together identify the registry's state.
+	At claim.Time
 	// Full means that these are all rows, and the caller must discard any others. It is set if the
 	// revision passed to Load was 0, or was ahead of the store's because of a restore.
 	Full bool

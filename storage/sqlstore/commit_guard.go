@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/storetime"
 )
 
@@ -17,6 +19,12 @@ import (
 // serverChangedSetting names a setting that does not exist. sqlGuard reads it to abort the
 // transaction, and the name explains the error in the database's log.
 const serverChangedSetting = "warifu.retrying_after_restart_or_failover"
+
+// raisedBy reports whether a statement aborted its transaction by reading that setting.
+func raisedBy(err error, setting string) bool {
+	var pg *pgconn.PgError
+	return errors.As(err, &pg) && strings.Contains(pg.Message, setting)
+}
 
 // sqlGuard is the last statement of every PostgreSQL transaction. It does three things:
 //
@@ -91,11 +99,13 @@ func (t *txn) finish(ctx context.Context, err error) error {
 		_ = pg.Exec(ctx, "ROLLBACK").Close() // if this fails, the pool drops the connection
 	}
 	switch {
-	case serverChanged(err), mayLackFunction(err) && t.functionsChanged(ctx):
+	case raisedBy(err, serverChangedSetting), mayLackFunction(err) && t.functionsChanged(ctx):
 		if err := t.s.verifyHistory(ctx, t.conn); err != nil {
 			return notSentError{err}
 		}
 		return notSentError{errServerChanged}
+	case raisedBy(err, outdatedSetting):
+		return notSentError{storage.ErrOutdated}
 	case missed:
 		return errNotReplicated
 	case err == nil && !t.s.wal.acknowledge(t.instance, t.write):

@@ -96,7 +96,7 @@ func classify(err error) (c errorClass, sent bool) {
 		return classOf(pg), sent
 	}
 	switch {
-	case errors.Is(err, errRow), errors.Is(err, ErrMismatch):
+	case errors.Is(err, errRow), errors.Is(err, ErrMismatch), errors.Is(err, storage.ErrOutdated):
 		return classPermanent, sent
 	case errors.Is(err, errServerChanged):
 		return classStale, sent
@@ -164,7 +164,7 @@ func (e engineError) Is(target error) bool {
 		return contended(e.cause)
 	case storage.ErrFull:
 		return sqlState(e.cause) == diskFull || errors.Is(e.cause, target)
-	case ErrMismatch, errLocked, storage.ErrNotDurable:
+	case ErrMismatch, errLocked, storage.ErrNotDurable, storage.ErrOutdated:
 		return errors.Is(e.cause, target)
 	}
 	return false

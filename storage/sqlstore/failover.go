@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -27,11 +24,6 @@ var (
 	errServerChanged = errors.New("the database restarted, failed over or rewrote the claims table")
 	errPaused        = errors.New("claims are paused until the server has checked for lost database history")
 )
-
-func serverChanged(err error) bool {
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && strings.Contains(pg.Message, serverChangedSetting)
-}
 
 // HistoryLoss reports that PostgreSQL came back from a failover, restart or restore
 // without commits that it had acknowledged to this store.

@@ -69,7 +69,8 @@ func (s *Store) insert(ctx context.Context, k *keyArrays, results *batchResults,
 	err := s.execShared(ctx, cs.unlessLarge(phaseInsert), func(t *txn) []query {
 		clear(results.items) // discard the results of an earlier try
 		rd = s.newRecordReader(k, t.bounds, results)
-		return append([]query{{sql: sqlInsert, args: clockArgs(t.bounds, rest...), row: readRow}}, cs.putBodies(k, t.bounds)...)
+		insert := query{sql: sqlInsert, args: clockArgs(t.bounds, rest...), row: readRow}
+		return basisOf(reqs).guard(s.dialect, append([]query{insert}, cs.putBodies(k, t.bounds)...))
 	})
 	if err != nil {
 		return err

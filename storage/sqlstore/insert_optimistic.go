@@ -76,14 +76,14 @@ func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, results *bat
 	err := s.execShared(ctx, phaseInsert, func(t *txn) []query {
 		rd = s.newRecordReader(k, t.bounds, results)
 		inserted = 0 // sqlInsertOne may return no row
-		return []query{{
+		return basisOf(reqs).guard(s.dialect, []query{{
 			sql: sql, args: clockArgs(t.bounds, args...),
 			row: func(r row) error {
 				inserted, fence = r.int8(), claim.Fence(r.int8())
 				rd.asOf(r.time())
 				return r.end()
 			},
-		}}
+		}})
 	})
 	if err != nil {
 		return err

@@ -3,7 +3,7 @@ package sqlstore
 import "github.com/warifu/warifu/storage/claim"
 
 // A store can prove only that its own commits survived. One that was cut off before a lossy failover
-// finds nothing missing, and would grant the events whose loss another server has already marked.
+// finds nothing missing, and would grant the events whose loss another server is about to mark.
 
 // InstanceChange is a restart, failover or rewrite of the claims table.
 type InstanceChange struct {

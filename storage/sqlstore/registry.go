@@ -41,13 +41,13 @@ func (s registryStore) load(ctx context.Context, since registry.Revision) (c reg
 	err = s.exec(ctx, s.traffic, reads, func(*txn) []query {
 		c = registry.Changes{Full: since == 0}
 		return []query{{sql: sqlRegistryLoad, args: []any{int64(since)}, row: func(r row) error {
-			c.Revision = registry.Revision(r.int8())
+			c.Revision, c.At = registry.Revision(r.int8()), r.time()
 			last, err := parseTenantID(r.text())
 			if c.LastTenant = last; err != nil {
 				return err
 			}
 			if r.next < len(r.values) && r.values[r.next] == nil {
-				return nil // no registry row matched, so the result has only the two columns read above
+				return nil // no registry row matched, so the result has only the columns read above
 			}
 			row, err := r.stored()
 			if err == nil {

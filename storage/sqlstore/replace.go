@@ -118,6 +118,7 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals [
 			a.recoverFence = append(a.recoverFence, int64(sw.Request.Recover))
 			a.takeoverNote = append(a.takeoverNote, takeoverNote(sw))
 			a.requests.add(sw.Request)
+			g.basis.add(&sw.Key, sw.Request.Basis)
 		}
 	}
 	a.setStatement(kind, &g)

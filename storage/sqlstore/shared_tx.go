@@ -3,9 +3,11 @@ package sqlstore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/warifu/warifu/internal/txgroup"
+	"github.com/warifu/warifu/storage"
 )
 
 // The calls of a txgroup share one round trip and one commit. Only their first try is shared. If it
@@ -59,7 +61,8 @@ func (s *Store) execShared(ctx context.Context, p phase, build func(*txn) []quer
 		member.Leave()
 	}
 	return s.retryTries(ctx, s.traffic, kind, func(ctx context.Context, ambiguous bool) error {
-		if joined, err := member.Join(sharedPart{p, build}, func(all []any) error { return s.tryShared(ctx, all) }); joined {
+		joined, err := member.Join(sharedPart{p, build}, func(all []any) error { return s.tryShared(ctx, all) })
+		if joined && !errors.Is(err, storage.ErrOutdated) { // the outdated basis may be another call's
 			return err
 		}
 		return s.try(ctx, s.traffic, kind, ambiguous, s.pipeline(kind, build))

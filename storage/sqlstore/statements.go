@@ -69,6 +69,7 @@ var (
 	sqlRegistryRowsPut   = statement("registry_rows_put")
 	sqlRegistryRowsDrop  = statement("registry_rows_drop")
 	sqlRegistryAuditPut  = statement("registry_audit_put")
+	sqlRegistryBasis     = statement("registry_basis")
 	sqlRegistryLoad      = statement("registry_load")
 	sqlRegistryList      = statement("registry_list")
 	sqlRegistryListAll   = statement("registry_list_all")

@@ -33,6 +33,7 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 	if err := s.updateAll(ctx, k, results, groups, outcomeKnown); err != nil {
 		return nil, err
 	}
+	s.failOutdated(ctx, ts, results)
 	s.failIfBehind(results, func(i int) bool { return results.items[i].Applied || ts[i].Kind != claim.Extend })
 	s.fillRecords(ctx, k, results, key, func(i int) *claim.Completion { return ts[i].Completion }, storage.ErrUnknown)
 	return results.items, nil

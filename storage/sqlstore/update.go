@@ -22,6 +22,7 @@ type updateGroup struct {
 	args        []any
 	completions completionArrays
 	phase       phase
+	basis       basisArrays // of the grants that the update writes
 	// dropsBodies is set if the update may discard results. Large result bodies are in a separate
 	// table, and must then be deleted too.
 	dropsBodies bool
@@ -70,7 +71,7 @@ func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults,
 		if g.completion != nil {
 			return append([]query{s.completeQuery(groupKeys, t.bounds, results, g)}, g.completions.putBodies(k, t.bounds)...)
 		}
-		return append(g.queries(k, groupKeys, t.bounds, results), s.getQuery(groupKeys, t.bounds, results))
+		return g.basis.guard(s.dialect, append(g.queries(k, groupKeys, t.bounds, results), s.getQuery(groupKeys, t.bounds, results)))
 	})
 	if err != nil {
 		return err

@@ -168,7 +168,7 @@ func registryRoundTrip(e *registryEnv) {
 	a.Change, a.Revision, a.At = c.ID, done.Revision, done.At
 	wantEqual(e, e.snapshot(), registrySnapshot{
 		Changes: registry.Changes{
-			Revision: done.Revision, Full: true, LastTenant: 7,
+			Revision: done.Revision, At: done.At, Full: true, LastTenant: 7,
 			Tenants: []registry.Tenant{t}, Consumers: []registry.Consumer{v}, Keys: []registry.Key{k},
 		},
 		Audit: []registry.AuditEntry{a}, Findings: []registry.Finding{f}, Jobs: []registry.Job{j},

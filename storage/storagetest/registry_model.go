@@ -46,7 +46,7 @@ func (m *RegistryModel) now() claim.Time { return claim.FromTime(m.clock()) }
 func (m *RegistryModel) Load(_ context.Context, since registry.Revision) (registry.Changes, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	c := registry.Changes{Revision: m.mu.last.Revision, LastTenant: m.mu.tenant}
+	c := registry.Changes{Revision: m.mu.last.Revision, At: m.mu.last.At, LastTenant: m.mu.tenant}
 	if since <= 0 || since > c.Revision {
 		c.Full, since = true, 0
 	}

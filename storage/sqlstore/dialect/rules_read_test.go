@@ -29,7 +29,8 @@ var allowedFunctions = map[string]string{
 	"max":             "standard",
 	"sum":             "of INT8 a DECIMAL on both: cast it",
 	"extract":         "DOUBLE PRECISION on one, NUMERIC on the other: cast it",
-	"current_setting": "for the checks at the start",
+	"current_setting": "for the checks at the start; an unknown name is an error on both",
+	"strpos":          "the parser's name for position(x IN y), which both have for BYTEA",
 }
 
 // checkFunctions: so no clock_timestamp (another value in each row and node),

@@ -1,7 +1,7 @@
 -- Reads the revision and the changed rows in one statement, so that they are consistent at any
 -- isolation level. Without changes it reads only registry_meta and an empty index range. A full
 -- load omits tombstones.
-SELECT m.revision, (SELECT coalesce(max(t.name), '') FROM registry_rows AS t WHERE t.kind = 1),
+SELECT m.revision, m.at, (SELECT coalesce(max(t.name), '') FROM registry_rows AS t WHERE t.kind = 1),
   r.kind, r.name, r.tenant_id, r.version, r.revision, r.change_id, r.created_at, r.updated_at, r.deleted, r.state, r.label, r.doc
 FROM
   registry_meta AS m

@@ -28,6 +28,7 @@ var liveCases = []struct {
 	{"sweep deletes only expired records", (*scratchDB).checkSweep},
 	{"a live lease is counted", (*scratchDB).checkCount},
 	{"a copy reads what it wrote", (*scratchDB).checkCopy},
+	{"an outdated claim is refused", (*scratchDB).checkOutdated},
 	{"a locked row is busy", (*scratchDB).checkLock},
 	{"a transaction restarts", func(_ *scratchDB, ctx context.Context, store *sqlstore.Store) error { return store.CheckRestart(ctx) }},
 }
@@ -64,9 +65,21 @@ func withSQLStore(ctx context.Context, cfg sqlstore.Config, use func(*sqlstore.S
 
 // grantScratch claims a new event with a retention of two hours.
 func grantScratch(ctx context.Context, store *sqlstore.Store, event string) (storage.Found, error) {
+	return grantScratchAs(ctx, store, "conformance", event)
+}
+
+// checkOutdated claims under a name that it wrongly takes for an alias.
+func (*scratchDB) checkOutdated(ctx context.Context, store *sqlstore.Store) error {
+	if _, err := grantScratchAs(ctx, store, "alias", "outdated"); !errors.Is(err, storage.ErrOutdated) {
+		return errors.Join(errors.New("the database did not abort the transaction"), err)
+	}
+	return nil
+}
+
+func grantScratchAs(ctx context.Context, store *sqlstore.Store, name, event string) (storage.Found, error) {
 	found, err := store.InsertOrGet(ctx, []claim.Request{{
 		Key: claim.Key{Tenant: 1, Consumer: "conformance", EventID: event}, Attempt: claim.AttemptID{1},
-		InsertBefore: claim.Never, Lease: time.Hour,
+		InsertBefore: claim.Never, Lease: time.Hour, Basis: &claim.Basis{Consumer: name},
 		Policy: claim.Policy{Window: time.Hour, Retention: 2 * time.Hour, HoldMax: time.Hour, ResultBytesMax: 1},
 	}})
 	if err != nil {
