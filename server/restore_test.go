@@ -230,9 +230,8 @@ func claimAfterRestore(t *testing.T, in *installation, stored string, marked int
 	}
 }
 
-// TestEndsAfterARestore: whoever knows what became of an attempt of the backup can say
-// so while the restore is open, and claims go by that.
-func TestEndsAfterARestore(t *testing.T) {
+// A worker's release says nothing about later attempts, whose records the restore may have lost.
+func TestOnlyACompletionOrAnOperatorEndsARestoredAttempt(t *testing.T) {
 	t.Parallel()
 	in := restorable(t)
 	done, given, retried := in.begin("orders", "done", attemptA), in.begin("orders", "given", attemptA), in.begin("orders", "retried", attemptA)
@@ -247,7 +246,7 @@ func TestEndsAfterARestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for event, want := range map[string]string{"done": "DUPLICATE", "given": "GRANTED", "retried": "GRANTED"} {
+	for event, want := range map[string]string{"done": "DUPLICATE", "given": "RESTORED", "retried": "GRANTED"} {
 		res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: attemptB})
 		if got := answered(t, res, err); got != want {
 			t.Errorf("%s: %s, want %s", event, got, want)

@@ -9,16 +9,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/restoremark"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
-
-// Restoring the store from a backup loses the newer records, so their events could run twice. To
-// prevent that, an operator stores a restore mark: the time up to which records may be missing. By
-// default, an event without a record is then TOO_OLD if it is dated before the mark, allowing for
-// clock skew. If it has no event time, its claims fail until the operator accepts the restore.
 
 // restoreAheadMax limits how far in the future a mark's time may be. An operator sets a future time
 // if producers' clocks run fast, because lost events may then carry future event times. The cost is
@@ -29,8 +25,6 @@ const (
 	limitRestoreAt  = "between the store's current time (the default) and one hour later"
 	limitRestoredTo = "a time after 1970-01-01T00:00:00Z that is not in the future, or unset"
 )
-
-const noteClockBehind = "the store's clock is behind this server's, so it could repeat fencing tokens"
 
 // GetRestore returns the current restore mark, if any.
 func (s *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
@@ -55,19 +49,19 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 		c.Notes = markNotes(marks.Mark)
 		return &warifuv1.MarkRestoredResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
 	}
-	leases, err := s.cfg.Registry.Leases(ctx) // for the store's time
-	if err != nil {
-		return nil, readFault(err)
-	}
-	asked, err := newMark(m, leases.Now)
+	in, err := s.markInput(ctx, actor, restoremark.Set, m)
 	if err != nil {
 		return nil, err
 	}
-	next := marks.Next(asked.At, leases.Now)
-	next.RestoredTo, next.Actor, next.Reason = asked.RestoredTo, actor.call.Actor(), m.GetChange().GetReason()
-	next.ClockBehind = tenant.ClockBehind(leases.Now, claim.FromTime(actor.call.Began))
-	c.Notes = markNotes(next)
-	restore, err := s.replaceMark(ctx, actor, "restore.mark", m, marks, next)
+	if err := setInterval(in, m); err != nil {
+		return nil, err
+	}
+	effects, err := restoremark.Step(marks.Mark, in)
+	if err != nil {
+		return nil, fault.Internal(err)
+	}
+	c.Notes = markNotes(effects.Next)
+	restore, err := s.replaceMark(ctx, actor, "restore.mark", m, marks, effects.Next)
 	return &warifuv1.MarkRestoredResponse{Restore: restore, Consequence: c}, err
 }
 
@@ -81,6 +75,17 @@ func (s *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks
 		return nil, nil, readFault(err)
 	}
 	return actor, marks, nil
+}
+
+func (s *platformService) markInput(ctx context.Context, actor *caller, kind restoremark.Kind, m changeRequest) (*restoremark.Input, error) {
+	leases, err := s.cfg.Registry.Leases(ctx) // for the store's time
+	if err != nil {
+		return nil, readFault(err)
+	}
+	return &restoremark.Input{
+		Kind: kind, Now: leases.Now, ClockBehind: tenant.ClockBehind(leases.Now, claim.FromTime(actor.call.Began)),
+		Actor: actor.call.Actor(), Reason: m.GetChange().GetReason(),
+	}, nil
 }
 
 // replaceMark stores a new mark, provided that the request's expected version is the current one.
@@ -107,32 +112,32 @@ func (s *platformService) replaceMark(ctx context.Context, actor *caller, action
 	return restoreMessage(marks.Mark, marks.Version), nil
 }
 
-func newMark(m *warifuv1.MarkRestoredRequest, now claim.Time) (*tenant.RestoreMark, error) {
-	mark := &tenant.RestoreMark{At: now}
+func setInterval(in *restoremark.Input, m *warifuv1.MarkRestoredRequest) error {
+	in.At = in.Now
 	for _, f := range []struct {
 		field, limit string
 		given        *timestamppb.Timestamp
 		from, until  claim.Time
 		to           *claim.Time
 	}{
-		{"at", limitRestoreAt, m.GetAt(), now, now.Add(restoreAheadMax), &mark.At},
-		{"restored_to", limitRestoredTo, m.GetRestoredTo(), 1, now, &mark.RestoredTo},
+		{"at", limitRestoreAt, m.GetAt(), in.Now, in.Now.Add(restoreAheadMax), &in.At},
+		{"restored_to", limitRestoredTo, m.GetRestoredTo(), 1, in.Now, &in.RestoredTo},
 	} {
 		if f.given == nil {
 			continue
 		}
 		at := claim.FromTime(f.given.AsTime())
 		if f.given.CheckValid() != nil || at < f.from || at > f.until {
-			return nil, fault.Invalid(f.field, f.limit)
+			return fault.Invalid(f.field, f.limit)
 		}
 		*f.to = at
 	}
-	return mark, nil
+	return nil
 }
 
 func markNotes(m *tenant.RestoreMark) []string {
 	if m.ClockBehind {
-		return []string{noteClockBehind + "; no new claims are granted until you correct the clocks and then mark or accept the restore"}
+		return []string{"the store's clock is behind this server's, so it could repeat fencing tokens; no new claims are granted until you correct the clocks and then mark or accept the restore"}
 	}
 	at := m.At
 	return []string{
@@ -146,11 +151,13 @@ func restoreMessage(m *tenant.RestoreMark, version registry.Revision) *warifuv1.
 	if m == nil {
 		return nil
 	}
-	state := warifuv1.RestoreState_RESTORE_STATE_ACCEPTED
-	if m.Accepted == 0 {
-		state = warifuv1.RestoreState_RESTORE_STATE_OPEN
-	} else if m.Withdrawn != nil {
+	state := warifuv1.RestoreState_RESTORE_STATE_OPEN
+	switch restoremark.StateOf(m) {
+	case restoremark.Accepted:
+		state = warifuv1.RestoreState_RESTORE_STATE_ACCEPTED
+	case restoremark.Withdrawn:
 		state, m = warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN, m.Withdrawn
+	case restoremark.None, restoremark.Provisional, restoremark.Open:
 	}
 	out := &warifuv1.Restore{
 		State: state, Provisional: m.Provisional, At: optionalTimestamp(m.At), RestoredTo: optionalTimestamp(m.RestoredTo),

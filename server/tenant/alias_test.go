@@ -11,7 +11,7 @@ func TestConfiguredAliases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shop, _ := table.withRestore(Restored{At: 1}).Tenant("shop")
+	shop, _ := table.withRestore(Restored{At: 1}, nil).Tenant("shop")
 	if c, declared, err := shop.Consumer("new"); err != nil || !declared || !c.Policy.Hold || shop.StoredName("new") != "old" {
 		t.Errorf("the alias has the policy %+v and the stored name %q: %v", c, shop.StoredName("new"), err)
 	}

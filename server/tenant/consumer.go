@@ -101,6 +101,8 @@ type Consumer struct {
 	RestoreOpen bool
 	// RestoreProvisional is true while no operator has settled a mark that a server set by itself.
 	RestoreProvisional bool
+	// RestoreClockBehind withholds all new grants, because their fencing tokens could be too small.
+	RestoreClockBehind bool
 	// RestoreSkew is how long after History.Restored a lost event may be dated.
 	RestoreSkew time.Duration
 	// Skew is how far in the future event times may be.

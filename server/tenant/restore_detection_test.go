@@ -136,7 +136,7 @@ func (h *history) read() {
 func (h *history) settled(why string) {
 	h.Helper()
 	h.registry.set(func() { h.registry.mu.broken, h.registry.mu.auditBroken = nil, nil })
-	h.wait(historyInterval + writeBackDelay + 5*time.Second)
+	h.wait(writeBackDelay + 5*time.Second)
 	h.calm = true
 	h.read()
 	h.calm = false
@@ -203,12 +203,12 @@ func TestRestore(t *testing.T) {
 	}{
 		"nothing since":                       {within: 2 * time.Second},
 		"less since":                          {since: 1, within: 2 * time.Second},
-		"as much since":                       {since: 2, within: historyInterval + 3*time.Second},
+		"as much since":                       {since: 2, within: 2 * time.Second},
 		"as much since, and Loads failed":     {since: 2, failed: true, within: 3 * time.Second},
 		"more since":                          {since: 3, within: 3 * time.Second},
 		"more since, of the same row":         {since: 3, again: true, within: 3 * time.Second},
 		"more since, in place of jobs":        {since: 6, jobs: 3, within: 3 * time.Second},
-		"as much since, in place of jobs":     {since: 5, jobs: 3, within: historyInterval + 3*time.Second},
+		"as much since, in place of jobs":     {since: 5, jobs: 3, within: 2 * time.Second},
 		"less since, in place of jobs":        {since: 3, jobs: 3, within: 2 * time.Second},
 		"in place of jobs, and Loads failed":  {since: 5, jobs: 3, failed: true, within: 3 * time.Second},
 		"much more since, of the same row":    {since: 9, again: true, within: 3 * time.Second},
@@ -379,9 +379,9 @@ func TestRestoreIsReportedAfterItsCheckFailed(t *testing.T) {
 		h.registry.set(func() { h.registry.mu.auditBroken = storage.ErrUnavailable })
 		restore()
 		h.job(3) // so that the revision does not go back
-		h.wait(historyInterval + 3*time.Second)
+		h.wait(2 * time.Second)
 		h.registry.set(func() { h.registry.mu.auditBroken = nil })
-		h.wait(3 * historyInterval)
+		h.wait(5 * time.Second)
 		h.settled("a failed check")
 		h.stop()
 		if n := strings.Count(h.log.String(), "warifu restore mark"); n != 1 {

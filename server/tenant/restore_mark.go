@@ -8,13 +8,11 @@ import (
 	"maps"
 	"time"
 
+	"github.com/warifu/warifu/internal/restoremark"
 	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
-
-// Restoring the store from a backup loses the newer records, so their events could run again. An
-// operator therefore sets a restore mark, which makes servers refuse the claims at risk.
 
 // Restored is the effect of a restore from a backup on claim decisions. The zero value means no
 // restore.
@@ -34,32 +32,7 @@ type Restored struct {
 }
 
 // RestoreMark is a stored declaration that the store was restored.
-type RestoreMark struct {
-	At         claim.Time `json:"at_us"`
-	RestoredTo claim.Time `json:"restored_to_us,omitempty"` // time of the backup; 0 if not given
-	Actor      string     `json:"actor"`
-	Reason     string     `json:"reason,omitempty"`
-	Marked     claim.Time `json:"marked_us"`
-	// ClockBehind means that the store's clock was behind real time when the mark was set. The At
-	// field may then be too early, and the store could reissue fencing tokens, which derive from
-	// its clock.
-	ClockBehind bool `json:"clock_behind,omitempty"`
-	// Provisional means that a server set the mark by itself. It has no effect once the loss is accepted.
-	Provisional bool `json:"provisional,omitempty"`
-	// Confirmed means that this server had proof of a loss.
-	Confirmed bool `json:"confirmed,omitempty"`
-
-	AcceptedBy   string     `json:"accepted_by,omitempty"`
-	AcceptReason string     `json:"accept_reason,omitempty"`
-	Accepted     claim.Time `json:"accepted_us,omitempty"` // 0 until the loss is accepted
-	// SkewCut is as in Restored.
-	SkewCut time.Duration `json:"skew_cut_ns,omitempty"`
-
-	// Previous is the mark that this one replaced, or nil if that is unknown.
-	Previous *RestoreMark `json:"previous,omitempty"`
-	// Withdrawn is a later mark that an operator withdrew. Its Accepted fields describe the withdrawal.
-	Withdrawn *RestoreMark `json:"withdrawn,omitempty"`
-}
+type RestoreMark = restoremark.Mark
 
 const (
 	// A mark is stored in the registry as a running job of this kind, because all servers see jobs
@@ -91,6 +64,7 @@ type Marks struct {
 	// Change is the ID of the change that wrote the newest mark.
 	Change registry.ID
 
+	ids        []string // of all marks
 	jobs       []registry.Job
 	unreadable []registry.Fault
 }
@@ -103,18 +77,18 @@ type Jobs interface {
 // ReadMarks returns the active restore marks.
 func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}}
-	var m Marks
+	m := Marks{ids: []string{}}
 	err := joblist.Pages(ctx, from.Jobs, q, restorePagesMax, func(page *registry.JobPage) {
 		for i := range page.Jobs {
 			if j := &page.Jobs[i]; j.Kind == restoreKind && j.Tenant == 0 {
-				m.jobs = append(m.jobs, *j)
+				m.jobs, m.ids = append(m.jobs, *j), append(m.ids, j.ID.String())
 				m.add(&j.Head, j.Params)
 			}
 		}
 		for i := range page.Unreadable {
 			f := &page.Unreadable[i]
 			if f.MarksRestore() {
-				m.unreadable = append(m.unreadable, *f)
+				m.unreadable, m.ids = append(m.unreadable, *f), append(m.ids, f.Ref.Name)
 				m.add(&f.Head, nil)
 			}
 		}
@@ -163,14 +137,20 @@ func (m *Marks) Until(at claim.Time) claim.Time {
 	return max(at, m.Mark.At)
 }
 
+// Next returns an open mark that covers the losses up to at, and those of the current mark.
+func (m *Marks) Next(at, now claim.Time) *RestoreMark {
+	effects, _ := restoremark.Step(m.Mark, &restoremark.Input{Kind: restoremark.Set, At: at, Now: now}) // Set is never refused
+	return effects.Next
+}
+
 // Restored returns the marks' combined effect.
 func (m *Marks) Restored() Restored {
 	r := m.Mark
-	if r == nil || r.At == noHorizon {
+	if r == nil || r.At == restoremark.NoHorizon {
 		return Restored{}
 	}
-	open := r.Accepted == 0
-	return Restored{At: r.At, Open: open, ClockBehind: r.ClockBehind, Provisional: open && r.Provisional, SkewCut: r.SkewCut}
+	provisional := restoremark.StateOf(r) == restoremark.Provisional
+	return Restored{At: r.At, Open: r.Accepted == 0, ClockBehind: r.ClockBehind, Provisional: provisional, SkewCut: r.SkewCut}
 }
 
 // Replace returns the writes that replace all active marks with the given one.
@@ -202,16 +182,13 @@ func (t *Table) Restored() Restored { return t.restored }
 
 // withRestore returns a copy of the table in which r applies to every consumer's policy. Its API
 // keys point to the copied tenants.
-func (t *Table) withRestore(r Restored) *Table {
-	if r == (Restored{}) {
-		return t
-	}
+func (t *Table) withRestore(r Restored, marks []string) *Table {
 	out := &Table{
 		tenants: make(map[string]*Tenant, len(t.tenants)), byID: make(map[claim.TenantID]*Tenant, len(t.byID)),
 		keys: maps.Clone(t.keys), restored: r,
 	}
 	for id, old := range t.byID {
-		next := old.withConsumers(old.consumers, r)
+		next := old.withConsumers(old.consumers, r, marks)
 		out.byID[id], out.tenants[next.Name] = next, next
 	}
 	for id, c := range out.keys {
@@ -225,9 +202,9 @@ func (t *Table) withRestore(r Restored) *Table {
 }
 
 // withConsumers returns a copy of t with these consumers and with r applied.
-func (t *Tenant) withConsumers(consumers map[string]*Consumer, r Restored) *Tenant {
+func (t *Tenant) withConsumers(consumers map[string]*Consumer, r Restored, marks []string) *Tenant {
 	out := *t
-	out.fallback = t.fallback.withRestore(r)
+	out.fallback, out.marks = t.fallback.withRestore(r), marks
 	out.consumers = make(map[string]*Consumer, len(consumers))
 	for name, c := range consumers {
 		if c != nil && c.aliasOf != "" {
@@ -245,7 +222,7 @@ func (c *Consumer) withRestore(r Restored) *Consumer {
 		return c
 	}
 	out := *c
-	out.History.Restored, out.RestoreOpen = r.At, r.Open
+	out.History.Restored, out.RestoreOpen, out.RestoreClockBehind = r.At, r.Open, r.ClockBehind
 	out.RestoreProvisional, out.RestoreSkew = r.Provisional, min(c.Skew, claim.SkewMax-r.SkewCut)
 	out.Version = out.version()
 	return &out

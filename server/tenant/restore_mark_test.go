@@ -270,7 +270,7 @@ func TestRestoreIsReported(t *testing.T) {
 				for range since {
 					w.revoke(key)
 				}
-				w.wait(historyInterval + 5*time.Second)
+				w.wait(5 * time.Second)
 				if a, b := w.sync.Stats().Restores, other.Stats().Restores; a != 1 || b != 1 {
 					w.Errorf("noticed %d and %d times", a, b)
 				}

@@ -26,8 +26,10 @@ type revocations struct {
 	// deletedKeys lists the entries of keys whose rows are deleted, oldest first.
 	deletedKeys []string
 	bindings    bindingHistory
-	// rebound holds the tenants whose rows have ended bindings again, until a Load shows none.
-	rebound map[claim.TenantID]struct{}
+	aliases     aliasHistory
+	// reverted holds the tenants that have ended bindings again, and the lost aliases, until a Load
+	// shows them repaired.
+	reverted map[registry.Ref]struct{}
 }
 
 // deletedKeysMax bounds the memory that keys take after their rows are deleted.
@@ -55,7 +57,7 @@ type tenantSeen struct {
 func newRevocations() *revocations {
 	return &revocations{
 		keys: map[string]keyEnd{}, tenants: map[claim.TenantID]tenantSeen{}, deleted: map[tenantIdentity]claim.Time{},
-		unwritten: map[string]struct{}{}, rebound: map[claim.TenantID]struct{}{},
+		unwritten: map[string]struct{}{}, reverted: map[registry.Ref]struct{}{}, aliases: aliasHistory{},
 	}
 }
 
@@ -83,13 +85,14 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 	}
 	if c.Full {
 		clear(r.unwritten)
-		clear(r.rebound)
+		clear(r.reverted)
 	}
+	out.Consumers = r.enforceAliases(c)
 	for i := range out.Tenants {
 		row := &out.Tenants[i]
 		r.bindings.record(row)
-		if delete(r.rebound, row.ID); len(r.bindings.dropEnded(row)) > 0 {
-			r.rebound[row.ID] = struct{}{}
+		if delete(r.reverted, registry.TenantRef(row.ID)); len(r.bindings.dropEnded(row)) > 0 {
+			r.reverted[registry.TenantRef(row.ID)] = struct{}{}
 		}
 	}
 	for i := range out.Keys {
@@ -104,8 +107,28 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 			delete(r.unwritten, ref.Name)
 		}
 	}
-	out.writeBack = len(r.unwritten)+len(r.rebound) > 0
+	out.writeBack = len(r.unwritten)+len(r.reverted) > 0
 	return out
+}
+
+// enforceAliases returns c's consumers, followed by the rows that override them because the registry
+// has lost an alias. A rollback always leads to a full Load.
+func (r *revocations) enforceAliases(c *registry.Changes) []registry.Consumer {
+	for i := range c.Consumers {
+		r.aliases.record(&c.Consumers[i])
+		delete(r.reverted, registry.ConsumerRef(c.Consumers[i].Tenant, c.Consumers[i].Name))
+	}
+	for i := range c.Unreadable {
+		delete(r.aliases, c.Unreadable[i].Ref)
+	}
+	if !c.Full {
+		return c.Consumers
+	}
+	lost := r.aliases.lost(c)
+	for i := range lost {
+		r.reverted[registry.ConsumerRef(lost[i].Tenant, lost[i].Name)] = struct{}{}
+	}
+	return slices.Concat(c.Consumers, lost)
 }
 
 // recordTenant remembers the row, and reports whether it contradicts the previous row with its ID:
@@ -154,6 +177,12 @@ func (r *revocations) recordDeletedKey(id string) {
 		r.deletedKeys = r.deletedKeys[1:]
 	}
 	r.deletedKeys = append(r.deletedKeys, id)
+}
+
+func (r *revocations) lostAliases(all *registry.Changes) []registry.Consumer {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.aliases.lost(all)
 }
 
 func (r *revocations) end(keyID string) keyEnd {

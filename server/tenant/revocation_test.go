@@ -52,7 +52,7 @@ func (w *world) putKey(key registry.Key) {
 
 func (w *world) staysRejected(text string) {
 	w.Helper()
-	for range 4 * (historyInterval/time.Second + 5) {
+	for range 4 * 35 {
 		if w.wait(time.Second / 4); w.in(text) {
 			w.Fatal("the key is accepted again")
 		}

@@ -1,6 +1,7 @@
 package tenant
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,9 +19,9 @@ import (
 // writeBackDelay is the minimum interval between write-backs.
 const writeBackDelay = 2 * time.Second
 
-// writeBackRevocations calls writeBack whenever a lost revocation is signaled. It has its own
+// writeBackLoop calls writeBack whenever a Load shows that it is due. It has its own
 // goroutine, so that a slow write does not delay this server's reloads of the registry.
-func (s *Syncer) writeBackRevocations(ctx context.Context) {
+func (s *Syncer) writeBackLoop(ctx context.Context) {
 	warned := false
 	for {
 		select {
@@ -32,7 +33,7 @@ func (s *Syncer) writeBackRevocations(ctx context.Context) {
 		// A conflict usually means that another server wrote the same revocation.
 		failed := err != nil && ctx.Err() == nil && !errors.Is(err, registry.ErrConflict)
 		if failed && !warned {
-			s.cfg.Logger.WarnContext(ctx, "cannot write lost key revocations back to the registry; this server enforces them and retries",
+			s.cfg.Logger.WarnContext(ctx, "cannot write lost key revocations or aliases back to the registry; this server enforces them and retries",
 				slog.String("cause", err.Error()))
 		}
 		warned = failed
@@ -42,9 +43,8 @@ func (s *Syncer) writeBackRevocations(ctx context.Context) {
 	}
 }
 
-// writeBack stores every remembered revocation or expiry that the registry lacks. It is safe to run
-// concurrently with other servers and administrators: it only shortens the validity of existing
-// keys and removes group bindings, and each write checks the row's version.
+// writeBack stores every remembered revocation, expiry or alias that the registry lacks. It is safe
+// to run concurrently with other servers and administrators, because each write checks the row's version.
 func (s *Syncer) writeBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, LoadTimeoutMax)
 	defer cancel()
@@ -53,6 +53,11 @@ func (s *Syncer) writeBack(ctx context.Context) error {
 		return fmt.Errorf("load keys: %w", err)
 	}
 	var failed error
+	for _, row := range s.revocations.lostAliases(&stored) {
+		if _, err := s.cfg.Registry.Apply(ctx, aliasChange(&row)); err != nil {
+			failed = fmt.Errorf("write alias %s: %w", row.Name, err)
+		}
+	}
 	for _, key := range stored.Keys {
 		if !s.revocations.end(key.ID).apply(&key) {
 			continue
@@ -70,7 +75,7 @@ func (s *Syncer) writeBack(ctx context.Context) error {
 			}
 		}
 	}
-	return failed
+	return cmp.Or(s.raiseRestoreFinding(ctx), failed)
 }
 
 func writeBackChange(key *registry.Key) registry.Change {

@@ -32,9 +32,6 @@ const (
 	// AgeMaxMin is the smallest allowed SyncConfig.AgeMax. It keeps one slow or failed Load from
 	// making the cache count as stale.
 	AgeMaxMin = 10 * time.Second
-	// historyInterval is the longest time between two checks of whether the registry was restored
-	// from a backup. A failed Load, which is typical during a restore, triggers an earlier check.
-	historyInterval = 30 * time.Second
 	// historyTimeout limits a check for a restore, because the check delays the next Load.
 	historyTimeout = time.Second
 	// invalidRowLogsMax limits the invalid rows that are logged per Load.
@@ -83,15 +80,15 @@ type SyncConfig struct {
 // if they are revoked meanwhile. AgeMax can limit that time.
 //
 // A Syncer detects a restore from a backup and drops the cached rows that the backup lacks. Key
-// revocations are the exception: they stay in effect and are written back to the registry.
+// revocations and aliases are the exception: they stay in effect and are written back to the registry.
 type Syncer struct {
-	cfg         SyncConfig
-	rows        *Rows
-	createdAt   time.Time
-	wake        chan struct{}
-	lostChanges chan checkpoint // detected restores that are not yet reported as findings
+	cfg       SyncConfig
+	rows      *Rows
+	createdAt time.Time
+	wake      chan struct{}
 
 	revocations  *revocations
+	unreported   atomic.Pointer[checkpoint] // a lost change that has no finding yet
 	writeBackDue chan struct{}
 
 	loads, loadFailures, seenFailures, restores atomic.Int64
@@ -114,12 +111,12 @@ type Syncer struct {
 
 	// Only Run's loop uses these.
 	timeout  time.Duration
-	notified bool // OnChange has received its first Load
-	history  historyState
-	// unchecked holds the changes whose check failed. A reload repairs the cache, but only a later
-	// check can report a restore.
-	unchecked     []checkpoint
-	marksRevision registry.Revision // the registry's revision when loadWithMarks last read the marks
+	position position
+	// needsReload forces a full Load, because the cache may have rows that the registry has lost.
+	needsReload bool
+	// unchecked is a change whose check failed. A reload repairs the cache, but only a later check
+	// can report a restore.
+	unchecked checkpoint
 }
 
 // NewSyncer checks the configuration and starts nothing.
@@ -153,7 +150,7 @@ func NewSyncer(cfg SyncConfig) (*Syncer, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Syncer{
-		cfg: cfg, rows: rows, createdAt: cfg.Clock(), wake: make(chan struct{}, 1), lostChanges: make(chan checkpoint, lostChangesMax), timeout: LoadTimeout,
+		cfg: cfg, rows: rows, createdAt: cfg.Clock(), wake: make(chan struct{}, 1), timeout: LoadTimeout,
 		revocations: newRevocations(), writeBackDue: make(chan struct{}, 1),
 	}, nil
 }
@@ -169,18 +166,14 @@ func (s *Syncer) Run(ctx context.Context) error {
 	}
 	var workers sync.WaitGroup
 	workers.Go(func() { s.flushLastUsedLoop(ctx) })
-	workers.Go(func() { s.reportRestores(ctx) })
-	workers.Go(func() { s.writeBackRevocations(ctx) })
+	workers.Go(func() { s.writeBackLoop(ctx) })
 	defer workers.Wait()
 	defer s.stop()
 	for ctx.Err() == nil {
 		began := s.cfg.Clock()
 		waiting := s.takeWaiters()
-		err := s.load(ctx, began)
-		waiting.finish(err)
-		if err == nil {
-			s.verifyHistory(ctx, began)
-		}
+		waiting.finish(s.poll(ctx, began))
+		s.repeatFailedCheck(ctx)
 		interval := time.Duration(float64(s.cfg.Interval) * (1 - jitter/2 + jitter*s.cfg.Rand()))
 		s.waitForNextLoad(ctx, interval-s.cfg.Clock().Sub(began))
 	}
@@ -236,84 +229,85 @@ func (s *Syncer) waitForNextLoad(ctx context.Context, d time.Duration) {
 	}
 }
 
+// poll publishes the registry's changes. It checks only afterwards that they continue the cached
+// history, so that the check delays no revocation.
+func (s *Syncer) poll(ctx context.Context, began time.Time) error {
+	if previous := s.position; !s.needsReload {
+		if err := s.load(ctx, began); err != nil {
+			return err
+		}
+		s.checkHistory(ctx, previous)
+	}
+	if s.needsReload {
+		return s.load(ctx, began)
+	}
+	return nil
+}
+
 // load reads the registry's changes and publishes them.
 func (s *Syncer) load(ctx context.Context, began time.Time) error {
 	s.loads.Add(1)
-	since := s.rows.Revision()
-	if s.history.needsReload {
+	since := s.position.newest.revision
+	if s.needsReload {
 		since = 0
 	}
-	s.history.loadedSince = since
 	bounded, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	c, marks, err := s.loadWithMarks(bounded, since)
-	if err != nil {
+	if _, err := s.loadSince(bounded, since, began); err != nil {
 		s.recordLoadFailure(ctx, bounded, err)
 		return err
 	}
 	if s.timeout = LoadTimeout; s.failing.Swap(false) {
 		s.cfg.Logger.InfoContext(ctx, "tenants and keys are up to date again")
 	}
-	s.applyLoad(ctx, &c, marks, began)
 	return nil
-}
-
-// loadWithMarks loads the changed rows and the restore marks, with which operators declare that the
-// store was restored from a backup. It reads the marks after the rows, so they are at least as new
-// as the returned revision. If the revision is unchanged, it returns nil marks.
-func (s *Syncer) loadWithMarks(ctx context.Context, since registry.Revision) (registry.Changes, *Marks, error) {
-	c, err := load(ctx, s.cfg.Registry, since)
-	if err != nil || !c.Full && c.Revision == s.marksRevision {
-		return c, nil, err
-	}
-	marks, err := ReadMarks(ctx, s.cfg.Registry)
-	return c, marks, err
 }
 
 // First loads, publishes and returns all rows, for callers that need them before Run starts.
 // Calling it is optional.
 func (s *Syncer) First(ctx context.Context) (registry.Changes, error) {
-	began := s.cfg.Clock()
-	c, marks, err := s.loadWithMarks(ctx, 0)
+	c, err := s.loadSince(ctx, 0, s.cfg.Clock())
 	if err != nil {
 		return registry.Changes{}, fmt.Errorf("load tenants and keys: %w", err)
 	}
 	s.loads.Add(1)
-	s.applyLoad(ctx, &c, marks, began)
 	return c, nil
 }
 
-func (s *Syncer) applyLoad(ctx context.Context, c *registry.Changes, marks *Marks, began time.Time) {
-	if marks != nil {
-		s.rows.Restore(marks.Restored())
-		s.marksRevision = c.Revision
+// loadSince loads and publishes the changed rows. If the registry has changed, it then reads the
+// restore marks, which are therefore at least as new as the position.
+func (s *Syncer) loadSince(ctx context.Context, since registry.Revision, began time.Time) (registry.Changes, error) {
+	c, next, err := s.position.load(ctx, s.cfg.Registry, since)
+	if err != nil {
+		return c, err
 	}
-	// An incremental Load returns all rows only if the revision went back, as after a restore.
-	if wentBack := c.Full && s.history.loadedSince > 0; wentBack || s.history.needsReload {
-		s.announceReset(ctx, wentBack, c.Revision)
+	if next != s.position || s.needsReload || s.Ready() != nil {
+		marks, err := ReadMarks(ctx, s.cfg.Registry)
+		if err != nil {
+			return c, err
+		}
+		s.rows.restore(marks.Restored(), marks.ids)
+		if s.needsReload || c.Full && since > 0 { // the latter means that the revision went back
+			s.cfg.OnChange(&registry.Changes{Full: true})
+		}
+		s.cfg.OnChange(&c)
 	}
-	s.publish(ctx, c)
-	if c.Full {
-		s.markVerified(began)
-	}
+	s.position = next
+	s.publish(ctx, &c)
 	s.asOf.Store(&began)
+	return c, nil
 }
 
-// publish merges loaded rows, calls OnChange and swaps the new table into the Directory.
+// publish merges loaded rows and swaps the new table into the Directory.
 func (s *Syncer) publish(ctx context.Context, c *registry.Changes) {
-	before := s.rows.Revision()
 	loaded := s.revocations.enforce(c)
 	s.logInvalidRows(ctx, s.rows.Merge(&loaded.Changes))
-	s.history.needsReload = s.history.needsReload || loaded.reload
-	if loaded.writeBack {
+	s.needsReload = loaded.reload
+	if loaded.writeBack || s.unreported.Load() != nil {
 		select {
 		case s.writeBackDue <- struct{}{}:
 		default: // already due
 		}
-	}
-	if some := rowCount(c) > 0; some || c.Revision != before || !s.notified {
-		s.notified, s.history.needsCheck = true, s.history.needsCheck || some
-		s.cfg.OnChange(c)
 	}
 	if t := s.rows.Table(); t != s.cfg.Directory.Table() {
 		s.cfg.Directory.Swap(t)
@@ -325,7 +319,6 @@ func (s *Syncer) recordLoadFailure(ctx, bounded context.Context, err error) {
 		return // shutting down
 	}
 	s.loadFailures.Add(1)
-	s.history.needsCheck = true
 	if bounded.Err() != nil {
 		s.timeout = min(2*s.timeout, LoadTimeoutMax)
 	}

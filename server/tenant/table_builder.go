@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"sync"
 
 	"github.com/warifu/warifu/storage/claim"
@@ -27,9 +28,9 @@ type Rows struct {
 	mu struct {
 		sync.Mutex
 		restored   Restored
-		configured *Table // base.configured, adjusted for the restore
+		marks      []string // see Tenant.marks
+		configured *Table   // base.configured, adjusted for the restore
 		revision   registry.Revision
-		newest     checkpoint // the latest change to any loaded row
 		tenants    map[claim.TenantID]*tenantRows
 		keys       map[string]keyRow
 		invalid    map[registry.Ref]struct{}
@@ -82,12 +83,6 @@ func (r *Rows) Revision() registry.Revision {
 	return r.mu.revision
 }
 
-func (r *Rows) newest() checkpoint {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.newest
-}
-
 // Faulty returns the number of invalid rows.
 func (r *Rows) Faulty() int {
 	r.mu.Lock()
@@ -105,7 +100,6 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 		r.mu.rebuildAll = r.mu.rebuildAll || len(r.mu.tenants)+len(r.mu.keys)+len(r.mu.dirtyTenants)+len(r.mu.dirtyKeys) > 0
 		r.reset()
 	}
-	r.mu.newest = r.mu.newest.orLatest(c)
 	var allErrs []error
 	recordErrors := func(ref registry.Ref, errs ...error) {
 		delete(r.mu.invalid, ref)
@@ -136,13 +130,16 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 
 // Restore records whether and when the store was restored from a backup. The next table copies this
 // into every policy, so that an event whose record may have been lost is not taken for a new one.
-func (r *Rows) Restore(at Restored) {
+func (r *Rows) Restore(at Restored) { r.restore(at, nil) }
+
+func (r *Rows) restore(at Restored, marks []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.mu.restored == at {
+	if r.mu.restored == at && reflect.DeepEqual(r.mu.marks, marks) {
 		return
 	}
-	r.mu.restored, r.mu.configured, r.mu.rebuildAll = at, r.base.configured.withRestore(at), true
+	r.mu.restored, r.mu.marks = at, marks
+	r.mu.configured, r.mu.rebuildAll = r.base.configured.withRestore(at, marks), true
 	for id := range r.mu.tenants {
 		r.mu.dirtyTenants[id] = struct{}{}
 	}
@@ -154,7 +151,7 @@ func (r *Rows) Restore(at Restored) {
 // reset drops all registry rows. The keys' last-use times survive in the previous table.
 func (r *Rows) reset() {
 	r.mu.tenants, r.mu.keys = map[claim.TenantID]*tenantRows{}, map[string]keyRow{}
-	r.mu.invalid, r.mu.newest = map[registry.Ref]struct{}{}, checkpoint{}
+	r.mu.invalid = map[registry.Ref]struct{}{}
 	r.mu.dirtyTenants, r.mu.dirtyKeys = map[claim.TenantID]struct{}{}, map[string]struct{}{}
 }
 
@@ -306,7 +303,7 @@ func (r *Rows) rebuildTenants(t *Table) {
 			}
 			continue
 		}
-		built := rows.bare.withConsumers(rows.consumers, r.mu.restored)
+		built := rows.bare.withConsumers(rows.consumers, r.mu.restored, r.mu.marks)
 		t.byID[id], t.tenants[built.Name] = built, built
 	}
 }

@@ -71,6 +71,20 @@ type Tenant struct {
 
 	storedNames map[string]string   // by alias
 	aliases     map[string][]string // by stored name
+
+	marks []string // the IDs of the restore marks that the policies reflect; nil unless a Syncer loaded them
+}
+
+// Basis returns what the store must check for a request that names this consumer. It is nil unless
+// the tenant comes from a Syncer.
+func (t *Tenant) Basis(name string) *claim.Basis {
+	switch {
+	case t.marks == nil:
+		return nil
+	case t.Version == 0:
+		return &claim.Basis{Marks: t.marks}
+	}
+	return &claim.Basis{Marks: t.marks, Consumer: name}
 }
 
 // Suspended reports whether new claims are rejected. A suspended tenant can still read, and finish

@@ -112,27 +112,6 @@ func TestUnreadableWithoutPlace(t *testing.T) {
 	}
 }
 
-// TestLoadHasLaterReadings: of two readings of a row the later one holds, in both
-// directions.
-func TestLoadHasLaterReadings(t *testing.T) {
-	t.Parallel()
-	_, k := stored(0, "read")
-	_, l := stored(0, "read")
-	fault := func(k registry.Key) registry.Fault {
-		return registry.Fault{Stored: registry.Stored{Ref: registry.Ref{Kind: registry.KindKey, Name: k.ID}}, Err: registry.ErrDocument}
-	}
-	c := mergeChanges(
-		&registry.Changes{Full: true, Revision: 1, Keys: []registry.Key{k}, Unreadable: []registry.Fault{fault(l)}},
-		&registry.Changes{Revision: 2, Keys: []registry.Key{l}, Unreadable: []registry.Fault{fault(k)}},
-	)
-	r := newRows(t, nil)
-	r.Merge(&c)
-	keys := r.Table().keys
-	if !c.Full || c.Revision != 2 || r.Faulty() != 1 || keys[k.ID] != nil || keys[l.ID] == nil {
-		t.Errorf("%+v, %d faulty", c, r.Faulty())
-	}
-}
-
 // TestStale: only where it was asked for, and only while Loads fail.
 func TestStale(t *testing.T) {
 	t.Parallel()

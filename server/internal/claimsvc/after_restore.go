@@ -1,13 +1,45 @@
 package claimsvc
 
 import (
+	"context"
+	"errors"
+
 	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// rebuildsMax bounds how often a call builds a claim again. A second time is needed if the claim
+// shares its batch with an outdated one that was still queued.
+const rebuildsMax = 3
+
+// needsRebuild reports whether a claim failed only because of an outdated cache, and changed nothing.
+func needsRebuild(err error, rebuilds int) bool {
+	return rebuilds < rebuildsMax && errors.Is(err, storage.ErrOutdated) && !errors.Is(err, storage.ErrUnknown)
+}
+
+// reloadTenant gives the call the current marks and aliases.
+func (s *Service) reloadTenant(ctx context.Context, call *interceptor.Call) {
+	if s.cfg.Syncer != nil {
+		_ = s.cfg.Syncer.RefreshForName(ctx) // after a failure, the store refuses the claim again
+	}
+	s.updateTenant(call)
+}
+
+// isOutdated reports whether a claim's name or policy has changed in this server's cache.
+func (s *Service) isOutdated(cs *callState, name string, r *claim.Request) bool {
+	t, ok := s.cfg.Directory.Table().TenantByID(cs.Tenant.ID)
+	if !ok {
+		return false
+	}
+	policy, _, err := t.Consumer(name)
+	return t.StoredName(name) != r.Key.Consumer || err == nil && policy.Version != cs.Policy(r.Key.Consumer).Version
+}
+
 // rejectAfterRestore replaces a TOO_OLD decision with a retryable error if it was caused by a
-// restore from backup and not by the event's age. Either withholdGrants blocked the claim, or no
+// restore from backup and not by the event's age. Either the store's clock was behind, or no
 // operator has yet accepted the loss, and the mark is provisional or the claim has no event time. None
 // of these is a store outage, so these errors never make a consumer fail open.
 func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
@@ -21,17 +53,5 @@ func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 		case rs[i].EventTime == 0:
 			answers[i] = arbiter.Answered{Err: apierr.ErrRestored}
 		}
-	}
-}
-
-// withholdGrants alters the requests so that they get TOO_OLD instead of a grant, if the restored
-// store's clock was behind the server's. Fencing tokens derive from the store's clock, so new ones
-// could be smaller than those issued before the restore.
-func (s *Service) withholdGrants(rs []claim.Request) {
-	if !s.cfg.Directory.Table().Restored().ClockBehind {
-		return
-	}
-	for i := range rs {
-		rs[i].InsertBefore, rs[i].Restored = 0, claim.Never
 	}
 }

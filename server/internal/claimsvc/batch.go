@@ -33,6 +33,8 @@ type batch[M, Q any, A interface{ Failed() bool }] struct {
 	// may still be valid under the policy of its earlier grant. The function loads the records of
 	// such items, and returns true if the batch must be validated again.
 	needsRevalidation func() bool
+	// only, if set, limits the run to the items at these indexes.
+	only map[int]bool
 }
 
 // scratch holds a batch's valid requests. Pooling it saves a third of a claim's allocated memory.
@@ -84,6 +86,9 @@ func (b *batch[M, Q, A]) decode(items []M, r *scratch[Q]) (invalid map[int]*faul
 		r.requests, r.index = make([]Q, 0, len(items)), make([]int, 0, len(items))
 	}
 	for i, m := range items {
+		if b.only != nil && !b.only[i] {
+			continue
+		}
 		next := len(r.requests)
 		r.requests = r.requests[:next+1]
 		if f := b.validate(m, &r.requests[next]); f != nil {

@@ -35,15 +35,19 @@ func newCallState[M consumerRequest](ctx context.Context, s *Service, call *inte
 	}
 	if cs.Unconfirmed != nil && s.cfg.Syncer.RefreshForName(ctx) == nil {
 		cs.Unconfirmed = nil
-		if current, ok := s.cfg.Directory.Table().TenantByID(call.Principal.Tenant.ID); ok {
-			updated := *call.Principal
-			updated.Tenant = current
-			call.Principal = &updated
-		}
+		s.updateTenant(call)
 	}
 	cs.Canceled = cs.Unconfirmed != nil && errors.Is(ctx.Err(), context.Canceled)
 	cs.Tenant, cs.Principal = call.Principal.Tenant, call.Principal
 	return cs
+}
+
+func (s *Service) updateTenant(call *interceptor.Call) {
+	if current, ok := s.cfg.Directory.Table().TenantByID(call.Principal.Tenant.ID); ok {
+		updated := *call.Principal
+		updated.Tenant = current
+		call.Principal = &updated
+	}
 }
 
 func (s *Service) classifyName(cs *callState, call *interceptor.Call, name string) {
@@ -53,19 +57,20 @@ func (s *Service) classifyName(cs *callState, call *interceptor.Call, name strin
 	}
 	known, renew := s.cfg.Syncer.HasRecords(t.ID, name, call.Began)
 	if !known {
-		cs.Unconfirmed = withName(cs.Unconfirmed, name)
+		cs.Unconfirmed = with(cs.Unconfirmed, name)
 	}
 	if renew {
-		cs.unnoted = withName(cs.unnoted, name)
+		cs.unnoted = with(cs.unnoted, name)
 	}
 }
 
-func withName(names map[string]bool, name string) map[string]bool {
-	if names == nil {
-		names = map[string]bool{}
+// with adds a key to a set, which may be nil.
+func with[K comparable](set map[K]bool, key K) map[K]bool {
+	if set == nil {
+		set = map[K]bool{}
 	}
-	names[name] = true
-	return names
+	set[key] = true
+	return set
 }
 
 // noteRecord reports that the store has a record of the key.

@@ -20,6 +20,10 @@ import (
 // Claim decides one claim. If the request has a wait time, it waits up to that long for a competing
 // attempt to finish.
 func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
+	return s.claim(ctx, m, 0)
+}
+
+func (s *Service) claim(ctx context.Context, m *warifuv1.ClaimRequest, rebuilds int) (*warifuv1.ClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	cs := newCallState(ctx, s, call, m)
 	rec := s.cfg.Stats.Recorder(cs.Tenant, cs.Now)
@@ -41,9 +45,16 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 	queriedAt := call.Began // lower bound on the time of the decision
 	var a arbiter.Answered
 	if wait > 0 {
-		a = s.decideWithWait(ctx, cs, call, r, wait, func() { queriedAt = s.cfg.Clock() })
+		if rebuilds > 0 {
+			wait -= s.cfg.Clock().Sub(call.Began)
+		}
+		a = s.decideWithWait(ctx, cs, call, m.GetConsumer(), r, wait, func() { queriedAt = s.cfg.Clock() })
 	} else {
 		a = s.decide(ctx, cs, call, []claim.Request{r})[0]
+	}
+	if needsRebuild(a.Err, rebuilds) {
+		s.reloadTenant(ctx, call)
+		return s.claim(ctx, m, rebuilds+1)
 	}
 	consumer := cs.Policy(r.Key.Consumer)
 	if f := claimError(&a); f != nil {

@@ -36,6 +36,13 @@ func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest)
 		execute:           func(rs []claim.Request) []arbiter.Answered { return s.decide(ctx, cb.state, call, rs) },
 	}
 	b.run(items)
+	for cb.outdated != nil {
+		s.reloadTenant(ctx, call)
+		cb.state = newCallState(ctx, s, call, items...)
+		b.only, cb.outdated = cb.outdated, nil
+		cb.rebuilds++
+		b.run(items)
+	}
 	cb.stats.Flush()
 	return &warifuv1.BatchClaimResponse{Results: cb.results}, nil
 }
@@ -56,6 +63,9 @@ type claimBatch struct {
 	budget  bodyBudget
 	class   metrics.Class // metric labels for the item that is failing; ClassUnknown during validation
 	stats   stats.Recorder
+
+	outdated map[int]bool // the items to build again
+	rebuilds int
 }
 
 func newClaimBatch(ctx context.Context, s *Service, call *interceptor.Call, items []*warifuv1.ClaimRequest) *claimBatch {
@@ -86,6 +96,10 @@ func (b *claimBatch) validate(m *warifuv1.ClaimRequest, r *claim.Request) *fault
 
 // respond writes the response to item i, or returns its error.
 func (b *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
+	if needsRebuild(a.Err, b.rebuilds) {
+		b.outdated = with(b.outdated, i)
+		return nil
+	}
 	consumer := b.state.Policy(r.Key.Consumer)
 	if f := claimError(a); f != nil {
 		b.class = stats.ClassOf(b.state.Tenant, consumer, r)

@@ -8,12 +8,13 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
 // decide rejects the claims that exceed the tenant's quotas and returns decisions for the rest.
 func (s *Service) decide(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
-	s.withholdGrants(rs)
 	rejected := s.checkQuotas(ctx, cs, rs)
 	if rejected == nil {
 		return s.decideAdmitted(ctx, cs, call, rs)
@@ -53,10 +54,9 @@ func (s *Service) decideAdmitted(ctx context.Context, cs *callState, call *inter
 // decideWithWait is like decide, for one claim that may wait for another attempt to finish. It
 // calls onQuery before each store query.
 func (s *Service) decideWithWait(
-	ctx context.Context, cs *callState, call *interceptor.Call, r claim.Request, wait time.Duration, onQuery func(),
+	ctx context.Context, cs *callState, call *interceptor.Call, name string, r claim.Request, wait time.Duration, onQuery func(),
 ) arbiter.Answered {
 	rs, out := []claim.Request{r}, make([]arbiter.Answered, 1)
-	s.withholdGrants(rs)
 	if rejected := s.checkQuotas(ctx, cs, rs); rejected != nil && rejected[0] != nil {
 		out[0].Err = rejected[0]
 		return out[0]
@@ -68,6 +68,8 @@ func (s *Service) decideWithWait(
 		onQuery()
 		if f := interceptor.Still(s.cfg.Directory, call, s.cfg.Clock()); f != nil {
 			stop(f) // the caller lost access while it waited
+		} else if s.isOutdated(cs, name, &rs[0]) {
+			stop(apierr.ForWrite(storage.ErrOutdated))
 		}
 	})
 	var rejected *fault.Fault

@@ -43,13 +43,9 @@ func (r trackingReader) Lookup(ctx context.Context, keys []claim.Key) ([]storage
 		if found[i].Err != nil {
 			apierr.NoteFailure(interceptor.CallFrom(ctx), found[i].Err)
 		}
-		if found[i].Record.State == claim.Absent {
-			continue
+		if found[i].Record.State != claim.Absent {
+			r.state.seen = with(r.state.seen, keys[i])
 		}
-		if r.state.seen == nil {
-			r.state.seen = map[claim.Key]bool{}
-		}
-		r.state.seen[keys[i]] = true
 	}
 	return found, err
 }

@@ -27,6 +27,7 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 		return 0, f
 	}
 	c := v.consumer
+	r.Basis = v.basis
 	r.Policy, r.AcceptNoCommonScheme, r.Sliding, r.InsertBefore = policyFor(r.Key.EventID, c.Policy), c.AcceptNoCommonScheme, c.Sliding, claim.Never
 	if f = v.claimAttempt(m.GetAttemptId(), r); f != nil {
 		return 0, f
@@ -54,6 +55,9 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 	}
 	if f = v.eventTime(m.GetEventTime(), r); f != nil {
 		return 0, f
+	}
+	if c.RestoreClockBehind {
+		r.InsertBefore, r.Restored = 0, claim.Never
 	}
 	if m.GetRecord() != nil {
 		if r.Record, f = v.Completion(m.GetRecord(), "record"); f != nil {

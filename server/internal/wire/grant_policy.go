@@ -1,9 +1,11 @@
 package wire
 
 import (
+	"errors"
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/lockwait"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/storage"
@@ -54,6 +56,10 @@ func (v *Validator) resultLimit(key claim.Key, size int) (int32, *fault.Fault) {
 		return limit, nil
 	}
 	found := v.grants.lookup(key)
+	if errors.Is(found.Err, lockwait.ErrLocked) {
+		// A lock may outlast the lease. The completion must reach the store, which then protects its holder.
+		return claim.ResultBytesMax, nil
+	}
 	if found.Err != nil {
 		return 0, apierr.ForRead(found.Err)
 	}

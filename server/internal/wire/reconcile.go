@@ -53,7 +53,7 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 		return v.futureFault("ran_at", limitRanAt)
 	}
 	p := v.consumer
-	c.Caller.KeyID = v.Principal.KeyID
+	c.Caller.KeyID, c.Basis = v.Principal.KeyID, v.basis
 	c.Policy, c.AcceptNoCommonScheme, c.Lease = p.Policy, p.AcceptNoCommonScheme, p.LeaseDefault
 	history := p.History
 	if p.RestoreProvisional { // the client would drop a refused run, and a withdrawal would then let its event run again

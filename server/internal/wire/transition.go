@@ -18,7 +18,7 @@ func (v *Validator) Owner(t *claim.Transition, consumer, eventID, attempt string
 	if fence <= 0 {
 		return fault.Invalid("fence", LimitFence)
 	}
-	t.Fence = claim.Fence(fence)
+	t.Fence, t.Basis = claim.Fence(fence), v.basis
 	return nil
 }
 

@@ -68,6 +68,7 @@ type Validator struct {
 	name     string // as requested
 	stored   string // differs from name if that is an alias
 	consumer *tenant.Consumer
+	basis    *claim.Basis
 	closed   map[claim.AttemptID]struct{} // attempts that asked to fail closed although their consumer fails open
 	grants   grants
 }
@@ -96,6 +97,7 @@ func (v *Validator) Key(consumer, eventID string) (claim.Key, *fault.Fault) {
 			c = v.Tenant.Fallback()
 		}
 		v.name, v.stored, v.consumer = consumer, v.Tenant.StoredName(consumer), c
+		v.basis = v.Tenant.Basis(consumer)
 	}
 	if !ValidEventID(eventID) {
 		return claim.Key{}, fault.Invalid("event_id", LimitEventID)
@@ -133,7 +135,7 @@ func prefixRule(p *tenant.Principal) string {
 // Policy returns the policy of a consumer that Key has accepted.
 func (v *Validator) Policy(consumer string) *tenant.Consumer {
 	if consumer != v.stored {
-		v.name, v.stored = consumer, consumer
+		v.name, v.stored, v.basis = consumer, consumer, v.Tenant.Basis(consumer)
 		v.consumer, _, _ = v.Tenant.Consumer(consumer)
 	}
 	if v.consumer == nil { // a resend for a consumer that was deleted

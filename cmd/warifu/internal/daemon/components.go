@@ -18,7 +18,6 @@ import (
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
 	"github.com/warifu/warifu/server"
-	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/journal"
 	quotas "github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/settle"
@@ -61,10 +60,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 	if err := d.openLeaseMonitor(comps, store, owner); err != nil {
 		return nil, err
 	}
-	comps.losses = &lossReporter{
-		store: store.Database, mark: d.config.OnHistoryLoss == config.HistoryLossMark, refresh: comps.syncer.Refresh,
-		drain: d.config.StoreTimeout + arbiter.PollMax, log: d.log,
-	}
+	comps.losses = &lossReporter{store: store.Database, mark: d.config.OnHistoryLoss == config.HistoryLossMark, log: d.log}
 	comps.admin = &server.Platform{
 		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: comps.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },

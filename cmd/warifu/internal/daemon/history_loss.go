@@ -7,10 +7,12 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/restoremark"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -20,6 +22,9 @@ import (
 // historyLossPoll is how often the server checks whether the store has detected a loss of
 // committed writes in PostgreSQL. It is also the retry interval for recording such a loss.
 const historyLossPoll = 500 * time.Millisecond
+
+// othersReportWait is how long a server that lost nothing in a failover lets the others report a loss.
+const othersReportWait = 2 * historyLossPoll
 
 // heartbeatPolls is the number of polls between two calls of sqlstore.Store.Heartbeat.
 const heartbeatPolls = 2
@@ -31,14 +36,8 @@ const heartbeatTimeout = 5 * time.Second
 // metrics. If configured, it also sets the restore mark: a stored declaration that records up to a
 // given time may be missing. Servers use the mark to keep events with lost records from running again.
 type lossReporter struct {
-	store   *sqlstore.Store // nil for the embedded store, which cannot fail over
-	mark    bool
-	refresh func(context.Context) error // reloads the restore marks
-	// drain is the wait between setting the restore mark and calling AcknowledgeLoss. If mark is
-	// true, the store rejects all claims from when it detects a loss until that call. Without the
-	// wait, a claim that was validated just before the restore mark existed could reach the store
-	// after the call, and an event whose record was lost could run again.
-	drain time.Duration
+	store *sqlstore.Store // nil for the embedded store, which cannot fail over
+	mark  bool
 	log   *slog.Logger
 
 	count  atomic.Int64
@@ -47,21 +46,8 @@ type lossReporter struct {
 
 func (r *lossReporter) run(ctx context.Context) error {
 	for n, err := 0, ctx.Err(); err == nil; n, err = n+1, backoff.Sleep(ctx, historyLossPoll) {
-		change, changed := r.store.PendingChange()
-		if losses := r.store.HistoryLosses(); len(losses) > 0 {
-			if err := r.record(ctx, losses[0]); err != nil {
-				r.countOnce(losses[0])
-				r.log.WarnContext(ctx, "lost database history is not recorded yet; retrying", "error", err)
-				continue
-			}
-			r.store.AcknowledgeChange(change) // record has reloaded the marks
-			r.store.AcknowledgeLoss(losses[0])
-		} else if changed {
-			if err := r.learnOfMarks(ctx, change); err != nil {
-				r.log.WarnContext(ctx, "the restore marks are not reloaded yet; retrying", "error", err)
-				continue
-			}
-			r.store.AcknowledgeChange(change)
+		if err := r.resumeClaims(ctx); err != nil {
+			r.log.WarnContext(ctx, "lost database history is not recorded yet; retrying", "error", err)
 		} else if err := r.saveNotes(ctx, n%heartbeatPolls == 0); err != nil {
 			r.log.DebugContext(ctx, "the notes for detecting lost commits are not saved yet; retrying", "error", err)
 		}
@@ -69,20 +55,25 @@ func (r *lossReporter) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// learnOfMarks reloads the restore marks after a change in which this server has lost nothing. It first
-// gives the other servers time to set one.
-func (r *lossReporter) learnOfMarks(ctx context.Context, change sqlstore.InstanceChange) error {
-	if err := backoff.Sleep(ctx, 2*historyLossPoll); err != nil {
-		return err
+// resumeClaims ends the pause that follows a restart, failover or restore, once any loss has its mark.
+// The store checks the mark in each grant's transaction, so this server need not have loaded it.
+func (r *lossReporter) resumeClaims(ctx context.Context) error {
+	change, changed := r.store.PendingChange()
+	losses := r.store.HistoryLosses()
+	for _, loss := range losses {
+		if err := r.record(ctx, loss); err != nil {
+			r.countOnce(loss)
+			return err
+		}
+		r.store.AcknowledgeLoss(loss)
 	}
-	marks, err := tenant.ReadMarks(ctx, r.store.Registry())
-	if err != nil {
-		return err
+	if changed && len(losses) == 0 {
+		if err := backoff.Sleep(ctx, othersReportWait); err != nil {
+			return err
+		}
 	}
-	if err := r.refresh(ctx); err != nil || marks.Mark == nil || marks.Mark.Marked <= change.LastWrite {
-		return err
-	}
-	return backoff.Sleep(ctx, r.drain)
+	r.store.AcknowledgeChange(change)
+	return nil
 }
 
 func (r *lossReporter) saveNotes(ctx context.Context, heartbeat bool) error {
@@ -100,27 +91,6 @@ func (r *lossReporter) countOnce(loss sqlstore.HistoryLoss) {
 	}
 }
 
-// lossResponse is what a loss still needs, given the current restore mark.
-type lossResponse struct {
-	finding string // the purpose for lossID, or "" for no finding
-	mark    bool
-}
-
-// respondToLoss keeps a server that learns of a loss late, because it was frozen, from reopening a
-// settled mark. It reports the loss again only if it can disprove a withdrawal, or prevent a wrong one.
-func respondToLoss(loss sqlstore.HistoryLoss, mark *tenant.RestoreMark, now claim.Time) lossResponse {
-	covered := mark.SetAfter(loss.LastWrite, now)
-	switch {
-	case loss.Confirmed && mark != nil && mark.Withdrawn != nil && covered:
-		return lossResponse{finding: "finding-after-withdrawal"}
-	case covered && mark.Accepted != 0:
-		return lossResponse{}
-	case covered && loss.Confirmed && mark.Provisional && !mark.Confirmed:
-		return lossResponse{finding: "finding-confirmed"}
-	}
-	return lossResponse{finding: "finding", mark: !covered}
-}
-
 // record stores a finding for the loss and, if configured, sets the restore mark. Several servers
 // can safely record the same loss, because they derive the same registry IDs from it.
 func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) error {
@@ -133,25 +103,34 @@ func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) er
 	if err != nil {
 		return err
 	}
-	response := respondToLoss(loss, marks.Mark, leases.Now)
-	if response.finding != "" {
-		r.countOnce(loss)
-		if err := raiseLoss(ctx, reg, loss, response.finding); err != nil {
-			return err
-		}
-	}
-	if !r.mark {
-		return nil
-	}
-	if response.mark {
-		if err := markLoss(ctx, reg, loss, marks, leases.Now); err != nil {
-			return err
-		}
-	}
-	if err := r.refresh(ctx); err != nil {
+	effects, err := restoremark.Step(marks.Mark, lossInput(loss, leases.Now))
+	if err != nil || effects.Report == restoremark.NoReport {
 		return err
 	}
-	return backoff.Sleep(ctx, r.drain)
+	r.countOnce(loss)
+	if err := raiseLoss(ctx, reg, loss, string(effects.Report)); err != nil || !r.mark || effects.Next == nil {
+		return err
+	}
+	jobs, err := marks.Replace(effects.Next)
+	if err != nil {
+		return err
+	}
+	_, err = reg.Apply(ctx, registry.Change{
+		ID: lossID(loss, strings.Replace(string(effects.Report), "finding", "mark", 1)), Jobs: jobs,
+		Audit: []registry.AuditEntry{{Actor: effects.Next.Actor, Action: "restore.mark", Reason: effects.Next.Reason}},
+	})
+	return err
+}
+
+func lossInput(loss sqlstore.HistoryLoss, now claim.Time) *restoremark.Input {
+	reason := "the database may have lost acknowledged commits"
+	if loss.Confirmed {
+		reason = "the database lost acknowledged commits"
+	}
+	return &restoremark.Input{
+		Kind: restoremark.ReportLoss, Now: now, ClockBehind: tenant.ClockBehind(now, loss.Until), Actor: "on_history_loss", Reason: reason,
+		At: loss.Until, RestoredTo: loss.From, Confirmed: loss.Confirmed, LastWrite: loss.LastWrite,
+	}
 }
 
 func raiseLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss, purpose string) error {
@@ -165,23 +144,6 @@ func raiseLoss(ctx context.Context, reg registry.Registry, loss sqlstore.History
 	if errors.Is(err, registry.ErrConflict) {
 		return nil
 	}
-	return err
-}
-
-func markLoss(ctx context.Context, reg registry.Registry, loss sqlstore.HistoryLoss, marks *tenant.Marks, now claim.Time) error {
-	next := marks.Next(loss.Until, now)
-	next.Actor, next.Reason = "on_history_loss", "the database may have lost acknowledged commits"
-	if next.Confirmed = loss.Confirmed; loss.Confirmed {
-		next.Reason = "the database lost acknowledged commits"
-	}
-	next.Provisional, next.RestoredTo, next.ClockBehind = true, loss.From, tenant.ClockBehind(now, loss.Until)
-	jobs, err := marks.Replace(next)
-	if err != nil {
-		return err
-	}
-	_, err = reg.Apply(ctx, registry.Change{
-		ID: lossID(loss, "mark"), Jobs: jobs, Audit: []registry.AuditEntry{{Actor: next.Actor, Action: "restore.mark", Reason: next.Reason}},
-	})
 	return err
 }
 

@@ -1,0 +1,134 @@
+package restoremark
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage/claim"
+)
+
+// The inputs of these tests concern a loss between the times 100 and 200, and start at 1000.
+var (
+	setMark    = Input{Kind: Set, At: 200}
+	acceptMark = Input{Kind: Accept}
+	cutSkew    = Input{Kind: Accept, Skew: new(time.Second)}
+	withdraw   = Input{Kind: Withdraw}
+	suspect    = Input{Kind: ReportLoss, At: 200, LastWrite: 100}
+	// A server that was paused dates the end of the loss by when it woke.
+	prove = Input{Kind: ReportLoss, At: 900, LastWrite: 100, Confirmed: true}
+)
+
+// play returns the mark after the inputs, and the result of the last one.
+func play(inputs ...Input) (m *Mark, last Effects, err error) {
+	for i, in := range inputs {
+		in.Now = claim.Time(1000 + 10*i)
+		if last, err = Step(m, &in); last.Next != nil {
+			m = last.Next
+		}
+	}
+	return m, last, err
+}
+
+func TestTransitions(t *testing.T) {
+	t.Parallel()
+	laterLoss := Input{Kind: ReportLoss, At: 1016, LastWrite: 1015, Confirmed: true}
+	for name, c := range map[string]struct {
+		inputs []Input
+		state  State
+		at     claim.Time
+		writes bool
+		report Report
+		err    error
+	}{
+		"an operator marks":               {[]Input{setMark}, Open, 200, true, NoReport, nil},
+		"the first report":                {[]Input{suspect}, Provisional, 200, true, LossFound, nil},
+		"a second report":                 {[]Input{suspect, suspect}, Provisional, 200, false, LossFound, nil},
+		"a report under an open mark":     {[]Input{setMark, prove}, Open, 200, false, LossFound, nil},
+		"proof of a suspicion":            {[]Input{suspect, prove}, Provisional, 200, false, LossConfirmed, nil},
+		"acceptance":                      {[]Input{suspect, acceptMark}, Accepted, 200, true, NoReport, nil},
+		"a repeated acceptance":           {[]Input{suspect, cutSkew, cutSkew}, Accepted, 200, false, NoReport, nil},
+		"a new skew":                      {[]Input{suspect, acceptMark, cutSkew}, Accepted, 200, true, NoReport, nil},
+		"proof after the acceptance":      {[]Input{suspect, acceptMark, prove}, Accepted, 200, false, NoReport, nil},
+		"withdrawal":                      {[]Input{suspect, withdraw}, Withdrawn, NoHorizon, true, NoReport, nil},
+		"acceptance after the withdrawal": {[]Input{suspect, withdraw, acceptMark}, Withdrawn, NoHorizon, false, NoReport, nil},
+		"suspicion after the withdrawal":  {[]Input{suspect, withdraw, suspect}, Withdrawn, NoHorizon, false, NoReport, nil},
+		"proof after the withdrawal":      {[]Input{suspect, withdraw, prove}, Provisional, 200, true, WrongWithdrawal, nil},
+		"proof after a second withdrawal": {[]Input{suspect, withdraw, prove, withdraw, prove}, Withdrawn, NoHorizon, false, WrongWithdrawal, nil},
+		"withdrawal despite proof":        {[]Input{prove, withdraw, prove}, Withdrawn, NoHorizon, false, WrongWithdrawal, nil},
+		"an earlier mark has the loss":    {[]Input{suspect, acceptMark, setMark, withdraw, prove}, Withdrawn, 200, false, WrongWithdrawal, nil},
+		"withdrawal uncovers a mark":      {[]Input{suspect, setMark, withdraw}, Provisional, 200, true, NoReport, nil},
+		"a loss after the acceptance":     {[]Input{suspect, acceptMark, laterLoss}, Provisional, 1016, true, LossFound, nil},
+		"a loss after the withdrawal":     {[]Input{suspect, withdraw, laterLoss}, Provisional, 1016, true, LossFound, nil},
+		"a restored dump":                 {[]Input{suspect, acceptMark, {Kind: ReportLoss, At: 300}}, Provisional, 300, true, LossFound, nil},
+		"nothing to accept":               {[]Input{acceptMark}, None, 0, false, NoReport, ErrNoMark},
+		"a clock that is behind":          {[]Input{setMark, {Kind: Accept, ClockBehind: true}}, Open, 200, false, NoReport, ErrClockBehind},
+		"a corrected clock":               {[]Input{{Kind: Set, At: 200, ClockBehind: true}, acceptMark}, Accepted, 1010, true, NoReport, nil},
+	} {
+		m, last, err := play(c.inputs...)
+		if StateOf(m) != c.state || m != nil && m.At != c.at || (last.Next != nil) != c.writes || last.Report != c.report || !errors.Is(err, c.err) {
+			t.Errorf("%s: got state %d, mark %+v, effects %+v and error %v; want %+v", name, StateOf(m), m, last, err, c)
+		}
+	}
+}
+
+func TestMarkWithoutAPredecessorCannotBeWithdrawn(t *testing.T) {
+	t.Parallel()
+	if _, err := Step(&Mark{At: 200}, &withdraw); !errors.Is(err, ErrNoPrevious) {
+		t.Errorf("got %v, want ErrNoPrevious", err)
+	}
+}
+
+func TestMarkFromTheFutureDoesNotCoverALoss(t *testing.T) {
+	t.Parallel()
+	in := suspect
+	in.Now = 1000
+	if got, _ := Step(&Mark{At: 50, Marked: 1001, Accepted: 1002}, &in); StateOf(got.Next) != Provisional {
+		t.Errorf("got %+v, want a provisional mark", got)
+	}
+}
+
+func TestAllShortHistoriesKeepTheInvariants(t *testing.T) {
+	t.Parallel()
+	const depth = 5
+	var explore func(history []Input)
+	explore = func(history []Input) {
+		before, _, _ := play(history...)
+		for _, in := range []Input{setMark, acceptMark, cutSkew, withdraw, suspect, prove} {
+			next := append(history[:len(history):len(history)], in)
+			after, _, _ := play(next...)
+			if err := checkStep(before, &in, after); err != nil {
+				t.Fatalf("%v after %+v", err, next)
+			}
+			if len(next) < depth {
+				explore(next)
+			}
+		}
+	}
+	explore(nil)
+}
+
+func checkStep(before *Mark, in *Input, after *Mark) error {
+	var stored *Mark
+	doc, err := json.Marshal(after)
+	if err = errors.Join(err, json.Unmarshal(doc, &stored)); err != nil {
+		return err
+	}
+	overruled := StateOf(after) == Withdrawn && after.Withdrawn.Confirmed
+	switch {
+	case !reflect.DeepEqual(stored, after):
+		return fmt.Errorf("the stored form %s loses state", doc)
+	case in.Kind != Withdraw && before != nil && after.At < before.At:
+		return errors.New("the horizon went back without a withdrawal")
+	case in.Kind == ReportLoss && in.Confirmed && after.At < 200 && !overruled:
+		return errors.New("a proven loss has no mark")
+	case in.Kind == ReportLoss && StateOf(before) == Accepted && StateOf(after) != Accepted:
+		return errors.New("a late report reopened an accepted mark")
+	case in.Kind == ReportLoss && StateOf(after) != StateOf(before) && StateOf(after) != Provisional:
+		return errors.New("a server made a final decision")
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package server_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/lockwait"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+func TestWaitingClaimGetsRestoredAfterAMark(t *testing.T) {
+	t.Parallel()
+	in := restorable(t)
+	in.begin("orders", "e", attemptA)
+	var waiting sync.WaitGroup
+	var err error
+	waiting.Go(func() {
+		_, err = in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "e", AttemptId: attemptB, Wait: durationpb.New(claim.WaitMax)})
+	})
+	poll.Eventually(t, "the claim waits", func() bool { return strings.Contains(in.metricsText(), "\nwarifu_waiters 1\n") })
+	in.markAs(provisional)
+	in.clock.Advance(11 * time.Minute)
+	waiting.Wait()
+	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+}
+
+func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
+	t.Parallel()
+	for name, batch := range map[string]bool{"single": false, "batch": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := restorable(t)
+			in.finish("orders", "done", in.begin("orders", "done", attemptA))
+			var first sync.Once
+			in.failing(failMethod(storagetest.InsertOrGet, func(ctx context.Context, c storagetest.Call) (f storagetest.Fault) {
+				first.Do(func() {
+					in.markAs(provisional)
+					f = failItem(storage.ErrOutdated)(ctx, c)
+				})
+				return f
+			}))
+			lost := &warifuv1.ClaimRequest{Consumer: "orders", EventId: "lost", AttemptId: attemptB}
+			if !batch {
+				_, err := in.client("acme").Claim(t.Context(), lost)
+				mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+				return
+			}
+			res, err := in.client("acme").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
+				lost, {Consumer: "orders", EventId: "done", AttemptId: attemptB},
+			}})
+			got := res.GetResults()
+			if err != nil || got[0].GetError().GetInfo().GetReason() != warifuv1.Reason_REASON_RESTORED || got[1].GetClaim().GetDecision() != decisionDuplicate {
+				t.Errorf("got %v, %v; want RESTORED and DUPLICATE", got, err)
+			}
+		})
+	}
+}
+
+func TestClaimThatStaysOutdatedDoesNotFailOpen(t *testing.T) {
+	t.Parallel()
+	for notApplied, err := range map[bool]error{true: storage.ErrOutdated, false: errors.Join(storage.ErrUnknown, storage.ErrOutdated)} {
+		r := setup(t)
+		r.failing(failItem(err))
+		r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, notApplied)
+	}
+}
+
+func TestLargeCompletionReachesTheStoreWhileItsRecordIsLocked(t *testing.T) {
+	t.Parallel()
+	in := restorable(t)
+	grant := in.begin("orders", "e", attemptA)
+	in.failing(failMethod(storagetest.Get, failItem(lockwait.ErrLocked)))
+	res, err := in.client("acme").Complete(t.Context(), &warifuv1.CompleteRequest{
+		Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: grant.GetFence(), Completion: success(strings.Repeat("x", claim.ResultBytesDefault+1)),
+	})
+	if err != nil || res.GetState() != warifuv1.State_STATE_COMPLETED {
+		t.Errorf("got %v, %v; want a completion", res, err)
+	}
+}

@@ -1,0 +1,57 @@
+package tenant
+
+import (
+	"slices"
+
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// aliasHistory remembers the latest row of each name that is or was an alias. If the registry lost
+// that row, workers that use the name would meet other records than before, and repeat events.
+type aliasHistory map[registry.Ref]registry.Consumer
+
+// record remembers a loaded row, unless a rollback has brought it back.
+func (h aliasHistory) record(row *registry.Consumer) {
+	ref := registry.ConsumerRef(row.Tenant, row.Name)
+	switch was, known := h[ref]; {
+	case row.Deleted:
+		delete(h, ref)
+	case known && !precedes(row, &was), !known && row.AliasOf != "":
+		h[ref] = *row
+	}
+}
+
+// precedes needs both fields, because a rollback reuses versions and a clock repair lowers times.
+func precedes(row, other *registry.Consumer) bool {
+	return row.Version <= other.Version && row.Updated < other.Updated
+}
+
+// lost returns the rows that undo a rollback's effect on aliases, given a full Load.
+func (h aliasHistory) lost(all *registry.Changes) (rows []registry.Consumer) {
+	stored := map[registry.Ref]registry.Consumer{}
+	for _, row := range all.Consumers {
+		stored[registry.ConsumerRef(row.Tenant, row.Name)] = row
+	}
+	for ref, row := range h {
+		current, exists := stored[ref]
+		// A tenant that was created later has reused the ID of a lost one.
+		hasTenant := slices.ContainsFunc(all.Tenants, func(t registry.Tenant) bool {
+			return t.ID == row.Tenant && t.Created <= row.Updated && !t.Deleted && t.State < registry.TenantDeleting
+		})
+		if hasTenant && current.AliasOf != row.AliasOf && (!exists || precedes(&current, &row)) {
+			row.Head, row.DataKeys = current.Head, current.DataKeys
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+func aliasChange(row *registry.Consumer) registry.Change {
+	entry := registry.AuditEntry{
+		Tenant: row.Tenant, Actor: "warifu", Action: "alias.add", Target: row.AliasOf, Reason: "a failover or restore lost the alias " + row.Name,
+	}
+	if row.AliasOf == "" {
+		entry.Action, entry.Target, entry.Reason = "alias.remove", row.Name, "a failover or restore lost the removal of this alias"
+	}
+	return registry.Change{ID: registry.NewID(), Consumers: []registry.Write[registry.Consumer]{registry.Put(*row)}, Audit: []registry.AuditEntry{entry}}
+}

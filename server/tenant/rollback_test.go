@@ -1,0 +1,130 @@
+package tenant
+
+import (
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// putConsumer stores the next version of a consumer of tenant 1.
+func (w *world) putConsumer(row registry.Consumer) {
+	w.Helper()
+	row.Tenant, row.Head = 1, w.storedConsumer(row.Name).Head
+	w.apply(registry.Change{Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}})
+	w.wait(1500 * time.Millisecond)
+}
+
+func (w *world) storedConsumer(name string) registry.Consumer {
+	w.Helper()
+	all, err := w.registry.Load(w.Context(), 0)
+	if err != nil {
+		w.Fatal(err)
+	}
+	for _, row := range all.Consumers {
+		if row.Name == name {
+			return row
+		}
+	}
+	return registry.Consumer{}
+}
+
+func TestAliasesSurviveARollback(t *testing.T) {
+	t.Parallel()
+	var (
+		alias    = registry.Consumer{Name: "new", AliasOf: "old", OnUnavailable: registry.PolicyOfAlias, Retired: true}
+		other    = registry.Consumer{Name: "new", AliasOf: "other", OnUnavailable: registry.PolicyOfAlias, Retired: true}
+		declared = registry.Consumer{Name: "new"}
+		deleted  = registry.Consumer{Name: "new", Retired: true}
+	)
+	for name, c := range map[string]struct {
+		kept, lost, later []registry.Consumer
+		want              string
+	}{
+		"a rename":                  {lost: []registry.Consumer{alias}, want: "old"},
+		"a deletion and a rename":   {kept: []registry.Consumer{declared}, lost: []registry.Consumer{deleted, alias}, want: "old"},
+		"a removal":                 {kept: []registry.Consumer{alias}, lost: []registry.Consumer{deleted}, want: "new"},
+		"a move":                    {kept: []registry.Consumer{other}, lost: []registry.Consumer{deleted, alias}, want: "old"},
+		"a rename, removed later":   {lost: []registry.Consumer{alias}, later: []registry.Consumer{deleted}, want: "new"},
+		"a rename and its reversal": {lost: []registry.Consumer{alias, deleted}, want: "new"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inWorld(t, nil, func(w *world) {
+				put := func(rows []registry.Consumer) {
+					for _, row := range rows {
+						w.putConsumer(row)
+					}
+				}
+				w.shop()
+				put(c.kept)
+				restore := w.registry.Backup()
+				put(c.lost)
+				restore()
+				w.wait(1500 * time.Millisecond)
+				put(c.later)
+				w.wait(10 * time.Second)
+				shop, _ := w.dir.Tenant("shop")
+				stored := w.storedConsumer("new").AliasOf
+				if cached := shop.StoredName("new"); cached != c.want || stored != c.want && (stored != "" || c.want != "new") {
+					t.Errorf("the name stands for %q in the cache and is an alias of %q in the registry, want %q", cached, stored, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestLostAliasAppliesWhileItCannotBeWrittenBack(t *testing.T) {
+	t.Parallel()
+	rows := &readOnly{}
+	inWorld(t, func(_ *world, cfg *SyncConfig) { rows.Registry, cfg.Registry = cfg.Registry, rows }, func(w *world) {
+		w.shop()
+		restore := w.registry.Backup()
+		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old"})
+		restore()
+		w.wait(time.Minute)
+		if shop, _ := w.dir.Tenant("shop"); shop.StoredName("new") != "old" {
+			t.Error("the cache dropped the alias")
+		}
+		rows.writable.Store(true)
+		if w.wait(5 * time.Second); w.storedConsumer("new").AliasOf != "old" {
+			t.Error("the alias was not written back")
+		}
+	})
+}
+
+func TestLostAliasIsNotGivenToATenantThatReusesTheID(t *testing.T) {
+	t.Parallel()
+	inWorld(t, nil, func(w *world) {
+		restore := w.registry.Backup()
+		w.shop()
+		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old"})
+		restore()
+		w.putTenant("other", active, 0)
+		w.wait(10 * time.Second)
+		if other, _ := w.dir.Tenant("other"); other.HasAliases() || w.storedConsumer("new").AliasOf != "" {
+			t.Error("the new tenant has the lost tenant's alias")
+		}
+	})
+}
+
+func TestOneLoadFindsWhatReusedACachedRevision(t *testing.T) {
+	t.Parallel()
+	inWorld(t, nil, func(w *world) {
+		text, key := w.shop()
+		restore := w.registry.Backup()
+		(&history{world: w}).job(2)
+		w.wait(1500 * time.Millisecond)
+		restore()
+		w.revoke(key)
+		m := &marker{T: w.T, rows: w.registry.RegistryModel}
+		m.mark(&Marks{}, RestoreMark{At: 5})
+		if err := w.sync.Refresh(w.Context()); err != nil {
+			t.Fatal(err)
+		}
+		shop, _ := w.dir.Tenant("shop")
+		if marks := shop.Basis("c").Marks; w.in(text) || !w.dir.Table().Restored().Open || len(marks) != 1 {
+			t.Errorf("key accepted: %t, marks: %v; want the revocation and the mark", w.in(text), marks)
+		}
+	})
+}
