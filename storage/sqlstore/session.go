@@ -67,6 +67,7 @@ func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (se
 	if d == Cockroach {
 		// A generic plan cannot turn array parameters into index spans, and EXPLAIN would not show it.
 		set("plan_cache_mode", "force_custom_plan")
+		set("deadlock_timeout", millis(deadlockTimeout(c.LockTimeout)))
 		if use == poolSweeps {
 			set("default_transaction_quality_of_service", "background")
 		}
@@ -91,6 +92,14 @@ func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (se
 	set("plan_cache_mode", "force_generic_plan")
 	set("jit", "off") // compiling would take longer than the lookup itself
 	return s, nil
+}
+
+// deadlockTimeout is how long a statement waits on CockroachDB before it looks for a deadlock. A
+// batch writes to its ranges in parallel, so sorted keys do not prevent one. Detection must end
+// before the lock timeout, which would fail both transactions and report their keys as locked.
+func deadlockTimeout(lockTimeout time.Duration) time.Duration {
+	const clusterDefault = 100 * time.Millisecond
+	return min(lockTimeout/5, clusterDefault)
 }
 
 func millis(d time.Duration) string { return fmt.Sprintf("%dms", max(d.Milliseconds(), 1)) }

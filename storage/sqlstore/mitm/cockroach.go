@@ -78,9 +78,11 @@ func ExplainAs(sql, plan string) string {
 	return "SELECT $plan$" + plan + "$plan$ FROM (SELECT " + strings.Join(parameter.FindAllString(sql, -1), ", ") + ") AS parameters"
 }
 
-// CockroachParameters returns the CockroachDB startup parameters that PostgreSQL 15 rejects.
+// CockroachParameters returns the CockroachDB startup parameters that PostgreSQL 15 rejects, or
+// accepts only from a superuser.
 func CockroachParameters() []string {
 	return []string{
+		"deadlock_timeout",
 		"default_transaction_quality_of_service",
 		"default_transaction_use_follower_reads",
 		"enable_durable_locking_for_serializable",
