@@ -40,7 +40,7 @@ func (s *Store) nextConsumer(ctx context.Context, tenant claim.TenantID, from st
 		return "", err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.activity, readsUnconfirmed, func(*txn) []query {
+	err = s.execScan(ctx, s.activity, func() []query {
 		return []query{{sql: sqlConsumerNext, args: []any{int64(tenant), from}, row: func(r row) error {
 			name = r.text()
 			return r.end()

@@ -63,7 +63,7 @@ func (s *Store) lapsed(ctx context.Context, step storage.LapseStep, after cursor
 		}
 		read.args = append(read.args, gap.args()...)
 	}
-	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+	err := s.execScan(ctx, s.sweeps, func() []query {
 		out, last = storage.Lapses{Now: now}, claim.Record{}
 		return []query{read}
 	})

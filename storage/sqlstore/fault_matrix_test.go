@@ -31,7 +31,6 @@ func TestStatementFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 			if sql == "" {
 				continue
 			}
-			sql = mitm.WithoutSystemTime(sql) // a store with a test clock reads the present
 			t.Run(fmt.Sprintf("%s/%s", name, d), func(t *testing.T) {
 				t.Parallel()
 				l, chosen := newLane(t, d), sampler(t)

@@ -261,14 +261,13 @@ func exampleArgs(sql string) (args []any, err error) {
 	return args, nil
 }
 
-// explainCockroach prepares a statement and binds its parameters, as the store does. It omits the
-// AS OF SYSTEM TIME clause, which would fail if the table was created after that time.
+// explainCockroach prepares a statement and binds its parameters, as the store does.
 func explainCockroach(ctx context.Context, conn *pgx.Conn, sql string) (scans, error) {
 	args, err := exampleArgs(sql)
 	if err != nil {
 		return scans{}, err
 	}
-	rows, err := conn.Query(ctx, "EXPLAIN "+asOfSystemTime.ReplaceAllString(sql, ""), args...)
+	rows, err := conn.Query(ctx, "EXPLAIN "+sql, args...)
 	if err != nil {
 		return scans{}, err
 	}

@@ -119,7 +119,7 @@ func (s *Store) currentGap(ctx context.Context, set leaseSet, now claim.Time) le
 func (s *Store) extendGap(ctx context.Context, set leaseSet, gap leaseGap, to claim.Time) (leaseGap, error) {
 	var found []claim.Time
 	args := []any{timestamp(gap.To), timestamp(to), append(timestamps{}, gap.Except...), int64(gapExceptionsMax + 1)}
-	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+	err := s.execScan(ctx, s.sweeps, func() []query {
 		found = nil
 		return []query{{sql: set.scan, args: slices.Concat(args, set.args), row: func(r row) error {
 			found = append(found, r.time())

@@ -2,7 +2,6 @@ package sqlstore_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
-	"github.com/warifu/warifu/storage/sqlstore/mitm"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/transfer"
 )
@@ -155,22 +153,5 @@ func TestLeaseGapAndLeasesInThePast(t *testing.T) {
 			write(t, l)
 			wantExpired(t, l.patient, 2)
 		})
-	}
-}
-
-// CockroachDB rejects a historical read that shares its transaction with another statement.
-func TestCockroachCountsReadHistory(t *testing.T) {
-	t.Parallel()
-	l := newLane(t, sqlstore.Cockroach)
-	tallied, err := l.newServer(t, nil).Tally(t.Context(), storage.TenantStep{Tenant: 1, Limit: 10, Unfinished: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"tally_leases", "tally_in_doubt"} {
-		sql := sqlstore.Words(name, sqlstore.Cockroach)
-		alone := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Equal(trip.SQL, []string{sql}) && !trip.InTransaction })
-		if alone != 1 || !strings.Contains(sql, fmt.Sprintf("AS OF SYSTEM TIME '-%v'", tallied.Lag)) {
-			t.Errorf("%s ran alone %d times, with a reported lag of %v:\n%s", name, alone, tallied.Lag, sql)
-		}
 	}
 }

@@ -119,7 +119,7 @@ func (s *Store) listUnfinished(ctx context.Context, list *listing) error {
 		}
 		read.args = slices.Concat(read.args, regrant.args(), hold.args())
 	}
-	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+	err := s.execScan(ctx, s.sweeps, func() []query {
 		list.records = list.records[:0]
 		return []query{read}
 	})
@@ -186,12 +186,12 @@ func (s *Store) listShards(ctx context.Context, list *listing) error {
 		if list.began = cmp.Or(list.began, list.now); s.tableScans.fill(ctx, list) {
 			return nil
 		}
-		if err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query { return list.horizonQueries() }); err != nil {
+		if err := s.execScan(ctx, s.sweeps, func() []query { return list.horizonQueries() }); err != nil {
 			return err
 		}
 	}
 	horizon, scanned := list.horizon, list.scanned
-	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+	err := s.execScan(ctx, s.sweeps, func() []query {
 		list.records, list.horizon, list.scanned = list.records[:0], horizon, scanned
 		return list.recordQueries()
 	})

@@ -38,7 +38,7 @@ func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (pag
 		return nil, 0, err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+	err = s.execScan(ctx, s.sweeps, func() []query {
 		page = page[:0]
 		return []query{{
 			sql: sqlScan, args: []any{shard, int64(after.Tenant), after.Consumer, after.EventID, int64(scanPage)},

@@ -17,6 +17,7 @@ type Coverage struct{ ran sync.Map }
 // runs unless they succeed. It also omits those that depend on the available system functions.
 var otherStatements = map[string]sqlText{
 	"recent_writes": sqlRecentWrites, "locked": sqlLocked,
+	"scan_begin": sqlBeginScan, "sweep_begin": sqlBeginPast[sweepLag], "tally_begin": sqlBeginPast[tallyLag], "scan_commit": sqlCommitScan,
 	"transaction_savepoint": {cockroach: "SAVEPOINT cockroach_restart"},
 	"transaction_restart":   {cockroach: "ROLLBACK TO SAVEPOINT cockroach_restart"},
 	"transaction_commit":    {cockroach: "RELEASE SAVEPOINT cockroach_restart", postgres: "commit"},

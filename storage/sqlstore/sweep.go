@@ -106,7 +106,7 @@ func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []cursorPos
 		seen = append(seen, readPosition(&r))
 		return r.end()
 	}}
-	err = s.execHistorical(ctx, func() []query {
+	err = s.execHistorical(ctx, sweepLag, func() []query {
 		seen = seen[:0]
 		return []query{st.oldest(), scan}
 	})

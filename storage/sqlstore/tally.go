@@ -2,16 +2,11 @@ package sqlstore
 
 import (
 	"context"
-	"time"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/codec"
 )
-
-// tallyLag is how far in the past CockroachDB counts unfinished claims, so that counts and writers
-// do not wait for each other. The statements repeat it, because AS OF SYSTEM TIME takes no parameter.
-const tallyLag = time.Second
 
 // Tally implements storage.Store. Each call (a step) counts one page of a tenant's records.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
@@ -47,7 +42,7 @@ func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *stor
 	if err != nil {
 		return err
 	}
-	return s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+	return s.execScan(ctx, s.sweeps, func() []query {
 		clear(out.Counts) // discard the counts of a failed try
 		out.Records, out.Cursor = nil, cursorAfterShard(tallyCursor, parts[len(parts)-1].shard, step.Tenant)
 		stopped := false
@@ -121,7 +116,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 	if skipsGap {
 		leases.args = append(leases.args, s.currentGap(ctx, monitoredLeases, out.Now).args()...)
 	}
-	err = s.execHistorical(ctx, func() []query {
+	err = s.execHistorical(ctx, tallyLag, func() []query {
 		clear(out.Counts) // discard the counts of a failed try
 		if doubts = 0; len(step.Cursor) > 0 {
 			return []query{inDoubt}

@@ -66,8 +66,11 @@ var (
 	parameter = regexp.MustCompile(`\$\d+::\w+(\[\])?`)
 )
 
-// ForPostgres removes CockroachDB's index hints and AS OF SYSTEM TIME.
-func ForPostgres(sql string) string { return indexHint.ReplaceAllString(WithoutSystemTime(sql), "") }
+// ForPostgres removes CockroachDB's index hints, transaction priority and AS OF SYSTEM TIME.
+func ForPostgres(sql string) string {
+	sql = strings.Replace(sql, "BEGIN PRIORITY HIGH", "BEGIN", 1)
+	return indexHint.ReplaceAllString(WithoutSystemTime(sql), "")
+}
 
 // ExplainAs is ForPostgres, except that it replaces an EXPLAIN with a statement that takes the same
 // parameters and returns the given plan.

@@ -8,6 +8,6 @@ FROM (
     AND (c.consumer, c.event_id) > ($2::TEXT, $3::TEXT)
   ORDER BY c.consumer, c.event_id
   LIMIT $4::INT8
-) AS l AS OF SYSTEM TIME '-1s'
+) AS l
 GROUP BY l.consumer
 ORDER BY l.consumer

@@ -10,5 +10,5 @@ FROM (
   SELECT c.consumer, c.lease_until
   FROM claims@{FORCE_INDEX=claims_leased_idx,NO_FULL_SCAN} AS c
   WHERE c.state = 1 AND c.tenant_id = $1::INT8 AND NOT c.hold AND c.lease_until > $2::TIMESTAMPTZ
-) AS l AS OF SYSTEM TIME '-1s'
+) AS l
 GROUP BY l.consumer

@@ -178,6 +178,9 @@ func (s *scratchDB) checkLock(ctx context.Context, store *sqlstore.Store) error 
 		if _, err := tx.Exec(ctx, "UPDATE claims SET state = state WHERE shard >= 0 AND consumer = 'conformance' AND event_id = 'locked'"); err != nil {
 			return err
 		}
+		if _, err := store.List(ctx, storage.List{Tenant: r.Key.Tenant, Limit: 1}); err != nil {
+			return fmt.Errorf("list a locked row: %w", err)
+		}
 		found, err := store.Transition(ctx, []claim.Transition{{Kind: claim.Release, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence}})
 		if err == nil {
 			err = found[0].Err
