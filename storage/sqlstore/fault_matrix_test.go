@@ -21,6 +21,9 @@ func TestStatementFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 	t.Parallel()
 	ops := operations()
 	for _, name := range slices.DeleteFunc(statementNames(t), inActivitySuite) { // see TestActivityFaults
+		if strings.HasPrefix(name, "lock_search_") { // see TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey
+			continue
+		}
 		op, ok := ops[name]
 		if !ok {
 			t.Errorf("statement %s has no operation that runs it", name)

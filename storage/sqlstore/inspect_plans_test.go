@@ -145,7 +145,7 @@ func TestPlanned(t *testing.T) {
 		if d == Postgres {
 			want = append(want, "complete_one", "insert_fresh", "insert_one")
 		} else {
-			want = append(want, "copy/write_claims", "gap_monitored", "gap_regrant")
+			want = append(want, "copy/write_claims", "gap_monitored", "gap_regrant", "lock_search_free", "lock_search_stored")
 		}
 		slices.Sort(want)
 		slices.Sort(got)

@@ -52,16 +52,6 @@ func (s *Store) limitLockWait(ctx context.Context, queries []query) []query {
 	return slices.Insert(queries, 0, query{sql: sqlLockTimeout, args: []any{millis(timeout)}})
 }
 
-// sqlLocked returns, without waiting, the keys whose rows other transactions have locked. It cannot
-// see uncommitted inserts. There is no CockroachDB version, because a plain read there waits for
-// the lock.
-var sqlLocked = sqlText{postgres: forceKeyLookup(`SELECT i.n
-FROM unnest($1::INT2[], $2::INT2[], $3::INT8[], $4::TEXT[], $5::TEXT[]) AS i (n, shard, tenant_id, consumer, event_id)
-WHERE (` + selectByKey + `) AND (` + selectByKey + ` FOR UPDATE SKIP LOCKED) IS NULL`)}
-
-const selectByKey = `SELECT true FROM claims AS c
-  WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id`
-
 // batch is one store call on distinct keys.
 type batch[T any] struct {
 	s     *Store
@@ -115,7 +105,7 @@ func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
 	return b.out, nil
 }
 
-// isolate retries the blocked items without the locked keys. If sqlLocked cannot identify those
+// isolate retries the blocked items without the locked keys. If a lockSearch cannot identify those
 // keys, it bisects the items, first by tenant and then within a tenant. A lockwait.Brief call stops
 // at the tenant, so that the other tenants need not wait for the rest.
 func (b *batch[T]) isolate(ctx context.Context, blocked []int) {
@@ -154,37 +144,17 @@ func (b *batch[T]) remember(ctx context.Context, i int) {
 
 // withoutLocked returns the items whose rows are not known to be locked.
 func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int) {
-	if b.s.dialect != Postgres {
-		return indexes
-	}
 	key := func(n int) *claim.Key { return b.key(&b.items[indexes[n]]) }
-	k, locked := sortKeys(len(indexes), key), make([]bool, len(indexes))
-	tableLocked := false
-	// A retry would only wait for the table again, and delay the notes of blocked holders.
-	stopAtTableLock := func(err error) bool { tableLocked = sqlState(err) == lockNotAvailable; return tableLocked }
-	err := b.s.exec(ctx, b.pool, readsUnconfirmed, func(*txn) []query {
-		clear(locked)
-		queries := []query{{sql: sqlLocked, args: k.args(), tolerate: stopAtTableLock, row: func(r row) error {
-			n, err := k.item(r.int2())
-			locked[n] = err == nil
-			return err
-		}}}
-		if b.s.tableLocked.Load() {
-			return b.s.limitLockWait(ctx, queries)
-		}
-		return queries
-	})
-	if err == nil {
-		b.s.tableLocked.Store(tableLocked)
-	}
-	if tableLocked || errors.Is(err, storage.ErrBusy) {
+	search := lockSearch{keys: sortKeys(len(indexes), key), locked: make([]bool, len(indexes))}
+	err := b.s.searchLocks(ctx, b.pool, &search)
+	if errors.Is(err, storage.ErrBusy) {
 		return nil
 	}
 	if err != nil {
-		return indexes // the retry reports the outage
+		return indexes // the retries find the locked keys, or report the outage
 	}
 	for n, i := range indexes {
-		if locked[n] {
+		if search.locked[n] {
 			b.remember(ctx, i)
 		} else {
 			free = append(free, i)

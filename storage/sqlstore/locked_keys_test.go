@@ -74,7 +74,7 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 			found, err = s.Transition(ctx, completions)
 			wantOnlyFirstBusy(t, found, err, claim.Completed)
 			tries := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, sqlstore.Words("complete", d)) })
-			if d == sqlstore.Postgres && tries != 1 {
+			if tries != 1 {
 				t.Errorf("%d tries: the batch waited for a lock that the store knew about", tries)
 			}
 
@@ -180,14 +180,67 @@ func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
 
 func TestSweepSkipsALockedRow(t *testing.T) {
 	t.Parallel()
-	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
-	s := open(t, url, clock, matrixGrace, shortLockTimeout)
-	must(t.Context(), t, s, requestsOf(3), storage.Store.InsertOrGet)
-	clock.Advance(time.Hour)
-	holder := newSession(t, url)
-	holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
-	if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != 11 {
-		t.Errorf("deleted %d of 11 unlocked rows (%v)", swept.Deleted, err)
+	for _, d := range dialects {
+		t.Run(string(d), func(t *testing.T) {
+			t.Parallel()
+			direct, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
+			proxy, url := startProxy(t, direct, d, mitm.Config{})
+			s := open(t, url, clock, matrixGrace, shortLockTimeout)
+			must(t.Context(), t, s, requestsOf(3), storage.Store.InsertOrGet)
+			clock.Advance(time.Hour)
+			holder := newSession(t, direct)
+			holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+			for _, want := range []int{11, 0} {
+				if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != want {
+					t.Errorf("deleted %d of %d unlocked rows (%v)", swept.Deleted, want, err)
+				}
+			}
+			if tries := proxy.Count(runsOnCockroach("sweep_delete")); d == sqlstore.Cockroach && tries != 2 {
+				t.Errorf("%d deletes; want one that meets the lock and one without the locked key", tries)
+			}
+			if proxy.Count(func(trip mitm.Trip) bool { return runsOnCockroach("sweep_delete")(trip) && atHighPriority(trip) }) > 0 {
+				t.Error("a delete ran at high priority, which would abort the holder of a lock")
+			}
+			holder.run("ROLLBACK")
+			if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != 1 {
+				t.Errorf("deleted %d rows after the lock ended (%v)", swept.Deleted, err)
+			}
+		})
+	}
+}
+
+// The search times out if the holder also has high priority. On PostgreSQL that would mean a table lock.
+func TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []mitm.Fault{
+		{Kind: mitm.Refuse, Code: "55P03"}, {Kind: mitm.LoseAtSync, Code: "40001"}, {Kind: mitm.Refuse, Code: "42809"}, {Kind: mitm.DropMidRow},
+	} {
+		t.Run(fault.String(), func(t *testing.T) {
+			t.Parallel()
+			direct, searches := cleanSchema(t), runsOnCockroach("lock_search_free")
+			proxy, url := startProxy(t, direct, sqlstore.Cockroach, mitm.Config{Decide: func(trip mitm.Trip) mitm.Fault {
+				if searches(trip) {
+					return fault
+				}
+				return mitm.Fault{}
+			}})
+			s := open(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, func(c *sqlstore.Config) {
+				shortLockTimeout(c)
+				c.Retries = 2
+			})
+			grants, err := recordsOf(s.InsertOrGet(t.Context(), requestsOf(3)))
+			check(t, err)
+			var retries []claim.Swap
+			for i := range grants {
+				retries = append(retries, claim.NewSwap(claim.ResolveRetry, &grants[i], nil))
+			}
+			newSession(t, direct).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+			found, err := s.Replace(t.Context(), retries)
+			wantOnlyFirstBusy(t, found, err, claim.Released)
+			if proxy.Count(func(trip mitm.Trip) bool { return searches(trip) && atHighPriority(trip) }) == 0 {
+				t.Error("no search ran at high priority")
+			}
+		})
 	}
 }
 

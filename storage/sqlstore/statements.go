@@ -101,6 +101,9 @@ var (
 	sqlActivityPurge        = statement("activity_purge")
 	sqlConsumerNext         = statement("consumer_next")
 
+	sqlLockSearchStored = statement("lock_search_stored")
+	sqlLockSearchFree   = statement("lock_search_free")
+
 	sqlPurgeBefore       = statement("purge_before")
 	sqlPurgeBodiesBefore = statement("purge_bodies_before")
 

@@ -15,6 +15,10 @@ func TestSQL(t *testing.T) {
 	t.Parallel()
 	files := mustLoad(t, os.DirFS(".."))
 	for _, f := range lint(files) {
+		// A wrong answer from this statement costs a retry, and decides no write.
+		if f.file == "queries/lock_search_free.cockroach.sql" && f.rule == "no-locking" {
+			continue
+		}
 		t.Error(f)
 	}
 	for _, folder := range []string{"queries/", "migrations/"} {

@@ -62,9 +62,12 @@ func newTable(n *tree.CreateTable) *table {
 			t.addUnique(def)
 		}
 	}
+	primary := &tree.CreateIndex{}
 	for _, column := range t.key {
 		t.null[column] = false
+		primary.Columns = append(primary.Columns, tree.IndexElem{Column: tree.Name(column)})
 	}
+	t.indexes[n.Table.Table()+"_pkey"] = primary
 	return t
 }
 
