@@ -16,12 +16,13 @@ import (
 // Plan lists the inefficient scans in the query plan of one of the store's statements.
 type Plan struct {
 	Statement string // the name of the statement's SQL file
-	// FullScans are tables and indexes of claims that are read whole. There
-	// should be none.
+	// FullScans are tables and indexes of claims or of the registry that are read
+	// whole. There should be none.
 	FullScans []string
 	// WideScans are claim indexes that are scanned beyond the requested keys or range. PostgreSQL
 	// chooses such scans while a table is nearly empty; once it has grown, there should be none.
-	// CockroachDB's plans do not show them.
+	// CockroachDB's plans do not show them. They include scans of a large registry table through
+	// another index than the statement's file lists.
 	WideScans []string
 	// SmallScans are full scans of CockroachDB tables with so few rows that a scan is a normal
 	// plan. They are not in FullScans; check again when the tables have grown.
@@ -30,7 +31,12 @@ type Plan struct {
 }
 
 // scans lists the tables and indexes that a plan reads inefficiently.
-type scans struct{ full, wide []string }
+type scans struct {
+	full, wide []string
+	// registry has PostgreSQL's index scans of registry tables: table@index, or only the table if the
+	// scan has no condition.
+	registry []string
+}
 
 // Planned holds the plans of all statements.
 type Planned struct {
@@ -39,8 +45,9 @@ type Planned struct {
 	ClaimsBytes int64
 }
 
-// Plans runs EXPLAIN on every statement that uses the claim tables. It checks the kind of plan that
-// the store's connections use: generic on PostgreSQL, and custom, with sample values, on CockroachDB.
+// Plans runs EXPLAIN on every statement that uses the claim tables or has an indexesLine. It checks
+// the kind of plan that the store's connections use: generic on PostgreSQL, and custom, with sample
+// values, on CockroachDB.
 func Plans(ctx context.Context, c Config) (Planned, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -50,19 +57,21 @@ func Plans(ctx context.Context, c Config) (Planned, error) {
 	err = withDiagnosticConn(ctx, c, func(ctx context.Context, conn *pgx.Conn) error {
 		dialect, explain := serverDialect(conn.PgConn()), explainPostgres
 		var small map[string]bool
+		var large []string
+		var err error
 		if dialect == Cockroach {
 			explain = explainCockroach
-			var err error
 			if small, err = smallTables(ctx, conn); err != nil {
 				return err
 			}
-		} else if err := conn.QueryRow(ctx, "SELECT pg_relation_size('claims')").Scan(&out.ClaimsBytes); err != nil {
+		} else if err = conn.QueryRow(ctx, sqlTableSizes, smallTableRows).Scan(&out.ClaimsBytes, &large); err != nil {
 			return fmt.Errorf("sqlstore: read the size of claims: %w", err)
 		}
 		for _, name := range claimStatements(dialect) {
 			p := Plan{Statement: name}
 			found, err := explain(ctx, conn, statement(name).of(dialect))
-			p.WideScans, p.Err = found.wide, err
+			p.Err = err
+			p.WideScans = slices.Concat(found.wide, unlistedScans(found.registry, loadFile(name, dialect).indexes, large))
 			p.FullScans, p.SmallScans = splitScans(found.full, small)
 			out.Plans = append(out.Plans, p)
 			if p.Err != nil && conn.IsClosed() {
@@ -92,6 +101,23 @@ func smallTables(ctx context.Context, conn *pgx.Conn) (map[string]bool, error) {
 	return small, nil
 }
 
+// sqlTableSizes returns the size of claims on PostgreSQL, and the registry tables with over $1 rows.
+const sqlTableSizes = `SELECT pg_relation_size('claims'), ARRAY(
+  SELECT relname::TEXT FROM pg_class
+  WHERE relname LIKE 'registry%' AND relkind = 'r' AND reltuples > $1::INT8 AND pg_table_is_visible(oid))`
+
+// unlistedScans returns the scans of large registry tables that do not use a listed index. On a small
+// table, PostgreSQL finds all indexes equally cheap, and its reads wait for no row lock.
+func unlistedScans(used, listed, largeTables []string) (unlisted []string) {
+	for _, scan := range used {
+		table, _, _ := strings.Cut(scan, "@")
+		if slices.Contains(largeTables, table) && !slices.Contains(listed, scan) {
+			unlisted = append(unlisted, scan)
+		}
+	}
+	return unlisted
+}
+
 func splitScans(names []string, isSmall map[string]bool) (large, small []string) {
 	for _, name := range names {
 		if table, _, _ := strings.Cut(name, "@"); isSmall[table] {
@@ -104,7 +130,10 @@ func splitScans(names []string, isSmall map[string]bool) (large, small []string)
 }
 
 func claimStatements(d Dialect) []string {
-	return slices.DeleteFunc(statementNames(), func(name string) bool { return !readsClaims.MatchString(statement(name).of(d)) })
+	return slices.DeleteFunc(statementNames(), func(name string) bool {
+		file := loadFile(name, d)
+		return !readsClaims.MatchString(file.sql) && len(file.indexes) == 0
+	})
 }
 
 var readsClaims = regexp.MustCompile(`\b(FROM|JOIN|INTO|UPDATE)\s+(claims|claim_results)\b`)
@@ -114,6 +143,9 @@ func isClaims(name string) bool {
 	table, _, _ := strings.Cut(name, "@")
 	return strings.HasPrefix(table, "claims") || strings.HasPrefix(table, "claim_results")
 }
+
+// isRegistry reports whether a table or index belongs to the registry.
+func isRegistry(name string) bool { return strings.HasPrefix(name, "registry_") }
 
 var parameters = regexp.MustCompile(`\$(\d+)(?:::([A-Z0-9]+(?:\[\])?))?`)
 
@@ -180,12 +212,16 @@ func postgresScans(text string, byKey bool) (found scans, err error) {
 	explained[0].Plan.walk(func(n *planNode) {
 		switch n.Type {
 		case "Seq Scan", "Sample Scan":
-			if isClaims(n.Table) {
+			if isClaims(n.Table) || isRegistry(n.Table) {
 				found.full = append(found.full, n.Table)
 			}
 		case "Index Scan", "Index Only Scan", "Bitmap Index Scan":
 			partialKey := byKey && strings.HasSuffix(n.Index, "_pkey") && !strings.Contains(n.Cond, "event_id")
 			switch {
+			case isRegistry(n.Index) && n.Cond == "":
+				found.registry = append(found.registry, n.Table)
+			case isRegistry(n.Index):
+				found.registry = append(found.registry, n.Table+"@"+n.Index)
 			case !isClaims(n.Index), narrows(n.Index, n.Cond) && !partialKey:
 			case n.Cond == "":
 				found.full = append(found.full, n.Index)
@@ -215,7 +251,7 @@ var (
 func (s scans) sorted() scans {
 	slices.Sort(s.full)
 	slices.Sort(s.wide)
-	return scans{slices.Compact(s.full), slices.Compact(s.wide)}
+	return scans{slices.Compact(s.full), slices.Compact(s.wide), s.registry}
 }
 
 func (n *planNode) walk(visit func(*planNode)) {
@@ -302,7 +338,7 @@ func cockroachScans(text string) (found scans, err error) {
 		if m := cockroachTable.FindStringSubmatch(line); m != nil {
 			table = m[1]
 		}
-		if cockroachFull.MatchString(line) && isClaims(table) {
+		if cockroachFull.MatchString(line) && (isClaims(table) || isRegistry(table)) {
 			found.full = append(found.full, table)
 		}
 	}

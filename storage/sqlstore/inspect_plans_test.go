@@ -116,6 +116,7 @@ func TestCockroachScans(t *testing.T) {
 		{"all, with a soft limit", strings.Replace(cockroachInsert, "FULL SCAN", "FULL SCAN (SOFT LIMIT)", 1), []string{"claims@claims_pkey"}},
 		{"all of an index", strings.Replace(cockroachSweep, "[/1/", "FULL SCAN [", 1), []string{"claims@claims_expiry_idx"}},
 		{"all of another table", strings.ReplaceAll(cockroachInsert, "table: claims@claims_pkey", "table: jobs@primary"), nil},
+		{"all of a registry table", strings.ReplaceAll(cockroachInsert, "claims@claims_pkey", "registry_notes@registry_notes_pkey"), []string{"registry_notes@registry_notes_pkey"}},
 		{"all of something unnamed", strings.Replace(cockroachInsert, "    │     table: claims@claims_pkey\n", "", 1), []string{"claims"}},
 	} {
 		got, err := cockroachScans(c.text)
@@ -162,13 +163,23 @@ func TestPlanned(t *testing.T) {
 
 func TestCockroachStatementsNameTheirIndexes(t *testing.T) {
 	t.Parallel()
-	table := regexp.MustCompile(`(\S+)\s+(?:claims|claim_results)\b(@\{FORCE_INDEX=\w+,(?:NO|AVOID)_FULL_SCAN\})?`)
+	table := regexp.MustCompile(`(\S+)\s+(?:claims|claim_results|registry_\w+)\b(@\{FORCE_INDEX=\w+,(?:NO|AVOID)_FULL_SCAN\})?`)
 	for _, name := range claimStatements(Cockroach) {
 		for _, m := range table.FindAllStringSubmatch(statement(name).cockroach, -1) {
 			if inserts, hinted := m[1] == "INTO", m[2] != ""; inserts == hinted {
 				t.Errorf("%s has %q", name, m[0])
 			}
 		}
+	}
+}
+
+func TestHintIndexesHintsOnlyTheListedTables(t *testing.T) {
+	t.Parallel()
+	const sql = "SELECT 1 FROM registry_meta AS m\n  LEFT JOIN registry_rows AS r ON true JOIN registry_seen AS s ON true"
+	const want = "SELECT 1 FROM registry_meta@{FORCE_INDEX=registry_meta_pkey,AVOID_FULL_SCAN} AS m\n" +
+		"  LEFT JOIN registry_rows@{FORCE_INDEX=registry_rows_revision_idx,AVOID_FULL_SCAN} AS r ON true JOIN registry_seen AS s ON true"
+	if got := hintIndexes(sql, []string{"registry_meta@registry_meta_pkey", "registry_rows@registry_rows_revision_idx"}); got != want {
+		t.Errorf("got %s", got)
 	}
 }
 

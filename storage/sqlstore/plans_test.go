@@ -94,6 +94,9 @@ func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 	}
 	db.run("ALTER TABLE claims DROP CONSTRAINT claims_pkey", "ALTER TABLE claim_results DROP CONSTRAINT claim_results_pkey",
 		"DROP INDEX claims_expiry_idx, claims_in_progress_idx, claims_unfinished_idx, claims_overdue_idx")
+	for _, table := range []string{"registry_meta", "registry_rows", "registry_notes"} {
+		db.run("ALTER TABLE "+table+" RENAME TO indexed_"+table, "CREATE TABLE "+table+" (LIKE indexed_"+table+")")
+	}
 	for _, p := range plans() {
 		if p.Statement == "copy/write_results" { // a plain INSERT, which reads nothing
 			continue
@@ -109,6 +112,24 @@ func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 		if slices.Contains([]string{"get", "complete", "take_over", "sweep_oldest", "sweep_scan", "sweep_delete"}, p.Statement) && len(p.WideScans) == 0 {
 			t.Errorf("with shortened indexes: %+v", p)
 		}
+	}
+}
+
+func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
+	t.Parallel()
+	url := ownSchema(t)
+	db := newSession(t, url)
+	for _, notes := range []int{0, 5, 5000} {
+		db.run("DELETE FROM registry_notes", fmt.Sprintf("INSERT INTO registry_notes SELECT g::TEXT, '', now() FROM generate_series(1, %d) AS g", notes))
+		db.run("VACUUM ANALYZE registry_notes")
+		wantIndexedPlans(t, url, fmt.Sprint("with ", notes, " notes"))
+	}
+	db.run("ALTER TABLE registry_notes DROP CONSTRAINT registry_notes_pkey")
+	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
+	check(t, err)
+	takeOver := got.Plans[slices.IndexFunc(got.Plans, func(p sqlstore.Plan) bool { return p.Statement == "take_over" })]
+	if len(takeOver.FullScans)+len(takeOver.WideScans) == 0 {
+		t.Errorf("without the primary key of the notes: %+v", takeOver)
 	}
 }
 

@@ -126,33 +126,41 @@ func (t sqlText) of(d Dialect) string {
 // comments. The names of the statements of `warifu store copy` start with their folder, copy/. The
 // files are embedded, so a missing one panics at startup.
 func statement(name string) sqlText {
-	both, err := fileText(name)
-	if err == nil {
-		return sqlText{cockroach: hintPrimaryKey(both), postgres: forceKeyLookup(both)}
+	cockroach, postgres := loadFile(name, Cockroach), loadFile(name, Postgres)
+	if cockroach.sql == "" && postgres.sql == "" {
+		panic("sqlstore: no statement " + name)
 	}
-	cockroach, err := fileText(name + "." + string(Cockroach))
-	postgres, err2 := fileText(name + "." + string(Postgres))
-	if err != nil && err2 != nil {
-		panic(fmt.Sprintf("sqlstore: no statement %s: %v", name, err))
-	}
-	return sqlText{cockroach: hintPrimaryKey(cockroach), postgres: forceKeyLookup(postgres)}
+	return sqlText{cockroach: hintIndexes(hintPrimaryKey(cockroach.sql), cockroach.indexes), postgres: forceKeyLookup(postgres.sql)}
 }
 
-func fileText(name string) (string, error) {
+// sqlFile is a file's statement without comments, and the entries of its indexesLine.
+type sqlFile struct {
+	sql     string
+	indexes []string
+}
+
+// loadFile returns the zero value if the dialect has no such statement.
+func loadFile(name string, d Dialect) sqlFile {
 	if !strings.HasPrefix(name, "copy/") {
 		name = "queries/" + name
 	}
 	raw, err := fs.ReadFile(queryFiles, name+".sql")
 	if err != nil {
-		return "", err
+		raw, err = fs.ReadFile(queryFiles, name+"."+string(d)+".sql")
 	}
-	var body []string
+	if err != nil {
+		return sqlFile{}
+	}
+	var body, indexes []string
 	for line := range strings.Lines(string(raw)) {
+		if entries, ok := strings.CutPrefix(line, indexesLine); ok {
+			indexes = append(indexes, strings.Fields(entries)...)
+		}
 		if !strings.HasPrefix(line, "--") {
 			body = append(body, line)
 		}
 	}
-	return strings.TrimSpace(strings.Join(body, "")), nil
+	return sqlFile{sql: strings.TrimSpace(strings.Join(body, "")), indexes: indexes}
 }
 
 // shardJoin matches a join condition on the shard, the first column of the primary key.
@@ -163,15 +171,6 @@ var shardJoin = regexp.MustCompile(`\b([cr])\.shard = ([ir])\.shard\b`)
 // whole index while the table is empty, and keep that plan as the table grows.
 func forceKeyLookup(sql string) string {
 	return replaceInLines(sql, ".shard = ", shardJoin, "$1.shard = ANY (ARRAY[$2.shard])")
-}
-
-// unhintedTable matches a read of a claim table that names no index, within one line.
-var unhintedTable = regexp.MustCompile(`\b(FROM|JOIN|UPDATE|USING)\s+(claims|claim_results) AS\b`)
-
-// hintPrimaryKey makes CockroachDB use the primary key wherever a statement names no other index,
-// whatever the statistics say. Unlike NO_FULL_SCAN, AVOID_FULL_SCAN cannot make a claim fail.
-func hintPrimaryKey(sql string) string {
-	return replaceInLines(sql, "s AS", unhintedTable, "$1 $2@{FORCE_INDEX=${2}_pkey,AVOID_FULL_SCAN} AS")
 }
 
 // replaceInLines applies re only to the lines that contain literal. Every process rewrites all

@@ -108,7 +108,7 @@ func TestLoad(t *testing.T) {
 }
 
 func allFixtures() []fixture {
-	return slices.Concat(fileFixtures, ddlFixtures, writeFixtures, keyedFixtures, readFixtures, indexFixtures)
+	return slices.Concat(fileFixtures, ddlFixtures, writeFixtures, keyedFixtures, readFixtures, indexFixtures, registryFixtures)
 }
 
 // findings of files, beside the schema of the fixtures.

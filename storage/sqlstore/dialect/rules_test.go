@@ -46,6 +46,9 @@ var rules = []rule{
 
 	// rules_index_test.go
 	{"index-hints", checkIndexHints},
+
+	// rules_registry_test.go
+	{"registry-indexes", checkRegistryIndexes},
 }
 
 // finding is one fault of one file.

@@ -1,6 +1,7 @@
 -- Grants the next attempt after a release or lease expiry, or recovers an event in doubt. Keeps the
 -- policy, the first claim's time and the event time. Takeover 5 is an abandoned attempt that followed
 -- an expired lease, and passes that cause on. A live note means that a lock blocked the holder.
+-- indexes: registry_notes@registry_notes_pkey
 UPDATE claims AS c
 SET
   version = c.version + 1, state = CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END,
