@@ -1,4 +1,5 @@
 -- Reads the live notes in a name range, and the time. Returns a row even if none match.
+-- indexes: registry_notes@registry_notes_pkey
 SELECT c.at, n.name, n.doc, n.until_at
 FROM (SELECT now() AS at) AS c LEFT JOIN (
   SELECT o.name, o.doc, o.until_at
