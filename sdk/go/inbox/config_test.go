@@ -50,15 +50,16 @@ func TestDDL(t *testing.T) {
 	for _, c := range []struct{ dialect, table, has, hasNot string }{
 		{"postgres", "", "CREATE TABLE IF NOT EXISTS warifu_inbox (", "USING HASH"},
 		{"postgres", "app.seen", "CREATE INDEX IF NOT EXISTS seen_expiry ON app.seen (expires_at);", "warifu_inbox"},
-		{"cockroach", "seen", "CREATE INDEX IF NOT EXISTS seen_expiry ON seen (expires_at) USING HASH;", "warifu_inbox"},
+		{"cockroach", "seen", "INDEX seen_expiry (expires_at) USING HASH\n);", "warifu_inbox"},
+		{"cockroach", "app.seen", "INDEX seen_expiry (", "\nCREATE INDEX"},
 		{"sqlite", "seen", "BLOB    NOT NULL PRIMARY KEY", "TIMESTAMPTZ"},
 	} {
 		text, err := inbox.DDL(c.dialect, c.table)
 		if err != nil || !strings.Contains(text, c.has) || strings.Contains(text, c.hasNot) || !strings.Contains(text, "schema version 1\n") {
 			t.Errorf("%s: %v\n%s", c.dialect, err, text)
 		}
-		if n := strings.Count(text, ";"); n != 2 {
-			t.Errorf("%s: %d semicolons in two statements: scripts are split at them", c.dialect, n)
+		if n, statements := strings.Count(text, ";"), strings.Count(text, "\nCREATE "); n != statements {
+			t.Errorf("%s: %d semicolons in %d statements: scripts are split at them", c.dialect, n, statements)
 		}
 	}
 	for _, c := range [][2]string{{"oracle", ""}, {"sqlite", "app.seen"}, {"postgres", "a;b"}, {"postgres", "A"}, {"postgres", "a.b.c"}, {"postgres", strings.Repeat("x", 57)}, {"postgres", "1a"}} {

@@ -27,8 +27,8 @@ const expirySuffix = "_expiry"
 
 // schema lists each dialect's DDL files in execution order.
 var schema = map[string][]string{
-	"postgres":  {"sql/postgres/migrations/001_table.sql", "sql/postgres/migrations/002_expiry.postgres.sql"},
-	"cockroach": {"sql/postgres/migrations/001_table.sql", "sql/postgres/migrations/002_expiry.cockroach.sql"},
+	"postgres":  {"sql/postgres/migrations/001_table.postgres.sql", "sql/postgres/migrations/002_expiry.postgres.sql"},
+	"cockroach": {"sql/postgres/migrations/001_table.cockroach.sql"},
 	"sqlite":    {"sql/sqlite/001_table.sql", "sql/sqlite/002_expiry.sql"},
 }
 

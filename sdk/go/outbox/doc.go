@@ -96,6 +96,9 @@
 // CockroachDB. Generated event IDs start with a timestamp. For high write rates on
 // CockroachDB, supply random IDs, which spread the writes across ranges.
 //
+// The "cockroach" dialect of [DDL] declares the indexes inside CREATE TABLE, so it adds none to
+// an existing table.
+//
 // A relay reads at READ COMMITTED regardless of the pool's default, so that it does not
 // wait for open business transactions on CockroachDB. Leave the cluster setting
 // sql.txn.read_committed_isolation.enabled on. If you wrap the pool in a type that hides its

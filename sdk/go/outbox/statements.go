@@ -39,7 +39,7 @@ var table = tables.Set{
 // because tables created by older releases lack it.
 const (
 	headsSuffix = "_heads"
-	headsFile   = "schema/3_order_heads.sql"
+	headsFile   = "schema/3_order_heads.postgres.sql"
 )
 
 // indexSuffixes are appended to the table's name to name its indexes. The length limit for table
@@ -58,8 +58,8 @@ func tableRenamer(tableName, now string) *strings.Replacer {
 	return strings.NewReplacer(append(names, DefaultTable, tableName)...)
 }
 
-// schema returns a dialect's DDL files in execution order. Where a file has .postgres.sql and
-// .cockroach.sql variants, SQLite uses .postgres.sql.
+// schema returns a dialect's DDL files in execution order. SQLite uses the .postgres.sql files.
+// CockroachDB has no index files, because its tables declare their indexes.
 func schema(dialect string) []string {
 	names, err := fs.Glob(files, "schema/*.sql")
 	if err != nil {

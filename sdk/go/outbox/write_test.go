@@ -279,7 +279,8 @@ func TestDDLAndConfig(t *testing.T) {
 		if want := map[string]int{"cockroach": 2}[dialect]; strings.Count(text, "USING HASH") != want {
 			t.Errorf("not %d hashed indexes:\n%s", want, text)
 		}
-		if err != nil || strings.Contains(text, DefaultTable) || strings.Contains(text, nowInFiles) || strings.Count(text, ";\n") != 10 {
+		statements := map[string]int{"postgres": 10, "sqlite": 10, "cockroach": 4}[dialect]
+		if err != nil || strings.Contains(text, DefaultTable) || strings.Contains(text, nowInFiles) || strings.Count(text, ";\n") != statements {
 			t.Errorf("%v\n%s", err, text)
 		}
 	}

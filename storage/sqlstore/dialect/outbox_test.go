@@ -37,7 +37,7 @@ func TestOutboxSQL(t *testing.T) {
 	files := outboxFiles(t)
 	for _, f := range lint(mustLoad(t, files)) {
 		exception := f.file + " " + f.rule
-		if outboxExceptions[exception] == "" {
+		if outboxExceptions[exception] == "" && !isPostgresIndexFile(f) {
 			t.Error(f)
 		}
 		used[exception] = true

@@ -23,7 +23,7 @@ func TestDDL(t *testing.T) {
 		{"inbox ddl --dialect sqlite --table app.seen", exit.Usage, "", "schema prefix"},
 		{"inbox ddl --dialect postgres now", exit.Usage, "", "unknown command"},
 		{"inbox ddl --dialect postgres --table app.seen", exit.OK, "CREATE TABLE IF NOT EXISTS app.seen (", ""},
-		{"inbox ddl --dialect cockroach", exit.OK, "USING HASH;", ""},
+		{"inbox ddl --dialect cockroach", exit.OK, "INDEX warifu_inbox_expiry (expires_at) USING HASH", ""},
 		{"inbox ddl --dialect sqlite", exit.OK, "key_hash     BLOB", ""},
 		{"outbox ddl --dialect oracle", exit.Usage, "", "postgres, cockroach, sqlite"},
 		{"outbox ddl --dialect sqlite --table a;b", exit.Usage, "", ""},

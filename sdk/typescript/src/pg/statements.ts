@@ -1,7 +1,7 @@
 /** Validates the inbox table's name, and substitutes it into the schema and the queries. */
 
 import { clock, complete, countAdd, countDelete, forget, get, insert, lock, poison, recorded, sweep, sweepScan } from "./queries.js";
-import { expiry, table } from "./schema.js";
+import { schema } from "./schema.js";
 
 export const defaultTable = "warifu_inbox";
 
@@ -40,10 +40,10 @@ function renamed(text: string, name: string): string {
  */
 export function ddl(dialect: Dialect = "postgres", name: string = defaultTable): string {
   // JavaScript callers can pass any value.
-  if (!Object.hasOwn(expiry, dialect)) throw new TypeError(`inbox: dialect "${dialect}": must be postgres or cockroach`);
+  if (!Object.hasOwn(schema, dialect)) throw new TypeError(`inbox: dialect "${dialect}": must be postgres or cockroach`);
   const error = tableNameError(name);
   if (error !== undefined) throw new TypeError(`inbox: ${error}`);
-  const steps = [table, expiry[dialect]].map((step) => `\n${renamed(step, name)};\n`);
+  const steps = schema[dialect].map((step) => `\n${renamed(step, name)};\n`);
   return `-- Warifu inbox, ${dialect}, schema version ${String(schemaVersion)}\n${steps.join("")}`;
 }
 

@@ -25,14 +25,7 @@ ON CONFLICT (id) DO NOTHING
 RETURNING seq`;
 }
 
-export function ddl(dialect: string, table: string): string {
-  if (dialect !== "postgres" && dialect !== "cockroach") throw new TypeError(`outbox: dialect "${dialect}": must be postgres or cockroach`);
-  const sharded = dialect === "cockroach" ? " USING HASH" : "";
-  const index = table.slice(table.indexOf(".") + 1); // an index is always in its table's schema
-  return `\
--- Warifu outbox, ${dialect}, schema version 1
-
-CREATE TABLE IF NOT EXISTS ${table} (
+const eventColumns = `\
   id TEXT NOT NULL PRIMARY KEY,
   order_key TEXT NOT NULL,
   seq INT8 NOT NULL,
@@ -46,7 +39,16 @@ CREATE TABLE IF NOT EXISTS ${table} (
   attempts INT8 NOT NULL,
   due_at INT8 NOT NULL,
   changed_at INT8 NOT NULL,
-  error TEXT NOT NULL
+  error TEXT NOT NULL`;
+
+const keyColumns = `\
+  order_key TEXT NOT NULL PRIMARY KEY,
+  seq INT8 NOT NULL`;
+
+function postgresTables(table: string, index: string): string {
+  return `\
+CREATE TABLE IF NOT EXISTS ${table} (
+${eventColumns}
 );
 
 CREATE INDEX IF NOT EXISTS ${index}_waiting ON ${table} (slot, seq) WHERE state = 0;
@@ -57,14 +59,41 @@ CREATE INDEX IF NOT EXISTS ${index}_heads ON ${table} (slot, order_key, seq) WHE
 
 CREATE INDEX IF NOT EXISTS ${index}_parked ON ${table} (id) WHERE state = 2;
 
-CREATE INDEX IF NOT EXISTS ${index}_done ON ${table} (changed_at)${sharded} WHERE state IN (1, 3);
+CREATE INDEX IF NOT EXISTS ${index}_done ON ${table} (changed_at) WHERE state IN (1, 3);
 
 CREATE TABLE IF NOT EXISTS ${table}_keys (
-  order_key TEXT NOT NULL PRIMARY KEY,
-  seq INT8 NOT NULL
+${keyColumns}
 );
 
-CREATE INDEX IF NOT EXISTS ${index}_idle ON ${table}_keys (seq)${sharded};
+CREATE INDEX IF NOT EXISTS ${index}_idle ON ${table}_keys (seq);`;
+}
+
+/** CockroachDB 26.1 and later lock a new table's schema, so a migration tool could not add the indexes afterwards. */
+function cockroachTables(table: string, index: string): string {
+  return `\
+CREATE TABLE IF NOT EXISTS ${table} (
+${eventColumns},
+  INDEX ${index}_waiting (slot, seq) WHERE state = 0,
+  INDEX ${index}_order (order_key, state, seq),
+  INDEX ${index}_heads (slot, order_key, seq) WHERE state < 1 AND order_key >= '',
+  INDEX ${index}_parked (id) WHERE state = 2,
+  INDEX ${index}_done (changed_at) USING HASH WHERE state IN (1, 3)
+);
+
+CREATE TABLE IF NOT EXISTS ${table}_keys (
+${keyColumns},
+  INDEX ${index}_idle (seq) USING HASH
+);`;
+}
+
+export function ddl(dialect: string, table: string): string {
+  if (dialect !== "postgres" && dialect !== "cockroach") throw new TypeError(`outbox: dialect "${dialect}": must be postgres or cockroach`);
+  const tables = dialect === "cockroach" ? cockroachTables : postgresTables;
+  const index = table.slice(table.indexOf(".") + 1); // an index is always in its table's schema
+  return `\
+-- Warifu outbox, ${dialect}, schema version 1
+
+${tables(table, index)}
 
 CREATE TABLE IF NOT EXISTS ${table}_leases (
   slot INT2 NOT NULL PRIMARY KEY,

@@ -1,3 +1,0 @@
--- Finds expired records for the sweep. The index is hash-sharded because increasing
--- timestamps would send every write to one range.
-CREATE INDEX IF NOT EXISTS warifu_inbox_expiry ON warifu_inbox (expires_at) USING HASH

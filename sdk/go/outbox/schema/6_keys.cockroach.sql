@@ -1,0 +1,8 @@
+-- The last sequence number of each key. Writers of the same key lock its row, so
+-- sequence numbers follow commit order.
+-- The hash-sharded index finds idle keys for the sweep.
+CREATE TABLE IF NOT EXISTS warifu_outbox_keys (
+  order_key TEXT NOT NULL PRIMARY KEY,
+  seq INT8 NOT NULL,
+  INDEX warifu_outbox_idle (seq) USING HASH
+)
