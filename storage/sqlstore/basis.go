@@ -9,10 +9,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// outdatedSetting is the setting with which sqlRegistryBasis aborts a transaction.
+// outdatedSetting is the setting with which sqlBasis aborts a transaction.
 const outdatedSetting = "warifu.retrying_after_new_mark_or_alias"
 
-// basisArrays holds the claim.Basis of a batch as the parameters of sqlRegistryBasis.
+// basisArrays holds the claim.Basis of a batch as the parameters of sqlBasis.
 type basisArrays struct {
 	last    *claim.Basis // nil if no item has a basis
 	marks   texts
@@ -54,7 +54,7 @@ func (a *basisArrays) guard(d Dialect, queries []query) []query {
 	if a.last == nil {
 		return queries
 	}
-	check := query{sql: sqlRegistryBasis, args: []any{a.marks, a.names, a.fields, a.present}}
+	check := query{sql: sqlBasis, args: []any{a.marks, a.names, a.fields, a.present}}
 	if d == Cockroach {
 		return slices.Insert(queries, 0, check)
 	}

@@ -384,6 +384,7 @@ func operations() map[string]operation {
 		"abandon":          {prepare: claimed(), call: transition(claim.Abandon, nil), after: supersede},
 		"begin_anew":       {prepare: steps(finished(large()), later(time.Hour)), call: swapped(claim.BeginAnew), after: supersede},
 		"take_over":        {prepare: steps(claimed(), lapsed), call: swapped(claim.TakeOver), after: supersede},
+		"basis":            {prepare: steps(claimed(), lapsed), call: swapped(claim.TakeOver, func(r *claim.Request) { r.Basis = &claim.Basis{} }), after: supersede},
 		"renew":            {prepare: steps(claimed(), lapsed), call: swapped(claim.Renew), after: supersede},
 		"record_own":       {prepare: claimed(), call: swapped(claim.RecordOwn, shot(small())), after: supersede},
 		"put_in_doubt":     {prepare: doubtful, call: swapped(claim.PutInDoubt), after: supersede},

@@ -2,6 +2,7 @@
 -- mark is not among $1, or a consumer's row differs in being an alias. A mark is a running job
 -- whose ID starts with registry.RestorePrefix. The setting does not exist, and its name explains
 -- the error in the database's log.
+-- indexes: registry_rows@registry_rows_pkey
 SELECT current_setting('warifu.retrying_after_new_mark_or_alias')
 WHERE EXISTS (
   SELECT 1 FROM registry_rows AS m
