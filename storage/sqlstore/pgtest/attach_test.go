@@ -47,6 +47,7 @@ func TestAttach(t *testing.T) {
 	for i, err := range []error{
 		first.Kill(), first.Stop(), first.Start(), first.Pause(), first.Resume(),
 		first.RequireStandby(t.Context()), first.Promote(t.Context()), poolerErr, standbyErr,
+		first.StopReplication(t.Context()), first.Rejoin(t.Context(), first),
 	} {
 		if !errors.Is(err, ErrAttached) {
 			t.Errorf("control method %d returned %v, want ErrAttached", i, err)

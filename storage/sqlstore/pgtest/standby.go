@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/jackc/pgx/v5"
@@ -21,13 +22,42 @@ func (s *Server) NewStandby(ctx context.Context) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("new standby: %w", err)
 	}
-	if err := standby.follow(ctx, s); err != nil {
+	if err := standby.follow(ctx, s, standby.startOnFreePort); err != nil {
 		return nil, fmt.Errorf("new standby: %w", errors.Join(err, standby.Close()))
 	}
 	return standby, nil
 }
 
-func (s *Server) follow(ctx context.Context, primary *Server) error {
+// Rejoin replaces the data of a stopped server with a base backup of primary, and starts it as a
+// standby. The server keeps its address, so a URL that lists both hosts stays valid.
+func (s *Server) Rejoin(ctx context.Context, primary *Server) error {
+	if err := s.removeData(); err != nil {
+		return fmt.Errorf("rejoin: %w", err)
+	}
+	if err := s.follow(ctx, primary, func(context.Context) error { return s.Start() }); err != nil {
+		return fmt.Errorf("rejoin: %w", err)
+	}
+	return nil
+}
+
+// removeData keeps the data directory itself, by which the watchdog finds the server's processes.
+func (s *Server) removeData() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch _, err := s.running(); {
+	case err == nil:
+		return errors.New("the PostgreSQL server is still running")
+	case !errors.Is(err, ErrNotRunning):
+		return err
+	}
+	entries, err := os.ReadDir(s.dataDir())
+	for _, entry := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(s.dataDir(), entry.Name())))
+	}
+	return err
+}
+
+func (s *Server) follow(ctx context.Context, primary *Server, start func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, initWait)
 	defer cancel()
 	program := filepath.Join(filepath.Dir(s.programs.postgres), "pg_basebackup")
@@ -36,10 +66,36 @@ func (s *Server) follow(ctx context.Context, primary *Server) error {
 	if err != nil {
 		return fmt.Errorf("pg_basebackup: %w; output:\n%s", err, lastLines(output))
 	}
-	if err := s.startOnFreePort(ctx); err != nil {
+	if err := start(ctx); err != nil {
 		return err
 	}
 	return primary.Await(ctx, "EXISTS (SELECT FROM pg_stat_replication WHERE state = 'streaming')")
+}
+
+// CatchUp waits until a standby has replayed all that primary had flushed before the call.
+func (s *Server) CatchUp(ctx context.Context, primary *Server) error {
+	var flushed string
+	err := retryOn(ctx, primary.URL(), "the primary's WAL position", func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::TEXT").Scan(&flushed)
+	})
+	if err != nil {
+		return err
+	}
+	return s.Await(ctx, "pg_last_wal_replay_lsn() >= '"+flushed+"'")
+}
+
+// StopReplication disconnects a standby from its primary. The standby keeps running, and
+// lacks every commit that begins after the call.
+func (s *Server) StopReplication(ctx context.Context) error {
+	if s.external != nil {
+		return fmt.Errorf("stop replication: %w", ErrAttached)
+	}
+	for _, sql := range []string{"ALTER SYSTEM SET primary_conninfo = ''", "SELECT pg_reload_conf()"} {
+		if err := s.execIn(ctx, role, sql); err != nil {
+			return fmt.Errorf("stop replication: %w", err)
+		}
+	}
+	return s.Await(ctx, "NOT EXISTS (SELECT FROM pg_stat_wal_receiver)")
 }
 
 // RequireStandby makes commits wait for a standby. One must be connected.
