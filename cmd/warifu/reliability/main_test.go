@@ -19,6 +19,7 @@ import (
 const (
 	asWorker = "GO_TEST_AS_WORKER" // a worker's orders: the test binary is that worker
 	soak     = "WARIFU_SOAK"       // not empty: the long form
+	prebuilt = "WARIFU_BINARY"     // the absolute path of a program to test instead of the working tree's
 )
 
 // soakFactor is how much longer the long form is.
@@ -36,9 +37,12 @@ func TestMain(m *testing.M) {
 }
 
 func testAll(m *testing.M) int {
-	var err error
-	if program, err = testbinary.Build(); err != nil {
-		return failedMain(err)
+	program = os.Getenv(prebuilt)
+	if program == "" {
+		var err error
+		if program, err = testbinary.Build(); err != nil {
+			return failedMain(err)
+		}
 	}
 	if code := testdb.Run(m); code != 0 {
 		return code
