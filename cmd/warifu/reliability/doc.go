@@ -7,10 +7,12 @@
 //   - kill_test.go: kill -9 of the server, again and again, on one disk;
 //   - simultaneous_test.go, lostreply_test.go: concurrent or retried claims get one grant;
 //   - linear_test.go, clone_test.go: linearizability of whole histories;
+//   - nemesis_*test.go: random schedules of failovers, pauses, locks and registry changes;
 //   - upgrade_*test.go: upgrade from the previous release, and rollback
 //     (`make upgrade-check`).
 //
 // model_test.go models the documented contract, and shares no code with the product.
 //
 // WARIFU_SOAK=1 runs the tests for longer. WARIFU_TEST_SEED replays a logged seed.
+// WARIFU_BINARY tests another build of the program, such as a release.
 package reliability

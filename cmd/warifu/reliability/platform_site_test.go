@@ -25,6 +25,8 @@ type site struct {
 	terminal
 	store string // its URL; empty: a folder of the one server
 	hosts []*host
+	// adminKey is the platform admin key, which open creates.
+	adminKey string
 }
 
 func newSite(t *testing.T, store string, servers int) *site {
@@ -56,6 +58,7 @@ func (s *site) open() []*process {
 	}
 	var first struct{ Key string }
 	s.read(&first, append([]string{"keys", "bootstrap"}, place...)...)
+	s.adminKey = first.Key
 	var all []*process
 	for _, h := range s.hosts {
 		all = append(all, h.start())

@@ -29,7 +29,7 @@ type replicatedSite struct {
 	clients          []*team // one for each server
 }
 
-func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string) *replicatedSite {
+func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string, configure ...func(*host)) *replicatedSite {
 	t.Helper()
 	keep := func(c io.Closer, err error) {
 		noError(t, err)
@@ -50,6 +50,9 @@ func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string) *replica
 	for _, h := range r.hosts {
 		h.set("store_conns", "6")
 		h.set("on_history_loss", onHistoryLoss)
+		for _, change := range configure {
+			change(h)
+		}
 	}
 	r.run("migrate", "up", "--store", url)
 	r.servers = r.open()
