@@ -1,0 +1,126 @@
+package reliability_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
+)
+
+func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
+	t.Parallel()
+	// The lease ends after the servers have recovered, so that no outage ends a wait early.
+	const lease = 12 * time.Second
+	for _, filter := range []string{"on", "off"} {
+		t.Run("filter "+filter, func(t *testing.T) {
+			t.Parallel()
+			r := newReplicatedSite(t, false, "mark", func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })
+			waitFor := func(e testEvent, client *team) (wait func()) {
+				claim := e.newClaim()
+				claim.Wait = durationpb.New(30 * time.Second)
+				return sendInBackground(t, func(ctx context.Context) {
+					if got, _ := client.decide(ctx, claim); got != "RESTORED" {
+						t.Errorf("the claim that %s got %s, want RESTORED", e.id, got)
+					}
+				})
+			}
+			early, late := datedEvent("waited before the failover"), datedEvent("arrived before the mark")
+			holders := []op{r.clients[0].mustGrant(early, lease), r.clients[0].mustGrant(late, lease)}
+			r.startLag()
+
+			awaitEarly := waitFor(early, r.clients[1])
+			poll.Eventually(t, "the claim to wait", func() bool { return sumMetric("warifu_waiters", r.servers[1]) == 1 })
+			r.servers[1].pause() // so that it sees neither the completion nor the outage
+			for _, holder := range holders {
+				noError(t, r.clients[0].complete(holder))
+			}
+			r.servers[0].pause()
+			r.promote()
+			awaitLate := waitFor(late, r.clients[0])
+			r.servers[0].resume()
+			r.operatorAt(r.servers[0]).awaitOpenMark()
+			r.servers[1].resume()
+			awaitEarly()
+			awaitLate()
+		})
+	}
+}
+
+func TestLateReleaseDoesNotLiftTheMark(t *testing.T) {
+	t.Parallel()
+	r := newReplicatedSite(t, false, "mark")
+	client, admin := r.clients[0], r.operatorAt(r.servers[0])
+	release := func(o op) {
+		o.kind = releaseCall
+		got := (&ackLedger{t: t, clients: r.clients}).resend(t.Context(), o)
+		if got.verdict != "OK" && got.verdict != "STALE" {
+			t.Fatalf("%v: got %+v", o, got)
+		}
+	}
+	resent, slow := datedEvent("resent release"), datedEvent("slow release")
+	resentAttempt := client.mustGrant(resent, leaseLength)
+	slowAttempt := client.mustGrant(slow, shortLease)
+	r.startLag()
+	release(resentAttempt)
+	client.mustRun(resent)
+	client.mustRun(slow)
+	r.promote()
+	admin.awaitOpenMark()
+	client.wantDecision("before the release", slow, "RESTORED")
+
+	release(resentAttempt)
+	release(slowAttempt)
+	for _, e := range []testEvent{resent, slow} {
+		client.wantDecision("after the release", e, "RESTORED")
+	}
+	admin.accept()
+	for _, e := range []testEvent{resent, slow} {
+		client.wantDecision("after the acceptance", e, "TOO_OLD")
+	}
+}
+
+func TestProofOfALossReplacesAWithdrawnMarkOnce(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t)
+	s := newSite(t, db.url, 2)
+	for _, h := range s.hosts {
+		h.set("on_history_loss", "mark")
+	}
+	servers := s.open()
+	s.change("tenants", "create", "acme")
+	key := keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret)
+	admin, bystander, witness := s.operatorAt(servers[0]), servers[0].team(key), servers[1].team(key)
+	awaitGrants([]*team{bystander, witness})
+
+	// The dump has all of the first server's records, so that server only suspects a loss.
+	dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
+	noError(t, err)
+	lost := datedEvent("lost")
+	witness.mustRun(lost)
+	servers[1].pause()
+	admin.within("pg_restore to get its locks", func(ctx context.Context) error {
+		_, err := db.database.Run(ctx, dump, "pg_restore", "--clean", "--single-transaction", "--dbname", db.url)
+		return err
+	})
+	withdrawn := admin.awaitOpenMark()
+	admin.insist("restore", "withdraw")
+	servers[1].resume()
+
+	witness.wantDecision("after the proof", lost, "RESTORED")
+	mark := admin.mark()
+	if !isOpen(mark) || !mark.GetProvisional() || !mark.GetAt().AsTime().Equal(withdrawn.GetAt().AsTime()) {
+		t.Fatalf("the mark is {%v}, want an open provisional one with the time of {%v}", mark, withdrawn)
+	}
+	bystander.wantDecision("on the other server", lost, "RESTORED")
+
+	admin.insist("restore", "withdraw")
+	awaitGrants([]*team{bystander, witness})
+	if mark := admin.mark(); mark.GetState() != warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN {
+		t.Errorf("after a second withdrawal the mark is {%v}, want it withdrawn", mark)
+	}
+}

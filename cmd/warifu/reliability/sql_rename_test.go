@@ -1,0 +1,83 @@
+package reliability_test
+
+import (
+	"context"
+	"testing"
+)
+
+func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
+	t.Parallel()
+	r := newReplicatedSite(t, false, "mark")
+	admin := r.operatorAt(r.servers[0])
+	admin.change("consumers", "put", "orders", "--tenant", "acme")
+	// An accepted mark does not cover an undated event, so only its record protects it.
+	undated, dated := testEvent{consumer: "orders", id: "undated"}, datedEvent("dated")
+	r.clients[0].mustRun(undated)
+	r.clients[0].mustRun(dated)
+	redeliver := func(when string, want ...string) {
+		for _, client := range r.clients {
+			client.wantDecision(when, undated.as("sales"), want...)
+			client.wantDecision(when, dated.as("sales"), want...)
+		}
+	}
+	r.startLag()
+	for range 8 { // the revision then goes back, so that the servers reload at once
+		admin.changeRegistry()
+	}
+	admin.change("consumers", "rename", "orders", "sales", "--tenant", "acme")
+	redeliver("before the failover", "DUPLICATE")
+
+	r.promote()
+	admin.awaitOpenMark()
+	redeliver("under the open mark", "DUPLICATE", "RESTORED")
+	admin.accept()
+	awaitGrants(r.clients)
+	redeliver("after the acceptance", "DUPLICATE")
+
+	// A server that starts later has only the database's copy of the alias.
+	started := r.hosts[1].start().team(r.clients[0].key)
+	started.wantDecision("on a new server", undated.as("sales"), "DUPLICATE")
+}
+
+func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
+	t.Parallel()
+	for name, declared := range map[string]bool{"the server missed the deletion": true, "the server loaded the deletion": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, newDatabase(t).url, 2)
+			servers := s.open()
+			admin := s.operatorAt(servers[0])
+			admin.change("tenants", "create", "acme")
+			admin.change("consumers", "put", "orders", "--tenant", "acme")
+			admin.change("consumers", "put", "sales", "--tenant", "acme")
+			deleteName := func() { admin.change("consumers", "delete", "sales", "--tenant", "acme") }
+			if !declared {
+				deleteName()
+			}
+			// A server that accepts this key has loaded all earlier changes.
+			stale := servers[1].team(keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret))
+			awaitGrants([]*team{stale})
+			done := datedEvent("done")
+			stale.mustRun(done)
+
+			servers[1].pause()
+			if declared {
+				deleteName()
+			}
+			admin.insist("consumers", "rename", "orders", "sales", "--tenant", "acme")
+			// Several claims race with the reload that the server starts as it wakes.
+			var waits []func()
+			for range 8 {
+				waits = append(waits, sendInBackground(t, func(ctx context.Context) {
+					if got, _ := stale.decide(ctx, done.as("sales").newClaim()); got != "DUPLICATE" {
+						t.Errorf("under the new name the event got %s, want DUPLICATE", got)
+					}
+				}))
+			}
+			servers[1].resume()
+			for _, wait := range waits {
+				wait()
+			}
+		})
+	}
+}

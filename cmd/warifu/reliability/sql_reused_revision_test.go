@@ -1,0 +1,71 @@
+package reliability_test
+
+import (
+	"context"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/warifu/warifu/internal/poll"
+)
+
+// failOverDuringPause loses registry changes that the second server has cached, while that server is
+// paused. It calls onNewPrimary, and resumes the server when the registry is back at the cached revision.
+func (r *replicatedSite) failOverDuringPause(duringLag, onNewPrimary func(*operator)) {
+	// The new primary makes fewer changes than this by itself and in onNewPrimary.
+	const lostChanges = 12
+	admin, paused := r.operatorAt(r.servers[0]), r.servers[1]
+	r.startLag()
+	duringLag(admin)
+	var newest string
+	for range lostChanges {
+		newest = admin.changeRegistry()
+	}
+	awaitGrants([]*team{paused.team(keyOf(newest))})
+	// Two more loads let the server finish the checks that new rows trigger.
+	loads := sumMetric(directoryLoadsMetric, paused)
+	var cached int64
+	poll.Eventually(r.t, "the server's cache to settle", func() bool {
+		cached = int64(sumMetric("warifu_directory_revision", paused))
+		return sumMetric(directoryLoadsMetric, paused) >= loads+2 && cached == r.revision()
+	})
+	paused.pause()
+	r.promote()
+	admin.awaitOpenMark()
+	onNewPrimary(admin)
+	for r.revision() < cached {
+		admin.changeRegistry()
+	}
+	paused.resume()
+}
+
+const directoryLoadsMetric = "warifu_directory_loads_total"
+
+func TestPausedServerObeysAMarkWithAReusedRevision(t *testing.T) {
+	t.Parallel()
+	r := newReplicatedSite(t, false, "mark")
+	lost := datedEvent("lost")
+	r.failOverDuringPause(
+		func(*operator) { r.clients[1].mustRun(lost) },
+		func(*operator) { r.clients[0].wantDecision("on the running server", lost, "RESTORED") },
+	)
+	r.clients[1].wantDecision("on the resumed server", lost, "RESTORED")
+}
+
+func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
+	t.Parallel()
+	r := newReplicatedSite(t, false, "mark")
+	created := r.key("create", "--tenant", "acme", "--scope", "claim")
+	key := &probedKey{id: created.Key.ID, clients: r.clientsWith(created)}
+	r.failOverDuringPause(
+		func(*operator) {},
+		func(admin *operator) { admin.insist("keys", "revoke", key.id, "--tenant", "acme") },
+	)
+
+	ctx, cancel := context.WithTimeout(t.Context(), revocationDelay)
+	defer cancel()
+	refused := func() bool { return connect.CodeOf(key.use(t.Context(), 1)) == connect.CodeUnauthenticated }
+	if poll.UntilTrue(ctx, refused) != nil && !refused() {
+		t.Errorf("the server accepts the revoked key %v after it was resumed", revocationDelay)
+	}
+}
