@@ -58,17 +58,24 @@ func drawSchedule(rng *rand.Rand, failover action) schedule {
 		s = append(s, step{at, a})
 		return at
 	}
-	if failover == lossyFailover {
+	var promotion time.Duration
+	switch failover { //nolint:exhaustive // only failovers are passed
+	case noFailover:
+	case lossyFailover:
 		lag := add(startLag, 0, 1.5, 2.5)
-		for range 3 + rng.IntN(6) {
+		for range 6 + rng.IntN(6) {
 			add(changeRegistry, lag, 0, 0.5)
 		}
-		promotion := add(lossyFailover, lag, 2, 3)
+		promotion = add(lossyFailover, lag, 2, 3)
 		add(acceptLoss, promotion, 0.2, 2)
-	} else if failover != noFailover {
-		add(failover, 0, 1.5, 6)
+	default:
+		promotion = add(failover, 0, 1.5, 6)
 	}
-	if rng.Float64() < 0.7 {
+	switch chance := rng.Float64(); {
+	case chance < 0.4 && failover != noFailover: // a server misses the whole failover
+		add(pauseServer, promotion, -0.5, 0)
+		add(resumeServer, promotion, 1, 4)
+	case chance < 0.8:
 		paused := add(pauseServer, 0, 2, 5)
 		add(resumeServer, paused, 1, 3.5)
 	}
