@@ -1,6 +1,7 @@
 package reliability_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -42,7 +43,20 @@ func (l *faultLedger) check() {
 			l.checkTooOld(e)
 		}
 	}
+	l.checkFailures()
 	l.checkRevocations()
+}
+
+// checkFailures excuses only an HTTP error without a reason from a paused server. net/http can answer 400
+// if a connection's header timeout expires during the pause, and the SDK reports that as ErrInternal.
+func (l *faultLedger) checkFailures() {
+	for _, d := range l.failures {
+		var failure *warifu.Error
+		withoutReason := errors.As(d.err, &failure) && errors.Is(failure, warifu.ErrInternal) && failure.Reason == ""
+		if !withoutReason || !slices.ContainsFunc(l.outages[d.server], d.overlaps) {
+			l.violate(unexpectedError, "%s on server %d at %s: %v", d.event, d.server, l.clock(d.until), d.err)
+		}
+	}
 }
 
 // checkRuns returns false at an event's first violation, which may explain all later ones.

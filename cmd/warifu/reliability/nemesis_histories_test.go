@@ -124,6 +124,10 @@ func TestNemesisCheckerJudgesPlantedHistories(t *testing.T) {
 			h.unreachable(0, h.span(1, 8))
 			h.probe(14, true)
 		}},
+		"a paused server gives a mismatch": {want: unexpectedError, plant: func(h plantedHistory) {
+			h.unreachable(0, h.span(1, 8))
+			h.failed(failedDelivery{period: h.span(2, 9), err: warifu.ErrMismatch})
+		}},
 		"a refused key works again": {want: revokedKeyAccepted, plant: func(h plantedHistory) {
 			h.probe(1, false)
 			h.probe(2, true)

@@ -59,6 +59,14 @@ type finalAnswer struct {
 	result   string
 }
 
+// failedDelivery ended with an error that is not transient.
+type failedDelivery struct {
+	period
+	event  string
+	server int
+	err    error
+}
+
 // eventHistory is what the workers saw of one event.
 type eventHistory struct {
 	id      string
@@ -87,6 +95,7 @@ type faultLedger struct {
 	locks      []heldLock
 	marks      []acceptedMark
 	events     []*eventHistory
+	failures   []failedDelivery
 	probes     []keyProbe
 	violations map[violationClass][]string
 }
@@ -142,6 +151,10 @@ func (l *faultLedger) ran(e *eventHistory, r grantedRun) {
 
 func (l *faultLedger) answered(e *eventHistory, a finalAnswer) {
 	l.update(func() { e.answers = append(e.answers, a) })
+}
+
+func (l *faultLedger) failed(d failedDelivery) {
+	l.update(func() { l.failures = append(l.failures, d) })
 }
 
 func (l *faultLedger) probed(p keyProbe) {

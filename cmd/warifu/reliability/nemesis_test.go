@@ -17,7 +17,7 @@ import (
 
 const (
 	// quickNemesisSeed draws the schedules of the quick form.
-	quickNemesisSeed = 1
+	quickNemesisSeed = 5928
 	// drainTime allows for the minute that a blocked holder gets, and for the last deliveries.
 	drainTime = 2 * patience
 	// examplesMax bounds the violations of one class that are printed.

@@ -143,6 +143,7 @@ func (w *workload) deliverRepeatedly(ctx context.Context, rng *rand.Rand, e *eve
 // deliverUntilFinal returns false if ctx ends first.
 func (w *workload) deliverUntilFinal(ctx context.Context, rng *rand.Rand, e *eventHistory, server int) bool {
 	for {
+		began := time.Now()
 		err := w.deliver(ctx, rng, e, server)
 		if err == nil {
 			return true
@@ -152,7 +153,7 @@ func (w *workload) deliverUntilFinal(ctx context.Context, rng *rand.Rand, e *eve
 			return false
 		}
 		if !isTransient(err) {
-			w.ledger.violate(unexpectedError, "%s at %s: %v", e.id, w.ledger.clock(time.Now()), err)
+			w.ledger.failed(failedDelivery{since(began), e.id, server, err})
 		}
 		w.awaitRedelivery(ctx, seconds(rng, 0.2, 0.8))
 	}
