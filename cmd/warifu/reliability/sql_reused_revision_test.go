@@ -22,12 +22,14 @@ func (r *replicatedSite) failOverDuringPause(duringLag, onNewPrimary func(*opera
 		newest = admin.changeRegistry()
 	}
 	awaitGrants([]*team{paused.team(keyOf(newest))})
-	// Two more loads let the server finish the checks that new rows trigger.
+	// A server saves its usage counters every five seconds. If it did so as it woke, it would raise the
+	// revision and reload. It loads once a second.
+	const settlingLoads = 7
 	loads := sumMetric(directoryLoadsMetric, paused)
 	var cached int64
 	poll.Eventually(r.t, "the server's cache to settle", func() bool {
 		cached = int64(sumMetric("warifu_directory_revision", paused))
-		return sumMetric(directoryLoadsMetric, paused) >= loads+2 && cached == r.revision()
+		return sumMetric(directoryLoadsMetric, paused) >= loads+settlingLoads && cached == r.revision()
 	})
 	paused.pause()
 	r.promote()
