@@ -59,7 +59,7 @@ func drawSchedule(rng *rand.Rand, failover action) schedule {
 		return at
 	}
 	var promotion time.Duration
-	switch failover { //nolint:exhaustive // only failovers are passed
+	switch failover {
 	case noFailover:
 	case lossyFailover:
 		lag := add(startLag, 0, 1.5, 2.5)
