@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,15 +76,27 @@ func TestClaimThatStaysOutdatedDoesNotFailOpen(t *testing.T) {
 	}
 }
 
-func TestLargeCompletionReachesTheStoreWhileItsRecordIsLocked(t *testing.T) {
+func TestStoreSeesTheHolderOfALargeResultWhoseRecordIsLocked(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	grant := in.begin("orders", "e", attemptA)
-	in.failing(failMethod(storagetest.Get, failItem(lockwait.ErrLocked)))
-	res, err := in.client("acme").Complete(t.Context(), &warifuv1.CompleteRequest{
-		Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: grant.GetFence(), Completion: success(strings.Repeat("x", claim.ResultBytesDefault+1)),
-	})
-	if err != nil || res.GetState() != warifuv1.State_STATE_COMPLETED {
-		t.Errorf("got %v, %v; want a completion", res, err)
+	for want, lockedReads := range map[warifuv1.Reason]int{warifuv1.Reason_REASON_OVERLOADED: 2, warifuv1.Reason_REASON_INVALID_FIELD: 1} {
+		in := restorable(t)
+		grant := in.begin("orders", "e", attemptA)
+		var reads, writes atomic.Int64
+		in.failing(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
+			switch {
+			case c.Method == storagetest.Transition:
+				writes.Add(1)
+			case c.Method == storagetest.Get && reads.Add(1) <= int64(lockedReads):
+				return failItem(lockwait.ErrLocked)(ctx, c)
+			}
+			return storagetest.Fault{}
+		})
+		_, err := in.client("acme").Complete(t.Context(), &warifuv1.CompleteRequest{
+			Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: grant.GetFence(), Completion: success(strings.Repeat("x", claim.ResultBytesDefault+1)),
+		})
+		mustFail(t, err, want)
+		if writes.Load() != 1 {
+			t.Errorf("the store got %d writes from the holder, want 1", writes.Load())
+		}
 	}
 }

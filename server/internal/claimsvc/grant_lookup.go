@@ -2,6 +2,11 @@ package claimsvc
 
 import (
 	"context"
+	"errors"
+	"slices"
+
+	"github.com/warifu/warifu/internal/lockwait"
+	"github.com/warifu/warifu/storage"
 )
 
 // readGrants loads the event records for requests that violate the consumer's current policy. A
@@ -12,7 +17,14 @@ func (s *Service) readGrants(ctx context.Context, cs *callState) bool {
 	if len(keys) == 0 || !cs.PostGrant && !s.mayReadForClaims(cs, len(keys)) {
 		return false
 	}
-	cs.SetGrants(trackingReader{s.arbiter.Arbiter, cs}.Lookup(ctx, keys))
+	reader := trackingReader{s.arbiter.Arbiter, cs}
+	found, err := reader.Lookup(ctx, keys)
+	if cs.PostGrant && slices.ContainsFunc(found, func(f storage.Found) bool { return errors.Is(f.Err, lockwait.ErrLocked) }) {
+		// The lock may outlast the lease, and the store protects only a holder whose write it has seen blocked.
+		s.arbiter.Transition(ctx, cs.WaitingHolders())
+		found, err = reader.Lookup(ctx, keys)
+	}
+	cs.SetGrants(found, err)
 	return true
 }
 

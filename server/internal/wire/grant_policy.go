@@ -1,11 +1,9 @@
 package wire
 
 import (
-	"errors"
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/lockwait"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/storage"
@@ -18,8 +16,9 @@ import (
 // Validation therefore takes up to two passes. The first collects the keys of the records that it
 // needs. If there are any, the caller reads them in one store call and validates again.
 type grants struct {
-	wanted []claim.Key
-	found  map[claim.Key]storage.Found // nil until read
+	wanted  []claim.Key
+	holders []claim.Transition
+	found   map[claim.Key]storage.Found // nil until read
 }
 
 // lookup returns the record of key. In the first pass, it only adds the key to g.wanted and returns
@@ -34,6 +33,9 @@ func (g *grants) lookup(key claim.Key) storage.Found {
 // WantedGrants returns the keys whose records validation needs. Pass the records
 // to SetGrants, then validate again.
 func (v *Validator) WantedGrants() []claim.Key { return v.grants.wanted }
+
+// WaitingHolders returns an extension by zero for each completion that needs its record.
+func (v *Validator) WaitingHolders() []claim.Transition { return v.grants.holders }
 
 // SetGrants stores the result of reading WantedGrants, in the same order.
 func (v *Validator) SetGrants(found []storage.Found, err error) {
@@ -50,16 +52,13 @@ func (v *Validator) SetGrants(found []storage.Found, err error) {
 // resultLimit returns the size limit for a completion's result: the larger of the consumer's
 // current limit and the one stored with the grant. It skips the record lookup if the result fits
 // the current limit, or is too large for any policy.
-func (v *Validator) resultLimit(key claim.Key, size int) (int32, *fault.Fault) {
+func (v *Validator) resultLimit(t *claim.Transition, size int) (int32, *fault.Fault) {
 	limit := v.consumer.Policy.ResultBytesMax
 	if size <= int(limit) || size > claim.ResultBytesMax {
 		return limit, nil
 	}
-	found := v.grants.lookup(key)
-	if errors.Is(found.Err, lockwait.ErrLocked) {
-		// A lock may outlast the lease. The completion must reach the store, which then protects its holder.
-		return claim.ResultBytesMax, nil
-	}
+	v.grants.holders = append(v.grants.holders, claim.Transition{Kind: claim.Extend, Key: t.Key, Attempt: t.Attempt, Fence: t.Fence})
+	found := v.grants.lookup(t.Key)
 	if found.Err != nil {
 		return 0, apierr.ForRead(found.Err)
 	}

@@ -30,7 +30,7 @@ func (v *Validator) Complete(m *warifuv1.CompleteRequest, t *claim.Transition) (
 	if f = v.Owner(t, m.GetConsumer(), m.GetEventId(), m.GetAttemptId(), m.GetFence()); f != nil {
 		return f
 	}
-	limit, f := v.resultLimit(t.Key, len(m.GetCompletion().GetResult()))
+	limit, f := v.resultLimit(t, len(m.GetCompletion().GetResult()))
 	if f != nil {
 		return f
 	}
