@@ -2,11 +2,9 @@ package simulation
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,7 +14,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -182,22 +179,4 @@ func (o *operator) resolve(ctx context.Context, c *warifuv1.ClaimRecord, seenAt 
 	}
 	o.world.ledger.resolving(key, d, retry)
 	_, _ = o.claims.ResolveClaim(ctx, req)
-}
-
-func (o *operator) readFindings(ctx context.Context) {
-	for req := (&warifuv1.ListFindingsRequest{Tenant: tenantName}); ; {
-		page, _ := o.tenants.ListFindings(ctx, req) // a failure shows as a missing finding
-		for _, f := range page.GetFindings() {
-			var details struct {
-				Attempt string `json:"attempt_id"`
-				Other   string `json:"other"`
-			}
-			if strings.HasPrefix(f.GetKind(), settle.KindPrefix) && json.Unmarshal([]byte(f.GetDetails()), &details) == nil {
-				o.world.ledger.finding(recordKey{f.GetConsumer(), f.GetEventId()}, f.GetKind(), details.Attempt, details.Other)
-			}
-		}
-		if req.PageToken = page.GetNextPageToken(); req.GetPageToken() == "" {
-			return
-		}
-	}
 }

@@ -32,7 +32,10 @@ func runServer(p *process) (err error) {
 	p.storeDown.awaitClear(p.serving) // instead of a slow crash loop
 	sys := &system.System{
 		Now: p.now, Disk: fillableDisk{p.trappedDisk(), &w.storeFull}, Stderr: logWriter{p},
-		Environ: []string{"WARIFU_DATA=/data", "WARIFU_JOURNAL=" + p.dir, "WARIFU_LOG_LEVEL=warn", "WARIFU_LOG_FORMAT=text"},
+		Environ: []string{
+			"WARIFU_DATA=/data", "WARIFU_JOURNAL=" + p.dir, "WARIFU_PAGE_TOKEN_KEY_FILE=" + w.pageTokenKeyFile(),
+			"WARIFU_LOG_LEVEL=warn", "WARIFU_LOG_FORMAT=text",
+		},
 	}
 	cmd := &cobra.Command{}
 	config.BindFlags(cmd, config.ServeDefault)

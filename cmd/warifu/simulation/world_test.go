@@ -2,9 +2,12 @@ package simulation
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"log"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -44,6 +47,7 @@ func newWorld(t *testing.T, p *plan) *world {
 
 	w := &world{t: t, plan: p, dir: t.TempDir(), brokers: map[*service]*broker{}}
 	w.ledger = newLedger(p, w.now)
+	w.check(os.WriteFile(w.pageTokenKeyFile(), []byte(rand.Text()), 0o600))
 	for i := range p.servers {
 		w.servers = append(w.servers, &host{random: p.fork(), world: w, name: fmt.Sprintf("server%c", 'a'+i)})
 	}
@@ -60,6 +64,9 @@ func newWorld(t *testing.T, p *plan) *world {
 	w.operator = newOperator(w)
 	return w
 }
+
+// pageTokenKeyFile is shared, so that each server accepts the page tokens of the others.
+func (w *world) pageTokenKeyFile() string { return filepath.Join(w.dir, "page-token.key") }
 
 // run returns when every event has ended, or at the progress bound.
 func (w *world) run() {
@@ -81,12 +88,15 @@ func (w *world) run() {
 	faults.Wait()
 	sleep(ctx, faultPeriod-w.ledger.now())
 
+	var unread error
 	for range w.plan.progressBound() / time.Minute {
 		sleep(ctx, time.Minute)
-		if w.operator.readFindings(ctx); len(w.ledger.judge().violations) == 0 {
+		unread = w.operator.readFindings(ctx)
+		if unread == nil && len(w.ledger.judge().violations) == 0 {
 			return
 		}
 	}
+	w.check(unread) // the judge would report it as findings that were never raised
 }
 
 // startServers returns a context that ends when the world closes.

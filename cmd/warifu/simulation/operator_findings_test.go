@@ -1,0 +1,67 @@
+package simulation
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/settle"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+// readFindings copies the findings about unprotected runs to the ledger.
+func (o *operator) readFindings(ctx context.Context) error {
+	for req := (&warifuv1.ListFindingsRequest{Tenant: tenantName}); ; {
+		page, err := o.tenants.ListFindings(ctx, req)
+		if err != nil {
+			return fmt.Errorf("list the findings: %w", err)
+		}
+		for _, f := range page.GetFindings() {
+			var details struct {
+				Attempt string `json:"attempt_id"`
+				Other   string `json:"other"`
+			}
+			if strings.HasPrefix(f.GetKind(), settle.KindPrefix) && json.Unmarshal([]byte(f.GetDetails()), &details) == nil {
+				o.world.ledger.finding(recordKey{f.GetConsumer(), f.GetEventId()}, f.GetKind(), details.Attempt, details.Other)
+			}
+		}
+		req.PageToken = page.GetNextPageToken()
+		if req.GetPageToken() == "" {
+			return nil
+		}
+	}
+}
+
+// The balancer sends each page's request to any server.
+func TestOperatorReadsEveryPageOfFindingsFromSeveralServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const findings = 1000
+		s := &service{name: "orders"}
+		e := &event{name: "e", service: s}
+		w := newWorld(t, &plan{random: newRandom(1), servers: 3, events: []*event{e}})
+		ctx := w.startServers()
+		defer w.close()
+		w.operator.setUp(ctx)
+		w.ledger.sent(e, e.name)
+		for i := range findings {
+			f := registry.Finding{
+				ID: registry.NewID(), Tenant: 1, Kind: settle.KindPrefix + "ran_twice", State: registry.FindingOpen,
+				Consumer: s.name, EventID: e.name, Details: fmt.Appendf(nil, `{"attempt_id":"%d"}`, i),
+			}
+			_, err := w.sharedStore.Registry.Apply(ctx, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(f)}})
+			w.check(err)
+		}
+
+		w.check(w.operator.readFindings(ctx))
+
+		for i := range findings {
+			if !w.ledger.histories[0].hasFinding(&run{attempt: fmt.Sprint(i)}) {
+				t.Fatalf("the operator did not see finding %d", i)
+			}
+		}
+	})
+}
