@@ -22,10 +22,14 @@ import (
 // Unprotected, with a grant that has no lease or fencing token.
 //
 // For an unprotected grant, call Complete to journal that the work finished, or
-// Release to journal that nothing happened. A grant with neither is journaled as a
-// run that may have happened. The client reconciles the journal when the server
-// recovers. Until then, it decides claims for those events from the journal, whatever
-// the failure policy is by then.
+// Release to journal that nothing happened. The client reconciles the journal when the
+// server recovers. Until then, it decides claims for those events from the journal,
+// whatever the failure policy is by then.
+//
+// Without Complete, Release or [Client.Extend], an unprotected grant expires when its
+// lease would have, but not before the consumer's default lease. The client then journals
+// a run that may have happened, and can grant the event again. It still accepts a late
+// Complete or Release, for up to 16,384 expired grants.
 func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim, error) {
 	if c.observer != nil {
 		return c.claimObserved(ctx, &e, opts), nil
@@ -35,7 +39,11 @@ func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim
 	}
 	defer c.gate.exit()
 	var result Claim
-	err := c.claimOrRecover(ctx, &e, newClaimSettings(opts), &result)
+	s := newClaimSettings(opts)
+	err := c.claimOrRecover(ctx, &e, s, &result)
+	if result.Decision == Unprotected {
+		c.startExpiry(&result.Grant, s.lease)
+	}
 	return result, err.orNil()
 }
 

@@ -32,7 +32,8 @@ func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
 // moves back, and [Policy.HoldMax] limits how far a grant can be extended in total.
 //
 // Extend returns [ErrStale] if the lease has expired or another attempt owns the event. An
-// unprotected grant has no lease and is returned unchanged.
+// unprotected grant has no lease and is returned unchanged, but Extend postpones its expiry. See
+// [Client.Claim].
 func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Grant, error) {
 	if c.observes(&g) {
 		return g, nil
@@ -42,6 +43,7 @@ func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Gran
 	}
 	defer c.gate.exit()
 	if g.Unprotected {
+		c.unprotected.extend(&g, lease)
 		return g, nil
 	}
 	err := c.extend(ctx, &g, lease)

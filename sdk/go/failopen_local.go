@@ -123,6 +123,7 @@ type activeGrant struct {
 	consumer, eventID, attempt string
 	digests                    []eventcache.Digest
 	window, holdMax            time.Duration
+	leaseDefault               time.Duration
 	resultMax                  int // 0 if unknown
 }
 
@@ -131,6 +132,7 @@ func newActiveGrant(e *Event, attempt string, p *Policy) *activeGrant {
 		consumer: e.Consumer, eventID: e.ID, attempt: attempt, window: windowOf(p), holdMax: p.HoldMax, resultMax: p.ResultBytesMax,
 	}
 	setDefault(&active.holdMax, fallbackHoldMax)
+	active.leaseDefault = cmp.Or(p.LeaseDefault, fallbackLease)
 	active.digests = cacheDigests(e.Digests)
 	for i := range active.digests { // the caller may reuse its slices
 		active.digests[i].Value = bytes.Clone(active.digests[i].Value)

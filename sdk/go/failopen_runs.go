@@ -26,8 +26,9 @@ type unprotectedRuns struct {
 
 	mu struct {
 		sync.Mutex
-		open map[runKey]*openRun
-		keys map[leases.Key]int // unreconciled runs per event
+		open    map[runKey]*openRun
+		expired map[runKey]*activeGrant // runs that may still get a late outcome
+		keys    map[leases.Key]int      // unreconciled runs per event
 	}
 }
 
@@ -37,9 +38,12 @@ type runKey struct {
 	attempt string
 }
 
+func runKeyOf(g *Grant) runKey { return runKey{keyOf(g.Consumer, g.EventID), g.AttemptID} }
+
 type openRun struct {
 	*activeGrant
 	handle *runjournal.Handle
+	expiry runExpiry
 }
 
 func openUnprotectedRuns(cfg *config) (*unprotectedRuns, error) {
@@ -49,6 +53,7 @@ func openUnprotectedRuns(cfg *config) (*unprotectedRuns, error) {
 	}
 	u := &unprotectedRuns{journal: j, path: cfg.journalPath}
 	u.mu.open, u.mu.keys = map[runKey]*openRun{}, map[leases.Key]int{}
+	u.mu.expired = map[runKey]*activeGrant{}
 	return u, nil
 }
 
@@ -84,8 +89,8 @@ func (u *unprotectedRuns) hasUnreconciled(k leases.Key) bool {
 
 // begin journals a run before it starts. It returns the given grant, or that of a concurrent call
 // that began the same run. After an error, the event must not be processed.
-func (u *unprotectedRuns) begin(ctx context.Context, active *activeGrant, e *Event) (*activeGrant, error) {
-	r := runjournal.Run{Consumer: e.Consumer, EventID: e.ID, AttemptID: active.attempt, At: time.Now()}
+func (u *unprotectedRuns) begin(ctx context.Context, active *activeGrant) (*activeGrant, error) {
+	r := runjournal.Run{Consumer: active.consumer, EventID: active.eventID, AttemptID: active.attempt, At: time.Now()}
 	for i := range active.digests {
 		r.Digests = append(r.Digests, runjournal.Digest(active.digests[i]))
 	}
@@ -95,7 +100,7 @@ func (u *unprotectedRuns) begin(ctx context.Context, active *activeGrant, e *Eve
 		return nil, err
 	}
 	u.track(active.key())
-	if first := u.put(&openRun{active, handle}); first != nil {
+	if first := u.put(&openRun{activeGrant: active, handle: handle}); first != nil {
 		u.untrack(active.key())
 		return first.activeGrant, handle.Void()
 	}
@@ -108,6 +113,8 @@ func (u *unprotectedRuns) put(r *openRun) (first *openRun) {
 	defer u.mu.Unlock()
 	if first = u.mu.open[r.runKey()]; first == nil {
 		u.mu.open[r.runKey()] = r
+		delete(u.mu.expired, r.runKey())
+		r.expiry.resume()
 	}
 	return first
 }
@@ -125,9 +132,11 @@ func (u *unprotectedRuns) find(k runKey) *activeGrant {
 func (u *unprotectedRuns) take(g *Grant) *openRun {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	k := runKey{keyOf(g.Consumer, g.EventID), g.AttemptID}
-	r := u.mu.open[k]
-	delete(u.mu.open, k)
+	r := u.mu.open[runKeyOf(g)]
+	if r != nil {
+		delete(u.mu.open, r.runKey())
+		r.expiry.pause()
+	}
 	return r
 }
 
@@ -144,6 +153,12 @@ func (u *unprotectedRuns) openGrants() []Grant {
 // endRun ends a run, using the callback to journal its outcome. If that fails, the run stays open.
 func (c *Client) endRun(op string, g *Grant, write func(*openRun) error) *Error {
 	r := c.unprotected.take(g)
+	if r == nil {
+		if err := c.reopenIfExpired(g); err != nil {
+			return &Error{Op: op, kind: ErrUnavailable, cause: err}
+		}
+		r = c.unprotected.take(g)
+	}
 	if r == nil {
 		e := notAppliedError(op, ErrStale)
 		e.Message = "the unprotected run has already ended or belongs to another client"

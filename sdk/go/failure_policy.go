@@ -126,7 +126,7 @@ func (c *Client) failOpen(
 		c.leases.Drop(active.key(), s.attemptID)
 		return result, nil
 	}
-	active, err := c.unprotected.begin(ctx, active, e)
+	active, err := c.unprotected.begin(ctx, active)
 	if err != nil {
 		c.leases.Drop(keyOf(e.Consumer, e.ID), s.attemptID)
 		claimErr.OnUnavailable, claimErr.Message = FailClosed, joinMessages(claimErr.Message, err.Error())
