@@ -39,6 +39,8 @@ var faultKinds = []faultKind{
 
 	{"policy change", changePolicy},
 	{"key rotation", rotateKey},
+	{"rename", renameConsumer},
+	{"switch of observe mode", switchObserveMode},
 }
 
 func paused(h *host) *condition      { return &h.paused }
@@ -132,6 +134,7 @@ func (f fault) impairStore(ctx context.Context, of func(*host) *condition) {
 func fillStore(ctx context.Context, f fault) {
 	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
 	defer f.storeFull.set()()
+	f.ledger.storeFilled(f.duration)
 	sleep(ctx, f.duration)
 }
 

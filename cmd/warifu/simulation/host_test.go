@@ -28,6 +28,8 @@ type host struct {
 	name    string
 	service *service // nil on a server
 	current atomic.Pointer[process]
+	// deployed is what the next worker process starts with.
+	deployed atomic.Pointer[deployment]
 
 	down, paused, partitioned, lossy condition
 	storeDown, storeSlow             condition
@@ -38,13 +40,14 @@ type host struct {
 // has exited is only cut off from the network, its disk, the store and the ledger.
 type process struct {
 	*host
-	id        string
-	dir       string // for journals
-	disk      *crashdisk.Disk
-	listener  *listener
-	storeTime storetime.Keeper // set before a server listens
-	crashed   chan struct{}
-	crash     func()
+	deployment // set as a worker starts
+	id         string
+	dir        string // for journals
+	disk       *crashdisk.Disk
+	listener   *listener
+	storeTime  storetime.Keeper // set before a server listens
+	crashed    chan struct{}
+	crash      func()
 	// remains returns what a power failure at its first call leaves of the disk.
 	remains    func() *crashdisk.Disk
 	writesLeft atomic.Int64 // until a power failure, if positive

@@ -22,6 +22,8 @@ const (
 	orderPath       = "/orders"
 	shutdownTimeout = 30 * time.Second
 	readerStall     = 8 * time.Minute // longer than the proxy's upstream timeout
+	// responseTimeoutMax exceeds the longest handler.
+	responseTimeoutMax = 2 * time.Minute
 )
 
 // largeResponse exceeds the stored size and the network's buffers together.
@@ -29,7 +31,7 @@ var largeResponse = make([]byte, 1<<20)
 
 func (p *process) serveMiddleware(client *warifu.Client, log *slog.Logger) error {
 	m, err := idemhttp.New(idemhttp.Config{
-		Backend: client, Consumer: p.service.name, Wait: p.service.wait, Logger: log,
+		Backend: client, Consumer: p.consumer, Wait: p.service.wait, Logger: log,
 		Principal: func(*http.Request) (string, error) { return principal, nil },
 	})
 	if err != nil {
@@ -43,7 +45,7 @@ func (p *process) serveProxy(client *warifu.Client, log *slog.Logger) error {
 	upstream := newListener()
 	p.world.tasks.Go(func() { _ = p.serveHTTP(p.life, upstream, http.HandlerFunc(p.serveOrder)) })
 	h, err := proxy.New(proxy.Config{
-		Client: client, Upstream: &url.URL{Scheme: "http", Host: "service.test"}, Routes: []proxy.Route{proxy.DefaultRoute(p.service.name)}, Logger: log,
+		Client: client, Upstream: &url.URL{Scheme: "http", Host: "service.test"}, Routes: []proxy.Route{proxy.DefaultRoute(p.consumer)}, Logger: log,
 		Dial: func(context.Context, string, string) (net.Conn, error) {
 			return p.world.network.connect(p, p, upstream)
 		},
@@ -93,16 +95,14 @@ func (p *process) serveOrder(w http.ResponseWriter, r *http.Request) {
 
 // request is an HTTP client that retries until it gets a 200.
 func (w *world) request(ctx context.Context, e *event, r random, stall bool) {
-	w.ledger.sent(e, idemhttp.EventID(principal, http.MethodPost, orderPath, e.name))
-	transport := &http.Transport{
-		DisableKeepAlives: true, ResponseHeaderTimeout: pick(r, 10*time.Second, 2*time.Minute),
-		DialContext: func(context.Context, string, string) (net.Conn, error) {
-			return w.network.balance(nil, w.workersOf(e.service))
-		},
+	id := e.name
+	if e.service.entry != viaCaller {
+		id = idemhttp.EventID(principal, http.MethodPost, orderPath, e.name)
 	}
-	client := &http.Client{Transport: transport, Timeout: readerStall + 3*time.Minute}
+	w.ledger.sent(e, id)
+	timeout := pick(r, 10*time.Second, responseTimeoutMax)
 	for delay := r.between(time.Second, time.Minute); ctx.Err() == nil; delay = min(2*delay, time.Minute) {
-		status, body, err := post(ctx, client, e, stall)
+		status, body, err := post(ctx, w.httpClient(e.service, timeout), e, stall)
 		if err == nil && status == http.StatusOK {
 			w.checkResult(e, body)
 			w.ledger.settled(e)
@@ -110,8 +110,21 @@ func (w *world) request(ctx context.Context, e *event, r random, stall bool) {
 		}
 		w.ledger.note(e, "the client gets status %d, error %v", status, err)
 		stall = stall && status != http.StatusOK
+		if errors.Is(err, context.DeadlineExceeded) { // an observing worker replays nothing, so only a longer wait helps
+			timeout = min(2*timeout, responseTimeoutMax)
+		}
 		sleep(ctx, delay)
 	}
+}
+
+func (w *world) httpClient(s *service, responseTimeout time.Duration) *http.Client {
+	transport := &http.Transport{
+		DisableKeepAlives: true, ResponseHeaderTimeout: responseTimeout,
+		DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return w.network.balance(nil, w.workersOf(s))
+		},
+	}
+	return &http.Client{Transport: transport, Timeout: readerStall + 3*time.Minute}
 }
 
 func post(ctx context.Context, client *http.Client, e *event, stall bool) (status int, body []byte, err error) {

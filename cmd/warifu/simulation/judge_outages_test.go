@@ -61,18 +61,24 @@ func (l *ledger) longestOutage(worker *host, s span) (longest time.Duration) {
 
 func (s span) overlaps(o span) bool { return s.from <= o.to && o.from <= s.to }
 
+func (f *faultSpan) affects(worker *host) bool {
+	return f.severity != harmless && (f.hosts[0].service == nil || slices.Contains(f.hosts, worker))
+}
+
+// disturbed reports whether a fault during s may have cost the worker a call.
+func (l *ledger) disturbed(worker *host, s span) bool {
+	return slices.ContainsFunc(l.faults, func(f *faultSpan) bool { return f.affects(worker) && f.overlaps(s) })
+}
+
 // outages lists, in order, the faults during s that may have cut a worker off from Warifu.
 // Two survivable faults count if the second comes before the client has recovered.
 func (l *ledger) outages(worker *host, s span) (found []span) {
-	affects := func(f *faultSpan) bool {
-		return f.severity != harmless && (f.hosts[0].service == nil || slices.Contains(f.hosts, worker))
-	}
 	for _, f := range l.faults {
-		if !affects(f) || !f.overlaps(s) {
+		if !f.affects(worker) || !f.overlaps(s) {
 			continue
 		}
 		near := span{f.from - recoveryBound, f.to + recoveryBound}
-		if f.severity == outage || slices.ContainsFunc(l.faults, func(o *faultSpan) bool { return o != f && affects(o) && o.overlaps(near) }) {
+		if f.severity == outage || slices.ContainsFunc(l.faults, func(o *faultSpan) bool { return o != f && o.affects(worker) && o.overlaps(near) }) {
 			found = append(found, f.span)
 		}
 	}

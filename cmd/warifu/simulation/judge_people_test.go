@@ -74,15 +74,19 @@ func (l *ledger) explainDoubt(h *history, d doubt) (string, need) {
 	}
 	grant := h.records[i]
 	exit := cmp.Or(l.exits[grant.holder], never)
-	stopped := min(exit, cmp.Or(l.drains[grant.holder], never)+recoveryBound)
+	stopped := l.stopped(grant.holder)
 	knew, bound, what := grant.at, abandonBound, "that its handler never started"
-	if r := h.runOf(&grant); r != nil {
+	r := h.runOf(&grant)
+	if r != nil {
 		if r.to < min(exit, d.at) && r.outcomeUnknown() {
 			return "a handler ended with an unknown outcome", justified
 		}
 		knew, bound, what = r.to, recoveryBound, "its handler's outcome"
 	}
+	unused := r == nil || r.to < d.at && !r.effect
 	switch {
+	case h.style.ownID && unused && l.disturbed(grant.holder.host, span{knew - abandonBound, knew + abandonBound}):
+		return "a fault hid a grant or lost a release, and the caller had supplied the attempt ID", justified
 	case l.calmFor(bound, grant.holder.host, span{knew, min(d.at, stopped)}):
 		return "in doubt, although a running worker knew " + what, needless
 	case exit <= d.at:

@@ -55,7 +55,7 @@ func TestJudge(t *testing.T) {
 		return func(l *ledger, h *history) {
 			h.key = "k"
 			earlier := &history{event: &event{service: h.service, key: "k", sentAt: []time.Duration{-s}}, leftOrder: leftOrder}
-			earlier.runs = []*run{{span: span{150 * s, 151 * s}, effect: true}}
+			earlier.runs = []*run{{span: span{150 * s, 151 * s}, process: h.runs[0].process, effect: true}}
 			l.histories = append(l.histories, earlier)
 		}
 	}
@@ -67,13 +67,29 @@ func TestJudge(t *testing.T) {
 	}
 	once := func(_ *ledger, h *history) { h.runs = h.runs[:1] }
 	hold, failOpen := under(policy{hold: true}), under(policy{failOpen: true})
-	failsOpen := func(_ *ledger, h *history) { h.runs[0].fence, h.runs[0].unprotected = 0, true }
+	failsOpen := func(_ *ledger, h *history) {
+		h.runs[0].fence, h.runs[0].unprotected = 0, true
+		h.runs[0].reconciled = 250 * s
+	}
 	unprotected := func(l *ledger, h *history) { failsOpen(l, h); fault(90*s, 99*s, servers, outage)(l, h) }
+	unreconciled := func(_ *ledger, h *history) { h.runs[0].reconciled = never }
 	finding := func(_ *ledger, h *history) { h.findings = []string{h.runs[0].attempt} }
 	otherFinding := func(_ *ledger, h *history) { h.findings = []string{"other"} }
 	fileJournal := func(_ *ledger, h *history) { h.service.fileJournal = true }
 	sameHost := func(_ *ledger, h *history) { h.runs[1].process.host = h.runs[0].process.host }
 	completed := func(_ *ledger, h *history) { h.records = []recordState{{fence: 1, state: claim.Completed}} }
+	observed := func(i int) change {
+		return func(_ *ledger, h *history) { h.runs[i].fence, h.runs[i].observed = 0, true }
+	}
+	stored := func(states ...recordState) change { return func(_ *ledger, h *history) { h.records = states } }
+	regranted := recordState{at: 200 * s, fence: 2, state: claim.InProgress}
+	restarts := func(l *ledger, h *history) { l.starts[&process{host: h.runs[0].process.host}] = 115 * s }
+	renamed := func(_ *ledger, h *history) { h.runs[1].process.consumer = "alias" }
+	calls := func(style callStyle) change { return func(_ *ledger, h *history) { h.style = style } }
+	sameProcess := func(_ *ledger, h *history) { h.runs[1].process = h.runs[0].process }
+	fullStore := func(l *ledger, _ *history) { l.storeFull = []span{{100 * s, 190 * s}} }
+	observerHolds := stored(recordState{fence: 1, state: claim.InProgress, holder: &process{deployment: deployment{observes: true}}})
+	longOutage := fault(112*s, 195*s, servers, outage)
 
 	for name, c := range map[string]struct {
 		want    rule // empty: allowed
@@ -98,7 +114,7 @@ func TestJudge(t *testing.T) {
 		"unprotected, FAIL_CLOSED":    {noRepeat, []change{unprotected, finding}},
 		"unprotected with a finding":  {"", []change{failOpen, unprotected, finding}},
 		"unprotected without one":     {noRepeat, []change{failOpen, unprotected}},
-		"memory journal and a crash":  {"", []change{failOpen, unprotected, exits(150 * s)}},
+		"memory journal and a crash":  {"", []change{failOpen, unprotected, unreconciled, exits(130 * s)}},
 		"file journal and a crash":    {noRepeat, []change{failOpen, unprotected, fileJournal, exits(150 * s)}},
 		"ignored journal":             {noRepeat, []change{failOpen, unprotected, fileJournal, sameHost, finding}},
 		"falling tokens":              {fenceOrder, []change{func(_ *ledger, h *history) { h.runs, h.records = h.runs[:1], []recordState{{fence: 2}, {fence: 1}} }}},
@@ -128,12 +144,35 @@ func TestJudge(t *testing.T) {
 		"delayed by bad messages":     {isolation, []change{once, func(_ *ledger, h *history) { h.prompt = true }}},
 		"stalled without a log line":  {noSilence, []change{once, func(_ *ledger, h *history) { h.service.entry, h.runs[0].to = viaQueue, 200*s }}},
 		"new but too old":             {unattended, []change{dead(consumer.ReasonTooOld)}},
+
+		"repeat under an alias":            {noRepeat, []change{renamed}},
+		"journal under another name":       {"", []change{failOpen, unprotected, fileJournal, sameHost, renamed, finding}},
+		"unprotected, never reconciled":    {reported, []change{once, unprotected, unreconciled}},
+		"second run observed":              {"", []change{completed, observed(1)}},
+		"observed, then granted":           {noRepeat, []change{observed(0), stored(regranted)}},
+		"observed during an outage":        {"", []change{observed(0), stored(regranted), longOutage}},
+		"observed with a full store":       {"", []change{observed(0), stored(regranted), fullStore}},
+		"observed and failed":              {"", []change{observed(0), stored(regranted), ends(failed)}},
+		"granted after its report":         {noRepeat, []change{observed(0), completed, longOutage}},
+		"observed while another held it":   {"", []change{observed(0), stored(recordState{at: 90 * s, fence: 1, state: claim.InProgress})}},
+		"observed after a release":         {noRepeat, []change{observed(0), stored(recordState{at: 90 * s, fence: 1, state: claim.Released})}},
+		"observed, never recorded":         {reported, []change{once, observed(0)}},
+		"report lost with its process":     {"", []change{once, observed(0), exits(112 * s), restarts}},
+		"report lost from a file journal":  {reported, []change{once, observed(0), exits(112 * s), restarts, fileJournal}},
+		"observer with a lease":            {reported, []change{once, observerHolds}},
+		"Do forgot its completion":         {noRepeat, []change{sameProcess, longOutage}},
+		"Claim keeps no completion":        {"", []change{sameProcess, longOutage, calls(callStyle{usesClaim: true})}},
+		"own attempt ID, lost response":    {"", []change{inDoubt, neverRan, calls(callStyle{ownID: true}), fault(99*s, 112*s, servers, outage)}},
+		"own attempt ID, no fault":         {unattended, []change{inDoubt, neverRan, calls(callStyle{ownID: true})}},
+		"own attempt ID, doubt of success": {unattended, []change{inDoubt, calls(callStyle{ownID: true}), fault(99*s, 112*s, servers, outage)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			svc := &service{window: 24 * time.Hour, retryPeriod: time.Hour}
 			l := newLedger(&plan{events: []*event{{service: svc, sentAt: []time.Duration{0}}}}, time.Now)
 			l.policies[svc] = []*policySpan{{span: span{0, never}}}
+			l.start = time.Now().Add(-time.Hour)
 			h := l.histories[0]
+			h.created = l.start
 			h.leaseLapses[1] = 130 * s
 			for i, from := range []time.Duration{100 * s, 200 * s} {
 				h.runs = append(h.runs, &run{

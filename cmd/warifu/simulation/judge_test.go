@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -16,6 +15,8 @@ const (
 	policyDelay = time.Minute
 	// clockTolerance is the largest clock error that a store follows.
 	clockTolerance = time.Hour
+	// clockSuspicion is how long a store distrusts its clock after a jump.
+	clockSuspicion = 10 * time.Minute
 )
 
 type rule string
@@ -30,6 +31,7 @@ const (
 	keyOrder   rule = "messages of a key out of order"
 	available  rule = "protection lost without an outage"
 	unattended rule = "a person was needed"
+	reported   rule = "a run was not reported correctly"
 )
 
 type counts map[string]int
@@ -54,14 +56,37 @@ func (l *ledger) judge() verdict {
 		l.judgeEnd(&v, h)
 		l.judgeProtection(&v, h)
 		l.judgePeople(&v, h)
+		l.judgeReports(&v, h)
 		judgeFences(&v, h)
 		judgeIsolation(&v, h)
 		for _, k := range h.lookups {
 			v.counts["lookup: "+string(k.answer)]++
 		}
+		v.counts.addRuns(h)
 	}
 	l.judgeKeyOrder(&v)
 	return v
+}
+
+func (c counts) add(other counts) {
+	for name, n := range other {
+		c[name] += n
+	}
+}
+
+// addRuns counts the runs by the features that they used.
+func (c counts) addRuns(h *history) {
+	for _, r := range h.runs {
+		if r.observed {
+			c["run: observed"]++
+		}
+		if r.process.consumer != h.service.name {
+			c["run: under an alias"]++
+		}
+		if h.service.entry == viaCaller {
+			c["run: "+h.style.String()]++
+		}
+	}
 }
 
 func (v *verdict) add(r rule, h *history, text string) {
@@ -84,6 +109,9 @@ func (l *ledger) judgeRepeats(v *verdict, h *history) {
 
 // explain looks for the cause of a repeat. It must concern these two runs.
 func (l *ledger) explain(first, second *run) (cause string, allowed bool) {
+	if first.observed || second.observed {
+		return l.explainObserved(first, second)
+	}
 	if first.unprotected || second.unprotected {
 		return l.explainUnprotected(first, second)
 	}
@@ -111,7 +139,7 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 		return l.explainRecovery(first, takeover)
 	case !l.policyAllows(first, first.recordCreated(), func(p policy) bool { return !p.hold }):
 		return "the policy is HOLD, and no operator retried", false
-	case first.process == second.process && l.knownFinished(first, second.from) && takeover == second.granted():
+	case first.process == second.process && !h.style.usesClaim && l.knownFinished(first, second.from) && takeover == second.granted():
 		return "the worker still held the first run's completion", false
 	}
 	return l.explainTakeover(first, takeover)
@@ -119,9 +147,7 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 
 // explainTakeover decides whether a run may have lost its grant at the given time.
 func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowed bool) {
-	exit := cmp.Or(l.exits[r.process], never)
-	// A process that drains cancels its handlers in the end, and has little time to complete.
-	stopped := min(exit, cmp.Or(l.drains[r.process], never)+recoveryBound)
+	stopped := l.stopped(r.process)
 	switch {
 	case r.outcome == failed && r.to <= at:
 		return "the handler failed after its effect", true
@@ -142,7 +168,7 @@ func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed b
 	for _, r := range []*run{first, second} {
 		switch {
 		case !r.unprotected:
-		case !s.openAtStart && !l.policyAllows(r, r.granted(), func(p policy) bool { return p.failOpen }):
+		case !l.mayFailOpen(r):
 			return "a run was unprotected under FAIL_CLOSED", false
 		case r.reconciled != never:
 			compared, age = max(compared, r.reconciled), max(age, r.reconciledTime.Sub(first.began))
@@ -151,8 +177,9 @@ func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed b
 		}
 	}
 	sameJournal := first.process == second.process || s.fileJournal && first.process.host == second.process.host
+	sameName := first.process.consumer == second.process.consumer // a client does not know the aliases
 	switch {
-	case first.unprotected && sameJournal && l.knownFinished(first, second.from) && second.from < first.reconciled:
+	case first.unprotected && sameJournal && sameName && l.knownFinished(first, second.from) && second.from < first.reconciled:
 		return "the worker's journal lists the event as finished", false
 	case first.history.hasFinding(first) || first.history.hasFinding(second):
 		return "an unprotected run, with a finding", true
@@ -166,6 +193,10 @@ func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed b
 		return "a wrong clock outlasted the jump detection", true
 	}
 	return "an unprotected run has no finding", false
+}
+
+func (l *ledger) mayFailOpen(r *run) bool {
+	return r.history.service.openAtStart || l.policyAllows(r, r.granted(), func(p policy) bool { return p.failOpen })
 }
 
 // judgeFences checks that tokens increase, also across a repair of the clock.
@@ -240,6 +271,6 @@ func (l *ledger) knownFinished(r *run, at time.Duration) bool {
 	if r.history.large {
 		known += recoveryBound
 	}
-	return r.outcome == succeeded && known <= min(at, cmp.Or(l.exits[r.process], never), cmp.Or(l.drains[r.process], never)+recoveryBound) &&
+	return r.outcome == succeeded && known <= min(at, l.stopped(r.process)) &&
 		!slices.ContainsFunc(l.faults, func(f *faultSpan) bool { return f.from >= r.to && f.from < known })
 }

@@ -33,8 +33,10 @@ type ledger struct {
 	believed    []span // a wrong clock outlasted the jump detection
 	wrongClocks []span
 	clockSteps  []span // wrong clocks, and hosts that wake from sleep
+	storeFull   []span
 	processes   map[string]*process
 	policies    map[*service][]*policySpan
+	starts      map[*process]time.Duration // of workers
 	drains      map[*process]time.Duration
 	exits       map[*process]time.Duration
 	lines       []line
@@ -102,7 +104,8 @@ type run struct {
 	process     *process
 	effect      bool
 	outcome     outcome
-	unprotected bool
+	unprotected bool // its claim failed open
+	observed    bool
 	attempt     string        // empty behind the proxy
 	cancelled   bool          // its context ended before it did
 	leaseLost   time.Duration // when its client reported that, or 0
@@ -140,7 +143,7 @@ func newLedger(p *plan, trueTime func() time.Time) *ledger {
 	l := &ledger{
 		start: time.Now(), trueTime: trueTime, byName: map[string]*history{}, byKey: map[recordKey]*history{},
 		policies: map[*service][]*policySpan{}, drains: map[*process]time.Duration{}, exits: map[*process]time.Duration{},
-		processes: map[string]*process{},
+		processes: map[string]*process{}, starts: map[*process]time.Duration{},
 	}
 	for _, e := range p.events {
 		l.byName[e.name] = &history{event: e, leaseEnds: map[int64]time.Time{}, leaseLapses: map[int64]time.Duration{}, leftOrder: never}
@@ -215,8 +218,9 @@ func (l *ledger) deadLettered(e *event, inReplay bool, reason consumer.Reason, c
 }
 
 func (l *ledger) begin(e *event, p *process, fence int64, attempt string) (r *run, earlier int) {
-	l.record(e, fmt.Sprintf("%s starts the handler with token %d", p.id, fence), func(h *history) {
-		r = &run{span: span{l.now(), never}, history: h, process: p, fence: fence, unprotected: fence == 0, attempt: attempt}
+	l.record(e, fmt.Sprintf("%s starts the handler with token %d and %+v", p.id, fence, p.deployment), func(h *history) {
+		r = &run{span: span{l.now(), never}, history: h, process: p, fence: fence, observed: p.observes, attempt: attempt}
+		r.unprotected = fence == 0 && !r.observed
 		r.began, r.reconciled = l.trueTime(), never
 		earlier, h.runs = len(h.runs), append(h.runs, r)
 	})
@@ -269,12 +273,13 @@ func (l *ledger) stored(rec *claim.Record) {
 	})
 }
 
-// reconciled matches a journal entry by its time, because the proxy passes no attempt ID on.
+// reconciled finds the run of a journal entry. The proxy passes no attempt ID on, so its runs match by time.
 func (l *ledger) reconciled(p *process, result *warifu.Reconciled) {
-	l.withKey(recordKey{result.Consumer, result.EventID}, func(h *history) {
+	l.withKey(recordKey{p.service.name, result.EventID}, func(h *history) {
 		l.addLine(line{event: h.event, text: fmt.Sprintf("%s reconciles a run: %s", p.id, result.Settlement)})
 		for _, r := range h.runs {
-			if r.process.host != p.host || !r.unprotected || r.from < result.At.Sub(l.start) {
+			matches := r.attempt == result.AttemptID || r.attempt == "" && r.from >= result.At.Sub(l.start)
+			if r.process.host != p.host || !r.unprotected || !matches {
 				continue
 			}
 			r.reconciled, r.reconciledTime = min(r.reconciled, l.now()), l.trueTime()
@@ -358,6 +363,17 @@ func (l *ledger) wrongClockBelieved(since time.Duration) {
 
 func (l *ledger) clockStepped(since time.Duration) {
 	l.locked(func() { l.clockSteps = append(l.clockSteps, span{since, l.now()}) })
+}
+
+func (l *ledger) storeFilled(d time.Duration) {
+	l.locked(func() { l.storeFull = append(l.storeFull, span{l.now(), l.now() + d}) })
+}
+
+func (l *ledger) workerStarted(p *process) {
+	l.locked(func() {
+		l.processes[p.id] = p
+		l.starts[p] = l.now()
+	})
 }
 
 func (l *ledger) drain(p *process) { l.locked(func() { l.drains[p] = cmp.Or(l.drains[p], l.now()) }) }

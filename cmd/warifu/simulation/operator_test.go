@@ -31,6 +31,7 @@ type operator struct {
 	tenants   warifuv1connect.TenantAdminServiceClient
 	platform  warifuv1connect.PlatformAdminServiceClient
 	clock     warifuv1connect.ClockServiceClient
+	aliases   warifuv1connect.AliasServiceClient
 	key       tenant.Key
 	stored    sync.Once
 	workerKey atomic.Pointer[apiKey]
@@ -47,7 +48,7 @@ func newOperator(w *world) *operator {
 	return &operator{
 		random: w.plan.fork(), world: w, key: key, changing: make(chan struct{}, 1), claims: warifuv1connect.NewClaimAdminServiceClient(api),
 		tenants: warifuv1connect.NewTenantAdminServiceClient(api), platform: warifuv1connect.NewPlatformAdminServiceClient(api),
-		clock: warifuv1connect.NewClockServiceClient(api),
+		clock: warifuv1connect.NewClockServiceClient(api), aliases: warifuv1connect.NewAliasServiceClient(api),
 	}
 }
 
@@ -108,6 +109,13 @@ func (o *operator) putPolicy(ctx context.Context, s *service, p policy) {
 		if err == nil {
 			confirm()
 		}
+		return err
+	})
+}
+
+func (o *operator) addAlias(ctx context.Context, s *service, alias string) {
+	o.change(ctx, func(c *warifuv1.Change) error {
+		_, err := o.aliases.AddAlias(ctx, &warifuv1.AddAliasRequest{Tenant: tenantName, Consumer: s.name, Alias: alias, Change: c})
 		return err
 	})
 }

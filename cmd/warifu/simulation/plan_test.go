@@ -27,6 +27,7 @@ const (
 	viaQueue      entry = "queue"
 	viaMiddleware entry = "middleware"
 	viaProxy      entry = "proxy"
+	viaCaller     entry = "caller"
 )
 
 // plan is everything that a seed selects before the run starts.
@@ -79,7 +80,8 @@ type event struct {
 	cancelable bool // the handler stops when its context ends
 	large      bool // a message near the broker's limit, or a response above the stored size
 	slowReader bool
-	prompt     bool // nothing may delay it
+	style      callStyle // set if the entry is viaCaller
+	prompt     bool      // nothing may delay it
 	trapped    atomic.Bool
 }
 
@@ -102,7 +104,7 @@ type plannedFault struct {
 func newPlan(seed uint64) *plan {
 	p := &plan{random: newRandom(seed)}
 	p.servers, p.https = pick(p.random, 1, 1, 1, 2, 2, 3), p.chance(0.5)
-	for i, e := range []entry{viaQueue, viaProxy, pick(p.random, viaQueue, viaMiddleware)} {
+	for i, e := range []entry{viaQueue, viaProxy, pick(p.random, viaQueue, viaMiddleware), viaCaller} {
 		p.services = append(p.services, newService(p.random, fmt.Sprintf("%s%d", e, i), e))
 	}
 	for _, s := range p.services {
@@ -180,6 +182,9 @@ func (p *plan) addIncident(at time.Duration, kinds []*faultKind) {
 func (p *plan) addEvent(s *service, at time.Duration) *event {
 	e := &event{random: p.fork(), name: fmt.Sprint("e", len(p.events)), service: s, sentAt: []time.Duration{at}}
 	e.work = e.between(time.Millisecond, 100*time.Millisecond)
+	if s.entry == viaCaller {
+		e.style = callStyle{usesClaim: e.chance(0.5), ownID: e.chance(0.5)}
+	}
 	for range pick(e.random, 0, 0, 1, 2) {
 		after := e.between(pick(e.random, time.Millisecond, 10*time.Second, 10*time.Second), pick(e.random, 3*time.Minute, time.Hour))
 		e.resend(at + after)

@@ -2,7 +2,7 @@ package simulation
 
 import "testing"
 
-var fixedSeeds = []uint64{96, 109, 159}
+var fixedSeeds = []uint64{430, 434, 448}
 
 // recoverySeed selects workers that recover events in doubt.
 const recoverySeed = 2
@@ -20,7 +20,7 @@ func TestFixedSeedsCoverEveryFault(t *testing.T) {
 			entries[s.entry] = true
 		}
 	}
-	if len(kinds) != len(faultKinds)+len(aimedKinds) || len(entries) != 3 || len(embedded) != 2 || len(https) != 2 {
+	if len(kinds) != len(faultKinds)+len(aimedKinds) || len(entries) != 4 || len(embedded) != 2 || len(https) != 2 {
 		t.Errorf("choose other seeds: these cover %d of %d faults, entries %v, embedded %v, HTTPS %v", len(kinds), len(faultKinds)+len(aimedKinds), entries, embedded, https)
 	}
 }

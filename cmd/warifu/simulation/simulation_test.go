@@ -25,9 +25,7 @@ func TestSimulation(t *testing.T) {
 		soak(t)
 	default:
 		if !testing.Short() && !storagetest.RaceDetector { // the detector makes a seed up to ten times slower
-			for _, seed := range fixedSeeds {
-				runSeed(t, seed)
-			}
+			runFixedSeeds(t)
 		}
 		got := runSeed(t, recoverySeed) // nil if -run excludes it
 		for _, a := range []answer{effectFound, effectMissing, lookupFailed} {
@@ -36,6 +34,26 @@ func TestSimulation(t *testing.T) {
 			}
 		}
 	}
+}
+
+func runFixedSeeds(t *testing.T) {
+	t.Helper()
+	total, all := counts{}, true
+	for _, seed := range fixedSeeds {
+		got := runSeed(t, seed) // nil if -run excludes it
+		all = all && got != nil
+		total.add(got)
+	}
+	wanted := []string{
+		"run: observed", "run: under an alias", "repeat: the second run was observed",
+		"run: Do", "run: Claim", "run: Do with the caller's attempt ID", "run: Claim with the caller's attempt ID",
+	}
+	for _, name := range wanted {
+		if all && total[name] == 0 {
+			t.Errorf("choose other seeds: these have no %q", name)
+		}
+	}
+	t.Log(total)
 }
 
 // soak runs new seeds for WARIFU_SIMULATE.
@@ -51,9 +69,7 @@ func soak(t *testing.T) {
 	total := counts{}
 	for seed, end := testseed.New(t), time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); seed++ {
 		total["seeds"]++
-		for name, n := range runSeed(t, seed) {
-			total[name] += n
-		}
+		total.add(runSeed(t, seed))
 	}
 	t.Log(total)
 	t.Log(total.people())

@@ -74,6 +74,9 @@ func (l *ledger) timeline(e *event) string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of %s: work %s, cancelable %t, large %t, slow reader %t, key %q, %d times %q\n", e.name, e.service.name, e.work, e.cancelable, e.large, e.slowReader, e.key, e.failures, e.failure)
+	if e.service.entry == viaCaller {
+		fmt.Fprintf(&b, "its callers use %s\n", e.style)
+	}
 	if h.unsettled == 0 {
 		shown = slices.DeleteFunc(shown, func(entry line) bool { return entry.at > last })
 	}

@@ -22,10 +22,11 @@ var (
 func runWorker(p *process) (err error) {
 	w, s := p.world, p.service
 	log := slog.New(slog.NewTextHandler(logWriter{p}, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	w.ledger.locked(func() { w.ledger.processes[p.id] = p })
+	p.deployment = *p.deployed.Load()
+	w.ledger.workerStarted(p)
 	opts := []warifu.Option{
 		warifu.WithAPIKey(w.operator.workerKey.Load().secret), warifu.WithLogger(log), warifu.WithWorker(p.id),
-		warifu.WithReconciled(func(r warifu.Reconciled) { w.ledger.reconciled(p, &r) }),
+		warifu.WithReconciled(func(r warifu.Reconciled) { w.ledger.reconciled(p, &r) }), warifu.WithObserve(p.observes),
 	}
 	if s.fileJournal {
 		opts = append(opts, warifu.WithJournal(p.dir, 0))
@@ -39,13 +40,13 @@ func runWorker(p *process) (err error) {
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
 	return map[entry]func(*warifu.Client, *slog.Logger) error{
-		viaQueue: p.consume, viaMiddleware: p.serveMiddleware, viaProxy: p.serveProxy,
+		viaQueue: p.consume, viaMiddleware: p.serveMiddleware, viaProxy: p.serveProxy, viaCaller: p.serveCallers,
 	}[s.entry](client, log)
 }
 
 func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 	cfg := consumer.Config{
-		Name: p.service.name, Broker: adapter{p.world.brokers[p.service], p}, ID: consumer.MessageID(), Logger: log,
+		Name: p.consumer, Broker: adapter{p.world.brokers[p.service], p}, ID: consumer.MessageID(), Logger: log,
 		HandlerTimeout: p.service.handlerTimeout,
 		Handler: consumer.Service(client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			e := p.world.ledger.event(strings.TrimSpace(string(m.Body)))
@@ -88,7 +89,7 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 }
 
 // handle is the application's code. Its effect is an entry in the ledger, halfway through
-// the work. The fencing token is 0 in an unprotected run.
+// the work. The fencing token is 0 in an unprotected or observed run.
 func (p *process) handle(ctx context.Context, e *event, fence int64, attempt string) (acted bool, err error) {
 	if p.exited() {
 		return false, context.Canceled

@@ -56,7 +56,9 @@ func newWorld(t *testing.T, p *plan) *world {
 	}
 	for _, s := range p.services {
 		for i := range s.workers {
-			w.workers = append(w.workers, &host{random: p.fork(), world: w, name: fmt.Sprintf("%s%c", s.name, 'a'+i), service: s})
+			h := &host{random: p.fork(), world: w, name: fmt.Sprintf("%s%c", s.name, 'a'+i), service: s}
+			h.deployed.Store(&deployment{consumer: s.name})
+			w.workers = append(w.workers, h)
 		}
 		w.brokers[s] = &broker{random: p.fork(), world: w, changed: make(chan struct{})}
 	}
