@@ -25,7 +25,7 @@ func (l *ledger) judgeReports(v *verdict, h *history) {
 		switch {
 		case r.unprotected && r.reconciled == never && l.couldReport(r, l.now()):
 			v.add(reported, h, fmt.Sprint("nobody reconciled the unprotected run at ", r.from.Round(time.Millisecond)))
-		case r.observed && len(h.records) == 0 && l.couldReport(r, l.now()) && !h.outlived(l.trueTime()):
+		case r.observed && len(h.records) == 0 && !h.hasFinding(r) && l.couldReport(r, l.now()) && !h.outlived(l.trueTime()):
 			v.add(reported, h, fmt.Sprint("the store has no record of the observed run at ", r.from.Round(time.Millisecond)))
 		}
 	}
@@ -50,6 +50,8 @@ func (l *ledger) explainObserved(first, second *run) (cause string, allowed bool
 		return "a wrong clock outlasted the jump detection", true
 	case h.firstSeen(func(s recordState) bool { return s.fence < second.fence && s.state == claim.Completed }) != never:
 		return "an event was granted after its report was stored", false
+	case h.hasFinding(first): // a report from the journal is reconciled like an unprotected run
+		return "an observed run, with a finding", true
 	case h.heldAfter(first.to, second.fence):
 		return "an enforcing worker held the event when it was reported", true
 	case l.couldReport(first, second.granted()):

@@ -157,6 +157,8 @@ func TestJudge(t *testing.T) {
 		"observed while another held it":   {"", []change{observed(0), stored(recordState{at: 90 * s, fence: 1, state: claim.InProgress})}},
 		"observed after a release":         {noRepeat, []change{observed(0), stored(recordState{at: 90 * s, fence: 1, state: claim.Released})}},
 		"observed, never recorded":         {reported, []change{once, observed(0)}},
+		"observed, with only a finding":    {"", []change{once, observed(0), finding}},
+		"granted after a finding":          {"", []change{observed(0), stored(regranted), finding}},
 		"report lost with its process":     {"", []change{once, observed(0), exits(112 * s), restarts}},
 		"report lost from a file journal":  {reported, []change{once, observed(0), exits(112 * s), restarts, fileJournal}},
 		"observer with a lease":            {reported, []change{once, observerHolds}},
