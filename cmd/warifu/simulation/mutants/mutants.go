@@ -38,4 +38,19 @@ var mutants = []mutant{
 	{"disconnect-cancels-handler", "sdk/go/idemhttp/exchange.go", "ctx = context.WithoutCancel(r.Context())", "ctx = r.Context()"},
 	{"unstarted-message-acked", "sdk/go/consumer/retry.go", "if a == nil {\n\t\t\treturn false", "if a == nil {\n\t\t\treturn true"},
 	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.schedule.encode() + l.encode()", "l.encode()"},
+
+	// Renames.
+	{"alias-not-stored", "server/admin/aliases.go", ", registry.Put(alias)", ""},
+	{
+		"reply-names-stored-consumer", "server/internal/claimsvc/reconcile.go", "(*a).message(items[i])",
+		"(*a).message(&warifuv1.ReconcileItem{Consumer: r.Claim.Key.Consumer, EventId: items[i].GetEventId(), AttemptId: items[i].GetAttemptId()})",
+	},
+
+	// Observe mode.
+	{"report-not-resent", "sdk/go/observe_queue.go", "o.postpone(r)", "o.end(r)"},
+	{"report-not-journaled", "sdk/go/observe_report.go", `c.unprotected.path == "" ||`, "true ||"},
+
+	// Callers of Claim and Do.
+	{"callers-attempt-abandoned", "sdk/go/failure_policy.go", "!unanswered || !s.generatedID ||", "!unanswered ||"},
+	{"unprotected-grant-kept", "sdk/go/claim.go", "c.startExpiry(&result.Grant, s.lease)", ""},
 }
