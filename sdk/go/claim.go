@@ -28,8 +28,8 @@ import (
 //
 // Without Complete, Release or [Client.Extend], an unprotected grant expires when its
 // lease would have, but not before the consumer's default lease. The client then journals
-// a run that may have happened, and can grant the event again. It still accepts a late
-// Complete or Release, for up to 16,384 expired grants.
+// a run that may have happened. Once that is reconciled, the server decides the event's claims.
+// The client still accepts a late Complete or Release, for up to 16,384 expired grants.
 func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim, error) {
 	if c.observer != nil {
 		return c.claimObserved(ctx, &e, opts), nil

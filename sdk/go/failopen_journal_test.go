@@ -87,7 +87,7 @@ func TestJournalDecidesAfterAPolicyChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := failingOpen(t, WithMemory(0))
 		f.down()
-		running, err := c.Claim(t.Context(), event("e"), WithLease(time.Hour))
+		running, err := c.Claim(t.Context(), event("e"))
 		f.fail(withoutReconcile)
 		f.declare("2", serverClosed)
 		time.Sleep(2 * fakeRefresh)

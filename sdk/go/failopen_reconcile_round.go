@@ -237,6 +237,7 @@ func (r *reconciler) recordResult(e *runjournal.Entry, result *warifuv1.Reconcil
 		r.counts[reconciled.Settlement].Add(1)
 	}
 	r.unflushed.Add(1)
+	r.client.freeIfExpired(runKey{keyOf(e.Consumer, e.EventID), e.AttemptID})
 	r.client.unprotected.untrack(keyOf(e.Consumer, e.EventID))
 	r.notify(reconciled)
 	return true

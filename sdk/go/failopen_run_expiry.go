@@ -74,8 +74,19 @@ func (c *Client) expireRun(r *openRun) {
 	}
 	c.log.Warn("warifu: an unprotected grant expired, so its outcome is unknown", "consumer", r.consumer)
 	_ = r.handle.Unknown() // it fails only for a run that has ended, or after Close
-	c.endGrant(r.activeGrant, nil)
 	c.reconciler.wake()
+}
+
+// freeIfExpired ends the client's own protection of an expired run's event, once the run is
+// reconciled. Until then nothing else protects it, and its caller may still be working.
+func (c *Client) freeIfExpired(k runKey) {
+	u := c.unprotected
+	u.mu.Lock()
+	active := u.mu.expired[k]
+	u.mu.Unlock()
+	if active != nil {
+		c.endGrant(active, nil)
+	}
 }
 
 // markExpired returns false if the run has been ended or extended since its timer fired.

@@ -421,8 +421,7 @@ func TestHoldingOfOwnKeys(t *testing.T) {
 		"granted":                {granted: true, want: InProgress},
 		"granted, nearly lapsed": {granted: true, wait: fakeLease - 1, want: InProgress},
 		"granted, lapsed":        {granted: true, wait: fakeLease, want: Unprotected},
-		"unprotected":            {wait: fallbackLease - 1, want: InProgress},
-		"unprotected, expired":   {wait: fallbackLease + 1, want: Unprotected},
+		"unprotected":            {wait: time.Hour, want: InProgress},
 		"unprotected, released": {
 			end: func(ctx context.Context, c *Client, g Grant) error { return c.Release(ctx, g) }, want: Unprotected,
 		},
