@@ -74,7 +74,9 @@ func (t *txn) run(ctx context.Context, kind txKind, queries ...query) error {
 	if t.s.dialect == Postgres {
 		queries = append(slices.Clip(queries), t.guard(kind))
 	}
-	if behindPooler(t.conn.Conn()) {
+	// Under a table lock, preparing a statement would hold the connection for the full lock timeout.
+	// Claims would then fill the pool, and leave no connection for the notes of blocked holders.
+	if behindPooler(t.conn.Conn()) || t.s.tableLocked.Load() {
 		return t.finish(ctx, t.sendPooled(ctx, queries))
 	}
 	return t.finish(ctx, t.s.send(ctx, t.conn, queries))

@@ -378,6 +378,33 @@ func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 	}
 }
 
+// New connections, as after a failover, have yet to prepare their statements, which needs the table.
+func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
+	t.Parallel()
+	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
+	other := open(t, url, clock, matrixGrace, nil)
+	s := open(t, url, clock, matrixGrace, func(c *sqlstore.Config) { c.Conns, c.LockTimeout, c.AcquireTimeout = 1, 2*time.Second, time.Second })
+	reqs := requestsOf(1)
+	grant := mustFind(t, other.InsertOrGet, reqs[:1])[0].Record
+	locker := newSession(t, url)
+	locker.run("BEGIN", "LOCK TABLE claims")
+	_, _ = s.Get(ctx, []claim.Key{grant.Key}) // meets the lock
+
+	var claims sync.WaitGroup
+	for i := range 3 {
+		claims.Go(func() { _, _ = s.InsertOrGet(ctx, reqs[i+1:i+2]) })
+	}
+	time.Sleep(50 * time.Millisecond) // so that the claims ask for the connection first
+	_, _ = s.Transition(ctx, []claim.Transition{{Kind: claim.Complete, Key: grant.Key, Attempt: grant.AttemptID, Fence: grant.Fence, Completion: small()}})
+	claims.Wait()
+	locker.run("ROLLBACK")
+	clock.Advance(matrixLease)
+	found, err := other.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &grant, new(matrixRequest(grant.Key, 2)))})
+	if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+		t.Errorf("the takeover got %+v, want ErrBusy", found[0])
+	}
+}
+
 func TestRecoveryAfterALockWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
 	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
