@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -98,7 +99,7 @@ func TestAllShortHistoriesKeepTheInvariants(t *testing.T) {
 	explore = func(history []Input) {
 		before, _, _ := play(history...)
 		for _, in := range []Input{setMark, acceptMark, cutSkew, withdraw, suspect, prove} {
-			next := append(history[:len(history):len(history)], in)
+			next := slices.Concat(history, []Input{in})
 			after, _, _ := play(next...)
 			if err := checkStep(before, &in, after); err != nil {
 				t.Fatalf("%v after %+v", err, next)

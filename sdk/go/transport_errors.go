@@ -152,7 +152,10 @@ func classifyCode(code connect.Code) (retryable bool, kind error) {
 		return false, ErrPermissionDenied
 	case connect.CodeInvalidArgument, connect.CodeFailedPrecondition, connect.CodeOutOfRange:
 		return false, ErrInvalid
-	case connect.CodeInternal, connect.CodeDataLoss:
+	case connect.CodeInternal:
+		// A bare HTTP 400. net/http sends one if a spare connection is first used as its header timeout expires.
+		return true, ErrInternal
+	case connect.CodeDataLoss:
 		return false, ErrInternal
 	case connect.CodeUnknown, connect.CodeUnimplemented, connect.CodeNotFound, connect.CodeAlreadyExists:
 	}
