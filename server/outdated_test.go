@@ -10,12 +10,16 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/lockwait"
 	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/server"
+	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
@@ -65,6 +69,42 @@ func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestProvisionalMarkAppliesToAConsumerThatGrantsOldEvents(t *testing.T) {
+	t.Parallel()
+	in := restorable(t)
+	lost := &warifuv1.ClaimRequest{Consumer: "forgetful", EventId: "e", AttemptId: attemptA, EventTime: timestamppb.New(in.clock.Now())}
+	version := in.markAs(provisional)
+	_, err := in.client("acme").Claim(t.Context(), lost)
+	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+	in.accept(version)
+	if res, err := in.client("acme").Claim(t.Context(), lost); answered(t, res, err) != "GRANTED" {
+		t.Errorf("after the acceptance: got %v, %v; want a grant", res, err)
+	}
+}
+
+func TestPausedServerReloadsKeysBeforeItAuthenticates(t *testing.T) {
+	t.Parallel()
+	in := newRenaming(t, func(c *server.Config) {
+		syncer := orPanic(tenant.NewSyncer(tenant.SyncConfig{
+			Registry: c.Platform.Registry, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, Interval: tenant.IntervalMax,
+		}))
+		c.Synced, c.Platform.Refresh = syncer, syncer.Refresh
+		var running sync.WaitGroup
+		running.Go(func() { _ = syncer.Run(t.Context()) })
+		t.Cleanup(running.Wait)
+		poll.Eventually(t, "the first load", func() bool { return syncer.Ready() == nil })
+	})
+	revocation := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "another server", Action: "key.revoke"}}}
+	for _, key := range orPanic(in.rows.Load(t.Context(), 0)).Keys {
+		key.Revoked = 1
+		revocation.Keys = append(revocation.Keys, registry.Put(key))
+	}
+	orPanic(in.rows.Apply(t.Context(), revocation))
+	in.clock.Advance(time.Minute)
+	_, err := in.client("acme").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "old", EventId: "e"})
+	mustFail(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
 }
 
 func TestClaimThatStaysOutdatedDoesNotFailOpen(t *testing.T) {

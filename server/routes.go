@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"time"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/grpcreflect/v2"
@@ -175,8 +176,23 @@ func (s *Server) outerInterceptors(cfg *Config, table interceptor.Methods) (chai
 		interceptor.Log(cfg.Logger, cfg.Clock, cfg.EventHashKey),
 		s.meter.Intercept,
 		interceptor.Recover(cfg.Logger),
+		s.reloadIfOverdue,
 		interceptor.AuthenticateNew(cfg.Directory, s.throttle, s.catchUp),
 	), nil
+}
+
+// cacheOverdue is the time within which a change must reach every server.
+const cacheOverdue = 5 * time.Second
+
+// reloadIfOverdue keeps a server that was paused from authenticating with its old cache, whose tenant
+// IDs a failover may have given to other tenants. It does not wait during an outage.
+func (s *Server) reloadIfOverdue(next connect.ServerFunc) connect.ServerFunc {
+	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
+		if s.syncer != nil && s.syncer.Age() > cacheOverdue {
+			_ = s.syncer.RefreshForName(ctx) // if it fails, the cached keys apply
+		}
+		return next(ctx, spec, stream)
+	}
 }
 
 // catchUp waits until the tenant and key cache includes the changes that other servers have made.

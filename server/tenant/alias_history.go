@@ -1,8 +1,11 @@
 package tenant
 
 import (
+	"context"
+	"fmt"
 	"slices"
 
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -46,12 +49,30 @@ func (h aliasHistory) lost(all *registry.Changes) (rows []registry.Consumer) {
 	return rows
 }
 
-func aliasChange(row *registry.Consumer) registry.Change {
+// writeBackAlias stores a row that lost returned. If the name has got records since the loss, an alias
+// would hide them. The name then stays a separate consumer, and a finding tells the tenant.
+func (s *Syncer) writeBackAlias(ctx context.Context, row registry.Consumer) error {
+	c := registry.Change{ID: registry.NewID()}
 	entry := registry.AuditEntry{
 		Tenant: row.Tenant, Actor: "warifu", Action: "alias.add", Target: row.AliasOf, Reason: "a failover or restore lost the alias " + row.Name,
 	}
 	if row.AliasOf == "" {
 		entry.Action, entry.Target, entry.Reason = "alias.remove", row.Name, "a failover or restore lost the removal of this alias"
+	} else if s.cfg.List != nil {
+		page, err := s.cfg.List(ctx, storage.List{Tenant: row.Tenant, Consumer: row.Name, Limit: 1})
+		if err != nil {
+			return err
+		}
+		if len(page.Records) > 0 || page.Cursor != nil {
+			entry.Action, entry.Reason = "alias.remove", entry.Reason+", which now has records of its own"
+			c.Findings = append(c.Findings, registry.Put(registry.Finding{
+				ID: c.ID, Tenant: row.Tenant, Kind: "alias_lost", State: registry.FindingOpen, Consumer: row.Name,
+				Details: fmt.Appendf(nil, `{"alias_of":%q}`, row.AliasOf),
+			}))
+			row.AliasOf, row.OnUnavailable = "", registry.FailClosed
+		}
 	}
-	return registry.Change{ID: registry.NewID(), Consumers: []registry.Write[registry.Consumer]{registry.Put(*row)}, Audit: []registry.AuditEntry{entry}}
+	c.Consumers, c.Audit = []registry.Write[registry.Consumer]{registry.Put(row)}, []registry.AuditEntry{entry}
+	_, err := s.cfg.Registry.Apply(ctx, c)
+	return err
 }

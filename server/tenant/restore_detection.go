@@ -61,7 +61,7 @@ func (s *Syncer) raiseRestoreFinding(ctx context.Context) error {
 		sum := sha256.Sum256(fmt.Appendf(nil, "warifu/restored/%s/%d/%s", what, lost.revision, lost.change))
 		return registry.ID(sum[:len(registry.ID{})])
 	}
-	details := fmt.Appendf(nil, `{"missing_change_at_us":%d,"missing_revision":%d,"next":"warifu restore mark --reason ..."}`, lost.at, lost.revision)
+	details := fmt.Appendf(nil, `{"missing_change_at_us":%d,"missing_revision":%d,"next":"warifu restore mark --reason ..., unless a mark is open"}`, lost.at, lost.revision)
 	_, err := s.cfg.Registry.Apply(ctx, registry.Change{ID: id("change"), Findings: []registry.Write[registry.Finding]{registry.Put(registry.Finding{
 		ID: id("finding"), Kind: restoredKind, State: registry.FindingOpen, Details: details,
 	})}})

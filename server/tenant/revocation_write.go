@@ -54,7 +54,7 @@ func (s *Syncer) writeBack(ctx context.Context) error {
 	}
 	var failed error
 	for _, row := range s.revocations.lostAliases(&stored) {
-		if _, err := s.cfg.Registry.Apply(ctx, aliasChange(&row)); err != nil {
+		if err := s.writeBackAlias(ctx, row); err != nil {
 			failed = fmt.Errorf("write alias %s: %w", row.Name, err)
 		}
 	}

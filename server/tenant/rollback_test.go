@@ -1,9 +1,13 @@
 package tenant
 
 import (
+	"context"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -89,6 +93,29 @@ func TestLostAliasAppliesWhileItCannotBeWrittenBack(t *testing.T) {
 		rows.writable.Store(true)
 		if w.wait(5 * time.Second); w.storedConsumer("new").AliasOf != "old" {
 			t.Error("the alias was not written back")
+		}
+	})
+}
+
+func TestLostAliasIsNotWrittenBackOverRecords(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(_ *world, cfg *SyncConfig) {
+		cfg.List = func(context.Context, storage.List) (storage.Page, error) {
+			return storage.Page{Records: make([]claim.Record, 1)}, nil
+		}
+	}, func(w *world) {
+		w.shop()
+		restore := w.registry.Backup()
+		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old", OnUnavailable: registry.PolicyOfAlias, Retired: true})
+		restore()
+		w.wait(10 * time.Second)
+		shop, _ := w.dir.Tenant("shop")
+		if _, _, err := shop.Consumer("new"); err != nil || shop.HasAliases() || w.storedConsumer("new").AliasOf != "" {
+			t.Errorf("got aliases %v and error %v, want a separate consumer", shop.storedNames, err)
+		}
+		page, err := w.registry.Findings(w.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: 10})
+		if lost := slices.DeleteFunc(page.Findings, func(f registry.Finding) bool { return f.Kind != "alias_lost" }); err != nil || len(lost) != 1 {
+			t.Errorf("got findings %+v and error %v, want one about the alias", lost, err)
 		}
 	})
 }

@@ -136,8 +136,8 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 		if v.consumer.EventTimeRequired {
 			return fault.Invalid("event_time", limitTimeRequired)
 		}
-		if v.consumer.RestoreOpen {
-			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // the event may predate a restore from backup, so create no record until an operator accepts the loss
+		if c := v.consumer; c.RestoreOpen { // the event may predate the restore, so create no record until an operator accepts the loss
+			r.InsertBefore, r.Restored, r.Provisional = 0, c.History.Restored, c.RestoreProvisional
 		}
 		return nil
 	}
@@ -150,10 +150,9 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 	}
 	r.EventTime = created
 	switch c := v.consumer; {
-	case c.GrantTooOld:
-	case c.History.MayBeLost(created, c.RestoreSkew):
+	case c.History.MayBeLost(created, c.RestoreSkew) && (c.RestoreProvisional || !c.GrantTooOld):
 		r.InsertBefore, r.Restored, r.Provisional = 0, c.History.Restored, c.RestoreProvisional
-	default:
+	case !c.GrantTooOld:
 		r.InsertBefore = withoutRestore(c.History).InsertBefore(created, c.Skew)
 	}
 	return nil

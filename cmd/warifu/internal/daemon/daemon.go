@@ -148,7 +148,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 		err = d.checkEncryptionKeys(stop, &snapshot, comps.ring)
 	}
 	if err == nil && store.Database != nil {
-		err = store.Database.DetectRestore(stop)
+		err = comps.losses.start(stop)
 	}
 	if err != nil {
 		return errors.Join(err, comps.close())

@@ -44,6 +44,15 @@ type lossReporter struct {
 	latest atomic.Pointer[sqlstore.HistoryLoss]
 }
 
+// start must precede the first claim. The server cannot tell whether a failover has just happened, so
+// it waits as long as a running server that lost nothing.
+func (r *lossReporter) start(ctx context.Context) error {
+	if err := r.store.DetectRestore(ctx); err != nil || !r.mark {
+		return err
+	}
+	return backoff.Sleep(ctx, historyLossPoll+othersReportWait)
+}
+
 func (r *lossReporter) run(ctx context.Context) error {
 	for n, err := 0, ctx.Err(); err == nil; n, err = n+1, backoff.Sleep(ctx, historyLossPoll) {
 		if err := r.resumeClaims(ctx); err != nil {
