@@ -30,9 +30,9 @@ type row struct {
 }
 
 // rows is the error table. An error may match several sentinels, and the first match wins. Keep the
-// first five rows above storage.ErrUnknown (outcome unknown). For example, an error that is both
+// first six rows above storage.ErrUnknown (outcome unknown). For example, an error that is both
 // ErrFull and ErrUnknown must not let a claim fail open, but the ErrUnknown row would allow it. The
-// write behind such an error may have succeeded, so those five messages do not say "nothing was
+// write behind such an error may have succeeded, so those six messages do not say "nothing was
 // applied".
 var rows = []row{
 	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, false,
@@ -41,6 +41,8 @@ var rows = []row{
 		"the store's clock is not trusted, and this decision depends on it"},
 	{storage.ErrNotDurable, warifuv1.Reason_REASON_OVERLOADED, false,
 		"the record is not replicated yet; retry with the same attempt ID after retry_after"},
+	{storage.ErrOutdated, warifuv1.Reason_REASON_OVERLOADED, false,
+		"this server is reloading a restore mark or an alias; retry after retry_after"},
 	{storage.ErrBusy, warifuv1.Reason_REASON_OVERLOADED, false,
 		"the key is locked or the store is busy; retry after retry_after"},
 	{storage.ErrKeySeen, warifuv1.Reason_REASON_OVERLOADED, false,

@@ -33,7 +33,7 @@ var sentinels = map[string]error{
 	"storage.ErrDamaged": storage.ErrDamaged, "storage.ErrClosed": storage.ErrClosed,
 	"storage.ErrRepeatedKey": storage.ErrRepeatedKey, "storage.ErrBatchTooLarge": storage.ErrBatchTooLarge,
 	"storage.ErrCursor": storage.ErrCursor, "storage.ErrKeySeen": storage.ErrKeySeen,
-	"storage.ErrBusy": storage.ErrBusy, "storage.ErrNotDurable": storage.ErrNotDurable,
+	"storage.ErrBusy": storage.ErrBusy, "storage.ErrNotDurable": storage.ErrNotDurable, "storage.ErrOutdated": storage.ErrOutdated,
 	"arbiter.ErrOverloaded": arbiter.ErrOverloaded, "arbiter.ErrNotSent": arbiter.ErrNotSent,
 	"tenant.ErrUnknownConsumer": tenant.ErrUnknownConsumer, "tenant.ErrFaultyConsumer": tenant.ErrFaultyConsumer,
 }
