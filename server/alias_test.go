@@ -266,3 +266,29 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	r.finish("newer", "e", grant)
 	r.claim("acme", "new", "e", decisionDuplicate)
 }
+
+// firstClaimDuringList calls claim once, after a list has found no records.
+type firstClaimDuringList struct {
+	storage.Store
+	claim func()
+}
+
+func (s *firstClaimDuringList) List(ctx context.Context, q storage.List) (storage.Page, error) {
+	page, err := s.Store.List(ctx, q)
+	s.claim()
+	return page, err
+}
+
+func TestRenameThatRacesWithAFirstClaimRaisesAFinding(t *testing.T) {
+	t.Parallel()
+	store := &firstClaimDuringList{}
+	r := newRenaming(t, func(c *server.Config) { store.Store, c.Store = c.Store, store })
+	store.claim = sync.OnceFunc(func() { r.claim("acme", "new", "early", decisionGranted) })
+	r.mustRename("old", "new")
+	r.mustRename("old", "unused")
+
+	res, err := r.team("acme").ListFindings(t.Context(), &warifuv1.ListFindingsRequest{Kind: "alias_hides_records"})
+	if err != nil || len(res.GetFindings()) != 1 || res.GetFindings()[0].GetConsumer() != "new" {
+		t.Errorf("got %v, %v; want one finding about the name new", res, err)
+	}
+}

@@ -55,8 +55,25 @@ func (s *aliasService) AddAlias(ctx context.Context, m *warifuv1.AddAliasRequest
 	if err != nil {
 		return nil, writeFault(err)
 	}
+	if err := s.reportHiddenRecords(ctx, &alias); err != nil {
+		s.cfg.Logger.WarnContext(ctx, "alias added, but checking it again for records failed", "alias", alias.Name, "error", err)
+	}
 	stored, err := s.readConsumer(ctx, id, name)
 	return afterCommit(&warifuv1.AddAliasResponse{Consumer: stored, Consequence: c}, err)
+}
+
+// reportHiddenRecords raises a finding if a worker used the name between checkNewAlias and the commit.
+// Removing the alias would not help, because that would hide the records written through it since.
+func (s *aliasService) reportHiddenRecords(ctx context.Context, alias *registry.Consumer) error {
+	used, err := s.hasRecords(ctx, alias.Tenant, alias.Name)
+	if err != nil || !used {
+		return err
+	}
+	finding := registry.Finding{
+		ID: registry.NewID(), Tenant: alias.Tenant, Kind: "alias_hides_records", State: registry.FindingOpen, Consumer: alias.Name,
+		Details: fmt.Appendf(nil, `{"alias_of":%q}`, alias.AliasOf),
+	}
+	return s.apply(ctx, registry.Change{ID: finding.ID, Findings: []registry.Write[registry.Finding]{registry.Put(finding)}})
 }
 
 // checkNewAlias reports a missing consumer last. `warifu apply` can therefore check the alias of a
