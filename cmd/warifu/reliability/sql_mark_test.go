@@ -124,3 +124,16 @@ func TestProofOfALossReplacesAWithdrawnMarkOnce(t *testing.T) {
 		t.Errorf("after a second withdrawal the mark is {%v}, want it withdrawn", mark)
 	}
 }
+
+func TestStartingServerGivesTheOthersTimeToSetAMark(t *testing.T) {
+	t.Parallel()
+	// A running server notices a loss within half a second, and gets a second to report it.
+	const reportTime = 1500 * time.Millisecond
+	s := newSite(t, newDatabase(t).url, 1)
+	s.hosts[0].set("on_history_loss", "mark")
+	began := time.Now()
+	s.hosts[0].start()
+	if took := time.Since(began); took < reportTime {
+		t.Errorf("the server was ready after %v, want at least %v", took, reportTime)
+	}
+}
