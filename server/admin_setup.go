@@ -39,9 +39,13 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 	if s.presence, err = s.newPresence(cfg); err != nil {
 		return err
 	}
+	var lastLoaded func() claim.TenantID
+	if s.syncer != nil {
+		lastLoaded = s.syncer.LastTenant
+	}
 	s.admin, err = adminapi.New(adminapi.Config{
 		Registry: p.Registry, Records: cfg.Store, Activity: s.stats.Traffic.ArchivingStore(), Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
-		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, Configured: p.Configured, Logger: cfg.Logger,
+		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, LastLoaded: lastLoaded, Configured: p.Configured, Logger: cfg.Logger,
 		StoreTime: cfg.StoreTime, Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.stats.Redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
 		SignOnKey: func(id string) bool {
 			return cfg.SignOn != nil && slices.ContainsFunc(cfg.SignOn.Grants, func(g console.Grant) bool { return g.KeyID == id })

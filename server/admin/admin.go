@@ -89,6 +89,9 @@ type Config struct {
 	// Reserved is the largest tenant ID in the configuration file. Tenants created through the API
 	// get larger IDs.
 	Reserved claim.TenantID
+	// LastLoaded returns the highest tenant ID that this server has loaded. A failover may have lost
+	// that tenant, whose keys still work on a server that has not reloaded. LastLoaded may be nil.
+	LastLoaded func() claim.TenantID
 	// Configured reports whether the configuration file defines a tenant with this name. Such a
 	// tenant takes precedence over one of the same name in the registry. Configured may be nil.
 	Configured func(name string) bool
@@ -140,6 +143,9 @@ func New(cfg Config) (*Admin, error) {
 	}
 	if cfg.Served == nil {
 		cfg.Served = func(id claim.TenantID) bool { return id <= cfg.Reserved }
+	}
+	if cfg.LastLoaded == nil {
+		cfg.LastLoaded = func() claim.TenantID { return 0 }
 	}
 	if cfg.Restored == nil {
 		cfg.Restored = func() tenant.Restored { return tenant.Restored{} }

@@ -39,7 +39,7 @@ func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 		if err != nil {
 			return nil, err
 		}
-		number, err := s.nextFreeTenantID(ctx, max(actor.lastTenant, s.cfg.Reserved)+1)
+		number, err := s.nextFreeTenantID(ctx, max(actor.lastTenant, s.cfg.Reserved, s.cfg.LastLoaded())+1)
 		if err != nil {
 			return nil, err
 		}

@@ -185,6 +185,17 @@ func (r *revocations) lostAliases(all *registry.Changes) []registry.Consumer {
 	return r.aliases.lost(all)
 }
 
+// LastTenant returns the highest tenant ID that the Syncer has loaded, even if the registry has
+// since lost that tenant.
+func (s *Syncer) LastTenant() (last claim.TenantID) {
+	s.revocations.mu.Lock()
+	defer s.revocations.mu.Unlock()
+	for id := range s.revocations.tenants {
+		last = max(last, id)
+	}
+	return last
+}
+
 func (r *revocations) end(keyID string) keyEnd {
 	r.mu.Lock()
 	defer r.mu.Unlock()

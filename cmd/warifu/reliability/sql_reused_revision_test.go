@@ -6,6 +6,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/poll"
 )
 
@@ -69,5 +70,27 @@ func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 	refused := func() bool { return connect.CodeOf(key.use(t.Context(), 1)) == connect.CodeUnauthenticated }
 	if poll.UntilTrue(ctx, refused) != nil && !refused() {
 		t.Errorf("the server accepts the revoked key %v after it was resumed", revocationDelay)
+	}
+}
+
+// A server that has not reloaded yet would let the lost tenant's keys read the new tenant's records.
+func TestNewTenantDoesNotGetTheIDOfALostOne(t *testing.T) {
+	t.Parallel()
+	r := newReplicatedSite(t, false, "alert")
+	admin := r.operatorAt(r.servers[0])
+	create := func(name string) (id int64) {
+		admin.within("a new tenant", func(ctx context.Context) error {
+			res, err := admin.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: name, Change: &warifuv1.Change{Reason: "a test"}})
+			id = res.GetTenant().GetId()
+			return err
+		})
+		return id
+	}
+	r.startLag()
+	lost := create("lost")
+	r.promote()
+	poll.Eventually(t, "the server to find the loss", func() bool { return len(admin.lossFindings()) > 0 })
+	if next := create("next"); next <= lost {
+		t.Errorf("the new tenant has the ID %d, want one above the lost tenant's %d", next, lost)
 	}
 }
