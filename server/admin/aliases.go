@@ -56,7 +56,8 @@ func (s *aliasService) AddAlias(ctx context.Context, m *warifuv1.AddAliasRequest
 		return nil, writeFault(err)
 	}
 	if err := s.reportHiddenRecords(ctx, &alias); err != nil {
-		s.cfg.Logger.WarnContext(ctx, "alias added, but checking it again for records failed", "alias", alias.Name, "error", err)
+		s.cfg.Logger.WarnContext(ctx, "alias added, but checking it again for records failed; if workers already used the name, check their events for repeats",
+			"alias", alias.Name, "error", err)
 	}
 	stored, err := s.readConsumer(ctx, id, name)
 	return afterCommit(&warifuv1.AddAliasResponse{Consumer: stored, Consequence: c}, err)
