@@ -174,7 +174,8 @@ async function startWatchdog(child: Child, dir: string): Promise<() => void> {
     await once(child, "spawn"); // the spawn failed, so this throws its error
   }
   if (process.platform === "win32") return () => undefined;
-  const script = 'trap "" INT TERM HUP; read -r _; kill -9 "$1" && rm -rf -- "$2"';
+  // The kill can fail: a server that logs after this process's death has already died of SIGPIPE.
+  const script = 'trap "" INT TERM HUP; read -r _; kill -9 "$1"; rm -rf -- "$2"';
   const watcher = spawn("/bin/sh", ["-c", script, "warifu-dev-watch", String(child.pid), dir], {
     stdio: ["pipe", "ignore", "ignore"],
   });

@@ -14,6 +14,7 @@ import { BatchClaimResponseSchema, Decision } from "../../src/gen/warifu/v1/clai
 import { ErrorInfoSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { hangTimeoutMs, waitUntil } from "../time.js";
 import { startHttp } from "../listen.js";
+import { socketClosed } from "../sockets.js";
 
 /** Serves claims with `listener`; policies are not found. */
 async function serving(listener: RequestListener, options: ClientOptions = {}) {
@@ -297,7 +298,7 @@ test("Node's own client: an idle connection ends with the client", async () => {
   const idleTimer = vi.spyOn(Socket.prototype, "setTimeout").mockReturnThis();
   onTestFinished(() => { idleTimer.mockRestore(); });
   const ends: Promise<unknown>[] = [];
-  server.on("connection", (socket) => { ends.push(once(socket, "close")); });
+  server.on("connection", (socket) => { ends.push(socketClosed(socket)); });
   await client.claim(event);
   expect(ends.length).toBeGreaterThan(0);
   await client.close();

@@ -9,6 +9,7 @@ import fastify from "fastify";
 import { afterEach, describe, expect, inject, it, vi } from "vitest";
 import { idempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
+import { socketClosed } from "../sockets.js";
 import { app, begin, closeAll, options, post, serve } from "./apps.js";
 import { Memory, signal } from "./memory.js";
 
@@ -106,7 +107,7 @@ describe("a client that leaves before the handler has read the body", () => {
       if (first) {
         first = false;
         entered.come();
-        await once(req.socket, "close");
+        await socketClosed(req.socket);
       }
       next();
     };

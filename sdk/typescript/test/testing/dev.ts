@@ -11,6 +11,7 @@ import { describe, expect, it } from "vitest";
 import { Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { startDev } from "../../src/testing/dev.js";
 import { mustBeBuilt } from "../built.js";
+import { socketClosed } from "../sockets.js";
 import { waitUntil } from "../time.js";
 import { rawClient } from "./raw.js";
 
@@ -62,30 +63,57 @@ export function devTests(): void {
       await expect(startDev({ binary, startTimeoutMs: 1 })).rejects.toThrow("not ready after 1 ms");
     });
 
-    it("ends with its process, also when that is killed", async () => {
-      mustBeBuilt();
+    it("ends with its process, also when that is killed", async ({ onTestFinished }) => {
       const folder = await mkdtemp(join(tmpdir(), "warifu-owner-"));
-      try {
-        await writeFile(join(folder, "owner.mjs"), owner);
-        const owning = spawn(process.execPath, [join(folder, "owner.mjs")], {
-          stdio: ["ignore", "pipe", "inherit"],
-          env: { ...process.env, TMPDIR: folder },
-        });
-        const url = String((await once(createInterface(owning.stdout), "line"))[0]);
-        const { hostname, port } = new URL(url);
-        const connection = connect(Number(port), hostname);
-        await once(connection, "connect");
-        const closed = once(connection, "close");
-        owning.kill("SIGKILL");
-        await closed; // by the server's end
-        await expect(fetch(`${url}/livez`)).rejects.toThrow();
-        await waitUntil(() => !readdirSync(folder).some((name) => name.startsWith("warifu-dev-")));
-      } finally {
-        await rm(folder, { recursive: true, force: true });
-      }
+      onTestFinished(() => rm(folder, { recursive: true, force: true }));
+      const { owning, url } = await startOwner(folder);
+      const { hostname, port } = new URL(url);
+      const connection = connect(Number(port), hostname);
+      await once(connection, "connect");
+      const closed = socketClosed(connection);
+      owning.kill("SIGKILL");
+      await closed; // by the server's end
+      await expect(fetch(`${url}/livez`)).rejects.toThrow();
+      await waitUntil(() => !hasStore(folder));
+    });
+
+    it("deletes the store of a killed process whose server died first", async ({ onTestFinished }) => {
+      const folder = await mkdtemp(join(tmpdir(), "warifu-owner-"));
+      onTestFinished(() => rm(folder, { recursive: true, force: true }));
+      const binary = join(folder, "dead");
+      writeFileSync(binary, deadServer, { mode: 0o700 });
+      const { owning } = await startOwner(folder, { WARIFU_BINARY: binary });
+      const hadStore = hasStore(folder);
+      owning.kill("SIGKILL");
+      expect(hadStore).toBe(true);
+      await waitUntil(() => !hasStore(folder));
     });
   });
 }
+
+/** Starts a process that calls `startDev` with its store in `folder`, and then idles. */
+async function startOwner(folder: string, env: Record<string, string> = {}) {
+  mustBeBuilt();
+  await writeFile(join(folder, "owner.mjs"), owner);
+  const owning = spawn(process.execPath, [join(folder, "owner.mjs")], {
+    stdio: ["ignore", "pipe", "inherit"],
+    env: { ...process.env, ...env, TMPDIR: folder },
+  });
+  return { owning, url: String((await once(createInterface(owning.stdout), "line"))[0]) };
+}
+
+function hasStore(folder: string): boolean {
+  return readdirSync(folder).some((name) => name.startsWith("warifu-dev-"));
+}
+
+/** Exits at once. Its subshell then prints the banner and holds the pipes, so the owner does not see the exit. */
+const deadServer = `#!/bin/sh
+(
+  while kill -0 $$; do sleep 0.05; done
+  printf 'listens on http://127.0.0.1:1\\nAPI key none\\n'
+  while echo; do sleep 0.05; done
+) &
+`;
 
 const owner = `
 import { startDev } from "${new URL("../../dist/testing/dev.mjs", import.meta.url).href}";
