@@ -34,7 +34,8 @@ function webStream(count: number): ReadableStream<Uint8Array> {
   });
 }
 
-const piped: express.RequestHandler = (_req, res) => pipeline(Readable.from(parts), res.type("text"));
+// Express 4 ignores a handler's promise, so a rejection would be unhandled.
+const piped: express.RequestHandler = (_req, res, next) => pipeline(Readable.from(parts), res.type("text")).catch(next);
 
 it.each<[string, (o: { backend: Memory; slowClientTimeoutMs: number }) => RequestListener | Promise<RequestListener>]>([
   ["Express", (o) => app(o, piped)],
