@@ -1,13 +1,19 @@
-// Package hooks gives the consumer loop and the proxy the operations of a client that are not part of its API.
-// Package warifu sets them. Each has the type any, because this package cannot import that one.
+// Package hooks gives this module's packages the operations of a public type that are not part of
+// its API. The client's are the methods of clientHooks in sdk/go/consumer_hooks.go.
+//
+// This package cannot name the client's types, because the client imports it. The compiler infers
+// them instead, and so checks every call.
 package hooks
 
-var (
-	// FinishLate is a func(*warifu.Client, context.Context, *warifu.Grant, warifu.Completion, error,
-	// []warifu.ClaimOption) error.
-	FinishLate any
-	// CloseBy is a func(*warifu.Client, time.Time, bool).
-	CloseBy any
-	// ObserveHints is a func(error, ...warifu.Event) warifu.ClaimOption.
-	ObserveHints any
-)
+// Provider is a type whose hooks are the methods of T. Its only method is unexported, so it adds
+// nothing to that type's API, and only [Of] can call it.
+type Provider[T ~struct{}] interface{ hooks() T }
+
+// Provide implements [Provider] for the struct that embeds it. Embed it through an unexported alias,
+// or the field is public.
+type Provide[T ~struct{}] struct{}
+
+func (Provide[T]) hooks() T { return T{} }
+
+// Of returns the hooks of p's type. They have no state, so a zero p will do.
+func Of[T ~struct{}](p Provider[T]) T { return p.hooks() }

@@ -36,6 +36,8 @@ const (
 // Client is a connection to one Warifu server on behalf of one tenant. It is safe
 // for concurrent use. Share one Client, because it batches concurrent calls.
 type Client struct {
+	provideHooks
+
 	rpc     warifuv1connect.ClaimServiceClient
 	retry   RetryPolicy
 	timeout time.Duration
@@ -77,7 +79,7 @@ type Client struct {
 	closeErr     error
 
 	defaultCloseTimeout bool
-	closeDeadline       atomic.Pointer[time.Time] // see closeBy
+	closeDeadline       atomic.Pointer[time.Time] // see clientHooks.CloseBy
 }
 
 // New returns a client for the server at url, such as "http://127.0.0.1:8080". If

@@ -8,14 +8,22 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/marks"
 )
 
-func init() {
-	hooks.FinishLate, hooks.CloseBy = (*Client).finishLate, (*Client).closeBy
-	hooks.ObserveHints = newObserveHints
+// clientHooks has the operations that the consumer loop, the middleware and the proxy need beyond
+// the public API. They reach it through hooks.Of.
+type clientHooks struct{}
+
+type provideHooks = hooks.Provide[clientHooks]
+
+// ObserveHints returns the option that [observeHints] describes.
+func (clientHooks) ObserveHints(unusable error, alternatives ...Event) ClaimOption {
+	return &observeHints{alternatives, unusable}
 }
 
-// finishLate reports the outcome of a handler that outlived its Do call. Like Do, it resends what
+// FinishLate reports the outcome of a handler that outlived its Do call. Like Do, it resends what
 // the server does not acknowledge. It returns an error if an effect stays unrecorded.
-func (c *Client) finishLate(ctx context.Context, g *Grant, done Completion, err error, opts []ClaimOption) error {
+//
+//nolint:revive // the client comes before the context, as a receiver would
+func (clientHooks) FinishLate(c *Client, ctx context.Context, g *Grant, done Completion, err error, opts []ClaimOption) error {
 	kinds, _ := rejectionsIfAny(opts) // Do has validated them
 	if rejected, ok := marks.Find[*rejection](kinds.reject(err)); ok {
 		done, err = rejected.rejected.completion(), nil
@@ -49,9 +57,9 @@ func (c *Client) finishLate(ctx context.Context, g *Grant, done Completion, err 
 	return nil
 }
 
-// closeBy makes a Close that starts before the deadline return by then. A timeout that the
+// CloseBy makes a Close that starts before the deadline return by then. A timeout that the
 // application has set wins, unless override is true.
-func (c *Client) closeBy(deadline time.Time, override bool) {
+func (clientHooks) CloseBy(c *Client, deadline time.Time, override bool) {
 	if c.defaultCloseTimeout || override {
 		c.closeDeadline.Store(&deadline)
 	}

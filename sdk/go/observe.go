@@ -120,10 +120,6 @@ func (h *observeHints) applyClaim(s *claimSettings) {
 	s.hints = h
 }
 
-func newObserveHints(unusable error, alternatives ...Event) ClaimOption {
-	return &observeHints{alternatives, unusable}
-}
-
 // doObserved is Do in observe mode. It runs the handler on a closed client too.
 func (c *Client) doObserved(ctx context.Context, e *Event, handler Handler, opts []ClaimOption) (Result, error) {
 	if c.gate.enter() {

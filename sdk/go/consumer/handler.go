@@ -21,7 +21,7 @@ import (
 // worker.
 const bookkeepingTimeout = 5 * time.Second
 
-var finishLate = hooks.FinishLate.(func(*warifu.Client, context.Context, *warifu.Grant, warifu.Completion, error, []warifu.ClaimOption) error)
+var finishLate = hooks.Of(&warifu.Client{}).FinishLate
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it. A handler
 // that wraps a Service handler must forward its method Observing() bool, or observe mode still

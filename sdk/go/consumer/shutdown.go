@@ -22,7 +22,7 @@ const (
 	drainTimeoutDefault = shutdown.Notice
 )
 
-var closeClientBy = hooks.CloseBy.(func(*warifu.Client, time.Time, bool))
+var closeClientBy = hooks.Of(&warifu.Client{}).CloseBy
 
 // beginShutdown sets the deadlines, and returns the function to call when the loop has stopped.
 func (l *loop) beginShutdown() (end func()) {

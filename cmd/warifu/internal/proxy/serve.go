@@ -38,7 +38,7 @@ const (
 	reportTime = time.Second
 )
 
-var closeClientBy = hooks.CloseBy.(func(*warifu.Client, time.Time, bool))
+var closeClientBy = hooks.Of(&warifu.Client{}).CloseBy
 
 // serve runs until ctx ends or a signal arrives, and then drains.
 func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error {

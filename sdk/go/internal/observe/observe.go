@@ -8,7 +8,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-var hints = hooks.ObserveHints.(func(error, ...warifu.Event) warifu.ClaimOption)
+var hints = hooks.Of(&warifu.Client{}).ObserveHints
 
 // On reports whether a backend or handler is in observe mode.
 func On(v any) bool {
