@@ -1,58 +1,55 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
-
-// ErrHandlerTimeout is the [context.Cause] of a handler's context after Config.HandlerTimeout.
-var ErrHandlerTimeout = errors.New("the handler timed out")
-
-var errStartTimeout = errors.New("the transaction did not start in time")
 
 const (
-	// cancelGrace is how long a cancelled handler has to return. It is then abandoned: the consumer
-	// moves on and leaves its goroutine running.
-	cancelGrace = 3 * time.Second
-	// startGrace is the time, on top of HandlerTimeout, that an inbox handler has to get its
-	// database connection and locks before the user's function starts.
-	startGrace = 10 * time.Second
-	// abandonedMax limits the number of abandoned handlers. At the limit, the consumer waits for a
-	// hung handler instead of abandoning it, and that handler keeps its share of
-	// Config.Concurrency.
-	abandonedMax = 1024
+	// How long an isolated handler may block other messages. A single crash is usually not the
+	// message's fault, so the first isolation is brief.
+	briefIsolation = 5 * time.Second
+	fullIsolation  = 30 * time.Second
+	// A worker counts as recently started until it has run freshRuns × Config.Concurrency handlers, or
+	// received freshDeliveries messages.
+	freshRuns        = 4
+	freshDeliveries  = 10_000
+	crashMemoriesMax = 1024
 )
 
-// attempt is the state of one Handler.Handle call. A job, which processes one message, creates one
-// for each try. If Handle is called directly, outside a consumer, it uses a zero attempt.
+var errCrashed = errors.New("attempts at this event keep ending without an outcome; its handler probably kills the worker")
+
+// attempt links one Handler.Handle call to its job. If Handle is called directly, outside a
+// consumer, it uses a zero attempt.
 type attempt struct {
-	Attempt
-	job            *job
-	invocation     *invocation // set instead of job when a Batch makes the call
-	message        Message     // a copy, because an abandoned handler may still read it
-	alone          bool
-	startedAt      time.Time
-	leave          func() // releases the lock that lets a message suspected of causing crashes run alone
-	declined       bool   // the handler was not run, because the message is suspected of crashing the worker
-	unmarked       bool   // the handler was not run, because its crash marker could not be claimed
-	number         uint32 // of its grant
+	job        *job
+	invocation *invocation // set instead of job when a Batch makes the call
+	message    Message     // a copy, because an abandoned handler may still read it
+	counted    bool        // see delivery.Effect
+	leave      func()      // releases the isolation lock
+
+	// mu lets a wrapping handler call Handle from other goroutines, and even after it has returned.
+	mu    sync.Mutex
+	ended bool
+	event *warifu.Event // the one that is being admitted
+
+	// The handler sets these.
+	records        recordStore
+	client         *warifu.Client
 	outcomeUnknown bool
 	rolledBack     bool // an inbox has undone a failed run
 	// anySchemeMatches means that the consumer's policy accepts digests with no scheme in common.
 	anySchemeMatches bool
 	lookupErr        error
-	record           recordFunc      // for dummy events; set after a failed or declined run, and for an ID made from a position
-	aborted          <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
-}
 
-// costly reports whether a failed run may have had an effect, or held its slot until a time limit.
-func (a *attempt) costly() bool {
-	return errors.Is(a.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(a.Err)
+	releaseMarker func()
+	postponedBy   error // why the crash marker or the record of a last try could not be stored
 }
 
 func attemptOf(m *Message) *attempt {
@@ -62,36 +59,64 @@ func attemptOf(m *Message) *attempt {
 	return m.attempt
 }
 
-// attempt calls the handler. It returns nil if the consumer stops, or the broker takes the message
-// back, before the handler starts. Losing the message later does not cancel the handler: the lease
-// protects the event, and an interruption would leave the effect in doubt.
-func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *attempt {
-	if !j.acquireHandler(ctx) {
-		return nil
+// claim calls the handler once it has a slot. Losing the message later does not cancel the handler: the
+// lease protects the event, and an interruption would leave the effect in doubt.
+func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.Input) {
+	startTick := j.beginTrail()
+	in.Kind = delivery.Interrupted
+	if !j.acquireHandler() {
+		return
 	}
-	defer func() { <-j.handlers }()
-	a := &attempt{job: j, message: j.Message, alone: alone, startedAt: time.Now(), aborted: work.Done()}
+	in.At = time.Now()
+	a := &attempt{job: j, message: j.Message, counted: effect.Counted}
 	a.message.attempt = a
-	if alone && j.onLastTry() { // a neighbour's crash would dead-letter the message, so allow for the slowest handler
-		defer j.lastTry.enterAlone(ctx, max(fullIsolation, j.cfg.StallTimeout))()
-	} else {
-		defer j.lastTry.enter(ctx)()
+	e := j.event()
+	result, called := a.handle(ctx, effect.Kind, &e)
+	<-j.handlers
+	if !called {
+		return
 	}
-	if alone {
-		a.leave = j.isolation.enterAlone(ctx, fullIsolation)
-		j.wait(ctx, j.suspects.untilSettled(), nil)
-	} else {
-		a.leave = j.isolation.enter(ctx)
+	j.records = a.records
+	if j.requalify(ctx, a, &result) {
+		in.Kind = delivery.Renamed
+		return
 	}
-	defer func() { a.leave() }()
-	if ctx.Err() != nil || j.revoked() {
-		return nil
+	in.Kind, in.Delay = classify(&e, &result, time.Now()), retryAfter(result.Err)
+	in.Applied = result.Result.Applied
+	in.Ran = in.Applied || result.Failed && a.lookupErr == nil
+	in.OutcomeUnknown = a.outcomeUnknown
+	j.noteResult(in, &result)
+	if result.Failed {
+		in.Costly = errors.Is(result.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(result.Err)
 	}
-	a.Attempt = j.cfg.Handler.Handle(work, *e, &a.message)
-	return a
+	j.reportRun(in, startTick)
 }
 
-func (j *job) acquireHandler(ctx context.Context) bool {
+func (j *job) noteResult(in *delivery.Input, a *Attempt) {
+	j.setCause(in, a.Err)
+	j.stats.count(a)
+	if in.Ran {
+		j.handlerRuns.Add(1)
+	}
+	stored := a.Result.Stored
+	if a.Result.Applied {
+		j.applied = &stored
+	}
+	if a.Result.Accepted {
+		j.result = &stored
+		j.accepted.Add(1)
+	}
+}
+
+func (j *job) setCause(in *delivery.Input, err error) {
+	j.cause = err
+	in.Unreachable = errors.Is(err, warifu.ErrUnavailable)
+	if in.Kind == delivery.Misconfigured && !errors.Is(err, ErrConfig) {
+		j.cause = ConfigError("%w", err)
+	}
+}
+
+func (j *job) acquireHandler() bool {
 	select {
 	case j.handlers <- struct{}{}: // the full select would also lock two channels that all jobs share
 		return true
@@ -101,79 +126,65 @@ func (j *job) acquireHandler(ctx context.Context) bool {
 	case j.handlers <- struct{}{}:
 		return true
 	case <-j.Revoked:
-	case <-ctx.Done():
+	case <-j.stopping.Done():
 	}
 	return false
 }
 
-// supervise runs fn, a wrapper around the user's function, in a goroutine. HandlerTimeout counts
-// from when fn calls started(), which it must do just before the user's function. After
-// HandlerTimeout or DrainTimeout, fn's context is cancelled. If fn still does not return, supervise
-// returns without it. Should fn return later, onLateResult receives its result.
-func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), onLateResult func(T, error)) (T, error) {
+// handle takes the isolation locks, and calls the handler unless the job must give up.
+func (a *attempt) handle(ctx context.Context, kind delivery.EffectKind, e *warifu.Event) (_ Attempt, called bool) {
 	j := a.job
-	if j == nil {
-		return fn(ctx, func() {})
+	if kind == delivery.ClaimLastTry { // another handler's crash would dead-letter the message
+		defer j.lastTry.enterAlone(j.stopping, max(fullIsolation, j.cfg.StallTimeout))()
+	} else {
+		defer j.lastTry.enter(j.stopping)()
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var result T
-	var decided atomic.Bool // set when fn returns or is abandoned, whichever comes first
-	err := errors.New("the handler's goroutine exited")
-	started, done := make(chan struct{}, 1), make(chan struct{})
-	go func() {
-		defer func() {
-			if close(done); decided.Swap(true) {
-				defer j.stats.abandoned.Add(-1)
-				if onLateResult != nil {
-					onLateResult(result, err)
-				}
-			}
-		}()
-		result, err = fn(ctx, func() { notify(started) })
-	}()
-	if !a.await(started, done, cancel) && !decided.Swap(true) {
-		j.stats.abandoned.Add(1)
-		j.log().WarnContext(ctx, "warifu: handler abandoned, because it ignores its cancellation")
-		return *new(T), context.Cause(ctx)
+	var settling time.Duration
+	if kind == delivery.Claim {
+		a.leave = j.isolation.enter(j.stopping)
+	} else {
+		a.leave = j.isolation.enterAlone(j.stopping, fullIsolation)
+		settling = time.Until(*cmp.Or(j.settledAt.Load(), &time.Time{}))
 	}
-	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
-		return result, fmt.Errorf("%w: %w", cause, err)
+	j.attempt = a
+	defer a.end()
+	if j.wait(j.stopping.Done(), settling, nil) == delivery.Interrupted {
+		return Attempt{}, false
 	}
-	return result, err
+	return j.cfg.Handler.Handle(ctx, *e, &a.message), true
 }
 
-// await reports whether the handler returned in time.
-func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCauseFunc) bool {
-	j, aborted := a.job, a.aborted
-	defer j.handlerStart.Store(nil)
-	cause := errStartTimeout
-	var timeout, grace <-chan time.Time
-	if j.cfg.HandlerTimeout > 0 {
-		timeout = time.After(j.cfg.HandlerTimeout + startGrace)
+func (a *attempt) end() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.ended = true
+	a.job.attempt = nil
+	a.leave()
+}
+
+// admit asks the delivery what to do with a grant, or with an inbox's count.
+func (a *attempt) admit(ctx context.Context, e *warifu.Event, in *delivery.Input) delivery.Effect {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.job == nil || a.ended {
+		return delivery.Effect{Kind: delivery.Run}
 	}
-	for {
-		select {
-		case <-done:
-			return true
-		case <-started:
-			j.handlerStart.Store(new(time.Now()))
-			j.setPaused(nil) // the claim succeeded, so resume fetching if an earlier failed claim paused it
-			if started = nil; j.cfg.HandlerTimeout > 0 {
-				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
-			}
-		case <-timeout:
-			if cancel(cause); grace == nil { // a shutdown's grace must not start again
-				grace = time.After(min(cancelGrace, j.cfg.HandlerTimeout))
-			}
-		case <-aborted:
-			cancel(nil)
-			aborted, grace = nil, time.After(cancelGrace)
-		case <-grace:
-			if aborted == nil || j.stats.abandoned.Load() < abandonedMax {
-				return false
-			}
-			grace = time.After(cancelGrace)
-		}
+	a.event = e
+	return a.job.drive(ctx, in)
+}
+
+func (a *attempt) admitGrant(ctx context.Context, e *warifu.Event, g *warifu.Grant) delivery.Effect {
+	in := delivery.Input{Kind: delivery.Granted, Attempt: g.Attempt, Lapsed: g.Takeover == warifu.LeaseLapsed}
+	if g.Unprotected {
+		in.Kind = delivery.Unprotected
 	}
+	return a.admit(ctx, e, &in)
+}
+
+func (a *attempt) isolate(ctx context.Context) delivery.InputKind {
+	ctx, cancel := context.WithTimeout(ctx, 2*briefIsolation)
+	defer cancel()
+	a.leave()
+	a.leave = a.job.isolation.enterAlone(ctx, briefIsolation)
+	return delivery.Isolated
 }

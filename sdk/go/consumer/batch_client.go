@@ -10,6 +10,7 @@ import (
 
 	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
 // This file adapts the client of a Service handler to a process that is frozen between invocations.
@@ -96,7 +97,7 @@ func (v *invocation) awaitReconciliation(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileWait)
 	defer cancel()
 	for client := v.client.Load(); client != nil && unsent(client) > 0; {
-		if backoff.Sleep(ctx, pollDelayMin) != nil {
+		if backoff.Sleep(ctx, delivery.PollDelayMin) != nil {
 			v.cfg.Logger.WarnContext(ctx, "warifu: unprotected runs are not reconciled, and are lost if this instance ends", "runs", unsent(client))
 			return
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
 const (
@@ -122,15 +123,15 @@ func (v *invocation) handle(ctx context.Context, it *batchItem) error {
 	for n, start := 0, time.Now(); ; n++ {
 		a := v.cfg.Handler.Handle(ctx, e, &it.Message)
 		err := cmp.Or(a.Err, errors.New("the handler did not accept the event"))
-		switch next, _ := decide(&e, &a, true, time.Now()); {
-		case next == actionAck:
+		switch kind := classify(&e, &a, time.Now()); {
+		case kind == delivery.Accepted:
 			return nil
-		case next == actionStop, next == actionPause && isMisconfigured(err):
+		case kind == delivery.Misconfigured, kind == delivery.Undecided && isMisconfigured(err):
 			return ConfigError("%w", err)
-		case next != actionWait && next != actionPause:
+		case kind != delivery.InProgress && kind != delivery.Undecided:
 			return err
 		}
-		delay := backoff.EqualJitter(pollDelayMin, time.Second, n, rand.Float64())
+		delay := backoff.EqualJitter(delivery.PollDelayMin, time.Second, n, rand.Float64())
 		if !errors.Is(err, warifu.ErrInProgress) { // the other attempt usually finishes long before its lease
 			delay = max(delay, retryAfter(err))
 		}

@@ -14,6 +14,9 @@ type boundedMap[K comparable, V any] struct {
 }
 
 func (m *boundedMap[K, V]) get(key K) (V, bool) {
+	if !m.used.Load() {
+		return *new(V), false
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v, ok := m.entries[key]

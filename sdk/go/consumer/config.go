@@ -104,7 +104,8 @@ type Config struct {
 }
 
 const (
-	concurrencyMax = 10_000
+	concurrencyMax     = 10_000
+	retryPeriodDefault = time.Hour
 	// parkDelayMax stays below RabbitMQ's 30-minute consumer timeout, because the
 	// loop holds a parked message until it is due.
 	parkDelayMax = 15 * time.Minute

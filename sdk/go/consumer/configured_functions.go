@@ -5,34 +5,56 @@ import (
 	"errors"
 	"log/slog"
 
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
 // read calls the configured functions on the message. It can be repeated after an [Unavailable] error.
-func (j *job) read() (skip bool, reason Reason, err error) {
-	if j.place.keyUnknown {
-		var key string
-		if key, err = callOr(&j.Message, j.log, "OrderKey", j.cfg.OrderKey, j.OrderKey); err == nil {
-			j.window.setKey(j, key)
-		}
-	}
-	if err == nil && j.Unreadable == nil {
-		skip, err = callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false)
-	}
+func (j *job) read(in *delivery.Input) {
+	skip, outage := j.readKeyAndSkip()
 	if skip {
 		j.stats.skipped.Add(1)
-		return true, "", nil
+		in.Kind = delivery.Skipped
+		return
 	}
 	j.identity = identity.Identity{}
 	reason, unusable := j.identify()
-	if err = cmp.Or(err, j.excuse(unusable)); !isUnavailable(err) {
+	err := cmp.Or(outage, j.excuse(unusable))
+	switch {
+	case err == nil:
+		in.Kind = delivery.Identified
+		j.warnIfRenamed()
+	case isUnavailable(err):
+		in.Kind, in.Delay = delivery.Unavailable, retryAfter(err)
+	case errors.Is(err, ErrConfig):
+		in.Kind = delivery.Misconfigured
+	case reason == ReasonNoID:
+		in.Kind = delivery.NoID
+	default:
+		in.Kind = delivery.Invalid
+	}
+	if in.Kind != delivery.Unavailable {
 		j.eventID.Store(new(j.identity.ID))
 	}
-	// Do not park a message whose event ID is uncertain. The parked copy would carry that ID in a
-	// header, and later deliveries would trust it.
-	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
-	j.restoreSchedule()
-	return false, reason, err
+	j.setCause(in, err)
+	j.reuse, j.lineage = reuseOf(&j.identity), j.readLineage()
+	// A parked copy would carry an uncertain event ID in a header, and later deliveries would trust it.
+	in.Copyable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
+	in.Ordered, in.Schedule = j.OrderKey != "", j.earlierSchedule()
+}
+
+func (j *job) readKeyAndSkip() (skip bool, outage error) {
+	if j.place.keyUnknown {
+		key, err := callOr(&j.Message, j.log, "OrderKey", j.cfg.OrderKey, j.OrderKey)
+		if err != nil {
+			return false, err
+		}
+		j.window.setKey(j, key)
+	}
+	if j.Unreadable != nil {
+		return false, nil
+	}
+	return callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false)
 }
 
 // callOr calls an optional function of the configuration. It returns fallback after a panic, so that

@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
 // parkedInFlightMax limits how many parked messages the consumer holds while it waits for their
@@ -56,7 +57,7 @@ func Run(ctx context.Context, cfg Config) error {
 func (c *Consumer) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	l := newLoop(c, stop,
+	l := newLoop(ctx, c, stop,
 		Subscription{MaxInFlight: c.cfg.Concurrency},
 		Subscription{MaxInFlight: min(c.cfg.Concurrency, parkedInFlightMax), Parked: true})
 	if !c.running.CompareAndSwap(nil, l) {
@@ -75,24 +76,28 @@ func (c *Consumer) Run(ctx context.Context) error {
 // loop is the state of one call of Run or Replay, which its subscriptions share.
 type loop struct {
 	*Consumer
+	stopping  context.Context //nolint:containedctx // every wait of every job ends with it
 	stop      context.CancelCauseFunc
-	handlers  chan struct{} // a semaphore that limits concurrent handlers
+	aborted   <-chan struct{} // closed when a shutdown has exceeded Config.DrainTimeout
+	handlers  chan struct{}   // a semaphore that limits concurrent handlers
 	guard     *idGuard
-	circuit   *circuit
+	detector  *detector
 	isolation *isolationLock
 	// lastTry is a second lock, which only a last try holds alone. It also excludes the handlers that
 	// have outlasted their own isolation.
 	lastTry     *isolationLock
-	suspects    suspects
-	counting    sync.Map // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
+	crashes     boundedMap[string, delivery.CrashMemory]
+	settledAt   atomic.Pointer[time.Time] // when the broker will have stored the last move of a crashing message
+	counting    sync.Map                  // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
 	subscribers []*subscriber
 	settings    Settings
-	policy      warifu.Policy                         // as it was at the start
-	replay      *replay                               // nil in Run
-	lineages    boundedMap[lineageKey, *lineageState] // of the messages that the worker has parked again
-	// interrupted keeps the schedules of messages that the broker took back. RabbitMQ does that after half
-	// an hour, so the period of a message that waits in place would otherwise never end.
-	interrupted boundedMap[string, schedule]
+	policy      warifu.Policy // as it was at the start
+	rules       delivery.Policy
+	replay      *replay                                // nil in Run
+	lineages    boundedMap[lineageKey, *sharedLineage] // of the parked messages that the worker has seen
+	// schedules keeps those of messages that the broker took back. RabbitMQ does that after half an hour,
+	// so the period of a message that waits in place would otherwise never end.
+	schedules boundedMap[string, delivery.Schedule]
 
 	completionDeadline, brokerDeadline *shutdown.Deadline
 	client                             atomic.Pointer[warifu.Client] // that of a Service handler, once it has run
@@ -101,10 +106,10 @@ type loop struct {
 	accepted, handlerRuns atomic.Int64
 }
 
-func newLoop(c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscription) *loop {
+func newLoop(ctx context.Context, c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscription) *loop {
 	l := &loop{
-		Consumer: c, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency),
-		guard: newIDGuard(c.cfg.MaxMissingIDs), circuit: newCircuit(&c.cfg), isolation: newIsolationLock(), lastTry: newIsolationLock(),
+		Consumer: c, stopping: ctx, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency),
+		guard: newIDGuard(c.cfg.MaxMissingIDs), detector: newDetector(&c.cfg), isolation: newIsolationLock(), lastTry: newIsolationLock(),
 		completionDeadline: shutdown.NewDeadline(), brokerDeadline: shutdown.NewDeadline(),
 	}
 	for _, s := range subscriptions {
@@ -136,6 +141,7 @@ func (l *loop) consume(ctx context.Context) {
 	// work outlives ctx by up to DrainTimeout, so that running handlers can finish.
 	work, abort := context.WithCancel(shutdown.NewContext(context.WithoutCancel(ctx), l.completionDeadline))
 	defer abort()
+	l.aborted, l.rules = work.Done(), l.deliveryPolicy()
 	var subscriptions, background sync.WaitGroup
 	for _, s := range l.subscribers {
 		subscriptions.Go(func() { s.run(ctx, work) })
@@ -155,11 +161,14 @@ func (l *loop) consume(ctx context.Context) {
 	background.Wait()
 }
 
-// retryPolicy limits the period to the redelivery window. A duplicate's record is certain to last
+// deliveryPolicy limits the period to the redelivery window. A duplicate's record is certain to last
 // only that long, and a waiting message does not check it.
-func (l *loop) retryPolicy() retryPolicy {
-	period := min(l.cfg.RetryPeriod, cmp.Or(l.policy.Window, l.cfg.RetryPeriod))
-	return retryPolicy{period: period, delay: l.cfg.RetryDelay, maxAttempts: l.cfg.MaxAttempts}
+func (l *loop) deliveryPolicy() delivery.Policy {
+	return delivery.Policy{
+		RetryPeriod: min(l.cfg.RetryPeriod, cmp.Or(l.policy.Window, l.cfg.RetryPeriod)),
+		RetryDelay:  l.cfg.RetryDelay, ParkDelay: l.cfg.ParkDelay, MaxAttempts: l.cfg.MaxAttempts,
+		Sequential: l.cfg.Concurrency == 1, DetectOutages: l.detector.policy.Detect,
+	}
 }
 
 // awaitRetry backs off after failure n of an operation. It returns false if the
@@ -172,5 +181,5 @@ func (l *loop) awaitRetry(ctx context.Context, operation string, err error, n in
 		return false
 	}
 	l.cfg.Logger.WarnContext(ctx, "warifu: retrying", "operation", operation, "error", err)
-	return backoff.Sleep(ctx, backoff.EqualJitter(pauseDelayMin, pauseDelayMax, n, rand.Float64())) == nil
+	return backoff.Sleep(ctx, backoff.EqualJitter(delivery.PauseDelayMin, delivery.PauseDelayMax, n, rand.Float64())) == nil
 }

@@ -3,42 +3,41 @@ package consumer
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
-// A message that is suspected of crashing the worker gets an isolated run, during which no other
-// handler runs. Before that run, the worker claims a dummy event, the marker. It renews the marker
-// during the run, and then releases it. If the worker crashes in between, the marker's lease expires,
-// which tells the next worker about the crash.
+// A worker renews the crash marker, a bookkeeping event, during an isolated run, and then releases it.
+// If the worker crashes in between, the marker's lease expires, which tells the next worker.
 
 // markerLease is short, so that after a crash it has expired by the time the real event can be
 // granted again.
 const markerLease = time.Second
 
-// replayMarker is the suffix of a replay's marker. A worker that saw a replay's crash would take it for the
-// last try of a message that someone has published again.
-const replayMarker = "/replay"
-
 // marker returns the event that marks an isolated run of e.
-func (a *attempt) marker(e *warifu.Event) warifu.Event {
-	if a.job != nil && a.job.DeadLetters {
-		return crashEvent(e, replayMarker)
-	}
-	return crashEvent(e, "")
+func (a *attempt) marker(e warifu.Event) warifu.Event {
+	e.ID = markerID(e.ID, a.job != nil && a.job.DeadLetters)
+	return e
 }
 
-// claimMarker claims a marker, and returns a function that releases it. It reports a
-// crash if the marker's previous lease expired. The event's own lease is no evidence of a crash,
-// because it also expires after a handler error.
-//
-// It returns an error if the claim fails for a reason that can pass, such as a full store. The handler
-// must not run then, or it could kill one worker after another unnoticed.
+func (a *attempt) claimMarker(ctx context.Context, eventLapsed bool) delivery.InputKind {
+	var expired bool
+	expired, a.releaseMarker, a.postponedBy = claimMarker(ctx, a.client, a.marker(*a.event), eventLapsed)
+	switch {
+	case a.postponedBy != nil:
+		return delivery.Errored
+	case expired:
+		return delivery.Found
+	}
+	return delivery.Absent
+}
+
+// claimMarker claims a marker, and returns a function that releases it. It reports a crash if the previous
+// lease expired. It returns an error if the claim fails for a reason that can pass, such as a full store.
 func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
@@ -100,8 +99,4 @@ func releaseMarker(ctx context.Context, client *warifu.Client, g *warifu.Grant) 
 	call, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
 	defer cancel()
 	_ = client.Release(call, *g) // at worst, an operator gets a finding about the marker
-}
-
-func crashMarkerID(e *warifu.Event) string {
-	return fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID)))
 }

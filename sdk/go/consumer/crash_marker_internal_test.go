@@ -27,7 +27,7 @@ func TestBookkeepingRecoversFromDoubt(t *testing.T) {
 		t.Fatalf("crashed = %v, %v", crashed, err)
 	}
 	unmark()
-	if _, err := (&serviceHandler{client: client}).record(t.Context(), verdict, nil); err != nil {
+	if _, err := (&serviceHandler{client: client}).record(t.Context(), verdict, []byte("1")); err != nil {
 		t.Fatal(err)
 	}
 	m, v := server.Lookup("orders", marker.ID).State, server.Lookup("orders", verdict.ID).State

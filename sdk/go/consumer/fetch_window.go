@@ -54,9 +54,9 @@ func newWindow(slots int) *window {
 	return &window{slots: slots, changed: make(chan struct{}, 1), held: map[*job]struct{}{}, lanes: map[string][]*job{}}
 }
 
-// capacity returns how many messages to fetch now. While the handler's circuit breaker is open,
+// capacity returns how many messages to fetch now. While an outage has paused the worker,
 // that is one probe per interval. Between probes, it returns 0 and the time until the next one.
-func (w *window) capacity(c circuitState) (free int, after time.Duration) {
+func (w *window) capacity(p *pause) (free int, after time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch free = w.free(); {
@@ -64,10 +64,10 @@ func (w *window) capacity(c circuitState) (free int, after time.Duration) {
 		return 0, 0
 	case w.paused > 0:
 		return 1, 0
-	case c.resumed == nil:
+	case p == nil:
 		return free, 0
 	}
-	if after = c.interval - time.Since(w.probedAt); after > 0 {
+	if after = p.interval - time.Since(w.probedAt); after > 0 {
 		return 0, after
 	}
 	return 1, 0
@@ -139,7 +139,7 @@ func (w *window) remove(j *job) {
 		w.waiting--
 		w.waitingBytes -= len(j.Message.Body)
 	}
-	if !j.ran {
+	if !j.state.Ran {
 		w.probedAt = time.Time{} // j did not test the handler, so it does not count as a probe
 	}
 	if i := slices.Index(w.unassigned, j); i >= 0 {
@@ -161,14 +161,22 @@ func (w *window) remove(j *job) {
 	close(lane[1].place.turn)
 }
 
-// yield frees the slots of j and the jobs behind it. It reports whether so many messages wait that
-// j should be parked if possible.
-func (w *window) yield(j *job) (overflow bool) {
+// yield frees the slots of j and the jobs behind it.
+func (w *window) yield(j *job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.vacate(j)
 	w.block(j)
-	return w.waiting > overflowAt || w.waitingBytes >= waitingBytesMax
+}
+
+// crowded reports whether so many messages wait, with j, that j should be parked if possible.
+func (w *window) crowded(j *job) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if j.place.waiting || w.slots == 1 {
+		return w.waiting > overflowAt || w.waitingBytes >= waitingBytesMax
+	}
+	return w.waiting+1 > overflowAt || w.waitingBytes+len(j.Message.Body) >= waitingBytesMax
 }
 
 func (w *window) block(first *job) {

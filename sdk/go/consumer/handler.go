@@ -1,25 +1,22 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
 	"sync/atomic"
-	"time"
 
 	"github.com/warifu/warifu/internal/hooks"
 	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
-
-// bookkeepingTimeout bounds the calls that record attempts in order to detect messages that crash the
-// worker.
-const bookkeepingTimeout = 5 * time.Second
 
 var finishLate = hooks.Of(&warifu.Client{}).FinishLate
 
@@ -103,76 +100,73 @@ func (h *serviceHandler) Policy(ctx context.Context, name string) (warifu.Policy
 
 func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
 	a := attemptOf(m)
-	var ran, postponed bool
-	var cancelled, unmarked error
 	if a.job != nil && a.job.client.Load() == nil {
 		a.job.client.Store(h.client)
 	}
 	if h.Observing() {
 		return h.handleObserved(ctx, a, e, m)
 	}
+	a.records, a.client = h, h.client
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
+	var run grantedRun
 	result, err := a.invocation.do(ctx, h.client, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-			// This message was parked or dead-lettered, so its event should have a record, yet the
-			// server sees a new event. The message may have lost its original event ID, so do not
-			// run it. The error must not be Retryable: that would release the claim, and a
-			// redelivery would pass this check as attempt 2.
-			return warifu.Completion{}, errIdentityLost
-		}
-		if done, ok := h.finished.before(&e, &g); ok {
-			return done, nil
-		}
-		if postponed = g.Unprotected && a.needsProtection(); postponed {
-			return warifu.Completion{}, warifu.Retryable(errCrashed)
-		}
-		if !h.admit(ctx, a, &e, &g) {
-			return warifu.Completion{}, warifu.Retryable(errCrashed)
-		}
-		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
-			crashed, unmark, err := claimMarker(ctx, h.client, a.marker(&e), g.Takeover == warifu.LeaseLapsed)
-			if unmarked = err; err != nil {
-				return warifu.Completion{}, warifu.Retryable(errCrashed)
-			}
-			defer unmark()
-			// After a run of its own, the job may be looking at its own lost release.
-			crashed = crashed && !a.job.noCrashSince && a.job.survived == 0
-			a.job.survived = a.number
-			if unmarked = h.judgeIsolatedRun(ctx, a, &e, crashed); unmarked != nil || a.declined {
-				return warifu.Completion{}, warifu.Retryable(errCrashed)
-			}
-		}
-		if done, ok := h.finished.before(&e, &g); ok { // the earlier run may have ended while this one waited for isolation
-			return done, nil
-		}
-		defer func() { ran, cancelled = true, context.Cause(ctx) }()
-		return h.run(ctx, a, &e, m, &g)
+		return h.handleGrant(ctx, a, &e, m, &g, &run)
 	}, h.claimOptions(a, &e, m)...)
-	h.finished.update(&e, a.number, &result)
-	if ran && a.job != nil {
-		a.job.survived = a.number
-	}
-	failed := ran && !result.Applied
-	if a.outcomeUnknown = failed && !warifu.IsRetryable(err); failed || a.declined {
-		a.record = h.record
-	}
+	h.finished.update(&e, run.attempt, &result)
+	failed := run.ran && !result.Applied
+	a.outcomeUnknown = failed && !warifu.IsRetryable(err)
 	switch {
-	case postponed:
-		return Attempt{Err: warifu.ErrInProgress}
-	case unmarked != nil:
-		a.unmarked = true
-		return Attempt{Err: unmarked}
+	case run.postponed:
+		return Attempt{Err: cmp.Or(a.postponedBy, warifu.ErrInProgress)}
 	case isUnavailable(a.lookupErr):
 		return Attempt{Err: a.lookupErr, Failed: true}
-	case failed && errors.Is(cancelled, marks.ErrHoldMax):
+	case failed && errors.Is(run.cancelled, marks.ErrHoldMax):
 		err = fmt.Errorf("%w: %w: %w", ErrHandlerTimeout, marks.ErrHoldMax, err)
-	case failed && errors.Is(cancelled, warifu.ErrLeaseLost):
+	case failed && errors.Is(run.cancelled, warifu.ErrLeaseLost):
 		// An outage interrupted the handler; the message is not at fault.
-		return Attempt{Err: cancelled}
+		return Attempt{Err: run.cancelled}
 	}
 	return Attempt{Result: result, Err: err, Failed: failed}
+}
+
+// grantedRun is what happened under a grant.
+type grantedRun struct {
+	attempt        uint32
+	ran, postponed bool
+	cancelled      error
+}
+
+func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant, run *grantedRun) (warifu.Completion, error) {
+	if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
+		// This message was parked or dead-lettered, so its event should have a record, yet the
+		// server sees a new event. The message may have lost its original event ID, so do not
+		// run it. The error must not be Retryable: that would release the claim, and a
+		// redelivery would pass this check as attempt 2.
+		return warifu.Completion{}, errIdentityLost
+	}
+	if done, ok := h.finished.before(e, g); ok {
+		return done, nil
+	}
+	run.attempt = g.Attempt
+	effect := a.admitGrant(ctx, e, g)
+	if a.releaseMarker != nil {
+		defer a.releaseMarker()
+		a.releaseMarker = nil
+	}
+	if effect.Kind != delivery.Run {
+		run.postponed = effect.Kind == delivery.Postpone
+		return warifu.Completion{}, warifu.Retryable(errCrashed)
+	}
+	if effect.Lapsed {
+		g.Takeover = warifu.LeaseLapsed
+	}
+	if done, ok := h.finished.before(e, g); ok { // the earlier run may have ended while this one waited for isolation
+		return done, nil
+	}
+	defer func() { run.ran, run.cancelled = true, context.Cause(ctx) }()
+	return h.run(ctx, a, e, m, g)
 }
 
 func (h *serviceHandler) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant) (warifu.Completion, error) {
@@ -219,10 +213,11 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 
 func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
 	a := attemptOf(m)
+	a.records = h
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
-	if !a.mayHaveCrashed() {
+	if !a.counted {
 		return h.run(ctx, a, &e, m)
 	}
 	if _, busy := a.job.counting.LoadOrStore(e.ID, true); busy {
@@ -237,16 +232,15 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 		return h.run(ctx, a, &e, m) // run reports the error if the database is down
 	}
 	result := Attempt{Err: errCrashed}
-	if a.admitCount(count - 1) {
+	effect := a.admit(ctx, &e, &delivery.Input{Kind: delivery.Counted, Unfinished: count - 1})
+	if effect.Kind == delivery.Run {
 		result = h.run(ctx, a, &e, m)
-	} else {
-		a.record = h.record
 	}
 	// Normally, subtract only this attempt. Subtract the earlier crashes too once they no longer
 	// matter: the handler returned an error instead of crashing, the event was accepted, or the
 	// message is about to be dead-lettered for those crashes.
 	finished := 1
-	if result.Failed || result.Result.Accepted || a.job.suspicion == crashedParked {
+	if result.Failed || result.Result.Accepted || effect.Kind == delivery.Reject {
 		finished = count
 	}
 	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
@@ -261,9 +255,8 @@ func (h *inboxHandler[T]) addAttempts(ctx context.Context, e *warifu.Event, delt
 	return attempts.Add(ctx, h.inbox, h.db, e.Consumer, e.ID, delta)
 }
 
-func (h *inboxHandler[T]) record(ctx context.Context, e warifu.Event, body []byte) ([]byte, error) {
-	result, err := inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{Body: body}, nil })
-	return result.Body, err
+func (h *inboxHandler[T]) record(ctx context.Context, e warifu.Event, body []byte) (warifu.Result, error) {
+	return inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{Body: body}, nil })
 }
 
 func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message) Attempt {
@@ -277,9 +270,6 @@ func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, 
 			return h.fn(ctx, m, tx)
 		})
 	}, nil)
-	if err != nil {
-		a.record = h.record
-	}
 	// A failed commit counts as a handler failure. Otherwise a violation of a deferred constraint
 	// would be retried forever.
 	return Attempt{Result: result, Err: err, Failed: ran.Load() && !result.Accepted}

@@ -2,81 +2,59 @@ package consumer
 
 import (
 	"context"
-	"errors"
-	"log/slog"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/propagation"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/identity"
+	"github.com/warifu/warifu/sdk/go/internal/outage"
 )
 
-// Some brokers drop or dead-letter a message after a number of deliveries, the delivery limit. The
-// consumer avoids that by parking the message: it publishes a copy, whose delivery count starts
-// again, to the parking queue and acknowledges the original.
-
-// stopGrace is how long the consumer keeps running after a configuration error, so that it can
-// still park prefetched messages that are near the delivery limit.
-const stopGrace = 500 * time.Millisecond
-
-// job processes one delivery until it is acknowledged or released.
+// job performs the effects of one delivery. Package delivery makes the decisions.
 type job struct {
 	*subscriber
 	Delivery
+	state    delivery.State
 	dueAt    time.Time // when the message arrived or, for a parked copy, when to retry it
 	place    place
-	history  history
 	identity identity.Identity
 	// anonymous stands in for the event ID in the worker's own tables, if an observed message has none.
 	anonymous string
-	schedule  schedule
-	markers   markers
-	result    *warifu.Stored
-	applied   *warifu.Stored // what the handler returned, even if Warifu has not accepted it
-
+	reuse     reuse
+	lineage   lineage
+	heartbeat heartbeat
 	paused    bool
-	renewable bool // the message may be parked to restart its delivery count
-	granted   bool // a claim for this delivery was granted
-	lapsed    bool // an attempt before this delivery may have had an effect
-	ran       bool // the handler has run for this delivery
-	suspicion suspicion
-	survived  uint32 // the number of the latest grant under which the job ran the handler or held the marker
-	// noCrashSince means that no grant came after the one in the schedule. An expired lease is then left
-	// from a handler's error, and an expired marker from a lost release.
-	noCrashSince bool
-	unparkable   bool // a copy has no room for its schedule
-	held         bool // as a crash suspect, it has waited in place for the retry period
-	reuse        reuse
-	heartbeat    heartbeat
+
+	trail     outage.Trail
+	readyTick int64 // when the message became ready to run; 0 after its first attempt
+
+	attempt  *attempt    // while one is in progress
+	records  recordStore // nil until a Service or Inbox handler has been called
+	cause    error       // of the latest failure
+	oversize error       // why the latest copy did not fit
+	result   *warifu.Stored
+	applied  *warifu.Stored // what the handler returned, even if Warifu has not accepted it
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	eventID      atomic.Pointer[string]    // nil until the message is identified
 	handlerStart atomic.Pointer[time.Time] // nil unless the handler is running
 }
 
-func (j *job) run(ctx, work context.Context) {
+// run takes the delivery to its end. work outlives the loop's stop by up to Config.DrainTimeout.
+func (j *job) run(work context.Context) {
 	j.heartbeat.start(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
-	settled := j.process(ctx, j.Message.traced(work))
-	if !settled && ctx.Err() != nil {
-		settled = j.parkAsSurvivor(ctx, work)
-	}
-	switch {
-	case settled || !atLimit(j.Count, j.Limit):
-	case j.DeadLetters:
-		settled = j.putBack(ctx, work)
-	case j.renewable:
-		settled = j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
-	}
-	j.setPaused(nil)
-	if !settled && ctx.Err() != nil {
+	settled := j.drive(j.Message.traced(work), &delivery.Input{}).Kind == delivery.Acknowledge
+	if !settled && j.stopping.Err() != nil {
 		j.awaitFetchEnd()
 	}
 	j.heartbeat.stop()
 	// After an error here, the broker redelivers the message, and deduplication absorbs that.
 	switch {
-	case j.revoked():
+	case isClosed(j.Revoked):
 		j.ackRevoked(work, settled)
 	case settled:
 		j.ack(work)
@@ -85,112 +63,129 @@ func (j *job) run(ctx, work context.Context) {
 	}
 }
 
-// process handles the message and reports whether it may be acknowledged. It gives up only when ctx
-// ends or the broker revokes the delivery. In both cases the jobs queued behind this one stop too,
-// so messages stay in order. The handler and broker calls use `work`, which outlives ctx at
-// shutdown.
-func (j *job) process(ctx, work context.Context) bool {
-	if j.DeadLetters && !j.replay.selects(&j.Delivery) {
-		j.awaitTurnBriefly(work)
-		return j.putBack(ctx, work)
-	}
-	skip, reason, err := j.read()
-	if skip {
-		return true
-	}
-	if j.renewable && nearLimit(j.Count, j.Limit) {
-		j.awaitTurnBriefly(work)
-		if atLimit(j.Count, j.Limit) {
-			return j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
+// drive steps the delivery until an effect is the caller's to perform: the end of the delivery or,
+// within an attempt, what to do with its grant.
+func (j *job) drive(ctx context.Context, in *delivery.Input) delivery.Effect {
+	for {
+		effect := j.step(ctx, in)
+		*in = delivery.Input{}
+		switch effect.Kind {
+		case delivery.Read:
+			j.read(in)
+		case delivery.AwaitTurn:
+			j.awaitTurn(effect.Delay, in)
+		case delivery.CheckIDs:
+			in.Kind = j.checkIDs()
+		case delivery.Wait:
+			in.Kind = j.wait(j.stopping.Done(), effect.Delay, nil)
+		case delivery.WaitInDrain:
+			in.Kind = j.wait(j.aborted, effect.Delay, nil)
+		case delivery.AwaitProbe:
+			in.Kind = j.awaitProbe()
+		case delivery.Claim, delivery.ClaimAlone, delivery.ClaimLastTry:
+			j.claim(ctx, effect, in)
+		case delivery.Isolate:
+			in.Kind = j.attempt.isolate(ctx)
+		case delivery.ClaimMarker:
+			in.Kind = j.attempt.claimMarker(ctx, effect.Lapsed)
+		case delivery.ReadRecord, delivery.WriteRecord:
+			j.exchangeCrashRecord(ctx, effect, in)
+		case delivery.RecordProgress:
+			j.recordProgress(ctx, effect, in)
+		case delivery.Park, delivery.DeadLetter, delivery.PutBack:
+			j.publish(ctx, effect.Kind, in)
+		default:
+			return effect
 		}
-		if err := j.tryPark(ctx, work, ReasonDeliveryLimit, errDeliveryLimit); !errors.Is(err, ErrTooLarge) {
-			return err == nil
-		}
-	}
-	for r := (retries{}); isUnavailable(err); {
-		if !j.place.keyUnknown && j.place.turn != nil && !isClosed(j.place.turn) {
-			j.setPaused(nil)
-			j.awaitTurn() // one message of each key is enough to test the function
-		} else {
-			j.pause(ctx, &Attempt{Err: err}, &r)
-		}
-		if ctx.Err() != nil || j.revoked() {
-			return false
-		}
-		if skip, reason, err = j.read(); skip {
-			return true
-		}
-	}
-	j.setPaused(nil)
-	j.awaitTurn()
-	if err != nil {
-		return j.deadLetterUnusable(ctx, work, reason, err)
-	}
-	j.warnIfRenamed()
-	j.restoreSchedule() // the delivery that this one replaces may have ended only now
-	return j.wait(ctx, time.Until(j.dueAt), nil) && j.handle(ctx, work)
-}
-
-// awaitTurnBriefly waits up to blockAfter for earlier messages with the same order key, so that
-// messages are normally republished in their original order. A last delivery does not wait, because a
-// crash in that time would lose the message.
-func (j *job) awaitTurnBriefly(ctx context.Context) {
-	if j.place.turn != nil && !atLimit(j.Count, j.Limit) {
-		j.wait(ctx, blockAfter, j.place.turn)
 	}
 }
 
-func (j *job) awaitTurn() {
-	if j.place.turn != nil {
+// step adds the worker's situation to the input, and performs the step's signals.
+func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
+	in.Now, in.Random = time.Now(), rand.Float64()
+	in.Stopping, in.Cancelled, in.Revoked = j.stopping.Err() != nil, ctx.Err() != nil, isClosed(j.Revoked)
+	in.Paused, in.Accepted = j.paused, j.accepted.Load()
+	in.Behind = j.place.turn != nil && !j.place.keyUnknown && !isClosed(j.place.turn)
+	in.Superseded = j.lineage.superseded()
+	in.Outage = j.trail.InPause || j.detector.pause.Load() != nil // the pause may have ended just now
+	in.Crowded = j.cause != nil && j.window.crowded(j)
+	in.Fresh = j.handlerRuns.Load() < int64(freshRuns*j.cfg.Concurrency) && j.stats.received.Load() < freshDeliveries
+	in.Memory, _ = j.crashes.get(j.identity.ID)
+
+	var effects delivery.Effects
+	j.state, effects = delivery.Step(&j.rules, j.state, *in)
+	for s := delivery.Signal(1); s <= effects.Signals; s <<= 1 {
+		if effects.Signals&s != 0 {
+			j.signal(ctx, s, &effects)
+		}
+	}
+	return effects.Next
+}
+
+func (j *job) signal(ctx context.Context, s delivery.Signal, effects *delivery.Effects) {
+	switch s {
+	case delivery.PauseFetching, delivery.ResumeFetching:
+		j.setPaused(s == delivery.PauseFetching)
+	case delivery.AllowProbe:
+		j.window.allowProbe()
+	case delivery.Yield:
+		j.window.yield(j)
+	case delivery.Remember:
+		j.crashes.put(j.identity.ID, effects.Memory, crashMemoriesMax)
+	case delivery.DelayIsolation:
+		j.settledAt.Store(new(time.Now().Add(delivery.SettleTime)))
+	case delivery.Forget:
+		j.crashes.take(j.identity.ID)
+	case delivery.KeepSchedule:
+		j.schedules.put(j.eventName(), j.state.Schedule, waitingMax)
+	case delivery.StopWorker:
+		j.stop(j.cause)
+	default:
+		j.logSignal(ctx, s, effects.Next.Delay)
+	}
+}
+
+func (j *job) setPaused(paused bool) {
+	switch {
+	case paused == j.paused:
+	case !paused:
+		j.window.addPaused(-1)
+	case j.window.addPaused(1) == 1:
+		j.logPause()
+	}
+	j.paused = paused
+}
+
+func (j *job) awaitTurn(limit time.Duration, in *delivery.Input) {
+	in.Kind = delivery.Elapsed
+	switch {
+	case j.place.turn == nil:
+	case limit > 0:
+		j.wait(j.aborted, limit, j.place.turn)
+	default:
 		select {
 		case <-j.place.turn:
 		case <-j.Revoked:
 		}
-		j.history.start = j.circuit.now()
+		j.readyTick = j.detector.tick()
 	}
+	in.Delay, in.Schedule = time.Until(j.dueAt), j.earlierSchedule()
 }
 
-// deadLetterUnusable dead-letters a message that could not be identified. It stops the consumer
-// instead if the configuration seems to be at fault; see idGuard.
-func (j *job) deadLetterUnusable(ctx, work context.Context, reason Reason, cause error) bool {
-	if errors.Is(cause, ErrConfig) {
-		return j.stopLoop(ctx, cause)
+// earlierSchedule returns the schedule of the delivery that this one replaces.
+func (j *job) earlierSchedule() delivery.Schedule {
+	if j.rules.RetryPeriod == 0 || !j.state.Schedule.Next.IsZero() {
+		return delivery.Schedule{}
 	}
-	if j.Message.Tombstone { // it has no content, so it says nothing about the configuration
-		return j.deadLetter(ctx, work, reason, cause)
+	schedule, kept := j.schedules.take(j.eventName())
+	if !kept && j.Parked {
+		return delivery.DecodeSchedule(j.parkedHeader(), time.Now(), j.rules.RetryPeriod)
 	}
-	if !j.wait(ctx, guardGrace, j.guard.seen) {
-		return false
-	}
-	if err := j.guard.check(cause); err != nil {
-		return j.stopLoop(ctx, err)
-	}
-	return j.deadLetter(ctx, work, reason, cause)
+	return schedule
 }
 
-func (j *job) stopLoop(ctx context.Context, cause error) (settled bool) {
-	j.wait(ctx, stopGrace, nil)
-	j.stop(cause)
-	return false
-}
-
-func (j *job) log() *slog.Logger {
-	attrs := []any{"topic", j.Message.Topic}
-	if id := j.eventID.Load(); id != nil && *id != "" && !j.cfg.HideEventIDs {
-		attrs = append(attrs, "event_id", *id)
-	}
-	if j.Position != "" {
-		attrs = append(attrs, "position", j.Position)
-	}
-	return j.cfg.Logger.With(attrs...)
-}
-
-func (j *job) call(ctx context.Context, operation string, fn func(context.Context) error) error {
-	return j.callBroker(ctx, j.log, operation, fn)
-}
-
-// wait sleeps for d or until the given channel is closed. It returns false if the job must give up.
-func (j *job) wait(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
+// wait sleeps for d, or until early is closed. Both interrupt and a revocation interrupt it.
+func (j *job) wait(interrupt <-chan struct{}, d time.Duration, early <-chan struct{}) delivery.InputKind {
 	if d > 0 {
 		timer := time.NewTimer(d)
 		defer timer.Stop()
@@ -198,13 +193,18 @@ func (j *job) wait(ctx context.Context, d time.Duration, early <-chan struct{}) 
 		case <-timer.C:
 		case <-early:
 		case <-j.Revoked:
-		case <-ctx.Done():
+		case <-interrupt:
 		}
 	}
-	return ctx.Err() == nil && !j.revoked()
+	if isClosed(interrupt) || isClosed(j.Revoked) {
+		return delivery.Interrupted
+	}
+	return delivery.Elapsed
 }
 
-func (j *job) revoked() bool { return isClosed(j.Revoked) }
+func (j *job) call(ctx context.Context, operation string, fn func(context.Context) error) error {
+	return j.callBroker(ctx, j.log, operation, fn)
+}
 
 func isClosed(c <-chan struct{}) bool {
 	select {

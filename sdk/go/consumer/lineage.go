@@ -1,7 +1,6 @@
 package consumer
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"net/url"
@@ -13,30 +12,13 @@ import (
 // generation. A worker drops a copy if the broker has confirmed a later generation to it. That never
 // drops the latest generation, so one copy always remains.
 
-const (
-	// lineageField is the field of HeaderIdentity that carries a lineage.
-	lineageField = "copy"
-	lineagesMax  = 16_384
-)
+const lineagesMax = 16_384
 
-// lineage places a parked copy among those that descend from one delivery.
+// lineage places a message among the parked copies that descend from one delivery.
 type lineage struct {
-	root       uint32 // random
-	generation uint32
-}
-
-// encode returns the text to append to HeaderIdentity. sdk/vectors/README.md defines it.
-func (l lineage) encode() string {
-	return fmt.Sprintf("&%s=%x.%d", lineageField, l.root, l.generation)
-}
-
-// decodeLineage reads a HeaderIdentity. Without a valid field, the generation is 0.
-func decodeLineage(header string) (l lineage) {
-	fields, _ := url.ParseQuery(header) // identity.Decode reports an invalid header
-	if _, err := fmt.Sscanf(fields.Get(lineageField), "%x.%d", &l.root, &l.generation); err != nil || l.generation >= 1e9 {
-		return lineage{}
-	}
-	return l
+	root       uint32         // random
+	generation uint32         // 0 unless the message is a parked copy with a valid field
+	shared     *sharedLineage // nil if no other copy can have the root
 }
 
 type lineageKey struct {
@@ -44,71 +26,73 @@ type lineageKey struct {
 	root    uint32
 }
 
-type lineageState struct {
+type sharedLineage struct {
 	publishing chan struct{} // a lock, because duplicates are due at the same moment
 	confirmed  atomic.Uint32 // the latest generation that the broker has confirmed
 }
 
-// lineage returns the message's lineage. The state is nil if no other copy can share it.
-func (j *job) lineage() (lineage, *lineageState) {
-	l := decodeLineage(j.parkedHeader())
-	if l.generation == 0 || j.identity.ID == "" {
-		return lineage{root: rand.Uint32()}, nil
+func (j *job) readLineage() lineage {
+	if !j.Parked || j.identity.ID == "" {
+		return lineage{root: rand.Uint32()}
 	}
-	return l, j.lineages.update(lineageKey{j.identity.ID, l.root}, lineagesMax, func(state *lineageState) *lineageState {
-		if state == nil {
-			state = &lineageState{publishing: make(chan struct{}, 1)}
+	var l lineage
+	fields, _ := url.ParseQuery(j.parkedHeader()) // identity.Decode reports an invalid header
+	if _, err := fmt.Sscanf(fields.Get("copy"), "%x.%d", &l.root, &l.generation); err != nil || l.generation == 0 || l.generation >= 1e9 {
+		return lineage{root: rand.Uint32()}
+	}
+	l.shared = j.lineages.update(lineageKey{j.identity.ID, l.root}, lineagesMax, func(shared *sharedLineage) *sharedLineage {
+		if shared == nil {
+			shared = &sharedLineage{publishing: make(chan struct{}, 1)}
 		}
-		return state
+		return shared
 	})
+	return l
 }
+
+// encodeNext returns the text to append to a copy's HeaderIdentity. sdk/vectors/README.md defines it.
+func (l lineage) encodeNext() string { return fmt.Sprintf("&copy=%x.%d", l.root, l.generation+1) }
 
 // superseded reports whether a later copy of this parked message exists.
-func (j *job) superseded() bool {
-	if !j.Parked {
-		return false
-	}
-	l, state := j.lineage()
-	return state != nil && state.confirmed.Load() > l.generation
+func (l lineage) superseded() bool {
+	return l.shared != nil && l.shared.confirmed.Load() > l.generation
 }
 
-// publishSuccessor calls publish with the next generation, unless a later copy exists.
-func (j *job) publishSuccessor(ctx context.Context, publish func(lineage) error) error {
-	l, state := j.lineage()
-	l.generation++
-	if state == nil {
-		return publish(l)
+// publishSuccessor calls publish, unless a later copy exists.
+func (j *job) publishSuccessor(publish func() error) error {
+	shared := j.lineage.shared
+	if shared == nil {
+		return publish()
 	}
-	if j.lockLineage(ctx, state) {
-		defer func() { <-state.publishing }()
+	if j.lockLineage(shared) {
+		defer func() { <-shared.publishing }()
 	}
-	if state.confirmed.Load() >= l.generation {
+	if j.lineage.superseded() {
 		return nil
 	}
-	err := publish(l)
+	err := publish()
 	if err == nil {
-		state.confirmed.Store(l.generation)
+		shared.confirmed.Store(j.lineage.generation + 1)
 	}
 	return err
 }
 
 // lockLineage waits for a duplicate's publish, and reports whether it holds the lock. A job that is ending
 // goes on without it, and so does a last delivery, which a crash would lose.
-func (j *job) lockLineage(ctx context.Context, state *lineageState) bool {
+func (j *job) lockLineage(shared *sharedLineage) bool {
 	select {
-	case state.publishing <- struct{}{}:
+	case shared.publishing <- struct{}{}:
 		return true
 	default:
 	}
-	if atLimit(j.Count, j.Limit) {
+	if j.state.AtLimit() {
 		return false
 	}
 	j.window.yield(j)
 	select {
-	case state.publishing <- struct{}{}:
+	case shared.publishing <- struct{}{}:
 		return true
 	case <-j.Revoked:
-	case <-ctx.Done():
+	case <-j.stopping.Done():
 	}
 	return false
 }

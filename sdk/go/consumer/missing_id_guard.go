@@ -3,6 +3,8 @@ package consumer
 import (
 	"sync"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
 const (
@@ -45,6 +47,17 @@ func (g *idGuard) observe(usable bool) {
 	if !isClosed(g.seen) {
 		close(g.seen)
 	}
+}
+
+func (j *job) checkIDs() delivery.InputKind {
+	if j.wait(j.stopping.Done(), guardGrace, j.guard.seen) == delivery.Interrupted {
+		return delivery.Interrupted
+	}
+	if err := j.guard.check(j.cause); err != nil {
+		j.cause = err
+		return delivery.Misconfigured
+	}
+	return delivery.Elapsed
 }
 
 func (g *idGuard) check(cause error) error {

@@ -25,11 +25,8 @@ func (h *serviceHandler) handleObserved(ctx context.Context, a *attempt, e warif
 	if m != nil && m.unusable != nil {
 		opts = append(opts, observe.Unusable(m.unusable))
 	}
-	if a.job != nil {
-		for form, r := e, a.job.reuse; r.id != ""; {
-			form, r = r.next(form, false)
-			opts = append(opts, observe.Alternatives(form))
-		}
+	if j := a.job; j != nil && j.reuse.id != "" {
+		opts = append(opts, observe.Alternatives(j.reuse.recheck(e)), observe.Alternatives(j.reuse.qualify(e)))
 	}
 	if v := a.invocation; v != nil {
 		v.client.Store(h.client)

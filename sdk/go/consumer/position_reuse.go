@@ -13,6 +13,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
@@ -110,59 +111,64 @@ func reuseOf(i *identity.Identity) reuse {
 	return reuse{}
 }
 
-// next returns the claim that follows a mismatch. Unless the reuse is certain, one more claim rules out
-// the other cause: the entry's own record has other content digests, or is from a release and has none.
-func (r reuse) next(e warifu.Event, certain bool) (warifu.Event, reuse) {
-	hadContent := len(e.Digests) > 1
-	e.Digests = []warifu.Digest{r.entry}
-	if certain || r.rechecked {
-		e.ID = r.id
-		return e, reuse{}
-	}
-	if r.rechecked = true; !hadContent {
+// recheck returns the claim that follows a mismatch, unless the reuse is certain. It rules out the other
+// cause: the entry's own record has other content digests, or is from a release and has none.
+func (r reuse) recheck(e warifu.Event) warifu.Event {
+	if len(e.Digests) > 1 {
+		e.Digests = []warifu.Digest{r.entry}
+	} else {
 		e.Digests = nil
 	}
-	return e, r
+	return e
 }
 
-// requalify changes e after a mismatch that a reused position can explain, and reports whether it did.
-func (j *job) requalify(ctx context.Context, a *attempt, e *warifu.Event) bool {
-	if j.reuse.id == "" || a.Failed || !errors.Is(a.Err, warifu.ErrMismatch) {
+func (r reuse) qualify(e warifu.Event) warifu.Event {
+	e.ID, e.Digests = r.id, []warifu.Digest{r.entry}
+	return e
+}
+
+// event returns the event to claim.
+func (j *job) event() warifu.Event {
+	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
+	if j.reuse.rechecked {
+		return j.reuse.recheck(e)
+	}
+	return e
+}
+
+// requalify changes the event after a mismatch that a reused position can explain, and reports whether it did.
+func (j *job) requalify(ctx context.Context, a *attempt, result *Attempt) bool {
+	if j.reuse.id == "" || result.Failed || !errors.Is(result.Err, warifu.ErrMismatch) {
 		return false
 	}
-	certain := a.anySchemeMatches || errors.Is(a.Err, errPositionReused)
-	if certain || j.reuse.rechecked {
-		if err := j.agreeOnEntry(ctx, a.record); err != nil {
-			a.Err = err
-			return false
-		}
+	if !j.reuse.rechecked && !a.anySchemeMatches && !errors.Is(result.Err, errPositionReused) {
+		j.reuse.rechecked = true
+		return true
 	}
-	if *e, j.reuse = j.reuse.next(*e, certain); j.reuse.id == "" {
-		j.identity.ID, j.identity.Digests = e.ID, e.Digests
-		j.eventID.Store(new(e.ID))
+	entry, err := j.agreeOnEntry(ctx)
+	if err != nil {
+		result.Err = err
+		return false
 	}
+	j.identity.ID, j.identity.Digests = qualifiedID(j.identity.ID, entry), []warifu.Digest{entry}
+	j.reuse = reuse{}
+	j.eventID.Store(new(j.identity.ID))
 	return true
 }
 
 // agreeOnEntry gives a message one qualified ID in the source and in a replay, where a dead letter of an
-// earlier release has no stamp. Whichever comes first records its digest in a dummy event.
-func (j *job) agreeOnEntry(ctx context.Context, record recordFunc) error {
-	if record == nil {
-		return nil
+// earlier release has no stamp. Whichever comes first records its digest in a bookkeeping event.
+func (j *job) agreeOnEntry(ctx context.Context) (warifu.Digest, error) {
+	entry, unstamped := j.reuse.entry, entryDigest(j.identity.ID, "", j.Message.Body)
+	record := warifu.Event{Consumer: j.cfg.Name, ID: reuseRecordID(unstamped.Value), Digests: []warifu.Digest{unstamped}, Time: j.identity.Time}
+	kind, first, err := exchange(ctx, j.records, record, entry.Value)
+	if kind == delivery.Errored {
+		return entry, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
-	defer cancel()
-	own, unstamped := j.reuse.entry.Value, entryDigest(j.identity.ID, "", j.Message.Body)
-	dummy := warifu.Event{Consumer: j.cfg.Name, ID: fmt.Sprintf("warifu/reuse/%x", unstamped.Value), Digests: []warifu.Digest{unstamped}, Time: j.identity.Time}
-	first, err := record(ctx, dummy, own)
-	if err != nil && !isRefused(err) {
-		return err
+	if len(first.Body) == len(entry.Value) && (bytes.Equal(entry.Value, unstamped.Value) || bytes.Equal(first.Body, unstamped.Value)) {
+		entry.Value = first.Body
 	}
-	if len(first) == len(own) && (bytes.Equal(own, unstamped.Value) || bytes.Equal(first, unstamped.Value)) {
-		j.reuse.entry.Value = first
-		j.reuse.id = qualifiedID(j.identity.ID, j.reuse.entry)
-	}
-	return nil
+	return entry, nil
 }
 
 // checkReuse returns errPositionReused if the qualified ID has a record. A claim cannot show this once
@@ -173,8 +179,7 @@ func (a *attempt) checkReuse(ctx context.Context, e warifu.Event, exists func(co
 	}
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
-	e.ID, e.Digests = a.job.reuse.id, []warifu.Digest{a.job.reuse.entry}
-	found, err := exists(ctx, a, e)
+	found, err := exists(ctx, a, a.job.reuse.qualify(e))
 	if found {
 		return errPositionReused
 	}
@@ -182,7 +187,6 @@ func (a *attempt) checkReuse(ctx context.Context, e warifu.Event, exists func(co
 }
 
 func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
-	a.record = h.record
 	policy, _ := h.client.Policy(ctx, e.Consumer) // after an error, it is the fallback
 	a.anySchemeMatches = policy.AcceptNoCommonScheme
 	_, err := h.client.Extend(ctx, warifu.Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: strangerAttempt, Fence: 1}, 0)
@@ -197,8 +201,7 @@ func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event)
 
 var errNoRecord = errors.New("the event has no record")
 
-func (h *inboxHandler[T]) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
-	a.record = h.record
+func (h *inboxHandler[T]) exists(ctx context.Context, _ *attempt, e warifu.Event) (bool, error) {
 	_, err := inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{}, errNoRecord })
 	if errors.Is(err, errNoRecord) {
 		return false, nil

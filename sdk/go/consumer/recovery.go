@@ -51,7 +51,7 @@ func (r *recovery) bind(client *warifu.Client, a *attempt, e warifu.Event, m *Me
 		if err == nil && got.found && d.Attempt > 2 {
 			// The attempt may have been an isolated run. No further run would clear the marker that
 			// it left in doubt.
-			_, unmark, _ := claimMarker(ctx, client, a.marker(&e), false) // after an error, the marker stays in doubt
+			_, unmark, _ := claimMarker(ctx, client, a.marker(e), false) // after an error, the marker stays in doubt
 			unmark()
 		}
 		return got.done, got.found, err

@@ -62,7 +62,7 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	// normal for dead letters, and a message that fails is only dead-lettered again. It has had its
 	// retry period, too.
 	own.cfg.MaxMissingIDs, own.cfg.MaxPause, own.cfg.RetryPeriod = -1, -1, 0
-	l := newLoop(own, stop, Subscription{MaxInFlight: c.cfg.Concurrency, DeadLetters: true})
+	l := newLoop(ctx, own, stop, Subscription{MaxInFlight: c.cfg.Concurrency, DeadLetters: true})
 	l.replay = &replay{reasons: opts.Reasons, left: cmp.Or(opts.Limit, math.MaxInt)}
 	var err error
 	switch l.settings, l.policy, err = own.check(ctx); {
@@ -85,28 +85,7 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	return result, fmt.Errorf("consumer %s: replay: %w", c.cfg.Name, err)
 }
 
-// selects reports whether to handle a dead letter. Each interrupted replay counts as a delivery, so
-// a dead letter can get close to the limit at which the broker drops it. Such a dead letter is put
-// back unhandled, which resets its delivery count.
-func (r *replay) selects(d *Delivery) bool {
-	return !nearLimit(d.Count, d.Limit) && (len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(d.Message.Header(HeaderReason))))
-}
-
-// putBack puts an unhandled dead letter back at the end of its queue, since not every broker can skip
-// a message.
-func (j *job) putBack(ctx, work context.Context) bool {
-	headers := map[string]string{}
-	for _, name := range copyHeaders {
-		if value := j.Message.Header(name); value != "" {
-			headers[name] = value
-		}
-	}
-	if !j.storeDeadLetter(ctx, work, headers) {
-		return false
-	}
-	j.replay.kept.Add(1)
-	if nearLimit(j.Count, j.Limit) {
-		j.log().WarnContext(work, "warifu: dead letter put back to restart its delivery count", "fix", "replay again")
-	}
-	return true
+// selects reports whether a dead letter has one of the reasons.
+func (r *replay) selects(m *Message) bool {
+	return len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(m.Header(HeaderReason)))
 }

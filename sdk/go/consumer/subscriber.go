@@ -6,9 +6,12 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
 // brokerTimeout bounds one broker operation, such as acknowledging or republishing a message.
@@ -57,7 +60,7 @@ func (s *subscriber) run(ctx, work context.Context) {
 			if closeErr := s.callBroker(work, func() *slog.Logger { return s.cfg.Logger }, "close", session.Close); errors.Is(err, errReplayEnded) {
 				err = cmp.Or(closeErr, err)
 			}
-			if time.Since(connected) > pauseDelayMax {
+			if time.Since(connected) > delivery.PauseDelayMax {
 				failures = 0
 			}
 		}
@@ -72,10 +75,10 @@ func (s *subscriber) run(ctx, work context.Context) {
 }
 
 func (s *subscriber) fetch(ctx, work context.Context, session Session) error {
-	deliver := func(d Delivery) { s.dispatch(ctx, work, &d) }
+	deliver := func(d Delivery) { s.dispatch(work, &d) }
 	for ctx.Err() == nil {
-		state := s.circuit.state()
-		free, after := s.window.capacity(state)
+		pause := s.detector.pause.Load()
+		free, after := s.window.capacity(pause)
 		if s.DeadLetters {
 			if s.replay.left <= 0 {
 				return errReplayEnded
@@ -83,7 +86,7 @@ func (s *subscriber) fetch(ctx, work context.Context, session Session) error {
 			free = min(free, s.replay.left)
 		}
 		if free == 0 {
-			s.awaitCapacity(ctx, state, after)
+			s.awaitCapacity(ctx, pause, after)
 		} else if err := session.Fetch(ctx, free, deliver); err == io.EOF && s.DeadLetters { //nolint:errorlint // a wrapped EOF is a broken connection
 			return errReplayEnded
 		} else if err != nil {
@@ -104,27 +107,36 @@ func (s *subscriber) awaitFetchEnd() {
 	}
 }
 
-func (s *subscriber) awaitCapacity(ctx context.Context, state circuitState, nextProbe time.Duration) {
+func (s *subscriber) awaitCapacity(ctx context.Context, p *pause, nextProbe time.Duration) {
 	var probe <-chan time.Time
 	if nextProbe > 0 {
 		probe = time.After(nextProbe)
 	}
 	select {
 	case <-s.window.changed:
-	case <-state.resumed:
+	case <-p.ended():
 	case <-probe:
 	case <-ctx.Done():
 	}
 }
 
 func (s *subscriber) newJob(d *Delivery) *job {
-	j := &job{subscriber: s, Delivery: *d, dueAt: time.Now(), history: history{start: s.circuit.now()}}
-	m := &j.Message
+	j := &job{subscriber: s, Delivery: *d, dueAt: time.Now(), readyTick: s.detector.tick()}
+	m, arrival := &j.Message, &j.state.Message
+	arrival.Count, arrival.Limit, arrival.Tombstone = d.Count, d.Limit, m.Tombstone
 	if s.Parked || s.DeadLetters {
 		m.Topic = cmp.Or(m.Header(HeaderTopic), s.settings.Topic)
+		arrival.Crashed = m.Header(HeaderReason) == string(ReasonCrashed)
+	}
+	if s.DeadLetters {
+		arrival.Origin, arrival.Unselected = delivery.DeadLetters, !s.replay.selects(m)
 	}
 	if s.Parked {
-		j.dueAt = j.dueAt.Add(max(0, untilDue(m.Header(HeaderRetryAt), j.dueAt, s.cfg.ParkDelay)))
+		arrival.Origin = delivery.Parking
+		if ms, err := strconv.ParseInt(m.Header(HeaderRetryAt), 10, 64); err == nil {
+			arrival.RetryAt = time.UnixMilli(ms) // by another machine's clock, so the wait has a limit
+			j.dueAt = j.dueAt.Add(min(max(arrival.RetryAt.Sub(j.dueAt), 0), s.cfg.ParkDelay))
+		}
 	}
 	j.OrderKey = cmp.Or(j.OrderKey, m.Header(HeaderOrderKey))
 	if s.cfg.OrderKey != nil {
@@ -136,12 +148,12 @@ func (s *subscriber) newJob(d *Delivery) *job {
 	return j
 }
 
-func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
+func (s *subscriber) dispatch(work context.Context, d *Delivery) {
 	s.stats.received.Add(1)
-	if s.DeadLetters && s.replay.selects(d) {
+	j := s.newJob(d)
+	if s.DeadLetters && !j.state.PutsBack() {
 		s.replay.left--
 	}
-	j := s.newJob(d)
 	held := s.window.add(j)
 
 	// Every unacknowledged message needs a goroutine. Goroutines are reused, to avoid growing a new
@@ -150,7 +162,7 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 		s.workerCount++
 		s.workers.Go(func() {
 			for j := range s.queue {
-				j.run(ctx, work)
+				j.run(work)
 				s.window.remove(j)
 				s.jobs.Done()
 			}

@@ -20,22 +20,22 @@ const (
 // watch runs until ctx ends. It logs slow messages, and logs when the consumer is paused because
 // its handler has failed for several consecutive events. It also samples the consumer's health.
 func (l *loop) watch(ctx context.Context) {
-	var previous, logged chan struct{}
+	var previous, logged <-chan struct{}
 	var runs int64
 	var drainWarnedAt, keyWarnedAt time.Time
 	for backoff.Sleep(ctx, watchInterval) == nil {
-		state := l.circuit.state()
-		if logged != nil && logged != state.resumed {
+		pause := l.detector.pause.Load()
+		if logged != nil && logged != pause.ended() {
 			l.cfg.Logger.InfoContext(ctx, "warifu: handler pause ended")
 			logged = nil
 		}
 		// Log only a pause that lasts across two checks. A busy consumer with a few messages that
 		// always fail pauses briefly and often.
-		if state.resumed != logged && state.resumed == previous {
-			l.cfg.Logger.WarnContext(ctx, "warifu: paused until the handler succeeds", "error", state.cause)
-			logged = state.resumed
+		if pause.ended() != logged && pause.ended() == previous {
+			l.cfg.Logger.WarnContext(ctx, "warifu: paused until the handler succeeds", "error", pause.cause)
+			logged = pause.ended()
 		}
-		previous = state.resumed
+		previous = pause.ended()
 		inUserCode := false
 		for _, s := range l.subscribers {
 			if start := s.keyStart.Load(); start != nil && time.Since(*start) >= warnAfterMin && time.Since(keyWarnedAt) >= warnAfterMax {
@@ -47,7 +47,7 @@ func (l *loop) watch(ctx context.Context) {
 				drainWarnedAt = time.Now()
 			}
 			if j, age := s.window.inspect(time.Now()); j != nil {
-				free, _ := s.window.capacity(circuitState{})
+				free, _ := s.window.capacity(nil)
 				j.log().WarnContext(ctx, "warifu: message is still unfinished",
 					"age", age.Round(time.Second), "handler_running", j.handlerStart.Load() != nil, "fetching", free > 0)
 			}

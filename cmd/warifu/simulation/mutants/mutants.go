@@ -12,10 +12,10 @@ var mutants = []mutant{
 	{"completion-not-resent", "sdk/go/do_completion.go", "c.pending.enqueue(p)", "c.pending.remove(p)"},
 	{"attempt-not-abandoned", "sdk/go/failure_policy.go", "c.abandonClaim(e, s, err, s.wait != 0)", ""},
 	{
-		"unconfirmed-copy-acked", "sdk/go/consumer/forward.go",
-		"rand.Float64()), nil) {\n\t\t\t\treturn err", "rand.Float64()), nil) {\n\t\t\t\treturn nil",
+		"unconfirmed-copy-acked", "sdk/go/internal/delivery/copy_result.go",
+		"m.await(CopyDelayed, wait)", "m.await(CopyDelayed, wait); if m.in.Stopping { m.finish(Acknowledge) }",
 	},
-	{"ordered-message-parked", "sdk/go/consumer/scheduled_wait.go", `j.OrderKey != "" || `, ""},
+	{"ordered-message-parked", "sdk/go/internal/delivery/copy.go", "m.ordered || ", ""},
 	{
 		"unknown-outcome-released", "sdk/go/idemhttp/exchange.go",
 		"\tcase actionRelease:\n\t\treturn warifu.Completion{}, warifu.Retryable(errReleased)\n\tcase actionLeave:",
@@ -36,8 +36,8 @@ var mutants = []mutant{
 	{"journal-ignored", "sdk/go/failopen_local.go", "if !c.unprotected.hasUnreconciled(keyOf(e.Consumer, e.ID)) {", "if true {"},
 	{"recovery-delay-ignored", "sdk/go/recovery.go", "inDoubt.doubt.age; left > 0 {", "inDoubt.doubt.age; false {"},
 	{"disconnect-cancels-handler", "sdk/go/idemhttp/exchange.go", "ctx = context.WithoutCancel(r.Context())", "ctx = r.Context()"},
-	{"unstarted-message-acked", "sdk/go/consumer/retry.go", "if a == nil {\n\t\t\treturn false", "if a == nil {\n\t\t\treturn true"},
-	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.schedule.encode() + l.encode()", "l.encode()"},
+	{"unstarted-message-acked", "sdk/go/internal/delivery/attempt.go", "m.giveUp()", "m.finish(Acknowledge)"},
+	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.state.Schedule.Encode() + ", ""},
 
 	// Renames.
 	{"alias-not-stored", "server/admin/aliases.go", ", registry.Put(alias)", ""},

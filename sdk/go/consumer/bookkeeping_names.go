@@ -1,0 +1,44 @@
+package consumer
+
+import (
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
+)
+
+// The IDs of all bookkeeping events. sdk/vectors/README.md defines them, and the server exempts them from HOLD.
+
+// markerID names the crash marker. A replay has its own: a worker that saw a replay's crash would take it
+// for the last try of a message that someone has published again.
+func markerID(eventID string, replay bool) string {
+	id := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(eventID)))
+	if replay {
+		return id + "/replay"
+	}
+	return id
+}
+
+var crashRecordNames = map[delivery.CrashRecord]string{
+	delivery.AloneRecord: "alone", delivery.ParkedRecord: "parked", delivery.WaitingRecord: "held",
+	delivery.TriedRecord: "tried", delivery.DeadRecord: "dead",
+}
+
+// crashRecordID names a crash record. Each copy has its own TriedRecord. A worker that stops during an outage
+// leaves an expired marker, which must count against neither a duplicate, which has another root, nor the
+// copy that this worker parks, which has a later attempt.
+func crashRecordID(eventID string, r delivery.CrashRecord, l lineage, parkedAtAttempt uint32) string {
+	id := markerID(eventID, false) + "/" + crashRecordNames[r]
+	if r == delivery.TriedRecord && l.generation > 0 {
+		return fmt.Sprintf("%s%xx%d", id, l.root, parkedAtAttempt)
+	}
+	return id
+}
+
+func retryMarkerID(eventID string, number int) string {
+	return fmt.Sprintf("warifu/retry/%x/%d", sha256.Sum256([]byte(eventID)), number)
+}
+
+func reuseRecordID(unstampedDigest []byte) string {
+	return fmt.Sprintf("warifu/reuse/%x", unstampedDigest)
+}

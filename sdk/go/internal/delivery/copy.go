@@ -1,0 +1,113 @@
+package delivery
+
+import "time"
+
+// turnWaitMax limits how long a copy waits for earlier messages of its order key.
+const turnWaitMax = 5 * time.Second
+
+// The reasons that the machine itself gives to a copy.
+const (
+	handlerFailed = "HANDLER_FAILED"
+	crashed       = "CRASHED"
+	restored      = "RESTORED"
+)
+
+// Purpose is why a copy is made.
+type Purpose uint8
+
+// The purposes. Those that begin with For park the message.
+const (
+	ToDeadLetter     Purpose = iota
+	InsteadOfParking         // a dead letter, because no parked copy fits
+	ToPutBack
+	ForDeliveryLimit // the copy starts a new delivery count
+	ForDoubt
+	ForRestoreMark
+	ForRetry
+	ForRoom // too many messages wait for the end of an outage
+	ForLastTry
+	ForRestart // the worker stops, and the last try has not crashed it
+)
+
+func (p Purpose) parks() bool { return p >= ForDeliveryLimit }
+
+var parkReasons = map[Purpose]string{
+	ForDeliveryLimit: "DELIVERY_LIMIT", ForDoubt: "IN_DOUBT", ForRestoreMark: restored, ForLastTry: crashed,
+	ForRetry: handlerFailed, ForRoom: handlerFailed, ForRestart: handlerFailed,
+}
+
+// Headers is the set of headers that the loop adds to a copy. It shrinks until the copy fits.
+type Headers uint8
+
+// The sets.
+const (
+	AllHeaders Headers = iota
+	WithoutError
+	OnlyReason
+	NoHeaders
+)
+
+// Copy describes a copy of the message.
+type Copy struct {
+	Purpose  Purpose
+	Headers  Headers
+	Reason   string
+	Due      time.Time // of a parked copy
+	failures int
+}
+
+func (m *machine) park(purpose Purpose) {
+	c := m.parkedCopy(purpose)
+	if purpose == ForDoubt && m.Origin == Parking && m.RetryAt.IsZero() {
+		// The copy has no room for its retry time, so it would be parked and retried in a busy loop.
+		m.Copy = c
+		m.Copy.Due = m.in.Now
+		m.wait(CopyDelayed, m.policy.ParkDelay)
+		return
+	}
+	m.beginCopy(c)
+}
+
+func (m *machine) parkedCopy(purpose Purpose) Copy {
+	c := Copy{Purpose: purpose, Reason: parkReasons[purpose], Due: m.in.Now.Add(m.policy.ParkDelay)}
+	if purpose != ForDoubt && m.Crashed && !m.Ran {
+		c.Reason = crashed // its last try is still to come
+	}
+	if purpose != ForDoubt && purpose != ForRestoreMark {
+		c.Due = m.in.Now.Add(min(max(m.Schedule.Next.Sub(m.in.Now), 0), m.policy.ParkDelay))
+	}
+	return c
+}
+
+// copyInTurn keeps the order of a key's copies where it can. A last delivery does not wait, because a crash
+// in that time would lose the message.
+func (m *machine) copyInTurn(c Copy) {
+	if m.AtLimit() {
+		m.beginCopy(c)
+		return
+	}
+	m.Copy = c
+	m.await(CopyDelayed, Effect{Kind: AwaitTurn, Delay: turnWaitMax})
+}
+
+func (m *machine) beginCopy(c Copy) {
+	m.Copy = c
+	m.publish()
+}
+
+func (m *machine) publish() {
+	switch {
+	case m.Copy.Purpose.parks():
+		m.await(Copying, Effect{Kind: Park})
+	case m.Copy.Purpose == ToPutBack:
+		m.await(Copying, Effect{Kind: PutBack})
+	default:
+		m.await(Copying, Effect{Kind: DeadLetter})
+	}
+}
+
+// mayPark reports whether the message may wait in the parking destination.
+func (m *machine) mayPark() bool {
+	ordered := m.ordered || m.policy.Sequential && m.Origin != Parking
+	return m.copyable && !m.unparkable && !ordered
+}

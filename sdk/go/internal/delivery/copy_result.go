@@ -1,0 +1,96 @@
+package delivery
+
+import "github.com/warifu/warifu/internal/backoff"
+
+// The loop moves a message by publishing a copy, and acknowledges the original only after the broker has
+// confirmed that. If the confirmation is lost, it publishes again, so the broker may hold two copies. Both
+// have the same lineage, and a worker drops a copy once a later one is confirmed (Input.Superseded).
+
+func (m *machine) afterPublish() {
+	switch {
+	case m.in.Kind == Confirmed:
+		m.logCopy()
+		m.finish(Acknowledge)
+	case m.in.Kind == Interrupted:
+		m.giveUp()
+	case m.in.Kind == TooLarge && m.mayShrink():
+		m.Copy.Headers++
+		m.publish()
+	case m.in.Kind == TooLarge:
+		m.afterTooLarge()
+	default: // the copy or its confirmation is lost
+		wait := Effect{Kind: Wait, Delay: backoff.EqualJitter(PauseDelayMin, PauseDelayMax, m.Copy.failures, m.in.Random)}
+		if m.AtLimit() {
+			wait.Kind = WaitInDrain // the broker drops a message that is released now
+		}
+		m.Copy.failures++
+		m.signal(Yield)
+		m.await(CopyDelayed, wait)
+	}
+}
+
+// mayShrink reports whether a copy with fewer headers would still be handled correctly.
+func (m *machine) mayShrink() bool {
+	switch c := &m.Copy; {
+	case c.Headers == NoHeaders:
+		return false
+	case c.Headers == AllHeaders, !c.Purpose.parks():
+		return true
+	case c.Reason == restored: // without a retry time, it would not wait
+		return false
+	case c.Reason == handlerFailed && m.Schedule.Failures > 0: // without a schedule, its retries would never end
+		return false
+	case c.Reason == crashed && !m.Crashed && !m.Schedule.Next.IsZero(): // its last try would come at once
+		return false
+	case c.Reason == crashed && c.Headers == OnlyReason: // it would look harmless
+		return false
+	}
+	return m.in.Portable
+}
+
+func (m *machine) afterTooLarge() {
+	switch purpose := m.Copy.Purpose; {
+	case !purpose.parks():
+		m.Copy.Headers = AllHeaders
+		m.signal(LogTooLarge | Yield)
+		m.wait(CopyDelayed, RetryDelayMax)
+	case purpose == ForDeliveryLimit && !m.AtLimit():
+		m.queue()
+	case purpose == ForRoom:
+		m.retryExcused()
+	case purpose == ForRestart:
+		m.release()
+	case purpose == ForRetry:
+		m.unparkable = true
+		m.waitInPlace()
+	case purpose == ForRestoreMark:
+		m.unparkable = true
+		m.awaitRestoreMark()
+	case purpose == ForLastTry && m.policy.RetryPeriod > 0:
+		m.unparkable = true
+		m.Schedule = Schedule{} // a later delivery gets the time from the record
+		m.await(RecordingCrash, Effect{Kind: WriteRecord, Record: WaitingRecord})
+	default:
+		m.beginCopy(Copy{Purpose: InsteadOfParking, Reason: m.Copy.Reason})
+	}
+}
+
+func (m *machine) logCopy() {
+	c, again := &m.Copy, m.Origin == Parking
+	if c.Headers != AllHeaders && (!c.Purpose.parks() || !again) {
+		m.signal(LogHeadersDropped)
+	}
+	forOperator := c.Purpose == ForDoubt || c.Purpose == ForRestoreMark
+	switch {
+	case c.Purpose == ToPutBack && m.NearLimit():
+		m.signal(LogPutBack)
+	case c.Purpose == ToPutBack:
+	case !c.Purpose.parks():
+		m.signal(LogDeadLettered)
+	case again && forOperator && !m.Ran, again && m.Schedule.Next.After(m.in.Now): // it only goes on waiting
+	case c.Purpose == ForDoubt:
+		m.signal(LogParkedInDoubt)
+	default:
+		m.signal(LogParked)
+	}
+}

@@ -1,0 +1,148 @@
+package delivery
+
+import "time"
+
+// stopGrace is how long the worker keeps running after a configuration error, so that it can still
+// park prefetched messages that are near the delivery limit.
+const stopGrace = 500 * time.Millisecond
+
+// Step returns the delivery after an input, and what the runner must do next. The input must be the
+// result of the previous step's effect.
+func Step(p *Policy, s State, in Input) (State, Effects) {
+	m := machine{State: s, policy: p, in: in}
+	m.step()
+	return m.State, m.out
+}
+
+// machine is one call of Step. Every path through its methods ends in one call of await.
+type machine struct {
+	State
+	policy *Policy
+	in     Input
+	out    Effects
+}
+
+func (m *machine) await(phase Phase, e Effect) {
+	m.Phase = phase
+	m.out.Next = e
+}
+
+func (m *machine) wait(phase Phase, d time.Duration) { m.await(phase, Effect{Kind: Wait, Delay: d}) }
+
+func (m *machine) signal(s Signal) { m.out.Signals |= s }
+
+func (m *machine) step() {
+	switch m.Phase {
+	case New:
+		m.arrive()
+	case Reading:
+		m.afterRead()
+	case Queued:
+		m.afterTurn()
+	case Claiming, Admitting, Running, Declining:
+		m.duringAttempt()
+	case Confirming:
+		m.countFailure(!m.in.Outage)
+	case RecordingFailure, RecordingWait:
+		m.afterProgress()
+	case RecordingCrash:
+		m.awaitLastTry()
+	case Copying:
+		m.afterPublish()
+	case Stopping:
+		m.signal(StopWorker)
+		m.in.Stopping = true
+		m.giveUp()
+	default:
+		m.afterWait()
+	}
+}
+
+func (m *machine) afterWait() {
+	switch {
+	case m.in.Kind == Interrupted:
+		m.giveUp()
+	case m.in.Kind == Misconfigured:
+		m.wait(Stopping, stopGrace)
+	case m.Phase == AwaitingFunction:
+		m.await(Reading, Effect{Kind: Read})
+	case m.Phase == CheckingIDs:
+		m.deadLetter(refusals[m.identity])
+	case m.Phase == Delayed:
+		m.start()
+	case m.Phase == Scheduled:
+		m.recordProgress(RecordingWait)
+	case m.Phase == Backoff:
+		m.claim()
+	case m.Phase == AwaitingLastTry:
+		m.beginLastTry()
+	case m.Phase == CopyDelayed:
+		m.publish()
+	}
+}
+
+func (m *machine) arrive() {
+	if m.PutsBack() {
+		m.copyInTurn(Copy{Purpose: ToPutBack})
+		return
+	}
+	m.await(Reading, Effect{Kind: Read})
+}
+
+func (m *machine) afterRead() {
+	first := m.identity == Arrived
+	m.identity, m.ordered, m.copyable = m.in.Kind, m.in.Ordered, m.in.Copyable
+	m.continueSchedule()
+	switch {
+	case m.identity == Skipped:
+		m.finish(Acknowledge)
+	case first && m.copyable && m.NearLimit():
+		m.copyInTurn(m.parkedCopy(ForDeliveryLimit))
+	default:
+		m.queue()
+	}
+}
+
+func (m *machine) afterTurn() {
+	m.continueSchedule() // the delivery that this one replaces may have ended only now
+	switch {
+	case m.identity == Misconfigured:
+		m.wait(Stopping, stopGrace)
+	case m.in.Stopping, m.in.Revoked:
+		m.giveUp()
+	case m.identity == Unavailable:
+		m.await(Reading, Effect{Kind: Read})
+	case m.identity != Identified && m.Tombstone:
+		m.deadLetter(refusals[m.identity])
+	case m.identity != Identified:
+		m.await(CheckingIDs, Effect{Kind: CheckIDs})
+	case m.in.Delay > 0:
+		m.wait(Delayed, m.in.Delay)
+	default:
+		m.start()
+	}
+}
+
+func (m *machine) continueSchedule() {
+	if m.Schedule.Next.IsZero() {
+		m.Schedule = m.in.Schedule
+	}
+}
+
+// start handles a message that is due. A parked copy is due every ParkDelay, long before its next run,
+// so that it does not hold up the copies behind it.
+func (m *machine) start() {
+	m.started = true
+	m.backoff = backoffState{}
+	m.crashes.alone = m.Origin == DeadLetters && m.Crashed
+	if m.Schedule.Next.After(m.in.Now) {
+		m.awaitSchedule()
+		return
+	}
+	m.claim()
+}
+
+func (m *machine) finish(kind EffectKind) {
+	m.resumeFetching()
+	m.await(Done, Effect{Kind: kind})
+}
