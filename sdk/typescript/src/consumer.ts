@@ -32,7 +32,7 @@ export { createConsumer } from "./consumer/consumer.js";
 export type { Consumer } from "./consumer/consumer.js";
 export { StalledError } from "./consumer/health.js";
 export type { HealthCheck } from "./consumer/health.js";
-export type { Reason } from "./consumer/decide.js";
+export type { Reason } from "./consumer/delivery/state.js";
 export { permanent, unavailable, withService } from "./consumer/handler.js";
 export { withInbox } from "./consumer/inbox-handler.js";
 export type { Attempt, HandlerCall, MessageHandler, MessageRecovery } from "./consumer/handler.js";

@@ -1,91 +1,112 @@
-/**
- * Runs one attempt at a message for the consumer loop. It waits for one of the `concurrency` handler slots and applies
- * the handler timeout. A message that is suspected of crashing the worker runs alone, so that another crash can be
- * blamed on it.
- */
+/** Runs one attempt at a message: it takes a handler slot and the isolation locks, and applies the handler timeout. */
 
-import { checkOnRead, onAbort } from "../runtime/abort.js";
-import { after, deadline } from "../runtime/clock.js";
-import type { Grant, WarifuEvent } from "../api/event.js";
+import { WarifuError } from "../api/error.js";
+import type { WarifuEvent } from "../api/event.js";
+import { isRetryable } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
-import { copyHeaders } from "./broker.js";
-import {
-  briefIsolationMs,
-  earlyDeliveries,
-  earlyRuns,
-  fullIsolationMs,
-  parkAtCrashes,
-  suspectCount,
-  suspectGrant,
-  type Suspicion,
-} from "./crash-isolation.js";
+import { deadline } from "../runtime/clock.js";
+import { advance } from "./advance.js";
+import { exchangeCrashRecord } from "./bookkeeping-calls.js";
+import { classify, isUnreachable, retryAfterMs } from "./classify.js";
+import { claimMarker, markerOf } from "./crash-marker.js";
+import type { Effect } from "./delivery/effect.js";
+import type { Input } from "./delivery/input.js";
 import { type Attempt, isUnavailable } from "./handler.js";
+import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
-import { decodeLineage } from "./lineage.js";
-import type { Fields } from "./loop-state.js";
-import { cancelGraceMs } from "./shutdown.js";
-import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
+import { eventsOf, requalify } from "./position-reuse.js";
+import { type Admission, HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
 
-/** Added to `handlerTimeoutMs` while an inbox waits for its connection and locks. */
-const startGraceMs = 10_000;
-/** The maximum number of abandoned handlers, which may leak resources. Further hung handlers keep their slots. */
-const abandonedMax = 1024;
+/**
+ * How long an isolated handler may block other messages. A single crash is usually not the message's fault, so the first
+ * isolation is brief.
+ */
+const briefIsolationMs = 5000;
+const fullIsolationMs = 30_000;
 
-export class AttemptRunner implements Supervisor {
-  outcomeUnknown = false;
-  /** True if the handler did not run because the message is suspected of crashing the worker. */
-  declined = false;
+export async function claim(job: Job, effect: Effect): Promise<Input> {
+  const startTick = beginTrail(job);
+  const { event, qualified } = eventsOf(job);
+  const runner = new AttemptRunner(job, effect, qualified);
+  let result = await runner.run(event);
+  if (result === undefined) return { kind: "interrupted", applied: runner.finished };
+  job.record = runner.record;
+  if (result.outcome === "MISMATCH" && qualified !== undefined) result = await requalify(job, runner.reuseCertain);
+  if (result === undefined) return { kind: "renamed" };
+  const { kind, cause } = classify(event, result, Date.now());
+  job.cause = cause;
+  if (kind === "in-doubt" && "cause" in result && result.cause !== undefined) job.warn("recovery lookup failed", { error: cause });
+  const { succeeded, failed } = count(job, result);
+  const { startedAt, outcomeUnknown, rolledBack, finished } = runner;
+  const timedOut = cause instanceof HandlerTimeoutError;
+  if (succeeded || kind === "failed" || kind === "unavailable") {
+    const { detector } = job.loop;
+    const id = job.identity.id || (job.anonymous ??= crypto.randomUUID());
+    const times = { startedAt, now: performance.now(), startTick, tick: detector.tick() };
+    job.trail = detector.step(job.trail, { id, ...times, succeeded, unavailable: kind === "unavailable", timedOut, outcomeUnknown }, cause);
+  }
+  return {
+    kind,
+    at: startedAt,
+    delayMs: retryAfterMs(cause),
+    unreachable: isUnreachable(cause),
+    ran: succeeded || failed,
+    applied: succeeded || (finished && !failed),
+    outcomeUnknown: failed && outcomeUnknown,
+    costly: failed && (timedOut || (!rolledBack && !isRetryable(cause))),
+    counts: job.trail.counts === true,
+    atFault: job.trail.atFault === true,
+  };
+}
+
+/** Returns when an attempt starts, by the detector's clock. The first one at a source message starts when that is ready to run. */
+function beginTrail(job: Job): number {
+  const { readyTick, state: { schedule }, loop: { detector } } = job;
+  job.readyTick = 0;
+  if (readyTick !== 0 && schedule.next > 0) {
+    job.trail = { wasAtFault: schedule.atFault || (schedule.failures > 0 && detector.state.workedAt > schedule.since) };
+  }
+  return readyTick === 0 || job.from === "parking" ? detector.tick() : readyTick;
+}
+
+/** Updates the counters, and reports how the handler has ended, if it has run. */
+function count({ loop }: Job, attempt: Attempt): { succeeded: boolean; failed: boolean } {
+  const { outcome } = attempt;
+  const completed = outcome === "GRANTED" || outcome === "UNPROTECTED";
+  const succeeded = completed || (outcome === "UNDECIDED" && attempt.error instanceof WarifuError && attempt.error.applied);
+  const failed = outcome === "FAILED";
+  if (completed) loop.stats.applied++;
+  if (outcome === "DUPLICATE") loop.stats.duplicates++;
+  if (failed) loop.stats.failures++;
+  if (succeeded || failed) loop.handlerRuns++;
+  return { succeeded, failed };
+}
+
+class AttemptRunner implements Supervisor {
   readonly startedAt = Date.now();
+  outcomeUnknown = false;
   rolledBack = false;
-  unmarked = false;
   reuseCertain = false;
   record?: NonNullable<Supervisor["record"]>;
-  /** The number of the attempt's grant, or 0. */
-  number = 0;
+  /** True once a service handler has returned its completion. */
+  finished = false;
   #supervised = false;
+  #ended = false;
   #unlock: (() => void) | undefined;
 
   constructor(
     private readonly job: Job,
-    private readonly alone: boolean,
+    private readonly effect: Effect,
     readonly qualified?: WarifuEvent,
   ) {}
 
-  get suspicion(): Suspicion {
-    return this.job.suspicion;
+  get counting(): Set<string> | undefined {
+    return this.effect.counted ? this.job.loop.counting : undefined;
   }
 
-  get noCrashSince(): boolean {
-    return this.job.noCrashSince || this.job.survived > 0;
-  }
-
-  get role(): Supervisor["role"] {
-    if (this.job.from === "deadLetter") return "deadLetter";
-    if (this.job.held) return "held";
-    return this.job.quarantined() ? "suspect" : undefined;
-  }
-
-  get copyName(): string {
-    const lineage = decodeLineage(this.job.parkedHeader());
-    return lineage === undefined ? "" : `${lineage.root}x${String(this.job.schedule.attempt)}`;
-  }
-
-  get periodMs(): number {
-    return this.job.loop.retryPolicy().periodMs;
-  }
-
-  get mayHaveVerdict(): boolean {
-    const { job } = this;
-    return this.number > parkAtCrashes && !job.onLastTry() && !job.ran && !job.noCrashSince;
-  }
-
-  get needsProtection(): boolean {
-    return !this.job.ran && (this.job.onLastTry() || this.suspicion === "crashedAgain");
-  }
-
-  get counting(): Set<string> {
-    return this.job.loop.counting;
+  get replay(): boolean {
+    return this.job.from === "deadLetter";
   }
 
   /**
@@ -94,17 +115,17 @@ export class AttemptRunner implements Supervisor {
    * interruption would leave the event in doubt.
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
-    const { job } = this;
+    const { job, effect: { kind } } = this;
     const { settings, handlers, isolation, lastTry, stop, abort, abandon, completionDeadline } = job.loop;
     if (!(await handlers.acquire(job.interrupts))) return undefined;
-    // A neighbour's crash during a last try would dead-letter the message, so allow for the slowest handler.
-    const leave = await (this.alone && job.onLastTry()
+    // Another handler's crash during a last try would dead-letter the message, so allow for the slowest one.
+    const leave = await (kind === "claim-last-try"
       ? lastTry.enterAlone(stop.signal, Math.max(fullIsolationMs, settings.stallTimeoutMs))
       : lastTry.enter(stop.signal));
     try {
-      this.#unlock = await (this.alone ? isolation.enterAlone(stop.signal, fullIsolationMs) : isolation.enter(stop.signal));
-      if (this.alone) await job.wait(job.loop.suspects.untilSettledMs());
-      if (!job.active()) return undefined;
+      this.#unlock = await (kind === "claim" ? isolation.enter(stop.signal) : isolation.enterAlone(stop.signal, fullIsolationMs));
+      if (kind !== "claim") await job.wait(job.loop.settledAt - performance.now());
+      if (stop.signal.aborted || job.revoked()) return undefined;
       const { message, identity: { needsRecord = false } } = job;
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
       let handling: Promise<Attempt> | undefined;
@@ -119,6 +140,7 @@ export class AttemptRunner implements Supervisor {
         return (await handling?.catch(() => undefined)) ?? { outcome: "UNDECIDED", error };
       }
     } finally {
+      this.#ended = true;
       job.handlerStart = undefined;
       this.#unlock?.();
       leave();
@@ -126,66 +148,45 @@ export class AttemptRunner implements Supervisor {
     }
   }
 
-  async admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined> {
+  async admit(grant: Input, admission: Admission): Promise<Effect> {
     const { job } = this;
-    this.number = grant.unprotected ? 0 : grant.attempt;
-    if (job.ran) return grant;
-    if (job.lapsed === undefined && !grant.unprotected) {
-      // An expired lease suggests that the message crashed a worker, but `takeover` describes only the previous
-      // attempt. If one attempt crashed and the loop released the next one's grant, this grant says RELEASED, which
-      // hides the crash. So from the third attempt on, assume that a lease expired.
-      job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
-      job.noCrashSince = job.schedule.attempt > 0 && grant.attempt === job.schedule.attempt + 1;
-      if (!job.noCrashSince || job.quarantined()) job.suspicion = suspectGrant(grant, job.quarantined());
+    // A wrapping handler can call `handle` several times at once, and even after it has returned.
+    if (this.#ended) return { kind: "run" };
+    if (job.state.phase === "admitting") return { kind: "postpone" };
+    job.record = this.record;
+    let effect = advance(job, grant, admission.lease);
+    while (this.#isAdmitting()) {
+      const input = await this.#gather(effect, admission);
+      effect = this.#isAdmitting() ? advance(job, input, admission.lease) : { kind: "postpone" };
     }
-    this.#compareWithDuplicates(true);
-    if (job.suspicion === "crashedOnce") {
+    return effect;
+  }
+
+  #isAdmitting(): boolean {
+    return !this.#ended && this.job.state.phase === "admitting";
+  }
+
+  async #gather(effect: Effect, admission: Admission): Promise<Input> {
+    const { event, lease, client = {} } = admission;
+    if (effect.kind === "isolate") {
       const limit = deadline(2 * briefIsolationMs, lease);
       this.#unlock?.();
-      this.#unlock = await job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
+      this.#unlock = await this.job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
       limit.clear();
-      this.declined = lease.aborted;
-    } else {
-      this.#admit();
+      return { kind: "isolated" };
     }
-    if (this.declined) return undefined;
-    return job.lapsed === true && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
-  }
-
-  warn(text: string, fields: Fields): void {
-    this.job.warn(text, fields);
-  }
-
-  needsMarker(): boolean {
-    return this.alone && this.suspicion === "crashedAgain";
-  }
-
-  markerClaimed(): void {
-    this.job.survived = this.number;
-  }
-
-  suspect(): boolean {
-    this.job.suspicion = "crashedAgain";
-    return this.#admit();
-  }
-
-  convict(): void {
-    this.job.suspicion = this.job.onLastTry() ? "crashedParked" : "crashedOften";
-    this.#compareWithDuplicates(true);
-    this.#admit();
-  }
-
-  mayHaveCrashed(): boolean {
-    const { loop, ran, from, delivery: { count = 0 } } = this.job;
-    if (ran) return false;
-    const early = loop.handlerRuns < earlyRuns * loop.settings.concurrency && loop.stats.received < earlyDeliveries;
-    return this.alone || from === "parking" || count > 1 || (count === 0 && early);
-  }
-
-  admitCount(unfinished: number): boolean {
-    this.job.suspicion = suspectCount(unfinished, this.job.onLastTry(), this.alone);
-    this.#compareWithDuplicates(false);
-    return this.#admit();
+    if (effect.kind !== "claim-marker") {
+      const result = await exchangeCrashRecord(this.job, effect, event.id);
+      admission.postponedBy = result.error;
+      return result;
+    }
+    try {
+      admission.marker = await claimMarker(client, markerOf(event, this), lease, effect.lapsed);
+      return { kind: admission.marker?.crashed ? "found" : "absent" };
+    } catch (error) {
+      admission.postponedBy = error;
+      return { kind: "errored" };
+    }
   }
 
   async supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T> {
@@ -195,7 +196,6 @@ export class AttemptRunner implements Supervisor {
     const timeout = settings.handlerTimeoutMs === Infinity ? undefined : new Timeout(job, signal);
     const cancel = timeout?.cancel.signal ?? signal;
     this.#supervised = true;
-    if (late) job.survived = this.number; // a crash would take the job with it
     try {
       const working = work(cancel, () => {
         job.handlerStart = performance.now();
@@ -203,7 +203,7 @@ export class AttemptRunner implements Supervisor {
       });
       const done = await unlessAborted(working.then((result) => ({ result })), (timeout?.abandon ?? abandon).signal);
       if (done !== undefined) {
-        if (late) job.unrecorded = "finished"; // only a service handler has a completion to store
+        if (late) this.finished = true; // only a service handler has a completion to store
         return done.result;
       }
       void this.#abandon(working, late);
@@ -217,20 +217,6 @@ export class AttemptRunner implements Supervisor {
     }
   }
 
-  #compareWithDuplicates(leased: boolean): void {
-    const { job, suspicion } = this;
-    const [quarantined, hasPeriod] = [job.onLastTry(), this.periodMs > 0];
-    const retryAt = quarantined ? Number(job.header(copyHeaders.retryAt)) || 0 : 0;
-    job.suspicion = job.loop.suspects.compare(job.identity.id, { suspicion, quarantined, retryAt, leased, hasPeriod });
-  }
-
-  #admit(): boolean {
-    // In a dead-letter replay, dead-letter a crashing message again. If parked, it would crash the regular workers.
-    if (this.job.from === "deadLetter" && this.suspicion === "crashedOften") this.job.suspicion = "crashedParked";
-    this.declined = this.suspicion !== "unsuspected" && !(this.suspicion === "crashedAgain" && this.alone);
-    return !this.declined;
-  }
-
   async #abandon<T>(working: Promise<T>, late?: (working: Promise<T>) => Promise<void>): Promise<void> {
     const { job } = this;
     job.loop.stats.abandoned++;
@@ -242,53 +228,4 @@ export class AttemptRunner implements Supervisor {
     }
     job.loop.stats.abandoned--;
   }
-}
-
-/** Cancels a handler after `handlerTimeoutMs`, and abandons it after a grace period. */
-class Timeout {
-  readonly cancel = new AbortController();
-  readonly abandon = new AbortController();
-  readonly #listeners: (() => void)[];
-  #started = false;
-  #stopTimer: (() => void) | undefined;
-
-  constructor(
-    private readonly job: Job,
-    outer: AbortSignal,
-  ) {
-    this.#listeners = [follow(outer, this.cancel), follow(job.loop.abandon.signal, this.abandon)];
-    checkOnRead(this.cancel.signal, () => outer.aborted); // the lease's signal reads the clock
-    this.#cancelAfter(startGraceMs, "the transaction did not start in time");
-  }
-
-  start(): void {
-    if (!this.#started && !this.cancel.signal.aborted) this.#cancelAfter(0, "the handler timed out");
-    this.#started = true;
-  }
-
-  clear(): void {
-    this.#stopTimer?.();
-    for (const remove of this.#listeners) remove();
-  }
-
-  #cancelAfter(extraMs: number, reason: string): void {
-    const ms = this.job.loop.settings.handlerTimeoutMs;
-    this.#stopTimer?.();
-    this.#stopTimer = after(ms + extraMs, () => {
-      this.#abandonAfter(Math.min(cancelGraceMs, ms));
-      this.cancel.abort(new HandlerTimeoutError(reason));
-    });
-  }
-
-  #abandonAfter(ms: number): void {
-    this.#stopTimer = after(ms, () => {
-      if (this.job.loop.stats.abandoned < abandonedMax) this.abandon.abort();
-      else this.#abandonAfter(cancelGraceMs);
-    });
-  }
-}
-
-function follow(outer: AbortSignal, inner: AbortController): () => void {
-  if (outer.aborted) inner.abort(outer.reason);
-  return onAbort(outer, () => inner.abort(outer.reason));
 }

@@ -8,7 +8,8 @@ import { after, type Deadline, deadline, leaseClock, sleep } from "../runtime/cl
 import { InvocationClient, noTime } from "./batch-client.js";
 import { ConfigError, type Message } from "./broker.js";
 import { misconfigured } from "./check-settings.js";
-import { decide, delay, type Delays } from "./decide.js";
+import { classify } from "./classify.js";
+import { delay, type Delays } from "./delivery/delays.js";
 import type { Attempt } from "./handler.js";
 import { eventOf, type Identified } from "./identity.js";
 import type { Settings } from "./options.js";
@@ -82,12 +83,11 @@ export class Invocation {
     if (!this.client.canStart()) return { cause: noTime };
     const startMs = leaseClock();
     for (let n = 0; ; n++) {
-      const step = decide(event, await this.#attempt(message, event), true, Date.now());
-      if (step.action === "ack") return undefined;
-      const cause = "cause" in step ? step.cause : "another attempt is in progress";
-      const failedCall = step.action === "pause" && cause instanceof WarifuError ? cause : undefined;
-      if (step.action === "stop" || (failedCall && misconfigured.includes(failedCall.kind))) throw new ConfigError(messageOf(cause), { cause });
-      if (step.action !== "wait" && step.action !== "pause") return { cause };
+      const { kind, cause } = classify(event, await this.#attempt(message, event), Date.now());
+      if (kind === "accepted") return undefined;
+      const failedCall = kind === "undecided" && cause instanceof WarifuError ? cause : undefined;
+      if (kind === "misconfigured" || (failedCall && misconfigured.includes(failedCall.kind))) throw new ConfigError(messageOf(cause), { cause });
+      if (kind !== "in-progress" && kind !== "undecided") return { cause };
       const delayMs = Math.max(delay(reclaimDelays, n, Math.random()), failedCall?.retryAfterMs ?? 0);
       this.#gaveUp ||= leaseClock() - startMs + delayMs > reclaimMaxMs;
       if (this.#gaveUp || !this.client.canStart(delayMs) || !(await sleep(delayMs, this.#cancel.signal))) return { cause };

@@ -100,7 +100,7 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
     signal?.throwIfAborted();
     const broker = await check(settings, loop.stop.signal);
     if (broker.replay !== true) throw new ConfigError("the broker adapter cannot read dead letters; upgrade it");
-    [loop.topic, loop.policy] = [broker.topic ?? "", broker.policy];
+    loop.begin(broker);
     await consume(loop, [new Subscriber(loop, "deadLetter", settings.concurrency)]);
   } catch (error) {
     loop.stop.abort(error);
@@ -117,8 +117,9 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
 async function start(loop: Loop): Promise<boolean> {
   for (let n = 0; ; n++) {
     try {
-      const { warnings, copyWarnings = [], topic = "", policy } = await check(loop.settings, loop.stop.signal);
-      [loop.topic, loop.policy] = [topic, policy];
+      const checked = await check(loop.settings, loop.stop.signal);
+      const { warnings, copyWarnings = [] } = checked;
+      loop.begin(checked);
       for (const { code, message } of [...warnings, ...copyWarnings]) loop.warn("unsafe consumer setting", { code, problem: message });
       return true;
     } catch (error) {

@@ -1,21 +1,16 @@
 /**
- * A message that is suspected of repeatedly crashing the worker gets an isolated run: its handler runs while no other
- * handler does. A crash marker is an extra claim that is renewed during that run, so an expired marker indicates a crash.
- * The event's own lease cannot serve that purpose, because it also expires after a handler error.
+ * A worker renews the crash marker, a bookkeeping event, during an isolated run, and then releases it. If the worker crashes
+ * in between, the marker's lease expires, which tells the next worker.
  */
 
 import { WarifuError } from "../api/error.js";
 import type { Client } from "../client.js";
 import type { Claim, Grant, WarifuEvent } from "../api/event.js";
-import { sha256Hex } from "../encoding/sha256.js";
-import { utf8 } from "../encoding/text.js";
-import { tryEventTimes } from "./dummy-event.js";
+import { bookkeepingTimeoutMs, tryEventTimes } from "./bookkeeping.js";
+import { markerId } from "./bookkeeping-names.js";
 import { resend } from "./resend.js";
-import type { Supervisor } from "./supervisor.js";
 import { startHeartbeat } from "./wait.js";
 
-/** The time limit for claiming or releasing a marker, and for the consumer's other bookkeeping calls. */
-export const bookkeepingTimeoutMs = 5000;
 /** The marker's lease is short, so that it expires no later than the event's lease. */
 const leaseMs = 1000;
 
@@ -35,8 +30,7 @@ export class MarkerHeldError extends Error {
 
 /**
  * Claims the marker for an isolated run. Returns undefined if no claim can succeed, and the run then goes ahead without a
- * marker. It rejects if the claim fails for a reason that can pass, such as a full store. The handler must not run then,
- * or it could kill one worker after another unnoticed.
+ * marker. It rejects if the claim fails for a reason that can pass, such as a full store.
  */
 export async function claimMarker(
   client: MarkerClient,
@@ -99,17 +93,9 @@ async function releaseMarker(client: MarkerClient, grant: Grant): Promise<void> 
   });
 }
 
-/**
- * Returns the event that marks an isolated run. A replay has its own: a worker that saw a replay's crash would take it for
- * the last try of a message that someone has published again.
- */
-export function markerOf(event: WarifuEvent, { role }: Pick<Supervisor, "role">): WarifuEvent {
-  return { ...event, id: markerId(event) + (role === "deadLetter" ? "/replay" : "") };
-}
-
-/** The same as in the Go SDK. */
-export function markerId(event: Pick<WarifuEvent, "id">): string {
-  return `warifu/crash/${sha256Hex(utf8(event.id))}`;
+/** Returns the event that marks an isolated run. */
+export function markerOf(event: WarifuEvent, { replay = false }: { readonly replay?: boolean }): WarifuEvent {
+  return { ...event, id: markerId(event.id, replay) };
 }
 
 function ignoreInvalid(error: unknown): undefined {

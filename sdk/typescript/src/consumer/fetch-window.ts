@@ -5,7 +5,7 @@
  * While claims or handlers keep failing, fetching pauses, except for single messages ("probes") that test for recovery.
  */
 
-import type { Pause } from "./circuit.js";
+import type { Pause } from "./outage-pause.js";
 import { Wakeup } from "./wait.js";
 
 /** The bounds on messages that wait without using a slot. */
@@ -120,14 +120,16 @@ export class Window<J extends Held> {
     }
   }
 
-  /**
-   * Frees the slots of the job and the rest of its lane. Returns true if too many messages are waiting, in which case
-   * the caller should park the job.
-   */
-  yield(job: J): boolean {
+  /** Frees the slots of the job and the rest of its lane. */
+  yield(job: J): void {
     this.#vacate(job);
     this.block(job);
-    return this.waiting > overflowAt || this.#waitingBytes >= waitingBytesMax;
+  }
+
+  /** Whether so many messages wait, with this job, that it should be parked if possible. */
+  crowded(job: J): boolean {
+    if (job.place.waiting || this.slots === 1) return this.waiting > overflowAt || this.#waitingBytes >= waitingBytesMax;
+    return this.waiting + 1 > overflowAt || this.#waitingBytes + job.bytes >= waitingBytesMax;
   }
 
   /** Frees the slots of the jobs behind this one. */

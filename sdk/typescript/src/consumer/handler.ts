@@ -7,20 +7,20 @@ import { brand } from "../runtime/dual-package.js";
 import type { ClaimOptions, Doer, Doubt, Handler, LookupResult, Recovery } from "../api/call.js";
 import type { Client } from "../client.js";
 import { WarifuError } from "../api/error.js";
-import type { Completion, Grant, ProtectedGrant, Result, WarifuEvent } from "../api/event.js";
+import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
-import { crashedMessage } from "./crash-isolation.js";
-import { claimMarker, type Marker, type MarkerClient, MarkerHeldError, markerOf } from "./crash-marker.js";
-import { admit, inheritsVerdict, judgeIsolatedRun } from "./crash-verdict.js";
-import { doDummy } from "./dummy-event.js";
+import { doBookkeeping } from "./bookkeeping.js";
+import { claimMarker, type MarkerClient, MarkerHeldError, markerOf } from "./crash-marker.js";
+import type { Input } from "./delivery/input.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { isQualified } from "./qualified-record.js";
-import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
+import { type Admission, HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
+export const crashedMessage = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
@@ -133,8 +133,8 @@ export function withService(
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
-      supervisor.record = async (id, body, limit, digests) =>
-        (await doDummy(client, { ...event, id, ...(digests && { digests }) }, { body }, limit))?.body;
+      supervisor.record = (id, body, limit, digests) =>
+        doBookkeeping(client, { ...event, id, ...(digests && { digests }) }, body && { body }, limit);
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
@@ -191,16 +191,19 @@ async function runGranted(
   call.granted();
   const earlier = finished.before(event, offered);
   if (earlier !== undefined) return earlier;
-  state.postponed = offered.unprotected && supervisor.needsProtection === true;
-  if (state.postponed) throw retryable(crashedMessage);
-  const lost = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
-  const grant = lost ? offered : await admit(client, event, supervisor, [offered, lease]);
-  if (grant === undefined) throw retryable(crashedMessage);
-  const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, grant, lease, state);
+  const admission: Admission = { event, lease, client };
+  // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
+  // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
+  state.failed = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
+  if (state.failed) throw new IdentityLostError();
+  const effect = await supervisor.admit(grantInput(offered), admission);
+  if (effect.kind !== "run") {
+    if (effect.kind === "postpone") state.postponed = admission;
+    await admission.marker?.release();
+    throw retryable(crashedMessage);
+  }
+  const grant: Grant = effect.lapsed && !offered.unprotected ? { ...offered, takeover: "LEASE_LAPSED" } : offered;
   try {
-    // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
-    // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
-    if (lost) throw new IdentityLostError();
     const work: Work<Completion> = async (signal, started) => {
       started();
       const completion = await completionOf(() => handler(message, grant, signal));
@@ -215,26 +218,31 @@ async function runGranted(
     if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;
     throw error;
   } finally {
-    await marker?.release();
+    await admission.marker?.release();
   }
+}
+
+function grantInput(grant: Grant): Input {
+  if (grant.unprotected) return { kind: "unprotected" };
+  return { kind: "granted", attempt: grant.attempt, lapsed: grant.takeover === "LEASE_LAPSED" };
 }
 
 /** What happened inside one call of `client.do`. */
 interface RunState {
   failed?: boolean;
-  postponed?: boolean;
+  postponed?: Admission;
   leaseLost?: WarifuError;
-  /** Why the crash marker could not be claimed, or a last try not be recorded. */
-  unmarked?: unknown;
 }
 
 function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
-  // Blame a lost lease on an outage, not on the message: UNDECIDED does not count as a handler failure.
-  // HOLD_MAX and BLOCKED are no outage. A handler that always takes too long would otherwise be retried for ever.
-  const outage = state.unmarked ?? (state.leaseLost?.reason === "" ? state.leaseLost : undefined);
-  supervisor.unmarked = state.unmarked !== undefined;
-  if (state.postponed === true || state.unmarked instanceof MarkerHeldError) return { outcome: "IN_PROGRESS" };
-  if (outage !== undefined) return { outcome: "UNDECIDED", error: outage };
+  if (state.postponed !== undefined) {
+    const { postponedBy } = state.postponed;
+    const isBusy = postponedBy === undefined || postponedBy instanceof MarkerHeldError;
+    return isBusy ? { outcome: "IN_PROGRESS" } : { outcome: "UNDECIDED", error: postponedBy };
+  }
+  // A lost lease means an outage, and is no failure of the message. HOLD_MAX and BLOCKED are no outage: a handler that
+  // always takes too long would otherwise be retried for ever.
+  if (state.leaseLost?.reason === "") return { outcome: "UNDECIDED", error: state.leaseLost };
   supervisor.outcomeUnknown = !isRetryable(error);
   if (state.leaseLost?.reason === "HOLD_MAX") return { outcome: "FAILED", error: new HandlerTimeoutError(holdMaxMessage, { cause: error }) };
   return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
@@ -263,38 +271,6 @@ function bindRecovery(client: MarkerClient, call: HandlerCall, recovery: Message
       return result;
     },
   };
-}
-
-/**
- * Detects whether a message crashes the process. A suspected message runs alone, under an extra claim called a marker,
- * which is released when the handler ends. If the previous marker expired instead, that run crashed. This throws, so
- * that the handler does not run, after a crash, a failed claim of the marker, or the end of the event's lease.
- */
-async function markIsolatedRun(
-  client: MarkerClient & Pick<Client, "do">,
-  call: HandlerCall,
-  grant: ProtectedGrant,
-  lease: AbortSignal,
-  state: RunState,
-): Promise<Marker | undefined> {
-  const supervisor = supervisorOf(call);
-  if (await inheritsVerdict(client, call.event, supervisor)) {
-    supervisor.convict();
-    throw retryable(crashedMessage);
-  }
-  if (!supervisor.needsMarker()) return undefined;
-  let marker: Marker | undefined;
-  try {
-    marker = await claimMarker(client, markerOf(call.event, supervisor), lease, grant.takeover === "LEASE_LAPSED");
-    const markerExpired = marker?.crashed === true && supervisor.noCrashSince !== true;
-    supervisor.markerClaimed?.();
-    if (await judgeIsolatedRun(client, call.event, supervisor, markerExpired)) supervisor.convict();
-    else if (!lease.aborted) return marker;
-  } catch (error) {
-    state.unmarked = error;
-  }
-  await marker?.release();
-  throw retryable(lease.reason ?? crashedMessage);
 }
 
 /** Turns a thrown `RejectError` into its completion, so that it is stored even if the handler ends after its timeout. */

@@ -3,7 +3,7 @@
 import type { Completion, Grant } from "../api/event.js";
 import type { Client } from "../client.js";
 import { findMark } from "../do/handler-error.js";
-import { bookkeepingTimeoutMs } from "./crash-marker.js";
+import { bookkeepingTimeoutMs } from "./bookkeeping.js";
 import { resend } from "./resend.js";
 
 /** Completes the event, or releases it if the handler had no effect. It rejects if an effect stays unrecorded. */

@@ -4,49 +4,47 @@
  * the broker has confirmed a later generation to it. That never drops the latest generation, so one copy always remains.
  */
 
-import { atLimit } from "./decide.js";
+import { atLimit } from "./delivery/state.js";
 import type { Job } from "./job.js";
-import type { LineageState } from "./loop-state.js";
+import type { CallResult, Lineage } from "./loop-state.js";
 import { Semaphore } from "./wait.js";
 
-/** Reads the lineage from an identity header. sdk/vectors/README.md defines the field. */
-export function decodeLineage(header: string): { root: string; generation: number } | undefined {
-  const [, root, generation] = /&copy=([\da-f]{1,8})\.([1-9]\d{0,8})(?:&|$)/.exec(header) ?? [];
-  return root === undefined ? undefined : { root, generation: Number(generation) };
+/** Reads a parked copy's lineage from its identity header. sdk/vectors/README.md defines the field. */
+export function lineageOf(job: Job): Lineage | undefined {
+  const [, root, generation] = /&copy=([\da-f]{1,8})\.([1-9]\d{0,8})(?:&|$)/.exec(job.parkedHeader()) ?? [];
+  if (root === undefined || job.identity.id === "") return undefined;
+  const { lineages } = job.loop;
+  const key = `${root} ${job.identity.id}`;
+  const shared = lineages.get(key) ?? { publishing: new Semaphore(1), confirmed: 0 };
+  lineages.set(key, shared);
+  return { root, generation: Number(generation), shared };
 }
 
-/** Returns the message's lineage. It has no state if no other copy can share it. */
-function lineageOf(job: Job): { root: string; generation: number; state?: LineageState } {
-  const { root, generation = 0 } = decodeLineage(job.parkedHeader()) ?? {};
-  if (root === undefined || job.identity.id === "") return { root: Math.floor(Math.random() * 2 ** 32).toString(16), generation: 0 };
-  const [{ lineages }, key] = [job.loop, `${root} ${job.identity.id}`];
-  const state = lineages.get(key) ?? { publishing: new Semaphore(1), confirmed: 0 };
-  lineages.set(key, state);
-  return { root, generation, state };
+/** Returns the text to append to a copy's identity header. */
+export function encodeSuccessor(job: Job): string {
+  job.lineage ??= { root: Math.floor(Math.random() * 2 ** 32).toString(16), generation: 0 };
+  return `&copy=${job.lineage.root}.${job.lineage.generation + 1}`;
 }
 
 /** Reports whether a later copy of this parked message exists. */
-export function isSuperseded(job: Job): boolean {
-  if (job.from !== "parking") return false;
-  const { generation, state } = lineageOf(job);
-  return state !== undefined && state.confirmed > generation;
+export function isSuperseded({ lineage }: Job): boolean {
+  return lineage?.shared !== undefined && lineage.shared.confirmed > lineage.generation;
 }
 
-/** Calls `publish` with the next generation's text for the identity header, unless a later copy exists. */
-export async function publishSuccessor<E>(job: Job, publish: (field: string) => Promise<boolean | E>): Promise<boolean | E> {
-  const { root, generation, state } = lineageOf(job);
-  const field = `&copy=${root}.${String(generation + 1)}`;
-  if (state === undefined) return publish(field);
+/** Calls `publish`, unless a later copy exists. */
+export async function publishSuccessor(job: Job, publish: () => Promise<CallResult>): Promise<CallResult> {
+  const { shared, generation = 0 } = job.lineage ?? {};
+  if (shared === undefined) return publish();
   // A job that is ending goes on without the lock, and so does a last delivery, which a crash would lose.
-  const locking = !atLimit(job.delivery) && state.publishing.acquire(job.interrupts);
+  const locking = !atLimit(job.state.message) && shared.publishing.acquire(job.interrupts);
   if (locking instanceof Promise) job.window.yield(job);
   const isLocked = await locking;
   try {
-    if (state.confirmed > generation) return true;
-    const result = await publish(field);
-    if (result === true) state.confirmed = generation + 1;
-    return result;
+    if (isSuperseded(job)) return undefined;
+    const failed = await publish();
+    if (failed === undefined) shared.confirmed = generation + 1;
+    return failed;
   } finally {
-    if (isLocked) state.publishing.release();
+    if (isLocked) shared.publishing.release();
   }
 }

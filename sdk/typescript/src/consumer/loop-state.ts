@@ -5,21 +5,23 @@ import { messageOf } from "../encoding/text.js";
 import { BoundedMap } from "./bounded-map.js";
 import { ConfigError, TooLargeError } from "./broker.js";
 import type { Checked } from "./check-settings.js";
-import { Circuit } from "./circuit.js";
-import { delay, pauseDelays } from "./decide.js";
+import { delay, pauseDelays } from "./delivery/delays.js";
+import type { CrashMemory } from "./delivery/input.js";
+import type { Schedule } from "./delivery/schedule.js";
+import type { Policy } from "./delivery/state.js";
 import { IsolationLock } from "./isolation-lock.js";
 import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
+import { Detector } from "./outage-pause.js";
 import type { Replay } from "./replay.js";
-import type { RetryPolicy, Schedule } from "./retry-schedule.js";
-import { Suspects } from "./crash-suspects.js";
 import { Semaphore, within } from "./wait.js";
 
 /** The time limit for one broker operation, such as acknowledging a message or closing a subscription. */
 const brokerTimeoutMs = 15_000;
 /** The limit after the shutdown's deadline. The operation still starts, or an open connection would keep the process alive. */
 const lateBrokerTimeoutMs = 200;
-const interruptedMax = 4096;
+const schedulesMax = 4096;
+const crashMemoriesMax = 1024;
 const lineagesMax = 16_384;
 
 export type Fields = Readonly<Record<string, unknown>>;
@@ -27,11 +29,18 @@ export type Fields = Readonly<Record<string, unknown>>;
 export type CallResult = { readonly error: unknown } | undefined;
 
 /** What a worker knows about the parked copies that descend from one delivery. See lineage.ts. */
-export interface LineageState {
+interface SharedLineage {
   /** A lock, because duplicates are due at the same moment. */
   readonly publishing: Semaphore;
   /** The latest generation that the broker has confirmed. */
   confirmed: number;
+}
+
+export interface Lineage {
+  readonly root: string;
+  /** It is 0 unless the message is a parked copy with a valid field. Only such a copy has `shared`. */
+  readonly generation: number;
+  readonly shared?: SharedLineage;
 }
 
 export class Loop {
@@ -48,7 +57,9 @@ export class Loop {
   readonly isolation = new IsolationLock();
   /** Only a last try holds this lock alone. It also excludes the handlers that have outlasted their own isolation. */
   readonly lastTry = new IsolationLock();
-  readonly suspects = new Suspects();
+  readonly crashes = new BoundedMap<CrashMemory>(crashMemoriesMax);
+  /** When the broker will have stored the last move of a crashing message, by `performance.now`. */
+  settledAt = 0;
   /**
    * The IDs of the events for which a running attempt has raised the inbox's count of unfinished attempts. A concurrent
    * duplicate must check this set first, or it would mistake the raised count for a crash.
@@ -56,7 +67,8 @@ export class Loop {
   readonly counting = new Set<string>();
   readonly handlers: Semaphore;
   readonly guard: IdGuard;
-  readonly circuit: Circuit;
+  readonly detector: Detector;
+  rules: Policy;
   /** The topic of all source messages if they share one, otherwise "". */
   topic = "";
   /** The consumer's policy, as it was at the start. */
@@ -68,8 +80,8 @@ export class Loop {
    * The schedules of messages that the broker took back, by event ID. RabbitMQ does that after half an hour, so the
    * period of a message that waits in place would otherwise never end.
    */
-  readonly interrupted = new BoundedMap<Schedule>(interruptedMax);
-  readonly lineages = new BoundedMap<LineageState>(lineagesMax);
+  readonly schedules = new BoundedMap<Schedule>(schedulesMax);
+  readonly lineages = new BoundedMap<SharedLineage>(lineagesMax);
 
   constructor(
     readonly settings: Settings,
@@ -78,13 +90,18 @@ export class Loop {
   ) {
     this.handlers = new Semaphore(settings.concurrency);
     this.guard = new IdGuard(settings.maxMissingIds);
-    this.circuit = new Circuit(settings);
+    this.detector = new Detector(settings);
+    const { retryPeriodMs, retryDelayMs, parkDelayMs, maxAttempts, concurrency } = settings;
+    const detectOutages = this.detector.policy.detect;
+    this.rules = { retryPeriodMs, retryDelayMs, parkDelayMs, maxAttempts, sequential: concurrency === 1, detectOutages };
   }
 
-  /** A duplicate's record is certain to last only for the redelivery window, and a waiting message does not check it. */
-  retryPolicy(): RetryPolicy {
-    const { retryPeriodMs, retryDelayMs, maxAttempts } = this.settings;
-    return { periodMs: Math.min(retryPeriodMs, this.policy?.windowMs ?? Infinity), delayMs: retryDelayMs, maxAttempts };
+  /** Applies what the check at the start has found. */
+  begin({ topic = "", policy }: Checked): void {
+    this.topic = topic;
+    this.policy = policy;
+    // A duplicate's record is certain to last only for the redelivery window, and a waiting message does not check it.
+    this.rules = { ...this.rules, retryPeriodMs: Math.min(this.rules.retryPeriodMs, policy?.windowMs ?? Infinity) };
   }
 
   stopped(): boolean {
@@ -105,9 +122,8 @@ export class Loop {
     }
   }
 
-  optionThrew(cause: unknown): false {
+  optionThrew(cause: unknown): void {
     this.stop.abort(new ConfigError(`a consumer option threw: ${messageOf(cause)}`, { cause }));
-    return false;
   }
 
   /** Backs off after an operation's `n`th failure. Returns false if the loop must stop instead. */

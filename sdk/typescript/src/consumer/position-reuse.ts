@@ -8,14 +8,13 @@
 import type { Digest, WarifuEvent } from "../api/event.js";
 import { createSha256 } from "../encoding/sha256.js";
 import { hex, utf8 } from "../encoding/text.js";
-import { deadline } from "../runtime/clock.js";
+import { exchange } from "./bookkeeping-calls.js";
+import { reuseRecordId } from "./bookkeeping-names.js";
 import { copyHeaders } from "./broker.js";
-import { bookkeepingTimeoutMs } from "./crash-marker.js";
-import { isRefused } from "./dummy-event.js";
 import { type Attempt, isUnavailable } from "./handler.js";
-import { digestsMax, type Identified, type Identity, unhex } from "./identity.js";
+import { digestsMax, eventOf, type Identified, type Identity, unhex } from "./identity.js";
 import type { Job } from "./job.js";
-import type { Supervisor } from "./supervisor.js";
+import { recheckOf } from "./observed.js";
 
 const entryScheme = "warifu-entry/1";
 /** Keeps a qualified ID within 512 bytes. */
@@ -58,62 +57,35 @@ export async function withEntryDigest(job: Job, identity: Identified): Promise<I
   return { ...identity, content: { ...content, digests: [...content.digests.slice(0, digestsMax - 1), digest] } };
 }
 
-/** The event that a job claims, which changes if its position turns out to be reused. */
-export class Claims {
-  qualified: WarifuEvent | undefined;
-  #rechecked = false;
+/** Returns the event to claim, and the one that replaces it if its position turns out to be reused. */
+export function eventsOf({ loop, identity, rechecked }: Job): { event: WarifuEvent; qualified?: WarifuEvent } {
+  const event = eventOf(loop.settings, identity);
+  if (event === undefined) throw new Error("the message has no identity");
+  const id = eventName(identity);
+  if (id === event.id) return { event };
+  const qualified = { ...event, id, digests: event.digests?.filter(isEntryDigest) ?? [] };
+  return { event: rechecked ? recheckOf(event, qualified) : event, qualified };
+}
 
-  constructor(
-    private readonly job: Job,
-    public event: WarifuEvent,
-  ) {
-    const id = eventName(job.identity);
-    if (id !== event.id) this.qualified = { ...event, id, digests: event.digests?.filter(isEntryDigest) ?? [] };
-  }
-
-  /**
-   * Changes the event after a mismatch that a reused position can explain, and returns undefined. Otherwise it returns the
-   * attempt's outcome.
-   */
-  async afterMismatch(mismatch: Attempt, { reuseCertain, record }: Supervisor): Promise<Attempt | undefined> {
-    if (this.qualified === undefined) return mismatch;
-    try {
-      if (record !== undefined && (reuseCertain === true || this.#rechecked)) await this.#agreeOnEntry(this.qualified, record);
-    } catch (error) {
-      if (!isRefused(error)) return { outcome: "UNDECIDED", error };
-    }
-    this.#requalify(this.qualified, reuseCertain === true);
+/**
+ * Changes the job's event after a mismatch that a reused position can explain. Returns an outcome only if it could not.
+ *
+ * A message gets one qualified ID in the source and in a replay, where a dead letter of an earlier release has no stamp.
+ * Whichever comes first records its digest in a bookkeeping event.
+ */
+export async function requalify(job: Job, certain: boolean): Promise<Attempt | undefined> {
+  if (!certain && !job.rechecked) {
+    job.rechecked = true;
     return undefined;
   }
-
-  /**
-   * Gives a message one qualified ID in the source and in a replay, where a dead letter of an earlier release has no stamp.
-   * Whichever comes first records its digest in a dummy event.
-   */
-  async #agreeOnEntry(qualified: WarifuEvent, record: NonNullable<Supervisor["record"]>): Promise<void> {
-    const { identity: { id }, message, loop } = this.job;
-    const unstamped = entryDigest(id, "", message.body);
-    const [name, own] = [hex(unstamped.value), qualified.digests?.[0] ?? unstamped];
-    const limit = deadline(bookkeepingTimeoutMs, loop.abort.signal);
-    const first = await record(`warifu/reuse/${name}`, own.value, limit.signal, [unstamped]).finally(limit.clear);
-    if (first?.length !== own.value.length || ![hex(own.value), hex(first)].includes(name)) return;
-    const digests = [{ scheme: entryScheme, value: first }];
-    this.qualified = { ...qualified, id: eventName({ id, content: { digests, time: "" } }), digests };
-  }
-
-  /**
-   * Unless the reuse is certain, one more claim rules out the other cause of a mismatch: the entry's own record has other
-   * content digests, or is from a release and has none.
-   */
-  #requalify(qualified: WarifuEvent, certain: boolean): void {
-    const { job, event } = this;
-    const { id, digests = [] } = qualified;
-    if (!certain && !this.#rechecked) {
-      this.#rechecked = true;
-      this.event = { ...event, digests: event.digests?.length === 1 ? [] : digests };
-      return;
-    }
-    [this.event, this.qualified] = [qualified, undefined];
-    job.identity = { ...job.identity, id, content: { digests, time: job.identity.content?.time ?? "" } };
-  }
+  const { identity, message, loop } = job;
+  const unstamped = entryDigest(identity.id, "", message.body);
+  const own = identity.content?.digests.find(isEntryDigest) ?? unstamped;
+  const { kind, stored, error } = await exchange(job, reuseRecordId(unstamped.value), own.value, loop.abort.signal, [unstamped]);
+  if (kind === "errored") return { outcome: "UNDECIDED", error };
+  const first = stored?.body;
+  const agrees = first?.length === own.value.length && [hex(own.value), hex(first)].includes(hex(unstamped.value));
+  const content = { digests: [agrees ? { ...own, value: first } : own], time: identity.content?.time ?? "" };
+  job.identity = { ...identity, id: eventName({ id: identity.id, content }), content };
+  return undefined;
 }

@@ -2,9 +2,8 @@
 
 import { brand } from "../runtime/dual-package.js";
 import { messageOf } from "../encoding/text.js";
-import { ConfigError, copyHeaders, type Delivery } from "./broker.js";
-import { nearLimit, type Reason } from "./decide.js";
-import { headerOf } from "./event-id.js";
+import { ConfigError } from "./broker.js";
+import type { Reason } from "./delivery/state.js";
 
 /** Selects the dead letters for `Consumer.replay`. */
 export interface ReplayOptions {
@@ -54,12 +53,7 @@ export class Replay {
     if (!Array.isArray(reasons)) throw new ConfigError("reasons must be an array");
   }
 
-  /**
-   * Reports whether to handle a dead letter. One that is near the broker's delivery limit is skipped: each interrupted
-   * replay counts as a delivery, so one more interruption could make the broker drop the message.
-   */
-  selects(delivery: Delivery): boolean {
-    if (nearLimit(delivery)) return false;
-    return this.#reasons.size === 0 || this.#reasons.has(headerOf(delivery.message, copyHeaders.reason));
+  selects(reason: string): boolean {
+    return this.#reasons.size === 0 || this.#reasons.has(reason);
   }
 }

@@ -2,7 +2,7 @@
 
 import { after } from "../runtime/clock.js";
 import type { Job } from "./job.js";
-import type { Loop } from "./loop-state.js";
+import type { Fields, Loop } from "./loop-state.js";
 import { drainTimeoutDefaultMs } from "./options.js";
 
 /** How long a cancelled handler has to return. After that, the loop abandons it: it stops waiting and frees the slot. */
@@ -34,16 +34,16 @@ export function warnSlowerThanDrain(job: Job): void {
 }
 
 /** Names an event whose effect the stopping worker leaves unrecorded. */
-export function reportUnfinished(job: Job): void {
+export function unfinishedLine(job: Job): [text: string, fields: Fields] {
   const { settings, policy } = job.loop;
   const id = settings.hideEventIds ? "EVENT_ID" : shellQuote(job.identity.id);
   // Only where needed, because it keeps the operator from adding a flag.
   const endOfFlags = /^'?-/.test(id) || settings.name.startsWith("-") ? "-- " : "";
   const explain = { fix: `warifu claims explain --consumer=${settings.name} ${endOfFlags}${id}` };
   const resolve = { fix: `warifu claims resolve --reason 'finished at shutdown' ${endOfFlags}${settings.name} ${id}` };
-  if (job.unrecorded === "interrupted") job.warn("the shutdown interrupted a handler, whose effect may have happened", explain);
-  else if (policy?.hold === true) job.warn("a completion was not recorded, so its event may go in doubt", resolve);
-  else job.warn("a completion was not recorded, so its event may run again", explain); // only an event in doubt can be resolved
+  if (job.state.completion === "interrupted") return ["the shutdown interrupted a handler, whose effect may have happened", explain];
+  if (policy?.hold === true) return ["a completion was not recorded, so its event may go in doubt", resolve];
+  return ["a completion was not recorded, so its event may run again", explain]; // only an event in doubt can be resolved
 }
 
 function shellQuote(text: string): string {

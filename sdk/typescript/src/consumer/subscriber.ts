@@ -3,11 +3,12 @@
 import { onAbort } from "../runtime/abort.js";
 import { after } from "../runtime/clock.js";
 import { type Delivery, EndOfReplayError, type Origin, type Session } from "./broker.js";
-import { pauseDelays } from "./decide.js";
+import { pauseDelays } from "./delivery/delays.js";
+import { putsBack } from "./delivery/state.js";
 import { Job } from "./job.js";
 import type { Loop } from "./loop-state.js";
 import type { ConsumerStats } from "./options.js";
-import { settle } from "./process-delivery.js";
+import { settle } from "./runner.js";
 import { Window } from "./fetch-window.js";
 import { sleepUnless } from "./wait.js";
 
@@ -84,7 +85,7 @@ export class Subscriber {
     while (!loop.stopped()) {
       const left = loop.replay?.left ?? Infinity;
       if (left <= 0) throw new EndOfReplayError();
-      const { free, afterMs } = this.window.capacity(loop.circuit.pause);
+      const { free, afterMs } = this.window.capacity(loop.detector.pause);
       if (free === 0) await this.#awaitCapacity(afterMs);
       else await session.fetch(Math.min(free, left), (delivery) => this.#dispatch(delivery));
     }
@@ -93,7 +94,7 @@ export class Subscriber {
   async #awaitCapacity(nextProbeMs: number | undefined): Promise<void> {
     const { changed } = this.window;
     const stopTimer = nextProbeMs === undefined ? undefined : after(Math.ceil(nextProbeMs), () => changed.notify());
-    const removeListener = onAbort(this.loop.circuit.pause?.resumed.signal, () => changed.notify());
+    const removeListener = onAbort(this.loop.detector.pause?.resumed.signal, () => changed.notify());
     await changed.wait(this.loop.stop.signal);
     stopTimer?.();
     removeListener();
@@ -102,8 +103,8 @@ export class Subscriber {
   #dispatch(delivery: Delivery): void {
     const { loop, window } = this;
     loop.stats.received++;
-    if (loop.replay?.selects(delivery) === true) loop.replay.left--;
     const job = new Job(loop, window, this.from, delivery);
+    if (loop.replay && !putsBack(job.state.message)) loop.replay.left--;
     window.add(job);
     const settling: Promise<void> = settle(job, () => this.#awaitFetchEnd()).then(() => {
       this.#jobs.delete(settling);

@@ -1,7 +1,7 @@
 /** Logs slow messages and keeps them from stalling the consumer. Also logs pauses and samples the consumer's health. */
 
 import { durationText } from "../encoding/text.js";
-import type { Pause } from "./circuit.js";
+import type { Pause } from "./outage-pause.js";
 import type { Job } from "./job.js";
 import type { Loop } from "./loop-state.js";
 import { warnSlowerThanDrain } from "./shutdown.js";
@@ -12,7 +12,7 @@ const watchIntervalMs = 1000;
  * A consumer holds a limited number of fetched messages (its window). Once a message has taken this long, the messages
  * queued behind it with the same order key stop counting toward that limit, so that others can be fetched.
  */
-export const blockAfterMs = 5000;
+const blockAfterMs = 5000;
 /** The interval between warnings about one message doubles between these bounds. */
 const warnAfterMinMs = 30_000;
 const warnAfterMaxMs = 600_000;
@@ -23,7 +23,7 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
   let logged: Pause | undefined;
   let [runs, drainWarnedAt] = [0, -Infinity];
   const timer = setInterval(() => {
-    const { pause } = loop.circuit;
+    const { pause } = loop.detector;
     if (logged !== undefined && logged !== pause) {
       loop.warn("handler pause ended");
       logged = undefined;

@@ -1,6 +1,6 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { claimMarker } from "../../src/consumer/crash-marker.js";
-import { doDummy } from "../../src/consumer/dummy-event.js";
+import { doBookkeeping } from "../../src/consumer/bookkeeping.js";
 import { elapse, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -29,6 +29,6 @@ test.each([true, false])("a marker in doubt shows a crash only if its event's le
 
 test("a verdict in doubt is recorded", async () => {
   const { client, event, signal, state } = await inDoubt();
-  await Promise.all([doDummy(client, event, { body: "1" }, signal), elapse(1)]);
+  await Promise.all([doBookkeeping(client, event, { body: "1" }, signal), elapse(1)]);
   expect(state()).toBe("COMPLETED");
 });

@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { decodeSchedule, encodeSchedule } from "../../src/consumer/retry-schedule.js";
+import { decodeSchedule, encodeSchedule } from "../../src/consumer/delivery/schedule.js";
 
 test("schedules have the Go SDK's format", () => {
   const { now, period, valid, invalid } = JSON.parse(readFileSync(new URL("../../../vectors/schedules.json", import.meta.url), "utf8")) as {

@@ -3,10 +3,8 @@
  * With a retry period, the loop therefore gives a message up only after it has failed for that long.
  */
 
-import { delay, retryDelayMaxMs } from "./decide.js";
+import { delay, retryDelayMaxMs } from "./delays.js";
 
-/** The longest wait for which the loop holds a message that it could park. */
-export const holdDelayMaxMs = 16_000;
 /** The backoff may exceed `retryDelayMaxMs`, up to this fraction of the time since the first failure. */
 const elapsedDivisor = 15;
 const latenessIgnoredMs = 1000;
@@ -23,7 +21,7 @@ export interface Schedule {
   readonly costly: number;
   /** The number of the latest grant, which shows that no crash came after it. */
   readonly attempt: number;
-  /** See `History`. */
+  /** See `Input.atFault`. */
   readonly atFault: boolean;
 }
 
@@ -31,23 +29,23 @@ export const emptySchedule: Schedule = { since: 0, next: 0, failures: 0, costly:
 
 export interface RetryPolicy {
   /** With 0, only the number of failures matters. */
-  readonly periodMs: number;
-  readonly delayMs: number;
+  readonly retryPeriodMs: number;
+  readonly retryDelayMs: number;
   readonly maxAttempts: number;
 }
 
-export interface FailedRun {
-  readonly start: number;
-  readonly now: number;
-  readonly isCostly: boolean;
+interface Failure {
+  readonly startedAt: number;
+  readonly costly: boolean;
 }
 
 /** Returns the schedule after a failure that counts. `random` is in [0,1). */
-export function afterFailure(before: Schedule, policy: RetryPolicy, run: FailedRun, random: number): Schedule {
-  const { start, now, isCostly } = run;
-  const { periodMs, delayMs } = policy;
+export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Failure, at: { now: number; random: number }): Schedule {
+  const { startedAt, costly: isCostly } = failure;
+  const { now, random } = at;
+  const { retryPeriodMs: periodMs, retryDelayMs: delayMs } = policy;
   // An outage or a missing worker must not use up the period.
-  const lateMs = start - before.next;
+  const lateMs = startedAt - before.next;
   const since = before.since === 0 ? now : before.since + (lateMs > latenessIgnoredMs ? lateMs : 0);
   const costly = before.costly + Number(isCostly);
   const elapsed = now - since;
@@ -61,8 +59,8 @@ export function afterFailure(before: Schedule, policy: RetryPolicy, run: FailedR
  * Returns how far into the period a run comes after this many costly failures. Each comes four times as late as the one
  * before, and the last one ends the period.
  */
-function costlyRunAtMs({ periodMs, maxAttempts }: RetryPolicy, failures: number): number {
-  return periodMs / 4 ** Math.max(maxAttempts - 1 - failures, 0);
+function costlyRunAtMs({ retryPeriodMs, maxAttempts }: RetryPolicy, failures: number): number {
+  return retryPeriodMs / 4 ** Math.max(maxAttempts - 1 - failures, 0);
 }
 
 /**
@@ -79,8 +77,8 @@ export function credited(before: Schedule, policy: RetryPolicy, ms: number, now:
   return { ...before, since, costly, failures, next: Math.ceil(Math.max(next, now)) };
 }
 
-export function isExhausted({ since, failures, costly }: Schedule, { periodMs, maxAttempts }: RetryPolicy, now: number): boolean {
-  return costly >= maxAttempts || (failures >= maxAttempts && (periodMs === 0 || now - since >= periodMs));
+export function isExhausted({ since, failures, costly }: Schedule, { retryPeriodMs, maxAttempts }: RetryPolicy, now: number): boolean {
+  return costly >= maxAttempts || (failures >= maxAttempts && (retryPeriodMs === 0 || now - since >= retryPeriodMs));
 }
 
 /** Returns the text to append to the identity header. sdk/vectors/README.md defines it. */

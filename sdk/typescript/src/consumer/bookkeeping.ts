@@ -1,21 +1,23 @@
-/** Workers share what they know about a message through dummy events, which have no effect. */
+/** Workers share what they know about a message through bookkeeping events, which have no effect. */
 
 import type { Doer, Handler } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
 import type { Completion, Stored, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 
+export const bookkeepingTimeoutMs = 5000;
+
 class RefusedError extends Error {
   override readonly name = "RefusedError";
 }
 
-/** Reports whether no retry can record the dummy event. */
+/** Reports whether no retry can record the bookkeeping event. */
 export function isRefused(error: unknown): boolean {
   return error instanceof RefusedError || (error instanceof WarifuError && error.kind === "INVALID");
 }
 
 /** Returns the completion that an earlier call has stored. If there is none, it stores `completion`, if that is given. */
-export async function doDummy(
+export async function doBookkeeping(
   client: Doer,
   event: WarifuEvent,
   completion: Completion | undefined,
@@ -25,19 +27,19 @@ export async function doDummy(
   const complete: Handler = ({ unprotected }) => {
     if (unprotected) throw retryable("the store is unavailable"); // an operator would get a finding about it
     state.isAbsent = completion === undefined;
-    if (state.isAbsent) throw retryable("the dummy event has no completion");
+    if (state.isAbsent) throw retryable("the bookkeeping event has no completion");
     return completion;
   };
   try {
-    const [dummy, first] = await tryEventTimes(event, (dated) => client.do(dated, complete, { signal }));
+    const [dated, first] = await tryEventTimes(event, (tried) => client.do(tried, complete, { signal }));
     let result = first;
     if (result.decision === "IN_DOUBT") {
-      // A worker died during a call to a server that applies HOLD to dummy events.
-      result = await client.do(dummy, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
+      // A worker died during a call to a server that applies HOLD to bookkeeping events.
+      result = await client.do(dated, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
     }
     if (result.decision === "DUPLICATE") return result.stored;
-    if (result.decision === "IN_PROGRESS") throw new Error("another worker has claimed the dummy event");
-    if (result.decision !== "GRANTED") throw new RefusedError(`the dummy event is ${result.decision}`);
+    if (result.decision === "IN_PROGRESS") throw new Error("another worker has claimed the bookkeeping event");
+    if (result.decision !== "GRANTED") throw new RefusedError(`the bookkeeping event is ${result.decision}`);
   } catch (error) {
     if (!state.isAbsent) throw error;
   }
@@ -45,7 +47,7 @@ export async function doDummy(
 }
 
 /**
- * Calls `claim` until the server accepts the time of a dummy event, and returns that event with the result. The time is
+ * Calls `claim` until the server accepts the time of a bookkeeping event, and returns that event with the result. The time is
  * normally that of its real event. But a real event that stays unfinished can outlast the retention. The worker's clock is
  * the last resort, for a consumer that requires a time.
  */

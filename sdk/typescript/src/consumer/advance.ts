@@ -1,0 +1,78 @@
+/** Steps a job's delivery in the worker's current situation, and performs the step's signals. */
+
+import { messageOf } from "../encoding/text.js";
+import { ConfigError } from "./broker.js";
+import { settleTimeMs } from "./delivery/delays.js";
+import type { Effect, Signal } from "./delivery/effect.js";
+import type { Input } from "./delivery/input.js";
+import { step, type Stepped } from "./delivery/step.js";
+import { isUnavailable } from "./handler.js";
+import type { Job } from "./job.js";
+import { isSuperseded } from "./lineage.js";
+import { logSignal } from "./log.js";
+import { eventName } from "./position-reuse.js";
+
+/** A worker counts as recently started until it has run this many handlers for each slot, or received this many messages. */
+const freshRuns = 4;
+const freshDeliveries = 10_000;
+
+/** `cancel` is the signal that ends handlers. */
+export function advance(job: Job, input: Input, cancel: AbortSignal): Effect {
+  const { loop, place } = job;
+  const stepped = step(loop.rules, job.state, input, {
+    now: Date.now(),
+    random: Math.random(),
+    stopping: loop.stopped(),
+    cancelled: cancel.aborted,
+    revoked: job.revoked(),
+    behind: place.keyUnknown !== true && place.turn?.signal.aborted === false,
+    superseded: isSuperseded(job),
+    paused: job.paused,
+    outage: loop.detector.pause !== undefined || job.trail.inPause === true, // the pause may have ended just now
+    crowded: job.window.crowded(job),
+    fresh: loop.handlerRuns < freshRuns * loop.settings.concurrency && loop.stats.received < freshDeliveries,
+    accepted: loop.accepted(),
+    memory: loop.crashes.get(job.identity.id),
+  });
+  job.state = stepped.state;
+  for (const signal of stepped.signals ?? []) perform(job, signal, stepped);
+  return stepped.next;
+}
+
+function perform(job: Job, signal: Signal, { state, memory, next }: Stepped): void {
+  const { loop, window, identity, cause } = job;
+  switch (signal) {
+    case "pause-fetching": {
+      job.paused = true;
+      const until = isUnavailable(cause) ? "a configured function is available" : "claims succeed";
+      if (window.addPaused(1) === 1) job.warn(`fetching paused until ${until}`, { error: messageOf(cause) });
+      break;
+    }
+    case "resume-fetching":
+      job.resume();
+      break;
+    case "allow-probe":
+      window.allowProbe();
+      break;
+    case "yield":
+      window.yield(job);
+      break;
+    case "remember":
+      if (memory) loop.crashes.set(identity.id, memory);
+      break;
+    case "forget":
+      loop.crashes.delete(identity.id);
+      break;
+    case "delay-isolation":
+      loop.settledAt = performance.now() + settleTimeMs;
+      break;
+    case "keep-schedule":
+      if (identity.id !== "") loop.schedules.set(eventName(identity), state.schedule);
+      break;
+    case "stop-worker":
+      loop.stop.abort(cause instanceof ConfigError ? cause : new ConfigError(messageOf(cause), { cause }));
+      break;
+    default:
+      logSignal(job, signal, next.delayMs);
+  }
+}

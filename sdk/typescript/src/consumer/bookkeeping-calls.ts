@@ -1,0 +1,48 @@
+/** Reads and writes a delivery's crash records and retry markers. */
+
+import type { Digest, Stored } from "../api/event.js";
+import { utf8 } from "../encoding/text.js";
+import { deadline } from "../runtime/clock.js";
+import { bookkeepingTimeoutMs, isRefused } from "./bookkeeping.js";
+import { crashRecordId, retryMarkerId } from "./bookkeeping-names.js";
+import type { Effect } from "./delivery/effect.js";
+import type { Input } from "./delivery/input.js";
+import type { Job } from "./job.js";
+
+interface Exchanged {
+  readonly kind: "found" | "absent" | "refused" | "errored";
+  readonly stored?: Stored;
+  readonly error?: unknown;
+}
+
+/** Calls the store, if the handler has one. */
+export async function exchange(job: Job, id: string, body?: Uint8Array, stop?: AbortSignal, digests?: Digest[]): Promise<Exchanged> {
+  const limit = deadline(bookkeepingTimeoutMs, stop);
+  try {
+    const stored = await job.record?.(id, body, limit.signal, digests);
+    return stored === undefined ? { kind: "absent" } : { kind: "found", stored };
+  } catch (error) {
+    return { kind: isRefused(error) ? "refused" : "errored", error };
+  } finally {
+    limit.clear();
+  }
+}
+
+export async function exchangeCrashRecord(job: Job, effect: Effect, eventId: string, stop?: AbortSignal): Promise<Input & Exchanged> {
+  const { record = "alone" } = effect;
+  const root = job.lineage?.shared && job.lineage.root;
+  const body = effect.kind === "write-record" ? utf8(String(Date.now())) : undefined;
+  const result = await exchange(job, crashRecordId(eventId, record, root, job.state.schedule.attempt), body, stop);
+  const { stored, error } = result;
+  if (error !== undefined && record !== "tried") job.warn("a crash verdict was not shared", { error });
+  // The store's clock may differ from the workers', which measure the period.
+  return { ...result, at: Number(new TextDecoder().decode(stored?.body)) || (stored?.completedAt?.getTime() ?? 0) };
+}
+
+export async function recordProgress(job: Job, { number = 1, delayMs = 0 }: Effect): Promise<Input> {
+  const body = utf8(`${Date.now()}.${Math.round(delayMs)}`);
+  const { kind, stored, error } = await exchange(job, retryMarkerId(job.identity.id, number), body, job.loop.completionDeadline.signal);
+  if (error !== undefined) job.warn("a retry marker was not recorded", { error });
+  const [at = 0, elapsedMs = 0] = new TextDecoder().decode(stored?.body).split(".").map(Number);
+  return { kind, at: at > 0 ? at : Date.now(), elapsedMs }; // a marker without a body counts as the job's own
+}

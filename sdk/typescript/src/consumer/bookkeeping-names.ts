@@ -1,0 +1,30 @@
+/** The IDs of all bookkeeping events. sdk/vectors/README.md defines them, and the server exempts them from HOLD. */
+
+import { sha256Hex } from "../encoding/sha256.js";
+import { hex, utf8 } from "../encoding/text.js";
+import type { CrashRecord } from "./delivery/effect.js";
+
+/**
+ * Names the crash marker. A replay has its own: a worker that saw a replay's crash would take it for the last try of a
+ * message that someone has published again.
+ */
+export function markerId(eventId: string, replay: boolean): string {
+  return `warifu/crash/${sha256Hex(utf8(eventId))}${replay ? "/replay" : ""}`;
+}
+
+/**
+ * Each copy has its own "tried" record. A worker that stops during an outage leaves an expired marker, which must count
+ * against neither a duplicate, which has another root, nor the copy that this worker parks, which has a later attempt.
+ */
+export function crashRecordId(eventId: string, record: CrashRecord, root: string | undefined, parkedAtAttempt: number): string {
+  const id = `${markerId(eventId, false)}/${record === "waiting" ? "held" : record}`;
+  return record === "tried" && root !== undefined ? `${id}${root}x${parkedAtAttempt}` : id;
+}
+
+export function retryMarkerId(eventId: string, number: number): string {
+  return `warifu/retry/${sha256Hex(utf8(eventId))}/${number}`;
+}
+
+export function reuseRecordId(unstampedDigest: Uint8Array): string {
+  return `warifu/reuse/${hex(unstampedDigest)}`;
+}

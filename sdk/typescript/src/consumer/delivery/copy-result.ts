@@ -1,0 +1,83 @@
+/**
+ * The loop moves a message by publishing a copy, and acknowledges the original only after the broker has confirmed that. If
+ * the confirmation is lost, it publishes again, so the broker may hold two copies. Both have the same lineage, and a worker
+ * drops a copy once a later one is confirmed (`Situation.superseded`).
+ */
+
+import { awaitRestoreMark, queue } from "./claim.js";
+import { parks, publish } from "./copy.js";
+import { delay, pauseDelays, retryDelayMaxMs } from "./delays.js";
+import type { Effect } from "./effect.js";
+import { giveUp, release } from "./give-up.js";
+import type { Machine } from "./machine.js";
+import { retryExcused, waitInPlace } from "./retry.js";
+import { emptySchedule } from "./schedule.js";
+import { atLimit, nearLimit, newCopy } from "./state.js";
+
+const smaller = { all: "without-error", "without-error": "only-reason", "only-reason": "none", none: "none" } as const;
+
+export function afterPublish(m: Machine): Effect {
+  const { state, input: { kind } } = m;
+  const { copy } = state;
+  if (kind === "confirmed") {
+    logCopy(m);
+    return m.finish("acknowledge");
+  }
+  if (kind === "interrupted") return giveUp(m);
+  if (kind === "too-large") return mayShrink(m) ? publish(m, { ...copy, headers: smaller[copy.headers] }) : afterTooLarge(m);
+  // The copy or its confirmation is lost. The broker drops a last delivery that is released, so that one waits longer.
+  state.copy = { ...copy, failures: copy.failures + 1 };
+  m.signal("yield");
+  const delayMs = delay(pauseDelays, copy.failures, m.worker.random);
+  return m.await("copy-delayed", { kind: atLimit(state.message) ? "wait-in-drain" : "wait", delayMs });
+}
+
+/** Whether a copy with fewer headers would still be handled correctly. */
+function mayShrink({ state: { copy, schedule, message }, input }: Machine): boolean {
+  const { headers, reason } = copy;
+  if (headers === "none") return false;
+  if (headers === "all" || !parks(copy)) return true;
+  if (reason === "RESTORED") return false; // without a retry time, it would not wait
+  if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // without a schedule, its retries would never end
+  if (reason === "CRASHED" && !message.crashed && schedule.next > 0) return false; // its last try would come at once
+  if (reason === "CRASHED" && headers === "only-reason") return false; // it would look harmless
+  return input.portable === true;
+}
+
+function afterTooLarge(m: Machine): Effect {
+  const { state } = m;
+  const { purpose, reason } = state.copy;
+  if (!parks(state.copy)) {
+    state.copy = { ...state.copy, headers: "all" };
+    m.signal("log-too-large", "yield");
+    return m.wait("copy-delayed", retryDelayMaxMs);
+  }
+  if (purpose === "for-delivery-limit" && !atLimit(state.message)) return queue(m);
+  if (purpose === "for-room") return retryExcused(m);
+  if (purpose === "for-restart") return release(m);
+  if (purpose === "for-retry" || purpose === "for-restore-mark") {
+    state.unparkable = true;
+    return purpose === "for-retry" ? waitInPlace(m) : awaitRestoreMark(m);
+  }
+  if (purpose === "for-last-try" && m.policy.retryPeriodMs > 0) {
+    state.unparkable = true;
+    state.schedule = emptySchedule; // a later delivery gets the time from the record
+    return m.await("recording-crash", { kind: "write-record", record: "waiting" });
+  }
+  return publish(m, { ...newCopy, purpose: "instead-of-parking", reason });
+}
+
+function logCopy(m: Machine): void {
+  const { copy, message, schedule, ran } = m.state;
+  const again = message.origin === "parking";
+  if (copy.headers !== "all" && (!parks(copy) || !again)) m.signal("log-headers-dropped");
+  const forOperator = copy.purpose === "for-doubt" || copy.purpose === "for-restore-mark";
+  const goesOnWaiting = again && ((forOperator && !ran) || schedule.next > m.worker.now);
+  if (copy.purpose === "to-put-back") {
+    if (nearLimit(message)) m.signal("log-put-back");
+  } else if (!parks(copy)) {
+    m.signal("log-dead-lettered");
+  } else if (!goesOnWaiting) {
+    m.signal(copy.purpose === "for-doubt" ? "log-parked-in-doubt" : "log-parked");
+  }
+}

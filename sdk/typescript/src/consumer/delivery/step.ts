@@ -1,0 +1,114 @@
+/** The entry to the machine, and a delivery's way to its first claim. */
+
+import { duringAttempt, refusals } from "./attempt.js";
+import { claim, queue } from "./claim.js";
+import { copyInTurn, parkedCopy, publish, putBack } from "./copy.js";
+import { afterPublish } from "./copy-result.js";
+import { awaitLastTry, beginLastTry } from "./crash.js";
+import { stopGraceMs } from "./delays.js";
+import type { Effect, Signal } from "./effect.js";
+import { deadLetter, giveUp } from "./give-up.js";
+import type { CrashMemory, Input, Situation } from "./input.js";
+import { Machine } from "./machine.js";
+import { recordProgress } from "./progress.js";
+import { afterProgress, awaitSchedule, countFailure } from "./retry.js";
+import { nearLimit, type Policy, putsBack, type State } from "./state.js";
+
+/** The runner performs the signals, and then `next`. */
+export interface Stepped {
+  readonly state: State;
+  readonly signals: readonly Signal[] | undefined;
+  readonly memory: CrashMemory | undefined;
+  readonly next: Effect;
+}
+
+/** Returns the delivery after an input, which must be the result of the previous step's effect. */
+export function step(policy: Policy, state: State, input: Input, worker: Situation): Stepped {
+  const m = new Machine(policy, { ...state }, input, worker);
+  const next = dispatch(m);
+  return { state: m.state, signals: m.signals, memory: m.memory, next };
+}
+
+function dispatch(m: Machine): Effect {
+  switch (m.state.phase) {
+    case "new":
+      return putsBack(m.state.message) ? copyInTurn(m, putBack) : read(m);
+    case "reading":
+      return afterRead(m);
+    case "queued":
+      return afterTurn(m);
+    case "claiming":
+    case "admitting":
+    case "running":
+    case "declining":
+      return duringAttempt(m);
+    case "confirming":
+      return countFailure(m, !m.worker.outage);
+    case "recording-failure":
+    case "recording-wait":
+      return afterProgress(m);
+    case "recording-crash":
+      return awaitLastTry(m);
+    case "copying":
+      return afterPublish(m);
+    case "stopping":
+      m.signal("stop-worker");
+      m.worker = { ...m.worker, stopping: true };
+      return giveUp(m);
+    default:
+      return afterWait(m);
+  }
+}
+
+function afterWait(m: Machine): Effect {
+  const { phase, copy } = m.state;
+  if (m.input.kind === "interrupted") return giveUp(m);
+  if (m.input.kind === "misconfigured") return m.wait("stopping", stopGraceMs);
+  if (phase === "awaiting-function") return read(m);
+  if (phase === "checking-ids") return deadLetterUnusable(m);
+  if (phase === "delayed") return start(m);
+  if (phase === "scheduled") return recordProgress(m, "recording-wait");
+  if (phase === "backoff") return claim(m);
+  if (phase === "awaiting-last-try") return beginLastTry(m);
+  return publish(m, copy);
+}
+
+const read = (m: Machine): Effect => m.await("reading", { kind: "read" });
+
+const deadLetterUnusable = (m: Machine): Effect => deadLetter(m, refusals[m.state.identity] ?? "INVALID");
+
+function afterRead(m: Machine): Effect {
+  const { state, input } = m;
+  const first = state.identity === "arrived";
+  state.identity = input.kind;
+  state.ordered = input.ordered === true;
+  state.copyable = input.copyable === true;
+  continueSchedule(m);
+  if (input.kind === "skipped") return m.finish("acknowledge");
+  if (first && state.copyable && nearLimit(state.message)) return copyInTurn(m, parkedCopy(m, "for-delivery-limit"));
+  return queue(m);
+}
+
+function afterTurn(m: Machine): Effect {
+  const { state: { identity, message }, input: { delayMs = 0 }, worker } = m;
+  continueSchedule(m); // the delivery that this one replaces may have ended only now
+  if (identity === "misconfigured") return m.wait("stopping", stopGraceMs);
+  if (worker.stopping || worker.revoked) return giveUp(m);
+  if (identity === "unavailable") return read(m);
+  if (identity !== "identified") return message.tombstone ? deadLetterUnusable(m) : m.await("checking-ids", { kind: "check-ids" });
+  return delayMs > 0 ? m.wait("delayed", delayMs) : start(m);
+}
+
+function continueSchedule({ state, input }: Machine): void {
+  if (state.schedule.next === 0 && input.schedule !== undefined) state.schedule = input.schedule;
+}
+
+/** A parked copy is due every `parkDelayMs`, long before its next run, so that it does not hold up the copies behind it. */
+function start(m: Machine): Effect {
+  const { state } = m;
+  state.started = true;
+  state.waits = 0;
+  state.failing = false;
+  state.alone = state.message.origin === "deadLetter" && state.message.crashed;
+  return state.schedule.next > m.worker.now ? awaitSchedule(m) : claim(m);
+}

@@ -1,0 +1,70 @@
+/** Calls the configured functions on a message. That can be repeated after an outage. */
+
+import { ConfigError } from "./broker.js";
+import { isUnreachable, retryAfterMs } from "./classify.js";
+import type { Input, InputKind } from "./delivery/input.js";
+import { decodeSchedule, type Schedule } from "./delivery/schedule.js";
+import { IdentityLostError, isUnavailable } from "./handler.js";
+import { type Identified, identify, isRenamed } from "./identity.js";
+import type { Job } from "./job.js";
+import { lineageOf } from "./lineage.js";
+import { eventName, withEntryDigest } from "./position-reuse.js";
+import { unlessAborted } from "./wait.js";
+
+export async function read(job: Job): Promise<Input> {
+  const { loop, message, from } = job;
+  job.reading = true;
+  const called = await unlessAborted(callFunctions(job), loop.abandon.signal);
+  job.reading = false;
+  if (called?.skip === true) {
+    loop.stats.skipped++;
+    return { kind: "skipped" };
+  }
+  job.identity = called?.identity ?? { id: "", cause: new IdentityLostError() };
+  const { id, content, cause, copied = false, needsRecord = false } = job.identity;
+  const usable = content !== undefined;
+  if (!copied && !isUnavailable(cause) && (usable || message.tombstone !== true)) loop.guard.observe(usable);
+  const kind = called?.outage === undefined ? kindOf(job) : "unavailable";
+  job.cause = kind === "identified" ? undefined : (called?.outage ?? cause);
+  if (kind === "identified" && from === "source" && isRenamed(message, id)) {
+    job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
+  }
+  if (from === "parking") job.lineage = lineageOf(job);
+  // A parked copy would carry an uncertain event ID in a header, and later deliveries would trust it.
+  const copyable = from !== "deadLetter" && !needsRecord && !(cause instanceof IdentityLostError);
+  const [delayMs, unreachable] = [retryAfterMs(job.cause), isUnreachable(job.cause)];
+  return { kind, copyable, ordered: job.orderKey !== "", schedule: earlierSchedule(job), delayMs, unreachable };
+}
+
+function kindOf({ identity: { id, content, cause }, loop }: Job): InputKind {
+  if (content !== undefined || loop.settings.handler.observing) return "identified";
+  if (isUnavailable(cause)) return "unavailable";
+  if (cause instanceof ConfigError) return "misconfigured";
+  return id === "" ? "no-id" : "invalid";
+}
+
+async function callFunctions(job: Job): Promise<{ skip?: true; outage?: unknown; identity?: Identified }> {
+  const { settings } = job.loop;
+  let outage: unknown;
+  if (job.place.keyUnknown === true) {
+    const key = await (job.firstKeyCall ?? job.callOr("orderKey", settings.orderKey, job.orderKey));
+    [outage, job.firstKeyCall] = [key.outage, undefined];
+    if (outage === undefined) job.window.setKey(job, key.value ?? "");
+  }
+  if (outage === undefined && settings.skip !== undefined) {
+    const skip = await job.callOr<unknown>("skip", settings.skip, false);
+    if (skip.value === true) return { skip: true };
+    ({ outage } = skip);
+  }
+  return { outage, identity: await withEntryDigest(job, await identify(settings, job.message, job.from)) };
+}
+
+/** Returns the schedule of the delivery that this one replaces. */
+export function earlierSchedule(job: Job): Schedule | undefined {
+  const { schedules, rules: { retryPeriodMs } } = job.loop;
+  if (retryPeriodMs === 0 || job.state.schedule.next > 0) return undefined;
+  const name = eventName(job.identity);
+  const kept = schedules.get(name);
+  schedules.delete(name);
+  return kept ?? (job.from === "parking" ? decodeSchedule(job.parkedHeader(), Date.now(), retryPeriodMs) : undefined);
+}

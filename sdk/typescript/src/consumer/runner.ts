@@ -1,0 +1,97 @@
+/** Performs the effects of one delivery. The folder `delivery` makes the decisions. */
+
+import { claim } from "./attempt.js";
+import { advance } from "./advance.js";
+import { exchangeCrashRecord, recordProgress } from "./bookkeeping-calls.js";
+import type { Effect } from "./delivery/effect.js";
+import type { Input } from "./delivery/input.js";
+import { publish } from "./forward.js";
+import type { Job } from "./job.js";
+import { guardGraceMs } from "./missing-id-guard.js";
+import { earlierSchedule, read } from "./read.js";
+import { sleepUnless, startHeartbeat } from "./wait.js";
+
+/** Takes a delivery to its end, while it sends the broker keep-alives. It never rejects. */
+export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Promise<void> {
+  const { delivery, loop } = job;
+  const { keepAlive } = delivery;
+  const stopHeartbeat = keepAlive && startHeartbeat(keepAlive.timeoutMs / 3, () => job.call("keep alive", keepAlive.extend));
+  let effect = advance(job, { kind: "arrived" }, loop.abort.signal);
+  while (job.state.phase !== "done") {
+    let input: Input;
+    try {
+      input = await perform(job, effect);
+    } catch (error) {
+      loop.optionThrew(error); // only the user's options, such as `around` or a custom handler, can throw here
+      input = { kind: "interrupted" };
+    }
+    effect = advance(job, input, loop.abort.signal);
+  }
+  const settled = effect.kind === "acknowledge";
+  if (!settled && loop.stopped()) await awaitFetchEnd();
+  await stopHeartbeat?.();
+  if (job.revoked()) return;
+  await (settled ? job.call("acknowledge", () => delivery.ack()) : job.call("release", () => delivery.release?.()));
+}
+
+/** attempt.ts performs the effects within an attempt. */
+function perform(job: Job, effect: Effect): Promise<Input> {
+  const { kind, delayMs = 0 } = effect;
+  switch (kind) {
+    case "read":
+      return read(job);
+    case "await-turn":
+      return awaitTurn(job, delayMs);
+    case "check-ids":
+      return checkIds(job);
+    case "wait":
+      return job.wait(delayMs);
+    case "wait-in-drain":
+      return job.wait(delayMs, undefined, job.loop.abort.signal);
+    case "await-probe":
+      return awaitProbe(job);
+    case "claim":
+    case "claim-alone":
+    case "claim-last-try":
+      return claim(job, effect);
+    case "write-record":
+      return exchangeCrashRecord(job, effect, job.identity.id, job.loop.stop.signal);
+    case "record-progress":
+      return recordProgress(job, effect);
+    default:
+      return publish(job, kind);
+  }
+}
+
+async function awaitTurn(job: Job, limitMs: number): Promise<Input> {
+  const { place: { turn }, loop } = job;
+  if (turn !== undefined && limitMs > 0) {
+    await job.wait(limitMs, turn.signal, loop.abort.signal);
+  } else if (turn !== undefined) {
+    await sleepUnless(Infinity, [turn.signal, job.delivery.revoked, loop.abandon.signal]);
+    job.readyTick = loop.detector.tick();
+  }
+  return { kind: "elapsed", delayMs: job.dueAt - performance.now(), schedule: earlierSchedule(job) };
+}
+
+async function checkIds(job: Job): Promise<Input> {
+  const { guard } = job.loop;
+  const waited = await job.wait(guardGraceMs, guard.seen.signal);
+  const error = guard.check(job.cause);
+  if (waited.kind === "interrupted" || error === undefined) return waited;
+  job.cause = error;
+  return { kind: "misconfigured" };
+}
+
+/** Waits for the message's turn to probe, or for the pause to end. */
+async function awaitProbe(job: Job): Promise<Input> {
+  const { detector: { pause, turn }, stats } = job.loop;
+  if (pause === undefined) return { kind: "elapsed" };
+  const { intervalMs, resumed } = pause;
+  stats.paused++;
+  const hasTurn = await turn.acquire([...job.interrupts, resumed.signal]);
+  const waited = await job.wait(intervalMs, resumed.signal);
+  if (hasTurn) turn.release();
+  stats.paused--;
+  return waited;
+}
