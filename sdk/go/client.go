@@ -1,11 +1,9 @@
 package warifu
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -74,12 +72,7 @@ type Client struct {
 	closeIdle  func()             // nil if the application owns the connections
 	streams    *streams.Transport // likewise
 
-	closeOnce    sync.Once
-	closeTimeout time.Duration
-	closeErr     error
-
-	defaultCloseTimeout bool
-	closeDeadline       atomic.Pointer[time.Time] // see clientHooks.CloseBy
+	closing closeState
 }
 
 // New returns a client for the server at url, such as "http://127.0.0.1:8080". If
@@ -95,16 +88,17 @@ func New(url string, opts ...Option) (*Client, error) {
 	}
 	c := &Client{
 		retry: cfg.retry, timeout: cfg.timeout, log: cfg.logger, tracer: cfg.tracer, budget: newRetryBudget(cfg.retry.DelayMax, cfg.timeout),
-		hedgeDelay: cfg.hedgeDelay, closeTimeout: cfg.closeTimeout, gate: newCallGate(), worker: cfg.worker,
-		defaultCloseTimeout: cfg.closeTimeout == closeDefault,
+		hedgeDelay: cfg.hedgeDelay, gate: newCallGate(), worker: cfg.worker,
+		closing: closeState{timeout: cfg.closeTimeout},
 	}
 	if err := c.initFailurePolicy(&cfg); err != nil {
 		return nil, fmt.Errorf("warifu: new client: %w", err)
 	}
 	c.rpc = warifuv1connect.NewClaimServiceClient(connect.NewClient(c.newTransport(&cfg), interceptors(&cfg)...))
 	c.policies = newPolicyCache(c, &cfg)
-	c.pending, c.releases = newResender(c), newResender(c)
-	c.releases.releasing, c.abandoned = true, newAbandoner(c)
+	c.pending = newResender(c.completionPolicy())
+	c.releases = newResender(c.releasePolicy())
+	c.abandoned = newAbandoner(c)
 	c.claims = newBatcher(c, &cfg, opClaim, c.sendClaims)
 	c.claims.onOrphan = c.abandonOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
@@ -136,87 +130,10 @@ func (c *Client) initFailurePolicy(cfg *config) (err error) {
 		return err
 	}
 	c.reconciler = newReconciler(c, cfg.onReconciled)
-	c.onResponse = c.reconciler.onResponse
+	c.onResponse = c.reconciler.queue.Recovered
 	if c.unprotected, err = openUnprotectedRuns(cfg); err != nil {
 		return err
 	}
 	c.loadJournal()
 	return nil
-}
-
-// Close waits for calls in flight, including handlers run by Do. New calls return
-// [ErrClosed]. To close sooner, cancel the contexts of those calls first.
-//
-// Close then resends pending completions and pending releases, and reconciles unprotected runs,
-// each for up to the [WithCloseTimeout] duration. Abandoned attempts share the time of the
-// completions, but get at least a second. It returns an [*UnrecordedError] if
-// completions remain and a [*JournaledError] if runs remain. Repeated calls return
-// the same error.
-//
-// In observe mode, Close resends reports in place of completions, and only logs those that remain.
-//
-// After a consumer loop has used most of its time to stop, Close takes only the rest of that time.
-func (c *Client) Close() error {
-	c.closeOnce.Do(func() {
-		c.gate.close()
-		deadline, limit := time.Now().Add(c.closeTimeout), c.closeLimit()
-		if c.observer != nil {
-			c.observer.close(limit.shorten(c.closeTimeout))
-		}
-		unrecorded := c.pending.close(limit.shorten(c.closeTimeout))
-		c.deadlines.close()
-		c.policies.stop()
-		c.reconciler.stop()
-		c.abandoned.stop()
-		c.awaitBackground(limit) // batch senders, policy refreshers and the reconciler
-		c.abandoned.flush(limit.shorten(max(time.Until(deadline), min(c.closeTimeout, abandonCloseMin))))
-		c.awaitBackground(limit) // its fallbacks
-		// Resend releases only now, because the background work may have queued more. A lost
-		// release cannot make an effect repeat, so it is logged rather than returned as an error.
-		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(limit.shorten(c.closeTimeout))); ok {
-			c.log.Warn("warifu: releases were not recorded; their leases will expire", "count", len(left.Grants), "error", left.cause)
-		}
-		c.closeErr = c.closeUnprotected(limit.shorten(c.closeTimeout))
-		c.awaitBackground(limit) // reconciling also sends abandoned attempts
-		if unrecorded != nil {
-			c.closeErr = errors.Join(unrecorded, c.closeErr)
-		}
-		if c.closeIdle != nil {
-			c.closeIdle()
-		}
-	})
-	return c.closeErr
-}
-
-// callGate counts calls in flight and rejects new ones once it is closed.
-type callGate struct {
-	state atomic.Int64 // twice the number of calls in flight, plus 1 when closed
-	once  sync.Once
-	empty chan struct{}
-}
-
-func newCallGate() *callGate { return &callGate{empty: make(chan struct{})} }
-
-func (g *callGate) enter() bool {
-	if g.state.Add(2)&1 == 0 {
-		return true
-	}
-	g.exit()
-	return false
-}
-
-func (g *callGate) exit() {
-	if g.state.Add(-2) == 1 {
-		g.once.Do(func() { close(g.empty) })
-	}
-}
-
-func (g *callGate) callers() int64 { return g.state.Load() >> 1 }
-
-// close waits for the calls in flight.
-func (g *callGate) close() {
-	if g.state.Or(1)&^1 == 0 {
-		g.once.Do(func() { close(g.empty) })
-	}
-	<-g.empty
 }

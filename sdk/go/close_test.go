@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestCloseWaitsForHandlersAndTheirCompletions(t *testing.T) {
@@ -88,4 +89,30 @@ func TestCloseTwice(t *testing.T) {
 	if err := errors.Join(c.Close(), c.Close()); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestCloseKeepsItsDeadlineWhileACallbackBlocks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		called, finish := make(chan struct{}), make(chan struct{})
+		defer close(finish)
+		c, f := newFailingOpen(t, WithReconciled(func(Reconciled) {
+			close(called)
+			<-finish
+		}))
+		f.down()
+		runUnprotected(t, c, 1, Completion{})
+		open, err := c.Claim(t.Context(), event("open"))
+		if err != nil || open.Decision != Unprotected {
+			t.Fatalf("%v, %v", open.Decision, err)
+		}
+		f.up()
+		<-called
+		deadline := time.Now().Add(time.Second)
+		clientHooks{}.CloseBy(c, deadline, true)
+		err = c.Close()
+		if _, ok := errors.AsType[*JournaledError](err); !ok || !errors.Is(err, ErrUnavailable) || !time.Now().Equal(deadline) {
+			t.Errorf("%s after the deadline: %v", time.Since(deadline), err)
+		}
+	})
 }

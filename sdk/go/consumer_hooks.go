@@ -60,42 +60,7 @@ func (clientHooks) FinishLate(c *Client, ctx context.Context, g *Grant, done Com
 // CloseBy makes a Close that starts before the deadline return by then. A timeout that the
 // application has set wins, unless override is true.
 func (clientHooks) CloseBy(c *Client, deadline time.Time, override bool) {
-	if c.defaultCloseTimeout || override {
-		c.closeDeadline.Store(&deadline)
-	}
-}
-
-// closeLimit is the time by which Close must return, or zero.
-type closeLimit time.Time
-
-func (c *Client) closeLimit() closeLimit {
-	if deadline := c.closeDeadline.Load(); deadline != nil && time.Until(*deadline) > 0 {
-		return closeLimit(*deadline)
-	}
-	return closeLimit{}
-}
-
-func (l closeLimit) shorten(timeout time.Duration) time.Duration {
-	if time.Time(l).IsZero() {
-		return timeout
-	}
-	return min(timeout, time.Until(time.Time(l)))
-}
-
-// awaitBackground waits for the client's goroutines. At the limit, it leaves those that wait for a
-// response. They end with their request's timeout, if the process lives that long.
-func (c *Client) awaitBackground(limit closeLimit) {
-	if time.Time(limit).IsZero() {
-		c.background.Wait()
-		return
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		c.background.Wait()
-	}()
-	select {
-	case <-done:
-	case <-time.After(time.Until(time.Time(limit))):
+	if c.closing.timeout == closeDefault || override {
+		c.closing.deadline.Store(&deadline)
 	}
 }

@@ -158,7 +158,7 @@ func TestCloseInTheMiddleOfAPass(t *testing.T) {
 			t.Fatal(err)
 		}
 		runUnprotected(t, c, 1, Completion{})
-		c.reconciler.stop()
+		c.reconciler.queue.Stop()
 		synctest.Wait()
 		f.up()
 		if did, err := c.reconciler.round(t.Context()); err != nil || !did.progressed {

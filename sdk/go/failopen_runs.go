@@ -285,9 +285,7 @@ func (c *Client) closeUnprotected(timeout time.Duration) error {
 	for _, g := range c.unprotected.openGrants() {
 		c.endRunUnknown(&g)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	cause := c.reconciler.drain(ctx)
+	cause := c.reconciler.drain(timeout)
 	s := c.unprotected.journal.Stats()
 	// Runs for which endRunUnknown failed are still open.
 	entries := max(0, s.Waiting-c.reconciler.unflushedRuns()) + s.Open

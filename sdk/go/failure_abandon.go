@@ -4,11 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/internal/resend"
 )
 
 // A claim that got no answer may have been granted. The client cannot release that grant, because
@@ -27,78 +26,43 @@ const (
 	messageNotAbandoned = "warifu: abandoned attempts were not recorded; their events may go in doubt; check 'warifu claims list'"
 )
 
-// abandoner sends abandoned attempts: in the background, before a redelivery is turned away, and on
-// Close.
-type abandoner struct {
-	abandonedTable
-	client *Client
-	added  chan struct{}
-	ctx    context.Context //nolint:containedctx // the background loop's context, canceled by stop
-	cancel context.CancelFunc
-	loop   sync.WaitGroup
-
-	runningMu sync.Mutex
-	running   bool
+// round sends the attempts that are due. They share the queue's timer, so that they share requests.
+func (r *abandoner) round(ctx context.Context, round resend.Round) resend.Result {
+	if round.Draining {
+		return r.closingRound(ctx, round)
+	}
+	now := time.Now()
+	if n := r.expire(now); n > 0 {
+		r.client.log.Warn(messageNotAbandoned, "count", n)
+	}
+	due := r.filter(func(a *abandonedAttempt) bool { return !a.dueAt.After(now) })
+	if err := r.sendAll(ctx, due, round.Previous != nil); err != nil {
+		return resend.Result{Err: err, ResetBackoff: true, Pause: resendPause(err)}
+	}
+	return resend.Result{Pause: resend.Pause{Min: abandonDelayMin, Max: abandonTickMax, UntilAdd: true}}
 }
 
-func newAbandoner(c *Client) *abandoner {
-	r := &abandoner{client: c, added: make(chan struct{}, 1)}
-	r.ctx, r.cancel = context.WithCancel(context.Background())
-	return r
+// closingRound sends every attempt once, and then those that lack an answer or may still be decided.
+func (r *abandoner) closingRound(ctx context.Context, round resend.Round) resend.Result {
+	if round.First {
+		r.unsettled = r.queue.All()
+	}
+	sentAt := time.Now()
+	result := resend.Result{Pause: resend.Fixed(abandonDelayMin)}
+	if err := r.sendAll(ctx, r.unsettled, false); err != nil {
+		result = resend.Result{Err: err, Pause: resendPause(err)}
+	}
+	r.unsettled = r.filter(func(a *abandonedAttempt) bool { return a.answeredAt.IsZero() || sentAt.Before(a.settleAt) })
+	result.EndDrain = len(r.unsettled) == 0
+	return result
 }
 
-// abandon gives up an attempt. No handler may run under its ID afterwards.
-func (r *abandoner) abandon(a *abandonedAttempt) {
-	if len(a.consumer)+len(a.eventID) > abandonedKeyBytesMax {
-		return
+// close sends the attempts for the last time, and logs a failure.
+func (r *abandoner) close(timeout time.Duration) {
+	err := r.queue.Drain(timeout)
+	if left := r.filter(func(a *abandonedAttempt) bool { return a.answeredAt.IsZero() }); len(left) > 0 {
+		r.client.log.Warn(messageNotAbandoned, "count", len(left), "error", err)
 	}
-	if a.addedAt = time.Now(); !r.add(a) {
-		r.client.log.Warn("warifu: too many abandoned attempts; an event may go in doubt; check 'warifu claims list'", "consumer", a.consumer)
-		return
-	}
-	r.runningMu.Lock()
-	defer r.runningMu.Unlock()
-	if !r.running && r.ctx.Err() == nil {
-		r.running = true
-		r.loop.Go(r.run)
-	}
-	select {
-	case r.added <- struct{}{}:
-	default:
-	}
-}
-
-// run sends the attempts that are due until the table is empty. All attempts share its timer, so
-// that they share requests.
-func (r *abandoner) run() {
-	var err *Error
-	for round := 0; r.keepRunning(); round++ {
-		now := time.Now()
-		if n := r.expire(now); n > 0 {
-			r.client.log.Warn(messageNotAbandoned, "count", n)
-		}
-		due := r.filter(func(a *abandonedAttempt) bool { return !a.dueAt.After(now) })
-		if err = r.sendAll(r.ctx, due, err != nil); err != nil {
-			round = 0
-			_ = backoff.Sleep(r.ctx, resendDelay(err)) // keepRunning checks the context
-			continue
-		}
-		timer := time.NewTimer(backoff.Exponential(abandonDelayMin, abandonTickMax, round))
-		select {
-		case <-r.added:
-			round = -1
-		case <-timer.C:
-		case <-r.ctx.Done():
-		}
-		timer.Stop()
-	}
-}
-
-func (r *abandoner) keepRunning() bool {
-	r.runningMu.Lock()
-	defer r.runningMu.Unlock()
-	r.running = r.size.Load() > 0 && r.ctx.Err() == nil
-	return r.running
 }
 
 // sendAll sends attempts in batches, and stops at a batch that failed for a reason that will pass.
@@ -141,7 +105,7 @@ func (r *abandoner) send(ctx context.Context, attempts []*abandonedAttempt) (fir
 		switch released := answer.GetSettlement() == warifuv1.Settlement_SETTLEMENT_RELEASED; {
 		case temporary(err):
 		case answer.GetState() == warifuv1.State_STATE_COMPLETED:
-			r.remove(a)
+			r.queue.Remove(a.key(), a)
 		case r.reschedule(a, released, time.Now()) && err != nil && a.fallback != nil:
 			a.fallback()
 		}
@@ -158,36 +122,6 @@ func readAbandon(a *abandonedAttempt, result *warifuv1.ReconcileResult) (*warifu
 		return nil, invalidResponse(opReconcile, "the response is for a different event")
 	}
 	return answer, nil
-}
-
-// stop ends the background loop. Attempts that are added later wait for flush.
-func (r *abandoner) stop() {
-	r.runningMu.Lock()
-	r.cancel()
-	r.runningMu.Unlock()
-	r.loop.Wait()
-}
-
-// flush sends every attempt for the last time, and logs a failure.
-func (r *abandoner) flush(timeout time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	var err *Error
-	for attempts := r.filter(func(*abandonedAttempt) bool { return true }); len(attempts) > 0; {
-		sentAt, delay := time.Now(), abandonDelayMin
-		if err = r.sendAll(ctx, attempts, false); err != nil {
-			delay = resendDelay(err)
-		}
-		attempts = r.filter(func(a *abandonedAttempt) bool {
-			return a.answeredAt.IsZero() || sentAt.Before(a.settleAt)
-		})
-		if len(attempts) > 0 && backoff.Sleep(ctx, delay) != nil {
-			break
-		}
-	}
-	if left := r.filter(func(a *abandonedAttempt) bool { return a.answeredAt.IsZero() }); len(left) > 0 {
-		r.client.log.Warn(messageNotAbandoned, "count", len(left), "error", err.orNil())
-	}
 }
 
 // abandonClaim gives up the attempt of a claim that may have been granted. claimErr may be nil.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/resend"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 	crowdedSize     = 4096
 
 	abandonDelayMin = 100 * time.Millisecond
-	// abandonDelayMax plus abandonTickMax, the longest pause of the loop, is less than the default
+	// abandonDelayMax plus abandonTickMax, the longest pause of the queue, is less than the default
 	// lease. A delayed claim is then released before it goes in doubt.
 	abandonDelayMax = 20 * time.Second
 	abandonTickMax  = 5 * time.Second
@@ -39,7 +40,7 @@ type abandonedAttempt struct {
 	// triedByFence keeps Client.releaseByFence from trying the attempt again.
 	triedByFence atomic.Bool
 
-	// These are guarded by the table's lock.
+	// These are guarded by abandoner.mu.
 	answeredAt time.Time // of the server's first answer
 	dueAt      time.Time
 	settleAt   time.Time // until when Close resends it
@@ -47,72 +48,46 @@ type abandonedAttempt struct {
 
 func (a *abandonedAttempt) key() leases.Key { return keyOf(a.consumer, a.eventID) }
 
-// abandonedTable holds abandoned attempts until their claims can no longer be granted.
-type abandonedTable struct {
-	size atomic.Int64 // lets claims skip the lock while the table is empty
-	mu   struct {
-		sync.Mutex
-		events map[leases.Key][]*abandonedAttempt // oldest first
-	}
+// abandoner holds abandoned attempts until their claims can no longer be granted. It sends them in
+// the background, before a redelivery is turned away, and on Close.
+type abandoner struct {
+	client    *Client
+	queue     *resend.Queue[leases.Key, *abandonedAttempt]
+	unsettled []*abandonedAttempt // what the next round of Close sends
+	mu        sync.Mutex
 }
 
-// add reports false if the table is full.
-func (t *abandonedTable) add(a *abandonedAttempt) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.size.Load() >= abandonedMax {
-		return false
-	}
-	if t.mu.events == nil {
-		t.mu.events = map[leases.Key][]*abandonedAttempt{}
-	}
-	t.mu.events[a.key()] = append(t.mu.events[a.key()], a)
-	t.size.Add(1)
-	return true
+func newAbandoner(c *Client) *abandoner {
+	r := &abandoner{client: c}
+	r.queue = resend.New[leases.Key, *abandonedAttempt](resend.Policy{SizeMax: abandonedMax, Send: r.round})
+	return r
 }
 
-func (t *abandonedTable) find(e *Event) []*abandonedAttempt {
-	if t.size.Load() == 0 {
-		return nil
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Clone(t.mu.events[keyOf(e.Consumer, e.ID)])
-}
-
-// filter returns the attempts that keep accepts. It calls keep with the lock held.
-func (t *abandonedTable) filter(keep func(*abandonedAttempt) bool) (kept []*abandonedAttempt) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, attempts := range t.mu.events {
-		for _, a := range attempts {
-			if keep(a) {
-				kept = append(kept, a)
-			}
-		}
-	}
-	return kept
-}
-
-func (t *abandonedTable) remove(a *abandonedAttempt) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	attempts := t.mu.events[a.key()]
-	i := slices.Index(attempts, a)
-	if i < 0 {
+// abandon gives up an attempt. No handler may run under its ID afterwards.
+func (r *abandoner) abandon(a *abandonedAttempt) {
+	if len(a.consumer)+len(a.eventID) > abandonedKeyBytesMax {
 		return
 	}
-	t.size.Add(-1)
-	if t.mu.events[a.key()] = slices.Delete(attempts, i, i+1); len(attempts) == 1 {
-		delete(t.mu.events, a.key())
+	a.addedAt = time.Now()
+	if !r.queue.Add(a.key(), a, 1) {
+		r.client.log.Warn("warifu: too many abandoned attempts; an event may go in doubt; check 'warifu claims list'", "consumer", a.consumer)
 	}
+}
+
+func (r *abandoner) find(e *Event) []*abandonedAttempt { return r.queue.Find(keyOf(e.Consumer, e.ID)) }
+
+// filter returns the attempts that keep accepts. It calls keep with the lock held.
+func (r *abandoner) filter(keep func(*abandonedAttempt) bool) []*abandonedAttempt {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(r.queue.All(), func(a *abandonedAttempt) bool { return !keep(a) })
 }
 
 // reschedule sets the next send after an answer, and reports whether it was the first answer. The
 // delay grows fourfold.
-func (t *abandonedTable) reschedule(a *abandonedAttempt, released bool, now time.Time) (first bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (r *abandoner) reschedule(a *abandonedAttempt, released bool, now time.Time) (first bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if first = a.answeredAt.IsZero(); first {
 		a.answeredAt = now
 	}
@@ -125,12 +100,12 @@ func (t *abandonedTable) reschedule(a *abandonedAttempt, released bool, now time
 
 // expire removes the attempts that have reached their time limit, and returns how many of them the
 // server never answered.
-func (t *abandonedTable) expire(now time.Time) (unanswered int) {
+func (r *abandoner) expire(now time.Time) (unanswered int) {
 	limit := claimDelayMax
-	if t.size.Load() > crowdedSize {
+	if r.queue.Len() > crowdedSize {
 		limit = crowdedDelayMax
 	}
-	for _, a := range t.filter(func(a *abandonedAttempt) bool {
+	for _, a := range r.filter(func(a *abandonedAttempt) bool {
 		if !a.answeredAt.IsZero() {
 			return now.Sub(a.answeredAt) > limit
 		}
@@ -140,7 +115,7 @@ func (t *abandonedTable) expire(now time.Time) (unanswered int) {
 		}
 		return expired
 	}) {
-		t.remove(a)
+		r.queue.Remove(a.key(), a)
 	}
 	return unanswered
 }

@@ -109,7 +109,8 @@ func TestAbandonedAttemptIsReportedBeforeARunOfItsEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := setup(t)
-		c.abandoned.add(&abandonedAttempt{consumer: "c", eventID: "e", id: uuid.NewString(), addedAt: time.Now()}) // starts no loop
+		c.abandoned.queue.Stop()
+		c.abandoned.abandon(&abandonedAttempt{consumer: "c", eventID: "e", id: uuid.NewString()})
 		if _, err := c.reconciler.send(t.Context(), []runjournal.Entry{{Run: runjournal.Run{Consumer: "c", EventID: "e"}}}); err != nil {
 			t.Fatal(err)
 		}
@@ -195,20 +196,22 @@ func TestBreakerErrorAdmitsAnEarlierSend(t *testing.T) {
 
 func TestAbandonedAttemptsAreBounded(t *testing.T) {
 	t.Parallel()
-	var table abandonedTable
+	table := newAbandoner(nil)
+	table.queue.Stop()
+	add := func(a *abandonedAttempt) bool { return table.queue.Add(a.key(), a, 1) }
 	start := time.Now()
 	answered := &abandonedAttempt{eventID: "e", addedAt: start}
-	table.add(answered)
+	add(answered)
 	table.reschedule(answered, false, start)
-	for table.add(&abandonedAttempt{eventID: uuid.NewString(), addedAt: start}) {
+	for add(&abandonedAttempt{eventID: uuid.NewString(), addedAt: start}) {
 	}
-	if n := table.size.Load(); n != abandonedMax {
+	if n := table.queue.Len(); n != abandonedMax {
 		t.Fatalf("%d attempts", n)
 	}
 	if n := table.expire(start.Add(crowdedDelayMax + 1)); n != 0 || table.find(&Event{ID: "e"}) != nil {
 		t.Errorf("the answered attempt was kept, or %d others expired", n)
 	}
-	if n := table.expire(start.Add(abandonedAgeMax + 1)); n != abandonedMax-1 || len(table.mu.events) != 0 {
-		t.Errorf("%d expired, %d left", n, len(table.mu.events))
+	if n := table.expire(start.Add(abandonedAgeMax + 1)); n != abandonedMax-1 || table.queue.Len() != 0 {
+		t.Errorf("%d expired, %d left", n, table.queue.Len())
 	}
 }

@@ -1,11 +1,11 @@
 package warifu
 
 import (
-	"container/list"
 	"sync"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/resend"
 )
 
 // A completion is pending from the end of its handler until the server acknowledges it. If
@@ -26,7 +26,6 @@ type pendingCompletion struct {
 	// The other fields are zero while Do itself is still sending the completion.
 	expires time.Time
 	bytes   int
-	queued  *list.Element
 }
 
 var pendingCompletions = sync.Pool{New: func() any { return new(pendingCompletion) }}
@@ -37,7 +36,7 @@ func newPendingCompletion(g *Grant, done *preparedCompletion) *pendingCompletion
 	return p
 }
 
-// free returns p to the pool. It must no longer be in a pendingTable.
+// free returns p to the pool. It must no longer be in a resender.
 func (p *pendingCompletion) free() {
 	*p = pendingCompletion{}
 	pendingCompletions.Put(p)
@@ -51,102 +50,106 @@ func (p *pendingCompletion) size() int {
 	return pendingEntryBytes + sizeOfGrant(&p.grant) + sizeOfCompletion(p.done.message(false))
 }
 
-// pendingTable holds the unacknowledged completion of each event's latest grant.
-type pendingTable struct {
+// resender holds the unacknowledged completion of each event's latest grant. It delivers those that
+// it retains: in the background, before a redelivery of the event is claimed, and on Close. The
+// client has a second resender for failed releases, which it retains as empty completions.
+type resender struct {
+	policy resendPolicy
+	queue  *resend.Queue[leases.Key, *pendingCompletion] // the retained entries
+
+	// mu is also held to change the queue, so that an entry moves there without a gap.
 	mu struct {
 		sync.Mutex
-		entries   map[leases.Key]*pendingCompletion
-		queue     list.List // the retained entries, least recently sent first
-		bytes     int       // their total size
-		resending bool
+		sending map[leases.Key]*pendingCompletion // the entries that Do is still sending
 	}
+}
+
+func newResender(policy resendPolicy) *resender {
+	r := &resender{policy: policy}
+	r.mu.sending = map[leases.Key]*pendingCompletion{}
+	r.queue = resend.New[leases.Key, *pendingCompletion](resend.Policy{
+		SizeMax: pendingBytesMax, FirstPause: resend.Fixed(resendInterval / 2), Send: r.round,
+	})
+	return r
 }
 
 // track adds a completion that Do is about to send. The entry shares the handler's
-// memory, so Do calls remove or retain before it returns.
-func (t *pendingTable) track(p *pendingCompletion) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.vacate(p) {
-		t.mu.entries[p.key()] = p
+// memory, so Do calls remove or enqueue before it returns.
+func (r *resender) track(p *pendingCompletion) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.vacate(p) {
+		r.mu.sending[p.key()] = p
 	}
 }
 
-// retain keeps a copy of the completion for resending. It reports whether there was
-// capacity for it, and whether the caller must start the resend loop.
-func (t *pendingTable) retain(g *Grant, done preparedCompletion) (ok, start bool) {
+// enqueue hands a completion to the background rounds.
+func (r *resender) enqueue(p *pendingCompletion) {
+	if !r.retain(&p.grant, p.done) {
+		r.drop(p, "too many are pending")
+	}
+}
+
+// retain queues a copy of the completion. It reports whether there was capacity for it.
+func (r *resender) retain(g *Grant, done preparedCompletion) bool {
 	p := &pendingCompletion{grant: *g, done: done, expires: time.Now().Add(pendingAgeMax)}
 	p.bytes = p.size()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.vacate(p) {
-		return true, false
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.vacate(p) {
+		return true
 	}
-	if len(done.Body) > resultBytesMax || t.mu.bytes+p.bytes > pendingBytesMax/2 {
+	if len(done.Body) > resultBytesMax || r.queue.Size()+p.bytes > pendingBytesMax/2 {
 		p.done.dropBody()
 		p.bytes = p.size()
 	}
-	if t.mu.bytes+p.bytes > pendingBytesMax {
-		return false, false
-	}
 	p.done.detach()
-	t.mu.entries[p.key()], p.queued = p, t.mu.queue.PushBack(p)
-	t.mu.bytes += p.bytes
-	start, t.mu.resending = !t.mu.resending, true
-	return true, start
+	return r.queue.Add(p.key(), p, p.bytes)
 }
 
-func (t *pendingTable) remove(p *pendingCompletion) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.vacate(p)
+func (r *resender) remove(p *pendingCompletion) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.vacate(p)
+}
+
+func (r *resender) drop(p *pendingCompletion, cause string) {
+	r.remove(p)
+	r.policy.logDrop(&p.grant, cause)
 }
 
 // vacate removes the entry for p's key and returns true, unless that entry belongs
 // to a later grant. The caller holds mu.
-func (t *pendingTable) vacate(p *pendingCompletion) bool {
-	if old := t.mu.entries[p.key()]; old != nil {
-		if old.grant.Fence > p.grant.Fence {
-			return false
-		}
-		if old.retained() {
-			t.mu.queue.Remove(old.queued)
-			t.mu.bytes -= old.bytes
-		}
-		delete(t.mu.entries, p.key())
+func (r *resender) vacate(p *pendingCompletion) bool {
+	switch old := r.entry(p.key()); {
+	case old == nil:
+	case old.grant.Fence > p.grant.Fence:
+		return false
+	case old.retained():
+		r.queue.Remove(p.key(), old)
+	default:
+		delete(r.mu.sending, p.key())
 	}
 	return true
 }
 
+// entry returns the key's only entry, or nil. The caller holds mu.
+func (r *resender) entry(k leases.Key) *pendingCompletion {
+	if retained := r.queue.Find(k); retained != nil {
+		return retained[0]
+	}
+	return r.mu.sending[k]
+}
+
 // find returns a copy of the event's pending completion, or nil.
-func (t *pendingTable) find(e *Event) *pendingCompletion {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	p := t.mu.entries[keyOf(e.Consumer, e.ID)]
+func (r *resender) find(e *Event) *pendingCompletion {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.entry(keyOf(e.Consumer, e.ID))
 	if p == nil {
 		return nil
 	}
 	clone := *p
 	clone.done.detach()
 	return &clone
-}
-
-func (t *pendingTable) retainedCount() int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.mu.queue.Len()
-}
-
-// next returns up to n retained completions and moves them to the back of the queue, so that one
-// that keeps failing does not block the others. An empty result ends the resend loop.
-func (t *pendingTable) next(n int) (entries []*pendingCompletion) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for range min(n, t.mu.queue.Len()) {
-		first := t.mu.queue.Front()
-		t.mu.queue.MoveToBack(first)
-		entries = append(entries, first.Value.(*pendingCompletion))
-	}
-	t.mu.resending = len(entries) > 0
-	return entries
 }

@@ -118,23 +118,23 @@ func TestOverloadedReleasesAreResentOneAtATime(t *testing.T) {
 
 func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	t.Parallel()
-	r := newResender(nil)
-	defer r.stop()
+	r := newResender(resendPolicy{})
+	r.queue.Stop()
 	done := preparedCompletion{Completion: Completion{Body: make([]byte, 1<<10), Metadata: map[string]string{"k": string(make([]byte, 4000))}}}
 	n := 0
 	for ; n < pendingBytesMax/4000; n++ {
-		if ok, _ := r.retain(&Grant{EventID: strconv.Itoa(n)}, done); !ok {
+		if !r.retain(&Grant{EventID: strconv.Itoa(n)}, done) {
 			break
 		}
 	}
 	first, last := r.find(&Event{ID: "0"}), r.find(&Event{ID: strconv.Itoa(n - 1)})
-	if r.mu.bytes > pendingBytesMax || first.done.Body == nil || last.done.Body != nil || last.done.omittedSHA256 == nil {
-		t.Errorf("%d entries in %d bytes; bodies of %d and %d bytes", n, r.mu.bytes, len(first.done.Body), len(last.done.Body))
+	if r.queue.Size() > pendingBytesMax || first.done.Body == nil || last.done.Body != nil || last.done.omittedSHA256 == nil {
+		t.Errorf("%d entries in %d bytes; bodies of %d and %d bytes", n, r.queue.Size(), len(first.done.Body), len(last.done.Body))
 	}
-	for _, p := range r.next(n) {
+	for _, p := range r.queue.All() {
 		r.remove(p)
 	}
-	if r.mu.bytes != 0 || r.retainedCount() != 0 {
-		t.Errorf("%d bytes and %d entries are left", r.mu.bytes, r.retainedCount())
+	if r.queue.Size() != 0 || r.queue.Len() != 0 {
+		t.Errorf("%d bytes and %d entries are left", r.queue.Size(), r.queue.Len())
 	}
 }

@@ -10,12 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/resend"
 )
 
-// A completion is pending if its handler has finished but the server has not acknowledged it. The
-// client keeps resending it, because the event could otherwise be granted again.
+// The client keeps resending a pending completion, because the server accepts it until it grants
+// the event again.
 
 const (
 	// resendInterval is the longest normal pause between resends; jitter shortens it by up to half.
@@ -30,55 +29,56 @@ const (
 	overloadRounds = 8
 )
 
-// resender delivers pending completions: in the background, before a redelivery of the event is
-// claimed, and on Close. The server accepts a late completion until it grants the event again. The
-// client has a second resender for failed releases, which it queues as empty completions.
-type resender struct {
-	pendingTable
-	client *Client
-	ctx    context.Context //nolint:containedctx // the background loop's context, canceled by close
-	stop   context.CancelFunc
-	loop   sync.WaitGroup
-
-	releasing bool
+// resendPolicy is what differs between completions and releases.
+type resendPolicy struct {
+	send    func(context.Context, *pendingCompletion) *Error
+	logDrop func(g *Grant, cause string)
+	// roundSize keeps rounds small during an outage or overload. previous may be nil.
+	roundSize func(first bool, previous *Error, queued int) int
 }
 
-func newResender(c *Client) *resender {
-	r := &resender{client: c}
-	r.mu.entries = map[leases.Key]*pendingCompletion{}
-	r.ctx, r.stop = context.WithCancel(context.Background())
-	return r
+func (c *Client) completionPolicy() resendPolicy {
+	return resendPolicy{
+		send: func(ctx context.Context, p *pendingCompletion) *Error {
+			_, err := c.complete(ctx, &p.grant, &p.done)
+			return err
+		},
+		logDrop: func(g *Grant, cause string) {
+			c.log.Error("warifu: a completion was not recorded; its event may run twice", "consumer", g.Consumer, "fence", g.Fence, "error", cause)
+		},
+		roundSize: func(_ bool, previous *Error, queued int) int {
+			switch {
+			case isOverload(previous):
+				return 1 + queued/overloadRounds
+			case isOutage(previous):
+				return 1
+			}
+			return resendBatch
+		},
+	}
 }
+
+func (c *Client) releasePolicy() resendPolicy {
+	return resendPolicy{
+		send: func(ctx context.Context, p *pendingCompletion) *Error { return c.release(ctx, &p.grant) },
+		logDrop: func(g *Grant, cause string) {
+			c.log.Warn("warifu: a release was not recorded", "consumer", g.Consumer, "fence", g.Fence, "error", cause)
+		},
+		roundSize: func(first bool, previous *Error, _ int) int {
+			if first || isOverload(previous) || isOutage(previous) {
+				return 1
+			}
+			return releaseBatch
+		},
+	}
+}
+
+func isOverload(e *Error) bool { return e != nil && errors.Is(e.kind, ErrOverloaded) }
 
 // conclusive reports whether resending a completion is pointless after this result.
 // An authorization error is not conclusive: an operator can correct it.
 func conclusive(err *Error) bool {
 	return err == nil || errors.Is(err.kind, ErrStale) || errors.Is(err.kind, ErrResultConflict) || errors.Is(err.kind, ErrInvalid)
-}
-
-// enqueue hands a completion to the background loop.
-func (r *resender) enqueue(p *pendingCompletion) {
-	ok, start := r.retain(&p.grant, p.done)
-	if !ok {
-		r.drop(p, "too many are pending")
-	}
-	if start {
-		r.loop.Go(func() {
-			if backoff.Sleep(r.ctx, resendInterval/2) == nil {
-				_ = r.resend(r.ctx, false) // resender.close reports any undelivered completions
-			}
-		})
-	}
-}
-
-func (r *resender) drop(p *pendingCompletion, cause string) {
-	r.remove(p)
-	if r.releasing {
-		r.client.log.Warn("warifu: a release was not recorded", "consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", cause)
-		return
-	}
-	r.client.log.Error("warifu: a completion was not recorded; its event may run twice",
-		"consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", cause)
 }
 
 // deliver sends a completion. It returns an error if the completion is still pending.
@@ -87,7 +87,7 @@ func (r *resender) deliver(ctx context.Context, p *pendingCompletion) *Error {
 		r.drop(p, "it was pending for too long")
 		return nil
 	}
-	switch err := r.send(ctx, p); {
+	switch err := r.policy.send(ctx, p); {
 	case err == nil:
 		r.remove(p)
 	case conclusive(err):
@@ -98,80 +98,39 @@ func (r *resender) deliver(ctx context.Context, p *pendingCompletion) *Error {
 	return nil
 }
 
-func (r *resender) send(ctx context.Context, p *pendingCompletion) *Error {
-	if r.releasing {
-		return r.client.release(ctx, &p.grant)
-	}
-	_, err := r.client.complete(ctx, &p.grant, &p.done)
-	return err
-}
-
-// resend delivers the queued completions until none is left or ctx is done. During an outage or
-// overload, it sends small rounds until the server recovers. While the client is closing, it gives
-// up on errors that need an operator, such as a revoked API key.
-func (r *resender) resend(ctx context.Context, closing bool) *Error {
-	n, batch := resendBatch, resendBatch
-	if r.releasing {
-		n, batch = 1, releaseBatch
-	}
-	for {
-		entries := r.next(n)
-		if len(entries) == 0 {
-			return nil
-		}
-		n = batch
-		err := r.round(ctx, entries)
-		if err == nil {
-			continue
-		}
-		switch overloaded := errors.Is(err.kind, ErrOverloaded); {
-		case overloaded && !r.releasing:
-			n = 1 + r.retainedCount()/overloadRounds
-		case overloaded || isOutage(err):
-			n = 1
-		}
-		if closing && !err.indeterminate() || backoff.Sleep(ctx, resendDelay(err)) != nil {
-			return err
-		}
-	}
-}
-
-func resendDelay(err *Error) time.Duration {
-	wait := min(max(err.RetryAfter, resendInterval/2), completeBackoffMax)
-	if !err.indeterminate() {
-		wait = completeBackoffMax
-	}
-	return wait + rand.N(resendInterval/2)
-}
-
-// round delivers completions concurrently, so that they share requests. It returns
-// an error if all are still pending.
-func (r *resender) round(ctx context.Context, entries []*pendingCompletion) *Error {
+// round delivers completions concurrently, so that they share requests. It fails if all are still
+// pending. Close does not wait out an error that needs an operator, such as a revoked API key.
+func (r *resender) round(ctx context.Context, round resend.Round) resend.Result {
+	previous, _ := errors.AsType[*Error](round.Previous)
+	entries := r.queue.Next(r.policy.roundSize(round.First, previous, r.queue.Len()), nil)
 	errs := make([]*Error, len(entries))
 	var wg sync.WaitGroup
 	for i, p := range entries {
 		wg.Go(func() { errs[i] = r.deliver(ctx, p) })
 	}
 	wg.Wait()
-	if slices.Contains(errs, nil) {
-		return nil
+	if len(errs) == 0 || slices.Contains(errs, nil) {
+		return resend.Result{}
 	}
-	return errs[0]
+	return resend.Result{Err: errs[0], Pause: resendPause(errs[0]), EndDrain: !errs[0].indeterminate()}
 }
 
-// close makes a last, time-limited effort to resend, and returns an error that lists the
-// completions still pending.
-func (r *resender) close(timeout time.Duration) error {
-	r.stop()
-	r.loop.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	cause := r.resend(ctx, true)
+func resendPause(err *Error) resend.Pause {
+	wait := min(max(err.RetryAfter, resendInterval/2), completeBackoffMax)
+	if !err.indeterminate() {
+		wait = completeBackoffMax
+	}
+	return resend.Fixed(wait + rand.N(resendInterval/2))
+}
+
+// close resends for at most the timeout. It lists the entries that are still pending, or returns nil.
+func (r *resender) close(timeout time.Duration) *UnrecordedError {
+	cause := r.queue.Drain(timeout)
 	if cause == nil {
 		return nil
 	}
 	err := &UnrecordedError{cause: cause}
-	for _, p := range r.next(math.MaxInt) {
+	for _, p := range r.queue.Next(math.MaxInt, nil) {
 		err.Grants = append(err.Grants, p.grant)
 		r.remove(p)
 	}

@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/internal/resend"
 )
 
 const (
@@ -30,28 +28,30 @@ const (
 
 var errReportsFull = errors.New("too many reports are waiting for the server")
 
-// observer delivers reports. Each is sent at once. One that fails joins a backlog, which a single
-// goroutine resends a batch at a time, so that a server that refuses them gets little load.
+// observer delivers reports. Each is sent at once. One that fails joins the queue, which resends a
+// batch at a time, so that a server that refuses them gets little load.
 type observer struct {
 	client *Client
 	tally  *tally
+	queue  *resend.Queue[*report, *report] // has a reservation for each undelivered report
 	// slow means that the latest report took too long or met an outage. Callers then do not wait.
-	slow    atomic.Bool
-	ctx     context.Context //nolint:containedctx // canceled by close
-	cancel  context.CancelFunc
-	closing chan struct{}
-	running sync.WaitGroup
+	slow atomic.Bool
+	// Reports use ctx in place of a round's context, so that close lets those in flight finish.
+	ctx        context.Context //nolint:containedctx // canceled by close
+	cancel     context.CancelFunc
+	firstTries sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
-		backlog           []*report
-		bytes             int // of all undelivered reports
-		resending, closed bool
+		closed bool
 	}
 }
 
+var reportPause = resend.Pause{Min: reportPauseMin, Max: reportPauseMax, Jitter: 0.5}
+
 func newObserver(c *Client, log *slog.Logger) *observer {
-	o := &observer{client: c, tally: &tally{log: log}, closing: make(chan struct{})}
+	o := &observer{client: c, tally: &tally{log: log}}
+	o.queue = resend.New[*report, *report](resend.Policy{SizeMax: reportBytesMax, FirstPause: reportPause, Send: o.round})
 	o.ctx, o.cancel = context.WithCancel(context.Background())
 	return o
 }
@@ -83,7 +83,7 @@ func (o *observer) tryFirst(r *report, wait time.Duration, release func()) {
 	if wait == 0 {
 		o.journal(r)
 		release()
-		o.try(r)
+		o.tryOrQueue(r)
 		return
 	}
 	journaled := make(chan struct{})
@@ -93,8 +93,15 @@ func (o *observer) tryFirst(r *report, wait time.Duration, release func()) {
 		o.journal(r)
 		release()
 	})
-	if o.try(r); !timer.Stop() {
+	o.tryOrQueue(r)
+	if !timer.Stop() {
 		<-journaled
+	}
+}
+
+func (o *observer) tryOrQueue(r *report) {
+	if !o.try(r) {
+		o.queue.Add(r, r, 0)
 	}
 }
 
@@ -104,20 +111,19 @@ func (o *observer) start(r *report, send func()) error {
 	switch {
 	case o.mu.closed:
 		return ErrClosed
-	case o.mu.bytes+r.bytes > reportBytesMax:
+	case !o.queue.Reserve(r.bytes):
 		return errReportsFull
 	}
-	o.mu.bytes += r.bytes
 	o.tally.waiting.Add(1)
-	o.running.Go(send)
+	o.firstTries.Go(send)
 	return nil
 }
 
-// try sends a report once, with a call's usual retries. It returns false if the report joined the backlog.
+// try sends a report once, with a call's usual retries. It returns false if the report must be resent.
 func (o *observer) try(r *report) (ended bool) {
 	start, consumer := time.Now(), r.event().Consumer
 	decision, err := o.client.sendReport(o.ctx, r)
-	o.slow.Store(time.Since(start) > reportWait || err != nil && isOutage(err))
+	o.slow.Store(time.Since(start) > reportWait || isOutage(err))
 	switch {
 	case err == nil && decision != InProgress && decision != Unprotected:
 		o.tally.decided(decision, consumer)
@@ -132,7 +138,6 @@ func (o *observer) try(r *report) (ended bool) {
 			o.tally.note(problemUnsent, consumer, err)
 		}
 		o.journal(r)
-		o.postpone(r)
 		return false
 	}
 	o.end(r)
@@ -158,78 +163,34 @@ func (o *observer) end(r *report) {
 	if r.journaled.Any() {
 		_ = o.client.unprotected.journal.Settled(r.journaled) // after an error it may be sent again, which is harmless
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.mu.bytes -= r.bytes
+	o.queue.Remove(r, r)
+	o.queue.Unreserve(r.bytes)
 	o.tally.waiting.Add(-1)
 }
 
-func (o *observer) postpone(r *report) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.mu.backlog = append(o.mu.backlog, r)
-	if !o.mu.resending {
-		o.mu.resending = true
-		o.running.Go(o.resend)
+// round resends one batch of the reports that are due.
+func (o *observer) round(_ context.Context, round resend.Round) resend.Result {
+	if o.ctx.Err() != nil {
+		return resend.Result{Pause: reportPause, EndDrain: true}
 	}
-}
-
-// resend runs rounds until the backlog is empty or the observer is canceled.
-func (o *observer) resend() {
-	closing := o.closing
-	for idle := 1; ; idle++ {
-		if idle > 0 {
-			pause := reportPauseMin
-			if closing != nil {
-				pause = backoff.EqualJitter(reportPauseMin, reportPauseMax, idle-1, rand.Float64())
-			}
-			select {
-			case <-time.After(pause):
-			case <-closing:
-				closing = nil
-			case <-o.ctx.Done():
-				return
-			}
-		}
-		var ended atomic.Bool
-		var round sync.WaitGroup
-		for _, r := range o.takeDue() {
-			round.Go(func() {
-				if o.try(r) {
-					ended.Store(true)
-				}
-			})
-		}
-		round.Wait()
-		if o.stopIfEmpty() {
-			return
-		}
-		if ended.Load() {
-			idle = -1
-		}
-	}
-}
-
-// takeDue removes one batch from the front of the backlog.
-func (o *observer) takeDue() (due []*report) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	now := time.Now()
-	o.mu.backlog = slices.DeleteFunc(o.mu.backlog, func(r *report) bool {
-		take := len(due) < itemsMaxDefault && !r.due.After(now)
-		if take {
-			due = append(due, r)
-		}
-		return take
-	})
-	return due
-}
-
-func (o *observer) stopIfEmpty() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.mu.resending = len(o.mu.backlog) > 0
-	return !o.mu.resending
+	var ended atomic.Bool
+	var wg sync.WaitGroup
+	for _, r := range o.queue.Next(itemsMaxDefault, func(r *report) bool { return !r.due.After(now) }) {
+		wg.Go(func() {
+			if o.try(r) {
+				ended.Store(true)
+			}
+		})
+	}
+	wg.Wait()
+	switch {
+	case ended.Load():
+		return resend.Result{ResetBackoff: true}
+	case round.Draining:
+		return resend.Result{Pause: resend.Fixed(reportPauseMin)}
+	}
+	return resend.Result{Pause: reportPause}
 }
 
 // close delivers reports for at most the timeout. It drops the rest, unless the journal has them.
@@ -237,16 +198,16 @@ func (o *observer) close(timeout time.Duration) {
 	o.mu.Lock()
 	o.mu.closed = true
 	o.mu.Unlock()
-	close(o.closing)
 	defer o.cancel()
 	defer time.AfterFunc(timeout, o.cancel).Stop()
-	o.running.Wait()
+	_ = o.queue.Drain(timeout) // try has counted the errors
+	o.firstTries.Wait()
 	dropped := 0
-	for _, r := range o.mu.backlog {
+	for _, r := range o.queue.All() {
+		o.queue.Remove(r, r)
 		if !r.journaled.Any() {
 			dropped++
 		}
 	}
-	o.mu.backlog = nil
 	o.tally.closed(dropped)
 }

@@ -19,7 +19,7 @@ var errProtocol = errors.New("unsupported protocol version")
 // these errors make the client fail open or open its circuit breaker. No other error reason counts
 // as an outage, including any that a newer server adds.
 func isOutage(e *Error) bool {
-	return errors.Is(e.kind, ErrUnavailable) &&
+	return e != nil && errors.Is(e.kind, ErrUnavailable) &&
 		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
 }
 

@@ -47,7 +47,7 @@ var mutants = []mutant{
 	},
 
 	// Observe mode.
-	{"report-not-resent", "sdk/go/observe_queue.go", "o.postpone(r)", "o.end(r)"},
+	{"report-not-resent", "sdk/go/observe_queue.go", "o.queue.Add(r, r, 0)", "o.end(r)"},
 	{"report-not-journaled", "sdk/go/observe_report.go", `c.unprotected.path == "" ||`, "true ||"},
 
 	// Callers of Claim and Do.
