@@ -19,7 +19,7 @@ tool_packages = $(filter $(TOOL_PACKAGES),$(all_packages))
 # .ci/run uses the race detector on the packages that serve concurrent claims or run background work.
 CONCURRENT_PACKAGES := ./server $(addprefix ./server/,arbiter journal overload quota redelivery settle tenant internal/deliveries internal/traffic) \
   ./storage/bloom ./storage/pebble $(addprefix ./retention/,doubt leasejob sweep webhook) \
-  ./sdk/go $(addprefix ./sdk/go/,consumer idemhttp outbox internal/leases internal/runjournal internal/streams) \
+  ./sdk/go $(addprefix ./sdk/go/,consumer idemhttp outbox internal/batch internal/detach internal/leases internal/resend internal/runjournal internal/streams) \
   $(addprefix ./internal/,breaker filelog txgroup)
 
 # Cheapest first.

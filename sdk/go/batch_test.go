@@ -100,6 +100,7 @@ func TestShortQueueWaitsBrieflyForAStuckRequest(t *testing.T) {
 		synctest.Wait()
 		time.Sleep(time.Second)
 
+		const holdMax = 20 * time.Millisecond // see Batching
 		began := time.Now()
 		if _, err := c.Claim(t.Context(), event("late")); err != nil || time.Since(began) != holdMax {
 			t.Errorf("waited %v, want %v; error %v", time.Since(began), holdMax, err)
@@ -350,18 +351,18 @@ func TestQueueIsBounded(t *testing.T) {
 		defer cancel()
 		wg.Go(func() { _, _ = c.Claim(ctx, event("first")) })
 		synctest.Wait()
-		for range queueMax {
-			if !c.claims.enqueue(&call[claimItem, *warifuv1.BatchClaimResult]{done: make(chan struct{}, 1)}, false) {
-				t.Fatal("the queue is full too early")
+		for range 1 << 16 { // a call stays in the queue after its caller has left
+			brief, stop := context.WithTimeout(ctx, time.Nanosecond)
+			_, err := c.Claim(brief, event("queued"))
+			stop()
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("the queue is full too early: %v", err)
 			}
 		}
 		_, err := c.Claim(ctx, event("one too many"))
 		if !errors.Is(err, ErrOverloaded) || errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("error: %v", err)
 		}
-		c.claims.mu.Lock()
-		c.claims.mu.queue = nil
-		c.claims.mu.Unlock()
 	})
 }
 

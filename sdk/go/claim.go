@@ -161,7 +161,7 @@ func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings
 		p.grant, *result = result.Grant, Claim{}
 		c.pending.enqueue(p)
 	}
-	err := c.checkBreaker()
+	err := errorOf(c.requests.conn.Admit(opClaim))
 	if err == nil {
 		err = c.pending.deliver(ctx, p)
 	}

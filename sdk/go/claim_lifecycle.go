@@ -75,3 +75,13 @@ func (c *Client) Lookup(ctx context.Context, consumer, eventID string) (Record, 
 	record, err := c.lookup(ctx, consumer, eventID)
 	return record, err.orNil()
 }
+
+func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, *Error) {
+	if err := checkText(opLookup, "consumer", consumer, "event_id", eventID); err != nil {
+		return Record{}, err
+	}
+	ctx, span := c.startSpan(ctx, opLookup, consumer)
+	record, err := c.requests.lookup(ctx, consumer, eventID)
+	span.endCall(err)
+	return record, err
+}

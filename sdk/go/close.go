@@ -41,9 +41,7 @@ func (c *Client) close() error {
 	}
 	err := c.closeUnprotected(limit.step())
 	c.awaitBackground(limit) // reconciling also sends abandoned attempts
-	if c.closeIdle != nil {
-		c.closeIdle()
-	}
+	c.requests.conn.Close()
 	if unrecorded != nil {
 		return errors.Join(unrecorded, err)
 	}
@@ -51,7 +49,7 @@ func (c *Client) close() error {
 }
 
 func (c *Client) stopBackground(limit closeLimit) {
-	c.deadlines.close()
+	c.deadlines.Close()
 	c.policies.stop()
 	c.reconciler.queue.Stop()
 	<-c.abandoned.queue.Stop()

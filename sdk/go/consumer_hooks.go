@@ -12,7 +12,7 @@ import (
 // the public API. They reach it through hooks.Of.
 type clientHooks struct{}
 
-type provideHooks = hooks.Provide[clientHooks]
+type provideHooks = hooks.Provide[clientHooks] //nolint:unused // Client embeds it
 
 // ObserveHints returns the option that [observeHints] describes.
 func (clientHooks) ObserveHints(unusable error, alternatives ...Event) ClaimOption {

@@ -27,8 +27,8 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 	if until.After(deadline) {
 		deadline = until
 	}
-	detached := c.deadlines.detach(ctx, deadline)
-	defer c.deadlines.release(detached)
+	detached := c.deadlines.Detach(ctx, deadline)
+	defer c.deadlines.Release(detached)
 	ctx = detached
 	prepared, invalid := c.prepareCompletion(ctx, g, done)
 	result := Result{Stored: prepared.stored(), Applied: true}
@@ -65,14 +65,15 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 // awaitRound backs off until another round is justified: the lease is about to expire, another call
 // has succeeded, or the client's retry budget allows one. It returns false if time runs out.
 func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, until time.Time) bool {
-	successes := c.budget.successCount()
+	budget := c.requests.retrier.Budget
+	successes := budget.Successes()
 	for {
 		wait, ok := nextRoundDelay(*round, rand.Float64(), failed.RetryAfter, time.Until(until))
 		if !ok || backoff.Sleep(ctx, wait) != nil {
 			return false
 		}
 		*round++
-		if time.Until(until) <= completeBackoff/2 || c.budget.successCount() != successes || c.budget.spend(failed) {
+		if time.Until(until) <= completeBackoff/2 || budget.Successes() != successes || budget.Spend(failed.Op, failed.Code) {
 			return true
 		}
 	}

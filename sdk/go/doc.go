@@ -130,17 +130,20 @@
 //   - warifutest runs a real server with a fake clock inside a test.
 package warifu
 
-// Reading map for maintainers. A call passes down through six layers, and a file's prefix names
-// its layer. Code calls only its own layer, lower layers and the shared files. Each row lists a
-// layer's files, its main functions and its job.
+// Reading map for maintainers. A call passes down through these layers, and a file's prefix names
+// its layer. Each row lists a layer's files, its main functions and its job.
 //
-//	do*.go         Do, runGranted: run the handler, renew its lease, send its completion
-//	claim*.go      claim: validate, and resolve this client's earlier attempts at the event
-//	fail*.go       decide: apply the failure policy; journal, resend and reconcile
-//	retry*.go      requestClaim, withRetries: backoff and the retry budget
-//	batch*.go      submit, sendBatch: combine concurrent calls into one request
-//	transport*.go  connections, the circuit breaker, encoding and response validation
+//	do*.go              Do, runGranted: run the handler, renew its lease, send its completion
+//	claim*.go           claim: validate, and resolve this client's earlier attempts at the event
+//	fail*.go            decide: apply the failure policy; journal, resend and reconcile
+//	request*.go         requester: convert the public types to requests, and validate responses
+//	internal/batch      Batcher.Do: combine concurrent calls into one request
+//	internal/retry      Retrier.Do: backoff and the retry budget
+//	internal/transport  Conn: connections, the circuit breaker, the codec and kinds of failure
 //
-// client.go wires the layers together, and disposition.go interprets their results. The other
-// files hold shared types, options, tracing and Client.Policy. A lower layer reaches a higher one
-// only through the callbacks onOrphan, onResults and onResponse.
+// client.go wires the layers together, and close.go shuts them down. A lower layer reports to a
+// higher one only through the callbacks OnOrphan and OnResponse.
+//
+// Whatever is resent in the background waits in a queue of internal/resend. The policies are in
+// failure_resend_completions.go (completions and releases), failure_abandon.go,
+// failopen_reconcile.go and observe_queue.go.

@@ -1,11 +1,13 @@
 package warifu
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
 
 // Sentinel errors for use with [errors.Is]. An [*Error] matches exactly one of them,
@@ -118,9 +120,6 @@ type Error struct {
 
 	kind  error // the sentinel; nil if the caller canceled
 	cause error
-
-	retryable bool    // the call may be retried unchanged
-	jitter    float64 // backoff jitter in [0,1), shared by all calls of a batch
 }
 
 // Error describes the failure and notes whether the outcome is unknown.
@@ -199,14 +198,41 @@ func (e *RejectedError) Error() string { return "warifu: " + ErrRejected.Error()
 // Unwrap returns ErrRejected.
 func (e *RejectedError) Unwrap() error { return ErrRejected }
 
-// contextError is the error for a call whose context is done. An exceeded deadline matches
-// ErrUnavailable. A cancellation does not, because it is the caller's choice.
-func contextError(ctx context.Context, op string, sent bool) *Error {
-	e := &Error{Op: op, cause: context.Cause(ctx), NotApplied: !sent}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		e.kind = ErrUnavailable
+// kindErrors is indexed by transport.Kind.
+var kindErrors = [...]error{
+	transport.Canceled: nil, transport.Unavailable: ErrUnavailable, transport.Overloaded: ErrOverloaded,
+	transport.QuotaExceeded: ErrQuotaExceeded, transport.Unauthenticated: ErrUnauthenticated,
+	transport.PermissionDenied: ErrPermissionDenied, transport.Invalid: ErrInvalid, transport.UnknownConsumer: ErrUnknownConsumer,
+	transport.AttemptEnded: ErrAttemptEnded, transport.InvalidReply: ErrReply, transport.Internal: ErrInternal,
+}
+
+// errorOf returns the public form of a failure, or nil.
+func errorOf(f *transport.Failure) *Error {
+	if f == nil {
+		return nil
 	}
-	return e
+	return &Error{
+		Op: f.Op, Code: f.Code, Reason: f.Reason, Message: f.Message, Field: f.Field, Limit: f.Limit, RequestID: f.RequestID,
+		RetryAfter: f.RetryAfter, NotApplied: f.NotApplied, kind: kindErrors[f.Kind], cause: f.Cause,
+	}
+}
+
+func fromRPCError(op string, err error) *Error { return errorOf(transport.FromRPC(op, err)) }
+
+func fromItemError(op string, item *warifuv1.ItemError) *Error {
+	return errorOf(transport.FromItem(op, item))
+}
+
+// isOutage is [transport.Failure.Outage] for an Error, which may be nil.
+func isOutage(e *Error) bool {
+	return e != nil && errors.Is(e.kind, ErrUnavailable) && transport.OutageReason(e.Reason)
+}
+
+// indeterminate reports whether the call failed without a final decision from the server, so that
+// it may succeed later.
+func (e *Error) indeterminate() bool {
+	return errors.Is(e.kind, ErrUnavailable) || errors.Is(e.kind, ErrOverloaded) ||
+		errors.Is(e.kind, ErrQuotaExceeded) || errors.Is(e.kind, ErrInternal) || errors.Is(e.kind, ErrReply)
 }
 
 func notAppliedError(op string, kind error) *Error {

@@ -58,7 +58,7 @@ func (c *Client) loadJournal() {
 		}
 		stored := storedOf(completionOf(e.Completion))
 		age := max(0, time.Since(e.At))
-		c.completed.put(keyOf(e.Consumer, e.EventID), digestsOfRun(e), fallbackWindow, age, e.AttemptID, &stored)
+		c.local.completed.put(keyOf(e.Consumer, e.EventID), digestsOfRun(e), fallbackWindow, age, e.AttemptID, &stored)
 	}
 }
 

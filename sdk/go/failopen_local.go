@@ -3,6 +3,7 @@ package warifu
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -21,6 +22,20 @@ const policyRetryAfter = time.Second
 // heldRetryAfter caps RetryAfter for an event that this client is processing, because most handlers
 // finish long before their lease expires.
 const heldRetryAfter = 5 * time.Second
+
+// localState is what the client remembers of the server's decisions.
+type localState struct {
+	completed *completedCache
+	leases    *leases.Table
+	denied    *leases.Table // events that must not fail open, because the server recently declined to grant them
+}
+
+func newLocalState(cacheBytes int64) (*localState, error) {
+	completed, cacheErr := newCompletedCache(cacheBytes)
+	held, heldErr := leases.New(time.Now)
+	denied, deniedErr := leases.New(time.Now)
+	return &localState{completed, held, denied}, errors.Join(cacheErr, heldErr, deniedErr)
+}
 
 // decideFromJournal decides a claim locally if the journal holds a run of the event that is not
 // reconciled yet. The server does not know of that run, so it would grant the event and the handler
@@ -43,9 +58,9 @@ func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim,
 	// Read the lease first. When a handler finishes, its result is journaled and cached, and then
 	// its lease is dropped. If the lease were read last, all of that could happen between the
 	// reads, and the event would look new.
-	holder, left, held := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
+	holder, left, held := c.local.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
-	cached, found := c.completed.find(e, policy)
+	cached, found := c.local.completed.find(e, policy)
 	if finished && (run.Completion.Omitted == 0 || found != eventcache.Match) { // the cache may have a body that the journal omitted
 		return replayRun(&run, e, attempt, policy), true
 	}
@@ -81,38 +96,38 @@ func replayRun(run *runjournal.Entry, e *Event, attempt string, policy *Policy) 
 }
 
 // knownLocally reports whether the event is cached as completed, or held by another attempt.
-func (c *Client) knownLocally(e *Event, attempt string, policy *Policy) bool {
-	if _, found := c.completed.find(e, policy); found != eventcache.Miss {
+func (l *localState) knownLocally(e *Event, attempt string, policy *Policy) bool {
+	if _, found := l.completed.find(e, policy); found != eventcache.Miss {
 		return true
 	}
-	holder, _, ok := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
+	holder, _, ok := l.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	return ok && holder != attempt
 }
 
 // cacheDecision remembers a decision of the server for use during a later outage.
-func (c *Client) cacheDecision(e *Event, attempt string, record *warifuv1.Completion, policy *Policy, result *Claim) {
+func (l *localState) cacheDecision(e *Event, attempt string, record *warifuv1.Completion, policy *Policy, result *Claim) {
 	switch result.Decision {
 	case Duplicate:
 		if !result.OwnAttempt {
 			attempt = "" // the response does not identify the other attempt
 		}
-		c.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &result.Stored)
+		l.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &result.Stored)
 	case Granted:
-		c.denied.Drop(keyOf(e.Consumer, e.ID), "")
+		l.denied.Drop(keyOf(e.Consumer, e.ID), "")
 		if result.Grant.Recorded {
 			stored := storedOf(record)
-			c.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
+			l.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
 			return
 		}
 		active := newActiveGrant(e, attempt, policy)
 		result.Grant.active = active
-		c.leases.Add(active.key(), attempt, result.Grant.LeaseUntil)
+		l.leases.Add(active.key(), attempt, result.Grant.LeaseUntil)
 	case InProgress:
 		// The response omits the lease's expiry time, so assume that a full lease remains.
 		lease := max(result.RetryAfter, cmp.Or(policy.LeaseDefault, fallbackLease))
-		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(lease))
+		l.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(lease))
 	case Mismatch, InDoubt, TooOld:
-		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(windowOf(policy)))
+		l.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(windowOf(policy)))
 	case Unprotected, Undecided:
 	}
 }
@@ -150,11 +165,11 @@ func (g *activeGrant) grant() Grant {
 
 // endGrant caches the completion s, if any, and then drops the local lease. In the opposite order,
 // a concurrent claim could find neither and run the event again.
-func (c *Client) endGrant(active *activeGrant, s *Stored) {
+func (l *localState) endGrant(active *activeGrant, s *Stored) {
 	if s != nil {
-		c.completed.put(active.key(), active.digests, active.window, 0, active.attempt, s)
+		l.completed.put(active.key(), active.digests, active.window, 0, active.attempt, s)
 	}
-	c.leases.Drop(active.key(), active.attempt)
+	l.leases.Drop(active.key(), active.attempt)
 }
 
 func digestsOfRun(run *runjournal.Entry) []eventcache.Digest {

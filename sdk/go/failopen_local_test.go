@@ -35,7 +35,7 @@ func TestAnotherDeliveryIsFirst(t *testing.T) {
 				f.down()
 				var came atomic.Bool
 				var err error
-				c.leases, err = leases.New(func() time.Time { // Add looks at it first
+				c.local.leases, err = leases.New(func() time.Time { // Add looks at it first
 					if came.Swap(true) {
 						return time.Now()
 					}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/batch"
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
@@ -93,7 +94,7 @@ func countFitting(entries []runjournal.Entry) int {
 				bytes += itemOverheadBytes + len(k) + len(v)
 			}
 		}
-		if bytes > batchBytesMax && i > 0 {
+		if bytes > batch.BytesMax && i > 0 {
 			return i
 		}
 	}
@@ -149,26 +150,10 @@ func (r *reconciler) send(ctx context.Context, entries []runjournal.Entry) ([]*w
 	if err := r.client.abandoned.sendAll(ctx, abandoned, false); err != nil {
 		return nil, err
 	}
-	rt := r.client.breaker.Always()
-	results, err := r.client.requestReconcile(ctx, items)
-	r.client.endRoundTrip(ctx, rt, err)
+	rt := r.client.requests.conn.Breaker.Always()
+	results, err := r.client.requests.reconcile(ctx, items)
+	r.client.requests.conn.End(ctx, rt, isOutage(err))
 	return results, err
-}
-
-// requestReconcile makes one try. Without an error, there is one result for each item.
-func (c *Client) requestReconcile(ctx context.Context, items []*warifuv1.ReconcileItem) ([]*warifuv1.ReconcileResult, *Error) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
-	reply, err := c.rpc.Reconcile(ctx, &warifuv1.ReconcileRequest{Items: items})
-	switch {
-	case err != nil:
-		return nil, fromRPCError(opReconcile, err)
-	case reply.GetProtocolVersion() != protocolVersion:
-		return nil, invalidResponse(opReconcile, errProtocol.Error())
-	case len(reply.GetResults()) != len(items):
-		return nil, invalidResponse(opReconcile, "the response has the wrong number of results")
-	}
-	return reply.GetResults(), nil
 }
 
 func reconcileItem(e *runjournal.Entry) *warifuv1.ReconcileItem {

@@ -85,7 +85,7 @@ func (c *Client) freeIfExpired(k runKey) {
 	active := u.mu.expired[k]
 	u.mu.Unlock()
 	if active != nil {
-		c.endGrant(active, nil)
+		c.local.endGrant(active, nil)
 	}
 }
 

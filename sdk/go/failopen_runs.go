@@ -183,7 +183,7 @@ func (c *Client) completeUnprotected(g *Grant, done *preparedCompletion) (Omissi
 			return err
 		}
 		stored := storedOf(m)
-		c.endGrant(r.activeGrant, &stored)
+		c.local.endGrant(r.activeGrant, &stored)
 		return nil
 	})
 	if err == nil {
@@ -199,7 +199,7 @@ func (c *Client) releaseUnprotected(g *Grant) *Error {
 			return err
 		}
 		c.unprotected.untrack(r.key())
-		c.endGrant(r.activeGrant, nil)
+		c.local.endGrant(r.activeGrant, nil)
 		return nil
 	})
 }
@@ -210,7 +210,7 @@ func (c *Client) endRunUnknown(g *Grant) {
 	err := c.endRun(opComplete, g, func(r *openRun) error {
 		err := r.handle.Unknown()
 		if err == nil {
-			c.endGrant(r.activeGrant, nil)
+			c.local.endGrant(r.activeGrant, nil)
 		}
 		return err
 	})

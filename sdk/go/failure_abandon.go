@@ -94,7 +94,7 @@ func (r *abandoner) send(ctx context.Context, attempts []*abandonedAttempt) (fir
 	for i, a := range attempts {
 		items[i] = &warifuv1.ReconcileItem{Consumer: a.consumer, EventId: a.eventID, AttemptId: a.id, Evidence: warifuv1.Evidence_EVIDENCE_NOT_STARTED}
 	}
-	results, requestErr := r.client.requestReconcile(ctx, items)
+	results, requestErr := r.client.requests.reconcile(ctx, items)
 	for i, a := range attempts {
 		var answer *warifuv1.ReconcileAnswer
 		err := requestErr
@@ -142,7 +142,7 @@ func (c *Client) abandonReleased(g *Grant) {
 }
 
 // abandonOrphan gives up a grant that arrived after its caller stopped waiting.
-func (c *Client) abandonOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
+func (c *Client) abandonOrphan(call *claimCall) {
 	if g := orphanedGrant(call); g != nil {
 		c.abandoned.abandon(&abandonedAttempt{consumer: g.Consumer, eventID: g.EventID, id: g.AttemptID, fallback: func() {
 			c.background.Go(func() { _ = c.releaseUnused(context.Background(), g, true) }) // releaseUnused logs the error
@@ -151,11 +151,11 @@ func (c *Client) abandonOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]
 }
 
 // orphanedGrant returns the call's grant, unless its caller chose the attempt ID and can still use it.
-func orphanedGrant(call *call[claimItem, *warifuv1.BatchClaimResult]) *Grant {
-	if call.err != nil || !call.item.generatedID {
+func orphanedGrant(call *claimCall) *Grant {
+	if call.Err != nil || !call.Item.generatedID {
 		return nil
 	}
-	result, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
+	result, err := readClaim(&call.Item.request, call.Reply.GetClaim(), call.SentAt)
 	if err != nil || result.Decision != Granted || result.Grant.Recorded {
 		return nil
 	}

@@ -36,7 +36,7 @@ func (c *Client) releaseIfHolder(ctx context.Context, e *Event, s claimSettings,
 	g := Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: attemptID}
 	if decision == InProgress {
 		s.attemptID, s.wait, s.failClosed = g.AttemptID, 0, true
-		repeated, err := c.claimUnbatched(ctx, e, s, nil)
+		repeated, err := c.requests.claimUnbatched(ctx, e, s, nil)
 		if err != nil {
 			return err
 		}
@@ -63,20 +63,18 @@ func (c *Client) releaseIfHolder(ctx context.Context, e *Event, s claimSettings,
 // the original request if it still arrives.
 func (c *Client) withdrawal(e *Event, s claimSettings, cause Error) func() {
 	s.wait, s.failClosed = 0, true // no handler will run, so the server must not journal an unprotected run
-	call := c.claims.get()
-	call.item.fill(e, &s, nil)
-	call.bytes = sizeOfClaim(e, &s, nil)
+	call := c.requests.newClaimCall(e, &s, nil)
 	withdraw := func() {
 		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
-		if err := c.claims.do(ctx, call); err != nil {
-			c.log.WarnContext(ctx, "warifu: an abandoned claim may still be granted", "consumer", call.item.request.GetConsumer(), "error", err)
+		if err := errorOf(c.requests.claims.Do(ctx, call)); err != nil {
+			c.log.WarnContext(ctx, "warifu: an abandoned claim may still be granted", "consumer", call.Item.request.GetConsumer(), "error", err)
 		} else if g := orphanedGrant(call); g != nil {
 			_ = c.releaseUnused(ctx, g, true) // releaseUnused logs the error
 		}
 	}
 	return func() {
-		if c.budget.spend(&cause) {
+		if c.requests.retrier.Budget.Spend(cause.Op, cause.Code) {
 			c.background.Go(withdraw)
 		}
 	}

@@ -179,21 +179,6 @@ func TestFailedReleaseIsResent(t *testing.T) {
 	}
 }
 
-func TestBreakerErrorAdmitsAnEarlierSend(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
-		tries := []*Error{{Op: opClaim, kind: ErrUnavailable, retryable: true}, breakerOpenError(0)}
-		err := c.withRetries(t.Context(), func(bool) (err *Error) {
-			err, tries = tries[0], tries[1:]
-			return err
-		})
-		if err.NotApplied || err.Message == breakerOpenError(0).Message {
-			t.Error(err)
-		}
-	})
-}
-
 func TestAbandonedAttemptsAreBounded(t *testing.T) {
 	t.Parallel()
 	table := newAbandoner(nil)

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/shutdown"
 )
 
@@ -19,17 +18,17 @@ func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletio
 		span.endCall(err)
 		return completeResult{omitted: omitted}, err
 	}
-	result, err := c.requestComplete(ctx, g, done, false)
+	result, err := c.requests.complete(ctx, g, done, false)
 	if tooLarge(err, &done.Completion) {
-		result, err = c.requestComplete(ctx, g, done, true)
+		result, err = c.requests.complete(ctx, g, done, true)
 	}
 	switch {
 	case g.active == nil:
 	case err == nil:
 		stored := done.storedOmitting(result.omitted)
-		c.endGrant(g.active, &stored)
+		c.local.endGrant(g.active, &stored)
 	case errors.Is(err.kind, ErrStale), errors.Is(err.kind, ErrResultConflict):
-		c.endGrant(g.active, nil)
+		c.local.endGrant(g.active, nil)
 	}
 	span.endCall(err)
 	return result, err
@@ -46,21 +45,10 @@ func (c *Client) extend(ctx context.Context, g *Grant, lease time.Duration) *Err
 	if err := checkGrant(opExtend, g); err != nil {
 		return err
 	}
-	call := c.extends.get()
-	r := &call.item.request
-	r.Consumer, r.EventId, r.AttemptId, r.Fence, r.Lease = g.Consumer, g.EventID, g.AttemptID, g.Fence, nil
-	if lease != 0 {
-		r.Lease = setDuration(&call.item.lease, lease)
-	}
-	call.bytes = sizeOfGrant(g)
 	ctx, span := c.startSpan(ctx, opExtend, g.Consumer)
-	err := c.extends.do(ctx, call)
-	if err == nil {
-		err = readExtend(g, call.reply.GetExtend(), call.sentAt)
-		c.extends.put(call)
-	}
+	err := c.requests.extend(ctx, g, lease)
 	if err == nil && g.active != nil {
-		c.leases.Add(g.active.key(), g.AttemptID, g.LeaseUntil)
+		c.local.leases.Add(g.active.key(), g.AttemptID, g.LeaseUntil)
 	}
 	span.endCall(err)
 	return err
@@ -77,22 +65,14 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 		}
 		return err
 	}
-	var reply *warifuv1.ReleaseResponse
-	request := &warifuv1.ReleaseRequest{Consumer: g.Consumer, EventId: g.EventID, AttemptId: g.AttemptID, Fence: g.Fence}
 	ctx, span := c.startSpan(ctx, opRelease, g.Consumer)
-	err := c.callUnbatched(ctx, opRelease, 0, func(ctx context.Context) (err error) {
-		reply, err = c.rpc.Release(ctx, request)
-		return err
-	})
-	if err == nil {
-		err = readRelease(g, reply)
-	}
+	err := c.requests.release(ctx, g)
 	if g.active != nil && err == nil {
-		c.denied.Drop(g.active.key(), "") // a cached InProgress decision is obsolete once the lease is released
+		c.local.denied.Drop(g.active.key(), "") // a cached InProgress decision is obsolete once the lease is released
 	}
 	if err == nil || errors.Is(err.kind, ErrStale) {
 		if g.active != nil {
-			c.endGrant(g.active, nil)
+			c.local.endGrant(g.active, nil)
 		}
 		c.abandonReleased(g)
 	}

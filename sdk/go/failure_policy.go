@@ -25,9 +25,9 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	if policy.OnUnavailable == FailOpen {
 		// If this client would refuse to run the event unprotected, ask the server to fail closed
 		// too. It would otherwise journal a run that never happens.
-		s.failClosed = s.failClosed || c.knownLocally(e, s.attemptID, policy) || c.mustFailClosed(e, &s) || c.unprotected.unwritable.Load()
+		s.failClosed = s.failClosed || c.local.knownLocally(e, s.attemptID, policy) || c.mustFailClosed(e, &s) || c.unprotected.unwritable.Load()
 	}
-	err := c.requestClaim(ctx, e, s, record, result)
+	err := c.requests.claim(ctx, e, s, record, result)
 	unanswered := mayBeGranted(result, err)
 	if err == nil && s.wait == 0 && result.Stored.Omitted == BatchBudget {
 		*result = c.fetchOmittedResult(ctx, e, s, record, *result)
@@ -58,7 +58,7 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		}
 	}
 	if policy.OnUnavailable == FailOpen || c.policies.awaitingPolicy(entry) {
-		c.cacheDecision(e, s.attemptID, record, policy, result)
+		c.local.cacheDecision(e, s.attemptID, record, policy, result)
 	}
 	return nil
 }
@@ -121,14 +121,14 @@ func (c *Client) failOpen(
 		return failClosed(policy, claimErr)
 	}
 	active := newActiveGrant(e, s.attemptID, policy)
-	c.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // best effort: the table may be full
-	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {          // a concurrent delivery won the race
-		c.leases.Drop(active.key(), s.attemptID)
+	c.local.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // best effort: the table may be full
+	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {                // a concurrent delivery won the race
+		c.local.leases.Drop(active.key(), s.attemptID)
 		return result, nil
 	}
 	active, err := c.unprotected.begin(ctx, active)
 	if err != nil {
-		c.leases.Drop(keyOf(e.Consumer, e.ID), s.attemptID)
+		c.local.leases.Drop(keyOf(e.Consumer, e.ID), s.attemptID)
 		claimErr.OnUnavailable, claimErr.Message = FailClosed, joinMessages(claimErr.Message, err.Error())
 		claimErr.cause = errors.Join(claimErr.cause, err)
 		return failClosed(policy, claimErr)
@@ -157,7 +157,7 @@ func failClosed(policy *Policy, err *Error) (Claim, *Error) {
 // mustFailClosed reports whether the event must not run unprotected, because this client has
 // already run it or the server recently declined to grant it.
 func (c *Client) mustFailClosed(e *Event, s *claimSettings) bool {
-	_, _, denied := c.denied.Held(keyOf(e.Consumer, e.ID), time.Now())
+	_, _, denied := c.local.denied.Held(keyOf(e.Consumer, e.ID), time.Now())
 	return denied || s.alreadyRan || c.pending.find(e) != nil
 }
 
@@ -166,7 +166,7 @@ func (c *Client) mustFailClosed(e *Event, s *claimSettings) bool {
 // returns a grant if the record has meanwhile expired or been removed by an operator.
 func (c *Client) fetchOmittedResult(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, partial Claim) Claim {
 	s.failClosed = true // the event is completed, so it must not fail open
-	full, err := c.claimUnbatched(ctx, e, s, record)
+	full, err := c.requests.claimUnbatched(ctx, e, s, record)
 	if mayBeGranted(&full, err) && full.Decision != Granted && s.generatedID && record == nil {
 		c.abandonClaim(e, s, err, true)
 	}

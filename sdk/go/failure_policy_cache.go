@@ -13,6 +13,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
 
 const (
@@ -59,7 +60,7 @@ type fetchedPolicy struct {
 }
 
 func newPolicyCache(c *Client, cfg *config) *policyCache {
-	p := &policyCache{rpc: c.rpc, clientPolicy: cfg.failure, timeout: cfg.timeout, log: cfg.logger, running: &c.background}
+	p := &policyCache{rpc: c.requests.conn.RPC, clientPolicy: cfg.failure, timeout: cfg.timeout, log: cfg.logger, running: &c.background}
 	p.uncached = p.fallback("")
 	p.ctx, p.stop = context.WithCancel(context.Background())
 	p.entries.Store(&map[string]*policyEntry{})
@@ -194,7 +195,7 @@ func (p *policyCache) get(ctx context.Context, consumer string) (Policy, *Error)
 		select {
 		case <-entry.firstFetch:
 		case <-ctx.Done():
-			return entry.last.Load().policy, contextError(ctx, opPolicy, false)
+			return entry.last.Load().policy, errorOf(transport.FromContext(ctx, opPolicy, false))
 		}
 	}
 	last := entry.last.Load()

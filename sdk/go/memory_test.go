@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"google.golang.org/protobuf/proto"
+
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
@@ -55,8 +57,8 @@ func TestCallersMemoryIsItsOwnAgain(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				late := &lateRPC{c.rpc, make(chan struct{})}
-				c.rpc = late
+				late := &lateRPC{c.requests.conn.RPC, make(chan struct{})}
+				c.requests.conn.RPC = late
 				ctx, cancel := context.WithCancel(t.Context())
 				left := make(chan error, 1)
 				go func() { left <- call(ctx, c, held.Grant, &e, &done) }()
@@ -101,6 +103,35 @@ func TestDigestsDoNotRunIntoEachOther(t *testing.T) {
 			if string(ds[n].GetValue()) != v || ds[n].GetScheme() != "s-"+v || cap(ds[n].GetValue()) != len(v) {
 				t.Errorf("digest %d of %q: %v", n, values, ds[n])
 			}
+		}
+		item.reset()
+	}
+}
+
+// TestCompletionsLeaveNothingBehind: a call that is used again sends nothing of the
+// completion before, and what it leaves is what was sent.
+func TestCompletionsLeaveNothingBehind(t *testing.T) {
+	t.Parallel()
+	var item completeItem
+	for _, c := range []struct {
+		done    Completion
+		omit    bool
+		omitted Omission
+	}{
+		{Completion{Outcome: Rejected, Body: []byte("body"), ContentType: "text/plain", Metadata: map[string]string{"a": "b"}}, true, TooLarge},
+		{Completion{}, false, NotOmitted},
+		{Completion{Body: []byte("small")}, false, NotOmitted},
+		{Completion{Body: make([]byte, resultBytesMax+1)}, false, TooLarge},
+		{Completion{Body: []byte("last")}, false, NotOmitted},
+	} {
+		item.fill(&Grant{Consumer: "inventory", EventID: "1"}, &preparedCompletion{Completion: c.done}, c.omit)
+		sent := item.request.GetCompletion()
+		if want := c.done.message(c.omit); !proto.Equal(sent, want) {
+			t.Errorf("sent %v, want %v", sent, want)
+		}
+		left, want := c.done.storedOmitting(c.omitted), storedOf(sent)
+		if left.Outcome != want.Outcome || left.Omitted != want.Omitted || !bytes.Equal(left.Body, want.Body) || left.ContentType != want.ContentType {
+			t.Errorf("left %+v, want %+v", left, want)
 		}
 		item.reset()
 	}

@@ -44,7 +44,7 @@ func (c *Client) sendReport(ctx context.Context, r *report) (Decision, *Error) {
 		var result Claim
 		err := checkClaim(e, &s, r.completion)
 		if err == nil {
-			err = c.requestClaim(ctx, e, s, r.completion, &result)
+			err = c.requests.claim(ctx, e, s, r.completion, &result)
 		}
 		switch m := r.completion; {
 		case tooLarge(err, &Completion{Body: m.GetResult()}):

@@ -3,7 +3,6 @@ package warifu
 import (
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,86 +16,8 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// failures are n errors of one kind that the budget is asked about.
-func failures(n int, op, code string) []*Error {
-	es := make([]*Error, n)
-	for i := range es {
-		es[i] = &Error{Op: op, Code: code, retryable: true}
-	}
-	return es
-}
-
-func granted(es []*Error) (n int) {
-	for _, e := range es {
-		if e.retryable {
-			n++
-		}
-	}
-	return n
-}
-
-func TestBudgetCountsItems(t *testing.T) {
-	t.Parallel()
-	const plain = "unavailable"
-	for _, tt := range []struct {
-		name      string
-		succeeded int           // at the beginning
-		idle      time.Duration // after that
-		failed    []*Error
-		want      int // of them are sent again
-	}{
-		{"one request of many claims", 0, 0, failures(500, opClaim, plain), 10},
-		{"time-outs cost more", 0, 0, failures(500, opClaim, codeTimeout), 5},
-		{"completions have a reserve", 0, 0, failures(500, opComplete, plain), 15},
-		{"completions that timed out", 0, 0, failures(500, opComplete, codeTimeout), 7},
-		{"claims leave completions theirs", 0, 0, append(failures(500, opClaim, plain), failures(500, opComplete, plain)...), 15},
-		{"releases have none", 0, 0, failures(500, opRelease, plain), 10},
-		{"extensions have none", 0, 0, failures(500, opExtend, plain), 10},
-		{"what is not to be sent again costs nothing", 0, 0, append([]*Error{{Op: opClaim}, {Op: opClaim}}, failures(10, opClaim, plain)...), 10},
-		{"successes earn a tenth", 1000, 0, failures(500, opClaim, plain), 110},
-		{"and half of that for completions", 1000, 0, failures(500, opComplete, plain), 110 + 55},
-		{"earnings fade", 1000, budgetDecay, failures(500, opClaim, plain), 10 + 36}, // 100/e
-		{"to what everybody has", 1000, time.Hour, failures(500, opClaim, plain), 10},
-		{"a clock that steps back changes nothing", 1000, -time.Hour, failures(500, opClaim, plain), 110},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			b, now := newBudgetState(), time.Unix(1e9, 0)
-			b.record(now, tt.succeeded, nil)
-			b.record(now.Add(tt.idle), 0, tt.failed)
-			if got := granted(tt.failed); got != tt.want {
-				t.Errorf("%d are sent again, want %d", got, tt.want)
-			}
-		})
-	}
-}
-
-// Spent tokens come back with successes; those of the reserve, slowly, with time.
-func TestBudgetRefills(t *testing.T) {
-	t.Parallel()
-	b, now := newBudgetState(), time.Unix(1e9, 0)
-	ask := func(op string, failed, succeeded int) int {
-		es := failures(failed, op, "")
-		b.record(now, succeeded, es)
-		return granted(es)
-	}
-	ask(opComplete, 500, 0)
-	now = now.Add(time.Hour)
-	if ask(opClaim, 1, 0) != 0 {
-		t.Error("time filled the budget")
-	}
-	if got := ask(opComplete, 20, 0); got != budgetTokens*reserveFraction {
-		t.Errorf("an hour brought back %d completions of the reserve", got)
-	}
-	if got := ask(opClaim, 2, 11); got != 1 { // 11, because tenths do not add up to 1
-		t.Errorf("11 successes earned %d resends, want 1", got)
-	}
-	ask(opComplete, 20, 0)
-	now = now.Add(11 * time.Second)
-	if got := ask(opComplete, 20, 0); got != 1 {
-		t.Errorf("11 s brought back %d completions, want 1", got)
-	}
-}
+// budgetTokens is the balance of an idle client; see RetryPolicy.
+const budgetTokens = 10
 
 func TestRoundsOfACompletion(t *testing.T) {
 	t.Parallel()
@@ -255,54 +176,7 @@ func outlast(t *testing.T, fail func(context.Context) error, rate int) {
 	if failed := work(5 * time.Second); failed != 0 {
 		t.Errorf("%d failed after", failed)
 	}
-	if n := c.breaker.Opened(); n != 1 {
+	if n := c.requests.conn.Breaker.Opened(); n != 1 {
 		t.Errorf("the circuit breaker opened %d times, want 1", n)
-	}
-}
-
-func TestOneWaveOfTimeoutsIsRetriedForFree(t *testing.T) {
-	t.Parallel()
-	b, start := newBudgetState(), time.Unix(1e9, 0)
-	b.waveLength = 5 * time.Second
-	for _, step := range []struct{ ms, succeeded, retried int }{{0, 0, 40}, {499, 0, 40}, {500, 0, 5}, {4999, 1, 40}, {5000, 0, 0}, {19_999, 0, 0}, {20_000, 0, 40}} {
-		calls, retried := make([]*Error, 40), 0
-		for i := range calls {
-			calls[i] = &Error{Op: opClaim, Code: codeTimeout, retryable: true}
-		}
-		b.record(start.Add(time.Duration(step.ms)*time.Millisecond), step.succeeded, calls)
-		for _, e := range calls {
-			if e.retryable {
-				retried++
-			}
-		}
-		if retried != step.retried {
-			t.Errorf("after %d ms: %d retries, want %d", step.ms, retried, step.retried)
-		}
-	}
-}
-
-func TestQuietClientCanRetryAgainLongAfterAnOutage(t *testing.T) {
-	t.Parallel()
-	b, now := newBudgetState(), time.Unix(1e9, 0)
-	b.waveLength = 5 * time.Second
-	retried := func(n int, failure Error) (count int) {
-		for range n {
-			e := failure
-			e.Op, e.retryable = opClaim, true
-			if b.record(now, 0, []*Error{&e}); e.retryable {
-				count++
-			}
-		}
-		return count
-	}
-	refused, connectionLost := Error{NotApplied: true}, Error{}
-	got := []int{retried(20, refused)}
-	now = now.Add(time.Hour)
-	got = append(got, retried(20, refused)) // the outage may still last
-	now = now.Add(time.Hour)
-	b.record(now, 1, nil)
-	got = append(got, retried(20, refused), retried(20, connectionLost))
-	if want := []int{10, 0, 10, 20}; !slices.Equal(got, want) {
-		t.Errorf("retries: %v, want %v", got, want)
 	}
 }

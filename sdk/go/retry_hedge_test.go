@@ -42,7 +42,7 @@ func TestHedgedReads(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, f := setup(t, append([]Option{WithRetry(RetryPolicy{Tries: 1})}, tt.opts...)...)
 				if tt.spent {
-					for c.budget.spend(&Error{Op: opLookup}) {
+					for c.requests.retrier.Budget.Spend(opLookup, "") {
 					}
 				}
 				var n atomic.Int64

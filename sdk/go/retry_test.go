@@ -250,7 +250,7 @@ func TestAFailedBatchIsSentAgainTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const callers = 300
 		c, f := setup(t)
-		c.budget.record(30*callers, nil) // as a client that is busy: one request may carry all, and fail twice
+		c.requests.retrier.Budget.Record(30*callers, nil) // as a client that is busy: one request may carry all, and fail twice
 		// One failure for each sender: no item can meet as many as it has tries.
 		fail := failing(unavailable(t, false), unavailable(t, false))
 		gate := make(chan struct{})

@@ -7,7 +7,6 @@ import (
 	"connectrpc.com/connect/v2"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 )
 
@@ -15,9 +14,6 @@ import (
 // digests or results, nor error text from a handler, server or proxy, which could contain those.
 
 const tracerName = "github.com/warifu/warifu/sdk/go"
-
-// linksMax bounds the span links of one batched request. It is OpenTelemetry's default limit.
-const linksMax = 128
 
 // WithTracerProvider enables OpenTelemetry tracing. The client creates a span for each
 // call, with the steps of Do as children, and a span for each request to the server.
@@ -51,30 +47,6 @@ func (c *Client) startSpan(ctx context.Context, op, consumer string) (context.Co
 	ctx, s := c.tracer.Start(ctx, "warifu "+op, trace.WithSpanKind(kind),
 		trace.WithAttributes(attribute.String("warifu.consumer", consumer)))
 	return ctx, span{s}
-}
-
-// startRequestSpan starts the span of a batched request, given the spans of the calls in it.
-func (c *Client) startRequestSpan(ctx context.Context, op string, items []trace.SpanContext) (context.Context, span) {
-	parent, links := parentAndLinks(items)
-	ctx, s := c.tracer.Start(trace.ContextWithSpanContext(ctx, parent), "warifu send "+op,
-		trace.WithSpanKind(trace.SpanKindClient), trace.WithLinks(links...),
-		trace.WithAttributes(attribute.Int("warifu.items", len(items))))
-	return ctx, span{s}
-}
-
-// parentAndLinks picks the first sampled span as the parent and links the other sampled ones. If
-// none is sampled, it picks an unsampled one, which tells the server not to sample either.
-func parentAndLinks(items []trace.SpanContext) (parent trace.SpanContext, links []trace.Link) {
-	for _, sc := range items {
-		switch {
-		case !sc.IsValid():
-		case !parent.IsValid() || sc.IsSampled() && !parent.IsSampled():
-			parent = sc
-		case sc.IsSampled() && len(links) < linksMax:
-			links = append(links, trace.Link{SpanContext: sc})
-		}
-	}
-	return parent, links
 }
 
 func (s span) endClaim(result *Claim, err *Error) {
@@ -140,24 +112,4 @@ func (s span) fail(e *Error) {
 	}
 	s.SetStatus(codes.Error, text)
 	s.SetAttributes(attribute.String("error.type", kind), attribute.Bool("warifu.not_applied", e.NotApplied))
-}
-
-// propagate adds W3C Trace Context headers to each request.
-func propagate(next connect.ClientFunc) connect.ClientFunc {
-	return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-		ctx, header := requestHeader(ctx)
-		propagation.TraceContext{}.Inject(ctx, carrier{header})
-		return next(ctx, spec)
-	}
-}
-
-// carrier lets a propagator write headers.
-type carrier struct{ *connect.Header }
-
-func (c carrier) Keys() []string {
-	var keys []string
-	for key := range c.All() {
-		keys = append(keys, key)
-	}
-	return keys
 }

@@ -109,7 +109,7 @@ func TestCompletionsAskWhoIsAway(t *testing.T) {
 			_, _ = c.Claim(t.Context(), event(strconv.Itoa(i))) // unprotected
 			time.Sleep(50 * time.Millisecond)
 		}
-		if !c.breaker.Away() {
+		if !c.requests.conn.Breaker.Away() {
 			t.Fatal("nobody is away")
 		}
 		for what, call := range map[string]func() error{
@@ -123,10 +123,10 @@ func TestCompletionsAskWhoIsAway(t *testing.T) {
 			}
 		}
 		f.up()
-		if _, err := c.Lookup(t.Context(), "billing", "e"); err != nil || !c.breaker.Away() {
+		if _, err := c.Lookup(t.Context(), "billing", "e"); err != nil || !c.requests.conn.Breaker.Away() {
 			t.Errorf("a read says that all is well: %v", err)
 		}
-		if err := c.Complete(t.Context(), g.Grant, Completion{}); err != nil || c.breaker.Away() {
+		if err := c.Complete(t.Context(), g.Grant, Completion{}); err != nil || c.requests.conn.Breaker.Away() {
 			t.Errorf("a completion that is answered says nothing: %v", err)
 		}
 	})
@@ -149,8 +149,8 @@ func TestWhatIsAnAnswer(t *testing.T) {
 					_, _ = c.Claim(t.Context(), event(strconv.Itoa(i))) // as the row says
 					time.Sleep(50 * time.Millisecond)
 				}
-				if c.breaker.Away() != row.open {
-					t.Errorf("%v, item %v: away %v", row, item, c.breaker.Away())
+				if c.requests.conn.Breaker.Away() != row.open {
+					t.Errorf("%v, item %v: away %v", row, item, c.requests.conn.Breaker.Away())
 				}
 				f.item = nil
 				f.up()
@@ -180,7 +180,7 @@ func TestSomeItemsAreAnAnswer(t *testing.T) {
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if c.breaker.Away() && f.mu.batches[len(f.mu.batches)-1] == 10 {
+		if c.requests.conn.Breaker.Away() && f.mu.batches[len(f.mu.batches)-1] == 10 {
 			t.Error("the store is away although it answers")
 		}
 	})

@@ -32,6 +32,11 @@ type rule struct {
 
 var drivers = []string{"storage/pebble", "storage/sqlstore", "storage/bloom", "storage/observe"}
 
+var (
+	belowTransport = []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "internal/*", "sdk/go/internal/liveness", "sdk/go/internal/streams"}
+	notInClients   = []string{"github.com/cockroachdb/", "github.com/go-jose/", "github.com/jackc/pgx", "github.com/prometheus/", "testing"}
+)
+
 var rules = []rule{
 	// os, net and the clock come with time and crypto; import lines are depguard's.
 	{packages: []string{"storage/claim"}, std: true, never: []string{"context", "net", "database/sql"}},
@@ -65,10 +70,19 @@ var rules = []rule{
 	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, ours: []string{"internal/backoff", "internal/breaker"}, std: true},
 	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
 	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, ours: []string{"sdk/go/internal/eventcache"}, std: true},
+	// The client's lower layers import only downwards, and never the client.
+	{packages: []string{"sdk/go/internal/detach", "sdk/go/internal/resend"}, ours: []string{"internal/backoff", "internal/deadline", "internal/shutdown"}, std: true},
+	{packages: []string{"sdk/go/internal/transport"}, ours: belowTransport, never: notInClients},
+	{packages: []string{"sdk/go/internal/retry"}, ours: slices.Concat(belowTransport, []string{"sdk/go/internal/transport"}), never: notInClients},
+	{
+		packages: []string{"sdk/go/internal/batch"},
+		ours:     slices.Concat(belowTransport, []string{"sdk/go/internal/detach", "sdk/go/internal/retry", "sdk/go/internal/transport"}),
+		never:    notInClients,
+	},
 	{
 		packages: []string{"sdk/go", "sdk/go/*", "sdk/go/internal/*"},
 		ours:     []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "internal/filelog/*"},
-		never:    []string{"github.com/cockroachdb/", "github.com/go-jose/", "github.com/jackc/pgx", "github.com/prometheus/", "testing"},
+		never:    notInClients,
 	},
 }
 
@@ -185,6 +199,10 @@ func TestImportRuleNotices(t *testing.T) {
 		{"sdk/go", module + "/storage/claim"},
 		{"internal/breaker", module + "/sdk/go"},
 		{"sdk/go/internal/eventcache", "github.com/maypok86/otter/v2"},
+		{"sdk/go/internal/resend", module + "/sdk/go"},
+		{"sdk/go/internal/transport", module + "/sdk/go/internal/retry"},
+		{"sdk/go/internal/retry", module + "/sdk/go/internal/batch"},
+		{"sdk/go/internal/batch", module + "/sdk/go"},
 		{"sdk/go/internal/runjournal", module + "/storage"},
 		{"sdk/go", "github.com/cockroachdb/pebble/v2"},
 	} {

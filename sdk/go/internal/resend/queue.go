@@ -52,7 +52,7 @@ type entry[T comparable] struct {
 // New returns an empty queue, which has no goroutine.
 func New[K, T comparable](policy Policy) *Queue[K, T] {
 	q := &Queue[K, T]{policy: policy, changed: make(chan struct{}, 1), recovered: make(chan struct{}, 1)}
-	q.ctx, q.cancel = context.WithCancel(context.Background())
+	q.ctx, q.cancel = context.WithCancel(context.Background()) //nolint:gosec // Stop calls it
 	q.mu.entries = map[K][]*entry[T]{}
 	q.mu.exited = make(chan struct{})
 	close(q.mu.exited)

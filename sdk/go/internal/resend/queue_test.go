@@ -55,14 +55,9 @@ func (f *fixture) wantTimes(t *testing.T, want ...time.Duration) {
 	}
 }
 
-func run(t *testing.T, test func(*testing.T)) {
-	t.Helper()
-	t.Parallel()
-	synctest.Test(t, test)
-}
-
 func TestItemsAndReservationsShareTheBound(t *testing.T) {
-	run(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		f := setup(t, Policy{})
 		f.Stop()
 		if !f.Add("k", 1, 6) || !f.Reserve(4) || f.Add("k", 2, 1) || f.Reserve(1) || !f.Add("k", 3, 0) {
@@ -83,7 +78,8 @@ func TestItemsAndReservationsShareTheBound(t *testing.T) {
 }
 
 func TestFindAndNextKeepTheOrder(t *testing.T) {
-	run(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		f := setup(t, Policy{})
 		f.Stop()
 		for i, key := range []string{"a", "b", "a", "b"} {
@@ -115,7 +111,8 @@ func TestPauses(t *testing.T) {
 		"EndDrain is unused": {script: []Result{{Pause: Fixed(ms), EndDrain: true}}, want: []time.Duration{0, ms}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				f := setup(t, Policy{FirstPause: row.first}, row.script...)
 				f.Add("k", 1, 1)
 				<-f.empty
@@ -157,7 +154,8 @@ func TestOnlyTheChosenSignalEndsAPause(t *testing.T) {
 		"unwanted add":      {Pause{UntilRecovery: true}, add, 200 * ms, time.Second, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				row.pause.Min, row.pause.Max = time.Second, time.Second
 				// The first pause takes the signal of the first Add.
 				f := setup(t, Policy{FirstPause: Pause{AtLeast: time.Hour, UntilAdd: true}}, Result{Pause: row.pause})
@@ -174,7 +172,8 @@ func TestOnlyTheChosenSignalEndsAPause(t *testing.T) {
 }
 
 func TestHistoryStartsAgainAfterTheQueueWasEmpty(t *testing.T) {
-	run(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		f := setup(t, Policy{}, Result{Err: errRefused, Pause: Fixed(ms)})
 		for range 2 {
 			f.Add("k", 1, 1)
@@ -204,7 +203,8 @@ func TestDrain(t *testing.T) {
 		"ended by a round":  {script: []Result{{Err: errRefused, EndDrain: true}}, timeout: time.Second, rounds: 1, want: errRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				f := setup(t, Policy{FirstPause: Fixed(time.Hour), EndDrainEarly: row.early}, row.script...)
 				f.Add("k", 1, 1)
 				err := f.Drain(row.timeout)
@@ -220,7 +220,8 @@ func TestDrain(t *testing.T) {
 }
 
 func TestDrainWaitsForReservations(t *testing.T) {
-	run(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		f := setup(t, Policy{})
 		f.Reserve(1)
 		time.AfterFunc(10*ms, func() { f.Add("k", 1, 0) })
@@ -237,7 +238,8 @@ func TestDrainWaitsForReservations(t *testing.T) {
 }
 
 func TestStopCancelsTheRoundAndStartsNoOther(t *testing.T) {
-	run(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		rounds := 0
 		finish := make(chan struct{})
 		f := setup(t, Policy{Send: func(ctx context.Context, _ Round) Result {

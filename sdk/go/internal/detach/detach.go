@@ -1,4 +1,6 @@
-package warifu
+// Package detach makes contexts that outlive their caller's, so that a completion is still sent after
+// a cancellation.
+package detach
 
 import (
 	"context"
@@ -14,9 +16,9 @@ import (
 // completion when the lease expires.
 const deadlineSlack = 20 * time.Millisecond
 
-// deadlines lets concurrent completions share one timer. Calling context.WithDeadline for each of
+// Deadlines lets concurrent completions share one timer. Calling context.WithDeadline for each of
 // them would take a tenth of the client's CPU time.
-type deadlines struct {
+type Deadlines struct {
 	mu     sync.Mutex
 	latest *sharedTimer
 }
@@ -28,13 +30,14 @@ type sharedTimer struct {
 	users    int
 }
 
-// detachedContext has the values of one context, and ends only at a shared deadline.
-type detachedContext struct {
+// Context has the values of one context, and ends only at a shared deadline.
+type Context struct {
 	*sharedTimer
 	values context.Context //nolint:containedctx // this type implements context.Context
 }
 
-func (d *detachedContext) Value(key any) any {
+// Value implements context.Context.
+func (d *Context) Value(key any) any {
 	// context.Cause calls Value to find the context whose cancellation it should report. Ask the
 	// timer's context first, or Cause would report on the caller's context instead.
 	if v := d.sharedTimer.Value(key); v != nil {
@@ -43,10 +46,10 @@ func (d *detachedContext) Value(key any) any {
 	return d.values.Value(key)
 }
 
-// detach returns a context that has the values of ctx but ignores its cancellation, and ends at or
+// Detach returns a context that has the values of ctx but ignores its cancellation, and ends at or
 // just before the deadline. It also ends with a shutdown that ctx carries. The caller must call
-// d.release when it is done with that context.
-func (d *deadlines) detach(ctx context.Context, at time.Time) *detachedContext {
+// d.Release when it is done with that context.
+func (d *Deadlines) Detach(ctx context.Context, at time.Time) *Context {
 	limit := shutdown.FromContext(ctx)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,34 +60,37 @@ func (d *deadlines) detach(ctx context.Context, at time.Time) *detachedContext {
 		d.latest = t
 	}
 	t.users++
-	return &detachedContext{t, ctx}
+	return &Context{t, ctx}
 }
 
-func (d *deadlines) release(ctx *detachedContext) {
+// Release ends the use of a context.
+func (d *Deadlines) Release(ctx *Context) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if ctx.users--; ctx.users == 0 && ctx.sharedTimer != d.latest {
+	ctx.users--
+	if ctx.users == 0 && ctx.sharedTimer != d.latest {
 		ctx.Cancel()
 	}
 }
 
 // retire stops sharing the latest timer. The caller holds mu.
-func (d *deadlines) retire() {
+func (d *Deadlines) retire() {
 	if d.latest != nil && d.latest.users == 0 {
 		d.latest.Cancel()
 	}
 	d.latest = nil
 }
 
-func (d *deadlines) close() {
+// Close stops the timer that is kept for sharing.
+func (d *Deadlines) Close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.retire()
 }
 
-// uninterrupted reports whether ctx is certain not to end within d.
-func uninterrupted(ctx context.Context, d time.Duration) bool {
-	if detached, ok := ctx.(*detachedContext); ok {
+// Uninterrupted reports whether ctx is certain not to end within d.
+func Uninterrupted(ctx context.Context, d time.Duration) bool {
+	if detached, ok := ctx.(*Context); ok {
 		return time.Until(detached.at) > d && !detached.shutdown.IsSet()
 	}
 	return ctx.Done() == nil

@@ -1,10 +1,14 @@
-package warifu
+package retry
 
 import (
 	"math"
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
 
 // The retry budget is a token bucket that limits the load on a failing server. Successful calls
@@ -35,6 +39,8 @@ const (
 	freeWaveInterval = 20 * time.Second
 	waveStart        = 500 * time.Millisecond
 )
+
+var codeTimeout = connect.CodeDeadlineExceeded.String()
 
 type tokenBucket struct {
 	fraction  float64 // scales budgetTokens and budgetRatio
@@ -79,24 +85,24 @@ func newBudgetState() budgetState {
 }
 
 // record credits a request's successful calls and charges for retrying its failed ones, in order.
-// It clears Error.retryable on calls that the budget cannot pay for.
-func (s *budgetState) record(now time.Time, succeeded int, failed []*Error) {
+// It clears Retryable on calls that the budget cannot pay for.
+func (s *budgetState) record(now time.Time, succeeded int, failed []*transport.Failure) {
 	s.advance(now, succeeded > 0)
 	s.shared.earn(succeeded)
 	s.reserve.earn(succeeded)
 	s.recovered = s.recovered || succeeded > 0
 	for _, e := range failed {
-		e.retryable = e.retryable && (s.inFreeWave(now, e) || s.spend(now, e))
+		e.Retryable = e.Retryable && (s.inFreeWave(now, e) || s.spend(now, e.Op, e.Code))
 	}
 }
 
-func (s *budgetState) inFreeWave(now time.Time, e *Error) bool {
+func (s *budgetState) inFreeWave(now time.Time, e *transport.Failure) bool {
 	unanswered := e.Code == codeTimeout || e.Reason == "" && !e.NotApplied
 	if unanswered && now.Sub(s.waveAt) >= freeWaveInterval {
 		s.waveAt, s.recovered = now, false
 	}
 	age := now.Sub(s.waveAt)
-	return e.Op == opClaim && e.RetryAfter == 0 && age < s.waveLength && (s.recovered || age < waveStart)
+	return e.Op == transport.OpClaim && e.RetryAfter == 0 && age < s.waveLength && (s.recovered || age < waveStart)
 }
 
 func (s *budgetState) advance(now time.Time, succeeded bool) {
@@ -105,42 +111,39 @@ func (s *budgetState) advance(now time.Time, succeeded bool) {
 }
 
 // spend pays for one retry and reports whether there were enough tokens.
-func (s *budgetState) spend(now time.Time, e *Error) bool {
+func (s *budgetState) spend(now time.Time, op, code string) bool {
 	s.advance(now, false)
-	return s.shared.spend(retryCost(e)) || e.Op == opComplete && s.reserve.spend(retryCost(e))
-}
-
-func retryCost(e *Error) float64 {
-	if e.Code == codeTimeout {
-		return costTimeout
+	cost := float64(costPlain)
+	if code == codeTimeout {
+		cost = costTimeout
 	}
-	return costPlain
+	return s.shared.spend(cost) || op == transport.OpComplete && s.reserve.spend(cost)
 }
 
-// retryBudget limits the retries of all calls of a client. See [RetryPolicy].
-type retryBudget struct {
+// Budget limits the retries of all calls of a client.
+type Budget struct {
 	// A call with a RetryAfter above retryAfterMax is not retried and spends no tokens.
 	retryAfterMax time.Duration
 
 	mu struct {
 		sync.Mutex
 		tokens       budgetState
-		successCount int64 // requests in which at least one call succeeded
+		successCount int64
 	}
 }
 
-func newRetryBudget(retryAfterMax, timeout time.Duration) *retryBudget {
-	b := &retryBudget{retryAfterMax: retryAfterMax}
+func newBudget(retryAfterMax, timeout time.Duration) *Budget {
+	b := &Budget{retryAfterMax: retryAfterMax}
 	b.mu.tokens = newBudgetState()
 	b.mu.tokens.waveLength = timeout
 	return b
 }
 
-// record accounts for one request; see budgetState.record. The failed calls get the same backoff
-// jitter, so that they are retried at the same time and share a batch again.
-func (b *retryBudget) record(succeeded int, failed []*Error) {
+// Record accounts for one request, and clears Retryable on the calls that it cannot pay for. The
+// failed calls get the same backoff jitter, so that they are retried together and share a batch again.
+func (b *Budget) Record(succeeded int, failed []*transport.Failure) {
 	for _, e := range failed {
-		e.retryable = e.retryable && e.RetryAfter <= b.retryAfterMax
+		e.Retryable = e.Retryable && e.RetryAfter <= b.retryAfterMax
 	}
 	b.mu.Lock()
 	b.mu.tokens.record(time.Now(), succeeded, failed)
@@ -150,17 +153,19 @@ func (b *retryBudget) record(succeeded int, failed []*Error) {
 	b.mu.Unlock()
 	jitter := rand.Float64()
 	for _, e := range failed {
-		e.jitter = jitter
+		e.Jitter = jitter
 	}
 }
 
-func (b *retryBudget) spend(e *Error) bool {
+// Spend pays for a resend outside [Retrier.Do], after a failure with the code.
+func (b *Budget) Spend(op, code string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.mu.tokens.spend(time.Now(), e)
+	return b.mu.tokens.spend(time.Now(), op, code)
 }
 
-func (b *retryBudget) successCount() int64 {
+// Successes counts the requests in which at least one call succeeded.
+func (b *Budget) Successes() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.successCount

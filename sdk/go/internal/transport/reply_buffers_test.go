@@ -1,7 +1,8 @@
-package warifu
+package transport
 
 import (
 	"bytes"
+	"context"
 	"testing"
 	"time"
 
@@ -40,11 +41,19 @@ func mixedReply() *warifuv1.BatchClaimResponse {
 	return m
 }
 
-func roomsFor(m *warifuv1.BatchClaimResponse) (rooms claimBuffers) {
+func roomsFor(m *warifuv1.BatchClaimResponse) (rooms []*ClaimBuffer) {
 	for range m.GetResults() {
-		rooms = append(rooms, &call[claimItem, *warifuv1.BatchClaimResult]{})
+		rooms = append(rooms, &ClaimBuffer{})
 	}
 	return rooms
+}
+
+func withClaimRooms(ctx context.Context, rooms []*ClaimBuffer) context.Context {
+	return WithReplyBuffers(ctx, rooms, func(b *ClaimBuffer) ReplyBuffer[*warifuv1.BatchClaimResult] { return b })
+}
+
+func withCompleteRooms(ctx context.Context, rooms []*CompleteBuffer) context.Context {
+	return WithReplyBuffers(ctx, rooms, func(b *CompleteBuffer) ReplyBuffer[*warifuv1.BatchCompleteResult] { return b })
 }
 
 func encoded(t *testing.T, m proto.Message) []byte {
@@ -66,7 +75,7 @@ func TestRoomsSayWhatPlainMessagesSay(t *testing.T) {
 		m := &warifuv1.BatchClaimResponse{Results: append(full.GetResults()[n:len(full.GetResults()):len(full.GetResults())], full.GetResults()[:n]...)}
 		data := encoded(t, m)
 		var got, want warifuv1.BatchClaimResponse
-		if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
+		if err := newCodec().UnmarshalRead(withClaimRooms(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
 			t.Fatal(err)
 		}
 		if err := proto.Unmarshal(data, &want); err != nil {
@@ -74,7 +83,7 @@ func TestRoomsSayWhatPlainMessagesSay(t *testing.T) {
 		}
 		clear(data) // the transport uses it again
 		for i, r := range got.GetResults() {
-			if r != &rooms[i].item.buffer.result {
+			if r != &rooms[i].result {
 				t.Fatalf("turn %d: answer %d is not in its room", n, i)
 			}
 			sameAnswer(t, r.GetClaim(), want.GetResults()[i].GetClaim())
@@ -82,31 +91,18 @@ func TestRoomsSayWhatPlainMessagesSay(t *testing.T) {
 	}
 }
 
-// sameAnswer compares what a caller is told of two messages, and their times, of
-// which a missing one is no zero.
+// sameAnswer compares two messages. An empty grant, lease or result equals a missing one, but a
+// zero time does not.
 func sameAnswer(t *testing.T, got, want *warifuv1.ClaimResponse) {
 	t.Helper()
-	asked := &warifuv1.ClaimRequest{Consumer: want.GetConsumer(), EventId: want.GetEventId(), AttemptId: want.GetGrant().GetAttemptId()}
-	gotClaim, gotErr := readClaim(asked, got, time.Unix(9, 9))
-	wantClaim, wantErr := readClaim(asked, want, time.Unix(9, 9))
-	if (gotErr == nil) != (wantErr == nil) || gotErr != nil && gotErr.Message != wantErr.Message {
-		t.Errorf("%v is read with %v, want %v", want, gotErr, wantErr)
+	filled := func(m *warifuv1.ClaimResponse) *warifuv1.ClaimResponse {
+		full := &warifuv1.ClaimResponse{Grant: &warifuv1.Grant{LeaseRemaining: &durationpb.Duration{}}, Result: &warifuv1.StoredResult{}}
+		proto.Merge(full, m)
+		return full
 	}
-	if !equalClaims(&gotClaim, &wantClaim) {
-		t.Errorf("%v is read as %+v, want %+v", want, gotClaim, wantClaim)
+	if !proto.Equal(filled(got), filled(want)) {
+		t.Errorf("%v is read as %v", want, got)
 	}
-	if timeOf(got.GetExpiresAt()) != timeOf(want.GetExpiresAt()) || timeOf(got.GetResult().GetCompletedAt()) != timeOf(want.GetResult().GetCompletedAt()) {
-		t.Errorf("times of %v became those of %v", want, got)
-	}
-}
-
-func equalClaims(a, b *Claim) bool {
-	x, y := *a, *b
-	x.Stored, y.Stored = Stored{}, Stored{}
-	s, u := &a.Stored, &b.Stored
-	return x.Decision == y.Decision && x.Accepted == y.Accepted && x.OwnAttempt == y.OwnAttempt && x.RetryAfter == y.RetryAfter &&
-		x.ExpiresAt == y.ExpiresAt && x.Grant.Fence == y.Grant.Fence && x.Grant.AttemptID == y.Grant.AttemptID && x.Grant.LeaseUntil == y.Grant.LeaseUntil &&
-		s.Outcome == u.Outcome && bytes.Equal(s.Body, u.Body) && s.ContentType == u.ContentType && s.Metadata["a"] == u.Metadata["a"] && s.CompletedAt == u.CompletedAt
 }
 
 // TestRepliesWithoutRooms: what is not one claim for each call is decoded as if
@@ -130,7 +126,7 @@ func TestRepliesWithoutRooms(t *testing.T) {
 		var got, want warifuv1.BatchClaimResponse
 		rooms := roomsFor(mixedReply())
 		rooms = append(rooms, rooms[0])[:c.rooms]
-		gotErr := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), rooms), bytes.NewBuffer(bytes.Clone(c.data)), &got)
+		gotErr := newCodec().UnmarshalRead(withClaimRooms(t.Context(), rooms), bytes.NewBuffer(bytes.Clone(c.data)), &got)
 		wantErr := proto.Unmarshal(c.data, &want)
 		if (gotErr == nil) != (wantErr == nil) || gotErr != nil && gotErr.Error() != wantErr.Error() {
 			t.Errorf("%s: %v, want %v", name, gotErr, wantErr)
@@ -160,7 +156,7 @@ func TestRepliesInRoomsCostNothing(t *testing.T) {
 	for range 64 {
 		m.Results = append(m.Results, &warifuv1.BatchClaimResult{Result: &warifuv1.BatchClaimResult_Claim{Claim: grantFor("1")}})
 	}
-	data, ctx, codec := encoded(t, m), withReplyBuffers(t.Context(), roomsFor(m)), newCodec()
+	data, ctx, codec := encoded(t, m), withClaimRooms(t.Context(), roomsFor(m)), newCodec()
 	var into warifuv1.BatchClaimResponse
 	buffer := bytes.NewBuffer(data)
 	n := testing.AllocsPerRun(20, func() {
@@ -189,9 +185,9 @@ func completeReplies() *warifuv1.BatchCompleteResponse {
 	return m
 }
 
-func completeRoomsFor(n int) (rooms completeBuffers) {
+func completeRoomsFor(n int) (rooms []*CompleteBuffer) {
 	for range n {
-		rooms = append(rooms, &call[completeItem, *warifuv1.BatchCompleteResult]{})
+		rooms = append(rooms, &CompleteBuffer{})
 	}
 	return rooms
 }
@@ -206,7 +202,7 @@ func TestCompletionsAreAnsweredInRooms(t *testing.T) {
 		want := &warifuv1.BatchCompleteResponse{Results: append(full[n:len(full):len(full)], full[:n]...)}
 		data := encoded(t, want)
 		var got warifuv1.BatchCompleteResponse
-		if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
+		if err := newCodec().UnmarshalRead(withCompleteRooms(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
 			t.Fatal(err)
 		}
 		clear(data) // the transport uses it again
@@ -214,7 +210,7 @@ func TestCompletionsAreAnsweredInRooms(t *testing.T) {
 			t.Errorf("turn %d: %v, want %v", n, &got, want)
 		}
 		for i, r := range got.GetResults() {
-			if r != &rooms[i].item.buffer.result {
+			if r != &rooms[i].result {
 				t.Errorf("turn %d: answer %d is not in its room", n, i)
 			}
 		}
@@ -230,48 +226,19 @@ func TestCompletionsWithoutRooms(t *testing.T) {
 	failed.Results[1].Result = &warifuv1.BatchCompleteResult_Error{Error: &warifuv1.ItemError{Code: "code"}}
 	for name, c := range map[string]struct {
 		reply *warifuv1.BatchCompleteResponse
-		rooms replyBuffers
+		rooms context.Context //nolint:containedctx // carries the buffers
 	}{
-		"an error among them": {failed, completeRoomsFor(3)}, "too few rooms": {whole, completeRoomsFor(2)},
-		"too many rooms": {whole, completeRoomsFor(4)}, "rooms of claims": {whole, make(claimBuffers, 3)},
+		"an error among them": {failed, withCompleteRooms(t.Context(), completeRoomsFor(3))}, "too few rooms": {whole, withCompleteRooms(t.Context(), completeRoomsFor(2))},
+		"too many rooms": {whole, withCompleteRooms(t.Context(), completeRoomsFor(4))}, "rooms of claims": {whole, withClaimRooms(t.Context(), make([]*ClaimBuffer, 3))},
 	} {
 		var got warifuv1.BatchCompleteResponse
-		if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), c.rooms), bytes.NewBuffer(encoded(t, c.reply)), &got); err != nil || !proto.Equal(&got, c.reply) {
+		if err := newCodec().UnmarshalRead(c.rooms, bytes.NewBuffer(encoded(t, c.reply)), &got); err != nil || !proto.Equal(&got, c.reply) {
 			t.Errorf("%s: %v, %v", name, &got, err)
 		}
 	}
 	broken := encoded(t, whole)
 	broken = bytes.Replace(broken, []byte("inventory"), []byte("inv\xffntory"), 1)
-	if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), completeRoomsFor(3)), bytes.NewBuffer(broken), &warifuv1.BatchCompleteResponse{}); err == nil {
+	if err := newCodec().UnmarshalRead(withCompleteRooms(t.Context(), completeRoomsFor(3)), bytes.NewBuffer(broken), &warifuv1.BatchCompleteResponse{}); err == nil {
 		t.Error("a text that is not UTF-8 passed")
-	}
-}
-
-// TestCompletionsLeaveNothingBehind: a call that is used again sends nothing of the
-// completion before, and what it leaves is what was sent.
-func TestCompletionsLeaveNothingBehind(t *testing.T) {
-	t.Parallel()
-	var item completeItem
-	for _, c := range []struct {
-		done    Completion
-		omit    bool
-		omitted Omission
-	}{
-		{Completion{Outcome: Rejected, Body: []byte("body"), ContentType: "text/plain", Metadata: map[string]string{"a": "b"}}, true, TooLarge},
-		{Completion{}, false, NotOmitted},
-		{Completion{Body: []byte("small")}, false, NotOmitted},
-		{Completion{Body: make([]byte, resultBytesMax+1)}, false, TooLarge},
-		{Completion{Body: []byte("last")}, false, NotOmitted},
-	} {
-		item.fill(&Grant{Consumer: "inventory", EventID: "1"}, &preparedCompletion{Completion: c.done}, c.omit)
-		sent := item.request.GetCompletion()
-		if want := c.done.message(c.omit); !proto.Equal(sent, want) {
-			t.Errorf("sent %v, want %v", sent, want)
-		}
-		left, want := c.done.storedOmitting(c.omitted), storedOf(sent)
-		if left.Outcome != want.Outcome || left.Omitted != want.Omitted || !bytes.Equal(left.Body, want.Body) || left.ContentType != want.ContentType {
-			t.Errorf("left %+v, want %+v", left, want)
-		}
-		item.reset()
 	}
 }

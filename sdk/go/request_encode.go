@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
 
 // claimItem holds a claim request and its submessages in one pooled value, to avoid allocations. It
@@ -22,7 +23,7 @@ type claimItem struct {
 	digests     []warifuv1.Digest
 	refs        []*warifuv1.Digest
 	values      []byte // backing array of the digest values
-	buffer      claimBuffer
+	buffer      transport.ClaimBuffer
 }
 
 func (i *claimItem) fill(e *Event, s *claimSettings, record *warifuv1.Completion) {
@@ -75,13 +76,13 @@ func (i *claimItem) reset() {
 	for n := range i.digests {
 		i.digests[n].Scheme, i.digests[n].Value = "", nil
 	}
-	i.buffer = claimBuffer{}
+	i.buffer = transport.ClaimBuffer{}
 }
 
 type completeItem struct {
 	request    warifuv1.CompleteRequest
 	completion warifuv1.Completion
-	buffer     completeBuffer
+	buffer     transport.CompleteBuffer
 }
 
 func (i *completeItem) fill(g *Grant, done *preparedCompletion, omit bool) {
@@ -153,6 +154,9 @@ func checkText(op string, fields ...string) *Error {
 	}
 	return nil
 }
+
+// itemOverheadBytes estimates the size of a message without its strings and bodies.
+const itemOverheadBytes = 128
 
 func sizeOfClaim(e *Event, s *claimSettings, record *warifuv1.Completion) int {
 	n := itemOverheadBytes + len(e.Consumer) + len(e.ID) + len(s.attemptID) + len(s.worker) + len(s.traceID)

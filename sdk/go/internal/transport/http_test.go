@@ -1,4 +1,4 @@
-package warifu
+package transport
 
 import (
 	"bytes"
@@ -41,7 +41,7 @@ func TestARequestIsOneWrite(t *testing.T) {
 	}))
 	defer server.Close()
 	var writes atomic.Int64
-	h := newHTTPClient(newHTTPTransport(), &config{batching: Batching{Senders: 1}})
+	h := newHTTPClient(newHTTPTransport(), 1)
 	transport := h.Transport.(singleWriteTransport)
 	transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)

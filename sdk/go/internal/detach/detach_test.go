@@ -1,4 +1,4 @@
-package warifu
+package detach
 
 import (
 	"context"
@@ -13,18 +13,18 @@ func TestSharedDeadlines(t *testing.T) {
 		type key struct{}
 		caller, cancel := context.WithCancelCause(context.WithValue(t.Context(), key{}, "value"))
 		cancel(errors.New("the caller left"))
-		var d deadlines
-		defer d.close()
+		var d Deadlines
+		defer d.Close()
 		start := time.Now()
-		first := d.detach(caller, start.Add(time.Minute))
-		second := d.detach(caller, start.Add(time.Minute+time.Millisecond))
-		shorter := d.detach(caller, start.Add(time.Second))
+		first := d.Detach(caller, start.Add(time.Minute))
+		second := d.Detach(caller, start.Add(time.Minute+time.Millisecond))
+		shorter := d.Detach(caller, start.Add(time.Second))
 		if first.Done() != second.Done() || first.Value(key{}) != "value" {
 			t.Error("close deadlines do not share a timer, or lost their values")
 		}
-		d.release(first)
+		d.Release(first)
 		for _, tc := range []struct {
-			ctx  *detachedContext
+			ctx  *Context
 			want time.Duration
 		}{{shorter, time.Second}, {second, time.Minute + time.Millisecond}} {
 			<-tc.ctx.Done()
@@ -32,22 +32,22 @@ func TestSharedDeadlines(t *testing.T) {
 			if cause := context.Cause(tc.ctx); early < 0 || early > deadlineSlack || !errors.Is(cause, context.DeadlineExceeded) {
 				t.Errorf("deadline of %v: %v early, cause %v", tc.want, early, cause)
 			}
-			d.release(tc.ctx)
+			d.Release(tc.ctx)
 		}
 	})
 }
 
 func TestUnusedDeadlineTimersStop(t *testing.T) {
 	t.Parallel()
-	var d deadlines
-	replaced := d.detach(t.Context(), time.Now().Add(time.Hour))
-	latest := d.detach(t.Context(), time.Now().Add(2*time.Hour))
-	d.release(replaced)
-	d.release(latest)
+	var d Deadlines
+	replaced := d.Detach(t.Context(), time.Now().Add(time.Hour))
+	latest := d.Detach(t.Context(), time.Now().Add(2*time.Hour))
+	d.Release(replaced)
+	d.Release(latest)
 	if replaced.Err() == nil || latest.Err() != nil {
 		t.Errorf("replaced: %v; latest: %v", replaced.Err(), latest.Err())
 	}
-	if d.close(); latest.Err() == nil {
+	if d.Close(); latest.Err() == nil {
 		t.Error("close left a timer running")
 	}
 }

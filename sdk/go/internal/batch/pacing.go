@@ -1,4 +1,4 @@
-package warifu
+package batch
 
 import "time"
 
@@ -35,24 +35,24 @@ func (d *distance) far() bool {
 
 // eager reports whether the queued calls skip batching. A batch of a few calls saves little, and
 // waiting for it costs a round trip. The caller holds mu.
-func (b *batcher[I, R]) eager() bool {
-	return b.adaptive && b.mu.distance.far() && b.mu.sent+len(b.mu.queue) <= eagerCallsMax
+func (b *Batcher[I, R]) eager() bool {
+	return b.cfg.Adaptive && b.mu.distance.far() && b.mu.sent+len(b.mu.queue) <= eagerCallsMax
 }
 
 // needsSender reports whether the queue justifies another sender. The caller holds mu.
-func (b *batcher[I, R]) needsSender() bool {
+func (b *Batcher[I, R]) needsSender() bool {
 	if b.eager() {
 		return b.mu.active < eagerCallsMax
 	}
-	return b.mu.active < b.senders && b.worthSending()
+	return b.mu.active < b.cfg.Senders && b.worthSending()
 }
 
 // worthSending reports whether enough calls are queued to start another request: as many as are in
 // flight, or a full batch. Without this rule, two senders would split the calls into ever smaller
 // batches, each of which costs the server a commit. When it returns false, it schedules expireHold
 // to limit the wait. An empty queue needs no timer, so it gives true. The caller holds mu.
-func (b *batcher[I, R]) worthSending() bool {
-	if len(b.mu.queue) == 0 || len(b.mu.queue) >= min(b.mu.sent, b.itemsMax) || b.mu.overdue || b.eager() {
+func (b *Batcher[I, R]) worthSending() bool {
+	if len(b.mu.queue) == 0 || len(b.mu.queue) >= min(b.mu.sent, b.cfg.ItemsMax) || b.mu.overdue || b.eager() {
 		return true
 	}
 	if !b.mu.holding {
@@ -63,7 +63,7 @@ func (b *batcher[I, R]) worthSending() bool {
 }
 
 // expireHold sends the queued calls after holdMax, even if an earlier request is stuck.
-func (b *batcher[I, R]) expireHold() {
+func (b *Batcher[I, R]) expireHold() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.holding = false
@@ -71,15 +71,15 @@ func (b *batcher[I, R]) expireHold() {
 }
 
 // sendOverdue has the queued calls sent, however few they are. The caller holds mu.
-func (b *batcher[I, R]) sendOverdue() {
+func (b *Batcher[I, R]) sendOverdue() {
 	b.mu.overdue = len(b.mu.queue) > 0
-	if b.mu.overdue && b.mu.active < b.senders {
+	if b.mu.overdue && b.mu.active < b.cfg.Senders {
 		b.mu.active++
-		b.client.background.Go(b.run)
+		b.cfg.Background.Go(b.run)
 	}
 }
 
-func (b *batcher[I, R]) observeLatency(latency time.Duration) {
+func (b *Batcher[I, R]) observeLatency(latency time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.distance.observe(latency)

@@ -1,4 +1,4 @@
-package warifu
+package transport
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package warifu
+package batch
 
 import "testing"
 

@@ -1,8 +1,8 @@
-package warifu
+package transport
 
 import (
 	"bytes"
-	"context"
+	"cmp"
 	"io"
 	"net"
 	"net/http"
@@ -10,9 +10,6 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-
-	"github.com/warifu/warifu/sdk/go/internal/liveness"
-	"github.com/warifu/warifu/sdk/go/internal/streams"
 )
 
 // An HTTP/2 connection gets a ping after pingAfter of silence, and closes after pingTimeout more. A
@@ -23,32 +20,11 @@ const (
 	handshakeTimeout = 10 * time.Second
 )
 
-func (c *Client) newTransport(cfg *config) connect.Transport {
-	if cfg.transport != nil {
-		return cfg.transport
-	}
-	if cfg.http != nil { // use plain HTTP only, because package streams would bypass the application's http.Client
-		return unaryTransport(liveness.Watch(cfg.http, cfg.timeout), cfg)
-	}
-	t := newHTTPTransport()
-	h := liveness.Watch(newHTTPClient(t, cfg), cfg.timeout)
-	upgrading := streams.New(streams.Config{URL: cfg.url, Fallback: unaryTransport(h, cfg), HTTP: t, Codec: newCodec(), OnTimeout: func() {
-		t.CloseIdleConnections()
-		liveness.ReportTimeout(h)
-	}})
-	c.streams = upgrading
-	c.closeIdle = func() {
-		upgrading.Close()
-		t.CloseIdleConnections()
-	}
-	return upgrading
-}
-
 // newHTTPClient tunes t for batches and returns a client that uses it.
-func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
+func newHTTPClient(t *http.Transport, senders int) *http.Client {
 	t.DisableCompression = true
 	t.MaxIdleConns = 0 // bounded per host, and there is one host
-	t.MaxIdleConnsPerHost = connsPerSender * cfg.batching.Senders
+	t.MaxIdleConnsPerHost = connsPerSender * senders
 	t.WriteBufferSize, t.ReadBufferSize = bufferBytes, bufferBytes
 	setLivenessTimeouts(t)
 	return &http.Client{
@@ -62,15 +38,15 @@ func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
 // idle, are stuck in the TLS handshake, or carry only claims that wait on the server for another
 // attempt to finish.
 func setLivenessTimeouts(t *http.Transport) {
-	setDefault(&t.TLSHandshakeTimeout, handshakeTimeout)
-	setDefault(&t.HTTP2, &http.HTTP2Config{})
-	setDefault(&t.HTTP2.SendPingTimeout, pingAfter)
-	setDefault(&t.HTTP2.PingTimeout, pingTimeout)
+	t.TLSHandshakeTimeout = cmp.Or(t.TLSHandshakeTimeout, handshakeTimeout)
+	t.HTTP2 = cmp.Or(t.HTTP2, &http.HTTP2Config{})
+	t.HTTP2.SendPingTimeout = cmp.Or(t.HTTP2.SendPingTimeout, pingAfter)
+	t.HTTP2.PingTimeout = cmp.Or(t.HTTP2.PingTimeout, pingTimeout)
 }
 
-func unaryTransport(h *http.Client, cfg *config) connect.Transport {
+func unaryTransport(h *http.Client, url string) connect.Transport {
 	// Small messages on fast networks: compression costs more than it saves.
-	return connecthttp.NewTransport(h, cfg.url, connecthttp.WithCompressors(), connecthttp.WithCodecs(newCodec()))
+	return connecthttp.NewTransport(h, url, connecthttp.WithCompressors(), connecthttp.WithCodecs(newCodec()))
 }
 
 // newHTTPTransport clones http.DefaultTransport to inherit the program's settings. If the program
@@ -89,7 +65,7 @@ func newHTTPTransport() *http.Transport {
 // bufferBytes fits a request or response of about 300 claims.
 const bufferBytes = 64 << 10
 
-// connsPerSender, times Batching.Senders, is the size of the idle connection pool. It allows one
+// connsPerSender, times Config.Senders, is the size of the idle connection pool. It allows one
 // connection for each kind of batched call, plus some for unbatched calls.
 const connsPerSender = 8
 
@@ -113,37 +89,4 @@ func (t singleWriteTransport) RoundTrip(r *http.Request) (*http.Response, error)
 	buffered.Body = io.NopCloser(bytes.NewReader(body))
 	buffered.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 	return t.Transport.RoundTrip(&buffered)
-}
-
-func interceptors(cfg *config) []connect.ClientInterceptor {
-	auth := authorize(cfg.apiKey)
-	if cfg.keyFile != nil {
-		auth = authorizeFromFile(cfg.keyFile)
-	}
-	if cfg.tracer == nil {
-		return []connect.ClientInterceptor{auth}
-	}
-	return []connect.ClientInterceptor{auth, propagate}
-}
-
-func authorize(apiKey string) connect.ClientInterceptor {
-	bearer := "Bearer " + apiKey
-	return func(next connect.ClientFunc) connect.ClientFunc {
-		if apiKey == "" {
-			return next
-		}
-		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-			ctx, header := requestHeader(ctx)
-			header.Set("Authorization", bearer)
-			return next(ctx, spec)
-		}
-	}
-}
-
-func requestHeader(ctx context.Context) (context.Context, *connect.Header) {
-	info, ok := connect.CallInfoForClientContext(ctx)
-	if !ok {
-		ctx, info = connect.NewClientContext(ctx)
-	}
-	return ctx, info.RequestHeader()
 }
