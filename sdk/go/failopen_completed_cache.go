@@ -21,22 +21,11 @@ const (
 	fallbackLease   = 30 * time.Second
 )
 
-// completedCache holds recent completions, to detect duplicates during an outage. It covers
-// consumers whose policy is FAIL_OPEN or not yet known.
-type completedCache struct {
-	keys *eventcache.Cache[*cachedCompletion]
-}
-
 // cachedCompletion is immutable.
 type cachedCompletion struct {
 	stored      Stored
 	attempt     string    // empty if unknown
 	completedAt time.Time // when this client learned of the completion
-}
-
-func newCompletedCache(bytesMax int64) (*completedCache, error) {
-	keys, err := eventcache.New[*cachedCompletion](bytesMax, time.Now)
-	return &completedCache{keys}, err
 }
 
 // loadJournal tracks the unprotected runs that an earlier process journaled but did not reconcile,
@@ -58,13 +47,13 @@ func (c *Client) loadJournal() {
 		}
 		stored := storedOf(completionOf(e.Completion))
 		age := max(0, time.Since(e.At))
-		c.local.completed.put(keyOf(e.Consumer, e.EventID), digestsOfRun(e), fallbackWindow, age, e.AttemptID, &stored)
+		c.local.cacheCompletion(keyOf(e.Consumer, e.EventID), digestsOfRun(e), fallbackWindow, age, e.AttemptID, &stored)
 	}
 }
 
-// put caches a completion for the rest of its redelivery window. An existing entry is kept.
-func (c *completedCache) put(k leases.Key, digests []eventcache.Digest, window, age time.Duration, attempt string, s *Stored) {
-	if _, found := c.keys.Get(k, digests, false); found != eventcache.Miss {
+// cacheCompletion caches a completion for the rest of its redelivery window. An existing entry is kept.
+func (l *localState) cacheCompletion(k leases.Key, digests []eventcache.Digest, window, age time.Duration, attempt string, s *Stored) {
+	if _, found := l.completed.Get(k, digests, false); found != eventcache.Miss {
 		return // avoid the copy below
 	}
 	clone := s.clone()
@@ -75,7 +64,7 @@ func (c *completedCache) put(k leases.Key, digests []eventcache.Digest, window, 
 	for name, value := range clone.Metadata {
 		size += len(name) + len(value) + metadataOverheadBytes
 	}
-	c.keys.Put(k, digests, &cachedCompletion{clone, strings.Clone(attempt), time.Now().Add(-age)}, size, window-age)
+	l.completed.Put(k, digests, &cachedCompletion{clone, strings.Clone(attempt), time.Now().Add(-age)}, size, window-age)
 }
 
 // Estimated sizes of a cachedCompletion and a metadata entry, excluding their strings.
@@ -84,10 +73,10 @@ const (
 	metadataOverheadBytes = 64
 )
 
-// find looks up an event. It treats an entry older than the redelivery window as missing, because
-// the window may have been shortened since the entry was cached.
-func (c *completedCache) find(e *Event, p *Policy) (*cachedCompletion, eventcache.Found) {
-	k, found := c.keys.Get(eventcache.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
+// findCompletion looks up an event. It treats an entry older than the redelivery window as missing,
+// because the window may have been shortened since the entry was cached.
+func (l *localState) findCompletion(e *Event, p *Policy) (*cachedCompletion, eventcache.Found) {
+	k, found := l.completed.Get(eventcache.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
 	if found != eventcache.Miss && time.Since(k.completedAt) >= windowOf(p) {
 		return nil, eventcache.Miss
 	}

@@ -25,13 +25,15 @@ const heldRetryAfter = 5 * time.Second
 
 // localState is what the client remembers of the server's decisions.
 type localState struct {
-	completed *completedCache
+	// completed detects duplicates during an outage. It covers consumers whose policy is FAIL_OPEN or
+	// not yet known.
+	completed *eventcache.Cache[*cachedCompletion]
 	leases    *leases.Table
 	denied    *leases.Table // events that must not fail open, because the server recently declined to grant them
 }
 
 func newLocalState(cacheBytes int64) (*localState, error) {
-	completed, cacheErr := newCompletedCache(cacheBytes)
+	completed, cacheErr := eventcache.New[*cachedCompletion](cacheBytes, time.Now)
 	held, heldErr := leases.New(time.Now)
 	denied, deniedErr := leases.New(time.Now)
 	return &localState{completed, held, denied}, errors.Join(cacheErr, heldErr, deniedErr)
@@ -60,7 +62,7 @@ func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim,
 	// reads, and the event would look new.
 	holder, left, held := c.local.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
-	cached, found := c.local.completed.find(e, policy)
+	cached, found := c.local.findCompletion(e, policy)
 	if finished && (run.Completion.Omitted == 0 || found != eventcache.Match) { // the cache may have a body that the journal omitted
 		return replayRun(&run, e, attempt, policy), true
 	}
@@ -97,7 +99,7 @@ func replayRun(run *runjournal.Entry, e *Event, attempt string, policy *Policy) 
 
 // knownLocally reports whether the event is cached as completed, or held by another attempt.
 func (l *localState) knownLocally(e *Event, attempt string, policy *Policy) bool {
-	if _, found := l.completed.find(e, policy); found != eventcache.Miss {
+	if _, found := l.findCompletion(e, policy); found != eventcache.Miss {
 		return true
 	}
 	holder, _, ok := l.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
@@ -111,12 +113,12 @@ func (l *localState) cacheDecision(e *Event, attempt string, record *warifuv1.Co
 		if !result.OwnAttempt {
 			attempt = "" // the response does not identify the other attempt
 		}
-		l.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &result.Stored)
+		l.cacheCompletion(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &result.Stored)
 	case Granted:
 		l.denied.Drop(keyOf(e.Consumer, e.ID), "")
 		if result.Grant.Recorded {
 			stored := storedOf(record)
-			l.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
+			l.cacheCompletion(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
 			return
 		}
 		active := newActiveGrant(e, attempt, policy)
@@ -167,7 +169,7 @@ func (g *activeGrant) grant() Grant {
 // a concurrent claim could find neither and run the event again.
 func (l *localState) endGrant(active *activeGrant, s *Stored) {
 	if s != nil {
-		l.completed.put(active.key(), active.digests, active.window, 0, active.attempt, s)
+		l.cacheCompletion(active.key(), active.digests, active.window, 0, active.attempt, s)
 	}
 	l.leases.Drop(active.key(), active.attempt)
 }

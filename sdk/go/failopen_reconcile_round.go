@@ -109,34 +109,26 @@ func (r *reconciler) reconcile(ctx context.Context, entries []runjournal.Entry) 
 		return nil, err
 	}
 	var resend []runjournal.Entry
-	var indexes []int
+	var indexes []int // in entries, of the runs to resend
 	for i := range entries {
 		if stripped := r.stripRejectedResult(&entries[i], results[i]); stripped != nil {
-			resend, indexes = append(resend, *stripped), append(indexes, i)
+			resend = append(resend, *stripped)
+			indexes = append(indexes, i)
 		} else if r.recordResult(&entries[i], results[i]) {
 			settled = append(settled, i)
 		}
 	}
-	return append(settled, r.resendStripped(ctx, resend, indexes)...), nil
-}
-
-// resendStripped sends the copies that stripRejectedResult made. indexes holds their positions in
-// the original batch. It returns the positions of the runs that were settled.
-func (r *reconciler) resendStripped(ctx context.Context, resend []runjournal.Entry, indexes []int) (settled []int) {
 	if len(resend) == 0 {
-		return nil
+		return settled, nil
 	}
-	results, err := r.send(ctx, resend)
+	resent, err := r.reconcile(ctx, resend) // recurses only once, because a run is stripped only once
 	if err != nil {
 		r.passErr = err
-		return nil
 	}
-	for n := range resend {
-		if r.recordResult(&resend[n], results[n]) {
-			settled = append(settled, indexes[n])
-		}
+	for _, n := range resent {
+		settled = append(settled, indexes[n])
 	}
-	return settled
+	return settled, nil
 }
 
 func (r *reconciler) send(ctx context.Context, entries []runjournal.Entry) ([]*warifuv1.ReconcileResult, *Error) {
