@@ -124,17 +124,14 @@ export class ClaimLifecycle {
     const { closeTimeoutMs } = this.#runner.config;
     const untilMs = leaseClock() + closeTimeoutMs;
     const unrecorded = await this.pending.close();
-    await this.#runner.drain(
-      () => this.#abandoner.flush(Math.max(untilMs - leaseClock(), Math.min(closeTimeoutMs, abandonCloseMinMs))),
-      () => this.#abandoned.close(),
-    );
-    try {
-      await this.failures.close();
-    } catch (error) {
-      // If resending the completions failed too, attach that error as the cause of the journal's error.
-      if (unrecorded !== undefined && error instanceof Error) error.cause = unrecorded.error();
-      throw error;
-    }
-    if (unrecorded !== undefined) throw unrecorded.error();
+    await this.#runner.idle(); // a late grant is abandoned in the background
+    await this.#abandoner.flush(Math.max(untilMs - leaseClock(), Math.min(closeTimeoutMs, abandonCloseMinMs)));
+    await this.#runner.idle(); // an attempt's fallback may queue a release
+    await this.#abandoned.close();
+    this.#runner.closed.abort();
+    const unreconciled = await this.failures.close();
+    if (unreconciled && unrecorded) unreconciled.cause = unrecorded;
+    const error = unreconciled ?? unrecorded;
+    if (error !== undefined) throw error;
   }
 }

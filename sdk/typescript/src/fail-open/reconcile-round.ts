@@ -56,7 +56,7 @@ export class ReconcilePass {
   }
 
   /** Reconciles the next batch. Failed runs stay in the journal. Resending them is safe, because the call is idempotent. */
-  async round(signal: AbortSignal): Promise<RoundResult> {
+  async round(signal: AbortSignal | undefined): Promise<RoundResult> {
     const runs = limitBytes(this.#unprotected.runs.pending(this.#cursor, this.#batchSize));
     const last = runs.at(-1);
     if (last === undefined) {
@@ -111,7 +111,7 @@ export class ReconcilePass {
    * Sends runs and returns the reconciled ones. If the server rejects a run's completion, the run is resent without the
    * handler's result, because recording that it ran matters more than storing the result.
    */
-  async #reconcile(runs: readonly Run[], signal: AbortSignal): Promise<Try<Run[]>> {
+  async #reconcile(runs: readonly Run[], signal: AbortSignal | undefined): Promise<Try<Run[]>> {
     const results = await this.#send(
       runs.map((r) => r.item),
       signal,
@@ -136,14 +136,14 @@ export class ReconcilePass {
     return settled.concat(stripped.filter(({ item }, i) => this.#handleResult(item, resent[i])).map((a) => a.run));
   }
 
-  async #send(items: ReconcileItem[], signal: AbortSignal): Promise<Try<readonly ReconcileResult[]>> {
+  async #send(items: ReconcileItem[], signal: AbortSignal | undefined): Promise<Try<readonly ReconcileResult[]>> {
     // The server records no run while another attempt holds its event, even one that never started.
     const abandoned = items.flatMap(({ consumer, eventId }) => this.#abandoner.find({ consumer, id: eventId }));
     const failure = await this.#abandoner.send(abandoned, signal);
     if (failure && isTemporary(failure)) return failure;
     const roundTrip = this.#runner.beginRoundTrip("reconcile");
     const results = await requestReconcile(this.#runner, items, signal);
-    this.#runner.endRoundTrip(roundTrip, results instanceof Failure ? results : undefined, signal.aborted);
+    this.#runner.endRoundTrip(roundTrip, results instanceof Failure ? results : undefined, signal?.aborted);
     return results;
   }
 

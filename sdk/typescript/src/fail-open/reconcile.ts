@@ -1,9 +1,10 @@
-/** Sends journaled unprotected runs to the server after an outage. */
+/** The resend policy for journaled unprotected runs. */
 
 import type { Abandoner } from "../failure-policy/abandoner.js";
+import { type Pause, ResendLoop, resendOnClose } from "../retry/resend-loop.js";
 import type { CallRunner } from "../retry/retry.js";
-import { onAbort } from "../runtime/abort.js";
-import { backoff, deadline, leaseClock, sleep } from "../runtime/clock.js";
+import type { Scope } from "../runtime/call-scope.js";
+import { backoff, leaseClock } from "../runtime/clock.js";
 import type { Failure } from "../transport/errors.js";
 import { ReconcilePass } from "./reconcile-round.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
@@ -16,100 +17,62 @@ const retryAfterMaxMs = 60_000;
 /** The maximum backoff while the client is closing. */
 const drainRetryMaxMs = 1000;
 
-/**
- * Runs a background loop until all unprotected runs are reconciled. To limit the load on the server, it sends one
- * request at a time, and follows each with a pause of the same duration.
- */
+interface State extends Pause {
+  /** The failures since a round last made progress. */
+  readonly failures: number;
+}
+
+/** To limit the load on the server, it sends one request at a time, and follows each with a pause of the same duration. */
 export class Reconciler {
   readonly pass: ReconcilePass;
-  #running = false;
-  #woken = false;
-  /** Set during a backoff from an outage. Aborting it ends the backoff early. */
-  #outageBackoff: AbortController | undefined;
-
+  readonly #loop: ResendLoop<State>;
   readonly #runner: CallRunner;
 
   constructor(runner: CallRunner, unprotected: UnprotectedRuns, abandoner: Abandoner) {
     this.#runner = runner;
     this.pass = new ReconcilePass(runner, unprotected, abandoner);
+    this.#loop = new ResendLoop(runner, (scope, state) => this.#round(scope, state));
+    runner.onResponse = () => this.#loop.interrupt(); // a response to any request ends an outage backoff
   }
 
-  /** Signals that there is a run to reconcile, and starts the loop if necessary. */
+  /** Signals that there is a run to reconcile. */
   wake(): void {
-    this.#woken = true;
-    if (this.#running || this.#runner.closing.signal.aborted) return; // a closing client uses `drain` instead
-    this.#running = true;
-    this.#runner.loop(() => this.#run());
+    this.#loop.wake();
   }
 
-  /** Ends an outage backoff early, because another request got a response. */
-  onResponse(): void {
-    this.#outageBackoff?.abort();
-  }
-
-  async #run(): Promise<void> {
-    const { signal } = this.#runner.closing;
+  async #round({ signal }: Scope, state: State | undefined): Promise<State | undefined> {
     await Promise.resolve(); // lets the caller of `wake` continue first
-    for (let failures = 0; ; ) {
-      const startedAt = leaseClock();
-      const round = await this.pass.round(signal);
-      if (round.progressed) failures = 0; // only progress resets the backoff
-      if (round.failure !== undefined) {
-        if (!(await this.#backOff(round.failure, failures++))) break;
-        continue;
-      }
-      if (!round.more && !this.#woken) break;
-      if (!round.more) this.#woken = false;
-      await sleep(Math.max(intervalMinMs, leaseClock() - startedAt), signal, true);
-    }
-    this.#running = false;
-  }
-
-  /** Waits after a failure, or until an outage ends. Returns false if the client is closing. */
-  async #backOff(failure: Failure, failures: number): Promise<boolean> {
-    const { signal } = this.#runner.closing;
-    if (failures === 0 && !signal.aborted) {
+    const startedAt = leaseClock();
+    const { more, progressed, failure } = await this.pass.round(signal);
+    const failures = progressed ? 0 : (state?.failures ?? 0);
+    if (failure === undefined && !more) return undefined;
+    if (failure === undefined) return { failures, pauseMs: Math.max(intervalMinMs, leaseClock() - startedAt) };
+    if (failures === 0 && !signal?.aborted) {
       this.#runner.config.logger.warn("warifu: cannot reconcile unprotected runs yet", { error: failure.error() });
     }
-    // Always sleep for a minimum time. A response to any other request ends the rest of an outage backoff (see
-    // `onResponse`), so a busy client would otherwise retry in a tight loop.
-    if (!(await sleep(retryMinMs / 2, signal, true))) return false;
     const bound = backoff(retryMinMs, retryMaxMs, failures);
     const delayMs = Math.max(Math.min(failure.retryAfterMs, retryAfterMaxMs), (bound * (1 + Math.random())) / 2);
-    const interrupt = new AbortController();
-    const unsubscribe = onAbort(signal, () => {
-      interrupt.abort();
-    });
-    if (failure.isOutage) this.#outageBackoff = interrupt;
-    await sleep(delayMs - retryMinMs / 2, interrupt.signal, true);
-    unsubscribe();
-    this.#outageBackoff = undefined;
-    return !signal.aborted;
+    // Part of an outage backoff is not interruptible, or a busy client would retry in a tight loop.
+    const pauseMs = failure.isOutage ? retryMinMs / 2 : delayMs;
+    return { failures: failures + 1, pauseMs, interruptibleMs: delayMs - pauseMs };
   }
 
-  /**
-   * Reconciles the remaining runs during `close`, after the background loop has stopped. If time runs out, it returns
-   * the last failure, if any.
-   */
+  /** Reconciles the remaining runs during `close`. If time runs out, it returns the last failure, if any. */
   async drain(timeoutMs: number): Promise<Failure | undefined> {
-    const until = leaseClock() + timeoutMs;
-    const timeout = deadline(timeoutMs);
-    try {
-      let last: Failure | undefined;
-      for (let failures = 0; ; failures++) {
-        const round = await this.pass.round(timeout.signal);
-        if (round.failure === undefined) {
-          if (!round.more) return undefined;
-          if (timeout.signal.aborted) return last;
-          continue;
-        }
-        if (last === undefined || !timeout.signal.aborted) last = round.failure;
-        const bound = backoff(retryMinMs, drainRetryMaxMs, failures);
-        const delayMs = Math.max(round.failure.retryAfterMs, Math.random() * bound);
-        if (until - leaseClock() <= delayMs || !(await sleep(delayMs, timeout.signal))) return last;
+    let last: Failure | undefined;
+    let rounds = 0;
+    await resendOnClose(timeoutMs, async ({ signal, deadline }) => {
+      const bound = backoff(retryMinMs, drainRetryMaxMs, rounds++);
+      const { more, failure } = await this.pass.round(signal);
+      if (failure === undefined) {
+        if (more) return 0;
+        last = undefined;
+        return undefined;
       }
-    } finally {
-      timeout.clear();
-    }
+      if (last === undefined || !signal?.aborted) last = failure;
+      const delayMs = Math.max(failure.retryAfterMs, Math.random() * bound);
+      return leaseClock() + delayMs < deadline ? delayMs : undefined;
+    });
+    return last;
   }
 }

@@ -9,9 +9,10 @@ import { eventKey } from "../encoding/map-key.js";
 import { Evidence, Settlement, State } from "../gen/warifu/v1/claim_pb.js";
 import type { ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
 import { requestReconcile } from "../retry/reconcile-call.js";
+import { type Pause, ResendLoop, resendOnClose } from "../retry/resend-loop.js";
 import type { CallRunner } from "../retry/retry.js";
-import { onAbort } from "../runtime/abort.js";
-import { backoff, deadline, leaseClock, sleep } from "../runtime/clock.js";
+import type { Scope } from "../runtime/call-scope.js";
+import { backoff, leaseClock } from "../runtime/clock.js";
 import { Failure, fromItemError } from "../transport/errors.js";
 import { resendDelayMs } from "./pending-completions.js";
 
@@ -62,12 +63,13 @@ export class Abandoner {
   /** The IDs of recent grants for which a try of the claim got no answer. */
   readonly #unanswered = new Set<string>();
   readonly #runner: CallRunner;
-  /** Interrupts the background loop's pause. It is undefined while there is no loop. */
-  #wake: AbortController | undefined;
+  readonly #loop: ResendLoop<Pause>;
+  /** The rounds since the last new attempt or temporary failure. Each doubles the pause. */
+  #quietRounds = 0;
 
   constructor(runner: CallRunner) {
     this.#runner = runner;
-    onAbort(runner.closing.signal, () => this.#wake?.abort());
+    this.#loop = new ResendLoop(runner, (scope, last) => this.#round(scope, last));
   }
 
   /** Gives up an attempt. No handler may run under its ID afterwards. `inFlight` marks a failed long poll. */
@@ -82,8 +84,9 @@ export class Abandoner {
     };
     this.#events.set(key, [...this.find(event), attempt]);
     if (this.#all.add(attempt).size > attemptsMax) this.#drop(attempt);
-    if (this.#wake === undefined) this.#runner.loop(() => this.#run());
-    else this.#wake.abort();
+    this.#quietRounds = 0;
+    this.#loop.interrupt();
+    this.#loop.wake();
   }
 
   /** Notes that a try of a grant's claim may yet be granted. */
@@ -114,33 +117,30 @@ export class Abandoner {
     if (attempt.answeredMs === 0) this.#runner.config.logger.warn(notRecorded, { consumer: attempt.consumer });
   }
 
-  /** Sends the attempts that are due until none is left. They share its timer, so that they share requests. */
-  async #run(): Promise<void> {
-    const { signal } = this.#runner.closing;
-    let failure: Failure | undefined;
-    for (let round = 0; this.#all.size > 0 && !signal.aborted; round++) {
-      this.#wake = new AbortController();
-      const now = leaseClock();
-      const limitMs = this.#all.size > crowdedSize ? crowdedDelayMaxMs : claimDelayMaxMs;
-      for (const a of this.#all) if (now > (a.answeredMs > 0 ? a.answeredMs + limitMs : a.addedMs + ageMaxMs)) this.#drop(a);
-      failure = await this.send([...this.#all].filter((a) => a.dueMs <= now), signal, isTemporary(failure));
-      if (failure && isTemporary(failure)) await sleep(resendDelayMs(failure), signal, true);
-      else if (await sleep(backoff(delayMinMs, tickMaxMs, round), this.#wake.signal, true)) continue;
-      round = -1;
-    }
-    this.#wake = undefined;
+  /** Sends the attempts that are due. They share the loop's timer, so that they share requests. */
+  async #round({ signal }: Scope, last: Pause | undefined): Promise<Pause | undefined> {
+    if (this.#all.size === 0) return undefined;
+    const interruptibleMs = backoff(delayMinMs, tickMaxMs, this.#quietRounds++);
+    const now = leaseClock();
+    const limitMs = this.#all.size > crowdedSize ? crowdedDelayMaxMs : claimDelayMaxMs;
+    for (const a of this.#all) if (now > (a.answeredMs > 0 ? a.answeredMs + limitMs : a.addedMs + ageMaxMs)) this.#drop(a);
+    const probe = last?.pauseMs !== undefined; // only a temporary failure causes that pause
+    const failure = await this.send([...this.#all].filter((a) => a.dueMs <= now), signal, probe);
+    if (!failure || !isTemporary(failure)) return { interruptibleMs };
+    this.#quietRounds = 0;
+    return { pauseMs: resendDelayMs(failure) };
   }
 
   /** Sends every attempt for the last time, and logs those that remain. */
   async flush(timeoutMs: number): Promise<void> {
-    const { signal, clear } = deadline(timeoutMs);
-    for (let left = [...this.#all]; left.length > 0; ) {
+    let left = [...this.#all];
+    await resendOnClose(timeoutMs, async ({ signal }) => {
       const sentMs = leaseClock();
       const failure = await this.send(left, signal);
       left = [...this.#all].filter((a) => a.answeredMs === 0 || sentMs < a.settleMs);
-      if (left.length > 0 && !(await sleep(failure ? resendDelayMs(failure) : delayMinMs, signal))) break;
-    }
-    clear();
+      if (left.length === 0) return undefined;
+      return failure ? resendDelayMs(failure) : delayMinMs;
+    });
     for (const attempt of this.#all) this.#drop(attempt);
   }
 

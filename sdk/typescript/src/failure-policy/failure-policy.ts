@@ -3,7 +3,7 @@
  * decides from its local state, or else journals an unprotected run and lets the caller proceed.
  */
 
-import type { Op } from "../api/error.js";
+import type { Op, WarifuError } from "../api/error.js";
 import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
 import type { Policy } from "../api/policy.js";
 import type { UnprotectedStats } from "../api/settlement.js";
@@ -52,9 +52,6 @@ export class FailureHandler {
     this.#unprotected = new UnprotectedRuns(new RunLog(runner.config.journal ?? memoryJournal()));
     this.#local = new LocalState(runner.config.memoryBytes, this.#unprotected.runs);
     this.#reconciler = new Reconciler(runner, this.#unprotected, claimCalls.abandoner);
-    runner.onResponse = () => {
-      this.#reconciler.onResponse();
-    };
     this.#restoreFromJournal();
     if (this.#unprotected.has()) this.#reconciler.wake();
   }
@@ -251,8 +248,8 @@ export class FailureHandler {
     return { ...stats, waiting: Math.max(0, waiting - unremoved), settled: { ...counts } };
   }
 
-  /** Reconciles and closes the journal. Throws a `WarifuError` if any runs remain unreconciled. */
-  async close(): Promise<void> {
+  /** Reconciles and closes the journal. Returns an error if any runs remain unreconciled, or closing fails. */
+  async close(): Promise<WarifuError | undefined> {
     for (const grant of this.#unprotected.openGrants()) this.endUnknown(grant);
     const cause = await this.#reconciler.drain(this.#runner.config.closeTimeoutMs);
     const { open, waiting } = this.stats(); // a run is still open if `endUnknown` failed
@@ -261,14 +258,11 @@ export class FailureHandler {
       () => undefined,
       (e: unknown) => journalError("BROKEN", "close failed", e),
     );
-    if (open + waiting === 0) {
-      if (closed !== undefined) throw closed;
-      return;
-    }
+    if (open + waiting === 0) return closed;
     const { place } = runs.journal;
     const where = place === "" ? "lost with the journal in memory" : `kept in ${place} for the next client`;
     const detail = `${open + waiting} unprotected runs are not reconciled; they are ${where}`;
-    throw journalError("NOT_RECONCILED", detail, cause?.error() ?? closed);
+    return journalError("NOT_RECONCILED", detail, cause?.error() ?? closed);
   }
 }
 

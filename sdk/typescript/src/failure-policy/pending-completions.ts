@@ -4,11 +4,13 @@
  * second instance to resend failed releases, which it queues as empty completions.
  */
 
+import type { WarifuError } from "../api/error.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { eventKey } from "../encoding/map-key.js";
+import { type Pause, ResendLoop, resendOnClose } from "../retry/resend-loop.js";
 import type { CallRunner } from "../retry/retry.js";
-import { type Scope, scopeOf } from "../runtime/call-scope.js";
-import { leaseClock, sleep } from "../runtime/clock.js";
+import { type Scope, abortFailure } from "../runtime/call-scope.js";
+import { leaseClock } from "../runtime/clock.js";
 import { type Try, Failure } from "../transport/errors.js";
 import { type PreparedCompletion, encodeCompletion, estimateSize } from "../transport/request.js";
 
@@ -40,6 +42,12 @@ interface Entry {
   readonly bytes: number;
 }
 
+interface State extends Pause {
+  readonly batchSize: number;
+  /** Set if the last round delivered nothing. */
+  readonly failure?: Failure;
+}
+
 type Send = (scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion) => Promise<Try<object | undefined>>;
 
 /** Reports whether a resend is pointless. An authorization error is not conclusive, because an operator can correct it. */
@@ -56,16 +64,19 @@ export function resendDelayMs(failure: Failure): number {
 export class PendingCompletions {
   readonly #entries = new Map<string, Entry>();
   #bytes = 0;
-  #resending = false;
 
+  readonly #loop: ResendLoop<State>;
   readonly #runner: CallRunner;
   readonly #send: Send;
   readonly #releasing: boolean;
+  readonly #initial: State;
 
   constructor(runner: CallRunner, send: Send, releasing = false) {
     this.#releasing = releasing;
     this.#runner = runner;
     this.#send = send;
+    this.#initial = { pauseMs: delayMs, batchSize: releasing ? 1 : batchMax };
+    this.#loop = new ResendLoop(runner, (scope, state) => this.#round(scope, state));
   }
 
   find(event: WarifuEvent): Entry | undefined {
@@ -98,10 +109,7 @@ export class PendingCompletions {
       return;
     }
     this.#put({ grant, prepared, expiresMs: leaseClock() + ageMaxMs, bytes });
-    if (this.#resending) return;
-    this.#resending = true;
-    const { signal } = this.#runner.closing;
-    this.#runner.loop(() => sleep(delayMs, signal, true).then(() => this.#resend(scopeOf({ signal }), false)));
+    this.#loop.wake();
   }
 
   /**
@@ -133,36 +141,34 @@ export class PendingCompletions {
     return entry && (grant.takeover !== "NONE" || grant.fence === entry.grant.fence) ? { ...entry, grant } : undefined;
   }
 
-  /** Resends for at most `closeTimeoutMs` and reports what remains. */
-  async close(): Promise<Failure | undefined> {
-    if (this.#entries.size === 0) return undefined;
-    const scope = scopeOf({ timeoutMs: this.#runner.config.closeTimeoutMs });
-    const cause = await this.#resend(scope, true);
-    scope.close();
-    if (cause === undefined) return undefined;
+  /** Resends for at most `closeTimeoutMs` and reports what remains. It gives up on errors that need an operator. */
+  async close(): Promise<WarifuError | undefined> {
+    let state: State | undefined = this.#initial;
+    let cause: Failure | undefined;
+    await resendOnClose(this.#runner.config.closeTimeoutMs, async (scope) => {
+      state = await this.#round(scope, state);
+      cause = state?.failure ?? abortFailure(scope, "complete", false); // time can also run out in a round that delivers
+      return state?.failure?.indeterminate === false ? undefined : state?.pauseMs;
+    });
+    if (cause === undefined || this.#bytes === 0) return undefined;
     const failure = new Failure("complete", cause.kind);
     failure.reason = "NOT_RECORDED";
     failure.detail = `${this.#entries.size} completions are not recorded; their events may run again`;
     failure.cause = cause.error();
     this.#entries.clear();
-    return failure;
+    return failure.error();
   }
 
-  /** Resends until nothing is left or `scope` is cancelled. When closing, it gives up on errors that need an operator. */
-  async #resend(scope: Scope, closing: boolean): Promise<Failure | undefined> {
-    const [first, limit] = this.#releasing ? [1, releaseBatchMax] : [batchMax, batchMax];
-    for (let n = first; this.#bytes > 0; ) {
-      const failures = await Promise.all(this.#next(n).map((entry) => this.#deliver(scope, entry)));
-      const [failure] = failures;
-      n = limit;
-      if (failure === undefined || failures.includes(undefined)) continue;
-      if (failure.isOutage) n = 1;
-      if (failure.kind === "OVERLOADED") n = this.#releasing ? 1 : Math.ceil(this.#entries.size / overloadRounds);
-      if (closing && !failure.indeterminate) return failure;
-      if (!(await sleep(resendDelayMs(failure), scope.signal, !closing))) return failure;
-    }
-    this.#resending = false;
-    return undefined;
+  async #round(scope: Scope, state: State | undefined): Promise<State | undefined> {
+    if (this.#bytes === 0) return undefined;
+    if (state === undefined) return this.#initial;
+    const failures = await Promise.all(this.#next(state.batchSize).map((entry) => this.#deliver(scope, entry)));
+    const [failure] = failures;
+    let batchSize = this.#releasing ? releaseBatchMax : batchMax;
+    if (failure === undefined || failures.includes(undefined)) return { pauseMs: 0, batchSize };
+    if (failure.isOutage) batchSize = 1;
+    if (failure.kind === "OVERLOADED") batchSize = this.#releasing ? 1 : Math.ceil(this.#entries.size / overloadRounds);
+    return { pauseMs: resendDelayMs(failure), batchSize, failure };
   }
 
   /** Returns up to `n` retained entries and moves them to the back, so that a failing one does not block the others. */

@@ -3,6 +3,7 @@
  * that a server that refuses them gets little load.
  */
 
+import { type Pause, ResendLoop } from "../retry/resend-loop.js";
 import { scopeOf, waitUnlessAborted } from "../runtime/call-scope.js";
 import { backoff, deadline, leaseClock, sleep } from "../runtime/clock.js";
 import { keepAlive } from "../runtime/workerd.js";
@@ -27,6 +28,13 @@ const pollMs = 20;
 
 const problems = { DUPLICATE: "duplicates", MISMATCH: "mismatches", TOO_OLD: "tooOld", IN_DOUBT: "inDoubt" } as const;
 
+interface State extends Pause {
+  /** The rounds since a report was last delivered. */
+  readonly idleRounds: number;
+  /** Until this time, rounds send nothing unless a flush is waiting. */
+  readonly nextRoundMs: number;
+}
+
 function endsWithin(work: Promise<unknown>, ms: number): Promise<boolean> {
   const limit = deadline(ms);
   return waitUnlessAborted(work, limit.signal).finally(limit.clear);
@@ -40,9 +48,10 @@ export class ReportQueue {
   #bytes = 0;
   /** True if the latest report took too long or met an outage. Callers then do not wait. */
   #slow = false;
-  #resending = false;
   #flushes = 0;
   #closed = false;
+  /** It ends once `close` empties the backlog. No runner tracks it, because `close` must not wait for a try's retries. */
+  readonly #loop = new ResendLoop<State>({ background: keepAlive }, (_, state) => this.#round(state));
 
   constructor(
     private readonly sender: ReportSender,
@@ -131,28 +140,18 @@ export class ReportQueue {
     if (!this.#waiting.has(report)) return;
     void this.#keep(report);
     this.#backlog.set(report, leaseClock() + Math.min(delayMs, pauseMaxMs));
-    if (!this.#resending) this.#startResending();
+    this.#loop.wake();
   }
 
-  #startResending(): void {
-    this.#resending = true;
-    void keepAlive(this.#resend(), () => this.#startResending());
-  }
-
-  async #resend(): Promise<void> {
-    for (let idle = 1; this.#backlog.size > 0; ) {
-      if (idle > 0) await this.#pause((backoff(pauseMinMs, pauseMaxMs, idle - 1) * (1 + Math.random())) / 2);
-      const ended = await Promise.all(this.#takeDue().map((report) => this.#try(report)));
-      idle = ended.includes(true) ? 0 : idle + 1;
-    }
-    this.#resending = false;
-  }
-
-  /** Sleeps in steps, so that a flush can shorten the pause. */
-  async #pause(ms: number): Promise<void> {
-    const untilMs = leaseClock() + ms;
-    do await sleep(pauseMinMs, undefined, true);
-    while (this.#flushes === 0 && !this.#closed && leaseClock() < untilMs);
+  /** A long pause is a series of short ones, so that a flush can end it even from another request on workerd. */
+  async #round(state: State | undefined): Promise<State | undefined> {
+    if (this.#backlog.size === 0) return undefined;
+    if (state === undefined) return { pauseMs: pauseMinMs, idleRounds: 1, nextRoundMs: 0 };
+    if (this.#flushes === 0 && leaseClock() < state.nextRoundMs) return state;
+    const ended = await Promise.all(this.#takeDue().map((report) => this.#try(report)));
+    if (ended.includes(true)) return { idleRounds: 0, nextRoundMs: 0 };
+    const delayMs = (backoff(pauseMinMs, pauseMaxMs, state.idleRounds) * (1 + Math.random())) / 2;
+    return { pauseMs: pauseMinMs, idleRounds: state.idleRounds + 1, nextRoundMs: leaseClock() + delayMs };
   }
 
   #takeDue(): Report[] {

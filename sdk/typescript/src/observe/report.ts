@@ -72,6 +72,11 @@ export class ReportSender {
 
   async close(): Promise<void> {
     this.#runner.closing.abort();
-    await this.#runner.drain().finally(this.#transport.close);
+    try {
+      await this.#runner.idle();
+      this.#runner.closed.abort();
+    } finally {
+      this.#transport.close();
+    }
   }
 }

@@ -20,10 +20,10 @@ export class CallRunner {
   readonly #tasks = new Set<Promise<unknown>>();
   /** The running backoff timers, by duration. */
   readonly #backoffs = new Map<number, Promise<void>>();
-  /** Aborts at the end of `drain`, to stop the backoff timers that canceled calls left behind. */
-  readonly #closed = new AbortController();
   /** Aborts when the client closes, to stop background loops. */
   readonly closing = new AbortController();
+  /** Aborts once nothing more is retried, to stop the backoff timers that canceled calls left behind. */
+  readonly closed = new AbortController();
   /** Called when a request ends without an outage. */
   onResponse: () => void = () => undefined;
 
@@ -34,28 +34,16 @@ export class CallRunner {
     readonly breaker: Breaker,
   ) {}
 
-  /** Registers background work for `drain` to await. `work` must not reject. */
+  /** Registers background work for `idle` to await. `work` must not reject. */
   background(work: Promise<unknown>, onLost?: () => void): void {
     const end = (): boolean => this.#tasks.delete(work);
     this.#tasks.add(work);
     void keepAlive(work, () => end() && onLost?.()).finally(end);
   }
 
-  /** Runs a background loop. If workerd ends it with its request, a later request starts it again. */
-  loop(run: () => Promise<unknown>): void {
-    this.background(run(), () => this.loop(run));
-  }
-
-  /**
-   * Waits for all background work before each step, and then stops the backoff timers. The order matters: background
-   * work may queue calls for a step to send, and retrying those needs the timers.
-   */
-  async drain(...steps: (() => Promise<void>)[]): Promise<void> {
-    do {
-      while (this.#tasks.size > 0) await Promise.all(this.#tasks);
-      await steps.shift()?.();
-    } while (steps.length > 0);
-    this.#closed.abort();
+  /** Waits for all background work, including any that starts meanwhile. */
+  async idle(): Promise<void> {
+    while (this.#tasks.size > 0) await Promise.all(this.#tasks);
   }
 
   traced<T>(scope: Scope, op: Op, consumer: string, work: (scope: Scope) => Promise<Try<T>>): Promise<Try<T>> {
@@ -93,7 +81,7 @@ export class CallRunner {
     // Separate timers would wake them one at a time. On workerd, the timer could be another request's.
     let wait = this.#backoffs.get(ms);
     if (wait === undefined || onWorkerd) {
-      wait = sleep(ms, this.#closed.signal).then(() => void this.#backoffs.delete(ms));
+      wait = sleep(ms, this.closed.signal).then(() => void this.#backoffs.delete(ms));
       this.#backoffs.set(ms, wait);
     }
     if (await waitUnlessAborted(wait, scope.signal)) return true;

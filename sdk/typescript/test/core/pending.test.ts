@@ -6,6 +6,8 @@ import { Failure } from "../../src/transport/errors.js";
 import { encodeCompletion } from "../../src/transport/request.js";
 import { configOf } from "../../src/api/options.js";
 import { PendingCompletions } from "../../src/failure-policy/pending-completions.js";
+import { type Scope, abortFailure } from "../../src/runtime/call-scope.js";
+import { sleep } from "../../src/runtime/clock.js";
 import { newTransport } from "../../src/transport/transport.js";
 import { Fake } from "../failopen/fake.js";
 
@@ -49,4 +51,21 @@ test.each([
   core.closing.abort();
   expect(new Set(sent).size).toBeGreaterThanOrEqual(least);
   expect(sent.length).toBeLessThanOrEqual(most);
+});
+
+test("close reports a completion that times out in a round that delivers another", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const config = configOf({ transport: new Fake().transport });
+  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
+  core.closing.abort();
+  const pending = new PendingCompletions(core, async (scope: Scope, { eventId }) => {
+    const answered = await sleep(eventId === "fast" ? 1 : 2 * config.closeTimeoutMs, scope.signal);
+    return answered ? {} : abortFailure(scope, "complete", true);
+  });
+  const prepared = await encodeCompletion({}, false);
+  for (const eventId of ["fast", "slow"]) await pending.retain({ ...grant, eventId }, prepared);
+  const closed = pending.close();
+  await vi.advanceTimersByTimeAsync(config.closeTimeoutMs);
+  expect(await closed).toMatchObject({ kind: "UNAVAILABLE", reason: "NOT_RECORDED" });
 });
