@@ -428,30 +428,6 @@ func TestHandlerContinuesTheTrace(t *testing.T) {
 	})
 }
 
-func TestCheckComparesWindowAndRetention(t *testing.T) {
-	run(t, func(r *rig) {
-		r.server.Consumer("orders", warifutest.Policy{Window: time.Minute, Retention: time.Hour})
-		for _, c := range []struct {
-			window, parkDelay time.Duration
-			want              []string
-		}{
-			{time.Hour, 30 * time.Second, nil},
-			{time.Hour + 1, 30 * time.Second, []string{consumer.WarnRetentionTooShort}},
-			{0, time.Minute, []string{consumer.WarnParkingTooLong}},
-		} {
-			r.broker.settings.Window, r.cfg.ParkDelay = c.window, c.parkDelay
-			loop, err := consumer.New(r.cfg)
-			if err != nil {
-				r.Fatal(err)
-			}
-			warnings, err := loop.Check(r.Context())
-			if err != nil || !slices.EqualFunc(warnings, c.want, func(w consumer.Warning, code string) bool { return w.Code == code }) {
-				r.Errorf("%+v: %v, %v", c, warnings, err)
-			}
-		}
-	})
-}
-
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	run(t, func(r *rig) {
 		for name, change := range map[string]func(*consumer.Config){

@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// bookkeepingID matches the crash markers, verdicts, retry markers and reuse markers of the SDKs' consumer loop.
+// bookkeepingID matches the events of the SDKs' consumer loop, which sdk/vectors/consumer/bookkeeping.json lists.
 var bookkeepingID = regexp.MustCompile(`^warifu/((crash|retry)/[0-9a-f]{64}(/[0-9a-z]+)?|reuse/[0-9a-f]{32})$`)
 
 // policyFor returns the policy of a new record. The loop's bookkeeping events have no effect, so they never go

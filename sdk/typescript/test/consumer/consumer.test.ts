@@ -284,19 +284,6 @@ test("continueTrace gives the handler the producer's trace", async () => {
 });
 
 test.each([
-  [3_600_000, 30_000, []],
-  [3_600_001, 30_000, ["RETENTION_TOO_SHORT"]],
-  [0, 60_000, ["PARKING_TOO_LONG"]],
-])("check with a window of %i ms and parking for %i ms", async (ms, parkDelayMs, codes) => {
-  const r = rig();
-  r.server.consumer("orders", { windowMs: 60_000, retentionMs: 3_600_000 });
-  r.broker.settings = { warnings: [], window: { ms, basis: "a test" } };
-  const warnings = createConsumer({ ...r.options, parkDelayMs }).check();
-  await elapse(1);
-  expect((await warnings).map(({ code }) => code)).toEqual(codes);
-});
-
-test.each([
   { name: "a b" },
   { concurrency: 0 },
   { parkDelayMs: 3_600_000 },

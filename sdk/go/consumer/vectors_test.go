@@ -1,0 +1,141 @@
+package consumer_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+const vectorsDir = "../../vectors/consumer"
+
+type workerVectors struct {
+	Format  int
+	Startup []struct {
+		Row, Adapter   string
+		BrokerWindowMs time.Duration `json:"broker_window_ms"`
+		ParkDelayMs    time.Duration `json:"park_delay_ms"`
+		Warnings       []string
+	}
+	Logs []struct {
+		Row, Fault, Line string
+		TypeScriptLine   string `json:"typescript_line"`
+	}
+}
+
+func readFile(t *testing.T, path string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+func readWorkerVectors(t *testing.T) (v workerVectors) {
+	t.Helper()
+	decoder := json.NewDecoder(bytes.NewReader(readFile(t, vectorsDir+"/worker.json")))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&v); err != nil || v.Format != 1 {
+		t.Fatalf("format %d: %v", v.Format, err)
+	}
+	return v
+}
+
+func TestStartupWarnings(t *testing.T) {
+	run(t, func(r *rig) {
+		r.server.Consumer("orders", warifutest.Policy{Window: time.Minute, Retention: time.Hour})
+		for _, c := range readWorkerVectors(r.T).Startup {
+			r.broker.settings = consumer.Settings{Window: c.BrokerWindowMs * time.Millisecond}
+			if c.Adapter != "" {
+				r.broker.settings.Warnings = []consumer.Warning{{Code: c.Adapter}}
+			}
+			r.cfg.ParkDelay = c.ParkDelayMs * time.Millisecond
+			loop, err := consumer.New(r.cfg)
+			if err != nil {
+				r.Fatal(err)
+			}
+			warnings, err := loop.Check(r.Context())
+			if err != nil || !slices.EqualFunc(warnings, c.Warnings, func(w consumer.Warning, code string) bool { return w.Code == code }) {
+				r.Errorf("%+v: %v, %v", c, warnings, err)
+			}
+		}
+	})
+}
+
+func TestWorkerLogLines(t *testing.T) {
+	const slow = 40 * time.Second
+	slowHandler := func(context.Context, *consumer.Message) error { time.Sleep(slow); return nil }
+	for _, c := range readWorkerVectors(t).Logs {
+		t.Run(c.Fault, func(t *testing.T) {
+			run(t, func(r *rig) {
+				m := consumer.Message{ID: "a"}
+				switch c.Fault {
+				case "slow handler":
+					r.before = slowHandler
+				case "slow handler with a timeout":
+					r.before, r.cfg.HandlerTimeout = slowHandler, time.Second
+				case "copy in the source":
+					m.Headers = map[string]string{consumer.HeaderIdentity: "id=b"}
+				case "slow order key":
+					r.cfg.OrderKey = func(*consumer.Message) string { time.Sleep(slow); return "" }
+				case "failing skip":
+					r.cfg.Skip = func(*consumer.Message) bool { panic("bug") }
+				default:
+					r.Fatal("unknown fault")
+				}
+				r.broker.source <- m
+				r.start()
+				elapse(time.Minute)
+				if r.logged(c.Line) == 0 {
+					r.Errorf("no line has %q", c.Line)
+				}
+			})
+		})
+	}
+}
+
+func TestEveryRowOfTheReferenceHasAVector(t *testing.T) {
+	t.Parallel()
+	var covered, rows []string
+	v := readWorkerVectors(t)
+	for _, c := range v.Startup {
+		covered = append(covered, c.Row)
+	}
+	for _, c := range v.Logs {
+		covered = append(covered, c.Row)
+	}
+	traces, _ := filepath.Glob(vectorsDir + "/*.txt") // the pattern is valid
+	for _, path := range traces {
+		for line := range strings.SplitSeq(string(readFile(t, path)), "\n") {
+			if row, ok := strings.CutPrefix(line, "row: "); ok {
+				covered = append(covered, row)
+			}
+		}
+	}
+	lines := strings.Split(string(readFile(t, "../../../docs/reference/consumer-loop.md")), "\n")
+	for i, line := range lines {
+		if strings.HasPrefix(line, "| ") && !strings.HasPrefix(lines[i+1], "|-") {
+			row, _, _ := strings.Cut(line[2:], " | ")
+			rows = append(rows, row)
+		}
+	}
+	for _, row := range rows {
+		if !slices.Contains(covered, row) {
+			t.Errorf("no vector has the row %q", row)
+		}
+	}
+	for _, row := range covered {
+		if row != "" && !slices.Contains(rows, row) {
+			t.Errorf("the reference has no row %q", row)
+		}
+	}
+}

@@ -1,0 +1,93 @@
+//go:build !race
+
+package delivery
+
+import "testing"
+
+// check returns the rule that a step has broken, or "".
+func check(p *Policy, before *world, in *Input, after *world, effects *Effects) string {
+	s, effect := &after.state, effects.Next.Kind
+	givingUp := after.stopping || after.revoked
+	claims := effect == Claim || effect == ClaimAlone || effect == ClaimLastTry
+	ordered := s.ordered || p.Sequential && s.Origin == Source
+	waitsElsewhere := effect == Park && (s.Copy.Purpose == ForRetry || s.Copy.Purpose == ForRoom || s.Copy.Purpose == ForRestoreMark)
+	switch {
+	case effect == Acknowledge && in.Kind != Accepted && in.Kind != Skipped && in.Kind != Confirmed && !in.Superseded:
+		return "acknowledged without an outcome or a confirmed copy"
+	case (s.Phase == Done) != (effect == Acknowledge || effect == Release):
+		return "the phase and the effect disagree about the end"
+
+	// The next message of a key gets its turn when this delivery ends. It gives up too if this one has.
+	case effect == Release && !givingUp:
+		return "overtaken: released while later messages continue"
+	case claims && givingUp:
+		return "overtaken: claimed although an earlier message may have been released"
+	case claims && !s.started, s.started && !before.state.started && before.state.Phase != Queued && before.state.Phase != Delayed:
+		return "overtaken: claimed before its turn"
+	case waitsElsewhere && ordered && !s.Crashed: // a crashing message has lost its place already
+		return "overtaken: parked to wait"
+
+	case effect == Release && s.AtLimit() && s.copyable && !after.revoked && !before.state.leaving && before.state.Phase != Copying:
+		return "a last delivery is released without a try to copy it"
+	case effect == DeadLetter && in.Kind == Unavailable:
+		return "dead-lettered because of an outage"
+	case effect == Run && !s.Ran && s.crashes.level > FirstCrash && (s.crashes.level > SecondCrash || !s.crashes.alone):
+		return "a crashing event runs beside others, or after its limit"
+	case s.Phase == Done && after.paused:
+		return "fetching stays paused"
+	}
+	return ""
+}
+
+// checkEnd lets the faults stop. The delivery must then end, with an acknowledgement unless it gives up.
+func checkEnd(step stepFunc, p *Policy, w world) string {
+	const stepsMax = 100
+	for range stepsMax {
+		if w.state.Phase == Done {
+			return ""
+		}
+		for _, c := range answers[w.effect.Kind] {
+			if w.possible(p, &c.in) {
+				before := w
+				effects := w.apply(step, p, &c.in)
+				if problem := check(p, &before, &c.in, &w, &effects); problem != "" {
+					return problem + ", once faults stop"
+				}
+				break
+			}
+		}
+	}
+	return "the delivery does not end once faults stop"
+}
+
+func TestExplorerFindsPlantedBugs(t *testing.T) {
+	t.Parallel()
+	for name, bug := range map[string]func(before *State, in *Input, s *State, e *Effects){
+		"a lost confirmation counts": func(before *State, in *Input, s *State, e *Effects) {
+			if before.Phase == Copying && in.Kind == Errored {
+				s.Phase, e.Next = Done, Effect{Kind: Acknowledge}
+			}
+		},
+		"a failed message is released": func(_ *State, in *Input, s *State, e *Effects) {
+			if in.Kind == Failed {
+				s.Phase, e.Next = Done, Effect{Kind: Release}
+			}
+		},
+		"an ordered message is parked": func(_ *State, _ *Input, s *State, e *Effects) {
+			if s.Phase == Scheduled {
+				s.Phase, s.Copy, e.Next = Copying, Copy{Purpose: ForRetry}, Effect{Kind: Park}
+			}
+		},
+		"an isolated attempt is never alone": func(_ *State, _ *Input, s *State, _ *Effects) { s.crashes.alone = false },
+		"fetching is not resumed":            func(_ *State, _ *Input, _ *State, e *Effects) { e.Signals &^= ResumeFetching },
+	} {
+		step := func(p *Policy, before State, in Input) (State, Effects) {
+			s, e := Step(p, before, in)
+			bug(&before, &in, &s, &e)
+			return s, e
+		}
+		if explore(scenario{message: "count=1", prefix: "arrived"}, step, 6, func(transition, *history) {}) == nil {
+			t.Errorf("not found: %s", name)
+		}
+	}
+}

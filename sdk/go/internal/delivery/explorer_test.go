@@ -1,0 +1,207 @@
+//go:build !race
+
+package delivery
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The explorer tries every sequence of inputs up to a length, breadth first, and checks the rules in
+// explorer_checks_test.go after each step. Step is pure, so it does not run under the race detector.
+
+// scenario has a prefix of inputs, so that short sequences also reach the late phases.
+type scenario struct{ policy, message, prefix string }
+
+func scenarios() (all []scenario) {
+	const ready = "arrived, identified copyable, elapsed, "
+	const isolated = ready + "granted attempt=5 lapsed, absent, undecided"
+	for _, policy := range []string{"", "retry-period=0s max-attempts=1", "retry-period=100s retry-delay=20s max-attempts=2 sequential"} {
+		for _, message := range []string{
+			"count=1", "count=1 limit=1", "count=4 limit=5 tombstone", "origin=parking", "origin=parking crashed retry-at=0s",
+			"origin=deadLetter crashed count=1 limit=1", "origin=deadLetter unselected",
+		} {
+			all = append(all, scenario{policy, message, "arrived"})
+		}
+		for _, limit := range []string{"count=1", "count=1 limit=1"} {
+			all = append(all,
+				scenario{policy, limit, "arrived, identified copyable ordered, elapsed, failed ran counts costly"},
+				scenario{policy, limit, isolated},
+				scenario{policy, limit + " origin=parking crashed retry-at=0s", ready + "granted attempt=5, undecided, elapsed"})
+		}
+	}
+	return append(all,
+		scenario{"", "count=1", isolated + ", granted attempt=6, found, undecided, too-large"},
+		scenario{"", "count=1 limit=1", "arrived, identified copyable ordered, elapsed, failed ran counts, elapsed, failed ran counts now=15s at=1s"})
+}
+
+// depth is the number of inputs after the prefix.
+const depth = 7
+
+type choice struct {
+	text string
+	in   Input
+}
+
+// choices parses what a runner can answer to an effect. The first answer is that of a healthy system.
+// Each can also come just as the worker stops, or as the broker takes the message back.
+func choices(answers ...string) (all []choice) {
+	for _, situation := range []string{"", " stopping", " stopping cancelled", " revoked"} {
+		for _, answer := range answers {
+			if answer != "interrupted" || situation != "" {
+				all = append(all, choice{answer + situation, parseInput(answer + situation)})
+			}
+		}
+	}
+	return all
+}
+
+var (
+	afterWait   = choices("elapsed", "elapsed superseded", "elapsed outage", "interrupted")
+	afterRecord = choices("absent", "found", "found at=-7200s elapsed=60s", "found cancelled", "refused", "errored")
+	afterCopy   = choices("confirmed", "errored", "too-large", "too-large portable", "interrupted")
+	afterClaim  = choices("granted attempt=1", "granted attempt=2 lapsed", "granted attempt=5 lapsed", "granted attempt=5",
+		"granted attempt=5 memory.level=third memory.crashed-at=1s", "unprotected", "counted unfinished=4", "accepted", "in-progress", "in-doubt",
+		"restored", "mismatch", "too-old", "invalid", "no-id", "misconfigured", "undecided", "unavailable", "renamed", "interrupted",
+		"failed ran counts")
+	afterRun = choices("accepted ran applied", "undecided ran applied", "undecided outcome-unknown", "permanent ran", "failed ran counts",
+		"failed ran counts costly outcome-unknown", "failed ran outage", "failed ran costly at-fault", "unavailable ran crowded")
+	afterRelease = choices("undecided", "in-progress")
+
+	answers = map[EffectKind][]choice{
+		Read: choices("identified copyable", "identified copyable ordered", "identified", "skipped", "no-id copyable", "misconfigured",
+			"identified copyable schedule.next=1800s", "identified copyable ordered schedule.next=10s", "unavailable copyable", "unavailable behind"),
+		AwaitTurn: choices("elapsed", "elapsed delay=5s", "elapsed superseded"),
+		CheckIDs:  choices("elapsed", "misconfigured", "interrupted"),
+		Wait:      afterWait, WaitInDrain: afterWait, AwaitProbe: afterWait,
+		Claim: afterClaim, ClaimAlone: afterClaim, ClaimLastTry: afterClaim,
+		Isolate:     choices("isolated", "isolated cancelled"),
+		ClaimMarker: choices("absent", "found", "absent cancelled", "errored"),
+		ReadRecord:  afterRecord, WriteRecord: afterRecord, RecordProgress: afterRecord,
+		Run: afterRun, Postpone: afterRelease, Decline: afterRelease, Reject: afterRelease,
+		Park: afterCopy, DeadLetter: afterCopy, PutBack: afterCopy,
+	}
+)
+
+// possible leaves out the answers that a runner cannot give in this world.
+func (w *world) possible(p *Policy, in *Input) bool {
+	stopping, revoked := w.stopping || in.Stopping, w.revoked || in.Revoked
+	interrupted := revoked || stopping
+	switch w.effect.Kind {
+	case WaitInDrain:
+		interrupted = revoked || w.cancelled || in.Cancelled
+	case Park, DeadLetter, PutBack:
+		return (in.Kind == Interrupted) == w.revoked
+	case Wait, AwaitProbe, CheckIDs:
+	default:
+		return !(in.Crowded && p.Sequential) && !(in.Copyable && w.state.Origin == DeadLetters) && !(in.Superseded && w.state.Origin != Parking)
+	}
+	return (in.Kind == Interrupted) == interrupted && !(in.Superseded && w.state.Origin != Parking)
+}
+
+// history is a sequence of inputs, from the last one back.
+type history struct {
+	before *history
+	input  *choice
+	length int // after the prefix
+}
+
+func (h *history) lines(s scenario) (lines []string) {
+	for ; h != nil; h = h.before {
+		lines = append(lines, h.input.text)
+	}
+	lines = append(lines, "message: "+s.message)
+	if s.policy != "" {
+		lines = append(lines, "policy: "+s.policy)
+	}
+	slices.Reverse(lines)
+	return lines
+}
+
+// explore returns the first violation. It reports each step to visit.
+func explore(s scenario, step stepFunc, length int, visit func(transition, *history)) error {
+	type node struct {
+		world
+		history *history
+	}
+	policy, first := defaultPolicy(), world{now: epoch}
+	set(&policy, strings.Fields(s.policy))
+	set(&first.state.Message, strings.Fields(s.message))
+	start := node{world: first}
+	for text := range strings.SplitSeq(s.prefix, ", ") {
+		c := choice{text, parseInput(text)}
+		start.history = &history{before: start.history, input: &c}
+		from := start.state.Phase
+		start.apply(step, &policy, new(c.in))
+		visit(transition{from, c.in.Kind, start.state.Phase}, start.history)
+	}
+	seen, level := map[world]bool{}, []node{start}
+	for done := range length {
+		var next []node
+		for _, n := range level {
+			for i := range answers[n.effect.Kind] {
+				c := &answers[n.effect.Kind][i]
+				if !n.possible(&policy, &c.in) {
+					continue
+				}
+				w, in := n.world, c.in
+				effects := w.apply(step, &policy, &in)
+				h := &history{n.history, c, done + 1}
+				visit(transition{n.state.Phase, in.Kind, w.state.Phase}, h)
+				problem := check(&policy, &n.world, &in, &w, &effects)
+				if problem == "" && w.state.Phase != Done && !seen[w] {
+					seen[w] = true
+					next = append(next, node{w, h})
+					problem = checkEnd(step, &policy, w)
+				}
+				if problem != "" {
+					return fmt.Errorf("%s\n%s", problem, strings.Join(h.lines(s), "\n"))
+				}
+			}
+		}
+		level = next
+	}
+	return nil
+}
+
+func TestEveryShortSequenceKeepsTheRulesAndHasATrace(t *testing.T) {
+	const generated = vectorsDir + "/delivery-transitions.txt"
+	traced := map[transition]bool{}
+	for _, path := range traceFiles(t) {
+		if path != generated || !*rewrite {
+			runTraces(readLines(t, path), func(step transition) { traced[step] = true })
+		}
+	}
+	length := depth
+	if os.Getenv("WARIFU_SOAK") != "" {
+		length += 2
+	}
+	missing := map[string][]string{} // the shortest trace of each transition
+	for _, s := range scenarios() {
+		err := explore(s, Step, length, func(step transition, h *history) {
+			if traced[step] || h.length > depth {
+				return
+			}
+			title := fmt.Sprintf("trace: from %s to %s on %s", phaseNames[step.from], phaseNames[step.to], inputNames[step.input])
+			if lines := h.lines(s); missing[title] == nil || len(lines) < len(missing[title]) {
+				missing[title] = lines
+			}
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	lines := []string{"# The transitions that the other files leave out. The explorer writes this file.", ""}
+	for _, title := range slices.Sorted(maps.Keys(missing)) {
+		lines = slices.Concat(lines, []string{title}, missing[title], []string{""})
+	}
+	if *rewrite {
+		writeLines(t, generated, runTraces(lines, func(transition) {}))
+	} else if len(missing) > 0 {
+		t.Errorf("these transitions have no trace; run the test with -rewrite:\n%s", strings.Join(lines[1:], "\n"))
+	}
+}

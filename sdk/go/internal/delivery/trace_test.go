@@ -1,0 +1,174 @@
+package delivery
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// This file reads and writes the lines of a trace. sdk/vectors/consumer/README.md defines them.
+
+var (
+	phaseNames = strings.Fields(`new reading awaiting-function queued checking-ids delayed claiming admitting running declining
+		confirming recording-failure scheduled recording-wait backoff recording-crash awaiting-last-try copy-delayed copying stopping done`)
+	inputNames = strings.Fields(`arrived elapsed interrupted identified skipped no-id invalid unavailable misconfigured
+		granted unprotected counted isolated found absent refused errored
+		accepted failed permanent in-progress in-doubt restored mismatch too-old undecided renamed confirmed too-large`)
+	effectNames = strings.Fields(`release acknowledge read await-turn check-ids wait wait-in-drain await-probe
+		claim claim-alone claim-last-try isolate claim-marker read-record write-record run postpone decline reject
+		record-progress park dead-letter put-back`)
+	signalNames = strings.Fields(`pause-fetching resume-fetching allow-probe yield remember forget delay-isolation keep-schedule stop-worker
+		log-failure log-excused-failure log-failing-event log-runs-alone log-awaits-last-try log-awaits-restore-mark
+		log-headers-dropped log-too-large log-parked log-parked-in-doubt log-dead-lettered log-put-back log-unrecorded log-interrupted`)
+	purposeNames = strings.Fields(`to-dead-letter instead-of-parking to-put-back
+		for-delivery-limit for-doubt for-restore-mark for-retry for-room for-last-try for-restart`)
+	headersNames = strings.Fields("all without-error only-reason none")
+	recordNames  = strings.Fields("- alone parked waiting tried dead")
+	levelNames   = strings.Fields("none first second third last-try")
+	originNames  = strings.Fields("source parking deadLetter")
+)
+
+var epoch = time.UnixMilli(1_700_000_000_000).UTC()
+
+func defaultPolicy() Policy {
+	return Policy{RetryPeriod: time.Hour, RetryDelay: time.Second, ParkDelay: time.Minute, MaxAttempts: 5, DetectOutages: true}
+}
+
+// set applies words such as "ordered", "count=2" and "schedule.next=5s" to the fields of a struct.
+func set(target any, words []string) {
+	for _, word := range words {
+		path, text, _ := strings.Cut(word, "=")
+		field := reflect.ValueOf(target).Elem()
+		for name := range strings.SplitSeq(strings.ReplaceAll(path, "-", ""), ".") {
+			field = field.FieldByNameFunc(func(f string) bool { return f[0] <= 'Z' && strings.EqualFold(f, name) })
+		}
+		if !field.IsValid() {
+			panic("unknown field: " + word)
+		}
+		field.Set(reflect.ValueOf(parseValue(field.Interface(), text)).Convert(field.Type()))
+	}
+}
+
+func parseValue(like any, text string) any {
+	switch like.(type) {
+	case bool:
+		return text == "" || must(strconv.ParseBool(text))
+	case time.Duration:
+		return must(time.ParseDuration(text))
+	case time.Time:
+		return epoch.Add(must(time.ParseDuration(text)))
+	case Origin:
+		return indexOf(originNames, text)
+	case CrashLevel:
+		return indexOf(levelNames, text)
+	}
+	return must(strconv.ParseFloat(text, 64))
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func indexOf(names []string, name string) int {
+	i := slices.Index(names, name)
+	if i < 0 {
+		panic("unknown name: " + name)
+	}
+	return i
+}
+
+func parseInput(text string) Input {
+	words := strings.Fields(text)
+	in := Input{Kind: InputKind(indexOf(inputNames, words[0]))}
+	set(&in, words[1:])
+	return in
+}
+
+// world is a delivery, and the part of the worker's situation that lasts from one step to the next.
+type world struct {
+	state                                State
+	effect                               Effect
+	now                                  time.Time
+	stopping, cancelled, revoked, paused bool
+}
+
+type stepFunc func(*Policy, State, Input) (State, Effects)
+
+// apply completes the input as a runner would, and steps.
+func (w *world) apply(step stepFunc, p *Policy, in *Input) Effects {
+	waited := in.Kind == Elapsed && (w.effect.Kind == Wait || w.effect.Kind == WaitInDrain)
+	switch {
+	case !in.Now.IsZero():
+		w.now = in.Now
+	case waited:
+		w.now = w.now.Add(max(w.effect.Delay, 0))
+	}
+	w.stopping = w.stopping || in.Stopping
+	w.cancelled = w.cancelled || in.Stopping && in.Cancelled
+	w.revoked = w.revoked || in.Revoked
+	in.Now, in.Random, in.Paused = w.now, 1, w.paused
+	in.Stopping, in.Cancelled, in.Revoked = w.stopping, in.Cancelled || w.cancelled, w.revoked
+	if in.At.IsZero() {
+		in.At = w.now
+	}
+	var effects Effects
+	w.state, effects = step(p, w.state, *in)
+	w.effect = effects.Next
+	w.paused = (w.paused || effects.Signals&PauseFetching != 0) && effects.Signals&ResumeFetching == 0
+	w.stopping = w.stopping || effects.Signals&StopWorker != 0
+	return effects
+}
+
+// describe returns what follows the arrow of a line.
+func describe(s *State, effects *Effects) string {
+	var parts []string
+	for i, name := range signalNames {
+		switch signal := Signal(1) << i; {
+		case effects.Signals&signal == 0:
+		case signal == Remember:
+			parts = append(parts, name+" "+levelNames[effects.Memory.Level]+timeWord("crashed-at", effects.Memory.CrashedAt))
+		default:
+			parts = append(parts, name)
+		}
+	}
+	slices.Sort(parts)
+	return phaseNames[s.Phase] + ": " + strings.Join(append(parts, describeEffect(s, &effects.Next)), ", ")
+}
+
+func describeEffect(s *State, e *Effect) string {
+	text := effectNames[e.Kind] + word(recordNames[e.Record], e.Record != 0) + word(fmt.Sprint(e.Number), e.Number != 0)
+	text += word(durationText(e.Delay), e.Delay != 0) + word("lapsed", e.Lapsed) + word("counted", e.Counted)
+	if e.Kind < Park {
+		return text
+	}
+	c, schedule := &s.Copy, &s.Schedule
+	text += word(c.Reason, c.Reason != "") + word(purposeNames[c.Purpose], e.Kind == Park || c.Purpose == InsteadOfParking)
+	text += word("headers="+headersNames[c.Headers], c.Headers != AllHeaders) + timeWord("due", c.Due)
+	if e.Kind == Park && !schedule.Next.IsZero() {
+		text += timeWord("since", schedule.Since) + timeWord("next", schedule.Next)
+		text += word(fmt.Sprint("failures=", schedule.Failures), schedule.Failures > 0) + word(fmt.Sprint("costly=", schedule.Costly), schedule.Costly > 0)
+		text += word(fmt.Sprint("attempt=", schedule.Attempt), schedule.Attempt > 0) + word("at-fault", schedule.AtFault)
+	}
+	return text
+}
+
+func word(text string, present bool) string {
+	if !present {
+		return ""
+	}
+	return " " + text
+}
+
+func timeWord(name string, t time.Time) string {
+	return word(name+"="+durationText(t.Sub(epoch)), !t.IsZero())
+}
+
+func durationText(d time.Duration) string {
+	return strconv.FormatFloat(float64(d.Round(time.Millisecond).Milliseconds())/1000, 'f', -1, 64) + "s"
+}

@@ -1,0 +1,94 @@
+package delivery
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+var rewrite = flag.Bool("rewrite", false, "replace the expected effects in sdk/vectors/consumer")
+
+const vectorsDir = "../../../vectors/consumer"
+
+// transition is a step without its details.
+type transition struct {
+	from  Phase
+	input InputKind
+	to    Phase
+}
+
+func traceFiles(t *testing.T) []string {
+	t.Helper()
+	files, err := filepath.Glob(vectorsDir + "/delivery-*.txt")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no traces: %v", err)
+	}
+	return files
+}
+
+// runTraces returns the file's lines with the effects that the machine gives.
+func runTraces(lines []string, visit func(transition)) (results []string) {
+	var policy Policy
+	var w world
+	apply := func(text string) string {
+		from, in := w.state.Phase, parseInput(text)
+		effects := w.apply(Step, &policy, &in)
+		visit(transition{from, in.Kind, w.state.Phase})
+		return describe(&w.state, &effects)
+	}
+	for _, line := range lines {
+		input, _, _ := strings.Cut(line, "->")
+		switch words := strings.Fields(input); {
+		case line == "", words[0] == "#", words[0] == "row:":
+		case words[0] == "trace:":
+			policy, w = defaultPolicy(), world{now: epoch}
+		case words[0] == "policy:":
+			set(&policy, words[1:])
+		case words[0] == "message:":
+			set(&w.state.Message, words[1:])
+		case words[0] == "ready":
+			apply("arrived")
+			apply("identified " + word("copyable", w.state.Origin != DeadLetters) + " " + strings.Join(words[1:], " "))
+			line = fmt.Sprintf("%-40s -> %s", strings.TrimSpace(input), apply("elapsed"))
+		default:
+			line = fmt.Sprintf("%-40s -> %s", strings.TrimSpace(input), apply(input))
+		}
+		results = append(results, line)
+	}
+	return results
+}
+
+func readLines(t *testing.T, path string) []string {
+	t.Helper()
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Split(string(data), "\n")
+}
+
+func writeLines(t *testing.T, path string, lines []string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestTraces(t *testing.T) {
+	for _, path := range traceFiles(t) {
+		want := readLines(t, path)
+		got := runTraces(want, func(transition) {})
+		if *rewrite {
+			writeLines(t, path, got)
+			continue
+		}
+		for i := range want {
+			if got[i] != want[i] {
+				t.Errorf("%s:%d\n got: %s\nwant: %s", filepath.Base(path), i+1, got[i], want[i])
+			}
+		}
+	}
+}

@@ -1,0 +1,124 @@
+/** Runs the traces of sdk/vectors/consumer. Its README defines their lines. */
+
+import type { Effect } from "../../src/consumer/delivery/effect.js";
+import type { Input, Situation } from "../../src/consumer/delivery/input.js";
+import { emptySchedule } from "../../src/consumer/delivery/schedule.js";
+import { type Arrival, newState, type Policy, type State } from "../../src/consumer/delivery/state.js";
+import { step, type Stepped } from "../../src/consumer/delivery/step.js";
+import { healthy, type Run, stepOutage, type Trail } from "../../src/consumer/outage.js";
+
+const epoch = 1_700_000_000_000;
+const levels = ["none", "first", "second", "third", "last-try"];
+
+type Fields = Record<string, unknown>;
+
+/** Applies words such as "ordered", "count=2" and "schedule.next=5s". The target must have each field. */
+function set<T extends object>(target: T, words: string[]): T {
+  for (const word of words) {
+    const [path = "", text = "true"] = word.split("=");
+    const names = path.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase()).split(".");
+    const name = names.pop()!;
+    const owner = names.reduce((outer, inner) => outer[inner] as Fields, target as Fields);
+    const ms = Math.round(parseFloat(text) * 1000);
+    if (`${name}Ms` in owner) owner[`${name}Ms`] = ms;
+    else if (!(name in owner)) throw new Error(`unknown field: ${word}`);
+    else if (/\ds$/.test(text)) owner[name] = epoch + ms;
+    else if (name === "level") owner[name] = levels.indexOf(text);
+    else owner[name] = name === "origin" ? text : JSON.parse(text);
+  }
+  return target;
+}
+
+const seconds = (ms: number) => `${Math.round(ms) / 1000}s`;
+const time = (name: string, at: number) => at !== 0 && `${name}=${seconds(at - epoch)}`;
+const join = (words: (string | number | false | undefined)[], separator = " ") => words.filter(Boolean).join(separator);
+
+function describe({ state, signals = [], memory, next }: Stepped): string {
+  const remembered = memory && join(["remember", levels[memory.level], time("crashed-at", memory.crashedAt)]);
+  const names = signals.map((signal) => (signal === "remember" ? remembered : signal)).sort();
+  return `${state.phase}: ${join([...names, describeEffect(state, next)], ", ")}`;
+}
+
+function describeEffect({ copy, schedule }: State, { kind, record, number, delayMs = 0, lapsed, counted }: Effect): string {
+  const words = [kind, record, number, delayMs !== 0 && seconds(delayMs), lapsed && "lapsed", counted && "counted"];
+  if (["park", "dead-letter", "put-back"].includes(kind)) {
+    const showsPurpose = kind === "park" || copy.purpose === "instead-of-parking";
+    words.push(copy.reason, showsPurpose && copy.purpose, copy.headers !== "all" && `headers=${copy.headers}`, time("due", copy.due));
+  }
+  if (kind === "park" && schedule.next > 0) {
+    const counts = (["failures", "costly", "attempt"] as const).map((name) => schedule[name] > 0 && `${name}=${schedule[name]}`);
+    words.push(time("since", schedule.since), time("next", schedule.next), ...counts, schedule.atFault && "at-fault");
+  }
+  return join(words);
+}
+
+const noFields = {
+  delayMs: 0, ordered: false, copyable: false, attempt: 0, lapsed: false, unfinished: 0, at: 0, elapsedMs: 0, ran: false,
+  applied: false, outcomeUnknown: false, costly: false, counts: false, atFault: false, unreachable: false, portable: false,
+  cancelled: false, behind: false, superseded: false, outage: false, crowded: false, fresh: false, accepted: 0, random: 1,
+};
+
+export class DeliveryTrace {
+  readonly policy: Policy = {
+    retryPeriodMs: 3_600_000, retryDelayMs: 1000, parkDelayMs: 60_000, maxAttempts: 5, sequential: false, detectOutages: true,
+  };
+  readonly message: Arrival = { origin: "source", crashed: false, tombstone: false, unselected: false, count: 0, limit: 0, retryAt: 0 };
+  #state = newState(this.message);
+  #effect: Effect | undefined;
+  #lasting = { now: epoch, stopping: false, cancelled: false, revoked: false, paused: false };
+
+  run([kind, ...words]: string[]): string {
+    if (kind === "policy:" || kind === "message:") {
+      set(kind === "policy:" ? this.policy : this.message, words);
+      return "";
+    }
+    if (kind !== "ready") return this.#apply(kind as Input["kind"], words);
+    this.#apply("arrived", []);
+    this.#apply("identified", [`copyable=${String(this.message.origin !== "deadLetter")}`, ...words]);
+    return this.#apply("elapsed", []);
+  }
+
+  #apply(kind: Input["kind"], words: string[]): string {
+    if (kind === "elapsed" && this.#effect?.kind.startsWith("wait")) this.#lasting.now += Math.max(this.#effect.delayMs ?? 0, 0);
+    const nested = { schedule: { ...emptySchedule }, memory: { level: 0, crashedAt: 0 } };
+    const fields: Omit<Input, "kind"> & Situation = set({ ...noFields, ...this.#lasting, ...nested }, words);
+    const { now, stopping, cancelled, revoked, paused } = fields;
+    const before = structuredClone(this.#state);
+    const stepped = step(this.policy, this.#state, { ...fields, kind, at: fields.at === 0 ? now : fields.at! }, fields);
+    if (JSON.stringify(before) !== JSON.stringify(this.#state)) throw new Error("the step has changed its argument");
+    const has = (signal: string) => stepped.signals?.some((other) => other === signal) === true;
+    const isPaused = (paused || has("pause-fetching")) && !has("resume-fetching");
+    this.#lasting = { now, stopping: stopping || has("stop-worker"), cancelled: cancelled && stopping, revoked, paused: isPaused };
+    this.#state = stepped.state;
+    this.#effect = stepped.next;
+    return describe(stepped);
+  }
+}
+
+export class OutageTrace {
+  readonly #policy = { detect: true, retryDelayMs: 1000, pauseMaxMs: 0 };
+  readonly #trails = new Map<string, Trail>();
+  readonly #starts = new Map<string, number>();
+  #state = healthy;
+  #now = epoch;
+  #tick = 0;
+
+  run([message = "", ...rest]: string[]): string {
+    if (message === "policy:") set(this.#policy, rest);
+    const [end, ...words] = rest;
+    const tick = ++this.#tick;
+    if (end === "starts") this.#starts.set(message, tick);
+    if (message === "policy:" || end === "starts") return "";
+    const fields = set({ now: this.#now, unavailable: false, timedOut: false, outcomeUnknown: false, wasAtFault: false }, words);
+    const startTick = this.#starts.get(message) ?? tick;
+    const run: Run = { ...fields, id: message.slice(0, 1), startedAt: 0, startTick, tick, succeeded: end === "succeeds" };
+    const [state, trail] = stepOutage(this.#policy, this.#state, this.#trails.get(message) ?? { wasAtFault: fields.wasAtFault }, run);
+    this.#starts.delete(message);
+    this.#trails.set(message, trail);
+    this.#state = state;
+    this.#now = fields.now;
+    const result = trail.counts ? "counts" : "excused";
+    const paused = state.intervalMs > 0 && `paused ${seconds(state.intervalMs)}`;
+    return join([run.succeeded ? "healthy" : result, trail.atFault && "at-fault", paused], ", ");
+  }
+}

@@ -1,0 +1,80 @@
+import { readdirSync, readFileSync } from "node:fs";
+import { expect, test, vi } from "vitest";
+import { type ConsumerOptions, type CopyWarning, createConsumer, type Warning } from "../../src/consumer.js";
+import { crashRecordId, markerId, retryMarkerId, reuseRecordId } from "../../src/consumer/bookkeeping-names.js";
+import { sleep } from "../../src/runtime/clock.js";
+import { elapse, rig } from "./rig.js";
+import { DeliveryTrace, OutageTrace } from "./traces.js";
+
+const folder = new URL("../../../vectors/consumer/", import.meta.url);
+const read = (name: string) => readFileSync(new URL(name, folder), "utf8");
+
+const traces = readdirSync(folder)
+  .filter((file) => file.endsWith(".txt"))
+  .flatMap((file) => read(file).split("\ntrace: ").slice(1).map((text) => [file, text.split("\n")[0]!, text] as const));
+
+test.each(traces)("%s: %s", (file, _, text) => {
+  const trace = file === "outage.txt" ? new OutageTrace() : new DeliveryTrace();
+  for (const line of text.split("\n").slice(1).filter((line) => !/^($|#|row:)/.test(line))) {
+    const [input = "", want = ""] = line.split(" -> ");
+    expect(trace.run(input.trim().split(/ +/)), line).toBe(want);
+  }
+});
+
+test("the bookkeeping events have the Go SDK's names", () => {
+  const { event_id: id, root, attempt, number, digest, names } = JSON.parse(read("bookkeeping.json")) as {
+    event_id: string;
+    root: string;
+    attempt: number;
+    number: number;
+    digest: string;
+    names: Record<string, string>;
+  };
+  const records = ["alone", "parked", "waiting", "tried", "dead"] as const;
+  expect({
+    ...Object.fromEntries(records.map((record) => [record, crashRecordId(id, record, root, attempt)])),
+    marker: markerId(id, false),
+    "replay marker": markerId(id, true),
+    "tried without a lineage": crashRecordId(id, "tried", undefined, attempt),
+    "retry marker": retryMarkerId(id, number),
+    reuse: reuseRecordId(Buffer.from(digest, "hex")),
+  }).toEqual(names);
+});
+
+const { startup, logs } = JSON.parse(read("worker.json")) as {
+  startup: { adapter?: string; broker_window_ms?: number; park_delay_ms: number; warnings: string[] }[];
+  logs: { fault: string; line: string; typescript_line?: string }[];
+};
+
+test.each(startup)("startup warnings: $warnings", async ({ adapter, broker_window_ms: ms = 0, park_delay_ms: parkDelayMs, warnings }) => {
+  vi.useFakeTimers();
+  const r = rig();
+  r.server.consumer("orders", { windowMs: 60_000, retentionMs: 3_600_000 });
+  const reported = adapter === undefined ? [] : [{ code: adapter, message: "" }];
+  const isAboutCopies = adapter === "DEAD_LETTERS_EXPIRE" || adapter === "FEWER_REPLICAS";
+  const lists = isAboutCopies ? { warnings: [], copyWarnings: reported as CopyWarning[] } : { warnings: reported as Warning[] };
+  r.broker.settings = { ...lists, window: { ms, basis: "a test" } };
+  const consumer = createConsumer({ ...r.options, parkDelayMs });
+  const found = Promise.all([consumer.checkCopies(), consumer.check()]);
+  await elapse(1);
+  vi.useRealTimers();
+  expect((await found).flat().map(({ code }) => code)).toEqual(warnings);
+});
+
+test.each(logs)("log line of a $fault", async ({ fault, line, typescript_line: want = line }) => {
+  vi.useFakeTimers();
+  const slow = () => sleep(40_000);
+  const faults: Record<string, Partial<ConsumerOptions>> = {
+    "slow handler": {},
+    "slow handler with a timeout": { handlerTimeoutMs: 1000 },
+    "copy in the source": {},
+    "slow order key": { orderKey: () => slow().then(() => "") },
+    "failing skip": { skip: () => Promise.reject(new Error("bug")) },
+  };
+  expect(faults).toHaveProperty([fault]);
+  const r = rig(fault.startsWith("slow handler") ? slow : undefined);
+  r.broker.send(["a"], { headers: fault === "copy in the source" ? { "warifu-identity": "id=b" } : {} });
+  r.start(faults[fault]);
+  await elapse(60);
+  expect(r.logged(want)).toBeGreaterThan(0);
+});
