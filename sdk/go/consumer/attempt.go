@@ -31,8 +31,9 @@ type attempt struct {
 	job        *job
 	invocation *invocation // set instead of job when a Batch makes the call
 	message    Message     // a copy, because an abandoned handler may still read it
-	counted    bool        // see delivery.Effect
-	leave      func()      // releases the isolation lock
+	result     Attempt
+	counted    bool   // see delivery.Effect
+	leave      func() // releases the isolation lock
 
 	// mu lets a wrapping handler call Handle from other goroutines, and even after it has returned.
 	mu    sync.Mutex
@@ -71,21 +72,22 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 	a := &attempt{job: j, message: j.Message, counted: effect.Counted}
 	a.message.attempt = a
 	e := j.event()
-	result, called := a.handle(ctx, effect.Kind, &e)
+	called := a.handle(ctx, effect.Kind, &e)
 	<-j.handlers
 	if !called {
 		return
 	}
 	j.records = a.records
-	if j.requalify(ctx, a, &result) {
+	result := &a.result
+	if j.requalify(ctx, a, result) {
 		in.Kind = delivery.Renamed
 		return
 	}
-	in.Kind, in.Delay = classify(&e, &result, time.Now()), retryAfter(result.Err)
+	in.Kind, in.Delay = classify(&e, result, time.Now()), retryAfter(result.Err)
 	in.Applied = result.Result.Applied
 	in.Ran = in.Applied || result.Failed && a.lookupErr == nil
 	in.OutcomeUnknown = a.outcomeUnknown
-	j.noteResult(in, &result)
+	j.noteResult(in, result)
 	if result.Failed {
 		in.Costly = errors.Is(result.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(result.Err)
 	}
@@ -98,12 +100,11 @@ func (j *job) noteResult(in *delivery.Input, a *Attempt) {
 	if in.Ran {
 		j.handlerRuns.Add(1)
 	}
-	stored := a.Result.Stored
 	if a.Result.Applied {
-		j.applied = &stored
+		j.applied = &a.Result.Stored
 	}
 	if a.Result.Accepted {
-		j.result = &stored
+		j.result = &a.Result.Stored
 		j.accepted.Add(1)
 	}
 }
@@ -132,7 +133,7 @@ func (j *job) acquireHandler() bool {
 }
 
 // handle takes the isolation locks, and calls the handler unless the job must give up.
-func (a *attempt) handle(ctx context.Context, kind delivery.EffectKind, e *warifu.Event) (_ Attempt, called bool) {
+func (a *attempt) handle(ctx context.Context, kind delivery.EffectKind, e *warifu.Event) (called bool) {
 	j := a.job
 	if kind == delivery.ClaimLastTry { // another handler's crash would dead-letter the message
 		defer j.lastTry.enterAlone(j.stopping, max(fullIsolation, j.cfg.StallTimeout))()
@@ -149,9 +150,10 @@ func (a *attempt) handle(ctx context.Context, kind delivery.EffectKind, e *warif
 	j.attempt = a
 	defer a.end()
 	if j.wait(j.stopping.Done(), settling, nil) == delivery.Interrupted {
-		return Attempt{}, false
+		return false
 	}
-	return j.cfg.Handler.Handle(ctx, *e, &a.message), true
+	a.result = j.cfg.Handler.Handle(ctx, *e, &a.message)
+	return true
 }
 
 func (a *attempt) end() {

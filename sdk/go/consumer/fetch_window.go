@@ -47,6 +47,7 @@ type place struct {
 	blocking bool          // the jobs behind it use no slot
 	// keyUnknown means that Config.OrderKey was unavailable. The job calls it again.
 	keyUnknown bool
+	paused     bool          // it has paused fetching; only the job itself uses this
 	warnedAt   time.Duration // its age at the last warning that it is taking too long
 }
 

@@ -99,8 +99,8 @@ func (j *job) allCopyHeaders() map[string]string {
 	headers[HeaderReason], headers[HeaderError] = c.Reason, headerText(cause.Error())
 	headers[HeaderTopic], headers[HeaderIdentity] = j.Message.Topic, j.identity.Encode()
 	switch {
-	case !c.Due.IsZero():
-		headers[HeaderRetryAt] = strconv.FormatInt(c.Due.UnixMilli(), 10)
+	case c.Due != 0:
+		headers[HeaderRetryAt] = strconv.FormatInt(int64(c.Due), 10)
 		headers[HeaderIdentity] += j.state.Schedule.Encode() + j.lineage.encodeNext() + dueField + headers[HeaderRetryAt]
 	case errors.Is(cause, errIdentityLost):
 		headers[HeaderIdentity] = "lost" // unparsable on purpose: with no header, a dead-letter replay would take the copy's ID for the event ID

@@ -24,10 +24,9 @@ type job struct {
 	identity identity.Identity
 	// anonymous stands in for the event ID in the worker's own tables, if an observed message has none.
 	anonymous string
-	reuse     reuse
+	reuse     *reuse // nil unless the event ID may need to be qualified
 	lineage   lineage
 	heartbeat heartbeat
-	paused    bool
 
 	trail     outage.Trail
 	readyTick int64 // when the message became ready to run; 0 after its first attempt
@@ -104,7 +103,7 @@ func (j *job) drive(ctx context.Context, in *delivery.Input) delivery.Effect {
 func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 	in.Now, in.Random = time.Now(), rand.Float64()
 	in.Stopping, in.Cancelled, in.Revoked = j.stopping.Err() != nil, ctx.Err() != nil, isClosed(j.Revoked)
-	in.Paused, in.Accepted = j.paused, j.accepted.Load()
+	in.Paused, in.Accepted = j.place.paused, j.accepted.Load()
 	in.Behind = j.place.turn != nil && !j.place.keyUnknown && !isClosed(j.place.turn)
 	in.Superseded = j.lineage.superseded()
 	in.Outage = j.trail.InPause || j.detector.pause.Load() != nil // the pause may have ended just now
@@ -113,7 +112,7 @@ func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 	in.Memory, _ = j.crashes.get(j.identity.ID)
 
 	var effects delivery.Effects
-	j.state, effects = delivery.Step(&j.rules, j.state, *in)
+	j.state, effects = delivery.Step(&j.rules, &j.state, in)
 	for s := delivery.Signal(1); s <= effects.Signals; s <<= 1 {
 		if effects.Signals&s != 0 {
 			j.signal(ctx, s, &effects)
@@ -147,13 +146,13 @@ func (j *job) signal(ctx context.Context, s delivery.Signal, effects *delivery.E
 
 func (j *job) setPaused(paused bool) {
 	switch {
-	case paused == j.paused:
+	case paused == j.place.paused:
 	case !paused:
 		j.window.addPaused(-1)
 	case j.window.addPaused(1) == 1:
 		j.logPause()
 	}
-	j.paused = paused
+	j.place.paused = paused
 }
 
 func (j *job) awaitTurn(limit time.Duration, in *delivery.Input) {

@@ -25,7 +25,7 @@ func (h *serviceHandler) handleObserved(ctx context.Context, a *attempt, e warif
 	if m != nil && m.unusable != nil {
 		opts = append(opts, observe.Unusable(m.unusable))
 	}
-	if j := a.job; j != nil && j.reuse.id != "" {
+	if j := a.job; j != nil && j.reuse != nil {
 		opts = append(opts, observe.Alternatives(j.reuse.recheck(e)), observe.Alternatives(j.reuse.qualify(e)))
 	}
 	if v := a.invocation; v != nil {

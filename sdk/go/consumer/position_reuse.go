@@ -92,28 +92,31 @@ func isEntryDigest(d warifu.Digest) bool { return d.Scheme == entryScheme }
 
 // eventName is the event ID, qualified if it has an entry digest, so that no other message shares it.
 func (j *job) eventName() string {
-	return cmp.Or(reuseOf(&j.identity).id, j.identity.ID, j.anonymous)
+	if j.reuse != nil {
+		return j.reuse.id
+	}
+	return cmp.Or(j.identity.ID, j.anonymous)
 }
 
 // reuse is what a job needs if its position turns out to be reused.
 type reuse struct {
-	id        string // the qualified ID; empty if the event ID needs none or has it
+	id        string // the qualified ID
 	entry     warifu.Digest
 	rechecked bool
 }
 
-func reuseOf(i *identity.Identity) reuse {
+func reuseOf(i *identity.Identity) *reuse {
 	for _, d := range i.Digests {
 		if isEntryDigest(d) && qualifiedID(i.ID, d) != i.ID {
-			return reuse{id: qualifiedID(i.ID, d), entry: d}
+			return &reuse{id: qualifiedID(i.ID, d), entry: d}
 		}
 	}
-	return reuse{}
+	return nil
 }
 
 // recheck returns the claim that follows a mismatch, unless the reuse is certain. It rules out the other
 // cause: the entry's own record has other content digests, or is from a release and has none.
-func (r reuse) recheck(e warifu.Event) warifu.Event {
+func (r *reuse) recheck(e warifu.Event) warifu.Event {
 	if len(e.Digests) > 1 {
 		e.Digests = []warifu.Digest{r.entry}
 	} else {
@@ -122,7 +125,7 @@ func (r reuse) recheck(e warifu.Event) warifu.Event {
 	return e
 }
 
-func (r reuse) qualify(e warifu.Event) warifu.Event {
+func (r *reuse) qualify(e warifu.Event) warifu.Event {
 	e.ID, e.Digests = r.id, []warifu.Digest{r.entry}
 	return e
 }
@@ -130,7 +133,7 @@ func (r reuse) qualify(e warifu.Event) warifu.Event {
 // event returns the event to claim.
 func (j *job) event() warifu.Event {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
-	if j.reuse.rechecked {
+	if j.reuse != nil && j.reuse.rechecked {
 		return j.reuse.recheck(e)
 	}
 	return e
@@ -138,7 +141,7 @@ func (j *job) event() warifu.Event {
 
 // requalify changes the event after a mismatch that a reused position can explain, and reports whether it did.
 func (j *job) requalify(ctx context.Context, a *attempt, result *Attempt) bool {
-	if j.reuse.id == "" || result.Failed || !errors.Is(result.Err, warifu.ErrMismatch) {
+	if j.reuse == nil || result.Failed || !errors.Is(result.Err, warifu.ErrMismatch) {
 		return false
 	}
 	if !j.reuse.rechecked && !a.anySchemeMatches && !errors.Is(result.Err, errPositionReused) {
@@ -151,7 +154,7 @@ func (j *job) requalify(ctx context.Context, a *attempt, result *Attempt) bool {
 		return false
 	}
 	j.identity.ID, j.identity.Digests = qualifiedID(j.identity.ID, entry), []warifu.Digest{entry}
-	j.reuse = reuse{}
+	j.reuse = nil
 	j.eventID.Store(new(j.identity.ID))
 	return true
 }
@@ -174,7 +177,7 @@ func (j *job) agreeOnEntry(ctx context.Context) (warifu.Digest, error) {
 // checkReuse returns errPositionReused if the qualified ID has a record. A claim cannot show this once
 // the earlier message's record has expired.
 func (a *attempt) checkReuse(ctx context.Context, e warifu.Event, exists func(context.Context, *attempt, warifu.Event) (bool, error)) error {
-	if a.job == nil || a.job.reuse.id == "" {
+	if a.job == nil || a.job.reuse == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)

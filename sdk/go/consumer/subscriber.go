@@ -134,8 +134,8 @@ func (s *subscriber) newJob(d *Delivery) *job {
 	if s.Parked {
 		arrival.Origin = delivery.Parking
 		if ms, err := strconv.ParseInt(m.Header(HeaderRetryAt), 10, 64); err == nil {
-			arrival.RetryAt = time.UnixMilli(ms) // by another machine's clock, so the wait has a limit
-			j.dueAt = j.dueAt.Add(min(max(arrival.RetryAt.Sub(j.dueAt), 0), s.cfg.ParkDelay))
+			arrival.RetryAt = delivery.UnixMilli(ms) // by another machine's clock, so the wait has a limit
+			j.dueAt = j.dueAt.Add(min(max(time.UnixMilli(ms).Sub(j.dueAt), 0), s.cfg.ParkDelay))
 		}
 	}
 	j.OrderKey = cmp.Or(j.OrderKey, m.Header(HeaderOrderKey))

@@ -23,9 +23,9 @@ const (
 
 // backoffState covers the waits between claims that do not run the handler.
 type backoffState struct {
-	waits    int
 	accepted int64 // the worker's count when this delivery paused fetching
-	failing  bool  // this event's claims fail although others succeed
+	waits    int32
+	failing  bool // this event's claims fail although others succeed
 }
 
 func (m *machine) claim() {
@@ -60,7 +60,7 @@ func (m *machine) poll() {
 	if m.backoff.waits >= yieldAfterPolls {
 		m.signal(Yield)
 	}
-	m.wait(Backoff, backoff.EqualJitter(PollDelayMin, pollDelayMax, m.backoff.waits, m.in.Random))
+	m.wait(Backoff, backoff.EqualJitter(PollDelayMin, pollDelayMax, int(m.backoff.waits), m.in.Random))
 	m.backoff.waits++
 }
 
@@ -80,7 +80,7 @@ func (m *machine) pause(phase Phase) {
 	case !m.in.Unreachable:
 		m.signal(AllowProbe)
 	}
-	m.wait(phase, max(m.in.Delay, backoff.EqualJitter(PauseDelayMin, PauseDelayMax, b.waits, m.in.Random)))
+	m.wait(phase, max(m.in.Delay, backoff.EqualJitter(PauseDelayMin, PauseDelayMax, int(b.waits), m.in.Random)))
 	b.waits++
 }
 

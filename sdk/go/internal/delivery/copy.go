@@ -51,17 +51,17 @@ const (
 type Copy struct {
 	Purpose  Purpose
 	Headers  Headers
+	failures int32
 	Reason   string
-	Due      time.Time // of a parked copy
-	failures int
+	Due      UnixMilli // of a parked copy
 }
 
 func (m *machine) park(purpose Purpose) {
 	c := m.parkedCopy(purpose)
-	if purpose == ForDoubt && m.Origin == Parking && m.RetryAt.IsZero() {
+	if purpose == ForDoubt && m.Origin == Parking && m.RetryAt == 0 {
 		// The copy has no room for its retry time, so it would be parked and retried in a busy loop.
 		m.Copy = c
-		m.Copy.Due = m.in.Now
+		m.Copy.Due = unixMilli(m.in.Now)
 		m.wait(CopyDelayed, m.policy.ParkDelay)
 		return
 	}
@@ -69,13 +69,15 @@ func (m *machine) park(purpose Purpose) {
 }
 
 func (m *machine) parkedCopy(purpose Purpose) Copy {
-	c := Copy{Purpose: purpose, Reason: parkReasons[purpose], Due: m.in.Now.Add(m.policy.ParkDelay)}
+	c := Copy{Purpose: purpose, Reason: parkReasons[purpose]}
 	if purpose != ForDoubt && m.Crashed && !m.Ran {
 		c.Reason = crashed // its last try is still to come
 	}
+	wait := m.policy.ParkDelay
 	if purpose != ForDoubt && purpose != ForRestoreMark {
-		c.Due = m.in.Now.Add(min(max(m.Schedule.Next.Sub(m.in.Now), 0), m.policy.ParkDelay))
+		wait = min(max(m.Schedule.Next.Sub(m.in.Now), 0), wait)
 	}
+	c.Due = unixMilli(m.in.Now.Add(wait))
 	return c
 }
 

@@ -19,7 +19,7 @@ func (m *machine) afterPublish() {
 	case m.in.Kind == TooLarge:
 		m.afterTooLarge()
 	default: // the copy or its confirmation is lost
-		wait := Effect{Kind: Wait, Delay: backoff.EqualJitter(PauseDelayMin, PauseDelayMax, m.Copy.failures, m.in.Random)}
+		wait := Effect{Kind: Wait, Delay: backoff.EqualJitter(PauseDelayMin, PauseDelayMax, int(m.Copy.failures), m.in.Random)}
 		if m.AtLimit() {
 			wait.Kind = WaitInDrain // the broker drops a message that is released now
 		}

@@ -1,7 +1,5 @@
 package delivery
 
-import "time"
-
 // CrashRecord is a bookkeeping event that tells other deliveries how far an event has come. Only the
 // first claim after a crash sees the expired lease, so each duplicate would kill one more worker.
 type CrashRecord uint8
@@ -18,7 +16,7 @@ const (
 // CrashMemory is what a worker remembers about an event between deliveries.
 type CrashMemory struct {
 	Level     CrashLevel
-	CrashedAt time.Time // when an expired marker first showed a third crash
+	CrashedAt UnixMilli // when an expired marker first showed a third crash
 }
 
 // crashes is what a delivery knows about the crashes of its event.
@@ -112,7 +110,7 @@ func (m *machine) levelOfMemory() CrashLevel {
 		return min(known.Level, SecondCrash)
 	case !m.lastTry(), known.Level == LastTryCrash:
 		return known.Level
-	case m.policy.RetryPeriod == 0 && !m.RetryAt.IsZero() && m.RetryAt.Before(known.CrashedAt):
+	case m.policy.RetryPeriod == 0 && m.RetryAt > 0 && m.RetryAt < known.CrashedAt:
 		return LastTryCrash // the crash came after the last try was due
 	}
 	return NoCrash
@@ -121,8 +119,8 @@ func (m *machine) levelOfMemory() CrashLevel {
 func (m *machine) remember() {
 	memory := m.in.Memory
 	memory.Level = max(memory.Level, m.crashes.level)
-	if memory.Level == ThirdCrash && memory.CrashedAt.IsZero() && m.evidence.grant != Counted {
-		memory.CrashedAt = m.in.Now.Truncate(time.Millisecond) // as precise as RetryAt
+	if memory.Level == ThirdCrash && memory.CrashedAt == 0 && m.evidence.grant != Counted {
+		memory.CrashedAt = unixMilli(m.in.Now)
 	}
 	m.out.Memory = memory
 	m.signal(Remember)

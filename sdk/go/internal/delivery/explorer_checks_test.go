@@ -81,9 +81,9 @@ func TestExplorerFindsPlantedBugs(t *testing.T) {
 		"an isolated attempt is never alone": func(_ *State, _ *Input, s *State, _ *Effects) { s.crashes.alone = false },
 		"fetching is not resumed":            func(_ *State, _ *Input, _ *State, e *Effects) { e.Signals &^= ResumeFetching },
 	} {
-		step := func(p *Policy, before State, in Input) (State, Effects) {
+		step := func(p *Policy, before *State, in *Input) (State, Effects) {
 			s, e := Step(p, before, in)
-			bug(&before, &in, &s, &e)
+			bug(before, in, &s, &e)
 			return s, e
 		}
 		if explore(scenario{message: "count=1", prefix: "arrived"}, step, 6, func(transition, *history) {}) == nil {

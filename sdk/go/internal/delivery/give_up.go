@@ -8,15 +8,16 @@ func (m *machine) giveUp() {
 		return
 	}
 	m.leaving = true
+	stopping := m.in.Stopping || m.Phase == Stopping
 	switch {
-	case m.in.Stopping && m.completion == unrecorded:
+	case stopping && m.completion == unrecorded:
 		m.signal(LogUnrecorded)
-	case m.in.Stopping && m.completion == interrupted:
+	case stopping && m.completion == interrupted:
 		m.signal(LogInterrupted)
 	case m.in.Revoked && m.started && m.policy.RetryPeriod > 0 && !m.Schedule.Next.IsZero():
 		m.signal(KeepSchedule)
 	}
-	if m.in.Stopping && m.outlivedLastTry() {
+	if stopping && m.outlivedLastTry() {
 		m.parkAfterLastTry()
 		return
 	}

@@ -21,7 +21,7 @@ const (
 // progress is a delivery's way through the retry markers of its event.
 type progress struct {
 	count int       // the markers that it has read or stored
-	began time.Time // its first failure that counts
+	began UnixMilli // its first failure that counts
 	// inherited is the part of the period that passed in earlier deliveries. The next marker is due when
 	// this one has added own to it.
 	inherited, own time.Duration
@@ -29,8 +29,8 @@ type progress struct {
 
 // progressIsDue follows each failure that counts.
 func (m *machine) progressIsDue() bool {
-	if m.progress.began.IsZero() {
-		m.progress = progress{began: m.in.Now, inherited: m.elapsed(), own: m.policy.RetryPeriod / markerDivisorFirst}
+	if m.progress.began == 0 {
+		m.progress = progress{began: unixMilli(m.in.Now), inherited: m.elapsed(), own: m.policy.RetryPeriod / markerDivisorFirst}
 	}
 	return m.untilProgress() <= 0 && !m.in.Stopping
 }
@@ -59,7 +59,7 @@ func (m *machine) addProgress() (more bool) {
 		p.count++
 	}
 	// A later marker is this delivery's own, or a duplicate's that covers the same time.
-	earlier := m.in.Kind == Found && m.in.At.Before(p.began.Truncate(time.Millisecond))
+	earlier := m.in.Kind == Found && unixMilli(m.in.At) < p.began
 	credit := min(m.in.Elapsed, period) - p.inherited
 	if earlier && credit > 0 {
 		m.Schedule = m.Schedule.credited(m.policy, credit, m.in.Now)

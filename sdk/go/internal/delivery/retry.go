@@ -11,7 +11,7 @@ const inPlaceMax = 16 * time.Second
 
 // failure is the handler's latest.
 type failure struct {
-	startedAt       time.Time
+	late            time.Duration // how long after its scheduled time the run began
 	costly, atFault bool
 }
 
@@ -19,7 +19,7 @@ type failure struct {
 func (m *machine) fail() {
 	m.Failures++
 	m.backoff.waits = 0
-	m.failure = failure{startedAt: m.in.At, costly: m.in.Costly, atFault: m.in.AtFault}
+	m.failure = failure{late: m.in.At.Sub(m.Schedule.Next), costly: m.in.Costly, atFault: m.in.AtFault}
 	switch {
 	case m.in.Kind == Unavailable:
 		m.excuseFailure()

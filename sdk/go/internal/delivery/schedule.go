@@ -40,8 +40,8 @@ func (s Schedule) failed(p *Policy, f failure, now time.Time, jitter float64) Sc
 	s.Failures++
 	if s.Since.IsZero() {
 		s.Since = now
-	} else if late := f.startedAt.Sub(s.Next); late > latenessIgnored {
-		s.Since = s.Since.Add(late) // an outage or a missing worker must not use up the period
+	} else if f.late > latenessIgnored {
+		s.Since = s.Since.Add(f.late) // an outage or a missing worker must not use up the period
 	}
 	elapsed, limit := now.Sub(s.Since), max(p.RetryDelay, RetryDelayMax)
 	if p.RetryPeriod > 0 {

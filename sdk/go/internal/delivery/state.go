@@ -54,6 +54,11 @@ const (
 	DeadLetters
 )
 
+// UnixMilli is a time as headers and records have it. 0 means none.
+type UnixMilli int64
+
+func unixMilli(t time.Time) UnixMilli { return UnixMilli(t.UnixMilli()) }
+
 // Message is what a delivery shows on arrival.
 type Message struct {
 	Origin       Origin
@@ -61,7 +66,7 @@ type Message struct {
 	Tombstone    bool      // it has no content, so it says nothing about the configuration
 	Unselected   bool      // a replay leaves this dead letter out
 	Count, Limit int       // of deliveries; 0 if unknown
-	RetryAt      time.Time // when a parked copy is due; zero without the header
+	RetryAt      UnixMilli // when a parked copy is due; 0 without the header
 }
 
 // NearLimit reports whether a redelivered message has at most one delivery left. The margin is
@@ -78,10 +83,10 @@ func (m *Message) PutsBack() bool { return m.Origin == DeadLetters && (m.Unselec
 // State is one delivery. A new one has only its Message.
 type State struct {
 	Message
-	Phase    Phase
 	Schedule Schedule
 	Copy     Copy // the latest that was begun
 	Failures int  // of the handler in this delivery, whether they count or not
+	Phase    Phase
 	Ran      bool // the handler has run in this delivery
 
 	identity   InputKind // the result of the latest Read

@@ -7,9 +7,9 @@ import "time"
 const stopGrace = 500 * time.Millisecond
 
 // Step returns the delivery after an input, and what the runner must do next. The input must be the
-// result of the previous step's effect.
-func Step(p *Policy, s State, in Input) (State, Effects) {
-	m := machine{State: s, policy: p, in: in}
+// result of the previous step's effect. Step changes none of its arguments.
+func Step(p *Policy, s *State, in *Input) (State, Effects) {
+	m := machine{State: *s, policy: p, in: *in}
 	m.step()
 	return m.State, m.out
 }
@@ -51,7 +51,6 @@ func (m *machine) step() {
 		m.afterPublish()
 	case Stopping:
 		m.signal(StopWorker)
-		m.in.Stopping = true
 		m.giveUp()
 	default:
 		m.afterWait()

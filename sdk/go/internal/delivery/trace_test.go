@@ -60,6 +60,8 @@ func parseValue(like any, text string) any {
 		return must(time.ParseDuration(text))
 	case time.Time:
 		return epoch.Add(must(time.ParseDuration(text)))
+	case UnixMilli:
+		return epoch.Add(must(time.ParseDuration(text))).UnixMilli()
 	case Origin:
 		return indexOf(originNames, text)
 	case CrashLevel:
@@ -98,7 +100,7 @@ type world struct {
 	stopping, cancelled, revoked, paused bool
 }
 
-type stepFunc func(*Policy, State, Input) (State, Effects)
+type stepFunc func(*Policy, *State, *Input) (State, Effects)
 
 // apply completes the input as a runner would, and steps.
 func (w *world) apply(step stepFunc, p *Policy, in *Input) Effects {
@@ -118,7 +120,7 @@ func (w *world) apply(step stepFunc, p *Policy, in *Input) Effects {
 		in.At = w.now
 	}
 	var effects Effects
-	w.state, effects = step(p, w.state, *in)
+	w.state, effects = step(p, &w.state, in)
 	w.effect = effects.Next
 	w.paused = (w.paused || effects.Signals&PauseFetching != 0) && effects.Signals&ResumeFetching == 0
 	w.stopping = w.stopping || effects.Signals&StopWorker != 0
@@ -132,7 +134,7 @@ func describe(s *State, effects *Effects) string {
 		switch signal := Signal(1) << i; {
 		case effects.Signals&signal == 0:
 		case signal == Remember:
-			parts = append(parts, name+" "+levelNames[effects.Memory.Level]+timeWord("crashed-at", effects.Memory.CrashedAt))
+			parts = append(parts, name+" "+levelNames[effects.Memory.Level]+milliWord("crashed-at", effects.Memory.CrashedAt))
 		default:
 			parts = append(parts, name)
 		}
@@ -149,7 +151,7 @@ func describeEffect(s *State, e *Effect) string {
 	}
 	c, schedule := &s.Copy, &s.Schedule
 	text += word(c.Reason, c.Reason != "") + word(purposeNames[c.Purpose], e.Kind == Park || c.Purpose == InsteadOfParking)
-	text += word("headers="+headersNames[c.Headers], c.Headers != AllHeaders) + timeWord("due", c.Due)
+	text += word("headers="+headersNames[c.Headers], c.Headers != AllHeaders) + milliWord("due", c.Due)
 	if e.Kind == Park && !schedule.Next.IsZero() {
 		text += timeWord("since", schedule.Since) + timeWord("next", schedule.Next)
 		text += word(fmt.Sprint("failures=", schedule.Failures), schedule.Failures > 0) + word(fmt.Sprint("costly=", schedule.Costly), schedule.Costly > 0)
@@ -167,6 +169,10 @@ func word(text string, present bool) string {
 
 func timeWord(name string, t time.Time) string {
 	return word(name+"="+durationText(t.Sub(epoch)), !t.IsZero())
+}
+
+func milliWord(name string, t UnixMilli) string {
+	return word(name+"="+durationText(time.UnixMilli(int64(t)).Sub(epoch)), t != 0)
 }
 
 func durationText(d time.Duration) string {

@@ -30,9 +30,9 @@ type State struct {
 	Interval time.Duration // between probes; 0 unless the worker is paused
 	WorkedAt time.Time     // when the latest successful attempt began
 
-	workedTick int64 // the same on the logical clock
-	streak     int   // numbers the runs of failures; each success starts a new one
-	events     int   // that have failed in this streak
+	workedTick int64  // the same on the logical clock
+	streak     uint32 // numbers the runs of failures; each success starts a new one
+	events     int    // that have failed in this streak
 	first      [eventsMin]string
 	pausedAt   time.Time
 }
@@ -47,8 +47,8 @@ type Trail struct {
 	failed      bool
 	counted     bool // it is one of the events of lastStreak
 	startTick   int64
-	firstStreak int
-	lastStreak  int
+	firstStreak uint32
+	lastStreak  uint32
 }
 
 // Input is the end of a handler's run.

@@ -11,9 +11,10 @@ export function giveUp(m: Machine): Effect {
   const { policy, state, worker } = m;
   if (state.leaving) return m.finish("release");
   state.leaving = true;
-  if (worker.stopping && state.completion !== "none") m.signal(`log-${state.completion}`);
+  const stopping = worker.stopping || state.phase === "stopping";
+  if (stopping && state.completion !== "none") m.signal(`log-${state.completion}`);
   else if (worker.revoked && state.started && policy.retryPeriodMs > 0 && state.schedule.next > 0) m.signal("keep-schedule");
-  return worker.stopping && outlivedLastTry(m) ? parkAfterLastTry(m) : release(m);
+  return stopping && outlivedLastTry(m) ? parkAfterLastTry(m) : release(m);
 }
 
 /** Returns the message to the broker. A last delivery is copied instead, or the broker would drop it. */

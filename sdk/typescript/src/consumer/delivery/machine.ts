@@ -12,7 +12,7 @@ export class Machine {
     readonly policy: Policy,
     readonly state: State,
     readonly input: Input,
-    public worker: Situation,
+    readonly worker: Situation,
   ) {}
 
   signal(...signals: Signal[]): void {

@@ -53,7 +53,6 @@ function dispatch(m: Machine): Effect {
       return afterPublish(m);
     case "stopping":
       m.signal("stop-worker");
-      m.worker = { ...m.worker, stopping: true };
       return giveUp(m);
     default:
       return afterWait(m);
