@@ -133,4 +133,4 @@ package consumer
 
 // Reading map for maintainers. A loop has two subscribers: one for the source queue or topic, and
 // one for parked messages. Each fetches messages up to a limit (fetch_window.go) and starts one job per
-// message. A job attempts the event, and decide.go picks the next action after each attempt.
+// message. Package internal/delivery decides what a job does next, and job.go does it.

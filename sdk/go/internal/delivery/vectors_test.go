@@ -92,3 +92,23 @@ func TestTraces(t *testing.T) {
 		}
 	}
 }
+
+func TestDiagramHasEveryPhaseAndOnlyRealTransitions(t *testing.T) {
+	name := func(p Phase) string { return strings.ReplaceAll(phaseNames[p], "-", "") }
+	traced := map[string]bool{"[*] --> new": true, "done --> [*]": true}
+	for _, path := range traceFiles(t) {
+		runTraces(readLines(t, path), func(step transition) { traced[name(step.from)+" --> "+name(step.to)] = true })
+	}
+	page := strings.ToLower(strings.Join(readLines(t, "../../../../ARCHITECTURE.md"), "\n"))
+	_, diagram, _ := strings.Cut(page, "## the consumer loop")
+	for line := range strings.Lines(diagram) {
+		if arrow, _, _ := strings.Cut(strings.TrimSpace(line), ":"); strings.Contains(arrow, "-->") && !traced[arrow] {
+			t.Errorf("no trace has %s", arrow)
+		}
+	}
+	for phase := range Done + 1 {
+		if !strings.Contains(diagram, " "+name(phase)+" --> ") {
+			t.Errorf("the diagram lacks %s", name(phase))
+		}
+	}
+}
