@@ -3,6 +3,8 @@ package warifu
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -113,6 +115,37 @@ func TestCloseKeepsItsDeadlineWhileACallbackBlocks(t *testing.T) {
 		err = c.Close()
 		if _, ok := errors.AsType[*JournaledError](err); !ok || !errors.Is(err, ErrUnavailable) || !time.Now().Equal(deadline) {
 			t.Errorf("%s after the deadline: %v", time.Since(deadline), err)
+		}
+	})
+}
+
+// slowLog blocks the first line that is written after block is set.
+type slowLog struct{ block atomic.Bool }
+
+func (l *slowLog) Write(line []byte) (int, error) {
+	if l.block.Swap(false) {
+		time.Sleep(time.Minute)
+	}
+	return len(line), nil
+}
+
+func TestSlowBackgroundRoundDoesNotUseUpTheCloseTimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log slowLog
+		c, _ := setup(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		stale, _ := c.Claim(t.Context(), event("stale"))
+		pending, _ := c.Claim(t.Context(), event("pending"))
+		stale.Grant.Fence++
+		log.block.Store(true)
+		c.pending.enqueue(&pendingCompletion{grant: stale.Grant})
+		time.Sleep(10 * time.Second)
+		if log.block.Load() {
+			t.Fatal("the round has not logged the stale completion")
+		}
+		c.pending.enqueue(&pendingCompletion{grant: pending.Grant})
+		if err := c.Close(); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -125,6 +125,7 @@ func resendPause(err *Error) resend.Pause {
 
 // close resends for at most the timeout. It lists the entries that are still pending, or returns nil.
 func (r *resender) close(timeout time.Duration) *UnrecordedError {
+	<-r.queue.Stop() // a round that is slow to end must not use up the timeout
 	cause := r.queue.Drain(timeout)
 	if cause == nil {
 		return nil

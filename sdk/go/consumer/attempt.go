@@ -36,21 +36,25 @@ type attempt struct {
 	leave      func() // releases the isolation lock
 
 	// mu lets a wrapping handler call Handle from other goroutines, and even after it has returned.
-	mu    sync.Mutex
-	ended bool
-	event *warifu.Event // the one that is being admitted
+	mu        sync.Mutex
+	ended     bool
+	admitting admission
 
 	// The handler sets these.
 	records        recordStore
-	client         *warifu.Client
 	outcomeUnknown bool
 	rolledBack     bool // an inbox has undone a failed run
 	// anySchemeMatches means that the consumer's policy accepts digests with no scheme in common.
 	anySchemeMatches bool
 	lookupErr        error
+}
 
-	releaseMarker func()
-	postponedBy   error // why the crash marker or the record of a last try could not be stored
+// admission is a grant that a Service handler asks about, and what the job has done under it.
+type admission struct {
+	handler       *serviceHandler
+	event         *warifu.Event
+	releaseMarker func() // nil unless the job has claimed the crash marker
+	postponedBy   error  // why the marker or the record of a last try could not be stored
 }
 
 func attemptOf(m *Message) *attempt {
@@ -72,9 +76,7 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 	a := &attempt{job: j, message: j.Message, counted: effect.Counted}
 	a.message.attempt = a
 	e := j.event()
-	called := a.handle(ctx, effect.Kind, &e)
-	<-j.handlers
-	if !called {
+	if !a.handle(ctx, effect.Kind, &e) {
 		return
 	}
 	j.records = a.records
@@ -132,9 +134,10 @@ func (j *job) acquireHandler() bool {
 	return false
 }
 
-// handle takes the isolation locks, and calls the handler unless the job must give up.
+// handle takes the isolation locks, and calls the handler unless the job must give up. It frees the slot.
 func (a *attempt) handle(ctx context.Context, kind delivery.EffectKind, e *warifu.Event) (called bool) {
 	j := a.job
+	defer func() { <-j.handlers }()
 	if kind == delivery.ClaimLastTry { // another handler's crash would dead-letter the message
 		defer j.lastTry.enterAlone(j.stopping, max(fullIsolation, j.cfg.StallTimeout))()
 	} else {
@@ -165,22 +168,23 @@ func (a *attempt) end() {
 }
 
 // admit asks the delivery what to do with a grant, or with an inbox's count.
-func (a *attempt) admit(ctx context.Context, e *warifu.Event, in *delivery.Input) delivery.Effect {
+func (a *attempt) admit(ctx context.Context, of admission, in *delivery.Input) (delivery.Effect, admission) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.job == nil || a.ended {
-		return delivery.Effect{Kind: delivery.Run}
+	if a.job == nil || a.ended { // a grant describes only the attempt before it
+		return delivery.Effect{Kind: delivery.Run, Lapsed: a.ended && in.Attempt > 2}, of
 	}
-	a.event = e
-	return a.job.drive(ctx, in)
+	a.admitting = of
+	effect := a.job.drive(ctx, in)
+	return effect, a.admitting
 }
 
-func (a *attempt) admitGrant(ctx context.Context, e *warifu.Event, g *warifu.Grant) delivery.Effect {
+func (a *attempt) admitGrant(ctx context.Context, of admission, g *warifu.Grant) (delivery.Effect, admission) {
 	in := delivery.Input{Kind: delivery.Granted, Attempt: g.Attempt, Lapsed: g.Takeover == warifu.LeaseLapsed}
 	if g.Unprotected {
-		in.Kind = delivery.Unprotected
+		in = delivery.Input{Kind: delivery.Unprotected}
 	}
-	return a.admit(ctx, e, &in)
+	return a.admit(ctx, of, &in)
 }
 
 func (a *attempt) isolate(ctx context.Context) delivery.InputKind {

@@ -45,7 +45,7 @@ func exchange(ctx context.Context, store recordStore, e warifu.Event, body []byt
 func (j *job) exchangeCrashRecord(ctx context.Context, effect delivery.Effect, in *delivery.Input) {
 	e, store := j.event(), j.records
 	if a := j.attempt; a != nil {
-		e, store = *a.event, a.records
+		e, store = *a.admitting.event, a.admitting.handler
 	} else {
 		ctx = j.stopping
 	}
@@ -61,7 +61,7 @@ func (j *job) exchangeCrashRecord(ctx context.Context, effect delivery.Effect, i
 		in.At = time.UnixMilli(ms)
 	}
 	if effect.Record == delivery.TriedRecord {
-		j.attempt.postponedBy = err
+		j.attempt.admitting.postponedBy = err
 	} else if err != nil {
 		j.log().WarnContext(ctx, "warifu: a crash verdict was not shared", "error", err)
 	}

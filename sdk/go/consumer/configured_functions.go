@@ -51,10 +51,10 @@ func (j *job) readKeyAndSkip() (skip bool, outage error) {
 		}
 		j.window.setKey(j, key)
 	}
-	if j.Unreadable != nil {
-		return false, nil
+	if j.Unreadable == nil {
+		skip, outage = callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false)
 	}
-	return callOr(&j.Message, j.log, "Skip", j.cfg.Skip, false)
+	return skip, outage
 }
 
 // callOr calls an optional function of the configuration. It returns fallback after a panic, so that

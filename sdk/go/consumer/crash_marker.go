@@ -25,10 +25,11 @@ func (a *attempt) marker(e warifu.Event) warifu.Event {
 }
 
 func (a *attempt) claimMarker(ctx context.Context, eventLapsed bool) delivery.InputKind {
-	var expired bool
-	expired, a.releaseMarker, a.postponedBy = claimMarker(ctx, a.client, a.marker(*a.event), eventLapsed)
+	of := &a.admitting
+	expired, release, err := claimMarker(ctx, of.handler.client, a.marker(*of.event), eventLapsed)
+	of.releaseMarker, of.postponedBy = release, err
 	switch {
-	case a.postponedBy != nil:
+	case err != nil:
 		return delivery.Errored
 	case expired:
 		return delivery.Found

@@ -45,6 +45,8 @@ type brokerState struct {
 	expired                    int // keep-alives or settlements that came after ackTimeout
 	dead                       []consumer.Message
 	forwardErr                 error
+	confirmErr                 error // Forward returns it after it has stored the copy
+	forwards                   int
 	revoked                    chan struct{}
 }
 
@@ -155,6 +157,7 @@ func (r *fakeReceipt) Release(ctx context.Context) error {
 }
 
 func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
+	r.update(func(s *brokerState) { s.forwards++ })
 	if err := r.state().forwardErr; err != nil {
 		return err
 	}
@@ -178,7 +181,7 @@ func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, header
 	} else {
 		r.update(func(s *brokerState) { s.dead = append(s.dead, m) })
 	}
-	return nil
+	return r.state().confirmErr
 }
 
 // rig is a consumer on a fake broker and a real server, under a fake clock.

@@ -47,8 +47,9 @@ type place struct {
 	blocking bool          // the jobs behind it use no slot
 	// keyUnknown means that Config.OrderKey was unavailable. The job calls it again.
 	keyUnknown bool
-	paused     bool          // it has paused fetching; only the job itself uses this
-	warnedAt   time.Duration // its age at the last warning that it is taking too long
+	// Only the job itself uses these two: it has paused fetching, or holds the lock of its lineage.
+	paused, publishing bool
+	warnedAt           time.Duration // its age at the last warning that it is taking too long
 }
 
 func newWindow(slots int) *window {

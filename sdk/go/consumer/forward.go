@@ -19,41 +19,45 @@ var (
 
 // publish makes one try at publishing the delivery's copy.
 func (j *job) publish(ctx context.Context, kind delivery.EffectKind, in *delivery.Input) {
-	if isClosed(j.Revoked) {
-		in.Kind = delivery.Interrupted
-		return
-	}
-	forward := func(to Destination) error {
-		return j.call(ctx, "forward", func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, j.copyHeaders()) })
-	}
-	var err error
+	to := DeadLetter
 	if kind == delivery.Park {
-		err = j.publishSuccessor(func() error { return forward(Parking) })
-	} else {
-		err = forward(DeadLetter)
+		to = Parking
+		j.lockLineage()
 	}
 	switch {
+	case isClosed(j.Revoked):
+		in.Kind = delivery.Interrupted
+		return
+	case to == Parking && j.lineage.superseded():
+		in.Kind = delivery.Confirmed
+		return
+	}
+	err := j.call(ctx, "forward", func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, j.copyHeaders()) })
+	switch c := &j.state.Copy; {
 	case errors.Is(err, ErrTooLarge):
+		j.unlockLineage()
 		in.Kind = delivery.TooLarge
-		in.Portable = kind == delivery.Park && j.Message.Topic == j.settings.Topic && j.portable()
-		if j.state.Copy.Purpose != delivery.InsteadOfParking {
+		in.Portable = to == Parking && c.Headers != delivery.AllHeaders && j.Message.Topic == j.settings.Topic && j.portable()
+		if c.Purpose != delivery.InsteadOfParking {
 			j.oversize = errors.Join(j.copyCause(), err)
 		}
 	case err != nil:
 		in.Kind = delivery.Errored
 	default:
 		in.Kind = delivery.Confirmed
-		j.countCopy(kind)
+		j.noteCopy(kind)
 	}
 }
 
-func (j *job) countCopy(kind delivery.EffectKind) {
+func (j *job) noteCopy(kind delivery.EffectKind) {
 	switch {
 	case kind == delivery.DeadLetter:
 		j.stats.deadLettered.Add(1)
 	case kind == delivery.PutBack:
 		j.replay.kept.Add(1)
-	case !j.Parked:
+	case j.Parked:
+		j.lineage.confirmNext()
+	default:
 		j.stats.parked.Add(1)
 	}
 }

@@ -106,7 +106,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if h.Observing() {
 		return h.handleObserved(ctx, a, e, m)
 	}
-	a.records, a.client = h, h.client
+	a.records = h
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
@@ -118,8 +118,8 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	failed := run.ran && !result.Applied
 	a.outcomeUnknown = failed && !warifu.IsRetryable(err)
 	switch {
-	case run.postponed:
-		return Attempt{Err: cmp.Or(a.postponedBy, warifu.ErrInProgress)}
+	case run.postponedBy != nil:
+		return Attempt{Err: run.postponedBy}
 	case isUnavailable(a.lookupErr):
 		return Attempt{Err: a.lookupErr, Failed: true}
 	case failed && errors.Is(run.cancelled, marks.ErrHoldMax):
@@ -133,9 +133,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 
 // grantedRun is what happened under a grant.
 type grantedRun struct {
-	attempt        uint32
-	ran, postponed bool
-	cancelled      error
+	attempt                uint32
+	ran                    bool
+	cancelled, postponedBy error
 }
 
 func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant, run *grantedRun) (warifu.Completion, error) {
@@ -150,13 +150,14 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 		return done, nil
 	}
 	run.attempt = g.Attempt
-	effect := a.admitGrant(ctx, e, g)
-	if a.releaseMarker != nil {
-		defer a.releaseMarker()
-		a.releaseMarker = nil
+	effect, admitted := a.admitGrant(ctx, admission{handler: h, event: e}, g)
+	if admitted.releaseMarker != nil {
+		defer admitted.releaseMarker()
+	}
+	if effect.Kind == delivery.Postpone {
+		run.postponedBy = cmp.Or(admitted.postponedBy, warifu.ErrInProgress)
 	}
 	if effect.Kind != delivery.Run {
-		run.postponed = effect.Kind == delivery.Postpone
 		return warifu.Completion{}, warifu.Retryable(errCrashed)
 	}
 	if effect.Lapsed {
@@ -232,7 +233,7 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 		return h.run(ctx, a, &e, m) // run reports the error if the database is down
 	}
 	result := Attempt{Err: errCrashed}
-	effect := a.admit(ctx, &e, &delivery.Input{Kind: delivery.Counted, Unfinished: count - 1})
+	effect, _ := a.admit(ctx, admission{}, &delivery.Input{Kind: delivery.Counted, Unfinished: count - 1})
 	if effect.Kind == delivery.Run {
 		result = h.run(ctx, a, &e, m)
 	}

@@ -47,6 +47,7 @@ type job struct {
 func (j *job) run(work context.Context) {
 	j.heartbeat.start(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
 	settled := j.drive(j.Message.traced(work), &delivery.Input{}).Kind == delivery.Acknowledge
+	j.unlockLineage()
 	if !settled && j.stopping.Err() != nil {
 		j.awaitFetchEnd()
 	}
@@ -168,7 +169,9 @@ func (j *job) awaitTurn(limit time.Duration, in *delivery.Input) {
 		}
 		j.readyTick = j.detector.tick()
 	}
-	in.Delay, in.Schedule = time.Until(j.dueAt), j.earlierSchedule()
+	if limit == 0 {
+		in.Delay, in.Schedule = time.Until(j.dueAt), j.earlierSchedule()
+	}
 }
 
 // earlierSchedule returns the schedule of the delivery that this one replaces.

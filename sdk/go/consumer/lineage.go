@@ -57,42 +57,41 @@ func (l lineage) superseded() bool {
 	return l.shared != nil && l.shared.confirmed.Load() > l.generation
 }
 
-// publishSuccessor calls publish, unless a later copy exists.
-func (j *job) publishSuccessor(publish func() error) error {
-	shared := j.lineage.shared
-	if shared == nil {
-		return publish()
+func (l lineage) confirmNext() {
+	if l.shared != nil {
+		l.shared.confirmed.Store(l.generation + 1)
 	}
-	if j.lockLineage(shared) {
-		defer func() { <-shared.publishing }()
-	}
-	if j.lineage.superseded() {
-		return nil
-	}
-	err := publish()
-	if err == nil {
-		shared.confirmed.Store(j.lineage.generation + 1)
-	}
-	return err
 }
 
-// lockLineage waits for a duplicate's publish, and reports whether it holds the lock. A job that is ending
-// goes on without it, and so does a last delivery, which a crash would lose.
-func (j *job) lockLineage(shared *sharedLineage) bool {
+// lockLineage waits while a duplicate publishes. A job keeps the lock through its retries, because each
+// unconfirmed try may leave one more duplicate. One that is ending goes on without the lock, and so does a
+// last delivery, which a crash would lose.
+func (j *job) lockLineage() {
+	l := &j.lineage
+	if l.shared == nil || j.place.publishing {
+		return
+	}
 	select {
-	case shared.publishing <- struct{}{}:
-		return true
+	case l.shared.publishing <- struct{}{}:
+		j.place.publishing = true
+		return
 	default:
 	}
 	if j.state.AtLimit() {
-		return false
+		return
 	}
 	j.window.yield(j)
 	select {
-	case shared.publishing <- struct{}{}:
-		return true
+	case l.shared.publishing <- struct{}{}:
+		j.place.publishing = true
 	case <-j.Revoked:
 	case <-j.stopping.Done():
 	}
-	return false
+}
+
+func (j *job) unlockLineage() {
+	if j.place.publishing {
+		j.place.publishing = false
+		<-j.lineage.shared.publishing
+	}
 }

@@ -99,3 +99,25 @@ func TestDuplicateCopiesDoNotAddRuns(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyOneDuplicateRetriesAnUnconfirmedCopy(t *testing.T) {
+	run(t, func(r *rig) {
+		revoked := make(chan struct{})
+		r.broker.update(func(s *brokerState) { s.revoked = revoked })
+		r.failing("", forever, warifu.Retryable(errHandler))
+		r.send("a")
+		r.start()
+		elapse(3 * time.Minute)
+		r.broker.update(func(s *brokerState) { s.confirmErr, s.forwards = errHandler, 0 })
+		elapse(2*time.Minute + 30*time.Second)
+		before := r.broker.state().forwards
+		if before < 10 || before > 70 { // one at least every 5 s, and after the first few at most every 2.5 s
+			r.Errorf("%d copies were published", before)
+		}
+		close(revoked)
+		elapse(time.Second)
+		if n := r.broker.state().forwards - before; n != 0 {
+			r.Errorf("%d copies were published after the revocation", n)
+		}
+	})
+}

@@ -21,8 +21,8 @@ type workerVectors struct {
 	Format  int
 	Startup []struct {
 		Row, Adapter   string
-		BrokerWindowMs time.Duration `json:"broker_window_ms"`
-		ParkDelayMs    time.Duration `json:"park_delay_ms"`
+		BrokerWindowMs int `json:"broker_window_ms"`
+		ParkDelayMs    int `json:"park_delay_ms"`
 		Warnings       []string
 	}
 	Logs []struct {
@@ -54,11 +54,11 @@ func TestStartupWarnings(t *testing.T) {
 	run(t, func(r *rig) {
 		r.server.Consumer("orders", warifutest.Policy{Window: time.Minute, Retention: time.Hour})
 		for _, c := range readWorkerVectors(r.T).Startup {
-			r.broker.settings = consumer.Settings{Window: c.BrokerWindowMs * time.Millisecond}
+			r.broker.settings = consumer.Settings{Window: time.Duration(c.BrokerWindowMs) * time.Millisecond}
 			if c.Adapter != "" {
 				r.broker.settings.Warnings = []consumer.Warning{{Code: c.Adapter}}
 			}
-			r.cfg.ParkDelay = c.ParkDelayMs * time.Millisecond
+			r.cfg.ParkDelay = time.Duration(c.ParkDelayMs) * time.Millisecond
 			loop, err := consumer.New(r.cfg)
 			if err != nil {
 				r.Fatal(err)

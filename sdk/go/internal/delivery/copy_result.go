@@ -4,7 +4,8 @@ import "github.com/warifu/warifu/internal/backoff"
 
 // The loop moves a message by publishing a copy, and acknowledges the original only after the broker has
 // confirmed that. If the confirmation is lost, it publishes again, so the broker may hold two copies. Both
-// have the same lineage, and a worker drops a copy once a later one is confirmed (Input.Superseded).
+// have the same lineage. A worker publishes for only one of them at a time, and drops the other once a
+// later copy is confirmed (Input.Superseded).
 
 func (m *machine) afterPublish() {
 	switch {
@@ -71,7 +72,7 @@ func (m *machine) afterTooLarge() {
 		m.Schedule = Schedule{} // a later delivery gets the time from the record
 		m.await(RecordingCrash, Effect{Kind: WriteRecord, Record: WaitingRecord})
 	default:
-		m.beginCopy(Copy{Purpose: InsteadOfParking, Reason: m.Copy.Reason})
+		m.beginCopy(Copy{Purpose: InsteadOfParking, Reason: parkReasons[purpose]})
 	}
 }
 

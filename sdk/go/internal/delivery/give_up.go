@@ -3,7 +3,11 @@ package delivery
 // giveUp ends a delivery without an outcome, because the worker stops or the broker has taken the message
 // back. The messages behind it give up too, so none overtakes it.
 func (m *machine) giveUp() {
-	if m.leaving {
+	switch {
+	case m.leaving && m.Copy.Purpose == ForRestart:
+		m.release()
+		return
+	case m.leaving:
 		m.finish(Release)
 		return
 	}

@@ -94,7 +94,7 @@ type State struct {
 	copyable   bool
 	unparkable bool // a parked copy has no room for its schedule
 	started    bool // the delivery has had its turn, and is due
-	leaving    bool // it has given up, and makes at most one more copy
+	leaving    bool // it has given up, and only its final copies remain
 	restored   bool // it has waited in place for a restore mark
 	completion completion
 

@@ -15,7 +15,7 @@ import { type Attempt, isUnavailable } from "./handler.js";
 import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
-import { type Admission, HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
+import { type Admission, HandlerTimeoutError, type RecordStore, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
 
 /**
@@ -60,7 +60,7 @@ export async function claim(job: Job, effect: Effect): Promise<Input> {
   };
 }
 
-/** Returns when an attempt starts, by the detector's clock. The first one at a source message starts when that is ready to run. */
+/** Returns when an attempt starts, by the detector's clock. A source message's first starts when it is ready to run. */
 function beginTrail(job: Job): number {
   const { readyTick, state: { schedule }, loop: { detector } } = job;
   job.readyTick = 0;
@@ -88,11 +88,12 @@ class AttemptRunner implements Supervisor {
   outcomeUnknown = false;
   rolledBack = false;
   reuseCertain = false;
-  record?: NonNullable<Supervisor["record"]>;
+  record?: RecordStore;
   /** True once a service handler has returned its completion. */
   finished = false;
   #supervised = false;
   #ended = false;
+  #gathering: Promise<Effect> | undefined;
   #unlock: (() => void) | undefined;
 
   constructor(
@@ -149,25 +150,30 @@ class AttemptRunner implements Supervisor {
   }
 
   async admit(grant: Input, admission: Admission): Promise<Effect> {
-    const { job } = this;
     // A wrapping handler can call `handle` several times at once, and even after it has returned.
-    if (this.#ended) return { kind: "run" };
-    if (job.state.phase === "admitting") return { kind: "postpone" };
-    job.record = this.record;
-    let effect = advance(job, grant, admission.lease);
-    while (this.#isAdmitting()) {
-      const input = await this.#gather(effect, admission);
-      effect = this.#isAdmitting() ? advance(job, input, admission.lease) : { kind: "postpone" };
-    }
-    return effect;
+    while (this.#gathering !== undefined) await this.#gathering;
+    if (this.#ended) return { kind: "run", lapsed: (grant.attempt ?? 0) > 2 }; // a grant describes only the attempt before it
+    const effect = advance(this.job, grant, admission.lease);
+    if (!this.#isAdmitting()) return effect;
+    this.#gathering = this.#gatherAll(effect, admission).finally(() => (this.#gathering = undefined));
+    return this.#gathering;
   }
 
   #isAdmitting(): boolean {
     return !this.#ended && this.job.state.phase === "admitting";
   }
 
+  async #gatherAll(first: Effect, admission: Admission): Promise<Effect> {
+    let effect = first;
+    while (this.#isAdmitting()) {
+      const input = await this.#gather(effect, admission);
+      effect = this.#isAdmitting() ? advance(this.job, input, admission.lease) : { kind: "postpone" };
+    }
+    return effect;
+  }
+
   async #gather(effect: Effect, admission: Admission): Promise<Input> {
-    const { event, lease, client = {} } = admission;
+    const { event, lease, store, client = {} } = admission;
     if (effect.kind === "isolate") {
       const limit = deadline(2 * briefIsolationMs, lease);
       this.#unlock?.();
@@ -176,7 +182,7 @@ class AttemptRunner implements Supervisor {
       return { kind: "isolated" };
     }
     if (effect.kind !== "claim-marker") {
-      const result = await exchangeCrashRecord(this.job, effect, event.id);
+      const result = await exchangeCrashRecord(this.job, effect, { id: event.id, store });
       admission.postponedBy = result.error;
       return result;
     }

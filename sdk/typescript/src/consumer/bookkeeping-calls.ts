@@ -8,6 +8,7 @@ import { crashRecordId, retryMarkerId } from "./bookkeeping-names.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import type { Job } from "./job.js";
+import type { RecordStore } from "./supervisor.js";
 
 interface Exchanged {
   readonly kind: "found" | "absent" | "refused" | "errored";
@@ -15,11 +16,17 @@ interface Exchanged {
   readonly error?: unknown;
 }
 
-/** Calls the store, if the handler has one. */
-export async function exchange(job: Job, id: string, body?: Uint8Array, stop?: AbortSignal, digests?: Digest[]): Promise<Exchanged> {
+interface Target {
+  /** Absent for a custom handler. */
+  readonly store: RecordStore | undefined;
+  readonly id: string;
+  readonly stop?: AbortSignal;
+}
+
+export async function exchange({ store, id, stop }: Target, body?: Uint8Array, digests?: Digest[]): Promise<Exchanged> {
   const limit = deadline(bookkeepingTimeoutMs, stop);
   try {
-    const stored = await job.record?.(id, body, limit.signal, digests);
+    const stored = await store?.(id, body, limit.signal, digests);
     return stored === undefined ? { kind: "absent" } : { kind: "found", stored };
   } catch (error) {
     return { kind: isRefused(error) ? "refused" : "errored", error };
@@ -28,11 +35,11 @@ export async function exchange(job: Job, id: string, body?: Uint8Array, stop?: A
   }
 }
 
-export async function exchangeCrashRecord(job: Job, effect: Effect, eventId: string, stop?: AbortSignal): Promise<Input & Exchanged> {
+/** `event` has the ID of the message's own event. */
+export async function exchangeCrashRecord(job: Job, effect: Effect, event: Target): Promise<Input & Exchanged> {
   const { record = "alone" } = effect;
-  const root = job.lineage?.shared && job.lineage.root;
-  const body = effect.kind === "write-record" ? utf8(String(Date.now())) : undefined;
-  const result = await exchange(job, crashRecordId(eventId, record, root, job.state.schedule.attempt), body, stop);
+  const id = crashRecordId(event.id, record, job.lineage?.shared && job.lineage.root, job.state.schedule.attempt);
+  const result = await exchange({ ...event, id }, effect.kind === "write-record" ? utf8(String(Date.now())) : undefined);
   const { stored, error } = result;
   if (error !== undefined && record !== "tried") job.warn("a crash verdict was not shared", { error });
   // The store's clock may differ from the workers', which measure the period.
@@ -40,8 +47,8 @@ export async function exchangeCrashRecord(job: Job, effect: Effect, eventId: str
 }
 
 export async function recordProgress(job: Job, { number = 1, delayMs = 0 }: Effect): Promise<Input> {
-  const body = utf8(`${Date.now()}.${Math.round(delayMs)}`);
-  const { kind, stored, error } = await exchange(job, retryMarkerId(job.identity.id, number), body, job.loop.completionDeadline.signal);
+  const marker = { store: job.record, id: retryMarkerId(job.identity.id, number), stop: job.loop.completionDeadline.signal };
+  const { kind, stored, error } = await exchange(marker, utf8(`${Date.now()}.${Math.round(delayMs)}`));
   if (error !== undefined) job.warn("a retry marker was not recorded", { error });
   const [at = 0, elapsedMs = 0] = new TextDecoder().decode(stored?.body).split(".").map(Number);
   return { kind, at: at > 0 ? at : Date.now(), elapsedMs }; // a marker without a body counts as the job's own

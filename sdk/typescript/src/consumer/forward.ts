@@ -1,15 +1,14 @@
 /** Publishes the copy with which a delivery parks or dead-letters its message. */
 
 import { messageOf } from "../encoding/text.js";
-import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
+import { copyHeaders, TooLargeError } from "./broker.js";
 import type { EffectKind } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { encodeSchedule } from "./delivery/schedule.js";
 import { IdentityLostError } from "./handler.js";
 import { dueField, encodeIdentity, isPortable } from "./identity.js";
 import type { Job } from "./job.js";
-import { encodeSuccessor, publishSuccessor } from "./lineage.js";
-import type { CallResult } from "./loop-state.js";
+import { encodeSuccessor, isSuperseded, lockLineage, unlockLineage } from "./lineage.js";
 
 /** Keeps the error text within 1 KiB of UTF-8. */
 const headerCharactersMax = 340;
@@ -19,20 +18,28 @@ type Headers = Record<string, string>;
 /** Makes one try. */
 export async function publish(job: Job, kind: EffectKind): Promise<Input> {
   const { loop, message } = job;
+  const to = kind === "park" ? "parking" : "deadLetter";
+  if (to === "parking") await lockLineage(job);
   if (job.revoked()) return { kind: "interrupted" };
-  const forward = (to: Destination): Promise<CallResult> => job.call("forward", () => job.delivery.forward(to, headersOf(job)));
-  const failed = await (kind === "park" ? publishSuccessor(job, () => forward("parking")) : forward("deadLetter"));
+  if (to === "parking" && isSuperseded(job)) return { kind: "confirmed" };
+  const failed = await job.call("forward", () => job.delivery.forward(to, headersOf(job)));
   if (failed === undefined) {
-    if (kind === "dead-letter") loop.stats.deadLettered++;
-    if (kind === "put-back" && loop.replay) loop.replay.kept++;
-    if (kind === "park" && job.from !== "parking") loop.stats.parked++;
+    noteCopy(job, kind);
     return { kind: "confirmed" };
   }
   if (!(failed.error instanceof TooLargeError)) return { kind: "errored" };
-  const { purpose } = job.state.copy;
+  unlockLineage(job);
+  const { purpose, headers } = job.state.copy;
   if (purpose !== "instead-of-parking") job.oversize = `${messageOf(copyCause(job))}; ${failed.error.message}`;
-  const portable = kind === "park" && message.topic === loop.topic && (await isPortable(loop.settings, message, job.identity));
-  return { kind: "too-large", portable };
+  const mayBePortable = to === "parking" && headers !== "all" && message.topic === loop.topic;
+  return { kind: "too-large", portable: mayBePortable && (await isPortable(loop.settings, message, job.identity)) };
+}
+
+function noteCopy({ loop, from, lineage }: Job, kind: EffectKind): void {
+  if (kind === "dead-letter") loop.stats.deadLettered++;
+  if (kind === "put-back" && loop.replay) loop.replay.kept++;
+  if (kind === "park" && from !== "parking") loop.stats.parked++;
+  if (kind === "park" && lineage?.shared) lineage.shared.confirmed = lineage.generation + 1;
 }
 
 export function copyCause(job: Job): unknown {
@@ -46,7 +53,8 @@ export function copyCause(job: Job): unknown {
 export function headersOf(job: Job): Headers {
   const { headers, purpose } = job.state.copy;
   const all = purpose === "to-put-back" ? receivedHeaders(job) : newHeaders(job);
-  const only = (keeps: (name: string) => boolean): Headers => Object.fromEntries(Object.entries(all).filter(([name]) => keeps(name)));
+  const only = (keeps: (name: string) => boolean): Headers =>
+    Object.fromEntries(Object.entries(all).filter(([name]) => keeps(name)));
   if (headers === "without-error") return only((name) => name !== copyHeaders.error);
   if (headers === "only-reason") return only((name) => name === copyHeaders.reason);
   return headers === "all" ? all : {};

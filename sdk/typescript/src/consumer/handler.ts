@@ -18,7 +18,7 @@ import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { isQualified } from "./qualified-record.js";
-import { type Admission, HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
+import { type Admission, HandlerTimeoutError, type RecordStore, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
 export const crashedMessage = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
@@ -133,8 +133,7 @@ export function withService(
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
-      supervisor.record = (id, body, limit, digests) =>
-        doBookkeeping(client, { ...event, id, ...(digests && { digests }) }, body && { body }, limit);
+      supervisor.record = storeOf(client, event);
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
@@ -191,7 +190,7 @@ async function runGranted(
   call.granted();
   const earlier = finished.before(event, offered);
   if (earlier !== undefined) return earlier;
-  const admission: Admission = { event, lease, client };
+  const admission: Admission = { event, lease, client, store: storeOf(client, event) };
   // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
   // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
   state.failed = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
@@ -220,6 +219,11 @@ async function runGranted(
   } finally {
     await admission.marker?.release();
   }
+}
+
+function storeOf(client: Doer, event: WarifuEvent): RecordStore {
+  return (id, body, signal, digests) =>
+    doBookkeeping(client, { ...event, id, ...(digests && { digests }) }, body && { body }, signal);
 }
 
 function grantInput(grant: Grant): Input {

@@ -12,7 +12,7 @@ import { deadline } from "../runtime/clock.js";
 import { ConfigError, type Message } from "./broker.js";
 import { bookkeepingTimeoutMs } from "./bookkeeping.js";
 import { type Attempt, crashedMessage, type HandlerCall, type MessageHandler } from "./handler.js";
-import { type Supervisor, supervisorOf, type Work } from "./supervisor.js";
+import { type RecordStore, supervisorOf, type Work } from "./supervisor.js";
 
 /**
  * Deduplicates with `inbox.run`: the handler's writes and the record of the event commit in one transaction. Any error
@@ -105,9 +105,10 @@ async function checkReuse(
   }
 }
 
-function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCall): NonNullable<Supervisor["record"]> {
+function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCall): RecordStore {
   return async (id, body, signal, digests) => {
-    const result = await inbox.run(pool, { ...event, id, ...(digests && { digests }) }, () => ({ ...(body && { body }) }), { signal });
+    const record = { ...event, id, ...(digests && { digests }) };
+    const result = await inbox.run(pool, record, () => ({ ...(body && { body }) }), { signal });
     return result.decision === "DUPLICATE" ? result.stored : undefined;
   };
 }

@@ -6,10 +6,11 @@ import type { Input } from "./delivery/input.js";
 import { newState, type State } from "./delivery/state.js";
 import { headerOf } from "./event-id.js";
 import type { Window, WindowState } from "./fetch-window.js";
+import { IdentityLostError } from "./handler.js";
 import { dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Lineage, Loop } from "./loop-state.js";
 import type { Trail } from "./outage.js";
-import type { Supervisor } from "./supervisor.js";
+import type { RecordStore } from "./supervisor.js";
 import { type Signals, sleepUnless } from "./wait.js";
 
 export class Job {
@@ -30,10 +31,12 @@ export class Job {
   /** True once a mismatch has made the job claim its event with fewer digests. See position-reuse.ts. */
   rechecked = false;
   lineage: Lineage | undefined;
+  /** True while it holds the lock of its lineage. */
+  publishing = false;
   trail: Trail = {};
   /** When the message became ready to run, by the detector's clock. It is 0 after the first attempt. */
   readyTick: number;
-  record: Supervisor["record"];
+  record: RecordStore | undefined;
   /** Of the latest failure. */
   cause: unknown;
   /** Why the latest copy did not fit. */
@@ -75,6 +78,11 @@ export class Job {
 
   header(name: string): string {
     return headerOf(this.message, name);
+  }
+
+  /** A parked copy would carry an uncertain event ID in a header, and later deliveries would trust it. */
+  copyable(): boolean {
+    return this.from !== "deadLetter" && this.identity.needsRecord !== true && !(this.identity.cause instanceof IdentityLostError);
   }
 
   revoked(): boolean {

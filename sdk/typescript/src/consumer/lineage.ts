@@ -6,7 +6,7 @@
 
 import { atLimit } from "./delivery/state.js";
 import type { Job } from "./job.js";
-import type { CallResult, Lineage } from "./loop-state.js";
+import type { Lineage } from "./loop-state.js";
 import { Semaphore } from "./wait.js";
 
 /** Reads a parked copy's lineage from its identity header. sdk/vectors/README.md defines the field. */
@@ -31,20 +31,19 @@ export function isSuperseded({ lineage }: Job): boolean {
   return lineage?.shared !== undefined && lineage.shared.confirmed > lineage.generation;
 }
 
-/** Calls `publish`, unless a later copy exists. */
-export async function publishSuccessor(job: Job, publish: () => Promise<CallResult>): Promise<CallResult> {
-  const { shared, generation = 0 } = job.lineage ?? {};
-  if (shared === undefined) return publish();
-  // A job that is ending goes on without the lock, and so does a last delivery, which a crash would lose.
-  const locking = !atLimit(job.state.message) && shared.publishing.acquire(job.interrupts);
+/**
+ * Waits while a duplicate publishes. A job keeps the lock through its retries, because each unconfirmed try may leave one
+ * more duplicate. One that is ending goes on without the lock, and so does a last delivery, which a crash would lose.
+ */
+export async function lockLineage(job: Job): Promise<void> {
+  const shared = job.lineage?.shared;
+  if (shared === undefined || job.publishing || atLimit(job.state.message)) return;
+  const locking = shared.publishing.acquire(job.interrupts);
   if (locking instanceof Promise) job.window.yield(job);
-  const isLocked = await locking;
-  try {
-    if (isSuperseded(job)) return undefined;
-    const failed = await publish();
-    if (failed === undefined) shared.confirmed = generation + 1;
-    return failed;
-  } finally {
-    if (isLocked) shared.publishing.release();
-  }
+  job.publishing = await locking;
+}
+
+export function unlockLineage(job: Job): void {
+  if (job.publishing) job.lineage?.shared?.publishing.release();
+  job.publishing = false;
 }

@@ -81,7 +81,8 @@ export async function requalify(job: Job, certain: boolean): Promise<Attempt | u
   const { identity, message, loop } = job;
   const unstamped = entryDigest(identity.id, "", message.body);
   const own = identity.content?.digests.find(isEntryDigest) ?? unstamped;
-  const { kind, stored, error } = await exchange(job, reuseRecordId(unstamped.value), own.value, loop.abort.signal, [unstamped]);
+  const record = { store: job.record, id: reuseRecordId(unstamped.value), stop: loop.abort.signal };
+  const { kind, stored, error } = await exchange(record, own.value, [unstamped]);
   if (kind === "errored") return { outcome: "UNDECIDED", error };
   const first = stored?.body;
   const agrees = first?.length === own.value.length && [hex(own.value), hex(first)].includes(hex(unstamped.value));

@@ -21,7 +21,7 @@ export async function read(job: Job): Promise<Input> {
     return { kind: "skipped" };
   }
   job.identity = called?.identity ?? { id: "", cause: new IdentityLostError() };
-  const { id, content, cause, copied = false, needsRecord = false } = job.identity;
+  const { id, content, cause, copied = false } = job.identity;
   const usable = content !== undefined;
   if (!copied && !isUnavailable(cause) && (usable || message.tombstone !== true)) loop.guard.observe(usable);
   const kind = called?.outage === undefined ? kindOf(job) : "unavailable";
@@ -30,10 +30,8 @@ export async function read(job: Job): Promise<Input> {
     job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
   }
   if (from === "parking") job.lineage = lineageOf(job);
-  // A parked copy would carry an uncertain event ID in a header, and later deliveries would trust it.
-  const copyable = from !== "deadLetter" && !needsRecord && !(cause instanceof IdentityLostError);
-  const [delayMs, unreachable] = [retryAfterMs(job.cause), isUnreachable(job.cause)];
-  return { kind, copyable, ordered: job.orderKey !== "", schedule: earlierSchedule(job), delayMs, unreachable };
+  const failure = { delayMs: retryAfterMs(job.cause), unreachable: isUnreachable(job.cause) };
+  return { kind, copyable: job.copyable(), ordered: job.orderKey !== "", schedule: earlierSchedule(job), ...failure };
 }
 
 function kindOf({ identity: { id, content, cause }, loop }: Job): InputKind {

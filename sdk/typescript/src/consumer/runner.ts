@@ -1,12 +1,13 @@
 /** Performs the effects of one delivery. The folder `delivery` makes the decisions. */
 
-import { claim } from "./attempt.js";
 import { advance } from "./advance.js";
+import { claim } from "./attempt.js";
 import { exchangeCrashRecord, recordProgress } from "./bookkeeping-calls.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { publish } from "./forward.js";
 import type { Job } from "./job.js";
+import { unlockLineage } from "./lineage.js";
 import { guardGraceMs } from "./missing-id-guard.js";
 import { earlierSchedule, read } from "./read.js";
 import { sleepUnless, startHeartbeat } from "./wait.js";
@@ -22,11 +23,12 @@ export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Prom
     try {
       input = await perform(job, effect);
     } catch (error) {
-      loop.optionThrew(error); // only the user's options, such as `around` or a custom handler, can throw here
-      input = { kind: "interrupted" };
+      loop.optionThrew(error); // only the user's code, such as `around` or a custom handler, can throw here
+      input = { kind: "interrupted", copyable: job.copyable() };
     }
     effect = advance(job, input, loop.abort.signal);
   }
+  unlockLineage(job);
   const settled = effect.kind === "acknowledge";
   if (!settled && loop.stopped()) await awaitFetchEnd();
   await stopHeartbeat?.();
@@ -55,7 +57,7 @@ function perform(job: Job, effect: Effect): Promise<Input> {
     case "claim-last-try":
       return claim(job, effect);
     case "write-record":
-      return exchangeCrashRecord(job, effect, job.identity.id, job.loop.stop.signal);
+      return exchangeCrashRecord(job, effect, { id: job.identity.id, store: job.record, stop: job.loop.stop.signal });
     case "record-progress":
       return recordProgress(job, effect);
     default:
@@ -65,9 +67,11 @@ function perform(job: Job, effect: Effect): Promise<Input> {
 
 async function awaitTurn(job: Job, limitMs: number): Promise<Input> {
   const { place: { turn }, loop } = job;
-  if (turn !== undefined && limitMs > 0) {
-    await job.wait(limitMs, turn.signal, loop.abort.signal);
-  } else if (turn !== undefined) {
+  if (limitMs > 0) {
+    if (turn !== undefined) await job.wait(limitMs, turn.signal, loop.abort.signal);
+    return { kind: "elapsed" };
+  }
+  if (turn !== undefined) {
     await sleepUnless(Infinity, [turn.signal, job.delivery.revoked, loop.abandon.signal]);
     job.readyTick = loop.detector.tick();
   }

@@ -19,11 +19,19 @@ export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 
 export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected">>;
 
+/**
+ * Returns the result of the bookkeeping event with this ID. If there is none, it stores `body`, if that is given. The digests
+ * default to the message's.
+ */
+export type RecordStore =
+  (id: string, body: Uint8Array | undefined, signal: AbortSignal, digests?: Digest[]) => Promise<Stored | undefined>;
+
 /** The grant that a handler asks the loop about, and what the loop has done under it. */
 export interface Admission {
   readonly event: WarifuEvent;
   readonly lease: AbortSignal;
   readonly client?: MarkerClient;
+  readonly store?: RecordStore;
   /** The handler must release it after the run. */
   marker?: Marker | undefined;
   /** Why the crash marker or the record of a last try could not be stored. */
@@ -44,11 +52,7 @@ export interface Supervisor {
   reuseCertain?: boolean;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
-  /**
-   * Returns the result of the bookkeeping event with this ID. If there is none, it stores `body`, if that is given. The
-   * digests default to the message's.
-   */
-  record?: (id: string, body: Uint8Array | undefined, signal: AbortSignal, digests?: Digest[]) => Promise<Stored | undefined>;
+  record?: RecordStore;
   /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */
   adapt?(client: ServiceClient): Doer;
   /** Asks the delivery what to do with a grant, or with an inbox's count. */

@@ -156,6 +156,7 @@ export class PendingCompletions {
     failure.detail = `${this.#entries.size} completions are not recorded; their events may run again`;
     failure.cause = cause.error();
     this.#entries.clear();
+    this.#bytes = 0;
     return failure.error();
   }
 

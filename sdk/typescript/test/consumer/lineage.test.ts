@@ -59,3 +59,18 @@ test("a copy that fails during a shutdown is parked again", async () => {
   r.expectBroker(1, 1, 0);
   expect(r.broker.queues.parking[0]?.headers["warifu-identity"]).toContain("&copy=f.2&");
 });
+
+test("only one duplicate retries an unconfirmed copy", async () => {
+  const r = failingFor(Infinity);
+  r.start();
+  await elapse(180);
+  r.broker.failing.confirmation = true;
+  r.broker.forwards = 0;
+  await elapse(150);
+  const before = r.broker.forwards;
+  expect(before).toBeGreaterThan(10);
+  expect(before).toBeLessThan(70); // after the first few, at most one every 2.5 s
+  r.broker.revoke.abort();
+  await elapse(1);
+  expect(r.broker.forwards).toBe(before);
+});

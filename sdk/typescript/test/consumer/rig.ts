@@ -53,7 +53,8 @@ export class FakeBroker implements Broker {
   /** Stores each parked copy twice, as a lost confirmation does. */
   publishesTwice = false;
   readonly #nextCounts = new WeakMap<Message, number>();
-  failing = { forward: false, fetch: false };
+  failing = { forward: false, fetch: false, confirmation: false };
+  forwards = 0;
   readonly #wakeups: Wakeup[] = [];
 
   send(ids: string[], more: Partial<Message> = {}, queue: Origin = "source"): void {
@@ -115,13 +116,14 @@ export class FakeBroker implements Broker {
         return this.releaseHangs ? never() : undefined;
       },
       forward: (to, headers) => {
+        this.forwards++;
         if (this.failing.forward) return Promise.reject(new Error("no such queue"));
         if (Object.entries(headers).flat().join("").length > this.headerRoom) return Promise.reject(new TooLargeError("too large"));
         const kept = Object.fromEntries(Object.entries(message.headers).filter(([name]) => !isCopyHeader(name)));
         const copy = { ...message, topic: "copies", headers: { ...kept, ...headers }, raw: `copy of ${String(message.raw)}` };
         this.push(to, copy);
         if (this.publishesTwice && to === "parking") this.push(to, { ...copy });
-        return Promise.resolve();
+        return this.failing.confirmation ? Promise.reject(new Error("no confirmation")) : Promise.resolve();
       },
     };
   }

@@ -112,7 +112,8 @@ export class OutageTrace {
     const fields = set({ now: this.#now, unavailable: false, timedOut: false, outcomeUnknown: false, wasAtFault: false }, words);
     const startTick = this.#starts.get(message) ?? tick;
     const run: Run = { ...fields, id: message.slice(0, 1), startedAt: 0, startTick, tick, succeeded: end === "succeeds" };
-    const [state, trail] = stepOutage(this.#policy, this.#state, this.#trails.get(message) ?? { wasAtFault: fields.wasAtFault }, run);
+    const earlier = this.#trails.get(message) ?? { wasAtFault: fields.wasAtFault };
+    const [state, trail] = stepOutage(this.#policy, this.#state, earlier, run);
     this.#starts.delete(message);
     this.#trails.set(message, trail);
     this.#state = state;

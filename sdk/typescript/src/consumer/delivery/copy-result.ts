@@ -1,11 +1,11 @@
 /**
  * The loop moves a message by publishing a copy, and acknowledges the original only after the broker has confirmed that. If
- * the confirmation is lost, it publishes again, so the broker may hold two copies. Both have the same lineage, and a worker
- * drops a copy once a later one is confirmed (`Situation.superseded`).
+ * the confirmation is lost, it publishes again, so the broker may hold two copies. Both have the same lineage. A worker
+ * publishes for only one of them at a time, and drops the other once a later copy is confirmed (`Situation.superseded`).
  */
 
 import { awaitRestoreMark, queue } from "./claim.js";
-import { parks, publish } from "./copy.js";
+import { parkReasons, parks, publish } from "./copy.js";
 import { delay, pauseDelays, retryDelayMaxMs } from "./delays.js";
 import type { Effect } from "./effect.js";
 import { giveUp, release } from "./give-up.js";
@@ -36,7 +36,7 @@ export function afterPublish(m: Machine): Effect {
 function mayShrink({ state: { copy, schedule, message }, input }: Machine): boolean {
   const { headers, reason } = copy;
   if (headers === "none") return false;
-  if (headers === "all" || !parks(copy)) return true;
+  if (headers === "all" || !parks(copy.purpose)) return true;
   if (reason === "RESTORED") return false; // without a retry time, it would not wait
   if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // without a schedule, its retries would never end
   if (reason === "CRASHED" && !message.crashed && schedule.next > 0) return false; // its last try would come at once
@@ -46,8 +46,8 @@ function mayShrink({ state: { copy, schedule, message }, input }: Machine): bool
 
 function afterTooLarge(m: Machine): Effect {
   const { state } = m;
-  const { purpose, reason } = state.copy;
-  if (!parks(state.copy)) {
+  const { purpose } = state.copy;
+  if (!parks(purpose)) {
     state.copy = { ...state.copy, headers: "all" };
     m.signal("log-too-large", "yield");
     return m.wait("copy-delayed", retryDelayMaxMs);
@@ -64,18 +64,18 @@ function afterTooLarge(m: Machine): Effect {
     state.schedule = emptySchedule; // a later delivery gets the time from the record
     return m.await("recording-crash", { kind: "write-record", record: "waiting" });
   }
-  return publish(m, { ...newCopy, purpose: "instead-of-parking", reason });
+  return publish(m, { ...newCopy, purpose: "instead-of-parking", reason: parkReasons[purpose] });
 }
 
 function logCopy(m: Machine): void {
   const { copy, message, schedule, ran } = m.state;
   const again = message.origin === "parking";
-  if (copy.headers !== "all" && (!parks(copy) || !again)) m.signal("log-headers-dropped");
+  if (copy.headers !== "all" && (!parks(copy.purpose) || !again)) m.signal("log-headers-dropped");
   const forOperator = copy.purpose === "for-doubt" || copy.purpose === "for-restore-mark";
   const goesOnWaiting = again && ((forOperator && !ran) || schedule.next > m.worker.now);
   if (copy.purpose === "to-put-back") {
     if (nearLimit(message)) m.signal("log-put-back");
-  } else if (!parks(copy)) {
+  } else if (!parks(copy.purpose)) {
     m.signal("log-dead-lettered");
   } else if (!goesOnWaiting) {
     m.signal(copy.purpose === "for-doubt" ? "log-parked-in-doubt" : "log-parked");

@@ -7,7 +7,7 @@ import { atLimit, type Copy, newCopy, type ParkPurpose } from "./state.js";
 /** Limits how long a copy waits for earlier messages of its order key. */
 const turnWaitMaxMs = 5000;
 
-const parkReasons: Readonly<Record<ParkPurpose, Copy["reason"]>> = {
+export const parkReasons: Readonly<Record<ParkPurpose, Copy["reason"]>> = {
   "for-delivery-limit": "DELIVERY_LIMIT",
   "for-doubt": "IN_DOUBT",
   "for-restore-mark": "RESTORED",
@@ -19,7 +19,7 @@ const parkReasons: Readonly<Record<ParkPurpose, Copy["reason"]>> = {
 
 export const putBack: Copy = { ...newCopy, purpose: "to-put-back" };
 
-export const parks = ({ purpose }: Copy): boolean => purpose in parkReasons;
+export const parks = (purpose: Copy["purpose"]): purpose is ParkPurpose => purpose in parkReasons;
 
 /** Whether the message may wait in the parking destination. */
 export function mayPark({ policy, state }: Machine): boolean {
@@ -52,6 +52,6 @@ export function copyInTurn(m: Machine, copy: Copy): Effect {
 
 export function publish(m: Machine, copy: Copy): Effect {
   m.state.copy = copy;
-  if (parks(copy)) return m.await("copying", { kind: "park" });
+  if (parks(copy.purpose)) return m.await("copying", { kind: "park" });
   return m.await("copying", { kind: copy.purpose === "to-put-back" ? "put-back" : "dead-letter" });
 }

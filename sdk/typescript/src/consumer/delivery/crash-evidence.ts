@@ -74,7 +74,10 @@ export function remember(m: Machine): void {
   m.signal("remember");
 }
 
-/** Stores what a call has shown. An error of most calls counts as a missing record: at worst, a duplicate crashes one more worker. */
+/**
+ * Stores what a call has shown. An error of most calls counts as a missing record: at worst, a duplicate crashes one more
+ * worker.
+ */
 export function addEvidence(m: Machine): void {
   const { state } = m;
   state.evidence = { ...state.evidence, ...finding(m) };

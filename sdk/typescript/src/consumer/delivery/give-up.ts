@@ -9,7 +9,7 @@ import { atLimit, newCopy, type Reason } from "./state.js";
 /** The worker stops, or the broker has taken the message back. The messages behind it give up too, so none overtakes it. */
 export function giveUp(m: Machine): Effect {
   const { policy, state, worker } = m;
-  if (state.leaving) return m.finish("release");
+  if (state.leaving) return state.copy.purpose === "for-restart" ? release(m) : m.finish("release");
   state.leaving = true;
   const stopping = worker.stopping || state.phase === "stopping";
   if (stopping && state.completion !== "none") m.signal(`log-${state.completion}`);

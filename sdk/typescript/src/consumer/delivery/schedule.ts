@@ -34,15 +34,20 @@ export interface RetryPolicy {
   readonly maxAttempts: number;
 }
 
+interface Clock {
+  readonly now: number;
+  readonly random: number;
+}
+
 interface Failure {
   readonly startedAt: number;
   readonly costly: boolean;
 }
 
 /** Returns the schedule after a failure that counts. `random` is in [0,1). */
-export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Failure, at: { now: number; random: number }): Schedule {
+export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Failure, worker: Clock): Schedule {
   const { startedAt, costly: isCostly } = failure;
-  const { now, random } = at;
+  const { now, random } = worker;
   const { retryPeriodMs: periodMs, retryDelayMs: delayMs } = policy;
   // An outage or a missing worker must not use up the period.
   const lateMs = startedAt - before.next;
@@ -77,7 +82,8 @@ export function credited(before: Schedule, policy: RetryPolicy, ms: number, now:
   return { ...before, since, costly, failures, next: Math.ceil(Math.max(next, now)) };
 }
 
-export function isExhausted({ since, failures, costly }: Schedule, { retryPeriodMs, maxAttempts }: RetryPolicy, now: number): boolean {
+export function isExhausted({ since, failures, costly }: Schedule, policy: RetryPolicy, now: number): boolean {
+  const { retryPeriodMs, maxAttempts } = policy;
   return costly >= maxAttempts || (failures >= maxAttempts && (retryPeriodMs === 0 || now - since >= retryPeriodMs));
 }
 

@@ -138,7 +138,7 @@ export interface State {
   unparkable: boolean;
   /** The delivery has had its turn, and is due. */
   started: boolean;
-  /** It has given up, and makes at most one more copy. */
+  /** It has given up, and only its final copies remain. */
   leaving: boolean;
   /** It has waited in place for a restore mark. */
   restored: boolean;
