@@ -85,7 +85,7 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 		in.Kind = delivery.Renamed
 		return
 	}
-	in.Kind, in.Delay = classify(&e, result, time.Now()), retryAfter(result.Err)
+	in.Kind, in.Delay = classify(&e, result, in.At), retryAfter(result.Err)
 	in.Applied = result.Result.Applied
 	in.Ran = in.Applied || result.Failed && a.lookupErr == nil
 	in.OutcomeUnknown = a.outcomeUnknown
