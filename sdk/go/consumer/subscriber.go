@@ -126,7 +126,7 @@ func (s *subscriber) newJob(d *Delivery) *job {
 	arrival.Count, arrival.Limit, arrival.Tombstone = d.Count, d.Limit, m.Tombstone
 	if s.Parked || s.DeadLetters {
 		m.Topic = cmp.Or(m.Header(HeaderTopic), s.settings.Topic)
-		arrival.Crashed = m.Header(HeaderReason) == string(ReasonCrashed)
+		arrival.CrashCopy = m.Header(HeaderReason) == string(ReasonCrashed)
 	}
 	if s.DeadLetters {
 		arrival.Origin, arrival.Unselected = delivery.DeadLetters, !s.replay.selects(m)

@@ -44,7 +44,7 @@ func (m *machine) afterAttempt() {
 	case kind == Restored:
 		m.awaitRestoreMark()
 	case kind == Misconfigured:
-		m.wait(Stopping, stopGrace)
+		m.wait(StoppingWorker, stopGrace)
 	case refusals[kind] != "":
 		m.deadLetter(refusals[kind])
 	default:

@@ -70,7 +70,7 @@ func (m *machine) park(purpose Purpose) {
 
 func (m *machine) parkedCopy(purpose Purpose) Copy {
 	c := Copy{Purpose: purpose, Reason: parkReasons[purpose]}
-	if purpose != ForDoubt && m.Crashed && !m.Ran {
+	if purpose != ForDoubt && m.CrashCopy && !m.Ran {
 		c.Reason = crashed // its last try is still to come
 	}
 	wait := m.policy.ParkDelay
@@ -109,7 +109,7 @@ func (m *machine) publish() {
 }
 
 // mayPark reports whether the message may wait in the parking destination.
-func (m *machine) mayPark() bool {
-	ordered := m.ordered || m.policy.Sequential && m.Origin != Parking
-	return m.copyable && !m.unparkable && !ordered
-}
+func (m *machine) mayPark() bool { return m.copyable && !m.unparkable && !m.keepsPlace() }
+
+// keepsPlace reports whether later messages must not overtake this one.
+func (m *machine) keepsPlace() bool { return m.ordered || m.policy.Sequential && m.Origin != Parking }

@@ -5,7 +5,7 @@ import "github.com/warifu/warifu/internal/backoff"
 // The loop moves a message by publishing a copy, and acknowledges the original only after the broker has
 // confirmed that. If the confirmation is lost, it publishes again, so the broker may hold two copies. Both
 // have the same lineage. A worker publishes for only one of them at a time, and drops the other once a
-// later copy is confirmed (Input.Superseded).
+// copy of the next generation is confirmed (Input.Superseded).
 
 func (m *machine) afterPublish() {
 	switch {
@@ -41,7 +41,7 @@ func (m *machine) mayShrink() bool {
 		return false
 	case c.Reason == handlerFailed && m.Schedule.Failures > 0: // without a schedule, its retries would never end
 		return false
-	case c.Reason == crashed && !m.Crashed && !m.Schedule.Next.IsZero(): // its last try would come at once
+	case c.Reason == crashed && !m.CrashCopy && !m.Schedule.Next.IsZero(): // its last try would come at once
 		return false
 	case c.Reason == crashed && c.Headers == OnlyReason: // it would look harmless
 		return false

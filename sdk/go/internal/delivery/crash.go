@@ -3,7 +3,14 @@ package delivery
 import "time"
 
 // A crash interrupts every running handler, so it does not show which event caused it. The worker
-// therefore runs each interrupted event alone, and gives up on one only if it keeps crashing alone.
+// therefore runs each interrupted event alone, and moves one only if it keeps crashing alone.
+//
+// A message that keeps killing its worker takes these steps, one in each delivery:
+//
+//   - First crash: it keeps its grant, and runs once the other handlers have finished.
+//   - Second crash: it is claimed again in isolation, and runs under the crash marker.
+//   - Third crash: the marker has expired. The message is parked without a run, for the retry period.
+//   - A crash in the last try, after that period: it is dead-lettered without a run.
 
 // CrashLevel is how far crashes have been traced to an event.
 type CrashLevel uint8
@@ -23,14 +30,16 @@ const (
 	SettleTime = time.Second
 )
 
-// admit is the table from the evidence of crashes to an action. The first row that matches applies.
+// admit is the table from the evidence of crashes to an action. The first row that matches applies. A row may ask for
+// more evidence, and the table is then read again. A record counts as found once it is written, and a marker if
+// it has expired. A new crash raises the level, so the table ends at one of its upper rows.
 func (m *machine) admit() {
 	level, alone, e := m.crashes.level, m.crashes.alone, &m.evidence
 	leased, replay := e.grant == Granted, m.Origin == DeadLetters
 	hasPeriod := m.policy.RetryPeriod > 0
 	// Earlier deliveries can have left records only after more than three attempts.
 	mayHaveRecords := leased && e.attempt > parkAtCrashes && !m.crashes.explained && !m.lastTry()
-	// Before a last try has begun, an expired marker is left from a duplicate or a lost release.
+	// If no last try had begun, an expired marker is left from a duplicate or a lost release.
 	crashedAlone := e.marker == found && e.records[TriedRecord] != absent
 
 	switch {
@@ -67,11 +76,11 @@ func (m *machine) admit() {
 		m.gather(WriteRecord, TriedRecord)
 	case crashedAlone && (replay || m.crashes.waited):
 		m.countCrash()
-	case crashedAlone && m.Crashed:
+	case crashedAlone && m.CrashCopy:
 		m.gather(WriteRecord, DeadRecord)
 	case crashedAlone:
 		m.gather(WriteRecord, ParkedRecord)
-	case e.marker != unknown && m.Crashed && !replay && e.records[DeadRecord] == unknown:
+	case e.marker != unknown && m.CrashCopy && !replay && e.records[DeadRecord] == unknown:
 		m.gather(ReadRecord, DeadRecord)
 
 	case level > NoCrash && leased && m.in.Cancelled: // the lease has ended meanwhile

@@ -55,7 +55,7 @@ type evidence struct {
 }
 
 // lastTry reports whether the message has had its wait, so that a further crash dead-letters it.
-func (m *machine) lastTry() bool { return m.Crashed || m.crashes.waited }
+func (m *machine) lastTry() bool { return m.CrashCopy || m.crashes.waited }
 
 func (m *machine) assessGrant() {
 	c := &m.crashes
@@ -80,7 +80,7 @@ func (m *machine) assessGrant() {
 
 func (m *machine) levelOfGrant() CrashLevel {
 	switch {
-	case m.Crashed:
+	case m.CrashCopy:
 		return SecondCrash
 	case !m.in.Lapsed, m.crashes.explained:
 		return NoCrash

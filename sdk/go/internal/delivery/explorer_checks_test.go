@@ -24,7 +24,7 @@ func check(p *Policy, before *world, in *Input, after *world, effects *Effects) 
 		return "overtaken: claimed although an earlier message may have been released"
 	case claims && !s.started, s.started && !before.state.started && before.state.Phase != Queued && before.state.Phase != Delayed:
 		return "overtaken: claimed before its turn"
-	case waitsElsewhere && ordered && !s.Crashed: // a crashing message has lost its place already
+	case waitsElsewhere && ordered && !s.CrashCopy: // a crashing message has lost its place already
 		return "overtaken: parked to wait"
 
 	case effect == Release && s.AtLimit() && s.copyable && !after.revoked && !before.state.leaving && before.state.Phase != Copying:
@@ -47,7 +47,7 @@ func checkEnd(step stepFunc, p *Policy, w world) string {
 			return ""
 		}
 		for _, c := range answers[w.effect.Kind] {
-			if w.possible(p, &c.in) {
+			if w.possible(&c.in) {
 				before := w
 				effects := w.apply(step, p, &c.in)
 				if problem := check(p, &before, &c.in, &w, &effects); problem != "" {

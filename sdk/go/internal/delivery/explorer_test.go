@@ -22,8 +22,8 @@ func scenarios() (all []scenario) {
 	const isolated = ready + "granted attempt=5 lapsed, absent, undecided"
 	for _, policy := range []string{"", "retry-period=0s max-attempts=1", "retry-period=100s retry-delay=20s max-attempts=2 sequential"} {
 		for _, message := range []string{
-			"count=1", "count=1 limit=1", "count=4 limit=5 tombstone", "origin=parking", "origin=parking crashed retry-at=0s",
-			"origin=deadLetter crashed count=1 limit=1", "origin=deadLetter unselected",
+			"count=1", "count=1 limit=1", "count=4 limit=5 tombstone", "origin=parking", "origin=parking crash-copy retry-at=0s",
+			"origin=deadLetter crash-copy count=1 limit=1", "origin=deadLetter unselected",
 		} {
 			all = append(all, scenario{policy, message, "arrived"})
 		}
@@ -31,7 +31,7 @@ func scenarios() (all []scenario) {
 			all = append(all,
 				scenario{policy, limit, "arrived, identified copyable ordered, elapsed, failed ran counts costly"},
 				scenario{policy, limit, isolated},
-				scenario{policy, limit + " origin=parking crashed retry-at=0s", ready + "granted attempt=5, undecided, elapsed"})
+				scenario{policy, limit + " origin=parking crash-copy retry-at=0s", ready + "granted attempt=5, undecided, elapsed"})
 		}
 	}
 	return append(all,
@@ -88,7 +88,7 @@ var (
 )
 
 // possible leaves out the answers that a runner cannot give in this world.
-func (w *world) possible(p *Policy, in *Input) bool {
+func (w *world) possible(in *Input) bool {
 	stopping, revoked := w.stopping || in.Stopping, w.revoked || in.Revoked
 	interrupted := revoked || stopping
 	switch w.effect.Kind {
@@ -98,7 +98,7 @@ func (w *world) possible(p *Policy, in *Input) bool {
 		return (in.Kind == Interrupted) == w.revoked
 	case Wait, AwaitProbe, CheckIDs:
 	default:
-		return !(in.Crowded && p.Sequential) && !(in.Copyable && w.state.Origin == DeadLetters) && !(in.Superseded && w.state.Origin != Parking)
+		return !(in.Copyable && w.state.Origin == DeadLetters) && !(in.Superseded && w.state.Origin != Parking)
 	}
 	return (in.Kind == Interrupted) == interrupted && !(in.Superseded && w.state.Origin != Parking)
 }
@@ -145,7 +145,7 @@ func explore(s scenario, step stepFunc, length int, visit func(transition, *hist
 		for _, n := range level {
 			for i := range answers[n.effect.Kind] {
 				c := &answers[n.effect.Kind][i]
-				if !n.possible(&policy, &c.in) {
+				if !n.possible(&c.in) {
 					continue
 				}
 				w, in := n.world, c.in

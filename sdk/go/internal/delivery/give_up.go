@@ -1,7 +1,7 @@
 package delivery
 
 // giveUp ends a delivery without an outcome, because the worker stops or the broker has taken the message
-// back. The messages behind it give up too, so none overtakes it.
+// back. The messages behind it give up too, so none overtakes it. It runs again if a final copy is interrupted.
 func (m *machine) giveUp() {
 	switch {
 	case m.leaving && m.Copy.Purpose == ForRestart:
@@ -12,7 +12,7 @@ func (m *machine) giveUp() {
 		return
 	}
 	m.leaving = true
-	stopping := m.in.Stopping || m.Phase == Stopping
+	stopping := m.in.Stopping || m.Phase == StoppingWorker
 	switch {
 	case stopping && m.completion == unrecorded:
 		m.signal(LogUnrecorded)
@@ -43,7 +43,7 @@ func (m *machine) release() {
 // outlivedLastTry reports whether a parked copy has had its last try without a crash. An outage may have
 // kept the worker from releasing the marker, and the next worker would then dead-letter the message.
 func (m *machine) outlivedLastTry() bool {
-	return m.Origin == Parking && m.Crashed && m.copyable && m.crashes.survived > 0 && m.crashes.level <= SecondCrash
+	return m.Origin == Parking && m.CrashCopy && m.copyable && m.crashes.survived > 0 && m.crashes.level <= SecondCrash
 }
 
 func (m *machine) parkAfterLastTry() {
@@ -58,7 +58,7 @@ func (m *machine) parkAfterLastTry() {
 	m.beginCopy(c)
 }
 
-// deadLetter gives the message up. If the shutdown has cancelled its handler, the broker redelivers it instead.
+// deadLetter begins a dead letter. If the shutdown has cancelled the handler, the broker redelivers the message instead.
 func (m *machine) deadLetter(reason string) {
 	if m.in.Cancelled {
 		m.giveUp()

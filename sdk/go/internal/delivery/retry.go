@@ -25,7 +25,7 @@ func (m *machine) fail() {
 		m.excuseFailure()
 	case m.in.Counts && m.policy.MaxAttempts == 1 && m.policy.DetectOutages:
 		// The first failure of an outage would dead-letter its message, so give other events time to fail too.
-		m.wait(Confirming, min(m.policy.RetryDelay/2, PauseDelayMax))
+		m.wait(CheckingOutage, min(m.policy.RetryDelay/2, PauseDelayMax))
 	default:
 		m.countFailure(m.in.Counts)
 	}
@@ -59,18 +59,19 @@ func (m *machine) afterCountedFailure() {
 	case m.policy.RetryPeriod > 0:
 		m.awaitSchedule()
 	default:
-		m.retryAfter(m.Schedule.Next.Sub(m.in.Now))
+		m.retryIn(m.Schedule.Next.Sub(m.in.Now))
 	}
 }
 
-// excuseFailure retries after a failure that an outage explains. Only a crowded worker parks the message.
+// excuseFailure retries after a failure that an outage explains. Only a crowded worker parks the message,
+// even while it stops.
 func (m *machine) excuseFailure() {
 	if !m.failure.atFault { // the earlier failures were probably the start of this outage
 		m.Schedule, m.progress = Schedule{}, progress{}
 	}
 	m.Schedule.Attempt, m.Schedule.AtFault = m.evidence.attempt, m.failure.atFault
 	m.signal(LogExcusedFailure | Yield)
-	if m.in.Crowded && m.Origin == Source && !m.ordered {
+	if m.in.Crowded && m.Origin == Source && !m.keepsPlace() {
 		m.park(ForRoom)
 		return
 	}
@@ -79,14 +80,15 @@ func (m *machine) excuseFailure() {
 
 func (m *machine) retryExcused() {
 	first := m.policy.RetryDelay
-	m.retryAfter(backoff.EqualJitter(first, max(first, RetryDelayMax), m.Failures-1, m.in.Random))
+	m.retryIn(backoff.EqualJitter(first, max(first, RetryDelayMax), m.Failures-1, m.in.Random))
 }
 
-func (m *machine) retryAfter(delay time.Duration) {
+// retryIn waits in place. During an outage, the detector's probe interval replaces the delay.
+func (m *machine) retryIn(delay time.Duration) {
 	m.signal(Yield)
 	switch {
 	case m.in.Stopping:
-		m.giveUp() // the broker gets the message back, for the next worker
+		m.giveUp() // the message is released to the broker, for the next worker
 	case m.in.Outage:
 		m.await(Backoff, Effect{Kind: AwaitProbe})
 	default:
@@ -97,7 +99,7 @@ func (m *machine) retryAfter(delay time.Duration) {
 // awaitSchedule waits for the next run. For a long wait, it parks the message if the order allows that.
 func (m *machine) awaitSchedule() {
 	long := m.Schedule.Next.Sub(m.in.Now) > inPlaceMax
-	beforeLastTry := m.Crashed && !m.Ran && m.copyable && !m.unparkable
+	beforeLastTry := m.CrashCopy && !m.Ran && m.copyable && !m.unparkable
 	if long && (m.mayPark() || beforeLastTry) {
 		m.park(ForRetry)
 		return

@@ -31,7 +31,7 @@ const (
 	Admitting              // the event is granted, and evidence of crashes is being gathered
 	Running                // the handler runs
 	Declining              // the grant is being released without a run
-	Confirming             // the only allowed failure may be the start of an outage
+	CheckingOutage         // the only allowed failure may be the start of an outage
 	RecordingFailure       // a retry marker is being stored after a failure
 	Scheduled              // the message waits in place until a retry marker is due
 	RecordingWait          // that marker is being stored
@@ -40,7 +40,7 @@ const (
 	AwaitingLastTry        // that wait, for a message that is too large to park
 	CopyDelayed            // a copy waits to be published
 	Copying                // the broker has not confirmed the copy yet
-	Stopping               // a configuration error is about to stop the worker
+	StoppingWorker         // a configuration error is about to stop the worker
 	Done
 )
 
@@ -62,7 +62,7 @@ func unixMilli(t time.Time) UnixMilli { return UnixMilli(t.UnixMilli()) }
 // Message is what a delivery shows on arrival.
 type Message struct {
 	Origin       Origin
-	Crashed      bool      // it is a copy with the reason CRASHED
+	CrashCopy    bool      // it is a copy with the reason CRASHED
 	Tombstone    bool      // it has no content, so it says nothing about the configuration
 	Unselected   bool      // a replay leaves this dead letter out
 	Count, Limit int       // of deliveries; 0 if unknown

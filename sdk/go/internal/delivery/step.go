@@ -41,7 +41,7 @@ func (m *machine) step() {
 		m.afterTurn()
 	case Claiming, Admitting, Running, Declining:
 		m.duringAttempt()
-	case Confirming:
+	case CheckingOutage:
 		m.countFailure(!m.in.Outage)
 	case RecordingFailure, RecordingWait:
 		m.afterProgress()
@@ -49,7 +49,7 @@ func (m *machine) step() {
 		m.awaitLastTry()
 	case Copying:
 		m.afterPublish()
-	case Stopping:
+	case StoppingWorker:
 		m.signal(StopWorker)
 		m.giveUp()
 	default:
@@ -62,7 +62,7 @@ func (m *machine) afterWait() {
 	case m.in.Kind == Interrupted:
 		m.giveUp()
 	case m.in.Kind == Misconfigured:
-		m.wait(Stopping, stopGrace)
+		m.wait(StoppingWorker, stopGrace)
 	case m.Phase == AwaitingFunction:
 		m.await(Reading, Effect{Kind: Read})
 	case m.Phase == CheckingIDs:
@@ -106,7 +106,7 @@ func (m *machine) afterTurn() {
 	m.continueSchedule() // the delivery that this one replaces may have ended only now
 	switch {
 	case m.identity == Misconfigured:
-		m.wait(Stopping, stopGrace)
+		m.wait(StoppingWorker, stopGrace)
 	case m.in.Stopping, m.in.Revoked:
 		m.giveUp()
 	case m.identity == Unavailable:
@@ -133,7 +133,7 @@ func (m *machine) continueSchedule() {
 func (m *machine) start() {
 	m.started = true
 	m.backoff = backoffState{}
-	m.crashes.alone = m.Origin == DeadLetters && m.Crashed
+	m.crashes.alone = m.Origin == DeadLetters && m.CrashCopy
 	if m.Schedule.Next.After(m.in.Now) {
 		m.awaitSchedule()
 		return

@@ -13,7 +13,7 @@ import (
 
 var (
 	phaseNames = strings.Fields(`new reading awaiting-function queued checking-ids delayed claiming admitting running declining
-		confirming recording-failure scheduled recording-wait backoff recording-crash awaiting-last-try copy-delayed copying stopping done`)
+		checking-outage recording-failure scheduled recording-wait backoff recording-crash awaiting-last-try copy-delayed copying stopping-worker done`)
 	inputNames = strings.Fields(`arrived elapsed interrupted identified skipped no-id invalid unavailable misconfigured
 		granted unprotected counted isolated found absent refused errored
 		accepted failed permanent in-progress in-doubt restored mismatch too-old undecided renamed confirmed too-large`)

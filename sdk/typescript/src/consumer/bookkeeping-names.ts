@@ -17,7 +17,7 @@ export function markerId(eventId: string, replay: boolean): string {
  * against neither a duplicate, which has another root, nor the copy that this worker parks, which has a later attempt.
  */
 export function crashRecordId(eventId: string, record: CrashRecord, root: string | undefined, parkedAtAttempt: number): string {
-  const id = `${markerId(eventId, false)}/${record === "waiting" ? "held" : record}`;
+  const id = `${markerId(eventId, false)}/${record === "waiting" ? "held" : record}`; // released workers read these names
   return record === "tried" && root !== undefined ? `${id}${root}x${parkedAtAttempt}` : id;
 }
 

@@ -65,7 +65,7 @@ export class Job {
     const retryAt = from === "parking" ? Number(this.header(copyHeaders.retryAt)) || 0 : 0;
     const unselected = loop.replay?.selects(reason) === false;
     const tombstone = message.tombstone === true;
-    this.state = newState({ origin: from, crashed: reason === "CRASHED", tombstone, unselected, count, limit, retryAt });
+    this.state = newState({ origin: from, crashCopy: reason === "CRASHED", tombstone, unselected, count, limit, retryAt });
     // The retry time may come from another machine's skewed clock, so cap a parked message's wait at `parkDelayMs`.
     this.dueAt = performance.now() + Math.max(0, Math.min(retryAt - Date.now(), settings.parkDelayMs));
     this.interrupts = [loop.stop.signal, delivery.revoked];

@@ -60,8 +60,12 @@ function perform(job: Job, effect: Effect): Promise<Input> {
       return exchangeCrashRecord(job, effect, { id: job.identity.id, store: job.record, stop: job.loop.stop.signal });
     case "record-progress":
       return recordProgress(job, effect);
-    default:
+    case "park":
+    case "dead-letter":
+    case "put-back":
       return publish(job, kind);
+    default:
+      throw new Error(`the effect ${kind} belongs in an attempt`);
   }
 }
 

@@ -62,7 +62,9 @@ export class DeliveryTrace {
   readonly policy: Policy = {
     retryPeriodMs: 3_600_000, retryDelayMs: 1000, parkDelayMs: 60_000, maxAttempts: 5, sequential: false, detectOutages: true,
   };
-  readonly message: Arrival = { origin: "source", crashed: false, tombstone: false, unselected: false, count: 0, limit: 0, retryAt: 0 };
+  readonly message: Arrival = {
+    origin: "source", crashCopy: false, tombstone: false, unselected: false, count: 0, limit: 0, retryAt: 0,
+  };
   #state = newState(this.message);
   #effect: Effect | undefined;
   #lasting = { now: epoch, stopping: false, cancelled: false, revoked: false, paused: false };

@@ -48,7 +48,7 @@ function afterAttempt(m: Machine): Effect {
     return park(m, "for-doubt");
   }
   if (kind === "restored") return mayPark(m) ? park(m, "for-restore-mark") : awaitRestoreMark(m);
-  if (kind === "misconfigured") return m.wait("stopping", stopGraceMs);
+  if (kind === "misconfigured") return m.wait("stopping-worker", stopGraceMs);
   const reason = refusals[kind];
   return reason === undefined ? pause(m, "backoff") : deadLetter(m, reason);
 }

@@ -1,7 +1,8 @@
 /**
  * The loop moves a message by publishing a copy, and acknowledges the original only after the broker has confirmed that. If
  * the confirmation is lost, it publishes again, so the broker may hold two copies. Both have the same lineage. A worker
- * publishes for only one of them at a time, and drops the other once a later copy is confirmed (`Situation.superseded`).
+ * publishes for only one of them at a time, and drops the other once a copy of the next generation is confirmed
+ * (`Situation.superseded`).
  */
 
 import { awaitRestoreMark, queue } from "./claim.js";
@@ -39,7 +40,7 @@ function mayShrink({ state: { copy, schedule, message }, input }: Machine): bool
   if (headers === "all" || !parks(copy.purpose)) return true;
   if (reason === "RESTORED") return false; // without a retry time, it would not wait
   if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // without a schedule, its retries would never end
-  if (reason === "CRASHED" && !message.crashed && schedule.next > 0) return false; // its last try would come at once
+  if (reason === "CRASHED" && !message.crashCopy && schedule.next > 0) return false; // its last try would come at once
   if (reason === "CRASHED" && headers === "only-reason") return false; // it would look harmless
   return input.portable === true;
 }

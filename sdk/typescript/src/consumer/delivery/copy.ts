@@ -22,9 +22,13 @@ export const putBack: Copy = { ...newCopy, purpose: "to-put-back" };
 export const parks = (purpose: Copy["purpose"]): purpose is ParkPurpose => purpose in parkReasons;
 
 /** Whether the message may wait in the parking destination. */
-export function mayPark({ policy, state }: Machine): boolean {
-  const ordered = state.ordered || (policy.sequential && state.message.origin !== "parking");
-  return state.copyable && !state.unparkable && !ordered;
+export function mayPark(m: Machine): boolean {
+  return m.state.copyable && !m.state.unparkable && !keepsPlace(m);
+}
+
+/** Whether later messages must not overtake this one. */
+export function keepsPlace({ policy, state }: Machine): boolean {
+  return state.ordered || (policy.sequential && state.message.origin !== "parking");
 }
 
 export function park(m: Machine, purpose: ParkPurpose): Effect {
@@ -37,7 +41,7 @@ export function park(m: Machine, purpose: ParkPurpose): Effect {
 }
 
 export function parkedCopy({ policy, state, worker: { now } }: Machine, purpose: ParkPurpose): Copy {
-  const beforeLastTry = purpose !== "for-doubt" && state.message.crashed && !state.ran;
+  const beforeLastTry = purpose !== "for-doubt" && state.message.crashCopy && !state.ran;
   const waitMs = purpose === "for-doubt" || purpose === "for-restore-mark" ? Infinity : Math.max(state.schedule.next - now, 0);
   const reason = beforeLastTry ? "CRASHED" : parkReasons[purpose];
   return { ...newCopy, purpose, reason, due: now + Math.min(waitMs, policy.parkDelayMs) };

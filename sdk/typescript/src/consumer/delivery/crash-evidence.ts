@@ -2,7 +2,6 @@
 
 import type { CrashLevel } from "./input.js";
 import type { Machine } from "./machine.js";
-import type { Evidence } from "./state.js";
 
 export const noCrash = 0;
 /** The lease of attempt 1 has expired. */
@@ -17,7 +16,7 @@ export const parkAtCrashes = 3;
 
 /** Whether the message has had its wait, so that a further crash dead-letters it. */
 export function lastTry({ state }: Machine): boolean {
-  return state.message.crashed || state.crashes.waited;
+  return state.message.crashCopy || state.crashes.waited;
 }
 
 export function setLevel({ state }: Machine, level: CrashLevel): void {
@@ -41,7 +40,7 @@ export function assessGrant(m: Machine): void {
 }
 
 function levelOfGrant({ state, input }: Machine): CrashLevel {
-  if (state.message.crashed) return secondCrash;
+  if (state.message.crashCopy) return secondCrash;
   if (input.lapsed !== true || state.crashes.explained) return noCrash;
   return state.evidence.attempt > 2 ? secondCrash : firstCrash;
 }
@@ -79,20 +78,27 @@ export function remember(m: Machine): void {
  * worker.
  */
 export function addEvidence(m: Machine): void {
-  const { state } = m;
-  state.evidence = { ...state.evidence, ...finding(m) };
-  if (state.evidence.marker !== undefined) state.survived = state.evidence.attempt;
-  if (state.evidence.alone === "found") setLevel(m, Math.max(state.crashes.level, secondCrash));
+  const { state, input: { kind } } = m;
+  const { evidence } = state;
+  const { call, record } = evidence;
+  if (call === "isolate") {
+    state.evidence = { ...evidence, isolated: true };
+  } else if (kind === "errored" && (record === undefined || record === "tried")) {
+    state.evidence = { ...evidence, incomplete: true };
+  } else if (record === undefined) {
+    const mayBeOwnRelease = state.crashes.explained || state.survived > 0;
+    state.evidence = { ...evidence, marker: kind === "found" && !mayBeOwnRelease ? "found" : "absent" };
+    state.survived = evidence.attempt;
+  } else {
+    state.evidence = { ...evidence, records: { ...evidence.records, [record]: finding(m) } };
+  }
+  if (state.evidence.records?.alone === "found") setLevel(m, Math.max(state.crashes.level, secondCrash));
 }
 
-function finding({ policy, state, worker, input: { kind, at = 0 } }: Machine): Partial<Evidence> {
-  const { call, record = "marker" } = state.evidence;
-  if (call === "isolate") return { isolated: true };
-  if (kind === "errored" && (record === "marker" || record === "tried")) return { incomplete: true };
-  const mayBeOwnRelease = state.crashes.explained || state.survived > 0;
-  if (record === "marker") return { marker: kind === "found" && !mayBeOwnRelease ? "found" : "absent" };
-  if (record === "tried" && kind === "absent") return { tried: "absent" };
-  if (call === "read-record" && kind !== "found") return { [record]: "absent" };
-  if (call === "read-record" && record === "parked" && worker.now - at >= policy.retryPeriodMs) return { parked: "outdated" };
-  return { [record]: "found" };
+function finding({ policy, state, worker, input: { kind, at = 0 } }: Machine): "absent" | "found" | "outdated" {
+  const { call, record } = state.evidence;
+  if (record === "tried" && kind === "absent") return "absent";
+  if (call === "read-record" && kind !== "found") return "absent";
+  if (call === "read-record" && record === "parked" && worker.now - at >= policy.retryPeriodMs) return "outdated";
+  return "found";
 }

@@ -1,7 +1,14 @@
 /**
  * A crash interrupts every running handler, so it does not show which event caused it. The worker therefore runs each
- * interrupted event alone, and gives up on one only if it keeps crashing alone. Only the first claim after a crash sees the
+ * interrupted event alone, and moves one only if it keeps crashing alone. Only the first claim after a crash sees the
  * expired lease, so workers also share records. Each duplicate would otherwise kill one more of them.
+ *
+ * A message that keeps killing its worker takes these steps, one in each delivery:
+ *
+ * - First crash: it keeps its grant, and runs once the other handlers have finished.
+ * - Second crash: it is claimed again in isolation, and runs under the crash marker.
+ * - Third crash: the marker has expired. The message is parked without a run, for the retry period.
+ * - A crash in the last try, after that period: it is dead-lettered without a run.
  */
 
 import { claim } from "./claim.js";
@@ -14,16 +21,21 @@ import type { Machine } from "./machine.js";
 import { emptySchedule } from "./schedule.js";
 import type { Evidence } from "./state.js";
 
-/** The table from the evidence of crashes to an action. The first row that matches applies. */
+/**
+ * The table from the evidence of crashes to an action. The first row that matches applies. A row may ask for
+ * more evidence, and the table is then read again. A record counts as found once it is written, and a marker if
+ * it has expired. A new crash raises the level, so the table ends at one of its upper rows.
+ */
 export function admit(m: Machine): Effect {
   const { message, ran, alone, evidence: e, crashes: { level, explained, waited } } = m.state;
+  const { records = {} } = e;
   const leased = e.grant === "granted";
   const replay = message.origin === "deadLetter";
   const hasPeriod = m.policy.retryPeriodMs > 0;
   // Earlier deliveries can have left records only after more than three attempts.
   const mayHaveRecords = leased && e.attempt > parkAtCrashes && !explained && !lastTry(m);
-  // Before a last try has begun, an expired marker is left from a duplicate or a lost release.
-  const crashedAlone = e.marker === "found" && e.tried !== "absent";
+  // If no last try had begun, an expired marker is left from a duplicate or a lost release.
+  const crashedAlone = e.marker === "found" && records.tried !== "absent";
 
   if (ran) return run(m);
   // Without a marker, a crash would go unnoticed.
@@ -33,24 +45,24 @@ export function admit(m: Machine): Effect {
   if (level === lastTryCrash || (level === thirdCrash && replay)) return decline(m, "reject", "dead-letter");
   if (level === thirdCrash) return decline(m, "decline", "park");
   // The release hides the expired lease from the next worker.
-  if (level === secondCrash && !alone && leased && !lastTry(m) && !e.alone) return gather(m, "write-record", "alone");
+  if (level === secondCrash && !alone && leased && !lastTry(m) && !records.alone) return gather(m, "write-record", "alone");
   // Claim in isolation, so that no other handler's crash expires the lease.
   if (level === secondCrash && !alone) return decline(m, "decline", "claim-alone");
   if (level === firstCrash && !e.isolated) return gather(m, "isolate");
 
   // The records of other deliveries.
-  if (mayHaveRecords && level === noCrash && !e.alone) return gather(m, "read-record", "alone");
-  if (mayHaveRecords && level > noCrash && hasPeriod && !replay && !e.parked) return gather(m, "read-record", "parked");
-  if (e.parked === "outdated" && !e.waiting) return gather(m, "read-record", "waiting");
-  if (e.parked === "found" || e.waiting === "found" || e.dead === "found") return countCrash(m);
+  if (mayHaveRecords && level === noCrash && !records.alone) return gather(m, "read-record", "alone");
+  if (mayHaveRecords && level > noCrash && hasPeriod && !replay && !records.parked) return gather(m, "read-record", "parked");
+  if (records.parked === "outdated" && !records.waiting) return gather(m, "read-record", "waiting");
+  if (records.parked === "found" || records.waiting === "found" || records.dead === "found") return countCrash(m);
 
   // An isolated run holds the crash marker. The event's own lease also expires after a handler's error.
   if (level === secondCrash && leased && !e.marker) return gather(m, "claim-marker");
-  if (e.marker && lastTry(m) && hasPeriod && !replay && !e.tried) return gather(m, "write-record", "tried");
+  if (e.marker && lastTry(m) && hasPeriod && !replay && !records.tried) return gather(m, "write-record", "tried");
   if (crashedAlone && (replay || waited)) return countCrash(m);
-  if (crashedAlone && message.crashed) return gather(m, "write-record", "dead");
+  if (crashedAlone && message.crashCopy) return gather(m, "write-record", "dead");
   if (crashedAlone) return gather(m, "write-record", "parked");
-  if (e.marker && message.crashed && !replay && !e.dead) return gather(m, "read-record", "dead");
+  if (e.marker && message.crashCopy && !replay && !records.dead) return gather(m, "read-record", "dead");
 
   if (level > noCrash && leased && m.worker.cancelled) return decline(m, "decline", "claim-alone"); // the lease has ended
   return run(m);

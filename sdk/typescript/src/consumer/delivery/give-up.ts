@@ -6,12 +6,15 @@ import type { Effect } from "./effect.js";
 import type { Machine } from "./machine.js";
 import { atLimit, newCopy, type Reason } from "./state.js";
 
-/** The worker stops, or the broker has taken the message back. The messages behind it give up too, so none overtakes it. */
+/**
+ * The worker stops, or the broker has taken the message back. The messages behind it give up too, so none overtakes it. This
+ * runs again if a final copy is interrupted.
+ */
 export function giveUp(m: Machine): Effect {
   const { policy, state, worker } = m;
   if (state.leaving) return state.copy.purpose === "for-restart" ? release(m) : m.finish("release");
   state.leaving = true;
-  const stopping = worker.stopping || state.phase === "stopping";
+  const stopping = worker.stopping || state.phase === "stopping-worker";
   if (stopping && state.completion !== "none") m.signal(`log-${state.completion}`);
   else if (worker.revoked && state.started && policy.retryPeriodMs > 0 && state.schedule.next > 0) m.signal("keep-schedule");
   return stopping && outlivedLastTry(m) ? parkAfterLastTry(m) : release(m);
@@ -30,7 +33,7 @@ export function release(m: Machine): Effect {
  * and the next worker would then dead-letter the message.
  */
 function outlivedLastTry({ state: { message, copyable, survived, crashes } }: Machine): boolean {
-  return message.origin === "parking" && message.crashed && copyable && survived > 0 && crashes.level <= secondCrash;
+  return message.origin === "parking" && message.crashCopy && copyable && survived > 0 && crashes.level <= secondCrash;
 }
 
 function parkAfterLastTry(m: Machine): Effect {

@@ -1,6 +1,6 @@
 /** Decides what follows a handler's error. */
 
-import { mayPark, park } from "./copy.js";
+import { keepsPlace, mayPark, park } from "./copy.js";
 import { delay, pauseDelays, retryDelayMaxMs } from "./delays.js";
 import type { Effect } from "./effect.js";
 import { deadLetter, giveUp } from "./give-up.js";
@@ -20,7 +20,7 @@ export function fail(m: Machine): Effect {
   if (kind === "unavailable") return excuseFailure(m);
   if (counts && policy.maxAttempts === 1 && policy.detectOutages) {
     // The first failure of an outage would dead-letter its message, so give other events time to fail too.
-    return m.wait("confirming", Math.min(policy.retryDelayMs / 2, pauseDelays[1]));
+    return m.wait("checking-outage", Math.min(policy.retryDelayMs / 2, pauseDelays[1]));
   }
   return countFailure(m, counts);
 }
@@ -41,10 +41,10 @@ function afterCountedFailure(m: Machine): Effect {
   if (isExhausted(state.schedule, policy, worker.now)) return deadLetter(m, "HANDLER_FAILED");
   m.signal("log-failure");
   if (worker.cancelled) return giveUp(m);
-  return policy.retryPeriodMs > 0 ? awaitSchedule(m) : retryAfter(m, state.schedule.next - worker.now);
+  return policy.retryPeriodMs > 0 ? awaitSchedule(m) : retryIn(m, state.schedule.next - worker.now);
 }
 
-/** Retries after a failure that an outage explains. Only a crowded worker parks the message. */
+/** Retries after a failure that an outage explains. Only a crowded worker parks the message, even while it stops. */
 function excuseFailure(m: Machine): Effect {
   const { state } = m;
   const { atFault } = state.failure;
@@ -55,16 +55,17 @@ function excuseFailure(m: Machine): Effect {
   }
   state.schedule = { ...state.schedule, attempt: state.evidence.attempt, atFault };
   m.signal("log-excused-failure", "yield");
-  return m.worker.crowded && state.message.origin === "source" && !state.ordered ? park(m, "for-room") : retryExcused(m);
+  return m.worker.crowded && state.message.origin === "source" && !keepsPlace(m) ? park(m, "for-room") : retryExcused(m);
 }
 
 export function retryExcused(m: Machine): Effect {
-  return retryAfter(m, delay([m.policy.retryDelayMs, retryDelayMaxMs], m.state.failures - 1, m.worker.random));
+  return retryIn(m, delay([m.policy.retryDelayMs, retryDelayMaxMs], m.state.failures - 1, m.worker.random));
 }
 
-function retryAfter(m: Machine, delayMs: number): Effect {
+/** Waits in place. During an outage, the detector's probe interval replaces the delay. */
+function retryIn(m: Machine, delayMs: number): Effect {
   m.signal("yield");
-  if (m.worker.stopping) return giveUp(m); // the broker gets the message back, for the next worker
+  if (m.worker.stopping) return giveUp(m); // the message is released to the broker, for the next worker
   return m.worker.outage ? m.await("backoff", { kind: "await-probe" }) : m.wait("backoff", delayMs);
 }
 
@@ -72,7 +73,7 @@ function retryAfter(m: Machine, delayMs: number): Effect {
 export function awaitSchedule(m: Machine): Effect {
   const { schedule, message, ran, copyable, unparkable } = m.state;
   const long = schedule.next - m.worker.now > inPlaceMaxMs;
-  const beforeLastTry = message.crashed && !ran && copyable && !unparkable;
+  const beforeLastTry = message.crashCopy && !ran && copyable && !unparkable;
   return long && (mayPark(m) || beforeLastTry) ? park(m, "for-retry") : waitInPlace(m);
 }
 

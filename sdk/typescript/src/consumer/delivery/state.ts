@@ -29,7 +29,7 @@ export type Phase =
   | "admitting" // the event is granted, and evidence of crashes is being gathered
   | "running" // the handler runs
   | "declining" // the grant is being released without a run
-  | "confirming" // the only allowed failure may be the start of an outage
+  | "checking-outage" // the only allowed failure may be the start of an outage
   | "recording-failure" // a retry marker is being stored after a failure
   | "scheduled" // the message waits in place until a retry marker is due
   | "recording-wait" // that marker is being stored
@@ -38,14 +38,14 @@ export type Phase =
   | "awaiting-last-try" // that wait, for a message that is too large to park
   | "copy-delayed" // a copy waits to be published
   | "copying" // the broker has not confirmed the copy yet
-  | "stopping" // a configuration error is about to stop the worker
+  | "stopping-worker" // a configuration error is about to stop the worker
   | "done";
 
 /** What a delivery shows on arrival. */
 export interface Arrival {
   readonly origin: Origin;
   /** It is a copy with the reason CRASHED. */
-  readonly crashed: boolean;
+  readonly crashCopy: boolean;
   /** It has no content, so it says nothing about the configuration. */
   readonly tombstone: boolean;
   /** A replay leaves this dead letter out. */
@@ -94,7 +94,10 @@ interface Crashes {
 }
 
 /** What one attempt has gathered. Findings are absent until their call has returned. */
-export interface Evidence extends Readonly<Partial<Record<CrashRecord | "marker", "absent" | "found" | "outdated">>> {
+export interface Evidence {
+  readonly marker?: "absent" | "found";
+  /** "outdated" is a "parked" record that is older than the retry period. */
+  readonly records?: Readonly<Partial<Record<CrashRecord, "absent" | "found" | "outdated">>>;
   readonly grant?: InputKind;
   readonly attempt: number;
   readonly isolated?: boolean;

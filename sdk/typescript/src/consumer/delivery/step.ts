@@ -42,7 +42,7 @@ function dispatch(m: Machine): Effect {
     case "running":
     case "declining":
       return duringAttempt(m);
-    case "confirming":
+    case "checking-outage":
       return countFailure(m, !m.worker.outage);
     case "recording-failure":
     case "recording-wait":
@@ -51,7 +51,7 @@ function dispatch(m: Machine): Effect {
       return awaitLastTry(m);
     case "copying":
       return afterPublish(m);
-    case "stopping":
+    case "stopping-worker":
       m.signal("stop-worker");
       return giveUp(m);
     default:
@@ -62,14 +62,14 @@ function dispatch(m: Machine): Effect {
 function afterWait(m: Machine): Effect {
   const { phase, copy } = m.state;
   if (m.input.kind === "interrupted") return giveUp(m);
-  if (m.input.kind === "misconfigured") return m.wait("stopping", stopGraceMs);
+  if (m.input.kind === "misconfigured") return m.wait("stopping-worker", stopGraceMs);
   if (phase === "awaiting-function") return read(m);
   if (phase === "checking-ids") return deadLetterUnusable(m);
   if (phase === "delayed") return start(m);
   if (phase === "scheduled") return recordProgress(m, "recording-wait");
   if (phase === "backoff") return claim(m);
   if (phase === "awaiting-last-try") return beginLastTry(m);
-  return publish(m, copy);
+  return phase === "copy-delayed" ? publish(m, copy) : m.finish("release");
 }
 
 const read = (m: Machine): Effect => m.await("reading", { kind: "read" });
@@ -91,7 +91,7 @@ function afterRead(m: Machine): Effect {
 function afterTurn(m: Machine): Effect {
   const { state: { identity, message }, input: { delayMs = 0 }, worker } = m;
   continueSchedule(m); // the delivery that this one replaces may have ended only now
-  if (identity === "misconfigured") return m.wait("stopping", stopGraceMs);
+  if (identity === "misconfigured") return m.wait("stopping-worker", stopGraceMs);
   if (worker.stopping || worker.revoked) return giveUp(m);
   if (identity === "unavailable") return read(m);
   if (identity !== "identified") return message.tombstone ? deadLetterUnusable(m) : m.await("checking-ids", { kind: "check-ids" });
@@ -108,6 +108,6 @@ function start(m: Machine): Effect {
   state.started = true;
   state.waits = 0;
   state.failing = false;
-  state.alone = state.message.origin === "deadLetter" && state.message.crashed;
+  state.alone = state.message.origin === "deadLetter" && state.message.crashCopy;
   return state.schedule.next > m.worker.now ? awaitSchedule(m) : claim(m);
 }
