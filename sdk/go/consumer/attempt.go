@@ -40,7 +40,7 @@ type attempt struct {
 	ended     bool
 	admitting admission
 
-	// The handler sets these.
+	// The handler sets these, with update.
 	records        recordStore
 	outcomeUnknown bool
 	rolledBack     bool // an inbox has undone a failed run
@@ -165,6 +165,15 @@ func (a *attempt) end() {
 	a.ended = true
 	a.job.attempt = nil
 	a.leave()
+}
+
+// update makes a handler's change to the attempt or its job, unless the attempt has ended.
+func (a *attempt) update(change func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.ended {
+		change()
+	}
 }
 
 // admit asks the delivery what to do with a grant, or with an inbox's count.

@@ -106,7 +106,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if h.Observing() {
 		return h.handleObserved(ctx, a, e, m)
 	}
-	a.records = h
+	a.update(func() { a.records = h })
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
@@ -116,7 +116,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	}, h.claimOptions(a, &e, m)...)
 	h.finished.update(&e, run.attempt, &result)
 	failed := run.ran && !result.Applied
-	a.outcomeUnknown = failed && !warifu.IsRetryable(err)
+	a.update(func() { a.outcomeUnknown = failed && !warifu.IsRetryable(err) })
 	switch {
 	case run.postponedBy != nil:
 		return Attempt{Err: run.postponedBy}
@@ -214,7 +214,7 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 
 func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
 	a := attemptOf(m)
-	a.records = h
+	a.update(func() { a.records, a.rolledBack = h, true })
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
@@ -262,7 +262,6 @@ func (h *inboxHandler[T]) record(ctx context.Context, e warifu.Event, body []byt
 
 func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message) Attempt {
 	var ran atomic.Bool
-	a.rolledBack = true
 	result, err := supervise(ctx, a, func(ctx context.Context, started func()) (warifu.Result, error) {
 		return inbox.Run(ctx, h.inbox, h.db, *e, func(ctx context.Context, tx T) (_ warifu.Completion, err error) {
 			ran.Store(true)

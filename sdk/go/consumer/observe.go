@@ -37,7 +37,7 @@ func (h *serviceHandler) handleObserved(ctx context.Context, a *attempt, e warif
 	if v := a.invocation; v != nil && result.Applied {
 		v.observeRun(time.Since(start))
 	}
-	a.outcomeUnknown = !result.Applied && !warifu.IsRetryable(err)
+	a.update(func() { a.outcomeUnknown = !result.Applied && !warifu.IsRetryable(err) })
 	return Attempt{Result: result, Err: err, Failed: !result.Applied}
 }
 

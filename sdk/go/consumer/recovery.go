@@ -45,7 +45,8 @@ func (r *recovery) bind(client *warifu.Client, a *attempt, e warifu.Event, m *Me
 			got.done, got.found, err = r.lookup(ctx, m, d)
 			return got, err
 		}, nil)
-		if a.lookupErr = err; err != nil && a.job != nil && !isUnavailable(err) {
+		a.update(func() { a.lookupErr = err })
+		if err != nil && a.job != nil && !isUnavailable(err) {
 			a.job.log().WarnContext(ctx, "warifu: recovery lookup failed", "error", err)
 		}
 		if err == nil && got.found && d.Attempt > 2 {

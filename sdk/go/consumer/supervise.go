@@ -78,7 +78,7 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 			return true
 		case <-started:
 			j.handlerStart.Store(new(time.Now()))
-			j.setPaused(false) // the claim succeeded, so resume fetching if an earlier failed claim paused it
+			a.update(func() { j.setPaused(false) }) // the claim succeeded, so resume fetching if an earlier failed claim paused it
 			if started = nil; j.cfg.HandlerTimeout > 0 {
 				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
 			}
