@@ -36,7 +36,10 @@ var mutants = []mutant{
 	{"journal-ignored", "sdk/go/failopen_local.go", "if !c.unprotected.hasUnreconciled(keyOf(e.Consumer, e.ID)) {", "if true {"},
 	{"recovery-delay-ignored", "sdk/go/recovery.go", "inDoubt.doubt.age; left > 0 {", "inDoubt.doubt.age; false {"},
 	{"disconnect-cancels-handler", "sdk/go/idemhttp/exchange.go", "ctx = context.WithoutCancel(r.Context())", "ctx = r.Context()"},
-	{"unstarted-message-acked", "sdk/go/internal/delivery/attempt.go", "m.giveUp()", "m.finish(Acknowledge)"},
+	{
+		"unstarted-message-acked", "sdk/go/internal/delivery/step.go",
+		"== Interrupted:\n\t\tm.giveUp()", "== Interrupted:\n\t\tm.finish(Acknowledge)",
+	},
 	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.state.Schedule.Encode() + ", ""},
 
 	// Renames.
