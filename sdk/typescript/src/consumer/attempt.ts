@@ -1,21 +1,23 @@
 /** Runs one attempt at a message: it takes a handler slot and the isolation locks, and applies the handler timeout. */
 
 import { WarifuError } from "../api/error.js";
-import type { WarifuEvent } from "../api/event.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
 import { isRetryable } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
 import { deadline } from "../runtime/clock.js";
+import { type Admission, crashRecordsOf } from "./admission.js";
 import { advance } from "./advance.js";
 import { exchangeCrashRecord } from "./bookkeeping-calls.js";
 import { classify, isUnreachable, retryAfterMs } from "./classify.js";
 import { claimMarker, markerOf } from "./crash-marker.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
-import { type Attempt, isUnavailable } from "./handler.js";
+import { type Attempt, isUnavailable, postponedAttempt } from "./handler.js";
 import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
-import { type Admission, HandlerTimeoutError, type RecordStore, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
+import { ReleasedHandlerSupport } from "./released-handler.js";
+import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
 
 /**
@@ -28,8 +30,8 @@ const fullIsolationMs = 30_000;
 export async function claim(job: Job, effect: Effect): Promise<Input> {
   const startTick = beginTrail(job);
   const { event, qualified } = eventsOf(job);
-  const runner = new AttemptRunner(job, effect, qualified);
-  let result = await runner.run(event);
+  const runner = new AttemptRunner(job, effect, event, qualified);
+  let result = await runner.run();
   if (result === undefined) return { kind: "interrupted", applied: runner.finished };
   job.record = runner.record;
   if (result.outcome === "MISMATCH" && qualified !== undefined) result = await requalify(job, runner.reuseCertain);
@@ -83,12 +85,17 @@ function count({ loop }: Job, attempt: Attempt): { succeeded: boolean; failed: b
   return { succeeded, failed };
 }
 
-class AttemptRunner implements Supervisor {
+function grantInput(grant: Grant): Input {
+  if (grant.unprotected) return { kind: "unprotected" };
+  return { kind: "granted", attempt: grant.attempt, lapsed: grant.takeover === "LEASE_LAPSED" };
+}
+
+class AttemptRunner extends ReleasedHandlerSupport implements Supervisor {
+  suspicion = "unsuspected";
   readonly startedAt = Date.now();
   outcomeUnknown = false;
   rolledBack = false;
   reuseCertain = false;
-  record?: RecordStore;
   /** True once a service handler has returned its completion. */
   finished = false;
   #supervised = false;
@@ -99,15 +106,18 @@ class AttemptRunner implements Supervisor {
   constructor(
     private readonly job: Job,
     private readonly effect: Effect,
+    event: WarifuEvent,
     readonly qualified?: WarifuEvent,
-  ) {}
-
-  get counting(): Set<string> | undefined {
-    return this.effect.counted ? this.job.loop.counting : undefined;
+  ) {
+    super(event);
   }
 
-  get replay(): boolean {
-    return this.job.from === "deadLetter";
+  get counting(): Set<string> {
+    return this.job.loop.counting;
+  }
+
+  get role(): Supervisor["role"] {
+    return this.job.from === "deadLetter" ? "deadLetter" : undefined;
   }
 
   /**
@@ -115,8 +125,8 @@ class AttemptRunner implements Supervisor {
    * message back. Losing the message does not abort a running handler: the lease protects the event, and an
    * interruption would leave the event in doubt.
    */
-  async run(event: WarifuEvent): Promise<Attempt | undefined> {
-    const { job, effect: { kind } } = this;
+  async run(): Promise<Attempt | undefined> {
+    const { job, event, effect: { kind } } = this;
     const { settings, handlers, isolation, lastTry, stop, abort, abandon, completionDeadline } = job.loop;
     if (!(await handlers.acquire(job.interrupts))) return undefined;
     // Another handler's crash during a last try would dead-letter the message, so allow for the slowest one.
@@ -135,6 +145,7 @@ class AttemptRunner implements Supervisor {
         // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Wait a little longer for
         // one that runs under `supervise`, which may be storing a completion.
         const attempt = await unlessAborted(wrapped, abandon.signal);
+        if (attempt?.outcome === "UNDECIDED" && this.admission?.postponed) return postponedAttempt(this.admission);
         return attempt ?? (this.#supervised && handling ? await unlessAborted(handling, completionDeadline.signal) : undefined);
       } catch (error) {
         if (!isUnavailable(error)) throw error;
@@ -143,20 +154,38 @@ class AttemptRunner implements Supervisor {
     } finally {
       this.#ended = true;
       job.handlerStart = undefined;
+      if (this.admission?.marker) await this.admission.marker.release();
       this.#unlock?.();
       leave();
       handlers.release();
     }
   }
 
-  async admit(grant: Input, admission: Admission): Promise<Effect> {
+  mayHaveCrashed(): boolean {
+    return this.effect.counted === true;
+  }
+
+  admitCount(unfinished: number): boolean {
+    if (this.#ended || this.#gathering !== undefined) return true;
+    const { kind } = advance(this.job, { kind: "counted", unfinished }, this.job.loop.abort.signal);
+    if (kind === "reject") this.suspicion = "crashedParked";
+    return kind === "run";
+  }
+
+  async admit(admission: Admission): Promise<Grant | undefined> {
+    const { grant } = admission;
     // A wrapping handler can call `handle` several times at once, and even after it has returned.
     while (this.#gathering !== undefined) await this.#gathering;
-    if (this.#ended) return { kind: "run", lapsed: (grant.attempt ?? 0) > 2 }; // a grant describes only the attempt before it
-    const effect = advance(this.job, grant, admission.lease);
-    if (!this.#isAdmitting()) return effect;
-    this.#gathering = this.#gatherAll(effect, admission).finally(() => (this.#gathering = undefined));
-    return this.#gathering;
+    // A grant describes only the attempt before it.
+    let effect: Effect = { kind: "run", lapsed: !grant.unprotected && grant.attempt > 2 };
+    if (!this.#ended) effect = advance(this.job, grantInput(grant), admission.lease);
+    if (this.#isAdmitting()) {
+      this.#gathering = this.#gatherAll(effect, admission).finally(() => (this.#gathering = undefined));
+      effect = await this.#gathering;
+    }
+    admission.postponed = effect.kind === "postpone";
+    if (effect.kind !== "run") return undefined;
+    return effect.lapsed && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
   }
 
   #isAdmitting(): boolean {
@@ -173,7 +202,7 @@ class AttemptRunner implements Supervisor {
   }
 
   async #gather(effect: Effect, admission: Admission): Promise<Input> {
-    const { event, lease, store, client = {} } = admission;
+    const { client, event, lease } = admission;
     if (effect.kind === "isolate") {
       const limit = deadline(2 * briefIsolationMs, lease);
       this.#unlock?.();
@@ -182,15 +211,15 @@ class AttemptRunner implements Supervisor {
       return { kind: "isolated" };
     }
     if (effect.kind !== "claim-marker") {
-      const result = await exchangeCrashRecord(this.job, effect, { id: event.id, store });
-      admission.postponedBy = result.error;
+      const result = await exchangeCrashRecord(this.job, effect, { id: event.id, store: crashRecordsOf(admission) });
+      admission.error = result.error;
       return result;
     }
     try {
       admission.marker = await claimMarker(client, markerOf(event, this), lease, effect.lapsed);
       return { kind: admission.marker?.crashed ? "found" : "absent" };
     } catch (error) {
-      admission.postponedBy = error;
+      admission.error = error;
       return { kind: "errored" };
     }
   }
@@ -228,7 +257,8 @@ class AttemptRunner implements Supervisor {
     job.loop.stats.abandoned++;
     job.warn("handler abandoned, because it ignores its cancellation");
     try {
-      await (late ? late(working) : working.catch(() => undefined)); // the attempt has already counted as a failure
+      // The attempt has already counted as a failure.
+      await (late ? this.reportLate(working, late) : working.catch(() => undefined));
     } catch (error) {
       job.warn("an abandoned handler finished, and its effect may repeat", { error });
     }

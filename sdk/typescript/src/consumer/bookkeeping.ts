@@ -2,8 +2,10 @@
 
 import type { Doer, Handler } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
-import type { Completion, Stored, WarifuEvent } from "../api/event.js";
+import type { Completion, Digest, Stored, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
+import { utf8 } from "../encoding/text.js";
+import { deadline } from "../runtime/clock.js";
 
 export const bookkeepingTimeoutMs = 5000;
 
@@ -11,10 +13,42 @@ class RefusedError extends Error {
   override readonly name = "RefusedError";
 }
 
-/** Reports whether no retry can record the bookkeeping event. */
-export function isRefused(error: unknown): boolean {
-  return error instanceof RefusedError || (error instanceof WarifuError && error.kind === "INVALID");
+/**
+ * Returns the body of the bookkeeping event with this ID. If there is none, it stores `body`, if that is given. The digests
+ * default to the message's.
+ */
+export type RecordStore =
+  (id: string, body: Uint8Array | undefined, signal: AbortSignal, digests?: Digest[]) => Promise<Uint8Array | undefined>;
+
+export interface Exchanged {
+  readonly kind: "found" | "absent" | "refused" | "errored";
+  readonly body?: Uint8Array;
+  readonly error?: unknown;
 }
+
+export interface Target {
+  /** Absent for a custom handler. */
+  readonly store: RecordStore | undefined;
+  readonly id: string;
+  readonly stop?: AbortSignal;
+}
+
+export async function exchange({ store, id, stop }: Target, own?: Uint8Array, digests?: Digest[]): Promise<Exchanged> {
+  const limit = deadline(bookkeepingTimeoutMs, stop);
+  try {
+    const body = await store?.(id, own, limit.signal, digests);
+    return body === undefined ? { kind: "absent" } : { kind: "found", body };
+  } catch (error) {
+    const isRefused = error instanceof RefusedError || (error instanceof WarifuError && error.kind === "INVALID");
+    return { kind: isRefused ? "refused" : "errored", error };
+  } finally {
+    limit.clear();
+  }
+}
+
+/** The body of a crash record. The store's clock may differ from the workers', which measure the period. */
+export const recordTime = (): Uint8Array => utf8(String(Date.now()));
+export const timeOf = (body?: Uint8Array): number => Number(new TextDecoder().decode(body)) || Date.now();
 
 /** Returns the completion that an earlier call has stored. If there is none, it stores `completion`, if that is given. */
 export async function doBookkeeping(

@@ -94,8 +94,8 @@ async function releaseMarker(client: MarkerClient, grant: Grant): Promise<void> 
 }
 
 /** Returns the event that marks an isolated run. */
-export function markerOf(event: WarifuEvent, { replay = false }: { readonly replay?: boolean }): WarifuEvent {
-  return { ...event, id: markerId(event.id, replay) };
+export function markerOf(event: WarifuEvent, { role }: { readonly role?: string | undefined }): WarifuEvent {
+  return { ...event, id: markerId(event.id, role === "deadLetter") };
 }
 
 function ignoreInvalid(error: unknown): undefined {

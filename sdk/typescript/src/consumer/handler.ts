@@ -11,14 +11,15 @@ import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
+import type { Admission } from "./admission.js";
 import { doBookkeeping } from "./bookkeeping.js";
 import { claimMarker, type MarkerClient, MarkerHeldError, markerOf } from "./crash-marker.js";
-import type { Input } from "./delivery/input.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { isQualified } from "./qualified-record.js";
-import { type Admission, HandlerTimeoutError, type RecordStore, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
+import { admitForReleased } from "./released-consumer.js";
+import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
 export const crashedMessage = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
@@ -133,7 +134,8 @@ export function withService(
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
-      supervisor.record = storeOf(client, event);
+      supervisor.record = async (id, body, limit, digests) =>
+        (await doBookkeeping(client, { ...event, id, ...(digests && { digests }) }, body && { body }, limit))?.body;
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
@@ -190,18 +192,16 @@ async function runGranted(
   call.granted();
   const earlier = finished.before(event, offered);
   if (earlier !== undefined) return earlier;
-  const admission: Admission = { event, lease, client, store: storeOf(client, event) };
   // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
   // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
   state.failed = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
   if (state.failed) throw new IdentityLostError();
-  const effect = await supervisor.admit(grantInput(offered), admission);
-  if (effect.kind !== "run") {
-    if (effect.kind === "postpone") state.postponed = admission;
+  const admission: Admission = (state.admission = { client, event, grant: offered, lease });
+  const grant = await ("admit" in supervisor ? supervisor.admit(admission) : admitForReleased(supervisor, admission));
+  if (grant === undefined) {
     await admission.marker?.release();
     throw retryable(crashedMessage);
   }
-  const grant: Grant = effect.lapsed && !offered.unprotected ? { ...offered, takeover: "LEASE_LAPSED" } : offered;
   try {
     const work: Work<Completion> = async (signal, started) => {
       started();
@@ -221,35 +221,25 @@ async function runGranted(
   }
 }
 
-function storeOf(client: Doer, event: WarifuEvent): RecordStore {
-  return (id, body, signal, digests) =>
-    doBookkeeping(client, { ...event, id, ...(digests && { digests }) }, body && { body }, signal);
-}
-
-function grantInput(grant: Grant): Input {
-  if (grant.unprotected) return { kind: "unprotected" };
-  return { kind: "granted", attempt: grant.attempt, lapsed: grant.takeover === "LEASE_LAPSED" };
-}
-
 /** What happened inside one call of `client.do`. */
 interface RunState {
   failed?: boolean;
-  postponed?: Admission;
+  admission?: Admission;
   leaseLost?: WarifuError;
 }
 
-function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
-  if (state.postponed !== undefined) {
-    const { postponedBy } = state.postponed;
-    const isBusy = postponedBy === undefined || postponedBy instanceof MarkerHeldError;
-    return isBusy ? { outcome: "IN_PROGRESS" } : { outcome: "UNDECIDED", error: postponedBy };
-  }
+function failedAttempt(error: unknown, state: RunState, supervisor: Pick<Supervisor, "outcomeUnknown">): Attempt {
+  if (state.admission?.postponed) return postponedAttempt(state.admission);
   // A lost lease means an outage, and is no failure of the message. HOLD_MAX and BLOCKED are no outage: a handler that
   // always takes too long would otherwise be retried for ever.
   if (state.leaseLost?.reason === "") return { outcome: "UNDECIDED", error: state.leaseLost };
   supervisor.outcomeUnknown = !isRetryable(error);
   if (state.leaseLost?.reason === "HOLD_MAX") return { outcome: "FAILED", error: new HandlerTimeoutError(holdMaxMessage, { cause: error }) };
   return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
+}
+
+export function postponedAttempt({ error }: Admission): Attempt {
+  return error === undefined || error instanceof MarkerHeldError ? { outcome: "IN_PROGRESS" } : { outcome: "UNDECIDED", error };
 }
 
 /** A `Recovery` whose lookup also gets the message. `handlerTimeoutMs` limits it, and a failure parks the message. */

@@ -10,9 +10,9 @@ import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
 import { UnsupportedLibraryError } from "../pg/unsupported.js";
 import { deadline } from "../runtime/clock.js";
 import { ConfigError, type Message } from "./broker.js";
-import { bookkeepingTimeoutMs } from "./bookkeeping.js";
+import { bookkeepingTimeoutMs, type RecordStore } from "./bookkeeping.js";
 import { type Attempt, crashedMessage, type HandlerCall, type MessageHandler } from "./handler.js";
-import { type RecordStore, supervisorOf, type Work } from "./supervisor.js";
+import { supervisorOf, type Work } from "./supervisor.js";
 
 /**
  * Deduplicates with `inbox.run`: the handler's writes and the record of the event commit in one transaction. Any error
@@ -74,8 +74,8 @@ async function guard(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, atte
   supervisor.record = markerRecorder(inbox, pool, call);
   const diverted = supervisor.qualified && (await checkReuse(inbox, pool, supervisor.qualified, call));
   if (diverted) return diverted;
+  if (!supervisor.mayHaveCrashed()) return attempt(call);
   const { counting } = supervisor;
-  if (counting === undefined) return attempt(call);
   if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
   counting.add(call.event.id);
   return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
@@ -109,7 +109,7 @@ function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCa
   return async (id, body, signal, digests) => {
     const record = { ...event, id, ...(digests && { digests }) };
     const result = await inbox.run(pool, record, () => ({ ...(body && { body }) }), { signal });
-    return result.decision === "DUPLICATE" ? result.stored : undefined;
+    return result.decision === "DUPLICATE" ? result.stored.body : undefined;
   };
 }
 
@@ -127,9 +127,8 @@ async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, at
   };
   const count = await add(1, call.signal);
   if (count === 0) return attempt(call);
-  const { kind } = await supervisor.admit({ kind: "counted", unfinished: count - 1 }, { event: call.event, lease: call.signal });
-  const result: Attempt = kind === "run" ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
-  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || kind === "reject";
+  const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
+  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
   await add(finished ? -count : -1);
   return result;
 }

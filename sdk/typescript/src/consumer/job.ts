@@ -1,5 +1,6 @@
 /** A job is the consumer loop's state for one delivery, until it is acknowledged or returned to the broker. */
 
+import type { RecordStore } from "./bookkeeping.js";
 import { copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
 import { type Called, callOr } from "./configured-function.js";
 import type { Input } from "./delivery/input.js";
@@ -10,7 +11,6 @@ import { IdentityLostError } from "./handler.js";
 import { dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Lineage, Loop } from "./loop-state.js";
 import type { Trail } from "./outage.js";
-import type { RecordStore } from "./supervisor.js";
 import { type Signals, sleepUnless } from "./wait.js";
 
 export class Job {

@@ -8,7 +8,7 @@
 import type { Digest, WarifuEvent } from "../api/event.js";
 import { createSha256 } from "../encoding/sha256.js";
 import { hex, utf8 } from "../encoding/text.js";
-import { exchange } from "./bookkeeping-calls.js";
+import { exchange } from "./bookkeeping.js";
 import { reuseRecordId } from "./bookkeeping-names.js";
 import { copyHeaders } from "./broker.js";
 import { type Attempt, isUnavailable } from "./handler.js";
@@ -82,9 +82,8 @@ export async function requalify(job: Job, certain: boolean): Promise<Attempt | u
   const unstamped = entryDigest(identity.id, "", message.body);
   const own = identity.content?.digests.find(isEntryDigest) ?? unstamped;
   const record = { store: job.record, id: reuseRecordId(unstamped.value), stop: loop.abort.signal };
-  const { kind, stored, error } = await exchange(record, own.value, [unstamped]);
+  const { kind, body: first, error } = await exchange(record, own.value, [unstamped]);
   if (kind === "errored") return { outcome: "UNDECIDED", error };
-  const first = stored?.body;
   const agrees = first?.length === own.value.length && [hex(own.value), hex(first)].includes(hex(unstamped.value));
   const content = { digests: [agrees ? { ...own, value: first } : own], time: identity.content?.time ?? "" };
   job.identity = { ...identity, id: eventName({ id: identity.id, content }), content };

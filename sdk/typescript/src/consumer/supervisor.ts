@@ -3,10 +3,9 @@
 import { brand } from "../runtime/dual-package.js";
 import type { Doer } from "../api/call.js";
 import type { Client } from "../client.js";
-import type { Digest, Stored, WarifuEvent } from "../api/event.js";
-import type { Marker, MarkerClient } from "./crash-marker.js";
-import type { Effect } from "./delivery/effect.js";
-import type { Input } from "./delivery/input.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
+import type { Admission } from "./admission.js";
+import type { RecordStore } from "./bookkeeping.js";
 
 /** The abort reason of a handler's signal when the handler exceeds `handlerTimeoutMs`. */
 export class HandlerTimeoutError extends Error {
@@ -20,30 +19,16 @@ export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected">>;
 
 /**
- * Returns the result of the bookkeeping event with this ID. If there is none, it stores `body`, if that is given. The digests
- * default to the message's.
+ * Links one `MessageHandler.handle` call to the loop. The handler and the loop can come from different versions of the
+ * package, so no member may change. The projects `mixed-*` in vitest.config.ts test that.
  */
-export type RecordStore =
-  (id: string, body: Uint8Array | undefined, signal: AbortSignal, digests?: Digest[]) => Promise<Stored | undefined>;
-
-/** The grant that a handler asks the loop about, and what the loop has done under it. */
-export interface Admission {
-  readonly event: WarifuEvent;
-  readonly lease: AbortSignal;
-  readonly client?: MarkerClient;
-  readonly store?: RecordStore;
-  /** The handler must release it after the run. */
-  marker?: Marker | undefined;
-  /** Why the crash marker or the record of a last try could not be stored. */
-  postponedBy?: unknown;
-}
-
-/** Links one `MessageHandler.handle` call to the loop. */
 export interface Supervisor {
-  /** Set if an inbox must count the attempt: the IDs of the events whose running attempts it has counted. */
-  readonly counting?: Set<string> | undefined;
-  /** True for a dead letter. */
-  readonly replay?: boolean;
+  /** "crashedParked" tells an inbox that its event is dead-lettered, so that it resets the count. */
+  readonly suspicion: string;
+  /** The IDs of the events whose running attempts an inbox has counted. */
+  readonly counting: Set<string>;
+  /** This loop sets only "deadLetter". */
+  readonly role?: "deadLetter" | "suspect" | "held" | undefined;
   /** The event under its qualified ID, if its own ID depends on a position that the broker can reuse. */
   readonly qualified?: WarifuEvent | undefined;
   /** Set if the handler failed and may have had an effect. */
@@ -52,11 +37,19 @@ export interface Supervisor {
   reuseCertain?: boolean;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
+  /** The loop always passes it a body. */
   record?: RecordStore;
   /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */
   adapt?(client: ServiceClient): Doer;
-  /** Asks the delivery what to do with a grant, or with an inbox's count. */
-  admit(grant: Input, admission: Admission): Promise<Effect>;
+  /** Returns the grant to run the handler with, or undefined if crash detection forbids the run. */
+  admit(admission: Admission): Promise<Grant | undefined>;
+  /** Released handlers call these two instead. */
+  admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
+  needsMarker(): boolean;
+  /** Whether an inbox must count the attempt, which costs two more transactions. */
+  mayHaveCrashed(): boolean;
+  /** Reports whether an inbox's handler may run, given the number of its event's unfinished attempts. */
+  admitCount(unfinished: number): boolean;
   /**
    * Runs `work`, and aborts its signal at the handler timeout or the shutdown deadline. If `work` ignores the signal,
    * the returned promise rejects without waiting for it. It then passes the promise of `work` to the `late` callback.
@@ -64,17 +57,39 @@ export interface Supervisor {
   supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T>;
 }
 
+/** What a consumer without `Supervisor.admit` offers instead. The oldest one lacks the optional members. */
+export interface ReleasedSupervisor extends Omit<Supervisor, "admit"> {
+  readonly noCrashSince?: boolean;
+  readonly copyName?: string;
+  readonly periodMs?: number;
+  readonly mayHaveVerdict?: boolean;
+  readonly needsProtection?: boolean;
+  unmarked?: boolean;
+  warn?(text: string, fields: Readonly<Record<string, unknown>>): void;
+  markerClaimed?(): void;
+  suspect?(): boolean;
+  convict?(): void;
+}
+
 /**
  * The property under which a handler call carries its Supervisor. It is a registered symbol, so that it works across
- * copies of the package and survives `{ ...call }`. Its number changes with the interface.
+ * copies of the package and survives `{ ...call }`.
  */
-export const supervisorKey: unique symbol = Symbol.for("warifu.supervisor.2");
+export const supervisorKey: unique symbol = Symbol.for("warifu.supervisor");
+
+type AnySupervisor = Supervisor | ReleasedSupervisor;
 
 /** Returns a call's Supervisor, or one that does nothing if the call does not come from the consumer loop. */
-export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: Supervisor }): Supervisor {
+export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: AnySupervisor }): AnySupervisor {
   return (
     call[supervisorKey] ?? {
-      admit: () => Promise.resolve({ kind: "run" }),
+      suspicion: "unsuspected",
+      counting: new Set(),
+      admit: ({ grant }) => Promise.resolve(grant),
+      admitGrant: (grant) => Promise.resolve(grant),
+      needsMarker: () => false,
+      mayHaveCrashed: () => false,
+      admitCount: () => true,
       supervise: (signal, work) => work(signal, () => undefined),
     }
   );

@@ -1,5 +1,7 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { type MessageHandler, withService } from "../../src/consumer.js";
+import { supervisorOf } from "../../src/consumer/supervisor.js";
+import type { Grant } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { crash } from "./crashes.js";
 import { elapse, Entry, rig } from "./rig.js";
@@ -52,4 +54,31 @@ test("a last delivery is parked if its adapter throws while it is identified", a
   r.start({ id: ({ raw }) => String((raw as Entry).offset) });
   await elapse(10);
   expect(r.broker.forwards).toBe(1);
+});
+
+test.each([
+  ["returns", false, [{ body: "late" }]],
+  ["throws", true, []],
+])("the oldest released handler gets only the completion of an abandoned run that %s", async (_, throws, expected) => {
+  const r = rig();
+  const completions: unknown[] = [];
+  const handle: MessageHandler["handle"] = async (call) => {
+    const supervisor = supervisorOf(call);
+    const work = async (_: AbortSignal, started: () => void) => {
+      started();
+      await sleep(20_000);
+      if (throws) throw new Error("late");
+      return { body: "late" };
+    };
+    const run = async (grant: Grant, lease: AbortSignal) => {
+      await supervisor.admitGrant(grant, lease);
+      return supervisor.supervise(lease, work, (completion) => Promise.resolve(void completions.push(completion)));
+    };
+    const error = await supervisor.adapt?.(r.client).do(call.event, run).catch((cause: unknown) => cause);
+    return { outcome: "FAILED", error };
+  };
+  r.broker.send(["a"]);
+  r.start({ handler: { retention: () => Promise.resolve(undefined), handle }, handlerTimeoutMs: 1000, maxAttempts: 1 });
+  await elapse(60);
+  expect(completions).toEqual(expected);
 });

@@ -1,0 +1,73 @@
+/**
+ * Admits a grant under a consumer from a package version that has no `Supervisor.admit`. Such a consumer leaves the crash
+ * marker and the crash records to its handler. delivery/crash.ts explains the rules.
+ */
+
+import type { Grant, ProtectedGrant } from "../api/event.js";
+import { type Admission, crashRecordsOf } from "./admission.js";
+import { exchange, recordTime, timeOf } from "./bookkeeping.js";
+import { markerId } from "./bookkeeping-names.js";
+import { claimMarker, markerOf } from "./crash-marker.js";
+import type { ReleasedSupervisor } from "./supervisor.js";
+
+export async function admitForReleased(loop: ReleasedSupervisor, admission: Admission): Promise<Grant | undefined> {
+  const { grant: offered, lease } = admission;
+  admission.postponed = offered.unprotected && loop.needsProtection === true;
+  if (admission.postponed) return undefined;
+  const grant = await loop.admitGrant(offered, lease);
+  if (grant === undefined) {
+    const claimsAlone = loop.suspicion === "crashedAgain" && !offered.unprotected && !isLastTry(loop);
+    if (claimsAlone) await share(loop, admission, "alone", true);
+    return undefined;
+  }
+  const mayBeIsolated = loop.suspicion === "unsuspected" && loop.mayHaveVerdict === true;
+  if (mayBeIsolated && (await share(loop, admission, "alone", false)) > 0 && loop.suspect?.() !== true) return undefined;
+  if (grant.unprotected) return grant;
+  try {
+    if (!(await awaitsLastTry(loop, admission))) {
+      if (!loop.needsMarker()) return grant;
+      if (!(await crashedAlone(loop, admission, grant))) return lease.aborted ? undefined : grant;
+    }
+    loop.convict?.();
+    return undefined;
+  } catch (error) {
+    admission.error = error;
+    admission.postponed = true;
+    loop.unmarked = true;
+    return undefined;
+  }
+}
+
+const isLastTry = ({ role }: ReleasedSupervisor): boolean => role === "suspect" || role === "held";
+
+async function awaitsLastTry(loop: ReleasedSupervisor, admission: Admission): Promise<boolean> {
+  const { mayHaveVerdict = false, periodMs = 0, role, suspicion } = loop;
+  if (!mayHaveVerdict || periodMs === 0 || role !== undefined || suspicion === "unsuspected") return false;
+  const parkedAt = await share(loop, admission, "parked", false);
+  return parkedAt > 0 && (Date.now() - parkedAt < periodMs || (await share(loop, admission, "held", false)) > 0);
+}
+
+async function crashedAlone(loop: ReleasedSupervisor, admission: Admission, grant: ProtectedGrant): Promise<boolean> {
+  const { client, event, lease } = admission;
+  const { role, periodMs = 0, copyName = "" } = loop;
+  admission.marker = await claimMarker(client, markerOf(event, loop), lease, grant.takeover === "LEASE_LAPSED");
+  let hasCrashed = admission.marker?.crashed === true && loop.noCrashSince !== true;
+  loop.markerClaimed?.();
+  if (isLastTry(loop) && periodMs > 0) {
+    const tried = await exchange({ store: crashRecordsOf(admission), id: recordId(admission, `tried${copyName}`) }, recordTime());
+    if (tried.kind === "errored") throw tried.error;
+    hasCrashed &&= tried.kind !== "absent";
+  }
+  if (role === undefined && hasCrashed) await share(loop, admission, "parked", true);
+  return (role === "suspect" && (await share(loop, admission, "dead", hasCrashed)) > 0) || hasCrashed;
+}
+
+/** Returns when an earlier call stored the record, or 0. */
+async function share(loop: ReleasedSupervisor, admission: Admission, name: string, write: boolean): Promise<number> {
+  const record = { store: crashRecordsOf(admission), id: recordId(admission, name) };
+  const { body, error } = await exchange(record, write ? recordTime() : undefined);
+  if (error !== undefined) loop.warn?.("a crash verdict was not shared", { error });
+  return body === undefined ? 0 : timeOf(body);
+}
+
+const recordId = ({ event }: Admission, name: string): string => `${markerId(event.id, false)}/${name}`;
