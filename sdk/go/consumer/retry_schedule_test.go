@@ -201,3 +201,20 @@ func TestTimeWithoutRetriesDoesNotCountTowardsThePeriod(t *testing.T) {
 		})
 	}
 }
+
+func TestDuplicatesOfASlowFailureDoNotMultiplyThePeriod(t *testing.T) {
+	run(t, func(r *rig) {
+		const duplicates = 8
+		r.before = func(context.Context, *consumer.Message) error {
+			time.Sleep(20 * time.Second)
+			return warifu.Retryable(errHandler)
+		}
+		r.cfg.RetryPeriod = 20 * time.Minute
+		r.send(slices.Repeat([]string{"a"}, duplicates)...)
+		r.start()
+		elapse(r.cfg.RetryPeriod)
+		r.wantDeadLetters(0)
+		elapse(r.cfg.RetryPeriod + 2*time.Minute) // one duplicate's first run can come after the others' last
+		r.wantDeadLetters(duplicates)
+	})
+}

@@ -60,7 +60,11 @@ func (m *machine) poll() {
 	if m.backoff.waits >= yieldAfterPolls {
 		m.signal(Yield)
 	}
-	m.wait(Backoff, backoff.EqualJitter(PollDelayMin, pollDelayMax, int(m.backoff.waits), m.in.Random))
+	delay := backoff.EqualJitter(PollDelayMin, pollDelayMax, int(m.backoff.waits), m.in.Random)
+	if postponed := m.evidence.grant != Arrived; !postponed {
+		m.Schedule = m.Schedule.yielded(m.in.At, m.in.Now.Add(delay))
+	}
+	m.wait(Backoff, delay)
 	m.backoff.waits++
 }
 

@@ -58,7 +58,7 @@ type Input struct {
 	Lapsed     bool   // the lease before the grant has expired
 	Unfinished int    // an inbox's count, without this attempt
 
-	// At is when a failed attempt began, or when a found record was stored.
+	// At is when an attempt began, or when a found record was stored.
 	At      time.Time
 	Elapsed time.Duration // the part of the retry period that a found retry marker covers
 

@@ -59,6 +59,19 @@ func (s Schedule) failed(p *Policy, f failure, now time.Time, jitter float64) Sc
 	return s
 }
 
+// yielded returns the schedule after a claim that began at the given time has met another attempt. The time until
+// next counts towards the period. Duplicates of a slow message would otherwise multiply it.
+func (s Schedule) yielded(began, next time.Time) Schedule {
+	if s.Since.IsZero() {
+		return s
+	}
+	if late := began.Sub(s.Next); late > latenessIgnored {
+		s.Since = s.Since.Add(late)
+	}
+	s.Next = next
+	return s
+}
+
 // credited returns the schedule of a message that had failed for d in earlier deliveries. It skips the
 // costly runs that were due in that time, but for the last one.
 func (s Schedule) credited(p *Policy, d time.Duration, now time.Time) Schedule {

@@ -5,6 +5,7 @@ import { delay, pauseDelays, pollDelays } from "./delays.js";
 import type { Effect } from "./effect.js";
 import { giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
+import { yielded } from "./schedule.js";
 import { noEvidence, type Phase } from "./state.js";
 
 /** About a second, by which time the other attempt has usually finished. */
@@ -28,8 +29,12 @@ function mayHaveCrashed({ state: { message, ran, alone }, worker }: Machine): bo
 }
 
 export function poll(m: Machine): Effect {
-  if (m.state.waits >= yieldAfterPolls) m.signal("yield");
-  return m.wait("backoff", delay(pollDelays, m.state.waits++, m.worker.random));
+  const { state, worker: { now, random }, input: { at = now } } = m;
+  if (state.waits >= yieldAfterPolls) m.signal("yield");
+  const delayMs = delay(pollDelays, state.waits++, random);
+  const postponed = state.evidence.grant !== undefined;
+  if (!postponed) state.schedule = yielded(state.schedule, at, now + delayMs);
+  return m.wait("backoff", delayMs);
 }
 
 /**

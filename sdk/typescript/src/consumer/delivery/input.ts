@@ -48,7 +48,7 @@ export interface Input {
   readonly lapsed?: boolean;
   /** An inbox's count, without this attempt. */
   readonly unfinished?: number;
-  /** When a failed attempt began, or when a found record was stored. */
+  /** When an attempt began, or when a found record was stored. */
   readonly at?: number;
   /** The part of the retry period that a found retry marker covers. */
   readonly elapsedMs?: number;

@@ -61,6 +61,16 @@ export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Fai
 }
 
 /**
+ * Returns the schedule after a claim that began at `startedAt` has met another attempt. The time until `next` counts towards
+ * the period. Duplicates of a slow message would otherwise multiply it.
+ */
+export function yielded(before: Schedule, startedAt: number, next: number): Schedule {
+  if (before.since === 0) return before;
+  const lateMs = startedAt - before.next;
+  return { ...before, since: before.since + (lateMs > latenessIgnoredMs ? lateMs : 0), next: Math.ceil(next) };
+}
+
+/**
  * Returns how far into the period a run comes after this many costly failures. Each comes four times as late as the one
  * before, and the last one ends the period.
  */
