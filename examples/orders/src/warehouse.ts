@@ -35,3 +35,4 @@ process.once("SIGTERM", () => {
 await Promise.all([consumer.run(stop.signal), inbox.runSweeper(db, { signal: stop.signal })]);
 health.close();
 await Promise.all([nats.close(), pool.end()]);
+process.exit(); // the NATS client leaves a socket open if it is closed during a reconnect
