@@ -5,44 +5,41 @@ import (
 	"time"
 )
 
-// heartbeat repeats a call that keeps a message or a lease alive. Its zero value is ready to start.
+// heartbeat repeats a call that keeps a message or a lease alive. It has a goroutine only during a call,
+// because thousands of messages can wait. Its zero value is ready to start.
 type heartbeat struct {
-	first   *time.Timer
-	beating sync.WaitGroup
-	once    sync.Once
-	stopped chan struct{}
+	mu      sync.Mutex
+	timer   *time.Timer    // nil once stopped
+	beating sync.WaitGroup // ends with a call that stop has found in progress
 }
 
-// start calls fn at every interval, or never if the interval is 0. It begins with a timer, not a
-// goroutine, because most messages finish within the first interval.
+// start calls fn at every interval, or never if the interval is 0.
 func (h *heartbeat) start(interval time.Duration, fn func()) {
 	if interval <= 0 {
 		return
 	}
-	h.beating.Add(1)
-	h.first = time.AfterFunc(interval, func() {
-		defer h.beating.Done()
-		ticker := time.NewTicker(interval)
-		defer ticker.Stop()
-		for stopped := h.stopSignal(); !isClosed(stopped); {
-			fn()
-			select {
-			case <-ticker.C:
-			case <-stopped:
-			}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.timer = time.AfterFunc(interval, func() {
+		next := time.Now().Add(interval)
+		fn()
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if h.timer == nil {
+			h.beating.Done()
+			return
 		}
+		h.timer.Reset(time.Until(next))
 	})
-}
-
-func (h *heartbeat) stopSignal() chan struct{} {
-	h.once.Do(func() { h.stopped = make(chan struct{}) })
-	return h.stopped
 }
 
 // stop waits for a call in progress, because a late keep-alive could undo the message's release to the broker.
 func (h *heartbeat) stop() {
-	if h.first != nil && !h.first.Stop() {
-		close(h.stopSignal())
-		h.beating.Wait()
+	h.mu.Lock()
+	if h.timer != nil && !h.timer.Stop() {
+		h.beating.Add(1)
 	}
+	h.timer = nil
+	h.mu.Unlock()
+	h.beating.Wait()
 }
