@@ -28,9 +28,9 @@
 //
 // The retry period starts at a message's first failure. It does not run during a pause, or while a
 // retry is overdue, as in an outage of Warifu or without a worker. It does run while the
-// retry waits for a duplicate's attempt, unless a run had an unknown outcome or timed out. An error
-// that a handler passes on from a nested Do or inbox call is an unknown outcome, however the inner
-// handler marked it.
+// retry waits for another attempt's lease, unless the message has met an outage, a timeout or an
+// unknown outcome. An error that a handler passes on from a nested Do or inbox call is an unknown
+// outcome, however the inner handler marked it.
 //
 // For a wait of more than 16 s, the loop parks the message, and the copy carries the schedule. A
 // message waits in place instead if it has an order key, if Concurrency is 1, or if its copy has no

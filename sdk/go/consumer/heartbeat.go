@@ -10,7 +10,7 @@ import (
 type heartbeat struct {
 	mu      sync.Mutex
 	timer   *time.Timer    // nil once stopped
-	beating sync.WaitGroup // ends with a call that stop has found in progress
+	beating sync.WaitGroup // counts the call that stop waits for
 }
 
 // start calls fn at every interval, or never if the interval is 0.

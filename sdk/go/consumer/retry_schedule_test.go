@@ -218,3 +218,27 @@ func TestDuplicatesOfASlowFailureDoNotMultiplyThePeriod(t *testing.T) {
 		r.wantDeadLetters(duplicates)
 	})
 }
+
+func TestDuplicatesDoNotUseUpThePeriodDuringAnOutage(t *testing.T) {
+	run(t, func(r *rig) {
+		start := time.Now()
+		r.before = func(_ context.Context, m *consumer.Message) error {
+			switch age := time.Since(start); {
+			case m.ID != "a" || age > 70*time.Minute:
+				return nil
+			case age > 2*time.Minute && age < 62*time.Minute:
+				time.Sleep(time.Minute)
+				return consumer.Unavailable(errHandler)
+			}
+			return warifu.Retryable(errHandler)
+		}
+		r.cfg.RetryPeriod = 20 * time.Minute
+		r.send("a", "a")
+		r.start()
+		elapse(5 * time.Second)
+		r.send("b") // its success puts a at fault, so that the outage does not reset the schedule
+		elapse(80 * time.Minute)
+		r.wantDeadLetters(0)
+		r.wantEffects("a", "b")
+	})
+}

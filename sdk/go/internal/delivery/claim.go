@@ -61,11 +61,20 @@ func (m *machine) poll() {
 		m.signal(Yield)
 	}
 	delay := backoff.EqualJitter(PollDelayMin, pollDelayMax, int(m.backoff.waits), m.in.Random)
-	if postponed := m.evidence.grant != Arrived; !postponed {
+	if m.pollUsesPeriod() {
 		m.Schedule = m.Schedule.yielded(m.in.At, m.in.Now.Add(delay))
 	}
 	m.wait(Backoff, delay)
 	m.backoff.waits++
+}
+
+// pollUsesPeriod reports whether the wait for another attempt counts towards the retry period. If it never
+// did, duplicates of a slow message would multiply the period. After a costly run, the message may be
+// waiting for that run's own lease.
+func (m *machine) pollUsesPeriod() bool {
+	postponed := m.evidence.grant != Arrived
+	inOutage := postponed || m.in.Outage || m.failure.excused
+	return !m.Schedule.Since.IsZero() && m.Schedule.Costly == 0 && !inOutage
 }
 
 // pause waits after a failed claim, or for an unavailable function. It assumes an outage and stops fetching,

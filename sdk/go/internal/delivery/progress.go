@@ -12,7 +12,8 @@ import (
 
 const (
 	// The interval between markers doubles from the first of these fractions of the period to the second.
-	// A delivery that ends at any later moment has recorded at least half of its time.
+	// A delivery that ends at any later moment has recorded at least half of its time, apart from
+	// waits for other attempts.
 	markerDivisorFirst = 320
 	markerDivisorLast  = 20
 	markersMax         = 1000

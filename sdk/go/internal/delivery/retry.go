@@ -13,6 +13,7 @@ const inPlaceMax = 16 * time.Second
 type failure struct {
 	late            time.Duration // how long after its scheduled time the run began
 	costly, atFault bool
+	excused         bool // an outage explains it
 }
 
 // fail handles a handler's error. An Unavailable error never counts, so it never dead-letters a message.
@@ -66,6 +67,7 @@ func (m *machine) afterCountedFailure() {
 // excuseFailure retries after a failure that an outage explains. Only a crowded worker parks the message,
 // even while it stops.
 func (m *machine) excuseFailure() {
+	m.failure.excused = true
 	if !m.failure.atFault { // the earlier failures were probably the start of this outage
 		m.Schedule, m.progress = Schedule{}, progress{}
 	}

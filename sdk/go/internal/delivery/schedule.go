@@ -59,13 +59,9 @@ func (s Schedule) failed(p *Policy, f failure, now time.Time, jitter float64) Sc
 	return s
 }
 
-// yielded returns the schedule after a claim that began at the given time has met another attempt. The time until
-// next counts towards the period. Duplicates of a slow message would otherwise multiply it. After a costly run,
-// the lease may be that run's own, and the next ones must not come sooner.
+// yielded returns the schedule of a run that has met another attempt. The time from began to next counts
+// towards the period.
 func (s Schedule) yielded(began, next time.Time) Schedule {
-	if s.Since.IsZero() || s.Costly > 0 {
-		return s
-	}
 	if late := began.Sub(s.Next); late > latenessIgnored {
 		s.Since = s.Since.Add(late)
 	}

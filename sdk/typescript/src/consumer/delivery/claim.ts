@@ -32,9 +32,18 @@ export function poll(m: Machine): Effect {
   const { state, worker: { now, random }, input: { at = now } } = m;
   if (state.waits >= yieldAfterPolls) m.signal("yield");
   const delayMs = delay(pollDelays, state.waits++, random);
-  const postponed = state.evidence.grant !== undefined;
-  if (!postponed) state.schedule = yielded(state.schedule, at, now + delayMs);
+  if (pollUsesPeriod(m)) state.schedule = yielded(state.schedule, at, now + delayMs);
   return m.wait("backoff", delayMs);
+}
+
+/**
+ * Whether the wait for another attempt counts towards the retry period. If it never did, duplicates of a slow message would
+ * multiply the period. After a costly run, the message may be waiting for that run's own lease.
+ */
+function pollUsesPeriod({ state: { schedule, failure, evidence }, worker }: Machine): boolean {
+  const postponed = evidence.grant !== undefined;
+  const inOutage = postponed || worker.outage || failure.excused === true;
+  return schedule.since > 0 && schedule.costly === 0 && !inOutage;
 }
 
 /**

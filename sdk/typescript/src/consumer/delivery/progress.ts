@@ -13,7 +13,7 @@ import type { Phase } from "./state.js";
 
 /**
  * The interval between markers doubles from the first of these fractions of the period to the second. A delivery that ends
- * at any later moment has recorded at least half of its time.
+ * at any later moment has recorded at least half of its time, apart from waits for other attempts.
  */
 const [divisorFirst, divisorLast] = [320, 20];
 const markersMax = 1000;

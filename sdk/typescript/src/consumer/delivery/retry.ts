@@ -48,6 +48,7 @@ function afterCountedFailure(m: Machine): Effect {
 function excuseFailure(m: Machine): Effect {
   const { state } = m;
   const { atFault } = state.failure;
+  state.failure = { ...state.failure, excused: true };
   if (!atFault) {
     // The earlier failures were probably the start of this outage.
     state.schedule = emptySchedule;

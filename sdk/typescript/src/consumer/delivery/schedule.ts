@@ -60,13 +60,8 @@ export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Fai
   return { ...before, since, costly, failures: before.failures + 1, next: Math.ceil(now + ms) };
 }
 
-/**
- * Returns the schedule after a claim that began at `startedAt` has met another attempt. The time until `next` counts towards
- * the period. Duplicates of a slow message would otherwise multiply it. After a costly run, the lease may be that run's own,
- * and the next ones must not come sooner.
- */
+/** Returns the schedule of a run that has met another attempt. The time from `startedAt` to `next` counts towards the period. */
 export function yielded(before: Schedule, startedAt: number, next: number): Schedule {
-  if (before.since === 0 || before.costly > 0) return before;
   const lateMs = startedAt - before.next;
   return { ...before, since: before.since + (lateMs > latenessIgnoredMs ? lateMs : 0), next: Math.ceil(next) };
 }

@@ -130,7 +130,7 @@ export interface State {
   copy: Copy;
   /** The handler's failures in this delivery, whether they count or not, and the latest one. */
   failures: number;
-  failure: { readonly startedAt: number; readonly costly: boolean; readonly atFault: boolean };
+  failure: { readonly startedAt: number; readonly costly: boolean; readonly atFault: boolean; readonly excused?: boolean };
   /** The handler has run in this delivery. */
   ran: boolean;
   /** The result of the latest read. */
