@@ -76,7 +76,7 @@ const versionProjects = [
 }));
 
 /** The tests of what a handler and its consumer do together. */
-const handlerTests = "test/consumer/{attempt,crash,crash-hold,crash-last-try,finished-runs,handler,lambda,observe,position-reuse,recovery,replay,retry-schedule,shutdown}.test.ts";
+const handlerTests = "test/consumer/{attempt,crash,crash-hold,crash-last-try,finished-runs,handler,lambda,observe,position-reuse,recovery,replay,retry-schedule,shutdown,wrapper}.test.ts";
 /** These repeat them with one side from the released commit. */
 const mixedProjects = [
   { name: "mixed-released-handler", modules: ["consumer/handler", "consumer/inbox-handler"] },

@@ -1,28 +1,138 @@
-/** A grant that a `withService` handler asks the loop about, before it runs. */
+/** The half of an attempt that asks the delivery whether its handler may run, and gathers the evidence of crashes. */
 
-import type { Doer } from "../api/call.js";
-import type { Grant, WarifuEvent } from "../api/event.js";
-import { utf8 } from "../encoding/text.js";
-import { doBookkeeping, type RecordStore } from "./bookkeeping.js";
-import type { Marker, MarkerClient } from "./crash-marker.js";
+import type { Doer, Handler } from "../api/call.js";
+import type { Grant } from "../api/event.js";
+import { retryable } from "../do/handler-error.js";
+import { deadline } from "../runtime/clock.js";
+import { advance } from "./advance.js";
+import { recordsOf } from "./bookkeeping.js";
+import { exchangeCrashRecord } from "./bookkeeping-calls.js";
+import { type Admission, claimMarker, markerOf } from "./crash-marker.js";
+import type { Effect } from "./delivery/effect.js";
+import type { Input } from "./delivery/input.js";
+import { type Attempt, postponedAttempt } from "./handler.js";
+import type { Job } from "./job.js";
+import type { ServiceClient } from "./supervisor.js";
 
-export interface Admission {
-  readonly client: Doer & MarkerClient;
-  readonly event: WarifuEvent;
-  readonly grant: Grant;
-  readonly lease: AbortSignal;
-  /** The handler must release it after the run. */
-  marker?: Marker | undefined;
-  /** Set if the run must wait, because a crash would go unnoticed. */
-  postponed?: boolean;
-  /** Why the crash marker or the record of a last try could not be stored. */
-  error?: unknown;
+/** A single crash is usually not the message's fault, so the first isolation blocks other messages only briefly. */
+const briefIsolationMs = 5000;
+
+/** Carries the outcome of a postponed run through the handler, which reports any error of `do` as UNDECIDED. */
+class PostponedError extends Error {
+  override readonly name = "PostponedError";
+
+  constructor(readonly attempt: Attempt) {
+    super("the run waits until a crash of it would be noticed");
+  }
 }
 
-/** A crash record's body is the worker's time. The store's time replaces a body that was not kept. */
-export function crashRecordsOf({ client, event }: Admission): RecordStore {
-  return async (id, body, signal) => {
-    const stored = await doBookkeeping(client, { ...event, id }, body && { body }, signal);
-    return stored?.body.length === 0 ? utf8(String(stored.completedAt?.getTime() ?? "")) : stored?.body;
-  };
+export function unwrapPostponed(attempt: Attempt): Attempt {
+  const cause = attempt.outcome === "UNDECIDED" && attempt.error instanceof Error && attempt.error.cause;
+  return cause instanceof PostponedError ? cause.attempt : attempt;
+}
+
+export class Admitter {
+  suspicion = "unsuspected";
+  protected ended = false;
+  /** True once a service handler has asked about a grant. */
+  protected asked = false;
+  /** Releases the isolation lock. */
+  protected unlock: (() => void) | undefined;
+  /** A wrapping handler can call `handle` several times at once, and even after it has returned. */
+  readonly #admissions: Admission[] = [];
+  #gathering: Promise<Effect> | undefined;
+
+  constructor(protected readonly job: Job) {}
+
+  get role(): "deadLetter" | undefined {
+    return this.job.from === "deadLetter" ? "deadLetter" : undefined;
+  }
+
+  /** `admitGrant` gets neither the client nor the event, so this notes them. */
+  adapt(client: ServiceClient): Doer {
+    return {
+      do: (event, run, options) =>
+        client.do(event, (grant, lease) => this.#underGrant({ client, event, grant, lease }, run), options),
+    };
+  }
+
+  async #underGrant(admission: Admission, run: Handler): Promise<Awaited<ReturnType<Handler>>> {
+    this.#admissions.push(admission);
+    try {
+      return await run(admission.grant, admission.lease);
+    } catch (error) {
+      throw admission.postponed ? retryable(new PostponedError(postponedAttempt(admission))) : error;
+    } finally {
+      await admission.marker?.release();
+    }
+  }
+
+  async admitGrant(grant: Grant): Promise<Grant | undefined> {
+    const admission = this.#admissions.find((open) => open.grant === grant);
+    if (admission === undefined) throw new Error("the grant does not come from the adapted client");
+    this.asked = true;
+    while (this.#gathering !== undefined) await this.#gathering;
+    // A grant describes only the attempt before it.
+    let effect: Effect = { kind: "run", lapsed: !grant.unprotected && grant.attempt > 2 };
+    if (!this.ended) effect = advance(this.job, grantInput(grant), admission.lease);
+    if (this.#isAdmitting()) {
+      this.#gathering = this.#gatherAll(effect, admission).finally(() => (this.#gathering = undefined));
+      effect = await this.#gathering;
+    }
+    admission.postponed = effect.kind === "postpone";
+    if (effect.kind !== "run") return undefined;
+    return effect.lapsed && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
+  }
+
+  needsMarker(): boolean {
+    return false;
+  }
+
+  admitCount(unfinished: number): boolean {
+    if (this.ended || this.#gathering !== undefined) return true;
+    const { kind } = advance(this.job, { kind: "counted", unfinished }, this.job.loop.abort.signal);
+    if (kind === "reject") this.suspicion = "crashedParked";
+    return kind === "run";
+  }
+
+  #isAdmitting(): boolean {
+    return !this.ended && this.job.state.phase === "admitting";
+  }
+
+  async #gatherAll(first: Effect, admission: Admission): Promise<Effect> {
+    let effect = first;
+    while (this.#isAdmitting()) {
+      const input = await this.#gather(effect, admission);
+      effect = this.#isAdmitting() ? advance(this.job, input, admission.lease) : { kind: "postpone" };
+    }
+    return effect;
+  }
+
+  async #gather(effect: Effect, admission: Admission): Promise<Input> {
+    const { client, event, lease } = admission;
+    if (effect.kind === "isolate") {
+      const limit = deadline(2 * briefIsolationMs, lease);
+      this.unlock?.();
+      this.unlock = await this.job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
+      limit.clear();
+      return { kind: "isolated" };
+    }
+    if (effect.kind !== "claim-marker") {
+      const result = await exchangeCrashRecord(this.job, effect, { id: event.id, store: recordsOf(client, event) });
+      admission.error = result.error;
+      return result;
+    }
+    try {
+      admission.marker = await claimMarker(client, markerOf(event, this), lease, effect.lapsed);
+      return { kind: admission.marker?.crashed ? "found" : "absent" };
+    } catch (error) {
+      admission.error = error;
+      return { kind: "errored" };
+    }
+  }
+}
+
+function grantInput(grant: Grant): Input {
+  if (grant.unprotected) return { kind: "unprotected" };
+  return { kind: "granted", attempt: grant.attempt, lapsed: grant.takeover === "LEASE_LAPSED" };
 }

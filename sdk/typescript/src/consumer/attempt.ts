@@ -1,38 +1,31 @@
 /** Runs one attempt at a message: it takes a handler slot and the isolation locks, and applies the handler timeout. */
 
 import { WarifuError } from "../api/error.js";
-import type { Grant, WarifuEvent } from "../api/event.js";
+import type { WarifuEvent } from "../api/event.js";
 import { isRetryable } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
-import { deadline } from "../runtime/clock.js";
-import { type Admission, crashRecordsOf } from "./admission.js";
-import { advance } from "./advance.js";
-import { exchangeCrashRecord } from "./bookkeeping-calls.js";
+import { Admitter, unwrapPostponed } from "./admission.js";
+import type { RecordStore } from "./bookkeeping.js";
 import { classify, isUnreachable, retryAfterMs } from "./classify.js";
-import { claimMarker, markerOf } from "./crash-marker.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
-import { type Attempt, isUnavailable, postponedAttempt } from "./handler.js";
+import { type Attempt, isUnavailable } from "./handler.js";
 import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
-import { ReleasedHandlerSupport } from "./released-handler.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
 
-/**
- * How long an isolated handler may block other messages. A single crash is usually not the message's fault, so the first
- * isolation is brief.
- */
-const briefIsolationMs = 5000;
+/** How long an isolated handler may block other messages. */
 const fullIsolationMs = 30_000;
 
 export async function claim(job: Job, effect: Effect): Promise<Input> {
   const startTick = beginTrail(job);
   const { event, qualified } = eventsOf(job);
-  const runner = new AttemptRunner(job, effect, event, qualified);
-  let result = await runner.run();
-  if (result === undefined) return { kind: "interrupted", applied: runner.finished };
+  const runner = new AttemptRunner(job, effect, qualified);
+  const attempt = await runner.run(event);
+  if (attempt === undefined) return { kind: "interrupted", applied: runner.finished };
+  let result: Attempt | undefined = unwrapPostponed(attempt);
   job.record = runner.record;
   if (result.outcome === "MISMATCH" && qualified !== undefined) result = await requalify(job, runner.reuseCertain);
   if (result === undefined) return { kind: "renamed" };
@@ -85,39 +78,26 @@ function count({ loop }: Job, attempt: Attempt): { succeeded: boolean; failed: b
   return { succeeded, failed };
 }
 
-function grantInput(grant: Grant): Input {
-  if (grant.unprotected) return { kind: "unprotected" };
-  return { kind: "granted", attempt: grant.attempt, lapsed: grant.takeover === "LEASE_LAPSED" };
-}
-
-class AttemptRunner extends ReleasedHandlerSupport implements Supervisor {
-  suspicion = "unsuspected";
+class AttemptRunner extends Admitter implements Supervisor {
   readonly startedAt = Date.now();
   outcomeUnknown = false;
   rolledBack = false;
   reuseCertain = false;
+  record?: RecordStore;
   /** True once a service handler has returned its completion. */
   finished = false;
   #supervised = false;
-  #ended = false;
-  #gathering: Promise<Effect> | undefined;
-  #unlock: (() => void) | undefined;
 
   constructor(
-    private readonly job: Job,
+    job: Job,
     private readonly effect: Effect,
-    event: WarifuEvent,
     readonly qualified?: WarifuEvent,
   ) {
-    super(event);
+    super(job);
   }
 
   get counting(): Set<string> {
     return this.job.loop.counting;
-  }
-
-  get role(): Supervisor["role"] {
-    return this.job.from === "deadLetter" ? "deadLetter" : undefined;
   }
 
   /**
@@ -125,8 +105,8 @@ class AttemptRunner extends ReleasedHandlerSupport implements Supervisor {
    * message back. Losing the message does not abort a running handler: the lease protects the event, and an
    * interruption would leave the event in doubt.
    */
-  async run(): Promise<Attempt | undefined> {
-    const { job, event, effect: { kind } } = this;
+  async run(event: WarifuEvent): Promise<Attempt | undefined> {
+    const { job, effect: { kind } } = this;
     const { settings, handlers, isolation, lastTry, stop, abort, abandon, completionDeadline } = job.loop;
     if (!(await handlers.acquire(job.interrupts))) return undefined;
     // Another handler's crash during a last try would dead-letter the message, so allow for the slowest one.
@@ -134,7 +114,7 @@ class AttemptRunner extends ReleasedHandlerSupport implements Supervisor {
       ? lastTry.enterAlone(stop.signal, Math.max(fullIsolationMs, settings.stallTimeoutMs))
       : lastTry.enter(stop.signal));
     try {
-      this.#unlock = await (kind === "claim" ? isolation.enter(stop.signal) : isolation.enterAlone(stop.signal, fullIsolationMs));
+      this.unlock = await (kind === "claim" ? isolation.enter(stop.signal) : isolation.enterAlone(stop.signal, fullIsolationMs));
       if (kind !== "claim") await job.wait(job.loop.settledAt - performance.now());
       if (stop.signal.aborted || job.revoked()) return undefined;
       const { message, identity: { needsRecord = false } } = job;
@@ -145,17 +125,15 @@ class AttemptRunner extends ReleasedHandlerSupport implements Supervisor {
         // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Wait a little longer for
         // one that runs under `supervise`, which may be storing a completion.
         const attempt = await unlessAborted(wrapped, abandon.signal);
-        if (attempt?.outcome === "UNDECIDED" && this.admission?.postponed) return postponedAttempt(this.admission);
         return attempt ?? (this.#supervised && handling ? await unlessAborted(handling, completionDeadline.signal) : undefined);
       } catch (error) {
         if (!isUnavailable(error)) throw error;
         return (await handling?.catch(() => undefined)) ?? { outcome: "UNDECIDED", error };
       }
     } finally {
-      this.#ended = true;
+      this.ended = true;
       job.handlerStart = undefined;
-      if (this.admission?.marker) await this.admission.marker.release();
-      this.#unlock?.();
+      this.unlock?.();
       leave();
       handlers.release();
     }
@@ -163,65 +141,6 @@ class AttemptRunner extends ReleasedHandlerSupport implements Supervisor {
 
   mayHaveCrashed(): boolean {
     return this.effect.counted === true;
-  }
-
-  admitCount(unfinished: number): boolean {
-    if (this.#ended || this.#gathering !== undefined) return true;
-    const { kind } = advance(this.job, { kind: "counted", unfinished }, this.job.loop.abort.signal);
-    if (kind === "reject") this.suspicion = "crashedParked";
-    return kind === "run";
-  }
-
-  async admit(admission: Admission): Promise<Grant | undefined> {
-    const { grant } = admission;
-    // A wrapping handler can call `handle` several times at once, and even after it has returned.
-    while (this.#gathering !== undefined) await this.#gathering;
-    // A grant describes only the attempt before it.
-    let effect: Effect = { kind: "run", lapsed: !grant.unprotected && grant.attempt > 2 };
-    if (!this.#ended) effect = advance(this.job, grantInput(grant), admission.lease);
-    if (this.#isAdmitting()) {
-      this.#gathering = this.#gatherAll(effect, admission).finally(() => (this.#gathering = undefined));
-      effect = await this.#gathering;
-    }
-    admission.postponed = effect.kind === "postpone";
-    if (effect.kind !== "run") return undefined;
-    return effect.lapsed && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
-  }
-
-  #isAdmitting(): boolean {
-    return !this.#ended && this.job.state.phase === "admitting";
-  }
-
-  async #gatherAll(first: Effect, admission: Admission): Promise<Effect> {
-    let effect = first;
-    while (this.#isAdmitting()) {
-      const input = await this.#gather(effect, admission);
-      effect = this.#isAdmitting() ? advance(this.job, input, admission.lease) : { kind: "postpone" };
-    }
-    return effect;
-  }
-
-  async #gather(effect: Effect, admission: Admission): Promise<Input> {
-    const { client, event, lease } = admission;
-    if (effect.kind === "isolate") {
-      const limit = deadline(2 * briefIsolationMs, lease);
-      this.#unlock?.();
-      this.#unlock = await this.job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
-      limit.clear();
-      return { kind: "isolated" };
-    }
-    if (effect.kind !== "claim-marker") {
-      const result = await exchangeCrashRecord(this.job, effect, { id: event.id, store: crashRecordsOf(admission) });
-      admission.error = result.error;
-      return result;
-    }
-    try {
-      admission.marker = await claimMarker(client, markerOf(event, this), lease, effect.lapsed);
-      return { kind: admission.marker?.crashed ? "found" : "absent" };
-    } catch (error) {
-      admission.error = error;
-      return { kind: "errored" };
-    }
   }
 
   async supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T> {
@@ -258,10 +177,16 @@ class AttemptRunner extends ReleasedHandlerSupport implements Supervisor {
     job.warn("handler abandoned, because it ignores its cancellation");
     try {
       // The attempt has already counted as a failure.
-      await (late ? this.reportLate(working, late) : working.catch(() => undefined));
+      await (late ? this.#reportLate(working, late) : working.catch(() => undefined));
     } catch (error) {
       job.warn("an abandoned handler finished, and its effect may repeat", { error });
     }
     job.loop.stats.abandoned--;
+  }
+
+  #reportLate<T>(working: Promise<T>, late: (working: Promise<T>) => Promise<void>): Promise<void> {
+    const isOldestHandler = this.asked && this.record === undefined;
+    // The `late` of the first released handler expects the result, and not its promise.
+    return isOldestHandler ? working.then((result) => late(result as Promise<T>), () => undefined) : late(working);
   }
 }

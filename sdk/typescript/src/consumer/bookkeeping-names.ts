@@ -4,12 +4,14 @@ import { sha256Hex } from "../encoding/sha256.js";
 import { hex, utf8 } from "../encoding/text.js";
 import type { CrashRecord } from "./delivery/effect.js";
 
+export const crashPrefix = "warifu/crash/";
+
 /**
  * Names the crash marker. A replay has its own: a worker that saw a replay's crash would take it for the last try of a
  * message that someone has published again.
  */
 export function markerId(eventId: string, replay: boolean): string {
-  return `warifu/crash/${sha256Hex(utf8(eventId))}${replay ? "/replay" : ""}`;
+  return `${crashPrefix}${sha256Hex(utf8(eventId))}${replay ? "/replay" : ""}`;
 }
 
 /**

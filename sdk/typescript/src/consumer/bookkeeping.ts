@@ -6,6 +6,7 @@ import type { Completion, Digest, Stored, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 import { utf8 } from "../encoding/text.js";
 import { deadline } from "../runtime/clock.js";
+import { crashPrefix } from "./bookkeeping-names.js";
 
 export const bookkeepingTimeoutMs = 5000;
 
@@ -49,6 +50,18 @@ export async function exchange({ store, id, stop }: Target, own?: Uint8Array, di
 /** The body of a crash record. The store's clock may differ from the workers', which measure the period. */
 export const recordTime = (): Uint8Array => utf8(String(Date.now()));
 export const timeOf = (body?: Uint8Array): number => Number(new TextDecoder().decode(body)) || Date.now();
+
+/** Returns the body for a `RecordStore`. If a crash record has lost its body, the store's time replaces the worker's. */
+export function bodyOf(id: string, { body, completedAt }: Stored): Uint8Array {
+  return completedAt && id.startsWith(crashPrefix) && body.length === 0 ? utf8(String(completedAt.getTime())) : body;
+}
+
+export function recordsOf(client: Doer, event: WarifuEvent): RecordStore {
+  return async (id, body, signal, digests) => {
+    const stored = await doBookkeeping(client, { ...event, id, ...(digests && { digests }) }, body && { body }, signal);
+    return stored && bodyOf(id, stored);
+  };
+}
 
 /** Returns the completion that an earlier call has stored. If there is none, it stores `completion`, if that is given. */
 export async function doBookkeeping(

@@ -3,6 +3,7 @@
  * in between, the marker's lease expires, which tells the next worker.
  */
 
+import type { Doer } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
 import type { Client } from "../client.js";
 import type { Claim, Grant, WarifuEvent } from "../api/event.js";
@@ -21,6 +22,20 @@ export interface Marker {
   readonly crashed: boolean;
   /** Never rejects. */
   release(): Promise<void>;
+}
+
+/** A grant that crash detection decides about, and what it has done under that grant. */
+export interface Admission {
+  readonly client: Doer & MarkerClient;
+  readonly event: WarifuEvent;
+  readonly grant: Grant;
+  readonly lease: AbortSignal;
+  /** It must be released after the run. */
+  marker?: Marker | undefined;
+  /** Set if the run must wait, because a crash would go unnoticed. */
+  postponed?: boolean;
+  /** Why the crash marker or the record of a last try could not be stored. */
+  error?: unknown;
 }
 
 /** An earlier run has lost the event's lease, but is still alive. */

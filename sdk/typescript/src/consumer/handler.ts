@@ -11,14 +11,13 @@ import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
-import type { Admission } from "./admission.js";
-import { doBookkeeping } from "./bookkeeping.js";
-import { claimMarker, type MarkerClient, MarkerHeldError, markerOf } from "./crash-marker.js";
+import { recordsOf } from "./bookkeeping.js";
+import { type Admission, claimMarker, type MarkerClient, MarkerHeldError, markerOf } from "./crash-marker.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { isQualified } from "./qualified-record.js";
-import { admitForReleased } from "./released-consumer.js";
+import { admit } from "./released-consumer.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
 export const crashedMessage = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
@@ -134,8 +133,7 @@ export function withService(
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
-      supervisor.record = async (id, body, limit, digests) =>
-        (await doBookkeeping(client, { ...event, id, ...(digests && { digests }) }, body && { body }, limit))?.body;
+      supervisor.record = recordsOf(client, event);
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
@@ -197,7 +195,7 @@ async function runGranted(
   state.failed = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
   if (state.failed) throw new IdentityLostError();
   const admission: Admission = (state.admission = { client, event, grant: offered, lease });
-  const grant = await ("admit" in supervisor ? supervisor.admit(admission) : admitForReleased(supervisor, admission));
+  const grant = await admit(supervisor, admission);
   if (grant === undefined) {
     await admission.marker?.release();
     throw retryable(crashedMessage);
@@ -228,7 +226,7 @@ interface RunState {
   leaseLost?: WarifuError;
 }
 
-function failedAttempt(error: unknown, state: RunState, supervisor: Pick<Supervisor, "outcomeUnknown">): Attempt {
+function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
   if (state.admission?.postponed) return postponedAttempt(state.admission);
   // A lost lease means an outage, and is no failure of the message. HOLD_MAX and BLOCKED are no outage: a handler that
   // always takes too long would otherwise be retried for ever.

@@ -10,7 +10,7 @@ import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
 import { UnsupportedLibraryError } from "../pg/unsupported.js";
 import { deadline } from "../runtime/clock.js";
 import { ConfigError, type Message } from "./broker.js";
-import { bookkeepingTimeoutMs, type RecordStore } from "./bookkeeping.js";
+import { bodyOf, bookkeepingTimeoutMs, type RecordStore } from "./bookkeeping.js";
 import { type Attempt, crashedMessage, type HandlerCall, type MessageHandler } from "./handler.js";
 import { supervisorOf, type Work } from "./supervisor.js";
 
@@ -109,7 +109,7 @@ function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCa
   return async (id, body, signal, digests) => {
     const record = { ...event, id, ...(digests && { digests }) };
     const result = await inbox.run(pool, record, () => ({ ...(body && { body }) }), { signal });
-    return result.decision === "DUPLICATE" ? result.stored.body : undefined;
+    return result.decision === "DUPLICATE" ? bodyOf(id, result.stored) : undefined;
   };
 }
 

@@ -1,16 +1,15 @@
 /**
- * Admits a grant under a consumer from a package version that has no `Supervisor.admit`. Such a consumer leaves the crash
- * marker and the crash records to its handler. delivery/crash.ts explains the rules.
+ * Asks the loop about a grant. This version's loop decides everything in `admitGrant`. A released one leaves the crash marker
+ * and the crash records to its handler, so the rest of this file repeats those rules of delivery/crash.ts.
  */
 
 import type { Grant, ProtectedGrant } from "../api/event.js";
-import { type Admission, crashRecordsOf } from "./admission.js";
-import { exchange, recordTime, timeOf } from "./bookkeeping.js";
+import { exchange, recordsOf, recordTime, type Target, timeOf } from "./bookkeeping.js";
 import { markerId } from "./bookkeeping-names.js";
-import { claimMarker, markerOf } from "./crash-marker.js";
-import type { ReleasedSupervisor } from "./supervisor.js";
+import { type Admission, claimMarker, markerOf } from "./crash-marker.js";
+import type { Supervisor } from "./supervisor.js";
 
-export async function admitForReleased(loop: ReleasedSupervisor, admission: Admission): Promise<Grant | undefined> {
+export async function admit(loop: Supervisor, admission: Admission): Promise<Grant | undefined> {
   const { grant: offered, lease } = admission;
   admission.postponed = offered.unprotected && loop.needsProtection === true;
   if (admission.postponed) return undefined;
@@ -38,23 +37,23 @@ export async function admitForReleased(loop: ReleasedSupervisor, admission: Admi
   }
 }
 
-const isLastTry = ({ role }: ReleasedSupervisor): boolean => role === "suspect" || role === "held";
+const isLastTry = ({ role }: Supervisor): boolean => role === "suspect" || role === "held";
 
-async function awaitsLastTry(loop: ReleasedSupervisor, admission: Admission): Promise<boolean> {
+async function awaitsLastTry(loop: Supervisor, admission: Admission): Promise<boolean> {
   const { mayHaveVerdict = false, periodMs = 0, role, suspicion } = loop;
   if (!mayHaveVerdict || periodMs === 0 || role !== undefined || suspicion === "unsuspected") return false;
   const parkedAt = await share(loop, admission, "parked", false);
   return parkedAt > 0 && (Date.now() - parkedAt < periodMs || (await share(loop, admission, "held", false)) > 0);
 }
 
-async function crashedAlone(loop: ReleasedSupervisor, admission: Admission, grant: ProtectedGrant): Promise<boolean> {
+async function crashedAlone(loop: Supervisor, admission: Admission, grant: ProtectedGrant): Promise<boolean> {
   const { client, event, lease } = admission;
   const { role, periodMs = 0, copyName = "" } = loop;
   admission.marker = await claimMarker(client, markerOf(event, loop), lease, grant.takeover === "LEASE_LAPSED");
   let hasCrashed = admission.marker?.crashed === true && loop.noCrashSince !== true;
   loop.markerClaimed?.();
   if (isLastTry(loop) && periodMs > 0) {
-    const tried = await exchange({ store: crashRecordsOf(admission), id: recordId(admission, `tried${copyName}`) }, recordTime());
+    const tried = await exchange(recordOf(admission, `tried${copyName}`), recordTime());
     if (tried.kind === "errored") throw tried.error;
     hasCrashed &&= tried.kind !== "absent";
   }
@@ -63,11 +62,12 @@ async function crashedAlone(loop: ReleasedSupervisor, admission: Admission, gran
 }
 
 /** Returns when an earlier call stored the record, or 0. */
-async function share(loop: ReleasedSupervisor, admission: Admission, name: string, write: boolean): Promise<number> {
-  const record = { store: crashRecordsOf(admission), id: recordId(admission, name) };
-  const { body, error } = await exchange(record, write ? recordTime() : undefined);
+async function share(loop: Supervisor, admission: Admission, name: string, write: boolean): Promise<number> {
+  const { body, error } = await exchange(recordOf(admission, name), write ? recordTime() : undefined);
   if (error !== undefined) loop.warn?.("a crash verdict was not shared", { error });
   return body === undefined ? 0 : timeOf(body);
 }
 
-const recordId = ({ event }: Admission, name: string): string => `${markerId(event.id, false)}/${name}`;
+function recordOf({ client, event }: Admission, name: string): Target {
+  return { store: recordsOf(client, event), id: `${markerId(event.id, false)}/${name}` };
+}

@@ -4,7 +4,6 @@ import { brand } from "../runtime/dual-package.js";
 import type { Doer } from "../api/call.js";
 import type { Client } from "../client.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
-import type { Admission } from "./admission.js";
 import type { RecordStore } from "./bookkeeping.js";
 
 /** The abort reason of a handler's signal when the handler exceeds `handlerTimeoutMs`. */
@@ -20,9 +19,9 @@ export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partia
 
 /**
  * Links one `MessageHandler.handle` call to the loop. The handler and the loop can come from different versions of the
- * package, so no member may change. The projects `mixed-*` in vitest.config.ts test that.
+ * package, so no member may change. The projects `mixed-*` in vitest.config.ts pair each side with the latest release.
  */
-export interface Supervisor {
+export interface Supervisor extends ReleasedMembers {
   /** "crashedParked" tells an inbox that its event is dead-lettered, so that it resets the count. */
   readonly suspicion: string;
   /** The IDs of the events whose running attempts an inbox has counted. */
@@ -37,15 +36,12 @@ export interface Supervisor {
   reuseCertain?: boolean;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
-  /** The loop always passes it a body. */
+  /** The loop must pass it a body, because a released handler cannot only read. */
   record?: RecordStore;
   /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */
   adapt?(client: ServiceClient): Doer;
   /** Returns the grant to run the handler with, or undefined if crash detection forbids the run. */
-  admit(admission: Admission): Promise<Grant | undefined>;
-  /** Released handlers call these two instead. */
   admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
-  needsMarker(): boolean;
   /** Whether an inbox must count the attempt, which costs two more transactions. */
   mayHaveCrashed(): boolean;
   /** Reports whether an inbox's handler may run, given the number of its event's unfinished attempts. */
@@ -57,8 +53,9 @@ export interface Supervisor {
   supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T>;
 }
 
-/** What a consumer without `Supervisor.admit` offers instead. The oldest one lacks the optional members. */
-export interface ReleasedSupervisor extends Omit<Supervisor, "admit"> {
+/** Only a released loop uses these. See released-consumer.ts. */
+interface ReleasedMembers {
+  needsMarker(): boolean;
   readonly noCrashSince?: boolean;
   readonly copyName?: string;
   readonly periodMs?: number;
@@ -77,15 +74,12 @@ export interface ReleasedSupervisor extends Omit<Supervisor, "admit"> {
  */
 export const supervisorKey: unique symbol = Symbol.for("warifu.supervisor");
 
-type AnySupervisor = Supervisor | ReleasedSupervisor;
-
 /** Returns a call's Supervisor, or one that does nothing if the call does not come from the consumer loop. */
-export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: AnySupervisor }): AnySupervisor {
+export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: Supervisor }): Supervisor {
   return (
     call[supervisorKey] ?? {
       suspicion: "unsuspected",
       counting: new Set(),
-      admit: ({ grant }) => Promise.resolve(grant),
       admitGrant: (grant) => Promise.resolve(grant),
       needsMarker: () => false,
       mayHaveCrashed: () => false,

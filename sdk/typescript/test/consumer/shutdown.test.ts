@@ -1,6 +1,7 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { retryable } from "../../src/index.js";
+import { crash } from "./crashes.js";
 import { elapse, never, numbered, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -92,4 +93,20 @@ test("closing the client after a shutdown does not wait for the leases", async (
   await elapse(60);
   expect(closed).toHaveBeenCalledWith(expect.objectContaining({ reason: "NOT_RECORDED" }));
   outage.end();
+});
+
+test("a crash marker whose release hangs does not delay the shutdown", async () => {
+  const r = rig(() => {
+    vi.spyOn(r.client, "release").mockImplementation(() => sleep(5000).then(() => undefined));
+    return sleep(1e6);
+  });
+  await crash(r, 2, ["a"]);
+  r.broker.send(["a"]);
+  const { controller, ended } = r.start();
+  await elapse(5);
+  const stopped = vi.fn();
+  void ended.then(stopped);
+  controller.abort();
+  await elapse(29);
+  expect(stopped).toHaveBeenCalled();
 });

@@ -1,9 +1,7 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { type MessageHandler, withService } from "../../src/consumer.js";
-import { supervisorOf } from "../../src/consumer/supervisor.js";
-import type { Grant } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { crash } from "./crashes.js";
+import { crash, marker } from "./crashes.js";
 import { elapse, Entry, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -43,6 +41,33 @@ test("a call that outlives its wrapper learns of an expired lease", async () => 
   expect(seen).toMatchObject([{ attempt: 3, takeover: "LEASE_LAPSED" }]);
 });
 
+test("a wrapper that returns during the claim of the crash marker leaves it released", async () => {
+  const r = rig();
+  await crash(r, 2, ["a"]);
+  const claim = r.client.claim.bind(r.client);
+  vi.spyOn(r.client, "claim").mockImplementationOnce((...args) => sleep(1500).then(() => claim(...args)));
+  const inner = r.options.handler;
+  const handle: MessageHandler["handle"] = (call) =>
+    Promise.race([inner.handle(call), sleep(1000).then(() => ({ outcome: "IN_PROGRESS" as const }))]);
+  r.broker.send(["a"]);
+  r.start({ handler: { ...inner, handle } });
+  await elapse(120);
+  r.expectEffects(["a"]);
+  expect(r.server.lookup("orders", marker("a")).state).toBe("RELEASED");
+});
+
+test("crash detection follows the event ID that a wrapper claims", async () => {
+  const r = rig();
+  await crash(r, 3, ["tenant/a"]);
+  const inner = r.options.handler;
+  const handle: MessageHandler["handle"] = (call) => inner.handle({ ...call, event: { ...call.event, id: "tenant/a" } });
+  r.broker.send(["a"]);
+  const { consumer } = r.start({ handler: { ...inner, handle } });
+  await elapse(20);
+  r.expectEffects([]);
+  expect(consumer.stats().parked).toBe(1);
+});
+
 test("a last delivery is parked if its adapter throws while it is identified", async () => {
   const r = rig();
   r.broker.limit = r.broker.firstCount = 3;
@@ -54,31 +79,4 @@ test("a last delivery is parked if its adapter throws while it is identified", a
   r.start({ id: ({ raw }) => String((raw as Entry).offset) });
   await elapse(10);
   expect(r.broker.forwards).toBe(1);
-});
-
-test.each([
-  ["returns", false, [{ body: "late" }]],
-  ["throws", true, []],
-])("the oldest released handler gets only the completion of an abandoned run that %s", async (_, throws, expected) => {
-  const r = rig();
-  const completions: unknown[] = [];
-  const handle: MessageHandler["handle"] = async (call) => {
-    const supervisor = supervisorOf(call);
-    const work = async (_: AbortSignal, started: () => void) => {
-      started();
-      await sleep(20_000);
-      if (throws) throw new Error("late");
-      return { body: "late" };
-    };
-    const run = async (grant: Grant, lease: AbortSignal) => {
-      await supervisor.admitGrant(grant, lease);
-      return supervisor.supervise(lease, work, (completion) => Promise.resolve(void completions.push(completion)));
-    };
-    const error = await supervisor.adapt?.(r.client).do(call.event, run).catch((cause: unknown) => cause);
-    return { outcome: "FAILED", error };
-  };
-  r.broker.send(["a"]);
-  r.start({ handler: { retention: () => Promise.resolve(undefined), handle }, handlerTimeoutMs: 1000, maxAttempts: 1 });
-  await elapse(60);
-  expect(completions).toEqual(expected);
 });
