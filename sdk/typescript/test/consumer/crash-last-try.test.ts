@@ -132,3 +132,16 @@ test("a dead letter that is published again runs", async () => {
   await elapse(10);
   r.expectEffects(["a"]);
 });
+
+test("a crash marker that another worker holds postpones the run without pausing the worker", async () => {
+  const r = rig();
+  await crash(r, 2, ["a"]);
+  await r.claimElsewhere(marker("a"));
+  r.broker.send(["a"]);
+  r.start();
+  await elapse(10);
+  r.expectEffects([]);
+  expect(r.logged("fetching paused")).toBe(0);
+  await elapse(60);
+  expect(r.broker.counts.acked).toBeGreaterThan(0);
+});
