@@ -35,13 +35,21 @@ func (p *Policy) costlyRunAt(failures int) time.Duration {
 	return p.RetryPeriod >> (2 * min(max(p.MaxAttempts-1-failures, 0), 32))
 }
 
+// overdue returns how much of a run's lateness extends the period. An outage or a missing worker must not use it up.
+func overdue(late time.Duration) time.Duration {
+	if late > latenessIgnored {
+		return late
+	}
+	return 0
+}
+
 // failed returns the schedule after a failure that counts. jitter is in [0, 1).
 func (s Schedule) failed(p *Policy, f failure, now time.Time, jitter float64) Schedule {
 	s.Failures++
 	if s.Since.IsZero() {
 		s.Since = now
-	} else if f.late > latenessIgnored {
-		s.Since = s.Since.Add(f.late) // an outage or a missing worker must not use up the period
+	} else {
+		s.Since = s.Since.Add(overdue(f.late))
 	}
 	elapsed, limit := now.Sub(s.Since), max(p.RetryDelay, RetryDelayMax)
 	if p.RetryPeriod > 0 {
@@ -62,9 +70,7 @@ func (s Schedule) failed(p *Policy, f failure, now time.Time, jitter float64) Sc
 // yielded returns the schedule of a run that has met another attempt. The time from began to next counts
 // towards the period.
 func (s Schedule) yielded(began, next time.Time) Schedule {
-	if late := began.Sub(s.Next); late > latenessIgnored {
-		s.Since = s.Since.Add(late)
-	}
+	s.Since = s.Since.Add(overdue(began.Sub(s.Next)))
 	s.Next = next
 	return s
 }

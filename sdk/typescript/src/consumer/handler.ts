@@ -194,7 +194,8 @@ async function runGranted(
   // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
   state.failed = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
   if (state.failed) throw new IdentityLostError();
-  const admission: Admission = (state.admission = { client, event, grant: offered, lease });
+  const admission: Admission = { client, event, grant: offered, lease };
+  state.admission = admission;
   const grant = await admit(supervisor, admission);
   if (grant === undefined) {
     await admission.marker?.release();

@@ -11,9 +11,10 @@ let folder: string | undefined;
 
 function releasedSource(): string {
   if (folder === undefined) {
-    const created = (folder = realpathSync(mkdtempSync(join(tmpdir(), "warifu-released-"))));
+    const created = realpathSync(mkdtempSync(join(tmpdir(), "warifu-released-")));
     process.once("exit", () => { rmSync(created, { recursive: true }); });
     extractRelease(created);
+    folder = created;
   }
   return join(folder, "src");
 }

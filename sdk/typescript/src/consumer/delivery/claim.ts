@@ -31,7 +31,8 @@ function mayHaveCrashed({ state: { message, ran, alone }, worker }: Machine): bo
 export function poll(m: Machine): Effect {
   const { state, worker: { now, random }, input: { at = now } } = m;
   if (state.waits >= yieldAfterPolls) m.signal("yield");
-  const delayMs = delay(pollDelays, state.waits++, random);
+  const delayMs = delay(pollDelays, state.waits, random);
+  state.waits++;
   if (pollUsesPeriod(m)) state.schedule = yielded(state.schedule, at, now + delayMs);
   return m.wait("backoff", delayMs);
 }

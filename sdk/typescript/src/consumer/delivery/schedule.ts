@@ -44,14 +44,18 @@ interface Failure {
   readonly costly: boolean;
 }
 
+/** Returns how much of a run's lateness extends the period. An outage or a missing worker must not use it up. */
+function overdueMs({ next }: Schedule, startedAt: number): number {
+  const lateMs = startedAt - next;
+  return lateMs > latenessIgnoredMs ? lateMs : 0;
+}
+
 /** Returns the schedule after a failure that counts. `random` is in [0,1). */
 export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Failure, worker: Clock): Schedule {
   const { startedAt, costly: isCostly } = failure;
   const { now, random } = worker;
   const { retryPeriodMs: periodMs, retryDelayMs: delayMs } = policy;
-  // An outage or a missing worker must not use up the period.
-  const lateMs = startedAt - before.next;
-  const since = before.since === 0 ? now : before.since + (lateMs > latenessIgnoredMs ? lateMs : 0);
+  const since = before.since === 0 ? now : before.since + overdueMs(before, startedAt);
   const costly = before.costly + Number(isCostly);
   const elapsed = now - since;
   let ms = delay([delayMs, Math.max(retryDelayMaxMs, periodMs > 0 ? elapsed / elapsedDivisor : 0)], before.failures, random);
@@ -62,8 +66,7 @@ export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Fai
 
 /** Returns the schedule of a run that has met another attempt. The time from `startedAt` to `next` counts towards the period. */
 export function yielded(before: Schedule, startedAt: number, next: number): Schedule {
-  const lateMs = startedAt - before.next;
-  return { ...before, since: before.since + (lateMs > latenessIgnoredMs ? lateMs : 0), next: Math.ceil(next) };
+  return { ...before, since: before.since + overdueMs(before, startedAt), next: Math.ceil(next) };
 }
 
 /**
