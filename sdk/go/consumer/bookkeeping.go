@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,6 +79,27 @@ func (j *job) recordProgress(ctx context.Context, effect delivery.Effect, in *de
 	}
 	_, _ = fmt.Sscanf(string(stored.Body), "%d.%d", &atMs, &elapsedMs) // a marker without a body counts as the job's own
 	in.Kind, in.At, in.Elapsed = kind, time.UnixMilli(atMs), time.Duration(elapsedMs)*time.Millisecond
+}
+
+// exchangeSchedule saves the delivery's schedule, or reads that of an earlier grant.
+func (j *job) exchangeSchedule(ctx context.Context, effect delivery.Effect, in *delivery.Input) {
+	e, store := j.event(), j.records
+	if a := j.attempt; a != nil {
+		store = a.admitting.handler
+	}
+	e.ID, e.Digests = savedScheduleID(e.ID, effect.Number), j.identity.Digests
+	var body []byte
+	if schedule := j.state.Schedule; effect.Kind == delivery.SaveSchedule {
+		schedule.Next = cmp.Or(schedule.Next, time.Now())
+		body = []byte(schedule.Encode())
+	}
+	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
+	defer cancel()
+	kind, stored, err := exchange(ctx, store, e, body)
+	if err != nil {
+		j.log().WarnContext(ctx, "warifu: a retry schedule was not shared", "error", err)
+	}
+	in.Kind, in.Schedule = kind, delivery.DecodeSchedule(string(stored.Body), time.Now(), j.rules.RetryPeriod)
 }
 
 func (h *serviceHandler) record(ctx context.Context, e warifu.Event, body []byte) (warifu.Result, error) {

@@ -40,6 +40,13 @@ func retryMarkerID(eventID string, number int) string {
 	return fmt.Sprintf("warifu/retry/%x/%d", sha256.Sum256([]byte(eventID)), number)
 }
 
+func savedScheduleID(eventID string, attempt int) string {
+	return fmt.Sprintf("warifu/retry/%x/after%d", sha256.Sum256([]byte(eventID)), attempt)
+}
+
+// activeLeaseID has the form of a crash record, so that released servers exempt it from HOLD too.
+func activeLeaseID(source string) string { return markerID(source, false) + "/active" }
+
 func reuseRecordID(unstampedDigest []byte) string {
 	return fmt.Sprintf("warifu/reuse/%x", unstampedDigest)
 }

@@ -52,6 +52,15 @@ type Settings struct {
 	Topic string
 	// Replay means that the adapter supports Subscription.DeadLetters.
 	Replay bool
+	Order  Order
+	// Source names the source and its group of workers, in the same way for all of them. It tells the
+	// leases of [SingleActive] apart.
+	Source string
+	// Elect replaces that lease with a feature of the broker. It returns once this worker is the active one.
+	Elect func(context.Context) (Term, error)
+	// LimitsWaiting means that the adapter limits the unacknowledged messages of each partition. The loop then
+	// goes on fetching however many wait, so that a blocked partition stops no other.
+	LimitsWaiting bool
 }
 
 // Subscription selects what a session consumes.
@@ -65,13 +74,19 @@ type Subscription struct {
 	// DeadLetters selects the dead-letter destination instead of the source. The session delivers
 	// the dead letters that existed at Connect, and then Fetch returns [io.EOF].
 	DeadLetters bool
+	// Ordered means that any message may have to keep its order, and not only one with [HeaderOrderKey].
+	// Before such a message, the session should deliver all earlier ones that are unacknowledged.
+	Ordered bool
+	// SingleActive means that every other worker has stopped, or is about to.
+	SingleActive bool
 }
 
 // Session is one connection to a broker. After a Fetch error, the loop closes the
 // session and connects again.
 type Session interface {
 	// Fetch waits for messages and passes them to the callback in order, up to the limit. It may
-	// return without any. It must run the callback on the calling goroutine.
+	// return without any. It must run the callback on the calling goroutine. It may exceed the limit
+	// to deliver the messages that an earlier worker has left.
 	Fetch(ctx context.Context, limit int, deliver func(Delivery)) error
 	Close(ctx context.Context) error
 }

@@ -38,6 +38,14 @@ func (c *Consumer) Check(ctx context.Context) ([]Warning, error) {
 }
 
 func (c *Consumer) check(ctx context.Context) (Settings, warifu.Policy, error) {
+	settings, policy, err := c.inspect(ctx)
+	if err == nil {
+		err = c.cfg.checkSingleActive(&settings, &policy)
+	}
+	return settings, policy, err
+}
+
+func (c *Consumer) inspect(ctx context.Context) (Settings, warifu.Policy, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	settings, err := c.cfg.Broker.Inspect(ctx)

@@ -24,6 +24,7 @@ const (
 	ReasonCrashed       Reason = "CRASHED"        // its handler keeps killing the worker
 	ReasonDeliveryLimit Reason = "DELIVERY_LIMIT" // parked because the broker was about to drop it after too many deliveries
 	ReasonRestored      Reason = "RESTORED"       // parked until an operator settles a restore mark
+	ReasonUnrecorded    Reason = "UNRECORDED"     // parked with a completion that a stopping worker could not record
 )
 
 // classify turns the result of an attempt into an input of its delivery.

@@ -41,6 +41,8 @@ type Config struct {
 	// OrderKey groups messages that this worker must handle one at a time, in order. An empty
 	// key means no order. Default: the Kafka key or SQS FIFO group, or else [HeaderOrderKey].
 	OrderKey func(*Message) string
+	// SingleActive keeps that order across workers, by letting only one of them consume. Default: all do.
+	SingleActive *SingleActive
 
 	// Concurrency bounds running handlers. Up to 4,096 more messages can wait for a retry,
 	// unless Concurrency is 1. Default: 16.

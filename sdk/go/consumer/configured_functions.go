@@ -38,6 +38,8 @@ func (j *job) read(in *delivery.Input) {
 	}
 	j.setCause(in, err)
 	j.reuse, j.lineage = reuseOf(&j.identity), j.readLineage()
+	j.readCompletion()
+	j.warnIfOrderIsUnsafe()
 	// A parked copy would carry an uncertain event ID in a header, and later deliveries would trust it.
 	in.Copyable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
 	in.Ordered, in.Schedule = j.OrderKey != "", j.earlierSchedule()

@@ -22,20 +22,29 @@ import (
 // broker are due no sooner than those already held.
 const parkedInFlightMax = 16
 
+// parkedHeadStart is the time that a new worker allows for the first parked copies to arrive.
+const parkedHeadStart = time.Second
+
 // Consumer fetches messages from a broker and passes them to a deduplicating handler.
 type Consumer struct {
 	cfg     Config
 	running atomic.Pointer[loop]
 	stats   counters
+
+	busy, orderWarned atomic.Bool
+	// attemptsByAccident means that another setting has turned the retry period off, as released programs expect.
+	attemptsByAccident bool
+	leaseAttempt       uint32 // of the latest term that a lease has given this worker
 }
 
 // New validates cfg and returns a consumer. It does not open any connections.
 func New(cfg Config) (*Consumer, error) {
+	byCount := cfg.MaxAttempts != 0
 	cfg.setDefaults()
 	if err := cfg.validate(true); err != nil {
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
-	return &Consumer{cfg: cfg}, nil
+	return &Consumer{cfg: cfg, attemptsByAccident: cfg.RetryPeriod == 0 && !byCount}, nil
 }
 
 // Run is [New] followed by [Consumer.Run].
@@ -51,29 +60,51 @@ func Run(ctx context.Context, cfg Config) error {
 // messages to the broker and returns nil. It retries outages of Warifu and the broker
 // for as long as they last, and stops early only with [ErrConfig].
 //
-// At shutdown, Run logs each event whose handler it interrupted or whose completion is not
-// recorded. It cannot log a claim that a frozen server grants after the worker has exited. Close
-// the client after Run has returned, which sends the completions once more.
+// At shutdown, Run parks each message whose completion Warifu has not confirmed, and the next worker
+// records it. Run logs each event for which that fails, or whose handler it interrupted. It cannot log a
+// claim that a frozen server grants after the worker has exited. Close the client after Run has returned,
+// which sends the completions once more.
 func (c *Consumer) Run(ctx context.Context) error {
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	l := newLoop(ctx, c, stop,
-		Subscription{MaxInFlight: c.cfg.Concurrency},
-		Subscription{MaxInFlight: min(c.cfg.Concurrency, parkedInFlightMax), Parked: true})
-	if !c.running.CompareAndSwap(nil, l) {
+	if c.busy.Swap(true) {
 		return fmt.Errorf("consumer: %w", ConfigError("Run is already running"))
 	}
+	defer c.busy.Store(false)
 	defer c.running.Store(nil)
-	if l.start(ctx) {
-		l.consume(ctx)
+	if c.attemptsByAccident {
+		c.cfg.Logger.WarnContext(ctx, "warifu: RetryDelay or MaxPause is set without RetryPeriod, so a message is dead-lettered after 5 failures",
+			"fix", "set RetryPeriod, whose default is otherwise an hour, or set MaxAttempts")
 	}
-	if err := context.Cause(ctx); errors.Is(err, ErrConfig) {
-		return fmt.Errorf("consumer %s: %w", c.cfg.Name, err)
+	for {
+		switch err := c.runLoop(ctx); {
+		case errors.Is(err, ErrConfig):
+			return fmt.Errorf("consumer %s: %w", c.cfg.Name, err)
+		case ctx.Err() != nil:
+			return nil
+		}
 	}
-	return nil
 }
 
-// loop is the state of one call of Run or Replay, which its subscriptions share.
+// runLoop returns why the loop has stopped. Only a worker that loses its term starts another.
+func (c *Consumer) runLoop(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	single := c.cfg.SingleActive != nil
+	l := newLoop(ctx, c, stop,
+		Subscription{MaxInFlight: c.cfg.Concurrency, Ordered: single || c.cfg.Concurrency == 1 || c.cfg.OrderKey != nil, SingleActive: single},
+		Subscription{MaxInFlight: min(c.cfg.Concurrency, parkedInFlightMax), Parked: true})
+	l.standby.Store(single)
+	c.running.Store(l)
+	switch {
+	case !l.start(ctx):
+	case single:
+		l.consumeWhileActive(ctx)
+	default:
+		l.consume(ctx)
+	}
+	return context.Cause(ctx)
+}
+
+// loop is the state of one term of Run, or of one call of Replay, which its subscriptions share.
 type loop struct {
 	*Consumer
 	stopping  context.Context //nolint:containedctx // every wait of every job ends with it
@@ -97,7 +128,13 @@ type loop struct {
 	lineages    boundedMap[lineageKey, *sharedLineage] // of the parked messages that the worker has seen
 	// schedules keeps those of messages that the broker took back. RabbitMQ does that after half an hour,
 	// so the period of a message that waits in place would otherwise never end.
-	schedules boundedMap[string, delivery.Schedule]
+	schedules   boundedMap[string, delivery.Schedule]
+	completions boundedMap[string, *carriedCompletion] // of the parked copies that the worker holds
+	// parkedReadAt is when the parking subscription has had time to deliver such copies. A duplicate that
+	// took over an expired lease before then would repeat the effect.
+	parkedReadAt time.Time
+	afterOutage  bool // the loop could not start at once
+	standby      atomic.Bool
 
 	completionDeadline, brokerDeadline *shutdown.Deadline
 	client                             atomic.Pointer[warifu.Client] // that of a Service handler, once it has run
@@ -131,6 +168,7 @@ func (l *loop) start(ctx context.Context) bool {
 			}
 			return true
 		}
+		l.afterOutage = true
 		if !l.awaitRetry(ctx, "start", err, n) {
 			return false
 		}
@@ -142,8 +180,10 @@ func (l *loop) consume(ctx context.Context) {
 	work, abort := context.WithCancel(shutdown.NewContext(context.WithoutCancel(ctx), l.completionDeadline))
 	defer abort()
 	l.aborted, l.rules = work.Done(), l.deliveryPolicy()
+	l.parkedReadAt = time.Now().Add(parkedHeadStart)
 	var subscriptions, background sync.WaitGroup
 	for _, s := range l.subscribers {
+		s.window.setUnbounded(l.settings.LimitsWaiting)
 		subscriptions.Go(func() { s.run(ctx, work) })
 	}
 	background.Go(func() { l.watch(work) })

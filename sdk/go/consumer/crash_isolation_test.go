@@ -203,8 +203,9 @@ func TestSuspectsThatArriveDuringAnIsolationWaitForItsEnd(t *testing.T) {
 		r.hanging(false)
 		r.crash(1, "a", "hung1", "hung2", "hung3", "hung4")
 		r.delayClaims()
-		r.send("hung1")
 		r.start()
+		elapse(time.Second) // a new worker's first isolation waits for the parked copies
+		r.send("hung1")
 		elapse(time.Second)
 		r.send("hung2", "hung3", "hung4", "a", "b")
 		elapse(3 * time.Second)

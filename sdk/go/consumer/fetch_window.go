@@ -32,6 +32,8 @@ type window struct {
 	lanes map[string][]*job // by order key; only the first job of a lane runs
 	// unassigned are the jobs without a lane, in order: one whose key is unknown, and all later ones.
 	unassigned   []*job
+	failing      map[*job]struct{} // the jobs that have waited in place for a retry; see blocker
+	unbounded    bool              // the adapter limits the waiting messages
 	waiting      int
 	waitingBytes int
 	paused       int       // jobs that are backing off because their claims fail
@@ -53,7 +55,22 @@ type place struct {
 }
 
 func newWindow(slots int) *window {
-	return &window{slots: slots, changed: make(chan struct{}, 1), held: map[*job]struct{}{}, lanes: map[string][]*job{}}
+	return &window{slots: slots, changed: make(chan struct{}, 1), held: map[*job]struct{}{}, lanes: map[string][]*job{}, failing: map[*job]struct{}{}}
+}
+
+func (w *window) setUnbounded(unbounded bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unbounded = unbounded
+}
+
+// laneOf returns "" for a job without a lane. With one slot, all jobs share a lane, because an adapter can
+// deliver more than the window has asked for.
+func (w *window) laneOf(j *job) string {
+	if w.slots == 1 {
+		return "*"
+	}
+	return j.OrderKey
 }
 
 // capacity returns how many messages to fetch now. While an outage has paused the worker,
@@ -75,7 +92,12 @@ func (w *window) capacity(p *pause) (free int, after time.Duration) {
 	return 1, 0
 }
 
-func (w *window) free() int { return min(w.waiting, waitingMax) + w.slots - len(w.held) }
+func (w *window) free() int {
+	if w.unbounded {
+		return w.waiting + w.slots - len(w.held)
+	}
+	return min(w.waiting, waitingMax) + w.slots - len(w.held)
+}
 
 // full reports whether the window has no room although no outage holds its jobs up.
 func (w *window) full() bool {
@@ -99,9 +121,9 @@ func (w *window) add(j *job) int {
 
 // join adds j to its lane, and reports whether it is the first there. w.mu must be held.
 func (w *window) join(j *job) bool {
-	lane := w.lanes[j.OrderKey]
-	if j.OrderKey != "" {
-		w.lanes[j.OrderKey] = append(lane, j)
+	lane := w.lanes[w.laneOf(j)]
+	if w.laneOf(j) != "" {
+		w.lanes[w.laneOf(j)] = append(lane, j)
 	}
 	if len(lane) == 0 {
 		j.place.firstAt, w.probedAt = j.dueAt, time.Now()
@@ -137,6 +159,7 @@ func (w *window) remove(j *job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.held, j)
+	delete(w.failing, j)
 	if j.place.waiting {
 		w.waiting--
 		w.waitingBytes -= len(j.Message.Body)
@@ -149,16 +172,16 @@ func (w *window) remove(j *job) {
 		w.assign()
 		return
 	}
-	lane := w.lanes[j.OrderKey]
+	lane := w.lanes[w.laneOf(j)]
 	if len(lane) <= 1 {
-		delete(w.lanes, j.OrderKey)
+		delete(w.lanes, w.laneOf(j))
 		return
 	}
 	if i := slices.Index(lane, j); i > 0 {
-		w.lanes[j.OrderKey] = slices.Delete(lane, i, i+1)
+		w.lanes[w.laneOf(j)] = slices.Delete(lane, i, i+1)
 		return
 	}
-	lane[0], w.lanes[j.OrderKey] = nil, lane[1:]
+	lane[0], w.lanes[w.laneOf(j)] = nil, lane[1:]
 	lane[1].place.firstAt = time.Now()
 	close(lane[1].place.turn)
 }
@@ -187,7 +210,7 @@ func (w *window) block(first *job) {
 		return
 	}
 	first.place.blocking = true
-	for _, j := range w.lanes[first.OrderKey] {
+	for _, j := range w.lanes[w.laneOf(first)] {
 		if j != first {
 			w.vacate(j)
 		}
@@ -197,7 +220,7 @@ func (w *window) block(first *job) {
 // vacate frees j's slot, if the limits allow it. w.mu must be held.
 func (w *window) vacate(j *job) {
 	// A concurrency of one promises strict order, so the only slot is never freed.
-	if !j.place.waiting && w.slots > 1 && w.waitingBytes < waitingBytesMax {
+	if !j.place.waiting && w.slots > 1 && (w.unbounded || w.waitingBytes < waitingBytesMax) {
 		j.place.waiting = true
 		w.waiting++
 		w.waitingBytes += len(j.Message.Body)
@@ -226,6 +249,9 @@ func (w *window) addGauges(s *Stats) {
 	s.InFlight += int64(len(w.held))
 	s.Waiting += int64(w.waiting)
 	s.Paused += int64(w.paused)
+	if j, followers := w.blockerLocked(); j != nil && (s.BlockingEventID == "" || int64(followers) > s.Blocked) {
+		s.BlockingEventID, s.Blocked = *j.eventID.Load(), int64(followers)
+	}
 	for j := range w.held {
 		s.OldestMessageAge = max(s.OldestMessageAge, now.Sub(j.dueAt))
 	}

@@ -25,7 +25,7 @@ type finishedRuns struct {
 }
 
 type finishedRun struct {
-	done    warifu.Completion
+	carriedCompletion
 	digests []warifu.Digest
 	attempt uint32
 	at      time.Time
@@ -34,10 +34,23 @@ type finishedRun struct {
 func eventKey(e *warifu.Event) leases.Key { return leases.Key{Consumer: e.Consumer, EventID: e.ID} }
 
 // put ignores an unprotected run, whose attempt is 0, because the journal keeps its completion.
-func (t *finishedRuns) put(e *warifu.Event, attempt uint32, done warifu.Completion) {
-	if attempt > 0 {
-		t.byEvent.put(eventKey(e), finishedRun{done, e.Digests, attempt, time.Now()}, finishedRunsMax)
+func (t *finishedRuns) put(e *warifu.Event, g *warifu.Grant, done warifu.Completion) {
+	if g.Attempt > 0 {
+		run := finishedRun{carriedCompletion{attemptID: g.AttemptID, fence: g.Fence, done: done}, e.Digests, g.Attempt, time.Now()}
+		t.byEvent.put(eventKey(e), run, finishedRunsMax)
 	}
+}
+
+// find returns the event's completion, for a copy to carry, or nil.
+func (t *finishedRuns) find(e *warifu.Event) *carriedCompletion {
+	if run, ok := t.byEvent.get(eventKey(e)); ok && run.matches(e) {
+		return new(run.carriedCompletion)
+	}
+	return nil
+}
+
+func (r *finishedRun) matches(e *warifu.Event) bool {
+	return time.Since(r.at) <= finishedRunAgeMax && slices.EqualFunc(r.digests, e.Digests, sameDigest)
 }
 
 // before returns the completion of an attempt that preceded g.
@@ -46,7 +59,7 @@ func (t *finishedRuns) before(e *warifu.Event, g *warifu.Grant) (warifu.Completi
 	if !ok || g.Unprotected {
 		return warifu.Completion{}, false
 	}
-	if g.Attempt <= run.attempt || time.Since(run.at) > finishedRunAgeMax || !slices.EqualFunc(run.digests, e.Digests, sameDigest) {
+	if g.Attempt <= run.attempt || !run.matches(e) {
 		t.byEvent.take(eventKey(e)) // the event may have a new record
 		return warifu.Completion{}, false
 	}
@@ -58,11 +71,11 @@ func sameDigest(a, b warifu.Digest) bool {
 }
 
 // update follows a Do call. Only its result shows that a handler's error was a rejection.
-func (t *finishedRuns) update(e *warifu.Event, attempt uint32, r *warifu.Result) {
+func (t *finishedRuns) update(e *warifu.Event, g *warifu.Grant, r *warifu.Result) {
 	switch {
 	case r.Accepted:
 		t.byEvent.take(eventKey(e))
 	case r.Applied && r.Outcome == warifu.Rejected:
-		t.put(e, attempt, warifu.Completion{Outcome: r.Outcome, Body: r.Body, ContentType: r.ContentType, Metadata: r.Metadata})
+		t.put(e, g, warifu.Completion{Outcome: r.Outcome, Body: r.Body, ContentType: r.ContentType, Metadata: r.Metadata})
 	}
 }

@@ -58,6 +58,7 @@ func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
 
 func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
 	run(t, func(r *rig) {
+		r.broker.parksElsewhere = true
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
 		if elapse(5 * time.Second); r.stop() != nil {
@@ -77,6 +78,7 @@ func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
 
 func TestFinishedRunExpires(t *testing.T) {
 	run(t, func(r *rig) {
+		r.broker.parksElsewhere = true
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
 		if elapse(5 * time.Second); r.stop() != nil {
@@ -93,6 +95,7 @@ func TestFinishedRunExpires(t *testing.T) {
 
 func TestFinishedRunDoesNotAnswerForOtherContent(t *testing.T) {
 	run(t, func(r *rig) {
+		r.broker.parksElsewhere = true
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
 		if elapse(5 * time.Second); r.stop() != nil {

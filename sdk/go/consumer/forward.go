@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"unicode"
@@ -15,11 +16,16 @@ import (
 var (
 	errDeliveryLimit = errors.New("the message is close to the broker's delivery limit")
 	errStopped       = errors.New("the worker stopped before the event had an outcome")
+	errUnrecorded    = errors.New("the worker stopped before Warifu had confirmed the completion")
 )
 
 // publish makes one try at publishing the delivery's copy.
 func (j *job) publish(ctx context.Context, kind delivery.EffectKind, in *delivery.Input) {
 	to := DeadLetter
+	if j.state.Copy.Purpose == delivery.ForCompletion && j.lineage.shared != nil {
+		j.unlockLineage()
+		j.lineage = lineage{root: rand.Uint32()} // no copy without the completion may supersede this one
+	}
 	if kind == delivery.Park {
 		to = Parking
 		j.lockLineage()
@@ -68,6 +74,8 @@ func (j *job) copyCause() error {
 		return errDeliveryLimit
 	case delivery.ForRestart:
 		return errStopped
+	case delivery.ForCompletion:
+		return errUnrecorded
 	case delivery.InsteadOfParking:
 		return j.oversize
 	default:
@@ -105,7 +113,8 @@ func (j *job) allCopyHeaders() map[string]string {
 	switch {
 	case c.Due != 0:
 		headers[HeaderRetryAt] = strconv.FormatInt(int64(c.Due), 10)
-		headers[HeaderIdentity] += j.state.Schedule.Encode() + j.lineage.encodeNext() + dueField + headers[HeaderRetryAt]
+		completion := cmp.Or(j.finished, j.carried).encode(c.Headers == delivery.AllHeaders)
+		headers[HeaderIdentity] += j.state.Schedule.Encode() + j.lineage.encodeNext() + completion + dueField + headers[HeaderRetryAt]
 	case errors.Is(cause, errIdentityLost):
 		headers[HeaderIdentity] = "lost" // unparsable on purpose: with no header, a dead-letter replay would take the copy's ID for the event ID
 	}

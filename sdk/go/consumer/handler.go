@@ -110,11 +110,19 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
+	if carried := a.carried(); carried != nil {
+		if err := carried.send(ctx, h.client, eventKey(&e)); err != nil {
+			return Attempt{Err: err}
+		}
+	}
 	var run grantedRun
 	result, err := a.invocation.do(ctx, h.client, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		return h.handleGrant(ctx, a, &e, m, &g, &run)
 	}, h.claimOptions(a, &e, m)...)
-	h.finished.update(&e, run.attempt, &result)
+	h.finished.update(&e, &run.grant, &result)
+	if !result.Accepted {
+		a.update(func() { a.finished = h.finished.find(&e) })
+	}
 	failed := run.ran && !result.Applied
 	a.update(func() { a.outcomeUnknown = failed && !warifu.IsRetryable(err) })
 	switch {
@@ -133,7 +141,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 
 // grantedRun is what happened under a grant.
 type grantedRun struct {
-	attempt                uint32
+	grant                  warifu.Grant // zero if an earlier run's completion was stored
 	ran                    bool
 	cancelled, postponedBy error
 }
@@ -146,10 +154,10 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 		// redelivery would pass this check as attempt 2.
 		return warifu.Completion{}, errIdentityLost
 	}
-	if done, ok := h.finished.before(e, g); ok {
+	if done, ok := h.earlierCompletion(a, e, g); ok {
 		return done, nil
 	}
-	run.attempt = g.Attempt
+	run.grant = *g
 	effect, admitted := a.admitGrant(ctx, admission{handler: h, event: e}, g)
 	if admitted.releaseMarker != nil {
 		defer admitted.releaseMarker()
@@ -163,11 +171,19 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 	if effect.Lapsed {
 		g.Takeover = warifu.LeaseLapsed
 	}
-	if done, ok := h.finished.before(e, g); ok { // the earlier run may have ended while this one waited for isolation
+	if done, ok := h.earlierCompletion(a, e, g); ok { // the earlier run may have ended while this one waited for isolation
 		return done, nil
 	}
 	defer func() { run.ran, run.cancelled = true, context.Cause(ctx) }()
 	return h.run(ctx, a, e, m, g)
+}
+
+// earlierCompletion returns that of a run that finished before the grant, on this worker or on one that has stopped.
+func (h *serviceHandler) earlierCompletion(a *attempt, e *warifu.Event, g *warifu.Grant) (warifu.Completion, bool) {
+	if carried := a.carried(); carried != nil {
+		return carried.completion(), true
+	}
+	return h.finished.before(e, g)
 }
 
 func (h *serviceHandler) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant) (warifu.Completion, error) {
@@ -175,7 +191,7 @@ func (h *serviceHandler) run(ctx context.Context, a *attempt, e *warifu.Event, m
 		defer recoverTo(&err)
 		started()
 		if done, err = h.fn(ctx, m, *g); err == nil {
-			h.finished.put(e, g.Attempt, done)
+			h.finished.put(e, g, done)
 		}
 		return done, err
 	}, func(done warifu.Completion, err error) {

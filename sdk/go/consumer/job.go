@@ -37,6 +37,8 @@ type job struct {
 	oversize error       // why the latest copy did not fit
 	result   *warifu.Stored
 	applied  *warifu.Stored // what the handler returned, even if Warifu has not accepted it
+	// carried has arrived with the message, and finished comes from a run on this worker.
+	carried, finished *carriedCompletion
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	eventID      atomic.Pointer[string]    // nil until the message is identified
@@ -48,6 +50,7 @@ func (j *job) run(work context.Context) {
 	j.heartbeat.start(j.AckTimeout/3, func() { _ = j.call(work, "keep alive", j.Receipt.KeepAlive) })
 	settled := j.drive(j.Message.traced(work), &delivery.Input{}).Kind == delivery.Acknowledge
 	j.unlockLineage()
+	j.forgetCompletion()
 	if !settled && j.stopping.Err() != nil {
 		j.awaitFetchEnd()
 	}
@@ -77,7 +80,7 @@ func (j *job) drive(ctx context.Context, in *delivery.Input) delivery.Effect {
 		case delivery.CheckIDs:
 			in.Kind = j.checkIDs()
 		case delivery.Wait:
-			in.Kind = j.wait(j.stopping.Done(), effect.Delay, nil)
+			in.Kind = j.waitFor(effect)
 		case delivery.WaitInDrain:
 			in.Kind = j.wait(j.aborted, effect.Delay, nil)
 		case delivery.AwaitProbe:
@@ -92,6 +95,8 @@ func (j *job) drive(ctx context.Context, in *delivery.Input) delivery.Effect {
 			j.exchangeCrashRecord(ctx, effect, in)
 		case delivery.RecordProgress:
 			j.recordProgress(ctx, effect, in)
+		case delivery.SaveSchedule, delivery.ReadSchedule:
+			j.exchangeSchedule(ctx, effect, in)
 		case delivery.Park, delivery.DeadLetter, delivery.PutBack:
 			j.publish(ctx, effect.Kind, in)
 		default:
@@ -106,7 +111,7 @@ func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 	in.Stopping, in.Cancelled, in.Revoked = j.stopping.Err() != nil, ctx.Err() != nil, isClosed(j.Revoked)
 	in.Paused, in.Accepted = j.place.paused, j.accepted.Load()
 	in.Behind = j.place.turn != nil && !j.place.keyUnknown && !isClosed(j.place.turn)
-	in.Superseded = j.lineage.superseded()
+	in.Superseded, in.Finished = j.lineage.superseded(), j.finished != nil
 	in.Outage = j.trail.InPause || j.detector.pause.Load() != nil // the pause may have ended just now
 	in.Crowded = j.cause != nil && j.window.crowded(j)
 	in.Fresh = j.handlerRuns.Load() < int64(freshRuns*j.cfg.Concurrency) && j.stats.received.Load() < freshDeliveries
@@ -184,6 +189,13 @@ func (j *job) earlierSchedule() delivery.Schedule {
 		return delivery.DecodeSchedule(j.parkedHeader(), time.Now(), j.rules.RetryPeriod)
 	}
 	return schedule
+}
+
+func (j *job) waitFor(effect delivery.Effect) delivery.InputKind {
+	if effect.Watched {
+		return j.waitWatched(effect.Delay)
+	}
+	return j.wait(j.stopping.Done(), effect.Delay, nil)
 }
 
 // wait sleeps for d, or until early is closed. Both interrupt and a revocation interrupt it.

@@ -41,6 +41,9 @@ func (j *job) logSignal(ctx context.Context, s delivery.Signal, wait time.Durati
 	case delivery.LogTooLarge:
 		log.ErrorContext(ctx, "warifu: message is too large to dead-letter", "error", j.oversize, "fix", "raise the destination's size limit")
 	case delivery.LogParked:
+		if j.state.Copy.Purpose == delivery.ForDeliveryLimit && j.OrderKey != "" {
+			log = log.With("fix", "later messages of its key overtake it; raise the delivery limit, in the adapter too if it has that setting")
+		}
 		log.WarnContext(ctx, "warifu: message parked", "reason", Reason(j.state.Copy.Reason), "error", j.copyCause())
 	case delivery.LogParkedInDoubt:
 		log.WarnContext(ctx, "warifu: message parked until its event is resolved")

@@ -45,6 +45,7 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 	}{
 		"no effect":           {err: warifu.Retryable(errHandler), lifetime: 3 * time.Minute, deploysMax: 6},
 		"unknown outcome":     {err: errHandler, costly: true, lifetime: 3 * time.Minute, deploysMax: 6},
+		"frequent deploys":    {err: errHandler, costly: true, lifetime: 14 * time.Second, deploysMax: 90},
 		"inbox":               {err: errHandler, inbox: true, lifetime: 3 * time.Minute, deploysMax: 6},
 		"short-lived workers": {err: warifu.Retryable(errHandler), lifetime: 20 * time.Second, deploysMax: 72},
 	} {
@@ -53,7 +54,7 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 				if c.inbox {
 					r.useInbox()
 				}
-				r.cfg.RetryPeriod, r.broker.limit = period, 100
+				r.cfg.RetryPeriod, r.broker.limit = period, 200
 				r.failing("", forever, c.err)
 				r.sendKeyed("k", "a")
 				deploys := 0
@@ -66,8 +67,47 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 				if deploys < int(period/c.lifetime) || deploys > c.deploysMax {
 					r.Errorf("the dead letter took %d deploys", deploys)
 				}
-				if runs := r.logged("handler failed") + 1; c.costly && runs > 5+deploys-1 {
+				if runs := r.logged("handler failed") + 1; c.costly && runs != 5 || r.logged("runs alone") > 0 {
 					r.Errorf("%d runs in %d deploys", runs, deploys)
+				}
+			})
+		})
+	}
+}
+
+func TestCleanDeploysDoNotLookLikeCrashes(t *testing.T) {
+	run(t, func(r *rig) {
+		r.cfg.MaxAttempts, r.broker.limit = 100, 100
+		r.failing("", forever, errHandler)
+		r.send("a")
+		for range 5 {
+			r.start()
+			if elapse(40 * time.Second); r.stop() != nil {
+				r.Fatal(r.stop())
+			}
+		}
+		if r.logged("handler failed") < 5 || r.logged("runs alone") > 0 {
+			r.Errorf("log = %q", r.lines)
+		}
+	})
+}
+
+func TestSettingThatTurnsThePeriodOffIsLogged(t *testing.T) {
+	for name, c := range map[string]struct {
+		cfg      consumer.Config
+		warnings int
+	}{
+		"RetryDelay":       {consumer.Config{RetryDelay: time.Second}, 1},
+		"MaxPause":         {consumer.Config{MaxPause: time.Second}, 1},
+		"with MaxAttempts": {consumer.Config{RetryDelay: time.Second, MaxAttempts: 5}, 0},
+		"with RetryPeriod": {consumer.Config{RetryDelay: time.Second, RetryPeriod: time.Hour}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.cfg.RetryDelay, r.cfg.MaxPause, r.cfg.MaxAttempts, r.cfg.RetryPeriod = c.cfg.RetryDelay, c.cfg.MaxPause, c.cfg.MaxAttempts, c.cfg.RetryPeriod
+				r.start()
+				if elapse(time.Second); r.logged("WARN", "RetryPeriod") != c.warnings {
+					r.Errorf("log = %q", r.lines)
 				}
 			})
 		})

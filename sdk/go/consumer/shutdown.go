@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -28,7 +29,14 @@ var closeClientBy = hooks.Of(&warifu.Client{}).CloseBy
 func (l *loop) beginShutdown() (end func()) {
 	began, drain := time.Now(), max(l.cfg.DrainTimeout, drainTimeoutDefault)
 	stopCompletions, stopBroker := l.completionDeadline.Set(drain+completionsGrace), l.brokerDeadline.Set(drain+brokerGrace)
+	// The last seconds are for cancelled handlers. Without any, parking the unconfirmed completions needs them more.
+	early := time.AfterFunc(drain, func() {
+		if !slices.ContainsFunc(l.subscribers, func(s *subscriber) bool { _, _, busy := s.window.slowestHandler(time.Now()); return busy }) {
+			l.completionDeadline.Set(0)
+		}
+	})
 	return func() {
+		early.Stop()
 		stopCompletions()
 		stopBroker()
 		// After a quick drain, Close has time enough. The client may also be in use for much longer.
@@ -69,24 +77,32 @@ func (l *loop) warnIfSlowerThanDrain(ctx context.Context, j *job, running time.D
 
 // reportUnfinished names an event whose effect the stopping worker leaves unrecorded.
 func (j *job) reportUnfinished(ctx context.Context, finished bool) {
-	id := "EVENT_ID"
-	if !j.cfg.HideEventIDs {
-		id = shellQuote(j.identity.ID)
-	}
-	var endOfFlags string // only where needed, because it keeps the operator from adding a flag
-	if strings.HasPrefix(id, "-") || strings.HasPrefix(id, "'-") || strings.HasPrefix(j.cfg.Name, "-") {
-		endOfFlags = "-- "
-	}
-	explain := "warifu claims explain --consumer=" + j.cfg.Name + " " + endOfFlags + id
+	fix := j.cfg.claimsCommand("resolve --unfinished --reason 'finished at shutdown'", j.identity.ID)
 	switch {
 	case !finished:
+		explain := j.cfg.claimsCommand("explain", j.identity.ID)
 		j.log().ErrorContext(ctx, "warifu: the shutdown interrupted a handler, whose effect may have happened", "fix", explain)
 	case j.policy.Hold:
-		j.log().ErrorContext(ctx, "warifu: a completion was not recorded, so its event may go in doubt",
-			"fix", "warifu claims resolve --reason 'finished at shutdown' "+endOfFlags+j.cfg.Name+" "+id)
-	default: // only an event in doubt can be resolved
-		j.log().ErrorContext(ctx, "warifu: a completion was not recorded, so its event may run again", "fix", explain)
+		j.log().ErrorContext(ctx, "warifu: a completion was not recorded, so its event may go in doubt", "fix", fix)
+	default:
+		j.log().ErrorContext(ctx, "warifu: a completion was not recorded, so its event may run again", "fix", fix)
 	}
+}
+
+// claimsCommand returns the command line that applies a verb to an event.
+func (c *Config) claimsCommand(verb, eventID string) string {
+	id := "EVENT_ID"
+	if !c.HideEventIDs {
+		id = shellQuote(eventID)
+	}
+	var endOfFlags string // only where needed, because it keeps the operator from adding a flag
+	if strings.HasPrefix(id, "-") || strings.HasPrefix(id, "'-") || strings.HasPrefix(c.Name, "-") {
+		endOfFlags = "-- "
+	}
+	if verb == "explain" {
+		return "warifu claims explain --consumer=" + c.Name + " " + endOfFlags + id
+	}
+	return "warifu claims " + verb + " " + endOfFlags + c.Name + " " + id
 }
 
 var shellWord = regexp.MustCompile(`^[\w./:@=+-]+$`)

@@ -31,7 +31,7 @@ func TestShutdownDuringAnOutageHasOneDeadline(t *testing.T) {
 				r.connect(closeMayFail{r.T})
 				r.server.Consumer("orders", warifutest.Policy{Hold: true, Lease: time.Minute})
 				r.before = func(context.Context, *consumer.Message) error { time.Sleep(c.work); return nil }
-				r.broker.releaseHangs = c.broker
+				r.broker.releaseHangs, r.broker.forwardErr = c.broker, errHandler
 				r.send("a", "it's b")
 				r.start()
 				elapse(time.Second)
@@ -49,7 +49,7 @@ func TestShutdownDuringAnOutageHasOneDeadline(t *testing.T) {
 					r.Errorf("Close = %v after %s", left, took)
 				}
 				elapse(5 * time.Second) // for the requests that Close has left
-				if r.logged("ERROR", "warifu claims resolve", "shutdown' orders a") != 1 || r.logged("ERROR", "warifu claims resolve", `shutdown' orders 'it'\\''s b'`) != 1 {
+				if r.logged("ERROR", "warifu claims resolve --unfinished", "shutdown' orders a") != 1 || r.logged("ERROR", "warifu claims resolve", `shutdown' orders 'it'\\''s b'`) != 1 {
 					r.Errorf("log = %q", r.lines)
 				}
 			})

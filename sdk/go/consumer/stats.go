@@ -23,6 +23,12 @@ type Stats struct {
 	Abandoned    int64 // handlers that ignored their cancellation and are still running
 	// OldestMessageAge is how long the oldest unfinished message has been in flight.
 	OldestMessageAge time.Duration
+	// BlockingEventID is the failing event that holds up most other messages, or "". Blocked counts the fetched
+	// messages that wait for it.
+	BlockingEventID string
+	Blocked         int64
+	// Standby means that the worker waits to become the active one. See [SingleActive].
+	Standby bool
 }
 
 type counters struct {
@@ -49,6 +55,7 @@ func (c *Consumer) Stats() Stats {
 		BrokerErrors: s.brokerErrors.Load(), Skipped: s.skipped.Load(), Paused: s.paused.Load(), Abandoned: s.abandoned.Load(),
 	}
 	if l := c.running.Load(); l != nil {
+		stats.Standby = l.standby.Load()
 		for _, sub := range l.subscribers {
 			sub.window.addGauges(&stats)
 		}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
@@ -33,6 +34,9 @@ type subscriber struct {
 
 	acks atomic.Pointer[sharedDeadline]
 
+	blocking       atomic.Pointer[job] // see window.blocker
+	blockingWarnAt time.Time           // only the watchdog uses it
+
 	fetchEnded chan struct{} // closed when a stopping loop has no fetch open
 	endFetch   func()
 }
@@ -49,6 +53,9 @@ func (s *subscriber) run(ctx, work context.Context) {
 	defer s.workers.Wait()
 	defer close(s.queue)
 	defer s.endFetch()
+	if s.afterOutage && !s.Parked { // the copy with an event's completion may go to another worker
+		_ = backoff.Sleep(ctx, time.Until(s.parkedReadAt))
+	}
 	for failures := 0; ; failures++ {
 		session, err := s.cfg.Broker.Connect(ctx, s.Subscription)
 		if err == nil {

@@ -46,6 +46,7 @@ func (l *loop) watch(ctx context.Context) {
 			if inUserCode = inUserCode || busy; time.Since(drainWarnedAt) >= warnAfterMax && l.warnIfSlowerThanDrain(ctx, j, running) {
 				drainWarnedAt = time.Now()
 			}
+			s.watchBlocker(ctx)
 			if j, age := s.window.inspect(time.Now()); j != nil {
 				free, _ := s.window.capacity(nil)
 				j.log().WarnContext(ctx, "warifu: message is still unfinished",

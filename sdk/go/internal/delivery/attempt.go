@@ -21,7 +21,7 @@ func (m *machine) duringAttempt() {
 func (m *machine) afterAttempt() {
 	m.noteRun()
 	declined := m.Phase == Declining
-	m.crashes.alone = declined || m.evidence.incomplete
+	m.crashes.alone = declined && m.evidence.next != Wait || m.evidence.incomplete
 	if m.in.Kind != Undecided || declined {
 		m.resumeFetching()
 	}

@@ -31,7 +31,7 @@ type backoffState struct {
 func (m *machine) claim() {
 	m.evidence = evidence{}
 	switch {
-	case m.in.Superseded && m.completion != unrecorded:
+	case m.in.Superseded && m.completion != unrecorded && !m.in.Finished:
 		m.finish(Acknowledge)
 	case m.in.Stopping, m.in.Revoked:
 		m.giveUp()

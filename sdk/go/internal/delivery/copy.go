@@ -10,6 +10,7 @@ const (
 	handlerFailed = "HANDLER_FAILED"
 	crashed       = "CRASHED"
 	restored      = "RESTORED"
+	notRecorded   = "UNRECORDED"
 )
 
 // Purpose is why a copy is made.
@@ -26,14 +27,15 @@ const (
 	ForRetry
 	ForRoom // too many messages wait for the end of an outage
 	ForLastTry
-	ForRestart // the worker stops, and the last try has not crashed it
+	ForRestart    // the worker stops, and the last try has not crashed it
+	ForCompletion // the worker stops, and the copy carries a completion that Warifu lacks
 )
 
 func (p Purpose) parks() bool { return p >= ForDeliveryLimit }
 
 var parkReasons = map[Purpose]string{
 	ForDeliveryLimit: "DELIVERY_LIMIT", ForDoubt: "IN_DOUBT", ForRestoreMark: restored, ForLastTry: crashed,
-	ForRetry: handlerFailed, ForRoom: handlerFailed, ForRestart: handlerFailed,
+	ForRetry: handlerFailed, ForRoom: handlerFailed, ForRestart: handlerFailed, ForCompletion: notRecorded,
 }
 
 // Headers is the set of headers that the loop adds to a copy. It shrinks until the copy fits.
@@ -41,8 +43,8 @@ type Headers uint8
 
 // The sets.
 const (
-	AllHeaders Headers = iota
-	WithoutError
+	AllHeaders   Headers = iota
+	WithoutError         // and without the body of a carried completion
 	OnlyReason
 	NoHeaders
 )
@@ -70,7 +72,7 @@ func (m *machine) park(purpose Purpose) {
 
 func (m *machine) parkedCopy(purpose Purpose) Copy {
 	c := Copy{Purpose: purpose, Reason: parkReasons[purpose]}
-	if purpose != ForDoubt && m.CrashCopy && !m.Ran {
+	if purpose != ForDoubt && purpose != ForCompletion && m.CrashCopy && !m.Ran {
 		c.Reason = crashed // its last try is still to come
 	}
 	wait := m.policy.ParkDelay

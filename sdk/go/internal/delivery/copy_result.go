@@ -21,8 +21,8 @@ func (m *machine) afterPublish() {
 		m.afterTooLarge()
 	default: // the copy or its confirmation is lost
 		wait := Effect{Kind: Wait, Delay: backoff.EqualJitter(PauseDelayMin, PauseDelayMax, int(m.Copy.failures), m.in.Random)}
-		if m.AtLimit() {
-			wait.Kind = WaitInDrain // the broker drops a message that is released now
+		if m.AtLimit() || m.Copy.Purpose == ForCompletion {
+			wait.Kind = WaitInDrain // a release now would lose the message, or its completion
 		}
 		m.Copy.failures++
 		m.signal(Yield)
@@ -37,6 +37,8 @@ func (m *machine) mayShrink() bool {
 		return false
 	case c.Headers == AllHeaders, !c.Purpose.parks():
 		return true
+	case c.Purpose == ForCompletion: // it would carry nothing
+		return false
 	case c.Reason == restored: // without a retry time, it would not wait
 		return false
 	case c.Reason == handlerFailed && m.Schedule.Failures > 0: // without a schedule, its retries would never end
@@ -59,8 +61,8 @@ func (m *machine) afterTooLarge() {
 		m.queue()
 	case purpose == ForRoom:
 		m.retryExcused()
-	case purpose == ForRestart:
-		m.release()
+	case purpose == ForRestart, purpose == ForCompletion:
+		m.giveUp()
 	case purpose == ForRetry:
 		m.unparkable = true
 		m.waitInPlace()

@@ -45,6 +45,12 @@ func (m *machine) admit() {
 	switch {
 	case m.Ran:
 		m.run()
+	case e.schedule == scheduleUnread:
+		m.gatherSchedule(ReadSchedule, e.attempt-1)
+	case e.schedule == scheduleEarly:
+		m.gatherSchedule(SaveSchedule, e.attempt)
+	case e.schedule == scheduleResaved:
+		m.decline(Decline, Wait)
 	case e.incomplete, e.grant == Unprotected && (level == SecondCrash || m.lastTry()):
 		m.await(Claiming, Effect{Kind: Postpone}) // without a marker, a crash would go unnoticed
 
@@ -96,7 +102,7 @@ func (m *machine) run() {
 }
 
 func (m *machine) decline(effect, next EffectKind) {
-	if next != ClaimAlone {
+	if next == Park || next == DeadLetter {
 		m.signal(DelayIsolation)
 	}
 	m.evidence.next = next
@@ -106,6 +112,11 @@ func (m *machine) decline(effect, next EffectKind) {
 func (m *machine) gather(kind EffectKind, r CrashRecord) {
 	m.evidence.call, m.evidence.record = kind, r
 	m.await(Admitting, Effect{Kind: kind, Record: r, Lapsed: kind == ClaimMarker && m.crashes.lapsed})
+}
+
+func (m *machine) gatherSchedule(kind EffectKind, attempt uint32) {
+	m.evidence.call, m.evidence.record = kind, 0
+	m.await(Admitting, Effect{Kind: kind, Number: int(attempt)})
 }
 
 func (m *machine) countCrash() {
@@ -119,6 +130,8 @@ func (m *machine) countCrash() {
 
 func (m *machine) afterDecline() {
 	switch {
+	case m.evidence.next == Wait:
+		m.waitInPlace()
 	case m.evidence.next == DeadLetter:
 		m.deadLetter(crashed)
 	case m.evidence.next == Park:

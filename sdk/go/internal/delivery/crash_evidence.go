@@ -47,6 +47,7 @@ type evidence struct {
 	attempt    uint32
 	isolated   bool
 	incomplete bool // the marker or the TriedRecord could not be stored
+	schedule   scheduleCheck
 	marker     finding
 	records    [DeadRecord + 1]finding
 	call       EffectKind  // the latest that gathers evidence
@@ -71,9 +72,19 @@ func (m *machine) assessGrant() {
 		c.lapsed = m.in.Lapsed || m.in.Attempt > 2 // a grant describes only the attempt before it
 		c.explained = m.Schedule.Attempt > 0 && m.in.Attempt == m.Schedule.Attempt+1
 		c.level = m.levelOfGrant()
+		if m.mayHaveSavedSchedule() {
+			m.evidence.schedule = scheduleUnread
+			return
+		}
 	}
+	m.addMemory()
+}
+
+// addMemory joins what the grant has shown with what the worker remembers.
+func (m *machine) addMemory() {
+	c := &m.crashes
 	c.level = max(c.level, m.levelOfMemory())
-	if c.level > SecondCrash || c.level == SecondCrash && m.in.Kind == Granted {
+	if c.level > SecondCrash || c.level == SecondCrash && m.evidence.grant == Granted {
 		m.remember()
 	}
 }
@@ -131,6 +142,10 @@ func (m *machine) remember() {
 func (m *machine) addEvidence() {
 	c, e, kind := &m.crashes, &m.evidence, m.in.Kind
 	switch {
+	case e.call == ReadSchedule:
+		m.addSavedSchedule()
+	case e.call == SaveSchedule:
+		e.schedule = scheduleResaved
 	case e.call == Isolate:
 		e.isolated = true
 	case kind == Errored && (e.call == ClaimMarker || e.record == TriedRecord):

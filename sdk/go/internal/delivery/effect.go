@@ -14,7 +14,9 @@ type Effect struct {
 	Kind   EffectKind
 	Delay  time.Duration // of a wait; for RecordProgress, how much of the retry period has passed
 	Record CrashRecord
-	Number int // of a retry marker
+	Number int // of a retry marker, or of the grant under which a schedule is saved
+	// Watched means that a wait may hold up other messages, and should end once the event is completed.
+	Watched bool
 	// Lapsed means that an attempt before this delivery may have had an effect.
 	Lapsed bool
 	// Counted means that an inbox must count the attempt, which costs two more transactions.
@@ -49,6 +51,8 @@ const (
 	Reject   // release the grant, and reset an inbox's count of crashes
 
 	RecordProgress // store a retry marker, unless an earlier delivery has
+	SaveSchedule
+	ReadSchedule
 
 	Park
 	DeadLetter

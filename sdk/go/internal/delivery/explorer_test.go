@@ -19,7 +19,7 @@ type scenario struct{ policy, message, prefix string }
 
 func scenarios() (all []scenario) {
 	const ready = "arrived, identified copyable, elapsed, "
-	const isolated = ready + "granted attempt=5 lapsed, absent, undecided"
+	const isolated = ready + "granted attempt=5 lapsed, absent, absent, undecided"
 	for _, policy := range []string{"", "retry-period=0s max-attempts=1", "retry-period=100s retry-delay=20s max-attempts=2 sequential"} {
 		for _, message := range []string{
 			"count=1", "count=1 limit=1", "count=4 limit=5 tombstone", "origin=parking", "origin=parking crash-copy retry-at=0s",
@@ -68,7 +68,7 @@ var (
 		"granted attempt=5 memory.level=third memory.crashed-at=1s", "unprotected", "counted unfinished=4", "accepted", "in-progress", "in-doubt",
 		"restored", "mismatch", "too-old", "invalid", "no-id", "misconfigured", "undecided", "unavailable", "renamed", "interrupted",
 		"failed ran counts")
-	afterRun = choices("accepted ran applied", "undecided ran applied", "undecided outcome-unknown", "permanent ran", "failed ran counts",
+	afterRun = choices("accepted ran applied", "undecided ran applied", "undecided ran applied finished", "undecided outcome-unknown", "permanent ran", "failed ran counts",
 		"failed ran counts costly outcome-unknown", "failed ran outage", "failed ran costly at-fault", "unavailable ran crowded")
 	afterRelease = choices("undecided", "in-progress")
 
@@ -77,12 +77,14 @@ var (
 			"identified copyable schedule.next=1800s", "identified copyable ordered schedule.next=10s", "unavailable copyable", "unavailable behind"),
 		AwaitTurn: choices("elapsed", "elapsed delay=5s", "elapsed superseded"),
 		CheckIDs:  choices("elapsed", "misconfigured", "interrupted"),
-		Wait:      afterWait, WaitInDrain: afterWait, AwaitProbe: afterWait,
+		Wait:      append(slices.Clip(afterWait), choices("resolved")[0]), WaitInDrain: afterWait, AwaitProbe: afterWait,
 		Claim: afterClaim, ClaimAlone: afterClaim, ClaimLastTry: afterClaim,
 		Isolate:     choices("isolated", "isolated cancelled"),
 		ClaimMarker: choices("absent", "found", "absent cancelled", "errored"),
 		ReadRecord:  afterRecord, WriteRecord: afterRecord, RecordProgress: afterRecord,
-		Run: afterRun, Postpone: afterRelease, Decline: afterRelease, Reject: afterRelease,
+		SaveSchedule: choices("absent", "errored"),
+		ReadSchedule: choices("absent", "errored", "found schedule.next=1800s schedule.costly=1", "found schedule.next=-5s"),
+		Run:          afterRun, Postpone: afterRelease, Decline: afterRelease, Reject: afterRelease,
 		Park: afterCopy, DeadLetter: afterCopy, PutBack: afterCopy,
 	}
 )
@@ -91,6 +93,10 @@ var (
 func (w *world) possible(in *Input) bool {
 	stopping, revoked := w.stopping || in.Stopping, w.revoked || in.Revoked
 	interrupted := revoked || stopping
+	lostLease := in.Cancelled && !stopping
+	if in.Kind == Resolved && !w.effect.Watched || lostLease && w.state.Phase != Admitting {
+		return false
+	}
 	switch w.effect.Kind {
 	case WaitInDrain:
 		interrupted = revoked || w.cancelled || in.Cancelled

@@ -4,6 +4,10 @@ package delivery
 // back. The messages behind it give up too, so none overtakes it. It runs again if a final copy is interrupted.
 func (m *machine) giveUp() {
 	switch {
+	case m.leaving && m.Copy.Purpose == ForCompletion:
+		m.signal(LogUnrecorded)
+		m.release()
+		return
 	case m.leaving && m.Copy.Purpose == ForRestart:
 		m.release()
 		return
@@ -14,6 +18,11 @@ func (m *machine) giveUp() {
 	m.leaving = true
 	stopping := m.in.Stopping || m.Phase == StoppingWorker
 	switch {
+	case stopping && m.in.Finished && m.copyable && !m.in.Revoked:
+		// The effect has happened, so later messages of the key do not overtake it.
+		m.Schedule = Schedule{}
+		m.park(ForCompletion)
+		return
 	case stopping && m.completion == unrecorded:
 		m.signal(LogUnrecorded)
 	case stopping && m.completion == interrupted:

@@ -10,6 +10,7 @@ const (
 	Arrived     InputKind = iota
 	Elapsed               // a wait is over
 	Interrupted           // a stop or the broker has ended a wait, or prevented an attempt
+	Resolved              // an operator or a duplicate has completed the event during a wait
 
 	Identified
 	Skipped
@@ -49,7 +50,7 @@ type Input struct {
 
 	// Delay is the server's retry delay or, after AwaitTurn, the time until the message is due.
 	Delay time.Duration
-	// Schedule is that of an earlier delivery, after Read and AwaitTurn.
+	// Schedule is that of an earlier delivery, after Read, AwaitTurn and ReadSchedule.
 	Schedule Schedule
 	Ordered  bool // after Read: the message has an order key
 	Copyable bool // after Read: its event ID is certain, so a parked copy may carry it
@@ -83,6 +84,7 @@ type Situation struct {
 	Cancelled  bool
 	Revoked    bool // the broker has taken the message back
 	Behind     bool // its order key is known, and an earlier message has it
+	Finished   bool // the worker has a completion of the event that neither Warifu nor the message has
 	Superseded bool // the broker has confirmed a later copy of this parked message
 	Paused     bool // this delivery has paused fetching
 	Outage     bool // the outage detector has paused the worker

@@ -54,7 +54,17 @@ func (m *machine) afterCountedFailure() {
 		return
 	}
 	m.signal(LogFailure)
-	switch {
+	m.saveSchedule()
+}
+
+// retry follows a failure once it is recorded. After one that an outage explains, only a crowded worker
+// parks the message, even while it stops.
+func (m *machine) retry() {
+	switch excused := m.failure.excused; {
+	case excused && m.in.Crowded && m.Origin == Source && !m.keepsPlace():
+		m.park(ForRoom)
+	case excused:
+		m.retryExcused()
 	case m.in.Cancelled:
 		m.giveUp()
 	case m.policy.RetryPeriod > 0:
@@ -64,8 +74,7 @@ func (m *machine) afterCountedFailure() {
 	}
 }
 
-// excuseFailure retries after a failure that an outage explains. Only a crowded worker parks the message,
-// even while it stops.
+// excuseFailure handles a failure that an outage explains.
 func (m *machine) excuseFailure() {
 	m.failure.excused = true
 	if !m.failure.atFault { // the earlier failures were probably the start of this outage
@@ -73,11 +82,7 @@ func (m *machine) excuseFailure() {
 	}
 	m.Schedule.Attempt, m.Schedule.AtFault = m.evidence.attempt, m.failure.atFault
 	m.signal(LogExcusedFailure | Yield)
-	if m.in.Crowded && m.Origin == Source && !m.keepsPlace() {
-		m.park(ForRoom)
-		return
-	}
-	m.retryExcused()
+	m.saveSchedule()
 }
 
 func (m *machine) retryExcused() {
@@ -94,7 +99,7 @@ func (m *machine) retryIn(delay time.Duration) {
 	case m.in.Outage:
 		m.await(Backoff, Effect{Kind: AwaitProbe})
 	default:
-		m.wait(Backoff, delay)
+		m.waitForRun(Backoff, delay)
 	}
 }
 
@@ -113,10 +118,14 @@ func (m *machine) waitInPlace() {
 	m.signal(Yield)
 	untilRun := m.Schedule.Next.Sub(m.in.Now)
 	if untilMarker := m.untilProgress(); untilMarker < untilRun {
-		m.wait(Scheduled, untilMarker)
+		m.waitForRun(Scheduled, untilMarker)
 		return
 	}
-	m.wait(Backoff, untilRun)
+	m.waitForRun(Backoff, untilRun)
+}
+
+func (m *machine) waitForRun(phase Phase, d time.Duration) {
+	m.await(phase, Effect{Kind: Wait, Delay: d, Watched: m.keepsPlace()})
 }
 
 func (m *machine) afterProgress() {

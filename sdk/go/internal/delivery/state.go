@@ -33,6 +33,7 @@ const (
 	Declining              // the grant is being released without a run
 	CheckingOutage         // the only allowed failure may be the start of an outage
 	RecordingFailure       // a retry marker is being stored after a failure
+	SavingSchedule         // the schedule is being stored after a failure
 	Scheduled              // the message waits in place until a retry marker is due
 	RecordingWait          // that marker is being stored
 	Backoff                // the message waits in place until its next claim

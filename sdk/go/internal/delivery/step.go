@@ -45,6 +45,8 @@ func (m *machine) step() {
 		m.countFailure(!m.in.Outage)
 	case RecordingFailure, RecordingWait:
 		m.afterProgress()
+	case SavingSchedule:
+		m.retry()
 	case RecordingCrash:
 		m.awaitLastTry()
 	case Copying:
@@ -69,10 +71,10 @@ func (m *machine) afterWait() {
 		m.deadLetter(refusals[m.identity])
 	case m.Phase == Delayed:
 		m.start()
+	case m.Phase == Backoff, m.in.Kind == Resolved:
+		m.claim()
 	case m.Phase == Scheduled:
 		m.recordProgress(RecordingWait)
-	case m.Phase == Backoff:
-		m.claim()
 	case m.Phase == AwaitingLastTry:
 		m.beginLastTry()
 	case m.Phase == CopyDelayed:

@@ -13,18 +13,18 @@ import (
 
 var (
 	phaseNames = strings.Fields(`new reading awaiting-function queued checking-ids delayed claiming admitting running declining
-		checking-outage recording-failure scheduled recording-wait backoff recording-crash awaiting-last-try copy-delayed copying stopping-worker done`)
-	inputNames = strings.Fields(`arrived elapsed interrupted identified skipped no-id invalid unavailable misconfigured
+		checking-outage recording-failure saving-schedule scheduled recording-wait backoff recording-crash awaiting-last-try copy-delayed copying stopping-worker done`)
+	inputNames = strings.Fields(`arrived elapsed interrupted resolved identified skipped no-id invalid unavailable misconfigured
 		granted unprotected counted isolated found absent refused errored
 		accepted failed permanent in-progress in-doubt restored mismatch too-old undecided renamed confirmed too-large`)
 	effectNames = strings.Fields(`release acknowledge read await-turn check-ids wait wait-in-drain await-probe
 		claim claim-alone claim-last-try isolate claim-marker read-record write-record run postpone decline reject
-		record-progress park dead-letter put-back`)
+		record-progress save-schedule read-schedule park dead-letter put-back`)
 	signalNames = strings.Fields(`pause-fetching resume-fetching allow-probe yield remember forget delay-isolation keep-schedule stop-worker
 		log-failure log-excused-failure log-failing-event log-runs-alone log-awaits-last-try log-awaits-restore-mark
 		log-headers-dropped log-too-large log-parked log-parked-in-doubt log-dead-lettered log-put-back log-unrecorded log-interrupted`)
 	purposeNames = strings.Fields(`to-dead-letter instead-of-parking to-put-back
-		for-delivery-limit for-doubt for-restore-mark for-retry for-room for-last-try for-restart`)
+		for-delivery-limit for-doubt for-restore-mark for-retry for-room for-last-try for-restart for-completion`)
 	headersNames = strings.Fields("all without-error only-reason none")
 	recordNames  = strings.Fields("- alone parked waiting tried dead")
 	levelNames   = strings.Fields("none first second third last-try")
@@ -98,6 +98,7 @@ type world struct {
 	effect                               Effect
 	now                                  time.Time
 	stopping, cancelled, revoked, paused bool
+	finished                             bool
 }
 
 type stepFunc func(*Policy, *State, *Input) (State, Effects)
@@ -113,8 +114,8 @@ func (w *world) apply(step stepFunc, p *Policy, in *Input) Effects {
 	}
 	w.stopping = w.stopping || in.Stopping
 	w.cancelled = w.cancelled || in.Stopping && in.Cancelled
-	w.revoked = w.revoked || in.Revoked
-	in.Now, in.Random, in.Paused = w.now, 1, w.paused
+	w.revoked, w.finished = w.revoked || in.Revoked, w.finished || in.Finished
+	in.Now, in.Random, in.Paused, in.Finished = w.now, 1, w.paused, w.finished
 	in.Stopping, in.Cancelled, in.Revoked = w.stopping, in.Cancelled || w.cancelled, w.revoked
 	if in.At.IsZero() {
 		in.At = w.now
@@ -145,7 +146,7 @@ func describe(s *State, effects *Effects) string {
 
 func describeEffect(s *State, e *Effect) string {
 	text := effectNames[e.Kind] + word(recordNames[e.Record], e.Record != 0) + word(fmt.Sprint(e.Number), e.Number != 0)
-	text += word(durationText(e.Delay), e.Delay != 0) + word("lapsed", e.Lapsed) + word("counted", e.Counted)
+	text += word(durationText(e.Delay), e.Delay != 0) + word("lapsed", e.Lapsed) + word("counted", e.Counted) + word("watched", e.Watched)
 	if e.Kind < Park {
 		return text
 	}

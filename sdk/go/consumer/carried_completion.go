@@ -1,0 +1,130 @@
+package consumer
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
+)
+
+// A worker that stops during an outage of Warifu would take its unconfirmed completions with it, and the
+// next worker would repeat their effects. It parks such a message with its completion instead. Warifu
+// accepts that from any worker, until it has granted the event again.
+
+const (
+	// carriedBodyMax keeps the header below the limits that some brokers enforce without a usable error.
+	carriedBodyMax = 16 << 10
+	// omittedBodySize exceeds the API's limit on a result.
+	omittedBodySize = 512<<10 + 1
+)
+
+// carriedCompletion is a finished run, and the grant under which it ran.
+type carriedCompletion struct {
+	attemptID string
+	fence     int64
+	done      warifu.Completion
+	omitted   bool // the body did not fit in the copy
+}
+
+// encode returns the text to append to HeaderIdentity. sdk/vectors/README.md defines it.
+func (c *carriedCompletion) encode(withBody bool) string {
+	if c == nil {
+		return ""
+	}
+	outcome := "SUCCEEDED"
+	if c.done.Outcome == warifu.Rejected {
+		outcome = "REJECTED"
+	}
+	fields := []string{"", fmt.Sprintf("done=%s.%d.%s", c.attemptID, c.fence, outcome)}
+	if c.done.ContentType != "" {
+		fields = append(fields, "type="+url.QueryEscape(c.done.ContentType))
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.done.Metadata)) {
+		fields = append(fields, "meta."+url.QueryEscape(name)+"="+url.QueryEscape(c.done.Metadata[name]))
+	}
+	if size := len(c.done.Body); !c.omitted && (size == 0 || withBody && size <= carriedBodyMax) {
+		fields = append(fields, "result="+base64.RawURLEncoding.EncodeToString(c.done.Body))
+	}
+	return strings.Join(fields, "&")
+}
+
+// decodeCompletion returns nil unless the header has a valid completion.
+func decodeCompletion(header string) *carriedCompletion {
+	fields, _ := url.ParseQuery(header) // identity.Decode reports an invalid header
+	c, outcome := &carriedCompletion{omitted: !fields.Has("result")}, ""
+	if _, err := fmt.Sscanf(fields.Get("done"), "%36s.%d.%s", &c.attemptID, &c.fence, &outcome); err != nil {
+		return nil
+	}
+	var err error
+	c.done.Body, err = base64.RawURLEncoding.DecodeString(fields.Get("result"))
+	c.done.Outcome = map[string]warifu.Outcome{"SUCCEEDED": warifu.Succeeded, "REJECTED": warifu.Rejected}[outcome]
+	if err != nil || c.done.Outcome == warifu.NoOutcome || c.fence < 1 {
+		return nil
+	}
+	c.done.ContentType, c.done.Metadata = fields.Get("type"), map[string]string{}
+	for field := range fields {
+		if name, ok := strings.CutPrefix(field, "meta."); ok {
+			c.done.Metadata[name] = fields.Get(field)
+		}
+	}
+	return c
+}
+
+// completion replaces an omitted body by one that the client omits too. Duplicates then see
+// [warifu.TooLarge], and not an empty result.
+func (c *carriedCompletion) completion() warifu.Completion {
+	done := c.done
+	if c.omitted {
+		done.Body = make([]byte, omittedBodySize)
+	}
+	return done
+}
+
+// send returns an error if the completion should be sent again. The next claim shows whether it was stored.
+func (c *carriedCompletion) send(ctx context.Context, client *warifu.Client, event leases.Key) error {
+	g := warifu.Grant{Consumer: event.Consumer, EventID: event.EventID, AttemptID: c.attemptID, Fence: c.fence}
+	err := client.Complete(ctx, g, c.completion())
+	if errors.Is(err, warifu.ErrInvalid) { // like Do, store the outcome alone
+		bare := carriedCompletion{done: warifu.Completion{Outcome: c.done.Outcome}, omitted: true}
+		err = client.Complete(ctx, g, bare.completion())
+	}
+	if errors.Is(err, warifu.ErrStale) || errors.Is(err, warifu.ErrResultConflict) || errors.Is(err, warifu.ErrInvalid) {
+		return nil
+	}
+	return err
+}
+
+// readCompletion lets duplicates in the source use a parked copy's completion, for as long as the job lasts.
+func (j *job) readCompletion() {
+	if !j.Parked || j.carried != nil {
+		return
+	}
+	if j.carried = decodeCompletion(j.parkedHeader()); j.carried != nil {
+		j.completions.put(j.eventName(), j.carried, finishedRunsMax)
+	}
+}
+
+func (j *job) forgetCompletion() {
+	if j.carried != nil {
+		j.completions.take(j.eventName())
+	}
+}
+
+// carried returns the completion that this message or another copy of it has brought, or nil.
+func (a *attempt) carried() (c *carriedCompletion) {
+	if a.job != nil {
+		a.update(func() {
+			if c = a.job.carried; c == nil {
+				c, _ = a.job.completions.get(a.job.eventName())
+			}
+		})
+	}
+	return c
+}

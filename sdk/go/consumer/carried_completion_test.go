@@ -1,0 +1,108 @@
+package consumer_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// stopInOutage runs the events on a worker that loses Warifu for good before they finish, and stops it.
+// The next worker has a new client, as a new process would.
+func (r *rig) stopInOutage(done warifu.Completion, ids ...string) {
+	r.Helper()
+	handle := func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+		time.Sleep(2 * time.Second)
+		_, err := r.handle(ctx, m, g)
+		return done, err
+	}
+	link := r.server.NewLink()
+	client := link.Client()
+	r.cfg.Handler, r.broker.limit = consumer.Service(client, handle), 100
+	r.send(ids...)
+	r.start()
+	elapse(time.Second)
+	link.Unavailable(1 << 30)
+	elapse(3 * time.Second)
+	if err := r.stop(); err != nil {
+		r.Fatal(err)
+	}
+	_ = client.Close() // it reports the completions
+	elapse(time.Minute)
+	r.cfg.Handler = consumer.Service(r.client, handle)
+}
+
+func TestRestartDuringAnOutageRepeatsNoEffect(t *testing.T) {
+	result := warifu.Completion{Body: []byte("paid"), ContentType: "text/plain", Metadata: map[string]string{"k": "v"}}
+	for name, c := range map[string]struct {
+		done       warifu.Completion
+		hold       bool
+		headerRoom int
+		omitted    warifu.Omission
+	}{
+		"regrant":              {done: result},
+		"hold":                 {done: result, hold: true},
+		"rejected":             {done: warifu.Completion{Outcome: warifu.Rejected, Body: []byte("no")}},
+		"large result":         {done: warifu.Completion{Body: make([]byte, 100<<10)}, omitted: warifu.TooLarge},
+		"no room for a result": {done: warifu.Completion{Body: make([]byte, 2000)}, headerRoom: 1000, omitted: warifu.TooLarge},
+		"invalid completion":   {done: warifu.Completion{ContentType: strings.Repeat("x", 300)}, hold: true, omitted: warifu.TooLarge},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.connect(closeMayFail{r.T})
+				r.server.Consumer("orders", warifutest.Policy{Hold: c.hold})
+				r.broker.headerRoom = c.headerRoom
+				r.stopInOutage(c.done, "a", "b", "a")
+				r.start()
+				elapse(2 * time.Minute)
+				r.wantEffects("a", "b")
+				got := r.server.Lookup("orders", "a").Stored
+				whole := string(got.Body) == string(c.done.Body) && got.ContentType == c.done.ContentType && got.Metadata["k"] == c.done.Metadata["k"]
+				if got.Omitted != c.omitted || c.omitted == warifu.NotOmitted && !whole || got.Outcome != max(c.done.Outcome, warifu.Succeeded) {
+					r.Errorf("stored %+v", got)
+				}
+				if s := r.broker.state(); s.acked+s.released != s.delivered || len(s.dead) > 0 || r.logged("ERROR") > 0 {
+					r.Errorf("broker %+v; log %q", s, r.lines)
+				}
+			})
+		})
+	}
+}
+
+func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
+	run(t, func(r *rig) {
+		r.connect(closeMayFail{r.T})
+		r.stopInOutage(warifu.Completion{Body: []byte("paid")}, "a")
+		parked := <-r.broker.parking
+		r.send("a")
+		r.start()
+		elapse(500 * time.Millisecond)
+		r.broker.parking <- parked
+		elapse(time.Minute)
+		r.wantEffects("a")
+		if got := r.server.Lookup("orders", "a"); string(got.Stored.Body) != "paid" || got.Attempt != 2 {
+			r.Errorf("record %+v", got)
+		}
+	})
+}
+
+func TestCarriedCompletionOutlastsASecondRestart(t *testing.T) {
+	run(t, func(r *rig) {
+		r.connect(closeMayFail{r.T})
+		r.stopInOutage(warifu.Completion{}, "a")
+		outage := r.server.Unavailable(1<<30, warifutest.CallComplete)
+		r.start()
+		if elapse(10 * time.Second); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		outage.End()
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects("a")
+		r.wantBroker(3, 2, 1)
+	})
+}

@@ -1,0 +1,116 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/observe"
+)
+
+// SingleActive keeps one worker active on a source, so that the order of each key holds across workers and
+// rolling deploys. The other workers stand by: they fetch nothing, and pass [Consumer.Health]. A worker that
+// takes over gets back the unacknowledged messages before any newer one. Set it on all workers of the source.
+//
+// The RabbitMQ adapter elects the worker with an exclusive queue. On other brokers, the active worker holds
+// a Warifu lease of 10 s. If it cannot renew that, it stops as for a deploy, and stands by.
+type SingleActive struct {
+	// Client holds the lease. It can be the handler's. An adapter that elects the worker itself needs none.
+	Client *warifu.Client
+}
+
+// Order says how far a source keeps the order of messages with one order key.
+type Order uint8
+
+// The kinds of order.
+const (
+	OrderUnknown Order = iota
+	OrderNone
+	// OrderPerConnection holds for one worker. Its messages return when its connection closes.
+	OrderPerConnection
+	// OrderPerWorker holds for one worker. The adapter takes back the messages of the worker before it.
+	OrderPerWorker
+	// OrderPerKey holds for any number of workers, because the broker gives each key to one of them.
+	OrderPerKey
+)
+
+// Term is a worker's time as the active one.
+type Term struct {
+	// Lost is closed when another worker may take over.
+	Lost <-chan struct{}
+	// End lets another worker take over. The loop calls it once, after it has closed its sessions.
+	End func()
+}
+
+var errTermLost = errors.New("the worker is no longer the active one")
+
+// checkSingleActive refuses a set-up in which the option could not keep the order.
+func (c *Config) checkSingleActive(s *Settings, p *warifu.Policy) error {
+	switch {
+	case c.SingleActive == nil:
+	case s.Order == OrderNone:
+		return ConfigError("SingleActive cannot keep an order that the source does not have; on SQS, use a FIFO queue")
+	case s.Elect != nil:
+	case c.SingleActive.Client == nil:
+		return ConfigError("SingleActive.Client is required, because this broker's adapter cannot elect a worker")
+	case observe.On(c.SingleActive.Client):
+		return ConfigError("SingleActive.Client cannot hold a lease in observe mode; give it a client of its own")
+	case p.OnUnavailable == warifu.FailOpen:
+		return ConfigError("SingleActive needs a Warifu lease on this broker, so the consumer cannot fail open; use FAIL_CLOSED")
+	}
+	return nil
+}
+
+// consumeWhileActive stands by until this worker is elected, and then consumes until it stops or loses its term.
+func (l *loop) consumeWhileActive(ctx context.Context) {
+	l.cfg.Logger.InfoContext(ctx, "warifu: standing by")
+	term, elected := l.awaitTerm(ctx)
+	if !elected {
+		return
+	}
+	defer term.End()
+	l.cfg.Logger.InfoContext(ctx, "warifu: this worker is active")
+	l.standby.Store(false)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	watcher.Go(func() {
+		select {
+		case <-term.Lost:
+			l.cfg.Logger.WarnContext(ctx, "warifu: this worker is no longer active, and returns its messages")
+			l.stop(errTermLost)
+		case <-ctx.Done():
+		}
+	})
+	l.consume(ctx)
+}
+
+func (l *loop) awaitTerm(ctx context.Context) (_ Term, elected bool) {
+	elect := l.settings.Elect
+	if elect == nil {
+		elect = l.awaitLease
+	}
+	for n := 0; ; n++ {
+		term, err := elect(ctx)
+		if err == nil {
+			return term, true
+		}
+		l.afterOutage = true
+		if !l.awaitRetry(ctx, "elect", err, n) {
+			return Term{}, false
+		}
+	}
+}
+
+// warnIfOrderIsUnsafe logs one line for each consumer.
+func (j *job) warnIfOrderIsUnsafe() {
+	if j.OrderKey == "" || j.Parked || j.DeadLetters || j.cfg.SingleActive != nil || j.orderWarned.Load() {
+		return
+	}
+	fix := map[Order]string{
+		OrderNone: "use a source that keeps the order, such as a FIFO queue", OrderPerConnection: "set SingleActive", OrderPerWorker: "set SingleActive",
+	}[j.settings.Order]
+	if !j.orderWarned.Swap(true) && fix != "" {
+		j.log().Warn("warifu: messages have order keys, but this source does not keep their order across workers", "fix", fix)
+	}
+}

@@ -1,0 +1,116 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/warifu/warifu/internal/backoff"
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/digest"
+)
+
+// Without an election in the broker, the active worker is the one that holds the lease of a bookkeeping event.
+
+const (
+	activeLease = 10 * time.Second
+	// standbyWait is how long the server holds a standby's claim. It answers at once when the lease ends.
+	standbyWait = 10 * time.Second
+	// standbyPause spaces the claims if the server does not hold them.
+	standbyPause       = 500 * time.Millisecond
+	leaseReturnTimeout = time.Second
+)
+
+// awaitLease returns once this worker holds the lease.
+func (l *loop) awaitLease(ctx context.Context) (Term, error) {
+	client := l.cfg.SingleActive.Client
+	policy, err := client.Policy(ctx, l.cfg.Name)
+	lease := min(activeLease, cmp.Or(policy.LeaseMax, activeLease))
+	var c warifu.Claim
+	for err == nil {
+		if c, err = l.claimLease(ctx, lease); c.Decision != warifu.InProgress {
+			break
+		}
+		err = backoff.Sleep(ctx, standbyPause)
+	}
+	switch {
+	case isMisconfigured(err):
+		return Term{}, ConfigError("claim the lease of SingleActive: %w", err)
+	case c.Decision == warifu.Unprotected:
+		releaseMarker(ctx, client, &c.Grant)
+		return Term{}, fmt.Errorf("claim the lease: %w", warifu.ErrUnavailable)
+	case c.Decision == warifu.Duplicate:
+		return Term{}, fmt.Errorf("an operator has completed the lease; run: %s", l.cfg.claimsCommand("forget", l.leaseID()))
+	case c.Decision != warifu.Granted:
+		return Term{}, fmt.Errorf("claim the lease: %w", err)
+	}
+	term := holdLease(ctx, client, &c.Grant, lease)
+	if err := l.awaitPredecessor(ctx, &c.Grant, term); err != nil {
+		term.End()
+		return Term{}, err
+	}
+	return term, nil
+}
+
+func (l *loop) leaseID() string { return activeLeaseID(l.settings.Source) }
+
+// claimLease adds an event time only if the consumer's policy or a restore mark needs one, because the
+// worker's clock may be wrong.
+func (l *loop) claimLease(ctx context.Context, lease time.Duration) (c warifu.Claim, err error) {
+	e := warifu.Event{Consumer: l.cfg.Name, ID: l.leaseID(), Digests: []warifu.Digest{digest.Raw(nil)}}
+	for _, e.Time = range []time.Time{{}, time.Now()} {
+		c, err = l.cfg.SingleActive.Client.Claim(ctx, e, warifu.WithLease(lease), warifu.WithWait(standbyWait))
+		if err = cmp.Or(err, c.Err()); !errors.Is(err, warifu.ErrInvalid) && !errors.Is(err, warifu.ErrTooOld) && !isRestored(err) {
+			break
+		}
+	}
+	return c, err
+}
+
+// awaitPredecessor waits for the stop of a worker that has lost its lease. It may be alive, and cut off only
+// from Warifu. Some brokers return its messages only when it disconnects.
+func (l *loop) awaitPredecessor(ctx context.Context, g *warifu.Grant, term Term) error {
+	succeedsItself := g.Attempt == l.leaseAttempt+1
+	l.leaseAttempt = g.Attempt
+	if g.Takeover != warifu.LeaseLapsed || succeedsItself || l.settings.Order > OrderPerConnection {
+		return nil
+	}
+	select {
+	case <-time.After(l.cfg.DrainTimeout + closeGrace):
+		return nil
+	case <-term.Lost:
+		return errTermLost
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// holdLease renews the lease until the term ends. It goes on after ctx has ended, because handlers do too.
+func holdLease(ctx context.Context, client *warifu.Client, g *warifu.Grant, lease time.Duration) Term {
+	ctx = context.WithoutCancel(ctx)
+	holding, lose := context.WithCancel(ctx)
+	expiry := time.AfterFunc(time.Until(g.LeaseUntil), lose)
+	var renewal heartbeat
+	renewal.start(lease/5, func() {
+		call, cancel := context.WithTimeout(holding, lease/3)
+		defer cancel()
+		if renewed, err := client.Extend(call, *g, lease); err == nil {
+			expiry.Reset(time.Until(renewed.LeaseUntil))
+		} else if errors.Is(err, warifu.ErrStale) {
+			lose()
+		}
+	})
+	return Term{Lost: holding.Done(), End: sync.OnceFunc(func() {
+		held := holding.Err() == nil
+		lose()
+		renewal.stop()
+		if expiry.Stop(); held {
+			call, cancel := context.WithTimeout(ctx, leaseReturnTimeout)
+			defer cancel()
+			_ = client.Release(call, *g) // after an error, the lease expires
+		}
+	})}
+}

@@ -1,0 +1,144 @@
+package consumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+type electedWorker struct {
+	*consumer.Consumer
+	link *warifutest.Link
+	stop func() error
+}
+
+func (r *rig) startElected() electedWorker {
+	link := r.server.NewLink()
+	client := link.Client()
+	r.cfg.Handler, r.cfg.SingleActive = consumer.Service(client, r.handle), &consumer.SingleActive{Client: client}
+	r.start()
+	elapse(time.Second)
+	return electedWorker{r.consumer, link, r.stop}
+}
+
+func (r *rig) wantStandby(w electedWorker, want bool) {
+	r.Helper()
+	if w.Stats().Standby != want || w.Health() != nil {
+		r.Fatalf("standby = %t, health = %v; log %q", !want, w.Health(), r.lines)
+	}
+}
+
+func TestStandbyTakesOverSoonAfterACleanStop(t *testing.T) {
+	for name, policy := range map[string]warifutest.Policy{
+		"default": {},
+		"strict":  {Hold: true, AttemptsMax: 1, DigestRequired: true, EventTimeRequired: true, Lease: 3 * time.Second, LeaseMax: 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.server.Consumer("orders", policy)
+				r.cfg.Time = func(*consumer.Message) (time.Time, error) { return time.Now(), nil }
+				first, second := r.startElected(), r.startElected()
+				r.send(numbered("e", 20)...)
+				elapse(6 * time.Minute)
+				r.wantStandby(first, false)
+				r.wantStandby(second, true)
+				r.before = func(context.Context, *consumer.Message) error { time.Sleep(20 * time.Second); return nil }
+				r.send("slow")
+				elapse(time.Second)
+				if err := first.stop(); err != nil || second.Stats().Received > 0 {
+					r.Fatalf("%v; the standby has received %d", err, second.Stats().Received)
+				}
+				elapse(time.Second)
+				r.wantStandby(second, false)
+			})
+		})
+	}
+}
+
+func TestWorkerThatLosesItsLeaseReturnsItsMessagesAndStandsBy(t *testing.T) {
+	// Without a way to take messages back, the successor allows for a whole shutdown.
+	for order, takeover := range map[consumer.Order]time.Duration{consumer.OrderPerWorker: 0, consumer.OrderPerConnection: 29 * time.Second} {
+		t.Run(takeover.String(), func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.broker.settings.Order, r.broker.limit = order, 100
+				first, second := r.startElected(), r.startElected()
+				cut := first.link.Unavailable(1 << 30)
+				r.sendKeyed("k", "a", "b", "c")
+				elapse(7*time.Second + takeover)
+				r.wantStandby(second, true)
+				elapse(5 * time.Second)
+				cut.End()
+				elapse(10 * time.Second)
+				r.wantStandby(first, true)
+				r.wantStandby(second, false)
+				r.wantEffects("a", "b", "c")
+				r.wantBroker(6, 3, 3)
+			})
+		})
+	}
+}
+
+func TestOnlyWorkerIsActiveAgainAfterAnOutage(t *testing.T) {
+	run(t, func(r *rig) {
+		only := r.startElected()
+		outage := r.server.StoreOutage()
+		elapse(time.Minute)
+		r.wantStandby(only, true)
+		outage.End()
+		r.send("a")
+		elapse(10 * time.Second)
+		r.wantEffects("a")
+	})
+}
+
+func TestSingleActiveRefusesASetUpThatCannotWork(t *testing.T) {
+	for name, change := range map[string]func(*rig){
+		"no order":  func(r *rig) { r.broker.settings.Order = consumer.OrderNone },
+		"no client": func(r *rig) { r.cfg.SingleActive.Client = nil },
+		"fail open": func(r *rig) { r.server.Consumer("orders", warifutest.Policy{FailOpen: true}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.cfg.SingleActive = &consumer.SingleActive{Client: r.client}
+				change(r)
+				r.send("a")
+				r.start()
+				elapse(time.Second)
+				r.wantConfigError()
+				r.wantBroker(0, 0, 0)
+			})
+		})
+	}
+}
+
+func TestOrderKeysWithoutSingleActiveCauseOneWarning(t *testing.T) {
+	for name, c := range map[string]struct {
+		order    consumer.Order
+		key      string
+		single   bool
+		warnings int
+	}{
+		"one worker only": {order: consumer.OrderPerWorker, key: "k", warnings: 1},
+		"no order":        {order: consumer.OrderNone, key: "k", warnings: 1},
+		"no keys":         {order: consumer.OrderPerWorker},
+		"order per key":   {order: consumer.OrderPerKey, key: "k"},
+		"single active":   {order: consumer.OrderPerWorker, key: "k", single: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				if r.broker.settings.Order = c.order; c.single {
+					r.cfg.SingleActive = &consumer.SingleActive{Client: r.client}
+				}
+				r.sendKeyed(c.key, "a", "b")
+				r.start()
+				elapse(time.Second)
+				if r.wantEffects("a", "b"); r.logged("WARN") != c.warnings {
+					r.Errorf("log = %q", r.lines)
+				}
+			})
+		})
+	}
+}
