@@ -91,7 +91,7 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		}
 		errs = append(errs, err)
 	}
-	return consumer.Settings{Replay: true}, errors.Join(errs...)
+	return consumer.Settings{Replay: true, Order: consumer.OrderPerConnection, Source: b.addresses.Source}, errors.Join(errs...)
 }
 
 // receiverOptions selects manual link credit (-1), so that the broker stops sending while the
@@ -129,9 +129,10 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	address := b.addresses.From(sub)
-	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial, queuesOnly: true}}
+	s := &session{broker: b, sub: sub, conn: conn, copies: &connection{dial: b.dial, queuesOnly: true}}
+	s.timedOut, s.timeOut = context.WithCancelCause(context.Background())
 	if s.session, err = conn.NewSession(ctx, nil); err == nil {
-		s.receiver, err = s.session.NewReceiver(ctx, address, receiverOptions(conn, address))
+		s.receiver, err = s.session.NewReceiver(ctx, address, s.consumerOptions(address))
 	}
 	if condition(err) == amqp.ErrCondUnauthorizedAccess {
 		err = b.access.Denied(address, denied("read", address, err))
@@ -140,6 +141,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, errors.Join(fmt.Errorf("consume %s: %w", address, err), conn.Close())
 	}
 	b.access.Granted(address)
+	context.AfterFunc(s.timedOut, func() { _ = conn.Close() }) // which revokes the messages, even if the loop has no room to fetch
 	s.locks.conn, s.locks.receiver = conn, s.receiver
 	if sub.DeadLetters {
 		s.replay = &replay{started: time.Now()}
@@ -149,6 +151,9 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 
 type session struct {
 	*broker
+	sub      consumer.Subscription
+	timedOut context.Context //nolint:containedctx // see consumerOptions
+	timeOut  context.CancelCauseFunc
 	conn     *amqp.Conn
 	session  *amqp.Session
 	receiver *amqp.Receiver
@@ -164,26 +169,36 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	if s.replay != nil {
 		return s.fetchDeadLetter(ctx, deliver)
 	}
-	if limit > s.credit {
-		if err := s.receiver.IssueCredit(uint32(limit - s.credit)); err != nil { //nolint:gosec // positive and at most MaxInFlight
-			return err
-		}
-		s.credit = limit
+	if err := s.issueCredit(limit); err != nil {
+		return cmp.Or(context.Cause(s.timedOut), err)
 	}
 	m, err := s.receiver.Receive(ctx, nil)
 	for m != nil {
-		s.credit--
-		restoreIDs(m)
-		deliver(s.delivery(m))
+		d := s.delivery(m)
+		if deliver(d); s.isRequeued(&d) {
+			return s.fetchRequeued(ctx, deliver)
+		}
 		if limit--; limit == 0 {
 			break
 		}
 		m = s.receiver.Prefetched()
 	}
-	return explainLinkError(err)
+	return cmp.Or(context.Cause(s.timedOut), explainLinkError(err))
+}
+
+// issueCredit raises the unused credit to n.
+func (s *session) issueCredit(n int) error {
+	if n <= s.credit {
+		return nil
+	}
+	missing := n - s.credit
+	s.credit = n
+	return s.receiver.IssueCredit(uint32(missing)) //nolint:gosec // positive and at most MaxInFlight
 }
 
 func (s *session) delivery(m *amqp.Message) consumer.Delivery {
+	s.credit--
+	restoreIDs(m)
 	d := consumer.Delivery{Receipt: receipt{s, m}, Revoked: s.conn.Done(), AckTimeout: lockDuration(m)}
 	d.Message, d.Unreadable = s.message(m)
 	d.Position, d.Entry = d.Message.ID, entryOf(m)

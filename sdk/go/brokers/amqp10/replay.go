@@ -63,7 +63,6 @@ func (s *session) fetchDeadLetter(ctx context.Context, deliver func(consumer.Del
 	if s.replay.ended = m == nil || s.isNew(m); s.replay.ended {
 		return io.EOF
 	}
-	restoreIDs(m)
 	deliver(s.delivery(m))
 	return nil
 }

@@ -61,6 +61,7 @@ type broker struct {
 	subjects adapter.Names
 	access   adapter.Access
 
+	unacked       atomic.Int64 // the source's messages that this worker holds
 	limitReported atomic.Pointer[time.Time]
 }
 
@@ -106,6 +107,7 @@ func (b *broker) inspect(ctx context.Context) (s consumer.Settings, err error) {
 		return s, fatalIfClosed(err)
 	}
 	s, err = settings(&stream.CachedInfo().Config, &source.CachedInfo().Config)
+	s.Order, s.Source = consumer.OrderPerWorker, b.cfg.Stream+"/"+b.cfg.Consumer
 	errs := []error{err, b.subjects.Check()}
 	for _, subject := range []string{b.subjects.DeadLetter, b.subjects.Parking} {
 		_, err := b.streamOf(ctx, subject)

@@ -41,6 +41,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, fatalIfClosed(err)
 	}
 	s.limits, s.guard = s.pull.CachedInfo().Config, newAckGuard(b.js, s.pull.CachedInfo())
+	s.takeBack = s.newTakeBack(sub)
 	return s, nil
 }
 
@@ -63,6 +64,7 @@ type session struct {
 	name      string    // what the session reads: the source, the parking subject or the dead-letter subject
 	lastError error     // the connection's last error at the time of Connect
 	replay    *replay   // nil unless the session reads dead letters
+	takeBack  *takeBack // nil once no message of an earlier worker can be overtaken
 }
 
 // Fetch does not cancel its pull request when ctx is done, because messages sent to an abandoned
@@ -70,6 +72,9 @@ type session struct {
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	if s.replay != nil {
 		return s.fetchDeadLetters(ctx, limit, deliver)
+	}
+	if s.takeBack != nil {
+		return s.fetchInOrder(ctx, limit, deliver)
 	}
 	err := s.receive(limit, func(m natsjs.Msg) {
 		s.idleSince = time.Now()
@@ -108,7 +113,8 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 		Receipt: r, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
 	}
 	if s.name == s.subjects.Source { // a deleted message must not block its key, but a parked one is the only copy of its event
-		d.Revoked = s.guard.replaced
+		d.Revoked, r.counted = s.guard.replaced, true
+		s.unacked.Add(1)
 	}
 	if meta, err := m.Metadata(); err == nil {
 		d.Count = int(meta.NumDelivered) //nolint:gosec // far below 2^31
@@ -148,6 +154,13 @@ type receipt struct {
 	broker   *broker
 	guard    *ackGuard
 	logEntry logEntry
+	counted  bool // in broker.unacked
+}
+
+func (r *receipt) end() {
+	if r.counted {
+		r.broker.unacked.Add(-1)
+	}
 }
 
 func (r *receipt) KeepAlive(ctx context.Context) error {
@@ -160,13 +173,17 @@ func (r *receipt) KeepAlive(ctx context.Context) error {
 
 // Ack does not wait for the server: a lost acknowledgement only causes a duplicate.
 func (r *receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+	r.end()
 	if err := r.guard.allow(ctx); err != nil {
 		return err
 	}
 	return r.logEntry.Ack()
 }
 
-func (r *receipt) Release(context.Context) error { return r.logEntry.Nak() }
+func (r *receipt) Release(context.Context) error {
+	r.end()
+	return r.logEntry.Nak()
+}
 
 func (r *receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
 	copied := &nats.Msg{Subject: r.broker.subjects.To(to), Header: nats.Header{}, Data: r.logEntry.Data()}

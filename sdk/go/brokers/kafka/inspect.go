@@ -47,6 +47,7 @@ func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, _ error) {
 	}
 	s = settings(source, configs[source])
 	s.Topic, s.Replay = source, true
+	s.Order, s.Source, s.LimitsWaiting = consumer.OrderPerKey, source+"/"+b.cfg.Group, true
 	if setting := expiry(configs[dead]); setting != "" {
 		s.Warnings = append(s.Warnings, consumer.Warning{Code: consumer.WarnDeadLettersExpire, Message: fmt.Sprintf(
 			"topic %s deletes dead letters (%s); set retention.ms=-1, retention.bytes=-1 and cleanup.policy=delete", dead, setting)})

@@ -19,6 +19,10 @@ const (
 	bufferBytesMax = 2 << 20
 	// outputBytesMax is the size of unproduced output at which a partition's deliveries pause.
 	outputBytesMax = 16 << 20
+	// Once a worker's unsettled records reach one of these limits, each partition may have only as many as
+	// the loop runs at once. A blocked key then stops its own partition, and no other.
+	unsettledMax      = 4096
+	unsettledBytesMax = 64 << 20
 	// recordOverhead approximates the memory of an empty record.
 	recordOverhead = 256
 	// overtakeAfter is how long an unfinished record delays the output of later records with other
@@ -41,11 +45,12 @@ type partition struct {
 	fetched   int64 // the offset after the last fetched record or transaction marker
 	epoch     int32 // the latest leader epoch of the fetched and committed records
 
-	buffered      []*kgo.Record // not yet delivered
-	bufferedBytes int
-	slots         []*slot // delivered records that are unacknowledged or have output to produce, by offset
-	unsettled     int
-	outputBytes   int
+	buffered       []*kgo.Record // not yet delivered
+	bufferedBytes  int
+	slots          []*slot // delivered records that are unacknowledged or have output to produce, by offset
+	unsettled      int
+	unsettledBytes int
+	outputBytes    int
 }
 
 // slot tracks a delivered record. Acknowledging, parking or dead-lettering it settles the slot.
@@ -53,6 +58,7 @@ type slot struct {
 	offset      int64
 	orderKey    string // set without the lock, so read it only once the slot is settled
 	deliveredAt time.Time
+	bytes       int
 	settled     bool
 	output      *output // committed together with the record's offset
 }
@@ -85,16 +91,17 @@ func (p *partition) position() int64 {
 	return p.fetched
 }
 
-// next returns the next record to deliver, or nil.
-func (p *partition) next(oneAtATime bool, now time.Time) (*kgo.Record, *slot) {
-	if len(p.buffered) == 0 || p.leaving || oneAtATime && p.unsettled > 0 || p.outputBytes >= outputBytesMax {
+// next returns the next record to deliver, or nil. limit applies to the unsettled records.
+func (p *partition) next(limit int, now time.Time) (*kgo.Record, *slot) {
+	if len(p.buffered) == 0 || p.leaving || p.unsettled >= limit || p.outputBytes >= outputBytesMax {
 		return nil, nil
 	}
 	r := p.buffered[0]
 	p.buffered[0], p.buffered, p.bufferedBytes = nil, p.buffered[1:], p.bufferedBytes-recordBytes(r)
-	s := &slot{offset: r.Offset, deliveredAt: now}
+	s := &slot{offset: r.Offset, deliveredAt: now, bytes: len(r.Value)}
 	p.slots = append(p.slots, s)
 	p.unsettled++
+	p.unsettledBytes += s.bytes
 	return r, s
 }
 
@@ -104,6 +111,7 @@ func (p *partition) settle(s *slot, o *output) {
 	}
 	s.settled, s.output = true, o
 	p.unsettled--
+	p.unsettledBytes -= s.bytes
 	if o != nil {
 		p.outputBytes += o.bytes
 	}
@@ -117,6 +125,7 @@ func (p *partition) compact() {
 			if s.output.state == refused {
 				s.settled = false
 				p.unsettled++
+				p.unsettledBytes += s.bytes
 			}
 			s.output = nil
 		}

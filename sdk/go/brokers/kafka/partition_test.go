@@ -27,7 +27,7 @@ func reassign(t *testing.T, c checkpoint, offsets ...int64) *partition {
 }
 
 func deliverAll(p *partition) (slots []*slot) {
-	for _, s := p.next(false, notOverdue); s != nil; _, s = p.next(false, notOverdue) {
+	for _, s := p.next(math.MaxInt, notOverdue); s != nil; _, s = p.next(math.MaxInt, notOverdue) {
 		slots = append(slots, s)
 	}
 	return slots
@@ -85,7 +85,7 @@ func TestEachOutputIsCommittedOnceAcrossCrashes(t *testing.T) {
 			case n < 18 && len(p.slots) > 0:
 				settleWithOutput(p, p.slots[random.IntN(len(p.slots))])
 			default:
-				p.next(false, notOverdue)
+				p.next(math.MaxInt, notOverdue)
 			}
 		}
 		if slices.Sort(produced); !slices.Equal(produced, offsets) || p.outputBytes != 0 {
@@ -114,7 +114,7 @@ func TestWaitingOutputHoldsItsKeyAndBoundsDeliveries(t *testing.T) {
 	t.Parallel()
 	p := reassign(t, checkpoint{}, 0, 1, 2, 3)
 	for _, key := range []string{"a", "b", "a"} {
-		_, s := p.next(false, notOverdue)
+		_, s := p.next(math.MaxInt, notOverdue)
 		s.orderKey = key
 	}
 	p.settle(p.slots[0], &output{bytes: outputBytesMax})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -31,6 +32,7 @@ var errClosed = errors.New("the session is closed")
 type session struct {
 	*broker
 	topic, group, transactionalID string
+	maxInFlight                   int
 
 	log       logID
 	recreated bool // the topic is not the one that this worker first read
@@ -72,7 +74,7 @@ func (s signal) notify() {
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
 	sessionCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	s := &session{
-		broker: b, topic: b.topics.From(sub), cancel: cancel, failed: sessionCtx.Done(), cause: func() error { return context.Cause(sessionCtx) },
+		broker: b, topic: b.topics.From(sub), maxInFlight: sub.MaxInFlight, cancel: cancel, failed: sessionCtx.Done(), cause: func() error { return context.Cause(sessionCtx) },
 		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), writable: map[string]topicState{},
 	}
 	s.mu.partitions = map[int32]*partition{}
@@ -233,13 +235,14 @@ func (s *session) take(taken []takenRecord, limit int) []takenRecord {
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	unsettledLimit := s.unsettledLimit()
 	for more := true; more; {
 		more = false
 		for _, p := range s.mu.partitions {
 			if len(taken) == limit {
 				return taken
 			}
-			if record, slot := p.next(s.cfg.OrderByPartition, now); record != nil {
+			if record, slot := p.next(unsettledLimit, now); record != nil {
 				taken, more = append(taken, takenRecord{p, record, slot}), true
 			}
 			if p.bufferedBytes <= bufferBytesMax/2 && p.fetched < p.end {
@@ -248,6 +251,21 @@ func (s *session) take(taken []takenRecord, limit int) []takenRecord {
 		}
 	}
 	return taken
+}
+
+// unsettledLimit applies to each partition. s.mu must be held.
+func (s *session) unsettledLimit() int {
+	if s.cfg.OrderByPartition {
+		return 1
+	}
+	var records, bytes int
+	for _, p := range s.mu.partitions {
+		records, bytes = records+p.unsettled, bytes+p.unsettledBytes
+	}
+	if records >= unsettledMax+s.maxInFlight || bytes >= unsettledBytesMax {
+		return s.maxInFlight
+	}
+	return math.MaxInt
 }
 
 func (s *session) setPaused(p *partition, paused bool) {

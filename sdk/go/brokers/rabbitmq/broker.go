@@ -30,6 +30,7 @@ type Config struct {
 	DeadLetter, Parking string
 	// DeliveryLimit is the lowest delivery limit of the three queues, which AMQP cannot report. The
 	// consumer parks a message before it reaches the limit. Negative means no limit. Default: 5.
+	// Each restart uses a delivery, and a parked message loses its order, so set the real limit: 20 by default on RabbitMQ 4.
 	DeliveryLimit int
 }
 
@@ -74,7 +75,8 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		}
 		errs = append(errs, err)
 	}
-	return consumer.Settings{Replay: true}, errors.Join(append(errs, checkWrite(conn))...)
+	s := consumer.Settings{Replay: true, Order: consumer.OrderPerConnection, Source: b.queues.Source, Elect: b.elect}
+	return s, errors.Join(append(errs, checkWrite(conn))...)
 }
 
 // probeTimeout limits checkWrite, so that a worker can start even while a RabbitMQ memory or disk

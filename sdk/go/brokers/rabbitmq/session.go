@@ -2,7 +2,6 @@ package rabbitmq
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -23,6 +22,9 @@ const callTimeout = 15 * time.Second
 // idleCheckInterval is how often a session that receives nothing checks that its queue has consumers.
 const idleCheckInterval = 5 * time.Second
 
+// prefetchWait is how long a session that closes without a message waits for its first.
+const prefetchWait = 100 * time.Millisecond
+
 type session struct {
 	*broker
 	consumer.Subscription
@@ -38,20 +40,15 @@ type session struct {
 	// orphaned is set if the queue had no consumers at the last check.
 	orphaned bool
 	idle     *time.Timer
+	// fetched is set by the first message, and ordered by the first that needs its order.
+	fetched, ordered atomic.Bool
 
 	// calls serializes synchronous calls on the channel, so that their replies cannot be mixed up.
-	calls  sync.Mutex
-	window *window // only Fetch replaces it, with the calls lock held
-}
-
-// window is one AMQP consumer. It is full when its unacknowledged messages reach the prefetch
-// limit, and RabbitMQ then sends it no more.
-type window struct {
-	tag        string
-	deliveries <-chan amqp.Delivery
-	unacked    atomic.Int64
-	// acks is locked by renew to hold back acknowledgements, so that the window stays full.
-	acks sync.RWMutex
+	calls       sync.Mutex
+	window      *window              // only Fetch replaces it, with the calls lock held
+	replaced    map[*window]struct{} // the earlier windows that are not cancelled yet
+	cancelled   bool                 // the loop stops, and wants no more messages
+	oneConsumer bool                 // see checkRenewal
 }
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
@@ -63,9 +60,9 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	acceptLargeFrames(conn)
 	s := &session{
 		broker: b, Subscription: sub, conn: conn, copies: &connection{dial: b.dial},
-		closing: make(chan struct{}), lost: make(chan struct{}), window: &window{},
+		closing: make(chan struct{}), lost: make(chan struct{}), window: &window{}, replaced: map[*window]struct{}{}, idle: time.NewTimer(idleCheckInterval),
 	}
-	if err := s.open(); err != nil {
+	if err := s.open(ctx); err != nil {
 		disconnect(conn)
 		return nil, s.readError(err)
 	}
@@ -75,7 +72,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 
 func (s *session) queue() string { return s.queues.From(s.Subscription) }
 
-func (s *session) open() (err error) {
+func (s *session) open(ctx context.Context) (err error) {
 	if s.channel, err = s.conn.Channel(); err != nil {
 		return err
 	}
@@ -84,19 +81,17 @@ func (s *session) open() (err error) {
 		s.unread = q.Messages
 		return err
 	}
+	if s.SingleActive { // the broker may not have noticed the loss of this worker's last connection
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		if err := s.awaitNoConsumer(ctx, s.channel); err != nil {
+			return fmt.Errorf("wait for the queue's other consumers to stop: %w", err)
+		}
+	}
 	if err := s.channel.Qos(s.MaxInFlight, 0, false); err != nil {
 		return err
 	}
 	return s.consume()
-}
-
-func (s *session) consume() (err error) {
-	w := &window{tag: "warifu-" + rand.Text()}
-	if w.deliveries, err = s.channel.Consume(s.queue(), w.tag, false, false, false, false, nil); err == nil {
-		s.window = w
-		s.access.Granted(s.queue())
-	}
-	return err
 }
 
 func (s *session) readError(err error) error {
@@ -110,8 +105,9 @@ func (s *session) watch(ctx context.Context, closed <-chan *amqp.Error) {
 	defer close(s.lost)
 	select {
 	case <-ctx.Done():
-		if !s.DeadLetters {
-			_ = s.call(func() error { return s.channel.Cancel(s.window.tag, false) }) // receive no new messages during shutdown
+		// A quorum queue requeues what it sends during a cancellation, ahead of the earlier messages that the worker holds.
+		if s.Parked || s.fetched.Load() && !s.ordered.Load() {
+			_ = s.call(func() error { s.cancelled = true; return s.channel.Cancel(s.window.tag, false) })
 		}
 	case <-s.closing:
 	case <-closed:
@@ -134,37 +130,82 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	if s.DeadLetters {
 		return s.fetchDeadLetter(deliver)
 	}
-	if s.full() {
-		if err := s.call(func() error { return s.renew(ctx) }); err != nil {
-			return s.readError(err)
-		}
-	}
-	var d amqp.Delivery
-	var open bool
-	if s.idle == nil {
-		s.idle = time.NewTimer(idleCheckInterval)
-	}
-	s.idle.Reset(idleCheckInterval)
-	select {
-	case d, open = <-s.window.deliveries:
-		s.orphaned = false
-	case <-s.idle.C:
+	d, ok, err := s.receive(ctx, idleCheckInterval)
+	if err == nil && !ok {
 		return s.call(s.checkSubscribed)
-	case <-ctx.Done():
-		return ctx.Err()
 	}
-	for open {
-		deliver(s.delivery(new(d)))
+	for ok {
+		if s.pass(new(d), deliver) {
+			return s.fetchRequeued(deliver)
+		}
 		if limit--; limit == 0 {
 			return nil
 		}
 		select {
-		case d, open = <-s.window.deliveries:
+		case d, ok = <-s.window.deliveries: // the next call reports a closed channel
 		default:
 			return nil
 		}
 	}
-	return errors.New("the broker closed the subscription")
+	return err
+}
+
+// receive waits for a message, and first makes room for it.
+func (s *session) receive(ctx context.Context, wait time.Duration) (d amqp.Delivery, ok bool, _ error) {
+	if !s.full() {
+		return s.await(ctx, wait)
+	}
+	if err := s.call(s.renew); err != nil {
+		return d, false, s.readError(err)
+	}
+	if d, ok, err := s.await(ctx, adapter.ReturnedWait); ok || err != nil {
+		return d, ok, err
+	}
+	if err := s.call(s.checkRenewal); err != nil {
+		return d, false, s.readError(err)
+	}
+	return s.await(ctx, wait)
+}
+
+func (s *session) await(ctx context.Context, wait time.Duration) (d amqp.Delivery, ok bool, _ error) {
+	s.idle.Reset(wait)
+	select {
+	case d, ok = <-s.window.deliveries:
+		if s.orphaned = false; !ok {
+			return d, false, errors.New("the broker closed the subscription")
+		}
+		return d, true, nil
+	case <-s.idle.C:
+		return d, false, nil
+	case <-ctx.Done():
+		return d, false, ctx.Err()
+	}
+}
+
+// pass delivers a message, and reports whether it needs its order and a quorum queue has requeued it.
+func (s *session) pass(raw *amqp.Delivery, deliver func(consumer.Delivery)) (requeued bool) {
+	d := s.delivery(raw)
+	ordered := adapter.NeedsOrder(s.Subscription, &d.Message)
+	if s.fetched.Store(true); ordered {
+		s.ordered.Store(true)
+	}
+	deliver(d)
+	return ordered && raw.Redelivered && raw.Headers[countHeader] != nil
+}
+
+// fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops. The queue
+// puts those that return next behind them, so a worker that left some would reorder them.
+func (s *session) fetchRequeued(deliver func(consumer.Delivery)) error {
+	for range adapter.TakeBackMax {
+		d, ok, err := s.receive(context.Background(), adapter.ReturnedWait)
+		if !ok {
+			return err
+		}
+		if s.pass(&d, deliver); !d.Redelivered {
+			break
+		}
+	}
+	return nil
 }
 
 // checkSubscribed fails if the queue has no consumers. RabbitMQ drops one without telling it when
@@ -180,25 +221,6 @@ func (s *session) checkSubscribed() error {
 	}
 	s.orphaned = q.Consumers == 0
 	return nil
-}
-
-func (s *session) full() bool { return s.window.unacked.Load() >= int64(s.MaxInFlight) }
-
-// renew replaces a full window with a new AMQP consumer, because RabbitMQ cannot raise an existing
-// consumer's prefetch limit. The old consumer's messages can still be acknowledged on the channel.
-// The new consumer starts before the old one is canceled, so that an auto-delete queue is not
-// deleted. The old one stays full meanwhile and receives nothing, which keeps messages in order.
-func (s *session) renew(ctx context.Context) error {
-	old := s.window
-	old.acks.Lock()
-	defer old.acks.Unlock()
-	if ctx.Err() != nil || !s.full() {
-		return ctx.Err()
-	}
-	if err := s.consume(); err != nil {
-		return err
-	}
-	return s.channel.Cancel(old.tag, false)
 }
 
 // fetchDeadLetter fetches one message for a dead-letter replay. It does not prefetch, because that
@@ -239,6 +261,11 @@ func (s *session) delivery(raw *amqp.Delivery) consumer.Delivery {
 // Close requeues every unacknowledged message.
 func (s *session) Close(ctx context.Context) error {
 	s.copies.close()
+	if !s.Parked && !s.DeadLetters && !s.fetched.Load() { // the loop has stopped at once, but the consumer has a prefetch
+		if d, ok, _ := s.await(ctx, prefetchWait); ok && s.pass(&d, func(consumer.Delivery) {}) {
+			_ = s.fetchRequeued(func(consumer.Delivery) {}) // closing requeues them in any case
+		}
+	}
 	close(s.closing)
 	select {
 	case <-s.lost:

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -67,6 +68,7 @@ type broker struct {
 	cfg     Config
 	streams adapter.Names
 	access  adapter.Access
+	held    sync.Map // the IDs of the source's entries that this worker holds
 }
 
 // Inspect estimates the redelivery window from the oldest pending entry, because Redis has no
@@ -81,7 +83,7 @@ func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 	} else if err != nil {
 		return s, cmp.Or(denial("XPENDING", b.cfg.Stream, err), err)
 	}
-	s.Topic, s.Replay = b.cfg.Stream, true
+	s.Topic, s.Replay, s.Order, s.Source = b.cfg.Stream, true, consumer.OrderPerWorker, b.cfg.Stream+"/"+b.cfg.Group
 	s.Window, s.WindowBasis = b.cfg.ClaimAfter, "the age of the oldest pending entry + ClaimAfter"
 	added, _, _ := strings.Cut(pending.Lower, "-")
 	if ms, err := strconv.ParseInt(added, 10, 64); err == nil {
@@ -99,7 +101,7 @@ func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 }
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
-	s := &session{broker: b, stream: b.streams.From(sub), group: b.cfg.Group, cursor: scanStart}
+	s := &session{broker: b, sub: sub, stream: b.streams.From(sub), group: b.cfg.Group, cursor: scanStart}
 	if sub.DeadLetters {
 		s.group += ".dead"
 	}
@@ -115,6 +117,15 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	if sub.DeadLetters {
 		return s.startReplay(ctx)
 	}
+	if sub.Parked {
+		return s, nil
+	}
+	if err := s.beginTakeBack(ctx); err != nil {
+		return nil, fatalIfClosed(err)
+	}
+	if s.takeBack != nil && !sub.Ordered {
+		s.takeBack.last = "" // messages without an order key need not wait
+	}
 	return s, nil
 }
 
@@ -123,19 +134,39 @@ type session struct {
 	stream, group string
 	cursor        string // where the next XAUTOCLAIM starts
 	nextScan      time.Time
+	sub           consumer.Subscription
+	takeBack      *takeBack // nil once no entry of an earlier worker can be overtaken
 }
 
 func (s *session) Close(context.Context) error { return nil }
 
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
-	read, count := s.readNew, 1
-	if !time.Now().Before(s.nextScan) {
-		read, count = s.reclaim, 2 // 2 marks a redelivery; XAUTOCLAIM does not return the real count
+	read, count := s.readNew, 2 // 2 marks a redelivery; XAUTOCLAIM does not return the real count
+	unorderedOnly := s.takeBack != nil && s.takeBack.last == ""
+	switch {
+	case s.takeBack != nil && !unorderedOnly:
+		read = s.claimPending
+	case !time.Now().Before(s.nextScan):
+		read = s.reclaim
+	default:
+		count = 1
 	}
 	entries, err := read(ctx, int64(limit))
 	for _, entry := range entries {
-		deliver(consumer.Delivery{Message: s.message(entry), Receipt: receipt{s, entry}, AckTimeout: s.cfg.ClaimAfter, Count: count, Position: entry.ID})
+		d := consumer.Delivery{Message: s.message(entry), Receipt: receipt{s, entry}, AckTimeout: s.cfg.ClaimAfter, Count: count, Position: entry.ID}
+		if unorderedOnly && adapter.NeedsOrder(s.sub, &d.Message) {
+			err = errors.Join(err, s.putBack(ctx, &d))
+			continue
+		}
+		if s.stream == s.streams.Source {
+			s.held.Store(entry.ID, struct{}{})
+		}
+		deliver(d)
 	}
+	return fatalIfClosed(err)
+}
+
+func fatalIfClosed(err error) error {
 	if errors.Is(err, redis.ErrClosed) {
 		return consumer.ConfigError("%w; close it only after Run returns", err)
 	}
@@ -165,25 +196,28 @@ func (s *session) reclaim(ctx context.Context, limit int64) ([]redis.XMessage, e
 		s.cursor, s.nextScan = scanStart, time.Now().Add(s.cfg.ClaimAfter/2)
 		return nil, nil
 	}
-	entries, cursor, trimmed, err := s.client.XAutoClaimWithDeleted(ctx, &redis.XAutoClaimArgs{
-		Stream: s.stream, Group: s.group, Consumer: s.cfg.Consumer, MinIdle: s.cfg.ClaimAfter, Start: idle[0].ID, Count: int64(len(idle)),
-	}).Result()
-	if err != nil {
-		return nil, err
-	}
-	if s.cursor = cursor; cursor == scanStart {
+	entries, cursor, err := s.claim(ctx, idle, s.cfg.ClaimAfter)
+	if s.cursor = cmp.Or(cursor, s.cursor); cursor == scanStart {
 		s.nextScan = time.Now().Add(s.cfg.ClaimAfter / 2)
 	}
-	if s.stream == s.streams.DeadLetter {
-		return entries, nil // an operator may delete dead letters
+	return entries, err
+}
+
+// claim takes over pending entries, and reports those that were trimmed.
+func (s *session) claim(ctx context.Context, pending []redis.XPendingExt, idleMin time.Duration) (_ []redis.XMessage, cursor string, _ error) {
+	entries, cursor, trimmed, err := s.client.XAutoClaimWithDeleted(ctx, &redis.XAutoClaimArgs{
+		Stream: s.stream, Group: s.group, Consumer: s.cfg.Consumer, MinIdle: idleMin, Start: pending[0].ID, Count: int64(len(pending)),
+	}).Result()
+	if err != nil || s.stream == s.streams.DeadLetter { // an operator may delete dead letters
+		return entries, cursor, err
 	}
 	for _, id := range trimmed {
 		values := []string{"entry", id, consumer.HeaderTopic, s.stream, consumer.HeaderReason, string(ReasonTrimmed)}
 		if err := s.client.XAdd(ctx, &redis.XAddArgs{Stream: s.streams.DeadLetter, Values: values}).Err(); err != nil {
-			return entries, fmt.Errorf("report the trimmed entries %v: %w", trimmed, err)
+			return entries, cursor, fmt.Errorf("report the trimmed entries %v: %w", trimmed, err)
 		}
 	}
-	return entries, nil
+	return entries, cursor, nil
 }
 
 func (s *session) message(entry redis.XMessage) consumer.Message {
@@ -212,14 +246,22 @@ func (r receipt) KeepAlive(ctx context.Context) error {
 	return r.client.XClaimJustID(ctx, &redis.XClaimArgs{Stream: r.stream, Group: r.group, Consumer: r.cfg.Consumer, Messages: []string{r.entry.ID}}).Err()
 }
 
+func (r receipt) forget() {
+	if r.stream == r.streams.Source {
+		r.held.Delete(r.entry.ID)
+	}
+}
+
 // Release makes the entry look idle, so that the next XAUTOCLAIM redelivers it.
 func (r receipt) Release(ctx context.Context) error {
+	defer r.forget()
 	cmd := redis.NewCmd(ctx, "xclaim", r.stream, r.group, r.cfg.Consumer, 0, r.entry.ID, "idle", r.cfg.ClaimAfter.Milliseconds(), "justid")
 	cmd.SetFirstKeyPos(1)
 	return r.client.Process(ctx, cmd)
 }
 
 func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+	defer r.forget()
 	if r.stream == r.streams.Source {
 		return r.client.XAck(ctx, r.stream, r.group, r.entry.ID).Err()
 	}

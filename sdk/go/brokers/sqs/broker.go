@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path"
 	"strconv"
 	"strings"
 	"time"
@@ -120,9 +121,12 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		err = consumer.ConfigError("%w", err)
 	}
 	s := consumer.Settings{
-		Topic: b.queues.Source, Replay: true,
+		Topic: b.queues.Source, Replay: true, Order: consumer.OrderNone, Source: path.Base(b.queues.Source),
 		Window:      2*source.retention + dead.retention + source.visibility,
 		WindowBasis: "the queue's retention before and after one redrive + the dead-letter queue's retention + the visibility timeout",
+	}
+	if strings.HasSuffix(b.queues.Source, fifoSuffix) {
+		s.Order = consumer.OrderPerKey
 	}
 	if err == nil && dead.retention < retentionMax {
 		s.Warnings = []consumer.Warning{{Code: consumer.WarnDeadLettersExpire, Message: fmt.Sprintf(

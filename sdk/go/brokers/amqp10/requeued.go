@@ -1,0 +1,56 @@
+package amqp10
+
+import (
+	"context"
+	"errors"
+
+	"github.com/Azure/go-amqp"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/adapter"
+)
+
+var errTimedOut = errors.New("the broker has taken a message back, perhaps after its consumer timeout")
+
+// consumerOptions adds what RabbitMQ 4.3 needs. After its consumer timeout, it releases a message, and sends
+// nothing more until that is settled. Only a new connection gets all messages back in order.
+func (s *session) consumerOptions(address string) *amqp.ReceiverOptions {
+	options := receiverOptions(s.conn, address)
+	if s.conn.Properties()["product"] != "RabbitMQ" {
+		return options
+	}
+	options.Properties = map[string]any{"rabbitmq:consumer-timeout": uint32(adapter.ConsumerTimeout.Milliseconds())}
+	options.OnDeliveryStateChanged = func(_ *amqp.Message, state amqp.DeliveryState) {
+		if _, released := state.(*amqp.StateReleased); released {
+			s.timeOut(errTimedOut)
+		}
+	}
+	return options
+}
+
+// isRequeued reports whether a quorum queue has returned a message that needs its order.
+func (s *session) isRequeued(d *consumer.Delivery) bool {
+	return d.Count > 1 && d.Message.Raw.(*amqp.Message).Annotations[countAnnotation] != nil && adapter.NeedsOrder(s.sub, &d.Message)
+}
+
+// fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops. The queue
+// puts those that return next behind them, so a worker that left some would reorder them.
+func (s *session) fetchRequeued(ctx context.Context, deliver func(consumer.Delivery)) error {
+	for range adapter.TakeBackMax {
+		if err := s.issueCredit(1); err != nil {
+			return err
+		}
+		wait, cancel := context.WithTimeout(context.WithoutCancel(ctx), adapter.ReturnedWait)
+		m, err := s.receiver.Receive(wait, nil)
+		if cancel(); errors.Is(err, context.DeadlineExceeded) {
+			return nil
+		} else if err != nil {
+			return explainLinkError(err)
+		}
+		d := s.delivery(m)
+		if deliver(d); d.Count < 2 {
+			return nil
+		}
+	}
+	return nil
+}
