@@ -119,6 +119,13 @@ func plantedBugs() []planted {
 				func(rec *Record, req *Request, now Time) Step { return Decide(rec, req, now+1) })(r)
 			r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) { return s.Apply(cur, now+1, floor) }
 		}},
+		{"expected state not checked again at the write", "Hold", "resolve", func(r *rules) {
+			r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
+				unchecked := *s
+				unchecked.Expected = cur.Effective(now)
+				return unchecked.Apply(cur, now, floor)
+			}
+		}},
 		{"fence left where it was", "Regrant", "I1", corrupts(func(_ *Swap, cur, next *Record, _ Time) { next.Fence = cur.Fence })},
 		{"fence is store time alone", "Regrant", "I1", corrupts(func(s *Swap, _, next *Record, now Time) {
 			if s.Kind == TakeOver || s.Kind == BeginAnew {

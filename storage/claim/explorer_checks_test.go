@@ -151,8 +151,10 @@ func (x *explorer) checkChange(w *world, next *Record, by cause) {
 		x.breaks("cap: in doubt after %d attempts that may have run", p.counted)
 	case by.kind == Forget && p.live(now):
 		x.breaks("a live grant was forgotten")
-	case by.kind == ResolveComplete && cur.Effective(now) != InDoubt:
-		x.breaks("an operator completed what was not in doubt")
+	case by.kind == ResolveComplete && cur.Effective(now) != by.verb.State:
+		x.breaks("resolve: an operator completed a claim in another state than the expected one")
+	case by.kind == ResolveComplete && cur.Expired(now):
+		x.breaks("resolve: an operator completed an expired record")
 	case by.kind == ResolveRetry && cur.State != InProgress && cur.State != InDoubt:
 		x.breaks("an operator released what was over")
 	case !seen:

@@ -32,7 +32,7 @@ func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 		return Done, Swap{}
 	}
 	s := NewSwap(v.Kind, rec, nil)
-	s.Result = v.Result
+	s.Expected, s.Result = v.State, v.Result
 	if rec.Effective(now) != v.State || !s.guard(rec, now) {
 		return Refused, Swap{}
 	}

@@ -24,12 +24,15 @@ func TestRule(t *testing.T) {
 		want Ruling
 	}{
 		{"Complete/Absent", verb(ResolveComplete, Absent), Record{}, at, Refused},
-		{"Complete/Live", verb(ResolveComplete, InProgress), live(), at, Refused},
-		{"Complete/Live/EvenUnderHold", verb(ResolveComplete, InProgress), with(live(), hold), lapsed - 1, Refused},
-		{"Complete/LapsedRegrant", verb(ResolveComplete, InProgress), live(), lapsed, Refused},
+		{"Complete/Live", verb(ResolveComplete, InProgress), live(), at, SwapAllowed},
+		{"Complete/Live/EvenUnderHold", verb(ResolveComplete, InProgress), with(live(), hold), lapsed - 1, SwapAllowed},
+		{"Complete/LapsedRegrant", verb(ResolveComplete, InProgress), live(), lapsed, SwapAllowed},
 		{"Complete/LapsedHold/BeforeTheMonitorWrote", verb(ResolveComplete, InDoubt), with(live(), hold), lapsed, SwapAllowed},
 		{"Complete/InDoubt", verb(ResolveComplete, InDoubt), doubt, lapsed, SwapAllowed},
-		{"Complete/Released", verb(ResolveComplete, Released), gone, at, Refused},
+		{"Complete/Released", verb(ResolveComplete, Released), gone, at, SwapAllowed},
+		{"Complete/Released/Expired", verb(ResolveComplete, Released), gone, expiry, Refused},
+		{"Complete/LapsedRegrant/Expired", verb(ResolveComplete, InProgress), live(), expiry, Refused},
+		{"Complete/InDoubt/NeverExpires", verb(ResolveComplete, InDoubt), doubt, expiry, SwapAllowed},
 		{"Complete/Forgotten", verb(ResolveComplete, Forgotten), tomb, at, Refused},
 		{"Complete/Completed/AnotherResult", verb(ResolveComplete, Completed), with(over, func(r *Record) { r.Completion = soldOut }), at, Refused},
 
@@ -55,6 +58,8 @@ func TestRule(t *testing.T) {
 		{"FenceMovedOn/Forget", verb(Forget, Completed), with(over, movedOn), at, Refused},
 		{"FenceMovedOn/EvenIfDone", verb(Forget, Completed), with(tomb, movedOn), at, Refused},
 		{"StateMovedOn/Complete", verb(ResolveComplete, InProgress), doubt, lapsed, Refused},
+		{"StateMovedOn/Complete/RetriedMeanwhile", verb(ResolveComplete, InDoubt), gone, lapsed, Refused},
+		{"StateMovedOn/Complete/LapsedMeanwhileUnderHold", verb(ResolveComplete, InProgress), with(live(), hold), lapsed, Refused},
 		{"StateMovedOn/Retry/LapsedMeanwhileUnderHold", verb(ResolveRetry, InProgress), with(live(), hold), lapsed, Refused},
 		{"StateMovedOn/Retry/CompletedMeanwhile", verb(ResolveRetry, InDoubt), over, at, Refused},
 		{"StateMovedOn/Forget/CompletedMeanwhile", verb(Forget, InDoubt), over, at, Refused},
@@ -87,7 +92,7 @@ func TestRule(t *testing.T) {
 			}
 			want := Swap{
 				Kind: row.verb.Kind, Key: key, Fence: row.rec.Fence, Version: row.rec.Version, Result: sold,
-				From: row.rec.State, Digests: row.rec.Digests,
+				From: row.rec.State, Expected: row.verb.State, Digests: row.rec.Digests,
 			}
 			if row.verb.Kind == Forget {
 				want.Digests = nil

@@ -1,6 +1,9 @@
 package claim
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // SwapKind names a compare-and-set on a record that was read before.
 type SwapKind uint8
@@ -14,7 +17,7 @@ const (
 	Renew                    // give the same attempt a new lease after its lease expired
 	RecordOwn                // store a one-shot claim's completion when its attempt already has the grant
 	PutInDoubt               // the lease expired under HOLD or at the attempt cap
-	ResolveComplete          // admin: in doubt -> completed
+	ResolveComplete          // admin: in progress, released or in doubt -> completed
 	ResolveRetry             // admin: in progress or in doubt -> released
 	Forget                   // admin: discard the result, so that the event can run again
 	Slide                    // a duplicate postpones a completed record's expiry
@@ -36,6 +39,9 @@ type Swap struct {
 	Version int64
 	Request *Request    // for BeginAnew, TakeOver, Renew and RecordOwn
 	Result  *Completion // for ResolveComplete
+	// Expected is the effective state that the operator saw. ResolveComplete requires it at the time
+	// of the write, because a lease expires without a new version. The zero value means InDoubt.
+	Expected State
 	// Window and Retention are the new values for Retain.
 	Window, Retention time.Duration
 
@@ -182,7 +188,8 @@ func (s *Swap) guard(cur *Record, now Time) bool {
 	case PutInDoubt:
 		return cur.Lapsed(now) && cur.EndsInDoubt()
 	case ResolveComplete:
-		return cur.Effective(now) == InDoubt
+		unfinished := cur.State == InProgress || cur.State == Released || cur.State == InDoubt
+		return unfinished && cur.Effective(now) == cmp.Or(s.Expected, InDoubt) && !cur.Expired(now)
 	case ResolveRetry:
 		return cur.State == InProgress || cur.State == InDoubt
 	case Forget:

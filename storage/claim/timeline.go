@@ -23,7 +23,7 @@ const (
 	StatusRejected
 	StatusReleased
 	StatusLeaseExpired
-	StatusInterrupted // an operator released its live lease
+	StatusInterrupted // an operator ended its live lease
 )
 
 // Timeline is the decoded history of a record.

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -90,6 +91,7 @@ func swapOutcomeKnown(sw *claim.Swap, rec *claim.Record) bool {
 type swapArrays struct {
 	fence, version []int64
 	recoverFence   []int64
+	expected       []int16
 	takeoverNote   []string
 	attempt        [][16]byte
 	digests        [][]byte
@@ -109,6 +111,7 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals [
 		}
 		g.positions = append(g.positions, p)
 		a.fence, a.version = append(a.fence, int64(sw.Fence)), append(a.version, sw.Version)
+		a.expected = append(a.expected, int16(cmp.Or(sw.Expected, claim.InDoubt)))
 		a.digests = append(a.digests, digestBytes(sw.Digests))
 		a.history = append(a.history, sw.History)
 		a.window, a.retain = append(a.window, sw.Window), append(a.retain, sw.Retention)
@@ -152,7 +155,7 @@ func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 	case claim.PutInDoubt:
 		g.sql = sqlPutInDoubt
 	case claim.ResolveComplete:
-		g.sql, g.args = sqlResolveComplete, append(g.args, completed...)
+		g.sql, g.args = sqlResolveComplete, append(append(g.args, completed...), a.expected)
 	case claim.ResolveRetry:
 		g.sql = sqlResolveRetry
 	case claim.Forget:

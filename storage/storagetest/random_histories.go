@@ -145,7 +145,8 @@ func (h *historyRun) transition(t *rapid.T) {
 
 // operatorAction resolves or forgets a claim, sometimes based on a stale read.
 func (h *historyRun) operatorAction(t *rapid.T) {
-	k := h.pick(t, func(rec *claim.Record) bool { return rec.Effective(h.now()) == claim.InDoubt })
+	state := rapid.SampledFrom([]claim.State{claim.InDoubt, claim.InDoubt, claim.InProgress, claim.Released}).Draw(t, "preferred state")
+	k := h.pick(t, func(rec *claim.Record) bool { return rec.Effective(h.now()) == state })
 	rec := h.stores.peek(k)[0]
 	v := claim.Verb{
 		Actor: "operator", Reason: "checked",

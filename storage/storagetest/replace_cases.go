@@ -48,6 +48,24 @@ var replaceCases = []testCase{
 		e.wantRecord(got, want)
 		e.wantStored(want)
 	}},
+	{"replace/an-operator-completes-an-unfinished-claim", func(e *env) {
+		live, lapsed := request("live", 1), request("lapsed", 1)
+		short(&lapsed)
+		recs := []claim.Record{e.granted(live), e.granted(lapsed), e.mustApply(e.transition(release(e.granted(request("released", 1)))))}
+		e.goTo(recs[1].LeaseUntil)
+		for _, rec := range recs {
+			if f := e.replace(resolveExpecting(claim.InDoubt, rec))[0]; f.Applied {
+				e.Fatalf("resolved as if it were in doubt: %s", show(rec))
+			}
+			done := e.mustApply(e.replace(resolveExpecting(rec.State, rec)))
+			for _, late := range []claim.Transition{complete(rec, result("late")), extend(rec, time.Minute), release(rec), abandon(rec)} {
+				if f := e.transition(late)[0]; f.Applied {
+					e.Fatalf("kind %d changed a resolved claim: %s", late.Kind, show(f.Record))
+				}
+			}
+			e.wantStored(done)
+		}
+	}},
 	{"replace/stale-version", func(e *env) {
 		rec := e.granted(request("a", 1))
 		longer := e.mustApply(e.transition(extend(rec, time.Minute)))
@@ -149,10 +167,19 @@ func replaceMatrix(e *env) {
 			ops = append(ops, swapBy(kind, func(*claim.Record) {}, editRequest))
 		}
 	}
+	for _, state := range []claim.State{claim.InProgress, claim.Released, claim.InDoubt, claim.Completed, claim.Forgotten} {
+		ops = append(ops, func(rec claim.Record, _ claim.Time) claim.Swap { return resolveExpecting(state, rec) })
+	}
 	matrix(e, ops, e.replace,
 		func(s *claim.Swap, cur *claim.Record, now claim.Time) (claim.Record, bool) {
 			return s.Apply(cur, now, 0)
 		})
+}
+
+func resolveExpecting(state claim.State, rec claim.Record) claim.Swap {
+	s := swapOf(claim.ResolveComplete, rec, nil)
+	s.Expected, s.Result = state, result("resolved")
+	return s
 }
 
 // requestEdit adjusts a request that is sent for rec at the given time.

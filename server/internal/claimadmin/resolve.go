@@ -145,7 +145,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 	var allowed []*claim.Verb
 	var swaps []claim.Swap
 	var entries []registry.AuditEntry
-	inDoubt := map[claim.Key]bool{}
+	inDoubt, live := map[claim.Key]bool{}, map[claim.Key]bool{}
 	for i := range vs {
 		if last = found[i]; last.Err != nil {
 			apierr.NoteFailure(actor.Call, last.Err)
@@ -162,6 +162,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 			swaps, entries = append(swaps, sw), append(entries, s.auditEntry(actor, &vs[i].Key, &last, action, reason))
 			allowed = append(allowed, &vs[i])
 			inDoubt[sw.Key] = last.Record.Effective(last.Now) == claim.InDoubt
+			live[sw.Key] = last.Record.Live(last.Now)
 		}
 	}
 	if len(swaps) == 0 {
@@ -180,6 +181,9 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 			n.done++
 			if inDoubt[swaps[i].Key] {
 				resolved = append(resolved, swaps[i].Key)
+			}
+			if live[swaps[i].Key] && s.cfg.Quotas != nil {
+				s.cfg.Quotas.Note(actor.Tenant.ID, quota.Delta{Live: -1})
 			}
 			continue
 		case last.Err == nil:
@@ -277,6 +281,9 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 	var vs []claim.Verb
 	for rec, now := range found.all {
 		v.Key, v.Fence, v.State = rec.Key, rec.Fence, rec.Effective(now)
+		if v.Kind == claim.ResolveComplete && v.State != claim.InDoubt {
+			continue // a filter must not drop events that would still run
+		}
 		if ruling, _ := v.Rule(rec, now); ruling == claim.SwapAllowed {
 			vs = append(vs, v)
 		}

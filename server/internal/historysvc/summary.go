@@ -63,7 +63,7 @@ func completedSentence(r *claim.Record, t *claim.Timeline) string {
 	couldBeInDoubt := r.EndedAt >= r.LeaseUntil && (r.Policy.Hold || r.AtCap())
 	switch {
 	case lastVerb(t) == claim.ResolveComplete:
-		return fmt.Sprintf("An operator resolved the event as completed%s, after the lease of attempt %d expired.", outcome, r.Attempt)
+		return fmt.Sprintf("An operator resolved the event as completed%s, %s.", outcome, resolvedWhen(r, t))
 	case lastVerb(t) == claim.ResolveRetry:
 		return fmt.Sprintf("Attempt %d completed the event%s, after an operator had released it for a retry.", r.Attempt, outcome)
 	case slices.ContainsFunc(r.Completion.Metadata, func(p claim.Pair) bool { return p.Name == claim.UnprotectedSince }):
@@ -73,6 +73,21 @@ func completedSentence(r *claim.Record, t *claim.Timeline) string {
 			"The audit log shows whether an operator resolved it.", outcome, r.Attempt)
 	}
 	return fmt.Sprintf("Attempt %d completed the event%s.", r.Attempt, outcome)
+}
+
+// resolvedWhen says what had become of the latest attempt when an operator completed the event.
+func resolvedWhen(r *claim.Record, t *claim.Timeline) string {
+	endedAs := func(status claim.AttemptStatus) bool {
+		return slices.ContainsFunc(t.Entries, func(e claim.Entry) bool { return e.Fence == r.Fence && e.Status == status })
+	}
+	retried := slices.ContainsFunc(t.Entries, func(e claim.Entry) bool { return e.Fence == r.Fence && e.Verb == claim.ResolveRetry })
+	switch {
+	case retried, endedAs(claim.StatusReleased):
+		return fmt.Sprintf("after attempt %d was released", r.Attempt)
+	case endedAs(claim.StatusInterrupted):
+		return fmt.Sprintf("while attempt %d was running", r.Attempt)
+	}
+	return fmt.Sprintf("after the lease of attempt %d expired", r.Attempt)
 }
 
 func lastVerb(t *claim.Timeline) claim.SwapKind { return t.Entries[len(t.Entries)-1].Verb }

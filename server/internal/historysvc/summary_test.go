@@ -36,6 +36,13 @@ func TestSummary(t *testing.T) {
 		next, _ := step.Swap.Apply(&rec, now, 0)
 		return next
 	}
+	resolveLive := func(rec claim.Record) claim.Record {
+		v := claim.Verb{Kind: claim.ResolveComplete, Fence: rec.Fence, State: rec.State, Result: result, Actor: "op"}
+		_, swap := v.Rule(&rec, now-1)
+		next, _ := swap.Apply(&rec, now-1, 0)
+		return next
+	}
+	released, _, _ := (&claim.Transition{Kind: claim.Release, Attempt: granted.AttemptID, Fence: granted.Fence}).Apply(&granted, now-1)
 	legacy := operate(claim.ResolveComplete)
 	legacy.History = nil
 
@@ -43,6 +50,9 @@ func TestSummary(t *testing.T) {
 		"must resolve":                          {record: granted},
 		"Attempt 1 completed":                   {record: complete(granted)},
 		"An operator resolved":                  {record: operate(claim.ResolveComplete)},
+		"completed, after the lease of attempt": {record: operate(claim.ResolveComplete)},
+		"while attempt 1 was running":           {record: resolveLive(granted)},
+		"after attempt 1 was released":          {record: resolveLive(released)},
 		"An operator released":                  {record: operate(claim.ResolveRetry)},
 		"An operator forgot":                    {record: operate(claim.Forget)},
 		"an operator had released":              {record: complete(operate(claim.ResolveRetry))},

@@ -1,0 +1,145 @@
+package server_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/arbiter"
+	"github.com/warifu/warifu/server/quota"
+)
+
+// installWithResolver adds the tenant "acme", whose key of that name may also resolve.
+func installWithResolver(t *testing.T, opts ...option) *installation {
+	t.Helper()
+	in := install(t, opts...)
+	in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
+	return in
+}
+
+func (in *installation) resolveAsDone(event string, g *warifuv1.Grant, expected warifuv1.State) error {
+	_, err := in.adminClient("acme").ResolveClaim(in.t.Context(), &warifuv1.ResolveClaimRequest{
+		Consumer: "orders", EventId: event, ExpectedFence: g.GetFence(), ExpectedState: expected,
+		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("by hand"), Reason: "finished",
+	})
+	return err
+}
+
+// unfinishedClaims makes the events "lapsed", "released" and "live".
+func (in *installation) unfinishedClaims() map[string]*warifuv1.Grant {
+	in.t.Helper()
+	grants := map[string]*warifuv1.Grant{"lapsed": in.begin("orders", "lapsed", attemptA)}
+	in.clock.Advance(time.Hour)
+	grants["released"] = in.begin("orders", "released", attemptA)
+	in.letGo("orders", "released", grants["released"])
+	grants["live"] = in.begin("orders", "live", attemptA)
+	return grants
+}
+
+func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
+	t.Parallel()
+	const inProgress, released = warifuv1.State_STATE_IN_PROGRESS, warifuv1.State_STATE_RELEASED
+	for event, want := range map[string]struct {
+		state   warifuv1.State
+		attempt string
+	}{"live": {inProgress, "INTERRUPTED"}, "lapsed": {inProgress, "LEASE_EXPIRED"}, "released": {released, "RELEASED"}} {
+		t.Run(event, func(t *testing.T) {
+			t.Parallel()
+			in, ctx := installWithResolver(t), t.Context()
+			g := in.unfinishedClaims()[event]
+			mustFail(t, in.resolveAsDone(event, g, warifuv1.State_STATE_IN_DOUBT), warifuv1.Reason_REASON_CONFLICT)
+			for range 2 { // the second is a resend
+				if err := in.resolveAsDone(event, g, want.state); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			late, err := in.client("acme").Complete(ctx, completeRequest(event, g, "late"))
+			if late.GetAccepted() {
+				t.Errorf("the late completion: %v, %v", late, err)
+			}
+			duplicate, err := in.client("acme").Claim(ctx, request(event, attemptB))
+			if err != nil || string(duplicate.GetResult().GetResult()) != "by hand" {
+				t.Errorf("the next claim: %v, %v", duplicate, err)
+			}
+			history := in.histories("acme", &warifuv1.ExplainEventRequest{Consumer: "orders", EventId: event})
+			if history != "orders 1(,,)"+want.attempt+" COMPLETE(,finished)" {
+				t.Errorf("history: %s", history)
+			}
+			log, err := in.team("acme").ListAudit(ctx, &warifuv1.ListAuditRequest{})
+			audited := 0
+			for _, e := range log.GetEntries() {
+				if e.GetAction() == "claim.complete" {
+					audited++
+				}
+			}
+			if err != nil || audited != 1 {
+				t.Errorf("%d audit entries, %v", audited, err)
+			}
+		})
+	}
+}
+
+func TestOperatorCannotCompleteAForgottenOrExpiredClaim(t *testing.T) {
+	t.Parallel()
+	in := installWithResolver(t)
+	grants := in.unfinishedClaims()
+	in.forget("orders", "lapsed", warifuv1.State_STATE_IN_PROGRESS)
+	mustFail(t, in.resolveAsDone("lapsed", grants["lapsed"], warifuv1.State_STATE_FORGOTTEN), warifuv1.Reason_REASON_CONFLICT)
+	in.clock.Advance(72 * time.Hour)
+	mustFail(t, in.resolveAsDone("released", grants["released"], warifuv1.State_STATE_RELEASED), warifuv1.Reason_REASON_NOT_FOUND)
+}
+
+func TestBulkResolveCompletesOnlyClaimsInDoubt(t *testing.T) {
+	t.Parallel()
+	in := installWithResolver(t)
+	in.unfinishedClaims()
+	res, err := in.adminClient("acme").ResolveClaims(t.Context(), &warifuv1.ResolveClaimsRequest{
+		Consumer: "orders", States: []warifuv1.State{warifuv1.State_STATE_IN_PROGRESS, warifuv1.State_STATE_RELEASED},
+		Action: warifuv1.BulkAction_BULK_ACTION_COMPLETE, Completion: success("by hand"), Reason: "all",
+	})
+	if err != nil || res.GetMatched() != 0 || res.GetChanged() != 0 {
+		t.Errorf("%v, %v", res, err)
+	}
+}
+
+func TestResolvingALiveClaimFreesItsLeaseQuota(t *testing.T) {
+	t.Parallel()
+	in := installWithResolver(t, withQuotas(t, quota.Limits{LiveLeases: 1}))
+	g := in.begin("orders", "first", attemptA)
+	_, err := in.client("acme").Claim(t.Context(), request("second", attemptA))
+	mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
+	if err := in.resolveAsDone("first", g, warifuv1.State_STATE_IN_PROGRESS); err != nil {
+		t.Fatal(err)
+	}
+	in.claimed("acme", request("second", attemptA), warifuv1.Decision_DECISION_GRANTED)
+}
+
+func TestResolvingALiveClaimAnswersAWaitingOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		in := installWithResolver(t)
+		g := in.begin("orders", "e", attemptA)
+		answered := make(chan struct{})
+		go func() {
+			defer close(answered)
+			m := request("e", attemptB)
+			m.Wait = durationpb.New(10 * time.Second)
+			if res, err := in.client("acme").Claim(t.Context(), m); err != nil || string(res.GetResult().GetResult()) != "by hand" {
+				t.Errorf("%v, %v", res, err)
+			}
+		}()
+		synctest.Wait()
+		began := time.Now()
+		if err := in.resolveAsDone("e", g, warifuv1.State_STATE_IN_PROGRESS); err != nil {
+			t.Error(err)
+		}
+		<-answered
+		if waited := time.Since(began); waited > arbiter.PollMax {
+			t.Errorf("answered after %v", waited)
+		}
+	})
+}
