@@ -2,6 +2,7 @@ package admincmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,6 +20,7 @@ import (
 // claimVerb describes an operator action on claims: resolve, retry or forget.
 type claimVerb struct {
 	name, short, long, example string
+	longOne                    string // follows long, except for the bulk command
 	shortAll, exampleAll       string // for the bulk command
 	action                     warifuv1.BulkAction
 }
@@ -29,8 +31,14 @@ var resolveVerb = claimVerb{
 	shortAll: "Complete all matching claims of a consumer",
 	long: `Resolving completes a claim whose outcome is unknown. Use it when you have confirmed
 that the work happened. Duplicates then receive the result that you pass here.`,
+	longOne: `
+
+With --unfinished, the claim may also be IN_PROGRESS or RELEASED. Use it for work that
+finished without a recorded completion, or to skip an event that keeps failing. It
+does not stop a handler that is running.`,
 	example: `  warifu claims resolve payments order-1042 --reason "the provider shows the charge"
-  warifu claims resolve payments order-1042 --result-file charge.json --content-type application/json`,
+  warifu claims resolve payments order-1042 --result-file charge.json --content-type application/json
+  warifu claims resolve orders order-17 --unfinished --reason "finished at shutdown"`,
 	exampleAll: `  warifu claims resolve-all payments --states IN_DOUBT --age 1d --dry-run
   warifu claims resolve-all payments --states IN_DOUBT --age 1d --reason "matched the provider's report"`,
 }
@@ -97,10 +105,11 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 // claimActionCommand runs a claimVerb on one claim or in bulk.
 type claimActionCommand struct {
 	baseCommand
-	verb   claimVerb
-	result completionFlags
-	fence  int64
-	api    warifuv1connect.ClaimAdminServiceClient
+	verb       claimVerb
+	result     completionFlags
+	fence      int64
+	unfinished bool
+	api        warifuv1connect.ClaimAdminServiceClient
 }
 
 func (c *claimActionCommand) bind(sys *system.System, verb claimVerb, cmd *cobra.Command) {
@@ -129,7 +138,7 @@ func newClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
 	var c claimActionCommand
 	cmd := &cobra.Command{
 		Use: verb.name + " CONSUMER EVENT_ID", Short: verb.short, Args: cobra.ExactArgs(2),
-		Long: verb.long + `
+		Long: verb.long + verb.longOne + `
 
 The command shows the claim and asks for confirmation. If the claim changes in the
 meantime, the command does not modify it and exits with code 7.`,
@@ -138,6 +147,9 @@ meantime, the command does not modify it and exits with code 7.`,
 	}
 	c.bind(sys, verb, cmd)
 	cmd.Flags().Int64Var(&c.fence, "expected-fence", 0, "fail unless the claim has this fencing token (default: the token that the command reads first)")
+	if verb.action == warifuv1.BulkAction_BULK_ACTION_COMPLETE {
+		cmd.Flags().BoolVar(&c.unfinished, "unfinished", false, "also accept a claim that is IN_PROGRESS or RELEASED")
+	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		result, err := c.prepare()
 		if err != nil {
@@ -159,6 +171,9 @@ func (c *claimActionCommand) runOne(ctx context.Context, consumer, eventID strin
 	}
 	output.Row(c.sys.Stderr, fmt.Sprintf("%s of %s is %s: attempt %d, fence %d, granted %s", output.Plain(eventID), output.Plain(consumer),
 		output.Enum(rec.GetState(), "STATE_"), rec.GetAttempt(), rec.GetFence(), output.Time(rec.GetGrantedAt())))
+	if err := c.checkResolvable(rec.GetState()); err != nil {
+		return exit.With(exit.Conflict, err)
+	}
 	if rec.GetState() == warifuv1.State_STATE_IN_PROGRESS {
 		output.Row(c.sys.Stderr, fmt.Sprintf("- a worker holds the lease until %s; it may still do the work, but cannot complete the claim after this change",
 			output.Time(rec.GetLeaseUntil())))
@@ -174,6 +189,21 @@ func (c *claimActionCommand) runOne(ctx context.Context, consumer, eventID strin
 		}
 	}
 	return client.PrintMessage(c.sys, &c.out, rec, func(w io.Writer) { describeClaim(w, rec, false) })
+}
+
+// checkResolvable keeps resolve from dropping, by mistake, an event that would still run. The
+// server completes any unfinished claim whose state the request names.
+func (c *claimActionCommand) checkResolvable(state warifuv1.State) error {
+	pending := state == warifuv1.State_STATE_IN_PROGRESS || state == warifuv1.State_STATE_RELEASED
+	switch {
+	case c.verb.action != warifuv1.BulkAction_BULK_ACTION_COMPLETE:
+		return nil
+	case state == warifuv1.State_STATE_FORGOTTEN:
+		return errors.New("the claim was forgotten, so there is no attempt to complete; nothing was changed")
+	case pending && !c.unfinished:
+		return errors.New("the claim is not in doubt; nothing was changed; pass --unfinished to complete it anyway, so that the event does not run again")
+	}
+	return nil
 }
 
 // send applies the action only if the claim still has rec's fencing token and state, which makes

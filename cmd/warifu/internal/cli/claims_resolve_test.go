@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"testing"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+)
+
+func TestResolveNeedsAFlagUnlessTheClaimIsInDoubt(t *testing.T) {
+	t.Parallel()
+	for state, want := range map[warifuv1.State]struct{ plain, unfinished int }{
+		warifuv1.State_STATE_IN_DOUBT:    {exit.OK, exit.OK},
+		warifuv1.State_STATE_IN_PROGRESS: {exit.Conflict, exit.OK},
+		warifuv1.State_STATE_RELEASED:    {exit.Conflict, exit.OK},
+		warifuv1.State_STATE_COMPLETED:   {exit.OK, exit.OK}, // the server compares the results
+		warifuv1.State_STATE_FORGOTTEN:   {exit.Conflict, exit.Conflict},
+		warifuv1.State_STATE_ABSENT:      {exit.NotFound, exit.NotFound},
+	} {
+		for flag, code := range map[string]int{"--unfinished=false": want.plain, "--unfinished": want.unfinished} {
+			t.Run(state.String()+flag, func(t *testing.T) {
+				t.Parallel()
+				f := furnished(t)
+				if state != warifuv1.State_STATE_ABSENT {
+					f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "e", State: state, Fence: 5}}
+				}
+				hint := ""
+				if code != want.unfinished {
+					hint = "--unfinished"
+				}
+				f.do("claims", "resolve", flag, "--reason", "r", "--yes", "c", "e").Want(t, code, "", hint)
+				all := f.got()
+				sent, ok := all[len(all)-1].message.(*warifuv1.ResolveClaimRequest)
+				if ok != (code == exit.OK) || ok && (sent.GetExpectedState() != state || sent.GetExpectedFence() != 5) {
+					t.Errorf("sent %v", sent)
+				}
+			})
+		}
+	}
+}
