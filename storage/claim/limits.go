@@ -24,6 +24,10 @@ const (
 	WindowMax = 400 * 24 * time.Hour
 	WaitMax   = 30 * time.Second
 
+	// HoldMaxUnlimited is the Policy.HoldMax of a grant that may be extended indefinitely. It is far
+	// below the 292 years at which a Duration overflows, so stores need no special case for it.
+	HoldMaxUnlimited = 10 * 365 * 24 * time.Hour
+
 	// SkewMax bounds how far event times may be ahead of the store's clock.
 	SkewMax = 5 * time.Minute
 	// SweepGrace is how long expired records are kept before they may be deleted. It exceeds the

@@ -33,6 +33,29 @@ var transitionCases = []testCase{
 			e.Fatalf("taken over after its completion: %s", show(f.Record))
 		}
 	}},
+	{"transition/an-unlimited-hold-extends-for-weeks", func(e *env) {
+		req := request("a", 1)
+		req.Lease, req.Policy.HoldMax = claim.LeaseMax, claim.HoldMaxUnlimited
+		rec := e.granted(req)
+		for n := 2; n <= 3; n++ { // the first grant, and then a takeover
+			if want := e.now().Add(claim.HoldMaxUnlimited); rec.HoldUntil != want || rec.Policy != req.Policy {
+				e.Fatalf("held until %d under %+v, want %d", rec.HoldUntil, rec.Policy, want)
+			}
+			for range 30 {
+				e.clock.Advance(claim.LeaseMax / 2)
+				rec = e.mustApply(e.transition(extend(rec, claim.LeaseMax)))
+				if rec.LeaseUntil != e.now().Add(claim.LeaseMax) {
+					e.Fatalf("the extension was capped: %s", show(rec))
+				}
+			}
+			if f := e.replace(swapOf(claim.Redate, rec, nil))[0]; f.Applied {
+				e.Fatalf("the long hold was taken for a clock jump: %s", show(f.Record))
+			}
+			req.Attempt = attempt(n)
+			rec = e.mustApply(e.replace(swapOf(claim.TakeOver, e.mustApply(e.transition(release(rec))), &req)))
+		}
+		e.wantStored(rec)
+	}},
 	{"transition/resent-changes-nothing", func(e *env) {
 		rec := e.granted(request("a", 1))
 		done := e.mustApply(e.transition(complete(rec, result("one"))))

@@ -9,6 +9,7 @@ import (
 	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/traffic"
+	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/overview"
 	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/server/repeats"
@@ -62,6 +63,9 @@ func (rec *Recorder) Decided(c *tenant.Consumer, r *claim.Request, a *claim.Answ
 		return
 	}
 	rec.count(r.Key.Consumer, class, d)
+	if wire.IsElection(r.Key.EventID) { // a standby worker's endless claims are not redeliveries
+		return
+	}
 	if beyondHorizon(c, r, a, rec.now) {
 		s.Metrics.BeyondHorizon(class)
 	}

@@ -16,5 +16,14 @@ func policyFor(eventID string, p claim.Policy) claim.Policy {
 	if strings.HasPrefix(eventID, "warifu/") && bookkeepingID.MatchString(eventID) {
 		p.Hold, p.AttemptsMax = false, 0
 	}
+	if IsElection(eventID) {
+		p.HoldMax = claim.HoldMaxUnlimited
+	}
 	return p
+}
+
+// IsElection reports whether the event is the one that elects a consumer loop's active worker. That worker
+// renews the lease for as long as it runs, and the others keep claiming it.
+func IsElection(eventID string) bool {
+	return strings.HasSuffix(eventID, "/active") && strings.HasPrefix(eventID, "warifu/crash/") && bookkeepingID.MatchString(eventID)
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -22,6 +23,7 @@ func TestOnlyBookkeepingEventsLoseHold(t *testing.T) {
 		t.Fatalf("no names: %v", err)
 	}
 	cases := map[string]bool{"warifu/crash/order-1": false, "warifu/order/" + hash: false, "x/warifu/crash/" + hash: false, "warifu/crash/" + hash + "0": false}
+	cases["warifu/crash/"+hash+"/active"] = true
 	for _, id := range sdk.Names {
 		cases[id] = true
 	}
@@ -30,8 +32,30 @@ func TestOnlyBookkeepingEventsLoseHold(t *testing.T) {
 		if exempt {
 			want = claim.Policy{ResultBytesMax: 7}
 		}
+		if exempt && strings.HasSuffix(id, "/active") {
+			want.HoldMax = claim.HoldMaxUnlimited
+		}
 		if got := policyFor(id, strict); got != want {
 			t.Errorf("%s: %+v", id, got)
+		}
+	}
+}
+
+func TestOnlyTheElectionEventLosesHoldMax(t *testing.T) {
+	t.Parallel()
+	hash := strings.Repeat("a0", 32)
+	for id, want := range map[string]time.Duration{
+		"warifu/crash/" + hash + "/active":   claim.HoldMaxUnlimited,
+		"warifu/crash/" + hash:               time.Hour,
+		"warifu/crash/" + hash + "/active2":  time.Hour,
+		"warifu/crash/" + hash + "/inactive": time.Hour,
+		"warifu/crash/" + hash + "/1/active": time.Hour,
+		"warifu/retry/" + hash + "/active":   time.Hour,
+		"warifu/crash/order-1/active":        time.Hour,
+		"order-1/active":                     time.Hour,
+	} {
+		if got := policyFor(id, claim.Policy{HoldMax: time.Hour}).HoldMax; got != want {
+			t.Errorf("%s: %v, want %v", id, got, want)
 		}
 	}
 }

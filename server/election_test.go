@@ -1,0 +1,68 @@
+package server_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/storage/claim"
+)
+
+var electionEvent = "warifu/crash/" + strings.Repeat("a0", 32) + "/active"
+
+// extendForDays renews a grant every 12 hours, and reports whether every renewal got its full lease.
+func (in *installation) extendForDays(days int, event string, g *warifuv1.Grant) bool {
+	in.t.Helper()
+	for range 2 * days {
+		res, err := in.client("acme").Extend(in.t.Context(), &warifuv1.ExtendRequest{Items: []*warifuv1.ExtendItem{{
+			Consumer: "orders", EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Lease: durationpb.New(claim.LeaseMax),
+		}}})
+		if err != nil {
+			in.t.Fatal(err)
+		}
+		if res.GetResults()[0].GetExtend().GetLeaseRemaining().AsDuration() != claim.LeaseMax {
+			return false
+		}
+		in.clock.Advance(12 * time.Hour)
+	}
+	return true
+}
+
+func TestElectionLeaseOutlastsHoldMax(t *testing.T) {
+	t.Parallel()
+	in := installWithResolver(t)
+	if in.extendForDays(2, "order", in.begin("orders", "order", attemptA)) {
+		t.Error("an ordinary grant outlasted hold_max")
+	}
+	for _, attempt := range []string{attemptA, attemptB} {
+		g := in.begin("orders", electionEvent, attempt)
+		if !in.extendForDays(21, electionEvent, g) {
+			t.Fatalf("the lease of attempt %d was capped", g.GetAttempt())
+		}
+		in.letGo("orders", electionEvent, g)
+	}
+}
+
+func TestElectionClaimsAreNotRedeliveries(t *testing.T) {
+	t.Parallel()
+	in := installWithResolver(t)
+	g := in.begin("orders", electionEvent, attemptA)
+	in.extendForDays(7, electionEvent, g)
+	in.claimed("acme", request(electionEvent, attemptB), warifuv1.Decision_DECISION_IN_PROGRESS)
+	if err := in.resolveAsDone(electionEvent, g, warifuv1.State_STATE_IN_PROGRESS); err != nil {
+		t.Fatal(err)
+	}
+	in.claimed("acme", request(electionEvent, attemptB), warifuv1.Decision_DECISION_DUPLICATE)
+
+	if !strings.Contains(in.metricsText(), "\nwarifu_redelivery_late_total 0\n") {
+		t.Error("a standby's claim counts as a late redelivery")
+	}
+	res, err := warifuv1connect.NewOverviewServiceClient(in.connectClient("acme")).ListRepeats(t.Context(), &warifuv1.ListRepeatsRequest{})
+	if err != nil || len(res.GetRepeats()) != 0 {
+		t.Errorf("repeated events: %v, %v", res, err)
+	}
+}
