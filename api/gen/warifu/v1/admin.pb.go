@@ -88,7 +88,8 @@ const (
 	BulkAction_BULK_ACTION_UNSPECIFIED BulkAction = 0
 	BulkAction_BULK_ACTION_RETRY       BulkAction = 1
 	BulkAction_BULK_ACTION_FORGET      BulkAction = 2
-	BulkAction_BULK_ACTION_COMPLETE    BulkAction = 3
+	// Applies only to claims in doubt.
+	BulkAction_BULK_ACTION_COMPLETE BulkAction = 3
 )
 
 // Enum value maps for BulkAction.
@@ -547,6 +548,8 @@ type ResolveClaimRequest struct {
 	// Set expected_fence and expected_state to the values that you last read. If either
 	// has changed since, the call fails and changes nothing.
 	ExpectedFence int64 `protobuf:"varint,6,opt,name=expected_fence,json=expectedFence,proto3" json:"expected_fence,omitempty"`
+	// COMPLETE accepts IN_DOUBT, IN_PROGRESS and RELEASED. To complete a claim only if it is
+	// in doubt, always send IN_DOUBT.
 	ExpectedState State `protobuf:"varint,7,opt,name=expected_state,json=expectedState,proto3,enum=warifu.v1.State" json:"expected_state,omitempty"`
 	// Required. The reason, recorded in the audit log. 1-1024 bytes.
 	Reason        string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`

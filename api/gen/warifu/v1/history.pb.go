@@ -39,7 +39,7 @@ const (
 	AttemptStatus_ATTEMPT_STATUS_RELEASED AttemptStatus = 4
 	// The lease expired before the worker reported an outcome.
 	AttemptStatus_ATTEMPT_STATUS_LEASE_EXPIRED AttemptStatus = 5
-	// An operator released the claim while the lease was active.
+	// An operator ended the attempt while its lease was active.
 	AttemptStatus_ATTEMPT_STATUS_INTERRUPTED AttemptStatus = 6
 )
 

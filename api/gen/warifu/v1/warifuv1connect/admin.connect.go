@@ -148,7 +148,7 @@ type ClaimAdminServiceClient interface {
 	// ListClaims lists the tenant's records, ordered by consumer and event ID. It never
 	// returns result bodies. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
-	// ResolveClaim completes an in-doubt claim, or releases it so that the next claim is
+	// ResolveClaim completes an unfinished claim, or releases it so that the next claim is
 	// granted. Scope: resolve.
 	ResolveClaim(context.Context, *v1.ResolveClaimRequest) (*v1.ResolveClaimResponse, error)
 	// ForgetClaim deletes the digests and result of a claim so that the next claim is
@@ -175,7 +175,7 @@ type ClaimAdminServiceHandler interface {
 	// ListClaims lists the tenant's records, ordered by consumer and event ID. It never
 	// returns result bodies. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
-	// ResolveClaim completes an in-doubt claim, or releases it so that the next claim is
+	// ResolveClaim completes an unfinished claim, or releases it so that the next claim is
 	// granted. Scope: resolve.
 	ResolveClaim(context.Context, *v1.ResolveClaimRequest) (*v1.ResolveClaimResponse, error)
 	// ForgetClaim deletes the digests and result of a claim so that the next claim is

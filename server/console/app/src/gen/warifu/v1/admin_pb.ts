@@ -274,6 +274,9 @@ export type ResolveClaimRequest = Message<"warifu.v1.ResolveClaimRequest"> & {
   expectedFence: bigint;
 
   /**
+   * COMPLETE accepts IN_DOUBT, IN_PROGRESS and RELEASED. To complete a claim only if it is
+   * in doubt, always send IN_DOUBT.
+   *
    * @generated from field: warifu.v1.State expected_state = 7;
    */
   expectedState: State;
@@ -1969,6 +1972,8 @@ export enum BulkAction {
   FORGET = 2,
 
   /**
+   * Applies only to claims in doubt.
+   *
    * @generated from enum value: BULK_ACTION_COMPLETE = 3;
    */
   COMPLETE = 3,
@@ -2030,7 +2035,7 @@ export const ClaimAdminService: GenService<{
     output: typeof ListClaimsResponseSchema;
   },
   /**
-   * ResolveClaim completes an in-doubt claim, or releases it so that the next claim is
+   * ResolveClaim completes an unfinished claim, or releases it so that the next claim is
    * granted. Scope: resolve.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ResolveClaim

@@ -421,7 +421,7 @@ export enum AttemptStatus {
   LEASE_EXPIRED = 5,
 
   /**
-   * An operator released the claim while the lease was active.
+   * An operator ended the attempt while its lease was active.
    *
    * @generated from enum value: ATTEMPT_STATUS_INTERRUPTED = 6;
    */
