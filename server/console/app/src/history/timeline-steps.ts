@@ -19,7 +19,7 @@ const statuses: Readonly<Partial<Record<AttemptStatus, Presentation>>> = {
   [AttemptStatus.REJECTED]: ["Rejected", "orange", "The worker completed the event with a rejection."],
   [AttemptStatus.RELEASED]: ["Released", "cyan", "The worker released the claim without completing it."],
   [AttemptStatus.LEASE_EXPIRED]: ["Lease expired", "red", "The worker reported no outcome before its lease expired."],
-  [AttemptStatus.INTERRUPTED]: ["Interrupted", "orange", "An operator released the claim while the lease was active."],
+  [AttemptStatus.INTERRUPTED]: ["Interrupted", "orange", "An operator ended the attempt while its lease was active."],
 };
 
 const decisions: Readonly<Partial<Record<Decision, Presentation>>> = {
