@@ -23,7 +23,7 @@ func installWithResolver(t *testing.T, opts ...option) *installation {
 func (in *installation) resolveAsDone(event string, g *warifuv1.Grant, expected warifuv1.State) error {
 	_, err := in.adminClient("acme").ResolveClaim(in.t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: event, ExpectedFence: g.GetFence(), ExpectedState: expected,
-		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("by hand"), Reason: "finished",
+		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("by hand"), Reason: "finished", Unfinished: true,
 	})
 	return err
 }
@@ -51,6 +51,11 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 			in, ctx := installWithResolver(t), t.Context()
 			g := in.unfinishedClaims()[event]
 			mustFail(t, in.resolveAsDone(event, g, warifuv1.State_STATE_IN_DOUBT), warifuv1.Reason_REASON_CONFLICT)
+			_, err := in.adminClient("acme").ResolveClaim(ctx, &warifuv1.ResolveClaimRequest{ // as a released client sends it
+				Consumer: "orders", EventId: event, ExpectedFence: g.GetFence(), ExpectedState: want.state,
+				Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("by hand"), Reason: "finished",
+			})
+			mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
 			for range 2 { // the second is a resend
 				if err := in.resolveAsDone(event, g, want.state); err != nil {
 					t.Fatal(err)

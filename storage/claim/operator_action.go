@@ -8,6 +8,8 @@ type Verb struct {
 	Fence  Fence       // expected fence
 	State  State       // expected state, as Record.Effective reports it
 	Result *Completion // for ResolveComplete
+	// OnlyInDoubt refuses any other expected state.
+	OnlyInDoubt bool
 	// Actor and Reason are stored in the record's history.
 	Actor, Reason string
 }
@@ -33,7 +35,7 @@ func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 	}
 	s := NewSwap(v.Kind, rec, nil)
 	s.Expected, s.Result = v.State, v.Result
-	if rec.Effective(now) != v.State || !s.guard(rec, now) {
+	if rec.Effective(now) != v.State || v.OnlyInDoubt && v.State != InDoubt || !s.guard(rec, now) {
 		return Refused, Swap{}
 	}
 	s.History = historyAfterVerb(rec, v, now)

@@ -44,7 +44,7 @@ func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequ
 	v, action := claim.Verb{Kind: claim.ResolveRetry}, "claim.retry"
 	switch m.GetResolution() {
 	case warifuv1.Resolution_RESOLUTION_COMPLETE:
-		v.Kind, action = claim.ResolveComplete, "claim.complete"
+		v.Kind, v.OnlyInDoubt, action = claim.ResolveComplete, !m.GetUnfinished(), "claim.complete"
 	case warifuv1.Resolution_RESOLUTION_RETRY:
 		if m.GetCompletion() != nil {
 			return nil, fault.Invalid("completion", limitNoResult)

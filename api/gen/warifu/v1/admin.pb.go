@@ -548,11 +548,11 @@ type ResolveClaimRequest struct {
 	// Set expected_fence and expected_state to the values that you last read. If either
 	// has changed since, the call fails and changes nothing.
 	ExpectedFence int64 `protobuf:"varint,6,opt,name=expected_fence,json=expectedFence,proto3" json:"expected_fence,omitempty"`
-	// COMPLETE accepts IN_DOUBT, IN_PROGRESS and RELEASED. To complete a claim only if it is
-	// in doubt, always send IN_DOUBT.
 	ExpectedState State `protobuf:"varint,7,opt,name=expected_state,json=expectedState,proto3,enum=warifu.v1.State" json:"expected_state,omitempty"`
 	// Required. The reason, recorded in the audit log. 1-1024 bytes.
-	Reason        string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Lets COMPLETE apply to a claim that is IN_PROGRESS or RELEASED, and not only to one in doubt.
+	Unfinished    bool `protobuf:"varint,9,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -641,6 +641,13 @@ func (x *ResolveClaimRequest) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *ResolveClaimRequest) GetUnfinished() bool {
+	if x != nil {
+		return x.Unfinished
+	}
+	return false
 }
 
 type ResolveClaimResponse struct {
@@ -3855,7 +3862,7 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\x12ListClaimsResponse\x12.\n" +
 	"\x06claims\x18\x01 \x03(\v2\x16.warifu.v1.ClaimRecordR\x06claims\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
-	"\ascanned\x18\x03 \x01(\rR\ascanned\"\xca\x02\n" +
+	"\ascanned\x18\x03 \x01(\rR\ascanned\"\xea\x02\n" +
 	"\x13ResolveClaimRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
@@ -3868,7 +3875,10 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"completion\x12%\n" +
 	"\x0eexpected_fence\x18\x06 \x01(\x03R\rexpectedFence\x127\n" +
 	"\x0eexpected_state\x18\a \x01(\x0e2\x10.warifu.v1.StateR\rexpectedState\x12\x16\n" +
-	"\x06reason\x18\b \x01(\tR\x06reason\"F\n" +
+	"\x06reason\x18\b \x01(\tR\x06reason\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\t \x01(\bR\n" +
+	"unfinished\"F\n" +
 	"\x14ResolveClaimResponse\x12.\n" +
 	"\x06record\x18\x01 \x01(\v2\x16.warifu.v1.ClaimRecordR\x06record\"\xdb\x01\n" +
 	"\x12ForgetClaimRequest\x12\x16\n" +

@@ -191,8 +191,7 @@ func (c *claimActionCommand) runOne(ctx context.Context, consumer, eventID strin
 	return client.PrintMessage(c.sys, &c.out, rec, func(w io.Writer) { describeClaim(w, rec, false) })
 }
 
-// checkResolvable keeps resolve from dropping, by mistake, an event that would still run. The
-// server completes any unfinished claim whose state the request names.
+// checkResolvable explains a refusal before the command asks for confirmation.
 func (c *claimActionCommand) checkResolvable(state warifuv1.State) error {
 	pending := state == warifuv1.State_STATE_IN_PROGRESS || state == warifuv1.State_STATE_RELEASED
 	switch {
@@ -222,7 +221,7 @@ func (c *claimActionCommand) send(ctx context.Context, rec *warifuv1.ClaimRecord
 	}
 	resp, err := client.Call(ctx, &c.client, c.api.ResolveClaim, &warifuv1.ResolveClaimRequest{
 		Tenant: tenant, Consumer: consumer, EventId: eventID, Resolution: resolution, Completion: result,
-		ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason,
+		ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason, Unfinished: c.unfinished,
 	})
 	return resp.GetRecord(), err
 }
