@@ -30,7 +30,8 @@ type carriedCompletion struct {
 	attemptID string
 	fence     int64
 	done      warifu.Completion
-	omitted   bool // the body did not fit in the copy
+	digests   []warifu.Digest // of the event; a message with other content must not use the completion
+	omitted   bool            // the body did not fit in the copy
 }
 
 // encode returns the text to append to HeaderIdentity. sdk/vectors/README.md defines it.
@@ -107,6 +108,7 @@ func (j *job) readCompletion() {
 		return
 	}
 	if j.carried = decodeCompletion(j.parkedHeader()); j.carried != nil {
+		j.carried.digests = j.identity.Digests
 		j.completions.put(j.eventName(), j.carried, finishedRunsMax)
 	}
 }
@@ -119,10 +121,11 @@ func (j *job) forgetCompletion() {
 
 // carried returns the completion that this message or another copy of it has brought, or nil.
 func (a *attempt) carried() (c *carriedCompletion) {
-	if a.job != nil {
+	if j := a.job; j != nil {
 		a.update(func() {
-			if c = a.job.carried; c == nil {
-				c, _ = a.job.completions.get(a.job.eventName())
+			other, _ := j.completions.get(j.eventName())
+			if c = j.carried; c == nil && other != nil && slices.EqualFunc(other.digests, j.identity.Digests, sameDigest) {
+				c = other
 			}
 		})
 	}

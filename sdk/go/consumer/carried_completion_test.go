@@ -90,6 +90,23 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 	})
 }
 
+func TestCarriedCompletionDoesNotAnswerForOtherContent(t *testing.T) {
+	run(t, func(r *rig) {
+		r.connect(closeMayFail{r.T})
+		r.stopInOutage(warifu.Completion{}, "a")
+		r.server.Forget("orders", "a")
+		parked := <-r.broker.parking
+		parked.Key = "k" // it waits behind another parked copy
+		r.broker.parking <- consumer.Message{ID: "b", Key: "k", Headers: map[string]string{consumer.HeaderRetryAt: "99999999999999"}}
+		r.broker.parking <- parked
+		r.start()
+		elapse(time.Second)
+		r.broker.source <- consumer.Message{ID: "a", Body: []byte("other")}
+		elapse(10 * time.Second)
+		r.wantEffects("a", "a")
+	})
+}
+
 func TestCarriedCompletionOutlastsASecondRestart(t *testing.T) {
 	run(t, func(r *rig) {
 		r.connect(closeMayFail{r.T})

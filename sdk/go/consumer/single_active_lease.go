@@ -10,7 +10,6 @@ import (
 
 	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/digest"
 )
 
 // Without an election in the broker, the active worker is the one that holds the lease of a bookkeeping event.
@@ -60,7 +59,7 @@ func (l *loop) leaseID() string { return activeLeaseID(l.settings.Source) }
 // claimLease adds an event time only if the consumer's policy or a restore mark needs one, because the
 // worker's clock may be wrong.
 func (l *loop) claimLease(ctx context.Context, lease time.Duration) (c warifu.Claim, err error) {
-	e := warifu.Event{Consumer: l.cfg.Name, ID: l.leaseID(), Digests: []warifu.Digest{digest.Raw(nil)}}
+	e := warifu.Event{Consumer: l.cfg.Name, ID: l.leaseID(), Digests: []warifu.Digest{{Scheme: "warifu-lease/1", Value: []byte{1}}}}
 	for _, e.Time = range []time.Time{{}, time.Now()} {
 		c, err = l.cfg.SingleActive.Client.Claim(ctx, e, warifu.WithLease(lease), warifu.WithWait(standbyWait))
 		if err = cmp.Or(err, c.Err()); !errors.Is(err, warifu.ErrInvalid) && !errors.Is(err, warifu.ErrTooOld) && !isRestored(err) {

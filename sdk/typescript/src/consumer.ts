@@ -27,7 +27,7 @@
 
 export { ConfigError, EndOfReplayError, isCopyHeader, TooLargeError } from "./consumer/broker.js";
 export type { Broker, BrokerSettings, CopyWarning, Delivery, Destination, Message, Session, Subscription, Warning } from "./consumer/broker.js";
-export type { LogEntry } from "./consumer/broker.js";
+export type { LogEntry, Term } from "./consumer/broker.js";
 export { createConsumer } from "./consumer/consumer.js";
 export type { Consumer } from "./consumer/consumer.js";
 export { StalledError } from "./consumer/health.js";
@@ -38,7 +38,7 @@ export { withInbox } from "./consumer/inbox-handler.js";
 export type { Attempt, HandlerCall, MessageHandler, MessageRecovery } from "./consumer/handler.js";
 export { header, jsonField, messageId } from "./consumer/event-id.js";
 export type { AsyncIdSource, IdSource } from "./consumer/event-id.js";
-export type { ConsumerOptions, ConsumerStats } from "./consumer/options.js";
+export type { ConsumerOptions, ConsumerStats, LeaseClient } from "./consumer/options.js";
 export { cloudEvents, debezium, eventBridge, headerTime, sns } from "./consumer/envelope-presets.js";
 export type { DebeziumEnvelope, Envelope } from "./consumer/envelope-presets.js";
 export { ReplayInterruptedError } from "./consumer/replay.js";

@@ -97,6 +97,7 @@ type network struct {
 	frozen  atomic.Bool  // delays all data
 	epoch   atomic.Int32 // the clients of earlier epochs receive nothing, not even a close
 	cancels atomic.Int32 // how many more of RabbitMQ's basic.cancel frames to drop
+	clients sync.Map     // has each client's net.Conn as a key
 }
 
 func newNetwork(t *testing.T, broker string) *network {
@@ -112,6 +113,7 @@ func newNetwork(t *testing.T, broker string) *network {
 				_ = client.Close()
 				continue
 			}
+			n.clients.Store(client, nil)
 			epoch := n.epoch.Load()
 			for to, from := range map[net.Conn]net.Conn{client: server, server: client} {
 				all.Go(func() {

@@ -3,6 +3,7 @@ package conformance
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"strconv"
 	"testing"
 	"time"
@@ -37,14 +38,15 @@ type queue struct {
 }
 
 type queueOptions struct {
-	name, group   string
-	deliveryLimit int
-	deadLimit     int // the delivery limit of a quorum dead-letter queue
-	ackTimeout    time.Duration
-	noDeadLetter  bool
-	exists        bool                    // the test has created it on Kafka, RabbitMQ or Redis
-	server        func() (*server, error) // replaces the shared one
-	sizeLimit     int                     // bytes; 0 is the broker's default
+	name, group     string
+	deliveryLimit   int
+	deadLimit       int // the delivery limit of a quorum dead-letter queue
+	ackTimeout      time.Duration
+	noDeadLetter    bool
+	exists          bool                    // the test has created it on Kafka, RabbitMQ or Redis
+	server          func() (*server, error) // replaces the shared one
+	sizeLimit       int                     // bytes; 0 is the broker's default
+	rabbitArguments amqp.Table              // of the source
 }
 
 func newQueue(t testing.TB, g target, o queueOptions) *queue {
@@ -122,6 +124,9 @@ func createRabbit(t testing.TB, q *queue) {
 		args := amqp.Table{"x-queue-type": q.variant}
 		if name == q.name && q.variant == "quorum" {
 			args["x-delivery-limit"], args["x-dead-letter-exchange"], args["x-dead-letter-routing-key"] = q.deliveryLimit, "", q.dead.Name
+		}
+		if name == q.name {
+			maps.Copy(args, q.rabbitArguments)
 		}
 		if name == q.dead.Name && q.deadLimit > 0 {
 			args["x-delivery-limit"] = q.deadLimit

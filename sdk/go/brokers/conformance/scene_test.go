@@ -40,6 +40,8 @@ type event struct {
 	SleepMs int    `json:"sleepMs,omitempty"`
 	// FailAfterEffect leaves the event in doubt.
 	FailAfterEffect bool `json:"failAfterEffect,omitempty"`
+	// Gated fails without an effect while the file tuning.Gate exists.
+	Gated bool `json:"gated,omitempty"`
 	// Fault is "hang", "crash", or "bug", which is a permanent error that a replay has fixed.
 	Fault   string `json:"fault,omitempty"`
 	Padding string `json:"padding,omitempty"`

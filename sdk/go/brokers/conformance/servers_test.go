@@ -204,8 +204,9 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 		"RABBITMQ_DIST_PORT=" + freePort(), "RABBITMQ_PID_FILE=" + dir + "/pid",
 		"RABBITMQ_CONFIG_FILE=" + dir + "/rabbitmq.conf", "RABBITMQ_ENABLED_PLUGINS_FILE=" + dir + "/plugins",
 		"RABBITMQ_MNESIA_BASE=" + dir + "/data", "RABBITMQ_LOG_BASE=" + dir + "/log",
-		"ERL_AFLAGS=+S 1 +sbwt none +sbwtdcpu none +sbwtdio none", // busy waiting makes Erlang very slow on a loaded machine
-		"RUNNING_UNDER_SYSTEMD=true",                              // makes the script exec the server, so that it is our child
+		"ERL_AFLAGS=+S 1 +sbwt none +sbwtdcpu none +sbwtdio none",               // busy waiting makes Erlang very slow on a loaded machine
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-rabbit channel_tick_interval 500", // the tick checks consumer timeouts
+		"RUNNING_UNDER_SYSTEMD=true",                                            // makes the script exec the server, so that it is our child
 	}
 	rabbitEnv = env
 	// RabbitMQ would start epmd as a daemon that outlives the tests.

@@ -98,14 +98,15 @@ type source struct {
 	Group              string
 	TransactionalID    string
 	AckTimeout         time.Duration
+	DeliveryLimit      int // what the AMQP adapters are told
 }
 
 func (s source) open() (_ consumer.Broker, closeClient func(), _ error) {
 	switch s.Adapter {
 	case "rabbitmq":
-		return rabbitmq.New(rabbitmq.URL(s.URL), rabbitmq.Config{Queue: s.Name}), func() {}, nil
+		return rabbitmq.New(rabbitmq.URL(s.URL), rabbitmq.Config{Queue: s.Name, DeliveryLimit: s.DeliveryLimit}), func() {}, nil
 	case "amqp10":
-		return amqp10.New(amqp10URL(s.URL), amqp10.Config{Address: "/queues/" + s.Name}), func() {}, nil
+		return amqp10.New(amqp10URL(s.URL), amqp10.Config{Address: "/queues/" + s.Name, DeliveryLimit: s.DeliveryLimit}), func() {}, nil
 	case "artemis", "servicebus":
 		return amqp10.New(amqp10URL(s.URL), amqp10.Config{Address: s.Name}), func() {}, nil
 	case "kafka":

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -46,8 +47,11 @@ type workerConfig struct {
 
 type tuning struct {
 	Consumer                     string
-	MaxAttempts                  int
+	MaxAttempts, Concurrency     int
 	HandlerTimeout, DrainTimeout time.Duration
+	RetryPeriod                  time.Duration
+	SingleActive                 bool
+	Gate                         string
 	// Outage is a file. While it exists, the handler fails with the kind of error that it names.
 	Outage string
 	// Replay makes the worker replay dead letters and exit.
@@ -104,9 +108,15 @@ func (w *worker) run() (err error) {
 	}
 	cfg := consumer.Config{
 		Name: w.Tuning.Consumer, Broker: recordingBroker{broker, w}, ID: consumer.JSONField("/id"), Handler: handler,
-		Concurrency: concurrency, MaxAttempts: w.Tuning.MaxAttempts, RetryDelay: 50 * time.Millisecond, ParkDelay: time.Second,
-		HandlerTimeout: w.Tuning.HandlerTimeout, DrainTimeout: w.Tuning.DrainTimeout,
+		Concurrency: cmp.Or(w.Tuning.Concurrency, concurrency), MaxAttempts: w.Tuning.MaxAttempts, RetryDelay: 50 * time.Millisecond, ParkDelay: time.Second,
+		HandlerTimeout: w.Tuning.HandlerTimeout, DrainTimeout: w.Tuning.DrainTimeout, RetryPeriod: w.Tuning.RetryPeriod,
 		Skip: func(m *consumer.Message) bool { return m.Header("skip") != "" },
+	}
+	if w.Tuning.SingleActive {
+		cfg.SingleActive = &consumer.SingleActive{}
+		if cfg.SingleActive.Client, err = warifu.New(""); err != nil {
+			return err
+		}
 	}
 	switch w.IDSource {
 	case "wrong":
@@ -179,6 +189,9 @@ func (w *worker) handle(m *consumer.Message, effect func(id string) error) (wari
 }
 
 func (w *worker) misbehave(e *event) error {
+	if _, err := os.Stat(w.Tuning.Gate); e.Gated && err == nil {
+		return warifu.Retryable(errors.New("the gate is closed"))
+	}
 	if kind, err := os.ReadFile(w.Tuning.Outage); err == nil {
 		_ = w.record("failed", e.ID)
 		if err = errors.New("the database is down"); string(kind) == "unavailable" {
@@ -220,6 +233,7 @@ type recordingBroker struct {
 
 func (b recordingBroker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
 	s, err := b.Broker.Connect(ctx, sub)
+	_ = b.worker.record("connected", "-")
 	return recordingSession{s, b.worker}, err
 }
 

@@ -31,7 +31,10 @@ func (receipt) KeepAlive(context.Context) error { return nil }
 func (receipt) Release(context.Context) error { return nil } // closing the session requeues unacknowledged messages in order
 
 func (r receipt) Ack(context.Context, *warifu.Stored) error {
-	return r.session.ack(r.window, r.delivery)
+	r.window.acks.RLock()
+	defer r.window.acks.RUnlock()
+	r.window.unacked.Add(-1)
+	return r.delivery.Ack(false)
 }
 
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,6 +33,7 @@ type session struct {
 	channel *amqp.Channel
 	closing chan struct{}
 	lost    chan struct{}
+	closed  <-chan *amqp.Error // why the broker has closed the channel
 	// copies is the connection that publishes parked and dead-lettered messages. When RabbitMQ is
 	// low on memory or disk, it blocks publishing connections, which on conn would also block acks.
 	copies *connection
@@ -44,11 +46,9 @@ type session struct {
 	fetched, ordered atomic.Bool
 
 	// calls serializes synchronous calls on the channel, so that their replies cannot be mixed up.
-	calls       sync.Mutex
-	window      *window              // only Fetch replaces it, with the calls lock held
-	replaced    map[*window]struct{} // the earlier windows that are not cancelled yet
-	cancelled   bool                 // the loop stops, and wants no more messages
-	oneConsumer bool                 // see checkRenewal
+	calls     sync.Mutex
+	window    *window // only Fetch replaces it, with the calls lock held
+	cancelled bool    // the loop stops, and wants no more messages
 }
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
@@ -60,12 +60,13 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	acceptLargeFrames(conn)
 	s := &session{
 		broker: b, Subscription: sub, conn: conn, copies: &connection{dial: b.dial},
-		closing: make(chan struct{}), lost: make(chan struct{}), window: &window{}, replaced: map[*window]struct{}{}, idle: time.NewTimer(idleCheckInterval),
+		closing: make(chan struct{}), lost: make(chan struct{}), window: &window{}, idle: time.NewTimer(idleCheckInterval),
 	}
 	if err := s.open(ctx); err != nil {
 		disconnect(conn)
 		return nil, s.readError(err)
 	}
+	s.closed = s.channel.NotifyClose(make(chan *amqp.Error, 1))
 	go s.watch(ctx, s.channel.NotifyClose(make(chan *amqp.Error, 1)))
 	return s, nil
 }
@@ -152,27 +153,16 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 
 // receive waits for a message, and first makes room for it.
 func (s *session) receive(ctx context.Context, wait time.Duration) (d amqp.Delivery, ok bool, _ error) {
-	if !s.full() {
-		return s.await(ctx, wait)
+	if s.full() {
+		if err := s.call(s.renew); err != nil {
+			return d, false, s.readError(err)
+		}
 	}
-	if err := s.call(s.renew); err != nil {
-		return d, false, s.readError(err)
-	}
-	if d, ok, err := s.await(ctx, adapter.ReturnedWait); ok || err != nil {
-		return d, ok, err
-	}
-	if err := s.call(s.checkRenewal); err != nil {
-		return d, false, s.readError(err)
-	}
-	return s.await(ctx, wait)
-}
-
-func (s *session) await(ctx context.Context, wait time.Duration) (d amqp.Delivery, ok bool, _ error) {
 	s.idle.Reset(wait)
 	select {
 	case d, ok = <-s.window.deliveries:
 		if s.orphaned = false; !ok {
-			return d, false, errors.New("the broker closed the subscription")
+			return d, false, s.closedError()
 		}
 		return d, true, nil
 	case <-s.idle.C:
@@ -180,6 +170,18 @@ func (s *session) await(ctx context.Context, wait time.Duration) (d amqp.Deliver
 	case <-ctx.Done():
 		return d, false, ctx.Err()
 	}
+}
+
+// closedError names the cause if that is the consumer timeout, which uses a delivery of each held message.
+func (s *session) closedError() error {
+	select {
+	case cause := <-s.closed:
+		if cause != nil && strings.Contains(cause.Reason, "timed out") {
+			return fmt.Errorf("%w; raise the queue's consumer-timeout with a policy", cause)
+		}
+	default:
+	}
+	return errors.New("the broker closed the subscription")
 }
 
 // pass delivers a message, and reports whether it needs its order and a quorum queue has requeued it.
@@ -262,7 +264,7 @@ func (s *session) delivery(raw *amqp.Delivery) consumer.Delivery {
 func (s *session) Close(ctx context.Context) error {
 	s.copies.close()
 	if !s.Parked && !s.DeadLetters && !s.fetched.Load() { // the loop has stopped at once, but the consumer has a prefetch
-		if d, ok, _ := s.await(ctx, prefetchWait); ok && s.pass(&d, func(consumer.Delivery) {}) {
+		if d, ok, _ := s.receive(ctx, prefetchWait); ok && s.pass(&d, func(consumer.Delivery) {}) {
 			_ = s.fetchRequeued(func(consumer.Delivery) {}) // closing requeues them in any case
 		}
 	}

@@ -8,6 +8,7 @@ import { within } from "../consumer/wait.js";
 import { AckGuard } from "./jetstream-ack-guard.js";
 import { denial, explain, hasCode } from "./jetstream-errors.js";
 import { type AckLimitWatch, ping, responseTimeoutMs } from "./jetstream-health.js";
+import { type Source, TakeBack } from "./jetstream-take-back.js";
 
 export const nanosPerMs = 1e6;
 export const ackWaitDefaultNanos = 30e9;
@@ -24,29 +25,43 @@ const renamed = new RegExp(`^(?:${savedPrefix}|${shortPrefix})`);
 const messageTooLarge = 10054;
 const headersTooLarge = 10097;
 
+/** What only a session on the source has. */
+type SourceState = Pick<Source, "subscription" | "stop" | "unacked"> & { readonly ackLimit: AckLimitWatch };
+
 export class JetStreamSession implements Session {
   readonly #pull: Consumer;
   readonly #guard: AckGuard;
   #ended = false;
   #mayAcknowledge = false;
+  /** Unset once no message of an earlier worker can be overtaken. */
+  #takeBack: TakeBack | undefined;
 
   /** @param last - Set only for a dead-letter replay: the stream's last sequence number when the replay started. */
   constructor(
     private readonly connection: NatsConnection,
     private readonly names: Names,
     private readonly info: ConsumerInfo,
-    private readonly ackLimit: AckLimitWatch | undefined,
+    private readonly source: SourceState | undefined,
     private readonly last = Infinity,
   ) {
     this.#pull = jetstream(connection).consumers.getConsumerFromInfo(info);
     this.#guard = new AckGuard(this.#pull, info.created);
+    if (source === undefined || info.num_ack_pending <= source.unacked.count) return;
+    const ackWaitMs = (info.config.ack_wait ?? ackWaitDefaultNanos) / nanosPerMs;
+    const calls = { pull: this.#receive.bind(this), info: () => this.#pull.info() };
+    this.#takeBack = new TakeBack({ ...source, ...calls, ackWaitMs }, info.delivered.stream_seq);
+  }
+
+  async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
+    if (this.#takeBack === undefined) await this.#receive(limit, (delivery) => deliver(delivery));
+    else if (await this.#takeBack.fetch(limit, deliver)) this.#takeBack = undefined;
   }
 
   /**
    * Pulls one batch, and waits for the pull request to end instead of abandoning it. Messages sent to an abandoned
    * request would not be redelivered until AckWait has passed.
    */
-  async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
+  async #receive(limit: number, deliver: (delivery: Delivery, raw: JsMsg) => void): Promise<void> {
     if (this.#ended) throw new EndOfReplayError();
     this.#guard.replaced.throwIfAborted();
     const { max_batch: batchMax = 0 } = this.info.config;
@@ -57,7 +72,7 @@ export class JetStreamSession implements Session {
       for await (const message of batch) {
         none = false;
         if (message.seq > this.last) newer.push(message);
-        else deliver(this.#delivery(message));
+        else deliver(this.#delivery(message), message);
       }
       return none;
     };
@@ -67,7 +82,7 @@ export class JetStreamSession implements Session {
       this.#guard.doubt();
       throw error;
     });
-    if (empty) await this.ackLimit?.check(this.#pull);
+    if (empty) await this.source?.ackLimit.check(this.#pull);
     if (this.last === Infinity) return;
     for (const message of newer) message.nak(); // only now, or the open pull request would receive them again
     // An empty pull alone does not end the replay: it also happens at the MaxAckPending limit and during an outage.
@@ -86,6 +101,8 @@ export class JetStreamSession implements Session {
       return raw.headers?.has(original) === true ? name : original;
     };
     const headers = Object.fromEntries([...(raw.headers ?? [])].map(([name, values]) => [restore(name), values[0] ?? ""]));
+    const { unacked = { count: 0 } } = this.source ?? {};
+    unacked.count++;
     return {
       message: { topic: raw.subject, id: headers["Nats-Msg-Id"] ?? "", key: "", headers, body: raw.data, raw },
       count: raw.info.deliveryCount,
@@ -101,8 +118,14 @@ export class JetStreamSession implements Session {
           this.#guard.watch();
         },
       },
-      ack: () => this.#ack(raw),
-      release: () => raw.nak(),
+      ack: () => {
+        unacked.count--;
+        return this.#ack(raw);
+      },
+      release: () => {
+        unacked.count--;
+        raw.nak();
+      },
       forward: (to, extra) => this.#copy(raw, this.names[to], extra),
     };
   }

@@ -48,7 +48,7 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
     if (connection.isClosed()) throw new ConfigError("the NATS connection is closed; connect with maxReconnectAttempts: -1");
     return jetstreamManager(connection, { checkAPI: false });
   };
-  const ackLimit = new AckLimitWatch();
+  const lasting = { ackLimit: new AckLimitWatch(), unacked: { count: 0 } };
   const connect = async (subscription: Subscription, stop: AbortSignal): Promise<Session> => {
     const jsm = await manager();
     await ping(connection, stop);
@@ -68,7 +68,7 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
       info = await ownConsumer(jsm, await jsm.streams.find(parking), own("parked"));
     }
     await probe(connection, `$JS.API.CONSUMER.MSG.NEXT.${info.stream_name}.${info.name}`, "{", stream);
-    return new JetStreamSession(connection, names, info, info.stream_name === stream ? ackLimit : undefined, last);
+    return new JetStreamSession(connection, names, info, info.stream_name === stream ? { ...lasting, subscription, stop } : undefined, last);
   };
   const access = new Access();
   return {
@@ -141,7 +141,8 @@ async function inspect(jsm: JetStreamManager, consumer: string, names: Names): P
     const copies = await jsm.streams.info(name).catch(() => undefined);
     if (copies !== undefined) warnings.push(...copyWarnings(names, subject, stream.config, copies.config));
   }
-  return { ...settings, ...onlySubject(stream.config, source.config), copyWarnings: warnings, replay: true };
+  const order = { order: "per-worker", source: `${names.source}/${consumer}` } as const;
+  return { ...settings, ...onlySubject(stream.config, source.config), ...order, copyWarnings: warnings, replay: true };
 }
 
 function* copyWarnings(names: Names, subject: string, source: StreamConfig, copies: StreamConfig): Generator<CopyWarning> {

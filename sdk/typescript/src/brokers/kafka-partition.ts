@@ -25,6 +25,8 @@ export interface Delivered {
 
 /** Fetching pauses for a partition whose buffer reaches this size. */
 const bufferBytesMax = 2 << 20;
+const unsettledMax = 4096;
+const unsettledBytesMax = 64 << 20;
 /** Approximates the memory of an empty record. */
 const recordOverhead = 256;
 const appendTimeBit = 0x08;
@@ -39,6 +41,7 @@ export class Partition {
   #bufferedBytes = 0;
   /** The offsets of the records that are delivered but not yet finished (settled), in ascending order. */
   readonly #unsettled = new Set<bigint>();
+  unsettledBytes = 0;
 
   constructor(
     readonly topic: string,
@@ -51,6 +54,10 @@ export class Partition {
     public epoch = -1,
   ) {
     this.committed = position;
+  }
+
+  get unsettled(): number {
+    return this.#unsettled.size;
   }
 
   get full(): boolean {
@@ -90,6 +97,7 @@ export class Partition {
     [this.position, this.epoch] = [first < position ? first : position, epoch];
     this.#buffered.length = 0;
     this.#unsettled.clear();
+    this.unsettledBytes = 0;
   }
 
   #buffer({ records, attributes, firstOffset, firstTimestamp, maxTimestamp }: Batch): void {
@@ -104,16 +112,31 @@ export class Partition {
     }
   }
 
-  /** Returns the next record to deliver, and the function that settles it. */
-  next(oneAtATime: boolean): Delivered | undefined {
-    const next = oneAtATime && this.#unsettled.size > 0 ? undefined : this.#buffered.shift();
+  /** Returns the next record to deliver, and the function that settles it. `limit` applies to the unsettled records. */
+  next(limit = Infinity): Delivered | undefined {
+    const next = this.#unsettled.size >= limit ? undefined : this.#buffered.shift();
     if (next === undefined) return undefined;
     const { record, codec, stamp } = next;
     const { offset } = record;
     this.#bufferedBytes -= next.bytes;
     this.#unsettled.add(offset);
-    return { record: detach(record), codec, stamp, settle: () => void this.#unsettled.delete(offset) };
+    const { bytes } = next;
+    this.unsettledBytes += bytes;
+    const settle = (): void => {
+      if (this.#unsettled.delete(offset)) this.unsettledBytes -= bytes;
+    };
+    return { record: detach(record), codec, stamp, settle };
   }
+}
+
+/**
+ * Returns how many unsettled records each partition may have. Once all together have too many, it is as many as the loop runs at
+ * once. A blocked key then stops its own partition, and no other.
+ */
+export function unsettledLimit(partitions: readonly Partition[], maxInFlight: number): number {
+  const records = partitions.reduce((sum, { unsettled }) => sum + unsettled, 0);
+  const bytes = partitions.reduce((sum, { unsettledBytes }) => sum + unsettledBytes, 0);
+  return records >= unsettledMax + maxInFlight || bytes >= unsettledBytesMax ? maxInFlight : Infinity;
 }
 
 /** Copies a record's buffers. They are slices of the fetch response, so one slow handler would pin the whole response. */

@@ -16,13 +16,14 @@ import { type Cluster, fetchAll, type Fetched, fetchError, type Position } from 
 import { type Commit, GroupMember, type MemberOptions, needsRejoin } from "./kafka-group.js";
 import { checkTopic } from "./kafka-inspect.js";
 import { corrected, isReplaced, metadataOf } from "./kafka-log-change.js";
-import { type Delivered, Partition, stampOf } from "./kafka-partition.js";
+import { type Delivered, Partition, stampOf, unsettledLimit } from "./kafka-partition.js";
 
 interface SessionOptions extends MemberOptions {
   readonly names: Names;
   /** The IDs of the consumer groups that read the parking topic and the dead-letter topic. */
   readonly groups: Readonly<Record<Destination, string>>;
   readonly ordered: boolean;
+  readonly maxInFlight: number;
   readonly stop: AbortSignal;
 }
 
@@ -75,12 +76,13 @@ export class KafkaSession implements Session {
   /** Visits the partitions in turn, so that one backlog does not starve the others. */
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
     this.#ended.signal.throwIfAborted();
+    const unsettledMax = this.options.ordered ? 1 : unsettledLimit(this.#partitions, this.options.maxInFlight);
     let delivered = 0;
     for (let idle = 0; delivered < limit && idle < this.#partitions.length; ) {
       const partition = this.#partitions.shift();
       if (partition === undefined) break;
       this.#partitions.push(partition);
-      const next = partition.next(this.options.ordered);
+      const next = partition.next(unsettledMax);
       idle = next === undefined ? idle + 1 : 0;
       if (next === undefined) continue;
       deliver(this.#delivery(partition, next));

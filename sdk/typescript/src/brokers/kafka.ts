@@ -45,10 +45,13 @@ export function kafka(connection: BaseOptions, options: KafkaOptions): Broker {
   const groups = { source: group, parking: `${group}.parked`, deadLetter: `${group}.dead` };
   const shared = { connection, names, groups, membership, ordered: options.orderByPartition ?? false };
   return {
-    inspect: async () => inspect(await loadLibrary(), connection, names),
+    inspect: async () => {
+      const settings = await inspect(await loadLibrary(), connection, names);
+      return { ...settings, order: "per-key", source: `${topic}/${group}`, limitsWaiting: true };
+    },
     connect: async (subscription, stop) => {
       const selected = { topic: nameFor(names, subscription), group: nameFor(groups, subscription) };
-      return KafkaSession.open({ ...shared, ...selected, library: await loadLibrary(), stop });
+      return KafkaSession.open({ ...shared, ...selected, library: await loadLibrary(), maxInFlight: subscription.maxInFlight, stop });
     },
   };
 }

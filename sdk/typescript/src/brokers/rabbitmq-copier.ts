@@ -154,3 +154,10 @@ function addEntries(frames: Buffer, entries: Buffer, frameMax: number): Buffer {
   if (size > frameMax) throw new TooLargeError(`the headers and properties need ${size} bytes, and frame_max allows ${frameMax}`);
   return Buffer.concat([frames.subarray(0, table + 4), entries, frames.subarray(table + 4)]);
 }
+
+const accessRefused = 403;
+
+/** Whether `error` is a permission error. RabbitMQ uses the same code for a queue in exclusive use. */
+export function isDenied(error: unknown): error is Error {
+  return hasCode(error, accessRefused) && !error.message.includes("exclusive use");
+}

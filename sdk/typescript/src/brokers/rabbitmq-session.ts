@@ -6,11 +6,18 @@ import { after } from "../runtime/clock.js";
 import type { Delivery, Names, Session, Subscription } from "../consumer/broker.js";
 import { EndOfReplayError, nameFor } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";
-import { type Copier, countHeader, disconnect, hasCode } from "./rabbitmq-copier.js";
+import { type Copier, countHeader, disconnect, isDenied } from "./rabbitmq-copier.js";
+import { awaitNoConsumer } from "./rabbitmq-election.js";
 import { headersOf, text } from "./rabbitmq-headers.js";
+import { needsOrder, takeBackMax } from "./order.js";
 import { DeniedError, failStart } from "./permissions.js";
 
-const accessRefused = 403;
+/** Replaces RabbitMQ's 30 minutes, because a message can wait in place for many retry periods. 4.2 ignores it. */
+const consumerArguments = { "x-consumer-timeout": { "!": "int64", value: 14 * 24 * 3_600_000 } };
+/** How long a session waits for the next message that RabbitMQ has requeued. */
+const returnedWaitMs = 1000;
+/** How long a session that closes without a message waits for its first. */
+const prefetchWaitMs = 100;
 const callTimeoutMs = 15_000;
 const idleCheckIntervalMs = 5000;
 /**
@@ -20,11 +27,6 @@ const idleCheckIntervalMs = 5000;
 const silenceMaxMs = 25_000;
 const closeTimeoutMs = 10_000;
 const ignore = (): undefined => undefined;
-
-/** Whether `error` is a permission error. RabbitMQ uses the same code for a queue in exclusive use. */
-export function isDenied(error: unknown): error is Error {
-  return hasCode(error, accessRefused) && !error.message.includes("exclusive use");
-}
 
 /**
  * A prefetch window: one AMQP consumer. RabbitMQ stops sending to it when its unacknowledged messages reach its
@@ -48,6 +50,8 @@ export class RabbitSession implements Session {
   readonly #queue: string;
   #window: Window = { tag: "", unacked: 0 };
   #windows = 0;
+  /** What the messages so far have needed. */
+  #fetched: "nothing" | "unordered" | "ordered" = "nothing";
   /** The number of dead letters left to replay. It excludes those that this session adds to the queue. */
   #unread = 0;
   /** True if the queue had no consumers at the last check. */
@@ -63,6 +67,10 @@ export class RabbitSession implements Session {
   ) {
     this.#queue = nameFor(settings.names, settings);
     channel.on("close", () => this.#lose());
+    channel.on("error", ({ message }: Error) => {
+      // The consumer timeout uses a delivery of each held message.
+      if (message.includes("timed out")) this.#lose(`${message}; raise the queue's consumer-timeout with a policy`);
+    });
   }
 
   async open(): Promise<this> {
@@ -70,11 +78,15 @@ export class RabbitSession implements Session {
       this.#unread = (await this.channel.checkQueue(this.#queue)).messageCount;
       return this;
     }
+    // The broker may not have noticed the loss of this worker's last connection.
+    if (this.settings.singleActive === true) await awaitNoConsumer(this.channel, this.#queue, this.stop);
     await this.channel.prefetch(this.settings.maxInFlight);
     await this.#read(() => this.#consume());
-    // Cancel the consumer on stop, so that no new messages arrive while the running handlers finish.
+    // Cancel the consumer on stop, so that no new messages arrive while the running handlers finish. But a quorum queue requeues
+    // what it sends during a cancellation, ahead of the earlier messages that the worker holds.
     this.#removeListener = onAbort(this.stop, () => {
-      if (!this.#lost.signal.aborted) this.channel.cancel(this.#window.tag).catch(ignore);
+      const cancels = this.settings.parked || this.#fetched === "unordered";
+      if (cancels && !this.#lost.signal.aborted) this.channel.cancel(this.#window.tag).catch(ignore);
     });
     return this;
   }
@@ -82,15 +94,51 @@ export class RabbitSession implements Session {
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
     this.#lost.signal.throwIfAborted();
     if (this.settings.deadLetters === true) return this.#nextDeadLetter().then(deliver);
-    if (this.#window.unacked >= this.settings.maxInFlight) return this.#renew();
+    if (this.#isFull()) return this.#renew();
     if (this.#received.length === 0) return this.#awaitMessage();
     this.#orphaned = false;
-    for (const message of this.#received.splice(0, limit)) deliver(this.#delivery(message));
+    const requeued = this.#received.splice(0, limit).map((message) => this.#pass(message, deliver));
+    if (requeued.at(-1) === true) await this.#fetchRequeued(deliver);
+  }
+
+  /** Delivers a message, and returns whether it needs its order and a quorum queue has requeued it. */
+  #pass(raw: Message, deliver: (delivery: Delivery) => void): boolean {
+    const delivery = this.#delivery(raw);
+    if (this.#fetched !== "ordered") this.#fetched = needsOrder(this.settings, delivery.message) ? "ordered" : "unordered";
+    deliver(delivery);
+    return this.#fetched === "ordered" && raw.fields.redelivered && countHeader in delivery.message.headers;
+  }
+
+  /**
+   * Takes all messages that a quorum queue has requeued, even while the loop stops. The queue puts those that return next
+   * behind them, so a worker that left some would reorder them.
+   */
+  async #fetchRequeued(deliver: (delivery: Delivery) => void, waitMs = returnedWaitMs): Promise<void> {
+    for (let n = 0; n < takeBackMax; n++) {
+      if (this.#isFull()) await this.#renew();
+      await this.#awaitReceived(n === 0 ? waitMs : returnedWaitMs, this.#lost.signal);
+      const message = this.#received.shift();
+      if (message === undefined || !this.#pass(message, deliver)) return;
+    }
+  }
+
+  #isFull(): boolean {
+    return this.#window.unacked >= this.settings.maxInFlight;
+  }
+
+  async #awaitReceived(ms: number, stop: AbortSignal): Promise<void> {
+    if (this.#received.length > 0) return;
+    const stopTimer = after(ms, () => this.#changed.notify());
+    await this.#changed.wait(stop);
+    stopTimer();
   }
 
   /** Requeues every unacknowledged message. */
   async close(): Promise<void> {
     this.#removeListener();
+    // The loop may have stopped at once, but the consumer has a prefetch.
+    const isSource = !this.settings.parked && this.settings.deadLetters !== true;
+    if (isSource && this.#fetched === "nothing") await this.#fetchRequeued(ignore, prefetchWaitMs).catch(ignore);
     this.#lose();
     // Waits for the broker to process the acknowledgements.
     await within(closeTimeoutMs, () => this.channel.close()).catch(ignore);
@@ -104,9 +152,7 @@ export class RabbitSession implements Session {
    * during an election.
    */
   async #awaitMessage(): Promise<void> {
-    const stopTimer = after(idleCheckIntervalMs, () => this.#changed.notify());
-    await this.#changed.wait(this.stop);
-    stopTimer();
+    await this.#awaitReceived(idleCheckIntervalMs, this.stop);
     if (this.#received.length > 0 || this.stop.aborted || this.#lost.signal.aborted) return;
     const { consumerCount } = await within(silenceMaxMs, () => this.channel.checkQueue(this.#queue), this.stop);
     if (consumerCount === 0 && this.#orphaned) throw new Error("the broker has dropped the subscription");
@@ -120,7 +166,7 @@ export class RabbitSession implements Session {
       else this.#received.push(message);
       this.#changed.notify();
     };
-    await this.channel.consume(this.#queue, receive, { consumerTag: this.#window.tag });
+    await this.channel.consume(this.#queue, receive, { consumerTag: this.#window.tag, arguments: consumerArguments });
   }
 
   /**
@@ -147,8 +193,8 @@ export class RabbitSession implements Session {
     });
   }
 
-  #lose(): void {
-    this.#lost.abort(new Error("the broker closed the subscription"));
+  #lose(cause = "the broker closed the subscription"): void {
+    this.#lost.abort(new Error(cause));
     this.#changed.notify();
   }
 

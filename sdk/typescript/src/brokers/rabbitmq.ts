@@ -9,9 +9,10 @@ import type { ChannelModel } from "amqplib";
 import type { Broker } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
-import { checkInternals, Copier, disconnect, hasCode } from "./rabbitmq-copier.js";
+import { checkInternals, Copier, disconnect, hasCode, isDenied } from "./rabbitmq-copier.js";
+import { elect } from "./rabbitmq-election.js";
 import { readExactly } from "./rabbitmq-headers.js";
-import { isDenied, RabbitSession } from "./rabbitmq-session.js";
+import { RabbitSession } from "./rabbitmq-session.js";
 import { Access } from "./permissions.js";
 
 /** Names the queues. All three must exist. */
@@ -24,6 +25,7 @@ export interface RabbitMQOptions {
   /**
    * The lowest delivery limit of the three queues. You must supply it, because AMQP offers no way to read it. The
    * consumer parks a message before it reaches the limit. A negative value means no limit. Default: 5.
+   * Each restart uses a delivery, and a parked message loses its order, so set the real limit: 20 by default on RabbitMQ 4.
    */
   readonly deliveryLimit?: number;
 }
@@ -54,7 +56,7 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
         await checkInternals(connection);
         for (const name of Object.values(names)) await checkQueue(connection, name);
         await checkWrite(open);
-        return { warnings: [], replay: true };
+        return { warnings: [], replay: true, order: "per-connection", source: queue, elect: async (stop) => elect(await open(), queue, stop) };
       } finally {
         await connection.close().catch(ignore);
       }

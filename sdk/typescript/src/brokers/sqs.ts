@@ -48,7 +48,8 @@ export function sqs(client: SQSClient, options: SQSOptions): Broker {
       await Promise.all([probeReceipts(source), probeReceipts(parking), probeSend(dead), probeSend(parking)]).catch(failStart);
       const ms = (2 * source.retentionSeconds + dead.retentionSeconds + source.visibilitySeconds) * 1000;
       const basis = "the queue's retention before and after one redrive + the dead-letter queue's retention + the visibility timeout";
-      return { warnings: [], copyWarnings: expiryWarnings(dead), window: { ms, basis }, topic: names.source, replay: true };
+      const order = { order: queueUrl.endsWith(".fifo") ? "per-key" : "none", source: queueUrl.replace(/.*\//, "") } as const;
+      return { ...order, warnings: [], copyWarnings: expiryWarnings(dead), window: { ms, basis }, topic: names.source, replay: true };
     },
     connect: async (subscription, stop) => {
       if (subscription.deadLetters === true) return openReplay(client, names, waitSeconds, stop);

@@ -6,13 +6,15 @@ import { retryable } from "../do/handler-error.js";
 import { deadline } from "../runtime/clock.js";
 import { advance } from "./advance.js";
 import { recordsOf } from "./bookkeeping.js";
-import { exchangeCrashRecord } from "./bookkeeping-calls.js";
+import { exchangeCrashRecord, exchangeSchedule } from "./bookkeeping-calls.js";
+import { type CarriedCompletion, completionOf, sendCompletion } from "./carried-completion.js";
 import { type Admission, claimMarker, markerOf } from "./crash-marker.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { type Attempt, postponedAttempt } from "./handler.js";
 import type { Job } from "./job.js";
 import type { ServiceClient } from "./supervisor.js";
+import { sleepUnless } from "./wait.js";
 
 /** A single crash is usually not the message's fault, so the first isolation blocks other messages only briefly. */
 const briefIsolationMs = 5000;
@@ -50,17 +52,34 @@ export class Admitter {
 
   /** `admitGrant` gets neither the client nor the event, so this notes them. */
   adapt(client: ServiceClient): Doer {
-    return {
-      do: (event, run, options) =>
-        client.do(event, (grant, lease) => this.#underGrant({ client, event, grant, lease }, run), options),
-    };
+    this.job.client = client;
+    const claim: Doer["do"] = (event, run, options) =>
+      client.do(event, (grant, lease) => this.#underGrant({ client, event, grant, lease }, run), options);
+    const carried = this.#carried();
+    if (carried === undefined) return { do: claim };
+    return { do: (event, ...rest) => sendCompletion(client, event, carried, this.job.loop.abort.signal).then(() => claim(event, ...rest)) };
+  }
+
+  /** Returns the completion that this message or another copy of it has brought. */
+  #carried(): CarriedCompletion | undefined {
+    const { carried, loop, client } = this.job;
+    return client?.observing ? undefined : (carried ?? loop.carried.get(this.job));
   }
 
   async #underGrant(admission: Admission, run: Handler): Promise<Awaited<ReturnType<Handler>>> {
     this.#admissions.push(admission);
+    const { job } = this;
+    const { grant, lease } = admission;
     try {
-      return await run(admission.grant, admission.lease);
+      const done = await run(grant, lease);
+      if (!grant.unprotected && !this.ended) {
+        job.finished = { attemptId: grant.attemptId, fence: grant.fence, done: done ?? {} };
+        job.loop.finished.set(job, job.finished);
+      }
+      return done;
     } catch (error) {
+      const carried = this.#carried();
+      if (carried && !admission.runs) return completionOf(carried);
       throw admission.postponed ? retryable(new PostponedError(postponedAttempt(admission))) : error;
     } finally {
       await admission.marker?.release();
@@ -71,6 +90,7 @@ export class Admitter {
     const admission = this.#admissions.find((open) => open.grant === grant);
     if (admission === undefined) throw new Error("the grant does not come from the adapted client");
     this.asked = true;
+    if (this.#carried()) return undefined;
     while (this.#gathering !== undefined) await this.#gathering;
     // A grant describes only the attempt before it.
     let effect: Effect = { kind: "run", lapsed: !grant.unprotected && grant.attempt > 2 };
@@ -80,7 +100,8 @@ export class Admitter {
       effect = await this.#gathering;
     }
     admission.postponed = effect.kind === "postpone";
-    if (effect.kind !== "run") return undefined;
+    admission.runs = effect.kind === "run" && this.#carried() === undefined; // a copy may have arrived during the isolation
+    if (!admission.runs) return undefined;
     return effect.lapsed && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
   }
 
@@ -112,11 +133,13 @@ export class Admitter {
     const { client, event, lease } = admission;
     if (effect.kind === "isolate") {
       const limit = deadline(2 * briefIsolationMs, lease);
+      await sleepUnless(this.job.loop.parkedReadAt - performance.now(), [lease]); // a copy may carry the expired grant's completion
       this.unlock?.();
       this.unlock = await this.job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
       limit.clear();
       return { kind: "isolated" };
     }
+    if (effect.kind.endsWith("-schedule")) return exchangeSchedule(this.job, effect, recordsOf(client, event));
     if (effect.kind !== "claim-marker") {
       const result = await exchangeCrashRecord(this.job, effect, { id: event.id, store: recordsOf(client, event) });
       admission.error = result.error;

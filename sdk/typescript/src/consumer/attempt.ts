@@ -33,6 +33,7 @@ export async function claim(job: Job, effect: Effect): Promise<Input> {
   job.cause = cause;
   if (kind === "in-doubt" && "cause" in result && result.cause !== undefined) job.warn("recovery lookup failed", { error: cause });
   const { succeeded, failed } = count(job, result);
+  job.finished = failed ? undefined : (job.finished ?? job.loop.finished.get(job));
   const { startedAt, outcomeUnknown, rolledBack, finished } = runner;
   const timedOut = cause instanceof HandlerTimeoutError;
   if (succeeded || kind === "failed" || kind === "unavailable") {
@@ -120,6 +121,7 @@ class AttemptRunner extends Admitter implements Supervisor {
       const { message, identity: { needsRecord = false } } = job;
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
       let handling: Promise<Attempt> | undefined;
+      job.loop.unfinished.add(this);
       try {
         const wrapped = settings.around(message, () => (handling = settings.handler.handle(call)));
         // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Wait a little longer for
@@ -132,6 +134,7 @@ class AttemptRunner extends Admitter implements Supervisor {
       }
     } finally {
       this.ended = true;
+      job.loop.unfinished.delete(this);
       job.handlerStart = undefined;
       this.unlock?.();
       leave();
@@ -158,6 +161,7 @@ class AttemptRunner extends Admitter implements Supervisor {
       const done = await unlessAborted(working.then((result) => ({ result })), (timeout?.abandon ?? abandon).signal);
       if (done !== undefined) {
         if (late) this.finished = true; // only a service handler has a completion to store
+        if (late) job.loop.unfinished.delete(this);
         return done.result;
       }
       void this.#abandon(working, late);

@@ -2,9 +2,10 @@
 
 import { utf8 } from "../encoding/text.js";
 import { exchange, type Exchanged, recordTime, type Target, timeOf } from "./bookkeeping.js";
-import { crashRecordId, retryMarkerId } from "./bookkeeping-names.js";
+import { crashRecordId, retryMarkerId, savedScheduleId } from "./bookkeeping-names.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
+import { decodeSchedule, encodeSchedule } from "./delivery/schedule.js";
 import type { Job } from "./job.js";
 
 /** `event` has the ID of the message's own event. */
@@ -14,6 +15,15 @@ export async function exchangeCrashRecord(job: Job, effect: Effect, event: Targe
   const { kind, body, error } = await exchange({ ...event, id }, effect.kind === "write-record" ? recordTime() : undefined);
   if (error !== undefined && record !== "tried") job.warn("a crash verdict was not shared", { error });
   return { kind, error, at: timeOf(body) };
+}
+
+/** Saves the delivery's schedule, or reads that of an earlier grant. */
+export async function exchangeSchedule(job: Job, { kind: effect, number = 0 }: Effect, store: Target["store"]): Promise<Input> {
+  const { state: { schedule }, loop, identity } = job;
+  const own = effect === "save-schedule" ? utf8(encodeSchedule({ ...schedule, next: schedule.next || Date.now() })) : undefined;
+  const { kind, body, error } = await exchange({ store, id: savedScheduleId(identity.id, number), stop: loop.completionDeadline.signal }, own);
+  if (error !== undefined) job.warn("a retry schedule was not shared", { error });
+  return { kind, schedule: decodeSchedule(new TextDecoder().decode(body), Date.now(), loop.rules.retryPeriodMs) };
 }
 
 export async function recordProgress(job: Job, { number = 1, delayMs = 0 }: Effect): Promise<Input> {

@@ -27,6 +27,15 @@ export function retryMarkerId(eventId: string, number: number): string {
   return `warifu/retry/${sha256Hex(utf8(eventId))}/${number}`;
 }
 
+export function savedScheduleId(eventId: string, attempt: number): string {
+  return `warifu/retry/${sha256Hex(utf8(eventId))}/after${attempt}`;
+}
+
+/** It has the form of a crash record, so that released servers exempt it from HOLD too. */
+export function activeLeaseId(source: string): string {
+  return `${markerId(source, false)}/active`;
+}
+
 export function reuseRecordId(unstampedDigest: Uint8Array): string {
   return `warifu/reuse/${hex(unstampedDigest)}`;
 }

@@ -85,6 +85,29 @@ export interface BrokerSettings {
   readonly topic?: string;
   /** Whether the adapter supports `Subscription.deadLetters`. */
   readonly replay?: boolean;
+  /**
+   * How far the source keeps the order of messages with one order key. "per-connection" holds for one worker, whose messages
+   * return when its connection closes. With "per-worker", the adapter takes back those of the worker before. "per-key" holds
+   * for any number of workers.
+   */
+  readonly order?: "none" | "per-connection" | "per-worker" | "per-key";
+  /** Names the source and its group of workers, in the same way for all of them. It tells the leases of `singleActive` apart. */
+  readonly source?: string;
+  /** Replaces that lease with a feature of the broker. It resolves once this worker is the active one. */
+  readonly elect?: (stop: AbortSignal) => Promise<Term>;
+  /**
+   * Set if the adapter limits the unacknowledged messages of each partition. The loop then goes on fetching however many wait,
+   * so that a blocked partition stops no other.
+   */
+  readonly limitsWaiting?: boolean;
+}
+
+/** A worker's time as the active one. */
+export interface Term {
+  /** Aborts when another worker may take over. */
+  readonly lost: AbortSignal;
+  /** Lets another worker take over. The loop calls it once, after it has closed its sessions. It never rejects. */
+  end(): Promise<void>;
 }
 
 /** A setting that can lose or repeat events, although the consumer can run. */
@@ -120,11 +143,21 @@ export interface Subscription {
    * existed at `connect`, and then `fetch` throws `EndOfReplayError`.
    */
   readonly deadLetters?: boolean;
+  /**
+   * Set if any message may have to keep its order, and not only one with the header `warifu-order-key`. Before such a message,
+   * the session should deliver all earlier ones that are unacknowledged.
+   */
+  readonly ordered?: boolean;
+  /** Set if every other worker has stopped, or is about to. */
+  readonly singleActive?: boolean;
 }
 
 /** One connection to a broker. After `fetch` throws, the loop closes the session and connects again. */
 export interface Session {
-  /** Waits for messages and delivers at most `limit` of them, in order. It may return without any. */
+  /**
+   * Waits for messages and delivers at most `limit` of them, in order. It may return without any. It may exceed the limit to
+   * deliver the messages that an earlier worker has left.
+   */
   fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void>;
   /** Ends the session. */
   close(): Promise<void>;

@@ -10,7 +10,7 @@ export const misconfigured: readonly ErrorKind[] = ["UNAUTHENTICATED", "PERMISSI
 
 export interface Checked extends BrokerSettings {
   /** The consumer's policy, as far as its handler knows it. */
-  readonly policy: { readonly windowMs: number; readonly hold?: boolean } | undefined;
+  readonly policy: { readonly windowMs: number; readonly hold?: boolean; readonly onUnavailable?: string } | undefined;
 }
 
 export async function check({ broker, handler, name, parkDelayMs }: Settings, stop: AbortSignal): Promise<Checked> {

@@ -2,12 +2,13 @@
 
 import { onAbort } from "../runtime/abort.js";
 import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from "./broker.js";
-import { check } from "./check-settings.js";
+import { check, type Checked } from "./check-settings.js";
 import { type HealthCheck, healthCheck } from "./health.js";
 import { Loop } from "./loop-state.js";
 import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf } from "./options.js";
 import { Replay, ReplayInterruptedError, type ReplayOptions, type ReplayResult } from "./replay.js";
 import { beginShutdown } from "./shutdown.js";
+import { checkSingleActive, whileActive } from "./single-active.js";
 import { Subscriber } from "./subscriber.js";
 import { startWatchdog } from "./watchdog.js";
 
@@ -15,7 +16,8 @@ import { startWatchdog } from "./watchdog.js";
 export interface Consumer {
   /**
    * Consumes until `signal` aborts. It then awaits running handlers, returns the other messages
-   * to the broker and resolves. It retries outages of Warifu and the broker for as long as they last.
+   * to the broker and resolves. It parks those whose completion Warifu has not confirmed, and the next worker records it.
+   * It retries outages of Warifu and the broker for as long as they last.
    *
    * @throws ConfigError, and nothing else.
    */
@@ -47,6 +49,8 @@ export interface Consumer {
  * the order in which they are due.
  */
 const parkedInFlightMax = 16;
+/** The time that a new worker allows for the first parked copies to arrive. */
+const parkedHeadStartMs = 1000;
 
 /**
  * Creates a consumer. It connects to nothing.
@@ -56,37 +60,63 @@ const parkedInFlightMax = 16;
 export function createConsumer(options: ConsumerOptions): Consumer & HealthCheck {
   const settings = settingsOf(options);
   const counters = emptyStats();
+  const lasting = { orderWarned: false, leaseAttempt: 0 };
   let subscribers: readonly Subscriber[] = [];
   let running: Loop | undefined;
   return {
     ...healthCheck(() => running),
-    check: async () => (await check(settings, new AbortController().signal)).warnings,
+    check: async () => (await checkAll(settings, new AbortController().signal)).warnings,
     checkCopies: async () => (await check(settings, new AbortController().signal)).copyWarnings ?? [],
     replay: (selection = {}, signal) => replay(settings, selection, signal),
     stats: () => {
-      const stats = { ...counters };
+      const stats = { ...counters, ...(settings.singleActive && { standby: running?.standby === true }) };
       for (const subscriber of subscribers) subscriber.addGauges(stats);
       return stats;
     },
     run: async (signal) => {
       if (subscribers.length > 0) throw new ConfigError("the consumer is already running");
-      if (signal.aborted) return;
-      const loop = (running = new Loop(settings, counters));
-      subscribers = [
-        new Subscriber(loop, "source", settings.concurrency),
-        new Subscriber(loop, "parking", Math.min(settings.concurrency, parkedInFlightMax)),
-      ];
-      const removeListener = onAbort(signal, () => loop.stop.abort());
       try {
-        if (await start(loop)) await consume(loop, subscribers);
+        // Only a worker that loses its term starts another loop.
+        for (let first = true; !signal.aborted; first = false) {
+          running = new Loop(settings, counters, undefined, lasting);
+          if (first) warnIfPeriodIsOff(running, options);
+          subscribers = [
+            new Subscriber(running, "source", settings.concurrency),
+            new Subscriber(running, "parking", Math.min(settings.concurrency, parkedInFlightMax)),
+          ];
+          await runLoop(running, subscribers, signal);
+        }
       } finally {
-        removeListener();
         subscribers = [];
         running = undefined;
       }
-      if (loop.stop.signal.reason instanceof ConfigError) throw loop.stop.signal.reason;
     },
   };
+}
+
+/** Released programs rely on this effect of the two options. */
+function warnIfPeriodIsOff(loop: Loop, { retryPeriodMs, maxAttempts }: ConsumerOptions): void {
+  if (loop.settings.retryPeriodMs > 0 || retryPeriodMs !== undefined || maxAttempts !== undefined) return;
+  loop.warn("retryDelayMs or maxPauseMs is set without retryPeriodMs, so a message is dead-lettered after 5 failures", {
+    fix: "set retryPeriodMs, whose default is otherwise an hour, or set maxAttempts",
+  });
+}
+
+async function runLoop(loop: Loop, subscribers: readonly Subscriber[], signal: AbortSignal): Promise<void> {
+  const removeListener = onAbort(signal, () => loop.stop.abort());
+  const consumeAll = (): Promise<void> => consume(loop, subscribers);
+  try {
+    if (await start(loop)) await (loop.settings.singleActive ? whileActive(loop, consumeAll) : consumeAll());
+  } finally {
+    removeListener();
+  }
+  if (loop.stop.signal.reason instanceof ConfigError) throw loop.stop.signal.reason;
+}
+
+async function checkAll(settings: Settings, stop: AbortSignal): Promise<Checked> {
+  const checked = await check(settings, stop);
+  checkSingleActive(settings, checked);
+  return checked;
 }
 
 async function replay(settings: Settings, options: ReplayOptions, signal: AbortSignal | undefined): Promise<ReplayResult> {
@@ -117,18 +147,20 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
 async function start(loop: Loop): Promise<boolean> {
   for (let n = 0; ; n++) {
     try {
-      const checked = await check(loop.settings, loop.stop.signal);
+      const checked = await checkAll(loop.settings, loop.stop.signal);
       const { warnings, copyWarnings = [] } = checked;
       loop.begin(checked);
       for (const { code, message } of [...warnings, ...copyWarnings]) loop.warn("unsafe consumer setting", { code, problem: message });
       return true;
     } catch (error) {
+      loop.afterOutage = true;
       if (!(await loop.awaitRetry("start", error, n))) return false;
     }
   }
 }
 
 async function consume(loop: Loop, subscribers: readonly Subscriber[]): Promise<void> {
+  loop.parkedReadAt = performance.now() + parkedHeadStartMs;
   const timers = [startWatchdog(loop, subscribers.map(({ window }) => window))];
   onAbort(loop.stop.signal, () => timers.push(...beginShutdown(loop)));
   await Promise.all(subscribers.map((subscriber) => subscriber.run()));

@@ -50,6 +50,11 @@ export class Window<J extends Held> {
   /** Notified when the capacity may have grown. */
   readonly changed = new Wakeup();
   readonly held = new Set<J>();
+  /** The jobs that have waited in place for a retry, and the one that `blocker` last gave to the watchdog. */
+  readonly failing = new Set<J>();
+  blocking: J | undefined;
+  /** True if the adapter limits the waiting messages. */
+  unbounded = false;
   waiting = 0;
   /** The number of jobs that are waiting to retry a failed claim. */
   paused = 0;
@@ -99,6 +104,7 @@ export class Window<J extends Held> {
   remove(job: J): void {
     this.changed.notify();
     this.held.delete(job);
+    this.failing.delete(job);
     if (job.place.waiting) {
       this.waiting--;
       this.#waitingBytes -= job.bytes;
@@ -108,12 +114,12 @@ export class Window<J extends Held> {
       this.#assign();
       return;
     }
-    const lane = this.#lanes.get(job.orderKey) ?? [];
+    const lane = this.#lanes.get(this.#laneOf(job)) ?? [];
     const index = lane.indexOf(job);
     lane.splice(index, 1);
     const [next] = lane;
     if (next === undefined) {
-      this.#lanes.delete(job.orderKey);
+      this.#lanes.delete(this.#laneOf(job));
     } else if (index === 0) {
       next.place.firstAt = performance.now();
       next.place.turn?.abort(null); // without `null`, abort creates an error, which costs a stack trace
@@ -137,7 +143,7 @@ export class Window<J extends Held> {
     this.changed.notify();
     if (first.place.blocking) return;
     first.place.blocking = true;
-    for (const job of this.#lanes.get(first.orderKey) ?? []) {
+    for (const job of this.#lanes.get(this.#laneOf(first)) ?? []) {
       if (job !== first) this.#vacate(job);
     }
   }
@@ -152,17 +158,32 @@ export class Window<J extends Held> {
     this.#probing = true;
   }
 
+  /** Returns the failing job with the most followers. One without followers counts only if the window is full. */
+  blocker(): { job?: J; followers: number } {
+    let most: { job?: J; followers: number } = { followers: this.#free() <= 0 ? -1 : 0 };
+    for (const job of this.failing) {
+      const followers = (this.#lanes.get(this.#laneOf(job))?.length ?? 1) - 1;
+      if (followers > most.followers) most = { job, followers };
+    }
+    return most;
+  }
+
   #free(): number {
-    return Math.min(this.waiting, waitingMax) + this.slots - this.held.size;
+    return Math.min(this.waiting, this.unbounded ? Infinity : waitingMax) + this.slots - this.held.size;
+  }
+
+  /** With one slot, all jobs share a lane, because an adapter can deliver more than the window has asked for. */
+  #laneOf(job: J): string {
+    return this.slots === 1 ? "*" : job.orderKey;
   }
 
   /** Adds a job to its lane, and returns whether it is the first there. */
   #join(job: J): boolean {
-    const lane = this.#lanes.get(job.orderKey) ?? [];
+    const lane = this.#lanes.get(this.#laneOf(job)) ?? [];
     const [first] = lane;
     lane.push(job);
     if (first === undefined) {
-      if (job.orderKey !== "") this.#lanes.set(job.orderKey, lane);
+      if (this.#laneOf(job) !== "") this.#lanes.set(this.#laneOf(job), lane);
       job.place.firstAt = job.dueAt;
       this.#probedAt = performance.now();
     } else if (first.place.blocking || first.place.waiting) {
@@ -182,7 +203,7 @@ export class Window<J extends Held> {
 
   #vacate(job: J): void {
     // With one slot, no message may overtake another.
-    if (job.place.waiting || this.slots === 1 || this.#waitingBytes >= waitingBytesMax) return;
+    if (job.place.waiting || this.slots === 1 || (this.#waitingBytes >= waitingBytesMax && !this.unbounded)) return;
     job.place.waiting = true;
     this.waiting++;
     this.#waitingBytes += job.bytes;

@@ -46,6 +46,6 @@ function keyOf({ consumer, id }: WarifuEvent): string {
   return `${consumer} ${id}`; // a consumer's name has no spaces
 }
 
-function textOf(digests: WarifuEvent["digests"] = []): string {
+export function textOf(digests: WarifuEvent["digests"] = []): string {
   return digests.map(({ scheme, value }) => `${scheme} ${value.join()}`).join("\n");
 }

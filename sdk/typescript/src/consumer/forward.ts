@@ -2,6 +2,7 @@
 
 import { messageOf } from "../encoding/text.js";
 import { copyHeaders, TooLargeError } from "./broker.js";
+import { encodeCompletion } from "./carried-completion.js";
 import type { EffectKind } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { encodeSchedule } from "./delivery/schedule.js";
@@ -19,6 +20,10 @@ type Headers = Record<string, string>;
 export async function publish(job: Job, kind: EffectKind): Promise<Input> {
   const { loop, message } = job;
   const to = kind === "park" ? "parking" : "deadLetter";
+  if (job.state.copy.purpose === "for-completion" && job.lineage?.shared) {
+    unlockLineage(job);
+    job.lineage = undefined; // no copy without the completion may supersede this one
+  }
   if (to === "parking") await lockLineage(job);
   if (job.revoked()) return { kind: "interrupted" };
   if (to === "parking" && isSuperseded(job)) return { kind: "confirmed" };
@@ -46,6 +51,7 @@ export function copyCause(job: Job): unknown {
   const { purpose } = job.state.copy;
   if (purpose === "for-delivery-limit") return "the message is close to the broker's delivery limit";
   if (purpose === "for-restart") return "the worker stopped before the event had an outcome";
+  if (purpose === "for-completion") return "the worker stopped before Warifu had confirmed the completion";
   if (purpose === "instead-of-parking") return job.oversize;
   return job.cause ?? job.header(copyHeaders.error);
 }
@@ -78,6 +84,7 @@ function newHeaders(job: Job): Headers {
   };
   if (due === 0) return headers;
   const retryAt = String(Math.round(due));
-  const parked = identity + encodeSchedule(schedule) + encodeSuccessor(job) + dueField + retryAt;
+  const completion = encodeCompletion(job.finished ?? job.carried, job.state.copy.headers === "all");
+  const parked = identity + encodeSchedule(schedule) + encodeSuccessor(job) + completion + dueField + retryAt;
   return { ...headers, [copyHeaders.identity]: parked, [copyHeaders.retryAt]: retryAt };
 }

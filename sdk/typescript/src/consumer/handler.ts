@@ -94,6 +94,11 @@ export function unavailable(cause: unknown): RetryableError {
   return retryable(new UnavailableError(messageOf(cause), { cause }));
 }
 
+/** Returns the error to log, which names the mark if there is one. */
+export function withoutRetryable(error: unknown): unknown {
+  return error instanceof Error && (error.cause instanceof PermanentError || error.cause instanceof UnavailableError) ? error.cause : error;
+}
+
 export function isUnavailable(error: unknown): boolean {
   return hasMark(error, UnavailableError);
 }
@@ -117,7 +122,7 @@ function hasMark(error: unknown, type: new () => Error): boolean {
  * If synchronous work blocks the event loop until the lease is lost, the loop counts a handler failure.
  */
 export function withService(
-  client: Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release">>,
+  client: Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release" | "lookup">>,
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
   options: Pick<ClaimOptions, "leaseMs"> & { readonly recovery?: MessageRecovery | undefined } = {},
 ): MessageHandler {

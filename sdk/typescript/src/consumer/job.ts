@@ -2,6 +2,7 @@
 
 import type { RecordStore } from "./bookkeeping.js";
 import { copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
+import type { CarriedCompletion } from "./carried-completion.js";
 import { type Called, callOr } from "./configured-function.js";
 import type { Input } from "./delivery/input.js";
 import { newState, type State } from "./delivery/state.js";
@@ -11,6 +12,7 @@ import { IdentityLostError } from "./handler.js";
 import { dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Lineage, Loop } from "./loop-state.js";
 import type { Trail } from "./outage.js";
+import type { ServiceClient } from "./supervisor.js";
 import { type Signals, sleepUnless } from "./wait.js";
 
 export class Job {
@@ -37,6 +39,12 @@ export class Job {
   /** When the message became ready to run, by the detector's clock. It is 0 after the first attempt. */
   readyTick: number;
   record: RecordStore | undefined;
+  /** That of a service handler, once it has been called. */
+  client: ServiceClient | undefined;
+  /** The completion that has arrived with the message. */
+  carried: CarriedCompletion | undefined;
+  /** The event's completion from a run on this worker. */
+  finished: CarriedCompletion | undefined;
   /** Of the latest failure. */
   cause: unknown;
   /** Why the latest copy did not fit. */

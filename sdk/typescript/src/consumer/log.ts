@@ -3,16 +3,20 @@
 import { messageOf } from "../encoding/text.js";
 import type { LogSignal } from "./delivery/effect.js";
 import { copyCause, headersOf } from "./forward.js";
-import { isUnavailable } from "./handler.js";
+import { isUnavailable, withoutRetryable } from "./handler.js";
 import type { Job } from "./job.js";
 import type { Fields } from "./loop-state.js";
-import { unfinishedLine } from "./shutdown.js";
+import { interruptedLine, unrecordedLine } from "./shutdown.js";
 
 type Line = (job: Job, waitMs?: number) => readonly [text: string, fields?: Fields];
 
 const failed = (counted: boolean): Line => ({ state, cause }) =>
-  ["handler failed", { attempt: Math.max(state.failures, state.schedule.failures), counted, error: cause }];
-const moved = (text: string): Line => (job) => [text, { reason: job.state.copy.reason, error: copyCause(job) }];
+  ["handler failed", { attempt: Math.max(state.failures, state.schedule.failures), counted, error: withoutRetryable(cause) }];
+const overtaken = { fix: "later messages of its key overtake it; raise the delivery limit, in the adapter too if it has that option" };
+const moved = (text: string): Line => (job) => {
+  const { reason, purpose } = job.state.copy;
+  return [text, { reason, error: withoutRetryable(copyCause(job)), ...(purpose === "for-delivery-limit" && job.orderKey !== "" && overtaken) }];
+};
 
 const lines: Readonly<Record<LogSignal, Line>> = {
   "log-failure": failed(true),
@@ -29,8 +33,8 @@ const lines: Readonly<Record<LogSignal, Line>> = {
   "log-parked-in-doubt": () => ["message parked until its event is resolved"],
   "log-dead-lettered": moved("message dead-lettered"),
   "log-put-back": () => ["dead letter put back to restart its delivery count", { fix: "replay again" }],
-  "log-unrecorded": unfinishedLine,
-  "log-interrupted": unfinishedLine,
+  "log-unrecorded": unrecordedLine,
+  "log-interrupted": interruptedLine,
 };
 
 export function logSignal(job: Job, signal: LogSignal, waitMs: number | undefined): void {

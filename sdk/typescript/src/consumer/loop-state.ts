@@ -3,7 +3,8 @@
 import { sleep } from "../runtime/clock.js";
 import { messageOf } from "../encoding/text.js";
 import { BoundedMap } from "./bounded-map.js";
-import { ConfigError, TooLargeError } from "./broker.js";
+import { type BrokerSettings, ConfigError, TooLargeError } from "./broker.js";
+import { Completions } from "./carried-completion.js";
 import type { Checked } from "./check-settings.js";
 import { delay, pauseDelays } from "./delivery/delays.js";
 import type { CrashMemory } from "./delivery/input.js";
@@ -41,6 +42,13 @@ export interface Lineage {
   /** It is 0 unless the message is a parked copy with a valid field. Only such a copy has `shared`. */
   readonly generation: number;
   readonly shared?: SharedLineage;
+}
+
+/** What a consumer keeps from one term as the active worker to the next. */
+export interface Lasting {
+  orderWarned: boolean;
+  /** That of the latest term that a lease has given this worker. */
+  leaseAttempt: number;
 }
 
 export class Loop {
@@ -82,11 +90,26 @@ export class Loop {
    */
   readonly schedules = new BoundedMap<Schedule>(schedulesMax);
   readonly lineages = new BoundedMap<SharedLineage>(lineagesMax);
+  /** The completions of held messages, for their duplicates. Parked copies have brought the first kind. */
+  readonly carried = new Completions();
+  readonly finished = new Completions();
+  /**
+   * When the parking subscription has had time to deliver such copies, by `performance.now`. A duplicate that took over an
+   * expired lease before then would repeat the effect.
+   */
+  parkedReadAt = 0;
+  /** True if the loop could not start at once. */
+  afterOutage = false;
+  standby = true;
+  /** The attempts that do more than wait for Warifu to confirm a completion. */
+  readonly unfinished = new Set<object>();
+  broker: BrokerSettings = { warnings: [] };
 
   constructor(
     readonly settings: Settings,
     readonly stats: ConsumerStats,
     readonly replay?: Replay,
+    readonly lasting: Lasting = { orderWarned: false, leaseAttempt: 0 },
   ) {
     this.handlers = new Semaphore(settings.concurrency);
     this.guard = new IdGuard(settings.maxMissingIds);
@@ -97,7 +120,9 @@ export class Loop {
   }
 
   /** Applies what the check at the start has found. */
-  begin({ topic = "", policy }: Checked): void {
+  begin(checked: Checked): void {
+    const { topic = "", policy } = checked;
+    this.broker = checked;
     this.topic = topic;
     this.policy = policy;
     // A duplicate's record is certain to last only for the redelivery window, and a waiting message does not check it.

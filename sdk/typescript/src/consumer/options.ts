@@ -4,6 +4,7 @@ import { raw } from "../digest/scheme.js";
 import type { Digest } from "../api/event.js";
 import type { Logger } from "../api/options.js";
 import { isName, nameLimit } from "../api/validate.js";
+import type { Client } from "../client.js";
 import { type Broker, ConfigError, type Message } from "./broker.js";
 import type { MessageHandler } from "./handler.js";
 import type { AsyncIdSource } from "./event-id.js";
@@ -34,6 +35,15 @@ export interface ConsumerOptions {
    * no order. Default: the Kafka key or SQS FIFO group, or else the header `warifu-order-key`.
    */
   readonly orderKey?: (message: Message) => string | undefined | Promise<string | undefined>;
+  /**
+   * Keeps that order across workers and rolling deploys, by letting only one of them consume. The others stand by: they fetch
+   * nothing, and pass the health check. A worker that takes over gets back the unacknowledged messages before any newer one.
+   * Set it on all workers of the source.
+   *
+   * The RabbitMQ adapter elects the worker with an exclusive queue, and needs no `client`. On other brokers, the active worker
+   * holds a Warifu lease of 10 s through `client`. If it cannot renew that, it stops as for a deploy, and stands by.
+   */
+  readonly singleActive?: { readonly client?: LeaseClient };
   /** Wraps each attempt. `continueTrace` of `@warifu/client/otel` continues the producer's trace. */
   readonly around?: <T>(message: Message, run: () => Promise<T>) => Promise<T>;
   /**
@@ -102,6 +112,9 @@ export interface ConsumerOptions {
   readonly hideEventIds?: boolean;
 }
 
+/** What `singleActive` needs of a client. */
+export type LeaseClient = Pick<Client, "claim" | "extend" | "release" | "policy" | "observing">;
+
 /** A consumer's metrics. The fields from `inFlight` on are gauges; the others are counters. */
 export interface ConsumerStats {
   /** Deliveries, including each check of a parked message. */
@@ -129,6 +142,12 @@ export interface ConsumerStats {
   abandoned: number;
   /** How long the loop has held its oldest message. */
   oldestMessageAgeMs: number;
+  /** The failing event that holds up most other messages, if there is one. */
+  blockingEventId?: string;
+  /** The fetched messages that wait for that event. */
+  blocked?: number;
+  /** Set with `singleActive`. It is true while the worker waits to become the active one. */
+  standby?: boolean;
 }
 
 export function emptyStats(): ConsumerStats {
@@ -136,7 +155,7 @@ export function emptyStats(): ConsumerStats {
   return { ...messages, reconnects: 0, brokerErrors: 0, inFlight: 0, paused: 0, waiting: 0, abandoned: 0, oldestMessageAgeMs: 0 };
 }
 
-export type Settings = ConsumerOptions & Required<Omit<ConsumerOptions, "maxMissingIds" | "maxPauseMs" | "skip" | "orderKey">>;
+export type Settings = ConsumerOptions & Required<Omit<ConsumerOptions, "maxMissingIds" | "maxPauseMs" | "skip" | "orderKey" | "singleActive">>;
 
 export const drainTimeoutDefaultMs = 25_000;
 const retryPeriodDefaultMs = 3_600_000;
@@ -179,6 +198,7 @@ export function settingsOf<O extends Omit<ConsumerOptions, "broker">>(o: O, need
     [s.handlerTimeoutMs > 0, "handlerTimeoutMs must be positive"],
     [["undefined", "function"].includes(typeof s.skip), "skip must be a function"],
     [["undefined", "function"].includes(typeof s.orderKey), "orderKey must be a function"],
+    [["undefined", "object"].includes(typeof s.singleActive), "singleActive must be an object, such as { client }"],
     [s.drainTimeoutMs > 0, "drainTimeoutMs must be positive"],
     [(s.maxMissingIds ?? 1) >= 1, "maxMissingIds must be at least 1"],
   ];

@@ -1,6 +1,7 @@
 /** Calls the configured functions on a message. That can be repeated after an outage. */
 
 import { ConfigError } from "./broker.js";
+import { decodeCompletion } from "./carried-completion.js";
 import { isUnreachable, retryAfterMs } from "./classify.js";
 import type { Input, InputKind } from "./delivery/input.js";
 import { decodeSchedule, type Schedule } from "./delivery/schedule.js";
@@ -9,6 +10,7 @@ import { type Identified, identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";
 import { lineageOf } from "./lineage.js";
 import { eventName, withEntryDigest } from "./position-reuse.js";
+import { warnIfOrderIsUnsafe } from "./single-active.js";
 import { unlessAborted } from "./wait.js";
 
 export async function read(job: Job): Promise<Input> {
@@ -29,7 +31,12 @@ export async function read(job: Job): Promise<Input> {
   if (kind === "identified" && from === "source" && isRenamed(message, id)) {
     job.warn("a copy in the source has a new event ID", { fix: "replay dead letters with consumer.replay" });
   }
-  if (from === "parking") job.lineage = lineageOf(job);
+  if (from === "parking") {
+    job.lineage = lineageOf(job);
+    job.carried = decodeCompletion(job.parkedHeader());
+  }
+  if (job.carried) loop.carried.set(job, job.carried);
+  warnIfOrderIsUnsafe(job);
   const failure = { delayMs: retryAfterMs(job.cause), unreachable: isUnreachable(job.cause) };
   return { kind, copyable: job.copyable(), ordered: job.orderKey !== "", schedule: earlierSchedule(job), ...failure };
 }

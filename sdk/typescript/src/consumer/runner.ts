@@ -2,7 +2,8 @@
 
 import { advance } from "./advance.js";
 import { claim } from "./attempt.js";
-import { exchangeCrashRecord, recordProgress } from "./bookkeeping-calls.js";
+import { waitWatched } from "./blocking.js";
+import { exchangeCrashRecord, exchangeSchedule, recordProgress } from "./bookkeeping-calls.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { publish } from "./forward.js";
@@ -29,6 +30,8 @@ export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Prom
     effect = advance(job, input, loop.abort.signal);
   }
   unlockLineage(job);
+  if (job.carried) loop.carried.delete(job);
+  if (job.finished) loop.finished.delete(job);
   const settled = effect.kind === "acknowledge";
   if (!settled && loop.stopped()) await awaitFetchEnd();
   await stopHeartbeat?.();
@@ -47,7 +50,7 @@ function perform(job: Job, effect: Effect): Promise<Input> {
     case "check-ids":
       return checkIds(job);
     case "wait":
-      return job.wait(delayMs);
+      return effect.watched === true ? waitWatched(job, delayMs) : job.wait(delayMs);
     case "wait-in-drain":
       return job.wait(delayMs, undefined, job.loop.abort.signal);
     case "await-probe":
@@ -60,6 +63,8 @@ function perform(job: Job, effect: Effect): Promise<Input> {
       return exchangeCrashRecord(job, effect, { id: job.identity.id, store: job.record, stop: job.loop.stop.signal });
     case "record-progress":
       return recordProgress(job, effect);
+    case "save-schedule":
+      return exchangeSchedule(job, effect, job.record);
     case "park":
     case "dead-letter":
     case "put-back":

@@ -1,6 +1,7 @@
 /** Ends a consumer loop before its supervisor kills the process, and reports what that leaves undone. */
 
 import { after } from "../runtime/clock.js";
+import { claimsCommand } from "./claims-command.js";
 import type { Job } from "./job.js";
 import type { Fields, Loop } from "./loop-state.js";
 import { drainTimeoutDefaultMs } from "./options.js";
@@ -13,6 +14,8 @@ export const cancelGraceMs = 3000;
  */
 const completionsGraceMs = cancelGraceMs + 250;
 const brokerGraceMs = cancelGraceMs + 1000;
+/** Lets the claims end that the drain's end has cancelled. */
+const cancelledCallMs = 100;
 
 /** Sets the deadlines, and returns the functions that stop their timers. */
 export function beginShutdown(loop: Loop): (() => void)[] {
@@ -21,6 +24,12 @@ export function beginShutdown(loop: Loop): (() => void)[] {
   return [
     after(drainTimeoutMs, () => loop.abort.abort()),
     after(drainTimeoutMs + cancelGraceMs, () => loop.abandon.abort()),
+    // The last seconds are for cancelled handlers. Without any, parking the unconfirmed completions needs them more.
+    after(drainMs + cancelledCallMs, () => {
+      if (loop.unfinished.size > 0) return;
+      loop.abandon.abort();
+      loop.completionDeadline.abort();
+    }),
     after(drainMs + completionsGraceMs, () => loop.completionDeadline.abort()),
     after(drainMs + brokerGraceMs, () => loop.brokerDeadline.abort()),
   ];
@@ -34,18 +43,11 @@ export function warnSlowerThanDrain(job: Job): void {
 }
 
 /** Names an event whose effect the stopping worker leaves unrecorded. */
-export function unfinishedLine(job: Job): [text: string, fields: Fields] {
-  const { settings, policy } = job.loop;
-  const id = settings.hideEventIds ? "EVENT_ID" : shellQuote(job.identity.id);
-  // Only where needed, because it keeps the operator from adding a flag.
-  const endOfFlags = /^'?-/.test(id) || settings.name.startsWith("-") ? "-- " : "";
-  const explain = { fix: `warifu claims explain --consumer=${settings.name} ${endOfFlags}${id}` };
-  const resolve = { fix: `warifu claims resolve --reason 'finished at shutdown' ${endOfFlags}${settings.name} ${id}` };
-  if (job.state.completion === "interrupted") return ["the shutdown interrupted a handler, whose effect may have happened", explain];
-  if (policy?.hold === true) return ["a completion was not recorded, so its event may go in doubt", resolve];
-  return ["a completion was not recorded, so its event may run again", explain]; // only an event in doubt can be resolved
+export function unrecordedLine({ loop: { settings, policy }, identity }: Job): [text: string, fields: Fields] {
+  const fix = claimsCommand(settings, "resolve --unfinished --reason 'finished at shutdown'", identity.id);
+  return [`a completion was not recorded, so its event may ${policy?.hold === true ? "go in doubt" : "run again"}`, { fix }];
 }
 
-function shellQuote(text: string): string {
-  return /^[\w./:@=+-]+$/.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`;
+export function interruptedLine({ loop, identity }: Job): [text: string, fields: Fields] {
+  return ["the shutdown interrupted a handler, whose effect may have happened", { fix: claimsCommand(loop.settings, "explain", identity.id) }];
 }

@@ -2,7 +2,7 @@
 
 import { onAbort } from "../runtime/abort.js";
 import { after } from "../runtime/clock.js";
-import { type Delivery, EndOfReplayError, type Origin, type Session } from "./broker.js";
+import { type Delivery, EndOfReplayError, type Origin, type Session, type Subscription } from "./broker.js";
 import { pauseDelays } from "./delivery/delays.js";
 import { putsBack } from "./delivery/state.js";
 import { Job } from "./job.js";
@@ -31,7 +31,17 @@ export class Subscriber {
 
   async run(): Promise<void> {
     const { loop, from, maxInFlight } = this;
-    const subscription = { parked: from === "parking", maxInFlight, ...(from === "deadLetter" && { deadLetters: true }) };
+    const { singleActive, orderKey, concurrency } = loop.settings;
+    const subscription: Subscription = {
+      parked: from === "parking",
+      maxInFlight,
+      ...(from === "deadLetter" && { deadLetters: true }),
+      ...(from === "source" && (singleActive !== undefined || orderKey !== undefined || concurrency === 1) && { ordered: true }),
+      ...(from === "source" && singleActive && { singleActive: true }),
+    };
+    this.window.unbounded = loop.broker.limitsWaiting === true;
+    // The copy with an event's completion may go to another worker.
+    if (loop.afterOutage && from === "source") await sleepUnless(loop.parkedReadAt - performance.now(), [loop.stop.signal]);
     for (let failures = 0; !loop.stopped(); failures++) {
       let error: unknown;
       try {
@@ -54,6 +64,8 @@ export class Subscriber {
     stats.inFlight += held.size;
     stats.waiting += waiting;
     stats.paused += paused;
+    const { job, followers } = this.window.blocker();
+    if (job && followers > (stats.blocked ?? -1)) [stats.blockingEventId, stats.blocked] = [job.identity.id, followers];
     for (const { dueAt } of held) stats.oldestMessageAgeMs = Math.max(stats.oldestMessageAgeMs, Math.round(now - dueAt));
   }
 

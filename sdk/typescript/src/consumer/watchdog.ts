@@ -1,6 +1,7 @@
 /** Logs slow messages and keeps them from stalling the consumer. Also logs pauses and samples the consumer's health. */
 
 import { durationText } from "../encoding/text.js";
+import { blockerWatch } from "./blocking.js";
 import type { Pause } from "./outage-pause.js";
 import type { Job } from "./job.js";
 import type { Loop } from "./loop-state.js";
@@ -22,6 +23,7 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
   let previous: Pause | undefined;
   let logged: Pause | undefined;
   let [runs, drainWarnedAt] = [0, -Infinity];
+  const blockerWatches = windows.map(blockerWatch);
   const timer = setInterval(() => {
     const { pause } = loop.detector;
     if (logged !== undefined && logged !== pause) {
@@ -42,6 +44,7 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
       drainWarnedAt = now;
     }
     for (const window of windows) inspect(window, now);
+    for (const watch of blockerWatches) watch(now);
     // The loop is stalled while it has no room for a message, no handler returns, and the user's code is the reason.
     const inUserCode = jobs.some((job) => job.handlerStart !== undefined || job.reading);
     const awaitsKey = jobs.some((job) => job.reading && job.place.keyUnknown === true && !job.paused); // no later message can run

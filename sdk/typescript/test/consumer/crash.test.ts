@@ -330,5 +330,6 @@ test.each([
   r.start(options);
   await elapse(300);
   r.expectDead([]);
-  r.expectEffects(["a"]);
+  expect((await Promise.all([r.client.lookup("orders", "a"), elapse(1)]))[0].state).toBe("COMPLETED");
+  if (losesLease) r.expectEffects(["a"]); // or else the first run's completion may have been carried
 });

@@ -14,7 +14,7 @@ function batch(offset: number, attributes = 0): RecordsBatch {
 
 function deliverAll(partition: Partition) {
   const all = [];
-  for (let next = partition.next(false); next; next = partition.next(false)) all.push(next);
+  for (let next = partition.next(); next; next = partition.next()) all.push(next);
   return all;
 }
 
@@ -40,10 +40,10 @@ test("skips every aborted transaction, also one without its marker", () => {
 test("delivers one record at a time when the partition is ordered", () => {
   const partition = new Partition("t", 0, 0n);
   partition.add({ records: [batch(0), batch(1)], abortedTransactions: [] });
-  const first = partition.next(true)!;
-  expect(partition.next(true)).toBeUndefined();
+  const first = partition.next(1)!;
+  expect(partition.next(1)).toBeUndefined();
   first.settle();
-  expect(partition.next(true)?.record.offset).toBe(1n);
+  expect(partition.next(1)?.record.offset).toBe(1n);
 });
 
 test("an unsettled record holds back the offset, but not the deliveries", () => {
@@ -62,7 +62,7 @@ test("a replay neither delivers nor commits later records", () => {
   const partition = new Partition("t", 0, 0n, 1n);
   partition.add({ records: [batch(0), batch(1)], abortedTransactions: [] });
   expect(partition.exhausted).toBe(false);
-  partition.next(false)!.settle();
+  partition.next()!.settle();
   expect([partition.exhausted, partition.commit]).toEqual([true, 1n]);
 });
 

@@ -10,6 +10,7 @@ test.each([2, 27])("a shutdown during an outage has one deadline: handlers take 
   const r = rig(() => sleep(seconds * 1000));
   r.server.consumer("orders", { hold: true, leaseMs: 60_000 });
   r.broker.releaseHangs = seconds > 2;
+  r.broker.failing.forward = true;
   r.broker.send(["a", "it's b"]);
   const { controller, ended } = r.start();
   await elapse(1);
@@ -21,6 +22,17 @@ test.each([2, 27])("a shutdown during an outage has one deadline: handlers take 
   expect(done).toHaveBeenCalledWith(undefined);
   for (const id of ["a", String.raw`'it'\\''s b'`]) expect(r.logged("warifu claims resolve", `shutdown' orders ${id}`)).toBe(1);
   outage.end();
+});
+
+// A released consumer runs this test too. It ignores the completion, and must still handle the copy.
+test("a parked copy with a completion is acknowledged once its event is complete", async () => {
+  const r = rig();
+  const identity = "id=a&digest=00.length&time=&copy=1f.1&done=0b9f1d52-7c3e-4a41-9d0e-5f6a7b8c9d0e.7.SUCCEEDED&meta.k=v&result=&due=1";
+  r.broker.send(["a"], { headers: { "warifu-reason": "UNRECORDED", "warifu-retry-at": "1", "warifu-identity": identity } }, "parking");
+  r.start();
+  await elapse(5);
+  r.expectBroker(1, 1, 0);
+  expect((await Promise.all([r.client.lookup("orders", "a"), elapse(1)]))[0].state).toBe("COMPLETED");
 });
 
 test("a shutdown records completions if the outage ends in time", async () => {

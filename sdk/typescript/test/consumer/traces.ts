@@ -39,8 +39,8 @@ function describe({ state, signals = [], memory, next }: Stepped): string {
   return `${state.phase}: ${join([...names, describeEffect(state, next)], ", ")}`;
 }
 
-function describeEffect({ copy, schedule }: State, { kind, record, number, delayMs = 0, lapsed, counted }: Effect): string {
-  const words = [kind, record, number, delayMs !== 0 && seconds(delayMs), lapsed && "lapsed", counted && "counted"];
+function describeEffect({ copy, schedule }: State, { kind, record, number, delayMs = 0, lapsed, counted, watched }: Effect): string {
+  const words = [kind, record, number, delayMs !== 0 && seconds(delayMs), lapsed && "lapsed", counted && "counted", watched && "watched"];
   if (["park", "dead-letter", "put-back"].includes(kind)) {
     const showsPurpose = kind === "park" || copy.purpose === "instead-of-parking";
     words.push(copy.reason, showsPurpose && copy.purpose, copy.headers !== "all" && `headers=${copy.headers}`, time("due", copy.due));
@@ -67,7 +67,7 @@ export class DeliveryTrace {
   };
   #state = newState(this.message);
   #effect: Effect | undefined;
-  #lasting = { now: epoch, stopping: false, cancelled: false, revoked: false, paused: false };
+  #lasting = { now: epoch, stopping: false, cancelled: false, revoked: false, paused: false, finished: false };
 
   run([kind, ...words]: string[]): string {
     if (kind === "policy:" || kind === "message:") {
@@ -84,13 +84,14 @@ export class DeliveryTrace {
     if (kind === "elapsed" && this.#effect?.kind.startsWith("wait")) this.#lasting.now += Math.max(this.#effect.delayMs ?? 0, 0);
     const nested = { schedule: { ...emptySchedule }, memory: { level: 0, crashedAt: 0 } };
     const fields: Omit<Input, "kind"> & Situation = set({ ...noFields, ...this.#lasting, ...nested }, words);
-    const { now, stopping, cancelled, revoked, paused } = fields;
+    const { now, stopping, cancelled, revoked, paused, finished } = fields;
     const before = structuredClone(this.#state);
     const stepped = step(this.policy, this.#state, { ...fields, kind, at: fields.at === 0 ? now : fields.at! }, fields);
     if (JSON.stringify(before) !== JSON.stringify(this.#state)) throw new Error("the step has changed its argument");
     const has = (signal: string) => stepped.signals?.some((other) => other === signal) === true;
     const isPaused = (paused || has("pause-fetching")) && !has("resume-fetching");
-    this.#lasting = { now, stopping: stopping || has("stop-worker"), cancelled: cancelled && stopping, revoked, paused: isPaused };
+    const stops = stopping || has("stop-worker");
+    this.#lasting = { now, stopping: stops, cancelled: cancelled && stopping, revoked, paused: isPaused, finished };
     this.#state = stepped.state;
     this.#effect = stepped.next;
     return describe(stepped);

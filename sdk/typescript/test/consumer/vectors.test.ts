@@ -1,7 +1,9 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { expect, test, vi } from "vitest";
 import { type ConsumerOptions, type CopyWarning, createConsumer, type Warning } from "../../src/consumer.js";
-import { crashRecordId, markerId, retryMarkerId, reuseRecordId } from "../../src/consumer/bookkeeping-names.js";
+import {
+  activeLeaseId, crashRecordId, markerId, retryMarkerId, reuseRecordId, savedScheduleId,
+} from "../../src/consumer/bookkeeping-names.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { elapse, rig } from "./rig.js";
 import { DeliveryTrace, OutageTrace } from "./traces.js";
@@ -37,6 +39,8 @@ test("the bookkeeping events have the Go SDK's names", () => {
     "replay marker": markerId(id, true),
     "tried without a lineage": crashRecordId(id, "tried", undefined, attempt),
     "retry marker": retryMarkerId(id, number),
+    "saved schedule": savedScheduleId(id, attempt),
+    "active lease": activeLeaseId(id),
     reuse: reuseRecordId(Buffer.from(digest, "hex")),
   }).toEqual(names);
 });

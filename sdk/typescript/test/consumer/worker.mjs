@@ -1,6 +1,6 @@
 // A worker of the suite in sdk/go/brokers/conformance. worker_test.go there is its Go counterpart.
 
-import { openSync, readFileSync, writeSync } from "node:fs";
+import { existsSync, openSync, readFileSync, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createClient, leaseClock, retryable } from "@warifu/client";
 import { ConfigError, createConsumer, header, jsonField, permanent, unavailable, withInbox, withService } from "@warifu/client/consumer";
@@ -23,7 +23,7 @@ function pass(point) {
 const adapters = {
   async rabbitmq() {
     const [{ connect }, { rabbitmq }] = await Promise.all([import("amqplib"), import("@warifu/client/rabbitmq")]);
-    return rabbitmq(() => connect(url), { queue: name });
+    return rabbitmq(() => connect(url), { queue: name, deliveryLimit: config.Source.DeliveryLimit || 5 });
   },
   async jetstream() {
     const [{ connect }, { jetstream }] = await Promise.all([import("@nats-io/transport-node"), import("@warifu/client/jetstream")]);
@@ -70,7 +70,8 @@ function outage() {
   }
 }
 
-async function misbehave({ id, fault }) {
+async function misbehave({ id, fault, gated }) {
+  if (gated && existsSync(tuning.Gate)) throw retryable(new Error("the gate is closed"));
   const kind = outage();
   if (kind !== undefined) {
     record("failed", id);
@@ -97,7 +98,8 @@ async function handle(message, effect) {
 async function handler() {
   if (config.Database === "") {
     const client = createClient();
-    closers.push(() => client.close());
+    // After an outage, parked copies have the completions that `close` reports.
+    closers.push(() => client.close().catch((error) => error.reason === "NOT_RECORDED" || Promise.reject(error)));
     return withService(client, (message, grant) => {
       record("granted", grant.eventId);
       return handle(message, (id) => {
@@ -142,6 +144,7 @@ const broker = {
   inspect: () => adapter.inspect(),
   async connect(subscription, signal) {
     const session = await adapter.connect(subscription, signal);
+    record("connected", "-");
     return { fetch: (limit, deliver) => session.fetch(limit, (d) => deliver(recording(d))), close: () => session.close() };
   },
 };
@@ -152,8 +155,10 @@ try {
     ...idOptions,
     handler: await handler(),
     skip: (message) => "skip" in message.headers,
-    concurrency: 8,
-    maxAttempts: tuning.MaxAttempts,
+    concurrency: tuning.Concurrency || 8,
+    ...(tuning.MaxAttempts > 0 && { maxAttempts: tuning.MaxAttempts }),
+    ...(tuning.RetryPeriod > 0 && { retryPeriodMs: tuning.RetryPeriod / 1e6 }),
+    ...(tuning.SingleActive && { singleActive: { client: createClient() } }),
     retryDelayMs: 50,
     parkDelayMs: 1000,
     ...(tuning.HandlerTimeout > 0 && { handlerTimeoutMs: tuning.HandlerTimeout / 1e6 }),

@@ -36,7 +36,7 @@ function afterAttempt(m: Machine): Effect {
   const { state, input: { kind } } = m;
   noteRun(m);
   const declined = state.phase === "declining";
-  state.alone = declined || state.evidence.incomplete === true;
+  state.alone = (declined && state.evidence.next !== "wait") || state.evidence.incomplete === true;
   if (kind !== "undecided" || declined) m.resumeFetching();
   if (kind === "interrupted") return giveUp(m);
   if (declined) return afterDecline(m);

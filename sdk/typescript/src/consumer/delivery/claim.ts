@@ -16,7 +16,7 @@ const yieldAfterPauses = 3;
 export function claim(m: Machine): Effect {
   const { state, worker } = m;
   state.evidence = noEvidence;
-  if (worker.superseded && state.completion !== "unrecorded") return m.finish("acknowledge");
+  if (worker.superseded && state.completion !== "unrecorded" && !worker.finished) return m.finish("acknowledge");
   if (worker.stopping || worker.revoked) return giveUp(m);
   const isolated = lastTry(m) ? "claim-last-try" : "claim-alone";
   return m.await("claiming", { kind: state.alone ? isolated : "claim", counted: mayHaveCrashed(m) });

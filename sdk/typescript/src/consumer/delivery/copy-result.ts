@@ -9,7 +9,7 @@ import { awaitRestoreMark, queue } from "./claim.js";
 import { parkReasons, parks, publish } from "./copy.js";
 import { delay, pauseDelays, retryDelayMaxMs } from "./delays.js";
 import type { Effect } from "./effect.js";
-import { giveUp, release } from "./give-up.js";
+import { giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
 import { retryExcused, waitInPlace } from "./retry.js";
 import { emptySchedule } from "./schedule.js";
@@ -26,11 +26,12 @@ export function afterPublish(m: Machine): Effect {
   }
   if (kind === "interrupted") return giveUp(m);
   if (kind === "too-large") return mayShrink(m) ? publish(m, { ...copy, headers: smaller[copy.headers] }) : afterTooLarge(m);
-  // The copy or its confirmation is lost. The broker drops a last delivery that is released, so that one waits longer.
+  // The copy or its confirmation is lost. It waits longer if a release would lose the message, or its completion.
   state.copy = { ...copy, failures: copy.failures + 1 };
   m.signal("yield");
   const delayMs = delay(pauseDelays, copy.failures, m.worker.random);
-  return m.await("copy-delayed", { kind: atLimit(state.message) ? "wait-in-drain" : "wait", delayMs });
+  const persists = atLimit(state.message) || copy.purpose === "for-completion";
+  return m.await("copy-delayed", { kind: persists ? "wait-in-drain" : "wait", delayMs });
 }
 
 /** Whether a copy with fewer headers would still be handled correctly. */
@@ -38,6 +39,7 @@ function mayShrink({ state: { copy, schedule, message }, input }: Machine): bool
   const { headers, reason } = copy;
   if (headers === "none") return false;
   if (headers === "all" || !parks(copy.purpose)) return true;
+  if (copy.purpose === "for-completion") return false; // it would carry nothing
   if (reason === "RESTORED") return false; // without a retry time, it would not wait
   if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // without a schedule, its retries would never end
   if (reason === "CRASHED" && !message.crashCopy && schedule.next > 0) return false; // its last try would come at once
@@ -55,7 +57,7 @@ function afterTooLarge(m: Machine): Effect {
   }
   if (purpose === "for-delivery-limit" && !atLimit(state.message)) return queue(m);
   if (purpose === "for-room") return retryExcused(m);
-  if (purpose === "for-restart") return release(m);
+  if (purpose === "for-restart" || purpose === "for-completion") return giveUp(m);
   if (purpose === "for-retry" || purpose === "for-restore-mark") {
     state.unparkable = true;
     return purpose === "for-retry" ? waitInPlace(m) : awaitRestoreMark(m);

@@ -15,6 +15,7 @@ export const parkReasons: Readonly<Record<ParkPurpose, Copy["reason"]>> = {
   "for-retry": "HANDLER_FAILED",
   "for-room": "HANDLER_FAILED",
   "for-restart": "HANDLER_FAILED",
+  "for-completion": "UNRECORDED",
 };
 
 export const putBack: Copy = { ...newCopy, purpose: "to-put-back" };
@@ -41,7 +42,7 @@ export function park(m: Machine, purpose: ParkPurpose): Effect {
 }
 
 export function parkedCopy({ policy, state, worker: { now } }: Machine, purpose: ParkPurpose): Copy {
-  const beforeLastTry = purpose !== "for-doubt" && state.message.crashCopy && !state.ran;
+  const beforeLastTry = purpose !== "for-doubt" && purpose !== "for-completion" && state.message.crashCopy && !state.ran;
   const waitMs = purpose === "for-doubt" || purpose === "for-restore-mark" ? Infinity : Math.max(state.schedule.next - now, 0);
   const reason = beforeLastTry ? "CRASHED" : parkReasons[purpose];
   return { ...newCopy, purpose, reason, due: now + Math.min(waitMs, policy.parkDelayMs) };

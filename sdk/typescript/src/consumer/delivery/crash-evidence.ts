@@ -2,6 +2,7 @@
 
 import type { CrashLevel } from "./input.js";
 import type { Machine } from "./machine.js";
+import { adoptSchedule, staysInPlace } from "./saved-schedule.js";
 
 export const noCrash = 0;
 /** The lease of attempt 1 has expired. */
@@ -33,10 +34,22 @@ export function assessGrant(m: Machine): void {
     // A grant describes only the attempt before it.
     state.crashes = { ...state.crashes, lapsed: lapsed || attempt > 2, explained };
     setLevel(m, levelOfGrant(m));
+    if (mayHaveSavedSchedule(m)) state.evidence = { ...state.evidence, schedule: "unread" };
   }
-  const level = Math.max(state.crashes.level, levelOfMemory(m));
+  if (state.evidence.schedule === undefined) addMemory(m);
+}
+
+function mayHaveSavedSchedule(m: Machine): boolean {
+  const { evidence, crashes, message } = m.state;
+  if (evidence.attempt < 2 || crashes.explained || lastTry(m) || message.origin === "deadLetter") return false;
+  return staysInPlace(m) || crashes.level === secondCrash;
+}
+
+/** Joins what the grant has shown with what the worker remembers. */
+function addMemory(m: Machine): void {
+  const level = Math.max(m.state.crashes.level, levelOfMemory(m));
   setLevel(m, level);
-  if (level > secondCrash || (level === secondCrash && kind === "granted")) remember(m);
+  if (level > secondCrash || (level === secondCrash && m.state.evidence.grant === "granted")) remember(m);
 }
 
 function levelOfGrant({ state, input }: Machine): CrashLevel {
@@ -81,7 +94,13 @@ export function addEvidence(m: Machine): void {
   const { state, input: { kind } } = m;
   const { evidence } = state;
   const { call, record } = evidence;
-  if (call === "isolate") {
+  if (call === "read-schedule") {
+    if (kind === "found") state.crashes = { ...state.crashes, explained: true, level: noCrash };
+    adoptSchedule(m);
+    addMemory(m);
+  } else if (call === "save-schedule") {
+    state.evidence = { ...evidence, schedule: "resaved" };
+  } else if (call === "isolate") {
     state.evidence = { ...evidence, isolated: true };
   } else if (kind === "errored" && (record === undefined || record === "tried")) {
     state.evidence = { ...evidence, incomplete: true };

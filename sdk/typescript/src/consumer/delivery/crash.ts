@@ -18,6 +18,7 @@ import { settleTimeMs } from "./delays.js";
 import type { CrashRecord, Effect, EffectKind } from "./effect.js";
 import { deadLetter } from "./give-up.js";
 import type { Machine } from "./machine.js";
+import { waitInPlace } from "./retry.js";
 import { emptySchedule } from "./schedule.js";
 import type { Evidence } from "./state.js";
 
@@ -38,6 +39,7 @@ export function admit(m: Machine): Effect {
   const crashedAlone = e.marker === "found" && records.tried !== "absent";
 
   if (ran) return run(m);
+  if (e.schedule !== undefined && e.schedule !== "settled") return checkSchedule(m);
   // Without a marker, a crash would go unnoticed.
   if (e.incomplete || (e.grant === "unprotected" && (level === secondCrash || lastTry(m)))) return m.await("claiming", { kind: "postpone" });
 
@@ -75,7 +77,7 @@ function run(m: Machine): Effect {
 }
 
 function decline(m: Machine, kind: EffectKind, next: NonNullable<Evidence["next"]>): Effect {
-  if (next !== "claim-alone") m.signal("delay-isolation");
+  if (next === "park" || next === "dead-letter") m.signal("delay-isolation");
   m.state.evidence = { ...m.state.evidence, next };
   return m.await("declining", { kind });
 }
@@ -83,6 +85,14 @@ function decline(m: Machine, kind: EffectKind, next: NonNullable<Evidence["next"
 function gather(m: Machine, kind: EffectKind, record?: CrashRecord): Effect {
   m.state.evidence = { ...m.state.evidence, call: kind, record };
   return m.await("admitting", { kind, record, lapsed: kind === "claim-marker" && m.state.crashes.lapsed === true });
+}
+
+/** See saved-schedule.ts. */
+function checkSchedule(m: Machine): Effect {
+  const { schedule, attempt } = m.state.evidence;
+  if (schedule === "resaved") return decline(m, "decline", "wait");
+  const [kind, number] = schedule === "unread" ? (["read-schedule", attempt - 1] as const) : (["save-schedule", attempt] as const);
+  return { ...gather(m, kind), number };
 }
 
 function countCrash(m: Machine): Effect {
@@ -93,6 +103,7 @@ function countCrash(m: Machine): Effect {
 
 export function afterDecline(m: Machine): Effect {
   const { next, attempt } = m.state.evidence;
+  if (next === "wait") return waitInPlace(m);
   if (next === "dead-letter") return deadLetter(m, "CRASHED");
   if (next === "park") {
     // Healthy events look like the cause while something else keeps killing the worker, so the last try comes only after

@@ -30,6 +30,8 @@ export type EffectKind =
   | "decline" // release the grant
   | "reject" // release the grant, and reset an inbox's count of crashes
   | "record-progress" // store a retry marker, unless an earlier delivery has
+  | "save-schedule"
+  | "read-schedule"
   | "park"
   | "dead-letter"
   | "put-back"; // move a dead letter to the end of its queue, since not every broker can skip one
@@ -40,8 +42,10 @@ export interface Effect {
   /** For "record-progress", how much of the retry period has passed. */
   readonly delayMs?: number;
   readonly record?: CrashRecord | undefined;
-  /** Of a retry marker. */
+  /** Of a retry marker, or of the grant under which a schedule is saved. */
   readonly number?: number;
+  /** A wait may hold up other messages, and should end once the event is completed. */
+  readonly watched?: boolean;
   /** An attempt before this delivery may have had an effect. */
   readonly lapsed?: boolean;
   /** An inbox must count the attempt, which costs two more transactions. */

@@ -4,6 +4,7 @@ import { park, parkedCopy, publish, putBack } from "./copy.js";
 import { secondCrash } from "./crash-evidence.js";
 import type { Effect } from "./effect.js";
 import type { Machine } from "./machine.js";
+import { emptySchedule } from "./schedule.js";
 import { atLimit, newCopy, type Reason } from "./state.js";
 
 /**
@@ -12,16 +13,23 @@ import { atLimit, newCopy, type Reason } from "./state.js";
  */
 export function giveUp(m: Machine): Effect {
   const { policy, state, worker } = m;
-  if (state.leaving) return state.copy.purpose === "for-restart" ? release(m) : m.finish("release");
+  const { purpose } = state.copy;
+  if (state.leaving && purpose === "for-completion") m.signal("log-unrecorded");
+  if (state.leaving) return purpose === "for-restart" || purpose === "for-completion" ? release(m) : m.finish("release");
   state.leaving = true;
   const stopping = worker.stopping || state.phase === "stopping-worker";
+  if (stopping && worker.finished && state.copyable && !worker.revoked) {
+    // The effect has happened, so later messages of the key do not overtake it.
+    state.schedule = emptySchedule;
+    return park(m, "for-completion");
+  }
   if (stopping && state.completion !== "none") m.signal(`log-${state.completion}`);
   else if (worker.revoked && state.started && policy.retryPeriodMs > 0 && state.schedule.next > 0) m.signal("keep-schedule");
   return stopping && outlivedLastTry(m) ? parkAfterLastTry(m) : release(m);
 }
 
 /** Returns the message to the broker. A last delivery is copied instead, or the broker would drop it. */
-export function release(m: Machine): Effect {
+function release(m: Machine): Effect {
   const { message, copyable } = m.state;
   if (atLimit(message) && message.origin === "deadLetter") return publish(m, putBack);
   if (atLimit(message) && copyable) return park(m, "for-delivery-limit");

@@ -6,6 +6,7 @@ export type InputKind =
   | "arrived"
   | "elapsed" // a wait is over
   | "interrupted" // a stop or the broker has ended a wait, or prevented a call
+  | "resolved" // an operator or a duplicate has completed the event during a wait
   | "identified"
   | "skipped"
   | "no-id" // the message has no usable event ID, or a copy has lost it
@@ -37,7 +38,7 @@ export interface Input {
   readonly kind: InputKind;
   /** The server's retry delay or, after "await-turn", the time until the message is due. */
   readonly delayMs?: number;
-  /** That of an earlier delivery, after "read" and "await-turn". */
+  /** That of an earlier delivery, after "read", "await-turn" and "read-schedule". */
   readonly schedule?: Schedule | undefined;
   /** After "read": the message has an order key. */
   readonly ordered?: boolean;
@@ -89,6 +90,8 @@ export interface Situation {
   readonly revoked: boolean;
   /** Its order key is known, and an earlier message has it. */
   readonly behind: boolean;
+  /** The worker has a completion of the event that neither Warifu nor the message has. */
+  readonly finished: boolean;
   /** The broker has confirmed a later copy of this parked message. */
   readonly superseded: boolean;
   /** This delivery has paused fetching. */

@@ -6,7 +6,9 @@ import type { Effect } from "./effect.js";
 import { deadLetter, giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
 import { addProgress, progressIsDue, recordProgress, untilProgressMs } from "./progress.js";
+import { savesSchedule } from "./saved-schedule.js";
 import { afterFailure, emptySchedule, isExhausted } from "./schedule.js";
+import type { Phase } from "./state.js";
 
 /** The longest wait for which the worker keeps a message that it could park. */
 const inPlaceMaxMs = 16_000;
@@ -40,11 +42,23 @@ function afterCountedFailure(m: Machine): Effect {
   const { policy, state, worker } = m;
   if (isExhausted(state.schedule, policy, worker.now)) return deadLetter(m, "HANDLER_FAILED");
   m.signal("log-failure");
+  return saveSchedule(m);
+}
+
+function saveSchedule(m: Machine): Effect {
+  return savesSchedule(m) ? m.await("saving-schedule", { kind: "save-schedule", number: m.state.evidence.attempt }) : retry(m);
+}
+
+/** Follows a failure once it is recorded. After an excused one, only a crowded worker parks the message, even while it stops. */
+export function retry(m: Machine): Effect {
+  const { policy, state, worker } = m;
+  const overflows = worker.crowded && state.message.origin === "source" && !keepsPlace(m);
+  if (state.failure.excused) return overflows ? park(m, "for-room") : retryExcused(m);
   if (worker.cancelled) return giveUp(m);
   return policy.retryPeriodMs > 0 ? awaitSchedule(m) : retryIn(m, state.schedule.next - worker.now);
 }
 
-/** Retries after a failure that an outage explains. Only a crowded worker parks the message, even while it stops. */
+/** Handles a failure that an outage explains. */
 function excuseFailure(m: Machine): Effect {
   const { state } = m;
   const { atFault } = state.failure;
@@ -56,7 +70,7 @@ function excuseFailure(m: Machine): Effect {
   }
   state.schedule = { ...state.schedule, attempt: state.evidence.attempt, atFault };
   m.signal("log-excused-failure", "yield");
-  return m.worker.crowded && state.message.origin === "source" && !keepsPlace(m) ? park(m, "for-room") : retryExcused(m);
+  return saveSchedule(m);
 }
 
 export function retryExcused(m: Machine): Effect {
@@ -67,7 +81,11 @@ export function retryExcused(m: Machine): Effect {
 function retryIn(m: Machine, delayMs: number): Effect {
   m.signal("yield");
   if (m.worker.stopping) return giveUp(m); // the message is released to the broker, for the next worker
-  return m.worker.outage ? m.await("backoff", { kind: "await-probe" }) : m.wait("backoff", delayMs);
+  return m.worker.outage ? m.await("backoff", { kind: "await-probe" }) : waitForRun(m, "backoff", delayMs);
+}
+
+function waitForRun(m: Machine, phase: Phase, delayMs: number): Effect {
+  return m.await(phase, { kind: "wait", delayMs, watched: keepsPlace(m) });
 }
 
 /** Waits for the next run. For a long wait, it parks the message if the order allows that. */
@@ -82,7 +100,7 @@ export function waitInPlace(m: Machine): Effect {
   m.signal("yield");
   const untilRunMs = m.state.schedule.next - m.worker.now;
   const untilMarkerMs = untilProgressMs(m);
-  return untilMarkerMs < untilRunMs ? m.wait("scheduled", untilMarkerMs) : m.wait("backoff", untilRunMs);
+  return untilMarkerMs < untilRunMs ? waitForRun(m, "scheduled", untilMarkerMs) : waitForRun(m, "backoff", untilRunMs);
 }
 
 export function afterProgress(m: Machine): Effect {

@@ -31,6 +31,7 @@ export type Phase =
   | "declining" // the grant is being released without a run
   | "checking-outage" // the only allowed failure may be the start of an outage
   | "recording-failure" // a retry marker is being stored after a failure
+  | "saving-schedule" // the schedule is being stored after a failure
   | "scheduled" // the message waits in place until a retry marker is due
   | "recording-wait" // that marker is being stored
   | "backoff" // the message waits in place until its next claim
@@ -67,14 +68,15 @@ export type ParkPurpose =
   | "for-retry"
   | "for-room" // too many messages wait for the end of an outage
   | "for-last-try"
-  | "for-restart"; // the worker stops, and the last try has not crashed it
+  | "for-restart" // the worker stops, and the last try has not crashed it
+  | "for-completion"; // the worker stops, and the copy carries a completion that Warifu lacks
 
 export interface Copy {
   /** "instead-of-parking" is a dead letter, because no parked copy fits. */
   readonly purpose: "to-dead-letter" | "instead-of-parking" | "to-put-back" | ParkPurpose;
-  /** The headers that the loop adds. They shrink until the copy fits. */
+  /** The headers that the loop adds. They shrink until the copy fits. A carried result goes with the error. */
   readonly headers: "all" | "without-error" | "only-reason" | "none";
-  readonly reason: Reason | "RESTORED" | "";
+  readonly reason: Reason | "RESTORED" | "UNRECORDED" | "";
   readonly due: number;
   readonly failures: number;
 }
@@ -95,6 +97,8 @@ interface Crashes {
 
 /** What one attempt has gathered. Findings are absent until their call has returned. */
 export interface Evidence {
+  /** The comparison with a saved schedule. With "early", the run is not due. "resaved" has stored it under this grant too. */
+  readonly schedule?: "unread" | "settled" | "early" | "resaved";
   readonly marker?: "absent" | "found";
   /** "outdated" is a "parked" record that is older than the retry period. */
   readonly records?: Readonly<Partial<Record<CrashRecord, "absent" | "found" | "outdated">>>;
@@ -107,7 +111,7 @@ export interface Evidence {
   readonly call?: EffectKind;
   readonly record?: CrashRecord | undefined;
   /** What follows the release of a declined grant. */
-  readonly next?: "claim-alone" | "park" | "dead-letter";
+  readonly next?: "claim-alone" | "wait" | "park" | "dead-letter";
 }
 
 /** A delivery's way through the retry markers of its event. See progress.ts. */

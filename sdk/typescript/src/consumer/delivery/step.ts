@@ -11,7 +11,7 @@ import { deadLetter, giveUp } from "./give-up.js";
 import type { CrashMemory, Input, Situation } from "./input.js";
 import { Machine } from "./machine.js";
 import { recordProgress } from "./progress.js";
-import { afterProgress, awaitSchedule, countFailure } from "./retry.js";
+import { afterProgress, awaitSchedule, countFailure, retry } from "./retry.js";
 import { nearLimit, type Policy, putsBack, type State } from "./state.js";
 
 /** The runner performs the signals, and then `next`. */
@@ -47,6 +47,8 @@ function dispatch(m: Machine): Effect {
     case "recording-failure":
     case "recording-wait":
       return afterProgress(m);
+    case "saving-schedule":
+      return retry(m);
     case "recording-crash":
       return awaitLastTry(m);
     case "copying":
@@ -66,8 +68,8 @@ function afterWait(m: Machine): Effect {
   if (phase === "awaiting-function") return read(m);
   if (phase === "checking-ids") return deadLetterUnusable(m);
   if (phase === "delayed") return start(m);
+  if (phase === "backoff" || m.input.kind === "resolved") return claim(m);
   if (phase === "scheduled") return recordProgress(m, "recording-wait");
-  if (phase === "backoff") return claim(m);
   if (phase === "awaiting-last-try") return beginLastTry(m);
   return phase === "copy-delayed" ? publish(m, copy) : m.finish("release");
 }

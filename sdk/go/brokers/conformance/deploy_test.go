@@ -1,0 +1,302 @@
+package conformance
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/sdk/go/outbox"
+)
+
+var quorumTargets = targetsWhere(func(g target) bool { return g.variant == "quorum" })
+
+// newDeployScene has workers with a retry period, whose adapters know the delivery limit.
+func newDeployScene(t *testing.T, g target, o queueOptions) *scene {
+	t.Helper()
+	s := newScene(t, g, o)
+	s.DeliveryLimit = s.deliveryLimit
+	s.tuning = tuning{Consumer: "regrant", RetryPeriod: time.Hour, Gate: filepath.Join(s.dir, "gate")}
+	check(t, os.WriteFile(s.tuning.Gate, nil, 0o600))
+	return s
+}
+
+// sendOrdered publishes n events of one key, one after the other. The first has the given fields.
+func (s *scene) sendOrdered(key string, n int, first event) {
+	for range n {
+		first.ID = fmt.Sprint(s.name, "-", key, "-", len(s.events))
+		s.events = append(s.events, first.ID)
+		s.publish(s.t, s.message(key, first))
+		first = event{SleepMs: first.SleepMs}
+	}
+}
+
+func (s *scene) openGate() { check(s.t, os.Remove(s.tuning.Gate)) }
+
+func (s *scene) awaitMore(kind string, n int) {
+	s.t.Helper()
+	want := min(len(s.ledger(kind, ""))+n, len(s.events))
+	s.await(fmt.Sprint(want, " of ", kind), func() bool { return len(s.ledger(kind, "")) >= want })
+}
+
+func (s *scene) awaitOwn(kind string, n int) {
+	s.t.Helper()
+	s.await(fmt.Sprint(n, " of ", kind), func() bool { return len(s.ledger(kind, strconv.Itoa(len(s.workers)-1))) >= n })
+}
+
+// judgeOrder waits for every event. Each must have run after the one before it with its key. Only a killed
+// worker's last effect of a key may repeat.
+func (s *scene) judgeOrder(killed ...string) {
+	s.t.Helper()
+	s.await("every effect", func() bool { return len(missing(s.events, s.ledger("effect", ""))) == 0 })
+	keyOf := func(id string) string { return strings.Split(id, "-")[1] }
+	mayRepeat := map[string]int{}
+	for _, worker := range killed {
+		last := map[string]string{}
+		for _, id := range s.ledger("effect", worker) {
+			last[keyOf(id)] = id
+		}
+		for _, id := range last {
+			mayRepeat[id]++
+		}
+	}
+	seen, latest := map[string]bool{}, map[string]int{}
+	for _, id := range s.ledger("effect", "") {
+		n := slices.Index(s.events, id)
+		if seen[id] {
+			mayRepeat[id]--
+		}
+		if mayRepeat[id] < 0 {
+			s.t.Errorf("%s has repeated", id)
+		}
+		if n < latest[keyOf(id)] && (s.adapter != "sqs" || s.ordered()) {
+			s.t.Errorf("%s ran after %s", id, s.events[latest[keyOf(id)]])
+		}
+		seen[id], latest[keyOf(id)] = true, n
+	}
+}
+
+// Each step stops or kills the active worker. With SingleActive, its successor is already running.
+func TestRandomRestartsKeepTheOrder(t *testing.T) {
+	for name, single := range map[string]bool{"one worker": false, "single active": true} {
+		t.Run(name, func(t *testing.T) {
+			chosen := targetsWhere(func(g target) bool {
+				return g.variant != "transactional" && !(single && g.adapter == "sqs" && !g.ordered())
+			})
+			each(t, chosen, func(t *testing.T, g target) { testRandomRestarts(t, g, single) })
+		})
+	}
+}
+
+func testRandomRestarts(t *testing.T, g target, single bool) {
+	t.Helper()
+	const steps, orderKeys, eventsPerStep = 5, 3, 18
+	seed := uint64(1)
+	if os.Getenv("WARIFU_SOAK") != "" {
+		seed = rand.Uint64()
+	}
+	t.Log("seed", seed)
+	random := rand.New(rand.NewPCG(seed, uint64(slices.Index(targets, g))))
+	s := newDeployScene(t, g, queueOptions{})
+	s.tuning.SingleActive, s.tuning.DrainTimeout = single, 5*time.Second
+	for range (steps + 1) * eventsPerStep {
+		s.sendOrdered(strconv.Itoa(random.IntN(orderKeys)), 1, event{SleepMs: 20 + random.IntN(60)})
+	}
+	var killed []string
+	active := s.start("")
+	for step, kills := range random.Perm(steps) {
+		var next *subprocess.Process
+		s.awaitMore("effect", 1+random.IntN(eventsPerStep/2))
+		if single {
+			next = s.start("")
+			s.wantLogLine("standing by")
+			s.sendOrdered("0", eventsPerStep/2, event{SleepMs: 40}) // the backlog may have ended meanwhile
+		}
+		time.Sleep(time.Duration(random.IntN(80)) * time.Millisecond)
+		if kills < 2 {
+			active.Kill()
+			killed = append(killed, strconv.Itoa(step))
+		} else {
+			s.stop(active)
+		}
+		if active = next; single {
+			began := time.Now()
+			s.wantLogLine("is active")
+			t.Log("killed:", kills < 2, "takeover:", time.Since(began))
+		} else {
+			active = s.start("")
+			s.await("the worker to connect", func() bool { return len(s.ledger("connected", strconv.Itoa(step+1))) > 0 })
+		}
+	}
+	s.judgeOrder(killed...)
+}
+
+func TestCleanRestartsKeepTheOrderOnAQuorumQueue(t *testing.T) {
+	each(t, quorumTargets, func(t *testing.T, g target) {
+		const restarts, step = 12, 16
+		s := newDeployScene(t, g, queueOptions{})
+		for i := range (restarts + 1) * step {
+			s.sendOrdered(strconv.Itoa(i%4), 1, event{SleepMs: 20})
+		}
+		for range restarts {
+			w := s.start("")
+			s.awaitMore("effect", step/2)
+			s.stop(w)
+		}
+		s.start("")
+		s.judgeOrder()
+	})
+}
+
+// The worker holds several prefetches behind a failing message. The last restarts come while it works them off.
+func TestWaitingMessageKeepsItsPlaceThroughDeploys(t *testing.T) {
+	chosen := targetsWhere(func(g target) bool { return g.variant == "quorum" || g.adapter == "jetstream" || g.adapter == "redis" })
+	each(t, chosen, func(t *testing.T, g target) {
+		const held = 6 * concurrency
+		s := newDeployScene(t, g, queueOptions{deliveryLimit: 20})
+		s.sendOrdered("k", held, event{Gated: true, SleepMs: 30})
+		for deploy := range 5 {
+			w := s.start("")
+			s.awaitOwn("delivered", held)
+			if deploy == 3 {
+				w.Kill()
+			} else {
+				s.stop(w)
+			}
+		}
+		s.openGate()
+		for range 2 {
+			w := s.start("")
+			s.awaitMore("effect", 3)
+			s.stop(w)
+		}
+		s.start("")
+		s.judgeOrder()
+	})
+}
+
+func TestKilledWorkerGetsItsMessagesBackFirst(t *testing.T) {
+	for _, n := range []int{1, concurrency} {
+		t.Run(fmt.Sprint("concurrency ", n), func(t *testing.T) {
+			each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" || g.adapter == "redis" }), func(t *testing.T, g target) {
+				s := newDeployScene(t, g, queueOptions{ackTimeout: 6 * time.Second})
+				s.tuning.Concurrency = n
+				s.sendOrdered("k", 30, event{SleepMs: 50})
+				w := s.start("")
+				s.awaitMore("effect", 4)
+				w.Kill()
+				s.start("")
+				s.judgeOrder("0")
+			})
+		})
+	}
+}
+
+func TestRestartDuringAWarifuOutageRepeatsNoEffect(t *testing.T) {
+	each(t, onePerAdapter, func(t *testing.T, g target) {
+		s := newDeployScene(t, g, queueOptions{})
+		s.warifu = must(startWarifu(s.dir))(t)
+		t.Cleanup(func() { s.warifu.Kill() })
+		check(t, s.warifu.declare("regrant", "REGRANT", 10*time.Second))
+		for i := range concurrency / 2 {
+			s.sendOrdered(strconv.Itoa(i), 1, event{SleepMs: 3000})
+		}
+		w := s.start("")
+		s.awaitMore("granted", len(s.events))
+		s.warifu.Kill()
+		s.awaitMore("effect", len(s.events))
+		s.stop(w)
+		s.start("")
+		check(t, s.warifu.start())
+		s.await("all messages", func() bool { return len(missing(s.messages, s.ledger("settled", ""))) == 0 })
+		s.judgeOrder()
+	})
+}
+
+func TestDeploysAddNoRunToAMessageThatFailsAfterItsEffect(t *testing.T) {
+	each(t, loopTargets(), func(t *testing.T, g target) {
+		s := newDeployScene(t, g, queueOptions{})
+		s.tuning.RetryPeriod = 24 * time.Hour // the second run is due after 22 minutes
+		s.sendOrdered("k", 2, event{FailAfterEffect: true})
+		for deploy := range 4 {
+			w := s.start("")
+			s.await("the grant to end", func() bool {
+				if deploy == 0 {
+					return strings.Contains(w.Output(), "handler failed")
+				}
+				record := must(s.claims("get", "--output", "json", "regrant", s.events[0]))(t)
+				return strings.Contains(record, "RELEASED") && strings.Contains(strings.ReplaceAll(record, " ", ""), fmt.Sprint(`"attempt":`, deploy+1))
+			})
+			if s.stop(w); len(s.ledger("effect", "")) != 1 || strings.Contains(w.Output(), "runs alone") {
+				t.Fatalf("effects after %d deploys: %v", deploy, s.ledger("effect", ""))
+			}
+		}
+	})
+}
+
+// claims runs a subcommand of `warifu claims`.
+func (s *scene) claims(args ...string) (string, error) {
+	out, err := command(s.warifu.ClientEnv(), append([]string{s.warifu.binary, "claims"}, args...)...).Output()
+	return string(out), err
+}
+
+// sendFollowers publishes messages that the ledger's checks leave out.
+func (s *scene) sendFollowers(key string, n int) {
+	followers := make([]outbox.Message, n)
+	for i := range followers {
+		id := fmt.Sprint(s.name, "-follower-", i)
+		followers[i].Event = outbox.Event{ID: id, Key: key, Body: fmt.Appendf(nil, `{"id":%q}`, id)}
+	}
+	s.publish(s.t, followers...)
+}
+
+func TestBlockedKeyStopsOnlyItsKafkaPartition(t *testing.T) {
+	each(t, []target{{adapter: "kafka"}, {"kafka", "", true}}, func(t *testing.T, g target) {
+		const followers = 4300
+		s := newDeployScene(t, g, queueOptions{})
+		s.sendOrdered("busy", 1, event{Gated: true})
+		s.sendFollowers("busy", followers)
+		s.start("")
+		s.awaitOwn("delivered", 4096+concurrency)
+		for i := range 2 * keys {
+			s.sendOrdered(strconv.Itoa(i), 1, event{})
+		}
+		s.awaitOwn("effect", 1)
+		if n := len(s.ledger("delivered", "")); n >= followers {
+			t.Errorf("the worker has fetched %d records", n)
+		}
+	})
+}
+
+func TestLoggedCommandEndsTheWaitOfABlockingEvent(t *testing.T) {
+	each(t, loopTargets(), func(t *testing.T, g target) {
+		const followers = 300
+		if g.adapter == "sqs" {
+			return // a FIFO group has no followers beyond one response, and a standard queue no order
+		}
+		s := newDeployScene(t, g, queueOptions{ackTimeout: 30 * time.Second})
+		s.tuning.RetryPeriod = 24 * time.Hour
+		s.sendOrdered("busy", 1, event{FailAfterEffect: true})
+		s.sendFollowers("busy", followers)
+		w := s.start("")
+		s.wantLogLine("warifu claims resolve")
+		fix := w.Output()[strings.Index(w.Output(), "warifu claims resolve"):]
+		fix = fix[len("warifu") : strings.Index(fix, s.events[0])+len(s.events[0])]
+		check(t, run(command(s.warifu.ClientEnv(), "sh", "-c", `"$0"`+fix+" --yes", s.warifu.binary)))
+		s.awaitOwn("effect", 1+followers)
+	})
+}
+
+func TestSingleActiveRefusesAStandardSQSQueue(t *testing.T) {
+	each(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
+		s := newDeployScene(t, g, queueOptions{})
+		s.tuning.SingleActive = true
+		s.wantConfigError()
+	})
+}

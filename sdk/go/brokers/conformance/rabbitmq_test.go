@@ -1,0 +1,58 @@
+package conformance
+
+import (
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// RabbitMQ 4.2 lets no consumer raise the timeout, so the worker must get through it.
+func TestConsumerTimeoutKeepsTheOrder(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "rabbitmq" }), func(t *testing.T, g target) {
+		const timeout, held = time.Second, 3 * concurrency
+		s := newDeployScene(t, g, queueOptions{rabbitArguments: amqp.Table{"x-consumer-timeout": timeout.Milliseconds()}})
+		s.sendOrdered("k", held, event{Gated: true})
+		s.start("")
+		s.awaitOwn("delivered", 7*held) // more than the adapters assume without DeliveryLimit
+		s.wantLogLine("consumer-timeout")
+		s.openGate()
+		s.judgeOrder()
+	})
+}
+
+// RabbitMQ 4.3 is not on conda-forge, so a proxy adds the frame with which it reports a consumer timeout.
+func TestMessageThatRabbitMQReleasesReturnsInOrder(t *testing.T) {
+	t.Parallel()
+	const held, amqpReleased = 3 * concurrency, 0x26
+	s := newDeployScene(t, target{adapter: "amqp10", variant: "quorum"}, queueOptions{})
+	s.sendOrdered("k", held, event{Gated: true})
+	n := newNetwork(t, strings.TrimPrefix(s.URL, "amqp://"))
+	s.URL = "amqp://" + n.address
+	s.start("")
+	s.awaitOwn("delivered", held)
+	for conn := range n.clients.Range {
+		busChannel{conn: conn.(net.Conn)}.send(amqpDisposition, nil, false, uint32(0), nil, false, composite(amqpReleased))
+	}
+	s.awaitOwn("delivered", 2*held)
+	s.openGate()
+	s.judgeOrder()
+}
+
+func TestOtherKeysContinueOnAQueueWithASingleActiveConsumer(t *testing.T) {
+	each(t, targetsWhere(func(g target) bool { return g.adapter == "rabbitmq" }), func(t *testing.T, g target) {
+		s := newDeployScene(t, g, queueOptions{rabbitArguments: amqp.Table{"x-single-active-consumer": true}})
+		s.tuning.SingleActive = true
+		s.sendOrdered("k", 3*concurrency, event{Gated: true})
+		s.sendOrdered("other", 1, event{})
+		first := s.start("")
+		s.awaitOwn("effect", 1)
+		s.start("")
+		s.wantLogLine("standing by")
+		s.stop(first)
+		s.openGate()
+		s.judgeOrder()
+	})
+}

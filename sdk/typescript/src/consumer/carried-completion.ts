@@ -1,0 +1,104 @@
+/**
+ * A worker that stops during an outage of Warifu would take its unconfirmed completions with it, and the next worker would
+ * repeat their effects. It parks such a message with its completion instead. Warifu accepts that from any worker, until it has
+ * granted the event again.
+ */
+
+import { WarifuError } from "../api/error.js";
+import type { Completion, ProtectedGrant, WarifuEvent } from "../api/event.js";
+import { base64Decode, utf8 } from "../encoding/text.js";
+import { textOf } from "./finished-runs.js";
+import type { Identified } from "./identity.js";
+import type { ServiceClient } from "./supervisor.js";
+
+/** Keeps the header below the limits that some brokers enforce without a usable error. */
+const bodyBytesMax = 16 << 10;
+/** Exceeds the API's limit on a result. */
+const omittedBodyBytes = (512 << 10) + 1;
+
+/** A finished run, and the grant under which it ran. */
+export interface CarriedCompletion extends Pick<ProtectedGrant, "attemptId" | "fence"> {
+  readonly done: Completion;
+  /** The body did not fit in the copy. */
+  readonly omitted?: boolean;
+}
+
+interface Holder {
+  readonly identity: Identified;
+}
+
+/** Completions by event. A message with other content must not use one. */
+export class Completions {
+  readonly #byId = new Map<string, readonly [Holder, CarriedCompletion]>();
+
+  set(holder: Holder, completion: CarriedCompletion): void {
+    this.#byId.set(holder.identity.id, [holder, completion]);
+  }
+
+  get({ identity }: Holder): CarriedCompletion | undefined {
+    const [holder, completion] = this.#byId.get(identity.id) ?? [];
+    return holder && textOf(holder.identity.content?.digests) === textOf(identity.content?.digests) ? completion : undefined;
+  }
+
+  delete(holder: Holder): void {
+    if (this.#byId.get(holder.identity.id)?.[0] === holder) this.#byId.delete(holder.identity.id);
+  }
+}
+
+/** Returns the text to append to the identity header. sdk/vectors/README.md defines it. */
+export function encodeCompletion(carried: CarriedCompletion | undefined, withBody: boolean): string {
+  if (carried === undefined) return "";
+  const { outcome, body = "", contentType = "", metadata = {} } = carried.done;
+  const bytes = typeof body === "string" ? utf8(body) : body;
+  const fields = new URLSearchParams({ done: [carried.attemptId, carried.fence, outcome === "REJECTED" ? outcome : "SUCCEEDED"].join(".") });
+  if (contentType !== "") fields.set("type", contentType);
+  for (const name of Object.keys(metadata).sort()) fields.set(`meta.${name}`, metadata[name] ?? "");
+  if (carried.omitted !== true && bytes.length <= (withBody ? bodyBytesMax : 0)) {
+    fields.set("result", btoa(String.fromCharCode(...bytes)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", ""));
+  }
+  return `&${fields.toString()}`;
+}
+
+/** Returns undefined unless the header has a valid completion. */
+export function decodeCompletion(header: string): CarriedCompletion | undefined {
+  const fields = new URLSearchParams(header);
+  const [, attemptId, fence = "", outcome] = /^([\da-f-]{36})\.([1-9]\d{0,18})\.(SUCCEEDED|REJECTED)$/i.exec(fields.get("done") ?? "") ?? [];
+  const result = fields.get("result") ?? "";
+  if (attemptId === undefined || !/^[\w-]*$/.test(result) || result.length % 4 === 1) return undefined;
+  const named = [...fields].filter(([name]) => name.startsWith("meta."));
+  const done: Completion = {
+    outcome: outcome === "REJECTED" ? outcome : "SUCCEEDED",
+    body: base64Decode(result.replaceAll("-", "+").replaceAll("_", "/")),
+    contentType: fields.get("type") ?? "",
+    metadata: Object.fromEntries(named.map(([name, value]) => [name.slice("meta.".length), value])),
+  };
+  return { attemptId, fence: BigInt(fence), done, omitted: !fields.has("result") };
+}
+
+/** Replaces an omitted body by one that the client omits too. Duplicates then see TOO_LARGE, and not an empty result. */
+export function completionOf({ done, omitted }: Pick<CarriedCompletion, "done" | "omitted">): Completion {
+  return omitted === true ? { ...done, body: new Uint8Array(omittedBodyBytes) } : done;
+}
+
+/** Rejects if the completion should be sent again. The next claim shows whether it was stored. */
+export async function sendCompletion(
+  client: ServiceClient,
+  { consumer, id }: WarifuEvent,
+  carried: CarriedCompletion,
+  signal: AbortSignal,
+): Promise<void> {
+  const { attemptId, fence, done: { outcome = "SUCCEEDED" } } = carried;
+  const unknown = { attempt: 1, takeover: "NONE", leaseUntilMs: 0, recorded: false } as const;
+  const grant: ProtectedGrant = { ...unknown, unprotected: false, consumer, eventId: id, attemptId, fence };
+  // Like `do`, store the outcome alone if the completion is invalid.
+  for (const completion of [carried, { done: { outcome }, omitted: true }]) {
+    try {
+      await client.complete?.(grant, completionOf(completion), { signal });
+      return;
+    } catch (error) {
+      const kind = error instanceof WarifuError ? error.kind : undefined;
+      if (kind === "STALE" || kind === "RESULT_CONFLICT") return;
+      if (kind !== "INVALID") throw error;
+    }
+  }
+}
