@@ -38,11 +38,13 @@
 // warifu/retry/HASH/N: the first after 11 s of a default period, and later ones up to 3 minutes
 // apart. After a restart or a move, the next worker runs the message once and continues from the
 // last record. So does a worker that gets the dead letter as a new message. If a record fails, a
-// restart can prolong the period.
+// restart can prolong the period. Once a run of a [Service] handler may have had an effect, the loop
+// also saves the schedule after each failure, as warifu/retry/HASH/afterN. The next worker then waits
+// for the scheduled run.
 //
 // A message that waits for a retry does not count towards Concurrency, and neither do later
 // messages with its key. Up to 4,096 messages or 64 MiB of bodies can wait in this way. Beyond
-// that, other keys wait too.
+// that, other keys wait too, unless the adapter sets Settings.LimitsWaiting.
 //
 // If an event's time is in the future by the server's clock, but at most 5 minutes ahead of the
 // worker's, the loop retries until the server accepts it. A later time is [ReasonInvalid].
@@ -89,7 +91,7 @@
 // # Delivery limits
 //
 // A held message uses a delivery when the worker restarts, or when it reaches the broker's time
-// limit. That is 30 minutes by default on RabbitMQ, and 12 hours on SQS. When a redelivered message
+// limit. That is 30 minutes by default on RabbitMQ 4.2, and 12 hours on SQS. When a redelivered message
 // has one delivery left, the loop waits up to 5 s for earlier messages of its key, and then parks
 // it. The copy starts a new count, but loses its order. If the worker is killed before it has
 // parked the message, on both of the last two deliveries, the broker applies its limit. Let the
