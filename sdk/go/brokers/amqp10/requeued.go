@@ -3,6 +3,7 @@ package amqp10
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/Azure/go-amqp"
 
@@ -19,7 +20,7 @@ func (s *session) consumerOptions(address string) *amqp.ReceiverOptions {
 	if s.conn.Properties()["product"] != "RabbitMQ" {
 		return options
 	}
-	options.Properties = map[string]any{"rabbitmq:consumer-timeout": uint32(adapter.ConsumerTimeout.Milliseconds())}
+	options.Properties = map[string]any{"rabbitmq:consumer-timeout": uint32(adapter.ConsumerTimeout / time.Millisecond)}
 	options.OnDeliveryStateChanged = func(_ *amqp.Message, state amqp.DeliveryState) {
 		if _, released := state.(*amqp.StateReleased); released {
 			s.timeOut(errTimedOut)

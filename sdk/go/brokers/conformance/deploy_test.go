@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -275,19 +276,16 @@ func TestBlockedKeyStopsOnlyItsKafkaPartition(t *testing.T) {
 }
 
 func TestLoggedCommandEndsTheWaitOfABlockingEvent(t *testing.T) {
-	each(t, loopTargets(), func(t *testing.T, g target) {
+	// A FIFO group of SQS has no followers beyond one response.
+	each(t, slices.DeleteFunc(slices.Clone(loopTargets()), func(g target) bool { return g.adapter == "sqs" }), func(t *testing.T, g target) {
 		const followers = 300
-		if g.adapter == "sqs" {
-			return // a FIFO group has no followers beyond one response, and a standard queue no order
-		}
 		s := newDeployScene(t, g, queueOptions{ackTimeout: 30 * time.Second})
 		s.tuning.RetryPeriod = 24 * time.Hour
 		s.sendOrdered("busy", 1, event{FailAfterEffect: true})
 		s.sendFollowers("busy", followers)
 		w := s.start("")
 		s.wantLogLine("warifu claims resolve")
-		fix := w.Output()[strings.Index(w.Output(), "warifu claims resolve"):]
-		fix = fix[len("warifu") : strings.Index(fix, s.events[0])+len(s.events[0])]
+		fix := regexp.MustCompile(" claims resolve .*? regrant " + s.events[0]).FindString(w.Output())
 		check(t, run(command(s.warifu.ClientEnv(), "sh", "-c", `"$0"`+fix+" --yes", s.warifu.binary)))
 		s.awaitOwn("effect", 1+followers)
 	})

@@ -68,7 +68,8 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
       info = await ownConsumer(jsm, await jsm.streams.find(parking), own("parked"));
     }
     await probe(connection, `$JS.API.CONSUMER.MSG.NEXT.${info.stream_name}.${info.name}`, "{", stream);
-    return new JetStreamSession(connection, names, info, info.stream_name === stream ? { ...lasting, subscription, stop } : undefined, last);
+    const source = info.stream_name === stream ? { ...lasting, subscription, stop } : undefined;
+    return new JetStreamSession(connection, names, info, source, last);
   };
   const access = new Access();
   return {

@@ -51,7 +51,8 @@ export function kafka(connection: BaseOptions, options: KafkaOptions): Broker {
     },
     connect: async (subscription, stop) => {
       const selected = { topic: nameFor(names, subscription), group: nameFor(groups, subscription) };
-      return KafkaSession.open({ ...shared, ...selected, library: await loadLibrary(), maxInFlight: subscription.maxInFlight, stop });
+      const { maxInFlight } = subscription;
+      return KafkaSession.open({ ...shared, ...selected, library: await loadLibrary(), maxInFlight, stop });
     },
   };
 }

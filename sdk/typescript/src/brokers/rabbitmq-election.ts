@@ -23,9 +23,10 @@ export async function elect(connection: ChannelModel, queue: string, stop: Abort
   connection.on("close", () => lost.abort());
   try {
     const watching = await openChannel(connection, stop);
-    for (let locked = false; !locked; await awaitNoConsumer(watching, queue, stop)) {
+    for (let locked = false; !locked; ) {
       locked = await tryLock(await openChannel(connection, stop), `${queue}.active`, stop);
       if (!locked) await sleep(standbyPollMs, stop);
+      await awaitNoConsumer(watching, queue, stop);
     }
     return { lost: lost.signal, end: () => disconnect(connection) };
   } catch (error) {

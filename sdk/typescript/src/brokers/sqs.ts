@@ -49,7 +49,8 @@ export function sqs(client: SQSClient, options: SQSOptions): Broker {
       const ms = (2 * source.retentionSeconds + dead.retentionSeconds + source.visibilitySeconds) * 1000;
       const basis = "the queue's retention before and after one redrive + the dead-letter queue's retention + the visibility timeout";
       const order = { order: queueUrl.endsWith(".fifo") ? "per-key" : "none", source: queueUrl.replace(/.*\//, "") } as const;
-      return { ...order, warnings: [], copyWarnings: expiryWarnings(dead), window: { ms, basis }, topic: names.source, replay: true };
+      const copyWarnings = expiryWarnings(dead);
+      return { ...order, warnings: [], copyWarnings, window: { ms, basis }, topic: names.source, replay: true };
     },
     connect: async (subscription, stop) => {
       if (subscription.deadLetters === true) return openReplay(client, names, waitSeconds, stop);

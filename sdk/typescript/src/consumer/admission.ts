@@ -57,7 +57,8 @@ export class Admitter {
       client.do(event, (grant, lease) => this.#underGrant({ client, event, grant, lease }, run), options);
     const carried = this.#carried();
     if (carried === undefined) return { do: claim };
-    return { do: (event, ...rest) => sendCompletion(client, event, carried, this.job.loop.abort.signal).then(() => claim(event, ...rest)) };
+    const { signal } = this.job.loop.abort;
+    return { do: (event, ...rest) => sendCompletion(client, event, carried, signal).then(() => claim(event, ...rest)) };
   }
 
   /** Returns the completion that this message or another copy of it has brought. */
@@ -133,7 +134,8 @@ export class Admitter {
     const { client, event, lease } = admission;
     if (effect.kind === "isolate") {
       const limit = deadline(2 * briefIsolationMs, lease);
-      await sleepUnless(this.job.loop.parkedReadAt - performance.now(), [lease]); // a copy may carry the expired grant's completion
+      // A parked copy may carry the completion of the expired grant.
+      await sleepUnless(this.job.loop.parkedReadAt - performance.now(), [lease]);
       this.unlock?.();
       this.unlock = await this.job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
       limit.clear();

@@ -21,7 +21,8 @@ export async function exchangeCrashRecord(job: Job, effect: Effect, event: Targe
 export async function exchangeSchedule(job: Job, { kind: effect, number = 0 }: Effect, store: Target["store"]): Promise<Input> {
   const { state: { schedule }, loop, identity } = job;
   const own = effect === "save-schedule" ? utf8(encodeSchedule({ ...schedule, next: schedule.next || Date.now() })) : undefined;
-  const { kind, body, error } = await exchange({ store, id: savedScheduleId(identity.id, number), stop: loop.completionDeadline.signal }, own);
+  const target = { store, id: savedScheduleId(identity.id, number), stop: loop.completionDeadline.signal };
+  const { kind, body, error } = await exchange(target, own);
   if (error !== undefined) job.warn("a retry schedule was not shared", { error });
   return { kind, schedule: decodeSchedule(new TextDecoder().decode(body), Date.now(), loop.rules.retryPeriodMs) };
 }

@@ -96,7 +96,8 @@ export function unavailable(cause: unknown): RetryableError {
 
 /** Returns the error to log, which names the mark if there is one. */
 export function withoutRetryable(error: unknown): unknown {
-  return error instanceof Error && (error.cause instanceof PermanentError || error.cause instanceof UnavailableError) ? error.cause : error;
+  const mark = error instanceof Error ? error.cause : undefined;
+  return mark instanceof PermanentError || mark instanceof UnavailableError ? mark : error;
 }
 
 export function isUnavailable(error: unknown): boolean {

@@ -17,7 +17,8 @@ async function settled<T>(call: Promise<T>) {
 }
 
 test("carried completions match the vectors", () => {
-  const { valid, invalid } = JSON.parse(readFileSync(new URL("../../../vectors/consumer/completions.json", import.meta.url), "utf8")) as {
+  const file = new URL("../../../vectors/consumer/completions.json", import.meta.url);
+  const { valid, invalid } = JSON.parse(readFileSync(file, "utf8")) as {
     valid: { header: string; outcome: string; body: string; content_type: string; metadata: object; omitted?: boolean }[];
     invalid: string[];
   };
@@ -91,7 +92,7 @@ describe("a restart during an outage", () => {
   });
 });
 
-test.each([{ key: "k", runs: 5 }, { key: "", runs: 5 }])("restarts add no run to a message with the key '$key'", async ({ key, runs }) => {
+test.each(["k", ""])("restarts add no run to a message with the key '%s'", async (key) => {
   const r = rig(failing("", Infinity, new Error("timeout")));
   r.broker.limit = 1000;
   r.broker.send(["a"], { key });
@@ -101,7 +102,7 @@ test.each([{ key: "k", runs: 5 }, { key: "", runs: 5 }])("restarts add no run to
     await stop();
   }
   r.expectDead(["HANDLER_FAILED"]);
-  expect([r.logged("handler failed") + 1, r.logged("runs alone")]).toEqual([runs, 0]);
+  expect([r.logged("handler failed") + 1, r.logged("runs alone")]).toEqual([5, 0]);
 });
 
 test.each([{ concurrency: 16, followers: 300, blocked: 300 }, { concurrency: 1, followers: 3, blocked: 0 }])(
@@ -182,7 +183,8 @@ describe("singleActive", () => {
 });
 
 test.each([
-  [{ retryDelayMs: 1 }, 1], [{ maxPauseMs: 1 }, 1], [{ retryDelayMs: 1, maxAttempts: 5 }, 0], [{ retryDelayMs: 1, retryPeriodMs: 0 }, 0],
+  [{ retryDelayMs: 1 }, 1], [{ maxPauseMs: 1 }, 1],
+  [{ retryDelayMs: 1, maxAttempts: 5 }, 0], [{ retryDelayMs: 1, retryPeriodMs: 0 }, 0],
 ])("an option that turns the retry period off is logged: %o", async (options, warnings) => {
   const r = rig();
   r.start(options);

@@ -40,7 +40,8 @@ function describe({ state, signals = [], memory, next }: Stepped): string {
 }
 
 function describeEffect({ copy, schedule }: State, { kind, record, number, delayMs = 0, lapsed, counted, watched }: Effect): string {
-  const words = [kind, record, number, delayMs !== 0 && seconds(delayMs), lapsed && "lapsed", counted && "counted", watched && "watched"];
+  const words = [kind, record, number, delayMs !== 0 && seconds(delayMs), lapsed && "lapsed", counted && "counted"];
+  words.push(watched && "watched");
   if (["park", "dead-letter", "put-back"].includes(kind)) {
     const showsPurpose = kind === "park" || copy.purpose === "instead-of-parking";
     words.push(copy.reason, showsPurpose && copy.purpose, copy.headers !== "all" && `headers=${copy.headers}`, time("due", copy.due));
