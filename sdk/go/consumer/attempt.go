@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
@@ -48,7 +47,7 @@ type attempt struct {
 	// anySchemeMatches means that the consumer's policy accepts digests with no scheme in common.
 	anySchemeMatches bool
 	lookupErr        error
-	finished         *carriedCompletion // of the event, if Warifu has not accepted it
+	shared           *carriedCompletion // from another worker's parked copy
 }
 
 // admission is a grant that a Service handler asks about, and what the job has done under it.
@@ -92,8 +91,8 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 	in.Ran = in.Applied || result.Failed && a.lookupErr == nil
 	in.OutcomeUnknown = a.outcomeUnknown
 	j.noteResult(in, result)
-	if in.Ran || a.finished != nil {
-		j.finished = a.finished
+	if result.Failed {
+		j.finished = nil
 	}
 	if result.Failed {
 		in.Costly = errors.Is(result.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(result.Err)
@@ -205,7 +204,6 @@ func (a *attempt) isolate(ctx context.Context) delivery.InputKind {
 	ctx, cancel := context.WithTimeout(ctx, 2*briefIsolation)
 	defer cancel()
 	a.leave()
-	_ = backoff.Sleep(ctx, time.Until(a.job.parkedReadAt)) // a parked copy may carry the completion of the expired grant
 	a.leave = a.job.isolation.enterAlone(ctx, briefIsolation)
 	return delivery.Isolated
 }

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -76,12 +77,13 @@ func (j *job) waitWatched(d time.Duration) delivery.InputKind {
 }
 
 func (j *job) isCompleted() bool {
-	h, ok := j.records.(*serviceHandler)
-	if !ok {
+	client := j.client.Load()
+	if client == nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(j.stopping, resolveCheckInterval)
 	defer cancel()
-	record, err := h.client.Lookup(ctx, j.cfg.Name, j.identity.ID)
-	return err == nil && record.State == warifu.StateCompleted
+	_, err := client.Extend(ctx, warifu.Grant{Consumer: j.cfg.Name, EventID: j.identity.ID, AttemptID: strangerAttempt, Fence: 1}, 0)
+	call, ok := errors.AsType[*warifu.Error](err)
+	return ok && call.State == warifu.StateCompleted
 }

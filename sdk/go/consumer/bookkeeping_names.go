@@ -44,6 +44,8 @@ func savedScheduleID(eventID string, attempt int) string {
 	return fmt.Sprintf("warifu/retry/%x/after%d", sha256.Sum256([]byte(eventID)), attempt)
 }
 
+func sharedCompletionID(eventID string) string { return markerID(eventID, false) + "/done" }
+
 // activeLeaseID has the form of a crash record, so that released servers exempt it from HOLD too.
 func activeLeaseID(source string) string { return markerID(source, false) + "/active" }
 

@@ -77,8 +77,9 @@ type Subscription struct {
 	// Ordered means that any message may have to keep its order, and not only one with [HeaderOrderKey].
 	// Before such a message, the session should deliver all earlier ones that are unacknowledged.
 	Ordered bool
-	// SingleActive means that every other worker has stopped, or is about to.
+	// SingleActive means that every other worker has stopped, or does so within about DrainTimeout.
 	SingleActive bool
+	DrainTimeout time.Duration
 }
 
 // Session is one connection to a broker. After a Fetch error, the loop closes the

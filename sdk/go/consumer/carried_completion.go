@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -18,15 +19,12 @@ import (
 // next worker would repeat their effects. It parks such a message with its completion instead. Warifu
 // accepts that from any worker, until it has granted the event again.
 
-const (
-	// carriedBodyMax keeps the header below the limits that some brokers enforce without a usable error.
-	carriedBodyMax = 16 << 10
-	// omittedBodySize exceeds the API's limit on a result.
-	omittedBodySize = 512<<10 + 1
-)
+// resultBytesMax is the API's limit.
+const resultBytesMax = 512 << 10
 
 // carriedCompletion is a finished run, and the grant under which it ran.
 type carriedCompletion struct {
+	event     leases.Key // a wrapping handler can claim another event than the message's
 	attemptID string
 	fence     int64
 	done      warifu.Completion
@@ -43,14 +41,14 @@ func (c *carriedCompletion) encode(withBody bool) string {
 	if c.done.Outcome == warifu.Rejected {
 		outcome = "REJECTED"
 	}
-	fields := []string{"", fmt.Sprintf("done=%s.%d.%s", c.attemptID, c.fence, outcome)}
+	fields := []string{"", fmt.Sprintf("done=%s.%d.%s", c.attemptID, c.fence, outcome), "of=" + url.QueryEscape(c.event.Consumer+" "+c.event.EventID)}
 	if c.done.ContentType != "" {
 		fields = append(fields, "type="+url.QueryEscape(c.done.ContentType))
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.done.Metadata)) {
 		fields = append(fields, "meta."+url.QueryEscape(name)+"="+url.QueryEscape(c.done.Metadata[name]))
 	}
-	if size := len(c.done.Body); !c.omitted && (size == 0 || withBody && size <= carriedBodyMax) {
+	if size := len(c.done.Body); !c.omitted && (size == 0 || withBody && size <= resultBytesMax) {
 		fields = append(fields, "result="+base64.RawURLEncoding.EncodeToString(c.done.Body))
 	}
 	return strings.Join(fields, "&")
@@ -69,6 +67,7 @@ func decodeCompletion(header string) *carriedCompletion {
 	if err != nil || c.done.Outcome == warifu.NoOutcome || c.fence < 1 {
 		return nil
 	}
+	c.event.Consumer, c.event.EventID, _ = strings.Cut(fields.Get("of"), " ")
 	c.done.ContentType, c.done.Metadata = fields.Get("type"), map[string]string{}
 	for field := range fields {
 		if name, ok := strings.CutPrefix(field, "meta."); ok {
@@ -83,18 +82,21 @@ func decodeCompletion(header string) *carriedCompletion {
 func (c *carriedCompletion) completion() warifu.Completion {
 	done := c.done
 	if c.omitted {
-		done.Body = make([]byte, omittedBodySize)
+		done.Body = make([]byte, resultBytesMax+1)
 	}
 	return done
 }
 
-// send returns an error if the completion should be sent again. The next claim shows whether it was stored.
-func (c *carriedCompletion) send(ctx context.Context, client *warifu.Client, event leases.Key) error {
-	g := warifu.Grant{Consumer: event.Consumer, EventID: event.EventID, AttemptID: c.attemptID, Fence: c.fence}
-	err := client.Complete(ctx, g, c.completion())
+// sendCarried returns an error if the completion should be sent again. The next claim shows whether it was stored.
+func (h *serviceHandler) sendCarried(ctx context.Context, e *warifu.Event, c *carriedCompletion) error {
+	g := warifu.Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: c.attemptID, Fence: c.fence}
+	err := h.client.Complete(ctx, g, c.completion())
 	if errors.Is(err, warifu.ErrInvalid) { // like Do, store the outcome alone
 		bare := carriedCompletion{done: warifu.Completion{Outcome: c.done.Outcome}, omitted: true}
-		err = client.Complete(ctx, g, bare.completion())
+		err = h.client.Complete(ctx, g, bare.completion())
+	}
+	if call, ok := errors.AsType[*warifu.Error](err); ok && errors.Is(err, warifu.ErrStale) && call.State == warifu.StateInProgress {
+		h.shareCompletion(ctx, *e, c)
 	}
 	if errors.Is(err, warifu.ErrStale) || errors.Is(err, warifu.ErrResultConflict) || errors.Is(err, warifu.ErrInvalid) {
 		return nil
@@ -114,20 +116,38 @@ func (j *job) readCompletion() {
 }
 
 func (j *job) forgetCompletion() {
-	if j.carried != nil {
+	if shared, _ := j.completions.get(j.eventName()); shared != nil && shared == j.carried {
 		j.completions.take(j.eventName())
 	}
 }
 
-// carried returns the completion that this message or another copy of it has brought, or nil.
-func (a *attempt) carried() (c *carriedCompletion) {
+// carried returns the completion that this message or another copy of it has brought for e, or nil.
+func (a *attempt) carried(e *warifu.Event) (found *carriedCompletion) {
 	if j := a.job; j != nil {
 		a.update(func() {
 			other, _ := j.completions.get(j.eventName())
-			if c = j.carried; c == nil && other != nil && slices.EqualFunc(other.digests, j.identity.Digests, sameDigest) {
-				c = other
+			if other != nil && !slices.EqualFunc(other.digests, j.identity.Digests, sameDigest) {
+				other = nil
+			}
+			if c := cmp.Or(j.carried, a.shared, other); c.isOf(e) {
+				found = c
 			}
 		})
 	}
-	return c
+	return found
+}
+
+func (c *carriedCompletion) isOf(e *warifu.Event) bool { return c != nil && c.event == eventKey(e) }
+
+// noteFinished follows a Do call.
+func (a *attempt) noteFinished(e *warifu.Event, accepted bool, runs *finishedRuns) {
+	if j := a.job; j != nil {
+		a.update(func() {
+			if !accepted {
+				j.finished = cmp.Or(runs.find(e), j.finished)
+			} else if j.finished.isOf(e) {
+				j.finished = nil
+			}
+		})
+	}
 }

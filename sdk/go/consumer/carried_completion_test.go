@@ -47,7 +47,7 @@ func TestRestartDuringAnOutageRepeatsNoEffect(t *testing.T) {
 		"regrant":              {done: result},
 		"hold":                 {done: result, hold: true},
 		"rejected":             {done: warifu.Completion{Outcome: warifu.Rejected, Body: []byte("no")}},
-		"large result":         {done: warifu.Completion{Body: make([]byte, 100<<10)}, omitted: warifu.TooLarge},
+		"large result":         {done: warifu.Completion{Body: make([]byte, 100<<10)}},
 		"no room for a result": {done: warifu.Completion{Body: make([]byte, 2000)}, headerRoom: 1000, omitted: warifu.TooLarge},
 		"invalid completion":   {done: warifu.Completion{ContentType: strings.Repeat("x", 300)}, hold: true, omitted: warifu.TooLarge},
 	} {
@@ -87,6 +87,66 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 		if got := r.server.Lookup("orders", "a"); string(got.Stored.Body) != "paid" || got.Attempt != 2 {
 			r.Errorf("record %+v", got)
 		}
+	})
+}
+
+// The second worker has only the copy, and the first only the duplicates. They fill its slots.
+func TestDuplicateOnAnotherWorkerDoesNotRun(t *testing.T) {
+	run(t, func(r *rig) {
+		r.connect(closeMayFail{r.T})
+		r.cfg.Concurrency = 2
+		r.stopInOutage(warifu.Completion{}, "a", "b")
+		copies := r.broker.parking
+		r.broker.parking = nil
+		r.send("a", "b")
+		r.start()
+		elapse(500 * time.Millisecond)
+		r.cfg.Broker = &fakeBroker{parking: copies}
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects("a", "b")
+	})
+}
+
+// twoSteps handles a second event after the message's own.
+type twoSteps struct{ consumer.Handler }
+
+func (h twoSteps) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+	if first := h.Handler.Handle(ctx, e, m); !first.Result.Accepted {
+		return first
+	}
+	e.ID += "/mail"
+	return h.Handler.Handle(ctx, e, m)
+}
+
+// prefixed claims each event under another ID.
+type prefixed struct{ consumer.Handler }
+
+func (h prefixed) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+	e.ID = "tenant/" + e.ID
+	return h.Handler.Handle(ctx, e, m)
+}
+
+func TestCarriedCompletionFollowsTheEventThatAWrapperClaims(t *testing.T) {
+	run(t, func(r *rig) {
+		r.connect(closeMayFail{r.T})
+		r.wrap = func(h consumer.Handler) consumer.Handler { return prefixed{h} }
+		r.stopInOutage(warifu.Completion{}, "a")
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects("a")
+	})
+}
+
+func TestCarriedCompletionDoesNotAnswerForAnotherEvent(t *testing.T) {
+	run(t, func(r *rig) {
+		r.connect(closeMayFail{r.T})
+		r.claimElsewhere("a/mail")
+		r.stopInOutage(warifu.Completion{}, "a")
+		r.cfg.Handler = twoSteps{r.cfg.Handler}
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects("a", "a")
 	})
 }
 

@@ -22,9 +22,6 @@ import (
 // broker are due no sooner than those already held.
 const parkedInFlightMax = 16
 
-// parkedHeadStart is the time that a new worker allows for the first parked copies to arrive.
-const parkedHeadStart = time.Second
-
 // Consumer fetches messages from a broker and passes them to a deduplicating handler.
 type Consumer struct {
 	cfg     Config
@@ -90,7 +87,7 @@ func (c *Consumer) runLoop(ctx context.Context) error {
 	defer stop(nil)
 	single := c.cfg.SingleActive != nil
 	l := newLoop(ctx, c, stop,
-		Subscription{MaxInFlight: c.cfg.Concurrency, Ordered: single || c.cfg.Concurrency == 1 || c.cfg.OrderKey != nil, SingleActive: single},
+		Subscription{MaxInFlight: c.cfg.Concurrency, Ordered: single || c.cfg.Concurrency == 1 || c.cfg.OrderKey != nil, SingleActive: single, DrainTimeout: c.cfg.DrainTimeout},
 		Subscription{MaxInFlight: min(c.cfg.Concurrency, parkedInFlightMax), Parked: true})
 	l.standby.Store(single)
 	c.running.Store(l)
@@ -130,8 +127,7 @@ type loop struct {
 	// so the period of a message that waits in place would otherwise never end.
 	schedules   boundedMap[string, delivery.Schedule]
 	completions boundedMap[string, *carriedCompletion] // of the parked copies that the worker holds
-	// parkedReadAt is when the parking subscription has had time to deliver such copies. A duplicate that
-	// took over an expired lease before then would repeat the effect.
+	// parkedReadAt is when the parking subscription has had time to deliver such copies.
 	parkedReadAt time.Time
 	afterOutage  bool // the loop could not start at once
 	standby      atomic.Bool
@@ -180,7 +176,7 @@ func (l *loop) consume(ctx context.Context) {
 	work, abort := context.WithCancel(shutdown.NewContext(context.WithoutCancel(ctx), l.completionDeadline))
 	defer abort()
 	l.aborted, l.rules = work.Done(), l.deliveryPolicy()
-	l.parkedReadAt = time.Now().Add(parkedHeadStart)
+	l.parkedReadAt = time.Now().Add(parkedHeadStart(&l.settings))
 	var subscriptions, background sync.WaitGroup
 	for _, s := range l.subscribers {
 		s.window.setUnbounded(l.settings.LimitsWaiting)

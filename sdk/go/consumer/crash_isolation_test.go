@@ -130,8 +130,9 @@ func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
 		r.crash(3, "a")
 		r.crash(2, "b")
 		r.delayClaims()
-		r.sendKeyed("k", "a", "b")
 		r.start()
+		elapse(time.Second)
+		r.sendKeyed("k", "a", "b")
 		elapse(900 * time.Millisecond)
 		r.wantEffects()
 		elapse(time.Second)
@@ -204,7 +205,7 @@ func TestSuspectsThatArriveDuringAnIsolationWaitForItsEnd(t *testing.T) {
 		r.crash(1, "a", "hung1", "hung2", "hung3", "hung4")
 		r.delayClaims()
 		r.start()
-		elapse(time.Second) // a new worker's first isolation waits for the parked copies
+		elapse(time.Second) // a new worker's first takeovers wait for the parked copies
 		r.send("hung1")
 		elapse(time.Second)
 		r.send("hung2", "hung3", "hung4", "a", "b")
@@ -332,8 +333,9 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 			marked.Store(r.server.Lookup("orders", marker).State == warifu.StateInProgress)
 			return warifu.Retryable(errHandler)
 		}
-		r.send("a")
 		r.start()
+		elapse(time.Second)
+		r.send("a")
 		if elapse(500 * time.Millisecond); r.stop() != nil || !marked.Load() {
 			r.Fatal("the isolated run had no marker")
 		}

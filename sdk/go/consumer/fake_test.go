@@ -194,6 +194,7 @@ type rig struct {
 	consumer *consumer.Consumer
 	// before runs ahead of each effect, and an error prevents the effect.
 	before func(context.Context, *consumer.Message) error
+	wrap   func(consumer.Handler) consumer.Handler // applied to the handler of each worker that starts
 	// stop ends Run and returns its error.
 	stop func() error
 
@@ -278,7 +279,11 @@ func (r *rig) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (
 func (r *rig) start() {
 	r.Helper()
 	var err error
-	if r.consumer, err = consumer.New(r.cfg); err != nil {
+	cfg := r.cfg
+	if r.wrap != nil {
+		cfg.Handler = r.wrap(cfg.Handler)
+	}
+	if r.consumer, err = consumer.New(cfg); err != nil {
 		r.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(r.Context())

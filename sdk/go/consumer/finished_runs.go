@@ -35,7 +35,7 @@ func eventKey(e *warifu.Event) leases.Key { return leases.Key{Consumer: e.Consum
 // put ignores an unprotected run, whose attempt is 0, because the journal keeps its completion.
 func (t *finishedRuns) put(e *warifu.Event, g *warifu.Grant, done warifu.Completion) {
 	if g.Attempt > 0 {
-		run := finishedRun{carriedCompletion{attemptID: g.AttemptID, fence: g.Fence, done: done, digests: e.Digests}, g.Attempt, time.Now()}
+		run := finishedRun{carriedCompletion{event: eventKey(e), attemptID: g.AttemptID, fence: g.Fence, done: done, digests: e.Digests}, g.Attempt, time.Now()}
 		t.byEvent.put(eventKey(e), run, finishedRunsMax)
 	}
 }

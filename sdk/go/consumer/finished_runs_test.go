@@ -58,7 +58,6 @@ func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
 
 func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
 	run(t, func(r *rig) {
-		r.broker.parksElsewhere = true
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
 		if elapse(5 * time.Second); r.stop() != nil {

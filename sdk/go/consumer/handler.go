@@ -110,8 +110,8 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
-	if carried := a.carried(); carried != nil {
-		if err := carried.send(ctx, h.client, eventKey(&e)); err != nil {
+	if carried := a.carried(&e); carried != nil {
+		if err := h.sendCarried(ctx, &e, carried); err != nil {
 			return Attempt{Err: err}
 		}
 	}
@@ -120,9 +120,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		return h.handleGrant(ctx, a, &e, m, &g, &run)
 	}, h.claimOptions(a, &e, m)...)
 	h.finished.update(&e, &run.grant, &result)
-	if !result.Accepted {
-		a.update(func() { a.finished = h.finished.find(&e) })
-	}
+	a.noteFinished(&e, result.Accepted, &h.finished)
 	failed := run.ran && !result.Applied
 	a.update(func() { a.outcomeUnknown = failed && !warifu.IsRetryable(err) })
 	switch {
@@ -154,6 +152,9 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 		// redelivery would pass this check as attempt 2.
 		return warifu.Completion{}, errIdentityLost
 	}
+	if g.Takeover == warifu.LeaseLapsed {
+		a.awaitCarried(ctx, h, *e)
+	}
 	if done, ok := h.earlierCompletion(a, e, g); ok {
 		return done, nil
 	}
@@ -180,7 +181,7 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 
 // earlierCompletion returns that of a run that finished before the grant, on this worker or on one that has stopped.
 func (h *serviceHandler) earlierCompletion(a *attempt, e *warifu.Event, g *warifu.Grant) (warifu.Completion, bool) {
-	if carried := a.carried(); carried != nil {
+	if carried := a.carried(e); carried != nil && g.Attempt > 1 { // attempt 1 belongs to a new record
 		return carried.completion(), true
 	}
 	return h.finished.before(e, g)

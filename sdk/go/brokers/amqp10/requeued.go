@@ -37,7 +37,7 @@ func (s *session) isRequeued(d *consumer.Delivery) bool {
 // fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops. The queue
 // puts those that return next behind them, so a worker that left some would reorder them.
 func (s *session) fetchRequeued(ctx context.Context, deliver func(consumer.Delivery)) error {
-	for range adapter.TakeBackMax {
+	for budget := new(adapter.TakeBackBudget); budget.Left(); {
 		if err := s.issueCredit(1); err != nil {
 			return err
 		}
@@ -49,6 +49,7 @@ func (s *session) fetchRequeued(ctx context.Context, deliver func(consumer.Deliv
 			return explainLinkError(err)
 		}
 		d := s.delivery(m)
+		budget.Spend(&d.Message)
 		if deliver(d); d.Count < 2 {
 			return nil
 		}

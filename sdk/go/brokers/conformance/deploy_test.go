@@ -205,14 +205,18 @@ func TestRestartDuringAWarifuOutageRepeatsNoEffect(t *testing.T) {
 		s.warifu = must(startWarifu(s.dir))(t)
 		t.Cleanup(func() { s.warifu.Kill() })
 		check(t, s.warifu.declare("regrant", "REGRANT", 10*time.Second))
+		// These two are released, so Kafka may deliver the parked records behind them again.
+		s.sendOrdered("a", 1, event{Gated: true})
+		s.sendOrdered("b", 1, event{Gated: true})
 		for i := range concurrency / 2 {
 			s.sendOrdered(strconv.Itoa(i), 1, event{SleepMs: 3000})
 		}
 		w := s.start("")
-		s.awaitMore("granted", len(s.events))
+		s.await("the grants", func() bool { return len(missing(s.events, s.ledger("granted", ""))) == 0 })
 		s.warifu.Kill()
-		s.awaitMore("effect", len(s.events))
+		s.awaitOwn("effect", concurrency/2)
 		s.stop(w)
+		s.openGate()
 		s.start("")
 		check(t, s.warifu.start())
 		s.await("all messages", func() bool { return len(missing(s.messages, s.ledger("settled", ""))) == 0 })

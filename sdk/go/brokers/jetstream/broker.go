@@ -61,7 +61,7 @@ type broker struct {
 	subjects adapter.Names
 	access   adapter.Access
 
-	unacked       atomic.Int64 // the source's messages that this worker holds
+	unacked       unacked
 	limitReported atomic.Pointer[time.Time]
 }
 

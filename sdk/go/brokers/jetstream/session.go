@@ -113,13 +113,16 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 		Receipt: r, AckTimeout: s.limits.AckWait, Limit: max(s.limits.MaxDeliver, 0),
 	}
 	if s.name == s.subjects.Source { // a deleted message must not block its key, but a parked one is the only copy of its event
-		d.Revoked, r.counted = s.guard.replaced, true
-		s.unacked.Add(1)
+		d.Revoked = s.guard.replaced
 	}
 	if meta, err := m.Metadata(); err == nil {
 		d.Count = int(meta.NumDelivered) //nolint:gosec // far below 2^31
 		d.Position = meta.Stream + "/" + strconv.FormatUint(meta.Sequence.Stream, 10)
 		r.logEntry.metadata, d.Entry = meta, &r.logEntry
+		if s.name == s.subjects.Source {
+			r.sequence = meta.Sequence.Stream
+			s.unacked.add(r.sequence)
+		}
 	}
 	return d
 }
@@ -154,13 +157,7 @@ type receipt struct {
 	broker   *broker
 	guard    *ackGuard
 	logEntry logEntry
-	counted  bool // in broker.unacked
-}
-
-func (r *receipt) end() {
-	if r.counted {
-		r.broker.unacked.Add(-1)
-	}
+	sequence uint64 // in broker.unacked, or 0
 }
 
 func (r *receipt) KeepAlive(ctx context.Context) error {
@@ -173,7 +170,7 @@ func (r *receipt) KeepAlive(ctx context.Context) error {
 
 // Ack does not wait for the server: a lost acknowledgement only causes a duplicate.
 func (r *receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
-	r.end()
+	r.broker.unacked.remove(r.sequence)
 	if err := r.guard.allow(ctx); err != nil {
 		return err
 	}
@@ -181,7 +178,7 @@ func (r *receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 }
 
 func (r *receipt) Release(context.Context) error {
-	r.end()
+	r.broker.unacked.remove(r.sequence)
 	return r.logEntry.Nak()
 }
 

@@ -20,8 +20,8 @@ import (
 
 const (
 	takeBackPoll = 500 * time.Millisecond
-	// shutdownTime is how long a worker that has lost its lease can go on keeping its messages alive.
-	shutdownTime = 30 * time.Second
+	// A worker that has lost its lease can keep its messages alive until shutdownGrace after its drain.
+	shutdownGrace = 5 * time.Second
 )
 
 type takeBack struct {
@@ -30,18 +30,22 @@ type takeBack struct {
 	deadline time.Time // by when a dead worker's messages have expired
 	latest   uint64    // the consumer sequence of the session's latest delivery
 	held     map[uint64]consumer.Delivery
+	budget   adapter.TakeBackBudget
 	aliveAt  time.Time // when the held messages were last kept alive
 }
 
 // newTakeBack returns nil if no other worker has left a message.
 func (s *session) newTakeBack(sub consumer.Subscription) *takeBack {
 	info := s.pull.CachedInfo()
-	if s.name != s.subjects.Source || int64(info.NumAckPending) <= s.unacked.Load() {
+	if s.name != s.subjects.Source {
+		return nil
+	}
+	if s.unacked.follow(info.Created); info.NumAckPending <= s.unacked.count() {
 		return nil
 	}
 	wait := info.Config.AckWait + takeBackPoll
 	if sub.SingleActive {
-		wait += shutdownTime
+		wait += sub.DrainTimeout + shutdownGrace
 	}
 	return &takeBack{sub: sub, before: info.Delivered.Stream, deadline: time.Now().Add(wait), held: map[uint64]consumer.Delivery{}, aliveAt: time.Now()}
 }
@@ -59,13 +63,11 @@ func (s *session) pullHeld(limit int, deliver func(consumer.Delivery)) (redelive
 		}
 		_, again := t.held[meta.Sequence.Stream]
 		t.latest, redelivered = meta.Sequence.Consumer, d.Count > 1 && !again
-		switch {
-		case again:
-			s.unacked.Add(-1)
-		case !adapter.NeedsOrder(t.sub, &d.Message):
+		if !adapter.NeedsOrder(t.sub, &d.Message) {
 			deliver(d)
 			return
 		}
+		t.budget.Spend(&d.Message)
 		t.held[meta.Sequence.Stream] = d
 	})
 	return redelivered, err
@@ -83,7 +85,9 @@ func (s *session) fetchInOrder(ctx context.Context, limit int, deliver func(cons
 		err = s.awaitUnacked(ctx, deliver)
 	}
 	if err != nil && ctx.Err() == nil {
-		s.unacked.Add(-int64(len(t.held)))
+		for sequence := range t.held {
+			s.unacked.remove(sequence)
+		}
 		return err
 	}
 	for _, sequence := range slices.Sorted(maps.Keys(t.held)) { // a stopping loop releases them
@@ -97,13 +101,13 @@ func (s *session) fetchInOrder(ctx context.Context, limit int, deliver func(cons
 // Redeliveries come first, so a new message shows that none is due.
 func (s *session) awaitUnacked(ctx context.Context, deliver func(consumer.Delivery)) error {
 	t := s.takeBack
-	for batch := 1; len(t.held) < adapter.TakeBackMax; {
+	for batch := 1; t.budget.Left(); {
 		call, cancel := context.WithTimeout(ctx, connectTimeout)
 		info, err := s.pull.Info(call)
 		if cancel(); err != nil {
 			return fmt.Errorf("read the consumer's state: %w", err)
 		}
-		missing := info.NumAckPending - int(s.unacked.Load())
+		missing := info.NumAckPending - s.unacked.count()
 		shared := !t.sub.SingleActive && info.Delivered.Consumer > t.latest
 		if missing <= 0 || shared || info.AckFloor.Stream >= t.before {
 			return nil

@@ -136,8 +136,9 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 		return s.call(s.checkSubscribed)
 	}
 	for ok {
-		if s.pass(new(d), deliver) {
-			return s.fetchRequeued(deliver)
+		delivery, requeued := s.accept(new(d))
+		if deliver(delivery); requeued {
+			return s.fetchRequeued(adapter.ReturnedWait, deliver)
 		}
 		if limit--; limit == 0 {
 			return nil
@@ -184,27 +185,31 @@ func (s *session) closedError() error {
 	return errors.New("the broker closed the subscription")
 }
 
-// pass delivers a message, and reports whether it needs its order and a quorum queue has requeued it.
-func (s *session) pass(raw *amqp.Delivery, deliver func(consumer.Delivery)) (requeued bool) {
-	d := s.delivery(raw)
-	ordered := adapter.NeedsOrder(s.Subscription, &d.Message)
-	if s.fetched.Store(true); ordered {
+// accept also reports whether the session keeps an order, and a quorum queue has requeued the message.
+func (s *session) accept(raw *amqp.Delivery) (d consumer.Delivery, requeued bool) {
+	d = s.delivery(raw)
+	if adapter.NeedsOrder(s.Subscription, &d.Message) {
 		s.ordered.Store(true)
 	}
-	deliver(d)
-	return ordered && raw.Redelivered && raw.Headers[countHeader] != nil
+	s.fetched.Store(true)
+	return d, raw.Redelivered && raw.Headers[countHeader] != nil && s.ordered.Load()
 }
 
 // fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops. The queue
-// puts those that return next behind them, so a worker that left some would reorder them.
-func (s *session) fetchRequeued(deliver func(consumer.Delivery)) error {
-	for range adapter.TakeBackMax {
-		d, ok, err := s.receive(context.Background(), adapter.ReturnedWait)
+// puts those that return next behind them, so a worker that left some would reorder them. deliver may be nil.
+func (s *session) fetchRequeued(wait time.Duration, deliver func(consumer.Delivery)) error {
+	var budget adapter.TakeBackBudget
+	for more := true; more && budget.Left(); wait = adapter.ReturnedWait {
+		raw, ok, err := s.receive(context.Background(), wait)
 		if !ok {
 			return err
 		}
-		if s.pass(&d, deliver); !d.Redelivered {
-			break
+		d, requeued := s.accept(&raw)
+		budget.Spend(&d.Message)
+		if more = requeued; deliver != nil {
+			deliver(d)
+		} else if d.Limit > 0 && d.Count >= d.Limit-1 { // only the loop can park those that follow
+			return nil
 		}
 	}
 	return nil
@@ -264,9 +269,7 @@ func (s *session) delivery(raw *amqp.Delivery) consumer.Delivery {
 func (s *session) Close(ctx context.Context) error {
 	s.copies.close()
 	if !s.Parked && !s.DeadLetters && !s.fetched.Load() { // the loop has stopped at once, but the consumer has a prefetch
-		if d, ok, _ := s.receive(ctx, prefetchWait); ok && s.pass(&d, func(consumer.Delivery) {}) {
-			_ = s.fetchRequeued(func(consumer.Delivery) {}) // closing requeues them in any case
-		}
+		_ = s.fetchRequeued(prefetchWait, nil) // closing requeues them in any case
 	}
 	close(s.closing)
 	select {

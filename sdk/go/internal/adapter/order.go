@@ -7,9 +7,6 @@ import (
 )
 
 const (
-	// TakeBackMax limits the messages that a session fetches beyond the loop's limit, to keep their order.
-	// It is about twice what one worker can hold.
-	TakeBackMax = 8192
 	// ReturnedWait is how long a session waits for the next message that RabbitMQ has requeued.
 	ReturnedWait = time.Second
 	// ConsumerTimeout replaces RabbitMQ's 30 minutes, because a message can wait in place for many retry
@@ -21,3 +18,15 @@ const (
 func NeedsOrder(sub consumer.Subscription, m *consumer.Message) bool {
 	return !sub.Parked && !sub.DeadLetters && (sub.Ordered || m.Header(consumer.HeaderOrderKey) != "")
 }
+
+// TakeBackBudget limits the messages that a session fetches beyond the loop's limit, to keep their order.
+// It allows twice what one worker can hold. The zero value is unspent.
+type TakeBackBudget struct{ messages, bytes int }
+
+// Spend counts a message.
+func (b *TakeBackBudget) Spend(m *consumer.Message) {
+	b.messages, b.bytes = b.messages+1, b.bytes+len(m.Body)
+}
+
+// Left reports whether the session may fetch another message.
+func (b *TakeBackBudget) Left() bool { return b.messages < 8192 && b.bytes < 128<<20 }

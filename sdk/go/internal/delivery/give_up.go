@@ -19,7 +19,7 @@ func (m *machine) giveUp() {
 	stopping := m.in.Stopping || m.Phase == StoppingWorker
 	switch {
 	case stopping && m.in.Finished && m.copyable && !m.in.Revoked:
-		// The effect has happened, so later messages of the key do not overtake it.
+		// Even an ordered message may lose its place now, because its handler has finished.
 		m.Schedule = Schedule{}
 		m.park(ForCompletion)
 		return

@@ -22,7 +22,8 @@ func (m *machine) saveSchedule() {
 
 // mayHaveSavedSchedule applies to a delivery's first grant.
 func (m *machine) mayHaveSavedSchedule() bool {
-	if m.in.Attempt < 2 || m.crashes.explained || m.lastTry() || m.Origin == DeadLetters {
+	retriedByOperator := m.DoubtCopy && !m.in.Lapsed // that starts a new period
+	if m.in.Attempt < 2 || m.crashes.explained || retriedByOperator || m.lastTry() || m.Origin == DeadLetters {
 		return false
 	}
 	return m.staysInPlace() || m.crashes.level == SecondCrash

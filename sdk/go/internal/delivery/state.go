@@ -64,6 +64,7 @@ func unixMilli(t time.Time) UnixMilli { return UnixMilli(t.UnixMilli()) }
 type Message struct {
 	Origin       Origin
 	CrashCopy    bool      // it is a copy with the reason CRASHED
+	DoubtCopy    bool      // it is a copy with the reason IN_DOUBT
 	Tombstone    bool      // it has no content, so it says nothing about the configuration
 	Unselected   bool      // a replay leaves this dead letter out
 	Count, Limit int       // of deliveries; 0 if unknown

@@ -46,7 +46,7 @@ export class JetStreamSession implements Session {
   ) {
     this.#pull = jetstream(connection).consumers.getConsumerFromInfo(info);
     this.#guard = new AckGuard(this.#pull, info.created);
-    if (source === undefined || info.num_ack_pending <= source.unacked.count) return;
+    if (source === undefined || info.num_ack_pending <= source.unacked.size) return;
     const ackWaitMs = (info.config.ack_wait ?? ackWaitDefaultNanos) / nanosPerMs;
     const calls = { pull: this.#receive.bind(this), info: () => this.#pull.info() };
     this.#takeBack = new TakeBack({ ...source, ...calls, ackWaitMs }, info.delivered.stream_seq);
@@ -101,8 +101,7 @@ export class JetStreamSession implements Session {
       return raw.headers?.has(original) === true ? name : original;
     };
     const headers = Object.fromEntries([...(raw.headers ?? [])].map(([name, values]) => [restore(name), values[0] ?? ""]));
-    const { unacked = { count: 0 } } = this.source ?? {};
-    unacked.count++;
+    const unacked = this.source?.unacked.add(raw.seq);
     return {
       message: { topic: raw.subject, id: headers["Nats-Msg-Id"] ?? "", key: "", headers, body: raw.data, raw },
       count: raw.info.deliveryCount,
@@ -119,11 +118,11 @@ export class JetStreamSession implements Session {
         },
       },
       ack: () => {
-        unacked.count--;
+        unacked?.delete(raw.seq);
         return this.#ack(raw);
       },
       release: () => {
-        unacked.count--;
+        unacked?.delete(raw.seq);
         raw.nak();
       },
       forward: (to, extra) => this.#copy(raw, this.names[to], extra),

@@ -7,24 +7,25 @@
 import type { ConsumerInfo, JsMsg } from "@nats-io/jetstream";
 import type { Delivery, Subscription } from "../consumer/broker.js";
 import { sleep } from "../runtime/clock.js";
-import { needsOrder, takeBackMax } from "./order.js";
+import { needsOrder, TakeBackBudget } from "./order.js";
 
 const pollMs = 500;
-/** How long a worker that has lost its lease can go on keeping its messages alive. */
-const shutdownMs = 30_000;
+/** A worker that has lost its lease can keep its messages alive for this long after its drain. */
+const shutdownGraceMs = 5000;
 
 export interface Source {
   readonly subscription: Subscription;
   readonly stop: AbortSignal;
   readonly ackWaitMs: number;
-  /** The source's messages that this worker holds, in any of its sessions. */
-  readonly unacked: { count: number };
+  /** The stream sequences of the source's messages that this worker holds, in any of its sessions. */
+  readonly unacked: Set<number>;
   readonly pull: (limit: number, each: (delivery: Delivery, raw: JsMsg) => void) => Promise<void>;
   readonly info: () => Promise<ConsumerInfo>;
 }
 
 export class TakeBack {
   readonly #held = new Map<number, Delivery>();
+  readonly #budget = new TakeBackBudget();
   /** By when a dead worker's messages have expired. */
   readonly #deadline: number;
   /** The consumer sequence of the session's latest delivery. */
@@ -36,7 +37,8 @@ export class TakeBack {
     private readonly source: Source,
     private readonly before: number,
   ) {
-    this.#deadline = performance.now() + source.ackWaitMs + pollMs + (source.subscription.singleActive === true ? shutdownMs : 0);
+    const { singleActive = false, drainTimeoutMs = 0 } = source.subscription;
+    this.#deadline = performance.now() + source.ackWaitMs + pollMs + (singleActive ? drainTimeoutMs + shutdownGraceMs : 0);
   }
 
   /** Resolves to true once the first ordered message is delivered. After an error, the next session takes the held ones back. */
@@ -46,7 +48,7 @@ export class TakeBack {
       if (this.#held.size === 0) return false;
       await this.#awaitUnacked(deliver);
     } catch (error) {
-      this.source.unacked.count -= this.#held.size;
+      for (const sequence of this.#held.keys()) this.source.unacked.delete(sequence);
       throw error;
     }
     for (const [, delivery] of [...this.#held].sort(([a], [b]) => a - b)) deliver(delivery); // a stopping loop releases them
@@ -60,9 +62,12 @@ export class TakeBack {
       const again = this.#held.has(seq);
       this.#latest = info.deliverySequence;
       last.redelivered = info.deliveryCount > 1 && !again;
-      if (again) this.source.unacked.count--;
-      if (needsOrder(this.source.subscription, delivery.message)) this.#held.set(seq, delivery);
-      else deliver(delivery);
+      if (needsOrder(this.source.subscription, delivery.message)) {
+        this.#held.set(seq, delivery);
+        this.#budget.spend(delivery.message);
+      } else {
+        deliver(delivery);
+      }
     });
     return last.redelivered;
   }
@@ -73,9 +78,9 @@ export class TakeBack {
    */
   async #awaitUnacked(deliver: (delivery: Delivery) => void): Promise<void> {
     const { subscription, stop, unacked, ackWaitMs } = this.source;
-    for (let batch = 1; this.#held.size < takeBackMax && !stop.aborted; ) {
+    for (let batch = 1; this.#budget.left && !stop.aborted; ) {
       const info = await this.source.info();
-      const missing = info.num_ack_pending - unacked.count;
+      const missing = info.num_ack_pending - unacked.size;
       const shared = subscription.singleActive !== true && info.delivered.consumer_seq > this.#latest;
       if (missing <= 0 || shared || info.ack_floor.stream_seq >= this.before) return;
       const expired = performance.now() > this.#deadline;

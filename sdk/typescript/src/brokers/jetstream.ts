@@ -48,11 +48,14 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
     if (connection.isClosed()) throw new ConfigError("the NATS connection is closed; connect with maxReconnectAttempts: -1");
     return jetstreamManager(connection, { checkAPI: false });
   };
-  const lasting = { ackLimit: new AckLimitWatch(), unacked: { count: 0 } };
+  const lasting = { ackLimit: new AckLimitWatch(), unacked: new Set<number>(), created: "" };
   const connect = async (subscription: Subscription, stop: AbortSignal): Promise<Session> => {
     const jsm = await manager();
     await ping(connection, stop);
     let info = await jsm.consumers.info(stream, consumer);
+    // The messages of a deleted consumer are neither acknowledged nor released.
+    if (lasting.created !== info.created) lasting.unacked = new Set();
+    lasting.created = info.created;
     let last: number | undefined;
     const own = (suffix: string): Partial<ConsumerConfig> => ({
       durable_name: `${stream}-${consumer}-${suffix}`,

@@ -9,7 +9,7 @@ import { Wakeup, within } from "../consumer/wait.js";
 import { type Copier, countHeader, disconnect, isDenied } from "./rabbitmq-copier.js";
 import { awaitNoConsumer } from "./rabbitmq-election.js";
 import { headersOf, text } from "./rabbitmq-headers.js";
-import { needsOrder, takeBackMax } from "./order.js";
+import { needsOrder, TakeBackBudget } from "./order.js";
 import { DeniedError, failStart } from "./permissions.js";
 
 /** Replaces RabbitMQ's 30 minutes, because a message can wait in place for many retry periods. 4.2 ignores it. */
@@ -113,12 +113,21 @@ export class RabbitSession implements Session {
    * Takes all messages that a quorum queue has requeued, even while the loop stops. The queue puts those that return next
    * behind them, so a worker that left some would reorder them.
    */
-  async #fetchRequeued(deliver: (delivery: Delivery) => void, waitMs = returnedWaitMs): Promise<void> {
-    for (let n = 0; n < takeBackMax; n++) {
+  async #fetchRequeued(deliver?: (delivery: Delivery) => void): Promise<void> {
+    const budget = new TakeBackBudget();
+    const state = { nearLimit: false };
+    const take = (delivery: Delivery): void => {
+      const { message, count = 0, limit = 0 } = delivery;
+      budget.spend(message);
+      state.nearLimit = limit > 0 && count >= limit - 1;
+      deliver?.(delivery);
+    };
+    // Without the loop, nothing could park a message before its limit.
+    while (budget.left && (deliver !== undefined || !state.nearLimit)) {
       if (this.#isFull()) await this.#renew();
-      await this.#awaitReceived(n === 0 ? waitMs : returnedWaitMs, this.#lost.signal);
+      await this.#awaitReceived(this.#fetched === "nothing" ? prefetchWaitMs : returnedWaitMs, this.#lost.signal);
       const message = this.#received.shift();
-      if (message === undefined || !this.#pass(message, deliver)) return;
+      if (message === undefined || !this.#pass(message, take)) return;
     }
   }
 
@@ -138,7 +147,7 @@ export class RabbitSession implements Session {
     this.#removeListener();
     // The loop may have stopped at once, but the consumer has a prefetch.
     const isSource = !this.settings.parked && this.settings.deadLetters !== true;
-    if (isSource && this.#fetched === "nothing") await this.#fetchRequeued(ignore, prefetchWaitMs).catch(ignore);
+    if (isSource && this.#fetched === "nothing") await this.#fetchRequeued().catch(ignore);
     this.#lose();
     // Waits for the broker to process the acknowledgements.
     await within(closeTimeoutMs, () => this.channel.close()).catch(ignore);

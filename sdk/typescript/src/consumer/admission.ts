@@ -1,20 +1,21 @@
 /** The half of an attempt that asks the delivery whether its handler may run, and gathers the evidence of crashes. */
 
 import type { Doer, Handler } from "../api/call.js";
-import type { Grant } from "../api/event.js";
+import type { Grant, Takeover, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 import { deadline } from "../runtime/clock.js";
 import { advance } from "./advance.js";
 import { recordsOf } from "./bookkeeping.js";
 import { exchangeCrashRecord, exchangeSchedule } from "./bookkeeping-calls.js";
 import { type CarriedCompletion, completionOf, sendCompletion } from "./carried-completion.js";
+import { awaitCarried, shareCompletion } from "./carried-completion-race.js";
 import { type Admission, claimMarker, markerOf } from "./crash-marker.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
+import { keyOf } from "./finished-runs.js";
 import { type Attempt, postponedAttempt } from "./handler.js";
 import type { Job } from "./job.js";
 import type { ServiceClient } from "./supervisor.js";
-import { sleepUnless } from "./wait.js";
 
 /** A single crash is usually not the message's fault, so the first isolation blocks other messages only briefly. */
 const briefIsolationMs = 5000;
@@ -52,35 +53,55 @@ export class Admitter {
 
   /** `admitGrant` gets neither the client nor the event, so this notes them. */
   adapt(client: ServiceClient): Doer {
-    this.job.client = client;
-    const claim: Doer["do"] = (event, run, options) =>
-      client.do(event, (grant, lease) => this.#underGrant({ client, event, grant, lease }, run), options);
-    const carried = this.#carried();
-    if (carried === undefined) return { do: claim };
-    const { signal } = this.job.loop.abort;
-    return { do: (event, ...rest) => sendCompletion(client, event, carried, signal).then(() => claim(event, ...rest)) };
+    this.job.loop.client ??= client;
+    return {
+      do: async (event, run, options) => {
+        const carried = client.observing ? undefined : this.#carried(event);
+        if (carried) await this.#send(client, event, carried);
+        const result = await client.do(event, (grant, lease) => this.#underGrant({ client, event, grant, lease }, run), options);
+        const accepted = result.decision === "GRANTED" || result.decision === "DUPLICATE";
+        if (accepted && this.job.finished?.event === keyOf(event)) this.#setFinished(undefined);
+        return result;
+      },
+    };
+  }
+
+  #setFinished(finished: CarriedCompletion | undefined): void {
+    const { job } = this;
+    if (this.ended) return;
+    job.finished = finished;
+    if (finished) job.loop.finished.set(job, finished);
+    else job.loop.finished.delete(job);
+  }
+
+  async #send(client: ServiceClient, event: WarifuEvent, carried: CarriedCompletion): Promise<void> {
+    if (await sendCompletion(client, event, carried, this.job.loop.abort.signal)) await shareCompletion(client, event, carried);
   }
 
   /** Returns the completion that this message or another copy of it has brought. */
-  #carried(): CarriedCompletion | undefined {
-    const { carried, loop, client } = this.job;
-    return client?.observing ? undefined : (carried ?? loop.carried.get(this.job));
+  #carried(event: WarifuEvent): CarriedCompletion | undefined {
+    const carried = this.job.carried ?? this.job.loop.carried.get(this.job);
+    return carried && carried.event === keyOf(event) ? carried : undefined;
+  }
+
+  /** Returns the completion of a run that has finished on a worker that has stopped since. */
+  async #carriedBefore(admission: Admission, takeover: Takeover): Promise<CarriedCompletion | undefined> {
+    const [{ loop }, { event }] = [this.job, admission];
+    const waits = takeover === "LEASE_LAPSED" && performance.now() < loop.parkedReadAt && !this.ended && !this.#carried(event);
+    return (waits ? await awaitCarried(loop, admission) : undefined) ?? this.#carried(event);
   }
 
   async #underGrant(admission: Admission, run: Handler): Promise<Awaited<ReturnType<Handler>>> {
     this.#admissions.push(admission);
-    const { job } = this;
-    const { grant, lease } = admission;
+    const { event, grant, lease } = admission;
+    // Attempt 1 belongs to a new record.
+    const carried = !grant.unprotected && grant.attempt > 1 && (await this.#carriedBefore(admission, grant.takeover));
+    if (carried) return completionOf(carried);
     try {
-      const done = await run(grant, lease);
-      if (!grant.unprotected && !this.ended) {
-        job.finished = { attemptId: grant.attemptId, fence: grant.fence, done: done ?? {} };
-        job.loop.finished.set(job, job.finished);
-      }
+      const done = (await run(grant, lease)) ?? {};
+      if (!grant.unprotected) this.#setFinished({ event: keyOf(event), attemptId: grant.attemptId, fence: grant.fence, done });
       return done;
     } catch (error) {
-      const carried = this.#carried();
-      if (carried && !admission.runs) return completionOf(carried);
       throw admission.postponed ? retryable(new PostponedError(postponedAttempt(admission))) : error;
     } finally {
       await admission.marker?.release();
@@ -91,7 +112,6 @@ export class Admitter {
     const admission = this.#admissions.find((open) => open.grant === grant);
     if (admission === undefined) throw new Error("the grant does not come from the adapted client");
     this.asked = true;
-    if (this.#carried()) return undefined;
     while (this.#gathering !== undefined) await this.#gathering;
     // A grant describes only the attempt before it.
     let effect: Effect = { kind: "run", lapsed: !grant.unprotected && grant.attempt > 2 };
@@ -101,8 +121,7 @@ export class Admitter {
       effect = await this.#gathering;
     }
     admission.postponed = effect.kind === "postpone";
-    admission.runs = effect.kind === "run" && this.#carried() === undefined; // a copy may have arrived during the isolation
-    if (!admission.runs) return undefined;
+    if (effect.kind !== "run") return undefined;
     return effect.lapsed && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
   }
 
@@ -134,8 +153,6 @@ export class Admitter {
     const { client, event, lease } = admission;
     if (effect.kind === "isolate") {
       const limit = deadline(2 * briefIsolationMs, lease);
-      // A parked copy may carry the completion of the expired grant.
-      await sleepUnless(this.job.loop.parkedReadAt - performance.now(), [lease]);
       this.unlock?.();
       this.unlock = await this.job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
       limit.clear();

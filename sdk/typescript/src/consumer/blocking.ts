@@ -3,10 +3,12 @@
  * full. The loop names the one that holds up most, and watches its record, so that an operator can end the wait.
  */
 
+import { WarifuError } from "../api/error.js";
 import { claimsCommand } from "./claims-command.js";
 import type { Input } from "./delivery/input.js";
 import type { Window } from "./fetch-window.js";
 import type { Job } from "./job.js";
+import { stranger } from "./qualified-record.js";
 
 const resolveCheckIntervalMs = 4000;
 /** The number of followers from which the loop warns, although it still fetches. */
@@ -24,7 +26,7 @@ export function blockerWatch(window: Window<Job>): (now: number) => void {
     if (job === undefined || now < warnAt || (followers < warnAtFollowers && !window.full())) return;
     warnAt = now + warnIntervalMs;
     const resolve = claimsCommand(job.loop.settings, "resolve --unfinished --outcome REJECTED --reason 'blocks later messages'", job.identity.id);
-    const fix = job.client?.lookup ? resolve : "make skip select the message, and restart the worker";
+    const fix = job.loop.client?.extend ? resolve : "make skip select the message, and restart the worker";
     job.warn("message blocks later ones", { followers, fetching: window.capacity().free > 0, fix });
   };
 }
@@ -40,8 +42,9 @@ export async function waitWatched(job: Job, delayMs: number): Promise<Input> {
   }
 }
 
-async function isCompleted({ client, identity, loop }: Job): Promise<boolean> {
+async function isCompleted({ identity, loop }: Job): Promise<boolean> {
   const options = { timeoutMs: resolveCheckIntervalMs, signal: loop.stop.signal };
-  const record = await client?.lookup?.(loop.settings.name, identity.id, options).catch(() => undefined);
-  return record?.state === "COMPLETED";
+  const grant = { ...stranger, consumer: loop.settings.name, eventId: identity.id };
+  const refusal = await loop.client?.extend?.(grant, options).catch((error: unknown) => error);
+  return refusal instanceof WarifuError && refusal.state === "COMPLETED";
 }

@@ -31,6 +31,10 @@ export function savedScheduleId(eventId: string, attempt: number): string {
   return `warifu/retry/${sha256Hex(utf8(eventId))}/after${attempt}`;
 }
 
+export function sharedCompletionId(eventId: string): string {
+  return `${markerId(eventId, false)}/done`;
+}
+
 /** It has the form of a crash record, so that released servers exempt it from HOLD too. */
 export function activeLeaseId(source: string): string {
   return `${markerId(source, false)}/active`;

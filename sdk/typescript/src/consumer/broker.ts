@@ -148,8 +148,9 @@ export interface Subscription {
    * the session should deliver all earlier ones that are unacknowledged.
    */
   readonly ordered?: boolean;
-  /** Set if every other worker has stopped, or is about to. */
+  /** Set if every other worker has stopped, or does so within about `drainTimeoutMs`. */
   readonly singleActive?: boolean;
+  readonly drainTimeoutMs?: number;
 }
 
 /** One connection to a broker. After `fetch` throws, the loop closes the session and connects again. */

@@ -9,15 +9,16 @@ import type { Completion, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { base64Decode, utf8 } from "../encoding/text.js";
 import { textOf } from "./finished-runs.js";
 import type { Identified } from "./identity.js";
+import { stranger } from "./qualified-record.js";
 import type { ServiceClient } from "./supervisor.js";
 
-/** Keeps the header below the limits that some brokers enforce without a usable error. */
-const bodyBytesMax = 16 << 10;
-/** Exceeds the API's limit on a result. */
-const omittedBodyBytes = (512 << 10) + 1;
+/** The API's limit. */
+const resultBytesMax = 512 << 10;
 
 /** A finished run, and the grant under which it ran. */
 export interface CarriedCompletion extends Pick<ProtectedGrant, "attemptId" | "fence"> {
+  /** The event's `keyOf`. A wrapping handler can claim another event than the message's. */
+  readonly event: string;
   readonly done: Completion;
   /** The body did not fit in the copy. */
   readonly omitted?: boolean;
@@ -51,10 +52,12 @@ export function encodeCompletion(carried: CarriedCompletion | undefined, withBod
   const { outcome, body = "", contentType = "", metadata = {} } = carried.done;
   const bytes = typeof body === "string" ? utf8(body) : body;
   const fields = new URLSearchParams({ done: [carried.attemptId, carried.fence, outcome === "REJECTED" ? outcome : "SUCCEEDED"].join(".") });
+  fields.set("of", carried.event);
   if (contentType !== "") fields.set("type", contentType);
   for (const name of Object.keys(metadata).sort()) fields.set(`meta.${name}`, metadata[name] ?? "");
-  if (carried.omitted !== true && bytes.length <= (withBody ? bodyBytesMax : 0)) {
-    fields.set("result", btoa(String.fromCharCode(...bytes)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", ""));
+  if (carried.omitted !== true && bytes.length <= (withBody ? resultBytesMax : 0)) {
+    const binary = Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+    fields.set("result", btoa(binary).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", ""));
   }
   return `&${fields.toString()}`;
 }
@@ -72,33 +75,32 @@ export function decodeCompletion(header: string): CarriedCompletion | undefined 
     contentType: fields.get("type") ?? "",
     metadata: Object.fromEntries(named.map(([name, value]) => [name.slice("meta.".length), value])),
   };
-  return { attemptId, fence: BigInt(fence), done, omitted: !fields.has("result") };
+  return { event: fields.get("of") ?? "", attemptId, fence: BigInt(fence), done, omitted: !fields.has("result") };
 }
 
 /** Replaces an omitted body by one that the client omits too. Duplicates then see TOO_LARGE, and not an empty result. */
 export function completionOf({ done, omitted }: Pick<CarriedCompletion, "done" | "omitted">): Completion {
-  return omitted === true ? { ...done, body: new Uint8Array(omittedBodyBytes) } : done;
+  return omitted === true ? { ...done, body: new Uint8Array(resultBytesMax + 1) } : done;
 }
 
-/** Rejects if the completion should be sent again. The next claim shows whether it was stored. */
+/** Resolves to true if a later attempt is in progress. Rejects if the completion should be sent again. */
 export async function sendCompletion(
   client: ServiceClient,
   { consumer, id }: WarifuEvent,
   carried: CarriedCompletion,
   signal: AbortSignal,
-): Promise<void> {
+): Promise<boolean> {
   const { attemptId, fence, done: { outcome = "SUCCEEDED" } } = carried;
-  const unknown = { attempt: 1, takeover: "NONE", leaseUntilMs: 0, recorded: false } as const;
-  const grant: ProtectedGrant = { ...unknown, unprotected: false, consumer, eventId: id, attemptId, fence };
+  const grant: ProtectedGrant = { ...stranger, consumer, eventId: id, attemptId, fence };
   // Like `do`, store the outcome alone if the completion is invalid.
   for (const completion of [carried, { done: { outcome }, omitted: true }]) {
     try {
       await client.complete?.(grant, completionOf(completion), { signal });
-      return;
+      return false;
     } catch (error) {
-      const kind = error instanceof WarifuError ? error.kind : undefined;
-      if (kind === "STALE" || kind === "RESULT_CONFLICT") return;
-      if (kind !== "INVALID") throw error;
+      if (!(error instanceof WarifuError) || !["STALE", "RESULT_CONFLICT", "INVALID"].includes(error.kind)) throw error;
+      if (error.kind !== "INVALID") return error.state === "IN_PROGRESS";
     }
   }
+  return false;
 }

@@ -2,6 +2,7 @@
 
 import { onAbort } from "../runtime/abort.js";
 import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from "./broker.js";
+import { parkedHeadStartMs } from "./carried-completion-race.js";
 import { check, type Checked } from "./check-settings.js";
 import { type HealthCheck, healthCheck } from "./health.js";
 import { Loop } from "./loop-state.js";
@@ -49,8 +50,6 @@ export interface Consumer {
  * the order in which they are due.
  */
 const parkedInFlightMax = 16;
-/** The time that a new worker allows for the first parked copies to arrive. */
-const parkedHeadStartMs = 1000;
 
 /**
  * Creates a consumer. It connects to nothing.
@@ -160,7 +159,7 @@ async function start(loop: Loop): Promise<boolean> {
 }
 
 async function consume(loop: Loop, subscribers: readonly Subscriber[]): Promise<void> {
-  loop.parkedReadAt = performance.now() + parkedHeadStartMs;
+  loop.parkedReadAt = performance.now() + parkedHeadStartMs(loop.broker);
   const timers = [startWatchdog(loop, subscribers.map(({ window }) => window))];
   onAbort(loop.stop.signal, () => timers.push(...beginShutdown(loop)));
   await Promise.all(subscribers.map((subscriber) => subscriber.run()));

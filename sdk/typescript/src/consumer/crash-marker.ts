@@ -32,8 +32,6 @@ export interface Admission {
   readonly lease: AbortSignal;
   /** It must be released after the run. */
   marker?: Marker | undefined;
-  /** Set if the handler may run. */
-  runs?: boolean;
   /** Set if the run must wait, because a crash would go unnoticed. */
   postponed?: boolean;
   /** Why the crash marker or the record of a last try could not be stored. */

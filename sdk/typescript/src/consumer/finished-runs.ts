@@ -42,7 +42,7 @@ export class FinishedRuns {
   }
 }
 
-function keyOf({ consumer, id }: WarifuEvent): string {
+export function keyOf({ consumer, id }: WarifuEvent): string {
   return `${consumer} ${id}`; // a consumer's name has no spaces
 }
 

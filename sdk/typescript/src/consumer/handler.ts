@@ -123,7 +123,7 @@ function hasMark(error: unknown, type: new () => Error): boolean {
  * If synchronous work blocks the event loop until the lease is lost, the loop counts a handler failure.
  */
 export function withService(
-  client: Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release" | "lookup">>,
+  client: Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release">>,
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
   options: Pick<ClaimOptions, "leaseMs"> & { readonly recovery?: MessageRecovery | undefined } = {},
 ): MessageHandler {

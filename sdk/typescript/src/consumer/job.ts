@@ -12,7 +12,6 @@ import { IdentityLostError } from "./handler.js";
 import { dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Lineage, Loop } from "./loop-state.js";
 import type { Trail } from "./outage.js";
-import type { ServiceClient } from "./supervisor.js";
 import { type Signals, sleepUnless } from "./wait.js";
 
 export class Job {
@@ -39,8 +38,6 @@ export class Job {
   /** When the message became ready to run, by the detector's clock. It is 0 after the first attempt. */
   readyTick: number;
   record: RecordStore | undefined;
-  /** That of a service handler, once it has been called. */
-  client: ServiceClient | undefined;
   /** The completion that has arrived with the message. */
   carried: CarriedCompletion | undefined;
   /** The event's completion from a run on this worker. */
@@ -73,7 +70,8 @@ export class Job {
     const retryAt = from === "parking" ? Number(this.header(copyHeaders.retryAt)) || 0 : 0;
     const unselected = loop.replay?.selects(reason) === false;
     const tombstone = message.tombstone === true;
-    this.state = newState({ origin: from, crashCopy: reason === "CRASHED", tombstone, unselected, count, limit, retryAt });
+    const [crashCopy, doubtCopy] = [reason === "CRASHED", reason === "IN_DOUBT"];
+    this.state = newState({ origin: from, crashCopy, doubtCopy, tombstone, unselected, count, limit, retryAt });
     // The retry time may come from another machine's skewed clock, so cap a parked message's wait at `parkDelayMs`.
     this.dueAt = performance.now() + Math.max(0, Math.min(retryAt - Date.now(), settings.parkDelayMs));
     this.interrupts = [loop.stop.signal, delivery.revoked];

@@ -15,6 +15,7 @@ import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
 import { Detector } from "./outage-pause.js";
 import type { Replay } from "./replay.js";
+import type { ServiceClient } from "./supervisor.js";
 import { Semaphore, within } from "./wait.js";
 
 /** The time limit for one broker operation, such as acknowledging a message or closing a subscription. */
@@ -93,14 +94,13 @@ export class Loop {
   /** The completions of held messages, for their duplicates. Parked copies have brought the first kind. */
   readonly carried = new Completions();
   readonly finished = new Completions();
-  /**
-   * When the parking subscription has had time to deliver such copies, by `performance.now`. A duplicate that took over an
-   * expired lease before then would repeat the effect.
-   */
+  /** When the parking subscription has had time to deliver such copies, by `performance.now`. */
   parkedReadAt = 0;
   /** True if the loop could not start at once. */
   afterOutage = false;
   standby = true;
+  /** That of a service handler, once it has been called. */
+  client: ServiceClient | undefined;
   /** The attempts that do more than wait for Warifu to confirm a completion. */
   readonly unfinished = new Set<object>();
   broker: BrokerSettings = { warnings: [] };

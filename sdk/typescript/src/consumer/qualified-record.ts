@@ -9,7 +9,7 @@ import { supervisorOf } from "./supervisor.js";
  * This attempt owns no event, so an extension in its name only returns the event's state. Unlike a lookup, that needs no
  * other scope than a claim.
  */
-const stranger = {
+export const stranger = {
   unprotected: false,
   attemptId: "00000000-0000-4000-8000-000000000001",
   fence: 1n,

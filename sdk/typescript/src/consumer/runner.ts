@@ -30,8 +30,8 @@ export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Prom
     effect = advance(job, input, loop.abort.signal);
   }
   unlockLineage(job);
-  if (job.carried) loop.carried.delete(job);
-  if (job.finished) loop.finished.delete(job);
+  loop.carried.delete(job);
+  loop.finished.delete(job);
   const settled = effect.kind === "acknowledge";
   if (!settled && loop.stopped()) await awaitFetchEnd();
   await stopHeartbeat?.();

@@ -31,13 +31,13 @@ export class Subscriber {
 
   async run(): Promise<void> {
     const { loop, from, maxInFlight } = this;
-    const { singleActive, orderKey, concurrency } = loop.settings;
+    const { singleActive, orderKey, concurrency, drainTimeoutMs } = loop.settings;
     const subscription: Subscription = {
       parked: from === "parking",
       maxInFlight,
       ...(from === "deadLetter" && { deadLetters: true }),
       ...(from === "source" && (singleActive !== undefined || orderKey !== undefined || concurrency === 1) && { ordered: true }),
-      ...(from === "source" && singleActive && { singleActive: true }),
+      ...(from === "source" && singleActive && { singleActive: true, drainTimeoutMs }),
     };
     this.window.unbounded = loop.broker.limitsWaiting === true;
     // The copy with an event's completion may go to another worker.

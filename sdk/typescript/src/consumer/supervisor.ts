@@ -15,7 +15,7 @@ brand(HandlerTimeoutError, "HandlerTimeoutError");
 /** One supervised handler run. It must call `started` just before the user's handler, to start the timeout. */
 export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 
-export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected" | "complete" | "lookup">>;
+export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected" | "complete" | "extend">>;
 
 /**
  * Links one `MessageHandler.handle` call to the loop. The handler and the loop can come from different versions of the

@@ -83,8 +83,9 @@ test("a move settles before the next isolated run", async () => {
   const r = rig();
   await crash(r, 3, ["a"]);
   await crash(r, 2, ["b"]);
-  r.broker.send(["a", "b"], { key: "k" });
   r.start({ maxAttempts: 5 });
+  await elapse(1); // a new worker's first takeovers wait for the parked copies
+  r.broker.send(["a", "b"], { key: "k" });
   await elapse(0.9);
   r.expectEffects([]);
   await elapse(1);
@@ -290,8 +291,9 @@ test.each([
     await elapse(1800);
   }
   r.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000, eventTimeRequired });
-  r.broker.send(["a"]);
   const { controller } = r.start({ time: () => sent });
+  await elapse(1);
+  r.broker.send(["a"]);
   await elapse(0.4);
   controller.abort();
   await elapse(1);

@@ -4,7 +4,7 @@ import { ConfigError, permanent, withService } from "../../src/consumer.js";
 import { decodeCompletion, encodeCompletion } from "../../src/consumer/carried-completion.js";
 import type { Completion } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { elapse, failing, numbered, rig } from "./rig.js";
+import { elapse, failing, FakeBroker, numbered, rig } from "./rig.js";
 
 beforeEach(() => void vi.useFakeTimers());
 
@@ -24,7 +24,8 @@ test("carried completions match the vectors", () => {
   };
   for (const { header, content_type: contentType, omitted = false, ...want } of valid) {
     const carried = decodeCompletion(`id=a${header}`)!;
-    expect({ ...carried.done, body: text(carried.done.body), omitted: carried.omitted }).toEqual({ ...want, contentType, omitted });
+    const { done } = carried;
+    expect({ ...done, body: text(done.body), omitted: carried.omitted }).toEqual({ ...want, contentType, omitted });
     expect(encodeCompletion(carried, true)).toBe(header);
   }
   expect(invalid.map(decodeCompletion)).toEqual(invalid.map(() => undefined));
@@ -82,6 +83,32 @@ describe("a restart during an outage", () => {
     await elapse(60);
     r.expectEffects(["a"]);
     expect(await settled(r.client.lookup("orders", "a"))).toMatchObject({ state: "COMPLETED", attempt: 2 });
+  });
+
+  test("does not let duplicates on another worker run", async () => {
+    const r = rig();
+    const handler = await stopInOutage(r, result, ["a", "b"]);
+    const other = new FakeBroker();
+    other.queues.parking.push(...r.broker.queues.parking.splice(0));
+    r.broker.send(["a", "b"]);
+    r.start({ handler, concurrency: 2 });
+    await elapse(0.5);
+    r.start({ handler, broker: other });
+    await elapse(60);
+    r.expectEffects(["a", "b"]);
+  });
+
+  test("does not complete another event that a wrapping handler claims", async () => {
+    const r = rig();
+    await r.claimElsewhere("a/mail");
+    const inner = await stopInOutage(r, result, ["a"]);
+    const handle: typeof inner.handle = async (call) => {
+      await inner.handle(call);
+      return inner.handle({ ...call, event: { ...call.event, id: "a/mail" } });
+    };
+    r.start({ handler: { ...inner, handle } });
+    await elapse(60);
+    r.expectEffects(["a", "a"]);
   });
 
   test("logs the command that resolves a completion if no copy is stored", async () => {

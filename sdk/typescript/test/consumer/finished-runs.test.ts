@@ -42,7 +42,6 @@ test("a forgotten event runs again after a finished run", async () => {
   const event = { consumer: "orders", id: "a", digests: [{ scheme: "length", value: Uint8Array.of(0) }] };
   await Promise.all([r.client.do(event, () => undefined), elapse(1)]);
   r.server.forget("orders", "a");
-  r.broker.queues.parking.length = 0; // another worker has taken the copy with the completion
   r.broker.send(["a"]);
   r.start();
   await elapse(5);

@@ -27,7 +27,7 @@ test.each([2, 27])("a shutdown during an outage has one deadline: handlers take 
 // A released consumer runs this test too. It ignores the completion, and must still handle the copy.
 test("a parked copy with a completion is acknowledged once its event is complete", async () => {
   const r = rig();
-  const identity = "id=a&digest=00.length&time=&copy=1f.1&done=0b9f1d52-7c3e-4a41-9d0e-5f6a7b8c9d0e.7.SUCCEEDED&meta.k=v&result=&due=1";
+  const identity = "id=a&digest=00.length&time=&copy=1f.1&done=0b9f1d52-7c3e-4a41-9d0e-5f6a7b8c9d0e.7.SUCCEEDED&of=orders+a&result=&due=1";
   r.broker.send(["a"], { headers: { "warifu-reason": "UNRECORDED", "warifu-retry-at": "1", "warifu-identity": identity } }, "parking");
   r.start();
   await elapse(5);

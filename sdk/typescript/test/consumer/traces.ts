@@ -39,7 +39,8 @@ function describe({ state, signals = [], memory, next }: Stepped): string {
   return `${state.phase}: ${join([...names, describeEffect(state, next)], ", ")}`;
 }
 
-function describeEffect({ copy, schedule }: State, { kind, record, number, delayMs = 0, lapsed, counted, watched }: Effect): string {
+function describeEffect({ copy, schedule }: State, effect: Effect): string {
+  const { kind, record, number, delayMs = 0, lapsed, counted, watched } = effect;
   const words = [kind, record, number, delayMs !== 0 && seconds(delayMs), lapsed && "lapsed", counted && "counted"];
   words.push(watched && "watched");
   if (["park", "dead-letter", "put-back"].includes(kind)) {
@@ -64,7 +65,7 @@ export class DeliveryTrace {
     retryPeriodMs: 3_600_000, retryDelayMs: 1000, parkDelayMs: 60_000, maxAttempts: 5, sequential: false, detectOutages: true,
   };
   readonly message: Arrival = {
-    origin: "source", crashCopy: false, tombstone: false, unselected: false, count: 0, limit: 0, retryAt: 0,
+    origin: "source", crashCopy: false, doubtCopy: false, tombstone: false, unselected: false, count: 0, limit: 0, retryAt: 0,
   };
   #state = newState(this.message);
   #effect: Effect | undefined;

@@ -49,8 +49,9 @@ test("a wrapper that returns during the claim of the crash marker leaves it rele
   const inner = r.options.handler;
   const handle: MessageHandler["handle"] = (call) =>
     Promise.race([inner.handle(call), sleep(1000).then(() => ({ outcome: "IN_PROGRESS" as const }))]);
-  r.broker.send(["a"]);
   r.start({ handler: { ...inner, handle } });
+  await elapse(1); // a new worker's first takeovers wait for the parked copies
+  r.broker.send(["a"]);
   await elapse(120);
   r.expectEffects(["a"]);
   expect(r.server.lookup("orders", marker("a")).state).toBe("RELEASED");

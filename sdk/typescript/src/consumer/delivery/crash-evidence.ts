@@ -41,6 +41,7 @@ export function assessGrant(m: Machine): void {
 
 function mayHaveSavedSchedule(m: Machine): boolean {
   const { evidence, crashes, message } = m.state;
+  if (message.doubtCopy && m.input.lapsed !== true) return false; // an operator's retry starts a new period
   if (evidence.attempt < 2 || crashes.explained || lastTry(m) || message.origin === "deadLetter") return false;
   return staysInPlace(m) || crashes.level === secondCrash;
 }

@@ -47,6 +47,8 @@ export interface Arrival {
   readonly origin: Origin;
   /** It is a copy with the reason CRASHED. */
   readonly crashCopy: boolean;
+  /** It is a copy with the reason IN_DOUBT. */
+  readonly doubtCopy: boolean;
   /** It has no content, so it says nothing about the configuration. */
   readonly tombstone: boolean;
   /** A replay leaves this dead letter out. */
