@@ -61,6 +61,8 @@ type Settings struct {
 	// LimitsWaiting means that the adapter limits the unacknowledged messages of each partition. The loop then
 	// goes on fetching however many wait, so that a blocked partition stops no other.
 	LimitsWaiting bool
+	// CopiesRevoked means that Receipt.Forward also works for a revoked delivery, even after Session.Close.
+	CopiesRevoked bool
 }
 
 // Subscription selects what a session consumes.

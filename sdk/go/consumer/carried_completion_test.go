@@ -90,6 +90,27 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 	})
 }
 
+func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
+	for _, duplicateAfter := range []time.Duration{0, 20 * time.Second} {
+		t.Run(duplicateAfter.String(), func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.connect(closeMayFail{r.T})
+				r.stopInOutage(warifu.Completion{}, "a")
+				carrier := <-r.broker.parking
+				for _, id := range numbered("e", 150) {
+					r.broker.parking <- consumer.Message{ID: id, Headers: map[string]string{consumer.HeaderRetryAt: "99999999999999"}}
+				}
+				r.broker.parking <- carrier
+				r.start()
+				elapse(duplicateAfter)
+				r.send("a")
+				elapse(20 * time.Second)
+				r.wantEffects("a")
+			})
+		})
+	}
+}
+
 // The second worker has only the copy, and the first only the duplicates. They fill its slots.
 func TestDuplicateOnAnotherWorkerDoesNotRun(t *testing.T) {
 	run(t, func(r *rig) {

@@ -32,6 +32,7 @@ type Consumer struct {
 	// attemptsByAccident means that another setting has turned the retry period off, as released programs expect.
 	attemptsByAccident bool
 	leaseAttempt       uint32 // of the latest term that a lease has given this worker
+	resigned           bool   // its latest term has ended because it could not work
 }
 
 // New validates cfg and returns a consumer. It does not open any connections.
@@ -129,7 +130,8 @@ type loop struct {
 	completions boundedMap[string, *carriedCompletion] // of the parked copies that the worker holds
 	// parkedReadAt is when the parking subscription has had time to deliver such copies.
 	parkedReadAt time.Time
-	afterOutage  bool // the loop could not start at once
+	parkedRead   atomic.Bool // a job has waited for them
+	afterOutage  bool        // the loop could not start at once
 	standby      atomic.Bool
 
 	completionDeadline, brokerDeadline *shutdown.Deadline

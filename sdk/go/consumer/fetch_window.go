@@ -34,6 +34,8 @@ type window struct {
 	unassigned   []*job
 	failing      map[*job]struct{} // the jobs that have waited in place for a retry; see blocker
 	unbounded    bool              // the adapter limits the waiting messages
+	readers      int               // the goroutines that wait until all messages are fetched; see loop.awaitParked
+	heldBytes    int
 	waiting      int
 	waitingBytes int
 	paused       int       // jobs that are backing off because their claims fail
@@ -93,6 +95,9 @@ func (w *window) capacity(p *pause) (free int, after time.Duration) {
 }
 
 func (w *window) free() int {
+	if w.readers > 0 && len(w.held) < waitingMax && w.heldBytes < waitingBytesMax {
+		return w.slots
+	}
 	if w.unbounded {
 		return w.waiting + w.slots - len(w.held)
 	}
@@ -111,6 +116,7 @@ func (w *window) add(j *job) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.held[j], w.probing = struct{}{}, false
+	w.heldBytes += len(j.Message.Body)
 	if j.place.keyUnknown || len(w.unassigned) > 0 {
 		j.place.turn, w.unassigned = make(chan struct{}), append(w.unassigned, j)
 	} else if !w.join(j) {
@@ -160,6 +166,7 @@ func (w *window) remove(j *job) {
 	defer w.mu.Unlock()
 	delete(w.held, j)
 	delete(w.failing, j)
+	w.heldBytes -= len(j.Message.Body)
 	if j.place.waiting {
 		w.waiting--
 		w.waitingBytes -= len(j.Message.Body)
@@ -233,6 +240,20 @@ func (w *window) addPaused(delta int) int {
 	defer w.mu.Unlock()
 	w.paused += delta
 	return w.paused
+}
+
+// hidesMessages reports whether the window is full, or would be without its readers.
+func (w *window) hidesMessages() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.readers > 0 || w.free() <= 0
+}
+
+func (w *window) addReaders(delta int) {
+	defer notify(w.changed)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.readers += delta
 }
 
 func (w *window) allowProbe() {

@@ -31,7 +31,7 @@ func (j *job) publish(ctx context.Context, kind delivery.EffectKind, in *deliver
 		j.lockLineage()
 	}
 	switch {
-	case isClosed(j.Revoked):
+	case isClosed(j.Revoked) && (j.state.Copy.Purpose != delivery.ForCompletion || !j.settings.CopiesRevoked):
 		in.Kind = delivery.Interrupted
 		return
 	case to == Parking && j.lineage.superseded():

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/observe"
 )
@@ -29,7 +31,7 @@ const (
 	OrderNone
 	// OrderPerConnection holds for one worker. Its messages return when its connection closes.
 	OrderPerConnection
-	// OrderPerWorker holds for one worker. The adapter takes back the messages of the worker before it.
+	// OrderPerWorker holds for one worker. The adapter awaits or takes back the messages of the worker before it.
 	OrderPerWorker
 	// OrderPerKey holds for any number of workers, because the broker gives each key to one of them.
 	OrderPerKey
@@ -42,6 +44,12 @@ type Term struct {
 	// End lets another worker take over. The loop calls it once, after it has closed its sessions.
 	End func()
 }
+
+const (
+	resignAfter = 45 * time.Second
+	// resignedPause lets a standby win the next election.
+	resignedPause = 2 * time.Second
+)
 
 var errTermLost = errors.New("the worker is no longer the active one")
 
@@ -65,6 +73,9 @@ func (c *Config) checkSingleActive(s *Settings, p *warifu.Policy) error {
 // consumeWhileActive stands by until this worker is elected, and then consumes until it stops or loses its term.
 func (l *loop) consumeWhileActive(ctx context.Context) {
 	l.cfg.Logger.InfoContext(ctx, "warifu: standing by")
+	if l.resigned {
+		_ = backoff.Sleep(ctx, resignedPause)
+	}
 	term, elected := l.awaitTerm(ctx)
 	if !elected {
 		return
@@ -75,14 +86,36 @@ func (l *loop) consumeWhileActive(ctx context.Context) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	watcher.Go(func() {
-		select {
-		case <-term.Lost:
-			l.cfg.Logger.WarnContext(ctx, "warifu: this worker is no longer active, and returns its messages")
+		if cause := l.awaitEndOfTerm(ctx, term); cause != "" {
+			l.cfg.Logger.WarnContext(ctx, "warifu: this worker is no longer active, and returns its messages", "cause", cause)
 			l.stop(errTermLost)
-		case <-ctx.Done():
 		}
 	})
 	l.consume(ctx)
+}
+
+// awaitEndOfTerm returns why the term ends, or "" if the worker stops. A worker that cannot work resigns, because a
+// standby may be able to. It does so once for each outage, because every term uses a delivery of the held messages.
+func (l *loop) awaitEndOfTerm(ctx context.Context, term Term) (cause string) {
+	source := l.subscribers[0]
+	for workedAt := time.Now(); ; {
+		select {
+		case <-term.Lost:
+			return "it has lost the election"
+		case <-ctx.Done():
+			return ""
+		case <-time.After(watchInterval):
+		}
+		if l.accepted.Load() > 0 {
+			l.resigned = false
+		}
+		if !source.disconnected.Load() && source.window.addPaused(0) == 0 {
+			workedAt = time.Now()
+		} else if !l.resigned && time.Since(workedAt) >= resignAfter {
+			l.resigned = true
+			return "it cannot fetch or claim messages"
+		}
+	}
 }
 
 func (l *loop) awaitTerm(ctx context.Context) (_ Term, elected bool) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
@@ -46,11 +45,12 @@ func (l *loop) awaitLease(ctx context.Context) (Term, error) {
 	case c.Decision != warifu.Granted:
 		return Term{}, fmt.Errorf("claim the lease: %w", err)
 	}
-	term := holdLease(ctx, client, &c.Grant, lease)
+	term, abandon := holdLease(ctx, client, &c.Grant, lease)
 	if err := l.awaitPredecessor(ctx, &c.Grant, term); err != nil {
-		term.End()
+		abandon() // a release would tell the next worker that no predecessor is left
 		return Term{}, err
 	}
+	l.leaseAttempt = c.Grant.Attempt
 	return term, nil
 }
 
@@ -73,7 +73,6 @@ func (l *loop) claimLease(ctx context.Context, lease time.Duration) (c warifu.Cl
 // from Warifu. Some brokers return its messages only when it disconnects.
 func (l *loop) awaitPredecessor(ctx context.Context, g *warifu.Grant, term Term) error {
 	succeedsItself := g.Attempt == l.leaseAttempt+1
-	l.leaseAttempt = g.Attempt
 	if g.Takeover != warifu.LeaseLapsed || succeedsItself || l.settings.Order > OrderPerConnection {
 		return nil
 	}
@@ -88,7 +87,8 @@ func (l *loop) awaitPredecessor(ctx context.Context, g *warifu.Grant, term Term)
 }
 
 // holdLease renews the lease until the term ends. It goes on after ctx has ended, because handlers do too.
-func holdLease(ctx context.Context, client *warifu.Client, g *warifu.Grant, lease time.Duration) Term {
+// abandon leaves the lease to expire instead.
+func holdLease(ctx context.Context, client *warifu.Client, g *warifu.Grant, lease time.Duration) (_ Term, abandon func()) {
 	ctx = context.WithoutCancel(ctx)
 	holding, lose := context.WithCancel(ctx)
 	expiry := time.AfterFunc(time.Until(g.LeaseUntil), lose)
@@ -102,14 +102,17 @@ func holdLease(ctx context.Context, client *warifu.Client, g *warifu.Grant, leas
 			lose()
 		}
 	})
-	return Term{Lost: holding.Done(), End: sync.OnceFunc(func() {
-		held := holding.Err() == nil
+	abandon = func() {
 		lose()
 		renewal.stop()
-		if expiry.Stop(); held {
+		expiry.Stop()
+	}
+	return Term{Lost: holding.Done(), End: func() {
+		held := holding.Err() == nil
+		if abandon(); held {
 			call, cancel := context.WithTimeout(ctx, leaseReturnTimeout)
 			defer cancel()
 			_ = client.Release(call, *g) // after an error, the lease expires
 		}
-	})}
+	}}, abandon
 }

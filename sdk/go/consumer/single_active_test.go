@@ -81,6 +81,36 @@ func TestWorkerThatLosesItsLeaseReturnsItsMessagesAndStandsBy(t *testing.T) {
 	}
 }
 
+func TestNewStandbyWaitsForThePredecessorToo(t *testing.T) {
+	run(t, func(r *rig) {
+		first, second := r.startElected(), r.startElected()
+		first.link.Unavailable(1 << 30)
+		if elapse(14 * time.Second); second.stop() != nil {
+			r.Fatal(second.stop())
+		}
+		third := r.startElected()
+		elapse(20 * time.Second)
+		r.wantStandby(third, true)
+		elapse(25 * time.Second)
+		r.wantStandby(third, false)
+	})
+}
+
+// The lease has a client of its own here, so the worker keeps it while its claims fail.
+func TestWorkerThatCannotWorkResignsOnce(t *testing.T) {
+	run(t, func(r *rig) {
+		link := r.server.NewLink()
+		r.broker.limit = 100
+		r.cfg.Handler, r.cfg.SingleActive = consumer.Service(link.Client(), r.handle), &consumer.SingleActive{Client: r.client}
+		r.start()
+		elapse(time.Second)
+		link.Unavailable(1<<30, warifutest.CallClaim)
+		r.send("a")
+		elapse(10 * time.Minute)
+		r.wantBroker(2, 0, 1)
+	})
+}
+
 func TestOnlyWorkerIsActiveAgainAfterAnOutage(t *testing.T) {
 	run(t, func(r *rig) {
 		only := r.startElected()

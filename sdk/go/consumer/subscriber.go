@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
@@ -31,6 +30,9 @@ type subscriber struct {
 	window        *window
 	// keyStart is set while Config.OrderKey runs for an arriving message, which blocks fetching.
 	keyStart atomic.Pointer[time.Time]
+
+	disconnected atomic.Bool  // from a session's failure until the next Connect succeeds
+	received     atomic.Int64 // counts only parked copies
 
 	acks atomic.Pointer[sharedDeadline]
 
@@ -54,10 +56,11 @@ func (s *subscriber) run(ctx, work context.Context) {
 	defer close(s.queue)
 	defer s.endFetch()
 	if s.afterOutage && !s.Parked { // the copy with an event's completion may go to another worker
-		_ = backoff.Sleep(ctx, time.Until(s.parkedReadAt))
+		s.awaitParked(ctx)
 	}
 	for failures := 0; ; failures++ {
 		session, err := s.cfg.Broker.Connect(ctx, s.Subscription)
+		s.disconnected.Store(err != nil)
 		if err == nil {
 			connected := time.Now()
 			if err = s.fetch(ctx, work, session); ctx.Err() != nil || errors.Is(err, errReplayEnded) {
@@ -71,6 +74,7 @@ func (s *subscriber) run(ctx, work context.Context) {
 				failures = 0
 			}
 		}
+		s.disconnected.Store(true)
 		if s.DeadLetters { // stop a dead-letter replay: a new subscription would fetch its failed messages again
 			s.stop(err)
 		}
@@ -158,6 +162,9 @@ func (s *subscriber) newJob(d *Delivery) *job {
 
 func (s *subscriber) dispatch(work context.Context, d *Delivery) {
 	s.stats.received.Add(1)
+	if s.Parked {
+		s.received.Add(1)
+	}
 	j := s.newJob(d)
 	if s.DeadLetters && !j.state.PutsBack() {
 		s.replay.left--

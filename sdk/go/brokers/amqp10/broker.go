@@ -91,7 +91,11 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 		}
 		errs = append(errs, err)
 	}
-	return consumer.Settings{Replay: true, Order: consumer.OrderPerConnection, Source: b.addresses.Source}, errors.Join(errs...)
+	s := consumer.Settings{Replay: true, Order: consumer.OrderPerConnection, Source: b.addresses.Source, CopiesRevoked: true}
+	if countsConsumers(conn, b.addresses.Source) {
+		s.Order = consumer.OrderPerWorker
+	}
+	return s, errors.Join(errs...)
 }
 
 // receiverOptions selects manual link credit (-1), so that the broker stops sending while the
@@ -129,6 +133,11 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	address := b.addresses.From(sub)
+	if sub.SingleActive && countsConsumers(conn, address) {
+		if err := awaitNoConsumer(ctx, conn, address); err != nil {
+			return nil, errors.Join(fmt.Errorf("wait for the queue's other consumers to stop: %w", err), conn.Close())
+		}
+	}
 	s := &session{broker: b, sub: sub, conn: conn, copies: &connection{dial: b.dial, queuesOnly: true}}
 	s.timedOut, s.timeOut = context.WithCancelCause(context.Background())
 	if s.session, err = conn.NewSession(ctx, nil); err == nil {
@@ -264,7 +273,14 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 }
 
 func (s *session) sendCopy(ctx context.Context, to consumer.Destination, m *amqp.Message) error {
-	err := s.copies.send(ctx, s.addresses.To(to), []*amqp.Message{m})[0]
+	copies := s.copies
+	select {
+	case <-s.conn.Done(): // the session closes its own
+		copies = &connection{dial: s.dial, queuesOnly: true}
+		defer copies.close()
+	default:
+	}
+	err := copies.send(ctx, s.addresses.To(to), []*amqp.Message{m})[0]
 	if condition(err) == amqp.ErrCondMessageSizeExceeded {
 		return adapter.TooLarge(err)
 	}

@@ -17,7 +17,7 @@ var errTimedOut = errors.New("the broker has taken a message back, perhaps after
 // nothing more until that is settled. Only a new connection gets all messages back in order.
 func (s *session) consumerOptions(address string) *amqp.ReceiverOptions {
 	options := receiverOptions(s.conn, address)
-	if s.conn.Properties()["product"] != "RabbitMQ" {
+	if !isRabbitMQ(s.conn) {
 		return options
 	}
 	options.Properties = map[string]any{"rabbitmq:consumer-timeout": uint32(adapter.ConsumerTimeout / time.Millisecond)}

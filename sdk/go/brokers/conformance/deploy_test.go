@@ -3,6 +3,7 @@ package conformance
 import (
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -142,12 +143,12 @@ func TestCleanRestartsKeepTheOrderOnAQuorumQueue(t *testing.T) {
 	each(t, quorumTargets, func(t *testing.T, g target) {
 		const restarts, step = 12, 16
 		s := newDeployScene(t, g, queueOptions{})
-		for i := range (restarts + 1) * step {
-			s.sendOrdered(strconv.Itoa(i%4), 1, event{SleepMs: 20})
-		}
 		for range restarts {
+			for len(s.events)-len(s.ledger("effect", "")) < 3*step {
+				s.sendOrdered(strconv.Itoa(len(s.events)%4), 1, event{SleepMs: 20})
+			}
 			w := s.start("")
-			s.awaitMore("effect", step/2)
+			s.awaitOwn("effect", step/2)
 			s.stop(w)
 		}
 		s.start("")
@@ -174,7 +175,8 @@ func TestWaitingMessageKeepsItsPlaceThroughDeploys(t *testing.T) {
 		s.openGate()
 		for range 2 {
 			w := s.start("")
-			s.awaitMore("effect", 3)
+			s.sendOrdered("k", 3, event{SleepMs: 30}) // a slow test may have let the backlog end
+			s.awaitOwn("effect", 3)
 			s.stop(w)
 		}
 		s.start("")
@@ -200,28 +202,46 @@ func TestKilledWorkerGetsItsMessagesBackFirst(t *testing.T) {
 }
 
 func TestRestartDuringAWarifuOutageRepeatsNoEffect(t *testing.T) {
-	each(t, onePerAdapter, func(t *testing.T, g target) {
-		s := newDeployScene(t, g, queueOptions{})
-		s.warifu = must(startWarifu(s.dir))(t)
-		t.Cleanup(func() { s.warifu.Kill() })
-		check(t, s.warifu.declare("regrant", "REGRANT", 10*time.Second))
-		// These two are released, so Kafka may deliver the parked records behind them again.
-		s.sendOrdered("a", 1, event{Gated: true})
-		s.sendOrdered("b", 1, event{Gated: true})
-		for i := range concurrency / 2 {
-			s.sendOrdered(strconv.Itoa(i), 1, event{SleepMs: 3000})
+	each(t, onePerAdapter, func(t *testing.T, g target) { testRestartDuringOutage(t, g, false) })
+}
+
+func TestRestartAfterALostConnectionInAWarifuOutageRepeatsNoEffect(t *testing.T) {
+	each(t, quorumTargets, func(t *testing.T, g target) { testRestartDuringOutage(t, g, true) })
+}
+
+func testRestartDuringOutage(t *testing.T, g target, losesConnection bool) {
+	t.Helper()
+	s := newDeployScene(t, g, queueOptions{})
+	s.warifu = must(startWarifu(s.dir))(t)
+	t.Cleanup(func() { s.warifu.Kill() })
+	check(t, s.warifu.declare("regrant", "REGRANT", 10*time.Second))
+	// These two are released, so Kafka may deliver the parked records behind them again.
+	s.sendOrdered("a", 1, event{Gated: true})
+	s.sendOrdered("b", 1, event{Gated: true})
+	for i := range concurrency / 2 {
+		s.sendOrdered(strconv.Itoa(i), 1, event{SleepMs: 3000})
+	}
+	var proxy *network
+	if losesConnection {
+		proxy = newNetwork(t, strings.TrimPrefix(s.URL, "amqp://"))
+		s.URL = "amqp://" + proxy.address
+	}
+	w := s.start("")
+	s.await("the grants", func() bool { return len(missing(s.events, s.ledger("granted", ""))) == 0 })
+	s.warifu.Kill()
+	s.awaitOwn("effect", concurrency/2)
+	if losesConnection {
+		for conn := range proxy.clients.Range {
+			_ = conn.(net.Conn).Close() // some have ended
 		}
-		w := s.start("")
-		s.await("the grants", func() bool { return len(missing(s.events, s.ledger("granted", ""))) == 0 })
-		s.warifu.Kill()
-		s.awaitOwn("effect", concurrency/2)
-		s.stop(w)
-		s.openGate()
-		s.start("")
-		check(t, s.warifu.start())
-		s.await("all messages", func() bool { return len(missing(s.messages, s.ledger("settled", ""))) == 0 })
-		s.judgeOrder()
-	})
+		s.wantLogLine("retrying", "fetch")
+	}
+	s.stop(w)
+	s.openGate()
+	s.start("")
+	check(t, s.warifu.start())
+	s.await("all messages", func() bool { return len(missing(s.messages, s.ledger("settled", ""))) == 0 })
+	s.judgeOrder()
 }
 
 func TestDeploysAddNoRunToAMessageThatFailsAfterItsEffect(t *testing.T) {

@@ -69,8 +69,8 @@ func TestOutboxKeepsSimilarIDsApart(t *testing.T) {
 		for _, id := range ids {
 			q.publish(t, outbox.Message{Event: outbox.Event{ID: id, Body: []byte("x")}})
 		}
-		if g.adapter == "jetstream" && q.backlog() != len(ids) { // other brokers' counts lag
-			t.Fatalf("the stream has %d of %d events", q.backlog(), len(ids))
+		if g.adapter == "jetstream" {
+			poll.Eventually(t, "all events in the stream", func() bool { return q.backlog() == len(ids) })
 		}
 		seen := map[string]bool{"": true}
 		for _, m := range fetch(t, q.source, len(ids)) {

@@ -3,6 +3,7 @@ package conformance
 import (
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -38,6 +39,24 @@ func TestMessageThatRabbitMQReleasesReturnsInOrder(t *testing.T) {
 	}
 	s.awaitOwn("delivered", 2*held)
 	s.openGate()
+	s.judgeOrder()
+}
+
+// The frozen worker loses its lease, but RabbitMQ keeps its messages until it is killed.
+func TestSuccessorOfAFrozenWorkerWaitsForItsMessages(t *testing.T) {
+	t.Parallel()
+	s := newDeployScene(t, target{adapter: "amqp10", variant: "quorum"}, queueOptions{})
+	s.tuning.SingleActive, s.tuning.DrainTimeout = true, time.Second
+	s.sendOrdered("k", 2, event{Gated: true})
+	first := s.start("")
+	s.awaitOwn("delivered", 2)
+	first.MustSignal(t, syscall.SIGSTOP)
+	s.openGate()
+	s.start("")
+	s.wantLogLine("is active")
+	s.sendOrdered("k", 2*concurrency, event{})
+	time.Sleep(time.Second)
+	first.Kill()
 	s.judgeOrder()
 }
 

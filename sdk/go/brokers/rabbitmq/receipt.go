@@ -60,7 +60,14 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	if err := checkFrameSize(s.conn, frameSize(&copied)+reserve); err != nil {
 		return adapter.TooLarge(err)
 	}
-	err := s.copies.publish(ctx, "", []outgoing{{s.queues.To(to), copied}})[0]
+	copies := s.copies
+	select {
+	case <-s.lost: // the session closes its own
+		copies = &connection{dial: s.dial}
+		defer copies.close()
+	default:
+	}
+	err := copies.publish(ctx, "", []outgoing{{s.queues.To(to), copied}})[0]
 	if e, ok := errors.AsType[*amqp.Error](err); ok && e.Code == amqp.PreconditionFailed {
 		return adapter.TooLarge(e)
 	}

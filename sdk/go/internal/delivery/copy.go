@@ -28,7 +28,7 @@ const (
 	ForRoom // too many messages wait for the end of an outage
 	ForLastTry
 	ForRestart    // the worker stops, and the last try has not crashed it
-	ForCompletion // the worker stops, and the copy carries a completion that Warifu lacks
+	ForCompletion // the delivery ends, and the copy carries a completion that Warifu lacks
 )
 
 func (p Purpose) parks() bool { return p >= ForDeliveryLimit }

@@ -29,7 +29,7 @@ func check(p *Policy, before *world, in *Input, after *world, effects *Effects) 
 
 	case effect == Release && s.AtLimit() && s.copyable && !after.revoked && !before.state.leaving && before.state.Phase != Copying:
 		return "a last delivery is released without a try to copy it"
-	case effect == Release && after.finished && s.copyable && !after.revoked && !before.state.leaving:
+	case effect == Release && after.finished && s.copyable && !before.state.leaving:
 		return "a completion is dropped without a try to copy it"
 	case effect == Run && before.effect.Kind == ReadSchedule && ordered && p.RetryPeriod > 0 && in.Schedule.Next.After(in.Now):
 		return "a restart adds a run"

@@ -101,7 +101,7 @@ func (w *world) possible(in *Input) bool {
 	case WaitInDrain:
 		interrupted = revoked || w.cancelled || in.Cancelled
 	case Park, DeadLetter, PutBack:
-		return (in.Kind == Interrupted) == w.revoked
+		return (in.Kind == Interrupted) == (w.revoked && w.state.Copy.Purpose != ForCompletion)
 	case Wait, AwaitProbe, CheckIDs:
 	default:
 		return !(in.Copyable && w.state.Origin == DeadLetters) && !(in.Superseded && w.state.Origin != Parking)

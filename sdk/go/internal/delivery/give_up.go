@@ -5,7 +5,9 @@ package delivery
 func (m *machine) giveUp() {
 	switch {
 	case m.leaving && m.Copy.Purpose == ForCompletion:
-		m.signal(LogUnrecorded)
+		if m.in.Stopping { // or else the client goes on resending it
+			m.signal(LogUnrecorded)
+		}
 		m.release()
 		return
 	case m.leaving && m.Copy.Purpose == ForRestart:
@@ -18,7 +20,7 @@ func (m *machine) giveUp() {
 	m.leaving = true
 	stopping := m.in.Stopping || m.Phase == StoppingWorker
 	switch {
-	case stopping && m.in.Finished && m.copyable && !m.in.Revoked:
+	case m.in.Finished && m.copyable:
 		// Even an ordered message may lose its place now, because its handler has finished.
 		m.Schedule = Schedule{}
 		m.park(ForCompletion)

@@ -84,7 +84,7 @@ type Situation struct {
 	Cancelled  bool
 	Revoked    bool // the broker has taken the message back
 	Behind     bool // its order key is known, and an earlier message has it
-	Finished   bool // the worker has a completion of the event that neither Warifu nor the message has
+	Finished   bool // the worker has a completion of the event that neither Warifu nor the message has, and can copy the message
 	Superseded bool // the broker has confirmed a later copy of this parked message
 	Paused     bool // this delivery has paused fetching
 	Outage     bool // the outage detector has paused the worker

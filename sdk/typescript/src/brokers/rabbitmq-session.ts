@@ -48,6 +48,7 @@ export class RabbitSession implements Session {
   readonly #changed = new Wakeup();
   readonly #lost = new AbortController();
   readonly #queue: string;
+  readonly #copier: Copier;
   #window: Window = { tag: "", unacked: 0 };
   #windows = 0;
   /** What the messages so far have needed. */
@@ -62,10 +63,11 @@ export class RabbitSession implements Session {
     private readonly settings: Subscription & { readonly names: Names; readonly limit: number },
     private readonly connection: ChannelModel,
     private readonly channel: Channel,
-    private readonly copier: Copier,
+    private readonly newCopier: () => Copier,
     private readonly stop: AbortSignal,
   ) {
     this.#queue = nameFor(settings.names, settings);
+    this.#copier = newCopier();
     channel.on("close", () => this.#lose());
     channel.on("error", ({ message }: Error) => {
       // The consumer timeout uses a delivery of each held message.
@@ -151,7 +153,7 @@ export class RabbitSession implements Session {
     this.#lose();
     // Waits for the broker to process the acknowledgements.
     await within(closeTimeoutMs, () => this.channel.close()).catch(ignore);
-    await Promise.all([disconnect(this.connection), this.copier.close()]);
+    await Promise.all([disconnect(this.connection), this.#copier.close()]);
   }
 
   /**
@@ -228,7 +230,9 @@ export class RabbitSession implements Session {
       forward: (to, extra) => {
         // A message that returns to the dead-letter queue loses its priority, to stay behind the unread ones.
         const properties = deadLetters && to === "deadLetter" ? { ...raw.properties, priority: undefined } : raw.properties;
-        return this.copier.publish(names[to], { ...raw, properties }, extra);
+        if (!this.#lost.signal.aborted) return this.#copier.publish(names[to], { ...raw, properties }, extra);
+        const copier = this.newCopier(); // the session closes its own
+        return copier.publish(names[to], { ...raw, properties }, extra).finally(() => copier.close());
       },
     };
   }

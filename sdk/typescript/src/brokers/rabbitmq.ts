@@ -56,7 +56,8 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
         await checkInternals(connection);
         for (const name of Object.values(names)) await checkQueue(connection, name);
         await checkWrite(open);
-        return { warnings: [], replay: true, order: "per-connection", source: queue, elect: async (stop) => elect(await open(), queue, stop) };
+        const order = { order: "per-worker", source: queue, copiesRevoked: true } as const;
+        return { ...order, warnings: [], replay: true, elect: async (stop) => elect(await open(), queue, stop) };
       } finally {
         await connection.close().catch(ignore);
       }
@@ -67,7 +68,7 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
         readExactly(connection.connection);
         const channel = (await within(connectTimeoutMs, () => connection.createChannel())).on("error", ignore);
         const settings = { ...subscription, names, limit: Math.max(deliveryLimit, 0) };
-        const session = new RabbitSession(settings, connection, channel, new Copier(open), stop);
+        const session = new RabbitSession(settings, connection, channel, () => new Copier(open), stop);
         return await access.read(nameFor(names, subscription), within(connectTimeoutMs, () => session.open()));
       } catch (error) {
         await disconnect(connection);

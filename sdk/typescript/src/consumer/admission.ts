@@ -8,7 +8,7 @@ import { advance } from "./advance.js";
 import { recordsOf } from "./bookkeeping.js";
 import { exchangeCrashRecord, exchangeSchedule } from "./bookkeeping-calls.js";
 import { type CarriedCompletion, completionOf, sendCompletion } from "./carried-completion.js";
-import { awaitCarried, shareCompletion } from "./carried-completion-race.js";
+import { awaitCarried, mayHaveUnreadCopies, shareCompletion } from "./carried-completion-race.js";
 import { type Admission, claimMarker, markerOf } from "./crash-marker.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
@@ -87,7 +87,7 @@ export class Admitter {
   /** Returns the completion of a run that has finished on a worker that has stopped since. */
   async #carriedBefore(admission: Admission, takeover: Takeover): Promise<CarriedCompletion | undefined> {
     const [{ loop }, { event }] = [this.job, admission];
-    const waits = takeover === "LEASE_LAPSED" && performance.now() < loop.parkedReadAt && !this.ended && !this.#carried(event);
+    const waits = takeover === "LEASE_LAPSED" && mayHaveUnreadCopies(loop) && !this.ended && !this.#carried(event);
     return (waits ? await awaitCarried(loop, admission) : undefined) ?? this.#carried(event);
   }
 

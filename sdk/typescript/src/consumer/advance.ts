@@ -26,7 +26,7 @@ export function advance(job: Job, input: Input, cancel: AbortSignal): Effect {
     cancelled: cancel.aborted,
     revoked: job.revoked(),
     behind: place.keyUnknown !== true && place.turn?.signal.aborted === false,
-    finished: job.finished !== undefined,
+    finished: job.finished !== undefined && (!job.revoked() || loop.broker.copiesRevoked === true),
     superseded: isSuperseded(job),
     paused: job.paused,
     outage: loop.detector.pause !== undefined || job.trail.inPause === true, // the pause may have ended just now

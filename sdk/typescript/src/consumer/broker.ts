@@ -87,8 +87,8 @@ export interface BrokerSettings {
   readonly replay?: boolean;
   /**
    * How far the source keeps the order of messages with one order key. "per-connection" holds for one worker, whose messages
-   * return when its connection closes. With "per-worker", the adapter takes back those of the worker before. "per-key" holds
-   * for any number of workers.
+   * return when its connection closes. With "per-worker", the adapter awaits or takes back those of the worker before.
+   * "per-key" holds for any number of workers.
    */
   readonly order?: "none" | "per-connection" | "per-worker" | "per-key";
   /** Names the source and its group of workers, in the same way for all of them. It tells the leases of `singleActive` apart. */
@@ -100,6 +100,8 @@ export interface BrokerSettings {
    * so that a blocked partition stops no other.
    */
   readonly limitsWaiting?: boolean;
+  /** Set if `forward` also works for a revoked delivery, even after the session's `close`. */
+  readonly copiesRevoked?: boolean;
 }
 
 /** A worker's time as the active one. */

@@ -55,6 +55,7 @@ export class Window<J extends Held> {
   blocking: J | undefined;
   /** True if the adapter limits the waiting messages. */
   unbounded = false;
+  added = 0;
   waiting = 0;
   /** The number of jobs that are waiting to retry a failed claim. */
   paused = 0;
@@ -63,6 +64,9 @@ export class Window<J extends Held> {
   /** The jobs without a lane, in order: one whose key is unknown, and all later ones. */
   readonly #unassigned = new Set<J>();
   #waitingBytes = 0;
+  #heldBytes = 0;
+  /** The callers that wait until all messages are fetched. See `awaitParked`. */
+  #readers = 0;
   /** True if one probe may be fetched although `paused` is above zero. */
   #probing = false;
   /** The latest arrival time of a job that was first in its lane. Only such a job can serve as a probe. */
@@ -87,6 +91,8 @@ export class Window<J extends Held> {
 
   add(job: J): void {
     this.held.add(job);
+    this.added++;
+    this.#heldBytes += job.bytes;
     this.#probing = false;
     if (job.place.keyUnknown === true || this.#unassigned.size > 0) this.#unassigned.add(job);
     else if (this.#join(job)) return;
@@ -105,6 +111,7 @@ export class Window<J extends Held> {
     this.changed.notify();
     this.held.delete(job);
     this.failing.delete(job);
+    this.#heldBytes -= job.bytes;
     if (job.place.waiting) {
       this.waiting--;
       this.#waitingBytes -= job.bytes;
@@ -153,6 +160,16 @@ export class Window<J extends Held> {
     return (this.paused += delta);
   }
 
+  addReaders(delta: number): void {
+    this.changed.notify();
+    this.#readers += delta;
+  }
+
+  /** Whether the window is full, or would be without its readers. */
+  hidesMessages(): boolean {
+    return this.#readers > 0 || this.#free() <= 0;
+  }
+
   allowProbe(): void {
     this.changed.notify();
     this.#probing = true;
@@ -169,6 +186,7 @@ export class Window<J extends Held> {
   }
 
   #free(): number {
+    if (this.#readers > 0 && this.held.size < waitingMax && this.#heldBytes < waitingBytesMax) return this.slots;
     return Math.min(this.waiting, this.unbounded ? Infinity : waitingMax) + this.slots - this.held.size;
   }
 

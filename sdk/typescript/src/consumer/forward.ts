@@ -25,7 +25,8 @@ export async function publish(job: Job, kind: EffectKind): Promise<Input> {
     job.lineage = undefined; // no copy without the completion may supersede this one
   }
   if (to === "parking") await lockLineage(job);
-  if (job.revoked()) return { kind: "interrupted" };
+  const outlastsRevocation = job.state.copy.purpose === "for-completion" && loop.broker.copiesRevoked === true;
+  if (job.revoked() && !outlastsRevocation) return { kind: "interrupted" };
   if (to === "parking" && isSuperseded(job)) return { kind: "confirmed" };
   const failed = await job.call("forward", () => job.delivery.forward(to, headersOf(job)));
   if (failed === undefined) {

@@ -3,13 +3,14 @@
 import { sleep } from "../runtime/clock.js";
 import { messageOf } from "../encoding/text.js";
 import { BoundedMap } from "./bounded-map.js";
-import { type BrokerSettings, ConfigError, TooLargeError } from "./broker.js";
+import { type BrokerSettings, ConfigError, type Origin, TooLargeError } from "./broker.js";
 import { Completions } from "./carried-completion.js";
 import type { Checked } from "./check-settings.js";
 import { delay, pauseDelays } from "./delivery/delays.js";
 import type { CrashMemory } from "./delivery/input.js";
 import type { Schedule } from "./delivery/schedule.js";
 import type { Policy } from "./delivery/state.js";
+import type { Window } from "./fetch-window.js";
 import { IsolationLock } from "./isolation-lock.js";
 import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
@@ -50,7 +51,12 @@ export interface Lasting {
   orderWarned: boolean;
   /** That of the latest term that a lease has given this worker. */
   leaseAttempt: number;
+  /** True if its latest term has ended because it could not work. */
+  resigned?: boolean;
 }
+
+/** The part of a subscription's window that does not depend on its jobs. */
+type WindowView = Pick<Window<never>, "paused" | "added" | "addReaders" | "hidesMessages">;
 
 export class Loop {
   /** Ends fetching and waiting. */
@@ -96,6 +102,12 @@ export class Loop {
   readonly finished = new Completions();
   /** When the parking subscription has had time to deliver such copies, by `performance.now`. */
   parkedReadAt = 0;
+  /** True once a job has waited for them. */
+  parkedRead = false;
+  /** What the loop knows about its subscriptions. */
+  readonly windows: Partial<Record<Origin, WindowView>> = {};
+  /** True from the failure of the source's session until the next one has connected. */
+  disconnected = false;
   /** True if the loop could not start at once. */
   afterOutage = false;
   standby = true;

@@ -22,6 +22,11 @@ const returnTimeoutMs = 1000;
 /** The part of a shutdown that follows the drain. */
 const shutdownGraceMs = 4500;
 
+interface Held extends Term {
+  /** Leaves the lease to expire. */
+  abandon(): Promise<void>;
+}
+
 /** Resolves once this worker holds the lease. */
 export async function awaitLease(loop: Loop): Promise<Term> {
   const { name, singleActive: { client } = {} } = loop.settings;
@@ -32,6 +37,7 @@ export async function awaitLease(loop: Loop): Promise<Term> {
     const grant = await standBy(loop, client, leaseMs);
     const term = holdLease(client, grant, leaseMs);
     await awaitPredecessor(loop, grant, term);
+    loop.lasting.leaseAttempt = grant.attempt;
     return term;
   } catch (cause) {
     throw cause instanceof WarifuError && misconfigured.includes(cause.kind) ? new ConfigError(cause.message, { cause }) : cause;
@@ -64,18 +70,17 @@ async function claimLease(claim: (event: WarifuEvent) => Promise<Claim>, event: 
  * Waits for the stop of a worker that has lost its lease. It may be alive, and cut off only from Warifu. Some brokers return
  * its messages only when it disconnects.
  */
-async function awaitPredecessor({ lasting, broker, settings, stop }: Loop, grant: ProtectedGrant, term: Term): Promise<void> {
+async function awaitPredecessor({ lasting, broker, settings, stop }: Loop, grant: ProtectedGrant, term: Held): Promise<void> {
   const succeedsItself = grant.attempt === lasting.leaseAttempt + 1;
-  lasting.leaseAttempt = grant.attempt;
   if (grant.takeover !== "LEASE_LAPSED" || succeedsItself || broker.order === "per-worker" || broker.order === "per-key") return;
   await sleepUnless(settings.drainTimeoutMs + shutdownGraceMs, [term.lost, stop.signal]);
   if (!term.lost.aborted && !stop.signal.aborted) return;
-  await term.end();
+  await term.abandon(); // a release would tell the next worker that no predecessor is left
   throw new Error("the worker is no longer the active one");
 }
 
 /** Renews the lease until the term ends. It goes on after the loop's stop, because handlers do too. */
-function holdLease(client: LeaseClient, grant: ProtectedGrant, leaseMs: number): Term {
+function holdLease(client: LeaseClient, grant: ProtectedGrant, leaseMs: number): Held {
   const holding = new AbortController();
   const expireAt = ({ leaseUntilMs }: ProtectedGrant): (() => void) => after(leaseUntilMs - leaseClock(), () => holding.abort());
   let stopExpiry = expireAt(grant);
@@ -88,13 +93,17 @@ function holdLease(client: LeaseClient, grant: ProtectedGrant, leaseMs: number):
       if (error instanceof WarifuError && error.kind === "STALE") holding.abort();
     }
   });
+  const abandon = async (): Promise<void> => {
+    holding.abort();
+    await stopRenewal();
+    stopExpiry();
+  };
   return {
     lost: holding.signal,
+    abandon,
     end: async () => {
       const held = !holding.signal.aborted;
-      holding.abort();
-      await stopRenewal();
-      stopExpiry();
+      await abandon();
       if (held) await client.release(grant, { timeoutMs: returnTimeoutMs }).catch(() => undefined); // the lease then expires
     },
   };

@@ -1,12 +1,16 @@
 /** Keeps one worker active on a source, while the others stand by. */
 
-import { onAbort } from "../runtime/abort.js";
 import { ConfigError, type Term } from "./broker.js";
 import type { Checked } from "./check-settings.js";
 import type { Job } from "./job.js";
 import type { Loop } from "./loop-state.js";
 import type { Settings } from "./options.js";
 import { awaitLease } from "./single-active-lease.js";
+import { sleepUnless } from "./wait.js";
+
+const resignAfterMs = 45_000;
+/** Lets a standby win the next election. */
+const resignedPauseMs = 2000;
 
 /** Refuses a set-up in which the option could not keep the order. */
 export function checkSingleActive({ singleActive }: Settings, { order, elect, policy }: Checked): void {
@@ -24,22 +28,35 @@ export function checkSingleActive({ singleActive }: Settings, { order, elect, po
 /** Stands by until this worker is elected, and then consumes until it stops or loses its term. */
 export async function whileActive(loop: Loop, consume: () => Promise<void>): Promise<void> {
   loop.warn("standing by");
+  if (loop.lasting.resigned === true) await sleepUnless(resignedPauseMs, [loop.stop.signal]);
   const term = await awaitTerm(loop);
   if (term === undefined) return;
   loop.warn("this worker is active");
   loop.standby = false;
-  const lose = (): void => {
-    loop.warn("this worker is no longer active, and returns its messages");
-    loop.stop.abort();
-  };
-  const removeListener = onAbort(term.lost, lose);
-  if (term.lost.aborted) lose();
-  try {
-    await consume();
-  } finally {
-    removeListener();
-    await term.end();
+  const consuming = consume();
+  const cause = await awaitEndOfTerm(loop, term);
+  if (cause !== undefined) loop.warn("this worker is no longer active, and returns its messages", { cause });
+  loop.stop.abort();
+  await consuming.finally(() => term.end());
+}
+
+/**
+ * Resolves to why the term ends, or to undefined if the worker stops. A worker that cannot work resigns, because a standby may
+ * be able to. It does so once for each outage, because every term uses a delivery of the held messages.
+ */
+async function awaitEndOfTerm(loop: Loop, { lost }: Term): Promise<string | undefined> {
+  const { lasting, stop, windows } = loop;
+  const acceptedBefore = loop.accepted();
+  for (let workedAt = performance.now(); ; ) {
+    await sleepUnless(1000, [lost, stop.signal]);
+    if (stop.signal.aborted) return undefined;
+    if (lost.aborted) return "it has lost the election";
+    if (loop.accepted() > acceptedBefore) lasting.resigned = false;
+    if (!loop.disconnected && windows.source?.paused === 0) workedAt = performance.now();
+    if (lasting.resigned !== true && performance.now() - workedAt >= resignAfterMs) break;
   }
+  lasting.resigned = true;
+  return "it cannot fetch or claim messages";
 }
 
 async function awaitTerm(loop: Loop): Promise<Term | undefined> {

@@ -3,6 +3,7 @@
 import { onAbort } from "../runtime/abort.js";
 import { after } from "../runtime/clock.js";
 import { type Delivery, EndOfReplayError, type Origin, type Session, type Subscription } from "./broker.js";
+import { awaitParked } from "./carried-completion-race.js";
 import { pauseDelays } from "./delivery/delays.js";
 import { putsBack } from "./delivery/state.js";
 import { Job } from "./job.js";
@@ -27,6 +28,7 @@ export class Subscriber {
     private readonly maxInFlight: number,
   ) {
     this.window = new Window(maxInFlight);
+    loop.windows[from] = this.window;
   }
 
   async run(): Promise<void> {
@@ -41,17 +43,19 @@ export class Subscriber {
     };
     this.window.unbounded = loop.broker.limitsWaiting === true;
     // The copy with an event's completion may go to another worker.
-    if (loop.afterOutage && from === "source") await sleepUnless(loop.parkedReadAt - performance.now(), [loop.stop.signal]);
+    if (loop.afterOutage && from === "source") await awaitParked(loop, loop.stop.signal);
     for (let failures = 0; !loop.stopped(); failures++) {
       let error: unknown;
       try {
         const session = await loop.settings.broker.connect(subscription, loop.stop.signal);
         const connected = performance.now();
+        if (from === "source") loop.disconnected = false;
         error = await this.#consume(session);
         if (performance.now() - connected > pauseDelays[1]) failures = 0;
       } catch (cause) {
         error = cause;
       }
+      if (from === "source") loop.disconnected = true;
       if (loop.replay) loop.stop.abort(error); // end a dead-letter replay: a new session would refetch requeued messages
       if (await loop.awaitRetry("fetch", error, failures)) loop.stats.reconnects++;
     }

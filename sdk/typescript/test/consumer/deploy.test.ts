@@ -85,6 +85,19 @@ describe("a restart during an outage", () => {
     expect(await settled(r.client.lookup("orders", "a"))).toMatchObject({ state: "COMPLETED", attempt: 2 });
   });
 
+  test.each([0, 20])("finds the completion behind copies that are not due, for a duplicate after %i s", async (seconds) => {
+    const r = rig();
+    const handler = await stopInOutage(r, result, ["a"]);
+    const carrier = r.broker.queues.parking.pop()!;
+    r.broker.send(numbered("e", 150), { headers: { "warifu-retry-at": "99999999999999" } }, "parking");
+    r.broker.push("parking", carrier);
+    r.start({ handler });
+    await elapse(seconds);
+    r.broker.send(["a"]);
+    await elapse(20);
+    r.expectEffects(["a"]);
+  });
+
   test("does not let duplicates on another worker run", async () => {
     const r = rig();
     const handler = await stopInOutage(r, result, ["a", "b"]);
@@ -186,6 +199,31 @@ describe("singleActive", () => {
     expect([first.standby(), second.standby()]).toEqual([true, false]);
     r.expectEffects(["a", "b", "c"]);
     r.expectBroker(6, 3, 3);
+  });
+
+  test("makes a new standby wait for the predecessor too", async () => {
+    const r = rig();
+    const [first, second] = [await startElected(r), await startElected(r)];
+    first.link.unavailable(0);
+    await elapse(14);
+    second.controller.abort();
+    const third = await startElected(r);
+    await elapse(20);
+    expect(third.standby()).toBe(true);
+    await elapse(25);
+    expect(third.standby()).toBe(false);
+  });
+
+  test("lets a worker that keeps its lease but cannot work resign once", async () => {
+    const r = rig();
+    const link = r.server.newLink();
+    r.broker.limit = 100;
+    r.start({ handler: withService(link.client(), () => undefined), singleActive: { client: r.client } });
+    await elapse(1);
+    link.unavailable(0, "claim");
+    r.broker.send(["a"]);
+    await elapse(600);
+    r.expectBroker(2, 0, 1);
   });
 
   test.each(["no order", "no client", "fail open"])("refuses a set-up that cannot work: %s", async (fault) => {

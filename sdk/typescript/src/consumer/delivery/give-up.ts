@@ -14,12 +14,13 @@ import { atLimit, newCopy, type Reason } from "./state.js";
 export function giveUp(m: Machine): Effect {
   const { policy, state, worker } = m;
   const { purpose } = state.copy;
-  if (state.leaving && purpose === "for-completion") m.signal("log-unrecorded");
+  // A client that goes on running also goes on resending the completion.
+  if (state.leaving && purpose === "for-completion" && worker.stopping) m.signal("log-unrecorded");
   if (state.leaving) return purpose === "for-restart" || purpose === "for-completion" ? release(m) : m.finish("release");
   state.leaving = true;
   const stopping = worker.stopping || state.phase === "stopping-worker";
-  if (stopping && worker.finished && state.copyable && !worker.revoked) {
-    // The effect has happened, so later messages of the key do not overtake it.
+  if (worker.finished && state.copyable) {
+    // Even an ordered message may lose its place now, because its handler has finished.
     state.schedule = emptySchedule;
     return park(m, "for-completion");
   }

@@ -90,7 +90,7 @@ export interface Situation {
   readonly revoked: boolean;
   /** Its order key is known, and an earlier message has it. */
   readonly behind: boolean;
-  /** The worker has a completion of the event that neither Warifu nor the message has. */
+  /** The worker has a completion of the event that neither Warifu nor the message has, and can copy the message. */
   readonly finished: boolean;
   /** The broker has confirmed a later copy of this parked message. */
   readonly superseded: boolean;

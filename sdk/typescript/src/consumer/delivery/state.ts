@@ -71,7 +71,7 @@ export type ParkPurpose =
   | "for-room" // too many messages wait for the end of an outage
   | "for-last-try"
   | "for-restart" // the worker stops, and the last try has not crashed it
-  | "for-completion"; // the worker stops, and the copy carries a completion that Warifu lacks
+  | "for-completion"; // the delivery ends, and the copy carries a completion that Warifu lacks
 
 export interface Copy {
   /** "instead-of-parking" is a dead letter, because no parked copy fits. */
