@@ -61,14 +61,17 @@ func openLinkPair(ctx context.Context, conn *amqp.Conn) (*amqp.Sender, *amqp.Rec
 		return nil, nil, err
 	}
 	paired, settled, first := map[string]any{"paired": true}, amqp.SenderSettleModeSettled.Ptr(), amqp.ReceiverSettleModeFirst.Ptr()
-	requests, err := session.NewSender(ctx, rabbitManagement, &amqp.SenderOptions{
-		Name: "management", Properties: paired, SourceAddress: rabbitManagement, SettlementMode: settled, RequestedReceiverSettleMode: first,
+	// RabbitMQ ends the session if a request arrives before the credit for its reply. The receiver therefore
+	// comes first, and has credit for a whole connectTimeout.
+	replies, err := session.NewReceiver(ctx, rabbitManagement, &amqp.ReceiverOptions{
+		Name: "management", Properties: paired, TargetAddress: rabbitManagement, RequestedSenderSettleMode: settled, SettlementMode: first,
+		Credit: int32(connectTimeout/consumerCountPoll) + 1,
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	replies, err := session.NewReceiver(ctx, rabbitManagement, &amqp.ReceiverOptions{
-		Name: "management", Properties: paired, TargetAddress: rabbitManagement, RequestedSenderSettleMode: settled, SettlementMode: first,
+	requests, err := session.NewSender(ctx, rabbitManagement, &amqp.SenderOptions{
+		Name: "management", Properties: paired, SourceAddress: rabbitManagement, SettlementMode: settled, RequestedReceiverSettleMode: first,
 	})
 	return requests, replies, err
 }
