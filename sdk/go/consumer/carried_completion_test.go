@@ -2,7 +2,9 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -180,10 +182,17 @@ func TestCarriedCompletionDoesNotAnswerForOtherContent(t *testing.T) {
 		parked.Key = "k" // it waits behind another parked copy
 		r.broker.parking <- consumer.Message{ID: "b", Key: "k", Headers: map[string]string{consumer.HeaderRetryAt: "99999999999999"}}
 		r.broker.parking <- parked
+		var failed atomic.Bool
+		r.before = func(context.Context, *consumer.Message) error {
+			if !failed.Swap(true) { // a first attempt never uses a carried completion
+				return warifu.Retryable(errors.New("busy"))
+			}
+			return nil
+		}
 		r.start()
 		elapse(time.Second)
 		r.broker.source <- consumer.Message{ID: "a", Body: []byte("other")}
-		elapse(10 * time.Second)
+		elapse(20 * time.Second)
 		r.wantEffects("a", "a")
 	})
 }
