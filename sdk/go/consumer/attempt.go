@@ -93,8 +93,6 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 	j.noteResult(in, result)
 	if result.Failed {
 		j.finished = nil
-	}
-	if result.Failed {
 		in.Costly = errors.Is(result.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(result.Err)
 	}
 	j.reportRun(in, startTick)

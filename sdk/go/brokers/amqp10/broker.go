@@ -161,7 +161,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 type session struct {
 	*broker
 	sub      consumer.Subscription
-	timedOut context.Context //nolint:containedctx // see consumerOptions
+	timedOut context.Context //nolint:containedctx // a one-time signal with a cause, set by the callback in consumerOptions
 	timeOut  context.CancelCauseFunc
 	conn     *amqp.Conn
 	session  *amqp.Session
