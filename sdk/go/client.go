@@ -51,7 +51,7 @@ type Client struct {
 	deadlines  detach.Deadlines
 	renewers   sync.Pool // reusable *leaseRenewer values, from handlers that needed no renewal
 	gate       *callGate
-	background sync.WaitGroup // batch senders, policy refreshes, hedged lookups and fallback releases
+	background sync.WaitGroup // batch senders, policy refreshes, hedged requests and fallback releases
 	closing    closeState
 }
 

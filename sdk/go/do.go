@@ -126,13 +126,13 @@ func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, han
 		return Result{}, scopeError(errors.Join(cause, c.releaseUnused(ctx, g, s.generatedID)), false)
 	}
 	done, err := handler(renewer.ctx, *g)
-	until := renewer.stop() // a renewal must not race with the completion or release
 	if rejected, ok := marks.Find[*rejection](err); ok {
 		done, err = rejected.rejected.completion(), nil
 	}
 	if err == nil {
-		return c.completeWithinLease(ctx, g, &done, until)
+		return c.completeWithinLease(ctx, g, &done, renewer.beginCompletion())
 	}
+	renewer.stop()
 	if _, ok := marks.Find[*marks.RetryableError](err); ok {
 		return Result{}, scopeError(errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)
 	}

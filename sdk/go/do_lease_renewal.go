@@ -26,7 +26,7 @@ const (
 	leaseMin = time.Second
 )
 
-// leaseRenewer renews a lease while its handler runs, one request at a time, and cancels the
+// leaseRenewer renews a lease while its handler runs, one call at a time, and cancels the
 // handler's context if the lease is lost. A timer detects expiry even if a renewal hangs.
 //
 // The same timer starts the renewal loop when the first renewal is due. Most handlers return before
@@ -51,6 +51,7 @@ type leaseRenewer struct {
 		cancelRenewals  context.CancelFunc // nil until the renewal loop starts
 		renewalsStopped bool
 		stopped         bool
+		completing      bool // the handler has returned, so its own completion may end the lease
 		fired           bool // the timer has fired, so its goroutine may still use this struct
 		atHoldMax       bool // the server no longer lengthens the lease
 		lost            error
@@ -98,6 +99,20 @@ func (r *leaseRenewer) stop() time.Time {
 	return until
 }
 
+// beginCompletion is like stop, but a short lease is renewed until free. It could otherwise expire
+// while the completion waits for a frozen server, and a duplicate would be granted.
+func (r *leaseRenewer) beginCompletion() time.Time {
+	r.mu.Lock()
+	until := r.mu.until
+	r.mu.completing = true
+	r.mu.Unlock()
+	if !r.client.requests.isShortLease(until) {
+		return r.stop()
+	}
+	r.cancel(context.Canceled)
+	return until
+}
+
 // free stops the renewer and returns it, with its timer, to the client's pool. A renewer whose
 // timer has fired is not pooled, because the timer's goroutine may still be using it. The handler's
 // context is never reused, because the handler may have kept it.
@@ -134,7 +149,8 @@ var errLeaseExpired = errors.New("the lease expired before it could be renewed")
 func (r *leaseRenewer) loseLease(cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.mu.stopped || r.mu.lost != nil {
+	r.stopRenewals()
+	if r.mu.stopped || r.mu.completing || r.mu.lost != nil {
 		return
 	}
 	if r.mu.atHoldMax {
@@ -142,7 +158,6 @@ func (r *leaseRenewer) loseLease(cause error) {
 	}
 	r.mu.lost = fmt.Errorf("warifu: %w: %w", ErrLeaseLost, cause)
 	r.cancel(r.mu.lost)
-	r.stopRenewals()
 	r.client.log.WarnContext(r.ctx, "warifu: lease lost", "consumer", r.grant.Consumer, "fence", r.grant.Fence, "error", cause)
 }
 

@@ -10,7 +10,6 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/sdk/go/internal/batch"
-	"github.com/warifu/warifu/sdk/go/internal/liveness"
 	"github.com/warifu/warifu/sdk/go/internal/retry"
 	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
@@ -24,13 +23,15 @@ type (
 // requester makes the server's calls in terms of the public types. It joins the packages transport,
 // retry and batch, and knows nothing of failure policies or earlier attempts.
 type requester struct {
-	conn       *transport.Conn
-	retrier    *retry.Retrier
-	claims     *batch.Batcher[claimItem, *warifuv1.BatchClaimResult]
-	completes  *batch.Batcher[completeItem, *warifuv1.BatchCompleteResult]
-	extends    *batch.Batcher[extendItem, *warifuv1.ExtendResult]
-	hedgeDelay time.Duration
-	background *sync.WaitGroup
+	conn      *transport.Conn
+	retrier   *retry.Retrier
+	claims    *batch.Batcher[claimItem, *warifuv1.BatchClaimResult]
+	completes *batch.Batcher[completeItem, *warifuv1.BatchCompleteResult]
+	extends   *batch.Batcher[extendItem, *warifuv1.ExtendResult]
+	// shortExtends has its own senders, so that short leases do not wait for requests that are not hedged.
+	shortExtends *batch.Batcher[extendItem, *warifuv1.ExtendResult]
+	hedgeDelay   time.Duration
+	background   *sync.WaitGroup
 }
 
 func newRequester(cfg *config, callers func() int64, background *sync.WaitGroup, onResponse func()) (*requester, error) {
@@ -50,6 +51,7 @@ func newRequester(cfg *config, callers func() int64, background *sync.WaitGroup,
 	r.claims = batch.New(batching, opClaim, r.sendClaims)
 	r.completes = batch.New(batching, opComplete, r.sendCompletes)
 	r.extends = batch.New(batching, opExtend, r.sendExtends)
+	r.shortExtends = batch.New(batching, opExtend, r.sendShortExtends)
 	if conn.Streams != nil && cfg.adaptiveSenders {
 		batch.ShareLane(r.claims, r.completes)
 	}
@@ -154,35 +156,7 @@ func (r *requester) sendCompletes(ctx context.Context, calls []*completeCall) ([
 	return reply.GetResults(), err
 }
 
-// extend renews a lease, and updates g.LeaseUntil.
-func (r *requester) extend(ctx context.Context, g *Grant, lease time.Duration) *Error {
-	call := r.extends.Get()
-	m := &call.Item.request
-	m.Consumer, m.EventId, m.AttemptId, m.Fence, m.Lease = g.Consumer, g.EventID, g.AttemptID, g.Fence, nil
-	if lease != 0 {
-		m.Lease = setDuration(&call.Item.lease, lease)
-	}
-	call.Bytes = sizeOfGrant(g)
-	if failure := r.extends.Do(ctx, call); failure != nil {
-		return errorOf(failure)
-	}
-	defer r.extends.Put(call)
-	return readExtend(g, call.Reply.GetExtend(), call.SentAt)
-}
-
 var errProtocol = errors.New("unsupported protocol version")
-
-func (r *requester) sendExtends(ctx context.Context, calls []*extendCall) ([]*warifuv1.ExtendResult, error) {
-	items := make([]*warifuv1.ExtendItem, len(calls))
-	for i, call := range calls {
-		items[i] = &call.Item.request
-	}
-	reply, err := r.conn.RPC.Extend(liveness.WithUrgency(ctx), &warifuv1.ExtendRequest{Items: items})
-	if err == nil && reply.GetProtocolVersion() != protocolVersion {
-		return nil, errProtocol
-	}
-	return reply.GetResults(), err
-}
 
 func (r *requester) release(ctx context.Context, g *Grant) *Error {
 	var reply *warifuv1.ReleaseResponse
@@ -200,9 +174,12 @@ func (r *requester) release(ctx context.Context, g *Grant) *Error {
 func (r *requester) lookup(ctx context.Context, consumer, eventID string) (Record, *Error) {
 	var reply *warifuv1.LookupResponse
 	request := &warifuv1.LookupRequest{Consumer: consumer, EventId: eventID}
-	read := func(ctx context.Context) (*warifuv1.LookupResponse, error) { return r.conn.RPC.Lookup(ctx, request) }
+	read := func(ctx context.Context, _ int) (*warifuv1.LookupResponse, error) {
+		return r.conn.RPC.Lookup(ctx, request)
+	}
+	allow := func(n int) bool { return n == 1 && r.retrier.Budget.Spend(opLookup, "") }
 	failure := r.retrier.Unbatched(ctx, opLookup, 0, func(ctx context.Context) (err error) {
-		reply, err = retry.Hedge(ctx, r.retrier.Budget, r.background, r.hedgeDelay, read)
+		reply, err = retry.Hedge(ctx, retry.Hedging{Delay: r.hedgeDelay, Allow: allow, Background: r.background}, read)
 		return err
 	})
 	if failure != nil {

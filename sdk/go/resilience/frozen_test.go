@@ -108,7 +108,7 @@ type wrapper struct{ http.RoundTripper }
 
 // client must be called before t.Parallel: the SDK's own transport takes its TLS
 // roots from http.DefaultTransport.
-func (b *balancer) client(t *testing.T, supplied bool) *warifu.Client {
+func (b *balancer) client(t *testing.T, supplied bool, more ...warifu.Option) *warifu.Client {
 	t.Helper()
 	transport := b.front.Client().Transport.(*http.Transport)
 	transport.MaxIdleConnsPerHost = 2 * frozenPool
@@ -120,7 +120,7 @@ func (b *balancer) client(t *testing.T, supplied bool) *warifu.Client {
 	}
 	defer func(original http.RoundTripper) { http.DefaultTransport = original }(http.DefaultTransport)
 	http.DefaultTransport = transport
-	c, err := warifu.New(b.front.URL, opts...)
+	c, err := warifu.New(b.front.URL, append(opts, more...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,5 +258,32 @@ func TestRenewalAvoidsAConnectionThatWasIdle(t *testing.T) {
 	defer cancel()
 	if _, err := c.Extend(ctx, held.Grant, time.Minute); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Not parallel, because it replaces http.DefaultTransport.
+func TestHedgedRenewalLeavesFrozenConnections(t *testing.T) {
+	for name, tt := range map[string]struct {
+		protocol string
+		supplied bool
+	}{
+		"HTTP2":           {protocol: "h2"},
+		"HTTP2, supplied": {protocol: "h2", supplied: true},
+		"pool":            {protocol: "http/1.1"},
+		"pool, supplied":  {protocol: "http/1.1", supplied: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBalancer(t, tt.protocol)
+			c := b.client(t, tt.supplied, warifu.WithTimeout(time.Minute), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
+			t.Parallel()
+			held := mustClaim(t, c, "held")
+			b.fillPool(t, c)
+			b.freeze()
+			ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second) // less than HTTP/2's pings need
+			defer cancel()
+			if _, err := c.Extend(ctx, held.Grant, time.Minute); err != nil {
+				t.Fatalf("got %v, want a renewal on a new connection", err)
+			}
+		})
 	}
 }

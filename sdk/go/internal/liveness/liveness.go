@@ -70,13 +70,25 @@ func WithUrgency(ctx context.Context) context.Context {
 	return context.WithValue(ctx, urgentKey{}, true)
 }
 
+type newConnectionKey struct{}
+
+// WithNewConnection marks a request that repeats a silent one, and so avoids the open connections.
+// With HTTP/2 it is the last request on the shared connection, whose other requests may still succeed.
+func WithNewConnection(ctx context.Context) context.Context {
+	return context.WithValue(ctx, newConnectionKey{}, true)
+}
+
+// NeedsNewConnection reports whether ctx comes from [WithNewConnection].
+func NeedsNewConnection(ctx context.Context) bool { return ctx.Value(newConnectionKey{}) != nil }
+
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var used atomic.Pointer[net.Conn]
+	needsNew := NeedsNewConnection(r.Context())
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		used.Store(&info.Conn)
 		if secure, ok := info.Conn.(*tls.Conn); ok && isHTTP2(secure) {
 			t.shared.Store(secure)
-		} else if t.stale(info) || info.IdleTime >= idleMax && r.Context().Value(urgentKey{}) != nil {
+		} else if t.stale(info) || needsNew && info.Reused || info.IdleTime >= idleMax && r.Context().Value(urgentKey{}) != nil {
 			abort(info.Conn) // nothing is written yet, so net/http takes another connection
 		}
 	}})
@@ -85,7 +97,9 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		next = http.DefaultTransport
 	}
 	sent := t.now()
-	response, err := next.RoundTrip(r.WithContext(ctx))
+	traced := r.WithContext(ctx)
+	traced.Close = r.Close || needsNew
+	response, err := next.RoundTrip(traced)
 	now := t.now()
 	if err == nil {
 		t.responded.Store(int64(now))

@@ -4,16 +4,25 @@ import (
 	"context"
 	"sync"
 	"time"
-
-	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
 
-// Hedge runs a read request. If there is no response within the delay, it sends the request a
-// second time, provided that the budget allows. The first success wins and cancels
-// the other request. Both run in background.
-func Hedge[R any](ctx context.Context, budget *Budget, background *sync.WaitGroup, delay time.Duration, read func(context.Context) (R, error)) (R, error) {
-	if delay <= 0 {
-		return read(ctx)
+// hedgesMax bounds the extra requests of one try.
+const hedgesMax = 8
+
+// Hedging says when a request that is safe to repeat is sent again while it is still in flight.
+type Hedging struct {
+	// Delay is the wait before the first hedge, and doubles for each further one. Zero turns hedging off.
+	Delay time.Duration
+	// Allow reports whether to send the nth hedge, counting from 1.
+	Allow      func(n int) bool
+	Background *sync.WaitGroup // runs the requests
+}
+
+// Hedge sends a request, for which n is 0, and its hedges. The first success wins and cancels the
+// others. It fails once all that were sent have failed.
+func Hedge[R any](ctx context.Context, h Hedging, request func(ctx context.Context, n int) (R, error)) (R, error) {
+	if h.Delay <= 0 {
+		return request(ctx, 0)
 	}
 	type result struct {
 		reply R
@@ -21,28 +30,27 @@ func Hedge[R any](ctx context.Context, budget *Budget, background *sync.WaitGrou
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan result, 2)
-	send := func() {
-		background.Go(func() {
-			reply, err := read(ctx)
+	results := make(chan result, 1+hedgesMax)
+	send := func(n int) {
+		h.Background.Go(func() {
+			reply, err := request(ctx, n)
 			results <- result{reply, err}
 		})
 	}
-	send()
-	inFlight := 1
-	timer := time.NewTimer(delay)
+	send(0)
+	timer := time.NewTimer(h.Delay)
 	defer timer.Stop()
-	for {
+	for sent, failed := 1, 0; ; {
 		select {
 		case r := <-results:
-			inFlight--
-			if r.err == nil || inFlight == 0 {
+			if failed++; r.err == nil || failed == sent {
 				return r.reply, r.err
 			}
 		case <-timer.C:
-			if budget.Spend(transport.OpLookup, "") {
-				inFlight++
-				send()
+			if sent <= hedgesMax && h.Allow(sent) {
+				send(sent)
+				timer.Reset(h.Delay << sent)
+				sent++
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/stream"
+	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
 const (
@@ -97,7 +98,7 @@ func (t *Transport) Close() {
 
 // NewClientStream implements connect.Transport.
 func (t *Transport) NewClientStream(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-	if _, bounded := ctx.Deadline(); !bounded || !stream.Carries(spec.Procedure) {
+	if _, bounded := ctx.Deadline(); !bounded || !stream.Carries(spec.Procedure) || liveness.NeedsNewConnection(ctx) {
 		return t.cfg.Fallback.NewClientStream(ctx, spec)
 	}
 	return &call{ctx: ctx, transport: t, spec: spec}, nil

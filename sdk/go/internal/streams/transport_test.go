@@ -15,6 +15,7 @@ import (
 
 	"github.com/warifu/warifu/api/stream"
 	"github.com/warifu/warifu/internal/streamsocket"
+	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
 // A busy client makes few HTTP calls once it has a stream. They must still grow the pool.
@@ -192,5 +193,19 @@ func TestAwaitReplacement(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestHedgeDoesNotUseAnOpenStream(t *testing.T) {
+	fallback := slowHTTP{}
+	transport := New(Config{URL: "http://127.0.0.1", Fallback: fallback, HTTP: &http.Transport{}})
+	defer transport.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for ctx, wantHTTP := range map[context.Context]bool{ctx: false, liveness.WithNewConnection(ctx): true} {
+		s, err := transport.NewClientStream(ctx, connect.Spec{Procedure: "/warifu.v1.ClaimService/Extend"})
+		if gotHTTP := s == fallback; err != nil || gotHTTP != wantHTTP {
+			t.Errorf("got HTTP %t and error %v, want HTTP %t", gotHTTP, err, wantHTTP)
+		}
 	}
 }

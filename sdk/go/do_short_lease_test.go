@@ -1,0 +1,118 @@
+package warifu
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/warifu/warifu/internal/backoff"
+)
+
+// freezeFirst makes the first n requests of the RPC hang, as those do that reach a frozen server.
+func freezeFirst(f *fake, method string, n int64) {
+	var sent atomic.Int64
+	f.fail(func(ctx context.Context, rpc string) error {
+		if rpc == method && sent.Add(1) <= n {
+			<-ctx.Done()
+		}
+		return ctx.Err()
+	})
+}
+
+// workFor runs a handler for the duration, and fails the test if it loses its lease.
+func workFor(t *testing.T, c *Client, id string, lease, duration time.Duration) {
+	t.Helper()
+	_, err := c.Do(t.Context(), event(id), func(ctx context.Context, _ Grant) (Completion, error) {
+		return Completion{}, backoff.Sleep(ctx, duration)
+	}, WithLease(lease))
+	if err != nil {
+		t.Errorf("%s with a lease of %s: got %v, want a completion", id, lease, err)
+	}
+}
+
+func TestShortLeaseSurvivesRenewalsThatHang(t *testing.T) {
+	t.Parallel()
+	for lease, frozen := range map[time.Duration]int64{2 * time.Second: 1, 5 * time.Second: 2, 10 * time.Second: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c, f := setup(t)
+			freezeFirst(f, "Extend", frozen)
+			workFor(t, c, "e", lease, 3*lease)
+		})
+	}
+}
+
+// A shorter timeout would also escape a frozen server, but would lose this lease.
+func TestShortLeaseSurvivesASlowServer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t)
+		f.fail(func(ctx context.Context, rpc string) error {
+			if rpc == "Extend" {
+				return backoff.Sleep(ctx, 3*time.Second)
+			}
+			return nil
+		})
+		workFor(t, c, "e", 10*time.Second, time.Minute)
+	})
+}
+
+func TestShortLeaseDoesNotQueueBehindLongLeases(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t)
+		freezeFirst(f, "Extend", sendersDefault)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for i := range sendersDefault {
+			claim, err := c.Claim(t.Context(), event(fmt.Sprint("long", i)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			wg.Go(func() { _, _ = c.Extend(t.Context(), claim.Grant, 0) }) // it only occupies a sender
+			synctest.Wait()
+		}
+		workFor(t, c, "short", 3*time.Second, 10*time.Second)
+	})
+}
+
+func TestOnlyAShortLeaseHedgesItsRenewal(t *testing.T) {
+	t.Parallel()
+	for lease, want := range map[time.Duration]int{fakeLease: 1, 10 * time.Second: 4} {
+		synctest.Test(t, func(t *testing.T) {
+			c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+			claim, err := c.Claim(t.Context(), event("e"), WithLease(lease))
+			if err != nil {
+				t.Fatal(err)
+			}
+			freezeFirst(f, "Extend", 100)
+			if _, err := c.Extend(t.Context(), claim.Grant, 0); err == nil || f.rpcs("Extend") != want {
+				t.Errorf("lease of %s: got %v after %d requests, want a timeout after %d", lease, err, f.rpcs("Extend"), want)
+			}
+		})
+	}
+}
+
+func TestShortLeaseIsRenewedWhileItsCompletionHangs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const lease = 2 * time.Second
+		c, f := setup(t)
+		freezeFirst(f, "BatchComplete", 1)
+		var wg sync.WaitGroup
+		wg.Go(func() { workFor(t, c, "e", lease, 0) })
+		time.Sleep(2 * lease)
+		if until := f.record("e").until; !until.After(time.Now()) {
+			t.Errorf("the lease expired %s ago, want it live, so that no duplicate is granted", time.Since(until))
+		}
+		wg.Wait()
+		renewals := f.rpcs("Extend")
+		time.Sleep(2 * lease)
+		if late := f.rpcs("Extend") - renewals; late != 0 {
+			t.Errorf("got %d renewals after Do returned, want none", late)
+		}
+	})
+}
