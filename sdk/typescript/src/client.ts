@@ -22,11 +22,11 @@ import { Lease, LeaseRenewer } from "./do/lease-renewal.js";
 import { PolicyCache } from "./failure-policy/policy-cache.js";
 import { CallRunner } from "./retry/retry.js";
 import { RetryBudget } from "./retry/retry-budget.js";
-import { type Scope, unbounded } from "./runtime/call-scope.js";
+import type { Scope } from "./runtime/call-scope.js";
 import { spanOf, traceHandler, withSpan } from "./tracing/tracing.js";
 import { Breaker } from "./transport/breaker.js";
 import { type Try, Failure, invalid, notAppliedError } from "./transport/errors.js";
-import { attemptOf, checkClaim, checkText, copyEvent, isResultTooLarge, prepareCompletion, withId } from "./transport/request.js";
+import { attemptOf, checkClaim, checkText, copyEvent, prepareCompletion, sendOmittingLargeResult, withId } from "./transport/request.js";
 import { type ClientTransport, newTransport } from "./transport/transport.js";
 
 /**
@@ -99,10 +99,7 @@ export class Client implements Doer, AsyncDisposable {
       const snapshot = copyEvent(event);
       const prepared = await prepareCompletion("claim", completion);
       if (prepared instanceof Failure) return prepared;
-      const claim = await this.#claims.claim(scope, snapshot, attempt, prepared);
-      if (!isResultTooLarge(claim, prepared)) return claim;
-      const smaller = await prepareCompletion("claim", prepared.stored, true);
-      return smaller instanceof Failure ? smaller : this.#claims.claim(scope, snapshot, attempt, smaller);
+      return sendOmittingLargeResult(prepared, (sent) => this.#claims.claim(scope, snapshot, attempt, sent));
     });
   }
 
@@ -181,16 +178,13 @@ export class Client implements Doer, AsyncDisposable {
    */
   hold(grant: ProtectedGrant, options: { readonly signal?: AbortSignal; readonly leaseMs?: number } = {}): Lease {
     const renewal = {
-      logger: this.#runner.config.logger,
-      extend: (g: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal) =>
+      runner: this.#runner,
+      extend: (scope: Scope, g: ProtectedGrant, leaseMs: number | undefined) =>
         this.#closing === undefined
-          ? this.#claims.extend({ ...unbounded, signal, deadline: g.leaseUntilMs }, g, leaseMs)
+          ? this.#claims.extend(scope, g, leaseMs)
           : Promise.resolve(notAppliedError("extend", "CLOSED")), // the lease is left to expire
     };
-    return new Lease(new LeaseRenewer(renewal, grant, options.leaseMs, options.signal), {
-      complete: (g, completion) => this.complete(g, completion),
-      release: (g) => this.release(g),
-    });
+    return new Lease(new LeaseRenewer(renewal, grant, options.leaseMs, options.signal), this);
   }
 
   /**

@@ -30,7 +30,10 @@ export async function tapStreams(target: string) {
     front.on("data", (data: Buffer) => {
       // The first byte of a masked binary message with a 16-bit length.
       if (data[0] === 0x82 && data[1] === 0xfe && (data[4]! ^ data[8]!) === 5) tap.pairs++;
-      if (data[0] === 0x82) front.write(nearMessage);
+      if (data[0] === 0x82) {
+        tap.messages++;
+        front.write(nearMessage);
+      }
       if (!tap.frozen) back.write(data);
     });
   });
@@ -39,6 +42,7 @@ export async function tapStreams(target: string) {
     url: running.url,
     batches: 0,
     upgrades: 0,
+    messages: 0,
     pairs: 0,
     refuse: false,
     /** Drops what clients send on streams. */

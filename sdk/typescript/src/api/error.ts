@@ -1,4 +1,4 @@
-import { durationText, messageOf } from "../encoding/text.js";
+import { messageOf } from "../encoding/text.js";
 import { brand } from "../runtime/dual-package.js";
 import type { State } from "./event.js";
 
@@ -171,7 +171,7 @@ function textOf(facts: ErrorFacts): string {
   if (facts.state !== undefined && facts.state !== "UNKNOWN") text += `: state is ${facts.state}`;
   if (facts.cause !== undefined && !facts.detail) text += `: ${messageOf(facts.cause)}`;
   if (!facts.notApplied && facts.kind !== "REPLY") text += "; outcome unknown";
-  if (facts.retryAfterMs !== undefined && facts.retryAfterMs > 0) text += `; retry after ${durationText(Math.ceil(facts.retryAfterMs))}`;
+  if (facts.retryAfterMs !== undefined && facts.retryAfterMs > 0) text += `; retry after ${Math.ceil(facts.retryAfterMs) / 1000}s`;
   if (facts.requestId) text += `; request ${facts.requestId}`;
   return text;
 }

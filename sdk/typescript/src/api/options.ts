@@ -36,15 +36,18 @@ export interface ClientOptions {
    * Node's HTTP client, which is faster, on Node 20.16 and newer, and the global fetch elsewhere.
    *
    * Without this option and `transport`, a busy client on Node, Bun or Deno sends its batches on WebSocket streams, which
-   * are faster still. On Node that needs the `ws` package, which bundlers leave out: install it beside a bundle.
+   * are faster still. On Node and Deno that needs the `ws` package, which bundlers leave out: install it beside a bundle.
    */
   readonly fetch?: typeof globalThis.fetch;
   /**
    * The time limit for one try of a call. A call's `timeoutMs` limits all of its tries together. Default: 5,000.
    *
-   * Keep it below a third of the lease. Behind a TCP load balancer, connections to a frozen server stay open, and the
-   * client leaves them only when a try times out. A claim's `waitMs` adds to that time. The balancer needs a health
-   * check, or new connections can reach the frozen server too. After a timeout:
+   * If less than three timeouts remain of a lease, the client repeats a silent renewal after 0.5 s, and then at doubling
+   * intervals. It also renews such a lease until the completion ends.
+   *
+   * Behind a TCP load balancer, connections to a frozen server stay open. The client leaves them when it repeats a renewal
+   * or a try times out. A claim's `waitMs` adds to that time. The balancer needs a health check, or new connections can
+   * reach the frozen server too. After a timeout:
    *
    * - The client closes its idle streams.
    * - With Node's HTTP client, the client closes its idle connections.

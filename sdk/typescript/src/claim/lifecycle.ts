@@ -78,8 +78,8 @@ export class ClaimLifecycle {
   async complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
     const complete = (inner: Scope): Promise<Try<CompleteResult>> => this.calls.complete(inner, grant, prepared);
     const result = await this.#runner.traced(scope, "complete", grant.consumer, complete);
-    if (!(result instanceof Failure)) this.failures.ended(grant, result.stored);
-    else if (result.kind === "STALE" || result.kind === "RESULT_CONFLICT") this.failures.ended(grant, undefined);
+    if (!(result instanceof Failure)) this.failures.local.ended(grant, result.stored);
+    else if (result.kind === "STALE" || result.kind === "RESULT_CONFLICT") this.failures.local.ended(grant, undefined);
     return result;
   }
 
@@ -89,7 +89,7 @@ export class ClaimLifecycle {
 
   async extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>> {
     const extended = await this.calls.extend(scope, grant, leaseMs);
-    if (!(extended instanceof Failure)) this.failures.extended(extended);
+    if (!(extended instanceof Failure)) this.failures.local.extended(extended);
     return extended;
   }
 
@@ -100,9 +100,9 @@ export class ClaimLifecycle {
       return failure;
     }
     const failure = await this.calls.release(scope, grant);
-    if (failure === undefined) this.failures.released(grant);
+    if (failure === undefined) this.failures.local.released(grant);
     if (failure === undefined || failure.kind === "STALE") {
-      this.failures.ended(grant, undefined);
+      this.failures.local.ended(grant, undefined);
       this.#abandoner.released(grant);
     }
     return failure;

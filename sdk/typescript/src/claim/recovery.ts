@@ -10,7 +10,7 @@ import { msOf } from "../encoding/time.js";
 import type { PolicyCache } from "../failure-policy/policy-cache.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { type Try, Failure, invalid } from "../transport/errors.js";
-import { type Attempt, type PreparedCompletion, checkClaim, copyEvent, encodeCompletion, isResultTooLarge } from "../transport/request.js";
+import { type Attempt, type PreparedCompletion, checkClaim, copyEvent, sendOmittingLargeResult } from "../transport/request.js";
 import { doubts } from "../transport/response.js";
 import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 
@@ -81,11 +81,7 @@ async function recordFound(
   const { prepared, failure } = await sanitizeCompletion(completion);
   if (failure !== undefined) context.logger.warn("warifu: invalid completion; its result is omitted", { consumer: event.consumer, field: failure.field });
   let record = prepared;
-  let claim = await context.claim(scope, event, attempt, record);
-  if (isResultTooLarge(claim, record)) {
-    record = await encodeCompletion(record.stored, true);
-    claim = await context.claim(scope, event, attempt, record);
-  }
+  const claim = await sendOmittingLargeResult(prepared, (sent) => context.claim(scope, event, attempt, (record = sent)));
   if (claim instanceof Failure || claim.decision !== "GRANTED") return claim;
   const { accepted, local, expiresAt } = claim;
   return { decision: "DUPLICATE", accepted, local, expiresAt, ownAttempt: true, stored: { ...record.stored, body: record.message.result } };

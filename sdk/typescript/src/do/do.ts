@@ -5,7 +5,7 @@ import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, St
 import { type PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
 import type { CallRunner } from "../retry/retry.js";
 import type { CompleteResult } from "../retry/lifecycle-calls.js";
-import { checkOnRead, onAbort } from "../runtime/abort.js";
+import { checkOnRead, forwardAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure, deadlineOnly } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
 import { keepAlive } from "../runtime/workerd.js";
@@ -74,12 +74,7 @@ export async function runGranted(
   options: ClaimOptions | undefined,
   handler: Handler,
 ): Promise<Applied> {
-  const renewal = {
-    logger: context.runner.config.logger,
-    extend: (g: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal) =>
-      context.extend({ signal, deadline: g.leaseUntilMs, close: () => undefined }, g, leaseMs),
-  };
-  const renewer = new LeaseRenewer(renewal, grant, options?.leaseMs, scope.signal, options?.renewUntilMs);
+  const renewer = new LeaseRenewer(context, grant, options?.leaseMs, scope.signal, options?.renewUntilMs);
   if (renewer.signal.aborted) {
     // The grant arrived too late to start the handler.
     await renewer.stop();
@@ -87,10 +82,11 @@ export async function runGranted(
     throw lateGrantError(scope);
   }
   const result = await callHandler(handler, grant, renewer.signal);
-  await renewer.stop(); // a renewal must not race with the completion or release
   if (result.effect === "completed") {
-    return storeCompletion(context, grant, result.completion, (c) => completeWithinLease(context, renewer.grant, c));
+    const store = (prepared: PreparedCompletion): Promise<Applied> => completeWithinLease(context, renewer.grant, prepared);
+    return renewer.complete(() => storeCompletion(context, grant, result.completion, store));
   }
+  await renewer.stop();
   if (result.effect === "nothing") await context.releaseUnused(grant);
   throw scopeError(result.error, result.effect === "nothing");
 }
@@ -128,9 +124,7 @@ export async function runUnprotected(
     throw abortFailure(scope, "do", false).error();
   }
   const controller = new AbortController(); // forwards the caller's abort only while the handler runs
-  const unsubscribe = onAbort(scope.signal, () => {
-    controller.abort(scope.signal?.reason);
-  });
+  const unsubscribe = forwardAbort(scope.signal, controller);
   checkOnRead(controller.signal, () => scope.signal?.aborted);
   const result = await keepAlive(callHandler(handler, grant, controller.signal), () => context.endUnknown(grant));
   unsubscribe();

@@ -2,8 +2,9 @@
 
 import { WarifuError } from "../api/error.js";
 import type { Completion, ProtectedGrant } from "../api/event.js";
-import type { Logger } from "../api/options.js";
-import { checkOnRead, onAbort, stopChecking } from "../runtime/abort.js";
+import type { CallRunner } from "../retry/retry.js";
+import { checkOnRead, forwardAbort, stopChecking } from "../runtime/abort.js";
+import { type Scope, unbounded } from "../runtime/call-scope.js";
 import { alarm, leaseClock, sleep } from "../runtime/clock.js";
 import { type Try, Failure } from "../transport/errors.js";
 
@@ -19,12 +20,12 @@ const marginMaxMs = 1000;
 const leaseMinMs = 1000;
 
 export interface RenewalClient {
-  extend(grant: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal): Promise<Try<ProtectedGrant>>;
-  readonly logger: Logger;
+  extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>>;
+  readonly runner: Pick<CallRunner, "config" | "isShortLease">;
 }
 
 /**
- * Renews one lease until it is stopped, and aborts `signal` if the lease is lost. Only one renewal is in flight at a
+ * Renews one lease until it is stopped, and aborts `signal` if the lease is lost. Only one call is in flight at a
  * time. From the first renewal on, a separate timer detects expiry, even if a renewal hangs.
  */
 export class LeaseRenewer {
@@ -34,7 +35,7 @@ export class LeaseRenewer {
   #renewing: Promise<void> | undefined;
   readonly #marginMs: number;
   #stopAlarm: () => void = () => undefined;
-  #stopped = false;
+  #handlerEnded = false;
   #lost = false;
   /** True if the server no longer lengthens the lease. */
   #atHoldMax = false;
@@ -59,11 +60,8 @@ export class LeaseRenewer {
     const nowMs = leaseClock();
     const leftMs = grant.leaseUntilMs - nowMs;
     this.#marginMs = Math.max(0, Math.min(leftMs / marginDivisor, marginMaxMs));
-    if (outer?.aborted === true) this.#controller.abort(outer.reason);
     // Renewals continue after the caller cancels, because the handler may still finish its work.
-    this.#unsubscribe = onAbort(outer, () => {
-      this.#controller.abort(outer?.reason);
-    });
+    this.#unsubscribe = forwardAbort(outer, this.#controller);
     // The negation also catches NaN, which results from a grant without `leaseUntilMs`.
     if (!(leftMs > this.#marginMs)) this.#lose();
     else {
@@ -93,13 +91,30 @@ export class LeaseRenewer {
     return !this.#lost && leaseClock() < this.#current.leaseUntilMs - this.#marginMs;
   }
 
-  /** Stops the renewals and waits for the last one, so that it cannot race with a completion or release. */
+  /** Stops the renewals and waits for the last one. */
   async stop(): Promise<void> {
-    this.#stopped = true;
+    this.#endHandler();
     this.#stopTimers();
+    await this.#renewing;
+  }
+
+  /**
+   * Stops the renewals and calls `send`. A short lease is renewed until that ends. It could otherwise expire while the
+   * completion waits for a frozen server, and a duplicate would be granted.
+   */
+  async complete<T>(send: () => Promise<T>): Promise<T> {
+    if (this.#client.runner.isShortLease(this.#current)) {
+      this.#endHandler();
+      return send().finally(() => this.stop());
+    }
+    await this.stop();
+    return send();
+  }
+
+  #endHandler(): void {
+    this.#handlerEnded = true;
     this.#unsubscribe();
     stopChecking(this.signal);
-    await this.#renewing;
   }
 
   #stopTimers(): void {
@@ -115,13 +130,13 @@ export class LeaseRenewer {
   }
 
   #lose(why = "", cause?: unknown): void {
-    if (this.#stopped || this.#lost) return;
-    this.#lost = true;
     this.#stopTimers();
+    if (this.#handlerEnded || this.#lost) return;
+    this.#lost = true;
     const detail = cause ? "it expired or was taken over" : "it expired before renewal";
     const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", reason: this.#atHoldMax ? "HOLD_MAX" : why, detail, notApplied: true, cause });
     this.#controller.abort(reason);
-    this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
+    this.#client.runner.config.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }
 
   /** Runs the renewal loop. A STALE error means that the lease is lost. Other failures are retried at the next interval. */
@@ -134,7 +149,8 @@ export class LeaseRenewer {
       if (untilMs - this.#current.leaseUntilMs < leaseMinMs) return;
       const neededMs = Math.max(Math.ceil(untilMs - leaseClock()), leaseMinMs);
       const leaseMs = this.#leaseMs === undefined ? undefined : Math.min(this.#leaseMs, neededMs);
-      const result = await this.#client.extend(this.#current, leaseMs, signal);
+      const scope = { ...unbounded, signal, deadline: this.#current.leaseUntilMs };
+      const result = await this.#client.extend(scope, this.#current, leaseMs);
       if (!(result instanceof Failure)) {
         // A renewal normally adds at least the time since the previous one.
         this.#atHoldMax = untilMs === Infinity && result.leaseUntilMs - this.#current.leaseUntilMs < nextMs / 2;
@@ -149,7 +165,7 @@ export class LeaseRenewer {
         return;
       } else {
         const fields = { consumer: this.#current.consumer, error: result.error() };
-        this.#client.logger.warn("warifu: lease renewal failed", fields);
+        this.#client.runner.config.logger.warn("warifu: lease renewal failed", fields);
       }
       nextMs = renewalDelay(this.#current.leaseUntilMs - leaseClock());
     } while (await sleep(nextMs, signal, true));
@@ -206,9 +222,8 @@ export class Lease implements AsyncDisposable {
   }
 
   /** Stops the renewals and stores the outcome. It throws the same errors as `Client.complete`. */
-  async complete(completion: Completion = {}): Promise<void> {
-    await this.#renewer.stop();
-    await this.#actions.complete(this.#renewer.grant, completion);
+  complete(completion: Completion = {}): Promise<void> {
+    return this.#renewer.complete(() => this.#actions.complete(this.#renewer.grant, completion));
   }
 
   /**
@@ -221,7 +236,7 @@ export class Lease implements AsyncDisposable {
   }
 
   /** Stops the renewals. */
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.#renewer.stop();
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#renewer.stop();
   }
 }

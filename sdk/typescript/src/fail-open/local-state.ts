@@ -113,6 +113,7 @@ export class LocalState {
     this.#leases.add(key, attemptId, leaseClock() + holdMaxMs);
   }
 
+  /** Stops tracking a grant. `stored` is its result if it was completed. */
   ended(grant: ProtectedGrant, stored: Stored | undefined): void {
     const active = this.#grants.take(grant);
     if (active !== undefined) this.done(active, stored);

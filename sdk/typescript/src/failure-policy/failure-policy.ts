@@ -4,7 +4,7 @@
  */
 
 import type { Op, WarifuError } from "../api/error.js";
-import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
+import type { Claim, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
 import type { Policy } from "../api/policy.js";
 import type { UnprotectedStats } from "../api/settlement.js";
 import { attemptKey, eventKey } from "../encoding/map-key.js";
@@ -35,7 +35,7 @@ interface ClaimContext {
 
 /** Applies the failure policy. The constructor throws a `WarifuError` if the journal is unreadable. */
 export class FailureHandler {
-  readonly #local: LocalState;
+  readonly local: LocalState;
   readonly #unprotected: UnprotectedRuns;
   readonly #reconciler: Reconciler;
 
@@ -50,7 +50,7 @@ export class FailureHandler {
     this.#claimCalls = claimCalls;
     this.#pending = pending;
     this.#unprotected = new UnprotectedRuns(new RunLog(runner.config.journal ?? memoryJournal()));
-    this.#local = new LocalState(runner.config.memoryBytes, this.#unprotected.runs);
+    this.local = new LocalState(runner.config.memoryBytes, this.#unprotected.runs);
     this.#reconciler = new Reconciler(runner, this.#unprotected, claimCalls.abandoner);
     this.#restoreFromJournal();
     if (this.#unprotected.has()) this.#reconciler.wake();
@@ -62,7 +62,7 @@ export class FailureHandler {
       const key = eventKey(item.consumer, item.eventId);
       this.#unprotected.track(key);
       if (item.completion === undefined) continue;
-      this.#local.restore(key, item.digests, storedOf(item.completion), item.attemptId, Date.now() - runAt(item));
+      this.local.restore(key, item.digests, storedOf(item.completion), item.attemptId, Date.now() - runAt(item));
     }
   }
 
@@ -78,7 +78,7 @@ export class FailureHandler {
     let closed = this.#policies.clientPolicy === "FAIL_CLOSED";
     if (policy.onUnavailable === "FAIL_OPEN") {
       // If this client will not start an unprotected run, the server must not journal one either.
-      closed ||= this.#local.knownLocally(key, original.attemptId, policy) || this.#mustFailClosed(key, event, original);
+      closed ||= this.local.knownLocally(key, original.attemptId, policy) || this.#mustFailClosed(key, event, original);
       closed ||= this.#unprotected.journalFailed;
     }
     const attempt = closed === original.failClosed ? original : { ...original, failClosed: closed };
@@ -104,7 +104,7 @@ export class FailureHandler {
       return meanwhile;
     }
     if (latest.onUnavailable === "FAIL_OPEN" || this.#policies.awaitingPolicy(cached)) {
-      this.#local.cacheDecision(activeGrantOf(event, original.attemptId, latest), record?.stored, claim, latest);
+      this.local.cacheDecision(activeGrantOf(event, original.attemptId, latest), record?.stored, claim, latest);
     }
     return claim;
   }
@@ -115,12 +115,12 @@ export class FailureHandler {
    * yet.
    */
   #decideFromJournal(key: string, event: WarifuEvent, original: Attempt, policy: Policy): Claim | undefined {
-    return this.#unprotected.has(key) ? this.#local.decideLocally(key, event, original.attemptId, policy) : undefined;
+    return this.#unprotected.has(key) ? this.local.decideLocally(key, event, original.attemptId, policy) : undefined;
   }
 
   /** Reports whether the client knows that the event must not run unprotected. */
   #mustFailClosed(key: string, event: WarifuEvent, original: Attempt): boolean {
-    return original.failClosed || this.#local.denied(key) || this.#pending.find(event) !== undefined;
+    return original.failClosed || this.local.denied(key) || this.#pending.find(event) !== undefined;
   }
 
   /**
@@ -151,7 +151,7 @@ export class FailureHandler {
    */
   async #failOpen(c: ClaimContext, policy: Policy, outage: Failure): Promise<Try<Claim>> {
     const { event, key, attempt, record } = c;
-    const claim = this.#local.decideLocally(key, event, attempt.attemptId, policy);
+    const claim = this.local.decideLocally(key, event, attempt.attemptId, policy);
     if (claim !== undefined) return claim;
     const run = { consumer: event.consumer, eventId: event.id, attemptId: attempt.attemptId };
     const existing = this.#unprotected.find(attemptKey(run)); // the caller repeated its claim
@@ -160,12 +160,12 @@ export class FailureHandler {
       return failClosed(policy, markFailClosed(outage, "the event is known, so it does not fail open"));
     }
     const active = activeGrantOf(event, attempt.attemptId, policy);
-    this.#local.hold(active);
+    this.local.hold(active);
     let held: ActiveGrant;
     try {
       held = await this.#unprotected.begin(active, c.scope.signal);
     } catch (e) {
-      this.#local.done(active, undefined);
+      this.local.done(active, undefined);
       return failClosed(policy, journalFailure(c.scope, outage, e));
     }
     if (record === undefined) return unprotectedClaim(held);
@@ -173,19 +173,6 @@ export class FailureHandler {
     // can only say that the effect may have happened.
     this.endUnknown(grantOf(held));
     return unprotectedClaim(undefined);
-  }
-
-  /** Stops tracking a grant. `stored` is its result if it was completed. */
-  ended(grant: ProtectedGrant, stored: Stored | undefined): void {
-    this.#local.ended(grant, stored);
-  }
-
-  released(grant: ProtectedGrant): void {
-    this.#local.released(grant);
-  }
-
-  extended(grant: ProtectedGrant): void {
-    this.#local.extended(grant);
   }
 
   /** Journals that an unprotected run finished, and returns the result that reconciliation will store. */
@@ -196,7 +183,7 @@ export class FailureHandler {
     const { stored, message } = tooLarge ? await encodeCompletion(prepared.stored, true) : prepared;
     const failure = await this.#endRun("complete", grant, async ({ run, active }) => {
       await this.#unprotected.runs.complete(run, message);
-      this.#local.done(active, stored);
+      this.local.done(active, stored);
     });
     if (failure !== undefined) return failure;
     this.#reconciler.wake();
@@ -208,7 +195,7 @@ export class FailureHandler {
     return this.#endRun("release", grant, async ({ run, active }) => {
       await this.#unprotected.runs.discard(run);
       this.#unprotected.untrack(active.key);
-      this.#local.done(active, undefined);
+      this.local.done(active, undefined);
     });
   }
 
@@ -218,7 +205,7 @@ export class FailureHandler {
     try {
       if (openRun === undefined) throw stale("complete").error();
       this.#unprotected.runs.endUnknown(openRun.run);
-      this.#local.done(openRun.active, undefined);
+      this.local.done(openRun.active, undefined);
       this.#reconciler.wake();
     } catch (error) {
       // The next client that opens the journal treats an unfinished run as unknown anyway.

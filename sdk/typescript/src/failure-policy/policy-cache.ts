@@ -155,7 +155,7 @@ export class PolicyCache {
   async #fetch(consumer: string, signal: AbortSignal | undefined): Promise<Try<LoadedPolicy>> {
     let result: Try<LoadedPolicy>;
     try {
-      const options = { timeoutMs: this.#runner.config.tryTimeoutMs, ...(signal !== undefined && { signal }) };
+      const options = { timeoutMs: this.#runner.config.tryTimeoutMs, signal };
       result = readPolicy(consumer, await this.#runner.rpc.getPolicy({ consumer }, options));
     } catch (error) {
       result = fromRPCError("policy", error);

@@ -16,6 +16,8 @@ export interface HTTP2Options {
 }
 
 const connectionAgeDefaultMs = 30_000;
+/** A little less than the time after which the client hedges a renewal. */
+const renewalSilenceMs = 400;
 
 /**
  * Creates a transport for `createClient({ transport, apiKey })` that sends all requests over one HTTP/2 connection.
@@ -28,16 +30,19 @@ export function http2Transport(options: HTTP2Options): Transport {
   // Load @connectrpc/connect-node on first use, so that programs that never use HTTP/2 need not install it.
   let current: Connection | undefined;
   let streaming: Promise<Transport> | undefined;
-  const connection = (): Connection => {
+  const connection = (renews: boolean): Connection => {
     const nowMs = performance.now();
-    if (current === undefined || nowMs >= current.expiresMs) {
+    if (current === undefined || nowMs >= current.expiresMs || (renews && current.hasSilentRenewal(nowMs))) {
       current?.retire();
       current = new Connection(load(rest), ageMs === 0 ? Infinity : nowMs + ageMs * (1 - Math.random() / 2));
     }
     return current;
   };
   return {
-    unary: (...call) => connection().use((transport) => transport.unary(...call)),
+    unary: (...call) => {
+      const renews = call[0].name === "Extend";
+      return connection(renews).use(renews, (transport) => transport.unary(...call));
+    },
     // A stream outlives this call, so it gets a connection that is never replaced. The SDK itself opens none.
     stream: async (...call) => (await (streaming ??= load(rest))).stream(...call),
   };
@@ -51,6 +56,7 @@ interface ClosableTransport extends Transport {
 class Connection {
   readonly #transport: Promise<ClosableTransport>;
   #loaded: ClosableTransport | undefined;
+  readonly #renewals = new Set<{ readonly sentAtMs: number }>();
   #requests = 0;
   #retired = false;
 
@@ -61,11 +67,19 @@ class Connection {
     this.#transport = transport;
   }
 
-  async use<T>(send: (transport: Transport) => Promise<T>): Promise<T> {
+  /** If so, the next renewal may be a hedge, which must not go to the same frozen server. */
+  hasSilentRenewal(nowMs: number): boolean {
+    return [...this.#renewals].some(({ sentAtMs }) => nowMs - sentAtMs >= renewalSilenceMs);
+  }
+
+  async use<T>(renews: boolean, send: (transport: Transport) => Promise<T>): Promise<T> {
+    const renewal = renews ? { sentAtMs: performance.now() } : undefined;
+    if (renewal !== undefined) this.#renewals.add(renewal);
     this.#requests++;
     try {
       return await send((this.#loaded ??= await this.#transport));
     } finally {
+      if (renewal !== undefined) this.#renewals.delete(renewal);
       if (--this.#requests === 0 && this.#retired) this.#loaded?.close();
     }
   }
@@ -82,7 +96,10 @@ class Connection {
  * the last open request ends.
  */
 async function load({ url: baseUrl, ...rest }: HTTP2Options): Promise<ClosableTransport> {
-  const { Http2SessionManager, createConnectTransport } = await import("@connectrpc/connect-node");
+  // Without a `catch`, esbuild fails to bundle a program that lacks this optional peer.
+  const { Http2SessionManager, createConnectTransport } = await import("@connectrpc/connect-node").catch((cause: unknown) => {
+    throw new Error("warifu: http2Transport cannot load @connectrpc/connect-node; install it", { cause });
+  });
   const { Code, ConnectError } = await import("@connectrpc/connect");
   const { nodeOptions } = rest as { nodeOptions?: object }; // undeclared options, such as TLS settings, pass through
   const sessionManager = new Http2SessionManager(baseUrl, rest, nodeOptions);

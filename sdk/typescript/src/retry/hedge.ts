@@ -1,37 +1,39 @@
-import { onAbort } from "../runtime/abort.js";
-import { sleep } from "../runtime/clock.js";
-import { Failure } from "../transport/errors.js";
+import { forwardAbort } from "../runtime/abort.js";
+import { after } from "../runtime/clock.js";
 import type { RPCOptions } from "../transport/rpc-caller.js";
-import type { CallRunner } from "./retry.js";
 
 /**
- * Sends a read, and sends it again if there is no response after `hedgingMs` and the retry budget allows it. The first
- * successful response wins, and the other request is canceled.
+ * Sends a request that is safe to repeat, and repeats it while it is in flight. The nth hedge, counting from 1, is sent
+ * if `allow(n)`. The first waits for `delayMs`, and each further one twice as long. The first success wins and cancels
+ * the others. It fails once all that were sent have failed. They share the timeout.
  */
-export async function hedge<R>(runner: CallRunner, options: RPCOptions, read: (options: RPCOptions) => Promise<R>): Promise<R> {
-  const { hedgingMs } = runner.config;
-  if (hedgingMs <= 0) return read(options);
+export function hedge<R>(
+  options: RPCOptions,
+  delayMs: number,
+  allow: (n: number) => boolean,
+  request: (options: RPCOptions, n: number) => Promise<R>,
+): Promise<R> {
+  if (delayMs <= 0) return request(options, 0);
   const controller = new AbortController();
-  const cancel = (): void => {
-    controller.abort(options.signal?.reason);
-  };
-  const unsubscribe = onAbort(options.signal, cancel);
-  const send = (): Promise<R> => read({ ...options, signal: controller.signal });
-  const first = send();
-  let hedgeSent = false;
-  const second = sleep(hedgingMs, controller.signal).then((due) => {
-    hedgeSent = due && runner.budget.spend(new Failure("lookup", "UNAVAILABLE"));
-    return hedgeSent ? send() : first;
-  });
-  first.catch(() => {
-    if (!hedgeSent) cancel(); // fail at once instead of waiting for the hedge
-  });
-  try {
-    return await Promise.any([first, second]);
-  } catch (error) {
-    throw error instanceof AggregateError ? error.errors[0] : error;
-  } finally {
+  const unsubscribe = forwardAbort(options.signal, controller);
+  let stopTimer: () => void;
+  let inFlight = 0;
+  return new Promise<R>((resolve) => {
+    const send = (n: number, timeoutMs: number): void => {
+      const waitMs = delayMs * 2 ** n;
+      inFlight++;
+      const sent = request({ ...options, timeoutMs, signal: controller.signal }, n);
+      sent.then(resolve, () => {
+        if (--inFlight === 0) resolve(sent); // the last failure is the result
+      });
+      stopTimer = after(waitMs, () => {
+        if (waitMs < timeoutMs && allow(n + 1)) send(n + 1, timeoutMs - waitMs);
+      });
+    };
+    send(0, options.timeoutMs);
+  }).finally(() => {
+    stopTimer();
     unsubscribe();
-    cancel();
-  }
+    controller.abort();
+  });
 }

@@ -8,11 +8,14 @@ import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { type Try, Failure, invalid, itemsOf } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
-import { checkMs, checkNames, checkText, encodeCompletion, estimateSize, isResultTooLarge } from "../transport/request.js";
+import { checkMs, checkNames, checkText, estimateSize, sendOmittingLargeResult } from "../transport/request.js";
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
 import type { CallRunner } from "./retry.js";
 import { releaseTimeoutMs } from "./claim-calls.js";
 import { hedge } from "./hedge.js";
+
+/** How long a short lease waits for a renewal before it hedges. */
+const renewalHedgeMs = 500;
 
 export interface CompleteResult {
   readonly stored: Stored;
@@ -33,6 +36,8 @@ interface ExtendItem {
 export class LifecycleCalls {
   readonly #completes: Batcher<CompleteItem, CompleteResponse, CompleteResult>;
   readonly #extends: Batcher<ExtendItem, ExtendAnswer, ProtectedGrant>;
+  /** It has its own senders, so that short leases do not wait for requests that are not hedged. */
+  readonly #shortExtends: Batcher<ExtendItem, ExtendAnswer, ProtectedGrant>;
 
   readonly #runner: CallRunner;
 
@@ -48,37 +53,24 @@ export class LifecycleCalls {
       read: ({ grant, prepared }, { reply }) =>
         readComplete(grant, reply) ?? { stored: prepared.stored, expiresAt: dateOf(reply.expiresAt) },
     });
-    this.#extends = new Batcher(runner, {
-      op: "extend",
-      send: async (items, options) => {
-        const lease = (ms: number | undefined): object => (ms ? { lease: durationOf(ms) } : {});
-        const request = { items: items.map((i) => ({ ...grantFields(i.grant), ...lease(i.leaseMs) })) };
-        const reply = await runner.rpc.extend(request, options);
-        if (checkVersion("extend", reply.protocolVersion) !== undefined) throw new Error("wrong protocol version");
-        return itemsOf<ExtendAnswer>("extend", reply.results);
-      },
-      read: ({ grant }, { reply, sentAtMs }) => readExtend(grant, reply, sentAtMs),
-    });
+    this.#extends = extendBatcher(runner, 0);
+    this.#shortExtends = extendBatcher(runner, renewalHedgeMs);
   }
 
-  /** Stores the completion. If the server rejects the body as too large, it resends the completion without it. */
-  async complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
+  complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
     const failure = checkGrant("complete", grant);
-    if (failure !== undefined) return failure;
-    if (prepared instanceof Failure) return prepared;
-    const result = await this.#requestComplete(scope, { grant, prepared });
-    if (!isResultTooLarge(result, prepared)) return result;
-    return this.#requestComplete(scope, { grant, prepared: await encodeCompletion(prepared.stored, true) });
-  }
-
-  #requestComplete(scope: Scope, item: CompleteItem): Promise<Try<CompleteResult>> {
-    return this.#completes.do(scope, item, sizeOfGrant(item.grant) + item.prepared.bytes);
+    if (failure !== undefined) return Promise.resolve(failure);
+    if (prepared instanceof Failure) return Promise.resolve(prepared);
+    return sendOmittingLargeResult(prepared, (sent) =>
+      this.#completes.do(scope, { grant, prepared: sent }, sizeOfGrant(grant) + sent.bytes),
+    );
   }
 
   async extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>> {
     const failure = checkGrant("extend", grant) ?? checkMs("extend", "lease", leaseMs);
     if (failure !== undefined) return failure;
-    return this.#runner.traced(scope, "extend", grant.consumer, (inner) => this.#extends.do(inner, { grant, leaseMs }, sizeOfGrant(grant)));
+    const batcher = this.#runner.isShortLease(grant) ? this.#shortExtends : this.#extends;
+    return this.#runner.traced(scope, "extend", grant.consumer, (inner) => batcher.do(inner, { grant, leaseMs }, sizeOfGrant(grant)));
   }
 
   async release(scope: Scope, grant: ProtectedGrant): Promise<Failure | undefined> {
@@ -105,13 +97,34 @@ export class LifecycleCalls {
   async lookup(scope: Scope, consumer: string, eventId: string): Promise<Try<EventRecord>> {
     const failure = checkText("lookup", "consumer", consumer) ?? checkText("lookup", "event_id", eventId);
     if (failure !== undefined) return failure;
+    const allow = (n: number): boolean => n === 1 && this.#runner.budget.spend(new Failure("lookup", "UNAVAILABLE"));
     return this.#runner.traced(scope, "lookup", consumer, async (inner) => {
       const reply = await this.#runner.callUnbatched(inner, "lookup", (options) =>
-        hedge(this.#runner, options, (o) => this.#runner.rpc.lookup({ consumer, eventId }, o)),
+        hedge(options, this.#runner.config.hedgingMs, allow, (o) => this.#runner.rpc.lookup({ consumer, eventId }, o)),
       );
       return reply instanceof Failure ? reply : readLookup(consumer, eventId, reply);
     });
   }
+}
+
+/**
+ * A shorter timeout would escape a frozen server as a hedge does, but would lose the lease to a slow one. Hedges are
+ * free, because a frozen server also drains the retry budget.
+ */
+function extendBatcher(runner: CallRunner, hedgeMs: number): Batcher<ExtendItem, ExtendAnswer, ProtectedGrant> {
+  return new Batcher(runner, {
+    op: "extend",
+    send: async (items, options) => {
+      const lease = (ms: number | undefined): object => (ms ? { lease: durationOf(ms) } : {});
+      const request = { items: items.map((i) => ({ ...grantFields(i.grant), ...lease(i.leaseMs) })) };
+      const reply = await hedge(options, hedgeMs, () => true, (o, n) =>
+        runner.rpc.extend(request, { ...o, newConnection: n > 0 }),
+      );
+      if (checkVersion("extend", reply.protocolVersion) !== undefined) throw new Error("wrong protocol version");
+      return itemsOf<ExtendAnswer>("extend", reply.results);
+    },
+    read: ({ grant }, { reply, sentAtMs }) => readExtend(grant, reply, sentAtMs),
+  });
 }
 
 function grantFields(g: ProtectedGrant): { consumer: string; eventId: string; attemptId: string; fence: bigint } {

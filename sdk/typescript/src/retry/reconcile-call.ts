@@ -12,7 +12,7 @@ export async function requestReconcile(
   signal: AbortSignal | undefined,
 ): Promise<Try<readonly ReconcileResult[]>> {
   try {
-    const options = { timeoutMs: runner.config.tryTimeoutMs, ...(signal && { signal }) };
+    const options = { timeoutMs: runner.config.tryTimeoutMs, signal };
     const { results, protocolVersion } = await runner.rpc.reconcile({ items }, options);
     if (results.length !== items.length) return invalidResponse("reconcile", "wrong number of results");
     return checkVersion("reconcile", protocolVersion) ?? results;

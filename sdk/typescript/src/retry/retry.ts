@@ -15,6 +15,8 @@ import type { RetryBudget } from "./retry-budget.js";
 
 /** The retry delay for claims that were already queued when the breaker opened. */
 const breakerRetryAfterMs = 1000;
+/** A lease is short if less than this many timeouts remain of it. */
+const shortLeaseTimeouts = 3;
 
 /** All calls of a client share one runner. It also tracks their background work. */
 export class CallRunner {
@@ -95,6 +97,12 @@ export class CallRunner {
     return false;
   }
 
+  /** Whether the lease could expire while requests to a frozen server time out. */
+  isShortLease({ leaseUntilMs }: { readonly leaseUntilMs: number }): boolean {
+    const leftMs = leaseUntilMs - leaseClock();
+    return leftMs > 0 && leftMs < shortLeaseTimeouts * this.config.tryTimeoutMs;
+  }
+
   checkBreaker(): Failure | undefined {
     const afterMs = this.breaker.admit();
     return afterMs > 0 ? breakerOpenError(afterMs) : undefined;
@@ -135,11 +143,10 @@ export class CallRunner {
       const refused = op === "claim" ? this.checkBreaker() : undefined;
       if (refused !== undefined) return refused;
       const roundTrip = this.beginRoundTrip(op);
-      if (roundTrip.refused) return breakerOpenError(breakerRetryAfterMs);
+      if (roundTrip.refused) return breakerOpenError();
       let value: T;
       try {
-        const timeoutMs = this.roundTripTimeout(roundTrip, extraMs);
-        const options = { timeoutMs, ...(scope.signal && { signal: scope.signal }) };
+        const options = { timeoutMs: this.roundTripTimeout(roundTrip, extraMs), signal: scope.signal };
         value = await sendTraced(spanOf(scope), options, call);
       } catch (error) {
         const failure = fromRPCError(op, error);

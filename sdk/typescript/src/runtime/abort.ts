@@ -26,6 +26,13 @@ export function onAbort(signal: AbortSignal | undefined, callback: () => void): 
   };
 }
 
+/** Aborts the controller when the signal aborts, or has. Returns a function that unsubscribes. */
+export function forwardAbort(signal: AbortSignal | undefined, controller: AbortController): () => void {
+  const abort = (): void => controller.abort(signal?.reason);
+  if (signal?.aborted === true) abort();
+  return onAbort(signal, abort);
+}
+
 function listen(signal: AbortSignal): Subscribers {
   const callbacks = new Set<() => void>();
   const dispatch = (): void => {

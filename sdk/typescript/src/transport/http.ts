@@ -7,6 +7,7 @@ import type { Agent } from "node:http";
 import { base64Decode } from "../encoding/text.js";
 import { onAbort } from "../runtime/abort.js";
 import { after } from "../runtime/clock.js";
+import type { RPCOptions } from "./rpc-caller.js";
 import { type CodeName, type Detail, NetworkError, RPCError, isCode, timeoutError } from "./rpc-error.js";
 
 const contentType = "application/proto";
@@ -18,7 +19,7 @@ export type UnaryCall = (
   path: string,
   headers: Readonly<Record<string, string>> | undefined,
   body: Uint8Array<ArrayBuffer>,
-  options: { readonly signal?: AbortSignal; readonly timeoutMs: number },
+  options: Omit<RPCOptions, "headers">,
 ) => Promise<Uint8Array>;
 
 /** Sends a POST. It follows no redirects, which could leak the API key. */
@@ -72,16 +73,17 @@ export class BodyBuffer {
   }
 }
 
+/** `url` has no trailing slash. */
 export function unaryCaller(url: string, pool: Pool, onStreamOffer: () => void): UnaryCall {
-  const base = url.replace(/\/+$/, "");
-  return async (path, headers, body, { timeoutMs, signal }) => {
+  return async (path, headers, body, { timeoutMs, signal, newConnection }) => {
+    if (newConnection === true) pool.retire();
     const all = {
       ...headers,
       "content-type": contentType,
       "connect-protocol-version": "1",
       "connect-timeout-ms": String(Math.ceil(timeoutMs)),
     };
-    const response = await postWithTimeout(pool, base + path, all, body, timeoutMs, signal);
+    const response = await postWithTimeout(pool, url + path, all, body, timeoutMs, signal);
     if (response.status !== 200) throw errorOf(response);
     if (response.type !== contentType) throw new RPCError(`unsupported content type ${response.type ?? ""}`, "unknown");
     if (response.body === undefined) throw new RPCError("the response is too large", "resource_exhausted");

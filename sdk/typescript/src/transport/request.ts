@@ -73,8 +73,8 @@ export interface PreparedCompletion {
  * Validates and encodes a completion. If `omit` is set or the body exceeds the protocol's limit, the message carries
  * the body's SHA-256 instead. The server uses that to recognize a resend.
  */
-export async function prepareCompletion(op: Op, c: Completion, omit = false): Promise<PreparedCompletion | Failure> {
-  return checkCompletion(op, c) ?? (await encodeCompletion(c, omit));
+export async function prepareCompletion(op: Op, c: Completion): Promise<PreparedCompletion | Failure> {
+  return checkCompletion(op, c) ?? (await encodeCompletion(c, false));
 }
 
 /** Like `prepareCompletion`, but without validation. */
@@ -114,6 +114,15 @@ export async function sha256Of(body: Uint8Array): Promise<Uint8Array<ArrayBuffer
 export function isResultTooLarge(result: unknown, prepared: PreparedCompletion): boolean {
   if (!(result instanceof Failure) || result.kind !== "INVALID") return false;
   return prepared.stored.body.length > 0 && /(^|\.)result$/.test(result.field);
+}
+
+/** Sends a completion. If the server rejects its body as too large, sends it again without the body. */
+export async function sendOmittingLargeResult<T>(
+  prepared: PreparedCompletion,
+  send: (sent: PreparedCompletion) => Promise<T>,
+): Promise<T> {
+  const result = await send(prepared);
+  return isResultTooLarge(result, prepared) ? send(await encodeCompletion(prepared.stored, true)) : result;
 }
 
 export function claimRequest(

@@ -4,8 +4,10 @@ import type { Transport } from "@connectrpc/connect";
 import type { methods } from "../gen/warifu/v1/claim_wire.js";
 
 export interface RPCOptions {
-  readonly signal?: AbortSignal;
+  readonly signal?: AbortSignal | undefined;
   readonly timeoutMs: number;
+  /** The request repeats a silent one, so it avoids the open connections. */
+  readonly newConnection?: boolean;
   readonly headers?: Readonly<Record<string, string>>;
 }
 

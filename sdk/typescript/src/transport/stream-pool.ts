@@ -17,6 +17,7 @@ const nearRequests = 256;
 const replaceTimeoutMs = 2500;
 
 export interface StreamPoolConfig {
+  /** Has no trailing slash. */
   readonly url: string;
   readonly loadSockets: () => Promise<OpenSocket>;
   readonly http: UnaryCall;
@@ -45,7 +46,7 @@ export class StreamPool implements StreamOwner, Pairing {
   }
 
   readonly call: UnaryCall = (path, headers, body, options) => {
-    if (!carried.test(path)) return this.#config.http(path, headers, body, options);
+    if (!carried.test(path) || options.newConnection === true) return this.#config.http(path, headers, body, options);
     const { timeoutMs } = options;
     const start = (leftMs: number): Promise<Uint8Array> => this.#start(path, headers, body, leftMs);
     if (this.#replacing === undefined || this.#idle.length > 0) return start(timeoutMs);
@@ -145,7 +146,7 @@ export class StreamPool implements StreamOwner, Pairing {
   #startOpening(httpWorks: boolean): void {
     if (this.#opening !== undefined || this.#closed) return;
     const opening: { stream?: Stream; httpWorks: boolean } = (this.#opening = { httpWorks });
-    const url = `${this.#config.url.replace(/^http/i, "ws").replace(/\/+$/, "")}/warifu.v1.Stream`;
+    const url = `${this.#config.url.replace(/^http/i, "ws")}/warifu.v1.Stream`;
     this.#config
       .loadSockets()
       .then((open) => {

@@ -6,6 +6,7 @@ import { http2Transport } from "../../src/node/http2.js";
 import { startDev } from "../../src/testing/dev.js";
 import { balance } from "../balancer.js";
 import { hangTimeoutMs, waitUntil } from "../time.js";
+import { grantOf } from "./scene.js";
 
 const server = await startDev();
 afterAll(() => server[Symbol.asyncDispose]());
@@ -33,6 +34,19 @@ test.concurrent.each(transports)("%s leaves its open connections", async (id, op
   balancer.freeze();
   expect(await client.lookup("frozen", id)).toMatchObject({ state: "ABSENT" });
   expect(await client.do({ consumer: "frozen", id }, () => ({}))).toMatchObject({ decision: "GRANTED" });
+});
+
+// Node's fetch has no way to avoid its idle connections, so it is left out.
+test.concurrent.each(transports.filter(([id]) => id !== "fetch"))("%s hedges a renewal on a new connection", async (id, options) => {
+  using balancer = await balance(server.url);
+  await using client = createClient({ ...common, ...options(balancer.url), tryTimeoutMs: 20_000, retry: { tries: 1 } });
+  const grant = grantOf(await client.claim({ consumer: "frozen", id: `renewed-${id}` }));
+  await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
+  balancer.freeze();
+  const accepted = balancer.accepted();
+  const renewing = client.extend(grant);
+  await waitUntil(() => balancer.accepted() > accepted);
+  expect(await renewing).toMatchObject({ fence: grant.fence });
 });
 
 test.concurrent.each(transports)("%s leaves a TLS handshake", async (id, options) => {

@@ -111,7 +111,7 @@ describe("do", () => {
       const firstEnd = await leaseEnd();
       for (let elapsedMs = 0; elapsedMs <= leaseMs; elapsedMs += stepMs) {
         await vi.advanceTimersByTimeAsync(stepMs);
-        await Promise.all(requests);
+        await Promise.allSettled(requests); // a hedge cancels the request that loses
       }
       expect(signal.aborted).toBe(false);
       expect(await leaseEnd()).toBeGreaterThan(firstEnd);

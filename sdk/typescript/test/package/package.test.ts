@@ -2,6 +2,7 @@
 
 import { existsSync, readFileSync } from "node:fs";
 import { mkdir, readFile } from "node:fs/promises";
+import { createRequire } from "node:module";
 import { join } from "node:path";
 import process from "node:process";
 import { beforeAll, describe, expect, test } from "vitest";
@@ -72,6 +73,14 @@ describe("the package", () => {
     await app.write("package.json", JSON.stringify({ dependencies }));
     await app.install(tarballPath);
     expect(await app.run(process.execPath, ["-p", 'typeof require("@warifu/client").createClient'])).toBe("function\n");
+  });
+
+  test("esbuild bundles the Node entry point without the peer that only HTTP/2 needs", async () => {
+    await project.write("app.mjs", `import { http2Transport } from "@warifu/client/node";
+      await http2Transport({ url: "http://127.0.0.1:1" }).unary({}).catch((error) => console.log(error.cause.code));`);
+    const esbuild = createRequire(createRequire(import.meta.url).resolve("@size-limit/esbuild")).resolve("esbuild/bin/esbuild");
+    await project.run(esbuild, ["app.mjs", "--bundle", "--platform=node", "--format=esm", "--outfile=bundle.mjs"]);
+    expect(await project.run(process.execPath, ["bundle.mjs"])).toBe("ERR_MODULE_NOT_FOUND\n");
   });
 
   test("every subpath is documented", () => {

@@ -7,19 +7,19 @@ import { chromium as browsers } from "playwright-core";
 import { rolldown } from "rolldown";
 import { expect, test } from "vitest";
 import { balance } from "../balancer.js";
-import { hangTimeoutMs } from "../time.js";
+import { tapStreams } from "../stream-tap.js";
+import { hangTimeoutMs, waitUntil } from "../time.js";
 import { bun, chromium, deno } from "./programs.js";
 import { here, lines, runCommand, runOnStreams, settings } from "./scenario.js";
 import { serveSite } from "./site.js";
 
+// Nothing but what is installed, and the permissions that a client needs.
+const denoArgs = [
+  "run", "--no-prompt", "--cached-only", "--no-lock", "--node-modules-dir=manual", "--allow-net=127.0.0.1", "--allow-env", "--allow-read",
+];
 const commands: readonly (readonly [name: string, program: () => string, args: readonly string[]])[] = [
   ["bun", bun, ["--no-install"]],
-  // Nothing but what is installed, and the permissions that a client needs.
-  [
-    "deno",
-    deno,
-    ["run", "--no-prompt", "--cached-only", "--no-lock", "--node-modules-dir=manual", "--allow-net=127.0.0.1", "--allow-env", "--allow-read"],
-  ],
+  ["deno", deno, denoArgs],
 ];
 
 test.concurrent.each(commands)("%s", async (name, program, args) => {
@@ -39,6 +39,28 @@ test.concurrent.each(commands)("%s leaves the connections of a frozen server", a
     running.child.stdin?.end();
   });
   expect((await running).stdout).toBe("connected\nABSENT\n");
+});
+
+test.concurrent.each(commands)("%s exits after close although its stream is frozen", async (name, program, args) => {
+  await using tap = await tapStreams(settings(name).url);
+  using balancer = await balance(tap.url);
+  const given = JSON.stringify({ ...settings(name), url: balancer.url });
+  const running = promisify(execFile)(program(), [...args, join(here, "frozen-stream.js"), given], { cwd: here, timeout: 30_000 });
+  await Promise.race([running, waitUntil(() => tap.messages >= 10)]);
+  balancer.freeze();
+  running.child.stdin?.end();
+  expect((await running).stdout).toBe("closed\n");
+});
+
+test.concurrent("deno stays on HTTP without the permission that ws needs, and says so", async () => {
+  await using tap = await tapStreams(settings("deno").url);
+  const args = denoArgs.filter((arg) => arg !== "--allow-env");
+  const given = JSON.stringify({ ...settings("deno-without-env"), url: tap.url });
+  const running = promisify(execFile)(deno(), [...args, join(here, "streams.js"), given], { cwd: here });
+  await Promise.race([running, waitUntil(() => tap.batches >= 100)]);
+  running.child.stdin?.end();
+  expect((await running).stderr.match(/needs --allow-env=WS_NO_BUFFER_UTIL/g)).toHaveLength(1);
+  expect(tap.upgrades).toBe(0);
 });
 
 test.concurrent("bun sends the same content types with the middleware, and in a replay", async () => {
