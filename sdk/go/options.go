@@ -153,8 +153,11 @@ func WithRetry(p RetryPolicy) Option {
 }
 
 // WithTimeout sets the timeout for each try of a call. The caller's context limits the call as a
-// whole. The default is 5 s. Keep it below a third of the lease, so that a call to an unresponsive
-// server can be retried before the lease expires.
+// whole. The default is 5 s.
+//
+// If less than three timeouts remain of a lease, the client repeats a silent renewal on a new
+// connection after 0.5 s, and then at doubling intervals. [Client.Do] also renews such a lease until
+// the completion ends.
 //
 // Behind a TCP load balancer, connections to a frozen server stay open. When a try times out, the
 // client leaves the silent connection and its idle ones, and retries on a new one. The balancer
@@ -239,8 +242,8 @@ func WithCloseTimeout(d time.Duration) Option {
 }
 
 // WithHedging makes [Client.Lookup] send a second request if the first has no
-// response after d and the retry budget allows it. The first response wins. Other
-// calls are never hedged. The default is 0, which disables hedging.
+// response after d and the retry budget allows it. The first response wins. The
+// default is 0, which never hedges a lookup. See [WithTimeout] for renewals.
 func WithHedging(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.hedgeDelay = d })
 }
