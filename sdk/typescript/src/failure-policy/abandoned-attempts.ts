@@ -4,12 +4,13 @@
  */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
+import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 import type { CallRunner } from "../retry/retry.js";
 import type { ClaimCalls } from "../retry/claim-calls.js";
 import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { type Try, Failure } from "../transport/errors.js";
-import { type Attempt, encodeCompletion } from "../transport/request.js";
+import type { Attempt } from "../transport/request.js";
 import { type Abandoner, isTemporary } from "./abandoner.js";
 import { PendingCompletions } from "./pending-completions.js";
 
@@ -41,7 +42,7 @@ export class AbandonedAttempts {
    * grant, so this passes an empty completion.
    */
   async resend(grant: ProtectedGrant): Promise<void> {
-    await this.#releases.retain(grant, await encodeCompletion({}, false));
+    await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared);
   }
 
   /** Resends failed releases for the last time. A lost release cannot repeat an effect, so a failure is only logged. */

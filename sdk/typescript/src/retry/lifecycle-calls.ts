@@ -57,10 +57,10 @@ export class LifecycleCalls {
     this.#shortExtends = extendBatcher(runner, renewalHedgeMs);
   }
 
-  complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
+  async complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
     const failure = checkGrant("complete", grant);
-    if (failure !== undefined) return Promise.resolve(failure);
-    if (prepared instanceof Failure) return Promise.resolve(prepared);
+    if (failure !== undefined) return failure;
+    if (prepared instanceof Failure) return prepared;
     return sendOmittingLargeResult(prepared, (sent) =>
       this.#completes.do(scope, { grant, prepared: sent }, sizeOfGrant(grant) + sent.bytes),
     );

@@ -73,8 +73,8 @@ export class BodyBuffer {
   }
 }
 
-/** `url` has no trailing slash. */
 export function unaryCaller(url: string, pool: Pool, onStreamOffer: () => void): UnaryCall {
+  const base = url.replace(/\/+$/, "");
   return async (path, headers, body, { timeoutMs, signal, newConnection }) => {
     if (newConnection === true) pool.retire();
     const all = {
@@ -83,7 +83,7 @@ export function unaryCaller(url: string, pool: Pool, onStreamOffer: () => void):
       "connect-protocol-version": "1",
       "connect-timeout-ms": String(Math.ceil(timeoutMs)),
     };
-    const response = await postWithTimeout(pool, url + path, all, body, timeoutMs, signal);
+    const response = await postWithTimeout(pool, base + path, all, body, timeoutMs, signal);
     if (response.status !== 200) throw errorOf(response);
     if (response.type !== contentType) throw new RPCError(`unsupported content type ${response.type ?? ""}`, "unknown");
     if (response.body === undefined) throw new RPCError("the response is too large", "resource_exhausted");

@@ -17,7 +17,6 @@ const nearRequests = 256;
 const replaceTimeoutMs = 2500;
 
 export interface StreamPoolConfig {
-  /** Has no trailing slash. */
   readonly url: string;
   readonly loadSockets: () => Promise<OpenSocket>;
   readonly http: UnaryCall;
@@ -146,7 +145,7 @@ export class StreamPool implements StreamOwner, Pairing {
   #startOpening(httpWorks: boolean): void {
     if (this.#opening !== undefined || this.#closed) return;
     const opening: { stream?: Stream; httpWorks: boolean } = (this.#opening = { httpWorks });
-    const url = `${this.#config.url.replace(/^http/i, "ws")}/warifu.v1.Stream`;
+    const url = `${this.#config.url.replace(/^http/i, "ws").replace(/\/+$/, "")}/warifu.v1.Stream`;
     this.#config
       .loadSockets()
       .then((open) => {

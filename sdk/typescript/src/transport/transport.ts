@@ -17,10 +17,9 @@ export interface ClientTransport {
 }
 
 /** Uses the `transport` or `fetch` option if one is set. Otherwise it prefers Node's HTTP client, and adds streams. */
-export function newTransport({ transport, fetch, url: givenURL, apiKey, logger }: Config): ClientTransport {
+export function newTransport({ transport, fetch, url, apiKey, logger }: Config): ClientTransport {
   // The caller owns the connections of a custom transport.
   if (transport !== undefined) return { rpc: connectRPC(transport, apiKey), close: () => undefined };
-  const url = givenURL.replace(/\/+$/, "");
   const pool = (fetch === undefined ? nodePost(url) : undefined) ?? fetchPost(fetch ?? globalThis.fetch);
   const loadSockets = fetch === undefined ? socketLoader(pool.agent) : undefined; // streams would bypass a custom fetch
   const http = unaryCaller(url, pool, () => streams?.offered());
