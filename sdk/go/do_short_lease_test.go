@@ -1,8 +1,10 @@
 package warifu
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -81,16 +83,17 @@ func TestShortLeaseDoesNotQueueBehindLongLeases(t *testing.T) {
 
 func TestOnlyAShortLeaseHedgesItsRenewal(t *testing.T) {
 	t.Parallel()
-	for lease, want := range map[time.Duration]int{fakeLease: 1, 10 * time.Second: 4} {
+	for left, want := range map[time.Duration]int{20 * time.Second: 1, 10 * time.Second: 4, 0: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
-			claim, err := c.Claim(t.Context(), event("e"), WithLease(lease))
+			claim, err := c.Claim(t.Context(), event("e"))
 			if err != nil {
 				t.Fatal(err)
 			}
+			time.Sleep(fakeLease - left)
 			freezeFirst(f, "Extend", 100)
 			if _, err := c.Extend(t.Context(), claim.Grant, 0); err == nil || f.rpcs("Extend") != want {
-				t.Errorf("lease of %s: got %v after %d requests, want a timeout after %d", lease, err, f.rpcs("Extend"), want)
+				t.Errorf("%s left: got %v after %d requests, want a timeout after %d", left, err, f.rpcs("Extend"), want)
 			}
 		})
 	}
@@ -113,6 +116,29 @@ func TestShortLeaseIsRenewedWhileItsCompletionHangs(t *testing.T) {
 		time.Sleep(2 * lease)
 		if late := f.rpcs("Extend") - renewals; late != 0 {
 			t.Errorf("got %d renewals after Do returned, want none", late)
+		}
+	})
+}
+
+func TestHandlerIsDoneWhileItsShortLeaseIsStillRenewed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		c, f := setup(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		var handlerDone <-chan struct{}
+		f.after = func(rpc string) error {
+			if rpc == "BatchComplete" {
+				<-handlerDone
+				time.Sleep(4 * time.Second) // a renewal finds the event completed meanwhile
+			}
+			return nil
+		}
+		_, err := c.Do(t.Context(), event("e"), func(ctx context.Context, _ Grant) (Completion, error) {
+			handlerDone = ctx.Done()
+			return Completion{}, nil
+		}, WithLease(2*time.Second))
+		if renewals := f.rpcs("Extend"); err != nil || renewals != 1 || log.Len() > 0 {
+			t.Errorf("got %v, %d renewals and the log %q, want a completion, 1 renewal and no lost lease", err, renewals, &log)
 		}
 	})
 }

@@ -43,6 +43,7 @@ type balancer struct {
 	apiKey   string
 	accepted atomic.Int64
 	frozen   atomic.Int64 // connections up to this number are silent
+	hung     atomic.Int64 // silent connections on which the client has sent something
 	lookups  atomic.Int64
 	gathered chan struct{} // closed once frozenPool lookups have arrived
 }
@@ -84,7 +85,7 @@ func newBalancer(t *testing.T, protocol string) *balancer {
 
 func (b *balancer) Accept() (net.Conn, error) {
 	c, err := b.Listener.Accept()
-	return &balancedConn{c, b, b.accepted.Add(1)}, err
+	return &balancedConn{Conn: c, balancer: b, number: b.accepted.Add(1)}, err
 }
 
 func (b *balancer) freeze() { b.frozen.Store(b.accepted.Load()) }
@@ -93,6 +94,7 @@ type balancedConn struct {
 	net.Conn
 	balancer *balancer
 	number   int64
+	hung     sync.Once
 }
 
 func (c *balancedConn) Read(p []byte) (int, error) {
@@ -100,6 +102,7 @@ func (c *balancedConn) Read(p []byte) (int, error) {
 		if n, err := c.Conn.Read(p); err != nil || c.number > c.balancer.frozen.Load() {
 			return n, err
 		}
+		c.hung.Do(func() { c.balancer.hung.Add(1) })
 	}
 }
 
@@ -276,6 +279,9 @@ func TestHedgedRenewalLeavesFrozenConnections(t *testing.T) {
 			b := newBalancer(t, tt.protocol)
 			c := b.client(t, tt.supplied, warifu.WithTimeout(time.Minute), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
 			t.Parallel()
+			if _, err := c.Policy(t.Context(), consumer); err != nil { // so that no policy request meets the freeze
+				t.Fatal(err)
+			}
 			held := mustClaim(t, c, "held")
 			b.fillPool(t, c)
 			b.freeze()
@@ -283,6 +289,9 @@ func TestHedgedRenewalLeavesFrozenConnections(t *testing.T) {
 			defer cancel()
 			if _, err := c.Extend(ctx, held.Grant, time.Minute); err != nil {
 				t.Fatalf("got %v, want a renewal on a new connection", err)
+			}
+			if hung := b.hung.Load(); hung > 1 {
+				t.Errorf("the client used %d frozen connections, want 1", hung)
 			}
 		})
 	}
