@@ -8,16 +8,20 @@ export interface Balancer extends Disposable {
   /** Silences the open connections, and the next `more`. */
   freeze(more?: number): void;
   accepted(): number;
+  /** How many silent connections have been sent something. */
+  hung(): number;
 }
 
 export async function balance(target: string): Promise<Balancer> {
   const { protocol, hostname, port } = new URL(target);
   const sockets: Socket[] = [];
+  const hung = new Set<Socket>();
   let accepted = 0;
   let frozen = 0;
   const server = createServer((front) => {
     const number = ++accepted;
     const back = connect(Number(port), hostname);
+    front.on("data", () => number <= frozen && hung.add(front));
     for (const [from, to] of [[front, back], [back, front]] as const) {
       sockets.push(from);
       from.on("data", (data) => number > frozen && to.write(data));
@@ -30,6 +34,7 @@ export async function balance(target: string): Promise<Balancer> {
     url: `${protocol}//127.0.0.1:${frontPort}`,
     freeze: (more = 0) => { frozen = accepted + more; },
     accepted: () => accepted,
+    hung: () => hung.size,
     [Symbol.dispose]: () => {
       for (const socket of sockets) socket.destroy();
       server.close();

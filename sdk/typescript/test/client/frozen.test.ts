@@ -43,10 +43,8 @@ test.concurrent.each(transports.filter(([id]) => id !== "fetch"))("%s hedges a r
   const grant = grantOf(await client.claim({ consumer: "frozen", id: `renewed-${id}` }));
   await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
   balancer.freeze();
-  const accepted = balancer.accepted();
-  const renewing = client.extend(grant);
-  await waitUntil(() => balancer.accepted() > accepted);
-  expect(await renewing).toMatchObject({ fence: grant.fence });
+  expect(await client.extend(grant)).toMatchObject({ fence: grant.fence });
+  expect(balancer.hung()).toBe(1);
 });
 
 test.concurrent.each(transports)("%s leaves a TLS handshake", async (id, options) => {

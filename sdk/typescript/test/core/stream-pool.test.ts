@@ -103,6 +103,13 @@ test("a long poll stays on HTTP", async () => {
   expect(await call(1, "/warifu.v1.ClaimService/Claim")).toBe("HTTP");
 });
 
+test("a hedge does not use an open stream", async () => {
+  const { pool, http, offer } = setUp();
+  const socket = await offer();
+  void pool.call("/warifu.v1.ClaimService/Extend", undefined, new Uint8Array(1), { timeoutMs, newConnection: true });
+  expect([http.mock.calls.length, socket.sent.length]).toEqual([1, 0]);
+});
+
 test.each<[string, (socket: FakeSocket) => void, unknown[], boolean]>([
   ["both succeed", (s) => s.receive(message(2), message(1)), [1, 2], true],
   ["the responses come apart", (s) => [2, 1].forEach((n) => s.receive(message(n))), [1, 2], true],
