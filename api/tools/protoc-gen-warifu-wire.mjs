@@ -177,6 +177,7 @@ function readerOf(m) {
 }
 
 function serviceOf(s) {
-  const lines = s.methods.map((m) => `  ${m.localName}: { name: "${m.name}", write: write${m.input.name}, read: read${m.output.name} },`);
+  // The SDK sends every completion with BatchComplete.
+  const lines = s.methods.filter((m) => m.name !== "Complete").map((m) => `  ${m.localName}: { name: "${m.name}", write: write${m.input.name}, read: read${m.output.name} },`);
   return ["", `export const service = "${s.typeName}";`, "", "export const methods = {", ...lines, "} as const;"];
 }

@@ -38,7 +38,7 @@ func workFor(t *testing.T, c *Client, id string, lease, duration time.Duration) 
 
 func TestShortLeaseSurvivesRenewalsThatHang(t *testing.T) {
 	t.Parallel()
-	for lease, frozen := range map[time.Duration]int64{2 * time.Second: 1, 5 * time.Second: 2, 10 * time.Second: 3} {
+	for lease, frozen := range map[time.Duration]int64{2 * time.Second: 1, 5 * time.Second: 4, 10 * time.Second: 9} {
 		synctest.Test(t, func(t *testing.T) {
 			c, f := setup(t)
 			freezeFirst(f, "Extend", frozen)
@@ -83,9 +83,9 @@ func TestShortLeaseDoesNotQueueBehindLongLeases(t *testing.T) {
 
 func TestOnlyAShortLeaseHedgesItsRenewal(t *testing.T) {
 	t.Parallel()
-	for left, want := range map[time.Duration]int{20 * time.Second: 1, 10 * time.Second: 4, 0: 1} {
+	for left, want := range map[time.Duration]int{20 * time.Second: 1, 10 * time.Second: 10, 0: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+			c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}), WithTimeout(4900*time.Millisecond))
 			claim, err := c.Claim(t.Context(), event("e"))
 			if err != nil {
 				t.Fatal(err)

@@ -155,9 +155,8 @@ func WithRetry(p RetryPolicy) Option {
 // WithTimeout sets the timeout for each try of a call. The caller's context limits the call as a
 // whole. The default is 5 s.
 //
-// If less than three timeouts remain of a lease, the client repeats a silent renewal on a new
-// connection after 0.5 s, and then at doubling intervals. [Client.Do] also renews such a lease until
-// the completion ends.
+// If less than three timeouts remain of a lease, the client repeats a silent renewal every 0.5 s.
+// [Client.Do] also renews such a lease until the completion ends.
 //
 // Behind a TCP load balancer, connections to a frozen server stay open. When a try times out, the
 // client leaves the silent connection and its idle ones, and retries on a new one. The balancer

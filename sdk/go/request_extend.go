@@ -14,7 +14,8 @@ import (
 const (
 	// A lease is short if less than this many timeouts remain of it.
 	shortLeaseTimeouts = 3
-	// renewalHedgeDelay is how long a short lease waits for a renewal before it hedges.
+	// renewalHedgeDelay does not grow, because hedges reach the frozen server too until the balancer
+	// removes it, and little of the lease is left by then.
 	renewalHedgeDelay = 500 * time.Millisecond
 )
 

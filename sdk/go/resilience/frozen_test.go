@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"log"
 	"net"
@@ -265,34 +266,37 @@ func TestRenewalAvoidsAConnectionThatWasIdle(t *testing.T) {
 }
 
 // Not parallel, because it replaces http.DefaultTransport.
-func TestHedgedRenewalLeavesFrozenConnections(t *testing.T) {
-	for name, tt := range map[string]struct {
-		protocol string
-		supplied bool
-	}{
-		"HTTP2":           {protocol: "h2"},
-		"HTTP2, supplied": {protocol: "h2", supplied: true},
-		"pool":            {protocol: "http/1.1"},
-		"pool, supplied":  {protocol: "http/1.1", supplied: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			b := newBalancer(t, tt.protocol)
-			c := b.client(t, tt.supplied, warifu.WithTimeout(time.Minute), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
-			t.Parallel()
-			if _, err := c.Policy(t.Context(), consumer); err != nil { // so that no policy request meets the freeze
-				t.Fatal(err)
-			}
-			held := mustClaim(t, c, "held")
-			b.fillPool(t, c)
-			b.freeze()
-			ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second) // less than HTTP/2's pings need
-			defer cancel()
-			if _, err := c.Extend(ctx, held.Grant, time.Minute); err != nil {
-				t.Fatalf("got %v, want a renewal on a new connection", err)
-			}
-			if hung := b.hung.Load(); hung > 1 {
-				t.Errorf("the client used %d frozen connections, want 1", hung)
-			}
-		})
+func TestHedgedRenewalHasItsOwnConnection(t *testing.T) {
+	for _, protocol := range []string{"h2", "http/1.1"} {
+		for _, supplied := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, supplied=%t", strings.TrimSuffix(protocol, "/1.1"), supplied), func(t *testing.T) {
+				b := newBalancer(t, protocol)
+				opts := []warifu.Option{warifu.WithTimeout(20 * time.Second), warifu.WithRetry(warifu.RetryPolicy{Tries: 1})}
+				if supplied {
+					opts = append(opts, warifu.WithHTTPClient(b.front.Client()))
+				}
+				c := b.client(t, false, opts...)
+				t.Parallel()
+				if _, err := c.Policy(t.Context(), consumer); err != nil { // so that no policy request meets the freeze
+					t.Fatal(err)
+				}
+				held := mustClaim(t, c, "held")
+				b.fillPool(t, c)
+				b.freeze()
+				if _, err := c.Extend(t.Context(), held.Grant, time.Minute); err != nil || b.hung.Load() > 1 {
+					t.Fatalf("got %v after %d frozen connections, want a renewal after 1", err, b.hung.Load())
+				}
+
+				if protocol == "h2" {
+					return // its only connection has lost data
+				}
+				// On a slow path, new handshakes would make every later call slower still.
+				b.frozen.Store(0)
+				accepted := b.accepted.Load()
+				if _, err := c.Lookup(t.Context(), consumer, "held"); err != nil || b.accepted.Load() != accepted {
+					t.Errorf("got %v and %d new connections, want an idle one reused", err, b.accepted.Load()-accepted)
+				}
+			})
+		}
 	}
 }

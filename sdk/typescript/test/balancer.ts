@@ -7,6 +7,7 @@ export interface Balancer extends Disposable {
   readonly url: string;
   /** Silences the open connections, and the next `more`. */
   freeze(more?: number): void;
+  thaw(): void;
   accepted(): number;
   /** How many silent connections have been sent something. */
   hung(): number;
@@ -33,6 +34,7 @@ export async function balance(target: string): Promise<Balancer> {
   return {
     url: `${protocol}//127.0.0.1:${frontPort}`,
     freeze: (more = 0) => { frozen = accepted + more; },
+    thaw: () => { frozen = 0; },
     accepted: () => accepted,
     hung: () => hung.size,
     [Symbol.dispose]: () => {

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -20,6 +21,7 @@ import (
 // transport watches the requests to one host. It stores times as offsets from its start field.
 type transport struct {
 	next      http.RoundTripper
+	unpooled  func() *http.Transport // nil if the application has wrapped its transport
 	threshold time.Duration
 	start     time.Time
 	responded atomic.Int64 // time of the latest response
@@ -30,12 +32,21 @@ type transport struct {
 
 // Watch returns a copy of h that closes unresponsive connections. Pass it the client's usual
 // request timeout. A failed request counts as timed out only if it took at least half of that time.
-func Watch(h *http.Client, timeout time.Duration) *http.Client {
+// base is h's transport, or nil if that is unknown. [WithNewConnection] has no effect without it.
+func Watch(h *http.Client, base *http.Transport, timeout time.Duration) *http.Client {
 	if h.Timeout > 0 {
 		timeout = min(timeout, h.Timeout)
 	}
+	t := &transport{next: h.Transport, threshold: timeout / 2, start: time.Now()}
+	if base != nil {
+		t.unpooled = sync.OnceValue(func() *http.Transport {
+			unpooled := base.Clone()
+			unpooled.DisableKeepAlives = true
+			return unpooled
+		})
+	}
 	watched := *h
-	watched.Transport = &transport{next: h.Transport, threshold: timeout / 2, start: time.Now()}
+	watched.Transport = t
 	return &watched
 }
 
@@ -72,8 +83,8 @@ func WithUrgency(ctx context.Context) context.Context {
 
 type newConnectionKey struct{}
 
-// WithNewConnection marks a request that repeats a silent one, and so avoids the open connections.
-// With HTTP/2 it is the last request on the shared connection, whose other requests may still succeed.
+// WithNewConnection marks a request that repeats a silent one, and so gets a connection of its own.
+// The open connections stay, because the server may only be slow, and handshakes would add to that.
 func WithNewConnection(ctx context.Context) context.Context {
 	return context.WithValue(ctx, newConnectionKey{}, true)
 }
@@ -82,13 +93,15 @@ func WithNewConnection(ctx context.Context) context.Context {
 func NeedsNewConnection(ctx context.Context) bool { return ctx.Value(newConnectionKey{}) != nil }
 
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if t.unpooled != nil && NeedsNewConnection(r.Context()) {
+		return t.unpooled().RoundTrip(r)
+	}
 	var used atomic.Pointer[net.Conn]
-	needsNew := NeedsNewConnection(r.Context())
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		used.Store(&info.Conn)
 		if secure, ok := info.Conn.(*tls.Conn); ok && isHTTP2(secure) {
 			t.shared.Store(secure)
-		} else if t.stale(info) || needsNew && info.Reused || info.IdleTime >= idleMax && r.Context().Value(urgentKey{}) != nil {
+		} else if t.stale(info) || info.IdleTime >= idleMax && r.Context().Value(urgentKey{}) != nil {
 			abort(info.Conn) // nothing is written yet, so net/http takes another connection
 		}
 	}})
@@ -97,9 +110,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		next = http.DefaultTransport
 	}
 	sent := t.now()
-	traced := r.WithContext(ctx)
-	traced.Close = r.Close || needsNew
-	response, err := next.RoundTrip(traced)
+	response, err := next.RoundTrip(r.WithContext(ctx))
 	now := t.now()
 	if err == nil {
 		t.responded.Store(int64(now))

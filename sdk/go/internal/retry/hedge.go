@@ -7,11 +7,11 @@ import (
 )
 
 // hedgesMax bounds the extra requests of one try.
-const hedgesMax = 8
+const hedgesMax = 16
 
 // Hedging says when a request that is safe to repeat is sent again while it is still in flight.
 type Hedging struct {
-	// Delay is the wait before the first hedge, and doubles for each further one. Zero turns hedging off.
+	// Delay is the wait before each hedge. Zero turns hedging off.
 	Delay time.Duration
 	// Allow reports whether to send the nth hedge, counting from 1.
 	Allow      func(n int) bool
@@ -49,7 +49,7 @@ func Hedge[R any](ctx context.Context, h Hedging, request func(ctx context.Conte
 		case <-timer.C:
 			if sent <= hedgesMax && h.Allow(sent) {
 				send(sent)
-				timer.Reset(h.Delay << sent)
+				timer.Reset(h.Delay)
 				sent++
 			}
 		}

@@ -3,6 +3,7 @@
 package transport
 
 import (
+	"cmp"
 	"log/slog"
 	"net/http"
 	"time"
@@ -58,10 +59,11 @@ func (c *Conn) newTransport(cfg *Config) connect.Transport {
 		return cfg.Transport
 	}
 	if cfg.HTTP != nil { // use plain HTTP only, because package streams would bypass the application's http.Client
-		return unaryTransport(liveness.Watch(cfg.HTTP, cfg.Timeout), cfg.URL)
+		base, _ := cmp.Or(cfg.HTTP.Transport, http.DefaultTransport).(*http.Transport)
+		return unaryTransport(liveness.Watch(cfg.HTTP, base, cfg.Timeout), cfg.URL)
 	}
 	c.http = newHTTPTransport()
-	h := liveness.Watch(newHTTPClient(c.http, cfg.Senders), cfg.Timeout)
+	h := liveness.Watch(newHTTPClient(c.http, cfg.Senders), c.http, cfg.Timeout)
 	c.Streams = streams.New(streams.Config{URL: cfg.URL, Fallback: unaryTransport(h, cfg.URL), HTTP: c.http, Codec: newCodec(), Logger: cfg.Logger, OnTimeout: func() {
 		c.http.CloseIdleConnections()
 		liveness.ReportTimeout(h)

@@ -66,8 +66,9 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
     case "MISMATCH":
     case "TOO_OLD":
       return action(deadLetter, 0, spread);
-    default:
-      return unknownDecision(answer, spread);
+    default: // an invalid decision from an untyped caller
+      answer satisfies never;
+      return action(nack, 0, spread);
   }
 }
 
@@ -90,9 +91,4 @@ function action([kind, minMs]: Rule, retryAfterMs: number, spread: number): Acti
   if (kind !== "NACK" && kind !== "PARK") return { kind };
   const ms = Math.min(Math.max(retryAfterMs, minMs), (delayMaxMs / 3) * 2); // leaves room for 50% of jitter
   return { kind, delayMs: ms + (spread * ms) / 2 };
-}
-
-/** Handles an invalid decision from an untyped caller. The `never` parameter keeps the switch exhaustive. */
-function unknownDecision(_: never, spread: number): Action {
-  return action(nack, 0, spread);
 }

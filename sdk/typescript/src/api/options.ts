@@ -41,13 +41,14 @@ export interface ClientOptions {
   readonly fetch?: typeof globalThis.fetch;
   /**
    * The time limit for one try of a call. A call's `timeoutMs` limits all of its tries together. Default: 5,000.
+   * With Node's HTTP client, a TLS handshake has the same limit, and the try's time starts after it.
    *
-   * If less than three timeouts remain of a lease, the client repeats a silent renewal after 0.5 s, and then at doubling
-   * intervals. It also renews such a lease until the completion ends.
+   * If less than three timeouts remain of a lease, the client repeats a silent renewal every 0.5 s. It also renews
+   * such a lease until the completion ends.
    *
-   * Behind a TCP load balancer, connections to a frozen server stay open. The client leaves them when it repeats a renewal
-   * or a try times out. A claim's `waitMs` adds to that time. The balancer needs a health check, or new connections can
-   * reach the frozen server too. After a timeout:
+   * Behind a TCP load balancer, connections to a frozen server stay open. The client leaves them when a try times out.
+   * A claim's `waitMs` adds to that time. The balancer needs a health check, or new connections can reach the frozen
+   * server too. After a timeout:
    *
    * - The client closes its idle streams.
    * - With Node's HTTP client, the client closes its idle connections.

@@ -11,9 +11,9 @@ import { FailureHandler } from "../failure-policy/failure-policy.js";
 import { PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
 import type { PolicyCache } from "../failure-policy/policy-cache.js";
 import type { CallRunner } from "../retry/retry.js";
-import { ClaimCalls } from "../retry/claim-calls.js";
+import { ClaimCalls, releaseTimeoutMs } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
-import type { Scope } from "../runtime/call-scope.js";
+import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
 import { type Try, Failure } from "../transport/errors.js";
@@ -113,8 +113,12 @@ export class ClaimLifecycle {
    * caller that chose the ID may claim with it again, and a late release would then end a grant that is in use.
    */
   async releaseUnused(grant: Grant, span: ReturnType<typeof spanOf>, generatedId: boolean): Promise<Failure | undefined> {
-    const failure = await this.calls.releaseUnused(grant, (scope) => this.release(withSpan(span, scope), grant));
-    if (generatedId && !grant.unprotected && failure !== undefined && !isConclusive(failure)) await this.#abandoned.resend(grant);
+    const scope = scopeOf({ timeoutMs: releaseTimeoutMs }); // the caller's may have ended
+    const failure = await this.release(withSpan(span, scope), grant);
+    scope.close();
+    if (failure === undefined) return undefined;
+    this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: grant.consumer, error: failure.error() });
+    if (generatedId && !grant.unprotected && !isConclusive(failure)) await this.#abandoned.resend(grant);
     return failure;
   }
 

@@ -16,8 +16,6 @@ export interface HTTP2Options {
 }
 
 const connectionAgeDefaultMs = 30_000;
-/** A little less than the time after which the client hedges a renewal. */
-const renewalSilenceMs = 400;
 
 /**
  * Creates a transport for `createClient({ transport, apiKey })` that sends all requests over one HTTP/2 connection.
@@ -30,18 +28,26 @@ export function http2Transport(options: HTTP2Options): Transport {
   // Load @connectrpc/connect-node on first use, so that programs that never use HTTP/2 need not install it.
   let current: Connection | undefined;
   let streaming: Promise<Transport> | undefined;
-  const connection = (renews: boolean): Connection => {
+  const connection = (): Connection => {
     const nowMs = performance.now();
-    if (current === undefined || nowMs >= current.expiresMs || (renews && current.hasSilentRenewal(nowMs))) {
+    if (current === undefined || nowMs >= current.expiresMs) {
       current?.retire();
       current = new Connection(load(rest), ageMs === 0 ? Infinity : nowMs + ageMs * (1 - Math.random() / 2));
     }
     return current;
   };
+  const inFlight = new WeakSet<object>();
   return {
     unary: (...call) => {
-      const renews = call[0].name === "Extend";
-      return connection(renews).use(renews, (transport) => transport.unary(...call));
+      // The client repeats a silent renewal with the same message. That must not go to the same frozen server.
+      const [, , , , message] = call;
+      const repeated = inFlight.has(message);
+      const used = repeated ? new Connection(load(rest), 0) : connection();
+      inFlight.add(message);
+      return used.use((transport) => transport.unary(...call)).finally(() => {
+        if (repeated) used.retire();
+        else inFlight.delete(message);
+      });
     },
     // A stream outlives this call, so it gets a connection that is never replaced. The SDK itself opens none.
     stream: async (...call) => (await (streaming ??= load(rest))).stream(...call),
@@ -56,7 +62,6 @@ interface ClosableTransport extends Transport {
 class Connection {
   readonly #transport: Promise<ClosableTransport>;
   #loaded: ClosableTransport | undefined;
-  readonly #renewals = new Set<{ readonly sentAtMs: number }>();
   #requests = 0;
   #retired = false;
 
@@ -67,19 +72,11 @@ class Connection {
     this.#transport = transport;
   }
 
-  /** If so, the next renewal may be a hedge, which must not go to the same frozen server. */
-  hasSilentRenewal(nowMs: number): boolean {
-    return [...this.#renewals].some(({ sentAtMs }) => nowMs - sentAtMs >= renewalSilenceMs);
-  }
-
-  async use<T>(renews: boolean, send: (transport: Transport) => Promise<T>): Promise<T> {
-    const renewal = renews ? { sentAtMs: performance.now() } : undefined;
-    if (renewal !== undefined) this.#renewals.add(renewal);
+  async use<T>(send: (transport: Transport) => Promise<T>): Promise<T> {
     this.#requests++;
     try {
       return await send((this.#loaded ??= await this.#transport));
     } finally {
-      if (renewal !== undefined) this.#renewals.delete(renewal);
       if (--this.#requests === 0 && this.#retired) this.#loaded?.close();
     }
   }

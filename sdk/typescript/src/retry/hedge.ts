@@ -4,8 +4,8 @@ import type { RPCOptions } from "../transport/rpc-caller.js";
 
 /**
  * Sends a request that is safe to repeat, and repeats it while it is in flight. The nth hedge, counting from 1, is sent
- * if `allow(n)`. The first waits for `delayMs`, and each further one twice as long. The first success wins and cancels
- * the others. It fails once all that were sent have failed. They share the timeout.
+ * after a further `delayMs` if `allow(n)`. The first success wins and cancels the others. It fails once all that were
+ * sent have failed. They share the timeout.
  */
 export function hedge<R>(
   options: RPCOptions,
@@ -20,14 +20,13 @@ export function hedge<R>(
   let inFlight = 0;
   return new Promise<R>((resolve) => {
     const send = (n: number, timeoutMs: number): void => {
-      const waitMs = delayMs * 2 ** n;
       inFlight++;
       const sent = request({ ...options, timeoutMs, signal: controller.signal }, n);
       sent.then(resolve, () => {
         if (--inFlight === 0) resolve(sent); // the last failure is the result
       });
-      stopTimer = after(waitMs, () => {
-        if (waitMs < timeoutMs && allow(n + 1)) send(n + 1, timeoutMs - waitMs);
+      stopTimer = after(delayMs, () => {
+        if (delayMs < timeoutMs && allow(n + 1)) send(n + 1, timeoutMs - delayMs);
       });
     };
     send(0, options.timeoutMs);

@@ -5,17 +5,17 @@ import type { EventRecord, Grant, ProtectedGrant, Stored } from "../api/event.js
 import { Batcher } from "../batch/batch.js";
 import { durationOf } from "../encoding/time.js";
 import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire.js";
-import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import type { Scope } from "../runtime/call-scope.js";
 import { type Try, Failure, invalid, itemsOf } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { checkMs, checkNames, checkText, estimateSize, sendOmittingLargeResult } from "../transport/request.js";
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
 import type { CallRunner } from "./retry.js";
-import { releaseTimeoutMs } from "./claim-calls.js";
 import { hedge } from "./hedge.js";
 
-/** How long a short lease waits for a renewal before it hedges. */
+/** It does not grow: hedges reach the frozen server too until the balancer removes it, and little of the lease is left by then. */
 const renewalHedgeMs = 500;
+const renewalHedgesMax = 16;
 
 export interface CompleteResult {
   readonly stored: Stored;
@@ -82,18 +82,6 @@ export class LifecycleCalls {
     });
   }
 
-  /** Releases a grant whose attempt had no effect, and logs any failure. It has its own timeout, independent of the caller's. */
-  async releaseUnused(grant: Grant, release: (scope: Scope) => Promise<Failure | undefined>): Promise<Failure | undefined> {
-    const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
-    const failure = await release(scope);
-    scope.close();
-    if (failure !== undefined) {
-      const fields = { consumer: grant.consumer, error: failure.error() };
-      this.#runner.config.logger.warn("warifu: cannot release a grant", fields);
-    }
-    return failure;
-  }
-
   async lookup(scope: Scope, consumer: string, eventId: string): Promise<Try<EventRecord>> {
     const failure = checkText("lookup", "consumer", consumer) ?? checkText("lookup", "event_id", eventId);
     if (failure !== undefined) return failure;
@@ -117,7 +105,7 @@ function extendBatcher(runner: CallRunner, hedgeMs: number): Batcher<ExtendItem,
     send: async (items, options) => {
       const lease = (ms: number | undefined): object => (ms ? { lease: durationOf(ms) } : {});
       const request = { items: items.map((i) => ({ ...grantFields(i.grant), ...lease(i.leaseMs) })) };
-      const reply = await hedge(options, hedgeMs, () => true, (o, n) =>
+      const reply = await hedge(options, hedgeMs, (n) => n <= renewalHedgesMax, (o, n) =>
         runner.rpc.extend(request, { ...o, newConnection: n > 0 }),
       );
       if (checkVersion("extend", reply.protocolVersion) !== undefined) throw new Error("wrong protocol version");

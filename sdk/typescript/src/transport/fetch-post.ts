@@ -33,8 +33,8 @@ export function fetchPost(fetch: typeof globalThis.fetch): Pool {
     return { status: response.status, type: header("content-type"), offersStream: offersStream(header), body: await bodyOf(response) };
   };
   return {
-    post: (url, headers, body) => {
-      const pool = client === undefined ? performance.now() < bypassUntilMs && { keepalive: false } : { client };
+    post: (url, headers, body, newConnection) => {
+      const pool = client === undefined ? (newConnection || performance.now() < bypassUntilMs) && { keepalive: false } : { client };
       const controller = new AbortController();
       const response = send(url, { method: "POST", headers, body, redirect: "manual", signal: controller.signal, ...pool });
       return { response, cancel: (reason) => controller.abort(reason) };

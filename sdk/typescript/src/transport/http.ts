@@ -23,7 +23,13 @@ export type UnaryCall = (
 ) => Promise<Uint8Array>;
 
 /** Sends a POST. It follows no redirects, which could leak the API key. */
-export type Post = (url: string, headers: Readonly<Record<string, string>>, body: Uint8Array<ArrayBuffer>) => PendingRequest;
+export type Post = (
+  url: string,
+  headers: Readonly<Record<string, string>>,
+  body: Uint8Array<ArrayBuffer>,
+  newConnection: boolean,
+  onHandshake: () => void,
+) => PendingRequest;
 
 /** It has a method instead of a signal, because an AbortSignal is slow to create on Node. */
 export interface PendingRequest {
@@ -75,15 +81,14 @@ export class BodyBuffer {
 
 export function unaryCaller(url: string, pool: Pool, onStreamOffer: () => void): UnaryCall {
   const base = url.replace(/\/+$/, "");
-  return async (path, headers, body, { timeoutMs, signal, newConnection }) => {
-    if (newConnection === true) pool.retire();
+  return async (path, headers, body, options) => {
     const all = {
       ...headers,
       "content-type": contentType,
       "connect-protocol-version": "1",
-      "connect-timeout-ms": String(Math.ceil(timeoutMs)),
+      "connect-timeout-ms": String(Math.ceil(options.timeoutMs)),
     };
-    const response = await postWithTimeout(pool, base + path, all, body, timeoutMs, signal);
+    const response = await postWithTimeout(pool, base + path, all, body, options);
     if (response.status !== 200) throw errorOf(response);
     if (response.type !== contentType) throw new RPCError(`unsupported content type ${response.type ?? ""}`, "unknown");
     if (response.body === undefined) throw new RPCError("the response is too large", "resource_exhausted");
@@ -98,8 +103,7 @@ async function postWithTimeout(
   url: string,
   headers: Readonly<Record<string, string>>,
   body: Uint8Array<ArrayBuffer>,
-  timeoutMs: number,
-  signal: AbortSignal | undefined,
+  { timeoutMs, signal, newConnection = false }: Parameters<UnaryCall>[3],
 ): Promise<HTTPResponse> {
   let request: PendingRequest | undefined;
   let stopped: RPCError | undefined;
@@ -108,17 +112,23 @@ async function postWithTimeout(
     request?.cancel(error);
   };
   const abort = (): void => stop(new RPCError("the operation was aborted", "canceled"));
-  const stopTimer = after(timeoutMs, () => stop(timeoutError()));
+  let stopTimer: (() => void) | undefined;
+  const startTimer = (): void => {
+    stopTimer?.();
+    stopTimer = after(timeoutMs, () => stop(timeoutError()));
+  };
+  startTimer();
   const unsubscribe = onAbort(signal, abort);
   try {
-    request = pool.post(url, headers, body);
+    // If the handshake counted, every new connection on a slow path would be closed before its first response.
+    request = pool.post(url, headers, body, newConnection, startTimer);
     if (signal?.aborted === true) abort();
     return await request.response;
   } catch (error) {
     if (stopped?.code === "deadline_exceeded") pool.retire();
     throw stopped ?? new NetworkError(error);
   } finally {
-    stopTimer();
+    stopTimer?.();
     unsubscribe();
   }
 }

@@ -20,8 +20,12 @@ export function nodePost(serverURL: string): Pool | undefined {
   const agent = new http.Agent({ keepAlive: true, timeout: idleMs });
   return {
     agent,
-    post: (url, headers, body) =>
-      send(http.request(new URL(url), { method: "POST", headers: { ...headers, "content-length": body.length }, agent }), body),
+    post: (url, headers, body, newConnection, onHandshake) => {
+      const options = { method: "POST", headers: { ...headers, "content-length": body.length }, agent: !newConnection && agent };
+      const request = http.request(new URL(url), options);
+      if (!request.reusedSocket) request.on("socket", (socket) => socket.once("secureConnect", onHandshake));
+      return send(request, body);
+    },
     retire: () => {
       for (const idle of Object.values(agent.freeSockets).flat()) idle?.destroy();
     },

@@ -6,13 +6,16 @@ import type { methods } from "../gen/warifu/v1/claim_wire.js";
 export interface RPCOptions {
   readonly signal?: AbortSignal | undefined;
   readonly timeoutMs: number;
-  /** The request repeats a silent one, so it avoids the open connections. */
+  /**
+   * The request repeats a silent one, so it gets a connection of its own. The open connections stay, because the server
+   * may only be slow, and handshakes would add to that.
+   */
   readonly newConnection?: boolean;
   readonly headers?: Readonly<Record<string, string>>;
 }
 
-/** The RPC methods that the client calls. `complete` is left out, because all completions go through `batchComplete`. */
-export type Methods = Omit<typeof methods, "complete">;
+/** The RPC methods that the client calls. */
+export type Methods = typeof methods;
 export type Input<M extends keyof Methods> = Parameters<Methods[M]["write"]>[1];
 export type Output<M extends keyof Methods> = ReturnType<Methods[M]["read"]>;
 

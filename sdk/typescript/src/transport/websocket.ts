@@ -43,8 +43,9 @@ async function loadSockets(agent: Agent | undefined, specifier = "ws"): Promise<
   // `ws` reads this variable. Deno could prompt for the permission, which would block the whole process.
   const variable = "WS_NO_BUFFER_UTIL";
   const { Deno } = globalThis as DenoGlobals; // only Deno declares this global
-  const permission = Deno?.permissions.querySync({ name: "env", variable });
-  if (permission !== undefined && permission.state !== "granted") throw new Error(`needs --allow-env=${variable}`);
+  if (Deno && Deno.permissions.querySync({ name: "env", variable }).state !== "granted") {
+    throw new Error(`needs --allow-env=${variable}`);
+  }
   // A computed specifier has no type.
   const library = (await import(/* webpackIgnore: true */ /* @vite-ignore */ specifier)) as { default: typeof WebSocket };
   return (url, listener) => {

@@ -45,6 +45,12 @@ test.concurrent.each(transports.filter(([id]) => id !== "fetch"))("%s hedges a r
   balancer.freeze();
   expect(await client.extend(grant)).toMatchObject({ fence: grant.fence });
   expect(balancer.hung()).toBe(1);
+  if (id === "HTTP/2") return; // its only connection has lost data
+  // On a slow path, new handshakes would make every later call slower still.
+  balancer.thaw();
+  const accepted = balancer.accepted();
+  await client.lookup("frozen", id);
+  expect(balancer.accepted()).toBe(accepted);
 });
 
 test.concurrent.each(transports)("%s leaves a TLS handshake", async (id, options) => {

@@ -20,7 +20,7 @@ function workFor(scene: Scene, shortMs: number, durationMs: number): Promise<unk
   }, { leaseMs: shortMs });
 }
 
-test.each([[2000, 1], [5000, 2], [10_000, 3]])("a lease of %d ms survives %d renewals that hang", async (shortMs, frozen) => {
+test.each([[2000, 1], [5000, 4], [10_000, 9]])("a lease of %d ms survives %d renewals that hang", async (shortMs, frozen) => {
   const scene = new Scene();
   freezeFirst(scene, "Extend", frozen);
   expect(await ended(workFor(scene, shortMs, 3 * shortMs))).toMatchObject({ decision: "GRANTED" });
@@ -49,7 +49,7 @@ test("a short lease does not queue behind long leases", async () => {
   await ended(scene.client.close());
 });
 
-test.each([[leaseMs, 1], [10_000, 4]])("one try to renew a lease of %d ms sends %d requests", async (ms, requests) => {
+test.each([[leaseMs, 1], [10_000, 10]])("one try to renew a lease of %d ms sends %d requests", async (ms, requests) => {
   const scene = new Scene({ retry: { tries: 1 } });
   const grant = await scene.granted("e", { leaseMs: ms });
   freezeFirst(scene, "Extend", Infinity);

@@ -26,7 +26,7 @@ interface Codec {
 
 // Each of them is called with what its schema made.
 const codecs: readonly Codec[] = [
-  ...ClaimService.methods.flatMap((m: DescMethod) => {
+  ...ClaimService.methods.filter((m) => m.name !== "Complete").flatMap((m: DescMethod) => {
     const own = methods[m.localName as keyof typeof methods];
     return [{ schema: m.input, write: own.write }, { schema: m.output, read: own.read }];
   }),

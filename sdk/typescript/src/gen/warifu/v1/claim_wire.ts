@@ -871,7 +871,6 @@ export const service = "warifu.v1.ClaimService";
 export const methods = {
   claim: { name: "Claim", write: writeClaimRequest, read: readClaimResponse },
   batchClaim: { name: "BatchClaim", write: writeBatchClaimRequest, read: readBatchClaimResponse },
-  complete: { name: "Complete", write: writeCompleteRequest, read: readCompleteResponse },
   batchComplete: { name: "BatchComplete", write: writeBatchCompleteRequest, read: readBatchCompleteResponse },
   extend: { name: "Extend", write: writeExtendRequest, read: readExtendResponse },
   release: { name: "Release", write: writeReleaseRequest, read: readReleaseResponse },
