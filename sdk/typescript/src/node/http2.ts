@@ -36,7 +36,7 @@ export function http2Transport(options: HTTP2Options): Transport {
     }
     return current;
   };
-  const inFlight = new WeakSet<object>();
+  const inFlight = new WeakSet();
   return {
     unary: (...call) => {
       // The client repeats a silent renewal with the same message. That must not go to the same frozen server.

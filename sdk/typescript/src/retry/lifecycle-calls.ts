@@ -13,7 +13,7 @@ import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease
 import type { CallRunner } from "./retry.js";
 import { hedge } from "./hedge.js";
 
-/** It does not grow: hedges reach the frozen server too until the balancer removes it, and little of the lease is left by then. */
+/** It does not grow: hedges can reach the frozen server until the balancer removes it, when little of the lease is left. */
 const renewalHedgeMs = 500;
 const renewalHedgesMax = 16;
 

@@ -34,7 +34,8 @@ export function fetchPost(fetch: typeof globalThis.fetch): Pool {
   };
   return {
     post: (url, headers, body, newConnection) => {
-      const pool = client === undefined ? (newConnection || performance.now() < bypassUntilMs) && { keepalive: false } : { client };
+      const bypass = newConnection || performance.now() < bypassUntilMs;
+      const pool = client === undefined ? bypass && { keepalive: false } : { client };
       const controller = new AbortController();
       const response = send(url, { method: "POST", headers, body, redirect: "manual", signal: controller.signal, ...pool });
       return { response, cancel: (reason) => controller.abort(reason) };

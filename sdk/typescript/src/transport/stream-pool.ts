@@ -111,7 +111,7 @@ export class StreamPool implements StreamOwner, Pairing {
       const sendOverHTTP = (): void => {
         this.#config.http(path, headers, body, { timeoutMs }).then(resolve, (error: unknown) => {
           this.#failed();
-          reject(error);
+          call.reject(error);
         });
       };
       const call: StreamCall = { header: encodeHeader(path, timeoutMs, headers), body, timeoutMs, resolve, reject, sendOverHTTP };
