@@ -24,10 +24,12 @@ func TestUsageSurvivesRestart(t *testing.T) {
 			return !slices.ContainsFunc(lines, func(line string) bool { return !strings.Contains(text, line) })
 		}
 	}
+	// A claim close to an audit's cutoff can be miscounted until the next audit, five minutes later.
+	poll.Eventually(t, "the first audit", shows("counted at 2"))
 	first := claimOf("inventory", "first", 2)
 	first["lease"] = "300s" // the default could expire between two counts of the leases
 	p.call("Claim", first)
-	poll.Eventually(t, "the first audit", shows("inventory 1 1 0"))
+	poll.Eventually(t, "the claim is counted", shows("inventory 1 1 0"))
 	p.completeOne()
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.OK {
