@@ -70,14 +70,14 @@ export interface PreparedCompletion {
 }
 
 /**
- * Validates and encodes a completion. If `omit` is set or the body exceeds the protocol's limit, the message carries
+ * Validates and encodes a completion. If the body exceeds the protocol's limit, the message carries
  * the body's SHA-256 instead. The server uses that to recognize a resend.
  */
 export async function prepareCompletion(op: Op, c: Completion): Promise<PreparedCompletion | Failure> {
   return checkCompletion(op, c) ?? (await encodeCompletion(c, false));
 }
 
-/** Like `prepareCompletion`, but without validation. */
+/** Like `prepareCompletion`, but without validation. `omit` leaves out a body of any size. */
 export async function encodeCompletion(c: Completion, omit: boolean): Promise<PreparedCompletion> {
   // Copy the body, because the caller may modify it before it is sent.
   let body: Uint8Array<ArrayBuffer> = typeof c.body === "string" ? utf8(c.body) : new Uint8Array(c.body ?? []);

@@ -77,7 +77,7 @@ describe("the package", () => {
 
   test("esbuild bundles the Node entry point without the peer that only HTTP/2 needs", async () => {
     await project.write("app.mjs", `import { http2Transport } from "@warifu/client/node";
-      await http2Transport({ url: "http://127.0.0.1:1" }).unary({}).catch((error) => console.log(error.cause.code));`);
+      await http2Transport({ url: "http://127.0.0.1:1" }).unary({}, undefined, undefined, {}, {}).catch((error) => console.log(error.cause.code));`);
     const esbuild = createRequire(createRequire(import.meta.url).resolve("@size-limit/esbuild")).resolve("esbuild/bin/esbuild");
     await project.run(esbuild, ["app.mjs", "--bundle", "--platform=node", "--format=esm", "--outfile=bundle.mjs"]);
     expect(await project.run(process.execPath, ["bundle.mjs"])).toBe("ERR_MODULE_NOT_FOUND\n");
