@@ -40,10 +40,11 @@ func Hedge[R any](ctx context.Context, h Hedging, request func(ctx context.Conte
 	send(0)
 	timer := time.NewTimer(h.Delay)
 	defer timer.Stop()
-	for sent, failed := 1, 0; ; {
+	for sent, finished := 1, 0; ; {
 		select {
 		case r := <-results:
-			if failed++; r.err == nil || failed == sent {
+			finished++
+			if r.err == nil || finished == sent {
 				return r.reply, r.err
 			}
 		case <-timer.C:

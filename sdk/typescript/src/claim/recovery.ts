@@ -81,7 +81,10 @@ async function recordFound(
   const { prepared, failure } = await sanitizeCompletion(completion);
   if (failure !== undefined) context.logger.warn("warifu: invalid completion; its result is omitted", { consumer: event.consumer, field: failure.field });
   let record = prepared;
-  const claim = await sendOmittingLargeResult(prepared, (sent) => context.claim(scope, event, attempt, (record = sent)));
+  const claim = await sendOmittingLargeResult(prepared, (sent) => {
+    record = sent;
+    return context.claim(scope, event, attempt, sent);
+  });
   if (claim instanceof Failure || claim.decision !== "GRANTED") return claim;
   const { accepted, local, expiresAt } = claim;
   return { decision: "DUPLICATE", accepted, local, expiresAt, ownAttempt: true, stored: { ...record.stored, body: record.message.result } };

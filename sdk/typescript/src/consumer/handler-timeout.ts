@@ -1,4 +1,4 @@
-import { checkOnRead, onAbort } from "../runtime/abort.js";
+import { checkOnRead, forwardAbort } from "../runtime/abort.js";
 import { after } from "../runtime/clock.js";
 import type { Job } from "./job.js";
 import { cancelGraceMs } from "./shutdown.js";
@@ -21,7 +21,7 @@ export class Timeout {
     private readonly job: Job,
     outer: AbortSignal,
   ) {
-    this.#listeners = [follow(outer, this.cancel), follow(job.loop.abandon.signal, this.abandon)];
+    this.#listeners = [forwardAbort(outer, this.cancel), forwardAbort(job.loop.abandon.signal, this.abandon)];
     checkOnRead(this.cancel.signal, () => outer.aborted); // the lease's signal reads the clock
     this.#cancelAfter(startGraceMs, "the transaction did not start in time");
   }
@@ -51,9 +51,4 @@ export class Timeout {
       else this.#abandonAfter(cancelGraceMs);
     });
   }
-}
-
-function follow(outer: AbortSignal, inner: AbortController): () => void {
-  if (outer.aborted) inner.abort(outer.reason);
-  return onAbort(outer, () => inner.abort(outer.reason));
 }

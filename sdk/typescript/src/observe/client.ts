@@ -8,7 +8,7 @@ import { CallGate } from "../claim/call-gate.js";
 import { Client } from "../client.js";
 import { callHandler } from "../do/do.js";
 import { scopeError } from "../do/handler-error.js";
-import { onAbort } from "../runtime/abort.js";
+import { forwardAbort } from "../runtime/abort.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { brand } from "../runtime/dual-package.js";
 import { spanOf, traced, traceHandler, withTrace } from "../tracing/tracing.js";
@@ -76,9 +76,7 @@ export class ObservingClient extends Client {
     const run = async (scope: Scope): Promise<Result> => {
       const observation = observationOf(event, options, scope);
       const controller = new AbortController(); // forwards the caller's abort only while the handler runs
-      const abort = (): void => controller.abort(scope.signal?.reason);
-      if (scope.signal?.aborted === true) abort();
-      const unsubscribe = onAbort(scope.signal, abort);
+      const unsubscribe = forwardAbort(scope.signal, controller);
       const result = await callHandler(traceHandler(scope, handler), observation.grant, controller.signal);
       unsubscribe();
       if (result.effect !== "completed") throw scopeError(result.error, result.effect === "nothing");
