@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"net/url"
 	"strings"
@@ -292,9 +293,10 @@ func TestHedgedRenewalHasItsOwnConnection(t *testing.T) {
 				}
 				// On a slow path, new handshakes would make every later call slower still.
 				b.frozen.Store(0)
-				accepted := b.accepted.Load()
-				if _, err := c.Lookup(t.Context(), consumer, "held"); err != nil || b.accepted.Load() != accepted {
-					t.Errorf("got %v and %d new connections, want an idle one reused", err, b.accepted.Load()-accepted)
+				reused := false
+				ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { reused = info.Reused }})
+				if _, err := c.Lookup(ctx, consumer, "held"); err != nil || !reused {
+					t.Errorf("got %v and reused=%t, want an idle connection reused", err, reused)
 				}
 			})
 		}

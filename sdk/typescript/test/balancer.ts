@@ -8,6 +8,8 @@ export interface Balancer extends Disposable {
   /** Silences the open connections, and the next `more`. */
   freeze(more?: number): void;
   thaw(): void;
+  /** Which connection the client sent on last, counting from 1. */
+  latest(): number;
   accepted(): number;
   /** How many silent connections have been sent something. */
   hung(): number;
@@ -18,11 +20,15 @@ export async function balance(target: string): Promise<Balancer> {
   const sockets: Socket[] = [];
   const hung = new Set<Socket>();
   let accepted = 0;
+  let latest = 0;
   let frozen = 0;
   const server = createServer((front) => {
     const number = ++accepted;
     const back = connect(Number(port), hostname);
-    front.on("data", () => number <= frozen && hung.add(front));
+    front.on("data", () => {
+      latest = number;
+      if (number <= frozen) hung.add(front);
+    });
     for (const [from, to] of [[front, back], [back, front]] as const) {
       sockets.push(from);
       from.on("data", (data) => number > frozen && to.write(data));
@@ -36,6 +42,7 @@ export async function balance(target: string): Promise<Balancer> {
     freeze: (more = 0) => { frozen = accepted + more; },
     thaw: () => { frozen = 0; },
     accepted: () => accepted,
+    latest: () => latest,
     hung: () => hung.size,
     [Symbol.dispose]: () => {
       for (const socket of sockets) socket.destroy();

@@ -40,17 +40,19 @@ test.concurrent.each(transports)("%s leaves its open connections", async (id, op
 test.concurrent.each(transports.filter(([id]) => id !== "fetch"))("%s hedges a renewal on a new connection", async (id, options) => {
   using balancer = await balance(server.url);
   await using client = createClient({ ...common, ...options(balancer.url), tryTimeoutMs: 20_000, retry: { tries: 1 } });
+  await client.policy("frozen"); // so that no policy request meets the freeze
   const grant = grantOf(await client.claim({ consumer: "frozen", id: `renewed-${id}` }));
   await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
   balancer.freeze();
+  const frozenConnections = balancer.accepted();
   expect(await client.extend(grant)).toMatchObject({ fence: grant.fence });
   expect(balancer.hung()).toBe(1);
   if (id === "HTTP/2") return; // its only connection has lost data
   // On a slow path, new handshakes would make every later call slower still.
   balancer.thaw();
-  const accepted = balancer.accepted();
   await client.lookup("frozen", id);
-  expect(balancer.accepted()).toBe(accepted);
+  await client.lookup("frozen", id); // a hedge that lost has ended by now
+  expect(balancer.latest()).toBeLessThanOrEqual(frozenConnections);
 });
 
 test.concurrent.each(transports)("%s leaves a TLS handshake", async (id, options) => {

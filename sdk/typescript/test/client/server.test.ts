@@ -88,7 +88,7 @@ describe("do", () => {
     // The client's time is simulated and stands still during requests, so no extension can be late.
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "Date", "performance"] });
     onTestFinished(() => { vi.useRealTimers(); });
-    const requests: Promise<Response>[] = [];
+    const requests: Promise<unknown>[] = [];
     const buffered = async (...request: Parameters<typeof fetch>): Promise<Response> => {
       const response = await fetch(...request);
       return new Response(await response.arrayBuffer(), response);
@@ -99,7 +99,9 @@ describe("do", () => {
       tryTimeoutMs: Infinity,
       fetch: (...request) => {
         const response = buffered(...request);
-        requests.push(response);
+        requests.push(response.catch((error: unknown) => {
+          if (!request[1]?.signal?.aborted) throw error; // a hedge cancels only the request that loses
+        }));
         return response;
       },
     });
@@ -111,7 +113,7 @@ describe("do", () => {
       const firstEnd = await leaseEnd();
       for (let elapsedMs = 0; elapsedMs <= leaseMs; elapsedMs += stepMs) {
         await vi.advanceTimersByTimeAsync(stepMs);
-        await Promise.allSettled(requests); // a hedge cancels the request that loses
+        await Promise.all(requests);
       }
       expect(signal.aborted).toBe(false);
       expect(await leaseEnd()).toBeGreaterThan(firstEnd);
