@@ -787,11 +787,11 @@ type Completion struct {
 	ContentType string `protobuf:"bytes,3,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
 	// At most 16 entries and 4 KiB in total.
 	Metadata map[string]string `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// If the result exceeds the size limit, set this to RESULT_OMITTED_TOO_LARGE and
-	// leave result empty.
+	// If the result exceeds the size limit, set this to RESULT_OMITTED_TOO_LARGE, set
+	// result_sha256, and leave result empty.
 	ResultOmitted ResultOmitted `protobuf:"varint,5,opt,name=result_omitted,json=resultOmitted,proto3,enum=warifu.v1.ResultOmitted" json:"result_omitted,omitempty"`
-	// The SHA-256 of the omitted result, which lets the server recognize a retry. Set it
-	// only with result_omitted. Otherwise the server computes it.
+	// The SHA-256 of the omitted result, which lets the server recognize a retry. It is
+	// required with result_omitted, and must be empty without it.
 	ResultSha256  []byte `protobuf:"bytes,6,opt,name=result_sha256,json=resultSha256,proto3" json:"result_sha256,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -91,16 +91,16 @@ export type Completion = Message<"warifu.v1.Completion"> & {
   metadata: { [key: string]: string };
 
   /**
-   * If the result exceeds the size limit, set this to RESULT_OMITTED_TOO_LARGE and
-   * leave result empty.
+   * If the result exceeds the size limit, set this to RESULT_OMITTED_TOO_LARGE, set
+   * result_sha256, and leave result empty.
    *
    * @generated from field: warifu.v1.ResultOmitted result_omitted = 5;
    */
   resultOmitted: ResultOmitted;
 
   /**
-   * The SHA-256 of the omitted result, which lets the server recognize a retry. Set it
-   * only with result_omitted. Otherwise the server computes it.
+   * The SHA-256 of the omitted result, which lets the server recognize a retry. It is
+   * required with result_omitted, and must be empty without it.
    *
    * @generated from field: bytes result_sha256 = 6;
    */
