@@ -34,6 +34,7 @@ var elsewhere = map[string]string{
 	"docs/operate/production.md bash":  "TestProductionGuide",
 	"docs/operate/teams.md bash":       "TestProductionGuide",
 	"docs/runbooks/store-copy.md sh":   "TestStoreCopyRunbook",
+	"docs/reference/protocol.md http":  "TestProtocolPageShowsTheServersResponses",
 	"README.md shell":                  "TestREADMEProgram",
 	"sdk/typescript/README.md js":      "sdk/typescript/test/package/package.test.ts",
 	"sdk/typescript/README.md sh":      "sdk/typescript/test/package/package.test.ts",
@@ -61,6 +62,9 @@ var checks = map[string]func(*testing.T, *block) error{
 	"go recipe":       nil, // by TestDocsQuoteTestedCode
 	"sh install":      nil, // by TestInstallFromCheckout in deploy/release/compat
 	"promql":          checkMetrics,
+
+	"http a minute later":   nil, // by TestProtocolPageShowsTheServersResponses, as is the next
+	"http during an outage": nil,
 }
 
 // reason is why a block is not run; empty: it is.
