@@ -210,8 +210,9 @@ FRAMEWORK_MODULES := $(patsubst %/go.mod,%,$(wildcard sdk/go/idemhttp/*/go.mod))
 MODULES := $(BROKER_MODULES) $(FRAMEWORK_MODULES) sdk/go/sqltx/conformance cmd/warifu-relay $(patsubst %/go.mod,%,$(wildcard examples/*/go.mod))
 
 .PHONY: framework-test proxy-bench
-framework-test: ## test the HTTP middleware with Echo and Gin, the RPC interceptors, and the inbox with GORM and sqlc
-	@.ci/install postgres
+framework-test: ## test the HTTP middleware with Echo and Gin, the RPC interceptors, and the inbox with GORM, sqlc and JDBC
+	@.ci/install postgres javac
+	@.ci/brokers jdbc
 	@cd sdk/go/sqltx/conformance && $(GO) test -vet=off -count=1 $(ARGS)
 	@cd sdk/go/idemhttp/conformance && $(GO) test -vet=off -parallel 32 $(ARGS)
 
