@@ -66,6 +66,10 @@ TS_CORE := $(TS)/node_modules/.core-ready
 TS_READY := $(TS)/node_modules/.tools-ready
 TS_BUILT := $(TS)/dist/index.mjs
 
+PY := sdk/python
+PY_BIN := $(CURDIR)/.tools/python/bin
+PY_READY := .tools/python/.ready
+
 CONSOLE := server/console/app
 CONSOLE_READY := $(CONSOLE)/node_modules/.package-lock.json
 
@@ -79,6 +83,8 @@ DATA ?= ./warifu-data
 ARGS ?= ./...
 # Arguments for vitest: make ts-test TS_ARGS='test/client -t lease'
 TS_ARGS ?=
+# Arguments for pytest: make python-test PY_ARGS='-k lease'
+PY_ARGS ?=
 # Flags for the benchmarks: make bench BENCH='-only fleet,bloom-filter'
 BENCH ?=
 # Flags for the capacity model's check: make proof PROOF='-run Fleet'
@@ -222,8 +228,6 @@ proxy-bench: ## compare warifu proxy with a plain reverse proxy and measure its 
 # The tests mostly wait for leases and broker timeouts, so many run at once.
 .PHONY: broker-test broker-bench demo-nats brokers
 broker-test: brokers relay ts-build ## test every broker adapter against local brokers (ARGS='-run Outage/go-kafka')
-	@.ci/brokers ruff
-	@.tools/brokers/ruff/bin/ruff check --no-cache --quiet $(BROKERS)/conformance/testdata
 	@cd $(BROKERS)/kafka && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/amqp10 && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/sqslambda && $(GO) test -vet=off ./...
@@ -252,9 +256,6 @@ brokers: test-binary $(OTHER_CLIENTS)
 .PHONY: examples
 examples: ts-build $(TS_READY) ## run each example from a copy outside the checkout
 	@.ci/install postgres python3-venv
-	@.ci/brokers ruff
-	@.tools/brokers/ruff/bin/ruff check --no-cache --quiet examples
-	@.tools/brokers/ruff/bin/ruff format --no-cache --quiet --check examples/python
 	@cd examples/outbox && $(GO) test -vet=off ./...
 	@cd examples/payments && $(GO) test -vet=off ./...
 	@.ci/examples
@@ -308,6 +309,31 @@ ts-release-subset: ts-build $(TS_READY) test-binary
 .PHONY: ts-lint
 ts-lint: ts-build $(TS_READY)
 	@cd $(TS) && for script in check package resolutions docs; do $(NPM) run --silent $$script || exit; done
+
+$(PY_READY): $(PY)/pyproject.toml $(PY)/requirements-dev.txt
+	@echo "== Python packages of the Python SDK's checks"
+	@.ci/install python3-venv
+	@python3 -m venv --clear $(@D)
+	@$(PY_BIN)/pip install --quiet --disable-pip-version-check --requirement $(PY)/requirements-dev.txt --editable $(PY)
+	@touch $@
+
+.PHONY: python-lint python-test python-subset python-bench
+python-lint: $(PY_READY)
+	@$(PY_BIN)/ruff check --no-cache --quiet $(PY) examples $(BROKERS)/conformance/testdata
+	@$(PY_BIN)/ruff format --no-cache --quiet --check $(PY) examples/python
+	@for project in $(PY) examples/python; do (cd $$project && $(PY_BIN)/mypy --cache-dir $(CURDIR)/.tools/mypy-cache); done
+
+PYTEST := WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) $(PY_BIN)/pytest --quiet $(PY)
+python-test: $(PY_READY) test-binary ts-build ## test the Python SDK with PostgreSQL, Celery on Redis and the other SDKs (PY_ARGS='-k lease')
+	@.ci/install postgres redis-server git
+	@$(PYTEST) $(PY_ARGS)
+
+python-subset: $(PY_READY) test-binary
+	@.ci/install postgres redis-server
+	@$(PYTEST) -m 'not slow'
+
+python-bench: $(PY_READY) test-binary ## compare the Python SDK with bare requests (needs an idle machine)
+	@WARIFU_BINARY=$(TEST_BINARY) $(PY_BIN)/python $(PY)/tests/benchmark.py
 
 $(CONSOLE_READY): $(CONSOLE)/package.json $(CONSOLE)/package-lock.json
 	@echo "== npm packages of the console"

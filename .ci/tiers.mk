@@ -28,10 +28,10 @@ NODE_CHECKS := console-lint console-check ts-lint
 
 .PHONY: check
 check: $(TS_READY) ## check formatting, generated code, lint rules and types without starting a server
-	@.ci/steps '$(GO_CHECKS)' '$(NODE_CHECKS)'
+	@.ci/steps '$(GO_CHECKS) python-lint' '$(NODE_CHECKS)'
 
 .PHONY: test
-test: ## test the server and both SDKs on the embedded store; needs only Go, Node and make
+test: ## test the server and the Go and TypeScript SDKs on the embedded store; needs only Go, Node and make
 	@echo "Building the server and the TypeScript SDK. The first run takes several minutes."
 	@QUIET=1 .ci/steps test-binary ts-build
 	@echo "Testing. Only failures print details."
@@ -41,7 +41,7 @@ test: ## test the server and both SDKs on the embedded store; needs only Go, Nod
 # The steps that end in -subset run a part of a step of make test-full.
 .PHONY: test-ci
 test-ci: test-binary ts-build $(TS_READY) ## run the checks that .ci/run adds to make test
-	@.ci/steps '$(GO_CHECKS) compat-check broker-subset postgres-subset' '$(NODE_CHECKS) ts-release-subset ts-extended go-extended race-subset'
+	@.ci/steps '$(GO_CHECKS) python-lint compat-check broker-subset postgres-subset python-subset' '$(NODE_CHECKS) ts-release-subset ts-extended go-extended race-subset'
 
 EXTENDED_LANE_1 := go-extended go-tools
 EXTENDED_LANE_2 := ts-extended simulation
@@ -49,14 +49,14 @@ EXTENDED_LANE_2 := ts-extended simulation
 test-extended: test-binary ts-build ## run the other tests that need only Go, Node, make and git: commands, long scenarios and tools
 	@.ci/steps '$(EXTENDED_LANE_1)' '$(EXTENDED_LANE_2)'
 
-DEPLOY_LANE_1 := $(GO_CHECKS) release-check compat-check upgrade-check
+DEPLOY_LANE_1 := $(GO_CHECKS) python-lint release-check compat-check upgrade-check
 DEPLOY_LANE_2 := $(NODE_CHECKS) ts-release compose-check sql-check openapi-check observability-check image-check helm-check terraform-check
 .PHONY: test-deploy
 test-deploy: test-binary ts-build $(TS_READY) ## run the linters and check types, compatibility, the image, Helm, Terraform and packaging
 	@.ci/steps '$(DEPLOY_LANE_1)' '$(DEPLOY_LANE_2)'
 
 INTEGRATION_LANE_1 := go-race
-INTEGRATION_LANE_2 := broker-test framework-test ts-integration console-e2e go-process examples
+INTEGRATION_LANE_2 := broker-test framework-test python-test ts-integration console-e2e go-process examples
 .PHONY: test-integration
 test-integration: services test-binary ts-build $(TS_READY) ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
 	@$(WITH_POSTGRES) .ci/steps '$(INTEGRATION_LANE_1)' '$(INTEGRATION_LANE_2)'

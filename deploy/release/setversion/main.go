@@ -53,6 +53,7 @@ func copies(version string) []versionCopy {
 		{"package*.json", npmPackage, version},
 		{"sdk/typescript/package*.json", npmPackage, version},
 		{"sdk/typescript/package.json", `("access": "public")[^}]*?(\s+})`, npmTag},
+		{"sdk/python/pyproject.toml", `(\nversion = ")[^"]+(")`, version},
 		{"deploy/helm/warifu/Chart.yaml", `(\nversion: )\S+(\n)`, version},
 		{"deploy/helm/warifu/Chart.yaml", `(\nappVersion: ")[^"]+(")`, version},
 		{"deploy/helm/warifu/Chart.yaml", `(artifacthub\.io/prerelease: ")\w+(")`, prerelease},

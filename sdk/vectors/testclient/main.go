@@ -20,7 +20,7 @@ import (
 
 // command describes one client call. Each Op uses a subset of the fields.
 type command struct {
-	Op string `json:"op"` // claim, record, complete, release, do, do_json or lookup
+	Op string `json:"op"` // claim, record, complete, release, do, do_json, inbox or lookup
 
 	// The event ID is built from Parts. Content gets one digest for each scheme version in
 	// Versions; see newSchemes.
@@ -29,6 +29,8 @@ type command struct {
 	Content  string   `json:"content"`
 	Versions []int    `json:"versions"`
 	TimeMS   int64    `json:"time_ms"` // 0 for no event time
+
+	Database string `json:"database"` // the PostgreSQL URL for inbox
 
 	// Grant is a name under which claim saves its grant for a later complete or release.
 	Grant string `json:"grant"`
@@ -119,6 +121,8 @@ func (w *worker) do(ctx context.Context, c *command) response {
 		return w.run(ctx, c, e)
 	case "do_json":
 		return w.runJSON(ctx, c, e)
+	case "inbox":
+		return runInbox(ctx, c, e)
 	case "lookup":
 		r, err := w.client.Lookup(ctx, e.Consumer, e.ID)
 		if err != nil {

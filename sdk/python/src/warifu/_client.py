@@ -1,0 +1,196 @@
+"""The blocking client and the asyncio client."""
+
+import asyncio
+import inspect
+import os
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from concurrent.futures import Future
+from contextlib import asynccontextmanager, closing
+from functools import wraps
+from pathlib import Path
+from typing import ClassVar, ParamSpec, Self, Unpack, cast
+
+from warifu._delivery import Delivery, Options
+from warifu._engine import Engine
+from warifu._event import Digests, Event, EventId, id_of_call
+from warifu._http import HttpTransport
+from warifu._lease import Grant
+from warifu._result import Result, T
+
+P = ParamSpec("P")
+
+_LOOKUP_TIMEOUT = 60
+
+
+class BaseClient:
+    substitute: ClassVar[Engine | None] = None  # the test double's engine, which every client uses while it is set
+
+    def __init__(
+        self, url: str | None = None, *, api_key: str | Path | None = None, timeout: float = 5, tls: ssl.SSLContext | None = None
+    ) -> None:
+        """The defaults are WARIFU_URL, and WARIFU_API_KEY or else WARIFU_API_KEY_FILE. A `Path` names a key file.
+
+        The client reads them at its first call in each process, so a module can create it at import.
+        """
+        if not timeout > 0:
+            raise ValueError("timeout must be a positive number of seconds for each request")
+        self._connect: Callable[[], Engine] = lambda: Engine(HttpTransport(url, api_key, timeout, tls), timeout)
+        self._engines: dict[int, Engine] = {}
+
+    def _engine(self) -> Engine:
+        # The process ID also reveals a fork that ran no Python hook, as uWSGI's does.
+        return self.substitute or self._engines.get(os.getpid()) or self._engines.setdefault(os.getpid(), self._connect())
+
+    def _close(self) -> None:
+        if engine := self._engines.get(os.getpid()):
+            engine.close()
+
+
+class Client(BaseClient):
+    """Deduplicates events. Share one client among your threads. It keeps working in a forked child."""
+
+    def do(self, event: Event, handler: Callable[[Grant], T], **options: Unpack[Options]) -> Result[T]:
+        """Runs the handler unless the event is completed, and stores its value for duplicates.
+
+        The client renews the lease meanwhile. A handler can raise `Reject` or `Retryable`. After any other
+        exception the outcome is unknown, so the lease is left to expire, and the consumer's policy decides.
+        Pass the result or the exception to `disposition`.
+        """
+        with closing(Delivery[T](self._engine(), event, options)) as delivery:
+            step = delivery.claim()
+            if isinstance(step, Grant):
+                with delivery.handling(step) as finish:
+                    finish(handler(step))
+                step = delivery.confirm()
+            return _unless_rejected(step)
+
+    def once(
+        self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
+    ) -> Callable[[Callable[P, T]], Callable[P, T]]:
+        """Decorates a function so that it runs once for each event ID, and returns the stored value after that.
+
+        `event_id` names a parameter, or is a function of the arguments, as `digests` is.
+        """
+
+        def decorate(function: Callable[P, T]) -> Callable[P, T]:
+            if inspect.iscoroutinefunction(function):
+                raise TypeError("decorate an async function with AsyncClient.once")
+            event_of = _event_reader(function, consumer, event_id, digests)
+
+            @wraps(function)
+            def call(*args: P.args, **kwargs: P.kwargs) -> T:
+                return self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **options).value
+
+            return call
+
+        return decorate
+
+    def close(self) -> None:
+        """Waits up to `timeout` for running deliveries, and as long again to send what the server must learn.
+
+        It also runs when the interpreter exits, but not in `os._exit`, which ends a multiprocessing child.
+        """
+        self._close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncClient(BaseClient):
+    """`Client` for asyncio. Requests and renewals run on threads, so a blocked event loop costs no lease."""
+
+    async def do(self, event: Event, handler: Callable[[Grant], Awaitable[T]], **options: Unpack[Options]) -> Result[T]:
+        """Like `Client.do`. It cancels a handler whose lease is lost, and then raises LEASE_LOST.
+
+        Cancelling this call releases a grant whose handler has not started, and does not stop a completion.
+        """
+        engine, loop = self._engine(), asyncio.get_running_loop()
+
+        def resolve(found: object) -> object:
+            return asyncio.run_coroutine_threadsafe(found, loop).result(_LOOKUP_TIMEOUT) if inspect.iscoroutine(found) else found
+
+        delivery = Delivery[T](engine, event, options)
+        last: Future[Result[T] | Grant] = engine.executor.submit(delivery.claim, resolve)
+        try:
+            step = await asyncio.wrap_future(last)
+            if isinstance(step, Grant):
+                with delivery.handling(step) as finish:
+                    async with _cancel_when_lost(step):
+                        finish(await handler(step))
+                last = engine.executor.submit(delivery.confirm)
+                step = cast(Result[T], await asyncio.wrap_future(last))
+            return _unless_rejected(step)
+        finally:  # after a cancellation, the last step's thread may still be waiting for the server
+            last.add_done_callback(lambda _: delivery.close())
+
+    def once(
+        self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
+    ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[object, object, T]]]:
+        """Like `Client.once`, for an async function."""
+
+        def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[object, object, T]]:
+            event_of = _event_reader(function, consumer, event_id, digests)
+
+            @wraps(function)
+            async def call(*args: P.args, **kwargs: P.kwargs) -> T:
+                result = await self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **options)
+                return result.value
+
+            return call
+
+        return decorate
+
+    async def close(self) -> None:
+        """Like `Client.close`."""
+        await asyncio.to_thread(self._close)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+def _unless_rejected(result: Result[T]) -> Result[T]:
+    if result.stored.outcome == "REJECTED":
+        _ = result.value  # raises RejectedError
+    return result
+
+
+def _event_reader(function: Callable[P, T], consumer: str, event_id: EventId, digests: Digests | None) -> Callable[P, Event]:
+    signature = inspect.signature(function)
+    if isinstance(event_id, str) and event_id not in signature.parameters:
+        raise TypeError(f"event_id must be a function, or name a parameter of {signature}; it is {event_id!r}")
+
+    def read(*args: P.args, **kwargs: P.kwargs) -> Event:
+        return Event(consumer, id_of_call(event_id, signature, args, kwargs), digests(*args, **kwargs) if digests else ())
+
+    return read
+
+
+@asynccontextmanager
+async def _cancel_when_lost(grant: Grant) -> AsyncIterator[None]:
+    loop = asyncio.get_running_loop()
+    limit = asyncio.timeout(None)
+    timer = loop.call_later(min(grant.remaining, 1), lambda: watch())
+
+    def watch() -> None:
+        nonlocal timer
+        if grant.lost:
+            limit.reschedule(loop.time())
+        else:  # a renewal can also learn of a loss before the lease's end
+            timer = loop.call_later(min(grant.remaining, 1), watch)
+
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if limit.expired():
+            grant.check()
+        raise
+    finally:
+        timer.cancel()

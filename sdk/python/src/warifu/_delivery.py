@@ -1,0 +1,238 @@
+"""One delivery of an event, from its claim to its completion. Both clients run these steps."""
+
+import random
+import time
+import uuid
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Generic, Literal, TypedDict
+
+from warifu import _result, _wire
+from warifu._backlog import Report, ReportKind
+from warifu._engine import Engine
+from warifu._errors import Reject, Retryable, WarifuError, handler_failure
+from warifu._event import Event
+from warifu._lease import Grant, Lease, running
+from warifu._result import JSON, Codec, Result, Stored, T
+
+_CLAIM_TRIES = 3
+_DECISIONS = {
+    "IN_PROGRESS": "another attempt holds the lease",
+    "IN_DOUBT": "an earlier attempt's outcome is unknown; resolve it with 'warifu claims resolve'",
+    "MISMATCH": "the event ID was already used with different content",
+    "TOO_OLD": "the event is too old to deduplicate",
+}
+
+
+@dataclass(frozen=True)
+class Found:
+    """A lookup's answer if the effect happened. Duplicates get `value`."""
+
+    value: object = None
+
+
+@dataclass(frozen=True)
+class Recovery:
+    """Resolves an event in doubt. `lookup` runs once `delay` seconds have passed since the lease expired.
+
+    It returns `Found` if any attempt had the effect, returns None if none did, and raises if it cannot tell.
+    """
+
+    delay: float
+    lookup: Callable[[Event], Found | Awaitable[Found | None] | None]
+
+
+class Options(TypedDict, total=False):
+    lease: float | None  # in seconds; the default is the consumer's
+    codec: Codec
+    recovery: Recovery | None
+
+
+class Delivery(Generic[T]):
+    """Only `claim` and `confirm` block. Call `close` after the last step, whatever happened."""
+
+    def __init__(self, engine: Engine, event: Event, options: Options) -> None:
+        if unknown := options.keys() - Options.__optional_keys__:
+            raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
+        if (lease := options.get("lease")) is not None and not 1 <= lease <= 86400:
+            raise ValueError("lease must be between 1 s and 24 h")
+        self._engine, self._event, self._options = engine, event, options
+        self._codec = options.get("codec", JSON)
+        self._lease_field: _wire.Body = {"lease": f"{lease:.3f}s"} if lease else {}
+        self._attempt_id = str(uuid.uuid4())
+        self._identity: _wire.Body = {"consumer": event.consumer, "eventId": event.id, "attemptId": self._attempt_id}
+        # "unused" means that the attempt may hold the event now or later, although no effect belongs to it.
+        self._state: Literal["unsent", "unused", "used"] = "unsent"
+        self._unanswered = False  # a try of the claim may still arrive
+        self._lease: Lease | None = None
+        self._report: Report | None = None
+        self.end: Result[T] | WarifuError = WarifuError("HANDLER_FAILED", "the handler has not ended")
+        self._alone = engine.enter(event)
+
+    def claim(self, resolve: Callable[[object], object] = lambda found: found) -> Result[T] | Grant:
+        """`resolve` awaits what an async lookup returns."""
+        answered = True
+        for report in self._engine.backlog.of(self._event):  # the server may not know how earlier attempts ended
+            answered = answered and self._engine.backlog.send(report)
+            if report.stored and not answered:
+                return self._replay_unconfirmed(report, report.stored)
+        recovery = self._options.get("recovery")
+        if recovery:
+            self._engine.require_hold(self._event.consumer)
+        answer, sent = self._send_claim({})
+        doubt = answer.child("doubt")
+        if not recovery or not doubt.fields:
+            return self._decide(answer, sent)
+        if (left := recovery.delay - doubt.seconds("age")) > 0:
+            raise WarifuError("IN_PROGRESS", "an earlier attempt's effect may still appear", retry_after=left)
+        try:
+            found = resolve(recovery.lookup(self._event))
+        except Exception as cause:
+            raise WarifuError("IN_DOUBT", f"the lookup failed: {cause!r}") from cause
+        return self._recover({"recoverFence": doubt.get("fence", "")}, found)
+
+    def _recover(self, fields: _wire.Body, found: object) -> Result[T] | Grant:
+        if found is None:
+            return self._decide(*self._send_claim(fields))
+        if not isinstance(found, Found):
+            raise WarifuError("IN_DOUBT", f"the lookup must return Found or None, not {type(found).__name__}")
+        result: Result[T] = _result.fresh("SUCCEEDED", found.value, self._codec)
+        stored = result.stored
+        try:
+            answer, sent = self._send_claim(fields | {"record": _wire.completion(stored, omit=False)})
+        except WarifuError as error:
+            if error.kind != "INVALID":
+                raise
+            answer, sent = self._send_claim(fields | {"record": _wire.completion(stored, omit=True)})
+        if answer.enum("decision", "DECISION_") != "GRANTED":
+            return self._decide(answer, sent)
+        self._state = "used"
+        return replace(result, replayed=True)
+
+    @contextmanager
+    def handling(self, grant: Grant) -> Iterator[Callable[[T], None]]:
+        """Surrounds the handler, and yields the function that takes its value."""
+        grant.check()
+        self._state = "used"
+        started = datetime.now(UTC)
+
+        def finish(value: object, outcome: _result.Outcome = "SUCCEEDED") -> None:
+            self.end = _result.fresh(outcome, value, self._codec, unprotected=grant.unprotected)
+            self._report_run(grant, started, self.end.stored)
+
+        token = running.set(grant)
+        try:
+            yield finish
+        except Reject as rejection:
+            finish(rejection.value, "REJECTED")
+        except Retryable as cause:
+            self.end = handler_failure(cause)
+            self.end.__cause__ = cause
+            if grant.unprotected or self._unanswered:
+                self._state = "unused"
+            if not grant.unprotected:
+                self._report = self._add_report("release", {"fence": str(grant.fence)})
+        except BaseException as cause:
+            if self._report is None:
+                self._report_run(grant, started, None)
+            if isinstance(cause, WarifuError) and cause.kind != "LEASE_LOST":
+                raise handler_failure(cause) from cause
+            raise
+        finally:
+            running.reset(token)
+
+    def confirm(self) -> Result[T]:
+        """Sends the handler's outcome. It waits for a completion while the lease lasts, and then leaves it queued."""
+        report = self._report
+        if report and report.kind != "unprotected run":
+            deadline = report.created + max(self._lease.remaining() if self._lease else 0, self._engine.timeout)
+            if not self._engine.backlog.send(report) and report.kind == "completion":
+                report.answered.wait(deadline - time.monotonic())
+        if isinstance(self.end, WarifuError):
+            raise self.end
+        if report and report.kind == "completion" and (report.error or not report.answered.is_set()):
+            error = _unconfirmed(report)
+            error.applied = True
+            raise error
+        return self.end
+
+    def close(self) -> None:
+        if self._lease:
+            self._lease.stop()
+        if self._state == "unused":
+            self._add_report("abandoned attempt", {"evidence": "EVIDENCE_NOT_STARTED"}, delay=0)
+        self._engine.leave(self._event)
+
+    def _send_claim(self, fields: _wire.Body) -> tuple[_wire.Message, float]:
+        """Returns the answer, and when the try that got it was sent."""
+        request = self._identity | self._lease_field | fields | {"digests": _wire.digests(self._event)}
+        if self._event.time:
+            request["eventTime"] = self._event.time.astimezone(UTC).isoformat()
+        if not self._alone:  # an outage is no reason to run an event that this client is running
+            request["onUnavailable"] = "ON_UNAVAILABLE_FAIL_CLOSED"
+        tries = 0
+        while True:
+            tries += 1
+            sent = time.monotonic()
+            self._state = "unused"  # before the call, which a signal may interrupt
+            try:
+                answer = _wire.call(self._engine.transport, "Claim", request)
+            except WarifuError as error:
+                self._unanswered = self._unanswered or not error.not_applied
+                self._state = "unused" if self._unanswered else "unsent"
+                temporary = error.kind in ("UNAVAILABLE", "OVERLOADED", "INTERNAL") and error.retry_after <= 2
+                if not temporary or tries == _CLAIM_TRIES:
+                    raise
+                time.sleep(max(error.retry_after, 0.05 * 2**tries) * random.uniform(1, 1.5))
+                continue
+            decision = answer.enum("decision", "DECISION_")
+            if decision == "DUPLICATE" or (decision in _DECISIONS and not self._unanswered):
+                self._state = "unsent"
+            return answer, sent
+
+    def _decide(self, answer: _wire.Message, sent: float) -> Result[T] | Grant:
+        match answer.enum("decision", "DECISION_"):
+            case "GRANTED":
+                grant = answer.child("grant")
+                if not (fence := grant.get("fence", "")).isdecimal():
+                    raise _wire.malformed("grant")
+                renewal = self._identity | {"fence": fence} | self._lease_field
+                self._lease = Lease(self._engine.transport, self._engine.urgent, renewal, sent, grant.seconds("leaseRemaining"))
+                return Grant(self._event, self._attempt_id, int(fence), grant.get("attempt", 0), self._lease)
+            case "UNPROTECTED":
+                return Grant(self._event, self._attempt_id)
+            case "DUPLICATE":
+                return _result.replayed(_wire.read_stored(answer.child("result")), self._codec)
+            case "IN_PROGRESS" | "IN_DOUBT" | "MISMATCH" | "TOO_OLD" as kind:
+                raise WarifuError(kind, _DECISIONS[kind], retry_after=answer.seconds("retryAfter"))
+            case _:
+                raise _wire.malformed("decision")
+
+    def _replay_unconfirmed(self, report: Report, stored: Stored) -> Result[T]:
+        """Only a run that was accepted without the server, and has the same content, is replayed without it."""
+        if report.kind != "unprotected run" or {*report.event.digests} != {*self._event.digests}:
+            raise _unconfirmed(report)
+        return _result.replayed(stored, self._codec)
+
+    def _report_run(self, grant: Grant, started: datetime, stored: Stored | None) -> None:
+        """Without `stored`, the outcome is unknown. A lease is then left to expire."""
+        fields: _wire.Body = {"completion": _wire.completion(stored, omit=False)} if stored else {}
+        if grant.unprotected:
+            fields["evidence"] = "EVIDENCE_RAN" if stored else "EVIDENCE_MAY_HAVE_RUN"
+            fields |= {"ranAt": started.isoformat(), "digests": _wire.digests(self._event)}
+            self._report = self._add_report("unprotected run", fields, stored, delay=0)
+        elif stored:
+            self._report = self._add_report("completion", fields | {"fence": str(grant.fence)}, stored)
+
+    def _add_report(self, kind: ReportKind, fields: _wire.Body, stored: Stored | None = None, delay: float = 1) -> Report:
+        report = Report(kind, self._event, self._identity | fields, stored)
+        self._engine.backlog.add(report, delay)
+        return report
+
+
+def _unconfirmed(report: Report) -> WarifuError:
+    cause = report.error or WarifuError("UNAVAILABLE", "the server has not answered")
+    message = f"the handler has run, but its outcome is not confirmed: {cause.message}"
+    return WarifuError(cause.kind, message, retry_after=cause.retry_after)

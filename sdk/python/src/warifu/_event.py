@@ -1,0 +1,66 @@
+"""An event's identity and content."""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from inspect import Signature
+from uuid import UUID
+
+from warifu._errors import WarifuError
+
+NAME = re.compile(r"[A-Za-z0-9._/-]{1,128}")
+_TEXT = re.compile("[^\0\ud800-\udfff]+")
+
+
+@dataclass(frozen=True)
+class Digest:
+    """A fingerprint of an event's content. `warifu.digest` computes it."""
+
+    scheme: str
+    value: bytes
+
+
+@dataclass(frozen=True)
+class Event:
+    """One business event, as one consumer sees it. An invalid field raises an INVALID error."""
+
+    consumer: str
+    id: str  # the same on every delivery
+    digests: Sequence[Digest] = ()  # if the ID was used with other content, a delivery fails with MISMATCH
+    time: datetime | None = None  # of its creation; if its record may have expired, a delivery fails with TOO_OLD
+
+    def __post_init__(self) -> None:
+        if not NAME.fullmatch(self.consumer):
+            raise WarifuError("INVALID", "the consumer must be 1-128 characters of [A-Za-z0-9._/-]")
+        if not isinstance(self.id, str) or not _TEXT.fullmatch(self.id) or len(self.id.encode()) > 512:
+            raise WarifuError("INVALID", "the event ID must be a string with 1-512 bytes of UTF-8 and no NUL")
+        if self.time is not None and self.time.utcoffset() is None:
+            raise WarifuError("INVALID", "the event's time must have a time zone")
+        if not isinstance(self.digests, Sequence) or len({digest.scheme for digest in self.digests}) < len(self.digests):
+            raise WarifuError("INVALID", "the digests must be a list of Digest with different schemes")
+
+
+EventId = str | Callable[..., str | int | UUID]  # the name of a parameter, or a function of the arguments
+Digests = Callable[..., Sequence[Digest]]
+
+
+def id_of_call(event_id: EventId, signature: Signature, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+    bound = signature.bind(*args, **kwargs)
+    bound.apply_defaults()
+    value: object = bound.arguments.get(event_id) if isinstance(event_id, str) else event_id(*args, **kwargs)
+    # The text of another type may be shared by many events, like "None", or differ between deliveries.
+    if not isinstance(value, str | int | UUID) or isinstance(value, bool):
+        raise WarifuError("INVALID", f"event_id={event_id!r} must give a str, an int or a UUID, not {type(value).__name__}")
+    return str(value)
+
+
+def same_content(stored: Mapping[str, str], given: Mapping[str, str]) -> bool:
+    """Digests by scheme match if they share a scheme and agree on every shared one, or if there are none."""
+    agree = [stored[scheme] == given[scheme] for scheme in stored.keys() & given.keys()]
+    return all(agree) if agree else not stored and not given
+
+
+def composite_key(*parts: str) -> str:
+    """Joins the parts of an event ID as the other SDKs do. Different parts never give the same ID."""
+    return "".join(f"{len(part.encode())}:{part}" for part in parts)

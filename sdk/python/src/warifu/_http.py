@@ -1,0 +1,82 @@
+"""Sends Connect's JSON requests with urllib3."""
+
+import os
+import re
+import ssl
+from pathlib import Path
+
+import urllib3
+from urllib3.exceptions import ConnectTimeoutError, HTTPError, ReadTimeoutError
+
+from warifu._errors import ErrorKind, WarifuError
+from warifu._wire import Body, Message, server_error
+
+_IDLE_CONNECTIONS_MAX = 128
+_KEY = re.compile(r"[!-~]{1,4096}")
+# For a response without a Connect error, which comes from a proxy.
+_KIND_BY_STATUS: dict[int, ErrorKind] = {
+    400: "INTERNAL", 401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 413: "INVALID",
+    **dict.fromkeys((429, 502, 503, 504), "UNAVAILABLE"),
+}  # fmt: skip
+
+
+class HttpTransport:
+    def __init__(self, url: str | None, key: str | Path | None, timeout: float, ssl_context: ssl.SSLContext | None) -> None:
+        url = (url or os.environ.get("WARIFU_URL", "")).strip()
+        if not re.fullmatch(r"https?://(\[[0-9a-fA-F:]+\]|[\w.-]+)(:\d{1,5})?(/[^?#\s]*)?", url):
+            raise WarifuError("REPLY", "pass a URL such as http://127.0.0.1:8080, or set WARIFU_URL")
+        if key is None:
+            file = os.environ.get("WARIFU_API_KEY_FILE")
+            key = os.environ.get("WARIFU_API_KEY") or (Path(file) if file else "")
+        self._key_file = key.absolute() if isinstance(key, Path) and key.is_file() else None  # a pipe is read once
+        self._key = _read_key(key) if isinstance(key, Path) else key.strip()
+        if not _KEY.fullmatch(self._key):
+            where = key if isinstance(key, Path) else "WARIFU_API_KEY or WARIFU_API_KEY_FILE"
+            raise WarifuError("UNAUTHENTICATED", f"found no API key in {where}")
+        if ssl_context is None and url.startswith("https"):
+            ssl_context = ssl.create_default_context()  # or each connection would load the certificates
+        self._url, self._timeout = f"{url.rstrip('/')}/warifu.v1.ClaimService/", timeout
+        self._pool = urllib3.PoolManager(maxsize=_IDLE_CONNECTIONS_MAX, retries=False, timeout=timeout, ssl_context=ssl_context)
+
+    def call(self, method: str, body: Body) -> Message:
+        """If the server refuses the key, this tries the one that its file now holds."""
+        key = self._key
+        try:
+            return self._post(method, body, key)
+        except WarifuError as error:
+            rotated = _read_key(self._key_file) if error.kind == "UNAUTHENTICATED" and self._key_file else key
+            if rotated == key or not _KEY.fullmatch(rotated):
+                raise
+        self._key = rotated
+        return self._post(method, body, rotated)
+
+    def close(self) -> None:
+        self._pool.clear()
+
+    def _post(self, method: str, body: Body, key: str) -> Message:
+        headers = {"Authorization": f"Bearer {key}", "Connect-Timeout-Ms": str(round(self._timeout * 1000))}
+        try:
+            response = self._pool.request("POST", self._url + method, json=body, headers=headers, redirect=False)
+        except HTTPError as cause:
+            if isinstance(cause, ReadTimeoutError):
+                self._pool.clear()  # the idle connections may lead to the same frozen server
+            error = WarifuError("UNAVAILABLE", f"{method} got no response: {cause}")
+            error.not_applied = isinstance(cause, ConnectTimeoutError)  # which includes a refused connection
+            raise error from cause
+        try:
+            reply = Message(response.json())
+        except (ValueError, WarifuError):
+            reply = Message({})
+        if response.status == 200:
+            return reply
+        if "warifu.v1.ErrorInfo" in str(reply.fields.get("details")):
+            raise server_error(reply)
+        raise WarifuError(_KIND_BY_STATUS.get(response.status, "REPLY"), f"{method} got HTTP {response.status}")
+
+
+def _read_key(path: Path) -> str:
+    try:
+        with path.open("rb") as file:  # Windows tools write byte order marks and UTF-16, and a key is ASCII
+            return file.read(16 << 10).decode("ascii", "ignore").replace("\0", "").strip()
+    except OSError as error:
+        raise WarifuError("UNAUTHENTICATED", f"cannot read the API key file: {error}") from error

@@ -1,0 +1,99 @@
+"""A grant, and the renewal of its lease."""
+
+import math
+import random
+import threading
+import time
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+
+from warifu import _wire
+from warifu._errors import WarifuError
+from warifu._event import Event
+from warifu._result import log
+from warifu._scheduler import Scheduler
+
+_RENEWAL_DELAY_MIN = 0.1  # near the policy's hold_max, a renewal adds no time
+
+
+class Lease:
+    """Times are on the monotonic clock. They count from when a request was sent, so they never overestimate."""
+
+    def __init__(self, transport: _wire.Transport, scheduler: Scheduler, request: _wire.Body, sent: float, length: float) -> None:
+        self._transport, self._scheduler, self._request = transport, scheduler, request
+        self._lock = threading.Lock()
+        self._margin = min(length / 10, 1)  # leaves a handler time to stop before another attempt can start
+        self._deadline = sent + length - self._margin
+        self._renewing = True
+        self._schedule(1 / 3)
+
+    def remaining(self) -> float:
+        return max(self._deadline - time.monotonic(), 0)
+
+    def stop(self) -> None:
+        with self._lock:
+            self._renewing = False
+            self._scheduler.remove(self._renew)
+
+    def _schedule(self, fraction: float) -> None:
+        if self._renewing:
+            delay = self.remaining() * fraction * random.uniform(0.8, 1.2)
+            self._scheduler.add(self._renew, max(delay, _RENEWAL_DELAY_MIN))
+
+    def _renew(self) -> None:
+        with self._lock:
+            if not self._renewing or not self.remaining():
+                return
+            # The next try is due even if this one hangs, or one frozen server could cost the lease.
+            self._schedule(1 / 6)
+        sent = time.monotonic()
+        try:
+            answer = _wire.call(self._transport, "Extend", self._request)
+            status, length = answer.enum("status", "STATUS_"), answer.seconds("leaseRemaining")
+        except WarifuError as error:
+            log.info("a lease of %s was not renewed: %s", self._request["consumer"], error)
+            return
+        with self._lock:
+            if status == "STALE":
+                self._deadline = 0
+            elif status == "OK" and self.remaining():  # a handler may have seen the loss, so it is final
+                self._deadline = max(self._deadline, sent + length - self._margin)
+                self._schedule(1 / 3)
+
+
+@dataclass(frozen=True)
+class Grant:
+    """A handler's permission to process its event. An unprotected grant has no lease and no fencing token."""
+
+    event: Event
+    attempt_id: str
+    fence: int = 0  # increases with every grant; pass it to your resources, so that they refuse an older attempt
+    attempt: int = 0  # the attempt's number, from 1
+    _lease: Lease | None = field(default=None, repr=False)
+
+    @property
+    def unprotected(self) -> bool:
+        return self._lease is None
+
+    @property
+    def remaining(self) -> float:
+        """The seconds until the lease is lost, unless a renewal succeeds first."""
+        return self._lease.remaining() if self._lease else math.inf
+
+    @property
+    def lost(self) -> bool:
+        """Whether another attempt may have taken the event over. The handler must then stop making changes."""
+        return not self.remaining
+
+    def check(self) -> None:
+        """Raises LEASE_LOST if the lease is lost. Call it before each effect of a long handler."""
+        if self.lost:
+            raise WarifuError("LEASE_LOST", "the lease has expired, or another attempt has the event")
+
+
+running: ContextVar[Grant] = ContextVar("warifu_grant")
+
+
+def current_grant() -> Grant:
+    """Returns the grant of the running handler, decorated function or task. Raises LookupError outside one."""
+    return running.get()

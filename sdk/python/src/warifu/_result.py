@@ -1,0 +1,98 @@
+"""A handler's value, and its stored form."""
+
+import inspect
+import json
+import logging
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Generic, Literal, TypeVar, cast
+
+from warifu._errors import RejectedError, WarifuError
+
+T = TypeVar("T")
+Outcome = Literal["SUCCEEDED", "REJECTED"]
+
+JSON_TYPE = "application/json"
+_UNENCODABLE = "warifu-unencodable"  # the same metadata key as in the other SDKs
+
+log = logging.getLogger("warifu")
+
+
+@dataclass(frozen=True)
+class Codec:
+    """Converts a handler's value to JSON and back, for types that the `json` module lacks."""
+
+    encode: Callable[..., bytes | str]
+    decode: Callable[[bytes], object]
+
+
+JSON = Codec(json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode, json.loads)
+
+
+@dataclass(frozen=True)
+class Stored:
+    """An event's outcome and result, as every SDK sees them."""
+
+    outcome: Outcome
+    body: bytes = b""
+    content_type: str = ""
+    metadata: Mapping[str, str] = field(default_factory=dict)
+    omitted: str = ""  # why the body is missing, such as "TOO_LARGE"
+
+
+@dataclass(frozen=True)
+class Result(Generic[T]):
+    """A completed event. Acknowledge its message."""
+
+    stored: Stored
+    _read: Callable[[], object] = field(repr=False)
+    replayed: bool = False  # an earlier delivery ran the handler
+    unprotected: bool = False  # the server failed open, and the handler ran without a lease
+
+    @property
+    def value(self) -> T:
+        """The handler's value. Raises RejectedError, or NO_RESULT if a replay cannot be read."""
+        if self.stored.outcome == "SUCCEEDED":
+            return cast(T, self._read())
+        try:
+            reason = self._read()
+        except WarifuError:
+            reason = None
+        raise RejectedError(reason)
+
+
+def fresh(outcome: Outcome, value: object, codec: Codec, *, unprotected: bool = False) -> Result[T]:
+    check_finished(value)
+    return Result(_encode(outcome, value, codec if outcome == "SUCCEEDED" else JSON), lambda: value, False, unprotected)
+
+
+def replayed(stored: Stored, codec: Codec) -> Result[T]:
+    return Result(stored, lambda: _decode(stored, codec if stored.outcome == "SUCCEEDED" else JSON), replayed=True)
+
+
+def check_finished(value: object) -> None:
+    """A coroutine or generator has not run its body. Storing it would complete an event that had no effect."""
+    if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
+        raise TypeError(f"the handler returned an unfinished {type(value).__name__}; await it with AsyncClient")
+
+
+def _encode(outcome: Outcome, value: object, codec: Codec) -> Stored:
+    if isinstance(value, bytes) and codec is JSON:
+        return Stored(outcome, value, "application/octet-stream")
+    try:
+        body = codec.encode(value)
+        return Stored(outcome, body.encode() if isinstance(body, str) else body, JSON_TYPE)
+    except Exception:  # the effect has happened, so the event must still be completed
+        log.exception("a handler's value is not JSON, so duplicates get NO_RESULT; return JSON or pass a codec")
+        return Stored(outcome, b"", JSON_TYPE, {_UNENCODABLE: "true"})
+
+
+def _decode(stored: Stored, codec: Codec) -> object:
+    if cause := stored.omitted or ("not JSON" if _UNENCODABLE in stored.metadata else ""):
+        raise WarifuError("NO_RESULT", f"the event is completed, but its result was not stored: {cause}")
+    if stored.content_type.partition(";")[0].strip().lower() != JSON_TYPE:
+        return stored.body if stored.body or stored.content_type else None
+    try:
+        return codec.decode(stored.body)
+    except Exception as error:
+        raise WarifuError("NO_RESULT", "the event is completed, but its result cannot be decoded") from error

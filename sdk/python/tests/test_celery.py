@@ -1,0 +1,213 @@
+"""Real Celery workers on Redis, with a real server."""
+
+import json
+import os
+import signal
+import sys
+import uuid
+from decimal import Decimal
+from pathlib import Path
+
+import celery
+import pytest
+import redis
+from harness import ALL, ENV, PATIENCE, FaultProxy, Process, fails_with, never, until
+
+import warifu
+from warifu.celery import WarifuTask
+
+TESTS = Path(__file__).parent
+
+
+class Cluster:
+    """Each has its own queue, and its own proxy in front of Warifu."""
+
+    def __init__(self, server, proxy, redis_url, hold_consumer, directory):
+        self.proxy, self._directory, self._queue = proxy, directory, str(uuid.uuid4())
+        self._env = {"REDIS_URL": redis_url, "QUEUE": self._queue, "HOLD_CONSUMER": hold_consumer}
+        self._env |= {"WARIFU_URL": proxy.url, "WARIFU_API_KEY": server.key}
+        self.store = redis.Redis.from_url(redis_url)
+        self.app = celery.Celery(broker=redis_url, backend=redis_url, set_as_current=False)
+
+    def worker(self, pool="prefork"):
+        flags = ["-P", pool, "-c", "2", "-l", "info", "--without-mingle", "--without-gossip"]
+        command = [sys.executable, "-m", "celery", "-A", "celery_tasks", "worker", "-n", f"{uuid.uuid4()}@test", *flags]
+        return Process(command, self._directory / f"{uuid.uuid4()}.log", cwd=TESTS, env=ENV | self._env)
+
+    def task(self, name, *args, **kwargs):
+        return self.app.signature(name, args, kwargs, queue=self._queue)
+
+    def run(self, name, *args, **kwargs):
+        return self.task(name, *args, **kwargs).delay().get(PATIENCE)
+
+    def runs(self, key):
+        return int(self.store.get(f"runs/{key}") or 0)
+
+    def ignored(self, task_id):
+        return any(f"{task_id}] ignored" in log.read_text() for log in self._directory.iterdir())
+
+    def claims(self, key):
+        return sum(request["eventId"] == key for request in self.proxy.requests["Claim"])
+
+
+@pytest.fixture(scope="module")
+def new_cluster(server, redis_url, hold_consumer, tmp_path_factory):
+    return lambda proxy: Cluster(server, proxy, redis_url, hold_consumer, tmp_path_factory.mktemp("celery"))
+
+
+@pytest.fixture(scope="module")
+def cluster(new_cluster, server):
+    with FaultProxy(server.url) as proxy, (cluster := new_cluster(proxy)).worker():
+        yield cluster
+
+
+@pytest.fixture
+def key():
+    return str(uuid.uuid4())
+
+
+def test_second_task_for_an_order_gets_the_first_one_s_result(cluster, key):
+    assert [cluster.run("charge", key, 5), cluster.run("charge", order=key, amount=5)] == [Decimal(5)] * 2
+    with fails_with("MISMATCH"):
+        cluster.run("charge", key, 6)
+    assert cluster.runs(key) == 1
+
+
+def test_redelivered_chain_runs_each_task_once(cluster, key, server):
+    steps = [cluster.task("by_task_id", key=key).set(task_id=f"{key}-{n}") for n in (1, 2)]
+    assert celery.chain(steps, app=cluster.app).delay().get(PATIENCE) == 2
+    celery.chain(steps, app=cluster.app).delay().forget()
+    until(lambda: cluster.claims(f"{key}-2") == 2)
+    assert (cluster.app.AsyncResult(f"{key}-2").get(PATIENCE), cluster.runs(key)) == (2, 2)
+
+
+@pytest.mark.parametrize("pool", ["prefork", *(pytest.param(pool, marks=pytest.mark.slow) for pool in ("threads", "gevent"))])
+def test_duplicate_waits_out_the_holder_without_using_a_retry(new_cluster, proxy, key, pool):
+    with (cluster := new_cluster(proxy)).worker(pool):
+        results = [cluster.task("gated", key).delay() for _ in range(2)]
+        until(lambda: cluster.claims(key) >= 5)  # by then, the first lease would have expired
+        cluster.store.set(f"gate/{key}", 1)
+        assert ([result.get(PATIENCE) for result in results], cluster.runs(key)) == ([0, 0], 1)
+
+
+@pytest.mark.parametrize(
+    ("name", "how"),
+    [("flaky", how) for how in ("retry", "retry without an exception", "autoretry", "Retryable", "replace")]
+    + [("plain", "requeue"), ("plain", "Retryable")],
+)
+def test_celery_s_own_retry_releases_the_event(cluster, key, server, name, how):
+    cluster.task(name, key, how).delay()
+    until(lambda: server.state(warifu.Event(name, key)) == "COMPLETED")  # long before the lease's end
+    assert cluster.runs(key) == 2
+
+
+def test_task_out_of_retries_fails_and_can_be_sent_again(cluster, key):
+    with pytest.raises(ConnectionError):
+        cluster.run("flaky", key, "autoretry", failures=3)
+    assert (cluster.run("flaky", key, "autoretry", failures=3), cluster.runs(key)) == (0, 4)
+
+
+def test_other_exception_fails_the_task_and_keeps_the_lease(cluster, key, server):
+    pytest.raises(ConnectionError, cluster.run, "plain", key, "error")
+    assert server.state(warifu.Event("plain", key)) == "IN_PROGRESS"
+
+
+def test_rejection_is_replayed_and_never_retried(cluster, key):
+    for _ in range(2):
+        with pytest.raises(warifu.RejectedError) as caught:
+            cluster.run("flaky", key, "Reject")
+        assert (caught.value.value, cluster.runs(key)) == ("declined", 1)
+
+
+def test_duplicate_of_a_replaced_task_sends_no_second_replacement(cluster, key):
+    assert cluster.run("plain", key, "replace") == 1
+    duplicate = cluster.task("plain", key, "replace").delay()
+    until(lambda: cluster.ignored(duplicate.id))
+    assert (cluster.runs(key), cluster.runs(f"{key}/replacement")) == (1, 1)
+
+
+def test_task_that_replaces_itself_is_no_duplicate(cluster, key):
+    assert (cluster.run("countdown", key, 2), cluster.runs(key)) == ("done", 3)
+
+
+def test_duplicate_of_a_large_result_leaves_celery_s_copy(cluster, key):
+    task = cluster.task("large", key).set(task_id=key)
+    assert len(task.delay().get(PATIENCE)) == 300 << 10
+    task.delay()
+    until(lambda: cluster.ignored(key))
+    assert cluster.runs(key) == 1
+
+
+def test_task_of_a_killed_pool_process_runs_again_after_its_lease(cluster, key):
+    result = cluster.task("gated", key).delay()
+    until(lambda: cluster.runs(key))
+    os.kill(int(cluster.store.get(f"pid/{key}")), signal.SIGKILL)
+    cluster.store.set(f"gate/{key}", 1)
+    assert (result.get(PATIENCE), cluster.runs(key)) == (0, 2)
+
+
+def test_task_killed_after_its_effect_is_recovered_by_lookup(cluster, key):
+    assert (cluster.run("recovered", key), cluster.runs(key)) == ("found", 1)
+
+
+@pytest.mark.slow
+def test_task_of_a_killed_worker_is_finished_by_the_next(new_cluster, proxy, key):
+    with (cluster := new_cluster(proxy)).worker():
+        result = cluster.task("gated", key).delay()
+        until(lambda: cluster.runs(key))
+    cluster.store.set(f"gate/{key}", 1)
+    with cluster.worker():
+        assert (result.get(300), cluster.runs(key)) == (0, 2)  # Celery looks for unacknowledged messages every 100 s
+
+
+def test_cut_connection_neither_repeats_nor_loses_a_task(new_cluster, proxy, key, server):
+    """The outage outlasts the lease, and the completion gets through only after the waiting duplicate has."""
+    with (cluster := new_cluster(proxy)).worker():
+        first = cluster.task("gated", key).delay()
+        until(lambda: cluster.runs(key))
+        proxy.cut = True
+        duplicate, new = cluster.task("gated", key).delay(), cluster.task("charge", f"{key}-new").delay()
+        until(lambda: cluster.store.get(f"lost/{key}") == b"1")
+        cluster.store.set(f"gate/{key}", 1)
+        assert first.get(PATIENCE) == 0
+
+        def probe(body, forward):
+            (item,) = json.loads(body)["items"]
+            if item["eventId"] == key and item["attemptId"] not in claimed:
+                proxy.lose_requests.clear()
+            return forward()
+
+        claimed = {request["attemptId"] for request in proxy.requests["Claim"]}
+        proxy.lose_requests["Complete"], proxy.rewrite["Reconcile"], proxy.cut = ALL, probe, False
+        assert [duplicate.get(PATIENCE), new.get(PATIENCE)] == [0, 1]
+        assert (cluster.runs(key), cluster.runs(f"{key}-new")) == (1, 1)
+
+
+def test_task_fails_with_its_last_error_after_wait_max(new_cluster, proxy, key):
+    proxy.cut = True
+    with (cluster := new_cluster(proxy)).worker("solo"), fails_with("UNAVAILABLE"):
+        cluster.run("impatient", key)
+    assert cluster.runs(key) == 0
+
+
+def test_eager_task_uses_the_test_double_and_a_direct_call_does_not(warifu_fake):
+    app, runs = celery.Celery(broker="memory://", set_as_current=False), []
+
+    @app.task(base=WarifuTask, bind=True, event_id="order", shared=False)
+    def charge(self, order, nested=False):
+        runs.append(order)
+        return nested or self(order, nested=True)
+
+    assert [charge.apply([7]).get(), charge.apply([7]).get()] == [True, True]
+    assert (runs, warifu_fake.state(charge.name, "7")) == ([7, 7], "COMPLETED")
+    assert (charge(7, nested=True), runs) == (True, [7, 7, 7])
+
+
+def test_message_is_requeued_if_its_waiting_copy_cannot_be_sent(warifu_fake, monkeypatch):
+    task = celery.Celery(broker="memory://", set_as_current=False).task(base=WarifuTask, shared=False)(never)
+    warifu_fake.available = False
+    monkeypatch.setattr(task, "apply_async", lambda *_, **__: 1 / 0)
+    task.push_request(id="1", called_directly=False)
+    with pytest.raises(celery.exceptions.Reject) as caught:
+        task()
+    assert caught.value.requeue

@@ -1,0 +1,369 @@
+"""Lost requests, lost responses and lost leases, against a real server."""
+
+import asyncio
+import json
+import multiprocessing
+import os
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from urllib.parse import urlsplit
+
+import pytest
+from harness import ALL, ENV, PATIENCE, Cable, Server, fails_with, free_port, never, post, setting, until, when_free
+
+import warifu
+from warifu import _backlog, digest
+
+
+@pytest.fixture
+def impatient(server, proxy):
+    """It gives a completion up as soon as the lease ends."""
+    with warifu.Client(proxy.url, api_key=server.key, timeout=2) as client:
+        yield client
+
+
+def test_concurrent_deliveries_run_once(other, event):
+    runs = []
+    with ThreadPoolExecutor(16) as pool:
+        results = list(pool.map(lambda _: when_free(lambda: other.do(event, runs.append)), range(16)))
+    assert len(runs) == [result.replayed for result in results].count(False) == 1
+
+
+@pytest.mark.parametrize("method", ["Claim", "Complete"])
+@pytest.mark.parametrize("fault", ["lose_requests", "lose_responses"])
+def test_lost_call_is_resent_with_the_same_attempt(client, other, proxy, event, method, fault):
+    getattr(proxy, fault)[method] = 2
+    assert client.do(event, lambda grant: grant.attempt).value == 1
+    assert len(proxy.requests[method]) >= 3
+    assert len({request["attemptId"] for request in proxy.requests[method]}) == 1
+    assert other.do(event, never).value == 1
+
+
+def test_grant_whose_response_never_arrives_is_abandoned(client, other, proxy, server, held_event):
+    proxy.lose_responses["Claim"] = ALL
+    with fails_with("UNAVAILABLE"):
+        client.do(held_event, never, lease=300)
+    until(lambda: server.state(held_event) == "RELEASED")
+    assert not other.do(held_event, lambda _: 1).replayed
+
+
+def test_claim_that_arrives_after_its_abandonment_is_released_too(client, proxy, server, event):
+    answered = threading.Event()
+    proxy.rewrite["Reconcile"] = lambda _, forward: (forward(), answered.set())[0]
+    proxy.lose_requests["Claim"] = ALL
+    with fails_with("UNAVAILABLE"):
+        client.do(event, never, lease=300)
+    assert answered.wait(PATIENCE)
+    post(server.url, "Claim", json.dumps(proxy.requests["Claim"][0]), f"Bearer {server.key}")
+    until(lambda: server.state(event) == "RELEASED")
+
+
+def test_delayed_try_is_abandoned_after_a_later_try_met_another_holder(client, other, proxy, event):
+    with pytest.raises(ZeroDivisionError):
+        other.do(event, lambda _: 1 / 0, lease=300)
+    proxy.lose_requests["Claim"] = 1
+    with fails_with("IN_PROGRESS"):
+        client.do(event, never)
+    (item,) = until(lambda: proxy.requests["Reconcile"])[0]["items"]
+    assert (item["attemptId"], item["evidence"]) == (proxy.requests["Claim"][0]["attemptId"], "EVIDENCE_NOT_STARTED")
+
+
+def test_grant_that_arrives_after_its_lease_runs_nothing_and_is_released(client, proxy, server, held_event):
+    proxy.rewrite["Claim"] = lambda _, forward: (forward(), time.sleep(1))[0]
+    with fails_with("LEASE_LOST"):
+        client.do(held_event, never, lease=1)
+    until(lambda: server.state(held_event) == "RELEASED")
+
+
+def test_lost_release_is_resent(client, proxy, server, event):
+    def refuse(_):
+        raise warifu.Retryable
+
+    proxy.lose_requests["Release"] = 2
+    with fails_with("RELEASED"):
+        client.do(event, refuse, lease=300)
+    until(lambda: server.state(event) == "RELEASED")
+
+
+def test_completion_is_resent_after_its_lease_and_blocks_a_rerun(impatient, other, proxy, server, event):
+    def handler(_):
+        proxy.lose_requests.update(Complete=ALL, Extend=ALL)
+        return "paid"
+
+    with fails_with("UNAVAILABLE") as caught:
+        impatient.do(event, handler, lease=2)
+    assert caught.value.applied
+    with fails_with("UNAVAILABLE"):
+        impatient.do(event, never)
+    proxy.lose_requests.clear()
+    until(lambda: server.state(event) == "COMPLETED")
+    assert other.do(event, never).value == "paid"
+
+
+def test_full_backlog_refuses_new_events(impatient, proxy, server, event, monkeypatch):
+    monkeypatch.setattr(_backlog, "_BODY_BYTES_MAX", 100)
+    proxy.lose_requests["Complete"] = ALL
+    with fails_with("UNAVAILABLE"):
+        impatient.do(event, lambda _: "x" * 100, lease=2)
+    later = replace(event, id=f"{event.id}-later")
+    with fails_with("OVERLOADED"):
+        impatient.do(later, never)
+    proxy.lose_requests.clear()
+    until(lambda: not impatient._engine().backlog.full)
+    assert (server.state(event), impatient.do(later, lambda _: 1).value) == ("COMPLETED", 1)
+
+
+def test_completion_after_a_takeover_is_stale(client, other, proxy, event):
+    def handler(_):
+        proxy.lose_requests["Extend"] = ALL
+        when_free(lambda: other.do(event, lambda _: "second"))
+        return "first"
+
+    with fails_with("STALE") as caught:
+        client.do(event, handler, lease=2)
+    assert caught.value.applied
+    assert other.do(event, never).value == "second"
+
+
+@pytest.mark.parametrize("size", [300 << 10, 600 << 10, 2 << 20])
+def test_oversized_result_completes_without_its_body(client, other, proxy, event, size):
+    proxy.lose_responses["Complete"] = 2  # the server must also recognize the resends
+    assert len(client.do(event, lambda _: "x" * size).value) == size
+    assert other.do(event, never).stored.omitted == "TOO_LARGE"
+
+
+def test_result_that_a_proxy_refuses_completes_without_its_body(client, other, proxy, event):
+    proxy.rewrite["Complete"] = lambda body, forward: (413, b"<html>") if len(body) > 1000 else forward()
+    client.do(event, lambda _: "x" * 1000)
+    assert other.do(event, never).stored.omitted == "TOO_LARGE"
+
+
+@pytest.mark.parametrize("first_renewal", ["answered", "lost", "hangs"])
+def test_lease_outlives_its_length_while_the_handler_runs(client, other, proxy, event, first_renewal):
+    done = threading.Event()
+    if first_renewal == "lost":
+        proxy.lose_requests["Extend"] = 1
+    if first_renewal == "hangs":
+        proxy.rewrite["Extend"] = lambda _, forward: (proxy.rewrite.clear(), done.wait(PATIENCE), forward())[2]
+
+    def handler(grant):
+        time.sleep(4.2)
+        with fails_with("IN_PROGRESS"):
+            other.do(event, never)
+        return grant.lost
+
+    assert client.do(event, handler, lease=4).value is False
+    done.set()
+
+
+def test_handler_learns_of_a_lost_lease_before_another_attempt_can_start(client, proxy, server, event):
+    def handler(grant):
+        lease_until = datetime.fromisoformat(server.record(event)["leaseUntil"])
+        assert time.time() + grant.remaining < lease_until.timestamp()
+        until(lambda: grant.lost)
+        grant.check()
+
+    proxy.lose_requests["Extend"] = ALL
+    with fails_with("LEASE_LOST"):
+        client.do(event, handler, lease=2)
+
+
+def test_refused_renewal_ends_the_lease_at_once(client, proxy, event):
+    def handler(grant):
+        until(lambda: grant.lost)
+        return len(proxy.requests["Extend"])
+
+    proxy.rewrite["Extend"] = lambda _, forward: (200, forward()[1].replace(b"STATUS_OK", b"STATUS_STALE"))
+    assert client.do(event, handler, lease=6).value < 4  # it would try about 15 times before the lease's end
+
+
+def test_renewals_stop_with_the_handler(client, other, event):
+    with pytest.raises(ZeroDivisionError):
+        client.do(event, lambda _: 1 / 0, lease=2)
+    assert when_free(lambda: other.do(event, lambda grant: grant.attempt)).value == 2
+
+
+def test_async_handler_is_cancelled_when_its_lease_is_lost(proxy, server, event):
+    async def deliver():
+        async with warifu.AsyncClient(proxy.url, api_key=server.key) as client:
+            await client.do(event, lambda _: asyncio.sleep(PATIENCE), lease=2)
+
+    proxy.lose_requests["Extend"] = ALL
+    with fails_with("LEASE_LOST"):
+        asyncio.run(deliver())
+
+
+@pytest.mark.parametrize(("method", "state"), [("Claim", "RELEASED"), ("Complete", "COMPLETED")])
+def test_cancelled_call_leaves_no_lease_behind(proxy, server, event, method, state):
+    cancelled = threading.Event()
+    proxy.rewrite[method] = lambda _, forward: (cancelled.wait(PATIENCE), forward())[1]
+
+    async def deliver():
+        async with warifu.AsyncClient(proxy.url, api_key=server.key, timeout=30) as client:
+            task = asyncio.create_task(client.do(event, lambda _: asyncio.sleep(0), lease=300))
+            await asyncio.to_thread(until, lambda: proxy.requests[method])
+            task.cancel()
+            await asyncio.wait([task])
+            cancelled.set()
+            assert task.cancelled()
+
+    asyncio.run(deliver())
+    assert server.state(event) == state
+
+
+def test_async_lookup_is_awaited_after_the_delay(other, server, held_event):
+    async def lookup(_):
+        assert datetime.now(UTC) >= started + timedelta(seconds=3)  # the lease and the delay
+        return warifu.Found("x" * (300 << 10))  # more than the consumer stores
+
+    started = datetime.now(UTC)
+    with pytest.raises(ZeroDivisionError):
+        other.do(held_event, lambda _: 1 / 0, lease=2)
+    client = warifu.AsyncClient(server.url, api_key=server.key, timeout=30)
+    assert when_free(lambda: asyncio.run(client.do(held_event, never, recovery=warifu.Recovery(1, lookup)))).replayed
+    assert other.do(held_event, never).stored.omitted == "TOO_LARGE"
+    asyncio.run(client.close())
+
+
+def test_recovery_under_regrant_is_refused_without_losing_the_message(other, event):
+    with fails_with("PERMISSION_DENIED") as caught:
+        other.do(event, never, recovery=warifu.Recovery(0, never))
+    assert warifu.disposition(caught.value).action == "NACK"
+
+
+def test_old_event_is_too_old(other, event):
+    with fails_with("TOO_OLD"):
+        other.do(replace(event, time=datetime.now(UTC) - timedelta(days=400)), never)
+
+
+def test_invalid_lease_does_not_dead_letter_the_message(other, event):
+    for lease in 0, 0.5, 10**6, float("nan"):
+        pytest.raises(ValueError, other.do, event, never, lease=lease)
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "kind"),
+    [
+        (200, lambda real: real.replace(b'"orders"', b'"other"'), "REPLY"),
+        (200, lambda real: real.replace(b'"protocolVersion"', b'"other"'), "REPLY"),
+        (200, lambda real: real.replace(b'"fence"', b'"other"'), "REPLY"),
+        (200, lambda _: b"<html>", "REPLY"),
+        (302, lambda _: b"", "REPLY"),
+        (404, lambda _: b"[]", "REPLY"),
+        (502, lambda _: b'{"message": "bad gateway", "details": "none"}', "UNAVAILABLE"),
+    ],
+)
+def test_unusable_response_runs_nothing_and_frees_the_event(client, proxy, server, event, status, body, kind):
+    proxy.rewrite["Claim"] = lambda _, forward: (status, body(forward()[1]))
+    with fails_with(kind):
+        client.do(event, never, lease=300)
+    until(lambda: server.state(event) == "RELEASED")
+
+
+def test_client_without_a_server_fails_closed(server, event):
+    event = replace(event, consumer=server.consumer("--on-unavailable", "FAIL_OPEN"))
+    with warifu.Client(f"http://127.0.0.1:{free_port()}", api_key=server.key) as client, fails_with("UNAVAILABLE") as caught:
+        client.do(event, never)
+    assert caught.value.not_applied
+
+
+def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path):
+    def refuse(_):
+        raise warifu.Retryable
+
+    with new_database() as url, Cable(urlsplit(url).hostname, urlsplit(url).port) as cable:
+        subprocess.run([setting("WARIFU_BINARY"), "migrate", "up", "--store", url], env=ENV, timeout=PATIENCE, check=True)
+        store = url.replace(f":{urlsplit(url).port}/", f":{cable.port}/")
+        server = Server(tmp_path, "--store", store, "--journal", tmp_path / "journal")
+        with server, warifu.Client(server.url, api_key=server.key, timeout=30) as client:
+            consumer = server.consumer("--on-unavailable", "FAIL_OPEN")
+            ran, large, unknown, released = (warifu.Event(consumer, id, [digest.raw(b"")]) for id in "abcd")
+
+            def handler(grant):
+                with fails_with("UNAVAILABLE"):  # a duplicate that arrives during the run
+                    client.do(ran, never)
+                return grant.unprotected
+
+            with cable.cut():
+                assert client.do(ran, handler).unprotected
+                assert client.do(ran, never).value is True
+                with fails_with("UNAVAILABLE"):
+                    client.do(replace(ran, digests=[digest.raw(b"other")]), never)
+                client.do(large, lambda _: "x" * (300 << 10))
+                pytest.raises(ZeroDivisionError, client.do, unknown, lambda _: 1 / 0)
+                with fails_with("RELEASED"):
+                    client.do(released, refuse)
+                with fails_with("UNAVAILABLE"):
+                    client.do(warifu.Event("fails-closed", "a"), never)
+
+            until(lambda: server.state(ran) == server.state(large) == "COMPLETED")
+            assert client.do(ran, never).value is True
+            until(lambda: "unprotected_unknown" in json.dumps(server.cli("findings", "list")))
+            assert (server.state(unknown), server.state(released)) == ("ABSENT", "ABSENT")
+
+
+def test_forked_child_renews_and_completes_while_its_parent_does(other, server, event):
+    def child():
+        lost = other.do(replace(event, id=f"{event.id}-child"), lambda grant: time.sleep(4.2) or grant.lost, lease=4).value
+        other.close()
+        sys.exit(int(lost))
+
+    def parent(grant):
+        process = multiprocessing.get_context("fork").Process(target=child)
+        with other._engine()._changed, other._engine().backlog._lock:  # as if another thread held them
+            process.start()
+        process.join(PATIENCE)
+        process.kill()
+        return [process.exitcode, grant.lost]
+
+    assert other.do(event, parent, lease=4).value == [0, False]
+    assert server.state(replace(event, id=f"{event.id}-child")) == "COMPLETED"
+
+
+def test_exit_sends_a_pending_release(proxy, server, event):
+    program = f"""
+import warifu
+def refuse(_): raise warifu.Retryable
+warifu.Client(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease=300)
+"""
+    proxy.lose_requests["Release"] = 3
+    settings = {"WARIFU_URL": proxy.url, "WARIFU_API_KEY": server.key}
+    subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=PATIENCE, check=False)
+    assert server.state(event) == "RELEASED"
+
+
+def test_closed_client_refuses_events(other, event):
+    other.do(event, lambda _: 1)
+    other.close()
+    with fails_with("CLOSED"):
+        other.do(event, never)
+
+
+def test_rotated_key_file_completes_a_running_event(server, event, tmp_path, monkeypatch):
+    file, old = tmp_path / "key", server.new_key()
+    file.write_text(f"{old['secret']}\r\n", "utf-16")
+    monkeypatch.delenv("WARIFU_API_KEY", raising=False)
+    monkeypatch.setenv("WARIFU_API_KEY_FILE", os.fspath(file))
+
+    def rotate(_):
+        file.write_text(server.key)
+        server.cli("keys", "revoke", old["key"]["id"], "--reason", "rotated", "--yes")
+
+    with warifu.Client(server.url, timeout=30) as client:
+        client.do(event, rotate)
+    assert server.state(event) == "COMPLETED"
+
+
+def test_missing_or_wrong_settings_lose_no_message(server, event, tmp_path, monkeypatch):
+    for name in "WARIFU_URL", "WARIFU_API_KEY", "WARIFU_API_KEY_FILE":
+        monkeypatch.delenv(name, raising=False)
+    urls = [(None, server.key), ("127.0.0.1:1", server.key), ("http://127.0.0.1:port", server.key)]
+    for url, key in [*urls, (server.url, None), (server.url, "wrong"), (server.url, tmp_path / "none")]:
+        with warifu.Client(url, api_key=key) as client, pytest.raises(warifu.WarifuError) as caught:
+            client.do(event, never)
+        assert warifu.disposition(caught.value).delay >= 60, caught.value
