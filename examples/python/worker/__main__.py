@@ -3,25 +3,27 @@
 import argparse
 import asyncio
 import logging
-import os
 import signal
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from gen.warifu.v1.claim_connect import ClaimServiceClient
+import warifu
+
 from worker import broker
-from worker.auth import BearerToken
-from worker.consumer import Consumer, Event
+from worker.health import Health
 from worker.payments import ORDER, Payments
 
 CONCURRENCY = 16
-REQUEST_TIMEOUT_MS = 5000
+
+log = logging.getLogger("worker")
 
 
 def parse_flags() -> argparse.Namespace:
     flags = argparse.ArgumentParser("worker", description=__doc__)
     flags.add_argument("provider", help="the payment provider's URL")
     flags.add_argument("--handler-timeout", type=float, default=20, metavar="SECONDS")
-    # Keep it above the handler timeout, and 5 s below the supervisor's stop timeout.
+    # Keep it above the handler timeout, and 10 s below the supervisor's stop timeout.
     flags.add_argument("--drain-timeout", type=float, default=25, metavar="SECONDS")
     flags.add_argument("--recovery-delay", type=float, default=300, metavar="SECONDS")
     flags.add_argument("--health-host", default="127.0.0.1")
@@ -30,35 +32,46 @@ def parse_flags() -> argparse.Namespace:
 
 
 async def main(flags: argparse.Namespace) -> None:
-    client = ClaimServiceClient(
-        os.environ["WARIFU_URL"].rstrip("/"),
-        timeout_ms=REQUEST_TIMEOUT_MS,
-        send_compression=None,
-        interceptors=[BearerToken(os.environ["WARIFU_API_KEY"])],
-    )
-    consumer = Consumer(
-        client, "payments", ORDER, Payments(flags.provider), flags.handler_timeout, flags.recovery_delay
-    )
-    health = await asyncio.start_server(consumer.health.respond, flags.health_host, flags.health_port)
+    loop = asyncio.get_running_loop()
+    loop.set_default_executor(ThreadPoolExecutor(2 * CONCURRENCY))  # for the provider's blocking calls
+    client, health = warifu.AsyncClient(), Health()
+    payments = Payments(flags.provider, flags.handler_timeout, CONCURRENCY)
+    recovery = warifu.Recovery(flags.recovery_delay, payments.find)
+
+    async def deliver(message: broker.Message) -> warifu.Disposition:
+        async def handler(grant: warifu.Grant) -> bytes:
+            with health.watch(flags.handler_timeout):
+                return await asyncio.wait_for(payments.charge(message.body, grant), flags.handler_timeout)
+
+        try:
+            event = warifu.Event("payments", message.id, [ORDER.digest(message.body)], message.time)
+            return warifu.disposition(await client.do(event, handler, recovery=recovery))
+        except Exception as error:
+            log.warning("%s: %s", message.id, error, exc_info=not isinstance(error, warifu.WarifuError))
+            return warifu.disposition(error)
+
+    probes = await asyncio.start_server(health.respond, flags.health_host, flags.health_port)
     running: set[asyncio.Task[None]] = set()
-    fetching = asyncio.create_task(fetch(consumer, running))
+    fetching = asyncio.create_task(fetch(deliver, running))
     for stop in signal.SIGTERM, signal.SIGINT:
-        asyncio.get_running_loop().add_signal_handler(stop, fetching.cancel)
-    print("health check on port", health.sockets[0].getsockname()[1], flush=True)
+        loop.add_signal_handler(stop, fetching.cancel)
+    print("health check on port", probes.sockets[0].getsockname()[1], flush=True)
     try:
         with suppress(asyncio.CancelledError):
             await fetching
     finally:
         await drain(running, flags.drain_timeout)
-        await consumer.abandoned.close()
+        await client.close()
 
 
-async def fetch(consumer: Consumer, running: set[asyncio.Task[None]]) -> None:
-    async def handle(event: Event) -> None:
-        broker.settle(event, await consumer.deliver(event))
+async def fetch(
+    deliver: Callable[[broker.Message], Awaitable[warifu.Disposition]], running: set[asyncio.Task[None]]
+) -> None:
+    async def handle(message: broker.Message) -> None:
+        broker.settle(message, await deliver(message))
 
-    async for event in broker.receive():
-        task = asyncio.create_task(handle(event))
+    async for message in broker.receive():
+        task = asyncio.create_task(handle(message))
         running.add(task)
         task.add_done_callback(running.discard)
         if len(running) >= CONCURRENCY:
@@ -70,7 +83,7 @@ async def drain(running: set[asyncio.Task[None]], timeout: float) -> None:
     if running:
         await asyncio.wait(running, timeout=timeout)
     if running:
-        logging.getLogger("worker").error("the shutdown interrupts %d deliveries", len(running))
+        log.error("the shutdown interrupts %d deliveries", len(running))
         for task in running:
             task.cancel()
         await asyncio.wait(running, timeout=1)

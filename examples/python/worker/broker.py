@@ -4,26 +4,33 @@ import asyncio
 import logging
 import sys
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from datetime import datetime
 
-from worker.consumer import Event
-from worker.decisions import Disposition
+from warifu import Disposition
 
 MESSAGE_BYTES_MAX = 1 << 20
 
 log = logging.getLogger(__name__)
 
 
-async def receive() -> AsyncIterator[Event]:
+@dataclass(frozen=True)
+class Message:
+    id: str
+    time: datetime  # of its creation, and the same on every delivery
+    body: bytes
+
+
+async def receive() -> AsyncIterator[Message]:
     lines = asyncio.StreamReader(MESSAGE_BYTES_MAX)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     async for line in lines:
         try:
             event_id, time, body = line.rstrip(b"\n").split(b" ", 2)
-            yield Event(event_id.decode(), datetime.fromisoformat(time.decode()), body)
+            yield Message(event_id.decode(), datetime.fromisoformat(time.decode()), body)
         except ValueError:
             log.error("skipped a line that is not `ID TIME BODY`")
 
 
-def settle(event: Event, disposition: Disposition) -> None:
-    print(event.id, disposition.action, disposition.delay, flush=True)
+def settle(message: Message, disposition: Disposition) -> None:
+    print(message.id, disposition.action, disposition.delay, flush=True)
