@@ -27,6 +27,7 @@ import (
 var elsewhere = map[string]string{
 	"go":                               "TestDocumentsCompile",
 	"ts":                               "sdk/typescript/test/package/readme.test.ts",
+	"python":                           "sdk/python/tests/test_docs.py",
 	"docs/build/proxy.md yaml":         "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
 	"docs/operate/team-alerts.md yaml": "followTeamGuide in cmd/warifu/monitoring",
 	"README.md sh":                     "TestREADMECommands",
