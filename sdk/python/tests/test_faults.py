@@ -362,7 +362,7 @@ def test_rotated_key_file_completes_a_running_event(server, event, tmp_path, mon
 def test_missing_or_wrong_settings_lose_no_message(server, event, tmp_path, monkeypatch):
     for name in "WARIFU_URL", "WARIFU_API_KEY", "WARIFU_API_KEY_FILE":
         monkeypatch.delenv(name, raising=False)
-    urls = [(None, server.key), ("127.0.0.1:1", server.key), ("http://127.0.0.1:port", server.key)]
+    urls = [(None, server.key), ("127.0.0.1:1", server.key), ("http://127.0.0.1:99999", server.key)]
     for url, key in [*urls, (server.url, None), (server.url, "wrong"), (server.url, tmp_path / "none")]:
         with warifu.Client(url, api_key=key) as client, pytest.raises(warifu.WarifuError) as caught:
             client.do(event, never)

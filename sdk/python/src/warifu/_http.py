@@ -1,5 +1,6 @@
 """Sends Connect's JSON requests with urllib3."""
 
+import json
 import os
 import re
 import ssl
@@ -12,6 +13,7 @@ from warifu._errors import ErrorKind, WarifuError
 from warifu._wire import Body, Message, server_error
 
 _IDLE_CONNECTIONS_MAX = 128
+_URL = re.compile(r"https?://(\[[0-9a-fA-F:]+\]|[\w.-]+)(:(?P<port>\d{1,5}))?(?P<path>(/[^?#\s]*)?)")
 _KEY = re.compile(r"[!-~]{1,4096}")
 # For a response without a Connect error, which comes from a proxy.
 _KIND_BY_STATUS: dict[int, ErrorKind] = {
@@ -23,7 +25,7 @@ _KIND_BY_STATUS: dict[int, ErrorKind] = {
 class HttpTransport:
     def __init__(self, url: str | None, key: str | Path | None, timeout: float, ssl_context: ssl.SSLContext | None) -> None:
         url = (url or os.environ.get("WARIFU_URL", "")).strip()
-        if not re.fullmatch(r"https?://(\[[0-9a-fA-F:]+\]|[\w.-]+)(:\d{1,5})?(/[^?#\s]*)?", url):
+        if not (parts := _URL.fullmatch(url)) or int(parts["port"] or 0) > 65535:
             raise WarifuError("REPLY", "pass a URL such as http://127.0.0.1:8080, or set WARIFU_URL")
         if key is None:
             file = os.environ.get("WARIFU_API_KEY_FILE")
@@ -35,8 +37,10 @@ class HttpTransport:
             raise WarifuError("UNAUTHENTICATED", f"found no API key in {where}")
         if ssl_context is None and url.startswith("https"):
             ssl_context = ssl.create_default_context()  # or each connection would load the certificates
-        self._url, self._timeout = f"{url.rstrip('/')}/warifu.v1.ClaimService/", timeout
-        self._pool = urllib3.PoolManager(maxsize=_IDLE_CONNECTIONS_MAX, retries=False, timeout=timeout, ssl_context=ssl_context)
+        self._url, self._path = url, f"{parts['path'].rstrip('/')}/warifu.v1.ClaimService/"
+        self._headers = {"Content-Type": "application/json", "Connect-Timeout-Ms": str(round(timeout * 1000))}
+        self._pools = urllib3.PoolManager(maxsize=_IDLE_CONNECTIONS_MAX, retries=False, timeout=timeout, ssl_context=ssl_context)
+        self._pool = self._pools.connection_from_url(url)  # saves parsing the URL for each request
 
     def call(self, method: str, body: Body) -> Message:
         """If the server refuses the key, this tries the one that its file now holds."""
@@ -51,15 +55,17 @@ class HttpTransport:
         return self._post(method, body, rotated)
 
     def close(self) -> None:
-        self._pool.clear()
+        """Closes the idle connections. Requests in flight and later ones still work."""
+        self._pools.clear()
+        self._pool = self._pools.connection_from_url(self._url)
 
     def _post(self, method: str, body: Body, key: str) -> Message:
-        headers = {"Authorization": f"Bearer {key}", "Connect-Timeout-Ms": str(round(self._timeout * 1000))}
+        headers = self._headers | {"Authorization": f"Bearer {key}"}
         try:
-            response = self._pool.request("POST", self._url + method, json=body, headers=headers, redirect=False)
+            response = self._pool.urlopen("POST", self._path + method, json.dumps(body).encode(), headers, redirect=False)
         except HTTPError as cause:
             if isinstance(cause, ReadTimeoutError):
-                self._pool.clear()  # the idle connections may lead to the same frozen server
+                self.close()  # the idle connections may lead to the same frozen server
             error = WarifuError("UNAVAILABLE", f"{method} got no response: {cause}")
             error.not_applied = isinstance(cause, ConnectTimeoutError)  # which includes a refused connection
             raise error from cause
