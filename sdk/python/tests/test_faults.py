@@ -1,6 +1,7 @@
 """Lost requests, lost responses and lost leases, against a real server."""
 
 import asyncio
+import base64
 import json
 import multiprocessing
 import os
@@ -282,7 +283,8 @@ def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path)
         server = Server(tmp_path, "--store", store, "--journal", tmp_path / "journal")
         with server, warifu.Client(server.url, api_key=server.key, timeout=30) as client:
             consumer = server.consumer("--on-unavailable", "FAIL_OPEN")
-            ran, large, unknown, released = (warifu.Event(consumer, id, [digest.raw(b"")]) for id in "abcd")
+            earlier, ran, large, unknown, released = (warifu.Event(consumer, id, [digest.raw(b"")]) for id in "abcde")
+            client.do(earlier, lambda _: 1)
 
             def handler(grant):
                 with fails_with("UNAVAILABLE"):  # a duplicate that arrives during the run
@@ -296,15 +298,17 @@ def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path)
                     client.do(replace(ran, digests=[digest.raw(b"other")]), never)
                 client.do(large, lambda _: "x" * (300 << 10))
                 pytest.raises(ZeroDivisionError, client.do, unknown, lambda _: 1 / 0)
-                with fails_with("RELEASED"):
-                    client.do(released, refuse)
-                with fails_with("UNAVAILABLE"):
-                    client.do(warifu.Event("fails-closed", "a"), never)
+                for _ in range(2):
+                    with fails_with("RELEASED"):
+                        client.do(released, refuse)
+                for event in earlier, warifu.Event("fails-closed", "a"):
+                    with fails_with("UNAVAILABLE"):
+                        client.do(event, never)
 
-            until(lambda: server.state(ran) == server.state(large) == "COMPLETED")
-            assert client.do(ran, never).value is True
+            until(lambda: server.state(large) == "COMPLETED")
+            assert until(lambda: server.record(ran).get("result"))["result"] == base64.b64encode(b"true").decode()
             until(lambda: "unprotected_unknown" in json.dumps(server.cli("findings", "list")))
-            assert (server.state(unknown), server.state(released)) == ("ABSENT", "ABSENT")
+            assert [until(lambda event=event: server.state(event)) for event in (unknown, released)] == ["ABSENT", "ABSENT"]
 
 
 def test_forked_child_renews_and_completes_while_its_parent_does(other, server, event):

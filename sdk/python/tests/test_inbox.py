@@ -119,7 +119,6 @@ def test_application_s_rollback_undoes_the_record(transaction, event, effects):
 
 
 @pytest.mark.parametrize("failure", ["exception", "swallowed SQL error", "commit", "coroutine"])
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 def test_failed_handler_leaves_nothing_even_if_the_application_commits(transaction, event, effects, failure):
     def fail():
         match failure:

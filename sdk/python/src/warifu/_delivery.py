@@ -66,10 +66,11 @@ class Delivery(Generic[T]):
         # "unused" means that the attempt may hold the event now or later, although no effect belongs to it.
         self._state: Literal["unsent", "unused", "used"] = "unsent"
         self._unanswered = False  # a try of the claim may still arrive
+        self._known = False  # the event has run or may be running, here or elsewhere
         self._lease: Lease | None = None
         self._report: Report | None = None
         self.end: Result[T] | WarifuError = WarifuError("HANDLER_FAILED", "the handler has not ended")
-        self._alone = engine.enter(event)
+        self._may_fail_open = engine.enter(event)
 
     def claim(self, resolve: Callable[[object], object] = lambda found: found) -> Result[T] | Grant:
         """`resolve` awaits what an async lookup returns."""
@@ -130,6 +131,7 @@ class Delivery(Generic[T]):
         except Retryable as cause:
             self.end = handler_failure(cause)
             self.end.__cause__ = cause
+            self._known = False
             if grant.unprotected or self._unanswered:
                 self._state = "unused"
             if not grant.unprotected:
@@ -163,14 +165,14 @@ class Delivery(Generic[T]):
             self._lease.stop()
         if self._state == "unused":
             self._add_report("abandoned attempt", {"evidence": "EVIDENCE_NOT_STARTED"}, delay=0)
-        self._engine.leave(self._event)
+        self._engine.leave(self._event, known=self._known)
 
     def _send_claim(self, fields: _wire.Body) -> tuple[_wire.Message, float]:
         """Returns the answer, and when the try that got it was sent."""
         request = self._identity | self._lease_field | fields | {"digests": _wire.digests(self._event)}
         if self._event.time:
             request["eventTime"] = self._event.time.astimezone(UTC).isoformat()
-        if not self._alone:  # an outage is no reason to run an event that this client is running
+        if not self._may_fail_open:
             request["onUnavailable"] = "ON_UNAVAILABLE_FAIL_CLOSED"
         tries = 0
         while True:
@@ -187,6 +189,7 @@ class Delivery(Generic[T]):
                     raise
                 time.sleep(max(error.retry_after, 0.05 * 2**tries) * random.uniform(1, 1.5))
                 continue
+            self._known = True
             decision = answer.enum("decision", "DECISION_")
             if decision == "DUPLICATE" or (decision in _DECISIONS and not self._unanswered):
                 self._state = "unsent"

@@ -4,7 +4,7 @@ import atexit
 import os
 import threading
 import time
-from collections import Counter
+from collections import Counter, OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 
 from warifu import _wire
@@ -14,6 +14,7 @@ from warifu._event import Event
 from warifu._scheduler import Scheduler
 
 _THREADS_MAX = 64
+_KNOWN_MAX = 65_536
 _POLICY_KEPT = 30
 _open: dict["Engine", int] = {}  # with its process, because a child inherits this
 
@@ -28,12 +29,13 @@ class Engine:
         self.executor = ThreadPoolExecutor(_THREADS_MAX, "warifu")  # for AsyncClient
         self._changed = threading.Condition()
         self._deliveries: Counter[tuple[str, str]] = Counter()
+        self._known: OrderedDict[int, None] = OrderedDict()  # hashes suffice, because a collision only fails closed
         self._hold_until: dict[str, float] = {}
         self._closed = False
         _open[self] = os.getpid()
 
     def enter(self, event: Event) -> bool:
-        """Counts a delivery, and returns whether it is this client's only one of the event."""
+        """Counts a delivery, and returns whether it may fail open: this client neither runs its event nor knows it."""
         key = event.consumer, event.id
         with self._changed:
             if self._closed:
@@ -41,11 +43,15 @@ class Engine:
             if self.backlog.full:
                 raise WarifuError("OVERLOADED", "too many earlier deliveries wait for the server")
             self._deliveries[key] += 1
-            return self._deliveries[key] == 1
+            return self._deliveries[key] == 1 and hash(key) not in self._known
 
-    def leave(self, event: Event) -> None:
+    def leave(self, event: Event, *, known: bool) -> None:
         key = event.consumer, event.id
         with self._changed:
+            if known:
+                self._known[hash(key)] = None
+            if len(self._known) > _KNOWN_MAX:
+                self._known.popitem(last=False)
             self._deliveries[key] -= 1
             if not self._deliveries[key]:
                 del self._deliveries[key]

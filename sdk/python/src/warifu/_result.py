@@ -72,6 +72,8 @@ def replayed(stored: Stored, codec: Codec) -> Result[T]:
 
 def check_finished(value: object) -> None:
     """A coroutine or generator has not run its body. Storing it would complete an event that had no effect."""
+    if inspect.iscoroutine(value):
+        value.close()
     if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
         raise TypeError(f"the handler returned an unfinished {type(value).__name__}; await it with AsyncClient")
 

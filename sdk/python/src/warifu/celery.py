@@ -34,7 +34,7 @@ _WAIT_HEADER = "warifu_wait"
 signals.worker_process_shutdown.connect(lambda **_: close_all(), weak=False)
 
 
-class WarifuTask(celery.Task[..., object]):
+class WarifuTask(celery.Task):  # type: ignore[type-arg]  # Celery 5.4 cannot subscript it
     """Use it as `@app.task(base=WarifuTask)`. The attributes below are options of that decorator."""
 
     acks_late = True  # with the next line, the broker redelivers the task of a killed worker
