@@ -31,8 +31,7 @@ type formField struct{ name, content string }
 // form.
 func canonicalForm(r *http.Request, body []byte) ([]byte, bool) {
 	contentType := r.Header.Get("Content-Type")
-	mediaType, _, _ := strings.Cut(contentType, ";")
-	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
+	mediaType := mediaTypeOf(contentType)
 	var fields []formField
 	switch {
 	case r.Header.Get("Content-Encoding") != "":

@@ -203,7 +203,9 @@ type Config struct {
 func (c *Config) setDefaults() {
 	if c.Webhook != nil {
 		c.Key, c.RequestBytesMax = c.Webhook.id, cmp.Or(c.RequestBytesMax, webhookBytesDefault)
-		if c.Fingerprint.unset() {
+		if c.Webhook.unverified {
+			c.Wait = cmp.Or(c.Wait, unverifiedWaitDefault)
+		} else if c.Fingerprint.unset() {
 			c.Fingerprint = IDOnly()
 		}
 	}

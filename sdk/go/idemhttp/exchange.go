@@ -36,9 +36,10 @@ type exchange struct {
 
 	event     warifu.Event // the event to claim; claim may replace it with previous
 	previous  warifu.Event // the event under Config.Previous, if any
+	idEvent   warifu.Event // the ID record of an unverified webhook
 	currentID string       // the event ID under the current settings
 	unusable  error        // in observe mode, why the event has no digests
-	authentic bool         // the request is a webhook with a valid signature
+	authentic bool         // the request is a webhook with a valid signature, or with one that the handler checks
 
 	state   *runState
 	expires time.Time
@@ -59,7 +60,13 @@ func (x *exchange) serve() {
 	defer end()
 	x.begin = begin
 	defer x.awaitWrites() // after a panic too
-	result, err := x.claim(ctx)
+	var result warifu.Result
+	var err error
+	if x.m.cfg.Webhook.isUnverified() && !x.m.observing {
+		result, err = x.claimUnverified(ctx)
+	} else {
+		result, err = x.claim(ctx, x.handle)
+	}
 	switch {
 	case x.awaitWrites():
 		x.m.cfg.Logger.WarnContext(ctx, "idemhttp: disconnected a client that read too slowly",

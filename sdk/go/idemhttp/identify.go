@@ -58,6 +58,8 @@ func (x *exchange) key() (string, *problem, error) {
 		return key, nil, nil
 	case x.m.cfg.Optional && errors.Is(err, ErrNoKey):
 		return "", nil, nil
+	case x.m.cfg.Webhook != nil && x.m.cfg.Webhook.optional && lacksID(x.r, x.body, err):
+		return "", nil, nil
 	}
 	return "", keyProblem(err), err
 }

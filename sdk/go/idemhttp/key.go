@@ -26,7 +26,7 @@ var (
 const keyBytesMax = 255
 
 // Extractor finds the idempotency key in a request. Create one with [Header], [JSONPointer],
-// [Composite] or [ExtractFunc].
+// [FormField], [Composite] or [ExtractFunc].
 type Extractor struct {
 	extract   func(r *http.Request, body []byte) (string, error)
 	needsBody bool
@@ -126,7 +126,7 @@ func (e *Extractor) unset() bool { return e.err == nil && e.extract == nil }
 
 func (e *Extractor) check() error {
 	if e.unset() {
-		return errors.New("the Extractor is not set; use Header, JSONPointer, Composite or ExtractFunc")
+		return errors.New("the Extractor is not set; use Header, JSONPointer, FormField, Composite or ExtractFunc")
 	}
 	return e.err
 }

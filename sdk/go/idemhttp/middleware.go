@@ -35,7 +35,8 @@ func New(c Config) (*Middleware, error) {
 	if c.Webhook != nil && !c.Key.unset() {
 		return nil, errors.New("idemhttp: Webhook cannot be combined with Key")
 	}
-	m := &Middleware{defaultFingerprint: c.Fingerprint.unset() && c.Webhook == nil, errorLog: cmp.Or(c.Logger, slog.Default())}
+	m := &Middleware{errorLog: cmp.Or(c.Logger, slog.Default())}
+	m.defaultFingerprint = c.Fingerprint.unset() && (c.Webhook == nil || c.Webhook.unverified)
 	c.setDefaults()
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("idemhttp: %w", err)

@@ -3,7 +3,6 @@ package idemhttp
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -23,7 +22,8 @@ const metaBodyVaries = "http-body-varies"
 
 // Delivery is a webhook request, or any other message that is resent until it is accepted.
 type Delivery struct {
-	// ID is the ID that the sender assigned. Sender identifies the sender.
+	// ID is the ID that the sender assigned, or "" if it is optional and missing. Sender identifies
+	// the sender.
 	ID, Sender string
 	Header     http.Header
 	Body       []byte
@@ -31,8 +31,8 @@ type Delivery struct {
 	Grant warifu.Grant
 }
 
-// ReceiverConfig configures a [Receiver]. Backend, Consumer and Handle are required, and so
-// is either Webhook or both Sender and ID.
+// ReceiverConfig configures a [Receiver]. It needs Backend, Consumer, either Handle or Respond,
+// and either Webhook or both Sender and ID.
 type ReceiverConfig struct {
 	Backend Backend
 	// Consumer is the receiver's consumer name in Warifu.
@@ -43,6 +43,10 @@ type ReceiverConfig struct {
 	Sender func(r *http.Request, body []byte) (string, error)
 	// ID extracts the delivery's ID, which must be the same on every redelivery.
 	ID Extractor
+	// Optional passes an authentic request without an ID to the handler, without deduplication. Its
+	// grant is unprotected, and a [Transactional] backend starts no transaction for it. A form or an
+	// empty body has no ID at a JSON pointer. A malformed ID is still rejected.
+	Optional bool
 	// Webhook replaces Sender and ID with a preset, such as [StripeWebhook].
 	Webhook *Webhook
 	// Handle processes a delivery. Its errors mean the same as those of a [warifu.Handler].
@@ -50,6 +54,9 @@ type ReceiverConfig struct {
 	// warifu.Retryable, a redelivery runs Handle again. After any other error, the consumer's
 	// policy applies when the lease expires.
 	Handle func(ctx context.Context, d Delivery) error
+	// Respond replaces Handle, and also chooses the [Reply]. Its errors mean the same. A delivery
+	// that was accepted without a reply, for example by warifu.Reject, gets the default one.
+	Respond func(ctx context.Context, d Delivery) (Reply, error)
 
 	// Fingerprint defines what must be identical in every redelivery. Exclude attempt counters and
 	// timestamps, or use [IDOnly], as the Webhook presets do. By default the body may change until
@@ -68,7 +75,7 @@ type ReceiverConfig struct {
 	Lease           time.Duration
 }
 
-// Receiver is an HTTP handler that deduplicates webhook deliveries. It responds to an
+// Receiver is an HTTP handler that deduplicates webhook deliveries. By default it responds to an
 // accepted delivery and to its duplicates with 200 and {"id":…,"accepted":true}. Otherwise
 // it sends a problem response with the ID and "accepted":false. Senders can check the
 // response with [Accepted].
@@ -90,8 +97,8 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 		if err := c.Webhook.check(); err != nil {
 			return nil, fmt.Errorf("idemhttp: receiver: %w", err)
 		}
-		if c.Sender != nil || !c.ID.unset() {
-			return nil, errors.New("idemhttp: receiver: Webhook cannot be combined with Sender or ID")
+		if c.Sender != nil || !c.ID.unset() || c.Optional {
+			return nil, errors.New("idemhttp: receiver: Webhook cannot be combined with Sender or ID, or with Optional")
 		}
 		c.Sender, c.ID = c.Webhook.sender, c.Webhook.id
 	}
@@ -114,8 +121,11 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 	if idErr := c.ID.check(); idErr != nil {
 		err = errors.Join(err, fmt.Errorf("ID: %w", idErr))
 	}
-	if c.Handle == nil {
+	if c.Handle == nil && c.Respond == nil {
 		err = errors.Join(err, errors.New("a Handle function is missing"))
+	}
+	if c.Handle != nil && c.Respond != nil {
+		err = errors.Join(err, errors.New("the functions Handle and Respond cannot be combined"))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("idemhttp: receiver: %w", err)
@@ -136,50 +146,16 @@ func (rc *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body := &budgetedBody{budget: rc.endpoint.budget}
 	defer body.release()
 	d, event, p, err := rc.identify(w, r, body)
-	var opts []warifu.ClaimOption
-	if p != nil && d.Sender != "" && p != &callerUnknown && observe.On(rc.cfg.Backend) { // the delivery is authentic
-		opts = append(opts, observe.Unusable(p.because(err)))
-	} else if p != nil {
+	switch {
+	case p == nil:
+		rc.serveEvent(w, r, &d, &event)
+	case rc.cfg.Optional && (p == &keyMissing || p == &keyInvalid) && lacksID(r, d.Body, err):
+		rc.serveWithoutID(w, r, &d)
+	case d.Sender != "" && p != &callerUnknown && observe.On(rc.cfg.Backend): // the delivery is authentic
+		rc.serveEvent(w, r, &d, &event, observe.Unusable(p.because(err)))
+	default:
 		rc.reject(w, r, p, d.ID, "", err)
-		return
 	}
-	stop := rc.endpoint.checkRetention(r.Context())
-	defer stop()
-	ctx, begin, end := detachContext(r)
-	defer end()
-	ran, differs := false, false
-	if rc.cfg.Lease > 0 {
-		opts = append(opts, warifu.WithLease(rc.cfg.Lease))
-	}
-	backend := rc.cfg.Webhook.backendFor(r, rc.backend, &event.ID)
-	result, err := doRelaxed(ctx, backend, event, &differs, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-		if !ran && !begin() {
-			return warifu.Completion{}, warifu.Retryable(context.Cause(r.Context()))
-		}
-		ran = true
-		d.Grant = g
-		var done warifu.Completion
-		if differs {
-			done.Metadata = map[string]string{metaBodyVaries: "true"}
-		}
-		return done, rc.cfg.Handle(ctx, d)
-	}, opts)
-	// differs means that the body is not that of the first try. See metaBodyVaries.
-	if differs && result.Replayed && result.Metadata[metaBodyVaries] == "" {
-		result, err = warifu.Result{}, warifu.ErrMismatch
-	}
-	w.Header().Set(headerEventID, event.ID)
-	if result.Accepted {
-		writeAccepted(w, d.ID)
-		return
-	}
-	p, _ = problemForError(err)
-	if ran { // err may come from Handle's own Warifu calls, so p may describe another event
-		if p = &outcomeUnknown; warifu.IsRetryable(err) {
-			p = &unavailable
-		}
-	}
-	rc.reject(w, r, p, d.ID, event.ID, err)
 }
 
 // identify reads the body, authenticates the sender and builds the delivery's event.
@@ -229,27 +205,13 @@ func (rc *Receiver) buildEvent(r *http.Request, d *Delivery, event *warifu.Event
 func (rc *Receiver) reject(w http.ResponseWriter, r *http.Request, p *problem, id, eventID string, cause error) {
 	rc.endpoint.logRejection(r, p.slug, id, eventID, cause)
 	detail := ""
-	if cause != nil && eventID == "" && p != &internal && p != &callerUnknown {
+	if _, handled := errors.AsType[handlerError](cause); cause != nil && eventID == "" && p != &internal && p != &callerUnknown && !handled {
 		detail = cause.Error()
 	}
 	d := p.document(rc.cfg.ProblemBase, false, detail)
 	d.ID, d.EventID, d.Accepted = id, eventID, new(false)
 	_, retryAfter := problemForError(cause)
 	p.write(w, &d, retryAfter)
-}
-
-// writeAccepted sends the confirmation, which is the same for a first delivery and a duplicate.
-func writeAccepted(w http.ResponseWriter, id string) {
-	body, err := json.Marshal(struct {
-		ID       string `json:"id"`
-		Accepted bool   `json:"accepted"`
-	}{id, true})
-	if err != nil { // these field types always encode
-		panic(err)
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store")
-	writeResponse(w, http.StatusOK, body)
 }
 
 // ErrNoProof means that a response does not show whether the delivery was accepted. Send

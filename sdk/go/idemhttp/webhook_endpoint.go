@@ -2,6 +2,7 @@ package idemhttp
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -26,7 +27,7 @@ type webhookEndpoint struct {
 
 type rejectionKind struct {
 	problem string
-	claimed bool // only an authentic delivery gets that far
+	claimed bool // a forgery gets that far only if the handler checks the signature
 }
 
 type logWindow struct {
@@ -63,6 +64,14 @@ func (e *webhookEndpoint) logRejection(r *http.Request, problem, deliveryID, eve
 		args = append(args, "suppressed", suppressed)
 	}
 	e.logger.WarnContext(r.Context(), "idemhttp: webhook delivery was not accepted", args...)
+}
+
+// logSkipped shows a delivery ID that different events may share.
+func (e *webhookEndpoint) logSkipped(ctx context.Context, deliveryID, eventID string) {
+	if suppressed, ok := e.admitLine(rejectionKind{problem: "skipped"}); ok {
+		e.logger.WarnContext(ctx, "idemhttp: skipped a webhook delivery whose ID was accepted with other content",
+			"consumer", e.cfg.Consumer, "delivery", deliveryID, "event_id", eventID, "suppressed", suppressed)
+	}
 }
 
 // admitLine reports whether to log a line, and how many of its kind were dropped before it.

@@ -20,7 +20,7 @@ func (x *exchange) serveWebhook() {
 		x.writeProblem(p, err, 0)
 		return
 	}
-	if x.alreadyClaimed(x.event.ID) {
+	if x.event.ID == "" || x.alreadyClaimed(x.event.ID) { // an optional ID is missing, or the handler is wrapped twice
 		x.serveNext(x.w, x.request(x.r.Context()))
 		return
 	}
@@ -42,10 +42,13 @@ func (x *exchange) identifyWebhook(body *budgetedBody) (p *problem, err error) {
 	x.authentic = true
 	identify := func() (*problem, error) {
 		key, p, err := x.key()
-		if p != nil {
+		if p != nil || key == "" {
 			return p, err
 		}
-		return x.buildEvent(sender, key)
+		if p, err = x.buildEvent(sender, key); p == nil && x.m.cfg.Webhook.unverified {
+			x.scopeToContent()
+		}
+		return p, err
 	}
 	if x.m.observing {
 		return recovered(identify)

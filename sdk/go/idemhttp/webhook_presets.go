@@ -46,6 +46,8 @@ var (
 // The claim shows the route and the delivery's ID, so "warifu claims explain" finds an unfinished
 // delivery by that ID. OmitKey keeps the ID out of claims and logs.
 type Webhook struct {
+	provideHooks //nolint:unused // the proxy uses it through hooks.Of
+
 	name   string
 	id     Extractor
 	window time.Duration // how long the sender redelivers, in whole hours
@@ -55,6 +57,8 @@ type Webhook struct {
 	keys       [][]byte
 	parse      func(http.Header) signedHeaders
 	err        error
+	// Only [webhookHooks.Unverified] sets these.
+	unverified, optional bool
 }
 
 // signedHeaders holds the unverified signature fields of a request.
@@ -169,14 +173,17 @@ func newWebhook(w *Webhook, secrets []string, keyOf func(string) ([]byte, error)
 }
 
 func (w *Webhook) check() error {
-	if len(w.keys) == 0 {
+	if len(w.keys) == 0 && !w.unverified {
 		return errors.New("the Webhook needs at least one secret")
 	}
 	return w.err
 }
 
-// sender returns the preset's name if the request is authentic.
+// sender returns the preset's name if the request is authentic, or if only the handler can tell.
 func (w *Webhook) sender(r *http.Request, body []byte) (string, error) {
+	if w.unverified {
+		return w.name, nil
+	}
 	signed := w.parse(r.Header)
 	if err := signed.verify(w.keys, body, time.Now()); err != nil {
 		return "", fmt.Errorf("%s webhook: %w", w.name, err)

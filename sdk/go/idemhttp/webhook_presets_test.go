@@ -37,6 +37,21 @@ type webhookVectors struct {
 		Hours       int
 		Declared    bool
 	}
+	IDs []struct {
+		Name, Type, Body, Problem string
+		Fields                    []string
+		EventID                   string `json:"event_id"`
+		NoID                      bool   `json:"no_id"`
+	}
+	Replies []struct {
+		Name, Type string
+		Status     int
+		Metadata   map[string]string
+		Reply      struct {
+			Status     int
+			Type, Body string
+		}
+	}
 }
 
 type vectorDigest struct{ Scheme, Digest string }

@@ -11,10 +11,10 @@ import (
 	"unicode/utf8"
 )
 
-var (
-	errNotJSON   = errors.New("the body is not valid JSON")
-	errDuplicate = errors.New("duplicate JSON member")
-)
+// ErrNotJSON means that a document cannot be parsed.
+var ErrNotJSON = errors.New("the body is not valid JSON")
+
+var errDuplicate = errors.New("duplicate JSON member")
 
 // Parse reads a JSON pointer (RFC 6901).
 func Parse(pointer string) ([]string, error) {
@@ -46,7 +46,7 @@ func TrimBOM(body []byte) []byte { return bytes.TrimPrefix(body, []byte("\xef\xb
 func Lookup(body []byte, path []string) (value any, found bool, err error) {
 	body = TrimBOM(body)
 	if !utf8.Valid(body) || !json.Valid(body) {
-		return nil, false, errNotJSON
+		return nil, false, ErrNotJSON
 	}
 	raw := json.RawMessage(body)
 	for _, name := range path {
@@ -57,7 +57,7 @@ func Lookup(body []byte, path []string) (value any, found bool, err error) {
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.UseNumber()
 	if err := d.Decode(&value); err != nil {
-		return nil, false, fmt.Errorf("%w: %w", errNotJSON, err)
+		return nil, false, fmt.Errorf("%w: %w", ErrNotJSON, err)
 	}
 	return value, true, nil
 }
@@ -67,7 +67,7 @@ func member(raw json.RawMessage, name string) (json.RawMessage, error) {
 	d := json.NewDecoder(bytes.NewReader(raw))
 	open, err := d.Token()
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNotJSON, err)
+		return nil, fmt.Errorf("%w: %w", ErrNotJSON, err)
 	}
 	if open != json.Delim('{') && open != json.Delim('[') {
 		return nil, nil
@@ -78,13 +78,13 @@ func member(raw json.RawMessage, name string) (json.RawMessage, error) {
 		if open == json.Delim('{') {
 			token, err := d.Token()
 			if err != nil {
-				return nil, fmt.Errorf("%w: %w", errNotJSON, err)
+				return nil, fmt.Errorf("%w: %w", ErrNotJSON, err)
 			}
 			at, _ = token.(string) // the names of an object are strings
 		}
 		var item json.RawMessage
 		if err := d.Decode(&item); err != nil {
-			return nil, fmt.Errorf("%w: %w", errNotJSON, err)
+			return nil, fmt.Errorf("%w: %w", ErrNotJSON, err)
 		}
 		if at != name {
 			continue

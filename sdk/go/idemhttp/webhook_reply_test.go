@@ -1,0 +1,213 @@
+package idemhttp
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"strings"
+	"testing"
+
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/warifutest"
+)
+
+// responder is a receiver whose handler chooses the reply.
+type responder struct {
+	*Receiver
+	reply Reply
+	err   error
+	seen  []Delivery
+}
+
+func newResponder(t *testing.T, b Backend, change func(*ReceiverConfig)) *responder {
+	t.Helper()
+	r := &responder{reply: Reply{ContentType: "text/plain", Body: []byte("done")}}
+	c := ReceiverConfig{
+		Backend: b, Consumer: consumer, ID: FormField("Sid"), Logger: slog.New(slog.DiscardHandler),
+		Sender: func(r *http.Request, _ []byte) (string, error) {
+			if r.Header.Get("X-Forged") != "" {
+				return "", errSignature
+			}
+			return "sender", nil
+		},
+		Respond: func(_ context.Context, d Delivery) (Reply, error) {
+			r.seen = append(r.seen, d)
+			return r.reply, r.err
+		},
+	}
+	if change != nil {
+		change(&c)
+	}
+	var err error
+	if r.Receiver, err = NewReceiver(c); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// want sends a delivery, and checks the response and the number of runs so far.
+func (r *responder) want(t *testing.T, status int, body string, runs int) http.Header {
+	t.Helper()
+	w := post(r, "/hooks", "Sid=SM1")
+	if w.Code != status || w.Body.String() != body || len(r.seen) != runs {
+		t.Fatalf("got %d %.80q after %d runs, want %d %.80q after %d", w.Code, w.Body, len(r.seen), status, body, runs)
+	}
+	return w.Header()
+}
+
+func extractorOf(fields []string) Extractor {
+	switch {
+	case len(fields) > 1:
+		return Composite(extractorOf(fields[:1]), extractorOf(fields[1:]))
+	case strings.HasPrefix(fields[0], "/"):
+		return JSONPointer(fields[0])
+	}
+	return FormField(fields[0])
+}
+
+func TestDeliveryIDsMatchTheVectors(t *testing.T) {
+	t.Parallel()
+	client := warifutest.NewServer(t).Client()
+	problems := map[string]*problem{keyMissing.slug: &keyMissing, keyInvalid.slug: &keyInvalid}
+	for _, v := range readWebhookVectors(t).IDs {
+		t.Run(v.Name, func(t *testing.T) {
+			for _, optional := range []bool{false, true} {
+				r := newResponder(t, client, func(c *ReceiverConfig) {
+					c.ID, c.Optional, c.Fingerprint = extractorOf(v.Fields), optional, IDOnly()
+				})
+				w := post(r, "/hooks", v.Body, with("Content-Type", v.Type))
+				if v.Problem != "" && (!optional || !v.NoID) {
+					wantProblem(t, w, problems[v.Problem])
+				} else if got := w.Header().Get(headerEventID); w.Body.String() != "done" || got != v.EventID {
+					t.Errorf("optional %t: event ID %q, want %q: %s", optional, got, v.EventID, w.Body)
+				}
+			}
+		})
+	}
+}
+
+func TestRepliesAreStoredAsInTheVectors(t *testing.T) {
+	t.Parallel()
+	for _, v := range readWebhookVectors(t).Replies {
+		t.Run(v.Name, func(t *testing.T) {
+			client := warifutest.NewServer(t).Client()
+			r := newResponder(t, client, nil)
+			r.reply = Reply{Status: v.Reply.Status, ContentType: v.Reply.Type, Body: []byte(v.Reply.Body)}
+			for range 2 {
+				if got := r.want(t, v.Status, v.Reply.Body, 1).Get("Content-Type"); got != v.Type {
+					t.Errorf("content type %q, want %q", got, v.Type)
+				}
+			}
+			record, err := client.Lookup(t.Context(), consumer, EventID("sender", "", "", "SM1"))
+			if s := record.Stored; err != nil || string(s.Body) != v.Reply.Body || s.ContentType != v.Type || !maps.Equal(s.Metadata, v.Metadata) {
+				t.Errorf("stored %+v, %v", s, err)
+			}
+		})
+	}
+}
+
+func TestOnlyASuccessfulReplyIsStored(t *testing.T) {
+	t.Parallel()
+	r := newResponder(t, warifutest.NewServer(t).Client(), nil)
+	for i, status := range []int{302, 400, 404, 200} {
+		r.reply.Status = status
+		r.want(t, status, "done", i+1)
+	}
+	r.reply = Reply{Body: []byte("other")}
+	r.want(t, http.StatusOK, "done", 4)
+}
+
+func TestAServerErrorReplyLeavesTheOutcomeUnknown(t *testing.T) {
+	t.Parallel()
+	r := newResponder(t, warifutest.NewServer(t).Client(), nil)
+	r.reply.Status = http.StatusBadGateway
+	r.want(t, http.StatusBadGateway, "done", 1)
+	wantProblem(t, post(r, "/hooks", "Sid=SM1"), &inFlight)
+	r.reply.Status = http.StatusContinue
+	wantProblem(t, post(r, "/hooks", "Sid=SM2"), &outcomeUnknown)
+}
+
+func TestASuccessThatIsNotStoredIsNotSent(t *testing.T) {
+	t.Parallel()
+	wantProblem(t, post(newResponder(t, lost(warifu.ErrUnavailable), nil), "/hooks", "Sid=SM1"), &outcomeUnknown)
+}
+
+func TestAnOversizedReplyIsSentOnce(t *testing.T) {
+	t.Parallel()
+	r := newResponder(t, warifutest.NewServer(t).Client(), nil)
+	large := strings.Repeat("x", responseBytesDefault+1)
+	r.reply = Reply{Status: http.StatusCreated, ContentType: "text/xml", Body: []byte(large)}
+	r.want(t, http.StatusCreated, large, 1)
+	if h := r.want(t, http.StatusCreated, "", 1); h.Get(headerOmitted) != "TOO_LARGE" || h.Get("Content-Type") != "" {
+		t.Errorf("header %v", h)
+	}
+}
+
+func TestARecordWithoutAReplyGetsTheConfirmation(t *testing.T) {
+	t.Parallel()
+	client := warifutest.NewServer(t).Client()
+	const confirmation = `{"id":"SM1","accepted":true}`
+	newResponder(t, client, func(c *ReceiverConfig) {
+		c.Respond, c.Handle = nil, func(context.Context, Delivery) error { return nil }
+	}).want(t, http.StatusOK, confirmation, 0)
+	newResponder(t, client, nil).want(t, http.StatusOK, confirmation, 0)
+
+	r := newResponder(t, warifutest.NewServer(t).Client(), nil)
+	r.err = warifu.Reject(warifu.Completion{Body: []byte("private"), Metadata: map[string]string{metaStatus: "200"}})
+	r.want(t, http.StatusOK, confirmation, 1)
+	r.want(t, http.StatusOK, confirmation, 1)
+}
+
+func TestAReplyIsReplayedAfterTheBodyHasVaried(t *testing.T) {
+	t.Parallel()
+	r := newResponder(t, warifutest.NewServer(t).Client(), nil)
+	r.reply.Status = http.StatusNotFound
+	wantStatus(t, post(r, "/hooks", "Sid=SM1&Try=1"), http.StatusNotFound)
+	r.reply.Status = http.StatusOK
+	wantStatus(t, post(r, "/hooks", "Sid=SM1&Try=2"), http.StatusOK)
+	r.want(t, http.StatusOK, "done", 2)
+}
+
+func TestAnAuthenticRequestWithoutAnIDRunsEveryTime(t *testing.T) {
+	t.Parallel()
+	noClaims := backendFunc(func(context.Context, warifu.Event, warifu.Handler) (warifu.Result, error) {
+		t.Error("the request was claimed")
+		return warifu.Result{}, warifu.ErrUnavailable
+	})
+	r := newResponder(t, noClaims, func(c *ReceiverConfig) { c.ID, c.Optional = FormField("Other"), true })
+	wantProblem(t, post(r, "/hooks", "Sid=SM1", with("X-Forged", "1")), &callerUnknown)
+	r.want(t, http.StatusOK, "done", 1)
+	r.want(t, http.StatusOK, "done", 2)
+	if d := r.seen[0]; d.ID != "" || d.Sender != "sender" || !d.Grant.Unprotected {
+		t.Errorf("delivery %+v", d)
+	}
+	r.reply.Status = http.StatusNotFound
+	r.want(t, http.StatusNotFound, "done", 3)
+	r.err = warifu.Reject(warifu.Completion{})
+	r.want(t, http.StatusOK, `{"id":"","accepted":true}`, 4)
+	r.err = warifu.Retryable(errSignature)
+	wantProblem(t, post(r, "/hooks", ""), &unavailable)
+	r.err = errSignature
+	if d := wantProblem(t, post(r, "/hooks", ""), &outcomeUnknown); d.Detail != "" {
+		t.Errorf("the sender sees the handler's error: %s", d.Detail)
+	}
+}
+
+func TestContradictoryReceiverSettingsAreRefused(t *testing.T) {
+	t.Parallel()
+	valid := newResponder(t, lost(nil), nil).cfg
+	for name, change := range map[string]func(*ReceiverConfig){
+		"two handlers":  func(c *ReceiverConfig) { c.Handle = func(context.Context, Delivery) error { return nil } },
+		"no field name": func(c *ReceiverConfig) { c.ID = FormField("") },
+		"a preset without IDs": func(c *ReceiverConfig) {
+			c.Sender, c.ID, c.Webhook, c.Optional = nil, Extractor{}, StripeWebhook("secret"), true
+		},
+	} {
+		c := valid
+		change(&c)
+		if _, err := NewReceiver(c); err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+}
