@@ -7,8 +7,8 @@
 //   - Without the service's answer to a preflight, the proxy adds no CORS permission, so the page
 //     sees a network error.
 //   - All webhook routes share one memory budget. A delivery counts against --max-in-flight only
-//     once it is verified. The service still gets the signature headers. The proxy checks each
-//     preset's retention at startup.
+//     once it is read and any preset has verified it. The service still gets the signature headers.
+//     The proxy checks each preset's retention at startup.
 //   - After SIGHUP, a changed route treats requests in flight like those of another process. The
 //     proxy warns if a route's caller has changed without "previous".
 //   - With --observe, requests beyond --max-in-flight are forwarded without a report, and
@@ -80,7 +80,7 @@ unavailable, the consumer's failure policy applies.
 /.warifu/livez and /.warifu/readyz report health. SIGTERM fails readiness, waits
 for --drain-delay, and lets requests in flight finish.
 
-docs/reference/proxy.md describes the --routes file, JWT callers and the webhook presets.`,
+docs/reference/proxy.md describes the --routes file, JWT callers and webhooks.`,
 		Example: "  warifu proxy --upstream http://127.0.0.1:8000 --listen 127.0.0.1:8081 --consumer orders-api",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -113,7 +113,7 @@ docs/reference/proxy.md describes the --routes file, JWT callers and the webhook
 	f.IntVar(&o.maxInFlight, "max-in-flight", defaultMaxInFlight, "concurrent requests with a key; further ones get 503")
 	f.DurationVar(&o.upstreamTimeout, "upstream-timeout", defaultUpstreamTimeout, "time limit for the service's whole response to a request with a key")
 	f.BoolVar(&o.freshConnections, "fresh-connections", false, "open a new connection to the service for every request, for servers that recycle workers")
-	f.BoolVar(&o.observe, "observe", false, "forward every request, and only report what would have been a duplicate or a mismatch")
+	f.BoolVar(&o.observe, "observe", false, "forward duplicates and mismatches too, and only report them; a webhook preset still refuses a bad signature")
 	f.StringVar(&o.journal, "journal", "", "directory for the journal of fail-open requests; default: in memory")
 	f.StringVar(&o.adminListen, "admin-listen", "", "address for /metrics, /livez and /readyz; default: none")
 	f.DurationVar(&o.drainDelay, "drain-delay", 0, "how long to keep accepting requests after SIGTERM")

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -73,9 +72,9 @@ func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		w.onOwnResponse = func(header http.Header) { h.forward.cors.allow(header, r) }
 	}
 	switch {
-	case route.Webhook != "" && !slices.Contains(route.methods, r.Method):
+	case route.refusesOtherMethods() && !slices.Contains(route.methods, r.Method):
 		w.Header()["Allow"] = slices.Clone(route.methods)
-		w.WriteHeader(http.StatusMethodNotAllowed) // other methods would skip the webhook's signature check
+		w.WriteHeader(http.StatusMethodNotAllowed)
 	case !route.mayClaim(r):
 		h.forward.ServeHTTP(w, r)
 	default:
@@ -93,15 +92,7 @@ func (c *compiledRoute) mayClaim(r *http.Request) bool {
 	if c.PassThrough || !slices.Contains(c.methods, r.Method) {
 		return false
 	}
-	if c.Webhook != "" || c.RequireKey {
-		return true
-	}
-	if c.KeyPointer != "" && c.KeyHeader == "" {
-		// Clients often mislabel JSON, so look for a key in any body that is not empty or
-		// multipart.
-		return r.ContentLength != 0 && !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/")
-	}
-	return len(r.Header.Values(c.keyHeader())) > 0
+	return c.Webhook != "" || c.RequireKey || c.mayHaveKey(r)
 }
 
 func (h *Handler) serveKeyed(route *compiledRoute, w http.ResponseWriter, r *http.Request) {

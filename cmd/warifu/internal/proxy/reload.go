@@ -77,9 +77,11 @@ func (h *Handler) reloadRoutes(ctx context.Context, file string, defaults *Route
 func (h *Handler) warnOfChangedCallers(ctx context.Context, before, after []*compiledRoute) {
 	for _, route := range after {
 		old := routeFor(before, route.pattern)
-		keyed := route == routeFor(after, route.pattern) && !old.PassThrough && !route.PassThrough && route.Webhook == ""
+		keyed := route == routeFor(after, route.pattern) && !old.PassThrough && !route.PassThrough
 		kept := route.Previous != nil && route.Previous.Caller != Caller{}
-		if keyed && !kept && !slices.Equal(old.names(), route.names()) {
+		becameWebhook := route.otherSender() && old.Webhook == "" && slices.Equal(old.pattern, route.pattern)
+		changed := becameWebhook || route.Webhook == "" && !slices.Equal(old.names(), route.names())
+		if keyed && !kept && changed {
 			h.config.Logger.WarnContext(ctx, "a route's caller has changed, so a retry of an earlier request would run again",
 				"route", route.Path, "fix", "keep the earlier caller under previous")
 		}
@@ -120,7 +122,8 @@ func (h *Handler) compile(r *Route) (*compiledRoute, error) {
 	if err != nil {
 		return nil, fmt.Errorf("route %s: %s", r.Path, fieldNames.Replace(err.Error()))
 	}
-	// Anyone can start a webhook delivery, so it counts as in flight only once it is verified.
+	// Anyone can start a webhook delivery, so it counts as in flight only once it is read and any
+	// preset has verified it.
 	keyed := h.limitInFlight(m.Wrap(h.forward))
 	if config.Webhook != nil {
 		keyed = m.Wrap(h.limitInFlight(h.forward))

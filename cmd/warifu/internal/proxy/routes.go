@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -30,11 +29,12 @@ type Route struct {
 	TrailingSlash string    `yaml:"trailing_slash"`
 	Previous      *Previous `yaml:"previous"`
 
-	KeyHeader  string `yaml:"key_header"`
-	KeyPointer string `yaml:"key_pointer"`
-	RequireKey bool   `yaml:"require_key"`
-	OmitKey    bool   `yaml:"omit_key"`
-	Name       string `yaml:"name"`
+	KeyHeader  string   `yaml:"key_header"`
+	KeyPointer string   `yaml:"key_pointer"`
+	KeyFields  []string `yaml:"key_fields"`
+	RequireKey bool     `yaml:"require_key"`
+	OmitKey    bool     `yaml:"omit_key"`
+	Name       string   `yaml:"name"`
 
 	Webhook     string   `yaml:"webhook"`
 	SecretFiles []string `yaml:"secret_files"`
@@ -118,7 +118,7 @@ func parseRoute(node *yaml.Node, defaults *Route) (Route, error) {
 		return slices.ContainsFunc(slices.Collect(maps.Keys(fields)), func(name string) bool { return strings.EqualFold(name, field) })
 	}
 	r := *defaults
-	r.KeyHeader, r.KeyPointer = "", "" // a route that sets either field overrides both defaults
+	r.KeyHeader, r.KeyPointer = "", "" // a route that sets any key field overrides both defaults
 	ownCaller := sets("principal_cookie") || sets("principal_jwt")
 	if ownCaller {
 		r.Caller = Caller{}
@@ -126,14 +126,17 @@ func parseRoute(node *yaml.Node, defaults *Route) (Route, error) {
 	if err := input.Decode(node, &r); err != nil {
 		return Route{}, err
 	}
-	if r.KeyHeader == "" && r.KeyPointer == "" {
+	if r.KeyHeader == "" && !r.keyInBody() {
 		r.KeyHeader, r.KeyPointer = defaults.KeyHeader, defaults.KeyPointer
+	}
+	if r.otherSender() && !sets("require_key") {
+		r.RequireKey = true
 	}
 	if !ownCaller && (sets("principal_header") || r.SingleCaller) {
 		r.PrincipalCookie = ""
 	}
 	switch {
-	case r.Webhook != "" && (ownCaller || r.Previous != nil && r.Previous.Caller != Caller{}):
+	case r.Webhook != "" && (ownCaller || !r.otherSender() && r.Previous != nil && r.Previous.Caller != Caller{}):
 		return Route{}, fmt.Errorf("line %d: a webhook's signature identifies its caller; remove the principal", node.Line)
 	case sets("previous") && r.Previous == nil:
 		return Route{}, fmt.Errorf("line %d: previous has no value; write {} for the default scope_headers and trailing_slash", node.Line)
@@ -170,10 +173,6 @@ func matches(pattern, target []string) bool {
 }
 
 var (
-	webhooks = map[string]func(...string) *idemhttp.Webhook{
-		"stripe": idemhttp.StripeWebhook, "github": idemhttp.GitHubWebhook,
-		"shopify": idemhttp.ShopifyWebhook, "standard": idemhttp.StandardWebhook,
-	}
 	serverErrors = map[string]idemhttp.ServerErrors{
 		"": idemhttp.DefaultServerErrors, "leave": idemhttp.LeaveServerErrors,
 		"release": idemhttp.ReleaseServerErrors, "replay": idemhttp.ReplayServerErrors,
@@ -251,35 +250,6 @@ func (r *Route) methods() []string {
 		return []string{http.MethodPost}
 	}
 	return []string{http.MethodPost, http.MethodPatch}
-}
-
-func (r *Route) keyHeader() string { return cmp.Or(r.KeyHeader, "Idempotency-Key") }
-
-func (r *Route) key() idemhttp.Extractor {
-	switch {
-	case r.KeyPointer == "":
-		return idemhttp.Header(r.keyHeader())
-	case r.KeyHeader == "":
-		return idemhttp.JSONPointer(r.KeyPointer)
-	}
-	return idemhttp.Composite(idemhttp.Header(r.KeyHeader), idemhttp.JSONPointer(r.KeyPointer))
-}
-
-func (r *Route) webhook(files secretFiles) (*idemhttp.Webhook, error) {
-	preset, known := webhooks[strings.ToLower(r.Webhook)]
-	switch {
-	case !known:
-		return nil, errors.New("webhook must be stripe, github, shopify or standard")
-	case len(r.SecretFiles) == 0:
-		return nil, errors.New("a webhook needs secret_files")
-	case r.PassThrough:
-		return nil, errors.New("a webhook cannot be pass_through")
-	}
-	secrets, err := readSecrets[string](files, r.SecretFiles)
-	if err != nil {
-		return nil, err
-	}
-	return preset(secrets...), nil
 }
 
 func (r *Route) fingerprint() (idemhttp.Fingerprint, error) {

@@ -80,7 +80,7 @@ func TestOnlyVerifiedDeliveriesCountAsInFlight(t *testing.T) {
 func TestWebhookRoutesShareOneMemoryLimit(t *testing.T) {
 	t.Parallel()
 	paths, body := []string{"/a", "/b", "/c", "/d", "/e", "/f"}, strings.Repeat("x", 13<<20)
-	routes, signed := githubRoutes(t, paths...), github("1", body)
+	routes, signature := githubRoutes(t, paths...), github("1", body)
 	for i := range paths {
 		routes[i].MaxRequestBytes = int64(len(body)) // five such bodies fit
 	}
@@ -89,7 +89,7 @@ func TestWebhookRoutesShareOneMemoryLimit(t *testing.T) {
 		var senders sync.WaitGroup
 		responses := make([]string, len(paths))
 		for i, path := range paths {
-			senders.Go(func() { responses[i] = r.send("POST "+path, body, signed) })
+			senders.Go(func() { responses[i] = r.send("POST "+path, body, signature) })
 		}
 		time.Sleep(2 * time.Second)
 		if held := r.runs.Load(); held != 5 {
