@@ -18,6 +18,8 @@ import (
 //     or the unknown outcome. A forgery with other content can neither block nor read it.
 //   - The ID record's event ID covers only the delivery's ID. It stops a redelivery whose content
 //     has changed. Only a success completes it, and its holder delays others only for Config.Wait.
+//
+// A delivery that had to go on without the ID record puts its success in a third, the fallback record.
 
 // unverifiedWaitDefault fits twice, once for each record, into Twilio's time limit of 15 s.
 const unverifiedWaitDefault = 5 * time.Second
@@ -54,7 +56,7 @@ func contentEventID(e *warifu.Event) string {
 	return hashEventID(e.ID, string(e.Digests[len(e.Digests)-1].Value))
 }
 
-// errAccepted releases the content record of a request whose ID record is completed.
+// errAccepted releases the content record of a request whose ID is accepted.
 var errAccepted = errors.New("idemhttp: a delivery with this ID and other content was accepted")
 
 // claimUnverified is claim for a request that may be forged. If the ID was accepted with other
@@ -65,7 +67,6 @@ func (x *exchange) claimUnverified(ctx context.Context) (warifu.Result, error) {
 	if x.ran || !errors.Is(err, errAccepted) {
 		return result, err
 	}
-	x.event.ID = x.idEvent.ID
 	x.m.webhook.logSkipped(ctx, x.event.Description.Reference, x.event.ID)
 	return warifu.Result{Stored: warifu.Stored{Outcome: warifu.Succeeded}, Replayed: true, Accepted: true}, nil
 }
@@ -76,39 +77,55 @@ func (x *exchange) handleOncePerID(ctx context.Context, g warifu.Grant) (done wa
 	if !x.begin() { // from here on, a sender that tires of waiting does not cancel its delivery
 		return done, warifu.Retryable(context.Cause(x.r.Context()))
 	}
-	result, claimErr := x.holdID(ctx, func() { done, err = x.handle(ctx, g) }, x.claimOptions()...)
-	switch {
-	case x.ran:
-		return done, err
-	case result.Replayed:
-		return done, warifu.Retryable(errAccepted)
-	case !errors.Is(claimErr, warifu.ErrInProgress) && !errors.Is(claimErr, warifu.ErrInDoubt):
-		return done, warifu.Retryable(claimErr)
+	fallback := x.idEvent
+	fallback.ID = hashEventID(x.idEvent.ID, "fallback")
+	run := func(contended bool) {
+		if contended { // otherwise no request can have gone on without the ID record
+			if _, err = x.hold(ctx, &fallback, func(warifu.Grant) {}); err != nil {
+				return
+			}
+		}
+		done, err = x.handle(ctx, g)
 	}
-	if done, err = x.handle(ctx, g); x.succeeded() {
-		_, _ = x.holdID(ctx, func() {}) // if the record is still held, the content record alone has the success
+	held, holdErr := x.hold(ctx, &x.idEvent, func(id warifu.Grant) { run(id.Attempt > 1) })
+	if held {
+		return done, err
+	}
+	if holdErr != nil {
+		return done, holdErr
+	}
+	run(true)
+	if x.succeeded() {
+		_, _ = x.hold(ctx, &fallback, func(warifu.Grant) {}) // in any case, the content record has the success
 	}
 	return done, err
 }
 
-// holdID calls run under a claim of the ID record. It completes the record if the handler has
-// succeeded, and otherwise releases it, even after a panic.
-func (x *exchange) holdID(ctx context.Context, run func(), opts ...warifu.ClaimOption) (warifu.Result, error) {
+// hold calls run under a claim of e. It then completes e if the handler has succeeded, and otherwise
+// releases it, even after a panic. Its error is retryable, and nil if another request has the record.
+func (x *exchange) hold(ctx context.Context, e *warifu.Event, run func(warifu.Grant)) (held bool, err error) {
 	var panicked any
-	result, err := x.m.cfg.Backend.Do(ctx, x.idEvent, func(context.Context, warifu.Grant) (warifu.Completion, error) {
+	result, err := x.m.cfg.Backend.Do(ctx, *e, func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+		held = true
 		func() {
 			defer func() { panicked = recover() }()
-			run()
+			run(g)
 		}()
 		if !x.succeeded() {
 			return warifu.Completion{}, warifu.Retryable(errReleased)
 		}
 		return warifu.Completion{}, nil
-	}, opts...)
-	if panicked != nil {
+	}, x.claimOptions()...)
+	switch {
+	case panicked != nil:
 		panic(panicked)
+	case held, errors.Is(err, warifu.ErrInProgress), errors.Is(err, warifu.ErrInDoubt):
+		return held, nil
+	case result.Replayed:
+		x.event.ID = e.ID
+		return false, warifu.Retryable(errAccepted)
 	}
-	return result, err
+	return false, warifu.Retryable(err)
 }
 
 func (x *exchange) succeeded() bool {

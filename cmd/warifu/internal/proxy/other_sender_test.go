@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -109,14 +111,16 @@ func TestAForgeryInFlightOnlyDelaysTheRealDelivery(t *testing.T) {
 	for name, c := range map[string]struct{ body, delay string }{
 		"briefly":                  {`{"id":"1","forged":true}`, "2s"},
 		"until the delivery runs":  {`{"id":"1","forged":true}`, "7s"},
+		"throughout":               {`{"id":"1","forged":true}`, "1m"},
 		"briefly, with equal body": {`{"id":"1"}`, "2s"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOtherSender(t, warifutest.Policy{}, byID, func(s *otherSender) {
 				forgery := s.start(c.body, "X-Delay: "+c.delay)
 				s.want(s.post(`{"id":"1"}`, signed, "X-Delay: 2s"), "200 effect 1", 2)
-				s.want(forgery(), "403 ", 2)
 				s.want(s.post(`{"id":"1","try":2}`, signed), "200 ", 2)
+				s.want(forgery(), "403 ", 2)
+				s.want(s.post(`{"id":"1","try":3}`, signed), "200 ", 2)
 			})
 		})
 	}
@@ -133,6 +137,19 @@ func TestADeliveryOutlastsASlowForgeryEvenIfItsSenderHangsUp(t *testing.T) {
 		s.want(strconv.Itoa(int(s.effects.Load())), "1", 2)
 		s.want(s.post(`{"id":"1"}`, signed), "200 effect 1", 2)
 		s.want(forgery(), "403 ", 2)
+	})
+}
+
+func TestAnIDRecordInDoubtBlocksNoDelivery(t *testing.T) {
+	t.Parallel()
+	runOtherSender(t, warifutest.Policy{Hold: true, AcceptNoCommonScheme: true}, byID, func(s *otherSender) {
+		// A proxy that is killed while it forwards a forgery leaves this claim.
+		event := warifu.Event{Consumer: "orders", ID: idemhttp.EventID("unverified", "POST", "/hook", "1")}
+		_, err := s.warifu.Client().Claim(s.t.Context(), event)
+		must(s.t, err)
+		time.Sleep(time.Hour)
+		s.want(s.post(`{"id":"1"}`, signed), "200 effect 1", 1)
+		s.want(s.post(`{"id":"1","try":2}`, signed), "200 ", 1)
 	})
 }
 
