@@ -7,26 +7,29 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { BodyRead, Collect } from "./http/request-body.js";
-import type { RequestView } from "./http/key.js";
+import { pointerKey, type RequestView } from "./http/key.js";
 import { sendReply } from "./http/node-reply.js";
 import { disconnectSignal } from "./http/node-socket.js";
 import { nodeView, readNodeBody } from "./http/node-request.js";
-import { hasMethod, type RequestSettings, settingsOf } from "./http/settings.js";
+import { checkSettings, claimSettingsOf, hasMethod, type KeySettings } from "./http/claim-settings.js";
 import { lookUp } from "./http/json-pointer.js";
 import { readStream } from "./http/read-stream.js";
-import { readWebBody, toResponse, webStatusMax, webView } from "./http/web-adapter.js";
-import { DeliveryHandler, type ReceiverOptions } from "./http/webhook-delivery.js";
+import { readWebBody, toResponse, webView } from "./http/web-adapter.js";
+import { DeliveryHandler } from "./http/webhook-delivery.js";
+import type { AnyReceiverOptions, ReceiverOptions, ResponderOptions } from "./http/webhook-options.js";
 
 export { compositeKey, customKey, headerKey, type KeyFound, type KeySource, pointerKey, type RequestView } from "./http/key.js";
 export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./http/fingerprint.js";
-export type { Delivery, ReceiverOptions } from "./http/webhook-delivery.js";
+export { formKey } from "./http/form-key.js";
+export type { Delivery, ReceiverOptions, ResponderOptions } from "./http/webhook-options.js";
+export type { DeliveryReply } from "./http/webhook-reply.js";
 export { githubWebhook, type SenderProfile, shopifyWebhook, standardWebhook, stripeWebhook, type WebhookPreset } from "./http/webhook-presets.js";
 
 /** A preset's body limit. It covers GitHub's cap of 25 MB. */
 const presetBytesMax = 25 << 20;
 
 /**
- * Handles deliveries. It responds to an accepted delivery and its duplicates with 200 and
+ * Handles deliveries. By default it responds to an accepted delivery and its duplicates with 200 and
  * `{"id":…,"accepted":true}`. If the sender must retry or investigate, it responds with a problem document that has
  * the same ID and `"accepted":false`. Senders can verify the response with `checkAccepted`.
  *
@@ -49,20 +52,8 @@ export interface Receiver {
  *
  * @throws TypeError that lists every invalid option.
  */
-export function createReceiver(options: ReceiverOptions): Receiver {
-  const errors: string[] = [];
-  if (typeof options.sender !== "function") errors.push("a sender is required to keep the IDs of different senders separate");
-  if (!hasMethod(options.id, "extract")) errors.push("id is required");
-  if (typeof options.handle !== "function") errors.push("handle is required");
-  let settings: RequestSettings<RequestView> | undefined;
-  try {
-    const limit = options.profile && { requestBytesMax: options.requestBytesMax ?? presetBytesMax };
-    settings = settingsOf({ ...options, ...limit, key: options.id, principal: () => "" }, webStatusMax, "receiver"); // `sender` replaces `principal`
-  } catch (error) {
-    if (!(error instanceof TypeError)) throw error;
-    errors.unshift(error.message.replace(/^warifu: receiver: /, ""));
-  }
-  if (settings === undefined || errors.length > 0) throw new TypeError(`warifu: receiver: ${errors.join("\n")}`);
+export function createReceiver(options: ReceiverOptions | ResponderOptions): Receiver {
+  const settings = settingsOf(options);
   const max = settings.requestBytesMax;
   const handler = new DeliveryHandler(settings, options);
   return {
@@ -73,6 +64,19 @@ export function createReceiver(options: ReceiverOptions): Receiver {
       sendReply(response, await handler.receive(nodeView(request, request.url ?? ""), read, disconnectSignal(response)));
     },
   };
+}
+
+function settingsOf(o: AnyReceiverOptions): KeySettings<RequestView> {
+  const hasId = hasMethod(o.id, "extract");
+  const limit = o.profile && { requestBytesMax: o.requestBytesMax ?? presetBytesMax };
+  const settings = claimSettingsOf({ ...o, ...limit }, hasId ? o.id : pointerKey("/")); // the other options still need checking
+  checkSettings("receiver", o, settings, [
+    [typeof o.sender !== "function", "a sender is required to keep the IDs of different senders separate"],
+    [!hasId, "id is required"],
+    [typeof (o.respond ?? o.handle) !== "function" || Boolean(o.respond && o.handle), "either handle or respond is required"],
+    [settings.optional && o.profile !== undefined, "a preset cannot be combined with optional"],
+  ]);
+  return settings;
 }
 
 /** Whether a response confirms a delivery. Resend the delivery unless it is accepted. */

@@ -22,13 +22,17 @@ interface Field {
 export function relaxedForm(view: RequestView, body: Uint8Array): Content | undefined {
   if (view.lines("Content-Encoding")[0]) return undefined;
   const contentType = view.lines("Content-Type")[0] ?? "";
-  const mediaType = contentType.replace(/;.*/s, "").trim().toLowerCase();
+  const mediaType = mediaTypeOf(contentType);
   let fields: Field[] = [];
   if (mediaType === "application/x-www-form-urlencoded") fields = sorted(urlencodedFields(latin1Text(body)));
   else if (mediaType.startsWith("multipart/")) fields = multipartFields(contentType, latin1Text(body));
   if (mediaType === "multipart/form-data") fields = sorted(fields);
   if (fields.length === 0) return undefined;
   return [schemeForm, latin1(withLengths([latin1Text(queryOf(view)), mediaType, ...fields.map((field) => field.content)]))];
+}
+
+export function mediaTypeOf(contentType: string): string {
+  return contentType.replace(/;.*/s, "").trim().toLowerCase();
 }
 
 function withLengths(parts: readonly string[]): string {
@@ -58,7 +62,7 @@ function urlencodedFields(body: string): Field[] {
   });
 }
 
-function multipartFields(contentType: string, body: string): Field[] {
+export function multipartFields(contentType: string, body: string): Field[] {
   const [, quoted, bare] = /;[ \t]*[bB]oundary=(?:"([ !#-~]+)"|([!#-:<-~]+))/.exec(contentType) ?? [];
   const boundary = quoted ?? bare;
   if (boundary === undefined) return [];

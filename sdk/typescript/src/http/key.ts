@@ -27,8 +27,8 @@ export type KeyFound =
   | { readonly found: "MISSING" | "INVALID"; readonly detail: string };
 
 /**
- * Finds the idempotency key in a request. Create one with `headerKey`, `pointerKey`,
- * `compositeKey` or `customKey`. `R` is the framework's request type.
+ * Finds the idempotency key in a request. Create one with `headerKey`, `pointerKey`, `compositeKey`,
+ * `customKey`, or `formKey` from `@warifu/client/webhook`. `R` is the framework's request type.
  */
 export interface KeySource<R> {
   /** Finds the key of a request. */
@@ -42,11 +42,11 @@ export interface KeySource<R> {
   readonly faults: readonly string[];
 }
 
-function missing(detail: string): KeyFound {
+export function missing(detail: string): KeyFound {
   return { found: "MISSING", detail: `no idempotency key${detail}` };
 }
 
-function invalid(detail: string): KeyFound {
+export function invalid(detail: string): KeyFound {
   return { found: "INVALID", detail: `invalid idempotency key${detail}` };
 }
 
@@ -102,7 +102,7 @@ export function pointerKey(pointer: string): KeySource<unknown> {
     faults: typeof path === "string" ? [path] : [],
     extract: (_view, _request, body) => {
       const at = lookUp(body, typeof path === "string" ? [] : path);
-      if (at.found === "FAULT") return invalid(`: ${at.fault}`);
+      if (at.found === "FAULT") return { ...invalid(`: ${at.fault}`), unparsed: true }; // see `lacksId`
       if (at.found === "NOTHING" || at.value === null) return missing(`: the body has no ${pointer}`);
       const requirement = unmetRequirement(at.value, at.text);
       if (requirement !== "") return invalid(`: ${pointer} in the body must be ${requirement}`);
@@ -112,7 +112,7 @@ export function pointerKey(pointer: string): KeySource<unknown> {
 }
 
 /** Returns "" if a JSON value is a valid key, and otherwise a phrase that completes "the value must be ...". */
-function unmetRequirement(value: unknown, text: string): string {
+export function unmetRequirement(value: unknown, text: string): string {
   if (typeof value === "number") {
     return /^(?!-0$)-?\d{1,254}$|^\d{255}$/.test(text) ? "" : "a string or an integer written with digits only";
   }

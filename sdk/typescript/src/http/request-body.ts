@@ -32,7 +32,7 @@ export function logFailure(s: Settings, p: Problem, error: unknown, eventId?: st
 }
 
 /** Returns the response for a failed read. READ_BEFORE is a setup error, so it is explained in the log, not to the client. */
-export function problemForBody(s: Settings, failure: ReadFailure): { readonly problem: Problem; readonly detail: string } {
+export function problemForBody(s: Pick<Settings, "requestBytesMax">, failure: ReadFailure): { readonly problem: Problem; readonly detail: string } {
   if (failure === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `the limit is ${String(s.requestBytesMax)} bytes` };
   if (failure === "NO_MEMORY") return { problem: problems.unavailable, detail: "other deliveries need the memory for request bodies" };
   if (failure === "BROKEN") return { problem: problems.bodyInvalid, detail: "the body is incomplete" };

@@ -1,76 +1,30 @@
 /** The framework-independent handling of one webhook delivery. */
 
-import type { Grant, Result, WarifuEvent } from "../api/event.js";
+import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import type { ObservedEvent } from "../api/observing.js";
-import { isRetryable, retryable } from "../do/handler-error.js";
-import { messageOf, utf8, wellFormed } from "../encoding/text.js";
+import { findMark, isRetryable, RejectError, retryable } from "../do/handler-error.js";
+import { messageOf, wellFormed } from "../encoding/text.js";
 import { keepAlive } from "../runtime/workerd.js";
 import { traceIdOf } from "../tracing/traceparent.js";
 import { declaredLength } from "./body-buffer.js";
+import { headerEventId, type KeySettings } from "./claim-settings.js";
 import { describe } from "./description.js";
 import { requestDigest, doRelaxed, eventId, queryOf, schemeIdOnly } from "./fingerprint.js";
+import { lacksId } from "./form-key.js";
 import { type HeaderLines, set } from "./headers.js";
-import type { KeySource, RequestView } from "./key.js";
-import type { IdempotencyOptions } from "./options.js";
-import { headerEventId, type RequestSettings } from "./settings.js";
-import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply, completeReply } from "./problem.js";
+import type { RequestView } from "./key.js";
+import { problemForError, type Problem, problemReply, problems, problemForDecision, type Reply } from "./problem.js";
 import { type BodyRead, bodyReadBefore, type Collect, problemForBody, type ReadFailure } from "./request-body.js";
 import { hookBackend } from "./webhook-hooks.js";
 import { ReceiverLog } from "./webhook-log.js";
 import { BodyBudget, BudgetedBody } from "./webhook-memory.js";
-import type { SenderProfile } from "./webhook-presets.js";
+import type { AnyReceiverOptions, Delivery } from "./webhook-options.js";
+import {
+  type ChosenReply, chosenReply, completionOf, confirmation, httpReply, metaBodyVaries, storedReply, succeeded,
+} from "./webhook-reply.js"; // prettier-ignore
 
-/**
- * A metadata key of the stored result. It is set if the sender changed the body between its first try and the one that
- * was accepted. Later redeliveries are then accepted as duplicates even if their bodies differ too.
- */
-const metaBodyVaries = "http-body-varies";
-
-/** One webhook, or another message that is posted until it is accepted. */
-export interface Delivery {
-  /** The ID that the sender gave the delivery. */
-  readonly id: string;
-  /** The sender's name, as returned by the `sender` option. */
-  readonly sender: string;
-  readonly request: RequestView;
-  readonly body: Uint8Array;
-  /** The grant, which holds the fencing token. */
-  readonly grant: Grant;
-}
-
-/**
- * Options for `createReceiver`. Options without a default are required. A preset, such as `...stripeWebhook(secret)`,
- * supplies `sender`, `id` and `fingerprint`.
- *
- * `fingerprint` defines what must be identical in every redelivery. By default, the body may change until a delivery is
- * accepted. If the accepted body equals the first try's, a different body with the same ID is rejected from then on.
- * Use `idOnly()` to ignore the body.
- *
- * With a preset, `requestBytesMax` defaults to 25 MiB. Rejections are logged with their IDs, by default to the console.
- */
-export interface ReceiverOptions
-  extends Pick<
-    IdempotencyOptions<RequestView>,
-    "backend" | "consumer" | "fingerprint" | "requestBytesMax" | "problemBase" | "logger" | "leaseMs" | "route" | "omitKey"
-  > {
-  /**
-   * Authenticates the request, for example by its signature, and returns the sender's name. Each sender's IDs are
-   * deduplicated separately. If it throws or returns an empty name, the response is 403 and the error is logged.
-   */
-  readonly sender: (request: RequestView, body: Uint8Array) => string | Promise<string>;
-  /** Extracts the delivery's ID, which must be the same on every redelivery. */
-  readonly id: KeySource<RequestView>;
-  /** Set by a preset. */
-  readonly profile?: SenderProfile;
-  /**
-   * Processes a delivery, under the same rules as a handler of `client.do`. If it returns or throws `reject(…)`, this
-   * delivery and its duplicates are accepted. If it throws `retryable(…)`, a redelivery runs it again. After any other
-   * error, the consumer's policy for an expired lease applies. `signal` aborts when the lease is lost.
-   */
-  readonly handle: (delivery: Delivery, signal: AbortSignal) => void | Promise<void>;
-}
-
-type Verified = Omit<Delivery, "grant"> & { readonly event: WarifuEvent };
+/** `event` is undefined if an optional ID is missing. */
+type Verified = Omit<Delivery, "grant"> & { readonly event: WarifuEvent | undefined };
 
 /** The delivery's ID and its event's ID. Each is empty until it is known. */
 interface Ids {
@@ -84,15 +38,20 @@ interface Rejection {
   readonly detail?: string;
   readonly afterMs?: number;
   readonly error?: unknown;
+  /** Sent instead of the problem. */
+  readonly reply?: ChosenReply | undefined;
 }
+
+/** An accepted delivery gets its reply, or else the default one. */
+type Outcome = Rejection | ChosenReply | undefined;
 
 export class DeliveryHandler {
   readonly #log: ReceiverLog;
   readonly #budget: BodyBudget;
 
   constructor(
-    private readonly s: RequestSettings<RequestView>,
-    private readonly o: ReceiverOptions,
+    private readonly s: KeySettings<RequestView>,
+    private readonly o: AnyReceiverOptions,
   ) {
     this.#log = new ReceiverLog(s);
     this.#budget = new BodyBudget(s.requestBytesMax);
@@ -131,11 +90,12 @@ export class DeliveryHandler {
     }
     if (typeof sender !== "string" || !wellFormed(sender) || sender === "") return { problem: problems.callerUnknown };
     const { backend, consumer } = this.s;
-    let event: ObservedEvent;
+    let event: ObservedEvent | undefined;
     try {
       const built = await this.#event(view, body, sender, ids);
-      if ("problem" in built && !backend.observing) return built;
-      event = "problem" in built ? { consumer, id: ids.eventId, unusable: `${built.problem.slug}: ${built.detail ?? ""}` } : built;
+      if (built === undefined || !("problem" in built)) event = built;
+      else if (backend.observing) event = { consumer, id: ids.eventId, unusable: `${built.problem.slug}: ${built.detail ?? ""}` };
+      else return built;
     } catch (unusable) {
       if (!backend.observing) throw unusable;
       event = { consumer, id: ids.eventId, unusable };
@@ -143,8 +103,9 @@ export class DeliveryHandler {
     return { id: ids.id, sender, request: view, body, event };
   }
 
-  async #event(view: RequestView, body: Uint8Array, sender: string, ids: Ids): Promise<WarifuEvent | Rejection> {
+  async #event(view: RequestView, body: Uint8Array, sender: string, ids: Ids): Promise<WarifuEvent | Rejection | undefined> {
     const key = await this.s.key.extract(view, view, body);
+    if (this.s.optional && lacksId(key, view, body)) return undefined;
     if (key.found !== "KEY") return { problem: key.found === "MISSING" ? problems.keyMissing : problems.keyInvalid, detail: key.detail };
     ids.id = key.key;
     const id = await eventId(sender, "", "", ids.id);
@@ -169,8 +130,8 @@ export class DeliveryHandler {
     }
   }
 
-  /** Claims the event and runs the handler. Returns undefined if the delivery is accepted. */
-  async #run({ event: first, ...delivery }: Verified, ids: Ids, client: AbortSignal): Promise<Rejection | undefined> {
+  /** Claims the event and runs the handler. */
+  async #run({ event: first, ...delivery }: Verified, ids: Ids, client: AbortSignal): Promise<Outcome> {
     const { profile } = this.o;
     if (profile) void this.#log.checkRetention(profile);
     // An application that replaces the preset's `id` has its own definition of a duplicate.
@@ -182,45 +143,47 @@ export class DeliveryHandler {
     };
     if (client.aborted) onDisconnect();
     client.addEventListener("abort", onDisconnect, { once: true });
-    const run = { begun: false };
+    const run: { begun: boolean; reply?: ChosenReply | undefined } = { begun: false };
+    const handle = async (grant: Grant, signal: AbortSignal, differs = false): Promise<Completion> => {
+      client.removeEventListener("abort", onDisconnect); // a disconnect must not abort a running handler
+      if (!run.begun && call.signal.aborted) throw retryable(new Error("the client disconnected"));
+      run.begun = true;
+      run.reply = undefined; // a transaction may run the handler again
+      if (this.o.respond) run.reply = chosenReply(await this.o.respond({ ...delivery, grant }, signal));
+      else await this.o.handle?.({ ...delivery, grant }, signal);
+      return completionOf(run.reply, differs);
+    };
     try {
-      const { result, relaxed } = await doRelaxed(first, (event, differs) => backend.do(
-        event,
-        async (grant, signal) => {
-          client.removeEventListener("abort", onDisconnect); // a disconnect must not abort a running handler
-          if (!run.begun && call.signal.aborted) throw retryable(new Error("the client disconnected"));
-          run.begun = true;
-          await this.o.handle({ ...delivery, grant }, signal);
-          return differs ? { metadata: { [metaBodyVaries]: "true" } } : undefined;
-        },
-        { ...this.s.claim, signal: call.signal, traceId: traceIdOf(delivery.request.lines("traceparent")[0]) },
-      ));
-      return rejectionOf(result, relaxed);
+      if (first === undefined) {
+        await handle({ unprotected: true, consumer: this.s.consumer, eventId: "", attemptId: "" }, call.signal);
+        return run.reply;
+      }
+      const options = { ...this.s.claim, signal: call.signal, traceId: traceIdOf(delivery.request.lines("traceparent")[0]) };
+      const { result, relaxed } = await doRelaxed(first, (event, differs) =>
+        backend.do(event, (grant, signal) => handle(grant, signal, differs), options));
+      return rejectionOf(result, relaxed) ?? (result.decision === "DUPLICATE" ? storedReply(result.stored) : run.reply);
     } catch (error) {
+      if (first === undefined && findMark(error) instanceof RejectError) return undefined;
       const { problem, afterMs } = problemForError(error);
       // Once the handler has started, a Warifu error may come from the handler's own call for some other event. Such an
       // error does not describe this delivery, so report only whether the failure is retryable.
       const reported = !run.begun ? problem : isRetryable(error) ? problems.unavailable : problems.outcomeUnknown;
-      return { problem: reported, afterMs, error };
+      return { problem: reported, afterMs, error, reply: run.reply && !succeeded(run.reply) ? run.reply : undefined };
     } finally {
       client.removeEventListener("abort", onDisconnect);
     }
   }
 
-  async #reply(view: RequestView, ids: Ids, rejection: Rejection | undefined): Promise<Reply> {
+  async #reply(view: RequestView, ids: Ids, outcome: Outcome = confirmation(ids.id)): Promise<Reply> {
     const headers: HeaderLines = new Map();
     if (ids.eventId !== "") set(headers, headerEventId, ids.eventId);
-    if (rejection === undefined) {
-      set(headers, "Content-Type", "application/json");
-      set(headers, "Cache-Control", "no-store");
-      return completeReply(200, headers, utf8(JSON.stringify({ id: ids.id, accepted: true })));
-    }
-    const { problem, error, ...details } = rejection;
+    if (!("problem" in outcome)) return httpReply(outcome, headers);
+    const { problem, error, reply, ...details } = outcome;
     // The ID in a header may be unverified, but the operator needs it to redeliver.
     const key = ids.id !== "" || this.s.key.needsBody ? undefined : await this.s.key.extract(view, view, new Uint8Array());
     this.#log.rejection(problem.slug, key?.found === "KEY" ? key.key : ids.id, ids.eventId, error ?? details.detail);
     const options = { ...details, base: this.s.problemBase, stripe: false, eventId: ids.eventId, delivery: { id: ids.id } };
-    return problemReply(problem, options, headers);
+    return reply ? httpReply(reply, headers) : problemReply(problem, options, headers);
   }
 }
 

@@ -10,13 +10,13 @@ import type { WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 import { utf8 } from "../encoding/text.js";
 import { eventId, requestDigest, schemeIdOnly } from "./fingerprint.js";
-import type { Settings } from "./settings.js";
+import type { ClaimSettings } from "./claim-settings.js";
 
 const schemeHook = "http-hook-sha256/v1";
 const lookupTimeoutMs = 1000;
 
 /** Returns the backend for one request. It keeps `ids.eventId` equal to the ID that it claims. */
-export function hookBackend(s: Settings, hook: string, ids: { eventId: string }): Doer {
+export function hookBackend(s: ClaimSettings, hook: string, ids: { eventId: string }): Doer {
   if (hook === "") return s.guarded;
   return {
     async do(event, handler, options) {
@@ -38,7 +38,7 @@ export function hookBackend(s: Settings, hook: string, ids: { eventId: string })
 }
 
 /** Whether the event's digests match its record. A grant is released unused. */
-async function matches(s: Settings, event: WarifuEvent): Promise<boolean> {
+async function matches(s: ClaimSettings, event: WarifuEvent): Promise<boolean> {
   const claim = { granted: false };
   try {
     const result = await s.guarded.do(event, () => {
@@ -53,7 +53,7 @@ async function matches(s: Settings, event: WarifuEvent): Promise<boolean> {
 }
 
 /** Finds a hook's separate record even if the shared one has expired or was forgotten. */
-async function hasRecord(s: Settings, event: WarifuEvent): Promise<boolean> {
+async function hasRecord(s: ClaimSettings, event: WarifuEvent): Promise<boolean> {
   try {
     const record = await s.backend.lookup?.(event.consumer, event.id, { signal: AbortSignal.timeout(lookupTimeoutMs) });
     return record !== undefined && record.state !== "ABSENT";

@@ -2,7 +2,7 @@
 
 import type { Policy } from "../api/policy.js";
 import { messageOf } from "../encoding/text.js";
-import type { Settings } from "./settings.js";
+import type { ClaimSettings } from "./claim-settings.js";
 import type { SenderProfile } from "./webhook-presets.js";
 
 /** Applies to each kind of rejection, so that a flood of one hides no other. */
@@ -14,7 +14,7 @@ export class ReceiverLog {
   readonly #windows = new Map<string, { readonly startMs: number; count: number }>();
   #retentionDueMs = 0;
 
-  constructor(private readonly s: Settings) {}
+  constructor(private readonly s: ClaimSettings) {}
 
   /** Logs a delivery that was not accepted. Its IDs are empty if they are not known yet. */
   rejection(problem: string, id: string, eventId: string, error: unknown): void {
