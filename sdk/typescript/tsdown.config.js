@@ -18,6 +18,7 @@ export default defineConfig({
   /** The source file of each subpath in package.json's `exports`. */
   entry: {
     index: "src/index.ts",
+    "index-node": "src/index-node.ts",
     consumer: "src/consumer.ts",
     digest: "src/digest/index.ts",
     express: "src/express.ts",

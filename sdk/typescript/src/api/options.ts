@@ -15,7 +15,8 @@ export interface ClientOptions {
   readonly url?: string;
   /**
    * The API key, which also identifies the tenant. Pass `keyFile()` from `@warifu/client/node` to follow a file. Default:
-   * the environment variable WARIFU_API_KEY.
+   * the environment variable WARIFU_API_KEY. If that is empty, the client on Node, Bun or Deno follows the file that
+   * WARIFU_API_KEY_FILE names.
    */
   readonly apiKey?: string | KeySource;
   /** Pass `observe` from `@warifu/client/observe` to run every handler and only report duplicates. Default: off. */

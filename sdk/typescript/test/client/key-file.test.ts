@@ -1,18 +1,25 @@
 /** `keyFile` on the real file system, against the real server. */
 
+import { execFile } from "node:child_process";
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { createClient, type KeySource } from "../../src/index.js";
+import { createClient } from "../../src/index-node.js";
+import type { KeySource } from "../../src/index.js";
 import { keyFile } from "../../src/node.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
 import { RPCError } from "../../src/transport/rpc-error.js";
+import { mustBeBuilt, root } from "../built.js";
 
 let server: DevServer;
 beforeAll(async () => void (server = await startDev()));
 afterAll(() => server.stop());
-afterEach(() => void vi.restoreAllMocks());
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.unstubAllEnvs();
+});
 
 async function admin(method: string, body: object): Promise<{ secret: string }> {
   const headers = { authorization: `Bearer ${server.apiKey}`, "content-type": "application/json" };
@@ -99,4 +106,35 @@ test("a new key is used without a refusal, and the old one remains a fallback fo
 test("a file without a key is refused at once", () => {
   expect(() => keyFile(volume("").path)).toThrow(TypeError);
   expect(() => keyFile("")).toThrow(TypeError);
+});
+
+test.each([
+  ["module", 'await import("@warifu/client")'],
+  ["commonjs", 'require("@warifu/client")'],
+])("a %s program on Node reads WARIFU_API_KEY_FILE", async (type, loaded) => {
+  mustBeBuilt();
+  const program = `const { createClient, Client } = ${loaded};
+    const client = createClient();
+    client.do({ consumer: "key-file", id: "${type}" }, () => {})
+      .then((result) => console.log(result.decision, client instanceof Client)).finally(() => client.close());`;
+  const env = { WARIFU_URL: server.url, WARIFU_API_KEY_FILE: volume(server.apiKey).path };
+  const { stdout } = await promisify(execFile)(process.execPath, [`--input-type=${type}`, "-e", program], { cwd: root, env, timeout: 60_000 });
+  expect(stdout).toBe("GRANTED true\n");
+});
+
+test("the client follows the file that WARIFU_API_KEY_FILE names", async () => {
+  const { path, swap } = volume("unknown-key");
+  vi.stubEnv("WARIFU_API_KEY", "").stubEnv("WARIFU_API_KEY_FILE", path);
+  await using client = createClient({ url: server.url });
+  swap(server.apiKey);
+  expect((await client.claim({ consumer: "key-file", id: "followed" })).decision).toBe("GRANTED");
+});
+
+test("WARIFU_API_KEY_FILE is read only if nothing else gives a key", async () => {
+  vi.stubEnv("WARIFU_API_KEY", "").stubEnv("WARIFU_API_KEY_FILE", `${volume("").path}.missing`);
+  expect(() => createClient({ url: server.url })).toThrow(TypeError);
+  await createClient({ url: server.url, apiKey: server.apiKey }).close();
+  await createClient({ transport: { unary: vi.fn(), stream: vi.fn() } }).close();
+  vi.stubEnv("WARIFU_API_KEY", server.apiKey);
+  await createClient({ url: server.url }).close();
 });
