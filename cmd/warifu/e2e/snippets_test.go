@@ -32,6 +32,7 @@ var elsewhere = map[string]string{
 	"docs/operate/team-alerts.md yaml": "followTeamGuide in cmd/warifu/monitoring",
 	"README.md sh":                     "TestREADMECommands",
 	"docs/reference/proxy.md yaml":     "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
+	"docs/reference/webhooks.md yaml":  "sdk/typescript/test/http/other-senders.integration.test.ts",
 	"docs/operate/production.md bash":  "TestProductionGuide",
 	"docs/operate/teams.md bash":       "TestProductionGuide",
 	"docs/runbooks/store-copy.md sh":   "TestStoreCopyRunbook",

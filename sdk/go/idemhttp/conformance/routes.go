@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -112,5 +113,18 @@ func mountReceivers(mounts map[string]http.Handler, client *warifu.Client, h *sc
 		}
 		mounts[name] = receiver
 	}
-	return nil
+	var err error
+	mounts["sms"], err = smsReceiver(client)
+	return err
+}
+
+// smsReceiver shares its records with the receiver of docs/build/twilio.md. It checks no signature.
+func smsReceiver(client *warifu.Client) (*idemhttp.Receiver, error) {
+	return idemhttp.NewReceiver(idemhttp.ReceiverConfig{
+		Backend: client, Consumer: "sms", ID: idemhttp.FormField("MessageSid"),
+		Sender: func(*http.Request, []byte) (string, error) { return "twilio", nil },
+		Respond: func(context.Context, idemhttp.Delivery) (idemhttp.Reply, error) {
+			return idemhttp.Reply{ContentType: "text/xml", Body: []byte("<Response><Say>Go</Say></Response>")}, nil
+		},
+	})
 }
