@@ -27,6 +27,8 @@ const unverifiedWaitDefault = 5 * time.Second
 // webhookHooks has the operations of [Webhook] that only the proxy needs. It reaches them through hooks.Of.
 type webhookHooks struct{}
 
+var _ hooks.Provider[webhookHooks] = (*Webhook)(nil)
+
 type provideHooks = hooks.Provide[webhookHooks] //nolint:unused // Webhook embeds it
 
 // Unverified returns a Webhook for a [Middleware] whose handler checks the signature. The backend must

@@ -20,6 +20,7 @@ export interface ClaimSettings {
   readonly claim: ClaimOptions;
   readonly requestBytesMax: number;
   readonly problemBase: string;
+  readonly logger: Logger;
   /** Receives setup errors. */
   readonly errorLogger: Pick<Logger, "warn">;
   readonly defaultFingerprint: boolean;
@@ -54,6 +55,7 @@ export function claimSettingsOf<R>(o: ClaimingOptions<R>, key: KeySource<R>): Ke
     claim: { ...(o.waitMs ? { waitMs: o.waitMs } : {}), ...(o.leaseMs ? { leaseMs: o.leaseMs } : {}) },
     requestBytesMax: o.requestBytesMax ?? 1 << 20,
     problemBase: o.problemBase ?? problemPage,
+    logger: o.logger ?? { debug: () => undefined, warn: () => undefined },
     errorLogger: o.logger ?? console,
     defaultFingerprint: o.fingerprint === undefined,
   };

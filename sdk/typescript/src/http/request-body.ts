@@ -1,6 +1,6 @@
 /** The result of reading a request body, and the HTTP error response (problem details) for each way that it can fail. */
 
-import type { Settings } from "./settings.js";
+import type { ClaimSettings } from "./claim-settings.js";
 import { type Problem, problems } from "./problem.js";
 
 export type BodyRead =
@@ -25,14 +25,14 @@ export const bodyReadBefore =
   "express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } }) in Express.";
 
 /** Logs server-side problems and ignores client errors. */
-export function logFailure(s: Settings, p: Problem, error: unknown, eventId?: string): void {
+export function logFailure(s: ClaimSettings, p: Problem, error: unknown, eventId?: string): void {
   if (p !== problems.internal && p !== problems.unavailable && p !== problems.outcomeUnknown && p !== problems.inDoubt) return;
   const logger = p === problems.internal ? s.errorLogger : s.logger;
   logger.warn("warifu: request failed", { problem: p.slug, consumer: s.consumer, eventId, error });
 }
 
 /** Returns the response for a failed read. READ_BEFORE is a setup error, so it is explained in the log, not to the client. */
-export function problemForBody(s: Pick<Settings, "requestBytesMax">, failure: ReadFailure): { readonly problem: Problem; readonly detail: string } {
+export function problemForBody(s: ClaimSettings, failure: ReadFailure): { readonly problem: Problem; readonly detail: string } {
   if (failure === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `the limit is ${String(s.requestBytesMax)} bytes` };
   if (failure === "NO_MEMORY") return { problem: problems.unavailable, detail: "other deliveries need the memory for request bodies" };
   if (failure === "BROKEN") return { problem: problems.bodyInvalid, detail: "the body is incomplete" };

@@ -1,6 +1,5 @@
 /** Applies defaults to the middleware's options, and validates them. */
 
-import type { Logger } from "../api/options.js";
 import {
   checkSettings, type ClaimSettings, claimSettingsOf, headerEventId, type KeySettings, leaseMaxMs, type Rule, within,
 } from "./claim-settings.js"; // prettier-ignore
@@ -23,7 +22,6 @@ export interface Settings extends ClaimSettings, StatusRules, RedirectRules {
   readonly deny: readonly string[];
   readonly expose: readonly string[];
   readonly replayedHeader: string;
-  readonly logger: Logger;
   /** The largest status that the framework can send. */
   readonly statusMax: number;
 }
@@ -67,7 +65,6 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number): Requ
     expose,
     replayedHeader: canonicalName(replayedHeader),
     stripe,
-    logger: o.logger ?? { debug: () => undefined, warn: () => undefined },
     statusMax,
   };
   checkSettings("http", o, s, rulesOf(o, s));

@@ -4,7 +4,8 @@ import { readFileSync, statSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { resolve } from "node:path";
 import { gzipSync } from "node:zlib";
-import type { KeySource, Logger } from "../api/options.js";
+import type { ClientOptions, KeySource, Logger } from "../api/options.js";
+import { messageOf } from "../encoding/text.js";
 import { waitUnlessAborted } from "../runtime/call-scope.js";
 import { deadline } from "../runtime/clock.js";
 import { parseError } from "../transport/rpc-error.js";
@@ -49,6 +50,17 @@ export function keyFile(path = process.env["WARIFU_API_KEY_FILE"], logger?: Pick
       }
     }
   };
+}
+
+/** Follows the file that WARIFU_API_KEY_FILE names, unless the client has a transport or WARIFU_API_KEY is set. */
+export function environmentKeyFile({ transport, logger }: ClientOptions): KeySource | undefined {
+  if (transport !== undefined || process.env["WARIFU_API_KEY"]) return undefined;
+  const path = process.env["WARIFU_API_KEY_FILE"];
+  try {
+    return path ? keyFile(path, logger) : undefined;
+  } catch (cause) {
+    throw new TypeError(`warifu: new client: WARIFU_API_KEY_FILE: ${messageOf(cause)}`, { cause });
+  }
 }
 
 class KeyFile {

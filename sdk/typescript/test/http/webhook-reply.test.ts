@@ -10,10 +10,11 @@ import {
 import { vectorsFolder } from "../vectors.js";
 import { answering, losing } from "./memory.js";
 
+interface Content { status: number; type: string } // prettier-ignore
 // The format is in sdk/vectors/README.md.
 const vectors = JSON.parse(readFileSync(new URL("webhooks.json", vectorsFolder), "utf8")) as {
   ids: { name: string; fields: string[]; type: string; body: string; event_id?: string; problem?: string; no_id?: boolean }[];
-  replies: { name: string; reply: { status: number; type: string; body: string }; status: number; type: string; metadata: object }[];
+  replies: { name: string; reply: Content & { body: string }; status: number; type: string; metadata: object }[];
 };
 const consumer = "orders-api";
 const confirmation = '{"id":"SM1","accepted":true}';
@@ -57,7 +58,7 @@ it.each(vectors.replies)("stores a reply as Go does: $name", async ({ reply, sta
     expect([response.status, response.headers.get("Content-Type") ?? "", await response.text()]).toEqual([status, type, reply.body]);
   }
   expect(respond).toHaveBeenCalledOnce();
-  const { stored } = (await client.lookup(consumer, await eventId("sender", "", "", "SM1")))!;
+  const { stored } = await client.lookup(consumer, await eventId("sender", "", "", "SM1"));
   expect([new TextDecoder().decode(stored?.body), stored?.contentType, stored?.metadata]).toEqual([reply.body, type, metadata]);
 });
 
