@@ -62,8 +62,8 @@ var (
 	variables  = map[string]string{"client": "Client", "result": "Result", "grant": "Grant", "claim": "Claim"}
 )
 
-// foreignNames look like options, but come from AWS or from the TypeScript SDK.
-var foreignNames = []string{"FunctionResponseTypes", "IdempotencyOptions", "MessageRetentionPeriod"}
+// foreignNames look like options, but come from AWS, Twilio or the TypeScript SDK.
+var foreignNames = []string{"CallSid", "FunctionResponseTypes", "IdempotencyOptions", "MessageRetentionPeriod", "MessageSid"}
 
 // sdkWords returns every word in the Go SDK's source, including that of its separate modules.
 func sdkWords(t *testing.T) map[string]bool {
