@@ -36,10 +36,11 @@ type exchange struct {
 
 	event     warifu.Event // the event to claim; claim may replace it with previous
 	previous  warifu.Event // the event under Config.Previous, if any
-	idEvent   warifu.Event // the ID record of an unverified webhook
 	currentID string       // the event ID under the current settings
 	unusable  error        // in observe mode, why the event has no digests
 	authentic bool         // the request is a webhook with a valid signature, or with one that the handler checks
+	// contentSum is the digest of an unverified webhook, whose claim has none of its content.
+	contentSum string
 
 	state   *runState
 	expires time.Time
@@ -60,13 +61,7 @@ func (x *exchange) serve() {
 	defer end()
 	x.begin = begin
 	defer x.awaitWrites() // after a panic too
-	var result warifu.Result
-	var err error
-	if x.m.cfg.Webhook.isUnverified() && !x.m.observing {
-		result, err = x.claimUnverified(ctx)
-	} else {
-		result, err = x.claim(ctx, x.handle)
-	}
+	result, err := x.claim(ctx)
 	switch {
 	case x.awaitWrites():
 		x.m.cfg.Logger.WarnContext(ctx, "idemhttp: disconnected a client that read too slowly",
@@ -77,7 +72,7 @@ func (x *exchange) serve() {
 			"consumer", x.m.cfg.Consumer, "event_id", x.event.ID, "stored", result.Accepted, "error", err)
 		x.abort()
 	case result.Replayed:
-		x.replay(&result.Stored)
+		x.replay(x.readable(ctx, &result.Stored))
 	case x.awaitsEcho:
 		x.deferToEcho()
 	case x.ran:
@@ -175,6 +170,9 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	case actionStore, actionReject:
 	}
 	c, dropped := x.m.completion(&x.response, x.expires)
+	if x.contentSum != "" {
+		c.Metadata[metaContentSum] = x.contentSum
+	}
 	if len(dropped) > 0 {
 		x.m.cfg.Logger.WarnContext(ctx, "idemhttp: response headers are too long to store", "event_id", x.event.ID, "names", dropped)
 	}

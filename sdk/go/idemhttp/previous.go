@@ -51,7 +51,7 @@ func (p *Previous) principal(r *http.Request, current string) (string, error) {
 }
 
 // claim runs the request under its previous event if that has a record, and otherwise under x.event.
-func (x *exchange) claim(ctx context.Context, handle warifu.Handler) (warifu.Result, error) {
+func (x *exchange) claim(ctx context.Context) (warifu.Result, error) {
 	do := func(e warifu.Event, handler warifu.Handler) (warifu.Result, error) {
 		x.event = e
 		opts := x.claimOptions()
@@ -62,7 +62,7 @@ func (x *exchange) claim(ctx context.Context, handle warifu.Handler) (warifu.Res
 	}
 	current := x.event
 	if x.previous.ID == "" || x.previous.ID == current.ID {
-		return do(current, handle)
+		return do(current, x.handle)
 	}
 	if records, ok := x.m.cfg.Backend.(recordSource); ok {
 		record, err := records.Lookup(ctx, x.previous.Consumer, x.previous.ID)
@@ -70,10 +70,10 @@ func (x *exchange) claim(ctx context.Context, handle warifu.Handler) (warifu.Res
 		case err != nil:
 			return warifu.Result{}, fmt.Errorf("look up the previous event ID: %w", err)
 		case record.State == warifu.StateAbsent:
-			return do(current, handle)
+			return do(current, x.handle)
 		}
 		// A released record counts too, because a waiting retry may be about to claim it.
-		return do(x.previous, handle)
+		return do(x.previous, x.handle)
 	}
 	// A transactional backend has no lookup, so claim the previous event and roll back.
 	absent := false
@@ -82,7 +82,7 @@ func (x *exchange) claim(ctx context.Context, handle warifu.Handler) (warifu.Res
 		return warifu.Completion{}, warifu.Retryable(errReleased)
 	})
 	if absent && !result.Replayed {
-		return do(current, handle)
+		return do(current, x.handle)
 	}
 	return result, err
 }

@@ -46,7 +46,7 @@ func (x *exchange) identifyWebhook(body *budgetedBody) (p *problem, err error) {
 			return p, err
 		}
 		if p, err = x.buildEvent(sender, key); p == nil && x.m.cfg.Webhook.unverified {
-			x.scopeToContent()
+			x.matchByID()
 		}
 		return p, err
 	}

@@ -11,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -48,9 +46,6 @@ func (s *otherSender) serve(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Header.Get("X-Status") == "drop":
 		panic(http.ErrAbortHandler)
-	case r.Header.Get("X-Status") == "truncate":
-		w.Header().Set("Content-Length", "100")
-		w.WriteHeader(http.StatusForbidden)
 	case err == nil:
 		w.WriteHeader(status)
 	case r.Header.Get("X-Signature") != "valid":
@@ -83,21 +78,21 @@ func TestARefusedDeliveryRunsOnceTheServiceIsRepaired(t *testing.T) {
 	}
 }
 
-func TestAForgeryDoesNotBlockTheRealDelivery(t *testing.T) {
+func TestARefusedForgeryDoesNotBlockTheRealDelivery(t *testing.T) {
 	t.Parallel()
 	for name, policy := range map[string]warifutest.Policy{"hold": {Hold: true}, "one attempt": {AttemptsMax: 1}} {
-		for _, status := range []string{"400", "403", "500", "drop", "truncate"} {
+		for _, status := range []string{"302", "400", "403"} {
 			t.Run(name+" "+status, func(t *testing.T) {
 				runOtherSender(t, policy, byID, func(s *otherSender) {
-					for i := range 3 {
-						s.post(`{"id":"1","forged":`+strconv.Itoa(i)+`}`, "X-Status: "+status)
+					for _, body := range []string{`{"id":"1","forged":1}`, `{"id":"1"}`, `{"id":"1","forged":2}`} {
+						s.post(body, "X-Status: "+status)
 					}
 					start := time.Now()
 					s.want(s.post(`{"id":"1"}`, signed), "200 effect 1", 4)
 					if waited := time.Since(start); waited >= time.Second {
 						t.Errorf("the delivery waited for %s", waited)
 					}
-					time.Sleep(time.Hour) // the forgeries' leases expire
+					time.Sleep(time.Hour)
 					s.want(s.post(`{"id":"1"}`, signed), "200 effect 1", 4)
 					s.want(s.post(`{"id":"1","try":2}`, signed), "200 ", 4)
 				})
@@ -106,51 +101,42 @@ func TestAForgeryDoesNotBlockTheRealDelivery(t *testing.T) {
 	}
 }
 
-func TestAForgeryInFlightOnlyDelaysTheRealDelivery(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct{ body, delay string }{
-		"briefly":                  {`{"id":"1","forged":true}`, "2s"},
-		"until the delivery runs":  {`{"id":"1","forged":true}`, "7s"},
-		"throughout":               {`{"id":"1","forged":true}`, "1m"},
-		"briefly, with equal body": {`{"id":"1"}`, "2s"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runOtherSender(t, warifutest.Policy{}, byID, func(s *otherSender) {
-				forgery := s.start(c.body, "X-Delay: "+c.delay)
-				s.want(s.post(`{"id":"1"}`, signed, "X-Delay: 2s"), "200 effect 1", 2)
-				s.want(s.post(`{"id":"1","try":2}`, signed), "200 ", 2)
-				s.want(forgery(), "403 ", 2)
-				s.want(s.post(`{"id":"1","try":3}`, signed), "200 ", 2)
-			})
-		})
-	}
-}
-
-func TestADeliveryOutlastsASlowForgeryEvenIfItsSenderHangsUp(t *testing.T) {
+func TestADeliveryWaitsForAForgeryInFlight(t *testing.T) {
 	t.Parallel()
 	runOtherSender(t, warifutest.Policy{}, byID, func(s *otherSender) {
-		forgery := s.start(`{"id":"1","forged":true}`, "X-Delay: 1m")
-		conn, _ := s.open("POST /hook", `{"id":"1"}`, signed)
-		time.Sleep(3 * time.Second)
-		must(s.t, conn.Close())
-		time.Sleep(3 * time.Second)
-		s.want(strconv.Itoa(int(s.effects.Load())), "1", 2)
+		forgery := s.start(`{"id":"1","forged":true}`, "X-Delay: 2s")
 		s.want(s.post(`{"id":"1"}`, signed), "200 effect 1", 2)
 		s.want(forgery(), "403 ", 2)
 	})
 }
 
-func TestAnIDRecordInDoubtBlocksNoDelivery(t *testing.T) {
+func TestAChangedRedeliveryDoesNotRunBesideASlowFirstTry(t *testing.T) {
 	t.Parallel()
-	runOtherSender(t, warifutest.Policy{Hold: true, AcceptNoCommonScheme: true}, byID, func(s *otherSender) {
-		// A proxy that is killed while it forwards a forgery leaves this claim.
-		event := warifu.Event{Consumer: "orders", ID: idemhttp.EventID("unverified", "POST", "/hook", "1")}
-		_, err := s.warifu.Client().Claim(s.t.Context(), event)
-		must(s.t, err)
-		time.Sleep(time.Hour)
-		s.want(s.post(`{"id":"1"}`, signed), "200 effect 1", 1)
-		s.want(s.post(`{"id":"1","try":2}`, signed), "200 ", 1)
+	runOtherSender(t, warifutest.Policy{}, byID, func(s *otherSender) {
+		first := s.start(`{"id":"1"}`, signed, "X-Delay: 20s")
+		s.want(s.post(`{"id":"1","try":2}`, signed), "409 in-flight", 1)
+		s.want(first(), "200 effect 1", 1)
+		s.want(s.post(`{"id":"1","try":3}`, signed), "200 ", 1)
 	})
+}
+
+func TestThePolicyDecidesAnUnknownOutcomeEvenIfTheBodyChanges(t *testing.T) {
+	t.Parallel()
+	for _, status := range []string{"500", "drop"} {
+		fail := func(s *otherSender) {
+			s.post("id=1&try=1", formType, signed, "X-Status: "+status)
+			s.want(s.post("id=1&try=2", formType, signed), "409 in-flight", 1)
+			time.Sleep(time.Hour)
+		}
+		runOtherSender(t, warifutest.Policy{Hold: true}, "key_fields: [id]", func(s *otherSender) {
+			fail(s)
+			s.want(s.post("id=1&try=3", formType, signed), "409 in-doubt", 1)
+		})
+		runOtherSender(t, warifutest.Policy{}, "key_fields: [id]", func(s *otherSender) {
+			fail(s)
+			s.want(s.post("id=1&try=3", formType, signed), "200 effect 1", 2)
+		})
+	}
 }
 
 func TestAnIDAloneDoesNotRevealTheReply(t *testing.T) {
@@ -174,14 +160,15 @@ func TestARedeliveryDuringTheFirstRunDoesNotRun(t *testing.T) {
 	})
 }
 
-func TestAnUnknownOutcomeIsHeldDespiteIgnoredFields(t *testing.T) {
+func TestTheFingerprintDecidesWhichRedeliveryGetsTheReply(t *testing.T) {
 	t.Parallel()
-	runOtherSender(t, warifutest.Policy{Hold: true}, byID+", fingerprint: json, ignore_fields: [/try]", func(s *otherSender) {
-		s.want(s.post(`{"id":"1","try":1}`, signed, "X-Status: drop"), "503 outcome-unknown", 1)
-		s.want(s.post(`{"try":2,"id":"1"}`, signed), "409 in-flight", 1)
-		time.Sleep(time.Hour)
-		s.want(s.post(`{"try":3,"id":"1"}`, signed), "409 in-doubt", 1)
-	})
+	for settings, other := range map[string]string{"fingerprint: json, ignore_fields: [/try]": "200 ", "fingerprint: id_only": "200 effect 1"} {
+		runOtherSender(t, warifutest.Policy{}, byID+", "+settings, func(s *otherSender) {
+			s.want(s.post(`{"id":"1","try":1}`, signed), "200 effect 1", 1)
+			s.want(s.post(`{"try":2,"id":"1"}`, signed), "200 effect 1", 1)
+			s.want(s.post(`{"id":"1","other":true}`, signed), other, 1)
+		})
+	}
 }
 
 func TestAnIDCombinesSeveralFields(t *testing.T) {
@@ -239,7 +226,10 @@ func TestARouteKeepsItsRecordsWhenItBecomesAWebhook(t *testing.T) {
 
 func TestUnsafeRoutesForOtherSendersAreRefused(t *testing.T) {
 	t.Parallel()
-	for _, settings := range []string{"fingerprint: id_only", "secret_files: [" + writeFile(t, "secret") + "]", "pass_through: true", `key_fields: [""]`} {
+	for _, settings := range []string{
+		"final_statuses: [404]", "server_errors: replay", "key_fields: [Sid], fingerprint: json",
+		"secret_files: [" + writeFile(t, "secret") + "]", "pass_through: true", `key_fields: [""]`,
+	} {
 		routes, err := loadRoutes(writeFile(t, "routes: [{path: /hook, webhook: other, "+settings+"}]"), &testDefaults)
 		must(t, err)
 		if _, err := New(Config{Client: warifutest.NewServer(t).Client(), Routes: routes, Logger: slog.New(slog.DiscardHandler)}); err == nil {

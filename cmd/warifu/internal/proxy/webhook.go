@@ -45,8 +45,8 @@ func (r *Route) unverifiedWebhook() (*idemhttp.Webhook, error) {
 	switch {
 	case len(r.SecretFiles) > 0:
 		return nil, errors.New("with webhook: other, the service checks the signature; remove secret_files")
-	case strings.EqualFold(r.Fingerprint, "id_only"):
-		return nil, errors.New("with webhook: other, fingerprint: id_only would let a forgery block a delivery; remove it")
+	case len(r.FinalStatuses) > 0, strings.EqualFold(r.ServerErrors, "replay"):
+		return nil, errors.New("with webhook: other, a stored error would let a forgery block a delivery; remove final_statuses and server_errors: replay")
 	}
 	return hooks.Of(&idemhttp.Webhook{}).Unverified(r.key(), !r.RequireKey), nil
 }
