@@ -18,7 +18,7 @@ var notSteps = strings.Fields(`
 	help clean run demo-nats set-version
 	build relay console image packages release services balancers brokers
 	gen docs observability terraform-docs
-	bench broker-bench console-bench proxy-bench calibrate proof
+	bench broker-bench console-bench proxy-bench python-bench calibrate proof
 	soak fuzz mutants
 	check quick ts test-full test-changed
 `)
