@@ -26,6 +26,7 @@ public final class Inbox {
 
   /** Commits the effect once per event. Acknowledge the message only if this returns. */
   public static void apply(DataSource pool, String consumer, String id, byte[] body, Effect effect) throws Exception {
+    if (id.isEmpty()) throw new IllegalArgumentException("the event has no ID");
     byte[] key = keyHash("", consumer, id);
     byte[] digest = MessageDigest.getInstance("SHA-256").digest(body);
     String digests = "{\"raw-sha256\":\"" + HexFormat.of().formatHex(digest) + "\"}";

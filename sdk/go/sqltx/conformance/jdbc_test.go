@@ -77,6 +77,13 @@ func TestJavaRefusesAnIDThatIsNotUnicode(t *testing.T) {
 	s.wantEffects("order-1", "")
 }
 
+func TestJavaRefusesAnEmptyID(t *testing.T) {
+	t.Parallel()
+	s := newSharedInbox(t)
+	want(t, "Java", s.startJava().deliver("apply", "", body), "IllegalArgumentException")
+	s.wantEffects("", "")
+}
+
 func TestJavaAndGoCompareDigestsAlike(t *testing.T) {
 	t.Parallel()
 	s := newSharedInbox(t)
