@@ -35,11 +35,13 @@ func TestDocumentsNames(t *testing.T) {
 			scopes[p.Name()] = p.Scope()
 		}
 	}
-	found, words := 0, sdkWords(t)
+	found, words, pythonWords := 0, sdkWords(t, "sdk/go", ".go"), sdkWords(t, "sdk/python/src", ".py")
 	for _, file := range documents(t) {
 		for _, code := range inlineCode(t, file) {
 			known, checked := knownName(scopes, code)
-			if !checked && strings.HasPrefix(file, "docs/build/") && optionName.MatchString(code) {
+			if name := nameInText.FindStringSubmatch(code); name != nil && slices.Contains(pythonPages, file) && (checked || optionName.MatchString(code)) {
+				known, checked = pythonWords[name[2]] || slices.Contains(foreignNames, code), true
+			} else if !checked && strings.HasPrefix(file, "docs/build/") && optionName.MatchString(code) {
 				known, checked = words[code] || slices.Contains(foreignNames, code), true
 			}
 			if checked {
@@ -62,15 +64,19 @@ var (
 	variables  = map[string]string{"client": "Client", "result": "Result", "grant": "Grant", "claim": "Claim"}
 )
 
-// foreignNames look like options, but come from AWS, Twilio or the TypeScript SDK.
-var foreignNames = []string{"CallSid", "FunctionResponseTypes", "IdempotencyOptions", "MessageRetentionPeriod", "MessageSid"}
+// foreignNames look like options, but come from AWS, Twilio, a Python library or the TypeScript SDK.
+var foreignNames = []string{
+	"AsyncConnection", "AsyncSession", "CallSid", "FunctionResponseTypes", "IdempotencyOptions", "MessageRetentionPeriod", "MessageSid",
+}
 
-// sdkWords returns every word in the Go SDK's source, including that of its separate modules.
-func sdkWords(t *testing.T) map[string]bool {
+var pythonPages = []string{"docs/build/celery.md", "docs/build/python.md", "docs/reference/python.md"}
+
+// sdkWords returns every word in an SDK's source, including that of its separate modules.
+func sdkWords(t *testing.T, dir, extension string) map[string]bool {
 	t.Helper()
-	sdk, word, words := os.DirFS(filepath.Join(root, "sdk/go")), regexp.MustCompile(`\w+`), map[string]bool{}
+	sdk, word, words := os.DirFS(filepath.Join(root, dir)), regexp.MustCompile(`\w+`), map[string]bool{}
 	err := fs.WalkDir(sdk, ".", func(name string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+		if err != nil || !strings.HasSuffix(name, extension) || strings.HasSuffix(name, "_test.go") {
 			return err
 		}
 		text, err := fs.ReadFile(sdk, name)
