@@ -6,7 +6,7 @@ import time
 from decimal import Decimal
 
 import redis
-from celery import Celery, exceptions
+from celery import Celery, Task, chord, exceptions
 
 import warifu
 from warifu import digest
@@ -85,6 +85,38 @@ def plain(self, key, how):
 def countdown(self, key, steps):
     count(key)
     return self.replace(countdown.s(key, steps - 1)) if steps else "done"
+
+
+@app.task(name="paged", bind=True, event_id="key")
+def paged(self, key, how, page=0):
+    count(key)
+    following = paged.si(key, how, page + 1)
+    steps = {"itself": following, "chain": by_task_id.si() | following, "chord": chord([by_task_id.si()], following)}
+    return self.replace(steps[how]) if page < 2 else "done"
+
+
+class InContext(Task):
+    """As in Flask's documentation, it never calls the next class."""
+
+    def __call__(self, *args, **kwargs):
+        return ["in context", self.run(*args, **kwargs)]
+
+
+class Delegating(WarifuTask):
+    def __call__(self, *args, **kwargs):
+        return ["in context", super().__call__(*args, **kwargs)]
+
+
+for base in type("Before", (InContext, WarifuTask), {}), type("After", (WarifuTask, InContext), {}), Delegating:
+
+    @app.task(name=base.__name__, base=base, bind=True, event_id="key")
+    def customized(self, key):
+        return count(key) and self.request.id
+
+
+@app.task(name="hard_limit", event_id="key", time_limit=4)
+def hard_limit(key):
+    return count(key)
 
 
 @app.task(name="large")

@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import sys
+import threading
 import uuid
 from decimal import Decimal
 from pathlib import Path
@@ -44,7 +45,7 @@ class Cluster:
         return int(self.store.get(f"runs/{key}") or 0)
 
     def ignored(self, task_id):
-        return any(f"{task_id}] ignored" in log.read_text() for log in self._directory.iterdir())
+        return sum(log.read_text().count(f"{task_id}] ignored") for log in self._directory.iterdir())
 
     def claims(self, key):
         return sum(request["eventId"] == key for request in self.proxy.requests["Claim"])
@@ -121,9 +122,49 @@ def test_rejection_is_replayed_and_never_retried(cluster, key):
 
 def test_duplicate_of_a_replaced_task_sends_no_second_replacement(cluster, key):
     assert cluster.run("plain", key, "replace") == 1
-    duplicate = cluster.task("plain", key, "replace").delay()
-    until(lambda: cluster.ignored(duplicate.id))
+    duplicate = cluster.task("plain", key, "replace") | cluster.task("by_task_id", key=f"{key}/next")
+    assert duplicate.delay().get(PATIENCE) == 1
     assert (cluster.runs(key), cluster.runs(f"{key}/replacement")) == (1, 1)
+
+
+def test_redelivery_of_a_replaced_task_is_ignored(cluster, key):
+    task = cluster.task("plain", key, "replace").set(task_id=key)
+    assert task.delay().get(PATIENCE) == 1
+    task.delay()
+    until(lambda: cluster.ignored(key) == 2)
+    assert (cluster.runs(key), cluster.runs(f"{key}/replacement")) == (1, 1)
+
+
+@pytest.mark.parametrize("how", ["itself", "chain", "chord"])
+def test_replacement_continues_its_event_once(cluster, key, how):
+    assert [cluster.run("paged", key, how), cluster.run("paged", key, how), cluster.runs(key)] == ["done", "done", 3]
+
+
+@pytest.mark.parametrize("name", ["Before", "After", "Delegating"])
+def test_class_with_its_own_call_is_deduplicated(cluster, key, name):
+    first = cluster.task(name, key).delay()
+    assert [first.get(PATIENCE), cluster.run(name, key), cluster.runs(key)] == [["in context", first.id]] * 2 + [1]
+
+
+def test_map_deduplicates_its_items_and_waits_for_their_holder(cluster, key):
+    cluster.task("gated", key).delay()
+    until(lambda: cluster.runs(key))
+    cluster.store.set(f"gate/{key}-new", 1)
+    mapped = cluster.task("celery.map", task=cluster.task("gated"), it=[f"{key}-new", f"{key}-new", key]).delay()
+    until(lambda: cluster.ignored(mapped.id))
+    cluster.store.set(f"gate/{key}", 1)
+    assert (mapped.get(PATIENCE), cluster.runs(key), cluster.runs(f"{key}-new")) == ([0, 0, 0], 1, 1)
+
+
+@pytest.mark.parametrize("method", ["Claim", "Complete"])
+def test_hard_time_limit_outlasts_a_silent_server(new_cluster, proxy, key, method):
+    ended = threading.Event()
+    proxy.rewrite[method] = lambda _, forward: ended.wait(PATIENCE) and forward()
+    with (cluster := new_cluster(proxy)).worker():
+        first = cluster.task("hard_limit", key).delay()
+        until(lambda: first.ready() or cluster.ignored(first.id))
+        ended.set()
+        assert [first.get(PATIENCE), cluster.run("hard_limit", key)] == [1, 1]
 
 
 def test_task_that_replaces_itself_is_no_duplicate(cluster, key):
@@ -190,7 +231,7 @@ def test_task_fails_with_its_last_error_after_wait_max(new_cluster, proxy, key):
     assert cluster.runs(key) == 0
 
 
-def test_eager_task_uses_the_test_double_and_a_direct_call_does_not(warifu_fake):
+def test_eager_and_direct_calls_are_deduplicated(warifu_fake):
     app, runs = celery.Celery(broker="memory://", set_as_current=False), []
 
     @app.task(base=WarifuTask, bind=True, event_id="order", shared=False)
@@ -200,7 +241,21 @@ def test_eager_task_uses_the_test_double_and_a_direct_call_does_not(warifu_fake)
 
     assert [charge.apply([7]).get(), charge.apply([7]).get()] == [True, True]
     assert (runs, warifu_fake.state(charge.name, "7")) == ([7, 7], "COMPLETED")
-    assert (charge(7, nested=True), runs) == (True, [7, 7, 7])
+    assert ([charge(order, nested=True) for order in (7, 8, 8)], runs) == ([True] * 3, [7, 7, 8])
+
+
+def test_retry_in_a_direct_call_releases_only_its_own_event(warifu_fake):
+    app = celery.Celery(broker="memory://", set_as_current=False)
+
+    @app.task(base=WarifuTask, bind=True, event_id="order", shared=False)
+    def charge(self, order):
+        if order == "inner":
+            self.retry(exc=ConnectionError())
+        with pytest.raises(ConnectionError):
+            self("inner")
+
+    charge("outer")
+    assert [warifu_fake.state(charge.name, order) for order in ("inner", "outer")] == ["RELEASED", "COMPLETED"]
 
 
 def test_message_is_requeued_if_its_waiting_copy_cannot_be_sent(warifu_fake, monkeypatch):

@@ -19,6 +19,7 @@ from harness import ALL, ENV, PATIENCE, Cable, Server, fails_with, free_port, ne
 
 import warifu
 from warifu import _backlog, digest
+from warifu._delivery import Delivery
 
 
 @pytest.fixture
@@ -339,6 +340,17 @@ warifu.Client(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease
     settings = {"WARIFU_URL": proxy.url, "WARIFU_API_KEY": server.key}
     subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=PATIENCE, check=False)
     assert server.state(event) == "RELEASED"
+
+
+def test_close_resends_an_interrupted_completion_while_its_lease_lasts(server, proxy, event, monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt  # as a soft time limit does
+
+    monkeypatch.setattr(Delivery, "confirm", interrupt)
+    proxy.lose_requests["Complete"] = 20  # more than close can send in one timeout
+    with pytest.raises(KeyboardInterrupt), warifu.Client(proxy.url, api_key=server.key, timeout=2) as client:
+        client.do(event, lambda _: 1, lease=300)
+    assert server.state(event) == "COMPLETED"
 
 
 def test_closed_client_refuses_events(other, event):

@@ -2,6 +2,7 @@
 
 import asyncio
 import pickle
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
 from decimal import Decimal
@@ -149,10 +150,23 @@ def test_codec_stores_other_types(do, event):
     assert repr(do(event, never, codec=codec).value) == "Decimal('19.90')"
 
 
-def test_handler_that_returns_unfinished_work_completes_nothing(do, backend, event):
+def steps(_):
+    yield
+
+
+@pytest.mark.parametrize("handler", [steps, contextmanager(steps)])
+def test_handler_that_returns_unfinished_work_completes_nothing(do, backend, event, handler):
     with pytest.raises(TypeError):
-        do(event, lambda _: (step for step in ()))
+        do(event, handler)
     assert backend.state(event) == "IN_PROGRESS"
+
+
+def test_async_client_completes_the_event_of_a_plain_function(server, event):
+    async def deliver():
+        async with warifu.AsyncClient(server.url, api_key=server.key) as client:
+            return await client.do(event, lambda _: 1)
+
+    assert (asyncio.run(deliver()).value, server.state(event)) == (1, "COMPLETED")
 
 
 def test_decorator_takes_the_id_from_any_form_of_call(backend, other, event):

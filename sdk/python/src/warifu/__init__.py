@@ -2,11 +2,10 @@
 
 from warifu._client import AsyncClient, Client
 from warifu._delivery import Found, Recovery
-from warifu._disposition import Disposition, disposition
 from warifu._errors import ErrorKind, Reject, RejectedError, Retryable, WarifuError
 from warifu._event import Digest, Event, composite_key
 from warifu._lease import Grant, current_grant
-from warifu._result import Codec, Result, Stored
+from warifu._result import Codec, Disposition, Result, Stored, disposition
 
 __all__ = [
     "AsyncClient", "Client", "Codec", "Digest", "Disposition", "ErrorKind", "Event", "Found", "Grant", "Recovery",

@@ -29,6 +29,7 @@ class Report:
     request: _wire.Body
     stored: Stored | None = None  # the outcome of a handler that finished
     created: float = field(default_factory=time.monotonic)
+    due: float = 0  # for a completion, when its lease ends, so that another attempt could repeat the effect
     answered: threading.Event = field(default_factory=threading.Event)
     error: WarifuError | None = None  # the last failure; once the report is answered, why the server refused it
 
@@ -108,7 +109,7 @@ class Backlog:
         with self._lock:
             reports = sorted(self._jobs, key=lambda report: report.stored is None)
         for report in reports:
-            while time.monotonic() < deadline and not self.send(report):
+            while time.monotonic() < max(deadline, report.due) and not self.send(report):
                 time.sleep(0.2)
         with self._lock:
             for report in filter(self._jobs.__contains__, reports):

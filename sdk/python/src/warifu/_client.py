@@ -6,14 +6,14 @@ import os
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import Future
-from contextlib import asynccontextmanager, closing
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing
 from functools import wraps
 from pathlib import Path
-from typing import ClassVar, ParamSpec, Self, Unpack, cast
+from typing import ClassVar, ParamSpec, Unpack, cast
 
 from warifu._delivery import Delivery, Options
 from warifu._engine import Engine
-from warifu._event import Digests, Event, EventId, id_of_call
+from warifu._event import Digests, Event, EventId, event_reader
 from warifu._http import HttpTransport
 from warifu._lease import Grant
 from warifu._result import Result, T
@@ -47,7 +47,7 @@ class BaseClient:
             engine.close()
 
 
-class Client(BaseClient):
+class Client(BaseClient, AbstractContextManager["Client"]):
     """Deduplicates events. Share one client among your threads. It keeps working in a forked child."""
 
     def do(self, event: Event, handler: Callable[[Grant], T], **options: Unpack[Options]) -> Result[T]:
@@ -76,7 +76,7 @@ class Client(BaseClient):
         def decorate(function: Callable[P, T]) -> Callable[P, T]:
             if inspect.iscoroutinefunction(function):
                 raise TypeError("decorate an async function with AsyncClient.once")
-            event_of = _event_reader(function, consumer, event_id, digests)
+            event_of = event_reader(function, consumer, event_id, digests)
 
             @wraps(function)
             def call(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -89,18 +89,15 @@ class Client(BaseClient):
     def close(self) -> None:
         """Waits up to `timeout` for running deliveries, and as long again to send what the server must learn.
 
-        It also runs when the interpreter exits, but not in `os._exit`, which ends a multiprocessing child.
+        It resends a completion until its lease ends. It also runs when the interpreter exits, but not in `os._exit`.
         """
         self._close()
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
 
-class AsyncClient(BaseClient):
+class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
     """`Client` for asyncio. Requests and renewals run on threads, so a blocked event loop costs no lease."""
 
     async def do(self, event: Event, handler: Callable[[Grant], Awaitable[T]], **options: Unpack[Options]) -> Result[T]:
@@ -120,7 +117,8 @@ class AsyncClient(BaseClient):
             if isinstance(step, Grant):
                 with delivery.handling(step) as finish:
                     async with _cancel_when_lost(step):
-                        finish(await handler(step))
+                        value = handler(step)  # a plain function has already had its effect
+                        finish(await value if inspect.isawaitable(value) else cast(T, value))
                 last = engine.executor.submit(delivery.confirm)
                 step = cast(Result[T], await asyncio.wrap_future(last))
             return _unless_rejected(step)
@@ -133,7 +131,7 @@ class AsyncClient(BaseClient):
         """Like `Client.once`, for an async function."""
 
         def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[object, object, T]]:
-            event_of = _event_reader(function, consumer, event_id, digests)
+            event_of = event_reader(function, consumer, event_id, digests)
 
             @wraps(function)
             async def call(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -148,9 +146,6 @@ class AsyncClient(BaseClient):
         """Like `Client.close`."""
         await asyncio.to_thread(self._close)
 
-    async def __aenter__(self) -> Self:
-        return self
-
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
@@ -159,17 +154,6 @@ def _unless_rejected(result: Result[T]) -> Result[T]:
     if result.stored.outcome == "REJECTED":
         _ = result.value  # raises RejectedError
     return result
-
-
-def _event_reader(function: Callable[P, T], consumer: str, event_id: EventId, digests: Digests | None) -> Callable[P, Event]:
-    signature = inspect.signature(function)
-    if isinstance(event_id, str) and event_id not in signature.parameters:
-        raise TypeError(f"event_id must be a function, or name a parameter of {signature}; it is {event_id!r}")
-
-    def read(*args: P.args, **kwargs: P.kwargs) -> Event:
-        return Event(consumer, id_of_call(event_id, signature, args, kwargs), digests(*args, **kwargs) if digests else ())
-
-    return read
 
 
 @asynccontextmanager

@@ -4,7 +4,6 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from functools import partial
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -53,10 +52,9 @@ def _sqlalchemy(database: "Connection | Session") -> Iterator[Query]:
 
     with database.begin_nested():
         connection = database if isinstance(database, Connection) else database.connection()
-        named = partial(re.sub, r"%\((\w+)\)s", r":\1")
         event.listen(connection, "commit", refuse_commit)
         try:
-            yield lambda sql, values: connection.execute(text(named(sql)), values).all()
+            yield lambda sql, values: connection.execute(text(re.sub(r"%\((\w+)\)s", r":\1", sql)), values).all()
         finally:
             event.remove(connection, "commit", refuse_commit)
 

@@ -14,6 +14,7 @@ from warifu._backlog import Report, ReportKind
 from warifu._engine import Engine
 from warifu._errors import Reject, Retryable, WarifuError, handler_failure
 from warifu._event import Event
+from warifu._http import deadline
 from warifu._lease import Grant, Lease, running
 from warifu._result import JSON, Codec, Result, Stored, T
 
@@ -148,10 +149,8 @@ class Delivery(Generic[T]):
     def confirm(self) -> Result[T]:
         """Sends the handler's outcome. It waits for a completion while the lease lasts, and then leaves it queued."""
         report = self._report
-        if report and report.kind != "unprotected run":
-            deadline = report.created + max(self._lease.remaining() if self._lease else 0, self._engine.timeout)
-            if not self._engine.backlog.send(report) and report.kind == "completion":
-                report.answered.wait(deadline - time.monotonic())
+        if report and report.kind != "unprotected run" and not self._engine.backlog.send(report):
+            report.answered.wait(min(report.due, deadline.get()) - time.monotonic())
         if isinstance(self.end, WarifuError):
             raise self.end
         if report and report.kind == "completion" and (report.error or not report.answered.is_set()):
@@ -228,6 +227,7 @@ class Delivery(Generic[T]):
             self._report = self._add_report("unprotected run", fields, stored, delay=0)
         elif stored:
             self._report = self._add_report("completion", fields | {"fence": str(grant.fence)}, stored)
+            self._report.due = self._report.created + max(grant.remaining, self._engine.timeout)
 
     def _add_report(self, kind: ReportKind, fields: _wire.Body, stored: Stored | None = None, delay: float = 1) -> Report:
         report = Report(kind, self._event, self._identity | fields, stored)

@@ -1,10 +1,10 @@
 """An event's identity and content."""
 
+import inspect
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from inspect import Signature
 from uuid import UUID
 
 from warifu._errors import WarifuError
@@ -45,14 +45,21 @@ EventId = str | Callable[..., str | int | UUID]  # the name of a parameter, or a
 Digests = Callable[..., Sequence[Digest]]
 
 
-def id_of_call(event_id: EventId, signature: Signature, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
-    bound = signature.bind(*args, **kwargs)
-    bound.apply_defaults()
-    value: object = bound.arguments.get(event_id) if isinstance(event_id, str) else event_id(*args, **kwargs)
-    # The text of another type may be shared by many events, like "None", or differ between deliveries.
-    if not isinstance(value, str | int | UUID) or isinstance(value, bool):
-        raise WarifuError("INVALID", f"event_id={event_id!r} must give a str, an int or a UUID, not {type(value).__name__}")
-    return str(value)
+def event_reader(call: Callable[..., object], consumer: str, event_id: EventId, digests: Digests | None) -> Callable[..., Event]:
+    signature = inspect.signature(call)
+    if isinstance(event_id, str) and event_id not in signature.parameters:
+        raise TypeError(f"event_id must be a function, or name a parameter of {signature}; it is {event_id!r}")
+
+    def read(*args: object, **kwargs: object) -> Event:
+        bound = signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        value: object = bound.arguments[event_id] if isinstance(event_id, str) else event_id(*args, **kwargs)
+        # The text of another type may be shared by many events, like "None", or differ between deliveries.
+        if not isinstance(value, str | int | UUID) or isinstance(value, bool):
+            raise WarifuError("INVALID", f"event_id={event_id!r} must give a str, an int or a UUID, not {type(value).__name__}")
+        return Event(consumer, str(value), digests(*args, **kwargs) if digests else ())
+
+    return read
 
 
 def same_content(stored: Mapping[str, str], given: Mapping[str, str]) -> bool:
@@ -61,6 +68,6 @@ def same_content(stored: Mapping[str, str], given: Mapping[str, str]) -> bool:
     return all(agree) if agree else not stored and not given
 
 
-def composite_key(*parts: str) -> str:
+def composite_key(*parts: str | int | UUID) -> str:
     """Joins the parts of an event ID as the other SDKs do. Different parts never give the same ID."""
-    return "".join(f"{len(part.encode())}:{part}" for part in parts)
+    return "".join(f"{len(part.encode())}:{part}" for part in map(str, parts))

@@ -1,9 +1,12 @@
 """Sends Connect's JSON requests with urllib3."""
 
 import json
+import math
 import os
 import re
 import ssl
+import time
+from contextvars import ContextVar
 from pathlib import Path
 
 import urllib3
@@ -20,6 +23,7 @@ _KIND_BY_STATUS: dict[int, ErrorKind] = {
     400: "INTERNAL", 401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 413: "INVALID",
     **dict.fromkeys((429, 502, 503, 504), "UNAVAILABLE"),
 }  # fmt: skip
+deadline = ContextVar("warifu_deadline", default=math.inf)  # for the caller's own requests, on the monotonic clock
 
 
 class HttpTransport:
@@ -37,9 +41,9 @@ class HttpTransport:
             raise WarifuError("UNAUTHENTICATED", f"found no API key in {where}")
         if ssl_context is None and url.startswith("https"):
             ssl_context = ssl.create_default_context()  # or each connection would load the certificates
-        self._url, self._path = url, f"{parts['path'].rstrip('/')}/warifu.v1.ClaimService/"
+        self._url, self._timeout, self._path = url, timeout, f"{parts['path'].rstrip('/')}/warifu.v1.ClaimService/"
         self._headers = {"Content-Type": "application/json", "Connect-Timeout-Ms": str(round(timeout * 1000))}
-        self._pools = urllib3.PoolManager(maxsize=_IDLE_CONNECTIONS_MAX, retries=False, timeout=timeout, ssl_context=ssl_context)
+        self._pools = urllib3.PoolManager(maxsize=_IDLE_CONNECTIONS_MAX, retries=False, ssl_context=ssl_context)
         self._pool = self._pools.connection_from_url(url)  # saves parsing the URL for each request
 
     def call(self, method: str, body: Body) -> Message:
@@ -60,9 +64,11 @@ class HttpTransport:
         self._pool = self._pools.connection_from_url(self._url)
 
     def _post(self, method: str, body: Body, key: str) -> Message:
-        headers = self._headers | {"Authorization": f"Bearer {key}"}
+        if (timeout := min(self._timeout, deadline.get() - time.monotonic())) <= 0:
+            raise WarifuError("UNAVAILABLE", f"no time is left for {method}")
+        headers, data = self._headers | {"Authorization": f"Bearer {key}"}, json.dumps(body).encode()
         try:
-            response = self._pool.urlopen("POST", self._path + method, json.dumps(body).encode(), headers, redirect=False)
+            response = self._pool.urlopen("POST", self._path + method, data, headers, redirect=False, timeout=timeout)
         except HTTPError as cause:
             if isinstance(cause, ReadTimeoutError):
                 self.close()  # the idle connections may lead to the same frozen server

@@ -1,9 +1,11 @@
-"""A handler's value, and its stored form."""
+"""How a delivery ends: its value, the value's stored form, and the action on its message."""
 
 import inspect
 import json
 import logging
-from collections.abc import Callable, Mapping
+import random
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
+from contextlib import AsyncContextDecorator, ContextDecorator
 from dataclasses import dataclass, field
 from typing import Generic, Literal, TypeVar, cast
 
@@ -14,6 +16,7 @@ Outcome = Literal["SUCCEEDED", "REJECTED"]
 
 JSON_TYPE = "application/json"
 _UNENCODABLE = "warifu-unencodable"  # the same metadata key as in the other SDKs
+_NEEDS_OPERATOR = ("UNAUTHENTICATED", "PERMISSION_DENIED", "UNKNOWN_CONSUMER", "REPLY", "INTERNAL")
 
 log = logging.getLogger("warifu")
 
@@ -74,8 +77,8 @@ def check_finished(value: object) -> None:
     """A coroutine or generator has not run its body. Storing it would complete an event that had no effect."""
     if inspect.iscoroutine(value):
         value.close()
-    if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
-        raise TypeError(f"the handler returned an unfinished {type(value).__name__}; await it with AsyncClient")
+    if isinstance(value, Awaitable | Generator | AsyncGenerator | ContextDecorator | AsyncContextDecorator):
+        raise TypeError(f"the handler must finish its work before it returns, but it returned a {type(value).__name__}")
 
 
 def _encode(outcome: Outcome, value: object, codec: Codec) -> Stored:
@@ -98,3 +101,28 @@ def _decode(stored: Stored, codec: Codec) -> object:
         return codec.decode(stored.body)
     except Exception as error:
         raise WarifuError("NO_RESULT", "the event is completed, but its result cannot be decoded") from error
+
+
+@dataclass(frozen=True)
+class Disposition:
+    """PARK sets a message aside until an operator resolves its event. If your broker cannot, treat it as NACK."""
+
+    action: Literal["ACK", "NACK", "PARK", "DEAD_LETTER"]
+    delay: float = 0  # for NACK and PARK, the seconds until the redelivery
+
+
+def disposition(end: Result[T] | BaseException) -> Disposition:
+    """Returns what to do with a message, given what `do` returned or raised. The rules are those of the other SDKs."""
+    if isinstance(end, Result) or (isinstance(end, WarifuError) and end.accepted):
+        return Disposition("ACK")
+    if not isinstance(end, WarifuError):
+        return Disposition("NACK", _delay(0, 1))
+    if end.kind in ("MISMATCH", "TOO_OLD", "INVALID"):
+        return Disposition("DEAD_LETTER")
+    if end.kind == "IN_DOUBT":
+        return Disposition("PARK", _delay(end.retry_after, 300))
+    return Disposition("NACK", _delay(end.retry_after, 60 if end.kind in _NEEDS_OPERATOR else 1))
+
+
+def _delay(retry_after: float, floor: float) -> float:
+    return min(max(retry_after, floor), 600) * (1 + random.random() / 2)

@@ -4,6 +4,7 @@ import math
 import threading
 import time
 from collections.abc import Callable
+from contextvars import Context
 
 from warifu._result import log
 
@@ -64,7 +65,7 @@ class Scheduler:
 
 
 def _start(target: Callable[..., None], *args: Job) -> threading.Thread | None:
-    thread = threading.Thread(target=target, args=args, name="warifu", daemon=True)
+    thread = threading.Thread(target=Context().run, args=(target, *args), name="warifu", daemon=True)
     try:
         thread.start()
     except RuntimeError as error:  # the interpreter is exiting, or the process is out of threads

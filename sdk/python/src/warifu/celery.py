@@ -1,13 +1,15 @@
 """A Celery task class that runs each task once. It needs the extra `warifu[celery]`."""
 
 import inspect
+import math
 import random
 import time
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from functools import partial
-from typing import NoReturn
+from contextvars import ContextVar
+from functools import partial, partialmethod
+from typing import NoReturn, TypeAlias
 
 import celery
 from celery import exceptions, signals
@@ -18,20 +20,26 @@ from kombu.utils import json
 from warifu import _wire
 from warifu._client import Client
 from warifu._delivery import Recovery
-from warifu._disposition import disposition
 from warifu._engine import close_all
 from warifu._errors import Reject, RejectedError, Retryable, WarifuError
-from warifu._event import Digests, Event, EventId, id_of_call
-from warifu._result import Codec, T, check_finished, log
+from warifu._event import Digests, Event, EventId, event_reader
+from warifu._http import deadline
+from warifu._lease import running
+from warifu._result import Codec, T, check_finished, disposition, log
 
 __all__ = ["WarifuTask"]
 
 _CODEC = Codec(json.dumps, json.loads)  # keeps the types that Celery's JSON has, such as Decimal
-_IGNORED = {"warifu-ignored": True}  # the result of a task that raised Ignore, as Task.replace does
+_IGNORED = "warifu-ignored"  # the key in the result of a task that raised Ignore; its value describes a replaced task
+_MAPS = ("celery.map", "celery.starmap")  # they only call their items, so their message can run again
 _WAIT_HEADER = "warifu_wait"
+_retrying: ContextVar[object] = ContextVar("warifu_retrying")
+_worker: dict[str, float] = {}
+_Message: TypeAlias = "celery.Task[..., object] | None"  # the task whose message can wait in the broker, if any
 
 # A pool process ends with os._exit, which skips the exit handlers.
 signals.worker_process_shutdown.connect(lambda **_: close_all(), weak=False)
+signals.worker_init.connect(lambda sender, **_: _worker.update(time_limit=sender.time_limit), weak=False)
 
 
 class WarifuTask(celery.Task):  # type: ignore[type-arg]  # Celery 5.4 cannot subscript it
@@ -48,57 +56,81 @@ class WarifuTask(celery.Task):  # type: ignore[type-arg]  # Celery 5.4 cannot su
     recovery: Recovery | None = None
     wait_max: float = 7 * 86400  # after so many seconds of waiting, a task fails with its last error
 
-    def __call__(self, *args: object, **kwargs: object) -> object:
-        if self.request.called_directly or self.request.get("warifu_event"):  # a plain function call
-            return super().__call__(*args, **kwargs)
-        event = self._event(args, kwargs)
-        self.request.update(warifu_event=event)
-        wait = (self.request.headers or {}).pop(_WAIT_HEADER, {})  # Celery's own retry must not inherit it
-        ran: Future[object] = Future()
-        try:
-            if wait.get("outage"):
-                self._await_recovery(event)
-            run = partial(self._run, partial(self.run, *args, **kwargs), ran)
-            value = self.client.do(event, lambda _: run(), lease=self.lease, recovery=self.recovery, codec=_CODEC).value
-        except Exception as error:
-            if not ran.done():
-                self._skip(error, wait)
-        if ran.done():  # even if the completion is unconfirmed: the client resends it, and a new message could repeat
-            return ran.result()
-        if value == _IGNORED:
-            raise exceptions.Ignore
-        return value
+    @classmethod
+    def bind(cls, app: celery.Celery) -> celery.Celery:
+        """Claims around the task's final `__call__`, because an override such as Flask's calls no base class."""
+        if not isinstance(inspect.getattr_static(cls, "__call__"), partialmethod):
+            cls.__call__ = partialmethod(cls._deliver, cls.__call__)  # type: ignore[method-assign, assignment]
+        return super().bind(app)
 
     def retry(self, *args: object, **options: object) -> NoReturn:
         """Releases the event when the task ends, also if no retry is left."""
         if isinstance(cause := options.get("exc"), Reject):  # autoretry_for has caught it
             raise cause
-        self.request.update(warifu_release=True)
+        _retrying.set(self)
         return super().retry(*args, **options)  # type: ignore[misc]
 
-    def replace(self, sig: Signature[T]) -> T:
-        """A replacement with the same event would count as a duplicate, so it releases the event like a retry."""
-        if sig.task == self.name and self.event_id:
-            event = self._event(sig.args, sig.kwargs)
-            self.request.update(warifu_release=event.id == getattr(self.request.get("warifu_event"), "id", None))
-        return super().replace(sig)
+    def on_replace(self, sig: Signature[T]) -> object:  # type: ignore[override]  # the stubs lack its value
+        self.request.update(warifu_replaced={"id": self.request.id, "root": self.request.root_id, "depth": self._depth()})
+        return super().on_replace(sig)
 
-    def _event(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Event:
-        options = type(self)  # on the instance, a function would become a method
-        nesting = self.request.get("replaced_task_nesting")  # a replacement has the ID of the task that it replaces
-        event_id = f"{self.request.id}/{nesting}" if nesting else str(self.request.id)
-        if options.event_id:
-            event_id = id_of_call(options.event_id, inspect.signature(self.run), args, kwargs)
-        return Event(self.consumer or self.name, event_id, options.digests(*args, **kwargs) if options.digests else ())
+    def _deliver(self, call: Callable[..., object], /, *args: object, **kwargs: object) -> object:
+        options, request = type(self), self.request  # on the instance, a function would become a method
+        direct = request.called_directly or request.get("warifu_seen")
+        request.update(warifu_seen=True)
+        custom = getattr(call, "__module__", "") not in ("celery.app.task", "celery.app.trace")
+        task = partial(call, self, *args, **kwargs) if direct or custom else partial(self.run, *args, **kwargs)
+        if self.name in _MAPS or (direct and not options.event_id):
+            return task()
+        task_id = f"{request.id}/{self._depth()}" if self._depth() else str(request.id)  # a replacement inherits the ID
+        read = event_reader(self.run, self.consumer or self.name, options.event_id or (lambda *_, **__: task_id), options.digests)
+        event = read(*args, **kwargs)
+        if (outer := running.get(None)) and (outer.event.consumer, outer.event.id) == (event.consumer, event.id):
+            return task()
+        message = self.app.current_worker_task if direct else self
+        if not message or message.request.is_eager or (direct and message.name not in _MAPS):
+            return self._once(event, task, None, {})
+        return self._once(event, task, message, (message.request.headers or {}).pop(_WAIT_HEADER, {}))  # a retry starts anew
 
-    def _await_recovery(self, event: Event) -> None:
-        """After an outage, another worker may be resending its completion. A claim before that would repeat the task."""
-        probe: _wire.Body = {"consumer": event.consumer, "eventId": event.id, "attemptId": str(uuid.uuid4())}
-        _wire.call(self.client._engine().transport, "Reconcile", probe | {"evidence": "EVIDENCE_NOT_STARTED"})
-        raise WarifuError("IN_PROGRESS", "Warifu is back, and completions go first")
+    def _once(self, event: Event, task: Callable[[], object], message: _Message, wait: Mapping[str, float]) -> object:
+        ran: Future[object] = Future()
+        hard_limit = (self.request.timelimit or [None])[0] or self.time_limit or _worker.get("time_limit") or math.inf
+        now = time.monotonic()
+        token = deadline.set(now + hard_limit / 2)  # at the hard limit, Celery would drop the task or its completion
+        try:
+            if wait.get("outage"):  # a claim before another worker's resent completion would repeat the task
+                probe: _wire.Body = {"consumer": event.consumer, "eventId": event.id, "attemptId": str(uuid.uuid4())}
+                _wire.call(self.client._engine().transport, "Reconcile", probe | {"evidence": "EVIDENCE_NOT_STARTED"})
+                raise WarifuError("IN_PROGRESS", "Warifu is back, and completions go first")
+            run = partial(self._run, task, ran, now + hard_limit * 0.8)
+            value = self.client.do(event, lambda _: run(), lease=self.lease, recovery=self.recovery, codec=_CODEC).value
+        except Exception as error:
+            if not ran.done():
+                self._skip(error, message, wait)
+        finally:
+            deadline.reset(token)
+        if ran.done():  # even if the completion is unconfirmed: the client resends it, and a new message could repeat
+            return ran.result()
+        if not isinstance(value, dict) or _IGNORED not in value:
+            return value
+        # A task that descends from the replacement continues the event. Any other gets the replacement's result.
+        if (first := value[_IGNORED]) and first["root"] == self.request.root_id and first["depth"] < self._depth():
+            return self._once(Event(event.consumer, f"{event.id}/{self._depth()}", event.digests), task, message, wait)
+        if not first or first["id"] == self.request.id:
+            raise exceptions.Ignore
+        if isinstance(self.backend, DisabledBackend) or self.ignore_result:
+            raise WarifuError("NO_RESULT", "the event's task was replaced, and Celery keeps no result of the replacement")
+        if not (result := self.AsyncResult(first["id"])).ready():
+            self._skip(WarifuError("IN_PROGRESS", "the event's task was replaced by one that has not ended"), message, wait)
+        return result.get(disable_sync_subtasks=False)
 
-    def _run(self, task: Callable[[], object], ran: Future[object]) -> object:
+    def _depth(self) -> int:
+        return int(self.request.get("replaced_task_nesting") or 0)
+
+    def _run(self, task: Callable[[], object], ran: Future[object], confirm_by: float) -> object:
         """Runs the task, keeps its end for Celery in `ran`, and translates that end for Warifu."""
+        deadline.set(math.inf)
+        token = _retrying.set(None)
         try:
             try:
                 value = task()
@@ -111,31 +143,36 @@ class WarifuTask(celery.Task):  # type: ignore[type-arg]  # Celery 5.4 cannot su
             raise
         except Exception as error:
             ran.set_exception(error)
+        finally:
+            retried = _retrying.get() is self
+            _retrying.reset(token)
+            deadline.set(confirm_by)
         failure = ran.exception()
         requeued = isinstance(failure, exceptions.Reject) and getattr(failure, "requeue", False)
-        if requeued or isinstance(failure, exceptions.Retry) or self.request.get("warifu_release"):
+        if requeued or isinstance(failure, exceptions.Retry) or retried:
             raise Retryable
-        return _IGNORED if isinstance(failure, exceptions.Ignore) else ran.result()
+        return {_IGNORED: self.request.get("warifu_replaced")} if isinstance(failure, exceptions.Ignore) else ran.result()
 
-    def _skip(self, error: Exception, wait: Mapping[str, float]) -> NoReturn:
+    def _skip(self, error: Exception, message: _Message, wait: Mapping[str, float]) -> NoReturn:
         """Ends a delivery that did not run the task. If a later one may, it sends the message again."""
-        decided = disposition(error)
-        has_backend = not isinstance(self.backend, DisabledBackend)
-        if decided.action == "ACK" and has_backend and self.AsyncResult(str(self.request.id)).successful():
+        if not message:
+            raise error
+        decided, has_backend = disposition(error), not isinstance(self.backend, DisabledBackend)
+        if decided.action == "ACK" and has_backend and self.AsyncResult(str(message.request.id)).successful():
             raise exceptions.Ignore  # Celery has stored the result that Warifu could not
         since, count = wait.get("since", time.time()), wait.get("count", 0)
-        if decided.action in ("ACK", "DEAD_LETTER") or self.request.is_eager or time.time() - since >= self.wait_max:
+        if decided.action in ("ACK", "DEAD_LETTER") or time.time() - since >= self.wait_max:
             raise error
         # The broker would deliver a message twice if its countdown outlasted the visibility timeout.
         visibility = (self.app.conf.broker_transport_options or {}).get("visibility_timeout", 3600)
         countdown = min(decided.delay, 2 ** min(count, 10) * random.uniform(1, 1.5), visibility / 2)
         kind = error.kind if isinstance(error, WarifuError) else "UNAVAILABLE"  # a soft time limit, for example
         log_wait = log.info if kind == "IN_PROGRESS" else log.warning
-        log_wait("task %s[%s] waits %.0f s: %r", self.name, self.request.id, countdown, error)
+        log_wait("task %s[%s] waits %.0f s: %r", message.name, message.request.id, countdown, error)
         wait = {"since": since, "count": count + 1, "outage": kind == "UNAVAILABLE"}
-        headers = self.request.as_execution_options()["headers"] or {}
+        headers = message.request.as_execution_options()["headers"] or {}
         try:
-            self.signature_from_request(countdown=countdown, headers=headers | {_WAIT_HEADER: wait}).apply_async()
+            message.signature_from_request(countdown=countdown, headers=headers | {_WAIT_HEADER: wait}).apply_async()
         except Exception as cause:
             raise exceptions.Reject(cause, requeue=True) from cause
         raise exceptions.Ignore  # unlike a retry, this changes neither the task's state nor its count of retries
