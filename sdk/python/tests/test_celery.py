@@ -30,8 +30,8 @@ class Cluster:
         self.store = redis.Redis.from_url(redis_url)
         self.app = celery.Celery(broker=redis_url, backend=redis_url, set_as_current=False)
 
-    def worker(self, pool="prefork"):
-        flags = ["-P", pool, "-c", "2", "-l", "info", "--without-mingle", "--without-gossip"]
+    def worker(self, pool="prefork", *extra):
+        flags = ["-P", pool, "-c", "2", "-l", "info", "--without-mingle", "--without-gossip", *extra]
         command = [sys.executable, "-m", "celery", "-A", "celery_tasks", "worker", "-n", f"{uuid.uuid4()}@test", *flags]
         return Process(command, self._directory / f"{uuid.uuid4()}.log", cwd=TESTS, env=ENV | self._env)
 
@@ -156,15 +156,15 @@ def test_map_deduplicates_its_items_and_waits_for_their_holder(cluster, key):
     assert (mapped.get(PATIENCE), cluster.runs(key), cluster.runs(f"{key}-new")) == ([0, 0, 0], 1, 1)
 
 
-@pytest.mark.parametrize("method", ["Claim", "Complete"])
-def test_hard_time_limit_outlasts_a_silent_server(new_cluster, proxy, key, method):
+@pytest.mark.parametrize(("method", "name", "flags"), [("Claim", "hard_limit", []), ("Complete", "charge", ["--time-limit=4"])])
+def test_hard_time_limit_outlasts_a_silent_server(new_cluster, proxy, key, method, name, flags):
     ended = threading.Event()
     proxy.rewrite[method] = lambda _, forward: ended.wait(PATIENCE) and forward()
-    with (cluster := new_cluster(proxy)).worker():
-        first = cluster.task("hard_limit", key).delay()
+    with (cluster := new_cluster(proxy)).worker("prefork", *flags):
+        first = cluster.task(name, key).delay()
         until(lambda: first.ready() or cluster.ignored(first.id))
         ended.set()
-        assert [first.get(PATIENCE), cluster.run("hard_limit", key)] == [1, 1]
+        assert [first.get(PATIENCE), cluster.run(name, key)] == [1, 1]
 
 
 def test_task_that_replaces_itself_is_no_duplicate(cluster, key):
