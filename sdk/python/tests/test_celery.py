@@ -74,12 +74,12 @@ def test_second_task_for_an_order_gets_the_first_one_s_result(cluster, key):
     assert cluster.runs(key) == 1
 
 
-def test_redelivered_chain_runs_each_task_once(cluster, key, server):
+def test_redelivered_chain_runs_each_task_once(cluster, key):
     steps = [cluster.task("by_task_id", key=key).set(task_id=f"{key}-{n}") for n in (1, 2)]
-    assert celery.chain(steps, app=cluster.app).delay().get(PATIENCE) == 2
-    celery.chain(steps, app=cluster.app).delay().forget()
-    until(lambda: cluster.claims(f"{key}-2") == 2)
-    assert (cluster.app.AsyncResult(f"{key}-2").get(PATIENCE), cluster.runs(key)) == (2, 2)
+    for delivery in 1, 2:
+        result = celery.chain(steps, app=cluster.app).delay()
+        assert (result.get(PATIENCE), cluster.claims(f"{key}-2"), cluster.runs(key)) == (2, delivery, 2)
+        result.forget()
 
 
 @pytest.mark.parametrize("pool", ["prefork", *(pytest.param(pool, marks=pytest.mark.slow) for pool in ("threads", "gevent"))])
@@ -93,13 +93,17 @@ def test_duplicate_waits_out_the_holder_without_using_a_retry(new_cluster, proxy
 
 @pytest.mark.parametrize(
     ("name", "how"),
-    [("flaky", how) for how in ("retry", "retry without an exception", "autoretry", "Retryable", "replace")]
+    [("flaky", how) for how in ("retry", "retry without an exception", "autoretry", "Retryable")]
     + [("plain", "requeue"), ("plain", "Retryable")],
 )
 def test_celery_s_own_retry_releases_the_event(cluster, key, server, name, how):
     cluster.task(name, key, how).delay()
     until(lambda: server.state(warifu.Event(name, key)) == "COMPLETED")  # long before the lease's end
     assert cluster.runs(key) == 2
+
+
+def test_replacement_is_no_retry_under_autoretry(cluster, key):
+    assert (cluster.run("flaky", key, "replace"), cluster.runs(key)) == (0, 2)
 
 
 def test_task_out_of_retries_fails_and_can_be_sent_again(cluster, key):
