@@ -184,6 +184,19 @@ def test_refused_renewal_ends_the_lease_at_once(client, proxy, event):
     assert client.do(event, handler, lease=6).value < 4  # it would try about 15 times before the lease's end
 
 
+def test_late_renewal_does_not_restore_a_lost_lease(client, proxy, event):
+    seen = threading.Event()
+
+    def handler(grant):
+        until(lambda: grant.lost)
+        seen.set()
+        time.sleep(0.3)  # lets the delayed responses arrive
+        return grant.lost
+
+    proxy.rewrite["Extend"] = lambda _, forward: (forward(), seen.wait(PATIENCE))[0]
+    assert client.do(event, handler, lease=2).value
+
+
 def test_renewals_stop_with_the_handler(client, other, event):
     with pytest.raises(ZeroDivisionError):
         client.do(event, lambda _: 1 / 0, lease=2)
@@ -316,6 +329,7 @@ def test_forked_child_renews_and_completes_while_its_parent_does(other, server, 
     def child():
         lost = other.do(replace(event, id=f"{event.id}-child"), lambda grant: time.sleep(4.2) or grant.lost, lease=4).value
         other.close()
+        warifu._engine.close_all()  # the exit handler, which multiprocessing skips
         sys.exit(int(lost))
 
     def parent(grant):
