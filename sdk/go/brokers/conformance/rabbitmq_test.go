@@ -75,3 +75,31 @@ func TestOtherKeysContinueOnAQueueWithASingleActiveConsumer(t *testing.T) {
 		s.judgeOrder()
 	})
 }
+
+// A worker that is killed while it takes the requeued messages back leaves its share behind the others.
+func TestInterruptedTakeBackKeepsTheOrder(t *testing.T) {
+	each(t, quorumTargets, func(t *testing.T, g target) {
+		const held = 3 * concurrency
+		s := newDeployScene(t, g, queueOptions{})
+		s.sendOrdered("k", held+concurrency, event{})
+		for _, n := range []int{held - concurrency, held, held / 2, 3} {
+			s.requeueFirst(n)
+		}
+		s.start("")
+		s.judgeOrder()
+	})
+}
+
+// requeueFirst receives n messages, and disconnects without acknowledging them.
+func (s *scene) requeueFirst(n int) {
+	s.t.Helper()
+	must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
+		check(s.t, ch.Qos(n, 0, false))
+		deliveries := must(ch.Consume(s.name, "", false, false, false, false, nil))(s.t)
+		for range n {
+			<-deliveries
+		}
+		return amqp.Queue{}, nil
+	}))(s.t)
+	s.await("the messages to return", func() bool { return s.backlog() == len(s.events) })
+}
