@@ -54,10 +54,11 @@ function startGuide(): Promise<string> {
   return urlOf(startHttp(app));
 }
 
-async function startProxy(service: express.Express): Promise<string> {
+async function startProxy(service: express.Express, ...settings: string[]): Promise<string> {
   const directory = mkdtempSync(join(tmpdir(), "warifu-proxy-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
-  writeFileSync(join(directory, "routes"), blockOf("reference/webhooks.md", "yaml"));
+  const other = "webhook: other";
+  writeFileSync(join(directory, "routes"), blockOf("reference/webhooks.md", "yaml").replaceAll(other, [other, ...settings].join("\n    ")));
   const flags = ["--upstream", await urlOf(startHttp(service)), "--consumer", "proxied", "--listen", "127.0.0.1:0", "--routes", "routes"];
   return urlOf(startProcess(process.env["WARIFU_BINARY"]!, ["proxy", ...flags], environment(), directory));
 }
@@ -121,15 +122,23 @@ function slackReceiver(effect: () => string): Promise<string> {
   return urlOf(startHttp(express().use((request, response) => receiver.node(request, response))));
 }
 
-function slackProxy(effect: () => string): Promise<string> {
-  return startProxy(express().use(express.raw({ type: () => true }), (request, response) => {
-    verifySlack((name) => request.get(name), request.body as Buffer); // express.raw sets it
-    response.send(effect());
-  }));
+function slackProxy(refusal: number, ...settings: string[]) {
+  return (effect: () => string) => startProxy(express().use(express.raw({ type: () => true }), (request, response) => {
+    try {
+      verifySlack((name) => request.get(name), request.body as Buffer); // express.raw sets it
+      response.send(effect());
+    } catch {
+      response.sendStatus(refusal);
+    }
+  }), ...settings);
 }
 
-// The service behind the proxy answers a forgery with 500, as one that does not catch Bolt's error does.
-it.each([["receiver", slackReceiver, 403], ["proxy", slackProxy, 500]])("the %s runs Slack's events once", async (_name, start, refusal) => {
+// Bolt's receivers answer a forgery with 401. A service that does not catch Bolt's error answers with 500.
+it.each([
+  ["receiver", slackReceiver, 403],
+  ["proxy", slackProxy(401), 401],
+  ["proxy that releases server errors", slackProxy(500, "server_errors: release"), 500],
+])("the %s runs Slack's events once", async (_name, start, refusal) => {
   let [effects, age] = [0, 0];
   const url = await start(() => `effect ${++effects}`);
   const send = (type: string, body: string, key = secret, headers = {}) => {
