@@ -184,9 +184,10 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	m, err := s.receiver.Receive(ctx, nil)
 	for m != nil {
 		d := s.delivery(m)
-		if deliver(d); s.isRequeued(&d) {
-			return s.fetchRequeued(ctx, deliver)
+		if s.isRequeued(&d) {
+			return s.fetchRequeued(ctx, &d, deliver)
 		}
+		deliver(d)
 		if limit--; limit == 0 {
 			break
 		}

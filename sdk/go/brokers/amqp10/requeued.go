@@ -34,10 +34,15 @@ func (s *session) isRequeued(d *consumer.Delivery) bool {
 	return d.Count > 1 && d.Message.Raw.(*amqp.Message).Annotations[countAnnotation] != nil && adapter.NeedsOrder(s.sub, &d.Message)
 }
 
-// fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops. The queue
-// puts those that return next behind them, so a worker that left some would reorder them.
-func (s *session) fetchRequeued(ctx context.Context, deliver func(consumer.Delivery)) error {
-	for budget := new(adapter.TakeBackBudget); budget.Left(); {
+// fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops, and
+// delivers them in their original order.
+func (s *session) fetchRequeued(ctx context.Context, first *consumer.Delivery, deliver func(consumer.Delivery)) error {
+	requeued := adapter.Requeued{Deliver: deliver}
+	defer requeued.Flush()
+	add := func(d *consumer.Delivery) {
+		requeued.Add(d, adapter.Text(d.Message.Raw.(*amqp.Message).Annotations[adapter.AcquiredCount]))
+	}
+	for add(first); requeued.Left(); {
 		if err := s.issueCredit(1); err != nil {
 			return err
 		}
@@ -49,8 +54,7 @@ func (s *session) fetchRequeued(ctx context.Context, deliver func(consumer.Deliv
 			return explainLinkError(err)
 		}
 		d := s.delivery(m)
-		budget.Spend(&d.Message)
-		if deliver(d); d.Count < 2 {
+		if add(&d); d.Count < 2 {
 			return nil
 		}
 	}

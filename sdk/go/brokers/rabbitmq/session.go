@@ -137,9 +137,10 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	}
 	for ok {
 		delivery, requeued := s.accept(new(d))
-		if deliver(delivery); requeued {
-			return s.fetchRequeued(adapter.ReturnedWait, deliver)
+		if requeued {
+			return s.fetchRequeued(&delivery, deliver)
 		}
+		deliver(delivery)
 		if limit--; limit == 0 {
 			return nil
 		}
@@ -195,24 +196,30 @@ func (s *session) accept(raw *amqp.Delivery) (d consumer.Delivery, requeued bool
 	return d, raw.Redelivered && raw.Headers[countHeader] != nil && s.ordered.Load()
 }
 
-// fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops. The queue
-// puts those that return next behind them, so a worker that left some would reorder them. deliver may be nil.
-func (s *session) fetchRequeued(wait time.Duration, deliver func(consumer.Delivery)) error {
-	var budget adapter.TakeBackBudget
-	for more := true; more && budget.Left(); wait = adapter.ReturnedWait {
+// fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops, and
+// delivers them in their original order.
+func (s *session) fetchRequeued(first *consumer.Delivery, deliver func(consumer.Delivery)) error {
+	requeued := adapter.Requeued{Deliver: deliver}
+	defer requeued.Flush()
+	add := func(d *consumer.Delivery) bool {
+		requeued.Add(d, d.Message.Headers[adapter.AcquiredCount])
+		return requeued.Left()
+	}
+	add(first)
+	return s.receiveRequeued(adapter.ReturnedWait, add)
+}
+
+// receiveRequeued passes take the requeued messages and the one after them, until it returns false.
+func (s *session) receiveRequeued(wait time.Duration, take func(*consumer.Delivery) bool) error {
+	for ; ; wait = adapter.ReturnedWait {
 		raw, ok, err := s.receive(context.Background(), wait)
 		if !ok {
 			return err
 		}
-		d, requeued := s.accept(&raw)
-		budget.Spend(&d.Message)
-		if more = requeued; deliver != nil {
-			deliver(d)
-		} else if d.Limit > 0 && d.Count >= d.Limit-1 { // only the loop can park those that follow
+		if d, requeued := s.accept(&raw); !take(&d) || !requeued {
 			return nil
 		}
 	}
-	return nil
 }
 
 // checkSubscribed fails if the queue has no consumers. RabbitMQ drops one without telling it when
@@ -269,7 +276,11 @@ func (s *session) delivery(raw *amqp.Delivery) consumer.Delivery {
 func (s *session) Close(ctx context.Context) error {
 	s.copies.close()
 	if !s.Parked && !s.DeadLetters && !s.fetched.Load() { // the loop has stopped at once, but the consumer has a prefetch
-		_ = s.fetchRequeued(prefetchWait, nil) // closing requeues them in any case
+		var budget adapter.TakeBackBudget
+		_ = s.receiveRequeued(prefetchWait, func(d *consumer.Delivery) bool { // closing requeues them in any case
+			budget.Spend(&d.Message)
+			return budget.Left() && !adapter.NearLimit(d) // only the loop can park those that follow
+		})
 	}
 	close(s.closing)
 	select {

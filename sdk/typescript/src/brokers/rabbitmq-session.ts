@@ -10,6 +10,7 @@ import { type Copier, countHeader, disconnect, isDenied } from "./rabbitmq-copie
 import { awaitNoConsumer } from "./rabbitmq-election.js";
 import { headersOf, text } from "./rabbitmq-headers.js";
 import { needsOrder, TakeBackBudget } from "./order.js";
+import { nearLimit, Requeued } from "./rabbitmq-requeued.js";
 import { DeniedError, failStart } from "./permissions.js";
 
 /** Replaces RabbitMQ's 30 minutes, because a message can wait in place for many retry periods. 4.2 ignores it. */
@@ -99,37 +100,41 @@ export class RabbitSession implements Session {
     if (this.#isFull()) return this.#renew();
     if (this.#received.length === 0) return this.#awaitMessage();
     this.#orphaned = false;
-    const requeued = this.#received.splice(0, limit).map((message) => this.#pass(message, deliver));
-    if (requeued.at(-1) === true) await this.#fetchRequeued(deliver);
+    for (let left = limit; left > 0; left--) {
+      const next = this.#shift();
+      if (next === undefined) return;
+      if (next.requeued) return this.#fetchRequeued(next.delivery, deliver);
+      deliver(next.delivery);
+    }
   }
 
-  /** Delivers a message, and returns whether it needs its order and a quorum queue has requeued it. */
-  #pass(raw: Message, deliver: (delivery: Delivery) => void): boolean {
+  /** Takes the next received message. `requeued` means that it needs its order, and a quorum queue has requeued it. */
+  #shift(): { delivery: Delivery; requeued: boolean } | undefined {
+    const raw = this.#received.shift();
+    if (raw === undefined) return undefined;
     const delivery = this.#delivery(raw);
     if (this.#fetched !== "ordered") this.#fetched = needsOrder(this.settings, delivery.message) ? "ordered" : "unordered";
-    deliver(delivery);
-    return this.#fetched === "ordered" && raw.fields.redelivered && countHeader in delivery.message.headers;
+    return { delivery, requeued: this.#fetched === "ordered" && raw.fields.redelivered && countHeader in delivery.message.headers };
   }
 
-  /**
-   * Takes all messages that a quorum queue has requeued, even while the loop stops. The queue puts those that return next
-   * behind them, so a worker that left some would reorder them.
-   */
-  async #fetchRequeued(deliver?: (delivery: Delivery) => void): Promise<void> {
-    const budget = new TakeBackBudget();
-    const state = { nearLimit: false };
-    const take = (delivery: Delivery): void => {
-      const { message, count = 0, limit = 0 } = delivery;
-      budget.spend(message);
-      state.nearLimit = limit > 0 && count >= limit - 1;
-      deliver?.(delivery);
+  /** Takes all messages that a quorum queue has requeued, even while the loop stops, and delivers them in their original order. */
+  async #fetchRequeued(first: Delivery, deliver: (delivery: Delivery) => void): Promise<void> {
+    const requeued = new Requeued(deliver);
+    const add = (delivery: Delivery): boolean => {
+      requeued.add(delivery);
+      return requeued.budget.left;
     };
-    // Without the loop, nothing could park a message before its limit.
-    while (budget.left && (deliver !== undefined || !state.nearLimit)) {
+    add(first);
+    await this.#receiveRequeued(add).finally(() => requeued.flush());
+  }
+
+  /** Passes `take` the requeued messages and the one after them, until it returns false. */
+  async #receiveRequeued(take: (delivery: Delivery) => boolean): Promise<void> {
+    for (;;) {
       if (this.#isFull()) await this.#renew();
       await this.#awaitReceived(this.#fetched === "nothing" ? prefetchWaitMs : returnedWaitMs, this.#lost.signal);
-      const message = this.#received.shift();
-      if (message === undefined || !this.#pass(message, take)) return;
+      const next = this.#shift();
+      if (next === undefined || !take(next.delivery) || !next.requeued) return;
     }
   }
 
@@ -149,7 +154,13 @@ export class RabbitSession implements Session {
     this.#removeListener();
     // The loop may have stopped at once, but the consumer has a prefetch.
     const isSource = !this.settings.parked && this.settings.deadLetters !== true;
-    if (isSource && this.#fetched === "nothing") await this.#fetchRequeued().catch(ignore);
+    if (isSource && this.#fetched === "nothing") {
+      const budget = new TakeBackBudget();
+      await this.#receiveRequeued((delivery) => {
+        budget.spend(delivery.message);
+        return budget.left && !nearLimit(delivery); // only the loop can park those that follow
+      }).catch(ignore);
+    }
     this.#lose();
     // Waits for the broker to process the acknowledgements.
     await within(closeTimeoutMs, () => this.channel.close()).catch(ignore);

@@ -1,0 +1,41 @@
+/** Restores the order of the messages that a quorum queue has requeued. */
+
+import type { Delivery } from "../consumer/broker.js";
+import { TakeBackBudget } from "./order.js";
+
+/** Counts all earlier deliveries. RabbitMQ 4.3 leaves a consumer timeout out of its delivery count, and reports this one too. */
+const acquiredHeader = "x-acquired-count";
+
+/**
+ * The queue puts returned messages behind those that have returned earlier. A worker that is killed with only the first of
+ * them therefore leaves those at the end. They have been delivered more often than the later ones, so a stable sort by that
+ * count undoes the rotation.
+ */
+export class Requeued {
+  readonly budget = new TakeBackBudget();
+  readonly #held: Delivery[] = [];
+
+  constructor(private readonly deliver: (delivery: Delivery) => void) {}
+
+  add(delivery: Delivery): void {
+    this.budget.spend(delivery.message);
+    // The loop must park it before a crash uses its last delivery.
+    if (nearLimit(delivery)) this.deliver(delivery);
+    else this.#held.push(delivery);
+  }
+
+  /** Delivers the held messages in their original order. */
+  flush(): void {
+    for (const delivery of this.#held.splice(0).sort((a, b) => deliveries(b) - deliveries(a))) this.deliver(delivery);
+  }
+}
+
+/** Whether a redelivered message has at most one delivery left. */
+export function nearLimit({ count = 0, limit = 0 }: Delivery): boolean {
+  return limit > 0 && count >= limit - 1;
+}
+
+function deliveries({ message, count = 0 }: Delivery): number {
+  const earlier = Number(message.headers[acquiredHeader]);
+  return Number.isInteger(earlier) && count > 1 ? earlier + 1 : count; // a first delivery's header is from another queue
+}
