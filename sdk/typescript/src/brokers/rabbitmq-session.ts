@@ -117,7 +117,7 @@ export class RabbitSession implements Session {
     return { delivery, requeued: this.#fetched === "ordered" && raw.fields.redelivered && countHeader in delivery.message.headers };
   }
 
-  /** Takes all messages that a quorum queue has requeued, even while the loop stops, and delivers them in their original order. */
+  /** Takes all messages that a quorum queue has requeued, even while the loop stops, and delivers them in order. */
   async #fetchRequeued(first: Delivery, deliver: (delivery: Delivery) => void): Promise<void> {
     const requeued = new Requeued(deliver);
     const add = (delivery: Delivery): boolean => {
