@@ -147,8 +147,9 @@ it.each([
     const signed = { "Content-Type": type, "X-Slack-Request-Timestamp": timestamp, "X-Slack-Signature": signature };
     return post(`${url}/slack/events`, body, { ...signed, ...headers });
   };
-  const [json, event, command] = ["application/json", '{"event_id":"Ev1"}', "command=%2Fhelp"];
-  expect([await send(json, '{"event_id":"Ev1","forged":1}', "wrong"), await send(form, command, "wrong")]).toEqual([refusal, refusal]);
+  const [json, command] = ["application/json", "command=%2Fhelp"];
+  const [event, forgery] = [`{"event_id":"Ev${refusal}"}`, `{"event_id":"Ev${refusal}","forged":1}`];
+  expect([await send(json, forgery, "wrong"), await send(form, command, "wrong")]).toEqual([refusal, refusal]);
   expect([await send(json, event), await send(json, event, secret, { "X-Slack-Retry-Num": "1" })]).toEqual(["effect 1", "effect 1"]);
   expect(await send(json, '{"type":"url_verification","challenge":"c"}')).toBe("effect 2");
   expect([await send(form, command), await send(form, command)]).toEqual(["effect 3", "effect 4"]);
