@@ -240,3 +240,14 @@ def test_fake_needs_no_settings_and_simulates_an_outage(warifu_fake, event):
         client.do(event, never)
     warifu_fake.available = True
     assert until(lambda: client.do(event, lambda _: 1)).value == 1
+
+
+@pytest.mark.parametrize("part", [None, True, 1.5, object()])
+def test_composite_key_refuses_a_part_whose_text_is_no_id(part):
+    with fails_with("INVALID"):
+        warifu.composite_key("shop", part)
+
+
+def test_composite_key_takes_an_int_or_a_uuid_as_its_text():
+    order = uuid4()
+    assert warifu.composite_key(7, order) == warifu.composite_key("7", str(order))

@@ -80,8 +80,7 @@ class Delivery(Generic[T]):
             answered = answered and self._engine.backlog.send(report)
             if report.stored and not answered:
                 return self._replay_unconfirmed(report, report.stored)
-        recovery = self._options.get("recovery")
-        if recovery:
+        if recovery := self._options.get("recovery"):
             self._engine.require_hold(self._event.consumer)
         answer, sent = self._send_claim({})
         doubt = answer.child("doubt")
@@ -101,13 +100,12 @@ class Delivery(Generic[T]):
         if not isinstance(found, Found):
             raise WarifuError("IN_DOUBT", f"the lookup must return Found or None, not {type(found).__name__}")
         result: Result[T] = _result.fresh("SUCCEEDED", found.value, self._codec)
-        stored = result.stored
         try:
-            answer, sent = self._send_claim(fields | {"record": _wire.completion(stored, omit=False)})
+            answer, sent = self._send_claim(fields | {"record": _wire.completion(result.stored, omit=False)})
         except WarifuError as error:
             if error.kind != "INVALID":
                 raise
-            answer, sent = self._send_claim(fields | {"record": _wire.completion(stored, omit=True)})
+            answer, sent = self._send_claim(fields | {"record": _wire.completion(result.stored, omit=True)})
         if answer.enum("decision", "DECISION_") != "GRANTED":
             return self._decide(answer, sent)
         self._state = "used"

@@ -54,12 +54,16 @@ def event_reader(call: Callable[..., object], consumer: str, event_id: EventId, 
         bound = signature.bind(*args, **kwargs)
         bound.apply_defaults()
         value: object = bound.arguments[event_id] if isinstance(event_id, str) else event_id(*args, **kwargs)
-        # The text of another type may be shared by many events, like "None", or differ between deliveries.
-        if not isinstance(value, str | int | UUID) or isinstance(value, bool):
-            raise WarifuError("INVALID", f"event_id={event_id!r} must give a str, an int or a UUID, not {type(value).__name__}")
-        return Event(consumer, str(value), digests(*args, **kwargs) if digests else ())
+        return Event(consumer, _id_text(value, f"event_id={event_id!r}"), digests(*args, **kwargs) if digests else ())
 
     return read
+
+
+def _id_text(value: object, source: str) -> str:
+    """The text of another type may be shared by many events, like "None", or differ between deliveries."""
+    if not isinstance(value, str | int | UUID) or isinstance(value, bool):
+        raise WarifuError("INVALID", f"{source} must give a str, an int or a UUID, not {type(value).__name__}")
+    return str(value)
 
 
 def same_content(stored: Mapping[str, str], given: Mapping[str, str]) -> bool:
@@ -70,4 +74,4 @@ def same_content(stored: Mapping[str, str], given: Mapping[str, str]) -> bool:
 
 def composite_key(*parts: str | int | UUID) -> str:
     """Joins the parts of an event ID as the other SDKs do. Different parts never give the same ID."""
-    return "".join(f"{len(part.encode())}:{part}" for part in map(str, parts))
+    return "".join(f"{len(part.encode())}:{part}" for part in (_id_text(part, "each part of a key") for part in parts))

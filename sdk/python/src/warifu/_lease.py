@@ -37,8 +37,7 @@ class Lease:
 
     def _schedule(self, fraction: float) -> None:
         if self._renewing:
-            delay = self.remaining() * fraction * random.uniform(0.8, 1.2)
-            self._scheduler.add(self._renew, max(delay, _RENEWAL_DELAY_MIN))
+            self._scheduler.add(self._renew, max(self.remaining() * fraction * random.uniform(0.8, 1.2), _RENEWAL_DELAY_MIN))
 
     def _renew(self) -> None:
         with self._lock:
