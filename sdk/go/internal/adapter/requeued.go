@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
 // AcquiredCount names the count of all earlier deliveries. RabbitMQ 4.3 leaves a consumer timeout out
@@ -51,5 +52,8 @@ func (r *Requeued) Flush() {
 	r.held = nil
 }
 
-// NearLimit reports whether a redelivered message has at most one delivery left.
-func NearLimit(d *consumer.Delivery) bool { return d.Limit > 0 && d.Count >= d.Limit-1 }
+// NearLimit reports whether the loop parks the message because of its delivery limit.
+func NearLimit(d *consumer.Delivery) bool {
+	m := delivery.Message{Count: d.Count, Limit: d.Limit}
+	return m.NearLimit()
+}

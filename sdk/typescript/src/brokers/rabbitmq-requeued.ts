@@ -1,6 +1,7 @@
 /** Restores the order of the messages that a quorum queue has requeued. */
 
 import type { Delivery } from "../consumer/broker.js";
+import { nearLimit } from "../consumer/delivery/state.js";
 import { TakeBackBudget } from "./order.js";
 
 /** Counts all earlier deliveries. RabbitMQ 4.3 leaves a consumer timeout out of its delivery count, and reports this one too. */
@@ -28,11 +29,6 @@ export class Requeued {
   flush(): void {
     for (const delivery of this.#held.splice(0).sort((a, b) => deliveries(b) - deliveries(a))) this.deliver(delivery);
   }
-}
-
-/** Whether a redelivered message has at most one delivery left. */
-export function nearLimit({ count = 0, limit = 0 }: Delivery): boolean {
-  return limit > 0 && count >= limit - 1;
 }
 
 function deliveries({ message, count = 0 }: Delivery): number {

@@ -5,12 +5,13 @@ import { onAbort } from "../runtime/abort.js";
 import { after } from "../runtime/clock.js";
 import type { Delivery, Names, Session, Subscription } from "../consumer/broker.js";
 import { EndOfReplayError, nameFor } from "../consumer/broker.js";
+import { nearLimit } from "../consumer/delivery/state.js";
 import { Wakeup, within } from "../consumer/wait.js";
 import { type Copier, countHeader, disconnect, isDenied } from "./rabbitmq-copier.js";
 import { awaitNoConsumer } from "./rabbitmq-election.js";
 import { headersOf, text } from "./rabbitmq-headers.js";
 import { needsOrder, TakeBackBudget } from "./order.js";
-import { nearLimit, Requeued } from "./rabbitmq-requeued.js";
+import { Requeued } from "./rabbitmq-requeued.js";
 import { DeniedError, failStart } from "./permissions.js";
 
 /** Replaces RabbitMQ's 30 minutes, because a message can wait in place for many retry periods. 4.2 ignores it. */

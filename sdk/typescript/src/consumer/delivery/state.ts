@@ -183,7 +183,7 @@ export function newState(message: Arrival): State {
 }
 
 /** Whether a redelivered message has at most one delivery left. A prefetch can use one up that is never handled. */
-export function nearLimit({ count, limit }: Arrival): boolean {
+export function nearLimit({ count = 0, limit = 0 }: Partial<Pick<Arrival, "count" | "limit">>): boolean {
   return limit > 0 && count > 1 && count >= limit - 1;
 }
 
