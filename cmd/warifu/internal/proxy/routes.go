@@ -256,7 +256,7 @@ func (r *Route) fingerprint() (idemhttp.Fingerprint, error) {
 	name := strings.ToLower(r.Fingerprint)
 	switch {
 	case name == "json" && slices.ContainsFunc(r.KeyFields, isFormField):
-		return idemhttp.Fingerprint{}, errors.New("fingerprint: json refuses every form, but key_fields names a form field")
+		return idemhttp.Fingerprint{}, errors.New("fingerprint: json refuses every form, but key_fields names a form field; remove fingerprint")
 	case name == "json":
 		scheme, err := digest.New(digest.Config{Schema: "proxy", Version: 1, Exclude: r.IgnoreFields})
 		return idemhttp.JSONContent(scheme), err
