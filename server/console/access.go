@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"slices"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/addressgroup"
+	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/server/tenant"
 )
 
@@ -38,6 +41,25 @@ func (c *Console) sessionSecret(keyID, purpose string) ([]byte, bool) {
 	return c.signOn.secret(keyID, purpose)
 }
 
+// newOwner returns the owner of a new session for the user. The first grant with a usable key applies.
+func (c *Console) newOwner(ctx context.Context, user *oidcUser) session.Owner {
+	_ = c.CatchUp(ctx) // a binding may be new; if this fails, the cached ones apply
+	owner := session.Owner{KeyID: keylessID(user.person), Person: user.person, Name: user.name, Groups: c.Directory.Table().Groups(user.groups)}
+	for _, g := range c.signOn.Grants {
+		if !slices.Contains(user.groups, addressgroup.Canonical(g.Group)) {
+			continue
+		}
+		key, ok := c.Directory.Successor(g.KeyID, c.Clock())
+		if !ok || roleOf(key.Scopes) == "" {
+			c.Logger.Warn("console: a group's API key is invalid or lacks a scope that the console requires", "group", g.Group, "key", g.KeyID)
+			continue
+		}
+		owner.KeyID, owner.Group = key.KeyID, g.Group
+		break
+	}
+	return owner
+}
+
 // access is what a session may do at one moment. It is never stored, so that a change to a key, a
 // binding or a tenant applies to the next call.
 type access struct {
@@ -64,7 +86,7 @@ func (c *Console) accessOf(s *sessionRecord, now time.Time) (a access) {
 		return a
 	}
 	for _, g := range c.signOn.Grants {
-		if g.Group == s.Group && c.Directory.SameChain(g.KeyID, s.KeyID) {
+		if g.Group == s.Group && c.Directory.SameChain(g.KeyID, s.ActingKeyID()) {
 			if a.key, _ = c.Directory.Successor(g.KeyID, now); a.key != nil {
 				break
 			}
@@ -77,7 +99,7 @@ func (c *Console) accessOf(s *sessionRecord, now time.Time) (a access) {
 // caller returns who makes an API call from a tab that shows the named tenant. asMember selects the
 // group bindings instead of the session's key.
 func (a *access) caller(s *sessionRecord, shown string, asMember bool) (interceptor.Session, bool) {
-	caller := interceptor.Session{KeyID: a.keyID(), Person: s.Person}
+	caller := interceptor.Session{KeyID: a.keyID(), Person: s.Label()}
 	switch {
 	case asMember:
 		caller.Tenant, caller.Groups = shown, s.Groups

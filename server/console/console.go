@@ -3,7 +3,8 @@
 //
 // A user exchanges an API key for a session cookie. The session stores only the key's ID, and each
 // call checks the key's current permissions. After single sign-on, it also stores the person's
-// groups, and each call checks their current bindings.
+// groups, and each call checks their current bindings. The provider confirms those groups again
+// every few minutes.
 package console
 
 import (
@@ -103,7 +104,7 @@ func New(cfg Config) (*Console, error) {
 		c.mux.HandleFunc(Path+"oidc/start", c.startSignOn)
 		c.mux.HandleFunc(Path+"oidc/callback", c.endSignOn)
 	}
-	c.mux.HandleFunc(Path+"session", c.session)
+	c.mux.HandleFunc(Path+"session", c.serveSession)
 	// Calls as a member have their own path. A release without group bindings would ignore the
 	// tenant's header, and act for the tenant of the session's key.
 	for prefix, asMember := range map[string]bool{Path + "api": false, Path + "member-api": true} {

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/server/tenant"
 )
 
@@ -21,6 +22,8 @@ const (
 	keyBytesMax = 4 << 10
 	// The web app sets activeHeader if the user was active within the last minute.
 	activeHeader = "Warifu-There"
+	// confirmHeader, on a 401, tells the web app to send the browser through the sign-on provider.
+	confirmHeader = "Warifu-Confirm-Sign-On"
 )
 
 // identity describes the signed-in user to the app. The fields about the API key are empty if the
@@ -28,6 +31,7 @@ const (
 type identity struct {
 	KeyID    string   `json:"keyId"`
 	Person   string   `json:"person"`
+	Name     string   `json:"name,omitempty"`
 	Tenant   string   `json:"tenant"`
 	Platform bool     `json:"platform"`
 	Scopes   []string `json:"scopes"`
@@ -48,7 +52,7 @@ type membership struct {
 	Role   string   `json:"role"`
 }
 
-func (c *Console) session(w http.ResponseWriter, r *http.Request) {
+func (c *Console) serveSession(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	switch r.Method {
 	case http.MethodGet:
@@ -117,7 +121,7 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
 	case !secure(r):
 		writeError(w, http.StatusForbidden, "the session cookie requires HTTPS, except on localhost; open the console at an https URL", "")
 	default:
-		s, err := c.startSession(w, r, sessionRecord{KeyID: user.KeyID}, c.existingSessionName(r))
+		s, err := c.startSession(w, r, &session.Owner{KeyID: user.KeyID}, c.existingSessionName(r))
 		if err != nil {
 			c.writeSessionError(w, err)
 			return
@@ -128,8 +132,8 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
 
 // startSession creates a session and sets its cookie. It also ends the browser's previous session,
 // if the caller passes that session's name.
-func (c *Console) startSession(w http.ResponseWriter, r *http.Request, record sessionRecord, previous string) (cachedSession, error) {
-	s, cookie, err := c.sessions.create(r.Context(), record, c.Clock())
+func (c *Console) startSession(w http.ResponseWriter, r *http.Request, owner *session.Owner, previous string) (cachedSession, error) {
+	s, cookie, err := c.sessions.create(r.Context(), owner, c.Clock())
 	if err != nil {
 		return s, err
 	}
@@ -139,7 +143,7 @@ func (c *Console) startSession(w http.ResponseWriter, r *http.Request, record se
 		}
 	}
 	setCookie(w, cookie, 0)
-	c.Logger.Info("console: signed in", "key", record.KeyID, "person", record.Person, "group", record.Group)
+	c.Logger.Info("console: signed in", "key", owner.KeyID, "person", owner.Label(), "group", owner.Group)
 	return s, nil
 }
 
@@ -206,6 +210,11 @@ func (c *Console) current(r *http.Request) (t token, s cachedSession, a access, 
 	if s, err = c.sessions.use(r.Context(), &t, now, r.Header.Get(activeHeader) != ""); err != nil {
 		return t, s, a, err
 	}
+	if s.Person != "" && c.signOn != nil {
+		if s, err = c.checkMembership(r.Context(), s); err != nil {
+			return t, s, a, err
+		}
+	}
 	if a = c.accessOf(&s.sessionRecord, now); a.none() && s.Person != "" && c.CatchUp(r.Context()) == nil { // the binding may be new
 		a = c.accessOf(&s.sessionRecord, now)
 	}
@@ -221,7 +230,7 @@ func (c *Console) writeIdentity(w http.ResponseWriter, s *cachedSession) {
 		unauthenticated(w)
 		return
 	}
-	id := identity{Person: s.Person, Scopes: []string{}, ExpiresAt: s.absoluteExpiry, IdleSeconds: int(c.Idle / time.Second), Version: c.Version}
+	id := identity{Person: s.Person, Name: s.Name, Scopes: []string{}, ExpiresAt: s.absoluteExpiry, IdleSeconds: int(c.Idle / time.Second), Version: c.Version}
 	if key := a.key; key != nil {
 		id.KeyID, id.Tenant, id.Platform = key.KeyID, key.TenantName(), key.Tenant == nil
 		id.Scopes, id.Prefix, id.Role = key.Scopes.Names(), key.ConsumerPrefix, roleOf(key.Scopes)
@@ -254,18 +263,24 @@ type errorBody struct {
 }
 
 func (c *Console) writeSessionError(w http.ResponseWriter, err error) {
-	if errors.Is(err, errSessionEnded) {
+	switch {
+	case errors.Is(err, errSessionEnded):
 		unauthenticated(w)
-		return
-	}
-	if errors.Is(err, errTooManySignIns) {
+	case errors.Is(err, errNeedsBrowser):
+		w.Header().Set(confirmHeader, "1")
+		unauthenticated(w)
+	case errors.Is(err, errTooManySignIns):
 		w.Header().Set("Retry-After", "60")
 		writeError(w, http.StatusTooManyRequests, "too many sessions were started with this key; try again in a minute", "resource_exhausted")
-		return
+	case errors.Is(err, errUnconfirmed):
+		w.Header().Set("Retry-After", "10")
+		writeError(w, http.StatusServiceUnavailable,
+			"cannot confirm your groups because the sign-on provider is unavailable; try again, or sign in with an API key", "unavailable")
+	default:
+		c.Logger.Warn("console: cannot look up session", "cause", err)
+		w.Header().Set("Retry-After", "5")
+		writeError(w, http.StatusServiceUnavailable, "cannot verify your session because the store is unavailable; try again", "unavailable")
 	}
-	c.Logger.Warn("console: cannot look up session", "cause", err)
-	w.Header().Set("Retry-After", "5")
-	writeError(w, http.StatusServiceUnavailable, "cannot verify your session because the store is unavailable; try again", "unavailable")
 }
 
 func unauthenticated(w http.ResponseWriter) {

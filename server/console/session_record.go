@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -23,14 +23,8 @@ const (
 // sessionRecord is a console session as stored in a registry.Note, a small document with an expiry.
 // It uses store time, because server clocks differ.
 type sessionRecord struct {
-	// KeyID is an API key's ID, or the result of keylessID.
-	KeyID string `json:"key"`
-	// Person and Groups are set only for an OpenID Connect user. Group is the one that the sign-on
-	// settings map to the key.
-	Groups  tenant.Groups `json:"groups,omitempty"`
-	Group   string        `json:"group,omitempty"`
-	Person  string        `json:"person,omitempty"`
-	Created claim.Time    `json:"created"`
+	session.Owner
+	Check membershipCheck `json:"check,omitzero"`
 
 	Token  []byte     `json:"token"` // hash of the current token
 	Issued claim.Time `json:"made"`
@@ -61,6 +55,7 @@ func (r *sessionRecord) rotationDue(now claim.Time) bool {
 // cachedSession is this server's copy of a session. Its time.Time fields use the local clock.
 type cachedSession struct {
 	sessionRecord
+	name           string        // of the note
 	doc            []byte        // the stored encoding, for compare-and-swap
 	clockOffset    time.Duration // store time minus local time
 	expires        time.Time     // the idle timeout or absoluteExpiry, whichever comes first
@@ -76,7 +71,7 @@ func decodeSession(n *registry.Note, clockOffset, absolute time.Duration, now ti
 	if err := json.Unmarshal(n.Doc, &r.sessionRecord); err != nil {
 		return r, fmt.Errorf("%w: cannot decode the stored session: %w", errSessionEnded, err)
 	}
-	r.doc, r.clockOffset, r.loadedAt, r.triedAt = n.Doc, clockOffset, now, now
+	r.name, r.doc, r.clockOffset, r.loadedAt, r.triedAt = n.Name, n.Doc, clockOffset, now, now
 	r.absoluteExpiry = r.Created.Add(absolute).Std().Add(-clockOffset)
 	// Another server may have renewed the note beyond the absolute expiry.
 	if r.expires = n.Until.Std().Add(-clockOffset); r.absoluteExpiry.Before(r.expires) {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -24,8 +25,9 @@ const (
 	sessionsPerKeyMax  = registry.NotesMax - 100
 	// outageMax is how long a cached session stays usable while the store is unavailable, so that
 	// operators can investigate the outage.
-	outageMax    = 5 * time.Minute
-	storeTimeout = 5 * time.Second
+	outageMax      = 5 * time.Minute
+	storeTimeout   = 5 * time.Second
+	updateTriesMax = 4
 )
 
 // Notes is the part of registry.Registry that stores sessions.
@@ -53,7 +55,8 @@ type sessions struct {
 }
 
 // create stores a new session and returns its cookie value. Only the value's hash is stored.
-func (s *sessions) create(ctx context.Context, record sessionRecord, now time.Time) (r cachedSession, cookie string, err error) {
+func (s *sessions) create(ctx context.Context, owner *session.Owner, now time.Time) (r cachedSession, cookie string, err error) {
+	record := sessionRecord{Owner: *owner}
 	if !s.cache.allowSignIn(record.KeyID+"/"+record.Person, now) {
 		return r, "", errTooManySignIns
 	}
@@ -62,7 +65,7 @@ func (s *sessions) create(ctx context.Context, record sessionRecord, now time.Ti
 		return r, "", fmt.Errorf("count the key's sessions: %w", err)
 	}
 	for _, name := range sessionsToEvict(all.Notes, record.Person) {
-		if err := s.notes.DropNote(ctx, name); err != nil {
+		if err := session.End(ctx, s.notes, name); err != nil {
 			return r, "", fmt.Errorf("evict an old session: %w", err)
 		}
 	}
@@ -208,7 +211,7 @@ func (s *sessions) confirmRotation(ctx context.Context, t *token, r *cachedSessi
 
 var errConflict = errors.New("the session was changed concurrently")
 
-// swap stores the record if the session is unchanged since r was read.
+// swap stores the record if the session is unchanged since r was read, and then updates r.
 func (s *sessions) swap(ctx context.Context, name string, r *cachedSession, record sessionRecord) error {
 	doc, err := json.Marshal(record)
 	if err != nil {
@@ -222,18 +225,39 @@ func (s *sessions) swap(ctx context.Context, name string, r *cachedSession, reco
 		s.cache.remove(name) // the cached copy is stale
 		return errConflict
 	}
-	changed := *r
-	changed.sessionRecord, changed.doc = record, doc
-	s.cache.put(name, changed)
+	r.sessionRecord, r.doc = record, doc
+	s.cache.put(name, *r)
 	return nil
+}
+
+// reload reads a session from the store, whatever the cache holds.
+func (s *sessions) reload(ctx context.Context, name string, cached *cachedSession, now time.Time) (cachedSession, error) {
+	found, err := s.load(ctx, name, cached, now, false)
+	if err == nil {
+		s.cache.put(name, found)
+	}
+	return found, err
+}
+
+// update applies change to the stored session, and again if a token rotation gets in between.
+func (s *sessions) update(ctx context.Context, name string, now time.Time, change func(*cachedSession)) (cachedSession, error) {
+	for range updateTriesMax {
+		old, err := s.reload(ctx, name, &cachedSession{}, now)
+		if err != nil {
+			return old, err
+		}
+		changed := old
+		change(&changed)
+		if err := s.swap(ctx, name, &old, changed.sessionRecord); !errors.Is(err, errConflict) {
+			return old, err
+		}
+	}
+	return cachedSession{}, errConflict
 }
 
 // end deletes a session for all servers.
 func (s *sessions) end(ctx context.Context, name string) error {
 	s.cache.remove(name)
 	defer s.cache.remove(name) // a concurrent call may have cached it again
-	if err := s.notes.DropNote(ctx, name); err != nil {
-		return fmt.Errorf("end a session: %w", err)
-	}
-	return nil
+	return session.End(ctx, s.notes, name)
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -181,7 +182,7 @@ func TestSessionsOfAKeyAreBounded(t *testing.T) {
 func TestSessionsInTheWay(t *testing.T) {
 	t.Parallel()
 	notes := func(n int, person string) (all []registry.Note) {
-		doc, err := json.Marshal(sessionRecord{Person: person})
+		doc, err := json.Marshal(sessionRecord{Owner: session.Owner{Person: person}})
 		if err != nil {
 			t.Fatal(err)
 		}

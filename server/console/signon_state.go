@@ -31,6 +31,10 @@ type signOnState struct {
 	Before string `json:"before,omitempty"`
 	// Next is the page to open afterwards, as returned by deepLink.
 	Next string `json:"next,omitempty"`
+	// Confirm is set if the sign-on only confirms the groups of the session that Before names.
+	Confirm bool `json:"confirm,omitempty"`
+	// Refusals counts how often the provider has refused the requested scopes.
+	Refusals int `json:"refusals,omitempty"`
 }
 
 func newSignOnState(now time.Time, previous string) signOnState {
@@ -45,11 +49,17 @@ func newRandom() string {
 
 var errInvalidState = errors.New("the sign-on was not started by this server")
 
-// sealer encrypts sign-on state with a key that each server derives from the OAuth client secret.
+// The purposes of sealers.
+const (
+	sealsState       = "warifu console sign-on 1"
+	sealsCredentials = "warifu console provider token 1" //nolint:gosec // a label, not a credential
+)
+
+// sealer encrypts with a key that each server derives from the OAuth client secret.
 type sealer struct{ cipher.AEAD }
 
-func newSealer(secret string) (sealer, error) {
-	key, err := hkdf.Key(sha256.New, []byte(secret), nil, "warifu console sign-on 1", 32)
+func newSealer(secret, purpose string) (sealer, error) {
+	key, err := hkdf.Key(sha256.New, []byte(secret), nil, purpose, 32)
 	if err != nil {
 		return sealer{}, fmt.Errorf("derive sign-on key: %w", err)
 	}

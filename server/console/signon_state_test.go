@@ -11,7 +11,7 @@ import (
 func TestSealedSignOn(t *testing.T) {
 	t.Parallel()
 	box, now := func(secret string) sealer {
-		s, err := newSealer(secret)
+		s, err := newSealer(secret, sealsState)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/server/internal/addressgroup"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -26,7 +27,7 @@ const (
 type Groups string
 
 func groupHash(name string) string {
-	sum := sha256.Sum256([]byte(name))
+	sum := sha256.Sum256([]byte(addressgroup.Canonical(name)))
 	return base64.RawURLEncoding.EncodeToString(sum[:groupHashBytes])
 }
 
@@ -59,7 +60,7 @@ func boundGroups(bindings []registry.GroupBinding) map[string]Scope {
 	}
 	groups := make(map[string]Scope, len(bindings))
 	for _, b := range bindings {
-		groups[groupHash(b.Group)] = ScopesOf(b.Scopes) &^ ScopeAdminPlatform
+		groups[groupHash(b.Group)] |= ScopesOf(b.Scopes) &^ ScopeAdminPlatform
 	}
 	return groups
 }

@@ -10,6 +10,9 @@ import (
 	"github.com/warifu/warifu/server/console"
 )
 
+// scopesAuto lets the console choose the scopes. An empty setting requests only openid.
+const scopesAuto = "auto"
+
 // consoleConfig holds the settings for the admin console and its single sign-on.
 type consoleConfig struct {
 	Console       bool   `yaml:"console"`
@@ -87,7 +90,10 @@ func (c *Config) signOn(secret string) (*console.SignOn, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &console.SignOn{Issuer: c.OIDCIssuer, ClientID: c.OIDCClient, ClientSecret: secret, URL: c.PublicURL, Claim: c.OIDCClaim, Scopes: strings.Fields(c.OIDCScopes), Grants: grants}
+	s := &console.SignOn{Issuer: c.OIDCIssuer, ClientID: c.OIDCClient, ClientSecret: secret, URL: c.PublicURL, Claim: c.OIDCClaim, Grants: grants}
+	if c.OIDCScopes != scopesAuto {
+		s.Scopes = strings.Fields(c.OIDCScopes)
+	}
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}

@@ -102,8 +102,8 @@ var Groups = []Group{
 		{"oidc_issuer", "issuer URL of the OpenID Connect provider; empty allows sign-in with API keys only", "", ""},
 		{"oidc_client_id", "OpenID Connect client ID", "", ""},
 		{"oidc_client_secret_file", "file with the OpenID Connect client secret", "", ""},
-		{"oidc_claim", "ID token claim that lists the user's groups", "groups", "groups"},
-		{"oidc_scopes", "space-separated scopes to request in addition to openid; some providers reject unknown scopes", "email profile groups", "email profile groups"},
+		{"oidc_claim", "claim that lists the user's groups, in the ID token or else at the userinfo endpoint; may be a path such as realm_access.roles", "groups", "groups"},
+		{"oidc_scopes", "space-separated scopes to request in addition to openid, or auto: email and profile, and also groups and offline_access where the provider takes them", scopesAuto, scopesAuto},
 		{"oidc_group_keys", `comma-separated group=KEY_ID pairs; a user gets the permissions of the first matching group's key, or of its latest rotation, beside those of 'warifu groups' (write a comma in a name as \,)`, "", ""},
 	}},
 	{"Logging", []Setting{

@@ -1,0 +1,309 @@
+package console
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/server/internal/session"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+func (e *emulator) storedNotes() []registry.Note {
+	e.t.Helper()
+	all, err := e.notes.model.Notes(e.t.Context(), "console/")
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	return all.Notes
+}
+
+func TestNextCheckStep(t *testing.T) {
+	t.Parallel()
+	const now = claim.Time(1e15)
+	for _, row := range []struct {
+		checked time.Duration
+		state   checkState
+		since   time.Duration
+		want    checkStep
+	}{
+		{checkEvery - 1000, checkIdle, 0, proceed},
+		{checkEvery, checkIdle, 0, runCheck},
+		{-checkEvery, checkIdle, 0, runCheck},
+		{membershipAgeMax - 1000, checkRunning, 0, proceed},
+		{membershipAgeMax, checkRunning, checkLease - 1000, awaitCheck},
+		{membershipAgeMax, checkRunning, checkLease, runCheck},
+		{checkEvery, checkFailed, 0, proceed},
+		{checkEvery, checkFailed, checkBackoff, runCheck},
+		{membershipAgeMax, checkFailed, 0, refuseUnconfirmed},
+		{-membershipAgeMax, checkFailed, 0, refuseUnconfirmed},
+		{checkEvery, checkNeedsBrowser, time.Hour, proceed},
+		{membershipAgeMax, checkNeedsBrowser, time.Hour, confirmInBrowser},
+	} {
+		r := sessionRecord{Owner: session.Owner{Checked: now.Add(-row.checked)}, Check: membershipCheck{State: row.state, Since: now.Add(-row.since)}}
+		if got := r.nextCheckStep(now); got != row.want {
+			t.Errorf("%+v: step %d", row, got)
+		}
+	}
+}
+
+func TestSessionFollowsTheGroupsAtTheProvider(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec(), Grant{"leads", "k1"}, Grant{"support", "k2"})
+	e.tenant(2, "bank", registry.TenantActive, "bankers read")
+	e.key(registry.Key{ID: "k1"})
+	e.key(registry.Key{ID: "k2"})
+	e.user.groups = []string{"leads", "support"}
+	token := e.newSession()
+	e.want(token, "k1")
+	for _, step := range [][2]string{{"support", "k2"}, {"bankers", "bank[read]"}, {"leads bankers", "k1 bank[read]"}, {"", ""}} {
+		e.user.groups = strings.Fields(step[0])
+		e.now = e.now.Add(checkEvery)
+		e.want(token, step[1])
+	}
+}
+
+func TestRevokedUserLeavesNothingInTheStore(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	token := e.newSession()
+	for _, note := range e.storedNotes() {
+		if bytes.Contains(note.Doc, []byte("refresh-")) {
+			t.Errorf("%s has the refresh token in plain text", note.Name)
+		}
+	}
+	e.user.disabled = true
+	e.wantWork(token, time.Hour, "401", checkEvery)
+	if notes := e.storedNotes(); len(notes) != 0 {
+		t.Errorf("%d notes are left, want none", len(notes))
+	}
+}
+
+func TestConcurrentRequestsOnTwoServersUseTheRefreshTokenOnce(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, oktaSpec())
+	token, servers := e.newSession(), []*rig{e.rig, e.second(t)}
+	const requests, rounds = 8, 3
+	for range rounds {
+		e.now = e.now.Add(membershipAgeMax + time.Minute)
+		var started, done sync.WaitGroup
+		started.Add(requests)
+		e.onRefresh = started.Wait
+		for i := range requests {
+			done.Go(func() {
+				started.Done()
+				if got := e.outcome(servers[i%2], token); got != "200" {
+					t.Errorf("outcome %s, want 200", got)
+				}
+			})
+		}
+		done.Wait()
+		e.wantWork(token, time.Minute, "200", 0) // renews the idle timeout
+	}
+	if e.refreshes != rounds {
+		t.Errorf("%d refreshes, want %d", e.refreshes, rounds)
+	}
+}
+
+func TestProviderOutageSuspendsTheSessionAfterFifteenMinutes(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"/token", "/userinfo"} { // the second fails after the refresh token was rotated
+		for _, status := range []int{http.StatusServiceUnavailable, http.StatusTooManyRequests} {
+			e := emulate(t, oktaSpec())
+			token := e.newSession()
+			e.failing[path] = status
+			e.wantWork(token, time.Hour, "503", 15*time.Minute)
+			for range 60 { // longer than the credential's first expiry
+				e.wantWork(token, time.Minute, "503", 0)
+			}
+			clear(e.failing)
+			e.wantWork(token, time.Hour, "200", 0)
+		}
+	}
+}
+
+func TestFailedCheckIsNotRepeatedByEveryRequest(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, oktaSpec())
+	token := e.newSession()
+	e.failing["/userinfo"] = http.StatusBadGateway
+	e.now = e.now.Add(checkEvery)
+	for range 10 {
+		e.want(token, "shop[read]")
+	}
+	if e.refreshes != 1 {
+		t.Errorf("%d refreshes, want 1", e.refreshes)
+	}
+}
+
+func TestDueCheckDoesNotShortenTheGraceOfAStoreOutage(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	token := e.newSession()
+	e.wantWork(token, checkEvery-time.Minute, "200", 0)
+	e.notes.down.Store(true)
+	e.wantWork(token, time.Hour, "503", outageMax)
+	e.notes.down.Store(false)
+	e.wantWork(token, time.Hour, "200", 0)
+}
+
+func TestCheckDoesNotReviveASessionThatEndedMeanwhile(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	token, other := e.newSession(), e.second(t)
+	e.onRefresh = func() { other.do(http.MethodDelete, "/console/session", "", cookie(token)) }
+	e.wantWork(token, time.Hour, "401", checkEvery)
+	if other.lives(token) {
+		t.Error("the session is valid after its sign-out")
+	}
+}
+
+func TestChecksDoNotKeepAnIdleSessionAlive(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	token := e.newSession()
+	for idle := time.Minute; idle <= IdleDefault; idle += time.Minute {
+		e.now = e.now.Add(time.Minute)
+		if lives := e.lives(token); lives != (idle < IdleDefault) {
+			t.Fatalf("after %v idle, the session is valid: %v", idle, lives)
+		}
+	}
+}
+
+func TestRefreshWithoutAnIDTokenUsesUserInfo(t *testing.T) {
+	t.Parallel()
+	spec := oktaSpec()
+	spec.noIDTokenOnRefresh = true
+	e := emulate(t, spec)
+	token := e.newSession()
+	e.wantWork(token, time.Hour, "200", 0)
+	e.user.groups = nil
+	e.wantWork(token, time.Hour, "401", checkEvery)
+}
+
+func TestRefreshedIDTokenMustBeTheSameUsers(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	token := e.newSession()
+	e.user.subject = "another"
+	e.wantWork(token, time.Hour, "401", checkEvery)
+}
+
+func withoutRefreshTokens(spec providerSpec) providerSpec {
+	spec.offline = func(url.Values) bool { return false }
+	return spec
+}
+
+func TestAccessTokenChecksGroupsUntilItExpires(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, withoutRefreshTokens(oktaSpec()))
+	token := e.newSession()
+	e.wantWork(token, time.Hour, "200", 0)
+	e.failing["/userinfo"] = http.StatusUnauthorized
+	e.wantWork(token, time.Hour, "confirm", 15*time.Minute)
+}
+
+func TestBrowserConfirmsGroupsThatNoTokenCanCheck(t *testing.T) {
+	t.Parallel()
+	noIDToken := entraSpec()
+	noIDToken.noIDTokenOnRefresh = true
+	for name, spec := range map[string]providerSpec{"no refresh token": withoutRefreshTokens(entraSpec()), "no new ID token": noIDToken} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			e := emulate(t, spec)
+			token := e.newSession()
+			for range AbsoluteDefault/membershipAgeMax - 1 {
+				e.wantWork(token, time.Hour, "confirm", 15*time.Minute)
+				e.wantCall(token, "member-api", "shop", "401")
+				e.visit("?confirm=1", cookie(token))
+			}
+			e.wantWork(token, time.Hour, "401", 15*time.Minute) // confirming did not extend the session
+		})
+	}
+}
+
+func TestConfirmationByAnotherPersonStartsTheirOwnSession(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, withoutRefreshTokens(entraSpec()))
+	first := e.newSession()
+	e.user.subject = "another"
+	second := cookieOf(t, e.visit("?confirm=1", cookie(first)))
+	if actor := e.actor(second); e.lives(first) || !strings.HasPrefix(actor, "sso (another") {
+		t.Errorf("the first session is valid: %v; the second is of %q", e.lives(first), actor)
+	}
+}
+
+// An earlier release drops the fields that it does not know whenever it rotates a token.
+func TestCheckRestoresWhatAnEarlierReleaseDropped(t *testing.T) {
+	t.Parallel()
+	for _, keepsCredential := range []bool{true, false} {
+		e := emulate(t, entraSpec())
+		token := e.newSession()
+		e.wantWork(token, time.Hour, "200", 0)
+		notes := e.storedNotes()
+		credential, stored := notes[0], notes[1]
+		var fields map[string]json.RawMessage
+		if err := json.Unmarshal(stored.Doc, &fields); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"name", "group_key", "checked", "check"} {
+			delete(fields, name)
+		}
+		doc, err := json.Marshal(fields)
+		if err == nil {
+			err = e.notes.PutNote(t.Context(), stored.Name, doc, IdleDefault)
+		}
+		if err == nil && !keepsCredential { // as if that release had started the session
+			err = e.notes.DropNote(t.Context(), credential.Name)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !keepsCredential {
+			e.wantWork(token, time.Minute, "confirm", 0)
+			e.visit("?confirm=1", cookie(token))
+		}
+		e.wantWork(token, time.Hour, "200", 0)
+		if got, want := e.actor(token), "sso (AAAAsubject, ann@example.com)"; got != want {
+			t.Errorf("actor %q, want %q", got, want)
+		}
+	}
+}
+
+func TestRefreshTokenIsNotSentToAnotherProvider(t *testing.T) {
+	t.Parallel()
+	grant := Grant{"devs", "k"}
+	e, other := emulate(t, entraSpec(), grant), emulate(t, entraSpec(), grant)
+	e.key(registry.Key{ID: "k"})
+	token := e.newSession()
+	e.rig = e.second(t, func(c *Config) { c.SignOn.Issuer = other.url })
+	e.wantWork(token, time.Hour, "confirm", 15*time.Minute)
+	if other.refreshes != 0 {
+		t.Errorf("the new provider got %d refresh tokens, want none", other.refreshes)
+	}
+}
+
+func TestLargestSessionFitsDuringACheckAndARotation(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("g", groupMax)
+	spec := oktaSpec()
+	spec.userInfo = func(u *emulatedUser, _ []string) claims { return claims{"groups": u.groups} }
+	e := emulate(t, spec, Grant{long, "0123456789abcdef"})
+	e.key(registry.Key{ID: "0123456789abcdef"})
+	e.user = emulatedUser{subject: strings.Repeat("s", personMax), email: strings.Repeat("e", 200), groups: []string{long}}
+	for i := range 2000 {
+		e.user.groups = append(e.user.groups, fmt.Sprint("group-", i))
+	}
+	token := e.newSession()
+	e.wantWork(token, rotateEvery-time.Minute, "200", 0)
+	e.now = e.now.Add(time.Minute)
+	token = cookieOf(t, e.do(http.MethodGet, "/console/session", "", cookie(token), there))
+	e.wantWork(token, 2*rotateEvery, "200", 0)
+}
