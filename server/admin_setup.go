@@ -47,6 +47,7 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 		Registry: p.Registry, Records: cfg.Store, Activity: s.stats.Traffic.ArchivingStore(), Refresh: p.Refresh, Quotas: cfg.Quotas, QuotaDefaults: cfg.QuotaDefaults, DataKeys: p.DataKeys, Tokens: s.tokens,
 		Owner: p.Owner, Clock: cfg.Clock, Pause: p.Pause, Reserved: p.Reserved, LastLoaded: lastLoaded, Configured: p.Configured, Logger: cfg.Logger,
 		StoreTime: cfg.StoreTime, Backups: p.Backups, Sweeper: s.sweeper, Busy: s.busy, Redeliveries: s.stats.Redeliveries, Restored: func() tenant.Restored { return cfg.Directory.Table().Restored() },
+		Directory: cfg.Directory,
 		SignOnKey: func(id string) bool {
 			return cfg.SignOn != nil && slices.ContainsFunc(cfg.SignOn.Grants, func(g console.Grant) bool { return g.KeyID == id })
 		},

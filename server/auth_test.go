@@ -137,6 +137,7 @@ var scopeOf = map[string]string{
 	"UpdateTenant": "admin:platform", "SuspendTenant": "admin:platform", "ResumeTenant": "admin:platform", "DeleteTenant": "admin:platform",
 	"ListJobs": "admin:platform", "PlanWindow": "read", "PlanSize": "read", "PlanRetention": "read", "PlanCapacity": "read", "GetOverview": "read", "ListServers": "admin:platform", "ListRepeats": "read",
 	"PutGroupBinding": "admin:tenant", "DeleteGroupBinding": "admin:tenant", "ListGroupBindings": "admin:tenant",
+	"ListSessions": "admin:tenant", "EndSessions": "admin:tenant",
 	"GetClock": "admin:platform", "ConfirmClock": "admin:platform", "RepairClock": "admin:platform",
 	"GetRestore": "admin:platform", "MarkRestored": "admin:platform", "AcceptRestore": "admin:platform",
 	"StartBackup": "admin:platform", "ListBackups": "admin:platform", "DeleteBackup": "admin:platform",

@@ -82,6 +82,9 @@ func (in *installation) everythingOf(id claim.TenantID) string {
 	for _, r := range page.Records {
 		fmt.Fprintf(&out, "%+v\n", r)
 	}
+	for _, note := range orPanic(in.rows.Notes(ctx, registry.SessionNotePrefix)).Notes {
+		fmt.Fprintln(&out, note.Name)
+	}
 	lines := strings.Split(out.String(), "\n") // rows come in no order
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
@@ -123,6 +126,8 @@ func (in *installation) victim() names {
 		n.key = key.GetKey().GetId()
 	}
 	in.bind("victim", n.consumer, "read")
+	in.storeSession(n.consumer, "", n.consumer)
+	in.storeSession(n.consumer, n.key)
 	in.tokensOf(&n)
 	in.storeWebhook(4)
 	return n
@@ -152,6 +157,8 @@ func (in *installation) tokensOf(n *names) {
 	take("ListAuditRequest", audit, err)
 	findings, err := a.ListFindings(ctx, &warifuv1.ListFindingsRequest{PageSize: 1, Consumer: n.consumer, States: []warifuv1.FindingState{warifuv1.FindingState_FINDING_STATE_ASSIGNED}})
 	take("ListFindingsRequest", findings, err)
+	sessions, err := in.sessions("victim").ListSessions(ctx, &warifuv1.ListSessionsRequest{PageSize: 1, Search: n.consumer})
+	take("ListSessionsRequest", sessions, err)
 	// Lists that the victim cannot see: any token is a wrong one.
 	for _, name := range []string{"ResolveClaimsRequest", "ListTenantsRequest", "ListJobsRequest", "PreviewRetentionRequest", "ListMonthlyUsageRequest"} {
 		n.tokens[name] = n.tokens["ListClaimsRequest"]
@@ -187,8 +194,11 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"history_worker": "w", "history_trace_id": "", "history_operation": "POST /", "history_reference": "k", "reference": "", "month": "",
 		"alias": n.consumer + "x",
 	}
-	values["group"] = n.consumer
+	values["group"], values["person"], values["search"] = n.consumer, n.consumer, n.consumer
 	values["url"] = "http://hook.example/" // refused before any lookup
+	if list == "EndSessionsRequest" {
+		values["id"] = "" // it excludes person
+	}
 	if list == "UpdateFindingRequest" {
 		values["id"] = n.finding
 	}

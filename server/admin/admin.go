@@ -98,6 +98,9 @@ type Config struct {
 	// SignOnKey reports whether the sign-on settings name this API key. Its row is then kept after
 	// it ends, because it leads to the keys that replaced it. SignOnKey may be nil.
 	SignOnKey func(id string) bool
+	// Directory tells which tenants a session's groups open. Without it, a list of sessions follows
+	// API keys only.
+	Directory *tenant.Directory
 	// Presence lists the servers that share the store. It may be nil.
 	Presence *presence.Presence
 	// Logger may be nil.
@@ -141,6 +144,9 @@ func New(cfg Config) (*Admin, error) {
 	if cfg.SignOnKey == nil {
 		cfg.SignOnKey = func(string) bool { return false }
 	}
+	if cfg.Directory == nil {
+		cfg.Directory = tenant.NewDirectory(&tenant.Table{})
+	}
 	if cfg.Served == nil {
 		cfg.Served = func(id claim.TenantID) bool { return id <= cfg.Reserved }
 	}
@@ -168,6 +174,7 @@ func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweepService{a})
 	warifuv1connect.RegisterClockServiceHandler(s, &clockService{a})
 	warifuv1connect.RegisterGroupServiceHandler(s, &groupService{a})
+	warifuv1connect.RegisterSessionServiceHandler(s, &sessionService{a})
 	warifuv1connect.RegisterWebhookServiceHandler(s, &webhookService{Admin: a})
 }
 
@@ -202,6 +209,9 @@ func Methods() interceptor.Methods {
 			warifuv1connect.GroupServicePutGroupBindingProcedure:    "PutGroupBinding",
 			warifuv1connect.GroupServiceDeleteGroupBindingProcedure: "DeleteGroupBinding",
 			warifuv1connect.GroupServiceListGroupBindingsProcedure:  "ListGroupBindings",
+
+			warifuv1connect.SessionServiceListSessionsProcedure: "ListSessions",
+			warifuv1connect.SessionServiceEndSessionsProcedure:  "EndSessions",
 
 			warifuv1connect.WebhookServiceGetWebhookProcedure:    "GetWebhook",
 			warifuv1connect.WebhookServicePutWebhookProcedure:    "PutWebhook",

@@ -123,9 +123,9 @@ func checkVersion(c *warifuv1.Change, version int64) error {
 
 // writeAuditEntry audits an action that is not a registry change, and so cannot commit together
 // with its entry. Call it before the action, so that no action goes unrecorded.
-func (s *platformService) writeAuditEntry(ctx context.Context, actor *caller, action, target string, m changeRequest, before proto.Message) error {
+func (a *Admin) writeAuditEntry(ctx context.Context, actor *caller, action, target string, m changeRequest, before proto.Message) error {
 	entry := actor.auditEntry(action, target, m.GetChange(), before, nil)
-	if err := s.apply(ctx, registry.Change{ID: actor.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
+	if err := a.apply(ctx, registry.Change{ID: actor.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
 		return writeFault(err)
 	}
 	return nil

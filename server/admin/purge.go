@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/retention/apply"
 	"github.com/warifu/warifu/retention/leasejob"
+	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -119,8 +120,11 @@ func (a *Admin) markDeleted(ctx context.Context, t claim.TenantID) error {
 		all.Consumers = append(all.Consumers, registry.Delete(*c))
 	}
 	for _, key := range snap.keysOf(t, "") {
-		if err := a.purgeNotes(ctx, registry.SessionNotePrefix+key.ID+"/"); err != nil {
-			return err
+		sessions := registry.SessionNotePrefix + key.ID + "/"
+		for _, prefix := range []string{sessions, session.CredentialNote(sessions)} {
+			if err := a.purgeNotes(ctx, prefix); err != nil {
+				return err
+			}
 		}
 		all.Keys = append(all.Keys, registry.Delete(*key))
 	}

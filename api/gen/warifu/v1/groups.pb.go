@@ -27,7 +27,8 @@ const (
 // GroupBinding gives the members of a group scopes in one tenant.
 type GroupBinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The group as the ID token names it. Case matters.
+	// The group as the provider names it, where case matters. "email:ADDRESS" stands for the
+	// person with that verified address, in any case.
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Scopes        []string               `protobuf:"bytes,2,rep,name=scopes,proto3" json:"scopes,omitempty"`
 	Version       int64                  `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`

@@ -25,7 +25,8 @@ func GroupsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "groups", Short: "Give single sign-on groups access to a tenant", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A binding gives the members of an identity provider's group scopes in one tenant's
-console. A change applies to open sessions on every server within 5 s.`,
+console. The group email:ADDRESS stands for the person with that verified address. A change
+applies to open sessions on every server within 5 s.`,
 		Example: `  warifu groups bind shop-oncall --tenant shop --scope read,resolve --reason "new team"
   warifu groups list --tenant shop`,
 	}

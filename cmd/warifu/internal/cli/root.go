@@ -112,7 +112,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		withSubcommand(admincmd.BackupsCommand(sys), storecmd.BackupsVerifyCommand(sys)),
 		withSubcommand(admincmd.DataKeysCommand(sys), storecmd.DataKeysRewrapCommand(sys)),
 		withSubcommand(admincmd.KeysCommand(sys), storecmd.KeysBootstrapCommand(sys)),
-		admincmd.ClockCommand(sys), admincmd.GroupsCommand(sys),
+		admincmd.ClockCommand(sys), admincmd.GroupsCommand(sys), admincmd.SessionsCommand(sys),
 		withSubcommand(admincmd.RestoreCommand(sys), storecmd.RestoreFromCommand(sys)),
 
 		newInbox(sys), newOutbox(sys), newManual(sys), newVersion(sys),

@@ -25,7 +25,8 @@ export const file_warifu_v1_groups: GenFile = /*@__PURE__*/
  */
 export type GroupBinding = Message<"warifu.v1.GroupBinding"> & {
   /**
-   * The group as the ID token names it. Case matters.
+   * The group as the provider names it, where case matters. "email:ADDRESS" stands for the
+   * person with that verified address, in any case.
    *
    * @generated from field: string group = 1;
    */

@@ -1,0 +1,175 @@
+package server_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/server/internal/session"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+func (in *installation) sessions(key string) warifuv1connect.SessionServiceClient {
+	return warifuv1connect.NewSessionServiceClient(in.connectClient(key))
+}
+
+// storeSession stores a person's session, as the console does after single sign-on. If keyID is not
+// empty, a group maps to that key.
+func (in *installation) storeSession(person, keyID string, groups ...string) {
+	in.t.Helper()
+	owner := session.Owner{KeyID: "sso_" + randomText(32), Person: person, Name: "name of " + person, Created: 1, Groups: in.dir.Table().Groups(groups)}
+	if keyID != "" {
+		owner.KeyID, owner.Group = keyID, "mapped"
+	}
+	name := registry.SessionNotePrefix + owner.KeyID + "/" + uuid.NewString()
+	if err := in.rows.PutNote(in.t.Context(), name, orPanic(json.Marshal(owner)), time.Hour); err != nil {
+		in.t.Fatal(err)
+	}
+}
+
+func (in *installation) keyID(name string) string { return strings.Split(in.keys[name], "_")[2] }
+
+// wantSessions compares each session's person, tenants, and whether it names a key.
+func (in *installation) wantSessions(key string, request *warifuv1.ListSessionsRequest, want ...string) {
+	in.t.Helper()
+	res, err := in.sessions(key).ListSessions(in.t.Context(), request)
+	var got []string
+	for _, s := range res.GetSessions() {
+		got = append(got, fmt.Sprint(s.GetPerson(), s.GetTenants(), s.GetKeyId() != ""))
+	}
+	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+		in.t.Errorf("%s lists %q, %v; want %q", key, got, err, want)
+	}
+}
+
+func installTwoTeams(t *testing.T) *installation {
+	t.Helper()
+	in := install(t, withConsole)
+	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}, "acme viewer": {"read"}})
+	in.tenant("bank", map[string][]string{"bank": {"admin:tenant", "read"}})
+	in.bind("acme", "devs", "read")
+	in.bind("bank", "bankers", "read")
+	in.storeSession("ann@example.com", "", "devs")
+	in.storeSession("ann@example.com", "", "devs")
+	in.storeSession("bob", "", "devs", "bankers")
+	in.storeSession("cat", in.keyID("bank"), "devs")
+	in.storeSession("dan", "", "bankers")
+	in.storeSession("olga", in.keyID("platform"), "devs")
+	return in
+}
+
+func TestTenantAdminListsOnlySessionsWithAccessToTheTenant(t *testing.T) {
+	t.Parallel()
+	in := installTwoTeams(t)
+	const ann = "ann@example.com[acme] false"
+	in.wantSessions("acme", &warifuv1.ListSessionsRequest{}, ann, ann, "bob[acme] false", "cat[acme] false")
+	in.wantSessions("acme", &warifuv1.ListSessionsRequest{Search: in.keyID("bank")})
+	in.wantSessions("platform", &warifuv1.ListSessionsRequest{Tenant: "bank"}, "bob[bank] false", "cat[bank] true", "dan[bank] false")
+	in.wantSessions("platform", &warifuv1.ListSessionsRequest{Search: " ANN@"}, ann, ann)
+	in.wantSessions("platform", &warifuv1.ListSessionsRequest{},
+		ann, ann, "bob[acme bank] false", "cat[acme bank] true", "dan[bank] false", "olga[acme] true")
+}
+
+func TestTenantAdminEndsOnlySessionsWithoutOtherAccess(t *testing.T) {
+	t.Parallel()
+	in := installTwoTeams(t)
+	for _, row := range []struct {
+		key, person string
+		dryRun      bool
+		ended       int
+		denied      bool
+	}{
+		{key: "acme viewer", person: "ann@example.com", denied: true},
+		{key: "acme", person: "bob", denied: true},
+		{key: "acme", person: "cat", denied: true},
+		{key: "acme", person: "dan"},
+		{key: "acme", person: "olga"},
+		{key: "acme", person: "ann"},
+		{key: "acme", person: "ann@example.com", dryRun: true, ended: 2},
+		{key: "acme", person: "Ann@example.com", ended: 2},
+		{key: "acme", person: "ann@example.com"},
+		{key: "platform", person: "name of bob", ended: 1},
+	} {
+		change := reason(0)
+		change.DryRun = row.dryRun
+		res, err := in.sessions(row.key).EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Person: row.person, Change: change})
+		if row.denied {
+			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+		} else if err != nil || len(res.GetSessions()) != row.ended {
+			t.Errorf("%+v: ended %d, %v", row, len(res.GetSessions()), err)
+		}
+	}
+	in.wantSessions("platform", &warifuv1.ListSessionsRequest{}, "cat[acme bank] true", "dan[bank] false", "olga[acme] true")
+}
+
+func TestEndSessionsNeedsExactlyOneSelector(t *testing.T) {
+	t.Parallel()
+	in := install(t)
+	for _, text := range []string{"", "both"} {
+		_, err := in.sessions("platform").EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Id: text, Person: text, Change: reason(0)})
+		mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	}
+}
+
+func TestEndedKeySessionIsRefusedAndAudited(t *testing.T) {
+	t.Parallel()
+	in := install(t, withConsole)
+	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
+	lost := &browser{rig: in.rig}
+	lost.signIn("acme")
+	listed := orPanic(in.sessions("acme").ListSessions(t.Context(), &warifuv1.ListSessionsRequest{})).GetSessions()
+	if len(listed) != 1 || listed[0].GetKeyId() != in.keyID("acme") {
+		t.Fatalf("sessions %v, want the key's one", listed)
+	}
+	kept := &browser{rig: in.rig}
+	kept.signIn("acme")
+	orPanic(in.sessions("acme").EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Id: listed[0].GetId(), Change: reason(0)}))
+	in.clock.Advance(5 * time.Second)
+	for b, want := range map[*browser]int{lost: http.StatusUnauthorized, kept: http.StatusOK} {
+		if got := b.do(http.MethodGet, "/warifu/console/session", "").Code; got != want {
+			t.Errorf("status %d, want %d", got, want)
+		}
+	}
+	entry := orPanic(in.team("acme").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})).GetEntries()[0]
+	if entry.GetAction() != "session.end" || entry.GetTarget() != listed[0].GetId() {
+		t.Errorf("the last audit entry is %v, want the end of the session", entry)
+	}
+
+	orPanic(in.team("acme").RevokeKey(t.Context(), &warifuv1.RevokeKeyRequest{Id: in.keyID("acme"), Change: reason(0)}))
+	in.wantSessions("platform", &warifuv1.ListSessionsRequest{})
+}
+
+func TestListHasMoreSessionsThanOneRegistryRead(t *testing.T) {
+	t.Parallel()
+	in := install(t)
+	const count = 2*registry.NotesMax + 300
+	for i := range count {
+		keyID := ""
+		if i%2 == 0 {
+			keyID = in.keyID("platform")
+		}
+		in.storeSession(fmt.Sprint("person-", i), keyID)
+	}
+	people, rows := map[string]bool{}, 0
+	for request := (&warifuv1.ListSessionsRequest{PageSize: 500}); rows == 0 || request.GetPageToken() != ""; {
+		page := orPanic(in.sessions("platform").ListSessions(t.Context(), request))
+		for _, s := range page.GetSessions() {
+			people[s.GetPerson()] = true
+		}
+		if rows += len(page.GetSessions()); rows == 0 || rows > count {
+			break
+		}
+		request.PageToken = page.GetNextPageToken()
+	}
+	if rows != count || len(people) != count {
+		t.Errorf("%d rows of %d people, want %d", rows, len(people), count)
+	}
+}
