@@ -356,8 +356,9 @@ console-lint: $(CONSOLE_READY) $(TS_CORE)
 	@cd $(CONSOLE) && $(NPM) run --silent check
 
 .PHONY: console-e2e
-console-e2e: $(CONSOLE_READY) $(TS_CORE) $(PROMETHEUS) test-binary ## test the console in Chromium against a real server (WARIFU_SCREENSHOTS=DIR saves screenshots)
+console-e2e: $(CONSOLE_READY) $(TS_CORE) $(PROMETHEUS) test-binary ## test the console in Chromium against a real server and Keycloak (WARIFU_SCREENSHOTS=DIR saves screenshots)
 	@.ci/install chromium-headless-shell postgres
+	@.ci/brokers keycloak
 	@cd $(CONSOLE) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent e2e
 
 .PHONY: console-bench

@@ -1,4 +1,5 @@
 import { basePath } from "../app/server-config";
+import { confirmSignOnIfAsked } from "./sign-on";
 
 export type Scope = "claim" | "read" | "resolve" | "admin:tenant" | "admin:platform";
 
@@ -15,6 +16,8 @@ export interface Session {
   readonly keyId: string;
   /** The single sign-on user. Empty after a sign-in with an API key. */
   readonly person: string;
+  /** A readable name, if `person` is the provider's opaque subject. */
+  readonly name?: string;
   readonly tenant: string;
   readonly platform: boolean;
   readonly scopes: readonly string[];
@@ -61,7 +64,10 @@ async function parseSession(response: Response): Promise<Session> {
 /** Returns the session of the browser's cookie, or null if the user is not signed in. */
 export async function fetchSession(): Promise<Session | null> {
   const response = await fetch(`${basePath}session`, { credentials: "same-origin" });
-  if (response.status === 401) return null;
+  if (response.status === 401) {
+    confirmSignOnIfAsked(response.headers);
+    return null;
+  }
   if (!response.ok) throw new SignInError(await errorMessage(response));
   return parseSession(response);
 }

@@ -1,6 +1,7 @@
 import { Code, ConnectError, type Interceptor, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
 import { basePath } from "../app/server-config";
+import { confirmSignOnIfAsked } from "./sign-on";
 
 // The user counts as active for this long after the last input event.
 const activeWindowMs = 60_000;
@@ -38,8 +39,8 @@ export function consoleTransport({ shown, member, onUnauthenticated, onDenied }:
     try {
       return await next(request);
     } catch (err) {
-      const { code } = ConnectError.from(err);
-      if (code === Code.Unauthenticated) onUnauthenticated();
+      const { code, metadata } = ConnectError.from(err);
+      if (code === Code.Unauthenticated && !confirmSignOnIfAsked(metadata)) onUnauthenticated();
       if (code === Code.PermissionDenied) onDenied();
       throw err;
     }

@@ -104,6 +104,9 @@ function AuthGate(): ReactNode {
             <Button variant="default" loading={query.isFetching} onClick={() => void query.refetch()}>
               Try again
             </Button>
+            <Button variant="default" onClick={() => queries.setQueryData<Session | null>(sessionKey, null)}>
+              Go to the sign-in page
+            </Button>
           </Stack>
         </Alert>
       </Center>

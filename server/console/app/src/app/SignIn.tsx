@@ -1,15 +1,9 @@
 import { Alert, Button, Card, Center, Code, List, PasswordInput, Stack, Text, Title } from "@mantine/core";
 import { useState, type ReactNode, type SubmitEvent } from "react";
-import { currentPage } from "./active-session";
-import { stringifySearch } from "./query-string";
-import { basePath, ssoEnabled } from "./server-config";
+import { ssoEnabled } from "./server-config";
 import { Logo } from "../components/Logo";
 import { signIn, type Session } from "../api/session";
-
-/** Starts single sign-on, which returns to the current page. */
-function signOnUrl(): string {
-  return `${basePath}oidc/start${stringifySearch({ next: currentPage() + window.location.search })}`;
-}
+import { signOnUrl } from "../api/sign-on";
 
 /** The sign-in page. It exchanges an API key for a session and does not store the key. */
 export function SignIn({ onSignedIn }: { readonly onSignedIn: (session: Session) => void }): ReactNode {

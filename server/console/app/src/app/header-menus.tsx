@@ -48,7 +48,7 @@ export function AccountMenu({ openShortcuts }: { readonly openShortcuts: () => v
       </Menu.Target>
       <Menu.Dropdown>
         <Menu.Label fw={400}>
-          Signed in as {session.person !== "" && `${session.person}, `}
+          Signed in as {session.person !== "" && `${session.name ?? session.person}, `}
           {session.role}
           {session.keyId !== "" && `, with key ${session.keyId}`}. The session ends at{" "}
           {formatTimeOfDay(Date.parse(session.expiresAt), zone)}, or after {formatMillis(session.idleSeconds * 1000)} of

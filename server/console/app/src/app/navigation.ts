@@ -8,6 +8,7 @@ import {
   LayoutDashboard,
   List,
   type LucideIcon,
+  MonitorSmartphone,
   PieChart,
   ScrollText,
   Users,
@@ -25,6 +26,7 @@ interface NavItem {
     | "/consumers"
     | "/keys"
     | "/groups"
+    | "/sessions"
     | "/usage"
     | "/webhook"
     | "/audit"
@@ -45,6 +47,7 @@ const navItems: readonly NavItem[] = [
   { path: "/consumers", label: "Consumers", scope: "admin:tenant", group: "Manage", icon: Workflow },
   { path: "/keys", label: "API keys", scope: "admin:tenant", group: "Manage", icon: KeyRound },
   { path: "/groups", label: "Groups", scope: "admin:tenant", group: "Manage", icon: Users },
+  { path: "/sessions", label: "Sessions", scope: "admin:tenant", group: "Manage", icon: MonitorSmartphone },
   { path: "/usage", label: "Usage", scope: "admin:tenant", group: "Manage", icon: PieChart },
   { path: "/webhook", label: "Webhook", scope: "admin:tenant", group: "Manage", icon: Webhook },
   { path: "/audit", label: "Audit log", scope: "admin:tenant", group: "Manage", icon: ScrollText },

@@ -162,6 +162,12 @@ const groups = createRoute({
   component: lazyRouteComponent(() => import("../groups/GroupsView"), "GroupsView"),
 });
 
+const sessions = createRoute({
+  getParentRoute: () => root,
+  path: "/sessions",
+  component: lazyRouteComponent(() => import("../sessions/SessionsView"), "SessionsView"),
+});
+
 interface OverviewSearch extends CommonSearch {
   readonly range?: string | undefined;
   readonly consumer?: string | undefined;
@@ -263,6 +269,7 @@ export const router = createRouter({
     consumers,
     keys,
     groups,
+    sessions,
     usage,
     webhook,
     audit,

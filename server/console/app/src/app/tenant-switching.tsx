@@ -59,7 +59,7 @@ export function NoAccess({ session, signOut }: { readonly session: Session; read
           <Title order={1} size="h3">
             No access to this tenant
           </Title>
-          <Text size="sm">You are signed in as {session.person}. If you have just joined a group, sign in again.</Text>
+          <Text size="sm">You are signed in as {session.name ?? session.person}. If you have just joined a group, sign in again.</Text>
           {(session.platform ? [""] : tenantsOf(session)).map((tenant) => (
             <Anchor key={tenant} href={tenantUrl(tenant)}>
               Open {tenant === "" ? "the platform" : tenant}

@@ -35,7 +35,7 @@ export function BindGroup({ binding, close }: DialogProps<GroupBinding | undefin
     >
       <TextInput
         label="Group"
-        description="The name or ID that your identity provider reports. Case matters."
+        description="The name or ID that your identity provider reports. Case matters. For one person, enter email:ADDRESS."
         required
         readOnly={binding !== undefined}
         value={group}

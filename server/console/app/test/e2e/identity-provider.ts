@@ -1,9 +1,11 @@
+import { execFile } from "node:child_process";
 import { createSign, generateKeyPairSync, randomUUID } from "node:crypto";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
+import { promisify } from "node:util";
 import { type Page } from "playwright-core";
 import { listen } from "../../../../../sdk/typescript/test/listen";
 
@@ -56,6 +58,11 @@ export async function startIdentityProvider(people: People): Promise<IdentityPro
   });
   // Another site than the console's: cookies have to come back from one.
   url = `http://localhost:${await listen(server, "localhost")}`;
+  return configure(url, () => Promise.resolve(void server.close()));
+}
+
+/** Describes a running provider whose client "warifu" has the secret "s3cret". */
+export async function configure(url: string, stop: () => Promise<void>): Promise<IdentityProvider> {
   const folder = await mkdtemp(join(tmpdir(), "warifu-provider-"));
   const secret = join(folder, "secret");
   await writeFile(secret, "s3cret", { mode: 0o600 });
@@ -63,10 +70,18 @@ export async function startIdentityProvider(people: People): Promise<IdentityPro
   return {
     args: (publicUrl) => ["--public-url", publicUrl, ...flags],
     stop: async () => {
-      server.close();
+      await stop();
       await rm(folder, { recursive: true, force: true });
     },
   };
+}
+
+/** Makes every session's last membership check older, because a test cannot wait for the next one. */
+export async function ageSessions(store: string, minutes: number): Promise<void> {
+  const doc = "convert_from(doc, 'UTF8')::jsonb";
+  const checked = `coalesce(${doc}->>'checked', ${doc}->>'created')::bigint - ${minutes * 60_000_000}`;
+  const aged = `convert_to((${doc} || jsonb_build_object('checked', ${checked}))::text, 'UTF8')`;
+  await promisify(execFile)("psql", [store, "-c", `UPDATE registry_notes SET doc = ${aged} WHERE name LIKE 'console/session/%'`]);
 }
 
 /** Opens a console URL and signs in through the provider. */

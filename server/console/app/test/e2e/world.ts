@@ -17,6 +17,7 @@ import { ClaimAdminService, TenantAdminService } from "../../src/gen/warifu/v1/a
 import { ClaimService } from "../../src/gen/warifu/v1/claim_pb";
 import { GroupService } from "../../src/gen/warifu/v1/groups_pb";
 import { PlatformAdminService } from "../../src/gen/warifu/v1/platform_pb";
+import { SessionService } from "../../src/gen/warifu/v1/sessions_pb";
 
 /** A running server. */
 type Running = Pick<DevServer, "url" | "apiKey" | "stop">;
@@ -26,6 +27,8 @@ export interface World {
   readonly server: Running;
   /** Every server on the store, starting with `server`. */
   readonly servers: readonly Running[];
+  /** The URL of the PostgreSQL database, or "" on the embedded store. */
+  readonly store: string;
   readonly browser: Browser;
   /** The API with a key, without the console. */
   api(
@@ -36,6 +39,7 @@ export interface World {
     claims: Client<typeof ClaimService>;
     admin: Client<typeof ClaimAdminService>;
     groups: Client<typeof GroupService>;
+    sessions: Client<typeof SessionService>;
     tenant: Client<typeof TenantAdminService>;
     platform: Client<typeof PlatformAdminService>;
   };
@@ -100,14 +104,14 @@ async function startOn(store: string, folder: string, listen = "127.0.0.1:0", ar
 }
 
 /** The servers of one store. */
-interface Cluster extends Pick<World, "server" | "servers" | "restart" | "stop"> {
+interface Cluster extends Pick<World, "server" | "servers" | "store" | "restart" | "stop"> {
   /** The directory of the key files. */
   readonly keys: string;
 }
 
 async function embeddedCluster(folder: string, args: readonly string[]): Promise<Cluster> {
   const server = await startDev({ args: ["--data", folder, ...args] });
-  return { server, servers: [server], keys: folder, restart: () => server.restart(), stop: () => server.stop() };
+  return { server, servers: [server], store: "", keys: folder, restart: () => server.restart(), stop: () => server.stop() };
 }
 
 async function postgresCluster(folder: string, count: number): Promise<Cluster> {
@@ -121,6 +125,7 @@ async function postgresCluster(folder: string, count: number): Promise<Cluster> 
   return {
     server,
     servers,
+    store: database.url,
     keys: join(folder, "warifu-data"),
     restart: async (args) => {
       await stopAll();
@@ -143,7 +148,7 @@ export interface WorldOptions {
 
 export async function newWorld(options: WorldOptions = {}): Promise<World> {
   const folder = await mkdtemp(join(tmpdir(), "warifu-console-"));
-  const { server, servers, keys, restart, stop } =
+  const { server, servers, store, keys, restart, stop } =
     options.postgres === true
       ? await postgresCluster(folder, options.servers ?? 1)
       : await embeddedCluster(folder, options.args ?? []);
@@ -151,6 +156,7 @@ export async function newWorld(options: WorldOptions = {}): Promise<World> {
   return {
     server,
     servers,
+    store,
     restart,
     browser,
     platformKey: () => readFile(join(keys, "dev-platform.key"), "utf8").then((text) => text.trim()),
@@ -169,6 +175,7 @@ export async function newWorld(options: WorldOptions = {}): Promise<World> {
         claims: createClient(ClaimService, transport),
         admin: createClient(ClaimAdminService, transport),
         groups: createClient(GroupService, transport),
+        sessions: createClient(SessionService, transport),
         tenant: createClient(TenantAdminService, transport),
         platform: createClient(PlatformAdminService, transport),
       };

@@ -1,0 +1,68 @@
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { ageSessions, type IdentityProvider, signOn, startIdentityProvider } from "./identity-provider";
+import { newWorld, Visitor, type World } from "./world";
+
+let provider: IdentityProvider;
+let world: World;
+
+// This provider issues no refresh tokens.
+beforeAll(async () => {
+  provider = await startIdentityProvider({ Ann: ["devs"], Bob: ["devs"], Cat: ["devs"], Gil: [] });
+  world = await newWorld({ postgres: true });
+  await world.restart(provider.args(world.server.url));
+  const { groups } = world.api(await world.platformKey());
+  for (const group of ["devs", "email:Gil@example.com"])
+    await groups.putGroupBinding({ tenant: "dev", group, scopes: ["read"], change: { reason: "a test" } });
+});
+
+afterAll(async () => {
+  await world.stop();
+  await provider.stop();
+});
+
+async function signedOn(name: string, path = ""): Promise<Visitor> {
+  const visitor = await Visitor.at(world);
+  await signOn(visitor.page, visitor.base + path, name);
+  return visitor;
+}
+
+test("an admin finds a person's sessions and ends them", async () => {
+  const [laptop, phone, other] = [await signedOn("Ann"), await signedOn("Ann"), await signedOn("Gil")];
+  const admin = await Visitor.at(world);
+  const { page } = admin;
+  await admin.signIn(world.server.apiKey, "sessions");
+  await page.getByRole("row", { name: /gil@example.com/ }).waitFor();
+  await admin.picture("sessions");
+  await page.getByLabel("Filter sessions").fill("ANN");
+  await expect.poll(() => page.getByRole("button", { name: "End…" }).count()).toBe(2);
+  await page.getByRole("button", { name: "End…" }).first().click();
+  await page.getByRole("dialog").getByLabel("Reason").fill("left the company");
+  await page.getByRole("button", { name: "End", exact: true }).click();
+  await page.getByText("No session matches").waitFor();
+
+  for (const ended of [laptop, phone]) await ended.page.getByRole("link", { name: "Sign in with SSO" }).waitFor();
+  await other.page.reload();
+  await other.page.getByRole("banner").waitFor();
+  expect((await world.api().tenant.listAudit({})).entries[0]).toMatchObject({ action: "session.end", target: "ann@example.com" });
+  for (const visitor of [laptop, phone, other, admin]) await visitor.leave();
+});
+
+test("without a refresh token, the browser confirms the same session and returns to its page", async () => {
+  const visitor = await signedOn("Bob", "in-doubt?tenant=dev");
+  const sessionIds = async (): Promise<string[]> => (await world.api().sessions.listSessions({ search: "bob" })).sessions.map((s) => s.id);
+  const before = await sessionIds();
+  await ageSessions(world.store, 15);
+  await visitor.page.getByRole("link", { name: "I am Bob" }).click();
+  await visitor.page.getByRole("heading", { name: "In doubt" }).waitFor();
+  expect(await sessionIds()).toEqual(before);
+  await visitor.leave();
+});
+
+test("a tab that the provider does not confirm can still reach the sign-in page", async () => {
+  const visitor = await signedOn("Cat");
+  await ageSessions(world.store, 15);
+  await visitor.page.getByRole("link", { name: "I am Cat" }).waitFor();
+  await visitor.page.goto(visitor.base);
+  await visitor.page.getByLabel("API key").waitFor();
+  await visitor.leave();
+});

@@ -1,1 +1,0 @@
-import{o as e,ot as t}from"./index-M-IoZ0_G.js";import{N as n,at as r}from"./settings-DO0ESprS.js";r();var i=n(),a={[e.ACTIVE]:[`Active`,`green`],[e.SUSPENDED]:[`Suspended`,`yellow`],[e.DELETING]:[`Deleting`,`red`],[e.DELETED]:[`Deleted`,`gray`]};function o({state:e}){let[n,r]=a[e]??[`Unknown`,`gray`];return(0,i.jsx)(t,{variant:`light`,color:r,children:n})}export{o as t};
