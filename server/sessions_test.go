@@ -14,6 +14,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/server/internal/session"
+	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -108,6 +110,23 @@ func TestTenantAdminEndsOnlySessionsWithoutOtherAccess(t *testing.T) {
 		}
 	}
 	in.wantSessions("platform", &warifuv1.ListSessionsRequest{}, "cat[acme bank] true", "dan[bank] false", "olga[acme] true")
+}
+
+func TestKeyWithAConsumerPrefixListsNoSessions(t *testing.T) {
+	t.Parallel()
+	in := install(t)
+	acme := in.tenant("acme", nil)
+	text, key := tenant.NewKey("test") // the API creates no admin key with a prefix
+	in.keys["prefix"] = text
+	orPanic(in.rows.Apply(t.Context(), registry.Change{
+		ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
+		Keys: []registry.Write[registry.Key]{registry.Put(registry.Key{
+			ID: key.ID, Tenant: claim.TenantID(acme.GetId()), Secret: key.SecretSHA256, Scopes: []string{"admin:tenant"}, ConsumerPrefix: "a",
+		})},
+	}))
+	in.bind("acme", "devs", "read") // also reloads the keys
+	_, err := in.sessions("prefix").ListSessions(t.Context(), &warifuv1.ListSessionsRequest{})
+	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 }
 
 func TestEndSessionsNeedsExactlyOneSelector(t *testing.T) {

@@ -2,7 +2,9 @@ package console
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -10,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"golang.org/x/oauth2"
 
 	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/storage/claim"
@@ -149,7 +153,12 @@ func TestDueCheckDoesNotShortenTheGraceOfAStoreOutage(t *testing.T) {
 	token := e.newSession()
 	e.wantWork(token, checkEvery-time.Minute, "200", 0)
 	e.notes.down.Store(true)
-	e.wantWork(token, time.Hour, "503", outageMax)
+	e.wantWork(token, time.Minute, "200", 0)
+	writes := e.notes.writes.Load()
+	if e.want(token, "shop[read]"); e.notes.writes.Load() != writes {
+		t.Error("a request waited for the store that had just failed")
+	}
+	e.wantWork(token, time.Hour, "503", outageMax-time.Minute)
 	e.notes.down.Store(false)
 	e.wantWork(token, time.Hour, "200", 0)
 }
@@ -162,6 +171,41 @@ func TestCheckDoesNotReviveASessionThatEndedMeanwhile(t *testing.T) {
 	e.wantWork(token, time.Hour, "401", checkEvery)
 	if other.lives(token) {
 		t.Error("the session is valid after its sign-out")
+	}
+}
+
+func TestCheckFinishesAfterTheBrowserDisconnects(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	token := e.newSession()
+	ctx, disconnect := context.WithCancel(t.Context())
+	e.onRefresh = disconnect
+	e.now = e.now.Add(checkEvery)
+	e.do(http.MethodGet, "/console/session", "", cookie(token), func(q *http.Request) { *q = *q.WithContext(ctx) })
+	e.wantWork(token, time.Hour, "200", 0)
+}
+
+func TestOnlyInvalidGrantEndsTheSession(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		status int
+		code   string
+		want   error // nil for an outage
+	}{
+		{http.StatusBadRequest, "invalid_grant", errRevoked},
+		{http.StatusBadRequest, "interaction_required", errNeedsBrowser},
+		{http.StatusUnauthorized, "invalid_client", errNeedsBrowser},
+		{http.StatusBadRequest, "temporarily_unavailable", nil},
+		{http.StatusTooManyRequests, "invalid_grant", nil},
+		{http.StatusInternalServerError, "invalid_grant", nil},
+		{http.StatusForbidden, "", nil},
+	} {
+		err := refreshError(&oauth2.RetrieveError{Response: &http.Response{StatusCode: row.status}, ErrorCode: row.code})
+		for _, kind := range []error{errRevoked, errNeedsBrowser} {
+			if errors.Is(err, kind) != errors.Is(row.want, kind) {
+				t.Errorf("%d %s: %v, want %v", row.status, row.code, err, row.want)
+			}
+		}
 	}
 }
 
@@ -234,6 +278,11 @@ func TestConfirmationByAnotherPersonStartsTheirOwnSession(t *testing.T) {
 	e := emulate(t, withoutRefreshTokens(entraSpec()))
 	first := e.newSession()
 	e.user.subject = "another"
+	stored := e.storedNotes()[1]
+	_, err := e.console.confirmSession(t.Context(), &session.Owner{Person: "another"}, &signOnState{Confirm: true, Before: stored.Name})
+	if !errors.Is(err, errSessionEnded) || !bytes.Equal(e.storedNotes()[1].Doc, stored.Doc) {
+		t.Errorf("error %v, want errSessionEnded and the first session unchanged", err)
+	}
 	second := cookieOf(t, e.visit("?confirm=1", cookie(first)))
 	if actor := e.actor(second); e.lives(first) || !strings.HasPrefix(actor, "sso (another") {
 		t.Errorf("the first session is valid: %v; the second is of %q", e.lives(first), actor)
