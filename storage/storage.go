@@ -225,9 +225,10 @@ type TenantStep struct {
 	// LimitMax, if above Limit, allows Tally to examine up to that many records. A store may use it
 	// to spread a high cost per step, or ignore it. Purge ignores the field.
 	LimitMax int
-	// Unfinished makes Tally fill in only Counts.Live and Counts.InDoubt, without reading completed
-	// records. A store may then count all leases in the first step, even if they exceed Limit. A
-	// record that changes during the tally may be counted twice. Purge ignores the field.
+	// Unfinished makes Tally fill in only Counts.Live, Counts.InDoubt and InDoubtSince, without
+	// reading completed records. A store may then count all leases in the first step, even if they
+	// exceed Limit. A record that changes during the tally may be counted twice. Purge ignores the
+	// field.
 	Unfinished bool
 }
 
@@ -252,6 +253,9 @@ type Tallied struct {
 	// Lag is how long before Now the counts were true. It is 0 unless TenantStep.Unfinished was set
 	// and the store read an earlier snapshot.
 	Lag time.Duration
+	// InDoubtSince is, by consumer, the earliest end of a lease among this step's records in doubt.
+	// It is nil unless TenantStep.Unfinished was set.
+	InDoubtSince map[string]claim.Time
 }
 
 // TalliedRecord is one record's contribution to a tally, and its lifetime.
@@ -280,7 +284,21 @@ func (t *Tallied) AddUnfinished(consumer string, r *claim.Record) {
 	case r.Live(t.Now):
 		t.Counts[consumer] = t.Counts[consumer].Plus(Counts{Live: 1})
 	case r.Effective(t.Now) == claim.InDoubt:
-		t.Counts[consumer] = t.Counts[consumer].Plus(Counts{InDoubt: 1})
+		t.AddInDoubt(consumer, 1, r.LeaseUntil)
+	}
+}
+
+// AddInDoubt counts n records in doubt, the earliest of whose leases ended at since.
+func (t *Tallied) AddInDoubt(consumer string, n int64, since claim.Time) {
+	if n == 0 {
+		return
+	}
+	t.Counts[consumer] = t.Counts[consumer].Plus(Counts{InDoubt: n})
+	if t.InDoubtSince == nil {
+		t.InDoubtSince = map[string]claim.Time{}
+	}
+	if earlier, ok := t.InDoubtSince[consumer]; !ok || since < earlier {
+		t.InDoubtSince[consumer] = since
 	}
 }
 

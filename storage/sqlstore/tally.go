@@ -100,7 +100,8 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 		row: func(r row) error {
 			last.Consumer, last.EventID = r.text(), r.text()
 			n := r.int8()
-			out.Counts[last.Consumer], doubts = out.Counts[last.Consumer].Plus(storage.Counts{InDoubt: n}), doubts+n
+			out.AddInDoubt(last.Consumer, n, r.time())
+			doubts += n
 			return r.end()
 		},
 	}
@@ -108,7 +109,8 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 		sql: sqlTallyLeases, args: []any{int64(step.Tenant), timestamp(out.Now.Add(-out.Lag))},
 		row: func(r row) error {
 			consumer := r.text()
-			out.Counts[consumer] = out.Counts[consumer].Plus(storage.Counts{Live: r.int8(), InDoubt: r.int8()})
+			out.Counts[consumer] = out.Counts[consumer].Plus(storage.Counts{Live: r.int8()})
+			out.AddInDoubt(consumer, r.int8(), r.time())
 			return r.end()
 		},
 	}
@@ -118,6 +120,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 	}
 	err = s.execHistorical(ctx, tallyLag, func() []query {
 		clear(out.Counts) // discard the counts of a failed try
+		clear(out.InDoubtSince)
 		if doubts = 0; len(step.Cursor) > 0 {
 			return []query{inDoubt}
 		}

@@ -35,6 +35,7 @@ var tallyCases = []testCase{
 		e.goTo(rec.ExpiresAt.Add(testRetention))
 		e.wantOne(storage.Counts{InDoubt: 1})
 	}},
+	{"tally/unfinished-gives-the-oldest-doubt", tallyOldestDoubt},
 	{"tally/completed-until-expired", func(e *env) {
 		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.goTo(rec.ExpiresAt - 1)
@@ -89,6 +90,29 @@ var tallyCases = []testCase{
 			e.Fatalf("%+v of %d records that were there all the time", got["stays"], n)
 		}
 	}},
+}
+
+// tallyOldestDoubt makes the oldest claim the last by key, and checks it before and after it is marked.
+func tallyOldestDoubt(e *env) {
+	var held []claim.Record
+	for _, event := range []string{"z", "a", "live"} {
+		req := request(event, 1)
+		req.Policy.Hold = true
+		held = append(held, e.granted(req))
+		if event != "live" {
+			e.goTo(held[len(held)-1].LeaseUntil)
+		}
+	}
+	want := map[string]claim.Time{held[0].Key.Consumer: held[0].LeaseUntil}
+	for marked := range 3 {
+		tallied, err := e.store.Tally(e.Context(), storage.TenantStep{Tenant: testTenant, Limit: storage.TenantStepMax, Unfinished: true})
+		if err != nil || !maps.Equal(tallied.InDoubtSince, want) {
+			e.Fatalf("with %d claims marked: in doubt since %v, want %v; error %v", marked, tallied.InDoubtSince, want, err)
+		}
+		if marked < 2 {
+			e.mustApply(e.replace(claim.NewSwap(claim.PutInDoubt, &held[marked], nil)))
+		}
+	}
 }
 
 // tally pages through Store.Tally, and sums the counts by consumer.

@@ -1,6 +1,6 @@
 -- A tenant's live leases, and the leases that have expired under HOLD and are not yet written as
 -- in doubt. It skips the leaseGap in $3 to $5, and reads tallyLag in the past.
-SELECT l.consumer, count(CASE WHEN l.lease_until > $2::TIMESTAMPTZ THEN 1 END), count(CASE WHEN l.lease_until <= $2::TIMESTAMPTZ THEN 1 END)
+SELECT l.consumer, count(CASE WHEN l.lease_until > $2::TIMESTAMPTZ THEN 1 END), count(CASE WHEN l.lease_until <= $2::TIMESTAMPTZ THEN 1 END), min(l.lease_until)
 FROM (
   SELECT c.consumer, c.lease_until
   FROM claims@{FORCE_INDEX=claims_leased_idx,NO_FULL_SCAN} AS c

@@ -2,7 +2,7 @@
 -- written as in doubt. Other expired leases are not read: there may be any number of
 -- them. "state + 0" selects claims_in_progress_idx, and a plain "c.hold" would let
 -- PostgreSQL choose claims_lease_idx.
-SELECT l.consumer, count(CASE WHEN l.lease_until > $2::TIMESTAMPTZ THEN 1 END), count(CASE WHEN l.lease_until <= $2::TIMESTAMPTZ THEN 1 END)
+SELECT l.consumer, count(CASE WHEN l.lease_until > $2::TIMESTAMPTZ THEN 1 END), count(CASE WHEN l.lease_until <= $2::TIMESTAMPTZ THEN 1 END), min(l.lease_until)
 FROM (
   SELECT c.consumer, c.lease_until
   FROM claims AS c

@@ -1,0 +1,51 @@
+package sqlstore_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+// planNode is one step in the output of EXPLAIN ANALYZE.
+type planNode struct {
+	Relation string     `json:"Relation Name"`
+	Rows     float64    `json:"Actual Rows"`
+	Filtered float64    `json:"Rows Removed by Filter"`
+	Plans    []planNode `json:"Plans"`
+}
+
+func (n *planNode) claimsRead() (rows float64) {
+	if n.Relation == "claims" {
+		rows = n.Rows + n.Filtered
+	}
+	for i := range n.Plans {
+		rows += n.Plans[i].claimsRead()
+	}
+	return rows
+}
+
+func TestCountingClaimsInDoubtReadsNoCompletedRows(t *testing.T) {
+	t.Parallel()
+	url, clock := ownSchema(t), storagetest.NewClock(storagetest.Start)
+	s, db := open(t, url, clock, time.Hour, nil), newSession(t, url)
+	key := func(event string) claim.Key { return claim.Key{Tenant: 1, Consumer: "c", EventID: event} }
+	_, err := s.InsertOrGet(t.Context(), []claim.Request{
+		matrixRequest(key("completed"), 1, held, shot(small())), matrixRequest(key("marked"), 1, held), matrixRequest(key("unmarked"), 1, held),
+	})
+	check(t, err)
+	_, err = db.Exec(t.Context(), cloneRecord, "completed", 5000)
+	check(t, err)
+	db.run("UPDATE claims SET state = 3 WHERE event_id = 'marked'", "ANALYZE claims")
+	clock.Advance(matrixLease)
+
+	for statement, args := range map[string][]any{"tally_in_doubt": {1, "", "", 1000}, "tally_leases": {1, clock.Now()}} {
+		var plans []struct{ Plan planNode }
+		check(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.Words(statement, sqlstore.Postgres), args...).Scan(&plans))
+		if rows := plans[0].Plan.claimsRead(); rows != 1 {
+			t.Errorf("%s read %v rows to count one claim", statement, rows)
+		}
+	}
+}
