@@ -97,19 +97,11 @@ type serialStore struct {
 }
 
 func (s serialStore) tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
-	return inTurn(ctx, s.turn, s.store.Tally, step)
-}
-
-func (s serialStore) list(ctx context.Context, l storage.List) (storage.Page, error) {
-	return inTurn(ctx, s.turn, s.store.List, l)
-}
-
-func inTurn[In, Out any](ctx context.Context, turn chan struct{}, call func(context.Context, In) (Out, error), in In) (out Out, err error) {
 	select {
-	case turn <- struct{}{}:
-		defer func() { <-turn }()
-		return call(ctx, in)
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+		return s.store.Tally(ctx, step)
 	case <-ctx.Done():
-		return out, ctx.Err()
+		return storage.Tallied{}, ctx.Err()
 	}
 }

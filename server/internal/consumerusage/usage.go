@@ -16,21 +16,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-const (
-	// tallyStepsMax bounds the store calls that count unfinished claims.
-	tallyStepsMax = 1000
-	// agesMax limits the consumers whose claims in doubt are listed to find the oldest. Each gets one
-	// page, and they share extraPagesMax more.
-	agesMax       = 250
-	extraPagesMax = 40
-)
+// tallyStepsMax bounds the store calls that count unfinished claims.
+const tallyStepsMax = 1000
 
 var errTooMany = errors.Join(storage.ErrUnavailable, errors.New("the tenant has too many unfinished claims to count"))
 
 // Counts is what one or more consumers hold.
 type Counts struct {
 	Live, InDoubt int64
-	// OldestInDoubt is how long the oldest listed claim has been in doubt. It is 0 if none was listed.
+	// OldestInDoubt is how long the oldest claim has been in doubt, or 0.
 	OldestInDoubt time.Duration
 	// Keys and Bytes are 0 for a consumer that package quota does not count separately.
 	Keys, Bytes int64
@@ -80,9 +74,6 @@ func read(ctx context.Context, store serialStore, quotas *quota.Quotas, id claim
 	if err := u.readUnfinished(ctx, store, id); err != nil {
 		return nil, err
 	}
-	if err := u.readAges(ctx, store, id); err != nil {
-		return nil, err
-	}
 	u.Total = u.Sum(func(string) bool { return true })
 	if quotas == nil {
 		return u, nil
@@ -112,40 +103,12 @@ func (u *Usage) readUnfinished(ctx context.Context, store serialStore, id claim.
 		for name, c := range tallied.Counts {
 			u.add(name, Counts{Live: c.Live, InDoubt: c.InDoubt})
 		}
+		for name, since := range tallied.InDoubtSince {
+			u.add(name, Counts{OldestInDoubt: tallied.Now.Sub(since)})
+		}
 		if step.Cursor = tallied.Cursor; step.Cursor == nil {
 			return nil
 		}
 	}
 	return errTooMany
-}
-
-func (u *Usage) readAges(ctx context.Context, store serialStore, id claim.TenantID) error {
-	names := slices.DeleteFunc(u.Ranked(), func(name string) bool { return u.Consumers[name].InDoubt == 0 })
-	extraPages := extraPagesMax
-	for _, name := range slices.Backward(names[:min(len(names), agesMax)]) { // the largest gets the pages that are left
-		list := storage.List{Tenant: id, Consumer: name, States: []claim.State{claim.InDoubt}, Limit: storage.ListLimitMax}
-		for {
-			page, err := store.list(ctx, list)
-			if err != nil {
-				return err
-			}
-			for i := range page.Records {
-				u.add(name, Counts{OldestInDoubt: page.Now.Sub(inDoubtSince(&page.Records[i]))})
-			}
-			if list.Cursor = page.Cursor; list.Cursor == nil || extraPages == 0 {
-				break
-			}
-			extraPages--
-		}
-	}
-	return nil
-}
-
-// inDoubtSince prefers the end of the lease, so that the age does not drop when the lease monitor
-// stores the state.
-func inDoubtSince(r *claim.Record) claim.Time {
-	if r.State == claim.InDoubt && (r.LeaseUntil == 0 || r.EndedAt < r.LeaseUntil) {
-		return r.EndedAt
-	}
-	return r.LeaseUntil
 }
