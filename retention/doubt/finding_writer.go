@@ -16,11 +16,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The kinds of finding that the lease monitor raises.
-const (
-	kindInDoubt = "in_doubt"
-	kindWebhook = "webhook_failed"
-)
+// FindingKind is the kind of the finding that reports a consumer's claims in doubt.
+const FindingKind = "in_doubt"
+
+const kindWebhook = "webhook_failed"
 
 const (
 	findingUpdateInterval = 30 * time.Second
@@ -45,9 +44,9 @@ func (k findingKey) id() registry.ID {
 	return registry.ID(sum[:16])
 }
 
-// details is a finding's payload: the number of affected claims since the finding was opened, and
-// their earliest and latest lease expiry. Count is approximate. It includes claims that finished
-// just before they would have been marked, and a crash loses the counts of the last few seconds.
+// details is a finding's payload: a number of claims, and their earliest and latest lease expiry. A
+// Tracker writes the claims that wait now, without Newest. A findingWriter adds up the claims since
+// the finding was opened, and a crash loses its counts of the last few seconds.
 type details struct {
 	Count  int64      `json:"count"`
 	Oldest claim.Time `json:"oldest_us,omitempty"`

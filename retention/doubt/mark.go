@@ -64,20 +64,26 @@ func (sm *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (b
 			}
 		}
 	}
+	if sm.cfg.Tracker == nil {
+		sm.raiseFindings(ctx, batch)
+	}
+	return batch, s, nil
+}
+
+func (sm *shardMonitor) raiseFindings(ctx context.Context, batch []claim.Record) {
 	at := sm.cfg.Clock()
 	for key, n := range countByFinding(batch) {
 		if err := sm.findings.add(ctx, key, n, at); err != nil { // the finding stays buffered and is written later
 			sm.logFailure(ctx, "raise a finding", err)
 		}
 	}
-	return batch, s, nil
 }
 
 func countByFinding(records []claim.Record) map[findingKey]details {
 	sums := map[findingKey]details{}
 	for i := range records {
 		r := &records[i]
-		key := findingKey{kindInDoubt, r.Key.Tenant, r.Key.Consumer}
+		key := findingKey{FindingKind, r.Key.Tenant, r.Key.Consumer}
 		sums[key] = sums[key].plus(details{Count: 1, Oldest: r.LeaseUntil, Newest: r.LeaseUntil})
 	}
 	return sums
@@ -134,6 +140,9 @@ func (sm *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record
 	}
 	for tenant, n := range tenants {
 		sm.cfg.OnPut(tenant, n)
+		if sm.cfg.Tracker != nil {
+			sm.cfg.Tracker.notice(tenant)
+		}
 	}
 }
 

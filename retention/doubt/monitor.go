@@ -7,10 +7,10 @@
 // by acquiring a lease on it in the registry, and scans it until the server stops. Two servers on
 // one shard are harmless, because the store rechecks each record before marking it.
 //
-// Marked claims are counted in one finding per consumer, and logged with a keyed hash of the event
-// ID. If the operator has configured a webhook, they are sent to it at least once, through an
-// outbox in the registry. Marking continues even if writing the finding or calling the webhook
-// fails. A Notifier serves the tenants' own webhooks, independently of the Monitor.
+// Marked claims are logged with a keyed hash of the event ID. If the operator has configured a
+// webhook, they are sent to it at least once, through an outbox in the registry. Marking continues
+// even if calling the webhook fails. A Notifier serves the tenants' own webhooks, independently of
+// the Monitor. A Tracker counts the claims that wait, for the metrics and one finding per consumer.
 //
 // The Monitor's frequent scans read only leases that expired in the last few minutes. It checks for
 // older ones once a day.
@@ -105,6 +105,9 @@ type Config struct {
 	EventIDs bool
 	// OnPut, if set, is called after n claims of a tenant are marked as in doubt.
 	OnPut func(tenant claim.TenantID, n int64)
+	// Tracker, if set, keeps the in_doubt findings. Without one, the Monitor raises them itself and
+	// nothing closes them. The caller must run it.
+	Tracker *Tracker
 	// Logger may be nil.
 	Logger *slog.Logger
 }

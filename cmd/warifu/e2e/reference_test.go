@@ -11,6 +11,8 @@ import (
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 var update = flag.Bool("update", false, "write docs/reference anew")
@@ -49,7 +51,11 @@ func TestReferenceOfMetrics(t *testing.T) {
 		f := newFolder(t)
 		p := f.dev(append(args, "--docs=false")...) // they may be what is being written
 		p.call("Claim", claimOf("c", "e", 1))
-		_, scraped := p.page(p.url + "/metrics")
+		var scraped string
+		poll.Eventually(t, "the claims in doubt are counted", func() bool {
+			_, scraped = p.page(p.url + "/metrics")
+			return strings.Contains(scraped, "\nwarifu_in_doubt_claims ")
+		})
 		parser := expfmt.NewTextParser(model.UTF8Validation)
 		families, err := parser.TextToMetricFamilies(strings.NewReader(scraped))
 		if err != nil {

@@ -37,6 +37,7 @@ type components struct {
 	usageScan    *quotas.Census
 	losses       *lossReporter
 	leaseMonitor *doubt.Monitor
+	doubts       *doubt.Tracker
 	notifier     *doubt.Notifier
 	webhooks     *webhook.Courier // nil without a webhook
 	journal      *journal.Journal // nil if the journal is off
@@ -57,6 +58,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 	if err != nil {
 		return nil, err
 	}
+	d.openDoubtTracker(comps, store, owner)
 	if err := d.openLeaseMonitor(comps, store, owner); err != nil {
 		return nil, err
 	}
@@ -142,6 +144,7 @@ func (c *components) start(loop *workers.Group) {
 		loop.Start("webhook", c.webhooks.Run)
 	}
 	loop.Start("tenant webhooks", c.notifier.Run)
+	loop.Start("claims in doubt", c.afterTenantsLoad(c.doubts.Run))
 	loop.Start("census", c.afterTenantsLoad(c.usageScan.Run))
 	if c.reconciler != nil {
 		loop.Start("journal", c.afterTenantsLoad(c.reconciler.Run))

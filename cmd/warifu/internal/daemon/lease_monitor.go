@@ -22,6 +22,7 @@ func (d *daemon) openLeaseMonitor(comps *components, store *stores.Store, owner 
 		Store: comps.store, Registry: store.Registry, Owner: owner, Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
 		Hash:     func(eventID string) string { return interceptor.EventHash(d.hashKey, eventID) },
 		EventIDs: d.config.WebhookEventIDs,
+		Tracker:  comps.doubts,
 		TenantName: func(id claim.TenantID) string {
 			for t := range comps.directory.Table().Tenants() {
 				if t.ID == id {

@@ -15,6 +15,7 @@ import (
 // registers the rest.
 func (t *telemetry) registerMetrics(store *stores.Store, comps *components) error {
 	errs := []error{t.registerProcess(), t.registerLogin(store), t.registerUsageScan(comps), t.registerReconciler(comps.reconciler), t.registerLeaseMonitor(comps), t.registerHistoryLoss(comps.losses), t.registry.Register(certificateCollector{t}), t.registry.Register(&poolCollector{stats: store.Pools})}
+	errs = append(errs, t.registry.Register(doubtCollector{comps.doubts}))
 	if s, ok := comps.store.(*sealed.Store); ok {
 		errs = append(errs, t.registerEncryption(s))
 	}

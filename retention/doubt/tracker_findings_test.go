@@ -1,0 +1,219 @@
+package doubt_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/retention/doubt"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
+	t.Parallel()
+	swap := func(kind claim.SwapKind) func(*cluster, *claim.Record) {
+		return func(c *cluster, r *claim.Record) { c.swap(kind, r) }
+	}
+	late := func(kind claim.TransitionKind, done *claim.Completion) func(*cluster, *claim.Record) {
+		return func(c *cluster, r *claim.Record) {
+			tr := claim.Transition{Kind: kind, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence, Completion: done}
+			if err := one(c.store.Transition(c.t.Context(), []claim.Transition{tr})); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+	}
+	for name, end := range map[string]func(*cluster, *claim.Record){
+		"resolve": swap(claim.ResolveComplete), "retry": swap(claim.ResolveRetry), "forget": swap(claim.Forget),
+		"late completion": late(claim.Complete, completion()), "late release": late(claim.Release, nil),
+		"recovery": func(c *cluster, r *claim.Record) {
+			req := request(r.Key.EventID, hold)
+			req.Attempt, req.Lease, req.Recover = claim.AttemptID{2}, time.Minute, r.Fence
+			found, _ := c.store.Get(c.t.Context(), []claim.Key{r.Key})
+			if err := one(c.store.Replace(c.t.Context(), []claim.Swap{claim.NewSwap(claim.TakeOver, &found[0].Record, &req)})); err != nil {
+				c.t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inCluster(t, func(c *cluster) {
+				n := c.start(faults{})
+				c.monitor(n.Tracker)
+				lost := c.lose(1, 2)
+				c.wait(oneRound)
+				c.wantFinding(registry.FindingOpen, 2)
+				end(c, &lost[0])
+				c.wait(oneRound)
+				c.wantFinding(registry.FindingOpen, 1)
+				end(c, &lost[1])
+				c.wait(oneRound)
+				c.wantFinding(registry.FindingResolved, 0)
+				c.wantClaims(0, n)
+			})
+		})
+	}
+}
+
+func TestFindingClosesWhenItsRecordsArePurged(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.lose(1, 2)
+		c.start(faults{})
+		if _, err := c.store.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: storage.TenantStepMax}); err != nil {
+			t.Fatal(err)
+		}
+		c.wait(oneRound)
+		c.wantFinding(registry.FindingResolved, 0)
+	})
+}
+
+func TestFindingThatWasClosedWhileClaimsWaitReopens(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.lose(1, 2)
+		c.start(faults{})
+		f := c.wantFinding(registry.FindingOpen, 2)
+		f.State = registry.FindingResolved // as a server of an earlier release allows
+		c.apply(t, f)
+		c.wait(oneRound)
+		c.wantFinding(registry.FindingOpen, 2)
+	})
+}
+
+func TestAssigneeLastsUntilTheFindingCloses(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		first := c.lose(1, 1)
+		c.start(faults{})
+		f := c.wantFinding(registry.FindingOpen, 1)
+		f.State, f.Assignee = registry.FindingAssigned, "kim"
+		c.apply(t, f)
+		second := c.lose(1, 1)
+		c.wait(oneRound)
+		if f = c.wantFinding(registry.FindingAssigned, 2); f.Assignee != "kim" {
+			t.Errorf("a new count left the assignee %q", f.Assignee)
+		}
+
+		c.swap(claim.ResolveRetry, &first[0])
+		c.swap(claim.ResolveRetry, &second[0])
+		c.lose(1, 1)
+		c.wait(oneRound)
+		if f = c.wantFinding(registry.FindingOpen, 1); f.Assignee != "" {
+			t.Errorf("the reopened finding is assigned to %q", f.Assignee)
+		}
+	})
+}
+
+func TestFindingsOfAnEarlierReleaseAreCorrected(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.monitor(nil)
+		lost := c.lose(1, 3)
+		c.wait(time.Minute)
+		c.swap(claim.ResolveRetry, &lost[0])
+		c.wantFinding(registry.FindingOpen, 3)
+
+		c.start(faults{})
+		c.wantFinding(registry.FindingOpen, 2)
+		lost = append(lost, c.lose(1, 1)...) // the earlier release adds it to the count again
+		c.wait(time.Minute)
+		c.wantFinding(registry.FindingOpen, 3)
+		for i := range lost[1:] {
+			c.swap(claim.ResolveRetry, &lost[i+1])
+		}
+		c.wait(oneRound)
+		c.wantFinding(registry.FindingResolved, 0)
+	})
+}
+
+func TestMarkedClaimShowsSoonAmongManyTenants(t *testing.T) {
+	t.Parallel()
+	for _, lag := range []time.Duration{0, 5 * time.Second} {
+		inCluster(t, func(c *cluster) {
+			c.manyTenants()
+			counter, other := c.start(faults{lag: lag}), c.start(faults{lag: lag})
+			c.monitor(other.Tracker)
+			c.lose(2, 1)
+			c.wait(2*time.Second + lag)
+			if f := c.wantFinding(registry.FindingOpen, 1); f.Tenant != 2 || f.Consumer != "pay" {
+				t.Errorf("got %+v", f)
+			}
+			c.wait(oneRound)
+			c.wantClaims(1, counter, other)
+		})
+	}
+}
+
+func TestStaleCountDoesNotCloseTheFindingOfANewClaim(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		first := c.lose(1, 1)
+		counter, other := c.start(faults{}), c.start(faults{})
+		c.monitor(other.Tracker)
+		c.hold(1, 1)
+		c.wait(lease - 7*time.Second)
+
+		// The counter stalls between its count of zero and its write, until the next claim is reported.
+		var zeros atomic.Int64
+		counter.set(faults{afterTally: func(step storage.TenantStep) {
+			if step.Tenant == 1 && zeros.Add(1) == 2 {
+				time.Sleep(8 * time.Second)
+			}
+		}})
+		c.swap(claim.ResolveRetry, &first[0])
+		writes := counter.made().writes
+		for range 60 {
+			c.wait(time.Second / 2)
+			c.wantFinding(registry.FindingOpen, 1)
+		}
+		if counter.made().writes == writes {
+			t.Error("the stale write was never tried")
+		}
+	})
+}
+
+func TestUnchangedClaimsCauseNoWrites(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		n := c.start(faults{})
+		c.monitor(n.Tracker)
+		c.lose(1, 37)
+		c.wait(time.Hour)
+		if made := n.made(); made.writes != 1 || made.audits != 0 {
+			t.Errorf("got %+v, want one write without an audit entry", made)
+		}
+	})
+}
+
+func TestTenantOutsideTheRegistryCountsWithoutAFinding(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.tenants = []claim.TenantID{77, 1}
+		c.lose(77, 2)
+		c.lose(1, 1)
+		c.lose(2, 5) // it is being deleted
+		c.wantClaims(3, c.start(faults{}))
+		c.wantFinding(registry.FindingOpen, 1)
+	})
+}
+
+func TestEveryOneOfManyConsumersGetsItsFinding(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		reqs := make([]claim.Request, 450)
+		for i := range reqs {
+			reqs[i] = request("e", hold)
+			reqs[i].Key.Consumer = fmt.Sprint("c", i)
+		}
+		c.claim(t, reqs...)
+		c.wait(lease)
+		c.start(faults{})
+		c.wait(oneRound)
+		if n := len(c.findings(t, doubt.FindingKind)); n != len(reqs) {
+			t.Errorf("%d findings", n)
+		}
+	})
+}

@@ -1,0 +1,200 @@
+package doubt_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/warifu/warifu/retention/doubt"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/pebble"
+	"github.com/warifu/warifu/storage/storagetest"
+)
+
+func TestEveryServerReportsTheCountThatOneMakes(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.lose(1, storage.TenantStepMax+1)
+		c.lose(2, 7)
+		a, b := c.start(faults{}), c.start(faults{})
+		c.hold(1, 5) // live leases do not count
+		c.wait(oneRound)
+
+		c.wantClaims(storage.TenantStepMax+8, a, b)
+		for _, n := range []*node{a, b} {
+			if got := n.Waiting(); got.Oldest != lease+oneRound || got.CountAge > oneRound {
+				t.Errorf("got %+v", got)
+			}
+		}
+		if made := b.made(); made != (calls{}) {
+			t.Errorf("the second server made %+v", made)
+		}
+	})
+}
+
+func TestRestartedServerReportsTheSavedCountBeforeItCanCount(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.lose(1, 37)
+		c.start(faults{}).stop()
+		c.wait(time.Hour)
+
+		restarted := c.start(faults{damaged: 1})
+		c.wait(oneRound)
+		c.wantClaims(37, restarted)
+		if got := restarted.Waiting(); got.Oldest != time.Hour+oneRound || got.CountAge != time.Hour+oneRound {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+func TestCountIsUnknownRatherThanZeroBeforeTheFirst(t *testing.T) {
+	t.Parallel()
+	for name, f := range map[string]faults{"the store is down": {down: true}, "a tenant fails": {damaged: 1}} {
+		inCluster(t, func(c *cluster) {
+			c.lose(1, 1)
+			n := c.start(f)
+			c.wait(time.Hour)
+			if got := n.Waiting(); got.Known || got.CountAge != time.Hour {
+				t.Errorf("%s: got %+v", name, got)
+			}
+			n.set(faults{})
+			c.wait(oneRound)
+			c.wantClaims(1, n)
+		})
+	}
+}
+
+func TestCountStaysAndAgesDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.lose(1, 37)
+		a, b := c.start(faults{}), c.start(faults{})
+		a.set(faults{down: true})
+		b.set(faults{down: true})
+		c.wait(time.Hour)
+		c.wantClaims(37, a, b)
+		if got := b.Waiting(); got.Oldest != time.Hour || got.CountAge != time.Hour {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+func TestAnotherServerCountsAfterTheFirstIsLost(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		lost := c.lose(1, 2)
+		a, b := c.start(faults{}), c.start(faults{})
+		a.set(faults{down: true})
+		c.swap(claim.ResolveRetry, &lost[0])
+		for range 20 {
+			if got := b.Waiting(); !got.Known || got.Claims == 0 {
+				t.Fatalf("during the takeover: %+v", got)
+			}
+			c.wait(time.Second)
+		}
+		c.wantClaims(1, b)
+
+		a.set(faults{})
+		c.wait(oneRound)
+		c.wantClaims(1, a, b)
+	})
+}
+
+func TestFailuresHideNoOtherTenantsClaims(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.lose(1, 3)
+		n := c.start(faults{})
+		n.set(faults{damaged: 1, noFindings: true})
+		c.lose(2, 4)
+		c.wait(oneRound)
+		c.wantClaims(7, n)
+		if age := n.Waiting().CountAge; age != lease+oneRound {
+			t.Errorf("the count's age is %v", age)
+		}
+	})
+}
+
+func TestQuietTenantsAreCountedAtABoundedRate(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		c.manyTenants()
+		n := c.start(faults{})
+		c.lose(2, 1) // no monitor runs, so nothing announces it
+		c.wait(200*time.Second - lease)
+		c.wantClaims(1, n)
+
+		before := n.made().tallies
+		c.wait(10 * time.Minute)
+		if perSecond := float64(n.made().tallies-before) / 600; perSecond > 5.5 {
+			t.Errorf("%.1f store calls per second", perSecond)
+		}
+	})
+}
+
+func TestSlowCountsAreFurtherApart(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(c *cluster) {
+		const each = 200 * time.Millisecond
+		n := c.start(faults{afterTally: func(storage.TenantStep) { time.Sleep(each) }})
+		c.wait(time.Hour)
+		if share := float64(n.made().tallies) * each.Seconds() / 3600; share > 0.02 {
+			t.Errorf("counting took %.1f%% of the time", 100*share)
+		}
+	})
+}
+
+// stepCounter counts a store's Tally calls. Each covers a bounded number of records.
+type stepCounter struct {
+	storage.Store
+	steps int
+}
+
+func (s *stepCounter) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
+	s.steps++
+	step.Limit = 10
+	return s.Store.Tally(ctx, step)
+}
+
+func TestCountReadsNoCompletedClaims(t *testing.T) {
+	t.Parallel()
+	stepsBeside := func(completed int) (steps int) {
+		clock := storagetest.NewClock(storagetest.Start)
+		s, err := pebble.Open(pebble.Config{Dir: "store", FS: vfs.NewMem(), Clock: clock.Now})
+		if err != nil {
+			t.Fatal(err)
+		}
+		run(t, s, func(s *pebble.Store) {
+			w := newWorldOn(t, clock, s, s.Registry())
+			reqs := []claim.Request{request("z", hold)}
+			for i := range completed {
+				r := request(fmt.Sprint("done-", i), hold)
+				r.Record = completion()
+				reqs = append(reqs, r)
+			}
+			w.claim(t, reqs...)
+			clock.Advance(lease)
+
+			store := &stepCounter{Store: s}
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			tracker := doubt.NewTracker(doubt.TrackerConfig{
+				Store: store, Registry: w.registry, Owner: "a", Clock: clock.Now, Tenants: func() []claim.TenantID { return []claim.TenantID{1} },
+				Pause: func(context.Context, time.Duration) error { cancel(); return nil },
+			})
+			if err := tracker.Run(ctx); err != nil || tracker.Waiting().Claims != 1 {
+				t.Errorf("got %+v, %v", tracker.Waiting(), err)
+			}
+			steps = store.steps
+		})
+		return steps
+	}
+	if none, many := stepsBeside(0), stepsBeside(2000); many != none {
+		t.Errorf("%d steps beside completed claims, and %d without", many, none)
+	}
+}
