@@ -44,7 +44,8 @@ import (
 type Config struct {
 	Registry registry.Registry
 	Records  Records
-	// List reads records, to check a new alias. Without it, no alias can be added.
+	// List reads records, to check a new alias or the state of an in_doubt finding. Without it, no
+	// alias can be added.
 	List func(context.Context, storage.List) (storage.Page, error)
 	// StoreTime serves ClockService. It may be nil.
 	StoreTime storetime.Keeper

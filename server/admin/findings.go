@@ -83,6 +83,9 @@ func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	if err != nil {
 		return nil, err
 	}
+	if err := s.checkInDoubtFinding(ctx, old, state); err != nil {
+		return nil, err
+	}
 	row := *old
 	row.State, row.Assignee = state, m.GetAssignee()
 	if m.GetChange().GetDryRun() {

@@ -56,7 +56,17 @@ func TestInDoubt(t *testing.T) {
 		}
 	}
 	f.warifu("claims", "list", "--consumer", "pay", "--state", "IN_DOUBT").Want(t, 0, "canary-3", "")
-	f.warifu("findings", "list").Want(t, 0, "in_doubt", "")
+	var finding string
+	poll.Eventually(t, "the finding counts the claims", func() bool {
+		for row := range strings.Lines(f.warifu("findings", "list", "--state", "OPEN").Stdout) {
+			if strings.Contains(row, "in_doubt") && strings.Contains(row, "3 in doubt") {
+				finding = strings.Fields(row)[0]
+			}
+		}
+		return finding != ""
+	})
+	f.warifu("findings", "resolve", finding, "--reason", "seen", "--yes").Want(t, exit.Precondition, "", "assign it")
+	f.warifu("findings", "assign", finding, "--to", "kim", "--reason", "seen", "--yes").Want(t, 0, "ASSIGNED", "")
 
 	counts := func(args ...string) (n struct{ Matched, Changed int }) {
 		t.Helper()
@@ -75,6 +85,9 @@ func TestInDoubt(t *testing.T) {
 	if n := counts("claims", "retry-all", "--yes"); n.Changed != 2 {
 		t.Errorf("retry: %+v", n)
 	}
+	poll.Eventually(t, "the finding closes", func() bool {
+		return strings.Contains(f.warifu("findings", "list", "--state", "RESOLVED").Stdout, finding)
+	})
 	if a := server.call("Claim", claimOf("pay", "canary-1", 9)); a.Decision != "DECISION_DUPLICATE" || string(a.Result.Result) != "paid" {
 		t.Errorf("what was completed: %+v", a)
 	}

@@ -2,6 +2,7 @@ package admincmd
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/retention/doubt"
 )
 
 // FindingsCommand returns `warifu findings`.
@@ -21,7 +23,10 @@ func FindingsCommand(sys *system.System) *cobra.Command {
 		Use: "findings", Short: "List and resolve findings that need operator attention",
 		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A finding is a problem that the server detected and an operator should review, such
-as an event that may have run twice while the store was unavailable.`,
+as an event that may have run twice while the store was unavailable.
+
+An in_doubt finding follows its consumer's claims in doubt. It closes by itself when the
+last one is resolved, and cannot be resolved before. To acknowledge it, assign it.`,
 		Example: "  warifu findings list --state OPEN,ASSIGNED",
 	}
 	cmd.AddCommand(newFindingsList(sys), newFindingsAssign(sys), newFindingsResolve(sys))
@@ -55,15 +60,29 @@ func newFindingsList(sys *system.System) *cobra.Command {
 			return err
 		}
 		return client.PrintList(sys, &list, &c.out, c.findingPages(cmd.Context(), &filter), (*warifuv1.ListFindingsResponse).GetFindings,
-			[]string{"ID", "KIND", "STATE", "CONSUMER", "EVENT ID", "ASSIGNEE", "CREATED", "TENANT"}, func(f *warifuv1.Finding) []string {
+			[]string{"ID", "KIND", "STATE", "CONSUMER", "EVENT ID", "ASSIGNEE", "CREATED", "TENANT", "CLAIMS"}, func(f *warifuv1.Finding) []string {
 				return []string{
 					output.Plain(f.GetId()), output.Plain(f.GetKind()), output.Enum(f.GetState(), "FINDING_STATE_"), output.OrDash(output.Plain(f.GetConsumer())),
 					output.OrDash(output.Plain(f.GetEventId())), output.OrDash(output.Plain(f.GetAssignee())), output.Time(f.GetCreatedAt()),
-					output.OrDash(output.Plain(f.GetTenant())),
+					output.OrDash(output.Plain(f.GetTenant())), output.OrDash(waitingClaims(f)),
 				}
 			})
 	}
 	return cmd
+}
+
+// waitingClaims returns the count of an unresolved in_doubt finding, and "" for any other.
+func waitingClaims(f *warifuv1.Finding) string {
+	if f.GetKind() != doubt.FindingKind || f.GetState() == warifuv1.FindingState_FINDING_STATE_RESOLVED {
+		return ""
+	}
+	var details struct {
+		Count int64 `json:"count"`
+	}
+	if json.Unmarshal([]byte(f.GetDetails()), &details) != nil {
+		return ""
+	}
+	return output.Number(details.Count) + " in doubt"
 }
 
 func (c *tenantAdminCommand) findingPages(ctx context.Context, filter *warifuv1.ListFindingsRequest) func(uint32, string) (*warifuv1.ListFindingsResponse, error) {
@@ -111,6 +130,8 @@ func newFindingsResolve(sys *system.System) *cobra.Command {
 	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "resolve ID", Short: "Mark a finding as resolved", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+		Long: `An in_doubt finding cannot be resolved while its consumer has claims in doubt. Resolve
+those with 'warifu claims', and the finding closes by itself.`,
 		Example: `  warifu findings resolve 5f0c2a9e7b3d4c18a6e1f4b2d8c07a35 --reason "refunded the second charge"`,
 	}
 	c.bind(sys, cmd)
