@@ -78,7 +78,7 @@ function Resolve({ findings, more, close, done }: ResolveProps): ReactNode {
   const handled = progress.done + progress.skipped.length;
   return (
     <ChangeForm
-      title={`Resolve ${formatCount(findings.length)} findings`}
+      title={`Resolve ${formatCount(findings.length)} ${findings.length === 1 ? "finding" : "findings"}`}
       button="Resolve all"
       error={mutation.error}
       busy={mutation.isPending}
@@ -87,7 +87,7 @@ function Resolve({ findings, more, close, done }: ResolveProps): ReactNode {
       close={close}
     >
       <Text size="sm">
-        Each finding is resolved with the same reason.
+        Each finding is resolved with the same reason. In-doubt findings are left out: they close with their claims.
         {more && ` More findings match, but the limit is ${formatCount(findingsMax)} at a time.`}
       </Text>
       {handled > 0 && (

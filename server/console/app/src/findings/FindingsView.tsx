@@ -3,6 +3,7 @@ import { useInfiniteQuery } from "@connectrpc/connect-query";
 import { Badge, Button, Checkbox, Code, Group, SegmentedControl, Table, Text, TextInput } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { useRef, useState, type ReactNode } from "react";
+import { hasScope } from "../api/session";
 import { DataTable } from "../components/DataTable";
 import { PagedList, Page } from "../components/Page";
 import { TenantLink } from "../components/TenantLink";
@@ -15,6 +16,8 @@ import { toMillis } from "../format/time";
 import { JsonTree } from "../components/JsonTree";
 import { parseJson } from "../format/json-parser";
 import { type FindingAction, UpdateFinding } from "./UpdateFinding";
+import { followsClaims } from "./in-doubt";
+import { InDoubtSummary } from "./InDoubtSummary";
 import { kindOf } from "./kinds";
 import { type FindingsFilter } from "./bulk-requests";
 import { BulkResolveDialog } from "./BulkResolveDialog";
@@ -86,7 +89,7 @@ export function FindingsView({ status, kind, consumer, onFilter }: FindingsViewP
         {selected.size > 0 && (
           <Button onClick={() => setBulkTarget([...selected.values()])}>Resolve {selected.size} selected…</Button>
         )}
-        {selected.size === 0 && status === "open" && findings.length > 0 && (
+        {selected.size === 0 && status === "open" && findings.some((f) => !followsClaims(f)) && (
           <Button variant="default" onClick={() => setBulkTarget({ tenant, kind, consumer })}>
             {allTenants ? "Resolve all that match, in every tenant…" : "Resolve all that match…"}
           </Button>
@@ -171,7 +174,7 @@ function Row({ finding: f, now, showTenant, selected, onSelect, onAction, onKind
     <Table.Tr {...listRow}>
       <Table.Td>
         <Group gap="xs" mb={4}>
-          {!resolved && (
+          {!resolved && !followsClaims(f) && (
             <Checkbox
               aria-label={`Select ${label} finding for ${f.consumer}`}
               checked={selected}
@@ -187,7 +190,7 @@ function Row({ finding: f, now, showTenant, selected, onSelect, onAction, onKind
             </Button>
           )}
         </Group>
-        <Text size="sm">{description}</Text>
+        {followsClaims(f) ? <InDoubtSummary finding={f} now={now} /> : <Text size="sm">{description}</Text>}
         {expanded && (details === undefined ? <Code block>{f.details}</Code> : <JsonTree json={details} />)}
       </Table.Td>
       {showTenant && (
@@ -215,22 +218,39 @@ function Row({ finding: f, now, showTenant, selected, onSelect, onAction, onKind
       </Table.Td>
       <Table.Td>
         <Group gap="xs" wrap="nowrap" justify="flex-end">
-          {resolved ? (
-            <Button data-first size="xs" variant="default" onClick={() => onAction("reopen")}>
-              Reopen…
-            </Button>
-          ) : (
-            <>
-              <Button size="xs" variant="default" onClick={() => onAction("assign")}>
-                Assign…
-              </Button>
-              <Button data-first size="xs" variant="light" onClick={() => onAction("resolve")}>
-                Resolve…
-              </Button>
-            </>
-          )}
+          <Actions finding={f} showTenant={showTenant} onAction={onAction} />
         </Group>
       </Table.Td>
     </Table.Tr>
+  );
+}
+
+function Actions({ finding: f, showTenant, onAction }: Pick<RowProps, "finding" | "showTenant" | "onAction">): ReactNode {
+  const { session } = useAuth();
+  if (f.state === FindingState.RESOLVED) {
+    if (followsClaims(f)) return null;
+    return (
+      <Button data-first size="xs" variant="default" onClick={() => onAction("reopen")}>
+        Reopen…
+      </Button>
+    );
+  }
+  const search = { consumer: f.consumer, ...(showTenant ? { tenant: f.tenant } : {}) };
+  return (
+    <>
+      <Button size="xs" variant="default" onClick={() => onAction("assign")}>
+        Assign…
+      </Button>
+      {!followsClaims(f) && (
+        <Button data-first size="xs" variant="light" onClick={() => onAction("resolve")}>
+          Resolve…
+        </Button>
+      )}
+      {followsClaims(f) && hasScope(session, "read") && (
+        <Button data-first size="xs" variant="light" renderRoot={(props) => <Link to="/in-doubt" search={search} {...props} />}>
+          View claims
+        </Button>
+      )}
+    </>
   );
 }

@@ -1,6 +1,7 @@
 import { type Client, Code, ConnectError } from "@connectrpc/connect";
 import { changeMetadata } from "../api/change-metadata";
 import { FindingState, type TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
+import { followsClaims } from "./in-doubt";
 
 export interface FindingsFilter {
   readonly tenant: string;
@@ -13,7 +14,7 @@ export const findingsMax = 2000;
 
 type Admin = Client<typeof TenantAdminService>;
 
-/** Fetches up to findingsMax open or assigned findings. `more` is true if the result was truncated. */
+/** Fetches up to findingsMax findings that a person can resolve. `more` is true if the result was truncated. */
 export async function fetchUnresolved(
   admin: Admin,
   filter: FindingsFilter,
@@ -27,7 +28,7 @@ export async function fetchUnresolved(
       { ...filter, states: [FindingState.OPEN, FindingState.ASSIGNED], pageSize: 200, pageToken },
       { signal },
     );
-    findings.push(...page.findings);
+    findings.push(...page.findings.filter((f) => !followsClaims(f)));
     progress(findings.length);
     pageToken = page.nextPageToken;
   } while (pageToken !== "" && findings.length < findingsMax);
@@ -71,4 +72,16 @@ export async function resolveAll(
     progress(result);
   }
   return result;
+}
+
+/**
+ * Returns the version at which to update a finding. The count of an in-doubt finding raises its version while a
+ * dialog is open. That is no conflict, unless the state or the assignee has changed too.
+ */
+export async function versionToUpdate(admin: Admin, tenant: string, seen: Finding): Promise<bigint> {
+  if (!followsClaims(seen)) return seen.version;
+  const { kind, consumer, state } = seen;
+  const { findings } = await admin.listFindings({ tenant: tenant || seen.tenant, kind, consumer, states: [state], pageSize: 200 });
+  const current = findings.find((f) => f.id === seen.id);
+  return current?.assignee === seen.assignee ? current.version : seen.version;
 }

@@ -1,6 +1,6 @@
 import { type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
-import { OnLeaseLoss, Outcome } from "../../src/gen/warifu/v1/claim_pb";
+import { Evidence, Outcome } from "../../src/gen/warifu/v1/claim_pb";
 import { newWorld, Visitor, type World } from "./world";
 
 let world: World;
@@ -99,12 +99,8 @@ test("a policy is looked at before it is changed", async () => {
 test("findings are assigned, and resolved many at once", async () => {
   const { claims, tenant } = world.api();
   for (const name of ["bank-a", "bank-b"]) {
-    await tenant.putConsumer({
-      name,
-      policy: { onLeaseLoss: OnLeaseLoss.HOLD },
-      change: { reason: "a test", changeId: crypto.randomUUID() },
-    });
-    await claims.claim({ consumer: name, eventId: "transfer", attemptId: crypto.randomUUID(), lease: { seconds: 1n } });
+    const run = { consumer: name, eventId: "transfer", attemptId: crypto.randomUUID(), evidence: Evidence.MAY_HAVE_RUN };
+    await claims.reconcile({ items: [{ ...run, ranAt: { seconds: BigInt(Math.floor(Date.now() / 1000)) } }] });
   }
   await expect.poll(async () => (await tenant.listFindings({})).findings.length).toBe(2);
   const visitor = await Visitor.at(world);

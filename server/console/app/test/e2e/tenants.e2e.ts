@@ -85,9 +85,10 @@ test("findings, claims in doubt and usage cover all tenants until one is selecte
   expect(await links.allTextContents()).toEqual(["payments", "2"]);
 
   await mustBeReadable(visitor, "findings", "tenants");
-  await row(page, "Findings", "payments").getByRole("button", { name: "Resolve…" }).click();
+  await row(page, "Findings", "payments").getByRole("button", { name: "Assign…" }).click();
+  await page.getByLabel("Assignee").fill("the team");
   await page.getByRole("dialog").getByLabel("Reason").fill("the team knows");
-  await page.getByRole("dialog").getByRole("button", { name: /^Resolve/ }).click();
+  await page.getByRole("dialog").getByRole("button", { name: /^Assign/ }).click();
   await page.getByRole("dialog").waitFor({ state: "detached" });
 
   await page.setViewportSize({ width: 390, height: 1400 });
