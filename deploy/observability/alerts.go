@@ -44,9 +44,18 @@ var windows = []window{"5m", "30m", "1h", "6h", "3d"}
 // recording is a Prometheus recording rule.
 type recording struct{ name, expr string }
 
-// recordings returns the error ratios. A batch succeeds even if all its items fail, so its failures
-// have their own counter, which earlier releases lack.
+// inDoubt is the recorded number of claims in doubt, with one series for each installation.
+const inDoubt = "warifu:in_doubt_claims:max"
+
+// perInstallation merges the series of servers that share a store, and so report the same fact.
+func perInstallation(expr string) string { return "max by (job, namespace) (" + expr + ")" }
+
+// recordings returns the claims in doubt and the error ratios. A batch succeeds even if all its items
+// fail, so its failures have their own counter, which earlier releases lack.
 func recordings() (all []recording) {
+	// A server that is cut off from the store repeats its last count. It counts only if all do.
+	current := "warifu_in_doubt_claims and warifu_in_doubt_count_age_seconds < 15 * 60"
+	all = append(all, recording{inDoubt, perInstallation(current) + " or " + perInstallation("warifu_in_doubt_claims")})
 	for _, w := range windows {
 		all = append(all, recording{errorRatio(w), fmt.Sprintf(
 			`(sum(rate(warifu_rpc_requests_total{%[1]s,%[2]s}[%[3]s])) + (sum(rate(warifu_rpc_partial_failures_total{%[1]s,%[2]s}[%[3]s])) or vector(0)))`+
@@ -129,12 +138,22 @@ func alerts() []alert {
 			description: "{{ $value | humanize }} runs have waited for reconciliation on {{ $labels.instance }} for 30 minutes.",
 		},
 		{
-			name: "WarifuInDoubt", expr: rose("warifu_in_doubt_put_total", 15*time.Minute), severity: ticket, runbook: "in-doubt",
+			// The last count stands while no server reports one. The second branch is for servers of
+			// earlier releases, which only count new claims.
+			name: "WarifuInDoubt", wait: "1m", severity: ticket, runbook: "in-doubt",
+			expr: fmt.Sprintf("last_over_time(%[1]s[1d]) > 0 or (%[2]s unless %[1]s)",
+				inDoubt, perInstallation(rose("warifu_in_doubt_put_total", 15*time.Minute))),
 			summary:     "claims are in doubt",
 			description: "{{ $value | humanize }} events may or may not have had their effect. An operator must resolve or retry them.",
 		},
 		{
-			name: "WarifuInDoubtLags", expr: "warifu_in_doubt_lag_seconds > 300", wait: "10m", severity: ticket, runbook: "in-doubt",
+			name: "WarifuInDoubtUncounted", wait: "5m", severity: ticket, runbook: "in-doubt",
+			expr:        "min by (job, namespace) (warifu_in_doubt_count_age_seconds) > 15 * 60",
+			summary:     "claims in doubt are not being counted",
+			description: "The last complete count is {{ $value | humanizeDuration }} old. WarifuInDoubt and the findings may be out of date.",
+		},
+		{
+			name: "WarifuInDoubtLags", expr: perInstallation("warifu_in_doubt_lag_seconds") + " > 300", wait: "10m", severity: ticket, runbook: "in-doubt",
 			summary:     "the lease monitor is behind",
 			description: "Leases that expired under HOLD up to {{ $value | humanizeDuration }} ago are not yet marked in doubt.",
 		},

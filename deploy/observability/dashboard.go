@@ -66,6 +66,11 @@ func sections() []section {
 				{sumBy("instance", rate("warifu_in_doubt_put_total", "")), "in doubt {{instance}}"},
 				{sumBy("instance", rate("warifu_lost_completions_total", "")), "lost completions {{instance}}"},
 			}},
+			{"Claims in doubt", "Claims that wait to be resolved, in all tenants.", "none", []query{{perInstallation(now("warifu_in_doubt_claims")), "{{job}} {{namespace}}"}}},
+			{"Oldest claim in doubt", "How long it has waited, and how old the count is.", "s", []query{
+				{perInstallation(now("warifu_in_doubt_oldest_seconds")), "oldest claim {{job}} {{namespace}}"},
+				{perInstallation(now("warifu_in_doubt_count_age_seconds")), "count {{job}} {{namespace}}"},
+			}},
 		}},
 		{"Load", []panel{
 			{"Concurrency limit", "How many requests may call the store at once, and how many do.", "none", []query{{now("warifu_rpc_slots"), "limit {{instance}}"}, {now("warifu_rpc_slots_used"), "in use {{instance}}"}}},

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
 )
@@ -114,16 +115,11 @@ func scrape(t *testing.T) map[string]map[string]bool {
 	for _, attempt := range []string{"d30d9153-e20b-4416-9b17-a6c7a32733d1", "d30d9153-e20b-4416-9b17-a6c7a32733d2"} {
 		post(t, server.URL+"/warifu.v1.ClaimService/Claim", server.Key, `{"consumer":"demo","eventId":"e","attemptId":"`+attempt+`","lease":"300s"}`)
 	}
-	res, err := http.Get(server.URL + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer res.Body.Close()
-	text := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := text.TextToMetricFamilies(res.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var families map[string]*dto.MetricFamily
+	poll.Eventually(t, "the claims in doubt are counted", func() bool {
+		families = metricsAt(t, server.URL)
+		return families["warifu_in_doubt_claims"] != nil
+	})
 	known := map[string]map[string]bool{}
 	for name, f := range families {
 		has := map[string]bool{}
@@ -143,6 +139,21 @@ func scrape(t *testing.T) map[string]map[string]bool {
 		t.Fatalf("only %d metrics", len(known))
 	}
 	return known
+}
+
+func metricsAt(t *testing.T, url string) map[string]*dto.MetricFamily {
+	t.Helper()
+	res, err := http.Get(url + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	text := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := text.TextToMetricFamilies(res.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return families
 }
 
 func post(t *testing.T, url, key, body string) {
@@ -245,7 +256,7 @@ func TestPromtool(t *testing.T) {
 	if tool == "" {
 		t.Fatal("PROMTOOL names no promtool: run `make observability-check`, which fetches it")
 	}
-	for _, args := range [][]string{{"check", "rules", "prometheus/warifu.rules.yaml"}, {"test", "rules", "prometheus/warifu.rules.test.yaml", "prometheus/backups.rules.test.yaml", "prometheus/outages.rules.test.yaml"}} {
+	for _, args := range [][]string{{"check", "rules", "prometheus/warifu.rules.yaml"}, {"test", "rules", "prometheus/warifu.rules.test.yaml", "prometheus/backups.rules.test.yaml", "prometheus/outages.rules.test.yaml", "prometheus/doubt.rules.test.yaml"}} {
 		if out, err := exec.CommandContext(t.Context(), tool, args...).CombinedOutput(); err != nil {
 			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 		}

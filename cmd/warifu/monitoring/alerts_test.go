@@ -39,6 +39,8 @@ var scenarios = []scenario{
 	{"the database is full", databaseFills, []string{"WarifuDiskFull"}},
 	{"the filter is corrupt", filterCorrupt, []string{"WarifuFilterWrong"}},
 	{"a result is corrupt", resultCorrupt, []string{"WarifuSealedUnreadable"}},
+	{"claims wait in doubt on two servers", doubtOnTwoServers, []string{"WarifuInDoubt"}},
+	{"claims wait in doubt on the embedded store", doubtOnDisk, []string{"WarifuInDoubt"}},
 }
 
 func TestEveryPagingAlertHasAScenario(t *testing.T) {

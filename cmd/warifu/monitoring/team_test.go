@@ -88,4 +88,7 @@ func TestTeamScrapesThroughALoadBalancer(t *testing.T) {
 	if len(p.Query("resets(warifu_consumer_in_doubt[10s]) > 0 or warifu_consumer_in_doubt == 0")) > 0 {
 		t.Error("the outage shows as no claims in doubt")
 	}
+	if !p.Firing("ClaimsInDoubt") {
+		t.Error("the outage cleared the alert")
+	}
 }

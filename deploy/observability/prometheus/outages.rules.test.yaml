@@ -44,7 +44,8 @@ tests:
       - eval_time: 122m
         expr: count by (instance) (ALERTS{alertstate="firing"})
         exp_samples:
-          - {labels: '{instance="new"}', value: 9}
+          - {labels: '{instance="new"}', value: 8}
+          - {labels: '{}', value: 1} # WarifuInDoubt names no server
           - {labels: '{instance="restarted"}', value: 1}
           - {labels: '{instance="isolated"}', value: 1}
       - {eval_time: 190m, expr: ALERTS, exp_samples: []}

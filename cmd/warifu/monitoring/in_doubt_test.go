@@ -1,0 +1,81 @@
+package monitoring
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/poll"
+	warifu "github.com/warifu/warifu/sdk/go"
+)
+
+func doubtOnTwoServers(t *testing.T, alerts []string) {
+	t.Helper()
+	s := onPostgreSQL(t)
+	a, b := s.serve(shortTimeouts...), s.serve(shortTimeouts...)
+	doubtOutlastsRestart(t, alerts[0], []*server{a, b}, func(m *monitor) {
+		noError(t, s.database.Stop())
+		m.await(firing("WarifuInDoubtUncounted"))
+		m.await("count(warifu_in_doubt_claims == 37) == 2")
+		noError(t, s.database.Start())
+		m.await("absent(" + firing("WarifuInDoubtUncounted") + ")")
+		b.open()
+	})
+}
+
+func doubtOnDisk(t *testing.T, alerts []string) {
+	t.Helper()
+	doubtOutlastsRestart(t, alerts[0], []*server{onDisk(t).serve()}, func(m *monitor) {
+		noError(t, backoff.Sleep(t.Context(), scaled(17*time.Minute))) // longer than any range over a counter
+		m.await("warifu_in_doubt_oldest_seconds > 17 * 60 / " + strconv.Itoa(speedUp()))
+	})
+}
+
+// doubtOutlastsRestart puts 37 claims in doubt, kills and restarts every server, calls meanwhile, and
+// resolves the claims. The alert must fire once, and without a gap.
+func doubtOutlastsRestart(t *testing.T, alert string, servers []*server, meanwhile func(*monitor)) {
+	t.Helper()
+	s := servers[0].site
+	s.change("consumers", "put", "payments", "--tenant", "shop", "--on-lease-loss", "HOLD")
+	m := watch(t, servers)
+	allReport := func(claims int) {
+		m.await(fmt.Sprintf("count(warifu_in_doubt_claims == %d) == %d", claims, len(servers)))
+	}
+	findings := func(state string) string {
+		out, _ := s.cli("findings", "list", "--kind", "in_doubt", "--state", state)
+		return out
+	}
+	allReport(0)
+	m.cycle([]string{alert}, func() {
+		client := servers[len(servers)-1].client() // that server has made the change, so it knows the policy
+		for i := range 37 {
+			must[warifu.Claim](t)(client.Claim(t.Context(), warifu.Event{Consumer: "payments", ID: strconv.Itoa(i)}, warifu.WithLease(time.Second)))
+		}
+		allReport(37)
+	}, func() {
+		for _, v := range servers {
+			v.Kill()
+		}
+		m.await("absent(warifu_in_doubt_claims) and absent(warifu:in_doubt_claims:max)")
+		for _, v := range servers {
+			v.start()
+		}
+		allReport(37)
+		meanwhile(m)
+		poll.Eventually(t, "the finding counts the claims", func() bool { return strings.Contains(findings("OPEN"), "37 in doubt") })
+		if !m.Firing(alert) {
+			t.Error("the alert cleared while the claims wait")
+		}
+		s.cliAs(s.createKey("read,resolve"), "claims", "retry-all", "payments", "--states", "IN_DOUBT", "--reason", "test", "--yes")
+	})
+	allReport(0)
+	m.await("max(warifu_in_doubt_oldest_seconds) == 0")
+	poll.Eventually(t, "the finding closes", func() bool { return strings.Contains(findings("RESOLVED"), "payments") })
+	// An alert that cleared and fired again would have a second start time.
+	if restarts := m.Query(fmt.Sprintf("changes(ALERTS_FOR_STATE{alertname=%q}[1d])", alert)); len(restarts) != 1 || restarts[0] != 0 {
+		t.Errorf("want one alert that never restarted, got the restarts %v", restarts)
+	}
+}
