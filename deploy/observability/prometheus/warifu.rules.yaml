@@ -2,6 +2,8 @@
 groups:
     - name: warifu-objectives
       rules:
+        - record: warifu:in_doubt_claims:max
+          expr: max by (job, namespace) (warifu_in_doubt_claims and warifu_in_doubt_count_age_seconds < 15 * 60) or max by (job, namespace) (warifu_in_doubt_claims)
         - record: warifu:rpc_errors:ratio_rate5m
           expr: (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[5m])) + (sum(rate(warifu_rpc_partial_failures_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release",code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"}[5m])) or vector(0))) / (sum(rate(warifu_rpc_requests_total{method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"}[5m])) > 0)
         - record: warifu:rpc_errors:ratio_rate30m
@@ -103,15 +105,25 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/unprotected-runs.md
             summary: unprotected runs are not being reconciled
         - alert: WarifuInDoubt
-          expr: (increase(warifu_in_doubt_put_total[15m]) > 0 or (last_over_time(warifu_in_doubt_put_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_in_doubt_put_total - last_over_time(warifu_in_doubt_put_total[1d] offset 15m) > 0)
+          expr: last_over_time(warifu:in_doubt_claims:max[1d]) > 0 or (max by (job, namespace) ((increase(warifu_in_doubt_put_total[15m]) > 0 or (last_over_time(warifu_in_doubt_put_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_in_doubt_put_total - last_over_time(warifu_in_doubt_put_total[1d] offset 15m) > 0)) unless warifu:in_doubt_claims:max)
+          for: 1m
           labels:
             severity: ticket
           annotations:
             description: '{{ $value | humanize }} events may or may not have had their effect. An operator must resolve or retry them.'
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/in-doubt.md
             summary: claims are in doubt
+        - alert: WarifuInDoubtUncounted
+          expr: min by (job, namespace) (warifu_in_doubt_count_age_seconds) > 15 * 60
+          for: 5m
+          labels:
+            severity: ticket
+          annotations:
+            description: The last complete count is {{ $value | humanizeDuration }} old. WarifuInDoubt and the findings may be out of date.
+            runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/in-doubt.md
+            summary: claims in doubt are not being counted
         - alert: WarifuInDoubtLags
-          expr: warifu_in_doubt_lag_seconds > 300
+          expr: max by (job, namespace) (warifu_in_doubt_lag_seconds) > 300
           for: 10m
           labels:
             severity: ticket

@@ -498,7 +498,9 @@ type TenantAdminServiceClient interface {
 	ListAudit(context.Context, *v1.ListAuditRequest) (*v1.ListAuditResponse, error)
 	// ListFindings lists findings, newest first.
 	ListFindings(context.Context, *v1.ListFindingsRequest) (*v1.ListFindingsResponse, error)
-	// UpdateFinding assigns or resolves a finding.
+	// UpdateFinding assigns or resolves a finding. A finding of the kind "in_doubt" opens and
+	// closes with its consumer's claims in doubt. Resolving it while one waits, or reopening it
+	// while none does, fails with REASON_PRECONDITION.
 	UpdateFinding(context.Context, *v1.UpdateFindingRequest) (*v1.UpdateFindingResponse, error)
 	// RotateDataKey creates a new data key, which encrypts results stored from now on.
 	RotateDataKey(context.Context, *v1.RotateDataKeyRequest) (*v1.RotateDataKeyResponse, error)
@@ -541,7 +543,9 @@ type TenantAdminServiceHandler interface {
 	ListAudit(context.Context, *v1.ListAuditRequest) (*v1.ListAuditResponse, error)
 	// ListFindings lists findings, newest first.
 	ListFindings(context.Context, *v1.ListFindingsRequest) (*v1.ListFindingsResponse, error)
-	// UpdateFinding assigns or resolves a finding.
+	// UpdateFinding assigns or resolves a finding. A finding of the kind "in_doubt" opens and
+	// closes with its consumer's claims in doubt. Resolving it while one waits, or reopening it
+	// while none does, fails with REASON_PRECONDITION.
 	UpdateFinding(context.Context, *v1.UpdateFindingRequest) (*v1.UpdateFindingResponse, error)
 	// RotateDataKey creates a new data key, which encrypts results stored from now on.
 	RotateDataKey(context.Context, *v1.RotateDataKeyRequest) (*v1.RotateDataKeyResponse, error)

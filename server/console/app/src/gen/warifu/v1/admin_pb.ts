@@ -2217,7 +2217,9 @@ export const TenantAdminService: GenService<{
     output: typeof ListFindingsResponseSchema;
   },
   /**
-   * UpdateFinding assigns or resolves a finding.
+   * UpdateFinding assigns or resolves a finding. A finding of the kind "in_doubt" opens and
+   * closes with its consumer's claims in doubt. Resolving it while one waits, or reopening it
+   * while none does, fails with REASON_PRECONDITION.
    *
    * @generated from rpc warifu.v1.TenantAdminService.UpdateFinding
    */
