@@ -81,7 +81,8 @@ export async function resolveAll(
 export async function versionToUpdate(admin: Admin, tenant: string, seen: Finding): Promise<bigint> {
   if (!followsClaims(seen)) return seen.version;
   const { kind, consumer, state } = seen;
-  const { findings } = await admin.listFindings({ tenant: tenant || seen.tenant, kind, consumer, states: [state], pageSize: 200 });
+  const request = { tenant: tenant || seen.tenant, kind, consumer, states: [state], pageSize: 200 };
+  const { findings } = await admin.listFindings(request);
   const current = findings.find((f) => f.id === seen.id);
   return current?.assignee === seen.assignee ? current.version : seen.version;
 }
