@@ -150,14 +150,17 @@ func (OperatorVerb) EnumDescriptor() ([]byte, []int) {
 
 type ExplainEventRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant to act for. Required with a platform admin key.
+	// The tenant to act for. Required with a platform admin key, unless all_tenants is set.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Required. The whole event ID.
 	EventId string `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	// Filters by consumer. If empty, all of the tenant's consumers are searched.
 	Consumer string `protobuf:"bytes,3,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// The next_page_token of the previous response.
-	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Searches every tenant. It requires a platform admin key that also has the admin:platform scope,
+	// and tenant and consumer must be empty. An older server rejects such a call for its empty tenant.
+	AllTenants    bool `protobuf:"varint,5,opt,name=all_tenants,json=allTenants,proto3" json:"all_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -220,18 +223,28 @@ func (x *ExplainEventRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ExplainEventRequest) GetAllTenants() bool {
+	if x != nil {
+		return x.AllTenants
+	}
+	return false
+}
+
 type ExplainEventResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Ordered by consumer. Empty if no consumer on this page has a trace of the event.
+	// Ordered by tenant ID and consumer. Empty if no consumer on this page has a trace of the event.
 	Histories []*EventHistory `protobuf:"bytes,1,rep,name=histories,proto3" json:"histories,omitempty"`
-	// Empty on the last page. One page searches up to 500 consumers.
+	// Empty on the last page. One page searches up to 500 consumers. With all_tenants, it searches
+	// up to 100 tenants and 2,500 consumers, and fewer if the store is slow.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// Set if the tenant's limit has dropped duplicates or rejections of any event. Those
 	// up to this time may be missing. Attempts and operator actions are not affected.
 	// It is unset for an event that was first claimed after the drop.
 	DeliveriesDroppedUntil *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=deliveries_dropped_until,json=deliveriesDroppedUntil,proto3" json:"deliveries_dropped_until,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// With all_tenants, how many tenants the later pages have to search.
+	TenantsRemaining uint32 `protobuf:"varint,4,opt,name=tenants_remaining,json=tenantsRemaining,proto3" json:"tenants_remaining,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ExplainEventResponse) Reset() {
@@ -285,6 +298,13 @@ func (x *ExplainEventResponse) GetDeliveriesDroppedUntil() *timestamppb.Timestam
 	return nil
 }
 
+func (x *ExplainEventResponse) GetTenantsRemaining() uint32 {
+	if x != nil {
+		return x.TenantsRemaining
+	}
+	return 0
+}
+
 // EventHistory is what happened to one event for one consumer.
 type EventHistory struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -300,7 +320,9 @@ type EventHistory struct {
 	Truncated bool `protobuf:"varint,5,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	// True if a server that keeps no history wrote the record. Earlier attempts, callers
 	// and operator actions are then unknown.
-	Partial       bool `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial bool `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`
+	// The tenant's name. Set only with all_tenants.
+	Tenant        string `protobuf:"bytes,7,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +397,13 @@ func (x *EventHistory) GetPartial() bool {
 		return x.Partial
 	}
 	return false
+}
+
+func (x *EventHistory) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 // HistoryEntry is one step in an event's history.
@@ -810,24 +839,28 @@ var File_warifu_v1_history_proto protoreflect.FileDescriptor
 
 const file_warifu_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x17warifu/v1/history.proto\x12\twarifu.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warifu/v1/claim.proto\"\x83\x01\n" +
+	"\x17warifu/v1/history.proto\x12\twarifu.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warifu/v1/claim.proto\"\xa4\x01\n" +
 	"\x13ExplainEventRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1a\n" +
 	"\bconsumer\x18\x03 \x01(\tR\bconsumer\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"\xcb\x01\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1f\n" +
+	"\vall_tenants\x18\x05 \x01(\bR\n" +
+	"allTenants\"\xf8\x01\n" +
 	"\x14ExplainEventResponse\x125\n" +
 	"\thistories\x18\x01 \x03(\v2\x17.warifu.v1.EventHistoryR\thistories\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12T\n" +
-	"\x18deliveries_dropped_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x16deliveriesDroppedUntil\"\xdf\x01\n" +
+	"\x18deliveries_dropped_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x16deliveriesDroppedUntil\x12+\n" +
+	"\x11tenants_remaining\x18\x04 \x01(\rR\x10tenantsRemaining\"\xf7\x01\n" +
 	"\fEventHistory\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12.\n" +
 	"\x06record\x18\x02 \x01(\v2\x16.warifu.v1.ClaimRecordR\x06record\x12\x18\n" +
 	"\asummary\x18\x03 \x01(\tR\asummary\x121\n" +
 	"\aentries\x18\x04 \x03(\v2\x17.warifu.v1.HistoryEntryR\aentries\x12\x1c\n" +
 	"\ttruncated\x18\x05 \x01(\bR\ttruncated\x12\x18\n" +
-	"\apartial\x18\x06 \x01(\bR\apartial\"\xf5\x01\n" +
+	"\apartial\x18\x06 \x01(\bR\apartial\x12\x16\n" +
+	"\x06tenant\x18\a \x01(\tR\x06tenant\"\xf5\x01\n" +
 	"\fHistoryEntry\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12.\n" +
 	"\aattempt\x18\x02 \x01(\v2\x12.warifu.v1.AttemptH\x00R\aattempt\x12D\n" +

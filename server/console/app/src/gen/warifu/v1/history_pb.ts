@@ -16,14 +16,14 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/history.proto.
  */
 export const file_warifu_v1_history: GenFile = /*@__PURE__*/
-  fileDesc("Chd3YXJpZnUvdjEvaGlzdG9yeS5wcm90bxIJd2FyaWZ1LnYxIl0KE0V4cGxhaW5FdmVudFJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhAKCGNvbnN1bWVyGAMgASgJEhIKCnBhZ2VfdG9rZW4YBCABKAkimQEKFEV4cGxhaW5FdmVudFJlc3BvbnNlEioKCWhpc3RvcmllcxgBIAMoCzIXLndhcmlmdS52MS5FdmVudEhpc3RvcnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEjwKGGRlbGl2ZXJpZXNfZHJvcHBlZF91bnRpbBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAipwEKDEV2ZW50SGlzdG9yeRIQCghjb25zdW1lchgBIAEoCRImCgZyZWNvcmQYAiABKAsyFi53YXJpZnUudjEuQ2xhaW1SZWNvcmQSDwoHc3VtbWFyeRgDIAEoCRIoCgdlbnRyaWVzGAQgAygLMhcud2FyaWZ1LnYxLkhpc3RvcnlFbnRyeRIRCgl0cnVuY2F0ZWQYBSABKAgSDwoHcGFydGlhbBgGIAEoCCLKAQoMSGlzdG9yeUVudHJ5EigKBHRpbWUYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiUKB2F0dGVtcHQYAiABKAsyEi53YXJpZnUudjEuQXR0ZW1wdEgAEjQKD29wZXJhdG9yX2FjdGlvbhgDIAEoCzIZLndhcmlmdS52MS5PcGVyYXRvckFjdGlvbkgAEisKCmRlbGl2ZXJpZXMYBCABKAsyFS53YXJpZnUudjEuRGVsaXZlcmllc0gAQgYKBGtpbmQiTAoGQ2FsbGVyEg4KBmtleV9pZBgBIAEoCRIQCghrZXlfbmFtZRgCIAEoCRIOCgZ3b3JrZXIYAyABKAkSEAoIdHJhY2VfaWQYBCABKAkitwEKB0F0dGVtcHQSDgoGbnVtYmVyGAEgASgNEhIKCmF0dGVtcHRfaWQYAiABKAkSDQoFZmVuY2UYAyABKAMSIQoGY2FsbGVyGAQgASgLMhEud2FyaWZ1LnYxLkNhbGxlchIoCgZzdGF0dXMYBSABKA4yGC53YXJpZnUudjEuQXR0ZW1wdFN0YXR1cxIsCghlbmRfdGltZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiaAoOT3BlcmF0b3JBY3Rpb24SJQoEdmVyYhgBIAEoDjIXLndhcmlmdS52MS5PcGVyYXRvclZlcmISDQoFYWN0b3IYAiABKAkSEAoIa2V5X25hbWUYAyABKAkSDgoGcmVhc29uGAQgASgJItwBCgpEZWxpdmVyaWVzEiUKCGRlY2lzaW9uGAEgASgOMhMud2FyaWZ1LnYxLkRlY2lzaW9uEg0KBWNvdW50GAIgASgDEi0KCWxhc3RfdGltZRgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASIQoGY2FsbGVyGAQgASgLMhEud2FyaWZ1LnYxLkNhbGxlchIuCgpldmVudF90aW1lGAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIWCg5vYnNlcnZlZF9jb3VudBgGIAEoAyrlAQoNQXR0ZW1wdFN0YXR1cxIeChpBVFRFTVBUX1NUQVRVU19VTlNQRUNJRklFRBAAEhoKFkFUVEVNUFRfU1RBVFVTX1JVTk5JTkcQARIcChhBVFRFTVBUX1NUQVRVU19TVUNDRUVERUQQAhIbChdBVFRFTVBUX1NUQVRVU19SRUpFQ1RFRBADEhsKF0FUVEVNUFRfU1RBVFVTX1JFTEVBU0VEEAQSIAocQVRURU1QVF9TVEFUVVNfTEVBU0VfRVhQSVJFRBAFEh4KGkFUVEVNUFRfU1RBVFVTX0lOVEVSUlVQVEVEEAYqfAoMT3BlcmF0b3JWZXJiEh0KGU9QRVJBVE9SX1ZFUkJfVU5TUEVDSUZJRUQQABIaChZPUEVSQVRPUl9WRVJCX0NPTVBMRVRFEAESFwoTT1BFUkFUT1JfVkVSQl9SRVRSWRACEhgKFE9QRVJBVE9SX1ZFUkJfRk9SR0VUEAMyZgoOSGlzdG9yeVNlcnZpY2USVAoMRXhwbGFpbkV2ZW50Eh4ud2FyaWZ1LnYxLkV4cGxhaW5FdmVudFJlcXVlc3QaHy53YXJpZnUudjEuRXhwbGFpbkV2ZW50UmVzcG9uc2UiA5ACAUI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warifu_v1_claim]);
+  fileDesc("Chd3YXJpZnUvdjEvaGlzdG9yeS5wcm90bxIJd2FyaWZ1LnYxInIKE0V4cGxhaW5FdmVudFJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhAKCGNvbnN1bWVyGAMgASgJEhIKCnBhZ2VfdG9rZW4YBCABKAkSEwoLYWxsX3RlbmFudHMYBSABKAgitAEKFEV4cGxhaW5FdmVudFJlc3BvbnNlEioKCWhpc3RvcmllcxgBIAMoCzIXLndhcmlmdS52MS5FdmVudEhpc3RvcnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEjwKGGRlbGl2ZXJpZXNfZHJvcHBlZF91bnRpbBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASGQoRdGVuYW50c19yZW1haW5pbmcYBCABKA0itwEKDEV2ZW50SGlzdG9yeRIQCghjb25zdW1lchgBIAEoCRImCgZyZWNvcmQYAiABKAsyFi53YXJpZnUudjEuQ2xhaW1SZWNvcmQSDwoHc3VtbWFyeRgDIAEoCRIoCgdlbnRyaWVzGAQgAygLMhcud2FyaWZ1LnYxLkhpc3RvcnlFbnRyeRIRCgl0cnVuY2F0ZWQYBSABKAgSDwoHcGFydGlhbBgGIAEoCBIOCgZ0ZW5hbnQYByABKAkiygEKDEhpc3RvcnlFbnRyeRIoCgR0aW1lGAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIlCgdhdHRlbXB0GAIgASgLMhIud2FyaWZ1LnYxLkF0dGVtcHRIABI0Cg9vcGVyYXRvcl9hY3Rpb24YAyABKAsyGS53YXJpZnUudjEuT3BlcmF0b3JBY3Rpb25IABIrCgpkZWxpdmVyaWVzGAQgASgLMhUud2FyaWZ1LnYxLkRlbGl2ZXJpZXNIAEIGCgRraW5kIkwKBkNhbGxlchIOCgZrZXlfaWQYASABKAkSEAoIa2V5X25hbWUYAiABKAkSDgoGd29ya2VyGAMgASgJEhAKCHRyYWNlX2lkGAQgASgJIrcBCgdBdHRlbXB0Eg4KBm51bWJlchgBIAEoDRISCgphdHRlbXB0X2lkGAIgASgJEg0KBWZlbmNlGAMgASgDEiEKBmNhbGxlchgEIAEoCzIRLndhcmlmdS52MS5DYWxsZXISKAoGc3RhdHVzGAUgASgOMhgud2FyaWZ1LnYxLkF0dGVtcHRTdGF0dXMSLAoIZW5kX3RpbWUYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wImgKDk9wZXJhdG9yQWN0aW9uEiUKBHZlcmIYASABKA4yFy53YXJpZnUudjEuT3BlcmF0b3JWZXJiEg0KBWFjdG9yGAIgASgJEhAKCGtleV9uYW1lGAMgASgJEg4KBnJlYXNvbhgEIAEoCSLcAQoKRGVsaXZlcmllcxIlCghkZWNpc2lvbhgBIAEoDjITLndhcmlmdS52MS5EZWNpc2lvbhINCgVjb3VudBgCIAEoAxItCglsYXN0X3RpbWUYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiEKBmNhbGxlchgEIAEoCzIRLndhcmlmdS52MS5DYWxsZXISLgoKZXZlbnRfdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASFgoOb2JzZXJ2ZWRfY291bnQYBiABKAMq5QEKDUF0dGVtcHRTdGF0dXMSHgoaQVRURU1QVF9TVEFUVVNfVU5TUEVDSUZJRUQQABIaChZBVFRFTVBUX1NUQVRVU19SVU5OSU5HEAESHAoYQVRURU1QVF9TVEFUVVNfU1VDQ0VFREVEEAISGwoXQVRURU1QVF9TVEFUVVNfUkVKRUNURUQQAxIbChdBVFRFTVBUX1NUQVRVU19SRUxFQVNFRBAEEiAKHEFUVEVNUFRfU1RBVFVTX0xFQVNFX0VYUElSRUQQBRIeChpBVFRFTVBUX1NUQVRVU19JTlRFUlJVUFRFRBAGKnwKDE9wZXJhdG9yVmVyYhIdChlPUEVSQVRPUl9WRVJCX1VOU1BFQ0lGSUVEEAASGgoWT1BFUkFUT1JfVkVSQl9DT01QTEVURRABEhcKE09QRVJBVE9SX1ZFUkJfUkVUUlkQAhIYChRPUEVSQVRPUl9WRVJCX0ZPUkdFVBADMmYKDkhpc3RvcnlTZXJ2aWNlElQKDEV4cGxhaW5FdmVudBIeLndhcmlmdS52MS5FeHBsYWluRXZlbnRSZXF1ZXN0Gh8ud2FyaWZ1LnYxLkV4cGxhaW5FdmVudFJlc3BvbnNlIgOQAgFCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warifu_v1_claim]);
 
 /**
  * @generated from message warifu.v1.ExplainEventRequest
  */
 export type ExplainEventRequest = Message<"warifu.v1.ExplainEventRequest"> & {
   /**
-   * The tenant to act for. Required with a platform admin key.
+   * The tenant to act for. Required with a platform admin key, unless all_tenants is set.
    *
    * @generated from field: string tenant = 1;
    */
@@ -49,6 +49,14 @@ export type ExplainEventRequest = Message<"warifu.v1.ExplainEventRequest"> & {
    * @generated from field: string page_token = 4;
    */
   pageToken: string;
+
+  /**
+   * Searches every tenant. It requires a platform admin key that also has the admin:platform scope,
+   * and tenant and consumer must be empty. An older server rejects such a call for its empty tenant.
+   *
+   * @generated from field: bool all_tenants = 5;
+   */
+  allTenants: boolean;
 };
 
 /**
@@ -63,14 +71,15 @@ export const ExplainEventRequestSchema: GenMessage<ExplainEventRequest> = /*@__P
  */
 export type ExplainEventResponse = Message<"warifu.v1.ExplainEventResponse"> & {
   /**
-   * Ordered by consumer. Empty if no consumer on this page has a trace of the event.
+   * Ordered by tenant ID and consumer. Empty if no consumer on this page has a trace of the event.
    *
    * @generated from field: repeated warifu.v1.EventHistory histories = 1;
    */
   histories: EventHistory[];
 
   /**
-   * Empty on the last page. One page searches up to 500 consumers.
+   * Empty on the last page. One page searches up to 500 consumers. With all_tenants, it searches
+   * up to 100 tenants and 2,500 consumers, and fewer if the store is slow.
    *
    * @generated from field: string next_page_token = 2;
    */
@@ -84,6 +93,13 @@ export type ExplainEventResponse = Message<"warifu.v1.ExplainEventResponse"> & {
    * @generated from field: google.protobuf.Timestamp deliveries_dropped_until = 3;
    */
   deliveriesDroppedUntil?: Timestamp | undefined;
+
+  /**
+   * With all_tenants, how many tenants the later pages have to search.
+   *
+   * @generated from field: uint32 tenants_remaining = 4;
+   */
+  tenantsRemaining: number;
 };
 
 /**
@@ -140,6 +156,13 @@ export type EventHistory = Message<"warifu.v1.EventHistory"> & {
    * @generated from field: bool partial = 6;
    */
   partial: boolean;
+
+  /**
+   * The tenant's name. Set only with all_tenants.
+   *
+   * @generated from field: string tenant = 7;
+   */
+  tenant: string;
 };
 
 /**
