@@ -188,6 +188,9 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"alias": n.consumer + "x",
 	}
 	values["group"] = n.consumer
+	if list == "ListAuditRequest" {
+		values["action"], values["actor"] = "consumer.", "" // the victim has such entries
+	}
 	values["url"] = "http://hook.example/" // refused before any lookup
 	if list == "UpdateFindingRequest" {
 		values["id"] = n.finding

@@ -1,6 +1,9 @@
 package admincmd
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -26,21 +29,24 @@ const auditLimitDefault = 100
 func newAuditList(sys *system.System) *cobra.Command {
 	var c tenantAdminCommand
 	var list client.ListFlags
-	var from, until string
+	var from, until, action, actor string
 	cmd := &cobra.Command{
 		Use: "list", Short: "List audit log entries, newest first", Args: cobra.NoArgs,
 		Long: `Lists who changed what, when and why, newest first. With a platform admin key and
 no tenant, the list covers the whole installation. JSON and YAML output also include
 each object before and after the change.`,
 		Example: `  warifu audit list --from 7d
+  warifu audit list --action key. --actor alice@example.com
   warifu audit list --tenant shop --from 2027-01-01 --until 2027-02-01 -o json`,
 	}
 	c.bindRead(sys, cmd)
 	list.Bind(cmd, auditLimitDefault)
 	cmd.Flags().StringVar(&from, "from", "", "only entries at or after this `time`: "+pastForms)
 	cmd.Flags().StringVar(&until, "until", "", "only entries before this `time`: "+pastForms)
+	cmd.Flags().StringVar(&action, "action", "", "only actions that contain this `text`, ignoring case, such as key. or delete")
+	cmd.Flags().StringVar(&actor, "actor", "", "only actors that contain this `text`, ignoring case, such as a key ID or a name")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		req := &warifuv1.ListAuditRequest{Tenant: c.client.Tenant()}
+		req := &warifuv1.ListAuditRequest{Tenant: c.client.Tenant(), Action: action, Actor: actor}
 		var err error
 		if req.From, err = timeOrAgo(sys.Now(), "--from", from); err != nil {
 			return err
@@ -54,7 +60,11 @@ each object before and after the change.`,
 		}
 		fetch := func(size uint32, token string) (*warifuv1.ListAuditResponse, error) {
 			req.PageSize, req.PageToken = size, token
-			return client.Call(cmd.Context(), &c.client, api.ListAudit, req)
+			page, err := client.Call(cmd.Context(), &c.client, api.ListAudit, req)
+			if err == nil && page.GetScanned() == 0 {
+				filterAudit(page, req)
+			}
+			return page, err
 		}
 		return client.PrintList(sys, &list, &c.out, fetch, (*warifuv1.ListAuditResponse).GetEntries,
 			[]string{"AT", "ACTOR", "ACTION", "TARGET", "REASON", "REQUEST"}, func(e *warifuv1.AuditEntry) []string {
@@ -65,4 +75,12 @@ each object before and after the change.`,
 			})
 	}
 	return cmd
+}
+
+// filterAudit applies the action and actor filters, which an older server ignores.
+func filterAudit(page *warifuv1.ListAuditResponse, req *warifuv1.ListAuditRequest) {
+	contains := func(text, part string) bool { return strings.Contains(strings.ToLower(text), strings.ToLower(part)) }
+	page.Entries = slices.DeleteFunc(page.Entries, func(e *warifuv1.AuditEntry) bool {
+		return !contains(e.GetAction(), req.GetAction()) || !contains(e.GetActor(), req.GetActor())
+	})
 }

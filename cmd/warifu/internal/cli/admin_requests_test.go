@@ -98,6 +98,7 @@ func TestAdminRequests(t *testing.T) {
 		{"audit list --tenant shop --from 7d --until 2026-11-30T00:00:00Z --limit 20", &warifuv1.ListAuditRequest{
 			Tenant: "shop", From: timestamppb.New(fakeNow.Add(-7 * 24 * time.Hour)), Until: timestamppb.New(fakeNow.Add(-12 * time.Hour)), PageSize: 20,
 		}},
+		{"audit list --action key. --actor alice", &warifuv1.ListAuditRequest{Action: "key.", Actor: "alice", PageSize: 100}},
 		{"usage --tenant shop", &warifuv1.GetUsageRequest{Tenant: "shop"}},
 		{"findings list --state open,assigned", &warifuv1.ListFindingsRequest{PageSize: 500, States: []warifuv1.FindingState{1, 2}}},
 		{"findings assign f1 --to bob", &warifuv1.UpdateFindingRequest{Id: "f1", State: 2, Assignee: "bob", Change: change(2)}},
