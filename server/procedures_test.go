@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/storagetest"
@@ -172,6 +173,30 @@ func TestNoProcedureRevealsOrChangesAnotherTenant(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestOnlyAPlatformAdminSearchesAllTenants(t *testing.T) {
+	t.Parallel()
+	in := newTwoTenants(t)
+	in.prefixKey("victim with a prefix", "victim", "public")
+	in.keys["platform reader"] = in.platformKey("read")
+	in.keys["platform without read"] = in.platformKey("admin:platform", "admin:tenant")
+	for _, m := range []*warifuv1.ExplainEventRequest{{}, {PageToken: "4/"}, {Tenant: "victim"}} {
+		m.EventId, m.AllTenants = in.victim.event, true
+		for _, key := range []string{"intruder", "victim", "victim with a prefix", "platform reader", "platform without read"} {
+			_, err := in.explain(key, m)
+			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+		}
+	}
+	in.bind("intruder", "intruders", "read", "admin:tenant")
+	member := interceptor.WithSession(t.Context(), interceptor.Session{Person: "eve", Tenant: "intruder", Groups: in.dir.Table().Groups([]string{"intruders"})})
+	req := httptest.NewRequestWithContext(member, http.MethodPost, "/warifu.v1.HistoryService/ExplainEvent", strings.NewReader(`{"eventId":"event-0","allTenants":true}`))
+	req.Header.Set("Content-Type", "application/json")
+	w := httptest.NewRecorder()
+	in.server.Handler().ServeHTTP(w, req)
+	if w.Code != http.StatusForbidden {
+		t.Errorf("a group member: %d %s", w.Code, w.Body)
 	}
 }
 

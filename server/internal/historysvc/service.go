@@ -29,6 +29,8 @@ import (
 // pageConsumers is how many consumers one call searches.
 const pageConsumers = min(claim.BatchItemsMax, storage.ListLimitMax)
 
+var errPageToken = fault.Invalid("page_token", "the next_page_token of the previous response")
+
 // Config holds the dependencies of a Service. Each is required unless marked.
 type Config struct {
 	Store      storage.Store
@@ -45,6 +47,9 @@ func New(cfg Config) *Service { return &Service{cfg} }
 
 // ExplainEvent looks an event ID up under one page of the tenant's consumers.
 func (s *Service) ExplainEvent(ctx context.Context, m *warifuv1.ExplainEventRequest) (*warifuv1.ExplainEventResponse, error) {
+	if m.GetAllTenants() {
+		return s.explainInAllTenants(ctx, m)
+	}
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
@@ -56,11 +61,15 @@ func (s *Service) ExplainEvent(ctx context.Context, m *warifuv1.ExplainEventRequ
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
-	events, err := s.records(ctx, actor.Tenant.ID, p.consumers, m.GetEventId())
+	return s.explain(ctx, actor, m.GetEventId(), p)
+}
+
+func (s *Service) explain(ctx context.Context, actor *wire.Actor, eventID string, p page) (*warifuv1.ExplainEventResponse, error) {
+	events, err := s.records(ctx, actor.Tenant.ID, p.consumers, eventID)
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
-	logged, err := s.cfg.Deliveries.Find(ctx, actor.Tenant.ID, m.GetEventId(), p.first, p.last)
+	logged, err := s.cfg.Deliveries.Find(ctx, actor.Tenant.ID, eventID, p.first, p.last)
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
@@ -78,7 +87,7 @@ func (s *Service) ExplainEvent(ctx context.Context, m *warifuv1.ExplainEventRequ
 	}
 	for _, consumer := range slices.Sorted(maps.Keys(events)) {
 		e := events[consumer]
-		res.Histories = append(res.Histories, e.message(s.cfg.Directory.Table(), claim.Key{Tenant: actor.Tenant.ID, Consumer: consumer, EventID: m.GetEventId()}))
+		res.Histories = append(res.Histories, e.message(s.cfg.Directory.Table(), claim.Key{Tenant: actor.Tenant.ID, Consumer: consumer, EventID: eventID}))
 	}
 	return res, nil
 }
@@ -104,7 +113,7 @@ func validate(m *warifuv1.ExplainEventRequest, p *tenant.Principal) *fault.Fault
 		return f
 	}
 	if token := m.GetPageToken(); token != "" && (m.GetConsumer() != "" || !tenant.ValidConsumer(token)) {
-		return fault.Invalid("page_token", "the next_page_token of the previous response")
+		return errPageToken
 	}
 	return nil
 }
