@@ -42,3 +42,31 @@ func TestLaggingCountKeepsRecentChanges(t *testing.T) {
 		}
 	})
 }
+
+// doubtfulStore counts one second in the past. It has three claims in doubt, of which one is resolved.
+type doubtfulStore struct{ resolved time.Time }
+
+func (s doubtfulStore) Tally(context.Context, storage.TenantStep) (storage.Tallied, error) {
+	counts := storage.Counts{InDoubt: 3}
+	if time.Since(s.resolved) > time.Second {
+		counts.InDoubt--
+	}
+	return storage.Tallied{Now: claim.FromTime(time.Now()), Lag: time.Second, Counts: map[string]storage.Counts{"c": counts}}, nil
+}
+
+func TestLaggingCountDoesNotBringBackAResolvedClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		store := doubtfulStore{resolved: time.Now().Add(5050 * time.Millisecond)}
+		a := w.start(CensusConfig{Tenants: w.tenants, Owner: "a", Registry: w, Store: store})
+		time.Sleep(time.Until(store.resolved))
+		a.quotas.Note(1, Delta{InDoubt: -1})
+		for range 5 {
+			time.Sleep(400 * time.Millisecond)
+			if err := a.countUnfinished(t.Context(), 1); err != nil || a.usage().InDoubt != 2 {
+				t.Errorf("after %v: %d in doubt, error %v", time.Since(store.resolved), a.usage().InDoubt, err)
+			}
+		}
+	})
+}

@@ -44,6 +44,7 @@ type unfinished struct {
 
 	unmatched int64 // leases that ended on this server but were in none of its cohorts
 	recent    recentLeases
+	resolved  time.Duration // when this server last resolved a claim in doubt; 0 if never
 
 	counted     bool          // the last count succeeded
 	began       time.Duration // start of the last count, even if it failed
@@ -191,6 +192,10 @@ func (c *Census) countUnfinished(ctx context.Context, tenant claim.TenantID) err
 	total := count.total
 	if net, changed := before.recent.since(began - count.lag); count.lag > 0 && changed {
 		total.Live, u.changed = max(total.Live+net, 0), true
+	}
+	if count.lag > 0 && before.resolved > max(began-count.lag, 0) { // the snapshot still has the resolved claims
+		total.InDoubt = min(total.InDoubt, before.inDoubt())
+		u.changed = true
 	}
 	if !count.complete { // the count stopped early, so it is only a lower bound
 		total.Live = max(total.Live, before.open)

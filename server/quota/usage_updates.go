@@ -23,6 +23,9 @@ func (q *Quotas) Note(tenant claim.TenantID, d Delta) {
 		u.end(now, -d.Live)
 	}
 	u.doubts += d.InDoubt
+	if d.InDoubt < 0 {
+		u.resolved = now
+	}
 	if d.Keys != 0 || d.Bytes != 0 {
 		e.mu.counters.note(now, q.storeTime(0), others, claim.Never, Counts{Keys: d.Keys, Bytes: d.Bytes})
 	}

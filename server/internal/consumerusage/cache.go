@@ -15,6 +15,8 @@ const (
 	// A Usage is reused for reuseFactor times as long as it took to read, within these limits.
 	reuseMin, reuseMax = 10 * time.Second, time.Minute
 	reuseFactor        = 20
+	// quickRead is the longest read that Current repeats at once.
+	quickRead = 50 * time.Millisecond
 )
 
 // Cache reads the usage of tenants and reuses it for a short time. It is safe for concurrent use.
@@ -31,6 +33,7 @@ type entry struct {
 	reading     chan struct{} // closed when the read ends; nil afterwards
 	usage       *Usage
 	from, until time.Time
+	took        time.Duration
 }
 
 func (e entry) fresh(now time.Time) bool { return !now.Before(e.from) && now.Before(e.until) }
@@ -43,8 +46,25 @@ func NewCache(store storage.Store, quotas *quota.Quotas, clock func() time.Time)
 // Usage returns a tenant's usage. Concurrent calls share one read. If that read fails, Usage returns
 // the error and never an older result.
 func (c *Cache) Usage(ctx context.Context, id claim.TenantID) (*Usage, error) {
+	return c.get(ctx, id, func(entry, time.Time) bool { return true })
+}
+
+// Current is Usage for an operator who may have just resolved a claim, on any server. It reads a
+// usage with claims in doubt again, unless the previous read was both slow and recent.
+func (c *Cache) Current(ctx context.Context, id claim.TenantID) (*Usage, error) {
+	c.mu.Lock()
+	earlier := c.entries[id].usage
+	c.mu.Unlock()
+	return c.get(ctx, id, func(e entry, now time.Time) bool {
+		costly := e.took > quickRead && now.Sub(e.from) < reuseFactor*e.took
+		return e.usage != earlier || e.usage.Total.InDoubt == 0 || costly
+	})
+}
+
+// get returns a fresh entry's usage if reusable accepts it, and otherwise reads it.
+func (c *Cache) get(ctx context.Context, id claim.TenantID, reusable func(entry, time.Time) bool) (*Usage, error) {
 	for {
-		e, mine := c.lookUp(id)
+		e, mine := c.lookUp(id, reusable)
 		switch {
 		case mine:
 			return c.fill(ctx, id, e)
@@ -60,11 +80,11 @@ func (c *Cache) Usage(ctx context.Context, id claim.TenantID) (*Usage, error) {
 }
 
 // lookUp returns an entry that is fresh or being read. If mine is true, the caller must fill it.
-func (c *Cache) lookUp(id claim.TenantID) (e entry, mine bool) {
+func (c *Cache) lookUp(id claim.TenantID, reusable func(entry, time.Time) bool) (e entry, mine bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.clock()
-	if e = c.entries[id]; e.reading != nil || e.fresh(now) {
+	if e = c.entries[id]; e.reading != nil || e.fresh(now) && reusable(e, now) {
 		return e, false
 	}
 	maps.DeleteFunc(c.entries, func(_ claim.TenantID, e entry) bool { return e.reading == nil && !e.fresh(now) })
@@ -85,7 +105,8 @@ func (c *Cache) fill(ctx context.Context, id claim.TenantID, started entry) (*Us
 		return nil, err
 	}
 	now := c.clock()
-	result = entry{usage: u, from: now, until: now.Add(min(max(reuseFactor*now.Sub(started.from), reuseMin), reuseMax))}
+	took := now.Sub(started.from)
+	result = entry{usage: u, from: now, until: now.Add(min(max(reuseFactor*took, reuseMin), reuseMax)), took: took}
 	return u, nil
 }
 

@@ -48,7 +48,7 @@ func New(cfg Config) *Service { return &Service{cfg} }
 func (s *Service) GetOverview(ctx context.Context, m *warifuv1.GetOverviewRequest) (*warifuv1.GetOverviewResponse, error) {
 	p := interceptor.CallFrom(ctx).Principal
 	if p.Tenant == nil && m.GetTenant() == "" && p.Scopes.Has(tenant.ScopeAdminPlatform) {
-		return s.serverOverview(), nil
+		return s.serverOverview(ctx), nil
 	}
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -66,18 +66,23 @@ func (s *Service) GetOverview(ctx context.Context, m *warifuv1.GetOverviewReques
 	res.StartTime = timestamppb.New(s.cfg.Overview.Since())
 	if s.cfg.Quotas != nil {
 		u := s.cfg.Quotas.Usage(actor.Tenant.ID, &quota.Limits{})
+		timeLeft, cancel := context.WithTimeout(ctx, recountTime)
+		defer cancel()
+		if s.recount(timeLeft, actor.Tenant.ID, &u) {
+			u = s.cfg.Quotas.Usage(actor.Tenant.ID, &quota.Limits{})
+		}
 		res.Standing = &warifuv1.Standing{}
 		addUsage(res.GetStanding(), &u)
 	}
 	return res, nil
 }
 
-func (s *Service) serverOverview() *warifuv1.GetOverviewResponse {
+func (s *Service) serverOverview(ctx context.Context) *warifuv1.GetOverviewResponse {
 	series, p50, p99, figures := s.cfg.Overview.Server()
 	res := seriesOf(&series)
 	res.P50Seconds, res.P99Seconds, res.Server = p50[:], p99[:], s.cfg.Name
 	res.StartTime = timestamppb.New(s.cfg.Overview.Since())
-	s.fillTenants(res)
+	s.fillTenants(ctx, res)
 	for _, f := range figures {
 		res.Figures = append(res.Figures, &warifuv1.Figure{Name: f.Name, Value: f.Value})
 	}

@@ -20,7 +20,7 @@ func (s *Service) prefixOverview(ctx context.Context, actor *wire.Actor) (*warif
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
-	usage, err := s.cfg.Usage.Usage(ctx, actor.Tenant.ID)
+	usage, err := s.cfg.Usage.Current(ctx, actor.Tenant.ID)
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}

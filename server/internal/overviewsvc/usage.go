@@ -2,12 +2,14 @@ package overviewsvc
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -24,26 +26,31 @@ func addUsage(sum *warifuv1.Standing, u *quota.Usage) {
 	}
 }
 
-// fillTenants sets the usage of each tenant and their sum, without a store call.
-func (s *Service) fillTenants(res *warifuv1.GetOverviewResponse) {
+// fillTenants sets the usage of each tenant and their sum. It calls the store only for tenants with
+// claims in doubt.
+func (s *Service) fillTenants(ctx context.Context, res *warifuv1.GetOverviewResponse) {
 	if s.cfg.Quotas == nil {
 		return
 	}
-	res.Standing = &warifuv1.Standing{}
 	var rows []tenantRow
 	for t := range s.cfg.Directory.Table().Tenants() {
-		if t.State == registry.TenantDeleting {
-			continue
+		if t.State != registry.TenantDeleting {
+			rows = append(rows, s.survey(t))
 		}
-		limits := s.cfg.QuotaDefaults.Resolve(t.Limits)
-		u := s.cfg.Quotas.Survey(t.ID, &limits)
-		addUsage(res.GetStanding(), &u)
-		rows = append(rows, newTenantRow(t.Name, &u))
 	}
-	slices.SortFunc(rows, func(a, b tenantRow) int {
-		return cmp.Or(cmp.Compare(b.inDoubt, a.inDoubt), cmp.Compare(b.fullest, a.fullest), cmp.Compare(b.bytes, a.bytes),
-			cmp.Compare(a.message.GetTenant(), b.message.GetTenant()))
-	})
+	slices.SortFunc(rows, compareRows)
+	timeLeft, cancel := context.WithTimeout(ctx, recountTime)
+	defer cancel()
+	for i := range min(len(rows), recountsMax) {
+		if row := &rows[i]; s.recount(timeLeft, row.tenant.ID, &row.usage) {
+			*row = s.survey(row.tenant)
+		}
+	}
+	slices.SortFunc(rows, compareRows)
+	res.Standing = &warifuv1.Standing{}
+	for i := range rows {
+		addUsage(res.GetStanding(), &rows[i].usage)
+	}
 	for _, row := range rows[:min(len(rows), tenantRowsMax)] {
 		res.Tenants = append(res.Tenants, row.message)
 	}
@@ -52,13 +59,21 @@ func (s *Service) fillTenants(res *warifuv1.GetOverviewResponse) {
 
 // tenantRow is a row of the response with its sort keys.
 type tenantRow struct {
-	message        *warifuv1.TenantUsage
-	inDoubt, bytes int64
-	fullest        float64 // the largest fraction used of any quota
+	tenant  *tenant.Tenant
+	usage   quota.Usage
+	message *warifuv1.TenantUsage
+	fullest float64 // the largest fraction used of any quota
 }
 
-func newTenantRow(name string, u *quota.Usage) tenantRow {
-	row := tenantRow{inDoubt: u.InDoubt, bytes: u.Bytes, message: &warifuv1.TenantUsage{Tenant: name, Usage: []*warifuv1.Usage{
+func compareRows(a, b tenantRow) int {
+	return cmp.Or(cmp.Compare(b.usage.InDoubt, a.usage.InDoubt), cmp.Compare(b.fullest, a.fullest), cmp.Compare(b.usage.Bytes, a.usage.Bytes),
+		cmp.Compare(a.tenant.Name, b.tenant.Name))
+}
+
+func (s *Service) survey(t *tenant.Tenant) tenantRow {
+	limits := s.cfg.QuotaDefaults.Resolve(t.Limits)
+	u := s.cfg.Quotas.Survey(t.ID, &limits)
+	row := tenantRow{tenant: t, usage: u, message: &warifuv1.TenantUsage{Tenant: t.Name, Usage: []*warifuv1.Usage{
 		{What: quota.LiveLeases.String(), Used: u.Live, Limit: u.Limits.LiveLeases},
 		{What: quota.Keys.String(), Used: u.Keys, Limit: u.Limits.Keys},
 		{What: quota.Bytes.String(), Used: u.Bytes, Limit: u.Limits.Bytes},

@@ -32,10 +32,10 @@ func TestTenantsThatNeedAttentionComeFirst(t *testing.T) {
 	quotas.Note(99, quota.Delta{Live: 1, Keys: 10, Bytes: 1000, InDoubt: 300})
 
 	res := &warifuv1.GetOverviewResponse{}
-	if New(Config{}).fillTenants(res); res.GetStanding() != nil {
+	if New(Config{}).fillTenants(t.Context(), res); res.GetStanding() != nil {
 		t.Errorf("without quotas: %v", res)
 	}
-	New(Config{Quotas: quotas, QuotaDefaults: quota.Limits{Keys: 20}, Directory: tenant.NewDirectory(table)}).fillTenants(res)
+	New(Config{Quotas: quotas, QuotaDefaults: quota.Limits{Keys: 20}, Directory: tenant.NewDirectory(table)}).fillTenants(t.Context(), res)
 	if !proto.Equal(res.GetStanding(), &warifuv1.Standing{LiveLeases: 3, RetainedKeys: 30, InDoubt: 300, StoredBytes: 8000}) || res.GetTenantsOmitted() != 2 {
 		t.Errorf("%v, with %d tenants omitted", res.GetStanding(), res.GetTenantsOmitted())
 	}
