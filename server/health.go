@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/grpchealth"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/storage"
 )
@@ -100,7 +101,7 @@ func (s *Server) storeChecks(ctx context.Context) []readinessCheck {
 	}
 	err := s.syncer.Ready()
 	if age := s.syncer.Age(); err == nil && age > directoryAgeMax {
-		err = fmt.Errorf("the tenant and key cache was last reloaded %v ago", age)
+		err = fmt.Errorf("the tenant and key cache was last reloaded %s ago", window.Text(age))
 	}
 	return append(checks, readinessCheck{name: "directory", err: err})
 }

@@ -159,7 +159,7 @@ func limitRows() []limitRow {
 			edits{both(digest("a", 1), digest("b", 1), digest("A", 1))}, edits{both(digest("a", 1), digest("b", 1), digest("a", 1))},
 		},
 		{
-			"lease", "lease", "1s-24h0m0s",
+			"lease", "lease", "1s-1d",
 			edits{lease(time.Second), lease(24 * time.Hour)},
 			edits{
 				lease(0), lease(-time.Second), lease(time.Second - 1), lease(24*time.Hour + 1),
@@ -167,7 +167,7 @@ func limitRows() []limitRow {
 			},
 		},
 		{
-			"lease of the consumer", "lease", "at most 1m0s, the maximum lease of this consumer",
+			"lease of the consumer", "lease", "at most 1m, the maximum lease of this consumer",
 			edits{both(consumer("small"), lease(time.Minute))}, edits{both(consumer("small"), lease(time.Minute+1))},
 		},
 		{
@@ -180,7 +180,7 @@ func limitRows() []limitRow {
 			},
 		},
 		{
-			"event time in the future", "event_time", "at most 5m0s in the future",
+			"event time in the future", "event_time", "at most 5m in the future",
 			edits{made(start.Add(5 * time.Minute))}, edits{made(start.Add(5*time.Minute + time.Microsecond)), made(start.AddDate(1000, 0, 0))},
 		},
 		{

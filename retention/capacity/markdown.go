@@ -69,8 +69,8 @@ func (p *Plan) Summary() [][2]string {
 		lines = append(lines, [2]string{"database connections", strconv.Itoa(p.Connections)})
 	}
 	if c := p.Cluster; c != nil {
-		lines = append(lines, [2]string{"database", fmt.Sprintf("%d nodes × %d vCPU, in total %s of memory and at most %s of storage",
-			c.Nodes, c.VCPUsPerNode, Amount(c.Memory, "B"), Amount(c.Storage, "B"))})
+		lines = append(lines, [2]string{"database", fmt.Sprintf("%s × %d vCPU, in total %s of memory and at most %s of storage",
+			plural(c.Nodes, "node", "nodes"), c.VCPUsPerNode, Amount(c.Memory, "B"), Amount(c.Storage, "B"))})
 	}
 	return lines
 }

@@ -24,6 +24,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -126,8 +127,8 @@ func (l Load) validate() error {
 	require(l.EventsPerSecond > 0 && l.EventsPerSecond <= rateMax, "events_per_second",
 		"%v is not within the allowed range; give a value above 0 and at most %.0f", l.EventsPerSecond, rateMax)
 	require(l.Retention > 0 && l.Retention <= retentionMax, "retention",
-		"%v is not within the allowed range; give a value above 0 and at most %v", l.Retention, retentionMax)
-	require(l.SweepGrace >= 0 && l.SweepGrace <= claim.WindowMax, "sweep_grace", "%v is not within 0-%v", l.SweepGrace, claim.WindowMax)
+		"%s is not within the allowed range; give a value above 0 and at most %s", window.Text(l.Retention), window.Text(retentionMax))
+	require(l.SweepGrace >= 0 && l.SweepGrace <= claim.WindowMax, "sweep_grace", "%s is not within 0-%s", window.Text(l.SweepGrace), window.Text(claim.WindowMax))
 	require(l.Record.Bytes > 0 && l.Record.Bytes <= recordBytesMax, "record_bytes",
 		"%v is not within the allowed range; give a value above 0 and at most %d, or choose a store", l.Record.Bytes, recordBytesMax)
 	require(l.ResultBytes >= 0 && l.ResultBytes <= claim.ResultBytesMax, "result_bytes", "%v is not within 0-%d", l.ResultBytes, claim.ResultBytesMax)

@@ -73,7 +73,7 @@ func (n NATS) terms(b *builder) {
 	case n.Recreated:
 		b.addUncounted("deliveries", tries, natsBackOffURL, "a recreated consumer restarts the delivery count")
 	case n.LongestWait == 0:
-		b.addUncounted("deliveries", tries, natsBackOffURL, "%s are a bound only if the message never waits; set longest_wait to count them", n.describeDeliveries())
+		b.addUncounted("deliveries", tries, natsBackOffURL, "the time of %s is a bound only if the message never waits; set longest_wait to count it", n.describeDeliveries())
 	default:
 		b.addUncounted("deliveries", add(add(tries, waits), extraDelay), natsBackOffURL, "the stream's max age is reached first")
 	}

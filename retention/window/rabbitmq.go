@@ -117,8 +117,8 @@ func (r RabbitMQ) addQueueTerms(b *builder) {
 	const ttlName, limitName = "message TTL", "deliveries"
 	ttlWhy := "%s × (%s TTL, which a requeue does not extend + %s consumer timeout)"
 	if limited && r.LongestWait > 0 && (r.MessageTTL == 0 || byLimit < byTTL) {
-		b.addTerm(limitName, byLimit, rabbitLimitURL, "%s × %d deliveries × (%s unacknowledged + at most %s until delivered)",
-			plural(n, "pass", "passes"), limit+1, Text(r.ConsumerTimeout), Text(r.LongestWait))
+		b.addTerm(limitName, byLimit, rabbitLimitURL, "%s × %s × (%s unacknowledged + at most %s until delivered)",
+			plural(n, "pass", "passes"), plural(limit+1, "delivery", "deliveries"), Text(r.ConsumerTimeout), Text(r.LongestWait))
 		b.warn("since RabbitMQ 4.3, a nack with requeue does not count toward the delivery limit, "+
 			"so this window does not cover consumers that use it (%s)", rabbitLimitURL)
 		if r.MessageTTL > 0 {
@@ -131,6 +131,7 @@ func (r RabbitMQ) addQueueTerms(b *builder) {
 		b.addUncounted(limitName, byLimit, rabbitLimitURL, "the TTL expires first")
 	} else if limited {
 		b.addUncounted(limitName, times(n, times(limit+1, r.ConsumerTimeout)), rabbitLimitURL,
-			"%d deliveries of %s are a bound only if the message never waits; set longest_wait to count them", limit+1, Text(r.ConsumerTimeout))
+			"%s × %s is a bound only if the message never waits; set longest_wait to count it",
+			plural(limit+1, "delivery", "deliveries"), Text(r.ConsumerTimeout))
 	}
 }

@@ -88,15 +88,15 @@ func (s SQS) addQueueTerms(b *builder) time.Duration {
 	case s.LongestWait == 0:
 		b.addTerm(age, s.MessageRetention, sqsQuotasURL, "%s", ageWhy)
 		b.addUncounted(receives, tries, sqsQueuesURL,
-			"%d receives × %s are a bound only if the message never waits; set longest_wait to count them",
-			s.MaxReceives, Text(s.VisibilityTimeout))
+			"%s × %s is a bound only if the message never waits; set longest_wait to count it",
+			plural(s.MaxReceives, "receive", "receives"), Text(s.VisibilityTimeout))
 	case tries >= s.MessageRetention:
 		b.addTerm(age, s.MessageRetention, sqsQuotasURL, "%s", ageWhy)
 		b.addUncounted(receives, tries, sqsQueuesURL, "the queue's retention expires first")
 	default:
 		b.addTerm(receives, tries, sqsQueuesURL,
-			"%d receives × (%s visibility timeout + at most %s of retry delay + at most %s until the next receive)",
-			s.MaxReceives, Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
+			"%s × (%s visibility timeout + at most %s of retry delay + at most %s until the next receive)",
+			plural(s.MaxReceives, "receive", "receives"), Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
 		b.addUncounted(age, s.MessageRetention, sqsQuotasURL, "max_receives is reached first")
 		if !s.FIFO {
 			b.warn("a standard queue can redeliver a deleted message, which a window based on max_receives does not cover; " +

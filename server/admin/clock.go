@@ -8,6 +8,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storetime"
@@ -100,7 +101,7 @@ func clockMessage(at storetime.Reading) *warifuv1.Clock {
 }
 
 func clockConsequence(at storetime.Reading) *warifuv1.Consequence {
-	move := fmt.Sprintf("by %v, to %s", at.Offset.Abs().Round(time.Second), at.Now.Add(at.Offset).Std().Format(time.RFC3339))
+	move := fmt.Sprintf("by %s, to %s", window.Text(at.Offset.Abs().Round(time.Second)), at.Now.Add(at.Offset).Std().Format(time.RFC3339))
 	notes := []string{"the clock is trusted, so store time does not change"}
 	switch {
 	case at.Offset > 0:

@@ -9,7 +9,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/internal/plural"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -121,7 +123,7 @@ func (a *Admin) parsePolicy(m *warifuv1.PutConsumerRequest, before *registry.Con
 	}
 	switch retention := tenant.EffectiveRetention(&row); {
 	case retention > retentionMax:
-		return row, fault.Invalid("policy.retention", fmt.Sprintf("at most %v", retentionMax))
+		return row, fault.Invalid("policy.retention", "at most "+window.Text(retentionMax))
 	case retention > old:
 		return row, a.recordRetentionRaise(&row, old)
 	}
@@ -191,9 +193,11 @@ func policyChangeNotes(before, row *registry.Consumer) []string {
 	}
 	var out []string
 	if old, retention := tenant.EffectiveRetention(before), tenant.EffectiveRetention(row); retention < old {
-		out = append(out, fmt.Sprintf("retention is shortened from %v to %v for new records; existing records keep their retention, and events older than %v that have no record are TOO_OLD", old, retention, retention))
+		out = append(out, fmt.Sprintf("retention is shortened from %s to %s for new records; existing records keep their retention, and events older than %s that have no record are TOO_OLD",
+			window.Text(old), window.Text(retention), window.Text(retention)))
 	} else if retention > old {
-		out = append(out, fmt.Sprintf("retention is raised from %v to %v for new records; expired records are not recovered, so events that are TOO_OLD now remain TOO_OLD", old, retention))
+		out = append(out, fmt.Sprintf("retention is raised from %s to %s for new records; expired records are not recovered, so events that are TOO_OLD now remain TOO_OLD",
+			window.Text(old), window.Text(retention)))
 	}
 	if before.Hold != row.Hold {
 		out = append(out, "the new on_lease_loss setting applies to new grants; existing grants keep the old setting")
@@ -319,8 +323,8 @@ func retired(row *registry.Consumer) registry.Consumer {
 // windowChangeNotes reports how many observed redeliveries would have missed a consumer's new
 // window. Unavailable statistics produce a note and do not block the change.
 func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Consumer) []string {
-	newWindow := window(row)
-	if a.cfg.Redeliveries == nil || before == nil || before.Retired || newWindow == window(before) {
+	newWindow := effectiveWindow(row)
+	if a.cfg.Redeliveries == nil || before == nil || before.Retired || newWindow == effectiveWindow(before) {
 		return nil
 	}
 	seen, err := a.cfg.Redeliveries.Observed(ctx, row.Tenant, row.Name)
@@ -337,10 +341,10 @@ func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Con
 	if least != most {
 		count = fmt.Sprintf("%d to %d", least, most)
 	}
-	return []string{fmt.Sprintf("of %d redeliveries observed since %s, %s would have arrived after the new window of %v",
-		total, seen.Since.Std().Format("2006-01-02"), count, newWindow)}
+	return []string{fmt.Sprintf("of %s observed since %s, %s would have arrived after the new window of %s",
+		plural.Count(total, "redelivery", "redeliveries"), seen.Since.Std().Format("2006-01-02"), count, window.Text(newWindow))}
 }
 
-func window(c *registry.Consumer) time.Duration {
+func effectiveWindow(c *registry.Consumer) time.Duration {
 	return cmp.Or(c.Window, claim.WindowDefault)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/tenant"
@@ -155,7 +156,7 @@ func (s *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequ
 		overlap = m.GetOverlap().AsDuration()
 	}
 	if m.GetOverlap().CheckValid() != nil && m.GetOverlap() != nil || overlap < 0 || overlap > overlapMax {
-		return nil, fault.Invalid("overlap", fmt.Sprintf("0s-%v", overlapMax))
+		return nil, fault.Invalid("overlap", "0s-"+window.Text(overlapMax))
 	}
 	expiring := *old
 	if err := s.recoverLifetime(ctx, &expiring); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/restoremark"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -56,7 +57,7 @@ func validateSettlement(m *warifuv1.AcceptRestoreRequest) error {
 	case m.GetWithdraw() != nil && (m.GetChange() != nil || skew != nil):
 		return fault.Invalid("withdraw", "unset if change or skew is set")
 	case skew != nil && (!skew.IsValid() || skew.AsDuration() < 0 || skew.AsDuration() > claim.SkewMax):
-		return fault.Invalid("skew", "0-"+claim.SkewMax.String())
+		return fault.Invalid("skew", "0-"+window.Text(claim.SkewMax))
 	}
 	return nil
 }
@@ -65,7 +66,7 @@ func validateSettlement(m *warifuv1.AcceptRestoreRequest) error {
 func settlement(r *warifuv1.Restore) *warifuv1.AcceptRestoreResponse {
 	at, skew := r.GetAt().AsTime().Format(time.RFC3339), "the skew allowance"
 	if r.GetSkew() != nil {
-		skew = r.GetSkew().AsDuration().String()
+		skew = window.Text(r.GetSkew().AsDuration())
 	}
 	var notes []string
 	switch r.GetState() {

@@ -10,6 +10,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/retention/apply"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
@@ -54,13 +55,13 @@ func (s *retentionService) PreviewRetention(ctx context.Context, m *warifuv1.Pre
 		return nil, err
 	}
 	return &warifuv1.PreviewRetentionResponse{
-		Effect: effectMessage(&effect), RedeliveryWindow: durationpb.New(window(row)), Retention: durationpb.New(tenant.EffectiveRetention(row)),
+		Effect: effectMessage(&effect), RedeliveryWindow: durationpb.New(effectiveWindow(row)), Retention: durationpb.New(tenant.EffectiveRetention(row)),
 		Version: row.Version, NextPageToken: s.nextPageToken(&p, cursor),
 	}, nil
 }
 
 func (a *Admin) previewRetention(ctx context.Context, row *registry.Consumer, cursor []byte) (sum apply.Effect, next []byte, err error) {
-	t := apply.Target{Tenant: row.Tenant, Consumer: row.Name, Window: window(row), Retention: tenant.EffectiveRetention(row)}
+	t := apply.Target{Tenant: row.Tenant, Consumer: row.Name, Window: effectiveWindow(row), Retention: tenant.EffectiveRetention(row)}
 	for range previewSteps {
 		step, err := t.Preview(ctx, a.cfg.Records, cursor)
 		if err != nil {
@@ -129,7 +130,8 @@ func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 // retainNotes describes the effects of a retention job for the operator.
 func retainNotes(c *registry.Consumer) []string {
 	out := []string{
-		fmt.Sprintf("existing records get a redelivery window of %v and a retention of %v; their other policy settings do not change", window(c), tenant.EffectiveRetention(c)),
+		fmt.Sprintf("existing records get a redelivery window of %s and a retention of %s; their other policy settings do not change",
+			window.Text(effectiveWindow(c)), window.Text(tenant.EffectiveRetention(c))),
 		"no record expires immediately; each is retained for at least one redelivery window after the change, tombstones are never shortened, and in-doubt records never expire",
 		"a duplicate that arrives after the shortened expiry is treated as new, or as TOO_OLD if it has an event_time",
 	}

@@ -183,7 +183,7 @@ func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
 		return &outdatedError{registry.JobCancelled, "the tenant is being deleted"}
 	case c == nil:
 		return &outdatedError{registry.JobFailed, "the consumer is no longer declared"}
-	case window(c) != r.params.Window || tenant.EffectiveRetention(c) != r.params.Retention:
+	case effectiveWindow(c) != r.params.Window || tenant.EffectiveRetention(c) != r.params.Retention:
 		return &outdatedError{registry.JobFailed, "the policy changed after the job started; start a new job"}
 	}
 	return nil
@@ -248,7 +248,7 @@ func (r *retentionRun) finish(ctx context.Context, s registry.JobState, reason s
 // retry, so a retried request cannot add a second job.
 func retainJob(id registry.ID, c *registry.Consumer) registry.Job {
 	j := registry.Job{ID: id, Tenant: c.Tenant, Kind: retainKind, State: registry.JobPending}
-	(&retainParams{Consumer: c.Name, Window: window(c), Retention: tenant.EffectiveRetention(c)}).encodeInto(&j)
+	(&retainParams{Consumer: c.Name, Window: effectiveWindow(c), Retention: tenant.EffectiveRetention(c)}).encodeInto(&j)
 	return j
 }
 

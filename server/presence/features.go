@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/warifu/warifu/retention/window"
 )
 
 // Feature is a set of features whose stored data servers of earlier releases would misread. The
@@ -34,7 +36,7 @@ type UnsupportedError struct {
 func (e *UnsupportedError) Error() string {
 	text := fmt.Sprintf("server %q, version %q, does not support %s; upgrade or stop it first", e.Server.Name, e.Server.Version, featureNames[e.Feature])
 	if e.Server.Silent() {
-		text += fmt.Sprintf("; it is silent, and counts as gone in %v", (ForgottenAfter - e.Server.Heard).Round(time.Second))
+		text += "; it is silent, and counts as gone in " + window.Text((ForgottenAfter - e.Server.Heard).Round(time.Second))
 	}
 	return text
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -163,13 +164,13 @@ func (c *ConsumerConfig) validate() []error {
 		}
 	}
 	rejectIf(c.Window < claim.WindowMin || c.Window > claim.WindowMax,
-		"redelivery window %v is not within %v-%v", c.Window, claim.WindowMin, claim.WindowMax)
-	rejectIf(c.Retention < c.Window, "retention %v is shorter than the redelivery window %v", c.Retention, c.Window)
+		"redelivery window %s is not within %s-%s", window.Text(c.Window), window.Text(claim.WindowMin), window.Text(claim.WindowMax))
+	rejectIf(c.Retention < c.Window, "retention %s is shorter than the redelivery window %s", window.Text(c.Retention), window.Text(c.Window))
 	rejectIf(c.LeaseMax < claim.LeaseMin || c.LeaseMax > claim.LeaseMax,
-		"longest lease %v is not within %v-%v", c.LeaseMax, claim.LeaseMin, claim.LeaseMax)
+		"longest lease %s is not within %s-%s", window.Text(c.LeaseMax), window.Text(claim.LeaseMin), window.Text(claim.LeaseMax))
 	rejectIf(c.LeaseDefault < claim.LeaseMin || c.LeaseDefault > c.LeaseMax,
-		"default lease %v is not within %v-%v", c.LeaseDefault, claim.LeaseMin, c.LeaseMax)
-	rejectIf(c.HoldMax < c.LeaseMax, "maximum hold %v is shorter than the longest lease %v", c.HoldMax, c.LeaseMax)
+		"default lease %s is not within %s-%s", window.Text(c.LeaseDefault), window.Text(claim.LeaseMin), window.Text(c.LeaseMax))
+	rejectIf(c.HoldMax < c.LeaseMax, "maximum hold %s is shorter than the longest lease %s", window.Text(c.HoldMax), window.Text(c.LeaseMax))
 	rejectIf(c.ResultBytesMax < 0 || c.ResultBytesMax > claim.ResultBytesMax,
 		"result limit %d is not within 0-%d bytes", c.ResultBytesMax, claim.ResultBytesMax)
 	rejectIf(c.OnUnavailable > FailOpen, "failure policy %d is unknown", c.OnUnavailable)
@@ -178,10 +179,10 @@ func (c *ConsumerConfig) validate() []error {
 	rejectIf(c.RetentionRaisedAt.IsZero() != (c.RetentionRaisedFrom == 0),
 		"RetentionRaisedAt and RetentionRaisedFrom must be set together")
 	rejectIf(c.RetentionRaisedFrom < 0 || c.RetentionRaisedFrom > c.Retention,
-		"retention was raised from %v, which is not within 0-%v", c.RetentionRaisedFrom, c.Retention)
+		"retention was raised from %s, which is not within 0-%s", window.Text(c.RetentionRaisedFrom), window.Text(c.Retention))
 	for _, r := range c.Raises {
 		// From may exceed Retention, which may have been lowered since.
-		rejectIf(r.At <= 0 || r.From < 0, "invalid retention history entry: raised from %v at %d µs", r.From, r.At)
+		rejectIf(r.At <= 0 || r.From < 0, "invalid retention history entry: raised from %s at %d µs", window.Text(r.From), r.At)
 	}
 	if err := registry.CheckLabels(c.Labels); err != nil {
 		errs = append(errs, err)

@@ -118,7 +118,7 @@ func TestFaultyConsumer(t *testing.T) {
 		Full: true, Revision: 1, Tenants: []registry.Tenant{team(7, "shop", active)},
 		Consumers: []registry.Consumer{bad, {Tenant: 7, Name: "good", Hold: true}},
 	})
-	if err := errors.Join(faults...); err == nil || !strings.Contains(err.Error(), "bad: retention 1m0s is shorter") || r.Faulty() != 1 {
+	if err := errors.Join(faults...); err == nil || !strings.Contains(err.Error(), "bad: retention 1m is shorter") || r.Faulty() != 1 {
 		t.Errorf("faults = %v, %d", err, r.Faulty())
 	}
 	shop, _ := r.Table().Tenant("shop")

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -51,7 +52,7 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 		return 0, f
 	}
 	if r.Lease > c.LeaseMax {
-		return 0, fault.Invalid("lease", fmt.Sprintf("at most %v, the maximum lease of this consumer", c.LeaseMax))
+		return 0, fault.Invalid("lease", fmt.Sprintf("at most %s, the maximum lease of this consumer", window.Text(c.LeaseMax)))
 	}
 	if f = v.eventTime(m.GetEventTime(), r); f != nil {
 		return 0, f
@@ -146,7 +147,7 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 		return fault.Invalid("event_time", limitEventTime)
 	}
 	if v.inFuture(created, v.consumer.Skew) {
-		return v.futureFault("event_time", fmt.Sprintf("at most %v in the future", v.consumer.Skew))
+		return v.futureFault("event_time", fmt.Sprintf("at most %s in the future", window.Text(v.consumer.Skew)))
 	}
 	r.EventTime = created
 	switch c := v.consumer; {

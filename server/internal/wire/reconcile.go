@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -14,7 +15,7 @@ const (
 	limitNotFinished = "unset unless evidence is EVIDENCE_RAN"
 )
 
-var limitRanAt = fmt.Sprintf("a valid time after 1970-01-01T00:00:00Z and at most %v in the future", claim.SkewMax)
+var limitRanAt = fmt.Sprintf("a valid time after 1970-01-01T00:00:00Z and at most %s in the future", window.Text(claim.SkewMax))
 
 // Run is an unprotected run that a client has reported in a Reconcile request.
 type Run struct {

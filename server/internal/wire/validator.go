@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/tenant"
@@ -31,8 +32,8 @@ var (
 	limitDigests      = fmt.Sprintf("at most %d digests", claim.DigestsMax)
 	limitScheme       = fmt.Sprintf("1-%d characters without control characters", claim.SchemeCharsMax)
 	limitDigestBytes  = fmt.Sprintf("1-%d bytes", claim.DigestBytesMax)
-	limitLease        = fmt.Sprintf("%v-%v", claim.LeaseMin, claim.LeaseMax)
-	limitWait         = fmt.Sprintf("0s-%v", claim.WaitMax)
+	limitLease        = window.Text(claim.LeaseMin) + "-" + window.Text(claim.LeaseMax)
+	limitWait         = "0s-" + window.Text(claim.WaitMax)
 	limitContentType  = fmt.Sprintf("at most %d characters without control characters", claim.ContentTypeMax)
 	limitMetadata     = fmt.Sprintf("at most %d entries", claim.MetadataMax)
 	limitMetadataSize = fmt.Sprintf("at most %d bytes of names and values in total", claim.MetadataBytesMax)

@@ -12,6 +12,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -84,7 +85,7 @@ func (c *restoreCommand) print(r *warifuv1.Restore) error {
 			output.Row(w, strings.ToLower(output.Enum(r.GetState(), "RESTORE_STATE_")), fmt.Sprintf("%s by %s: %s", output.Time(r.GetAcceptedAt()), output.OrDash(output.Plain(r.GetAcceptedBy())), output.OrDash(output.Plain(r.GetAcceptReason()))))
 		}
 		if r.GetSkew() != nil {
-			output.Row(w, "skew", r.GetSkew().AsDuration().String())
+			output.Row(w, "skew", input.FormatDuration(r.GetSkew().AsDuration()))
 		}
 		output.Row(w, "version", output.Number(r.GetVersion()))
 	})

@@ -11,6 +11,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -62,7 +63,7 @@ func (c *sweepCommand) print(s *warifuv1.Sweeps) error {
 		}
 		output.Row(w, "SHARD", "STATE", "LAG", "BACKLOG", "DELETED", "IN LAST RUN", "EXPIRING/S", "FINISHED", "ERROR")
 		for _, shard := range s.GetShards() {
-			output.Row(w, output.Number(int64(shard.GetShard())), output.Enum(shard.GetState(), "SWEEP_STATE_"), shard.GetLag().AsDuration().Round(time.Second).String(), output.Number(shard.GetBacklog()),
+			output.Row(w, output.Number(int64(shard.GetShard())), output.Enum(shard.GetState(), "SWEEP_STATE_"), input.FormatDuration(shard.GetLag().AsDuration().Round(time.Second)), output.Number(shard.GetBacklog()),
 				output.Number(shard.GetDeleted()), output.Number(shard.GetRunDeleted()), fmt.Sprintf("%.1f", shard.GetExpiringPerSecond()), output.Time(shard.GetDoneAt()), output.OrDash(output.Plain(shard.GetError())))
 		}
 	})
@@ -148,7 +149,7 @@ func newSweepPreview(sys *system.System) *cobra.Command {
 		if err := c.connect(); err != nil {
 			return err
 		}
-		work := task.Start(sys, fmt.Sprintf("counting for at most %v", c.timeMax().AsDuration()), "a shorter --timeout gives a lower bound sooner")
+		work := task.Start(sys, "counting for at most "+input.FormatDuration(c.timeMax().AsDuration()), "a shorter --timeout gives a lower bound sooner")
 		defer work.Stop()
 		p, err := client.Call(cmd.Context(), &c.client, c.api.PreviewSweep, &warifuv1.PreviewSweepRequest{TimeMax: c.timeMax()})
 		if err != nil {

@@ -103,7 +103,7 @@ export function parseOwner(m: { readonly attemptId: string; readonly fence: bigi
 export function leaseOf(lease: Duration | undefined, p: ActivePolicy): Micros {
   if (lease === undefined) return p.lease;
   const micros = durationMicros(lease);
-  if (!(micros >= second && micros <= day)) throw invalid("lease", "1s-24h0m0s");
+  if (!(micros >= second && micros <= day)) throw invalid("lease", "1s-1d");
   return Math.trunc(micros);
 }
 
@@ -137,7 +137,7 @@ export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
   const digests = digestsOf(m.digests, false); // optional: the policy may not have required digests at the time of the run
   const at = m.ranAt === undefined ? NaN : timestampMicros(m.ranAt);
   if (!(at > 0 && at <= now + skewMax)) {
-    throw invalid("ran_at", "a valid time after 1970-01-01T00:00:00Z and at most 5m0s in the future");
+    throw invalid("ran_at", "a valid time after 1970-01-01T00:00:00Z and at most 5m in the future");
   }
   const evidence = evidences.get(m.evidence);
   if (evidence === undefined) throw invalid("evidence", "EVIDENCE_RAN, EVIDENCE_MAY_HAVE_RUN or EVIDENCE_NOT_STARTED");
@@ -268,9 +268,16 @@ function timestampMicros({ seconds, nanos }: Timestamp): Micros {
   return bad ? NaN : s * second + Math.floor(nanos / 1000);
 }
 
-/** Formats a duration as the real server does: "24h0m0s", "1m30s", "0s". */
+/** Formats a duration as the real server does: "1d", "1m 30s", "0s". */
 function formatDuration(micros: Micros): string {
-  return micros === 0 ? "0s" : durationText(micros / 1000);
+  const parts: string[] = [];
+  let rest = micros;
+  for (const [name, size] of Object.entries({ d: day, h: 3600 * second, m: 60 * second })) {
+    if (rest >= size) parts.push(`${Math.floor(rest / size)}${name}`);
+    rest %= size;
+  }
+  if (rest > 0) parts.push(durationText(rest / 1000));
+  return parts.join(" ") || "0s";
 }
 
 function isPlain(s: string, charactersMax: number): boolean {

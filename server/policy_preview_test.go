@@ -1,0 +1,44 @@
+package server_test
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+)
+
+func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
+	t.Parallel()
+	in := install(t)
+	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
+	in.policyOf(24*time.Hour, 0)
+	in.claimed("acme", done("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
+	in.claimed("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
+	days := func(n time.Duration) *durationpb.Duration { return durationpb.New(n * 24 * time.Hour) }
+	goDuration := regexp.MustCompile(`\dm0s`)
+	for want, policy := range map[string]*warifuv1.ConsumerPolicy{
+		"from 2d to 14d":     {RedeliveryWindow: days(7)},
+		"of 1 redelivery ":   {RedeliveryWindow: days(7)},
+		"from 2d to 2h":      {RedeliveryWindow: durationpb.New(time.Hour)},
+		"window 7d":          {RedeliveryWindow: days(7), Retention: days(3)},
+		"lease 2d":           {LeaseMax: days(2)},
+		"lease 3d":           {LeaseDefault: days(3)},
+		"hold 1h":            {HoldMax: durationpb.New(time.Hour)},
+		"retention: must be": {Retention: days(9000)},
+	} {
+		res, err := in.team("admin").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{
+			Name: "orders", Policy: policy, Change: &warifuv1.Change{Reason: "look", ExpectedVersion: 1, DryRun: true},
+		})
+		text := strings.Join(res.GetConsequence().GetNotes(), "\n")
+		if err != nil {
+			text = err.Error()
+		}
+		if !strings.Contains(text, want) || goDuration.MatchString(text) {
+			t.Errorf("want %q in:\n%s", want, text)
+		}
+	}
+}
