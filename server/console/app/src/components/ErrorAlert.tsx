@@ -6,10 +6,11 @@ import { formatMillis } from "../format/time";
 /** Shows an API error, including the request ID for finding it in the server log. */
 export function ErrorAlert({ error, onRetry }: { readonly error: unknown; readonly onRetry?: () => void }): ReactNode {
   const details = describeError(error);
+  const inMessage = details.message.includes(details.field) && details.message.includes(details.limit);
   return (
     <Alert color="red" title={details.title} role="alert" variant="light">
       <Text size="sm">{details.message}</Text>
-      {details.field !== "" && (
+      {details.field !== "" && !inMessage && (
         <Text size="sm">
           {details.field}: {details.limit}
         </Text>

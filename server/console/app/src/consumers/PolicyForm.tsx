@@ -1,19 +1,6 @@
+import { Code } from "@connectrpc/connect";
 import { useMutation } from "@connectrpc/connect-query";
-import {
-  Alert,
-  Button,
-  Group,
-  Modal,
-  Select,
-  SimpleGrid,
-  Stack,
-  Switch,
-  Table,
-  TagsInput,
-  Text,
-  Textarea,
-  TextInput,
-} from "@mantine/core";
+import { Alert, Button, Group, Modal, Stack, Table, TagsInput, Text, Textarea, TextInput } from "@mantine/core";
 import { notifications } from "@mantine/notifications";
 import { useState, type ReactNode } from "react";
 import { changeMetadata, useChangeId } from "../api/change-metadata";
@@ -21,22 +8,10 @@ import { lockWhileBusy } from "../components/ChangeForm";
 import { ErrorAlert } from "../components/ErrorAlert";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Consequence, type Consumer } from "../gen/warifu/v1/admin_pb";
-import { OnLeaseLoss, OnTooOld, OnUnavailable } from "../gen/warifu/v1/claim_pb";
-import { formatCount } from "../format/numbers-and-bytes";
+import { formatCount, plural } from "../format/numbers-and-bytes";
 import { EscapedCode } from "../components/formatted-text";
-import {
-  type Difference,
-  differences,
-  type Draft,
-  draftOf,
-  invalidFields,
-  fields,
-  flagFields,
-  durationFields,
-  numberFields,
-  metadataDifferences,
-  policyOf,
-} from "./policy-draft";
+import { type Difference, differences, type Draft, draftOf, invalidFields, metadataDifferences, policyOf } from "./policy-draft";
+import { PolicyFields } from "./PolicyFields";
 
 interface PolicyFormProps {
   readonly consumer: Consumer;
@@ -50,55 +25,12 @@ export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
   const [labels, setLabels] = useState<string[]>([...consumer.labels]);
   const [note, setNote] = useState(consumer.note);
   const [review, setReview] = useState(false);
+  const [rejected, setRejected] = useState<Draft>();
   const invalid = invalidFields(draft);
   const changes = [...differences(before, draft), ...metadataDifferences(consumer, { labels, note })];
-  const set = <K extends keyof Draft>(name: K, value: Draft[K]): void => setDraft({ ...draft, [name]: value });
   return (
     <Stack>
-      <SimpleGrid cols={{ base: 1, sm: 2 }}>
-        <EnumSelect<OnLeaseLoss>
-          name="onLeaseLoss"
-          draft={draft}
-          enumObject={OnLeaseLoss}
-          options={["REGRANT", "HOLD"]}
-          onChange={(v) => set("onLeaseLoss", v)}
-        />
-        <EnumSelect<OnUnavailable>
-          name="onUnavailable"
-          draft={draft}
-          enumObject={OnUnavailable}
-          options={["FAIL_CLOSED", "FAIL_OPEN"]}
-          onChange={(v) => set("onUnavailable", v)}
-        />
-        <EnumSelect<OnTooOld>
-          name="onTooOld"
-          draft={draft}
-          enumObject={OnTooOld}
-          options={["REFUSE", "GRANT"]}
-          onChange={(v) => set("onTooOld", v)}
-        />
-        {[...durationFields, ...numberFields].map((name) => (
-          <TextInput
-            key={name}
-            label={fields[name][0]}
-            placeholder={fields[name][1]}
-            error={
-              invalid.has(name) &&
-              (durationFields.some((l) => l === name) ? "Enter a duration, such as 36h" : "Enter a whole number")
-            }
-            value={draft[name]}
-            onChange={(event) => set(name, event.currentTarget.value)}
-          />
-        ))}
-      </SimpleGrid>
-      {flagFields.map((name) => (
-        <Switch
-          key={name}
-          label={fields[name][0]}
-          checked={draft[name]}
-          onChange={(event) => set(name, event.currentTarget.checked)}
-        />
-      ))}
+      <PolicyFields draft={draft} onChange={setDraft} rejected={rejected === draft} />
       <TagsInput
         label="Labels"
         description="Tags for tools, such as “loadtest”."
@@ -106,7 +38,13 @@ export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
         value={labels}
         onChange={setLabels}
       />
-      <TextInput label="Note" maxLength={500} value={note} onChange={(event) => setNote(event.currentTarget.value)} />
+      <TextInput
+        label="Note"
+        description="Free text for your team, such as who owns this consumer."
+        maxLength={500}
+        value={note}
+        onChange={(event) => setNote(event.currentTarget.value)}
+      />
       <Group justify="flex-end">
         <Button disabled={changes.length === 0 || invalid.size > 0} onClick={() => setReview(true)}>
           Review changes…
@@ -120,6 +58,7 @@ export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
           labels={labels}
           note={note}
           close={() => setReview(false)}
+          onRejected={() => setRejected(draft)}
           onSaved={() => {
             setReview(false);
             notifications.show({
@@ -133,34 +72,6 @@ export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
   );
 }
 
-/** A generated policy enum, such as OnLeaseLoss. Its zero value selects the default. */
-type EnumObject = Readonly<Record<string, string | number>>;
-
-interface EnumSelectProps<V extends number> {
-  readonly name: keyof Draft;
-  readonly draft: Draft;
-  readonly enumObject: EnumObject;
-  readonly options: readonly string[];
-  readonly onChange: (value: V) => void;
-}
-
-function EnumSelect<V extends number>({ name, draft, enumObject, options, onChange }: EnumSelectProps<V>): ReactNode {
-  const value = draft[name];
-  return (
-    <Select
-      label={fields[name][0]}
-      allowDeselect={false}
-      data={[
-        { value: "0", label: `${fields[name][1]} (default)` },
-        ...options.map((option) => ({ value: String(enumObject[option]), label: option })),
-      ]}
-      value={String(value)}
-      // The cast is safe because every option is a value of the enum.
-      onChange={(selected) => onChange(Number(selected ?? 0) as V)}
-    />
-  );
-}
-
 interface ReviewProps {
   readonly consumer: Consumer;
   readonly changes: readonly Difference[];
@@ -168,14 +79,19 @@ interface ReviewProps {
   readonly labels: readonly string[];
   readonly note: string;
   readonly close: () => void;
+  readonly onRejected: () => void;
   readonly onSaved: () => void;
 }
 
-function Review({ consumer, changes, draft, labels, note, close, onSaved }: ReviewProps): ReactNode {
+function Review({ consumer, changes, draft, labels, note, close, onRejected, onSaved }: ReviewProps): ReactNode {
   const { tenant } = useAuth();
   const changeId = useChangeId();
   const [reason, setReason] = useState("");
-  const preview = useMutation(TenantAdminService.method.putConsumer);
+  const preview = useMutation(TenantAdminService.method.putConsumer, {
+    onError: (error) => {
+      if (error.code === Code.InvalidArgument) onRejected();
+    },
+  });
   const put = useMutation(TenantAdminService.method.putConsumer, { onSuccess: onSaved });
   const request = (dryRun: boolean): Parameters<typeof put.mutate>[0] => ({
     tenant,
@@ -245,12 +161,12 @@ function Impact({ impact }: { readonly impact: Consequence }): ReactNode {
   return (
     <Alert title="Impact on stored claims">
       <Text size="sm">
-        {formatCount(impact.retainedKeys)} retained claims, {formatCount(impact.liveLeases)} active leases,{" "}
+        {plural(impact.retainedKeys, "retained claim")}, {plural(impact.liveLeases, "active lease")},{" "}
         {formatCount(impact.inDoubt)} in doubt.
       </Text>
       {impact.notes.map((note) => (
-        <Text size="sm" key={note}>
-          {note}
+        <Text size="sm" mt="xs" key={note}>
+          {note.replace(/^./, (first) => first.toUpperCase())}.
         </Text>
       ))}
     </Alert>

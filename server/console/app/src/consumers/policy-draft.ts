@@ -25,7 +25,7 @@ export interface Draft {
 
 export const durationFields = ["redeliveryWindow", "retention", "leaseDefault", "leaseMax", "holdMax"] as const;
 export const numberFields = ["attemptsMax", "resultBytesMax"] as const;
-export const flagFields = ["acceptHoldFailOpen", "digestRequired", "acceptNoCommonScheme", "sliding", "eventTimeRequired"] as const;
+export const flagFields = ["digestRequired", "eventTimeRequired", "sliding", "acceptNoCommonScheme", "acceptHoldFailOpen"] as const;
 
 /** The label of each field and a description of its default. */
 export const fields: Readonly<Record<keyof Draft, readonly [label: string, standard: string]>> = {
@@ -134,6 +134,14 @@ function displayValue(d: Draft, name: keyof Draft): string {
   if (name === "onUnavailable") return d.onUnavailable === OnUnavailable.UNSPECIFIED ? defaultText : OnUnavailable[d.onUnavailable];
   if (name === "onTooOld") return d.onTooOld === OnTooOld.UNSPECIFIED ? defaultText : OnTooOld[d.onTooOld];
   return value === "" ? `${defaultText} (default)` : String(value);
+}
+
+/** Reports whether a field is empty or spells out its default, as "1d" does for "24h". */
+export function isDefault(d: Draft, name: keyof Draft): boolean {
+  const [, defaultText] = fields[name];
+  const text = displayValue(d, name);
+  const seconds = parseSeconds(text);
+  return d[name] === "" || text === defaultText || (seconds !== undefined && seconds === parseSeconds(defaultText));
 }
 
 /** Compares a consumer's note and labels. The order of the labels is ignored. */

@@ -1,5 +1,6 @@
 import { OnLeaseLoss, OnTooOld, OnUnavailable, type Policy } from "../gen/warifu/v1/claim_pb";
 import { formatDuration } from "../format/time";
+import { plural } from "../format/numbers-and-bytes";
 
 /** Describes the guarantees and limits of a policy in plain sentences. */
 export function describeGuarantees(p: Policy): string[] {
@@ -12,7 +13,7 @@ export function describeGuarantees(p: Policy): string[] {
       : "If a lease expires, the event is granted again. It takes effect at least once, and an effect may happen twice unless it checks the fencing token.",
   );
   if (p.attemptsMax > 0)
-    sentences.push(`After ${p.attemptsMax} attempts without an outcome, the event is blocked until an operator resolves it.`);
+    sentences.push(`After ${plural(p.attemptsMax, "attempt")} without an outcome, the event is blocked until an operator resolves it.`);
   sentences.push(
     p.onUnavailable === OnUnavailable.FAIL_OPEN
       ? "While Warifu is unavailable, work continues unprotected and is reconciled later, so duplicates may run."

@@ -15,6 +15,11 @@ export function formatCount(n: number | bigint): string {
   return n.toLocaleString("en");
 }
 
+/** Formats a count with its noun, such as "1 claim" or "1,200 claims". */
+export function plural(n: number | bigint, one: string, many = `${one}s`): string {
+  return `${formatCount(n)} ${Number(n) === 1 ? one : many}`;
+}
+
 const lineBytes = 16;
 
 /** Formats the first maxBytes bytes as lines of offset, hexadecimal and ASCII. */
