@@ -94,7 +94,7 @@ test.each(["Assign…", "Forget…"])("the form of %s stays when its record goes
 });
 
 test("nothing is said of who looks after claims while that is not known", async () => {
-  draw(list({ queue: { assignment: "somebody", onAssignmentChange: nothing } }), (router) => {
+  draw(list({ queue: { assignment: "somebody", onAssignmentChange: nothing, order: undefined, onOrderChange: () => undefined } }), (router) => {
     router.rpc(ClaimAdminService.method.listClaims, () => ({ claims: [record] }));
     router.rpc(ClaimAdminService.method.listAssignments, refuse);
   });

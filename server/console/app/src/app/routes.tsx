@@ -8,6 +8,7 @@ import {
 } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { State } from "../gen/warifu/v1/claim_pb";
+import { type AgeOrder, parseAgeOrder } from "../claims/age-order";
 import { type AssignmentFilter, parseAssignmentFilter } from "../claims/assignments";
 import { ClaimsView } from "../claims/ClaimsView";
 import { type Filter, fromSearch, type Search, toSearch, invalidParams } from "../claims/filter";
@@ -80,11 +81,8 @@ const events = createRoute({
 
 function Events(): ReactNode {
   const { id, consumer } = events.useSearch();
-  return (
-    <RequireTenant>
-      <EventView eventId={id ?? ""} consumer={consumer ?? ""} />
-    </RequireTenant>
-  );
+  const view = <EventView eventId={id ?? ""} consumer={consumer ?? ""} />;
+  return <RequireTenant allTenants={view}>{view}</RequireTenant>;
 }
 
 const claims = createRoute({ getParentRoute: () => root, path: "/claims", validateSearch: claimsSearch, component: Claims });
@@ -109,15 +107,16 @@ function Claims(): ReactNode {
 
 interface InDoubtSearch extends ClaimsSearch {
   readonly whose?: AssignmentFilter | undefined;
+  readonly sort?: AgeOrder | undefined;
 }
 
 const inDoubtRoute = createRoute({
   getParentRoute: () => root,
   path: "/in-doubt",
   validateSearch: (search: Record<string, unknown>): InDoubtSearch => {
-    const { whose, ...rest } = search;
+    const { whose, sort, ...rest } = search;
     const assignment = parseAssignmentFilter(whose);
-    return { ...claimsSearch(rest), ...(assignment === "all" ? {} : { whose: assignment }) };
+    return { ...claimsSearch(rest), ...(assignment === "all" ? {} : { whose: assignment }), sort: parseAgeOrder(sort) };
   },
   component: InDoubt,
   wrapInSuspense: true,
@@ -136,7 +135,9 @@ function InDoubt(): ReactNode {
         filter={fromSearch({ ...search, state: "" })}
         ignoredParams={search.unread ?? ""}
         onFilter={(filter: Filter) =>
-          void navigate({ search: (old) => ({ tenant: old.tenant, whose: old.whose, ...toSearch({ ...filter, states: [] }) }) })
+          void navigate({
+            search: (old) => ({ tenant: old.tenant, whose: old.whose, sort: old.sort, ...toSearch({ ...filter, states: [] }) }),
+          })
         }
         open={search.open === undefined || search.of === undefined ? null : { consumer: search.of, eventId: search.open }}
         onOpen={(claim) => void navigate({ search: (old) => ({ ...old, open: claim?.eventId, of: claim?.consumer }) })}
@@ -144,6 +145,8 @@ function InDoubt(): ReactNode {
         queue={{
           assignment: search.whose ?? "all",
           onAssignmentChange: (whose) => void navigate({ search: (old) => ({ ...old, whose: whose === "all" ? undefined : whose }) }),
+          order: search.sort,
+          onOrderChange: (sort) => void navigate({ search: (old) => ({ ...old, sort }) }),
         }}
       />
     </RequireTenant>
@@ -203,18 +206,33 @@ const webhook = createRoute({
 
 interface AuditSearch extends CommonSearch {
   readonly days?: string | undefined;
+  readonly action?: string | undefined;
+  readonly actor?: string | undefined;
 }
 
 const audit = createRoute({
   getParentRoute: () => root,
   path: "/audit",
-  validateSearch: (search: Record<string, unknown>): AuditSearch => ({ days: nonEmptyString(search["days"]) }),
+  validateSearch: (search: Record<string, unknown>): AuditSearch => ({
+    days: nonEmptyString(search["days"]),
+    action: nonEmptyString(search["action"]),
+    actor: nonEmptyString(search["actor"]),
+  }),
   component: lazyRouteComponent(() => import("../audit/AuditView"), "AuditView"),
 });
+
+interface TenantsSearch extends CommonSearch {
+  readonly match?: string | undefined;
+  readonly status?: string | undefined;
+}
 
 const tenants = createRoute({
   getParentRoute: () => root,
   path: "/tenants",
+  validateSearch: (search: Record<string, unknown>): TenantsSearch => ({
+    match: nonEmptyString(search["match"]),
+    status: nonEmptyString(search["status"]),
+  }),
   component: lazyRouteComponent(() => import("../tenants/TenantsView"), "TenantsView"),
 });
 

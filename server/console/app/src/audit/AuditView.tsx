@@ -11,12 +11,16 @@ import { downloadFile } from "../app/download";
 import { PagedList, Page } from "../components/Page";
 import { ErrorAlert } from "../components/ErrorAlert";
 import { EscapedCode, KeyName, EscapedText } from "../components/formatted-text";
-import { useListAutoRefresh, useSettings } from "../app/settings";
+import { longSearchRecords, useListAutoRefresh, useSettings } from "../app/settings";
+import { useAutoPaging } from "../app/useAutoPaging";
 import { listRow, useFocusOnSlash } from "../app/shortcuts";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type AuditEntry } from "../gen/warifu/v1/admin_pb";
 import { formatTimestamp, toMillis, formatRelative } from "../format/time";
-import { toCsv, fetchAllEntries, exportMax, toJson } from "./export";
+import { formatCount, plural } from "../format/numbers-and-bytes";
+import { AuditFilter } from "./AuditFilter";
+import { toCsv, fetchAllEntries, toJson } from "./export";
+import { type Filter, matchingEntries } from "./filter";
 import { type KeyNames, keyNameOf, useKeyNames } from "./key-names";
 
 const timeRanges = [
@@ -37,6 +41,8 @@ function since(days: string): Timestamp | undefined {
 }
 
 const route = getRouteApi("/audit");
+/** A filtered page can be short or empty, so pages load automatically until the list has this many rows. */
+const minRows = 50;
 
 export function AuditView(): ReactNode {
   const { tenant } = useAuth();
@@ -45,47 +51,63 @@ export function AuditView(): ReactNode {
   const days = timeRanges.find((age) => age.value === search.days)?.value ?? "7";
   // Memoized because a new timestamp on each render would start a new query.
   const from = useMemo(() => since(days), [days]);
-  // The search text stays out of the URL, because it may contain a person's name or part of a reason.
+  const filter: Filter = { action: search.action ?? "", actor: search.actor ?? "" };
+  const setFilter = ({ action, actor }: Filter): void =>
+    void navigate({ search: (old) => ({ ...old, action: action || undefined, actor: actor || undefined }) });
+  // The search text stays out of the URL, because it may contain part of a reason.
   const [text, setText] = useState("");
   const field = useRef<HTMLInputElement>(null);
   useFocusOnSlash(field);
   const setDays = (d: string | null): void => void navigate({ search: (old) => ({ ...old, days: d ?? undefined }) });
   const query = useInfiniteQuery(
     TenantAdminService.method.listAudit,
-    { tenant, pageSize: 200, pageToken: "", ...(from === undefined ? {} : { from }) },
+    { tenant, ...filter, pageSize: 200, pageToken: "", ...(from === undefined ? {} : { from }) },
     { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
   const names = useKeyNames();
-  const loaded = query.data?.pages.flatMap((page) => page.entries) ?? [];
+  const pages = query.data?.pages ?? [];
+  const loaded = pages.flatMap((page) => matchingEntries(page, filter));
+  const scanned = pages.reduce((sum, page) => sum + Math.max(page.scanned, page.entries.length), 0);
+  // "Load more" continues a search that has paused.
+  const [scannedMax, setScannedMax] = useState(longSearchRecords);
+  const searching = useAutoPaging(query, loaded.length < minRows && scanned < scannedMax);
+  const loadMore = (): void => {
+    setScannedMax(scanned + longSearchRecords);
+    void query.fetchNextPage();
+  };
   const entries = loaded.filter((e) => matches(e, text, names));
   const now = toMillis(timestampNow());
   return (
     <Page
       title="Audit log"
       intro="Every change, with its actor and reason, newest first."
-      actions={<Export from={from} text={text} names={names} />}
+      actions={<Export from={from} filter={filter} text={text} names={names} />}
     >
-      <Group gap="xs">
-        <Select aria-label="Time range" w={160} data={timeRanges} value={days} allowDeselect={false} onChange={setDays} />
+      <AuditFilter filter={filter} names={names} onFilter={setFilter}>
+        <Select label="Time range" w={160} data={timeRanges} value={days} allowDeselect={false} onChange={setDays} />
+      </AuditFilter>
+      <Group justify="space-between" gap="xs">
+        <Text size="sm" fw={500} aria-live="polite">
+          {text.trim() !== "" && `${formatCount(entries.length)} of `}
+          {query.data !== undefined && plural(loaded.length, "entry", "entries")}
+          {query.hasNextPage && (scanned > loaded.length ? ` among the newest ${formatCount(scanned)}` : " loaded so far")}
+          {searching && ", still searching…"}
+        </Text>
         <TextInput
           ref={field}
-          flex={1}
-          miw={200}
+          size="xs"
+          w={280}
           aria-label="Search"
-          leftSection={<Search size={16} />}
-          placeholder="Filter by actor, action, target, reason or ID"
+          leftSection={<Search size={14} />}
+          placeholder="Search the loaded entries"
           value={text}
           onChange={(event) => setText(event.currentTarget.value)}
         />
       </Group>
-      <Text size="sm" fw={500} aria-live="polite">
-        {query.data !== undefined && `${entries.length} of ${loaded.length} entries`}
-        {query.hasNextPage && " loaded so far"}
-      </Text>
       <PagedList
-        query={query}
+        query={{ ...query, fetchNextPage: loadMore }}
         count={entries.length}
-        empty={loaded.length > 0 ? "No matching entries" : "No changes in this time range"}
+        empty={scanned > 0 ? "No matching entries in this time range" : "No changes in this time range"}
       >
         <DataTable label="Audit log" columns={["Time", "Actor", "Action", "Target", "Reason"]} actions>
           {entries.map((e, i) => (
@@ -99,17 +121,18 @@ export function AuditView(): ReactNode {
 
 interface ExportProps {
   readonly from: Timestamp | undefined;
+  readonly filter: Filter;
   readonly text: string;
   readonly names: KeyNames;
 }
 
 /** Exports the matching entries in the time range, including pages that the list has not loaded. */
-function Export({ from, text, names }: ExportProps): ReactNode {
+function Export({ from, filter, text, names }: ExportProps): ReactNode {
   const { tenant } = useAuth();
   const admin = createClient(TenantAdminService, useTransport());
   const mutation = useMutation({
     mutationFn: async (format: "csv" | "json") => {
-      const { entries, more } = await fetchAllEntries(admin, { tenant, ...(from === undefined ? {} : { from }) });
+      const { entries, more } = await fetchAllEntries(admin, { tenant, ...filter, ...(from === undefined ? {} : { from }) });
       const found = entries.filter((e) => matches(e, text, names));
       const name = `warifu-audit-${new Date().toISOString().slice(0, 10)}${more ? "-newest" : ""}.${format}`;
       if (format === "csv") downloadFile(name, "text/csv", toCsv(found));
@@ -134,8 +157,8 @@ function Export({ from, text, names }: ExportProps): ReactNode {
       </Group>
       {mutation.data !== undefined && (
         <Text size="xs" aria-live="polite">
-          {mutation.data.saved} entries exported
-          {mutation.data.more && ` from the newest ${exportMax}; older entries were left out`}.
+          {plural(mutation.data.saved, "entry", "entries")} exported.
+          {mutation.data.more && " The export reached its limit, so older entries were left out. Use warifu audit list for more."}
         </Text>
       )}
       {mutation.error !== null && <ErrorAlert error={mutation.error} />}

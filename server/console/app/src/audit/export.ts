@@ -2,9 +2,12 @@ import { type MessageInitShape } from "@bufbuild/protobuf";
 import { type Client } from "@connectrpc/connect";
 import { type AuditEntry, type ListAuditRequestSchema, type TenantAdminService } from "../gen/warifu/v1/admin_pb";
 import { toMillis } from "../format/time";
+import { matchingEntries } from "./filter";
 
 /** An export is limited to this many of the newest entries. */
 export const exportMax = 20_000;
+/** With a filter that few entries match, an export stops after this many calls. */
+const pagesMax = 1000;
 
 /** Fetches up to exportMax entries. `more` is true if the result was truncated. */
 export async function fetchAllEntries(
@@ -13,11 +16,13 @@ export async function fetchAllEntries(
 ): Promise<{ readonly entries: readonly AuditEntry[]; readonly more: boolean }> {
   const entries: AuditEntry[] = [];
   let pageToken = "";
+  let pages = 0;
   do {
+    pages++;
     const page = await admin.listAudit({ ...request, pageSize: 500, pageToken });
-    entries.push(...page.entries);
+    entries.push(...matchingEntries(page, request));
     pageToken = page.nextPageToken;
-  } while (pageToken !== "" && entries.length < exportMax);
+  } while (pageToken !== "" && entries.length < exportMax && pages < pagesMax);
   return { entries: entries.slice(0, exportMax), more: pageToken !== "" || entries.length > exportMax };
 }
 

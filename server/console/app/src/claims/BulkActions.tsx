@@ -7,10 +7,11 @@ import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
-import { formatCount } from "../format/numbers-and-bytes";
+import { formatCount, plural } from "../format/numbers-and-bytes";
 import { outcomeName, stateLabel } from "../format/claim";
 import { applyToFilter, type BulkActionName, emptyTally, statesFor, type Tally, applyToSelection } from "./bulk-requests";
 import { type Filter } from "./filter";
+import { useClaimsChanged } from "./useClaimsChanged";
 
 const labels: Readonly<Record<BulkActionName, string>> = { resolve: "Resolve all", retry: "Retry all", forget: "Forget all" };
 
@@ -33,7 +34,7 @@ interface BulkActionsProps {
 /** Resolves, retries or forgets the selected claims, or all claims that match the filter if none is selected. */
 export function BulkActions({ filter, selected, done }: BulkActionsProps): ReactNode {
   const [action, setAction] = useState<BulkActionName | null>(null);
-  // Once an action has started, closing the dialog must reload the list, even if the action did not finish.
+  // Once an action has started, closing the dialog must clear the selection, even if the action did not finish.
   const [started, setStarted] = useState(false);
   const hasSelection = selected.size > 0;
   const actions = (["resolve", "retry", "forget"] as const).filter((a) =>
@@ -95,6 +96,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
   const [reason, setReason] = useState("");
   const [error, setError] = useState<unknown>(null);
   const states = statesFor(action, filter, allowedStates);
+  const claimsChanged = useClaimsChanged();
   const stop = useRef(new AbortController());
 
   useEffect(() => {
@@ -125,7 +127,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
       claims.length > 0
         ? applyToSelection(admin, { tenant, claims, action, reason }, signal, setTally)
         : applyToFilter(admin, { tenant, filter, states, action, reason, dryRun: false }, signal, setTally);
-    run.then(
+    run.finally(claimsChanged).then(
       () => setStage("done"),
       (err: unknown) => {
         if (!signal.aborted) setError(err);
@@ -143,7 +145,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
       )}
       {stage !== "counting" && (
         <Text>
-          {formatCount(found.matched)} claims of{" "}
+          {plural(found.matched, "claim")} of{" "}
           {filter.consumer === "" ? "any consumer" : <EscapedCode text={filter.consumer} />}
           {claims.length === 0 && <FilterSummary filter={filter} states={states} />}.
         </Text>
@@ -199,7 +201,7 @@ function FilterSummary({ filter, states }: { readonly filter: Filter; readonly s
     <>
       {` that are ${states.map(stateLabel).join(" or ").toLowerCase()}`}
       {filter.outcomes.length > 0 && `, have the outcome ${filter.outcomes.map(outcomeName).join(" or ")}`}
-      {filter.attempts > 0 && `, had at least ${filter.attempts} attempts`}
+      {filter.attempts > 0 && `, had at least ${plural(filter.attempts, "attempt")}`}
       {filter.age !== "" && `, were first claimed at least ${filter.age} ago`}
       {filter.prefix !== "" && (
         <>

@@ -13,6 +13,7 @@ import { ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
 import { Outcome, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { stateLabel } from "../format/claim";
 import { splitInvisible } from "../format/invisible-characters";
+import { useClaimsChanged } from "./useClaimsChanged";
 
 type ClaimAction = "complete" | "retry" | "forget";
 
@@ -50,7 +51,13 @@ const descriptions: Readonly<Record<ClaimAction, string>> = {
     "The digests and result are deleted. If the event is delivered again, it runs again with a higher fencing token.",
 };
 
-export function ClaimActions({ record, done }: { readonly record: ClaimRecord; readonly done: () => void }): ReactNode {
+interface ClaimActionsProps {
+  readonly record: ClaimRecord;
+  /** Called after a successful action, with the record as it was before. */
+  readonly done?: ((record: ClaimRecord) => void) | undefined;
+}
+
+export function ClaimActions({ record, done }: ClaimActionsProps): ReactNode {
   const { session } = useAuth();
   // Snapshot the record when the dialog opens, so that auto-refresh cannot change the version being confirmed.
   const [open, setOpen] = useState<{ readonly action: ClaimAction; readonly record: ClaimRecord } | null>(null);
@@ -72,7 +79,7 @@ export function ClaimActions({ record, done }: { readonly record: ClaimRecord; r
           close={() => setOpen(null)}
           done={() => {
             setOpen(null);
-            done();
+            done?.(open.record);
           }}
         />
       )}
@@ -117,7 +124,7 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
     notifications.show({ message: confirmations[action] });
     done();
   };
-  const { mutate, error, isPending: busy } = useMutation({ mutationFn: submit });
+  const { mutate, error, isPending: busy } = useMutation({ mutationFn: submit, onSettled: useClaimsChanged() });
   return (
     <Modal opened onClose={close} title={labels[action].replace("…", "")} size="lg" {...lockWhileBusy(busy)}>
       <form

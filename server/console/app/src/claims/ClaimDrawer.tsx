@@ -55,11 +55,13 @@ function useRecord(claimId: ClaimId): { record: ClaimRecord | undefined; error: 
 interface ClaimDrawerProps {
   readonly claimId: ClaimId | null;
   readonly onClose: () => void;
+  /** Called after a successful action, with the record as it was before. */
+  readonly onChanged?: ((record: ClaimRecord) => void) | undefined;
   /** Shown beside the heading of the history. */
   readonly children?: ReactNode;
 }
 
-export function ClaimDrawer({ claimId, onClose, children }: ClaimDrawerProps): ReactNode {
+export function ClaimDrawer({ claimId, onClose, onChanged, children }: ClaimDrawerProps): ReactNode {
   return (
     <Drawer
       opened={claimId !== null}
@@ -73,7 +75,7 @@ export function ClaimDrawer({ claimId, onClose, children }: ClaimDrawerProps): R
       }
     >
       {claimId !== null && (
-        <Claim key={`${claimId.consumer}\n${claimId.eventId}`} claimId={claimId}>
+        <Claim key={`${claimId.consumer}\n${claimId.eventId}`} claimId={claimId} onChanged={onChanged}>
           {children}
         </Claim>
       )}
@@ -81,7 +83,11 @@ export function ClaimDrawer({ claimId, onClose, children }: ClaimDrawerProps): R
   );
 }
 
-function Claim({ claimId, children }: { readonly claimId: ClaimId; readonly children: ReactNode }): ReactNode {
+interface ClaimProps extends Pick<ClaimDrawerProps, "onChanged" | "children"> {
+  readonly claimId: ClaimId;
+}
+
+function Claim({ claimId, onChanged, children }: ClaimProps): ReactNode {
   const { record, error, refetch } = useRecord(claimId);
   const historyQuery = useHistories(claimId.eventId, claimId.consumer);
   const now = useNow();
@@ -104,7 +110,7 @@ function Claim({ claimId, children }: { readonly claimId: ClaimId; readonly chil
         <Badge color={stateColor(record.state)} variant="light" mr="auto">
           {stateLabel(record.state)}
         </Badge>
-        <ClaimActions record={record} done={reload} />
+        <ClaimActions record={record} done={onChanged} />
       </Group>
       <ClaimDescription record={record} />
       <NextDecision record={record} now={now} />

@@ -6,10 +6,13 @@ import { type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { descriptionFields, stateColor, stateLabel } from "../format/claim";
 import { toMillis, formatRelative } from "../format/time";
 import { escapeInvisible } from "../format/invisible-characters";
+import { type AgeOrder } from "./age-order";
 import classes from "./ClaimsTable.module.css";
 
 interface TableProps {
   readonly claims: readonly ClaimRecord[];
+  /** The order that the claims are already in. */
+  readonly order?: AgeOrder | undefined;
   /** The index of the row that keyboard shortcuts act on, or -1. */
   readonly activeRow: number;
   readonly onActiveRowChange: (row: number) => void;
@@ -28,10 +31,12 @@ export function claimKey(claim: { readonly consumer: string; readonly eventId: s
 }
 
 const rowHeight = 40;
+const directions = { oldest: "ascending", newest: "descending" } as const;
 
 /** A virtualized table. It renders only the visible rows, so long lists scroll as fast as short ones. */
 export function ClaimsTable({
   claims,
+  order,
   activeRow,
   onActiveRowChange,
   onOpen,
@@ -88,7 +93,9 @@ export function ClaimsTable({
         <span role="columnheader">{assigneeOf === undefined ? "State" : "Assignee"}</span>
         <span role="columnheader">Consumer</span>
         <span role="columnheader">Attempts</span>
-        <span role="columnheader">Claimed</span>
+        <span role="columnheader" aria-sort={order && directions[order]}>
+          Claimed
+        </span>
       </div>
       <div role="rowgroup" style={{ height: virtualizer.getTotalSize(), position: "relative" }}>
         {items.map(({ index, start }) => {

@@ -1,19 +1,19 @@
 import { useInfiniteQuery } from "@connectrpc/connect-query";
-import { Alert, Button, Group, Loader, Text, TextInput } from "@mantine/core";
-import { Link, useNavigate } from "@tanstack/react-router";
-import { CircleCheck, ListFilter, SearchX } from "lucide-react";
-import { lazy, Suspense, useCallback, useEffect, useMemo, useRef, useState, type ReactNode, type SubmitEvent } from "react";
+import { Alert, Button, Group, Loader, Text } from "@mantine/core";
+import { Link } from "@tanstack/react-router";
+import { CircleCheck, SearchX } from "lucide-react";
+import { lazy, Suspense, useCallback, useEffect, useMemo, useState, type ReactNode } from "react";
 import { hasScope } from "../api/session";
 import { ExampleClaim } from "../components/ExampleClaim";
 import { Empty, Page } from "../components/Page";
 import { ErrorAlert } from "../components/ErrorAlert";
 import { autoRefreshes, longSearchRecords, scannedIn, useListAutoRefresh } from "../app/settings";
-import { useFocusOnSlash } from "../app/shortcuts";
 import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
-import { type ClaimRecord, type State } from "../gen/warifu/v1/claim_pb";
-import { formatCount } from "../format/numbers-and-bytes";
+import { type ClaimRecord, State } from "../gen/warifu/v1/claim_pb";
+import { formatCount, plural } from "../format/numbers-and-bytes";
+import { AgeOrderControl, type AgeOrderProps, sortByAge } from "./age-order";
 import {
   assignmentOf,
   filterByAssignment,
@@ -24,16 +24,19 @@ import {
 } from "./assignments";
 import { BulkActions } from "./BulkActions";
 import { ClaimDrawer, type ClaimId } from "./ClaimDrawer";
-import { toRequest, emptyFilter, type Filter, parseFilter, formatFilter } from "./filter";
+import { toRequest, type Filter, formatFilter } from "./filter";
 import { SavedViews } from "./SavedViews";
+import { ClaimsSearch } from "./ClaimsSearch";
 import { ClaimsTable, claimKey } from "./ClaimsTable";
 
 const FileActions = lazy(async () => ({ default: (await import("./FileActions")).FileActions }));
 
-const pageSize = 200;
+const browsingPageSize = 200;
+const sortingPageSize = 500;
 
 function useClaims(
   filter: Filter,
+  pageSize: number,
 ): ReturnType<
   typeof useInfiniteQuery<
     typeof ClaimAdminService.method.listClaims.input,
@@ -55,6 +58,11 @@ function useClaims(
   );
 }
 
+/** An attempt that was resolved is never in doubt again, because the next one has a higher fencing token. */
+function attemptKey(claim: ClaimRecord): string {
+  return `${claimKey(claim)}\n${claim.fence}`;
+}
+
 /** Pages load automatically until the list has this many rows, which is enough to fill the window. */
 const minRows = 50;
 /** Finds the claim under the keyboard cursor after the list changed. If it is gone, returns the row nearest its old one. */
@@ -74,8 +82,8 @@ export interface ClaimsViewProps {
   readonly onOpen: (claimId: ClaimId | null) => void;
   /** Overrides the filter's states. The in-doubt queue uses this. */
   readonly fixed?: readonly State[];
-  /** If set, the view shows assignees and a control to filter by assignment. */
-  readonly queue?: AssignmentFilterProps;
+  /** If set, the view shows assignees, and controls to filter by assignment and to sort by age. */
+  readonly queue?: AssignmentFilterProps & AgeOrderProps;
   /** Invalid URL parameters. If not empty, the view shows a warning and hides the bulk actions. */
   readonly ignoredParams?: string;
 }
@@ -93,15 +101,27 @@ export function ClaimsView({
 }: ClaimsViewProps): ReactNode {
   const { session } = useAuth();
   const effective = useMemo(() => (fixed === undefined ? filter : { ...filter, states: fixed }), [filter, fixed]);
-  const query = useClaims(effective);
+  const order = queue?.order;
+  const query = useClaims(effective, order === undefined ? browsingPageSize : sortingPageSize);
+  const { fetchNextPage, hasNextPage, isFetchingNextPage } = query;
+  const [stopped, setStopped] = useState(false);
+  // The store has no index by age, so sorting needs every page. Until then, the first row could be the wrong one.
+  const sorting = order !== undefined && hasNextPage && !stopped;
+  // Reloading a long queue takes many calls, so the attempts that were resolved here are left out meanwhile.
+  const [resolved, setResolved] = useState<ReadonlySet<string>>(new Set());
   const assignments = useAssignments(queue !== undefined);
   const assignment = queue?.assignment ?? "all";
   // Wait for the assignments before filtering by them. Otherwise every claim would appear unassigned.
   const listed = assignment === "all" || assignments.loaded ? query.data : undefined;
-  const claims = useMemo(
-    () => filterByAssignment(listed?.pages.flatMap((page) => page.claims) ?? [], assignments.byClaim, assignment),
-    [listed, assignments.byClaim, assignment],
-  );
+  const loaded = useMemo(() => {
+    const all = listed?.pages.flatMap((page) => page.claims) ?? [];
+    const waiting = resolved.size === 0 ? all : all.filter((claim) => !resolved.has(attemptKey(claim)));
+    return filterByAssignment(waiting, assignments.byClaim, assignment);
+  }, [listed, resolved, assignments.byClaim, assignment]);
+  const claims = useMemo(() => {
+    if (order === undefined) return loaded;
+    return sorting ? [] : sortByAge(loaded, order);
+  }, [loaded, order, sorting]);
   // Track the keyboard cursor by claim key, so that it stays on the same claim when rows are inserted above it.
   const [current, setCurrent] = useState<{ readonly key: string; readonly row: number }>({ key: "", row: -1 });
   const activeRow = rowOf(claims, current);
@@ -110,9 +130,8 @@ export function ClaimsView({
     setCurrent({ key: claim === undefined ? "" : claimKey(claim), row });
   };
   const [selected, setSelected] = useState<ReadonlyMap<string, ClaimRecord>>(new Map());
-  const [stopped, setStopped] = useState(false);
   // Clear the selection when the filter changes, so that bulk actions do not affect hidden claims.
-  const listKey = `${formatFilter(effective)} ${assignment}`;
+  const listKey = `${formatFilter(effective)} ${assignment} ${order ?? ""}`;
   const [selectionKey, setSelectionKey] = useState(listKey);
   if (selectionKey !== listKey) {
     setSelectionKey(listKey);
@@ -120,7 +139,6 @@ export function ClaimsView({
     setCurrent({ key: "", row: -1 });
     setStopped(false);
   }
-  const { fetchNextPage, hasNextPage, isFetchingNextPage } = query;
   // After an error, stop paging until the next refresh. Otherwise the table would request the failed page in a loop.
   const failed = query.error !== null;
   const loadMore = useCallback(() => {
@@ -139,10 +157,14 @@ export function ClaimsView({
     else next.delete(claimKey(claim));
     setSelected(next);
   };
+  const onChanged = (claim: ClaimRecord): void => {
+    select(claim, false);
+    if (queue !== undefined && claim.state === State.IN_DOUBT) setResolved(new Set(resolved).add(attemptKey(claim)));
+  };
   const canResolve = hasScope(session, "resolve");
   return (
-    <Page title={title} intro={intro} actions={queue !== undefined && <AssignmentFilterControl {...queue} />}>
-      <Search key={formatFilter(filter)} filter={filter} onFilter={onFilter} fixed={fixed !== undefined} />
+    <Page title={title} intro={intro} actions={queue !== undefined && <QueueControls {...queue} />}>
+      <ClaimsSearch key={formatFilter(filter)} filter={filter} onFilter={onFilter} fixed={fixed !== undefined} />
       {ignoredParams !== "" && (
         <Alert color="yellow" title="Unrecognized filter in the URL">
           <EscapedCode text={ignoredParams} /> was ignored, so the list may show more than you intended. Search again to continue.
@@ -154,16 +176,15 @@ export function ClaimsView({
         <Suspense fallback={<Group h={30} />}>
           <FileActions
             filter={ignoredParams === "" && assignment === "all" && filter.outcomes.length === 0 ? effective : undefined}
-            done={() => void query.refetch()}
+            done={() => setSelected(new Map())}
           />
         </Suspense>
       )}
       <Group justify="space-between" gap="xs" mih={30} my={-6}>
         <Text size="sm" fw={500} aria-live="polite">
           {query.isPending && "Loading…"}
-          {listed !== undefined &&
-            `${formatCount(claims.length)}${hasNextPage ? "+" : ""} ${claims.length === 1 ? "claim" : "claims"}`}
-          {hasNextPage && needsMoreRows && !stopped && ", still searching…"}
+          {listed !== undefined && (hasNextPage ? `${formatCount(loaded.length)}+ claims` : plural(loaded.length, "claim"))}
+          {hasNextPage && needsMoreRows && !stopped && (sorting ? ", loading the rest to sort them…" : ", still searching…")}
           {selected.size > 0 && `, ${formatCount(selected.size)} selected`}
           {!autoRefreshes(listed?.pages ?? []) && ". Auto-refresh is off for long lists."}
         </Text>
@@ -172,14 +193,16 @@ export function ClaimsView({
             key={listKey} // Closes an open confirmation dialog when the filter changes.
             filter={effective}
             selected={selected}
-            done={() => {
-              setSelected(new Map());
-              void query.refetch();
-            }}
+            done={() => setSelected(new Map())}
           />
         )}
       </Group>
       {hasNextPage && scanned > longSearchRecords && <SearchProgress scanned={scanned} stopped={stopped} onStop={setStopped} />}
+      {order !== undefined && hasNextPage && stopped && (
+        <Alert color="yellow" title="Only the loaded claims are sorted">
+          The {order} claim may be missing. Continue, or narrow the filter.
+        </Alert>
+      )}
       {query.error !== null && <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />}
       {query.isPending && <Loader aria-label="Loading" />}
       {listed !== undefined && claims.length === 0 && !hasNextPage && (
@@ -188,6 +211,7 @@ export function ClaimsView({
       {claims.length > 0 && (
         <ClaimsTable
           claims={claims}
+          order={order}
           activeRow={activeRow}
           onActiveRowChange={setActiveRow}
           onOpen={({ consumer, eventId }) => onOpen({ consumer, eventId })}
@@ -197,12 +221,21 @@ export function ClaimsView({
           assigneeOf={assignments.loaded ? (claim) => assignmentOf(assignments.byClaim, claim)?.assignee ?? "" : undefined}
         />
       )}
-      <ClaimDrawer claimId={open} onClose={() => onOpen(null)}>
+      <ClaimDrawer claimId={open} onClose={() => onOpen(null)} onChanged={onChanged}>
         <Link to="/events" search={{ id: open?.eventId }}>
           Show all consumers
         </Link>
       </ClaimDrawer>
     </Page>
+  );
+}
+
+function QueueControls(props: AssignmentFilterProps & AgeOrderProps): ReactNode {
+  return (
+    <Group gap="xs">
+      <AgeOrderControl {...props} />
+      <AssignmentFilterControl {...props} />
+    </Group>
   );
 }
 
@@ -223,56 +256,6 @@ function SearchProgress({ scanned, stopped, onStop }: SearchProgressProps): Reac
         {stopped ? "Continue" : "Stop"}
       </Button>
     </Group>
-  );
-}
-
-interface SearchProps {
-  readonly filter: Filter;
-  readonly onFilter: (filter: Filter) => void;
-  readonly fixed: boolean;
-}
-
-function Search({ filter, onFilter, fixed }: SearchProps): ReactNode {
-  const [typed, setTyped] = useState(() => formatFilter(filter));
-  const [error, setError] = useState("");
-  const field = useRef<HTMLInputElement>(null);
-  const navigate = useNavigate();
-  useFocusOnSlash(field);
-  const submit = (event: SubmitEvent): void => {
-    event.preventDefault();
-    const parsed = parseFilter(typed);
-    setError(parsed.ok ? "" : parsed.error);
-    if ("filter" in parsed) onFilter(parsed.filter);
-    if ("eventId" in parsed) void navigate({ to: "/events", search: { id: parsed.eventId } });
-  };
-  return (
-    <form onSubmit={submit} role="search" aria-label="Claims">
-      <Group align="flex-start" gap="xs">
-        <TextInput
-          ref={field}
-          flex={1}
-          miw={220}
-          aria-label="Search"
-          leftSection={<ListFilter size={16} />}
-          placeholder={
-            fixed
-              ? "consumer:orders attempts:2 age:2h id:order-17"
-              : "consumer:orders state:COMPLETED outcome:REJECTED age:2h id:order-17"
-          }
-          description="Enter an event ID to open its history, or filter as in the example. Attempts and age are minimums; id is a prefix and comes last."
-          inputWrapperOrder={["input", "description", "error"]}
-          error={error === "" ? undefined : error}
-          value={typed}
-          onChange={(event) => setTyped(event.currentTarget.value)}
-        />
-        <Button type="submit">Search</Button>
-        {formatFilter(filter) !== "" && (
-          <Button variant="default" onClick={() => onFilter(emptyFilter)}>
-            Clear
-          </Button>
-        )}
-      </Group>
-    </form>
   );
 }
 

@@ -8,6 +8,7 @@ import { ChangeForm } from "../components/ChangeForm";
 import { ClaimFileService, RowAction } from "../gen/warifu/v1/claim_file_pb";
 import { changesOf, type FileJob, type Report, sendFile } from "./claim-file";
 import { FileReport } from "./FileReport";
+import { useClaimsChanged } from "./useClaimsChanged";
 
 const defaultActions = [
   { value: "skip", label: "Leave them in doubt", action: RowAction.UNSPECIFIED },
@@ -44,7 +45,11 @@ function useFileRequests(): FileRequests {
       return { job, report: await sendFile(files, job, setShare) };
     },
   });
-  const apply = useMutation({ onMutate: () => setShare(0), mutationFn: (job: FileJob) => sendFile(files, job, setShare) });
+  const apply = useMutation({
+    onMutate: () => setShare(0),
+    mutationFn: (job: FileJob) => sendFile(files, job, setShare),
+    onSettled: useClaimsChanged(),
+  });
   return { preview, apply, share };
 }
 

@@ -1,6 +1,7 @@
 import { OnLeaseLoss, Outcome, ResultOmitted, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { omittedLabel } from "../format/claim";
 import { toMillis, formatMillis } from "../format/time";
+import { plural } from "../format/numbers-and-bytes";
 
 /** The decision that the next claim of an event would get, and why. */
 interface Explanation {
@@ -78,6 +79,6 @@ function inDoubt(r: ClaimRecord): Explanation {
   const why =
     r.onLeaseLoss === OnLeaseLoss.HOLD
       ? `Attempt ${r.attempt} may or may not have taken effect. The HOLD policy blocks the event until an operator resolves it.`
-      : `The event is blocked after ${r.attempt} attempts, the consumer's limit, until an operator resolves it.`;
+      : `The event is blocked after ${plural(r.attempt, "attempt")}, the consumer's limit, until an operator resolves it.`;
   return { decision: "IN_DOUBT", sentences: [why], advice: resolveAdvice };
 }

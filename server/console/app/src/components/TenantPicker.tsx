@@ -1,9 +1,10 @@
 import { useInfiniteQuery } from "@connectrpc/connect-query";
 import { Select } from "@mantine/core";
 import { useNavigate } from "@tanstack/react-router";
-import { useEffect, type ReactNode } from "react";
+import { type ReactNode } from "react";
 import { PlatformAdminService, TenantState } from "../gen/warifu/v1/platform_pb";
 import { useAuth } from "../app/auth-context";
+import { useAutoPaging } from "../app/useAutoPaging";
 
 /** The dropdown lists at most this many tenants. Typing searches all of them. */
 const maxOptions = 500;
@@ -17,12 +18,9 @@ export function TenantPicker({ label = "Tenant" }: { readonly label?: string }):
     { pageSize: 500, pageToken: "" },
     { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined },
   );
-  const { data, hasNextPage, fetchNextPage } = query;
-  useEffect(() => {
-    if (hasNextPage) void fetchNextPage({ cancelRefetch: false });
-  }, [data, hasNextPage, fetchNextPage]);
+  useAutoPaging(query, true);
   const names =
-    data?.pages.flatMap((page) => page.tenants.filter((t) => t.state !== TenantState.DELETED).map((t) => t.name)) ?? [];
+    query.data?.pages.flatMap((page) => page.tenants.filter((t) => t.state !== TenantState.DELETED).map((t) => t.name)) ?? [];
   return (
     <Select
       size="xs"

@@ -1,7 +1,7 @@
 import { ActionIcon, Badge, Button, Card, CopyButton, Group, List, Loader, Stack, Text, Title } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { Check, Copy, Lock, Search, SearchX } from "lucide-react";
-import { useState, type ReactNode } from "react";
+import { lazy, Suspense, useState, type ReactNode } from "react";
 import { hasScope } from "../api/session";
 import { Empty, Page } from "../components/Page";
 import { ErrorAlert } from "../components/ErrorAlert";
@@ -18,6 +18,8 @@ import { ClaimDescription, DroppedNotice, History, Notice } from "./History";
 import { useHistories } from "./useHistories";
 import { useReferenceSearch } from "./useReferenceSearch";
 
+const AllTenantsEvent = lazy(async () => ({ default: (await import("./AllTenantsEvent")).AllTenantsEvent }));
+
 interface EventViewProps {
   readonly eventId: string;
   /** Empty for all consumers. */
@@ -25,7 +27,7 @@ interface EventViewProps {
 }
 
 export function EventView({ eventId, consumer }: EventViewProps): ReactNode {
-  const { session } = useAuth();
+  const { session, tenant } = useAuth();
   return (
     <Page title="Event history" intro="Attempts, operator actions and repeated deliveries of one event.">
       {!hasScope(session, "read") ? (
@@ -36,6 +38,10 @@ export function EventView({ eventId, consumer }: EventViewProps): ReactNode {
         <Empty title="Find an event" icon={Search}>
           Paste an event ID or an idempotency key into the search box at the top of the page.
         </Empty>
+      ) : session.platform && tenant === "" ? (
+        <Suspense fallback={<Loader aria-label="Loading" />}>
+          <AllTenantsEvent key={eventId} eventId={eventId} />
+        </Suspense>
       ) : (
         <Histories key={`${consumer}\n${eventId}`} eventId={eventId} consumer={consumer} />
       )}
@@ -44,6 +50,7 @@ export function EventView({ eventId, consumer }: EventViewProps): ReactNode {
 }
 
 function Histories({ eventId, consumer }: EventViewProps): ReactNode {
+  const { session } = useAuth();
   const { data, error, isPending, refetch } = useHistories(eventId, consumer);
   const search = useReferenceSearch(eventId, consumer);
   const matches = search.data?.claims.filter((claim) => claim.eventId !== eventId) ?? [];
@@ -70,6 +77,13 @@ function Histories({ eventId, consumer }: EventViewProps): ReactNode {
             </Link>
           </Text>
         )}
+        {consumer === "" && hasScope(session, "admin:platform") && (
+          <Text size="sm" ml="auto">
+            <Link to="/events" search={{ id: eventId, tenant: undefined }}>
+              Search all tenants
+            </Link>
+          </Text>
+        )}
       </Group>
       {error !== null && <ErrorAlert error={error} onRetry={reload} />}
       {error === null && search.error !== null && <ErrorAlert error={search.error} onRetry={() => void search.refetch()} />}
@@ -84,7 +98,7 @@ function Histories({ eventId, consumer }: EventViewProps): ReactNode {
       )}
       <DroppedNotice until={data?.droppedUntil} />
       {noHistory && search.isSuccess && matches.length === 0 && <NotFound eventId={eventId} />}
-      <ConsumerCards eventId={eventId} histories={data?.histories} reload={reload} />
+      <ConsumerCards eventId={eventId} histories={data?.histories} />
       {matches.map((claim) => (
         <ReferenceMatch key={`${claim.consumer}\n${claim.eventId}`} eventId={claim.eventId} consumer={claim.consumer} />
       ))}
@@ -99,7 +113,7 @@ function ReferenceMatch({ eventId, consumer }: ClaimId): ReactNode {
   return (
     <>
       {error !== null && <ErrorAlert error={error} onRetry={reload} />}
-      <ConsumerCards eventId={eventId} histories={data?.histories} reload={reload} />
+      <ConsumerCards eventId={eventId} histories={data?.histories} />
     </>
   );
 }
@@ -107,39 +121,26 @@ function ReferenceMatch({ eventId, consumer }: ClaimId): ReactNode {
 interface ConsumerCardsProps {
   readonly eventId: string;
   readonly histories: readonly EventHistory[] | undefined;
-  readonly reload: () => void;
 }
 
-function ConsumerCards({ eventId, histories, reload }: ConsumerCardsProps): ReactNode {
+function ConsumerCards({ eventId, histories }: ConsumerCardsProps): ReactNode {
   const [open, setOpen] = useState<ClaimId | null>(null);
   return (
     <>
       {histories?.map((history) => (
-        <ConsumerCard
-          key={history.consumer}
-          history={history}
-          onChanged={reload}
-          onOpen={() => setOpen({ consumer: history.consumer, eventId })}
-        />
+        <ConsumerCard key={history.consumer} history={history} onOpen={() => setOpen({ consumer: history.consumer, eventId })} />
       ))}
-      <ClaimDrawer
-        claimId={open}
-        onClose={() => {
-          setOpen(null);
-          reload();
-        }}
-      />
+      <ClaimDrawer claimId={open} onClose={() => setOpen(null)} />
     </>
   );
 }
 
 interface ConsumerCardProps {
   readonly history: EventHistory;
-  readonly onChanged: () => void;
   readonly onOpen: () => void;
 }
 
-function ConsumerCard({ history, onChanged, onOpen }: ConsumerCardProps): ReactNode {
+function ConsumerCard({ history, onOpen }: ConsumerCardProps): ReactNode {
   const now = useNow();
   const { record } = history;
   const state = record?.state ?? State.ABSENT;
@@ -154,7 +155,7 @@ function ConsumerCard({ history, onChanged, onOpen }: ConsumerCardProps): ReactN
             {stateLabel(state)}
           </Badge>
           <Group gap="xs">
-            {record !== undefined && <ClaimActions record={record} done={onChanged} />}
+            {record !== undefined && <ClaimActions record={record} />}
             {state !== State.ABSENT && (
               <Button size="xs" variant="default" onClick={onOpen}>
                 Claim details

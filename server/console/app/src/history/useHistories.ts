@@ -9,6 +9,8 @@ import { type EventHistory, HistoryService } from "../gen/warifu/v1/history_pb";
 /** The most pages to fetch when looking up an event. The server searches 500 consumers per page, so this covers 10,000. */
 export const pagesMax = 20;
 
+export const historiesKey = "event history";
+
 interface EventQuery {
   readonly tenant: string;
   readonly eventId: string;
@@ -41,7 +43,7 @@ export function useHistories(eventId: string, consumer: string): UseQueryResult<
   const query = { tenant: useAuth().tenant, eventId, consumer };
   const client = createClient(HistoryService, useTransport());
   return useQuery({
-    queryKey: ["event history", query],
+    queryKey: [historiesKey, query],
     queryFn: ({ signal }) => load(client, query, signal),
     ...useAutoRefresh(),
   });

@@ -2,7 +2,7 @@ import { Progress, Text } from "@mantine/core";
 import { type ReactNode } from "react";
 import { type QueryState } from "../components/Page";
 import { TenantLink } from "../components/TenantLink";
-import { formatBytes, formatCount } from "../format/numbers-and-bytes";
+import { formatBytes, formatCount, plural } from "../format/numbers-and-bytes";
 import { type GetOverviewResponse, type TenantUsage } from "../gen/warifu/v1/overview_pb";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
@@ -42,7 +42,7 @@ interface TenantUsagePanelProps {
 export function TenantUsagePanel({ query, limit, inDoubtOnly = false }: TenantUsagePanelProps): ReactNode {
   const { tenants, tenantsOmitted = 0n, standing } = query.data ?? {};
   const title = inDoubtOnly ? "Tenants with claims in doubt" : "Usage by tenant";
-  const omitted = tenantsOmitted > 0n ? ` ${formatCount(tenantsOmitted)} more tenants are not listed.` : "";
+  const omitted = tenantsOmitted > 0n ? ` ${plural(tenantsOmitted, "more tenant is", "more tenants are")} not listed.` : "";
   const totals = standing && `${formatCount(standing.inDoubt)} in doubt and ${formatBytes(standing.storedBytes)} stored in all.`;
   // A server of an earlier release sends the totals without the rows.
   const unsupported = tenants?.length === 0 && (standing?.retainedKeys ?? 0n) > 0n;

@@ -21,7 +21,7 @@ export function AllUsage(): ReactNode {
 export function AllInDoubt(): ReactNode {
   const query = useQuery(OverviewService.method.getOverview, {}, useAutoRefresh());
   return (
-    <Page title="In doubt" intro="Select a tenant to resolve its claims. These counts can lag by a few minutes.">
+    <Page title="In doubt" intro="Select a tenant to resolve its claims. A tenant’s first claim in doubt can take a few minutes to appear.">
       <TenantUsagePanel query={query} limit={rowsShown} inDoubtOnly />
     </Page>
   );

@@ -1,6 +1,6 @@
 import { useInfiniteQuery, useMutation } from "@connectrpc/connect-query";
 import { Alert, Button, Group, Switch, Table, Text, TextInput } from "@mantine/core";
-import { Link } from "@tanstack/react-router";
+import { getRouteApi, Link } from "@tanstack/react-router";
 import { Plus } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { changeMetadata, useChangeId } from "../api/change-metadata";
@@ -10,20 +10,32 @@ import { PagedList, Page } from "../components/Page";
 import { TimeAgo, EscapedText } from "../components/formatted-text";
 import { listRow } from "../app/shortcuts";
 import { useListAutoRefresh } from "../app/settings";
+import { useAutoPaging } from "../app/useAutoPaging";
+import { formatCount, plural } from "../format/numbers-and-bytes";
 import { PlatformAdminService, TenantState, type Tenant } from "../gen/warifu/v1/platform_pb";
 import { TenantBadge } from "./TenantBadge";
+import { filterTenants, isFiltered, TenantFilter } from "./TenantFilter";
 
 type TenantAction = "suspend" | "resume" | "delete";
 type OpenDialog = { readonly kind: "create" } | { readonly kind: TenantAction; readonly tenant: Tenant } | null;
 
+const route = getRouteApi("/tenants");
+const rowsPerStep = 200;
+
 export function TenantsView(): ReactNode {
+  const filter = route.useSearch();
+  const navigate = route.useNavigate();
+  const [rowsMax, setRowsMax] = useState(rowsPerStep);
   const [open, setOpen] = useState<OpenDialog>(null);
   const query = useInfiniteQuery(
     PlatformAdminService.method.listTenants,
-    { pageSize: 200, pageToken: "" },
+    { pageSize: 500, pageToken: "" },
     { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
-  const tenants = query.data?.pages.flatMap((page) => page.tenants) ?? [];
+  // The tenant picker in the header loads every page of the same query, so the filter costs no further calls.
+  const loading = useAutoPaging(query, true);
+  const all = query.data?.pages.flatMap((page) => page.tenants) ?? [];
+  const tenants = filterTenants(all, filter);
   const close = (): void => {
     setOpen(null);
     void query.refetch();
@@ -38,12 +50,22 @@ export function TenantsView(): ReactNode {
         </Button>
       }
     >
-      <PagedList query={query} count={tenants.length} empty="No tenants yet">
+      <TenantFilter filter={filter} onFilter={(next) => void navigate({ search: (old) => ({ ...old, ...next }) })} />
+      <Text size="sm" fw={500} aria-live="polite">
+        {query.data !== undefined && `${isFiltered(filter) ? `${formatCount(tenants.length)} of ` : ""}${plural(all.length, "tenant")}`}
+        {query.hasNextPage && (loading ? ", loading more…" : " loaded so far")}
+      </Text>
+      <PagedList query={query} count={tenants.length} empty={isFiltered(filter) ? "No matching tenants" : "No tenants yet"}>
         <DataTable label="Tenants" columns={["Tenant", "Status", "Consumers", "Created"]} actions>
-          {tenants.map((t) => (
+          {tenants.slice(0, rowsMax).map((t) => (
             <Row key={String(t.id)} tenant={t} now={query.dataUpdatedAt} onAction={(kind) => setOpen({ kind, tenant: t })} />
           ))}
         </DataTable>
+        {tenants.length > rowsMax && (
+          <Button variant="default" onClick={() => setRowsMax(rowsMax + rowsPerStep)}>
+            Show more
+          </Button>
+        )}
       </PagedList>
       {open?.kind === "create" && <Create close={close} />}
       {open !== null && open.kind !== "create" && <ActionDialog action={open.kind} tenant={open.tenant} close={close} />}

@@ -156,7 +156,7 @@ describe("the event page", () => {
     await visitor.leave();
   });
 
-  test("shows a key only its own tenant and consumers, and asks a platform key for a tenant", async () => {
+  test("shows a key only its own tenant and consumers, and lets a platform key choose among the tenants", async () => {
     const platformKey = await world.platformKey();
     const { platform, tenant } = world.api(platformKey);
     await platform.createTenant({ name: "acme", change: change() });
@@ -182,8 +182,7 @@ describe("the event page", () => {
       await expect.poll(() => workersOf(page), { message: path }).toEqual(want);
     }
     await page.getByLabel("Clear tenant").click();
-    await page.getByRole("combobox", { name: "Tenant to show" }).click();
-    await page.getByRole("option", { name: "acme" }).click();
+    await page.getByRole("table", { name: "Matches" }).getByRole("link", { name: "acme" }).click();
     await expect.poll(() => workersOf(page)).toEqual(["acme-other"]);
     await visitor.findEvent("007");
     await page.getByText("No history for this event ID").waitFor();
