@@ -18,7 +18,7 @@ func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
 	in.policyOf(24*time.Hour, 0)
 	in.claimed("acme", done("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
 	in.claimed("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
-	days := func(n time.Duration) *durationpb.Duration { return durationpb.New(n * 24 * time.Hour) }
+	days := func(n int) *durationpb.Duration { return durationpb.New(time.Duration(n) * 24 * time.Hour) }
 	goDuration := regexp.MustCompile(`\dm0s`)
 	for want, policy := range map[string]*warifuv1.ConsumerPolicy{
 		"from 2d to 14d":     {RedeliveryWindow: days(7)},
