@@ -195,6 +195,9 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"alias": n.consumer + "x",
 	}
 	values["group"], values["person"], values["search"] = n.consumer, n.consumer, n.consumer
+	if list == "ListAuditRequest" {
+		values["action"], values["actor"] = "consumer.", "" // the victim has such entries
+	}
 	values["url"] = "http://hook.example/" // refused before any lookup
 	if list == "EndSessionsRequest" {
 		values["id"] = "" // it excludes person
