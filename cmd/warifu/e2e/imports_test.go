@@ -41,7 +41,7 @@ var rules = []rule{
 	// os, net and the clock come with time and crypto; import lines are depguard's.
 	{packages: []string{"storage/claim"}, std: true, never: []string{"context", "net", "database/sql"}},
 	{packages: []string{"storage"}, ours: []string{"storage/claim"}, std: true},
-	{packages: drivers, ours: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff", "internal/claimshard", "internal/lockwait", "internal/progress", "internal/txgroup"}},
+	{packages: drivers, ours: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff", "internal/claimshard", "internal/cowmap", "internal/lockwait", "internal/progress", "internal/txgroup"}},
 	{packages: []string{"storage/transfer"}, ours: []string{"storage/claim", "storage/registry"}, std: true},
 	{packages: []string{"storage/activity", "storage/codec", "storage/registry", "storage/storetime"}, ours: []string{"storage/claim"}, std: true},
 	{
@@ -61,11 +61,11 @@ var rules = []rule{
 	{packages: []string{"internal/lockwait", "internal/restoremark"}, ours: []string{"storage", "storage/claim"}, std: true},
 	{
 		packages: []string{"server", "server/*", "server/internal/*"},
-		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/streamsocket", "internal/txgroup"},
+		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/streamsocket", "internal/txgroup"},
 		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// Shared utilities depend on no other layer.
-	{packages: []string{"internal/backoff", "internal/breaker", "internal/deadline", "internal/progress", "internal/txgroup"}, std: true},
+	{packages: []string{"internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/progress", "internal/txgroup"}, std: true},
 	{packages: []string{"internal/poll", "internal/subprocess"}, ours: []string{"internal/backoff", "internal/poll"}, std: true, never: []string{"testing"}},
 	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, ours: []string{"internal/backoff", "internal/breaker"}, std: true},
 	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
