@@ -47,6 +47,7 @@ func (s copyStore) Import(ctx context.Context, batch *transfer.Batch, was, next 
 	if err != nil {
 		return err
 	}
+	s.recentWrites = recentWrites{} // imported rows keep their own revisions
 	return s.commitMark(ctx, next, func(b *builder) {
 		var key []byte
 		for i := range batch.Records {

@@ -39,7 +39,7 @@ type memtable struct {
 	records int64         // records in the store after the last commit, or countUnknown; set before the flush
 
 	unfinished map[ref]struct{} // current versions of the records that are not COMPLETED
-	registry   []byte           // copy of the registry operations, so that registry scans skip records
+	registry   *registryIndex   // so that registry scans skip records
 	activity   [][]byte         // likewise for traffic counts and event history, as slices of the chunks
 	consumers  consumerCounts
 	inherited  []ref // first operation on each record that may have an older version outside this memtable
@@ -50,7 +50,7 @@ const slotsMin = 1 << 8
 func newMemtable(seed maphash.Seed) *memtable {
 	return &memtable{
 		seed: seed, slots: make([]uint64, slotsMin), dueMin: math.MaxInt64, flushed: make(chan struct{}),
-		unfinished: map[ref]struct{}{},
+		unfinished: map[ref]struct{}{}, registry: newRegistryIndex(),
 	}
 }
 
@@ -75,8 +75,9 @@ func (m *memtable) add(ops []byte) bool {
 		case o.key[0] != registryPrefix:
 		case bytes.HasPrefix(o.key, activityLower):
 			m.activity = appendRun(m.activity, kept)
-		default:
-			m.registry = append(m.registry, kept...)
+		case o.kind != opDeleteRange:
+			stored, _ := parseOp(kept)
+			m.registry.ReplaceOrInsert(stored.key, kept)
 		}
 		if o.kind == opRecordDue {
 			m.dueMin = min(m.dueMin, o.bucket)

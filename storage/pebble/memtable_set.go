@@ -39,16 +39,13 @@ func (ms *memtableSet) dueMin() int64 {
 func (ms *memtableSet) all() []*memtable { return append(slices.Clip(ms.frozen), ms.active) }
 
 // snapshot returns the encoded operations that a scan of a key range needs, oldest first for each
-// key. It may include operations outside the range. Registry rows and activity rows (traffic counts
-// and event history) have separate lists, so that scanning them skips the operations on claims.
+// key. It may include operations outside the range. Activity rows (traffic counts and event history)
+// have a separate list, so that scanning them skips claims. For registry rows, see registrySnapshot.
 func (ms *memtableSet) snapshot(lower, upper []byte) (chunks [][]byte) {
 	for _, m := range ms.all() {
 		if lower[0] != registryPrefix {
 			chunks = append(chunks, m.chunks...)
 			continue
-		}
-		if bytes.Compare(lower, activityLower) < 0 {
-			chunks = append(chunks, m.registry)
 		}
 		if bytes.Compare(upper, activityLower) > 0 {
 			chunks = append(chunks, m.activity...)

@@ -14,15 +14,16 @@ import (
 // unsorted chunks of encoded operations, and older ones are in Pebble. A view merges the two. It
 // sorts the memtables' keys lazily, a limited number (a window) at a time.
 type view struct {
-	chunks [][]byte
-	memory []op     // the current window: the newest operation on each of its keys, sorted
-	window int      // the size of the next window
-	rest   keyRange // range left for later windows
-	more   bool     // there is another window
-	it     *pebble.Iterator
-	valid  bool // the iterator is positioned at a key
-	key    []byte
-	value  []byte
+	chunks   [][]byte
+	registry []*registryIndex
+	memory   []op     // the current window: the newest operation on each of its keys, sorted
+	window   int      // the size of the next window
+	rest     keyRange // range left for later windows
+	more     bool     // there is another window
+	it       *pebble.Iterator
+	valid    bool // the iterator is positioned at a key
+	key      []byte
+	value    []byte
 }
 
 // keyRange is the keys from lower up to upper, and the direction to read them in.
@@ -53,12 +54,16 @@ func (s *Store) view(ctx context.Context, lower, upper []byte) (*view, error) {
 func (s *Store) orderedView(ctx context.Context, lower, upper []byte, reverse bool) (*view, error) {
 	s.mu.Lock()
 	chunks := s.mu.memtables.snapshot(lower, upper)
+	indexes := s.mu.memtables.registrySnapshot(lower)
 	s.mu.Unlock()
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return nil, err
 	}
-	v := &view{chunks: chunks, window: windowMin, rest: keyRange{lower, upper, reverse}, more: true, it: it}
+	v := &view{chunks: chunks, registry: indexes, window: windowMin, rest: keyRange{lower, upper, reverse}, more: true, it: it}
+	if len(indexes) > 0 && len(chunks) == 0 {
+		v.window = registryWindowMin
+	}
 	if reverse {
 		v.valid = it.Last()
 	} else {
@@ -160,7 +165,8 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 func (v *view) next() bool {
 	for {
 		if len(v.memory) == 0 && v.more {
-			v.memory, v.rest, v.more = newestOps(v.chunks, v.rest, v.window)
+			chunks := append(slices.Clip(v.chunks), firstOps(v.registry, v.rest, v.window+1)...) // one more shows where the next window starts
+			v.memory, v.rest, v.more = newestOps(chunks, v.rest, v.window)
 			v.window *= windowGrowth
 		}
 		order := 1 // positive if Pebble's key comes first, negative if the memtables' does

@@ -162,18 +162,6 @@ func (s registryStore) Load(ctx context.Context, since registry.Revision) (regis
 	return c, nil
 }
 
-func (s registryStore) loadRows(ctx context.Context, c *registry.Changes, since registry.Revision) error {
-	lower := registryKey(tagRow, 1)
-	upper := append(registryKey(tagRow, 1), byte(registry.KindKey)+1)
-	return s.each(ctx, lower, upper, func(key, payload []byte) (bool, error) {
-		row, err := readRow(key, payload)
-		if err == nil && row.Revision > since && !(c.Full && row.Deleted) {
-			c.Decode(&row)
-		}
-		return true, err
-	})
-}
-
 // Apply implements registry.Registry.
 func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	p, err := c.Prepare()
@@ -211,6 +199,7 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	case done != nil:
 		return *done, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
 	}
+	s.recentWrites.add(next)
 	wait, err := s.write(ctx, func(b *builder) { putChange(b, p, w, next) })
 	return w.Next, wait, err
 }
@@ -249,7 +238,10 @@ func (s registryStore) readPlanInput(p *registry.Prepared) (*registry.World, err
 }
 
 func (s registryStore) row(ref registry.Ref) (row registry.Stored, ok bool, err error) {
-	key := rowKey(ref)
+	return s.rowAt(rowKey(ref))
+}
+
+func (s registryStore) rowAt(key []byte) (row registry.Stored, ok bool, err error) {
 	payload, err := s.read(key)
 	if payload == nil || err != nil {
 		return row, false, err

@@ -185,6 +185,7 @@ type Store struct {
 	// noteSweepCursor is the key at which the search for expired notes resumes. Notes are small
 	// registry documents, such as console sessions. registryLock guards the cursor.
 	noteSweepCursor []byte
+	recentWrites    recentWrites
 	corruption      atomic.Pointer[error]
 	closeMu         sync.RWMutex // held for reading by every call; Close takes it
 	closeOnce       sync.Once

@@ -1,0 +1,97 @@
+package pebble
+
+import (
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/storage/registry"
+	"github.com/warifu/warifu/storage/storagetest/crashdisk"
+)
+
+func applyAudited(t *testing.T, s *Store, c registry.Change) registry.Revision {
+	t.Helper()
+	c.ID, c.Audit = registry.NewID(), []registry.AuditEntry{{Actor: "test", Action: "test"}}
+	applied, err := s.Registry().Apply(t.Context(), c)
+	must(t, err)
+	return applied.Revision
+}
+
+func TestLoadFromRecentWritesEqualsAScan(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
+	r := registryStore{s}
+	applyAudited(t, s, registry.Change{Tenants: []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: "t", State: registry.TenantActive})}})
+	_, err := r.Load(t.Context(), 0)
+	must(t, err)
+	const rows = 190 // not a divisor of recentWritesMax, so that it keeps only part of one change
+	var last registry.Revision
+	for step := range recentWritesMax/rows + 3 {
+		var c registry.Change
+		for n := range rows {
+			row := registry.Consumer{Tenant: 1, Name: fmt.Sprint(step, "-", n)}
+			if step > 0 && n%2 == 1 { // rewrite or delete a row of the previous step
+				row.Name, row.Version = fmt.Sprint(step-1, "-", n-1), 1
+			}
+			c.Consumers = append(c.Consumers, registry.Write[registry.Consumer]{Row: row, Delete: row.Version > 0 && n%3 == 0})
+		}
+		if last = applyAudited(t, s, c); step == 12 {
+			must(t, s.flushNow(t.Context()))
+		}
+	}
+	if n := len(s.recentWrites.writes); n != recentWritesMax {
+		t.Fatalf("%d writes are listed, want the limit", n)
+	}
+	for _, since := range []registry.Revision{1, s.recentWrites.after - 1, s.recentWrites.after, last - 6, last - 1} {
+		got, err := r.Load(t.Context(), since)
+		must(t, err)
+		want := registry.Changes{Revision: got.Revision, At: got.At, LastTenant: 1, Full: got.Full}
+		must(t, r.scanRows(t.Context(), &want, since))
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("since %d: loaded %d consumers, and a scan finds %d", since, len(got.Consumers), len(want.Consumers))
+		}
+	}
+}
+
+func TestJobsWrittenBeforeOpeningCauseNoRescans(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
+	newestRow := applyAudited(t, s, registry.Change{Tenants: []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: "t", State: registry.TenantActive})}})
+	applyAudited(t, s, registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(registry.Job{ID: registry.NewID(), Kind: "k", State: registry.JobDone})}})
+	_, err := s.Registry().Load(t.Context(), 0)
+	must(t, err)
+	if keys, known := s.recentWrites.keysSince(newestRow); !known || len(keys) != 0 {
+		t.Errorf("the next Load reads %d rows, or scans: %v", len(keys), !known)
+	}
+}
+
+func TestRegistryScanMergesMemtablesWithFlushedRows(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
+	r, want := s.Registry(), map[string]string{}
+	for round := range 3 {
+		for n := round; n < 20*registryWindowMin; n += round + 1 {
+			name := fmt.Sprintf("n/%03d", n)
+			if round == 2 {
+				must(t, r.DropNote(t.Context(), name))
+				delete(want, name)
+				continue
+			}
+			want[name] = fmt.Sprint(round)
+			must(t, r.PutNote(t.Context(), name, []byte(want[name]), time.Hour))
+		}
+		if round == 0 {
+			must(t, s.flushNow(t.Context()))
+		}
+	}
+	found, err := r.Notes(t.Context(), "n/")
+	must(t, err)
+	got := map[string]string{}
+	for _, n := range found.Notes {
+		got[n.Name] = string(n.Doc)
+	}
+	if !reflect.DeepEqual(got, want) || len(found.Notes) != len(want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
