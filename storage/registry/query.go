@@ -7,6 +7,8 @@ import "github.com/warifu/warifu/storage/claim"
 type Scope struct {
 	tenant   claim.TenantID
 	platform bool
+	// installation tells Installation from the zero value.
+	installation bool
 }
 
 // Of returns the scope of one tenant.
@@ -14,6 +16,9 @@ func Of(tenant claim.TenantID) Scope { return Scope{tenant: tenant} }
 
 // Platform returns the scope of all tenants and of the installation itself.
 func Platform() Scope { return Scope{platform: true} }
+
+// Installation returns the scope of the rows that belong to no tenant. Its tenant is 0.
+func Installation() Scope { return Scope{installation: true} }
 
 // Tenant returns the scope's tenant, or 0 and true for the platform scope.
 func (s Scope) Tenant() (id claim.TenantID, all bool) { return s.tenant, s.platform }
@@ -118,7 +123,7 @@ func (q *AuditQuery) Check() error {
 }
 
 func checkPage(s Scope, limit int) error {
-	if !s.platform && (s.tenant < 1 || s.tenant > TenantIDMax) {
+	if !s.platform && !s.installation && (s.tenant < 1 || s.tenant > TenantIDMax) {
 		return invalid("scope", "must name a tenant or the platform")
 	}
 	if limit < 1 || limit > PageMax {

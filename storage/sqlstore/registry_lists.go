@@ -152,7 +152,7 @@ func (s registryStore) list(ctx context.Context, l *registry.List) (rows []regis
 	}
 	args = append(args, after.at, after.name, l.States, int64(l.Limit+1))
 	p := s.sweeps
-	if l.Kind == registry.KindJob && l.Scope == registry.Platform() {
+	if l.Kind == registry.KindJob && (l.Scope == registry.Platform() || l.Scope == registry.Installation()) {
 		p = s.traffic // this read detects backup restores; key revocation and readiness wait for it, so avoid the background pool
 	}
 	err = s.exec(ctx, p, reads, func(*txn) []query {

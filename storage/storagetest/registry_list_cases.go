@@ -85,7 +85,7 @@ var registryListCases = []registryCase{
 				e.Fatalf("%v %d is before %v %d", a.ID, a.Created, b.ID, b.Created)
 			}
 		}
-		for _, scope := range []registry.Scope{registry.Of(7), registry.Of(8), registry.Platform(), registry.Of(9)} {
+		for _, scope := range []registry.Scope{registry.Of(7), registry.Of(8), registry.Platform(), registry.Installation(), registry.Of(9)} {
 			for _, states := range [][]registry.FindingState{nil, {1}, {1, 3}, {2}, {1, 2, 3}} {
 				var want []registry.Finding
 				for _, f := range stored {
@@ -193,7 +193,7 @@ func registryAudit(e *registryEnv) {
 		e.Fatalf("%d entries, want 20", len(all))
 	}
 	second := claim.Time(time.Second / time.Microsecond)
-	for _, scope := range []registry.Scope{registry.Of(7), registry.Of(8), registry.Platform(), registry.Of(9)} {
+	for _, scope := range []registry.Scope{registry.Of(7), registry.Of(8), registry.Platform(), registry.Installation(), registry.Of(9)} {
 		for _, span := range [][2]claim.Time{{0, 0}, {start + second, 0}, {0, start + second}, {start + second, start + 3*second}, {start + 1, start + second}} {
 			var want []registry.AuditEntry
 			for _, a := range all {
