@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
@@ -32,7 +31,7 @@ func (s *aliasService) AddAlias(ctx context.Context, m *warifuv1.AddAliasRequest
 		return nil, fault.Invalid("consumer", limitConsumer)
 	}
 	id, name := actor.tenantID(), actor.storedName(actor.tenantID(), m.GetConsumer())
-	if row := actor.consumers[id][m.GetAlias()]; row != nil && row.AliasOf == name {
+	if row := actor.consumer(id, m.GetAlias()); row != nil && row.AliasOf == name {
 		stored, err := s.readConsumer(ctx, id, name)
 		return &warifuv1.AddAliasResponse{Consumer: stored}, err
 	}
@@ -96,7 +95,7 @@ func (s *aliasService) checkNewAlias(ctx context.Context, actor *caller, name, a
 	if err := actor.checkCanCreate(len(actor.aliasesOf(id, name)), tenant.AliasesMax, "aliases of one consumer"); err != nil {
 		return err
 	}
-	if err := actor.checkCanCreate(len(actor.consumers[id]), consumersMax, "consumers and aliases"); err != nil {
+	if err := actor.checkCanCreate(actor.consumers.Get(id).Len(), consumersMax, "consumers and aliases"); err != nil {
 		return err
 	}
 	if err := s.requireFeature(ctx, presence.ConsumerAliases); err != nil {
@@ -194,29 +193,20 @@ func (actor *caller) checkNotAlias(name string) error {
 
 // consumerRow returns a copy of a consumer's row, or a new row.
 func (s *snapshot) consumerRow(id claim.TenantID, name string) registry.Consumer {
-	if row := s.consumers[id][name]; row != nil {
+	if row := s.consumer(id, name); row != nil {
 		return *row
 	}
 	return registry.Consumer{Tenant: id, Name: name}
 }
 
 func (s *snapshot) storedName(id claim.TenantID, name string) string {
-	if row := s.consumers[id][name]; row != nil && row.AliasOf != "" {
+	if row := s.consumer(id, name); row != nil && row.AliasOf != "" {
 		return row.AliasOf
 	}
 	return name
 }
 
-func (s *snapshot) aliasesOf(id claim.TenantID, name string) []string { return s.aliases(id)[name] }
-
-// aliases returns the sorted aliases of each consumer that has any.
-func (s *snapshot) aliases(id claim.TenantID) map[string][]string {
-	out := map[string][]string{}
-	for _, row := range s.consumers[id] {
-		if row.AliasOf != "" {
-			out[row.AliasOf] = append(out[row.AliasOf], row.Name)
-			slices.Sort(out[row.AliasOf])
-		}
-	}
-	return out
+// aliasesOf returns a consumer's aliases, sorted. The caller must not change them.
+func (s *snapshot) aliasesOf(id claim.TenantID, name string) []string {
+	return s.aliases.Get(consumerName{id, name})
 }

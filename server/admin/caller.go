@@ -68,11 +68,11 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	case own == nil && name == "" && !call.Principal.Scopes.Has(tenant.ScopeAdminPlatform):
 		return nil, errTenantRequired // the key may act for any named tenant, but not for the platform
 	case own != nil && (name == "" || name == own.Name):
-		actor.tenant = snap.tenants[own.ID]
+		actor.tenant = snap.tenants.Get(own.ID)
 	case own == nil && name == "":
 		return actor, nil
 	case own == nil:
-		actor.tenant = snap.byName[name]
+		actor.tenant = snap.byName.Get(name)
 	}
 	if actor.tenant == nil || actor.tenant.State == registry.TenantDeleted {
 		return nil, ErrNoTenant

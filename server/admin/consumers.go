@@ -43,8 +43,8 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err := actor.checkNotAlias(m.GetName()); err != nil {
 		return nil, err
 	}
-	before := actor.consumers[actor.tenantID()][m.GetName()] // may be a deleted consumer, whose row stays and is marked as retired
-	count := len(actor.consumers[actor.tenantID()])
+	before := actor.consumer(actor.tenantID(), m.GetName()) // may be a deleted consumer, whose row stays and is marked as retired
+	count := actor.consumers.Get(actor.tenantID()).Len()
 	if before != nil {
 		count = 0 // an update adds no row, so the limit does not apply
 	}
@@ -255,10 +255,9 @@ func (s *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsu
 	}
 	rows, cursor := firstPage(actor.consumersOf(actor.tenantID(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
 	res := &warifuv1.ListConsumersResponse{NextPageToken: s.nextPageToken(&p, cursor), JournalMissing: s.journalMissing(ctx)}
-	aliases := actor.aliases(actor.tenantID())
 	for _, row := range rows {
 		c := s.consumerMessage(row)
-		c.Aliases = aliases[row.Name]
+		c.Aliases = actor.aliasesOf(row.Tenant, row.Name)
 		res.Consumers = append(res.Consumers, c)
 	}
 	return res, nil
@@ -276,7 +275,7 @@ func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 	if err != nil {
 		return nil, err
 	}
-	before := actor.consumers[actor.tenantID()][m.GetName()]
+	before := actor.consumer(actor.tenantID(), m.GetName())
 	if before == nil {
 		return nil, errNoConsumer
 	}

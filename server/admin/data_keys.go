@@ -37,7 +37,7 @@ func (s *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResul
 	if m.GetChange().GetDryRun() {
 		version := actor.tenant.Version
 		if m.GetConsumer() != "" {
-			version = actor.consumers[actor.tenantID()][m.GetConsumer()].Version
+			version = actor.consumer(actor.tenantID(), m.GetConsumer()).Version
 		}
 		return &warifuv1.ShredResultsResponse{Consequence: c}, checkVersion(m.GetChange(), version)
 	}

@@ -50,7 +50,7 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 // findingResponse adds the tenant's name, which audit entries leave out because they outlive a purge.
 func (s *snapshot) findingResponse(f *registry.Finding) *warifuv1.Finding {
 	m := findingMessage(f)
-	if t := s.tenants[f.Tenant]; t != nil {
+	if t := s.tenants.Get(f.Tenant); t != nil {
 		m.Tenant = t.Name
 	}
 	return m

@@ -229,7 +229,7 @@ func (a *Admin) callerKey(ctx context.Context, tenantName, id string) (*caller, 
 	if err != nil {
 		return nil, nil, err
 	}
-	k := actor.keys[id]
+	k := actor.keys.Get(id)
 	if k == nil || k.Tenant != actor.tenantID() {
 		return nil, nil, errNoKey
 	}
@@ -241,7 +241,7 @@ func (a *Admin) readKey(ctx context.Context, tenantID claim.TenantID, id string)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if row := snap.keys[id]; row != nil && row.Tenant == tenantID {
+	if row := snap.keys.Get(id); row != nil && row.Tenant == tenantID {
 		return keyMessage(row, 0), nil
 	}
 	return nil, errNoKey

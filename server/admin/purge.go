@@ -90,7 +90,7 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 	if err != nil {
 		return err
 	}
-	if row := snap.tenants[t]; row != nil && row.State == registry.TenantDeleted {
+	if row := snap.tenants.Get(t); row != nil && row.State == registry.TenantDeleted {
 		if err := a.purgeLeftovers(ctx, row); err != nil {
 			return errors.Join(err, a.saveJob(ctx, j))
 		}
@@ -110,12 +110,12 @@ func (a *Admin) markDeleted(ctx context.Context, t claim.TenantID) error {
 	if err != nil {
 		return err
 	}
-	row := snap.tenants[t]
+	row := snap.tenants.Get(t)
 	if row == nil || row.State != registry.TenantDeleting {
 		return nil
 	}
 	var all registry.Change
-	for _, c := range snap.consumers[t] { // includes consumers that an operator has already deleted
+	for c := range snap.consumers.Get(t).Values() { // includes consumers that an operator has already deleted
 		all.Consumers = append(all.Consumers, registry.Delete(*c))
 	}
 	for _, key := range snap.keysOf(t, "") {

@@ -177,7 +177,7 @@ func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t, c := snap.tenants[r.job.Tenant], snap.declared(r.job.Tenant, r.params.Consumer)
+	t, c := snap.tenants.Get(r.job.Tenant), snap.declared(r.job.Tenant, r.params.Consumer)
 	switch {
 	case t == nil || t.State >= registry.TenantDeleting:
 		return &outdatedError{registry.JobCancelled, "the tenant is being deleted"}

@@ -3,10 +3,10 @@ package admin
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
+	"github.com/warifu/warifu/internal/cowmap"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -19,13 +19,26 @@ type snapshotCache struct {
 	snapshot
 }
 
-// snapshot is an immutable copy of the registry's tenants, consumers and keys.
+// snapshot is an immutable copy of the registry's tenants, consumers and keys. Successive snapshots
+// share what did not change.
 type snapshot struct {
-	tenants    map[claim.TenantID]*registry.Tenant
-	byName     map[string]*registry.Tenant
-	consumers  map[claim.TenantID]map[string]*registry.Consumer
-	keys       map[string]*registry.Key
+	tenants    cowmap.Map[claim.TenantID, *registry.Tenant]
+	byName     cowmap.Map[string, *registry.Tenant]
+	consumers  cowmap.Map[claim.TenantID, consumerRows]
+	aliases    cowmap.Map[consumerName, []string] // sorted
+	keys       cowmap.Map[string, *registry.Key]
+	tenantKeys cowmap.Map[claim.TenantID, keyRows]
 	lastTenant claim.TenantID
+}
+
+type (
+	consumerRows = cowmap.Map[string, *registry.Consumer]
+	keyRows      = cowmap.Map[string, *registry.Key]
+)
+
+type consumerName struct {
+	tenant claim.TenantID
+	name   string
 }
 
 func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
@@ -48,75 +61,16 @@ func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
 	return &snap, nil
 }
 
-// merged returns a copy of s with c applied.
-func (s *snapshot) merged(c *registry.Changes) snapshot {
-	out := snapshot{lastTenant: c.LastTenant}
-	if c.Full {
-		out.tenants, out.consumers, out.keys = map[claim.TenantID]*registry.Tenant{}, map[claim.TenantID]map[string]*registry.Consumer{}, map[string]*registry.Key{}
-	} else {
-		out.tenants, out.consumers, out.keys = maps.Clone(s.tenants), maps.Clone(s.consumers), maps.Clone(s.keys)
-	}
-	for i := range c.Tenants {
-		putOrDelete(out.tenants, c.Tenants[i].ID, &c.Tenants[i], c.Tenants[i].Deleted)
-	}
-	copied := map[claim.TenantID]bool{}
-	for i := range c.Consumers {
-		row := &c.Consumers[i]
-		if !copied[row.Tenant] {
-			copied[row.Tenant] = true
-			if out.consumers[row.Tenant] = maps.Clone(out.consumers[row.Tenant]); out.consumers[row.Tenant] == nil {
-				out.consumers[row.Tenant] = map[string]*registry.Consumer{}
-			}
-		}
-		putOrDelete(out.consumers[row.Tenant], row.Name, row, row.Deleted)
-	}
-	for i := range c.Keys {
-		putOrDelete(out.keys, c.Keys[i].ID, &c.Keys[i], c.Keys[i].Deleted)
-	}
-	out.dropUnreadable(c.Unreadable)
-	out.byName = make(map[string]*registry.Tenant, len(out.tenants))
-	for _, t := range out.tenants {
-		if t.State != registry.TenantDeleted {
-			out.byName[t.Name] = t
-		}
-	}
-	return out
-}
-
-// dropUnreadable removes the rows that have changed in the registry but cannot be decoded. Keeping
-// their cached copies would show outdated data.
-func (s *snapshot) dropUnreadable(errs []registry.Fault) {
-	for _, f := range errs {
-		switch f.Ref.Kind {
-		case registry.KindTenant:
-			delete(s.tenants, f.Tenant)
-		case registry.KindConsumer:
-			_, name, _ := f.Ref.Parts()
-			if rows, ok := s.consumers[f.Tenant]; ok {
-				rows = maps.Clone(rows)
-				delete(rows, name)
-				s.consumers[f.Tenant] = rows
-			}
-		case registry.KindKey:
-			delete(s.keys, f.Ref.Name)
-		case registry.KindFinding, registry.KindJob: // not part of a snapshot
-		}
-	}
-}
-
-func putOrDelete[K comparable, R any](rows map[K]*R, at K, row *R, deleted bool) {
-	if deleted {
-		delete(rows, at)
-		return
-	}
-	rows[at] = row
+// consumer returns a consumer's row, which may be retired, or nil.
+func (s *snapshot) consumer(id claim.TenantID, name string) *registry.Consumer {
+	return s.consumers.Get(id).Get(name)
 }
 
 // consumersOf returns a tenant's consumers whose names have the prefix, sorted by name. For paging,
 // it skips names up to and including `after`.
 func (s *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*registry.Consumer {
 	var out []*registry.Consumer
-	for _, c := range s.consumers[id] {
+	for c := range s.consumers.Get(id).Values() {
 		if !c.Retired && c.Name > after && strings.HasPrefix(c.Name, prefix) {
 			out = append(out, c)
 		}
@@ -127,7 +81,7 @@ func (s *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*regis
 
 // declared returns a consumer, or nil if it was never declared or has been deleted (retired).
 func (s *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
-	if c := s.consumers[id][name]; c != nil && !c.Retired {
+	if c := s.consumer(id, name); c != nil && !c.Retired {
 		return c
 	}
 	return nil
@@ -137,8 +91,8 @@ func (s *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
 // the platform.
 func (s *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 	var out []*registry.Key
-	for _, key := range s.keys {
-		if key.Tenant == id && key.ID > after {
+	for key := range s.tenantKeys.Get(id).Values() {
+		if key.ID > after {
 			out = append(out, key)
 		}
 	}
@@ -148,7 +102,7 @@ func (s *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 
 func (s *snapshot) tenantsAfter(after claim.TenantID) []*registry.Tenant {
 	var out []*registry.Tenant
-	for _, t := range s.tenants {
+	for t := range s.tenants.Values() {
 		if t.ID > after {
 			out = append(out, t)
 		}

@@ -48,7 +48,7 @@ func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 			Limits: limitsFromMessage(m.GetQuotas()), Note: m.GetNote(),
 		}
 		if m.GetChange().GetDryRun() {
-			if actor.byName[row.Name] != nil {
+			if actor.byName.Get(row.Name) != nil {
 				return nil, errNameTaken
 			}
 			return &warifuv1.CreateTenantResponse{Tenant: tenantMessage(&row)}, nil
@@ -120,10 +120,10 @@ func (a *Admin) readTenant(ctx context.Context, name string) (*warifuv1.Tenant, 
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if snap.byName[name] == nil {
+	if snap.byName.Get(name) == nil {
 		return nil, ErrNoTenant
 	}
-	return tenantMessage(snap.byName[name]), nil
+	return tenantMessage(snap.byName.Get(name)), nil
 }
 
 // GetTenant returns a tenant.

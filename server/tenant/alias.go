@@ -12,21 +12,32 @@ const AliasesMax = 16
 // StoredName returns the name under which a consumer's records are stored. That is the name itself,
 // unless it is an alias.
 func (t *Tenant) StoredName(name string) string {
-	if stored, ok := t.storedNames[name]; ok {
+	if stored, ok := t.storedNames.Lookup(name); ok {
 		return stored
 	}
 	return name
 }
 
 // HasAliases reports whether any of the tenant's consumers has an alias.
-func (t *Tenant) HasAliases() bool { return len(t.storedNames) > 0 }
+func (t *Tenant) HasAliases() bool { return t.storedNames.Len() > 0 }
 
+// addAlias and removeAlias copy the list of aliases, because an earlier table may share it.
 func (t *Tenant) addAlias(alias, stored string) {
-	if t.storedNames == nil {
-		t.storedNames, t.aliases = map[string]string{}, map[string][]string{}
+	t.storedNames.Set(alias, stored)
+	t.aliases.Set(stored, append(slices.Clip(t.aliases.Get(stored)), alias))
+}
+
+func (t *Tenant) removeAlias(alias string) {
+	stored, ok := t.storedNames.Lookup(alias)
+	if !ok {
+		return
 	}
-	t.storedNames[alias] = stored
-	t.aliases[stored] = append(t.aliases[stored], alias)
+	t.storedNames.Delete(alias)
+	if rest := slices.DeleteFunc(slices.Clone(t.aliases.Get(stored)), func(name string) bool { return name == alias }); len(rest) > 0 {
+		t.aliases.Set(stored, rest)
+	} else {
+		t.aliases.Delete(stored)
+	}
 }
 
 // addConfiguredAliases must run after all consumers of the configuration file have been added.
@@ -35,7 +46,7 @@ func (t *Tenant) addConfiguredAliases(c *ConsumerConfig) (errs []error) {
 		return []error{fmt.Errorf("has more than %d aliases", AliasesMax)}
 	}
 	for _, alias := range c.Aliases {
-		_, declared := t.consumers[alias]
+		_, declared := t.consumers.Lookup(alias)
 		switch {
 		case !ValidConsumer(alias):
 			errs = append(errs, fmt.Errorf("alias %q: %w", alias, errConsumerName))
@@ -58,7 +69,7 @@ func (p *Principal) Consumer(name string) bool {
 		return false
 	}
 	stored := p.Tenant.StoredName(name)
-	return p.hasPrefix(stored) || slices.ContainsFunc(p.Tenant.aliases[stored], p.hasPrefix)
+	return p.hasPrefix(stored) || slices.ContainsFunc(p.Tenant.aliases.Get(stored), p.hasPrefix)
 }
 
 func (p *Principal) hasPrefix(name string) bool { return strings.HasPrefix(name, p.ConsumerPrefix) }
@@ -69,7 +80,7 @@ func (p *Principal) hasPrefix(name string) bool { return strings.HasPrefix(name,
 func (p *Principal) Accessible(names []string, from string, limit int) []string {
 	names = slices.DeleteFunc(names, func(name string) bool { return !p.hasPrefix(name) })
 	if p.Tenant != nil {
-		for stored := range p.Tenant.aliases {
+		for stored := range p.Tenant.aliases.Keys() {
 			if stored >= from && !p.hasPrefix(stored) && p.Consumer(stored) {
 				names = append(names, stored)
 			}

@@ -56,20 +56,22 @@ func (d *Directory) Tenant(name string) (*Tenant, bool) { return d.table.Load().
 
 // Authenticate verifies an API key and records its use. It returns false alike for wrong, revoked,
 // expired, unknown and malformed keys. An unknown key is compared with a decoy, so that timing does
-// not reveal which IDs exist. It does no I/O and does not allocate.
+// not reveal which IDs exist. It does no I/O, and allocates only at a key's first use after
+// a change to its tenant.
 func (d *Directory) Authenticate(credential string, now time.Time) (*Principal, bool) {
-	c, _ := d.table.Load().verify(credential)
+	t := d.table.Load()
+	c, _ := t.verify(credential)
 	if c == nil || !c.valid(now) {
 		return nil, false
 	}
 	c.use.record(claim.FromTime(now))
-	return &c.principal, true
+	return t.principalOf(c)
 }
 
 // verify returns the cached key whose ID and secret match, or nil. The key may be revoked or expired.
 func (t *Table) verify(key string) (c *credential, wellFormed bool) {
 	id, secret, wellFormed := ParseKey(key)
-	c, known := t.keys[id]
+	c, known := t.keys.Lookup(id)
 	if !known {
 		c = &decoy
 	}
@@ -86,18 +88,19 @@ func (t *Table) verify(key string) (c *credential, wellFormed bool) {
 // Current returns the latest principal of a previously authenticated key and records its use. It
 // returns false if the key is no longer valid.
 func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
-	c, known := d.table.Load().keys[keyID]
+	t := d.table.Load()
+	c, known := t.keys.Lookup(keyID)
 	if !known || !c.valid(now) {
 		return nil, false
 	}
 	c.use.record(claim.FromTime(now))
-	return &c.principal, true
+	return t.principalOf(c)
 }
 
 // Secret derives a secret from an API key's stored hash, a different one for each purpose. It
 // returns false for an unknown key, and does not check revocation or expiry.
 func (d *Directory) Secret(keyID, purpose string) ([]byte, bool) {
-	c, known := d.table.Load().keys[keyID]
+	c, known := d.table.Load().keys.Lookup(keyID)
 	if !known {
 		return nil, false
 	}
@@ -110,7 +113,7 @@ func (d *Directory) Secret(keyID, purpose string) ([]byte, bool) {
 // time last reported. It omits keys from the configuration file. Calls must not overlap.
 func (d *Directory) Used() map[string]claim.Time {
 	used := map[string]claim.Time{}
-	for id, c := range d.table.Load().keys {
+	for id, c := range d.table.Load().keys.All() {
 		if !c.principal.Stored {
 			continue
 		}
@@ -128,11 +131,29 @@ type credential struct {
 	sum       [sha256.Size]byte
 	revoked   bool
 	expiresAt time.Time
-	principal Principal
+	tenant    claim.TenantID            // 0 for a platform admin key
+	principal Principal                 // without its Tenant; see principalOf
+	bound     atomic.Pointer[Principal] // the latest result of principalOf
 	use       *lastUsed
 	note      string
 	origin    string // see registry.Key
 	rotations int
+}
+
+// principalOf returns a key's principal, with this table's version of its tenant. Binding the two
+// on demand lets a tenant change without rebuilding all of its keys.
+func (t *Table) principalOf(c *credential) (*Principal, bool) {
+	owner := t.byID.Get(c.tenant)
+	if owner == nil && c.tenant != 0 { // a table has no such key, but it would act for the platform
+		return nil, false
+	}
+	if p := c.bound.Load(); p != nil && p.Tenant == owner {
+		return p, true
+	}
+	p := c.principal
+	p.Tenant = owner
+	c.bound.Store(&p)
+	return &p, true
 }
 
 func (c *credential) valid(now time.Time) bool {
@@ -141,11 +162,11 @@ func (c *credential) valid(now time.Time) bool {
 
 var decoy credential
 
-func newCredential(k *Key, owner *Tenant) *credential {
+func newCredential(k *Key, tenant claim.TenantID) *credential {
 	scopes := cmp.Or(k.Scopes, ScopeDefault)
 	return &credential{
 		sum: k.SecretSHA256, revoked: k.Revoked, expiresAt: k.ExpiresAt, use: &lastUsed{},
-		principal: Principal{Tenant: owner, KeyID: k.ID, Scopes: scopes},
+		tenant: tenant, principal: Principal{KeyID: k.ID, Scopes: scopes},
 	}
 }
 

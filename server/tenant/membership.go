@@ -34,7 +34,7 @@ func groupHash(name string) string {
 // to an open session. If there are too many, it drops those first.
 func (t *Table) Groups(names []string) Groups {
 	bound := map[string]bool{}
-	for _, owner := range t.byID {
+	for owner := range t.byID.Values() {
 		for hash := range owner.groups {
 			bound[hash] = true
 		}

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/warifu/warifu/internal/restoremark"
@@ -76,7 +75,7 @@ type Jobs interface {
 
 // ReadMarks returns the active restore marks.
 func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
-	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}}
+	q := registry.JobQuery{Scope: registry.Installation(), States: []registry.JobState{registry.JobRunning}}
 	m := Marks{ids: []string{}}
 	err := joblist.Pages(ctx, from.Jobs, q, restorePagesMax, func(page *registry.JobPage) {
 		for i := range page.Jobs {
@@ -180,39 +179,26 @@ func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], erro
 // Restored returns the restore state that the table was built with.
 func (t *Table) Restored() Restored { return t.restored }
 
-// withRestore returns a copy of the table in which r applies to every consumer's policy. Its API
-// keys point to the copied tenants.
+// withRestore returns a copy of the table in which r applies to every consumer's policy.
 func (t *Table) withRestore(r Restored, marks []string) *Table {
-	out := &Table{
-		tenants: make(map[string]*Tenant, len(t.tenants)), byID: make(map[claim.TenantID]*Tenant, len(t.byID)),
-		keys: maps.Clone(t.keys), restored: r,
-	}
-	for id, old := range t.byID {
-		next := old.withConsumers(old.consumers, r, marks)
-		out.byID[id], out.tenants[next.Name] = next, next
-	}
-	for id, c := range out.keys {
-		if owner := c.principal.Tenant; owner != nil {
-			moved := *c
-			moved.principal.Tenant = out.byID[owner.ID]
-			out.keys[id] = &moved
+	out := &Table{keys: t.keys.Clone(), restored: r}
+	for old := range t.byID.Values() {
+		next := old.withConsumersOf(old, r, marks)
+		for name, c := range old.consumers.All() {
+			next.consumers.Set(name, c.withRestore(r))
 		}
+		out.byID.Set(next.ID, next)
+		out.tenants.Set(next.Name, next)
 	}
 	return out
 }
 
-// withConsumers returns a copy of t with these consumers and with r applied.
-func (t *Tenant) withConsumers(consumers map[string]*Consumer, r Restored, marks []string) *Tenant {
+// withConsumersOf returns a copy of t that has r applied to its default policy, and the consumers
+// and aliases of from. The caller may change those until it publishes the copy.
+func (t *Tenant) withConsumersOf(from *Tenant, r Restored, marks []string) *Tenant {
 	out := *t
 	out.fallback, out.marks = t.fallback.withRestore(r), marks
-	out.consumers = make(map[string]*Consumer, len(consumers))
-	for name, c := range consumers {
-		if c != nil && c.aliasOf != "" {
-			out.addAlias(name, c.aliasOf)
-			continue
-		}
-		out.consumers[name] = c.withRestore(r)
-	}
+	out.consumers, out.storedNames, out.aliases = from.consumers.Clone(), from.storedNames.Clone(), from.aliases.Clone()
 	return &out
 }
 

@@ -19,6 +19,8 @@ type revocations struct {
 	keys    map[string]keyEnd
 	tenants map[claim.TenantID]tenantSeen
 	deleted map[tenantIdentity]claim.Time
+	// lastTenant is the highest ID in tenants.
+	lastTenant claim.TenantID
 	// unwritten holds the keys whose revocation the registry has lost. Each revocation must be
 	// written again. The new write can also be lost, so a key stays here until Registry.Load shows
 	// it as revoked.
@@ -140,6 +142,7 @@ func (r *revocations) recordTenant(row *registry.Tenant) (contradicts bool) {
 	}
 	before, known := r.tenants[row.ID]
 	r.tenants[row.ID] = current
+	r.lastTenant = max(r.lastTenant, row.ID)
 	if current.deleted {
 		r.deleted[current.tenantIdentity] = max(r.deleted[current.tenantIdentity], row.Updated)
 		return false
@@ -187,13 +190,10 @@ func (r *revocations) lostAliases(all *registry.Changes) []registry.Consumer {
 
 // LastTenant returns the highest tenant ID that the Syncer has loaded, even if the registry has
 // since lost that tenant.
-func (s *Syncer) LastTenant() (last claim.TenantID) {
+func (s *Syncer) LastTenant() claim.TenantID {
 	s.revocations.mu.Lock()
 	defer s.revocations.mu.Unlock()
-	for id := range s.revocations.tenants {
-		last = max(last, id)
-	}
-	return last
+	return s.revocations.lastTenant
 }
 
 func (r *revocations) end(keyID string) keyEnd {

@@ -13,11 +13,11 @@ func (d *Directory) Successor(keyID string, now time.Time) (*Principal, bool) {
 	}
 	t := d.table.Load()
 	origin, rotations := t.originOf(keyID), 0
-	if named := t.keys[keyID]; named != nil {
+	if named := t.keys.Get(keyID); named != nil {
 		rotations = named.rotations
 	}
 	var latest *credential
-	for _, c := range t.keys {
+	for c := range t.keys.Values() {
 		if c.origin != origin || c.rotations <= rotations || !c.valid(now) {
 			continue
 		}
@@ -40,7 +40,7 @@ func (d *Directory) SameChain(a, b string) bool {
 // originOf returns the ID of the first key in a key's chain of rotations. That key is known by its
 // ID even after it is deleted.
 func (t *Table) originOf(keyID string) string {
-	if c := t.keys[keyID]; c != nil && c.origin != "" {
+	if c := t.keys.Get(keyID); c != nil && c.origin != "" {
 		return c.origin
 	}
 	return keyID

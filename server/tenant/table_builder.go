@@ -13,7 +13,7 @@ import (
 
 // Rows builds Tables, the immutable snapshots in which requests look up tenants, consumers and API
 // keys. It combines registry rows with the tenants of the configuration file. It rebuilds only the
-// entries that changed, so revoking a key costs little more than a map copy.
+// entries that changed, so a change costs about the same however many rows there are.
 //
 // An invalid or unreadable row is excluded until it is corrected, even if an earlier version was
 // valid. Claims for such a consumer fail with ErrFaultyConsumer, and such a tenant or key cannot
@@ -47,6 +47,7 @@ type tenantRows struct {
 	bare      *Tenant // the tenant without its consumers; nil if its row is missing or invalid
 	consumers map[string]*Consumer
 	keys      map[string]struct{}
+	dirty     map[string]struct{} // the consumers that changed since the last table
 }
 
 type keyRow struct {
@@ -160,9 +161,15 @@ func (r *Rows) touchTenant(id claim.TenantID) *tenantRows {
 	r.mu.dirtyTenants[id] = struct{}{}
 	t := r.mu.tenants[id]
 	if t == nil {
-		t = &tenantRows{consumers: map[string]*Consumer{}, keys: map[string]struct{}{}}
+		t = &tenantRows{consumers: map[string]*Consumer{}, keys: map[string]struct{}{}, dirty: map[string]struct{}{}}
 		r.mu.tenants[id] = t
 	}
+	return t
+}
+
+func (r *Rows) touchConsumer(id claim.TenantID, name string) *tenantRows {
+	t := r.touchTenant(id)
+	t.dirty[name] = struct{}{}
 	return t
 }
 
@@ -179,10 +186,10 @@ func (r *Rows) mergeTenant(row *registry.Tenant) error {
 	case !ValidConsumer(row.Name): // stored tenant names follow the rule for consumer names
 		return errors.New("the tenant name is invalid")
 	}
-	if other, taken := r.mu.configured.byID[row.ID]; taken {
+	if other, taken := r.mu.configured.byID.Lookup(row.ID); taken {
 		return fmt.Errorf("the tenant ID is already used by the configured tenant %q", other.Name)
 	}
-	if _, taken := r.mu.configured.tenants[row.Name]; taken {
+	if _, taken := r.mu.configured.tenants.Lookup(row.Name); taken {
 		return fmt.Errorf("the name is already used by the configured tenant %q", row.Name)
 	}
 	t.bare = &Tenant{
@@ -193,7 +200,7 @@ func (r *Rows) mergeTenant(row *registry.Tenant) error {
 }
 
 func (r *Rows) mergeConsumer(row *registry.Consumer) []error {
-	t := r.touchTenant(row.Tenant)
+	t := r.touchConsumer(row.Tenant, row.Name)
 	if row.Deleted {
 		delete(t.consumers, row.Name)
 		return nil
@@ -213,7 +220,7 @@ func (r *Rows) mergeUnreadable(row *registry.Fault) {
 	case row.Ref.Kind == registry.KindTenant:
 		r.touchTenant(id).bare = nil
 	case row.Ref.Kind == registry.KindConsumer:
-		r.touchTenant(id).consumers[name] = nil
+		r.touchConsumer(id, name).consumers[name] = nil
 	}
 }
 
@@ -232,7 +239,7 @@ func (r *Rows) mergeKey(row *registry.Key) []error {
 	}
 	k := keyRow{tenant: row.Tenant, prefix: row.ConsumerPrefix, note: row.Note, origin: row.Origin, rotations: row.Rotations}
 	key, usable, errs := rowKey(row)
-	if _, taken := r.mu.configured.keys[row.ID]; taken {
+	if _, taken := r.mu.configured.keys.Lookup(row.ID); taken {
 		usable, errs = false, append(errs, errors.New("the key ID is already used by a configured key"))
 	}
 	if usable {
@@ -260,42 +267,34 @@ func (r *Rows) Table() *Table {
 	if r.mu.rebuildAll {
 		from = r.mu.configured
 	}
-	t := &Table{tenants: from.tenants, byID: from.byID, keys: copyOf(from.keys), restored: r.mu.restored}
-	if len(r.mu.dirtyTenants) > 0 {
-		t.tenants, t.byID = copyOf(from.tenants), copyOf(from.byID)
-	}
-	r.rebuildTenants(t)
+	t := &Table{tenants: from.tenants.Clone(), byID: from.byID.Clone(), keys: from.keys.Clone(), restored: r.mu.restored}
+	r.rebuildTenants(t, from)
 	r.rebuildKeys(t, last)
 	r.mu.table, r.mu.rebuildAll = t, false
-	clear(r.mu.dirtyTenants)
-	clear(r.mu.dirtyKeys)
+	// Not clear: iterating over a map that was once large stays slow.
+	r.mu.dirtyTenants, r.mu.dirtyKeys = map[claim.TenantID]struct{}{}, map[string]struct{}{}
 	return t
-}
-
-func copyOf[K comparable, V any](m map[K]V) map[K]V {
-	if m == nil {
-		return map[K]V{}
-	}
-	return maps.Clone(m)
 }
 
 // rebuildTenants updates the changed tenants in t. It removes all old entries first, because a name
 // may have moved from one tenant to another.
-func (r *Rows) rebuildTenants(t *Table) {
+func (r *Rows) rebuildTenants(t, from *Table) {
 	for id := range r.mu.dirtyTenants {
-		old := t.byID[id]
-		if old == nil || old == r.mu.configured.byID[id] {
+		old := t.byID.Get(id)
+		if old == nil || old == r.mu.configured.byID.Get(id) {
 			continue
 		}
-		delete(t.byID, id)
-		if t.tenants[old.Name] == old {
-			delete(t.tenants, old.Name)
+		t.byID.Delete(id)
+		if t.tenants.Get(old.Name) == old {
+			t.tenants.Delete(old.Name)
 		}
 	}
 	for id := range r.mu.dirtyTenants {
 		rows := r.mu.tenants[id]
-		for key := range rows.keys {
-			r.mu.dirtyKeys[key] = struct{}{} // rebuild the key too, since its entry points to the old Tenant
+		if from.byID.Get(id).acceptsKeys() != rows.bare.acceptsKeys() {
+			for key := range rows.keys {
+				r.mu.dirtyKeys[key] = struct{}{}
+			}
 		}
 		if rows.bare == nil {
 			if len(rows.consumers)+len(rows.keys) == 0 {
@@ -303,33 +302,57 @@ func (r *Rows) rebuildTenants(t *Table) {
 			}
 			continue
 		}
-		built := rows.bare.withConsumers(rows.consumers, r.mu.restored, r.mu.marks)
-		t.byID[id], t.tenants[built.Name] = built, built
+		built := rows.build(from.byID.Get(id), r.mu.restored, r.mu.marks)
+		t.byID.Set(id, built)
+		t.tenants.Set(built.Name, built)
 	}
+}
+
+// build returns the tenant with its consumers. It takes the unchanged ones from the tenant's
+// previous version, if there is one.
+func (rows *tenantRows) build(previous *Tenant, r Restored, marks []string) *Tenant {
+	changed := maps.Keys(rows.dirty)
+	if previous == nil {
+		previous, changed = &Tenant{}, maps.Keys(rows.consumers)
+	}
+	t := rows.bare.withConsumersOf(previous, r, marks)
+	for name := range changed {
+		t.removeAlias(name)
+		switch c, exists := rows.consumers[name]; {
+		case !exists:
+			t.consumers.Delete(name)
+		case c != nil && c.aliasOf != "":
+			t.consumers.Delete(name)
+			t.addAlias(name, c.aliasOf)
+		default:
+			t.consumers.Set(name, c.withRestore(r))
+		}
+	}
+	rows.dirty = map[string]struct{}{}
+	return t
 }
 
 func (r *Rows) rebuildKeys(t, last *Table) {
 	for id := range r.mu.dirtyKeys {
-		if _, taken := r.mu.configured.keys[id]; taken {
+		if _, taken := r.mu.configured.keys.Lookup(id); taken {
 			continue
 		}
-		delete(t.keys, id)
+		t.keys.Delete(id)
 		k, ok := r.mu.keys[id]
 		if !ok || k.key == nil {
 			continue
 		}
-		var owner *Tenant
 		if k.tenant != 0 {
-			if owner = t.byID[k.tenant]; owner == nil || !owner.acceptsKeys() || owner == r.mu.configured.byID[k.tenant] {
+			if owner := t.byID.Get(k.tenant); !owner.acceptsKeys() || owner == r.mu.configured.byID.Get(k.tenant) {
 				continue
 			}
 		}
-		c := newCredential(k.key, owner)
+		c := newCredential(k.key, k.tenant)
 		c.principal.Stored, c.principal.Scopes, c.principal.ConsumerPrefix = true, k.key.Scopes, k.prefix
 		c.note, c.origin, c.rotations = k.note, k.origin, k.rotations
-		if before, was := last.keys[id]; was {
+		if before, was := last.keys.Lookup(id); was {
 			c.use = before.use
 		}
-		t.keys[id] = c
+		t.keys.Set(id, c)
 	}
 }

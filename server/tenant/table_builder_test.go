@@ -256,19 +256,19 @@ func TestOnlyWhatChangedIsNew(t *testing.T) {
 	}
 	r.Merge(&registry.Changes{Revision: 2, Consumers: []registry.Consumer{{Tenant: 2, Name: "y", Hold: true}}})
 	second := r.Table()
-	if first.byID[1] != second.byID[1] || first.byID[2] == second.byID[2] || first.byID[2].consumers["x"] != second.byID[2].consumers["x"] {
+	if first.byID.Get(1) != second.byID.Get(1) || first.byID.Get(2) == second.byID.Get(2) || first.byID.Get(2).consumers.Get("x") != second.byID.Get(2).consumers.Get("x") {
 		t.Error("what changed is not what is new")
 	}
-	if p, in := r.let(text); !in || p.Tenant != second.byID[2] {
+	if p, in := r.let(text); !in || p.Tenant != second.byID.Get(2) {
 		t.Error("a key leads to the tenant as it was")
 	}
-	if first.byID[2].consumers["y"].Policy.Hold {
+	if first.byID.Get(2).consumers.Get("y").Policy.Hold {
 		t.Error("a table in force was changed")
 	}
 	key.Revoked = 1
 	r.Merge(&registry.Changes{Revision: 3, Keys: []registry.Key{key}})
 	third := r.Table()
-	if _, in := r.let(text); in || third.byID[2] != second.byID[2] {
+	if _, in := r.let(text); in || third.byID.Get(2) != second.byID.Get(2) {
 		t.Error("a revoked key is let in, or made its tenant anew")
 	}
 	if _, in := NewDirectory(second).Authenticate(text, now); !in {
@@ -279,9 +279,15 @@ func TestOnlyWhatChangedIsNew(t *testing.T) {
 // image is all that a table says.
 func image(t *Table) string {
 	var lines []string
-	for name, x := range t.tenants {
-		lines = append(lines, fmt.Sprint("tenant ", name, x.ID, x.Name, x.State, x.Strict, x.Version, t.byID[x.ID] == x))
-		for c, p := range x.consumers {
+	for name, x := range t.tenants.All() {
+		lines = append(lines, fmt.Sprint("tenant ", name, x.ID, x.Name, x.State, x.Strict, x.Version, t.byID.Get(x.ID) == x))
+		for alias, stored := range x.storedNames.All() {
+			lines = append(lines, fmt.Sprint("alias ", x.ID, alias, stored))
+		}
+		for stored, aliases := range x.aliases.All() {
+			lines = append(lines, fmt.Sprint("aliases ", x.ID, stored, slices.Sorted(slices.Values(aliases))))
+		}
+		for c, p := range x.consumers.All() {
 			version := "faulty"
 			if p != nil {
 				version = p.Version
@@ -289,10 +295,10 @@ func image(t *Table) string {
 			lines = append(lines, fmt.Sprint("consumer ", x.ID, c, version))
 		}
 	}
-	lines = append(lines, fmt.Sprint(len(t.tenants), len(t.byID)))
-	for id, k := range t.keys {
-		lines = append(lines, fmt.Sprint("key ", id, k.revoked, k.principal.Scopes, k.principal.KeyID, k.principal.TenantName()))
-		if o := k.principal.Tenant; o != nil && t.byID[o.ID] != o {
+	lines = append(lines, fmt.Sprint(t.tenants.Len(), t.byID.Len()))
+	for id, k := range t.keys.All() {
+		lines = append(lines, fmt.Sprint("key ", id, k.revoked, k.principal.Scopes, k.principal.KeyID, k.tenant))
+		if p, ok := t.principalOf(k); !ok || t.byID.Get(k.tenant) != p.Tenant {
 			lines = append(lines, "which leads to a tenant that is not the table's")
 		}
 	}
@@ -331,7 +337,7 @@ func TestStepsAreTheWhole(t *testing.T) {
 			for range rapid.IntRange(0, 3).Draw(t, "consumers") {
 				row := registry.Consumer{
 					Head: gone("consumer"), Tenant: claim.TenantID(rapid.IntRange(1, 4).Draw(t, "of")), Name: rapid.SampledFrom([]string{"x", "y"}).Draw(t, "consumer"),
-					Window: rapid.SampledFrom([]time.Duration{0, 1, time.Hour}).Draw(t, "window"),
+					Window: rapid.SampledFrom([]time.Duration{0, 1, time.Hour}).Draw(t, "window"), AliasOf: rapid.SampledFrom([]string{"", "", "p", "q"}).Draw(t, "alias of"),
 				}
 				c.Consumers = append(c.Consumers, row)
 				settle(consumers, fmt.Sprint(row.Tenant, row.Name), row, row.Deleted)

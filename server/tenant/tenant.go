@@ -15,8 +15,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 
+	"github.com/warifu/warifu/internal/cowmap"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -66,11 +66,11 @@ type Tenant struct {
 	Webhook *registry.Webhook
 
 	fallback  *Consumer
-	consumers map[string]*Consumer // a nil value marks an invalid row
-	groups    map[string]Scope     // the group bindings, by groupHash
+	consumers cowmap.Map[string, *Consumer] // a nil value marks an invalid row
+	groups    map[string]Scope              // the group bindings, by groupHash
 
-	storedNames map[string]string   // by alias
-	aliases     map[string][]string // by stored name
+	storedNames cowmap.Map[string, string]   // by alias
+	aliases     cowmap.Map[string, []string] // by stored name
 
 	marks []string // the IDs of the restore marks that the policies reflect; nil unless a Syncer loaded them
 }
@@ -91,15 +91,16 @@ func (t *Tenant) Basis(name string) *claim.Basis {
 // granted work.
 func (t *Tenant) Suspended() bool { return t.State == registry.TenantSuspended }
 
+// acceptsKeys is false if t is nil.
 func (t *Tenant) acceptsKeys() bool {
-	return t.State == registry.TenantActive || t.State == registry.TenantSuspended
+	return t != nil && (t.State == registry.TenantActive || t.State == registry.TenantSuspended)
 }
 
 // Consumer returns a consumer's effective policy and whether the consumer is declared. An
 // undeclared consumer gets the default policy, or ErrUnknownConsumer if the tenant is strict. An
 // invalid policy yields ErrFaultyConsumer. It does not allocate.
 func (t *Tenant) Consumer(name string) (c *Consumer, declared bool, err error) {
-	if c, ok := t.consumers[t.StoredName(name)]; ok {
+	if c, ok := t.consumers.Lookup(t.StoredName(name)); ok {
 		if c == nil {
 			return nil, true, ErrFaultyConsumer
 		}
@@ -117,26 +118,23 @@ func (t *Tenant) Consumer(name string) (c *Consumer, declared bool, err error) {
 }
 
 // ConsumerNames returns the consumers that have a policy, in no order.
-func (t *Tenant) ConsumerNames() iter.Seq[string] { return maps.Keys(t.consumers) }
+func (t *Tenant) ConsumerNames() iter.Seq[string] { return t.consumers.Keys() }
 
 // Fallback returns the policy for undeclared consumers, even if the tenant is strict.
 func (t *Tenant) Fallback() *Consumer { return t.fallback }
 
 // Table holds all tenants and credentials. It is immutable.
 type Table struct {
-	tenants map[string]*Tenant
-	byID    map[claim.TenantID]*Tenant
-	keys    map[string]*credential
+	tenants cowmap.Map[string, *Tenant]
+	byID    cowmap.Map[claim.TenantID, *Tenant]
+	keys    cowmap.Map[string, *credential]
 	// restored describes the last restore from a backup, which the policies already reflect.
 	restored Restored
 }
 
 // NewTable validates the configurations and builds a table. It returns all errors joined.
 func NewTable(configs []Config) (*Table, error) {
-	t := &Table{
-		tenants: make(map[string]*Tenant, len(configs)), byID: make(map[claim.TenantID]*Tenant, len(configs)),
-		keys: map[string]*credential{},
-	}
+	t := &Table{}
 	var allErrs []error
 	for i := range configs {
 		c := &configs[i]
@@ -144,16 +142,17 @@ func NewTable(configs []Config) (*Table, error) {
 			allErrs = append(allErrs, err)
 			continue
 		}
-		if other, taken := t.byID[c.ID]; taken {
+		if other, taken := t.byID.Lookup(c.ID); taken {
 			allErrs = append(allErrs, fmt.Errorf("tenant %q: id %d is already used by tenant %q", c.Name, c.ID, other.Name))
 		}
-		if _, taken := t.tenants[c.Name]; taken {
+		if _, taken := t.tenants.Lookup(c.Name); taken {
 			allErrs = append(allErrs, fmt.Errorf("tenant %q is configured twice", c.Name))
 		}
 		built, errs := c.build()
 		allErrs = append(allErrs, errs...)
-		allErrs = append(allErrs, t.addKeys(c, built)...)
-		t.tenants[c.Name], t.byID[c.ID] = built, built
+		allErrs = append(allErrs, t.addKeys(c)...)
+		t.tenants.Set(c.Name, built)
+		t.byID.Set(c.ID, built)
 	}
 	if err := errors.Join(allErrs...); err != nil {
 		return nil, err
@@ -163,23 +162,21 @@ func NewTable(configs []Config) (*Table, error) {
 
 // Tenant returns the tenant of that name.
 func (t *Table) Tenant(name string) (*Tenant, bool) {
-	found, ok := t.tenants[name]
-	return found, ok
+	return t.tenants.Lookup(name)
 }
 
 // TenantByID returns the tenant with that ID.
 func (t *Table) TenantByID(id claim.TenantID) (*Tenant, bool) {
-	found, ok := t.byID[id]
-	return found, ok
+	return t.byID.Lookup(id)
 }
 
 // Tenants returns all tenants in no order, including those that are being deleted.
-func (t *Table) Tenants() iter.Seq[*Tenant] { return maps.Values(t.byID) }
+func (t *Table) Tenants() iter.Seq[*Tenant] { return t.byID.Values() }
 
 // FailsOpen reports whether any consumer has the failure policy FailOpen.
 func (t *Table) FailsOpen() bool {
-	for _, owner := range t.byID {
-		for _, c := range owner.consumers {
+	for owner := range t.byID.Values() {
+		for c := range owner.consumers.Values() {
 			if c != nil && c.OnUnavailable == FailOpen {
 				return true
 			}
@@ -191,14 +188,14 @@ func (t *Table) FailsOpen() bool {
 // Writable reports whether background work may store data for a tenant. Data written
 // for a tenant that is being deleted might never be purged.
 func (t *Table) Writable(id claim.TenantID) bool {
-	found, ok := t.byID[id]
+	found, ok := t.byID.Lookup(id)
 	return ok && found.State != registry.TenantDeleting
 }
 
 // KeyName returns the note of an API key, which serves as its name. It is empty
 // unless the key belongs to the tenant.
 func (t *Table) KeyName(tenant claim.TenantID, keyID string) string {
-	if c := t.keys[keyID]; c != nil && c.principal.Tenant != nil && c.principal.Tenant.ID == tenant {
+	if c := t.keys.Get(keyID); c != nil && c.tenant != 0 && c.tenant == tenant {
 		return c.note
 	}
 	return ""
@@ -217,7 +214,6 @@ func (c *Config) validateIdentity(i int) error {
 func (c *Config) build() (*Tenant, []error) {
 	t := &Tenant{
 		ID: c.ID, Name: c.Name, Strict: c.Strict, State: registry.TenantActive,
-		consumers: make(map[string]*Consumer, len(c.Consumers)),
 	}
 	var allErrs []error
 	addErrs := func(subject string, errs []error) {
@@ -237,12 +233,12 @@ func (c *Config) build() (*Tenant, []error) {
 		if !ValidConsumer(cc.Name) {
 			addErrs(subject, []error{errConsumerName})
 		}
-		if _, twice := t.consumers[cc.Name]; twice {
+		if _, twice := t.consumers.Lookup(cc.Name); twice {
 			addErrs(subject, []error{errors.New("is declared twice")})
 		}
 		built, errs := newConsumer(cc)
 		addErrs(subject, errs)
-		t.consumers[cc.Name] = built
+		t.consumers.Set(cc.Name, built)
 	}
 	for i := range c.Consumers {
 		addErrs(fmt.Sprintf("consumer %q", c.Consumers[i].Name), t.addConfiguredAliases(&c.Consumers[i]))
@@ -250,18 +246,18 @@ func (c *Config) build() (*Tenant, []error) {
 	return t, allErrs
 }
 
-func (t *Table) addKeys(c *Config, owner *Tenant) []error {
+func (t *Table) addKeys(c *Config) []error {
 	var errs []error
 	for i := range c.Keys {
 		k := &c.Keys[i]
 		subject := fmt.Sprintf("tenant %q: key %q", c.Name, k.ID)
-		if _, taken := t.keys[k.ID]; taken {
+		if _, taken := t.keys.Lookup(k.ID); taken {
 			errs = append(errs, fmt.Errorf("%s: this key ID is configured twice", subject))
 		}
 		for _, err := range k.validate() {
 			errs = append(errs, fmt.Errorf("%s: %w", subject, err))
 		}
-		t.keys[k.ID] = newCredential(k, owner)
+		t.keys.Set(k.ID, newCredential(k, c.ID))
 	}
 	return errs
 }

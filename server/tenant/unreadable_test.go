@@ -107,7 +107,7 @@ func TestUnreadableWithoutPlace(t *testing.T) {
 		{Stored: registry.Stored{Ref: registry.Ref{Kind: registry.KindConsumer, Name: "x"}}, Err: registry.ErrDocument},
 		{Stored: registry.Stored{Ref: registry.Ref{Kind: registry.KindTenant, Name: "1/c"}}, Err: registry.ErrDocument},
 	}})
-	if len(faults) != 2 || r.Faulty() != 2 || len(r.Table().byID) != 0 {
+	if len(faults) != 2 || r.Faulty() != 2 || r.Table().byID.Len() != 0 {
 		t.Errorf("%v, %d", faults, r.Faulty())
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/warifu/warifu/internal/cowmap"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -21,8 +22,8 @@ import (
 // that a stale update cannot revive one.
 type snapshot struct {
 	revision  registry.Revision // all changes up to this revision are included
-	tenants   map[claim.TenantID]registry.Tenant
-	consumers map[owner]registry.Consumer
+	tenants   cowmap.Map[claim.TenantID, *registry.Tenant]
+	consumers cowmap.Map[owner, *registry.Consumer]
 	// unreadable lists the rows whose latest version cannot be decoded. Their cached keys stay in
 	// use. A key that is not cached may still exist in such a row, so it does not count as
 	// shredded.
@@ -30,9 +31,7 @@ type snapshot struct {
 }
 
 func newSnapshot() *snapshot {
-	return &snapshot{
-		tenants: map[claim.TenantID]registry.Tenant{}, consumers: map[owner]registry.Consumer{}, unreadable: map[owner]struct{}{},
-	}
+	return &snapshot{unreadable: map[owner]struct{}{}}
 }
 
 // hasUnreadableRow reports whether the consumer's or the tenant's row cannot be decoded, in which
@@ -47,20 +46,31 @@ func (snap *snapshot) hasUnreadableRow(tenant claim.TenantID, consumer string) b
 // otherwise its tenant's. ok is false if neither row exists.
 func (snap *snapshot) keysForWrite(tenant claim.TenantID, consumer string) (o owner, keys []registry.DataKey, ok bool) {
 	o = owner{tenant, consumer}
-	if c, ok := snap.consumers[o]; ok && !c.Deleted {
-		return o, c.DataKeys, true
+	if keys, ok := snap.keys(o); ok {
+		return o, keys, true
 	}
-	row, ok := snap.tenants[tenant]
-	return owner{tenant: tenant}, row.DataKeys, ok && !row.Deleted
+	o = owner{tenant: tenant}
+	keys, ok = snap.keys(o)
+	return o, keys, ok
 }
 
+// keys returns a row's keys, and whether the row exists.
 func (snap *snapshot) keys(o owner) ([]registry.DataKey, bool) {
 	if o.consumer != "" {
-		c, ok := snap.consumers[o]
-		return c.DataKeys, ok && !c.Deleted
+		if row := snap.consumers.Get(o); row != nil {
+			return row.DataKeys, !row.Deleted
+		}
+	} else if row := snap.tenants.Get(o.tenant); row != nil {
+		return row.DataKeys, !row.Deleted
 	}
-	row, ok := snap.tenants[o.tenant]
-	return row.DataKeys, ok && !row.Deleted
+	return nil, false
+}
+
+// purged reports whether a tenant's purge has deleted its consumers. It may remove their tombstones
+// before this server has loaded them.
+func (snap *snapshot) purged(id claim.TenantID) bool {
+	row := snap.tenants.Get(id)
+	return row != nil && row.State == registry.TenantDeleted
 }
 
 // find looks up a key by ID. It checks the consumer's row first, because that row can mark one of
@@ -117,36 +127,60 @@ func (r *Ring) merge(c registry.Changes, revision registry.Revision, restored bo
 	if restored {
 		old, revision = newSnapshot(), 0
 	}
-	next.tenants, next.consumers = maps.Clone(old.tenants), maps.Clone(old.consumers)
+	next.tenants, next.consumers = old.tenants.Clone(), old.consumers.Clone()
 	if c.Full { // drop the rows that a full load omits, unless they were written after the load
 		revision = max(revision, c.Revision)
-		maps.DeleteFunc(next.tenants, func(_ claim.TenantID, row registry.Tenant) bool { return row.Revision <= c.Revision })
-		maps.DeleteFunc(next.consumers, func(_ owner, row registry.Consumer) bool { return row.Revision <= c.Revision })
+		next.tenants.DeleteFunc(func(_ claim.TenantID, row *registry.Tenant) bool { return row.Revision <= c.Revision })
+		next.consumers.DeleteFunc(func(_ owner, row *registry.Consumer) bool { return row.Revision <= c.Revision })
 		clear(r.mu.missing) // keys that were missing may exist again
 	}
 	next.revision = revision
-	for _, row := range c.Tenants {
-		if was := old.tenants[row.ID]; was.Revision > row.Revision {
-			row = was
-		}
-		next.tenants[row.ID] = row
+	changed := next.putRows(old, &c)
+	// Only these two cases affect rows that c does not have, so only they visit all rows.
+	anyRow := c.Full || slices.ContainsFunc(c.Tenants, func(row registry.Tenant) bool { return row.State == registry.TenantDeleted })
+	if anyRow {
+		next.consumers.DeleteFunc(func(o owner, _ *registry.Consumer) bool { return next.purged(o.tenant) })
 	}
-	for _, row := range c.Consumers {
-		o := owner{row.Tenant, row.Name}
-		if was := old.consumers[o]; was.Revision > row.Revision {
-			row = was
-		}
-		next.consumers[o] = row
-	}
-	// A purge may remove the consumers' tombstones before this server has loaded them.
-	maps.DeleteFunc(next.consumers, func(o owner, _ registry.Consumer) bool { return next.tenants[o.tenant].State == registry.TenantDeleted })
 	next.trackUnreadable(old, &c)
-	for id := range r.mu.secrets {
+	if anyRow {
+		changed = slices.Collect(maps.Keys(r.mu.secrets))
+	}
+	for _, id := range changed {
 		if !next.live(id) {
 			delete(r.mu.secrets, id)
 		}
 	}
 	r.cache.Store(next)
+}
+
+// putRows stores c's rows, unless the previous snapshot has newer ones. It returns the keys that
+// those rows had before.
+func (snap *snapshot) putRows(old *snapshot, c *registry.Changes) (replaced []secretID) {
+	noteKeys := func(o owner) {
+		keys, _ := old.keys(o)
+		for _, k := range keys {
+			replaced = append(replaced, secretID{o, k.ID})
+		}
+	}
+	for _, loaded := range c.Tenants {
+		row := &loaded
+		if was := old.tenants.Get(row.ID); was != nil && was.Revision > row.Revision {
+			row = was
+		}
+		snap.tenants.Set(row.ID, row)
+		noteKeys(owner{tenant: row.ID})
+	}
+	for _, loaded := range c.Consumers {
+		row, o := &loaded, owner{loaded.Tenant, loaded.Name}
+		if was := old.consumers.Get(o); was != nil && was.Revision > row.Revision {
+			row = was
+		}
+		if !snap.purged(o.tenant) {
+			snap.consumers.Set(o, row)
+		}
+		noteKeys(o)
+	}
+	return replaced
 }
 
 // trackUnreadable records which of the changed rows cannot be decoded, and keeps their last
@@ -165,15 +199,15 @@ func (snap *snapshot) trackUnreadable(old *snapshot, c *registry.Changes) {
 		switch f.Ref.Kind {
 		case registry.KindTenant:
 			snap.unreadable[owner{tenant: f.Tenant}] = struct{}{}
-			if row, known := old.tenants[f.Tenant]; known {
-				snap.tenants[f.Tenant] = row
+			if row, known := old.tenants.Lookup(f.Tenant); known {
+				snap.tenants.Set(f.Tenant, row)
 			}
 		case registry.KindConsumer:
 			_, name, _ := f.Ref.Parts()
 			o := owner{f.Tenant, name}
 			snap.unreadable[o] = struct{}{}
-			if row, known := old.consumers[o]; known {
-				snap.consumers[o] = row
+			if row, known := old.consumers.Lookup(o); known {
+				snap.consumers.Set(o, row)
 			}
 		case registry.KindKey, registry.KindFinding, registry.KindJob: // these have no data keys
 		}

@@ -12,7 +12,7 @@ func TestDeletedTenantLosesItsConsumerKeys(t *testing.T) {
 	r.cache.Store(newSnapshot())
 	r.Update(registry.Changes{Consumers: []registry.Consumer{{Tenant: 1, Name: "c"}, {Tenant: 2, Name: "c"}}})
 	r.Update(registry.Changes{Tenants: []registry.Tenant{{ID: 1, State: registry.TenantDeleted}}})
-	if left := r.cache.Load().consumers; len(left) != 1 || left[owner{2, "c"}].Name != "c" {
+	if left := r.cache.Load().consumers; left.Len() != 1 || left.Get(owner{2, "c"}).Name != "c" {
 		t.Errorf("cached consumers: %v", left)
 	}
 }

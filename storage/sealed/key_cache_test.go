@@ -59,7 +59,7 @@ func TestLateUpdateRevivesNobody(t *testing.T) {
 	b := setup(t)
 	b.completed(b.Store, key(1, "own", "e"), result("a result"))
 	late := b.load(0)
-	row := b.ring.cache.Load().consumers[owner{1, "own"}]
+	row := *b.ring.cache.Load().consumers.Get(owner{1, "own"})
 	b.apply(registry.Change{
 		ID: registry.ID{2}, Audit: []registry.AuditEntry{{Actor: "test", Action: "change"}},
 		Consumers: []registry.Write[registry.Consumer]{registry.Delete(row), registry.Put(registry.Consumer{Tenant: 1, Name: "new"})},
@@ -80,7 +80,7 @@ func TestLateUpdateRevivesNobody(t *testing.T) {
 	}
 	// Everything, as of now, has no tombstones, and none is kept for it.
 	b.ring.Update(b.load(0))
-	if n := len(b.ring.cache.Load().consumers); n != 2+1-1 {
+	if n := b.ring.cache.Load().consumers.Len(); n != 2+1-1 {
 		t.Errorf("%d rows are kept", n)
 	}
 }

@@ -200,12 +200,12 @@ func (snap *snapshot) appendWrite(c *registry.Change, o owner, keys []registry.D
 		return fmt.Errorf("audit data keys: %w", err)
 	}
 	if o.consumer != "" {
-		row := snap.consumers[o]
+		row := *snap.consumers.Get(o)
 		row.DataKeys = keys
 		row.Version = cmp.Or(version, row.Version)
 		c.Consumers = append(c.Consumers, registry.Put(row))
 	} else {
-		row := snap.tenants[o.tenant]
+		row := *snap.tenants.Get(o.tenant)
 		row.DataKeys = keys
 		row.Version = cmp.Or(version, row.Version)
 		c.Tenants = append(c.Tenants, registry.Put(row))

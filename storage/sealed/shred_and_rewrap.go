@@ -135,7 +135,7 @@ func (snap *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, e
 	if o.consumer == "" {
 		return keys, nil
 	}
-	shared := snap.tenants[o.tenant].DataKeys
+	shared, _ := snap.keys(owner{tenant: o.tenant})
 	// A tombstone that blocks a tenant's key has an empty KEK. Drop it once that key itself is
 	// shredded.
 	keys = slices.DeleteFunc(keys, func(k registry.DataKey) bool {
@@ -151,7 +151,7 @@ func (snap *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, e
 
 func (snap *snapshot) liveConsumerKeys(tenant claim.TenantID) []secretID {
 	var ids []secretID
-	for o, c := range snap.consumers {
+	for o, c := range snap.consumers.All() {
 		for _, k := range c.DataKeys {
 			if o.tenant == tenant && k.Shredded == 0 {
 				ids = append(ids, secretID{o, k.ID})
@@ -228,12 +228,12 @@ func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, audit registry.Au
 func (snap *snapshot) needingRewrap(kek string) []owner {
 	var owners []owner
 	other := func(k registry.DataKey) bool { return k.Shredded == 0 && k.KEK != kek }
-	for id, row := range snap.tenants {
+	for id, row := range snap.tenants.All() {
 		if slices.ContainsFunc(row.DataKeys, other) {
 			owners = append(owners, owner{tenant: id})
 		}
 	}
-	for o, row := range snap.consumers {
+	for o, row := range snap.consumers.All() {
 		if slices.ContainsFunc(row.DataKeys, other) {
 			owners = append(owners, o)
 		}

@@ -141,7 +141,7 @@ func TestShredTenant(t *testing.T) {
 	b.completed(b.Store, key(2, "own", "e"), c)
 	w := why()
 	w.Change = registry.ID{3}
-	version := b.ring.cache.Load().tenants[1].Version
+	version := b.ring.cache.Load().tenants.Get(1).Version
 	if err := b.ring.Shred(t.Context(), 1, "", version-1, why()); !errors.Is(err, registry.ErrConflict) {
 		t.Fatalf("at an old version: %v", err)
 	}
@@ -165,7 +165,7 @@ func TestRowsThatGo(t *testing.T) {
 	b := setup(t)
 	k, c := key(1, "own", "e"), result("a result")
 	b.completed(b.Store, k, c)
-	row := b.ring.cache.Load().consumers[owner{1, "own"}]
+	row := *b.ring.cache.Load().consumers.Get(owner{1, "own"})
 	b.apply(registry.Change{
 		ID: registry.ID{2}, Audit: []registry.AuditEntry{{Actor: "test", Action: "delete"}},
 		Consumers: []registry.Write[registry.Consumer]{registry.Delete(row)},
@@ -193,7 +193,7 @@ func TestShreddedSecretsLeaveMemory(t *testing.T) {
 		t.Fatalf("%d keys are unwrapped", len(b.ring.mu.secrets))
 	}
 	own := owner{1, "own"}
-	k := b.ring.cache.Load().consumers[own].DataKeys[0]
+	k := b.ring.cache.Load().consumers.Get(own).DataKeys[0]
 	if err := b.ring.Shred(t.Context(), 1, "own", 0, why()); err != nil {
 		t.Fatal(err)
 	}
