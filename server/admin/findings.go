@@ -111,7 +111,7 @@ func (a *Admin) readFinding(ctx context.Context, actor *caller, text string) (*r
 	if len(text) != hex.EncodedLen(len(id)) || id.UnmarshalText([]byte(text)) != nil {
 		return nil, errNoFinding
 	}
-	q := registry.FindingQuery{Scope: actor.scope(), Limit: registry.PageMax}
+	q := registry.FindingQuery{Scope: actor.scope(), Limit: registry.PageMax, Wanted: id}
 	for range findingPagesMax {
 		p, err := a.cfg.Registry.Findings(ctx, q)
 		if err != nil {

@@ -95,3 +95,28 @@ func TestRegistryScanMergesMemtablesWithFlushedRows(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestWantedFindingStaysWithinTheScopeAndStates(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
+	finding := registry.Finding{ID: registry.NewID(), Tenant: 1, Kind: "k", State: registry.FindingOpen}
+	applyAudited(t, s, registry.Change{
+		Tenants:  []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: "t", State: registry.TenantActive})},
+		Findings: []registry.Write[registry.Finding]{registry.Put(finding)},
+	})
+	for _, c := range []struct {
+		query registry.FindingQuery
+		want  int
+	}{
+		{registry.FindingQuery{Scope: registry.Of(1), Wanted: finding.ID}, 1},
+		{registry.FindingQuery{Scope: registry.Platform(), Wanted: finding.ID}, 1},
+		{registry.FindingQuery{Scope: registry.Of(2), Wanted: finding.ID}, 0},
+		{registry.FindingQuery{Scope: registry.Of(1), Wanted: registry.NewID()}, 0},
+		{registry.FindingQuery{Scope: registry.Of(1), Wanted: finding.ID, States: []registry.FindingState{registry.FindingResolved}}, 0},
+	} {
+		c.query.Limit = 1
+		if page, err := s.Registry().Findings(t.Context(), c.query); err != nil || len(page.Findings) != c.want {
+			t.Errorf("%+v: got %v, %v", c.query, page.Findings, err)
+		}
+	}
+}

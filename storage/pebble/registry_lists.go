@@ -89,7 +89,11 @@ func (s registryStore) Findings(ctx context.Context, q registry.FindingQuery) (r
 		return registry.FindingPage{}, err
 	}
 	var page registry.FindingPage
-	page.Cursor, err = s.list(ctx, &l, page.Decode)
+	if q.Wanted != (registry.ID{}) {
+		err = s.listOne(ctx, &l, q.Wanted, page.Decode)
+	} else {
+		page.Cursor, err = s.list(ctx, &l, page.Decode)
+	}
 	if err != nil {
 		return registry.FindingPage{}, err
 	}
@@ -108,6 +112,23 @@ func (s registryStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.
 		return registry.JobPage{}, err
 	}
 	return page, nil
+}
+
+// listOne passes the row with this ID to the callback, if the list includes it.
+func (s registryStore) listOne(ctx context.Context, l *registry.List, id registry.ID, visit func(*registry.Stored)) error {
+	end, err := s.begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	row, exists, err := s.row(registry.Ref{Kind: l.Kind, Name: id.String()})
+	if err != nil {
+		return err
+	}
+	if exists && l.Scope.Shows(row.Tenant) && slices.Contains(l.States, row.State) {
+		visit(&row)
+	}
+	return s.waitDurable(ctx, s.latestCommit(nil))
 }
 
 // list passes each row of one page to the callback. The cursor is the last key scanned.

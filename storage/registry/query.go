@@ -55,6 +55,9 @@ type FindingQuery struct {
 	States []FindingState // nil: all
 	Cursor []byte
 	Limit  int
+	// Wanted, unless zero, is the one finding that the caller is searching for. A driver may then
+	// leave out the others.
+	Wanted ID
 }
 
 // FindingPage is one page. A nil Cursor ends the list.

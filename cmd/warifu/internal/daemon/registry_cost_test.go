@@ -27,11 +27,11 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// population is what a registry holds before the changes. Consumers and keys are spread evenly
-// over the tenants, and the changes go to the first tenant.
+// population is what a registry holds before the changes. Its rows are spread evenly
+// over the tenants, and most changes go to the first tenant.
 type population struct {
-	name                     string
-	tenants, consumers, keys int
+	name                               string
+	tenants, consumers, keys, findings int
 }
 
 var (
@@ -40,7 +40,7 @@ var (
 		{name: "2200 consumers", tenants: 1, consumers: 2_200},
 		{name: "20000 consumers", tenants: 3, consumers: 20_000}, // a tenant can have 10,000
 		{name: "2000 tenants", tenants: 2_000, consumers: 20_000, keys: 10_000},
-		{name: "1000 keys", tenants: 1, keys: 1_000},
+		{name: "1000 keys and findings", tenants: 1, keys: 1_000, findings: 1_000},
 	}
 )
 
@@ -64,6 +64,9 @@ func adminChanges(s *embeddedServer) map[string]func(n int) {
 		"binding": func(int) {
 			bound := s.call("GroupService/PutGroupBinding", `{"tenant":"t1","group":"g","scopes":["admin:tenant"],%s}`, change)
 			s.call("GroupService/DeleteGroupBinding", `{"tenant":"t1","group":"g","change":{"reason":"r","expectedVersion":%s}}`, versionField.FindSubmatch(bound)[1])
+		},
+		"note": func(n int) {
+			noError(s.tb, s.registry.PutNote(s.tb.Context(), fmt.Sprint("test/", n), nil, time.Hour))
 		},
 		"finding": func(int) {
 			finding := registry.Finding{ID: registry.NewID(), Tenant: 1, Kind: "test", State: registry.FindingOpen}
@@ -114,7 +117,7 @@ func TestAChangeAllocatesLittleMoreInALargeRegistry(t *testing.T) {
 // BenchmarkRegistryChange reports the process's CPU time for a change, including the client's, as a
 // multiple of that with an empty registry. Run it with -benchtime 1x.
 func BenchmarkRegistryChange(b *testing.B) {
-	const changes = 500
+	const changes = 1000
 	cost := func(b *testing.B, p population, kind string) time.Duration {
 		b.Helper()
 		s := serveEmbedded(b, p)
@@ -127,7 +130,7 @@ func BenchmarkRegistryChange(b *testing.B) {
 		}
 		return (processCPU(b) - before) / changes
 	}
-	for _, kind := range []string{"consumer", "alias", "key", "tenant", "binding", "finding"} {
+	for _, kind := range []string{"consumer", "alias", "key", "tenant", "binding", "finding", "note"} {
 		b.Run(kind, func(b *testing.B) {
 			for b.Loop() {
 				empty := cost(b, emptyRegistry, kind)
@@ -177,6 +180,9 @@ func serveEmbedded(tb testing.TB, p population) *embeddedServer {
 	noError(tb, err)
 	s := &embeddedServer{tb: tb, registry: store.Registry, url: "http://" + listener.Addr().String()}
 	s.populate(p)
+	for n := range registry.NotesSwept { // each write of a note reads this many
+		noError(tb, s.registry.PutNote(tb.Context(), fmt.Sprint("earlier/", n), nil, time.Hour))
+	}
 	ctx, cancel := context.WithCancel(tb.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- Serve(ctx, sys, cfg, listener, store) }()
@@ -218,6 +224,10 @@ func (s *embeddedServer) populate(p population) {
 	for n := range p.keys {
 		_, key := tenant.NewKey("test")
 		c.Keys = append(c.Keys, registry.Put(registry.Key{ID: key.ID, Tenant: owner(n), Secret: key.SecretSHA256, Scopes: []string{"claim"}}))
+		added()
+	}
+	for n := range p.findings {
+		c.Findings = append(c.Findings, registry.Put(registry.Finding{ID: registry.NewID(), Tenant: owner(n), Kind: "test", State: registry.FindingOpen}))
 		added()
 	}
 	c.Audit = append(c.Audit, registry.AuditEntry{Actor: "test", Action: "populate"})
