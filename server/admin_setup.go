@@ -50,6 +50,7 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 		SignOnKey: func(id string) bool {
 			return cfg.SignOn != nil && slices.ContainsFunc(cfg.SignOn.Grants, func(g console.Grant) bool { return g.KeyID == id })
 		},
+		WebhookCipher: p.WebhookCipher, CompactTenants: p.CompactTenants, SoleServer: p.SoleServer,
 		Webhooks: p.Webhooks, List: cfg.Store.List, Presence: s.presence, Eraser: p.Eraser, Served: func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) },
 	})
 	return err
@@ -64,6 +65,9 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 		Report: func() presence.Report {
 			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load(), Features: presence.Supported}
 			r.NoJournal = cfg.Journal == nil
+			if p.WebhookCipher == nil {
+				r.Features &^= presence.EncryptedWebhooks
+			}
 			r.ClaimsPerSecond, r.P99Seconds = s.stats.Overview.LatestStep()
 			return r
 		},

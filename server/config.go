@@ -133,6 +133,15 @@ type Platform struct {
 	// Webhooks decides which addresses the tenants' webhooks can reach. To deliver to them, run a
 	// doubt.Notifier with the same value.
 	Webhooks doubt.Network
+	// WebhookCipher encrypts the tenants' webhooks. It is nil without encryption at rest. Give the
+	// doubt.Notifier the same value.
+	WebhookCipher adminapi.WebhookCipher
+	// CompactTenants drops earlier versions of the tenants' rows from the store's files, after their
+	// webhooks were encrypted. It may be nil.
+	CompactTenants func(context.Context) error
+	// SoleServer means that no other server can have the store open. The heartbeat of a crashed
+	// predecessor then holds back no feature.
+	SoleServer bool
 	// Backups enables online backups if it is not nil.
 	Backups *backup.Keeper
 	// SweepPeriod is the delay between sweeps of each part (shard) of the store. The default is

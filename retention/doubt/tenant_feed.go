@@ -1,6 +1,7 @@
 package doubt
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,10 +24,13 @@ import (
 const (
 	feedSendsMax = 4 // concurrent requests to one receiver
 	// A round ends after roundFailuresMax signs of an outage in a row, or when it has sent for roundMax.
+	// That exceeds one attempt, so that a slow receiver also gets concurrent requests.
 	roundFailuresMax = 4
-	roundMax         = 15 * time.Second
+	roundMax         = webhook.TryMax + 5*time.Second
 	// feedWaitMax limits the delay between rounds, unless the receiver asks for more.
 	feedWaitMax = time.Minute
+	// pausedRest is the delay between the searches of a paused feed.
+	pausedRest = 10 * time.Second
 	// searchRest is how many times longer than its last search an idle feed rests, so that a tenant
 	// with many claims in doubt does not keep the store busy.
 	searchRest = 20
@@ -49,6 +53,7 @@ type feed struct {
 
 func (f *feed) run(ctx context.Context) {
 	f.failedRounds = 0
+	f.status.resumeIfChanged(&f.receiver.Webhook)
 	logged := false
 	_ = leasejob.Run(ctx, f.cfg.Pause, func(ctx context.Context) (time.Duration, error) { // it fails only if Pause does
 		wait, err := f.round(ctx)
@@ -77,10 +82,12 @@ func (f *feed) round(ctx context.Context) (wait time.Duration, err error) {
 		f.status.DeliveredAt = now
 	}
 	switch {
+	case result.gone:
+		f.pause(ctx, now)
+	case f.status.PausedAt != 0: // the round has only counted the pending claims
+		rest = max(rest, pausedRest)
 	case result.failure != nil:
-		if f.status.Error = DescribeFailure(result.failure); f.status.FailingSince == 0 {
-			f.status.FailingSince = now
-		}
+		f.status.Error, f.status.FailingSince = DescribeFailure(result.failure), cmp.Or(f.status.FailingSince, now)
 		if result.accepted > 0 {
 			f.failedRounds = 0
 		}
@@ -93,6 +100,15 @@ func (f *feed) round(ctx context.Context) (wait time.Duration, err error) {
 		}
 	}
 	return rest, errors.Join(err, f.save(ctx, now))
+}
+
+// pause also reports a failure, which is all that the clients of earlier releases show.
+func (f *feed) pause(ctx context.Context, now claim.Time) {
+	f.status.PausedAt, f.status.PausedVersion = now, f.receiver.Webhook.Version
+	f.status.Error = "the receiver responded with status 410, so deliveries are paused until the webhook is resumed or saved again"
+	f.status.FailingSince = cmp.Or(f.status.FailingSince, now)
+	f.cfg.Logger.WarnContext(ctx, "paused a tenant's webhook, because its receiver responded with 410 Gone; 'warifu webhook resume' sends the claims that wait",
+		"tenant", int64(f.receiver.Tenant))
 }
 
 // search reads all of the tenant's claims in doubt. It also returns the store time of its start.
@@ -128,6 +144,7 @@ type roundResult struct {
 	inARow     int   // signs of an outage since any other response
 	failure    error // the latest
 	retryAfter time.Duration
+	gone       bool // the receiver asked for no more messages
 }
 
 type attempt struct {
@@ -137,10 +154,10 @@ type attempt struct {
 
 // deliver sends messages until the round ends, and records their outcomes in f.known.
 func (f *feed) deliver(ctx context.Context, claims []pending) (result roundResult, err error) {
-	if len(claims) == 0 {
+	if len(claims) == 0 || f.status.PausedAt != 0 {
 		return result, nil
 	}
-	sender, invalid := f.cfg.Network.Sender(&f.receiver.Webhook, f.cfg.Clock)
+	sender, invalid := f.sender(ctx)
 	if invalid != nil {
 		return roundResult{failure: invalid}, nil
 	}
@@ -151,7 +168,7 @@ func (f *feed) deliver(ctx context.Context, claims []pending) (result roundResul
 		for ; sending == feedSendsMax || sending > 0 && (result.accepted == 0 || result.inARow > 0); sending-- {
 			f.record(ctx, <-finished, &result)
 		}
-		if result.inARow >= roundFailuresMax || result.retryAfter > 0 || ctx.Err() != nil || f.cfg.Clock().Sub(started) >= roundMax {
+		if result.gone || result.inARow >= roundFailuresMax || result.retryAfter > 0 || ctx.Err() != nil || f.cfg.Clock().Sub(started) >= roundMax {
 			break
 		}
 		var m *webhook.Message
@@ -171,6 +188,14 @@ func (f *feed) deliver(ctx context.Context, claims []pending) (result roundResul
 	return result, err
 }
 
+func (f *feed) sender(ctx context.Context) (*webhook.Sender, error) {
+	plain, err := OpenWebhook(ctx, f.cfg.Opener, f.receiver.Tenant, &f.receiver.Webhook)
+	if err != nil {
+		return nil, err
+	}
+	return f.cfg.Network.Sender(plain, f.cfg.Clock)
+}
+
 func (f *feed) record(ctx context.Context, a attempt, result *roundResult) {
 	f.attempts++
 	switch {
@@ -182,7 +207,9 @@ func (f *feed) record(ctx context.Context, a attempt, result *roundResult) {
 		f.known[a.id] = delivery{failedAt: f.attempts}
 		result.failure, result.inARow = a.err, result.inARow+1
 		if refusal, ok := errors.AsType[*webhook.FailureError](a.err); ok {
-			if result.retryAfter = max(result.retryAfter, refusal.RetryAfter); !meansOutage(refusal.Status) {
+			result.gone = result.gone || refusal.Status == http.StatusGone
+			result.retryAfter = max(result.retryAfter, refusal.RetryAfter)
+			if !meansOutage(refusal.Status) {
 				result.inARow = 0
 			}
 		}

@@ -33,13 +33,15 @@ type NotifierRegistry interface {
 	PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error
 }
 
-// NotifierConfig configures a Notifier. Only Network, Period and Logger are optional.
+// NotifierConfig configures a Notifier. Only Network, Opener, Period and Logger are optional.
 type NotifierConfig struct {
 	Store    NotifierStore
 	Registry NotifierRegistry
 	// Receivers returns the tenants that have a webhook.
 	Receivers func() []Receiver
 	Network   Network
+	// Opener decrypts the receivers' webhooks. It is nil without encryption at rest.
+	Opener WebhookOpener
 	// Owner identifies this process in leases and must be unique.
 	Owner string
 	Clock func() time.Time

@@ -23,6 +23,24 @@ type Receiver struct {
 	Webhook registry.Webhook
 }
 
+// WebhookOpener decrypts the tenants' webhooks. sealed.Ring implements it.
+type WebhookOpener interface {
+	// OpenWebhook returns a copy with the URL and the secrets in plaintext.
+	OpenWebhook(ctx context.Context, tenant claim.TenantID, w *registry.Webhook) (*registry.Webhook, error)
+}
+
+// OpenWebhook decrypts w if it is encrypted. opener is nil without encryption at rest. The error can
+// be shown to the tenant.
+func OpenWebhook(ctx context.Context, opener WebhookOpener, tenant claim.TenantID, w *registry.Webhook) (*registry.Webhook, error) {
+	switch needed := w.KEKs(); {
+	case len(needed) == 0:
+		return w, nil
+	case opener == nil:
+		return nil, fmt.Errorf("cannot decrypt the webhook: the key %q is not in the server's seal_key_files", needed[0])
+	}
+	return opener.OpenWebhook(ctx, tenant, w)
+}
+
 // Network connects to the tenants' webhooks. The zero value reaches only public addresses. The
 // fields are those of webhook.Config.
 type Network struct {
@@ -31,7 +49,7 @@ type Network struct {
 	Dial    func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Sender returns a sender for w, which signs with the secrets that are valid now.
+// Sender returns a sender for w, which must be decrypted. It signs with the secrets that are valid now.
 func (n *Network) Sender(w *registry.Webhook, clock func() time.Time) (*webhook.Sender, error) {
 	text := w.Secret
 	if claim.FromTime(clock()) < w.PreviousUntil {

@@ -26,6 +26,17 @@ type Status struct {
 	DeliveredAt  claim.Time `json:"delivered_us,omitempty"`
 	FailingSince claim.Time `json:"failing_since_us,omitempty"`
 	Error        string     `json:"error,omitempty"`
+	// PausedAt is when the receiver responded with 410 Gone, or 0. Nothing is sent until the webhook
+	// has a later version than PausedVersion.
+	PausedAt      claim.Time `json:"paused_us,omitempty"`
+	PausedVersion int64      `json:"paused_version,omitempty"`
+}
+
+// resumeIfChanged ends a pause if the webhook has been saved since.
+func (s *Status) resumeIfChanged(w *registry.Webhook) {
+	if s.PausedAt != 0 && w.Version > s.PausedVersion {
+		s.PausedAt, s.PausedVersion, s.FailingSince, s.Error = 0, 0, 0, ""
+	}
 }
 
 func statusNote(tenant claim.TenantID) string { return registry.TenantNotes(tenant) + "webhook" }
@@ -40,5 +51,6 @@ func ReadStatus(ctx context.Context, reg NoteReader, r *Receiver) (Status, error
 	if len(found.Notes) == 0 || json.Unmarshal(found.Notes[0].Doc, &s) != nil || s.Webhook != r.Webhook.ID {
 		s = Status{Webhook: r.Webhook.ID}
 	}
+	s.resumeIfChanged(&r.Webhook)
 	return s, nil
 }

@@ -34,8 +34,8 @@ import (
 const (
 	// SecretsMax allows the current secret and, during a rotation, the previous one.
 	SecretsMax = 2
-	// TryMax limits one attempt, from DNS lookup to response.
-	TryMax = 10 * time.Second
+	// TryMax limits one attempt, from DNS lookup to response. Standard Webhooks advises 15 to 30 s.
+	TryMax = 15 * time.Second
 	// responseBytesMax is how much of a response is drained, so that the connection can be reused.
 	responseBytesMax = 4 << 10
 )

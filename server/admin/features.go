@@ -11,10 +11,7 @@ import (
 
 // requireFeature refuses a change that a running server of an earlier release would misread.
 func (a *Admin) requireFeature(ctx context.Context, feature presence.Feature) error {
-	if a.cfg.Presence == nil {
-		return nil
-	}
-	err := a.cfg.Presence.Require(ctx, feature)
+	err := a.checkFeature(ctx, feature)
 	if _, ok := errors.AsType[*presence.UnsupportedError](err); ok {
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION, err.Error())
 	}
@@ -22,4 +19,12 @@ func (a *Admin) requireFeature(ctx context.Context, feature presence.Feature) er
 		return readFault(err)
 	}
 	return nil
+}
+
+// checkFeature returns a *presence.UnsupportedError if a server that shares the store lacks the feature.
+func (a *Admin) checkFeature(ctx context.Context, feature presence.Feature) error {
+	if a.cfg.Presence == nil || a.cfg.SoleServer {
+		return nil
+	}
+	return a.cfg.Presence.Require(ctx, feature)
 }

@@ -29,8 +29,9 @@ type jobKind struct {
 	run          func(context.Context, *leasejob.Lease, *registry.Job) (more bool, err error)
 }
 
-// Run executes tenant purges and retention jobs until ctx is done. Any number of servers may call
-// it. A lease gives each kind of job to one server at a time, but an overlap is harmless.
+// Run executes tenant purges and retention jobs, and encrypts webhooks, until ctx is done. Any number
+// of servers may call it. A lease gives each kind of job to one server at a time, but an overlap
+// is harmless.
 func (a *Admin) Run(ctx context.Context) error {
 	all := []jobKind{
 		{purgeKind, purgePollInterval, purgeLeaseTTL, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {
@@ -38,17 +39,24 @@ func (a *Admin) Run(ctx context.Context) error {
 		}},
 		{retainKind, retainPollInterval, retainLeaseTTL, a.retain},
 	}
+	var loops []func(context.Context) error
+	for i := range all {
+		loops = append(loops, func(ctx context.Context) error { return a.runKind(ctx, &all[i]) })
+	}
+	if a.cfg.WebhookCipher != nil {
+		loops = append(loops, a.runWebhookEncryption)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan error, len(all))
-	for i := range all {
+	results := make(chan error, len(loops))
+	for _, loop := range loops {
 		go func() {
-			defer cancel() // if one kind stops, stop the others
-			results <- a.runKind(ctx, &all[i])
+			defer cancel() // if one loop stops, stop the others
+			results <- loop(ctx)
 		}()
 	}
 	var errs []error
-	for range all {
+	for range loops {
 		errs = append(errs, <-results)
 	}
 	return errors.Join(errs...)

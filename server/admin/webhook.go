@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"strings"
@@ -46,7 +47,8 @@ func receiverOf(t *registry.Tenant) *doubt.Receiver {
 	return &doubt.Receiver{Tenant: t.ID, Name: t.Name, Webhook: *t.Webhook}
 }
 
-// GetWebhook returns the tenant's webhook and the state of its deliveries.
+// GetWebhook returns the tenant's webhook and the state of its deliveries. It succeeds without the
+// encryption key, because deleting the webhook takes its version.
 func (s *webhookService) GetWebhook(ctx context.Context, m *warifuv1.GetWebhookRequest) (*warifuv1.GetWebhookResponse, error) {
 	actor, err := s.caller(ctx, m.GetTenant())
 	if err != nil || actor.tenant.Webhook == nil {
@@ -56,17 +58,17 @@ func (s *webhookService) GetWebhook(ctx context.Context, m *warifuv1.GetWebhookR
 	if err != nil {
 		return nil, readFault(err)
 	}
-	res := &warifuv1.GetWebhookResponse{Webhook: s.webhookMessage(actor.tenant.Webhook)}
+	res := &warifuv1.GetWebhookResponse{Webhook: s.webhookMessage(s.view(ctx, actor.tenant))}
 	if status.CheckedAt != 0 {
 		res.Status = &warifuv1.WebhookStatus{
 			Pending: status.Pending, CheckedAt: optionalTimestamp(status.CheckedAt), DeliveredAt: optionalTimestamp(status.DeliveredAt),
-			FailingSince: optionalTimestamp(status.FailingSince), Error: status.Error,
+			FailingSince: optionalTimestamp(status.FailingSince), Error: status.Error, PausedAt: optionalTimestamp(status.PausedAt),
 		}
 	}
 	return res, nil
 }
 
-// PutWebhook creates or updates the tenant's webhook.
+// PutWebhook creates or updates the tenant's webhook. Its new version ends a pause.
 func (s *webhookService) PutWebhook(ctx context.Context, m *warifuv1.PutWebhookRequest) (*warifuv1.PutWebhookResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
@@ -75,43 +77,63 @@ func (s *webhookService) PutWebhook(ctx context.Context, m *warifuv1.PutWebhookR
 	if err != nil {
 		return nil, err
 	}
+	old := s.view(ctx, actor.tenant)
 	if actor.tenant.Change == actor.changeID(m) { // a retry
-		return &warifuv1.PutWebhookResponse{Webhook: s.webhookMessage(actor.tenant.Webhook)}, nil
+		return &warifuv1.PutWebhookResponse{Webhook: s.webhookMessage(old)}, nil
 	}
-	if err := actor.checkCanCreate(0, 1, "webhooks"); err != nil {
+	if err := cmp.Or(actor.checkCanCreate(0, 1, "webhooks"), old.usable()); err != nil {
 		return nil, err
 	}
 	if err := s.requireFeature(ctx, presence.TenantWebhooks); err != nil {
 		return nil, err
 	}
-	next, secret := nextWebhook(actor.tenant, m, s.cfg.Clock())
-	if err := s.checkURL(ctx, actor, next); err != nil {
+	next, secret := nextWebhook(old.Webhook, actor.tenant.Version+1, m, s.cfg.Clock())
+	if err := s.checkURL(ctx, actor, old.Webhook, next); err != nil {
 		return nil, err
 	}
-	action := "webhook.put"
-	if next.Previous != "" && secret != "" {
-		action = "webhook.rotate"
+	action, err := s.putAction(ctx, actor, old.Webhook, next)
+	if err != nil {
+		return nil, err
 	}
-	if err := s.replaceWebhook(ctx, actor, action, m, next); err != nil {
+	saved, err := s.replaceWebhook(ctx, actor, action, m, old, next)
+	if err != nil {
 		return nil, err
 	}
 	if m.GetChange().GetDryRun() {
 		secret = ""
 	}
-	return &warifuv1.PutWebhookResponse{Webhook: s.webhookMessage(next), Secret: secret}, nil
+	return &warifuv1.PutWebhookResponse{Webhook: s.webhookMessage(saved), Secret: secret}, nil
+}
+
+// putAction names a PutWebhook call in the audit log.
+func (s *webhookService) putAction(ctx context.Context, actor *caller, old, next *registry.Webhook) (string, error) {
+	switch {
+	case old != nil && old.Secret != next.Secret:
+		return "webhook.rotate", nil
+	case old == nil || old.URL != next.URL || old.OmitEventIDs != next.OmitEventIDs:
+		return "webhook.put", nil
+	}
+	status, err := doubt.ReadStatus(ctx, s.cfg.Registry, receiverOf(actor.tenant))
+	if err != nil {
+		return "", readFault(err)
+	}
+	if status.PausedAt != 0 {
+		return "webhook.resume", nil
+	}
+	return "webhook.put", nil
 }
 
 // nextWebhook returns the webhook that m asks for, and its secret if that is new.
-func nextWebhook(t *registry.Tenant, m *warifuv1.PutWebhookRequest, now time.Time) (w *registry.Webhook, secret string) {
+func nextWebhook(old *registry.Webhook, version int64, m *warifuv1.PutWebhookRequest, now time.Time) (w *registry.Webhook, secret string) {
 	next := registry.Webhook{ID: registry.NewID()}
-	if t.Webhook != nil {
-		next = *t.Webhook
+	if old != nil {
+		next = *old
 	}
-	next.Version, next.URL, next.OmitEventIDs = t.Version+1, m.GetUrl(), m.GetOmitEventIds()
-	if t.Webhook != nil && m.GetRotateSecret() {
+	next.Version, next.URL, next.OmitEventIDs = version, m.GetUrl(), m.GetOmitEventIds()
+	if old != nil && m.GetRotateSecret() {
 		next.Previous, next.PreviousUntil = next.Secret, claim.FromTime(now.Add(secretOverlap))
 	}
-	if t.Webhook == nil || m.GetRotateSecret() {
+	if old == nil || m.GetRotateSecret() {
 		secret = webhook.NewSecretText()
 		next.Secret = secret
 	}
@@ -120,8 +142,8 @@ func nextWebhook(t *registry.Tenant, m *warifuv1.PutWebhookRequest, now time.Tim
 
 // checkURL applies the address checks to a new URL. An unchanged one is not checked, so that a
 // tenant can rotate its secret while the receiver's host is down.
-func (s *webhookService) checkURL(ctx context.Context, actor *caller, w *registry.Webhook) error {
-	if old := actor.tenant.Webhook; old != nil && old.URL == w.URL {
+func (s *webhookService) checkURL(ctx context.Context, actor *caller, old, w *registry.Webhook) error {
+	if old != nil && old.URL == w.URL {
 		return nil
 	}
 	if len(w.URL) > webhookURLBytesMax {
@@ -150,24 +172,32 @@ func (s *webhookService) DeleteWebhook(ctx context.Context, m *warifuv1.DeleteWe
 	case actor.tenant.Webhook == nil:
 		err = errNoWebhook
 	default:
-		err = s.replaceWebhook(ctx, actor, "webhook.delete", m, nil)
+		_, err = s.replaceWebhook(ctx, actor, "webhook.delete", m, s.view(ctx, actor.tenant), nil)
 	}
 	return &warifuv1.DeleteWebhookResponse{}, err
 }
 
 // replaceWebhook stores next, which may be nil, in the tenant's row.
-func (s *webhookService) replaceWebhook(ctx context.Context, actor *caller, action string, m changeRequest, next *registry.Webhook) error {
-	row := *actor.tenant
-	if err := checkVersion(m.GetChange(), s.webhookMessage(row.Webhook).GetVersion()); err != nil || m.GetChange().GetDryRun() {
-		return err
+func (s *webhookService) replaceWebhook(ctx context.Context, actor *caller, action string, m changeRequest, old webhookView, next *registry.Webhook) (webhookView, error) {
+	if err := checkVersion(m.GetChange(), s.webhookMessage(old).GetVersion()); err != nil {
+		return webhookView{}, err
 	}
-	entry := actor.auditEntry(action, row.Name, m.GetChange(), s.auditedWebhook(row.Webhook), s.auditedWebhook(next))
-	row.Webhook = next
+	stored, err := s.storedForm(ctx, actor.tenant, next)
+	if err != nil {
+		return webhookView{}, readFault(err)
+	}
+	saved := webhookView{Webhook: next, encrypted: !stored.HasPlaintext()}
+	if m.GetChange().GetDryRun() {
+		return saved, nil
+	}
+	row := *actor.tenant
+	row.Webhook = stored
+	entry := actor.auditEntry(action, row.Name, m.GetChange(), s.auditedWebhook(old), s.auditedWebhook(saved))
 	change := registry.Change{ID: actor.changeID(m), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}}
 	if err := s.apply(ctx, change); err != nil {
-		return writeFault(err)
+		return webhookView{}, writeFault(err)
 	}
-	return nil
+	return saved, nil
 }
 
 // TestWebhook sends a test message and reports how the receiver responded.
@@ -179,22 +209,30 @@ func (s *webhookService) TestWebhook(ctx context.Context, m *warifuv1.TestWebhoo
 	if actor.tenant.Webhook == nil {
 		return nil, errNoWebhook
 	}
+	plain := s.view(ctx, actor.tenant)
+	if err := plain.usable(); err != nil {
+		return nil, err
+	}
 	if _, busy := s.testing.LoadOrStore(actor.tenant.ID, nil); busy {
 		return nil, errWebhookTesting
 	}
 	defer s.testing.Delete(actor.tenant.ID)
 	actor.call.ReleaseSlot()
-	if err := s.cfg.Webhooks.SendTest(ctx, receiverOf(actor.tenant), s.cfg.Clock); err != nil {
+	receiver := &doubt.Receiver{Tenant: actor.tenant.ID, Name: actor.tenant.Name, Webhook: *plain.Webhook}
+	if err := s.cfg.Webhooks.SendTest(ctx, receiver, s.cfg.Clock); err != nil {
 		return &warifuv1.TestWebhookResponse{Error: doubt.DescribeFailure(err)}, nil
 	}
 	return &warifuv1.TestWebhookResponse{Delivered: true}, nil
 }
 
-func (s *webhookService) webhookMessage(w *registry.Webhook) *warifuv1.Webhook {
-	if w == nil {
+func (s *webhookService) webhookMessage(w webhookView) *warifuv1.Webhook {
+	if w.Webhook == nil {
 		return nil
 	}
-	m := &warifuv1.Webhook{Url: w.URL, OmitEventIds: w.OmitEventIDs, Version: w.Version}
+	m := &warifuv1.Webhook{Url: w.URL, OmitEventIds: w.OmitEventIDs, Version: w.Version, Encrypted: w.encrypted}
+	if w.err != nil {
+		m.DecryptionError = w.err.Error()
+	}
 	if claim.FromTime(s.cfg.Clock()) < w.PreviousUntil {
 		m.PreviousSecretExpiresAt = optionalTimestamp(w.PreviousUntil)
 	}
@@ -202,11 +240,11 @@ func (s *webhookService) webhookMessage(w *registry.Webhook) *warifuv1.Webhook {
 }
 
 // auditedWebhook keeps only the origin of the URL. The rest may be a secret, and the log is permanent.
-func (s *webhookService) auditedWebhook(w *registry.Webhook) *warifuv1.Webhook {
+func (s *webhookService) auditedWebhook(w webhookView) *warifuv1.Webhook {
 	m := s.webhookMessage(w)
 	if m != nil {
 		m.Url = ""
-		if u, err := url.Parse(w.URL); err == nil {
+		if u, err := url.Parse(w.URL); err == nil && u.Host != "" {
 			m.Url = u.Scheme + "://" + u.Host
 		}
 	}

@@ -15,13 +15,16 @@ const (
 	ConsumerAliases Feature = 1 << iota
 	GroupBindings
 	TenantWebhooks
+	// EncryptedWebhooks is reported only by a server that has a key-encryption key.
+	EncryptedWebhooks
 
 	// Supported is what this release supports.
-	Supported = ConsumerAliases | GroupBindings | TenantWebhooks
+	Supported = ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks
 )
 
 var featureNames = map[Feature]string{
 	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",
+	EncryptedWebhooks: "encrypted webhooks, which need seal_key_files",
 }
 
 // UnsupportedError names a server that lacks a feature.

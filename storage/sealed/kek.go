@@ -60,15 +60,20 @@ func NewLocalKEK(id string, key []byte) (*LocalKEK, error) {
 	if len(key) != kekLen || bytes.Count(key, key[:1]) == kekLen {
 		return nil, fmt.Errorf("key-encryption key %q: %w", id, ErrKEK)
 	}
-	block, err := aes.NewCipher(key)
-	if err != nil {
-		return nil, fmt.Errorf("key-encryption key %q: %w", id, err)
-	}
-	gcm, err := cipher.NewGCMWithRandomNonce(block)
+	gcm, err := newGCM(key)
 	if err != nil {
 		return nil, fmt.Errorf("key-encryption key %q: %w", id, err)
 	}
 	return &LocalKEK{id: id, gcm: gcm}, nil
+}
+
+// newGCM returns an AES-GCM cipher that generates its own nonces.
+func newGCM(key []byte) (cipher.AEAD, error) {
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(block)
 }
 
 // ID implements KEK.

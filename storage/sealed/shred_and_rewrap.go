@@ -161,11 +161,12 @@ func (snap *snapshot) liveConsumerKeys(tenant claim.TenantID) []secretID {
 	return ids
 }
 
-// Rewrapped counts the rows and keys that Rewrap changed.
-type Rewrapped struct{ Rows, Keys int }
+// Rewrapped counts the data keys that Rewrap changed, their rows, and the webhooks.
+type Rewrapped struct{ Rows, Keys, Webhooks int }
 
-// Rewrap re-encrypts all data keys with the given key-encryption key, so that the others can be
-// retired. It does not touch results. Rows that fail are reported and left for the next call.
+// Rewrap re-encrypts all data keys and encrypted webhooks with the given key-encryption key, so that
+// the others can be retired. It does not touch results. Rows that fail are
+// reported and left for the next call.
 func (r *Ring) Rewrap(ctx context.Context, kek string, audit registry.AuditEntry) (done Rewrapped, err error) {
 	to := r.keks[kek]
 	if to == nil {
@@ -187,7 +188,8 @@ func (r *Ring) Rewrap(ctx context.Context, kek string, audit registry.AuditEntry
 		done.Keys += n
 		done.Rows++
 	}
-	return done, errors.Join(failed...)
+	done.Webhooks, err = r.rewrapWebhooks(ctx, to, audit)
+	return done, errors.Join(append(failed, err)...)
 }
 
 func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, audit registry.AuditEntry) (n int, err error) {

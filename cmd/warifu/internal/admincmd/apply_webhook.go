@@ -32,6 +32,9 @@ func declaredWebhookOf(w *warifuv1.Webhook) declaredWebhook {
 // webhook returns a tenant's webhook, or nil if it has none or the server is of an earlier release.
 func (e *exporter) webhook(ctx context.Context, tenant string) (*declaredWebhook, error) {
 	found, err := client.Call(ctx, &e.client, e.webhookAPI.GetWebhook, &warifuv1.GetWebhookRequest{Tenant: tenant})
+	if cause := found.GetWebhook().GetDecryptionError(); cause != "" {
+		return nil, exit.With(exit.Precondition, fmt.Errorf("tenant %q: %s", tenant, output.Plain(cause)))
+	}
 	if found.GetWebhook() != nil {
 		return new(declaredWebhookOf(found.GetWebhook())), nil
 	}

@@ -26,13 +26,13 @@ func WebhookCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "webhook", Short: "Send a tenant's claims in doubt to its own URL", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `The server posts a signed message to the tenant's webhook for each of its claims in doubt,
-and retries for as long as the claim stays in doubt. The commands need the admin:tenant
-scope.`,
+and retries for as long as the claim stays in doubt. A response of 410 Gone pauses
+deliveries until you resume them. The commands need the admin:tenant scope.`,
 		Example: `  warifu webhook set https://shop.example.com/warifu --secret-file webhook.secret --reason "page the team"
   warifu webhook test
   warifu webhook get`,
 	}
-	cmd.AddCommand(newWebhookGet(sys), newWebhookSet(sys), newWebhookRotate(sys), newWebhookTest(sys), newWebhookDelete(sys))
+	cmd.AddCommand(newWebhookGet(sys), newWebhookSet(sys), newWebhookRotate(sys), newWebhookResume(sys), newWebhookTest(sys), newWebhookDelete(sys))
 	return cmd
 }
 
@@ -85,7 +85,7 @@ func (c *webhookCommand) prepareChange(stored *warifuv1.Webhook) (int64, error) 
 func newWebhookGet(sys *system.System) *cobra.Command {
 	var c webhookCommand
 	cmd := &cobra.Command{
-		Use: "get", Short: "Show the webhook and whether its deliveries fail", Args: cobra.NoArgs,
+		Use: "get", Short: "Show the webhook and whether its deliveries fail or are paused", Args: cobra.NoArgs,
 		Example: "  warifu webhook get --tenant shop",
 	}
 	c.bindRead(sys, cmd)
@@ -104,6 +104,10 @@ func newWebhookGet(sys *system.System) *cobra.Command {
 
 func describeWebhook(w io.Writer, hook *warifuv1.Webhook) {
 	output.Row(w, "url", output.Plain(hook.GetUrl()))
+	output.Row(w, "encrypted at rest", output.YesNo(hook.GetEncrypted()))
+	if hook.GetDecryptionError() != "" {
+		output.Row(w, "error", output.Plain(hook.GetDecryptionError()))
+	}
 	output.Row(w, "omit event IDs", output.YesNo(hook.GetOmitEventIds()))
 	if hook.GetPreviousSecretExpiresAt() != nil {
 		output.Row(w, "old secret signs until", output.Time(hook.GetPreviousSecretExpiresAt()))
@@ -116,6 +120,8 @@ func describeDeliveries(w io.Writer, s *warifuv1.WebhookStatus) {
 	case s == nil:
 		output.Row(w, "deliveries", "not started yet")
 		return
+	case s.GetPausedAt() != nil:
+		output.Row(w, "deliveries", "paused since "+output.Time(s.GetPausedAt())+", when the receiver responded with 410 Gone; run 'warifu webhook resume'")
 	case s.GetFailingSince() != nil:
 		output.Row(w, "deliveries", "failing since "+output.Time(s.GetFailingSince())+": "+output.Plain(s.GetError()))
 	default:
@@ -139,8 +145,12 @@ the receiver responds with a 2xx status.`,
 		if !cmd.Flags().Changed("timeout") {
 			c.client.Timeout += webhook.TryMax + time.Second
 		}
-		if _, err := c.readExisting(cmd.Context()); err != nil {
+		found, err := c.readExisting(cmd.Context())
+		if err != nil {
 			return err
+		}
+		if found.GetStatus().GetPausedAt() != nil {
+			output.Row(sys.Stderr, "deliveries are paused, and a test does not resume them; run 'warifu webhook resume'")
 		}
 		res, err := client.CallOnce(cmd.Context(), &c.client, c.api.TestWebhook, &warifuv1.TestWebhookRequest{Tenant: c.client.Tenant()})
 		if err != nil {

@@ -70,6 +70,26 @@ func newWebhookRotate(sys *system.System) *cobra.Command {
 	return cmd
 }
 
+func newWebhookResume(sys *system.System) *cobra.Command {
+	var c webhookCommand
+	cmd := &cobra.Command{
+		Use: "resume", Short: "Resume deliveries that a response of 410 Gone has paused", Args: cobra.NoArgs,
+		Long: `The webhook then gets every claim that it has not accepted and that is still in doubt.
+Changing the URL or rotating the secret also resumes deliveries.`,
+		Example: `  warifu webhook resume --reason "the receiver is back"`,
+	}
+	c.bindChange(sys, cmd)
+	cmd.RunE = func(*cobra.Command, []string) error {
+		found, err := c.readExisting(cmd.Context())
+		if err != nil {
+			return err
+		}
+		stored := found.GetWebhook()
+		return c.put(cmd.Context(), stored, &warifuv1.PutWebhookRequest{Url: stored.GetUrl(), OmitEventIds: stored.GetOmitEventIds()})
+	}
+	return cmd
+}
+
 func (c *webhookCommand) put(ctx context.Context, stored *warifuv1.Webhook, req *warifuv1.PutWebhookRequest) error {
 	version, err := c.prepareChange(stored)
 	if err != nil {

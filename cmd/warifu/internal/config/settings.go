@@ -69,7 +69,7 @@ var Groups = []Group{
 		{"tls_key_file", "PEM file with the certificate's private key", "", ""},
 		{"tls_client_ca_file", "PEM file with CA certificates; clients must present a certificate that one of them signed", "", ""},
 		{"insecure_listen", "allow plain HTTP on a non-loopback address, for use behind a proxy that terminates TLS", "false", "false"},
-		{"seal_key_files", "keys that encrypt results at rest, as comma-separated id=path pairs; new results use the first; empty disables encryption", "", ""},
+		{"seal_key_files", "keys that encrypt results and team webhooks at rest, as comma-separated id=path pairs; new results use the first; empty disables encryption", "", ""},
 	}},
 	{"Quota", []Setting{
 		{"quota_requests", "default per-tenant rate limit in requests per second (0 = unlimited)", "0", "0"},

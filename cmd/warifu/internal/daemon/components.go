@@ -66,10 +66,13 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },
 		SweepPeriod: d.config.SweepPeriod, Activity: store.Activity, Consumers: store.Consumers, Eraser: store.Eraser,
 	}
-	d.openNotifier(comps, store, owner)
 	if comps.ring != nil {
-		comps.admin.DataKeys = comps.ring
+		comps.admin.DataKeys, comps.admin.WebhookCipher = comps.ring, comps.ring
 	}
+	if store.Embedded != nil {
+		comps.admin.SoleServer, comps.admin.CompactTenants = true, store.Embedded.CompactTenants
+	}
+	d.openNotifier(comps, store, owner)
 	err = d.openBackups(comps, store)
 	if err == nil {
 		err = d.openJournal(comps)

@@ -145,6 +145,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	}
 	snapshot, err := comps.syncer.First(stop)
 	if err == nil {
+		d.logUndecryptableWebhooks(stop, snapshot.Tenants, comps.admin.WebhookCipher)
 		err = d.checkEncryptionKeys(stop, &snapshot, comps.ring)
 	}
 	if err == nil && store.Database != nil {

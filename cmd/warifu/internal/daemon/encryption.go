@@ -6,6 +6,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/sealed"
 )
@@ -40,6 +41,18 @@ func (d *daemon) checkEncryptionKeys(ctx context.Context, snapshot *registry.Cha
 		}
 	}
 	return nil
+}
+
+// logUndecryptableWebhooks does not stop the server. Claims do not depend on the key, messages wait
+// for it, and if it is lost, only a running server can replace the webhooks.
+func (d *daemon) logUndecryptableWebhooks(ctx context.Context, tenants []registry.Tenant, opener doubt.WebhookOpener) {
+	for i := range tenants {
+		t := &tenants[i]
+		if _, err := doubt.OpenWebhook(ctx, opener, t.ID, t.Webhook); err != nil {
+			d.log.ErrorContext(ctx, "a tenant's webhook gets no messages; restore the key, or delete the webhook and create it again",
+				"tenant", int64(t.ID), "keks", t.Webhook.KEKs(), "cause", err)
+		}
+	}
 }
 
 // openEncryption wraps the store in the encryption layer. It does so even without keys, so that a

@@ -54,6 +54,7 @@ func (d *daemon) openNotifier(comps *components, store *stores.Store, owner stri
 	comps.admin.Webhooks = doubt.Network{Allow: d.config.TenantWebhookHosts()}
 	comps.notifier = doubt.NewNotifier(doubt.NotifierConfig{
 		Store: comps.store, Registry: store.Registry, Network: comps.admin.Webhooks, Owner: owner, Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
+		Opener: comps.admin.WebhookCipher,
 		Receivers: func() (all []doubt.Receiver) {
 			for t := range comps.directory.Table().Tenants() {
 				if t.Webhook != nil && t.State != registry.TenantDeleting {

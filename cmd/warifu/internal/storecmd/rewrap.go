@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os/signal"
 	"slices"
 	"strconv"
@@ -25,10 +26,11 @@ import (
 const rewrapActor = "data-keys rewrap"
 
 type rewrapReport struct {
-	KEK   string `json:"kek"`
-	Rows  int    `json:"rows"` // tenants and consumers updated
-	Keys  int    `json:"keys"` // data keys (which encrypt results) that were re-encrypted
-	Store string `json:"store"`
+	KEK      string `json:"kek"`
+	Rows     int    `json:"rows"` // tenants and consumers updated
+	Keys     int    `json:"keys"` // data keys (which encrypt results) that were re-encrypted
+	Webhooks int    `json:"webhooks"`
+	Store    string `json:"store"`
 }
 
 // DataKeysRewrapCommand returns `warifu data-keys rewrap`.
@@ -36,10 +38,10 @@ func DataKeysRewrapCommand(sys *system.System) *cobra.Command {
 	r := &rewrapCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "rewrap", Short: "Re-encrypt all data keys with the first key in seal_key_files", Args: cobra.NoArgs,
-		Long: `Re-encrypts (wraps) every data key with the first key-encryption key in seal_key_files,
-so that you can remove the other keys. It works directly on the store and does not
-touch results. It reports the keys that fail and continues with the rest. Run it again
-to retry them.
+		Long: `Re-encrypts (wraps) every data key and encrypted webhook with the first key-encryption
+key in seal_key_files, so that you can remove the other keys. It works directly on the
+store and does not touch results. It reports the keys that fail and continues with the
+rest. Run it again to retry them.
 
 To replace a key-encryption key:
 
@@ -49,7 +51,8 @@ To replace a key-encryption key:
      and restart all servers before you move it to the front.
   2. With the embedded store, stop the server, run this command and start the server.
      With a database, restart all servers with both keys and run this command.
-  3. With a database, run this command again and check that it reports 0 data keys.
+  3. With a database, run this command again and check that it reports 0 data keys
+     and 0 webhooks.
   4. Remove the old key from seal_key_files and restart.
   5. Keep the old key for as long as you keep earlier backups, because they need it.
 
@@ -111,7 +114,7 @@ func (r *rewrapCommand) run(ctx context.Context, c *config.Config) (err error) {
 		err = r.explainMissingKEK(ctx, reg, keks, c.Target().WrapError("wrap all data keys in", err))
 	}
 	// Report partial progress after an error too.
-	return errors.Join(err, r.print(rewrapReport{KEK: keks[0].ID(), Rows: done.Rows, Keys: done.Keys, Store: c.Target().String()}))
+	return errors.Join(err, r.print(rewrapReport{KEK: keks[0].ID(), Rows: done.Rows, Keys: done.Keys, Webhooks: done.Webhooks, Store: c.Target().String()}))
 }
 
 func (r *rewrapCommand) wrap(ctx context.Context, reg registry.Registry, keks []sealed.KEK) (sealed.Rewrapped, error) {
@@ -122,14 +125,18 @@ func (r *rewrapCommand) wrap(ctx context.Context, reg registry.Registry, keks []
 	return ring.Rewrap(ctx, keks[0].ID(), registry.AuditEntry{Actor: rewrapActor, Reason: r.reason})
 }
 
-// explainMissingKEK turns err into a usage error if a data key needs a key-encryption key that is
-// not configured, since a retry would not help.
+// explainMissingKEK turns err into a usage error if a data key or a webhook needs a key-encryption
+// key that is not configured, since a retry would not help.
 func (r *rewrapCommand) explainMissingKEK(ctx context.Context, reg registry.Registry, keks []sealed.KEK, err error) error {
 	all, loadErr := reg.Load(ctx, 0)
 	if loadErr != nil {
 		return err
 	}
-	for id := range stores.LiveKeys(&all) {
+	needed := slices.Collect(maps.Keys(stores.LiveKeys(&all)))
+	for i := range all.Tenants {
+		needed = append(needed, all.Tenants[i].Webhook.KEKs()...)
+	}
+	for _, id := range needed {
 		if !slices.ContainsFunc(keks, func(k sealed.KEK) bool { return k.ID() == id }) {
 			return exit.With(exit.Usage, fmt.Errorf("%w\nadd key %q to seal_key_files", err, id))
 		}
@@ -142,6 +149,7 @@ func (r *rewrapCommand) print(done rewrapReport) error {
 		output.Row(w, "wrapped with", output.Plain(done.KEK))
 		output.Row(w, "data keys", strconv.Itoa(done.Keys))
 		output.Row(w, "tenants and consumers", strconv.Itoa(done.Rows))
+		output.Row(w, "webhooks", strconv.Itoa(done.Webhooks))
 		output.Row(w, "store", done.Store)
 	})
 }

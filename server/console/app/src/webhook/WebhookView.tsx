@@ -11,12 +11,12 @@ import { RequireTenant } from "../components/RequireTenant";
 import { formatCount } from "../format/numbers-and-bytes";
 import { formatTimestamp } from "../format/time";
 import { type Webhook, WebhookService, type WebhookStatus } from "../gen/warifu/v1/webhook_pb";
-import { DeleteWebhook, EditWebhook, RotateSecret } from "./webhook-dialogs";
+import { DeleteWebhook, EditWebhook, ResumeWebhook, RotateSecret } from "./webhook-dialogs";
 
 /** A dialog keeps the webhook that it opened with, so that a refresh cannot change its version or hide its secret. */
 type OpenDialog =
   | { readonly kind: "edit"; readonly webhook: Webhook | undefined }
-  | { readonly kind: "rotate" | "delete"; readonly webhook: Webhook };
+  | { readonly kind: "rotate" | "resume" | "delete"; readonly webhook: Webhook };
 
 export function WebhookRoute(): ReactNode {
   return (
@@ -49,23 +49,37 @@ export function WebhookView(): ReactNode {
           <Text>
             <EscapedCode text={webhook.url} /> {webhook.omitEventIds && "gets messages without event IDs."}
           </Text>
-          <Deliveries status={query.data?.status} />
+          {webhook.decryptionError !== "" && (
+            <Alert color="red" title="Messages are waiting for an encryption key">
+              <EscapedText text={webhook.decryptionError} />. Ask the operator to restore the key, or delete the webhook and add it again.
+            </Alert>
+          )}
+          <Deliveries status={query.data?.status} onResume={() => setOpen({ kind: "resume", webhook })} />
           <Actions key={webhook.version} onOpen={(kind) => setOpen({ kind, webhook })} />
         </Stack>
       )}
       {open?.kind === "edit" && <EditWebhook webhook={open.webhook} close={close} />}
       {open?.kind === "rotate" && <RotateSecret webhook={open.webhook} close={close} />}
+      {open?.kind === "resume" && <ResumeWebhook webhook={open.webhook} close={close} />}
       {open?.kind === "delete" && <DeleteWebhook webhook={open.webhook} close={close} />}
     </Page>
   );
 }
 
-function Deliveries({ status }: { readonly status: WebhookStatus | undefined }): ReactNode {
+function Deliveries({ status, onResume }: { readonly status: WebhookStatus | undefined; readonly onResume: () => void }): ReactNode {
   const { zone } = useSettings();
   if (status === undefined) return <Text size="sm">Deliveries have not started yet.</Text>;
   return (
     <>
-      {status.failingSince !== undefined && (
+      {status.pausedAt !== undefined && (
+        <Alert color="red" title={`Deliveries have been paused since ${formatTimestamp(status.pausedAt, zone)}`}>
+          <Stack gap="xs" align="flex-start">
+            The receiver responded with 410 Gone. Claims in doubt wait until you resume deliveries or change the URL.
+            <Button onClick={onResume}>Resume…</Button>
+          </Stack>
+        </Alert>
+      )}
+      {status.pausedAt === undefined && status.failingSince !== undefined && (
         <Alert color="red" title={`Deliveries have been failing since ${formatTimestamp(status.failingSince, zone)}`}>
           <EscapedText text={status.error} />. Each claim is sent again for as long as it stays in doubt.
         </Alert>

@@ -92,6 +92,20 @@ export function RotateSecret({ webhook, close }: DialogProps<Webhook>): ReactNod
   );
 }
 
+/** Saving the webhook unchanged ends a pause. */
+export function ResumeWebhook({ webhook, close }: DialogProps<Webhook>): ReactNode {
+  const { tenant } = useAuth();
+  const { mutate, error, isPending } = useMutation(WebhookService.method.putWebhook, { onSuccess: close });
+  const changeId = useChangeId();
+  const { url, omitEventIds, version } = webhook;
+  const submit = (reason: string): void => mutate({ tenant, url, omitEventIds, change: changeMetadata(reason, version, changeId(reason)) });
+  return (
+    <ChangeForm title="Resume deliveries" button="Resume" error={error} busy={isPending} ready submit={submit} close={close}>
+      <Text size="sm">The receiver gets every claim that it has not accepted and that is still in doubt.</Text>
+    </ChangeForm>
+  );
+}
+
 export function DeleteWebhook({ webhook, close }: DialogProps<Webhook>): ReactNode {
   const { tenant } = useAuth();
   const { mutate, error, isPending } = useMutation(WebhookService.method.deleteWebhook, { onSuccess: close });

@@ -1,0 +1,54 @@
+import { beforeAll, expect, test } from "vitest";
+import { startHttp } from "../../../../../sdk/typescript/test/listen";
+import { OnLeaseLoss } from "../../src/gen/warifu/v1/claim_pb";
+import { newWorld, Visitor, type World } from "./world";
+
+let world: World;
+beforeAll(async () => {
+  world = await newWorld({ args: ["--tenant-webhook-allow-hosts", "127.0.0.1"] });
+  return () => world.stop();
+});
+
+test("a team sees that 410 has paused its webhook, and resumes it", async ({ onTestFinished }) => {
+  let status = 410;
+  const responses: number[] = [];
+  const receiver = await startHttp((_, reply) => {
+    responses.push(status);
+    reply.writeHead(status, { connection: "close" }).end();
+  });
+  onTestFinished(() => receiver.close());
+  const { claims, tenant } = world.api();
+  await tenant.putConsumer({ name: "pay", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
+  await claims.claim({ consumer: "pay", eventId: "order-1", attemptId: crypto.randomUUID(), lease: { seconds: 1n } });
+
+  const visitor = await Visitor.at(world);
+  const { page } = visitor;
+  const submit = async (button: string): Promise<void> => {
+    await page.getByRole("dialog").getByLabel("Reason").fill("a test");
+    await page.getByRole("button", { name: button, exact: true }).click();
+  };
+  const showsAfterReload = (text: string) => async (): Promise<boolean> => {
+    await page.reload();
+    await page.getByRole("button", { name: "Delete…" }).waitFor();
+    return page.getByText(text).isVisible();
+  };
+  const patience = { timeout: 30_000, interval: 1000 };
+  await visitor.signIn(world.server.apiKey, "webhook");
+  await page.getByRole("button", { name: "Add a webhook" }).click();
+  await page.getByLabel("URL").fill(`${receiver.url}/hook`);
+  await submit("Save");
+  await page.getByRole("button", { name: "Done" }).click();
+
+  await expect.poll(showsAfterReload("Deliveries have been paused since"), patience).toBe(true);
+  await page.getByText("1 pending").waitFor();
+  expect(await page.getByText("have been failing").count()).toBe(0);
+  await visitor.picture("webhook-paused");
+
+  status = 200;
+  await page.getByRole("button", { name: "Resume…" }).click();
+  await submit("Resume");
+  await page.getByText("Deliveries have been paused since").waitFor({ state: "detached" });
+  await expect.poll(showsAfterReload("Last delivered at"), patience).toBe(true);
+  expect(responses).toEqual([410, 200]);
+  await visitor.leave();
+});
