@@ -33,8 +33,13 @@ type Webhook struct {
 	Version      int64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	// Until this time, messages also carry a signature by the secret before the last rotation.
 	PreviousSecretExpiresAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=previous_secret_expires_at,json=previousSecretExpiresAt,proto3" json:"previous_secret_expires_at,omitempty"`
-	unknownFields           protoimpl.UnknownFields
-	sizeCache               protoimpl.SizeCache
+	// Whether the URL and the secrets are encrypted at rest.
+	Encrypted bool `protobuf:"varint,5,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	// Set if this server cannot decrypt the webhook, for example because it lacks the key. The URL is
+	// then a placeholder, and messages wait.
+	DecryptionError string `protobuf:"bytes,6,opt,name=decryption_error,json=decryptionError,proto3" json:"decryption_error,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Webhook) Reset() {
@@ -95,6 +100,20 @@ func (x *Webhook) GetPreviousSecretExpiresAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Webhook) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *Webhook) GetDecryptionError() string {
+	if x != nil {
+		return x.DecryptionError
+	}
+	return ""
+}
+
 // WebhookStatus describes recent deliveries. While they fail, it can be a minute old.
 type WebhookStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -107,7 +126,10 @@ type WebhookStatus struct {
 	// Set while deliveries fail.
 	FailingSince *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=failing_since,json=failingSince,proto3" json:"failing_since,omitempty"`
 	// The cause of the latest failure, while deliveries fail.
-	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	// Set while deliveries are paused, because the receiver responded with 410 Gone. Claims in doubt
+	// stay pending. PutWebhook resumes them.
+	PausedAt      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=paused_at,json=pausedAt,proto3" json:"paused_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -175,6 +197,13 @@ func (x *WebhookStatus) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *WebhookStatus) GetPausedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.PausedAt
+	}
+	return nil
 }
 
 type GetWebhookRequest struct {
@@ -604,19 +633,22 @@ var File_warifu_v1_webhook_proto protoreflect.FileDescriptor
 
 const file_warifu_v1_webhook_proto_rawDesc = "" +
 	"\n" +
-	"\x17warifu/v1/webhook.proto\x12\twarifu.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warifu/v1/admin.proto\"\xb4\x01\n" +
+	"\x17warifu/v1/webhook.proto\x12\twarifu.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warifu/v1/admin.proto\"\xfd\x01\n" +
 	"\aWebhook\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12$\n" +
 	"\x0eomit_event_ids\x18\x02 \x01(\bR\fomitEventIds\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x03R\aversion\x12W\n" +
-	"\x1aprevious_secret_expires_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x17previousSecretExpiresAt\"\xfa\x01\n" +
+	"\x1aprevious_secret_expires_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x17previousSecretExpiresAt\x12\x1c\n" +
+	"\tencrypted\x18\x05 \x01(\bR\tencrypted\x12)\n" +
+	"\x10decryption_error\x18\x06 \x01(\tR\x0fdecryptionError\"\xb3\x02\n" +
 	"\rWebhookStatus\x12\x18\n" +
 	"\apending\x18\x01 \x01(\x03R\apending\x129\n" +
 	"\n" +
 	"checked_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tcheckedAt\x12=\n" +
 	"\fdelivered_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vdeliveredAt\x12?\n" +
 	"\rfailing_since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\ffailingSince\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"+\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\x127\n" +
+	"\tpaused_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bpausedAt\"+\n" +
 	"\x11GetWebhookRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"t\n" +
 	"\x12GetWebhookResponse\x12,\n" +
@@ -680,24 +712,25 @@ var file_warifu_v1_webhook_proto_depIdxs = []int32{
 	10, // 1: warifu.v1.WebhookStatus.checked_at:type_name -> google.protobuf.Timestamp
 	10, // 2: warifu.v1.WebhookStatus.delivered_at:type_name -> google.protobuf.Timestamp
 	10, // 3: warifu.v1.WebhookStatus.failing_since:type_name -> google.protobuf.Timestamp
-	0,  // 4: warifu.v1.GetWebhookResponse.webhook:type_name -> warifu.v1.Webhook
-	1,  // 5: warifu.v1.GetWebhookResponse.status:type_name -> warifu.v1.WebhookStatus
-	11, // 6: warifu.v1.PutWebhookRequest.change:type_name -> warifu.v1.Change
-	0,  // 7: warifu.v1.PutWebhookResponse.webhook:type_name -> warifu.v1.Webhook
-	11, // 8: warifu.v1.DeleteWebhookRequest.change:type_name -> warifu.v1.Change
-	2,  // 9: warifu.v1.WebhookService.GetWebhook:input_type -> warifu.v1.GetWebhookRequest
-	4,  // 10: warifu.v1.WebhookService.PutWebhook:input_type -> warifu.v1.PutWebhookRequest
-	6,  // 11: warifu.v1.WebhookService.DeleteWebhook:input_type -> warifu.v1.DeleteWebhookRequest
-	8,  // 12: warifu.v1.WebhookService.TestWebhook:input_type -> warifu.v1.TestWebhookRequest
-	3,  // 13: warifu.v1.WebhookService.GetWebhook:output_type -> warifu.v1.GetWebhookResponse
-	5,  // 14: warifu.v1.WebhookService.PutWebhook:output_type -> warifu.v1.PutWebhookResponse
-	7,  // 15: warifu.v1.WebhookService.DeleteWebhook:output_type -> warifu.v1.DeleteWebhookResponse
-	9,  // 16: warifu.v1.WebhookService.TestWebhook:output_type -> warifu.v1.TestWebhookResponse
-	13, // [13:17] is the sub-list for method output_type
-	9,  // [9:13] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 4: warifu.v1.WebhookStatus.paused_at:type_name -> google.protobuf.Timestamp
+	0,  // 5: warifu.v1.GetWebhookResponse.webhook:type_name -> warifu.v1.Webhook
+	1,  // 6: warifu.v1.GetWebhookResponse.status:type_name -> warifu.v1.WebhookStatus
+	11, // 7: warifu.v1.PutWebhookRequest.change:type_name -> warifu.v1.Change
+	0,  // 8: warifu.v1.PutWebhookResponse.webhook:type_name -> warifu.v1.Webhook
+	11, // 9: warifu.v1.DeleteWebhookRequest.change:type_name -> warifu.v1.Change
+	2,  // 10: warifu.v1.WebhookService.GetWebhook:input_type -> warifu.v1.GetWebhookRequest
+	4,  // 11: warifu.v1.WebhookService.PutWebhook:input_type -> warifu.v1.PutWebhookRequest
+	6,  // 12: warifu.v1.WebhookService.DeleteWebhook:input_type -> warifu.v1.DeleteWebhookRequest
+	8,  // 13: warifu.v1.WebhookService.TestWebhook:input_type -> warifu.v1.TestWebhookRequest
+	3,  // 14: warifu.v1.WebhookService.GetWebhook:output_type -> warifu.v1.GetWebhookResponse
+	5,  // 15: warifu.v1.WebhookService.PutWebhook:output_type -> warifu.v1.PutWebhookResponse
+	7,  // 16: warifu.v1.WebhookService.DeleteWebhook:output_type -> warifu.v1.DeleteWebhookResponse
+	9,  // 17: warifu.v1.WebhookService.TestWebhook:output_type -> warifu.v1.TestWebhookResponse
+	14, // [14:18] is the sub-list for method output_type
+	10, // [10:14] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_warifu_v1_webhook_proto_init() }

@@ -73,13 +73,14 @@ var (
 type WebhookServiceClient interface {
 	// GetWebhook returns the webhook and the state of its deliveries. Scope: admin:tenant.
 	GetWebhook(context.Context, *v1.GetWebhookRequest) (*v1.GetWebhookResponse, error)
-	// PutWebhook creates or updates the webhook. It fails while a server of a release without tenant
-	// webhooks is running. Scope: admin:tenant.
+	// PutWebhook creates or updates the webhook. It also resumes paused deliveries, even if it changes
+	// nothing. It fails while a server of a release without tenant webhooks is running.
+	// Scope: admin:tenant.
 	PutWebhook(context.Context, *v1.PutWebhookRequest) (*v1.PutWebhookResponse, error)
 	// DeleteWebhook deletes the webhook and its secrets. Scope: admin:tenant.
 	DeleteWebhook(context.Context, *v1.DeleteWebhookRequest) (*v1.DeleteWebhookResponse, error)
-	// TestWebhook posts one message of type "webhook.test" and waits for the response.
-	// Scope: admin:tenant.
+	// TestWebhook posts one message of type "webhook.test" and waits up to 15 s for the response. It
+	// neither pauses nor resumes deliveries. Scope: admin:tenant.
 	TestWebhook(context.Context, *v1.TestWebhookRequest) (*v1.TestWebhookResponse, error)
 }
 
@@ -93,13 +94,14 @@ func NewWebhookServiceClient(client *connect.Client) WebhookServiceClient {
 type WebhookServiceHandler interface {
 	// GetWebhook returns the webhook and the state of its deliveries. Scope: admin:tenant.
 	GetWebhook(context.Context, *v1.GetWebhookRequest) (*v1.GetWebhookResponse, error)
-	// PutWebhook creates or updates the webhook. It fails while a server of a release without tenant
-	// webhooks is running. Scope: admin:tenant.
+	// PutWebhook creates or updates the webhook. It also resumes paused deliveries, even if it changes
+	// nothing. It fails while a server of a release without tenant webhooks is running.
+	// Scope: admin:tenant.
 	PutWebhook(context.Context, *v1.PutWebhookRequest) (*v1.PutWebhookResponse, error)
 	// DeleteWebhook deletes the webhook and its secrets. Scope: admin:tenant.
 	DeleteWebhook(context.Context, *v1.DeleteWebhookRequest) (*v1.DeleteWebhookResponse, error)
-	// TestWebhook posts one message of type "webhook.test" and waits for the response.
-	// Scope: admin:tenant.
+	// TestWebhook posts one message of type "webhook.test" and waits up to 15 s for the response. It
+	// neither pauses nor resumes deliveries. Scope: admin:tenant.
 	TestWebhook(context.Context, *v1.TestWebhookRequest) (*v1.TestWebhookResponse, error)
 }
 

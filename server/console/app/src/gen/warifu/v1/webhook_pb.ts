@@ -16,7 +16,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/webhook.proto.
  */
 export const file_warifu_v1_webhook: GenFile = /*@__PURE__*/
-  fileDesc("Chd3YXJpZnUvdjEvd2ViaG9vay5wcm90bxIJd2FyaWZ1LnYxIn8KB1dlYmhvb2sSCwoDdXJsGAEgASgJEhYKDm9taXRfZXZlbnRfaWRzGAIgASgIEg8KB3ZlcnNpb24YAyABKAMSPgoacHJldmlvdXNfc2VjcmV0X2V4cGlyZXNfYXQYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIsQBCg1XZWJob29rU3RhdHVzEg8KB3BlbmRpbmcYASABKAMSLgoKY2hlY2tlZF9hdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASMAoMZGVsaXZlcmVkX2F0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIxCg1mYWlsaW5nX3NpbmNlGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBINCgVlcnJvchgFIAEoCSIjChFHZXRXZWJob29rUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiYwoSR2V0V2ViaG9va1Jlc3BvbnNlEiMKB3dlYmhvb2sYASABKAsyEi53YXJpZnUudjEuV2ViaG9vaxIoCgZzdGF0dXMYAiABKAsyGC53YXJpZnUudjEuV2ViaG9va1N0YXR1cyKCAQoRUHV0V2ViaG9va1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEgsKA3VybBgCIAEoCRIWCg5vbWl0X2V2ZW50X2lkcxgDIAEoCBIVCg1yb3RhdGVfc2VjcmV0GAQgASgIEiEKBmNoYW5nZRgFIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiSQoSUHV0V2ViaG9va1Jlc3BvbnNlEiMKB3dlYmhvb2sYASABKAsyEi53YXJpZnUudjEuV2ViaG9vaxIOCgZzZWNyZXQYAiABKAkiSQoURGVsZXRlV2ViaG9va1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEiEKBmNoYW5nZRgCIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiFwoVRGVsZXRlV2ViaG9va1Jlc3BvbnNlIiQKElRlc3RXZWJob29rUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiNwoTVGVzdFdlYmhvb2tSZXNwb25zZRIRCglkZWxpdmVyZWQYASABKAgSDQoFZXJyb3IYAiABKAky1gIKDldlYmhvb2tTZXJ2aWNlEk4KCkdldFdlYmhvb2sSHC53YXJpZnUudjEuR2V0V2ViaG9va1JlcXVlc3QaHS53YXJpZnUudjEuR2V0V2ViaG9va1Jlc3BvbnNlIgOQAgESSwoKUHV0V2ViaG9vaxIcLndhcmlmdS52MS5QdXRXZWJob29rUmVxdWVzdBodLndhcmlmdS52MS5QdXRXZWJob29rUmVzcG9uc2UiABJXCg1EZWxldGVXZWJob29rEh8ud2FyaWZ1LnYxLkRlbGV0ZVdlYmhvb2tSZXF1ZXN0GiAud2FyaWZ1LnYxLkRlbGV0ZVdlYmhvb2tSZXNwb25zZSIDkAICEk4KC1Rlc3RXZWJob29rEh0ud2FyaWZ1LnYxLlRlc3RXZWJob29rUmVxdWVzdBoeLndhcmlmdS52MS5UZXN0V2ViaG9va1Jlc3BvbnNlIgBCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warifu_v1_admin]);
+  fileDesc("Chd3YXJpZnUvdjEvd2ViaG9vay5wcm90bxIJd2FyaWZ1LnYxIqwBCgdXZWJob29rEgsKA3VybBgBIAEoCRIWCg5vbWl0X2V2ZW50X2lkcxgCIAEoCBIPCgd2ZXJzaW9uGAMgASgDEj4KGnByZXZpb3VzX3NlY3JldF9leHBpcmVzX2F0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIRCgllbmNyeXB0ZWQYBSABKAgSGAoQZGVjcnlwdGlvbl9lcnJvchgGIAEoCSLzAQoNV2ViaG9va1N0YXR1cxIPCgdwZW5kaW5nGAEgASgDEi4KCmNoZWNrZWRfYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEjAKDGRlbGl2ZXJlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASMQoNZmFpbGluZ19zaW5jZRgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFZXJyb3IYBSABKAkSLQoJcGF1c2VkX2F0GAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCIjChFHZXRXZWJob29rUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiYwoSR2V0V2ViaG9va1Jlc3BvbnNlEiMKB3dlYmhvb2sYASABKAsyEi53YXJpZnUudjEuV2ViaG9vaxIoCgZzdGF0dXMYAiABKAsyGC53YXJpZnUudjEuV2ViaG9va1N0YXR1cyKCAQoRUHV0V2ViaG9va1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEgsKA3VybBgCIAEoCRIWCg5vbWl0X2V2ZW50X2lkcxgDIAEoCBIVCg1yb3RhdGVfc2VjcmV0GAQgASgIEiEKBmNoYW5nZRgFIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiSQoSUHV0V2ViaG9va1Jlc3BvbnNlEiMKB3dlYmhvb2sYASABKAsyEi53YXJpZnUudjEuV2ViaG9vaxIOCgZzZWNyZXQYAiABKAkiSQoURGVsZXRlV2ViaG9va1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEiEKBmNoYW5nZRgCIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiFwoVRGVsZXRlV2ViaG9va1Jlc3BvbnNlIiQKElRlc3RXZWJob29rUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiNwoTVGVzdFdlYmhvb2tSZXNwb25zZRIRCglkZWxpdmVyZWQYASABKAgSDQoFZXJyb3IYAiABKAky1gIKDldlYmhvb2tTZXJ2aWNlEk4KCkdldFdlYmhvb2sSHC53YXJpZnUudjEuR2V0V2ViaG9va1JlcXVlc3QaHS53YXJpZnUudjEuR2V0V2ViaG9va1Jlc3BvbnNlIgOQAgESSwoKUHV0V2ViaG9vaxIcLndhcmlmdS52MS5QdXRXZWJob29rUmVxdWVzdBodLndhcmlmdS52MS5QdXRXZWJob29rUmVzcG9uc2UiABJXCg1EZWxldGVXZWJob29rEh8ud2FyaWZ1LnYxLkRlbGV0ZVdlYmhvb2tSZXF1ZXN0GiAud2FyaWZ1LnYxLkRlbGV0ZVdlYmhvb2tSZXNwb25zZSIDkAICEk4KC1Rlc3RXZWJob29rEh0ud2FyaWZ1LnYxLlRlc3RXZWJob29rUmVxdWVzdBoeLndhcmlmdS52MS5UZXN0V2ViaG9va1Jlc3BvbnNlIgBCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warifu_v1_admin]);
 
 /**
  * Webhook is a tenant's receiver of claims in doubt. It never includes the secret.
@@ -47,6 +47,21 @@ export type Webhook = Message<"warifu.v1.Webhook"> & {
    * @generated from field: google.protobuf.Timestamp previous_secret_expires_at = 4;
    */
   previousSecretExpiresAt?: Timestamp | undefined;
+
+  /**
+   * Whether the URL and the secrets are encrypted at rest.
+   *
+   * @generated from field: bool encrypted = 5;
+   */
+  encrypted: boolean;
+
+  /**
+   * Set if this server cannot decrypt the webhook, for example because it lacks the key. The URL is
+   * then a placeholder, and messages wait.
+   *
+   * @generated from field: string decryption_error = 6;
+   */
+  decryptionError: string;
 };
 
 /**
@@ -96,6 +111,14 @@ export type WebhookStatus = Message<"warifu.v1.WebhookStatus"> & {
    * @generated from field: string error = 5;
    */
   error: string;
+
+  /**
+   * Set while deliveries are paused, because the receiver responded with 410 Gone. Claims in doubt
+   * stay pending. PutWebhook resumes them.
+   *
+   * @generated from field: google.protobuf.Timestamp paused_at = 6;
+   */
+  pausedAt?: Timestamp | undefined;
 };
 
 /**
@@ -323,8 +346,9 @@ export const WebhookService: GenService<{
     output: typeof GetWebhookResponseSchema;
   },
   /**
-   * PutWebhook creates or updates the webhook. It fails while a server of a release without tenant
-   * webhooks is running. Scope: admin:tenant.
+   * PutWebhook creates or updates the webhook. It also resumes paused deliveries, even if it changes
+   * nothing. It fails while a server of a release without tenant webhooks is running.
+   * Scope: admin:tenant.
    *
    * @generated from rpc warifu.v1.WebhookService.PutWebhook
    */
@@ -344,8 +368,8 @@ export const WebhookService: GenService<{
     output: typeof DeleteWebhookResponseSchema;
   },
   /**
-   * TestWebhook posts one message of type "webhook.test" and waits for the response.
-   * Scope: admin:tenant.
+   * TestWebhook posts one message of type "webhook.test" and waits up to 15 s for the response. It
+   * neither pauses nor resumes deliveries. Scope: admin:tenant.
    *
    * @generated from rpc warifu.v1.WebhookService.TestWebhook
    */
