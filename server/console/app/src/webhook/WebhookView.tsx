@@ -51,7 +51,8 @@ export function WebhookView(): ReactNode {
           </Text>
           {webhook.decryptionError !== "" && (
             <Alert color="red" title="Messages are waiting for an encryption key">
-              <EscapedText text={webhook.decryptionError} />. Ask the operator to restore the key, or delete the webhook and add it again.
+              <EscapedText text={webhook.decryptionError} />. Ask the operator to restore the key, or delete the webhook and add
+              it again.
             </Alert>
           )}
           <Deliveries status={query.data?.status} onResume={() => setOpen({ kind: "resume", webhook })} />
@@ -66,7 +67,12 @@ export function WebhookView(): ReactNode {
   );
 }
 
-function Deliveries({ status, onResume }: { readonly status: WebhookStatus | undefined; readonly onResume: () => void }): ReactNode {
+interface DeliveriesProps {
+  readonly status: WebhookStatus | undefined;
+  readonly onResume: () => void;
+}
+
+function Deliveries({ status, onResume }: DeliveriesProps): ReactNode {
   const { zone } = useSettings();
   if (status === undefined) return <Text size="sm">Deliveries have not started yet.</Text>;
   return (

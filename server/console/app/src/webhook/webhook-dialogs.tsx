@@ -98,7 +98,8 @@ export function ResumeWebhook({ webhook, close }: DialogProps<Webhook>): ReactNo
   const { mutate, error, isPending } = useMutation(WebhookService.method.putWebhook, { onSuccess: close });
   const changeId = useChangeId();
   const { url, omitEventIds, version } = webhook;
-  const submit = (reason: string): void => mutate({ tenant, url, omitEventIds, change: changeMetadata(reason, version, changeId(reason)) });
+  const submit = (reason: string): void =>
+    mutate({ tenant, url, omitEventIds, change: changeMetadata(reason, version, changeId(reason)) });
   return (
     <ChangeForm title="Resume deliveries" button="Resume" error={error} busy={isPending} ready submit={submit} close={close}>
       <Text size="sm">The receiver gets every claim that it has not accepted and that is still in doubt.</Text>
