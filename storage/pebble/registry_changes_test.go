@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
@@ -68,22 +69,32 @@ func TestJobsWrittenBeforeOpeningCauseNoRescans(t *testing.T) {
 
 func TestRegistryScanMergesMemtablesWithFlushedRows(t *testing.T) {
 	t.Parallel()
-	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
-	r, want := s.Registry(), map[string]string{}
+	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now, MemTableBytes: 16 << 20})
+	r, want := registryStore{s}, map[string]string{}
 	for round := range 3 {
-		for n := round; n < 20*registryWindowMin; n += round + 1 {
-			name := fmt.Sprintf("n/%03d", n)
-			if round == 2 {
-				must(t, r.DropNote(t.Context(), name))
-				delete(want, name)
-				continue
+		wait, err := r.write(t.Context(), func(b *builder) { // one commit, because many would fill the log and cause a flush
+			for n := round; n < 8*registryWindowMin; n += round + 1 {
+				name := fmt.Sprintf("n/%03d", n)
+				if round == 2 {
+					b.delete(namedKey(tagNote, name))
+					delete(want, name)
+					continue
+				}
+				want[name] = fmt.Sprint(round)
+				b.set(namedKey(tagNote, name), notePayload(&registry.Note{Doc: []byte(want[name]), Until: claim.Never}))
 			}
-			want[name] = fmt.Sprint(round)
-			must(t, r.PutNote(t.Context(), name, []byte(want[name]), time.Hour))
-		}
+		})
+		must(t, err)
+		must(t, wait())
 		if round == 0 {
 			must(t, s.flushNow(t.Context()))
 		}
+	}
+	s.mu.Lock()
+	unflushed := s.mu.memtables.active.registry.Len()
+	s.mu.Unlock()
+	if unflushed <= registryWindowMin {
+		t.Fatalf("the memtable has only %d keys, which fit in one window", unflushed)
 	}
 	found, err := r.Notes(t.Context(), "n/")
 	must(t, err)
