@@ -55,7 +55,7 @@ func slowNetwork(t *testing.T, delays map[string]time.Duration, requests map[str
 	return doubt.Network{Allow: []string{"127.0.0.1"}, Dial: func(_ context.Context, _, address string) (net.Conn, error) {
 		client, server := net.Pipe()
 		go func() {
-			defer server.Close()
+			defer server.Close() //nolint:errcheck // a pipe
 			req, err := http.ReadRequest(bufio.NewReader(server))
 			if err != nil {
 				return

@@ -42,7 +42,11 @@ func (ms *memtableSet) all() []*memtable { return append(slices.Clip(ms.frozen),
 // key. It may include operations outside the range. Activity rows (traffic counts and event history)
 // have a separate list, so that scanning them skips claims. For registry rows, see registrySnapshot.
 func (ms *memtableSet) snapshot(lower, upper []byte) (chunks [][]byte) {
+	onlyRecords := lower[0] == recordPrefix && upper != nil && bytes.Compare(upper, recordUpper) <= 0
 	for _, m := range ms.all() {
+		if onlyRecords && m.shared == nil { // it has no record, however many registry writes it has
+			continue
+		}
 		if lower[0] != registryPrefix {
 			chunks = append(chunks, m.chunks...)
 			continue

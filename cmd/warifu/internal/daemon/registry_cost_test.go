@@ -249,7 +249,7 @@ func (s *embeddedServer) call(method, format string, args ...any) []byte {
 	req.Header.Set("Authorization", "Bearer "+s.key)
 	res, err := http.DefaultClient.Do(req)
 	noError(s.tb, err)
-	defer res.Body.Close()
+	defer res.Body.Close() //nolint:errcheck // it is only read
 	body, err := io.ReadAll(res.Body)
 	if err != nil || res.StatusCode != http.StatusOK {
 		s.tb.Fatalf("%s: %d %s, %v", method, res.StatusCode, body, err)
