@@ -129,7 +129,7 @@ var scopeOf = map[string]string{
 	"Reconcile": "claim", "GetPolicy": "claim", "Lookup": "read", "ListClaims": "read", "ResolveClaim": "resolve", "ForgetClaim": "resolve", "ResolveClaims": "resolve",
 	"AssignClaim": "resolve", "ListAssignments": "read", "ExportClaimFile": "read", "ResolveClaimFile": "resolve",
 	"GetWebhook": "admin:tenant", "PutWebhook": "admin:tenant", "DeleteWebhook": "admin:tenant", "TestWebhook": "admin:tenant",
-	"AddAlias": "admin:tenant", "RemoveAlias": "admin:tenant",
+	"AddAlias": "admin:tenant", "RemoveAlias": "admin:tenant", "DryRunChanges": "admin:tenant",
 	"PutConsumer": "admin:tenant", "GetConsumer": "admin:tenant", "ListConsumers": "admin:tenant", "DeleteConsumer": "admin:tenant",
 	"CreateKey": "admin:tenant", "RotateKey": "admin:tenant", "RevokeKey": "admin:tenant", "ListKeys": "admin:tenant", "GetUsage": "admin:tenant",
 	"ListAudit": "admin:tenant", "ListFindings": "admin:tenant", "UpdateFinding": "admin:tenant", "RotateDataKey": "admin:tenant",
@@ -165,7 +165,7 @@ func TestScopes(t *testing.T) {
 		seen++
 		for _, key := range []string{"claim", "read", "resolve", "admin:tenant", "admin:platform", "platform, all"} {
 			allowed := scopeOf[method] == key || key == "platform, all" && service != "warifu.v1.ClaimService" ||
-				key == "admin:platform" && (method == "GetTraffic" || method == "GetOverview")
+				key == "admin:platform" && (method == "GetTraffic" || method == "GetOverview" || method == "DryRunChanges")
 			req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, spec.Procedure, strings.NewReader("{}"))
 			req.Header.Set("Content-Type", "application/json")
 			req.Header.Set("Authorization", "Bearer "+in.keys[key])

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	connectv1 "connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 	"connectrpc.com/grpchealth"
 
@@ -31,6 +32,8 @@ const (
 	requestSlackBytes = 64 << 10
 	requestBytesMax   = claim.BatchBytesMax + requestSlackBytes
 	healthBytesMax    = 4 << 10
+	// dryRunBytesMax allows for all changes in the largest file of `warifu apply`.
+	dryRunBytesMax = 8 << 20
 
 	headerTimeout = 5 * time.Second
 	// readTimeout must exceed the call timeout, because net/http cancels the context of a running
@@ -62,11 +65,18 @@ func (s *Server) newStreams(cfg *Config, age connectionAge) *streams.Server {
 	})
 }
 
+func readLimit(spec connect.Spec) []connecthttp.Option {
+	if spec.Procedure == warifuv1connect.DryRunServiceDryRunChangesProcedure {
+		return []connecthttp.Option{connecthttp.WithReadMaxBytes(dryRunBytesMax)}
+	}
+	return []connecthttp.Option{connecthttp.WithReadMaxBytes(requestBytesMax)}
+}
+
 // newHandler mounts everything that the public listener serves.
 func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	mux := http.NewServeMux()
 	connecthttp.Mount(mux, s.connect,
-		connecthttp.WithReadMaxBytes(requestBytesMax),
+		connecthttp.WithConditionalOptions(readLimit),
 		// Disable compression. Responses are small, and a compressed request can hide its size.
 		connecthttp.WithCompressors(),
 		connecthttp.WithCodecs(codec.NewBinary(), codec.NewJSON()),

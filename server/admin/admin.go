@@ -169,11 +169,14 @@ func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterClockServiceHandler(s, &clockService{a})
 	warifuv1connect.RegisterGroupServiceHandler(s, &groupService{a})
 	warifuv1connect.RegisterWebhookServiceHandler(s, &webhookService{Admin: a})
+	warifuv1connect.RegisterDryRunServiceHandler(s, &dryRunService{a, Methods()})
 }
 
 // Methods returns the scope that each RPC requires.
 func Methods() interceptor.Methods {
-	out := interceptor.Methods{}
+	out := interceptor.Methods{
+		warifuv1connect.DryRunServiceDryRunChangesProcedure: {Name: "DryRunChanges", Scope: tenant.ScopeAdminTenant, OrPlatform: true},
+	}
 	for scope, procedures := range map[tenant.Scope]map[string]string{
 		tenant.ScopeAdminTenant: {
 			warifuv1connect.TenantAdminServicePutConsumerProcedure:    "PutConsumer",

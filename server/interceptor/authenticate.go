@@ -91,6 +91,15 @@ func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
 	return authorize(call.Method, principal)
 }
 
+// Authorize returns nil if the caller may also call m. It is for a handler that does the work of
+// other methods.
+func (c *Call) Authorize(m *Method) error {
+	if denied := authorize(m, c.Principal); denied != nil {
+		return denied
+	}
+	return nil
+}
+
 // authorize returns nil if p may call m.
 func authorize(m *Method, p *tenant.Principal) *fault.Fault {
 	switch {

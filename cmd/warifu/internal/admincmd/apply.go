@@ -2,15 +2,14 @@ package admincmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -57,8 +56,15 @@ keys and groups that are missing from a tenant's lists. An empty list, such as
 'consumers: []', removes all of them, and an omitted list removes none. Tenants and
 the key that runs the command are never removed.
 
+The server checks all changes, in order, before it applies the first. If it would
+refuse one, the command changes nothing, with or without --dry-run. To allow for
+that check, --timeout defaults to 30s.
+
 The command asks for confirmation before it weakens a policy, tightens a tenant's
 limits or prunes anything.`
+
+// applyTimeout allows for the request that checks all changes of a large tenant.
+const applyTimeout = 30 * time.Second
 
 // ApplyCommand returns `warifu apply`.
 func ApplyCommand(sys *system.System) *cobra.Command {
@@ -84,6 +90,9 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if !cmd.Flags().Changed("timeout") {
+			a.client.Timeout = applyTimeout
+		}
 		if err := a.connect(); err != nil {
 			return err
 		}
@@ -100,6 +109,9 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 type applier struct {
 	baseCommand
 	keyDir      string
+	aliasAPI    warifuv1connect.AliasServiceClient
+	dryRunAPI   warifuv1connect.DryRunServiceClient
+	overviewAPI warifuv1connect.OverviewServiceClient
 	groupAPI    warifuv1connect.GroupServiceClient
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
@@ -124,6 +136,9 @@ func (a *applier) connect() error {
 	}
 	a.webhookAPI = warifuv1connect.NewWebhookServiceClient(c)
 	a.tenantAPI, a.platformAPI = warifuv1connect.NewTenantAdminServiceClient(c), warifuv1connect.NewPlatformAdminServiceClient(c)
+	a.aliasAPI = warifuv1connect.NewAliasServiceClient(c)
+	a.dryRunAPI = warifuv1connect.NewDryRunServiceClient(c)
+	a.overviewAPI = warifuv1connect.NewOverviewServiceClient(c)
 	a.groupAPI = warifuv1connect.NewGroupServiceClient(c)
 	return nil
 }
@@ -143,6 +158,9 @@ func (a *applier) compare(ctx context.Context, wanted *declaration, prune bool) 
 		more, err := a.compareLists(ctx, t.Name, exists, &t.declaredLists, prune)
 		if err != nil {
 			return nil, err
+		}
+		for _, s := range more {
+			s.newTenant = !exists
 		}
 		steps = append(steps, more...)
 	}
@@ -216,30 +234,6 @@ func (a *applier) run(ctx context.Context, steps []*step) error {
 		}
 	}
 	return a.print(steps)
-}
-
-// dryRun has the server validate the steps before any is applied, and prints the effect of risky
-// ones on stored records. It skips steps whose tenant does not exist yet.
-func (a *applier) dryRun(ctx context.Context, steps []*step) error {
-	var errs []error
-	for _, s := range steps {
-		if s.skipDryRun {
-			continue
-		}
-		consequence, err := s.send(ctx, a.changeOf(s, true))
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", s.name(), err))
-			continue
-		}
-		if len(s.warnings) > 0 && consequence != nil {
-			output.Row(a.sys.Stderr, s.name()+":")
-			client.PrintConsequence(a.sys.Stderr, consequence)
-		}
-	}
-	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("%w\nnothing was changed", err)
-	}
-	return nil
 }
 
 // changeOf returns the metadata for a step's request. The step always uses the same change ID,

@@ -33,11 +33,12 @@ type step struct {
 	Fields   []fieldChange `json:"fields,omitempty"`
 	Done     bool          `json:"done"`
 
-	changeID   string
-	version    int64
-	warnings   []string // reasons to ask for confirmation
-	skipDryRun bool     // the tenant does not exist yet, so a dry run of this step would fail
-	send       func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
+	changeID  string
+	version   int64
+	warnings  []string      // reasons to ask for confirmation
+	newTenant bool          // an earlier step creates the tenant
+	request   proto.Message // without its Change
+	send      func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
 }
 
 type fieldChange struct {
@@ -93,12 +94,9 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 	s = &step{Tenant: t.Name, changeID: uuid.NewString()}
 	if stored == nil {
 		s.Action = stepCreate
-		s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := client.Call(ctx, &a.client, a.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{
-				Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(), Change: c,
-			})
-			return nil, err
-		}
+		setRequest(a, s, a.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{
+			Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(),
+		})
 		return s, false, nil
 	}
 	if s.Fields = tenantDifference(stored, next); len(s.Fields) == 0 {
@@ -108,12 +106,9 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 	if tightens(stored, next) {
 		s.warnings = []string{"claims that are accepted now may be rejected"}
 	}
-	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		resp, err := client.Call(ctx, &a.client, a.platformAPI.UpdateTenant, &warifuv1.UpdateTenantRequest{
-			Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(), Change: c,
-		})
-		return resp.GetConsequence(), err
-	}
+	setRequest(a, s, a.platformAPI.UpdateTenant, &warifuv1.UpdateTenantRequest{
+		Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(),
+	})
 	return s, true, nil
 }
 
@@ -174,9 +169,6 @@ func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bo
 		steps = append(steps, a.compareAliases(tenant, stored[wanted[i].Name], &wanted[i], prune)...)
 		delete(stored, wanted[i].Name)
 	}
-	for _, s := range steps {
-		s.skipDryRun = !exists
-	}
 	if len(stored) > 0 && slices.ContainsFunc(steps, func(s *step) bool { return s.Action == stepCreate }) {
 		output.Row(a.sys.Stderr, fmt.Sprintf("note: the file adds a consumer and omits %s; a renamed consumer runs its events again, "+
 			"unless it keeps its name and lists the new one in 'aliases'", output.Plain(slices.Min(slices.Collect(maps.Keys(stored))))))
@@ -210,13 +202,9 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 			return nil, nil
 		}
 	}
-	name, note, labels := wanted.Name, wanted.Note, wanted.Labels
-	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		resp, err := client.Call(ctx, &a.client, a.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{
-			Tenant: tenant, Name: name, Policy: proto.CloneOf(policy), Note: note, Labels: labels, Change: c,
-		})
-		return resp.GetConsequence(), err
-	}
+	setRequest(a, s, a.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{
+		Tenant: tenant, Name: wanted.Name, Policy: policy, Note: wanted.Note, Labels: wanted.Labels,
+	})
 	return s, nil
 }
 
@@ -233,14 +221,12 @@ func consumerDifference(stored *warifuv1.Consumer, policy *warifuv1.ConsumerPoli
 func (a *applier) deleteConsumerSteps(tenant string, left map[string]*warifuv1.Consumer) []*step {
 	var steps []*step
 	for name, c := range left {
-		steps = append(steps, &step{
+		s := &step{
 			Action: stepDelete, Tenant: tenant, Consumer: name, changeID: uuid.NewString(), version: c.GetVersion(),
 			warnings: []string{"the consumer and its policy will be deleted"},
-			send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-				resp, err := client.Call(ctx, &a.client, a.tenantAPI.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name, Change: c})
-				return resp.GetConsequence(), err
-			},
-		})
+		}
+		setRequest(a, s, a.tenantAPI.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name})
+		steps = append(steps, s)
 	}
 	slices.SortFunc(steps, func(x, y *step) int { return strings.Compare(x.Consumer, y.Consumer) })
 	return steps

@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/registry"
@@ -52,7 +51,7 @@ func (a *applier) compareGroups(ctx context.Context, tenantName string, exists b
 	}
 	for _, g := range wanted {
 		old := bindingOf(stored, g.Name)
-		s := &step{Action: stepCreate, Tenant: tenantName, Group: g.Name, changeID: uuid.NewString(), version: old.GetVersion(), skipDryRun: !exists}
+		s := &step{Action: stepCreate, Tenant: tenantName, Group: g.Name, changeID: uuid.NewString(), version: old.GetVersion()}
 		if s.Fields = appendIfChanged(nil, "scopes", output.OrDash(scopeText(old.GetScopes())), scopeText(g.Scopes)); s.Fields == nil {
 			continue
 		}
@@ -62,12 +61,7 @@ func (a *applier) compareGroups(ctx context.Context, tenantName string, exists b
 		if !tenant.ScopesOf(g.Scopes).Has(tenant.ScopesOf(old.GetScopes())) {
 			s.warnings = []string{"the group's members lose a scope within 5 s"}
 		}
-		s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := client.Call(ctx, &a.client, a.groupAPI.PutGroupBinding, &warifuv1.PutGroupBindingRequest{
-				Tenant: tenantName, Group: g.Name, Scopes: g.Scopes, Change: c,
-			})
-			return nil, err
-		}
+		setRequest(a, s, a.groupAPI.PutGroupBinding, &warifuv1.PutGroupBindingRequest{Tenant: tenantName, Group: g.Name, Scopes: g.Scopes})
 		steps = append(steps, s)
 	}
 	for _, b := range stored {
@@ -83,15 +77,9 @@ func (a *applier) compareGroups(ctx context.Context, tenantName string, exists b
 }
 
 func (a *applier) unbindStep(tenantName string, b *warifuv1.GroupBinding) *step {
-	return &step{
-		Action: stepDelete, Tenant: tenantName, Group: b.GetGroup(), changeID: uuid.NewString(), version: b.GetVersion(), warnings: []string{unbindWarning},
-		send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := client.Call(ctx, &a.client, a.groupAPI.DeleteGroupBinding, &warifuv1.DeleteGroupBindingRequest{
-				Tenant: tenantName, Group: b.GetGroup(), Change: c,
-			})
-			return nil, err
-		},
-	}
+	s := &step{Action: stepDelete, Tenant: tenantName, Group: b.GetGroup(), changeID: uuid.NewString(), version: b.GetVersion(), warnings: []string{unbindWarning}}
+	setRequest(a, s, a.groupAPI.DeleteGroupBinding, &warifuv1.DeleteGroupBindingRequest{Tenant: tenantName, Group: b.GetGroup()})
+	return s
 }
 
 // lacksGroups reports whether the server is of a release without group bindings.

@@ -104,9 +104,7 @@ func (a *applier) compareKeys(ctx context.Context, tenantName string, exists boo
 		case d.expiry() != nil && !d.Expires.After(a.sys.Now()):
 			output.Row(a.sys.Stderr, fmt.Sprintf("key %s is skipped because its expiry, %s, has passed", d.Name, output.Time(d.expiry())))
 		default:
-			s := a.createKeyStep(tenantName, d)
-			s.skipDryRun = !exists
-			steps = append(steps, s)
+			steps = append(steps, a.createKeyStep(tenantName, d))
 		}
 	}
 	for _, k := range active {
@@ -142,10 +140,11 @@ func (a *applier) createKeyStep(tenantName string, d *declaredKey) *step {
 	s.Fields = appendIfChanged(s.Fields, "scopes", "-", scopeText(d.Scopes))
 	s.Fields = appendIfChanged(s.Fields, "consumer_prefix", "-", output.OrDash(d.ConsumerPrefix))
 	s.Fields = appendIfChanged(s.Fields, "expires", output.Time(nil), output.Time(d.expiry()))
+	create := bindRequest(a, s, a.tenantAPI.CreateKey, &warifuv1.CreateKeyRequest{
+		Tenant: tenantName, Note: d.Name, Scopes: d.Scopes, ConsumerPrefix: d.ConsumerPrefix, ExpiresAt: d.expiry(),
+	})
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		created, err := client.Call(ctx, &a.client, a.tenantAPI.CreateKey, &warifuv1.CreateKeyRequest{
-			Tenant: tenantName, Note: d.Name, Scopes: d.Scopes, ConsumerPrefix: d.ConsumerPrefix, ExpiresAt: d.expiry(), Change: c,
-		})
+		created, err := create(ctx, c)
 		switch {
 		case c.GetDryRun():
 			return nil, err
@@ -179,14 +178,12 @@ func (a *applier) saveSecret(ctx context.Context, s *step, created *warifuv1.Cre
 }
 
 func (a *applier) revokeKeyStep(tenantName string, k *warifuv1.Key) *step {
-	return &step{
+	s := &step{
 		Action: stepDelete, Tenant: tenantName, Key: k.GetNote(), KeyID: k.GetId(), changeID: uuid.NewString(), version: k.GetVersion(),
 		warnings: []string{"the key will be revoked, and servers will reject it within 5 s; last used: " + output.Time(k.GetLastUsedAt())},
-		send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := client.Call(ctx, &a.client, a.tenantAPI.RevokeKey, &warifuv1.RevokeKeyRequest{Tenant: tenantName, Id: k.GetId(), Change: c})
-			return nil, err
-		},
 	}
+	setRequest(a, s, a.tenantAPI.RevokeKey, &warifuv1.RevokeKeyRequest{Tenant: tenantName, Id: k.GetId()})
+	return s
 }
 
 // prepareKeyDir checks that new secrets can be saved, before any change is applied.

@@ -61,9 +61,7 @@ func (a *applier) compareWebhook(ctx context.Context, tenant string, exists bool
 	case before == *wanted:
 		return nil, nil
 	case wanted.URL != "":
-		s := a.putWebhookStep(tenant, stored, wanted)
-		s.skipDryRun = !exists
-		return []*step{s}, nil
+		return []*step{a.putWebhookStep(tenant, stored, wanted)}, nil
 	}
 	s := a.deleteWebhookStep(tenant, stored)
 	if !prune {
@@ -82,10 +80,9 @@ func (a *applier) putWebhookStep(tenant string, stored *warifuv1.Webhook, wanted
 		s.Fields = append(s.Fields, fieldChange{Field: "url", Before: output.OrDash(maskURL(stored.GetUrl())), After: maskURL(wanted.URL)})
 	}
 	s.Fields = appendIfChanged(s.Fields, "omit_event_ids", strconv.FormatBool(stored.GetOmitEventIds()), strconv.FormatBool(wanted.OmitEventIDs))
+	put := bindRequest(a, s, a.webhookAPI.PutWebhook, &warifuv1.PutWebhookRequest{Tenant: tenant, Url: wanted.URL, OmitEventIds: wanted.OmitEventIDs})
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-		res, err := client.Call(ctx, &a.client, a.webhookAPI.PutWebhook, &warifuv1.PutWebhookRequest{
-			Tenant: tenant, Url: wanted.URL, OmitEventIds: wanted.OmitEventIDs, Change: c,
-		})
+		res, err := put(ctx, c)
 		if err != nil || c.GetDryRun() || stored != nil {
 			return nil, err
 		}
@@ -126,12 +123,10 @@ func (a *applier) saveWebhookSecret(ctx context.Context, s *step, created *warif
 }
 
 func (a *applier) deleteWebhookStep(tenant string, stored *warifuv1.Webhook) *step {
-	return &step{
+	s := &step{
 		Action: stepDelete, Tenant: tenant, Webhook: true, changeID: uuid.NewString(), version: stored.GetVersion(),
 		warnings: []string{"the tenant will get no messages about its claims in doubt"},
-		send: func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			_, err := client.Call(ctx, &a.client, a.webhookAPI.DeleteWebhook, &warifuv1.DeleteWebhookRequest{Tenant: tenant, Change: c})
-			return nil, err
-		},
 	}
+	setRequest(a, s, a.webhookAPI.DeleteWebhook, &warifuv1.DeleteWebhookRequest{Tenant: tenant})
+	return s
 }

@@ -101,8 +101,10 @@ func (a *applier) compareAliases(tenant string, stored *warifuv1.Consumer, wante
 		if slices.Contains(stored.GetAliases(), alias) {
 			continue
 		}
-		newStep("-", alias).send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			res, err := a.addAlias(ctx, tenant, wanted.Name, alias, c)
+		s := newStep("-", alias)
+		add := bindRequest(a, s, a.aliasAPI.AddAlias, &warifuv1.AddAliasRequest{Tenant: tenant, Consumer: wanted.Name, Alias: alias})
+		s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
+			res, err := add(ctx, c)
 			if err != nil && c.GetDryRun() && stored == nil && exit.CodeOf(err) == exit.NotFound {
 				err = nil // the server has accepted the alias, and lacks only the consumer
 			}
@@ -115,10 +117,7 @@ func (a *applier) compareAliases(tenant string, stored *warifuv1.Consumer, wante
 		}
 		s := newStep(alias, "-")
 		s.warnings = []string{"the alias will be removed"}
-		s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
-			res, err := a.removeAlias(ctx, tenant, alias, c)
-			return res.GetConsequence(), err
-		}
+		setRequest(a, s, a.aliasAPI.RemoveAlias, &warifuv1.RemoveAliasRequest{Tenant: tenant, Alias: alias})
 	}
 	return steps
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -51,10 +50,6 @@ func (a *applier) journalMissing(ctx context.Context, tenant string) (bool, erro
 		return consumers.GetJournalMissing(), err
 	}
 	// The tenant is yet to be created, so the key is a platform admin key and can list the servers.
-	conn, err := a.client.Connection()
-	if err != nil {
-		return false, err
-	}
-	servers, err := client.Call(ctx, &a.client, warifuv1connect.NewOverviewServiceClient(conn).ListServers, &warifuv1.ListServersRequest{})
+	servers, err := client.Call(ctx, &a.client, a.overviewAPI.ListServers, &warifuv1.ListServersRequest{})
 	return slices.ContainsFunc(servers.GetServers(), func(s *warifuv1.InstalledServer) bool { return s.GetJournalMissing() && !s.GetSilent() }), err
 }

@@ -293,3 +293,8 @@ func TestApplyLabels(t *testing.T) {
 		t.Errorf("asked for %s", asked)
 	}
 }
+
+func TestApplyWarnsThatAnOlderServerChecksLess(t *testing.T) {
+	t.Parallel()
+	newFakeAPI(t).apply(twoTenants, "--dry-run").Want(t, exit.OK, "would apply 4 changes", "earlier release")
+}

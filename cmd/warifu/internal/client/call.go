@@ -114,8 +114,18 @@ func errorInfo(err error) *warifuv1.ErrorInfo {
 
 // WrapError adds an exit code to the error of a call, and the server's URL if the
 // server failed.
-func (f *Flags) WrapError(err error) error {
-	info := errorInfo(err)
+func (f *Flags) WrapError(err error) error { return f.withExitCode(err, errorInfo(err)) }
+
+// WrapItemError is WrapError for the error of one item of a request.
+func (f *Flags) WrapItemError(item *warifuv1.ItemError) error {
+	var code connect.Code
+	if code.UnmarshalText([]byte(item.GetCode())) != nil {
+		code = connect.CodeUnknown
+	}
+	return f.withExitCode(connect.NewError(code, item.GetMessage()), item.GetInfo())
+}
+
+func (f *Flags) withExitCode(err error, info *warifuv1.ErrorInfo) error {
 	switch info.GetReason() { //nolint:exhaustive // other reasons are mapped by their Connect code below
 	case warifuv1.Reason_REASON_NOT_FOUND:
 		return exit.With(exit.NotFound, err)

@@ -1,0 +1,63 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+)
+
+func numberedItems(n int, format string) string {
+	items := make([]string, n)
+	for i := range items {
+		items[i] = fmt.Sprintf(format, i)
+	}
+	return "[" + strings.Join(items, ", ") + "]"
+}
+
+func TestApplyRefusesBeforeItChangesAnything(t *testing.T) {
+	t.Parallel()
+	s := newKeyedShop(t)
+	before := s.warifu("export").Stdout
+	for settings, want := range map[string]struct {
+		code int
+		step string
+	}{
+		"consumers: [{name: order events, aliases: [orders]}]":                    {exit.Usage, "consumer new/order events: "},
+		"consumers: [{name: c, redelivery_window: 4h, retention: 1h}]":            {exit.Usage, "consumer new/c: "},
+		"consumers: [{name: c, on_lease_loss: HOLD, on_unavailable: FAIL_OPEN}]":  {exit.Usage, "consumer new/c: "},
+		"consumers: [{name: c, aliases: [a b]}]":                                  {exit.Usage, "consumer new/c: "},
+		"consumers: [{name: c, aliases: " + numberedItems(17, "a%d") + "}]":       {exit.Precondition, "consumer new/c: "},
+		"keys: " + numberedItems(1001, "{name: k%d, scopes: [claim]}"):            {exit.Precondition, "key new/k1000: "},
+		"webhook: {url: 'ftp://127.0.0.1/'}":                                      {exit.Usage, "webhook new: "},
+		"note: " + strings.Repeat("x", 5000) + ", consumers: [{name: not-shown}]": {exit.Usage, "tenant new: "},
+	} {
+		file := "tenants: [{name: first}, {name: new, " + settings + "}]"
+		for _, mode := range []string{"--dry-run", "--yes"} {
+			got := s.apply(file, mode, "--keys", s.path("keys"))
+			got.Want(t, want.code, "", want.step)
+			if strings.Contains(got.Stderr, "not_found") {
+				t.Errorf("an error that only follows from another is shown: %s", got.Stderr)
+			}
+		}
+	}
+	if after := s.warifu("export").Stdout; before == "" || after != before {
+		t.Errorf("the tenants were:\n%s\nand are now:\n%s", before, after)
+	}
+}
+
+func TestApplyAcceptsAChangeThatNeedsAnEarlierOne(t *testing.T) {
+	t.Parallel()
+	s := newKeyedShop(t)
+	s.apply("tenants: [{name: new, consumers: [{name: a, aliases: [moved]}]}]").Want(t, exit.OK, "applied 3 changes", "")
+	s.apply("tenants: [{name: new, consumers: [{name: a, aliases: []}, {name: b, aliases: [moved]}]}]", "--prune", "--yes").
+		Want(t, exit.OK, "applied 3 changes", "")
+}
+
+func TestApplyWaitsForTheTenantsRateLimit(t *testing.T) {
+	t.Parallel()
+	s := newKeyedShop(t)
+	s.makes("tenants: [{name: slow, quotas: {requests_per_second: 5}, keys: [{name: boss, scopes: ['admin:tenant']}]}]")
+	s.apply("consumers: "+numberedItems(20, "{name: c%d}"), "--api-key-file", s.made["boss"].File).Want(t, exit.OK, "applied 20 changes", "")
+}
