@@ -199,6 +199,14 @@ race-subset:
 	@.ci/install gcc
 	@CGO_ENABLED=1 $(SHORT_TEST) $(RACE_FLAGS) $(CONCURRENT_PACKAGES)
 
+# Debian 12 has PostgreSQL 15. The tests take the newest version that they find, also in PATH.
+.PHONY: postgres-latest
+postgres-latest: ## test what only PostgreSQL 16 and later have, on conda-forge's build
+	@dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && chmod 755 "$$dir" && \
+	  micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$$dir/env" postgresql=18 && \
+	  ln -s "$$dir/env/bin/postgres" "$$dir/postgres" && \
+	  PATH="$$dir:$$PATH" WARIFU_TEST_POSTGRES_LATEST=1 $(GO) test -vet=off -timeout 5m -count=1 -run '^TestInspectCountsTheConnections' ./storage/sqlstore
+
 # The store suite, and a cluster whose servers and database crash under load.
 .PHONY: postgres-subset
 postgres-subset:

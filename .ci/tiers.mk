@@ -56,7 +56,7 @@ test-deploy: test-binary ts-build $(TS_READY) ## run the linters and check types
 	@.ci/steps '$(DEPLOY_LANE_1)' '$(DEPLOY_LANE_2)'
 
 INTEGRATION_LANE_1 := go-race
-INTEGRATION_LANE_2 := broker-test framework-test python-test ts-integration console-e2e go-process examples
+INTEGRATION_LANE_2 := broker-test framework-test python-test ts-integration console-e2e go-process postgres-latest examples
 .PHONY: test-integration
 test-integration: services test-binary ts-build $(TS_READY) ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
 	@$(WITH_POSTGRES) .ci/steps '$(INTEGRATION_LANE_1)' '$(INTEGRATION_LANE_2)'

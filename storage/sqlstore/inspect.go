@@ -100,14 +100,18 @@ func inspectHandshake(c Config, conn *pgx.Conn) Inspection {
 	return out
 }
 
-// postgresConnections reads the connection limit and the number in use. It excludes connections
-// reserved for superusers. In the catalogs, -1 means unlimited.
+// postgresConnections reads the connection limit and the number in use. It excludes the connections
+// reserved for superusers, and those that PostgreSQL 16 reserves for a role whose privileges the login
+// lacks. Earlier versions have neither that setting nor that role. In the catalogs, -1 means unlimited.
 const postgresConnections = `
 SELECT
   least(
-    current_setting('max_connections')::INT8 - current_setting('superuser_reserved_connections')::INT8,
+    current_setting('max_connections')::INT8 - current_setting('superuser_reserved_connections')::INT8 - coalesce((
+      SELECT current_setting('reserved_connections', true)::INT8 FROM pg_roles
+      WHERE rolname = 'pg_use_reserved_connections' AND NOT pg_has_role(session_user, oid, 'USAGE')
+    ), 0),
     (SELECT CASE WHEN datconnlimit < 0 THEN NULL ELSE datconnlimit END FROM pg_database WHERE datname = current_database()),
-    (SELECT CASE WHEN rolconnlimit < 0 THEN NULL ELSE rolconnlimit END FROM pg_roles WHERE rolname = current_user)
+    (SELECT CASE WHEN rolconnlimit < 0 THEN NULL ELSE rolconnlimit END FROM pg_roles WHERE rolname = session_user)
   )::INT8,
   (SELECT count(*) FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS NOT NULL)`
 
