@@ -20,6 +20,12 @@ import (
 // configuration.
 var ErrMismatch = errors.New("database configuration mismatch")
 
+// errPoolerTimeout has the remedy in its text, because it reaches operators both as a startup error
+// and as a failed readiness check. In session mode, a pooler leaves the clients beyond its pool size
+// waiting, and does not say why.
+var errPoolerTimeout = errors.New("the connection pooler provided no database connection " +
+	"(in session mode, keep the sum of all servers' store_max_conns below its pool size; otherwise check that it reaches the database)")
+
 var errPoolerFound = errors.New("a connection pooler was detected; reconnecting")
 
 // Flags in a connection's CustomData.
@@ -103,8 +109,16 @@ func (c *connector) connect(ctx context.Context) (*pgx.Conn, error) {
 		if name, rejected := rejectedParameter(err); rejected {
 			err = c.parameterError(name)
 		}
-		return conn, err
+		return conn, c.blamePooler(err)
 	}
+}
+
+// blamePooler adds errPoolerTimeout to the timeout of a connection attempt through a pooler.
+func (r *route) blamePooler(err error) error {
+	if r.pooled.Load() && errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%w: %w", errPoolerTimeout, err)
+	}
+	return err
 }
 
 // discover connects once to find a working host and detect a pooler, before a pool opens its

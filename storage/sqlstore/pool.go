@@ -144,7 +144,7 @@ func (s *Store) SchemaPool() *pgxpool.Pool { return s.sweeps.Pool }
 // the ping of an idle connection, so that a server can start and sweep on a slow database.
 func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
 	timeout := p.acquireTimeout
-	if st := p.Stat(); st.TotalConns()-st.ConstructingConns() < st.MaxConns() || p.background && st.IdleConns() > 0 {
+	if st := p.Stat(); isIncomplete(st) || p.background && st.IdleConns() > 0 {
 		timeout = p.connectTimeout
 	}
 	calls := p.calls.Load()
@@ -154,12 +154,20 @@ func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
 	if err == nil {
 		return conn, nil
 	}
+	if isIncomplete(p.Stat()) {
+		err = p.dialer.blamePooler(err)
+	}
 	// Report a full pool only if other calls hold connections. Otherwise Acquire timed out on a
 	// ping or a connection attempt.
 	if ctx.Err() != nil && max(calls, p.calls.Load()) > 0 && !p.unresponsive.Load() {
 		err = fmt.Errorf("%w: %w", errPoolFull, err)
 	}
 	return nil, notSentError{err}
+}
+
+// isIncomplete reports whether a pool has yet to open some of its connections.
+func isIncomplete(st *pgxpool.Stat) bool {
+	return st.TotalConns()-st.ConstructingConns() < st.MaxConns()
 }
 
 // detach returns a context that ignores the cancellation of ctx. It expires at the pool's call

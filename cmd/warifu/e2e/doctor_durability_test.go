@@ -63,9 +63,9 @@ func TestDoctorNamesTheMissingGrants(t *testing.T) {
 	f.warifu("keys", "bootstrap", "--store", url).Want(t, 0, "", "")
 }
 
-func throughPgBouncer(t *testing.T, server *pgtest.Server, url string) string {
+func throughPgBouncer(t *testing.T, server *pgtest.Server, url string, settings ...string) string {
 	t.Helper()
-	pooler, err := server.NewPooler(t.Context())
+	pooler, err := server.NewPooler(t.Context(), settings...)
 	if err != nil {
 		t.Fatal(err)
 	}
