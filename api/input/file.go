@@ -2,24 +2,24 @@ package input
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/warifu/warifu/internal/readlimit"
 )
 
-// Read reads all of r. It stops with ErrTooLarge after limit bytes.
+// Read reads all of r. It fails with ErrTooLarge if that is more than limit bytes.
 func Read(r io.Reader, limit int64) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(r, limit+1))
-	if err != nil {
-		return nil, err
+	data, err := readlimit.All(r, limit)
+	if errors.Is(err, readlimit.ErrTooLarge) {
+		return nil, errorf(ErrTooLarge, "%v", err)
 	}
-	if int64(len(data)) > limit {
-		return nil, errorf(ErrTooLarge, "the file is larger than the limit of %s", FormatSize(float64(limit)))
-	}
-	return data, nil
+	return data, err
 }
 
 // ReadFile is Read for a file. Its errors name the file.

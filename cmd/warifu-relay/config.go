@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/warifu/warifu/cmd/internal/appdb"
+	"github.com/warifu/warifu/internal/readlimit"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
@@ -91,7 +91,7 @@ func urlFlags(flags *pflag.FlagSet, name, schemes string, getenv func(string) st
 			if *value != "" {
 				return "", fmt.Errorf("set only one of --%s and --%[1]s-file", name)
 			}
-			text, err := os.ReadFile(*file)
+			text, err := readlimit.File(*file, fileBytesMax)
 			if err != nil {
 				return "", fmt.Errorf("--%s-file: %w", name, err)
 			}

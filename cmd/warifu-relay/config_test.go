@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/internal/readlimit"
 )
 
 // sdk/go/brokers/conformance tests the program with real brokers.
@@ -62,5 +64,12 @@ func TestBrokerURLWithSeveralHosts(t *testing.T) {
 	}
 	if password, _ := u.User.Password(); password != "a,b@" || u.take("sasl") != "plain" || !slices.Equal(u.hosts, []string{"one:9092", "[::1]:9093", "three"}) {
 		t.Errorf("%v, %v", u, u.hosts)
+	}
+}
+
+func TestEndlessURLFileIsRefused(t *testing.T) {
+	_, err := parseConfig([]string{"--database-file", "/dev/zero", "--broker", "nats://127.0.0.1"}, func(string) string { return "" })
+	if !errors.Is(err, readlimit.ErrTooLarge) {
+		t.Errorf("got %v", err)
 	}
 }

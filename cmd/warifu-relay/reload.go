@@ -9,10 +9,15 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/warifu/warifu/internal/readlimit"
 )
 
 // reloadInterval is how often the relay looks for rotated credentials.
 const reloadInterval = 2 * time.Second
+
+// fileBytesMax limits a file with a URL or credentials. It is far above the size of a bundle of all public CAs.
+const fileBytesMax = 16 << 20
 
 // fileParameters are the URL parameters that name a certificate, a key or other credentials.
 var fileParameters = []string{"sslrootcert", "sslcert", "sslkey", "passfile", "cacertfile", "certfile", "keyfile", "creds"}
@@ -78,7 +83,7 @@ func (c *config) credentials() []string {
 		query, _ := url.ParseQuery(rawQuery) // the clients report an invalid URL
 		for _, name := range fileParameters {
 			if file := query.Get(name); isRegular(file) {
-				text, _ := os.ReadFile(file) // the clients report an unreadable file
+				text, _ := readlimit.File(file, fileBytesMax) // the clients report an unreadable file
 				all = append(all, string(text))
 			}
 		}

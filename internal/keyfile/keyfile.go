@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -13,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/warifu/warifu/internal/readlimit"
 )
 
 const (
@@ -115,17 +116,12 @@ func (f *File) reread() {
 var encodingBytes = strings.NewReplacer("\ufeff", "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "")
 
 func read(path string) (string, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer file.Close() //nolint:errcheck // read only
-	data, err := io.ReadAll(io.LimitReader(file, bytesMax+1))
+	data, err := readlimit.File(path, bytesMax)
 	if err != nil {
 		return "", err
 	}
 	key := strings.TrimSpace(encodingBytes.Replace(string(data)))
-	if key == "" || len(data) > bytesMax || strings.ContainsFunc(key, func(r rune) bool { return r < '!' || r > '~' }) {
+	if key == "" || strings.ContainsFunc(key, func(r rune) bool { return r < '!' || r > '~' }) {
 		return "", fmt.Errorf("%s: %w", path, errIncomplete)
 	}
 	return key, nil

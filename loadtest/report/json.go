@@ -37,12 +37,12 @@ func (r *Report) Write(w io.Writer) error {
 func Read(from io.Reader) (*Report, error) { return read(from, bytesMax) }
 
 func read(from io.Reader, limit int64) (*Report, error) {
-	text, err := io.ReadAll(io.LimitReader(from, limit+1))
+	text, err := input.Read(from, limit)
+	if errors.Is(err, input.ErrTooLarge) {
+		return nil, fmt.Errorf("read the report: %w: %w", err, ErrNoReport)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
-	}
-	if int64(len(text)) > limit {
-		return nil, fmt.Errorf("read the report: the file is larger than %d bytes: %w", limit, ErrNoReport)
 	}
 	text = input.Text(text)
 	var header struct {

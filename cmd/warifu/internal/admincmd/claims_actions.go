@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -15,6 +14,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/storage/claim"
 )
 
 // claimVerb describes an operator action on claims: resolve, retry or forget.
@@ -77,7 +78,7 @@ func (f *completionFlags) bind(cmd *cobra.Command, verb claimVerb) {
 	}
 	cmd.Flags().StringVar(&f.outcome, "outcome", "SUCCEEDED", "outcome to store: SUCCEEDED or REJECTED")
 	cmd.Flags().StringVar(&f.text, "result", "", "result to store, as text")
-	cmd.Flags().StringVar(&f.file, "result-file", "", "`file` with the result to store")
+	cmd.Flags().StringVar(&f.file, "result-file", "", "`file` with the result to store, up to 512 KiB")
 	cmd.Flags().StringVar(&f.contentType, "content-type", "", "media type of the result, such as application/json")
 	cmd.Flags().StringToStringVar(&f.metadata, "metadata", nil, "`NAME=VALUE` pair to store with the result (repeatable)")
 	cmd.MarkFlagsMutuallyExclusive("result", "result-file")
@@ -95,7 +96,7 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 	}
 	c := &warifuv1.Completion{Outcome: outcomes[0], Result: []byte(f.text), ContentType: f.contentType, Metadata: f.metadata}
 	if f.file != "" {
-		if c.Result, err = os.ReadFile(f.file); err != nil {
+		if c.Result, err = readlimit.File(f.file, claim.ResultBytesMax); err != nil {
 			return nil, exit.With(exit.Usage, fmt.Errorf("--result-file: %w", err))
 		}
 	}

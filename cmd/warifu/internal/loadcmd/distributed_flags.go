@@ -88,12 +88,15 @@ func readStartTime(sys *system.System) (time.Time, error) {
 	if _, err := io.WriteString(sys.Stdout, "ready\n"); err != nil {
 		return time.Time{}, err
 	}
-	line, err := bufio.NewReader(sys.Stdin).ReadString('\n') // fails with EOF if the parent exits
+	line, err := bufio.NewReader(io.LimitReader(sys.Stdin, startLineBytesMax)).ReadString('\n') // fails with EOF if the parent exits
 	if err != nil {
 		return time.Time{}, err
 	}
 	return parseStart(strings.TrimSpace(line))
 }
+
+// startLineBytesMax is enough for any time.
+const startLineBytesMax = 1 << 10
 
 func parseStart(text string) (time.Time, error) {
 	at, err := input.Time(text)

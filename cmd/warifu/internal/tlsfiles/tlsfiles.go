@@ -11,13 +11,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/internal/readlimit"
 )
 
 // Server names the files of a TLS listener. If ClientCA is set, clients must
@@ -168,6 +168,9 @@ func (r *Reloader) load() (*loadedFiles, [sha256.Size]byte, error) {
 
 func tlsProtocols() []string { return []string{"h2", "http/1.1"} }
 
+// fileBytesMax is far above the size of a bundle of all public CAs.
+const fileBytesMax = 16 << 20
+
 // readFiles returns each file's contents (empty for an empty path) and a combined checksum. The
 // checksum is set even on an error, so that the caller can log each failure once.
 func readFiles(paths ...string) (contents [][]byte, sum [sha256.Size]byte, err error) {
@@ -176,7 +179,7 @@ func readFiles(paths ...string) (contents [][]byte, sum [sha256.Size]byte, err e
 		var b []byte
 		if path != "" {
 			var readErr error
-			if b, readErr = os.ReadFile(path); readErr != nil {
+			if b, readErr = readlimit.File(path, fileBytesMax); readErr != nil {
 				err = errors.Join(err, readErr)
 			}
 		}
