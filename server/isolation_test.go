@@ -187,6 +187,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		"history_worker": "w", "history_trace_id": "", "history_operation": "POST /", "history_reference": "k", "reference": "", "month": "",
 		"alias": n.consumer + "x",
 	}
+	values["encoding"] = ""
 	values["group"] = n.consumer
 	values["url"] = "http://hook.example/" // refused before any lookup
 	if list == "UpdateFindingRequest" {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Feature is a set of features whose stored data servers of earlier releases would misread. The
+// Feature is a set of features whose data servers of earlier releases would misread. The
 // values appear in heartbeats, so they must not change.
 type Feature uint64
 
@@ -15,13 +15,15 @@ const (
 	ConsumerAliases Feature = 1 << iota
 	GroupBindings
 	TenantWebhooks
+	ClaimFileEncodings
 
 	// Supported is what this release supports.
-	Supported = ConsumerAliases | GroupBindings | TenantWebhooks
+	Supported = ConsumerAliases | GroupBindings | TenantWebhooks | ClaimFileEncodings
 )
 
 var featureNames = map[Feature]string{
 	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",
+	ClaimFileEncodings: "claim files with a declared encoding",
 }
 
 // UnsupportedError names a server that lacks a feature.

@@ -3,6 +3,7 @@ package claimadmin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/internal/claimfile"
 	"github.com/warifu/warifu/server/internal/wire"
+	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -66,8 +68,11 @@ func (s *Service) ResolveClaimFile(ctx context.Context, m *warifuv1.ResolveClaim
 	if f != nil {
 		return nil, f
 	}
+	if at.Declared, err = s.declaredCharset(ctx, m.GetEncoding()); err != nil {
+		return nil, err
+	}
 	part := claimfile.Read(m.GetData(), at, m.GetLast())
-	res := &warifuv1.ResolveClaimFileResponse{Consumed: uint32(part.Consumed)} //nolint:gosec // at most PartBytesMax
+	res := &warifuv1.ResolveClaimFileResponse{Consumed: uint32(part.Consumed), Encoding: part.Encoding} //nolint:gosec // at most PartBytesMax
 	if part.Next != nil {
 		res.NextPageToken = part.Next.Token()
 	}
@@ -75,6 +80,9 @@ func (s *Service) ResolveClaimFile(ctx context.Context, m *warifuv1.ResolveClaim
 	rows, lines := make([]fileRow, len(part.Rows)), map[claim.Key]uint32{}
 	for i := range part.Rows {
 		rows[i] = checkRow(check, &part.Rows[i], m.GetDefaultAction(), lines)
+		if m.GetDryRun() {
+			rows[i].Result = part.Rows[i].Result
+		}
 		res.Rows = append(res.Rows, rows[i].ClaimFileRow)
 	}
 	if err := s.judgeRows(ctx, withStatus(rows, warifuv1.RowStatus_ROW_STATUS_READY)); err != nil {
@@ -119,6 +127,26 @@ func validateFileRequest(m *warifuv1.ResolveClaimFileRequest) (claimfile.Positio
 		return at, fault.Invalid("data", "at most 128 KiB")
 	}
 	return at, nil
+}
+
+// declaredCharset refuses a declaration while a part of the file could reach a server that would
+// ignore it, and store the results as Windows-1252.
+func (s *Service) declaredCharset(ctx context.Context, label string) (claimfile.Charset, error) {
+	declared, ok := claimfile.ParseCharset(label)
+	if !ok {
+		return declared, fault.Invalid("encoding", "the name of an encoding, such as shift_jis, gbk, windows-1251 or windows-1252")
+	}
+	if declared == (claimfile.Charset{}) || s.cfg.Presence == nil {
+		return declared, nil
+	}
+	err := s.cfg.Presence.Require(ctx, presence.ClaimFileEncodings)
+	if _, old := errors.AsType[*presence.UnsupportedError](err); old {
+		return declared, fault.New(warifuv1.Reason_REASON_PRECONDITION, err.Error()+"; or save the file as UTF-8")
+	}
+	if err != nil {
+		return declared, apierr.ForRead(err)
+	}
+	return declared, nil
 }
 
 func withStatus(rows []fileRow, status warifuv1.RowStatus) []fileRow {

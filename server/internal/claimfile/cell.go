@@ -69,28 +69,32 @@ func shows(got, value string) bool {
 	}
 	for _, form := range []string{want, strings.TrimSpace(strings.TrimPrefix(want, textMarker))} {
 		if norm.NFC.String(got) == norm.NFC.String(form) || got == strings.TrimSpace(fromWindows1252(form)) ||
-			got == savedAsWindows1252(form, "?") || got == savedAsWindows1252(form, "??") {
+			showsWithLosses(got, form, "?") || showsWithLosses(got, form, "??") {
 			return true
 		}
 	}
 	return false
 }
 
-// savedAsWindows1252 replaces what that encoding lacks with question marks. Programs differ in what
-// they write for a character that takes two UTF-16 units.
-func savedAsWindows1252(s, forPair string) string {
-	var b strings.Builder
-	for _, r := range s {
-		switch _, ok := charmap.Windows1252.EncodeRune(r); {
+// showsWithLosses reports whether got is want, after a legacy encoding has replaced the characters
+// that it lacks with question marks. Programs differ in what they write for a character that takes
+// two UTF-16 units.
+func showsWithLosses(got, want, forPair string) bool {
+	for _, r := range want {
+		rest, ok := strings.CutPrefix(got, string(r))
+		switch {
 		case ok:
-			b.WriteRune(r)
 		case r > 0xffff:
-			b.WriteString(forPair)
-		default:
-			b.WriteByte('?')
+			rest, ok = strings.CutPrefix(got, forPair)
+		case r >= utf8.RuneSelf:
+			rest, ok = strings.CutPrefix(got, "?")
 		}
+		if !ok {
+			return false
+		}
+		got = rest
 	}
-	return b.String()
+	return got == ""
 }
 
 // fromWindows1252 decodes the bytes of s. Like Windows, it reads the five unassigned bytes as

@@ -63,13 +63,23 @@ func join(rows [][]string, separator rune) string {
 }
 
 // readAll reads a file as a client sends it.
-func readAll(t *testing.T, file string, partBytes int) (rows []Row) {
+func readAll(t *testing.T, file string, partBytes int) []Row {
 	t.Helper()
+	return readAs(t, "", file, partBytes)
+}
+
+func readAs(t *testing.T, label, file string, partBytes int) (rows []Row) {
+	t.Helper()
+	declared, ok := ParseCharset(label)
+	if !ok {
+		t.Fatalf("unknown encoding %q", label)
+	}
 	for token := ""; ; {
 		at, ok := ParseToken(token)
 		if !ok {
 			t.Fatalf("invalid token %q", token)
 		}
+		at.Declared = declared
 		part := Read([]byte(file[:min(len(file), partBytes)]), at, len(file) <= partBytes)
 		if rows = append(rows, part.Rows...); part.Next == nil {
 			return rows
@@ -128,13 +138,9 @@ func TestSavedForms(t *testing.T) {
 		slices.Reverse(row)
 		rearranged[i] = append(row, "a note\nof two lines")[:len(row)+min(i, 1)]
 	}
-	var windows []byte
-	for _, r := range savedAsWindows1252(join(table(), ';'), "??") {
-		windows = append(windows, byte(r)) // the samples have only characters that are the same in Latin-1
-	}
 	header, body, _ := strings.Cut(plain, "\n")
 	for name, file := range map[string]string{
-		"plain": plain, "byte order mark": byteOrderMark + plain, "semicolons": "sep=;\n" + join(table(), ';'), "Windows-1252": string(windows),
+		"plain": plain, "byte order mark": byteOrderMark + plain, "semicolons": "sep=;\n" + join(table(), ';'),
 		"UTF-16 LE": utf16(unicode.LittleEndian, unicode.UseBOM), "UTF-16 BE": utf16(unicode.BigEndian, unicode.IgnoreBOM),
 		"CR": strings.ReplaceAll(plain, "\n", "\r"), "no last line end": strings.TrimSpace(plain), "rearranged": join(rearranged, ','),
 		"blank rows": "Incident 4711\n\n" + strings.ReplaceAll(plain, "\n", "\r\n\r\n,,,\r\n"), "opened as Windows-1252": fromWindows1252(plain),
@@ -166,7 +172,8 @@ func TestSpreadsheetRoundTrips(t *testing.T) {
 	for _, name := range files {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			t.Parallel()
-			wantSamples(t, readAll(t, string(must(os.ReadFile(name))), PartBytesMax), Undecided)
+			label := map[string]string{"gnumeric-windows.csv": "windows-1252"}[filepath.Base(name)]
+			wantSamples(t, readAs(t, label, string(must(os.ReadFile(name))), PartBytesMax), Undecided)
 		})
 	}
 }
@@ -234,6 +241,7 @@ func FuzzRoundTrip(f *testing.F) {
 		if part := Read(file, Position{}, false); part.Consumed > len(file) {
 			t.Errorf("consumed %d of %d bytes", part.Consumed, len(file))
 		}
+		readAs(t, "shift_jis", string(file), 64)
 		key := claim.Key{Tenant: 1, Consumer: "c", EventID: claim.DescriptionText(id)}
 		rows := readAll(t, string(must(Write("shop", []Claim{{Key: key, Fence: 1}}, true))), PartBytesMax)
 		if want := []Row{{Line: 2, Key: key, Fence: 1}}; !slices.Equal(rows, want) {

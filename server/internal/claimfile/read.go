@@ -27,6 +27,9 @@ var errNoHeader = errors.New("no header with the columns " + columnEventID + " a
 // Position is what a reader knows about a file between two of its parts. The zero value is the
 // start of a file.
 type Position struct {
+	// Declared is not in the token. The caller sets it for each part.
+	Declared  Charset  `json:"-"`
+	Marked    bool     `json:"m,omitempty"` // the file starts with a UTF-8 byte order mark
 	Encoding  encoding `json:"e"`
 	Separator rune     `json:"s"`
 	Lines     uint32   `json:"l"` // the lines that were read
@@ -57,6 +60,7 @@ type Part struct {
 	Rows     []Row
 	Consumed int       // the bytes that were read
 	Next     *Position // nil if there is nothing more to read
+	Encoding string    // the name of the encoding in which data was read
 }
 
 // Read parses the whole rows at the start of data, which continues a file at the given position.
@@ -65,22 +69,30 @@ type Part struct {
 func Read(data []byte, at Position, last bool) Part {
 	if at.Columns == nil {
 		at.Encoding = detectEncoding(data)
+		at.Marked = bytes.HasPrefix(data, []byte(byteOrderMark))
 	}
-	text, start := at.Encoding.decode(data), 0
+	unreadable := func(line uint32, problem string) Part {
+		return Part{Rows: []Row{{Line: line, Problem: problem}}, Consumed: len(data), Encoding: at.encodingName()}
+	}
+	text, start, linesBefore := at.decode(data), 0, at.Lines
 	if at.Columns == nil {
 		var err error
 		if start, err = at.readHeader(text); err != nil {
-			return Part{Rows: []Row{{Line: at.Lines + 1, Problem: err.Error()}}, Consumed: len(data)}
+			return unreadable(at.Lines+1, err.Error())
 		}
 	}
 	rows, n, ended := at.readRows(text[start:], last)
-	part := Part{Rows: rows, Consumed: at.Encoding.size(data, text[:start+n]), Next: &at}
+	read := text[:start+n]
+	// One invalid line shows that the encoding is wrong, so other lines may be valid only by chance.
+	if line := firstInvalidLine(read); line > 0 {
+		return unreadable(linesBefore+line, at.encodingProblem())
+	}
+	part := Part{Rows: rows, Consumed: at.size(data, read), Next: &at, Encoding: at.encodingName()}
 	switch {
 	case ended:
 		part.Consumed, part.Next = len(data), nil
 	case part.Consumed == 0:
-		problem := fmt.Sprintf("the row is longer than %d KiB, or a quote is not closed", PartBytesMax>>10)
-		return Part{Rows: []Row{{Line: at.Lines + 1, Problem: problem}}, Consumed: len(data)}
+		return unreadable(at.Lines+1, fmt.Sprintf("the row is longer than %d KiB, or a quote is not closed", PartBytesMax>>10))
 	}
 	return part
 }

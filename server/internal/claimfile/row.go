@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -66,6 +67,9 @@ func (p *Position) parseRow(cells []string) (row Row, ok bool) {
 		row.Problem = fmt.Sprintf("action is %.*q; write resolve, retry, reject or skip, or leave it empty", quotedRunesMax, get(columnAction))
 	}
 	row.Result, row.ContentType = strings.TrimPrefix(get(columnResult), textMarker), get(columnContentType)
+	if strings.ContainsRune(row.Result, utf8.RuneError) {
+		row.Problem = "result has the replacement character U+FFFD, so a program opened the file in the wrong encoding; retype the result"
+	}
 	return row, true
 }
 

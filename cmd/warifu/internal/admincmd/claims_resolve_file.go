@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strconv"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
+	"github.com/warifu/warifu/internal/readlimit"
 )
 
 const (
@@ -30,9 +30,10 @@ const (
 
 type resolveFileCommand struct {
 	baseCommand
-	api    warifuv1connect.ClaimFileServiceClient
-	data   []byte
-	action warifuv1.RowAction
+	api      warifuv1connect.ClaimFileServiceClient
+	data     []byte
+	action   warifuv1.RowAction
+	encoding string
 }
 
 func newClaimsResolveFile(sys *system.System) *cobra.Command {
@@ -47,13 +48,17 @@ func newClaimsResolveFile(sys *system.System) *cobra.Command {
   reject    the work failed for good; the claim is completed as REJECTED
   skip      the claim stays in doubt, as it does if the cell is empty
 
+The file must be UTF-8 or UTF-16, unless --encoding names another encoding.
+
 The command checks every row first. If one is invalid, it names the line, changes
-nothing and exits with code 2. Otherwise it shows a preview and asks for confirmation.
+nothing and exits with code 2. Otherwise it shows a preview with sample rows and asks
+for confirmation.
 
 A claim that has changed since the export is named and not touched, and the exit code
 is then 7. Running the command again is safe, also after an interruption: rows that
 were applied count as already resolved.`,
 		Example: `  warifu claims resolve-file doubt.csv --dry-run
+  warifu claims resolve-file doubt.csv --encoding shift_jis --dry-run
   warifu claims resolve-file doubt.csv --reason "checked against the provider's report"
   warifu claims resolve-file doubt.csv --default-action retry --reason "the provider got none"`,
 	}
@@ -62,6 +67,7 @@ were applied count as already resolved.`,
 	c.change.BindReason(sys, cmd)
 	cmd.Flags().StringVar(&action, "default-action", "", "action for all rows whose action is empty: resolve, retry or reject")
 	_ = cmd.RegisterFlagCompletionFunc("default-action", cobra.FixedCompletions([]string{"resolve", "retry", "reject"}, cobra.ShellCompDirectiveNoFileComp))
+	cmd.Flags().StringVar(&c.encoding, "encoding", "", "`name` of the file's encoding if it is not Unicode, such as shift_jis, windows-1251 or windows-1252")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.prepare(args[0], action); err != nil {
 			return err
@@ -94,18 +100,14 @@ func (c *resolveFileCommand) prepare(path, action string) (err error) {
 }
 
 // readClaimFile reads the file once, so that the rows that are applied are those of the preview.
-func readClaimFile(source io.Reader, path string) ([]byte, error) {
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close() //nolint:errcheck // the file is only read
-		source = f
+func readClaimFile(stdin io.Reader, path string) (data []byte, err error) {
+	if path == "-" {
+		data, err = readlimit.All(stdin, claimFileBytesMax)
+	} else {
+		data, err = readlimit.File(path, claimFileBytesMax)
 	}
-	data, err := io.ReadAll(io.LimitReader(source, claimFileBytesMax+1))
-	if err == nil && len(data) > claimFileBytesMax {
-		err = fmt.Errorf("the file is larger than %d MiB; split it", claimFileBytesMax>>20)
+	if errors.Is(err, readlimit.ErrTooLarge) {
+		return nil, fmt.Errorf("%w; split it", err)
 	}
 	return data, err
 }
@@ -115,6 +117,7 @@ func (c *resolveFileCommand) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	preview.printSamples(c.sys.Stderr)
 	if preview.DryRun = c.change.DryRun; preview.DryRun || len(preview.Invalid) > 0 || preview.changes() == 0 {
 		return c.finish(preview)
 	}
@@ -137,7 +140,7 @@ func (c *resolveFileCommand) run(ctx context.Context) error {
 // send passes the file to the server in parts. On an error, it also returns the report so far.
 func (c *resolveFileCommand) send(ctx context.Context, dryRun bool) (*fileReport, error) {
 	report := &fileReport{MovedOn: []namedRow{}, Invalid: []namedRow{}, lines: map[[2]string]uint32{}}
-	req := &warifuv1.ResolveClaimFileRequest{Tenant: c.client.Tenant(), DefaultAction: c.action, Reason: c.change.Reason, DryRun: dryRun}
+	req := &warifuv1.ResolveClaimFileRequest{Tenant: c.client.Tenant(), DefaultAction: c.action, Encoding: c.encoding, Reason: c.change.Reason, DryRun: dryRun}
 	status, advice := "applying the file", "run the command again to apply the remaining rows"
 	if dryRun {
 		status, advice = "checking the file", "nothing has been changed; a shorter file takes less time"
@@ -149,6 +152,10 @@ func (c *resolveFileCommand) send(ctx context.Context, dryRun bool) (*fileReport
 		res, err := client.CallPaced(ctx, &c.client, c.api.ResolveClaimFile, req)
 		if err != nil {
 			return report, err
+		}
+		report.Encoding = res.GetEncoding()
+		if c.encoding != "" && report.Encoding == "" && dryRun {
+			return report, exit.With(exit.Precondition, errors.New("the server is of an earlier release, which ignores --encoding; save the file as UTF-8; nothing was changed"))
 		}
 		// The server applies no row of a part that has an invalid one.
 		refused := !dryRun && slices.ContainsFunc(res.GetRows(), isInvalidRow)
@@ -211,14 +218,16 @@ func (c *resolveFileCommand) finish(r *fileReport) error {
 
 // fileReport is the output of resolve-file. In a dry run, it counts what would change.
 type fileReport struct {
-	Resolved        int        `json:"resolved"`
-	Retried         int        `json:"retried"`
-	Rejected        int        `json:"rejected"`
-	AlreadyResolved int        `json:"alreadyResolved"`
-	Skipped         int        `json:"skipped"`
-	MovedOn         []namedRow `json:"movedOn"`
-	Invalid         []namedRow `json:"invalid"`
-	DryRun          bool       `json:"dryRun"`
+	Resolved        int         `json:"resolved"`
+	Retried         int         `json:"retried"`
+	Rejected        int         `json:"rejected"`
+	AlreadyResolved int         `json:"alreadyResolved"`
+	Skipped         int         `json:"skipped"`
+	MovedOn         []namedRow  `json:"movedOn"`
+	Invalid         []namedRow  `json:"invalid"`
+	DryRun          bool        `json:"dryRun"`
+	Encoding        string      `json:"encoding,omitempty"` // empty from a server of an earlier release
+	Samples         []sampleRow `json:"samples,omitempty"`  // only in a preview
 
 	applied bool
 	lines   map[[2]string]uint32 // the first line of each consumer and event ID
@@ -239,6 +248,10 @@ func (r *fileReport) add(row *warifuv1.ClaimFileRow) {
 	first, twice := r.lines[key]
 	if !twice {
 		r.lines[key] = row.GetLine()
+	}
+	// A server that names no encoding also returns no results, so its rows would seem to have none.
+	if row.GetStatus() == warifuv1.RowStatus_ROW_STATUS_READY && !twice && r.Encoding != "" {
+		r.Samples = withSample(r.Samples, row)
 	}
 	switch status := row.GetStatus(); {
 	case isInvalidRow(row):

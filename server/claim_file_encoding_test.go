@@ -1,0 +1,27 @@
+package server_test
+
+import (
+	"testing"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/presence"
+)
+
+func TestDeclaredEncodingIsRefusedWhileAnOlderServerRuns(t *testing.T) {
+	t.Parallel()
+	in := install(t)
+	in.inDoubt("a")
+	req := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve"), Last: true, DryRun: true, Encoding: "klingon"}
+	_, err := in.files("resolver").ResolveClaimFile(t.Context(), req)
+	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+
+	req.Encoding = "shift_jis"
+	in.wantRows("resolver", req, "READY")
+	if err := in.rows.PutNote(t.Context(), "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
+		t.Fatal(err)
+	}
+	_, err = in.files("resolver").ResolveClaimFile(t.Context(), req)
+	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	req.Encoding = "utf-8"
+	in.wantRows("resolver", req, "READY")
+}

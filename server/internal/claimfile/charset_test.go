@@ -1,0 +1,92 @@
+package claimfile
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// savedAs encodes text as a spreadsheet does, with a question mark for each character that the encoding lacks.
+func savedAs(label, text string) string {
+	c, _ := ParseCharset(label)
+	var b strings.Builder
+	for _, r := range text {
+		encoded, err := c.table.NewEncoder().String(string(r))
+		if err != nil {
+			encoded = "?"
+		}
+		b.WriteString(encoded)
+	}
+	return b.String()
+}
+
+// withResult returns the samples' file with a result on one line.
+func withResult(line int, result string, separator rune) string {
+	rows := table()
+	rows[line-1][slices.Index(rows[0], columnResult)] = result
+	return strings.ReplaceAll(join(rows, separator), "\n", "\r\n")
+}
+
+// In Shift-JIS, the second byte of ポ is a bar, and that of 表 a backslash.
+var localResults = map[string]string{
+	"cp932": "返金済み ポイント 表", "Windows-1251": "оплачено", "cp1250": "zapłacono", "latin1": "réglé €5", "gb18030": "已退款😀", "big5": "已退款",
+	"cp949": "환불됨", "macintosh": "réglé",
+}
+
+func TestDeclaredEncodingKeepsTheResult(t *testing.T) {
+	t.Parallel()
+	for label, result := range localResults {
+		for _, separator := range separators {
+			file := savedAs(label, withResult(20, result, separator))
+			whole := readAs(t, label, file, PartBytesMax)
+			for size := 700; size < 1100; size += 13 {
+				if got := readAs(t, label, file, size); !slices.Equal(got, whole) {
+					t.Fatalf("%s in parts of %d bytes:\n%+v\nwhole:\n%+v", label, size, got, whole)
+				}
+			}
+			if wantSamples(t, whole, Retry); whole[18].Result != result {
+				t.Errorf("%s with %q: the result is %q, want %q", label, separator, whole[18].Result, result)
+			}
+		}
+	}
+}
+
+func TestUndecodableTextIsNamedByLine(t *testing.T) {
+	t.Parallel()
+	const line = 3 // before the first sample that is not ASCII
+	type attempt struct{ declared, file string }
+	attempts := map[string]attempt{
+		"wrong declaration": {"shift_jis", savedAs("windows-1251", withResult(line, "я", ','))},
+		"undefined byte":    {"windows-1251", strings.Replace(savedAs("windows-1251", withResult(line, "~", ',')), "~", "\x98", 1)},
+		"byte order mark":   {"windows-1251", byteOrderMark + savedAs("windows-1251", withResult(line, "оплачено", ','))},
+		"lost earlier":      {"", withResult(line, "r\ufffdgl\ufffd", ',')},
+	}
+	for label, result := range localResults {
+		attempts["undeclared "+label] = attempt{"", savedAs(label, withResult(line, result, ','))}
+	}
+	for name, a := range attempts {
+		for _, size := range []int{400, PartBytesMax} {
+			bad := slices.DeleteFunc(readAs(t, a.declared, a.file, size), func(r Row) bool { return r.Problem == "" })
+			if len(bad) != 1 || bad[0].Line != line {
+				t.Errorf("%s in parts of %d bytes: got %+v, want a problem on line %d", name, size, bad, line)
+			}
+		}
+	}
+}
+
+func TestByteOrderMarkOverridesTheDeclaration(t *testing.T) {
+	t.Parallel()
+	rows := readAs(t, "windows-1251", byteOrderMark+withResult(20, "оплачено", ','), 700)
+	if wantSamples(t, rows, Retry); rows[18].Result != "оплачено" {
+		t.Errorf("the result is %q", rows[18].Result)
+	}
+}
+
+func TestUnusableEncodingsAreRefused(t *testing.T) {
+	t.Parallel()
+	for _, label := range []string{"ansi", "iso-2022-jp", "iso-2022-kr", "x-user-defined"} {
+		if _, ok := ParseCharset(label); ok {
+			t.Errorf("accepted %s", label)
+		}
+	}
+}
