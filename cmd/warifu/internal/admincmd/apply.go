@@ -10,7 +10,6 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -72,7 +71,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	var file string
 	var prune bool
 	cmd := &cobra.Command{
-		Use: "apply -f FILE", Short: "Create and update tenants, consumers and keys from a file", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
+		Use: "apply -f FILE", Short: "Create and update tenants, consumers and keys from a file", Args: cobra.NoArgs,
 		Long: applyHelp,
 		Example: `  warifu apply -f tenants.yaml --dry-run
   warifu apply -f tenants.yaml --keys ./keys --reason "add the shop team"

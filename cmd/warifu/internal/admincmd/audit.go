@@ -13,7 +13,7 @@ import (
 // AuditCommand returns `warifu audit`.
 func AuditCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "audit", Short: "Read the audit log", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "audit", Short: "Read the audit log", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Example: "  warifu audit list --from 7d",
 	}
 	cmd.AddCommand(newAuditList(sys))

@@ -25,7 +25,7 @@ const backupPollInterval = time.Second
 func BackupsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "backups", Short: "Manage a running server's backups of its embedded store",
-		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A server with an embedded store and a backup_dir creates backups while it runs, on
 request and at the backup_every interval. The backups stay on the server's disk, so
 copy them to another machine and check the copies with 'warifu backups verify'. The

@@ -22,7 +22,7 @@ import (
 // ClaimsCommand returns `warifu claims`.
 func ClaimsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "claims", Short: "Inspect claims and resolve those in doubt", GroupID: cmdline.GroupClient, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "claims", Short: "Inspect claims and resolve those in doubt", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A claim is the record of one event for one consumer. It is in doubt when the server
 cannot tell whether the work happened and the policy forbids another attempt. Check
 the downstream system, then use 'resolve' if the work happened or 'retry' if it did not.`,

@@ -18,7 +18,7 @@ import (
 func ClockCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "clock", Short: "Show and correct store time after a clock jump",
-		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `Leases and records expire by store time. It follows the clock of the embedded store's
 host or of the database, unless that clock jumps by more than an hour. If the clock is
 wrong, correct it. If it is right, use 'confirm' or 'repair'.

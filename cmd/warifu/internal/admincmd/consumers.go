@@ -19,7 +19,7 @@ import (
 // ConsumersCommand returns `warifu consumers`.
 func ConsumersCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "consumers", Short: "Manage consumers and their policies", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "consumers", Short: "Manage consumers and their policies", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Example: `  warifu consumers put payments --on-lease-loss HOLD --reason "never charge twice"
   warifu consumers list`,
 	}

@@ -17,7 +17,7 @@ import (
 // DataKeysCommand returns `warifu data-keys`. Package storecmd provides the rewrap subcommand.
 func DataKeysCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "data-keys", Short: "Manage the keys that encrypt results at rest", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "data-keys", Short: "Manage the keys that encrypt results at rest", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `Results are encrypted with a data key of their consumer or tenant. Data keys are in turn
 encrypted (wrapped) with a key-encryption key from the seal_key_files setting.`,
 		Example: `  warifu data-keys rotate --tenant shop --reason "yearly rotation"

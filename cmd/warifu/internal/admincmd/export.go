@@ -11,7 +11,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -21,7 +20,7 @@ import (
 func ExportCommand(sys *system.System) *cobra.Command {
 	e := exporter{sys: sys}
 	cmd := &cobra.Command{
-		Use: "export", Short: "Print tenants and consumers as a file for 'warifu apply'", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
+		Use: "export", Short: "Print tenants and consumers as a file for 'warifu apply'", Args: cobra.NoArgs,
 		Long: `Prints a YAML file that 'warifu apply' accepts with no change on this server, and
 that recreates the same tenants, consumers, group bindings and webhooks on another.
 

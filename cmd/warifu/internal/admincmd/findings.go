@@ -19,7 +19,7 @@ import (
 func FindingsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "findings", Short: "List and resolve findings that need operator attention",
-		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A finding is a problem that the server detected and an operator should review, such
 as an event that may have run twice while the store was unavailable.`,
 		Example: "  warifu findings list --state OPEN,ASSIGNED",

@@ -23,7 +23,7 @@ const unbindWarning = "the group's members lose this access within 5 s, and only
 // GroupsCommand returns `warifu groups`.
 func GroupsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "groups", Short: "Give single sign-on groups access to a tenant", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "groups", Short: "Give single sign-on groups access to a tenant", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A binding gives the members of an identity provider's group scopes in one tenant's
 console. A change applies to open sessions on every server within 5 s.`,
 		Example: `  warifu groups bind shop-oncall --tenant shop --scope read,resolve --reason "new team"

@@ -16,7 +16,7 @@ import (
 // JobsCommand returns `warifu jobs`.
 func JobsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "jobs", Short: "Monitor background jobs", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "jobs", Short: "Monitor background jobs", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long:    "Shows background jobs, such as the purge of a deleted tenant. Requires a platform\nadmin key.",
 		Example: "  warifu jobs list",
 	}

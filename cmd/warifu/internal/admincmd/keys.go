@@ -24,7 +24,7 @@ const envHelp = "environment label in the key's text, 1-16 characters of [a-z0-9
 // KeysCommand returns `warifu keys`. Package storecmd provides the bootstrap subcommand.
 func KeysCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "keys", Short: "Create, rotate and revoke API keys", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "keys", Short: "Create, rotate and revoke API keys", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `'bootstrap' writes the first platform admin key directly to the store. 'create',
 'list', 'rotate' and 'revoke' call a server. 'new' works offline and generates a key
 for a tenant that is defined in the server's configuration file.`,

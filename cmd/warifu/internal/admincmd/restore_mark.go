@@ -22,7 +22,7 @@ import (
 func RestoreCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore", Short: "Restore a backup and keep lost events from running again",
-		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A restored store has no record of the events processed after its backup, so they could
 run again. To prevent that, mark the restore before clients reconnect. 'restore from'
 restores an embedded store and marks it. For a database, use 'restore mark'.

@@ -18,7 +18,7 @@ import (
 // ResultsCommand returns `warifu results`.
 func ResultsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "results", Short: "Destroy stored results", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "results", Short: "Destroy stored results", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Example: "  warifu results shred --consumer signups --dry-run",
 	}
 	cmd.AddCommand(newResultsShred(sys))

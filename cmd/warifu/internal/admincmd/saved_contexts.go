@@ -24,7 +24,7 @@ import (
 // ContextCommand returns `warifu context`.
 func ContextCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "context", Short: "Save server URLs and API keys under names", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "context", Short: "Save server URLs and API keys under names", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A context is a saved server URL and API key. For a platform admin key, it can also
 name a tenant. Commands that call a server take these settings from, in order:
 

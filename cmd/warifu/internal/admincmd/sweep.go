@@ -22,7 +22,7 @@ import (
 func SweepCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "sweep", Short: "Monitor and control the deletion of expired records",
-		GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `The sweep is the background task that deletes expired records. Claim decisions never
 depend on it, so a paused or late sweep only costs storage space. These commands
 require a platform admin key.`,

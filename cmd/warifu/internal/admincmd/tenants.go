@@ -19,7 +19,7 @@ import (
 // TenantsCommand returns `warifu tenants`.
 func TenantsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "tenants", Short: "Create, update, suspend and delete tenants", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "tenants", Short: "Create, update, suspend and delete tenants", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A tenant is a team or application with its own consumers, API keys and quotas. These
 commands require a platform admin key.`,
 		Example: `  warifu tenants create shop --reason "onboard the shop team"

@@ -9,7 +9,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
@@ -21,7 +20,7 @@ const usageBytes = "bytes"
 func UsageCommand(sys *system.System) *cobra.Command {
 	var c tenantAdminCommand
 	cmd := &cobra.Command{
-		Use: "usage", Short: "Show a tenant's usage and quotas", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs,
+		Use: "usage", Short: "Show a tenant's usage and quotas", Args: cobra.NoArgs,
 		Long: `Shows a tenant's usage and quotas. Expired records do not count. Record counts can
 lack the last few seconds of other servers. Rates cover the last minute on the server
 that responds.`,

@@ -24,7 +24,7 @@ var errNoWebhook = exit.With(exit.NotFound, errors.New("the tenant has no webhoo
 // WebhookCommand returns `warifu webhook`.
 func WebhookCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "webhook", Short: "Send a tenant's claims in doubt to its own URL", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "webhook", Short: "Send a tenant's claims in doubt to its own URL", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `The server posts a signed message to the tenant's webhook for each of its claims in doubt,
 and retries for as long as the claim stays in doubt. The commands need the admin:tenant
 scope.`,

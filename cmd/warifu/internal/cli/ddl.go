@@ -46,7 +46,7 @@ and needs no Warifu server.`,
 }
 
 func newSchemaCommand(sys *system.System, schema *sdkSchema) *cobra.Command {
-	cmd := &cobra.Command{Use: schema.name, Short: schema.short, Long: schema.long, GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+	cmd := &cobra.Command{Use: schema.name, Short: schema.short, Long: schema.long, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
 	cmd.Example = fmt.Sprintf("  warifu %s ddl --dialect postgres | psql", schema.name)
 	cmd.AddCommand(newDDL(sys, schema))
 	return cmd

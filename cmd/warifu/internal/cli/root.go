@@ -89,12 +89,6 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.AddGroup(
-		&cobra.Group{ID: cmdline.GroupServer, Title: "Server:"},
-		&cobra.Group{ID: cmdline.GroupClient, Title: "Client:"},
-		&cobra.Group{ID: cmdline.GroupAdmin, Title: "Administration:"},
-		&cobra.Group{ID: cmdline.GroupTools, Title: "Tools:"},
-	)
 	root.AddCommand(
 		daemon.DevCommand(sys), daemon.ServeCommand(sys), config.Command(sys),
 		once.Command(sys), proxy.Command(sys), doctor.Command(sys), plancmd.Command(sys), loadcmd.Command(sys),
@@ -118,8 +112,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		newInbox(sys), newOutbox(sys), newManual(sys), newVersion(sys),
 		&cobra.Command{Use: "exit-codes", Short: "List the exit codes", Long: exit.Help},
 	)
-	root.SetCompletionCommandGroupID(cmdline.GroupTools)
-	root.SetHelpCommandGroupID(cmdline.GroupTools)
+	groupCommands(root)
 	cmdline.UseSharedParsers(root)
 	return root
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
@@ -13,7 +12,7 @@ import (
 func newVersion(sys *system.System) *cobra.Command {
 	var out output.Flag
 	cmd := &cobra.Command{
-		Use: "version", Short: "Print the version", GroupID: cmdline.GroupTools, Args: cobra.NoArgs,
+		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		Example: "  warifu version -o json",
 		RunE: func(*cobra.Command, []string) error {
 			if err := out.Validate(); err != nil {

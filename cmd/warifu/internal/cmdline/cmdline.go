@@ -1,5 +1,5 @@
-// Package cmdline holds the conventions that all commands follow: help groups,
-// commands that only group others, and the parsing of flags.
+// Package cmdline holds the conventions that all commands follow: commands that only group others,
+// and the grouping and parsing of flags.
 package cmdline
 
 import (
@@ -12,11 +12,3 @@ import (
 func NeedsCommand(cmd *cobra.Command, _ []string) error {
 	return exit.Usagef("'%s' requires a subcommand; see --help", cmd.CommandPath())
 }
-
-// The groups under which `warifu --help` lists the commands.
-const (
-	GroupServer = "server"
-	GroupClient = "client"
-	GroupAdmin  = "admin"
-	GroupTools  = "tools"
-)

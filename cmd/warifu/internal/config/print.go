@@ -15,7 +15,7 @@ import (
 // Command returns `warifu config`.
 func Command(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "config", Short: "Show and validate the server configuration", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "config", Short: "Show and validate the server configuration", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Example: "  warifu config print --effective --config warifu.yaml",
 	}
 	cmd.AddCommand(newConfigPrint(sys))

@@ -18,7 +18,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/demo"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -39,7 +38,7 @@ const (
 // DevCommand returns `warifu dev`.
 func DevCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "dev", Short: "Run a development server with a ready-made tenant and API key", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
+		Use: "dev", Short: "Run a development server with a ready-made tenant and API key", Args: cobra.NoArgs,
 		Long: `Runs a server with the tenant "dev" and the embedded store in --data. The first
 start creates an API key in DATA/dev.key and a platform admin key in
 DATA/dev-platform.key. Claims are as durable as with 'warifu serve'.

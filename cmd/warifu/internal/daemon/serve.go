@@ -5,7 +5,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
@@ -14,7 +13,7 @@ import (
 // ServeCommand returns `warifu serve`.
 func ServeCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "serve", Short: "Run a production server", GroupID: cmdline.GroupServer, Args: cobra.NoArgs,
+		Use: "serve", Short: "Run a production server", Args: cobra.NoArgs,
 		Long: `Runs a server for the tenants in the store. 'warifu init' sets up a new store and
 writes a configuration file. Changes to tenants and keys take effect on every
 server within 5s.

@@ -19,7 +19,6 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -45,7 +44,7 @@ func Command(sys *system.System) *cobra.Command {
 	var out output.Flag
 	var live bool
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "Diagnose a server, a data directory or a database", GroupID: cmdline.GroupClient, Args: cobra.NoArgs,
+		Use: "doctor", Short: "Diagnose a server, a data directory or a database", Args: cobra.NoArgs,
 		Long: `Checks that the server is reachable and ready, that it accepts the API key and that its
 clock agrees with this machine's, and measures a round trip. With --write, it also
 claims and completes an event of the consumer warifu-doctor. That record remains until

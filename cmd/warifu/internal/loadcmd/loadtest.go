@@ -11,7 +11,7 @@ import (
 // Command returns `warifu loadtest`.
 func Command(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "loadtest", Short: "Run load tests and compare their reports", GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "loadtest", Short: "Run load tests and compare their reports", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Example: `  warifu loadtest run steady --out after
   warifu loadtest compare before.json after.json --fail-above 20%`,
 	}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -30,7 +29,7 @@ const exitAny = "any"
 func Command(sys *system.System) *cobra.Command {
 	var o once
 	cmd := &cobra.Command{
-		Use: "once --consumer C --event-id E [flags] -- COMMAND [ARGS...]", GroupID: cmdline.GroupClient,
+		Use:   "once --consumer C --event-id E [flags] -- COMMAND [ARGS...]",
 		Short: "Run a command once per event and replay its output to every duplicate",
 		Long: `Claims the event, runs the command, and stores its output and exit code. Every
 later call for the same event replays them and does not run the command. To run

@@ -26,7 +26,7 @@ import (
 func Command(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "plan", Short: "Plan redelivery windows, retention, storage and capacity",
-		GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Example: `  warifu plan window sqs --message-retention 4d
   warifu plan size --events-per-second 1000 --retention 8d`,
 	}

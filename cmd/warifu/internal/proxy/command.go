@@ -31,7 +31,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -64,7 +63,7 @@ type options struct {
 func Command(sys *system.System) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
-		Use: "proxy --upstream URL --consumer NAME --listen ADDR", GroupID: cmdline.GroupClient,
+		Use:   "proxy --upstream URL --consumer NAME --listen ADDR",
 		Short: "Add Idempotency-Key support to any HTTP service",
 		Long: `Runs a reverse proxy in front of an HTTP service. The proxy forwards a POST or
 PATCH with an idempotency key once, stores the response, and replays it to

@@ -16,7 +16,6 @@ import (
 
 	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
@@ -74,7 +73,7 @@ func (c *dataCommand) validate() error {
 func BackupCommand(sys *system.System) *cobra.Command {
 	var c dataCommand
 	cmd := &cobra.Command{
-		Use: "backup DIR --data DATA", Short: "Back up an embedded store whose server is stopped", GroupID: cmdline.GroupAdmin, Args: cobra.ExactArgs(1),
+		Use: "backup DIR --data DATA", Short: "Back up an embedded store whose server is stopped", Args: cobra.ExactArgs(1),
 		Long: `Writes a backup of an embedded store to the new directory DIR, with a checksum for each
 file. The backup contains every acknowledged write. If DIR is on the store's file
 system, its table files are hard links, so copy the directory to another machine.

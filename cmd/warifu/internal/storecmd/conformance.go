@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -25,7 +24,7 @@ func ConformanceCommand(sys *system.System) *cobra.Command {
 	var store, storeFile, isolation string
 	var mayMigrate bool
 	cmd := &cobra.Command{
-		Use: "conformance --store STORE", Short: "Run the storage conformance tests against a store", GroupID: cmdline.GroupTools, Args: cobra.NoArgs,
+		Use: "conformance --store STORE", Short: "Run the storage conformance tests against a store", Args: cobra.NoArgs,
 		Long: `Runs the tests that every store must pass. Each case gets an empty store and a simulated
 clock. STORE is one of:
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -37,7 +36,7 @@ was set up with another admin key.`
 func InitCommand(sys *system.System) *cobra.Command {
 	i := &installer{sys: sys}
 	cmd := &cobra.Command{
-		Use: "init", Short: "Set up a new installation", GroupID: cmdline.GroupServer, Args: cobra.NoArgs, Long: initHelp,
+		Use: "init", Short: "Set up a new installation", Args: cobra.NoArgs, Long: initHelp,
 		Example: `  warifu init --store postgres://warifu@db.example.com/warifu --tenant shop
   warifu init --data /var/lib/warifu --dir /etc/warifu`,
 	}

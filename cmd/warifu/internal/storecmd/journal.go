@@ -23,7 +23,7 @@ import (
 func JournalCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "journal", Short: "Inspect and reconcile the journal of a retired server",
-		GroupID: cmdline.GroupServer, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `While the store is unavailable, a server lets the events of FAIL_OPEN consumers run
 without deduplication and records these unprotected runs in its journal. A running
 server reconciles its own journal and reports the backlog in its metrics.

@@ -24,7 +24,7 @@ import (
 // MigrateCommand returns `warifu migrate`.
 func MigrateCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "migrate", Short: "Create or upgrade the database schema", GroupID: cmdline.GroupServer, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "migrate", Short: "Create or upgrade the database schema", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `Servers never change the database schema, and do not start if it is older than they
 need. Migrate before you start a new version. Servers of the previous version keep
 working on the new schema.
