@@ -3,6 +3,7 @@ import { type ReactNode } from "react";
 import { EscapedText } from "../components/formatted-text";
 import { formatCount } from "../format/numbers-and-bytes";
 import { changesOf, type NamedRow, type Report } from "./claim-file";
+import { SampleRows } from "./SampleRows";
 
 const namedRowsMax = 200;
 
@@ -20,6 +21,7 @@ export function FileReport({ report, applied }: { readonly report: Report; reado
     <Stack gap="xs">
       <Text aria-live="polite">{counts.flatMap(([n, label]) => (n > 0 ? [`${formatCount(n)} ${label}`] : [])).join(", ")}</Text>
       {undecided && <Alert color="yellow">No row has an action. Fill in the action column, or choose one for all rows.</Alert>}
+      {!applied && <SampleRows report={report} />}
       <Rows
         color="red"
         title={applied ? "The run stopped at rows that have become invalid" : "Correct these rows first. Nothing was changed."}

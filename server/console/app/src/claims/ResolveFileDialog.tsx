@@ -6,7 +6,8 @@ import { useState, type ReactNode } from "react";
 import { useAuth } from "../app/auth-context";
 import { ChangeForm } from "../components/ChangeForm";
 import { ClaimFileService, RowAction } from "../gen/warifu/v1/claim_file_pb";
-import { changesOf, type FileJob, type Report, sendFile } from "./claim-file";
+import { changesOf, type FileJob, readFile, type Report, sendFile } from "./claim-file";
+import { fileEncodings } from "./file-encodings";
 import { FileReport } from "./FileReport";
 
 const defaultActions = [
@@ -18,8 +19,11 @@ const defaultActions = [
 
 interface Choice {
   readonly file: File | undefined;
+  readonly encoding: string;
   readonly defaultAction: RowAction;
 }
+
+type ChosenFile = Choice & { readonly file: File };
 
 interface Preview {
   /** The bytes that were checked, so that a later edit of the file is not applied unseen. */
@@ -28,7 +32,7 @@ interface Preview {
 }
 
 interface FileRequests {
-  readonly preview: UseMutationResult<Preview, Error, { file: File; defaultAction: RowAction }>;
+  readonly preview: UseMutationResult<Preview, Error, ChosenFile>;
   readonly apply: UseMutationResult<Report, Error, FileJob>;
   readonly share: number;
 }
@@ -39,8 +43,8 @@ function useFileRequests(): FileRequests {
   const [share, setShare] = useState(0);
   const preview = useMutation({
     onMutate: () => setShare(0),
-    mutationFn: async ({ file, defaultAction }: { file: File; defaultAction: RowAction }) => {
-      const job = { tenant, data: new Uint8Array(await file.arrayBuffer()), defaultAction, reason: "", dryRun: true };
+    mutationFn: async ({ file, encoding, defaultAction }: ChosenFile) => {
+      const job = { tenant, data: await readFile(file), encoding, defaultAction, reason: "", dryRun: true };
       return { job, report: await sendFile(files, job, setShare) };
     },
   });
@@ -51,12 +55,12 @@ function useFileRequests(): FileRequests {
 /** Previews an exported file with its action column filled in, and applies it. */
 export function ResolveFileDialog({ close }: { readonly close: () => void }): ReactNode {
   const { preview, apply, share } = useFileRequests();
-  const [choice, setChoice] = useState<Choice>({ file: undefined, defaultAction: RowAction.UNSPECIFIED });
+  const [choice, setChoice] = useState<Choice>({ file: undefined, encoding: "", defaultAction: RowAction.UNSPECIFIED });
   const choose = (next: Choice): void => {
     setChoice(next);
     apply.reset();
     if (next.file === undefined) preview.reset();
-    else preview.mutate({ file: next.file, defaultAction: next.defaultAction });
+    else preview.mutate({ ...next, file: next.file });
   };
   if (apply.data !== undefined) return <Outcome report={apply.data} close={close} />;
   const checked = preview.data;
@@ -101,6 +105,13 @@ function Inputs({ choice, disabled, onChange }: InputsProps): ReactNode {
           onChange={(event) => onChange({ ...choice, file: event.currentTarget.files?.[0] })}
         />
       </Input.Wrapper>
+      <NativeSelect
+        label="Encoding"
+        disabled={disabled}
+        data={fileEncodings}
+        value={choice.encoding}
+        onChange={({ currentTarget: { value } }) => onChange({ ...choice, encoding: value })}
+      />
       <NativeSelect
         label="Rows without an action"
         disabled={disabled}

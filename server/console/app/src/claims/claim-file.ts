@@ -10,6 +10,10 @@ type Files = Client<typeof ClaimFileService>;
 /** See ResolveClaimFileRequest.data. */
 const partBytes = 128 * 1024;
 
+const fileBytesMax = 256 * 1024 * 1024;
+
+const sampleRowsMax = 5;
+
 const attemptsMax = 10;
 
 /** Repeats a call while the server asks for a delay, so that a long file gets past a low rate limit. */
@@ -52,6 +56,10 @@ export interface Report {
   skipped: number;
   movedOn: NamedRow[];
   invalid: NamedRow[];
+  /** Empty from a server of an earlier release. */
+  encoding: string;
+  /** Some of the rows that a dry run would apply. */
+  samples: ClaimFileRow[];
 }
 
 export function changesOf(report: Report): number {
@@ -65,11 +73,24 @@ const counters = {
   [RowAction.REJECT]: "rejected",
 } as const;
 
+/** Ranks a row by how likely it is to reveal a wrong encoding. A character that the encoding lacks is saved as a question mark. */
+function risk({ result }: ClaimFileRow): number {
+  if (/[^\p{ASCII}]|\?/u.test(result)) return 2;
+  return result === "" ? 0 : 1;
+}
+
+/** Adds a row if it is among the first of the highest risk. */
+function withSample(samples: readonly ClaimFileRow[], row: ClaimFileRow): ClaimFileRow[] {
+  return [...samples, row].sort((a, b) => risk(b) - risk(a)).slice(0, sampleRowsMax);
+}
+
 /** Counts a row. It also finds claims that are listed twice, which the server sees only within a part. */
 function count(report: Report, row: ClaimFileRow, lines: Map<string, number>): void {
   const key = `${row.consumer} ${row.eventId}`;
   const first = lines.get(key);
   if (first === undefined) lines.set(key, row.line);
+  // A server that names no encoding also returns no results, so its rows would seem to have none.
+  if (row.status === RowStatus.READY && first === undefined && report.encoding !== "") report.samples = withSample(report.samples, row);
   if (row.status === RowStatus.INVALID) report.invalid.push(row);
   else if (first !== undefined) report.invalid.push({ ...row, detail: `line ${first} lists the same claim; delete one of the rows` });
   else if (row.status === RowStatus.MOVED_ON) report.movedOn.push(row);
@@ -81,13 +102,30 @@ export interface FileJob {
   readonly tenant: string;
   readonly data: Uint8Array;
   readonly defaultAction: RowAction;
+  readonly encoding: string;
   readonly reason: string;
   readonly dryRun: boolean;
 }
 
+/** Refuses a file above the CLI's limit before it fills the browser's memory. */
+export async function readFile(file: File): Promise<Uint8Array> {
+  if (file.size > fileBytesMax) throw new Error(`The file is larger than the limit of ${fileBytesMax >> 20} MiB. Split it.`);
+  return new Uint8Array(await file.arrayBuffer());
+}
+
 /** Passes a file to the server in parts, and reports the share that is done after each. */
 export async function sendFile(files: Files, job: FileJob, progress: (share: number) => void): Promise<Report> {
-  const report: Report = { resolved: 0, retried: 0, rejected: 0, alreadyResolved: 0, skipped: 0, movedOn: [], invalid: [] };
+  const report: Report = {
+    resolved: 0,
+    retried: 0,
+    rejected: 0,
+    alreadyResolved: 0,
+    skipped: 0,
+    movedOn: [],
+    invalid: [],
+    encoding: "",
+    samples: [],
+  };
   const lines = new Map<string, number>();
   let offset = 0;
   let pageToken = "";
@@ -95,6 +133,10 @@ export async function sendFile(files: Files, job: FileJob, progress: (share: num
     const end = offset + partBytes;
     const data = job.data.subarray(offset, end);
     const part = await paced(() => files.resolveClaimFile({ ...job, data, last: end >= job.data.length, pageToken }));
+    report.encoding = part.encoding;
+    if (job.dryRun && job.encoding !== "" && part.encoding === "") {
+      throw new Error("The server is of an earlier release, which ignores the encoding. Save the file as UTF-8.");
+    }
     const invalid = part.rows.filter((row) => row.status === RowStatus.INVALID);
     // The server applies no row of a part that has an invalid one.
     if (!job.dryRun && invalid.length > 0) return { ...report, invalid };

@@ -1,0 +1,77 @@
+import { mkdtemp, readFile, rm, truncate, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { beforeAll, expect, test } from "vitest";
+import { OnLeaseLoss, State } from "../../src/gen/warifu/v1/claim_pb";
+import { newWorld, Visitor, type World } from "./world";
+
+let world: World;
+beforeAll(async () => {
+  world = await newWorld();
+  return () => world.stop();
+});
+
+const refunded = { text: "返金済み", shiftJis: Buffer.from("95d48be08dcf82dd", "hex") };
+
+async function putInDoubt(consumer: string, eventIds: readonly string[]): Promise<void> {
+  const { claims, tenant, admin } = world.api();
+  await tenant.putConsumer({ name: consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
+  await claims.batchClaim({ items: eventIds.map((eventId) => ({ consumer, eventId, attemptId: crypto.randomUUID(), lease: { seconds: 1n } })) });
+  await expect.poll(async () => (await admin.listClaims({ consumer, states: [State.IN_DOUBT] })).claims.length).toBe(eventIds.length);
+}
+
+/** Resolves every row, gives the last one a Japanese result, and saves the file as Shift-JIS. */
+function decidedInJapan(exported: string): Buffer {
+  const [header = [], ...rows] = exported
+    .replace("\ufeff", "")
+    .trim()
+    .split(/\r?\n/)
+    .map((line) => line.split(","));
+  for (const row of rows) row[0] = "resolve";
+  rows.at(-1)?.splice(header.indexOf("result"), 1, refunded.shiftJis.toString("latin1"));
+  return Buffer.from([header, ...rows].map((cells) => cells.join(",")).join("\r\n"), "latin1");
+}
+
+test("a Shift-JIS file is refused until its encoding is declared, and the preview shows its results", async () => {
+  const eventIds = ["a", "b", "c", "d", "e", "f", "g"];
+  await putInDoubt("refunds", eventIds);
+  const visitor = await Visitor.at(world);
+  const { page } = visitor;
+  await visitor.signIn(world.server.apiKey, "in-doubt?consumer=refunds");
+  const download = page.waitForEvent("download");
+  await page.getByRole("button", { name: "Export all that match" }).click();
+  const buffer = decidedInJapan(await readFile(await (await download).path(), "utf8"));
+
+  await page.getByRole("button", { name: "Resolve from a file…" }).click();
+  await page.getByLabel("CSV file").setInputFiles({ name: "decided.csv", mimeType: "text/csv", buffer });
+  await page.getByRole("dialog").getByLabel("Reason").fill("a test");
+  await page.getByText(/Line 8: the text is not UTF-8/).waitFor();
+  const apply = page.getByRole("button", { name: "Apply" });
+  expect(await apply.isDisabled()).toBe(true);
+
+  await page.getByLabel("Encoding").selectOption("shift_jis");
+  const samples = page.getByRole("table", { name: "Sample rows, read as shift_jis" });
+  await samples.getByRole("row", { name: `8 resolve g ${refunded.text}` }).waitFor();
+  expect(await samples.locator("tbody tr").count()).toBe(5);
+  await visitor.picture("file-encoding");
+  await apply.click();
+  await page.getByText("7 resolved").waitFor();
+  const again = await world.api().claims.claim({ consumer: "refunds", eventId: "g", attemptId: crypto.randomUUID() });
+  expect(new TextDecoder().decode(again.result?.result)).toBe(refunded.text);
+  await visitor.leave();
+});
+
+test("a file above the limit is refused", async ({ onTestFinished }) => {
+  const dir = await mkdtemp(join(tmpdir(), "warifu-large-"));
+  onTestFinished(() => rm(dir, { recursive: true }));
+  const path = join(dir, "large.csv");
+  await writeFile(path, "");
+  await truncate(path, 600 * 1024 * 1024);
+  const visitor = await Visitor.at(world);
+  const { page } = visitor;
+  await visitor.signIn(world.server.apiKey, "in-doubt");
+  await page.getByRole("button", { name: "Resolve from a file…" }).click();
+  await page.getByLabel("CSV file").setInputFiles(path);
+  await page.getByText("larger than the limit of 256 MiB").waitFor();
+  await visitor.leave();
+});
