@@ -315,7 +315,12 @@ type ResolveClaimFileRequest struct {
 	// The reason, recorded in the audit log for each claim. 1-1024 bytes. Optional in a dry run.
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Checks the rows and changes nothing.
-	DryRun        bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The file's encoding, such as "shift_jis" or "windows-1251". Without it, a file that is neither
+	// UTF-8 nor UTF-16 gets an invalid row that names the line. A byte order mark takes precedence.
+	// Send the same value with each part. The call fails while a server of an earlier release is
+	// running, because that server would ignore the field.
+	Encoding      string `protobuf:"bytes,8,opt,name=encoding,proto3" json:"encoding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -399,6 +404,13 @@ func (x *ResolveClaimFileRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *ResolveClaimFileRequest) GetEncoding() string {
+	if x != nil {
+		return x.Encoding
+	}
+	return ""
+}
+
 type ResolveClaimFileResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 500 rows, in the order of the file.
@@ -407,6 +419,9 @@ type ResolveClaimFileResponse struct {
 	Consumed uint32 `protobuf:"varint,2,opt,name=consumed,proto3" json:"consumed,omitempty"`
 	// Empty at the end of the file.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// The encoding in which the file was read. Empty from a server of an earlier release, which
+	// takes text that is not UTF-8 for Windows-1252.
+	Encoding      string `protobuf:"bytes,4,opt,name=encoding,proto3" json:"encoding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -462,6 +477,13 @@ func (x *ResolveClaimFileResponse) GetNextPageToken() string {
 	return ""
 }
 
+func (x *ResolveClaimFileResponse) GetEncoding() string {
+	if x != nil {
+		return x.Encoding
+	}
+	return ""
+}
+
 // ClaimFileRow is the outcome of one row.
 type ClaimFileRow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -473,7 +495,9 @@ type ClaimFileRow struct {
 	Action   RowAction `protobuf:"varint,4,opt,name=action,proto3,enum=warifu.v1.RowAction" json:"action,omitempty"`
 	Status   RowStatus `protobuf:"varint,5,opt,name=status,proto3,enum=warifu.v1.RowStatus" json:"status,omitempty"`
 	// Why the row is invalid, or how its claim has moved on. The wording may change.
-	Detail        string `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail string `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
+	// In a dry run, the result cell as it was read. Show it to the person who applies the file.
+	Result        string `protobuf:"bytes,7,opt,name=result,proto3" json:"result,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -550,6 +574,13 @@ func (x *ClaimFileRow) GetDetail() string {
 	return ""
 }
 
+func (x *ClaimFileRow) GetResult() string {
+	if x != nil {
+		return x.Result
+	}
+	return ""
+}
+
 var File_warifu_v1_claim_file_proto protoreflect.FileDescriptor
 
 const file_warifu_v1_claim_file_proto_rawDesc = "" +
@@ -566,7 +597,7 @@ const file_warifu_v1_claim_file_proto_rawDesc = "" +
 	"\x17ExportClaimFileResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06claims\x18\x02 \x01(\rR\x06claims\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xe6\x01\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\x82\x02\n" +
 	"\x17ResolveClaimFileRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x12\n" +
@@ -575,18 +606,21 @@ const file_warifu_v1_claim_file_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12;\n" +
 	"\x0edefault_action\x18\x05 \x01(\x0e2\x14.warifu.v1.RowActionR\rdefaultAction\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x17\n" +
-	"\adry_run\x18\a \x01(\bR\x06dryRun\"\x8b\x01\n" +
+	"\adry_run\x18\a \x01(\bR\x06dryRun\x12\x1a\n" +
+	"\bencoding\x18\b \x01(\tR\bencoding\"\xa7\x01\n" +
 	"\x18ResolveClaimFileResponse\x12+\n" +
 	"\x04rows\x18\x01 \x03(\v2\x17.warifu.v1.ClaimFileRowR\x04rows\x12\x1a\n" +
 	"\bconsumed\x18\x02 \x01(\rR\bconsumed\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xcd\x01\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x1a\n" +
+	"\bencoding\x18\x04 \x01(\tR\bencoding\"\xe5\x01\n" +
 	"\fClaimFileRow\x12\x12\n" +
 	"\x04line\x18\x01 \x01(\rR\x04line\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x03 \x01(\tR\aeventId\x12,\n" +
 	"\x06action\x18\x04 \x01(\x0e2\x14.warifu.v1.RowActionR\x06action\x12,\n" +
 	"\x06status\x18\x05 \x01(\x0e2\x14.warifu.v1.RowStatusR\x06status\x12\x16\n" +
-	"\x06detail\x18\x06 \x01(\tR\x06detail*l\n" +
+	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x16\n" +
+	"\x06result\x18\a \x01(\tR\x06result*l\n" +
 	"\tRowAction\x12\x1a\n" +
 	"\x16ROW_ACTION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12ROW_ACTION_RESOLVE\x10\x01\x12\x14\n" +

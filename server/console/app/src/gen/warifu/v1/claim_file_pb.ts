@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/claim_file.proto.
  */
 export const file_warifu_v1_claim_file: GenFile = /*@__PURE__*/
-  fileDesc("Chp3YXJpZnUvdjEvY2xhaW1fZmlsZS5wcm90bxIJd2FyaWZ1LnYxIqkBChZFeHBvcnRDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIXCg9ldmVudF9pZF9wcmVmaXgYAyABKAkSKgoHYWdlX21pbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIUCgxhdHRlbXB0c19taW4YBSABKA0SEgoKcGFnZV90b2tlbhgGIAEoCSJQChdFeHBvcnRDbGFpbUZpbGVSZXNwb25zZRIMCgRkYXRhGAEgASgMEg4KBmNsYWltcxgCIAEoDRIXCg9uZXh0X3BhZ2VfdG9rZW4YAyABKAkiqAEKF1Jlc29sdmVDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIMCgRkYXRhGAIgASgMEgwKBGxhc3QYAyABKAgSEgoKcGFnZV90b2tlbhgEIAEoCRIsCg5kZWZhdWx0X2FjdGlvbhgFIAEoDjIULndhcmlmdS52MS5Sb3dBY3Rpb24SDgoGcmVhc29uGAYgASgJEg8KB2RyeV9ydW4YByABKAgibAoYUmVzb2x2ZUNsYWltRmlsZVJlc3BvbnNlEiUKBHJvd3MYASADKAsyFy53YXJpZnUudjEuQ2xhaW1GaWxlUm93EhAKCGNvbnN1bWVkGAIgASgNEhcKD25leHRfcGFnZV90b2tlbhgDIAEoCSKcAQoMQ2xhaW1GaWxlUm93EgwKBGxpbmUYASABKA0SEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSJAoGYWN0aW9uGAQgASgOMhQud2FyaWZ1LnYxLlJvd0FjdGlvbhIkCgZzdGF0dXMYBSABKA4yFC53YXJpZnUudjEuUm93U3RhdHVzEg4KBmRldGFpbBgGIAEoCSpsCglSb3dBY3Rpb24SGgoWUk9XX0FDVElPTl9VTlNQRUNJRklFRBAAEhYKElJPV19BQ1RJT05fUkVTT0xWRRABEhQKEFJPV19BQ1RJT05fUkVUUlkQAhIVChFST1dfQUNUSU9OX1JFSkVDVBADKr8BCglSb3dTdGF0dXMSGgoWUk9XX1NUQVRVU19VTlNQRUNJRklFRBAAEhYKElJPV19TVEFUVVNfSU5WQUxJRBABEhYKElJPV19TVEFUVVNfU0tJUFBFRBACEhQKEFJPV19TVEFUVVNfUkVBRFkQAxIWChJST1dfU1RBVFVTX0NIQU5HRUQQBBIfChtST1dfU1RBVFVTX0FMUkVBRFlfUkVTT0xWRUQQBRIXChNST1dfU1RBVFVTX01PVkVEX09OEAYy0wEKEENsYWltRmlsZVNlcnZpY2USXQoPRXhwb3J0Q2xhaW1GaWxlEiEud2FyaWZ1LnYxLkV4cG9ydENsYWltRmlsZVJlcXVlc3QaIi53YXJpZnUudjEuRXhwb3J0Q2xhaW1GaWxlUmVzcG9uc2UiA5ACARJgChBSZXNvbHZlQ2xhaW1GaWxlEiIud2FyaWZ1LnYxLlJlc29sdmVDbGFpbUZpbGVSZXF1ZXN0GiMud2FyaWZ1LnYxLlJlc29sdmVDbGFpbUZpbGVSZXNwb25zZSIDkAICQjVaM2dpdGh1Yi5jb20vd2FyaWZ1L3dhcmlmdS9hcGkvZ2VuL3dhcmlmdS92MTt3YXJpZnV2MWIGcHJvdG8z", [file_google_protobuf_duration]);
+  fileDesc("Chp3YXJpZnUvdjEvY2xhaW1fZmlsZS5wcm90bxIJd2FyaWZ1LnYxIqkBChZFeHBvcnRDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIXCg9ldmVudF9pZF9wcmVmaXgYAyABKAkSKgoHYWdlX21pbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIUCgxhdHRlbXB0c19taW4YBSABKA0SEgoKcGFnZV90b2tlbhgGIAEoCSJQChdFeHBvcnRDbGFpbUZpbGVSZXNwb25zZRIMCgRkYXRhGAEgASgMEg4KBmNsYWltcxgCIAEoDRIXCg9uZXh0X3BhZ2VfdG9rZW4YAyABKAkiugEKF1Jlc29sdmVDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIMCgRkYXRhGAIgASgMEgwKBGxhc3QYAyABKAgSEgoKcGFnZV90b2tlbhgEIAEoCRIsCg5kZWZhdWx0X2FjdGlvbhgFIAEoDjIULndhcmlmdS52MS5Sb3dBY3Rpb24SDgoGcmVhc29uGAYgASgJEg8KB2RyeV9ydW4YByABKAgSEAoIZW5jb2RpbmcYCCABKAkifgoYUmVzb2x2ZUNsYWltRmlsZVJlc3BvbnNlEiUKBHJvd3MYASADKAsyFy53YXJpZnUudjEuQ2xhaW1GaWxlUm93EhAKCGNvbnN1bWVkGAIgASgNEhcKD25leHRfcGFnZV90b2tlbhgDIAEoCRIQCghlbmNvZGluZxgEIAEoCSKsAQoMQ2xhaW1GaWxlUm93EgwKBGxpbmUYASABKA0SEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSJAoGYWN0aW9uGAQgASgOMhQud2FyaWZ1LnYxLlJvd0FjdGlvbhIkCgZzdGF0dXMYBSABKA4yFC53YXJpZnUudjEuUm93U3RhdHVzEg4KBmRldGFpbBgGIAEoCRIOCgZyZXN1bHQYByABKAkqbAoJUm93QWN0aW9uEhoKFlJPV19BQ1RJT05fVU5TUEVDSUZJRUQQABIWChJST1dfQUNUSU9OX1JFU09MVkUQARIUChBST1dfQUNUSU9OX1JFVFJZEAISFQoRUk9XX0FDVElPTl9SRUpFQ1QQAyq/AQoJUm93U3RhdHVzEhoKFlJPV19TVEFUVVNfVU5TUEVDSUZJRUQQABIWChJST1dfU1RBVFVTX0lOVkFMSUQQARIWChJST1dfU1RBVFVTX1NLSVBQRUQQAhIUChBST1dfU1RBVFVTX1JFQURZEAMSFgoSUk9XX1NUQVRVU19DSEFOR0VEEAQSHwobUk9XX1NUQVRVU19BTFJFQURZX1JFU09MVkVEEAUSFwoTUk9XX1NUQVRVU19NT1ZFRF9PThAGMtMBChBDbGFpbUZpbGVTZXJ2aWNlEl0KD0V4cG9ydENsYWltRmlsZRIhLndhcmlmdS52MS5FeHBvcnRDbGFpbUZpbGVSZXF1ZXN0GiIud2FyaWZ1LnYxLkV4cG9ydENsYWltRmlsZVJlc3BvbnNlIgOQAgESYAoQUmVzb2x2ZUNsYWltRmlsZRIiLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1GaWxlUmVxdWVzdBojLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1GaWxlUmVzcG9uc2UiA5ACAkI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_duration]);
 
 /**
  * @generated from message warifu.v1.ExportClaimFileRequest
@@ -150,6 +150,16 @@ export type ResolveClaimFileRequest = Message<"warifu.v1.ResolveClaimFileRequest
    * @generated from field: bool dry_run = 7;
    */
   dryRun: boolean;
+
+  /**
+   * The file's encoding, such as "shift_jis" or "windows-1251". Without it, a file that is neither
+   * UTF-8 nor UTF-16 gets an invalid row that names the line. A byte order mark takes precedence.
+   * Send the same value with each part. The call fails while a server of an earlier release is
+   * running, because that server would ignore the field.
+   *
+   * @generated from field: string encoding = 8;
+   */
+  encoding: string;
 };
 
 /**
@@ -183,6 +193,14 @@ export type ResolveClaimFileResponse = Message<"warifu.v1.ResolveClaimFileRespon
    * @generated from field: string next_page_token = 3;
    */
   nextPageToken: string;
+
+  /**
+   * The encoding in which the file was read. Empty from a server of an earlier release, which
+   * takes text that is not UTF-8 for Windows-1252.
+   *
+   * @generated from field: string encoding = 4;
+   */
+  encoding: string;
 };
 
 /**
@@ -233,6 +251,13 @@ export type ClaimFileRow = Message<"warifu.v1.ClaimFileRow"> & {
    * @generated from field: string detail = 6;
    */
   detail: string;
+
+  /**
+   * In a dry run, the result cell as it was read. Show it to the person who applies the file.
+   *
+   * @generated from field: string result = 7;
+   */
+  result: string;
 };
 
 /**
