@@ -73,7 +73,7 @@ const counters = {
   [RowAction.REJECT]: "rejected",
 } as const;
 
-/** Ranks a row by how likely it is to reveal a wrong encoding. A character that the encoding lacks is saved as a question mark. */
+/** Ranks a row by how likely it is to reveal a wrong encoding. A character that it lacks is saved as "?". */
 function risk({ result }: ClaimFileRow): number {
   if (/[^\p{ASCII}]|\?/u.test(result)) return 2;
   return result === "" ? 0 : 1;

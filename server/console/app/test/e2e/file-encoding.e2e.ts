@@ -16,8 +16,10 @@ const refunded = { text: "返金済み", shiftJis: Buffer.from("95d48be08dcf82dd
 async function putInDoubt(consumer: string, eventIds: readonly string[]): Promise<void> {
   const { claims, tenant, admin } = world.api();
   await tenant.putConsumer({ name: consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
-  await claims.batchClaim({ items: eventIds.map((eventId) => ({ consumer, eventId, attemptId: crypto.randomUUID(), lease: { seconds: 1n } })) });
-  await expect.poll(async () => (await admin.listClaims({ consumer, states: [State.IN_DOUBT] })).claims.length).toBe(eventIds.length);
+  const items = eventIds.map((eventId) => ({ consumer, eventId, attemptId: crypto.randomUUID(), lease: { seconds: 1n } }));
+  await claims.batchClaim({ items });
+  const inDoubt = { consumer, states: [State.IN_DOUBT] };
+  await expect.poll(async () => (await admin.listClaims(inDoubt)).claims.length).toBe(eventIds.length);
 }
 
 /** Resolves every row, gives the last one a Japanese result, and saves the file as Shift-JIS. */
