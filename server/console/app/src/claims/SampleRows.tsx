@@ -15,12 +15,12 @@ function shortened(result: string): string {
 export function SampleRows({ report }: { readonly report: Report }): ReactNode {
   if (report.samples.length === 0) return null;
   return (
-    <Table captionSide="top" layout="fixed" style={{ overflowWrap: "anywhere" }}>
+    <Table captionSide="top" layout="fixed" verticalSpacing={4} style={{ overflowWrap: "anywhere" }}>
       <Table.Caption c="inherit">Sample rows, read as {report.encoding}</Table.Caption>
       <Table.Thead>
         <Table.Tr>
-          <Table.Th w={70}>Line</Table.Th>
-          <Table.Th w={80}>Action</Table.Th>
+          <Table.Th w={90}>Line</Table.Th>
+          <Table.Th w={100}>Action</Table.Th>
           <Table.Th>Event ID</Table.Th>
           <Table.Th>Result</Table.Th>
         </Table.Tr>
