@@ -153,12 +153,3 @@ func TestDryRunRevealsNoOtherTenant(t *testing.T) {
 		}
 	}
 }
-
-func TestDryRunAcceptsMoreBytesThanOtherMethods(t *testing.T) {
-	t.Parallel()
-	in := newRenaming(t)
-	note := strings.Repeat("x", 1000)
-	if refused := in.dryRun("acme", numbered(2000, func(name string) proto.Message { return &warifuv1.PutConsumerRequest{Name: name, Note: note} })...); len(refused) > 0 {
-		t.Error(refused[0])
-	}
-}

@@ -16,7 +16,7 @@ func (a *Admin) onDraft(ctx context.Context) (*Admin, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &draft{clock: a.cfg.Clock}
+	d := &draft{clock: a.cfg.Clock, notes: a.cfg.Registry.Notes}
 	admin, err := New(Config{
 		Registry: d, Refresh: func(context.Context) error { return nil }, Pause: func(context.Context, time.Duration) error { return nil },
 		Records: a.cfg.Records, List: a.cfg.List, Presence: a.cfg.Presence, Webhooks: a.cfg.Webhooks, QuotaDefaults: a.cfg.QuotaDefaults,
@@ -37,12 +37,18 @@ type draft struct {
 	registry.Registry // nil, so that no other method can reach the store
 
 	clock func() time.Time
+	notes func(context.Context, string) (registry.Notes, error)
 	rows  *snapshot
 }
 
 // Load reports no changes, because the snapshot already has them.
 func (d *draft) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
 	return registry.Changes{Revision: since}, ctx.Err()
+}
+
+// Notes reads the stored notes, such as the status of a webhook.
+func (d *draft) Notes(ctx context.Context, prefix string) (registry.Notes, error) {
+	return d.notes(ctx, prefix)
 }
 
 // Apply implements registry.Registry.

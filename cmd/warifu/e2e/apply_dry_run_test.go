@@ -61,3 +61,9 @@ func TestApplyWaitsForTheTenantsRateLimit(t *testing.T) {
 	s.makes("tenants: [{name: slow, quotas: {requests_per_second: 5}, keys: [{name: boss, scopes: ['admin:tenant']}]}]")
 	s.apply("consumers: "+numberedItems(20, "{name: c%d}"), "--api-key-file", s.made["boss"].File).Want(t, exit.OK, "applied 20 changes", "")
 }
+
+func TestApplyChecksAFileAboveTheUsualRequestLimit(t *testing.T) {
+	t.Parallel()
+	consumers := numberedItems(2000, "{name: c%d, note: "+strings.Repeat("x", 1000)+"}")
+	newKeyedShop(t).apply("tenants: [{name: new, consumers: "+consumers+"}]", "--dry-run").Want(t, exit.OK, "would apply 2001 changes", "")
+}
