@@ -49,7 +49,7 @@ func (s *dryRunService) DryRunChanges(ctx context.Context, m *warifuv1.DryRunCha
 		if refusal.RetryAfter() > 0 || refusal.Code() == connect.CodeInternal {
 			return nil, err // the server failed, which says nothing about the change
 		}
-		res.Refused = append(res.Refused, &warifuv1.RefusedChange{Index: uint32(i), Error: refusal.Item(call.RequestID)}) //nolint:gosec // at most plannedChangesMax
+		res.Refused = append(res.Refused, &warifuv1.RefusedChange{Index: uint32(i), Error: refusal.Item(call.RequestID)})
 		if len(res.GetRefused()) == refusedChangesMax {
 			break
 		}

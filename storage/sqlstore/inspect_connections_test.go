@@ -26,7 +26,7 @@ func admitted(t *testing.T, url string) (n int64) {
 			return n
 		}
 		check(t, err)
-		defer conn.Close(context.Background()) //nolint:errcheck,gocritic // all stay open until the refusal
+		defer conn.Close(context.Background()) //nolint:errcheck // all stay open until the refusal
 	}
 }
 
