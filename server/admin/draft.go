@@ -21,7 +21,7 @@ func (a *Admin) onDraft(ctx context.Context) (*Admin, error) {
 		Registry: d, Refresh: func(context.Context) error { return nil }, Pause: func(context.Context, time.Duration) error { return nil },
 		Records: a.cfg.Records, List: a.cfg.List, Presence: a.cfg.Presence, Webhooks: a.cfg.Webhooks, QuotaDefaults: a.cfg.QuotaDefaults,
 		Reserved: a.cfg.Reserved, LastLoaded: a.cfg.LastLoaded, Configured: a.cfg.Configured, SignOnKey: a.cfg.SignOnKey,
-		Tokens: a.cfg.Tokens, Owner: a.cfg.Owner, Clock: a.cfg.Clock,
+		Tokens: a.cfg.Tokens, Owner: a.cfg.Owner, Clock: a.cfg.Clock, WebhookCipher: a.cfg.WebhookCipher, SoleServer: a.cfg.SoleServer,
 	})
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (d *draft) world(p *registry.Prepared) (*registry.World, error) {
 		Next: registry.Applied{At: claim.FromTime(d.clock())},
 	}
 	for _, name := range p.Labels() {
-		if t := d.rows.byName[name]; t != nil {
+		if t := d.rows.byName.Get(name); t != nil {
 			w.Holders[name] = registry.TenantRef(t.ID)
 		}
 	}
@@ -103,13 +103,13 @@ func (d *draft) world(p *registry.Prepared) (*registry.World, error) {
 // find returns a row and its indexed fields. The row is nil if there is none.
 func (d *draft) find(ref registry.Ref) (indexed registry.Stored, row any) {
 	id, name, _ := ref.Parts()
-	if t := d.rows.tenants[id]; ref.Kind == registry.KindTenant && t != nil {
+	if t := d.rows.tenants.Get(id); ref.Kind == registry.KindTenant && t != nil {
 		return registry.Stored{Head: t.Head, Tenant: t.ID, State: int16(t.State), Label: t.Name}, t
 	}
 	if c := d.rows.consumerRow(id, name); ref.Kind == registry.KindConsumer && c.Version != 0 {
 		return registry.Stored{Head: c.Head, Tenant: c.Tenant}, &c
 	}
-	if k := d.rows.keys[ref.Name]; ref.Kind == registry.KindKey && k != nil {
+	if k := d.rows.keys.Get(ref.Name); ref.Kind == registry.KindKey && k != nil {
 		return registry.Stored{Head: k.Head, Tenant: k.Tenant}, k
 	}
 	return registry.Stored{}, nil

@@ -50,7 +50,7 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 // findingResponse adds the tenant's name, which audit entries leave out because they outlive a purge.
 func (s *snapshot) findingResponse(f *registry.Finding) *warifuv1.Finding {
 	m := findingMessage(f)
-	if t := s.tenants[f.Tenant]; t != nil {
+	if t := s.tenants.Get(f.Tenant); t != nil {
 		m.Tenant = t.Name
 	}
 	return m
@@ -111,7 +111,7 @@ func (a *Admin) readFinding(ctx context.Context, actor *caller, text string) (*r
 	if len(text) != hex.EncodedLen(len(id)) || id.UnmarshalText([]byte(text)) != nil {
 		return nil, errNoFinding
 	}
-	q := registry.FindingQuery{Scope: actor.scope(), Limit: registry.PageMax}
+	q := registry.FindingQuery{Scope: actor.scope(), Limit: registry.PageMax, Wanted: id}
 	for range findingPagesMax {
 		p, err := a.cfg.Registry.Findings(ctx, q)
 		if err != nil {

@@ -15,15 +15,18 @@ const (
 	ConsumerAliases Feature = 1 << iota
 	GroupBindings
 	TenantWebhooks
+	// EncryptedWebhooks is reported only by a server that has a key-encryption key.
+	EncryptedWebhooks
 	ClaimFileEncodings
 
 	// Supported is what this release supports.
-	Supported = ConsumerAliases | GroupBindings | TenantWebhooks | ClaimFileEncodings
+	Supported = ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks | ClaimFileEncodings
 )
 
 var featureNames = map[Feature]string{
 	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",
 	ClaimFileEncodings: "claim files with a declared encoding",
+	EncryptedWebhooks:  "encrypted webhooks, which need seal_key_files",
 }
 
 // UnsupportedError names a server that lacks a feature.
