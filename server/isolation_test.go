@@ -198,6 +198,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 	if list == "ListAuditRequest" {
 		values["action"], values["actor"] = "consumer.", "" // the victim has such entries
 	}
+	values["encoding"] = ""
 	values["url"] = "http://hook.example/" // refused before any lookup
 	if list == "EndSessionsRequest" {
 		values["id"] = "" // it excludes person

@@ -127,7 +127,7 @@ func (s *sessionService) visibleSessions(ctx context.Context, tenantName string)
 // view returns false if the caller may not see the session.
 func (s *sessionService) view(actor *caller, stored *session.Stored) (visibleSession, bool) {
 	now := s.cfg.Clock()
-	key := actor.keys[stored.ActingKeyID()]
+	key := actor.keys.Get(stored.ActingKeyID())
 	if key != nil && stored.Person == "" && !keyWorks(key, claim.FromTime(now)) {
 		return visibleSession{}, false // the session ended with its key
 	}
@@ -138,8 +138,8 @@ func (s *sessionService) view(actor *caller, stored *session.Stored) (visibleSes
 	if stored.Person != "" {
 		m.CheckedAt = optionalTimestamp(stored.LastChecked())
 	}
-	if key != nil && actor.tenants[key.Tenant] != nil {
-		m.Tenants = append(m.Tenants, actor.tenants[key.Tenant].Name)
+	if key != nil && actor.tenants.Get(key.Tenant) != nil {
+		m.Tenants = append(m.Tenants, actor.tenants.Get(key.Tenant).Name)
 	}
 	for _, p := range s.cfg.Directory.Memberships(stored.Groups, "", now) {
 		m.Tenants = append(m.Tenants, p.Tenant.Name)

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/retention/window"
 )
 
-// Feature is a set of features whose stored data servers of earlier releases would misread. The
+// Feature is a set of features whose data servers of earlier releases would misread. The
 // values appear in heartbeats, so they must not change.
 type Feature uint64
 
@@ -19,14 +19,16 @@ const (
 	TenantWebhooks
 	// EncryptedWebhooks is reported only by a server that has a key-encryption key.
 	EncryptedWebhooks
+	ClaimFileEncodings
 
 	// Supported is what this release supports.
-	Supported = ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks
+	Supported = ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks | ClaimFileEncodings
 )
 
 var featureNames = map[Feature]string{
 	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",
-	EncryptedWebhooks: "encrypted webhooks, which need seal_key_files",
+	ClaimFileEncodings: "claim files with a declared encoding",
+	EncryptedWebhooks:  "encrypted webhooks, which need seal_key_files",
 }
 
 // UnsupportedError names a server that lacks a feature.

@@ -24,7 +24,7 @@ var sessionColumns = []string{"ID", "PERSON", "NAME", "KEY", "ACCESS", "STARTED"
 // SessionsCommand returns `warifu sessions`.
 func SessionsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "sessions", Short: "List and end console sessions", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "sessions", Short: "List and end console sessions", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A platform admin key covers all sessions, unless --tenant is set. A tenant admin key covers
 those with access to its tenant, and can end the ones that have no other access.`,
 		Example: `  warifu sessions list --search ann
