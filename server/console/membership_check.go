@@ -67,7 +67,7 @@ func (c *Console) runCheck(ctx context.Context, s cachedSession) (cachedSession,
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkLease)
 	defer cancel()
 	began := s.storeTime(c.Clock())
-	leased := s.sessionRecord
+	leased, previous := s.sessionRecord, s.Check.State
 	leased.Check = membershipCheck{State: checkRunning, Since: began, Holder: newRandom()}
 	if err := c.sessions.swap(ctx, s.name, &s, leased); errors.Is(err, errConflict) {
 		return c.sessions.reload(ctx, s.name, &s, c.Clock())
@@ -75,6 +75,11 @@ func (c *Console) runCheck(ctx context.Context, s cachedSession) (cachedSession,
 		return s, err
 	}
 	user, err := c.askProvider(ctx, s.name)
+	// After a check that did not succeed, the provider may have rotated the token without this server
+	// learning it. A refusal then says nothing about the user.
+	if errors.Is(err, errRevoked) && previous != checkIdle {
+		err = fmt.Errorf("%w: the token may be outdated: %s", errNeedsBrowser, err.Error())
+	}
 	if err != nil {
 		return c.recordFailedCheck(ctx, &s, err)
 	}
@@ -86,16 +91,16 @@ func (c *Console) recordFailedCheck(ctx context.Context, leased *cachedSession, 
 	state := checkFailed
 	switch {
 	case errors.Is(cause, errRevoked):
-		c.Logger.Info("console: session ended by the sign-on provider", "person", leased.Label(), "cause", cause)
+		c.Logger.Info("console: session ended by the sign-on provider", "person", leased.Label(), "cause", loggable(cause))
 		if err := c.sessions.end(ctx, leased.name); err != nil { // the next check ends it
 			c.Logger.Warn("console: cannot end session", "cause", err)
 		}
 		return cachedSession{}, errSessionEnded
 	case errors.Is(cause, errNeedsBrowser):
-		c.Logger.Info("console: the browser must confirm the user's groups", "person", leased.Label(), "cause", cause)
+		c.Logger.Info("console: the browser must confirm the user's groups", "person", leased.Label(), "cause", loggable(cause))
 		state = checkNeedsBrowser
 	default:
-		c.Logger.Warn("console: cannot check the user's groups", "person", leased.Label(), "cause", cause)
+		c.Logger.Warn("console: cannot check the user's groups", "person", leased.Label(), "cause", loggable(cause))
 	}
 	now := c.Clock()
 	return c.sessions.update(ctx, leased.name, now, func(s *cachedSession) {
@@ -112,8 +117,8 @@ func (c *Console) askProvider(ctx context.Context, name string) (oidcUser, error
 	}
 	user, cred, err := c.signOn.provider.reidentify(ctx, cred, c.Clock)
 	// Saving an unchanged credential extends its note.
-	if saveErr := c.saveCredential(ctx, name, cred); saveErr != nil {
-		c.Logger.Warn("console: cannot save the sign-on provider's token", "cause", saveErr)
+	if saveErr := c.saveCredential(ctx, name, cred); saveErr != nil && err == nil {
+		return user, fmt.Errorf("save the provider's token: %w", saveErr)
 	}
 	return user, err
 }

@@ -209,6 +209,29 @@ func TestOnlyInvalidGrantEndsTheSession(t *testing.T) {
 	}
 }
 
+func TestLostRefreshTokenLeadsToTheBrowserAndNotToASignOut(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	token := e.newSession()
+	e.onRefresh = func() { e.notes.down.Store(true) }
+	e.wantWork(token, checkEvery, "200", 0)
+	e.onRefresh = nil
+	e.notes.down.Store(false)
+	e.wantWork(token, time.Hour, "confirm", membershipAgeMax-checkEvery)
+}
+
+func TestAddressCanComeFromUserInfoWhileGroupsAreInTheIDToken(t *testing.T) {
+	t.Parallel()
+	spec := oktaSpec()
+	spec.idToken = func(*emulatedUser, []string) claims { return claims{"groups": "unbound"} }
+	e := emulate(t, spec)
+	e.tenant(1, "shop", registry.TenantActive, "email:ann@example.com read")
+	token := e.newSession()
+	e.wantWork(token, time.Hour, "200", 0)
+	e.failing["/userinfo"] = http.StatusBadGateway
+	e.wantWork(token, time.Hour, "503", 15*time.Minute)
+}
+
 func TestChecksDoNotKeepAnIdleSessionAlive(t *testing.T) {
 	t.Parallel()
 	e := emulate(t, entraSpec())

@@ -15,7 +15,7 @@ type dialect int
 
 const (
 	standard dialect = iota
-	// entra has no groups at its userinfo endpoint.
+	// entra has nothing at its userinfo endpoint that its ID token lacks.
 	entra
 	// google has no groups at all, and its own way to ask for a refresh token.
 	google
@@ -78,4 +78,4 @@ func (d dialect) authOptions() []oauth2.AuthCodeOption {
 	return nil
 }
 
-func (d dialect) mayHaveGroupsInUserInfo() bool { return d != entra && d != google }
+func (d dialect) userInfoAddsClaims() bool { return d != entra && d != google }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
@@ -104,6 +105,10 @@ func (d *discovery) authURL(state *signOnState) string {
 	options := append(d.dialect.authOptions(), oauth2.SetAuthURLParam("scope", scope), oidc.Nonce(state.Nonce), oauth2.S256ChallengeOption(state.Verifier))
 	return d.client.AuthCodeURL(state.State, options...)
 }
+
+// loggable keeps the quoted parts of a provider's error, such as an OAuth error code or an issuer.
+// The server's log removes them from errors, where they could be event IDs.
+func loggable(err error) string { return strings.ReplaceAll(err.Error(), `"`, "'") }
 
 // ask runs the requests about one user, within one timeout.
 func (p *provider) ask(ctx context.Context, now time.Time, requests func(context.Context, *discovery) error) error {

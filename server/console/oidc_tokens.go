@@ -22,7 +22,9 @@ var (
 // credential lets the server ask the provider about a user again. It has at most one token.
 type credential struct {
 	Subject string `json:"sub"`
-	Refresh string `json:"refresh,omitempty"`
+	// Verified is set if the user had a verified address at sign-in.
+	Verified bool   `json:"verified,omitempty"`
+	Refresh  string `json:"refresh,omitempty"`
 	// Access is kept if there is no refresh token and the userinfo endpoint has the groups.
 	Access string `json:"access,omitempty"`
 }
@@ -41,10 +43,16 @@ func (p *provider) identify(ctx context.Context, code string, state *signOnState
 		if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(state.Nonce)) != 1 {
 			return errors.New("the ID token belongs to a different sign-on")
 		}
-		if user, err = p.describe(ctx, d, id.Subject, fromID, tokens); err != nil {
-			return err
+		user, err = p.describe(ctx, d, &credential{Subject: id.Subject, Verified: true}, fromID, tokens)
+		if err != nil { // groups are enough, and some providers let no client use their userinfo endpoint
+			if fromID.groupReport(p.cfg.Claim, d.dialect) == groupsMissing {
+				return err
+			}
+			if user, err = userOf(fromID, id.Subject, p.cfg.Claim, d.dialect); err != nil {
+				return err
+			}
 		}
-		cred = credential{Subject: id.Subject, Refresh: tokens.RefreshToken}
+		cred = credential{Subject: id.Subject, Verified: user.verified, Refresh: tokens.RefreshToken}
 		if cred.Refresh == "" && user.report == groupsListed && fromID.lookUp(p.cfg.Claim) == nil {
 			cred.Access = tokens.AccessToken
 		}
@@ -67,7 +75,7 @@ func (p *provider) reidentify(ctx context.Context, cred credential, clock func()
 			}
 			cred.Refresh = cmp.Or(tokens.RefreshToken, cred.Refresh)
 		}
-		user, err = p.redescribe(ctx, d, cred.Subject, tokens, clock)
+		user, err = p.redescribe(ctx, d, &cred, tokens, clock)
 		return err
 	})
 	if err != nil && cred.Refresh == "" { // the access token has probably expired
@@ -78,9 +86,9 @@ func (p *provider) reidentify(ctx context.Context, cred credential, clock func()
 
 // redescribe reads the user from tokens that may lack an ID token (OpenID Connect Core 1.0,
 // section 12.2).
-func (p *provider) redescribe(ctx context.Context, d *discovery, subject string, tokens *oauth2.Token, clock func() time.Time) (oidcUser, error) {
+func (p *provider) redescribe(ctx context.Context, d *discovery, cred *credential, tokens *oauth2.Token, clock func() time.Time) (oidcUser, error) {
 	if raw, _ := tokens.Extra("id_token").(string); raw == "" {
-		user, err := p.describe(ctx, d, subject, claims{}, tokens)
+		user, err := p.describe(ctx, d, cred, claims{}, tokens)
 		if err == nil && user.report != groupsListed { // the groups may be in ID tokens only
 			return user, errNeedsBrowser
 		}
@@ -90,10 +98,10 @@ func (p *provider) redescribe(ctx context.Context, d *discovery, subject string,
 	if err != nil {
 		return oidcUser{}, err
 	}
-	if id.Subject != subject {
+	if id.Subject != cred.Subject {
 		return oidcUser{}, fmt.Errorf("%w: the new ID token is another user's", errRevoked)
 	}
-	return p.describe(ctx, d, subject, fromID, tokens)
+	return p.describe(ctx, d, cred, fromID, tokens)
 }
 
 // refreshError tells the provider's refusal of a user from an outage (RFC 6749, section 5.2).
@@ -125,15 +133,17 @@ func (d *discovery) verify(ctx context.Context, tokens *oauth2.Token, clock func
 	return id, c, nil
 }
 
-// describe reads the user from the ID token's claims. If they have no groups, it also asks the
-// userinfo endpoint.
-func (p *provider) describe(ctx context.Context, d *discovery, subject string, fromID claims, tokens *oauth2.Token) (oidcUser, error) {
-	if fromID.groupReport(p.cfg.Claim, d.dialect) != groupsMissing || !d.dialect.mayHaveGroupsInUserInfo() || d.UserInfoEndpoint() == "" {
+// describe reads the user from the ID token's claims. It also asks the userinfo endpoint if they lack
+// the groups, or say nothing about an expected address.
+func (p *provider) describe(ctx context.Context, d *discovery, expected *credential, fromID claims, tokens *oauth2.Token) (oidcUser, error) {
+	subject := expected.Subject
+	incomplete := fromID.groupReport(p.cfg.Claim, d.dialect) == groupsMissing || expected.Verified && fromID["email_verified"] == nil
+	if !incomplete || !d.dialect.userInfoAddsClaims() || d.UserInfoEndpoint() == "" {
 		return userOf(fromID, subject, p.cfg.Claim, d.dialect)
 	}
 	info, err := d.UserInfo(ctx, oauth2.StaticTokenSource(tokens))
 	if err != nil {
-		return oidcUser{}, fmt.Errorf("ask the userinfo endpoint, because the ID token has no claim %q: %w", p.cfg.Claim, err)
+		return oidcUser{}, fmt.Errorf("ask the userinfo endpoint for what the ID token lacks: %w", err)
 	}
 	if info.Subject != subject { // OpenID Connect Core 1.0, section 5.3.2
 		return oidcUser{}, errors.New("the userinfo response is about another user")

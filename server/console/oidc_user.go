@@ -34,6 +34,8 @@ const (
 // oidcUser is a user as the provider describes them.
 type oidcUser struct {
 	person, name string
+	// verified is set if person is a verified address.
+	verified bool
 	// groups includes the group that stands for the user's verified address.
 	groups []string
 	report groupReport
@@ -47,7 +49,8 @@ func userOf(c claims, subject, groupsClaim string, d dialect) (user oidcUser, er
 	if user.person, err = personOf(c, subject); err != nil {
 		return user, err
 	}
-	if user.person == subject {
+	user.verified = c.verifiedEmail() != ""
+	if !user.verified {
 		user.name = c.readableName(subject)
 	}
 	// A group that someone named after an address must not pass for that address.
@@ -94,7 +97,7 @@ func (c claims) hostedByGoogle() bool {
 // readableName returns the first name that people would recognize. It drops the characters that
 // could hide text or imitate the end of an actor in the audit log.
 func (c claims) readableName(subject string) string {
-	for _, source := range []string{"preferred_username", "upn", "email", "name"} {
+	for _, source := range []string{"email", "preferred_username", "upn", "name"} {
 		name := strings.Map(func(r rune) rune {
 			if unprintable(r) || strings.ContainsRune(`()<>`, r) {
 				return -1

@@ -2,12 +2,14 @@ package console
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -160,6 +162,19 @@ func TestGroupsInTheIDTokenNeedNoUserInfo(t *testing.T) {
 	e.wantWork(e.newSession(), time.Hour, "200", 0)
 }
 
+func TestLogNamesBothIssuersOfAMismatch(t *testing.T) {
+	t.Parallel()
+	e := emulate(t, entraSpec())
+	var log strings.Builder
+	e.rig = e.second(t, func(c *Config) {
+		c.SignOn.Issuer = e.url + "/"
+		c.Logger = slog.New(interceptor.Redacted(slog.NewTextHandler(&log, nil)))
+	})
+	if w := e.visit(""); w.Code != http.StatusBadGateway || strings.Count(log.String(), e.url) != 2 {
+		t.Errorf("status %d and log %s, want 502 and both URLs", w.Code, &log)
+	}
+}
+
 func TestGroupsClaimCanBeAPath(t *testing.T) {
 	t.Parallel()
 	c := claims{"realm_access": map[string]any{"roles": []any{"a"}}, "https://example.com/groups": "b"}
@@ -179,6 +194,7 @@ func TestReadableNameCannotImitateAnotherActor(t *testing.T) {
 		{claims{"preferred_username": "sub", "name": "Zoë Lee"}, "Zoë Lee"},
 		{claims{"name": "x) and sso (boss@example.com\u202e\n"}, "x and sso boss@example.com"},
 		{claims{"name": "a" + strings.Repeat("é", readableNameMax)}, "a" + strings.Repeat("é", readableNameMax/2-1)},
+		{claims{"preferred_username": "ann", "email": "ann@example.com"}, "ann@example.com"},
 		{claims{"name": 5}, ""},
 	} {
 		if got := row.claims.readableName("sub"); got != row.want {

@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,11 +14,10 @@ import (
 )
 
 const (
-	// stateCookie ties a sign-on to the browser that started it. It is SameSite=Lax so that the
-	// redirect from the provider includes it.
-	stateCookie = "__Host-warifu-sign-on"
 	// deepLinkBytesMax keeps stateCookie within the 4,096 bytes that browsers accept.
 	deepLinkBytesMax = 2400
+	// otherLinkBytesMax keeps all stateCookies within the 8 KiB that nginx allows a header.
+	otherLinkBytesMax = 600
 	// loggedGroupsMax bounds the groups in the log entry of a refused user.
 	loggedGroupsMax = 20
 )
@@ -31,13 +29,17 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 	state := newSignOnState(c.Clock(), c.existingSessionName(r))
 	state.Next = deepLink(r.URL.Query().Get("next"))
 	state.Confirm = r.URL.Query().Has("confirm")
-	c.redirectToProvider(w, r, &state)
+	cookie := c.signOn.states.freeCookie(r, state.Began)
+	if cookie != stateCookie && len(state.Next) > otherLinkBytesMax {
+		state.Next = ""
+	}
+	c.redirectToProvider(w, r, cookie, &state)
 }
 
-func (c *Console) redirectToProvider(w http.ResponseWriter, r *http.Request, state *signOnState) {
+func (c *Console) redirectToProvider(w http.ResponseWriter, r *http.Request, cookie string, state *signOnState) {
 	found, err := c.signOn.provider.discover(r.Context(), c.Clock())
 	if err != nil {
-		c.Logger.Warn("console: the sign-on provider is unavailable", "cause", err)
+		c.Logger.Warn("console: the sign-on provider is unavailable", "cause", loggable(err))
 		c.signOnFailed(w, http.StatusBadGateway, "the sign-on provider is unavailable; try again, or sign in with an API key")
 		return
 	}
@@ -47,29 +49,25 @@ func (c *Console) redirectToProvider(w http.ResponseWriter, r *http.Request, sta
 		c.signOnFailed(w, http.StatusInternalServerError, "cannot start the sign-on; sign in with an API key and notify your administrator")
 		return
 	}
-	setStateCookie(w, sealed, int(signOnTimeout/time.Second))
+	setStateCookie(w, cookie, sealed, int(signOnTimeout/time.Second))
 	redirect(w, r, found.authURL(state))
 }
 
 // endSignOn handles the provider's callback.
 func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
-	cookie := ""
-	if x, err := r.Cookie(stateCookie); err == nil {
-		cookie = x.Value
-	}
 	q, now := r.URL.Query(), c.Clock()
-	state, err := c.signOn.states.open(cookie, now)
-	ours := err == nil && subtle.ConstantTimeCompare([]byte(state.State), []byte(q.Get("state"))) == 1
-	if ours && q.Get("error") == "invalid_scope" && c.hasFewerScopes(r.Context(), &state) {
-		state.Refusals++
-		c.redirectToProvider(w, r, &state)
-		return
-	}
-	setStateCookie(w, "", -1)
-	switch {
-	case !ours:
+	cookie, state, ok := c.signOn.states.find(r, q.Get("state"), now)
+	if !ok {
 		c.signOnFailed(w, http.StatusForbidden, "this sign-on expired or was started in another browser; sign in again")
 		return
+	}
+	if q.Get("error") == "invalid_scope" && c.hasFewerScopes(r.Context(), &state) {
+		state.Refusals++
+		c.redirectToProvider(w, r, cookie, &state)
+		return
+	}
+	setStateCookie(w, cookie, "", -1)
+	switch {
 	case q.Has("error"):
 		c.Logger.Warn("console: the sign-on provider rejected the sign-on", "error", q.Get("error"), "description", q.Get("error_description"))
 		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider rejected the sign-on; try again, and contact your administrator if it keeps failing")
@@ -81,7 +79,7 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 	user, cred, err := c.signOn.provider.identify(r.Context(), q.Get("code"), &state, c.Clock)
 	if err != nil {
 		c.signOn.failures.Failed(r.RemoteAddr, now)
-		c.Logger.Warn("console: sign-on failed", "cause", err)
+		c.Logger.Warn("console: sign-on failed", "cause", loggable(err))
 		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider did not confirm your identity; try again, and contact your administrator if it keeps failing")
 		return
 	}
@@ -99,7 +97,7 @@ func (c *Console) admit(w http.ResponseWriter, r *http.Request, user *oidcUser, 
 	record := sessionRecord{Owner: c.newOwner(r.Context(), user)}
 	if a := c.accessOf(&record, c.Clock()); a.none() {
 		c.Logger.Info("console: none of the user's groups has a binding or a usable API key",
-			"person", record.Label(), "groups", user.groups[:min(len(user.groups), loggedGroupsMax)])
+			"person", record.Label(), "verified_address", user.verified, "groups", user.groups[:min(len(user.groups), loggedGroupsMax)])
 		c.signOnFailed(w, http.StatusForbidden, user.refusal(c.signOn.Claim))
 		return
 	}
@@ -160,10 +158,6 @@ func deepLink(next string) string {
 }
 
 var pagePath = regexp.MustCompile(`^([A-Za-z0-9_-]+/?)*$`)
-
-func setStateCookie(w http.ResponseWriter, value string, maxAge int) {
-	http.SetCookie(w, &http.Cookie{Name: stateCookie, Value: value, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode, MaxAge: maxAge})
-}
 
 func redirect(w http.ResponseWriter, r *http.Request, to string) {
 	w.Header().Set("Cache-Control", "no-store")

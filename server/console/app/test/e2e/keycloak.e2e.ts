@@ -76,7 +76,7 @@ test("a user of a new realm signs in, and the audit log has a readable name", as
   await page.getByRole("button", { name: "Declare", exact: true }).click();
   await page.waitForURL(/name=orders/);
   await page.goto(`${visitor.base}audit`);
-  await page.getByText(`sso (${id}, ann)`).waitFor();
+  await page.getByText(`sso (${id}, ann@example.com)`).waitFor();
   await visitor.context.close();
 });
 
