@@ -73,6 +73,7 @@ func TestRewrapMovesOnlyEncryptedWebhooks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		slices.SortFunc(c.Tenants, func(a, b registry.Tenant) int { return int(a.ID - b.ID) })
 		return c.Tenants
 	}
 	rows := load()

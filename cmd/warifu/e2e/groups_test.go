@@ -18,7 +18,7 @@ func TestGroupsByCommandAndFile(t *testing.T) {
 	run("apply -f "+file)(exit.Denied, "", "only scopes that you have")
 	run("keys create --scope admin:platform,admin:tenant,read,resolve --out "+s.path("operator.key"))(exit.OK, "written to", "")
 	s.setenv("WARIFU_API_KEY=", "WARIFU_API_KEY_FILE="+s.path("operator.key"))
-	run("apply -f "+file)(exit.OK, "applied 2 changes", "+ group team/CN=devs,OU=team")
+	run("apply -f "+file)(exit.OK, "applied 3 changes", "+ group team/CN=devs,OU=team")
 	run("keys rotate --overlap 0s --yes --out "+s.path("operator.key"))(exit.OK, "written to", "")
 	run("apply -f "+file)(exit.OK, "no change", "")
 

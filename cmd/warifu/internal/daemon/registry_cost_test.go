@@ -86,21 +86,23 @@ const (
 
 // The test is not parallel, because it reads the allocations of the whole process.
 func TestAChangeAllocatesLittleMoreInALargeRegistry(t *testing.T) {
-	const changes = 21
+	const samples = 11
 	allocated := func(p population) map[string]uint64 {
 		s, medians := serveEmbedded(t, p), map[string]uint64{}
 		defer s.stop()
 		for kind, change := range adminChanges(s) {
 			var sizes []uint64
-			for n := range changes {
+			for n := range samples {
 				var before, after runtime.MemStats
 				runtime.ReadMemStats(&before)
-				change(n)
+				// Writes of notes alternate between a long and a short search for expired ones.
+				change(2 * n)
+				change(2*n + 1)
 				runtime.ReadMemStats(&after)
 				sizes = append(sizes, after.TotalAlloc-before.TotalAlloc)
 			}
 			slices.Sort(sizes)
-			medians[kind] = sizes[changes/2] // the median leaves out background work
+			medians[kind] = sizes[samples/2] // the median leaves out background work
 		}
 		return medians
 	}
