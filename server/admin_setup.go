@@ -64,7 +64,7 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 	return presence.New(presence.Config{
 		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
 		Report: func() presence.Report {
-			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load(), Features: presence.Supported}
+			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load(), Features: presence.Current()}
 			r.NoJournal = cfg.Journal == nil
 			if p.WebhookCipher == nil {
 				r.Features &^= presence.EncryptedWebhooks

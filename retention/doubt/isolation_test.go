@@ -31,7 +31,7 @@ func TestFailingTenantDelaysNoOther(t *testing.T) {
 		"400":     func(context.Context) error { return &webhook.FailureError{Status: 400} },
 		"500":     func(context.Context) error { return &webhook.FailureError{Status: 500} },
 		"429":     func(context.Context) error { return &webhook.FailureError{Status: 429, RetryAfter: time.Minute} },
-		"timeout": func(ctx context.Context) error { _ = sleep(ctx, webhook.TryMax); return context.DeadlineExceeded },
+		"timeout": func(ctx context.Context) error { _ = sleep(ctx, webhook.AttemptTimeout); return context.DeadlineExceeded },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

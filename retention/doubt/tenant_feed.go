@@ -26,7 +26,7 @@ const (
 	// A round ends after roundFailuresMax signs of an outage in a row, or when it has sent for roundMax.
 	// That exceeds one attempt, so that a slow receiver also gets concurrent requests.
 	roundFailuresMax = 4
-	roundMax         = webhook.TryMax + 5*time.Second
+	roundMax         = webhook.AttemptTimeout + 5*time.Second
 	// feedWaitMax limits the delay between rounds, unless the receiver asks for more.
 	feedWaitMax = time.Minute
 	// pausedRest is the delay between the searches of a paused feed.

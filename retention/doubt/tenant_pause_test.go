@@ -99,7 +99,7 @@ func TestReceiverHasFifteenSecondsAndKeepsTheLeaseWithOneServer(t *testing.T) {
 			if n := requests[fast].Load(); n != claims {
 				t.Errorf("the fast receiver got %d requests while the slow one had its first", n)
 			}
-			time.Sleep(2 * webhook.TryMax) // one request, then four at once
+			time.Sleep(2 * webhook.AttemptTimeout) // one request, then four at once
 			status, err := doubt.ReadStatus(t.Context(), w.registry, &receivers[0])
 			if err != nil || (status.Pending == 0) != c.accepted || (status.FailingSince == 0) != c.accepted || c.accepted && requests[slow].Load() != claims {
 				t.Errorf("with a delay of %v: %d requests, %+v, %v", c.delay, requests[slow].Load(), status, err)

@@ -48,7 +48,7 @@ func (s *Sender) dial(ctx context.Context, network, address string) (net.Conn, e
 // CheckAddress resolves the URL's host and checks its addresses, without connecting. Each connection
 // repeats the check.
 func (s *Sender) CheckAddress(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, TryMax)
+	ctx, cancel := context.WithTimeout(ctx, AttemptTimeout)
 	defer cancel()
 	port := "443"
 	if s.url.Scheme == "http" {

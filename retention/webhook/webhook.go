@@ -34,8 +34,12 @@ import (
 const (
 	// SecretsMax allows the current secret and, during a rotation, the previous one.
 	SecretsMax = 2
-	// TryMax limits one attempt, from DNS lookup to response. Standard Webhooks advises 15 to 30 s.
-	TryMax = 15 * time.Second
+	// AttemptTimeout limits one attempt, from DNS lookup to response. Standard Webhooks advises 15 to 30 s.
+	AttemptTimeout = 15 * time.Second
+	// TryMax was the limit of one attempt in version 0.1.0.
+	//
+	// Deprecated: Use AttemptTimeout.
+	TryMax = 10 * time.Second
 	// responseBytesMax is how much of a response is drained, so that the connection can be reused.
 	responseBytesMax = 4 << 10
 )
@@ -90,12 +94,12 @@ func New(cfg Config) (*Sender, error) {
 		cfg.Resolve = net.DefaultResolver.LookupNetIP
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = (&net.Dialer{Timeout: TryMax / 2, KeepAlive: 30 * time.Second}).DialContext
+		cfg.Dial = (&net.Dialer{Timeout: AttemptTimeout / 2, KeepAlive: 30 * time.Second}).DialContext
 	}
 	cfg.Allow = slices.Clone(cfg.Allow)
 	s := &Sender{cfg: cfg, url: u}
 	s.client = &http.Client{
-		Timeout:       TryMax,
+		Timeout:       AttemptTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
 			DialContext: s.dial, TLSClientConfig: cfg.TLS, ForceAttemptHTTP2: true,

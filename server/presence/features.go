@@ -21,9 +21,16 @@ const (
 	EncryptedWebhooks
 	ClaimFileEncodings
 
-	// Supported is what this release supports.
-	Supported = ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks | ClaimFileEncodings
+	// Supported is what version 0.1.0 supports.
+	//
+	// Deprecated: Use Current.
+	Supported = ConsumerAliases | GroupBindings | TenantWebhooks
 )
+
+// Current returns what this release supports. It is no constant, because its value grows.
+func Current() Feature {
+	return ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks | ClaimFileEncodings
+}
 
 var featureNames = map[Feature]string{
 	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",

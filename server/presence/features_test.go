@@ -9,7 +9,7 @@ func TestRequireWaitsForEarlierReleases(t *testing.T) {
 	t.Parallel()
 	w := newWorld()
 	p := &Presence{Config{Notes: w}}
-	again, end := w.server(t, "new", func() Report { return Report{Name: "new", Features: Supported} })
+	again, end := w.server(t, "new", func() Report { return Report{Name: "new", Features: Current()} })
 	defer end()
 	if err := p.Require(t.Context(), ConsumerAliases); err != nil {
 		t.Fatalf("with only a current server: %v", err)

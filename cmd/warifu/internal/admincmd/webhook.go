@@ -143,7 +143,7 @@ the receiver responds with a 2xx status.`,
 	c.bindRead(sys, cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !cmd.Flags().Changed("timeout") {
-			c.client.Timeout += webhook.TryMax + time.Second
+			c.client.Timeout += webhook.AttemptTimeout + time.Second
 		}
 		found, err := c.readExisting(cmd.Context())
 		if err != nil {

@@ -37,14 +37,16 @@ const session = (scopes: string[]): Session => ({
   version: "v1",
 });
 
+const tenantAdminPages = ["Findings", "Consumers", "API keys", "Groups", "Sessions", "Usage", "Webhook", "Audit log"];
+
 test.each([
   [["read"], ["Overview", "Claims", "In doubt", "Capacity"]],
   [
     ["read", "resolve", "admin:tenant"],
-    ["Overview", "Claims", "In doubt", "Findings", "Consumers", "API keys", "Groups", "Usage", "Webhook", "Audit log", "Capacity"],
+    ["Overview", "Claims", "In doubt", ...tenantAdminPages, "Capacity"],
   ],
   [["claim"], ["Playground"]],
-  [["admin:tenant"], ["Findings", "Consumers", "API keys", "Groups", "Usage", "Webhook", "Audit log"]],
+  [["admin:tenant"], tenantAdminPages],
   [["admin:platform"], ["Overview", "Tenants"]],
 ])("%j sees %j", (scopes, want) => {
   expect(navItemsFor(session(scopes)).map((p) => p.label)).toEqual(want);
