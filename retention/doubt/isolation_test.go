@@ -28,10 +28,13 @@ func sleep(ctx context.Context, d time.Duration) error {
 func TestFailingTenantDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(context.Context) error{
-		"400":     func(context.Context) error { return &webhook.FailureError{Status: 400} },
-		"500":     func(context.Context) error { return &webhook.FailureError{Status: 500} },
-		"429":     func(context.Context) error { return &webhook.FailureError{Status: 429, RetryAfter: time.Minute} },
-		"timeout": func(ctx context.Context) error { _ = sleep(ctx, webhook.AttemptTimeout); return context.DeadlineExceeded },
+		"400": func(context.Context) error { return &webhook.FailureError{Status: 400} },
+		"500": func(context.Context) error { return &webhook.FailureError{Status: 500} },
+		"429": func(context.Context) error { return &webhook.FailureError{Status: 429, RetryAfter: time.Minute} },
+		"timeout": func(ctx context.Context) error {
+			_ = sleep(ctx, webhook.AttemptTimeout)
+			return context.DeadlineExceeded
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
