@@ -213,14 +213,14 @@ func (r *Record) Effective(now Time) State {
 	return r.State
 }
 
-// Expirable reports whether the record can expire. It cannot while its lease is live or its
-// effective state is InDoubt.
+// Expirable reports whether the record can expire. It cannot while its lease is live, or while it is
+// or will be in doubt: the lease monitor may store that state much later.
 func (r *Record) Expirable(now Time) bool {
 	switch r.Effective(now) {
 	case Completed, Released, Forgotten:
 		return true
 	case InProgress:
-		return r.Lapsed(now)
+		return r.Lapsed(now) && !r.EndsInDoubt()
 	case Absent, InDoubt:
 	}
 	return false
@@ -248,11 +248,8 @@ func (r *Record) EndsInDoubt() bool {
 	return r.State == InProgress && (r.Policy.Hold || r.AtCap())
 }
 
-// Overdue reports whether the lease monitor should put the record in doubt. Expired records are
-// excluded, because claims already treat them as absent.
-func (r *Record) Overdue(now Time) bool {
-	return r.EndsInDoubt() && r.Lapsed(now) && !r.Expired(now)
-}
+// Overdue reports whether the lease monitor should put the record in doubt.
+func (r *Record) Overdue(now Time) bool { return r.EndsInDoubt() && r.Lapsed(now) }
 
 // Owner reports whether the attempt ID and fencing token are those of the record's latest grant.
 func (r *Record) Owner(a AttemptID, f Fence) bool {

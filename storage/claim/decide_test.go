@@ -175,7 +175,7 @@ func TestDecideBoundaries(t *testing.T) {
 		}},
 		{"ExpiresAt/Exactly/Released", gone, ask(other), expiry, "begin anew", first(expiry, Fence(expiry))},
 		{"ExpiresAt/Exactly/LapsedRegrant", live(), ask(other), expiry, "begin anew", first(expiry, Fence(expiry))},
-		{"ExpiresAt/Exactly/LapsedRegrantAtCap", with(live(), atCap), ask(other), expiry, "begin anew", first(expiry, Fence(expiry))},
+		{"ExpiresAt/Exactly/LapsedRegrantAtCap", with(live(), atCap), ask(other), expiry, "put in doubt", doubtful},
 		{"ExpiresAt/JustBefore/LapsedRegrantAtCap", with(live(), atCap), ask(other), expiry - 1, "put in doubt", doubtful},
 		{"ExpiresAt/LongPast/InDoubtNeverExpires", with(live(), inDoubt), ask(other), 2 * expiry, "", doubtful},
 		{"ExpiresAt/LongPast/LapsedHoldNeverExpires", with(live(), hold), ask(other), 2 * expiry, "", doubtful},

@@ -94,7 +94,7 @@ func TestOverdue(t *testing.T) {
 		{"AtCap/Live", with(live(), atCap), leaseEnd - 1, true, false},
 		{"AtCap/Lapsed", with(live(), atCap), leaseEnd, true, true},
 		{"AtCap/JustBeforeExpiry", with(live(), atCap), expiry - 1, true, true},
-		{"AtCap/Expired", with(live(), atCap), expiry, true, false},
+		{"AtCap/LongAfterExpiry", with(live(), atCap), Never, true, true},
 		{"BelowCap", with(live(), belowCap), leaseEnd, false, false},
 		{"NoCap", live(), leaseEnd, false, false},
 		{"Completed", with(live(), hold, func(r *Record) { r.State = Completed }), leaseEnd, false, false},

@@ -78,7 +78,7 @@ func TestLeaseIndexIsExact(t *testing.T) {
 	transition(t, s, claim.Complete, held, &done)
 	wantIndexed(t, s, 0)
 
-	capped := testRequest("swept", claim.AttemptID{7})
+	capped := testRequest("capped", claim.AttemptID{7})
 	capped.Policy.AttemptsMax = 1
 	if _, err := s.InsertOrGet(t.Context(), []claim.Request{capped}); err != nil {
 		t.Fatal(err)
@@ -86,12 +86,12 @@ func TestLeaseIndexIsExact(t *testing.T) {
 	wantIndexed(t, s, 1)
 	clock.Advance(claim.RetentionDefault + claim.SweepGrace + time.Minute)
 	sweepAll(t, s, 10)
-	wantIndexed(t, s, 0)
+	wantIndexed(t, s, 1) // it will be in doubt
 
 	for i := range 5 {
 		claimHeld(t, s, fmt.Sprint("purged-", i))
 	}
-	wantIndexed(t, s, 5)
+	wantIndexed(t, s, 6)
 	for step := (storage.TenantStep{Tenant: 1, Limit: 2}); ; {
 		purged, err := s.Purge(t.Context(), step)
 		if err != nil {

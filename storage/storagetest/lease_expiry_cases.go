@@ -36,9 +36,9 @@ var lapseCases = []testCase{
 		e.clock.Advance(testLease)
 		e.wantOverdueOf(12, keys) // plus six records with leases of the default length
 		e.clock.Advance(100 * testRetention)
-		e.wantOverdueOf(6, keys) // the records at the attempt cap have expired
+		e.wantOverdueOf(12, keys) // none of them expires
 	}},
-	{"lapsed/at-the-cap-until-it-expires", func(e *env) {
+	{"lapsed/at-the-cap-never-expires", func(e *env) {
 		req := request("a", 1)
 		req.Policy.AttemptsMax = 2
 		first := e.granted(req)
@@ -52,11 +52,9 @@ var lapseCases = []testCase{
 		e.wantOverdue(last)
 		e.goTo(last.ExpiresAt - 1)
 		e.wantOverdue(last)
-		e.goTo(last.ExpiresAt)
-		e.wantOverdue()
 		e.goTo(last.ExpiresAt.Add(e.grace))
-		e.wantSwept(1)
-		e.wantOverdue()
+		e.wantSwept(0)
+		e.wantOverdue(last)
 	}},
 	{"lapsed/whatever-happens-to-the-record", lapsedAfterWrites},
 	{"lapsed/put-in-doubt", func(e *env) {

@@ -221,12 +221,15 @@ func tallyStates(e *env) {
 			default:
 				e.Fatalf("state %q is in no count", name)
 			}
+			if rec.EndsInDoubt() && !rec.Policy.Hold { // at the attempt cap, and no monitor marks it
+				l.Lapsed = 1
+			}
 			want[rec.Key.Consumer] = want[rec.Key.Consumer].Plus(c)
 			later[rec.Key.Consumer] = later[rec.Key.Consumer].Plus(l)
 		}
 	}
 	e.wantTally(testTenant, want)
-	e.clock.Advance(100 * testRetention) // all records expire, except those in doubt
+	e.clock.Advance(100 * testRetention) // all records expire, except those that are or will be in doubt
 	e.wantTally(testTenant, later)
 }
 

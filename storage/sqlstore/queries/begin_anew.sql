@@ -23,5 +23,5 @@ FROM
 WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id
   AND c.fence = i.fence AND c.version = i.version
   AND (i.insert_before IS NULL OR t.at < i.insert_before)
-  AND (c.state = 5 OR (c.expires_at <= t.at AND (c.state IN (2, 4) OR (c.state = 1 AND c.lease_until <= t.at AND NOT c.hold))))
+  AND (c.state = 5 OR (c.expires_at <= t.at AND (c.state IN (2, 4) OR (c.state = 1 AND c.lease_until <= t.at AND NOT c.hold AND (c.attempts_max = 0 OR c.attempt < c.attempts_max)))))
 RETURNING i.n

@@ -20,7 +20,7 @@ WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consume
   AND c.fence = i.fence AND c.version = i.version
   AND CASE
     WHEN c.state = 3 OR (c.state = 1 AND c.lease_until <= t.at AND c.hold) THEN i.expected = 3
-    WHEN c.state = 1 THEN i.expected = 1 AND (c.lease_until > t.at OR c.expires_at > t.at)
+    WHEN c.state = 1 THEN i.expected = 1 AND (c.lease_until > t.at OR c.expires_at > t.at OR c.attempts_max BETWEEN 1 AND c.attempt)
     ELSE c.state = 2 AND i.expected = 2 AND c.expires_at > t.at
     END
 RETURNING i.n

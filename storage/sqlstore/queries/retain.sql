@@ -19,5 +19,5 @@ FROM
   )
 WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id
   AND c.fence = i.fence AND c.version = i.version AND (c.redelivery_window <> i.redelivery_window OR c.retention <> i.retention)
-  AND (c.expires_at > t.at OR c.state = 3 OR c.state = 1 AND c.hold) IS TRUE
+  AND (c.expires_at > t.at OR c.state = 3 OR c.state = 1 AND (c.hold OR c.attempts_max BETWEEN 1 AND c.attempt)) IS TRUE
 RETURNING i.n

@@ -1,6 +1,6 @@
 -- Reads the states and sizes of a short key range in one shard. Sizes match codec.RecordBytes.
 SELECT
-  c.consumer, c.event_id, c.state, c.hold, c.claimed_at, c.lease_until, c.expires_at,
+  c.consumer, c.event_id, c.state, c.hold, c.attempt, c.attempts_max, c.claimed_at, c.lease_until, c.expires_at,
   $6::INT8 + octet_length(c.consumer) + octet_length(c.event_id) + octet_length(c.digests) + c.aside_bytes
     + coalesce(octet_length(c.content_type), 0) + coalesce(octet_length(c.metadata), 0)
     + coalesce(octet_length(c.result), 0)

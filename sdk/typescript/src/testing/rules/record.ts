@@ -90,8 +90,9 @@ export function effectiveState(found: Found, now: Micros): Exclude<State, "UNKNO
   return lapsed(found, now) && found.terms.hold ? "IN_DOUBT" : found.state;
 }
 
-/** A record never expires while it is in doubt or has a live lease. */
+/** A record never expires while it has a live lease, or is or will be in doubt. */
 function expirable(entry: Entry, now: Micros): boolean {
+  if (entry.state === "IN_PROGRESS" && atCap(entry)) return false;
   return effectiveState(entry, now) !== "IN_DOUBT" && !live(entry, now);
 }
 
