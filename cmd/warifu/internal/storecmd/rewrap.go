@@ -45,8 +45,9 @@ rest. Run it again to retry them.
 
 To replace a key-encryption key:
 
-  1. Generate 32 random bytes and list the new key first, under an ID that was never
-     used before: new=/path/new.key,old=/path/old.key. Servers that share a database
+  1. Write 32 random bytes to a file, in hexadecimal or base64 (openssl rand -hex 32).
+     List the new key first, under an ID that was never used before:
+     new=/path/new.key,old=/path/old.key. Servers that share a database
      must all have a key before any of them uses it. For those, list the new key last
      and restart all servers before you move it to the front.
   2. With the embedded store, stop the server, run this command and start the server.
