@@ -39,6 +39,7 @@ const views = [
   "consumers?name=loadtest",
   "keys",
   "groups",
+  "sessions",
   "usage",
   "audit",
 ];
