@@ -139,9 +139,9 @@ func alerts() []alert {
 		},
 		{
 			// The last count stands while no server reports one. The second branch is for servers of
-			// earlier releases, which only count new claims.
+			// earlier releases, which only count new claims. A failed scrape must not bring it into play.
 			name: "WarifuInDoubt", wait: "1m", severity: ticket, runbook: "in-doubt",
-			expr: fmt.Sprintf("last_over_time(%[1]s[1d]) > 0 or (%[2]s unless %[1]s)",
+			expr: fmt.Sprintf("last_over_time(%[1]s[1d]) > 0 or (%[2]s unless last_over_time(%[1]s[15m]))",
 				inDoubt, perInstallation(rose("warifu_in_doubt_put_total", 15*time.Minute))),
 			summary:     "claims are in doubt",
 			description: "{{ $value | humanize }} events may or may not have had their effect. An operator must resolve or retry them.",

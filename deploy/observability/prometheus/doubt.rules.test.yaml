@@ -70,3 +70,13 @@ tests:
           - {labels: '{alertname="WarifuInDoubt",namespace="live"}', value: 1}
           - {labels: '{alertname="WarifuInDoubt",namespace="earlier"}', value: 1}
           - {labels: '{alertname="WarifuInDoubtLags",namespace="earlier"}', value: 1}
+
+  - name: failed scrapes after the last resolution do not raise the alert again
+    interval: 1m
+    input_series:
+      - {series: 'warifu_in_doubt_claims{job="w",instance="a"}', values: '0 3 3 0 0 stale'}
+      - {series: 'warifu_in_doubt_put_total{job="w",instance="a"}', values: '0 3 3 3 3 stale'}
+    promql_expr_test:
+      - eval_time: 9m
+        expr: ALERTS{alertname="WarifuInDoubt"}
+        exp_samples: []

@@ -105,7 +105,7 @@ groups:
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/unprotected-runs.md
             summary: unprotected runs are not being reconciled
         - alert: WarifuInDoubt
-          expr: last_over_time(warifu:in_doubt_claims:max[1d]) > 0 or (max by (job, namespace) ((increase(warifu_in_doubt_put_total[15m]) > 0 or (last_over_time(warifu_in_doubt_put_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_in_doubt_put_total - last_over_time(warifu_in_doubt_put_total[1d] offset 15m) > 0)) unless warifu:in_doubt_claims:max)
+          expr: last_over_time(warifu:in_doubt_claims:max[1d]) > 0 or (max by (job, namespace) ((increase(warifu_in_doubt_put_total[15m]) > 0 or (last_over_time(warifu_in_doubt_put_total[15m]) > 0 and on (job, instance) time() - last_over_time(process_start_time_seconds[15m]) < 15 * 60) or warifu_in_doubt_put_total - last_over_time(warifu_in_doubt_put_total[1d] offset 15m) > 0)) unless last_over_time(warifu:in_doubt_claims:max[15m]))
           for: 1m
           labels:
             severity: ticket
