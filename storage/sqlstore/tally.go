@@ -72,7 +72,7 @@ func (s *span) tally(out *storage.Tallied, stopped *bool) query {
 				rec.Key.Consumer = string(consumer)
 			}
 			rec.State, rec.Policy.Hold = claim.State(r.int2()), r.bool()
-			rec.Attempt, rec.Policy.AttemptsMax = uint32(r.int8()), uint32(r.int8()) //nolint:gosec // stored from uint32
+			rec.Attempt, rec.Policy.AttemptsMax = uint32(r.int8()), uint32(r.int8())
 			rec.ClaimedAt, rec.LeaseUntil, rec.ExpiresAt = r.time(), r.time(), r.time()
 			out.Add(&rec, r.int8())
 			if left--; left == 0 {
