@@ -13,7 +13,6 @@ import (
 	"github.com/warifu/warifu/server/internal/addressgroup"
 	"github.com/warifu/warifu/server/internal/session"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/registry"
 )
 
 var (
@@ -128,7 +127,7 @@ func (s *sessionService) visibleSessions(ctx context.Context, tenantName string)
 func (s *sessionService) view(actor *caller, stored *session.Stored) (visibleSession, bool) {
 	now := s.cfg.Clock()
 	key := actor.keys.Get(stored.ActingKeyID())
-	if key != nil && stored.Person == "" && !keyWorks(key, claim.FromTime(now)) {
+	if key != nil && stored.Person == "" && endOf(key, claim.FromTime(now)) != 0 {
 		return visibleSession{}, false // the session ended with its key
 	}
 	m := &warifuv1.Session{
@@ -158,8 +157,4 @@ func (s *sessionService) view(actor *caller, stored *session.Stored) (visibleSes
 	}
 	m.Tenants = []string{actor.tenant.Name}
 	return v, true
-}
-
-func keyWorks(k *registry.Key, now claim.Time) bool {
-	return k.Revoked == 0 && (k.Expires == 0 || now < k.Expires)
 }
