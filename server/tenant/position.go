@@ -9,11 +9,21 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// position identifies a cached state of the registry. A revision alone would not: a restore or a
-// failover rewinds that number, and later changes reuse it.
+// version identifies a state of the registry. A restore or a failover rewinds the revision, and
+// later changes reuse it. They reuse the commit time too while store time stands still.
+type version struct {
+	revision    registry.Revision
+	at          claim.Time
+	lastAudited registry.ID
+}
+
+func versionOf(c *registry.Changes) version {
+	return version{revision: c.Revision, at: c.At, lastAudited: c.LastAudited}
+}
+
+// position is the version of the registry that a cache holds, and where its next Load starts.
 type position struct {
-	revision registry.Revision
-	at       claim.Time
+	version
 	// newest is the latest change to a cached row. Loads start from there, because later revisions
 	// belong to jobs and findings, and a restored registry may have reused them for other rows.
 	newest checkpoint
@@ -29,10 +39,10 @@ type checkpoint struct {
 // load calls r.Load, and returns the position of a cache that has merged the result.
 func (p position) load(ctx context.Context, r registry.Registry, since registry.Revision) (registry.Changes, position, error) {
 	c, err := r.Load(ctx, since)
-	if err != nil || since == p.newest.revision && c.Revision == p.revision && c.At == p.at {
+	if err != nil || since == p.newest.revision && versionOf(&c) == p.version {
 		return c, p, err
 	}
-	p.revision, p.at = c.Revision, c.At
+	p.version = versionOf(&c)
 	if c.Full {
 		p.newest = checkpoint{}
 	}
@@ -42,7 +52,7 @@ func (p position) load(ctx context.Context, r registry.Registry, since registry.
 	}
 	// A full Load omits deletions, so a restore that undid only those would go unnoticed.
 	deletions, err := r.Load(ctx, max(p.newest.revision, 1))
-	if deletions.Revision == c.Revision && deletions.At == c.At { // otherwise the next Load has them
+	if versionOf(&deletions) == p.version { // otherwise the next Load has them
 		p.include(&deletions)
 	}
 	return c, p, err

@@ -177,17 +177,66 @@ func TestRestoresAreFollowed(t *testing.T) {
 		histories = 3000
 	}
 	for n := range histories {
-		inHistory(t, seed+n, func(h *history) {
-			for range 3 {
-				for range 15 {
-					h.act()
+		for _, frozen := range []bool{false, true} {
+			inHistory(t, seed+n, func(h *history) {
+				if frozen {
+					h.freezeStoreTime()
 				}
-				h.settled(fmt.Sprintf("seed %d", seed+n))
+				for range 3 {
+					for range 15 {
+						h.act()
+					}
+					h.settled(fmt.Sprintf("seed %d, frozen store time %v", seed+n, frozen))
+				}
+			})
+			if t.Failed() {
+				return
 			}
-		})
-		if t.Failed() {
-			return
 		}
+	}
+}
+
+func TestRestoreIsDetectedWhenRevisionAndCommitTimeAreReused(t *testing.T) {
+	t.Parallel()
+	create := func(i int) func(*history) { return func(h *history) { h.write(registry.Put(h.keys[i])) } }
+	job := func(h *history) { h.job(1) }
+	remove := func(h *history) {
+		k := h.keys[0]
+		k.Version = 1
+		h.write(registry.Delete(k))
+	}
+	for name, c := range map[string]struct{ lost, since []func(*history) }{
+		"a key replaces a key":      {lost: []func(*history){create(1)}, since: []func(*history){create(2)}},
+		"a job replaces a key":      {lost: []func(*history){create(1)}, since: []func(*history){job}},
+		"a key replaces a job":      {lost: []func(*history){job}, since: []func(*history){create(1)}},
+		"a job replaces a deletion": {lost: []func(*history){remove}, since: []func(*history){job}},
+		"a deletion replaces a job": {lost: []func(*history){job}, since: []func(*history){remove}},
+		"both histories end in jobs": {
+			lost: []func(*history){create(1), job}, since: []func(*history){create(2), job},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inHistory(t, 1, func(h *history) {
+				h.freezeStoreTime()
+				create(0)(h)
+				restore := h.registry.Backup()
+				for _, change := range c.lost {
+					change(h)
+				}
+				h.settled("before the restore")
+				// No Load may see the lower revision, which would reveal the restore.
+				h.registry.set(func() { h.registry.mu.broken = storage.ErrUnavailable })
+				restore()
+				for _, change := range c.since {
+					change(h)
+				}
+				h.settled("after the restore")
+				if n := h.sync.Stats().Restores; n != 1 {
+					t.Errorf("the server counted %d restores, want 1", n)
+				}
+			})
+		})
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -115,13 +116,25 @@ type world struct {
 	log      bytes.Buffer
 	stop     func()
 	changes  byte
+	frozenAt atomic.Pointer[time.Time]
+}
+
+// freezeStoreTime has the effect of a database clock that steps back.
+func (w *world) freezeStoreTime() { w.frozenAt.Store(new(time.Now())) }
+
+func (w *world) storeTime() time.Time {
+	if at := w.frozenAt.Load(); at != nil {
+		return *at
+	}
+	return time.Now()
 }
 
 // inWorld runs f beside a Syncer; edit may change its configuration.
 func inWorld(t *testing.T, edit func(*world, *SyncConfig), f func(*world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, registry: &slowRegistry{RegistryModel: storagetest.NewRegistryModel(time.Now)}, dir: NewDirectory(&Table{})}
+		w := &world{T: t, dir: NewDirectory(&Table{})}
+		w.registry = &slowRegistry{RegistryModel: storagetest.NewRegistryModel(w.storeTime)}
 		cfg := SyncConfig{
 			Registry: w.registry, Directory: w.dir, Clock: time.Now, Rand: func() float64 { return 0.5 },
 			Logger: slog.New(slog.NewTextHandler(&w.log, nil)),

@@ -132,9 +132,13 @@ type Registry interface {
 type Changes struct {
 	// Revision is the argument for the next Load.
 	Revision Revision
-	// At is when that revision was committed. A restore or failover reuses revisions, so only both
-	// together identify the registry's state.
+	// At is when that revision was committed. A restore or failover reuses revisions, so Revision
+	// alone does not identify the registry's state.
 	At claim.Time
+	// LastAudited is the change of the newest audit entry, or zero if there is none. It tells two
+	// histories apart when they share At too, because store time stands still after a clock steps
+	// back. A store that cannot lose changes while it is open may leave it zero.
+	LastAudited ID
 	// Full means that these are all rows, and the caller must discard any others. It is set if the
 	// revision passed to Load was 0, or was ahead of the store's because of a restore.
 	Full bool

@@ -41,7 +41,7 @@ func (s registryStore) load(ctx context.Context, since registry.Revision) (c reg
 	err = s.exec(ctx, s.traffic, reads, func(*txn) []query {
 		c = registry.Changes{Full: since == 0}
 		return []query{{sql: sqlRegistryLoad, args: []any{int64(since)}, row: func(r row) error {
-			c.Revision, c.At = registry.Revision(r.int8()), r.time()
+			c.Revision, c.At, c.LastAudited = registry.Revision(r.int8()), r.time(), r.uuid()
 			last, err := parseTenantID(r.text())
 			if c.LastTenant = last; err != nil {
 				return err

@@ -33,3 +33,33 @@ func TestRegistryConformance(t *testing.T) {
 		storagetest.RunRegistry(t, registryOpener(serializable))
 	})
 }
+
+// The conformance suite lets a store leave LastAudited zero. A database can fail over under a
+// running server, so this store must not.
+func TestLoadNamesTheLastAuditedChangeWhileStoreTimeStandsStill(t *testing.T) {
+	t.Parallel()
+	r := open(t, cleanSchema(t), storagetest.NewClock(storagetest.Start), 0, nil).Registry()
+	audit := []registry.AuditEntry{{Actor: "k0", Action: "test"}}
+	job := func(n byte) []registry.Write[registry.Job] {
+		return []registry.Write[registry.Job]{registry.Put(registry.Job{ID: registry.ID{n}, Kind: "x", State: registry.JobPending})}
+	}
+	for _, step := range []struct {
+		change registry.Change
+		want   registry.ID
+	}{
+		{registry.Change{ID: registry.ID{1}, Jobs: job(1)}, registry.ID{}},
+		{registry.Change{ID: registry.ID{9}, Audit: audit}, registry.ID{9}},
+		{registry.Change{ID: registry.ID{2}, Audit: audit}, registry.ID{2}},
+		{registry.Change{ID: registry.ID{3}, Jobs: job(3)}, registry.ID{2}},
+	} {
+		applied, err := r.Apply(t.Context(), step.change)
+		if err != nil {
+			t.Fatalf("Apply(%v): %v", step.change.ID, err)
+		}
+		for _, since := range []registry.Revision{0, applied.Revision} {
+			if got, err := r.Load(t.Context(), since); err != nil || got.LastAudited != step.want {
+				t.Errorf("Load(%d) after change %v: LastAudited is %v with error %v, want %v", since, step.change.ID, got.LastAudited, err, step.want)
+			}
+		}
+	}
+}

@@ -142,6 +142,7 @@ func (e *registryEnv) load(since registry.Revision) registry.Changes {
 		e.Fatalf("Load: %v", err)
 	}
 	sortChanges(&c)
+	c.LastAudited = registry.ID{} // optional, so a case of its own checks it
 	return c
 }
 

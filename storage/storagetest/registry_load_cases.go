@@ -29,6 +29,19 @@ var registryLoadCases = []registryCase{
 			e.Fatalf("%+v", got)
 		}
 	}},
+	{"load/last-audited-change-is-the-newest-or-zero", func(e *registryEnv) {
+		for range 3 {
+			c := e.change()
+			c.Audit = []registry.AuditEntry{{Actor: "k0", Action: "test"}}
+			applied := e.apply(c)
+			for _, since := range []registry.Revision{0, applied.Revision} {
+				got, err := e.Load(e.Context(), since)
+				if err != nil || got.LastAudited != c.ID && got.LastAudited != (registry.ID{}) {
+					e.Fatalf("Load(%d): LastAudited is %v with error %v, want %v or zero", since, got.LastAudited, err, c.ID)
+				}
+			}
+		}
+	}},
 	{"load/says-what-is-gone", func(e *registryEnv) {
 		e.tenant()
 		a := e.consumer("a")

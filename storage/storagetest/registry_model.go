@@ -47,6 +47,9 @@ func (m *RegistryModel) Load(_ context.Context, since registry.Revision) (regist
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := registry.Changes{Revision: m.mu.last.Revision, At: m.mu.last.At, LastTenant: m.mu.tenant}
+	if n := len(m.mu.audit); n > 0 {
+		c.LastAudited = m.mu.audit[n-1].Change
+	}
 	if since <= 0 || since > c.Revision {
 		c.Full, since = true, 0
 	}

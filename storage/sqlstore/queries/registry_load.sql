@@ -1,7 +1,9 @@
 -- Reads the revision and the changed rows in one statement, so that they are consistent at any
--- isolation level. Without changes it reads only registry_meta and an empty index range. A full
--- load omits tombstones.
-SELECT m.revision, m.at, (SELECT coalesce(max(t.name), '') FROM registry_rows AS t WHERE t.kind = 1),
+-- isolation level. Without changes it reads only registry_meta, the ends of two indexes and an
+-- empty index range. A full load omits tombstones.
+SELECT m.revision, m.at,
+  coalesce((SELECT a.change_id FROM registry_audit AS a ORDER BY a.at DESC, a.revision DESC, a.n DESC LIMIT 1), '00000000-0000-0000-0000-000000000000'::UUID),
+  (SELECT coalesce(max(t.name), '') FROM registry_rows AS t WHERE t.kind = 1),
   r.kind, r.name, r.tenant_id, r.version, r.revision, r.change_id, r.created_at, r.updated_at, r.deleted, r.state, r.label, r.doc
 FROM
   registry_meta AS m
