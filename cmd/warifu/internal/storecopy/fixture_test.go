@@ -308,7 +308,11 @@ func (p *place) contents(t *testing.T) map[string]any {
 			all[fmt.Sprint("activity", tenant)] = must(s.Activity().Range(ctx, activity.Range{Tenant: tenant, From: "\x00", To: "z", Limit: activity.RowsMax}))
 		}
 		r := s.Registry()
-		all["rows"], all["rows with tombstones"] = must(r.Load(ctx, 0)), must(r.Load(ctx, 1))
+		for name, since := range map[string]registry.Revision{"rows": 0, "rows with tombstones": 1} {
+			rows := must(r.Load(ctx, since))
+			rows.LastAudited = registry.ID{} // the embedded store omits it; the audit log is compared below
+			all[name] = rows
+		}
 		for _, scope := range []registry.Scope{registry.Platform(), registry.Of(1)} {
 			all[fmt.Sprint("audit", scope)] = must(r.Audit(ctx, registry.AuditQuery{Scope: scope, Limit: registry.PageMax})).Entries
 			all[fmt.Sprint("findings", scope)] = must(r.Findings(ctx, registry.FindingQuery{Scope: scope, Limit: registry.PageMax})).Findings
