@@ -51,7 +51,7 @@ func (s *Server) setUpAdmin(cfg *Config) (err error) {
 		SignOnKey: func(id string) bool {
 			return cfg.SignOn != nil && slices.ContainsFunc(cfg.SignOn.Grants, func(g console.Grant) bool { return g.KeyID == id })
 		},
-		WebhookCipher: p.WebhookCipher, CompactTenants: p.CompactTenants, SoleServer: p.SoleServer,
+		WebhookCipher: p.WebhookCipher, CompactTenants: p.CompactTenants,
 		Webhooks: p.Webhooks, List: cfg.Store.List, Presence: s.presence, Eraser: p.Eraser, Served: func(id claim.TenantID) bool { return cfg.Directory.Table().Writable(id) },
 	})
 	return err
@@ -62,7 +62,7 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 	p, start := cfg.Platform, cfg.Clock()
 	s.name = cmp.Or(p.Name, p.Owner)
 	return presence.New(presence.Config{
-		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger,
+		Notes: p.Registry, ID: p.Owner, Pause: p.Pause, Logger: cfg.Logger, SoleServer: p.SoleServer,
 		Report: func() presence.Report {
 			r := presence.Report{Name: s.name, Version: cfg.Version, Started: start.UTC(), Draining: s.draining.Load(), Features: presence.Current()}
 			r.NoJournal = cfg.Journal == nil

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/presence"
 )
 
@@ -23,5 +24,16 @@ func TestDeclaredEncodingIsRefusedWhileAnOlderServerRuns(t *testing.T) {
 	_, err = in.files("resolver").ResolveClaimFile(t.Context(), req)
 	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	req.Encoding = "utf-8"
+	in.wantRows("resolver", req, "READY")
+}
+
+func TestSoleServerIgnoresTheHeartbeatOfACrashedPredecessor(t *testing.T) {
+	t.Parallel()
+	in := install(t, func(c *server.Config) { c.Platform.SoleServer = true })
+	in.inDoubt("a")
+	if err := in.rows.PutNote(t.Context(), "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
+		t.Fatal(err)
+	}
+	req := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve"), Last: true, DryRun: true, Encoding: "shift_jis"}
 	in.wantRows("resolver", req, "READY")
 }

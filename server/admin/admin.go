@@ -83,8 +83,6 @@ type Config struct {
 	WebhookCipher WebhookCipher
 	// CompactTenants drops earlier versions of the tenants' rows from the store's files. It may be nil.
 	CompactTenants func(context.Context) error
-	// SoleServer means that no other server can have the store open, whatever Presence lists.
-	SoleServer bool
 	// Backups is nil if backups are disabled.
 	Backups *backup.Keeper
 	// Restored reports whether the store was restored from a backup, which affects the policy

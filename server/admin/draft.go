@@ -21,7 +21,7 @@ func (a *Admin) onDraft(ctx context.Context) (*Admin, error) {
 		Registry: d, Refresh: func(context.Context) error { return nil }, Pause: func(context.Context, time.Duration) error { return nil },
 		Records: a.cfg.Records, List: a.cfg.List, Presence: a.cfg.Presence, Webhooks: a.cfg.Webhooks, QuotaDefaults: a.cfg.QuotaDefaults,
 		Reserved: a.cfg.Reserved, LastLoaded: a.cfg.LastLoaded, Configured: a.cfg.Configured, SignOnKey: a.cfg.SignOnKey,
-		Tokens: a.cfg.Tokens, Owner: a.cfg.Owner, Clock: a.cfg.Clock, WebhookCipher: a.cfg.WebhookCipher, SoleServer: a.cfg.SoleServer,
+		Tokens: a.cfg.Tokens, Owner: a.cfg.Owner, Clock: a.cfg.Clock, WebhookCipher: a.cfg.WebhookCipher,
 	})
 	if err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ func (a *Admin) requireFeature(ctx context.Context, feature presence.Feature) er
 
 // checkFeature returns a *presence.UnsupportedError if a server that shares the store lacks the feature.
 func (a *Admin) checkFeature(ctx context.Context, feature presence.Feature) error {
-	if a.cfg.Presence == nil || a.cfg.SoleServer {
+	if a.cfg.Presence == nil {
 		return nil
 	}
 	return a.cfg.Presence.Require(ctx, feature)

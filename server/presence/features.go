@@ -56,6 +56,9 @@ func (e *UnsupportedError) Error() string {
 // Require returns an *UnsupportedError if a listed server lacks the feature. A silent server counts,
 // because it may only be paused or cut off from the store.
 func (p *Presence) Require(ctx context.Context, feature Feature) error {
+	if p.SoleServer {
+		return nil
+	}
 	members, err := p.Members(ctx)
 	if err != nil {
 		return err

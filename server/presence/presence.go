@@ -63,7 +63,7 @@ type Member struct {
 // Silent reports whether the server has missed several heartbeats.
 func (m *Member) Silent() bool { return m.Heard >= SilentAfter }
 
-// Config of a Presence. All but Logger are required.
+// Config of a Presence. All but Logger and SoleServer are required.
 type Config struct {
 	Notes Notes
 	// ID uniquely identifies this process among the servers that share the store.
@@ -73,6 +73,9 @@ type Config struct {
 	// Pause waits, or returns the context's error.
 	Pause  func(context.Context, time.Duration) error
 	Logger *slog.Logger
+	// SoleServer means that no other server can have the store open, so any other heartbeat is
+	// that of a crashed predecessor.
+	SoleServer bool
 }
 
 // Presence writes and reads heartbeats. It is safe for concurrent use.
