@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
 )
@@ -63,7 +65,10 @@ func (in *installation) expiry(event string) time.Duration {
 // awaitRetention lets background work go on until the job is in a state.
 func (in *installation) awaitRetention(want warifuv1.JobState) *warifuv1.RetentionJob {
 	in.t.Helper()
-	for range 1000 {
+	// Not a number of pauses: the other loops can pause often before the job's is scheduled.
+	timeLeft, cancel := context.WithTimeout(in.t.Context(), poll.Timeout)
+	defer cancel()
+	for timeLeft.Err() == nil {
 		<-in.paused
 		res, err := in.retention("admin").GetRetentionJob(in.t.Context(), &warifuv1.GetRetentionJobRequest{Consumer: "orders"})
 		if err != nil {
