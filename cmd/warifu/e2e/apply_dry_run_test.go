@@ -1,7 +1,11 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -66,4 +70,21 @@ func TestApplyChecksAFileAboveTheUsualRequestLimit(t *testing.T) {
 	t.Parallel()
 	consumers := numberedItems(2000, "{name: c%d, note: "+strings.Repeat("x", 1000)+"}")
 	newKeyedShop(t).apply("tenants: [{name: new, consumers: "+consumers+"}]", "--dry-run").Want(t, exit.OK, "would apply 2001 changes", "")
+}
+
+func TestApplyDryRunChecksTheKeyDirectoryWithoutCreatingIt(t *testing.T) {
+	t.Parallel()
+	s := newKeyedShop(t)
+	const file = "tenants: [{name: new, keys: [{name: k, scopes: [claim]}]}]"
+	plain := s.write("plain", "")
+	for _, dir := range []string{plain, filepath.Join(plain, "below", "it")} {
+		for _, mode := range []string{"--dry-run", "--yes"} {
+			s.apply(file, mode, "--keys", dir).Want(t, exit.Usage, "", "--keys")
+		}
+	}
+	s.apply(file, "--dry-run").Want(t, exit.OK, "would apply 2 changes", "--keys")
+	s.apply(file, "--dry-run", "--keys", s.path("absent/keys")).Want(t, exit.OK, "would apply 2 changes", "")
+	if _, err := os.Stat(s.path("absent")); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("after a dry run, Stat of the key directory = %v, want fs.ErrNotExist", err)
+	}
 }

@@ -50,6 +50,9 @@ platform admin keys.
 The secret of a new webhook is written to [TENANT.]webhook.VERSION.secret in the same
 directory. With --prune, 'webhook: {}' deletes a tenant's webhook.
 
+A run that stops before it has saved a secret leaves a .pending file in that
+directory. Later runs warn of it, and say how to get a new secret.
+
 Nothing is deleted without --prune. With it, the command removes the consumers, aliases,
 keys and groups that are missing from a tenant's lists. An empty list, such as
 'consumers: []', removes all of them, and an omitted list removes none. Tenants and
@@ -100,6 +103,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 			return err
 		}
 		a.warnOfFailOpen(cmd.Context(), wanted)
+		a.warnOfUnsavedSecrets(steps)
 		return a.run(cmd.Context(), steps)
 	}
 	return cmd
@@ -211,11 +215,11 @@ func (a *applier) run(ctx context.Context, steps []*step) error {
 	if err := a.dryRun(ctx, steps); err != nil {
 		return err
 	}
+	if err := a.checkKeyDir(steps); err != nil {
+		return err
+	}
 	if a.change.DryRun {
 		return a.print(steps)
-	}
-	if err := a.prepareKeyDir(steps); err != nil {
-		return err
 	}
 	if dangerous {
 		if err := a.change.Confirm("apply"); err != nil {
@@ -223,7 +227,7 @@ func (a *applier) run(ctx context.Context, steps []*step) error {
 		}
 	}
 	for n, s := range steps {
-		if _, err := s.send(ctx, a.changeOf(s, false)); err != nil {
+		if err := a.applyStep(ctx, s); err != nil {
 			return exit.With(exit.CodeOf(err), fmt.Errorf("%s: %w\napplied %d of %s; run the command again to apply the rest",
 				s.name(), err, n, formatChangeCount(len(steps))))
 		}

@@ -14,7 +14,6 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
@@ -184,15 +183,4 @@ func (a *applier) revokeKeyStep(tenantName string, k *warifuv1.Key) *step {
 	}
 	setRequest(a, s, a.tenantAPI.RevokeKey, &warifuv1.RevokeKeyRequest{Tenant: tenantName, Id: k.GetId()})
 	return s
-}
-
-// prepareKeyDir checks that new secrets can be saved, before any change is applied.
-func (a *applier) prepareKeyDir(steps []*step) error {
-	switch {
-	case !slices.ContainsFunc(steps, func(s *step) bool { return s.Action == stepCreate && (s.Key != "" || s.Webhook) }):
-		return nil
-	case a.keyDir == "":
-		return exit.Usagef("--keys is required: name a directory for the secrets of the new keys and webhooks; nothing was changed")
-	}
-	return system.PrepareKeyDir(a.keyDir)
 }

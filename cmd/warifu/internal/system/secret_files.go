@@ -67,6 +67,17 @@ func PrepareKeyDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return exit.With(exit.Usage, fmt.Errorf("--keys: %w", err))
 	}
+	return CheckKeyDir(dir)
+}
+
+// CheckKeyDir is PrepareKeyDir for a dry run. It tests the nearest existing parent of a missing
+// directory.
+func CheckKeyDir(dir string) error {
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
 	probe, err := os.CreateTemp(dir, ".probe-*")
 	if err != nil {
 		return exit.With(exit.Usage, fmt.Errorf("--keys: %w", err))
