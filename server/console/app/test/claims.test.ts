@@ -41,6 +41,7 @@ describe("filters", () => {
       { attempts: "-1", outcome: "DONE,REJECTED" },
       { ...emptyFilter, outcomes: [Outcome.REJECTED] },
     ],
+    [{ age: "90 minutes" }, { ...emptyFilter, age: "90minutes" }],
     [{ consumer: 17 }, { ...emptyFilter, consumer: "17" }],
   ])("an address with %j", (search, want) => {
     expect(fromSearch(search)).toEqual(want);

@@ -46,7 +46,19 @@ test.each([
   ["7", undefined],
   ["1.5h", undefined],
   ["-1h", undefined],
-  ["1hour", undefined],
+  ["1hour", 3600],
+  ["90 minutes", 5400],
+  ["2 Weeks", 1_209_600],
+  ["1d12h", 129_600],
+  ["1 h 30 min", 5400],
+  ["30m1h", undefined],
+  ["1h1h", undefined],
+  ["1h30", undefined],
+  ["1 5m", undefined],
+  ["1M", undefined],
+  ["1 month", undefined],
+  ["500ms", undefined],
+  ["1constructor", undefined],
 ])("%j is %s seconds", (text, want) => {
   expect(parseSeconds(text)).toBe(want);
 });

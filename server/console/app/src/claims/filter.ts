@@ -46,7 +46,7 @@ export function fromSearch(search: Readonly<Record<string, unknown>>): Filter {
     // An event ID prefix requires a consumer, because the store orders claims by consumer and then by event ID.
     prefix: consumer === "" ? "" : text(search["prefix"]),
     states: words.flatMap((word) => parseState(word) ?? []),
-    age: parseSeconds(text(search["age"])) === undefined ? "" : text(search["age"]),
+    age: parseSeconds(text(search["age"])) === undefined ? "" : text(search["age"]).replaceAll(" ", ""),
     outcomes: text(search["outcome"])
       .split(",")
       .flatMap((word) => parseOutcome(word) ?? []),

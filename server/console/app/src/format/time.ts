@@ -71,11 +71,21 @@ export function formatAge(ms: number): string {
   return largest === undefined ? "just now" : `${Math.floor(ms / largest[0])} ${largest[1]} ago`;
 }
 
-const unitSeconds: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 };
+/** The units that the command line accepts, down to seconds, in descending order. */
+const unitPatterns: readonly (readonly [seconds: number, names: string])[] = [
+  [604_800, "w|weeks?"],
+  [86_400, "d|days?"],
+  [3600, "h|hrs?|hours?"],
+  [60, "m|mins?|minutes?"],
+  [1, "s|secs?|seconds?"],
+];
 
-/** Converts a duration such as "30s", "5m", "2h" or "7d" to seconds. Returns undefined if the text is invalid. */
+const durationPattern = new RegExp(`^${unitPatterns.map(([, names]) => `(?:(\\d{1,9}) *(?:${names}) *)?`).join("")}$`, "i");
+
+/** Converts a duration such as "30s", "1d12h" or "90 minutes" to seconds. Returns undefined if the text is invalid. */
 export function parseSeconds(text: string): number | undefined {
-  const match = /^(\d{1,9})([smhd])$/.exec(text.trim());
-  const unit = match?.[2] === undefined ? undefined : unitSeconds[match[2]];
-  return match?.[1] === undefined || unit === undefined ? undefined : Number(match[1]) * unit;
+  const match = durationPattern.exec(text.trim());
+  const couldMeanMonths = /M(?![a-zA-Z])/.test(text);
+  if (match === null || match[0] === "" || couldMeanMonths) return undefined;
+  return unitPatterns.reduce((sum, [seconds], i) => sum + seconds * Number(match[i + 1] ?? 0), 0);
 }
