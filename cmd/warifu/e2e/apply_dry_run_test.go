@@ -88,3 +88,17 @@ func TestApplyDryRunChecksTheKeyDirectoryWithoutCreatingIt(t *testing.T) {
 		t.Errorf("after a dry run, Stat of the key directory = %v, want fs.ErrNotExist", err)
 	}
 }
+
+func TestApplySavesAWebhookSecretBesideThatOfAnotherInstallation(t *testing.T) {
+	t.Parallel()
+	keys := t.TempDir()
+	for range 2 {
+		s := &keyedShop{folder: newFolder(t)}
+		server := s.dev("--tenant-webhook-allow-hosts", "127.0.0.1")
+		s.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
+		s.apply("tenants: [{name: shop, webhook: {url: 'http://127.0.0.1:1/'}}]", "--keys", keys).Want(t, exit.OK, "applied 2 changes", "")
+	}
+	if saved, err := filepath.Glob(filepath.Join(keys, "shop.webhook.*.secret")); err != nil || len(saved) != 2 {
+		t.Errorf("got secrets %v (%v), want one for each installation", saved, err)
+	}
+}

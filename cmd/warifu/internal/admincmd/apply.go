@@ -39,6 +39,7 @@ are reset to their defaults. 'warifu export' prints such a file.
           scopes: [read, resolve]
       webhook:                   # receives the tenant's claims in doubt
         url: https://shop.example.com/warifu
+        omit_event_ids: false
   consumers: []                  # consumers of the API key's tenant, or of --tenant
   keys: []                       # keys of that tenant
 
@@ -48,10 +49,11 @@ only to [TENANT.]NAME.ID.key in the --keys directory. The file cannot declare
 platform admin keys.
 
 The secret of a new webhook is written to [TENANT.]webhook.VERSION.secret in the same
-directory. With --prune, 'webhook: {}' deletes a tenant's webhook.
+directory. If that file exists, VERSION gets a suffix. With --prune, 'webhook: {}'
+deletes a tenant's webhook.
 
 A run that stops before it has saved a secret leaves a .pending file in that
-directory. Later runs warn of it, and say how to get a new secret.
+directory. Later runs with that directory say how to get a new secret.
 
 Nothing is deleted without --prune. With it, the command removes the consumers, aliases,
 keys and groups that are missing from a tenant's lists. An empty list, such as

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
 	"path/filepath"
 	"strconv"
@@ -113,6 +114,10 @@ func (a *applier) saveWebhookSecret(ctx context.Context, s *step, created *warif
 	s.File = filepath.Join(a.keyDir, filepath.Base(name))
 	err := errors.New("the response with the webhook's secret was lost")
 	if created.GetSecret() != "" {
+		err = system.WriteSecretFile(s.File, created.GetSecret())
+	}
+	if errors.Is(err, fs.ErrExist) { // another installation, or a restored store, had the same version
+		s.File = strings.TrimSuffix(s.File, ".secret") + "-" + s.changeID[:8] + ".secret"
 		err = system.WriteSecretFile(s.File, created.GetSecret())
 	}
 	if err == nil {

@@ -23,15 +23,15 @@ func ReadSecretFile(path string) (string, error) {
 	return input.Secret(b), nil
 }
 
-// WriteSecretFile writes an API key atomically, with mode 0600. It returns
+// WriteSecretFile writes a secret atomically, with mode 0600. It returns
 // fs.ErrExist instead of replacing an existing file.
 func WriteSecretFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("save the API key: %w", err)
+		return fmt.Errorf("save the secret: %w", err)
 	}
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // created with mode 0600
 	if err != nil {
-		return fmt.Errorf("save the API key: %w", err)
+		return fmt.Errorf("save the secret: %w", err)
 	}
 	return finishSecretFile(f, path, text, renameNoReplace)
 }
@@ -46,7 +46,7 @@ func finishSecretFile(f *os.File, path, text string, rename func(from, to string
 		err = errors.Join(err, os.Remove(f.Name()))
 	}
 	if err != nil {
-		return fmt.Errorf("save the API key: %w", err)
+		return fmt.Errorf("save the secret: %w", err)
 	}
 	return nil
 }
