@@ -50,6 +50,14 @@ func TestApplyKeyUnanswered(t *testing.T) {
 	f.apply(clitest.KeyedTenant, "--keys", t.TempDir()).Want(t, exit.Unavailable, "", "revoke it before you retry")
 }
 
+func TestApplyKeepsTheMarkerOfAKeyWhoseResponseWasLost(t *testing.T) {
+	t.Parallel()
+	f, dir := newFakeAPI(t), t.TempDir()
+	f.fail("CreateKey", lost(), lost(), lost())
+	f.apply(clitest.KeyedTenant, "--keys", dir).Want(t, exit.Unavailable, "", "")
+	f.apply("tenants: [{name: shop}]", "--keys", dir).Want(t, exit.OK, "no change", "shop.workers.key.pending")
+}
+
 func TestApplyScopesIgnoreCase(t *testing.T) {
 	t.Parallel()
 	f, dir := newFakeAPI(t), t.TempDir()
