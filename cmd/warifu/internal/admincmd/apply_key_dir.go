@@ -24,17 +24,19 @@ const (
 
 // pendingFile returns the name of the step's marker, or "" if the step creates no secret.
 func (s *step) pendingFile() string {
-	var name string
 	switch {
 	case s.Action != stepCreate:
 		return ""
 	case s.Key != "":
-		name = s.Key + pendingKeySuffix
+		return s.fileName(s.Key + pendingKeySuffix)
 	case s.Webhook:
-		name = pendingWebhookSuffix
-	default:
-		return ""
+		return s.fileName(pendingWebhookSuffix)
 	}
+	return ""
+}
+
+// fileName returns [TENANT.]NAME, the name of one of the step's files in the --keys directory.
+func (s *step) fileName(name string) string {
 	if s.Tenant != "" {
 		name = s.Tenant + "." + name
 	}

@@ -160,11 +160,7 @@ func (a *applier) createKeyStep(tenantName string, d *declaredKey) *step {
 // the key. The next `warifu apply` then creates a new key instead of keeping the unusable one.
 func (a *applier) saveSecret(ctx context.Context, s *step, created *warifuv1.CreateKeyResponse) error {
 	s.KeyID = created.GetKey().GetId()
-	name := s.Key + "." + s.KeyID + ".key"
-	if s.Tenant != "" {
-		name = s.Tenant + "." + name
-	}
-	s.File = filepath.Join(a.keyDir, filepath.Base(name))
+	s.File = filepath.Join(a.keyDir, s.fileName(s.Key+"."+s.KeyID+".key"))
 	err := system.WriteSecretFile(s.File, created.GetSecret())
 	if err == nil {
 		return nil
