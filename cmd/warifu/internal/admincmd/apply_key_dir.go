@@ -94,8 +94,8 @@ func (a *applier) warnOfUnsavedSecrets(steps []*step) {
 		if slices.ContainsFunc(steps, func(s *step) bool { return s.pendingFile() == f.Name() }) {
 			continue
 		}
-		output.Row(a.sys.Stderr, fmt.Sprintf("warning: %s: an earlier run stopped before it saved this secret; "+
-			"%s and run the command again, or delete that file if you do not need a new secret",
+		output.Row(a.sys.Stderr, fmt.Sprintf("warning: %s: an earlier run stopped, and may not have saved this secret; "+
+			"if the directory lacks it, %s and run the command again; otherwise delete the .pending file",
 			output.Plain(filepath.Join(a.keyDir, f.Name())), remedy))
 	}
 }
