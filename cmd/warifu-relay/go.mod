@@ -13,13 +13,13 @@ require (
 	github.com/spf13/pflag v1.0.9
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	github.com/warifu/warifu v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/amqp10 v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/jetstream v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/kafka v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/rabbitmq v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/redisstream v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/sqs v0.1.0
+	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/amqp10 v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/jetstream v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/kafka v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/rabbitmq v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/redisstream v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/sqs v0.2.0
 	golang.org/x/oauth2 v0.38.0
 )
 

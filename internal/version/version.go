@@ -8,7 +8,7 @@ import (
 )
 
 // Number is a copy of the file VERSION. `make set-version` writes it.
-const Number = "0.1.0"
+const Number = "0.2.0"
 
 // Binary returns the version that a program reports: vX.Y.Z for a release, and otherwise
 // vX.Y.Z+dev followed by the commit, if it is known. linked is the output of

@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/Azure/go-amqp v1.7.0
 	github.com/google/uuid v1.6.0
-	github.com/warifu/warifu v0.1.0
+	github.com/warifu/warifu v0.2.0
 )
 
 require (

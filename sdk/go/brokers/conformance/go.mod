@@ -14,13 +14,13 @@ require (
 	github.com/twmb/franz-go/pkg/kadm v1.18.0
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	github.com/warifu/warifu v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/amqp10 v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/jetstream v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/kafka v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/rabbitmq v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/redisstream v0.1.0
-	github.com/warifu/warifu/sdk/go/brokers/sqs v0.1.0
+	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/amqp10 v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/jetstream v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/kafka v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/rabbitmq v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/redisstream v0.2.0
+	github.com/warifu/warifu/sdk/go/brokers/sqs v0.2.0
 )
 
 require (

@@ -11,11 +11,11 @@ require (
 	github.com/labstack/echo/v5 v5.4.7
 	github.com/slack-go/slack v0.36.0
 	github.com/twilio/twilio-go v1.31.0
-	github.com/warifu/warifu v0.1.0
-	github.com/warifu/warifu/sdk/go/idemhttp/idemecho v0.1.0
-	github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 v0.1.0
-	github.com/warifu/warifu/sdk/go/idemhttp/idemgin v0.1.0
-	github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc v0.1.0
+	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go/idemhttp/idemecho v0.2.0
+	github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 v0.2.0
+	github.com/warifu/warifu/sdk/go/idemhttp/idemgin v0.2.0
+	github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc v0.2.0
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261110000943-09e21b237f2c
 	google.golang.org/grpc v1.83.2
 )

@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/gin-gonic/gin v1.13.0
-	github.com/warifu/warifu v0.1.0
+	github.com/warifu/warifu v0.2.0
 )
 
 require (

@@ -3,7 +3,7 @@ module github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc
 go 1.26.0
 
 require (
-	github.com/warifu/warifu v0.1.0
+	github.com/warifu/warifu v0.2.0
 	google.golang.org/grpc v1.83.2
 )
 
