@@ -14,7 +14,7 @@ import (
 
 const day = 24 * time.Hour
 
-// ages are n of each, in pairs of count and age.
+// ages builds a histogram of redelivery ages from alternating counts and ages.
 func ages(pairs ...any) (a Ages) {
 	for i := 0; i < len(pairs); i += 2 {
 		for range pairs[i].(int) {
@@ -24,7 +24,7 @@ func ages(pairs ...any) (a Ages) {
 	return a
 }
 
-func TestBuckets(t *testing.T) {
+func TestAgeBucketsDoubleInWidthWithoutGaps(t *testing.T) {
 	t.Parallel()
 	for age, want := range map[time.Duration]int{
 		-time.Hour: 0, 0: 0, time.Second - 1: 0, time.Second: 1, 2*time.Second - 1: 1, 2 * time.Second: 2,
@@ -45,7 +45,7 @@ func TestBuckets(t *testing.T) {
 	}
 }
 
-func TestQuantileAndBeyond(t *testing.T) {
+func TestHistogramBoundsQuantilesAndCountsBeyondAnAge(t *testing.T) {
 	t.Parallel()
 	a := ages(990, 3*time.Second, 9, 10*time.Second, 1, 5*time.Hour)
 	for q, want := range map[float64]time.Duration{
@@ -56,71 +56,72 @@ func TestQuantileAndBeyond(t *testing.T) {
 		}
 	}
 	if got := new(Ages).Quantile(0.5); got != 0 {
-		t.Errorf("of none: %v", got)
+		t.Errorf("median of an empty histogram = %v, want 0", got)
 	}
 	for d, want := range map[time.Duration][2]uint64{
 		time.Second: {1000, 1000}, 3 * time.Second: {10, 1000}, 9 * time.Second: {1, 10},
 		time.Hour: {1, 1}, 5*time.Hour - 1: {1, 1}, 5 * time.Hour: {0, 0}, day: {0, 0},
 	} {
 		if least, most := a.Beyond(d); least != want[0] || most != want[1] {
-			t.Errorf("beyond %v: %d-%d, want %v", d, least, most, want)
+			t.Errorf("Beyond(%v) = at least %d and at most %d, want %v", d, least, most, want)
 		}
 	}
 }
 
-func TestAdvice(t *testing.T) {
+// Each case starts from a 4 h window and 8 h of retention. Upstream is the window
+// that the broker's settings imply.
+func TestAdviceFitsTheWindowToObservedRedeliveries(t *testing.T) {
 	t.Parallel()
 	enough := ages(1000, 3*time.Minute)
 	for _, c := range []struct {
-		name      string
-		o         Observation
-		verdict   Verdict
-		window    time.Duration
-		retention time.Duration
-		says      string
+		name       string
+		observed   Observation
+		verdict    Verdict
+		window     time.Duration
+		retention  time.Duration
+		reasonPart string
 	}{
-		{"Nothing", Observation{}, NotEnough, 4 * time.Hour, 8 * time.Hour, "observed (0)"},
+		{"NoObservations", Observation{}, NotEnough, 4 * time.Hour, 8 * time.Hour, "observed (0)"},
 		{"OneSampleShort", Observation{Ages: ages(999, time.Minute), Watched: 9 * day}, NotEnough, 4 * time.Hour, 8 * time.Hour, "observed (999)"},
-		{"WindowNotWatched", Observation{Ages: enough, Watched: 4*time.Hour - 1}, NotEnough, 4 * time.Hour, 8 * time.Hour, "one full window"},
+		{"ObservedForLessThanOneWindow", Observation{Ages: enough, Watched: 4*time.Hour - 1}, NotEnough, 4 * time.Hour, 8 * time.Hour, "one full window"},
 		{"Shorten", Observation{Ages: enough, Watched: 4 * time.Hour}, Shorten, 6 * time.Minute, 12 * time.Minute, "99.9th percentile"},
-		{"NotBelowTheSettings", Observation{Ages: enough, Watched: day, Upstream: 2 * time.Hour}, Shorten, 2 * time.Hour, 4 * time.Hour, "99.9th percentile"},
-		{"NotBelowTheLargest", Observation{Ages: ages(9999, 3*time.Minute, 1, 2*time.Hour), Watched: day}, Shorten, 2 * time.Hour, 4 * time.Hour, "the latest after 2h"},
-		{"NotWorthIt", Observation{Ages: ages(1000, 91*time.Minute), Watched: day}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},
-		{"SettingsFit", Observation{Ages: enough, Watched: day, Upstream: 4 * time.Hour}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},
-		{"SettingsOutgrown", Observation{Upstream: 5 * time.Hour}, Lengthen, 5 * time.Hour, 10 * time.Hour, "settings"},
+		{"NotBelowTheUpstreamWindow", Observation{Ages: enough, Watched: day, Upstream: 2 * time.Hour}, Shorten, 2 * time.Hour, 4 * time.Hour, "99.9th percentile"},
+		{"NotBelowTheOldestRedelivery", Observation{Ages: ages(9999, 3*time.Minute, 1, 2*time.Hour), Watched: day}, Shorten, 2 * time.Hour, 4 * time.Hour, "the latest after 2h"},
+		{"SavingTooSmall", Observation{Ages: ages(1000, 91*time.Minute), Watched: day}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},
+		{"UpstreamWindowFits", Observation{Ages: enough, Watched: day, Upstream: 4 * time.Hour}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},
+		{"UpstreamWindowIsLonger", Observation{Upstream: 5 * time.Hour}, Lengthen, 5 * time.Hour, 10 * time.Hour, "settings"},
 		{"OneLate", Observation{Ages: ages(1, 4*time.Hour+time.Second), Late: 1}, Lengthen, 4*time.Hour + 15*time.Minute, 8*time.Hour + 30*time.Minute, "arrived after the window"},
 		{"OneTooOld", Observation{TooOld: ages(1, time.Minute)}, Lengthen, 8*time.Hour + 15*time.Minute, 16*time.Hour + 30*time.Minute, "TOO_OLD"},
-		{"BeyondEveryWindow", Observation{TooOld: ages(1, 400*day)}, Lengthen, claim.WindowMax, 2 * claim.WindowMax, "TOO_OLD"},
+		{"CappedAtWindowMax", Observation{TooOld: ages(1, 400*day)}, Lengthen, claim.WindowMax, 2 * claim.WindowMax, "TOO_OLD"},
 		{"AtTheWindow", Observation{Ages: ages(1000, 4*time.Hour), Watched: day}, Keep, 4 * time.Hour, 8 * time.Hour, "fits"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			c.o.Window, c.o.Retention = 4*time.Hour, 8*time.Hour
-			a := Of(&c.o)
-			if a.Verdict != c.verdict || a.Window != c.window || a.Retention != c.retention || !strings.Contains(a.Why, c.says) {
-				t.Errorf("%v %v %v %q", a.Verdict, a.Window, a.Retention, a.Why)
+			c.observed.Window, c.observed.Retention = 4*time.Hour, 8*time.Hour
+			a := Of(&c.observed)
+			if a.Verdict != c.verdict || a.Window != c.window || a.Retention != c.retention || !strings.Contains(a.Why, c.reasonPart) {
+				t.Errorf("advice = %v, window %v, retention %v, reason %q; want %v, %v, %v, reason containing %q",
+					a.Verdict, a.Window, a.Retention, a.Why, c.verdict, c.window, c.retention, c.reasonPart)
 			}
 		})
 	}
 }
 
-// TestNotes: what the numbers cannot show is said.
-func TestNotes(t *testing.T) {
+func TestAdviceNotesMissingUpstreamAndEventTimes(t *testing.T) {
 	t.Parallel()
 	o := Observation{Ages: ages(1000, time.Minute), Watched: day, Window: 4 * time.Hour, Retention: 8 * time.Hour}
 	if notes := Of(&o).Notes; len(notes) != 2 || !strings.Contains(notes[0], "upstream") || !strings.Contains(notes[1], "event_time") {
-		t.Errorf("%q", notes)
+		t.Errorf("notes = %q, want one about upstream and one about event_time", notes)
 	}
 	o.EventTimes, o.Upstream = true, time.Hour
 	if notes := Of(&o).Notes; len(notes) != 0 {
-		t.Errorf("%q", notes)
+		t.Errorf("notes = %q, want none when both inputs are present", notes)
 	}
 }
 
-// TestAdviceIsMonotone: whatever comes later, more often or for longer, the
-// recommended window is never shorter for it; and no recommendation is below what
-// was seen, or what the settings say.
-func TestAdviceIsMonotone(t *testing.T) {
+// An older redelivery, a TOO_OLD claim or a longer upstream window must not shorten
+// the recommended window. It also covers the oldest redelivery and the upstream window.
+func TestLaterRedeliveriesNeverShortenTheAdvisedWindow(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 1))
@@ -128,7 +129,7 @@ func TestAdviceIsMonotone(t *testing.T) {
 	for range 20_000 {
 		o := Observation{Window: claim.WindowMin + draw(300*day), Watched: draw(400 * day), EventTimes: true}
 		o.Retention = o.Window + draw(o.Window)
-		late := func(age time.Duration) {
+		noteRedelivery := func(age time.Duration) {
 			if o.Ages.Note(age); age > o.Window {
 				o.Late++
 			}
@@ -145,44 +146,43 @@ func TestAdviceIsMonotone(t *testing.T) {
 			}
 		}
 		before := Of(&o)
-		check := func(what string, a Advice) {
+		checkBounds := func(what string, a Advice) {
 			t.Helper()
 			if a.Window < o.Upstream || a.Verdict != NotEnough && a.Window < min(o.Ages.Max, claim.WindowMax) || a.Retention < a.Window || a.Window > claim.WindowMax {
-				t.Fatalf("seed %d: %s: %+v of %+v", seed, what, a, o)
+				t.Fatalf("seed %d: %s: advice %+v is out of bounds for observation %+v", seed, what, a, o)
 			}
 		}
-		check("before", before)
+		checkBounds("before", before)
 		what := "an older redelivery"
 		switch r.IntN(3) {
 		case 0:
 			if o.Ages.Total() < SamplesMin {
-				continue // one more may be the one that makes them enough
+				continue // one more sample could reach SamplesMin and allow a shorter window
 			}
-			late(o.Ages.Max + draw(o.Window))
+			noteRedelivery(o.Ages.Max + draw(o.Window))
 		case 1:
 			what = "a claim that was too old"
 			o.TooOld.Note(draw(100 * day))
 		case 2:
-			what = "a longer window of the settings"
+			what = "a longer upstream window"
 			o.Upstream += draw(300 * day)
 			o.Upstream = min(o.Upstream, claim.WindowMax)
 		}
 		after := Of(&o)
-		check(what, after)
+		checkBounds(what, after)
 		if after.Window < before.Window {
-			t.Fatalf("seed %d: %s makes %v of %v: %+v", seed, what, after.Window, before.Window, o)
+			t.Fatalf("seed %d: %s shortened the window to %v from %v: %+v", seed, what, after.Window, before.Window, o)
 		}
 	}
 }
 
-// TestRoundUp: a longer time never becomes the shorter one.
-func TestRoundUp(t *testing.T) {
+func TestRoundUpIsMonotoneAndNeverRoundsDown(t *testing.T) {
 	t.Parallel()
 	last := time.Duration(0)
 	for d := time.Duration(0); d < 3*day; d += 333 * time.Millisecond {
 		got := roundUp(d)
 		if got < d || got < last {
-			t.Fatalf("%v becomes %v, after %v", d, got, last)
+			t.Fatalf("roundUp(%v) = %v, want at least the input and the previous result %v", d, got, last)
 		}
 		last = got
 	}

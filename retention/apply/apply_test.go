@@ -22,8 +22,8 @@ func request(tenant claim.TenantID, consumer, event string) claim.Request {
 	}
 }
 
-// always is a target that stays in force.
-func always(context.Context) error { return nil }
+// stillInEffect is the check that Apply calls before it writes. It reports that the target policy is still in effect.
+func stillInEffect(context.Context) error { return nil }
 
 func insert(t *testing.T, s storage.Store, reqs ...claim.Request) {
 	t.Helper()
@@ -32,11 +32,10 @@ func insert(t *testing.T, s storage.Store, reqs ...claim.Request) {
 	}
 }
 
-// TestApply: all records of the consumer follow, in as many steps as it takes, and no
-// others; what a preview counts is what happens; doing it again changes nothing.
-func TestApply(t *testing.T) {
+// The preview must count exactly what Apply then changes, and a second Apply must change nothing.
+func TestApplyChangesRetentionOfOnlyTheTargetConsumer(t *testing.T) {
 	t.Parallel()
-	const n = 1203
+	const n = 1203 // needs several steps
 	clock := storagetest.NewClock(storagetest.Start)
 	s := storagetest.NewModel(clock.Now, time.Hour)
 	for i := range n {
@@ -45,16 +44,16 @@ func TestApply(t *testing.T) {
 	insert(t, s, request(7, "orders2", "a"), request(8, "orders", "a"))
 	clock.Advance(time.Hour)
 	target := apply.Target{Tenant: 7, Consumer: "orders", Window: 2 * time.Hour, Retention: 10 * time.Hour}
-	seen := all(t, func(c []byte) (apply.Step, error) { return target.Preview(t.Context(), s, c) })
-	if want := (apply.Effect{Looked: n, Shorter: n, Shifts: [5]apply.Shift{{}, {}, {Shorter: n}}}); seen.Effect != want || seen.Changed != 0 {
-		t.Fatalf("preview: %+v", seen)
+	previewed := runAllSteps(t, func(c []byte) (apply.Step, error) { return target.Preview(t.Context(), s, c) })
+	if want := (apply.Effect{Looked: n, Shorter: n, Shifts: [5]apply.Shift{{}, {}, {Shorter: n}}}); previewed.Effect != want || previewed.Changed != 0 {
+		t.Fatalf("preview = %+v, want effect %+v and no change", previewed, want)
 	}
-	done := all(t, func(c []byte) (apply.Step, error) { return target.Apply(t.Context(), s, c, always) })
-	if done.Effect != seen.Effect || done.Changed != n {
-		t.Fatalf("apply: %+v", done)
+	applied := runAllSteps(t, func(c []byte) (apply.Step, error) { return target.Apply(t.Context(), s, c, stillInEffect) })
+	if applied.Effect != previewed.Effect || applied.Changed != n {
+		t.Fatalf("apply = %+v, want the previewed effect and every record changed", applied)
 	}
-	if again := all(t, func(c []byte) (apply.Step, error) { return target.Apply(t.Context(), s, c, always) }); again.Changed != 0 || again.Effect.Unchanged != n {
-		t.Fatalf("again: %+v", again)
+	if again := runAllSteps(t, func(c []byte) (apply.Step, error) { return target.Apply(t.Context(), s, c, stillInEffect) }); again.Changed != 0 || again.Effect.Unchanged != n {
+		t.Fatalf("second apply = %+v, want every record unchanged", again)
 	}
 	for key, want := range map[claim.Key]time.Duration{
 		request(7, "orders", "5").Key: 10 * time.Hour, request(7, "orders2", "a").Key: retention, request(8, "orders", "a").Key: retention,
@@ -66,13 +65,13 @@ func TestApply(t *testing.T) {
 	}
 }
 
-// all sums the steps.
-func all(t *testing.T, step func(cursor []byte) (apply.Step, error)) (sum apply.Step) {
+// runAllSteps runs step until it returns no cursor, and sums the results.
+func runAllSteps(t *testing.T, step func(cursor []byte) (apply.Step, error)) (sum apply.Step) {
 	t.Helper()
 	for n, cursor := 0, []byte(nil); ; n++ {
 		s, err := step(cursor)
 		if err != nil || n > 100 {
-			t.Fatal(n, err)
+			t.Fatalf("step %d: error %v, want none and an end within 100 steps", n, err)
 		}
 		sum.Effect, sum.Changed = sum.Effect.Plus(&s.Effect), sum.Changed+s.Changed
 		if cursor = s.Cursor; cursor == nil {
@@ -81,8 +80,8 @@ func all(t *testing.T, step func(cursor []byte) (apply.Step, error)) (sum apply.
 	}
 }
 
-// TestEffect: every kind of record is counted as what becomes of it.
-func TestEffect(t *testing.T) {
+// Effect.Shifts is a histogram of how far expiries move, from at most an hour in bucket 0 upward.
+func TestPreviewClassifiesHowEachExpiryWouldMove(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		after             time.Duration // since the claim
@@ -90,17 +89,17 @@ func TestEffect(t *testing.T) {
 		window, retention time.Duration
 		want              apply.Effect
 	}{
-		"follows already":     {0, nil, window, retention, apply.Effect{Unchanged: 1}},
-		"expired":             {retention, nil, window, 9 * retention, apply.Effect{Unchanged: 1}},
-		"longer by an hour":   {0, nil, window, retention + time.Hour, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{{Longer: 1}}}},
-		"longer by more":      {0, nil, window, retention + time.Hour + 1000, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{{}, {Longer: 1}}}},
-		"far longer":          {0, nil, window, 100 * 24 * time.Hour, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{4: {Longer: 1}}}},
-		"window alone":        {0, nil, time.Hour, retention, apply.Effect{SameExpiry: 1}},
-		"a window from now":   {47 * time.Hour, nil, 2 * time.Hour, 2 * time.Hour, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{{Longer: 1}}}},
-		"in doubt":            {time.Hour, func(r *claim.Request) { r.Policy.Hold = true }, time.Hour, time.Hour, apply.Effect{SameExpiry: 1}},
-		"a live hold":         {0, func(r *claim.Request) { r.Policy.Hold = true }, time.Hour, 47 * time.Hour, apply.Effect{Shorter: 1, Shifts: [5]apply.Shift{{Shorter: 1}}}},
-		"completed long ago":  {time.Hour, func(r *claim.Request) { r.Record = &claim.Completion{Outcome: claim.Succeeded} }, time.Hour, 40 * time.Hour, apply.Effect{Shorter: 1, Shifts: [5]apply.Shift{{}, {Shorter: 1}}}},
-		"shortened to a week": {0, func(r *claim.Request) { r.Policy.Retention = 40 * 24 * time.Hour }, window, 7 * 24 * time.Hour, apply.Effect{Shorter: 1, Shifts: [5]apply.Shift{4: {Shorter: 1}}}},
+		"same policy":                           {0, nil, window, retention, apply.Effect{Unchanged: 1}},
+		"expired":                               {retention, nil, window, 9 * retention, apply.Effect{Unchanged: 1}},
+		"longer by an hour":                     {0, nil, window, retention + time.Hour, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{{Longer: 1}}}},
+		"longer by more":                        {0, nil, window, retention + time.Hour + 1000, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{{}, {Longer: 1}}}},
+		"far longer":                            {0, nil, window, 100 * 24 * time.Hour, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{4: {Longer: 1}}}},
+		"only the window changes":               {0, nil, time.Hour, retention, apply.Effect{SameExpiry: 1}},
+		"kept for at least one window from now": {47 * time.Hour, nil, 2 * time.Hour, 2 * time.Hour, apply.Effect{Longer: 1, Shifts: [5]apply.Shift{{Longer: 1}}}},
+		"in doubt":                              {time.Hour, func(r *claim.Request) { r.Policy.Hold = true }, time.Hour, time.Hour, apply.Effect{SameExpiry: 1}},
+		"live lease under HOLD":                 {0, func(r *claim.Request) { r.Policy.Hold = true }, time.Hour, 47 * time.Hour, apply.Effect{Shorter: 1, Shifts: [5]apply.Shift{{Shorter: 1}}}},
+		"completed long ago":                    {time.Hour, func(r *claim.Request) { r.Record = &claim.Completion{Outcome: claim.Succeeded} }, time.Hour, 40 * time.Hour, apply.Effect{Shorter: 1, Shifts: [5]apply.Shift{{}, {Shorter: 1}}}},
+		"shortened to a week":                   {0, func(r *claim.Request) { r.Policy.Retention = 40 * 24 * time.Hour }, window, 7 * 24 * time.Hour, apply.Effect{Shorter: 1, Shifts: [5]apply.Shift{4: {Shorter: 1}}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -115,25 +114,25 @@ func TestEffect(t *testing.T) {
 			target := apply.Target{Tenant: 7, Consumer: "orders", Window: row.window, Retention: row.retention}
 			row.want.Looked = 1
 			if got, err := target.Preview(t.Context(), s, nil); err != nil || got.Effect != row.want {
-				t.Errorf("%+v, want %+v; %v", got.Effect, row.want, err)
+				t.Errorf("effect = %+v, want %+v; error %v", got.Effect, row.want, err)
 			}
 		})
 	}
 }
 
-// moving changes records behind the back of whoever has listed them.
-type moving struct {
+// conflictingStore extends each record's lease just before Replace, so that the swap finds a changed record.
+type conflictingStore struct {
 	*storagetest.Model
-	left int // how often
-	fail error
+	conflictsLeft int // conflicts left to cause; negative means unlimited
+	fail          error
 }
 
-func (m *moving) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+func (m *conflictingStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	if m.fail != nil {
 		return nil, m.fail
 	}
-	if m.left != 0 {
-		m.left--
+	if m.conflictsLeft != 0 {
+		m.conflictsLeft--
 		for i := range swaps {
 			found, err := m.Get(ctx, []claim.Key{swaps[i].Key})
 			if err != nil {
@@ -148,67 +147,65 @@ func (m *moving) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Fou
 	return m.Model.Replace(ctx, swaps)
 }
 
-// TestMoving: what changes between the look and the write is looked at again, and no
-// longer than a few times.
-func TestMoving(t *testing.T) {
+func TestApplyRetriesConflictingWritesABoundedNumberOfTimes(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
-		moves   int
-		fail    error
-		changed int64
-		err     error
+		conflicts int
+		fail      error
+		changed   int64
+		err       error
 	}{{0, nil, 1, nil}, {1, nil, 1, nil}, {4, nil, 1, nil}, {-1, nil, 0, apply.ErrMoving}, {0, storage.ErrUnavailable, 0, storage.ErrUnavailable}} {
 		clock := storagetest.NewClock(storagetest.Start)
-		s := &moving{Model: storagetest.NewModel(clock.Now, time.Hour), left: row.moves, fail: row.fail}
+		s := &conflictingStore{Model: storagetest.NewModel(clock.Now, time.Hour), conflictsLeft: row.conflicts, fail: row.fail}
 		insert(t, s, request(7, "orders", "a"))
 		target := apply.Target{Tenant: 7, Consumer: "orders", Window: time.Hour, Retention: 3 * time.Hour}
-		done, err := target.Apply(t.Context(), s, nil, always)
+		done, err := target.Apply(t.Context(), s, nil, stillInEffect)
 		if !errors.Is(err, row.err) || done.Changed != row.changed {
-			t.Errorf("%d moves: %+v, %v", row.moves, done, err)
+			t.Errorf("%d conflicts: changed %d, error %v; want %d, %v", row.conflicts, done.Changed, err, row.changed, row.err)
 		}
 	}
 }
 
-// TestNotInForce: what is read before a policy is raised may be shortened after, as the
-// horizon allows for. What is claimed since is never: not in the same step, and not
-// where its key had an expired life that the step has read.
-func TestNotInForce(t *testing.T) {
+// Apply may shorten a record that it read before the policy was raised, because the
+// horizon allows for that. It must not shorten a record that was claimed since, even
+// one that replaced an expired record that the step had already read.
+func TestApplyStopsWritingOnceThePolicyIsRaised(t *testing.T) {
 	t.Parallel()
 	raised := errors.New("raised")
-	for name, good := range map[string]int{"before the first write": 0, "before it is written again": 1} {
+	for name, passingChecks := range map[string]int{"before the first write": 0, "before it is written again": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			clock := storagetest.NewClock(storagetest.Start)
-			s := &reborn{Model: storagetest.NewModel(clock.Now, time.Hour), clock: clock}
+			s := &reclaimingStore{Model: storagetest.NewModel(clock.Now, time.Hour), clock: clock}
 			insert(t, s, request(7, "orders", "a"))
 			clock.Advance(retention - 1)
 			target := apply.Target{Tenant: 7, Consumer: "orders", Window: time.Hour, Retention: 3 * time.Hour}
-			asked := 0
+			checks := 0
 			done, err := target.Apply(t.Context(), s, nil, func(context.Context) error {
-				if asked++; asked > good {
+				if checks++; checks > passingChecks {
 					return raised
 				}
 				return nil
 			})
-			if !errors.Is(err, raised) || done.Changed != 0 || s.replaces != good {
-				t.Errorf("%+v, %v; written %d times", done, err, s.replaces)
+			if !errors.Is(err, raised) || done.Changed != 0 || s.replaces != passingChecks {
+				t.Errorf("Apply = %+v, %v after %d writes; want no change, %v, %d writes", done, err, s.replaces, raised, passingChecks)
 			}
 			found, err := s.Get(t.Context(), []claim.Key{request(7, "orders", "a").Key})
 			if err != nil || found[0].Record.Policy.Retention != retention {
-				t.Errorf("%+v, %v", found, err)
+				t.Errorf("Get = %+v, %v; want the original retention", found, err)
 			}
 		})
 	}
 }
 
-// reborn begins each record's next life before it is written.
-type reborn struct {
+// reclaimingStore lets each record expire and be claimed again just before Replace.
+type reclaimingStore struct {
 	*storagetest.Model
 	clock    *storagetest.Clock
 	replaces int
 }
 
-func (m *reborn) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+func (m *reclaimingStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	m.replaces++
 	m.clock.Advance(time.Hour)
 	for i := range swaps {
@@ -219,7 +216,7 @@ func (m *reborn) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Fou
 		req := request(7, "orders", swaps[i].Key.EventID)
 		req.Attempt = claim.AttemptID{2}
 		if again, err := m.Model.Replace(ctx, []claim.Swap{claim.NewSwap(claim.BeginAnew, &found[0].Record, &req)}); err != nil || !again[0].Applied {
-			return nil, fmt.Errorf("not born again: %+v, %w", again, err)
+			return nil, fmt.Errorf("the expired event was not claimed again: %+v, %w", again, err)
 		}
 	}
 	return m.Model.Replace(ctx, swaps)

@@ -12,8 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestLife: who has a shard, and where the next one goes on.
-func TestLife(t *testing.T) {
+func TestShardLeaseIsExclusiveAndPassesOnItsCursor(t *testing.T) {
 	t.Parallel()
 	ctx, clock := t.Context(), storagetest.NewClock(storagetest.Start)
 	reg := storagetest.NewRegistryModel(clock.Now)
@@ -26,36 +25,36 @@ func TestLife(t *testing.T) {
 	}
 	a, cursor := begin("a")
 	if a == nil || cursor != "" {
-		t.Fatalf("the first begins at %q", cursor)
+		t.Fatalf("first owner: cursor %q, want the lease with an empty cursor", cursor)
 	}
 	if b, _ := begin("b"); b != nil {
-		t.Fatal("two have it")
+		t.Fatal("b acquired the lease while a held it")
 	}
 	if held, err := a.Save(ctx, []byte("1")); err != nil || !held {
-		t.Fatal(held, err)
+		t.Fatalf("Save by the owner = %v, %v; want true, nil", held, err)
 	}
-	clock.Advance(shift.LeaseTTL) // a was held up
+	clock.Advance(shift.LeaseTTL) // a stalls until its lease expires
 	b, cursor := begin("b")
 	if b == nil || cursor != "1" {
-		t.Fatalf("the second begins at %q", cursor)
+		t.Fatalf("takeover: cursor %q, want the lease with the cursor that a saved", cursor)
 	}
 	if kept, err := a.Prolong(ctx); err != nil || kept.Held {
-		t.Errorf("both have it: %+v, %v", kept, err)
+		t.Errorf("Prolong after the takeover = %+v, %v; want not held", kept, err)
 	}
 	if held, err := a.Save(ctx, []byte("9")); err != nil || held {
-		t.Errorf("who lost it saves: %v", err)
+		t.Errorf("Save after the takeover: error %v, want not held and no error", err)
 	}
-	over, cancel := context.WithCancel(ctx)
+	canceled, cancel := context.WithCancel(ctx)
 	cancel()
-	if err := b.End(over, []byte("2")); err != nil {
+	if err := b.End(canceled, []byte("2")); err != nil {
 		t.Fatal(err)
 	}
-	kept, err := a.Prolong(ctx) // nobody has it, and somebody was there
+	kept, err := a.Prolong(ctx) // the lease is free, and b has moved the cursor
 	if err != nil || !kept.Held || !kept.Moved || string(kept.Cursor) != "2" {
-		t.Errorf("it comes back: %+v, %v", kept, err)
+		t.Errorf("Prolong of a free lease = %+v, %v; want held, and moved to cursor 2", kept, err)
 	}
 	if kept, err = a.Prolong(ctx); err != nil || !kept.Held || kept.Moved {
-		t.Errorf("it stays: %+v, %v", kept, err)
+		t.Errorf("second Prolong = %+v, %v; want held and not moved", kept, err)
 	}
 	all, err := reg.Leases(ctx)
 	if err != nil {
@@ -63,18 +62,18 @@ func TestLife(t *testing.T) {
 	}
 	l := shift.Sort(all.Leases, 2, func(n int) string { return map[int]string{0: "none", 1: "work/0"}[n] })
 	if l[0].Owner != "" || !shift.Taken(&l[1], "b", all.Now) || shift.Taken(&l[1], "a", all.Now) || shift.Taken(&l[1], "b", l[1].Until) {
-		t.Errorf("leases are %+v", l)
+		t.Errorf("leases = %+v, want shard 0 free and shard 1 held by a until it expires", l)
 	}
 }
 
-// applier fails a number of times.
-type applier struct {
+// failingApplier fails its first calls with err, and counts the calls for each change ID.
+type failingApplier struct {
 	fails int
 	err   error
 	ids   map[registry.ID]int
 }
 
-func (a *applier) Apply(_ context.Context, c registry.Change) (registry.Applied, error) {
+func (a *failingApplier) Apply(_ context.Context, c registry.Change) (registry.Applied, error) {
 	a.ids[c.ID]++
 	if a.fails--; a.fails >= 0 {
 		return registry.Applied{}, a.err
@@ -82,22 +81,22 @@ func (a *applier) Apply(_ context.Context, c registry.Change) (registry.Applied,
 	return registry.Applied{}, nil
 }
 
-// TestApply: what is not known is asked again, with the same ID, and not for ever.
-func TestApply(t *testing.T) {
+// Apply retries an unknown outcome or an unavailable store, up to five tries. It does not retry a conflict.
+func TestApplyRetriesTransientErrorsWithTheSameChangeID(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		fails, tries int
 		err          error
-		fine         bool
+		wantSuccess  bool
 	}{
 		{0, 1, nil, true}, {4, 5, storage.ErrUnknown, true}, {2, 3, storage.ErrUnavailable, true},
 		{9, 5, storage.ErrUnknown, false}, {9, 1, registry.ErrConflict, false},
 	} {
-		a := &applier{fails: c.fails, err: c.err, ids: map[registry.ID]int{}}
+		a := &failingApplier{fails: c.fails, err: c.err, ids: map[registry.ID]int{}}
 		id := registry.NewID()
 		_, err := shift.Apply(t.Context(), a, func(context.Context, time.Duration) error { return nil }, registry.Change{ID: id})
-		if (err == nil) != c.fine || !c.fine && !errors.Is(err, c.err) || a.ids[id] != c.tries || len(a.ids) != 1 {
-			t.Errorf("%+v: %v after %v", c, err, a.ids)
+		if (err == nil) != c.wantSuccess || !c.wantSuccess && !errors.Is(err, c.err) || a.ids[id] != c.tries || len(a.ids) != 1 {
+			t.Errorf("case %+v: got error %v, tries by change ID %v", c, err, a.ids)
 		}
 	}
 }

@@ -8,16 +8,18 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-func TestRate(t *testing.T) {
+// The rate is in rows per second. In a load, expiring is the keys that expire per second,
+// lag is how long the oldest key has been due, and busy means that the server is overloaded.
+func TestSweepRateFollowsExpiryRateLagAndServerLoad(t *testing.T) {
 	t.Parallel()
 	const hour, day = time.Hour, 24 * time.Hour
 	for name, row := range map[string]struct {
 		load load
 		want float64
 	}{
-		"nothing is known":                            {load{stored: -1, window: day}, rateMinIdle},
-		"nothing is known, busy":                      {load{stored: -1, window: day, busy: true}, rateMin},
-		"keeps up with half as much to spare":         {load{expiring: 4000, window: day}, 6000},
+		"no measurements":                             {load{stored: -1, window: day}, rateMinIdle},
+		"no measurements, busy":                       {load{stored: -1, window: day, busy: true}, rateMin},
+		"1.5 times the expiry rate":                   {load{expiring: 4000, window: day}, 6000},
 		"few keys":                                    {load{expiring: 10, window: day}, rateMinIdle},
 		"few keys, busy":                              {load{expiring: 10, window: day, busy: true}, rateMin},
 		"half an hour behind":                         {load{expiring: 4000, lag: hour / 2, window: day}, 6000},
@@ -39,9 +41,8 @@ func TestRate(t *testing.T) {
 	}
 }
 
-// TestBusyBacklogIsBounded: traffic that never has room does not starve the
-// sweep: no key is due for longer than about a window.
-func TestBusyBacklogIsBounded(t *testing.T) {
+// Constant overload must not starve the sweep: no key stays due for more than about a window.
+func TestBacklogStaysBoundedOnABusyServer(t *testing.T) {
 	t.Parallel()
 	const expiring, window = 2000.0, 6 * time.Hour
 	backlog := 0.0
@@ -54,8 +55,7 @@ func TestBusyBacklogIsBounded(t *testing.T) {
 	}
 }
 
-// TestBacklogGoesWithinOneWindow, whatever its size, while nothing is in the way.
-func TestBacklogGoesWithinOneWindow(t *testing.T) {
+func TestIdleServerClearsAnyBacklogWithinOneWindow(t *testing.T) {
 	t.Parallel()
 	for _, behind := range []time.Duration{time.Hour, 12 * time.Hour, 5 * 24 * time.Hour} {
 		const expiring, window = 500.0, 24 * time.Hour
@@ -71,53 +71,54 @@ func TestBacklogGoesWithinOneWindow(t *testing.T) {
 	}
 }
 
-func TestPace(t *testing.T) {
+// After a step of n rows, pace sets the next step's size, and a wait that keeps the rate.
+// pace.late is lost time, which later waits make up.
+func TestStepSizeAndWaitAdaptToStepDuration(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		from pace
-		n    int
+		rows int
 		took time.Duration
 		rate float64
 		want pace
 		wait time.Duration
 	}{
-		"the first step":              {pace{}, 100, time.Millisecond, 1000, pace{size: 200}, 99 * time.Millisecond},
-		"fast steps grow":             {pace{size: 500}, 500, stepFast, 1000, pace{size: 600}, 450 * time.Millisecond},
-		"to the most":                 {pace{size: 1000}, 1000, 0, 1000, pace{size: 1000}, time.Second},
-		"between fast and slow":       {pace{size: 500}, 500, stepSlow, 1000, pace{size: 500}, 250 * time.Millisecond},
-		"slow steps are halved":       {pace{size: 500}, 500, stepSlow + 1, 1000, pace{size: 250}, 250*time.Millisecond - 1},
-		"never below the least":       {pace{size: 150}, 150, time.Second, 1000, pace{size: 100, late: 850 * time.Millisecond}, 0},
-		"too slow for any wait":       {pace{size: 500}, 500, time.Minute, 1000, pace{size: 250, late: lateMax}, 0},
-		"lost time is made up":        {pace{size: 100, late: 40 * time.Millisecond}, 100, 0, 1000, pace{size: 200}, 60 * time.Millisecond},
-		"the wait is bounded":         {pace{size: 100}, 1000, 0, 100, pace{size: 200}, waitMax},
-		"a clock that stepped back":   {pace{size: 100}, 100, -time.Hour, 1000, pace{size: 200}, 100 * time.Millisecond},
-		"nothing to look at":          {pace{size: 100}, 0, 0, 1000, pace{size: 200}, 0},
-		"success forgets what failed": {pace{size: 100, fails: 3}, 100, stepFast + 1, 1000, pace{size: 100}, 49*time.Millisecond + 999999},
+		"the first step":                   {pace{}, 100, time.Millisecond, 1000, pace{size: 200}, 99 * time.Millisecond},
+		"fast steps grow":                  {pace{size: 500}, 500, stepFast, 1000, pace{size: 600}, 450 * time.Millisecond},
+		"never above the maximum":          {pace{size: 1000}, 1000, 0, 1000, pace{size: 1000}, time.Second},
+		"between fast and slow":            {pace{size: 500}, 500, stepSlow, 1000, pace{size: 500}, 250 * time.Millisecond},
+		"slow steps are halved":            {pace{size: 500}, 500, stepSlow + 1, 1000, pace{size: 250}, 250*time.Millisecond - 1},
+		"never below the minimum":          {pace{size: 150}, 150, time.Second, 1000, pace{size: 100, late: 850 * time.Millisecond}, 0},
+		"too slow for any wait":            {pace{size: 500}, 500, time.Minute, 1000, pace{size: 250, late: lateMax}, 0},
+		"lost time is made up":             {pace{size: 100, late: 40 * time.Millisecond}, 100, 0, 1000, pace{size: 200}, 60 * time.Millisecond},
+		"the wait is bounded":              {pace{size: 100}, 1000, 0, 100, pace{size: 200}, waitMax},
+		"a clock that stepped back":        {pace{size: 100}, 100, -time.Hour, 1000, pace{size: 200}, 100 * time.Millisecond},
+		"empty step":                       {pace{size: 100}, 0, 0, 1000, pace{size: 200}, 0},
+		"success resets the failure count": {pace{size: 100, fails: 3}, 100, stepFast + 1, 1000, pace{size: 100}, 49*time.Millisecond + 999999},
 	} {
-		if got, wait := row.from.succeeded(row.n, row.took, row.rate); got != row.want || (wait-row.wait).Abs() > time.Microsecond {
+		if got, wait := row.from.succeeded(row.rows, row.took, row.rate); got != row.want || (wait-row.wait).Abs() > time.Microsecond {
 			t.Errorf("%s: %+v and %v, want %+v and %v", name, got, wait, row.want, row.wait)
 		}
 	}
 }
 
-func TestPaceOfFailures(t *testing.T) {
+func TestFailedStepsShrinkAndBackOffUntilThePassGivesUp(t *testing.T) {
 	t.Parallel()
 	p := pace{size: 1000}
 	for i, want := range []struct {
-		size int
-		wait time.Duration
-		more bool
+		size  int
+		wait  time.Duration
+		retry bool
 	}{{500, time.Second, true}, {250, 2 * time.Second, true}, {125, 4 * time.Second, true}, {100, 8 * time.Second, true}, {100, 0, false}, {100, time.Second, true}} {
 		next, wait, more := p.failed()
-		if next.size != want.size || wait != want.wait || more != want.more {
-			t.Fatalf("failure %d: size %d, wait %v, more %v; want %+v", i+1, next.size, wait, more, want)
+		if next.size != want.size || wait != want.wait || more != want.retry {
+			t.Fatalf("failure %d: size %d, wait %v, retry %v; want %+v", i+1, next.size, wait, more, want)
 		}
 		p = next
 	}
 }
 
-// TestPaceIsBounded: whatever happens, steps and waits are in their bounds.
-func TestPaceIsBounded(t *testing.T) {
+func TestStepSizeRateAndWaitStayInBoundsUnderRandomLoad(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -130,7 +131,7 @@ func TestPaceIsBounded(t *testing.T) {
 		rate := l.rate()
 		limit := p.limit(rate)
 		if limit < stepMin || limit > stepMax || rate < rateMin || rate > keepUpFactor*l.expiring+clearingMax {
-			t.Fatalf("%+v, %+v: steps of %d, %v rows/s", p, l, limit, rate)
+			t.Fatalf("pace %+v, load %+v: step size %d or rate %v rows/s is out of bounds", p, l, limit, rate)
 		}
 		var wait time.Duration
 		if r.IntN(4) == 0 {
@@ -139,7 +140,7 @@ func TestPaceIsBounded(t *testing.T) {
 			p, wait = p.succeeded(r.IntN(limit+1), time.Duration(r.Int64N(int64(time.Second))), rate)
 		}
 		if wait < 0 || wait > backoffMax || p.size < stepMin || p.size > stepMax {
-			t.Fatalf("wait %v, %+v", wait, p)
+			t.Fatalf("wait %v or the size of pace %+v is out of bounds", wait, p)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// soak asks for the long forms.
+// soak reports whether to run the long forms of the tests.
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 
 const (
@@ -29,40 +29,40 @@ const (
 	lease     = time.Minute
 )
 
-// world is a store and a registry that share a clock, and whose waits pass at
-// once, by moving it.
-type world struct {
-	clock    *storagetest.Clock
-	store    storage.Store
-	registry *dying
-	busy     bool
-	waited   func(time.Duration) // told of every wait of a sweeper; nil: nobody
+// fixture is a store and a registry that share a fake clock. A sweeper's wait advances
+// that clock and returns at once. The store has three shards.
+type fixture struct {
+	clock      *storagetest.Clock
+	store      storage.Store
+	registry   *crashingRegistry
+	serverBusy bool
+	onWait     func(time.Duration) // if set, called after each wait of a sweeper
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	clock := storagetest.NewClock(storagetest.Start)
-	return &world{
+	return &fixture{
 		clock: clock, store: storagetest.NewModel(clock.Now, grace),
-		registry: &dying{Registry: storagetest.NewRegistryModel(clock.Now), left: -1},
+		registry: &crashingRegistry{Registry: storagetest.NewRegistryModel(clock.Now), callsLeft: -1},
 	}
 }
 
-func (w *world) config(owner string) sweep.Config {
+func (w *fixture) config(owner string) sweep.Config {
 	return sweep.Config{
 		Store: w.store, Registry: w.registry, Owner: owner, Clock: w.clock.Now,
 		Pause: func(ctx context.Context, d time.Duration) error {
 			w.clock.Advance(d)
-			if w.waited != nil {
-				w.waited(d)
+			if w.onWait != nil {
+				w.onWait(d)
 			}
 			return ctx.Err()
 		},
-		Busy: func() bool { return w.busy },
+		Busy: func() bool { return w.serverBusy },
 	}
 }
 
-func (w *world) sweeper(t *testing.T, change ...func(*sweep.Config)) *sweep.Sweeper {
+func (w *fixture) newSweeper(t *testing.T, change ...func(*sweep.Config)) *sweep.Sweeper {
 	t.Helper()
 	c := w.config("server-" + fmt.Sprint(len(change)))
 	for _, f := range change {
@@ -75,7 +75,7 @@ func (w *world) sweeper(t *testing.T, change ...func(*sweep.Config)) *sweep.Swee
 	return s
 }
 
-func owner(name string) func(*sweep.Config) { return func(c *sweep.Config) { c.Owner = name } }
+func withOwner(name string) func(*sweep.Config) { return func(c *sweep.Config) { c.Owner = name } }
 
 func request(event string, attempt byte) claim.Request {
 	return claim.Request{
@@ -84,8 +84,8 @@ func request(event string, attempt byte) claim.Request {
 	}
 }
 
-// fill stores n claims, and returns when they are due.
-func (w *world) fill(t *testing.T, prefix string, n int) (due claim.Time) {
+// insertClaims stores n claims, and returns when they are due for deletion.
+func (w *fixture) insertClaims(t *testing.T, prefix string, n int) (due claim.Time) {
 	t.Helper()
 	for from := 0; from < n; from += claim.BatchItemsMax {
 		var reqs []claim.Request
@@ -101,9 +101,8 @@ func (w *world) fill(t *testing.T, prefix string, n int) (due claim.Time) {
 	return due
 }
 
-// decided is the answer to one claim, as the arbiter finds it, and what is stored
-// then.
-func decided(ctx context.Context, store storage.Store, req *claim.Request) (claim.Decision, storage.Found, error) {
+// decideClaim runs one claim to its decision as the server does, and also returns the stored record.
+func decideClaim(ctx context.Context, store storage.Store, req *claim.Request) (claim.Decision, storage.Found, error) {
 	found, err := store.InsertOrGet(ctx, []claim.Request{*req})
 	for range 3 {
 		if err == nil {
@@ -122,22 +121,22 @@ func decided(ctx context.Context, store storage.Store, req *claim.Request) (clai
 			return step.Answer.Decision, found[0], nil
 		}
 	}
-	return 0, storage.Found{}, errors.New("it is not decided after three looks")
+	return 0, storage.Found{}, errors.New("no decision after three store calls")
 }
 
-func (w *world) claim(t *testing.T, req *claim.Request) claim.Decision {
+func (w *fixture) claim(t *testing.T, req *claim.Request) claim.Decision {
 	t.Helper()
-	d, _, err := decided(t.Context(), w.store, req)
+	d, _, err := decideClaim(t.Context(), w.store, req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return d
 }
 
-func (w *world) goTo(at claim.Time) { w.clock.Set(at.Std()) }
+func (w *fixture) setClock(at claim.Time) { w.clock.Set(at.Std()) }
 
-// keys is how many records are stored.
-func (w *world) keys(t *testing.T) (n int) {
+// countKeys counts the stored records.
+func (w *fixture) countKeys(t *testing.T) (n int) {
 	t.Helper()
 	if err := w.store.Scan(t.Context(), func(claim.Key) error { n++; return nil }); err != nil {
 		t.Fatal(err)
@@ -145,7 +144,7 @@ func (w *world) keys(t *testing.T) (n int) {
 	return n
 }
 
-func (w *world) status(t *testing.T, s *sweep.Sweeper) sweep.Status {
+func (w *fixture) status(t *testing.T, s *sweep.Sweeper) sweep.Status {
 	t.Helper()
 	st, err := s.Status(t.Context())
 	if err != nil {
@@ -154,60 +153,60 @@ func (w *world) status(t *testing.T, s *sweep.Sweeper) sweep.Status {
 	return st
 }
 
-// dying is the registry of a process that dies: after so many calls none is
-// answered any more. Below 0: it lives.
-type dying struct {
+// crashingRegistry simulates a server crash: after left more calls, every registry call fails.
+// A negative left never fails.
+type crashingRegistry struct {
 	registry.Registry
-	mu   sync.Mutex
-	left int
+	mu        sync.Mutex
+	callsLeft int
 }
 
-func (d *dying) dead() error {
+func (d *crashingRegistry) countCall() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.left == 0 {
+	if d.callsLeft == 0 {
 		return storage.ErrUnavailable
 	}
-	d.left--
+	d.callsLeft--
 	return nil
 }
 
-func (d *dying) live(calls int) {
+func (d *crashingRegistry) failAfterCalls(calls int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.left = calls
+	d.callsLeft = calls
 }
 
-func (d *dying) Lease(ctx context.Context, name, owner string, ttl time.Duration) (registry.Lease, bool, error) {
-	if err := d.dead(); err != nil {
+func (d *crashingRegistry) Lease(ctx context.Context, name, owner string, ttl time.Duration) (registry.Lease, bool, error) {
+	if err := d.countCall(); err != nil {
 		return registry.Lease{}, false, err
 	}
 	return d.Registry.Lease(ctx, name, owner, ttl)
 }
 
-func (d *dying) SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (bool, error) {
-	if err := d.dead(); err != nil {
+func (d *crashingRegistry) SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (bool, error) {
+	if err := d.countCall(); err != nil {
 		return false, err
 	}
 	return d.Registry.SaveCursor(ctx, name, fence, cursor)
 }
 
-func (d *dying) Unlease(ctx context.Context, name string, fence claim.Fence) error {
-	if err := d.dead(); err != nil {
+func (d *crashingRegistry) Unlease(ctx context.Context, name string, fence claim.Fence) error {
+	if err := d.countCall(); err != nil {
 		return err
 	}
 	return d.Registry.Unlease(ctx, name, fence)
 }
 
-func (d *dying) Leases(ctx context.Context) (registry.Leases, error) {
-	if err := d.dead(); err != nil {
+func (d *crashingRegistry) Leases(ctx context.Context) (registry.Leases, error) {
+	if err := d.countCall(); err != nil {
 		return registry.Leases{}, err
 	}
 	return d.Registry.Leases(ctx)
 }
 
-func (d *dying) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
-	if err := d.dead(); err != nil {
+func (d *crashingRegistry) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
+	if err := d.countCall(); err != nil {
 		return registry.JobPage{}, err
 	}
 	return d.Registry.Jobs(ctx, q)

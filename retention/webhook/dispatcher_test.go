@@ -24,21 +24,22 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// try is one call of Send.
-type try struct {
+// sendCall is one call of Send.
+type sendCall struct {
 	id string
 	at time.Duration
 }
 
-// delivered runs a Courier over one batch, in virtual time.
-func delivered(t *testing.T, n int, send func(n int, m webhook.Message) error) (tries []try, out webhook.Outcome, log string, counters webhook.Counters) {
+// deliverBatch runs a dispatcher (Courier) in virtual time over one batch of n messages,
+// with IDs m0, m1 and so on. It passes send the number of the call, starting at 1.
+func deliverBatch(t *testing.T, n int, send func(n int, m webhook.Message) error) (tries []sendCall, out webhook.Outcome, log string, counters webhook.Counters) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		began, text := time.Now(), &bytes.Buffer{}
+		start, text := time.Now(), &bytes.Buffer{}
 		c, err := webhook.NewCourier(webhook.CourierConfig{
 			Pause: pause, Rand: func() float64 { return 0 }, Logger: slog.New(slog.NewTextHandler(text, nil)),
 			Send: func(_ context.Context, m webhook.Message) error {
-				tries = append(tries, try{m.ID, time.Since(began)})
+				tries = append(tries, sendCall{m.ID, time.Since(start)})
 				return send(len(tries), m)
 			},
 		})
@@ -54,7 +55,7 @@ func delivered(t *testing.T, n int, send func(n int, m webhook.Message) error) (
 			b.Messages = append(b.Messages, webhook.Message{ID: fmt.Sprint("m", i), Body: []byte("{}")})
 		}
 		if !c.Offer(b) {
-			t.Error("an empty queue is full")
+			t.Error("Offer to an empty queue = false, want true")
 		}
 		out = <-done
 		cancel()
@@ -66,88 +67,79 @@ func delivered(t *testing.T, n int, send func(n int, m webhook.Message) error) (
 	return tries, out, log, counters
 }
 
-// TestRetries: the same message, with the same ID, at growing distances, until it is
-// taken.
-func TestRetries(t *testing.T) {
+func TestFailedSendIsRetriedWithTheSameIDAndBackoff(t *testing.T) {
 	t.Parallel()
-	tries, out, log, counters := delivered(t, 1, func(n int, _ webhook.Message) error {
+	tries, out, log, counters := deliverBatch(t, 1, func(n int, _ webhook.Message) error {
 		if n < 4 {
 			return &webhook.FailureError{Status: 503}
 		}
 		return nil
 	})
-	want := []try{{"m0", 0}, {"m0", 2 * time.Second}, {"m0", 6 * time.Second}, {"m0", 14 * time.Second}}
+	want := []sendCall{{"m0", 0}, {"m0", 2 * time.Second}, {"m0", 6 * time.Second}, {"m0", 14 * time.Second}}
 	if fmt.Sprint(tries) != fmt.Sprint(want) {
-		t.Errorf("tries are %v", tries)
+		t.Errorf("tries = %v, want %v", tries, want)
 	}
 	if out.Delivered != 1 || out.Failed != 0 || (counters != webhook.Counters{Delivered: 1, Failures: 3}) {
-		t.Errorf("%+v, counters are %+v", out, counters)
+		t.Errorf("outcome = %+v, counters = %+v; want 1 delivery after 3 failures", out, counters)
 	}
 	if strings.Count(log, "delivery failed") != 1 || strings.Count(log, "delivery recovered") != 1 {
-		t.Errorf("the log is\n%s", log)
+		t.Errorf("want one failure line and one recovery line in the log, got:\n%s", log)
 	}
 }
 
-// TestGivenUp: a receiver that never answers is left alone in the end, with few
-// tries and not before 15 minutes.
-func TestGivenUp(t *testing.T) {
+func TestUnreachableReceiverIsGivenUpAfterFewTries(t *testing.T) {
 	t.Parallel()
-	away := errors.New("nobody listens")
-	tries, out, _, counters := delivered(t, 50, func(int, webhook.Message) error { return away })
-	if out.Failed != 50 || !errors.Is(out.Err, away) || counters.GivenUp != 50 || counters.Waiting != 0 {
-		t.Errorf("%+v, counters are %+v", out, counters)
+	unreachable := errors.New("nobody listens")
+	tries, out, _, counters := deliverBatch(t, 50, func(int, webhook.Message) error { return unreachable })
+	if out.Failed != 50 || !errors.Is(out.Err, unreachable) || counters.GivenUp != 50 || counters.Waiting != 0 {
+		t.Errorf("outcome = %+v, counters = %+v; want all 50 given up with the send error", out, counters)
 	}
 	last := tries[len(tries)-1].at
 	if len(tries) > 3*webhook.RoundsMax || last < 15*time.Minute || last > 40*time.Minute {
-		t.Errorf("%d tries, the last after %v", len(tries), last)
+		t.Errorf("%d tries, the last after %v; want at most 3 per round, ending after 15 to 40 minutes", len(tries), last)
 	}
 }
 
-// TestOneIsRefused: a message that the receiver never takes holds up no other.
-func TestOneIsRefused(t *testing.T) {
+func TestRejectedMessageDoesNotDelayTheOthers(t *testing.T) {
 	t.Parallel()
-	tries, out, _, _ := delivered(t, 9, func(_ int, m webhook.Message) error {
+	tries, out, _, _ := deliverBatch(t, 9, func(_ int, m webhook.Message) error {
 		if m.ID == "m4" {
 			return &webhook.FailureError{Status: 400}
 		}
 		return nil
 	})
 	if out.Delivered != 8 || out.Failed != 1 || tries[8].at != 0 || len(tries) != 8+webhook.RoundsMax {
-		t.Errorf("%+v in %d tries", out, len(tries))
+		t.Errorf("outcome = %+v in %d tries, want 8 delivered at once and 1 failed after RoundsMax tries", out, len(tries))
 	}
 }
 
-// TestSomeAreRefused: messages that the receiver never takes, however many begin a
-// batch, keep no other from being tried.
-func TestSomeAreRefused(t *testing.T) {
+func TestRejectionsAtTheStartOfABatchDoNotBlockTheRest(t *testing.T) {
 	t.Parallel()
-	_, out, _, _ := delivered(t, 30, func(_ int, m webhook.Message) error {
+	_, out, _, _ := deliverBatch(t, 30, func(_ int, m webhook.Message) error {
 		if len(m.ID) == 2 { // m0 to m9
 			return &webhook.FailureError{Status: 400}
 		}
 		return nil
 	})
 	if out.Delivered != 20 || out.Failed != 10 {
-		t.Errorf("%+v", out)
+		t.Errorf("outcome = %+v, want 20 delivered and 10 failed", out)
 	}
 }
 
-// TestRetryAfter: a receiver that asks for time gets it.
-func TestRetryAfter(t *testing.T) {
+func TestRetryWaitsForRetryAfter(t *testing.T) {
 	t.Parallel()
-	tries, _, _, _ := delivered(t, 1, func(n int, _ webhook.Message) error {
+	tries, _, _, _ := deliverBatch(t, 1, func(n int, _ webhook.Message) error {
 		if n == 1 {
 			return &webhook.FailureError{Status: 429, RetryAfter: time.Minute}
 		}
 		return nil
 	})
 	if len(tries) != 2 || tries[1].at != time.Minute {
-		t.Errorf("tries are %v", tries)
+		t.Errorf("tries = %v, want a second and last try after 1m", tries)
 	}
 }
 
-// TestQueue: who offers never waits, and is told when there is no room.
-func TestQueue(t *testing.T) {
+func TestOfferToAFullQueueFailsWithoutBlocking(t *testing.T) {
 	t.Parallel()
 	c, err := webhook.NewCourier(webhook.CourierConfig{Pause: pause, Send: func(context.Context, webhook.Message) error { return nil }})
 	if err != nil {
@@ -156,17 +148,15 @@ func TestQueue(t *testing.T) {
 	b := webhook.Batch{Messages: make([]webhook.Message, 2)}
 	for range webhook.QueueMax {
 		if !c.Offer(b) {
-			t.Fatal("it is full before its bound")
+			t.Fatal("Offer failed before the queue held QueueMax batches")
 		}
 	}
 	if c.Offer(b) || c.Counters().Waiting != 2*webhook.QueueMax {
-		t.Errorf("it has no bound: %+v", c.Counters())
+		t.Errorf("counters = %+v, want the extra batch rejected and 2*QueueMax messages waiting", c.Counters())
 	}
 }
 
-// TestCourierEnds: a Courier that is told to end does so within a wait, and says
-// nothing of what it did not deliver.
-func TestCourierEnds(t *testing.T) {
+func TestCancelDuringBackoffStopsRunWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, err := webhook.NewCourier(webhook.CourierConfig{Pause: pause, Send: func(context.Context, webhook.Message) error { return errors.New("away") }})
@@ -176,7 +166,7 @@ func TestCourierEnds(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- c.Run(ctx) }()
-		c.Offer(webhook.Batch{Messages: make([]webhook.Message, 1), Done: func(webhook.Outcome) { t.Error("it is done") }})
+		c.Offer(webhook.Batch{Messages: make([]webhook.Message, 1), Done: func(webhook.Outcome) { t.Error("Done was called for an undelivered batch") }})
 		synctest.Wait()
 		cancel()
 		if err := <-ended; err != nil {
@@ -187,14 +177,14 @@ func TestCourierEnds(t *testing.T) {
 
 func TestRejectedMessagesDoNotEndTheRound(t *testing.T) {
 	t.Parallel()
-	tries, out, _, _ := delivered(t, 100, func(_ int, m webhook.Message) error {
+	tries, out, _, _ := deliverBatch(t, 100, func(_ int, m webhook.Message) error {
 		if m.ID != "m99" {
 			return &webhook.FailureError{Status: 400}
 		}
 		return nil
 	})
-	if out.Delivered != 1 || tries[99] != (try{"m99", 0}) {
-		t.Errorf("%+v in %d tries", out, len(tries))
+	if out.Delivered != 1 || tries[99] != (sendCall{"m99", 0}) {
+		t.Errorf("outcome = %+v in %d tries, want m99 delivered in the first round", out, len(tries))
 	}
 }
 

@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// The example that libraries of Standard Webhooks test themselves with.
+// The test vector that Standard Webhooks libraries use.
 const (
 	vectorSecret    = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 	vectorID        = "msg_p5jXN8AQM9LWM0D4loKWxJek"
@@ -38,12 +38,12 @@ const (
 
 const otherSecret = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 
-// receiver is a real server that notes what it is sent.
+// receiver is a real HTTP server that records its requests.
 type receiver struct {
 	*httptest.Server
 	mu     sync.Mutex
 	status int
-	header http.Header // of the answer
+	header http.Header // response headers
 	got    []received
 }
 
@@ -78,9 +78,9 @@ func newReceiver(t *testing.T, secure bool) *receiver {
 	return r
 }
 
-func sender(t *testing.T, u string, change ...func(*webhook.Config)) *webhook.Sender {
+func newSender(t *testing.T, u string, change ...func(*webhook.Config)) *webhook.Sender {
 	t.Helper()
-	c := webhook.Config{URL: u, Secrets: parse(t, vectorSecret), Clock: func() time.Time { return time.Unix(vectorAt, 0) }}
+	c := webhook.Config{URL: u, Secrets: parseSecrets(t, vectorSecret), Clock: func() time.Time { return time.Unix(vectorAt, 0) }}
 	for _, f := range change {
 		f(&c)
 	}
@@ -91,7 +91,7 @@ func sender(t *testing.T, u string, change ...func(*webhook.Config)) *webhook.Se
 	return s
 }
 
-func parse(t *testing.T, text string) []webhook.Secret {
+func parseSecrets(t *testing.T, text string) []webhook.Secret {
 	t.Helper()
 	s, err := webhook.ParseSecrets(text)
 	if err != nil {
@@ -102,11 +102,10 @@ func parse(t *testing.T, text string) []webhook.Secret {
 
 var vector = webhook.Message{ID: vectorID, Body: []byte(vectorBody)}
 
-// TestSignature: what a receiver is sent, by the convention's own example.
-func TestSignature(t *testing.T) {
+func TestRequestMatchesTheStandardWebhooksTestVector(t *testing.T) {
 	t.Parallel()
 	r := newReceiver(t, false)
-	if err := sender(t, r.URL).Send(t.Context(), vector); err != nil {
+	if err := newSender(t, r.URL).Send(t.Context(), vector); err != nil {
 		t.Fatal(err)
 	}
 	h := r.got[0].header
@@ -118,15 +117,14 @@ func TestSignature(t *testing.T) {
 		}
 	}
 	if string(r.got[0].body) != vectorBody {
-		t.Errorf("the body is %s", r.got[0].body)
+		t.Errorf("body = %s, want %s", r.got[0].body, vectorBody)
 	}
 }
 
-// TestTwoSecrets: while secrets change, a receiver that knows either is content.
-func TestTwoSecrets(t *testing.T) {
+func TestRequestVerifiesWithEitherSecretDuringRotation(t *testing.T) {
 	t.Parallel()
 	r := newReceiver(t, false)
-	s := sender(t, r.URL, func(c *webhook.Config) { c.Secrets = parse(t, otherSecret+"\n\n"+vectorSecret+"\n") })
+	s := newSender(t, r.URL, func(c *webhook.Config) { c.Secrets = parseSecrets(t, otherSecret+"\n\n"+vectorSecret+"\n") })
 	if err := s.Send(t.Context(), vector); err != nil {
 		t.Fatal(err)
 	}
@@ -137,10 +135,10 @@ func TestTwoSecrets(t *testing.T) {
 		}
 	}
 	if verify(vectorSecret, h, []byte(vectorBody+" "), time.Unix(vectorAt, 0)) == nil {
-		t.Error("another body passes")
+		t.Error("a modified body passed verification")
 	}
 	if verify(vectorSecret, h, r.got[0].body, time.Unix(vectorAt+301, 0)) == nil {
-		t.Error("an old message passes")
+		t.Error("a message older than 5 minutes passed verification")
 	}
 }
 
@@ -155,7 +153,7 @@ func verify(secret string, h http.Header, body []byte, now time.Time) error {
 		return err
 	}
 	if age := now.Sub(time.Unix(at, 0)); age.Abs() > 5*time.Minute {
-		return errors.New("too old, or of the future")
+		return errors.New("timestamp is too old or in the future")
 	}
 	mac := hmac.New(sha256.New, key)
 	_, _ = fmt.Fprintf(mac, "%s.%d.%s", h.Get("Webhook-Id"), at, body)
@@ -166,17 +164,16 @@ func verify(secret string, h http.Header, body []byte, now time.Time) error {
 			return nil
 		}
 	}
-	return errors.New("no signature fits")
+	return errors.New("no signature matches")
 }
 
-// TestAnswers: only 2xx is delivered; redirects are not followed.
-func TestAnswers(t *testing.T) {
+func TestOnly2xxIsDeliveredAndRedirectsAreNotFollowed(t *testing.T) {
 	t.Parallel()
 	target := newReceiver(t, false)
 	for _, c := range []struct {
-		status int
-		header string
-		after  time.Duration
+		status           int
+		retryAfterHeader string
+		wantRetryAfter   time.Duration
 	}{
 		{200, "", 0},
 		{299, "", 0},
@@ -192,15 +189,15 @@ func TestAnswers(t *testing.T) {
 		r := newReceiver(t, false)
 		r.status = c.status
 		r.header.Set("Location", target.URL)
-		r.header.Set("Retry-After", c.header)
-		err := sender(t, r.URL).Send(t.Context(), vector)
+		r.header.Set("Retry-After", c.retryAfterHeader)
+		err := newSender(t, r.URL).Send(t.Context(), vector)
 		var f *webhook.FailureError
 		if c.status < 300 {
 			if err != nil {
-				t.Errorf("%d: %v", c.status, err)
+				t.Errorf("status %d: Send = %v, want nil", c.status, err)
 			}
-		} else if !errors.As(err, &f) || f.Status != c.status || f.RetryAfter != c.after {
-			t.Errorf("%d: %v, %+v", c.status, err, f)
+		} else if !errors.As(err, &f) || f.Status != c.status || f.RetryAfter != c.wantRetryAfter {
+			t.Errorf("status %d: Send = %v (%+v), want a FailureError with that status and RetryAfter %v", c.status, err, f, c.wantRetryAfter)
 		}
 	}
 	if len(target.got) != 0 {
@@ -208,8 +205,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// TestWhere: which hosts may be connected to.
-func TestWhere(t *testing.T) {
+func TestHostResolvingToAPrivateAddressNeedsTheAllowList(t *testing.T) {
 	t.Parallel()
 	r := newReceiver(t, true)
 	at, err := url.Parse(r.URL)
@@ -218,21 +214,21 @@ func TestWhere(t *testing.T) {
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(r.Certificate())
-	names := map[string][]string{
+	dnsRecords := map[string][]string{
 		"example.com": {"127.0.0.1"}, "mixed.example.com": {"93.184.216.34", "127.0.0.1"}, "ten.example.com": {"10.1.2.3"},
 		"meta.example.com": {"169.254.169.254"}, "mapped.example.com": {"::ffff:10.0.0.1"}, "six.example.com": {"fd00::1"},
 		"nat.example.com": {"64:ff9b::a00:1"}, "cgn.example.com": {"100.64.0.1"}, "zero.example.com": {"0.0.0.0"}, "localhost": {"10.0.0.1"},
 		"none.example.com": {}, "LOCALHOST": {"93.184.216.34"}, "azure.example.com": {"168.63.129.16"}, "siit.example.com": {"::ffff:0:7f00:1"},
 	}
 	for _, c := range []struct {
-		host    string
-		allow   []string
-		private bool // refused
-		reached bool
+		host          string
+		allow         []string
+		private       bool // want ErrPrivate
+		wantDelivered bool
 	}{
-		{host: "127.0.0.1", reached: true},
+		{host: "127.0.0.1", wantDelivered: true},
 		{host: "example.com", private: true},
-		{host: "example.com", allow: []string{"EXAMPLE.com"}, reached: true},
+		{host: "example.com", allow: []string{"EXAMPLE.com"}, wantDelivered: true},
 		{host: "example.com", allow: []string{"other.example.com"}, private: true},
 		{host: "mixed.example.com", private: true},
 		{host: "ten.example.com", private: true},
@@ -242,8 +238,8 @@ func TestWhere(t *testing.T) {
 		{host: "nat.example.com", private: true},
 		{host: "cgn.example.com", private: true},
 		{host: "zero.example.com", private: true},
-		{host: "localhost", private: true}, // a name server's answer is not this machine
-		{host: "LOCALHOST", private: true}, // nor is it where http may go
+		{host: "localhost", private: true}, // resolves to an address that is not loopback
+		{host: "LOCALHOST", private: true}, // resolves to a public address, which plain http must not reach
 		{host: "LOCALHOST", allow: []string{"localhost"}, private: true},
 		{host: "azure.example.com", private: true},
 		{host: "siit.example.com", private: true},
@@ -251,10 +247,10 @@ func TestWhere(t *testing.T) {
 		{host: "[::ffff:10.9.8.7]", private: true},
 		{host: "none.example.com"},
 	} {
-		s := sender(t, "https://"+c.host+":"+at.Port()+"/hook", func(cfg *webhook.Config) {
+		s := newSender(t, "https://"+c.host+":"+at.Port()+"/hook", func(cfg *webhook.Config) {
 			cfg.Allow, cfg.TLS = c.allow, &tls.Config{RootCAs: roots}
 			cfg.Resolve = func(_ context.Context, _, host string) (addrs []netip.Addr, err error) {
-				for _, a := range names[host] {
+				for _, a := range dnsRecords[host] {
 					addrs = append(addrs, netip.MustParseAddr(a))
 				}
 				return addrs, nil
@@ -262,87 +258,84 @@ func TestWhere(t *testing.T) {
 		})
 		before := len(r.got)
 		err := s.Send(t.Context(), vector)
-		if errors.Is(err, webhook.ErrPrivate) != c.private || (err == nil) != c.reached || (len(r.got) > before) != c.reached {
-			t.Errorf("%s, allowed %v: %v", c.host, c.allow, err)
+		if errors.Is(err, webhook.ErrPrivate) != c.private || (err == nil) != c.wantDelivered || (len(r.got) > before) != c.wantDelivered {
+			t.Errorf("host %s, allow list %v: Send = %v, want ErrPrivate %v and delivered %v", c.host, c.allow, err, c.private, c.wantDelivered)
 		}
 	}
 }
 
-// TestNew: what is refused before anything is sent.
-func TestNew(t *testing.T) {
+func TestNewRejectsInvalidConfigWithoutShowingTheURL(t *testing.T) {
 	t.Parallel()
-	secrets := parse(t, vectorSecret)
+	secrets := parseSecrets(t, vectorSecret)
 	clock := func() time.Time { return time.Time{} }
 	for name, c := range map[string]webhook.Config{
-		"http":        {URL: "http://example.com/x", Secrets: secrets, Clock: clock},
-		"no scheme":   {URL: "example.com/x", Secrets: secrets, Clock: clock},
-		"ftp":         {URL: "ftp://localhost/x", Secrets: secrets, Clock: clock},
-		"a user":      {URL: "https://u:canary-path@example.com/x", Secrets: secrets, Clock: clock},
-		"a fragment":  {URL: "https://example.com/#canary-path", Secrets: secrets, Clock: clock},
-		"nothing":     {URL: "https://%zz/canary-path", Secrets: secrets, Clock: clock},
-		"no secret":   {URL: "https://example.com", Clock: clock},
-		"zero secret": {URL: "https://example.com", Secrets: make([]webhook.Secret, 1), Clock: clock},
-		"three":       {URL: "https://example.com", Secrets: append(secrets, parse(t, otherSecret+"\n"+vectorSecret)...), Clock: clock},
-		"no clock":    {URL: "https://example.com", Secrets: secrets},
-		"a wildcard":  {URL: "https://example.com", Secrets: secrets, Clock: clock, Allow: []string{"*.example.com"}},
-		"a port":      {URL: "https://example.com", Secrets: secrets, Clock: clock, Allow: []string{"example.com:443"}},
+		"http":           {URL: "http://example.com/x", Secrets: secrets, Clock: clock},
+		"no scheme":      {URL: "example.com/x", Secrets: secrets, Clock: clock},
+		"ftp":            {URL: "ftp://localhost/x", Secrets: secrets, Clock: clock},
+		"a user":         {URL: "https://u:canary-path@example.com/x", Secrets: secrets, Clock: clock},
+		"a fragment":     {URL: "https://example.com/#canary-path", Secrets: secrets, Clock: clock},
+		"unparsable URL": {URL: "https://%zz/canary-path", Secrets: secrets, Clock: clock},
+		"no secret":      {URL: "https://example.com", Clock: clock},
+		"zero secret":    {URL: "https://example.com", Secrets: make([]webhook.Secret, 1), Clock: clock},
+		"three secrets":  {URL: "https://example.com", Secrets: append(secrets, parseSecrets(t, otherSecret+"\n"+vectorSecret)...), Clock: clock},
+		"no clock":       {URL: "https://example.com", Secrets: secrets},
+		"a wildcard":     {URL: "https://example.com", Secrets: secrets, Clock: clock, Allow: []string{"*.example.com"}},
+		"a port":         {URL: "https://example.com", Secrets: secrets, Clock: clock, Allow: []string{"example.com:443"}},
 	} {
 		if _, err := webhook.New(c); err == nil {
-			t.Errorf("%s is taken", name)
+			t.Errorf("%s: New succeeded, want an error", name)
 		} else if strings.Contains(err.Error(), "canary-path") {
 			t.Errorf("%s: the error shows the URL: %v", name, err)
 		}
 	}
 	for _, ok := range []string{"https://example.com/x?y=z", "http://localhost:1/x", "http://127.0.0.1/", "http://[::1]:8/"} {
 		if _, err := webhook.New(webhook.Config{URL: ok, Secrets: secrets, Clock: clock, Allow: []string{"hooks.internal", "10.0.0.1", "fd00::1"}}); err != nil {
-			t.Errorf("%s: %v", ok, err)
+			t.Errorf("New with valid URL %s: %v", ok, err)
 		}
 	}
 }
 
-// TestSecrets: what is no secret, and that one shows itself nowhere.
-func TestSecrets(t *testing.T) {
+func TestSecretsAreValidatedAndNeverPrinted(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"", "\n", "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "whsec_!!!", "whsec_c2hvcnQ=", "whsec_" + base64.StdEncoding.EncodeToString(make([]byte, 65)),
 		vectorSecret + "\n" + vectorSecret + "\n" + vectorSecret,
 	} {
 		if _, err := webhook.ParseSecrets(text); err == nil {
-			t.Errorf("%q is taken", text)
+			t.Errorf("ParseSecrets(%q) succeeded, want an error", text)
 		} else if strings.Contains(err.Error(), "MfKQ") || strings.Contains(err.Error(), "c2hv") {
-			t.Errorf("the error shows it: %v", err)
+			t.Errorf("the error shows the secret: %v", err)
 		}
 	}
-	s := parse(t, vectorSecret)
+	s := parseSecrets(t, vectorSecret)
 	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(vectorSecret, "whsec_"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, shown := range []string{fmt.Sprint(s), fmt.Sprintf("%v %+v %#v %s %x %q", s, s, s, s, s, s), fmt.Sprintf("%+v", webhook.Config{Secrets: s})} {
 		if strings.Contains(shown, "MfKQ") || strings.Contains(shown, fmt.Sprint(key[0], " ", key[1])) || strings.Contains(shown, fmt.Sprintf("%x", key[:4])) {
-			t.Errorf("it shows itself: %s", shown)
+			t.Errorf("formatted output shows the secret: %s", shown)
 		}
 	}
 }
 
-// TestErrorsHideTheURL: its path may be a secret.
+// The URL's path or query can contain a secret.
 func TestErrorsHideTheURL(t *testing.T) {
 	t.Parallel()
 	r := newReceiver(t, false)
 	r.status = 500
 	for _, u := range []string{r.URL + "/canary-path?k=canary-path", "http://127.0.0.1:1/canary-path", "https://10.0.0.1/canary-path"} {
-		s := sender(t, u)
+		s := newSender(t, u)
 		if err := s.Send(t.Context(), vector); err == nil || strings.Contains(err.Error(), "canary-path") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("Send = %v, want an error without the path or query", err)
 		}
 		if strings.Contains(s.Host(), "canary-path") {
-			t.Error("so does the host")
+			t.Error("Host() shows the path or query")
 		}
 	}
 }
 
-// TestErrorsAreShort: a receiver that talks instead of answering does not fill logs.
-func TestErrorsAreShort(t *testing.T) {
+func TestMalformedResponseIsTruncatedInTheError(t *testing.T) {
 	t.Parallel()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -355,14 +348,14 @@ func TestErrorsAreShort(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		_, _ = conn.Read(make([]byte, 1)) // nothing may be said before it asks
+		_, _ = conn.Read(make([]byte, 1)) // respond only after the request starts
 		_, _ = io.WriteString(conn, strings.Repeat("canary\xff", 4000)+"\r\n")
-		_, _ = io.Copy(io.Discard, conn) // until it hangs up
+		_, _ = io.Copy(io.Discard, conn) // until the client disconnects
 		_ = conn.Close()
 	})
-	err = sender(t, "http://"+l.Addr().String()).Send(t.Context(), vector)
+	err = newSender(t, "http://"+l.Addr().String()).Send(t.Context(), vector)
 	if err == nil || !strings.Contains(err.Error(), "canary") || len(err.Error()) > 400 {
-		t.Errorf("the error is %v", err)
+		t.Errorf("Send = %v, want an error of at most 400 bytes that quotes the response", err)
 	}
 	if err := l.Close(); err != nil {
 		t.Error(err)

@@ -15,14 +15,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// liar is a filter that answers as it likes.
-type liar func(k claim.Key) bool
+// filterFunc is a filter whose answers come from a function, whatever was added.
+type filterFunc func(k claim.Key) bool
 
-func (l liar) MaybeHas(k claim.Key) bool { return l(k) }
-func (liar) Add(claim.Key)               {}
+func (l filterFunc) MaybeHas(k claim.Key) bool { return l(k) }
+func (filterFunc) Add(claim.Key)               {}
 
-// stale learns of a key only when so many others were added after it.
-type stale struct {
+// staleFilter is a filter that reports a key only after staleBy more keys were added.
+type staleFilter struct {
 	mu struct {
 		sync.Mutex
 		known   map[claim.Key]bool
@@ -32,13 +32,13 @@ type stale struct {
 
 const staleBy = 3
 
-func (s *stale) MaybeHas(k claim.Key) bool {
+func (s *staleFilter) MaybeHas(k claim.Key) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.known[k]
 }
 
-func (s *stale) Add(k claim.Key) {
+func (s *staleFilter) Add(k claim.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.waiting = append(s.mu.waiting, k)
@@ -48,8 +48,8 @@ func (s *stale) Add(k claim.Key) {
 	}
 }
 
-func newStale() *stale {
-	s := &stale{}
+func newStale() *staleFilter {
+	s := &staleFilter{}
 	s.mu.known = map[claim.Key]bool{}
 	return s
 }
@@ -57,10 +57,10 @@ func newStale() *stale {
 // filters are the ways a filter can be right or wrong. The random one needs no
 // seed in the log: its answers must not matter.
 var filters = map[string]func() Filter{
-	"says yes": func() Filter { return liar(func(claim.Key) bool { return true }) },
-	"says no":  func() Filter { return liar(func(claim.Key) bool { return false }) },
-	"random":   func() Filter { return liar(func(claim.Key) bool { return rand.IntN(2) == 0 }) },
-	"stale":    func() Filter { return newStale() },
+	"always yes": func() Filter { return filterFunc(func(claim.Key) bool { return true }) },
+	"always no":  func() Filter { return filterFunc(func(claim.Key) bool { return false }) },
+	"random":     func() Filter { return filterFunc(func(claim.Key) bool { return rand.IntN(2) == 0 }) },
+	"stale":      func() Filter { return newStale() },
 }
 
 func opener(filter func() Filter) storagetest.Opener {
@@ -98,7 +98,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// Invariant I9: the filter may be on, off, stale or wrong.
+// The filter may be on, off, stale or wrong (invariant I9).
 func TestDecisionsAreIndependentOfTheFilter(t *testing.T) {
 	t.Parallel()
 	backends := map[string]storagetest.Backend{
@@ -110,7 +110,7 @@ func TestDecisionsAreIndependentOfTheFilter(t *testing.T) {
 	storagetest.Histories(t, backends)
 }
 
-// reopen restarts the store inside; the filter forgets everything.
+// reopen restarts the wrapped store, with an empty filter.
 func reopen(filter func() Filter) func(storagetest.T, storage.Store, *storagetest.Clock, time.Duration) storage.Store {
 	return func(t storagetest.T, s storage.Store, _ *storagetest.Clock, _ time.Duration) storage.Store {
 		t.Helper()
@@ -126,17 +126,17 @@ func reopen(filter func() Filter) func(storagetest.T, storage.Store, *storagetes
 	}
 }
 
-type bench struct {
+type fixture struct {
 	*Store
 	model    *storagetest.Model
 	counting *storagetest.Counting
 	clock    *storagetest.Clock
 }
 
-// setup returns a store that counts its trips.
-func setup(t *testing.T, change func(*Config)) *bench {
+// newFixture returns a filtered store that counts its calls to the wrapped store.
+func newFixture(t *testing.T, change func(*Config)) *fixture {
 	t.Helper()
-	b := &bench{clock: storagetest.NewClock(storagetest.Start)}
+	b := &fixture{clock: storagetest.NewClock(storagetest.Start)}
 	b.model = storagetest.NewModel(b.clock.Now, time.Minute)
 	b.counting = storagetest.NewCounting(b.model)
 	c := Config{Store: b.counting, Capacity: 1000, FalsePositives: 1e-9}
@@ -159,32 +159,34 @@ func request(tenant claim.TenantID, event int, attempt byte) claim.Request {
 	}
 }
 
-func (b *bench) insert(t *testing.T, reqs ...claim.Request) []storage.Found {
+func (b *fixture) insert(t *testing.T, reqs ...claim.Request) []storage.Found {
 	t.Helper()
 	b.counting.Reset()
 	found, err := b.InsertOrGet(t.Context(), reqs)
 	if err != nil || len(found) != len(reqs) {
-		t.Fatalf("%d items, error %v", len(found), err)
+		t.Fatalf("InsertOrGet returned %d items, error %v; want %d", len(found), err, len(reqs))
 	}
 	return found
 }
 
-func (b *bench) wantTrips(t *testing.T, inserts, gets int) {
+func (b *fixture) wantStoreCalls(t *testing.T, inserts, gets int) {
 	t.Helper()
 	if i, g := b.counting.Calls(storagetest.InsertOrGet), b.counting.Calls(storagetest.Get); i != inserts || g != gets {
 		t.Errorf("%d inserts and %d reads, want %d and %d", i, g, inserts, gets)
 	}
 }
 
-// events returns one attempt at each event from first to last.
-func events(first, last int, attempt byte) (reqs []claim.Request) {
+// requestsForEvents returns one attempt at each event from first to last.
+func requestsForEvents(first, last int, attempt byte) (reqs []claim.Request) {
 	for event := first; event <= last; event++ {
 		reqs = append(reqs, request(1, event, attempt))
 	}
 	return reqs
 }
 
-func TestTrips(t *testing.T) {
+// Keys that the filter has seen are read instead of inserted. If they are only a few keys
+// of a mixed batch, one insert of the whole batch is cheaper than two calls.
+func TestLikelyDuplicatesAreReadAndNewKeysAreInserted(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ duplicates, fresh, inserted, read int }{
 		"NewKeys":            {0, 2, 2, 0},
@@ -196,100 +198,99 @@ func TestTrips(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := setup(t, nil)
-			b.insert(t, events(1, 16, 1)...)
-			reqs := append(events(1, c.duplicates, 2), events(101, 100+c.fresh, 2)...)
+			b := newFixture(t, nil)
+			b.insert(t, requestsForEvents(1, 16, 1)...)
+			reqs := append(requestsForEvents(1, c.duplicates, 2), requestsForEvents(101, 100+c.fresh, 2)...)
 			rand.Shuffle(len(reqs), func(i, j int) { reqs[i], reqs[j] = reqs[j], reqs[i] })
 			for i, f := range b.insert(t, reqs...) {
+				// New events have the three-digit IDs.
 				if fresh := len(reqs[i].Key.EventID) == 3; f.Record.Key != reqs[i].Key || (f.Record.AttemptID[1] == 2) != fresh {
-					t.Errorf("%v got %+v", reqs[i].Key, f)
+					t.Errorf("key %v: got %+v, want its own record, held by attempt 2 only if it is new", reqs[i].Key, f)
 				}
 			}
-			b.wantTrips(t, min(c.inserted, 1), min(c.read, 1))
+			b.wantStoreCalls(t, min(c.inserted, 1), min(c.read, 1))
 			if i, r := b.counting.Items(storagetest.InsertOrGet), b.counting.Items(storagetest.Get); i != c.inserted || r != c.read {
 				t.Errorf("%d inserted and %d read, want %d and %d", i, r, c.inserted, c.read)
 			}
 			keys := int64(16 + c.fresh)
 			if got := b.FilterStats(); got.Skipped != keys || got.Passed != int64(c.read) || got.FalsePositives != 0 || got.Keys != keys || !got.Ready {
-				t.Errorf("%+v", got)
+				t.Errorf("filter stats = %+v, want each new key skipped and added, each read passed, and no false positives", got)
 			}
 		})
 	}
 }
 
-// TestReadsStopWhileTheyFindNothing: the filter still holds keys whose records are gone.
+// After the purge, the filter still holds keys whose records are gone.
 func TestReadsStopWhileTheyFindNothing(t *testing.T) {
 	t.Parallel()
 	const n = 200
-	b := setup(t, nil)
-	b.insert(t, events(1, n, 1)...)
+	b := newFixture(t, nil)
+	b.insert(t, requestsForEvents(1, n, 1)...)
 	if _, err := b.model.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: n}); err != nil {
 		t.Fatal(err)
 	}
-	for _, r := range events(1, n, 2) {
+	for _, r := range requestsForEvents(1, n, 2) {
 		b.insert(t, r)
 	}
 	if got := b.FilterStats(); got.Passed != 1 || got.FalsePositives != 1 {
 		t.Errorf("new events with old IDs: %+v", got)
 	}
-	for _, r := range events(1, n, 3) {
+	for _, r := range requestsForEvents(1, n, 3) {
 		b.insert(t, r)
 	}
 	if got := b.FilterStats(); got.Passed != 1+n-balanceMax {
-		t.Errorf("their duplicates: %+v", got)
+		t.Errorf("after their duplicates: stats = %+v, want reads to resume after balanceMax duplicates", got)
 	}
 }
 
-func TestTripsOfAWrongGuess(t *testing.T) {
+func TestFalsePositiveCostsOneReadAndFalseNegativeNone(t *testing.T) {
 	t.Parallel()
-	yes := setup(t, func(c *Config) { c.Filter = filters["says yes"]() })
+	yes := newFixture(t, func(c *Config) { c.Filter = filters["always yes"]() })
 	yes.insert(t, request(1, 1, 1))
-	yes.wantTrips(t, 1, 1)
+	yes.wantStoreCalls(t, 1, 1)
 	if got := yes.FilterStats(); got.FalsePositives != 1 || got.Passed != 1 {
-		t.Errorf("%+v", got)
+		t.Errorf("filter stats = %+v, want 1 read that was a false positive", got)
 	}
-	no := setup(t, func(c *Config) { c.Filter = filters["says no"]() })
+	no := newFixture(t, func(c *Config) { c.Filter = filters["always no"]() })
 	no.insert(t, request(1, 1, 1))
 	no.insert(t, request(1, 1, 2))
-	no.wantTrips(t, 1, 0) // the insert answers for a key that was there
+	no.wantStoreCalls(t, 1, 0) // the insert returns the existing record
 }
 
-// TestKeysOfOthers: what another replica has written is not in this filter
-// until it is met, and is answered right all the same.
-func TestKeysOfOthers(t *testing.T) {
+func TestKeyWrittenByAnotherReplicaIsFoundAndAddedToTheFilter(t *testing.T) {
 	t.Parallel()
-	b := setup(t, nil)
+	b := newFixture(t, nil)
 	if _, err := b.model.InsertOrGet(t.Context(), []claim.Request{request(1, 1, 1)}); err != nil {
 		t.Fatal(err)
 	}
 	found := b.insert(t, request(1, 1, 2))
-	b.wantTrips(t, 1, 0)
+	b.wantStoreCalls(t, 1, 0)
 	if found[0].Record.AttemptID[1] != 1 {
-		t.Errorf("found %+v", found[0])
+		t.Errorf("found %+v, want the other replica's attempt 1", found[0])
 	}
-	b.insert(t, request(1, 1, 2)) // learnt by meeting it
-	b.wantTrips(t, 0, 1)
+	b.insert(t, request(1, 1, 2)) // the filter has the key now
+	b.wantStoreCalls(t, 0, 1)
 }
 
-func TestARepeatedKeyIsRefusedHoweverItIsGuessed(t *testing.T) {
+func TestRepeatedKeyInABatchIsRejectedWhateverTheFilterReports(t *testing.T) {
 	t.Parallel()
 	turn := 0
-	b := setup(t, func(c *Config) { c.Filter = liar(func(claim.Key) bool { turn++; return turn%2 == 0 }) })
+	b := newFixture(t, func(c *Config) { c.Filter = filterFunc(func(claim.Key) bool { turn++; return turn%2 == 0 }) })
 	_, err := b.InsertOrGet(t.Context(), []claim.Request{request(1, 1, 1), request(1, 1, 2)})
 	if !errors.Is(err, storage.ErrRepeatedKey) || b.counting.Trips() != 0 {
-		t.Errorf("error %v after %d trips", err, b.counting.Trips())
+		t.Errorf("error %v after %d store calls, want ErrRepeatedKey after none", err, b.counting.Trips())
 	}
 }
 
-func TestFailures(t *testing.T) {
+func TestStoreErrorsReachOnlyTheAffectedItems(t *testing.T) {
 	t.Parallel()
 	for _, m := range []storagetest.Method{storagetest.Get, storagetest.InsertOrGet} {
 		for want, fault := range map[error]storagetest.Fault{
 			storage.ErrUnavailable: {Before: storage.ErrUnavailable}, storage.ErrUnknown: {After: storage.ErrUnknown},
 		} {
-			b := setup(t, func(c *Config) {
+			b := newFixture(t, func(c *Config) {
 				c.Store = storagetest.NewFaulty(c.Store, storagetest.FaultAt(m, 0, fault))
-				c.Filter = filters["says yes"]()
+				c.Filter = filters["always yes"]()
 			})
 			found, err := b.InsertOrGet(t.Context(), []claim.Request{request(1, 1, 1)})
 			if err == nil {
@@ -298,28 +299,28 @@ func TestFailures(t *testing.T) {
 			if !errors.Is(err, want) {
 				t.Errorf("%s: error %v, want %v", m, err, want)
 			}
-			failsAlone(t, m, fault, want)
+			checkOtherCallSucceeds(t, m, fault, want)
 		}
-		b := setup(t, func(c *Config) {
+		b := newFixture(t, func(c *Config) {
 			c.Store = storagetest.NewFaulty(c.Store, storagetest.FaultAt(m, 0, storagetest.Fault{
 				Withhold: map[int]error{0: storage.ErrClockSuspect}, Lose: map[int]error{1: storage.ErrUnknown},
 			}))
-			c.Filter = filters["says yes"]()
+			c.Filter = filters["always yes"]()
 		})
 		found := b.insert(t, request(1, 1, 1), request(1, 2, 1), request(1, 3, 1))
 		if !errors.Is(found[0].Err, storage.ErrClockSuspect) || !errors.Is(found[1].Err, storage.ErrUnknown) || found[2].Record.State != claim.InProgress {
-			t.Errorf("%s: %+v", m, found)
+			t.Errorf("%s: items = %+v, want ErrClockSuspect, ErrUnknown and a grant", m, found)
 		}
 	}
 }
 
-// failsAlone: where a batch needs both trips, one that fails says nothing of the
-// items of the other, which are answered and stored.
-func failsAlone(t *testing.T, m storagetest.Method, fault storagetest.Fault, want error) {
+// checkOtherCallSucceeds sends a batch that needs both a read and an insert. When call m fails, the
+// items of the other call must still succeed.
+func checkOtherCallSucceeds(t *testing.T, m storagetest.Method, fault storagetest.Fault, want error) {
 	t.Helper()
-	b := setup(t, func(c *Config) {
+	b := newFixture(t, func(c *Config) {
 		c.Store = storagetest.NewFaulty(c.Store, storagetest.FaultAt(m, 0, fault))
-		c.Filter = liar(func(k claim.Key) bool { return k.EventID == "2" })
+		c.Filter = filterFunc(func(k claim.Key) bool { return k.EventID == "2" })
 	})
 	if _, err := b.model.InsertOrGet(t.Context(), []claim.Request{request(1, 2, 1)}); err != nil {
 		t.Fatal(err)
@@ -330,13 +331,13 @@ func failsAlone(t *testing.T, m storagetest.Method, fault storagetest.Fault, wan
 		failed, other = other, failed
 	}
 	if !errors.Is(failed.Err, want) || other.Err != nil || other.Record.State != claim.InProgress {
-		t.Errorf("%s fails with %v: %+v", m, want, found)
+		t.Errorf("%s fails with %v: items = %+v, want that error for only its own item", m, want, found)
 	}
 }
 
-func TestTenantShare(t *testing.T) {
+func TestOneTenantFillsOnlyItsShareOfTheFilter(t *testing.T) {
 	t.Parallel()
-	b := setup(t, func(c *Config) { c.Capacity, c.TenantShareMax = 100, 0.25 })
+	b := newFixture(t, func(c *Config) { c.Capacity, c.TenantShareMax = 100, 0.25 })
 	for i := range 100 {
 		b.insert(t, request(1, i, 1))
 	}
@@ -349,7 +350,7 @@ func TestTenantShare(t *testing.T) {
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestNewNamesEveryInvalidConfigField(t *testing.T) {
 	t.Parallel()
 	_, err := New(Config{Capacity: -1, FalsePositives: 1, MemoryMaxBytes: 1, TenantShareMax: 2, RetryAfter: -1})
 	for _, field := range []string{"Store", "Capacity", "FalsePositives", "MemoryMaxBytes", "TenantShareMax", "RetryAfter"} {
@@ -359,12 +360,12 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-func TestRunEndsWithItsContext(t *testing.T) {
+func TestRunStopsWhenItsContextIsCanceled(t *testing.T) {
 	t.Parallel()
-	b := setup(t, nil)
+	b := newFixture(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := b.Run(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("Run: %v", err)
+		t.Errorf("Run = %v, want context.Canceled", err)
 	}
 }

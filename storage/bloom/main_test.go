@@ -7,8 +7,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestMain has an ordinary run make fewer random histories: each is played on six
-// stores.
+// An ordinary run uses fewer random histories, because each runs on six stores.
 func TestMain(m *testing.M) {
 	storagetest.SetChecks(storagetest.Share(25))
 	os.Exit(m.Run())

@@ -8,32 +8,33 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TestHoldsRecentKeysInBoundedMemory sends many times more keys through the filter than it holds.
-func TestHoldsRecentKeysInBoundedMemory(t *testing.T) {
+// The test adds many times more keys than the filter holds. testAndAdd returns the keys
+// that the filter already reports as present.
+func TestFilterHoldsRecentKeysInBoundedMemory(t *testing.T) {
 	t.Parallel()
 	const keys, batch, recent, rate = 300_000, 100, 15_000, 0.01
-	b := setup(t, func(c *Config) { c.MemoryMaxBytes, c.FalsePositives = memoryMin, rate })
+	b := newFixture(t, func(c *Config) { c.MemoryMaxBytes, c.FalsePositives = memoryMin, rate })
 	if got := b.FilterStats(); !got.Ready || got.Bytes > 2000 {
-		t.Errorf("at the start: %+v", got)
+		t.Errorf("initial stats = %+v, want ready with at most 2000 bytes", got)
 	}
-	wrong := 0
+	falsePositives := 0
 	for first := 0; first < keys; first += batch {
-		wrong += len(b.builtin.testAndAdd(events(first, first+batch-1, 1)))
+		falsePositives += len(b.builtin.testAndAdd(requestsForEvents(first, first+batch-1, 1)))
 		if got := b.FilterStats(); got.Bytes > memoryMin || got.Fill <= 0 || got.Fill > 0.6 {
-			t.Fatalf("after %d keys: %+v", first+batch, got)
+			t.Fatalf("after %d keys: stats = %+v, want at most memoryMin bytes and a fill in (0, 0.6]", first+batch, got)
 		}
 	}
-	if got := float64(wrong) / keys; got > rate || got < rate/4 {
+	if got := float64(falsePositives) / keys; got > rate || got < rate/4 {
 		t.Errorf("%.4f false positives, want a little under %v", got, rate)
 	}
-	if got := len(b.builtin.testAndAdd(events(keys-recent, keys-1, 1))); got != recent {
-		t.Errorf("holds %d of the last %d keys", got, recent)
+	if got := len(b.builtin.testAndAdd(requestsForEvents(keys-recent, keys-1, 1))); got != recent {
+		t.Errorf("the filter holds %d of the last %d keys, want all", got, recent)
 	}
-	if got := len(b.builtin.testAndAdd(events(0, 999, 1))); got > 50 {
-		t.Errorf("holds %d of the first 1000 keys", got)
+	if got := len(b.builtin.testAndAdd(requestsForEvents(0, 999, 1))); got > 50 {
+		t.Errorf("the filter holds %d of the first 1000 keys, want at most 50", got)
 	}
 	if got := b.counting.Trips(); got != 0 {
-		t.Errorf("the filter made %d store calls of its own", got)
+		t.Errorf("the filter made %d store calls, want 0", got)
 	}
 }
 
@@ -51,9 +52,9 @@ func TestGenerationFitsItsMemoryLimit(t *testing.T) {
 
 func TestFillIsCloseToTheFractionOfSetBits(t *testing.T) {
 	t.Parallel()
-	b := setup(t, func(c *Config) { c.Capacity, c.FalsePositives = 10_000, 0.0001 })
+	b := newFixture(t, func(c *Config) { c.Capacity, c.FalsePositives = 10_000, 0.0001 })
 	for first := 0; first < 10_000; first += 2000 {
-		b.builtin.testAndAdd(events(first, first+1999, 1))
+		b.builtin.testAndAdd(requestsForEvents(first, first+1999, 1))
 		bits := b.builtin.mu.current.filter.BitSet()
 		want := float64(bits.Count()) / float64(bits.Len())
 		if got := b.FilterStats().Fill; math.Abs(got-want) > 0.01 {
@@ -63,23 +64,23 @@ func TestFillIsCloseToTheFractionOfSetBits(t *testing.T) {
 }
 
 // The help text of filter_memory gives this figure for the server's false positive rate.
-func TestKeysPerMiB(t *testing.T) {
+func TestOneMiBHoldsAtLeast150000KeysPerGeneration(t *testing.T) {
 	t.Parallel()
-	b := setup(t, func(c *Config) { c.Capacity, c.MemoryMaxBytes, c.FalsePositives = 0, 1<<20, 0.0001 })
+	b := newFixture(t, func(c *Config) { c.Capacity, c.MemoryMaxBytes, c.FalsePositives = 0, 1<<20, 0.0001 })
 	if got := b.builtin.mu.current.capacity; got < 150_000 {
-		t.Errorf("a generation holds %d keys", got)
+		t.Errorf("a generation holds %d keys, want at least 150,000", got)
 	}
 }
 
-// TestNoFalseNegativesUnderConcurrency: a key survives one rotation, whenever that happens.
+// The filter has two generations, so a key survives one rotation, whenever that happens.
 func TestNoFalseNegativesUnderConcurrency(t *testing.T) {
 	t.Parallel()
 	const writers, each = 8, 300
-	b := setup(t, func(c *Config) { c.Capacity = writers * each / 2 })
+	b := newFixture(t, func(c *Config) { c.Capacity = writers * each / 2 })
 	var writing sync.WaitGroup
 	for w := range writers {
 		writing.Go(func() {
-			for _, r := range events(w*each+1, (w+1)*each, 1) {
+			for _, r := range requestsForEvents(w*each+1, (w+1)*each, 1) {
 				b.builtin.testAndAdd([]claim.Request{r})
 			}
 		})
@@ -88,12 +89,12 @@ func TestNoFalseNegativesUnderConcurrency(t *testing.T) {
 	if got := b.FilterStats().Rebuilds; got != 1 {
 		t.Errorf("%d rotations, want 1", got)
 	}
-	if got := len(b.builtin.testAndAdd(events(1, writers*each, 1))); got != writers*each {
-		t.Errorf("holds %d of %d keys", got, writers*each)
+	if got := len(b.builtin.testAndAdd(requestsForEvents(1, writers*each, 1))); got != writers*each {
+		t.Errorf("the filter holds %d of %d keys, want all", got, writers*each)
 	}
 }
 
-func TestKeysAreNotMixedUp(t *testing.T) {
+func TestKeysWithTheSameConcatenationStayDistinct(t *testing.T) {
 	t.Parallel()
 	reqs := []claim.Request{
 		{Key: claim.Key{Tenant: 1, Consumer: "a", EventID: "b/c"}},
@@ -101,8 +102,8 @@ func TestKeysAreNotMixedUp(t *testing.T) {
 		{Key: claim.Key{Tenant: 1, Consumer: "ab", EventID: "/c"}},
 		{Key: claim.Key{Tenant: 2, Consumer: "a", EventID: "b/c"}},
 	}
-	if seen := setup(t, nil).builtin.testAndAdd(reqs); len(seen) > 0 {
-		t.Errorf("keys %v are taken for others", seen)
+	if seen := newFixture(t, nil).builtin.testAndAdd(reqs); len(seen) > 0 {
+		t.Errorf("the filter reports keys %v as seen, want none", seen)
 	}
 }
 

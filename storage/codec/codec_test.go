@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func sets() (many []claim.Digest, pairs []claim.Pair) {
+func maxDigestsAndMetadata() (many []claim.Digest, pairs []claim.Pair) {
 	for i := range claim.DigestsMax {
 		many = append(many, claim.Digest{Scheme: strings.Repeat("s", i+1), Value: bytes.Repeat([]byte{byte(i)}, i*9)})
 	}
@@ -23,18 +23,18 @@ func sets() (many []claim.Digest, pairs []claim.Pair) {
 	return many, pairs
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestDigestsAndMetadataSurviveARoundTrip(t *testing.T) {
 	t.Parallel()
-	many, pairs := sets()
+	many, pairs := maxDigestsAndMetadata()
 	for _, ds := range [][]claim.Digest{nil, many[:1], many} {
 		for _, ps := range [][]claim.Pair{nil, pairs[:1], pairs} {
 			b := AppendMetadata(AppendDigests(nil, ds), ps)
 			r := NewReader(b)
 			if d := cmp.Diff(ds, r.Digests()); d != "" {
-				t.Error(d)
+				t.Errorf("digests (-want +got):\n%s", d)
 			}
 			if d := cmp.Diff(ps, r.Metadata()); d != "" {
-				t.Error(d)
+				t.Errorf("metadata (-want +got):\n%s", d)
 			}
 			if !r.Done() {
 				t.Errorf("%d digests and %d pairs are not read to the end", len(ds), len(ps))
@@ -43,45 +43,44 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestBytesOnDisk holds the form still.
-func TestBytesOnDisk(t *testing.T) {
+// Each list is a count followed by length-prefixed strings. Stores persist these bytes.
+func TestEncodingIsStable(t *testing.T) {
 	t.Parallel()
 	got := AppendMetadata(AppendDigests(nil, []claim.Digest{{Scheme: "s", Value: []byte{9}}}), []claim.Pair{{Name: "n", Value: ""}})
 	if want := []byte{1, 1, 's', 1, 9, 1, 1, 'n', 0}; !bytes.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("encoding = %v, want %v", got, want)
 	}
 }
 
-// TestCutOff: whatever is missing at the end is noticed, and nothing panics.
-func TestCutOff(t *testing.T) {
+func TestReaderDetectsTruncatedOrTrailingBytes(t *testing.T) {
 	t.Parallel()
-	many, pairs := sets()
+	many, pairs := maxDigestsAndMetadata()
 	whole := AppendMetadata(AppendDigests(nil, many), pairs)
 	for n := range whole {
 		r := NewReader(whole[:n])
 		r.Digests()
 		r.Metadata()
 		if r.Done() {
-			t.Fatalf("%d of %d bytes are read as whole", n, len(whole))
+			t.Fatalf("Done() = true after only %d of %d bytes", n, len(whole))
 		}
 	}
 	r := NewReader(append(whole, 0))
 	r.Digests()
 	r.Metadata()
 	if r.Done() {
-		t.Error("a byte too many is not noticed")
+		t.Error("Done() = true despite a trailing byte")
 	}
 }
 
-func TestTooMany(t *testing.T) {
+func TestReaderRejectsOversizedCountsAndLengths(t *testing.T) {
 	t.Parallel()
 	r := NewReader(append([]byte{claim.DigestsMax + 1}, make([]byte, 64)...))
 	if ds := r.Digests(); ds != nil || r.Done() {
-		t.Errorf("%d digests were read", len(ds))
+		t.Errorf("read %d digests, want a count above DigestsMax to fail", len(ds))
 	}
 	r = NewReader([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 2})
 	if b := r.Bytes(); b != nil || r.Done() {
-		t.Errorf("read %v", b)
+		t.Errorf("read %v, want a length beyond the input to fail", b)
 	}
 }
 
@@ -90,9 +89,9 @@ func TestUint63RejectsOverflow(t *testing.T) {
 	b := binary.AppendUvarint(binary.AppendUvarint(nil, math.MaxInt64), math.MaxInt64+1)
 	r := NewReader(append(b, 0))
 	if n := r.Uint63(); n != math.MaxInt64 || !r.More() {
-		t.Errorf("the largest value: read %d, more %v", n, r.More())
+		t.Errorf("MaxInt64: read %d, more %v; want the value and more input", n, r.More())
 	}
 	if n := r.Uint63(); n != 0 || r.More() || r.Done() {
-		t.Errorf("one more: read %d, more %v, done %v", n, r.More(), r.Done())
+		t.Errorf("MaxInt64+1: read %d, more %v, done %v; want 0, false, false", n, r.More(), r.Done())
 	}
 }

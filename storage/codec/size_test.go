@@ -6,18 +6,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TestRecordBytes: sizes are those of what the Append functions write, which is
-// what a store can measure without decoding; none of it is there for what a
-// record does not have.
-func TestRecordBytes(t *testing.T) {
+// RecordBytes counts what the Append functions write, so a store can compute it without
+// decoding. An absent part adds nothing. The body's size is an argument.
+func TestRecordBytesCountsTheEncodedParts(t *testing.T) {
 	t.Parallel()
-	many, pairs := sets()
+	many, pairs := maxDigestsAndMetadata()
 	k := claim.Key{Tenant: 1 << 40, Consumer: "cons", EventID: "évent"}
-	base := int64(RecordBytesFixed + 4 + 6)
+	base := int64(RecordBytesFixed + 4 + 6) // bytes of the consumer name and the event ID
 	for name, c := range map[string]struct {
-		rec  claim.Record
-		body int64
-		want int64
+		rec       claim.Record
+		bodyBytes int64
+		want      int64
 	}{
 		"bare":             {claim.Record{Key: k}, 0, base},
 		"one digest":       {claim.Record{Key: k, Digests: many[:1]}, 0, base + int64(len(AppendDigests(nil, many[:1])))},
@@ -28,7 +27,7 @@ func TestRecordBytes(t *testing.T) {
 			1 << 20, base + 10 + int64(len(AppendMetadata(nil, pairs))) + 1<<20,
 		},
 	} {
-		if got := RecordBytes(&c.rec, c.body); got != c.want {
+		if got := RecordBytes(&c.rec, c.bodyBytes); got != c.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, c.want)
 		}
 	}

@@ -24,10 +24,11 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// canary is an event ID that must never appear in spans or metrics.
 const canary = "CANARY-4711"
 
-// rig is a measured model whose calls a test can fail.
-type rig struct {
+// fixture is an instrumented in-memory store. Set fault to make its calls fail.
+type fixture struct {
 	*observe.Store
 	t        *testing.T
 	clock    *storagetest.Clock
@@ -37,9 +38,9 @@ type rig struct {
 	fault    storagetest.Fault
 }
 
-func setup(t *testing.T, edit ...func(*observe.Config)) *rig {
+func newFixture(t *testing.T, edit ...func(*observe.Config)) *fixture {
 	t.Helper()
-	r := &rig{t: t, clock: storagetest.NewClock(storagetest.Start), registry: prometheus.NewPedanticRegistry(), spans: tracetest.NewInMemoryExporter()}
+	r := &fixture{t: t, clock: storagetest.NewClock(storagetest.Start), registry: prometheus.NewPedanticRegistry(), spans: tracetest.NewInMemoryExporter()}
 	r.provider = sdktrace.NewTracerProvider(sdktrace.WithSyncer(r.spans))
 	faulty := storagetest.NewFaulty(storagetest.NewModel(r.clock.Now, claim.SweepGrace), func(context.Context, storagetest.Call) storagetest.Fault {
 		return r.fault
@@ -63,7 +64,7 @@ func request(event string, attempt byte) claim.Request {
 }
 
 // scrape returns the metrics in the format that has exemplars.
-func (r *rig) scrape() string {
+func (r *fixture) scrape() string {
 	req := httptest.NewRequestWithContext(r.t.Context(), http.MethodGet, "/metrics", nil)
 	req.Header.Set("Accept", "application/openmetrics-text")
 	w := httptest.NewRecorder()
@@ -71,8 +72,8 @@ func (r *rig) scrape() string {
 	return w.Body.String()
 }
 
-// value is that of one series.
-func (r *rig) value(series string) float64 {
+// value scrapes the value of one series.
+func (r *fixture) value(series string) float64 {
 	r.t.Helper()
 	for line := range strings.Lines(r.scrape()) {
 		if rest, ok := strings.CutPrefix(line, series+" "); ok {
@@ -83,12 +84,12 @@ func (r *rig) value(series string) float64 {
 			return v
 		}
 	}
-	r.t.Fatalf("there is no %s", series)
+	r.t.Fatalf("the metrics have no series %s", series)
 	return 0
 }
 
-// want demands a value of an operation and, where it is not empty, an outcome.
-func (r *rig) want(name, labels string, want float64) {
+// wantMetric checks a metric's value. labels is "operation" or "operation outcome".
+func (r *fixture) wantMetric(name, labels string, want float64) {
 	r.t.Helper()
 	operation, outcome, has := strings.Cut(labels, " ")
 	series := name + `{operation="` + operation + `"}`
@@ -100,10 +101,9 @@ func (r *rig) want(name, labels string, want float64) {
 	}
 }
 
-// TestServedAndApplied: what is asked and what is changed are counted apart.
-func TestServedAndApplied(t *testing.T) {
+func TestRequestedAndAppliedItemsAreCountedSeparately(t *testing.T) {
 	t.Parallel()
-	r, ctx := setup(t), t.Context()
+	r, ctx := newFixture(t), t.Context()
 	found, err := r.InsertOrGet(ctx, []claim.Request{request("a", 1), request("b", 1), request("c", 1)})
 	if err != nil {
 		t.Fatal(err)
@@ -130,46 +130,45 @@ func TestServedAndApplied(t *testing.T) {
 	if _, err := r.Lapsed(ctx, storage.LapseStep{Limit: 100}); err != nil {
 		t.Fatal(err)
 	}
-	r.want("warifu_store_operations_total", "lapsed ok", 1)
-	r.want("warifu_store_operations_total", "insert_or_get ok", 2)
-	r.want("warifu_store_operation_items_total", "insert_or_get", 5)
-	r.want("warifu_store_applied_items_total", "insert_or_get", 3)
-	r.want("warifu_store_operation_items_total", "transition", 4)
-	r.want("warifu_store_applied_items_total", "transition", 1)
-	r.want("warifu_store_operation_items_total", "get", 1)
-	r.want("warifu_store_applied_items_total", "purge", 3)
-	r.want("warifu_store_operation_duration_seconds_count", "transition", 2)
+	r.wantMetric("warifu_store_operations_total", "lapsed ok", 1)
+	r.wantMetric("warifu_store_operations_total", "insert_or_get ok", 2)
+	r.wantMetric("warifu_store_operation_items_total", "insert_or_get", 5)
+	r.wantMetric("warifu_store_applied_items_total", "insert_or_get", 3)
+	r.wantMetric("warifu_store_operation_items_total", "transition", 4)
+	r.wantMetric("warifu_store_applied_items_total", "transition", 1)
+	r.wantMetric("warifu_store_operation_items_total", "get", 1)
+	r.wantMetric("warifu_store_applied_items_total", "purge", 3)
+	r.wantMetric("warifu_store_operation_duration_seconds_count", "transition", 2)
 }
 
-// TestOutcomes: every sentinel has its own label, also where others are within.
-func TestOutcomes(t *testing.T) {
+// ErrUnknown takes precedence over an ErrUnavailable that it wraps.
+func TestEachStoreErrorHasItsOwnOutcomeLabel(t *testing.T) {
 	t.Parallel()
 	for label, err := range map[string]error{
 		"unavailable": storage.ErrUnavailable, "unknown": fmt.Errorf("%w: %w", storage.ErrUnknown, storage.ErrUnavailable), "full": storage.ErrFull,
 		"clock_suspect": storage.ErrClockSuspect, "damaged": storage.ErrDamaged, "closed": storage.ErrClosed, "canceled": context.Canceled,
 		"invalid": storage.ErrRepeatedKey, "other": errors.New("something"),
 	} {
-		r := setup(t)
+		r := newFixture(t)
 		r.fault = storagetest.Fault{Before: err}
 		if _, got := r.Get(t.Context(), []claim.Key{request("a", 1).Key}); !errors.Is(got, err) {
 			t.Errorf("%s: the error became %v", label, got)
 		}
-		r.want("warifu_store_operations_total", "get "+label, 1)
+		r.wantMetric("warifu_store_operations_total", "get "+label, 1)
+		// An error for one item counts as a failed item of a successful call.
 		r.fault = storagetest.Fault{Lose: map[int]error{1: err}}
 		if _, got := r.InsertOrGet(t.Context(), []claim.Request{request("a", 1), request("b", 1)}); got != nil {
 			t.Fatal(got)
 		}
-		r.want("warifu_store_failed_items_total", "insert_or_get "+label, 1)
-		r.want("warifu_store_operations_total", "insert_or_get ok", 1)
-		r.want("warifu_store_applied_items_total", "insert_or_get", 1)
+		r.wantMetric("warifu_store_failed_items_total", "insert_or_get "+label, 1)
+		r.wantMetric("warifu_store_operations_total", "insert_or_get ok", 1)
+		r.wantMetric("warifu_store_applied_items_total", "insert_or_get", 1)
 	}
 }
 
-// TestSpans: calls of a sampled trace have a span, others none; no span says
-// anything of events, whatever the store does.
-func TestSpans(t *testing.T) {
+func TestOnlyTracedCallsGetSpansAndNoneShowsEventIDs(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newFixture(t)
 	if _, err := r.InsertOrGet(t.Context(), []claim.Request{request(canary, 1)}); err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +178,7 @@ func TestSpans(t *testing.T) {
 	}
 	r.fault = storagetest.Fault{After: fmt.Errorf("%w: row %q", storage.ErrUnknown, canary)}
 	if _, err := r.Get(ctx, []claim.Key{request(canary, 1).Key}); err == nil {
-		t.Fatal("no error")
+		t.Fatal("Get succeeded despite the injected fault")
 	}
 	spans := r.spans.GetSpans()
 	if len(spans) != 2 {
@@ -187,42 +186,43 @@ func TestSpans(t *testing.T) {
 	}
 	for i, name := range []string{"store insert_or_get", "store get"} {
 		if s := spans[i]; s.Name != name || s.Parent.SpanID() != parent.SpanContext().SpanID() {
-			t.Errorf("span %q under %v", s.Name, s.Parent.SpanID())
+			t.Errorf("span %q has parent %v, want %q under the test's span", s.Name, s.Parent.SpanID(), name)
 		}
 	}
 	if s := spans[1].Status; s.Code != codes.Error || s.Description != "unknown" {
-		t.Errorf("the status of a failed call is %+v", s)
+		t.Errorf("status of the failed call = %+v, want an error described as unknown", s)
 	}
 	if text := fmt.Sprintf("%+v", spans); strings.Contains(text, canary) {
-		t.Errorf("a span tells the event: %s", text)
+		t.Errorf("a span shows the event ID: %s", text)
 	}
 	if text := r.scrape(); strings.Contains(text, canary) || !strings.Contains(text, parent.SpanContext().TraceID().String()) {
-		t.Errorf("metrics tell the event, or lack the exemplar: %s", text)
+		t.Errorf("metrics show the event ID or lack the trace exemplar: %s", text)
 	}
 }
 
-// TestNothingIsSpentWithoutTracing: the decorator allocates nothing.
-func TestNothingIsSpentWithoutTracing(t *testing.T) { //nolint:paralleltest // it counts allocations
-	plain := silent{}
+func TestUntracedCallDoesNotAllocate(t *testing.T) { //nolint:paralleltest // it counts allocations
+	plain := noopStore{}
 	s, err := observe.New(observe.Config{Store: plain, Registry: prometheus.NewRegistry(), Clock: time.Now})
 	if err != nil {
 		t.Fatal(err)
 	}
 	reqs := []claim.Request{request("a", 1)}
 	if n := testing.AllocsPerRun(100, func() { _, _ = s.InsertOrGet(t.Context(), reqs) }); n != 0 {
-		t.Errorf("%v allocations for a call", n)
+		t.Errorf("allocations per call = %v, want 0", n)
 	}
 }
 
-// silent is a store that answers nothing, for free.
-type silent struct{ storage.Store }
+// noopStore is a store whose InsertOrGet does nothing.
+type noopStore struct{ storage.Store }
 
-func (silent) InsertOrGet(context.Context, []claim.Request) ([]storage.Found, error) { return nil, nil }
+func (noopStore) InsertOrGet(context.Context, []claim.Request) ([]storage.Found, error) {
+	return nil, nil
+}
 
-func BenchmarkInsertOrGet(b *testing.B) {
+func BenchmarkInstrumentationOverheadOfInsertOrGet(b *testing.B) {
 	for name, tracer := range map[string]bool{"off": false, "on, not sampled": true} {
 		b.Run(name, func(b *testing.B) {
-			cfg := observe.Config{Store: silent{}, Registry: prometheus.NewRegistry(), Clock: time.Now}
+			cfg := observe.Config{Store: noopStore{}, Registry: prometheus.NewRegistry(), Clock: time.Now}
 			if tracer {
 				cfg.Tracer = sdktrace.NewTracerProvider()
 			}
@@ -239,9 +239,9 @@ func BenchmarkInsertOrGet(b *testing.B) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestMetricsPassLintAndNewRejectsBadConfig(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newFixture(t)
 	families, err := r.registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -250,15 +250,14 @@ func TestNames(t *testing.T) {
 		t.Errorf("promlint: %v %v", problems, err)
 	}
 	if _, err := observe.New(observe.Config{}); err == nil || strings.Count(err.Error(), "missing") != 3 {
-		t.Errorf("an empty configuration: %v", err)
+		t.Errorf("New with an empty config = %v, want three missing fields", err)
 	}
-	if _, err := observe.New(observe.Config{Store: silent{}, Registry: r.registry, Clock: time.Now}); err == nil {
-		t.Error("one registry takes two stores")
+	if _, err := observe.New(observe.Config{Store: noopStore{}, Registry: r.registry, Clock: time.Now}); err == nil {
+		t.Error("New registered a second store in the same registry, want an error")
 	}
 }
 
-// TestChangesNoAnswer: the suite of all stores passes on a measured one.
-func TestChangesNoAnswer(t *testing.T) {
+func TestInstrumentedStorePassesTheConformanceSuite(t *testing.T) {
 	t.Parallel()
 	storagetest.Run(t, func(_ storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		s, err := observe.New(observe.Config{

@@ -13,24 +13,23 @@ func aDataKey(id uint32) registry.DataKey {
 	return registry.DataKey{ID: id, Wrapped: []byte{1, 2}, KEK: "kms/1", Created: 5}
 }
 
-// TestDataKeyDocuments pins what is on disk, in both rows.
-func TestDataKeyDocuments(t *testing.T) {
+func TestStoredJSONOfDataKeysIsStable(t *testing.T) {
 	t.Parallel()
-	gone := registry.DataKey{ID: 4294967295, KEK: "k", Created: 1, Shredded: 2}
+	shredded := registry.DataKey{ID: 4294967295, KEK: "k", Created: 1, Shredded: 2}
 	const want = `"data_keys":[{"id":3,"wrapped_key":"AQI=","kek":"kms/1","created_us":5},{"id":4294967295,"kek":"k","created_us":1,"shredded_us":2}]`
 	for _, row := range []any{
-		registry.Tenant{DataKeys: []registry.DataKey{aDataKey(3), gone}}, registry.Consumer{DataKeys: []registry.DataKey{aDataKey(3), gone}},
+		registry.Tenant{DataKeys: []registry.DataKey{aDataKey(3), shredded}}, registry.Consumer{DataKeys: []registry.DataKey{aDataKey(3), shredded}},
 	} {
 		if got, err := json.Marshal(row); err != nil || !strings.Contains(string(got), want) {
-			t.Errorf("%v, %s", err, got)
+			t.Errorf("Marshal = %s, %v; want it to contain %s", got, err, want)
 		}
 	}
 	if got, err := json.Marshal(registry.Consumer{}); err != nil || strings.Contains(string(got), "data_keys") {
-		t.Errorf("without keys: %v, %s", err, got)
+		t.Errorf("consumer without keys: error %v, JSON %s; want no data_keys field", err, got)
 	}
 }
 
-func TestDataKeyLimits(t *testing.T) {
+func TestPrepareRejectsInvalidDataKeys(t *testing.T) {
 	t.Parallel()
 	many := func(n int) (keys []registry.DataKey) {
 		for i := range n {
@@ -47,19 +46,19 @@ func TestDataKeyLimits(t *testing.T) {
 		keys []registry.DataKey
 		ok   bool
 	}{
-		"at the limit":          {many(registry.DataKeysMax), true},
-		"one over it":           {many(registry.DataKeysMax + 1), false},
-		"ID 0":                  {with(func(k *registry.DataKey) { k.ID = 0 }), false},
-		"an ID twice":           {[]registry.DataKey{aDataKey(3), aDataKey(3)}, false},
-		"wrapped, at the limit": {with(func(k *registry.DataKey) { k.Wrapped = make([]byte, registry.WrappedBytesMax) }), true},
-		"wrapped, one over":     {with(func(k *registry.DataKey) { k.Wrapped = make([]byte, registry.WrappedBytesMax+1) }), false},
-		"nothing wrapped":       {with(func(k *registry.DataKey) { k.Wrapped = nil }), false},
-		"no KEK":                {with(func(k *registry.DataKey) { k.KEK = "" }), false},
-		"a long KEK":            {with(func(k *registry.DataKey) { k.KEK = strings.Repeat("k", registry.KindCharsMax+1) }), false},
-		"a tombstone":           {with(func(k *registry.DataKey) { k.Wrapped, k.Shredded = nil, 9 }), true},
-		"a bare tombstone":      {with(func(k *registry.DataKey) { k.Wrapped, k.KEK, k.Shredded = nil, "", 9 }), true},
-		"shredded, still there": {with(func(k *registry.DataKey) { k.Shredded = 9 }), false},
-		"before 1970":           {with(func(k *registry.DataKey) { k.Created = -1 }), false},
+		"at the limit":                        {many(registry.DataKeysMax), true},
+		"one over it":                         {many(registry.DataKeysMax + 1), false},
+		"ID 0":                                {with(func(k *registry.DataKey) { k.ID = 0 }), false},
+		"an ID twice":                         {[]registry.DataKey{aDataKey(3), aDataKey(3)}, false},
+		"wrapped, at the limit":               {with(func(k *registry.DataKey) { k.Wrapped = make([]byte, registry.WrappedBytesMax) }), true},
+		"wrapped, one over":                   {with(func(k *registry.DataKey) { k.Wrapped = make([]byte, registry.WrappedBytesMax+1) }), false},
+		"nothing wrapped":                     {with(func(k *registry.DataKey) { k.Wrapped = nil }), false},
+		"no KEK":                              {with(func(k *registry.DataKey) { k.KEK = "" }), false},
+		"a long KEK":                          {with(func(k *registry.DataKey) { k.KEK = strings.Repeat("k", registry.KindCharsMax+1) }), false},
+		"a tombstone":                         {with(func(k *registry.DataKey) { k.Wrapped, k.Shredded = nil, 9 }), true},
+		"a bare tombstone":                    {with(func(k *registry.DataKey) { k.Wrapped, k.KEK, k.Shredded = nil, "", 9 }), true},
+		"shredded but still has key material": {with(func(k *registry.DataKey) { k.Shredded = 9 }), false},
+		"before 1970":                         {with(func(k *registry.DataKey) { k.Created = -1 }), false},
 	} {
 		for _, change := range []registry.Change{
 			{Tenants: []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: "n", State: registry.TenantActive, DataKeys: c.keys})}},
@@ -67,14 +66,13 @@ func TestDataKeyLimits(t *testing.T) {
 		} {
 			change.ID, change.Audit = registry.ID{1}, []registry.AuditEntry{{Actor: "a", Action: "b"}}
 			if _, err := change.Prepare(); (err == nil) != c.ok || err != nil && !errors.Is(err, registry.ErrInvalid) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: Prepare = %v, want valid: %v (otherwise ErrInvalid)", name, err, c.ok)
 			}
 		}
 	}
 }
 
-// TestAuditNeverShowsWrappedKeys: Audited leaves them out, and an entry that
-// shows one all the same is refused.
+// Audited removes the wrapped keys from a row. Prepare rejects an audit entry that still has one.
 func TestAuditNeverShowsWrappedKeys(t *testing.T) {
 	t.Parallel()
 	tenant := registry.Tenant{ID: 1, Name: "n", State: registry.TenantActive, DataKeys: []registry.DataKey{aDataKey(3)}}
@@ -91,7 +89,7 @@ func TestAuditNeverShowsWrappedKeys(t *testing.T) {
 			e.Actor, e.Action = "a", "b"
 			change := registry.Change{ID: registry.ID{1}, Audit: []registry.AuditEntry{e}}
 			if _, err := change.Prepare(); (err == nil) != c.ok {
-				t.Errorf("%s: %v", doc, err)
+				t.Errorf("audit entry with %s: Prepare = %v, want valid: %v", doc, err, c.ok)
 			}
 		}
 	}
@@ -100,11 +98,11 @@ func TestAuditNeverShowsWrappedKeys(t *testing.T) {
 	}
 }
 
-func TestKeepsDataKeys(t *testing.T) {
+func TestUpdateCannotDropLiveOrReviveShreddedDataKeys(t *testing.T) {
 	t.Parallel()
-	live, gone, anew := aDataKey(3), aDataKey(3), aDataKey(3)
-	gone.Wrapped, gone.Shredded = nil, 9
-	anew.Wrapped, anew.KEK = []byte{7}, "other"
+	live, shredded, rewrapped := aDataKey(3), aDataKey(3), aDataKey(3)
+	shredded.Wrapped, shredded.Shredded = nil, 9
+	rewrapped.Wrapped, rewrapped.KEK = []byte{7}, "other"
 	stored := func(keys ...registry.DataKey) *registry.Stored {
 		doc, err := json.Marshal(registry.Consumer{Tenant: 1, Name: "c", DataKeys: keys})
 		if err != nil {
@@ -119,16 +117,16 @@ func TestKeepsDataKeys(t *testing.T) {
 	}{
 		"new row": {nil, stored(live), true}, "after a tombstone": {tombstone, stored(), true}, "one more": {stored(live), stored(live, aDataKey(4)), true},
 		"lost": {stored(live, aDataKey(4)), stored(aDataKey(4)), false}, "all lost": {stored(live), stored(), false},
-		"shredded": {stored(live), stored(gone), true}, "dropped after that": {stored(gone), stored(), true}, "back": {stored(gone), stored(live), false},
-		"wrapped anew": {stored(live), stored(anew), true}, "deleted": {stored(live), tombstone, true},
-		"no document": {&registry.Stored{Ref: registry.ConsumerRef(1, "c"), Doc: []byte("{")}, stored(), false},
+		"shredded": {stored(live), stored(shredded), true}, "dropped after shredding": {stored(shredded), stored(), true}, "revived": {stored(shredded), stored(live), false},
+		"rewrapped": {stored(live), stored(rewrapped), true}, "deleted": {stored(live), tombstone, true},
+		"corrupt old document": {&registry.Stored{Ref: registry.ConsumerRef(1, "c"), Doc: []byte("{")}, stored(), false},
 	} {
 		if err := registry.KeepsDataKeys(c.old, c.next); (err == nil) != c.ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: KeepsDataKeys = %v, want allowed: %v", name, err, c.ok)
 		}
 	}
 	key := registry.Stored{Ref: registry.Ref{Kind: registry.KindKey, Name: "k"}, Doc: []byte(`{"data_keys":[{"id":1}]}`)}
 	if err := registry.KeepsDataKeys(&key, &registry.Stored{Ref: key.Ref, Doc: []byte(`{}`)}); err != nil {
-		t.Errorf("a row of another kind: %v", err)
+		t.Errorf("API key row: KeepsDataKeys = %v, want nil", err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// TestDocuments pins what is on disk: names of fields, and their units.
-func TestDocuments(t *testing.T) {
+// Stores persist these field names and units.
+func TestStoredJSONOfEachRowKindIsStable(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		row  any
@@ -70,7 +70,7 @@ func TestDocuments(t *testing.T) {
 	}
 }
 
-func TestIDsAreTexts(t *testing.T) {
+func TestIDIsEncodedAsExactly32HexDigits(t *testing.T) {
 	t.Parallel()
 	for text, ok := range map[string]bool{
 		`"` + strings.Repeat("0f", 16) + `"`: true, `"` + strings.Repeat("0f", 15) + `"`: false,
@@ -78,7 +78,7 @@ func TestIDsAreTexts(t *testing.T) {
 	} {
 		var id registry.ID
 		if err := json.Unmarshal([]byte(text), &id); (err == nil) != ok {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("Unmarshal(%s) = %v, want valid: %v", text, err, ok)
 		}
 		if ok && `"`+id.String()+`"` != text {
 			t.Errorf("%s became %s", text, id)
@@ -86,8 +86,8 @@ func TestIDsAreTexts(t *testing.T) {
 	}
 }
 
-// TestTenantRefsAreInOrder: the last tenant is the one with the largest name.
-func TestTenantRefsAreInOrder(t *testing.T) {
+// Stores find the highest tenant ID by reading the last name.
+func TestTenantRefNamesSortInIDOrder(t *testing.T) {
 	t.Parallel()
 	last := ""
 	for _, id := range []claim.TenantID{1, 9, 10, 15, 16, 255, 256, 1 << 40, registry.TenantIDMax} {
@@ -99,12 +99,12 @@ func TestTenantRefsAreInOrder(t *testing.T) {
 	}
 }
 
-func TestLeaseRule(t *testing.T) {
+func TestOnlyAFreeOrExpiredLeaseIsTakenWithANewFence(t *testing.T) {
 	t.Parallel()
 	const now = claim.Time(1_000_000)
 	mine := registry.Lease{Name: "l", Owner: "me", Fence: 2_000_000, Until: now + 1}
-	lapsed, free, old := mine, mine, mine
-	lapsed.Until = now
+	expired, free, old := mine, mine, mine
+	expired.Until = now
 	free.Owner = ""
 	old.Fence, old.Until = 5, now
 	for _, c := range []struct {
@@ -117,14 +117,14 @@ func TestLeaseRule(t *testing.T) {
 		{"none", registry.Lease{}, "me", true, claim.Fence(now)},
 		{"live, mine", mine, "me", true, mine.Fence},
 		{"live, another's", mine, "you", false, mine.Fence},
-		{"lapsed, another's", lapsed, "you", true, mine.Fence + 1},
-		{"lapsed, mine", lapsed, "me", true, mine.Fence + 1},
-		{"nobody's", free, "you", true, mine.Fence + 1},
-		{"old fence", old, "you", true, claim.Fence(now)},
+		{"expired, another's", expired, "you", true, mine.Fence + 1},
+		{"expired, mine", expired, "me", true, mine.Fence + 1},
+		{"released", free, "you", true, mine.Fence + 1},
+		{"fence catches up with the clock", old, "you", true, claim.Fence(now)},
 	} {
 		got, held := c.from.Taken("l", c.owner, time.Second, now)
 		if held != c.held || got.Fence != c.fence || held && (got.Owner != c.owner || got.Until != now.Add(time.Second)) {
-			t.Errorf("%s: %+v, %v", c.name, got, held)
+			t.Errorf("%s: lease = %+v, held %v; want held %v with fence %v", c.name, got, held, c.held, c.fence)
 		}
 	}
 }
@@ -135,16 +135,15 @@ func TestErrorsNameWhatIsWrong(t *testing.T) {
 	_, err := c.Prepare()
 	var invalid *registry.InvalidError
 	if !errors.As(err, &invalid) || invalid.Field != "key.id" || !strings.Contains(err.Error(), "129 characters; it must have 1 to 128") {
-		t.Errorf("%v", err)
+		t.Errorf("Prepare = %v, want an InvalidError with the field key.id and its limits", err)
 	}
 	conflict := error(&registry.ConflictError{Ref: registry.ConsumerRef(7, "c")})
 	if !errors.Is(conflict, registry.ErrConflict) || errors.Is(conflict, registry.ErrInvalid) || !strings.HasPrefix(conflict.Error(), "consumer 0000000000000007/c: ") {
-		t.Errorf("%v", conflict)
+		t.Errorf("error = %v, want only ErrConflict, prefixed with the consumer row", conflict)
 	}
 }
 
-// TestRowLimits: at the limit, and one over it.
-func TestRowLimits(t *testing.T) {
+func TestRowFieldsAreValidAtTheLimitAndInvalidOverIt(t *testing.T) {
 	t.Parallel()
 	text := func(n int) string { return strings.Repeat("x", n) }
 	raises := make([]registry.Raise, registry.RaisesMax+1)
@@ -228,7 +227,7 @@ func TestRowLimits(t *testing.T) {
 			change := registry.Change{ID: registry.ID{1}, Audit: []registry.AuditEntry{{Actor: "a", Action: "b"}}}
 			fill(&change)
 			if _, err := change.Prepare(); errors.Is(err, registry.ErrInvalid) != (over == 1) {
-				t.Errorf("%s, %d over the limit: %v", name, over, err)
+				t.Errorf("%s, %d over the limit: Prepare = %v, want ErrInvalid only over the limit", name, over, err)
 			}
 		}
 	}

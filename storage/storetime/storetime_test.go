@@ -9,87 +9,89 @@ import (
 
 var epoch = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
-// wall is a clock that a test moves apart from the monotonic one.
-type wall struct{ at time.Time }
+// wallClock is a clock that a test moves apart from the monotonic one.
+type wallClock struct{ at time.Time }
 
-func (w *wall) Advance(d time.Duration) { w.at = w.at.Add(d) }
+func (w *wallClock) Advance(d time.Duration) { w.at = w.at.Add(d) }
 
-type hands struct {
-	wall wall
+type timeSources struct {
+	wall wallClock
 	mono time.Duration
 }
 
-func newHands() *hands { return &hands{wall: wall{epoch}} }
+func newTimeSources() *timeSources { return &timeSources{wall: wallClock{epoch}} }
 
-func (h *hands) pass(d time.Duration) { h.wall.Advance(d); h.mono += d }
+func (h *timeSources) advanceBoth(d time.Duration) { h.wall.Advance(d); h.mono += d }
 
-// clock reads the hands' wall clock.
+// clock is the Clock under test, fed with the fake wall clock.
 type clock struct {
 	*Clock
-	h *hands
+	sources *timeSources
 }
 
-func (c *clock) now() (claim.Time, bool) { return c.Read(claim.FromTime(c.h.wall.at)) }
+func (c *clock) now() (claim.Time, bool) { return c.Read(claim.FromTime(c.sources.wall.at)) }
 
-func (h *hands) clock() *clock {
-	return &clock{Clock: New(func() time.Duration { return h.mono }), h: h}
+func (h *timeSources) clock() *clock {
+	return &clock{Clock: New(func() time.Duration { return h.mono }), sources: h}
 }
 
-func TestClock(t *testing.T) {
+// Store time never runs backward. After a large jump of the wall clock it is marked as
+// suspect, and advances with the monotonic clock instead.
+func TestStoreTimeFollowsTheWallClockExceptAcrossJumps(t *testing.T) {
 	t.Parallel()
 	start := claim.FromTime(epoch)
 	at := func(d time.Duration) claim.Time { return start.Add(d) }
 	for _, c := range []struct {
 		rule    string
-		move    func(h *hands, c *clock)
+		move    func(h *timeSources, c *clock)
 		want    claim.Time
 		suspect bool
 	}{
-		{"follows the wall clock", func(h *hands, _ *clock) { h.pass(time.Minute) }, at(time.Minute), false},
-		{"is held when the wall clock runs backwards", func(h *hands, _ *clock) { h.wall.Advance(-claim.SkewMax) }, at(0), false},
-		{"is suspect while held for longer", func(h *hands, _ *clock) { h.wall.Advance(-time.Hour) }, at(0), true},
-		{"never accepts a large jump back by waiting", func(h *hands, c *clock) {
+		{"follows the wall clock", func(h *timeSources, _ *clock) { h.advanceBoth(time.Minute) }, at(time.Minute), false},
+		{"is held when the wall clock runs backwards", func(h *timeSources, _ *clock) { h.wall.Advance(-claim.SkewMax) }, at(0), false},
+		{"is suspect while held for longer", func(h *timeSources, _ *clock) { h.wall.Advance(-time.Hour) }, at(0), true},
+		{"never accepts a large jump back by waiting", func(h *timeSources, c *clock) {
 			h.wall.Advance(-2 * time.Hour)
 			c.now()
-			h.pass(3 * time.Hour)
+			h.advanceBoth(3 * time.Hour)
 		}, at(3 * time.Hour), true},
-		{"goes on where it was once the wall clock has caught up", func(h *hands, _ *clock) {
+		{"resumes once the wall clock has caught up", func(h *timeSources, _ *clock) {
 			h.wall.Advance(-time.Hour)
-			h.pass(time.Hour + time.Second)
+			h.advanceBoth(time.Hour + time.Second)
 		}, at(time.Second), false},
-		{"believes a step of exactly an hour", func(h *hands, _ *clock) { h.wall.Advance(JumpMax) }, at(JumpMax), false},
-		{"suspects a longer one", func(h *hands, _ *clock) { h.wall.Advance(JumpMax + time.Microsecond) }, at(0), true},
-		{"runs at the monotonic pace while suspect", func(h *hands, c *clock) {
+		{"accepts a forward jump of exactly an hour", func(h *timeSources, _ *clock) { h.wall.Advance(JumpMax) }, at(JumpMax), false},
+		{"suspects a forward jump of more than an hour", func(h *timeSources, _ *clock) { h.wall.Advance(JumpMax + time.Microsecond) }, at(0), true},
+		{"runs at the monotonic pace while suspect", func(h *timeSources, c *clock) {
 			h.wall.Advance(10 * 365 * 24 * time.Hour)
 			c.now()
-			h.pass(5 * time.Second)
+			h.advanceBoth(5 * time.Second)
 		}, at(5 * time.Second), true},
-		{"forgets a jump that was taken back", func(h *hands, c *clock) {
+		{"recovers when a jump is reverted", func(h *timeSources, c *clock) {
 			h.wall.Advance(10 * 365 * 24 * time.Hour)
 			c.now()
-			h.pass(5 * time.Second)
+			h.advanceBoth(5 * time.Second)
 			c.now()
 			h.wall.Advance(-10 * 365 * 24 * time.Hour)
 		}, at(5 * time.Second), false},
-		{"is not believed one microsecond before ten minutes", func(h *hands, c *clock) {
+		{"still suspects a jump one microsecond before ten minutes", func(h *timeSources, c *clock) {
 			h.wall.Advance(2 * time.Hour)
 			c.now()
-			h.pass(SteadyMin - time.Microsecond)
+			h.advanceBoth(SteadyMin - time.Microsecond)
 		}, at(SteadyMin - time.Microsecond), true},
-		{"believes ten minutes of steady running", func(h *hands, c *clock) {
+		{"accepts a forward jump after ten steady minutes", func(h *timeSources, c *clock) {
 			h.wall.Advance(2 * time.Hour)
 			c.now()
-			h.pass(SteadyMin)
+			h.advanceBoth(SteadyMin)
 		}, at(2*time.Hour + SteadyMin), false},
-		{"counts anew after a second jump", func(h *hands, c *clock) {
+		{"restarts the ten minutes after a second jump", func(h *timeSources, c *clock) {
 			h.wall.Advance(2 * time.Hour)
 			c.now()
-			h.pass(9 * time.Minute)
+			h.advanceBoth(9 * time.Minute)
 			h.wall.Advance(2 * time.Hour)
 			c.now()
-			h.pass(time.Minute)
+			h.advanceBoth(time.Minute)
 		}, at(10 * time.Minute), true},
-		{"believes an operator", func(h *hands, c *clock) {
+		{"accepts a jump that an operator confirms", func(h *timeSources, c *clock) {
 			h.wall.Advance(2 * time.Hour)
 			c.now()
 			c.Confirm()
@@ -97,7 +99,7 @@ func TestClock(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			t.Parallel()
-			h := newHands()
+			h := newTimeSources()
 			cl := h.clock()
 			cl.now()
 			c.move(h, cl)
@@ -108,27 +110,27 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// TestBounds: what a statement holds a reading to is what Read makes of it.
-func TestBounds(t *testing.T) {
+// SQL statements clamp the database's clock to Bounds, so the result must agree with Read.
+func TestClampingToBoundsGivesTheSameTimeAsRead(t *testing.T) {
 	t.Parallel()
 	for _, jump := range []time.Duration{0, time.Second, -time.Hour, JumpMax, JumpMax + time.Microsecond, 48 * time.Hour, -48 * time.Hour} {
-		h := newHands()
+		h := newTimeSources()
 		c := h.clock()
 		if b := c.Bounds(); b != (Bounds{}) {
-			t.Errorf("bounds before the first reading: %+v", b)
+			t.Errorf("bounds before the first reading = %+v, want zero", b)
 		}
 		c.now()
-		h.pass(time.Minute)
+		h.advanceBoth(time.Minute)
 		h.wall.Advance(jump)
 		reading := claim.FromTime(h.wall.at)
-		held := c.Bounds().Hold(reading)
-		if now, _ := c.Read(reading); now != held {
-			t.Errorf("jump of %v: held to %v, read as %v", jump, held.Std(), now.Std())
+		clamped := c.Bounds().Hold(reading)
+		if now, _ := c.Read(reading); now != clamped {
+			t.Errorf("jump of %v: clamped to %v, but Read returned %v", jump, clamped.Std(), now.Std())
 		}
 	}
-	blind := New(nil)
-	blind.Raise(7)
-	if b := blind.Bounds(); b != (Bounds{Low: 7}) || b.Hold(3) != 7 || b.Hold(claim.Never) != claim.Never {
-		t.Errorf("without a monotonic clock: %+v", b)
+	wallOnly := New(nil)
+	wallOnly.Raise(7)
+	if b := wallOnly.Bounds(); b != (Bounds{Low: 7}) || b.Hold(3) != 7 || b.Hold(claim.Never) != claim.Never {
+		t.Errorf("bounds without a monotonic clock = %+v, want only a lower bound of 7", b)
 	}
 }

@@ -14,35 +14,35 @@ func TestCockroachRatiosHaveSources(t *testing.T) {
 	}
 	for _, f := range c.All() {
 		if v, ok := want[f.Name]; !ok || v != f.Value || f.Why == "" || f.Source == "" {
-			t.Errorf("%+v, want %v", f, v)
+			t.Errorf("figure = %+v, want the value %v with an explanation and a source", f, v)
 		}
 		delete(want, f.Name)
 	}
 	if len(want) > 0 {
-		t.Errorf("missing: %v", want)
+		t.Errorf("missing figures: %v", want)
 	}
 }
 
-func TestCockroachCluster(t *testing.T) {
+func TestCockroachClusterIsSizedByCPUStorageAndReplicas(t *testing.T) {
 	t.Parallel()
 	c := CockroachDB()
 	const tib = 1 << 40
 	for _, tt := range []struct {
 		name                       string
 		cores, bytes               float64
-		copies, per                int
+		copies, vcpusPerNode       int
 		nodes, vcpus               int
-		memory, storage, iops, mbs float64
+		memory, storage, iops, mbs float64 // GiB, TiB, operations/s, MB/s
 		connections                int
 	}{
-		{"as little as there can be", 0, 0, 0, 0, 3, 24, 96, 7.5, 12_000, 720, 96},
-		{"three are just enough", 19.2, 0, 0, 0, 3, 24, 96, 7.5, 12_000, 720, 96},
-		{"and a little more", 19.3, 0, 0, 0, 4, 32, 128, 10, 16_000, 960, 128},
+		{"smallest cluster", 0, 0, 0, 0, 3, 24, 96, 7.5, 12_000, 720, 96},
+		{"three nodes at 80% CPU", 19.2, 0, 0, 0, 3, 24, 96, 7.5, 12_000, 720, 96},
+		{"just over three nodes", 19.3, 0, 0, 0, 4, 32, 128, 10, 16_000, 960, 128},
 		{"five copies", 1, 0, 5, 4, 5, 20, 80, 6.25, 10_000, 600, 80},
-		{"storage of vCPUs", 1, 8 * tib, 3, 8, 4, 32, 128, 10, 16_000, 960, 128},
-		{"storage of nodes", 1, 40 * tib, 3, 64, 4, 256, 1024, 40, 128_000, 7680, 1024},
+		{"limited by storage per vCPU", 1, 8 * tib, 3, 8, 4, 32, 128, 10, 16_000, 960, 128},
+		{"limited by storage per node", 1, 40 * tib, 3, 64, 4, 256, 1024, 40, 128_000, 7680, 1024},
 	} {
-		got, err := c.Cluster(tt.cores, tt.bytes, tt.copies, tt.per)
+		got, err := c.Cluster(tt.cores, tt.bytes, tt.copies, tt.vcpusPerNode)
 		if err != nil {
 			t.Fatalf("%s: %v", tt.name, err)
 		}
@@ -52,7 +52,7 @@ func TestCockroachCluster(t *testing.T) {
 		}
 	}
 	_, err := c.Cluster(nan, -1, 16, 65)
-	refused(t, err, "cores", "bytes", "copies", "vcpus_per_node")
+	wantRejectedSettings(t, err, "cores", "bytes", "copies", "vcpus_per_node")
 	_, err = c.Cluster(1, 1, 3, 3)
-	refused(t, err, "vcpus_per_node")
+	wantRejectedSettings(t, err, "vcpus_per_node")
 }

@@ -9,16 +9,15 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// Two stages and the server at rest, as a run at a quarter and at half of what a
-// server can do leaves them.
-var run = []model.Point{
+// measuredRun holds measurements of a server at rest, and at 25 % and 50 % of its capacity.
+var measuredRun = []model.Point{
 	{Stage: "rest", ServerCPU: 0.020},
 	{Stage: "25 %", Offered: 12_000, Rate: 12_000, P50: 2 * time.Millisecond, P99: 9 * time.Millisecond, ServerCPU: 0.300, Calls: 2_000},
 	{Stage: "50 %", Offered: 24_000, Rate: 24_000, P50: 3 * time.Millisecond, P99: 12 * time.Millisecond, ServerCPU: 0.452, Calls: 2_400},
 }
 
 func ExamplePredict() {
-	p, err := model.Predict(run, model.Assumption{Cores: 1, ClaimsPerBatchMax: 64})
+	p, err := model.Predict(measuredRun, model.Assumption{Cores: 1, ClaimsPerBatchMax: 64})
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -34,7 +33,7 @@ func ExamplePredict() {
 }
 
 func ExampleLinear() {
-	l, err := model.Linear(run[1:])
+	l, err := model.Linear(measuredRun[1:])
 	if err != nil {
 		fmt.Println(err)
 		return

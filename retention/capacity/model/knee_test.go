@@ -9,7 +9,9 @@ import (
 	"time"
 )
 
-func TestKnee(t *testing.T) {
+// The knee is the highest rate that a server sustains. By default, a load stage keeps up
+// if it achieves 95% of the offered rate with a p99 of at most 1 s.
+func TestKneeIsEstimatedBetweenTheLastGoodAndFirstFailedStage(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	stage := func(offered, rate float64, p50, p99 time.Duration) Point {
@@ -20,10 +22,10 @@ func TestKnee(t *testing.T) {
 		name       string
 		points     []Point
 		rule       Rule
-		last, miss float64 // offered; 0: none
-		rate       float64
-		why        string
-		blips      int
+		last, miss float64 // offered rates of the last good and the first failed stage; 0 for none
+		rate       float64 // the estimated knee
+		why        string  // part of the reason for the failed stage
+		blips      int     // failed stages below a good one
 	}{
 		{"not reached", []Point{low, mid}, Rule{}, 2000, 0, 1998, "", 0},
 		{"order does not matter", []Point{mid, low}, Rule{}, 2000, 0, 1998, "", 0},
@@ -33,16 +35,16 @@ func TestKnee(t *testing.T) {
 		{"latency at its limit", []Point{low, stage(2000, 2000, 3*ms, time.Second)}, Rule{}, 2000, 0, 2000, "", 0},
 		// From 10 ms to 1 s is half of the way from 10 ms to 100 s, by factors.
 		{"latency", []Point{low, stage(3000, 2990, 3*ms, 100*time.Second)}, Rule{}, 1000, 3000, 2000, "intended p99 was 1m40s", 0},
-		{"both: what comes first", []Point{low, stage(3000, 2000, 3*ms, 100*time.Second)}, Rule{}, 1000, 3000, 2000, "", 0},
-		{"beyond what overload leaves", []Point{low, mid, stage(3000, 2700, 3*ms, 20*ms), stage(6000, 1500, 3*ms, 20*ms)}, Rule{}, 2000, 3000, 2700, "", 0},
-		{"p50 is not asked for", []Point{low, stage(2000, 2000, 100*ms, 200*ms)}, Rule{}, 2000, 0, 2000, "", 0},
+		{"both limits: the lower estimate wins", []Point{low, stage(3000, 2000, 3*ms, 100*time.Second)}, Rule{}, 1000, 3000, 2000, "", 0},
+		{"throughput collapses under overload", []Point{low, mid, stage(3000, 2700, 3*ms, 20*ms), stage(6000, 1500, 3*ms, 20*ms)}, Rule{}, 2000, 3000, 2700, "", 0},
+		{"p50 is ignored by default", []Point{low, stage(2000, 2000, 100*ms, 200*ms)}, Rule{}, 2000, 0, 2000, "", 0},
 		// From 2 to 20 ms is half of the way from 2 to 200 ms.
 		{"p50", []Point{low, stage(3000, 3000, 200*ms, 200*ms)}, Rule{P50Times: 10}, 1000, 3000, 2000, "100.0 times", 0},
-		{"own limits", []Point{low, stage(2000, 1500, 3*ms, 20*ms)}, Rule{Achieved: 0.75}, 2000, 0, 1500, "", 0},
-		{"own p99", []Point{low, mid}, Rule{P99: 20*ms - 1}, 1000, 2000, 1997, "", 0},
+		{"custom achieved fraction", []Point{low, stage(2000, 1500, 3*ms, 20*ms)}, Rule{Achieved: 0.75}, 2000, 0, 1500, "", 0},
+		{"custom p99", []Point{low, mid}, Rule{P99: 20*ms - 1}, 1000, 2000, 1997, "", 0},
 		{"a blip", []Point{low, stage(1500, 1000, 2*ms, 10*ms), mid}, Rule{}, 2000, 0, 1998, "", 1},
 		{"none keeps up", []Point{stage(1000, 500, 2*ms, 10*ms), stage(2000, 500, 2*ms, 10*ms)}, Rule{}, 0, 1000, 0, "50.0 %", 0},
-		{"rest is no stage", []Point{{ServerCPU: 0.1}, low}, Rule{}, 1000, 0, 1000, "", 0},
+		{"the idle point is not a stage", []Point{{ServerCPU: 0.1}, low}, Rule{}, 1000, 0, 1000, "", 0},
 	} {
 		given := slices.Clone(tt.points)
 		k, err := FindKnee(tt.points, tt.rule)
@@ -56,9 +58,9 @@ func TestKnee(t *testing.T) {
 			return p.Offered
 		}
 		if offered(k.Last) != tt.last || offered(k.Miss) != tt.miss || k.Reached != (tt.miss > 0) || len(k.Blips) != tt.blips || k.Low != tt.last || k.High != tt.miss {
-			t.Errorf("%s: %+v", tt.name, k)
+			t.Errorf("%s: knee = %+v, want it between %v and %v with %d blips", tt.name, k, tt.last, tt.miss, tt.blips)
 		}
-		near(t, tt.name, k.Rate, tt.rate, 1e-3)
+		wantNear(t, tt.name, k.Rate, tt.rate, 1e-3)
 		if !strings.Contains(strings.Join(k.Why, "; "), tt.why) || (len(k.Why) > 0) != k.Reached {
 			t.Errorf("%s: %q, want %q", tt.name, k.Why, tt.why)
 		}
@@ -68,19 +70,18 @@ func TestKnee(t *testing.T) {
 	}
 }
 
-func TestKneeRefuses(t *testing.T) {
+func TestFindKneeRejectsInvalidRulesAndPoints(t *testing.T) {
 	t.Parallel()
 	_, err := FindKnee([]Point{{}, {Rate: -1}}, Rule{Achieved: nan, P99: -1, P50Times: 0.5})
-	refused(t, err, "achieved", "p99", "p50_times", "points", "points[1].rate")
+	wantRejectedSettings(t, err, "achieved", "p99", "p50_times", "points", "points[1].rate")
 	_, err = FindKnee([]Point{{Offered: 1}}, Rule{Achieved: 1.01, P50Times: nan})
-	refused(t, err, "achieved", "p50_times")
+	wantRejectedSettings(t, err, "achieved", "p50_times")
 }
 
-// TestKneeIsBetweenItsStages: of random stages the estimate is between the rate
-// of the last that kept up and the most that any answered.
-func TestKneeIsBetweenItsStages(t *testing.T) {
+// The estimate is at least the last good stage's rate, and at most the highest achieved rate.
+func TestKneeOfRandomStagesStaysWithinItsBounds(t *testing.T) {
 	t.Parallel()
-	r := random(t)
+	r := newRand(t)
 	reached := 0
 	for range rounds(2000) {
 		var points []Point
@@ -97,7 +98,7 @@ func TestKneeIsBetweenItsStages(t *testing.T) {
 		for _, p := range points {
 			kept := p.Rate >= 0.85*p.Offered && p.P99 <= rule.P99
 			if k.Last != nil && p.Offered > k.Last.Offered && k.Miss.Offered > p.Offered || kept && k.Last == nil && k.Miss.P50 < 5 {
-				t.Fatalf("%+v is between %+v and %+v", p, k.Last, k.Miss)
+				t.Fatalf("stage %+v was skipped between the last good stage %+v and the first failed stage %+v", p, k.Last, k.Miss)
 			}
 		}
 		if k.Last == nil || k.Miss == nil {
@@ -105,10 +106,10 @@ func TestKneeIsBetweenItsStages(t *testing.T) {
 		}
 		reached++
 		if k.Rate < k.Last.Rate*(1-1e-9) || k.Rate > k.Capacity || k.Rate > k.High {
-			t.Fatalf("%v is not within %v and %v, %v: %+v", k.Rate, k.Last.Rate, k.Capacity, k.High, points)
+			t.Fatalf("knee = %v, want at least %v and at most %v and %v; stages %+v", k.Rate, k.Last.Rate, k.Capacity, k.High, points)
 		}
 	}
 	if reached < 200 {
-		t.Errorf("only %d had a knee", reached)
+		t.Errorf("only %d runs had a knee, want at least 200", reached)
 	}
 }

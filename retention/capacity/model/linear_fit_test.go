@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// TestAnscombe: F. Anscombe, "Graphs in Statistical Analysis", The American
-// Statistician 27(1), 1973, first set; his table gives the results.
-func TestAnscombe(t *testing.T) {
+// The data and results are the first set in F. Anscombe, "Graphs in Statistical
+// Analysis", The American Statistician 27(1), 1973.
+func TestLinearFitMatchesAnscombesPublishedResults(t *testing.T) {
 	t.Parallel()
 	x := []float64{10, 8, 13, 9, 11, 14, 6, 4, 12, 7, 5}
 	y := []float64{8.04, 6.95, 7.58, 8.81, 8.33, 9.96, 7.24, 4.26, 10.84, 4.82, 5.68}
@@ -22,12 +22,12 @@ func TestAnscombe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	near(t, "intercept", l.Intercept, 3.0, 1e-3)
-	near(t, "slope", l.Slope, 0.5, 1e-3)
-	near(t, "R²", l.R2, 0.667, 1e-3)
-	near(t, "error of slope", l.SlopeError, 0.118, 2e-3)
-	near(t, "error of intercept", l.InterceptError, 1.125, 1e-3)
-	near(t, "squares", l.Spread*l.Spread*9, 13.75, 1e-2)
+	wantNear(t, "intercept", l.Intercept, 3.0, 1e-3)
+	wantNear(t, "slope", l.Slope, 0.5, 1e-3)
+	wantNear(t, "R²", l.R2, 0.667, 1e-3)
+	wantNear(t, "error of slope", l.SlopeError, 0.118, 2e-3)
+	wantNear(t, "error of intercept", l.InterceptError, 1.125, 1e-3)
+	wantNear(t, "residual sum of squares", l.Spread*l.Spread*9, 13.75, 1e-2)
 	if l.Freedom != 9 || !l.Determined {
 		t.Errorf("%d degrees of freedom, want 9", l.Freedom)
 	}
@@ -35,50 +35,51 @@ func TestAnscombe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	near(t, "the generator's slope", g.Slope, 2*l.Slope, 1e-9)
+	wantNear(t, "the generator's slope", g.Slope, 2*l.Slope, 1e-9)
 }
 
-func TestTwoPointsSayNothingOfErrors(t *testing.T) {
+func TestLineThroughTwoPointsHasNoErrorEstimate(t *testing.T) {
 	t.Parallel()
 	points := []Point{{Rate: 10_000, ServerCPU: 0.3}, {Rate: 20_000, ServerCPU: 0.5}}
 	l, err := Linear(points)
 	if err != nil {
 		t.Fatal(err)
 	}
-	near(t, "intercept", l.Intercept, 0.1, 1e-9)
-	near(t, "cost", l.MicrosecondsPerClaim(), 20, 1e-9)
+	wantNear(t, "intercept", l.Intercept, 0.1, 1e-9)
+	wantNear(t, "cost", l.MicrosecondsPerClaim(), 20, 1e-9)
 	if _, _, ok := l.Interval(40_000); ok || l.Determined || l.Freedom != 0 || l.Spread != 0 || l.SlopeError != 0 {
-		t.Errorf("%+v claims to know its error", l)
+		t.Errorf("line = %+v, want no error estimate and no interval", l)
 	}
-	// Through 0.02 at rest: Σx(y−0.02)/Σx².
+	// With the intercept fixed at 0.02 idle cores, the slope is Σx(y−0.02)/Σx².
 	l, err = LinearFrom(0.02, points)
 	if err != nil {
 		t.Fatal(err)
 	}
-	near(t, "cost from rest", l.MicrosecondsPerClaim(), (1e4*0.28+2e4*0.48)/5e8*1e6, 1e-9)
+	wantNear(t, "cost from rest", l.MicrosecondsPerClaim(), (1e4*0.28+2e4*0.48)/5e8*1e6, 1e-9)
 	if !l.Determined || l.Freedom != 1 || l.Intercept != 0.02 || l.InterceptError != 0 {
-		t.Errorf("%+v: one degree of freedom is left, and rest is given", l)
+		t.Errorf("line = %+v, want 1 degree of freedom and an exact intercept of 0.02", l)
 	}
 	if _, err = LinearFrom(0.02, points[:1]); err != nil {
-		t.Error("from rest one point is enough:", err)
+		t.Error("LinearFrom rejected a single point:", err)
 	}
 }
 
-func TestLineRefuses(t *testing.T) {
+func TestLinearFitRejectsInvalidOrTooSimilarPoints(t *testing.T) {
 	t.Parallel()
 	_, err := Linear(nil)
-	refused(t, err, "points")
+	wantRejectedSettings(t, err, "points")
 	_, err = Linear([]Point{{Rate: 5, ServerCPU: 1}, {Rate: 5, ServerCPU: 2}})
-	refused(t, err, "points")
+	wantRejectedSettings(t, err, "points")
 	_, err = Linear([]Point{{Rate: 1e9}, {Rate: 1e9 - 1}})
-	refused(t, err, "points")
+	wantRejectedSettings(t, err, "points")
 	_, err = LinearFrom(nan, []Point{{Rate: -1}})
-	refused(t, err, "idle", "points[0].rate")
+	wantRejectedSettings(t, err, "idle", "points[0].rate")
 	_, err = LinearFrom(0, []Point{{}})
-	refused(t, err, "points")
+	wantRejectedSettings(t, err, "points")
 }
 
-func TestWhereALineIsFull(t *testing.T) {
+// A Line gives the cores in use as a function of claims per second.
+func TestLineGivesTheRateThatSaturatesTheCores(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		line               Line
@@ -93,32 +94,32 @@ func TestWhereALineIsFull(t *testing.T) {
 	} {
 		rate, ok := tt.line.FullAt(tt.cores, tt.utilisation)
 		if ok != tt.ok || math.Abs(rate-tt.rate) > 1e-6 {
-			t.Errorf("%+v: %v %v, want %v %v", tt.line, rate, ok, tt.rate, tt.ok)
+			t.Errorf("%+v: FullAt = %v, %v; want %v, %v", tt.line, rate, ok, tt.rate, tt.ok)
 		}
 		if _, ok := tt.line.ClaimsPerCore(); ok != (tt.line.Slope > 0) {
-			t.Errorf("%+v: claims per core: %v", tt.line, ok)
+			t.Errorf("%+v: ClaimsPerCore ok = %v, want true only for a positive slope", tt.line, ok)
 		}
 	}
+	// The server and the load generator share two cores.
 	s, ok := Share(&Line{Intercept: 0.1, Slope: 20e-6}, &Line{Intercept: 0.3, Slope: 12e-6}, 2, 1)
 	if !ok {
-		t.Fatal("two cores are never full")
+		t.Fatal("Share found no rate that saturates two cores")
 	}
-	near(t, "shared", s.Rate, 50_000, 1e-9)
-	near(t, "the server's", s.Server, 1.1, 1e-9)
-	near(t, "the generator's", s.Generator, 0.9, 1e-9)
+	wantNear(t, "shared rate", s.Rate, 50_000, 1e-9)
+	wantNear(t, "server cores", s.Server, 1.1, 1e-9)
+	wantNear(t, "generator cores", s.Generator, 0.9, 1e-9)
 	if _, ok := Share(&Line{Intercept: 1, Slope: 1}, &Line{Intercept: 1}, 2, 1); ok {
-		t.Error("at rest they fill the machine, and there is a rate")
+		t.Error("Share returned a rate although idle use alone fills the cores")
 	}
 }
 
-// TestIntervalsHold: of lines with noise, the interval holds what comes next about
-// 95 times of 100, and the slope's error is that of the slopes.
-func TestIntervalsHold(t *testing.T) {
+// The reported error of the slope must also match the spread of the fitted slopes.
+func TestLineIntervalCovers95PercentOfNewPoints(t *testing.T) {
 	t.Parallel()
-	r := random(t)
+	r := newRand(t)
 	const spread = 0.01
 	lines := rounds(1500)
-	held, fromRest := 0, 0
+	covered, coveredWithFixedIdle := 0, 0
 	var slopes, errs []float64
 	for range lines {
 		next := func(rate float64) float64 { return 0.5 + 12e-6*rate + spread*r.NormFloat64() }
@@ -133,7 +134,7 @@ func TestIntervalsHold(t *testing.T) {
 		slopes, errs = append(slopes, l.Slope), append(errs, l.SlopeError*l.SlopeError)
 		if low, high, ok := l.Interval(120_000); ok {
 			if y := next(120_000); low <= y && y <= high {
-				held++
+				covered++
 			}
 		}
 		l, err = LinearFrom(0.5, points)
@@ -142,31 +143,30 @@ func TestIntervalsHold(t *testing.T) {
 		}
 		if low, high, ok := l.Interval(120_000); ok {
 			if y := next(120_000); low <= y && y <= high {
-				fromRest++
+				coveredWithFixedIdle++
 			}
 		}
 	}
-	near(t, "held", float64(held)/float64(lines), 0.95, 0.03)
-	near(t, "held from rest", float64(fromRest)/float64(lines), 0.95, 0.03)
-	near(t, "slope", mean(slopes), 12e-6, 0.01)
-	near(t, "its error", math.Sqrt(mean(errs)), deviation(slopes), 0.1)
+	wantNear(t, "coverage", float64(covered)/float64(lines), 0.95, 0.03)
+	wantNear(t, "coverage with a fixed intercept", float64(coveredWithFixedIdle)/float64(lines), 0.95, 0.03)
+	wantNear(t, "slope", mean(slopes), 12e-6, 0.01)
+	wantNear(t, "error of the slope", math.Sqrt(mean(errs)), deviation(slopes), 0.1)
 }
 
-// TestStudent is against printed tables.
-func TestStudent(t *testing.T) {
+func TestStudentTQuantileMatchesPublishedTables(t *testing.T) {
 	t.Parallel()
 	for freedom, want := range map[int]float64{1: 12.706, 4: 2.776, 10: 2.228, 11: 2.201, 15: 2.131, 16: 2.120, 20: 2.086, 30: 2.042, 60: 2.000, 120: 1.980, 1000: 1.962} {
 		if got := tQuantile(freedom); math.Abs(got-want) > 0.001 {
-			t.Errorf("t of %d: %v, and tables say %v", freedom, got, want)
+			t.Errorf("tQuantile(%d) = %v, want %v", freedom, got, want)
 		}
 	}
 }
 
-// TestNonNegative: no coefficient is negative, and none of them could be moved to
-// a better fit (Karush, Kuhn and Tucker).
-func TestNonNegative(t *testing.T) {
+// No coefficient is negative, and no allowed change to one improves the fit
+// (the Karush-Kuhn-Tucker conditions).
+func TestNonNegativeLeastSquaresFitIsOptimal(t *testing.T) {
 	t.Parallel()
-	r := random(t)
+	r := newRand(t)
 	for range rounds(1000) {
 		columns := make([][]float64, 3)
 		y := make([]float64, 5)
@@ -180,16 +180,16 @@ func TestNonNegative(t *testing.T) {
 			}
 		}
 		f, ok := nonNegative(columns, y)
-		if !ok { // then no column goes with y
+		if !ok { // no column correlates positively with y
 			f = fit{coef: make([]float64, 3), residuals: y}
 		}
 		if slices.Min(f.coef) < 0 {
-			t.Fatalf("%v", f.coef)
+			t.Fatalf("coefficients = %v, want none negative", f.coef)
 		}
 		for i, c := range columns {
-			// A larger set has to be better by more than rounding, hence the room.
-			if slope, room := dot(c, f.residuals), 1e-4*math.Sqrt(dot(c, c)*dot(y, y)); slope > room || f.coef[i] > 0 && slope < -room {
-				t.Fatalf("moving %d of %v by little is better: %v", i, f.coef, slope)
+			// The fit adds a column only if it helps by more than rounding, hence the tolerance.
+			if slope, tolerance := dot(c, f.residuals), 1e-4*math.Sqrt(dot(c, c)*dot(y, y)); slope > tolerance || f.coef[i] > 0 && slope < -tolerance {
+				t.Fatalf("a small change to coefficient %d of %v improves the fit: gradient %v", i, f.coef, slope)
 			}
 		}
 	}

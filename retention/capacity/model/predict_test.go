@@ -10,24 +10,23 @@ import (
 	"time"
 )
 
-// TestQuarterAndHalfPredictTheKnee: of simulated servers that gather claims into
-// batches, points at 25 and 50 % of the knee predict it within 15 %, where the
-// straight line through them does not.
-func TestQuarterAndHalfPredictTheKnee(t *testing.T) {
+// The knee is the highest rate that a server sustains. For simulated servers that batch
+// claims, Predict must find it within 15 %, where a straight line underestimates it.
+func TestRunsAtQuarterAndHalfLoadPredictTheKnee(t *testing.T) {
 	t.Parallel()
-	r := random(t)
+	r := newRand(t)
 	lineWrong := 0
 	servers := rounds(2)
 	for range servers {
-		s := served{batch: 100e-6 + 400e-6*r.Float64(), claim: 10e-6 + 20e-6*r.Float64(), idle: 0.01 + 0.02*r.Float64(), most: 32 + r.IntN(96), noise: 0.005}
+		s := simulatedServer{batchCost: 100e-6 + 400e-6*r.Float64(), claimCost: 10e-6 + 20e-6*r.Float64(), idle: 0.01 + 0.02*r.Float64(), most: 32 + r.IntN(96), noise: 0.005}
 		const arrivals = 25_000
 		var stages []Point
 		for share := 0.7; share < 1.4; share *= 1.1 {
-			stages = append(stages, s.run(r, share*s.full(), arrivals))
+			stages = append(stages, s.run(r, share*s.saturationRate(), arrivals))
 		}
 		knee, err := FindKnee(stages, Rule{P99: 200 * time.Millisecond})
 		if err != nil || !knee.Reached || knee.Last == nil {
-			t.Fatalf("%+v: %+v %v", s, knee, err)
+			t.Fatalf("server %+v: FindKnee = %+v, %v; want a knee above the first stage", s, knee, err)
 		}
 		points := []Point{{ServerCPU: s.idle}}
 		for range 3 {
@@ -57,28 +56,28 @@ func TestQuarterAndHalfPredictTheKnee(t *testing.T) {
 	}
 }
 
-// TestPredictByHand: costs of 0.02 cores, 10 µs a claim and 200 µs a call, with
-// batches that hold 1 claim and what comes in 1 ms.
-func TestPredictByHand(t *testing.T) {
+// The points cost 0.02 idle cores, 10 µs per claim and 200 µs per batch. A batch holds
+// one claim plus the arrivals of 1 ms.
+func TestPredictionMatchesTheClosedFormSolution(t *testing.T) {
 	t.Parallel()
 	point := func(rate, perBatch float64) Point {
 		return Point{Offered: rate, Rate: rate, Calls: rate / perBatch, Syncs: rate / perBatch, ServerCPU: 0.02 + rate*(10e-6+200e-6/perBatch)}
 	}
 	idle := 0.02
 	points := []Point{point(1000, 2), point(4000, 5)}
-	const spare = 1*0.95 - 0.02
+	const spare = 1*0.95 - 0.02 // cores for claims at the default utilization
 	for _, tt := range []struct {
-		name       string
-		assume     Assumption
-		basis      Basis
-		rate       float64
-		perBatch   float64
-		measured   bool
-		pointsMore []Point
+		name        string
+		assume      Assumption
+		basis       Basis
+		rate        float64
+		perBatch    float64
+		measured    bool
+		extraPoints []Point
 	}{
-		{"full", Assumption{Idle: &idle, ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, false, nil},
+		{"full batches", Assumption{Idle: &idle, ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, false, nil},
 		// 10x² ·1e-9 + (10+200−930)·1e-6·x − 0.93 = 0
-		{"gathered", Assumption{Idle: &idle}, BasisGathered, (720e-6 + math.Sqrt(720e-6*720e-6+4*1e-8*0.93)) / 2e-8, 1 + 1e-3*73_269, false, nil},
+		{"batches grow with the rate", Assumption{Idle: &idle}, BasisGathered, (720e-6 + math.Sqrt(720e-6*720e-6+4*1e-8*0.93)) / 2e-8, 1 + 1e-3*73_269, false, nil},
 		{"rest as a point", Assumption{ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, false, []Point{{ServerCPU: 0.02}}},
 		{"more points", Assumption{ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, true, []Point{point(2000, 3), point(500, 1.5)}},
 		{"by syncs", Assumption{Idle: &idle, By: BatchSyncs, ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, false, nil},
@@ -88,33 +87,34 @@ func TestPredictByHand(t *testing.T) {
 		if tt.assume.Cores == 0 {
 			tt.assume.Cores = 1
 		}
-		p, err := Predict(append(append([]Point(nil), points...), tt.pointsMore...), tt.assume)
+		p, err := Predict(append(append([]Point(nil), points...), tt.extraPoints...), tt.assume)
 		if err != nil {
 			t.Fatalf("%s: %v", tt.name, err)
 		}
-		near(t, tt.name+": rate", p.Rate, tt.rate, 1e-6)
-		near(t, tt.name+": claims per batch", p.ClaimsPerBatch, tt.perBatch, 1e-4)
-		near(t, tt.name+": extrapolated", p.Extrapolated, tt.rate/4000, 1e-6)
+		wantNear(t, tt.name+": rate", p.Rate, tt.rate, 1e-6)
+		wantNear(t, tt.name+": claims per batch", p.ClaimsPerBatch, tt.perBatch, 1e-4)
+		wantNear(t, tt.name+": extrapolated", p.Extrapolated, tt.rate/4000, 1e-6)
 		if p.Basis != tt.basis || p.Measured != tt.measured {
-			t.Errorf("%s: basis %s, measured %v", tt.name, p.Basis, p.Measured)
+			t.Errorf("%s: basis %s, measured %v; want %s, %v", tt.name, p.Basis, p.Measured, tt.basis, tt.measured)
 		}
-		near(t, tt.name+": held", p.Held, (tt.assume.Cores*p.Assumption.Utilisation-0.02)/50e-6, 1e-6)
+		// Held is the rate if batches stay at the largest measured size, 5 claims.
+		wantNear(t, tt.name+": held", p.Held, (tt.assume.Cores*p.Assumption.Utilisation-0.02)/50e-6, 1e-6)
 		if !tt.measured {
-			near(t, tt.name+": high", p.High, 1.15*p.Rate, 1e-9)
-			near(t, tt.name+": low", p.Low, min(p.Held, 0.85*p.Rate), 1e-9)
+			wantNear(t, tt.name+": high", p.High, 1.15*p.Rate, 1e-9)
+			wantNear(t, tt.name+": low", p.Low, min(p.Held, 0.85*p.Rate), 1e-9)
 		}
-		near(t, tt.name+": cores", p.Cost.Cores(p.Rate, p.ClaimsPerBatch), tt.assume.Cores*p.Assumption.Utilisation, 1e-6)
+		wantNear(t, tt.name+": cores", p.Cost.Cores(p.Rate, p.ClaimsPerBatch), tt.assume.Cores*p.Assumption.Utilisation, 1e-6)
 	}
 }
 
-// TestPredictKnowsWhatItCannotTell: a claim's cost and a batch's.
-func TestPredictKnowsWhatItCannotTell(t *testing.T) {
+// Predict then assumes that batches do not grow (BasisHeld), and notes why.
+func TestPredictNotesWhenClaimAndBatchCostsAreInseparable(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string
 		points []Point
 		rate   float64
-		says   string
+		note   string
 	}{
 		{"batches of one size", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 2000, Calls: 200, ServerCPU: 0.2}}, 9500, "cannot separate"},
 		{"calls cost all", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 3000, Calls: 200, ServerCPU: 0.2}}, 0.95 / 1e-3 * 15, "cannot separate"},
@@ -125,9 +125,9 @@ func TestPredictKnowsWhatItCannotTell(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", tt.name, err)
 		}
-		near(t, tt.name, p.Rate, tt.rate, 1e-6)
-		if p.Cost.Split || p.Basis != BasisHeld || !strings.Contains(strings.Join(p.Notes, "\n"), tt.says) {
-			t.Errorf("%s: %+v", tt.name, p)
+		wantNear(t, tt.name, p.Rate, tt.rate, 1e-6)
+		if p.Cost.Split || p.Basis != BasisHeld || !strings.Contains(strings.Join(p.Notes, "\n"), tt.note) {
+			t.Errorf("%s: prediction = %+v, want unsplit costs, BasisHeld and a note with %q", tt.name, p, tt.note)
 		}
 	}
 	p, err := Predict([]Point{{Rate: 100, Calls: 90, ServerCPU: 0.1}, {Rate: 200, Calls: 150, ServerCPU: 0.18}}, Assumption{Cores: 10, ClaimsPerBatchMax: 1000})
@@ -137,17 +137,16 @@ func TestPredictKnowsWhatItCannotTell(t *testing.T) {
 	notes := strings.Join(p.Notes, "\n")
 	for _, want := range []string{"assumed, not measured", "idle CPU", "largest measured batch", "highest measured rate"} {
 		if !strings.Contains(notes, want) {
-			t.Errorf("%q does not say %q", notes, want)
+			t.Errorf("notes %q do not contain %q", notes, want)
 		}
 	}
 }
 
-// TestNoisyCostsAreSaid: a split that residuals do not bear out.
-func TestNoisyCostsAreSaid(t *testing.T) {
+func TestNoisyCostFitAdvisesMoreMeasurements(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		noise float64
-		said  bool
+		noise    float64
+		wantNote bool
 	}{{0.001, false}, {0.05, true}} {
 		var points []Point
 		for i, sign := range []float64{0, 1, -1, -1, 1} {
@@ -157,48 +156,47 @@ func TestNoisyCostsAreSaid(t *testing.T) {
 		}
 		p, err := Predict(points, Assumption{Cores: 1, ClaimsPerBatchMax: 10})
 		if err != nil || !p.Cost.Split {
-			t.Fatalf("%+v, %v", p, err)
+			t.Fatalf("Predict = %+v, %v; want separate claim and batch costs", p, err)
 		}
-		if said := strings.Contains(strings.Join(p.Notes, "\n"), "measure more windows"); said != tt.said {
-			t.Errorf("noise of %v: %+v", tt.noise, p)
+		if hasNote := strings.Contains(strings.Join(p.Notes, "\n"), "measure more windows"); hasNote != tt.wantNote {
+			t.Errorf("noise %v: notes = %q, want the advice to measure more: %v", tt.noise, p.Notes, tt.wantNote)
 		}
 	}
 }
 
-func TestPredictRefuses(t *testing.T) {
+func TestPredictRejectsInvalidPointsAndAssumptions(t *testing.T) {
 	t.Parallel()
-	fine := []Point{{Rate: 1000, Calls: 500, ServerCPU: 0.1}, {Rate: 2000, Calls: 600, ServerCPU: 0.2}}
-	minus, much := -1.0, 0.96
+	valid := []Point{{Rate: 1000, Calls: 500, ServerCPU: 0.1}, {Rate: 2000, Calls: 600, ServerCPU: 0.2}}
+	negativeIdle, excessiveIdle := -1.0, 0.96
 	for _, tt := range []struct {
 		points   []Point
 		assume   Assumption
 		settings []string
 	}{
-		{fine, Assumption{}, []string{"cores"}},
-		{fine, Assumption{Cores: nan, Utilisation: 1.1, Spread: 1, ClaimsPerBatchMax: inf}, []string{"cores", "utilisation", "spread", "claims_per_batch_max"}},
-		{fine, Assumption{Cores: 1, ClaimsPerBatchMax: 3}, []string{"claims_per_batch_max"}},
-		{fine, Assumption{Cores: 1, By: "moons"}, []string{"by"}},
-		{fine, Assumption{Cores: 1, By: BatchSyncs}, []string{"points"}},
-		{fine, Assumption{Cores: 1, Idle: &minus}, []string{"idle"}},
-		{[]Point{{Rate: 1000, ServerCPU: 0.97}, {Rate: 2000, ServerCPU: 0.98}}, Assumption{Cores: 1, Idle: &much}, []string{"cores"}},
+		{valid, Assumption{}, []string{"cores"}},
+		{valid, Assumption{Cores: nan, Utilisation: 1.1, Spread: 1, ClaimsPerBatchMax: inf}, []string{"cores", "utilisation", "spread", "claims_per_batch_max"}},
+		{valid, Assumption{Cores: 1, ClaimsPerBatchMax: 3}, []string{"claims_per_batch_max"}},
+		{valid, Assumption{Cores: 1, By: "moons"}, []string{"by"}},
+		{valid, Assumption{Cores: 1, By: BatchSyncs}, []string{"points"}},
+		{valid, Assumption{Cores: 1, Idle: &negativeIdle}, []string{"idle"}},
+		{[]Point{{Rate: 1000, ServerCPU: 0.97}, {Rate: 2000, ServerCPU: 0.98}}, Assumption{Cores: 1, Idle: &excessiveIdle}, []string{"cores"}},
 		{nil, Assumption{Cores: 1}, []string{"points"}},
 		{[]Point{{ServerCPU: 1}}, Assumption{Cores: 1}, []string{"points"}},
 		{[]Point{{Rate: 10}, {Rate: 20}}, Assumption{Cores: 1}, []string{"points"}},
 		{[]Point{{Rate: 1000, ServerCPU: nan, Calls: -1}}, Assumption{Cores: 0}, []string{"cores", "points[0].server_cpu", "points[0].calls"}},
 	} {
 		_, err := Predict(tt.points, tt.assume)
-		refused(t, err, tt.settings...)
+		wantRejectedSettings(t, err, tt.settings...)
 	}
 }
 
-// TestPredictionsHold: where residuals are noise, the interval holds the true rate
-// about 95 times of 100, on both bases that have one.
-func TestPredictionsHold(t *testing.T) {
+// The interval is nominally 95 %. The test covers growing batches (a limit of 0) and full ones.
+func TestPredictionIntervalUsuallyContainsTheTrueRate(t *testing.T) {
 	t.Parallel()
-	r := random(t)
+	r := newRand(t)
 	tries := rounds(600)
-	for _, most := range []float64{0, 64} {
-		held := 0
+	for _, maxBatch := range []float64{0, 64} {
+		covered := 0
 		var rates, halves []float64
 		for range tries {
 			var points []Point
@@ -207,48 +205,47 @@ func TestPredictionsHold(t *testing.T) {
 				perBatch := 1 + 0.5e-3*rate
 				points = append(points, Point{Rate: rate, Calls: rate / perBatch, ServerCPU: 0.05 + rate*(20e-6+200e-6/perBatch) + 0.001*r.NormFloat64()})
 			}
-			p, err := Predict(points, Assumption{Cores: 1, Utilisation: 1, ClaimsPerBatchMax: most})
+			p, err := Predict(points, Assumption{Cores: 1, Utilisation: 1, ClaimsPerBatchMax: maxBatch})
 			if err != nil {
 				t.Fatal(err)
 			}
 			truth := 0.95 / (20e-6 + 200e-6/64)
-			if most == 0 {
+			if maxBatch == 0 {
 				truth = Gather{Least: 1, Seconds: 0.5e-3}.solve(20e-6, 200e-6, 0.95)
 			}
 			rates, halves = append(rates, p.Rate), append(halves, (p.High-p.Rate)*(p.High-p.Rate))
-			// Low is Held at most, which is part of what is promised: no more than that.
+			// Low is never above Held, so the interval can extend further down than up.
 			if p.Measured && p.Low <= truth && truth <= p.High {
-				held++
+				covered++
 			}
 		}
-		near(t, "half of the interval", math.Sqrt(mean(halves)), tQuantile(9)*deviation(rates), 0.2)
-		if share := float64(held) / float64(tries); share < 0.9 {
-			t.Errorf("batches of %v: the truth was within %.1f %% of intervals", most, 100*share)
+		wantNear(t, "half of the interval", math.Sqrt(mean(halves)), tQuantile(9)*deviation(rates), 0.2)
+		if share := float64(covered) / float64(tries); share < 0.9 {
+			t.Errorf("batch limit %v: %.1f %% of intervals contain the true rate, want at least 90 %%", maxBatch, 100*share)
 		}
 	}
 }
 
-// TestMoreCoresAreNeverLess: nor is a larger batch or a busier core.
-func TestMoreCoresAreNeverLess(t *testing.T) {
+func TestMoreCoresBatchSizeOrUtilizationNeverLowerTheRate(t *testing.T) {
 	t.Parallel()
-	r := random(t)
+	r := newRand(t)
 	for range rounds(500) {
-		s := served{batch: 1e-3 * r.Float64(), claim: 1e-5 * r.Float64(), idle: 0.1 * r.Float64()}
+		s := simulatedServer{batchCost: 1e-3 * r.Float64(), claimCost: 1e-5 * r.Float64(), idle: 0.1 * r.Float64()}
 		var points []Point
 		for range 2 + r.IntN(4) {
 			rate := 100 + 5000*r.Float64()
 			perBatch := 1 + rate*1e-3*r.Float64()
-			points = append(points, Point{Rate: rate, Calls: rate / perBatch, ServerCPU: s.idle + rate*(s.claim+s.batch/perBatch)})
+			points = append(points, Point{Rate: rate, Calls: rate / perBatch, ServerCPU: s.idle + rate*(s.claimCost+s.batchCost/perBatch)})
 		}
 		a := Assumption{Cores: 8, ClaimsPerBatchMax: 100, Utilisation: 0.5}
-		of := func(a Assumption) float64 {
+		predictRate := func(a Assumption) float64 {
 			p, err := Predict(points, a)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for _, f := range p.Figures() {
 				if f.Name == "" || f.Why == "" || f.Source == "" {
-					t.Fatalf("%+v explains nothing", f)
+					t.Fatalf("figure = %+v, want a name, an explanation and a source", f)
 				}
 			}
 			if want := fmt.Sprintf("= %.0f claims/s", p.Rate); !strings.Contains(p.Arithmetic(), want) {
@@ -256,10 +253,10 @@ func TestMoreCoresAreNeverLess(t *testing.T) {
 			}
 			return p.Rate
 		}
-		before := of(a)
+		before := predictRate(a)
 		for _, more := range []Assumption{{Cores: 9, ClaimsPerBatchMax: 100, Utilisation: 0.5}, {Cores: 8, ClaimsPerBatchMax: 101, Utilisation: 0.5}, {Cores: 8, ClaimsPerBatchMax: 100, Utilisation: 0.6}} {
-			if after := of(more); after < before {
-				t.Fatalf("%v of %+v, and %v of %+v: %+v", after, more, before, a, points)
+			if after := predictRate(more); after < before {
+				t.Fatalf("rate %v for %+v is below rate %v for %+v; points %+v", after, more, before, a, points)
 			}
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// TestGrowthOfASawtooth: memory is written out and tables are merged now and
-// then. Samples up to 300,000 keys say what a million takes within a tenth.
-func TestGrowthOfASawtooth(t *testing.T) {
+// Disk use is a sawtooth, because of flushes and compactions. A settled sample is one
+// taken after a flush. Samples up to 300,000 keys must predict a million within 10 %.
+func TestGrowthFitExtrapolatesSawtoothDiskUse(t *testing.T) {
 	t.Parallel()
-	r := random(t)
+	r := newRand(t)
 	for _, settled := range []bool{true, false} {
 		var samples []Sample
 		top := 0.0
@@ -37,61 +37,61 @@ func TestGrowthOfASawtooth(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		near(t, "a million keys", s.Bytes, 160e6, 0.10)
+		wantNear(t, "a million keys", s.Bytes, 160e6, 0.10)
 		if !s.Measured || s.Low > s.Bytes || s.High < s.Bytes || s.Filter != size.FilterOf(1_000_000, 0.01) {
-			t.Errorf("%+v", s)
+			t.Errorf("estimate = %+v, want a measured interval around it and a filter at the default 1%%", s)
 		}
-		near(t, "extrapolated", s.Extrapolated, 1e6/3e5, 1e-9)
+		wantNear(t, "extrapolated", s.Extrapolated, 1e6/3e5, 1e-9)
 		if settled {
-			near(t, "settled", s.Bytes, 160e6, 0.02)
-			near(t, "swing", g.Swing, top, 0.15)
-			near(t, "peak", s.Peak, s.Bytes+g.Swing, 1e-9)
+			wantNear(t, "settled", s.Bytes, 160e6, 0.02)
+			wantNear(t, "swing", g.Swing, top, 0.15)
+			wantNear(t, "peak", s.Peak, s.Bytes+g.Swing, 1e-9)
 		}
 	}
 }
 
-func TestGrowthOfTwoSamples(t *testing.T) {
+func TestGrowthFitOfTwoSamplesAssumesA10PercentError(t *testing.T) {
 	t.Parallel()
 	g, err := FitGrowth([]Sample{{1000, 5e5, true}, {2000, 7e5, true}, {2000, 9e5, false}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	near(t, "bytes per key", g.Line.Slope, 200, 1e-9)
-	near(t, "there anyway", g.Line.Intercept, 3e5, 1e-9)
-	near(t, "swing", g.Swing, 2e5, 1e-9)
+	wantNear(t, "bytes per key", g.Line.Slope, 200, 1e-9)
+	wantNear(t, "fixed bytes", g.Line.Intercept, 3e5, 1e-9)
+	wantNear(t, "swing", g.Swing, 2e5, 1e-9)
 	s, err := g.At(10_000, 1e-3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	near(t, "bytes", s.Bytes, 2.3e6, 1e-9)
-	near(t, "low", s.Low, 2.3e6*0.9, 1e-9)
-	near(t, "high", s.High, 2.3e6*1.1, 1e-9)
+	wantNear(t, "bytes", s.Bytes, 2.3e6, 1e-9)
+	wantNear(t, "low", s.Low, 2.3e6*0.9, 1e-9)
+	wantNear(t, "high", s.High, 2.3e6*1.1, 1e-9)
 	if s.Measured || s.Filter != size.FilterOf(10_000, 1e-3) {
-		t.Errorf("%+v", s)
+		t.Errorf("estimate = %+v, want an assumed error and a filter at 0.1%%", s)
 	}
 	r := g.Record("embedded")
 	if r.Bytes != g.Line.Slope || r.Store != "embedded" || !strings.Contains(r.Source, "after a flush") || !strings.Contains(r.Source, "(2 samples)") {
-		t.Errorf("%+v", r)
+		t.Errorf("record size = %+v, want the slope, the store and a source with 2 samples after a flush", r)
 	}
-	// One settled sample makes no line: all are used.
+	// One settled sample does not define a line, so the fit uses all samples.
 	g, err = FitGrowth([]Sample{{1000, 5e5, true}, {2000, 9e5, false}})
 	if err != nil || g.Settled || !strings.Contains(g.Record("").Source, "between compactions") {
-		t.Errorf("%+v, %v", g, err)
+		t.Errorf("FitGrowth = %+v, %v; want a fit of unsettled samples", g, err)
 	}
 }
 
-func TestGrowthRefuses(t *testing.T) {
+func TestGrowthFitRejectsInvalidOrShrinkingSamples(t *testing.T) {
 	t.Parallel()
 	_, err := FitGrowth([]Sample{{-1, nan, true}, {1, inf, true}})
-	refused(t, err, "samples[0].keys", "samples[0].bytes", "samples[1].bytes")
+	wantRejectedSettings(t, err, "samples[0].keys", "samples[0].bytes", "samples[1].bytes")
 	_, err = FitGrowth([]Sample{{1, 1, true}, {1, 2, false}})
-	refused(t, err, "samples")
+	wantRejectedSettings(t, err, "samples")
 	_, err = FitGrowth([]Sample{{1, 2, true}, {2, 1, true}})
-	refused(t, err, "samples")
+	wantRejectedSettings(t, err, "samples")
 	g, err := FitGrowth([]Sample{{1, 1, true}, {2, 2, true}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = g.At(-1, nan)
-	refused(t, err, "keys", "false_positives")
+	wantRejectedSettings(t, err, "keys", "false_positives")
 }

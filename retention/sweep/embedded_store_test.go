@@ -18,10 +18,10 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// embedded is a world on the embedded store, whose registry is its own, with a
-// wall clock and a monotonic one.
-type embedded struct {
-	world
+// embeddedFixture is a fixture on the embedded store and its registry, with a fake wall clock
+// and a fake monotonic clock.
+type embeddedFixture struct {
+	fixture
 	*pebble.Store
 	mono struct {
 		sync.Mutex
@@ -29,20 +29,19 @@ type embedded struct {
 	}
 }
 
-// pass lets both clocks go on.
-func (e *embedded) pass(d time.Duration) {
+func (e *embeddedFixture) advanceBothClocks(d time.Duration) {
 	e.clock.Advance(d)
 	e.mono.Lock()
 	defer e.mono.Unlock()
 	e.mono.passed += d
 }
 
-func openEmbedded(t *testing.T, fs vfs.FS) *embedded {
+func openEmbedded(t *testing.T, fs vfs.FS) *embeddedFixture {
 	t.Helper()
-	e := &embedded{world: world{clock: storagetest.NewClock(storagetest.Start)}}
+	e := &embeddedFixture{fixture: fixture{clock: storagetest.NewClock(storagetest.Start)}}
 	s, err := pebble.Open(pebble.Config{
 		Dir: t.TempDir(), FS: fs, Clock: e.clock.Now, SweepGrace: grace, MemTableBytes: 4 << 20, LogSegmentBytes: 4 << 20,
-		FreeClaimsMin: 1, FreeBodiesMin: 1, // what is free is not what is tested
+		FreeClaimsMin: 1, FreeBodiesMin: 1, // free disk space is not under test
 		Monotonic: func() time.Duration {
 			e.mono.Lock()
 			defer e.mono.Unlock()
@@ -57,37 +56,34 @@ func openEmbedded(t *testing.T, fs vfs.FS) *embedded {
 			t.Error(err)
 		}
 	})
-	e.Store, e.store, e.registry = s, s, &dying{Registry: s.Registry(), left: -1}
+	e.Store, e.store, e.registry = s, s, &crashingRegistry{Registry: s.Registry(), callsLeft: -1}
 	return e
 }
 
-// TestBurst: when a burst of keys has expired, everything returns to zero, but
-// what the filter has seen, and the disk has its space back, without anybody
-// asking the engine for it. Meanwhile nothing else is touched.
-func TestBurst(t *testing.T) {
+func TestSweepOfAnExpiredBurstLeavesNoRecordsOrIndexEntries(t *testing.T) {
 	t.Parallel()
-	burst, fs := 1_200, vfs.FS(vfs.NewMem()) // more than the store leaves to its next flush
+	burst, fs := 1_200, vfs.FS(vfs.NewMem()) // enough that the store flushes at the end of the sweep
 	if soak() {
 		burst, fs = 300_000, nil
 	}
 	e := openEmbedded(t, fs)
-	due := e.fill(t, "burst-", burst)
-	e.pass(due.Sub(claim.FromTime(e.clock.Now())) - time.Second)
-	e.fill(t, "young-", 100)
+	due := e.insertClaims(t, "burst-", burst)
+	e.advanceBothClocks(due.Sub(claim.FromTime(e.clock.Now())) - time.Second)
+	e.insertClaims(t, "young-", 100)
 	before, err := e.Stats(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	e.pass(time.Second)
-	s := e.sweeper(t)
-	began := time.Now()
+	e.advanceBothClocks(time.Second)
+	s := e.newSweeper(t)
+	start := time.Now()
 	done, err := s.RunOnce(t.Context())
-	took := time.Since(began)
+	took := time.Since(start)
 	if err != nil || done.Deleted != int64(burst) || !done.Complete {
-		t.Fatalf("%+v, %v", done, err)
+		t.Fatalf("RunOnce = %+v, %v; want a complete pass that deletes the whole burst", done, err)
 	}
 	if got := e.tally(t); got.Keys != 100 {
-		t.Fatalf("beside 100 young keys there are %+v", got)
+		t.Fatalf("counts = %+v, want only the 100 young keys", got)
 	}
 	after, err := e.Stats(t.Context())
 	if err != nil {
@@ -95,25 +91,25 @@ func TestBurst(t *testing.T) {
 	}
 	t.Logf("%d keys in %v, %.0f/s; disk %d MiB, then %d MiB", burst, took, float64(burst)/took.Seconds(), before.DiskBytes>>20, after.DiskBytes>>20)
 	if before.RecordsEstimate != int64(burst)+100 || after.RecordsEstimate != 100 {
-		t.Errorf("about %d records, then %d", before.RecordsEstimate, after.RecordsEstimate)
+		t.Errorf("estimated records = %d before and %d after, want the burst plus 100, then 100", before.RecordsEstimate, after.RecordsEstimate)
 	}
-	e.pass(2*retention + grace)
+	e.advanceBothClocks(2*retention + grace)
 	if done, err := s.RunOnce(t.Context()); err != nil || done.Deleted != 100 {
-		t.Fatalf("the young ones: %+v, %v", done, err)
+		t.Fatalf("RunOnce after the young keys expired = %+v, %v; want 100 deleted", done, err)
 	}
 	if got := e.tally(t); got != (storage.Counts{}) {
-		t.Errorf("of nothing there is %+v", got)
+		t.Errorf("counts = %+v, want zero", got)
 	}
 	if c := s.Counters(); c.Lag != 0 || c.Backlog != 0 || c.Deleted != int64(burst)+100 {
-		t.Errorf("%+v", c)
+		t.Errorf("counters = %+v, want no lag, no backlog and every key deleted", c)
 	}
-	// Index entries go with the engine's next flush, which the end of the sweep has
-	// asked for: then the next one has nothing to look at.
-	flushed := time.Now().Add(time.Minute)
+	// Index entries disappear with the flush that the end of the sweep requested.
+	// After it, a pass no longer scans the burst's entries.
+	deadline := time.Now().Add(time.Minute)
 	for {
 		again, err := s.RunOnce(t.Context())
-		if err != nil || time.Now().After(flushed) {
-			t.Fatalf("index entries are left: %+v, %v", again, err)
+		if err != nil || time.Now().After(deadline) {
+			t.Fatalf("RunOnce = %+v, %v; want the index entries gone within a minute", again, err)
 		}
 		if again.Looked <= 100 {
 			break
@@ -121,8 +117,8 @@ func TestBurst(t *testing.T) {
 	}
 }
 
-// tally counts what is stored of the tenant.
-func (e *embedded) tally(t *testing.T) (sum storage.Counts) {
+// tally counts the stored records of tenant 1.
+func (e *embeddedFixture) tally(t *testing.T) (sum storage.Counts) {
 	t.Helper()
 	step := storage.TenantStep{Tenant: 1, Limit: storage.TenantStepMax}
 	for {
@@ -139,54 +135,52 @@ func (e *embedded) tally(t *testing.T) (sum storage.Counts) {
 	}
 }
 
-// TestTenYearsAhead: a clock that is ahead by ten years for five seconds grants
-// nothing again and deletes nothing, and all goes on when it is right again.
-func TestTenYearsAhead(t *testing.T) {
+// The wall clock is ten years ahead for five seconds. Sweeping resumes once it is correct again.
+func TestClockJumpAheadDeletesAndRegrantsNothing(t *testing.T) {
 	t.Parallel()
 	const years = 10 * 365 * 24 * time.Hour
 	e := openEmbedded(t, vfs.NewMem())
-	e.fill(t, "a", 50)
-	s := e.sweeper(t)
+	e.insertClaims(t, "a", 50)
+	s := e.newSweeper(t)
 	if _, err := s.RunOnce(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	e.clock.Advance(years)
 	for range 5 {
-		e.pass(time.Second)
+		e.advanceBothClocks(time.Second)
 		if done, err := s.RunOnce(t.Context()); !errors.Is(err, storage.ErrClockSuspect) || done.Deleted != 0 {
-			t.Fatalf("%+v, %v", done, err)
+			t.Fatalf("RunOnce = %+v, %v; want ErrClockSuspect and nothing deleted", done, err)
 		}
 		if _, err := s.Preview(t.Context()); !errors.Is(err, storage.ErrClockSuspect) {
-			t.Fatalf("preview: %v", err)
+			t.Fatalf("Preview = %v, want ErrClockSuspect", err)
 		}
 		for i := range 50 {
 			req := request(fmt.Sprint("a", i), 2)
-			if d, _, err := decided(t.Context(), e.store, &req); err == nil && d == claim.Granted {
+			if d, _, err := decideClaim(t.Context(), e.store, &req); err == nil && d == claim.Granted {
 				t.Fatalf("a%d is granted again", i)
 			}
 		}
 	}
 	if c := s.Counters(); !c.ClockSuspect {
-		t.Errorf("%+v", c)
+		t.Errorf("counters = %+v, want ClockSuspect", c)
 	}
 	if st := e.status(t, s); st.Shards[0].State != sweep.ClockSuspect {
-		t.Errorf("%+v", st)
+		t.Errorf("status = %+v, want shard 0 in state ClockSuspect", st)
 	}
 	e.clock.Advance(-years)
-	e.pass(time.Second)
+	e.advanceBothClocks(time.Second)
 	if done, err := s.RunOnce(t.Context()); err != nil || done.Deleted != 0 || e.tally(t).Keys != 50 {
-		t.Fatalf("%+v, %v; %+v", done, err, e.tally(t))
+		t.Fatalf("RunOnce after the clock returned = %+v, %v, counts = %+v; want all 50 keys kept", done, err, e.tally(t))
 	}
-	for range 6 { // half an hour each: an hour at once were a jump
-		e.pass(30 * time.Minute)
+	for range 6 { // small steps, so that none counts as a jump
+		e.advanceBothClocks(30 * time.Minute)
 	}
 	if done, err := s.RunOnce(t.Context()); err != nil || done.Deleted != 50 {
-		t.Fatalf("%+v, %v", done, err)
+		t.Fatalf("RunOnce after expiry = %+v, %v; want 50 deleted", done, err)
 	}
 }
 
-// TestPauseOutlivesTheProcess: it is in the store.
-func TestPauseOutlivesTheProcess(t *testing.T) {
+func TestPauseSurvivesARestart(t *testing.T) {
 	t.Parallel()
 	fs := vfs.NewMem()
 	dir := t.TempDir()
@@ -217,9 +211,9 @@ func TestPauseOutlivesTheProcess(t *testing.T) {
 	defer func() { _ = store.Close() }()
 	st, err := s.Status(t.Context())
 	if err != nil || st.Paused == nil || *st.Paused != *paused {
-		t.Fatalf("%+v, %v", st, err)
+		t.Fatalf("Status after the restart = %+v, %v; want the same pause", st, err)
 	}
 	if _, err := s.RunOnce(t.Context()); !errors.Is(err, sweep.ErrPaused) {
-		t.Fatal(err)
+		t.Fatalf("RunOnce = %v, want ErrPaused", err)
 	}
 }
