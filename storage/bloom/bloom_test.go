@@ -233,7 +233,7 @@ func TestReadsStopWhileTheyFindNothing(t *testing.T) {
 		b.insert(t, r)
 	}
 	if got := b.FilterStats(); got.Passed != 1 || got.FalsePositives != 1 {
-		t.Errorf("new events with old IDs: %+v", got)
+		t.Errorf("after new events with old IDs: stats = %+v, want just 1 wasted read", got)
 	}
 	for _, r := range requestsForEvents(1, n, 3) {
 		b.insert(t, r)

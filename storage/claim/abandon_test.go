@@ -2,21 +2,23 @@ package claim
 
 import "testing"
 
+// After a restore, a record that was unfinished before it gets TooOld, because the event
+// may have completed in the lost history.
 func TestAbandonDoesNotUnlockARestoredRecord(t *testing.T) {
 	t.Parallel()
-	first, next := ask(AttemptID{1}), ask(AttemptID{2})
+	first, next := claimBy(AttemptID{1}), claimBy(AttemptID{2})
 	rec := Fresh(&first, t0, 0)
 	next.Restored = t0 + 1
 	abandon := Transition{Kind: Abandon, Key: rec.Key, Attempt: rec.AttemptID}
 	rec, _, _ = abandon.Apply(&rec, t0+2)
 	if step := Decide(&rec, &next, t0+3); rec.State != Released || step.Answer.Decision != TooOld {
-		t.Errorf("%s, then %+v", rec.State, step)
+		t.Errorf("state %s, next claim %+v; want Released and TooOld", rec.State, step)
 	}
 }
 
 func TestAbandonReportsAnExpiredRecordAsAbsent(t *testing.T) {
 	t.Parallel()
-	first := ask(AttemptID{1})
+	first := claimBy(AttemptID{1})
 	first.Record = result("done")
 	rec := Fresh(&first, t0, 0)
 	abandon := Transition{Kind: Abandon, Key: rec.Key, Attempt: AttemptID{2}}
@@ -27,9 +29,10 @@ func TestAbandonReportsAnExpiredRecordAsAbsent(t *testing.T) {
 	}
 }
 
+// A Run is an execution while failing open, which a client reports afterward.
 func TestRunIsRecordedOverAnAbandonedAttemptUnlessALeaseExpired(t *testing.T) {
 	t.Parallel()
-	first, run := ask(AttemptID{1}), Run{Claim: ask(AttemptID{2}), Evidence: Ran}
+	first, run := claimBy(AttemptID{1}), Run{Claim: claimBy(AttemptID{2}), Evidence: Ran}
 	run.Claim.Record = result("ran")
 	for _, c := range []struct {
 		attempt uint32
@@ -46,7 +49,7 @@ func TestRunIsRecordedOverAnAbandonedAttemptUnlessALeaseExpired(t *testing.T) {
 		abandon := Transition{Kind: Abandon, Key: rec.Key, Attempt: rec.AttemptID}
 		rec, _, _ = abandon.Apply(&rec, t0+1)
 		if got := run.Reconcile(&rec, t0+2); got.Settlement != c.want || got.Writes() != (c.want == RunRecorded) {
-			t.Errorf("%+v: got %+v", c, got)
+			t.Errorf("case %+v: Reconcile = %+v, want the case's settlement, with a write only for RunRecorded", c, got)
 		}
 	}
 }

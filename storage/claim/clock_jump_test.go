@@ -5,10 +5,12 @@ import (
 	"time"
 )
 
-func TestRedate(t *testing.T) {
+// A grant that was written while the clock was ahead has a lease that ends too late.
+// The next claim moves it back (Redate), but never below what the owner was promised.
+func TestLeaseGrantedUnderAFastClockIsCutToItsPromisedLength(t *testing.T) {
 	t.Parallel()
 	const far = 120 * time.Hour
-	for name, c := range map[string]struct{ lease, holdMax, ahead, left time.Duration }{
+	for name, c := range map[string]struct{ lease, holdMax, ahead, wantRemaining time.Duration }{
 		"ordinary lease":             {time.Minute, time.Hour, 0, time.Minute},
 		"within the skew allowance":  {time.Minute, time.Hour, SkewMax, time.Minute + SkewMax},
 		"postdated":                  {time.Minute, time.Hour, far, time.Minute},
@@ -25,12 +27,13 @@ func TestRedate(t *testing.T) {
 			rec, _ = step.Swap.Apply(&rec, t0, 0)
 		}
 		a := Decide(&rec, &r, t0).Answer
-		if promised != c.left || a.Decision != HeldByOther || a.RetryAfter != c.left || rec.Fence != Fence(t0) {
-			t.Errorf("%s: the owner was promised %v, and another attempt gets %+v; want %v", name, promised, a, c.left)
+		if promised != c.wantRemaining || a.Decision != HeldByOther || a.RetryAfter != c.wantRemaining || rec.Fence != Fence(t0) {
+			t.Errorf("%s: the owner was promised %v, and another attempt gets %+v; want %v", name, promised, a, c.wantRemaining)
 		}
 	}
 }
 
+// Doubt.Age, on which recovery lookups wait, must not stay at zero until the clock catches up.
 func TestRecoveryDelayRestartsAfterAClockWasAhead(t *testing.T) {
 	t.Parallel()
 	for ahead, age := range map[time.Duration]time.Duration{120 * time.Hour: time.Minute, SkewMax - time.Second: 0} {

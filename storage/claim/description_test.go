@@ -8,7 +8,7 @@ import (
 )
 
 // The bytes are stored, so later releases must read them.
-func TestDescriptionFormat(t *testing.T) {
+func TestDescriptionEncodingIsStable(t *testing.T) {
 	t.Parallel()
 	req := Request{Caller: Caller{KeyID: "k"}, Description: Description{Operation: "o", Reference: "r"}}
 	rec := Fresh(&req, 1, 0)
@@ -16,17 +16,17 @@ func TestDescriptionFormat(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if timeline := rec.Timeline(1); timeline.Partial || timeline.Entries[0].Caller != req.Caller || rec.Description() != req.Description {
-		t.Errorf("%+v, %+v", timeline, rec.Description())
+		t.Errorf("timeline = %+v, description = %+v; want the request's caller and description", timeline, rec.Description())
 	}
 	// The first release changes records without updating their history.
 	forgotten, regranted := rec, rec
 	forgotten.State, regranted.AttemptID = Forgotten, AttemptID{15: 1}
 	if forgotten.Description() != (Description{}) || regranted.Description() != (Description{}) {
-		t.Errorf("stale descriptions: %+v, %+v", forgotten.Description(), regranted.Description())
+		t.Errorf("descriptions after a forget and a regrant = %+v, %+v; want both empty", forgotten.Description(), regranted.Description())
 	}
 }
 
-func TestDescriptionText(t *testing.T) {
+func TestDescriptionIsCutTo256BytesOfValidUTF8(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"a\x00\n":                "a\x00\n",
@@ -36,7 +36,7 @@ func TestDescriptionText(t *testing.T) {
 	} {
 		rec := Fresh(&Request{Description: Description{text, text}}, 1, 0)
 		if got := rec.Description(); got != (Description{want, want}) {
-			t.Errorf("%q became %q", text, got)
+			t.Errorf("description of %q = %q, want %q in both fields", text, got, want)
 		}
 	}
 }
@@ -49,6 +49,6 @@ func TestLongestDescriptionLeavesRoomForTheEssentialEntries(t *testing.T) {
 	action := Entry{At: Never, Fence: math.MaxInt64, Verb: ResolveRetry, Actor: long[:actorBytesMax], Reason: long}
 	history := encodeHistory(Timeline{Entries: []Entry{attempt, attempt, action, action}}, AttemptID{}, &caller, Description{long, long})
 	if got, _ := decodeHistory(&Record{History: history}); len(got.Entries) != 4 {
-		t.Errorf("%d entries in %d bytes", len(got.Entries), len(history))
+		t.Errorf("history has %d entries in %d bytes, want all 4", len(got.Entries), len(history))
 	}
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func ds(pairs ...string) []Digest {
+// digestsOf builds digests from alternating schemes and values.
+func digestsOf(pairs ...string) []Digest {
 	var out []Digest
 	for i := 0; i < len(pairs); i += 2 {
 		out = append(out, Digest{Scheme: pairs[i], Value: []byte(pairs[i+1])})
@@ -15,7 +16,7 @@ func ds(pairs ...string) []Digest {
 	return out
 }
 
-func TestCompare(t *testing.T) {
+func TestDigestsAgreeOnlyIfEveryCommonSchemeMatches(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		rule          string
@@ -24,19 +25,19 @@ func TestCompare(t *testing.T) {
 	}{
 		{"NeitherGivesAny", nil, nil, Agree},
 		{"NeitherGivesAny/Empty", []Digest{}, nil, Agree},
-		{"OnlyStored", ds("a", "1"), nil, NoCommon},
-		{"OnlyGiven", nil, ds("a", "1"), NoCommon},
-		{"OneScheme/Equal", ds("a", "1"), ds("a", "1"), Agree},
-		{"OneScheme/Differs", ds("a", "1"), ds("a", "2"), Differ},
-		{"OneScheme/OneIsPrefix", ds("a", "1"), ds("a", "12"), Differ},
-		{"SameValueOtherScheme", ds("a", "1"), ds("b", "1"), NoCommon},
-		{"SchemesAreCaseSensitive", ds("a", "1"), ds("A", "1"), NoCommon},
-		{"OneOfTwoCommon/Equal", ds("a", "1", "b", "2"), ds("b", "2", "c", "3"), Agree},
-		{"OneOfTwoCommon/Differs", ds("a", "1", "b", "2"), ds("b", "9", "c", "3"), Differ},
-		{"TwoCommon/FirstDiffers", ds("a", "1", "b", "2"), ds("a", "9", "b", "2"), Differ},
-		{"TwoCommon/LastDiffers", ds("a", "1", "b", "2"), ds("a", "1", "b", "9"), Differ},
-		{"OrderDoesNotMatter", ds("a", "1", "b", "2"), ds("b", "2", "a", "1"), Agree},
-		{"OrderDoesNotMatter/Differs", ds("a", "1", "b", "2"), ds("b", "1", "a", "2"), Differ},
+		{"OnlyStored", digestsOf("a", "1"), nil, NoCommon},
+		{"OnlyGiven", nil, digestsOf("a", "1"), NoCommon},
+		{"OneScheme/Equal", digestsOf("a", "1"), digestsOf("a", "1"), Agree},
+		{"OneScheme/Differs", digestsOf("a", "1"), digestsOf("a", "2"), Differ},
+		{"OneScheme/OneIsPrefix", digestsOf("a", "1"), digestsOf("a", "12"), Differ},
+		{"SameValueOtherScheme", digestsOf("a", "1"), digestsOf("b", "1"), NoCommon},
+		{"SchemesAreCaseSensitive", digestsOf("a", "1"), digestsOf("A", "1"), NoCommon},
+		{"OneOfTwoCommon/Equal", digestsOf("a", "1", "b", "2"), digestsOf("b", "2", "c", "3"), Agree},
+		{"OneOfTwoCommon/Differs", digestsOf("a", "1", "b", "2"), digestsOf("b", "9", "c", "3"), Differ},
+		{"TwoCommon/FirstDiffers", digestsOf("a", "1", "b", "2"), digestsOf("a", "9", "b", "2"), Differ},
+		{"TwoCommon/LastDiffers", digestsOf("a", "1", "b", "2"), digestsOf("a", "1", "b", "9"), Differ},
+		{"OrderDoesNotMatter", digestsOf("a", "1", "b", "2"), digestsOf("b", "2", "a", "1"), Agree},
+		{"OrderDoesNotMatter/Differs", digestsOf("a", "1", "b", "2"), digestsOf("b", "1", "a", "2"), Differ},
 	} {
 		t.Run(row.rule, func(t *testing.T) {
 			t.Parallel()
@@ -50,7 +51,7 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-func TestUnion(t *testing.T) {
+func TestUnionAppendsNewSchemesUpToTheLimit(t *testing.T) {
 	t.Parallel()
 	many := func(from, to int) (out []Digest) {
 		for i := from; i < to; i++ {
@@ -62,9 +63,9 @@ func TestUnion(t *testing.T) {
 		rule                string
 		stored, given, want []Digest
 	}{
-		{"NothingNew", ds("a", "1", "b", "2"), ds("b", "2"), ds("a", "1", "b", "2")},
-		{"NewSchemesFollow", ds("a", "1"), ds("b", "2", "a", "1", "c", "3"), ds("a", "1", "b", "2", "c", "3")},
-		{"StoredValueStays", ds("a", "1"), ds("a", "9"), ds("a", "1")},
+		{"NothingNew", digestsOf("a", "1", "b", "2"), digestsOf("b", "2"), digestsOf("a", "1", "b", "2")},
+		{"NewSchemesFollow", digestsOf("a", "1"), digestsOf("b", "2", "a", "1", "c", "3"), digestsOf("a", "1", "b", "2", "c", "3")},
+		{"StoredValueStays", digestsOf("a", "1"), digestsOf("a", "9"), digestsOf("a", "1")},
 		{"SevenAndOne", many(0, 7), many(6, 8), many(0, DigestsMax)},
 		{"CapOfEight", many(0, 7), many(6, 12), many(0, DigestsMax)},
 		{"FullStaysFull", many(0, 8), many(7, 15), many(0, DigestsMax)},
@@ -78,22 +79,21 @@ func TestUnion(t *testing.T) {
 	}
 }
 
-// TestUnionSharesNothing: stored records are shared between readers, so a union
-// never writes into spare capacity of the slice that it extends.
-func TestUnionSharesNothing(t *testing.T) {
+// Readers share stored records.
+func TestUnionDoesNotWriteIntoTheStoredSlicesCapacity(t *testing.T) {
 	t.Parallel()
-	backing := append(make([]Digest, 0, 4), ds("a", "1")...)
-	first, second := union(backing, ds("b", "2")), union(backing, ds("c", "3"))
-	if d := cmp.Diff(ds("a", "1", "b", "2"), first); d != "" {
+	backing := append(make([]Digest, 0, 4), digestsOf("a", "1")...)
+	first, second := union(backing, digestsOf("b", "2")), union(backing, digestsOf("c", "3"))
+	if d := cmp.Diff(digestsOf("a", "1", "b", "2"), first); d != "" {
 		t.Errorf("the second union changed the first (-want +got):\n%s", d)
 	}
-	if d := cmp.Diff(ds("a", "1", "c", "3"), second); d != "" {
+	if d := cmp.Diff(digestsOf("a", "1", "c", "3"), second); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
 }
 
-// digestSet reads a set as the edge admits it from fuzz bytes: pairs of scheme
-// and value from small alphabets, no scheme twice, at most DigestsMax.
+// digestSet builds a valid set from fuzz bytes: pairs of scheme and value from small
+// alphabets, with unique schemes and at most DigestsMax entries.
 func digestSet(data []byte) (out []Digest) {
 	for ; len(data) >= 2 && len(out) < DigestsMax; data = data[2:] {
 		scheme := string('a' + rune(data[0]%12))
@@ -104,7 +104,7 @@ func digestSet(data []byte) (out []Digest) {
 	return out
 }
 
-// compareByMap is the contract once more, another way.
+// compareByMap is an independent implementation of Compare.
 func compareByMap(stored, given []Digest) Agreement {
 	values := map[string]string{}
 	for _, d := range stored {
@@ -145,7 +145,7 @@ func FuzzCompare(f *testing.F) {
 			t.Fatalf("Compare(%v, %v) = %d, the other way round %d", a, b, got, back)
 		}
 		if self := Compare(a, a); self != Agree {
-			t.Fatalf("Compare(%v, itself) = %d", a, self)
+			t.Fatalf("Compare(%v, itself) = %d, want Agree", a, self)
 		}
 		if got == Agree {
 			checkUnion(t, a, b, c)
@@ -153,8 +153,8 @@ func FuzzCompare(f *testing.F) {
 	})
 }
 
-// checkUnion: joining schemes where one agreed only ever knows more. What it
-// held stays, what either side refused is still refused.
+// checkUnion checks that the union of two agreeing sets keeps the stored digests, and
+// still differs from any set c that either part differs from.
 func checkUnion(t *testing.T, a, b, c []Digest) {
 	t.Helper()
 	u := union(a, b)
@@ -175,9 +175,9 @@ func checkUnion(t *testing.T, a, b, c []Digest) {
 		t.Fatalf("union(%v, %v) = %v disagrees with a part", a, b, u)
 	}
 	if Compare(a, c) == Differ && Compare(u, c) != Differ {
-		t.Fatalf("union(%v, %v) forgot to refuse %v", a, b, c)
+		t.Fatalf("union(%v, %v) no longer differs from %v, although the first part does", a, b, c)
 	}
 	if len(u) < DigestsMax && Compare(b, c) == Differ && Compare(u, c) != Differ {
-		t.Fatalf("union(%v, %v) forgot what the second refuses of %v", a, b, c)
+		t.Fatalf("union(%v, %v) no longer differs from %v, although the second part does", a, b, c)
 	}
 }

@@ -9,16 +9,17 @@ import (
 	"time"
 )
 
-// planted is one rule broken, and the invariant that must be seen to break.
-type planted struct {
-	bug    string
-	policy string // the scenario's name begins so
-	breaks string // the finding begins so
-	plant  func(*rules)
+// plantedBug is a deliberate bug in one rule, and the violation that the model checker must
+// report for it. explorer_checks_test.go defines the invariants I1 to I5.
+type plantedBug struct {
+	bug       string
+	scenario  string // prefix of the scenario's name
+	violation string // prefix of the expected violation
+	plant     func(*rules)
 }
 
-// decides replaces the answer where when holds.
-func decides(when func(*Record, *Request, Time) bool, then func(*Record, *Request, Time) Step) func(*rules) {
+// overrideDecision replaces the decision with then's wherever when is true.
+func overrideDecision(when func(*Record, *Request, Time) bool, then func(*Record, *Request, Time) Step) func(*rules) {
 	return func(r *rules) {
 		r.decide = func(rec *Record, req *Request, now Time) Step {
 			if when(rec, req, now) {
@@ -29,8 +30,8 @@ func decides(when func(*Record, *Request, Time) bool, then func(*Record, *Reques
 	}
 }
 
-// corrupts lets bug see every applied swap and change what is written.
-func corrupts(bug func(s *Swap, cur, next *Record, now Time)) func(*rules) {
+// corruptSwap lets bug see every applied swap and change what is written.
+func corruptSwap(bug func(s *Swap, cur, next *Record, now Time)) func(*rules) {
 	return func(r *rules) {
 		r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 			next, applied := s.Apply(cur, now, floor)
@@ -42,29 +43,28 @@ func corrupts(bug func(s *Swap, cur, next *Record, now Time)) func(*rules) {
 	}
 }
 
-// pretends applies what lie makes of a transition and of the record it meets.
-func pretends(lie func(*Transition, *Record, Time)) func(*rules) {
+// alterTransition lets lie alter each transition, and the record that it sees, before it is applied.
+func alterTransition(alter func(*Transition, *Record, Time)) func(*rules) {
 	return func(r *rules) {
 		r.transition = func(t *Transition, cur *Record, now Time) (Record, bool, Reply) {
 			asked, seen := *t, *cur
-			lie(&asked, &seen, now)
+			alter(&asked, &seen, now)
 			return asked.Apply(&seen, now)
 		}
 	}
 }
 
-// misreads lets decisions and writes see a record through lie, and hides the lie
-// from what is stored.
-func misreads(lie func(*Record)) func(*rules) {
+// misreadRecord makes decisions and swaps see the record as altered. The stored policy stays unaltered.
+func misreadRecord(alter func(*Record)) func(*rules) {
 	return func(r *rules) {
 		r.decide = func(rec *Record, req *Request, now Time) Step {
 			seen := *rec
-			lie(&seen)
+			alter(&seen)
 			return Decide(&seen, req, now)
 		}
 		r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 			seen := *cur
-			lie(&seen)
+			alter(&seen)
 			next, applied := s.Apply(&seen, now, floor)
 			if applied && s.Kind != BeginAnew {
 				next.Policy = cur.Policy
@@ -74,9 +74,8 @@ func misreads(lie func(*Record)) func(*rules) {
 	}
 }
 
-// unguarded writes a takeover whatever has become, since it was read, of a
-// record that is in this state now.
-func unguarded(state State) func(*Swap, *Record, Time, Fence) (Record, bool) {
+// unguardedTakeover applies a takeover to any record in the given state, even if it changed since it was read.
+func unguardedTakeover(state State) func(*Swap, *Record, Time, Fence) (Record, bool) {
 	return func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 		if s.Kind != TakeOver || cur.State != state {
 			return s.Apply(cur, now, floor)
@@ -89,11 +88,13 @@ func unguarded(state State) func(*Swap, *Record, Time, Fence) (Record, bool) {
 	}
 }
 
-func own(rec *Record, req *Request) bool { return rec.State != Absent && rec.AttemptID == req.Attempt }
+func isOwnAttempt(rec *Record, req *Request) bool {
+	return rec.State != Absent && rec.AttemptID == req.Attempt
+}
 
-// anew begins a new life whatever the guards say of it.
-func anew(r *rules, on State) {
-	decides(func(rec *Record, req *Request, _ Time) bool { return rec.State == on && own(rec, req) },
+// forceNewGeneration starts a new record generation, despite the guards, when the own attempt meets the given state.
+func forceNewGeneration(r *rules, on State) {
+	overrideDecision(func(rec *Record, req *Request, _ Time) bool { return rec.State == on && isOwnAttempt(rec, req) },
 		func(rec *Record, req *Request, _ Time) Step { return swapStep(BeginAnew, rec, req) })(r)
 	r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 		if s.Kind != BeginAnew || cur.Version != s.Version {
@@ -105,17 +106,17 @@ func anew(r *rules, on State) {
 	}
 }
 
-func plantedBugs() []planted {
-	return []planted{
-		{"takeover without asking whether the lease lapsed", "Regrant", "I2", func(r *rules) {
-			decides(func(rec *Record, req *Request, now Time) bool { return rec.Live(now) && !own(rec, req) },
+func plantedBugs() []plantedBug {
+	return []plantedBug{
+		{"takeover without checking that the lease expired", "Regrant", "I2", func(r *rules) {
+			overrideDecision(func(rec *Record, req *Request, now Time) bool { return rec.Live(now) && !isOwnAttempt(rec, req) },
 				func(rec *Record, req *Request, _ Time) Step { return swapStep(TakeOver, rec, req) })(r)
-			r.swap = unguarded(InProgress)
+			r.swap = unguardedTakeover(InProgress)
 		}},
-		{"takeover not guarded again at the write", "Regrant", "I2", func(r *rules) { r.swap = unguarded(InProgress) }},
-		{"takeover of an event completed meanwhile", "Regrant", "I3", func(r *rules) { r.swap = unguarded(Completed) }},
+		{"takeover not guarded again at the write", "Regrant", "I2", func(r *rules) { r.swap = unguardedTakeover(InProgress) }},
+		{"takeover of an event completed meanwhile", "Regrant", "I3", func(r *rules) { r.swap = unguardedTakeover(Completed) }},
 		{"lease over one microsecond early", "Regrant", "I2", func(r *rules) {
-			decides(func(rec *Record, req *Request, now Time) bool { return !own(rec, req) && rec.Lapsed(now+1) },
+			overrideDecision(func(rec *Record, req *Request, now Time) bool { return !isOwnAttempt(rec, req) && rec.Lapsed(now+1) },
 				func(rec *Record, req *Request, now Time) Step { return Decide(rec, req, now+1) })(r)
 			r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) { return s.Apply(cur, now+1, floor) }
 		}},
@@ -126,13 +127,13 @@ func plantedBugs() []planted {
 				return unchecked.Apply(cur, now, floor)
 			}
 		}},
-		{"fence left where it was", "Regrant", "I1", corrupts(func(_ *Swap, cur, next *Record, _ Time) { next.Fence = cur.Fence })},
-		{"fence is store time alone", "Regrant", "I1", corrupts(func(s *Swap, _, next *Record, now Time) {
+		{"fence left where it was", "Regrant", "I1", corruptSwap(func(_ *Swap, cur, next *Record, _ Time) { next.Fence = cur.Fence })},
+		{"fence is store time alone", "Regrant", "I1", corruptSwap(func(s *Swap, _, next *Record, now Time) {
 			if s.Kind == TakeOver || s.Kind == BeginAnew {
 				next.Fence = Fence(now)
 			}
 		})},
-		{"fence moved by the renewal of a grant", "Regrant", "I5", corrupts(func(s *Swap, _, next *Record, _ Time) {
+		{"fence moved by the renewal of a grant", "Regrant", "I5", corruptSwap(func(s *Swap, _, next *Record, _ Time) {
 			if s.Kind == Renew {
 				next.Fence++
 			}
@@ -140,48 +141,48 @@ func plantedBugs() []planted {
 		{"swept at expiry, before the grace", "Regrant", "I5", func(r *rules) {
 			r.sweepable = func(rec *Record, now Time, _ time.Duration) bool { return rec.Sweepable(now, 0) }
 		}},
-		{"swept while nobody knows", "Hold", "HOLD", func(r *rules) {
+		{"swept while in doubt", "Hold", "HOLD", func(r *rules) {
 			r.sweepable = func(rec *Record, now Time, grace time.Duration) bool { return now >= rec.ExpiresAt.Add(grace) }
 		}},
-		{"completion by whoever asks", "Regrant", "I4", pretends(func(t *Transition, seen *Record, _ Time) {
+		{"completion by any attempt", "Regrant", "I4", alterTransition(func(t *Transition, seen *Record, _ Time) {
 			t.Attempt, t.Fence = seen.AttemptID, seen.Fence
 		})},
-		{"completion by an older grant of the same attempt", "Regrant", "I4", pretends(func(t *Transition, seen *Record, _ Time) {
+		{"completion by an older grant of the same attempt", "Regrant", "I4", alterTransition(func(t *Transition, seen *Record, _ Time) {
 			if t.Attempt == seen.AttemptID {
 				t.Fence = seen.Fence
 			}
 		})},
-		{"completion only while the lease lives", "Regrant", "the owner's completion was refused", pretends(
+		{"completion only while the lease lives", "Regrant", "the owner's completion was refused", alterTransition(
 			func(t *Transition, seen *Record, now Time) {
 				if t.Kind == Complete && seen.Lapsed(now) {
 					t.Fence = 0
 				}
 			})},
-		{"second completion overwrites the first", "Hold", "I3", pretends(func(_ *Transition, seen *Record, _ Time) {
+		{"second completion overwrites the first", "Hold", "I3", alterTransition(func(_ *Transition, seen *Record, _ Time) {
 			if seen.State == Completed {
 				seen.State = InProgress
 			}
 		})},
-		{"abandon releases another attempt", "AbandonHold", "I4", pretends(func(t *Transition, seen *Record, _ Time) {
+		{"abandon releases another attempt", "AbandonHold", "I4", alterTransition(func(t *Transition, seen *Record, _ Time) {
 			if t.Kind == Abandon {
 				t.Attempt = seen.AttemptID
 			}
 		})},
-		{"abandon only while the lease lives", "AbandonHold", "abandon", pretends(func(t *Transition, seen *Record, now Time) {
+		{"abandon only while the lease lives", "AbandonHold", "abandon", alterTransition(func(t *Transition, seen *Record, now Time) {
 			if t.Kind == Abandon && !seen.Live(now) {
 				t.Attempt = AttemptID{}
 			}
 		})},
-		{"abandoned attempt counts towards the cap", "AbandonCapOfTwo", "cap", corrupts(func(_ *Swap, _, next *Record, _ Time) {
+		{"abandoned attempt counts towards the cap", "AbandonCapOfTwo", "cap", corruptSwap(func(_ *Swap, _, next *Record, _ Time) {
 			next.Policy.AttemptsMax = 2
 		})},
-		{"abandoned attempt hides an expired lease", "AbandonRegrant", "takeover", misreads(func(seen *Record) { seen.Abandoned = false })},
-		{"extension after the lease", "Regrant", "I2", pretends(func(t *Transition, seen *Record, now Time) {
+		{"abandoned attempt hides an expired lease", "AbandonRegrant", "takeover", misreadRecord(func(seen *Record) { seen.Abandoned = false })},
+		{"extension after the lease", "Regrant", "I2", alterTransition(func(t *Transition, seen *Record, now Time) {
 			if t.Kind == Extend && seen.Lapsed(now) {
 				seen.LeaseUntil = now + 1
 			}
 		})},
-		{"extension beyond the maximum hold", "Regrant", "a lease was extended", pretends(func(_ *Transition, seen *Record, _ Time) {
+		{"extension beyond the maximum hold", "Regrant", "a lease was extended", alterTransition(func(_ *Transition, seen *Record, _ Time) {
 			seen.HoldUntil = Never
 		})},
 		{"completion kept for less than a window", "Regrant", "expiry", func(r *rules) {
@@ -191,16 +192,16 @@ func plantedBugs() []planted {
 				return next, changed, reply
 			}
 		}},
-		{"resend resurrects a forgotten record", "Regrant", "I5", func(r *rules) { anew(r, Forgotten) }},
-		{"resend resurrects a released attempt", "Regrant", "I5", func(r *rules) { anew(r, Released) }},
-		{"attempt ID ignored: a lost reply costs a lease", "Regrant", "I5", decides(
-			func(rec *Record, req *Request, now Time) bool { return rec.Live(now) && own(rec, req) },
+		{"resend resurrects a forgotten record", "Regrant", "I5", func(r *rules) { forceNewGeneration(r, Forgotten) }},
+		{"resend resurrects a released attempt", "Regrant", "I5", func(r *rules) { forceNewGeneration(r, Released) }},
+		{"attempt ID ignored: a lost reply costs a lease", "Regrant", "I5", overrideDecision(
+			func(rec *Record, req *Request, now Time) bool { return rec.Live(now) && isOwnAttempt(rec, req) },
 			func(rec *Record, _ *Request, now Time) Step {
 				return finalStep(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now)})
 			})},
-		{"HOLD ignored", "Hold", "HOLD", misreads(func(seen *Record) { seen.Policy.Hold = false })},
-		{"cap ignored", "CapOfTwo", "cap", misreads(func(seen *Record) { seen.Policy.AttemptsMax = 0 })},
-		{"lease monitor does not look again", "Hold", "a grant that is live or over", func(r *rules) {
+		{"HOLD ignored", "Hold", "HOLD", misreadRecord(func(seen *Record) { seen.Policy.Hold = false })},
+		{"cap ignored", "CapOfTwo", "cap", misreadRecord(func(seen *Record) { seen.Policy.AttemptsMax = 0 })},
+		{"lease monitor does not check again at the write", "Hold", "a grant that is live or finished", func(r *rules) {
 			r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 				if s.Kind != PutInDoubt || cur.State == Absent {
 					return s.Apply(cur, now, floor)
@@ -211,7 +212,7 @@ func plantedBugs() []planted {
 				return next, true
 			}
 		}},
-		{"TOO_OLD not asked of expired records", "EventTime", "I3", func(r *rules) {
+		{"TOO_OLD not checked for expired records", "EventTime", "I3", func(r *rules) {
 			young := func(req *Request) *Request { y := *req; y.InsertBefore = Never; return &y }
 			r.decide = func(rec *Record, req *Request, now Time) Step {
 				if rec.State == Absent {
@@ -234,14 +235,14 @@ func plantedBugs() []planted {
 				return Decide(rec, &trusting, now)
 			}
 		}},
-		{"digests compared after the state", "OtherContent", "MISMATCH", decides(
+		{"digests compared after the state", "OtherContent", "MISMATCH", overrideDecision(
 			func(rec *Record, _ *Request, _ Time) bool { return rec.State == InDoubt || rec.State == Completed },
 			func(rec *Record, req *Request, now Time) Step {
 				trusting := *req
 				trusting.Digests = rec.Digests
 				return Decide(rec, &trusting, now)
 			})},
-		{"operator's verb blind to the fence", "Regrant", "an operator changed", func(r *rules) {
+		{"operator's verb ignores the fence", "Regrant", "an operator changed", func(r *rules) {
 			r.rule = func(v *Verb, rec *Record, now Time) (Ruling, Swap) {
 				blind := *v
 				blind.Fence = rec.Fence
@@ -257,8 +258,8 @@ func plantedBugs() []planted {
 				return ruling, s
 			}
 		}},
-		{"completed event answered as an ended attempt", "Regrant", "I3", decides(
-			func(rec *Record, req *Request, _ Time) bool { return rec.State == Completed && own(rec, req) },
+		{"completed event answered as an ended attempt", "Regrant", "I3", overrideDecision(
+			func(rec *Record, req *Request, _ Time) bool { return rec.State == Completed && isOwnAttempt(rec, req) },
 			func(*Record, *Request, Time) Step { return finalStep(Answer{Decision: AttemptEnded}) })},
 		{"slide of what is expired", "Sliding", "sliding", func(r *rules) {
 			r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
@@ -268,19 +269,19 @@ func plantedBugs() []planted {
 				return s.Apply(cur, min(now, cur.ExpiresAt-1), floor)
 			}
 		}},
-		{"slide drops the result", "Sliding", "sliding", corrupts(func(s *Swap, _, next *Record, _ Time) {
+		{"slide drops the result", "Sliding", "sliding", corruptSwap(func(s *Swap, _, next *Record, _ Time) {
 			if s.Kind == Slide {
-				next.Completion = soldOut
+				next.Completion = resultSoldOut
 			}
 		})},
-		{"slide shortens", "Sliding", "sliding", corrupts(func(s *Swap, _, next *Record, now Time) {
+		{"slide shortens", "Sliding", "sliding", corruptSwap(func(s *Swap, _, next *Record, now Time) {
 			if s.Kind == Slide {
 				next.ExpiresAt = now.Add(next.Policy.Window)
 			}
 		})},
-		{"other content slides", "OtherContent", "MISMATCH", decides(
+		{"other content slides", "OtherContent", "MISMATCH", overrideDecision(
 			func(rec *Record, req *Request, now Time) bool {
-				return rec.State == Completed && !own(rec, req) && now < rec.ExpiresAt
+				return rec.State == Completed && !isOwnAttempt(rec, req) && now < rec.ExpiresAt
 			},
 			func(rec *Record, req *Request, now Time) Step {
 				asked := *req
@@ -290,9 +291,7 @@ func plantedBugs() []planted {
 	}
 }
 
-// TestExplorerFindsPlantedBugs: a checker that finds nothing proves nothing, so
-// each broken rule must lead to the broken invariant. Run with -v to read the
-// shortest history of each.
+// Run with -v to read the shortest history that exposes each bug.
 func TestExplorerFindsPlantedBugs(t *testing.T) {
 	t.Parallel()
 	all := scenarios()
@@ -304,8 +303,8 @@ func TestExplorerFindsPlantedBugs(t *testing.T) {
 			p.plant(&s.rules)
 			found := explore(&s)
 			t.Logf("%s, after %d states\n%s", found.broken, found.states, found.trace)
-			if found.broken == "" || !strings.HasPrefix(found.broken, p.breaks) {
-				t.Errorf("want a history that breaks %q, found %q", p.breaks, found.broken)
+			if found.broken == "" || !strings.HasPrefix(found.broken, p.violation) {
+				t.Errorf("want a history that breaks %q, found %q", p.violation, found.broken)
 			}
 		})
 	}

@@ -11,12 +11,11 @@ import (
 	"time"
 )
 
-// The explorer tries everything that can happen to one key, breadth first, and
-// checks the invariants of the contract after every step (explorer_checks_test.go).
-// What can happen is in explorer_world_test.go. Two worlds that differ only by
-// a shift in time are the same world, so that the search ends by itself where
-// the world is small enough, and is cut at a depth where it is not. The rules are pure
-// functions, so the explorer does not run under the race detector.
+// The explorer is a model checker. It tries every interleaving of events on one key,
+// breadth first, and checks the contract's invariants after each step
+// (explorer_checks_test.go). The events are in explorer_state_test.go. States that differ
+// only by a shift in time count as one, so a small search ends by itself. A large one is
+// cut at a depth. The rules are pure functions, so it does not run under the race detector.
 
 // rules are the functions under exploration. Planted bugs replace one of them.
 type rules struct {
@@ -28,7 +27,7 @@ type rules struct {
 	sweepable  func(*Record, Time, time.Duration) bool
 }
 
-func contract() rules {
+func realRules() rules {
 	return rules{
 		decide: Decide, fresh: Fresh, swap: (*Swap).Apply, transition: (*Transition).Apply,
 		rule: (*Verb).Rule, sweepable: (*Record).Sweepable,
@@ -37,43 +36,45 @@ func contract() rules {
 
 // scenario is one consumer's policy and what happens to its clients.
 type scenario struct {
-	name    string
-	policy  Policy
-	aged    bool // claims carry an event time: forgotten keys are too old
-	changed bool // B's event has other content under the same ID
-	sliding bool // duplicates extend what is completed
-	retain  bool // the policy has changed to follow, and what is stored follows
-	follow  Policy
-	without []act // what does not happen here
-	depth   int   // the longest history tried
-	closed  bool  // depth is beyond the last new world: every history is tried, however long
-	rules   rules
+	name         string
+	policy       Policy
+	hasEventTime bool // claims carry an event time: forgotten keys are too old
+	otherContent bool // B's event has other content under the same ID
+	sliding      bool // duplicates extend what is completed
+	retain       bool // a job applies newPolicy to the stored record
+	newPolicy    Policy
+	without      []action // actions that the scenario excludes
+	depth        int      // the longest history tried
+	exhaustive   bool     // the search must run out of new states before depth
+	rules        rules
 }
 
-// Short spans make every boundary near. No real clock hands out more fences than
-// microseconds for long; fencesAhead keeps the explorer's from doing so, or a
-// key swept and claimed again could meet a fence from its future.
+// Short durations keep every boundary near. A real store cannot keep issuing more than
+// one fencing token per microsecond. fencesAhead imposes that limit on the explorer, or a
+// key that is swept and claimed again could get a lower token.
 const (
-	shortLease  = 10 * tick
-	shortWindow = 20 * tick
-	shortKept   = 25 * tick
-	shortHold   = 15 * tick
-	shortGrace  = 10 * tick
-	fencesAhead = 2
-	start       = Time(1000)
+	shortLease     = 10 * tick
+	shortWindow    = 20 * tick
+	shortRetention = 25 * tick
+	shortHold      = 15 * tick
+	shortGrace     = 10 * tick
+	fencesAhead    = 2
+	start          = Time(1000)
 )
 
-// everything is tried in full for histories of eight steps, seven in the short form;
-// without operators, for two more; and the heart of it (claims, lost replies, owner calls, lapses,
-// takeovers, the lease monitor, sweeps) for all histories, however long. A monitor
-// beside takeovers makes millions of worlds of that: at the cap it is tried in the
-// histories that are cut.
+// scenarios returns three searches for each policy:
+//
+//   - Everything: all actions, for seven steps (eight in a soak run).
+//   - WithoutOperators: two steps more.
+//   - AllHistories: the core actions (claims, lost replies, owner calls, lease expiry, the
+//     lease monitor, sweeps) for histories of any length. With an attempt cap, the monitor
+//     would add millions of states, so only the other two searches include it.
 func scenarios() (all []scenario) {
-	regrant := Policy{Window: shortWindow, Retention: shortKept, HoldMax: shortHold}
+	regrant := Policy{Window: shortWindow, Retention: shortRetention, HoldMax: shortHold}
 	held, capped := regrant, regrant
 	held.Hold, capped.AttemptsMax = true, 2
-	operators := []act{adminResolvesComplete, adminResolvesRetry, adminForgets, adminSends, adminLands}
-	strays := []act{crashes, claimsWithOutcome, completesLate, extendsLate, releasesLate}
+	operators := []action{adminResolvesComplete, adminResolvesRetry, adminForgets, adminSends, adminCommits}
+	nonCore := []action{crashes, claimsWithOutcome, completesLate, extendsLate, releasesLate}
 	depth := 7
 	if os.Getenv("WARIFU_SOAK") != "" {
 		depth = 8
@@ -82,31 +83,31 @@ func scenarios() (all []scenario) {
 		{name: "Regrant", policy: regrant},
 		{name: "Hold", policy: held},
 		{name: "CapOfTwo", policy: capped},
-		{name: "EventTime", policy: regrant, aged: true},
-		{name: "OtherContent", policy: regrant, changed: true},
+		{name: "EventTime", policy: regrant, hasEventTime: true},
+		{name: "OtherContent", policy: regrant, otherContent: true},
 		{name: "Sliding", policy: regrant, sliding: true},
 	} {
-		s.rules = contract()
-		s.without = []act{retainLooks, retainLands, abandons}
-		whole, alone, heart := s, s, s
-		whole.name, whole.depth = s.name+"/Everything", depth
-		alone.name, alone.depth, alone.without = s.name+"/WithoutOperators", depth+2, slices.Concat(s.without, operators)
-		heart.name, heart.depth, heart.closed = s.name+"/AllHistories", 60, true
-		heart.without = slices.Concat(s.without, operators, strays)
+		s.rules = realRules()
+		s.without = []action{retainReads, retainCommits, abandons}
+		everything, noOperators, core := s, s, s
+		everything.name, everything.depth = s.name+"/Everything", depth
+		noOperators.name, noOperators.depth, noOperators.without = s.name+"/WithoutOperators", depth+2, slices.Concat(s.without, operators)
+		core.name, core.depth, core.exhaustive = s.name+"/AllHistories", 60, true
+		core.without = slices.Concat(s.without, operators, nonCore)
 		if s.policy.AttemptsMax > 0 {
-			heart.without = append(heart.without, monitorLooks, monitorLands)
+			core.without = append(core.without, monitorReads, monitorCommits)
 		}
-		if all = append(all, whole, alone); !s.sliding || os.Getenv("WARIFU_SOAK") != "" {
-			all = append(all, heart)
+		if all = append(all, everything, noOperators); !s.sliding || os.Getenv("WARIFU_SOAK") != "" {
+			all = append(all, core)
 		}
 	}
 	for name, policy := range map[string]Policy{"Regrant": regrant, "Hold": held, "CapOfTwo": capped} {
 		all = append(all, scenario{
-			name: "Abandon" + name + "/Everything", policy: policy, rules: contract(), depth: depth,
-			without: []act{retainLooks, retainLands, claimsWithOutcome},
+			name: "Abandon" + name + "/Everything", policy: policy, rules: realRules(), depth: depth,
+			without: []action{retainReads, retainCommits, claimsWithOutcome},
 		})
 	}
-	return append(all, retaining(regrant, held)...)
+	return append(all, retentionChangeScenarios(regrant, held)...)
 }
 
 func TestNoHistoryBreaksAnInvariant(t *testing.T) {
@@ -119,24 +120,23 @@ func TestNoHistoryBreaksAnInvariant(t *testing.T) {
 			if found.broken != "" {
 				t.Errorf("invariant broken: %s\n%s", found.broken, found.trace)
 			}
-			if found.closed != s.closed || found.states < 1000 {
-				t.Errorf("the search did not go as far as it should: %s", found)
+			if found.exhaustive != s.exhaustive || found.states < 1000 {
+				t.Errorf("search: %s; want at least 1000 states, and exhaustive: %v", found, s.exhaustive)
 			}
 		})
 	}
 }
 
-// findings is what a search found out.
-type findings struct {
+type searchResult struct {
 	states, steps, depth int
-	closed               bool // nothing was left to try
+	exhaustive           bool // nothing was left to try
 	broken               string
 	trace                string // the shortest history that breaks it
 }
 
-func (f findings) String() string {
-	end := "cut there"
-	if f.closed {
+func (f searchResult) String() string {
+	end := "cut at the depth limit"
+	if f.exhaustive {
 		end = "nothing left to try"
 	}
 	return fmt.Sprintf("%d states, %d steps, depth %d, %s", f.states, f.steps, f.depth, end)
@@ -150,13 +150,13 @@ type visit struct {
 
 // explore searches breadth first: the first broken invariant has the shortest
 // history.
-func explore(s *scenario) findings {
+func explore(s *scenario) searchResult {
 	x := &explorer{scenario: s}
-	w, events := x.begin(), s.events()
+	w, events := x.initialState(), s.events()
 	known := map[fingerprint]struct{}{x.fingerprint(&w): {}}
 	visits := []visit{{from: -1}}
-	frontier, next := []world{w}, []world(nil)
-	f := findings{}
+	frontier, next := []modelState{w}, []modelState(nil)
+	f := searchResult{}
 	for ; len(frontier) > 0 && f.depth < s.depth; f.depth++ {
 		first := int32(len(visits) - len(frontier))
 		for i := range frontier {
@@ -170,7 +170,7 @@ func explore(s *scenario) findings {
 					f.states, f.broken, f.trace = len(known), x.broken, trace(visits, first+int32(i), e)
 					return f
 				}
-				// The last step is checked but not continued, so one new world suffices to show
+				// The last step is checked but not continued, so one new state suffices to show
 				// that the search was cut.
 				if f.depth == s.depth-1 && len(next) > 0 || w == frontier[i] {
 					continue
@@ -184,7 +184,7 @@ func explore(s *scenario) findings {
 		}
 		frontier, next = next, frontier[:0]
 	}
-	f.states, f.closed = len(known), len(frontier) == 0
+	f.states, f.exhaustive = len(known), len(frontier) == 0
 	return f
 }
 

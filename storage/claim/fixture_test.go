@@ -5,31 +5,31 @@ import (
 	"time"
 )
 
-// The scene of the rule tables: one key, granted at t0 to mine for 30 seconds,
-// remembered for two hours, redelivered for one.
+// The fixture of the rule tables: one key, granted at t0 to the attempt ownAttempt for
+// 30 seconds, with a retention of two hours and a redelivery window of one.
 const (
-	t0       Time = 1_700_000_000_000_000
-	lease         = 30 * time.Second
-	window        = time.Hour
-	kept          = 2 * time.Hour // retention
-	holdMax       = 10 * time.Minute
-	leaseEnd      = t0 + Time(lease/time.Microsecond)
-	holdEnd       = t0 + Time(holdMax/time.Microsecond)
-	expiry        = t0 + Time(kept/time.Microsecond)
-	tick          = time.Microsecond
+	t0        Time = 1_700_000_000_000_000
+	lease          = 30 * time.Second
+	window         = time.Hour
+	retention      = 2 * time.Hour
+	holdMax        = 10 * time.Minute
+	leaseEnd       = t0 + Time(lease/time.Microsecond)
+	holdEnd        = t0 + Time(holdMax/time.Microsecond)
+	expiry         = t0 + Time(retention/time.Microsecond)
+	tick           = time.Microsecond
 )
 
 var (
-	key   = Key{Tenant: 7, Consumer: "inventory", EventID: "order-1"}
-	mine  = AttemptID{15: 1} // the record's last attempt: "own"
-	other = AttemptID{15: 2}
+	key          = Key{Tenant: 7, Consumer: "inventory", EventID: "order-1"}
+	ownAttempt   = AttemptID{15: 1} // the record's last attempt: "own"
+	otherAttempt = AttemptID{15: 2}
 
-	content = []Digest{{Scheme: "raw", Value: []byte("three snacks")}}
-	changed = []Digest{{Scheme: "raw", Value: []byte("four snacks")}}
-	foreign = []Digest{{Scheme: "jcs", Value: []byte("three snacks")}}
+	sameDigests        = []Digest{{Scheme: "raw", Value: []byte("three snacks")}}
+	changedDigests     = []Digest{{Scheme: "raw", Value: []byte("four snacks")}}
+	otherSchemeDigests = []Digest{{Scheme: "jcs", Value: []byte("three snacks")}}
 
-	sold    = result("sold")
-	soldOut = result("sold out")
+	resultSold    = result("sold")
+	resultSoldOut = result("sold out")
 )
 
 func result(body string) *Completion {
@@ -41,15 +41,14 @@ func result(body string) *Completion {
 }
 
 func policy() Policy {
-	return Policy{Window: window, Retention: kept, HoldMax: holdMax, ResultBytesMax: 1 << 10}
+	return Policy{Window: window, Retention: retention, HoldMax: holdMax, ResultBytesMax: 1 << 10}
 }
 
-// live is what the first grant leaves behind, spelled out so that the tables
-// do not lean on Fresh.
-func live() Record {
+// liveRecord is the record after the first grant. It is spelled out so that the tables do not depend on Fresh.
+func liveRecord() Record {
 	return Record{
-		Key: key, Version: 7, State: InProgress, Attempt: 1, AttemptID: mine, Fence: Fence(t0),
-		Digests: content, ClaimedAt: t0, GrantedAt: t0,
+		Key: key, Version: 7, State: InProgress, Attempt: 1, AttemptID: ownAttempt, Fence: Fence(t0),
+		Digests: sameDigests, ClaimedAt: t0, GrantedAt: t0,
 		LeaseUntil: leaseEnd, HoldUntil: holdEnd, ExpiresAt: expiry, Policy: policy(),
 	}
 }
@@ -61,20 +60,20 @@ func with(rec Record, changes ...func(*Record)) Record {
 	return rec
 }
 
-func hold(r *Record)      { r.Policy.Hold = true }
-func atCap(r *Record)     { r.Policy.AttemptsMax, r.Attempt = 3, 3 }
-func belowCap(r *Record)  { r.Policy.AttemptsMax, r.Attempt = 3, 2 }
-func released(r *Record)  { r.State, r.EndedAt = Released, t0+1 }
-func inDoubt(r *Record)   { r.State, r.EndedAt = InDoubt, leaseEnd }
-func completed(r *Record) { r.State, r.EndedAt, r.Completion = Completed, t0+1, sold }
+func holdPolicy(r *Record) { r.Policy.Hold = true }
+func atCap(r *Record)      { r.Policy.AttemptsMax, r.Attempt = 3, 3 }
+func belowCap(r *Record)   { r.Policy.AttemptsMax, r.Attempt = 3, 2 }
+func released(r *Record)   { r.State, r.EndedAt = Released, t0+1 }
+func inDoubt(r *Record)    { r.State, r.EndedAt = InDoubt, leaseEnd }
+func completed(r *Record)  { r.State, r.EndedAt, r.Completion = Completed, t0+1, resultSold }
 func forgotten(r *Record) {
 	r.State, r.EndedAt, r.Digests = Forgotten, t0+1, nil
 }
 
-// ask is a claim of the key with the same content, without an event time.
-func ask(who AttemptID, changes ...func(*Request)) Request {
+// claimBy is a claim of the key with the same content, without an event time.
+func claimBy(who AttemptID, changes ...func(*Request)) Request {
 	r := Request{
-		Key: key, Attempt: who, Digests: content, InsertBefore: Never, Lease: lease, Policy: policy(),
+		Key: key, Attempt: who, Digests: sameDigests, InsertBefore: Never, Lease: lease, Policy: policy(),
 	}
 	for _, change := range changes {
 		change(&r)
@@ -82,14 +81,14 @@ func ask(who AttemptID, changes ...func(*Request)) Request {
 	return r
 }
 
-func tooOldFrom(at Time) func(*Request)      { return func(r *Request) { r.InsertBefore = at } }
-func digests(ds []Digest) func(*Request)     { return func(r *Request) { r.Digests = ds } }
-func recording(c *Completion) func(*Request) { return func(r *Request) { r.Record = c } }
-func lenient(r *Request)                     { r.AcceptNoCommonScheme = true }
+func tooOldFrom(at Time) func(*Request)       { return func(r *Request) { r.InsertBefore = at } }
+func withDigests(ds []Digest) func(*Request)  { return func(r *Request) { r.Digests = ds } }
+func withResult(c *Completion) func(*Request) { return func(r *Request) { r.Record = c } }
+func acceptNoCommonScheme(r *Request)         { r.AcceptNoCommonScheme = true }
 
-// settle carries a claim through at one instant, as the arbiter does: first
-// trip, decision, second trip where one is needed, decision.
-func settle(t *testing.T, rec Record, r *Request, now Time) (via string, after Record, a Answer) {
+// decideAndApply runs a claim at one instant, as the server does: it decides, applies the write
+// if one is needed, and decides again. via names the write, or is empty.
+func decideAndApply(t *testing.T, rec Record, r *Request, now Time) (via string, after Record, a Answer) {
 	t.Helper()
 	step := Decide(&rec, r, now)
 	switch {
@@ -98,7 +97,7 @@ func settle(t *testing.T, rec Record, r *Request, now Time) (via string, after R
 	case step.Swap.Kind != NoSwap:
 		var ok bool
 		if after, ok = step.Swap.Apply(&rec, now, 0); !ok {
-			t.Fatalf("%+v: the guard refuses what Decide has just asked for", step.Swap)
+			t.Fatalf("Apply rejected the swap that Decide returned: %+v", step.Swap)
 		}
 		via = swapNames[step.Swap.Kind]
 	default:
@@ -106,7 +105,7 @@ func settle(t *testing.T, rec Record, r *Request, now Time) (via string, after R
 	}
 	last := Decide(&after, r, now)
 	if last.Insert || last.Swap.Kind != NoSwap {
-		t.Fatalf("no answer after %s: %+v", via, last)
+		t.Fatalf("no decision after the write %q: %+v", via, last)
 	}
 	return via, after, last.Answer
 }

@@ -6,16 +6,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestRule: what operators may do where. Every verb names the fence and the
-// state that its operator has seen.
-func TestRule(t *testing.T) {
+// A Verb is an operator action. It names the fencing token and the state that the operator
+// saw. The ruling is SwapAllowed (write it), Done (already applied) or Refused.
+func TestOperatorActionNeedsTheExpectedFenceAndAValidState(t *testing.T) {
 	t.Parallel()
 	const at, lapsed = t0 + 5, leaseEnd
 	verb := func(kind SwapKind, seen State) Verb {
-		return Verb{Kind: kind, Key: key, Fence: Fence(t0), State: seen, Result: sold}
+		return Verb{Kind: kind, Key: key, Fence: Fence(t0), State: seen, Result: resultSold}
 	}
 	movedOn := func(r *Record) { r.Fence++ }
-	doubt, gone, over, tomb := with(live(), inDoubt), with(live(), released), with(live(), completed), with(live(), forgotten)
+	inDoubtRec, releasedRec, completedRec, tombstone := with(liveRecord(), inDoubt), with(liveRecord(), released), with(liveRecord(), completed), with(liveRecord(), forgotten)
 	for _, row := range []struct {
 		rule string
 		verb Verb
@@ -24,59 +24,59 @@ func TestRule(t *testing.T) {
 		want Ruling
 	}{
 		{"Complete/Absent", verb(ResolveComplete, Absent), Record{}, at, Refused},
-		{"Complete/Live", verb(ResolveComplete, InProgress), live(), at, SwapAllowed},
-		{"Complete/Live/EvenUnderHold", verb(ResolveComplete, InProgress), with(live(), hold), lapsed - 1, SwapAllowed},
-		{"Complete/LapsedRegrant", verb(ResolveComplete, InProgress), live(), lapsed, SwapAllowed},
-		{"Complete/LapsedHold/BeforeTheMonitorWrote", verb(ResolveComplete, InDoubt), with(live(), hold), lapsed, SwapAllowed},
-		{"Complete/InDoubt", verb(ResolveComplete, InDoubt), doubt, lapsed, SwapAllowed},
-		{"Complete/Released", verb(ResolveComplete, Released), gone, at, SwapAllowed},
-		{"Complete/Released/Expired", verb(ResolveComplete, Released), gone, expiry, Refused},
-		{"Complete/LapsedRegrant/Expired", verb(ResolveComplete, InProgress), live(), expiry, Refused},
-		{"Complete/InDoubt/NeverExpires", verb(ResolveComplete, InDoubt), doubt, expiry, SwapAllowed},
-		{"Complete/Forgotten", verb(ResolveComplete, Forgotten), tomb, at, Refused},
-		{"Complete/Completed/AnotherResult", verb(ResolveComplete, Completed), with(over, func(r *Record) { r.Completion = soldOut }), at, Refused},
+		{"Complete/Live", verb(ResolveComplete, InProgress), liveRecord(), at, SwapAllowed},
+		{"Complete/Live/EvenUnderHold", verb(ResolveComplete, InProgress), with(liveRecord(), holdPolicy), lapsed - 1, SwapAllowed},
+		{"Complete/LapsedRegrant", verb(ResolveComplete, InProgress), liveRecord(), lapsed, SwapAllowed},
+		{"Complete/LapsedHold/BeforeTheMonitorWrote", verb(ResolveComplete, InDoubt), with(liveRecord(), holdPolicy), lapsed, SwapAllowed},
+		{"Complete/InDoubt", verb(ResolveComplete, InDoubt), inDoubtRec, lapsed, SwapAllowed},
+		{"Complete/Released", verb(ResolveComplete, Released), releasedRec, at, SwapAllowed},
+		{"Complete/Released/Expired", verb(ResolveComplete, Released), releasedRec, expiry, Refused},
+		{"Complete/LapsedRegrant/Expired", verb(ResolveComplete, InProgress), liveRecord(), expiry, Refused},
+		{"Complete/InDoubt/NeverExpires", verb(ResolveComplete, InDoubt), inDoubtRec, expiry, SwapAllowed},
+		{"Complete/Forgotten", verb(ResolveComplete, Forgotten), tombstone, at, Refused},
+		{"Complete/Completed/AnotherResult", verb(ResolveComplete, Completed), with(completedRec, func(r *Record) { r.Completion = resultSoldOut }), at, Refused},
 
 		{"Retry/Absent", verb(ResolveRetry, Absent), Record{}, at, Refused},
-		{"Retry/Live", verb(ResolveRetry, InProgress), live(), at, SwapAllowed},
-		{"Retry/LapsedRegrant", verb(ResolveRetry, InProgress), live(), lapsed, SwapAllowed},
-		{"Retry/LapsedHold", verb(ResolveRetry, InDoubt), with(live(), hold), lapsed, SwapAllowed},
-		{"Retry/InDoubt", verb(ResolveRetry, InDoubt), doubt, lapsed, SwapAllowed},
-		{"Retry/Completed", verb(ResolveRetry, Completed), over, at, Refused},
-		{"Retry/Forgotten", verb(ResolveRetry, Forgotten), tomb, at, Refused},
+		{"Retry/Live", verb(ResolveRetry, InProgress), liveRecord(), at, SwapAllowed},
+		{"Retry/LapsedRegrant", verb(ResolveRetry, InProgress), liveRecord(), lapsed, SwapAllowed},
+		{"Retry/LapsedHold", verb(ResolveRetry, InDoubt), with(liveRecord(), holdPolicy), lapsed, SwapAllowed},
+		{"Retry/InDoubt", verb(ResolveRetry, InDoubt), inDoubtRec, lapsed, SwapAllowed},
+		{"Retry/Completed", verb(ResolveRetry, Completed), completedRec, at, Refused},
+		{"Retry/Forgotten", verb(ResolveRetry, Forgotten), tombstone, at, Refused},
 
 		{"Forget/Absent", verb(Forget, Absent), Record{}, at, Refused},
-		{"Forget/Live", verb(Forget, InProgress), live(), lapsed - 1, Refused},
-		{"Forget/LapsedRegrant", verb(Forget, InProgress), live(), lapsed, SwapAllowed},
-		{"Forget/LapsedHold", verb(Forget, InDoubt), with(live(), hold), lapsed, SwapAllowed},
-		{"Forget/InDoubt", verb(Forget, InDoubt), doubt, lapsed, SwapAllowed},
-		{"Forget/Released", verb(Forget, Released), gone, at, SwapAllowed},
-		{"Forget/Completed", verb(Forget, Completed), over, at, SwapAllowed},
-		{"Forget/Completed/Expired", verb(Forget, Completed), over, expiry, SwapAllowed},
+		{"Forget/Live", verb(Forget, InProgress), liveRecord(), lapsed - 1, Refused},
+		{"Forget/LapsedRegrant", verb(Forget, InProgress), liveRecord(), lapsed, SwapAllowed},
+		{"Forget/LapsedHold", verb(Forget, InDoubt), with(liveRecord(), holdPolicy), lapsed, SwapAllowed},
+		{"Forget/InDoubt", verb(Forget, InDoubt), inDoubtRec, lapsed, SwapAllowed},
+		{"Forget/Released", verb(Forget, Released), releasedRec, at, SwapAllowed},
+		{"Forget/Completed", verb(Forget, Completed), completedRec, at, SwapAllowed},
+		{"Forget/Completed/Expired", verb(Forget, Completed), completedRec, expiry, SwapAllowed},
 
-		{"FenceMovedOn/Complete", verb(ResolveComplete, InDoubt), with(doubt, movedOn), lapsed, Refused},
-		{"FenceMovedOn/Retry", verb(ResolveRetry, InProgress), with(live(), movedOn), at, Refused},
-		{"FenceMovedOn/Forget", verb(Forget, Completed), with(over, movedOn), at, Refused},
-		{"FenceMovedOn/EvenIfDone", verb(Forget, Completed), with(tomb, movedOn), at, Refused},
-		{"StateMovedOn/Complete", verb(ResolveComplete, InProgress), doubt, lapsed, Refused},
-		{"StateMovedOn/Complete/RetriedMeanwhile", verb(ResolveComplete, InDoubt), gone, lapsed, Refused},
-		{"StateMovedOn/Complete/LapsedMeanwhileUnderHold", verb(ResolveComplete, InProgress), with(live(), hold), lapsed, Refused},
-		{"StateMovedOn/Retry/LapsedMeanwhileUnderHold", verb(ResolveRetry, InProgress), with(live(), hold), lapsed, Refused},
-		{"StateMovedOn/Retry/CompletedMeanwhile", verb(ResolveRetry, InDoubt), over, at, Refused},
-		{"StateMovedOn/Forget/CompletedMeanwhile", verb(Forget, InDoubt), over, at, Refused},
+		{"FenceMovedOn/Complete", verb(ResolveComplete, InDoubt), with(inDoubtRec, movedOn), lapsed, Refused},
+		{"FenceMovedOn/Retry", verb(ResolveRetry, InProgress), with(liveRecord(), movedOn), at, Refused},
+		{"FenceMovedOn/Forget", verb(Forget, Completed), with(completedRec, movedOn), at, Refused},
+		{"FenceMovedOn/EvenIfDone", verb(Forget, Completed), with(tombstone, movedOn), at, Refused},
+		{"StateMovedOn/Complete", verb(ResolveComplete, InProgress), inDoubtRec, lapsed, Refused},
+		{"StateMovedOn/Complete/RetriedMeanwhile", verb(ResolveComplete, InDoubt), releasedRec, lapsed, Refused},
+		{"StateMovedOn/Complete/LapsedMeanwhileUnderHold", verb(ResolveComplete, InProgress), with(liveRecord(), holdPolicy), lapsed, Refused},
+		{"StateMovedOn/Retry/LapsedMeanwhileUnderHold", verb(ResolveRetry, InProgress), with(liveRecord(), holdPolicy), lapsed, Refused},
+		{"StateMovedOn/Retry/CompletedMeanwhile", verb(ResolveRetry, InDoubt), completedRec, at, Refused},
+		{"StateMovedOn/Forget/CompletedMeanwhile", verb(Forget, InDoubt), completedRec, at, Refused},
 
-		{"ResentAfterItTookEffect/Complete", verb(ResolveComplete, InDoubt), over, at, Done},
-		{"ResentAfterItTookEffect/Retry", verb(ResolveRetry, InDoubt), gone, at, Done},
-		{"ResentAfterItTookEffect/Retry/WasLive", verb(ResolveRetry, InProgress), gone, at, Done},
-		{"ResentAfterItTookEffect/Forget", verb(Forget, Completed), tomb, at, Done},
-		{"ResentAfterItTookEffect/Forget/Expired", verb(Forget, Completed), tomb, expiry, Done},
+		{"ResentAfterItTookEffect/Complete", verb(ResolveComplete, InDoubt), completedRec, at, Done},
+		{"ResentAfterItTookEffect/Retry", verb(ResolveRetry, InDoubt), releasedRec, at, Done},
+		{"ResentAfterItTookEffect/Retry/WasLive", verb(ResolveRetry, InProgress), releasedRec, at, Done},
+		{"ResentAfterItTookEffect/Forget", verb(Forget, Completed), tombstone, at, Done},
+		{"ResentAfterItTookEffect/Forget/Expired", verb(Forget, Completed), tombstone, expiry, Done},
 
-		{"NotAVerb/PutInDoubt", verb(PutInDoubt, InProgress), live(), at, Refused},
-		{"NotAVerb/NoSwap", verb(NoSwap, InProgress), live(), at, Refused},
-		{"NotAVerb/TakeOver", verb(TakeOver, InProgress), live(), lapsed, Refused},
-		{"NotAVerb/BeginAnew", verb(BeginAnew, Forgotten), tomb, lapsed, Refused},
-		{"NotAVerb/Renew", verb(Renew, InProgress), live(), lapsed, Refused},
-		{"NotAVerb/RecordOwn", verb(RecordOwn, InProgress), live(), at, Refused},
-		{"NotAVerb/PutInDoubt/LapsedHold", verb(PutInDoubt, InDoubt), with(live(), hold), lapsed, Refused},
+		{"NotAVerb/PutInDoubt", verb(PutInDoubt, InProgress), liveRecord(), at, Refused},
+		{"NotAVerb/NoSwap", verb(NoSwap, InProgress), liveRecord(), at, Refused},
+		{"NotAVerb/TakeOver", verb(TakeOver, InProgress), liveRecord(), lapsed, Refused},
+		{"NotAVerb/BeginAnew", verb(BeginAnew, Forgotten), tombstone, lapsed, Refused},
+		{"NotAVerb/Renew", verb(Renew, InProgress), liveRecord(), lapsed, Refused},
+		{"NotAVerb/RecordOwn", verb(RecordOwn, InProgress), liveRecord(), at, Refused},
+		{"NotAVerb/PutInDoubt/LapsedHold", verb(PutInDoubt, InDoubt), with(liveRecord(), holdPolicy), lapsed, Refused},
 	} {
 		t.Run(row.rule, func(t *testing.T) {
 			t.Parallel()
@@ -91,7 +91,7 @@ func TestRule(t *testing.T) {
 				return
 			}
 			want := Swap{
-				Kind: row.verb.Kind, Key: key, Fence: row.rec.Fence, Version: row.rec.Version, Result: sold,
+				Kind: row.verb.Kind, Key: key, Fence: row.rec.Fence, Version: row.rec.Version, Result: resultSold,
 				From: row.rec.State, Expected: row.verb.State, Digests: row.rec.Digests,
 			}
 			if row.verb.Kind == Forget {
@@ -102,7 +102,7 @@ func TestRule(t *testing.T) {
 			}
 			after, applied := s.Apply(&row.rec, row.now, 0)
 			if !applied {
-				t.Fatal("the guard refuses what the rule has just allowed")
+				t.Fatal("Apply rejected the swap that Rule allowed")
 			}
 			if again, _ := row.verb.Rule(&after, row.now); again != Done {
 				t.Errorf("the same verb resent: ruling %d, want Done", again)
@@ -111,8 +111,7 @@ func TestRule(t *testing.T) {
 	}
 }
 
-// TestAfterVerbs: what the attempt and others meet once an operator has ruled.
-func TestAfterVerbs(t *testing.T) {
+func TestClaimsAndLateCompletionsAfterAnOperatorAction(t *testing.T) {
 	t.Parallel()
 	after := func(kind SwapKind, rec Record) Record {
 		s := swapOf(kind)
@@ -122,24 +121,24 @@ func TestAfterVerbs(t *testing.T) {
 		}
 		return out
 	}
-	doubt, over := with(live(), inDoubt), with(live(), completed)
-	resolved := replay(true)
+	inDoubtRec, completedRec := with(liveRecord(), inDoubt), with(liveRecord(), completed)
+	resolved := duplicateAnswer(true)
 	resolved.EndedAt = leaseEnd
-	taken := next(leaseEnd, 2, AttemptReleased)
-	runClaims(t, []claimRow{
-		{"Complete/Own", after(ResolveComplete, doubt), ask(mine), leaseEnd, "", resolved},
-		{"Retry/Own", after(ResolveRetry, doubt), ask(mine), leaseEnd, "", ended},
-		{"Retry/Other", after(ResolveRetry, doubt), ask(other), leaseEnd, "take over", taken},
-		{"Forget/Own", after(Forget, over), ask(mine), leaseEnd, "", ended},
-		{"Forget/Own/OneShotResend", after(Forget, over), ask(mine, recording(sold)), leaseEnd, "", ended},
-		{"Forget/Other", after(Forget, over), ask(other, digests(changed)), leaseEnd, "begin anew", first(leaseEnd, Fence(leaseEnd))},
+	taken := takeoverGrant(leaseEnd, 2, AttemptReleased)
+	runClaimRows(t, []claimRow{
+		{"Complete/Own", after(ResolveComplete, inDoubtRec), claimBy(ownAttempt), leaseEnd, "", resolved},
+		{"Retry/Own", after(ResolveRetry, inDoubtRec), claimBy(ownAttempt), leaseEnd, "", attemptEnded},
+		{"Retry/Other", after(ResolveRetry, inDoubtRec), claimBy(otherAttempt), leaseEnd, "take over", taken},
+		{"Forget/Own", after(Forget, completedRec), claimBy(ownAttempt), leaseEnd, "", attemptEnded},
+		{"Forget/Own/OneShotResend", after(Forget, completedRec), claimBy(ownAttempt, withResult(resultSold)), leaseEnd, "", attemptEnded},
+		{"Forget/Other", after(Forget, completedRec), claimBy(otherAttempt, withDigests(changedDigests)), leaseEnd, "begin anew", firstGrant(leaseEnd, Fence(leaseEnd))},
 	})
-	retried, tomb := after(ResolveRetry, doubt), after(Forget, over)
-	takeOver := NewSwap(TakeOver, &retried, new(ask(other)))
+	retried, tombstone := after(ResolveRetry, inDoubtRec), after(Forget, completedRec)
+	takeOver := NewSwap(TakeOver, &retried, new(claimBy(otherAttempt)))
 	nextGrant, _ := takeOver.Apply(&retried, leaseEnd, 0)
-	runOwner(t, []ownerRow{
-		{"Retry/LateCompletionWins", retried, complete(sold), leaseEnd, done(leaseEnd), ok(Completed)},
-		{"Retry/UntilTheNextGrant", nextGrant, complete(sold), leaseEnd, nil, stale(InProgress)},
-		{"Forget/LateCompletionResurrectsNothing", tomb, complete(sold), leaseEnd, nil, stale(Forgotten)},
+	runTransitionRows(t, []ownerRow{
+		{"Retry/LateCompletionWins", retried, complete(resultSold), leaseEnd, completedAt(leaseEnd), okReply(Completed)},
+		{"Retry/UntilTheNextGrant", nextGrant, complete(resultSold), leaseEnd, nil, staleReply(InProgress)},
+		{"Forget/LateCompletionResurrectsNothing", tombstone, complete(resultSold), leaseEnd, nil, staleReply(Forgotten)},
 	})
 }

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// TestEffective: a lease lapsed under HOLD is in doubt at once; nothing else is
-// seen as another state than it is stored in.
-func TestEffective(t *testing.T) {
+// In row names, "Lapsed" is an expired lease. Every other state is reported as stored.
+func TestExpiredLeaseUnderHoldIsInDoubtWithoutAWrite(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		rule string
@@ -17,14 +16,14 @@ func TestEffective(t *testing.T) {
 		want State
 	}{
 		{"Absent", Record{}, t0, Absent},
-		{"Live/Hold", with(live(), hold), leaseEnd - 1, InProgress},
-		{"Lapsed/Hold", with(live(), hold), leaseEnd, InDoubt},
-		{"Lapsed/Regrant", live(), leaseEnd, InProgress},
-		{"Lapsed/RegrantAtCap", with(live(), atCap), leaseEnd, InProgress},
-		{"Released/Hold", with(live(), released, hold), leaseEnd, Released},
-		{"Completed/Hold", with(live(), completed, hold), leaseEnd, Completed},
-		{"Forgotten/Hold", with(live(), forgotten, hold), leaseEnd, Forgotten},
-		{"InDoubt", with(live(), inDoubt), t0, InDoubt},
+		{"Live/Hold", with(liveRecord(), holdPolicy), leaseEnd - 1, InProgress},
+		{"Lapsed/Hold", with(liveRecord(), holdPolicy), leaseEnd, InDoubt},
+		{"Lapsed/Regrant", liveRecord(), leaseEnd, InProgress},
+		{"Lapsed/RegrantAtCap", with(liveRecord(), atCap), leaseEnd, InProgress},
+		{"Released/Hold", with(liveRecord(), released, holdPolicy), leaseEnd, Released},
+		{"Completed/Hold", with(liveRecord(), completed, holdPolicy), leaseEnd, Completed},
+		{"Forgotten/Hold", with(liveRecord(), forgotten, holdPolicy), leaseEnd, Forgotten},
+		{"InDoubt", with(liveRecord(), inDoubt), t0, InDoubt},
 	} {
 		if got := row.rec.Effective(row.now); got != row.want {
 			t.Errorf("%s: %v, want %v", row.rule, got, row.want)
@@ -32,35 +31,34 @@ func TestEffective(t *testing.T) {
 	}
 }
 
-// TestSweepable: nothing goes before expires_at + grace; what is live or in
-// doubt never goes.
-func TestSweepable(t *testing.T) {
+// A record that is live or in doubt is never sweepable.
+func TestRecordIsSweepableOnlyAfterExpiryPlusGrace(t *testing.T) {
 	t.Parallel()
 	const grace = time.Minute
 	at := expiry.Add(grace)
-	brief := func(r *Record) { r.LeaseUntil = at + 5 } // a lease that outlives its record: cannot be, must not matter
+	longLease := func(r *Record) { r.LeaseUntil = at + 5 } // outlives its record, which no write allows
 	for _, row := range []struct {
-		rule    string
-		rec     Record
-		now     Time
-		expired bool
-		gone    bool
+		rule      string
+		rec       Record
+		now       Time
+		expired   bool
+		sweepable bool
 	}{
-		{"Completed/JustBeforeExpiry", with(live(), completed), expiry - 1, false, false},
-		{"Completed/ExactlyExpiry", with(live(), completed), expiry, true, false},
-		{"Completed/JustBeforeGraceEnds", with(live(), completed), at - 1, true, false},
-		{"Completed/ExactlyGraceEnds", with(live(), completed), at, true, true},
-		{"Completed/JustAfterGrace", with(live(), completed), at + 1, true, true},
-		{"Completed/Hold", with(live(), completed, hold), at, true, true},
-		{"Released/JustBeforeGraceEnds", with(live(), released), at - 1, true, false},
-		{"Released/ExactlyGraceEnds", with(live(), released), at, true, true},
-		{"Forgotten/JustBeforeGraceEnds", with(live(), forgotten), at - 1, true, false},
-		{"Forgotten/ExactlyGraceEnds", with(live(), forgotten), at, true, true},
-		{"LapsedRegrant/JustBeforeGraceEnds", live(), at - 1, true, false},
-		{"LapsedRegrant/ExactlyGraceEnds", live(), at, true, true},
-		{"LapsedHold/Never", with(live(), hold), Never, false, false},
-		{"InDoubt/Never", with(live(), inDoubt), Never, false, false},
-		{"Live/Never", with(live(), brief), at + 4, false, false},
+		{"Completed/JustBeforeExpiry", with(liveRecord(), completed), expiry - 1, false, false},
+		{"Completed/ExactlyExpiry", with(liveRecord(), completed), expiry, true, false},
+		{"Completed/JustBeforeGraceEnds", with(liveRecord(), completed), at - 1, true, false},
+		{"Completed/ExactlyGraceEnds", with(liveRecord(), completed), at, true, true},
+		{"Completed/JustAfterGrace", with(liveRecord(), completed), at + 1, true, true},
+		{"Completed/Hold", with(liveRecord(), completed, holdPolicy), at, true, true},
+		{"Released/JustBeforeGraceEnds", with(liveRecord(), released), at - 1, true, false},
+		{"Released/ExactlyGraceEnds", with(liveRecord(), released), at, true, true},
+		{"Forgotten/JustBeforeGraceEnds", with(liveRecord(), forgotten), at - 1, true, false},
+		{"Forgotten/ExactlyGraceEnds", with(liveRecord(), forgotten), at, true, true},
+		{"LapsedRegrant/JustBeforeGraceEnds", liveRecord(), at - 1, true, false},
+		{"LapsedRegrant/ExactlyGraceEnds", liveRecord(), at, true, true},
+		{"LapsedHold/Never", with(liveRecord(), holdPolicy), Never, false, false},
+		{"InDoubt/Never", with(liveRecord(), inDoubt), Never, false, false},
+		{"Live/Never", with(liveRecord(), longLease), at + 4, false, false},
 		{"Absent/Never", Record{}, Never, false, false},
 	} {
 		t.Run(row.rule, func(t *testing.T) {
@@ -68,46 +66,45 @@ func TestSweepable(t *testing.T) {
 			if got := row.rec.Expired(row.now); got != row.expired {
 				t.Errorf("Expired = %v, want %v", got, row.expired)
 			}
-			if got := row.rec.Sweepable(row.now, grace); got != row.gone {
-				t.Errorf("Sweepable = %v, want %v", got, row.gone)
+			if got := row.rec.Sweepable(row.now, grace); got != row.sweepable {
+				t.Errorf("Sweepable = %v, want %v", got, row.sweepable)
 			}
 		})
 	}
 }
 
-// TestOverdue: at the end of the lease under HOLD or at the cap, until it is
-// expired, which under HOLD it never is.
-func TestOverdue(t *testing.T) {
+// An overdue record is one that the lease monitor must put in doubt.
+func TestExpiredLeaseIsOverdueUnderHoldOrAtTheAttemptCap(t *testing.T) {
 	t.Parallel()
 	belowCap := func(r *Record) { r.Policy.AttemptsMax = r.Attempt + 1 }
-	expiry := live().ExpiresAt
+	expiry := liveRecord().ExpiresAt
 	for _, row := range []struct {
-		name    string
-		rec     Record
-		now     Time
-		ends    bool
-		overdue bool
+		name        string
+		rec         Record
+		now         Time
+		endsInDoubt bool
+		overdue     bool
 	}{
-		{"Hold/Live", with(live(), hold), leaseEnd - 1, true, false},
-		{"Hold/Lapsed", with(live(), hold), leaseEnd, true, true},
-		{"Hold/LongAfterExpiry", with(live(), hold), Never, true, true},
-		{"AtCap/Live", with(live(), atCap), leaseEnd - 1, true, false},
-		{"AtCap/Lapsed", with(live(), atCap), leaseEnd, true, true},
-		{"AtCap/JustBeforeExpiry", with(live(), atCap), expiry - 1, true, true},
-		{"AtCap/LongAfterExpiry", with(live(), atCap), Never, true, true},
-		{"BelowCap", with(live(), belowCap), leaseEnd, false, false},
-		{"NoCap", live(), leaseEnd, false, false},
-		{"Completed", with(live(), hold, func(r *Record) { r.State = Completed }), leaseEnd, false, false},
-		{"InDoubt", with(live(), hold, func(r *Record) { r.State = InDoubt }), leaseEnd, false, false},
+		{"Hold/Live", with(liveRecord(), holdPolicy), leaseEnd - 1, true, false},
+		{"Hold/Lapsed", with(liveRecord(), holdPolicy), leaseEnd, true, true},
+		{"Hold/LongAfterExpiry", with(liveRecord(), holdPolicy), Never, true, true},
+		{"AtCap/Live", with(liveRecord(), atCap), leaseEnd - 1, true, false},
+		{"AtCap/Lapsed", with(liveRecord(), atCap), leaseEnd, true, true},
+		{"AtCap/JustBeforeExpiry", with(liveRecord(), atCap), expiry - 1, true, true},
+		{"AtCap/LongAfterExpiry", with(liveRecord(), atCap), Never, true, true},
+		{"BelowCap", with(liveRecord(), belowCap), leaseEnd, false, false},
+		{"NoCap", liveRecord(), leaseEnd, false, false},
+		{"Completed", with(liveRecord(), holdPolicy, func(r *Record) { r.State = Completed }), leaseEnd, false, false},
+		{"InDoubt", with(liveRecord(), holdPolicy, func(r *Record) { r.State = InDoubt }), leaseEnd, false, false},
 		{"Absent", Record{}, leaseEnd, false, false},
 	} {
-		if ends, overdue := row.rec.EndsInDoubt(), row.rec.Overdue(row.now); ends != row.ends || overdue != row.overdue {
-			t.Errorf("%s: EndsInDoubt = %v, Overdue = %v, want %v, %v", row.name, ends, overdue, row.ends, row.overdue)
+		if ends, overdue := row.rec.EndsInDoubt(), row.rec.Overdue(row.now); ends != row.endsInDoubt || overdue != row.overdue {
+			t.Errorf("%s: EndsInDoubt = %v, Overdue = %v, want %v, %v", row.name, ends, overdue, row.endsInDoubt, row.overdue)
 		}
 	}
 }
 
-func TestAtCap(t *testing.T) {
+func TestAtCapOnceAttemptsReachANonZeroLimit(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		attempt, capped uint32
@@ -120,11 +117,10 @@ func TestAtCap(t *testing.T) {
 	}
 }
 
-// TestSame: the same result is outcome, content type, metadata and digest of
-// the plain bytes; whether the body is still there does not matter.
-func TestSame(t *testing.T) {
+// Same compares the outcome, content type, metadata and the body's digest.
+func TestCompletionsAreTheSameEvenIfABodyIsOmitted(t *testing.T) {
 	t.Parallel()
-	but := func(change func(*Completion)) *Completion {
+	modified := func(change func(*Completion)) *Completion {
 		c := *result("sold")
 		change(&c)
 		return &c
@@ -134,20 +130,20 @@ func TestSame(t *testing.T) {
 		a, b *Completion
 		want bool
 	}{
-		{"EqualCopies", sold, result("sold"), true},
-		{"AnotherBody", sold, soldOut, false},
-		{"AnotherOutcome", sold, but(func(c *Completion) { c.Outcome = Rejected }), false},
-		{"AnotherContentType", sold, but(func(c *Completion) { c.ContentType = "text/html" }), false},
-		{"AnotherMetadataValue", sold, but(func(c *Completion) { c.Metadata = []Pair{{"order", "2"}} }), false},
-		{"AnotherMetadataName", sold, but(func(c *Completion) { c.Metadata = []Pair{{"ordre", "1"}} }), false},
-		{"LessMetadata", sold, but(func(c *Completion) { c.Metadata = nil }), false},
-		{"MoreMetadata", sold, but(func(c *Completion) { c.Metadata = append(c.Metadata, Pair{"x", ""}) }), false},
-		{"BodyShredded", sold, sold.Without(Shredded), true},
-		{"BothOmittedForOtherReasons", sold.Without(TooLarge), sold.Without(StoreFull), true},
-		{"BodyUnreadable", sold, sold.Without(Unreadable), true},
-		{"UnreadableWithoutItsSum", sold, unsummed(sold.Without(Unreadable)), false},
-		{"OmittedOfAnotherBody", sold, soldOut.Without(Shredded), false},
-		{"NoneAndOne", nil, sold, false},
+		{"EqualCopies", resultSold, result("sold"), true},
+		{"AnotherBody", resultSold, resultSoldOut, false},
+		{"AnotherOutcome", resultSold, modified(func(c *Completion) { c.Outcome = Rejected }), false},
+		{"AnotherContentType", resultSold, modified(func(c *Completion) { c.ContentType = "text/html" }), false},
+		{"AnotherMetadataValue", resultSold, modified(func(c *Completion) { c.Metadata = []Pair{{"order", "2"}} }), false},
+		{"AnotherMetadataName", resultSold, modified(func(c *Completion) { c.Metadata = []Pair{{"ordre", "1"}} }), false},
+		{"LessMetadata", resultSold, modified(func(c *Completion) { c.Metadata = nil }), false},
+		{"MoreMetadata", resultSold, modified(func(c *Completion) { c.Metadata = append(c.Metadata, Pair{"x", ""}) }), false},
+		{"BodyShredded", resultSold, resultSold.Without(Shredded), true},
+		{"BothOmittedForOtherReasons", resultSold.Without(TooLarge), resultSold.Without(StoreFull), true},
+		{"BodyUnreadable", resultSold, resultSold.Without(Unreadable), true},
+		{"UnreadableWithoutItsSum", resultSold, withoutSum(resultSold.Without(Unreadable)), false},
+		{"OmittedOfAnotherBody", resultSold, resultSoldOut.Without(Shredded), false},
+		{"NoneAndOne", nil, resultSold, false},
 		{"NoneAndNone", nil, nil, true},
 	} {
 		if got, back := row.a.Same(row.b), row.b.Same(row.a); got != row.want || back != row.want {
@@ -156,13 +152,13 @@ func TestSame(t *testing.T) {
 	}
 }
 
-func unsummed(c *Completion) *Completion {
+func withoutSum(c *Completion) *Completion {
 	c.Sum = [32]byte{}
 	return c
 }
 
-// TestOmissions: stores keep the numbers, so none ever gets another meaning.
-func TestOmissions(t *testing.T) {
+// Stores persist these numbers.
+func TestOmissionNumbersAreStable(t *testing.T) {
 	t.Parallel()
 	for want, got := range []Omission{NotOmitted, TooLarge, Shredded, BatchBudget, StoreFull, Unreadable} {
 		if int(got) != want {
@@ -171,21 +167,20 @@ func TestOmissions(t *testing.T) {
 	}
 }
 
-// TestWithout: a completion is shared, so leaving its body out makes a copy.
-func TestWithout(t *testing.T) {
+// Readers share completions, so Without must not change the original.
+func TestWithoutOmitsTheBodyFromACopy(t *testing.T) {
 	t.Parallel()
 	c := result("sold")
 	o := c.Without(TooLarge)
 	if o.Body != nil || o.Omitted != TooLarge || o.Sum != c.Sum {
-		t.Errorf("Without = %+v", o)
+		t.Errorf("Without = %+v, want no body, TooLarge and the same sum", o)
 	}
 	if string(c.Body) != "sold" || c.Omitted != NotOmitted {
 		t.Errorf("Without changed the original: %+v", c)
 	}
 }
 
-// TestTime: microseconds, truncated, and no sum wraps around.
-func TestTime(t *testing.T) {
+func TestTimeTruncatesToMicrosecondsAndSaturates(t *testing.T) {
 	t.Parallel()
 	const year = 365 * 24 * time.Hour
 	for _, row := range []struct {
@@ -212,12 +207,11 @@ func TestTime(t *testing.T) {
 		t.Errorf("Sub = %v, want %v", got, lease)
 	}
 	if at := t0.Std(); at.Location() != time.UTC || at.UnixMicro() != int64(t0) {
-		t.Errorf("Std = %v", at)
+		t.Errorf("Std = %v, want t0 in UTC", at)
 	}
 }
 
-// TestNames: what the contract calls them, and no panic on what it does not.
-func TestNames(t *testing.T) {
+func TestEnumsPrintTheirContractNames(t *testing.T) {
 	t.Parallel()
 	for got, want := range map[string]string{
 		Absent.String(): "ABSENT", InProgress.String(): "IN_PROGRESS", Released.String(): "RELEASED",
@@ -231,7 +225,7 @@ func TestNames(t *testing.T) {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
-	if !(AttemptID{}).IsZero() || mine.IsZero() {
-		t.Error("only the nil UUID is no attempt")
+	if !(AttemptID{}).IsZero() || ownAttempt.IsZero() {
+		t.Error("IsZero must be true for only the nil UUID")
 	}
 }

@@ -7,34 +7,36 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestDecideRecovery(t *testing.T) {
-	looked := func(r *Request) { r.Recover = Fence(t0) }
-	stale := func(r *Request) { r.Recover = Fence(t0) - 1 }
+// A worker that has looked up the effect of an in-doubt event claims again, with Recover
+// set to the fencing token that it investigated. If it found the effect, it also sends the result.
+func TestRecoveryClaimTakesOverOnlyTheInvestigatedGrant(t *testing.T) {
+	afterLookup := func(r *Request) { r.Recover = Fence(t0) }
+	afterStaleLookup := func(r *Request) { r.Recover = Fence(t0) - 1 }
 	restored := func(r *Request) { r.Restored = t0 }
-	held, first := with(live(), hold), &Doubt{Fence(t0), 1, time.Second}
+	held, firstDoubt := with(liveRecord(), holdPolicy), &Doubt{Fence(t0), 1, time.Second}
 	for name, c := range map[string]struct {
 		rec   Record
 		req   Request
 		want  Decision
 		doubt *Doubt
 	}{
-		"no lookup":          {held, ask(other), Doubtful, first},
-		"not found":          {held, ask(other, looked), Granted, nil},
-		"stored doubt":       {with(held, inDoubt), ask(other, looked), Granted, nil},
-		"stale lookup":       {held, ask(other, stale), Doubtful, first},
-		"own attempt":        {held, ask(mine, looked), Doubtful, nil},
-		"live lease":         {with(held, func(r *Record) { r.LeaseUntil = holdEnd }), ask(other, looked), HeldByOther, nil},
-		"other content":      {held, ask(other, looked, digests(changed)), Mismatch, nil},
-		"not found, the cap": {with(held, atCap), ask(other, looked), Doubtful, &Doubt{Fence(t0), 3, time.Second}},
-		"found, the cap":     {with(held, atCap), ask(other, looked, recording(sold)), Granted, nil},
-		"restored":           {with(held, inDoubt), ask(other, looked, restored), Doubtful, nil},
+		"no lookup":                     {held, claimBy(otherAttempt), Doubtful, firstDoubt},
+		"not found":                     {held, claimBy(otherAttempt, afterLookup), Granted, nil},
+		"stored doubt":                  {with(held, inDoubt), claimBy(otherAttempt, afterLookup), Granted, nil},
+		"stale lookup":                  {held, claimBy(otherAttempt, afterStaleLookup), Doubtful, firstDoubt},
+		"own attempt":                   {held, claimBy(ownAttempt, afterLookup), Doubtful, nil},
+		"live lease":                    {with(held, func(r *Record) { r.LeaseUntil = holdEnd }), claimBy(otherAttempt, afterLookup), HeldByOther, nil},
+		"other content":                 {held, claimBy(otherAttempt, afterLookup, withDigests(changedDigests)), Mismatch, nil},
+		"not found, at the attempt cap": {with(held, atCap), claimBy(otherAttempt, afterLookup), Doubtful, &Doubt{Fence(t0), 3, time.Second}},
+		"found, at the attempt cap":     {with(held, atCap), claimBy(otherAttempt, afterLookup, withResult(resultSold)), Granted, nil},
+		"restored":                      {with(held, inDoubt), claimBy(otherAttempt, afterLookup, restored), Doubtful, nil},
 	} {
-		via, after, got := settle(t, c.rec, &c.req, leaseEnd.Add(time.Second))
+		via, after, got := decideAndApply(t, c.rec, &c.req, leaseEnd.Add(time.Second))
 		if got.Decision != c.want || !cmp.Equal(got.Doubt, c.doubt) || (via != "") != (c.want == Granted) {
-			t.Errorf("%s: %+v, written by %q", name, got, via)
+			t.Errorf("%s: answer %+v, written by %q; want %v with doubt %+v, and a write only for a grant", name, got, via, c.want, c.doubt)
 		}
 		if c.want == Granted && (after.Fence <= c.rec.Fence || after.Takeover != LeaseLapsed) {
-			t.Errorf("%s: stored %+v", name, after)
+			t.Errorf("%s: stored %+v, want a higher fence and the cause LeaseLapsed", name, after)
 		}
 	}
 }

@@ -10,8 +10,10 @@ import (
 	"unicode/utf8"
 )
 
-// story applies the rules to one record, as the arbiter and a store do.
-type story struct {
+// story applies a sequence of calls to one record, as the server and a store do. Its
+// String method prints the record's timeline: "number:worker:status" for an attempt, and
+// "action:actor:reason" for an operator action.
+type scriptedRecord struct {
 	t        *testing.T
 	rec      Record
 	now      Time
@@ -19,17 +21,17 @@ type story struct {
 	attempts int
 }
 
-func newStory(t *testing.T, hold bool) *story {
+func newScriptedRecord(t *testing.T, hold bool) *scriptedRecord {
 	t.Helper()
-	return &story{t: t, now: 1_000_000, policy: Policy{Hold: hold, Window: time.Hour, Retention: 2 * time.Hour}}
+	return &scriptedRecord{t: t, now: 1_000_000, policy: Policy{Hold: hold, Window: time.Hour, Retention: 2 * time.Hour}}
 }
 
-func (s *story) wait(d time.Duration) *story {
+func (s *scriptedRecord) wait(d time.Duration) *scriptedRecord {
 	s.now = s.now.Add(d)
 	return s
 }
 
-func (s *story) apply(sw Swap) *story {
+func (s *scriptedRecord) apply(sw Swap) *scriptedRecord {
 	s.t.Helper()
 	next, ok := sw.Apply(&s.rec, s.now, 0)
 	if !ok {
@@ -39,7 +41,7 @@ func (s *story) apply(sw Swap) *story {
 	return s.wait(time.Second)
 }
 
-func (s *story) request(worker string) *Request {
+func (s *scriptedRecord) request(worker string) *Request {
 	s.attempts++
 	return &Request{
 		Attempt: AttemptID{14: byte(s.attempts >> 8), 15: byte(s.attempts)}, InsertBefore: Never, Lease: time.Minute, Policy: s.policy,
@@ -47,7 +49,7 @@ func (s *story) request(worker string) *Request {
 	}
 }
 
-func (s *story) claim(worker string) *story {
+func (s *scriptedRecord) claim(worker string) *scriptedRecord {
 	s.t.Helper()
 	req := s.request(worker)
 	step := Decide(&s.rec, req, s.now)
@@ -59,14 +61,14 @@ func (s *story) claim(worker string) *story {
 }
 
 // claimOnOldServer grants without changing the stored history.
-func (s *story) claimOnOldServer() *story {
+func (s *scriptedRecord) claimOnOldServer() *scriptedRecord {
 	s.t.Helper()
 	history := s.rec.History
 	s.claim("unknown").rec.History = history
 	return s
 }
 
-func (s *story) end(kind TransitionKind, outcome Outcome) *story {
+func (s *scriptedRecord) end(kind TransitionKind, outcome Outcome) *scriptedRecord {
 	s.t.Helper()
 	tr := Transition{Kind: kind, Attempt: s.rec.AttemptID, Fence: s.rec.Fence, Completion: &Completion{Outcome: outcome}}
 	next, changed, _ := tr.Apply(&s.rec, s.now)
@@ -77,14 +79,14 @@ func (s *story) end(kind TransitionKind, outcome Outcome) *story {
 	return s.wait(time.Second)
 }
 
-func (s *story) operate(kind SwapKind, actor, reason string) *story {
+func (s *scriptedRecord) operate(kind SwapKind, actor, reason string) *scriptedRecord {
 	s.t.Helper()
 	v := Verb{Kind: kind, Fence: s.rec.Fence, State: s.rec.Effective(s.now), Result: &Completion{Outcome: Succeeded}, Actor: actor, Reason: reason}
 	_, sw := v.Rule(&s.rec, s.now)
 	return s.apply(sw)
 }
 
-func (s *story) String() string {
+func (s *scriptedRecord) String() string {
 	statuses := [...]string{"unknown", "running", "succeeded", "rejected", "released", "expired", "interrupted"}
 	verbs := map[SwapKind]string{ResolveComplete: "complete", ResolveRetry: "retry", Forget: "forget"}
 	timeline := s.rec.Timeline(s.now)
@@ -102,16 +104,16 @@ func (s *story) String() string {
 	return strings.Join(parts, " ")
 }
 
-func TestTimeline(t *testing.T) {
+func TestTimelineListsAttemptsAndOperatorActionsInOrder(t *testing.T) {
 	t.Parallel()
-	regrant := func() *story { return newStory(t, false).claim("a") }
-	inDoubt := func() *story { return newStory(t, true).claim("a").wait(time.Minute) }
-	legacy := func() *story { return newStory(t, false).claimOnOldServer() }
+	regrant := func() *scriptedRecord { return newScriptedRecord(t, false).claim("a") }
+	inDoubt := func() *scriptedRecord { return newScriptedRecord(t, true).claim("a").wait(time.Minute) }
+	legacy := func() *scriptedRecord { return newScriptedRecord(t, false).claimOnOldServer() }
 	for _, row := range []struct {
-		story *story
-		want  string
+		record *scriptedRecord
+		want   string
 	}{
-		{newStory(t, false), ""},
+		{newScriptedRecord(t, false), ""},
 		{regrant(), "1:a:running"},
 		{regrant().end(Complete, Rejected), "1:a:rejected"},
 		{regrant().wait(time.Minute), "1:a:expired"},
@@ -134,7 +136,7 @@ func TestTimeline(t *testing.T) {
 		{regrant().end(Release, 0).claim("b").end(Release, 0).claimOnOldServer(), "1:a:released 3::running partial"},
 		{regrant().end(Release, 0).claim("b").wait(3 * time.Hour).claimOnOldServer(), "1::running partial"},
 	} {
-		if got := row.story.String(); got != row.want {
+		if got := row.record.String(); got != row.want {
 			t.Errorf("got %q, want %q", got, row.want)
 		}
 	}
@@ -142,7 +144,7 @@ func TestTimeline(t *testing.T) {
 
 func TestTimelineKeepsEveryField(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, false).claim("a")
+	s := newScriptedRecord(t, false).claim("a")
 	first := s.rec
 	want := Entry{
 		At: first.GrantedAt, Fence: first.Fence, Attempt: 1, AttemptID: first.AttemptID,
@@ -153,21 +155,21 @@ func TestTimelineKeepsEveryField(t *testing.T) {
 	}
 }
 
-func TestTimelineIsBounded(t *testing.T) {
+func TestLongTimelineKeepsTheFirstAndLastTwoAttempts(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("\u20ac", 1000)
-	for name, step := range map[string]func(*story){
-		"many entries":  func(s *story) { s.end(Release, 0).claim("w") },
-		"large entries": func(s *story) { s.operate(ResolveRetry, long, long).operate(Forget, long, long).claim(long) },
+	for name, step := range map[string]func(*scriptedRecord){
+		"many entries":  func(s *scriptedRecord) { s.end(Release, 0).claim("w") },
+		"large entries": func(s *scriptedRecord) { s.operate(ResolveRetry, long, long).operate(Forget, long, long).claim(long) },
 	} {
-		s := newStory(t, false).claim(long)
+		s := newScriptedRecord(t, false).claim(long)
 		first := s.rec.Fence
 		for range 2 * TimelineEntriesMax {
 			previous := s.rec.Fence
 			step(s)
 			entries := s.rec.Timeline(s.now).Entries
 			if len(s.rec.History) > HistoryBytesMax || len(entries) > TimelineEntriesMax {
-				t.Fatalf("%s: %d entries in %d bytes", name, len(entries), len(s.rec.History))
+				t.Fatalf("%s: %d entries in %d bytes, want at most TimelineEntriesMax and HistoryBytesMax", name, len(entries), len(s.rec.History))
 			}
 			kept := slices.ContainsFunc(entries, func(e Entry) bool { return e.Fence == previous && e.Verb == NoSwap })
 			if entries[0].Fence != first || entries[len(entries)-1].Fence != s.rec.Fence || !kept {
@@ -175,7 +177,7 @@ func TestTimelineIsBounded(t *testing.T) {
 			}
 		}
 		if timeline := s.rec.Timeline(s.now); !timeline.Truncated || timeline.Partial || !utf8.ValidString(s.String()) {
-			t.Errorf("%s: %+v", name, timeline)
+			t.Errorf("%s: timeline = %+v, want it truncated, not partial, and valid UTF-8", name, timeline)
 		}
 	}
 }
@@ -184,22 +186,22 @@ func TestCorruptHistoryNeverFailsAClaim(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
-		s := newStory(t, false).claim("a").operate(ResolveRetry, "op", "why").claim("b").end(Release, 0)
+		s := newScriptedRecord(t, false).claim("a").operate(ResolveRetry, "op", "why").claim("b").end(Release, 0)
 		s.rec.History[rng.IntN(len(s.rec.History))] = byte(rng.Uint32())
 		s.rec.History = s.rec.History[:len(s.rec.History)-rng.IntN(3)]
 		if got := s.claim("c").operate(ResolveRetry, "op", "again").String(); !strings.Contains(got, "3:c:interrupted retry:op:again") {
-			t.Fatal(got)
+			t.Fatalf("timeline = %q, want it to contain attempt 3 and the retry", got)
 		}
 	}
 }
 
 // The bytes are stored, so later releases must read them.
-func TestHistoryFormat(t *testing.T) {
+func TestHistoryEncodingIsStable(t *testing.T) {
 	t.Parallel()
-	s := newStory(t, false).claim("a").operate(ResolveRetry, "op", "why").claim("b")
+	s := newScriptedRecord(t, false).claim("a").operate(ResolveRetry, "op", "why").claim("b")
 	const want = "010000000002036b6579016210020000000000000000000000000000000080897a80897a020c8092f401" +
 		"00000000000000000000000000000001036b657901611001000000000000000000000000000000048092f40180897a026f7003776879"
 	if got := fmt.Sprintf("%x", s.rec.History); got != want {
-		t.Errorf("got %s", got)
+		t.Errorf("history = %s, want %s", got, want)
 	}
 }

@@ -8,19 +8,19 @@ import (
 )
 
 func complete(c *Completion) Transition {
-	return Transition{Kind: Complete, Key: key, Attempt: mine, Fence: Fence(t0), Completion: c}
+	return Transition{Kind: Complete, Key: key, Attempt: ownAttempt, Fence: Fence(t0), Completion: c}
 }
 
 func extend(d time.Duration) Transition {
-	return Transition{Kind: Extend, Key: key, Attempt: mine, Fence: Fence(t0), Lease: d}
+	return Transition{Kind: Extend, Key: key, Attempt: ownAttempt, Fence: Fence(t0), Lease: d}
 }
 
 func release() Transition {
-	return Transition{Kind: Release, Key: key, Attempt: mine, Fence: Fence(t0)}
+	return Transition{Kind: Release, Key: key, Attempt: ownAttempt, Fence: Fence(t0)}
 }
 
-// ownerRow is one rule about what an owner does. becomes is what changes in
-// the record besides its version; nil means that nothing may change.
+// ownerRow is one rule for Complete, Extend or Release. becomes is the change to the
+// record besides its version, and nil means no change. In row names, "Lapsed" is an expired lease.
 type ownerRow struct {
 	rule    string
 	rec     Record
@@ -30,7 +30,7 @@ type ownerRow struct {
 	want    Reply
 }
 
-func runOwner(t *testing.T, rows []ownerRow) {
+func runTransitionRows(t *testing.T, rows []ownerRow) {
 	t.Helper()
 	for _, row := range rows {
 		t.Run(row.rule, func(t *testing.T) {
@@ -58,18 +58,18 @@ func runOwner(t *testing.T, rows []ownerRow) {
 	}
 }
 
-func ok(s State) Reply    { return Reply{Status: OK, State: s, ExpiresAt: expiry} }
-func stale(s State) Reply { return Reply{Status: Stale, State: s, ExpiresAt: expiry} }
+func okReply(s State) Reply    { return Reply{Status: OK, State: s, ExpiresAt: expiry} }
+func staleReply(s State) Reply { return Reply{Status: Stale, State: s, ExpiresAt: expiry} }
 
 func okExtend(left time.Duration) Reply {
 	return Reply{Status: OK, State: InProgress, Lease: left, ExpiresAt: expiry}
 }
 
-func done(at Time) func(*Record) {
-	return func(r *Record) { r.State, r.Completion, r.EndedAt = Completed, sold, at }
+func completedAt(at Time) func(*Record) {
+	return func(r *Record) { r.State, r.Completion, r.EndedAt = Completed, resultSold, at }
 }
 
-func letGo(at Time) func(*Record) {
+func releasedAt(at Time) func(*Record) {
 	return func(r *Record) { r.State, r.EndedAt = Released, at }
 }
 
@@ -77,78 +77,76 @@ func leaseUntil(at Time) func(*Record) {
 	return func(r *Record) { r.LeaseUntil = at }
 }
 
-// TestTransition is the three owner columns of the matrix, cell by cell.
-func TestTransition(t *testing.T) {
+func TestOwnerCallResultForEveryState(t *testing.T) {
 	t.Parallel()
 	const at, lapsed = t0 + 5, leaseEnd
 	lost := Reply{Status: Stale, State: Absent, Lost: true}
-	runOwner(t, []ownerRow{
+	runTransitionRows(t, []ownerRow{
 		{"Absent/Extend", Record{}, extend(lease), at, nil, Reply{Status: Stale}},
-		{"Absent/Complete/WithFinding", Record{}, complete(sold), at, nil, lost},
+		{"Absent/Complete/WithFinding", Record{}, complete(resultSold), at, nil, lost},
 		{"Absent/Release", Record{}, release(), at, nil, Reply{Status: Stale}},
 
-		{"Forgotten/Extend", with(live(), forgotten), extend(lease), at, nil, stale(Forgotten)},
-		{"Forgotten/Complete/WithoutFinding", with(live(), forgotten), complete(sold), at, nil, stale(Forgotten)},
-		{"Forgotten/Release", with(live(), forgotten), release(), at, nil, stale(Forgotten)},
+		{"Forgotten/Extend", with(liveRecord(), forgotten), extend(lease), at, nil, staleReply(Forgotten)},
+		{"Forgotten/Complete/WithoutFinding", with(liveRecord(), forgotten), complete(resultSold), at, nil, staleReply(Forgotten)},
+		{"Forgotten/Release", with(liveRecord(), forgotten), release(), at, nil, staleReply(Forgotten)},
 
-		{"InProgressLive/Extend", live(), extend(lease), at, leaseUntil(at.Add(lease)), okExtend(lease)},
-		{"InProgressLive/Complete", live(), complete(sold), at, done(at), ok(Completed)},
-		{"InProgressLive/Release", live(), release(), at, letGo(at), ok(Released)},
+		{"InProgressLive/Extend", liveRecord(), extend(lease), at, leaseUntil(at.Add(lease)), okExtend(lease)},
+		{"InProgressLive/Complete", liveRecord(), complete(resultSold), at, completedAt(at), okReply(Completed)},
+		{"InProgressLive/Release", liveRecord(), release(), at, releasedAt(at), okReply(Released)},
 
-		{"LapsedRegrant/Extend", live(), extend(lease), lapsed, nil, stale(InProgress)},
-		{"LapsedRegrant/Complete/OwnerKnowsBest", live(), complete(sold), lapsed, done(lapsed), ok(Completed)},
-		{"LapsedRegrant/Release", live(), release(), lapsed, letGo(lapsed), ok(Released)},
-		{"LapsedRegrantAtCap/Extend", with(live(), atCap), extend(lease), lapsed, nil, stale(InProgress)},
-		{"LapsedRegrantAtCap/Complete", with(live(), atCap), complete(sold), lapsed, done(lapsed), ok(Completed)},
-		{"LapsedRegrantAtCap/Release", with(live(), atCap), release(), lapsed, letGo(lapsed), ok(Released)},
+		{"LapsedRegrant/Extend", liveRecord(), extend(lease), lapsed, nil, staleReply(InProgress)},
+		{"LapsedRegrant/Complete/LateOwnerIsAccepted", liveRecord(), complete(resultSold), lapsed, completedAt(lapsed), okReply(Completed)},
+		{"LapsedRegrant/Release", liveRecord(), release(), lapsed, releasedAt(lapsed), okReply(Released)},
+		{"LapsedRegrantAtCap/Extend", with(liveRecord(), atCap), extend(lease), lapsed, nil, staleReply(InProgress)},
+		{"LapsedRegrantAtCap/Complete", with(liveRecord(), atCap), complete(resultSold), lapsed, completedAt(lapsed), okReply(Completed)},
+		{"LapsedRegrantAtCap/Release", with(liveRecord(), atCap), release(), lapsed, releasedAt(lapsed), okReply(Released)},
 
-		{"LapsedHold/Extend", with(live(), hold), extend(lease), lapsed, nil, stale(InDoubt)},
-		{"LapsedHold/Complete/OwnerKnowsBest", with(live(), hold), complete(sold), lapsed, done(lapsed), ok(Completed)},
-		{"LapsedHold/Release", with(live(), hold), release(), lapsed, letGo(lapsed), ok(Released)},
-		{"InDoubt/Extend", with(live(), inDoubt), extend(lease), lapsed, nil, stale(InDoubt)},
-		{"InDoubt/Complete/OwnerKnowsBest", with(live(), inDoubt), complete(sold), lapsed, done(lapsed), ok(Completed)},
-		{"InDoubt/Release", with(live(), inDoubt), release(), lapsed, letGo(lapsed), ok(Released)},
+		{"LapsedHold/Extend", with(liveRecord(), holdPolicy), extend(lease), lapsed, nil, staleReply(InDoubt)},
+		{"LapsedHold/Complete/LateOwnerIsAccepted", with(liveRecord(), holdPolicy), complete(resultSold), lapsed, completedAt(lapsed), okReply(Completed)},
+		{"LapsedHold/Release", with(liveRecord(), holdPolicy), release(), lapsed, releasedAt(lapsed), okReply(Released)},
+		{"InDoubt/Extend", with(liveRecord(), inDoubt), extend(lease), lapsed, nil, staleReply(InDoubt)},
+		{"InDoubt/Complete/LateOwnerIsAccepted", with(liveRecord(), inDoubt), complete(resultSold), lapsed, completedAt(lapsed), okReply(Completed)},
+		{"InDoubt/Release", with(liveRecord(), inDoubt), release(), lapsed, releasedAt(lapsed), okReply(Released)},
 
-		{"Released/Extend", with(live(), released), extend(lease), at, nil, stale(Released)},
-		{"Released/Complete/OwnerKnowsBest", with(live(), released), complete(sold), at, done(at), ok(Completed)},
-		{"Released/Release/Again", with(live(), released), release(), at, nil, ok(Released)},
+		{"Released/Extend", with(liveRecord(), released), extend(lease), at, nil, staleReply(Released)},
+		{"Released/Complete/LateOwnerIsAccepted", with(liveRecord(), released), complete(resultSold), at, completedAt(at), okReply(Completed)},
+		{"Released/Release/Again", with(liveRecord(), released), release(), at, nil, okReply(Released)},
 
-		{"Completed/Extend", with(live(), completed), extend(lease), at, nil, stale(Completed)},
-		{"Completed/Complete/SameResult", with(live(), completed), complete(result("sold")), at, nil, ok(Completed)},
-		{"Completed/Complete/AnotherResult", with(live(), completed), complete(soldOut), at, nil, Reply{
+		{"Completed/Extend", with(liveRecord(), completed), extend(lease), at, nil, staleReply(Completed)},
+		{"Completed/Complete/SameResult", with(liveRecord(), completed), complete(result("sold")), at, nil, okReply(Completed)},
+		{"Completed/Complete/AnotherResult", with(liveRecord(), completed), complete(resultSoldOut), at, nil, Reply{
 			Status: ResultConflict, State: Completed, ExpiresAt: expiry,
 		}},
-		{"Completed/Release", with(live(), completed), release(), at, nil, stale(Completed)},
+		{"Completed/Release", with(liveRecord(), completed), release(), at, nil, staleReply(Completed)},
 
-		{"UnknownKind", live(), Transition{Key: key, Attempt: mine, Fence: Fence(t0)}, at, nil, stale(InProgress)},
+		{"UnknownKind", liveRecord(), Transition{Key: key, Attempt: ownAttempt, Fence: Fence(t0)}, at, nil, staleReply(InProgress)},
 	})
 }
 
-// TestTransitionBoundaries: leases are half open, extensions end at the maximum
-// hold and never shorten a lease.
-func TestTransitionBoundaries(t *testing.T) {
+// Extend never shortens a lease. Complete still succeeds after the record's expiry.
+func TestExtendNeedsALiveLeaseAndStopsAtTheMaximumHold(t *testing.T) {
 	t.Parallel()
-	nearHold := with(live(), leaseUntil(holdEnd-2))
-	runOwner(t, []ownerRow{
-		{"Extend/JustBeforeLeaseEnd", live(), extend(lease), leaseEnd - 1, leaseUntil((leaseEnd - 1).Add(lease)), okExtend(lease)},
-		{"Extend/ExactlyAtLeaseEnd", live(), extend(lease), leaseEnd, nil, stale(InProgress)},
-		{"Extend/JustAfterLeaseEnd", live(), extend(lease), leaseEnd + 1, nil, stale(InProgress)},
-		{"Extend/NeverShortens", live(), extend(time.Second), t0 + 5, leaseUntil(leaseEnd), okExtend(lease - 5*tick)},
-		{"Extend/JustBelowMaximumHold", live(), extend(holdMax - tick), t0, leaseUntil(holdEnd - 1), okExtend(holdMax - tick)},
-		{"Extend/ExactlyMaximumHold", live(), extend(holdMax), t0, leaseUntil(holdEnd), okExtend(holdMax)},
-		{"Extend/BeyondMaximumHold", live(), extend(holdMax + tick), t0, leaseUntil(holdEnd), okExtend(holdMax)},
-		{"Extend/MaximumHoldReached", with(live(), leaseUntil(holdEnd)), extend(lease), holdEnd - 1, leaseUntil(holdEnd), okExtend(tick)},
+	nearHold := with(liveRecord(), leaseUntil(holdEnd-2))
+	runTransitionRows(t, []ownerRow{
+		{"Extend/JustBeforeLeaseEnd", liveRecord(), extend(lease), leaseEnd - 1, leaseUntil((leaseEnd - 1).Add(lease)), okExtend(lease)},
+		{"Extend/ExactlyAtLeaseEnd", liveRecord(), extend(lease), leaseEnd, nil, staleReply(InProgress)},
+		{"Extend/JustAfterLeaseEnd", liveRecord(), extend(lease), leaseEnd + 1, nil, staleReply(InProgress)},
+		{"Extend/NeverShortens", liveRecord(), extend(time.Second), t0 + 5, leaseUntil(leaseEnd), okExtend(lease - 5*tick)},
+		{"Extend/JustBelowMaximumHold", liveRecord(), extend(holdMax - tick), t0, leaseUntil(holdEnd - 1), okExtend(holdMax - tick)},
+		{"Extend/ExactlyMaximumHold", liveRecord(), extend(holdMax), t0, leaseUntil(holdEnd), okExtend(holdMax)},
+		{"Extend/BeyondMaximumHold", liveRecord(), extend(holdMax + tick), t0, leaseUntil(holdEnd), okExtend(holdMax)},
+		{"Extend/MaximumHoldReached", with(liveRecord(), leaseUntil(holdEnd)), extend(lease), holdEnd - 1, leaseUntil(holdEnd), okExtend(tick)},
 		{"Extend/LastStepToMaximumHold", nearHold, extend(lease), holdEnd - 3, leaseUntil(holdEnd), okExtend(3 * tick)},
 
-		{"Complete/AfterExpiry", live(), complete(sold), expiry, func(r *Record) {
-			done(expiry)(r)
+		{"Complete/AfterExpiry", liveRecord(), complete(resultSold), expiry, func(r *Record) {
+			completedAt(expiry)(r)
 			r.ExpiresAt = expiry.Add(window)
 		}, Reply{Status: OK, State: Completed, ExpiresAt: expiry.Add(window)}},
-		{"Complete/ReleasedAndExpired", with(live(), released), complete(sold), expiry + 1, func(r *Record) {
-			done(expiry + 1)(r)
+		{"Complete/ReleasedAndExpired", with(liveRecord(), released), complete(resultSold), expiry + 1, func(r *Record) {
+			completedAt(expiry + 1)(r)
 			r.ExpiresAt = (expiry + 1).Add(window)
 		}, Reply{Status: OK, State: Completed, ExpiresAt: (expiry + 1).Add(window)}},
-		{"Complete/CompletedAndExpired/SameResult", with(live(), completed), complete(sold), expiry, nil, ok(Completed)},
+		{"Complete/CompletedAndExpired/SameResult", with(liveRecord(), completed), complete(resultSold), expiry, nil, okReply(Completed)},
 	})
 }
 
@@ -156,22 +154,22 @@ func TestTransitionBoundaries(t *testing.T) {
 func TestNonOwnerGetsStaleAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	records := map[string]Record{
-		"Absent": {}, "Forgotten": with(live(), forgotten), "Live": live(), "LapsedHold": with(live(), hold),
-		"InDoubt": with(live(), inDoubt), "Released": with(live(), released), "Completed": with(live(), completed),
+		"Absent": {}, "Forgotten": with(liveRecord(), forgotten), "Live": liveRecord(), "LapsedHold": with(liveRecord(), holdPolicy),
+		"InDoubt": with(liveRecord(), inDoubt), "Released": with(liveRecord(), released), "Completed": with(liveRecord(), completed),
 	}
-	strangers := map[string]func(*Transition){
-		"OtherAttempt":     func(tr *Transition) { tr.Attempt = other },
-		"OlderFence":       func(tr *Transition) { tr.Fence-- },
-		"NewerFence":       func(tr *Transition) { tr.Fence++ },
-		"NoFence":          func(tr *Transition) { tr.Fence = 0 },
-		"NoAttempt":        func(tr *Transition) { tr.Attempt = AttemptID{} },
-		"NeitherIsTheirs":  func(tr *Transition) { tr.Attempt, tr.Fence = other, tr.Fence+1 },
-		"ZeroForBothTakes": func(tr *Transition) { tr.Attempt, tr.Fence = AttemptID{}, 0 },
+	nonOwners := map[string]func(*Transition){
+		"OtherAttempt": func(tr *Transition) { tr.Attempt = otherAttempt },
+		"OlderFence":   func(tr *Transition) { tr.Fence-- },
+		"NewerFence":   func(tr *Transition) { tr.Fence++ },
+		"NoFence":      func(tr *Transition) { tr.Fence = 0 },
+		"NoAttempt":    func(tr *Transition) { tr.Attempt = AttemptID{} },
+		"BothDiffer":   func(tr *Transition) { tr.Attempt, tr.Fence = otherAttempt, tr.Fence+1 },
+		"BothZero":     func(tr *Transition) { tr.Attempt, tr.Fence = AttemptID{}, 0 },
 	}
 	var rows []ownerRow
 	for state, rec := range records {
-		for who, change := range strangers {
-			for _, do := range []Transition{complete(sold), extend(lease), release()} {
+		for who, change := range nonOwners {
+			for _, do := range []Transition{complete(resultSold), extend(lease), release()} {
 				change(&do)
 				want := Reply{Status: Stale, State: rec.Effective(leaseEnd), ExpiresAt: rec.ExpiresAt}
 				want.Lost = do.Kind == Complete && rec.State == Absent
@@ -180,14 +178,14 @@ func TestNonOwnerGetsStaleAndChangesNothing(t *testing.T) {
 			}
 		}
 	}
-	runOwner(t, rows)
+	runTransitionRows(t, rows)
 }
 
-// TestTransitionApplied: a driver that has written answers as Apply would.
-func TestTransitionApplied(t *testing.T) {
+// A driver that performs the write itself builds its reply with Applied.
+func TestAppliedReturnsTheSameReplyAsApply(t *testing.T) {
 	t.Parallel()
-	for _, do := range []Transition{complete(sold), extend(lease), release()} {
-		after, changed, want := do.Apply(new(live()), t0+5)
+	for _, do := range []Transition{complete(resultSold), extend(lease), release()} {
+		after, changed, want := do.Apply(new(liveRecord()), t0+5)
 		if got := do.Applied(&after, t0+5); got != want || !changed {
 			t.Errorf("kind %d: Applied = %+v, Apply = %+v (changed %v)", do.Kind, got, want, changed)
 		}

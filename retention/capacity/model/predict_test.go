@@ -18,7 +18,7 @@ func TestRunsAtQuarterAndHalfLoadPredictTheKnee(t *testing.T) {
 	lineWrong := 0
 	servers := rounds(2)
 	for range servers {
-		s := simulatedServer{batchCost: 100e-6 + 400e-6*r.Float64(), claimCost: 10e-6 + 20e-6*r.Float64(), idle: 0.01 + 0.02*r.Float64(), most: 32 + r.IntN(96), noise: 0.005}
+		s := simulatedServer{batchCost: 100e-6 + 400e-6*r.Float64(), claimCost: 10e-6 + 20e-6*r.Float64(), idle: 0.01 + 0.02*r.Float64(), maxBatch: 32 + r.IntN(96), noise: 0.005}
 		const arrivals = 25_000
 		var stages []Point
 		for share := 0.7; share < 1.4; share *= 1.1 {
@@ -32,7 +32,7 @@ func TestRunsAtQuarterAndHalfLoadPredictTheKnee(t *testing.T) {
 		for range 3 {
 			points = append(points, s.run(r, knee.Rate/4, arrivals), s.run(r, knee.Rate/2, arrivals))
 		}
-		p, err := Predict(points, Assumption{Cores: 1, Utilisation: 1, ClaimsPerBatchMax: float64(s.most)})
+		p, err := Predict(points, Assumption{Cores: 1, Utilisation: 1, ClaimsPerBatchMax: float64(s.maxBatch)})
 		if err != nil {
 			t.Fatal(err)
 		}

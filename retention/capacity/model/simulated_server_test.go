@@ -14,7 +14,7 @@ type simulatedServer struct {
 	batchCost float64 // seconds per batch
 	claimCost float64 // seconds per claim
 	idle      float64 // fraction of the core that is used at rest
-	most      int
+	maxBatch  int
 	noise     float64 // relative error of the measured CPU use
 }
 
@@ -31,7 +31,7 @@ func (s simulatedServer) run(r *rand.Rand, rate float64, arrivals int) Point {
 	for next := 0; next < arrivals; calls++ {
 		now = max(now, arrivedAt[next])
 		n := 1
-		for n < s.most && next+n < arrivals && arrivedAt[next+n] <= now {
+		for n < s.maxBatch && next+n < arrivals && arrivedAt[next+n] <= now {
 			n++
 		}
 		// Background work slows each batch down.
@@ -52,5 +52,5 @@ func (s simulatedServer) run(r *rand.Rand, rate float64, arrivals int) Point {
 
 // saturationRate is the rate at which full batches use the whole core.
 func (s simulatedServer) saturationRate() float64 {
-	return (1 - s.idle) / (s.claimCost + s.batchCost/float64(s.most))
+	return (1 - s.idle) / (s.claimCost + s.batchCost/float64(s.maxBatch))
 }

@@ -22,7 +22,7 @@ func TestEveryGrantRaisesTheFencingToken(t *testing.T) {
 		{"FloorIsLargest", Fence(at), far, far},
 		{"FloorIsPrevious", far, far, far + 1},
 	} {
-		for kind, rec := range map[SwapKind]Record{TakeOver: live(), BeginAnew: with(live(), forgotten)} {
+		for kind, rec := range map[SwapKind]Record{TakeOver: liveRecord(), BeginAnew: with(liveRecord(), forgotten)} {
 			t.Run(row.rule+"/"+swapNames[kind], func(t *testing.T) {
 				t.Parallel()
 				s := swapOf(kind)
@@ -33,20 +33,20 @@ func TestEveryGrantRaisesTheFencingToken(t *testing.T) {
 			})
 		}
 	}
-	for kind, rec := range map[SwapKind]Record{Renew: live(), RecordOwn: live(), Forget: live(), ResolveRetry: live()} {
-		s := swapOf(kind, recording(sold))
+	for kind, rec := range map[SwapKind]Record{Renew: liveRecord(), RecordOwn: liveRecord(), Forget: liveRecord(), ResolveRetry: liveRecord()} {
+		s := swapOf(kind, withResult(resultSold))
 		if got, applied := s.Apply(&rec, at, far); got.Fence != Fence(t0) || !applied {
 			t.Errorf("%s: fence = %d (applied %v), want it unmoved", swapNames[kind], got.Fence, applied)
 		}
 	}
 }
 
-// TestOneExpiryRule: every write keeps expires_at at least one window after now
-// and after the end of the lease, and never brings it forward.
-func TestOneExpiryRule(t *testing.T) {
+// The window counts from now or from the end of the lease, whichever is later. No write
+// moves the expiry earlier.
+func TestEveryWriteKeepsTheRecordForAtLeastOneWindow(t *testing.T) {
 	t.Parallel()
 	const edge = expiry - Time(window/time.Microsecond) // now + window is expires_at
-	gone, doubt := with(live(), released), with(live(), inDoubt)
+	releasedRec, inDoubtRec := with(liveRecord(), released), with(liveRecord(), inDoubt)
 	swapped := func(s Swap) func(*Record, Time) (Record, bool) {
 		return func(r *Record, now Time) (Record, bool) { return s.Apply(r, now, 0) }
 	}
@@ -62,18 +62,18 @@ func TestOneExpiryRule(t *testing.T) {
 		do    func(*Record, Time) (Record, bool)
 		lease time.Duration // of the grant that is there afterwards, from now
 	}{
-		{"Complete", live(), owner(complete(sold)), 0},
-		{"CompleteInDoubt", doubt, owner(complete(sold)), 0},
-		{"CompleteReleased", gone, owner(complete(sold)), 0},
-		{"Release", live(), owner(release()), 0},
-		{"TakeOver", live(), swapped(swapOf(TakeOver)), lease},
-		{"TakeOverReleased", gone, swapped(swapOf(TakeOver)), lease},
-		{"TakeOverOneShot", live(), swapped(swapOf(TakeOver, recording(sold))), lease},
-		{"Renew", live(), swapped(swapOf(Renew)), lease},
-		{"PutInDoubt", with(live(), hold), swapped(swapOf(PutInDoubt)), 0},
-		{"ResolveComplete", doubt, swapped(swapOf(ResolveComplete)), 0},
-		{"ResolveRetry", doubt, swapped(swapOf(ResolveRetry)), 0},
-		{"Forget", with(live(), completed), swapped(swapOf(Forget)), 0},
+		{"Complete", liveRecord(), owner(complete(resultSold)), 0},
+		{"CompleteInDoubt", inDoubtRec, owner(complete(resultSold)), 0},
+		{"CompleteReleased", releasedRec, owner(complete(resultSold)), 0},
+		{"Release", liveRecord(), owner(release()), 0},
+		{"TakeOver", liveRecord(), swapped(swapOf(TakeOver)), lease},
+		{"TakeOverReleased", releasedRec, swapped(swapOf(TakeOver)), lease},
+		{"TakeOverOneShot", liveRecord(), swapped(swapOf(TakeOver, withResult(resultSold))), lease},
+		{"Renew", liveRecord(), swapped(swapOf(Renew)), lease},
+		{"PutInDoubt", with(liveRecord(), holdPolicy), swapped(swapOf(PutInDoubt)), 0},
+		{"ResolveComplete", inDoubtRec, swapped(swapOf(ResolveComplete)), 0},
+		{"ResolveRetry", inDoubtRec, swapped(swapOf(ResolveRetry)), 0},
+		{"Forget", with(liveRecord(), completed), swapped(swapOf(Forget)), 0},
 	} {
 		edge := edge.Add(-row.lease)
 		for when, at := range map[string]struct{ now, want Time }{
@@ -92,7 +92,7 @@ func TestOneExpiryRule(t *testing.T) {
 		}
 	}
 	for _, d := range []time.Duration{-tick, 0, tick} { // Extend moves with the end of the lease
-		rec := with(live(), func(r *Record) { r.HoldUntil = Never })
+		rec := with(liveRecord(), func(r *Record) { r.HoldUntil = Never })
 		got, changed, reply := new(extend(window+d)).Apply(&rec, t0)
 		if want := expiry.Add(max(0, d)); got.ExpiresAt != want || reply.ExpiresAt != want || !changed {
 			t.Errorf("Extend %v: expires at %d, reply says %d, want %d", window+d, got.ExpiresAt, reply.ExpiresAt, want)
