@@ -73,7 +73,7 @@ func (w *fixture) wantKeys(t *testing.T, want int, when string) {
 func (w *fixture) importOverdueClaims(t *testing.T, n int) {
 	t.Helper()
 	w.clock.Advance(-10 * retention)
-	w.store.(*recorded).Store = storagetest.NewModel(w.clock.Now, grace)
+	w.store.(*passCountingStore).Store = storagetest.NewModel(w.clock.Now, grace)
 	w.insertClaims(t, "behind", n)
 	w.clock.Advance(10 * retention)
 }

@@ -298,7 +298,7 @@ func TestExplorerFindsPlantedBugs(t *testing.T) {
 	for _, p := range slices.Concat(plantedBugs(), retainBugs()) {
 		t.Run(strings.ReplaceAll(p.bug, " ", "_"), func(t *testing.T) {
 			t.Parallel()
-			i := slices.IndexFunc(all, func(s scenario) bool { return s.name == p.policy+"/Everything" })
+			i := slices.IndexFunc(all, func(s scenario) bool { return s.name == p.scenario+"/Everything" })
 			s := all[i]
 			p.plant(&s.rules)
 			found := explore(&s)

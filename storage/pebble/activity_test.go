@@ -45,11 +45,11 @@ func TestBackupsCarryActivity(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, records, err := VerifyBackup(ctx, fs, "backup"); err != nil || records != 0 {
-		t.Fatalf("verified %d records: %v", records, err)
+		t.Fatalf("VerifyBackup = %d records, %v; want 0 records and no error", records, err)
 	}
-	got, err := restored(t, fs, "backup", "again", clock).Activity().Get(ctx, 1, []string{"guard", "row"})
+	got, err := restoreAndOpen(t, fs, "backup", "again", clock).Activity().Get(ctx, 1, []string{"guard", "row"})
 	if err != nil || string(got[0]) != "1" || string(got[1]) != "value" {
-		t.Errorf("restored %q, %v", got, err)
+		t.Errorf("restored activity rows = %q, %v; want both rows", got, err)
 	}
 }
 
@@ -62,10 +62,10 @@ func TestFullDiskAcceptsOnlyActivityDeletions(t *testing.T) {
 	s.disk.free.Store(0)
 	next := activity.Batch{Tenant: 1, Guard: activity.Row{Key: "guard", Value: []byte("2")}, Was: []byte("1"), Puts: firstBatch.Puts}
 	if _, err := s.Activity().Write(t.Context(), next); !errors.Is(err, storage.ErrFull) {
-		t.Errorf("a put: %v", err)
+		t.Errorf("put on a full disk = %v, want ErrFull", err)
 	}
 	next.Puts, next.Deletes = nil, []string{"row"}
 	if applied, err := s.Activity().Write(t.Context(), next); !applied || err != nil {
-		t.Errorf("a deletion: applied %v, %v", applied, err)
+		t.Errorf("deletion on a full disk: applied %v, %v; want it applied", applied, err)
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// BenchmarkBackup is what writers notice of a backup: the same batches, by turns without
-// one and while backups are made one after the other, on a store of 1.5 million records.
-func BenchmarkBackup(b *testing.B) {
+// The benchmark interleaves the same batches without a backup ("quiet") and during
+// continuous backups ("busy"), on a store of 1.5 million records.
+func BenchmarkClaimLatencyDuringBackup(b *testing.B) {
 	for _, rate := range []int64{0, 64 << 20} {
 		b.Run(fmt.Sprintf("rate=%dMiB", rate>>20), func(b *testing.B) { benchBackup(b, rate) })
 	}
@@ -39,30 +39,30 @@ func benchBackup(b *testing.B, rate int64) {
 	for next < 1_500_000 {
 		insert(batch())
 	}
-	const turns, each = 6, 100
+	const rounds, batchesPerRound = 6, 100
 	took := map[bool][]time.Duration{}
-	dir, made, bytes := b.TempDir(), 0, int64(0)
+	dir, backups, bytes := b.TempDir(), 0, int64(0)
 	for b.Loop() {
-		for turn := range 2 * turns {
-			busy := turn%2 == 1
+		for turn := range 2 * rounds {
+			backingUp := turn%2 == 1
 			ctx, cancel := context.WithCancel(context.Background())
 			var wg sync.WaitGroup
-			if busy {
+			if backingUp {
 				wg.Go(func() {
 					for ctx.Err() == nil {
-						m, err := s.Backup(ctx, fmt.Sprintf("%s/%d-%d", dir, turn, made), rate)
+						m, err := s.Backup(ctx, fmt.Sprintf("%s/%d-%d", dir, turn, backups), rate)
 						if err == nil {
 							bytes = m.Bytes()
 						}
-						made++
+						backups++
 					}
 				})
 			}
-			for range each {
+			for range batchesPerRound {
 				reqs := batch()
-				began := time.Now()
+				start := time.Now()
 				insert(reqs)
-				took[busy] = append(took[busy], time.Since(began))
+				took[backingUp] = append(took[backingUp], time.Since(start))
 			}
 			cancel()
 			wg.Wait()
@@ -78,6 +78,6 @@ func benchBackup(b *testing.B, rate int64) {
 		b.ReportMetric(float64(len(all)*benchBatch)/sum.Seconds(), name+"-claims/s")
 		b.ReportMetric(float64(all[len(all)*99/100])/1e6, name+"-p99-ms")
 	}
-	b.ReportMetric(float64(made), "backups")
+	b.ReportMetric(float64(backups), "backups")
 	b.ReportMetric(float64(bytes)/1e6, "MB")
 }

@@ -18,123 +18,122 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// crashing keeps what a loss of power could leave of a disk before each write to it.
-type crashing struct {
-	disk *crashdisk.Disk
-	rng  *rand.Rand
-	mu   sync.Mutex
-	left []*crashdisk.Disk
+// crashRecorder snapshots what a power failure could leave of a disk, before each write to it.
+type crashRecorder struct {
+	disk      *crashdisk.Disk
+	rng       *rand.Rand
+	mu        sync.Mutex
+	snapshots []*crashdisk.Disk
 }
 
-func (*crashing) String() string { return "crashing" }
+func (*crashRecorder) String() string { return "crashRecorder" }
 
-func (c *crashing) MaybeError(op errorfs.Op) error {
+func (c *crashRecorder) MaybeError(op errorfs.Op) error {
 	if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 		c.crash()
 	}
 	return nil
 }
 
-func (c *crashing) crash() {
+func (c *crashRecorder) crash() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	percent := []int{0, 50, 100}[c.rng.IntN(3)]
-	c.left = append(c.left, c.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rand.New(rand.NewPCG(c.rng.Uint64(), 1))}))
+	c.snapshots = append(c.snapshots, c.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rand.New(rand.NewPCG(c.rng.Uint64(), 1))}))
 }
 
-// crashes returns what is left of a disk by a crash at any point of what is done to it.
-func crashes(t *testing.T, disk *crashdisk.Disk, do func(fs vfs.FS)) []*crashdisk.Disk {
+// disksCrashedAtEachWrite runs do, and returns the disk as a crash at each of its writes would leave it.
+func disksCrashedAtEachWrite(t *testing.T, disk *crashdisk.Disk, do func(fs vfs.FS)) []*crashdisk.Disk {
 	t.Helper()
 	seed := testseed.New(t)
-	c := &crashing{disk: disk, rng: rand.New(rand.NewPCG(seed, 1))}
+	c := &crashRecorder{disk: disk, rng: rand.New(rand.NewPCG(seed, 1))}
 	do(errorfs.Wrap(disk, c))
 	c.crash()
-	t.Logf("%d crashes", len(c.left))
-	return c.left
+	t.Logf("%d crashes", len(c.snapshots))
+	return c.snapshots
 }
 
-// TestCrashesOfABackup: wherever it is killed, a backup is whole and has all that was
-// acknowledged before, or it is none.
-func TestCrashesOfABackup(t *testing.T) {
+// A valid backup has everything that was acknowledged before it started.
+func TestCrashedBackupIsCompleteOrRejected(t *testing.T) {
 	t.Parallel()
-	clock, disk, l := storagetest.NewClock(epoch), crashdisk.New(), newLedger()
+	clock, disk, l := storagetest.NewClock(epoch), crashdisk.New(), newAckedRecords()
 	s := mustOpen(t, Config{FS: disk, Clock: clock.Now})
-	must(t, work(s, []*ledger{l}, testRng(), "w", turnsOf(10)))
+	must(t, runWorkload(s, []*ackedRecords{l}, testRng(), "w", turnsOf(10)))
 	must(t, s.Close())
-	whole, none := 0, 0
-	for _, left := range crashes(t, disk, func(fs vfs.FS) {
+	valid, invalid := 0, 0
+	for _, crashed := range disksCrashedAtEachWrite(t, disk, func(fs vfs.FS) {
 		s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 		_, err := s.Backup(t.Context(), "backup", 0)
 		must(t, errors.Join(err, s.Close()))
 	}) {
-		_, _, err := VerifyBackup(t.Context(), left, "backup")
+		_, _, err := VerifyBackup(t.Context(), crashed, "backup")
 		if err != nil {
-			if none++; !errors.Is(err, ErrBackup) {
-				t.Fatal(err)
+			if invalid++; !errors.Is(err, ErrBackup) {
+				t.Fatalf("VerifyBackup = %v, want nil or ErrBackup", err)
 			}
 			continue
 		}
-		whole++
-		r := restored(t, left, "backup", "again", clock)
-		if err := verify(r, l.snapshot()); err != nil {
+		valid++
+		r := restoreAndOpen(t, crashed, "backup", "again", clock)
+		if err := checkHasAcked(r, l.snapshot()); err != nil {
 			t.Fatal(err)
 		}
 		must(t, r.Close())
 	}
-	if whole == 0 || none == 0 {
-		t.Errorf("%d whole, %d none", whole, none)
+	if valid == 0 || invalid == 0 {
+		t.Errorf("%d crashes left a valid backup and %d an invalid one, want some of each", valid, invalid)
 	}
 }
 
-// TestCrashesOfARestore: wherever it is killed, what a restore leaves is not opened, or it
-// is finished: it has all of the backup, and says what was lost.
-func TestCrashesOfARestore(t *testing.T) {
+// A store that opens must have the whole backup and the write of the Finish hook, which
+// in production records the data loss.
+func TestCrashedRestoreIsCompleteOrDoesNotOpen(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
-	disk, acked := backedUp(t, clock)
-	var said claim.Record
-	finished, refused, nothing := 0, 0, 0
-	lefts := crashes(t, disk, func(fs vfs.FS) {
+	disk, acked := diskWithBackup(t, clock)
+	var finishRecord claim.Record
+	finished, refused, notStarted := 0, 0, 0
+	crashedDisks := disksCrashedAtEachWrite(t, disk, func(fs vfs.FS) {
 		_, err := Restore(t.Context(), RestoreConfig{From: "backup", Dir: "again", Clock: clock.Now, FS: fs, Finish: func(_ context.Context, s *Store, _ *Manifest) error {
-			said = claimOne(t, s, "what was lost", testRng())
+			finishRecord = claimOne(t, s, "what was lost", testRng())
 			return nil
 		}})
 		must(t, err)
 	})
-	for _, left := range lefts {
-		names, err := left.List("again")
+	for _, crashed := range crashedDisks {
+		names, err := crashed.List("again")
 		if err != nil || len(names) == 0 || slices.Equal(names, []string{restoringName + ".tmp"}) {
-			nothing++ // as before it was begun
+			notStarted++
 			continue
 		}
-		s, err := Open(small(Config{Dir: "again", FS: left, Clock: clock.Now}))
+		s, err := Open(withSmallBuffers(Config{Dir: "again", FS: crashed, Clock: clock.Now}))
 		if err != nil {
 			if refused++; !errors.Is(err, storage.ErrDamaged) {
-				t.Fatal(err)
+				t.Fatalf("Open = %v, want nil or ErrDamaged", err)
 			}
 			continue
 		}
 		finished++
-		want := map[claim.Key]claim.Record{said.Key: said}
+		want := map[claim.Key]claim.Record{finishRecord.Key: said}
 		for key, rec := range acked {
 			want[key] = rec
 		}
-		if err := errors.Join(verify(s, want), s.Close()); err != nil {
-			t.Fatalf("%v is opened: %v", names, err)
+		if err := errors.Join(checkHasAcked(s, want), s.Close()); err != nil {
+			t.Fatalf("the store with files %v opened but is incomplete: %v", names, err)
 		}
 	}
-	if finished == 0 || refused == 0 || nothing == 0 {
-		t.Errorf("%d finished, %d refused, %d not begun", finished, refused, nothing)
+	if finished == 0 || refused == 0 || notStarted == 0 {
+		t.Errorf("%d finished, %d refused, %d not started; want some of each", finished, refused, notStarted)
 	}
 }
 
-// deletions notes the order in which a backup is deleted. The file system in memory takes
-// a folder away as one, and a disk does not.
-type deletions struct{ kinds []errorfs.OpKind }
+// removalRecorder records the order of removals and syncs. A crash test cannot show that order,
+// because the in-memory file system removes a directory atomically, unlike a real disk.
+type removalRecorder struct{ kinds []errorfs.OpKind }
 
-func (*deletions) String() string { return "deletions" }
+func (*removalRecorder) String() string { return "deletions" }
 
-func (d *deletions) MaybeError(op errorfs.Op) error {
+func (d *removalRecorder) MaybeError(op errorfs.Op) error {
 	switch op.Kind {
 	case errorfs.OpRemove, errorfs.OpFileSync, errorfs.OpRemoveAll:
 		d.kinds = append(d.kinds, op.Kind)
@@ -143,17 +142,16 @@ func (d *deletions) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-// TestDeletedBackups: the manifest is gone for good before anything else is.
-func TestDeletedBackups(t *testing.T) {
+func TestRemoveBackupDurablyDeletesTheManifestFirst(t *testing.T) {
 	t.Parallel()
-	disk, _ := backedUp(t, storagetest.NewClock(epoch))
-	var d deletions
+	disk, _ := diskWithBackup(t, storagetest.NewClock(epoch))
+	var d removalRecorder
 	must(t, RemoveBackup(errorfs.Wrap(disk, &d), "backup"))
 	if !slices.Equal(d.kinds, []errorfs.OpKind{errorfs.OpRemove, errorfs.OpFileSync, errorfs.OpRemoveAll}) {
-		t.Errorf("deleted by %v", d.kinds)
+		t.Errorf("operations = %v, want remove, sync, remove all", d.kinds)
 	}
 	if names, err := disk.List("backup"); err == nil {
-		t.Errorf("it has %v", names)
+		t.Errorf("the backup directory still exists, with %v", names)
 	}
 	must(t, RemoveBackup(disk, "never made"))
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// restored restores a backup to a directory and opens it at that time.
-func restored(t *testing.T, fs vfs.FS, from, dir string, clock *storagetest.Clock) *Store {
+// restoreAndOpen restores a backup to a directory and opens the store.
+func restoreAndOpen(t *testing.T, fs vfs.FS, from, dir string, clock *storagetest.Clock) *Store {
 	t.Helper()
 	if _, err := Restore(t.Context(), RestoreConfig{From: from, Dir: dir, Clock: clock.Now, FS: fs}); err != nil {
 		t.Fatal(err)
@@ -30,21 +30,20 @@ func restored(t *testing.T, fs vfs.FS, from, dir string, clock *storagetest.Cloc
 	return mustOpen(t, Config{FS: fs, Dir: dir, Clock: clock.Now})
 }
 
-// TestBackupUnderLoad: while others write, a backup has all that was acknowledged before
-// it was begun; restored, it goes on with fences above all that were ever given out, those
-// that are not in it too, and nothing of it is lost by a crash.
-func TestBackupUnderLoad(t *testing.T) {
+// The restored store must also issue fencing tokens above all earlier ones, including
+// those that the backup lacks, and must survive a crash.
+func TestBackupUnderLoadHasEveryAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	clock, fs, l := storagetest.NewClock(epoch), crashdisk.New(), newLedger()
+	clock, fs, l := storagetest.NewClock(epoch), crashdisk.New(), newAckedRecords()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-	turns, late := make(chan struct{}), newLedger()
+	turns, late := make(chan struct{}), newAckedRecords()
 	var wg sync.WaitGroup
 	for w := range crashWriters {
 		wrng := rand.New(rand.NewPCG(rng.Uint64(), uint64(w)))
 		wg.Go(func() {
-			if err := work(s, []*ledger{l, late}, wrng, fmt.Sprintf("w%d", w), turns); err != nil {
+			if err := runWorkload(s, []*ackedRecords{l, late}, wrng, fmt.Sprintf("w%d", w), turns); err != nil {
 				t.Errorf("worker: %v", err)
 			}
 		})
@@ -53,32 +52,32 @@ func TestBackupUnderLoad(t *testing.T) {
 		for range 8 {
 			turns <- struct{}{}
 		}
-		acked, began := l.snapshot(), claim.FromTime(clock.Now())
+		acked, start := l.snapshot(), claim.FromTime(clock.Now())
 		dir := fmt.Sprintf("backup-%d", i)
 		m, err := s.Backup(t.Context(), dir, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m.Of < began || m.Bytes() == 0 {
-			t.Errorf("of %v, begun at %v, %d bytes", m.Of, began, m.Bytes())
+		if m.Of < start || m.Bytes() == 0 {
+			t.Errorf("backup is of %v with %d bytes, want a non-empty one no older than %v", m.Of, m.Bytes(), start)
 		}
 		for range 4 {
-			turns <- struct{}{} // what is lost
+			turns <- struct{}{} // writes that the backup lacks
 		}
-		left := fs.CrashClone(vfs.CrashCloneCfg{}) // a finished backup is durable
-		r := restored(t, left, dir, "again", clock)
-		if err := verify(r, acked); err != nil {
+		crashed := fs.CrashClone(vfs.CrashCloneCfg{}) // a finished backup is durable
+		r := restoreAndOpen(t, crashed, dir, "again", clock)
+		if err := checkHasAcked(r, acked); err != nil {
 			t.Fatalf("backup %d: %v", i, err)
 		}
 		fresh := claimOne(t, r, "fresh", rng)
 		for _, rec := range l.snapshot() {
 			if rec.Fence >= fresh.Fence {
-				t.Fatalf("fence %d after a restore, and %d was given out before", fresh.Fence, rec.Fence)
+				t.Fatalf("fence %d after the restore is not above the earlier fence %d", fresh.Fence, rec.Fence)
 			}
 		}
-		left = left.CrashClone(vfs.CrashCloneCfg{})
+		crashed = crashed.CrashClone(vfs.CrashCloneCfg{})
 		acked[fresh.Key] = fresh
-		if err := verify(mustOpen(t, Config{FS: left, Dir: "again", Clock: clock.Now}), acked); err != nil {
+		if err := checkHasAcked(mustOpen(t, Config{FS: crashed, Dir: "again", Clock: clock.Now}), acked); err != nil {
 			t.Fatalf("after a crash: %v", err)
 		}
 	}
@@ -86,11 +85,11 @@ func TestBackupUnderLoad(t *testing.T) {
 	wg.Wait()
 }
 
-// backedUp is a disk with a backup, and what is in it.
-func backedUp(t *testing.T, clock *storagetest.Clock) (*crashdisk.Disk, map[claim.Key]claim.Record) {
+// diskWithBackup returns a disk with a store in "store" and its backup in "backup", and the 50 records in it.
+func diskWithBackup(t *testing.T, clock *storagetest.Clock) (*crashdisk.Disk, map[claim.Key]claim.Record) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(1, 2))
-	fs, l := crashdisk.New(), newLedger()
+	fs, l := crashdisk.New(), newAckedRecords()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 	for i := range 50 {
 		l.ack(claimOne(t, s, fmt.Sprint("e", i), rng))
@@ -101,13 +100,12 @@ func backedUp(t *testing.T, clock *storagetest.Clock) (*crashdisk.Disk, map[clai
 	return fs, l.snapshot()
 }
 
-// TestSlowBackups: a backup that is to go slowly does, and ends when it is told to.
-func TestSlowBackups(t *testing.T) {
+func TestCanceledRateLimitedBackupLeavesNoManifest(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: storagetest.NewClock(epoch).Now})
 	claimOne(t, s, "kept", testRng())
 	if m, err := s.Backup(t.Context(), "quick", 1<<30); err != nil || m.Bytes() == 0 {
-		t.Fatal(err)
+		t.Fatalf("Backup at 1 GiB/s = %v, want a non-empty backup", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
@@ -117,37 +115,36 @@ func TestSlowBackups(t *testing.T) {
 	}()
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Error(err)
+		t.Errorf("Backup = %v, want context.Canceled", err)
 	}
 	if _, err := ReadManifest(s.cfg.FS, "slow"); !errors.Is(err, ErrBackup) {
-		t.Errorf("it is a backup: %v", err)
+		t.Errorf("ReadManifest of the canceled backup = %v, want ErrBackup", err)
 	}
 }
 
-// TestClockBehindABackup: a machine whose clock is behind goes on from the backup's time.
-func TestClockBehindABackup(t *testing.T) {
+func TestRestoredStoreTimeDoesNotFallBehindTheBackup(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
-	fs, acked := backedUp(t, clock)
+	fs, acked := diskWithBackup(t, clock)
 	behind := storagetest.NewClock(epoch.Add(-time.Hour))
-	s := restored(t, fs, "backup", "again", behind)
-	if err := verify(s, acked); err != nil {
+	s := restoreAndOpen(t, fs, "backup", "again", behind)
+	if err := checkHasAcked(s, acked); err != nil {
 		t.Fatal(err)
 	}
 	fresh := claimOne(t, s, "fresh", rand.New(rand.NewPCG(1, 3)))
 	if fresh.ClaimedAt < claim.FromTime(epoch) {
-		t.Errorf("claimed at %v", fresh.ClaimedAt.Std())
+		t.Errorf("claimed at %v, want no earlier than the backup's time", fresh.ClaimedAt.Std())
 	}
 }
 
-// TestFencesOfTheLost: fences that the lost store gave out ahead of its clock, after
-// restarts, and those of the same instant, are below all that come after a restore.
-func TestFencesOfTheLost(t *testing.T) {
+// The lost store issues more tokens after the backup: either ahead of its clock, or at
+// the same instant as the restore.
+func TestRestoredStoreIssuesTokensAboveThoseOfTheLostStore(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(t *testing.T, fs vfs.FS, clock *storagetest.Clock) claim.Fence{
 		"ahead of the clock": func(t *testing.T, fs vfs.FS, clock *storagetest.Clock) (highest claim.Fence) {
 			t.Helper()
-			for i := range 10 { // each start goes on above what the one before may have given out
+			for i := range 10 { // each start skips the tokens that the previous one may have issued
 				s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 				highest = claimOne(t, s, fmt.Sprint("lost-", i), testRng()).Fence
 				must(t, s.Close())
@@ -171,62 +168,60 @@ func TestFencesOfTheLost(t *testing.T) {
 			}
 			must(t, s.Close())
 			lost := lose(t, fs, clock)
-			if got := claimOne(t, restored(t, fs, "backup", "again", clock), "new", testRng()).Fence; got <= lost {
-				t.Errorf("fence %d, and %d was given out", got, lost)
+			if got := claimOne(t, restoreAndOpen(t, fs, "backup", "again", clock), "new", testRng()).Fence; got <= lost {
+				t.Errorf("fence = %d, want above the lost store's %d", got, lost)
 			}
 		})
 	}
 }
 
-// TestBackupWaits: where memory waits to be written out, and there is no room to freeze
-// what is active, a backup waits, and has all of it.
-func TestBackupWaits(t *testing.T) {
+// Flushes fail, and the limit of frozen memtables is reached, so the active one cannot be frozen.
+func TestBackupWaitsUntilAllMemtablesAreFlushed(t *testing.T) {
 	t.Parallel()
-	clock, v := storagetest.NewClock(epoch), newTrouble()
-	fs := errorfs.Wrap(crashdisk.New(), v)
+	clock, faults := storagetest.NewClock(epoch), newFSFaults()
+	fs := errorfs.Wrap(crashdisk.New(), faults)
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-	v.fail(makesFlush)
-	l := newLedger()
+	faults.fail(createsFlushFile)
+	l := newAckedRecords()
 	for i := range frozenMax + 1 {
 		l.ack(claimOne(t, s, fmt.Sprint("e", i), testRng()))
 		s.mu.Lock()
 		s.freeze()
 		s.mu.Unlock()
 	}
-	short, end := context.WithTimeout(t.Context(), 10*time.Millisecond)
-	defer end()
+	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
 	if _, err := s.Backup(short, "b1", 0); !errors.Is(err, storage.ErrUnavailable) {
-		t.Errorf("a backup of what is not written out: %v", err)
+		t.Errorf("Backup while flushes fail = %v, want ErrUnavailable", err)
 	}
-	v.end()
+	faults.stop()
 	if _, err := s.Backup(t.Context(), "b2", 0); err != nil {
 		t.Fatal(err)
 	}
-	if err := verify(restored(t, fs, "b2", "again", clock), l.snapshot()); err != nil {
+	if err := checkHasAcked(restoreAndOpen(t, fs, "b2", "again", clock), l.snapshot()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestDamagedBackups: whatever is wrong with a backup, no store is made of it.
-func TestDamagedBackups(t *testing.T) {
+func TestCorruptBackupFailsVerificationAndRestore(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
-	base, _ := backedUp(t, clock)
+	base, _ := diskWithBackup(t, clock)
 	names, err := base.List("backup/db")
 	if err != nil || len(names) < 3 {
-		t.Fatal(names, err)
+		t.Fatalf("backup files = %v, %v; want at least 3", names, err)
 	}
-	wrong := map[string]func(t *testing.T, fs vfs.FS){
+	corruptions := map[string]func(t *testing.T, fs vfs.FS){
 		"no manifest": func(t *testing.T, fs vfs.FS) { t.Helper(); must(t, fs.Remove("backup/"+ManifestName)) },
-		"another file": func(t *testing.T, fs vfs.FS) {
+		"an extra file": func(t *testing.T, fs vfs.FS) {
 			t.Helper()
-			rewrite(t, fs, "backup/db/000099.sst", func([]byte) []byte { return []byte("x") })
+			rewriteFile(t, fs, "backup/db/000099.sst", func([]byte) []byte { return []byte("x") })
 		},
 		"a flipped manifest": func(t *testing.T, fs vfs.FS) {
 			t.Helper()
-			rewrite(t, fs, "backup/"+ManifestName, func(b []byte) []byte { return []byte(strings.Replace(string(b), `"of_us": 1`, `"of_us": 2`, 1)) })
+			rewriteFile(t, fs, "backup/"+ManifestName, func(b []byte) []byte { return []byte(strings.Replace(string(b), `"of_us": 1`, `"of_us": 2`, 1)) })
 		},
-		"a manifest that leads elsewhere": func(t *testing.T, fs vfs.FS) {
+		"a manifest with a path outside the backup": func(t *testing.T, fs vfs.FS) {
 			t.Helper()
 			m, err := ReadManifest(fs, "backup")
 			must(t, err)
@@ -244,100 +239,98 @@ func TestDamagedBackups(t *testing.T) {
 		},
 	}
 	for _, name := range names {
-		wrong[name+" is missing"] = func(t *testing.T, fs vfs.FS) { t.Helper(); must(t, fs.Remove("backup/db/"+name)) }
+		corruptions[name+" is missing"] = func(t *testing.T, fs vfs.FS) { t.Helper(); must(t, fs.Remove("backup/db/"+name)) }
 		if info, err := base.Stat("backup/db/" + name); err == nil && info.Size() == 0 {
 			continue // an empty file cannot be shortened or changed
 		}
-		wrong[name+" is short"] = func(t *testing.T, fs vfs.FS) {
+		corruptions[name+" is short"] = func(t *testing.T, fs vfs.FS) {
 			t.Helper()
-			rewrite(t, fs, "backup/db/"+name, func(b []byte) []byte { return b[:max(0, len(b)-1)] })
+			rewriteFile(t, fs, "backup/db/"+name, func(b []byte) []byte { return b[:max(0, len(b)-1)] })
 		}
-		wrong[name+" has a flipped bit"] = func(t *testing.T, fs vfs.FS) {
+		corruptions[name+" has a flipped bit"] = func(t *testing.T, fs vfs.FS) {
 			t.Helper()
-			rewrite(t, fs, "backup/db/"+name, func(b []byte) []byte { b[len(b)/2] ^= 4; return b })
+			rewriteFile(t, fs, "backup/db/"+name, func(b []byte) []byte { b[len(b)/2] ^= 4; return b })
 		}
 	}
-	for what, spoil := range wrong {
+	for what, corrupt := range corruptions {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			fs := base.CrashClone(vfs.CrashCloneCfg{})
 			if _, n, err := VerifyBackup(t.Context(), fs, "backup"); err != nil || n != 50 {
-				t.Errorf("before it was: %d records, %v", n, err)
+				t.Errorf("VerifyBackup before the corruption = %d records, %v; want 50", n, err)
 			}
-			spoil(t, fs)
+			corrupt(t, fs)
 			if _, _, err := VerifyBackup(t.Context(), fs, "backup"); !errors.Is(err, ErrBackup) {
-				t.Errorf("looked at: %v", err)
+				t.Errorf("VerifyBackup = %v, want ErrBackup", err)
 			}
 			_, err := Restore(t.Context(), RestoreConfig{From: "backup", Dir: "again", Clock: clock.Now, FS: fs})
 			if !errors.Is(err, ErrBackup) {
-				t.Errorf("%v", err)
+				t.Errorf("Restore = %v, want ErrBackup", err)
 			}
 			if _, err := fs.Stat("again/" + identityName); err == nil {
-				t.Error("there is a store")
+				t.Error("the failed restore created a store")
 			}
 		})
 	}
 }
 
-// TestRefusedRestores: nothing is overwritten, and an interrupted restore is no store.
-func TestRefusedRestores(t *testing.T) {
+func TestRestoreOverwritesNothingAndIfInterruptedDoesNotOpen(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
-	fs, _ := backedUp(t, clock)
+	fs, _ := diskWithBackup(t, clock)
 	restore := func(ctx context.Context, dir string) error {
 		_, err := Restore(ctx, RestoreConfig{From: "backup", Dir: dir, Clock: clock.Now, FS: fs})
 		return err
 	}
 	if err := restore(t.Context(), "store"); err == nil || !strings.Contains(err.Error(), "not empty") {
-		t.Errorf("over a store: %v", err)
+		t.Errorf("restore over a store = %v, want a not empty error", err)
 	}
-	ended, end := context.WithCancel(t.Context())
-	end()
-	if err := restore(ended, "again"); !errors.Is(err, context.Canceled) {
-		t.Error(err)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := restore(canceled, "again"); !errors.Is(err, context.Canceled) {
+		t.Errorf("canceled restore = %v, want context.Canceled", err)
 	}
 	if err := restore(t.Context(), "again"); err == nil || !strings.Contains(err.Error(), "delete the directory and restore again") {
-		t.Errorf("over half a restore: %v", err)
+		t.Errorf("restore over an interrupted one = %v, want the advice to delete the directory", err)
 	}
 	if _, err := Open(Config{Dir: "again", FS: fs, Clock: clock.Now}); !errors.Is(err, storage.ErrDamaged) {
-		t.Errorf("half a restore is opened: %v", err)
+		t.Errorf("Open after an interrupted restore = %v, want ErrDamaged", err)
 	}
+	// A Finish hook that fails also leaves the restore unfinished.
 	var seen *Manifest
 	_, err := Restore(t.Context(), RestoreConfig{From: "backup", Dir: "third", Clock: clock.Now, FS: fs, Finish: func(_ context.Context, s *Store, m *Manifest) error {
 		seen = m
-		return verify(s, map[claim.Key]claim.Record{{Tenant: 1, Consumer: "c", EventID: "never"}: {}})
+		return checkHasAcked(s, map[claim.Key]claim.Record{{Tenant: 1, Consumer: "c", EventID: "never"}: {}})
 	}})
 	if !errors.Is(err, errLost) || seen == nil {
-		t.Errorf("what could not be said of a restore: %v", err)
+		t.Errorf("Restore = %v, want the Finish hook's error", err)
 	}
 	if _, err := Open(Config{Dir: "third", FS: fs, Clock: clock.Now}); !errors.Is(err, storage.ErrDamaged) {
-		t.Errorf("and the store is opened: %v", err)
+		t.Errorf("Open after a failed Finish = %v, want ErrDamaged", err)
 	}
 	if _, err := Restore(t.Context(), RestoreConfig{}); err == nil {
-		t.Error("nothing was restored to nowhere")
+		t.Error("Restore accepted an empty config")
 	}
 }
 
-// TestRefusedBackups: where something is, nothing is written; a closed store says so; and
-// one whose memory cannot be written out waits no longer than its caller.
-func TestRefusedBackups(t *testing.T) {
+func TestBackupFailsForExistingDirCanceledContextOrClosedStore(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 	if _, err := s.Backup(t.Context(), "store", 0); err == nil || !strings.Contains(err.Error(), "already exists") {
-		t.Errorf("over the store itself: %v", err)
+		t.Errorf("backup into the store's directory = %v, want an already exists error", err)
 	}
 	claimOne(t, s, "e", testRng())
-	ended, end := context.WithCancel(t.Context())
-	end()
-	if _, err := s.Backup(ended, "b1", 0); err == nil {
-		t.Error("a caller who has left is waited for")
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := s.Backup(canceled, "b1", 0); err == nil {
+		t.Error("Backup with a canceled context succeeded")
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Backup(t.Context(), "b2", 0); !errors.Is(err, storage.ErrClosed) {
-		t.Error(err)
+		t.Errorf("Backup of a closed store = %v, want ErrClosed", err)
 	}
 }
 
@@ -348,7 +341,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func rewrite(t *testing.T, fs vfs.FS, path string, change func([]byte) []byte) {
+func rewriteFile(t *testing.T, fs vfs.FS, path string, change func([]byte) []byte) {
 	t.Helper()
 	var data []byte
 	if f, err := fs.Open(path); err == nil {

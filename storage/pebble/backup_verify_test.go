@@ -15,72 +15,70 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
-// TestDamagedBeforeTheBackup: a backup of a store whose tables were damaged before is as it
-// was written, and no store is made of it all the same.
-func TestDamagedBeforeTheBackup(t *testing.T) {
+// The manifest's checksums match the corrupt table, as if the corruption predated the backup.
+func TestBackupOfACorruptTableIsRejected(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: smallBlocks})
-	must(t, work(s, []*ledger{newLedger()}, testRng(), "w", turnsOf(20)))
+	must(t, runWorkload(s, []*ackedRecords{newAckedRecords()}, testRng(), "w", turnsOf(20)))
 	_, err := s.Backup(t.Context(), "sound", 0)
 	must(t, err)
 	m, records, err := VerifyBackup(t.Context(), fs, "sound")
 	if err != nil || records == 0 {
-		t.Fatal(records, err)
+		t.Fatalf("VerifyBackup of the intact backup = %d records, %v; want some records", records, err)
 	}
-	spoilt := 0
+	tables := 0
 	for _, f := range m.Files {
 		if !strings.HasSuffix(f.Name, ".sst") {
 			continue
 		}
-		spoilt++
+		tables++
 		t.Run(f.Name, func(t *testing.T) {
 			t.Parallel()
-			left := fs.CrashClone(vfs.CrashCloneCfg{})
-			rewrite(t, left, "sound/db/"+f.Name, func(b []byte) []byte { b[len(b)/3] ^= 4; return b })
-			again := *m // the sums are of what is there
-			files, err := checksumFiles(t.Context(), left, "sound/db", 0)
+			clone := fs.CrashClone(vfs.CrashCloneCfg{})
+			rewriteFile(t, clone, "sound/db/"+f.Name, func(b []byte) []byte { b[len(b)/3] ^= 4; return b })
+			manifest := *m // recompute the checksums over the corrupt file
+			files, err := checksumFiles(t.Context(), clone, "sound/db", 0)
 			must(t, err)
-			again.Files = files
-			again.Sum = again.sum()
-			must(t, writeManifest(left, "sound", &again))
-			if _, _, err := VerifyBackup(t.Context(), left, "sound"); !errors.Is(err, ErrBackup) {
-				t.Errorf("looked at: %v", err)
+			manifest.Files = files
+			manifest.Sum = manifest.sum()
+			must(t, writeManifest(clone, "sound", &manifest))
+			if _, _, err := VerifyBackup(t.Context(), clone, "sound"); !errors.Is(err, ErrBackup) {
+				t.Errorf("VerifyBackup = %v, want ErrBackup", err)
 			}
-			if _, err := Restore(t.Context(), RestoreConfig{From: "sound", Dir: "again", Clock: clock.Now, FS: left}); !errors.Is(err, ErrBackup) {
-				t.Errorf("restored: %v", err)
+			if _, err := Restore(t.Context(), RestoreConfig{From: "sound", Dir: "again", Clock: clock.Now, FS: clone}); !errors.Is(err, ErrBackup) {
+				t.Errorf("Restore = %v, want ErrBackup", err)
 			}
-			if _, err := Open(Config{Dir: "again", FS: left, Clock: clock.Now}); err == nil {
-				t.Error("and the store is opened")
+			if _, err := Open(Config{Dir: "again", FS: clone, Clock: clock.Now}); err == nil {
+				t.Error("Open succeeded after the failed restore")
 			}
 		})
 	}
-	if spoilt == 0 {
-		t.Error("there is no table")
+	if tables == 0 {
+		t.Error("the backup has no table to corrupt")
 	}
 }
 
-// TestBackupWithoutAResult: what is missing in files that are as they were written is found
-// before there is a store.
-func TestBackupWithoutAResult(t *testing.T) {
+// All files match their checksums, so only reading the records reveals the loss.
+func TestBackupWithAMissingResultBodyIsRejected(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-	key, value := withoutItsBody(t, s)
+	key, value := recordWithMissingBody(t, s)
 	must(t, s.db.Set(key, value, pebble.NoSync))
 	must(t, s.db.Flush())
 	_, err := s.Backup(t.Context(), "backup", 0)
 	must(t, err)
 	if _, _, err := VerifyBackup(t.Context(), fs, "backup"); !errors.Is(err, ErrBackup) {
-		t.Errorf("looked at: %v", err)
+		t.Errorf("VerifyBackup = %v, want ErrBackup", err)
 	}
 	if _, err := Restore(t.Context(), RestoreConfig{From: "backup", Dir: "again", Clock: clock.Now, FS: fs}); !errors.Is(err, ErrBackup) {
-		t.Errorf("restored: %v", err)
+		t.Errorf("Restore = %v, want ErrBackup", err)
 	}
 }
 
-// withoutItsBody is a record whose body is to be stored aside, and is not.
-func withoutItsBody(t *testing.T, s *Store) (key, value []byte) {
+// recordWithMissingBody encodes a record that refers to an out-of-line result body that does not exist.
+func recordWithMissingBody(t *testing.T, s *Store) (key, value []byte) {
 	t.Helper()
 	rec := claimOne(t, s, "e", testRng())
 	rec.Key.EventID = "without its result"
@@ -88,11 +86,10 @@ func withoutItsBody(t *testing.T, s *Store) (key, value []byte) {
 	return appendRecordKey(nil, &rec.Key), appendRecord(nil, &rec, true)
 }
 
-// TestVerifyLeavesItAlone: looking at a backup changes nothing of it.
-func TestVerifyLeavesItAlone(t *testing.T) {
+func TestVerifyBackupChangesNoFile(t *testing.T) {
 	t.Parallel()
-	fs, _ := backedUp(t, storagetest.NewClock(epoch))
-	look := func() (all []string) {
+	fs, _ := diskWithBackup(t, storagetest.NewClock(epoch))
+	readAll := func() (all []string) {
 		for _, name := range listFiles(t, fs, "backup") {
 			data, err := readFile(fs, name)
 			must(t, err)
@@ -101,26 +98,25 @@ func TestVerifyLeavesItAlone(t *testing.T) {
 		slices.Sort(all)
 		return all
 	}
-	before := look()
+	before := readAll()
 	for range 2 {
 		if _, n, err := VerifyBackup(t.Context(), fs, "backup"); err != nil || n != 50 {
-			t.Fatal(n, err)
+			t.Fatalf("VerifyBackup = %d records, %v; want 50", n, err)
 		}
 	}
-	if !slices.Equal(before, look()) {
-		t.Error("it is not as it was")
+	if !slices.Equal(before, readAll()) {
+		t.Error("VerifyBackup changed the backup's files")
 	}
 }
 
-// TestWhatCannotBeRead: every kind of key is looked at.
-func TestWhatCannotBeRead(t *testing.T) {
+func TestVerifyEntryValidatesEveryKindOfKey(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: clock.Now})
 	rec := claimOne(t, s, "e", testRng())
 	key := appendRecordKey(nil, &rec.Key)
 	value := appendRecord(nil, &rec, false)
-	_, without := withoutItsBody(t, s)
+	_, without := recordWithMissingBody(t, s)
 	for name, row := range map[string]struct {
 		key, value []byte
 		ok         bool
@@ -133,11 +129,11 @@ func TestWhatCannotBeRead(t *testing.T) {
 		"an index":                  {expiryKey(1, 1, 0), appendToExpiryEntry(nil, nil, key), true},
 		"half an index":             {expiryKey(1, 1, 0), []byte{9}, false},
 		"the registry":              {registryKey(tagState, 0), withChecksum(registryKey(tagState, 0), []byte("x")), true},
-		"the registry, spoilt":      {registryKey(tagState, 0), []byte("xxxxxxxx"), false},
-		"what is not ours":          {[]byte("?"), nil, false},
+		"the registry, corrupt":     {registryKey(tagState, 0), []byte("xxxxxxxx"), false},
+		"an unknown prefix":         {[]byte("?"), nil, false},
 	} {
 		if err := s.verifyEntry(row.key, row.value); (err == nil) != row.ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: verifyEntry = %v, want valid: %v", name, err, row.ok)
 		}
 	}
 }

@@ -17,8 +17,7 @@ import (
 
 const benchBatch = 500
 
-// benchRequest is a claim as a team would send it: a UUID-like event ID and one
-// SHA-256 digest.
+// benchRequest is a typical claim, with a UUID-like event ID and one SHA-256 digest.
 func benchRequest(n uint64) claim.Request {
 	h := n * 0x9E3779B97F4A7C15
 	var a claim.AttemptID
@@ -75,9 +74,9 @@ func benchClaims(b *testing.B, workers int, op func([]claim.Request) error) {
 	b.ReportMetric(float64(b.N*benchBatch)/b.Elapsed().Seconds(), "claims/s")
 }
 
-// BenchmarkFresh is what a first claim costs the driver in batches of 500,
-// against the engine alone with the same keys and bytes.
-func BenchmarkFresh(b *testing.B) {
+// The benchmark compares the driver, in batches of 500, with the bare Pebble engine
+// writing the same keys and bytes.
+func BenchmarkFirstClaimThroughput(b *testing.B) {
 	for _, workers := range []int{1, 4} {
 		b.Run(fmt.Sprintf("driver/workers=%d", workers), func(b *testing.B) {
 			s := benchOpen(b, Config{})

@@ -7,16 +7,15 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// TestKeyBits: what was entered is found, whatever the size, and entering says
-// what a look before it would have said.
-func TestKeyBits(t *testing.T) {
+// add must also return what has would have returned just before.
+func TestBlockedBloomOfAnySizeHasNoFalseNegatives(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	for _, size := range []uint64{0, 1, blockBits - 1, blockBits, 3*blockBits + 5, 1 << 20} {
 		rng := rand.New(rand.NewPCG(seed, size))
 		b := newBlockedBloom(size)
 		if got, want := b.bitCount(), max(1, size/blockBits)*blockBits; got != want {
-			t.Errorf("%d bits of %d asked for, want %d", got, size, want)
+			t.Errorf("bitCount = %d for size %d, want %d", got, size, want)
 		}
 		hashes := []uint64{0, 1, 1<<64 - 1, 1 << 63}
 		for range 200 {
@@ -25,7 +24,7 @@ func TestKeyBits(t *testing.T) {
 		for _, h := range hashes {
 			before := b.has(h)
 			if seen := b.add(h); seen != before {
-				t.Fatalf("seed %d, %d bits: entering %x said %t after %t", seed, size, h, seen, before)
+				t.Fatalf("seed %d, %d bits: add(%x) = %t, but has returned %t", seed, size, h, seen, before)
 			}
 		}
 		for _, h := range hashes {
@@ -36,9 +35,8 @@ func TestKeyBits(t *testing.T) {
 	}
 }
 
-// TestKeysOfABlockDiffer: hashes whose upper bits are the same lie in one block,
-// and still do not pass for each other.
-func TestKeysOfABlockDiffer(t *testing.T) {
+// The upper bits of a hash select the block.
+func TestHashesInOneBlockRarelyCollide(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 2))
@@ -52,7 +50,7 @@ func TestKeysOfABlockDiffer(t *testing.T) {
 		}
 	}
 	if mistaken > pairs/100 {
-		t.Errorf("seed %d: %d of %d keys of a block were taken for another one", seed, mistaken, pairs)
+		t.Errorf("seed %d: %d of %d hashes were false positives, want at most 1%%", seed, mistaken, pairs)
 	}
 }
 

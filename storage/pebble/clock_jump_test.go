@@ -11,31 +11,32 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// host is a machine with an embedded store.
+// host is a machine with an embedded store and fake clocks. In these tests, Restart moves
+// the wall clock while the store is down, and Expect claims an event and checks the decision.
 type host struct {
-	*hands
+	*fakeClocks
 	t  *testing.T
 	fs vfs.FS
 }
 
 func newHost(t *testing.T) *host {
 	t.Helper()
-	return &host{hands: newHands(), t: t, fs: vfs.NewMem()}
+	return &host{fakeClocks: newFakeClocks(), t: t, fs: vfs.NewMem()}
 }
 
 func (h *host) Jump(d time.Duration) { h.wall.Advance(d) }
-func (h *host) Pass(d time.Duration) { h.pass(d) }
+func (h *host) Pass(d time.Duration) { h.advanceBoth(d) }
 
 func (h *host) Start() clocktest.Store {
 	return mustOpen(h.t, Config{FS: h.fs, Clock: h.wall.Now, Monotonic: func() time.Duration { return h.mono }})
 }
 
-func TestClockJumps(t *testing.T) {
+func TestStorePassesTheClockJumpScenarios(t *testing.T) {
 	t.Parallel()
 	clocktest.Run(t, newHost)
 }
 
-func TestBriefStartWithClockAhead(t *testing.T) {
+func TestBriefStartWithTheClockAheadExpiresNothing(t *testing.T) {
 	t.Parallel()
 	w := clocktest.New(t, newHost(t))
 	w.Expect("done", claim.Granted, clocktest.Recorded)
@@ -52,7 +53,7 @@ func TestBriefStartWithClockAhead(t *testing.T) {
 	w.Expect("held", claim.Granted)
 }
 
-func TestLongerStartWithClockAhead(t *testing.T) {
+func TestLongerStartWithTheClockAheadNeedsRepairButLosesNothing(t *testing.T) {
 	t.Parallel()
 	w := clocktest.New(t, newHost(t))
 	w.Expect("done", claim.Granted, clocktest.Recorded)
@@ -66,7 +67,7 @@ func TestLongerStartWithClockAhead(t *testing.T) {
 	w.Expect("done", claim.Duplicate)
 }
 
-func TestStartAfterDowntime(t *testing.T) {
+func TestLeasesAndRecordsExpireOnceTheClockIsSteadyAfterDowntime(t *testing.T) {
 	t.Parallel()
 	w := clocktest.New(t, newHost(t))
 	w.Expect("done", claim.Granted, clocktest.Recorded)

@@ -13,21 +13,21 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// hands are a wall clock and a monotonic clock that a test moves apart.
-type hands struct {
+// fakeClocks are a fake wall clock and a fake monotonic clock, which a test can move separately.
+type fakeClocks struct {
 	wall *storagetest.Clock
 	mono time.Duration
 }
 
-func newHands() *hands { return &hands{wall: storagetest.NewClock(epoch)} }
+func newFakeClocks() *fakeClocks { return &fakeClocks{wall: storagetest.NewClock(epoch)} }
 
-func (h *hands) pass(d time.Duration) { h.wall.Advance(d); h.mono += d }
+func (h *fakeClocks) advanceBoth(d time.Duration) { h.wall.Advance(d); h.mono += d }
 
-// TestSuspectClock: while the clock is suspect, nothing is granted because of
-// an expiry or a lapse, and everything else goes on.
-func TestSuspectClock(t *testing.T) {
+// After a two-hour jump, the store rejects whatever depends on an expiry until an
+// operator confirms the clock. New claims still succeed.
+func TestSuspectClockBlocksOnlyDecisionsThatDependOnExpiry(t *testing.T) {
 	t.Parallel()
-	h := newHands()
+	h := newFakeClocks()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: h.wall.Now, Monotonic: func() time.Duration { return h.mono }})
 	ctx := context.Background()
 	a, b := claim.AttemptID{1}, claim.AttemptID{2}
@@ -39,16 +39,16 @@ func TestSuspectClock(t *testing.T) {
 		return found[0]
 	}
 	lapsed := insert(testRequest("lapsed", a))
-	h.pass(claim.LeaseDefault)
+	h.advanceBoth(claim.LeaseDefault)
 	h.wall.Advance(2 * time.Hour)
 
 	if f := insert(testRequest("fresh", a)); f.Err != nil || f.Record.AttemptID != a {
-		t.Errorf("a fresh claim: %+v", f)
+		t.Errorf("new claim = %+v, want a grant", f)
 	}
 	aged := testRequest("aged", a)
 	aged.InsertBefore = lapsed.Now
 	if f := insert(aged); !errors.Is(f.Err, storage.ErrClockSuspect) {
-		t.Errorf("too old by a suspect clock: %+v", f)
+		t.Errorf("claim that would be too old = %+v, want ErrClockSuspect", f)
 	}
 	takeover := testRequest("lapsed", b)
 	step := claim.Decide(&lapsed.Record, &takeover, lapsed.Now.Add(claim.LeaseDefault))
@@ -60,26 +60,25 @@ func TestSuspectClock(t *testing.T) {
 		return found[0]
 	}
 	if f := replace(); !errors.Is(f.Err, storage.ErrClockSuspect) {
-		t.Errorf("takeover by a suspect clock: %+v", f)
+		t.Errorf("takeover = %+v, want ErrClockSuspect", f)
 	}
 	if _, err := s.Sweep(ctx, storage.Sweep{Limit: 10}); !errors.Is(err, storage.ErrClockSuspect) {
-		t.Errorf("sweep by a suspect clock: %v", err)
+		t.Errorf("Sweep = %v, want ErrClockSuspect", err)
 	}
 	if _, err := s.Lapsed(ctx, storage.LapseStep{Limit: 10}); !errors.Is(err, storage.ErrClockSuspect) {
-		t.Errorf("lapses by a suspect clock: %v", err)
+		t.Errorf("Lapsed = %v, want ErrClockSuspect", err)
 	}
 	if st, err := s.Stats(ctx); err != nil || !st.ClockSuspect {
-		t.Errorf("stats: %+v, %v", st, err)
+		t.Errorf("Stats = %+v, %v; want ClockSuspect", st, err)
 	}
 	s.ConfirmClock()
 	if f := replace(); f.Err != nil || !f.Applied || f.Record.AttemptID != b {
-		t.Errorf("takeover after the operator confirmed: %+v", f)
+		t.Errorf("takeover after ConfirmClock = %+v, want it applied", f)
 	}
 }
 
-// TestClockAcrossRestart: a wall clock that went back while the process was
-// down expires and grants nothing early, and fences go on growing.
-func TestClockAcrossRestart(t *testing.T) {
+// The wall clock goes back a day while the store is closed.
+func TestStoreTimeAndTokensNeverGoBackAcrossARestart(t *testing.T) {
 	t.Parallel()
 	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)
 	open := func() *Store { return mustOpen(t, Config{FS: fs, Clock: clock.Now}) }
@@ -101,6 +100,6 @@ func TestClockAcrossRestart(t *testing.T) {
 		t.Errorf("the store's clock went back from %v to %v", first[0].Now.Std(), second[0].Now.Std())
 	}
 	if second[0].Record.Fence <= first[0].Record.Fence {
-		t.Errorf("fence %d after %d", second[0].Record.Fence, first[0].Record.Fence)
+		t.Errorf("fence = %d, want above the earlier %d", second[0].Record.Fence, first[0].Record.Fence)
 	}
 }

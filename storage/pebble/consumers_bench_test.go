@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// BenchmarkConsumers lists 20 consumers. Each costs one seek in every level of the LSM tree.
-func BenchmarkConsumers(b *testing.B) {
+// Each of the 20 consumers costs one seek in every level of the LSM tree.
+func BenchmarkListConsumers(b *testing.B) {
 	const consumers = 20
 	for _, records := range []int{50_000, 500_000} {
 		b.Run(fmt.Sprint(records, " records"), func(b *testing.B) {
@@ -35,7 +35,7 @@ func BenchmarkConsumers(b *testing.B) {
 			}
 			for b.Loop() {
 				if names, err := s.Consumers(b.Context(), storage.ConsumerQuery{Tenant: 1, Limit: storage.ListLimitMax}); len(names) != consumers {
-					b.Fatal(names, err)
+					b.Fatalf("Consumers = %v, %v; want %d names", names, err, consumers)
 				}
 			}
 		})

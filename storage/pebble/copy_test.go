@@ -53,7 +53,7 @@ func TestCopyKnowsEveryKeyPrefix(t *testing.T) {
 
 func openCopy(t *testing.T, fs vfs.FS) copyStore {
 	t.Helper()
-	s, err := OpenCopy(small(Config{Dir: "store", FS: fs, Clock: time.Now}))
+	s, err := OpenCopy(withSmallBuffers(Config{Dir: "store", FS: fs, Clock: time.Now}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestExportRefusesUnknownRegistryKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.Export(t.Context(), nil, func(*transfer.Batch) error { return nil }); err == nil {
-		t.Error("the key was skipped")
+		t.Error("Export skipped the unknown key, want an error")
 	}
 }
 
@@ -81,7 +81,7 @@ func TestImportStopsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	s := openCopy(t, noSpaceFS{vfs.NewMem()})
 	if err := s.Import(t.Context(), &transfer.Batch{}, nil, []byte("mark")); !errors.Is(err, storage.ErrFull) {
-		t.Errorf("got %v", err)
+		t.Errorf("Import = %v, want ErrFull", err)
 	}
 }
 

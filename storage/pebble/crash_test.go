@@ -17,31 +17,29 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// crashClones is how many crashes the sweep simulates, at random points of a
-// running store; crashGenerations is how often it goes on from what a crash
-// left. The short form has a quarter of them: the detector makes each ten times
-// slower.
+// crashClones is the number of simulated crashes of a running store. crashGenerations is
+// how often the test continues from a crashed disk. The short form runs a quarter of
+// them, because the race detector makes each ten times slower.
 const (
 	crashClones      = 520
 	crashGenerations = 26
 	crashesShort     = 4
-	crashLineage     = 4 // generations that go on from each other, then a new disk
+	crashLineage     = 4 // consecutive generations on one disk
 	crashWriters     = 4
 	crashTurns       = 2 // rounds of work between two crashes
 )
 
-// ledger is what was acknowledged to clients: the truth that a crash must not
-// take back.
-type ledger struct {
+// ackedRecords holds the records that were acknowledged to clients, which a crash must not lose.
+type ackedRecords struct {
 	mu      sync.Mutex
 	records map[claim.Key]claim.Record
 }
 
-func newLedger() *ledger {
-	return &ledger{records: map[claim.Key]claim.Record{}}
+func newAckedRecords() *ackedRecords {
+	return &ackedRecords{records: map[claim.Key]claim.Record{}}
 }
 
-func (l *ledger) ack(rec claim.Record) {
+func (l *ackedRecords) ack(rec claim.Record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if old := l.records[rec.Key]; old.Version < rec.Version || old.Fence < rec.Fence {
@@ -49,7 +47,7 @@ func (l *ledger) ack(rec claim.Record) {
 	}
 }
 
-func (l *ledger) snapshot() map[claim.Key]claim.Record {
+func (l *ackedRecords) snapshot() map[claim.Key]claim.Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := make(map[claim.Key]claim.Record, len(l.records))
@@ -73,7 +71,7 @@ func testRequest(event string, attempt claim.AttemptID) claim.Request {
 	}
 }
 
-func body(rng *rand.Rand, n int) []byte {
+func randomBytes(rng *rand.Rand, n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
 		b[i] = byte(rng.Uint32())
@@ -81,9 +79,9 @@ func body(rng *rand.Rand, n int) []byte {
 	return b
 }
 
-// work claims, completes and releases keys, a round for every turn until there
-// are no more, and notes what was acknowledged.
-func work(s *Store, ledgers []*ledger, rng *rand.Rand, name string, turns <-chan struct{}) error {
+// runWorkload claims, completes and releases keys, one round for each value from turns, and
+// records what was acknowledged.
+func runWorkload(s *Store, ledgers []*ackedRecords, rng *rand.Rand, name string, turns <-chan struct{}) error {
 	ack := func(rec claim.Record) {
 		for _, l := range ledgers {
 			l.ack(rec)
@@ -111,7 +109,7 @@ func work(s *Store, ledgers []*ledger, rng *rand.Rand, name string, turns <-chan
 				t.Kind = claim.Release
 			default:
 				size := []int{0, 20, 20, 20, 20, 20, inlineBodyMax, inlineBodyMax + 1}[rng.IntN(8)]
-				c := claim.Completion{Outcome: claim.Succeeded, Body: body(rng, size)}.Summed()
+				c := claim.Completion{Outcome: claim.Succeeded, Body: randomBytes(rng, size)}.Summed()
 				t.Completion = &c
 			}
 			ts = append(ts, t)
@@ -127,9 +125,8 @@ func work(s *Store, ledgers []*ledger, rng *rand.Rand, name string, turns <-chan
 	return nil
 }
 
-// verify checks that a store holds at least what was acknowledged, and that
-// what it holds is newer only in ways that a client could have asked for.
-func verify(s *Store, acked map[claim.Key]claim.Record) error {
+// checkHasAcked checks that the store holds each acknowledged record, or a later version of it.
+func checkHasAcked(s *Store, acked map[claim.Key]claim.Record) error {
 	var keys []claim.Key
 	for k := range acked {
 		keys = append(keys, k)
@@ -144,7 +141,7 @@ func verify(s *Store, acked map[claim.Key]claim.Record) error {
 			return err
 		}
 		for i, f := range found {
-			if err := newer(acked[keys[i]], f.Record); err != nil {
+			if err := checkSameOrNewer(acked[keys[i]], f.Record); err != nil {
 				return err
 			}
 		}
@@ -155,7 +152,7 @@ func verify(s *Store, acked map[claim.Key]claim.Record) error {
 
 var errLost = errors.New("acknowledged and lost")
 
-func newer(want, got claim.Record) error {
+func checkSameOrNewer(want, got claim.Record) error {
 	switch {
 	case got.State == claim.Absent:
 		return fmt.Errorf("%w: %v (version %d)", errLost, want.Key, want.Version)
@@ -169,51 +166,50 @@ func newer(want, got claim.Record) error {
 	return nil
 }
 
-// TestCrashClones crashes a store under load at random points, with none, some
-// or all of what was not synced surviving, and opens what is left. Nothing
-// acknowledged may be missing, and no fence may come twice.
-func TestCrashClones(t *testing.T) {
+// The test crashes a store under load at random points, with none, half or all of the
+// unsynced data surviving, and opens the result.
+func TestCrashLosesNoAcknowledgedWriteAndReusesNoToken(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	clock := storagetest.NewClock(epoch)
 	var fs *crashdisk.Disk
-	var l *ledger
+	var acked *ackedRecords
 	generations := crashGenerations
 	if !soak() {
 		generations /= crashesShort
 	}
 	for g := range generations {
 		if g%crashLineage == 0 {
-			fs, l = crashdisk.New(), newLedger()
+			fs, acked = crashdisk.New(), newAckedRecords()
 		}
-		fs = crashGeneration(t, fs, clock, l, rng, g)
+		fs = crashGeneration(t, fs, clock, acked, rng, g)
 	}
 }
 
-// crashGeneration runs a store, crashes it many times and returns the disk of
-// one crash to go on from.
-func crashGeneration(t *testing.T, fs *crashdisk.Disk, clock *storagetest.Clock, l *ledger, rng *rand.Rand, g int) *crashdisk.Disk {
+// crashGeneration runs a store, crashes it many times, and returns one crashed disk for
+// the next generation.
+func crashGeneration(t *testing.T, fs *crashdisk.Disk, clock *storagetest.Clock, allAcked *ackedRecords, rng *rand.Rand, generation int) *crashdisk.Disk {
 	t.Helper()
-	s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: hooks{inline: g%2 == 0}})
-	if err := verify(s, l.snapshot()); err != nil {
-		t.Fatalf("generation %d: %v", g, err)
+	s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: hooks{inline: generation%2 == 0}})
+	if err := checkHasAcked(s, allAcked.snapshot()); err != nil {
+		t.Fatalf("generation %d: %v", generation, err)
 	}
-	fresh := claimOne(t, s, fmt.Sprintf("first-of-%d", g), rng)
-	for _, r := range l.snapshot() {
+	fresh := claimOne(t, s, fmt.Sprintf("first-of-%d", generation), rng)
+	for _, r := range allAcked.snapshot() {
 		if r.Fence >= fresh.Fence {
-			t.Fatalf("generation %d: fence %d was given out again or went back behind %d", g, fresh.Fence, r.Fence)
+			t.Fatalf("generation %d: new fence %d is not above the earlier fence %d", generation, fresh.Fence, r.Fence)
 		}
 	}
-	l.ack(fresh)
-	turns, young := make(chan struct{}), newLedger()
+	allAcked.ack(fresh)
+	turns, ackedThisGeneration := make(chan struct{}), newAckedRecords()
 	var wg sync.WaitGroup
 	halt := sync.OnceFunc(func() { close(turns); wg.Wait() })
 	defer halt()
 	for w := range crashWriters {
 		wrng := rand.New(rand.NewPCG(rng.Uint64(), uint64(w)))
 		wg.Go(func() {
-			if err := work(s, []*ledger{l, young}, wrng, fmt.Sprintf("g%d-w%d", g, w), turns); err != nil {
+			if err := runWorkload(s, []*ackedRecords{allAcked, ackedThisGeneration}, wrng, fmt.Sprintf("g%d-w%d", generation, w), turns); err != nil {
 				t.Errorf("worker: %v", err)
 			}
 		})
@@ -222,12 +218,12 @@ func crashGeneration(t *testing.T, fs *crashdisk.Disk, clock *storagetest.Clock,
 		for range crashTurns {
 			turns <- struct{}{}
 		}
-		acked := young.snapshot()
-		left := fs.CrashClone(vfs.CrashCloneCfg{
+		acked := ackedThisGeneration.snapshot()
+		crashed := fs.CrashClone(vfs.CrashCloneCfg{
 			UnsyncedDataPercent: []int{0, 50, 100}[rng.IntN(3)],
 			RNG:                 rand.New(rand.NewPCG(rng.Uint64(), 3)),
 		})
-		checkClone(t, left, clock, acked)
+		checkCrashedDisk(t, crashed, clock, acked)
 	}
 	halt()
 	return fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(rng.Uint64(), 4))})
@@ -242,33 +238,30 @@ func claimOne(t *testing.T, s *Store, event string, rng *rand.Rand) claim.Record
 	return found[0].Record
 }
 
-// checkClone opens a copy of a crashed disk, so that the copy that the next
-// generation goes on from is untouched.
-func checkClone(t *testing.T, fs *crashdisk.Disk, clock *storagetest.Clock, acked map[claim.Key]claim.Record) {
+// checkCrashedDisk opens a crashed disk and checks that it has the acknowledged records.
+func checkCrashedDisk(t *testing.T, fs *crashdisk.Disk, clock *storagetest.Clock, acked map[claim.Key]claim.Record) {
 	t.Helper()
-	s, err := Open(small(Config{Dir: "store", FS: fs, Clock: clock.Now}))
+	s, err := Open(withSmallBuffers(Config{Dir: "store", FS: fs, Clock: clock.Now}))
 	if err != nil {
 		t.Fatalf("open after crash: %v", err)
 	}
-	if err := errors.Join(verify(s, acked), s.Close()); err != nil {
+	if err := errors.Join(checkHasAcked(s, acked), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestCrashOfACrash: opening after a crash and crashing again before anything
-// was written loses nothing either.
-func TestCrashOfACrash(t *testing.T) {
+func TestRepeatedCrashesRightAfterRecoveryLoseNothing(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
 	fs := crashdisk.New()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-	l := newLedger()
-	l.ack(claimOne(t, s, "a", rng))
+	acked := newAckedRecords()
+	acked.ack(claimOne(t, s, "a", rng))
 	for i := range 8 {
 		fs = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rng})
 		s = mustOpen(t, Config{FS: fs, Clock: clock.Now})
-		if err := verify(s, l.snapshot()); err != nil {
+		if err := checkHasAcked(s, acked.snapshot()); err != nil {
 			t.Fatalf("crash %d: %v", i, err)
 		}
 	}
@@ -277,14 +270,14 @@ func TestCrashOfACrash(t *testing.T) {
 func TestStoreOpensAfterACrashDuringItsCreation(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
-	for _, left := range crashes(t, crashdisk.New(), func(fs vfs.FS) {
+	for _, crashed := range disksCrashedAtEachWrite(t, crashdisk.New(), func(fs vfs.FS) {
 		must(t, mustOpen(t, Config{FS: fs, Clock: clock.Now}).Close())
 	}) {
-		checkClone(t, left, clock, nil)
+		checkCrashedDisk(t, crashed, clock, nil)
 	}
 }
 
-// turnsOf returns n turns for work.
+// turnsOf returns n turns for runWorkload.
 func turnsOf(n int) <-chan struct{} {
 	turns := make(chan struct{}, n)
 	for range n {

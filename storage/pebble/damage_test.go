@@ -23,8 +23,8 @@ import (
 // checksum fails, which takes time in the square of the block's size.
 var smallBlocks = hooks{tableBlock: 1 << 10}
 
-// damageFlips is how many random bytes of each file are flipped, one at a time.
-func damageFlips() int {
+// flipsPerFile is how many random bytes of each file are flipped, one at a time.
+func flipsPerFile() int {
 	if soak() {
 		return 30
 	}
@@ -41,10 +41,10 @@ func TestCorruptFilesNeverLoseClaimsSilently(t *testing.T) {
 		t.Run(fmt.Sprintf("crashed=%v", crashed), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewPCG(seed, 7))
-			fs, acked := damageable(t, rng, crashed)
+			fs, acked := populatedDisk(t, rng, crashed)
 			tally := map[string]int{}
-			for _, d := range storeDamages(t, fs, rng) {
-				tally[class(d.file)+" "+d.kind+": "+d.judge(t, fs, acked)]++
+			for _, d := range storeCorruptions(t, fs, rng) {
+				tally[fileKind(d.file)+" "+d.kind+": "+d.openAndCheck(t, fs, acked)]++
 			}
 			for what, n := range tally {
 				t.Logf("%4d %s", n, what)
@@ -53,15 +53,15 @@ func TestCorruptFilesNeverLoseClaimsSilently(t *testing.T) {
 	}
 }
 
-// damageable returns the disk of a store with flushed tables, a live log and
-// large bodies, and what was acknowledged.
-func damageable(t *testing.T, rng *rand.Rand, crashed bool) (*crashdisk.Disk, map[claim.Key]claim.Record) {
+// populatedDisk returns the disk of a store with flushed tables, a live log and large
+// bodies, and the acknowledged records.
+func populatedDisk(t *testing.T, rng *rand.Rand, crashed bool) (*crashdisk.Disk, map[claim.Key]claim.Record) {
 	t.Helper()
-	fs, l := crashdisk.New(), newLedger()
+	fs, l := crashdisk.New(), newAckedRecords()
 	clock := storagetest.NewClock(epoch)
 	for g := range 3 {
 		s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: smallBlocks})
-		if err := work(s, []*ledger{l}, rng, fmt.Sprintf("g%d", g), turnsOf(40)); err != nil {
+		if err := runWorkload(s, []*ackedRecords{l}, rng, fmt.Sprintf("g%d", g), turnsOf(40)); err != nil {
 			t.Fatal(err)
 		}
 		if crashed {
@@ -73,40 +73,40 @@ func damageable(t *testing.T, rng *rand.Rand, crashed bool) (*crashdisk.Disk, ma
 	return fs, l.snapshot()
 }
 
-// damage is one thing done to one file.
-type damage struct {
+// corruption is one corruption of one file.
+type corruption struct {
 	kind string
 	what string
 	file string
 	do   func(data []byte) []byte // nil: delete
 }
 
-// storeDamages returns the damages to try on a store. Tables are many and alike, so outside a soak
-// run the oldest and the newest get every damage, and each of the others gets one at random.
-func storeDamages(t *testing.T, fs vfs.FS, rng *rand.Rand) (all []damage) {
+// storeCorruptions returns the corruptions to try on a store. Tables are many and alike, so outside a soak
+// run the oldest and the newest get every corruption, and each of the others gets one at random.
+func storeCorruptions(t *testing.T, fs vfs.FS, rng *rand.Rand) (all []corruption) {
 	t.Helper()
 	files := slices.Sorted(slices.Values(listFiles(t, fs, "store")))
-	tables := slices.DeleteFunc(slices.Clone(files), func(file string) bool { return class(file) != ".sst" })
+	tables := slices.DeleteFunc(slices.Clone(files), func(file string) bool { return fileKind(file) != ".sst" })
 	for _, file := range files {
-		ds := damages(t, fs, file, rng)
+		ds := fileCorruptions(t, fs, file, rng)
 		if i := slices.Index(tables, file); i > 0 && i < len(tables)-1 && !soak() {
 			ds = ds[rng.IntN(len(ds)):][:1]
 		}
 		all = append(all, ds...)
 	}
-	return slices.DeleteFunc(all, func(damage) bool { return !storagetest.Chosen(rng) })
+	return slices.DeleteFunc(all, func(corruption) bool { return !storagetest.Chosen(rng) })
 }
 
-func damages(t *testing.T, fs vfs.FS, file string, rng *rand.Rand) []damage {
+func fileCorruptions(t *testing.T, fs vfs.FS, file string, rng *rand.Rand) []corruption {
 	t.Helper()
 	data, err := readFile(fs, file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := []damage{{kind: "delete", what: "deleted", file: file}}
+	out := []corruption{{kind: "delete", what: "deleted", file: file}}
 	for _, n := range []int{0, len(data) / 2, len(data) - 1} {
 		if n >= 0 && n < len(data) {
-			out = append(out, damage{"cut", fmt.Sprintf("cut to %d of %d", n, len(data)), file, func(b []byte) []byte { return b[:n] }})
+			out = append(out, corruption{"cut", fmt.Sprintf("cut to %d of %d", n, len(data)), file, func(b []byte) []byte { return b[:n] }})
 		}
 	}
 	if len(data) == 0 {
@@ -119,51 +119,51 @@ func damages(t *testing.T, fs vfs.FS, file string, rng *rand.Rand) []damage {
 			used--
 		}
 	}
-	for range damageFlips() {
+	for range flipsPerFile() {
 		positions = append(positions, rng.IntN(used))
 	}
 	for _, p := range positions {
 		bit := byte(1) << rng.IntN(8)
-		out = append(out, damage{"flip", fmt.Sprintf("bit %#x of byte %d of %d flipped", bit, p, len(data)), file,
+		out = append(out, corruption{"flip", fmt.Sprintf("bit %#x of byte %d of %d flipped", bit, p, len(data)), file,
 			func(b []byte) []byte { b[p] ^= bit; return b }})
 	}
 	return out
 }
 
-// judge opens a damaged copy and returns what the store said.
-func (d damage) judge(t *testing.T, base *crashdisk.Disk, acked map[claim.Key]claim.Record) string {
+// openAndCheck opens a corrupted copy of the disk, fails the test on silent loss, and returns the outcome for the log.
+func (d corruption) openAndCheck(t *testing.T, base *crashdisk.Disk, acked map[claim.Key]claim.Record) string {
 	t.Helper()
 	fs := base.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 	d.apply(t, fs)
 	clock := storagetest.NewClock(epoch)
-	s, err := Open(small(Config{Dir: "store", FS: fs, Clock: clock.Now, Fatal: func(m string) { panic(m) }}))
+	s, err := Open(withSmallBuffers(Config{Dir: "store", FS: fs, Clock: clock.Now, Fatal: func(m string) { panic(m) }}))
 	if errors.Is(err, storage.ErrDamaged) {
 		return "refused"
 	}
 	if err != nil {
-		t.Errorf("%s %s: refused without saying that it is damaged: %v", d.file, d.what, err)
-		return "refused oddly"
+		t.Errorf("%s %s: Open = %v, want nil or ErrDamaged", d.file, d.what, err)
+		return "refused with another error"
 	}
 	defer func() {
 		if err := s.Close(); err != nil {
 			t.Errorf("%s %s: close: %v", d.file, d.what, err)
 		}
 	}()
-	err = verify(s, acked)
+	err = checkHasAcked(s, acked)
 	switch {
 	case err == nil:
 		return "intact"
 	case errors.Is(err, storage.ErrDamaged):
 		if err := s.Ready(context.Background()); !errors.Is(err, storage.ErrDamaged) {
-			t.Errorf("%s %s: ready after damage was seen: %v", d.file, d.what, err)
+			t.Errorf("%s %s: Ready = %v after a corrupt read, want ErrDamaged", d.file, d.what, err)
 		}
-		return "said damaged"
+		return "reported corruption"
 	}
 	t.Errorf("%s %s: %v", d.file, d.what, err)
 	return "LOST"
 }
 
-func (d damage) apply(t *testing.T, fs vfs.FS) {
+func (d corruption) apply(t *testing.T, fs vfs.FS) {
 	t.Helper()
 	data, err := readFile(fs, d.file)
 	if err != nil {
@@ -207,8 +207,8 @@ func listFiles(t *testing.T, fs vfs.FS, dir string) []string {
 	return out
 }
 
-// class names the kind of a file.
-func class(file string) string {
+// fileKind names the kind of a file.
+func fileKind(file string) string {
 	name := path.Base(file)
 	switch {
 	case strings.HasPrefix(name, "MANIFEST"), strings.HasPrefix(name, "OPTIONS"):

@@ -21,16 +21,16 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// valve lets syncs through, or holds or fails them.
-type valve struct {
+// syncFaults blocks or fails file syncs on demand.
+type syncFaults struct {
 	mu   sync.Mutex
-	gate chan struct{} // nil: open
+	gate chan struct{} // if set, syncs wait until it is closed
 	err  error
 }
 
-func (v *valve) String() string { return "valve" }
+func (v *syncFaults) String() string { return "syncFaults" }
 
-func (v *valve) MaybeError(op errorfs.Op) error {
+func (v *syncFaults) MaybeError(op errorfs.Op) error {
 	if op.Kind != errorfs.OpFileSyncData && op.Kind != errorfs.OpFileSync {
 		return nil
 	}
@@ -43,49 +43,47 @@ func (v *valve) MaybeError(op errorfs.Op) error {
 	return err
 }
 
-func (v *valve) set(gate chan struct{}, err error) {
+func (v *syncFaults) set(gate chan struct{}, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.gate, v.err = gate, err
 }
 
-// TestStalledDisk: two seconds after the disk stops answering, claims are
-// refused at the door; they are taken again when it answers.
-func TestStalledDisk(t *testing.T) {
+func TestStalledDiskRejectsClaimsUntilItRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := &valve{}
-		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: time.Now})
+		syncs := &syncFaults{}
+		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), syncs), Clock: time.Now})
 		ctx, cancel := context.WithCancel(t.Context())
 		ran := make(chan error, 1)
 		go func() { ran <- s.Run(ctx) }()
 		insertMany(t, s, "before", 1)
 
 		gate := make(chan struct{})
-		v.set(gate, nil)
-		inside := make(chan error, 1)
-		callerCtx, leave := context.WithTimeout(ctx, time.Second)
-		defer leave()
+		syncs.set(gate, nil)
+		inFlight := make(chan error, 1)
+		callerCtx, cancelCaller := context.WithTimeout(ctx, time.Second)
+		defer cancelCaller()
 		go func() {
 			_, err := s.InsertOrGet(callerCtx, []claim.Request{testRequest("inside", claim.AttemptID{1})})
-			inside <- err
+			inFlight <- err
 		}()
-		if err := <-inside; !errors.Is(err, storage.ErrUnknown) {
-			t.Errorf("a caller that left while the disk was stalled: %v, want ErrUnknown", err)
+		if err := <-inFlight; !errors.Is(err, storage.ErrUnknown) {
+			t.Errorf("claim that timed out during the stall = %v, want ErrUnknown", err)
 		}
 		time.Sleep(heartbeatInterval + StallMaxDefault)
 		synctest.Wait()
 		if err := s.Ready(ctx); !errors.Is(err, storage.ErrUnavailable) {
-			t.Errorf("ready on a stalled disk: %v", err)
+			t.Errorf("Ready on a stalled disk = %v, want ErrUnavailable", err)
 		}
 		_, err := s.InsertOrGet(ctx, []claim.Request{testRequest("outside", claim.AttemptID{1})})
 		if !errors.Is(err, storage.ErrUnavailable) {
-			t.Errorf("claim on a stalled disk: %v", err)
+			t.Errorf("claim on a stalled disk = %v, want ErrUnavailable", err)
 		}
-		v.set(nil, nil)
+		syncs.set(nil, nil)
 		close(gate)
 		synctest.Wait()
 		if err := s.Ready(ctx); err != nil {
-			t.Errorf("ready after the disk came back: %v", err)
+			t.Errorf("Ready after the disk recovered = %v, want nil", err)
 		}
 		insertMany(t, s, "after", 1)
 		cancel()
@@ -95,10 +93,9 @@ func TestStalledDisk(t *testing.T) {
 	})
 }
 
-// TestFailedSyncIsFatal: an operating system that lost a write may not say so
-// twice; the process ends, and nobody is told that the write is durable. It
-// runs in a process of its own.
-func TestFailedSyncIsFatal(t *testing.T) {
+// An operating system may report a lost write only once, so a retry is not safe. The
+// test runs a child process, which must exit without acknowledging the claim.
+func TestFailedSyncExitsTheProcessWithoutAcknowledging(t *testing.T) {
 	t.Parallel()
 	self, err := os.Executable()
 	if err != nil {
@@ -109,10 +106,10 @@ func TestFailedSyncIsFatal(t *testing.T) {
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) {
-		t.Fatalf("the process ended with %v\n%s", err, out)
+		t.Fatalf("child error = %v, want a non-zero exit\n%s", err, out)
 	}
 	if strings.Contains(string(out), "acknowledged") || !strings.Contains(string(out), "fatal store error") {
-		t.Fatalf("the process said: %s", out)
+		t.Fatalf("want a fatal store error and no acknowledgment in the child's output: %s", out)
 	}
 }
 
@@ -120,7 +117,7 @@ func TestFailedSyncIsFatal(t *testing.T) {
 const failedSyncEnv = "WARIFU_PEBBLE_FAILED_SYNC"
 
 func failedSync() {
-	v := &valve{}
+	v := &syncFaults{}
 	s, err := Open(Config{
 		Dir: "store", FS: errorfs.Wrap(vfs.NewMem(), v), Clock: time.Now,
 	})
@@ -133,7 +130,7 @@ func failedSync() {
 	fmt.Println("acknowledged:", err)
 }
 
-// spaceFS says how much space is left.
+// spaceFS reports a given amount of free space.
 type spaceFS struct {
 	vfs.FS
 	mu   sync.Mutex
@@ -146,21 +143,19 @@ func (f *spaceFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: f.free}, nil
 }
 
-// TestFreeSpace: claims are refused first; under the second limit bodies go,
-// completions never.
-func TestFreeSpace(t *testing.T) {
+func TestLowDiskRejectsNewClaimsThenDropsBodiesButCompletes(t *testing.T) {
 	t.Parallel()
 	fs := &spaceFS{FS: vfs.NewMem(), free: math.MaxUint64}
 	s := mustOpen(t, Config{FS: fs, Clock: storagetest.NewClock(epoch).Now, FreeClaimsMin: 1000, FreeBodiesMin: 100})
 	ctx := context.Background()
-	claimed := func(event string) storage.Found {
+	claimEvent := func(event string) storage.Found {
 		found, err := s.InsertOrGet(ctx, []claim.Request{testRequest(event, claim.AttemptID{1})})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return found[0]
 	}
-	left := func(n uint64) {
+	setFreeBytes := func(n uint64) {
 		fs.mu.Lock()
 		fs.free = n
 		fs.mu.Unlock()
@@ -173,9 +168,9 @@ func TestFreeSpace(t *testing.T) {
 			t.Errorf("%d bytes are free, %v; want %d", stats.FreeBytes, err, want)
 		}
 	}
-	left(math.MaxUint64)
-	first, second := claimed("a").Record, claimed("b").Record
-	done := func(rec claim.Record) storage.Found {
+	setFreeBytes(math.MaxUint64)
+	first, second := claimEvent("a").Record, claimEvent("b").Record
+	complete := func(rec claim.Record) storage.Found {
 		c := claim.Completion{Outcome: claim.Succeeded, Body: []byte("result")}.Summed()
 		found, err := s.Transition(ctx, []claim.Transition{{
 			Kind: claim.Complete, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Completion: &c,
@@ -185,30 +180,30 @@ func TestFreeSpace(t *testing.T) {
 		}
 		return found[0]
 	}
-	left(999)
-	if f := claimed("c"); !errors.Is(f.Err, storage.ErrFull) {
-		t.Errorf("a new claim with little space: %+v", f)
+	setFreeBytes(999)
+	if f := claimEvent("c"); !errors.Is(f.Err, storage.ErrFull) {
+		t.Errorf("new claim below FreeClaimsMin = %+v, want ErrFull", f)
 	}
-	if f := claimed("a"); f.Err != nil || f.Record.AttemptID != first.AttemptID {
-		t.Errorf("a known key with little space: %+v", f)
+	if f := claimEvent("a"); f.Err != nil || f.Record.AttemptID != first.AttemptID {
+		t.Errorf("existing key below FreeClaimsMin = %+v, want its record", f)
 	}
 	if err := s.Ready(ctx); !errors.Is(err, storage.ErrFull) {
-		t.Errorf("ready with little space: %v", err)
+		t.Errorf("Ready below FreeClaimsMin = %v, want ErrFull", err)
 	}
-	if f := done(first); f.Record.State != claim.Completed || string(f.Record.Completion.Body) != "result" {
-		t.Errorf("completion with little space: %+v", f)
+	if f := complete(first); f.Record.State != claim.Completed || string(f.Record.Completion.Body) != "result" {
+		t.Errorf("completion below FreeClaimsMin = %+v, want it stored with its body", f)
 	}
-	left(99)
-	if f := done(second); f.Record.State != claim.Completed || f.Record.Completion.Body != nil || f.Record.Completion.Omitted != claim.StoreFull {
-		t.Errorf("completion with hardly any space: %+v", f.Record.Completion)
+	setFreeBytes(99)
+	if f := complete(second); f.Record.State != claim.Completed || f.Record.Completion.Body != nil || f.Record.Completion.Omitted != claim.StoreFull {
+		t.Errorf("completion below FreeBodiesMin = %+v, want its body omitted as StoreFull", f.Record.Completion)
 	}
-	left(1000)
-	if f := claimed("c"); f.Err != nil {
-		t.Errorf("a new claim after space came back: %+v", f)
+	setFreeBytes(1000)
+	if f := claimEvent("c"); f.Err != nil {
+		t.Errorf("new claim at FreeClaimsMin = %+v, want no error", f)
 	}
 }
 
-func TestFreeBodiesMinIsComparedWithTheDefault(t *testing.T) {
+func TestFreeBodiesMinMustNotExceedTheDefaultFreeClaimsMin(t *testing.T) {
 	t.Parallel()
 	for free, valid := range map[uint64]bool{100: true, FreeClaimsMinDefault: true, FreeClaimsMinDefault + 1: false} {
 		err := Config{Dir: "store", Clock: storagetest.NewClock(epoch).Now, FreeBodiesMin: free}.validate()

@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// The expiry index lists event IDs, which contain "canary" here. Erasing them takes several steps.
 func TestEraseTenantRewritesALargeIndex(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
@@ -46,12 +47,12 @@ func TestEraseTenantRewritesALargeIndex(t *testing.T) {
 	}
 }
 
-func TestEraseDuringASweep(t *testing.T) {
+func TestSweepContinuesAfterATenantIsErasedMidPass(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now})
-	insertFor(t, s, purgedTenant, "a", 10)
-	kept := insertFor(t, s, keptTenant, "a", 10)
+	insertForTenant(t, s, purgedTenant, "a", 10)
+	kept := insertForTenant(t, s, keptTenant, "a", 10)
 	flushAll(t, s)
 	purgeAll(t, s, 100)
 	clock.Advance(claim.RetentionDefault + claim.SweepGrace + time.Hour)

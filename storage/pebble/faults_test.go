@@ -21,27 +21,27 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
-// trouble fails or holds file operations that match.
-type trouble struct {
+// fsFaults fails or blocks the file operations that match.
+type fsFaults struct {
 	mu    sync.Mutex
 	match func(errorfs.Op) bool // nil: none
 	gate  chan struct{}
-	met   chan struct{} // one token for an operation that was met
+	hit   chan struct{} // signaled when an operation matches
 	err   error
 }
 
-func (v *trouble) String() string { return "trouble" }
+func (v *fsFaults) String() string { return "fsFaults" }
 
-func (v *trouble) MaybeError(op errorfs.Op) error {
+func (v *fsFaults) MaybeError(op errorfs.Op) error {
 	v.mu.Lock()
-	met := v.match != nil && v.match(op)
+	matches := v.match != nil && v.match(op)
 	gate, err := v.gate, v.err
 	v.mu.Unlock()
-	if !met {
+	if !matches {
 		return nil
 	}
 	select {
-	case v.met <- struct{}{}:
+	case v.hit <- struct{}{}:
 	default:
 	}
 	if gate != nil {
@@ -50,35 +50,35 @@ func (v *trouble) MaybeError(op errorfs.Op) error {
 	return err
 }
 
-// fail makes matching operations fail, hold makes them wait for the gate.
-func (v *trouble) fail(match func(errorfs.Op) bool) {
+// fail makes matching operations fail. block makes them wait until the gate is closed.
+func (v *fsFaults) fail(match func(errorfs.Op) bool) {
 	v.set(match, nil, errors.New("no space left on device"))
 }
-func (v *trouble) hold(match func(errorfs.Op) bool) (gate chan struct{}) {
+func (v *fsFaults) block(match func(errorfs.Op) bool) (gate chan struct{}) {
 	gate = make(chan struct{})
 	v.set(match, gate, nil)
 	return gate
 }
-func (v *trouble) end() { v.set(nil, nil, nil) }
+func (v *fsFaults) stop() { v.set(nil, nil, nil) }
 
-func (v *trouble) set(match func(errorfs.Op) bool, gate chan struct{}, err error) {
+func (v *fsFaults) set(match func(errorfs.Op) bool, gate chan struct{}, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.match, v.gate, v.err = match, gate, err
 }
 
-func newTrouble() *trouble { return &trouble{met: make(chan struct{}, 1)} }
+func newFSFaults() *fsFaults { return &fsFaults{hit: make(chan struct{}, 1)} }
 
-func makesLog(op errorfs.Op) bool {
+func createsLogSegment(op errorfs.Op) bool {
 	return op.Kind == errorfs.OpCreate && strings.Contains(op.Path, walPrefix)
 }
 
-func makesFlush(op errorfs.Op) bool {
+func createsFlushFile(op errorfs.Op) bool {
 	return op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, flushName)
 }
 
-func makesTable(op errorfs.Op) bool {
-	return op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".sst") && !makesFlush(op)
+func createsCompactedTable(op errorfs.Op) bool {
+	return op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".sst") && !createsFlushFile(op)
 }
 
 func syncsLog(op errorfs.Op) bool {
@@ -93,35 +93,35 @@ func fillSegment(t *testing.T, s *Store) {
 	}
 }
 
-// TestFlushAheadOfARotation: the segment that a flush names as the one a start
-// begins with stays, also when it is sealed while the flush is under way.
-func TestFlushAheadOfARotation(t *testing.T) {
+// A flush records the log segment at which recovery must start. That segment must be
+// kept, even if the log seals it during the flush.
+func TestFlushDuringLogRotationLosesNoClaim(t *testing.T) {
 	t.Parallel()
-	log, table := newTrouble(), newTrouble()
+	log, table := newFSFaults(), newFSFaults()
 	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: errorfs.Wrap(errorfs.Wrap(fs, log), table), Clock: clock.Now, MemTableBytes: 1 << 20})
 	fillSegment(t, s)
-	logGate, tableGate := log.hold(syncsLog), table.hold(makesFlush)
+	logGate, tableGate := log.block(syncsLog), table.block(createsFlushFile)
 	claimed := make(chan error, 1)
 	go func() {
 		_, err := s.InsertOrGet(context.Background(), []claim.Request{testRequest("last", claim.AttemptID{1})})
 		claimed <- err
 	}()
-	<-log.met // the seal is under way, and the claim in memory only
+	<-log.hit // the seal is in flight, and the claim is only in memory
 	s.mu.Lock()
 	s.freeze()
 	s.mu.Unlock()
-	<-table.met // the flush knows its segment
-	log.end()
+	<-table.hit // the flush has chosen its segment
+	log.stop()
 	close(logGate)
 	if err := <-claimed; err != nil {
 		t.Fatal(err)
 	}
 	m := s.oldestFrozen()
-	table.end()
+	table.stop()
 	close(tableGate)
 	<-m.flushed
-	for n := 0; s.wal.mu.cur.off <= s.wal.mu.cur.size/2; n++ { // a segment that was let go would be used again
+	for n := 0; s.wal.mu.cur.off <= s.wal.mu.cur.size/2; n++ { // would overwrite a segment that was wrongly released
 		insertMany(t, s, fmt.Sprintf("after%d", n), 1)
 	}
 	if err := s.Close(); err != nil {
@@ -132,32 +132,32 @@ func TestFlushAheadOfARotation(t *testing.T) {
 	again.mustGet(t, "after0-0")
 }
 
-// TestEnlargedSegmentIsDurable: a frame that does not fit into the prepared
-// segment goes into a larger one, whose name survives a power cut.
-func TestEnlargedSegmentIsDurable(t *testing.T) {
+// A frame that does not fit into the prepared log segment goes into a larger file, whose
+// directory entry must be synced.
+func TestEnlargedLogSegmentSurvivesAPowerFailure(t *testing.T) {
 	t.Parallel()
-	v := newTrouble()
+	v := newFSFaults()
 	fs, clock := crashdisk.New(), storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: errorfs.Wrap(fs, v), Clock: clock.Now, MemTableBytes: 1 << 20})
 	for n := 0; s.wal.mu.cur.off <= s.wal.mu.cur.size/2; n++ {
 		insertMany(t, s, fmt.Sprintf("fill%d", n), 1)
 	}
 	after := segmentName(s.wal.mu.cur.number + 2)
-	gate := v.hold(func(op errorfs.Op) bool { return makesLog(op) && strings.HasSuffix(op.Path, after) })
+	gate := v.block(func(op errorfs.Op) bool { return createsLogSegment(op) && strings.HasSuffix(op.Path, after) })
 	defer close(gate)
 	rec := claimOne(t, s, "big", testRng())
 	big := claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, 100<<10)}.Summed()
-	transition(t, s, claim.Complete, rec, &big)
+	mustTransition(t, s, claim.Complete, rec, &big)
 	fs = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0, RNG: testRng()})
 	again := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 	if got := again.mustGet(t, "big"); got.State != claim.Completed {
-		t.Fatalf("acknowledged, and now %v", got.State)
+		t.Fatalf("state after the crash = %v, want the acknowledged completion", got.State)
 	}
 }
 
-// TestNothingThatCallersWriteIsAFrame: a result in the shape of a frame is not
-// replayed where a power cut took the frame that it is in.
-func TestNothingThatCallersWriteIsAFrame(t *testing.T) {
+// The result body is a well-formed, block-aligned log frame that deletes another record.
+// The test then zeroes the header of the frame around it, as a power failure could.
+func TestResultThatLooksLikeALogFrameIsNotReplayed(t *testing.T) {
 	t.Parallel()
 	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now, MemTableBytes: 1 << 20})
@@ -170,7 +170,7 @@ func TestNothingThatCallersWriteIsAFrame(t *testing.T) {
 	lead := padding(frameHeader + metaLen + 4 + opHeaderLen + len(appendRecordKey(nil, &evil.Key)))
 	c := claim.Completion{Outcome: claim.Succeeded, Body: append(append(make([]byte, lead), forged...), make([]byte, 100)...)}.Summed()
 	segment, from := s.wal.mu.cur.number, s.wal.mu.cur.off
-	transition(t, s, claim.Complete, evil, &c)
+	mustTransition(t, s, claim.Complete, evil, &c)
 	half := (s.wal.mu.cur.off - from) / 2
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -190,9 +190,8 @@ func TestNothingThatCallersWriteIsAFrame(t *testing.T) {
 	mustOpen(t, Config{FS: fs, Clock: clock.Now}).mustGet(t, "victim")
 }
 
-// TestNoncesDiffer: no two segments share a nonce, also not one and the one that
-// took its file.
-func TestNoncesDiffer(t *testing.T) {
+// This includes a segment that reuses the file of an earlier one.
+func TestEveryLogSegmentHasADistinctNonce(t *testing.T) {
 	t.Parallel()
 	l := newTestLog(t)
 	seen := map[uint64]uint64{}
@@ -208,49 +207,48 @@ func TestNoncesDiffer(t *testing.T) {
 		}
 	}
 	if len(seen) < 10 {
-		t.Fatalf("only %d segments", len(seen))
+		t.Fatalf("wrote only %d segments, want at least 10", len(seen))
 	}
 }
 
-// TestFullDiskIsNotDamage: a start that finds no room says so, leaves nothing
-// behind, and has lost nothing: there is nothing to restore.
-func TestFullDiskIsNotDamage(t *testing.T) {
+// ErrDamaged would send the operator to a backup, although nothing is lost.
+func TestOpenOnAFullDiskFailsWithoutReportingCorruption(t *testing.T) {
 	t.Parallel()
-	for name, match := range map[string]func(errorfs.Op) bool{"log": makesLog, "table": makesFlush} {
+	for name, match := range map[string]func(errorfs.Op) bool{"log": createsLogSegment, "table": createsFlushFile} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			v, fs := newTrouble(), vfs.NewMem()
-			cfg := small(Config{Dir: "store", FS: errorfs.Wrap(fs, v), Clock: storagetest.NewClock(epoch).Now})
-			refused := func(when string) {
+			faults, fs := newFSFaults(), vfs.NewMem()
+			cfg := withSmallBuffers(Config{Dir: "store", FS: errorfs.Wrap(fs, faults), Clock: storagetest.NewClock(epoch).Now})
+			wantOpenFails := func(when string) {
 				t.Helper()
 				if _, err := Open(cfg); err == nil || errors.Is(err, storage.ErrDamaged) {
-					t.Errorf("%s: %v, want an error that is not damage", when, err)
+					t.Errorf("%s: Open = %v, want an error other than ErrDamaged", when, err)
 				}
 			}
-			v.fail(match)
-			refused("a new store")
-			v.end()
+			faults.fail(match)
+			wantOpenFails("a new store")
+			faults.stop()
 			s := mustOpen(t, cfg)
 			insertMany(t, s, "a", 5)
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			v.fail(match)
+			faults.fail(match)
 			for range 3 {
-				refused("a store with claims")
+				wantOpenFails("a store with claims")
 			}
-			v.end()
+			faults.stop()
 			if left, err := segments(fs, "store"); err != nil || len(left) > 2 {
-				t.Errorf("starts that failed left segments %v: %v", left, err)
+				t.Errorf("failed starts left segments %v, error %v; want at most 2", left, err)
 			}
 			mustOpen(t, cfg).mustGet(t, "a-4")
 		})
 	}
 }
 
-// TestSweepOfAnEntryThatBecomesDue: an entry of which a step saw a part before
-// all of it was due is not used up by the next step.
-func TestSweepOfAnEntryThatBecomesDue(t *testing.T) {
+// An expiry index entry lists many keys. If a sweep step skips some because they are
+// not yet due, the next step must not delete the entry.
+func TestIndexEntryThatBecomesDueMidSweepOrphansNoRecord(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now, MemTableBytes: 1 << 20})
@@ -260,20 +258,20 @@ func TestSweepOfAnEntryThatBecomesDue(t *testing.T) {
 	clock.Advance(claim.DefaultPolicy().Retention + s.cfg.SweepGrace - 400*time.Millisecond)
 	out, err := s.Sweep(context.Background(), storage.Sweep{Limit: 3})
 	if err != nil || out.Deleted != 0 || out.Cursor == nil {
-		t.Fatalf("%+v, %v", out, err)
+		t.Fatalf("first step = %+v, %v; want nothing deleted and a cursor", out, err)
 	}
 	clock.Advance(time.Second)
 	if _, err := s.Sweep(context.Background(), storage.Sweep{Limit: 100, Cursor: out.Cursor}); err != nil {
 		t.Fatal(err)
 	}
-	flushAll(t, s) // what is used up is gone now
+	flushAll(t, s) // drops the index entries that the sweep finished
 	sweepAll(t, s, 100)
 	if records, entries := listAll(t, s, 100), countKeys(t, s, expiryPrefix); len(records) != 0 || entries != 0 {
-		t.Fatalf("%d records and %d index entries are left", len(records), entries)
+		t.Fatalf("%d records and %d index entries are left, want none", len(records), entries)
 	}
 }
 
-// TestFullFilterIsRebuiltAfterAFailure: one failure does not leave it full.
+// The disk is stalled during the first rebuild.
 func TestFullFilterIsRebuiltAfterAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: time.Now, MemTableBytes: 1 << 20, FilterKeysMin: 100})
@@ -292,7 +290,7 @@ func TestFullFilterIsRebuiltAfterAFailure(t *testing.T) {
 		time.Sleep(rebuildRetry)
 		synctest.Wait()
 		if st := filterStats(t, s); st.Rebuilds == 0 {
-			t.Errorf("never rebuilt: %+v", st)
+			t.Errorf("filter stats = %+v, want a rebuild", st)
 		}
 		cancel()
 		if err := <-ran; err != nil {
@@ -301,15 +299,13 @@ func TestFullFilterIsRebuiltAfterAFailure(t *testing.T) {
 	})
 }
 
-// TestCloseBehindAFailingFlush: a sweep that waits for a flush, and writers that
-// wait for room, do not hold up Close.
-func TestCloseBehindAFailingFlush(t *testing.T) {
+func TestCloseUnblocksCallsThatWaitForAStuckFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v, clock := newTrouble(), storagetest.NewClock(epoch)
-		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: clock.Now})
+		faults, clock := newFSFaults(), storagetest.NewClock(epoch)
+		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: clock.Now})
 		insertMany(t, s, "a", 10)
 		clock.Advance(1000 * time.Hour)
-		gate := v.hold(makesFlush)
+		gate := faults.block(createsFlushFile)
 		ended := make(chan error, 3)
 		go func() {
 			_, err := s.Sweep(context.Background(), storage.Sweep{Limit: 10})
@@ -333,7 +329,7 @@ func TestCloseBehindAFailingFlush(t *testing.T) {
 				t.Errorf("ended with %v, want ErrClosed", err)
 			}
 		}
-		v.end()
+		faults.stop()
 		close(gate)
 		if err := <-closed; err != nil {
 			t.Error(err)
@@ -341,29 +337,28 @@ func TestCloseBehindAFailingFlush(t *testing.T) {
 	})
 }
 
-// TestNextSegmentIsTriedAgain: a segment that could not be prepared for want of
-// room does not end the process when there is room again.
-func TestNextSegmentIsTriedAgain(t *testing.T) {
+// Preparing the next segment fails on a full disk. The process must not exit if there is
+// space by the time that it needs the segment.
+func TestFailedLogSegmentPreparationIsRetried(t *testing.T) {
 	t.Parallel()
-	v := newTrouble()
-	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
-	v.fail(makesLog)
+	faults := newFSFaults()
+	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
+	faults.fail(createsLogSegment)
 	for n := 0; s.wal.mu.cur.off <= s.wal.mu.cur.size/2; n++ {
 		insertMany(t, s, fmt.Sprintf("fill%d", n), 1)
 	}
-	<-v.met
-	v.end()
+	<-faults.hit
+	faults.stop()
 	insertMany(t, s, "after", 20*claim.BatchItemsMax)
 }
 
-// TestCompactionsThatFailed: once they can go on, writers can.
-func TestCompactionsThatFailed(t *testing.T) {
+func TestWritesResumeAfterFailedCompactions(t *testing.T) {
 	t.Parallel()
-	v := newTrouble()
-	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: storagetest.NewClock(epoch).Now})
-	v.fail(makesTable)
-	insert := func(name string, longest time.Duration) error {
-		ctx, cancel := context.WithTimeout(t.Context(), longest)
+	faults := newFSFaults()
+	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: storagetest.NewClock(epoch).Now})
+	faults.fail(createsCompactedTable)
+	insert := func(name string, timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		_, err := s.InsertOrGet(ctx, []claim.Request{testRequest(name, claim.AttemptID{1})})
 		return err
@@ -373,7 +368,7 @@ func TestCompactionsThatFailed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	v.end()
+	faults.stop()
 	for n := range 200 { // more than memory holds
 		if err := insert(fmt.Sprintf("late-%d", n), time.Minute); err != nil {
 			t.Fatal(err)
@@ -381,42 +376,42 @@ func TestCompactionsThatFailed(t *testing.T) {
 	}
 }
 
-// TestBodyOfAnotherLife: a reader that has the record of one life does not get
-// the body of the next.
-func TestBodyOfAnotherLife(t *testing.T) {
+// A reader has read a record but not yet its out-of-line body. Meanwhile, the event is
+// forgotten and completed again. The reader must get the new record with the new body.
+func TestReaderNeverPairsARecordWithALaterGenerationsBody(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
 	result := func(fill string) *claim.Completion {
 		c := claim.Completion{Outcome: claim.Succeeded, Body: []byte(strings.Repeat(fill, inlineBodyMax+1))}.Summed()
 		return &c
 	}
-	done := transition(t, s, claim.Complete, claimOne(t, s, "a", testRng()), result("1"))
+	done := mustTransition(t, s, claim.Complete, claimOne(t, s, "a", testRng()), result("1"))
 	encoded := appendRecordKey(nil, &done.Key)
 	var read claim.Record
 	s.mu.Lock()
-	aside, err := s.readLocked(maphash.Bytes(s.seed, encoded), encoded, done.Key, &read)
+	outOfLine, err := s.readLocked(maphash.Bytes(s.seed, encoded), encoded, done.Key, &read)
 	s.mu.Unlock()
-	if err != nil || !aside {
-		t.Fatalf("aside %v, %v", aside, err)
+	if err != nil || !outOfLine {
+		t.Fatalf("readLocked: out of line %v, error %v; want an out-of-line body", outOfLine, err)
 	}
-	swap(t, s, claim.NewSwap(claim.Forget, &done, nil))
-	gone, anew := s.mustGet(t, "a"), testRequest("a", claim.AttemptID{9})
-	swap(t, s, claim.NewSwap(claim.BeginAnew, &gone, &anew))
-	transition(t, s, claim.Complete, s.mustGet(t, "a"), result("2"))
+	mustSwap(t, s, claim.NewSwap(claim.Forget, &done, nil))
+	tombstone, reclaim := s.mustGet(t, "a"), testRequest("a", claim.AttemptID{9})
+	mustSwap(t, s, claim.NewSwap(claim.BeginAnew, &tombstone, &reclaim))
+	mustTransition(t, s, claim.Complete, s.mustGet(t, "a"), result("2"))
 	if err := s.readBody(encoded, &read); err != nil {
 		t.Fatal(err)
 	}
-	if read.AttemptID != anew.Attempt || read.Completion.Body[0] != '2' || !read.Completion.Same(result("2")) {
-		t.Fatalf("attempt %v has a body that begins with %q", read.AttemptID, read.Completion.Body[0])
+	if read.AttemptID != reclaim.Attempt || read.Completion.Body[0] != '2' || !read.Completion.Same(result("2")) {
+		t.Fatalf("read attempt %v with a body that starts with %q, want the second attempt and its body", read.AttemptID, read.Completion.Body[0])
 	}
 }
 
-func TestLogSegmentsHaveRoom(t *testing.T) {
+func TestOpenRejectsTooSmallOrUnalignedLogSegments(t *testing.T) {
 	t.Parallel()
 	for size, want := range map[int64]bool{blockBytes: false, 3 * blockBytes: false, logSegmentBytesMin + 1: false, logSegmentBytesMin: true} {
 		s, err := Open(Config{Dir: "store", FS: vfs.NewMem(), Clock: time.Now, LogSegmentBytes: size})
 		if (err == nil) != want {
-			t.Errorf("%d bytes: %v", size, err)
+			t.Errorf("Open with segments of %d bytes = %v, want valid: %v", size, err, want)
 		}
 		if err == nil {
 			if err := s.Close(); err != nil {

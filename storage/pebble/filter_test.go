@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// insertMany claims the events prefix-0 to prefix-(n-1).
 func insertMany(t *testing.T, s *Store, prefix string, n int) {
 	t.Helper()
 	for from := 0; from < n; from += claim.BatchItemsMax {
@@ -38,7 +39,8 @@ func filterStats(t *testing.T, s *Store) storage.FilterStats {
 	return st.Filter
 }
 
-func TestFilterOfANewStoreIsComplete(t *testing.T) {
+// The Bloom filter lets a claim of a new key skip the read. It is ready once it holds every stored key.
+func TestNewStoreSkipsReadsForNewKeysAtOnce(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	insertMany(t, s, "a", 1000)
@@ -60,24 +62,22 @@ func TestFilterIsNotUsedBeforeItsScan(t *testing.T) {
 	if st := filterStats(t, s); st.Ready {
 		t.Fatalf("ready before a scan: %+v", st)
 	}
-	insertMany(t, s, "old", 700) // all taken: a filter used too early would grant them again
+	insertMany(t, s, "old", 700) // duplicates: a filter used too early would grant them again
 	insertMany(t, s, "young", 300)
 	if err := s.RebuildFilter(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	st := filterStats(t, s)
 	if !st.Ready || st.Keys != 1000 || st.Rebuilds != 1 || st.Skipped != 0 {
-		t.Fatalf("after the scan: %+v", st)
+		t.Fatalf("filter after the scan = %+v, want ready with 1000 keys, 1 rebuild and no skipped reads", st)
 	}
 	found, err := s.InsertOrGet(context.Background(), []claim.Request{testRequest("old-5", claim.AttemptID{9})})
 	if err != nil || found[0].Record.AttemptID != (claim.AttemptID{1}) {
-		t.Fatalf("%+v, %v", found, err)
+		t.Fatalf("duplicate = %+v, %v; want the first attempt's record", found, err)
 	}
 }
 
-// TestFilterRebuildUnderWrites: keys written while a generation is built are
-// in it.
-func TestFilterRebuildUnderWrites(t *testing.T) {
+func TestRebuiltFilterHasTheKeysWrittenDuringTheRebuild(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, FilterKeysMin: 64})
 	var wg sync.WaitGroup
@@ -112,34 +112,32 @@ func TestFilterRebuildUnderWrites(t *testing.T) {
 	}
 }
 
-// TestFilterGrows: a full filter asks to be rebuilt larger.
-func TestFilterGrows(t *testing.T) {
+func TestFullFilterIsRebuiltLarger(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, FilterKeysMin: 128})
 	insertMany(t, s, "a", 100)
 	select {
 	case <-s.filter.rebuild:
-		t.Fatal("asked to grow before it was full")
+		t.Fatal("the filter requested a rebuild before it was full")
 	default:
 	}
 	insertMany(t, s, "b", 100)
 	select {
 	case <-s.filter.rebuild:
 	default:
-		t.Fatal("full and did not ask to grow")
+		t.Fatal("the full filter did not request a rebuild")
 	}
 	before := filterStats(t, s).Bytes
 	if err := s.RebuildFilter(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	if after := filterStats(t, s).Bytes; after <= before {
-		t.Fatalf("%d bytes after %d", after, before)
+		t.Fatalf("the rebuilt filter has %d bytes, want more than %d", after, before)
 	}
 }
 
-// TestFilterAudit: a stored key that the filter denies is found by the audit,
-// and the filter is dropped.
-func TestFilterAudit(t *testing.T) {
+// One in auditEvery skipped reads is made anyway, to check the filter.
+func TestAuditDetectsAFalseNegativeAndDisablesTheFilter(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	insertMany(t, s, "a", 10)
@@ -149,18 +147,18 @@ func TestFilterAudit(t *testing.T) {
 	s.mu.Unlock()
 	again := []claim.Request{testRequest("a-3", claim.AttemptID{7})}
 	if _, err := s.InsertOrGet(context.Background(), again); !errors.Is(err, storage.ErrUnavailable) {
-		t.Fatalf("a denied key was answered: %v", err)
+		t.Fatalf("claim of a key that the filter lost = %v, want ErrUnavailable", err)
 	}
 	if st := filterStats(t, s); st.Ready || st.AuditHits != 1 {
-		t.Fatalf("after a hit: %+v", st)
+		t.Fatalf("filter = %+v, want it not ready, with 1 audit hit", st)
 	}
 	found, err := s.InsertOrGet(context.Background(), again)
 	if err != nil || found[0].Record.AttemptID != (claim.AttemptID{1}) {
-		t.Fatalf("without the filter: %+v, %v", found, err)
+		t.Fatalf("resent claim = %+v, %v; want the first attempt's record", found, err)
 	}
 }
 
-func TestHashesDifferPerProcess(t *testing.T) {
+func TestEachStoreHasItsOwnHashSeed(t *testing.T) {
 	t.Parallel()
 	a := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	b := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
@@ -169,8 +167,7 @@ func TestHashesDifferPerProcess(t *testing.T) {
 	}
 }
 
-// TestFilterFalsePositiveRate holds the figure that the constants promise.
-func TestFilterFalsePositiveRate(t *testing.T) {
+func TestFullFilterHasAboutOnePercentFalsePositives(t *testing.T) {
 	t.Parallel()
 	const n = 1 << 14
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, FilterKeysMin: n})
@@ -191,8 +188,7 @@ func TestFilterFalsePositiveRate(t *testing.T) {
 	}
 }
 
-// TestFilterIsSizedBeforeItsScan: a store that comes back with many keys needs
-// one scan, not two.
+// A filter that is too small would be full at once, and need a second scan.
 func TestFilterIsSizedBeforeItsScan(t *testing.T) {
 	t.Parallel()
 	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)

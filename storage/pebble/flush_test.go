@@ -8,9 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestIdleMemoryIsWrittenOut: what rests in memory goes to the engine; a little of
-// it, or what was written to since, stays.
-func TestIdleMemoryIsWrittenOut(t *testing.T) {
+// freezeIdle takes the size from its previous call. It flushes a memtable that has barely
+// grown since, unless the memtable is small.
+func TestIdleMemtableIsFlushedUnlessItIsSmall(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
 	active := func() *memtable {
@@ -22,18 +22,18 @@ func TestIdleMemoryIsWrittenOut(t *testing.T) {
 	first := active()
 	seen := s.freezeIdle(memtableSize{})
 	if s.freezeIdle(seen); active() != first {
-		t.Fatal("a little was written out")
+		t.Fatal("a small memtable was flushed")
 	}
 	insertMany(t, s, "b", 300)
 	now := s.freezeIdle(seen)
 	if active() != first || now.bytes <= seen.bytes {
-		t.Fatalf("%d bytes were seen, %d are there, and what is written to was written out", seen.bytes, now.bytes)
+		t.Fatalf("memtable went from %d to %d bytes, want it to grow and stay active", seen.bytes, now.bytes)
 	}
-	insertMany(t, s, "c", 1) // a server at rest writes a little
+	insertMany(t, s, "c", 1) // even an idle server writes a little
 	s.freezeIdle(now)
 	<-first.flushed
-	if rests := active().bytes; rests != 0 {
-		t.Errorf("%d bytes are in memory", rests)
+	if remaining := active().bytes; remaining != 0 {
+		t.Errorf("%d bytes remain in the active memtable, want 0", remaining)
 	}
 	s.mustGet(t, "a-3")
 }

@@ -13,21 +13,20 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// TestLaterFormatIsRefused: whoever goes back to a program that does not know the
-// store's layout is told so, and the store stays as it was for the program that does.
-func TestLaterFormatIsRefused(t *testing.T) {
+// After a downgrade, the files must stay usable for the newer binary.
+func TestOpenRejectsANewerFormatAndChangesNoFile(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		alter func(t *testing.T, dir string)
-		says  string
+		alter     func(t *testing.T, dir string)
+		wantError string
 	}{
-		"layout": {laterIdentity, fmt.Sprintf("has format %d but this binary supports %d", identityFormat+1, identityFormat)},
-		"engine": {laterEngine, "format"},
+		"layout": {raiseStoreFormat, fmt.Sprintf("has format %d but this binary supports %d", identityFormat+1, identityFormat)},
+		"engine": {raiseEngineFormat, "format"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			s, err := Open(small(Config{Dir: dir, Clock: time.Now}))
+			s, err := Open(withSmallBuffers(Config{Dir: dir, Clock: time.Now}))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -35,22 +34,22 @@ func TestLaterFormatIsRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.alter(t, dir)
-			before := contents(t, dir)
-			if s, err = Open(small(Config{Dir: dir, Clock: time.Now})); err == nil {
-				t.Error("it was opened")
+			before := readTree(t, dir)
+			if s, err = Open(withSmallBuffers(Config{Dir: dir, Clock: time.Now})); err == nil {
+				t.Error("Open accepted a newer format")
 				err = s.Close()
 			}
-			if err == nil || !strings.Contains(err.Error(), c.says) {
-				t.Errorf("it says %v, want %q", err, c.says)
+			if err == nil || !strings.Contains(err.Error(), c.wantError) {
+				t.Errorf("Open = %v, want an error with %q", err, c.wantError)
 			}
-			if after := contents(t, dir); !maps.Equal(before, after) {
-				t.Errorf("it was %v\nand is %v", before, after)
+			if after := readTree(t, dir); !maps.Equal(before, after) {
+				t.Errorf("Open changed the files from %v\nto %v", before, after)
 			}
 		})
 	}
 }
 
-func laterIdentity(t *testing.T, dir string) {
+func raiseStoreFormat(t *testing.T, dir string) {
 	t.Helper()
 	file := filepath.Join(dir, identityName)
 	text, err := os.ReadFile(file)
@@ -71,21 +70,21 @@ func laterIdentity(t *testing.T, dir string) {
 	}
 }
 
-// laterEngine raises the engine's format, which is part of a file's name.
-func laterEngine(t *testing.T, dir string) {
+// raiseEngineFormat raises the engine's format, which is part of a file's name.
+func raiseEngineFormat(t *testing.T, dir string) {
 	t.Helper()
 	mark := func(v pebble.FormatMajorVersion) string { return fmt.Sprintf(".%03d", uint64(v)) }
 	files, err := filepath.Glob(filepath.Join(dir, "db", "marker.format-version.*"+mark(formatVersion)))
 	if err != nil || len(files) != 1 {
-		t.Fatalf("the engine's mark is in %q, %v", files, err)
+		t.Fatalf("format markers = %q, %v; want exactly one", files, err)
 	}
 	if err := os.Rename(files[0], strings.TrimSuffix(files[0], mark(formatVersion))+mark(formatVersion+1)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// contents are the files of a folder, and what is in them.
-func contents(t *testing.T, dir string) map[string]string {
+// readTree maps each file under dir to its contents.
+func readTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {

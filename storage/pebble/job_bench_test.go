@@ -26,15 +26,15 @@ func processCPU(b *testing.B) time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// jobs claims and completes batches of events with random IDs and 200-byte results.
-type jobs struct {
+// claimWorkload claims and completes batches of events with random IDs and 200-byte results.
+type claimWorkload struct {
 	rng  *rand.ChaCha8
 	reqs []claim.Request
 	ts   []claim.Transition
 }
 
-func newJobs(seed byte, batch int) *jobs {
-	j := &jobs{rng: rand.NewChaCha8([32]byte{seed}), reqs: make([]claim.Request, batch), ts: make([]claim.Transition, batch)}
+func newClaimWorkload(seed byte, batch int) *claimWorkload {
+	j := &claimWorkload{rng: rand.NewChaCha8([32]byte{seed}), reqs: make([]claim.Request, batch), ts: make([]claim.Transition, batch)}
 	for i := range j.reqs {
 		j.reqs[i] = benchRequest(0)
 		j.ts[i] = claim.Transition{Kind: claim.Complete, Completion: &claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, 200)}}
@@ -42,7 +42,7 @@ func newJobs(seed byte, batch int) *jobs {
 	return j
 }
 
-func (j *jobs) claim(s *Store) ([]storage.Found, error) {
+func (j *claimWorkload) claim(s *Store) ([]storage.Found, error) {
 	var random [18 + 16 + 32 + 32 + 100]byte
 	for i := range j.reqs {
 		_, _ = j.rng.Read(random[:])
@@ -55,7 +55,7 @@ func (j *jobs) claim(s *Store) ([]storage.Found, error) {
 	return s.InsertOrGet(context.Background(), j.reqs)
 }
 
-func (j *jobs) run(s *Store) error {
+func (j *claimWorkload) run(s *Store) error {
 	found, err := j.claim(s)
 	if err != nil {
 		return err
@@ -70,9 +70,8 @@ func (j *jobs) run(s *Store) error {
 	return err
 }
 
-// BenchmarkWholeJob reports the process's CPU time per event, flushes and
-// compactions included. Choose the store's size with -benchtime=10000000x.
-func BenchmarkWholeJob(b *testing.B) {
+// The CPU time includes flushes and compactions. Choose the store's size with -benchtime=10000000x.
+func BenchmarkCPUPerClaimedAndCompletedEvent(b *testing.B) {
 	for _, c := range []struct{ callers, batch int }{{1, 1}, {2, 128}} {
 		b.Run(fmt.Sprintf("batch=%d", c.batch), func(b *testing.B) {
 			start := time.Now()
@@ -86,7 +85,7 @@ func BenchmarkWholeJob(b *testing.B) {
 			var wg sync.WaitGroup
 			for caller := range c.callers {
 				wg.Go(func() {
-					j := newJobs(byte(caller), c.batch)
+					j := newClaimWorkload(byte(caller), c.batch)
 					for events.Add(int64(c.batch))-int64(c.batch) < int64(b.N) {
 						if err := j.run(s); err != nil {
 							b.Error(err)
@@ -114,10 +113,10 @@ func BenchmarkWholeJob(b *testing.B) {
 	}
 }
 
-// reportReplays claims the oldest events again. Cheaper compactions make this dearer.
+// reportReplays claims the oldest events again. Cheaper compactions make these reads more expensive.
 func reportReplays(b *testing.B, s *Store, batch int) {
 	b.Helper()
-	j, before, n := newJobs(0, batch), processCPU(b), 0
+	j, before, n := newClaimWorkload(0, batch), processCPU(b), 0
 	for ; n < min(b.N/4, 30_000); n += batch {
 		if _, err := j.claim(s); err != nil {
 			b.Fatal(err)

@@ -29,8 +29,7 @@ type unfilledFile struct{ vfs.File }
 
 func (unfilledFile) Write(b []byte) (int, error) { return len(b), nil }
 
-// TestLogGrows: segments of a small store are small.
-func TestLogGrows(t *testing.T) {
+func TestLogSegmentsStartSmallAndGrowOnlyUnderLoad(t *testing.T) {
 	t.Parallel()
 	w := newWAL(&Config{FS: unfilledFS{vfs.NewMem()}, LogSegmentBytes: 64 << 20})
 	if err := w.begin(1); err != nil {
@@ -49,7 +48,7 @@ func TestLogGrows(t *testing.T) {
 		}
 	}
 	before := w.mu.cur.size
-	if err := w.rotate(1, blockBytes); err != nil { // it held nothing but beats
+	if err := w.rotate(1, blockBytes); err != nil { // it held only heartbeats
 		t.Fatal(err)
 	}
 	if w.mu.cur.size > before {
@@ -60,15 +59,14 @@ func TestLogGrows(t *testing.T) {
 	}
 }
 
-// TestTallyReadsBodiesInBounds: a step that meets large results ends before it
-// has looked at all that it may, and all are counted once.
-func TestTallyReadsBodiesInBounds(t *testing.T) {
+// Each result is a quarter of the step's byte limit.
+func TestTallyStepStopsAtItsBodyByteLimit(t *testing.T) {
 	t.Parallel()
 	const n, size = 5, tallyBodyBytesMax / 4
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 2 * size})
 	c := claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, size)}.Summed()
 	for i := range n {
-		transition(t, s, claim.Complete, claimOne(t, s, fmt.Sprint(i), testRng()), &c)
+		mustTransition(t, s, claim.Complete, claimOne(t, s, fmt.Sprint(i), testRng()), &c)
 	}
 	var keys []int64
 	var sum int64
@@ -87,12 +85,12 @@ func TestTallyReadsBodiesInBounds(t *testing.T) {
 		t.Errorf("steps of %v records, want 4 and 1", keys)
 	}
 	if sum < n*size || sum > n*(size+1000) {
-		t.Errorf("%d bytes of %d results of %d", sum, n, size)
+		t.Errorf("tally = %d bytes, want %d results of %d bytes counted once", sum, n, size)
 	}
 }
 
-// TestLogGrowsUnderLoneCommits: frames that are mostly padding count if they come fast.
-func TestLogGrowsUnderLoneCommits(t *testing.T) {
+// Single commits fill a segment mostly with padding. That counts as load if it happens quickly.
+func TestLogSegmentsGrowWhenTheyRotateQuickly(t *testing.T) {
 	t.Parallel()
 	var now time.Duration
 	w := newWAL(&Config{FS: unfilledFS{vfs.NewMem()}, LogSegmentBytes: 64 << 20, Monotonic: func() time.Duration { return now }})

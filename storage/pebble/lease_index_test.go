@@ -17,23 +17,24 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-func heldRequest(event string, attempt claim.AttemptID) claim.Request {
+// The lease index holds the leases whose expiry puts the record in doubt: those under the
+// HOLD policy or at the attempt cap. Lapsed reads it to find the expired ones.
+
+func holdPolicyRequest(event string, attempt claim.AttemptID) claim.Request {
 	req := testRequest(event, attempt)
 	req.Policy.Hold = true
 	return req
 }
 
-func claimHeld(t *testing.T, s *Store, event string) claim.Record {
+func claimUnderHold(t *testing.T, s *Store, event string) claim.Record {
 	t.Helper()
-	found, err := s.InsertOrGet(context.Background(), []claim.Request{heldRequest(event, testAttempt(testRng()))})
+	found, err := s.InsertOrGet(context.Background(), []claim.Request{holdPolicyRequest(event, testAttempt(testRng()))})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return found[0].Record
 }
 
-// wantIndexed demands as many leases in the index as records are in doubt once
-// their leases end.
 func wantIndexed(t *testing.T, s *Store, want int) {
 	t.Helper()
 	s.mu.Lock()
@@ -43,7 +44,7 @@ func wantIndexed(t *testing.T, s *Store, want int) {
 	}
 }
 
-// lapsedEvents are the event IDs of all that is overdue.
+// lapsedEvents returns the IDs of all events that Lapsed reports.
 func lapsedEvents(t *testing.T, s *Store) map[string]bool {
 	t.Helper()
 	found := map[string]bool{}
@@ -61,21 +62,20 @@ func lapsedEvents(t *testing.T, s *Store) map[string]bool {
 	}
 }
 
-// TestLeaseIndexIsExact: without a scan, nothing is in it that is over.
-func TestLeaseIndexIsExact(t *testing.T) {
+func TestLeaseIndexHoldsOnlyLeasesThatCanEndInDoubt(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now})
 	done := claim.Completion{Outcome: claim.Succeeded}.Summed()
 	claimOne(t, s, "neither held nor capped", testRng())
 	wantIndexed(t, s, 0)
-	held := claimHeld(t, s, "held")
+	held := claimUnderHold(t, s, "held")
 	clock.Advance(time.Second)
-	extended := transition(t, s, claim.Extend, claimHeld(t, s, "extended"), nil)
+	extended := mustTransition(t, s, claim.Extend, claimUnderHold(t, s, "extended"), nil)
 	wantIndexed(t, s, 2)
-	transition(t, s, claim.Release, extended, nil)
+	mustTransition(t, s, claim.Release, extended, nil)
 	wantIndexed(t, s, 1)
-	transition(t, s, claim.Complete, held, &done)
+	mustTransition(t, s, claim.Complete, held, &done)
 	wantIndexed(t, s, 0)
 
 	capped := testRequest("capped", claim.AttemptID{7})
@@ -89,7 +89,7 @@ func TestLeaseIndexIsExact(t *testing.T) {
 	wantIndexed(t, s, 1) // it will be in doubt
 
 	for i := range 5 {
-		claimHeld(t, s, fmt.Sprint("purged-", i))
+		claimUnderHold(t, s, fmt.Sprint("purged-", i))
 	}
 	wantIndexed(t, s, 6)
 	for step := (storage.TenantStep{Tenant: 1, Limit: 2}); ; {
@@ -104,10 +104,9 @@ func TestLeaseIndexIsExact(t *testing.T) {
 	wantIndexed(t, s, 0)
 }
 
-// TestLeasesOfACrash: a store that comes back from a crash says nothing until it
-// has read what it holds, and then finds all of it: what was in memory, in tables
-// and written since.
-func TestLeasesOfACrash(t *testing.T) {
+// Lapsed is unavailable until the index is loaded. It then finds the leases that were in
+// memory, those in tables, and those granted since the restart.
+func TestLeaseIndexIsRebuiltAfterACrash(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -117,9 +116,9 @@ func TestLeasesOfACrash(t *testing.T) {
 		done := claim.Completion{Outcome: claim.Succeeded}.Summed()
 		want := map[string]bool{}
 		for i := range 300 {
-			rec := claimHeld(t, s, fmt.Sprint(i))
+			rec := claimUnderHold(t, s, fmt.Sprint(i))
 			if i%3 == 0 {
-				transition(t, s, claim.Complete, rec, &done)
+				mustTransition(t, s, claim.Complete, rec, &done)
 			} else {
 				want[rec.Key.EventID] = true
 			}
@@ -127,12 +126,12 @@ func TestLeasesOfACrash(t *testing.T) {
 				flushAll(t, s)
 			}
 		}
-		left := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(2) * 50, RNG: rng})
-		s = mustOpen(t, Config{FS: left, Clock: clock.Now, NoFilter: noFilter})
+		crashed := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(2) * 50, RNG: rng})
+		s = mustOpen(t, Config{FS: crashed, Clock: clock.Now, NoFilter: noFilter})
 		if _, err := s.Lapsed(t.Context(), storage.LapseStep{Limit: 1}); !errors.Is(err, storage.ErrUnavailable) {
-			t.Errorf("before it has read its leases: error %v, want %v", err, storage.ErrUnavailable)
+			t.Errorf("Lapsed before the index is loaded = %v, want %v", err, storage.ErrUnavailable)
 		}
-		want[claimHeld(t, s, "since").Key.EventID] = true
+		want[claimUnderHold(t, s, "since").Key.EventID] = true
 		ctx, cancel := context.WithCancel(t.Context())
 		ran := make(chan error, 1)
 		go func() { ran <- s.Run(ctx) }()
@@ -159,15 +158,14 @@ func TestLeasesOfACrash(t *testing.T) {
 	}
 }
 
-// TestScanMeetsWriters: what moves on while a scan is under way is not found as
-// it was, and does not stay in the index.
-func TestScanMeetsWriters(t *testing.T) {
+// A record can change between the scan's read and its insert into the index.
+func TestStaleLeaseFromAScanIsDroppedAndNotReported(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(epoch), vfs.NewMem()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 	done := claim.Completion{Outcome: claim.Succeeded}.Summed()
-	completes, extends := claimHeld(t, s, "completes"), claimHeld(t, s, "extends")
-	claimHeld(t, s, "stays")
+	completes, extends := claimUnderHold(t, s, "completes"), claimUnderHold(t, s, "extends")
+	claimUnderHold(t, s, "stays")
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -182,8 +180,8 @@ func TestScanMeetsWriters(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	transition(t, s, claim.Complete, completes, &done)
-	extended := transition(t, s, claim.Extend, extends, nil)
+	mustTransition(t, s, claim.Complete, completes, &done)
+	extended := mustTransition(t, s, claim.Extend, extends, nil)
 	s.mu.Lock()
 	for _, x := range stale { // late, as the entries of a scan may be
 		s.mu.leases.add(x)
@@ -195,19 +193,17 @@ func TestScanMeetsWriters(t *testing.T) {
 	wantIndexed(t, s, 4) // two are stale
 	clock.Set(completes.LeaseUntil.Std())
 	if found := lapsedEvents(t, s); len(found) != 1 || !found["stays"] {
-		t.Errorf("found %v", found)
+		t.Errorf("expired leases = %v, want only stays", found)
 	}
 	wantIndexed(t, s, 2)
 	clock.Set(extended.LeaseUntil.Std())
 	if found := lapsedEvents(t, s); len(found) != 2 || !found["extends"] {
-		t.Errorf("found %v", found)
+		t.Errorf("expired leases = %v, want stays and extends", found)
 	}
 }
 
-// TestLapsedRaces stops a step between finding a lease and reading its record,
-// and lets something happen to it. What is answered is the record before or after,
-// and putting it in doubt as it was then does nothing.
-func TestLapsedRaces(t *testing.T) {
+// A hook changes the record after Lapsed has found its lease and before it reads the record.
+func TestRecordChangedDuringLapsedIsNotPutInDoubt(t *testing.T) {
 	t.Parallel()
 	done := claim.Completion{Outcome: claim.Succeeded}.Summed()
 	for _, c := range []struct {
@@ -216,16 +212,19 @@ func TestLapsedRaces(t *testing.T) {
 	}{
 		{"completed", func(t *testing.T, s *Store, rec claim.Record) {
 			t.Helper()
-			transition(t, s, claim.Complete, rec, &done)
+			mustTransition(t, s, claim.Complete, rec, &done)
 		}},
-		{"released", func(t *testing.T, s *Store, rec claim.Record) { t.Helper(); transition(t, s, claim.Release, rec, nil) }},
+		{"released", func(t *testing.T, s *Store, rec claim.Record) {
+			t.Helper()
+			mustTransition(t, s, claim.Release, rec, nil)
+		}},
 		{"forgotten", func(t *testing.T, s *Store, rec claim.Record) {
 			t.Helper()
-			swap(t, s, claim.NewSwap(claim.Forget, &rec, nil))
+			mustSwap(t, s, claim.NewSwap(claim.Forget, &rec, nil))
 		}},
 		{"put in doubt", func(t *testing.T, s *Store, rec claim.Record) {
 			t.Helper()
-			swap(t, s, claim.NewSwap(claim.PutInDoubt, &rec, nil))
+			mustSwap(t, s, claim.NewSwap(claim.PutInDoubt, &rec, nil))
 		}},
 	} {
 		for _, inMemory := range []bool{true, false} {
@@ -233,7 +232,7 @@ func TestLapsedRaces(t *testing.T) {
 				t.Parallel()
 				clock := storagetest.NewClock(epoch)
 				s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now})
-				rec := claimHeld(t, s, "a")
+				rec := claimUnderHold(t, s, "a")
 				if !inMemory {
 					flushAll(t, s)
 				}
@@ -249,12 +248,12 @@ func TestLapsedRaces(t *testing.T) {
 				for i := range lapses.Records {
 					found, err := s.Replace(t.Context(), []claim.Swap{claim.NewSwap(claim.PutInDoubt, &lapses.Records[i], nil)})
 					if err != nil || found[0].Applied {
-						t.Errorf("put in doubt all the same: %+v, %v", found, err)
+						t.Errorf("PutInDoubt = %+v, %v; want it not applied", found, err)
 					}
 				}
 				s.cfg.hooks.lapsedFound = nil
 				if found := lapsedEvents(t, s); len(found) != 0 {
-					t.Errorf("still found: %v", found)
+					t.Errorf("expired leases = %v, want none", found)
 				}
 				wantIndexed(t, s, 0)
 			})

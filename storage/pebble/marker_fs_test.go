@@ -16,6 +16,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
+// Pebble records its current manifest and format in the names of empty marker files.
+
 const engineDir = "store/db"
 
 func markersOf(fs vfs.FS) []string {
@@ -66,7 +68,7 @@ func TestNewStoreOpensIfOnlyAMarkerChangeSurvivesACrash(t *testing.T) {
 	for _, crashed := range markerCrashes(t, crashdisk.New(), func(fs vfs.FS) {
 		must(t, mustOpen(t, Config{FS: fs, Clock: clock.Now}).Close())
 	}) {
-		checkClone(t, crashed, clock, nil)
+		checkCrashedDisk(t, crashed, clock, nil)
 	}
 }
 
@@ -84,7 +86,7 @@ func TestClaimsSurviveACrashDuringManifestRotation(t *testing.T) {
 		flushAll(t, s)
 		must(t, s.Close())
 	}) {
-		checkClone(t, crashed, clock, map[claim.Key]claim.Record{acked.Key: acked})
+		checkCrashedDisk(t, crashed, clock, map[claim.Key]claim.Record{acked.Key: acked})
 	}
 }
 
@@ -103,7 +105,7 @@ func TestMarkerCreationFailsIfEitherDirectorySyncFails(t *testing.T) {
 		}))}
 		_, err := fs.Create(engineDir+"/marker.manifest.000001.MANIFEST-000001", vfs.WriteCategoryUnspecified)
 		if markers := markersOf(disk); !errors.Is(err, syscall.EIO) || len(markers) != failing-1 {
-			t.Errorf("sync %d failed: error %v, markers %q", failing, err, markers)
+			t.Errorf("sync %d failed: error %v, markers %q; want EIO, and a marker only if the first sync succeeded", failing, err, markers)
 		}
 	}
 }

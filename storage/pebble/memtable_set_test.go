@@ -21,21 +21,20 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
-// TestEveryPlaceOfARecord: a record is found, changed, listed and scanned
-// wherever it is: in memory, on its way, or in the engine.
-func TestEveryPlaceOfARecord(t *testing.T) {
+// A record can be in the active memtable, in a frozen one that awaits its flush, or in the engine.
+func TestRecordsAreReadableInMemtablesAndInTheEngine(t *testing.T) {
 	t.Parallel()
-	v := newTrouble()
-	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
+	faults := newFSFaults()
+	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
 	big := claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, inlineBodyMax+1)}.Summed()
 	insertMany(t, s, "a", 40)
-	flushAll(t, s) // engine
-	gate := v.hold(makesFlush)
+	flushAll(t, s) // all 40 are in the engine
+	gate := faults.block(createsFlushFile)
 	changed := map[string]claim.Record{}
-	step := func(n int) {
+	changeAndInsert := func(n int) {
 		for i := n; i < 40; i += 3 {
 			rec := s.mustGet(t, fmt.Sprintf("a-%d", i))
-			rec = transition(t, s, []claim.TransitionKind{claim.Complete, claim.Release}[i%2], rec, []*claim.Completion{&big, nil}[i%2])
+			rec = mustTransition(t, s, []claim.TransitionKind{claim.Complete, claim.Release}[i%2], rec, []*claim.Completion{&big, nil}[i%2])
 			changed[rec.Key.EventID] = rec
 		}
 		insertMany(t, s, fmt.Sprintf("n%d", n), 10)
@@ -45,11 +44,11 @@ func TestEveryPlaceOfARecord(t *testing.T) {
 		defer s.mu.Unlock()
 		s.freeze()
 	}
-	step(0)
+	changeAndInsert(0)
 	freeze()
-	step(1)
+	changeAndInsert(1)
 	freeze()
-	step(2)
+	changeAndInsert(2)
 	check := func(where string) {
 		t.Helper()
 		for event, want := range changed {
@@ -67,7 +66,7 @@ func TestEveryPlaceOfARecord(t *testing.T) {
 		}
 	}
 	check("in memory")
-	v.end()
+	faults.stop()
 	close(gate)
 	flushAll(t, s)
 	check("in the engine")
@@ -99,9 +98,7 @@ func listAll(t *testing.T, s *Store, limit int) (events []string) {
 	}
 }
 
-// TestSweptInMemory: what was deleted is neither found nor listed, before its
-// deletion is written out and after.
-func TestSweptInMemory(t *testing.T) {
+func TestSweptRecordsStayDeletedBeforeAndAfterAFlush(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now})
@@ -118,51 +115,47 @@ func TestSweptInMemory(t *testing.T) {
 		flushAll(t, s)
 	}
 	if n := countKeys(t, s, expiryPrefix); n != 1 {
-		t.Fatalf("%d index entries are left, want that of the 5", n)
+		t.Fatalf("%d index entries are left, want 1 for the 5 remaining records", n)
 	}
 }
 
-// TestFlushFails: while memory cannot be written out, writers are refused once
-// it is full, and nothing is lost; afterwards it goes on.
-func TestFlushFails(t *testing.T) {
+func TestFailingFlushesRejectWritesOnceMemoryIsFullAndLoseNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newTrouble()
-		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: time.Now})
-		v.fail(makesFlush)
-		taken := 0
+		faults := newFSFaults()
+		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: time.Now})
+		faults.fail(createsFlushFile)
+		accepted := 0
 		var err error
-		for taken < 10_000 && err == nil {
-			_, err = s.InsertOrGet(context.Background(), []claim.Request{testRequest(fmt.Sprintf("k-%d", taken), claim.AttemptID{1})})
+		for accepted < 10_000 && err == nil {
+			_, err = s.InsertOrGet(context.Background(), []claim.Request{testRequest(fmt.Sprintf("k-%d", accepted), claim.AttemptID{1})})
 			if err == nil {
-				taken++
+				accepted++
 			}
 		}
 		if !errors.Is(err, storage.ErrUnavailable) {
-			t.Fatalf("after %d claims: %v, want ErrUnavailable", taken, err)
+			t.Fatalf("after %d claims: %v, want ErrUnavailable", accepted, err)
 		}
-		if least := frozenMax * int(s.cfg.MemTableBytes) / 300; taken < least {
-			t.Errorf("only %d claims were taken, want %d", taken, least)
+		if least := frozenMax * int(s.cfg.MemTableBytes) / 300; accepted < least {
+			t.Errorf("only %d claims were accepted, want at least %d", accepted, least)
 		}
 		if rec := s.mustGet(t, "k-0"); rec.AttemptID != (claim.AttemptID{1}) {
-			t.Errorf("%+v", rec)
+			t.Errorf("record = %+v, want the first attempt", rec)
 		}
-		v.end()
+		faults.stop()
 		time.Sleep(flushRetry)
 		synctest.Wait()
 		insertMany(t, s, "after", 10)
-		for i := range taken {
+		for i := range accepted {
 			s.mustGet(t, fmt.Sprintf("k-%d", i))
 		}
 	})
 }
 
-// TestWritersWaitForFlushes: writers that find memory full wait, and go on when
-// there is room.
-func TestWritersWaitForFlushes(t *testing.T) {
+func TestWritersWaitWhileMemoryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newTrouble()
-		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: time.Now})
-		gate := v.hold(makesFlush)
+		faults := newFSFaults()
+		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: time.Now})
+		gate := faults.block(createsFlushFile)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -171,16 +164,16 @@ func TestWritersWaitForFlushes(t *testing.T) {
 		synctest.Wait()
 		select {
 		case <-done:
-			t.Fatal("nobody waited")
+			t.Fatal("the writer did not wait for the blocked flush")
 		default:
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := s.InsertOrGet(ctx, []claim.Request{testRequest("impatient", claim.AttemptID{1})})
 		if !errors.Is(err, storage.ErrUnavailable) {
-			t.Errorf("a caller whose time is up while memory is full: %v, want ErrUnavailable", err)
+			t.Errorf("claim that timed out while memory was full = %v, want ErrUnavailable", err)
 		}
-		v.end()
+		faults.stop()
 		close(gate)
 		<-done
 		for i := 0; i < 2000; i += 97 {
@@ -189,16 +182,16 @@ func TestWritersWaitForFlushes(t *testing.T) {
 	})
 }
 
-// letThrough lets n tables be begun and then fails the others.
-type letThrough struct {
+// flushLimiter allows n flushes to start, and fails the rest.
+type flushLimiter struct {
 	mu sync.Mutex
 	n  int
 }
 
-func (v *letThrough) String() string { return "let through" }
+func (v *flushLimiter) String() string { return "flushLimiter" }
 
-func (v *letThrough) MaybeError(op errorfs.Op) error {
-	if !makesFlush(op) {
+func (v *flushLimiter) MaybeError(op errorfs.Op) error {
+	if !createsFlushFile(op) {
 		return nil
 	}
 	v.mu.Lock()
@@ -209,31 +202,30 @@ func (v *letThrough) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-func (v *letThrough) set(n int) {
+func (v *flushLimiter) set(n int) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.n = n
 }
 
-// TestRestartWithFullMemory: a start replays more than one memtable and more
-// than one segment, whichever of them were flushed before, and may itself be
-// interrupted between any two tables.
-func TestRestartWithFullMemory(t *testing.T) {
+// Recovery replays several memtables and log segments, whichever were flushed before the
+// crash. It may itself fail between any two tables.
+func TestInterruptedRecoveryOfSeveralMemtablesLosesNothing(t *testing.T) {
 	t.Parallel()
 	for flushed := range frozenMax {
 		synctest.Test(t, func(t *testing.T) {
-			v := &letThrough{n: 1} // opening takes one
+			limiter := &flushLimiter{n: 1} // opening takes one
 			fs := crashdisk.New()
-			s := mustOpen(t, Config{FS: errorfs.Wrap(fs, v), Clock: time.Now})
-			v.set(0)
+			s := mustOpen(t, Config{FS: errorfs.Wrap(fs, limiter), Clock: time.Now})
+			limiter.set(0)
 			n := fillMemory(t, s)
-			v.set(flushed)
+			limiter.set(flushed)
 			time.Sleep(flushRetry)
 			synctest.Wait()
 			fs = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0, RNG: testRng()})
 			for tables := 0; ; tables++ {
-				v.set(tables)
-				s, err := Open(small(Config{Dir: "store", FS: errorfs.Wrap(fs, v), Clock: time.Now}))
+				limiter.set(tables)
+				s, err := Open(withSmallBuffers(Config{Dir: "store", FS: errorfs.Wrap(fs, limiter), Clock: time.Now}))
 				if err != nil {
 					if tables > frozenMax+2 || !strings.Contains(err.Error(), "no more tables") {
 						t.Fatalf("%d flushed, %d tables: %v", flushed, tables, err)
@@ -268,9 +260,8 @@ func fillMemory(t *testing.T, s *Store) (n int) {
 	}
 }
 
-// TestStartRemovesOldLog: a start leaves no segment of the log before it, which
-// a later start could take for the newest.
-func TestStartRemovesOldLog(t *testing.T) {
+// A later start could mistake an old segment for the newest.
+func TestOpenRemovesTheSegmentsOfThePreviousLog(t *testing.T) {
 	t.Parallel()
 	fs := vfs.NewMem()
 	for n := range uint64(3) {
@@ -283,13 +274,11 @@ func TestStartRemovesOldLog(t *testing.T) {
 	s := mustOpen(t, Config{FS: fs, Clock: storagetest.NewClock(epoch).Now})
 	got, err := segments(fs, "store")
 	if err != nil || len(got) != 1 || got[0] != s.wal.mu.cur.number {
-		t.Fatalf("segments %v are left, %d is current: %v", got, s.wal.mu.cur.number, err)
+		t.Fatalf("segments = %v, want only the current one, %d; error %v", got, s.wal.mu.cur.number, err)
 	}
 }
 
-// TestViewUnderWrites: a scan that runs beside writes and flushes sees every key
-// that was there when it began, once and in order.
-func TestViewUnderWrites(t *testing.T) {
+func TestScanDuringWritesSeesEachExistingKeyOnceInOrder(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	insertMany(t, s, "old", 200)
@@ -306,7 +295,7 @@ func TestViewUnderWrites(t *testing.T) {
 			insertMany(t, s, fmt.Sprintf("new%d", i), 20)
 			rec := s.mustGet(t, fmt.Sprintf("old-%d", rng.IntN(200)))
 			if rec.State == claim.InProgress {
-				transition(t, s, claim.Release, rec, nil)
+				mustTransition(t, s, claim.Release, rec, nil)
 			}
 		}
 	})

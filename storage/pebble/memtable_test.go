@@ -19,7 +19,7 @@ func putOp(dst []byte, kind byte, bucket int64, key, value string) []byte {
 	return dst
 }
 
-func TestOpsAreReadAsWritten(t *testing.T) {
+func TestOpsRoundTripAndTruncatedOnesAreRejected(t *testing.T) {
 	t.Parallel()
 	var b []byte
 	want := []op{
@@ -36,25 +36,25 @@ func TestOpsAreReadAsWritten(t *testing.T) {
 	for _, o := range want {
 		got, ok := parseOp(b)
 		if !ok || got.kind != o.kind || got.bucket != o.bucket || !bytes.Equal(got.key, o.key) || !bytes.Equal(got.value, o.value) {
-			t.Fatalf("%+v was read as %+v", o, got)
+			t.Fatalf("%+v was parsed as %+v", o, got)
 		}
 		for n := range min(got.size, 100) {
 			if _, ok := parseOp(b[:n]); ok {
-				t.Fatalf("the first %d of %d bytes are an operation", n, got.size)
+				t.Fatalf("parseOp accepted the first %d of %d bytes", n, got.size)
 			}
 		}
 		b = b[got.size:]
 	}
 	if !newMemtable(maphash.MakeSeed()).add(whole) {
-		t.Fatal("the operations were not taken")
+		t.Fatal("the memtable rejected valid operations")
 	}
 	if newMemtable(maphash.MakeSeed()).add(whole[:len(whole)-1]) {
-		t.Fatal("an operation that is cut short was taken")
+		t.Fatal("the memtable accepted a truncated operation")
 	}
 }
 
-// TestMemtable compares a memtable with a map under random operations.
-func TestMemtable(t *testing.T) {
+// opRecordDue marks a record that needs an expiry index entry. A later opRecord keeps the mark.
+func TestMemtableMatchesAMapUnderRandomOperations(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -66,10 +66,10 @@ func TestMemtable(t *testing.T) {
 		kind := []byte{opRecord, opRecordDue, opDelete}[rng.IntN(3)]
 		value := ""
 		if kind != opDelete {
-			value = string(body(rng, rng.IntN(200)))
+			value = string(randomBytes(rng, rng.IntN(200)))
 		}
 		if !m.add(putOp(nil, kind, 5, key, value)) {
-			t.Fatal("not taken")
+			t.Fatal("the memtable rejected a valid operation")
 		}
 		due[key] = kind == opRecordDue || kind == opRecord && due[key]
 		want[key] = op{kind: kind, value: []byte(value)}
@@ -81,35 +81,35 @@ func TestMemtable(t *testing.T) {
 		}
 	}
 	if _, ok := m.get(maphash.String(m.seed, "r"), []byte("r")); ok {
-		t.Fatal("a key that was never written is there")
+		t.Fatal("get found a key that was never written")
 	}
 	seen := 0
 	m.eachNewest(func(_ ref, o op) {
 		seen++
 		if (o.kind == opRecordDue) != due[string(o.key)] {
-			t.Errorf("%s is to be indexed: %v, want %v", o.key, o.kind == opRecordDue, due[string(o.key)])
+			t.Errorf("%s needs an index entry: %v, want %v", o.key, o.kind == opRecordDue, due[string(o.key)])
 		}
 		if w := want[string(o.key)]; !bytes.Equal(o.value, w.value) {
-			t.Errorf("%s: an older operation is left", o.key)
+			t.Errorf("%s: eachNewest returned an older operation", o.key)
 		}
 	})
 	if seen != len(want) {
-		t.Errorf("%d newest operations of %d keys", seen, len(want))
+		t.Errorf("eachNewest visited %d operations, want %d", seen, len(want))
 	}
 }
 
-// TestSort sorts keys that share much, little, and end inside each other.
-func TestSort(t *testing.T) {
+// The keys have long or short common prefixes, or are prefixes of each other.
+func TestMemtableSortsKeysInByteOrder(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	alphabets := map[string]func() string{
-		"random":    func() string { return "r" + string(body(rng, 16)) },
+	generators := map[string]func() string{
+		"random":    func() string { return "r" + string(randomBytes(rng, 16)) },
 		"zeros":     func() string { return "r" + string(make([]byte, rng.IntN(300))) },
 		"few bytes": func() string { return "r" + fmt.Sprintf("%0*b", 1+rng.IntN(40), rng.IntN(4)) },
 		"consumers": func() string { return fmt.Sprintf("r00000000consumer-%d\x00event-%d", rng.IntN(3), rng.IntN(1e6)) },
 	}
-	for name, key := range alphabets {
+	for name, key := range generators {
 		m := newMemtable(maphash.MakeSeed())
 		var want []string
 		for range 3000 {
@@ -123,18 +123,17 @@ func TestSort(t *testing.T) {
 		m.eachNewest(func(r ref, o op) { items = append(items, sortItem{eightBytes(o.key[len(m.shared):]), r}) })
 		m.sort(items, len(m.shared))
 		if len(items) != len(want) {
-			t.Fatalf("%s: %d items of %d keys", name, len(items), len(want))
+			t.Fatalf("%s: %d items, want %d", name, len(items), len(want))
 		}
 		for i := range items {
 			if got := string(m.at(items[i].r).key); got != want[i] {
-				t.Fatalf("%s: %q stands at %d, want %q", name, got, i, want[i])
+				t.Fatalf("%s: %q is at index %d, want %q", name, got, i, want[i])
 			}
 		}
 	}
 }
 
-// TestNewestOpsInWindows: windows of any size add up to the newest operation on each key.
-func TestNewestOpsInWindows(t *testing.T) {
+func TestPagesOfAnySizeYieldTheNewestOpOfEachKey(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(testseed.New(t), 1))
 	chunks := make([][]byte, 4)
@@ -160,7 +159,7 @@ func TestNewestOpsInWindows(t *testing.T) {
 				slices.Reverse(keys)
 			}
 			if !slices.Equal(keys, slices.Sorted(maps.Keys(want))) {
-				t.Errorf("limit %d: got the keys %v", limit, keys)
+				t.Errorf("limit %d: keys = %v, want every key once, in order", limit, keys)
 			}
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // closedStore returns the configuration of a store that has run and stopped.
 func closedStore(t *testing.T) Config {
 	t.Helper()
-	cfg := small(Config{Dir: "store", FS: vfs.NewMem(), Clock: func() time.Time { return epoch }})
+	cfg := withSmallBuffers(Config{Dir: "store", FS: vfs.NewMem(), Clock: func() time.Time { return epoch }})
 	if err := mustOpen(t, cfg).Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestUsedStoreWithoutIdentityFileIsNotRecreated(t *testing.T) {
 
 func TestRestoreKilledWhileWritingItsMarkerDoesNotOpen(t *testing.T) {
 	t.Parallel()
-	cfg := small(Config{Dir: "store", FS: vfs.NewMem(), Clock: func() time.Time { return epoch }})
+	cfg := withSmallBuffers(Config{Dir: "store", FS: vfs.NewMem(), Clock: func() time.Time { return epoch }})
 	if err := errors.Join(makeDir(cfg.FS, cfg.Dir), writeFileAtomic(cfg.FS, cfg.Dir, restoringName+".tmp", nil)); err != nil {
 		t.Fatal(err)
 	}

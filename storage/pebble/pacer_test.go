@@ -14,29 +14,28 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestPace: tables that are written in the background rest once for pauseEvery bytes,
-// less often where compactions begin to be behind, and not at all where they are,
-// or memory fills fast or waits. Nothing else rests.
-func TestPace(t *testing.T) {
+// Background table writes pause once per pauseEvery bytes. They pause less when
+// compactions start to lag, and not at all under pressure. Other files never pause.
+func TestBackgroundWritesPauseUnlessTheStoreIsBehind(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name     string
 		category vfs.DiskWriteCategory
 		before   func(*pacer)
-		rests    int
+		pauses   int
 	}{
-		{"in no hurry", backgroundWrites, func(*pacer) {}, 4},
+		{"no pressure", backgroundWrites, func(*pacer) {}, 4},
 		{"another file", vfs.WriteCategoryUnspecified, func(*pacer) {}, 0},
-		{"memory was full a moment ago", backgroundWrites, func(p *pacer) {
+		{"memtables fill quickly", backgroundWrites, func(p *pacer) {
 			p.onFreeze(1, time.Now())
 			p.onFreeze(1, time.Now().Add(fastFillInterval-1))
 		}, 0},
-		{"memory was full a while ago", backgroundWrites, func(p *pacer) {
+		{"memtables fill slowly", backgroundWrites, func(p *pacer) {
 			p.onFreeze(1, time.Now())
 			p.onFreeze(1, time.Now().Add(fastFillInterval))
 		}, 4},
-		{"memory waits", backgroundWrites, func(p *pacer) { p.onFreeze(2, time.Now()) }, 0},
-		{"compactions begin to be behind", backgroundWrites, func(p *pacer) { p.sublevels.Store(busySublevels) }, 1},
+		{"a second memtable awaits its flush", backgroundWrites, func(p *pacer) { p.onFreeze(2, time.Now()) }, 0},
+		{"compactions start to lag", backgroundWrites, func(p *pacer) { p.sublevels.Store(busySublevels) }, 1},
 		{"compactions are behind", backgroundWrites, func(p *pacer) { p.sublevels.Store(unpacedSublevels) }, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -48,14 +47,14 @@ func TestPace(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				began := time.Now()
+				start := time.Now()
 				for range 8 {
 					if _, err := f.Write(make([]byte, pauseEvery/2)); err != nil {
 						t.Fatal(err)
 					}
 				}
-				if took := time.Since(began); took != time.Duration(row.rests)*pauseDuration {
-					t.Errorf("it rested for %v, want %d rests of %v", took, row.rests, pauseDuration)
+				if took := time.Since(start); took != time.Duration(row.pauses)*pauseDuration {
+					t.Errorf("paused for %v, want %d pauses of %v", took, row.pauses, pauseDuration)
 				}
 				if err := f.Close(); err != nil {
 					t.Error(err)
@@ -65,29 +64,28 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// TestPaceRestsAgain: what made flushes hurry is over when memory is written out.
-func TestPaceRestsAgain(t *testing.T) {
+func TestPacerClearsItsBacklogFlagOnceAllIsFlushed(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	for n := range 4 {
-		insertFor(t, s, keptTenant, string(rune('a'+n)), 5)
+		insertForTenant(t, s, keptTenant, string(rune('a'+n)), 5)
 		s.mu.Lock()
 		s.freeze()
 		s.mu.Unlock()
 	}
 	flushAll(t, s)
 	if s.pacer.backlogged.Load() {
-		t.Error("nothing waits, and flushes hurry")
+		t.Error("the pacer reports a backlog although all memtables are flushed")
 	}
 	if !s.pacer.fillingFast.Load() {
-		t.Error("memory was full several times at once, and that is not fast")
+		t.Error("the pacer does not report fast filling after several freezes at once")
 	}
 	if s.pacer.lastFreeze.IsZero() {
-		t.Error("nobody told when memory was full")
+		t.Error("the store did not report its freezes to the pacer")
 	}
 }
 
-func TestCompactionsYieldAfterARestart(t *testing.T) {
+func TestCompactionsPauseLongerJustAfterARestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		clock := storagetest.NewClock(epoch)
@@ -96,10 +94,10 @@ func TestCompactionsYieldAfterARestart(t *testing.T) {
 			t.Helper()
 			f, err := s.pacer.Create(name, backgroundWrites)
 			must(t, err)
-			began := time.Now()
+			start := time.Now()
 			_, err = f.Write(make([]byte, pauseEvery))
 			must(t, errors.Join(err, f.Close()))
-			if took := time.Since(began); took != want {
+			if took := time.Since(start); took != want {
 				t.Errorf("%s paused for %v, want %v", what, took, want)
 			}
 		}
@@ -123,7 +121,7 @@ func TestClosedStoreCancelsCompactions(t *testing.T) {
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	must(t, s.Close())
 	if _, err := s.pacer.Create("table", backgroundWrites); !errors.Is(err, pebble.ErrCancelledCompaction) {
-		t.Errorf("a compaction's next table: %v", err)
+		t.Errorf("creating a table after Close = %v, want ErrCancelledCompaction", err)
 	}
 }
 

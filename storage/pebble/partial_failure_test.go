@@ -18,57 +18,59 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// mustBeSeen claims the stored key "done" and a new key. Both must fail, and
+// ErrKeySeen marks a failure for a key that is known to exist, so that the caller does not fail open.
+
+// wantKeySeenOnlyForStoredKey claims the stored key "done" and a new key. Both must fail, and
 // only the first with storage.ErrKeySeen.
-func mustBeSeen(ctx context.Context, t *testing.T, s *Store) {
+func wantKeySeenOnlyForStoredKey(ctx context.Context, t *testing.T, s *Store) {
 	t.Helper()
 	found, err := s.InsertOrGet(ctx, []claim.Request{testRequest("done", claim.AttemptID{7}), testRequest("new", claim.AttemptID{7})})
 	if err != nil {
 		t.Fatalf("the whole call failed: %v", err)
 	}
 	if !errors.Is(found[0].Err, storage.ErrKeySeen) || found[1].Err == nil || errors.Is(found[1].Err, storage.ErrKeySeen) {
-		t.Errorf("stored key: %v; new key: %v", found[0].Err, found[1].Err)
+		t.Errorf("stored key: %v; new key: %v; want ErrKeySeen and another error", found[0].Err, found[1].Err)
 	}
 }
 
 func TestKeyIsSeenWhenItsResultCannotBeRead(t *testing.T) {
 	t.Parallel()
-	v := newTrouble()
-	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
-	large := claim.Completion{Outcome: claim.Succeeded, Body: body(testRng(), 100<<10)}.Summed()
-	done := transition(t, s, claim.Complete, claimOne(t, s, "done", testRng()), &large)
+	faults := newFSFaults()
+	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
+	large := claim.Completion{Outcome: claim.Succeeded, Body: randomBytes(testRng(), 100<<10)}.Summed()
+	done := mustTransition(t, s, claim.Complete, claimOne(t, s, "done", testRng()), &large)
 	flushAll(t, s)
 	s.mu.Lock() // put the record, but not its result, back into memory
 	b := newBuilder(done.EndedAt)
 	b.put(appendRecordKey(nil, &done.Key), &done, &done, true)
 	s.apply(b)
 	s.mu.Unlock()
-	v.set(func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileReadAt && strings.HasSuffix(op.Path, ".sst") }, nil, syscall.EIO)
-	defer v.end()
-	mustBeSeen(t.Context(), t, s)
+	faults.set(func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileReadAt && strings.HasSuffix(op.Path, ".sst") }, nil, syscall.EIO)
+	defer faults.stop()
+	wantKeySeenOnlyForStoredKey(t.Context(), t, s)
 	if found, err := s.Get(t.Context(), []claim.Key{done.Key}); err != nil || !errors.Is(found[0].Err, storage.ErrKeySeen) {
-		t.Errorf("Get: %v", err)
+		t.Errorf("Get: call error %v, want none and ErrKeySeen for the item", err)
 	}
 }
 
 func TestKeyIsSeenWhenItsBatchCannotBeSynced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newTrouble()
-		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: storagetest.NewClock(epoch).Now})
-		transition(t, s, claim.Complete, claimOne(t, s, "done", testRng()), &claim.Completion{Outcome: claim.Succeeded})
-		defer close(v.hold(syncsLog))
+		faults := newFSFaults()
+		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: storagetest.NewClock(epoch).Now})
+		mustTransition(t, s, claim.Complete, claimOne(t, s, "done", testRng()), &claim.Completion{Outcome: claim.Succeeded})
+		defer close(faults.block(syncsLog))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		mustBeSeen(ctx, t, s)
+		wantKeySeenOnlyForStoredKey(ctx, t, s)
 	})
 }
 
-func TestFlushToFullDiskIsNoOutage(t *testing.T) {
+func TestFlushToAFullDiskIsReportedAsFullNotUnavailable(t *testing.T) {
 	t.Parallel()
-	v := newTrouble()
-	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: storagetest.NewClock(epoch).Now})
-	v.set(makesFlush, nil, syscall.ENOSPC)
-	defer v.end()
+	faults := newFSFaults()
+	s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: storagetest.NewClock(epoch).Now})
+	faults.set(createsFlushFile, nil, syscall.ENOSPC)
+	defer faults.stop()
 	var err error
 	for n := 0; err == nil && n < 10_000; n++ {
 		_, err = s.InsertOrGet(t.Context(), []claim.Request{testRequest(fmt.Sprint(n), claim.AttemptID{1})})

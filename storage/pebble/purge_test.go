@@ -20,13 +20,13 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// purgedTenant is that of testRequest; keptTenant is the next one.
+// purgedTenant is the tenant of testRequest. keptTenant is the next one.
 const (
 	purgedTenant claim.TenantID = 1
 	keptTenant   claim.TenantID = 2
 )
 
-// purgeAll purges until nothing is left and returns how many records went.
+// purgeAll purges purgedTenant until nothing is left, and returns the number of deleted records.
 func purgeAll(t *testing.T, s *Store, limit int) (deleted int) {
 	t.Helper()
 	step := storage.TenantStep{Tenant: purgedTenant, Limit: limit}
@@ -47,9 +47,8 @@ func largeBody() *claim.Completion {
 	return &c
 }
 
-// insertFor claims and, for every third event, completes with a body that is
-// stored aside.
-func insertFor(t *testing.T, s *Store, tenant claim.TenantID, name string, n int) (recs []claim.Record) {
+// insertForTenant claims n events of a tenant, and completes every third with an out-of-line body.
+func insertForTenant(t *testing.T, s *Store, tenant claim.TenantID, name string, n int) (recs []claim.Record) {
 	t.Helper()
 	for i := range n {
 		req := testRequest(fmt.Sprintf("%s-%d", name, i), claim.AttemptID{1})
@@ -60,16 +59,15 @@ func insertFor(t *testing.T, s *Store, tenant claim.TenantID, name string, n int
 		}
 		rec := found[0].Record
 		if i%3 == 0 {
-			rec = transition(t, s, claim.Complete, rec, largeBody())
+			rec = mustTransition(t, s, claim.Complete, rec, largeBody())
 		}
 		recs = append(recs, rec)
 	}
 	return recs
 }
 
-// countOf counts keys of one kind that a tenant has in the engine, and in memory
-// where they are the newest of their key.
-func countOf(t *testing.T, s *Store, prefix byte, tenant claim.TenantID) (n int) {
+// countTenantKeys counts a tenant's live keys with the prefix, in the engine and in memory.
+func countTenantKeys(t *testing.T, s *Store, prefix byte, tenant claim.TenantID) (n int) {
 	t.Helper()
 	lower := appendRecordKey(nil, &claim.Key{Tenant: tenant})
 	lower[0] = prefix
@@ -90,16 +88,15 @@ func countOf(t *testing.T, s *Store, prefix byte, tenant claim.TenantID) (n int)
 func wantPurged(t *testing.T, s *Store) {
 	t.Helper()
 	for _, prefix := range []byte{recordPrefix, bodyPrefix} {
-		if n := countOf(t, s, prefix, purgedTenant); n != 0 {
+		if n := countTenantKeys(t, s, prefix, purgedTenant); n != 0 {
 			t.Fatalf("%d keys of kind %q are left", n, prefix)
 		}
 	}
 }
 
-// TestPurgeLeavesNothingBehind: wherever records and bodies are, in memory or in
-// the engine, they are gone at once, and stay away when memory is written out.
-// Entries of the expiry index go when they are due.
-func TestPurgeLeavesNothingBehind(t *testing.T) {
+// Records and bodies disappear at once, whether in memory or in the engine, and stay
+// deleted after a flush. The sweep removes their expiry index entries later.
+func TestPurgeDeletesAllOfOneTenantAndNothingElse(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []int{1, 7, storage.TenantStepMax} {
 		for _, flushed := range []string{"all", "half", "none"} {
@@ -107,13 +104,13 @@ func TestPurgeLeavesNothingBehind(t *testing.T) {
 				t.Parallel()
 				clock := storagetest.NewClock(epoch)
 				s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now, MemTableBytes: 1 << 20})
-				first := insertFor(t, s, purgedTenant, "a", 30)
-				kept := insertFor(t, s, keptTenant, "a", 9)
+				first := insertForTenant(t, s, purgedTenant, "a", 30)
+				kept := insertForTenant(t, s, keptTenant, "a", 9)
 				if flushed != "none" {
 					flushAll(t, s)
 				}
-				insertFor(t, s, purgedTenant, "b", 30)
-				transition(t, s, claim.Complete, first[1], largeBody()) // in the engine, and then in memory
+				insertForTenant(t, s, purgedTenant, "b", 30)
+				mustTransition(t, s, claim.Complete, first[1], largeBody()) // in the engine, and then in memory
 				if flushed == "all" {
 					flushAll(t, s)
 				}
@@ -122,12 +119,12 @@ func TestPurgeLeavesNothingBehind(t *testing.T) {
 				}
 				for range 2 {
 					wantPurged(t, s)
-					if n := countOf(t, s, recordPrefix, keptTenant) + countOf(t, s, bodyPrefix, keptTenant); n != 9+3 {
+					if n := countTenantKeys(t, s, recordPrefix, keptTenant) + countTenantKeys(t, s, bodyPrefix, keptTenant); n != 9+3 {
 						t.Errorf("another tenant has %d keys, want 12", n)
 					}
 					flushAll(t, s)
 				}
-				mustVerify(t, s, kept)
+				wantRecordsKept(t, s, kept)
 				clock.Advance(claim.RetentionDefault + claim.SweepGrace + 2*time.Minute)
 				if n := sweepAll(t, s, 10); n != len(kept) {
 					t.Errorf("%d records swept, want %d", n, len(kept))
@@ -140,22 +137,20 @@ func TestPurgeLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func mustVerify(t *testing.T, s *Store, recs []claim.Record) {
+func wantRecordsKept(t *testing.T, s *Store, recs []claim.Record) {
 	t.Helper()
 	acked := map[claim.Key]claim.Record{}
 	for _, rec := range recs {
 		acked[rec.Key] = rec
 	}
-	if err := verify(s, acked); err != nil {
+	if err := checkHasAcked(s, acked); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestPurgeSurvivesCrashes crashes a store after every step of a purge, with
-// none, some or all of what was not synced surviving. What is left of the disk
-// opens, has everything of others, and can be purged to the end; after the last
-// step nothing of the tenant is on it.
-func TestPurgeSurvivesCrashes(t *testing.T) {
+// The test crashes the store after every purge step, with none, half or all of the unsynced
+// data surviving. The other tenant must lose nothing. After the last step, no further purge is needed.
+func TestPurgeCanBeFinishedAfterACrashAtAnyStep(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 5))
@@ -164,12 +159,12 @@ func TestPurgeSurvivesCrashes(t *testing.T) {
 		fs := crashdisk.New()
 		s := mustOpen(t, Config{FS: fs, Clock: clock.Now, MemTableBytes: 16 << 10 << rng.IntN(6)})
 		n := 20 + rng.IntN(40)
-		insertFor(t, s, purgedTenant, "a", n)
-		kept := insertFor(t, s, keptTenant, "a", 10)
+		insertForTenant(t, s, purgedTenant, "a", n)
+		kept := insertForTenant(t, s, keptTenant, "a", 10)
 		if rng.IntN(2) == 0 {
 			flushAll(t, s)
 		}
-		insertFor(t, s, purgedTenant, "b", n)
+		insertForTenant(t, s, purgedTenant, "b", n)
 		step := storage.TenantStep{Tenant: purgedTenant, Limit: 1 + rng.IntN(n)}
 		for done := false; !done; {
 			out, err := s.Purge(context.Background(), step)
@@ -177,18 +172,18 @@ func TestPurgeSurvivesCrashes(t *testing.T) {
 				t.Fatalf("round %d: %v", round, err)
 			}
 			step.Cursor, done = out.Cursor, out.Cursor == nil
-			kept = append(kept, insertFor(t, s, keptTenant, fmt.Sprintf("r%x", step.Cursor), 2)...)
-			left := fs.CrashClone(vfs.CrashCloneCfg{
+			kept = append(kept, insertForTenant(t, s, keptTenant, fmt.Sprintf("r%x", step.Cursor), 2)...)
+			crashed := fs.CrashClone(vfs.CrashCloneCfg{
 				UnsyncedDataPercent: []int{0, 50, 100}[rng.IntN(3)], RNG: rand.New(rand.NewPCG(rng.Uint64(), 6)),
 			})
-			checkPurgedClone(t, left, clock, kept, done)
+			checkPurgedClone(t, crashed, clock, kept, done)
 		}
 	}
 }
 
 func checkPurgedClone(t *testing.T, fs *crashdisk.Disk, clock *storagetest.Clock, kept []claim.Record, done bool) {
 	t.Helper()
-	s, err := Open(small(Config{Dir: "store", FS: fs, Clock: clock.Now}))
+	s, err := Open(withSmallBuffers(Config{Dir: "store", FS: fs, Clock: clock.Now}))
 	if err != nil {
 		t.Fatalf("open after crash: %v", err)
 	}
@@ -201,31 +196,31 @@ func checkPurgedClone(t *testing.T, fs *crashdisk.Disk, clock *storagetest.Clock
 		purgeAll(t, s, 10)
 	}
 	wantPurged(t, s)
-	mustVerify(t, s, kept)
+	wantRecordsKept(t, s, kept)
 	fresh := claimOne(t, s, "fresh", testRng())
 	for _, rec := range kept {
 		if fresh.Fence <= rec.Fence {
-			t.Fatalf("fence %d after %d", fresh.Fence, rec.Fence)
+			t.Fatalf("new fence %d is not above the earlier fence %d", fresh.Fence, rec.Fence)
 		}
 	}
 }
 
-// TestPurgeRaces lets calls for the tenant in between finding keys and deleting
-// them, and in between that and writing it out. The contract excludes such
-// calls, but no record may be damaged by one: it is there with its body or gone.
-func TestPurgeRaces(t *testing.T) {
+// A write for the tenant arrives before the purge deletes the keys that it found (early),
+// or before it flushes. The contract excludes such writes, but each record must still
+// be either complete with its body or absent.
+func TestWriteDuringAPurgeLeavesNoRecordWithoutItsBody(t *testing.T) {
 	t.Parallel()
 	finish := func(t *testing.T, s *Store, recs []claim.Record) {
 		t.Helper()
-		transition(t, s, claim.Complete, recs[1], largeBody())
+		mustTransition(t, s, claim.Complete, recs[1], largeBody())
 	}
 	forget := func(t *testing.T, s *Store, recs []claim.Record) {
 		t.Helper()
-		swap(t, s, claim.NewSwap(claim.Forget, &recs[0], nil))
+		mustSwap(t, s, claim.NewSwap(claim.Forget, &recs[0], nil))
 	}
 	add := func(t *testing.T, s *Store, _ []claim.Record) {
 		t.Helper()
-		insertFor(t, s, purgedTenant, "a-1-new", 1) // within the range that is deleted
+		insertForTenant(t, s, purgedTenant, "a-1-new", 1) // within the range that is deleted
 	}
 	for name, act := range map[string]func(*testing.T, *Store, []claim.Record){"finish": finish, "forget": forget, "add": add} {
 		for _, early := range []bool{true, false} {
@@ -233,7 +228,7 @@ func TestPurgeRaces(t *testing.T) {
 				t.Run(fmt.Sprintf("%s, early=%t, flushed=%t", name, early, flushed), func(t *testing.T) {
 					t.Parallel()
 					s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
-					recs := insertFor(t, s, purgedTenant, "a", 12)
+					recs := insertForTenant(t, s, purgedTenant, "a", 12)
 					if flushed {
 						flushAll(t, s)
 					}
@@ -269,7 +264,7 @@ func raceWithPurge(t *testing.T, s *Store, early, late bool, act func()) {
 	if err := s.waitDurable(ctx, c); err != nil {
 		t.Fatal(err)
 	}
-	if !early && late { // else there is nothing to act on any more
+	if !early && late { // otherwise the record is already deleted
 		act()
 	}
 	for range 2 {
@@ -283,7 +278,7 @@ func raceWithPurge(t *testing.T, s *Store, early, late bool, act func()) {
 	wantPurged(t, s)
 }
 
-// mustReadTenant reads all that is found of the tenant, with bodies.
+// mustReadTenant reads every record and checks that each completion has its whole body.
 func mustReadTenant(t *testing.T, s *Store) {
 	t.Helper()
 	var keys []claim.Key
@@ -302,22 +297,20 @@ func mustReadTenant(t *testing.T, s *Store) {
 	}
 }
 
-// TestPurgeWaitsForItsFlush: the last step is not over before the engine has
-// it, also when memory is full; one that gives up does not say that nothing was
-// applied, and what it did is done all the same.
-func TestPurgeWaitsForItsFlush(t *testing.T) {
+// A step that times out reports ErrUnknown, because its deletions still take effect.
+func TestLastPurgeStepWaitsForItsFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newTrouble()
-		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: time.Now})
-		insertFor(t, s, purgedTenant, "a", 20)
+		faults := newFSFaults()
+		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: time.Now})
+		insertForTenant(t, s, purgedTenant, "a", 20)
 		flushAll(t, s)
-		gate := v.hold(makesFlush)
+		gate := faults.block(createsFlushFile)
 		fillMemory(t, s)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		step := storage.TenantStep{Tenant: purgedTenant, Limit: storage.TenantStepMax}
 		if _, err := s.Purge(ctx, step); !errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable) {
-			t.Errorf("a purge whose time is up: %v, want %v", err, storage.ErrUnknown)
+			t.Errorf("purge that timed out = %v, want %v", err, storage.ErrUnknown)
 		}
 		done := make(chan error, 1)
 		go func() {
@@ -330,7 +323,7 @@ func TestPurgeWaitsForItsFlush(t *testing.T) {
 			t.Errorf("the purge did not wait: %v", err)
 		default:
 		}
-		v.end()
+		faults.stop()
 		close(gate)
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -339,13 +332,12 @@ func TestPurgeWaitsForItsFlush(t *testing.T) {
 	})
 }
 
-// TestPurgeEndsOnNothing: the last step also waits for what those before it have
-// written where a sweep has left nothing for it.
-func TestPurgeEndsOnNothing(t *testing.T) {
+// A sweep deletes the remaining records between the two steps.
+func TestEmptyLastPurgeStepStillFlushesEarlierSteps(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now, SweepGrace: time.Microsecond})
-	insertFor(t, s, purgedTenant, "a", 5)
+	insertForTenant(t, s, purgedTenant, "a", 5)
 	for i := range 5 {
 		req := testRequest(fmt.Sprintf("b-%d", i), claim.AttemptID{1})
 		req.Lease, req.Policy.Window, req.Policy.Retention = time.Second, time.Second, 2*time.Second
@@ -357,7 +349,7 @@ func TestPurgeEndsOnNothing(t *testing.T) {
 	step := storage.TenantStep{Tenant: purgedTenant, Limit: 5}
 	out, err := s.Purge(t.Context(), step)
 	if err != nil || out.Deleted != 5 || out.Cursor == nil {
-		t.Fatalf("the first step: %+v, %v", out, err)
+		t.Fatalf("first step = %+v, %v; want 5 deleted and a cursor", out, err)
 	}
 	clock.Advance(3 * time.Second)
 	if n := sweepAll(t, s, 10); n != 5 {
@@ -365,7 +357,7 @@ func TestPurgeEndsOnNothing(t *testing.T) {
 	}
 	step.Cursor = out.Cursor
 	if out, err = s.Purge(t.Context(), step); err != nil || out.Looked != 0 || out.Cursor != nil {
-		t.Fatalf("the last step: %+v, %v", out, err)
+		t.Fatalf("last step = %+v, %v; want nothing scanned and no cursor", out, err)
 	}
 	wantPurged(t, s)
 }

@@ -32,21 +32,21 @@ func TestWriteSeesWhatChangedDuringItsRead(t *testing.T) {
 		s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 		old := claimOne(t, s, "old", testRng())
 		flushAll(t, s)
-		settle := func() {
+		maybeFlush := func() {
 			if flush {
 				flushAll(t, s)
 			}
 		}
 
 		var rival claim.Record
-		interleave(s, func() { rival = claimOne(t, s, "new", testRng()); settle() })
+		interleave(s, func() { rival = claimOne(t, s, "new", testRng()); maybeFlush() })
 		found, err := s.InsertOrGet(t.Context(), []claim.Request{testRequest("new", claim.AttemptID{7}), testRequest("old", claim.AttemptID{7})})
 		must(t, err)
 		if rival.State == claim.Absent || found[0].Record.AttemptID != rival.AttemptID || found[1].Record.AttemptID != old.AttemptID {
 			t.Errorf("flush %t: a key was granted twice: %+v", flush, found)
 		}
 
-		interleave(s, func() { transition(t, s, claim.Complete, old, largeBody()); settle() })
+		interleave(s, func() { mustTransition(t, s, claim.Complete, old, largeBody()); maybeFlush() })
 		found, err = s.Transition(t.Context(), []claim.Transition{{Kind: claim.Release, Key: old.Key, Attempt: old.AttemptID, Fence: old.Fence}})
 		must(t, err)
 		if got := found[0]; got.Applied || got.Record.State != claim.Completed || len(got.Record.Completion.Body) != len(largeBody().Body) {
@@ -55,6 +55,7 @@ func TestWriteSeesWhatChangedDuringItsRead(t *testing.T) {
 	}
 }
 
+// A flush invalidates each unlocked read, so after loadTries the write must read under the lock.
 func TestFlushesDoNotStarveAWrite(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
@@ -66,8 +67,8 @@ func TestFlushesDoNotStarveAWrite(t *testing.T) {
 		must(t, s.heartbeat(t.Context()))
 		flushAll(t, s)
 	}
-	if rec := transition(t, s, claim.Release, old, nil); rec.State != claim.Released || tries != loadTries {
-		t.Errorf("%v after %d unlocked reads", rec.State, tries)
+	if rec := mustTransition(t, s, claim.Release, old, nil); rec.State != claim.Released || tries != loadTries {
+		t.Errorf("state %v after %d unlocked reads, want Released after loadTries", rec.State, tries)
 	}
 }
 
@@ -79,11 +80,12 @@ func TestKeyEntersAFilterBuiltDuringItsRead(t *testing.T) {
 	first := claimOne(t, s, "a", testRng())
 	found, err := s.InsertOrGet(t.Context(), []claim.Request{testRequest("a", claim.AttemptID{7})})
 	if err != nil || found[0].Record.AttemptID != first.AttemptID || filterStats(t, s).Rebuilds != 1 {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("second claim = %+v, %v; want the first attempt's record, after 1 filter rebuild", found, err)
 	}
 }
 
-func TestAuditReadsTheEngine(t *testing.T) {
+// The test empties the Bloom filter, and makes the next skipped read an audit.
+func TestFilterAuditFindsAFlushedKeyThatTheFilterLost(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	claimOne(t, s, "a", testRng())
@@ -92,7 +94,7 @@ func TestAuditReadsTheEngine(t *testing.T) {
 	s.filter.skipped.Store(auditEvery - 1)
 	_, err := s.InsertOrGet(t.Context(), []claim.Request{testRequest("a", claim.AttemptID{7})})
 	if !errors.Is(err, storage.ErrUnavailable) || filterStats(t, s).AuditHits != 1 {
-		t.Errorf("a denied key was answered: %v", err)
+		t.Errorf("claim = %v, want ErrUnavailable and 1 audit hit", err)
 	}
 }
 
@@ -110,24 +112,24 @@ func TestWritesDoNotReadTheDiskUnderTheLock(t *testing.T) {
 	s := mustOpen(t, Config{FS: fs, Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 1 << 20})
 	open := claimOne(t, s, "a", testRng())
 	insertMany(t, s, "b", 200)
-	transition(t, s, claim.Complete, claimOne(t, s, "c", testRng()), largeBody())
+	mustTransition(t, s, claim.Complete, claimOne(t, s, "c", testRng()), largeBody())
 	flushAll(t, s)
 	watched.Store(s)
-	transition(t, s, claim.Release, open, nil)
+	mustTransition(t, s, claim.Release, open, nil)
 	insertMany(t, s, "b", 300)
 	if rec := claimOne(t, s, "c", testRng()); len(rec.Completion.Body) == 0 || reads.Load() == 0 {
-		t.Errorf("%d reads found %+v", reads.Load(), rec)
+		t.Errorf("%d table reads found %+v, want at least one read and the body", reads.Load(), rec)
 	}
 }
 
-// TestInlineSyncOnAStalledDisk: only the inline caller outlasts its context, and
-// the commits behind it are synced afterwards.
-func TestInlineSyncOnAStalledDisk(t *testing.T) {
+// With AllowInline, the first caller syncs the log on its own goroutine. The commits
+// that queue behind it are synced afterward.
+func TestOnlyTheInlineSyncerOutlastsItsDeadlineOnAStalledDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newTrouble()
-		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), v), Clock: time.Now})
+		faults := newFSFaults()
+		s := mustOpen(t, Config{FS: errorfs.Wrap(vfs.NewMem(), faults), Clock: time.Now})
 		synctest.Wait()
-		gate := v.hold(syncsLog)
+		gate := faults.block(syncsLog)
 		ctx, cancel := context.WithTimeout(storage.AllowInline(t.Context()), time.Second)
 		defer cancel()
 		var results [2]chan error
@@ -142,9 +144,9 @@ func TestInlineSyncOnAStalledDisk(t *testing.T) {
 			synctest.Wait()
 		}
 		if err := <-results[1]; !errors.Is(err, storage.ErrUnknown) || len(results[0]) > 0 {
-			t.Errorf("the queued caller got %v, and %d inline callers returned", err, len(results[0]))
+			t.Errorf("the queued caller got %v and %d inline callers returned, want ErrUnknown and 0", err, len(results[0]))
 		}
-		v.end()
+		faults.stop()
 		close(gate)
 		must(t, <-results[0])
 		s.mustGet(t, "1") // waits for the sync

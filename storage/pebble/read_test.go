@@ -14,38 +14,37 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestReadTogether: many records that are read in one go are those that are read
-// one by one, wherever they lie: in memory, in several tables, nowhere, forgotten
-// in memory and still in a table, and with a body aside.
-func TestReadTogether(t *testing.T) {
+// The records are in memory, in several tables, absent, forgotten in memory but still in
+// a table, or have an out-of-line body.
+func TestBatchGetReturnsTheSameAsSingleGets(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	rng := testRng()
-	var keys, there []claim.Key
+	var keys, stored []claim.Key
 	for n := range 24 {
 		rec := claimOne(t, s, fmt.Sprintf("%d-event", (n*7)%24), rng)
 		switch n % 4 {
 		case 1:
 			done := claim.Completion{Outcome: claim.Succeeded, Body: []byte(strings.Repeat("x", n+1))}.Summed()
-			transition(t, s, claim.Complete, rec, &done)
+			mustTransition(t, s, claim.Complete, rec, &done)
 		case 2:
 			done := claim.Completion{Outcome: claim.Succeeded, Body: []byte(strings.Repeat("y", inlineBodyMax+n))}.Summed()
-			transition(t, s, claim.Complete, rec, &done)
+			mustTransition(t, s, claim.Complete, rec, &done)
 		}
-		there = append(there, rec.Key)
+		stored = append(stored, rec.Key)
 		keys = append(keys, rec.Key, claim.Key{Tenant: rec.Key.Tenant, Consumer: rec.Key.Consumer, EventID: rec.Key.EventID + "-not"})
 		if n%9 == 8 { // some of each kind go to a table
 			insertMany(t, s, fmt.Sprint("filling-", n), 2*claim.BatchItemsMax)
 		}
 	}
 	forgotten := s.mustGet(t, "7-event")
-	swap(t, s, claim.NewSwap(claim.Forget, &forgotten, nil))
+	mustSwap(t, s, claim.NewSwap(claim.Forget, &forgotten, nil))
 	together, err := s.Get(t.Context(), keys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := inEngine(s, there); n < iteratorReadsMin || n == len(there) {
-		t.Fatalf("%d of %d are in tables: it is no mixture", n, len(there))
+	if n := countOnlyInEngine(s, stored); n < iteratorReadsMin || n == len(stored) {
+		t.Fatalf("%d of %d records are in tables, but the test needs a mix of tables and memory", n, len(stored))
 	}
 	for i, key := range keys {
 		alone, err := s.Get(t.Context(), []claim.Key{key})
@@ -54,18 +53,18 @@ func TestReadTogether(t *testing.T) {
 		}
 		got, want := &together[i].Record, &alone[0].Record
 		if got.State != want.State || got.Key != want.Key || got.AttemptID != want.AttemptID || (got.Completion == nil) != (want.Completion == nil) {
-			t.Errorf("%s is %+v, alone %+v", key.EventID, got, want)
+			t.Errorf("%s is %+v in the batch, but %+v alone", key.EventID, got, want)
 		} else if got.Completion != nil && string(got.Completion.Body) != string(want.Completion.Body) {
 			t.Errorf("%s has a body of %d bytes, alone of %d", key.EventID, len(got.Completion.Body), len(want.Completion.Body))
 		}
-		if there := !strings.HasSuffix(key.EventID, "-not"); there != (got.State != claim.Absent) {
-			t.Errorf("%s is %v", key.EventID, got.State)
+		if wantPresent := !strings.HasSuffix(key.EventID, "-not"); wantPresent != (got.State != claim.Absent) {
+			t.Errorf("%s is %v, want Absent for exactly the keys that end in -not", key.EventID, got.State)
 		}
 	}
 }
 
-// inEngine counts the keys of which memory knows nothing.
-func inEngine(s *Store, keys []claim.Key) (n int) {
+// countOnlyInEngine counts the keys that are in no memtable.
+func countOnlyInEngine(s *Store, keys []claim.Key) (n int) {
 	ks, err := s.encodeKeys(len(keys), func(i int) *claim.Key { return &keys[i] })
 	if err != nil {
 		return 0
@@ -81,9 +80,8 @@ func inEngine(s *Store, keys []claim.Key) (n int) {
 	return n
 }
 
-// TestReadTogetherOfADamagedRecord: one that cannot be decoded is damage, also
-// among many, and no absent record.
-func TestReadTogetherOfADamagedRecord(t *testing.T) {
+// The record must not pass for an absent one.
+func TestBatchGetReportsAnUndecodableRecordAsCorrupt(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	var keys []claim.Key
@@ -94,6 +92,6 @@ func TestReadTogetherOfADamagedRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := s.Get(t.Context(), keys); !errors.Is(err, storage.ErrDamaged) {
-		t.Fatalf("%v, want %v", err, storage.ErrDamaged)
+		t.Fatalf("Get = %v, want %v", err, storage.ErrDamaged)
 	}
 }

@@ -19,6 +19,7 @@ func applyAudited(t *testing.T, s *Store, c registry.Change) registry.Revision {
 	return applied.Revision
 }
 
+// Load serves an incremental request from a bounded list of recent writes, if that reaches back far enough.
 func TestLoadFromRecentWritesEqualsAScan(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
@@ -63,7 +64,7 @@ func TestJobsWrittenBeforeOpeningCauseNoRescans(t *testing.T) {
 	_, err := s.Registry().Load(t.Context(), 0)
 	must(t, err)
 	if keys, known := s.recentWrites.keysSince(newestRow); !known || len(keys) != 0 {
-		t.Errorf("the next Load reads %d rows, or scans: %v", len(keys), !known)
+		t.Errorf("the next Load reads %d rows, and scans: %v; want neither", len(keys), !known)
 	}
 }
 
@@ -107,7 +108,7 @@ func TestRegistryScanMergesMemtablesWithFlushedRows(t *testing.T) {
 	}
 }
 
-func TestWantedFindingStaysWithinTheScopeAndStates(t *testing.T) {
+func TestFindingLookupByIDRespectsScopeAndStates(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
 	finding := registry.Finding{ID: registry.NewID(), Tenant: 1, Kind: "k", State: registry.FindingOpen}
@@ -127,7 +128,7 @@ func TestWantedFindingStaysWithinTheScopeAndStates(t *testing.T) {
 	} {
 		c.query.Limit = 1
 		if page, err := s.Registry().Findings(t.Context(), c.query); err != nil || len(page.Findings) != c.want {
-			t.Errorf("%+v: got %v, %v", c.query, page.Findings, err)
+			t.Errorf("query %+v: findings = %v, %v; want %d", c.query, page.Findings, err, c.want)
 		}
 	}
 }

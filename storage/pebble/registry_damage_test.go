@@ -20,29 +20,29 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// paper is what was acknowledged of a registry: for each change, the revision.
-type paper struct {
+// ackedChanges holds the registry writes that the store confirmed: each change's revision, and the last lease.
+type ackedChanges struct {
 	mu      sync.Mutex
 	applied map[int]registry.Applied
 	lease   registry.Lease
 }
 
-func newPaper() *paper { return &paper{applied: map[int]registry.Applied{}} }
+func newAckedChanges() *ackedChanges { return &ackedChanges{applied: map[int]registry.Applied{}} }
 
-func (p *paper) ack(n int, a registry.Applied) {
+func (p *ackedChanges) ack(n int, a registry.Applied) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.applied[n] = a
 }
 
-func (p *paper) snapshot() *paper {
+func (p *ackedChanges) snapshot() *ackedChanges {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return &paper{applied: maps.Clone(p.applied), lease: p.lease}
+	return &ackedChanges{applied: maps.Clone(p.applied), lease: p.lease}
 }
 
-// numbered is the n-th change: a key, a finding and an audit entry that name it.
-func numbered(n int) registry.Change {
+// numberedChange is the n-th change: a key, a finding and an audit entry that name it.
+func numberedChange(n int) registry.Change {
 	name := fmt.Sprintf("k%d", n)
 	var id registry.ID
 	copy(id[:], name)
@@ -54,16 +54,16 @@ func numbered(n int) registry.Change {
 	}
 }
 
-// administer makes changes from..to, beside claims, and notes what was
-// acknowledged.
-func administer(s *Store, p *paper, rng *rand.Rand, from, to int) error {
+// applyChanges applies the changes from..to-1, interleaved with claims and lease renewals,
+// and records what was acknowledged.
+func applyChanges(s *Store, acked *ackedChanges, rng *rand.Rand, from, to int) error {
 	ctx := context.Background()
 	for n := from; n < to; n++ {
-		a, err := s.Registry().Apply(ctx, numbered(n))
+		a, err := s.Registry().Apply(ctx, numberedChange(n))
 		if err != nil {
 			return err
 		}
-		p.ack(n, a)
+		acked.ack(n, a)
 		if _, err := s.InsertOrGet(ctx, []claim.Request{testRequest(fmt.Sprintf("beside-%d", n), testAttempt(rng))}); err != nil {
 			return err
 		}
@@ -71,16 +71,15 @@ func administer(s *Store, p *paper, rng *rand.Rand, from, to int) error {
 		if err != nil || !held {
 			return errors.Join(err, fmt.Errorf("lease %+v", l))
 		}
-		p.mu.Lock()
-		p.lease = l
-		p.mu.Unlock()
+		acked.mu.Lock()
+		acked.lease = l
+		acked.mu.Unlock()
 	}
 	return nil
 }
 
-// verifyRegistry demands all that was acknowledged, and that changes are there
-// as a whole.
-func verifyRegistry(s *Store, p *paper) error {
+// verifyRegistry checks that every acknowledged change is present, and that no change is partial.
+func verifyRegistry(s *Store, acked *ackedChanges) error {
 	ctx, r := context.Background(), s.Registry()
 	c, err := r.Load(ctx, 0)
 	if err != nil {
@@ -107,34 +106,33 @@ func verifyRegistry(s *Store, p *paper) error {
 		audit[a.Entries[i].Target] = a.Entries[i].Revision
 	}
 	if !maps.Equal(keys, findings) || !maps.Equal(keys, audit) {
-		return fmt.Errorf("%w: a part of a change: %v %v %v", errLost, keys, findings, audit)
+		return fmt.Errorf("%w: a change is partial: keys %v, findings %v, audit %v", errLost, keys, findings, audit)
 	}
-	for n, done := range p.applied {
+	for n, done := range acked.applied {
 		if keys[fmt.Sprintf("k%d", n)] != done.Revision || c.Revision < done.Revision {
 			return fmt.Errorf("%w: change %d, which was revision %d of %d", errLost, n, done.Revision, c.Revision)
 		}
-		if again, err := r.Apply(ctx, numbered(n)); err != nil || again != done {
-			return errors.Join(err, fmt.Errorf("%w: the proof of change %d: %+v", errLost, n, again))
+		if again, err := r.Apply(ctx, numberedChange(n)); err != nil || again != done {
+			return errors.Join(err, fmt.Errorf("%w: resending change %d returned another result: %+v", errLost, n, again))
 		}
 	}
 	l, err := r.Leases(ctx)
-	if err == nil && p.lease.Fence != 0 && (len(l.Leases) != 1 || l.Leases[0].Fence != p.lease.Fence) {
-		err = fmt.Errorf("%w: lease %+v of %+v", errLost, l.Leases, p.lease)
+	if err == nil && acked.lease.Fence != 0 && (len(l.Leases) != 1 || l.Leases[0].Fence != acked.lease.Fence) {
+		err = fmt.Errorf("%w: leases are %+v, want %+v", errLost, l.Leases, acked.lease)
 	}
 	return err
 }
 
-// TestRegistryCrashes crashes a store at random points of its administration.
-func TestRegistryCrashes(t *testing.T) {
+func TestCrashLosesNoRegistryChangeAndLeavesNonePartial(t *testing.T) {
 	t.Parallel()
 	const each, writers = 6, 3
 	generations, clones := max(2, repetitions(4, 12)), 4
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	clock, fs, p, next := storagetest.NewClock(epoch), crashdisk.New(), newPaper(), 0
+	clock, fs, allAcked, next := storagetest.NewClock(epoch), crashdisk.New(), newAckedChanges(), 0
 	for range generations {
 		s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-		if err := verifyRegistry(s, p); err != nil {
+		if err := verifyRegistry(s, allAcked); err != nil {
 			t.Fatal(err)
 		}
 		var wg sync.WaitGroup
@@ -142,15 +140,15 @@ func TestRegistryCrashes(t *testing.T) {
 			from, wrng := next, rand.New(rand.NewPCG(rng.Uint64(), 2))
 			next += each
 			wg.Go(func() {
-				if err := administer(s, p, wrng, from, from+each); err != nil {
+				if err := applyChanges(s, allAcked, wrng, from, from+each); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		for range clones {
-			acked := p.snapshot()
-			left := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[rng.IntN(3)], RNG: rand.New(rand.NewPCG(rng.Uint64(), 3))})
-			c, err := Open(small(Config{Dir: "store", FS: left, Clock: clock.Now}))
+			acked := allAcked.snapshot()
+			crashed := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[rng.IntN(3)], RNG: rand.New(rand.NewPCG(rng.Uint64(), 3))})
+			c, err := Open(withSmallBuffers(Config{Dir: "store", FS: crashed, Clock: clock.Now}))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -163,19 +161,19 @@ func TestRegistryCrashes(t *testing.T) {
 	}
 }
 
-// TestRegistryDamage flips, truncates and deletes each file. No registry row may be lost silently.
-func TestRegistryDamage(t *testing.T) {
+// The test flips bits in, truncates and deletes each file in turn.
+func TestCorruptFilesNeverLoseRegistryRowsSilently(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	for _, crashed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("crashed=%v", crashed), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewPCG(seed, 7))
-			fs, p := crashdisk.New(), newPaper()
+			fs, acked := crashdisk.New(), newAckedChanges()
 			clock := storagetest.NewClock(epoch)
 			for g := range 3 {
 				s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: smallBlocks})
-				if err := administer(s, p, rng, 12*g, 12*g+12); err != nil {
+				if err := applyChanges(s, acked, rng, 12*g, 12*g+12); err != nil {
 					t.Fatal(err)
 				}
 				if crashed {
@@ -185,8 +183,8 @@ func TestRegistryDamage(t *testing.T) {
 				}
 			}
 			tally := map[string]int{}
-			for _, d := range storeDamages(t, fs, rng) {
-				tally[class(d.file)+" "+d.kind+": "+judgeRegistry(t, d, fs, p)]++
+			for _, d := range storeCorruptions(t, fs, rng) {
+				tally[fileKind(d.file)+" "+d.kind+": "+openAndCheckRegistry(t, d, fs, acked)]++
 			}
 			for _, what := range slices.Sorted(maps.Keys(tally)) {
 				t.Logf("%4d %s", tally[what], what)
@@ -195,17 +193,17 @@ func TestRegistryDamage(t *testing.T) {
 	}
 }
 
-func judgeRegistry(t *testing.T, d damage, base *crashdisk.Disk, p *paper) string {
+func openAndCheckRegistry(t *testing.T, d corruption, base *crashdisk.Disk, p *ackedChanges) string {
 	t.Helper()
 	fs := base.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: testRng()})
 	d.apply(t, fs)
-	s, err := Open(small(Config{Dir: "store", FS: fs, Clock: storagetest.NewClock(epoch).Now, Fatal: func(m string) { panic(m) }}))
+	s, err := Open(withSmallBuffers(Config{Dir: "store", FS: fs, Clock: storagetest.NewClock(epoch).Now, Fatal: func(m string) { panic(m) }}))
 	if errors.Is(err, storage.ErrDamaged) {
 		return "refused"
 	}
 	if err != nil {
-		t.Errorf("%s %s: refused without saying that it is damaged: %v", d.file, d.what, err)
-		return "refused oddly"
+		t.Errorf("%s %s: Open = %v, want nil or ErrDamaged", d.file, d.what, err)
+		return "refused with another error"
 	}
 	defer func() {
 		if err := s.Close(); err != nil {
@@ -216,20 +214,19 @@ func judgeRegistry(t *testing.T, d damage, base *crashdisk.Disk, p *paper) strin
 	case err == nil:
 		return "intact"
 	case errors.Is(err, storage.ErrDamaged):
-		return "said damaged"
+		return "reported corruption"
 	default:
 		t.Errorf("%s %s: %v", d.file, d.what, err)
 		return "LOST"
 	}
 }
 
-// TestRegistryValuesAreChecked: a value that is not what was written, or stands
-// under another key, is damage for the whole store.
-func TestRegistryValuesAreChecked(t *testing.T) {
+// The checksum covers the key, so a valid value under another key is also corrupt.
+func TestCorruptRegistryValueMarksTheWholeStoreDamaged(t *testing.T) {
 	t.Parallel()
 	row := rowKey(registry.Ref{Kind: registry.KindKey, Name: "k1"})
 	other := rowKey(registry.Ref{Kind: registry.KindKey, Name: "k2"})
-	for name, spoil := range map[string]func(key, payload []byte) []byte{
+	for name, corrupt := range map[string]func(key, payload []byte) []byte{
 		"bit":       func(key, payload []byte) []byte { v := withChecksum(key, payload); v[len(v)-1] ^= 1; return v },
 		"other key": func(_, payload []byte) []byte { return withChecksum(other, payload) },
 		"format":    func(key, payload []byte) []byte { v := withChecksum(key, payload); v[0]++; return v },
@@ -240,7 +237,7 @@ func TestRegistryValuesAreChecked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := mustOpen(t, Config{FS: crashdisk.New(), Clock: storagetest.NewClock(epoch).Now})
-			if err := administer(s, newPaper(), testRng(), 1, 2); err != nil {
+			if err := applyChanges(s, newAckedChanges(), testRng(), 1, 2); err != nil {
 				t.Fatal(err)
 			}
 			payload, err := registryStore{s}.read(row)
@@ -249,7 +246,7 @@ func TestRegistryValuesAreChecked(t *testing.T) {
 			}
 			wait, err := registryStore{s}.write(t.Context(), func(b *builder) {
 				start := len(b.ops)
-				b.ops = append(beginOp(b.ops, opValue, 0, row), spoil(row, payload)...)
+				b.ops = append(beginOp(b.ops, opValue, 0, row), corrupt(row, payload)...)
 				endOp(b.ops, start)
 			})
 			if err = errors.Join(err, wait()); err != nil {
@@ -265,21 +262,19 @@ func TestRegistryValuesAreChecked(t *testing.T) {
 	}
 }
 
-// TestRegistryThroughFlushes: what has left memory is read from the engine, and
-// what was deleted there stays deleted.
-func TestRegistryThroughFlushes(t *testing.T) {
+func TestFlushedRegistryRowsAreReadableAndStayDeleted(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
-	p, rng := newPaper(), testRng()
-	if err := administer(s, p, rng, 0, 60); err != nil { // several memtables
+	p, rng := newAckedChanges(), testRng()
+	if err := applyChanges(s, p, rng, 0, 60); err != nil { // several memtables
 		t.Fatal(err)
 	}
 	if s.db.Metrics().Total().TablesIngested == 0 {
-		t.Fatal("nothing has been flushed: the test shows nothing")
+		t.Fatal("nothing was flushed, so the test would not reach the engine")
 	}
 	f, err := s.Registry().Findings(t.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil || len(f.Findings) != 60 {
-		t.Fatalf("%d findings, %v", len(f.Findings), err)
+		t.Fatalf("%d findings, %v; want 60", len(f.Findings), err)
 	}
 	c := registry.Change{ID: registry.ID{0xee}, Audit: []registry.AuditEntry{{Actor: "a", Action: "b", Target: "last"}}}
 	for _, old := range f.Findings[1:] {
@@ -291,7 +286,7 @@ func TestRegistryThroughFlushes(t *testing.T) {
 	for range 2 {
 		left, err := s.Registry().Findings(t.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 		if err != nil || len(left.Findings) != 1 || left.Findings[0].ID != f.Findings[0].ID {
-			t.Fatalf("%+v, %v", left, err)
+			t.Fatalf("findings = %+v, %v; want only the one that was not deleted", left, err)
 		}
 		for n := range 200 {
 			claimOne(t, s, fmt.Sprintf("more-%d", n), rng)
@@ -299,16 +294,14 @@ func TestRegistryThroughFlushes(t *testing.T) {
 	}
 }
 
-// TestRegistryEnds: a closed store says so, and a caller whose time is up does
-// not wait for the registry.
-func TestRegistryEnds(t *testing.T) {
+func TestRegistryCallsFailWhenCanceledOrClosed(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
-	s.registryLock <- struct{}{} // somebody else is at it
+	s.registryLock <- struct{}{} // as if another call held the lock
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		_, err := s.Registry().Apply(ctx, numbered(1))
+		_, err := s.Registry().Apply(ctx, numberedChange(1))
 		done <- err
 	}()
 	cancel()
@@ -320,7 +313,7 @@ func TestRegistryEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := s.Registry()
-	_, apply := r.Apply(t.Context(), numbered(1))
+	_, apply := r.Apply(t.Context(), numberedChange(1))
 	_, load := r.Load(t.Context(), 0)
 	_, _, lease := r.Lease(t.Context(), "l", "me", registry.LeaseMax)
 	for what, err := range map[string]error{"Apply": apply, "Load": load, "Lease": lease} {
@@ -330,9 +323,8 @@ func TestRegistryEnds(t *testing.T) {
 	}
 }
 
-// TestRegistryLoadsAreOfOneMoment: each change here adds a key, so a load of
-// revision n has n keys, whatever is written and flushed meanwhile.
-func TestRegistryLoadsAreOfOneMoment(t *testing.T) {
+// Each change here adds one key, so a load at revision n must have n keys.
+func TestRegistryLoadIsAConsistentSnapshot(t *testing.T) {
 	t.Parallel()
 	const writers, each = 4, 40
 	cfg := Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now}
@@ -350,7 +342,7 @@ func TestRegistryLoadsAreOfOneMoment(t *testing.T) {
 	for w := range writers {
 		wg.Go(func() {
 			for n := range each {
-				if _, err := s.Registry().Apply(t.Context(), numbered(w*each+n)); err != nil {
+				if _, err := s.Registry().Apply(t.Context(), numberedChange(w*each+n)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -369,10 +361,10 @@ func TestRegistryLoadsAreOfOneMoment(t *testing.T) {
 		var err error
 		c, err = s.Registry().Load(t.Context(), 0)
 		if err != nil || len(c.Keys) != int(c.Revision) {
-			t.Fatalf("revision %d has %d keys, %v", c.Revision, len(c.Keys), err)
+			t.Fatalf("revision %d has %d keys, %v; want one key per revision", c.Revision, len(c.Keys), err)
 		}
 	}
 	if len(c.Keys) != writers*each {
-		t.Fatalf("%d keys of %d", len(c.Keys), writers*each)
+		t.Fatalf("%d keys, want %d", len(c.Keys), writers*each)
 	}
 }

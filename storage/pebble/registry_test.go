@@ -41,38 +41,37 @@ func TestRegistryConformance(t *testing.T) {
 	})
 }
 
-// TestNotesAreSwept: notes that are over go as others are written, and no call looks at
-// more than its share of those that are not.
-func TestNotesAreSwept(t *testing.T) {
+// A note is a registry entry with a TTL.
+func TestEachPutNoteDeletesABoundedNumberOfExpiredNotes(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC))
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: clock.Now})
 	r := registryStore{s}
-	const share = registry.NotesSwept
-	for i := range 2 * share {
+	const perCall = registry.NotesSwept
+	for i := range 2 * perCall {
 		for name, ttl := range map[string]time.Duration{"long": time.Hour, "short": time.Minute} {
 			if err := r.PutNote(t.Context(), fmt.Sprintf("%s/%d", name, i), nil, ttl); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	left := func() (n int) {
+	countShort := func() (n int) {
 		if err := r.eachNote(t.Context(), "short/", func([]byte, *registry.Note) bool { n++; return true }); err != nil {
 			t.Fatal(err)
 		}
 		return n
 	}
 	clock.Advance(time.Minute)
-	for range 4 + 1 { // 4 shares of notes, and the first call may begin anywhere
-		before := left()
+	for range 4 + 1 { // 4 calls cover all notes, and the first may start anywhere
+		before := countShort()
 		if err := r.PutNote(t.Context(), "long/0", nil, time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		if swept := before - left(); swept > share {
-			t.Errorf("%d were deleted at once", swept)
+		if swept := before - countShort(); swept > perCall {
+			t.Errorf("one call deleted %d notes, want at most NotesSwept", swept)
 		}
 	}
-	if n := left(); n != 0 {
-		t.Errorf("%d that are over are there still", n)
+	if n := countShort(); n != 0 {
+		t.Errorf("%d expired notes are left, want 0", n)
 	}
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
-// TestRegistryUnreadable: documents that cannot be read under a checksum that is
-// right. They are no damage: the store serves on.
-func TestRegistryUnreadable(t *testing.T) {
+// The test overwrites documents with invalid content under a valid checksum, and runs
+// the shared suite for unreadable rows. The store must stay ready.
+func TestUnreadableRegistryDocumentDoesNotStopTheStore(t *testing.T) {
 	t.Parallel()
 	storagetest.RunRegistryUnreadable(t, func(t storagetest.T, clock *storagetest.Clock) storagetest.Scribbler {
 		fs := crashdisk.New()
 		s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-		scribble := func(t storagetest.T, key []byte, change func(payload []byte) []byte) {
+		overwrite := func(t storagetest.T, key []byte, change func(payload []byte) []byte) {
 			t.Helper()
 			a := registryStore{s}
 			payload, err := a.read(key)
@@ -30,7 +30,7 @@ func TestRegistryUnreadable(t *testing.T) {
 				err = errors.Join(wait(), s.Ready(t.Context()))
 			}
 			if err != nil {
-				t.Fatalf("scribble: %v", err)
+				t.Fatalf("overwrite the document: %v", err)
 			}
 		}
 		return storagetest.Scribbler{
@@ -41,7 +41,7 @@ func TestRegistryUnreadable(t *testing.T) {
 			}},
 			Row: func(t storagetest.T, ref registry.Ref, doc string) {
 				t.Helper()
-				scribble(t, rowKey(ref), func(payload []byte) []byte {
+				overwrite(t, rowKey(ref), func(payload []byte) []byte {
 					row, err := readRow(rowKey(ref), payload)
 					if err != nil {
 						t.Fatalf("%v", err)
@@ -52,7 +52,7 @@ func TestRegistryUnreadable(t *testing.T) {
 			},
 			Audit: func(t storagetest.T, e registry.AuditEntry, doc string) {
 				t.Helper()
-				scribble(t, auditKey(&e), func([]byte) []byte { return append(e.Change[:], doc...) })
+				overwrite(t, auditKey(&e), func([]byte) []byte { return append(e.Change[:], doc...) })
 			},
 		}
 	})

@@ -12,7 +12,7 @@ import (
 
 // Each store runs for a year after its backup, and is then restored on a machine
 // whose clock is behind.
-func TestFencesGrowOverRestoresWithClockBehind(t *testing.T) {
+func TestFencingTokensRiseAcrossRestoresWithTheClockBehind(t *testing.T) {
 	t.Parallel()
 	const year = 365 * 24 * time.Hour
 	clock, fs := storagetest.NewClock(epoch), vfs.NewMem()
@@ -26,9 +26,9 @@ func TestFencesGrowOverRestoresWithClockBehind(t *testing.T) {
 		clock.Advance(year)
 		lost := claimOne(t, s, name, testRng())
 		clock = storagetest.NewClock(clock.Now().Add(-behind))
-		s = restored(t, fs, name, "from-"+name, clock)
+		s = restoreAndOpen(t, fs, name, "from-"+name, clock)
 		if again := claimOne(t, s, name, testRng()); again.Fence <= lost.Fence {
-			t.Errorf("%v behind: fence %d follows %d", behind, again.Fence, lost.Fence)
+			t.Errorf("clock %v behind: fence = %d, want above the lost store's %d", behind, again.Fence, lost.Fence)
 		}
 		clock.Advance(behind)
 	}

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// soak is whether tests that have a long form run that.
+// soak reports whether to run the long forms of the tests.
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 
 // repetitions returns how often to repeat a random case.
@@ -49,7 +49,7 @@ func mustOpen(t storagetest.T, cfg Config) *Store {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	cfg = small(cfg)
+	cfg = withSmallBuffers(cfg)
 	if cfg.Fatal == nil {
 		cfg.Fatal = func(message string) { panic(message) }
 	}
@@ -65,8 +65,8 @@ func mustOpen(t storagetest.T, cfg Config) *Store {
 	return s
 }
 
-// small makes a store cheap to open: tests open thousands.
-func small(cfg Config) Config {
+// withSmallBuffers makes a store cheap to open, because the tests open thousands.
+func withSmallBuffers(cfg Config) Config {
 	cfg.CacheBytes, cfg.LogSegmentBytes = 1<<20, 64<<10
 	if cfg.MemTableBytes == 0 {
 		cfg.MemTableBytes = 16 << 10
@@ -94,7 +94,7 @@ func TestConformance(t *testing.T) {
 		},
 	} {
 		if name != "Disk" && !soak() {
-			continue // histories run without a filter, the filter has tests of its own, and everything else runs in memory
+			continue // other tests cover memory, the filter and running without it
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -103,7 +103,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-func TestFormatIsNewest(t *testing.T) {
+func TestNewStoresUseTheEnginesNewestFormat(t *testing.T) {
 	t.Parallel()
 	if formatVersion != pebble.FormatNewest {
 		t.Fatalf("the engine knows format %v and new stores are pinned to %v: decide, then raise the pin", pebble.FormatNewest, formatVersion)
@@ -114,7 +114,7 @@ func TestFormatIsNewest(t *testing.T) {
 	}
 }
 
-func TestSecondProcessIsRefused(t *testing.T) {
+func TestSecondOpenOfADirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	mustOpen(t, Config{Dir: dir, Clock: time.Now})
@@ -124,17 +124,17 @@ func TestSecondProcessIsRefused(t *testing.T) {
 	}
 }
 
-func TestConfigFaultsAreReportedTogether(t *testing.T) {
+func TestConfigErrorsAreReportedTogether(t *testing.T) {
 	t.Parallel()
 	_, err := Open(Config{SweepGrace: -1})
 	for _, want := range []string{"Dir is required", "Clock is required", "SweepGrace is negative"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %q does not say %q", err, want)
+			t.Errorf("error %q does not contain %q", err, want)
 		}
 	}
 }
 
-func TestReadyAfterClose(t *testing.T) {
+func TestReadyReturnsErrClosedAfterClose(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: time.Now})
 	if err := s.Ready(context.Background()); err != nil {
@@ -148,9 +148,8 @@ func TestReadyAfterClose(t *testing.T) {
 	}
 }
 
-// TestHistories runs random scripts on the model and on this driver, closed and
-// opened again in between, and demands the same answers.
-func TestHistories(t *testing.T) {
+// The scripts also close and reopen the store.
+func TestRandomHistoriesMatchTheReferenceModel(t *testing.T) {
 	t.Parallel()
 	backend := func(noFilter bool) storagetest.Backend {
 		disks := map[storage.Store]vfs.FS{}
@@ -160,7 +159,7 @@ func TestHistories(t *testing.T) {
 			return s
 		}
 		return storagetest.Backend{
-			FencesFloat: true, // a store that comes back begins above the reserved ceiling
+			FencesFloat: true, // a reopened store starts above its reserved token ceiling
 			Open: func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 				return open(t, vfs.NewMem(), clock, grace)
 			},
@@ -169,7 +168,7 @@ func TestHistories(t *testing.T) {
 					t.Fatalf("close: %v", err)
 				}
 				s := open(t, disks[old], clock, grace)
-				if err := s.(*Store).loadLeases(t.Context()); err != nil { // the filter stays away
+				if err := s.(*Store).loadLeases(t.Context()); err != nil { // leaves the filter unloaded
 					t.Fatalf("find the leases: %v", err)
 				}
 				return s

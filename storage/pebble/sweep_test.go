@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// sweepAll sweeps until the shard is done and returns how many went.
+// sweepAll sweeps until the shard is done, and returns the number of deleted records.
 func sweepAll(t *testing.T, s *Store, limit int) (deleted int) {
 	t.Helper()
 	var cursor []byte
@@ -31,7 +31,7 @@ func sweepAll(t *testing.T, s *Store, limit int) (deleted int) {
 	}
 }
 
-// flushAll writes out all that is in memory.
+// flushAll flushes every memtable.
 func flushAll(t *testing.T, s *Store) {
 	t.Helper()
 	for {
@@ -48,7 +48,7 @@ func flushAll(t *testing.T, s *Store) {
 	}
 }
 
-// countKeys counts the keys of one kind.
+// countKeys flushes, then counts the engine's keys with the prefix.
 func countKeys(t *testing.T, s *Store, prefix byte) (n int) {
 	t.Helper()
 	flushAll(t, s)
@@ -65,20 +65,18 @@ func countKeys(t *testing.T, s *Store, prefix byte) (n int) {
 	return n
 }
 
-func transition(t *testing.T, s *Store, kind claim.TransitionKind, rec claim.Record, c *claim.Completion) claim.Record {
+func mustTransition(t *testing.T, s *Store, kind claim.TransitionKind, rec claim.Record, c *claim.Completion) claim.Record {
 	t.Helper()
 	found, err := s.Transition(context.Background(), []claim.Transition{{
 		Kind: kind, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Lease: claim.LeaseDefault, Completion: c,
 	}})
 	if err != nil || !found[0].Applied {
-		t.Fatalf("transition: %+v, %v", found, err)
+		t.Fatalf("Transition = %+v, %v; want it applied", found, err)
 	}
 	return found[0].Record
 }
 
-// TestSweepLeavesNothingBehind: records, bodies and index entries of everything
-// expired are gone, whatever the step size.
-func TestSweepLeavesNothingBehind(t *testing.T) {
+func TestSweepDeletesRecordsBodiesAndIndexEntriesAtAnyStepSize(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []int{1, 7, storage.SweepLimitMax} {
 		t.Run(fmt.Sprintf("limit=%d", limit), func(t *testing.T) {
@@ -90,10 +88,10 @@ func TestSweepLeavesNothingBehind(t *testing.T) {
 			for i := range 10 {
 				rec := claimOne(t, s, fmt.Sprintf("big-%d", i), testRng())
 				clock.Advance(time.Second)
-				transition(t, s, claim.Complete, rec, &big)
+				mustTransition(t, s, claim.Complete, rec, &big)
 			}
 			if n := countKeys(t, s, bodyPrefix); n != 10 {
-				t.Fatalf("%d bodies stored aside, want 10", n)
+				t.Fatalf("%d out-of-line bodies, want 10", n)
 			}
 			if n := sweepAll(t, s, limit); n != 0 {
 				t.Fatalf("%d live records deleted", n)
@@ -111,9 +109,8 @@ func TestSweepLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-// TestSweepRaces stops a sweep between finding a due record and deleting it,
-// and lets something happen to the record. Whoever acted wins.
-func TestSweepRaces(t *testing.T) {
+// A hook acts on a due record after the sweep has found it and before it deletes it.
+func TestWriteThatRacesWithTheSweepWins(t *testing.T) {
 	t.Parallel()
 	result := claim.Completion{Outcome: claim.Succeeded, Body: []byte("late")}.Summed()
 	for _, c := range []struct {
@@ -122,29 +119,29 @@ func TestSweepRaces(t *testing.T) {
 		survives bool
 	}{
 		{"nothing", func(*testing.T, *Store, claim.Record) {}, false},
-		{"a new life", func(t *testing.T, s *Store, rec claim.Record) {
+		{"a claim by another attempt", func(t *testing.T, s *Store, rec claim.Record) {
 			t.Helper()
 			req := testRequest(rec.Key.EventID, claim.AttemptID{9})
-			swap(t, s, claim.NewSwap(claim.BeginAnew, &rec, &req))
+			mustSwap(t, s, claim.NewSwap(claim.BeginAnew, &rec, &req))
 		}, true},
 		{"a late completion", func(t *testing.T, s *Store, rec claim.Record) {
 			t.Helper()
-			transition(t, s, claim.Complete, rec, &result)
+			mustTransition(t, s, claim.Complete, rec, &result)
 		}, true},
 		{"a renewal by its own attempt", func(t *testing.T, s *Store, rec claim.Record) {
 			t.Helper()
 			req := testRequest(rec.Key.EventID, rec.AttemptID)
-			swap(t, s, claim.NewSwap(claim.Renew, &rec, &req))
+			mustSwap(t, s, claim.NewSwap(claim.Renew, &rec, &req))
 		}, true},
 		{"a forget", func(t *testing.T, s *Store, rec claim.Record) {
 			t.Helper()
-			swap(t, s, claim.NewSwap(claim.Forget, &rec, nil))
+			mustSwap(t, s, claim.NewSwap(claim.Forget, &rec, nil))
 		}, true},
 		{"another sweep", func(t *testing.T, s *Store, _ claim.Record) {
 			t.Helper()
 			s.cfg.hooks.sweepFound = nil
 			if n := sweepAll(t, s, 10); n != 1 {
-				t.Errorf("the second sweep deleted %d", n)
+				t.Errorf("the second sweep deleted %d, want 1", n)
 			}
 		}, false},
 	} {
@@ -173,30 +170,28 @@ func TestSweepRaces(t *testing.T) {
 	}
 }
 
-func swap(t *testing.T, s *Store, sw claim.Swap) {
+func mustSwap(t *testing.T, s *Store, sw claim.Swap) {
 	t.Helper()
 	found, err := s.Replace(context.Background(), []claim.Swap{sw})
 	if err != nil || !found[0].Applied {
-		t.Fatalf("replace: %+v, %v", found, err)
+		t.Fatalf("Replace = %+v, %v; want it applied", found, err)
 	}
 }
 
-// TestForgetDropsTheBody: a forgotten result is gone from the disk's keys, not
-// only from the record.
-func TestForgetDropsTheBody(t *testing.T) {
+func TestForgetDeletesTheOutOfLineBody(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now})
 	big := claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, inlineBodyMax+1)}.Summed()
-	rec := transition(t, s, claim.Complete, claimOne(t, s, "a", testRng()), &big)
-	swap(t, s, claim.NewSwap(claim.Forget, &rec, nil))
+	rec := mustTransition(t, s, claim.Complete, claimOne(t, s, "a", testRng()), &big)
+	mustSwap(t, s, claim.NewSwap(claim.Forget, &rec, nil))
 	if n := countKeys(t, s, bodyPrefix); n != 0 {
 		t.Fatalf("%d bodies are left", n)
 	}
 }
 
-// TestSweptFenceIsNotReused: also where fences come from the floor that a
-// restart left ahead of the clock, a key's next life begins above its last.
+// After a restart, tokens come from a floor that is ahead of the clock. A key that is
+// swept and claimed again must still get a higher token.
 func TestSweptFenceIsNotReused(t *testing.T) {
 	t.Parallel()
 	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)
@@ -222,6 +217,6 @@ func TestSweptFenceIsNotReused(t *testing.T) {
 		t.Fatalf("%d swept, want 1", n)
 	}
 	if second := insert(); second.Fence <= first.Fence {
-		t.Fatalf("fence %d after %d", second.Fence, first.Fence)
+		t.Fatalf("fence = %d, want above the swept record's %d", second.Fence, first.Fence)
 	}
 }

@@ -25,6 +25,9 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
+// At startup, the store's Bloom filter is loaded from the filters and keys of the engine's
+// tables, instead of being rebuilt by a scan of all records.
+
 // checkFilter fails if a ready filter rules out one of the keys. It does not add them.
 func checkFilter(s *Store, keys []claim.Key) error {
 	s.mu.Lock()
@@ -38,25 +41,25 @@ func checkFilter(s *Store, keys []claim.Key) error {
 	return nil
 }
 
-// wantTaken claims the events of insertMany again, and fails if one is granted.
-func wantTaken(t *testing.T, s *Store, prefix string, n int) {
+// wantNoneGrantedAgain claims the events of insertMany again, and fails if one is granted.
+func wantNoneGrantedAgain(t *testing.T, s *Store, prefix string, n int) {
 	t.Helper()
 	for i := range n {
 		found, err := s.InsertOrGet(t.Context(), []claim.Request{testRequest(fmt.Sprintf("%s-%d", prefix, i), claim.AttemptID{2})})
 		if err != nil || found[0].Record.AttemptID != (claim.AttemptID{1}) {
-			t.Fatalf("%s-%d: %+v, %v", prefix, i, found, err)
+			t.Fatalf("%s-%d: claim = %+v, %v; want the first attempt's record", prefix, i, found, err)
 		}
 	}
 }
 
-func wantLoaded(t *testing.T, s *Store) {
+func wantFilterLoadedFromTables(t *testing.T, s *Store) {
 	t.Helper()
 	if st := filterStats(t, s); !st.Ready || st.Rebuilds != 0 {
 		t.Fatalf("the filter did not come from the tables: %+v", st)
 	}
 }
 
-func wantRecords(t *testing.T, s *Store, n int64) {
+func wantRecordCount(t *testing.T, s *Store, n int64) {
 	t.Helper()
 	if got := s.filter.recordCount(); got != n {
 		t.Fatalf("%d records, want %d", got, n)
@@ -77,7 +80,7 @@ func filledStore(t *testing.T, fs vfs.FS) Config {
 	return cfg
 }
 
-func TestStartDoesNotScan(t *testing.T) {
+func TestOpenLoadsTheFilterAndLeasesWithoutAScan(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fs := crashdisk.New()
@@ -97,24 +100,24 @@ func TestStartDoesNotScan(t *testing.T) {
 		ran := make(chan error, 1)
 		go func() { ran <- s.runFilter(ctx) }()
 		time.Sleep(time.Second)
-		wantLoaded(t, s)
-		wantRecords(t, s, 610)
+		wantFilterLoadedFromTables(t, s)
+		wantRecordCount(t, s, 610)
 		if _, err := s.Lapsed(ctx, storage.LapseStep{Limit: 1}); err != nil {
 			t.Errorf("the leases are not loaded: %v", err)
 		}
-		wantTaken(t, s, "old", 500)
-		wantTaken(t, s, "flushed", 100)
-		wantTaken(t, s, "logged", 10)
+		wantNoneGrantedAgain(t, s, "old", 500)
+		wantNoneGrantedAgain(t, s, "flushed", 100)
+		wantNoneGrantedAgain(t, s, "logged", 10)
 		insertMany(t, s, "new", 300)
 		if st := filterStats(t, s); st.Skipped < 270 {
-			t.Errorf("new keys were read: %+v", st)
+			t.Errorf("filter = %+v, want at least 270 of 300 new keys to skip the read", st)
 		}
 		insertMany(t, s, "more", 2000)
 		time.Sleep(time.Second)
 		if st := filterStats(t, s); st.Rebuilds == 0 || s.filter.tables.bytes != 0 {
 			t.Errorf("the full filter was not replaced: %+v", st)
 		}
-		wantTaken(t, s, "old", 500)
+		wantNoneGrantedAgain(t, s, "old", 500)
 		cancel()
 		must(t, <-ran)
 	})
@@ -156,29 +159,29 @@ func TestFilterCoversVirtualTables(t *testing.T) {
 	if err != nil || !slices.ContainsFunc(slices.Concat(levels...), func(table pebble.SSTableInfo) bool { return table.Virtual }) {
 		t.Fatalf("no virtual table: %v", err)
 	}
-	wantLoaded(t, s)
-	wantTaken(t, s, "old", 500)
+	wantFilterLoadedFromTables(t, s)
+	wantNoneGrantedAgain(t, s, "old", 500)
 }
 
 func TestFilterIsCompleteAfterACrashAtAnyStep(t *testing.T) {
 	t.Parallel()
 	disk := crashdisk.New()
 	cfg := filledStore(t, disk)
-	for i, left := range crashes(t, disk, func(fs vfs.FS) {
+	for i, crashed := range disksCrashedAtEachWrite(t, disk, func(fs vfs.FS) {
 		s := mustOpen(t, Config{FS: fs, Clock: cfg.Clock})
 		insertMany(t, s, "new", 40)
 		flushAll(t, s)
 		must(t, s.db.Compact(t.Context(), recordLower, recordUpper, false))
 		must(t, s.Close())
 	}) {
-		s := mustOpen(t, Config{FS: left, Clock: cfg.Clock, hooks: hooks{keysRead: uint64(i % 2)}})
-		wantLoaded(t, s)
+		s := mustOpen(t, Config{FS: crashed, Clock: cfg.Clock, hooks: hooks{keysRead: uint64(i % 2)}})
+		wantFilterLoadedFromTables(t, s)
 		var keys []claim.Key
 		must(t, s.Scan(t.Context(), func(key claim.Key) error { keys = append(keys, key); return nil }))
 		if len(keys) != 500 && len(keys) != 540 {
-			t.Fatalf("%d records", len(keys))
+			t.Fatalf("%d records, want 500 or 540", len(keys))
 		}
-		wantRecords(t, s, int64(len(keys)))
+		wantRecordCount(t, s, int64(len(keys)))
 		must(t, errors.Join(checkFilter(s, keys), s.Close()))
 	}
 }
@@ -198,7 +201,7 @@ func TestCorruptTableFilterIsNotUsed(t *testing.T) {
 	const trailer = 5 // the filter's parameters
 	zeroed := append(make([]byte, len(largest)-trailer), largest[len(largest)-trailer:]...)
 	for _, file := range listFiles(t, cfg.FS, "store/db") {
-		rewrite(t, cfg.FS, file, func(data []byte) []byte { return bytes.Replace(data, largest, zeroed, 1) })
+		rewriteFile(t, cfg.FS, file, func(data []byte) []byte { return bytes.Replace(data, largest, zeroed, 1) })
 	}
 	s = mustOpen(t, cfg)
 	if st := filterStats(t, s); st.Ready {
@@ -213,8 +216,8 @@ func TestKeysOfACorruptTableAreNotUsed(t *testing.T) {
 	t.Parallel()
 	cfg := filledStore(t, vfs.NewMem())
 	for _, file := range listFiles(t, cfg.FS, "store/db") {
-		if info, err := cfg.FS.Stat(file); err == nil && class(file) == ".sst" && info.Size() > 16<<10 {
-			rewrite(t, cfg.FS, file, func(data []byte) []byte { data[len(data)/2] ^= 1; return data })
+		if info, err := cfg.FS.Stat(file); err == nil && fileKind(file) == ".sst" && info.Size() > 16<<10 {
+			rewriteFile(t, cfg.FS, file, func(data []byte) []byte { data[len(data)/2] ^= 1; return data })
 		}
 	}
 	cfg.hooks.keysRead = 1 << 20
@@ -223,20 +226,20 @@ func TestKeysOfACorruptTableAreNotUsed(t *testing.T) {
 	}
 }
 
-func TestFilterIsNotLoadedInPart(t *testing.T) {
+func TestFilterLoadFailsRatherThanSkipATable(t *testing.T) {
 	t.Parallel()
-	v := newTrouble()
-	cfg := filledStore(t, errorfs.Wrap(vfs.NewMem(), v))
+	faults := newFSFaults()
+	cfg := filledStore(t, errorfs.Wrap(vfs.NewMem(), faults))
 	s := mustOpen(t, cfg)
 	insertMany(t, s, "new", 200)
 	flushAll(t, s)
 	whole, err := s.readFlushedKeys(0, 1<<20)
 	must(t, err)
 	if _, err := s.readFlushedKeys(0, whole.tables.bytes-1); !errors.Is(err, errFiltersTooLarge) {
-		t.Errorf("with too little memory: %v", err)
+		t.Errorf("load with too little memory = %v, want errFiltersTooLarge", err)
 	}
 	opened := 0
-	v.fail(func(op errorfs.Op) bool {
+	faults.fail(func(op errorfs.Op) bool {
 		if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".sst") {
 			opened++
 		}
@@ -245,19 +248,19 @@ func TestFilterIsNotLoadedInPart(t *testing.T) {
 	if _, err := s.readFlushedKeys(0, 1<<20); err == nil {
 		t.Error("an unreadable table was skipped")
 	}
-	v.end()
+	faults.stop()
 }
 
-func TestLoadedFilterKeepsToItsMemory(t *testing.T) {
+func TestFilterIsLoadedOnlyIfItFitsItsMemoryLimit(t *testing.T) {
 	t.Parallel()
 	cfg := filledStore(t, vfs.NewMem())
 	for limit, loaded := range map[int64]bool{512: false, 2000: true} {
 		cfg.FilterBytesMax = limit
 		s := mustOpen(t, cfg)
 		if st := filterStats(t, s); st.Ready != loaded || st.Bytes > limit {
-			t.Errorf("with %d bytes: %+v", limit, st)
+			t.Errorf("limit of %d bytes: filter = %+v, want it within the limit and ready: %v", limit, st, loaded)
 		}
-		wantTaken(t, s, "old", 500)
+		wantNoneGrantedAgain(t, s, "old", 500)
 		must(t, s.Close())
 	}
 }
@@ -271,17 +274,17 @@ func TestFilterCoversWritesMadeWithoutIt(t *testing.T) {
 	flushAll(t, s)
 	must(t, s.Close())
 	s = mustOpen(t, cfg)
-	wantLoaded(t, s)
-	wantTaken(t, s, "unfiltered", 500)
+	wantFilterLoadedFromTables(t, s)
+	wantNoneGrantedAgain(t, s, "unfiltered", 500)
 	if n := s.filter.recordCount(); n < 1000 || s.filter.countToSave() != countUnknown {
-		t.Errorf("%d records, and it would save %d", n, s.filter.countToSave())
+		t.Errorf("record count = %d and count to save = %d, want at least 1000 and countUnknown", n, s.filter.countToSave())
 	}
 }
 
 func TestFilterCoversCopiedAndRestoredRecords(t *testing.T) {
 	t.Parallel()
 	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)
-	target, err := OpenCopy(small(Config{Dir: "store", FS: fs, Clock: clock.Now}))
+	target, err := OpenCopy(withSmallBuffers(Config{Dir: "store", FS: fs, Clock: clock.Now}))
 	must(t, err)
 	var batch transfer.Batch
 	for i := range 300 {
@@ -295,12 +298,12 @@ func TestFilterCoversCopiedAndRestoredRecords(t *testing.T) {
 	insertMany(t, s, "old", 500)
 	_, err = s.Backup(t.Context(), "backup", 0)
 	must(t, err)
-	for _, s := range []*Store{s, restored(t, fs, "backup", "restored", clock)} {
-		wantLoaded(t, s)
-		wantTaken(t, s, "old", 500)
-		wantTaken(t, s, "copied", 300)
+	for _, s := range []*Store{s, restoreAndOpen(t, fs, "backup", "restored", clock)} {
+		wantFilterLoadedFromTables(t, s)
+		wantNoneGrantedAgain(t, s, "old", 500)
+		wantNoneGrantedAgain(t, s, "copied", 300)
 		if n := s.filter.recordCount(); n < 800 {
-			t.Errorf("%d records", n)
+			t.Errorf("record count = %d, want at least 800", n)
 		}
 	}
 }
@@ -315,16 +318,16 @@ func TestRecordCountSurvivesACrash(t *testing.T) {
 	insertMany(t, s, "flushed", 300)
 	sweepAll(t, s, 100)
 	for i := range 200 {
-		rec := claimHeld(t, s, fmt.Sprint("logged-", i))
-		transition(t, s, claim.Release, rec, nil)
+		rec := claimUnderHold(t, s, fmt.Sprint("logged-", i))
+		mustTransition(t, s, claim.Release, rec, nil)
 	}
 	cfg.FS, cfg.MemTableBytes = fs.CrashClone(vfs.CrashCloneCfg{}), 16<<10 // so that the replay needs several flushes
-	wantRecords(t, mustOpen(t, cfg), 500)
+	wantRecordCount(t, mustOpen(t, cfg), 500)
 
 	_, err := s.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: 100})
 	must(t, err)
 	cfg.FS = fs.CrashClone(vfs.CrashCloneCfg{})
 	if n := mustOpen(t, cfg).filter.countToSave(); n != countUnknown && n != 400 {
-		t.Errorf("after a part of a purge, it would save the count %d", n)
+		t.Errorf("count to save after a partial purge = %d, want 400 or countUnknown", n)
 	}
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestLongTallySteps: they count each record once, whether it is in the engine, in memory or in both.
-func TestLongTallySteps(t *testing.T) {
+// Tally counts a tenant's records in steps, and LimitMax allows longer steps. Records are
+// in the engine, in memory or in both. Purge must ignore LimitMax.
+func TestLongTallyStepsCountEachRecordOnceInFewerSteps(t *testing.T) {
 	t.Parallel()
 	const flushed, completed, recent = 21_000, 3000, 18_000
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 64 << 20, hooks: hooks{noBackfill: true}})
@@ -26,19 +27,19 @@ func TestLongTallySteps(t *testing.T) {
 			out, err := s.Tally(t.Context(), step)
 			must(t, err)
 			if len(out.Records) > max(step.Limit, limitMax) {
-				t.Errorf("%+v counted %d records", step, len(out.Records))
+				t.Errorf("step %+v counted %d records, more than its limit", step, len(out.Records))
 			}
 			sum[key.Consumer], step.Cursor = sum[key.Consumer].Plus(out.Counts[key.Consumer]), out.Cursor
 		}
 		return sum, steps
 	}
-	want, short := tally(0)
+	want, ordinarySteps := tally(0)
 	if c := want[key.Consumer]; c.Keys != flushed+recent || c.Completed != completed {
-		t.Fatalf("in ordinary steps: %+v", c)
+		t.Fatalf("counts in ordinary steps = %+v, want every key and completion once", c)
 	}
 	for _, limitMax := range []int{5000, longStepMax} {
-		if got, steps := tally(limitMax); !maps.Equal(got, want) || steps > short/3 {
-			t.Errorf("%+v in %d steps; ordinary ones count %+v in %d", got, steps, want, short)
+		if got, steps := tally(limitMax); !maps.Equal(got, want) || steps > ordinarySteps/3 {
+			t.Errorf("counts = %+v in %d steps, want %+v in at most a third of %d", got, steps, want, ordinarySteps)
 		}
 	}
 	purged, err := s.Purge(t.Context(), storage.TenantStep{Tenant: key.Tenant, Limit: 10, LimitMax: longStepMax})

@@ -19,6 +19,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The unfinished index lists the records that are not completed, so that a list by state needs no full scan.
+
 var unfinishedStates = []claim.State{claim.InProgress, claim.Released, claim.InDoubt, claim.Forgotten}
 
 func listStates(t *testing.T, s *Store, limit int, states ...claim.State) (recs []claim.Record, pages int) {
@@ -46,7 +48,7 @@ func checkUnfinished(t *testing.T, s *Store) []claim.Record {
 	for lower := recordLower; ; {
 		cursor, err := s.walkUnfinished(t.Context(), lower, recordUpper, 20, func(_ []byte, r *claim.Record) (bool, error) {
 			if w := &want[n]; r.State != w.State || r.LeaseUntil != w.LeaseUntil || r.ExpiresAt != w.ExpiresAt || r.EndsInDoubt() != w.EndsInDoubt() {
-				t.Fatalf("summary %+v of %+v", r, w)
+				t.Fatalf("index summary %+v does not match the record %+v", r, w)
 			}
 			n++
 			return false, nil
@@ -58,7 +60,7 @@ func checkUnfinished(t *testing.T, s *Store) []claim.Record {
 		lower = append(slices.Clip(cursor), 0)
 	}
 	if n != len(want) {
-		t.Fatalf("%d summaries of %d records", n, len(want))
+		t.Fatalf("%d index summaries, want %d", n, len(want))
 	}
 	return want
 }
@@ -74,7 +76,7 @@ func indexEntries(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-func TestIndexFollowsRandomWrites(t *testing.T) {
+func TestUnfinishedIndexMatchesAScanAfterRandomWrites(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(testseed.New(t), 1))
 	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
@@ -113,13 +115,13 @@ func TestIndexFollowsRandomWrites(t *testing.T) {
 		if round%3 == 0 {
 			flushAll(t, s)
 			if got := indexEntries(t, s); got != len(want) || !s.unfinished.ready.Load() {
-				t.Fatalf("%d entries for %d unfinished records", got, len(want))
+				t.Fatalf("%d index entries, want a ready index with %d", got, len(want))
 			}
 		}
 	}
 	_, err := s.Backup(t.Context(), "backup", 0)
 	must(t, err)
-	back := restored(t, fs, "backup", "restored", clock)
+	back := restoreAndOpen(t, fs, "backup", "restored", clock)
 	if len(checkUnfinished(t, back)) != len(checkUnfinished(t, s)) || !back.unfinished.ready.Load() {
 		t.Error("the restored store did not keep the index")
 	}
@@ -151,11 +153,11 @@ func TestListOfUnfinishedSkipsCompleted(t *testing.T) {
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{Dir: t.TempDir(), Clock: clock.Now, MemTableBytes: 16 << 20})
 	completeMany(t, s, "a", listScannedMax+1)
-	claimHeld(t, s, "z")
+	claimUnderHold(t, s, "z")
 	clock.Advance(time.Hour)
 	for _, where := range []string{"memory", "tables"} {
 		if recs, pages := listStates(t, s, 10, claim.InDoubt); len(recs) != 1 || pages != 1 {
-			t.Errorf("in %s: %d records on %d pages", where, len(recs), pages)
+			t.Errorf("in %s: %d records on %d pages, want 1 on 1", where, len(recs), pages)
 		}
 		flushAll(t, s)
 	}
@@ -197,8 +199,8 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	t.Parallel()
 	cfg := Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 16 << 20, hooks: hooks{noBackfill: true}}
 	open := func() *Store {
-		c := small(cfg)
-		c.Dir, c.LogSegmentBytes = "store", 4<<20 // no flush for the log's sake
+		c := withSmallBuffers(cfg)
+		c.Dir, c.LogSegmentBytes = "store", 4<<20 // a full log would force a flush
 		s, err := Open(c)
 		must(t, err)
 		return s
@@ -232,7 +234,7 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 
 	s = open()
 	if len(s.unfinished.next) <= len(recordLower) {
-		t.Fatalf("the rebuild resumes at %q", s.unfinished.next)
+		t.Fatalf("the rebuild resumes at %q, want its saved position", s.unfinished.next)
 	}
 	checkUnfinished(t, s)
 	must(t, s.Close())

@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// testLog is a log of small segments, written frame by frame.
+// testLog is a write-ahead log of small segments. The log stores each segment header
+// and each frame twice, and ends a full segment with a seal frame.
 type testLog struct {
 	t    *testing.T
 	fs   *crashdisk.Disk
@@ -59,7 +60,7 @@ func (l *testLog) write(commits, size int) {
 	}
 }
 
-// replay returns what a start would replay after seq, from a segment on.
+// replay returns the commits after seq that recovery would replay, starting at a segment.
 func (l *testLog) replay(segment, seq uint64) (got []string, err error) {
 	err = replay(l.fs, "log", segment, seq, func(_ uint64, m meta, ops []byte) error {
 		if m.hwm != 7 || m.ceil != 8 {
@@ -71,8 +72,8 @@ func (l *testLog) replay(segment, seq uint64) (got []string, err error) {
 	return got, err
 }
 
-// change rewrites a segment's file; nil removes it.
-func (l *testLog) change(segment uint64, to func([]byte) []byte) {
+// rewriteSegment rewrites a segment's file.
+func (l *testLog) rewriteSegment(segment uint64, to func([]byte) []byte) {
 	l.t.Helper()
 	path := l.fs.PathJoin("log", segmentName(segment))
 	data, err := readFile(l.fs, path)
@@ -91,7 +92,7 @@ func (l *testLog) change(segment uint64, to func([]byte) []byte) {
 	}
 }
 
-func (l *testLog) expect(what string, segment, seq uint64, want []string) {
+func (l *testLog) wantReplay(what string, segment, seq uint64, want []string) {
 	l.t.Helper()
 	got, err := l.replay(segment, seq)
 	if err != nil || !slices.Equal(got, want) {
@@ -99,42 +100,40 @@ func (l *testLog) expect(what string, segment, seq uint64, want []string) {
 	}
 }
 
-func (l *testLog) refused(what string, segment, seq uint64) {
+func (l *testLog) wantCorrupt(what string, segment, seq uint64) {
 	l.t.Helper()
 	if got, err := l.replay(segment, seq); !errors.Is(err, errCorruptLog) {
-		l.t.Errorf("%s: replayed %d commits of %d, %v; want a refusal", what, len(got), len(l.want), err)
+		l.t.Errorf("%s: replayed %d commits of %d, %v; want errCorruptLog", what, len(got), len(l.want), err)
 	}
 }
 
-func flip(at int) func([]byte) []byte {
+func flipBitAt(at int) func([]byte) []byte {
 	return func(b []byte) []byte { b[at] ^= 0x10; return b }
 }
 
 func TestLogReplaysWhatWasWritten(t *testing.T) {
 	t.Parallel()
 	l := newTestLog(t)
-	l.expect("empty", 1, 0, nil)
+	l.wantReplay("empty", 1, 0, nil)
 	for i := range 11 { // three segments
 		l.write(1+i%3, 10*i)
 	}
 	if n := l.wal.mu.cur.number; n != 3 {
 		t.Fatalf("segment %d is current, want 3", n)
 	}
-	l.expect("all", 1, 0, l.want)
-	l.expect("within a segment", 1, 3, l.want[3:])
-	l.expect("within a frame", 1, 2, l.want[2:])
-	l.expect("nothing new", 1, l.seq, nil)
+	l.wantReplay("all", 1, 0, l.want)
+	l.wantReplay("within a segment", 1, 3, l.want[3:])
+	l.wantReplay("within a frame", 1, 2, l.want[2:])
+	l.wantReplay("nothing new", 1, l.seq, nil)
 	from := l.wal.replayStart(12)
 	if from != 2 {
 		t.Fatalf("commit 13 is in segment %d, want 2", from)
 	}
-	l.expect("from a later segment", from, 12, l.want[12:])
-	l.refused("a segment too late", 3, 12)
+	l.wantReplay("from a later segment", from, 12, l.want[12:])
+	l.wantCorrupt("a segment too late", 3, 12)
 }
 
-// TestLogSurvivesOneBadPlace: whichever byte of a log is wrong, nothing is lost
-// and nothing is taken for the end.
-func TestLogSurvivesOneBadPlace(t *testing.T) {
+func TestLogLosesNothingToOneCorruptByte(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -147,31 +146,31 @@ func TestLogSurvivesOneBadPlace(t *testing.T) {
 			if !storagetest.Chosen(rng) {
 				continue
 			}
-			l.change(segment, flip(at))
-			l.expect(fmt.Sprintf("segment %d, byte %d", segment, at), 1, 0, l.want)
-			l.change(segment, flip(at))
+			l.rewriteSegment(segment, flipBitAt(at))
+			l.wantReplay(fmt.Sprintf("segment %d, byte %d", segment, at), 1, 0, l.want)
+			l.rewriteSegment(segment, flipBitAt(at))
 		}
 	}
 }
 
-func TestLogRefuses(t *testing.T) {
+func TestReplayRejectsTruncatedOrDoublyCorruptLogs(t *testing.T) {
 	t.Parallel()
 	frameAt := func(n, dup int) int { return firstFrameOffset + (2*n+dup)*blockBytes + 5 }
-	both := func(n int) func([]byte) []byte {
-		return func(b []byte) []byte { return flip(frameAt(n, 1))(flip(frameAt(n, 0))(b)) }
+	flipBothCopies := func(n int) func([]byte) []byte {
+		return func(b []byte) []byte { return flipBitAt(frameAt(n, 1))(flipBitAt(frameAt(n, 0))(b)) }
 	}
 	for _, row := range []struct {
 		name    string
 		segment uint64
 		change  func([]byte) []byte
 	}{
-		{"a cut into the last frame", 2, func(b []byte) []byte { return b[:firstFrameOffset+3*blockBytes] }},
-		{"a cut behind the last frame", 2, func(b []byte) []byte { return b[:len(b)-1] }},
-		{"a file of nothing", 2, func([]byte) []byte { return nil }},
-		{"both headers unreadable", 1, func(b []byte) []byte { return flip(9)(flip(9 + blockBytes)(b)) }},
-		{"both copies of a frame with others behind", 1, both(1)},
-		{"both copies of the first frame", 1, both(0)},
-		{"both copies of a seal", 1, both(4)},
+		{"truncated within the last frame", 2, func(b []byte) []byte { return b[:firstFrameOffset+3*blockBytes] }},
+		{"truncated after the last frame", 2, func(b []byte) []byte { return b[:len(b)-1] }},
+		{"an empty file", 2, func([]byte) []byte { return nil }},
+		{"both headers unreadable", 1, func(b []byte) []byte { return flipBitAt(9)(flipBitAt(9 + blockBytes)(b)) }},
+		{"both copies of a frame that others follow", 1, flipBothCopies(1)},
+		{"both copies of the first frame", 1, flipBothCopies(0)},
+		{"both copies of a seal", 1, flipBothCopies(4)},
 		{"another segment in this one's place", 2, func([]byte) []byte { return segmentHeader{number: 1, size: blockBytes}.block() }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -180,8 +179,8 @@ func TestLogRefuses(t *testing.T) {
 			for range 6 {
 				l.write(1, 100)
 			}
-			l.change(row.segment, row.change)
-			l.refused(row.name, 1, 0)
+			l.rewriteSegment(row.segment, row.change)
+			l.wantCorrupt(row.name, 1, 0)
 		})
 	}
 	t.Run("a missing segment", func(t *testing.T) {
@@ -193,53 +192,51 @@ func TestLogRefuses(t *testing.T) {
 		if err := l.fs.Rename("log/"+segmentName(2), "log/elsewhere"); err != nil {
 			t.Fatal(err)
 		}
-		l.refused("missing", 1, 0)
+		l.wantCorrupt("missing", 1, 0)
 	})
 }
 
-// TestLogUsesSegmentsAgain: what is not flushed stays, however far behind the
-// engine is, and what an old segment held is not replayed from the one that
-// took its file.
-func TestLogUsesSegmentsAgain(t *testing.T) {
+// Unflushed commits must stay, however far the engine lags. A reused file must not replay
+// its old contents.
+func TestLogReusesReleasedSegmentsSafely(t *testing.T) {
 	t.Parallel()
 	for lag := range uint64(10) {
 		l := newTestLog(t)
-		most := 0
+		maxFiles := 0
 		for range 60 {
 			l.write(1, 100)
 			if l.seq <= lag {
 				continue
 			}
-			done := l.seq - lag
-			from := l.wal.replayStart(done)
+			flushed := l.seq - lag
+			from := l.wal.replayStart(flushed)
 			if err := l.wal.releaseBefore(from); err != nil {
 				t.Fatal(err)
 			}
-			l.expect(fmt.Sprintf("%d behind", lag), from, done, l.want[done:])
+			l.wantReplay(fmt.Sprintf("%d behind", lag), from, flushed, l.want[flushed:])
 			numbers, err := segments(l.fs, "log")
 			if err != nil {
 				t.Fatal(err)
 			}
-			most = max(most, len(numbers))
+			maxFiles = max(maxFiles, len(numbers))
 		}
-		if limit := int(lag)/4 + 4; most > limit {
-			t.Errorf("%d files at a time for a lag of %d, want %d at most", most, lag, limit)
+		if limit := int(lag)/4 + 4; maxFiles > limit {
+			t.Errorf("%d files at a time for a lag of %d, want %d at most", maxFiles, lag, limit)
 		}
 		if n := l.wal.mu.cur.number; n < 13 {
-			t.Errorf("only %d segments were begun", n)
+			t.Errorf("only %d segments were started, want at least 13", n)
 		}
 	}
 }
 
-// TestLogTakesLargeFrames: a frame larger than a segment gets a larger one.
-func TestLogTakesLargeFrames(t *testing.T) {
+func TestOversizedFrameGetsALargerSegmentThatIsNotReused(t *testing.T) {
 	t.Parallel()
 	l := newTestLog(t)
 	l.write(1, 10)
 	l.write(2, 3*testSegmentBytes)
 	l.write(1, 10)
 	l.write(1, 10*testSegmentBytes)
-	l.expect("large", 1, 0, l.want)
+	l.wantReplay("large", 1, 0, l.want)
 	if err := l.wal.releaseBefore(l.wal.replayStart(l.seq - 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -250,8 +247,7 @@ func TestLogTakesLargeFrames(t *testing.T) {
 	}
 }
 
-// FuzzLog: whatever a segment's bytes become, a replay ends, and hands out
-// nothing but what was written, in order.
+// Whatever a segment's bytes become, replay terminates and returns only a prefix of what was written.
 func FuzzLog(f *testing.F) {
 	f.Add(uint16(100), []byte{1}, false)
 	f.Add(uint16(firstFrameOffset), []byte("Warf"), true)
@@ -261,7 +257,7 @@ func FuzzLog(f *testing.F) {
 		for range 4 {
 			l.write(2, 900)
 		}
-		l.change(1, func(b []byte) []byte {
+		l.rewriteSegment(1, func(b []byte) []byte {
 			n := copy(b[min(int(at), len(b)):], patch)
 			if cut {
 				return b[:min(int(at)+n, len(b))]
@@ -270,13 +266,13 @@ func FuzzLog(f *testing.F) {
 		})
 		got, err := l.replay(1, 0)
 		if err != nil && !errors.Is(err, errCorruptLog) {
-			t.Fatal(err)
+			t.Fatalf("replay = %v, want nil or errCorruptLog", err)
 		}
 		if len(got) > len(l.want) || !slices.Equal(got, l.want[:len(got)]) {
-			t.Fatalf("%d commits were replayed that were not written so", len(got))
+			t.Fatalf("the %d replayed commits are not a prefix of the written ones", len(got))
 		}
 		if cut && err == nil && len(got) < len(l.want) {
-			t.Fatal("a cut was taken for the end")
+			t.Fatal("replay mistook a truncation for the end of the log")
 		}
 	})
 }

@@ -1,7 +1,7 @@
 //go:build !race
 
-// Package measure_test measures what package size takes as given. It is apart from
-// it because it needs the stores, which size itself knows nothing of.
+// Package measure_test measures the record sizes that package size uses. It is separate
+// because it needs the stores, which package size does not import.
 package measure_test
 
 import (
@@ -31,7 +31,7 @@ import (
 //
 //	go test -run '^$' -bench BytesPerRecord -benchtime 1x ./retention/size/measure/
 //
-// One round is one store with so many records: more do not change what one takes.
+// One iteration fills one store with this many records. More do not change the size per record.
 const (
 	embeddedRecords = 400_000
 	postgresRecords = 100_000
@@ -44,10 +44,9 @@ func BenchmarkBytesPerRecordEmbedded(b *testing.B) {
 		s := openEmbedded(b, dir)
 		fill(b, s, embeddedRecords, claim.BatchItemsMax, nil)
 		closeStore(b, s)
-		closeStore(b, openEmbedded(b, dir)) // what was in the log is a table now
-		// The store compacts when it wants to. Here its engine does so at once, with
-		// the settings that the store gives it.
-		opts := &engine.Options{FormatMajorVersion: engine.FormatNewest, Logger: quiet{}}
+		closeStore(b, openEmbedded(b, dir)) // reopening flushes the log to a table
+		// The store compacts on its own schedule. Open its engine with the same settings, and compact now.
+		opts := &engine.Options{FormatMajorVersion: engine.FormatNewest, Logger: quietLogger{}}
 		settings := engine.DBCompressionNone
 		last := len(settings.Levels) - 1
 		settings.Levels[last] = engine.DBCompressionFastest.Levels[last]
@@ -129,12 +128,12 @@ func measurePostgres(b *testing.B, server *pgtest.Server, vacuums int, result []
 	b.ReportMetric(float64(total-table)/postgresRecords, "index-B/record")
 }
 
-// quiet is the engine's log, which would stand between the figures.
-type quiet struct{}
+// quietLogger discards the engine's log, which would clutter the results.
+type quietLogger struct{}
 
-func (quiet) Infof(string, ...any)              {}
-func (quiet) Errorf(string, ...any)             {}
-func (quiet) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+func (quietLogger) Infof(string, ...any)              {}
+func (quietLogger) Errorf(string, ...any)             {}
+func (quietLogger) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
 func openEmbedded(b *testing.B, dir string) *pebble.Store {
 	b.Helper()
@@ -171,8 +170,7 @@ func migrateUp(b *testing.B, pool *pgxpool.Pool) {
 	}
 }
 
-// fill claims and completes records as a team would: an event ID of 36
-// characters and one SHA-256 digest.
+// fill claims and completes typical records, with a 36-character event ID and one SHA-256 digest.
 func fill(b *testing.B, s storage.Store, records, batch int, result []byte) {
 	b.Helper()
 	done := (claim.Completion{Outcome: claim.Succeeded, Body: result}).Summed()

@@ -12,11 +12,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-const turns = 2000
+const iterations = 2000
 
-// TestLinksAndReuseWhileCloned hangs if a clone may come between the two times
-// that MemFS takes its lock.
-func TestLinksAndReuseWhileCloned(t *testing.T) {
+// MemFS takes its read lock twice in these calls. The test hangs if a clone can request
+// the write lock in between.
+func TestLinkAndReuseDoNotDeadlockWithCrashClone(t *testing.T) {
 	t.Parallel()
 	d := New()
 	f, err := d.Create("a", vfs.WriteCategoryUnspecified)
@@ -38,7 +38,7 @@ func TestLinksAndReuseWhileCloned(t *testing.T) {
 			}
 		}
 	})
-	for i := range turns {
+	for i := range iterations {
 		name := fmt.Sprintf("b%d", i)
 		if err := d.Link("a", name); err != nil {
 			t.Fatal(err)
@@ -55,8 +55,7 @@ func TestLinksAndReuseWhileCloned(t *testing.T) {
 	clones.Wait()
 }
 
-// TestCloneHoldsWhatWasSynced: the rest is gone.
-func TestCloneHoldsWhatWasSynced(t *testing.T) {
+func TestCrashCloneHasOnlySyncedFiles(t *testing.T) {
 	t.Parallel()
 	d := New()
 	for _, name := range []string{"kept", "lost"} {
@@ -73,7 +72,7 @@ func TestCloneHoldsWhatWasSynced(t *testing.T) {
 	}
 	after := d.CrashClone(vfs.CrashCloneCfg{})
 	if names, err := after.List(""); err != nil || len(names) != 1 || names[0] != "kept" {
-		t.Fatalf("after the crash there are %q, %v", names, err)
+		t.Fatalf("files after the crash = %q, %v; want only kept", names, err)
 	}
 }
 
@@ -105,7 +104,7 @@ func TestDeferredSyncKeepsWhatMemFSKeeps(t *testing.T) {
 		files = append(files, f)
 		syncRoot(t, fs)
 	}
-	for turn := range turns {
+	for turn := range iterations {
 		op, data, offset := rng.IntN(8), bytes.Repeat([]byte{byte(turn)}, 1+rng.IntN(30)), rng.Int64N(int64(1+turn/4))
 		for i, fs := range []vfs.FS{disk, plain} {
 			var err error

@@ -12,9 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
-// TestSweepBetween stops sweeps between finding and deleting. What is written
-// meanwhile stays in memory, or reaches the engine before the sweep goes on.
-func TestSweepBetween(t *testing.T) {
+// The shared suite writes to a record after a sweep has found it and before it deletes it.
+// The write stays in memory, or is flushed before the sweep continues.
+func TestSweepKeepsARecordWrittenBetweenFindAndDelete(t *testing.T) {
 	t.Parallel()
 	open := func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		t.Helper()
@@ -38,16 +38,15 @@ func TestSweepBetween(t *testing.T) {
 	}
 }
 
-// TestSweepWritesOut: at its end a sweep of many keys has what it deleted written
-// out, so that the next one does not meet all of them again.
-func TestSweepWritesOut(t *testing.T) {
+// Otherwise the next sweep would scan the same index entries again.
+func TestLargeSweepFlushesItsDeletions(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: clock.Now})
 	insertMany(t, s, "a", sweepFlushMin)
 	clock.Advance(claim.RetentionDefault + claim.SweepGrace + 2*time.Minute)
 	if n := sweepAll(t, s, 400); n != sweepFlushMin {
-		t.Fatalf("%d deleted", n)
+		t.Fatalf("%d deleted, want sweepFlushMin", n)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
