@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-func TestAmount(t *testing.T) {
+func TestAmountFormatsThreeDigitsWithAUnit(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		value      float64
@@ -34,17 +34,17 @@ func TestAmount(t *testing.T) {
 	}
 }
 
-func TestPlanIsReadable(t *testing.T) {
+func TestMarkdownPlanHasNoRawDurationsExponentsOrBadPlurals(t *testing.T) {
 	t.Parallel()
 	unreadable := regexp.MustCompile(`\dh0m|\de\+\d|\d{5,}(\.\d+)? bytes|\b1 (servers|copies)`)
 	for _, store := range stores {
 		d := capacity.Demand{Peak: 20_000, Retention: 14 * 24 * time.Hour, Store: store, ResultBytes: new(100_000.0)}
 		var page strings.Builder
-		if err := plan(t, d, measured(store)).Markdown(&page); err != nil {
+		if err := mustPlan(t, d, sampleMeasurement(store)).Markdown(&page); err != nil {
 			t.Fatal(err)
 		}
 		if found := unreadable.FindAllString(page.String(), -1); found != nil || !strings.Contains(page.String(), "(14d + 1h sweep grace)") {
-			t.Errorf("%s: %q in\n%s", store, found, &page)
+			t.Errorf("%s: want no unreadable text (found %q) and the retention in days, in\n%s", store, found, &page)
 		}
 	}
 }

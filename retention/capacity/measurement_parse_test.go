@@ -13,29 +13,28 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// TestReference: what comes with the program is a measurement that plans are made from,
-// and says what it is.
-func TestReference(t *testing.T) {
+// Reference is the measurement that is built into the binary.
+func TestReferenceMeasurementIsCompleteAndPlansOneServer(t *testing.T) {
 	t.Parallel()
 	m := capacity.Reference()
 	if m.Store != capacity.StoreEmbedded || !strings.Contains(m.About, "calibrate") || m.Knee == 0 || m.Growth == nil || len(m.Doubts) == 0 {
-		t.Errorf("%+v", m)
+		t.Errorf("reference = %+v, want an embedded store, a description, a knee, growth and caveats", m)
 	}
 	p, err := capacity.Of(capacity.Demand{Peak: 20_000, Retention: 14 * 24 * time.Hour}, m)
 	if err != nil || p.Replicas != 1 {
-		t.Fatalf("%+v, %v", p, err)
+		t.Fatalf("plan = %+v, %v; want 1 server", p, err)
 	}
 	for _, clients := range []int{1, 100, 10_000} {
-		q := plan(t, capacity.Demand{Peak: 20_000, Clients: clients, Retention: time.Hour}, m)
+		q := mustPlan(t, capacity.Demand{Peak: 20_000, Clients: clients, Retention: time.Hour}, m)
 		if q.Replicas != 1 || clients == 1 && q.VCPUs > p.VCPUs {
-			t.Errorf("%d clients: %v", clients, q.Summary())
+			t.Errorf("%d clients: plan = %v, want 1 server, and for one client no more vCPUs than without batching", clients, q.Summary())
 		}
 	}
 }
 
-// TestReadKeepsTheKindOfKnee covers the files that the API accepts, including those of
-// the first release, which lack knee_lower_bound.
-func TestReadKeepsTheKindOfKnee(t *testing.T) {
+// The knee is the saturation rate: either measured, or only a lower bound. Files of the
+// first release lack knee_lower_bound, and get a caveat (Doubts).
+func TestReadMeasurementKeepsWhetherTheKneeIsALowerBound(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		field, figure string
@@ -51,9 +50,10 @@ func TestReadKeepsTheKindOfKnee(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := plan(t, capacity.Demand{Peak: 5000, Retention: time.Hour}, m)
-			if figures(p)[c.figure].Value != 1000 || len(m.Doubts) != c.doubts || (p.VCPUs == 4) != (c.figure == "knee_lower_bound") {
-				t.Errorf("%q: %v vCPU, doubts %q, %+v", c.field, p.VCPUs, m.Doubts, figures(p)[c.figure])
+			p := mustPlan(t, capacity.Demand{Peak: 5000, Retention: time.Hour}, m)
+			if figuresByName(p)[c.figure].Value != 1000 || len(m.Doubts) != c.doubts || (p.VCPUs == 4) != (c.figure == "knee_lower_bound") {
+				t.Errorf("%q: %v vCPU, caveats %q, figure %+v; want %s = 1000, %d caveats, and 4 vCPU only for a lower bound",
+					c.field, p.VCPUs, m.Doubts, figuresByName(p)[c.figure], c.figure, c.doubts)
 			}
 			written, err := json.Marshal(p)
 			if err != nil {
@@ -64,13 +64,12 @@ func TestReadKeepsTheKindOfKnee(t *testing.T) {
 	}
 }
 
-// TestReadMeasurement: a plan that is made from what was written is the plan itself, and
-// what is no measurement is refused.
-func TestReadMeasurement(t *testing.T) {
+// The input can be a whole plan, or only its measurement.
+func TestSavedMeasurementGivesTheSamePlanAndInvalidOnesAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, store := range stores {
 		d := capacity.Demand{Peak: 5000, Clients: 1, Retention: 48 * time.Hour}
-		want, err := capacity.Of(d, measured(store))
+		want, err := capacity.Of(d, sampleMeasurement(store))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,7 +87,7 @@ func TestReadMeasurement(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got, err := capacity.Of(d, m); err != nil || !reflect.DeepEqual(got.Sections, want.Sections) || !reflect.DeepEqual(got.Warnings, want.Warnings) {
-				t.Errorf("%s: another plan: %v", store, err)
+				t.Errorf("%s: the plan from the saved measurement differs, error %v", store, err)
 			}
 		}
 	}
@@ -100,16 +99,15 @@ func TestReadMeasurement(t *testing.T) {
 		"{" + strings.Repeat(" ", capacity.MeasurementBytesMax) + "}",
 	} {
 		if _, err := capacity.ReadMeasurement([]byte(text)); !errors.Is(err, capacity.ErrMeasurement) {
-			t.Errorf("%.60q: %v", text, err)
+			t.Errorf("ReadMeasurement(%.60q) = %v, want ErrMeasurement", text, err)
 		}
 	}
 }
 
-// FuzzMeasurement: whatever somebody gives as a measurement, nothing panics, and a plan
-// that is made can be told.
+// No input causes a panic, and every resulting plan can be encoded and summarized.
 func FuzzMeasurement(f *testing.F) {
 	for _, store := range stores {
-		text, err := json.Marshal(measured(store))
+		text, err := json.Marshal(sampleMeasurement(store))
 		if err != nil {
 			f.Fatal(err)
 		}

@@ -16,9 +16,9 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// measured is a server that takes 0.1 cores at rest, 10 µs for a claim and 400 µs
-// for a call, without noise.
-func measured(store string) *capacity.Measurement {
+// sampleMeasurement is a load test of a server that uses 0.1 cores at rest, 10 µs per claim and
+// 400 µs per call, without noise.
+func sampleMeasurement(store string) *capacity.Measurement {
 	rest := 0.1
 	m := &capacity.Measurement{
 		About: "by hand", Store: store, Rest: &rest, Cores: 4, RateMost: 40_000, Duplicates: 0.1, ResultBytes: 50, Completes: true,
@@ -36,12 +36,12 @@ func measured(store string) *capacity.Measurement {
 	return m
 }
 
-// demand is one that takes four servers, and one to spare.
-func demand() capacity.Demand {
+// sampleDemand needs four servers and one spare.
+func sampleDemand() capacity.Demand {
 	return capacity.Demand{Peak: 100_000, Clients: 10, PeakFactor: 4, Retention: 23 * time.Hour, RecordBytes: 100, VCPUsPerReplica: 1}
 }
 
-func plan(t *testing.T, d capacity.Demand, m *capacity.Measurement) *capacity.Plan {
+func mustPlan(t *testing.T, d capacity.Demand, m *capacity.Measurement) *capacity.Plan {
 	t.Helper()
 	p, err := capacity.Of(d, m)
 	if err != nil {
@@ -50,7 +50,7 @@ func plan(t *testing.T, d capacity.Demand, m *capacity.Measurement) *capacity.Pl
 	return p
 }
 
-func figures(p *capacity.Plan) map[string]capacity.Figure {
+func figuresByName(p *capacity.Plan) map[string]capacity.Figure {
 	all := map[string]capacity.Figure{}
 	for _, s := range p.Sections {
 		for _, f := range s.Figures {
@@ -60,12 +60,12 @@ func figures(p *capacity.Plan) map[string]capacity.Figure {
 	return all
 }
 
-// TestFiguresByHand: each with arithmetic that was done by hand.
-func TestFiguresByHand(t *testing.T) {
+// Each figure also has a basis: given by the user, measured, extrapolated or a rule of thumb.
+func TestEveryPlanFigureMatchesAWorkedExample(t *testing.T) {
 	t.Parallel()
 	const keys = 86400 * 22500 // 100,000 ÷ 4 × 0.9 a second, for 23 h and one of grace
 	const filter = 2 << 20
-	got := figures(plan(t, demand(), measured(capacity.StorePostgreSQL)))
+	got := figuresByName(mustPlan(t, sampleDemand(), sampleMeasurement(capacity.StorePostgreSQL)))
 	for name, want := range map[string]struct {
 		value float64
 		basis capacity.Basis
@@ -112,84 +112,82 @@ func TestFiguresByHand(t *testing.T) {
 	}
 }
 
-func TestStoredIsWhatRetentionSays(t *testing.T) {
+func TestPlannedStorageAgreesWithPackageSize(t *testing.T) {
 	t.Parallel()
-	p := plan(t, demand(), measured(capacity.StorePostgreSQL))
+	p := mustPlan(t, sampleDemand(), sampleMeasurement(capacity.StorePostgreSQL))
 	want, err := size.Of(size.Load{EventsPerSecond: 22_500, Retention: 23 * time.Hour, Record: size.Given(100), ResultBytes: 50})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if p.Disk != float64(want.Bytes) || p.FilterBytes != 2<<20 || p.SweepPerSecond != want.SweepPerSecond {
-		t.Errorf("%v, %v, %v; want %+v", p.Disk, p.FilterBytes, p.SweepPerSecond, want)
+		t.Errorf("disk %v, filter %v, sweep rate %v; want a 2 MiB filter and the rest as in %+v", p.Disk, p.FilterBytes, p.SweepPerSecond, want)
 	}
 }
 
-// TestEmbeddedIsOneServer: it grows, says so, and ends somewhere.
-func TestEmbeddedIsOneServer(t *testing.T) {
+func TestEmbeddedPlanScalesUpOneServerToALimit(t *testing.T) {
 	t.Parallel()
-	p := plan(t, demand(), measured(capacity.StoreEmbedded))
+	p := mustPlan(t, sampleDemand(), sampleMeasurement(capacity.StoreEmbedded))
 	// 2 vCPU do (1.2 − 0.1) ÷ 20 µs = 55,000/s, 4 vCPU 115,000/s.
 	if p.Replicas != 1 || p.VCPUs != 4 || p.Demand.VCPUsPerReplica != 4 || p.Connections != 0 {
-		t.Errorf("%d servers of %v", p.Replicas, p.VCPUs)
+		t.Errorf("%d servers of %v vCPU, want 1 of 4 with no database connections", p.Replicas, p.VCPUs)
 	}
-	if f := figures(p); f["servers"].Basis != capacity.Extrapolated || f["filter_bytes"].Value != 2*f["keys"].Value || f["vcpus_per_server"].Basis != capacity.Rule {
-		t.Errorf("%+v", f)
+	if f := figuresByName(p); f["servers"].Basis != capacity.Extrapolated || f["filter_bytes"].Value != 2*f["keys"].Value || f["vcpus_per_server"].Basis != capacity.Rule {
+		t.Errorf("figures = %+v, want extrapolated servers, 2 filter bytes per key and vCPUs by rule", f)
 	}
-	d := demand()
+	d := sampleDemand()
 	d.Peak = 200_000
-	warned(t, plan(t, d, measured(capacity.StoreEmbedded)), "8 vCPU, but the load test measured only 4")
+	wantWarning(t, mustPlan(t, d, sampleMeasurement(capacity.StoreEmbedded)), "8 vCPU, but the load test measured only 4")
 	d.Peak = 1e8
-	refusedFor(t, d, measured(capacity.StoreEmbedded), "peak")
+	wantRejectedSettings(t, d, sampleMeasurement(capacity.StoreEmbedded), "peak")
 	one := 1
 	d.Spare = &one
-	refusedFor(t, d, measured(capacity.StoreEmbedded), "spare")
+	wantRejectedSettings(t, d, sampleMeasurement(capacity.StoreEmbedded), "spare")
 }
 
-// TestCockroachDBWasNotMeasured: nothing of the run may be called so.
-func TestCockroachDBWasNotMeasured(t *testing.T) {
+func TestCockroachDBPlanFromAPostgreSQLRunIsNotLabeledMeasured(t *testing.T) {
 	t.Parallel()
-	d := demand()
+	d := sampleDemand()
 	d.Store, d.RecordBytes, d.VCPUsPerNode, d.Overhead = capacity.StoreCockroachDB, 0, 4, 2.7
-	p := plan(t, d, measured(capacity.StorePostgreSQL))
-	mix := "duplicates result_bytes"
-	for name, f := range figures(p) {
-		if f.Basis == capacity.Measured && !strings.Contains(mix, name) {
+	p := mustPlan(t, d, sampleMeasurement(capacity.StorePostgreSQL))
+	workloadFigures := "duplicates result_bytes"
+	for name, f := range figuresByName(p) {
+		if f.Basis == capacity.Measured && !strings.Contains(workloadFigures, name) {
 			t.Errorf("%s is called measured", name)
 		}
 	}
-	warned(t, p, "nothing here was measured on CockroachDB")
-	warned(t, p, "the load test ran on postgresql but the plan is for cockroachdb")
-	// 100,000 × 50 µs × 3 copies are 15 cores, at 80 % of 4 vCPU five nodes; disk is
-	// 1.944e9 × 645 × 3 × 2.7, and 4 × 320 GiB a node hold that in eight.
-	if c := p.Cluster; c == nil || c.Nodes != 8 || c.VCPUs != 32 || p.IOPS != 16_000 || figures(p)["database_cores"].Value != 15 {
-		t.Errorf("%+v, %v", c, p.IOPS)
+	wantWarning(t, p, "nothing here was measured on CockroachDB")
+	wantWarning(t, p, "the load test ran on postgresql but the plan is for cockroachdb")
+	// 100,000 × 50 µs × 3 copies is 15 cores, or five nodes of 4 vCPU at 80 %. The disk is
+	// 1.944e9 × 645 × 3 × 2.7 bytes, or eight nodes of 4 × 320 GiB.
+	if c := p.Cluster; c == nil || c.Nodes != 8 || c.VCPUs != 32 || p.IOPS != 16_000 || figuresByName(p)["database_cores"].Value != 15 {
+		t.Errorf("cluster = %+v with %v IOPS, want 8 nodes, 32 vCPUs, 16,000 IOPS and 15 database cores", c, p.IOPS)
 	}
 }
 
-func TestBeyondIsExtrapolated(t *testing.T) {
+func TestFiguresOutsideTheMeasuredRatesAreExtrapolated(t *testing.T) {
 	t.Parallel()
-	d := demand()
+	d := sampleDemand()
 	d.Store, d.VCPUsPerReplica = capacity.StorePostgreSQL, 8
 	d.Peak = 1e6 // (4.8 − 0.1) ÷ 20 µs: five servers of 200,000/s
-	p := plan(t, d, measured(capacity.StorePostgreSQL))
-	f := figures(p)
+	p := mustPlan(t, d, sampleMeasurement(capacity.StorePostgreSQL))
+	f := figuresByName(p)
 	for _, name := range []string{"claims_per_server", "servers", "vcpus", "syncs_per_second", "network_in", "database_cores", "process_bytes", "disk_bytes"} {
 		if f[name].Basis != capacity.Extrapolated {
-			t.Errorf("%s: %s", name, f[name].Basis)
+			t.Errorf("%s has the basis %s, want Extrapolated", name, f[name].Basis)
 		}
 	}
-	warned(t, p, "5.0 times the highest measured rate")
-	d = demand()
+	wantWarning(t, p, "5.0 times the highest measured rate")
+	d = sampleDemand()
 	d.Peak, d.Clients, d.Spare = 10_000, 1, new(99) // below all that was measured
-	if b := figures(plan(t, d, measured(capacity.StorePostgreSQL)))["syncs_per_second"].Basis; b != capacity.Extrapolated {
-		t.Errorf("trips at 100/s, of 1000/s: %s", b)
+	if b := figuresByName(mustPlan(t, d, sampleMeasurement(capacity.StorePostgreSQL)))["syncs_per_second"].Basis; b != capacity.Extrapolated {
+		t.Errorf("basis of syncs at 100/s, below the lowest measured 1000/s = %s, want Extrapolated", b)
 	}
 }
 
-func TestWarnings(t *testing.T) {
+func TestPlanWarnsAboutEachWeaknessOfItsInputs(t *testing.T) {
 	t.Parallel()
 	half, large := 0.5, 4096.0
-	for says, edit := range map[string]func(*capacity.Demand, *capacity.Measurement){
+	for warning, edit := range map[string]func(*capacity.Demand, *capacity.Measurement){
 		"10 % duplicates but the plan has 50 %": func(d *capacity.Demand, _ *capacity.Measurement) { d.Duplicates = &half },
 		"results of 50 B but":                   func(d *capacity.Demand, _ *capacity.Measurement) { d.ResultBytes = &large },
 		"measure more stages":                   func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[:2] },
@@ -205,50 +203,50 @@ func TestWarnings(t *testing.T) {
 		"ignores their number":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Points[1].Clients = 0 },
 		"shared a machine":                      func(_ *capacity.Demand, m *capacity.Measurement) { m.Doubts = []string{"shared a machine"} },
 	} {
-		d, m := demand(), measured(capacity.StorePostgreSQL)
+		d, m := sampleDemand(), sampleMeasurement(capacity.StorePostgreSQL)
 		edit(&d, m)
-		warned(t, plan(t, d, m), says)
+		wantWarning(t, mustPlan(t, d, m), warning)
 	}
-	if p := plan(t, demand(), measured(capacity.StorePostgreSQL)); len(p.Warnings) != 0 {
-		t.Errorf("%q", p.Warnings)
+	if p := mustPlan(t, sampleDemand(), sampleMeasurement(capacity.StorePostgreSQL)); len(p.Warnings) != 0 {
+		t.Errorf("warnings for the unedited inputs = %q, want none", p.Warnings)
 	}
 }
 
-func warned(t *testing.T, p *capacity.Plan, says string) {
+func wantWarning(t *testing.T, p *capacity.Plan, text string) {
 	t.Helper()
-	if !strings.Contains(strings.Join(p.Warnings, "\n"), says) {
-		t.Errorf("%q is not in %q", says, p.Warnings)
+	if !strings.Contains(strings.Join(p.Warnings, "\n"), text) {
+		t.Errorf("%q is not in %q", text, p.Warnings)
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidDemandIsRejectedWithEachBadSettingNamed(t *testing.T) {
 	t.Parallel()
 	nan, one := math.NaN(), 1.0
 	all := capacity.Demand{
 		Peak: nan, Clients: -1, PeakFactor: nan, Duplicates: &one, SweepGrace: -1, ResultBytes: &nan, Store: "tape", RecordBytes: -1, Copies: -1, Overhead: nan,
 		FalsePositives: 1, VCPUsPerReplica: math.Inf(1), Utilisation: 0.96, DatabaseCPU: 2, TripTime: time.Hour,
 	}
-	refusedFor(t, all, nil, "from", "peak", "clients", "peak_factor", "duplicates", "retention", "sweep_grace", "result_bytes", "store", "record_bytes", "copies",
+	wantRejectedSettings(t, all, nil, "from", "peak", "clients", "peak_factor", "duplicates", "retention", "sweep_grace", "result_bytes", "store", "record_bytes", "copies",
 		"overhead", "false_positives", "vcpus_per_replica", "utilisation", "database_cpu", "trip_time")
-	d := demand()
+	d := sampleDemand()
 	d.Peak, d.PeakFactor, d.Retention = 1e8, 1, 800*24*time.Hour
-	refusedFor(t, d, measured(capacity.StorePostgreSQL), "record_bytes")
-	d = demand()
+	wantRejectedSettings(t, d, sampleMeasurement(capacity.StorePostgreSQL), "record_bytes")
+	d = sampleDemand()
 	d.VCPUsPerReplica, d.Utilisation = 0.5, 0.1
-	refusedFor(t, d, measured(capacity.StorePostgreSQL), "vcpus_per_replica")
-	d = demand()
+	wantRejectedSettings(t, d, sampleMeasurement(capacity.StorePostgreSQL), "vcpus_per_replica")
+	d = sampleDemand()
 	d.Store, d.VCPUsPerNode = capacity.StoreCockroachDB, 65
-	refusedFor(t, d, measured(capacity.StorePostgreSQL), "vcpus_per_node")
-	m := measured(capacity.StorePostgreSQL)
+	wantRejectedSettings(t, d, sampleMeasurement(capacity.StorePostgreSQL), "vcpus_per_node")
+	m := sampleMeasurement(capacity.StorePostgreSQL)
 	m.Duplicates = 1
-	refusedFor(t, demand(), m, "duplicates")
-	m = measured(capacity.StorePostgreSQL)
+	wantRejectedSettings(t, sampleDemand(), m, "duplicates")
+	m = sampleMeasurement(capacity.StorePostgreSQL)
 	m.Levels[1].NetworkIn = math.Inf(1)
-	refusedFor(t, demand(), m, "from")
+	wantRejectedSettings(t, sampleDemand(), m, "from")
 }
 
-// refusedFor wants these settings refused, and no other.
-func refusedFor(t *testing.T, d capacity.Demand, m *capacity.Measurement, want ...string) {
+// wantRejectedSettings checks that Of rejects exactly these settings.
+func wantRejectedSettings(t *testing.T, d capacity.Demand, m *capacity.Measurement, want ...string) {
 	t.Helper()
 	_, err := capacity.Of(d, m)
 	got := map[string]bool{}
@@ -260,25 +258,24 @@ func refusedFor(t *testing.T, d capacity.Demand, m *capacity.Measurement, want .
 		if s, ok := errors.AsType[*size.SettingError](one); ok {
 			got[s.Setting] = true
 		} else {
-			t.Errorf("no setting: %v", one)
+			t.Errorf("error = %v, want a SettingError", one)
 		}
 	}
 	for _, setting := range want {
 		if !got[setting] {
-			t.Errorf("%s is not refused: %v", setting, err)
+			t.Errorf("%s is not rejected: %v", setting, err)
 		}
 	}
 	if len(got) != len(want) {
-		t.Errorf("refused are %v, want %v", got, want)
+		t.Errorf("rejected settings = %v, want %v", got, want)
 	}
 }
 
-// TestForms: JSON comes back as it was, and the page for meetings has every figure.
-func TestForms(t *testing.T) {
+func TestPlanRoundTripsAsJSONAndMarkdownShowsEveryFigure(t *testing.T) {
 	t.Parallel()
-	d := demand()
+	d := sampleDemand()
 	d.Store = capacity.StoreCockroachDB
-	p := plan(t, d, measured(capacity.StorePostgreSQL))
+	p := mustPlan(t, d, sampleMeasurement(capacity.StorePostgreSQL))
 	first, err := json.Marshal(p)
 	if err != nil {
 		t.Fatal(err)
@@ -288,13 +285,13 @@ func TestForms(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again, err := json.Marshal(&back); err != nil || !bytes.Equal(first, again) {
-		t.Errorf("%v\n%s\n%s", err, first, again)
+		t.Errorf("JSON changed in a round trip (error %v):\n%s\n%s", err, first, again)
 	}
 	var page strings.Builder
 	if err := p.Markdown(&page); err != nil {
 		t.Fatal(err)
 	}
-	for name := range figures(p) {
+	for name := range figuresByName(p) {
 		if !strings.Contains(page.String(), "| "+name+" |") {
 			t.Errorf("%s is not on the page", name)
 		}
@@ -306,27 +303,27 @@ func TestForms(t *testing.T) {
 	}
 }
 
-// TestSmallRunDoesNotShrinkThePlan covers an embedded store that held so few records
-// that most were still in memory and its caches were empty.
+// In a small run of the embedded store, most records are still in memory and the caches
+// are empty. The plan then uses at least the published record size and 1 GiB of memory.
 func TestSmallRunDoesNotShrinkThePlan(t *testing.T) {
 	t.Parallel()
 	published := size.Embedded().Bytes
 	for name, c := range map[string]struct {
 		records, slope, memory float64
 		settled                bool
-		record, process        float64
+		record, process        float64 // the expected record_bytes and process_bytes
 	}{
 		"small":             {16_000, 100, 100e6, false, published, 1 << 30},
 		"small but settled": {16_000, 100, 100e6, true, 50, 1 << 30},
 		"small, yet larger": {16_000, 900, 2020e6, false, 850, 2000e6},
 		"large":             {4e6, 100, 100e6, false, 50, 80e6},
 	} {
-		d, m := demand(), measured(capacity.StoreEmbedded)
+		d, m := sampleDemand(), sampleMeasurement(capacity.StoreEmbedded)
 		d.RecordBytes, m.RecordsMost, m.MemoryMost = 0, c.records, c.memory
 		m.Growth = &model.Growth{Line: model.Line{Slope: c.slope}, Settled: c.settled, KeysMost: c.records}
-		f := figures(plan(t, d, m))
+		f := figuresByName(mustPlan(t, d, m))
 		if f["record_bytes"].Value != c.record || f["process_bytes"].Value != c.process {
-			t.Errorf("%s: %+v, %+v", name, f["record_bytes"], f["process_bytes"])
+			t.Errorf("%s: figures %+v and %+v, want the values %v and %v", name, f["record_bytes"], f["process_bytes"], c.record, c.process)
 		}
 	}
 }

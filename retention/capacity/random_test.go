@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// rounds of random cases; many where WARIFU_SOAK is set.
+// rounds returns the number of random cases, which is larger if WARIFU_SOAK is set.
 func rounds() int {
 	if os.Getenv("WARIFU_SOAK") != "" {
 		return 10_000
@@ -23,24 +23,23 @@ func rounds() int {
 	return 300
 }
 
-// TestPropertiesHold of random demands and servers.
-func TestPropertiesHold(t *testing.T) {
+func TestRandomPlansCarryTheirPeakAndGrowWithIt(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 8))
 	planned := 0
 	for range rounds() {
-		d, m := anyDemand(r), anyMeasurement(r)
+		d, m := randomDemand(r), randomMeasurement(r)
 		p, err := capacity.Of(d, m)
 		if err != nil {
 			continue
 		}
 		planned++
-		holds(t, p, seed)
+		checkPlanInvariants(t, p, seed)
 		more := d
 		more.Peak *= 1 + r.Float64()
 		if q, err := capacity.Of(more, m); err == nil && (q.VCPUs < p.VCPUs || q.Replicas < p.Replicas || q.Disk < p.Disk) {
-			t.Fatalf("seed %d: more of a peak takes less: %+v\n%+v", seed, p, q)
+			t.Fatalf("seed %d: a higher peak needs fewer resources: %+v\n%+v", seed, p, q)
 		}
 		if d.Store == capacity.StoreEmbedded {
 			continue
@@ -49,20 +48,20 @@ func TestPropertiesHold(t *testing.T) {
 		more = d
 		more.Spare = &spare
 		if q, err := capacity.Of(more, m); err != nil || q.Replicas != p.Replicas+3 {
-			t.Fatalf("seed %d: three more to spare: %v", seed, err)
+			t.Fatalf("seed %d: three more spares did not add three servers, error %v", seed, err)
 		}
 	}
 	if planned < rounds()/10 {
-		t.Errorf("seed %d: only %d plans", seed, planned)
+		t.Errorf("seed %d: only %d demands got a plan, want at least a tenth", seed, planned)
 	}
 }
 
-func holds(t *testing.T, p *capacity.Plan, seed uint64) {
+func checkPlanInvariants(t *testing.T, p *capacity.Plan, seed uint64) {
 	t.Helper()
-	f := figures(p)
+	f := figuresByName(p)
 	for name, x := range f {
 		if !(x.Value >= 0) || math.IsInf(x.Value, 0) || x.Basis == "" || x.Why == "" {
-			t.Fatalf("seed %d: %s: %+v", seed, name, x)
+			t.Fatalf("seed %d: figure %s = %+v, want a finite non-negative value, a basis and an explanation", seed, name, x)
 		}
 	}
 	serving := float64(p.Replicas - *p.Demand.Spare)
@@ -70,13 +69,13 @@ func holds(t *testing.T, p *capacity.Plan, seed uint64) {
 		t.Fatalf("seed %d: %v servers do not carry %v", seed, serving, p.Demand.Peak)
 	}
 	if busy := p.Demand.Peak/serving*f["claim_cpu"].Value/1e6 + f["rest_cpu"].Value; busy > p.VCPUsPerReplica*p.Demand.Utilisation*(1+1e-6) {
-		t.Fatalf("seed %d: %v cores of %v are busy", seed, busy, p.VCPUsPerReplica)
+		t.Fatalf("seed %d: %v of %v cores are busy, which exceeds the target utilization", seed, busy, p.VCPUsPerReplica)
 	}
 	if p.Demand.Store == capacity.StoreEmbedded && p.Replicas != 1 {
-		t.Fatalf("seed %d: %d servers of an embedded store", seed, p.Replicas)
+		t.Fatalf("seed %d: %d servers for an embedded store, want 1", seed, p.Replicas)
 	}
 	if p.Demand.Peak/serving > p.From.RateMost*1.03 && f["servers"].Basis != capacity.Extrapolated {
-		t.Fatalf("seed %d: %s beyond what was measured", seed, f["servers"].Basis)
+		t.Fatalf("seed %d: basis beyond the measured rate = %s, want Extrapolated", seed, f["servers"].Basis)
 	}
 	if _, err := json.Marshal(p); err != nil {
 		t.Fatalf("seed %d: %v", seed, err)
@@ -85,7 +84,7 @@ func holds(t *testing.T, p *capacity.Plan, seed uint64) {
 
 var stores = []string{capacity.StoreEmbedded, capacity.StorePostgreSQL, capacity.StoreCockroachDB}
 
-func anyDemand(r *rand.Rand) capacity.Demand {
+func randomDemand(r *rand.Rand) capacity.Demand {
 	return capacity.Demand{
 		Peak: math.Pow(10, 1+5*r.Float64()), PeakFactor: 1 + 9*r.Float64(), Retention: time.Duration(1+r.IntN(40*24)) * time.Hour,
 		Store: stores[r.IntN(3)], VCPUsPerReplica: float64(int(1) << r.IntN(6)), Utilisation: 0.3 + 0.6*r.Float64(), Copies: r.IntN(4),
@@ -93,8 +92,8 @@ func anyDemand(r *rand.Rand) capacity.Demand {
 	}
 }
 
-func anyMeasurement(r *rand.Rand) *capacity.Measurement {
-	m := measured(stores[r.IntN(3)])
+func randomMeasurement(r *rand.Rand) *capacity.Measurement {
+	m := sampleMeasurement(stores[r.IntN(3)])
 	m.Points, m.Levels = nil, nil
 	rest, claim, call := 0.3*r.Float64(), 1e-4*r.Float64(), 2e-3*r.Float64()
 	m.Rest = &rest

@@ -9,9 +9,11 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
+// A demand that overrides the load test's workload makes the dependent figures extrapolated.
+// Another result size also hides the bandwidth figures.
 func TestOverridesAreNotLabelledMeasured(t *testing.T) {
 	t.Parallel()
-	m := calibrated()
+	m := calibratedMeasurement()
 	for i := range m.Levels {
 		l := &m.Levels[i]
 		l.P50, l.TripTime, l.NetworkIn, l.Written = 2*time.Millisecond, time.Millisecond, 100, 100
@@ -28,7 +30,7 @@ func TestOverridesAreNotLabelledMeasured(t *testing.T) {
 		"trip time":  {capacity.Demand{TripTime: 9 * time.Millisecond}, capacity.Extrapolated, 40, true},
 	} {
 		row.demand.Peak, row.demand.Retention = 4000, time.Hour
-		got := figures(plan(t, row.demand, m))
+		got := figuresByName(mustPlan(t, row.demand, m))
 		for _, figure := range []string{"claim_cpu", "connections", "claims_in_flight"} {
 			if got[figure].Basis != row.basis {
 				t.Errorf("%s: %+v, want %s", name, got[figure], row.basis)
@@ -39,7 +41,7 @@ func TestOverridesAreNotLabelledMeasured(t *testing.T) {
 		}
 		for _, figure := range []string{"network_in", "written_bytes_per_second"} {
 			if _, shown := got[figure]; shown != row.bandwidth {
-				t.Errorf("%s: %s is shown: %v", name, figure, shown)
+				t.Errorf("%s: %s is shown: %v, want %v", name, figure, shown, row.bandwidth)
 			}
 		}
 	}
@@ -47,5 +49,5 @@ func TestOverridesAreNotLabelledMeasured(t *testing.T) {
 
 func TestWarnsThatOneDatabaseCarriesThePeak(t *testing.T) {
 	t.Parallel()
-	warned(t, plan(t, capacity.Demand{Peak: 1e6, Retention: time.Hour}, calibrated()), "one PostgreSQL")
+	wantWarning(t, mustPlan(t, capacity.Demand{Peak: 1e6, Retention: time.Hour}, calibratedMeasurement()), "one PostgreSQL")
 }

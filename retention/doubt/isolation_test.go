@@ -54,8 +54,8 @@ func TestFailingTenantDelaysNoOther(t *testing.T) {
 				running.Go(func() { _ = courier.Run(t.Context()) })
 				t.Cleanup(running.Wait)
 
-				w := newWorld(t)
-				m := w.watch(t, 50, func(c *doubt.Config) {
+				w := newFixture(t)
+				m := w.runMonitor(t, 50, func(c *doubt.Config) {
 					pause := c.Pause
 					c.Courier = courier
 					c.Pause = func(ctx context.Context, d time.Duration) error {
@@ -63,7 +63,7 @@ func TestFailingTenantDelaysNoOther(t *testing.T) {
 							t.Fatalf("%d of tenant 2's %d messages were delivered", delivered.Load(), sent.Load())
 						}
 						for range 6 {
-							failing := request(fmt.Sprint("e", sent.Add(1)), hold)
+							failing := request(fmt.Sprint("e", sent.Add(1)), holdPolicy)
 							failing.Lease = d
 							healthy := failing
 							healthy.Key.Tenant = 2
@@ -73,7 +73,7 @@ func TestFailingTenantDelaysNoOther(t *testing.T) {
 					}
 				})
 				if m.Counters().Untold == 0 {
-					t.Error("tenant 1 did not exhaust its outbox")
+					t.Error("no message of tenant 1 was dropped, so its outbox never filled up")
 				}
 			})
 		})

@@ -15,12 +15,12 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// onPause has f called with each wait between looks, and how many there were.
-func onPause(f func(n int)) func(*doubt.Config) {
+// afterEachPoll calls f after each poll of the monitor, with the number of polls so far.
+func afterEachPoll(f func(n int)) func(*doubt.Config) {
 	return func(c *doubt.Config) {
 		pause, n := c.Pause, 0
 		c.Pause = func(ctx context.Context, d time.Duration) error {
-			if d >= doubt.PeriodDefault { // and not one between two tries of a change
+			if d >= doubt.PeriodDefault { // shorter waits are retry backoffs
 				n++
 				f(n)
 			}
@@ -29,121 +29,116 @@ func onPause(f func(n int)) func(*doubt.Config) {
 	}
 }
 
-// TestFindingsAway: while no finding can be written claims are put in doubt without
-// waiting for each of theirs, and all are there in the end.
-func TestFindingsAway(t *testing.T) {
+// The monitor also backs off between finding writes, and writes all findings after the outage.
+func TestFindingsOutageDoesNotDelayPuttingClaimsInDoubt(t *testing.T) {
 	t.Parallel()
 	const consumers = 40
-	w := newWorld(t)
+	w := newFixture(t)
 	var reqs []claim.Request
 	for i := range consumers {
-		req := request("e", hold)
+		req := request("e", holdPolicy)
 		req.Key.Consumer = fmt.Sprint("c", i)
 		reqs = append(reqs, req)
 	}
 	w.claim(t, reqs...)
 	w.clock.Advance(lease)
-	w.registry.findings = storage.ErrUnavailable
-	put, began := 0, w.clock.Now()
-	w.watch(t, 200, func(c *doubt.Config) {
+	w.registry.findingWriteErr = storage.ErrUnavailable
+	put, start := 0, w.clock.Now()
+	w.runMonitor(t, 200, func(c *doubt.Config) {
 		c.OnPut = func(_ claim.TenantID, n int64) {
-			if put += int(n); put == consumers && w.clock.Now().Sub(began) > 10*time.Second {
-				t.Errorf("it took %v", w.clock.Now().Sub(began))
+			if put += int(n); put == consumers && w.clock.Now().Sub(start) > 10*time.Second {
+				t.Errorf("putting all claims in doubt took %v, want at most 10s", w.clock.Now().Sub(start))
 			}
 		}
-	}, onPause(func(n int) {
+	}, afterEachPoll(func(n int) {
 		if n != 20 {
 			return
 		}
-		if rests := int(w.clock.Now().Sub(began) / (5 * time.Second)); w.registry.tries > 5*(rests+1) {
-			t.Errorf("in %v it tried %d times to write a finding", w.clock.Now().Sub(began), w.registry.tries)
+		if backoffs := int(w.clock.Now().Sub(start) / (5 * time.Second)); w.registry.findingWrites > 5*(backoffs+1) {
+			t.Errorf("in %v the monitor tried %d finding writes, want at most 5 per 5s", w.clock.Now().Sub(start), w.registry.findingWrites)
 		}
-		w.registry.findings = nil
+		w.registry.findingWriteErr = nil
 	}))
 	if n := len(w.findings(t, "in_doubt")); put != consumers || n != consumers {
-		t.Errorf("%d are in doubt, with %d findings", put, n)
+		t.Errorf("%d claims in doubt and %d findings, want 40 of each", put, n)
 	}
 }
 
-// TestFindingBesideFailure: a shard that fails with every look keeps no finding from
-// being written.
-func TestFindingBesideFailure(t *testing.T) {
+func TestPendingFindingIsWrittenWhileLeaseScansFail(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.claim(t, request("e", hold))
+	w := newFixture(t)
+	w.claim(t, request("e", holdPolicy))
 	w.clock.Advance(lease)
-	w.registry.findings = storage.ErrDamaged
+	w.registry.findingWriteErr = storage.ErrDamaged
 	found := 0
-	w.watch(t, 4, onPause(func(n int) {
-		if w.registry.findings = nil; n == 1 {
-			w.store.lapsed = storage.ErrUnavailable
+	w.runMonitor(t, 4, afterEachPoll(func(n int) {
+		if w.registry.findingWriteErr = nil; n == 1 {
+			w.store.lapsedErr = storage.ErrUnavailable
 		}
 		found = len(w.findings(t, "in_doubt"))
 	}))
 	if found != 1 {
-		t.Error("the finding waits for the shard")
+		t.Errorf("%d findings, want 1", found)
 	}
 }
 
-// TestOutboxAway: rows that cannot be freed do not keep a look waiting one by one, and
-// are free in the end.
-func TestOutboxAway(t *testing.T) {
+// Several delivered outbox rows must be freed during an outage. A poll gives up after the
+// first fails, and later polls free them all.
+func TestOutboxOutageCostsOneFailedChangePerPoll(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	looks := 0
-	w.watch(t, 60, w.withCourier, onPause(func(int) {
-		switch looks++; {
-		case looks <= 8:
-			w.claim(t, request(fmt.Sprint("e", looks), hold))
+	w := newFixture(t)
+	polls := 0
+	w.runMonitor(t, 60, w.withWebhook, afterEachPoll(func(int) {
+		switch polls++; {
+		case polls <= 8:
+			w.claim(t, request(fmt.Sprint("e", polls), holdPolicy))
 			w.clock.Advance(lease)
-		case len(w.courier.batches) > 0:
-			if len(w.courier.batches) < 5 {
-				t.Errorf("%d batches", len(w.courier.batches))
+		case len(w.dispatcher.batches) > 0:
+			if len(w.dispatcher.batches) < 5 {
+				t.Errorf("%d batches are pending, want at least 5", len(w.dispatcher.batches))
 			}
-			w.courier.settle(nil)
-			w.registry.jobs, w.registry.jobTries = storage.ErrUnavailable, 0
-		case w.registry.jobs != nil:
-			if w.registry.jobTries != 5 { // of one change
-				t.Errorf("%d tries", w.registry.jobTries)
+			w.dispatcher.finishAll(nil)
+			w.registry.jobWriteErr, w.registry.jobWrites = storage.ErrUnavailable, 0
+		case w.registry.jobWriteErr != nil:
+			if w.registry.jobWrites != 5 { // the tries of a single change
+				t.Errorf("%d outbox writes in one poll, want 5", w.registry.jobWrites)
 			}
-			w.registry.jobs = nil
+			w.registry.jobWriteErr = nil
 		}
 	}))
-	if n := w.full(t); n != 0 || w.registry.jobs != nil {
-		t.Errorf("%d rows wait", n)
+	if n := w.pendingOutboxRows(t); n != 0 || w.registry.jobWriteErr != nil {
+		t.Errorf("%d outbox rows are pending, want 0 after the outage", n)
 	}
 }
 
-// TestComesBack: a shard that was another's meanwhile, and whose outbox cannot be read
-// at once, is told of later.
-func TestComesBack(t *testing.T) {
+// Server 2 takes the shards, queues a message and stops. When server 1 regains them, its
+// first read of the outbox fails.
+func TestRegainedShardResendsItsOutboxAfterAFailedRead(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	told := 0
-	w.watch(t, 6, w.withCourier, onPause(func(n int) {
+	w := newFixture(t)
+	offeredByOther := 0
+	w.runMonitor(t, 6, w.withWebhook, afterEachPoll(func(n int) {
 		if n != 2 {
 			return
 		}
-		w.claim(t, request("e", hold))
+		w.claim(t, request("e", holdPolicy))
 		w.clock.Advance(time.Minute) // the lease of the record, and that of the shard
-		w.watch(t, 1, w.withCourier, func(c *doubt.Config) { c.Owner = "server-2" })
-		told = len(w.courier.seen)
-		w.registry.lists = 3 // one for each shard
+		w.runMonitor(t, 1, w.withWebhook, func(c *doubt.Config) { c.Owner = "server-2" })
+		offeredByOther = len(w.dispatcher.offered)
+		w.registry.jobListFailures = 3 // one for each shard
 	}))
-	if told != 1 || len(w.courier.seen) != 2 || w.registry.lists != 0 {
-		t.Errorf("it was told %d times, and %d in all", told, len(w.courier.seen))
+	if offeredByOther != 1 || len(w.dispatcher.offered) != 2 || w.registry.jobListFailures != 0 {
+		t.Errorf("%d messages from server 2 and %d in total, want 1 and 2 after every failed read", offeredByOther, len(w.dispatcher.offered))
 	}
 }
 
-// TestSpoiltRow: a row of the outbox that cannot be read is left alone, and holds up
-// nothing.
-func TestSpoiltRow(t *testing.T) {
+func TestCorruptOutboxRowBlocksNoOtherClaimOrMessage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	spoil := func(states ...registry.JobState) {
+	w := newFixture(t)
+	corruptRows := func(states ...registry.JobState) {
 		page, err := w.registry.Jobs(t.Context(), registry.JobQuery{Scope: registry.Platform(), States: states, Limit: registry.PageMax})
 		if err != nil || len(page.Jobs) == 0 {
-			t.Fatal(page, err)
+			t.Fatalf("Jobs = %+v, %v; want some outbox rows", page, err)
 		}
 		for _, j := range page.Jobs {
 			text, err := j.ID.MarshalText()
@@ -154,43 +149,43 @@ func TestSpoiltRow(t *testing.T) {
 		}
 	}
 	keys := []claim.Key{}
-	claims := func() {
+	expireSixLeases := func() {
 		for range 6 { // some for each shard
-			req := request(fmt.Sprint("e", len(keys)), hold)
+			req := request(fmt.Sprint("e", len(keys)), holdPolicy)
 			keys = append(keys, req.Key)
 			w.claim(t, req)
 		}
 		w.clock.Advance(lease)
 	}
-	claims()
-	w.watch(t, 3, w.withCourier)
-	spoil(registry.JobRunning)
-	claims()
-	looks := 0
-	m := w.watch(t, 12, w.withCourier, onPause(func(int) {
-		switch looks++; looks {
+	expireSixLeases()
+	w.runMonitor(t, 3, w.withWebhook)
+	corruptRows(registry.JobRunning)
+	expireSixLeases()
+	polls := 0
+	m := w.runMonitor(t, 12, w.withWebhook, afterEachPoll(func(int) {
+		switch polls++; polls {
 		case 3:
-			spoil(registry.JobRunning)
-			claims()
+			corruptRows(registry.JobRunning)
+			expireSixLeases()
 		case 5:
-			w.courier.settle(nil)
+			w.dispatcher.finishAll(nil)
 		}
 	}))
 	for _, k := range keys {
-		w.want(t, k, claim.InDoubt)
+		w.wantState(t, k, claim.InDoubt)
 	}
-	if c := m.Counters(); len(w.courier.seen) != len(keys) || c.Failures > 9 {
-		t.Errorf("it was told of %d; counters are %+v", len(w.courier.seen), c)
+	if c := m.Counters(); len(w.dispatcher.offered) != len(keys) || c.Failures > 9 {
+		t.Errorf("%d messages, counters = %+v; want one per claim and at most 9 failures", len(w.dispatcher.offered), c)
 	}
 }
 
-// hanging is a registry that answers nothing once it hangs.
-type hanging struct {
+// hangingRegistry is a registry whose writes block, once hangs is set, until their context ends.
+type hangingRegistry struct {
 	*storagetest.RegistryModel
 	hangs bool
 }
 
-func (h *hanging) hang(ctx context.Context) error {
+func (h *hangingRegistry) hang(ctx context.Context) error {
 	if !h.hangs {
 		return nil
 	}
@@ -198,39 +193,38 @@ func (h *hanging) hang(ctx context.Context) error {
 	return storage.ErrUnavailable
 }
 
-func (h *hanging) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (h *hangingRegistry) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	if err := h.hang(ctx); err != nil {
 		return registry.Applied{}, err
 	}
 	return h.RegistryModel.Apply(ctx, c)
 }
 
-func (h *hanging) SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (bool, error) {
+func (h *hangingRegistry) SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (bool, error) {
 	if err := h.hang(ctx); err != nil {
 		return false, err
 	}
 	return h.RegistryModel.SaveCursor(ctx, name, fence, cursor)
 }
 
-// TestEnds: a monitor that is told to end does so before long, whatever the registry
-// does.
-func TestEnds(t *testing.T) {
+// The monitor has a finding left to write at shutdown, so it waits for a bounded time.
+func TestShutdownIsBoundedWhenTheRegistryHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		clock := storagetest.NewClock(storagetest.Start)
-		reg := &hanging{RegistryModel: storagetest.NewRegistryModel(clock.Now)}
-		w := newWorldOn(t, clock, storagetest.NewModel(clock.Now, time.Hour), reg)
-		w.claim(t, request("e", hold))
+		reg := &hangingRegistry{RegistryModel: storagetest.NewRegistryModel(clock.Now)}
+		w := newFixtureOn(t, clock, storagetest.NewModel(clock.Now, time.Hour), reg)
+		w.claim(t, request("e", holdPolicy))
 		clock.Advance(lease)
-		w.registry.findings = errors.New("not now")
-		var told time.Time
-		w.watch(t, 2, onPause(func(n int) {
+		w.registry.findingWriteErr = errors.New("not now")
+		var canceledAt time.Time
+		w.runMonitor(t, 2, afterEachPoll(func(n int) {
 			if n == 2 {
-				w.registry.findings, reg.hangs, told = nil, true, time.Now()
+				w.registry.findingWriteErr, reg.hangs, canceledAt = nil, true, time.Now()
 			}
 		}))
-		if took := time.Since(told); took < time.Second || took > 11*time.Second {
-			t.Errorf("it took %v", took)
+		if took := time.Since(canceledAt); took < time.Second || took > 11*time.Second {
+			t.Errorf("shutdown took %v, want 1s to 11s", took)
 		}
 	})
 }

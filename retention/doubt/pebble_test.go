@@ -19,9 +19,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestPebble: what holds on the model holds on the embedded store, beside late
-// completions, and after it was opened again.
-func TestPebble(t *testing.T) {
+// The leases are granted before a restart of the embedded store. Late completions race with the monitor.
+func TestMonitorOnTheEmbeddedStoreFindsLeasesAfterARestart(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(storagetest.Start), vfs.NewMem()
 	open := func() *pebble.Store {
@@ -33,46 +32,46 @@ func TestPebble(t *testing.T) {
 	}
 	const n = 60
 	var recs []claim.Record
-	run(t, open(), func(s *pebble.Store) {
-		w := newWorldOn(t, clock, s, s.Registry())
+	withRunningStore(t, open(), func(s *pebble.Store) {
+		w := newFixtureOn(t, clock, s, s.Registry())
 		var reqs []claim.Request
 		for i := range n {
-			reqs = append(reqs, request(fmt.Sprint("e", i), hold))
+			reqs = append(reqs, request(fmt.Sprint("e", i), holdPolicy))
 		}
 		recs = w.claim(t, reqs...)
 		clock.Advance(lease)
 	})
-	run(t, open(), func(s *pebble.Store) {
-		w := &world{clock: clock, store: &hooked{Store: s}, registry: &flaky{Registry: s.Registry()}, courier: &courier{}, put: map[claim.TenantID]int64{}}
-		known(t, s)
+	withRunningStore(t, open(), func(s *pebble.Store) {
+		w := &fixture{clock: clock, store: &hookedStore{Store: s}, registry: &flakyRegistry{Registry: s.Registry()}, dispatcher: &fakeDispatcher{}, putInDoubt: map[claim.TenantID]int64{}}
+		awaitLeaseIndex(t, s)
 		var wg sync.WaitGroup
 		wg.Go(func() { // half of the workers were only slow
 			for i := 0; i < n; i += 2 {
 				r := &recs[i]
-				if err := one(s.Transition(t.Context(), []claim.Transition{{
+				if err := checkApplied(s.Transition(t.Context(), []claim.Transition{{
 					Kind: claim.Complete, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence, Completion: completion(),
 				}})); err != nil {
 					t.Errorf("a late completion of %s: %v", r.Key.EventID, err)
 				}
 			}
 		})
-		w.watch(t, 3, w.withCourier, func(c *doubt.Config) { c.Logger = nil })
+		w.runMonitor(t, 3, w.withWebhook, func(c *doubt.Config) { c.Logger = nil })
 		wg.Wait()
 		for i := range recs {
 			want := claim.InDoubt
 			if i%2 == 0 {
 				want = claim.Completed
 			}
-			w.want(t, recs[i].Key, want)
+			w.wantState(t, recs[i].Key, want)
 		}
-		if len(w.courier.seen) < n/2 {
-			t.Errorf("the webhook was told of %d", len(w.courier.seen))
+		if len(w.dispatcher.offered) < n/2 {
+			t.Errorf("%d webhook messages, want at least 30", len(w.dispatcher.offered))
 		}
 	})
 }
 
-// run keeps a store going while f uses it.
-func run(t *testing.T, s *pebble.Store, f func(*pebble.Store)) {
+// withRunningStore runs the store's background work during f, and then closes the store.
+func withRunningStore(t *testing.T, s *pebble.Store, f func(*pebble.Store)) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -87,8 +86,8 @@ func run(t *testing.T, s *pebble.Store, f func(*pebble.Store)) {
 	}
 }
 
-// known waits until a store that was just opened knows its leases.
-func known(t *testing.T, s *pebble.Store) {
+// awaitLeaseIndex waits until a store that was just opened has loaded its lease index.
+func awaitLeaseIndex(t *testing.T, s *pebble.Store) {
 	t.Helper()
 	poll.Eventually(t, "the store to read its leases", func() bool {
 		_, err := s.Lapsed(t.Context(), storage.LapseStep{Limit: 1})
@@ -99,13 +98,12 @@ func known(t *testing.T, s *pebble.Store) {
 	})
 }
 
-// TestPeriod: in real waits, a worker's lease that lapses is in doubt within a
-// period, with two monitors, whichever of them dies.
-func TestPeriod(t *testing.T) {
+// Two monitors run in virtual time, and the first stops halfway.
+func TestExpiredLeaseIsInDoubtWithinOnePeriodAcrossAFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, reg := storagetest.NewModel(time.Now, time.Hour), storagetest.NewRegistryModel(time.Now)
-		var ends []context.CancelFunc
+		var cancels []context.CancelFunc
 		var wg sync.WaitGroup
 		for i := range 2 {
 			m, err := doubt.New(doubt.Config{
@@ -124,7 +122,7 @@ func TestPeriod(t *testing.T) {
 				t.Fatal(err)
 			}
 			ctx, cancel := context.WithCancel(t.Context())
-			ends = append(ends, cancel)
+			cancels = append(cancels, cancel)
 			wg.Go(func() {
 				if err := m.Run(ctx); err != nil {
 					t.Error(err)
@@ -133,20 +131,20 @@ func TestPeriod(t *testing.T) {
 		}
 		for i := range 8 {
 			if i == 4 {
-				ends[0]()
-				time.Sleep(6 * time.Second) // until the other looks for shards
+				cancels[0]()
+				time.Sleep(6 * time.Second) // until the other monitor has taken the free shards
 			}
-			req := request(fmt.Sprint("e", i), hold)
+			req := request(fmt.Sprint("e", i), holdPolicy)
 			if _, err := store.InsertOrGet(t.Context(), []claim.Request{req}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(lease + doubt.PeriodDefault + time.Millisecond)
 			found, err := store.Get(t.Context(), []claim.Key{req.Key})
 			if err != nil || found[0].Record.State != claim.InDoubt {
-				t.Errorf("after a period %s is %s, %v", req.Key.EventID, found[0].Record.State, err)
+				t.Errorf("after one period %s is %s, error %v; want InDoubt", req.Key.EventID, found[0].Record.State, err)
 			}
 		}
-		ends[1]()
+		cancels[1]()
 		wg.Wait()
 	})
 }

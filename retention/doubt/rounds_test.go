@@ -10,6 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Most polls resume the scan of the lease index. A full round starts at its head.
+
 // headCounter counts the steps that start at the head of the index, and can fail them.
 type headCounter struct {
 	doubt.Store
@@ -28,12 +30,12 @@ func (h *headCounter) Lapsed(ctx context.Context, s storage.LapseStep) (storage.
 
 func (h *headCounter) use(c *doubt.Config) { h.Store, c.Store = c.Store, h }
 
-// TestFullRoundIsDaily, also when every hour another server takes over.
-func TestFullRoundIsDaily(t *testing.T) {
+// A new monitor takes over every hour. A full round is one step for each of 3 shards.
+func TestFullScanRunsOncePerDayAcrossTakeovers(t *testing.T) {
 	t.Parallel()
-	w, h := newWorld(t), &headCounter{}
+	w, h := newFixture(t), &headCounter{}
 	for hour := range 25 {
-		w.watch(t, 2, h.use)
+		w.runMonitor(t, 2, h.use)
 		if want := 3 * (1 + hour/24); h.steps != want {
 			t.Fatalf("%d steps from the head after %d hours, want %d", h.steps, hour, want)
 		}
@@ -41,23 +43,23 @@ func TestFullRoundIsDaily(t *testing.T) {
 	}
 }
 
-// TestFailingFullRoundBacksOff: a step over many tombstones may time out. It must
-// not be repeated with every look, nor delay leases that expire meanwhile.
-func TestFailingFullRoundBacksOff(t *testing.T) {
+// A step over many tombstones may time out. The monitor must not repeat it on every
+// poll, or delay leases that expire meanwhile.
+func TestFailingFullScanBacksOffAndDelaysNoNewLease(t *testing.T) {
 	t.Parallel()
-	w, h := newWorld(t), &headCounter{err: storage.ErrUnavailable}
-	req := request("e", hold)
-	var began time.Time
-	w.watch(t, 400, h.use, onPause(func(n int) {
+	w, h := newFixture(t), &headCounter{err: storage.ErrUnavailable}
+	req := request("e", holdPolicy)
+	var claimedAt time.Time
+	w.runMonitor(t, 400, h.use, afterEachPoll(func(n int) {
 		if n == 300 {
 			w.claim(t, req)
-			began = w.clock.Now()
+			claimedAt = w.clock.Now()
 		}
-		if n > 300 && w.clock.Now().Sub(began) > lease+3*time.Second {
-			w.want(t, req.Key, claim.InDoubt)
+		if n > 300 && w.clock.Now().Sub(claimedAt) > lease+3*time.Second {
+			w.wantState(t, req.Key, claim.InDoubt)
 		}
 	}))
 	if h.steps < 6 || h.steps > 36 {
-		t.Errorf("%d steps from the head in 400 looks at 3 shards", h.steps)
+		t.Errorf("%d steps from the head in 400 polls of 3 shards, want 6 to 36", h.steps)
 	}
 }

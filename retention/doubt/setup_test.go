@@ -24,32 +24,31 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
-	lease  = 30 * time.Second
-	secret = "canary-event-4711" // an event ID that must not be seen
+	lease         = 30 * time.Second
+	secretEventID = "canary-event-4711" // an event ID that must not leak into logs
 )
 
-// world is a store and a registry that share a clock. A monitor's waits move it, and
-// after a number of them the monitor is told to end.
-type world struct {
-	clock    *storagetest.Clock
-	store    *hooked
-	registry *flaky
-	courier  *courier
-	log      *bytes.Buffer
-	put      map[claim.TenantID]int64
+// fixture is a store and a registry that share a fake clock, which a monitor's waits advance.
+type fixture struct {
+	clock      *storagetest.Clock
+	store      *hookedStore
+	registry   *flakyRegistry
+	dispatcher *fakeDispatcher
+	log        *bytes.Buffer
+	putInDoubt map[claim.TenantID]int64
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	clock := storagetest.NewClock(storagetest.Start)
-	return newWorldOn(t, clock, storagetest.NewModel(clock.Now, 10*time.Minute), storagetest.NewRegistryModel(clock.Now))
+	return newFixtureOn(t, clock, storagetest.NewModel(clock.Now, 10*time.Minute), storagetest.NewRegistryModel(clock.Now))
 }
 
-func newWorldOn(t *testing.T, clock *storagetest.Clock, store storage.Store, reg registry.Registry) *world {
+func newFixtureOn(t *testing.T, clock *storagetest.Clock, store storage.Store, reg registry.Registry) *fixture {
 	t.Helper()
-	w := &world{
-		clock: clock, store: &hooked{Store: store}, registry: &flaky{Registry: reg},
-		courier: &courier{}, log: &bytes.Buffer{}, put: map[claim.TenantID]int64{},
+	w := &fixture{
+		clock: clock, store: &hookedStore{Store: store}, registry: &flakyRegistry{Registry: reg},
+		dispatcher: &fakeDispatcher{}, log: &bytes.Buffer{}, putInDoubt: map[claim.TenantID]int64{},
 	}
 	for _, id := range []claim.TenantID{1, 2} {
 		_, err := reg.Apply(t.Context(), registry.Change{
@@ -63,23 +62,23 @@ func newWorldOn(t *testing.T, clock *storagetest.Clock, store storage.Store, reg
 	return w
 }
 
-func (w *world) config(owner string) doubt.Config {
+func (w *fixture) config(owner string) doubt.Config {
 	return doubt.Config{
 		Store: w.store, Registry: w.registry, Owner: owner, Clock: w.clock.Now,
 		Hash: func(id string) string { return fmt.Sprintf("hash%d", len(id)) }, TenantName: func(id claim.TenantID) string { return fmt.Sprint("team-", id) },
-		OnPut:  func(id claim.TenantID, n int64) { w.put[id] += n },
+		OnPut:  func(id claim.TenantID, n int64) { w.putInDoubt[id] += n },
 		Logger: slog.New(slog.NewTextHandler(w.log, nil)),
 	}
 }
 
-// watch runs a monitor for so many looks.
-func (w *world) watch(t *testing.T, looks int, change ...func(*doubt.Config)) *doubt.Monitor {
+// runMonitor starts a new lease monitor, and stops it after the given number of polls.
+func (w *fixture) runMonitor(t *testing.T, polls int, change ...func(*doubt.Config)) *doubt.Monitor {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	c := w.config("server-1")
 	c.Pause = func(_ context.Context, d time.Duration) error {
-		if looks--; looks <= 0 {
+		if polls--; polls <= 0 {
 			cancel()
 			return context.Canceled
 		}
@@ -99,7 +98,7 @@ func (w *world) watch(t *testing.T, looks int, change ...func(*doubt.Config)) *d
 	return m
 }
 
-func (w *world) withCourier(c *doubt.Config) { c.Courier = w.courier }
+func (w *fixture) withWebhook(c *doubt.Config) { c.Courier = w.dispatcher }
 
 func request(event string, change ...func(*claim.Policy)) claim.Request {
 	r := claim.Request{
@@ -112,10 +111,10 @@ func request(event string, change ...func(*claim.Policy)) claim.Request {
 	return r
 }
 
-func hold(p *claim.Policy)   { p.Hold = true }
-func capped(p *claim.Policy) { p.AttemptsMax = 1 }
+func holdPolicy(p *claim.Policy)    { p.Hold = true }
+func oneAttemptMax(p *claim.Policy) { p.AttemptsMax = 1 }
 
-func (w *world) claim(t *testing.T, reqs ...claim.Request) []claim.Record {
+func (w *fixture) claim(t *testing.T, reqs ...claim.Request) []claim.Record {
 	t.Helper()
 	var out []claim.Record
 	for some := range slices.Chunk(reqs, claim.BatchItemsMax) {
@@ -130,24 +129,24 @@ func (w *world) claim(t *testing.T, reqs ...claim.Request) []claim.Record {
 	return out
 }
 
-func (w *world) state(t *testing.T, k claim.Key) claim.State {
+func (w *fixture) state(t *testing.T, k claim.Key) claim.State {
 	t.Helper()
 	found, err := w.store.Get(t.Context(), []claim.Key{k})
 	if err != nil || found[0].Err != nil {
-		t.Fatal(err, found)
+		t.Fatalf("Get = %+v, %v", found, err)
 	}
 	return found[0].Record.State
 }
 
-func (w *world) want(t *testing.T, k claim.Key, s claim.State) {
+func (w *fixture) wantState(t *testing.T, k claim.Key, s claim.State) {
 	t.Helper()
 	if got := w.state(t, k); got != s {
-		t.Errorf("%s is %s, not %s", k.EventID, got, s)
+		t.Errorf("%s is %s, want %s", k.EventID, got, s)
 	}
 }
 
-// finding is the one of a kind; nil: there is none.
-func (w *world) findings(t *testing.T, kind string) (found []registry.Finding) {
+// findings returns all findings of a kind.
+func (w *fixture) findings(t *testing.T, kind string) (found []registry.Finding) {
 	t.Helper()
 	page, err := w.registry.Findings(t.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
@@ -161,24 +160,24 @@ func (w *world) findings(t *testing.T, kind string) (found []registry.Finding) {
 	return found
 }
 
-func (w *world) oneFinding(t *testing.T, kind string, state registry.FindingState, count int) registry.Finding {
+func (w *fixture) wantOneFinding(t *testing.T, kind string, state registry.FindingState, count int) registry.Finding {
 	t.Helper()
 	all := w.findings(t, kind)
 	if len(all) != 1 {
-		t.Fatalf("there are %d findings of the kind %s", len(all), kind)
+		t.Fatalf("%d findings of the kind %s, want 1", len(all), kind)
 	}
 	var d struct{ Count int }
 	if err := json.Unmarshal(all[0].Details, &d); err != nil {
 		t.Fatal(err)
 	}
 	if all[0].State != state || d.Count != count {
-		t.Errorf("the finding is in state %d and counts %d, not %d and %d", all[0].State, d.Count, state, count)
+		t.Errorf("the finding has state %d and count %d, want %d and %d", all[0].State, d.Count, state, count)
 	}
 	return all[0]
 }
 
-// full is how many rows of the outbox wait.
-func (w *world) full(t *testing.T) (n int) {
+// pendingOutboxRows counts the rows of the webhook outbox that await delivery.
+func (w *fixture) pendingOutboxRows(t *testing.T) (n int) {
 	t.Helper()
 	page, err := w.registry.Jobs(t.Context(), registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}, Limit: registry.PageMax})
 	if err != nil {
@@ -187,86 +186,87 @@ func (w *world) full(t *testing.T) (n int) {
 	return len(page.Jobs)
 }
 
-// hooked is a store that calls back in between.
-type hooked struct {
+// hookedStore is a store with injectable failures.
+type hookedStore struct {
 	storage.Store
-	beforeReplace func() error // an error is the answer, and nothing is done
-	afterReplace  error        // is the answer, and it is done
-	lapsed        error
+	beforeReplace   func() error // an error fails Replace before it writes
+	afterReplaceErr error        // returned by Replace after it has written
+	lapsedErr       error
 }
 
-func (h *hooked) Lapsed(ctx context.Context, s storage.LapseStep) (storage.Lapses, error) {
-	if h.lapsed != nil {
-		return storage.Lapses{}, h.lapsed
+func (h *hookedStore) Lapsed(ctx context.Context, s storage.LapseStep) (storage.Lapses, error) {
+	if h.lapsedErr != nil {
+		return storage.Lapses{}, h.lapsedErr
 	}
 	return h.Store.Lapsed(ctx, s)
 }
 
-func (h *hooked) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+func (h *hookedStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	if h.beforeReplace != nil {
 		if err := h.beforeReplace(); err != nil {
 			return nil, err
 		}
 	}
 	found, err := h.Store.Replace(ctx, swaps)
-	if h.afterReplace != nil {
-		return nil, h.afterReplace
+	if h.afterReplaceErr != nil {
+		return nil, h.afterReplaceErr
 	}
 	return found, err
 }
 
-// flaky is a registry of which one kind of change can be had to fail.
-type flaky struct {
+// flakyRegistry is a registry in which writes of findings, writes of jobs or lists of jobs can fail.
+// The webhook outbox is stored as jobs.
+type flakyRegistry struct {
 	registry.Registry
-	findings error
-	tries    int // to write a finding
-	jobs     error
-	jobTries int
-	lists    int // of jobs that fail
+	findingWriteErr error
+	findingWrites   int
+	jobWriteErr     error
+	jobWrites       int
+	jobListFailures int // calls of Jobs that are still to fail
 }
 
-func (f *flaky) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
-	if f.lists > 0 {
-		f.lists--
+func (f *flakyRegistry) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
+	if f.jobListFailures > 0 {
+		f.jobListFailures--
 		return registry.JobPage{}, storage.ErrUnavailable
 	}
 	return f.Registry.Jobs(ctx, q)
 }
 
-func (f *flaky) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (f *flakyRegistry) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	if len(c.Findings) > 0 {
-		if f.tries++; f.findings != nil {
-			return registry.Applied{}, f.findings
+		if f.findingWrites++; f.findingWriteErr != nil {
+			return registry.Applied{}, f.findingWriteErr
 		}
 	}
 	if len(c.Jobs) > 0 {
-		if f.jobTries++; f.jobs != nil {
-			return registry.Applied{}, f.jobs
+		if f.jobWrites++; f.jobWriteErr != nil {
+			return registry.Applied{}, f.jobWriteErr
 		}
 	}
 	return f.Registry.Apply(ctx, c)
 }
 
-// courier keeps what it is handed, and is done with it when it is told so.
-type courier struct {
+// fakeDispatcher records the batches that it is offered, and keeps them pending until finishAll.
+type fakeDispatcher struct {
 	mu      sync.Mutex
 	full    bool
 	batches []webhook.Batch
-	seen    []webhook.Message
+	offered []webhook.Message
 }
 
-func (c *courier) Offer(b webhook.Batch) bool {
+func (c *fakeDispatcher) Offer(b webhook.Batch) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.full {
 		return false
 	}
-	c.batches, c.seen = append(c.batches, b), append(c.seen, b.Messages...)
+	c.batches, c.offered = append(c.batches, b), append(c.offered, b.Messages...)
 	return true
 }
 
-// settle delivers all, or gives all up.
-func (c *courier) settle(err error) {
+// finishAll reports all pending batches as delivered, or as failed if err is set.
+func (c *fakeDispatcher) finishAll(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, b := range c.batches {

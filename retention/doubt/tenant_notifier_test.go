@@ -24,8 +24,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// team is a tenant's receiver. It checks that each message is signed with the tenant's own secret.
-type team struct {
+// tenantReceiver is a tenant's webhook receiver. It checks that each message is signed with the tenant's own secret.
+type tenantReceiver struct {
 	doubt.Receiver
 	respond atomic.Pointer[func(*http.Request, *doubt.Event) int]
 
@@ -33,9 +33,9 @@ type team struct {
 	accepted map[string]int // by event ID
 }
 
-func newTeam(t *testing.T, id claim.TenantID) *team {
+func newTenantReceiver(t *testing.T, id claim.TenantID) *tenantReceiver {
 	t.Helper()
-	tm := &team{accepted: map[string]int{}}
+	tm := &tenantReceiver{accepted: map[string]int{}}
 	secret, name := webhook.NewSecretText(), fmt.Sprint("team-", id)
 	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(secret, "whsec_"))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -48,7 +48,7 @@ func newTeam(t *testing.T, id claim.TenantID) *team {
 		var e doubt.Event
 		if json.Unmarshal(body, &e) != nil || e.Data.Tenant != name || e.Data.TenantID != "" ||
 			r.Header.Get("Webhook-Signature") != "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)) {
-			t.Errorf("%s got %s with %v", name, body, r.Header)
+			t.Errorf("%s got %s with headers %v, want its own signed message without a tenant ID", name, body, r.Header)
 		}
 		if status := (*tm.respond.Load())(r, &e); status != http.StatusOK {
 			w.WriteHeader(status)
@@ -64,11 +64,11 @@ func newTeam(t *testing.T, id claim.TenantID) *team {
 	return tm
 }
 
-func (tm *team) respondWith(status int) {
+func (tm *tenantReceiver) respondWith(status int) {
 	tm.respond.Store(new(func(*http.Request, *doubt.Event) int { return status }))
 }
 
-func (tm *team) counts() (events, messages int) {
+func (tm *tenantReceiver) counts() (events, messages int) {
 	tm.mu.Lock()
 	defer tm.mu.Unlock()
 	for _, n := range tm.accepted {
@@ -77,17 +77,17 @@ func (tm *team) counts() (events, messages int) {
 	return len(tm.accepted), messages
 }
 
-func (tm *team) await(t *testing.T, want int) {
+func (tm *tenantReceiver) awaitEvents(t *testing.T, want int) {
 	t.Helper()
 	poll.Eventually(t, fmt.Sprint(tm.Name, " to accept ", want, " claims"), func() bool { events, _ := tm.counts(); return events == want })
 }
 
-// doubtful puts n claims of a tenant in doubt.
-func (w *world) doubtful(t *testing.T, tenant claim.TenantID, prefix string, n int) []claim.Record {
+// putNewClaimsInDoubt puts n claims of a tenant in doubt.
+func (w *fixture) putNewClaimsInDoubt(t *testing.T, tenant claim.TenantID, prefix string, n int) []claim.Record {
 	t.Helper()
 	reqs := make([]claim.Request, n)
 	for i := range reqs {
-		reqs[i] = request(fmt.Sprint(prefix, i), hold)
+		reqs[i] = request(fmt.Sprint(prefix, i), holdPolicy)
 		reqs[i].Key.Tenant = tenant
 	}
 	records := w.claim(t, reqs...)
@@ -98,16 +98,16 @@ func (w *world) doubtful(t *testing.T, tenant claim.TenantID, prefix string, n i
 	return records
 }
 
-func (w *world) swap(t *testing.T, kind claim.SwapKind, r *claim.Record) claim.Record {
+func (w *fixture) swap(t *testing.T, kind claim.SwapKind, r *claim.Record) claim.Record {
 	t.Helper()
 	found, err := w.store.Replace(t.Context(), []claim.Swap{claim.NewSwap(kind, r, nil)})
 	if err != nil || !found[0].Applied {
-		t.Fatal(found, err)
+		t.Fatalf("Replace = %+v, %v; want it applied", found, err)
 	}
 	return found[0].Record
 }
 
-func (w *world) notifier(owner string, teams ...*team) doubt.NotifierConfig {
+func (w *fixture) notifierConfig(owner string, teams ...*tenantReceiver) doubt.NotifierConfig {
 	return doubt.NotifierConfig{
 		Store: w.store, Registry: w.registry, Network: doubt.Network{Allow: []string{"127.0.0.1"}}, Owner: owner, Clock: w.clock.Now,
 		Pause: func(ctx context.Context, d time.Duration) error {
@@ -124,7 +124,7 @@ func (w *world) notifier(owner string, teams ...*team) doubt.NotifierConfig {
 	}
 }
 
-func start(t *testing.T, cfg doubt.NotifierConfig) (stop func()) {
+func startNotifier(t *testing.T, cfg doubt.NotifierConfig) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -134,7 +134,7 @@ func start(t *testing.T, cfg doubt.NotifierConfig) (stop func()) {
 	return stop
 }
 
-func (w *world) awaitStatus(t *testing.T, tm *team, what string, ok func(doubt.Status) bool) {
+func (w *fixture) awaitStatus(t *testing.T, tm *tenantReceiver, what string, ok func(doubt.Status) bool) {
 	t.Helper()
 	poll.Eventually(t, what, func() bool {
 		s, err := doubt.ReadStatus(t.Context(), w.registry, &tm.Receiver)
@@ -144,11 +144,11 @@ func (w *world) awaitStatus(t *testing.T, tm *team, what string, ok func(doubt.S
 
 func TestAStuckReceiverDelaysNoOtherAndLosesNothing(t *testing.T) {
 	t.Parallel()
-	w, stuck, healthy := newWorld(t), newTeam(t, 1), newTeam(t, 2)
-	asked, recovered := make(chan struct{}, 1), make(chan struct{})
+	w, stuck, healthy := newFixture(t), newTenantReceiver(t, 1), newTenantReceiver(t, 2)
+	firstRequest, recovered := make(chan struct{}, 1), make(chan struct{})
 	stuck.respond.Store(new(func(r *http.Request, _ *doubt.Event) int {
 		select {
-		case asked <- struct{}{}:
+		case firstRequest <- struct{}{}:
 		default:
 		}
 		select {
@@ -158,19 +158,19 @@ func TestAStuckReceiverDelaysNoOtherAndLosesNothing(t *testing.T) {
 			return http.StatusGatewayTimeout
 		}
 	}))
-	w.doubtful(t, 1, "flood-", 10_000)
+	w.putNewClaimsInDoubt(t, 1, "flood-", 10_000)
 	w.clock.Advance(time.Hour) // the watermark may now pass all of them
-	start(t, w.notifier("server-1", stuck, healthy))
-	<-asked
-	w.doubtful(t, 2, "few-", 3)
-	healthy.await(t, 3)
-	if events, _ := stuck.counts(); events != 0 || w.full(t) != 0 {
-		t.Errorf("the stuck receiver accepted %d claims, and the operator's outbox has %d rows", events, w.full(t))
+	startNotifier(t, w.notifierConfig("server-1", stuck, healthy))
+	<-firstRequest
+	w.putNewClaimsInDoubt(t, 2, "few-", 3)
+	healthy.awaitEvents(t, 3)
+	if events, _ := stuck.counts(); events != 0 || w.pendingOutboxRows(t) != 0 {
+		t.Errorf("the stuck receiver accepted %d claims and the operator's outbox has %d rows, want 0 and 0", events, w.pendingOutboxRows(t))
 	}
 	close(recovered)
-	stuck.await(t, 10_000)
+	stuck.awaitEvents(t, 10_000)
 	if _, messages := stuck.counts(); messages != 10_000 {
-		t.Errorf("sent %d messages", messages)
+		t.Errorf("sent %d messages, want each of the 10,000 once", messages)
 	}
 }
 
@@ -196,88 +196,90 @@ func (c *crashable) PutNote(ctx context.Context, name string, doc []byte, ttl ti
 
 func TestDeliveriesSurviveAnOutageAndACrash(t *testing.T) {
 	t.Parallel()
-	w, tm := newWorld(t), newTeam(t, 1)
-	first, reg := w.notifier("server-1", tm), &crashable{Registry: w.registry}
+	w, receiver := newFixture(t), newTenantReceiver(t, 1)
+	first, reg := w.notifierConfig("server-1", receiver), &crashable{Registry: w.registry}
 	first.Registry = reg
-	stop := start(t, first)
-	early := w.doubtful(t, 1, "early-", 2)
-	w.awaitStatus(t, tm, "the first deliveries", func(s doubt.Status) bool { return s.Pending == 0 && s.DeliveredAt != 0 })
-	tm.await(t, 2)
+	stop := startNotifier(t, first)
+	early := w.putNewClaimsInDoubt(t, 1, "early-", 2)
+	w.awaitStatus(t, receiver, "the first deliveries", func(s doubt.Status) bool { return s.Pending == 0 && s.DeliveredAt != 0 })
+	receiver.awaitEvents(t, 2)
 
-	tm.respondWith(http.StatusServiceUnavailable)
-	late := w.doubtful(t, 1, "late-", 10)
+	receiver.respondWith(http.StatusServiceUnavailable)
+	late := w.putNewClaimsInDoubt(t, 1, "late-", 10)
 	w.clock.Advance(30 * 24 * time.Hour)
-	w.awaitStatus(t, tm, "the failure to show", func(s doubt.Status) bool {
+	w.awaitStatus(t, receiver, "the failure to show", func(s doubt.Status) bool {
 		return s.Pending == 10 && s.FailingSince != 0 && strings.Contains(s.Error, "503") && s.Through >= early[0].EndedAt
 	})
 	reg.crashed.Store(true)
 	stop()
 
 	w.swap(t, claim.Forget, &late[0])
-	tm.respondWith(http.StatusOK)
-	start(t, w.notifier("server-2", tm))
+	receiver.respondWith(http.StatusOK)
+	startNotifier(t, w.notifierConfig("server-2", receiver))
 	w.clock.Advance(time.Minute)
-	w.awaitStatus(t, tm, "the failure to clear", func(s doubt.Status) bool { return s.Pending == 0 && s.FailingSince == 0 && s.Error == "" })
-	if events, messages := tm.counts(); events != 11 || messages != 11 {
+	w.awaitStatus(t, receiver, "the failure to clear", func(s doubt.Status) bool { return s.Pending == 0 && s.FailingSince == 0 && s.Error == "" })
+	if events, messages := receiver.counts(); events != 11 || messages != 11 {
 		t.Errorf("got %d messages for %d claims, want one for each that is still in doubt", messages, events)
 	}
 }
 
 func TestRefusedMessagesHoldUpNoOthers(t *testing.T) {
 	t.Parallel()
-	w, tm := newWorld(t), newTeam(t, 1)
-	tm.respond.Store(new(func(_ *http.Request, e *doubt.Event) int {
+	w, receiver := newFixture(t), newTenantReceiver(t, 1)
+	receiver.respond.Store(new(func(_ *http.Request, e *doubt.Event) int {
 		if strings.HasPrefix(e.Data.EventID, "poison") {
 			return http.StatusBadRequest
 		}
 		return http.StatusOK
 	}))
-	w.doubtful(t, 1, "poison-", 9)
-	w.doubtful(t, 1, "good-", 5)
+	w.putNewClaimsInDoubt(t, 1, "poison-", 9)
+	w.putNewClaimsInDoubt(t, 1, "good-", 5)
 	w.clock.Advance(time.Hour)
-	start(t, w.notifier("server-1", tm))
-	start(t, w.notifier("server-2", tm))
-	w.awaitStatus(t, tm, "the others to be delivered", func(s doubt.Status) bool { return s.Pending == 9 })
+	startNotifier(t, w.notifierConfig("server-1", receiver))
+	startNotifier(t, w.notifierConfig("server-2", receiver))
+	w.awaitStatus(t, receiver, "the others to be delivered", func(s doubt.Status) bool { return s.Pending == 9 })
 
 	// A changed webhook gets only what is pending.
-	moved := newTeam(t, 1)
-	tm.mu.Lock()
-	tm.Webhook.URL, tm.Webhook.Secret = moved.Webhook.URL, moved.Webhook.Secret
-	tm.mu.Unlock()
-	w.awaitStatus(t, tm, "the rest to be delivered", func(s doubt.Status) bool { return s.Pending == 0 })
-	_, before := tm.counts()
+	moved := newTenantReceiver(t, 1)
+	receiver.mu.Lock()
+	receiver.Webhook.URL, receiver.Webhook.Secret = moved.Webhook.URL, moved.Webhook.Secret
+	receiver.mu.Unlock()
+	w.awaitStatus(t, receiver, "the rest to be delivered", func(s doubt.Status) bool { return s.Pending == 0 })
+	_, before := receiver.counts()
 	if _, after := moved.counts(); before != 5 || after != 9 {
-		t.Errorf("the old URL accepted %d messages, and the new one %d", before, after)
+		t.Errorf("the old URL accepted %d messages and the new one %d, want 5 and 9", before, after)
 	}
 }
 
 func TestOneRoundGetsPastRefusedMessages(t *testing.T) {
 	t.Parallel()
-	w, tm := newWorld(t), newTeam(t, 1)
-	tm.respond.Store(new(func(_ *http.Request, e *doubt.Event) int {
+	w, receiver := newFixture(t), newTenantReceiver(t, 1)
+	receiver.respond.Store(new(func(_ *http.Request, e *doubt.Event) int {
 		return map[byte]int{'a': http.StatusBadRequest, 'b': http.StatusInternalServerError, 'c': http.StatusOK}[e.Data.EventID[0]]
 	}))
 	for _, prefix := range []string{"a", "b", "c"} {
-		w.doubtful(t, 1, prefix, 50)
+		w.putNewClaimsInDoubt(t, 1, prefix, 50)
 	}
-	cfg := w.notifier("server-1", tm)
+	cfg := w.notifierConfig("server-1", receiver)
 	cfg.Pause = func(ctx context.Context, _ time.Duration) error { <-ctx.Done(); return ctx.Err() }
-	start(t, cfg)
-	tm.await(t, 50)
+	startNotifier(t, cfg)
+	receiver.awaitEvents(t, 50)
 }
 
-func TestTheWatermarkAllowsForLateMarks(t *testing.T) {
+// The watermark (Status.Through) is the time up to which all claims in doubt were delivered.
+// It stays behind the clock, because a write that puts a claim in doubt can commit late.
+func TestWatermarkStaysAtLeastAMinuteBehindTheLastSearch(t *testing.T) {
 	t.Parallel()
-	w, tm := newWorld(t), newTeam(t, 1)
-	tm.Webhook.OmitEventIDs = true
-	start(t, w.notifier("server-1", tm))
-	w.awaitStatus(t, tm, "a search", func(doubt.Status) bool { return true })
+	w, receiver := newFixture(t), newTenantReceiver(t, 1)
+	receiver.Webhook.OmitEventIDs = true
+	startNotifier(t, w.notifierConfig("server-1", receiver))
+	w.awaitStatus(t, receiver, "a search", func(doubt.Status) bool { return true })
 	w.clock.Advance(time.Hour)
 	now := claim.FromTime(w.clock.Now())
-	w.awaitStatus(t, tm, "another search", func(s doubt.Status) bool { return s.CheckedAt == now })
-	if s, _ := doubt.ReadStatus(t.Context(), w.registry, &tm.Receiver); now.Sub(s.Through) < time.Minute {
-		t.Errorf("the watermark is only %v behind", now.Sub(s.Through))
+	w.awaitStatus(t, receiver, "another search", func(s doubt.Status) bool { return s.CheckedAt == now })
+	if s, _ := doubt.ReadStatus(t.Context(), w.registry, &receiver.Receiver); now.Sub(s.Through) < time.Minute {
+		t.Errorf("the watermark is %v behind, want at least 1m", now.Sub(s.Through))
 	}
-	w.doubtful(t, 1, "omitted-", 2)
-	poll.Eventually(t, "two messages without event IDs", func() bool { events, messages := tm.counts(); return events == 1 && messages == 2 })
+	w.putNewClaimsInDoubt(t, 1, "omitted-", 2)
+	poll.Eventually(t, "two messages without event IDs", func() bool { events, messages := receiver.counts(); return events == 1 && messages == 2 })
 }

@@ -19,34 +19,34 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func TestGonePausesDeliveriesUntilTheWebhookIsSaved(t *testing.T) {
+func TestStatus410PausesDeliveriesUntilTheWebhookIsSaved(t *testing.T) {
 	t.Parallel()
-	w, tm, other := newWorld(t), newTeam(t, 1), newTeam(t, 2)
+	w, receiver, other := newFixture(t), newTenantReceiver(t, 1), newTenantReceiver(t, 2)
 	var requests atomic.Int32
-	tm.respond.Store(new(func(*http.Request, *doubt.Event) int { requests.Add(1); return http.StatusGone }))
-	w.doubtful(t, 1, "before-", 5)
-	stop := start(t, w.notifier("server-1", tm, other))
-	w.awaitStatus(t, tm, "the pause", func(s doubt.Status) bool { return s.PausedAt != 0 && s.FailingSince != 0 && s.Pending == 5 })
+	receiver.respond.Store(new(func(*http.Request, *doubt.Event) int { requests.Add(1); return http.StatusGone }))
+	w.putNewClaimsInDoubt(t, 1, "before-", 5)
+	stop := startNotifier(t, w.notifierConfig("server-1", receiver, other))
+	w.awaitStatus(t, receiver, "the pause", func(s doubt.Status) bool { return s.PausedAt != 0 && s.FailingSince != 0 && s.Pending == 5 })
 
 	// The pause outlasts the server, and the watermark stays behind the claims that wait.
 	stop()
-	start(t, w.notifier("server-2", tm, other))
-	w.doubtful(t, 1, "during-", 3)
-	w.doubtful(t, 2, "other-", 2)
+	startNotifier(t, w.notifierConfig("server-2", receiver, other))
+	w.putNewClaimsInDoubt(t, 1, "during-", 3)
+	w.putNewClaimsInDoubt(t, 2, "other-", 2)
 	w.clock.Advance(30 * 24 * time.Hour)
 	now := claim.FromTime(w.clock.Now())
-	w.awaitStatus(t, tm, "the new claims to be counted", func(s doubt.Status) bool { return s.PausedAt != 0 && s.Pending == 8 && s.CheckedAt == now })
-	other.await(t, 2)
+	w.awaitStatus(t, receiver, "the new claims to be counted", func(s doubt.Status) bool { return s.PausedAt != 0 && s.Pending == 8 && s.CheckedAt == now })
+	other.awaitEvents(t, 2)
 	if n := requests.Load(); n != 1 {
 		t.Errorf("the receiver got %d requests, want only the first", n)
 	}
 
-	tm.respondWith(http.StatusOK)
-	tm.mu.Lock()
-	tm.Webhook.Version++
-	tm.mu.Unlock()
-	tm.await(t, 8)
-	w.awaitStatus(t, tm, "the pause to end", func(s doubt.Status) bool { return s.Pending == 0 && s.PausedAt == 0 && s.FailingSince == 0 })
+	receiver.respondWith(http.StatusOK)
+	receiver.mu.Lock()
+	receiver.Webhook.Version++
+	receiver.mu.Unlock()
+	receiver.awaitEvents(t, 8)
+	w.awaitStatus(t, receiver, "the pause to end", func(s doubt.Status) bool { return s.Pending == 0 && s.PausedAt == 0 && s.FailingSince == 0 })
 }
 
 // slowNetwork answers each request with 200 after its port's delay, over in-memory connections.
@@ -70,7 +70,9 @@ func slowNetwork(t *testing.T, delays map[string]time.Duration, requests map[str
 	}}
 }
 
-func TestReceiverHasFifteenSecondsAndKeepsTheLeaseWithOneServer(t *testing.T) {
+// Two servers run. The slow receiver must get each message once, so a long request must not
+// cost its server the tenant's delivery lease.
+func TestSlowReceiverHasFifteenSecondsAndGetsNoDuplicates(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		delay    time.Duration
@@ -79,8 +81,8 @@ func TestReceiverHasFifteenSecondsAndKeepsTheLeaseWithOneServer(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const slow, fast, claims = "127.0.0.1:1", "127.0.0.1:2", 5
 			clock := storagetest.NewClock(time.Now())
-			w := newWorldOn(t, clock, storagetest.NewModel(clock.Now, time.Hour), storagetest.NewRegistryModel(time.Now)) // leases run on virtual time
-			w.doubtful(t, 1, "slow-", claims)
+			w := newFixtureOn(t, clock, storagetest.NewModel(clock.Now, time.Hour), storagetest.NewRegistryModel(time.Now)) // leases run on virtual time
+			w.putNewClaimsInDoubt(t, 1, "slow-", claims)
 			var receivers []doubt.Receiver
 			for i, address := range []string{slow, fast} {
 				hook := registry.Webhook{ID: registry.NewID(), URL: "http://" + address, Secret: webhook.NewSecretText()}
@@ -88,21 +90,21 @@ func TestReceiverHasFifteenSecondsAndKeepsTheLeaseWithOneServer(t *testing.T) {
 			}
 			requests := map[string]*atomic.Int32{slow: {}, fast: {}}
 			for _, owner := range []string{"server-1", "server-2"} {
-				start(t, doubt.NotifierConfig{
+				startNotifier(t, doubt.NotifierConfig{
 					Store: w.store, Registry: w.registry, Owner: owner, Clock: time.Now, Pause: backoff.Sleep,
 					Network: slowNetwork(t, map[string]time.Duration{slow: c.delay}, requests), Receivers: func() []doubt.Receiver { return receivers },
 				})
 			}
 			time.Sleep(time.Second)
-			w.doubtful(t, 2, "fast-", claims)
+			w.putNewClaimsInDoubt(t, 2, "fast-", claims)
 			time.Sleep(2 * doubt.NotifierPeriodDefault)
 			if n := requests[fast].Load(); n != claims {
-				t.Errorf("the fast receiver got %d requests while the slow one had its first", n)
+				t.Errorf("the fast receiver got %d requests during the slow one's first, want 5", n)
 			}
 			time.Sleep(2 * webhook.AttemptTimeout) // one request, then four at once
 			status, err := doubt.ReadStatus(t.Context(), w.registry, &receivers[0])
 			if err != nil || (status.Pending == 0) != c.accepted || (status.FailingSince == 0) != c.accepted || c.accepted && requests[slow].Load() != claims {
-				t.Errorf("with a delay of %v: %d requests, %+v, %v", c.delay, requests[slow].Load(), status, err)
+				t.Errorf("delay %v: %d requests, status %+v, error %v; want accepted: %v", c.delay, requests[slow].Load(), status, err, c.accepted)
 			}
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// The Tracker counts each consumer's claims in doubt, and keeps one finding with that count.
 func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
 	t.Parallel()
 	swap := func(kind claim.SwapKind) func(*cluster, *claim.Record) {
@@ -20,7 +21,7 @@ func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
 	late := func(kind claim.TransitionKind, done *claim.Completion) func(*cluster, *claim.Record) {
 		return func(c *cluster, r *claim.Record) {
 			tr := claim.Transition{Kind: kind, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence, Completion: done}
-			if err := one(c.store.Transition(c.t.Context(), []claim.Transition{tr})); err != nil {
+			if err := checkApplied(c.store.Transition(c.t.Context(), []claim.Transition{tr})); err != nil {
 				c.t.Fatal(err)
 			}
 		}
@@ -29,10 +30,10 @@ func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
 		"resolve": swap(claim.ResolveComplete), "retry": swap(claim.ResolveRetry), "forget": swap(claim.Forget),
 		"late completion": late(claim.Complete, completion()), "late release": late(claim.Release, nil),
 		"recovery": func(c *cluster, r *claim.Record) {
-			req := request(r.Key.EventID, hold)
+			req := request(r.Key.EventID, holdPolicy)
 			req.Attempt, req.Lease, req.Recover = claim.AttemptID{2}, time.Minute, r.Fence
 			found, _ := c.store.Get(c.t.Context(), []claim.Key{r.Key})
-			if err := one(c.store.Replace(c.t.Context(), []claim.Swap{claim.NewSwap(claim.TakeOver, &found[0].Record, &req)})); err != nil {
+			if err := checkApplied(c.store.Replace(c.t.Context(), []claim.Swap{claim.NewSwap(claim.TakeOver, &found[0].Record, &req)})); err != nil {
 				c.t.Fatal(err)
 			}
 		},
@@ -40,9 +41,9 @@ func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			inCluster(t, func(c *cluster) {
-				n := c.start(faults{})
-				c.monitor(n.Tracker)
-				lost := c.lose(1, 2)
+				n := c.startTracker(faults{})
+				c.startMonitor(n.Tracker)
+				lost := c.expireLeases(1, 2)
 				c.wait(oneRound)
 				c.wantFinding(registry.FindingOpen, 2)
 				end(c, &lost[0])
@@ -51,7 +52,7 @@ func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
 				end(c, &lost[1])
 				c.wait(oneRound)
 				c.wantFinding(registry.FindingResolved, 0)
-				c.wantClaims(0, n)
+				c.wantInDoubtCount(0, n)
 			})
 		})
 	}
@@ -60,8 +61,8 @@ func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
 func TestFindingClosesWhenItsRecordsArePurged(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.lose(1, 2)
-		c.start(faults{})
+		c.expireLeases(1, 2)
+		c.startTracker(faults{})
 		if _, err := c.store.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: storage.TenantStepMax}); err != nil {
 			t.Fatal(err)
 		}
@@ -73,11 +74,11 @@ func TestFindingClosesWhenItsRecordsArePurged(t *testing.T) {
 func TestFindingThatWasClosedWhileClaimsWaitReopens(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.lose(1, 2)
-		c.start(faults{})
+		c.expireLeases(1, 2)
+		c.startTracker(faults{})
 		f := c.wantFinding(registry.FindingOpen, 2)
 		f.State = registry.FindingResolved // as a server of an earlier release allows
-		c.apply(t, f)
+		c.saveFinding(t, f)
 		c.wait(oneRound)
 		c.wantFinding(registry.FindingOpen, 2)
 	})
@@ -86,12 +87,12 @@ func TestFindingThatWasClosedWhileClaimsWaitReopens(t *testing.T) {
 func TestAssigneeLastsUntilTheFindingCloses(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		first := c.lose(1, 1)
-		c.start(faults{})
+		first := c.expireLeases(1, 1)
+		c.startTracker(faults{})
 		f := c.wantFinding(registry.FindingOpen, 1)
 		f.State, f.Assignee = registry.FindingAssigned, "kim"
-		c.apply(t, f)
-		second := c.lose(1, 1)
+		c.saveFinding(t, f)
+		second := c.expireLeases(1, 1)
 		c.wait(oneRound)
 		if f = c.wantFinding(registry.FindingAssigned, 2); f.Assignee != "kim" {
 			t.Errorf("a new count left the assignee %q", f.Assignee)
@@ -99,7 +100,7 @@ func TestAssigneeLastsUntilTheFindingCloses(t *testing.T) {
 
 		c.swap(claim.ResolveRetry, &first[0])
 		c.swap(claim.ResolveRetry, &second[0])
-		c.lose(1, 1)
+		c.expireLeases(1, 1)
 		c.wait(oneRound)
 		if f = c.wantFinding(registry.FindingOpen, 1); f.Assignee != "" {
 			t.Errorf("the reopened finding is assigned to %q", f.Assignee)
@@ -110,15 +111,15 @@ func TestAssigneeLastsUntilTheFindingCloses(t *testing.T) {
 func TestFindingsOfAnEarlierReleaseAreCorrected(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.monitor(nil)
-		lost := c.lose(1, 3)
+		c.startMonitor(nil)
+		lost := c.expireLeases(1, 3)
 		c.wait(time.Minute)
 		c.swap(claim.ResolveRetry, &lost[0])
 		c.wantFinding(registry.FindingOpen, 3)
 
-		c.start(faults{})
+		c.startTracker(faults{})
 		c.wantFinding(registry.FindingOpen, 2)
-		lost = append(lost, c.lose(1, 1)...) // the earlier release adds it to the count again
+		lost = append(lost, c.expireLeases(1, 1)...) // the monitor of the earlier release also counts this one
 		c.wait(time.Minute)
 		c.wantFinding(registry.FindingOpen, 3)
 		for i := range lost[1:] {
@@ -129,20 +130,20 @@ func TestFindingsOfAnEarlierReleaseAreCorrected(t *testing.T) {
 	})
 }
 
-func TestMarkedClaimShowsSoonAmongManyTenants(t *testing.T) {
+func TestNewClaimInDoubtGetsAFindingSoonAmongManyTenants(t *testing.T) {
 	t.Parallel()
 	for _, lag := range []time.Duration{0, 5 * time.Second} {
 		inCluster(t, func(c *cluster) {
-			c.manyTenants()
-			counter, other := c.start(faults{lag: lag}), c.start(faults{lag: lag})
-			c.monitor(other.Tracker)
-			c.lose(2, 1)
+			c.addManyTenants()
+			counter, other := c.startTracker(faults{lag: lag}), c.startTracker(faults{lag: lag})
+			c.startMonitor(other.Tracker)
+			c.expireLeases(2, 1)
 			c.wait(2*time.Second + lag)
 			if f := c.wantFinding(registry.FindingOpen, 1); f.Tenant != 2 || f.Consumer != "pay" {
-				t.Errorf("got %+v", f)
+				t.Errorf("finding = %+v, want tenant 2 and consumer pay", f)
 			}
 			c.wait(oneRound)
-			c.wantClaims(1, counter, other)
+			c.wantInDoubtCount(1, counter, other)
 		})
 	}
 }
@@ -150,10 +151,10 @@ func TestMarkedClaimShowsSoonAmongManyTenants(t *testing.T) {
 func TestStaleCountDoesNotCloseTheFindingOfANewClaim(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		first := c.lose(1, 1)
-		counter, other := c.start(faults{}), c.start(faults{})
-		c.monitor(other.Tracker)
-		c.hold(1, 1)
+		first := c.expireLeases(1, 1)
+		counter, other := c.startTracker(faults{}), c.startTracker(faults{})
+		c.startMonitor(other.Tracker)
+		c.claimUnderHold(1, 1)
 		c.wait(lease - 7*time.Second)
 
 		// The counter stalls between its count of zero and its write, until the next claim is reported.
@@ -164,12 +165,12 @@ func TestStaleCountDoesNotCloseTheFindingOfANewClaim(t *testing.T) {
 			}
 		}})
 		c.swap(claim.ResolveRetry, &first[0])
-		writes := counter.made().writes
+		writes := counter.callCounts().writes
 		for range 60 {
 			c.wait(time.Second / 2)
 			c.wantFinding(registry.FindingOpen, 1)
 		}
-		if counter.made().writes == writes {
+		if counter.callCounts().writes == writes {
 			t.Error("the stale write was never tried")
 		}
 	})
@@ -178,11 +179,11 @@ func TestStaleCountDoesNotCloseTheFindingOfANewClaim(t *testing.T) {
 func TestUnchangedClaimsCauseNoWrites(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		n := c.start(faults{})
-		c.monitor(n.Tracker)
-		c.lose(1, 37)
+		n := c.startTracker(faults{})
+		c.startMonitor(n.Tracker)
+		c.expireLeases(1, 37)
 		c.wait(time.Hour)
-		if made := n.made(); made.writes != 1 || made.audits != 0 {
+		if made := n.callCounts(); made.writes != 1 || made.audits != 0 {
 			t.Errorf("got %+v, want one write without an audit entry", made)
 		}
 	})
@@ -192,10 +193,11 @@ func TestTenantOutsideTheRegistryCountsWithoutAFinding(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
 		c.tenants = []claim.TenantID{77, 1}
-		c.lose(77, 2)
-		c.lose(1, 1)
-		c.lose(2, 5) // it is being deleted
-		c.wantClaims(3, c.start(faults{}))
+		c.expireLeases(77, 2)
+		c.expireLeases(1, 1)
+		c.expireLeases(2, 5) // not in the tracker's list, as during a deletion
+		// Tenant 77 is counted, but only tenant 1 gets a finding.
+		c.wantInDoubtCount(3, c.startTracker(faults{}))
 		c.wantFinding(registry.FindingOpen, 1)
 	})
 }
@@ -205,15 +207,15 @@ func TestEveryOneOfManyConsumersGetsItsFinding(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		reqs := make([]claim.Request, 450)
 		for i := range reqs {
-			reqs[i] = request("e", hold)
+			reqs[i] = request("e", holdPolicy)
 			reqs[i].Key.Consumer = fmt.Sprint("c", i)
 		}
 		c.claim(t, reqs...)
 		c.wait(lease)
-		c.start(faults{})
+		c.startTracker(faults{})
 		c.wait(oneRound)
 		if n := len(c.findings(t, doubt.FindingKind)); n != len(reqs) {
-			t.Errorf("%d findings", n)
+			t.Errorf("%d findings, want 450", n)
 		}
 	})
 }

@@ -19,9 +19,9 @@ import (
 // oneRound is enough virtual time for a count and for every server to read it.
 const oneRound = 11 * time.Second
 
-// cluster is a world in which servers run side by side, on virtual time.
+// cluster is a fixture in which servers run side by side, in virtual time.
 type cluster struct {
-	*world
+	*fixture
 	t       *testing.T
 	tenants []claim.TenantID
 }
@@ -29,8 +29,8 @@ type cluster struct {
 func inCluster(t *testing.T, test func(*cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorldOn(t, nil, storagetest.NewModel(time.Now, 10*time.Minute), storagetest.NewRegistryModel(time.Now))
-		test(&cluster{world: w, t: t, tenants: []claim.TenantID{1, 2}})
+		w := newFixtureOn(t, nil, storagetest.NewModel(time.Now, 10*time.Minute), storagetest.NewRegistryModel(time.Now))
+		test(&cluster{fixture: w, t: t, tenants: []claim.TenantID{1, 2}})
 	})
 }
 
@@ -47,11 +47,11 @@ type node struct {
 }
 
 type faults struct {
-	down       bool           // every call fails
-	damaged    claim.TenantID // its count fails
-	noFindings bool
-	lag        time.Duration
-	afterTally func(storage.TenantStep)
+	down         bool           // every call fails
+	damaged      claim.TenantID // counting this tenant fails
+	findingsDown bool
+	lag          time.Duration
+	afterTally   func(storage.TenantStep)
 }
 
 type calls struct{ tallies, writes, audits int }
@@ -62,7 +62,7 @@ func (n *node) set(f faults) {
 	n.faults = f
 }
 
-func (n *node) note(count func(*calls)) (faults, calls) {
+func (n *node) recordCall(count func(*calls)) (faults, calls) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if count != nil {
@@ -71,13 +71,13 @@ func (n *node) note(count func(*calls)) (faults, calls) {
 	return n.faults, n.calls
 }
 
-func (n *node) made() calls {
-	_, made := n.note(nil)
+func (n *node) callCounts() calls {
+	_, made := n.recordCall(nil)
 	return made
 }
 
 func (n *node) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
-	f, _ := n.note(func(c *calls) { c.tallies++ })
+	f, _ := n.recordCall(func(c *calls) { c.tallies++ })
 	switch {
 	case f.down:
 		return storage.Tallied{}, storage.ErrUnavailable
@@ -98,21 +98,21 @@ func (n *node) Tally(ctx context.Context, step storage.TenantStep) (storage.Tall
 }
 
 func (n *node) Leases(ctx context.Context) (registry.Leases, error) {
-	if f, _ := n.note(nil); f.down {
+	if f, _ := n.recordCall(nil); f.down {
 		return registry.Leases{}, storage.ErrUnavailable
 	}
 	return n.Registry.Leases(ctx)
 }
 
 func (n *node) Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error) {
-	if f, _ := n.note(nil); f.down || f.noFindings {
+	if f, _ := n.recordCall(nil); f.down || f.findingsDown {
 		return registry.FindingPage{}, storage.ErrUnavailable
 	}
 	return n.Registry.Findings(ctx, q)
 }
 
 func (n *node) Apply(ctx context.Context, change registry.Change) (registry.Applied, error) {
-	n.note(func(c *calls) { c.writes, c.audits = c.writes+1, c.audits+len(change.Audit) })
+	n.recordCall(func(c *calls) { c.writes, c.audits = c.writes+1, c.audits+len(change.Audit) })
 	return n.Registry.Apply(ctx, change)
 }
 
@@ -131,7 +131,7 @@ func (c *cluster) background(run func(context.Context) error) (stop func()) {
 	return stop
 }
 
-func (c *cluster) start(f faults) *node {
+func (c *cluster) startTracker(f faults) *node {
 	n := &node{Registry: c.registry.Registry, c: c, faults: f}
 	n.Tracker = doubt.NewTracker(doubt.TrackerConfig{
 		Store: n, Registry: n, Owner: registry.NewID().String(), Clock: time.Now, Pause: backoff.Sleep,
@@ -141,8 +141,8 @@ func (c *cluster) start(f faults) *node {
 	return n
 }
 
-// monitor starts a lease monitor. Without a Tracker, it writes findings as earlier releases do.
-func (c *cluster) monitor(tracker *doubt.Tracker) {
+// startMonitor starts a lease monitor. Without a Tracker, it writes findings as earlier releases do.
+func (c *cluster) startMonitor(tracker *doubt.Tracker) {
 	m, err := doubt.New(doubt.Config{
 		Store: c.store, Registry: c.registry.Registry, Owner: "monitor", Clock: time.Now, Pause: backoff.Sleep, Tracker: tracker,
 		Hash: func(string) string { return "" }, TenantName: func(claim.TenantID) string { return "" },
@@ -153,26 +153,26 @@ func (c *cluster) monitor(tracker *doubt.Tracker) {
 	c.background(m.Run)
 }
 
-// manyTenants makes quiet tenants wait minutes for their next count.
-func (c *cluster) manyTenants() {
+// addManyTenants makes quiet tenants wait minutes for their next count.
+func (c *cluster) addManyTenants() {
 	for id := range claim.TenantID(998) {
 		c.tenants = append(c.tenants, id+3)
 	}
 }
 
-// lose lets n leases expire under HOLD.
-func (c *cluster) lose(tenant claim.TenantID, n int) []claim.Record {
+// expireLeases claims n events under HOLD and lets their leases expire, which puts them in doubt.
+func (c *cluster) expireLeases(tenant claim.TenantID, n int) []claim.Record {
 	c.t.Helper()
-	held := c.hold(tenant, n)
+	held := c.claimUnderHold(tenant, n)
 	c.wait(lease)
 	return held
 }
 
-func (c *cluster) hold(tenant claim.TenantID, n int) []claim.Record {
+func (c *cluster) claimUnderHold(tenant claim.TenantID, n int) []claim.Record {
 	c.t.Helper()
 	reqs := make([]claim.Request, n)
 	for i := range reqs {
-		reqs[i] = request(fmt.Sprint(time.Now().UnixNano(), "-", i), hold)
+		reqs[i] = request(fmt.Sprint(time.Now().UnixNano(), "-", i), holdPolicy)
 		reqs[i].Key.Tenant = tenant
 	}
 	return c.claim(c.t, reqs...)
@@ -199,10 +199,10 @@ func (c *cluster) swap(kind claim.SwapKind, r *claim.Record) {
 
 func (c *cluster) wantFinding(state registry.FindingState, count int) registry.Finding {
 	c.t.Helper()
-	return c.oneFinding(c.t, doubt.FindingKind, state, count)
+	return c.wantOneFinding(c.t, doubt.FindingKind, state, count)
 }
 
-func (c *cluster) wantClaims(want int64, nodes ...*node) {
+func (c *cluster) wantInDoubtCount(want int64, nodes ...*node) {
 	c.t.Helper()
 	for i, n := range nodes {
 		if got := n.Waiting(); !got.Known || got.Claims != want {

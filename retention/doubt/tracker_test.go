@@ -15,23 +15,24 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func TestEveryServerReportsTheCountThatOneMakes(t *testing.T) {
+// One server's Tracker counts the claims in doubt and saves the count. The others read it.
+func TestOneServerCountsClaimsInDoubtAndAllReportIt(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.lose(1, storage.TenantStepMax+1)
-		c.lose(2, 7)
-		a, b := c.start(faults{}), c.start(faults{})
-		c.hold(1, 5) // live leases do not count
+		c.expireLeases(1, storage.TenantStepMax+1)
+		c.expireLeases(2, 7)
+		a, b := c.startTracker(faults{}), c.startTracker(faults{})
+		c.claimUnderHold(1, 5) // live leases do not count
 		c.wait(oneRound)
 
-		c.wantClaims(storage.TenantStepMax+8, a, b)
+		c.wantInDoubtCount(storage.TenantStepMax+8, a, b)
 		for _, n := range []*node{a, b} {
 			if got := n.Waiting(); got.Oldest != lease+oneRound || got.CountAge > oneRound {
-				t.Errorf("got %+v", got)
+				t.Errorf("Waiting = %+v, want the oldest claim's exact age and a count from the last round", got)
 			}
 		}
-		if made := b.made(); made != (calls{}) {
-			t.Errorf("the second server made %+v", made)
+		if made := b.callCounts(); made != (calls{}) {
+			t.Errorf("the second server made the calls %+v, want none", made)
 		}
 	})
 }
@@ -39,15 +40,15 @@ func TestEveryServerReportsTheCountThatOneMakes(t *testing.T) {
 func TestRestartedServerReportsTheSavedCountBeforeItCanCount(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.lose(1, 37)
-		c.start(faults{}).stop()
+		c.expireLeases(1, 37)
+		c.startTracker(faults{}).stop()
 		c.wait(time.Hour)
 
-		restarted := c.start(faults{damaged: 1})
+		restarted := c.startTracker(faults{damaged: 1})
 		c.wait(oneRound)
-		c.wantClaims(37, restarted)
+		c.wantInDoubtCount(37, restarted)
 		if got := restarted.Waiting(); got.Oldest != time.Hour+oneRound || got.CountAge != time.Hour+oneRound {
-			t.Errorf("got %+v", got)
+			t.Errorf("Waiting = %+v, want the claim and the count both an hour and a round old", got)
 		}
 	})
 }
@@ -56,15 +57,15 @@ func TestCountIsUnknownRatherThanZeroBeforeTheFirst(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]faults{"the store is down": {down: true}, "a tenant fails": {damaged: 1}} {
 		inCluster(t, func(c *cluster) {
-			c.lose(1, 1)
-			n := c.start(f)
+			c.expireLeases(1, 1)
+			n := c.startTracker(f)
 			c.wait(time.Hour)
 			if got := n.Waiting(); got.Known || got.CountAge != time.Hour {
-				t.Errorf("%s: got %+v", name, got)
+				t.Errorf("%s: Waiting = %+v, want an unknown count that is an hour old", name, got)
 			}
 			n.set(faults{})
 			c.wait(oneRound)
-			c.wantClaims(1, n)
+			c.wantInDoubtCount(1, n)
 		})
 	}
 }
@@ -72,14 +73,14 @@ func TestCountIsUnknownRatherThanZeroBeforeTheFirst(t *testing.T) {
 func TestCountStaysAndAgesDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.lose(1, 37)
-		a, b := c.start(faults{}), c.start(faults{})
+		c.expireLeases(1, 37)
+		a, b := c.startTracker(faults{}), c.startTracker(faults{})
 		a.set(faults{down: true})
 		b.set(faults{down: true})
 		c.wait(time.Hour)
-		c.wantClaims(37, a, b)
+		c.wantInDoubtCount(37, a, b)
 		if got := b.Waiting(); got.Oldest != time.Hour || got.CountAge != time.Hour {
-			t.Errorf("got %+v", got)
+			t.Errorf("Waiting = %+v, want the claim and the count both an hour old", got)
 		}
 	})
 }
@@ -87,35 +88,35 @@ func TestCountStaysAndAgesDuringAnOutage(t *testing.T) {
 func TestAnotherServerCountsAfterTheFirstIsLost(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		lost := c.lose(1, 2)
-		a, b := c.start(faults{}), c.start(faults{})
+		lost := c.expireLeases(1, 2)
+		a, b := c.startTracker(faults{}), c.startTracker(faults{})
 		a.set(faults{down: true})
 		c.swap(claim.ResolveRetry, &lost[0])
 		for range 20 {
 			if got := b.Waiting(); !got.Known || got.Claims == 0 {
-				t.Fatalf("during the takeover: %+v", got)
+				t.Fatalf("Waiting during the takeover = %+v, want a known, non-zero count", got)
 			}
 			c.wait(time.Second)
 		}
-		c.wantClaims(1, b)
+		c.wantInDoubtCount(1, b)
 
 		a.set(faults{})
 		c.wait(oneRound)
-		c.wantClaims(1, a, b)
+		c.wantInDoubtCount(1, a, b)
 	})
 }
 
 func TestFailuresHideNoOtherTenantsClaims(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.lose(1, 3)
-		n := c.start(faults{})
-		n.set(faults{damaged: 1, noFindings: true})
-		c.lose(2, 4)
+		c.expireLeases(1, 3)
+		n := c.startTracker(faults{})
+		n.set(faults{damaged: 1, findingsDown: true})
+		c.expireLeases(2, 4)
 		c.wait(oneRound)
-		c.wantClaims(7, n)
+		c.wantInDoubtCount(7, n)
 		if age := n.Waiting().CountAge; age != lease+oneRound {
-			t.Errorf("the count's age is %v", age)
+			t.Errorf("count age = %v, want that of the failing tenant's last count", age)
 		}
 	})
 }
@@ -123,28 +124,28 @@ func TestFailuresHideNoOtherTenantsClaims(t *testing.T) {
 func TestQuietTenantsAreCountedAtABoundedRate(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.manyTenants()
-		n := c.start(faults{})
-		c.lose(2, 1) // no monitor runs, so nothing announces it
+		c.addManyTenants()
+		n := c.startTracker(faults{})
+		c.expireLeases(2, 1) // no monitor runs, so nothing announces it
 		c.wait(200*time.Second - lease)
-		c.wantClaims(1, n)
+		c.wantInDoubtCount(1, n)
 
-		before := n.made().tallies
+		before := n.callCounts().tallies
 		c.wait(10 * time.Minute)
-		if perSecond := float64(n.made().tallies-before) / 600; perSecond > 5.5 {
-			t.Errorf("%.1f store calls per second", perSecond)
+		if perSecond := float64(n.callCounts().tallies-before) / 600; perSecond > 5.5 {
+			t.Errorf("%.1f store calls per second, want at most 5.5", perSecond)
 		}
 	})
 }
 
-func TestSlowCountsAreFurtherApart(t *testing.T) {
+func TestSlowCountsTakeAtMostTwoPercentOfTheTime(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
 		const each = 200 * time.Millisecond
-		n := c.start(faults{afterTally: func(storage.TenantStep) { time.Sleep(each) }})
+		n := c.startTracker(faults{afterTally: func(storage.TenantStep) { time.Sleep(each) }})
 		c.wait(time.Hour)
-		if share := float64(n.made().tallies) * each.Seconds() / 3600; share > 0.02 {
-			t.Errorf("counting took %.1f%% of the time", 100*share)
+		if share := float64(n.callCounts().tallies) * each.Seconds() / 3600; share > 0.02 {
+			t.Errorf("counting took %.1f%% of the time, want at most 2%%", 100*share)
 		}
 	})
 }
@@ -169,11 +170,11 @@ func TestCountReadsNoCompletedClaims(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		run(t, s, func(s *pebble.Store) {
-			w := newWorldOn(t, clock, s, s.Registry())
-			reqs := []claim.Request{request("z", hold)}
+		withRunningStore(t, s, func(s *pebble.Store) {
+			w := newFixtureOn(t, clock, s, s.Registry())
+			reqs := []claim.Request{request("z", holdPolicy)}
 			for i := range completed {
-				r := request(fmt.Sprint("done-", i), hold)
+				r := request(fmt.Sprint("done-", i), holdPolicy)
 				r.Record = completion()
 				reqs = append(reqs, r)
 			}
@@ -188,13 +189,13 @@ func TestCountReadsNoCompletedClaims(t *testing.T) {
 				Pause: func(context.Context, time.Duration) error { cancel(); return nil },
 			})
 			if err := tracker.Run(ctx); err != nil || tracker.Waiting().Claims != 1 {
-				t.Errorf("got %+v, %v", tracker.Waiting(), err)
+				t.Errorf("Waiting = %+v, error %v; want 1 claim", tracker.Waiting(), err)
 			}
 			steps = store.steps
 		})
 		return steps
 	}
 	if none, many := stepsBeside(0), stepsBeside(2000); many != none {
-		t.Errorf("%d steps beside completed claims, and %d without", many, none)
+		t.Errorf("%d steps with completed claims and %d without, want the same", many, none)
 	}
 }

@@ -15,201 +15,193 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// TestToldAtLeastOnce: whatever a server dies behind, the next one tells the webhook
-// of what is in doubt, with the same ID, and of nothing else.
-func TestToldAtLeastOnce(t *testing.T) {
+// The monitor writes an outbox row, puts the claim in doubt, sends the message and frees
+// the row. The server crashes at each of these points, and another takes over.
+func TestWebhookIsSentAtLeastOnceWithOneIDAcrossACrash(t *testing.T) {
 	t.Parallel()
 	dead := errors.New("the server is dead")
 	for name, c := range map[string]struct {
-		die  func(*world)
-		told int // how often in all
+		crash        func(*fixture)
+		wantMessages int
 	}{
-		"before the claim is in doubt": {func(w *world) { w.store.beforeReplace = func() error { return dead } }, 1},
-		"behind it":                    {func(w *world) { w.store.afterReplace = dead }, 1},
-		"before it is delivered":       {func(*world) {}, 2},
-		"behind that":                  {func(w *world) { w.courier.settle(nil) }, 2},
+		"before the claim is in doubt": {func(w *fixture) { w.store.beforeReplace = func() error { return dead } }, 1},
+		"after the claim is in doubt":  {func(w *fixture) { w.store.afterReplaceErr = dead }, 1},
+		"before delivery":              {func(*fixture) {}, 2},
+		"after delivery":               {func(w *fixture) { w.dispatcher.finishAll(nil) }, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			req := request("e", hold)
+			w := newFixture(t)
+			req := request("e", holdPolicy)
 			w.claim(t, req)
 			w.clock.Advance(lease)
-			c.die(w)
-			w.watch(t, 1, w.withCourier)
-			if n := w.full(t); n != 1 {
-				t.Errorf("%d rows wait", n)
+			c.crash(w)
+			w.runMonitor(t, 1, w.withWebhook)
+			if n := w.pendingOutboxRows(t); n != 1 {
+				t.Errorf("%d outbox rows are pending after the crash, want 1", n)
 			}
-			w.store.beforeReplace, w.store.afterReplace = nil, nil
-			w.watch(t, 2, w.withCourier, func(c *doubt.Config) { c.Owner = "server-2" })
-			w.want(t, req.Key, claim.InDoubt)
-			if len(w.courier.seen) != c.told {
-				t.Errorf("it was told %d times, not %d", len(w.courier.seen), c.told)
+			w.store.beforeReplace, w.store.afterReplaceErr = nil, nil
+			w.runMonitor(t, 2, w.withWebhook, func(c *doubt.Config) { c.Owner = "server-2" })
+			w.wantState(t, req.Key, claim.InDoubt)
+			if len(w.dispatcher.offered) != c.wantMessages {
+				t.Errorf("%d messages, want %d", len(w.dispatcher.offered), c.wantMessages)
 			}
-			for _, m := range w.courier.seen {
-				if m.ID != w.courier.seen[0].ID {
-					t.Errorf("the IDs are %s and %s", m.ID, w.courier.seen[0].ID)
+			for _, m := range w.dispatcher.offered {
+				if m.ID != w.dispatcher.offered[0].ID {
+					t.Errorf("message IDs %s and %s differ", m.ID, w.dispatcher.offered[0].ID)
 				}
 			}
 		})
 	}
 }
 
-// TestUnknown: a monitor that does not know what became of a batch tells of it all
-// the same.
-func TestUnknown(t *testing.T) {
+func TestWebhookIsSentWhenThePutInDoubtOutcomeIsUnknown(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	req := request("e", hold)
+	w := newFixture(t)
+	req := request("e", holdPolicy)
 	w.claim(t, req)
 	w.clock.Advance(lease)
-	w.store.afterReplace = storage.ErrUnknown
-	w.watch(t, 4, w.withCourier, func(c *doubt.Config) {
+	w.store.afterReplaceErr = storage.ErrUnknown
+	w.runMonitor(t, 4, w.withWebhook, func(c *doubt.Config) {
 		c.Clock = func() time.Time {
 			if w.state(t, req.Key) == claim.InDoubt {
-				w.store.afterReplace = nil
+				w.store.afterReplaceErr = nil
 			}
 			return w.clock.Now()
 		}
 	})
-	w.want(t, req.Key, claim.InDoubt)
-	if len(w.courier.seen) != 1 {
-		t.Errorf("it was told %d times", len(w.courier.seen))
+	w.wantState(t, req.Key, claim.InDoubt)
+	if len(w.dispatcher.offered) != 1 {
+		t.Errorf("%d messages, want 1", len(w.dispatcher.offered))
 	}
 }
 
-// TestResolvedBefore: what was resolved before it could be told is not told.
-func TestResolvedBefore(t *testing.T) {
+func TestClaimResolvedBeforeDeliveryIsNotSent(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	rec := w.claim(t, request("e", hold))[0]
+	w := newFixture(t)
+	rec := w.claim(t, request("e", holdPolicy))[0]
 	w.clock.Advance(lease)
-	w.courier.full = true
-	w.watch(t, 1, w.withCourier)
+	w.dispatcher.full = true
+	w.runMonitor(t, 1, w.withWebhook)
 	found, err := w.store.Get(t.Context(), []claim.Key{rec.Key})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := one(w.store.Store.Replace(t.Context(), []claim.Swap{claim.NewSwap(claim.ResolveRetry, &found[0].Record, nil)})); err != nil {
+	if err := checkApplied(w.store.Store.Replace(t.Context(), []claim.Swap{claim.NewSwap(claim.ResolveRetry, &found[0].Record, nil)})); err != nil {
 		t.Fatal(err)
 	}
-	w.courier.full = false
-	w.watch(t, 2, w.withCourier)
-	if len(w.courier.seen) != 0 || w.full(t) != 0 {
-		t.Errorf("%d were told, %d rows wait", len(w.courier.seen), w.full(t))
+	w.dispatcher.full = false
+	w.runMonitor(t, 2, w.withWebhook)
+	if len(w.dispatcher.offered) != 0 || w.pendingOutboxRows(t) != 0 {
+		t.Errorf("%d messages and %d pending outbox rows, want none", len(w.dispatcher.offered), w.pendingOutboxRows(t))
 	}
 }
 
-// TestTakenOver: what was announced is finished by whoever takes the shard, and not
-// left to a round: the one who announced it may write it yet, and die.
-func TestTakenOver(t *testing.T) {
+// The first server writes the outbox row, and fails to put the claim in doubt. That write
+// could still commit, so the next owner must finish the row without relying on a scan.
+func TestNextShardOwnerFinishesAnOutboxRowWithoutAScan(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	req := request("e", hold)
+	w := newFixture(t)
+	req := request("e", holdPolicy)
 	w.claim(t, req)
 	w.clock.Advance(lease)
 	w.store.beforeReplace = func() error { return errors.New("the server is dead") }
-	w.watch(t, 1, w.withCourier)
-	w.store.beforeReplace, w.store.lapsed = nil, storage.ErrUnavailable
-	w.watch(t, 1, w.withCourier)
-	w.want(t, req.Key, claim.InDoubt)
-	if len(w.courier.seen) != 1 {
-		t.Errorf("it was told %d times", len(w.courier.seen))
+	w.runMonitor(t, 1, w.withWebhook)
+	w.store.beforeReplace, w.store.lapsedErr = nil, storage.ErrUnavailable
+	w.runMonitor(t, 1, w.withWebhook)
+	w.wantState(t, req.Key, claim.InDoubt)
+	if len(w.dispatcher.offered) != 1 {
+		t.Errorf("%d messages, want 1", len(w.dispatcher.offered))
 	}
 }
 
-// TestSettledLate: who is done with what was in a row says nothing of what is in it
-// now.
-func TestSettledLate(t *testing.T) {
+func TestLateOutcomeOfAnOldBatchDoesNotFreeAReusedRow(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	var old func(webhook.Outcome)
-	w.claim(t, request("e", hold))
+	w := newFixture(t)
+	var oldDone func(webhook.Outcome)
+	w.claim(t, request("e", holdPolicy))
 	w.clock.Advance(lease)
-	looks := 0
-	w.watch(t, 8, w.withCourier, func(c *doubt.Config) {
+	polls := 0
+	w.runMonitor(t, 8, w.withWebhook, func(c *doubt.Config) {
 		pause := c.Pause
 		c.Pause = func(ctx context.Context, d time.Duration) error {
-			switch looks++; looks {
+			switch polls++; polls {
 			case 1:
-				old = w.courier.batches[0].Done
-				w.courier.settle(nil)
+				oldDone = w.dispatcher.batches[0].Done
+				w.dispatcher.finishAll(nil)
 			case 2:
-				w.claim(t, request("e", hold), request("e2", hold), request("e3", hold), request("e4", hold))
+				w.claim(t, request("e", holdPolicy), request("e2", holdPolicy), request("e3", holdPolicy), request("e4", holdPolicy))
 				w.clock.Advance(lease)
 			case 4:
-				old(webhook.Outcome{Delivered: 1})
+				oldDone(webhook.Outcome{Delivered: 1})
 			}
 			return pause(ctx, d)
 		}
 	})
-	if waiting := len(w.courier.batches); waiting == 0 || w.full(t) != waiting {
-		t.Errorf("%d batches wait, in %d rows", waiting, w.full(t))
+	if waiting := len(w.dispatcher.batches); waiting == 0 || w.pendingOutboxRows(t) != waiting {
+		t.Errorf("%d batches and %d outbox rows are pending, want the same non-zero number", waiting, w.pendingOutboxRows(t))
 	}
 }
 
-// TestDelivered: a slot whose messages were delivered is free, in the registry too.
-func TestDelivered(t *testing.T) {
+func TestDeliveredOutboxRowIsFreedAndCleared(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for i := range 3 {
-		w.claim(t, request(fmt.Sprint("e", i), hold))
+		w.claim(t, request(fmt.Sprint("e", i), holdPolicy))
 		w.clock.Advance(lease)
-		w.watch(t, 3, w.withCourier, func(c *doubt.Config) {
+		w.runMonitor(t, 3, w.withWebhook, func(c *doubt.Config) {
 			c.OnPut = func(claim.TenantID, int64) {}
 			clock := c.Clock
-			c.Clock = func() time.Time { w.courier.settle(nil); return clock() }
+			c.Clock = func() time.Time { w.dispatcher.finishAll(nil); return clock() }
 		})
-		if n := w.full(t); n != 0 {
-			t.Errorf("round %d: %d rows wait", i, n)
+		if n := w.pendingOutboxRows(t); n != 0 {
+			t.Errorf("round %d: %d outbox rows are pending, want 0", i, n)
 		}
 	}
 	page, err := w.registry.Jobs(t.Context(), registry.JobQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil || len(page.Jobs) > 3 {
-		t.Errorf("%d rows, %v", len(page.Jobs), err)
+		t.Errorf("%d outbox rows, error %v; want at most 3", len(page.Jobs), err)
 	}
 	for _, j := range page.Jobs {
 		if len(j.Params) != 0 {
 			t.Errorf("a row that is done still names claims: %s", j.Params)
 		}
 	}
-	if len(w.courier.seen) != 3 || len(w.findings(t, "webhook_failed")) != 0 {
-		t.Errorf("%d messages", len(w.courier.seen))
+	if len(w.dispatcher.offered) != 3 || len(w.findings(t, "webhook_failed")) != 0 {
+		t.Errorf("%d messages, want 3 and no webhook_failed finding", len(w.dispatcher.offered))
 	}
 }
 
-// TestBound: where the outbox is full, claims are put in doubt all the same, and a
-// finding says of how many the webhook was not told.
-func TestBound(t *testing.T) {
+// The claims are still put in doubt. Untold counts the messages that were dropped.
+func TestFullOutboxDropsMessagesAndCountsThemInAFinding(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	const n = 2400 // and 3 shards with 16 rows for 32 KiB of claims each
+	w := newFixture(t)
+	const n = 2400 // too many for 3 shards with 16 rows of 32 KiB each
 	var reqs []claim.Request
 	for i := range n {
-		reqs = append(reqs, request(fmt.Sprint(i, "-", strings.Repeat("e", 500)), hold))
+		reqs = append(reqs, request(fmt.Sprint(i, "-", strings.Repeat("e", 500)), holdPolicy))
 	}
 	w.claim(t, reqs...)
 	w.clock.Advance(lease)
-	m := w.watch(t, 2, w.withCourier)
+	m := w.runMonitor(t, 2, w.withWebhook)
 	c := m.Counters()
-	if c.Put != n || c.Untold == 0 || int(c.Untold)+len(w.courier.seen) != n || len(w.courier.batches) > 48 {
-		t.Errorf("%d told in %d batches, counters are %+v", len(w.courier.seen), len(w.courier.batches), c)
+	if c.Put != n || c.Untold == 0 || int(c.Untold)+len(w.dispatcher.offered) != n || len(w.dispatcher.batches) > 48 {
+		t.Errorf("%d messages in %d batches, counters = %+v; want every claim in doubt and either sent or dropped, in at most 48 batches", len(w.dispatcher.offered), len(w.dispatcher.batches), c)
 	}
-	w.oneFinding(t, "webhook_failed", registry.FindingOpen, int(c.Untold))
+	w.wantOneFinding(t, "webhook_failed", registry.FindingOpen, int(c.Untold))
 }
 
-// TestGivenUp: what could not be delivered is a finding.
-func TestGivenUp(t *testing.T) {
+func TestUndeliverableMessageBecomesAFinding(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.claim(t, request("e", hold))
+	w := newFixture(t)
+	w.claim(t, request("e", holdPolicy))
 	w.clock.Advance(lease)
-	m := w.watch(t, 3, w.withCourier, func(c *doubt.Config) {
+	m := w.runMonitor(t, 3, w.withWebhook, func(c *doubt.Config) {
 		clock := c.Clock
-		c.Clock = func() time.Time { w.courier.settle(errors.New("the receiver answered 500")); return clock() }
+		c.Clock = func() time.Time { w.dispatcher.finishAll(errors.New("the receiver answered 500")); return clock() }
 	})
-	if m.Counters().Untold != 1 || w.full(t) != 0 {
-		t.Errorf("counters are %+v; %d rows wait", m.Counters(), w.full(t))
+	if m.Counters().Untold != 1 || w.pendingOutboxRows(t) != 0 {
+		t.Errorf("counters = %+v, %d pending outbox rows; want 1 dropped message and no rows", m.Counters(), w.pendingOutboxRows(t))
 	}
-	w.oneFinding(t, "webhook_failed", registry.FindingOpen, 1)
+	w.wantOneFinding(t, "webhook_failed", registry.FindingOpen, 1)
 }

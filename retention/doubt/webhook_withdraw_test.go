@@ -18,18 +18,18 @@ import (
 func TestQueuedMessagesOfErasedEventsAreNotPosted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, ctx, purged := newWorld(t), t.Context(), request("purged", hold)
+		w, ctx, purged := newFixture(t), t.Context(), request("purged", holdPolicy)
 		purged.Key.Tenant = 2
-		w.claim(t, purged, request("kept", hold), request("retried", hold), request("erased", hold), request("rerun", hold))
+		w.claim(t, purged, request("kept", holdPolicy), request("retried", holdPolicy), request("erased", holdPolicy), request("rerun", holdPolicy))
 		w.clock.Advance(lease)
-		w.watch(t, 1, w.withCourier, func(c *doubt.Config) { c.EventIDs = true })
+		w.runMonitor(t, 1, w.withWebhook, func(c *doubt.Config) { c.EventIDs = true })
 		swap := func(event string, kind claim.SwapKind) error {
-			req := request(event, hold)
+			req := request(event, holdPolicy)
 			found, err := w.store.Get(ctx, []claim.Key{req.Key})
 			if err != nil {
 				return err
 			}
-			return one(w.store.Replace(ctx, []claim.Swap{claim.NewSwap(kind, &found[0].Record, &req)}))
+			return checkApplied(w.store.Replace(ctx, []claim.Swap{claim.NewSwap(kind, &found[0].Record, &req)}))
 		}
 		_, err := w.store.Purge(ctx, storage.TenantStep{Tenant: 2, Limit: 10})
 		err = errors.Join(err, swap("retried", claim.ResolveRetry), swap("erased", claim.Forget), swap("rerun", claim.Forget), swap("rerun", claim.BeginAnew))
@@ -47,33 +47,34 @@ func TestQueuedMessagesOfErasedEventsAreNotPosted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// A message whose withdrawal cannot be checked must fail without being posted.
 		unchecked := webhook.Message{Withdrawn: func(context.Context) (bool, error) { return false, storage.ErrUnavailable }}
 		var outcome webhook.Outcome
-		courier.Offer(webhook.Batch{Messages: append(w.courier.seen, unchecked), Done: func(o webhook.Outcome) { outcome = o }})
+		courier.Offer(webhook.Batch{Messages: append(w.dispatcher.offered, unchecked), Done: func(o webhook.Outcome) { outcome = o }})
 		ctx, cancel := context.WithTimeout(ctx, time.Hour)
 		defer cancel()
 		_ = courier.Run(ctx)
 		slices.Sort(posted)
 		if n := courier.Counters(); !slices.Equal(posted, []string{"kept", "retried"}) || outcome.Failed != 1 || n.Waiting != 0 || n.Delivered != 2 {
-			t.Errorf("posted %q; %+v, %+v", posted, outcome, n)
+			t.Errorf("posted %q, outcome %+v, counters %+v; want only kept and retried posted, and 1 failure", posted, outcome, n)
 		}
 	})
 }
 
 func TestWithdrawKeepsOtherMessages(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, event := range []string{"a", "b", "c", "d", "e", "f"} { // more than the shards, so some share a row
-		w.claim(t, request(event, hold))
+		w.claim(t, request(event, holdPolicy))
 	}
 	w.clock.Advance(lease)
-	w.courier.full = true
-	w.watch(t, 1, w.withCourier)
+	w.dispatcher.full = true
+	w.runMonitor(t, 1, w.withWebhook)
 	if err := doubt.Withdraw(t.Context(), w.config("other").Registry, func(k claim.Key, _ claim.Fence) bool { return k.EventID > "b" }); err != nil {
 		t.Fatal(err)
 	}
-	w.courier.full = false
-	if w.watch(t, 2, w.withCourier); len(w.courier.seen) != 2 || w.full(t) > 2 {
-		t.Errorf("%d messages are queued in %d rows, want 2", len(w.courier.seen), w.full(t))
+	w.dispatcher.full = false
+	if w.runMonitor(t, 2, w.withWebhook); len(w.dispatcher.offered) != 2 || w.pendingOutboxRows(t) > 2 {
+		t.Errorf("%d messages are queued in %d rows, want 2", len(w.dispatcher.offered), w.pendingOutboxRows(t))
 	}
 }
