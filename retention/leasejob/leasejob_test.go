@@ -34,7 +34,7 @@ func TestRunWaitsBetweenPasses(t *testing.T) {
 	})
 }
 
-func TestRunStopsOnError(t *testing.T) {
+func TestRunReturnsTheFirstErrorUnlessShuttingDown(t *testing.T) {
 	t.Parallel()
 	failure := errors.New("failure")
 	for name, c := range map[string]struct {
@@ -68,14 +68,14 @@ func wantAcquire(t *testing.T, l *leasejob.Lease, want leasejob.State) {
 	}
 }
 
-func TestLeaseTakeover(t *testing.T) {
+func TestExpiredLeaseIsTakenOverWithItsCursor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, reg := t.Context(), storagetest.NewRegistryModel(time.Now)
 		a, b := leasejob.ShardLease(reg, "job", "a"), leasejob.ShardLease(reg, "job", "b")
 		wantAcquire(t, a, leasejob.State{Held: true, New: true})
 		if held, err := a.Save(ctx, []byte("1")); err != nil || !held {
-			t.Fatalf("Save = %v, %v", held, err)
+			t.Fatalf("Save = %v, %v; want true, nil", held, err)
 		}
 
 		// A renewal keeps b out for another TTL.
@@ -88,7 +88,7 @@ func TestLeaseTakeover(t *testing.T) {
 
 		// The previous holder can neither save nor release.
 		if held, err := a.Save(ctx, []byte("stale")); err != nil || held {
-			t.Fatalf("stale Save = %v, %v", held, err)
+			t.Fatalf("stale Save = %v, %v; want false, nil", held, err)
 		}
 		if err := a.Release(ctx); err != nil {
 			t.Fatal(err)
@@ -115,7 +115,7 @@ func (slowRegistry) Unlease(ctx context.Context, _ string, _ claim.Fence) error 
 	return backoff.Sleep(ctx, time.Minute)
 }
 
-func TestReleaseAfterCancellation(t *testing.T) {
+func TestReleaseIgnoresCancellationButHonorsItsTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -114,7 +114,7 @@ func TestCrashedRestoreIsCompleteOrDoesNotOpen(t *testing.T) {
 			continue
 		}
 		finished++
-		want := map[claim.Key]claim.Record{finishRecord.Key: said}
+		want := map[claim.Key]claim.Record{finishRecord.Key: finishRecord}
 		for key, rec := range acked {
 			want[key] = rec
 		}

@@ -6,7 +6,7 @@ import (
 	"github.com/warifu/warifu/storage/activity"
 )
 
-func TestActivityInMemory(t *testing.T) {
+func TestInMemoryActivityStorePassesTheConformanceSuite(t *testing.T) {
 	t.Parallel()
 	RunActivity(t, func(_ T, clock *Clock) (ActivityHandle, func() ActivityHandle) {
 		h := ActivityHandle{Records: NewModel(clock.Now, testGrace), Activity: &activity.Memory{}}

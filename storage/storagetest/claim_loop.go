@@ -108,7 +108,7 @@ func Move(ctx context.Context, store storage.Store, ts []claim.Transition) ([]cl
 		}
 		reply, again := ts[i].Explain(&f.Record, f.Now)
 		if again {
-			return nil, fmt.Errorf("transition, item %d: missed a record that it applies to: %s", i, show(f.Record))
+			return nil, fmt.Errorf("transition, item %d: the store did not apply it, although it applies to %s", i, show(f.Record))
 		}
 		replies[i] = reply
 	}

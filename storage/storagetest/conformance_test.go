@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func TestRunCases(t *testing.T) {
+func TestRunCasesPassesTheModelAndRemovesItsTempDirs(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	dirs := map[string]bool{}
@@ -32,19 +32,19 @@ func TestRunCases(t *testing.T) {
 	}
 	cases := strings.Count(out.String(), "PASS ")
 	if cases < 60 || strings.Contains(out.String(), "FAIL") || len(dirs) != cases {
-		t.Errorf("%d cases, %d stores:\n%s", cases, len(dirs), &out)
+		t.Errorf("%d cases passed on %d stores, want at least 60, one store each and no failure:\n%s", cases, len(dirs), &out)
 	}
 	for dir := range dirs {
 		if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s is left: %v", dir, err)
+			t.Errorf("Stat(%s) = %v, want the directory removed", dir, err)
 		}
 	}
 }
 
-// forgetful loses every second key that is read, and panics where it is listed.
-type forgetful struct{ *storagetest.Model }
+// brokenStore is a faulty store: Get loses every second record, and List panics.
+type brokenStore struct{ *storagetest.Model }
 
-func (f forgetful) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+func (f brokenStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	found, err := f.Model.Get(ctx, keys)
 	for i := range found {
 		if i%2 == 1 {
@@ -54,13 +54,13 @@ func (f forgetful) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, 
 	return found, err
 }
 
-func (forgetful) List(context.Context, storage.List) (storage.Page, error) { panic("cannot list") }
+func (brokenStore) List(context.Context, storage.List) (storage.Page, error) { panic("cannot list") }
 
-func TestRunCasesReportsFailures(t *testing.T) {
+func TestRunCasesReportsFailuresPanicsAndExceptions(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	err := storagetest.RunCases(t.Context(), &out, func(_ storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
-		return forgetful{storagetest.NewModel(clock.Now, grace)}
+		return brokenStore{storagetest.NewModel(clock.Now, grace)}
 	}, storagetest.Except("scan/empty", "this store cannot be empty"))
 	if !errors.Is(err, storagetest.ErrFailed) {
 		t.Errorf("error %v, want %v", err, storagetest.ErrFailed)
@@ -75,7 +75,7 @@ func TestRunCasesReportsFailures(t *testing.T) {
 	}
 }
 
-func TestRunCasesEndsWithItsContext(t *testing.T) {
+func TestRunCasesStopsWhenItsContextIsCanceled(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	opened := 0
@@ -85,7 +85,7 @@ func TestRunCasesEndsWithItsContext(t *testing.T) {
 		return storagetest.NewModel(clock.Now, grace)
 	})
 	if !errors.Is(err, context.Canceled) || opened != 1 {
-		t.Errorf("error %v after %d cases", err, opened)
+		t.Errorf("error %v after %d cases, want context.Canceled after 1", err, opened)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestExceptionsMustNameACaseAndAReason(t *testing.T) {
 	} {
 		err := storagetest.RunCases(t.Context(), &bytes.Buffer{}, openModel, opt)
 		if err == nil || errors.Is(err, storagetest.ErrFailed) {
-			t.Errorf("error %v, want a refusal", err)
+			t.Errorf("error %v, want the exception rejected before any case runs", err)
 		}
 	}
 }

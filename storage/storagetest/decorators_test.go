@@ -22,8 +22,7 @@ func newModel() *storagetest.Model {
 	return storagetest.NewModel(storagetest.NewClock(storagetest.Start).Now, time.Minute)
 }
 
-// stored reports whether the store holds the event, by a look that no
-// decorator sees.
+// stored reports whether the model holds the event. It bypasses the decorators.
 func stored(t *testing.T, m *storagetest.Model, event string) bool {
 	t.Helper()
 	found, err := m.Get(t.Context(), []claim.Key{request(event).Key})
@@ -33,8 +32,7 @@ func stored(t *testing.T, m *storagetest.Model, event string) bool {
 	return found[0].Record.State != claim.Absent
 }
 
-// TestDecoratorsThatDoNothing: a decorator that lets everything pass conforms.
-func TestDecoratorsThatDoNothing(t *testing.T) {
+func TestDecoratorsWithoutFaultsPassTheConformanceSuite(t *testing.T) {
 	t.Parallel()
 	storagetest.Run(t, func(_ storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		model := storagetest.NewModel(clock.Now, grace)
@@ -44,7 +42,7 @@ func TestDecoratorsThatDoNothing(t *testing.T) {
 	})
 }
 
-func TestFaulty(t *testing.T) {
+func TestFaultAtFailsOneCallBeforeOrAfterItIsApplied(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
@@ -62,33 +60,33 @@ func TestFaulty(t *testing.T) {
 			for i, event := range []string{"0", "1", "2"} {
 				_, err := f.InsertOrGet(t.Context(), []claim.Request{request(event)})
 				if want := i == 1; (err != nil) != want || (want && !errors.Is(err, c.err)) {
-					t.Errorf("call %d: error %v", i, err)
+					t.Errorf("call %d: error %v, want %v for only call 1", i, err, c.err)
 				}
 			}
 			if stored(t, model, "1") != c.applied || !stored(t, model, "0") || !stored(t, model, "2") {
-				t.Errorf("applied: %t, want %t", stored(t, model, "1"), c.applied)
+				t.Errorf("call 1 applied: %t, want %t, with calls 0 and 2 applied", stored(t, model, "1"), c.applied)
 			}
 		})
 	}
 }
 
-func TestFaultyItems(t *testing.T) {
+func TestWithheldItemsAreNotAppliedButLostOnesAre(t *testing.T) {
 	t.Parallel()
 	model := newModel()
-	between := false
+	appliedBeforeThen := false
 	f := storagetest.NewFaulty(model, func(_ context.Context, c storagetest.Call) storagetest.Fault {
 		if len(c.Keys) != 4 || c.Keys[3].EventID != "3" || c.Method != storagetest.InsertOrGet {
-			t.Errorf("asked about %+v", c)
+			t.Errorf("hook got %+v, want an InsertOrGet of the 4 keys", c)
 		}
 		return storagetest.Fault{
 			Withhold: map[int]error{0: storage.ErrFull, 2: storage.ErrUnavailable},
 			Lose:     map[int]error{1: storage.ErrUnknown},
-			Then:     func() { between = stored(t, model, "3") },
+			Then:     func() { appliedBeforeThen = stored(t, model, "3") },
 		}
 	})
 	found, err := f.InsertOrGet(t.Context(), []claim.Request{request("0"), request("1"), request("2"), request("3")})
-	if err != nil || !between {
-		t.Fatalf("error %v, applied when Then is called: %t", err, between)
+	if err != nil || !appliedBeforeThen {
+		t.Fatalf("error %v, applied before Then: %t; want nil and true", err, appliedBeforeThen)
 	}
 	for i, want := range []struct {
 		err    error
@@ -96,16 +94,15 @@ func TestFaultyItems(t *testing.T) {
 	}{{storage.ErrFull, false}, {storage.ErrUnknown, true}, {storage.ErrUnavailable, false}, {nil, true}} {
 		event := request(string(rune('0' + i))).Key.EventID
 		if !errors.Is(found[i].Err, want.err) || stored(t, model, event) != want.stored {
-			t.Errorf("item %d: error %v, stored %t", i, found[i].Err, stored(t, model, event))
+			t.Errorf("item %d: error %v, stored %t; want %+v", i, found[i].Err, stored(t, model, event), want)
 		}
 	}
 	if found[3].Record.Key.EventID != "3" {
-		t.Errorf("item 3 is %+v", found[3].Record.Key)
+		t.Errorf("item 3 has the key %+v, want event 3", found[3].Record.Key)
 	}
 }
 
-// TestFaultyReachesEveryMethod: what is hooked can fail, before and after.
-func TestFaultyReachesEveryMethod(t *testing.T) {
+func TestFaultyCanFailEachMethodBeforeAndAfterTheCall(t *testing.T) {
 	t.Parallel()
 	none := func(claim.Key) error { return nil }
 	for method, call := range map[storagetest.Method]func(context.Context, storage.Store) error{
@@ -135,8 +132,8 @@ func TestFaultyReachesEveryMethod(t *testing.T) {
 			if err := call(t.Context(), f); !errors.Is(err, want) {
 				t.Errorf("%s: error %v, want %v", method, err, want)
 			}
-			if made := inner.Calls(method) == 1; made != (fault.After != nil) {
-				t.Errorf("%s with %v: made %t", method, want, made)
+			if reached := inner.Calls(method) == 1; reached != (fault.After != nil) {
+				t.Errorf("%s with %v: reached the store %t, want that only for an After fault", method, want, reached)
 			}
 			if err := call(t.Context(), f); err != nil {
 				t.Errorf("%s, second call: %v", method, err)
@@ -145,7 +142,7 @@ func TestFaultyReachesEveryMethod(t *testing.T) {
 	}
 }
 
-func TestCounting(t *testing.T) {
+func TestCountingCountsCallsAndItemsUntilReset(t *testing.T) {
 	t.Parallel()
 	c := storagetest.NewCounting(newModel())
 	for range 2 {
@@ -160,27 +157,27 @@ func TestCounting(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Calls(storagetest.InsertOrGet) != 2 || c.Items(storagetest.InsertOrGet) != 6 || c.Items(storagetest.Scan) != 3 || c.Trips() != 3 {
-		t.Errorf("%d calls, %d items, %d scanned, %d trips", c.Calls(storagetest.InsertOrGet),
+		t.Errorf("%d inserts, %d inserted items, %d scanned, %d round trips; want 2, 6, 3, 3", c.Calls(storagetest.InsertOrGet),
 			c.Items(storagetest.InsertOrGet), c.Items(storagetest.Scan), c.Trips())
 	}
 	if c.Reset(); c.Trips() != 0 || c.Items(storagetest.Scan) != 0 {
-		t.Error("Reset forgot nothing")
+		t.Error("counts are not zero after Reset")
 	}
 }
 
-func TestClock(t *testing.T) {
+func TestClockMovesBothWaysInUTCMicroseconds(t *testing.T) {
 	t.Parallel()
 	c := storagetest.NewClock(storagetest.Start.Add(time.Nanosecond))
 	if !c.Now().Equal(storagetest.Start) {
-		t.Errorf("finer than a microsecond: %v", c.Now())
+		t.Errorf("Now = %v, want it truncated to a microsecond", c.Now())
 	}
 	c.Advance(time.Hour)
 	c.Advance(-time.Minute)
 	if got := c.Now().Sub(storagetest.Start); got != 59*time.Minute {
-		t.Errorf("advanced by %v", got)
+		t.Errorf("advanced by %v, want 59m", got)
 	}
 	c.Set(storagetest.Start.In(time.FixedZone("east", 3600)))
 	if c.Now() != storagetest.Start {
-		t.Errorf("set to %v", c.Now())
+		t.Errorf("Now after Set = %v, want Start in UTC", c.Now())
 	}
 }

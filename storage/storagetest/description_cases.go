@@ -16,7 +16,7 @@ var descriptionCases = []testCase{
 		e.insert(reqs...)
 		page, err := e.store.List(e.Context(), storage.List{Tenant: testTenant, States: []claim.State{claim.InProgress}, Limit: 10})
 		if err != nil || len(page.Records) != len(reqs) {
-			e.Fatalf("listed %d records: %v", len(page.Records), err)
+			e.Fatalf("listed %d records, error %v; want 3", len(page.Records), err)
 		}
 		for i := range reqs {
 			e.wantDescription(page.Records[i], reqs[i].Description)

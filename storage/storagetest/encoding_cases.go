@@ -26,7 +26,7 @@ var encodingCases = []testCase{
 			rec := e.granted(request(fmt.Sprint(i), 1))
 			done := e.mustApply(e.transition(complete(rec, c)))
 			if !done.Completion.Same(c) || done.Completion.Omitted != c.Omitted || !bytes.Equal(done.Completion.Body, c.Body) {
-				e.Fatalf("completed as %s", show(done))
+				e.Fatalf("completed as %s, want the completion unchanged", show(done))
 			}
 			e.wantStored(done)
 		}
@@ -55,7 +55,7 @@ var encodingCases = []testCase{
 		req := request("a", 2)
 		recreated := e.mustApply(e.replace(swapOf(claim.BeginAnew, old, &req)))
 		if recreated.Completion != nil {
-			e.Fatalf("recreated as %s", show(recreated))
+			e.Fatalf("recreated as %s, want no completion", show(recreated))
 		}
 		e.wantStored(recreated)
 		empty := claim.Completion{Outcome: claim.Rejected}.Summed()

@@ -39,7 +39,7 @@ func erasure(e *activityEnv) {
 	erase(first.Fence, true)
 	tombstone := e.get(key)[0].Record
 	if tombstone.Fence != first.Fence || tombstone.Version <= forgotten.Version || bytes.Contains(tombstone.History, []byte(req.Caller.Worker)) {
-		e.Fatalf("the tombstone is %+v", tombstone)
+		e.Fatalf("tombstone = %+v, want the same fence, a higher version and no worker in its history", tombstone)
 	}
 	e.clock.Advance(time.Microsecond)
 	erase(first.Fence+1, false)
@@ -50,7 +50,7 @@ func erasure(e *activityEnv) {
 
 	second := e.granted(requestFor(key, 2))
 	if second.Fence <= first.Fence {
-		e.Errorf("fence %d follows %d", second.Fence, first.Fence)
+		e.Errorf("fence = %d, want above the erased record's %d", second.Fence, first.Fence)
 	}
 	eraser, _ = e.Records.(storage.Eraser)
 	erase(first.Fence, false)

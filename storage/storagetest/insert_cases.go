@@ -15,7 +15,7 @@ var insertCases = []testCase{
 		req.Record = result("one")
 		rec := e.granted(req)
 		if rec.State != claim.Completed || rec.Version != 1 {
-			e.Fatalf("a one-shot claim is stored as %s", show(rec))
+			e.Fatalf("a one-shot claim is stored as %s, want it completed at version 1", show(rec))
 		}
 		e.wantStored(rec)
 	}},

@@ -114,7 +114,7 @@ func (k *keyHistory) checkReplay(r *claim.Request, a *claim.Answer) error {
 	case a.Decision != claim.Duplicate:
 		return fmt.Errorf("I3: completed, but a claim is answered %s", a.Decision)
 	case a.Completion == nil || !a.Completion.Same(k.done) || !bytes.Equal(a.Completion.Body, k.done.Body):
-		return fmt.Errorf("I3: completed with another result than is replayed")
+		return fmt.Errorf("I3: the replayed result differs from the acknowledged one")
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func (k *keyHistory) checkSlide(ev *Event, allowed bool) error {
 	same.Version, same.ExpiresAt = before.Version, before.ExpiresAt
 	if !allowed || before.State != claim.Completed || ev.Now >= before.ExpiresAt ||
 		!SameRecord(before, same) || ev.After.ExpiresAt < before.ExpiresAt {
-		return fmt.Errorf("I4: a duplicate changed more than the expiry of a consumer that slides, or answers another")
+		return fmt.Errorf("I4: a duplicate wrote something other than a sliding extension that its answer reports")
 	}
 	k.expires = max(k.expires, ev.After.ExpiresAt)
 	return nil
@@ -141,9 +141,9 @@ func (k *keyHistory) checkRetain(ev *Event) error {
 	same.Policy.Window, same.Policy.Retention = before.Policy.Window, before.Policy.Retention
 	switch {
 	case !SameRecord(before, same):
-		return fmt.Errorf("a record that follows another retention changed in more than that")
+		return fmt.Errorf("a retention change altered more than the window, retention and expiry")
 	case before.Expired(ev.Now):
-		return fmt.Errorf("what was expired came back")
+		return fmt.Errorf("a retention change revived an expired record")
 	case ev.After.ExpiresAt < ev.After.ClaimedAt.Add(ev.After.Policy.Retention):
 		return fmt.Errorf("kept for less than its retention")
 	case before.State == claim.Forgotten && ev.After.ExpiresAt < before.ExpiresAt:
@@ -173,7 +173,7 @@ func (k *keyHistory) checkGrant(ev *Event, changed bool) error {
 		}
 	}
 	if a.Takeover == claim.NoTakeover && a.Attempt != 1 {
-		return fmt.Errorf("attempt %d took over nothing", a.Attempt)
+		return fmt.Errorf("attempt %d has no takeover cause", a.Attempt)
 	}
 	k.fence, k.attempt, k.until, k.done = a.Fence, r.Attempt, ev.Now.Add(a.Lease), nil
 	if a.Recorded {
@@ -198,7 +198,7 @@ func (k *keyHistory) checkTransition(ev *Event) error {
 		return nil
 	}
 	if fence != k.fence || t.Attempt != k.attempt {
-		return fmt.Errorf("I4: fence %d was taken, the last grant has %d", fence, k.fence)
+		return fmt.Errorf("I4: fence %d was accepted, but the last grant has %d", fence, k.fence)
 	}
 	switch t.Kind {
 	case claim.Complete:

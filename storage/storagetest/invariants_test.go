@@ -11,9 +11,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TestCheckInvariants: a history that breaks one invariant is refused for it,
-// and the same history unbroken is not.
-func TestCheckInvariants(t *testing.T) {
+// The invariants are I1 (fencing tokens rise), I2 (one live lease), I3 (a completion is
+// final), I4 (only the owner writes) and I5 (a resend changes nothing). A row with an empty
+// want is a valid history.
+func TestCheckInvariantsNamesTheInvariantThatAHistoryBreaks(t *testing.T) {
 	t.Parallel()
 	now := claim.FromTime(Start)
 	one, two, own := request("a", 1), request("a", 2), request("a", 1)
@@ -25,13 +26,13 @@ func TestCheckInvariants(t *testing.T) {
 			Decision: claim.Granted, Attempt: 1, Fence: fence, Lease: testLease, ExpiresAt: after.ExpiresAt,
 		}}
 	}
-	asked := func(at claim.Time, d claim.Decision, c *claim.Completion) Event {
+	laterClaim := func(at claim.Time, d claim.Decision, c *claim.Completion) Event {
 		return Event{Now: at, Before: done, After: done, Request: &two, Answer: claim.Answer{Decision: d, Completion: c}}
 	}
 	granted := grant(&one, now, first.Fence, claim.Record{}, first)
 	completed := Event{Now: now, Before: first, After: done, Transition: &finishing, Reply: reply}
-	stranger := finishing
-	stranger.Attempt = two.Attempt
+	nonOwner := finishing
+	nonOwner.Attempt = two.Attempt
 	changedStale := first
 	changedStale.Version++
 	soon := first
@@ -43,17 +44,17 @@ func TestCheckInvariants(t *testing.T) {
 		name, want string
 		history    []Event
 	}{
-		{"a life", "", []Event{granted, completed, asked(now, claim.Duplicate, result("one")), asked(now, claim.Mismatch, nil)}},
-		{"forgotten at its expiry", "", []Event{granted, completed, grant(&two, done.ExpiresAt, first.Fence+1, done, claim.Fresh(&two, done.ExpiresAt, 0))}},
-		{"a lapsed lease", "", []Event{granted, grant(&two, first.LeaseUntil, first.Fence+1, first, first)}},
+		{"grant, completion and duplicates", "", []Event{granted, completed, laterClaim(now, claim.Duplicate, result("one")), laterClaim(now, claim.Mismatch, nil)}},
+		{"granted again at its expiry", "", []Event{granted, completed, grant(&two, done.ExpiresAt, first.Fence+1, done, claim.Fresh(&two, done.ExpiresAt, 0))}},
+		{"takeover of an expired lease", "", []Event{granted, grant(&two, first.LeaseUntil, first.Fence+1, first, first)}},
 		{"a smaller fence", "I1", []Event{granted, grant(&two, first.LeaseUntil, first.Fence-1, first, first)}},
-		{"a fence of another", "I1", []Event{granted, grant(&two, first.LeaseUntil, first.Fence, first, first)}},
+		{"the same fence for another attempt", "I1", []Event{granted, grant(&two, first.LeaseUntil, first.Fence, first, first)}},
 		{"two live grants", "I2", []Event{granted, grant(&two, first.LeaseUntil-1, first.Fence+1, first, first)}},
 		{"granted after completion", "I3", []Event{granted, completed, grant(&two, done.ExpiresAt-1, first.Fence+1, done, claim.Fresh(&two, done.ExpiresAt-1, 0))}},
-		{"in progress after completion", "I3", []Event{granted, completed, asked(now, claim.HeldByOther, nil)}},
-		{"another result", "I3", []Event{granted, completed, asked(now, claim.Duplicate, result("two"))}},
-		{"other bytes", "I3", []Event{granted, completed, asked(now, claim.Duplicate, &otherBytes)}},
-		{"stranger acknowledged", "I4", []Event{granted, {Now: now, Before: first, After: first, Transition: &stranger, Reply: reply}}},
+		{"in progress after completion", "I3", []Event{granted, completed, laterClaim(now, claim.HeldByOther, nil)}},
+		{"another result", "I3", []Event{granted, completed, laterClaim(now, claim.Duplicate, result("two"))}},
+		{"other bytes", "I3", []Event{granted, completed, laterClaim(now, claim.Duplicate, &otherBytes)}},
+		{"non-owner acknowledged", "I4", []Event{granted, {Now: now, Before: first, After: first, Transition: &nonOwner, Reply: reply}}},
 		{"stale, but changed", "I4", []Event{granted, {
 			Now: now, Before: first, After: changedStale, Transition: &finishing, Reply: claim.Reply{Status: claim.Stale},
 		}}},
@@ -70,14 +71,13 @@ func TestCheckInvariants(t *testing.T) {
 	}
 }
 
-// TestHistoriesMeetEverything: the scripts are worth something only if they
-// reach what can happen.
-func TestHistoriesMeetEverything(t *testing.T) {
+// The random histories are only useful if they reach these outcomes.
+func TestRandomHistoriesReachEveryKindOfOutcome(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: rapid runs too few cases under -short")
 	}
-	met := map[string]int{}
+	reached := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		h := &historyRun{T: rt, clock: NewClock(Start)}
 		h.stores = newDifferentialStore(rapidT{T: rt, outer: t}, nil, h.clock, historyGrace)
@@ -87,31 +87,34 @@ func TestHistoriesMeetEverything(t *testing.T) {
 		for i := range h.history {
 			switch ev := &h.history[i]; {
 			case ev.Request != nil:
-				met[ev.Answer.Decision.String()]++
-				met[fmt.Sprintf("takeover %d", ev.Answer.Takeover)]++
+				reached[ev.Answer.Decision.String()]++
+				reached[fmt.Sprintf("takeover %d", ev.Answer.Takeover)]++
 			case ev.Transition != nil:
-				met[fmt.Sprintf("kind %d %s", ev.Transition.Kind, ev.Reply.Status)]++
+				reached[fmt.Sprintf("kind %d %s", ev.Transition.Kind, ev.Reply.Status)]++
 			case ev.Before.Version != ev.After.Version:
-				met[fmt.Sprintf("swap %d", ev.Swap.Kind)]++
+				reached[fmt.Sprintf("swap %d", ev.Swap.Kind)]++
 			}
 		}
 	})
-	t.Logf("met %v", met)
+	t.Logf("reached %v", reached)
+	// Transition kinds 1 to 3 are Complete, Extend and Release. Swaps 5 to 8 are PutInDoubt,
+	// ResolveComplete, ResolveRetry and Forget.
 	for _, want := range []string{
 		"GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "ATTEMPT_ENDED", "takeover 1", "takeover 2",
 		"kind 1 OK", "kind 1 STALE", "kind 1 RESULT_CONFLICT", "kind 2 OK", "kind 2 STALE", "kind 3 OK", "kind 3 STALE",
 		"swap 5", "swap 6", "swap 7", "swap 8",
 	} {
-		if met[want] == 0 {
-			t.Errorf("no history met %s", want)
+		if reached[want] == 0 {
+			t.Errorf("no history reached %s", want)
 		}
 	}
 }
 
-func TestFloatingFences(t *testing.T) {
+// With FencesFloat, a store may issue other fencing tokens than the model, if they map one to one.
+func TestFloatingFencesAreMappedToTheModelsAndBack(t *testing.T) {
 	t.Parallel()
-	c := &differentialStore{t: t}
-	v := &openBackend{name: "float", Backend: Backend{FencesFloat: true}, fences: map[claim.Key]map[claim.Fence]claim.Fence{}}
+	differential := &differentialStore{t: t}
+	backend := &openBackend{name: "float", Backend: Backend{FencesFloat: true}, fences: map[claim.Key]map[claim.Fence]claim.Fence{}}
 	record := func(fence claim.Fence) claim.Record {
 		req := request("a", 1)
 		rec := claim.Fresh(&req, 1, 0)
@@ -119,14 +122,14 @@ func TestFloatingFences(t *testing.T) {
 		return rec
 	}
 	for _, pair := range [][2]claim.Fence{{100, 10}, {100, 10}, {101, 11}} {
-		if got := c.normalizeFence(v, record(pair[0]), record(pair[1])); got.Fence != pair[1] {
+		if got := differential.normalizeFence(backend, record(pair[0]), record(pair[1])); got.Fence != pair[1] {
 			t.Errorf("fence %d became %d, want %d", pair[0], got.Fence, pair[1])
 		}
 	}
-	if got := c.normalizeFence(v, record(105), record(11)); got.Fence == 11 {
-		t.Error("a grant changed its fence unnoticed")
+	if got := differential.normalizeFence(backend, record(105), record(11)); got.Fence == 11 {
+		t.Error("a second store token for the same grant was accepted")
 	}
-	if v.fence(key("a"), 11) != 101 || v.fence(key("a"), 12) != noFence || v.fence(key("b"), 11) != noFence {
-		t.Error("fences are translated wrongly")
+	if backend.fence(key("a"), 11) != 101 || backend.fence(key("a"), 12) != noFence || backend.fence(key("b"), 11) != noFence {
+		t.Error("want the model's token 11 translated to 101, and unknown tokens to noFence")
 	}
 }

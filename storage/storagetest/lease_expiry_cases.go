@@ -67,7 +67,7 @@ var lapseCases = []testCase{
 		}
 		e.mustApply(e.replace(swaps...))
 		if len(found) != len(recs) {
-			e.Fatalf("%d found of %d", len(found), len(recs))
+			e.Fatalf("Lapsed found %d records, want %d", len(found), len(recs))
 		}
 		e.wantOverdue()
 	}},
@@ -117,7 +117,7 @@ var lapseCases = []testCase{
 		}
 		maps.DeleteFunc(stays, func(_ claim.Key, stays bool) bool { return !stays })
 		if len(stays) > 0 {
-			e.Fatalf("%d records were there all the time and not found", len(stays))
+			e.Fatalf("Lapsed missed %d records that were overdue throughout", len(stays))
 		}
 	}},
 	{"lapsed/refuses-what-is-out-of-range", func(e *env) {
@@ -162,7 +162,7 @@ func (e *env) lapsed(step storage.LapseStep, betweenSteps func()) (all []claim.R
 				if until := lapses.Records[i].LeaseUntil; until >= last {
 					last = until
 				} else {
-					e.Fatalf("Lapsed: a lease that ended at %v after one that did at %v", until.Std(), last.Std())
+					e.Fatalf("Lapsed: a lease that expired at %v follows one that expired at %v, want ascending order", until.Std(), last.Std())
 				}
 			}
 			all = append(all, lapses.Records...)
@@ -184,7 +184,7 @@ func (e *env) lapsedStep(step storage.LapseStep) storage.Lapses {
 	case err != nil:
 		e.Fatalf("Lapsed: %v", err)
 	case lapses.Looked > step.Limit || len(lapses.Records) > lapses.Looked:
-		e.Fatalf("Lapsed: limit %d, but looked at %d and found %d", step.Limit, lapses.Looked, len(lapses.Records))
+		e.Fatalf("Lapsed: limit %d, but scanned %d and found %d", step.Limit, lapses.Looked, len(lapses.Records))
 	case lapses.Now != e.now():
 		e.Fatalf("Lapsed: store time is %v, want %v", lapses.Now.Std(), e.clock.Now())
 	case lapses.Cursor != nil && lapses.Looked == 0:
@@ -233,7 +233,7 @@ func lapsedAfterWrites(e *env) {
 	for _, c := range []struct {
 		name  string
 		after bool // write after the lease has expired
-		move  func(rec claim.Record) claim.Record
+		write func(rec claim.Record) claim.Record
 	}{
 		{"extended", false, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(extend(rec, time.Hour))) }},
 		{"completed", false, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(complete(rec, result("one")))) }},
@@ -264,7 +264,7 @@ func lapsedAfterWrites(e *env) {
 			e.goTo(rec.LeaseUntil)
 			e.wantOverdue(rec)
 		}
-		moved := c.move(rec)
+		moved := c.write(rec)
 		e.goTo(max(e.now(), moved.LeaseUntil-1))
 		e.wantOverdue()
 		e.goTo(max(e.now(), moved.LeaseUntil))
@@ -296,7 +296,7 @@ func lapseSteps(e *env) {
 	for _, limit := range []int{2, 7, 40} {
 		steps := 0
 		if got := e.lapsed(storage.LapseStep{Limit: limit}, func() { steps++ }); len(got) != n || steps < n/limit-e.shards() {
-			e.Fatalf("%d found of %d, in %d steps of %d", len(got), n, steps, limit)
+			e.Fatalf("Lapsed found %d records, want %d; it took %d steps of %d", len(got), n, steps, limit)
 		}
 	}
 	e.wantOverdue(want...)

@@ -35,7 +35,7 @@ func lapsedStaleSwap(e *env) {
 		e.goTo(rec.LeaseUntil)
 		found := e.lapsed(storage.LapseStep{Limit: 1}, func() {})
 		if len(found) != 1 {
-			e.Fatalf("%s: %d found", c.name, len(found))
+			e.Fatalf("%s: Lapsed found %d records, want 1", c.name, len(found))
 		}
 		moved := c.act(rec)
 		if f := e.replace(swapOf(claim.PutInDoubt, found[0], nil))[0]; f.Applied {

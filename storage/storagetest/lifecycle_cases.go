@@ -18,7 +18,7 @@ var lifecycleCases = []testCase{
 		case err != nil:
 			e.Fatalf("Stats: %v", err)
 		case stats.Engine == "" || stats.Shards < 1 || stats.SweepGrace != e.grace || stats.ClockSuspect:
-			e.Errorf("Stats: %+v", stats)
+			e.Errorf("Stats = %+v, want an engine, a shard, the configured grace and no ClockSuspect", stats)
 		}
 		if err := e.store.Ready(e.Context()); err != nil {
 			e.Errorf("Ready: %v", err)
@@ -47,7 +47,7 @@ var lifecycleCases = []testCase{
 				continue // these need no I/O and may ignore the context
 			}
 			if err := call(ctx); !errors.Is(err, context.Canceled) && !errors.Is(err, storage.ErrUnavailable) {
-				e.Errorf("%s after its context ended: error %v", name, err)
+				e.Errorf("%s with a canceled context: error %v, want context.Canceled or ErrUnavailable", name, err)
 			}
 		}
 		e.wantStored(rec)
@@ -64,7 +64,7 @@ var lifecycleCases = []testCase{
 		}
 		found, err = e.store.Transition(e.Context(), []claim.Transition{extend(first, time.Minute)})
 		if err != nil || !found[0].Applied || found[0].Record.LeaseUntil < high.Add(time.Minute) || found[0].Now < high {
-			e.Fatalf("extended with the clock behind: %+v, error %v", found, err)
+			e.Fatalf("Extend with the clock behind = %+v, error %v; want it applied at the earlier store time or later", found, err)
 		}
 	}},
 }

@@ -270,7 +270,7 @@ func listWhileWriting(e *env) {
 	}
 	for _, k := range stay {
 		if seen[k] != 1 {
-			e.Errorf("%q was listed %d times", k.EventID, seen[k])
+			e.Errorf("%q was listed %d times, want once", k.EventID, seen[k])
 		}
 	}
 }

@@ -14,14 +14,14 @@ func openModel(_ storagetest.T, clock *storagetest.Clock, grace time.Duration) s
 	return storagetest.NewModel(clock.Now, grace)
 }
 
-func TestModel(t *testing.T) {
+func TestModelPassesTheConformanceSuite(t *testing.T) {
 	t.Parallel()
 	storagetest.Run(t, openModel)
 }
 
-// TestSweepBetween: the model has no moment between finding and deleting; what is
-// between is before.
-func TestSweepBetween(t *testing.T) {
+// The suite writes between a sweep's find and its delete. The model does both at once, so
+// the write runs just before the step.
+func TestModelKeepsARecordWrittenJustBeforeASweepStep(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	next := map[storage.Store]func(){}
@@ -49,7 +49,7 @@ func TestSweepBetween(t *testing.T) {
 	})
 }
 
-func TestTrips(t *testing.T) {
+func TestPlainCallerStaysWithinTheRoundTripBudget(t *testing.T) {
 	t.Parallel()
 	storagetest.Trips(t, storagetest.PlainCaller)
 }

@@ -36,7 +36,7 @@ var purgeCases = []testCase{
 		e.clock.Advance(testLease)
 		again := e.granted(request("a", 2))
 		if again.Fence <= rec.Fence {
-			e.Fatalf("fence %d follows %d over a purge", again.Fence, rec.Fence)
+			e.Fatalf("fence after a purge = %d, want above %d", again.Fence, rec.Fence)
 		}
 		e.wantStored(e.mustApply(e.transition(complete(again, new(claim.Completion{
 			Outcome: claim.Succeeded, Body: pseudorandomBytes(40_000, 2),
@@ -49,7 +49,7 @@ var purgeCases = []testCase{
 			purged := e.purgeStep(step)
 			e.purgeStep(step) // a retry, as after a lost response
 			if step.Cursor = purged.Cursor; step.Cursor == nil {
-				e.Fatalf("%d records were purged in steps of %d", len(keys), step.Limit)
+				e.Fatalf("the purge of %d records in steps of %d finished too early", len(keys), step.Limit)
 			}
 		}
 		step.Cursor = nil
@@ -84,7 +84,7 @@ func (e *env) purgeStep(step storage.TenantStep) storage.Purged {
 		e.Fatalf("Purge %+v: %v", step, err)
 	}
 	if purged.Looked > step.Limit || purged.Deleted > purged.Looked {
-		e.Fatalf("Purge of %d: %+v", step.Limit, purged)
+		e.Fatalf("Purge with limit %d = %+v, want deleted <= scanned <= limit", step.Limit, purged)
 	}
 	return purged
 }
@@ -206,11 +206,11 @@ func purgeDuringClaims(e *env) {
 	deleted := e.purge(storage.TenantStep{Tenant: testTenant, Limit: 5}, func() {})
 	for a := range answers {
 		if a.err != nil {
-			e.Fatalf("claim beside a purge: %v", a.err)
+			e.Fatalf("claim during a purge: %v", a.err)
 		}
 		for _, f := range a.found {
 			if f.Err != nil || !f.Applied {
-				e.Fatalf("completion beside a purge: %+v", f)
+				e.Fatalf("completion during a purge = %+v, want it applied", f)
 			}
 			e.wantStored(f.Record)
 		}

@@ -27,7 +27,7 @@ var raceCases = []testCase{
 		})
 		stored := e.get(key("a"))[0].Record
 		if stored.Version != 1 || stored.AttemptID != attempt(1) {
-			e.Fatalf("stored is %s", show(stored))
+			e.Fatalf("stored %s, want attempt 1 at version 1", show(stored))
 		}
 		for i := range found {
 			e.wantRecord(found[i][0].Record, stored)
@@ -83,7 +83,7 @@ func raceForOne(e *env, event string, n int) {
 		}
 	}
 	if winners != 1 {
-		e.Fatalf("%s: %d found themselves, want 1", event, winners)
+		e.Fatalf("%s: %d claimants were granted, want 1", event, winners)
 	}
 }
 

@@ -8,9 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestHistories runs the model against itself, restarted, so that scripts,
-// comparison and invariants are exercised where no driver is.
-func TestHistories(t *testing.T) {
+// This exercises the scripts, the comparison and the invariants without any driver.
+func TestRandomHistoriesAgreeBetweenTwoModels(t *testing.T) {
 	t.Parallel()
 	storagetest.Histories(t, map[string]storagetest.Backend{
 		"another model": {Open: openModel, Reopen: reopenModel},

@@ -74,7 +74,7 @@ func reconcileOne(e *env, rec claim.Record, run *claim.Run) {
 	e.wantGrant(found.Record, want)
 	stored := found.Record
 	if again, _ := reconcileRun(e, run); again != step.Settlement && again != claim.RunUnchanged || step.Writes() && again != claim.RunUnchanged {
-		e.Fatalf("%s: %v, and then %v", rec.Key.EventID, settlement, again)
+		e.Fatalf("%s: settled as %v, but as %v when repeated", rec.Key.EventID, settlement, again)
 	}
 	e.wantStored(stored)
 }
@@ -85,7 +85,7 @@ func reconcileAbsent(e *env) {
 	run := unprotected(request("a", 1).Key, 1, e.now())
 	run.Claim.InsertBefore = e.now()
 	if s, _ := reconcileRun(e, &run); s != claim.CannotTell {
-		e.Fatalf("too old: %v", s)
+		e.Fatalf("run at its deadline = %v, want CannotTell", s)
 	}
 	if f := e.insert(run.Claim)[0]; f.Record.State != claim.Absent { // the store must enforce the deadline too
 		e.Fatalf("too old, and stored: %+v", f.Record)
@@ -94,16 +94,16 @@ func reconcileAbsent(e *env) {
 	run.Claim.InsertBefore = e.now() + 1
 	s, found := reconcileRun(e, &run)
 	if s != claim.RunRecorded || !run.Applied(&found.Record) {
-		e.Fatalf("%v: %+v", s, found.Record)
+		e.Fatalf("run before its deadline = %v with record %+v, want RunRecorded", s, found.Record)
 	}
 	e.wantGrant(found.Record, claim.Fresh(&run.Claim, e.now(), 0))
 	if s, _ := reconcileRun(e, &run); s != claim.RunUnchanged {
-		e.Fatalf("again: %v", s)
+		e.Fatalf("repeated run = %v, want RunUnchanged", s)
 	}
 	claimed := request("a", 2)
 	answers, err := Claim(e.Context(), e.store, []claim.Request{claimed})
 	if err != nil || answers[0].Decision != claim.Duplicate || answers[0].Completion.Omitted != claim.RanUnprotected || !answers[0].Completion.Same(run.Claim.Record) {
-		e.Fatalf("the next claim: %+v, %v", answers, err)
+		e.Fatalf("next claim = %+v, %v; want a Duplicate with the run's completion", answers, err)
 	}
 }
 
@@ -125,10 +125,10 @@ func reconcileConcurrently(e *env) {
 			recorded++
 		case claim.RanTwice:
 		default:
-			e.Fatalf("run %d: %v", n, s)
+			e.Fatalf("run %d = %v, want RunUnchanged or RanTwice", n, s)
 		}
 	}
 	if recorded != 1 {
-		e.Fatalf("%d runs are recorded", recorded)
+		e.Fatalf("%d runs are recorded, want 1", recorded)
 	}
 }

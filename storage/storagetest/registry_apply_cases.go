@@ -25,11 +25,11 @@ var registryApplyCases = []registryCase{
 		e.Registry = e.Reopen(e.T)
 		wantEqual(e, e.snapshot(), want)
 		if l, err := e.Leases(e.Context()); err != nil || len(l.Leases) != 1 {
-			e.Fatalf("leases after a restart: %+v, %v", l, err)
+			e.Fatalf("leases after a restart = %+v, %v; want 1", l, err)
 		}
 		c := e.change()
 		if a := e.apply(c); a.Revision != last+1 {
-			e.Fatalf("revision %d follows %d", a.Revision, last)
+			e.Fatalf("revision after a restart = %d, want the one after %d", a.Revision, last)
 		}
 	}},
 	{"apply/a-write-counts-version-and-revision", func(e *registryEnv) {
@@ -47,7 +47,7 @@ var registryApplyCases = []registryCase{
 			wantEqual(e, t, want)
 		}
 		if t.Created != first.Created || t.Version != first.Version+3 {
-			e.Fatalf("%+v", t)
+			e.Fatalf("tenant = %+v, want its creation time kept and its version raised by 3", t)
 		}
 	}},
 	{"apply/fields-of-other-versions-are-kept", func(e *registryEnv) {
@@ -70,7 +70,7 @@ var registryApplyCases = []registryCase{
 		for range 2 {
 			b, err := e.Apply(e.Context(), e.change())
 			if err != nil || b.At < a.At || b.Revision != a.Revision+1 {
-				e.Fatalf("%+v follows %+v, %v", b, a, err)
+				e.Fatalf("Apply = %+v after %+v, error %v; want the next revision and no earlier time", b, a, err)
 			}
 			a = b
 			e.Registry = e.Reopen(e.T) // like another server, the reopened registry has no earlier clock reading in memory
@@ -123,7 +123,7 @@ var registryApplyCases = []registryCase{
 		copy(c.Audit[0].After, `{"n":2}`)
 		got := e.snapshot()
 		if string(got.Findings[0].Details) != `{"n":1}` || string(got.Audit[0].After) != `{"n":1}` {
-			e.Fatalf("%s %s", got.Findings[0].Details, got.Audit[0].After)
+			e.Fatalf("stored %s and %s, want them unaffected by the caller's later changes", got.Findings[0].Details, got.Audit[0].After)
 		}
 	}},
 }
@@ -218,7 +218,7 @@ var registryGuardCases = []registryCase{
 		e.tombstone("a")
 		fresh := e.consumer("a")
 		if fresh.Version != old.Version+2 || fresh.Created == 0 || fresh.Deleted {
-			e.Fatalf("%+v follows %+v", fresh.Head, old.Head)
+			e.Fatalf("recreated row = %+v, want it live and 2 versions after %+v", fresh.Head, old.Head)
 		}
 		ref := registry.ConsumerRef(7, "a")
 		c := e.change()
@@ -336,6 +336,6 @@ func registryInvalid(e *registryEnv) {
 		used[id(n).String()] = 1
 	}
 	if err := e.Seen(e.Context(), used); !errors.Is(err, registry.ErrInvalid) {
-		e.Errorf("Seen of %d keys: %v", len(used), err)
+		e.Errorf("Seen of %d keys = %v, want ErrInvalid", len(used), err)
 	}
 }

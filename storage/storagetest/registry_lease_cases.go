@@ -35,7 +35,7 @@ var registryLeaseCases = []registryCase{
 	{"lease/one-holds-it", func(e *registryEnv) {
 		mine := e.lease("sweep/1", "me", time.Minute, true)
 		if mine.Name != "sweep/1" || mine.Owner != "me" || mine.Until != e.now().Add(time.Minute) || mine.Fence < claim.Fence(e.now()) {
-			e.Fatalf("%+v", mine)
+			e.Fatalf("lease = %+v, want the requested name, owner and TTL, and a fence no lower than the store time", mine)
 		}
 		wantEqual(e, e.lease("sweep/1", "you", time.Minute, false), mine)
 		e.lease("sweep/2", "you", time.Minute, true)
@@ -47,13 +47,13 @@ var registryLeaseCases = []registryCase{
 		e.clock.Advance(time.Minute)
 		yours := e.lease("sweep/1", "you", time.Minute, true)
 		if yours.Fence <= mine.Fence || yours.Owner != "you" {
-			e.Fatalf("%+v follows %+v", yours, mine)
+			e.Fatalf("lease = %+v, want the new owner and a higher fence than %+v", yours, mine)
 		}
 		e.lease("sweep/1", "me", time.Minute, false)
 		e.clock.Advance(2 * time.Minute)
 		again := e.lease("sweep/1", "you", time.Minute, true) // the same owner reacquires its expired lease
 		if again.Fence <= yours.Fence {
-			e.Fatalf("%+v follows %+v", again, yours)
+			e.Fatalf("lease = %+v, want a higher fence than %+v", again, yours)
 		}
 	}},
 	{"lease/the-holder-extends-it", func(e *registryEnv) {
@@ -61,10 +61,10 @@ var registryLeaseCases = []registryCase{
 		e.clock.Advance(30 * time.Second)
 		more := e.lease("sweep/1", "me", time.Minute, true)
 		if more.Fence != mine.Fence || more.Until != e.now().Add(time.Minute) {
-			e.Fatalf("%+v follows %+v", more, mine)
+			e.Fatalf("renewed lease = %+v, want a minute from now with the fence of %+v", more, mine)
 		}
 		if late := e.lease("sweep/1", "me", time.Second, true); late.Until != more.Until {
-			e.Fatalf("a late renewal has shortened it: %+v", late)
+			e.Fatalf("a renewal with a shorter TTL changed the expiry: %+v", late)
 		}
 	}},
 	{"lease/fences-grow-also-when-the-clock-stands", func(e *registryEnv) {
@@ -72,7 +72,7 @@ var registryLeaseCases = []registryCase{
 		for range 5 {
 			l := e.lease("sweep/1", "me", time.Minute, true)
 			if l.Fence <= last {
-				e.Fatalf("fence %d follows %d", l.Fence, last)
+				e.Fatalf("fence = %d, want above %d", l.Fence, last)
 			}
 			last = l.Fence
 			if err := e.Unlease(e.Context(), "sweep/1", l.Fence); err != nil {
@@ -90,7 +90,7 @@ var registryLeaseCases = []registryCase{
 		e.save("sweep/1", mine.Fence, "second", true) // expired, but not taken over
 		yours := e.lease("sweep/1", "you", time.Minute, true)
 		if string(yours.Cursor) != "second" {
-			e.Fatalf("cursor %q was handed over", yours.Cursor)
+			e.Fatalf("cursor after the takeover = %q, want second", yours.Cursor)
 		}
 		e.save("sweep/1", mine.Fence, "no", false)
 		e.save("sweep/1", yours.Fence, "", true)
@@ -114,7 +114,7 @@ var registryLeaseCases = []registryCase{
 		}
 		yours := e.lease("sweep/1", "you", time.Minute, true)
 		if yours.Fence <= mine.Fence || string(yours.Cursor) != "here" {
-			e.Fatalf("%+v follows %+v", yours, mine)
+			e.Fatalf("lease = %+v, want the saved cursor and a higher fence than %+v", yours, mine)
 		}
 		if err := e.Unlease(e.Context(), "nobodys", 1); err != nil {
 			e.Fatalf("Unlease of an unknown lease: %v", err)
@@ -127,7 +127,7 @@ var registryLeaseCases = []registryCase{
 		}
 		got, err := e.Leases(e.Context())
 		if err != nil || got.Now != e.now() || len(got.Leases) != 2 {
-			e.Fatalf("%+v, %v", got, err)
+			e.Fatalf("Leases = %+v, %v; want 2 at the current store time", got, err)
 		}
 		a.Owner, a.Until = "", e.now()
 		wantEqual(e, got.Leases, []registry.Lease{b, a})
@@ -148,16 +148,16 @@ var registryLeaseCases = []registryCase{
 			{"a", "me", registry.LeaseMin - 1}, {"a", "me", registry.LeaseMax + 1}, {"a", "me", -1},
 		} {
 			if _, _, err := e.Lease(e.Context(), c.name, c.owner, c.ttl); !errors.Is(err, registry.ErrInvalid) {
-				e.Errorf("%+v: %v", c, err)
+				e.Errorf("Lease(%+v) = %v, want ErrInvalid", c, err)
 			}
 		}
 		if err := e.Unlease(e.Context(), "\x00", 1); !errors.Is(err, registry.ErrInvalid) {
-			e.Errorf("Unlease of no name: %v", err)
+			e.Errorf("Unlease of an invalid name = %v, want ErrInvalid", err)
 		}
 		e.lease(long[1:], long[1:], registry.LeaseMax, true)
 		l := e.lease("a", "me", registry.LeaseMin, true)
 		if _, err := e.SaveCursor(e.Context(), "a", l.Fence, make([]byte, registry.LeaseCursorMax+1)); !errors.Is(err, registry.ErrInvalid) {
-			e.Errorf("a long cursor: %v", err)
+			e.Errorf("SaveCursor of an oversized cursor = %v, want ErrInvalid", err)
 		}
 		e.save("a", l.Fence, string(bytes.Repeat([]byte{0xff}, registry.LeaseCursorMax)), true)
 	}},

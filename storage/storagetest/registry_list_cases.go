@@ -72,17 +72,17 @@ var registryListCases = []registryCase{
 			f.State = registry.FindingState(1 + n/3)
 			all = append(all, f)
 		}
-		e.raise(all[:4])
+		e.putFindings(all[:4])
 		e.clock.Advance(time.Second)
-		e.raise(all[4:])
+		e.putFindings(all[4:])
 		stored := e.findings(registry.FindingQuery{Scope: registry.Platform(), Limit: 100})
 		if len(stored) != len(all) {
-			e.Fatalf("%d findings of %d", len(stored), len(all))
+			e.Fatalf("%d findings, want %d", len(stored), len(all))
 		}
 		for i := 1; i < len(stored); i++ {
 			a, b := stored[i-1], stored[i]
 			if a.Created < b.Created || a.Created == b.Created && a.ID.String() <= b.ID.String() {
-				e.Fatalf("%v %d is before %v %d", a.ID, a.Created, b.ID, b.Created)
+				e.Fatalf("finding %v created at %d is listed before %v created at %d, want newest first", a.ID, a.Created, b.ID, b.Created)
 			}
 		}
 		for _, scope := range []registry.Scope{registry.Of(7), registry.Of(8), registry.Platform(), registry.Installation(), registry.Of(9)} {
@@ -101,9 +101,9 @@ var registryListCases = []registryCase{
 	}},
 	{"findings/keep-their-place-and-go", func(e *registryEnv) {
 		e.tenant()
-		e.raise([]registry.Finding{aFinding(1)})
+		e.putFindings([]registry.Finding{aFinding(1)})
 		e.clock.Advance(time.Second)
-		e.raise([]registry.Finding{aFinding(2)})
+		e.putFindings([]registry.Finding{aFinding(2)})
 		q := registry.FindingQuery{Scope: registry.Of(7), Limit: 10}
 		old := e.findings(q)[1]
 		old.State, old.Assignee = registry.FindingResolved, "me"
@@ -112,16 +112,16 @@ var registryListCases = []registryCase{
 		e.apply(c)
 		got := e.findings(q)
 		if len(got) != 2 || got[1].ID != id(1) || got[1].Assignee != "me" || got[1].Version != 2 {
-			e.Fatalf("%+v", got)
+			e.Fatalf("findings = %+v, want the updated one still second, at version 2", got)
 		}
 		c = e.change()
 		c.Findings = []registry.Write[registry.Finding]{registry.Delete(got[1])}
 		e.apply(c)
 		if got := e.findings(q); len(got) != 1 || got[0].ID != id(2) {
-			e.Fatalf("%+v", got)
+			e.Fatalf("findings after the deletion = %+v, want only finding 2", got)
 		}
 		if got := e.findings(registry.FindingQuery{Scope: registry.Platform(), Limit: 10}); len(got) != 1 {
-			e.Fatalf("%+v", got)
+			e.Fatalf("platform findings after the deletion = %+v, want 1", got)
 		}
 	}},
 	{"jobs/newest-first-by-tenant-and-state", func(e *registryEnv) {
@@ -141,7 +141,7 @@ var registryListCases = []registryCase{
 			}
 			wantEqual(e, got, []int{4, 2})
 			if n := len(e.jobs(registry.JobQuery{Scope: registry.Platform(), Limit: limit})); n != 6 {
-				e.Fatalf("%d jobs of 6", n)
+				e.Fatalf("%d jobs, want 6", n)
 			}
 		}
 	}},
@@ -156,7 +156,7 @@ func (e *registryEnv) twoTenants() {
 	e.apply(c)
 }
 
-func (e *registryEnv) raise(fs []registry.Finding) {
+func (e *registryEnv) putFindings(fs []registry.Finding) {
 	e.Helper()
 	c := e.change()
 	c.Audit = nil
@@ -186,7 +186,7 @@ func registryAudit(e *registryEnv) {
 	for i := 1; i < len(all); i++ {
 		a, b := all[i-1], all[i]
 		if a.At < b.At || a.Revision < b.Revision || a.Revision == b.Revision && a.N <= b.N {
-			e.Fatalf("%+v is before %+v", a, b)
+			e.Fatalf("entry %+v is listed before %+v, want newest first", a, b)
 		}
 	}
 	if len(all) != 20 {
@@ -211,7 +211,7 @@ func registryAudit(e *registryEnv) {
 func registryBadQueries(e *registryEnv) {
 	e.twoTenants()
 	for n := range 4 {
-		e.raise([]registry.Finding{aFinding(n + 1)})
+		e.putFindings([]registry.Finding{aFinding(n + 1)})
 		c := e.change()
 		c.Jobs = []registry.Write[registry.Job]{registry.Put(aJob(n + 1))}
 		e.apply(c)
@@ -234,17 +234,17 @@ func registryBadQueries(e *registryEnv) {
 	for name, list := range lists {
 		for _, limit := range []int{0, -1, registry.PageMax + 1} {
 			if _, err := list(registry.Of(7), nil, limit); !errors.Is(err, registry.ErrInvalid) {
-				e.Errorf("%s, limit %d: %v", name, limit, err)
+				e.Errorf("%s with limit %d = %v, want ErrInvalid", name, limit, err)
 			}
 		}
 		for _, s := range []registry.Scope{{}, registry.Of(0), registry.Of(-1)} {
 			if _, err := list(s, nil, 1); !errors.Is(err, registry.ErrInvalid) {
-				e.Errorf("%s without a scope: %v", name, err)
+				e.Errorf("%s without a scope = %v, want ErrInvalid", name, err)
 			}
 		}
 		cursor, err := list(registry.Of(7), nil, 1)
 		if err != nil || cursor == nil {
-			e.Fatalf("%s: %v", name, err)
+			e.Fatalf("%s: error %v, want a page with a cursor", name, err)
 		}
 		cursors[name] = cursor
 	}
@@ -266,9 +266,9 @@ func registryBadQueries(e *registryEnv) {
 		}
 	}
 	if _, err := e.Findings(e.Context(), registry.FindingQuery{Scope: registry.Of(7), States: []registry.FindingState{9}, Limit: 1}); !errors.Is(err, registry.ErrInvalid) {
-		e.Errorf("state 9: %v", err)
+		e.Errorf("Findings in state 9 = %v, want ErrInvalid", err)
 	}
 	if _, err := e.Audit(e.Context(), registry.AuditQuery{Scope: registry.Of(7), From: 2, Until: 1, Limit: 1}); !errors.Is(err, registry.ErrInvalid) {
-		e.Errorf("an empty range: %v", err)
+		e.Errorf("Audit of an empty range = %v, want ErrInvalid", err)
 	}
 }

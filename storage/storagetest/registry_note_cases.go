@@ -25,7 +25,7 @@ func (e *registryEnv) wantNotes(prefix string, want ...registry.Note) {
 	e.Helper()
 	got, err := e.Notes(e.Context(), prefix)
 	if err != nil || got.Now != e.now() {
-		e.Fatalf("Notes: %v, at %v; it is %v", err, got.Now, e.now())
+		e.Fatalf("Notes: error %v at store time %v, want none at %v", err, got.Now, e.now())
 	}
 	wantEqual(e, got.Notes, want)
 }
@@ -34,7 +34,7 @@ func (e *registryEnv) renewNote(name string, ttl time.Duration, want *registry.N
 	e.Helper()
 	got, live, err := e.RenewNote(e.Context(), name, ttl)
 	if err != nil || live != (want != nil) {
-		e.Fatalf("RenewNote: %v, %v", live, err)
+		e.Fatalf("RenewNote = %v, %v; want %v", live, err, want != nil)
 	}
 	if want != nil {
 		wantEqual(e, got, *want)
@@ -154,7 +154,7 @@ var registryNoteCases = []registryCase{
 			"a long renewal": func() error { _, _, err := e.RenewNote(e.Context(), "a", registry.NoteMax+1); return err }(),
 		} {
 			if !errors.Is(err, registry.ErrInvalid) {
-				e.Errorf("%s: %v", name, err)
+				e.Errorf("%s: error %v, want ErrInvalid", name, err)
 			}
 		}
 		e.wantNotes(long[1:], e.putNote(long[1:], string(bytes.Repeat([]byte{0xff}, registry.NoteDocMax)), registry.NoteMax))

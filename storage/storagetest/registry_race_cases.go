@@ -41,7 +41,7 @@ var registryRaceCases = []registryCase{
 				}
 			}
 			if won != 1 || got.Version != v.Version+1 {
-				e.Fatalf("%d writers won; version %d follows %d", won, got.Version, v.Version)
+				e.Fatalf("%d writers won and the version went to %d from %d, want one winner and one step", won, got.Version, v.Version)
 			}
 			v = got
 		}
@@ -55,7 +55,7 @@ var registryRaceCases = []registryCase{
 			runConcurrently(raceWriters, func(i int) { answers[i], errs[i] = e.Apply(e.Context(), c) })
 			for i := range errs {
 				if errs[i] != nil || answers[i] != answers[0] {
-					e.Fatalf("%+v and %+v, %v", answers[i], answers[0], errs[i])
+					e.Fatalf("results %+v and %+v, error %v; want the same result for every sender", answers[i], answers[0], errs[i])
 				}
 			}
 		}
@@ -81,7 +81,7 @@ var registryRaceCases = []registryCase{
 				}
 			}
 			if won < 0 || leases[won].Fence <= last.Fence {
-				e.Fatalf("taker %d has %+v after %+v", won, leases, last)
+				e.Fatalf("winner %d of %+v, want one with a higher fence than %+v", won, leases, last)
 			}
 			last = leases[won]
 			e.clock.Advance(time.Minute)
@@ -116,7 +116,7 @@ func registryReader(e *registryEnv) {
 				a, err := e.Apply(e.Context(), c)
 				mu.Lock()
 				if err != nil || applied[a.Revision] {
-					e.Errorf("writer %d: %+v, %v", i, a, err)
+					e.Errorf("writer %d: Apply = %+v, %v; want a distinct revision", i, a, err)
 				}
 				applied[a.Revision] = true
 				mu.Unlock()
@@ -150,6 +150,6 @@ func registryReader(e *registryEnv) {
 	}
 	follow()
 	if len(seen) != len(applied) || len(applied) != raceWriters*raceRounds {
-		e.Fatalf("%d revisions were applied, %d were seen", len(applied), len(seen))
+		e.Fatalf("%d revisions were applied and %d were seen, want one of each per change", len(applied), len(seen))
 	}
 }

@@ -16,7 +16,7 @@ var registryTenantCases = []registryCase{
 		}
 		e.dropTenant()
 		if got := e.load(0); got.LastTenant != 7 || len(got.Tenants) != 0 {
-			e.Fatalf("%+v", got)
+			e.Fatalf("Load after the deletion = %+v, want no tenants and LastTenant 7", got)
 		}
 		ref := registry.TenantRef(7)
 		c := e.change()
@@ -40,7 +40,7 @@ var registryTenantCases = []registryCase{
 		e.toState(t, registry.TenantDeleted)
 		e.apply(c)
 		if got := e.load(0).Tenants; len(got) != 2 || got[0].Name != "seven" || got[1].Name != "seven" {
-			e.Fatalf("%+v", got)
+			e.Fatalf("tenants = %+v, want the deleted one and the new one with the same name", got)
 		}
 	}},
 	{"tenants/names-may-be-exchanged", func(e *registryEnv) {

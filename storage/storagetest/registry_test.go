@@ -16,12 +16,12 @@ func openRegistryModel(_ storagetest.T, clock *storagetest.Clock) storagetest.Re
 	return storagetest.RegistryHandle{Registry: m, Reopen: func(storagetest.T) registry.Registry { return m }}
 }
 
-func TestRegistryModel(t *testing.T) {
+func TestRegistryModelPassesTheConformanceSuite(t *testing.T) {
 	t.Parallel()
 	storagetest.RunRegistry(t, openRegistryModel)
 }
 
-func TestRegistryModelUnreadable(t *testing.T) {
+func TestRegistryModelPassesTheUnreadableRowSuite(t *testing.T) {
 	t.Parallel()
 	storagetest.RunRegistryUnreadable(t, func(_ storagetest.T, clock *storagetest.Clock) storagetest.Scribbler {
 		m := storagetest.NewRegistryModel(clock.Now)
@@ -33,28 +33,28 @@ func TestRegistryModelUnreadable(t *testing.T) {
 	})
 }
 
-// unsure forgets that it has applied a change.
-type unsure struct{ registry.Registry }
+// wrongRevisionRegistry is a faulty registry that reports the wrong revision for each change.
+type wrongRevisionRegistry struct{ registry.Registry }
 
-func (u unsure) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (u wrongRevisionRegistry) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	a, err := u.Registry.Apply(ctx, c)
 	a.Revision++
 	return a, err
 }
 
-func TestRunRegistryCases(t *testing.T) {
+func TestRunRegistryCasesPassesTheModelAndFailsAFaultyRegistry(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	if err := storagetest.RunRegistryCases(t.Context(), &out, openRegistryModel); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 	if n := strings.Count(out.String(), "PASS registry/"); n < 35 || strings.Contains(out.String(), "FAIL") {
-		t.Errorf("%d cases:\n%s", n, &out)
+		t.Errorf("%d cases passed, want at least 35 and no failure:\n%s", n, &out)
 	}
 	out.Reset()
 	err := storagetest.RunRegistryCases(t.Context(), &out, func(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 		h := openRegistryModel(t, clock)
-		h.Registry = unsure{h.Registry}
+		h.Registry = wrongRevisionRegistry{h.Registry}
 		return h
 	})
 	if !errors.Is(err, storagetest.ErrFailed) || !strings.Contains(out.String(), "FAIL registry/apply/rows-come-back-whole\n") {

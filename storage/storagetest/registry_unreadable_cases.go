@@ -77,13 +77,13 @@ func unreadableLoad(e *registryEnv, s Scribbler) {
 		s.Row(e.T, ref, doc)
 		got := e.wantUnreadable(0, ref)
 		if f := got.Unreadable[0]; f.Tenant != 7 || f.Head.Version != want.Consumers[0].Version || f.Revision != want.Consumers[0].Revision {
-			e.Fatalf("%q: %+v", doc, f)
+			e.Fatalf("%q: unreadable row = %+v, want its tenant, version and revision", doc, f)
 		}
 		wantEqual(e, got.Consumers, want.Consumers[1:])
 		wantEqual(e, got.Tenants, want.Tenants)
 		wantEqual(e, got.Keys, want.Keys)
 		if part := e.wantUnreadable(before, ref); part.Full || len(part.Consumers) != 1 || len(part.Keys) != 2 {
-			e.Fatalf("%q: %+v", doc, part)
+			e.Fatalf("%q: incremental load = %+v, want the other consumer and both keys", doc, part)
 		}
 		if part := e.load(want.Revision); rowCount(part) != 0 || len(part.Unreadable) != 0 {
 			e.Fatalf("%q is reported again: %+v", doc, part)
@@ -94,7 +94,7 @@ func unreadableLoad(e *registryEnv, s Scribbler) {
 	s.Row(e.T, registry.TenantRef(7), `{"id":7,"name":7}`)
 	s.Row(e.T, registry.Ref{Kind: registry.KindKey, Name: "k"}, `{"id":"k","tenant":7,"secret":"00"}`)
 	if got := e.load(0); rowCount(got) != 2 || len(got.Unreadable) != 3 || got.LastTenant != 7 {
-		e.Fatalf("%+v", got)
+		e.Fatalf("Load = %+v, want 2 readable rows, 3 unreadable ones and LastTenant 7", got)
 	}
 }
 
@@ -105,7 +105,7 @@ func unreadableRecovers(e *registryEnv, s Scribbler) {
 	e.wantUnreadable(0, ref)
 	s.Row(e.T, ref, `{"tenant":7,"name":"a","window_ns":3600000000000,"hold":true}`)
 	if got := e.load(0); len(got.Unreadable) != 0 || len(got.Consumers) != 2 || !got.Consumers[0].Hold || got.Consumers[0].Window != time.Hour {
-		e.Fatalf("%+v", got)
+		e.Fatalf("Load after the repair = %+v, want both consumers, with the repaired settings", got)
 	}
 }
 
@@ -132,7 +132,7 @@ func unreadableStays(e *registryEnv, s Scribbler) {
 	c.Keys = []registry.Write[registry.Key]{registry.Put(rows.Keys[1])}
 	e.apply(c)
 	if got := e.load(0); len(got.Unreadable) != 2 {
-		e.Fatalf("%+v", got)
+		e.Fatalf("Load = %+v, want 2 rows still unreadable", got)
 	}
 }
 
@@ -147,10 +147,10 @@ func unreadableDeleted(e *registryEnv, s Scribbler) {
 	c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(registry.Consumer{Head: fault.Head, Tenant: 7, Name: "a"})}
 	e.apply(c)
 	if got := e.load(fault.Revision); len(got.Unreadable) != 0 || !slices.ContainsFunc(got.Consumers, func(v registry.Consumer) bool { return v.Name == "a" && v.Deleted }) {
-		e.Fatalf("%+v", got)
+		e.Fatalf("Load after the deletion = %+v, want a tombstone and no unreadable row", got)
 	}
 	if again := e.consumer("a"); again.Version != fault.Head.Version+2 {
-		e.Fatalf("%+v", again)
+		e.Fatalf("recreated consumer = %+v, want it 2 versions after the unreadable one", again)
 	}
 	// An unreadable tenant can be overwritten only to start its deletion.
 	s.Row(e.T, registry.TenantRef(7), `{`)
@@ -166,7 +166,7 @@ func unreadableDeleted(e *registryEnv, s Scribbler) {
 	c.Tenants = []registry.Write[registry.Tenant]{registry.Put(row)}
 	e.apply(c)
 	if got := e.load(0); len(got.Unreadable) != 0 || got.Tenants[0].State != registry.TenantDeleting {
-		e.Fatalf("%+v", got)
+		e.Fatalf("Load = %+v, want a readable tenant in the state TenantDeleting", got)
 	}
 }
 
@@ -186,20 +186,20 @@ func unreadableListed(e *registryEnv, s Scribbler) {
 	for _, scope := range []registry.Scope{registry.Of(7), registry.Platform()} {
 		f, err := e.Findings(e.Context(), registry.FindingQuery{Scope: scope, Limit: 2})
 		if err != nil || len(f.Findings)+len(f.Unreadable) != 2 || f.Cursor == nil {
-			e.Fatalf("findings: %+v, %v", f, err)
+			e.Fatalf("Findings = %+v, %v; want a page of 2, counting the unreadable one, and a cursor", f, err)
 		}
 		f, err = e.Findings(e.Context(), registry.FindingQuery{Scope: scope, Limit: 10})
 		if err != nil || len(f.Findings) != 2 || len(f.Unreadable) != 1 || f.Unreadable[0].Ref.Name != id(2).String() {
-			e.Fatalf("findings: %+v, %v", f, err)
+			e.Fatalf("Findings = %+v, %v; want finding 2 unreadable and the other two", f, err)
 		}
 		j, err := e.Jobs(e.Context(), registry.JobQuery{Scope: scope, Limit: 10})
 		if err != nil || len(j.Jobs) != 2 || len(j.Unreadable) != 1 || j.Unreadable[0].State != int16(registry.JobPending) {
-			e.Fatalf("jobs: %+v, %v", j, err)
+			e.Fatalf("Jobs = %+v, %v; want 2 jobs and 1 unreadable pending one", j, err)
 		}
 		after := e.audit(registry.AuditQuery{Scope: scope, Limit: 10})
 		want := registry.AuditEntry{Change: before[1].Change, N: before[1].N, Revision: before[1].Revision, At: before[1].At, Tenant: 7, Err: after[1].Err}
 		if !errors.Is(after[1].Err, registry.ErrDocument) {
-			e.Fatalf("%+v", after[1])
+			e.Fatalf("audit entry = %+v, want ErrDocument", after[1])
 		}
 		wantEqual(e, after[1], want)
 		wantEqual(e, slices.Delete(slices.Clone(after), 1, 2), slices.Delete(slices.Clone(before), 1, 2))

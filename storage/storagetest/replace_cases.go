@@ -16,7 +16,7 @@ var replaceCases = []testCase{
 		for _, kind := range swapKinds {
 			f := e.replace(swapOf(kind, unstored, &req))[0]
 			if f.Applied || f.Record.State != claim.Absent {
-				e.Fatalf("kind %d made %s of nothing", kind, show(f.Record))
+				e.Fatalf("swap kind %d on an absent key returned %s, want it absent and not applied", kind, show(f.Record))
 			}
 		}
 		e.wantAbsent(key("a"))
@@ -31,7 +31,7 @@ var replaceCases = []testCase{
 		e.goTo(rec.LeaseUntil)
 		second := e.mustApply(e.replace(swapOf(claim.TakeOver, rec, &req)))
 		if second.Fence <= rec.Fence || second.Attempt != 2 || second.Takeover != claim.LeaseLapsed {
-			e.Fatalf("taken over as %s", show(second))
+			e.Fatalf("taken over as %s, want attempt 2 with a higher fence and the cause LeaseLapsed", show(second))
 		}
 	}},
 	{"replace/redate-shortens-only-a-postdated-lease", func(e *env) {
@@ -86,7 +86,7 @@ var replaceCases = []testCase{
 			released := e.mustApply(e.transition(release(rec)))
 			next := e.mustApply(e.replace(swapOf(claim.TakeOver, released, &req)))
 			if next.Fence <= rec.Fence {
-				e.Fatalf("fence %d follows %d", next.Fence, rec.Fence)
+				e.Fatalf("fence = %d, want above %d", next.Fence, rec.Fence)
 			}
 			rec = next
 		}
@@ -96,7 +96,7 @@ var replaceCases = []testCase{
 		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("secret"))))
 		gone := e.mustApply(e.replace(swapOf(claim.Forget, done, nil)))
 		if gone.Completion != nil || gone.Digests != nil || gone.Fence != done.Fence || gone.AttemptID != done.AttemptID {
-			e.Fatalf("forgotten as %s", show(gone))
+			e.Fatalf("forgotten as %s, want the same fence and attempt without result or digests", show(gone))
 		}
 		e.wantStored(gone)
 	}},

@@ -143,7 +143,7 @@ func tripsLostRace(e *env, newCaller func(T, storage.Store) Caller) {
 		if c.Method == Replace && c.Index == 0 {
 			winner := request("a", 2)
 			if f, err := e.store.Replace(e.Context(), []claim.Swap{swapOf(claim.TakeOver, rec, &winner)}); err != nil || !f[0].Applied {
-				return Fault{Before: fmt.Errorf("the winner did not win: %+v, %w", f, err)}
+				return Fault{Before: fmt.Errorf("the competing takeover was not applied: %+v, %w", f, err)}
 			}
 		}
 		return Fault{}

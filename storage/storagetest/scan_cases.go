@@ -74,7 +74,7 @@ var scanCases = []testCase{
 			return nil
 		})
 		if !errors.Is(err, context.Canceled) {
-			e.Fatalf("%d calls after the end and error %v, want %v", calls, err, context.Canceled)
+			e.Fatalf("%d calls and error %v after cancellation, want %v", calls, err, context.Canceled)
 		}
 	}},
 	{"scan/while-others-write", func(e *env) {

@@ -68,19 +68,19 @@ func slideWithDuplicates(e *env) {
 		e.clock.Advance(testRetention / perRetention)
 		answers, err := Claim(e.Context(), e.store, []claim.Request{again, plain})
 		if err != nil || answers[0].Decision != claim.Duplicate || !answers[0].Completion.Same(done.Completion) {
-			e.Fatalf("answered %+v, error %v", answers, err)
+			e.Fatalf("answers = %+v, error %v; want a Duplicate with the stored result", answers, err)
 		}
 		if e.now() < fixed.ExpiresAt && answers[1].ExpiresAt != fixed.ExpiresAt {
-			e.Fatalf("a consumer that does not slide is answered %+v", answers[1])
+			e.Fatalf("answer without sliding = %+v, want the original expiry", answers[1])
 		}
 	}
 	rec := e.get(done.Key)[0].Record
 	if writes := rec.Version - done.Version; writes < retentions || writes > perRetention*retentions/2 {
-		e.Fatalf("%d writes for %d duplicates", writes, perRetention*retentions)
+		e.Fatalf("%d writes for %d duplicates, want at least one per retention and at most one per two duplicates", writes, perRetention*retentions)
 	}
 	e.goTo(rec.ExpiresAt)
 	answers, err := Claim(e.Context(), e.store, []claim.Request{again})
 	if err != nil || answers[0].Decision != claim.Granted {
-		e.Fatalf("forgotten, but answered %+v, error %v", answers, err)
+		e.Fatalf("claim after expiry = %+v, error %v; want Granted", answers, err)
 	}
 }

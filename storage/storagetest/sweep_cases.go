@@ -20,7 +20,7 @@ var sweepCases = []testCase{
 		e.wantSwept(1)
 		e.wantAbsent(rec.Key)
 		if again := e.granted(request("a", 1)); again.Fence <= rec.Fence {
-			e.Fatalf("fence %d follows %d over a sweep", again.Fence, rec.Fence)
+			e.Fatalf("fence after a sweep = %d, want above %d", again.Fence, rec.Fence)
 		}
 	}},
 	{"sweep/what-may-go-and-what-never", sweepStates},
@@ -65,7 +65,7 @@ var sweepCases = []testCase{
 		next.Policy.Retention, next.Policy.Window = time.Minute, time.Second
 		rec := e.mustApply(e.replace(swapOf(claim.BeginAnew, gone, &next)))
 		if rec.ExpiresAt >= gone.ExpiresAt {
-			e.Fatalf("recreated as %s", show(rec))
+			e.Fatalf("recreated as %s, want an earlier expiry than before", show(rec))
 		}
 		e.goTo(rec.ExpiresAt.Add(e.grace) - 1)
 		e.wantSwept(0)
@@ -129,7 +129,7 @@ func (e *env) sweepStep(s storage.Sweep) storage.Swept {
 	case err != nil:
 		e.Fatalf("Sweep: %v", err)
 	case swept.Looked > s.Limit || swept.Deleted > swept.Due || swept.Due > swept.Looked || swept.Deleted < 0:
-		e.Fatalf("limit %d, but looked at %d, of which %d are due and %d deleted", s.Limit, swept.Looked, swept.Due, swept.Deleted)
+		e.Fatalf("limit %d, but scanned %d, of which %d are due and %d deleted", s.Limit, swept.Looked, swept.Due, swept.Deleted)
 	case swept.Now != e.now():
 		e.Fatalf("Sweep: store time is %v, want %v", swept.Now.Std(), e.clock.Now())
 	}
@@ -249,7 +249,7 @@ func sweepDry(e *env) {
 			for n := 0; n == 0 || step.Cursor != nil; n++ {
 				swept := e.sweepStep(step)
 				if swept.Deleted != 0 || swept.Due > swept.Looked || (swept.Due > 0) != (swept.OldestDue != 0) {
-					e.Fatalf("a dry run: %+v", swept)
+					e.Fatalf("dry run = %+v, want nothing deleted, and OldestDue set exactly if records are due", swept)
 				}
 				if swept.Due > 0 && swept.OldestDue != recs[0].Record.ExpiresAt {
 					e.Fatalf("the oldest expired at %v, want %v", swept.OldestDue.Std(), recs[0].Record.ExpiresAt.Std())
@@ -267,13 +267,13 @@ func sweepDry(e *env) {
 	e.goTo(recs[0].Record.ExpiresAt.Add(e.grace))
 	for _, limit := range []int{7, storage.SweepLimitMax} {
 		if got := dry(limit); got != n {
-			e.Fatalf("%d of %d are due in steps of %d", got, n, limit)
+			e.Fatalf("%d records are due, want %d, in steps of %d", got, n, limit)
 		}
 	}
 	e.wantStored(recs[0].Record)
 	e.wantSwept(n)
 	if got := dry(100); got != 0 {
-		e.Fatalf("%d are due after a sweep", got)
+		e.Fatalf("%d records are due after a sweep, want 0", got)
 	}
 	e.wantStored(young)
 }
@@ -297,7 +297,7 @@ func sweepAfter(e *env) {
 		}
 	}
 	if scanned != n || deleted != n {
-		e.Fatalf("looked at %d records and deleted %d, want %d", scanned, deleted, n)
+		e.Fatalf("scanned %d records and deleted %d, want %d", scanned, deleted, n)
 	}
 	e.wantStored(old)
 	e.wantSwept(1)
@@ -317,7 +317,7 @@ func sweepSteps(e *env) {
 		e.Fatalf("swept %d of %d in steps of %d", got, n, limit)
 	}
 	if steps < n/limit {
-		e.Fatalf("%d records in %d steps of at most %d", n, steps, limit)
+		e.Fatalf("swept %d records in only %d steps, although the limit is %d", n, steps, limit)
 	}
 	e.wantStored(kept)
 	for i := range recs {

@@ -88,10 +88,10 @@ type betweenCase struct {
 func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(*env, claim.Record), setHook func(storage.Store, func())) {
 	b.Helper()
 	model := &env{T: b.T, clock: b.clock, grace: b.grace, store: NewModel(b.clock.Now, b.grace)}
-	began := b.now()
+	start := b.now()
 	var recs [2]claim.Record
 	for i, e := range []*env{b.env, model} {
-		b.goTo(began)
+		b.goTo(start)
 		recs[i] = build(e, e.granted(request("a", 1)))
 	}
 	b.goTo(recs[0].ExpiresAt.Add(b.grace) + b.late)
@@ -101,7 +101,7 @@ func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(
 	b.sweepAll(storage.SweepLimitMax, func() {})
 	if !done { // the sweep may skip the hook only if the record was not due yet
 		if b.late >= 0 {
-			b.Fatalf("%s: nothing was found", b.what)
+			b.Fatalf("%s: the sweep did not find the due record", b.what)
 		}
 		setHook(b.store, nil)
 		do()
@@ -120,7 +120,7 @@ func (b *betweenCase) compare(model *env, was claim.Record) {
 	b.Helper()
 	got, want := b.get(key("a"))[0].Record, model.get(key("a"))[0].Record
 	if got.State != claim.Absent && got.AttemptID != was.AttemptID && got.Fence <= was.Fence {
-		b.Errorf("%s: fence %d follows %d", b.what, got.Fence, was.Fence)
+		b.Errorf("%s: fence = %d, want above %d", b.what, got.Fence, was.Fence)
 	}
 	if got.State != want.State || got.AttemptID != want.AttemptID || got.ExpiresAt != want.ExpiresAt || got.LeaseUntil != want.LeaseUntil || got.Attempt != want.Attempt {
 		b.Errorf("%s: it is stored as %s\nthe model has %s", b.what, show(got), show(want))

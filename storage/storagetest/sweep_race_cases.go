@@ -44,7 +44,7 @@ func sweepRevived(e *env) {
 	// A second sweep deletes any records that the first one passed over.
 	deleted += e.sweepAll(storage.SweepLimitMax, func() {})
 	if deleted+len(revived) != n {
-		e.Fatalf("%d deleted and %d revived of %d", deleted, len(revived), n)
+		e.Fatalf("%d deleted and %d revived, want %d in total", deleted, len(revived), n)
 	}
 }
 

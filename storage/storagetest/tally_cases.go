@@ -50,7 +50,7 @@ var tallyCases = []testCase{
 		rec, steps := e.granted(request("b", 1)), 1
 		got := e.tally(storage.TenantStep{Tenant: testTenant, Limit: 2, Unfinished: true}, func() { steps++ })
 		if got[rec.Key.Consumer] != (storage.Counts{Live: 1}) || steps > 2 {
-			e.Fatalf("%+v in %d steps", got, steps)
+			e.Fatalf("counts = %+v in %d steps, want 1 live record in at most 2", got, steps)
 		}
 		step := storage.TenantStep{Tenant: testTenant, Limit: 1, Unfinished: true, Cursor: []byte("nonsense")}
 		if _, err := e.store.Tally(e.Context(), step); !errors.Is(err, storage.ErrCursor) {
@@ -87,7 +87,7 @@ var tallyCases = []testCase{
 			e.granted(requestFor(claim.Key{Tenant: testTenant, Consumer: "z", EventID: fmt.Sprint(added)}, 1))
 		})
 		if got["stays"].Keys != n || got["stays"].Live != n {
-			e.Fatalf("%+v of %d records that were there all the time", got["stays"], n)
+			e.Fatalf("counts = %+v, want the %d live records that existed throughout", got["stays"], n)
 		}
 	}},
 }
@@ -301,7 +301,7 @@ func (e *env) wantBadStepsRejected(call func(storage.TenantStep) (cursor []byte,
 	}
 	for _, limit := range []int{-1, 0, storage.TenantStepMax + 1} {
 		if _, err := call(storage.TenantStep{Tenant: 1, Limit: limit}); err == nil {
-			e.Errorf("limit %d was taken", limit)
+			e.Errorf("invalid limit %d was accepted", limit)
 		}
 	}
 	cursor, err := call(storage.TenantStep{Tenant: 1, Limit: 1})

@@ -15,7 +15,7 @@ var transitionCases = []testCase{
 		for _, t := range []claim.Transition{complete(unstored, result("one")), extend(unstored, time.Minute), release(unstored), abandon(unstored)} {
 			f := e.transition(t)[0]
 			if f.Applied || f.Record.State != claim.Absent {
-				e.Fatalf("kind %d made %s of nothing", t.Kind, show(f.Record))
+				e.Fatalf("transition kind %d on an absent key returned %s, want it absent and not applied", t.Kind, show(f.Record))
 			}
 		}
 		e.wantAbsent(key("a"))
@@ -25,7 +25,7 @@ var transitionCases = []testCase{
 		e.goTo(rec.ExpiresAt + 1)
 		done := e.mustApply(e.transition(complete(rec, result("late"))))
 		if done.State != claim.Completed || done.ExpiresAt != e.now().Add(testWindow) {
-			e.Fatalf("late completion stored %s", show(done))
+			e.Fatalf("late completion stored %s, want it completed and kept for one window", show(done))
 		}
 		e.wantStored(done)
 		req := request("a", 2)
@@ -99,7 +99,7 @@ var transitionCases = []testCase{
 			req = request("a", 2+n)
 			rec = e.mustApply(e.replace(swapOf(claim.TakeOver, rec, &req)))
 			if rec.Takeover != claim.LeaseLapsed || rec.Abandoned || rec.Policy.AttemptsMax != rec.Attempt {
-				e.Fatalf("the second attempt that may run is %s", show(rec))
+				e.Fatalf("takeover stored %s, want the cause LeaseLapsed and the attempt cap just reached", show(rec))
 			}
 			rec = e.mustApply(e.transition(abandon(rec)))
 			e.wantStored(rec)

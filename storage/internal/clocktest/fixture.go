@@ -96,13 +96,13 @@ func (f *Fixture) Expect(event string, want claim.Decision, options ...func(*cla
 	f.Must(err)
 	a := answers[0]
 	if a.Decision != want || max(a.Lease, a.RetryAfter) > Lease || a.Age < 0 {
-		f.t.Fatalf("%s: %+v, want %v", event, a, want)
+		f.t.Fatalf("%s: answer = %+v, want %v with no duration above the lease and no negative age", event, a, want)
 	}
 	if want != claim.Granted {
 		return a
 	}
 	if last := f.grants[event].Fence; a.Fence <= last {
-		f.t.Errorf("%s: token %d after %d", event, a.Fence, last)
+		f.t.Errorf("%s: token %d, want above the previous %d", event, a.Fence, last)
 	}
 	f.grants[event] = claim.Transition{Key: r.Key, Attempt: r.Attempt, Fence: a.Fence, Lease: Lease}
 	return a
@@ -118,7 +118,7 @@ func (f *Fixture) ApplyTransition(event string, kind claim.TransitionKind) {
 	replies, err := storagetest.Move(f.t.Context(), f.Store, []claim.Transition{t})
 	f.Must(err)
 	if r := replies[0]; r.Status != claim.OK || kind == claim.Extend && (r.Lease-Lease).Abs() > time.Minute {
-		f.t.Fatalf("%s: %+v", event, r)
+		f.t.Fatalf("%s: reply = %+v, want OK, and a full lease after Extend", event, r)
 	}
 }
 

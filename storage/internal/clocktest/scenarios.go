@@ -87,7 +87,7 @@ func repair(f *Fixture, jump func(time.Duration)) {
 	f.Expect("swept", claim.Granted, Recorded)
 	f.Pass(Retention + 2*time.Hour)
 	if n := f.SweepAll(); n != 1 {
-		f.t.Fatalf("swept %d records", n)
+		f.t.Fatalf("swept %d records, want 1", n)
 	}
 	f.Expect("during", claim.Granted, Recorded)
 	f.Expect("crashed", claim.Granted)
@@ -101,7 +101,7 @@ func repair(f *Fixture, jump func(time.Duration)) {
 		f.Pass(2 * storetime.SteadyMin)
 	}
 	if stats, err := f.Stats(ctx); err != nil || !stats.ClockBehind || !stats.ClockSuspect {
-		f.t.Errorf("stats: %+v, %v", stats, err)
+		f.t.Errorf("Stats = %+v, %v; want ClockBehind and ClockSuspect", stats, err)
 	}
 	f.expectWrongDirection(f.ConfirmTime(ctx))
 	f.Must(f.RepairTime(ctx))
