@@ -65,7 +65,7 @@ func runWindowCases(t *testing.T, rows []windowCase) {
 	}
 }
 
-// refused returns the sorted names of the settings that err rejects.
+// rejectedSettings returns the sorted names of the settings that err rejects.
 func rejectedSettings(t *testing.T, err error) (out []string) {
 	t.Helper()
 	if err == nil {

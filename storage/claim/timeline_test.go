@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// story applies a sequence of calls to one record, as the server and a store do. Its
+// scriptedRecord applies a sequence of calls to one record, as the server and a store do. Its
 // String method prints the record's timeline: "number:worker:status" for an attempt, and
 // "action:actor:reason" for an operator action.
 type scriptedRecord struct {
