@@ -13,16 +13,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// nothing is a store that costs nothing: what is measured is sealing alone.
-type nothing struct {
+// noopStore does no work, so that a benchmark measures only the encryption.
+type noopStore struct {
 	storage.Store
 	found []storage.Found
 }
 
-func (n *nothing) Get(context.Context, []claim.Key) ([]storage.Found, error) {
+func (n *noopStore) Get(context.Context, []claim.Key) ([]storage.Found, error) {
 	return clone(n.found), nil
 }
-func (n *nothing) Transition(_ context.Context, ts []claim.Transition) ([]storage.Found, error) {
+func (n *noopStore) Transition(_ context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	for i := range ts {
 		n.found[i].Record = claim.Record{Key: ts[i].Key, State: claim.Completed, AttemptID: ts[i].Attempt, Completion: ts[i].Completion}
 	}
@@ -31,7 +31,7 @@ func (n *nothing) Transition(_ context.Context, ts []claim.Transition) ([]storag
 
 func clone(found []storage.Found) []storage.Found { return append([]storage.Found(nil), found...) }
 
-// benchBody is like JSON: it shrinks, but not to nothing.
+// benchBody returns n bytes of partly compressible JSON-like text, or of random data.
 func benchBody(n int, text bool) []byte {
 	r := rand.New(rand.NewPCG(1, uint64(n)))
 	b := make([]byte, 0, n+64)
@@ -45,14 +45,14 @@ func benchBody(n int, text bool) []byte {
 	return b[:n]
 }
 
-// BenchmarkSealing is what sealing adds to a completion and to a duplicate.
-func BenchmarkSealing(b *testing.B) {
+// Measures what encryption adds to a completion and to the read of a duplicate.
+func BenchmarkSealingOverhead(b *testing.B) {
 	for _, size := range []int{100, 4 << 10, 256 << 10} {
 		for kind, text := range map[string]bool{"text": true, "random": false} {
 			c := claim.Completion{Outcome: claim.Succeeded, ContentType: "application/json", Body: benchBody(size, text)}.Summed()
 			t := []claim.Transition{{Kind: claim.Complete, Key: key(1, "own", "order-1"), Attempt: attempt(1), Completion: &c}}
-			inner := &nothing{found: make([]storage.Found, 1)}
-			s, err := New(Config{Store: inner, Keys: anyKeys{}})
+			inner := &noopStore{found: make([]storage.Found, 1)}
+			s, err := New(Config{Store: inner, Keys: derivedKeys{}})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -77,26 +77,25 @@ func BenchmarkSealing(b *testing.B) {
 	}
 }
 
-// BenchmarkStore is one-shot claims and their duplicates on an embedded store in
-// memory, 50 in a call, with and without sealing.
-func BenchmarkStore(b *testing.B) {
+// Measures one-shot claims and reads of their duplicates, 50 per call, on an in-memory store.
+func BenchmarkPebbleWithAndWithoutSealing(b *testing.B) {
 	const batch = 50
 	for _, size := range []int{100, 4 << 10, 256 << 10} {
 		for _, plain := range []bool{true, false} {
 			driver := openPebble(b, vfs.NewMem(), time.Now, time.Hour)
-			s, err := New(Config{Store: driver, Keys: anyKeys{}, WritePlain: plain})
+			s, err := New(Config{Store: driver, Keys: derivedKeys{}, WritePlain: plain})
 			if err != nil {
 				b.Fatal(err)
 			}
 			c := claim.Completion{Outcome: claim.Succeeded, Body: benchBody(size, true)}.Summed()
-			made := 0
+			events := 0
 			b.Run(fmt.Sprintf("record/%d/plain=%v", size, plain), func(b *testing.B) {
 				for b.Loop() {
 					reqs := make([]claim.Request, batch)
 					for i := range reqs {
-						reqs[i] = request(key(1, "own", fmt.Sprint(made)), 1)
+						reqs[i] = request(key(1, "own", fmt.Sprint(events)), 1)
 						reqs[i].Record = &c
-						made++
+						events++
 					}
 					if _, err := s.InsertOrGet(b.Context(), reqs); err != nil {
 						b.Fatal(err)

@@ -16,20 +16,19 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// mode is whether new results are sealed.
-type mode bool
+// plaintextMode is true if new results are stored unencrypted.
+type plaintextMode bool
 
 const (
-	sealing mode = false
-	plainly mode = true
+	writeSealed plaintextMode = false
+	writePlain  plaintextMode = true
 )
 
-// measured counts bytes as the suites expect them, which see plain records: a
-// Tally of sealed ones says what is stored, and that is another number. All else
-// is the store's own.
-type measured struct{ *Store }
+// plainTallyStore makes Tally count plaintext bytes, as the conformance suites expect. The real
+// Tally counts stored bytes, which include the encryption overhead.
+type plainTallyStore struct{ *Store }
 
-func (m measured) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
+func (m plainTallyStore) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	out, err := m.Store.Tally(ctx, step)
 	if err != nil || step.Unfinished {
 		return out, err
@@ -42,7 +41,7 @@ func (m measured) Tally(ctx context.Context, step storage.TenantStep) (storage.T
 		out.Counts[consumer] = c
 	}
 	if out.Cursor != nil {
-		return out, nil // all of it comes with the last step
+		return out, nil // the last step reports all the bytes
 	}
 	err = m.Scan(ctx, func(k claim.Key) error {
 		found, err := m.Get(ctx, []claim.Key{k})
@@ -69,36 +68,36 @@ func (m measured) Tally(ctx context.Context, step storage.TenantStep) (storage.T
 	return out, err
 }
 
-func over(t storagetest.T, inner storage.Store, m mode) storage.Store {
+func wrapStore(t storagetest.T, inner storage.Store, m plaintextMode) storage.Store {
 	t.Helper()
-	s, err := New(Config{Store: inner, Keys: anyKeys{}, WritePlain: bool(m)})
+	s, err := New(Config{Store: inner, Keys: derivedKeys{}, WritePlain: bool(m)})
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	return measured{s}
+	return plainTallyStore{s}
 }
 
-func overPebble(m mode) storagetest.Opener {
+func overPebble(m plaintextMode) storagetest.Opener {
 	return func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		t.Helper()
-		return over(t, openPebble(t, vfs.NewMem(), clock.Now, grace), m)
+		return wrapStore(t, openPebble(t, vfs.NewMem(), clock.Now, grace), m)
 	}
 }
 
-func overModel(m mode) storagetest.Opener {
+func overModel(m plaintextMode) storagetest.Opener {
 	return func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		t.Helper()
-		return over(t, storagetest.NewModel(clock.Now, grace), m)
+		return wrapStore(t, storagetest.NewModel(clock.Now, grace), m)
 	}
 }
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, open := range map[string]storagetest.Opener{
-		"pebble": overPebble(sealing), "pebble, plain": overPebble(plainly), "model": overModel(sealing),
+		"pebble": overPebble(writeSealed), "pebble, plain": overPebble(writePlain), "model": overModel(writeSealed),
 	} {
 		if name == "pebble, plain" && os.Getenv("WARIFU_SOAK") == "" {
-			continue // histories have it
+			continue // the random histories cover plaintext mode
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -107,34 +106,33 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// TestHistories: sealed, plain, and with sealing turned on and off by restarts,
-// the same answers.
-func TestHistories(t *testing.T) {
+// The backend "on, off" toggles encryption at every restart.
+func TestRandomHistoriesMatchWithSealingOnOrOff(t *testing.T) {
 	t.Parallel()
 	storagetest.Histories(t, map[string]storagetest.Backend{
-		"pebble":  {Open: overPebble(sealing), FencesFloat: true},
-		"model":   {Open: overModel(sealing), Reopen: switched(func(mode) mode { return sealing })},
-		"on, off": {Open: overModel(plainly), Reopen: switched(func(m mode) mode { return !m })},
+		"pebble":  {Open: overPebble(writeSealed), FencesFloat: true},
+		"model":   {Open: overModel(writeSealed), Reopen: reopenWithMode(func(plaintextMode) plaintextMode { return writeSealed })},
+		"on, off": {Open: overModel(writePlain), Reopen: reopenWithMode(func(m plaintextMode) plaintextMode { return !m })},
 	})
 }
 
-func switched(next func(mode) mode) func(storagetest.T, storage.Store, *storagetest.Clock, time.Duration) storage.Store {
+func reopenWithMode(next func(plaintextMode) plaintextMode) func(storagetest.T, storage.Store, *storagetest.Clock, time.Duration) storage.Store {
 	return func(t storagetest.T, s storage.Store, _ *storagetest.Clock, _ time.Duration) storage.Store {
 		t.Helper()
 		old := s.(measured)
-		return over(t, old.Store.Store.(*storagetest.Model).Reopen(), next(mode(old.plain)))
+		return wrapStore(t, old.Store.Store.(*storagetest.Model).Reopen(), next(plaintextMode(old.plain)))
 	}
 }
 
-// TestTallyCountsWhatIsStored: a quota of bytes is one of stored bytes.
-func TestTallyCountsWhatIsStored(t *testing.T) {
+// Storage quotas apply to stored bytes.
+func TestTallyCountsEncryptedBytes(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	c := result(fmt.Sprintf("%0100d", 7))
-	b.completed(b.Store, key(1, "own", "e"), c)
+	b := newFixture(t)
+	c := successWithBody(fmt.Sprintf("%0100d", 7))
+	b.claimAndComplete(b.Store, key(1, "own", "e"), c)
 	tally, err := b.Tally(t.Context(), storage.TenantStep{Tenant: 1, Limit: 10})
-	raw := b.get(b.inner, key(1, "own", "e")).Record
+	raw := b.get(b.rawStore, key(1, "own", "e")).Record
 	if want := codec.RecordBytes(&raw, int64(len(raw.Completion.Body))); err != nil || tally.Counts["own"].Bytes != want || len(raw.Completion.Body) != 100+Overhead {
-		t.Errorf("%v, %+v, want %d bytes", err, tally.Counts, want)
+		t.Errorf("Tally = %v, %+v, want %d bytes, including the envelope", err, tally.Counts, want)
 	}
 }

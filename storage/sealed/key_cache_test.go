@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-func (b *bench) load(since registry.Revision) registry.Changes {
+func (b *fixture) load(since registry.Revision) registry.Changes {
 	b.t.Helper()
 	c, err := b.reg.Load(b.t.Context(), since)
 	if err != nil {
@@ -16,49 +16,47 @@ func (b *bench) load(since registry.Revision) registry.Changes {
 	return c
 }
 
-// TestUpdateKeepsTheNewer: what a sync loaded before the ring looked itself, all
-// of it or only what had changed, does not take back what that has found.
-func TestUpdateKeepsTheNewer(t *testing.T) {
+// The server's reload loop can deliver a full or incremental snapshot that it loaded before the
+// ring's own latest read of the registry.
+func TestStaleUpdateDoesNotOverwriteNewerKeys(t *testing.T) {
 	t.Parallel()
 	for name, full := range map[string]bool{"all": true, "changes": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := setup(t)
-			late := func(c registry.Changes) {
+			b := newFixture(t)
+			applyStale := func(c registry.Changes) {
 				c.Full = full
 				b.ring.Update(c)
 			}
-			first := b.load(0)
-			k, c := key(1, "own", "e"), result("a result")
-			b.completed(b.Store, k, c)
-			sealedOnce := b.load(0)
-			late(first)
+			beforeAnyKey := b.load(0)
+			k, c := key(1, "own", "e"), successWithBody("a result")
+			b.claimAndComplete(b.Store, k, c)
+			afterFirstKey := b.load(0)
+			applyStale(beforeAnyKey)
 			if _, own, ok := b.ring.cache.Load().keysForWrite(1, "own"); !ok || len(own) != 1 {
-				t.Errorf("the first key is forgotten: %+v", own)
+				t.Errorf("the consumer's keys = %+v, want the first key to remain", own)
 			}
-			if err := b.ring.Shred(t.Context(), 1, "own", 0, why()); err != nil {
+			if err := b.ring.Shred(t.Context(), 1, "own", 0, auditReason()); err != nil {
 				t.Fatal(err)
 			}
-			late(sealedOnce)
-			b.wantGone(b.Store, k, c) // and not back
+			applyStale(afterFirstKey)
+			b.wantShredded(b.Store, k, c) // the stale update has not revived the key
 			if len(b.ring.mu.secrets) != 0 {
 				t.Error("a shredded key is in memory again")
 			}
 			later := key(1, "x", "later")
-			b.completed(b.Store, later, c)
-			late(sealedOnce)
-			b.want(b.Store, later, c)
+			b.claimAndComplete(b.Store, later, c)
+			applyStale(afterFirstKey)
+			b.wantResult(b.Store, later, c)
 		})
 	}
 }
 
-// TestLateUpdateRevivesNobody: a row that was deleted stays so, and one that was
-// declared meanwhile is not forgotten.
-func TestLateUpdateRevivesNobody(t *testing.T) {
+func TestStaleUpdateDoesNotUndoConsumerChanges(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	b.completed(b.Store, key(1, "own", "e"), result("a result"))
-	late := b.load(0)
+	b := newFixture(t)
+	b.claimAndComplete(b.Store, key(1, "own", "e"), successWithBody("a result"))
+	stale := b.load(0)
 	row := *b.ring.cache.Load().consumers.Get(owner{1, "own"})
 	b.apply(registry.Change{
 		ID: registry.ID{2}, Audit: []registry.AuditEntry{{Actor: "test", Action: "change"}},
@@ -67,104 +65,100 @@ func TestLateUpdateRevivesNobody(t *testing.T) {
 	if err := b.ring.refresh(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	b.ring.Update(late)
+	b.ring.Update(stale)
 	table := b.ring.cache.Load()
 	if _, ok := table.keys(owner{1, "own"}); ok {
 		t.Error("a deleted consumer is back")
 	}
 	if o, _, ok := table.keysForWrite(1, "own"); !ok || o != (owner{tenant: 1}) {
-		t.Errorf("its results are sealed with the keys of %s", o)
+		t.Errorf("the deleted consumer's results use the keys of %s, want the tenant's", o)
 	}
 	if _, ok := table.keys(owner{1, "new"}); !ok {
 		t.Error("a new consumer is forgotten")
 	}
-	// Everything, as of now, has no tombstones, and none is kept for it.
+	// A current full snapshot has no tombstones, so the cache drops its own.
 	b.ring.Update(b.load(0))
 	if n := b.ring.cache.Load().consumers.Len(); n != 2+1-1 {
-		t.Errorf("%d rows are kept", n)
+		t.Errorf("%d consumers are cached, want 2 (one added, one deleted)", n)
 	}
 }
 
-// TestTheRegistryGoesBack to a backup: what it does not know any more is gone
-// here too, whether the loop or the ring itself is the first to find out.
-func TestTheRegistryGoesBack(t *testing.T) {
+// After a restore from backup, the ring drops keys that the registry no longer has. It learns of
+// the restore from the server's reload loop (Update) or from its own refresh.
+func TestRegistryRestoreDropsCachedKeys(t *testing.T) {
 	t.Parallel()
-	look := func(b *bench) {
+	refresh := func(b *fixture) {
 		b.t.Helper()
 		if err := b.ring.refresh(b.t.Context()); err != nil {
 			b.t.Fatal(err)
 		}
 	}
-	for name, find := range map[string]func(*bench, registry.Changes){
-		"the loop":                  func(b *bench, back registry.Changes) { b.ring.Update(back) },
-		"a look":                    func(b *bench, _ registry.Changes) { look(b) },
-		"a look, and then the loop": func(b *bench, back registry.Changes) { look(b); b.ring.Update(back) },
-		"the loop, and then a look": func(b *bench, back registry.Changes) { b.ring.Update(back); look(b) },
+	for name, detectRestore := range map[string]func(*fixture, registry.Changes){
+		"the loop":                     func(b *fixture, back registry.Changes) { b.ring.Update(back) },
+		"a refresh":                    func(b *fixture, _ registry.Changes) { refresh(b) },
+		"a refresh, and then the loop": func(b *fixture, back registry.Changes) { refresh(b); b.ring.Update(back) },
+		"the loop, and then a refresh": func(b *fixture, back registry.Changes) { b.ring.Update(back); refresh(b) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := setup(t)
-			gone := &switchable{Registry: b.reg}
-			b.reg = gone
+			b := newFixture(t)
+			replaceable := &replaceableRegistry{Registry: b.reg}
+			b.reg = replaceable
 			b.ring = b.newRing(b.kms)
-			b.Store = b.over(b.ring)
-			b.completed(b.Store, key(1, "own", "e"), result("a result"))
-			b.completed(b.Store, key(1, "x", "e"), result("a result"))
+			b.Store = b.storeWithKeys(b.ring)
+			b.claimAndComplete(b.Store, key(1, "own", "e"), successWithBody("a result"))
+			b.claimAndComplete(b.Store, key(1, "x", "e"), successWithBody("a result"))
 			now := b.load(0)
 			b.ring.Update(now)
-			gone.Registry = setup(t).reg // as it was before any key
-			back := b.load(now.Revision)
-			if !back.Full || back.Revision >= now.Revision {
-				t.Fatalf("%+v did not go back from %d", back, now.Revision)
+			replaceable.Registry = newFixture(t).reg // as it was before any key
+			restored := b.load(now.Revision)
+			if !restored.Full || restored.Revision >= now.Revision {
+				t.Fatalf("%+v did not go back from %d", restored, now.Revision)
 			}
-			find(b, back)
+			detectRestore(b, restored)
 			table := b.ring.cache.Load()
 			if _, own, ok := table.keysForWrite(1, "own"); !ok || len(own) != 0 {
-				t.Errorf("a consumer still has %+v", own)
+				t.Errorf("the consumer's keys = %+v, want none", own)
 			}
 			if _, shared, ok := table.keysForWrite(1, "x"); !ok || len(shared) != 0 || table.revision >= now.Revision {
-				t.Errorf("a tenant still has %+v, at revision %d", shared, table.revision)
+				t.Errorf("the tenant's keys = %+v at revision %d, want none at the restored revision", shared, table.revision)
 			}
-			k, c := key(1, "own", "after"), result("a result") // with a key that is stored where the registry is now
-			b.completed(b.Store, k, c)
-			b.want(b.over(b.newRing(b.kms)), k, c)
-			if b.ring.Update(back); name != "the loop" { // which is one, and hears of it once
+			k, c := key(1, "own", "after"), successWithBody("a result") // needs a new key, stored in the restored registry
+			b.claimAndComplete(b.Store, k, c)
+			b.wantResult(b.storeWithKeys(b.newRing(b.kms)), k, c)
+			if b.ring.Update(restored); name != "the loop" { // the loop delivers a restore only once
 				if _, own, _ := b.ring.cache.Load().keysForWrite(1, "own"); len(own) != 1 {
-					t.Errorf("what was found before the loop had heard of it is lost: %+v", own)
+					t.Errorf("the consumer's keys = %+v, want the new key to survive the delayed update", own)
 				}
 			}
 		})
 	}
 }
 
-// switchable is a registry in whose place another can be put.
-type switchable struct{ registry.Registry }
+type replaceableRegistry struct{ registry.Registry }
 
-// TestTenantsThatGo: a tenant that is gone has no keys, and its
-// completions are stored without bytes.
-func TestTenantsThatGo(t *testing.T) {
+func TestDeletedTenantsCompletionsAreStoredWithoutBodies(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
+	b := newFixture(t)
 	at := b.ring.cache.Load().revision + 1
 	b.ring.Update(registry.Changes{Revision: at, Tenants: []registry.Tenant{{Head: registry.Head{Revision: at, Deleted: true}, ID: 2}}})
 	if _, _, ok := b.ring.cache.Load().keysForWrite(2, "x"); ok {
-		t.Error("there is still somebody to make a key for")
+		t.Error("the cache still has a key owner for the deleted tenant")
 	}
-	shot := request(key(2, "x", "e"), 1)
-	shot.Record = result("a result")
-	rec := b.one(b.InsertOrGet(t.Context(), []claim.Request{shot}))
-	if raw := b.get(b.inner, shot.Key).Record; rec.Completion.Omitted != claim.Unreadable || len(raw.Completion.Body) != 0 {
-		t.Errorf("%+v, stored %+v", rec.Completion, raw.Completion)
+	oneShot := request(key(2, "x", "e"), 1)
+	oneShot.Record = successWithBody("a result")
+	rec := b.onlyRecord(b.InsertOrGet(t.Context(), []claim.Request{oneShot}))
+	if raw := b.get(b.rawStore, oneShot.Key).Record; rec.Completion.Omitted != claim.Unreadable || len(raw.Completion.Body) != 0 {
+		t.Errorf("returned %+v, stored %+v; want an unreadable result with no stored body", rec.Completion, raw.Completion)
 	}
 }
 
-// TestUnreadableRow: a row that cannot be read takes no result away. What was
-// known of it opens still; what was not is unavailable, and not shredded.
-func TestUnreadableRow(t *testing.T) {
+// Cached keys of the row still work. Its other keys count as unavailable, not as shredded.
+func TestUnreadableRegistryRowKeepsItsCachedKeys(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	k, c := key(1, "own", "e"), result("a result")
-	b.completed(b.Store, k, c)
+	b := newFixture(t)
+	k, c := key(1, "own", "e"), successWithBody("a result")
+	b.claimAndComplete(b.Store, k, c)
 	all := b.load(0)
 	damaged := all
 	damaged.Consumers, damaged.Unreadable = nil, nil
@@ -178,16 +172,16 @@ func TestUnreadableRow(t *testing.T) {
 		})
 	}
 	if len(damaged.Unreadable) != 1 {
-		t.Fatal("the row is not there")
+		t.Fatal("the consumer's row is missing from the snapshot")
 	}
 	b.ring.Update(damaged)
-	b.want(b.Store, k, c)
+	b.wantResult(b.Store, k, c)
 	if !b.ring.cache.Load().hasUnreadableRow(1, "own") {
-		t.Error("a key that is not known is said to be gone")
+		t.Error("the row is not marked unreadable, so its unknown keys would count as shredded")
 	}
 	b.ring.Update(all)
 	if b.ring.cache.Load().hasUnreadableRow(1, "own") {
-		t.Error("the row can be read again, and is still doubted")
+		t.Error("the row is still marked unreadable after a good reload")
 	}
-	b.want(b.Store, k, c)
+	b.wantResult(b.Store, k, c)
 }

@@ -18,13 +18,13 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// edited is a store in which somebody has changed what is read.
-type edited struct {
+// tamperedStore applies edit to every completed record that it returns.
+type tamperedStore struct {
 	storage.Store
 	edit func(*claim.Record)
 }
 
-func (e edited) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+func (e tamperedStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	found, err := e.Store.Get(ctx, keys)
 	for i := range found {
 		e.change(&found[i].Record)
@@ -32,7 +32,7 @@ func (e edited) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 	return found, err
 }
 
-func (e edited) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+func (e tamperedStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	found, err := e.Store.InsertOrGet(ctx, reqs)
 	for i := range found {
 		e.change(&found[i].Record)
@@ -40,7 +40,7 @@ func (e edited) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	return found, err
 }
 
-func (e edited) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+func (e tamperedStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	found, err := e.Store.Transition(ctx, ts)
 	for i := range found {
 		e.change(&found[i].Record)
@@ -48,8 +48,8 @@ func (e edited) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 	return found, err
 }
 
-// List changes the same, though the bodies are not there.
-func (e edited) List(ctx context.Context, l storage.List) (storage.Page, error) {
+// List returns the same edited records as Get, because a listing has no bodies to edit.
+func (e tamperedStore) List(ctx context.Context, l storage.List) (storage.Page, error) {
 	page, err := e.Store.List(ctx, l)
 	for i := range page.Records {
 		full, err := e.Get(ctx, []claim.Key{page.Records[i].Key})
@@ -61,7 +61,7 @@ func (e edited) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	return page, err
 }
 
-func (e edited) change(rec *claim.Record) {
+func (e tamperedStore) change(rec *claim.Record) {
 	if rec.Completion != nil {
 		c := *rec.Completion
 		c.Body, c.Metadata = bytes.Clone(c.Body), slices.Clone(c.Metadata)
@@ -70,79 +70,75 @@ func (e edited) change(rec *claim.Record) {
 	}
 }
 
-// TestNothingMoves: whatever of a sealed result is moved or changed in the store,
-// it is not given out, and the record it is found in stays completed.
-func TestNothingMoves(t *testing.T) {
+func TestMovedOrAlteredResultIsUnreadableButStaysCompleted(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
+	b := newFixture(t)
 	here := key(1, "own", "here")
-	c := result(strings.Repeat("secret ", 200))
-	b.completed(b.Store, here, c)
-	stored := b.get(b.inner, here).Record
-	from := func(k claim.Key) claim.Completion {
-		b.completed(b.Store, k, c)
-		return *b.get(b.inner, k).Record.Completion
+	c := successWithBody(strings.Repeat("secret ", 200))
+	b.claimAndComplete(b.Store, here, c)
+	stored := b.get(b.rawStore, here).Record
+	sealedFor := func(k claim.Key) claim.Completion {
+		b.claimAndComplete(b.Store, k, c)
+		return *b.get(b.rawStore, k).Record.Completion
 	}
-	later := *result("later")
+	later := *successWithBody("later")
 	edits := map[string]func(*claim.Record){
-		"of another event":         whole(from(key(1, "own", "there"))),
-		"of a second undeclared":   whole(from(key(1, "another", "here"))),
-		"of an undeclared":         whole(from(key(1, "other", "here"))),
-		"only the body":            func(r *claim.Record) { r.Completion.Body = from(key(1, "own", "body")).Body },
-		"only the digest":          func(r *claim.Record) { r.Completion.ContentType = from(key(1, "own", "digest")).ContentType },
-		"to another attempt":       func(r *claim.Record) { r.AttemptID = attempt(2) },
-		"the digest as the body":   func(r *claim.Record) { r.Completion.Body, _ = digestEnvelope(r.Completion.ContentType) },
-		"plain beside a digest":    func(r *claim.Record) { r.Completion.Body = later.Body },
-		"the outcome":              func(r *claim.Record) { r.Completion.Outcome = claim.Rejected },
-		"the content type":         func(r *claim.Record) { r.Completion.ContentType += "x" },
-		"the metadata":             func(r *claim.Record) { r.Completion.Metadata[0].Value = "w" },
-		"more metadata":            func(r *claim.Record) { r.Completion.Metadata = append(r.Completion.Metadata, claim.Pair{Name: "z"}) },
-		"a body cut off":           func(r *claim.Record) { r.Completion.Body = r.Completion.Body[:len(r.Completion.Body)-1] },
-		"a body cut short":         func(r *claim.Record) { r.Completion.Body = r.Completion.Body[:Overhead-1] },
-		"a content type cut short": func(r *claim.Record) { r.Completion.ContentType = r.Completion.ContentType[:markerLen-1] },
-		"bound to the fence":       func(r *claim.Record) { r.Completion.Body[1] |= flagByFence },
-		"said to be plain":         func(r *claim.Record) { r.Completion.Body[1] &^= flagZstd },
+		"copied from another event":                replaceCompletion(sealedFor(key(1, "own", "there"))),
+		"copied from a second undeclared consumer": replaceCompletion(sealedFor(key(1, "another", "here"))),
+		"copied from an undeclared consumer":       replaceCompletion(sealedFor(key(1, "other", "here"))),
+		"body of another event":                    func(r *claim.Record) { r.Completion.Body = sealedFor(key(1, "own", "body")).Body },
+		"digest of another event":                  func(r *claim.Record) { r.Completion.ContentType = sealedFor(key(1, "own", "digest")).ContentType },
+		"attempt ID changed":                       func(r *claim.Record) { r.AttemptID = attempt(2) },
+		"the digest as the body":                   func(r *claim.Record) { r.Completion.Body, _ = digestEnvelope(r.Completion.ContentType) },
+		"plaintext body with a sealed digest":      func(r *claim.Record) { r.Completion.Body = later.Body },
+		"outcome changed":                          func(r *claim.Record) { r.Completion.Outcome = claim.Rejected },
+		"content type changed":                     func(r *claim.Record) { r.Completion.ContentType += "x" },
+		"metadata changed":                         func(r *claim.Record) { r.Completion.Metadata[0].Value = "w" },
+		"more metadata":                            func(r *claim.Record) { r.Completion.Metadata = append(r.Completion.Metadata, claim.Pair{Name: "z"}) },
+		"body without its last byte":               func(r *claim.Record) { r.Completion.Body = r.Completion.Body[:len(r.Completion.Body)-1] },
+		"body shorter than an envelope":            func(r *claim.Record) { r.Completion.Body = r.Completion.Body[:Overhead-1] },
+		"a content type cut short":                 func(r *claim.Record) { r.Completion.ContentType = r.Completion.ContentType[:markerLen-1] },
+		"bound to the fence":                       func(r *claim.Record) { r.Completion.Body[1] |= flagByFence },
+		"compression flag cleared":                 func(r *claim.Record) { r.Completion.Body[1] &^= flagZstd },
 	}
 	for name, edit := range edits {
-		s, err := New(Config{Store: edited{b.inner, edit}, Keys: b.ring})
+		s, err := New(Config{Store: tamperedStore{b.rawStore, edit}, Keys: b.ring})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Run(name, func(t *testing.T) {
-			b.wantUnread(s, here)
+			b.wantUnreadable(s, here)
 			if n := s.SealStats(); n.Damaged != 3 || n.Opened+n.Unavailable != 0 {
-				t.Errorf("%+v", n)
+				t.Errorf("stats = %+v, want 3 damaged reads and no others", n)
 			}
 		})
 	}
-	// The keys of another tenant are not even looked at: to this one there are none.
-	elsewhere, err := New(Config{Store: edited{b.inner, whole(from(key(2, "own", "here")))}, Keys: b.ring})
+	// Another tenant's keys are never tried, so a result copied from there looks shredded.
+	elsewhere, err := New(Config{Store: tamperedStore{b.rawStore, replaceCompletion(sealedFor(key(2, "own", "here")))}, Keys: b.ring})
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.wantGone(elsewhere, here, c)
-	if got := b.get(b.inner, here).Record; !storagetest.SameRecord(got, stored) {
+	b.wantShredded(elsewhere, here, c)
+	if got := b.get(b.rawStore, here).Record; !storagetest.SameRecord(got, stored) {
 		t.Fatal("the test has changed the store")
 	}
-	b.want(b.Store, here, c)
+	b.wantResult(b.Store, here, c)
 }
 
-func whole(c claim.Completion) func(*claim.Record) {
+func replaceCompletion(c claim.Completion) func(*claim.Record) {
 	return func(r *claim.Record) {
 		r.Completion.Body, r.Completion.ContentType, r.Completion.Sum = c.Body, c.ContentType, c.Sum
 	}
 }
 
-// TestEveryByteCounts flips each byte of a stored body and of a stored content
-// type in turn.
-func TestEveryByteCounts(t *testing.T) {
+func TestChangingAnyStoredByteIsDetected(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	k, c := key(1, "other", "e"), result("a result")
-	b.completed(b.Store, k, c)
-	stored := b.get(b.inner, k).Record.Completion
+	b := newFixture(t)
+	k, c := key(1, "other", "e"), successWithBody("a result")
+	b.claimAndComplete(b.Store, k, c)
+	stored := b.get(b.rawStore, k).Record.Completion
 	read := func(edit func(*claim.Record)) storage.Found {
-		s, err := New(Config{Store: edited{b.inner, edit}, Keys: b.ring})
+		s, err := New(Config{Store: tamperedStore{b.rawStore, edit}, Keys: b.ring})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -152,7 +148,7 @@ func TestEveryByteCounts(t *testing.T) {
 		f := read(func(r *claim.Record) { r.Completion.Body[i] ^= 0x10 })
 		got := f.Record.Completion
 		if f.Err != nil || got.Omitted != claim.Unreadable || got.Body != nil || got.Sum != c.Sum {
-			t.Fatalf("byte %d of the body: %v, %+v", i, f.Err, got)
+			t.Fatalf("byte %d of the body: %v, %+v; want unreadable with the digest intact", i, f.Err, got)
 		}
 	}
 	for i := len(sealedPrefix); i < len(stored.ContentType); i++ {
@@ -161,61 +157,63 @@ func TestEveryByteCounts(t *testing.T) {
 			ct[i] ^= 0x02
 			r.Completion.ContentType = string(ct)
 		})
-		// Where the key's ID stands, another key is asked for, which is not there.
-		gone := f.Err == nil && f.Record.Completion.Omitted == claim.Shredded && i < len(sealedPrefix)+8
+		// A change in the key ID refers to a key that does not exist, which looks like shredding.
+		shredded := f.Err == nil && f.Record.Completion.Omitted == claim.Shredded && i < len(sealedPrefix)+8
 		got := f.Record.Completion
-		if !gone && (f.Err != nil || got.Omitted != claim.Unreadable || got.Body != nil || got.Sum == c.Sum) {
-			t.Fatalf("byte %d of the content type: %v, %+v", i, f.Err, f.Record.Completion)
+		if !shredded && (f.Err != nil || got.Omitted != claim.Unreadable || got.Body != nil || got.Sum == c.Sum) {
+			t.Fatalf("byte %d of the content type: %v, %+v; want unreadable without the digest", i, f.Err, f.Record.Completion)
 		}
 	}
 }
 
-// TestWaysToComplete: every call that can write a result seals it, and binds it
-// to what it knows.
-func TestWaysToComplete(t *testing.T) {
+// The ciphertext is bound to the attempt ID, except that an operator's resolution binds it to the
+// fencing token.
+func TestEveryWritePathSealsTheResult(t *testing.T) {
 	t.Parallel()
-	for name, do := range map[string]func(b *bench, k claim.Key, c *claim.Completion) claim.Record{
-		"one shot": func(b *bench, k claim.Key, c *claim.Completion) claim.Record {
+	for name, do := range map[string]func(b *fixture, k claim.Key, c *claim.Completion) claim.Record{
+		"one shot": func(b *fixture, k claim.Key, c *claim.Completion) claim.Record {
 			r := request(k, 1)
 			r.Record = c
-			return b.one(b.InsertOrGet(b.t.Context(), []claim.Request{r}))
+			return b.onlyRecord(b.InsertOrGet(b.t.Context(), []claim.Request{r}))
 		},
-		"transition": func(b *bench, k claim.Key, c *claim.Completion) claim.Record { return b.completed(b.Store, k, c) },
-		"take over": func(b *bench, k claim.Key, c *claim.Completion) claim.Record {
-			rec := b.one(b.InsertOrGet(b.t.Context(), []claim.Request{request(k, 1)}))
-			rec = b.one(b.Transition(b.t.Context(), []claim.Transition{{Kind: claim.Release, Key: k, Attempt: rec.AttemptID, Fence: rec.Fence}}))
+		"transition": func(b *fixture, k claim.Key, c *claim.Completion) claim.Record {
+			return b.claimAndComplete(b.Store, k, c)
+		},
+		"take over": func(b *fixture, k claim.Key, c *claim.Completion) claim.Record {
+			rec := b.onlyRecord(b.InsertOrGet(b.t.Context(), []claim.Request{request(k, 1)}))
+			rec = b.onlyRecord(b.Transition(b.t.Context(), []claim.Transition{{Kind: claim.Release, Key: k, Attempt: rec.AttemptID, Fence: rec.Fence}}))
 			r := request(k, 2)
 			r.Record = c
-			return b.one(b.Replace(b.t.Context(), []claim.Swap{claim.NewSwap(claim.TakeOver, &rec, &r)}))
+			return b.onlyRecord(b.Replace(b.t.Context(), []claim.Swap{claim.NewSwap(claim.TakeOver, &rec, &r)}))
 		},
-		"on its own grant": func(b *bench, k claim.Key, c *claim.Completion) claim.Record {
+		"on its own grant": func(b *fixture, k claim.Key, c *claim.Completion) claim.Record {
 			r := request(k, 1)
-			rec := b.one(b.InsertOrGet(b.t.Context(), []claim.Request{r}))
+			rec := b.onlyRecord(b.InsertOrGet(b.t.Context(), []claim.Request{r}))
 			r.Record = c
-			return b.one(b.Replace(b.t.Context(), []claim.Swap{claim.NewSwap(claim.RecordOwn, &rec, &r)}))
+			return b.onlyRecord(b.Replace(b.t.Context(), []claim.Swap{claim.NewSwap(claim.RecordOwn, &rec, &r)}))
 		},
-		"resolved": func(b *bench, k claim.Key, c *claim.Completion) claim.Record {
+		"resolved": func(b *fixture, k claim.Key, c *claim.Completion) claim.Record {
 			r := request(k, 1)
 			r.Policy.Hold = true
-			rec := b.one(b.InsertOrGet(b.t.Context(), []claim.Request{r}))
+			rec := b.onlyRecord(b.InsertOrGet(b.t.Context(), []claim.Request{r}))
 			b.clock.Advance(r.Lease)
 			swap := claim.NewSwap(claim.ResolveComplete, &rec, nil)
 			swap.Result = c
-			return b.one(b.Replace(b.t.Context(), []claim.Swap{swap}))
+			return b.onlyRecord(b.Replace(b.t.Context(), []claim.Swap{swap}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := setup(t)
-			k, c := key(1, "own", "e"), result("a result")
+			b := newFixture(t)
+			k, c := key(1, "own", "e"), successWithBody("a result")
 			rec := do(b, k, c)
 			if rec.State != claim.Completed || !rec.Completion.Same(c) || string(rec.Completion.Body) != "a result" {
-				t.Fatalf("answered %+v", rec.Completion)
+				t.Fatalf("returned completion = %+v, want the plaintext result", rec.Completion)
 			}
-			b.want(b.Store, k, c)
-			raw := b.get(b.inner, k).Record.Completion
+			b.wantResult(b.Store, k, c)
+			raw := b.get(b.rawStore, k).Record.Completion
 			if e, err := parseEnvelope(raw.Body); err != nil || e.flags&flagByFence != 0 != (name == "resolved") || raw.Sum == c.Sum {
-				t.Fatalf("stored as %v, %+v", err, e)
+				t.Fatalf("stored envelope = %v, %+v; want the right binding and no plaintext digest", err, e)
 			}
 			if c.ContentType != "text/plain" || string(c.Body) != "a result" {
 				t.Fatalf("the caller's completion was changed: %+v", c)
@@ -224,15 +222,13 @@ func TestWaysToComplete(t *testing.T) {
 	}
 }
 
-// TestLookalikes: a client that stores what looks like an envelope is given just
-// that, whatever it puts beside it.
-func TestLookalikes(t *testing.T) {
+func TestResultThatLooksLikeAnEnvelopeIsReturnedUnchanged(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
+	b := newFixture(t)
 	victim := key(1, "own", "victim")
-	b.completed(b.Store, victim, result("the victim's"))
-	raw := b.get(b.inner, victim).Record.Completion
-	plain, err := New(Config{Store: b.inner, Keys: b.ring, WritePlain: true})
+	b.claimAndComplete(b.Store, victim, successWithBody("the victim's"))
+	raw := b.get(b.rawStore, victim).Record.Completion
+	plain, err := New(Config{Store: b.rawStore, Keys: b.ring, WritePlain: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -243,81 +239,80 @@ func TestLookalikes(t *testing.T) {
 				c := claim.Completion{Outcome: claim.Succeeded, ContentType: contentType, Body: body}.Summed()
 				n++
 				k := key(1, "own", fmt.Sprint(n))
-				b.completed(s, k, &c)
-				b.want(b.Store, k, &c)
-				b.want(plain, k, &c)
+				b.claimAndComplete(s, k, &c)
+				b.wantResult(b.Store, k, &c)
+				b.wantResult(plain, k, &c)
 			}
 		}
 	}
-	// From before sealing was on: never with the reserved byte, which the server refuses.
+	// A result from before encryption was enabled cannot have the reserved byte: the server rejects it.
 	old := claim.Completion{Outcome: claim.Succeeded, ContentType: "text/plain", Body: raw.Body}.Summed()
-	rec := b.one(b.inner.InsertOrGet(t.Context(), []claim.Request{request(key(1, "own", "old"), 1)}))
-	b.one(b.inner.Transition(t.Context(), []claim.Transition{completion(&rec, &old)}))
-	b.want(b.Store, rec.Key, &old)
+	rec := b.onlyRecord(b.rawStore.InsertOrGet(t.Context(), []claim.Request{request(key(1, "own", "old"), 1)}))
+	b.onlyRecord(b.rawStore.Transition(t.Context(), []claim.Transition{completeTransition(&rec, &old)}))
+	b.wantResult(b.Store, rec.Key, &old)
 }
 
-// TestResendsAreRecognised, though no two envelopes are the same, and also where
-// the store has dropped the body.
-func TestResendsAreRecognised(t *testing.T) {
+// No two envelopes are equal, so ciphertexts cannot be compared. The digest also works if the
+// store has dropped the body.
+func TestResentCompletionIsRecognizedByItsDigest(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	k, c := key(1, "own", "e"), result("a result")
-	rec := b.completed(b.Store, k, c)
-	dropped, err := New(Config{Keys: b.ring, Store: edited{b.inner, func(r *claim.Record) { r.Completion = r.Completion.Without(claim.StoreFull) }}})
+	b := newFixture(t)
+	k, c := key(1, "own", "e"), successWithBody("a result")
+	rec := b.claimAndComplete(b.Store, k, c)
+	dropped, err := New(Config{Keys: b.ring, Store: tamperedStore{b.rawStore, func(r *claim.Record) { r.Completion = r.Completion.Without(claim.StoreFull) }}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range []*Store{b.Store, dropped} {
-		shot := request(k, 1)
-		shot.Record = c
-		found := b.one(s.InsertOrGet(t.Context(), []claim.Request{shot}))
-		if a := claim.Decide(&found, &shot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Granted || !a.Recorded {
-			t.Errorf("the same result: %+v", a)
+		oneShot := request(k, 1)
+		oneShot.Record = c
+		found := b.onlyRecord(s.InsertOrGet(t.Context(), []claim.Request{oneShot}))
+		if a := claim.Decide(&found, &oneShot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Granted || !a.Recorded {
+			t.Errorf("the same result: %+v, want granted and recorded", a)
 		}
-		shot.Record = result("another")
-		found = b.one(s.InsertOrGet(t.Context(), []claim.Request{shot}))
-		if a := claim.Decide(&found, &shot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Duplicate || !a.OwnAttempt {
-			t.Errorf("another result: %+v", a)
+		oneShot.Record = successWithBody("another")
+		found = b.onlyRecord(s.InsertOrGet(t.Context(), []claim.Request{oneShot}))
+		if a := claim.Decide(&found, &oneShot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Duplicate || !a.OwnAttempt {
+			t.Errorf("a different result: %+v, want a duplicate of the same attempt", a)
 		}
 	}
-	again := completion(&rec, c)
-	found := b.one(b.Transition(t.Context(), []claim.Transition{again}))
+	again := completeTransition(&rec, c)
+	found := b.onlyRecord(b.Transition(t.Context(), []claim.Transition{again}))
 	if reply, more := again.Explain(&found, claim.FromTime(b.clock.Now())); more || reply.Status != claim.OK {
-		t.Errorf("completed again: %+v", reply)
+		t.Errorf("resent completion = %+v, want OK", reply)
 	}
 	if f := b.get(dropped, k); f.Record.Completion.Omitted != claim.StoreFull || f.Record.Completion.Sum != c.Sum || f.Record.Completion.Body != nil {
-		t.Errorf("dropped: %+v", f.Record.Completion)
+		t.Errorf("completion = %+v, want StoreFull with a digest and no body", f.Record.Completion)
 	}
 }
 
-func TestListing(t *testing.T) {
+func TestListDecryptsTheDigestOnlyWithKeys(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	c := result("a result")
-	b.completed(b.Store, key(1, "own", "a"), c)
+	b := newFixture(t)
+	c := successWithBody("a result")
+	b.claimAndComplete(b.Store, key(1, "own", "a"), c)
 	list := func(s *Store) *claim.Completion {
 		page, err := s.List(t.Context(), storage.List{Tenant: 1, Limit: 10})
 		if err != nil || len(page.Records) != 1 {
-			t.Fatalf("%v, %+v", err, page)
+			t.Fatalf("List = %v, %+v; want one record", err, page)
 		}
 		return page.Records[0].Completion
 	}
 	if got := list(b.Store); !got.Same(c) || got.Omitted != claim.NotOmitted {
-		t.Errorf("%+v", got)
+		t.Errorf("completion = %+v, want the original digest", got)
 	}
-	if got := list(b.over(noKeys{})); got.ContentType != "text/plain" || got.Sum != [32]byte{} || got.Omitted != claim.Unreadable {
-		t.Errorf("without keys: %+v", got)
+	if got := list(b.storeWithKeys(noKeys{})); got.ContentType != "text/plain" || got.Sum != [32]byte{} || got.Omitted != claim.Unreadable {
+		t.Errorf("completion without keys = %+v, want unreadable with no digest", got)
 	}
 }
 
-// TestPlainBytesStayInside: nothing of a result, nor its digest, is in the files
-// of a store. The same bytes written plain are, so the search finds what is there.
-func TestPlainBytesStayInside(t *testing.T) {
+// The plaintext run is the control: it shows that the search finds such bytes.
+func TestStoreFilesContainNoPlaintextResultOrDigest(t *testing.T) {
 	t.Parallel()
 	for _, plain := range []bool{false, true} {
 		t.Run(fmt.Sprint("plain=", plain), func(t *testing.T) {
 			t.Parallel()
-			b := setup(t)
+			b := newFixture(t)
 			fs := vfs.NewMem()
 			driver := openPebble(t, fs, b.clock.Now, claim.SweepGrace)
 			ring, err := NewRing(RingConfig{Registry: driver.Registry(), KEKs: []KEK{b.kms}, Clock: b.clock.Now})
@@ -325,7 +320,7 @@ func TestPlainBytesStayInside(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.reg = driver.Registry()
-			b.apply(tenantOne())
+			b.apply(createTenantOne())
 			s, err := New(Config{Store: driver, Keys: ring, WritePlain: plain})
 			if err != nil {
 				t.Fatal(err)
@@ -334,14 +329,14 @@ func TestPlainBytesStayInside(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			files := filesOf(t, fs, "store")
+			files := readAllFiles(t, fs, "store")
 			for name, canary := range canaries {
 				if bytes.Contains(files, canary) != plain {
-					t.Errorf("%s is in the files: %v", name, !plain)
+					t.Errorf("%s is in the files = %v, want %v", name, !plain, plain)
 				}
 			}
 			if !bytes.Contains(files, []byte("canary-event")) {
-				t.Error("not even the event IDs are in the files: they are not the right ones")
+				t.Error("the event IDs are missing too, so the test read the wrong files")
 			}
 		})
 	}
@@ -349,7 +344,7 @@ func TestPlainBytesStayInside(t *testing.T) {
 
 // writeCanaries completes events with small, large and random results, and
 // returns what must not be found.
-func writeCanaries(b *bench, s *Store) map[string][]byte {
+func writeCanaries(b *fixture, s *Store) map[string][]byte {
 	b.t.Helper()
 	random := rand.New(rand.NewPCG(7, 7))
 	canaries := map[string][]byte{}
@@ -359,15 +354,15 @@ func writeCanaries(b *bench, s *Store) map[string][]byte {
 			body = append(body, byte(random.Uint32()))
 		}
 		c := claim.Completion{Outcome: claim.Succeeded, Body: body}.Summed()
-		b.completed(s, key(1, "own", fmt.Sprint("canary-event-", i)), &c)
+		b.claimAndComplete(s, key(1, "own", fmt.Sprint("canary-event-", i)), &c)
 		canaries[fmt.Sprint("body ", i)] = body[:15]
 		canaries[fmt.Sprint("digest ", i)] = c.Sum[:]
 	}
 	return canaries
 }
 
-// filesOf returns all bytes under a directory.
-func filesOf(t *testing.T, fs vfs.FS, dir string) (all []byte) {
+// readAllFiles returns all bytes under a directory.
+func readAllFiles(t *testing.T, fs vfs.FS, dir string) (all []byte) {
 	t.Helper()
 	names, err := fs.List(dir)
 	if err != nil {
@@ -380,7 +375,7 @@ func filesOf(t *testing.T, fs vfs.FS, dir string) (all []byte) {
 			t.Fatal(err)
 		}
 		if info.IsDir() {
-			all = append(all, filesOf(t, fs, path)...)
+			all = append(all, readAllFiles(t, fs, path)...)
 			continue
 		}
 		f, err := fs.Open(path)
@@ -399,15 +394,15 @@ func filesOf(t *testing.T, fs vfs.FS, dir string) (all []byte) {
 	return all
 }
 
-func TestConfig(t *testing.T) {
+func TestConstructorsReportEveryInvalidField(t *testing.T) {
 	t.Parallel()
 	if _, err := New(Config{}); err == nil || !strings.Contains(err.Error(), "Store") || !strings.Contains(err.Error(), "Keys") {
-		t.Errorf("%v", err)
+		t.Errorf("err = %v, want it to name Store and Keys", err)
 	}
 	if _, err := New(Config{Store: storagetest.NewModel(time.Now, 0), WritePlain: true, Logger: slog.Default()}); err == nil || !strings.Contains(err.Error(), "Clock") {
-		t.Errorf("%v", err)
+		t.Errorf("err = %v, want it to name Clock", err)
 	}
-	k := newKMS("k")
+	k := newFakeKMS("k")
 	_, err := NewRing(RingConfig{CallTimeout: -1, RetryAfter: -1, KEKs: []KEK{k, k}})
 	for _, field := range []string{"Registry", "Clock", "CallTimeout", "RetryAfter", "two KEKs"} {
 		if err == nil || !strings.Contains(err.Error(), field) {
@@ -415,6 +410,6 @@ func TestConfig(t *testing.T) {
 		}
 	}
 	if _, err := NewRing(RingConfig{}); err == nil || !strings.Contains(err.Error(), "at least one") {
-		t.Errorf("%v", err)
+		t.Errorf("err = %v, want it to require at least one KEK", err)
 	}
 }

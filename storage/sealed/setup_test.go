@@ -28,23 +28,23 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// anyKeys has a key for everybody, also for tenants that no registry would take.
-type anyKeys struct{}
+// derivedKeys derives a key for any tenant and consumer, even one that a registry would reject.
+type derivedKeys struct{}
 
-func (anyKeys) DataKey(_ context.Context, tenant claim.TenantID, consumer string) (DataKey, error) {
-	return anyKey(tenant, consumer, 7), nil
+func (derivedKeys) DataKey(_ context.Context, tenant claim.TenantID, consumer string) (DataKey, error) {
+	return derivedKey(tenant, consumer, 7), nil
 }
 
-func (anyKeys) Open(_ context.Context, tenant claim.TenantID, consumer string, id uint32) (DataKey, error) {
-	return anyKey(tenant, consumer, id), nil
+func (derivedKeys) Open(_ context.Context, tenant claim.TenantID, consumer string, id uint32) (DataKey, error) {
+	return derivedKey(tenant, consumer, id), nil
 }
 
-func anyKey(tenant claim.TenantID, consumer string, id uint32) DataKey {
+func derivedKey(tenant claim.TenantID, consumer string, id uint32) DataKey {
 	return NewDataKey(id, sha256.Sum256(fmt.Appendf(nil, "%d %q %d", tenant, consumer, id)))
 }
 
-// kms is a key-encryption key of a service that may fail or not answer.
-type kms struct {
+// fakeKMS is a key-encryption key (KEK) whose service can fail or hang.
+type fakeKMS struct {
 	*LocalKEK
 	calls atomic.Int64
 
@@ -55,24 +55,24 @@ type kms struct {
 	}
 }
 
-func newKMS(id string) *kms {
+func newFakeKMS(id string) *fakeKMS {
 	key := sha256.Sum256([]byte("kms " + id))
 	k, err := NewLocalKEK(id, key[:])
 	if err != nil {
 		panic(err)
 	}
-	return &kms{LocalKEK: k}
+	return &fakeKMS{LocalKEK: k}
 }
 
 var errKMS = errors.New("the service says no")
 
-func (k *kms) set(err error, stall bool) {
+func (k *fakeKMS) setFailure(err error, stall bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.mu.err, k.mu.stall = err, stall
 }
 
-func (k *kms) trouble(ctx context.Context) error {
+func (k *fakeKMS) injectedFailure(ctx context.Context) error {
 	k.calls.Add(1)
 	k.mu.Lock()
 	err, stall := k.mu.err, k.mu.stall
@@ -84,37 +84,37 @@ func (k *kms) trouble(ctx context.Context) error {
 	return err
 }
 
-func (k *kms) Wrap(ctx context.Context, plain, aad []byte) ([]byte, error) {
-	if err := k.trouble(ctx); err != nil {
+func (k *fakeKMS) Wrap(ctx context.Context, plain, aad []byte) ([]byte, error) {
+	if err := k.injectedFailure(ctx); err != nil {
 		return nil, err
 	}
 	return k.LocalKEK.Wrap(ctx, plain, aad)
 }
 
-func (k *kms) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error) {
-	if err := k.trouble(ctx); err != nil {
+func (k *fakeKMS) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error) {
+	if err := k.injectedFailure(ctx); err != nil {
 		return nil, err
 	}
 	return k.LocalKEK.Unwrap(ctx, wrapped, aad)
 }
 
-// bench is a sealed model with a registry in which tenant 1 has the consumer
-// "own", and any others by its own keys, and tenant 2 is like it.
-type bench struct {
+// fixture is an encrypting store over an in-memory model. Tenants 1 and 2 each declare the
+// consumer "own", which therefore has its own data key. Other consumers use their tenant's key.
+type fixture struct {
 	*Store
-	t     testing.TB
-	clock *storagetest.Clock
-	inner *storagetest.Model
-	reg   registry.Registry
-	ring  *Ring
-	kms   *kms
-	log   *bytes.Buffer
+	t        testing.TB
+	clock    *storagetest.Clock
+	rawStore *storagetest.Model
+	reg      registry.Registry
+	ring     *Ring
+	kms      *fakeKMS
+	log      *bytes.Buffer
 }
 
-func setup(t testing.TB) *bench {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	b := &bench{t: t, clock: storagetest.NewClock(storagetest.Start), kms: newKMS("kms-1"), log: &bytes.Buffer{}}
-	b.inner = storagetest.NewModel(b.clock.Now, time.Minute)
+	b := &fixture{t: t, clock: storagetest.NewClock(storagetest.Start), kms: newFakeKMS("kms-1"), log: &bytes.Buffer{}}
+	b.rawStore = storagetest.NewModel(b.clock.Now, time.Minute)
 	b.reg = storagetest.NewRegistryModel(b.clock.Now)
 	c := registry.Change{ID: registry.ID{1}, Audit: []registry.AuditEntry{{Actor: "test", Action: "setup"}}}
 	for id := range claim.TenantID(2) {
@@ -123,19 +123,19 @@ func setup(t testing.TB) *bench {
 	}
 	b.apply(c)
 	b.ring = b.newRing(b.kms)
-	b.Store = b.over(b.ring)
+	b.Store = b.storeWithKeys(b.ring)
 	return b
 }
 
-func (b *bench) apply(c registry.Change) {
+func (b *fixture) apply(c registry.Change) {
 	b.t.Helper()
 	if _, err := b.reg.Apply(b.t.Context(), c); err != nil {
 		b.t.Fatal(err)
 	}
 }
 
-// newRing is another server's, over the same registry.
-func (b *bench) newRing(keks ...KEK) *Ring {
+// newRing returns the key ring of another server that shares the registry.
+func (b *fixture) newRing(keks ...KEK) *Ring {
 	b.t.Helper()
 	r, err := NewRing(RingConfig{
 		Registry: b.reg, KEKs: keks, Clock: b.clock.Now, CallTimeout: time.Second, RetryAfter: 2 * time.Second,
@@ -144,11 +144,11 @@ func (b *bench) newRing(keks ...KEK) *Ring {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.sync(r)
+	b.reloadRing(r)
 	return r
 }
 
-func (b *bench) sync(r *Ring) {
+func (b *fixture) reloadRing(r *Ring) {
 	b.t.Helper()
 	c, err := b.reg.Load(b.t.Context(), 0)
 	if err != nil {
@@ -157,10 +157,10 @@ func (b *bench) sync(r *Ring) {
 	r.Update(c)
 }
 
-// over is the same store with other keys.
-func (b *bench) over(keys KeyRing) *Store {
+// storeWithKeys returns an encrypting store over the same records, with other keys.
+func (b *fixture) storeWithKeys(keys KeyRing) *Store {
 	b.t.Helper()
-	s, err := New(Config{Store: b.inner, Keys: keys})
+	s, err := New(Config{Store: b.rawStore, Keys: keys})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -184,122 +184,120 @@ func request(k claim.Key, n int) claim.Request {
 	}
 }
 
-func result(body string) *claim.Completion {
+func successWithBody(body string) *claim.Completion {
 	c := claim.Completion{
 		Outcome: claim.Succeeded, ContentType: "text/plain", Metadata: []claim.Pair{{Name: "n", Value: "v"}}, Body: []byte(body),
 	}.Summed()
 	return &c
 }
 
-// completed claims k and completes it, and returns what the caller is told.
-func (b *bench) completed(s *Store, k claim.Key, c *claim.Completion) claim.Record {
+// claimAndComplete claims k, completes it with c, and returns the resulting record.
+func (b *fixture) claimAndComplete(s *Store, k claim.Key, c *claim.Completion) claim.Record {
 	b.t.Helper()
-	rec := b.one(s.InsertOrGet(b.t.Context(), []claim.Request{request(k, 1)}))
-	f := b.one(s.Transition(b.t.Context(), []claim.Transition{completion(&rec, c)}))
+	rec := b.onlyRecord(s.InsertOrGet(b.t.Context(), []claim.Request{request(k, 1)}))
+	f := b.onlyRecord(s.Transition(b.t.Context(), []claim.Transition{completeTransition(&rec, c)}))
 	if !f.Completion.Same(c) || !bytes.Equal(f.Completion.Body, c.Body) {
-		b.t.Fatalf("completed as %+v", f.Completion)
+		b.t.Fatalf("completion = %+v, want %+v", f.Completion, c)
 	}
 	return f
 }
 
-func completion(rec *claim.Record, c *claim.Completion) claim.Transition {
+func completeTransition(rec *claim.Record, c *claim.Completion) claim.Transition {
 	return claim.Transition{Kind: claim.Complete, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Completion: c}
 }
 
-// one is the record of an answer to one item, which did not fail.
-func (b *bench) one(found []storage.Found, err error) claim.Record {
+// onlyRecord returns the record of a successful response with one item.
+func (b *fixture) onlyRecord(found []storage.Found, err error) claim.Record {
 	b.t.Helper()
 	if err != nil || len(found) != 1 || found[0].Err != nil {
-		b.t.Fatalf("%v, %+v", err, found)
+		b.t.Fatalf("got %v, %+v; want one item and no error", err, found)
 	}
 	return found[0].Record
 }
 
-// get is what a read of one key finds.
-func (b *bench) get(s storage.Store, k claim.Key) storage.Found {
+func (b *fixture) get(s storage.Store, k claim.Key) storage.Found {
 	b.t.Helper()
 	found, err := s.Get(b.t.Context(), []claim.Key{k})
 	if err != nil || len(found) != 1 {
-		b.t.Fatalf("%v, %d items", err, len(found))
+		b.t.Fatalf("Get = %v, %d items; want one item", err, len(found))
 	}
 	return found[0]
 }
 
-// want demands that a read finds c.
-func (b *bench) want(s storage.Store, k claim.Key, c *claim.Completion) {
+// wantResult checks that a read of k returns c.
+func (b *fixture) wantResult(s storage.Store, k claim.Key, c *claim.Completion) {
 	b.t.Helper()
 	if f := b.get(s, k); f.Err != nil || !f.Record.Completion.Same(c) || !bytes.Equal(f.Record.Completion.Body, c.Body) || f.Record.Completion.Omitted != c.Omitted {
-		b.t.Fatalf("%v, %+v, want %+v", f.Err, f.Record.Completion, c)
+		b.t.Fatalf("Get = %v, %+v, want %+v", f.Err, f.Record.Completion, c)
 	}
 }
 
-// wantGone demands that a read finds c without its bytes, and that another
-// attempt is told that it is a duplicate.
-func (b *bench) wantGone(s *Store, k claim.Key, c *claim.Completion) {
+// wantShredded checks that a read returns c without its body, and that another attempt is a duplicate.
+func (b *fixture) wantShredded(s *Store, k claim.Key, c *claim.Completion) {
 	b.t.Helper()
 	f := b.get(s, k)
 	if got := f.Record.Completion; f.Err != nil || got == nil || got.Omitted != claim.Shredded || got.Body != nil ||
 		got.ContentType != c.ContentType || got.Outcome != c.Outcome || got.Sum == c.Sum {
-		b.t.Fatalf("%v, %+v", f.Err, f.Record.Completion)
+		b.t.Fatalf("Get = %v, %+v; want a shredded completion without body or digest", f.Err, f.Record.Completion)
 	}
 	again := request(k, 99)
-	rec := b.one(s.InsertOrGet(b.t.Context(), []claim.Request{again}))
+	rec := b.onlyRecord(s.InsertOrGet(b.t.Context(), []claim.Request{again}))
 	step := claim.Decide(&rec, &again, claim.FromTime(b.clock.Now()))
 	if step.Answer.Decision != claim.Duplicate || step.Answer.Completion.Omitted != claim.Shredded {
-		b.t.Fatalf("another attempt is answered %+v", step)
+		b.t.Fatalf("decision for another attempt = %+v, want a duplicate with a shredded result", step)
 	}
 }
 
-// wantUnread demands that k, which is completed, is answered so without its
-// bytes, to readers, listings and another attempt, and returns what a read finds.
-func (b *bench) wantUnread(s *Store, k claim.Key) *claim.Completion {
+// wantUnreadable checks that Get, List and another attempt all see k as completed with an
+// unreadable body. It returns the completion from Get.
+func (b *fixture) wantUnreadable(s *Store, k claim.Key) *claim.Completion {
 	b.t.Helper()
 	check := func(what string, c *claim.Completion) {
 		b.t.Helper()
 		if c == nil || c.Omitted != claim.Unreadable || c.Body != nil || c.Outcome == claim.NoOutcome {
-			b.t.Fatalf("%s: %+v", what, c)
+			b.t.Fatalf("%s: completion = %+v, want an outcome with an unreadable body", what, c)
 		}
 	}
 	f := b.get(s, k)
 	if f.Err != nil || f.Record.State != claim.Completed {
-		b.t.Fatalf("read: %v, %+v", f.Err, f.Record)
+		b.t.Fatalf("Get = %v, %+v; want a completed record", f.Err, f.Record)
 	}
 	check("read", f.Record.Completion)
 	page, err := s.List(b.t.Context(), storage.List{Tenant: k.Tenant, Consumer: k.Consumer, Prefix: k.EventID, Limit: 1})
 	if err != nil || len(page.Records) != 1 {
-		b.t.Fatalf("listed: %v, %+v", err, page)
+		b.t.Fatalf("List = %v, %+v; want one record", err, page)
 	}
 	check("listed", page.Records[0].Completion)
 	again := request(k, 99)
-	rec := b.one(s.InsertOrGet(b.t.Context(), []claim.Request{again}))
+	rec := b.onlyRecord(s.InsertOrGet(b.t.Context(), []claim.Request{again}))
 	step := claim.Decide(&rec, &again, claim.FromTime(b.clock.Now()))
 	if step.Answer.Decision != claim.Duplicate || step.Answer.OwnAttempt {
-		b.t.Fatalf("another attempt is answered %+v", step)
+		b.t.Fatalf("decision for another attempt = %+v, want a duplicate", step)
 	}
 	check("another attempt", step.Answer.Completion)
 	return f.Record.Completion
 }
 
-// wantBelieved demands that the owner of rec, that sends c again in both ways, is
-// told that it is done, and that nobody else is.
-func (b *bench) wantBelieved(s *Store, rec *claim.Record, c *claim.Completion) {
+// wantResendAccepted checks that the attempt that completed rec can resend c, as a completion and
+// as a one-shot claim, and that another attempt cannot.
+func (b *fixture) wantResendAccepted(s *Store, rec *claim.Record, c *claim.Completion) {
 	b.t.Helper()
-	again := completion(rec, c)
-	found := b.one(s.Transition(b.t.Context(), []claim.Transition{again}))
+	again := completeTransition(rec, c)
+	found := b.onlyRecord(s.Transition(b.t.Context(), []claim.Transition{again}))
 	if reply, more := again.Explain(&found, claim.FromTime(b.clock.Now())); more || reply.Status != claim.OK {
-		b.t.Errorf("completed again: %+v", reply)
+		b.t.Errorf("resent completion = %+v, want OK", reply)
 	}
-	shot := request(rec.Key, 0)
-	shot.Attempt, shot.Record = rec.AttemptID, c
-	found = b.one(s.InsertOrGet(b.t.Context(), []claim.Request{shot}))
-	if a := claim.Decide(&found, &shot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Granted || !a.Recorded {
-		b.t.Errorf("claimed again: %+v", a)
+	oneShot := request(rec.Key, 0)
+	oneShot.Attempt, oneShot.Record = rec.AttemptID, c
+	found = b.onlyRecord(s.InsertOrGet(b.t.Context(), []claim.Request{oneShot}))
+	if a := claim.Decide(&found, &oneShot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Granted || !a.Recorded {
+		b.t.Errorf("resent one-shot claim = %+v, want granted and recorded", a)
 	}
-	stranger := again
-	stranger.Attempt = attempt(98)
-	found = b.one(s.Transition(b.t.Context(), []claim.Transition{stranger}))
-	if reply, _ := stranger.Explain(&found, claim.FromTime(b.clock.Now())); reply.Status != claim.Stale {
-		b.t.Errorf("a stranger: %+v", reply)
+	otherAttempt := again
+	otherAttempt.Attempt = attempt(98)
+	found = b.onlyRecord(s.Transition(b.t.Context(), []claim.Transition{otherAttempt}))
+	if reply, _ := otherAttempt.Explain(&found, claim.FromTime(b.clock.Now())); reply.Status != claim.Stale {
+		b.t.Errorf("completion by another attempt = %+v, want Stale", reply)
 	}
 }
 
@@ -320,8 +318,8 @@ func openPebble(t storagetest.T, fs vfs.FS, clock func() time.Time, grace time.D
 	return s
 }
 
-// tenantOne makes tenant 1 with the consumer "own".
-func tenantOne() registry.Change {
+// createTenantOne creates tenant 1 with the consumer "own".
+func createTenantOne() registry.Change {
 	return registry.Change{
 		ID: registry.ID{1}, Audit: []registry.AuditEntry{{Actor: "test", Action: "setup"}},
 		Tenants:   []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: "t", State: registry.TenantActive})},
@@ -329,4 +327,4 @@ func tenantOne() registry.Change {
 	}
 }
 
-func listOf(tenant claim.TenantID) storage.List { return storage.List{Tenant: tenant, Limit: 100} }
+func listTenant(tenant claim.TenantID) storage.List { return storage.List{Tenant: tenant, Limit: 100} }

@@ -11,160 +11,157 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// TestShredConsumer: its results are gone, on every server, and nobody else's.
-func TestShredConsumer(t *testing.T) {
+// Shredding destroys a data key, so that the results encrypted with it can never be read again.
+func TestShredDestroysOneConsumersResultsOnEveryServer(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	c := result("a result")
+	b := newFixture(t)
+	c := successWithBody("a result")
 	mine, others := key(1, "own", "e"), []claim.Key{key(1, "x", "e"), key(2, "own", "e")}
 	for _, k := range append(others, mine) {
-		b.completed(b.Store, k, c)
+		b.claimAndComplete(b.Store, k, c)
 	}
 	replica := b.newRing(b.kms)
-	b.want(b.over(replica), mine, c)
+	b.wantResult(b.storeWithKeys(replica), mine, c)
 	if err := b.ring.Shred(t.Context(), 1, "own", 0, registry.AuditEntry{}); !errors.Is(err, registry.ErrInvalid) {
-		t.Fatalf("without a reason: %v", err)
+		t.Fatalf("Shred without a reason = %v, want ErrInvalid", err)
 	}
-	b.want(b.Store, mine, c)
-	if err := b.ring.Shred(t.Context(), 1, "own", 0, why()); err != nil {
+	b.wantResult(b.Store, mine, c)
+	if err := b.ring.Shred(t.Context(), 1, "own", 0, auditReason()); err != nil {
 		t.Fatal(err)
 	}
-	b.wantGone(b.Store, mine, c)
-	b.sync(replica)
-	b.wantGone(b.over(replica), mine, c)
+	b.wantShredded(b.Store, mine, c)
+	b.reloadRing(replica)
+	b.wantShredded(b.storeWithKeys(replica), mine, c)
 	for _, k := range others {
-		b.want(b.Store, k, c)
+		b.wantResult(b.Store, k, c)
 	}
-	if _, own := b.rows(1); own[0].Wrapped != nil || own[0].Shredded == 0 {
-		t.Errorf("stored: %+v", own)
+	if _, own := b.storedKeys(1); own[0].Wrapped != nil || own[0].Shredded == 0 {
+		t.Errorf("stored keys = %+v, want a tombstone without key material", own)
 	}
-	if e := b.audited()[0]; e.Action != "data_key.shred" || e.Actor != "key-1" || e.Reason != "because" || e.Tenant != 1 ||
+	if e := b.auditLog()[0]; e.Action != "data_key.shred" || e.Actor != "key-1" || e.Reason != "because" || e.Tenant != 1 ||
 		!strings.Contains(string(e.After), `"shredded_us"`) {
-		t.Errorf("%+v", e)
+		t.Errorf("audit entry = %+v, want data_key.shred with its actor, reason and time", e)
 	}
-	page, err := b.List(t.Context(), listOf(1))
+	page, err := b.List(t.Context(), listTenant(1))
 	if err != nil || page.Records[0].Completion.Omitted != claim.Shredded || page.Records[0].Completion.ContentType != c.ContentType {
-		t.Errorf("listed: %v, %+v", err, page.Records[0].Completion)
+		t.Errorf("List = %v, %+v; want a shredded result with its content type", err, page.Records[0].Completion)
 	}
 	later := key(1, "own", "later")
-	b.completed(b.Store, later, c)
-	b.want(b.Store, later, c)
+	b.claimAndComplete(b.Store, later, c)
+	b.wantResult(b.Store, later, c)
 	if s := b.SealStats(); s.Sealed != 4 || s.Shredded == 0 || s.Damaged+s.Unavailable != 0 || s.StoredBytes != s.PlainBytes+4*Overhead {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 4 sealed results, some shredded reads and no failures", s)
 	}
 }
 
-// TestOwnersAreBelieved: after shredding, the owner's resend is what it was.
-func TestOwnersAreBelieved(t *testing.T) {
+func TestResendIsStillAcceptedAfterShredding(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	k, c := key(1, "own", "e"), result("a result")
-	rec := b.completed(b.Store, k, c)
-	if err := b.ring.Shred(t.Context(), 1, "own", 0, why()); err != nil {
+	b := newFixture(t)
+	k, c := key(1, "own", "e"), successWithBody("a result")
+	rec := b.claimAndComplete(b.Store, k, c)
+	if err := b.ring.Shred(t.Context(), 1, "own", 0, auditReason()); err != nil {
 		t.Fatal(err)
 	}
-	again := completion(&rec, c)
-	found := b.one(b.Transition(t.Context(), []claim.Transition{again}))
+	again := completeTransition(&rec, c)
+	found := b.onlyRecord(b.Transition(t.Context(), []claim.Transition{again}))
 	if reply, more := again.Explain(&found, claim.FromTime(b.clock.Now())); more || reply.Status != claim.OK {
-		t.Errorf("completed again: %+v", reply)
+		t.Errorf("resent completion = %+v, want OK", reply)
 	}
-	stranger := again
-	stranger.Attempt = attempt(2)
-	found = b.one(b.Transition(t.Context(), []claim.Transition{stranger}))
-	if reply, _ := stranger.Explain(&found, claim.FromTime(b.clock.Now())); reply.Status != claim.Stale {
-		t.Errorf("a stranger: %+v", reply)
+	otherAttempt := again
+	otherAttempt.Attempt = attempt(2)
+	found = b.onlyRecord(b.Transition(t.Context(), []claim.Transition{otherAttempt}))
+	if reply, _ := otherAttempt.Explain(&found, claim.FromTime(b.clock.Now())); reply.Status != claim.Stale {
+		t.Errorf("completion by another attempt = %+v, want Stale", reply)
 	}
-	shot := request(k, 1)
-	shot.Record = c
-	found = b.one(b.InsertOrGet(t.Context(), []claim.Request{shot}))
-	if a := claim.Decide(&found, &shot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Granted || !a.Recorded {
-		t.Errorf("claimed again: %+v", a)
+	oneShot := request(k, 1)
+	oneShot.Record = c
+	found = b.onlyRecord(b.InsertOrGet(t.Context(), []claim.Request{oneShot}))
+	if a := claim.Decide(&found, &oneShot, claim.FromTime(b.clock.Now())).Answer; a.Decision != claim.Granted || !a.Recorded {
+		t.Errorf("resent one-shot claim = %+v, want granted and recorded", a)
 	}
 }
 
-// TestShredWhatWasShared: what a consumer has from before it was declared is under
-// its tenant's key; it is refused, and the others' is not.
-func TestShredWhatWasShared(t *testing.T) {
+// Results from before a consumer was declared are under its tenant's key. Shredding the consumer
+// withholds them too, but not those of other consumers that share the key.
+func TestShredCoversResultsUnderTheSharedTenantKey(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	c := result("a result")
+	b := newFixture(t)
+	c := successWithBody("a result")
 	mine, other := key(1, "x", "before"), key(1, "y", "e")
-	b.completed(b.Store, mine, c)
-	b.completed(b.Store, other, c)
-	if err := b.ring.Shred(t.Context(), 1, "x", 0, why()); !errors.Is(err, ErrNoRow) {
-		t.Fatalf("undeclared: %v", err)
+	b.claimAndComplete(b.Store, mine, c)
+	b.claimAndComplete(b.Store, other, c)
+	if err := b.ring.Shred(t.Context(), 1, "x", 0, auditReason()); !errors.Is(err, ErrNoRow) {
+		t.Fatalf("Shred of an undeclared consumer = %v, want ErrNoRow", err)
 	}
 	b.apply(registry.Change{
 		ID: registry.ID{2}, Audit: []registry.AuditEntry{{Actor: "test", Action: "declare"}},
 		Consumers: []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 1, Name: "x"})},
 	})
-	b.sync(b.ring)
-	b.want(b.Store, mine, c)
-	b.completed(b.Store, key(1, "x", "after"), c)
-	if err := b.ring.Shred(t.Context(), 1, "x", 0, why()); err != nil {
+	b.reloadRing(b.ring)
+	b.wantResult(b.Store, mine, c)
+	b.claimAndComplete(b.Store, key(1, "x", "after"), c)
+	if err := b.ring.Shred(t.Context(), 1, "x", 0, auditReason()); err != nil {
 		t.Fatal(err)
 	}
-	b.wantGone(b.Store, mine, c)
-	b.wantGone(b.Store, key(1, "x", "after"), c)
-	b.want(b.Store, other, c)
-	// However often keys come and go, that stays: its tombstone makes no room.
+	b.wantShredded(b.Store, mine, c)
+	b.wantShredded(b.Store, key(1, "x", "after"), c)
+	b.wantResult(b.Store, other, c)
+	// Old tombstones are evicted to make room for new keys, but never the one for the shared key.
 	for range 3 * registry.DataKeysMax {
-		if _, err := b.ring.Rotate(t.Context(), 1, "x", why()); err != nil {
+		if _, err := b.ring.Rotate(t.Context(), 1, "x", auditReason()); err != nil {
 			t.Fatal(err)
 		}
-		b.wantGone(b.Store, mine, c)
-		if err := b.ring.Shred(t.Context(), 1, "x", 0, why()); err != nil {
+		b.wantShredded(b.Store, mine, c)
+		if err := b.ring.Shred(t.Context(), 1, "x", 0, auditReason()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b.wantGone(b.Store, mine, c)
-	b.wantGone(b.Store, key(1, "x", "after"), c) // its tombstone is gone too
-	b.want(b.Store, other, c)
+	b.wantShredded(b.Store, mine, c)
+	b.wantShredded(b.Store, key(1, "x", "after"), c) // even though its tombstone was evicted
+	b.wantResult(b.Store, other, c)
 }
 
-// TestShredTenant shreds more consumers than go into one change.
-func TestShredTenant(t *testing.T) {
+// The tenant has more consumers than fit into one registry change.
+func TestShredTenantCoversAllItsConsumers(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
+	b := newFixture(t)
 	const consumers = 2*shredRows + 3
 	change := registry.Change{ID: registry.ID{2}, Audit: []registry.AuditEntry{{Actor: "test", Action: "declare"}}}
 	for i := range consumers {
 		change.Consumers = append(change.Consumers, registry.Put(registry.Consumer{Tenant: 1, Name: fmt.Sprint("c", i)}))
 	}
 	b.apply(change)
-	b.sync(b.ring)
-	c := result("a result")
+	b.reloadRing(b.ring)
+	c := successWithBody("a result")
 	for i := range consumers {
-		b.completed(b.Store, key(1, fmt.Sprint("c", i), "e"), c)
+		b.claimAndComplete(b.Store, key(1, fmt.Sprint("c", i), "e"), c)
 	}
-	b.completed(b.Store, key(1, "x", "e"), c)
-	b.completed(b.Store, key(2, "own", "e"), c)
-	w := why()
-	w.Change = registry.ID{3}
+	b.claimAndComplete(b.Store, key(1, "x", "e"), c)
+	b.claimAndComplete(b.Store, key(2, "own", "e"), c)
+	audit := auditReason()
+	audit.Change = registry.ID{3}
 	version := b.ring.cache.Load().tenants.Get(1).Version
-	if err := b.ring.Shred(t.Context(), 1, "", version-1, why()); !errors.Is(err, registry.ErrConflict) {
-		t.Fatalf("at an old version: %v", err)
+	if err := b.ring.Shred(t.Context(), 1, "", version-1, auditReason()); !errors.Is(err, registry.ErrConflict) {
+		t.Fatalf("Shred at an old version = %v, want ErrConflict", err)
 	}
-	b.want(b.Store, key(1, "c0", "e"), c)
-	for range 2 { // and sent again
-		if err := b.ring.Shred(t.Context(), 1, "", version, w); err != nil {
+	b.wantResult(b.Store, key(1, "c0", "e"), c)
+	for range 2 { // the second call is an idempotent resend
+		if err := b.ring.Shred(t.Context(), 1, "", version, audit); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for i := range consumers {
-		b.wantGone(b.Store, key(1, fmt.Sprint("c", i), "e"), c)
+		b.wantShredded(b.Store, key(1, fmt.Sprint("c", i), "e"), c)
 	}
-	b.wantGone(b.Store, key(1, "x", "e"), c)
-	b.want(b.Store, key(2, "own", "e"), c)
+	b.wantShredded(b.Store, key(1, "x", "e"), c)
+	b.wantResult(b.Store, key(2, "own", "e"), c)
 }
 
-// TestRowsThatGo: the results of a consumer that was deleted are gone, and do not
-// come back with its name.
-func TestRowsThatGo(t *testing.T) {
+func TestRecreatedConsumerCannotReadOldResults(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	k, c := key(1, "own", "e"), result("a result")
-	b.completed(b.Store, k, c)
+	b := newFixture(t)
+	k, c := key(1, "own", "e"), successWithBody("a result")
+	b.claimAndComplete(b.Store, k, c)
 	row := *b.ring.cache.Load().consumers.Get(owner{1, "own"})
 	b.apply(registry.Change{
 		ID: registry.ID{2}, Audit: []registry.AuditEntry{{Actor: "test", Action: "delete"}},
@@ -175,38 +172,36 @@ func TestRowsThatGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.ring.Update(loaded)
-	b.wantGone(b.Store, k, c)
+	b.wantShredded(b.Store, k, c)
 	b.apply(registry.Change{
 		ID: registry.ID{3}, Audit: []registry.AuditEntry{{Actor: "test", Action: "declare"}},
 		Consumers: []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 1, Name: "own"})},
 	})
-	b.sync(b.ring)
-	b.wantGone(b.Store, k, c)
+	b.reloadRing(b.ring)
+	b.wantShredded(b.Store, k, c)
 }
 
-// TestShreddedSecretsLeaveMemory: not only the row forgets a key.
 func TestShreddedSecretsLeaveMemory(t *testing.T) {
 	t.Parallel()
-	b := setup(t)
-	b.completed(b.Store, key(1, "own", "e"), result("a result"))
+	b := newFixture(t)
+	b.claimAndComplete(b.Store, key(1, "own", "e"), successWithBody("a result"))
 	if len(b.ring.mu.secrets) != 1 {
-		t.Fatalf("%d keys are unwrapped", len(b.ring.mu.secrets))
+		t.Fatalf("%d keys are unwrapped, want 1", len(b.ring.mu.secrets))
 	}
 	own := owner{1, "own"}
 	k := b.ring.cache.Load().consumers.Get(own).DataKeys[0]
-	if err := b.ring.Shred(t.Context(), 1, "own", 0, why()); err != nil {
+	if err := b.ring.Shred(t.Context(), 1, "own", 0, auditReason()); err != nil {
 		t.Fatal(err)
 	}
 	if len(b.ring.mu.secrets) != 0 {
 		t.Error("a shredded key is in memory")
 	}
-	if _, err := b.ring.secret(t.Context(), own, k); err == nil { // it was being unwrapped meanwhile
-		t.Error("a shredded key is given out")
+	if _, err := b.ring.secret(t.Context(), own, k); err == nil { // like an unwrap that was in flight during Shred
+		t.Error("the ring returned a shredded key")
 	}
 }
 
-// TestRowsFit: a row with all keys at their limits is one that a registry takes.
-func TestRowsFit(t *testing.T) {
+func TestRegistryAcceptsARowWithTheMostAndLargestKeys(t *testing.T) {
 	t.Parallel()
 	row := registry.Consumer{Tenant: 1, Name: strings.Repeat("n", registry.NameCharsMax), Note: strings.Repeat("\"", registry.TextBytesMax)}
 	for i := range registry.RaisesMax {
@@ -220,6 +215,6 @@ func TestRowsFit(t *testing.T) {
 	c := registry.Change{ID: registry.ID{1}, Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}, Audit: []registry.AuditEntry{{Actor: "a", Action: "b"}}}
 	if _, err := c.Prepare(); err != nil {
 		doc, _ := json.Marshal(row)
-		t.Errorf("%v (%d bytes)", err, len(doc))
+		t.Errorf("Prepare rejected the row: %v (%d bytes)", err, len(doc))
 	}
 }

@@ -8,10 +8,10 @@ import (
 // A write that queued behind the ALTER for the session's lock timeout would fail.
 func TestWritesContinueWhileAColumnWaits(t *testing.T) {
 	t.Parallel()
-	_, url, _ := beforeIndex(t)
-	steps := load(t, Postgres, map[string]string{"006_column.sql": "ALTER TABLE things ADD COLUMN IF NOT EXISTS extra BYTEA;\n"})
+	_, url, _ := databaseBeforeIndexStep(t)
+	steps := loadSteps(t, Postgres, map[string]string{"006_column.sql": "ALTER TABLE things ADD COLUMN IF NOT EXISTS extra BYTEA;\n"})
 	m := newMigrator(t, Config{DB: connect(t, url+"&lock_timeout=1min"), Steps: steps})
-	writer, tx := connect(t, url+"&lock_timeout=5s"), openWrite(t, url)
+	writer, tx := connect(t, url+"&lock_timeout=5s"), beginOpenWrite(t, url)
 	up := make(chan error, 1)
 	go func() {
 		_, err := m.Up(t.Context())
@@ -19,7 +19,7 @@ func TestWritesContinueWhileAColumnWaits(t *testing.T) {
 	}()
 	const waiting = "SELECT count(*) FROM pg_locks WHERE relation = 'things'::REGCLASS AND NOT granted " +
 		"AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
-	for deadline := time.Now().Add(time.Minute); query(t, writer, waiting) == "0\n"; {
+	for deadline := time.Now().Add(time.Minute); queryText(t, writer, waiting) == "0\n"; {
 		if time.Now().After(deadline) {
 			t.Fatal("the migration never waited for the lock")
 		}
@@ -33,7 +33,7 @@ func TestWritesContinueWhileAColumnWaits(t *testing.T) {
 	if err := <-up; err != nil {
 		t.Fatal(err)
 	}
-	if got := query(t, writer, "SELECT count(*) FROM things WHERE extra IS NULL AND id >= 10"); got != "10\n" {
-		t.Errorf("rows written during the migration: %s", got)
+	if got := queryText(t, writer, "SELECT count(*) FROM things WHERE extra IS NULL AND id >= 10"); got != "10\n" {
+		t.Errorf("rows written during the migration = %s, want 10", got)
 	}
 }

@@ -18,9 +18,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// hooked is a pool with something around each statement. around calls run, or
-// does not.
-type hooked struct {
+// hookedDB passes each statement to around, which decides whether to run it.
+type hookedDB struct {
 	pool   *pgxpool.Pool
 	around func(ctx context.Context, n int, sql string, run func() error) error // n from 1
 
@@ -30,14 +29,14 @@ type hooked struct {
 	}
 }
 
-func (h *hooked) next() int {
+func (h *hookedDB) next() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.mu.n++
 	return h.mu.n
 }
 
-func (h *hooked) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
+func (h *hookedDB) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
 	err = h.around(ctx, h.next(), sql, func() error {
 		tag, err = h.pool.Exec(ctx, sql, args...)
 		return err
@@ -45,7 +44,7 @@ func (h *hooked) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.
 	return tag, err
 }
 
-func (h *hooked) Query(ctx context.Context, sql string, args ...any) (rows pgx.Rows, err error) {
+func (h *hookedDB) Query(ctx context.Context, sql string, args ...any) (rows pgx.Rows, err error) {
 	err = h.around(ctx, h.next(), sql, func() error {
 		rows, err = h.pool.Query(ctx, sql, args...)
 		return err
@@ -60,15 +59,15 @@ func (h *hooked) Query(ctx context.Context, sql string, args ...any) (rows pgx.R
 type fault struct {
 	name string
 	err  error
-	kill bool // and every statement after it, without end: the process is gone
+	kill bool // all later statements fail too, as if the process had died
 }
 
 var errKilled = errors.New("killed")
 
 var killed = fault{name: "killed", err: errKilled, kill: true}
 
-// passingFaults take turns: TestPasses is about each.
-var passingFaults = []fault{
+// transientFaults are used in rotation. TestIsTransientClassifiesErrors covers each kind.
+var transientFaults = []fault{
 	{name: "40001", err: &pgconn.PgError{Code: "40001", Message: "restart transaction"}},
 	{name: "40003", err: &pgconn.PgError{Code: "40003", Message: "result is ambiguous"}},
 	{name: "57P01", err: &pgconn.PgError{Code: "57P01", Severity: "FATAL"}},
@@ -76,30 +75,30 @@ var passingFaults = []fault{
 	{name: "deadline", err: fmt.Errorf("timeout: %w", context.DeadlineExceeded)},
 }
 
-// TestUpFaults lets every statement that Up runs fail, before and after it ran,
-// for a moment and for good. Up goes on where it can; where it was killed, the next one does.
-func TestUpFaults(t *testing.T) {
+// Each statement of Up fails in turn, before or after it runs. Up retries a transient fault. After
+// a kill, a second Up finishes the migration. The schema must equal that of a run without faults.
+func TestUpRecoversFromAFaultAtAnyStatement(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	var count []string
-	m := newMigrator(t, Config{DB: &hooked{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
-		count = append(count, sql)
+	pool, _ := newEmptySchema(t)
+	var statements []string
+	m := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
+		statements = append(statements, sql)
 		return run()
 	}}})
-	mustUp(t, m, allIDs...)
-	want := [2]string{dump(t, pool, false), dump(t, pool, true)}
-	t.Logf("%d statements", len(count))
-	if least := 3 + 3*len(allIDs) - 1; len(count) < least {
-		t.Fatalf("%d statements seen, want %d or more", len(count), least)
+	mustUp(t, m, allStepIDs...)
+	want := [2]string{dumpSchema(t, pool, false), dumpSchema(t, pool, true)}
+	t.Logf("%d statements", len(statements))
+	if least := 3 + 3*len(allStepIDs) - 1; len(statements) < least {
+		t.Fatalf("%d statements seen, want %d or more", len(statements), least)
 	}
 	for _, kill := range []bool{true, false} {
 		for _, after := range []bool{false, true} {
 			t.Run(fmt.Sprintf("kill=%t/after=%t", kill, after), func(t *testing.T) {
 				t.Parallel()
-				pool, _ := setup(t) // shared, because new connections cost more than the migration
-				schema := strings.TrimSpace(query(t, pool, "SELECT current_schema()"))
-				for n := 1; n <= len(count); n++ {
-					f := passingFaults[n%len(passingFaults)]
+				pool, _ := newEmptySchema(t) // shared, because new connections cost more than the migration
+				schema := strings.TrimSpace(queryText(t, pool, "SELECT current_schema()"))
+				for n := 1; n <= len(statements); n++ {
+					f := transientFaults[n%len(transientFaults)]
 					if kill {
 						f = killed
 					}
@@ -116,7 +115,7 @@ func TestUpFaults(t *testing.T) {
 func testUpFault(t *testing.T, pool *pgxpool.Pool, n int, f fault, after bool, want [2]string) {
 	t.Helper()
 	var hit string
-	faulty := &hooked{pool: pool, around: func(_ context.Context, i int, sql string, run func() error) error {
+	faulty := &hookedDB{pool: pool, around: func(_ context.Context, i int, sql string, run func() error) error {
 		if i < n || i > n && !f.kill {
 			return run()
 		}
@@ -130,49 +129,48 @@ func testUpFault(t *testing.T, pool *pgxpool.Pool, n int, f fault, after bool, w
 	}}
 	_, err := newMigrator(t, Config{DB: faulty}).Up(t.Context())
 	if hit == "" {
-		t.Fatal("the fault was not met")
+		t.Fatal("the fault was never injected")
 	}
 	if !f.kill && err != nil {
-		t.Fatalf("up did not go on: %v\nat %s", err, hit)
+		t.Fatalf("Up did not retry a transient fault: %v\nat %s", err, hit)
 	}
 	if f.kill && err == nil && hit != releaseLease {
-		t.Fatalf("up did not notice\nat %s", hit)
+		t.Fatalf("Up succeeded although it was killed\nat %s", hit)
 	}
-	if !f.kill { // and left nothing to do
-		if got := dump(t, pool, true); got != want[1] {
+	if !f.kill { // the first Up must have finished the migration
+		if got := dumpSchema(t, pool, true); got != want[1] {
 			t.Fatalf("got\n%swant\n%s", got, want[1])
 		}
 		return
 	}
-	if exists(t, pool) {
-		lapse(t, pool)
+	if versionTableExists(t, pool) {
+		expireLease(t, pool)
 	}
 	if _, err := newMigrator(t, Config{DB: pool}).Up(t.Context()); err != nil {
 		t.Fatalf("second up: %v\nafter %s", err, hit)
 	}
-	if got := dump(t, pool, false); got != want[0] {
+	if got := dumpSchema(t, pool, false); got != want[0] {
 		t.Fatalf("got\n%swant\n%s", got, want[0])
 	}
 }
 
-func exists(t *testing.T, db DB) bool {
+func versionTableExists(t *testing.T, db DB) bool {
 	t.Helper()
-	return query(t, db, `SELECT 1 FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'warifu_schema'`) != ""
+	return queryText(t, db, `SELECT 1 FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'warifu_schema'`) != ""
 }
 
-// TestUpLosesConnections ends all connections of the pool before every
-// statement of Up, so that the errors are those of pgx and the server.
-func TestUpLosesConnections(t *testing.T) {
+// The test terminates the pool's connections before each statement, so the errors are real ones.
+func TestUpSurvivesLosingItsConnections(t *testing.T) {
 	t.Parallel()
-	_, url := setup(t)
+	_, url := newEmptySchema(t)
 	name := "cut" + rand.Text()
 	pool := connect(t, url+"&application_name="+name)
 	other := connect(t, url)
 	var cuts, failures int
 	seen := map[string]int{}
-	faulty := &hooked{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
+	faulty := &hookedDB{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
 		if seen[sql]++; seen[sql]%2 == 1 { // the next try is let through
-			if query(t, other, `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE application_name = $1`, name) != "" {
+			if queryText(t, other, `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE application_name = $1`, name) != "" {
 				cuts++
 			}
 		}
@@ -182,15 +180,14 @@ func TestUpLosesConnections(t *testing.T) {
 		}
 		return err
 	}}
-	mustUp(t, newMigrator(t, Config{DB: faulty}), allIDs...)
+	mustUp(t, newMigrator(t, Config{DB: faulty}), allStepIDs...)
 	t.Logf("%d times cut, %d statements failed", cuts, failures)
-	if cuts < 3*len(allIDs) || failures == 0 {
-		t.Errorf("%d times cut, %d statements failed", cuts, failures)
+	if cuts < 3*len(allStepIDs) || failures == 0 {
+		t.Errorf("%d terminations, %d failed statements; want 3 or more terminations per step and some failures", cuts, failures)
 	}
 }
 
-// TestUpStops: what will be the same the next time is not tried again.
-func TestUpStops(t *testing.T) {
+func TestUpStopsAtAPermanentErrorOrTheRetryLimit(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		code  string
@@ -204,10 +201,10 @@ func TestUpStops(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool, _ := setup(t)
+			pool, _ := newEmptySchema(t)
 			tries := 0
 			refused := &pgconn.PgError{Code: c.code, ConstraintName: "things_owner_idx"}
-			m := newMigrator(t, Config{DB: &hooked{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
+			m := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
 				if strings.Contains(sql, "things_owner_idx") {
 					tries++
 					return refused
@@ -216,47 +213,47 @@ func TestUpStops(t *testing.T) {
 			}}})
 			applied, err := m.Up(t.Context())
 			if !errors.Is(err, refused) || c.want != nil && !errors.Is(err, c.want) || !strings.Contains(err.Error(), "step 004.2 (004_more.sql)") {
-				t.Errorf("got %v", err)
+				t.Errorf("err = %v, want the injected error and the name of step 004.2", err)
 			}
 			if tries != c.tries {
 				t.Errorf("%d tries, want %d", tries, c.tries)
 			}
-			if got := ids(applied); !slices.Equal(got, allIDs[:5]) {
-				t.Errorf("applied %v", got)
+			if got := stepIDs(applied); !slices.Equal(got, allStepIDs[:5]) {
+				t.Errorf("applied %v, want the first 5 steps", got)
 			}
 			s, err := m.Status(t.Context())
-			if err != nil || s.Version != 3 || s.Holder != "" || ids(s.Pending)[0] != "004.2" {
-				t.Errorf("status %+v, %v", s, err)
+			if err != nil || s.Version != 3 || s.Holder != "" || stepIDs(s.Pending)[0] != "004.2" {
+				t.Errorf("status = %+v, %v; want version 3, no lease holder and 004.2 pending", s, err)
 			}
 		})
 	}
 }
 
-func TestPasses(t *testing.T) {
+func TestIsTransientClassifiesErrors(t *testing.T) {
 	t.Parallel()
-	refused := func(code, constraint, message string) error {
+	pgError := func(code, constraint, message string) error {
 		return fmt.Errorf("exec: %w", &pgconn.PgError{Code: code, ConstraintName: constraint, Message: message})
 	}
 	for _, c := range []struct {
 		err  error
 		want bool
 	}{
-		{refused("40001", "", ""), true},
-		{refused("40003", "", ""), true},
-		{refused("40P01", "", ""), true},
-		{refused("57P01", "", ""), true},
-		{refused("08006", "", ""), true},
-		{refused("55P03", "", ""), true},
-		{refused("42P07", "", ""), true},
-		{refused("23505", "pg_class_relname_nsp_index", ""), true},
-		{refused("23505", "things_owner_idx", ""), false},
-		{refused("XX000", "", "tuple concurrently updated"), true},
-		{refused("XX000", "", "cache lookup failed"), false},
-		{refused("XXA00", "", ""), false},
-		{refused("42601", "", ""), false},
-		{refused("42501", "", ""), false},
-		{refused("28P01", "", ""), false},
-		{refused("57014", "", ""), false},
+		{pgError("40001", "", ""), true},
+		{pgError("40003", "", ""), true},
+		{pgError("40P01", "", ""), true},
+		{pgError("57P01", "", ""), true},
+		{pgError("08006", "", ""), true},
+		{pgError("55P03", "", ""), true},
+		{pgError("42P07", "", ""), true},
+		{pgError("23505", "pg_class_relname_nsp_index", ""), true},
+		{pgError("23505", "things_owner_idx", ""), false},
+		{pgError("XX000", "", "tuple concurrently updated"), true},
+		{pgError("XX000", "", "cache lookup failed"), false},
+		{pgError("XXA00", "", ""), false},
+		{pgError("42601", "", ""), false},
+		{pgError("42501", "", ""), false},
+		{pgError("28P01", "", ""), false},
+		{pgError("57014", "", ""), false},
 		{fmt.Errorf("receive: %w", io.ErrUnexpectedEOF), true},
 		{fmt.Errorf("read: %w", net.ErrClosed), true},
 		{&net.OpError{Op: "write", Err: syscall.EPIPE}, true},
@@ -266,12 +263,12 @@ func TestPasses(t *testing.T) {
 		{pgx.ErrNoRows, false},
 	} {
 		if got := isTransient(c.err); got != c.want {
-			t.Errorf("%v: %t", c.err, got)
+			t.Errorf("isTransient(%v) = %t, want %t", c.err, got, c.want)
 		}
 	}
 	// A socket that does not exist.
 	_, err := pgconn.Connect(t.Context(), "postgres:///none?host="+t.TempDir())
 	if err == nil || !isTransient(err) {
-		t.Errorf("%v: does not pass", err)
+		t.Errorf("connect error = %v, want a transient error", err)
 	}
 }

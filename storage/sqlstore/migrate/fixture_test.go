@@ -14,12 +14,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// leaseLong is long enough not to lapse in a test that does not make it.
-const leaseLong = time.Minute
+// longLease never expires during a test, unless the test calls expireLease.
+const longLease = time.Minute
 
-// files make a set of every kind of step: several in a file, one of a dialect,
-// one the dialect has nothing for, one that changes rows.
-var files = map[string]string{
+// migrationFiles cover every kind of step: several in one file, one for each dialect, one for a
+// single dialect, and one that changes rows.
+var migrationFiles = map[string]string{
 	"001_things.sql": `-- Things.
 CREATE TABLE IF NOT EXISTS things (
   id   INT8 NOT NULL PRIMARY KEY,
@@ -40,7 +40,7 @@ UPDATE owners SET id = 3 WHERE id = 2;
 `,
 }
 
-func load(t *testing.T, dialect Dialect, change map[string]string) []Step {
+func loadSteps(t *testing.T, dialect Dialect, change map[string]string) []Step {
 	t.Helper()
 	steps, err := Load(asFS(change), dialect)
 	if err != nil {
@@ -49,9 +49,9 @@ func load(t *testing.T, dialect Dialect, change map[string]string) []Step {
 	return steps
 }
 
-// asFS returns files with some of them changed, or removed where empty.
+// asFS returns migrationFiles with the given changes. An empty text removes the file.
 func asFS(change map[string]string) fstest.MapFS {
-	all := maps.Clone(files)
+	all := maps.Clone(migrationFiles)
 	maps.Copy(all, change)
 	out := fstest.MapFS{}
 	for name, text := range all {
@@ -64,9 +64,9 @@ func asFS(change map[string]string) fstest.MapFS {
 
 func newMigrator(t *testing.T, c Config) *Migrator {
 	t.Helper()
-	c.Lease = cmp.Or(c.Lease, leaseLong)
+	c.Lease = cmp.Or(c.Lease, longLease)
 	if c.Steps == nil {
-		c.Steps = load(t, Postgres, nil)
+		c.Steps = loadSteps(t, Postgres, nil)
 	}
 	m, err := New(c)
 	if err != nil {
@@ -82,12 +82,12 @@ func mustUp(t *testing.T, m *Migrator, want ...string) {
 	if err != nil {
 		t.Fatalf("up: %v", err)
 	}
-	if got := ids(applied); !slices.Equal(got, want) {
+	if got := stepIDs(applied); !slices.Equal(got, want) {
 		t.Fatalf("applied %v, want %v", got, want)
 	}
 }
 
-func ids(steps []Step) []string {
+func stepIDs(steps []Step) []string {
 	var out []string
 	for _, s := range steps {
 		out = append(out, s.ID())
@@ -95,11 +95,10 @@ func ids(steps []Step) []string {
 	return out
 }
 
-var allIDs = []string{"001.1", "001.2", "002.1", "003.1", "004.1", "004.2", "004.3", "005.1", "005.2"}
+var allStepIDs = []string{"001.1", "001.2", "002.1", "003.1", "004.1", "004.2", "004.3", "005.1", "005.2"}
 
-// dump returns everything that migrations leave behind in the pool's schema,
-// except times and, unless asked for, who held the lease last.
-func dump(t *testing.T, db DB, lease bool) string {
+// dumpSchema returns everything that migrations leave in the pool's schema, except timestamps.
+func dumpSchema(t *testing.T, db DB, includeLease bool) string {
 	t.Helper()
 	var b strings.Builder
 	for _, q := range []string{
@@ -109,24 +108,24 @@ func dump(t *testing.T, db DB, lease bool) string {
 		`SELECT indexname, replace(indexdef, current_schema(), '') FROM pg_indexes WHERE schemaname = current_schema() ORDER BY indexname`,
 		`SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE connamespace = current_schema()::regnamespace ORDER BY conrelid::regclass::text, conname`,
 	} {
-		b.WriteString(query(t, db, q))
+		b.WriteString(queryText(t, db, q))
 	}
 	if !strings.Contains(b.String(), "warifu_schema_steps") {
 		return b.String() + "nothing yet\n"
 	}
 	row := `SELECT id, version, statement FROM warifu_schema`
-	if lease {
+	if includeLease {
 		row = `SELECT id, version, statement, lease_owner, lease_fence FROM warifu_schema`
 	}
-	b.WriteString(query(t, db, row))
-	b.WriteString(query(t, db, `SELECT version, statement, name, encode(sha256, 'hex') FROM warifu_schema_steps ORDER BY version, statement`))
+	b.WriteString(queryText(t, db, row))
+	b.WriteString(queryText(t, db, `SELECT version, statement, name, encode(sha256, 'hex') FROM warifu_schema_steps ORDER BY version, statement`))
 	if strings.Contains(b.String(), "owners") {
-		b.WriteString(query(t, db, `SELECT id FROM owners ORDER BY id`))
+		b.WriteString(queryText(t, db, `SELECT id FROM owners ORDER BY id`))
 	}
 	return b.String()
 }
 
-func query(t *testing.T, db DB, sql string, args ...any) string {
+func queryText(t *testing.T, db DB, sql string, args ...any) string {
 	t.Helper()
 	rows, err := db.Query(context.WithoutCancel(t.Context()), sql, args...)
 	if err != nil {
@@ -149,8 +148,8 @@ func mustExec(t *testing.T, db DB, sql string, args ...any) {
 	}
 }
 
-// lapse makes the lease end now, as if its length had passed.
-func lapse(t *testing.T, db DB) {
+// expireLease ends the migration lease now.
+func expireLease(t *testing.T, db DB) {
 	t.Helper()
 	mustExec(t, db, `UPDATE warifu_schema SET lease_until = now()`)
 }

@@ -14,19 +14,19 @@ import (
 
 const createConcurrently = "CREATE INDEX CONCURRENTLY IF NOT EXISTS things_id_idx ON things (id, name)"
 
-// beforeIndex returns a database whose only pending step builds an index
+// databaseBeforeIndexStep returns a database whose only pending step builds an index
 // concurrently. It is not a schema, because the build waits for the transactions
 // of the whole database.
-func beforeIndex(t *testing.T) (pool *pgxpool.Pool, url string, steps []Step) {
+func databaseBeforeIndexStep(t *testing.T) (pool *pgxpool.Pool, url string, steps []Step) {
 	t.Helper()
 	url = testdb.Database(t)
 	pool = connect(t, url+"&lock_timeout=20ms")
-	mustUp(t, newMigrator(t, Config{DB: pool}), allIDs...)
-	return pool, url, load(t, Postgres, map[string]string{"006_index.postgres.sql": "-- only: a test\n" + createConcurrently + ";\n"})
+	mustUp(t, newMigrator(t, Config{DB: pool}), allStepIDs...)
+	return pool, url, loadSteps(t, Postgres, map[string]string{"006_index.postgres.sql": "-- only: a test\n" + createConcurrently + ";\n"})
 }
 
-// openWrite leaves a transaction open, which stalls a concurrent build.
-func openWrite(t *testing.T, url string) pgx.Tx {
+// beginOpenWrite leaves a write transaction open, which stalls a concurrent build.
+func beginOpenWrite(t *testing.T, url string) pgx.Tx {
 	t.Helper()
 	tx, err := connect(t, url).Begin(t.Context())
 	if err != nil {
@@ -39,7 +39,7 @@ func openWrite(t *testing.T, url string) pgx.Tx {
 
 func indexes(t *testing.T, db DB) string {
 	t.Helper()
-	return query(t, db, `SELECT relname::TEXT, indisvalid FROM pg_index JOIN pg_class ON oid = indexrelid WHERE relname LIKE 'things_id_idx%' ORDER BY 1`)
+	return queryText(t, db, `SELECT relname::TEXT, indisvalid FROM pg_index JOIN pg_class ON oid = indexrelid WHERE relname LIKE 'things_id_idx%' ORDER BY 1`)
 }
 
 const validIndex = "things_id_idx true\n"
@@ -47,8 +47,8 @@ const validIndex = "things_id_idx true\n"
 // The build outlasts the lock timeout and the first lease.
 func TestWritesContinueDuringAnIndexBuild(t *testing.T) {
 	t.Parallel()
-	pool, url, steps := beforeIndex(t)
-	tx := openWrite(t, url)
+	pool, url, steps := databaseBeforeIndexStep(t)
+	tx := beginOpenWrite(t, url)
 	m := newMigrator(t, Config{DB: pool, Steps: steps, Lease: 2 * time.Second})
 	up := make(chan error, 1)
 	go func() {
@@ -64,7 +64,7 @@ func TestWritesContinueDuringAnIndexBuild(t *testing.T) {
 	poll.Eventually(t, "the first lease would have ended", func() bool {
 		id++
 		mustExec(t, pool, "INSERT INTO things (id, name) VALUES ($1::INT8, $1::INT8::TEXT)", id)
-		return query(t, pool, "SELECT now() > $1", firstEnd) == "true\n"
+		return queryText(t, pool, "SELECT now() > $1", firstEnd) == "true\n"
 	})
 	if err := tx.Commit(t.Context()); err != nil {
 		t.Fatal(err)
@@ -73,11 +73,11 @@ func TestWritesContinueDuringAnIndexBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := indexes(t, pool); got != validIndex {
-		t.Errorf("indexes: %q", got)
+		t.Errorf("indexes = %q, want %q", got, validIndex)
 	}
 	for _, conn := range pool.AcquireAllIdle(t.Context()) {
-		if got := query(t, conn, "SHOW lock_timeout"); got != "20ms\n" {
-			t.Errorf("a connection kept the lock timeout %q", got)
+		if got := queryText(t, conn, "SHOW lock_timeout"); got != "20ms\n" {
+			t.Errorf("a connection has the lock timeout %q, want the original 20ms", got)
 		}
 		conn.Release()
 	}
@@ -88,15 +88,15 @@ func TestInterruptedIndexBuildIsRepaired(t *testing.T) {
 	for _, by := range []string{"up", "psql"} {
 		t.Run(by, func(t *testing.T) {
 			t.Parallel()
-			pool, url, steps := beforeIndex(t)
-			tx := openWrite(t, url)
+			pool, url, steps := databaseBeforeIndexStep(t)
+			tx := beginOpenWrite(t, url)
 			for _, sql := range []string{createConcurrently, "REINDEX INDEX CONCURRENTLY things_id_idx"} {
 				if _, err := pool.Exec(t.Context(), sql); sqlState(err) != "55P03" {
 					t.Fatalf("%s: %v, want a lock timeout", sql, err)
 				}
 			}
 			if got := indexes(t, pool); got != "things_id_idx false\nthings_id_idx_ccnew false\n" {
-				t.Fatalf("the interruptions left %q", got)
+				t.Fatalf("indexes after the interruptions = %q, want two invalid ones", got)
 			}
 			if err := tx.Commit(t.Context()); err != nil {
 				t.Fatal(err)
@@ -108,7 +108,7 @@ func TestInterruptedIndexBuildIsRepaired(t *testing.T) {
 				t.Fatalf("%v: %s", err, out)
 			}
 			if got := indexes(t, pool); got != validIndex {
-				t.Errorf("indexes: %q", got)
+				t.Errorf("indexes = %q, want %q", got, validIndex)
 			}
 			mustUp(t, m)
 		})

@@ -34,9 +34,9 @@ func at(text string, do func(context.Context) error) func(context.Context, int, 
 // lapses by the database's time, and then taken.
 func TestHolderDies(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
+	pool, _ := newEmptySchema(t)
 	dead := false
-	first := newMigrator(t, Config{Owner: "first", DB: &hooked{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
+	first := newMigrator(t, Config{Owner: "first", DB: &hookedDB{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
 		dead = dead || strings.Contains(sql, "things_owner_idx")
 		if dead {
 			return errKilled
@@ -50,19 +50,19 @@ func TestHolderDies(t *testing.T) {
 	if err == nil {
 		t.Fatalf("status of the dead: %+v", s)
 	}
-	end := query(t, pool, `SELECT lease_until FROM warifu_schema`)
+	end := queryText(t, pool, `SELECT lease_until FROM warifu_schema`)
 	second := newMigrator(t, Config{DB: pool, Lease: shortLease})
 	s, err = second.Status(t.Context())
 	if err != nil || !strings.HasPrefix(s.Holder, "first ") || s.HeldUntil.IsZero() {
 		t.Fatalf("status %+v, %v", s, err)
 	}
-	mustUp(t, second, allIDs[5:]...)
-	early := query(t, pool, `SELECT count(*) FROM warifu_schema_steps WHERE (version, statement) >= (4, 2) AND applied_at < $1::TEXT::TIMESTAMPTZ`,
+	mustUp(t, second, allStepIDs[5:]...)
+	early := queryText(t, pool, `SELECT count(*) FROM warifu_schema_steps WHERE (version, statement) >= (4, 2) AND applied_at < $1::TEXT::TIMESTAMPTZ`,
 		s.HeldUntil.Format(time.RFC3339Nano))
 	if early != "0\n" {
 		t.Errorf("%s steps were applied before the lease ended at %s", early, end)
 	}
-	if got := query(t, pool, `SELECT lease_owner, lease_fence FROM warifu_schema`); got != " 2\n" {
+	if got := queryText(t, pool, `SELECT lease_owner, lease_fence FROM warifu_schema`); got != " 2\n" {
 		t.Errorf("lease afterwards: %q", got)
 	}
 }
@@ -70,8 +70,8 @@ func TestHolderDies(t *testing.T) {
 // TestWaitMax: a holder that renews for ever is not waited for for ever.
 func TestWaitMax(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	blocked := newMigrator(t, Config{Owner: "slow", DB: &hooked{pool: pool, around: at("CREATE TABLE IF NOT EXISTS things", func(ctx context.Context) error {
+	pool, _ := newEmptySchema(t)
+	blocked := newMigrator(t, Config{Owner: "slow", DB: &hookedDB{pool: pool, around: at("CREATE TABLE IF NOT EXISTS things", func(ctx context.Context) error {
 		m := newMigrator(t, Config{DB: pool, WaitMax: 300 * time.Millisecond, Lease: 200 * time.Millisecond})
 		if _, err := m.Up(ctx); !errors.Is(err, ErrHeld) || !strings.Contains(err.Error(), `by "slow `) {
 			t.Errorf("got %v", err)
@@ -83,7 +83,7 @@ func TestWaitMax(t *testing.T) {
 		}
 		return nil
 	})}})
-	mustUp(t, blocked, allIDs...)
+	mustUp(t, blocked, allStepIDs...)
 }
 
 // TestStaleHolder stops a holder before each of its statements for longer than
@@ -102,35 +102,35 @@ func TestStaleHolder(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool, _ := setup(t)
+			pool, _ := newEmptySchema(t)
 			var want string
 			var held, stopped bool
 			var later []string
-			stale := newMigrator(t, Config{Owner: "stale", DB: &hooked{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
+			stale := newMigrator(t, Config{Owner: "stale", DB: &hookedDB{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
 				if stopped {
 					later = append(later, sql)
 					return run()
 				}
 				if held && strings.Contains(sql, c.sql) {
 					stopped = true
-					lapse(t, pool)
-					more := load(t, Postgres, map[string]string{"006_more.sql": "DROP TABLE IF EXISTS zones;\n"})
+					expireLease(t, pool)
+					more := loadSteps(t, Postgres, map[string]string{"006_more.sql": "DROP TABLE IF EXISTS zones;\n"})
 					if _, err := newMigrator(t, Config{DB: pool, Steps: more}).Up(t.Context()); err != nil {
 						t.Error(err)
 					}
-					want = dump(t, pool, true)
+					want = dumpSchema(t, pool, true)
 				}
 				held = held || sql == takeLease
 				return run()
 			}}})
 			applied, err := stale.Up(t.Context())
 			if c.lost && !errors.Is(err, ErrLeaseLost) || !c.lost && err != nil {
-				t.Errorf("applied %v, got %v", ids(applied), err)
+				t.Errorf("applied %v, got %v", stepIDs(applied), err)
 			}
 			if !stopped {
 				t.Fatal("it was not stopped")
 			}
-			if got := dump(t, pool, true); got != want {
+			if got := dumpSchema(t, pool, true); got != want {
 				t.Errorf("it changed\n%sto\n%s", want, got)
 			}
 			for _, sql := range later { // after what it was stopped before
@@ -145,19 +145,19 @@ func TestStaleHolder(t *testing.T) {
 // TestRenewsMeanwhile: a statement longer than the lease keeps it.
 func TestRenewsMeanwhile(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	m := newMigrator(t, Config{Lease: shortLease, DB: &hooked{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
-		first := query(t, pool, `SELECT lease_until FROM warifu_schema`)
+	pool, _ := newEmptySchema(t)
+	m := newMigrator(t, Config{Lease: shortLease, DB: &hookedDB{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
+		first := queryText(t, pool, `SELECT lease_until FROM warifu_schema`)
 		poll.Eventually(t, "two leases have passed", func() bool {
-			if query(t, pool, `SELECT lease_until < now() FROM warifu_schema`) != "false\n" {
+			if queryText(t, pool, `SELECT lease_until < now() FROM warifu_schema`) != "false\n" {
 				t.Error("the lease lapsed")
 				return true
 			}
-			return query(t, pool, `SELECT now() > $1::TEXT::TIMESTAMPTZ + $2::TEXT::INTERVAL`, pgTime(first), shortLease.String()) == "true\n"
+			return queryText(t, pool, `SELECT now() > $1::TEXT::TIMESTAMPTZ + $2::TEXT::INTERVAL`, pgTime(first), shortLease.String()) == "true\n"
 		})
 		return nil
 	})}})
-	mustUp(t, m, allIDs...)
+	mustUp(t, m, allStepIDs...)
 }
 
 // pgTime turns what query prints of a time into what PostgreSQL reads.
@@ -183,12 +183,12 @@ func TestLostMeanwhile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool, _ := setup(t)
+			pool, _ := newEmptySchema(t)
 			var failing atomic.Bool
 			var later []string
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 			defer cancel()
-			m := newMigrator(t, Config{Lease: shortLease, DB: &hooked{pool: pool, around: func(ctx context.Context, _ int, sql string, run func() error) error {
+			m := newMigrator(t, Config{Lease: shortLease, DB: &hookedDB{pool: pool, around: func(ctx context.Context, _ int, sql string, run func() error) error {
 				switch {
 				case strings.Contains(sql, "CREATE UNIQUE INDEX"):
 					failing.Store(c.lose(t, pool))
@@ -203,7 +203,7 @@ func TestLostMeanwhile(t *testing.T) {
 			}}})
 			applied, err := m.Up(ctx)
 			if !errors.Is(err, ErrLeaseLost) || strings.Contains(err.Error(), "not renewed") != c.notKnown || len(applied) != 5 {
-				t.Errorf("applied %v, got %v", ids(applied), err)
+				t.Errorf("applied %v, got %v", stepIDs(applied), err)
 			}
 			if len(later) != 5 {
 				t.Errorf("%d steps recorded", len(later))
@@ -216,18 +216,18 @@ func TestLostMeanwhile(t *testing.T) {
 // takes it, also after the other has looked. The other does not run that step.
 func TestRecordsUntilTaken(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	m := newMigrator(t, Config{DB: pool, Steps: load(t, Postgres, nil)})
+	pool, _ := newEmptySchema(t)
+	m := newMigrator(t, Config{DB: pool, Steps: loadSteps(t, Postgres, nil)})
 	if err := m.createBookkeeping(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	first := mustTake(t, &lease{m: m, owner: "first", fence: 1})
 	mustExec(t, pool, m.cfg.Steps[0].SQL)
-	lapse(t, pool)
-	second := newMigrator(t, Config{DB: &hooked{pool: pool, around: at(takeLease, func(ctx context.Context) error {
+	expireLease(t, pool)
+	second := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: at(takeLease, func(ctx context.Context) error {
 		return first.record(ctx, m.cfg.Steps[0])
 	})}})
-	mustUp(t, second, allIDs[1:]...)
+	mustUp(t, second, allStepIDs[1:]...)
 	if err := first.record(t.Context(), m.cfg.Steps[1]); !errors.Is(err, ErrLeaseLost) {
 		t.Errorf("got %v", err)
 	}
@@ -237,7 +237,7 @@ func TestRecordsUntilTaken(t *testing.T) {
 // where the schema has not moved since.
 func TestLeaseRaces(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
+	pool, _ := newEmptySchema(t)
 	m := newMigrator(t, Config{DB: pool})
 	if err := m.createBookkeeping(t.Context()); err != nil {
 		t.Fatal(err)
@@ -247,9 +247,9 @@ func TestLeaseRaces(t *testing.T) {
 	if mine, err := second.tryAcquire(t.Context()); mine || err != nil { // it saw the lease free
 		t.Fatalf("taken while it was held: %t, %v", mine, err)
 	}
-	lapse(t, pool)
+	expireLease(t, pool)
 	mustTake(t, second)
-	want := dump(t, pool, true)
+	want := dumpSchema(t, pool, true)
 	for name, act := range map[string]func() error{
 		"record": func() error { return first.record(t.Context(), m.cfg.Steps[0]) },
 		"renew":  func() error { return first.renew(t.Context()) },
@@ -259,7 +259,7 @@ func TestLeaseRaces(t *testing.T) {
 		}
 	}
 	first.release(t.Context())
-	if got := dump(t, pool, true); got != want {
+	if got := dumpSchema(t, pool, true); got != want {
 		t.Errorf("changed\n%sto\n%s", want, got)
 	}
 	if err := second.record(t.Context(), m.cfg.Steps[0]); err != nil {
@@ -279,18 +279,18 @@ func mustTake(t *testing.T, l *lease) *lease {
 // another holds the lease: it arrives late, and does nothing.
 func TestLateCopies(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
+	pool, _ := newEmptySchema(t)
 	copies := &copying{DB: pool}
-	mustUp(t, newMigrator(t, Config{DB: copies}), allIDs...)
+	mustUp(t, newMigrator(t, Config{DB: copies}), allStepIDs...)
 	check := func(when string) {
 		t.Helper()
-		want := query(t, pool, `SELECT version, statement, lease_owner, lease_fence, lease_until FROM warifu_schema`) + dump(t, pool, true)
+		want := queryText(t, pool, `SELECT version, statement, lease_owner, lease_fence, lease_until FROM warifu_schema`) + dumpSchema(t, pool, true)
 		for _, c := range copies.sent {
 			if strings.HasPrefix(c.sql, "INSERT INTO owners") || strings.HasPrefix(c.sql, "UPDATE owners") {
 				continue // a migration's own: see the package comment
 			}
 			_, err := pool.Exec(t.Context(), c.sql, c.args...)
-			if got := query(t, pool, `SELECT version, statement, lease_owner, lease_fence, lease_until FROM warifu_schema`) + dump(t, pool, true); err != nil || got != want {
+			if got := queryText(t, pool, `SELECT version, statement, lease_owner, lease_fence, lease_until FROM warifu_schema`) + dumpSchema(t, pool, true); err != nil || got != want {
 				t.Fatalf("%s: %v, changed\n%sto\n%sby %s", when, err, want, got, c.sql)
 			}
 		}
@@ -298,7 +298,7 @@ func TestLateCopies(t *testing.T) {
 	check("free")
 	mustExec(t, pool, takeLease, "another", 1, time.Minute)
 	check("held")
-	lapse(t, pool)
+	expireLease(t, pool)
 	check("lapsed")
 }
 

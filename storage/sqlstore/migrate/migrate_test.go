@@ -12,21 +12,21 @@ import (
 
 func TestUpFresh(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
+	pool, _ := newEmptySchema(t)
 	m := newMigrator(t, Config{DB: pool})
 	s, err := m.Status(t.Context())
-	if err != nil || s.Version != 0 || s.Known != 5 || len(s.Pending) != len(allIDs) || s.Newer || s.Holder != "" {
+	if err != nil || s.Version != 0 || s.Known != 5 || len(s.Pending) != len(allStepIDs) || s.Newer || s.Holder != "" {
 		t.Fatalf("status of nothing: %+v, %v", s, err)
 	}
-	if got := dump(t, pool, true); got != "nothing yet\n" {
+	if got := dumpSchema(t, pool, true); got != "nothing yet\n" {
 		t.Fatalf("status left something behind: %s", got)
 	}
-	mustUp(t, m, allIDs...)
+	mustUp(t, m, allStepIDs...)
 	s, err = m.Status(t.Context())
 	if err != nil || s.Version != 5 || len(s.Pending) != 0 || s.Newer || s.Holder != "" {
 		t.Fatalf("status after up: %+v, %v", s, err)
 	}
-	got := dump(t, pool, true)
+	got := dumpSchema(t, pool, true)
 	for _, want := range []string{"1 5 0  1\n", "3 1 003_zones.cockroach.sql ", "2 1 002_owners.postgres.sql ", "things_owner_idx", "1\n3\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
@@ -34,7 +34,7 @@ func TestUpFresh(t *testing.T) {
 	}
 	// Twice is nothing: not a row is written.
 	mustUp(t, m)
-	if again := dump(t, pool, true); again != got {
+	if again := dumpSchema(t, pool, true); again != got {
 		t.Errorf("second up changed something:\n%s", again)
 	}
 }
@@ -42,8 +42,8 @@ func TestUpFresh(t *testing.T) {
 // TestUpOnlyReads: where nothing is missing, a role needs no right to write.
 func TestUpOnlyReads(t *testing.T) {
 	t.Parallel()
-	pool, url := setup(t)
-	mustUp(t, newMigrator(t, Config{DB: pool}), allIDs...)
+	pool, url := newEmptySchema(t)
+	mustUp(t, newMigrator(t, Config{DB: pool}), allStepIDs...)
 	reader := connect(t, url+"&default_transaction_read_only=on")
 	m := newMigrator(t, Config{DB: reader})
 	mustUp(t, m)
@@ -58,14 +58,14 @@ func TestUpOnlyReads(t *testing.T) {
 // TestUpGrows: a release at a time comes to the same as all at once.
 func TestUpGrows(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	steps := load(t, Postgres, nil)
+	pool, _ := newEmptySchema(t)
+	steps := loadSteps(t, Postgres, nil)
 	for n := range steps {
 		mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:n+1]}), steps[n].ID())
 	}
-	other, _ := setup(t)
-	mustUp(t, newMigrator(t, Config{DB: other}), allIDs...)
-	if got, want := dump(t, pool, false), dump(t, other, false); got != want {
+	other, _ := newEmptySchema(t)
+	mustUp(t, newMigrator(t, Config{DB: other}), allStepIDs...)
+	if got, want := dumpSchema(t, pool, false), dumpSchema(t, other, false); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }
@@ -76,12 +76,12 @@ func TestUpTogether(t *testing.T) {
 		for round := range 4 {
 			t.Run(fmt.Sprintf("%d/%d", n, round), func(t *testing.T) {
 				t.Parallel()
-				_, url := setup(t)
+				_, url := newEmptySchema(t)
 				pool := connect(t, url+"&default_transaction_isolation="+[]string{"serializable", "read%20committed"}[round%2])
 				var mu sync.Mutex
 				var all []string
 				ran := map[string]int{}
-				shared := newMigrator(t, Config{DB: &hooked{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
+				shared := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: func(_ context.Context, _ int, sql string, run func() error) error {
 					err := run()
 					mu.Lock()
 					defer mu.Unlock()
@@ -99,14 +99,14 @@ func TestUpTogether(t *testing.T) {
 						}
 						mu.Lock()
 						defer mu.Unlock()
-						all = append(all, ids(applied)...)
+						all = append(all, stepIDs(applied)...)
 					})
 				}
 				ups.Wait()
-				if strings.Join(all, " ") != strings.Join(allIDs, " ") {
+				if strings.Join(all, " ") != strings.Join(allStepIDs, " ") {
 					t.Errorf("applied %v", all)
 				}
-				for _, s := range load(t, Postgres, nil) {
+				for _, s := range loadSteps(t, Postgres, nil) {
 					if s.SQL != "" && ran[s.statement()] != 1 {
 						t.Errorf("%s ran %d times", s.ID(), ran[s.statement()])
 					}
@@ -118,10 +118,10 @@ func TestUpTogether(t *testing.T) {
 
 func TestChangedFiles(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	mustUp(t, newMigrator(t, Config{DB: pool}), allIDs...)
-	want := dump(t, pool, true)
-	things := files["001_things.sql"]
+	pool, _ := newEmptySchema(t)
+	mustUp(t, newMigrator(t, Config{DB: pool}), allStepIDs...)
+	want := dumpSchema(t, pool, true)
+	things := migrationFiles["001_things.sql"]
 	for name, c := range map[string]struct {
 		file, text string
 		refused    string // as part of the error; empty: it is not
@@ -129,16 +129,16 @@ func TestChangedFiles(t *testing.T) {
 		"another statement": {"001_things.sql", strings.Replace(things, "'none'", "'some'", 1), "statement 1 of 001_things.sql differs"},
 		"the second":        {"001_things.sql", strings.Replace(things, "things (name)", "things (name, id)", 1), "statement 2 of 001_things.sql differs"},
 		"one more":          {"001_things.sql", things + "DROP TABLE IF EXISTS things;\n", "statement 3 of 001_things.sql was added"},
-		"one fewer":         {"004_more.sql", files["004_more.sql"][:strings.LastIndex(files["004_more.sql"], "ALTER TABLE")], "statement 3 of 004_more.sql was applied but is no longer"},
+		"one fewer":         {"004_more.sql", migrationFiles["004_more.sql"][:strings.LastIndex(migrationFiles["004_more.sql"], "ALTER TABLE")], "statement 3 of 004_more.sql was applied but is no longer"},
 		"not of dialect":    {"003_zones.cockroach.sql", "-- only: so\nDROP TABLE IF EXISTS zones;\n", ""},
 		"a comment":         {"001_things.sql", "-- Better words.\n" + strings.ReplaceAll(things, "-- of the thing", "-- its name"), ""},
 		"line ends":         {"001_things.sql", strings.ReplaceAll(things, "\n", "\r\n"), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			changed := load(t, Postgres, map[string]string{c.file: c.text, "006_new.sql": "DROP TABLE IF EXISTS things;\n"})
+			changed := loadSteps(t, Postgres, map[string]string{c.file: c.text, "006_new.sql": "DROP TABLE IF EXISTS things;\n"})
 			if c.refused == "" {
-				changed = load(t, Postgres, map[string]string{c.file: c.text})
+				changed = loadSteps(t, Postgres, map[string]string{c.file: c.text})
 			}
 			m := newMigrator(t, Config{DB: pool, Steps: changed})
 			applied, err := m.Up(t.Context())
@@ -151,7 +151,7 @@ func TestChangedFiles(t *testing.T) {
 					t.Errorf("got %v, want %s", err, c.refused)
 				}
 			}
-			if got := dump(t, pool, true); got != want || len(applied) > 0 {
+			if got := dumpSchema(t, pool, true); got != want || len(applied) > 0 {
 				t.Errorf("applied %v, left\n%s", applied, got)
 			}
 		})
@@ -160,7 +160,7 @@ func TestChangedFiles(t *testing.T) {
 
 func TestSchemaNewer(t *testing.T) {
 	t.Parallel()
-	steps := load(t, Postgres, nil)
+	steps := loadSteps(t, Postgres, nil)
 	for name, c := range map[string]struct {
 		applied, known int
 		newer          bool
@@ -172,16 +172,16 @@ func TestSchemaNewer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool, _ := setup(t)
-			mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:c.applied]}), allIDs[:c.applied]...)
+			pool, _ := newEmptySchema(t)
+			mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:c.applied]}), allStepIDs[:c.applied]...)
 			m := newMigrator(t, Config{DB: pool, Steps: steps[:c.known]})
 			s, err := m.Status(t.Context())
 			if err != nil || s.Newer != c.newer || s.Version != c.version || s.Known != 3 || len(s.Pending) != 0 {
 				t.Errorf("status %+v, %v", s, err)
 			}
-			want := dump(t, pool, true)
+			want := dumpSchema(t, pool, true)
 			mustUp(t, m)
-			if got := dump(t, pool, true); got != want {
+			if got := dumpSchema(t, pool, true); got != want {
 				t.Errorf("changed to\n%s", got)
 			}
 		})
@@ -190,8 +190,8 @@ func TestSchemaNewer(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	steps := load(t, Postgres, nil)
+	pool, _ := newEmptySchema(t)
+	steps := loadSteps(t, Postgres, nil)
 	check := func(need int64, ok bool) {
 		t.Helper()
 		err := Check(t.Context(), pool, need)
@@ -206,10 +206,10 @@ func TestCheck(t *testing.T) {
 	mustExec(t, pool, createSteps)
 	mustExec(t, pool, createSchema)
 	check(1, false) // the row is missing
-	mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:6]}), allIDs[:6]...)
+	mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:6]}), allStepIDs[:6]...)
 	check(3, true)
 	check(4, false) // two of its statements are missing
-	mustUp(t, newMigrator(t, Config{DB: pool}), allIDs[6:]...)
+	mustUp(t, newMigrator(t, Config{DB: pool}), allStepIDs[6:]...)
 	check(4, true)
 	check(5, true)
 	check(6, false)
@@ -217,8 +217,8 @@ func TestCheck(t *testing.T) {
 
 func TestNewChecks(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
-	steps := load(t, Postgres, nil)
+	pool, _ := newEmptySchema(t)
+	steps := loadSteps(t, Postgres, nil)
 	for name, c := range map[string]struct {
 		config Config
 		want   string

@@ -11,8 +11,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(testdb.M{M: m}) }
 
-// setup returns a pool on a fresh, empty schema, and the URL to reach it by.
-func setup(t *testing.T) (*pgxpool.Pool, string) {
+// newEmptySchema returns a pool on a new schema, and its URL.
+func newEmptySchema(t *testing.T) (*pgxpool.Pool, string) {
 	t.Helper()
 	url := testdb.Schema(t)
 	return connect(t, url), url

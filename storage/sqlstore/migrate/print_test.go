@@ -38,25 +38,25 @@ func script(t *testing.T, dialect Dialect, steps []Step) string {
 // TestPrint: what psql makes of the script is what Up makes, lease and all.
 func TestPrint(t *testing.T) {
 	t.Parallel()
-	steps := load(t, Postgres, nil)
-	byUp, _ := setup(t)
-	mustUp(t, newMigrator(t, Config{DB: byUp}), allIDs...)
-	want := dump(t, byUp, true)
+	steps := loadSteps(t, Postgres, nil)
+	byUp, _ := newEmptySchema(t)
+	mustUp(t, newMigrator(t, Config{DB: byUp}), allStepIDs...)
+	want := dumpSchema(t, byUp, true)
 	printed := script(t, Postgres, steps)
 
-	byPsql, to := setup(t)
+	byPsql, to := newEmptySchema(t)
 	if out, err := psql(t, to, printed); err != nil || out != "" {
 		t.Fatalf("%v: %s", err, out)
 	}
-	if got := dump(t, byPsql, true); got != want {
+	if got := dumpSchema(t, byPsql, true); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	mustUp(t, newMigrator(t, Config{DB: byPsql}))
 
 	// As one message, in which statements have no transactions of their own.
-	simple, _ := setup(t)
+	simple, _ := newEmptySchema(t)
 	mustExec(t, simple, script(t, Cockroach, steps))
-	if got := dump(t, simple, true); got != want {
+	if got := dumpSchema(t, simple, true); got != want {
 		t.Errorf("as one message: got\n%swant\n%s", got, want)
 	}
 }
@@ -65,19 +65,19 @@ func TestPrint(t *testing.T) {
 // the same, and so does the script of all, once or again.
 func TestPrintPending(t *testing.T) {
 	t.Parallel()
-	steps := load(t, Postgres, nil)
-	whole, _ := setup(t)
-	mustUp(t, newMigrator(t, Config{DB: whole}), allIDs...)
-	want := dump(t, whole, false)
+	steps := loadSteps(t, Postgres, nil)
+	whole, _ := newEmptySchema(t)
+	mustUp(t, newMigrator(t, Config{DB: whole}), allStepIDs...)
+	want := dumpSchema(t, whole, false)
 	for n := 1; n <= len(steps); n++ {
-		pool, to := setup(t)
-		mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:n]}), allIDs[:n]...)
+		pool, to := newEmptySchema(t)
+		mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:n]}), allStepIDs[:n]...)
 		s, err := newMigrator(t, Config{DB: pool}).Status(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		out, err := psql(t, to, script(t, Postgres, s.Pending))
-		if got := dump(t, pool, false); err != nil || out != "" || got != want {
+		if got := dumpSchema(t, pool, false); err != nil || out != "" || got != want {
 			t.Errorf("after %d: %v, %s, got\n%swant\n%s", n, err, out, got, want)
 		}
 	}
@@ -90,8 +90,8 @@ func TestPrintPending(t *testing.T) {
 // and the script goes on from there when it is run again.
 func TestPrintStops(t *testing.T) {
 	t.Parallel()
-	pool, to := setup(t)
-	printed := script(t, Postgres, load(t, Postgres, nil))
+	pool, to := newEmptySchema(t)
+	printed := script(t, Postgres, loadSteps(t, Postgres, nil))
 	mustExec(t, pool, `CREATE TABLE owners (other INT8)`) // 002 passes, 005 cannot
 	if out, err := psql(t, to, printed); err == nil {
 		t.Fatalf("psql went on: %s", out)
@@ -110,9 +110,9 @@ func TestPrintStops(t *testing.T) {
 // TestPrintFences: a script that is run beside a migrator stops it.
 func TestPrintFences(t *testing.T) {
 	t.Parallel()
-	pool, to := setup(t)
-	steps := load(t, Postgres, nil)
-	m := newMigrator(t, Config{DB: &hooked{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
+	pool, to := newEmptySchema(t)
+	steps := loadSteps(t, Postgres, nil)
+	m := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
 		out, err := psql(t, to, script(t, Postgres, steps))
 		if err != nil {
 			t.Errorf("%v: %s", err, out)
@@ -121,7 +121,7 @@ func TestPrintFences(t *testing.T) {
 	})}})
 	applied, err := m.Up(t.Context())
 	if !errors.Is(err, ErrLeaseLost) || len(applied) != 5 {
-		t.Errorf("applied %v, got %v", ids(applied), err)
+		t.Errorf("applied %v, got %v", stepIDs(applied), err)
 	}
 	mustUp(t, m)
 }

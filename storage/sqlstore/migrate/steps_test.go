@@ -20,7 +20,7 @@ func TestLoad(t *testing.T) {
 			"004.1 004_more.sql false", "004.2 004_more.sql false", "004.3 004_more.sql true", "005.1 005_rows.sql false", "005.2 005_rows.sql true",
 		},
 	} {
-		steps := load(t, dialect, nil)
+		steps := loadSteps(t, dialect, nil)
 		var got []string
 		for _, s := range steps {
 			got = append(got, fmt.Sprintln(s.ID(), s.File, s.last))
@@ -35,7 +35,7 @@ func TestLoad(t *testing.T) {
 			t.Errorf("%s: 003 is %q", dialect, steps[3].SQL)
 		}
 		// New takes what Load returns, whatever the position.
-		newMigrator(t, Config{DB: &hooked{}, Steps: steps})
+		newMigrator(t, Config{DB: &hookedDB{}, Steps: steps})
 	}
 }
 
@@ -144,7 +144,7 @@ func TestParse(t *testing.T) {
 // TestQueries holds our own statements to what both databases take.
 func TestQueries(t *testing.T) {
 	t.Parallel()
-	pool, _ := setup(t)
+	pool, _ := newEmptySchema(t)
 	mustExec(t, pool, createSteps)
 	mustExec(t, pool, createSchema)
 	for _, sql := range []string{createSteps, createSchema, insertRow, readRowSQL, readStepsSQL, takeLease, renewLease, releaseLease, recordStep, printFence, printRecord} {

@@ -12,20 +12,21 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func cockroach(c *mitm.Config) {
+// emulateCockroach makes the proxy present PostgreSQL as CockroachDB.
+func emulateCockroach(c *mitm.Config) {
 	c.Announce = map[string]string{"crdb_version": "CockroachDB CCL v26.2.0 (x86_64-linux)"}
 }
 
 var serializable = pgx.TxOptions{IsoLevel: pgx.Serializable}
 
-func TestAnnounced(t *testing.T) {
-	r := setup(t, cockroach)
+func TestEmulationAcceptsCockroachParametersAndSyntax(t *testing.T) {
+	r := newFixture(t, emulateCockroach)
 	conn := r.connect("results_buffer_size=524288", "default_transaction_quality_of_service=background")
 	if got := conn.PgConn().ParameterStatus("crdb_version"); got != "CockroachDB CCL v26.2.0 (x86_64-linux)" {
-		t.Errorf("crdb_version is %q", got)
+		t.Errorf("crdb_version = %q, want the announced version", got)
 	}
 	if got := conn.PgConn().ParameterStatus("server_encoding"); got != "UTF8" {
-		t.Errorf("the database's own parameters are lost: server_encoding is %q", got)
+		t.Errorf("server_encoding = %q, want the database's UTF8", got)
 	}
 	for _, sql := range []string{
 		"select count(*) from " + r.table + " as of system time '-10s' where id > $1",
@@ -36,31 +37,31 @@ func TestAnnounced(t *testing.T) {
 			t.Error(err)
 		}
 		if r.proxy.Count(func(tr mitm.Trip) bool { return len(tr.SQL) == 1 && tr.SQL[0] == sql }) != 1 {
-			t.Error("a trip does not have the text of the client")
+			t.Error("no single trip has the client's original SQL")
 		}
 	}
-	if _, err := conn.Exec(r.ctx, "set transaction as of system time '-10s'"); code(err) != "42601" {
-		t.Errorf("%v", err) // nothing is left of it, which is no statement
+	if _, err := conn.Exec(r.ctx, "set transaction as of system time '-10s'"); sqlState(err) != "42601" {
+		t.Errorf("err = %v, want a syntax error (42601)", err) // without the clause, the statement is incomplete
 	}
 }
 
-// TestNotAnnounced: a store that takes PostgreSQL for CockroachDB must notice.
-func TestNotAnnounced(t *testing.T) {
-	r := setup(t)
+// A test in which the store mistakes PostgreSQL for CockroachDB must fail.
+func TestCockroachSyntaxFailsWithoutEmulation(t *testing.T) {
+	r := newFixture(t)
 	url, err := r.proxy.URL(testdb.Shared(t).URL() + "&results_buffer_size=524288")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if conn, err := pgx.Connect(r.ctx, url); code(err) != "42704" {
-		t.Errorf("the database took results_buffer_size: %v %v", conn, err)
+	if conn, err := pgx.Connect(r.ctx, url); sqlState(err) != "42704" {
+		t.Errorf("connect with results_buffer_size = %v, %v, want an unknown parameter (42704)", conn, err)
 	}
-	if _, err := r.connect().Exec(r.ctx, "select 1 as of system time '-10s'"); code(err) != "42601" {
-		t.Errorf("the database took AS OF SYSTEM TIME: %v", err)
+	if _, err := r.connect().Exec(r.ctx, "select 1 as of system time '-10s'"); sqlState(err) != "42601" {
+		t.Errorf("AS OF SYSTEM TIME: err = %v, want a syntax error (42601)", err)
 	}
 }
 
 // insertTx inserts a row under ExecuteTx and counts the attempts.
-func (r *rig) insertTx(conn *pgx.Conn, id int) (attempts int, err error) {
+func (r *fixture) insertTx(conn *pgx.Conn, id int) (attempts int, err error) {
 	err = crdbpgx.ExecuteTx(r.ctx, conn, serializable, func(tx pgx.Tx) error {
 		attempts++
 		_, err := tx.Exec(r.ctx, "insert into "+r.table+" values ($1)", id)
@@ -69,30 +70,30 @@ func (r *rig) insertTx(conn *pgx.Conn, id int) (attempts int, err error) {
 	return attempts, err
 }
 
-func TestExecuteTxCommits(t *testing.T) {
-	r := setup(t, cockroach)
+func TestEmulatedExecuteTxCommitsAtRelease(t *testing.T) {
+	r := newFixture(t, emulateCockroach)
 	conn := r.connect()
 	for id := range 3 {
 		if attempts, err := r.insertTx(conn, id); attempts != 1 || err != nil {
-			t.Fatalf("%d attempts, %v", attempts, err)
+			t.Fatalf("%d attempts, %v; want 1 and no error", attempts, err)
 		}
-		r.wantRows(id, 1)
+		r.wantRowCount(id, 1)
 		if conn.PgConn().TxStatus() != 'I' {
-			t.Errorf("the client is left in state %q", conn.PgConn().TxStatus())
+			t.Errorf("transaction status = %q, want idle", conn.PgConn().TxStatus())
 		}
 	}
-	// At the RELEASE it is committed, before COMMIT.
-	r.inject("commit", mitm.Fault{Kind: mitm.DropBefore})
+	// RELEASE has already committed, so losing the COMMIT changes nothing.
+	r.injectFault("commit", mitm.Fault{Kind: mitm.DropBefore})
 	if _, err := r.insertTx(conn, 7); err != nil {
 		t.Error(err)
 	}
-	r.injected()
-	r.wantRows(7, 1)
+	r.wantFaultInjected()
+	r.wantRowCount(7, 1)
 }
 
-// TestExecuteTxFaults: what happened at RELEASE, as a client of CockroachDB
-// sees it.
-func TestExecuteTxFaults(t *testing.T) {
+// Each row injects a fault into the statement that contains text. The other columns are the
+// expected SQLSTATE, whether the commit is ambiguous, the attempts and the committed rows.
+func TestEmulatedExecuteTxRetriesOrReportsAmbiguity(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		text      string
@@ -108,7 +109,7 @@ func TestExecuteTxFaults(t *testing.T) {
 		{"insert", mitm.Fault{Kind: mitm.Lose, Code: "40003"}, "40003", false, 1, 0},
 		{"RELEASE", mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, "", false, 2, 1},
 		{"RELEASE", mitm.Fault{Kind: mitm.RefuseAtSync, Code: "40001"}, "", false, 2, 1},
-		{"RELEASE", mitm.Fault{Kind: mitm.Lose, Code: "40001"}, "", false, 2, 2}, // applied all the same, and again
+		{"RELEASE", mitm.Fault{Kind: mitm.Lose, Code: "40001"}, "", false, 2, 2}, // committed despite the error, then retried
 		{"RELEASE", mitm.Fault{Kind: mitm.Refuse, Code: "40003"}, "40003", true, 1, 0},
 		{"RELEASE", mitm.Fault{Kind: mitm.Lose, Code: "40003"}, "40003", true, 1, 1},
 		{"RELEASE", mitm.Fault{Kind: mitm.LoseAtSync, Code: "40003"}, "40003", true, 1, 1},
@@ -121,35 +122,33 @@ func TestExecuteTxFaults(t *testing.T) {
 		{"RELEASE", mitm.Fault{Kind: mitm.TwiceLate}, "", false, 1, 1},
 	} {
 		t.Run(c.text+"/"+c.fault.String(), func(t *testing.T) {
-			r := setup(t, cockroach)
+			r := newFixture(t, emulateCockroach)
 			conn := r.connect()
-			r.inject(c.text, c.fault)
+			r.injectFault(c.text, c.fault)
 			attempts, err := r.insertTx(conn, 7)
-			r.injected()
-			if code(err) != c.code || attempts != c.attempts {
+			r.wantFaultInjected()
+			if sqlState(err) != c.code || attempts != c.attempts {
 				t.Errorf("%d attempts, %v; want %d, %q", attempts, err, c.attempts, c.code)
 			}
 			if _, ambiguous := errors.AsType[*crdb.AmbiguousCommitError](err); ambiguous != c.ambiguous {
 				t.Errorf("ambiguous is %v, want %v", ambiguous, c.ambiguous)
 			}
-			r.settled()
-			r.wantRows(7, c.rows)
+			r.awaitDeferredTrips()
+			r.wantRowCount(7, c.rows)
 			if conn.IsClosed() {
 				return
 			}
 			if attempts, err := r.insertTx(conn, 8); attempts != 1 || err != nil {
-				t.Errorf("the next transaction: %d attempts, %v", attempts, err)
+				t.Errorf("the next transaction: %d attempts, %v; want 1 and no error", attempts, err)
 			}
-			r.wantRows(8, 1)
+			r.wantRowCount(8, 1)
 		})
 	}
 }
 
-// TestExecuteTxCommitError: what COMMIT finds wrong reaches the client as the
-// answer to RELEASE.
-func TestExecuteTxCommitError(t *testing.T) {
-	r := setup(t, cockroach)
-	if _, err := r.beside.Exec(r.ctx, "alter table "+r.table+" add unique (id) deferrable initially deferred"); err != nil {
+func TestCommitErrorIsReturnedAsTheResponseToRelease(t *testing.T) {
+	r := newFixture(t, emulateCockroach)
+	if _, err := r.direct.Exec(r.ctx, "alter table "+r.table+" add unique (id) deferrable initially deferred"); err != nil {
 		t.Fatal(err)
 	}
 	conn := r.connect()
@@ -157,21 +156,20 @@ func TestExecuteTxCommitError(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := r.insertTx(conn, 1)
-	if _, ambiguous := errors.AsType[*crdb.AmbiguousCommitError](err); code(err) != "23505" || !ambiguous {
-		t.Errorf("the client got %v", err)
+	if _, ambiguous := errors.AsType[*crdb.AmbiguousCommitError](err); sqlState(err) != "23505" || !ambiguous {
+		t.Errorf("err = %v, want an ambiguous commit with a unique violation (23505)", err)
 	}
-	r.wantRows(1, 1)
+	r.wantRowCount(1, 1)
 	if _, err := r.insertTx(conn, 2); err != nil {
 		t.Errorf("the next transaction: %v", err)
 	}
 }
 
-// TestExecuteTxWriteSkew: a real conflict at commit is tried again, in a new
-// transaction of the same isolation. Without the proxy ExecuteTx on PostgreSQL
-// answers nil and changes nothing.
-func TestExecuteTxWriteSkew(t *testing.T) {
-	r := setup(t, cockroach)
-	if _, err := r.beside.Exec(r.ctx, "insert into "+r.table+" values (1), (1)"); err != nil {
+// A real conflict at commit is retried in a new transaction with the same isolation level.
+// Without the proxy, ExecuteTx on PostgreSQL would return nil and commit nothing.
+func TestEmulatedExecuteTxRetriesAfterWriteSkew(t *testing.T) {
+	r := newFixture(t, emulateCockroach)
+	if _, err := r.direct.Exec(r.ctx, "insert into "+r.table+" values (1), (1)"); err != nil {
 		t.Fatal(err)
 	}
 	one, other := r.connect(), r.connect()
@@ -182,7 +180,7 @@ func TestExecuteTxWriteSkew(t *testing.T) {
 		var n int
 		var level string
 		if err := tx.QueryRow(r.ctx, "show transaction_isolation").Scan(&level); err != nil || level != "serializable" {
-			t.Errorf("attempt %d is %s, %v", attempts, level, err)
+			t.Errorf("attempt %d has isolation %s, %v; want serializable", attempts, level, err)
 		}
 		if err := tx.QueryRow(r.ctx, read).Scan(&n); err != nil {
 			return err
@@ -204,45 +202,43 @@ func TestExecuteTxWriteSkew(t *testing.T) {
 	if err != nil || attempts != 2 {
 		t.Errorf("%d attempts, %v; want 2 and none", attempts, err)
 	}
-	r.wantRows(2, 1)
-	r.wantRows(1, 3)
+	r.wantRowCount(2, 1)
+	r.wantRowCount(1, 3)
 }
 
-// TestReleaseExtended: RELEASE as a prepared statement commits as well.
-func TestReleaseExtended(t *testing.T) {
-	r := setup(t, cockroach)
+func TestReleaseCommitsInTheExtendedProtocol(t *testing.T) {
+	r := newFixture(t, emulateCockroach)
 	conn := r.connect()
 	for _, sql := range []string{"begin", "savepoint cockroach_restart", "insert into " + r.table + " values (7)", "release savepoint cockroach_restart"} {
 		rows, err := conn.Query(r.ctx, sql, pgx.QueryExecModeExec)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := drain(rows); err != nil {
+		if _, err := countRows(rows); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r.wantRows(7, 1)
+	r.wantRowCount(7, 1)
 	if conn.PgConn().TxStatus() != 'T' {
-		t.Errorf("the client is in state %q, want T until it says COMMIT", conn.PgConn().TxStatus())
+		t.Errorf("transaction status = %q, want T until the client sends COMMIT", conn.PgConn().TxStatus())
 	}
 	if _, err := conn.Exec(r.ctx, "commit"); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestReleaseOnPostgreSQL: without the announcement RELEASE is PostgreSQL's.
-func TestReleaseOnPostgreSQL(t *testing.T) {
-	r := setup(t)
+func TestReleaseDoesNotCommitWithoutEmulation(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
-	r.inject("commit", mitm.Fault{Kind: mitm.Refuse, Code: "40001"})
+	r.injectFault("commit", mitm.Fault{Kind: mitm.Refuse, Code: "40001"})
 	if _, err := r.insertTx(conn, 7); err != nil {
-		t.Errorf("ExecuteTx tells of the commit: %v", err)
+		t.Errorf("ExecuteTx = %v, want nil because it ignores the result of COMMIT", err)
 	}
-	r.injected()
-	r.wantRows(7, 0) // which is why ExecuteTx is for CockroachDB only
+	r.wantFaultInjected()
+	r.wantRowCount(7, 0) // which is why ExecuteTx is for CockroachDB only
 }
 
-func TestWithoutSystemTime(t *testing.T) {
+func TestWithoutSystemTimeRemovesOnlyTheClause(t *testing.T) {
 	t.Parallel()
 	for sql, want := range map[string]string{
 		"select 1 from t AS OF SYSTEM TIME '-10s' where x":                    "select 1 from t where x",

@@ -12,37 +12,36 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// TestLate: a trip whose client gives up first is executed after that.
-func TestLate(t *testing.T) {
+func TestLateTripRunsAfterItsClientGivesUp(t *testing.T) {
 	t.Parallel()
-	for name, insert := range shapes {
+	for name, insert := range insertModes {
 		t.Run(name, func(t *testing.T) {
-			r := setup(t)
+			r := newFixture(t)
 			conn := r.connect()
 			if _, err := insert(r.ctx, r, conn, 1); err != nil {
 				t.Fatal(err)
 			}
-			r.inject(r.table, mitm.Fault{Kind: mitm.Late})
+			r.injectFault(r.table, mitm.Fault{Kind: mitm.Late})
 			ctx, giveUp := context.WithCancel(r.ctx)
 			done := make(chan error, 1)
 			go func() {
 				_, err := insert(ctx, r, conn, 2)
 				done <- err
 			}()
-			if err := r.asked(func(tr mitm.Trip) bool { return len(tr.SQL) > 0 }, 2); err != nil {
+			if err := r.awaitTrips(func(tr mitm.Trip) bool { return len(tr.SQL) > 0 }, 2); err != nil {
 				t.Fatal(err)
 			}
-			r.wantRows(2, 0) // the client still waits
+			r.wantRowCount(2, 0) // the client still waits
 			giveUp()
 			if err := <-done; !errors.Is(err, context.Canceled) {
-				t.Errorf("the client got %v", err)
+				t.Errorf("client error = %v, want context.Canceled", err)
 			}
 			n, err := r.proxy.Late(r.ctx)
 			if n != 1 || err != nil {
-				t.Errorf("%d late trips executed, %v", n, err)
+				t.Errorf("Late = %d, %v; want 1 executed trip", n, err)
 			}
-			r.wantRows(2, 1)
-			r.wantAlive(conn, false, "")
+			r.wantRowCount(2, 1)
+			r.wantConnAlive(conn, false, "")
 			if name != "batch" {
 				return
 			}
@@ -53,9 +52,8 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// asked waits until that many trips match. Nothing signals a trip from
-// outside, so it looks again and again.
-func (r *rig) asked(match func(mitm.Trip) bool, n int) error {
+// awaitTrips polls until n trips match. The proxy has no signal for a trip's arrival.
+func (r *fixture) awaitTrips(match func(mitm.Trip) bool, n int) error {
 	for r.proxy.Count(match) < n {
 		if err := r.ctx.Err(); err != nil {
 			return err
@@ -64,16 +62,15 @@ func (r *rig) asked(match func(mitm.Trip) bool, n int) error {
 	return nil
 }
 
-// TestLateInTransaction: a late statement does not outlive its transaction; a
-// late COMMIT ends it.
-func TestLateInTransaction(t *testing.T) {
+// The map gives the statement that is delayed, and the number of committed rows with ID 7.
+func TestLateTripPersistsATransactionOnlyIfItIsTheCommit(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]int{"values (8": 0, "commit": 1} {
 		t.Run(text, func(t *testing.T) {
-			r := setup(t)
+			r := newFixture(t)
 			conn := r.connect()
 			ctx, giveUp := context.WithCancel(r.ctx)
-			r.inject(text, mitm.Fault{Kind: mitm.Late})
+			r.injectFault(text, mitm.Fault{Kind: mitm.Late})
 			done := make(chan error, 1)
 			go func() {
 				for _, sql := range []string{"begin", "insert into " + r.table + " values (7)", "insert into " + r.table + " values (8)", "commit"} {
@@ -84,47 +81,46 @@ func TestLateInTransaction(t *testing.T) {
 				}
 				done <- nil
 			}()
-			err := r.asked(func(tr mitm.Trip) bool { return len(tr.SQL) == 1 && strings.Contains(tr.SQL[0], text) }, 1)
+			err := r.awaitTrips(func(tr mitm.Trip) bool { return len(tr.SQL) == 1 && strings.Contains(tr.SQL[0], text) }, 1)
 			giveUp()
 			if err := errors.Join(err, <-done); !errors.Is(err, context.Canceled) {
-				t.Errorf("the client got %v", err)
+				t.Errorf("client error = %v, want context.Canceled", err)
 			}
 			if n, err := r.proxy.Late(r.ctx); n != 1 || err != nil {
-				t.Errorf("%d late trips executed, %v", n, err)
+				t.Errorf("Late = %d, %v; want 1 executed trip", n, err)
 			}
-			r.wantRows(7, want)
+			r.wantRowCount(7, want)
 		})
 	}
 }
 
-// TestLateCopy: the data of a late COPY is gone with its client, so that it is
-// executed and fails.
-func TestLateCopy(t *testing.T) {
-	r := setup(t)
+// The data of a late COPY is lost with its client, so the COPY runs and fails.
+func TestLateCopyInsertsNothing(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	ctx, giveUp := context.WithCancel(r.ctx)
-	r.inject("copy ", mitm.Fault{Kind: mitm.Late})
+	r.injectFault("copy ", mitm.Fault{Kind: mitm.Late})
 	done := make(chan error, 1)
 	go func() {
 		_, err := conn.CopyFrom(ctx, pgx.Identifier{r.table}, []string{"id"}, pgx.CopyFromRows([][]any{{1}}))
 		done <- err
 	}()
-	err := r.asked(func(tr mitm.Trip) bool { return len(tr.SQL) == 1 }, 1)
+	err := r.awaitTrips(func(tr mitm.Trip) bool { return len(tr.SQL) == 1 }, 1)
 	giveUp()
 	// pgx reports a closed socket if the cancellation interrupts its write of the data.
 	if err := errors.Join(err, <-done); !errors.Is(err, context.Canceled) && !errors.Is(err, net.ErrClosed) {
-		t.Errorf("the client got %v", err)
+		t.Errorf("client error = %v, want context.Canceled or a closed socket", err)
 	}
 	if n, err := r.proxy.Late(r.ctx); n != 1 || err != nil {
-		t.Errorf("%d late trips executed, %v", n, err)
+		t.Errorf("Late = %d, %v; want 1 executed trip", n, err)
 	}
-	r.wantRows(1, 0)
+	r.wantRowCount(1, 0)
 }
 
 // A trip that Count reports may still turn out to be late, so Late waits for its decision.
 func TestLateWaitsForDecide(t *testing.T) {
 	decided := make(chan struct{})
-	r := setup(t, func(c *mitm.Config) {
+	r := newFixture(t, func(c *mitm.Config) {
 		c.Decide = func(mitm.Trip) mitm.Fault {
 			<-decided
 			return mitm.Fault{}
@@ -136,7 +132,7 @@ func TestLateWaitsForDecide(t *testing.T) {
 		_, err := conn.Exec(r.ctx, "select 1")
 		done <- err
 	}()
-	asked := r.asked(func(mitm.Trip) bool { return true }, 1)
+	awaitErr := r.awaitTrips(func(mitm.Trip) bool { return true }, 1)
 	canceled, cancel := context.WithCancel(r.ctx)
 	cancel()
 	if _, err := r.proxy.Late(canceled); !errors.Is(err, context.Canceled) {
@@ -144,17 +140,16 @@ func TestLateWaitsForDecide(t *testing.T) {
 	}
 	close(decided)
 	if n, err := r.proxy.Late(r.ctx); n != 0 || err != nil {
-		t.Errorf("%d late trips executed, %v", n, err)
+		t.Errorf("Late = %d, %v; want no executed trips", n, err)
 	}
-	if err := errors.Join(asked, <-done); err != nil {
+	if err := errors.Join(awaitErr, <-done); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestLateLost: late trips that cannot be executed any more are told.
-func TestLateLost(t *testing.T) {
+func TestLateReportsTripsThatWereCutOff(t *testing.T) {
 	const clients = 8
-	r := setup(t, func(c *mitm.Config) {
+	r := newFixture(t, func(c *mitm.Config) {
 		c.Decide = func(mitm.Trip) mitm.Fault { return mitm.Fault{Kind: mitm.Late} }
 	})
 	done := make(chan error, clients)
@@ -165,62 +160,60 @@ func TestLateLost(t *testing.T) {
 			done <- err
 		}()
 	}
-	if err := r.asked(func(mitm.Trip) bool { return true }, clients); err != nil {
+	if err := r.awaitTrips(func(mitm.Trip) bool { return true }, clients); err != nil {
 		t.Fatal(err)
 	}
-	short, cancel := context.WithCancel(r.ctx)
+	canceled, cancel := context.WithCancel(r.ctx)
 	cancel()
-	if _, err := r.proxy.Late(short); !errors.Is(err, context.Canceled) {
+	if _, err := r.proxy.Late(canceled); !errors.Is(err, context.Canceled) {
 		t.Errorf("Late did not wait: %v", err)
 	}
 	r.proxy.Cut()
 	for range clients {
-		if err := <-done; code(err) != "dropped" {
-			t.Errorf("the client got %v", err)
+		if err := <-done; sqlState(err) != "dropped" {
+			t.Errorf("client error = %v, want a dropped connection", err)
 		}
 	}
 	if n, err := r.proxy.Late(r.ctx); n != 0 || err == nil {
 		t.Errorf("%d executed, error %v; want none and an error", n, err)
 	}
-	r.wantRows(7, 0)
+	r.wantRowCount(7, 0)
 }
 
-// TestRedeliver: the duplicate comes when it is told to, on another
-// connection, and finds its statements there.
-func TestRedeliver(t *testing.T) {
+// The proxy must prepare the trip's statements again on the new connection.
+func TestRedeliverRepeatsATripOnceOnANewConnection(t *testing.T) {
 	t.Parallel()
-	for name, insert := range shapes {
+	for name, insert := range insertModes {
 		t.Run(name, func(t *testing.T) {
-			r := setup(t)
+			r := newFixture(t)
 			conn := r.connect("search_path=public", "application_name=first")
 			if _, err := insert(r.ctx, r, conn, 1); err != nil {
 				t.Fatal(err)
 			}
-			r.inject(r.table, mitm.Fault{Kind: mitm.TwiceLate})
+			r.injectFault(r.table, mitm.Fault{Kind: mitm.TwiceLate})
 			if seen, err := insert(r.ctx, r, conn, 2); seen != 1 || err != nil {
-				t.Fatalf("read %d rows, %v", seen, err)
+				t.Fatalf("read %d rows, %v; want 1", seen, err)
 			}
-			r.injected()
+			r.wantFaultInjected()
 			if err := conn.Close(r.ctx); err != nil {
 				t.Fatal(err)
 			}
-			r.wantRows(2, 1)
+			r.wantRowCount(2, 1)
 			if n, err := r.proxy.Redeliver(r.ctx); n != 1 || err != nil {
-				t.Errorf("%d delivered again, %v", n, err)
+				t.Errorf("Redeliver = %d, %v; want 1", n, err)
 			}
-			r.wantRows(2, 2)
+			r.wantRowCount(2, 2)
 			if n, err := r.proxy.Redeliver(r.ctx); n != 0 || err != nil {
-				t.Errorf("a second time: %d delivered again, %v", n, err)
+				t.Errorf("second Redeliver = %d, %v; want 0", n, err)
 			}
-			r.wantRows(2, 2)
+			r.wantRowCount(2, 2)
 		})
 	}
 }
 
-// TestRedeliverSameStatementTwice: a statement that a trip binds twice is
-// prepared once.
-func TestRedeliverSameStatementTwice(t *testing.T) {
-	r := setup(t)
+// The proxy must prepare the statement only once on the new connection.
+func TestRedeliverRepeatsABatchThatBindsAStatementTwice(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	send := func() {
 		var b pgx.Batch
@@ -231,46 +224,43 @@ func TestRedeliverSameStatementTwice(t *testing.T) {
 		}
 	}
 	send()
-	r.inject(r.table, mitm.Fault{Kind: mitm.TwiceLate})
+	r.injectFault(r.table, mitm.Fault{Kind: mitm.TwiceLate})
 	send()
 	if n, err := r.proxy.Redeliver(r.ctx); n != 1 || err != nil {
-		t.Errorf("%d delivered again, %v", n, err)
+		t.Errorf("Redeliver = %d, %v; want 1", n, err)
 	}
-	r.wantRows(5, 6)
+	r.wantRowCount(5, 6)
 }
 
-// TestRedeliverRefused: what the database thinks of a duplicate is nobody's
-// business; that it could not be delivered is.
-func TestRedeliverRefused(t *testing.T) {
-	r := setup(t)
+func TestRedeliverIgnoresSQLErrorsButReportsFailedDelivery(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	if _, err := conn.Exec(r.ctx, "alter table "+r.table+" add primary key (id)"); err != nil {
 		t.Fatal(err)
 	}
-	r.inject("values", mitm.Fault{Kind: mitm.TwiceLate})
+	r.injectFault("values", mitm.Fault{Kind: mitm.TwiceLate})
 	if _, err := conn.Exec(r.ctx, "insert into "+r.table+" values (1)"); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := r.proxy.Redeliver(r.ctx); n != 1 || err != nil {
-		t.Errorf("%d delivered again, %v", n, err)
+		t.Errorf("Redeliver = %d, %v; want 1 despite the unique violation", n, err)
 	}
-	r.wantRows(1, 1)
-	r.inject("values", mitm.Fault{Kind: mitm.TwiceLate})
+	r.wantRowCount(1, 1)
+	r.injectFault("values", mitm.Fault{Kind: mitm.TwiceLate})
 	if _, err := conn.Exec(r.ctx, "insert into "+r.table+" values (2)"); err != nil {
 		t.Fatal(err)
 	}
-	ended, cancel := context.WithCancel(r.ctx)
+	canceled, cancel := context.WithCancel(r.ctx)
 	cancel()
-	if n, err := r.proxy.Redeliver(ended); n != 0 || err == nil {
-		t.Errorf("with an ended context: %d delivered, error %v", n, err)
+	if n, err := r.proxy.Redeliver(canceled); n != 0 || err == nil {
+		t.Errorf("Redeliver with a canceled context = %d, %v; want 0 and an error", n, err)
 	}
 }
 
-// TestHold: a held trip waits for Release, and others do not wait for it.
-func TestHold(t *testing.T) {
-	r := setup(t)
+func TestHeldTripWaitsForReleaseWithoutBlockingOthers(t *testing.T) {
+	r := newFixture(t)
 	slow, fast := r.connect(), r.connect()
-	r.inject("values (1)", mitm.Fault{Kind: mitm.Hold})
+	r.injectFault("values (1)", mitm.Fault{Kind: mitm.Hold})
 	done := make(chan error, 1)
 	go func() {
 		_, err := slow.Exec(r.ctx, "insert into "+r.table+" values (1)")
@@ -282,15 +272,15 @@ func TestHold(t *testing.T) {
 	if _, err := fast.Exec(r.ctx, "insert into "+r.table+" values (2)"); err != nil {
 		t.Fatal(err)
 	}
-	r.wantRows(1, 0)
-	r.wantRows(2, 1)
+	r.wantRowCount(1, 0)
+	r.wantRowCount(2, 1)
 	r.proxy.Release()
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	r.wantRows(1, 1)
-	// Release lets go what is held, not what comes.
-	r.inject("values (3)", mitm.Fault{Kind: mitm.Hold})
+	r.wantRowCount(1, 1)
+	// Release frees only the trips that were held when it was called.
+	r.injectFault("values (3)", mitm.Fault{Kind: mitm.Hold})
 	go func() {
 		_, err := slow.Exec(r.ctx, "insert into "+r.table+" values (3)")
 		done <- err
@@ -299,9 +289,9 @@ func TestHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.proxy.Cut()
-	if err := <-done; code(err) != "dropped" {
-		t.Errorf("a held trip that was cut got %v", err)
+	if err := <-done; sqlState(err) != "dropped" {
+		t.Errorf("held trip after Cut: err = %v, want a dropped connection", err)
 	}
-	r.wantRows(3, 0)
+	r.wantRowCount(3, 0)
 	r.proxy.Release()
 }

@@ -11,17 +11,17 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// shapes are the ways in which a client inserts one row and reads something
-// back. All are executed once before, so that statements are cached.
-var shapes = map[string]func(ctx context.Context, r *rig, q querier, id int) (rowsSeen int, err error){
-	"statement": func(ctx context.Context, r *rig, q querier, id int) (int, error) {
+// insertModes are the protocol modes in which a client inserts one row and reads it back.
+// Tests run the insert once before the fault, so that its statements are cached.
+var insertModes = map[string]func(ctx context.Context, r *fixture, q querier, id int) (rowsSeen int, err error){
+	"statement": func(ctx context.Context, r *fixture, q querier, id int) (int, error) {
 		rows, err := q.Query(ctx, "insert into "+r.table+" values ($1, 'noted') returning id, note", id)
 		if err != nil {
 			return 0, err
 		}
-		return drain(rows)
+		return countRows(rows)
 	},
-	"batch": func(ctx context.Context, r *rig, q querier, id int) (int, error) {
+	"batch": func(ctx context.Context, r *fixture, q querier, id int) (int, error) {
 		var b pgx.Batch
 		b.Queue("insert into "+r.table+" values ($1, 'noted')", id)
 		b.Queue("select id, note from "+r.table+" where id = $1", id)
@@ -34,22 +34,22 @@ var shapes = map[string]func(ctx context.Context, r *rig, q querier, id int) (ro
 		if err != nil {
 			return 0, errors.Join(err, results.Close())
 		}
-		n, err := drain(rows)
+		n, err := countRows(rows)
 		return n, errors.Join(err, results.Close())
 	},
-	"simple": func(ctx context.Context, r *rig, q querier, id int) (int, error) {
+	"simple": func(ctx context.Context, r *fixture, q querier, id int) (int, error) {
 		rows, err := q.Query(ctx, "insert into "+r.table+" values ($1, 'noted') returning id, note", pgx.QueryExecModeSimpleProtocol, id)
 		if err != nil {
 			return 0, err
 		}
-		return drain(rows)
+		return countRows(rows)
 	},
-	"described": func(ctx context.Context, r *rig, q querier, id int) (int, error) {
+	"described": func(ctx context.Context, r *fixture, q querier, id int) (int, error) {
 		rows, err := q.Query(ctx, "insert into "+r.table+" values ($1, 'noted') returning id, note", pgx.QueryExecModeExec, id)
 		if err != nil {
 			return 0, err
 		}
-		return drain(rows)
+		return countRows(rows)
 	},
 }
 
@@ -59,7 +59,7 @@ type querier interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
 
-func drain(rows pgx.Rows) (n int, err error) {
+func countRows(rows pgx.Rows) (n int, err error) {
 	defer rows.Close()
 	for rows.Next() {
 		n++
@@ -68,17 +68,17 @@ func drain(rows pgx.Rows) (n int, err error) {
 	return n, rows.Err()
 }
 
-// promise is what a kind of fault promises for one trip.
-type promise struct {
-	fault mitm.Fault
-	code  string // what the client sees alone
-	rows  int    // how often its row is in the table then
-	seen  int    // rows the client read, in a pipeline
-	alive bool   // the connection goes on
+// faultCase is the expected effect of a fault on one round trip.
+type faultCase struct {
+	fault      mitm.Fault
+	wantCode   string // the SQLSTATE that the client gets
+	wantStored int    // copies of the row in the table afterwards
+	wantRead   int    // rows the client read, in a pipeline
+	wantAlive  bool   // the connection stays usable
 }
 
-func promises() []promise {
-	return []promise{
+func faultCases() []faultCase {
+	return []faultCase{
 		{mitm.Fault{}, "", 1, 1, true},
 		{mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, "40001", 0, 0, true},
 		{mitm.Fault{Kind: mitm.Refuse, Code: "40003"}, "40003", 0, 0, true},
@@ -100,45 +100,43 @@ func promises() []promise {
 	}
 }
 
-func TestFaultAlone(t *testing.T) {
+func TestFaultOutsideATransactionHasItsDocumentedEffect(t *testing.T) {
 	t.Parallel()
-	for name, insert := range shapes {
-		for _, p := range promises() {
+	for name, insert := range insertModes {
+		for _, p := range faultCases() {
 			t.Run(name+"/"+p.fault.String(), func(t *testing.T) {
-				r := setup(t)
+				r := newFixture(t)
 				conn := r.connect()
 				if _, err := insert(r.ctx, r, conn, 1); err != nil {
 					t.Fatal(err)
 				}
-				r.inject(r.table, p.fault)
+				r.injectFault(r.table, p.fault)
 				seen, err := insert(r.ctx, r, conn, 2)
-				r.injected()
-				if got := code(err); got != p.code {
-					t.Errorf("the client got %q (%v), want %q", got, err, p.code)
+				r.wantFaultInjected()
+				if got := sqlState(err); got != p.wantCode {
+					t.Errorf("the client got %q (%v), want %q", got, err, p.wantCode)
 				}
-				wantSeen := p.seen
+				wantSeen := p.wantRead
 				if name == "simple" && p.fault.Kind == mitm.RefuseAtSync {
-					wantSeen = 0 // then it is Refuse
+					wantSeen = 0 // for a simple query, RefuseAtSync acts like Refuse
 				}
 				if seen != wantSeen {
 					t.Errorf("the client read %d rows, want %d", seen, wantSeen)
 				}
-				r.settled()
-				r.wantRows(2, p.rows)
-				r.wantAlive(conn, p.alive, "")
+				r.awaitDeferredTrips()
+				r.wantRowCount(2, p.wantStored)
+				r.wantConnAlive(conn, p.wantAlive, "")
 			})
 		}
 	}
 }
 
-// TestFaultInTransaction: whatever happened to a statement in a transaction,
-// the client and the database agree on what becomes of it.
-func TestFaultInTransaction(t *testing.T) {
+func TestFailedStatementAbortsItsTransactionOnBothSides(t *testing.T) {
 	t.Parallel()
-	for name, insert := range shapes {
-		for _, p := range promises() {
+	for name, insert := range insertModes {
+		for _, p := range faultCases() {
 			t.Run(name+"/"+p.fault.String(), func(t *testing.T) {
-				r := setup(t)
+				r := newFixture(t)
 				conn := r.connect()
 				if _, err := insert(r.ctx, r, conn, 1); err != nil {
 					t.Fatal(err)
@@ -150,79 +148,77 @@ func TestFaultInTransaction(t *testing.T) {
 				if _, err := insert(r.ctx, r, tx, 2); err != nil {
 					t.Fatal(err)
 				}
-				r.inject(r.table, p.fault)
+				r.injectFault(r.table, p.fault)
 				_, err = insert(r.ctx, r, tx, 3)
-				r.injected()
-				if got := code(err); got != p.code {
-					t.Errorf("the client got %q (%v), want %q", got, err, p.code)
+				r.wantFaultInjected()
+				if got := sqlState(err); got != p.wantCode {
+					t.Errorf("the client got %q (%v), want %q", got, err, p.wantCode)
 				}
-				r.settled()
-				r.wantRows(3, 0)
-				if p.code == "" {
+				r.awaitDeferredTrips()
+				r.wantRowCount(3, 0)
+				if p.wantCode == "" {
 					if err := tx.Commit(r.ctx); err != nil {
 						t.Errorf("commit: %v", err)
 					}
-					r.wantRows(2, 1)
-					r.wantRows(3, p.rows)
+					r.wantRowCount(2, 1)
+					r.wantRowCount(3, p.wantStored)
 					return
 				}
-				r.wantAlive(conn, p.alive, "25P02")
+				r.wantConnAlive(conn, p.wantAlive, "25P02")
 				err = tx.Commit(r.ctx)
-				if p.alive && !errors.Is(err, pgx.ErrTxCommitRollback) || err == nil {
-					t.Errorf("the commit of a failed transaction got %v", err)
+				if p.wantAlive && !errors.Is(err, pgx.ErrTxCommitRollback) || err == nil {
+					t.Errorf("commit of a failed transaction = %v, want an error (a rollback if the connection is alive)", err)
 				}
-				r.wantRows(2, 0)
-				r.wantRows(3, 0)
-				r.wantAlive(conn, p.alive, "")
+				r.wantRowCount(2, 0)
+				r.wantRowCount(3, 0)
+				r.wantConnAlive(conn, p.wantAlive, "")
 			})
 		}
 	}
 }
 
-// TestFaultAtCommit: "rows" of a promise is whether the commit counts.
-func TestFaultAtCommit(t *testing.T) {
+// The commit takes effect in exactly the cases in which the fault lets the trip execute.
+func TestFaultAtCommitOrRollbackEndsTheTransaction(t *testing.T) {
 	t.Parallel()
-	for _, p := range promises() {
+	for _, p := range faultCases() {
 		for _, ending := range []string{"commit", "rollback"} {
 			t.Run(ending+"/"+p.fault.String(), func(t *testing.T) {
-				r := setup(t)
+				r := newFixture(t)
 				conn := r.connect()
 				tx, err := conn.Begin(r.ctx)
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, err := shapes["statement"](r.ctx, r, tx, 2); err != nil {
+				if _, err := insertModes["statement"](r.ctx, r, tx, 2); err != nil {
 					t.Fatal(err)
 				}
-				r.inject(ending, p.fault)
-				// By its text: tx.Rollback closes the connection itself.
+				r.injectFault(ending, p.fault)
+				// Sent as plain SQL, because a failed tx.Rollback closes the connection.
 				_, err = conn.Exec(r.ctx, ending)
-				r.injected()
-				if got := code(err); got != p.code {
-					t.Errorf("the client got %q (%v), want %q", got, err, p.code)
+				r.wantFaultInjected()
+				if got := sqlState(err); got != p.wantCode {
+					t.Errorf("the client got %q (%v), want %q", got, err, p.wantCode)
 				}
-				r.settled()
-				want := min(p.rows, 1)
+				r.awaitDeferredTrips()
+				want := min(p.wantStored, 1)
 				if ending == "rollback" {
 					want = 0
 				}
-				r.wantRows(2, want)
-				r.wantAlive(conn, p.alive, "")
-				if p.alive && conn.PgConn().TxStatus() != 'I' {
-					t.Errorf("the client is left in state %q", conn.PgConn().TxStatus())
+				r.wantRowCount(2, want)
+				r.wantConnAlive(conn, p.wantAlive, "")
+				if p.wantAlive && conn.PgConn().TxStatus() != 'I' {
+					t.Errorf("transaction status = %q, want idle", conn.PgConn().TxStatus())
 				}
 			})
 		}
 	}
 }
 
-// TestFaultOfTransactionBatch: a batch that brings its own transaction is one
-// trip.
-func TestFaultOfTransactionBatch(t *testing.T) {
+func TestBatchWithBeginAndCommitFailsAsOneTrip(t *testing.T) {
 	t.Parallel()
-	for _, p := range promises() {
+	for _, p := range faultCases() {
 		t.Run(p.fault.String(), func(t *testing.T) {
-			r := setup(t)
+			r := newFixture(t)
 			conn := r.connect()
 			send := func(id int) error {
 				var b pgx.Batch
@@ -235,33 +231,33 @@ func TestFaultOfTransactionBatch(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.proxy.Reset()
-			r.inject(r.table, p.fault)
+			r.injectFault(r.table, p.fault)
 			err := send(2)
-			r.injected()
-			if got := code(err); got != p.code {
-				t.Errorf("the client got %q (%v), want %q", got, err, p.code)
+			r.wantFaultInjected()
+			if got := sqlState(err); got != p.wantCode {
+				t.Errorf("the client got %q (%v), want %q", got, err, p.wantCode)
 			}
-			r.settled()
-			r.wantRows(2, p.rows)
+			r.awaitDeferredTrips()
+			r.wantRowCount(2, p.wantStored)
 			if got := r.proxy.Trips(); got != 1 {
 				t.Errorf("%d trips, want 1", got)
 			}
-			r.wantAlive(conn, p.alive, "")
+			r.wantConnAlive(conn, p.wantAlive, "")
 		})
 	}
 }
 
-// settled waits for second deliveries.
-func (r *rig) settled() {
+// awaitDeferredTrips waits until the proxy has run all late and repeated trips.
+func (r *fixture) awaitDeferredTrips() {
 	r.t.Helper()
 	if _, err := r.proxy.Late(r.ctx); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// wantAlive checks that a connection goes on, with an answer of the database
-// itself: the wanted code is "25P02" in a failed transaction.
-func (r *rig) wantAlive(conn *pgx.Conn, alive bool, want string) {
+// wantConnAlive checks that a connection is broken, or else that its next statement gets the
+// SQLSTATE want: "" normally, and "25P02" in an aborted transaction.
+func (r *fixture) wantConnAlive(conn *pgx.Conn, alive bool, want string) {
 	r.t.Helper()
 	_, err := conn.Exec(r.ctx, "select 1")
 	if !alive {
@@ -270,25 +266,25 @@ func (r *rig) wantAlive(conn *pgx.Conn, alive bool, want string) {
 		}
 		return
 	}
-	if got := code(err); got != want {
+	if got := sqlState(err); got != want {
 		r.t.Errorf("the next statement got %q (%v), want %q", got, err, want)
 	}
 }
 
-func TestKindNames(t *testing.T) {
+func TestFaultKindsHaveDistinctNames(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
 	for k := mitm.Pass; k <= mitm.Hold; k++ {
 		if name := k.String(); name == "" || seen[name] {
-			t.Errorf("kind %d is called %q", int(k), name)
+			t.Errorf("kind %d has the empty or repeated name %q", int(k), name)
 		} else {
 			seen[name] = true
 		}
 	}
 	if got := mitm.Kind(-1).String(); got != "kind -1" {
-		t.Errorf("an unknown kind is called %q", got)
+		t.Errorf("unknown kind = %q, want kind -1", got)
 	}
 	if got := (mitm.Fault{Kind: mitm.Lose, Code: "40003"}).String(); got != "lose 40003" {
-		t.Errorf("a fault is called %q", got)
+		t.Errorf("fault = %q, want lose 40003", got)
 	}
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func TestNewChecks(t *testing.T) {
+func TestNewReportsEveryInvalidAddress(t *testing.T) {
 	t.Parallel()
 	_, err := mitm.New(mitm.Config{Upstream: "nowhere", Listen: "here"})
 	if err == nil || !strings.Contains(err.Error(), "upstream") || !strings.Contains(err.Error(), "listen") {
-		t.Errorf("New does not name both faults: %v", err)
+		t.Errorf("New = %v, want an error that names upstream and listen", err)
 	}
 }
 
-func TestLife(t *testing.T) {
+func TestProxyStartsOnceAndCloseEndsItsConnections(t *testing.T) {
 	t.Parallel()
 	p, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr()})
 	if err != nil {
@@ -61,10 +61,9 @@ func TestLife(t *testing.T) {
 	}
 }
 
-// TestTripsAreResolved: what Decide is told of the trips of a client.
-func TestTripsAreResolved(t *testing.T) {
+func TestDecideSeesEachTripWithItsSQL(t *testing.T) {
 	var got []mitm.Trip
-	r := setup(t, func(c *mitm.Config) {
+	r := newFixture(t, func(c *mitm.Config) {
 		c.Decide = func(tr mitm.Trip) mitm.Fault {
 			got = append(got, tr)
 			return mitm.Fault{}
@@ -118,18 +117,16 @@ func TestTripsAreResolved(t *testing.T) {
 	}
 }
 
-// TestNamesFollowTheDatabase: a name stands for what the database confirmed,
-// not for what the client tried.
-func TestNamesFollowTheDatabase(t *testing.T) {
-	r := setup(t)
+func TestFailedPrepareDoesNotRebindAStatementName(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	prepare := func(sql, want string) {
 		t.Helper()
-		if _, err := conn.PgConn().Prepare(r.ctx, "name", sql, nil); code(err) != want {
+		if _, err := conn.PgConn().Prepare(r.ctx, "name", sql, nil); sqlState(err) != want {
 			t.Fatalf("prepare %q: %v, want %q", sql, err, want)
 		}
 	}
-	executes := func(want string) {
+	wantExecutes := func(want string) {
 		t.Helper()
 		r.proxy.Reset()
 		if _, err := conn.PgConn().ExecPrepared(r.ctx, "name", nil, nil, nil).Close(); err != nil {
@@ -141,31 +138,31 @@ func TestNamesFollowTheDatabase(t *testing.T) {
 	}
 	prepare("select 1", "")
 	prepare("select 2", "42P05") // the name is taken
-	executes("select 1")
+	wantExecutes("select 1")
 	if err := conn.PgConn().Deallocate(r.ctx, "name"); err != nil {
 		t.Fatal(err)
 	}
 	prepare("select nothing there", "42703")
 	prepare("select 3", "")
-	executes("select 3")
+	wantExecutes("select 3")
 }
 
-func TestCounters(t *testing.T) {
-	r := setup(t)
+func TestStatsCountTripsUntilReset(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	first := r.connect().PgConn()
 	if err := first.Close(r.ctx); err != nil {
 		t.Fatal(err)
 	}
 	insert := "insert into " + r.table + " values ($1)"
-	r.inject("insert", mitm.Fault{Kind: mitm.Refuse, Code: "40001"})
+	r.injectFault("insert", mitm.Fault{Kind: mitm.Refuse, Code: "40001"})
 	for want := range 3 {
 		wantCode := ""
 		if want == 0 {
 			wantCode = "40001"
 		}
-		if _, err := conn.Exec(r.ctx, insert, want); code(err) != wantCode {
-			t.Fatal(err)
+		if _, err := conn.Exec(r.ctx, insert, want); sqlState(err) != wantCode {
+			t.Fatalf("err = %v, want SQLSTATE %q", err, wantCode)
 		}
 	}
 	if err := conn.Ping(r.ctx); err != nil {
@@ -182,12 +179,12 @@ func TestCounters(t *testing.T) {
 	}
 	r.proxy.Reset()
 	if got := r.proxy.Stats(); got != (mitm.Stats{}) || r.proxy.Count(inserts) != 0 {
-		t.Errorf("after Reset the counters are %+v", got)
+		t.Errorf("stats after Reset = %+v, want zero", got)
 	}
 }
 
-func TestCutAndRefusing(t *testing.T) {
-	r := setup(t)
+func TestCutBreaksConnectionsAndRefusingBlocksNewOnes(t *testing.T) {
+	r := newFixture(t)
 	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
 		t.Fatal(err)
@@ -213,45 +210,42 @@ func TestCutAndRefusing(t *testing.T) {
 		t.Errorf("Refusing broke a connection: %v", err)
 	}
 	r.proxy.Cut()
-	if err := tx.Commit(r.ctx); code(err) != "dropped" {
-		t.Errorf("commit over a connection that was cut: %v", err)
+	if err := tx.Commit(r.ctx); sqlState(err) != "dropped" {
+		t.Errorf("commit after Cut = %v, want a dropped connection", err)
 	}
-	r.wantRows(1, 0)
+	r.wantRowCount(1, 0)
 	if err := pool.Ping(r.ctx); err == nil {
-		t.Error("the database is down, and a ping goes through")
+		t.Error("a ping succeeded while the proxy refuses connections")
 	}
 	r.proxy.Refusing(false)
 	if _, err := pool.Exec(r.ctx, "insert into "+r.table+" values (2)"); err != nil {
-		t.Errorf("the database is up again: %v", err)
+		t.Errorf("insert after Refusing(false): %v", err)
 	}
-	r.wantRows(2, 1)
+	r.wantRowCount(2, 1)
 }
 
-// TestUpstreamDown: clients of a proxy without a database get no answer, and
-// the proxy goes on.
-func TestUpstreamDown(t *testing.T) {
-	nobody, err := net.Listen("tcp", "127.0.0.1:0")
+func TestClientsAreDroppedWhileTheUpstreamIsDown(t *testing.T) {
+	closedListener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := nobody.Close(); err != nil {
+	if err := closedListener.Close(); err != nil {
 		t.Fatal(err)
 	}
-	r := setup(t, func(c *mitm.Config) { c.Upstream = nobody.Addr().String() })
+	r := newFixture(t, func(c *mitm.Config) { c.Upstream = closedListener.Addr().String() })
 	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if conn, err := pgx.Connect(r.ctx, url); code(err) != "dropped" {
-			t.Errorf("a client got %v, %v", conn, err)
+		if conn, err := pgx.Connect(r.ctx, url); sqlState(err) != "dropped" {
+			t.Errorf("connect = %v, %v; want a dropped connection", conn, err)
 		}
 	}
 }
 
-// TestCancel: a cancel finds its statement through the proxy.
-func TestCancel(t *testing.T) {
-	r := setup(t)
+func TestCancelRequestReachesTheDatabase(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	done := make(chan error, 1)
 	go func() {
@@ -260,24 +254,23 @@ func TestCancel(t *testing.T) {
 	}()
 	running := "select count(*) from pg_stat_activity where pid = $1 and wait_event = 'PgSleep'"
 	for n := 0; n == 0; {
-		if err := r.beside.QueryRow(r.ctx, running, conn.PgConn().PID()).Scan(&n); err != nil {
+		if err := r.direct.QueryRow(r.ctx, running, conn.PgConn().PID()).Scan(&n); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := conn.PgConn().CancelRequest(r.ctx); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-done; code(err) != "57014" {
-		t.Errorf("the canceled statement got %v", err)
+	if err := <-done; sqlState(err) != "57014" {
+		t.Errorf("err = %v, want query_canceled (57014)", err)
 	}
 	if got := r.proxy.Stats().Cancels; got != 1 {
 		t.Errorf("%d cancels, want 1", got)
 	}
 }
 
-// TestEncryptionIsRefused: a client that would like TLS goes on without.
-func TestEncryptionIsRefused(t *testing.T) {
-	r := setup(t)
+func TestClientThatPrefersTLSFallsBackToPlaintext(t *testing.T) {
+	r := newFixture(t)
 	url, err := r.proxy.URL(strings.Replace(testdb.Shared(t).URL(), "sslmode=disable", "sslmode=prefer", 1))
 	if err != nil {
 		t.Fatal(err)
@@ -291,21 +284,21 @@ func TestEncryptionIsRefused(t *testing.T) {
 	}
 }
 
-// TestPassword: the proxy passes the proof that a database asks for, and has
-// none of its own.
-func TestPassword(t *testing.T) {
-	guard, err := net.Listen("tcp", "127.0.0.1:0")
+// The expected strings list wire message types: R is an authentication message, I is
+// EmptyQueryResponse, and ZI is ReadyForQuery in the idle state.
+func TestPasswordIsRelayedButNotReusedForRedelivery(t *testing.T) {
+	fakeDatabase, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = guard.Close() })
-	r := setup(t, func(c *mitm.Config) {
-		c.Upstream = guard.Addr().String()
+	t.Cleanup(func() { _ = fakeDatabase.Close() })
+	r := newFixture(t, func(c *mitm.Config) {
+		c.Upstream = fakeDatabase.Addr().String()
 		c.Decide = func(mitm.Trip) mitm.Fault { return mitm.Fault{Kind: mitm.TwiceLate} }
 	})
-	guarded := make(chan error, 1)
-	go func() { guarded <- askForPassword(guard) }()
-	w := &wire{t: t}
+	served := make(chan error, 1)
+	go func() { served <- servePasswordDatabase(fakeDatabase) }()
+	w := &wireClient{t: t}
 	var d net.Dialer
 	if w.conn, err = d.DialContext(r.ctx, "tcp", r.proxy.Addr()); err != nil {
 		t.Fatal(err)
@@ -313,30 +306,30 @@ func TestPassword(t *testing.T) {
 	defer func() { _ = w.conn.Close() }()
 	w.Frontend = pgproto3.NewFrontend(w.conn, w.conn)
 	w.send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": "warifu"}})
-	if got := w.until("R"); got != "R" {
-		t.Fatalf("the client was not asked: %q", got)
+	if got := w.readUntil("R"); got != "R" {
+		t.Fatalf("response to startup = %q, want a password request", got)
 	}
 	w.send(&pgproto3.PasswordMessage{Password: "secret"})
-	if got := w.until("Z"); got != "R ZI" {
-		t.Errorf("the client got %q", got)
+	if got := w.readUntil("Z"); got != "R ZI" {
+		t.Errorf("response to the password = %q, want R ZI", got)
 	}
 	w.send(&pgproto3.Query{String: ""})
-	if got := w.until("Z"); got != "I ZI" {
-		t.Errorf("the client got %q", got)
+	if got := w.readUntil("Z"); got != "I ZI" {
+		t.Errorf("response to an empty query = %q, want I ZI", got)
 	}
 	if _, err := r.proxy.Redeliver(r.ctx); err == nil || !strings.Contains(err.Error(), "password") {
-		t.Errorf("Redeliver: %v", err)
+		t.Errorf("Redeliver = %v, want an error about the missing password", err)
 	}
-	if err := <-guarded; err != nil {
+	if err := <-served; err != nil {
 		t.Error(err)
 	}
 }
 
-// askForPassword is a database that asks each of two clients for a password,
-// and answers one empty query.
-func askForPassword(guard net.Listener) error {
+// servePasswordDatabase fakes a database that requests a password from each of two clients,
+// and responds to one empty query.
+func servePasswordDatabase(listener net.Listener) error {
 	for i := range 2 {
-		c, err := guard.Accept()
+		c, err := listener.Accept()
 		if err != nil {
 			return err
 		}
@@ -369,58 +362,54 @@ func askForPassword(guard net.Listener) error {
 	return nil
 }
 
-// TestTerminated: that the database ends a connection reaches an idle client.
-func TestTerminated(t *testing.T) {
-	r := setup(t)
+func TestBackendTerminationReachesAnIdleClient(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
-	if _, err := r.beside.Exec(r.ctx, "select pg_terminate_backend($1)", conn.PgConn().PID()); err != nil {
+	if _, err := r.direct.Exec(r.ctx, "select pg_terminate_backend($1)", conn.PgConn().PID()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := conn.PgConn().ReceiveMessage(r.ctx); code(err) != "57P01" {
-		t.Errorf("the client was told %v", err)
+	if _, err := conn.PgConn().ReceiveMessage(r.ctx); sqlState(err) != "57P01" {
+		t.Errorf("err = %v, want admin_shutdown (57P01)", err)
 	}
-	r.wantAlive(conn, false, "")
+	r.wantConnAlive(conn, false, "")
 }
 
-// TestNotification: what belongs to no trip passes.
-func TestNotification(t *testing.T) {
-	r := setup(t)
+func TestNotificationReachesAnIdleClient(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	if _, err := conn.Exec(r.ctx, "listen "+r.table); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.beside.Exec(r.ctx, "notify "+r.table+", 'hello'"); err != nil {
+	if _, err := r.direct.Exec(r.ctx, "notify "+r.table+", 'hello'"); err != nil {
 		t.Fatal(err)
 	}
 	n, err := conn.WaitForNotification(r.ctx)
 	if err != nil || n.Payload != "hello" {
-		t.Errorf("the client got %v, %v", n, err)
+		t.Errorf("notification = %v, %v; want the payload hello", n, err)
 	}
 }
 
-// TestLarge: neither a large pipeline nor a large reply blocks.
-func TestLarge(t *testing.T) {
-	r := setup(t)
+func TestLargePipelineAndReplyDoNotDeadlock(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	note := strings.Repeat("x", 4096)
 	for _, kind := range []mitm.Kind{mitm.Pass, mitm.TwiceLate, mitm.LoseAtSync} {
-		r.inject("values", mitm.Fault{Kind: kind})
+		r.injectFault("values", mitm.Fault{Kind: kind})
 		var b pgx.Batch
 		for range 3000 {
 			b.Queue("insert into "+r.table+" values ($1, $2) returning *", int(kind), note)
 		}
 		err := conn.SendBatch(r.ctx, &b).Close()
-		r.injected()
-		if want := map[mitm.Kind]string{mitm.LoseAtSync: "XX000"}[kind]; code(err) != want {
+		r.wantFaultInjected()
+		if want := map[mitm.Kind]string{mitm.LoseAtSync: "XX000"}[kind]; sqlState(err) != want {
 			t.Errorf("%v: the client got %v, want %q", kind, err, want)
 		}
-		r.wantRows(int(kind), 3000)
+		r.wantRowCount(int(kind), 3000)
 	}
 }
 
-// TestMany: connections do not disturb one another.
-func TestMany(t *testing.T) {
-	r := setup(t)
+func TestConcurrentConnectionsGetTheirOwnReplies(t *testing.T) {
+	r := newFixture(t)
 	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
 		t.Fatal(err)

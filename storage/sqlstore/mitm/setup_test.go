@@ -19,8 +19,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// patience bounds every wait of these tests.
-const patience = 30 * time.Second
+// testTimeout bounds every wait of these tests.
+const testTimeout = 30 * time.Second
 
 func TestMain(m *testing.M) {
 	// The wire tests log in by hand without a password, so they need their own server.
@@ -28,30 +28,30 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(testdb.M{M: m})
 }
 
-// rig is a proxy, a client behind it, a client beside it and a table.
-type rig struct {
-	t      *testing.T
-	ctx    context.Context //nolint:containedctx // bounds every call of the test, as t.Context would
-	proxy  *mitm.Proxy
-	table  string
-	beside *pgx.Conn
-	next   atomic.Pointer[order]
+// fixture is a proxy in front of PostgreSQL, a direct connection that bypasses it, and a table.
+type fixture struct {
+	t       *testing.T
+	ctx     context.Context //nolint:containedctx // bounds every call of the test, as t.Context would
+	proxy   *mitm.Proxy
+	table   string
+	direct  *pgx.Conn
+	pending atomic.Pointer[order]
 }
 
-// order is a fault for the first trip that has a text with this in it.
-type order struct {
+// pendingFault is a fault for the first round trip whose SQL contains text.
+type pendingFault struct {
 	text  string
 	fault mitm.Fault
 }
 
 var tables atomic.Int64
 
-func setup(t *testing.T, change ...func(*mitm.Config)) *rig {
+func newFixture(t *testing.T, change ...func(*mitm.Config)) *fixture {
 	t.Helper()
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
-	r := &rig{t: t, ctx: ctx, table: fmt.Sprintf("t%d", tables.Add(1))}
+	r := &fixture{t: t, ctx: ctx, table: fmt.Sprintf("t%d", tables.Add(1))}
 	config := mitm.Config{Upstream: testdb.Shared(t).Addr(), Decide: r.decide}
 	for _, c := range change {
 		c(&config)
@@ -68,47 +68,46 @@ func setup(t *testing.T, change ...func(*mitm.Config)) *rig {
 			t.Errorf("close: %v", err)
 		}
 	})
-	if r.beside, err = pgx.Connect(ctx, testdb.Shared(t).URL()); err != nil {
+	if r.direct, err = pgx.Connect(ctx, testdb.Shared(t).URL()); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = r.beside.Close(context.Background()) })
-	if _, err := r.beside.Exec(ctx, "create table "+r.table+" (id int, note text)"); err != nil {
+	t.Cleanup(func() { _ = r.direct.Close(context.Background()) })
+	if _, err := r.direct.Exec(ctx, "create table "+r.table+" (id int, note text)"); err != nil {
 		t.Fatal(err)
 	}
 	return r
 }
 
-func (r *rig) decide(trip mitm.Trip) mitm.Fault {
-	o := r.next.Load()
+func (r *fixture) decide(trip mitm.Trip) mitm.Fault {
+	o := r.pending.Load()
 	if o == nil {
 		return mitm.Fault{}
 	}
 	for _, sql := range trip.SQL {
-		if strings.Contains(sql, o.text) && r.next.CompareAndSwap(o, nil) {
+		if strings.Contains(sql, o.text) && r.pending.CompareAndSwap(o, nil) {
 			return o.fault
 		}
 	}
 	return mitm.Fault{}
 }
 
-// inject orders a fault for the next trip that executes such a text.
-func (r *rig) inject(text string, fault mitm.Fault) {
+// injectFault schedules a fault for the next round trip whose SQL contains text.
+func (r *fixture) injectFault(text string, fault mitm.Fault) {
 	r.t.Helper()
-	if !r.next.CompareAndSwap(nil, &order{text, fault}) {
-		r.t.Fatal("a fault is waiting already")
+	if !r.pending.CompareAndSwap(nil, &pendingFault{text, fault}) {
+		r.t.Fatal("another fault is still pending")
 	}
 }
 
-// injected checks that the fault has happened.
-func (r *rig) injected() {
+func (r *fixture) wantFaultInjected() {
 	r.t.Helper()
-	if r.next.Load() != nil {
-		r.t.Fatal("no trip met the fault")
+	if r.pending.Load() != nil {
+		r.t.Fatal("no round trip matched the pending fault")
 	}
 }
 
 // connect returns a client behind the proxy; parameters go into the URL.
-func (r *rig) connect(parameters ...string) *pgx.Conn {
+func (r *fixture) connect(parameters ...string) *pgx.Conn {
 	r.t.Helper()
 	url, err := r.proxy.URL(testdb.Shared(r.t).URL())
 	if err != nil {
@@ -128,25 +127,25 @@ func (r *rig) connect(parameters ...string) *pgx.Conn {
 	return conn
 }
 
-// rows counts what is in the table.
-func (r *rig) rows(id int) int {
+// countRows returns the number of committed rows with the ID.
+func (r *fixture) countRows(id int) int {
 	r.t.Helper()
 	var n int
-	if err := r.beside.QueryRow(r.ctx, "select count(*) from "+r.table+" where id = $1", id).Scan(&n); err != nil {
+	if err := r.direct.QueryRow(r.ctx, "select count(*) from "+r.table+" where id = $1", id).Scan(&n); err != nil {
 		r.t.Fatal(err)
 	}
 	return n
 }
 
-func (r *rig) wantRows(id, want int) {
+func (r *fixture) wantRowCount(id, want int) {
 	r.t.Helper()
-	if got := r.rows(id); got != want {
+	if got := r.countRows(id); got != want {
 		r.t.Errorf("the table has row %d %d times, want %d", id, got, want)
 	}
 }
 
-// code is the SQLSTATE of an error, "dropped" when it has none, "" for nil.
-func code(err error) string {
+// sqlState returns the SQLSTATE of an error, "dropped" if it has none, and "" for nil.
+func sqlState(err error) string {
 	var e *pgconn.PgError
 	switch {
 	case err == nil:

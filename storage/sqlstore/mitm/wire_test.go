@@ -14,14 +14,14 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// wire is a client that shows the bytes.
-type wire struct {
+// wireClient speaks the PostgreSQL wire protocol directly.
+type wireClient struct {
 	*pgproto3.Frontend
 	t    *testing.T
 	conn net.Conn
 }
 
-func (r *rig) wire() *wire {
+func (r *fixture) dialWire() *wireClient {
 	r.t.Helper()
 	var d net.Dialer
 	conn, err := d.DialContext(r.ctx, "tcp", r.proxy.Addr())
@@ -33,13 +33,13 @@ func (r *rig) wire() *wire {
 	if err := conn.SetDeadline(deadline); err != nil {
 		r.t.Fatal(err)
 	}
-	w := &wire{pgproto3.NewFrontend(conn, conn), r.t, conn}
+	w := &wireClient{pgproto3.NewFrontend(conn, conn), r.t, conn}
 	w.send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": "warifu", "database": "warifu"}})
-	w.until("Z")
+	w.readUntil("Z")
 	return w
 }
 
-func (w *wire) send(messages ...pgproto3.FrontendMessage) {
+func (w *wireClient) send(messages ...pgproto3.FrontendMessage) {
 	w.t.Helper()
 	for _, m := range messages {
 		w.Send(m)
@@ -49,9 +49,10 @@ func (w *wire) send(messages ...pgproto3.FrontendMessage) {
 	}
 }
 
-// until reads messages up to one of the type and names them all: "1 2 D C Z".
-// An error is named with its code, ReadyForQuery with its status.
-func (w *wire) until(kind string) string {
+// readUntil reads up to a message of the given type, and lists the types, such as "1 2 D C ZI":
+// ParseComplete, BindComplete, DataRow, CommandComplete and ReadyForQuery (idle). An error is "E"
+// with its SQLSTATE, and "end" is a closed connection.
+func (w *wireClient) readUntil(kind string) string {
 	w.t.Helper()
 	var got []string
 	for {
@@ -77,15 +78,14 @@ func (w *wire) until(kind string) string {
 	}
 }
 
-func insertion(table string, id int) []pgproto3.FrontendMessage {
+func insertMessages(table string, id int) []pgproto3.FrontendMessage {
 	return []pgproto3.FrontendMessage{
 		&pgproto3.Parse{Query: fmt.Sprintf("insert into %s values (%d, 'noted') returning note", table, id)},
 		&pgproto3.Bind{}, &pgproto3.Execute{},
 	}
 }
 
-// TestWire: the messages that the kinds of fault leave of one pipeline.
-func TestWire(t *testing.T) {
+func TestEachFaultSendsItsDocumentedMessages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		fault mitm.Fault
@@ -106,20 +106,19 @@ func TestWire(t *testing.T) {
 		{mitm.Fault{Kind: mitm.TwiceLate}, "1 2 D C ZI"},
 	} {
 		t.Run(c.fault.String(), func(t *testing.T) {
-			r := setup(t)
-			w := r.wire()
-			r.inject("insert", c.fault)
-			w.send(append(insertion(r.table, 1), &pgproto3.Sync{})...)
-			if got := w.until("Z"); got != c.want {
+			r := newFixture(t)
+			w := r.dialWire()
+			r.injectFault("insert", c.fault)
+			w.send(append(insertMessages(r.table, 1), &pgproto3.Sync{})...)
+			if got := w.readUntil("Z"); got != c.want {
 				t.Errorf("the client got %q, want %q", got, c.want)
 			}
 		})
 	}
 }
 
-// TestMidRowBytes: exactly half of the first row's bytes arrive, and half of
-// the first message where there is no row.
-func TestMidRowBytes(t *testing.T) {
+// If the reply has no row, the client gets half of its first message.
+func TestDropMidRowSendsHalfOfTheFirstRow(t *testing.T) {
 	t.Parallel()
 	for sql, want := range map[string]string{
 		// T: 1+4+2+"a\0"+18 bytes; D: 1+4+2+4+6 bytes, of which 8.
@@ -128,9 +127,9 @@ func TestMidRowBytes(t *testing.T) {
 		"begin": "C\x00\x00\x00\x0a",
 	} {
 		t.Run(sql, func(t *testing.T) {
-			r := setup(t)
-			w := r.wire()
-			r.inject(sql, mitm.Fault{Kind: mitm.DropMidRow})
+			r := newFixture(t)
+			w := r.dialWire()
+			r.injectFault(sql, mitm.Fault{Kind: mitm.DropMidRow})
 			w.send(&pgproto3.Query{String: sql})
 			got, err := io.ReadAll(w.conn)
 			if string(got) != want || err != nil {
@@ -140,8 +139,7 @@ func TestMidRowBytes(t *testing.T) {
 	}
 }
 
-// TestFlush: what a Flush sent is answered at once, and belongs to the trip.
-func TestFlush(t *testing.T) {
+func TestFlushIsAnsweredAtOnceButDoesNotEndTheTrip(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		fault mitm.Fault
@@ -157,21 +155,21 @@ func TestFlush(t *testing.T) {
 		{mitm.Fault{Kind: mitm.Twice}, "1 2 D C ZI", 2},
 	} {
 		t.Run(c.fault.String(), func(t *testing.T) {
-			r := setup(t)
-			w := r.wire()
-			r.inject("values (2", c.fault)
-			w.send(append(insertion(r.table, 1), &pgproto3.Flush{})...)
-			if got := w.until("C"); got != "1 2 D C" {
-				t.Fatalf("the flushed part got %q", got)
+			r := newFixture(t)
+			w := r.dialWire()
+			r.injectFault("values (2", c.fault)
+			w.send(append(insertMessages(r.table, 1), &pgproto3.Flush{})...)
+			if got := w.readUntil("C"); got != "1 2 D C" {
+				t.Fatalf("response to the flushed part = %q, want 1 2 D C", got)
 			}
-			w.send(append(insertion(r.table, 2), &pgproto3.Sync{})...)
-			if got := w.until("Z"); got != c.want {
+			w.send(append(insertMessages(r.table, 2), &pgproto3.Sync{})...)
+			if got := w.readUntil("Z"); got != c.want {
 				t.Errorf("the client got %q, want %q", got, c.want)
 			}
-			r.injected()
-			r.settled()
-			r.wantRows(1, c.rows)
-			r.wantRows(2, c.rows)
+			r.wantFaultInjected()
+			r.awaitDeferredTrips()
+			r.wantRowCount(1, c.rows)
+			r.wantRowCount(2, c.rows)
 			forwarded := 1
 			if c.fault.Kind == mitm.Refuse || c.fault.Kind == mitm.DropBefore {
 				forwarded = 0
@@ -185,78 +183,74 @@ func TestFlush(t *testing.T) {
 			if strings.HasSuffix(c.want, "end") {
 				return
 			}
-			w.send(append(insertion(r.table, 3), &pgproto3.Sync{})...)
-			if got := w.until("Z"); got != "1 2 D C ZI" {
-				t.Errorf("the next trip got %q", got)
+			w.send(append(insertMessages(r.table, 3), &pgproto3.Sync{})...)
+			if got := w.readUntil("Z"); got != "1 2 D C ZI" {
+				t.Errorf("response to the next trip = %q, want 1 2 D C ZI", got)
 			}
 			// Nothing of a refused trip is left open for the next Sync.
-			r.wantRows(1, c.rows)
+			r.wantRowCount(1, c.rows)
 		})
 	}
 }
 
-// TestPipelinedTrips: trips that the client sends without waiting are trips.
-func TestPipelinedTrips(t *testing.T) {
-	r := setup(t)
-	w := r.wire()
-	r.inject("values (2", mitm.Fault{Kind: mitm.Refuse, Code: "40001"})
+func TestFaultAffectsOnlyOneOfSeveralPipelinedTrips(t *testing.T) {
+	r := newFixture(t)
+	w := r.dialWire()
+	r.injectFault("values (2", mitm.Fault{Kind: mitm.Refuse, Code: "40001"})
 	var all []pgproto3.FrontendMessage
 	for id := range 4 {
-		all = append(append(all, insertion(r.table, id)...), &pgproto3.Sync{})
+		all = append(append(all, insertMessages(r.table, id)...), &pgproto3.Sync{})
 	}
 	w.send(all...)
 	for id, want := range []string{"1 2 D C ZI", "1 2 D C ZI", "E40001 ZI", "1 2 D C ZI"} {
-		if got := w.until("Z"); got != want {
+		if got := w.readUntil("Z"); got != want {
 			t.Errorf("trip %d got %q, want %q", id, got, want)
 		}
 	}
 }
 
-// TestClosedNames: Close of a portal is not taken for Close of a statement.
-func TestClosedNames(t *testing.T) {
-	r := setup(t)
-	w := r.wire()
+func TestClosingAPortalKeepsTheStatementOfTheSameName(t *testing.T) {
+	r := newFixture(t)
+	w := r.dialWire()
 	w.send(&pgproto3.Parse{Name: "a", Query: "select 1"}, &pgproto3.Parse{Name: "b", Query: "select 2"},
 		&pgproto3.Bind{DestinationPortal: "b", PreparedStatement: "a"}, &pgproto3.Close{ObjectType: 'P', Name: "b"},
 		&pgproto3.Close{ObjectType: 'S', Name: "a"}, &pgproto3.Parse{Name: "a", Query: "select 3"}, &pgproto3.Sync{})
-	if got := w.until("Z"); got != "1 1 2 3 3 1 ZI" {
-		t.Fatalf("the client got %q", got)
+	if got := w.readUntil("Z"); got != "1 1 2 3 3 1 ZI" {
+		t.Fatalf("response = %q, want 1 1 2 3 3 1 ZI", got)
 	}
 	for name, sql := range map[string]string{"a": "select 3", "b": "select 2", "": ""} {
 		r.proxy.Reset()
 		w.send(&pgproto3.Bind{PreparedStatement: name}, &pgproto3.Execute{}, &pgproto3.Sync{})
-		w.until("Z")
+		w.readUntil("Z")
 		if r.proxy.Count(func(tr mitm.Trip) bool { return len(tr.SQL) == 1 && tr.SQL[0] == sql }) != 1 {
-			t.Errorf("%q does not stand for %q", name, sql)
+			t.Errorf("statement %q was not resolved to %q", name, sql)
 		}
 	}
 }
 
-// TestNotificationPasses: what belongs to the session passes, whatever
-// becomes of the trip that it comes with.
-func TestNotificationPasses(t *testing.T) {
-	r := setup(t)
-	w := r.wire()
+// A is NotificationResponse, and S is ParameterStatus.
+func TestSessionMessagesSurviveALostReply(t *testing.T) {
+	r := newFixture(t)
+	w := r.dialWire()
 	for sql, want := range map[string]string{
 		"notify " + r.table:                        "A E40003 ZI",
 		"set application_name = '" + r.table + "'": "S E40003 ZI",
 	} {
 		w.send(&pgproto3.Query{String: "listen " + r.table})
-		w.until("Z")
-		r.inject(sql, mitm.Fault{Kind: mitm.Lose, Code: "40003"})
+		w.readUntil("Z")
+		r.injectFault(sql, mitm.Fault{Kind: mitm.Lose, Code: "40003"})
 		w.send(&pgproto3.Query{String: sql})
-		if got := w.until("Z"); got != want {
+		if got := w.readUntil("Z"); got != want {
 			t.Errorf("%s: the client got %q, want %q", sql, got, want)
 		}
 	}
 }
 
-// TestCopy: COPY FROM STDIN is part of the trip that began it.
-func TestCopy(t *testing.T) {
+func TestFaultAppliesToACopyAndItsData(t *testing.T) {
 	t.Parallel()
-	for _, p := range promises() {
+	for _, p := range faultCases() {
 		t.Run(p.fault.String(), func(t *testing.T) {
-			r := setup(t)
+			r := newFixture(t)
 			conn := r.connect()
 			rows := func(yield func(int) bool) {
 				for range 2000 {
@@ -272,26 +266,23 @@ func TestCopy(t *testing.T) {
 				}
 				return pgx.CopyFromRows(ids)
 			}
-			r.inject("copy ", p.fault)
+			r.injectFault("copy ", p.fault)
 			_, err := conn.CopyFrom(r.ctx, pgx.Identifier{r.table}, []string{"id", "note"}, source())
-			r.injected()
-			// A client that still writes when the connection ends may find
-			// that out before it reads why.
-			if got := code(err); got != p.code && (p.alive || got != "dropped") {
-				t.Errorf("the client got %q (%v), want %q", got, err, p.code)
+			r.wantFaultInjected()
+			// A client that is still writing may notice the closed connection before it reads the error.
+			if got := sqlState(err); got != p.wantCode && (p.wantAlive || got != "dropped") {
+				t.Errorf("the client got %q (%v), want %q", got, err, p.wantCode)
 			}
-			r.settled()
-			r.wantRows(2, p.rows*2000)
-			r.wantAlive(conn, p.alive, "")
+			r.awaitDeferredTrips()
+			r.wantRowCount(2, p.wantStored*2000)
+			r.wantConnAlive(conn, p.wantAlive, "")
 		})
 	}
 }
 
-// TestCopyRefusedByDatabase: a COPY that fails in the middle ends as it does
-// without the proxy.
-func TestCopyRefusedByDatabase(t *testing.T) {
-	r := setup(t)
-	if _, err := r.beside.Exec(r.ctx, "alter table "+r.table+" add primary key (id)"); err != nil {
+func TestFailedCopyLeavesTheConnectionUsable(t *testing.T) {
+	r := newFixture(t)
+	if _, err := r.direct.Exec(r.ctx, "alter table "+r.table+" add primary key (id)"); err != nil {
 		t.Fatal(err)
 	}
 	conn := r.connect()
@@ -300,15 +291,14 @@ func TestCopyRefusedByDatabase(t *testing.T) {
 		ids = append(ids, []any{1, "noted"})
 	}
 	_, err := conn.CopyFrom(r.ctx, pgx.Identifier{r.table}, []string{"id", "note"}, pgx.CopyFromRows(ids))
-	if code(err) != "23505" {
-		t.Errorf("the client got %v", err)
+	if sqlState(err) != "23505" {
+		t.Errorf("err = %v, want a unique violation (23505)", err)
 	}
-	r.wantAlive(conn, true, "")
+	r.wantConnAlive(conn, true, "")
 }
 
-// TestNonsense: bytes that are no protocol end their own connection only.
-func TestNonsense(t *testing.T) {
-	r := setup(t)
+func TestMalformedInputClosesOnlyItsOwnConnection(t *testing.T) {
+	r := newFixture(t)
 	conn := r.connect()
 	for _, raw := range []string{"GET / HTTP/1.1\r\n\r\n", "\x00\x00\x00\x04", "\x00\x00\x00\x08\x00\x00\x00\x01", "\x00\x00"} {
 		var d net.Dialer
@@ -324,18 +314,18 @@ func TestNonsense(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, _ := io.ReadAll(c); len(got) > 0 {
-			t.Errorf("%q was answered by %q", raw, got)
+			t.Errorf("response to %q = %q, want none", raw, got)
 		}
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
 	}
-	w := r.wire()
+	w := r.dialWire()
 	if _, err := w.conn.Write([]byte("Q\xff\xff\xff\xff")); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.until("Z"); got != "end" {
-		t.Errorf("a message of a wrong length was answered by %q", got)
+	if got := w.readUntil("Z"); got != "end" {
+		t.Errorf("response to a message with an invalid length = %q, want a closed connection", got)
 	}
-	r.wantAlive(conn, true, "")
+	r.wantConnAlive(conn, true, "")
 }
