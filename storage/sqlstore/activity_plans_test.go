@@ -10,7 +10,7 @@ import (
 )
 
 // pagesRead executes a prepared statement and returns how many pages it visited.
-func (s *session) pagesRead(call string) int {
+func (s *sqlSession) pagesRead(call string) int {
 	s.t.Helper()
 	var explained []struct {
 		Plan struct {
@@ -24,7 +24,8 @@ func (s *session) pagesRead(call string) int {
 	return explained[0].Plan.Hit + explained[0].Plan.Read
 }
 
-// Connections keep the plans that they made for empty tables.
+// Connections keep the plans that they prepared for empty tables. Those plans must still use
+// indexes after the tables have grown. The map calls has each statement's arguments.
 func TestActivityAndConsumersReadFewPages(t *testing.T) {
 	t.Parallel()
 	const rows, pagesMax = 40_000, 100 // a scan of either table or its index reads several hundred
@@ -42,8 +43,8 @@ func TestActivityAndConsumersReadFewPages(t *testing.T) {
 	for name, before := range map[string]string{"never analyzed": "SELECT 1", "analyzed when empty": "VACUUM ANALYZE claims, activity"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url := ownSchema(t)
-			s, db := open(t, url, nil, time.Hour, nil), newSession(t, url)
+			url := dedicatedSchema(t)
+			s, db := openStore(t, url, nil, time.Hour, nil), newSQLSession(t, url)
 			db.run("ALTER TABLE claims SET (autovacuum_enabled = off)", "ALTER TABLE activity SET (autovacuum_enabled = off)", before)
 			for _, setting := range []string{"enable_seqscan", "enable_hashjoin", "enable_mergejoin", "enable_bitmapscan", "plan_cache_mode", "jit"} {
 				value, _, err := s.Setting(t.Context(), setting)
@@ -53,7 +54,7 @@ func TestActivityAndConsumersReadFewPages(t *testing.T) {
 				db.run(fmt.Sprintf("SET %s = %s", setting, value))
 			}
 			for name := range calls {
-				db.run("PREPARE " + name + " AS " + sqlstore.Words(name, sqlstore.Postgres))
+				db.run("PREPARE " + name + " AS " + sqlstore.StatementSQL(name, sqlstore.Postgres))
 			}
 			check := func(when string) {
 				for name, args := range calls {
@@ -65,7 +66,7 @@ func TestActivityAndConsumersReadFewPages(t *testing.T) {
 				}
 			}
 			check("empty")
-			if _, err := s.InsertOrGet(t.Context(), []claim.Request{matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, 1, shot(small()))}); err != nil {
+			if _, err := s.InsertOrGet(t.Context(), []claim.Request{matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, 1, withResult(smallResult()))}); err != nil {
 				t.Fatal(err)
 			}
 			db.run(

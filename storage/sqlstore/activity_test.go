@@ -25,7 +25,7 @@ func TestActivityConformance(t *testing.T) {
 			storagetest.RunActivity(t, func(t storagetest.T, clock *storagetest.Clock) (storagetest.ActivityHandle, func() storagetest.ActivityHandle) {
 				url := cleanSchema(t)
 				connect := func() storagetest.ActivityHandle {
-					s := open(t, url, clock, claim.SweepGrace, change)
+					s := openStore(t, url, clock, claim.SweepGrace, change)
 					return storagetest.ActivityHandle{Records: s, Activity: s.Activity()}
 				}
 				return connect(), connect
@@ -34,19 +34,20 @@ func TestActivityConformance(t *testing.T) {
 	}
 }
 
-// A caller that was told "not applied" would count the batch again.
-func TestActivityWriteAfterALostResponse(t *testing.T) {
+// If Write reported "not applied", its caller would count the batch again. A write that never
+// reached the database (DropBefore) is simply retried.
+func TestActivityWriteWithALostResponseReturnsUnknown(t *testing.T) {
 	t.Parallel()
 	for kind, want := range map[mitm.Kind]error{mitm.DropAfter: storage.ErrUnknown, mitm.DropBefore: nil} {
-		d := newDoubted(t, "activity_put", mitm.Fault{Kind: kind})
-		s := d.behind.(*sqlstore.Store).Activity()
-		d.left.Store(1)
+		d := newStatementFault(t, "activity_put", mitm.Fault{Kind: kind})
+		s := d.proxied.(*sqlstore.Store).Activity()
+		d.faultsLeft.Store(1)
 		applied, err := s.Write(t.Context(), activity.Batch{Tenant: 1, Guard: activity.Row{Key: "g", Value: []byte("1")}})
-		if !errors.Is(err, want) || applied != (want == nil) || d.struck.Load() != 1 {
-			t.Errorf("%v: applied %v, %v after %d faults; want %v", kind, applied, err, d.struck.Load(), want)
+		if !errors.Is(err, want) || applied != (want == nil) || d.faultsInjected.Load() != 1 {
+			t.Errorf("%v: applied %v, %v after %d faults; want %v", kind, applied, err, d.faultsInjected.Load(), want)
 		}
 		if got, err := s.Get(t.Context(), 1, []string{"g"}); err != nil || string(got[0]) != "1" {
-			t.Errorf("%v: the guard is %q, %v", kind, got, err)
+			t.Errorf("%v: guard row = %q, %v; want 1", kind, got, err)
 		}
 	}
 }
@@ -55,7 +56,8 @@ func inActivitySuite(statement string) bool {
 	return strings.HasPrefix(statement, "activity_") || strings.HasPrefix(statement, "erase_") || statement == "consumer_next"
 }
 
-func useActivity(t *testing.T, store *sqlstore.Store, clock *storagetest.Clock) {
+// runActivityStatements sends every activity and erasure statement, and checks the results.
+func runActivityStatements(t *testing.T, store *sqlstore.Store, clock *storagetest.Clock) {
 	t.Helper()
 	ctx, s := t.Context(), store.Activity()
 	want := func(text string) func(any, error) {
@@ -83,7 +85,7 @@ func useActivity(t *testing.T, store *sqlstore.Store, clock *storagetest.Clock) 
 
 	key := claim.Key{Tenant: 1, Consumer: "c", EventID: "erased"}
 	found, err := store.InsertOrGet(ctx, []claim.Request{{
-		Key: key, Attempt: claim.AttemptID{1}, InsertBefore: claim.Never, Lease: time.Second, Policy: claim.DefaultPolicy(), Record: small(),
+		Key: key, Attempt: claim.AttemptID{1}, InsertBefore: claim.Never, Lease: time.Second, Policy: claim.DefaultPolicy(), Record: smallResult(),
 	}})
 	if err != nil {
 		t.Fatal(err)

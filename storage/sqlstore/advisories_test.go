@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// Each CockroachDB release maps to the IDs of the technical advisories that affect it.
 func TestAdvisoriesDependOnThePatchLevel(t *testing.T) {
 	t.Parallel()
 	ids := regexp.MustCompile(`A-\d+`)

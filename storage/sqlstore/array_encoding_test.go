@@ -12,9 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// TestArraysAreTheDrivers: what an array writes is what the driver writes of it,
-// byte for byte.
-func TestArraysAreTheDrivers(t *testing.T) {
+func TestArrayEncodingMatchesPgxByteForByte(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -26,7 +24,7 @@ func TestArraysAreTheDrivers(t *testing.T) {
 		return b
 	}
 	for n := range 40 {
-		p := struct { // as the driver takes them; nil would be NULL
+		plain := struct { // pgx's own types; a nil slice would be NULL
 			int2s  []int16
 			int8s  []int64
 			bools  []bool
@@ -40,10 +38,10 @@ func TestArraysAreTheDrivers(t *testing.T) {
 		}
 		at := timestamps{}
 		for range n {
-			p.int2s, p.int8s = append(p.int2s, int16(r.Uint32())), append(p.int8s, int64(r.Uint64()))
-			p.bools, p.texts = append(p.bools, r.IntN(2) == 0), append(p.texts, string(random(r.IntN(40))))
-			p.uuids = append(p.uuids, [16]byte(random(16)))
-			p.spans = append(p.spans, time.Duration(r.Int64()))
+			plain.int2s, plain.int8s = append(plain.int2s, int16(r.Uint32())), append(plain.int8s, int64(r.Uint64()))
+			plain.bools, plain.texts = append(plain.bools, r.IntN(2) == 0), append(plain.texts, string(random(r.IntN(40))))
+			plain.uuids = append(plain.uuids, [16]byte(random(16)))
+			plain.spans = append(plain.spans, time.Duration(r.Int64()))
 			b := random(r.IntN(40))
 			when, instant := claim.Time(r.Int64N(1<<52)), pgtype.Timestamptz{}
 			if r.IntN(8) == 0 {
@@ -51,7 +49,7 @@ func TestArraysAreTheDrivers(t *testing.T) {
 			} else {
 				instant = timestamp(when)
 			}
-			p.byteas, p.times, at = append(p.byteas, b), append(p.times, instant), append(at, when)
+			plain.byteas, plain.times, at = append(plain.byteas, b), append(plain.times, instant), append(at, when)
 		}
 		for _, c := range []struct {
 			name   string
@@ -59,37 +57,36 @@ func TestArraysAreTheDrivers(t *testing.T) {
 			ours   array
 			theirs any
 		}{
-			{"int2", pgtype.Int2ArrayOID, int2s(p.int2s), p.int2s},
-			{"int8", pgtype.Int8ArrayOID, int8s(p.int8s), p.int8s},
-			{"bool", pgtype.BoolArrayOID, bools(p.bools), p.bools},
-			{"text", pgtype.TextArrayOID, texts(p.texts), p.texts},
-			{"bytea", pgtype.ByteaArrayOID, byteas(p.byteas), p.byteas},
-			{"uuid", pgtype.UUIDArrayOID, uuids(p.uuids), p.uuids},
-			{"timestamptz", pgtype.TimestamptzArrayOID, at, p.times},
-			{"interval", pgtype.IntervalArrayOID, intervals(p.spans), p.spans},
+			{"int2", pgtype.Int2ArrayOID, int2s(plain.int2s), plain.int2s},
+			{"int8", pgtype.Int8ArrayOID, int8s(plain.int8s), plain.int8s},
+			{"bool", pgtype.BoolArrayOID, bools(plain.bools), plain.bools},
+			{"text", pgtype.TextArrayOID, texts(plain.texts), plain.texts},
+			{"bytea", pgtype.ByteaArrayOID, byteas(plain.byteas), plain.byteas},
+			{"uuid", pgtype.UUIDArrayOID, uuids(plain.uuids), plain.uuids},
+			{"timestamptz", pgtype.TimestamptzArrayOID, at, plain.times},
+			{"interval", pgtype.IntervalArrayOID, intervals(plain.spans), plain.spans},
 		} {
-			// Behind something, as parameters stand in one piece of memory.
+			// The buffer has a prefix, because a statement's parameters share one buffer.
 			want, err := pgtype.NewMap().Encode(c.oid, pgtype.BinaryFormatCode, c.theirs, []byte("x"))
-			taught := pgtype.NewMap()
-			registerArrayCodecs(taught)
-			got, err2 := taught.Encode(c.oid, pgtype.BinaryFormatCode, c.ours, []byte("x"))
+			custom := pgtype.NewMap()
+			registerArrayCodecs(custom)
+			got, err2 := custom.Encode(c.oid, pgtype.BinaryFormatCode, c.ours, []byte("x"))
 			if err != nil || err2 != nil || !bytes.Equal(got, want) {
-				t.Fatalf("seed %d, %d of %s:\n%x, %v\n%x, %v", seed, n, c.name, got, err2, want, err)
+				t.Fatalf("seed %d, %d of %s:\ngot  %x, %v\nwant %x, %v", seed, n, c.name, got, err2, want, err)
 			}
 			if direct := c.ours.appendTo([]byte("x")); !bytes.Equal(direct, got) {
-				t.Errorf("%s does not write itself", c.name)
+				t.Errorf("%s: appendTo differs from the registered codec's output", c.name)
 			}
 		}
 	}
 }
 
-// TestArraysKeepTheirTypes: an array writes itself only where its elements are
-// what the statement takes, and everything else is left to the driver.
-func TestArraysKeepTheirTypes(t *testing.T) {
+// Other element types, the text format and ordinary slices are left to pgx.
+func TestCustomArrayEncodingAppliesOnlyToMatchingTypes(t *testing.T) {
 	t.Parallel()
 	m := pgtype.NewMap()
 	registerArrayCodecs(m)
-	registerArrayCodecs(m) // a second time is none
+	registerArrayCodecs(m) // must be idempotent
 	for _, oid := range arrayTypes {
 		typ, ok := m.TypeForOID(oid)
 		if !ok {
@@ -97,26 +94,26 @@ func TestArraysKeepTheirTypes(t *testing.T) {
 		}
 		c, ok := typ.Codec.(arrayCodec)
 		if !ok {
-			t.Fatalf("%s is not taught", typ.Name)
+			t.Fatalf("%s has no custom codec", typ.Name)
 		}
 		if _, twice := c.Codec.(arrayCodec); twice {
-			t.Errorf("%s is taught twice", typ.Name)
+			t.Errorf("%s has the custom codec twice", typ.Name)
 		}
 		if m.FormatCodeForOID(oid) != pgtype.BinaryFormatCode {
-			t.Errorf("%s goes as text", typ.Name)
+			t.Errorf("%s uses the text format, want binary", typ.Name)
 		}
 		for _, a := range []array{int2s{}, int8s{}, bools{}, texts{}, byteas{}, uuids{}, timestamps{}, intervals{}} {
 			_, own := c.PlanEncode(m, oid, pgtype.BinaryFormatCode, a).(arrayPlan)
 			if of := c.Codec.(*pgtype.ArrayCodec).ElementType.OID; own != (of == a.element()) { //nolint:forcetypeassert // a test
-				t.Errorf("%T writes itself as %s: %t", a, typ.Name, own)
+				t.Errorf("custom encoding of %T as %s = %t, want it only for a matching element type", a, typ.Name, own)
 			}
 			if _, own := c.PlanEncode(m, oid, pgtype.TextFormatCode, a).(arrayPlan); own {
-				t.Errorf("%T writes itself as the text of %s", a, typ.Name)
+				t.Errorf("%T uses the custom encoding for the text format of %s", a, typ.Name)
 			}
 		}
 	}
 	got, err := m.Encode(pgtype.Int8ArrayOID, pgtype.BinaryFormatCode, []int64{1, 2}, nil)
 	if want := (int8s{1, 2}).appendTo(nil); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("the driver's own slice: %x, %v", got, err)
+		t.Errorf("[]int64 encodes as %x, %v; want the same bytes as int8s", got, err)
 	}
 }

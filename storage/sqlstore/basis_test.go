@@ -28,6 +28,8 @@ func putMark(t *testing.T, s *sqlstore.Store, state registry.JobState) string {
 	return job.ID.String()
 }
 
+// withBasis attaches the registry state that the server had cached when it built the requests: the
+// active restore marks and the requested consumer name. The store rejects a write whose basis is outdated.
 func withBasis(b *claim.Basis, reqs ...claim.Request) []claim.Request {
 	for i := range reqs {
 		reqs[i].Basis = b
@@ -45,18 +47,18 @@ func wantOutdated[I any](t *testing.T, call func(context.Context, []I) ([]storag
 func TestInsertThatMissedAMarkWritesNothing(t *testing.T) {
 	t.Parallel()
 	for _, dialect := range []sqlstore.Dialect{sqlstore.Postgres, sqlstore.Cockroach} {
-		s := newLane(t, dialect).patient
+		s := newFaultFixture(t, dialect).proxied
 		putMark(t, s, registry.JobDone)
 		current := &claim.Basis{Marks: []string{putMark(t, s, registry.JobRunning)}}
 		for _, size := range []int{1, 2, 12} { // each has its own statement on PostgreSQL
-			reqs := withBasis(current, requestsOf(1)[:size]...)
+			reqs := withBasis(current, twelveClaims(1)[:size]...)
 			reqs[size-1].Basis = &claim.Basis{Marks: []string{"a mark that a failover lost"}}
 			wantOutdated(t, s.InsertOrGet, reqs)
 			if got := mustFind(t, s.Get, []claim.Key{reqs[0].Key})[0]; got.Record.State != claim.Absent {
-				t.Errorf("%s: a batch of %d wrote %+v", dialect, size, got.Record)
+				t.Errorf("%s: a rejected batch of %d wrote %+v", dialect, size, got.Record)
 			}
 		}
-		if got := mustFind(t, s.InsertOrGet, withBasis(current, requestsOf(1)...))[0]; got.Record.State != claim.InProgress {
+		if got := mustFind(t, s.InsertOrGet, withBasis(current, twelveClaims(1)...))[0]; got.Record.State != claim.InProgress {
 			t.Errorf("%s: with the current mark, got %+v, want a grant", dialect, got.Record)
 		}
 	}
@@ -64,8 +66,8 @@ func TestInsertThatMissedAMarkWritesNothing(t *testing.T) {
 
 func TestTakeoverThatMissedAMarkWritesNothing(t *testing.T) {
 	t.Parallel()
-	s := open(t, ownSchema(t), nil, time.Hour, nil)
-	req := withBasis(&claim.Basis{}, requestsOf(1)[0])[0]
+	s := openStore(t, dedicatedSchema(t), nil, time.Hour, nil)
+	req := withBasis(&claim.Basis{}, twelveClaims(1)[0])[0]
 	rec := mustFind(t, s.InsertOrGet, []claim.Request{req})[0].Record
 	mark := putMark(t, s, registry.JobRunning)
 	release := claim.Transition{Kind: claim.Release, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Basis: req.Basis}
@@ -80,9 +82,9 @@ func TestTakeoverThatMissedAMarkWritesNothing(t *testing.T) {
 	}
 }
 
-func TestStoreChecksWhichConsumerANameStandsFor(t *testing.T) {
+func TestWriteWithAnOutdatedAliasResolutionIsRejected(t *testing.T) {
 	t.Parallel()
-	s := open(t, ownSchema(t), nil, time.Hour, nil)
+	s := openStore(t, dedicatedSchema(t), nil, time.Hour, nil)
 	check(t, createTenant(t.Context(), s))
 	applyAudited(t, s, registry.Change{Consumers: []registry.Write[registry.Consumer]{
 		registry.Put(registry.Consumer{Tenant: 1, Name: "alias", AliasOf: "orders", OnUnavailable: registry.PolicyOfAlias}),
@@ -98,7 +100,7 @@ func TestStoreChecksWhichConsumerANameStandsFor(t *testing.T) {
 		t.Run(c.requested+" as "+c.stored, func(t *testing.T) {
 			key, basis := claim.Key{Tenant: 1, Consumer: c.stored, EventID: t.Name()}, &claim.Basis{Consumer: c.requested}
 			reqs := withBasis(basis, matrixRequest(key, 1))
-			completion := []claim.Transition{{Kind: claim.Complete, Key: key, Attempt: attemptID(2), Fence: 1, Completion: small(), Basis: basis}}
+			completion := []claim.Transition{{Kind: claim.Complete, Key: key, Attempt: attemptID(2), Fence: 1, Completion: smallResult(), Basis: basis}}
 			if c.outdated {
 				wantOutdated(t, s.Transition, completion)
 				wantOutdated(t, s.InsertOrGet, reqs)
@@ -112,9 +114,10 @@ func TestStoreChecksWhichConsumerANameStandsFor(t *testing.T) {
 
 func TestOutdatedClaimFailsNoOtherCallInItsTransaction(t *testing.T) {
 	t.Parallel()
-	s := open(t, ownSchema(t), nil, time.Hour, nil)
+	s := openStore(t, dedicatedSchema(t), nil, time.Hour, nil)
 	calls := newSharedCalls(t, s)
 	putMark(t, s, registry.JobRunning)
 	withBasis(&claim.Basis{}, calls.claims...)
+	// Of the four calls that share the transaction, only the first, with the claims, must fail.
 	calls.want(t, s, [4]error{0: storage.ErrOutdated})
 }

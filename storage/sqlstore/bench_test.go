@@ -15,8 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// benchRequest is a claim as a team would send it: an ID without order and one
-// SHA-256 digest.
+// benchRequest is a typical claim, with an unordered event ID and one SHA-256 digest.
 func benchRequest(n uint64) claim.Request {
 	h := n * 0x9E3779B97F4A7C15
 	var a claim.AttemptID
@@ -38,19 +37,18 @@ func benchRequests(batch, size int) []claim.Request {
 	return reqs
 }
 
-// benchOpen opens a store on a schema of its own. The server of the tests does
-// not wait for its disk: what is measured is work, not waiting.
+// benchOpen opens a store on a new schema. The test server does not fsync, so the benchmarks
+// measure CPU work and not disk latency.
 func benchOpen(b *testing.B) storage.Store {
 	b.Helper()
 	url := testdb.Schema(b)
-	if err := migrated(b.Context(), url); err != nil {
+	if err := migrateUp(b.Context(), url); err != nil {
 		b.Fatal(err)
 	}
-	return open(b, url, nil, claim.SweepGrace, func(c *sqlstore.Config) { c.Conns = 1 })
+	return openStore(b, url, nil, claim.SweepGrace, func(c *sqlstore.Config) { c.Conns = 1 })
 }
 
-// benchItems runs op b.N times and reports what an item costs: time, and memory
-// of this process, in which the database is not.
+// benchItems runs op b.N times and reports throughput and this process's allocations per item.
 func benchItems(b *testing.B, size int, op func(batch int) error) {
 	b.Helper()
 	var before, after runtime.MemStats
@@ -81,8 +79,7 @@ func benchClaim(ctx context.Context, s storage.Store, reqs []claim.Request) ([]s
 	return found, err
 }
 
-// BenchmarkInsertOrGet is of fresh claims.
-func BenchmarkInsertOrGet(b *testing.B) {
+func BenchmarkInsertOrGetNewClaims(b *testing.B) {
 	for _, size := range []int{1, 25, 200, 500} {
 		b.Run(fmt.Sprintf("fresh=%d", size), func(b *testing.B) {
 			s := benchOpen(b)
@@ -98,9 +95,8 @@ func BenchmarkInsertOrGet(b *testing.B) {
 	}
 }
 
-// BenchmarkMeet is of claims of what is completed: nothing is written. The
-// filter would have them read instead.
-func BenchmarkMeet(b *testing.B) {
+// Neither call writes. With the Bloom filter, a duplicate uses Get instead of InsertOrGet.
+func BenchmarkDuplicatesOfCompletedEvents(b *testing.B) {
 	const size = 200
 	s := benchOpen(b)
 	reqs := benchRequests(0, size)
@@ -116,7 +112,7 @@ func BenchmarkMeet(b *testing.B) {
 	completed := func(found []storage.Found, err error) error {
 		for i := range found {
 			if err == nil && found[i].Record.State != claim.Completed {
-				err = fmt.Errorf("what is completed is %s", found[i].Record.State)
+				err = fmt.Errorf("a completed event has state %s", found[i].Record.State)
 			}
 		}
 		return err
@@ -129,8 +125,7 @@ func BenchmarkMeet(b *testing.B) {
 	})
 }
 
-// BenchmarkGet is of claims in progress.
-func BenchmarkGet(b *testing.B) {
+func BenchmarkGetClaimsInProgress(b *testing.B) {
 	const size = 200
 	s := benchOpen(b)
 	reqs := benchRequests(0, size)
@@ -145,7 +140,7 @@ func BenchmarkGet(b *testing.B) {
 		benchItems(b, size, func(int) error {
 			found, err := s.Get(b.Context(), keys)
 			if err == nil && found[size-1].Record.State != claim.InProgress {
-				err = fmt.Errorf("a claim is %s", found[size-1].Record.State)
+				err = fmt.Errorf("a claim has state %s, want in progress", found[size-1].Record.State)
 			}
 			return err
 		})
@@ -176,14 +171,13 @@ func benchComplete(ctx context.Context, s storage.Store, ts []claim.Transition) 
 	found, err := s.Transition(ctx, ts)
 	for i := range found {
 		if err == nil && !found[i].Applied {
-			err = fmt.Errorf("a completion was not applied to what is %s: %w", found[i].Record.State, found[i].Err)
+			err = fmt.Errorf("a completion was not applied to a record in state %s: %w", found[i].Record.State, found[i].Err)
 		}
 	}
 	return err
 }
 
-// BenchmarkTransition is of completions with small results.
-func BenchmarkTransition(b *testing.B) {
+func BenchmarkCompleteWithSmallResults(b *testing.B) {
 	b.Run("complete=200", func(b *testing.B) {
 		const size = 200
 		s := benchOpen(b)
@@ -192,9 +186,8 @@ func BenchmarkTransition(b *testing.B) {
 	})
 }
 
-// BenchmarkTrip is what a trip costs that asks for nothing: of all above it is
-// the part that batches share.
-func BenchmarkTrip(b *testing.B) {
+// This is the fixed cost that the items of a batch share.
+func BenchmarkEmptyRoundTrip(b *testing.B) {
 	conn, err := pgx.Connect(b.Context(), testdb.Shared(b).URL())
 	if err != nil {
 		b.Fatal(err)

@@ -8,79 +8,81 @@ import (
 	"github.com/warifu/warifu/storage/internal/clocktest"
 )
 
+// The database's clock jumps hours ahead. The stores distrust ("suspect") it until it is confirmed,
+// corrected, or has run steadily for ten minutes.
 func TestServersAgreeOnTimeAfterAJump(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name          string
-		before, after func(*jumped) // the second server starts; before gets the first, after the second
+		before, after func(*clockFixture) // run on the first server before the second starts, and on the second afterwards
 		suspect       bool
 	}{
-		{name: "the first server saw the jump", before: (*jumped).look, suspect: true},
+		{name: "the first server saw the jump", before: (*clockFixture).observeClock, suspect: true},
 		{name: "the first server was idle", suspect: true},
-		{name: "the second server confirms", before: (*jumped).look, after: func(j *jumped) { j.ConfirmClock() }},
+		{name: "the second server confirms", before: (*clockFixture).observeClock, after: func(j *clockFixture) { j.ConfirmClock() }},
 		{
 			name:   "ten minutes count from the first sighting",
-			before: func(j *jumped) { j.look(); j.pass(6 * time.Minute) }, after: func(j *jumped) { j.pass(5 * time.Minute) },
+			before: func(j *clockFixture) { j.observeClock(); j.elapse(6 * time.Minute) }, after: func(j *clockFixture) { j.elapse(5 * time.Minute) },
 		},
-		{name: "the clock is corrected", before: (*jumped).look, after: func(j *jumped) { j.jump(-jumpFar) }},
+		{name: "the clock is corrected", before: (*clockFixture).observeClock, after: func(j *clockFixture) { j.jump(-jumpFar) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			first := newJumped(t)
+			first := newClockFixture(t)
 			first.jump(jumpFar)
 			if c.before != nil {
 				c.before(first)
 			}
-			second := &jumped{hands: first.hands, Store: first.open()}
+			second := &clockFixture{databaseClock: first.databaseClock, Store: first.open()}
 			if c.after != nil {
 				c.after(second)
 			}
-			servers := []*jumped{first, second}
+			servers := []*clockFixture{first, second}
 			for i, event := range []string{"on the first", "on the second"} {
 				r := jumpRequest(event, 1)
 				if a, err := servers[i].claim(r); err != nil || a.Decision != claim.Granted {
-					t.Fatalf("%s: %+v, %v", event, a, err)
+					t.Fatalf("claim %s = %+v, %v; want a grant", event, a, err)
 				}
-				if got := servers[1-i].other(r); got != "IN_PROGRESS" {
-					t.Errorf("granted %s, and the other server returns %s", event, got)
+				if got := servers[1-i].decisionForOtherAttempt(r); got != "IN_PROGRESS" {
+					t.Errorf("granted %s, but the other server returns %s, want IN_PROGRESS", event, got)
 				}
 				if stats, err := servers[i].Stats(t.Context()); err != nil || stats.ClockSuspect != c.suspect {
 					t.Errorf("%s: suspect is %v, want %v (%v)", event, stats.ClockSuspect, c.suspect, err)
 				}
 			}
-			if c.suspect && (second.other(first.held) != "IN_PROGRESS" || second.other(first.done) != "DUPLICATE") {
+			if c.suspect && (second.decisionForOtherAttempt(first.held) != "IN_PROGRESS" || second.decisionForOtherAttempt(first.done) != "DUPLICATE") {
 				t.Error("the second server expired records by the suspect clock")
 			}
 		})
 	}
 }
 
-func (h *hands) Start() clocktest.Store { return h.open() }
-func (h *hands) Jump(d time.Duration)   { h.jump(d) }
-func (h *hands) Pass(d time.Duration)   { h.pass(d) }
+func (h *databaseClock) Start() clocktest.Store { return h.open() }
+func (h *databaseClock) Jump(d time.Duration)   { h.jump(d) }
+func (h *databaseClock) Pass(d time.Duration)   { h.elapse(d) }
 
-func TestClockJumps(t *testing.T) {
+func TestStorePassesTheClockJumpSuite(t *testing.T) {
 	t.Parallel()
-	clocktest.Run(t, newHands)
+	clocktest.Run(t, newDatabaseClock)
 }
 
-func TestRepairReachesOtherServers(t *testing.T) {
+func TestClockRepairReachesOtherServers(t *testing.T) {
 	t.Parallel()
-	first := newJumped(t)
-	servers := map[string]*jumped{"noticed": first, "idle": {hands: first.hands, Store: first.open()}}
+	first := newClockFixture(t)
+	servers := map[string]*clockFixture{"noticed": first, "idle": {databaseClock: first.databaseClock, Store: first.open()}}
 	first.jump(-jumpFar)
-	if got := first.other(first.done); got != "SUSPECT" {
-		t.Fatalf("before the repair: %s", got)
+	if got := first.decisionForOtherAttempt(first.done); got != "SUSPECT" {
+		t.Fatalf("claim before the repair = %s, want SUSPECT", got)
 	}
 	if err := first.open().RepairTime(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for name, s := range servers {
 		if a, err := s.claim(jumpRequest(name, 1)); err != nil || a.Decision != claim.Granted || a.Fence <= first.fence || a.Lease > jumpLease {
-			t.Errorf("%s: %+v, %v; an earlier token was %d", name, a, err, first.fence)
+			t.Errorf("%s: claim = %+v, %v; want a grant with a normal lease and a token above %d", name, a, err, first.fence)
 		}
-		if got := s.other(first.done); got != "DUPLICATE" {
-			t.Errorf("%s: a completed event is %s", name, got)
+		if got := s.decisionForOtherAttempt(first.done); got != "DUPLICATE" {
+			t.Errorf("%s: claim of a completed event = %s, want DUPLICATE", name, got)
 		}
 	}
 }

@@ -18,41 +18,40 @@ import (
 )
 
 const (
-	jumpLease  = 5 * time.Minute // less than it takes a jumped clock to be believed
+	jumpLease  = 5 * time.Minute // shorter than the ten minutes after which a jumped clock is trusted
 	jumpWindow = 2 * time.Minute
 	jumpGrace  = time.Minute
-	jumpNear   = 50 * time.Minute // followed without suspicion
+	jumpNear   = 50 * time.Minute // too small to make the clock suspect
 	jumpFar    = 3 * time.Hour
 )
 
-// ownTime puts a now() before PostgreSQL's: statements mean that one, because
-// the schema stands before pg_catalog in their search path.
-const ownTime = `
+// shiftableNowSQL shadows PostgreSQL's now(). It works because the schema precedes pg_catalog in
+// the search path.
+const shiftableNowSQL = `
 CREATE TABLE clock_shift (id INT PRIMARY KEY, shift INTERVAL NOT NULL);
 INSERT INTO clock_shift VALUES (1, INTERVAL '0');
 CREATE FUNCTION now() RETURNS TIMESTAMPTZ LANGUAGE sql STABLE
   AS 'SELECT pg_catalog.now() + (SELECT shift FROM clock_shift WHERE id = 1)'`
 
-// hands are the clock of a database and the elapsed time of the process beside
-// it, apart from each other.
-type hands struct {
-	t    *testing.T
-	url  string
-	conn *pgx.Conn
-	wall time.Duration // how far the database's clock was moved
-	mono atomic.Int64  // the same of the process, beside the time that really passes
+// databaseClock moves the database's clock and the process's monotonic clock independently.
+type databaseClock struct {
+	t             *testing.T
+	url           string
+	conn          *pgx.Conn
+	databaseShift time.Duration // how far the database's clock was moved
+	processShift  atomic.Int64  // how far the process's clock was moved, in addition to real time
 }
 
-// shifted hands out schemas that have their own clock.
-var shifted = scratch{create: func(ctx context.Context) (string, error) {
+// shiftableSchemas provides schemas that each have their own clock.
+var shiftableSchemas = schemaPool{create: func(ctx context.Context) (string, error) {
 	url, err := schemas.create(ctx)
 	if err != nil {
 		return "", err
 	}
-	return url, execute(ctx, url, ownTime)
+	return url, execSQL(ctx, url, shiftableNowSQL)
 }}
 
-func execute(ctx context.Context, url, sql string) error {
+func execSQL(ctx context.Context, url, sql string) error {
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {
 		return err
@@ -61,43 +60,43 @@ func execute(ctx context.Context, url, sql string) error {
 	return errors.Join(err, conn.Close(ctx))
 }
 
-func newHands(t *testing.T) *hands {
+func newDatabaseClock(t *testing.T) *databaseClock {
 	t.Helper()
 	testdb.Require(t)
-	url := shifted.clean(t)
-	h := &hands{t: t, url: url, conn: newSession(t, url).Conn}
+	url := shiftableSchemas.clean(t)
+	h := &databaseClock{t: t, url: url, conn: newSQLSession(t, url).Conn}
 	h.jump(0) // undoes the jumps of the schema's previous test
 	return h
 }
 
 // jump moves the database's clock alone.
-func (h *hands) jump(d time.Duration) {
+func (h *databaseClock) jump(d time.Duration) {
 	h.t.Helper()
-	h.wall += d
-	if _, err := h.conn.Exec(h.t.Context(), "UPDATE clock_shift SET shift = $1", h.wall); err != nil {
+	h.databaseShift += d
+	if _, err := h.conn.Exec(h.t.Context(), "UPDATE clock_shift SET shift = $1", h.databaseShift); err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-// pass has time go by for everybody.
-func (h *hands) pass(d time.Duration) {
+// elapse advances both clocks.
+func (h *databaseClock) elapse(d time.Duration) {
 	h.t.Helper()
-	h.mono.Add(int64(d))
+	h.processShift.Add(int64(d))
 	h.jump(d)
 }
 
-func (h *hands) open() *sqlstore.Store {
+func (h *databaseClock) open() *sqlstore.Store {
 	h.t.Helper()
-	began := time.Now()
-	return open(h.t, h.url, nil, jumpGrace, func(c *sqlstore.Config) {
-		c.Monotonic = func() time.Duration { return time.Since(began) + time.Duration(h.mono.Load()) }
-		c.WallClock = func() time.Time { return began.Add(c.Monotonic()) }
+	start := time.Now()
+	return openStore(h.t, h.url, nil, jumpGrace, func(c *sqlstore.Config) {
+		c.Monotonic = func() time.Duration { return time.Since(start) + time.Duration(h.processShift.Load()) }
+		c.WallClock = func() time.Time { return start.Add(c.Monotonic()) }
 	})
 }
 
-// jumped is a store with a record of each kind, from before its clock jumps.
-type jumped struct {
-	*hands
+// clockFixture is a store with a held, a completed and a released record from before any jump.
+type clockFixture struct {
+	*databaseClock
 	*sqlstore.Store
 	held, done, released claim.Request
 	fence                claim.Fence // of held
@@ -110,30 +109,30 @@ func jumpRequest(event string, attempt byte) claim.Request {
 	}
 }
 
-func newJumped(t *testing.T) *jumped {
+func newClockFixture(t *testing.T) *clockFixture {
 	t.Helper()
-	h := newHands(t)
-	j := &jumped{hands: h, Store: h.open(), held: jumpRequest("held", 1), done: jumpRequest("done", 1), released: jumpRequest("released", 1)}
-	j.done.Record = small()
+	h := newDatabaseClock(t)
+	j := &clockFixture{databaseClock: h, Store: h.open(), held: jumpRequest("held", 1), done: jumpRequest("done", 1), released: jumpRequest("released", 1)}
+	j.done.Record = smallResult()
 	j.done.Policy.Retention = time.Hour
 	var fence claim.Fence
 	for _, r := range []*claim.Request{&j.held, &j.done, &j.released} {
 		a, err := j.claim(*r)
 		if err != nil || a.Decision != claim.Granted {
-			t.Fatalf("%v: %+v %v", r.Key, a, err)
+			t.Fatalf("claim of %v = %+v, %v; want a grant", r.Key, a, err)
 		}
 		fence = a.Fence
 		if r == &j.held {
 			j.fence = fence
 		}
 	}
-	if reply := j.move(claim.Transition{Kind: claim.Release, Key: j.released.Key, Attempt: j.released.Attempt, Fence: fence}); reply.Status != claim.OK {
-		t.Fatalf("release: %+v", reply)
+	if reply := j.transition(claim.Transition{Kind: claim.Release, Key: j.released.Key, Attempt: j.released.Attempt, Fence: fence}); reply.Status != claim.OK {
+		t.Fatalf("release = %+v, want OK", reply)
 	}
 	return j
 }
 
-func (j *jumped) claim(r claim.Request) (claim.Answer, error) {
+func (j *clockFixture) claim(r claim.Request) (claim.Answer, error) {
 	j.t.Helper()
 	answers, err := storagetest.Claim(j.t.Context(), j.Store, []claim.Request{r})
 	if err != nil {
@@ -142,7 +141,7 @@ func (j *jumped) claim(r claim.Request) (claim.Answer, error) {
 	return answers[0], nil
 }
 
-func (j *jumped) move(t claim.Transition) claim.Reply {
+func (j *clockFixture) transition(t claim.Transition) claim.Reply {
 	j.t.Helper()
 	replies, err := storagetest.Move(j.t.Context(), j.Store, []claim.Transition{t})
 	if err != nil {
@@ -151,8 +150,9 @@ func (j *jumped) move(t claim.Transition) claim.Reply {
 	return replies[0]
 }
 
-// other is what another attempt is answered, in one word.
-func (j *jumped) other(r claim.Request) string {
+// decisionForOtherAttempt claims r with another attempt ID. It returns the decision, with the attempt
+// number of a grant, or "SUSPECT" if the store distrusts its clock.
+func (j *clockFixture) decisionForOtherAttempt(r claim.Request) string {
 	j.t.Helper()
 	r.Attempt, r.Record = attemptID(9), nil
 	a, err := j.claim(r)
@@ -167,8 +167,8 @@ func (j *jumped) other(r claim.Request) string {
 	return a.Decision.String()
 }
 
-// sweep sweeps once where there is something.
-func (j *jumped) sweep() (deleted int, suspect bool) {
+// sweep sweeps each non-empty shard once.
+func (j *clockFixture) sweep() (deleted int, suspect bool) {
 	j.t.Helper()
 	rows, err := j.conn.Query(j.t.Context(), "SELECT DISTINCT expiry_shard FROM claims")
 	if err != nil {
@@ -184,106 +184,106 @@ func (j *jumped) sweep() (deleted int, suspect bool) {
 			j.t.Fatal(err)
 		}
 		if _, lapses := j.Lapsed(j.t.Context(), storage.LapseStep{Shard: shard, Limit: 1}); errors.Is(lapses, storage.ErrClockSuspect) != (err != nil) {
-			j.t.Errorf("a sweep says %v, a look for lapses %v", err, lapses)
+			j.t.Errorf("Sweep = %v and Lapsed = %v, want both or neither to report a suspect clock", err, lapses)
 		}
 		deleted, suspect = deleted+out.Deleted, suspect || err != nil
 	}
 	return deleted, suspect
 }
 
-// look reads the clock and nothing that depends on it.
-func (j *jumped) look() {
+// observeClock makes the store read the database's time without changing any record.
+func (j *clockFixture) observeClock() {
 	j.t.Helper()
 	j.read(j.done.Key)
 }
 
-// TestDatabaseClockJumps moves the clock of the database and asks what others
-// are answered: nothing ends early, neither because of a step back nor because
-// of a jump ahead that nobody has confirmed, and what has not to do with time
-// goes on.
-func TestDatabaseClockJumps(t *testing.T) {
+// Each row moves the database's clock and lists the decisions that another attempt then gets for
+// the held, completed and released events. Neither a step back nor an unconfirmed jump ahead expires
+// anything. Operations that do not depend on time continue.
+func TestClockJumpsNeverExpireLeasesOrRecordsEarly(t *testing.T) {
 	t.Parallel()
-	const inProgress, duplicate, suspect, taken, anew = "IN_PROGRESS", "DUPLICATE", "SUSPECT", "GRANTED 2", "GRANTED 1"
+	const inProgress, duplicate, suspect, takenOver, regranted = "IN_PROGRESS", "DUPLICATE", "SUSPECT", "GRANTED 2", "GRANTED 1"
 	for _, c := range []struct {
-		rule                 string
-		move                 func(*jumped)
+		name                 string
+		moveClock            func(*clockFixture)
 		held, done, released string
 		suspect              bool
 	}{
-		{"stays", func(*jumped) {}, inProgress, duplicate, taken, false},
-		{"goes on past the lease", func(j *jumped) { j.pass(jumpLease + time.Second) }, taken, duplicate, taken, false},
-		{"goes on past the retention", func(j *jumped) { j.pass(2 * time.Hour) }, anew, anew, anew, false},
-		{"steps back", func(j *jumped) { j.jump(-jumpNear) }, inProgress, duplicate, taken, false},
-		{"steps back, and some time passes", func(j *jumped) { j.jump(-jumpNear); j.look(); j.pass(2 * jumpLease) }, inProgress, duplicate, taken, false},
-		{"steps back, and catches up", func(j *jumped) { j.jump(-jumpNear); j.look(); j.pass(jumpNear) }, inProgress, duplicate, taken, false},
-		{"steps back, and goes past the lease", func(j *jumped) { j.jump(-jumpNear); j.look(); j.pass(jumpNear + jumpLease + time.Second) }, taken, duplicate, taken, false},
-		{"jumps ahead", func(j *jumped) { j.jump(jumpFar) }, inProgress, duplicate, taken, true},
-		{"jumps ahead, noticed before", func(j *jumped) { j.jump(jumpFar); j.look() }, inProgress, duplicate, taken, true},
-		{"jumps ahead by years", func(j *jumped) { j.jump(10_000 * time.Hour) }, inProgress, duplicate, taken, true},
-		{"jumps ahead, and the lease ends meanwhile", func(j *jumped) { j.jump(jumpFar); j.look(); j.pass(jumpLease + time.Second) }, suspect, duplicate, taken, true},
-		{"jumps ahead, and runs steadily for not quite ten minutes", func(j *jumped) {
+		{"stays", func(*clockFixture) {}, inProgress, duplicate, takenOver, false},
+		{"advances past the lease", func(j *clockFixture) { j.elapse(jumpLease + time.Second) }, takenOver, duplicate, takenOver, false},
+		{"advances past the retention", func(j *clockFixture) { j.elapse(2 * time.Hour) }, regranted, regranted, regranted, false},
+		{"steps back", func(j *clockFixture) { j.jump(-jumpNear) }, inProgress, duplicate, takenOver, false},
+		{"steps back, and some time passes", func(j *clockFixture) { j.jump(-jumpNear); j.observeClock(); j.elapse(2 * jumpLease) }, inProgress, duplicate, takenOver, false},
+		{"steps back, and catches up", func(j *clockFixture) { j.jump(-jumpNear); j.observeClock(); j.elapse(jumpNear) }, inProgress, duplicate, takenOver, false},
+		{"steps back, and goes past the lease", func(j *clockFixture) {
+			j.jump(-jumpNear)
+			j.observeClock()
+			j.elapse(jumpNear + jumpLease + time.Second)
+		}, takenOver, duplicate, takenOver, false},
+		{"jumps ahead", func(j *clockFixture) { j.jump(jumpFar) }, inProgress, duplicate, takenOver, true},
+		{"jumps ahead, noticed before", func(j *clockFixture) { j.jump(jumpFar); j.observeClock() }, inProgress, duplicate, takenOver, true},
+		{"jumps ahead by years", func(j *clockFixture) { j.jump(10_000 * time.Hour) }, inProgress, duplicate, takenOver, true},
+		{"jumps ahead, and the lease ends meanwhile", func(j *clockFixture) { j.jump(jumpFar); j.observeClock(); j.elapse(jumpLease + time.Second) }, suspect, duplicate, takenOver, true},
+		{"jumps ahead, and runs steadily for not quite ten minutes", func(j *clockFixture) {
 			j.jump(jumpFar)
-			j.look()
-			j.pass(9 * time.Minute)
+			j.observeClock()
+			j.elapse(9 * time.Minute)
 		}, suspect, duplicate, suspect, true},
-		{"jumps ahead, and runs steadily for ten minutes", func(j *jumped) {
+		{"jumps ahead, and runs steadily for ten minutes", func(j *clockFixture) {
 			j.jump(jumpFar)
-			j.look()
-			j.pass(10*time.Minute + time.Second)
-			j.look()
-		}, anew, anew, anew, false},
-		{"jumps ahead and is confirmed", func(j *jumped) { j.jump(jumpFar); j.look(); j.ConfirmClock() }, anew, anew, anew, false},
-		{"jumps ahead and back", func(j *jumped) { j.jump(jumpFar); j.look(); j.jump(-jumpFar); j.look() }, inProgress, duplicate, taken, false},
-		{"jumps ahead less than is suspected", func(j *jumped) { j.jump(jumpLease + time.Minute) }, taken, duplicate, taken, false},
+			j.observeClock()
+			j.elapse(10*time.Minute + time.Second)
+			j.observeClock()
+		}, regranted, regranted, regranted, false},
+		{"jumps ahead and is confirmed", func(j *clockFixture) { j.jump(jumpFar); j.observeClock(); j.ConfirmClock() }, regranted, regranted, regranted, false},
+		{"jumps ahead and back", func(j *clockFixture) { j.jump(jumpFar); j.observeClock(); j.jump(-jumpFar); j.observeClock() }, inProgress, duplicate, takenOver, false},
+		{"jumps ahead less than is suspected", func(j *clockFixture) { j.jump(jumpLease + time.Minute) }, takenOver, duplicate, takenOver, false},
 	} {
-		t.Run(c.rule, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			j := newJumped(t)
-			c.move(j)
-			if got := j.other(j.held); got != c.held {
-				t.Errorf("another attempt at what is held: %s, want %s", got, c.held)
+			j := newClockFixture(t)
+			c.moveClock(j)
+			if got := j.decisionForOtherAttempt(j.held); got != c.held {
+				t.Errorf("another attempt at the held event: %s, want %s", got, c.held)
 			}
-			if got := j.other(j.done); got != c.done {
-				t.Errorf("another attempt at what is completed: %s, want %s", got, c.done)
+			if got := j.decisionForOtherAttempt(j.done); got != c.done {
+				t.Errorf("another attempt at the completed event: %s, want %s", got, c.done)
 			}
-			if got := j.other(j.released); got != c.released {
-				t.Errorf("another attempt at what was released: %s, want %s", got, c.released)
+			if got := j.decisionForOtherAttempt(j.released); got != c.released {
+				t.Errorf("another attempt at the released event: %s, want %s", got, c.released)
 			}
-			// A clock behind where it was gives new keys smaller fences: each key's
-			// own go on growing.
-			if a, err := j.claim(jumpRequest("new", 1)); err != nil || a.Decision != claim.Granted || a.Fence <= j.fence && j.wall >= 0 {
-				t.Errorf("a new key: %+v %v; time was at fence %d before", a, err, j.fence)
+			// After a step back, new keys may get smaller fencing tokens. Tokens only grow per key.
+			if a, err := j.claim(jumpRequest("new", 1)); err != nil || a.Decision != claim.Granted || a.Fence <= j.fence && j.databaseShift >= 0 {
+				t.Errorf("claim of a new key = %+v, %v; want a grant with a fence above %d", a, err, j.fence)
 			}
 			if stats, err := j.Stats(t.Context()); err != nil || stats.ClockSuspect != c.suspect {
 				t.Errorf("suspect: %v, want %v (%v)", stats.ClockSuspect, c.suspect, err)
 			}
 			if deleted, suspect := j.sweep(); deleted != 0 || suspect != c.suspect {
-				t.Errorf("a sweep deletes %d records, suspect %v", deleted, suspect)
+				t.Errorf("sweep deleted %d records, suspect %v; want 0, %v", deleted, suspect, c.suspect)
 			}
 			if c.held == inProgress || c.held == suspect {
-				j.mustBeHeld()
+				j.wantOwnerKeepsGrant()
 			}
 		})
 	}
 }
 
-// mustBeHeld demands that the owner of what is held is one still.
-func (j *jumped) mustBeHeld() {
+// wantOwnerKeepsGrant checks that the holder can still resend its claim and complete.
+func (j *clockFixture) wantOwnerKeepsGrant() {
 	j.t.Helper()
 	own, err := j.claim(j.held)
 	if err != nil || own.Decision != claim.Granted || own.Fence != j.fence {
-		j.t.Errorf("the owner, again: %+v %v", own, err)
+		j.t.Errorf("the holder's resent claim = %+v, %v; want the same grant", own, err)
 	}
-	done := claim.Transition{Kind: claim.Complete, Key: j.held.Key, Attempt: j.held.Attempt, Fence: j.fence, Completion: small()}
-	if reply := j.move(done); reply.Status != claim.OK {
-		j.t.Errorf("the owner's completion: %+v", reply)
+	done := claim.Transition{Kind: claim.Complete, Key: j.held.Key, Attempt: j.held.Attempt, Fence: j.fence, Completion: smallResult()}
+	if reply := j.transition(done); reply.Status != claim.OK {
+		j.t.Errorf("the holder's completion = %+v, want OK", reply)
 	}
 }
 
-// TestJumpIsSeenInTheStatement has a statement be the first to meet a clock that
-// jumped ahead: it holds the time down by itself, whatever the store knew when
-// it was sent.
-func TestJumpIsSeenInTheStatement(t *testing.T) {
+// The statement itself must cap the time, because the store did not know of the jump when it sent it.
+func TestFirstStatementAfterAJumpDistrustsTheClock(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		kind claim.SwapKind
@@ -291,44 +291,44 @@ func TestJumpIsSeenInTheStatement(t *testing.T) {
 	}{"take over": {claim.TakeOver, false}, "begin anew": {claim.BeginAnew, false}, "put in doubt": {claim.PutInDoubt, true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			j := newJumped(t)
+			j := newClockFixture(t)
 			r := jumpRequest("theirs", 1)
 			r.Policy.Hold = c.hold
 			if a, err := j.claim(r); err != nil || a.Decision != claim.Granted {
-				t.Fatalf("%+v %v", a, err)
+				t.Fatalf("claim = %+v, %v; want a grant", a, err)
 			}
 			before := j.read(r.Key)
 			r.Attempt = attemptID(9)
 			swap := claim.NewSwap(c.kind, &before.Record, &r)
 			j.jump(jumpFar)
 			if found, err := j.Replace(t.Context(), []claim.Swap{swap}); err != nil || found[0].Applied {
-				t.Errorf("while it lives: %+v %v", found, err)
+				t.Errorf("swap before the clock is confirmed = %+v, %v; want not applied", found, err)
 			}
 			j.ConfirmClock()
 			if found, err := j.Replace(t.Context(), []claim.Swap{swap}); err != nil || !found[0].Applied {
-				t.Errorf("once the clock is confirmed: %+v %v", found, err)
+				t.Errorf("swap after the clock is confirmed = %+v, %v; want applied", found, err)
 			}
 		})
 	}
-	for name, result := range map[string]*claim.Completion{"insert one": nil, "insert alike": nil, "insert": small()} {
+	for name, result := range map[string]*claim.Completion{"insert one": nil, "insert alike": nil, "insert": smallResult()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			j := newJumped(t)
+			j := newClockFixture(t)
 			before := j.read(j.held.Key)
 			j.jump(jumpFar)
-			j.Trust(name == "insert one")
+			j.SetOptimistic(name == "insert one")
 			r := jumpRequest("new", 1)
 			r.Record = result
 			a, err := j.claim(r)
 			stored := j.read(r.Key)
 			if err != nil || a.ExpiresAt.Sub(before.Now) < jumpFar || claim.Time(a.Fence).Sub(before.Now) > time.Hour || stored.Record.ExpiresAt != a.ExpiresAt {
-				t.Errorf("%+v %v, and it was %v; stored is %+v", a, err, before.Now, stored)
+				t.Errorf("claim = %+v, %v; want the expiry from the jumped clock and the fence from near %v; stored is %+v", a, err, before.Now, stored)
 			}
 		})
 	}
 }
 
-func (j *jumped) read(k claim.Key) storage.Found {
+func (j *clockFixture) read(k claim.Key) storage.Found {
 	j.t.Helper()
 	found, err := j.Get(j.t.Context(), []claim.Key{k})
 	if err != nil {
@@ -337,16 +337,15 @@ func (j *jumped) read(k claim.Key) storage.Found {
 	return found[0]
 }
 
-// TestDatabaseClockStepsBackBetweenStores: what is granted and completed after
-// the step by a store that was opened after it does not end early for one that
-// was open before.
-func TestDatabaseClockStepsBackBetweenStores(t *testing.T) {
+// A store opened after the step writes a grant and a completion. A store opened before the step,
+// whose time is still ahead, must not treat them as expired.
+func TestWritesAfterABackwardStepDoNotExpireEarly(t *testing.T) {
 	t.Parallel()
-	h := newHands(t)
-	old := h.open()
+	h := newDatabaseClock(t)
+	openedBefore := h.open()
 	h.jump(-jumpNear)
-	young := h.open()
-	ask := func(s storage.Store, r claim.Request) claim.Answer {
+	openedAfter := h.open()
+	claimOn := func(s storage.Store, r claim.Request) claim.Answer {
 		t.Helper()
 		a, err := storagetest.Claim(t.Context(), s, []claim.Request{r})
 		if errors.Is(err, storage.ErrClockSuspect) {
@@ -358,13 +357,13 @@ func TestDatabaseClockStepsBackBetweenStores(t *testing.T) {
 		return a[0]
 	}
 	done := jumpRequest("done", 1)
-	done.Record = small()
-	ask(young, jumpRequest("held", 1))
-	ask(young, done)
-	if a := ask(old, jumpRequest("held", 2)); a.Decision != claim.HeldByOther {
-		t.Errorf("a live lease: %+v", a)
+	done.Record = smallResult()
+	claimOn(openedAfter, jumpRequest("held", 1))
+	claimOn(openedAfter, done)
+	if a := claimOn(openedBefore, jumpRequest("held", 2)); a.Decision != claim.HeldByOther {
+		t.Errorf("claim of a held event = %+v, want HeldByOther", a)
 	}
-	if a := ask(old, jumpRequest("done", 2)); a.Decision == claim.Granted {
-		t.Errorf("a completed event: %+v", a)
+	if a := claimOn(openedBefore, jumpRequest("done", 2)); a.Decision == claim.Granted {
+		t.Errorf("claim of a completed event = %+v, want no grant", a)
 	}
 }

@@ -21,9 +21,8 @@ import (
 // downloads the newest release and runs one node of it. Our CI has neither.
 const cockroachVariable = "WARIFU_TEST_COCKROACH"
 
-// TestCockroach runs the suite and random histories on a CockroachDB of your
-// own. Without one it says so: everything else here runs on PostgreSQL.
-func TestCockroach(t *testing.T) {
+// This test is manual. All others in this package run on PostgreSQL.
+func TestRealCockroachPassesConformanceAndHistories(t *testing.T) {
 	given := os.Getenv(cockroachVariable)
 	if given == "" {
 		t.Skipf("manual: needs CockroachDB; set %s to a URL, or to testserver", cockroachVariable)
@@ -36,9 +35,9 @@ func TestCockroach(t *testing.T) {
 		t.Cleanup(ts.Stop)
 		given = "cockroach" + ts.PGURL().String()[len(ts.PGURL().Scheme):]
 	}
-	dbs := databases(t, given)
+	dbs := cockroachDatabases(t, given)
 	open := func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
-		return open(t, dbs.clean(t), clock, grace, nil)
+		return openStore(t, dbs.clean(t), clock, grace, nil)
 	}
 	t.Run("suite", func(t *testing.T) { storagetest.Run(t, open) })
 	t.Run("histories", func(t *testing.T) {
@@ -46,16 +45,16 @@ func TestCockroach(t *testing.T) {
 	})
 }
 
-// databases makes databases on the cluster that at names.
-func databases(t *testing.T, at string) *scratch {
+// cockroachDatabases creates databases on the cluster with the given URL.
+func cockroachDatabases(t *testing.T, at string) *schemaPool {
 	t.Helper()
 	base, err := url.Parse(at)
 	if err != nil || base.Scheme != "cockroach" {
-		t.Fatalf("%s is no cockroach:// URL: %v", cockroachVariable, err)
+		t.Fatalf("%s is not a cockroach:// URL: %v", cockroachVariable, err)
 	}
-	var made atomic.Int64
-	return &scratch{create: func(ctx context.Context) (string, error) {
-		name := fmt.Sprintf("warifu_test_%d_%d", os.Getpid(), made.Add(1))
+	var created atomic.Int64
+	return &schemaPool{create: func(ctx context.Context) (string, error) {
+		name := fmt.Sprintf("warifu_test_%d_%d", os.Getpid(), created.Add(1))
 		plain := *base
 		plain.Scheme = "postgres"
 		conn, err := pgx.Connect(ctx, plain.String())
@@ -68,12 +67,12 @@ func databases(t *testing.T, at string) *scratch {
 		}
 		own := *base
 		own.Path = "/" + name
-		t.Cleanup(func() { drop(t, plain.String(), name) })
+		t.Cleanup(func() { dropDatabase(t, plain.String(), name) })
 		return own.String(), nil
 	}}
 }
 
-func drop(t *testing.T, at, name string) {
+func dropDatabase(t *testing.T, at, name string) {
 	t.Helper()
 	ctx := context.Background()
 	conn, err := pgx.Connect(ctx, at)

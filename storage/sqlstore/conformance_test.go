@@ -9,6 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// The store passes the shared storage suite at both isolation levels. A soak run repeats the suite
+// behind Bloom filters, whose errors must not change any result.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
@@ -21,7 +23,7 @@ func TestConformance(t *testing.T) {
 		storagetest.Run(t, opener(serializable))
 	})
 	for name, filter := range map[string]func(storagetest.T, storage.Store) storage.Store{
-		"filter on": filterOn, "filter stale": filterStale, "filter lies": filterLies,
+		"filter on": withRotatingFilter, "filter stale": withLaggingFilter, "filter lies": withRandomFilter,
 	} {
 		if !soak() {
 			continue // random histories run all of them, and so does package bloom

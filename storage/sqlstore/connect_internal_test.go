@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-func TestOnlyCredentialsMayChange(t *testing.T) {
+func TestReloadedURLMayChangeOnlyItsCredentials(t *testing.T) {
 	t.Parallel()
 	change := func(from, to string) error {
 		config, err := pgconn.ParseConfig(from)
@@ -42,10 +42,10 @@ func TestOnlyCredentialsMayChange(t *testing.T) {
 		}
 	}
 	if err := change("postgres://blue@db", "postgres://green@db"); !errors.Is(err, ErrOtherDatabase) {
-		t.Errorf("a user that selects the database: %v", err)
+		t.Errorf("changing a user that is also the default database: err = %v, want ErrOtherDatabase", err)
 	}
 	if err := change(url, strings.Replace(url, "first", "canary%zz", 1)); err == nil || strings.Contains(err.Error(), "canary") {
-		t.Errorf("a malformed password: %v", err)
+		t.Errorf("malformed password: err = %v, want an error without the password", err)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestPoolSizesFitTheCap(t *testing.T) {
 				p := c.poolSizes()
 				if p.total() != min(c.MaxConns, c.Conns+c.SweepConns+activityConns+probeConns) ||
 					p.traffic < 1 || p.traffic > c.Conns || p.sweeps < 1 || p.sweeps > c.SweepConns || p.activity < 0 || p.activity > activityConns {
-					t.Fatalf("%d and %d under a cap of %d: %+v", c.Conns, c.SweepConns, c.MaxConns, p)
+					t.Fatalf("Conns %d, SweepConns %d, MaxConns %d: pools = %+v, want each within its limit and the cap fully used", c.Conns, c.SweepConns, c.MaxConns, p)
 				}
 			}
 		}

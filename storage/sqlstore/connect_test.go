@@ -32,13 +32,13 @@ func TestSettingsApplyThroughPgBouncer(t *testing.T) {
 			t.Parallel()
 			server := testdb.Private(t, pgtest.Config{}) // its default is synchronous_commit=off
 			direct := server.URL()
-			check(t, migrated(t.Context(), direct))
-			newSession(t, direct).run("ALTER TABLE claims"+requireSettings, "ALTER TABLE registry_rows"+requireSettings)
+			check(t, migrateUp(t.Context(), direct))
+			newSQLSession(t, direct).run("ALTER TABLE claims"+requireSettings, "ALTER TABLE registry_rows"+requireSettings)
 			url := newPooler(t, server, setting, "default_pool_size = 1").URL(direct)
-			s := open(t, url, nil, time.Hour, serializable)
-			steps(claimed(), moved(claim.Complete, large()))(t.Context(), t, s, nil)
+			s := openStore(t, url, nil, time.Hour, serializable)
+			inSequence(claimStep(), transitionStep(claim.Complete, largeResult()))(t.Context(), t, s, nil)
 			check(t, createTenant(t.Context(), s))
-			if newSession(t, url).number("SELECT count(*) FROM pg_settings WHERE name = 'enable_seqscan' AND setting = 'on'") != 1 {
+			if newSQLSession(t, url).queryInt("SELECT count(*) FROM pg_settings WHERE name = 'enable_seqscan' AND setting = 'on'") != 1 {
 				t.Error("the store's settings leak to other clients of the pooler")
 			}
 			// The schema cannot be chosen per transaction, and the wrong one has other claims.
@@ -47,7 +47,7 @@ func TestSettingsApplyThroughPgBouncer(t *testing.T) {
 	}
 }
 
-func TestSilentFirstHost(t *testing.T) {
+func TestOpenSkipsAFirstHostThatNeverResponds(t *testing.T) {
 	t.Parallel()
 	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // the kernel accepts; nothing responds
 	check(t, err)
@@ -56,7 +56,7 @@ func TestSilentFirstHost(t *testing.T) {
 	s, err := sqlstore.Open(t.Context(), plain(url))
 	check(t, err)
 	closeLater(t, s)
-	claimed()(t.Context(), t, s, nil)
+	claimStep()(t.Context(), t, s, nil)
 }
 
 func TestToolsSkipAStandbyListedFirst(t *testing.T) {
@@ -74,33 +74,34 @@ func TestToolsSkipAStandbyListedFirst(t *testing.T) {
 	}
 	check(t, r.primary.Stop())
 	if seen, err := sqlstore.Inspect(t.Context(), plain(r.url), time.Now); err != nil || !seen.ReadOnly {
-		t.Errorf("without a primary: %+v, %v", seen, err)
+		t.Errorf("Inspect without a primary = %+v, %v; want the read-only standby", seen, err)
 	}
 }
 
-func TestReadyWhileBackgroundWorkIsStuck(t *testing.T) {
+func TestStoreIsReadyWhileBackgroundWorkIsBlocked(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
-	b := &background{holder: newSession(t, url), done: make(chan error, 1)}
+	s := openStore(t, url, nil, time.Hour, nil)
+	b := &blockedCall{holder: newSQLSession(t, url), done: make(chan error, 1)}
 	b.holder.run("BEGIN", "LOCK TABLE registry_notes")
 	go func() { b.done <- s.Registry().PutNote(t.Context(), "note", nil, time.Minute) }()
-	newSession(t, url).waited(b.holder)
+	newSQLSession(t, url).awaitBlockedBy(b.holder)
 	if err := s.Ready(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if _, err := s.Registry().Jobs(t.Context(), registry.JobQuery{Scope: registry.Platform(), Limit: 1}); err != nil {
-		t.Errorf("the directory cannot read restore marks: %v", err)
+		t.Errorf("cannot read jobs, which hold the restore marks: %v", err)
 	}
-	check(t, b.free())
+	check(t, b.unblock())
 }
 
-// The first two errors have the wording of RDS Proxy.
-func TestPoolerThatRejectsParameters(t *testing.T) {
+// The store recognizes RDS Proxy's wording and then applies its settings per transaction. With an
+// unknown wording it needs Config.Pooler.
+func TestStoreWorksBehindAPoolerThatRejectsParameters(t *testing.T) {
 	t.Parallel()
 	direct := ownDatabase(t)
-	check(t, migrated(t.Context(), direct))
-	newSession(t, direct).run("ALTER TABLE claims" + requireSettings)
+	check(t, migrateUp(t.Context(), direct))
+	newSQLSession(t, direct).run("ALTER TABLE claims" + requireSettings)
 	through := func(message func(name string) string) string {
 		_, url := startProxy(t, direct, sqlstore.Postgres, mitm.Config{RejectParameter: func(name string) (string, string) {
 			if slices.Contains([]string{"user", "database", "application_name", "client_encoding", "timezone"}, name) {
@@ -116,36 +117,36 @@ func TestPoolerThatRejectsParameters(t *testing.T) {
 		}
 		return "Feature not supported: RDS Proxy currently doesn’t support the option " + name + "."
 	})
-	claimed()(t.Context(), t, open(t, rds, nil, time.Hour, serializable), nil)
+	claimStep()(t.Context(), t, openStore(t, rds, nil, time.Hour, serializable), nil)
 	mustRefuse(t, plain(with(rds, "search_path=other")), sqlstore.ErrMismatch)
 	mustRefuse(t, plain(with(rds, "options=-cjit%3Doff")), sqlstore.ErrMismatch)
 
 	unknown := through(func(string) string { return "not allowed" })
 	mustRefuse(t, plain(unknown), storage.ErrUnavailable)
-	forced := open(t, unknown, nil, time.Hour, func(c *sqlstore.Config) { c.Pooler, c.Isolation = true, sqlstore.Serializable })
-	moved(claim.Complete, large())(t.Context(), t, forced, nil)
+	forced := openStore(t, unknown, nil, time.Hour, func(c *sqlstore.Config) { c.Pooler, c.Isolation = true, sqlstore.Serializable })
+	transitionStep(claim.Complete, largeResult())(t.Context(), t, forced, nil)
 	mustRefuse(t, sqlstore.Config{URL: strings.Replace(unknown, "postgres", "cockroach", 1), Pooler: true}, sqlstore.ErrMismatch)
 }
 
-func TestSmallestCapKeepsClaimsApartFromBackgroundWork(t *testing.T) {
+func TestClaimsBypassBlockedBackgroundWorkAtTheSmallestCap(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, with(url, "application_name=capped"), nil, time.Hour, func(c *sqlstore.Config) { c.MaxConns = sqlstore.MaxConnsMin })
+	s := openStore(t, with(url, "application_name=capped"), nil, time.Hour, func(c *sqlstore.Config) { c.MaxConns = sqlstore.MaxConnsMin })
 	_, err := s.Activity().Get(t.Context(), 1, []string{"k"})
 	check(t, err)
-	b := &background{holder: newSession(t, url), done: make(chan error, 1)}
+	b := &blockedCall{holder: newSQLSession(t, url), done: make(chan error, 1)}
 	b.holder.run("BEGIN", "LOCK TABLE registry_notes IN EXCLUSIVE MODE")
 	go func() { b.done <- s.Registry().PutNote(t.Context(), "note", nil, time.Minute) }()
-	watcher := newSession(t, url)
-	watcher.waited(b.holder)
-	steps(claimed(), moved(claim.Complete, large()))(t.Context(), t, s, nil)
+	watcher := newSQLSession(t, url)
+	watcher.awaitBlockedBy(b.holder)
+	inSequence(claimStep(), transitionStep(claim.Complete, largeResult()))(t.Context(), t, s, nil)
 	check(t, s.Ready(t.Context()))
 	poll.Eventually(t, "three connections", func() bool {
-		return watcher.number("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'capped' AND datname = current_database()") == sqlstore.MaxConnsMin
+		return watcher.queryInt("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'capped' AND datname = current_database()") == sqlstore.MaxConnsMin
 	})
-	check(t, b.free())
+	check(t, b.unblock())
 	seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url, MaxConns: 5}, time.Now)
 	if err != nil || seen.Connections.Server != 5 {
-		t.Errorf("inspected %+v, %v", seen.Connections, err)
+		t.Errorf("inspected connections = %+v, %v; want the cap of 5", seen.Connections, err)
 	}
 }

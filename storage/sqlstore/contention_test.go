@@ -20,23 +20,23 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// session is a connection beside those of the store.
-type session struct {
+// sqlSession is a direct database connection, outside the store.
+type sqlSession struct {
 	*pgx.Conn
 	t *testing.T
 }
 
-func newSession(t *testing.T, url string) *session {
+func newSQLSession(t *testing.T, url string) *sqlSession {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), url)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close(context.Background()) }) // its transaction goes with it
-	return &session{Conn: conn, t: t}
+	return &sqlSession{Conn: conn, t: t}
 }
 
-func (s *session) run(statements ...string) {
+func (s *sqlSession) run(statements ...string) {
 	s.t.Helper()
 	for _, sql := range statements {
 		if _, err := s.Exec(s.t.Context(), sql); err != nil {
@@ -45,7 +45,7 @@ func (s *session) run(statements ...string) {
 	}
 }
 
-func (s *session) number(sql string, args ...any) (n int64) {
+func (s *sqlSession) queryInt(sql string, args ...any) (n int64) {
 	s.t.Helper()
 	if err := s.QueryRow(s.t.Context(), sql, args...).Scan(&n); err != nil {
 		s.t.Fatalf("%s: %v", sql, err)
@@ -53,56 +53,53 @@ func (s *session) number(sql string, args ...any) (n int64) {
 	return n
 }
 
-// waiting is how many sessions wait for a lock of another one.
-func (s *session) waiting(holder *session) int64 {
+// countBlockedBy returns how many sessions wait for a lock that holder has.
+func (s *sqlSession) countBlockedBy(holder *sqlSession) int64 {
 	s.t.Helper()
-	return s.number("SELECT count(*) FROM pg_stat_activity WHERE $1::INT4 = ANY (pg_blocking_pids(pid))", int32(holder.PgConn().PID()))
+	return s.queryInt("SELECT count(*) FROM pg_stat_activity WHERE $1::INT4 = ANY (pg_blocking_pids(pid))", int32(holder.PgConn().PID()))
 }
 
-// waited waits until a session waits for a lock of holder's.
-func (s *session) waited(holder *session) {
+func (s *sqlSession) awaitBlockedBy(holder *sqlSession) {
 	s.t.Helper()
-	poll.Eventually(s.t, "a call waits for the lock", func() bool { return s.waiting(holder) > 0 })
+	poll.Eventually(s.t, "a call waits for the lock", func() bool { return s.countBlockedBy(holder) > 0 })
 }
 
-// background is a call that waits for the lock of another session.
-type background struct {
-	holder *session
+// blockedCall is a call that waits for another session's lock.
+type blockedCall struct {
+	holder *sqlSession
 	done   chan error
 }
 
-// stuck makes every connection for traffic of a store with one wait for a lock.
-func stuck(t *testing.T, url string, s storage.Store) *background {
+// blockOnlyConnection makes a store's single traffic connection wait for a table lock.
+func blockOnlyConnection(t *testing.T, url string, s storage.Store) *blockedCall {
 	t.Helper()
-	b := &background{holder: newSession(t, url), done: make(chan error, 1)}
+	b := &blockedCall{holder: newSQLSession(t, url), done: make(chan error, 1)}
 	b.holder.run("BEGIN", "LOCK TABLE claims IN ACCESS EXCLUSIVE MODE")
 	go func() {
 		_, err := s.Get(context.WithoutCancel(t.Context()), matrixKeys)
 		b.done <- err
 	}()
-	newSession(t, url).waited(b.holder)
+	newSQLSession(t, url).awaitBlockedBy(b.holder)
 	return b
 }
 
-// free ends the lock and returns what the call says.
-func (b *background) free() error {
+// unblock releases the lock and returns the call's error.
+func (b *blockedCall) unblock() error {
 	b.holder.run("ROLLBACK")
 	return <-b.done
 }
 
-// TestAllConnectionsBusy: with every connection in use a call gives up after
-// AcquireTimeout, however long CallTimeout is and whatever the pauses between
-// tries are, and the store is ready all the same.
-func TestAllConnectionsBusy(t *testing.T) {
+// The call is not retried, however long CallTimeout is, and the store stays ready.
+func TestCallFailsAtAcquireTimeoutWhenAllConnectionsAreBusy(t *testing.T) {
 	t.Parallel()
 	const acquire = 500 * time.Millisecond
 	var backoffs atomic.Int64
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) {
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) {
 		c.Conns, c.AcquireTimeout, c.CallTimeout, c.LockTimeout = 1, acquire, 10*time.Minute, 10*time.Minute
 		c.Rand = func() float64 { backoffs.Add(1); return 1 }
 	})
-	b := stuck(t, url, s)
+	b := blockOnlyConnection(t, url, s)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for name, call := range map[string]func(context.Context) error{
@@ -112,19 +109,19 @@ func TestAllConnectionsBusy(t *testing.T) {
 			return err
 		},
 	} {
-		began, before := time.Now(), backoffs.Load()
+		start, before := time.Now(), backoffs.Load()
 		err := call(ctx)
-		if took := time.Since(began); !errors.Is(err, storage.ErrUnavailable) || !errors.Is(err, storage.ErrBusy) || took < acquire || ctx.Err() != nil {
-			t.Errorf("a %s is answered %v after %v, want %v after %v", name, err, took, storage.ErrUnavailable, acquire)
+		if took := time.Since(start); !errors.Is(err, storage.ErrUnavailable) || !errors.Is(err, storage.ErrBusy) || took < acquire || ctx.Err() != nil {
+			t.Errorf("%s = %v after %v, want %v after %v", name, err, took, storage.ErrUnavailable, acquire)
 		}
 		if retries := backoffs.Load() - before; retries != 0 {
-			t.Errorf("a %s was retried %d times", name, retries)
+			t.Errorf("a %s was retried %d times, want 0", name, retries)
 		}
 	}
 	if err := s.Ready(t.Context()); err != nil {
 		t.Errorf("ready: %v", err)
 	}
-	if err := b.free(); err != nil {
+	if err := b.unblock(); err != nil {
 		t.Errorf("the call that has the connection: %v", err)
 	}
 }
@@ -140,7 +137,7 @@ func TestASlowPingDoesNotFailBackgroundWork(t *testing.T) {
 		}
 		return mitm.Fault{}
 	}})
-	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.AcquireTimeout, c.ConnectTimeout = acquire, testTimeout })
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.AcquireTimeout, c.ConnectTimeout = acquire, testTimeout })
 	time.Sleep(1100 * time.Millisecond) // pgxpool pings after one idle second
 	slowNext.Store(true)
 	if _, err := s.Sweep(t.Context(), storage.Sweep{Limit: 1}); err != nil || slowNext.Load() {
@@ -148,16 +145,14 @@ func TestASlowPingDoesNotFailBackgroundWork(t *testing.T) {
 	}
 }
 
-// TestLateForClose: who comes while Close waits for a call under way is told so
-// at once, and that call is finished.
-func TestLateForClose(t *testing.T) {
+func TestCloseRejectsNewCallsAndFinishesThoseInFlight(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
 	s, err := sqlstore.Open(t.Context(), sqlstore.Config{URL: url, Conns: 1, SweepConns: 1, AcquireTimeout: time.Minute, CallTimeout: time.Minute, LockTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := stuck(t, url, s)
+	b := blockOnlyConnection(t, url, s)
 	closed, late := make(chan error, 1), make(chan error, 1)
 	go func() { closed <- s.Close() }()
 	go func() {
@@ -172,18 +167,18 @@ func TestLateForClose(t *testing.T) {
 	select {
 	case err := <-late:
 		if !errors.Is(err, storage.ErrClosed) || strings.Count(err.Error(), storage.ErrClosed.Error()) != 2 {
-			t.Errorf("late calls are told %v, want %v", err, storage.ErrClosed)
+			t.Errorf("calls during Close = %v, want %v from both", err, storage.ErrClosed)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("late calls wait for Close")
+		t.Error("new calls waited for Close instead of failing")
 	}
 	select {
 	case err := <-closed:
-		t.Errorf("closed with a call under way: %v", err)
+		t.Errorf("Close returned while a call was in flight: %v", err)
 	default:
 	}
-	if err := b.free(); err != nil {
-		t.Errorf("the call under way: %v", err)
+	if err := b.unblock(); err != nil {
+		t.Errorf("the call in flight: %v", err)
 	}
 	if err := <-closed; err != nil {
 		t.Errorf("close: %v", err)
@@ -191,41 +186,40 @@ func TestLateForClose(t *testing.T) {
 }
 
 const (
-	crossRounds = 50
-	crossKeys   = 60
+	overlapRounds = 50
+	overlapKeys   = 60
 )
 
-// TestMixedBatchesNeverDeadlock has two callers do different things with the
-// same keys at once, each several in one batch.
+// Two callers send batches on the same keys at once, each with a different mix of transitions.
 func TestMixedBatchesNeverDeadlock(t *testing.T) {
 	t.Parallel()
 	url := ownDatabase(t)
-	watch := newSession(t, testdb.Shared(t).URL())
-	name := newSession(t, url).Config().Database
+	watch := newSQLSession(t, testdb.Shared(t).URL())
+	name := newSQLSession(t, url).Config().Database
 	deadlocks := func() int64 {
 		watch.run("SELECT pg_stat_clear_snapshot()")
-		return watch.number("SELECT deadlocks FROM pg_stat_database WHERE datname = $1", name)
+		return watch.queryInt("SELECT deadlocks FROM pg_stat_database WHERE datname = $1", name)
 	}
 	t.Run("rounds", func(t *testing.T) {
-		// What waits is looked at soon: a deadlock costs the rounds no second.
-		s := open(t, with(url, "deadlock_timeout=20"), nil, time.Hour, func(c *sqlstore.Config) { c.Conns = 6 })
-		for round := range crossRounds {
-			crossRound(t, s, round)
+		// A short deadlock_timeout keeps the test fast if there are deadlocks.
+		s := openStore(t, with(url, "deadlock_timeout=20"), nil, time.Hour, func(c *sqlstore.Config) { c.Conns = 6 })
+		for round := range overlapRounds {
+			runOverlappingBatches(t, s, round)
 		}
 	})
-	// A session tells its numbers at the latest when it ends.
+	// A session reports its statistics at the latest when it ends.
 	poll.Eventually(t, "the store's sessions have ended", func() bool {
-		return watch.number("SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND application_name LIKE 'warifu%'", name) == 0
+		return watch.queryInt("SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND application_name LIKE 'warifu%'", name) == 0
 	})
 	if n := deadlocks(); n != 0 {
-		t.Errorf("%d deadlocks in %d rounds", n, crossRounds)
+		t.Errorf("%d deadlocks in %d rounds, want 0", n, overlapRounds)
 	}
 }
 
-func crossRound(t *testing.T, s storage.Store, round int) {
+func runOverlappingBatches(t *testing.T, s storage.Store, round int) {
 	t.Helper()
 	var reqs []claim.Request
-	for i := range crossKeys {
+	for i := range overlapKeys {
 		reqs = append(reqs, matrixRequest(claim.Key{Tenant: 1, Consumer: "cross", EventID: fmt.Sprintf("%d-%d", round, i)}, 1))
 	}
 	found, err := s.InsertOrGet(t.Context(), reqs)
@@ -239,7 +233,7 @@ func crossRound(t *testing.T, s storage.Store, round int) {
 		for i := range reqs {
 			ts = append(ts, claim.Transition{
 				Kind: kinds[(i+side)%len(kinds)], Key: reqs[i].Key, Attempt: attemptID(1), Fence: found[i].Record.Fence,
-				Lease: time.Minute, Completion: small(),
+				Lease: time.Minute, Completion: smallResult(),
 			})
 		}
 		wg.Go(func() {

@@ -13,11 +13,11 @@ import (
 
 // A new table or column must be added to copy/*.sql and to package transfer, or
 // listed here as something that a copy need not carry.
-func TestCopyKnowsEveryColumn(t *testing.T) {
+func TestStoreCopyWritesEveryColumn(t *testing.T) {
 	t.Parallel()
 	notCopied := []string{"registry_leases", "warifu_schema", "warifu_schema_steps"}
 	ctx := t.Context()
-	conn, err := pgx.Connect(ctx, ownSchema(t))
+	conn, err := pgx.Connect(ctx, dedicatedSchema(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,6 +37,7 @@ func TestCopyKnowsEveryColumn(t *testing.T) {
 		t.Fatal(err)
 	}
 	write := regexp.MustCompile(`(?:INSERT INTO|COPY) (\w+) \(([^)]+)\)`)
+	// Each pass skips the files of one dialect, and so checks those of the other.
 	for _, other := range dialects {
 		var written []string
 		for _, file := range files {

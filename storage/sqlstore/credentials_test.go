@@ -18,16 +18,16 @@ type rotation struct {
 	*sqlstore.Store
 	t      *testing.T
 	server *pgtest.Server
-	admin  *session
+	admin  *sqlSession
 	url    atomic.Pointer[string]
 }
 
 // newRotation logs in as blue, with the password "first".
 func newRotation(t *testing.T, server *pgtest.Server, lifetime time.Duration) *rotation {
 	t.Helper()
-	r := &rotation{t: t, server: server, admin: newSession(t, server.URL())}
+	r := &rotation{t: t, server: server, admin: newSQLSession(t, server.URL())}
 	r.publish(r.setPassword("blue", "first"))
-	r.Store = open(t, *r.url.Load(), nil, time.Hour, func(c *sqlstore.Config) {
+	r.Store = openStore(t, *r.url.Load(), nil, time.Hour, func(c *sqlstore.Config) {
 		c.ConnLifetime, c.ConnectTimeout = lifetime, time.Minute
 		c.ReadURL = func() (string, error) { return *r.url.Load(), nil }
 	})
@@ -45,7 +45,7 @@ func (r *rotation) setPassword(user, password string) string {
 
 func (r *rotation) mustClaim() {
 	r.t.Helper()
-	claimed()(r.t.Context(), r.t, r.Store, nil)
+	claimStep()(r.t.Context(), r.t, r.Store, nil)
 }
 
 func (r *rotation) mustReconnect() {
@@ -55,15 +55,15 @@ func (r *rotation) mustReconnect() {
 }
 
 func (r *rotation) connections(user string) int64 {
-	return r.admin.number("SELECT count(*) FROM pg_stat_activity WHERE usename = $1", user)
+	return r.admin.queryInt("SELECT count(*) FROM pg_stat_activity WHERE usename = $1", user)
 }
 
-func TestRotation(t *testing.T) {
+func TestClaimsContinueThroughCredentialRotation(t *testing.T) {
 	t.Parallel()
 	server := testdb.Private(t, pgtest.Config{})
-	check(t, migrated(t.Context(), server.URL()))
+	check(t, migrateUp(t.Context(), server.URL()))
 
-	t.Run("URL first", func(t *testing.T) {
+	t.Run("URL changes first", func(t *testing.T) {
 		r := newRotation(t, server, time.Hour)
 		r.publish(strings.Replace(*r.url.Load(), "first", "second", 1))
 		if r.Reload(t.Context()) == nil {
@@ -74,7 +74,7 @@ func TestRotation(t *testing.T) {
 		r.mustReconnect()
 		check(t, r.Reload(t.Context()))
 	})
-	t.Run("database first", func(t *testing.T) {
+	t.Run("database password changes first", func(t *testing.T) {
 		r := newRotation(t, server, 100*time.Millisecond)
 		loginCheck := r.ManualLoginChecks()
 		r.mustClaim()
@@ -87,33 +87,33 @@ func TestRotation(t *testing.T) {
 		}
 		r.mustClaim()
 		check(t, r.Ready(t.Context()))
-		old := r.admin.number("SELECT min(pid) FROM pg_stat_activity WHERE application_name = 'warifu'")
+		old := r.admin.queryInt("SELECT min(pid) FROM pg_stat_activity WHERE application_name = 'warifu'")
 		r.publish(next)
 		poll.Eventually(t, "connections are replaced again", func() bool {
 			loginCheck(t.Context())
-			return !r.LoginFailing() && r.admin.number("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", old) == 0
+			return !r.LoginFailing() && r.admin.queryInt("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", old) == 0
 		})
 	})
-	t.Run("two users", func(t *testing.T) {
+	t.Run("switch to another user", func(t *testing.T) {
 		r := newRotation(t, server, time.Second)
 		r.publish(r.setPassword("green", "second"))
 		poll.Eventually(t, "the old user is disconnected", func() bool { return r.connections("green") > 1 && r.connections("blue") == 0 })
 		r.admin.run("DROP USER blue")
 		r.mustClaim()
 	})
-	t.Run("other claims", func(t *testing.T) {
+	t.Run("URL of other tables is rejected", func(t *testing.T) {
 		r := newRotation(t, server, time.Hour)
 		elsewhere, reader := r.setPassword("elsewhere", "second"), r.setPassword("reader", "second")
 		r.admin.run("CREATE SCHEMA elsewhere", "ALTER USER reader NOINHERIT", "GRANT SELECT ON ALL TABLES IN SCHEMA public TO reader")
-		check(t, migrated(t.Context(), with(elsewhere, "search_path=elsewhere"))) // the default search_path starts with the user's name
+		check(t, migrateUp(t.Context(), with(elsewhere, "search_path=elsewhere"))) // the default search_path starts with the user's name
 		for _, url := range []string{"", strings.Replace(*r.url.Load(), "/warifu", "/postgres", 1), reader, elsewhere} {
 			r.publish(url)
 			if err := r.Reload(t.Context()); !errors.Is(err, sqlstore.ErrOtherDatabase) {
-				t.Errorf("reload of %q: %v", url, err)
+				t.Errorf("Reload of %q = %v, want ErrOtherDatabase", url, err)
 			}
 			r.mustReconnect()
 		}
-		if n := r.admin.number("SELECT count(*) FROM elsewhere.claims"); n != 0 {
+		if n := r.admin.queryInt("SELECT count(*) FROM elsewhere.claims"); n != 0 {
 			t.Errorf("%d claims went to the other schema", n)
 		}
 	})

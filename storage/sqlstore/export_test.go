@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// FreshMin is how many claims are taken for fresh together.
-const FreshMin = optimisticBatchMin
+// OptimisticBatchMin is the smallest batch that is inserted optimistically, on the assumption that all its keys are new.
+const OptimisticBatchMin = optimisticBatchMin
 
 // GapExceptionsMax is the number of expiry times at which a lease gap is full.
 const GapExceptionsMax = gapExceptionsMax
@@ -18,8 +18,8 @@ const GapExceptionsMax = gapExceptionsMax
 // RecentWritesMax is how many writes a store looks up after a restore.
 const RecentWritesMax = recentWritesMax
 
-// Words is a statement of the store in a dialect's words; "" where it has none.
-func Words(name string, d Dialect) string { return statement(name).of(d) }
+// StatementSQL returns the SQL of a named statement in a dialect, or "" if the dialect has none.
+func StatementSQL(name string, d Dialect) string { return statement(name).of(d) }
 
 // PlannedStatements names the statements whose plans are checked.
 func PlannedStatements(d Dialect) []string { return claimStatements(d) }
@@ -27,15 +27,15 @@ func PlannedStatements(d Dialect) []string { return claimStatements(d) }
 // SampleArgs returns the values for which CockroachDB plans a statement.
 func SampleArgs(sql string) ([]any, error) { return exampleArgs(sql) }
 
-// ShardOf is where a key is written: statements take keys in the order of shards.
+// ShardOf returns a key's shard. Statements lock keys in shard order.
 func ShardOf(k claim.Key) int16 { return shardOf(&k) }
 
-// Trust makes the store take the next batch for fresh, or a long row of them not.
-func (s *Store) Trust(trusting bool) {
+// SetOptimistic makes the store insert its next batch optimistically, or puts it into the longest backoff.
+func (s *Store) SetOptimistic(optimistic bool) {
 	s.optimistic.mu.Lock()
 	defer s.optimistic.mu.Unlock()
 	s.optimistic.mu.length, s.optimistic.mu.successes, s.optimistic.mu.remaining = 0, 0, backoffBatchesMax
-	if trusting {
+	if optimistic {
 		s.optimistic.mu.remaining = 0
 	}
 }
@@ -84,8 +84,7 @@ func ReleasedListCursor(after claim.Key) []byte {
 // SetListLeasesMax changes how many leases a page sorts, on an idle store.
 func (s *Store) SetListLeasesMax(n int64) { s.listLeasesMax = n }
 
-// Setting is what is in force on a connection of the store's for traffic, and
-// on one for sweeps.
+// Setting returns a setting's value on a traffic connection and on a sweep connection.
 func (s *Store) Setting(ctx context.Context, name string) (traffic, sweeps string, err error) {
 	const sql = "SELECT setting FROM pg_settings WHERE name = $1"
 	if err := s.traffic.QueryRow(ctx, sql, name).Scan(&traffic); err != nil {
@@ -95,9 +94,9 @@ func (s *Store) Setting(ctx context.Context, name string) (traffic, sweeps strin
 	return traffic, sweeps, err
 }
 
-// OnProbe runs a statement on every readiness connection that is idle, as an
-// administrator's change of a setting reaches those that are open.
-func (s *Store) OnProbe(ctx context.Context, sql string) error {
+// ExecOnProbeConns runs a statement on every idle readiness connection. It simulates an
+// administrator's change of a setting that reaches open connections.
+func (s *Store) ExecOnProbeConns(ctx context.Context, sql string) error {
 	for _, conn := range s.probe.AcquireAllIdle(ctx) {
 		_, err := conn.Exec(ctx, sql, pgx.QueryExecModeSimpleProtocol)
 		conn.Release()

@@ -20,7 +20,7 @@ func (r *replicaSet) catchUp(t *testing.T) {
 func (r *replicaSet) promote(t *testing.T) {
 	t.Helper()
 	check(t, r.standby.Promote(t.Context()))
-	other := newSession(t, r.standby.URL())
+	other := newSQLSession(t, r.standby.URL())
 	for range 20 {
 		other.run("SELECT pg_logical_emit_message(true, 'other', repeat('x', 100000))")
 	}
@@ -34,55 +34,55 @@ func pauseOnLoss(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 40 }
 func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 	t.Parallel()
 	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
-		s := open(t, r.url, nil, time.Hour, pauseOnLoss)
+		s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
 		check(t, createTenant(t.Context(), s))
 		r.catchUp(t)
 		check(t, r.standby.Kill())
-		claimed(shot(small()))(t.Context(), t, s, nil)
-		lost := records(t, s)[0]
+		claimStep(withResult(smallResult()))(t.Context(), t, s, nil)
+		lost := readMatrixRecords(t, s)[0]
 		check(t, errors.Join(r.primary.Kill(), r.standby.Start()))
 		r.promote(t)
 
 		if _, err := claimOnce(2)(t.Context(), s, lost); !errors.Is(err, storage.ErrBusy) {
 			t.Errorf("a lost event: got %v, want ErrBusy", err)
 		}
-		if got := records(t, s)[0]; got.State != claim.Absent {
+		if got := readMatrixRecords(t, s)[0]; got.State != claim.Absent {
 			t.Errorf("a resend would find the grant %+v", got)
 		}
 		losses := s.HistoryLosses()
 		if len(losses) != 1 {
-			t.Fatalf("losses: %+v", losses)
+			t.Fatalf("losses = %+v, want one", losses)
 		}
 		if l := losses[0]; !l.Confirmed || l.From == 0 || l.From > lost.EndedAt || l.Until < lost.EndedAt || l.OldTimeline != 1 || l.NewTimeline != 2 {
 			t.Errorf("%+v does not describe the loss of a commit at %d", l, lost.EndedAt)
 		}
 		s.AcknowledgeLoss(losses[0])
-		claimed()(t.Context(), t, s, nil)
+		claimStep()(t.Context(), t, s, nil)
 	})
 }
 
 func TestLosslessRestartsAndFailoverReportNothing(t *testing.T) {
 	t.Parallel()
 	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
-		s := open(t, r.url, nil, time.Hour, pauseOnLoss)
-		claimed()(t.Context(), t, s, nil)
+		s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
+		claimStep()(t.Context(), t, s, nil)
 		for _, stop := range []func() error{r.primary.Stop, r.primary.Kill} {
 			check(t, errors.Join(stop(), r.primary.Start()))
-			moved(claim.Release, nil)(t.Context(), t, s, nil)
+			transitionStep(claim.Release, nil)(t.Context(), t, s, nil)
 		}
-		moved(claim.Complete, small())(t.Context(), t, s, nil)
+		transitionStep(claim.Complete, smallResult())(t.Context(), t, s, nil)
 		check(t, errors.Join(r.standby.Stop(), r.standby.Start())) // reconnects at once
 		r.catchUp(t)
 		check(t, r.primary.Kill())
 		r.promote(t)
-		if got := records(t, s)[0]; got.State != claim.Completed || len(s.HistoryLosses()) > 0 {
-			t.Errorf("state %v, losses %+v", got.State, s.HistoryLosses())
+		if got := readMatrixRecords(t, s)[0]; got.State != claim.Completed || len(s.HistoryLosses()) > 0 {
+			t.Errorf("state %v, losses %+v; want completed and no losses", got.State, s.HistoryLosses())
 		}
 	})
 }
 
 // The restart hides where recovery ended, and other applications reuse the lost transaction IDs.
-func TestIdleStoreJudgesAPrimaryThatRestartedAfterItsPromotion(t *testing.T) {
+func TestIdleStoreDetectsLossAfterPromotionAndRestart(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ lossy, crash bool }{
 		"lossless": {}, "lossy": {lossy: true}, "lossy, then a crash": {lossy: true, crash: true},
@@ -90,7 +90,7 @@ func TestIdleStoreJudgesAPrimaryThatRestartedAfterItsPromotion(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newReplicaSet(t, false)
-			s := open(t, r.url, nil, time.Hour, pauseOnLoss)
+			s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
 			check(t, s.Heartbeat(t.Context()))
 			r.catchUp(t)
 			if c.lossy {
@@ -105,7 +105,7 @@ func TestIdleStoreJudgesAPrimaryThatRestartedAfterItsPromotion(t *testing.T) {
 			}
 			check(t, errors.Join(stop(), r.standby.Start(), s.Heartbeat(t.Context())))
 			if losses := s.HistoryLosses(); c.lossy != (len(losses) > 0) || c.lossy && (!losses[0].Confirmed || losses[0].LastWrite == 0) {
-				t.Errorf("losses: %+v", losses)
+				t.Errorf("losses = %+v, want a confirmed loss: %t", losses, c.lossy)
 			}
 		})
 	}
@@ -114,12 +114,12 @@ func TestIdleStoreJudgesAPrimaryThatRestartedAfterItsPromotion(t *testing.T) {
 func TestClaimsPauseAfterARestartUntilItIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
-	s := open(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
+	s := openStore(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
 	check(t, errors.Join(recordEvent(t, s, "before", 1), server.Stop(), server.Start()))
 	err := recordEvent(t, s, "after", 1)
 	change, ok := s.PendingChange()
 	if !errors.Is(err, storage.ErrBusy) || !ok || change.LastWrite == 0 {
-		t.Fatalf("got %v and %+v", err, change)
+		t.Fatalf("claim = %v, pending change = %+v; want ErrBusy and a change with its last write", err, change)
 	}
 	s.AcknowledgeChange(change)
 	check(t, recordEvent(t, s, "after", 1))
@@ -128,7 +128,7 @@ func TestClaimsPauseAfterARestartUntilItIsAcknowledged(t *testing.T) {
 func TestAcknowledgingAnEarlierRestartKeepsClaimsPaused(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
-	s := open(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
+	s := openStore(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
 	check(t, recordEvent(t, s, "before", 1))
 	wantPaused := func() {
 		t.Helper()

@@ -14,13 +14,13 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// Whatever happens to a statement's round trip, once or persistently, an error that says "not
+// Whatever happens to a statement's round trip, once or persistently, an error that means "not
 // applied" wrote nothing, a resend succeeds, and the stored records match the model. A late
 // delivery changes nothing that was written after it.
 func TestStatementFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 	t.Parallel()
 	ops := operations()
-	for _, name := range slices.DeleteFunc(statementNames(t), inActivitySuite) { // see TestActivityFaults
+	for _, name := range slices.DeleteFunc(statementNames(t), inActivitySuite) { // see TestActivityStatementsSurviveASingleFault
 		if strings.HasPrefix(name, "lock_search_") { // see TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey
 			continue
 		}
@@ -30,19 +30,19 @@ func TestStatementFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 			continue
 		}
 		for n, d := range dialects {
-			sql := sqlstore.Words(name, d)
+			sql := sqlstore.StatementSQL(name, d)
 			if sql == "" {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/%s", name, d), func(t *testing.T) {
 				t.Parallel()
-				l, chosen := newLane(t, d), sampler(t)
-				for i, f := range faults {
-					for _, times := range []int{1, persistent} {
-						if times > 1 && (answers(f) || !lasts(name, i, n)) {
+				l, chosen := newFaultFixture(t, d), sampler(t)
+				for i, f := range matrixFaults {
+					for _, times := range []int{1, everyTry} {
+						if times > 1 && (deliversResponse(f) || !runsPersistently(name, i, n)) {
 							continue
 						}
-						if c := (&cell{lane: l, op: op, sql: sql, fault: f, times: times}); chosen() {
+						if c := (&faultCase{faultFixture: l, op: op, sql: sql, fault: f, times: times}); chosen() {
 							t.Run(c.String(), c.run)
 						}
 					}
@@ -52,21 +52,19 @@ func TestStatementFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 	}
 }
 
-// lasts reports whether a fault is also one that lasts. An ordinary run has a quarter
-// of those for each statement, each of them on one dialect.
-func lasts(statement string, fault, dialect int) bool {
+// runsPersistently reports whether a fault is also injected on every try. An ordinary run does that
+// for a quarter of the faults of each statement, each on one dialect.
+func runsPersistently(statement string, fault, dialect int) bool {
 	return soak() || (fault+len(statement)+2*dialect)%8 == 1
 }
 
-// TestRegistryFaults is the fault matrix for the statements of the registry. Several
-// of them make one trip of Apply's transaction: a fault strikes the whole trip,
-// and each is listed all the same, so that one that moves to another trip is
-// covered there. What the proxy breaks that no rule can hold is among
-// exceptions.
-func TestRegistryFaults(t *testing.T) {
+// The same guarantees hold for the registry, except in the cases that knownDeviations lists.
+// Several statements share one round trip of Apply, and a fault hits the whole trip. Each is still
+// listed, so that it stays covered if it moves to another trip.
+func TestRegistryFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 	t.Parallel()
-	for _, x := range exceptions() {
-		t.Logf("known exception: %s", x)
+	for _, x := range knownDeviations() {
+		t.Logf("known deviation: %s", x)
 	}
 	ops := registryOperations()
 	for _, name := range registryStatementNames(t) {
@@ -74,21 +72,21 @@ func TestRegistryFaults(t *testing.T) {
 			t.Errorf("statement %s has no operation that runs it", name)
 		}
 		for n, d := range dialects {
-			sql := sqlstore.Words(name, d)
+			sql := sqlstore.StatementSQL(name, d)
 			if sql == "" {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/%s", name, d), func(t *testing.T) {
 				t.Parallel()
-				l, chosen := newLane(t, d), sampler(t)
+				l, chosen := newFaultFixture(t, d), sampler(t)
 				for _, op := range ops[name] {
-					for i, f := range faults {
-						for _, times := range []int{1, persistent} {
-							if times > 1 && !lasts(name, i, n) {
+					for i, f := range matrixFaults {
+						for _, times := range []int{1, everyTry} {
+							if times > 1 && !runsPersistently(name, i, n) {
 								continue
 							}
-							c := &registryCell{cell: cell{lane: l, sql: sql, fault: f, times: times}, statement: name, dialect: d, op: op}
-							if c.tells() && chosen() {
+							c := &registryFaultCase{faultCase: faultCase{faultFixture: l, sql: sql, fault: f, times: times}, statement: name, dialect: d, op: op}
+							if c.addsCoverage() && chosen() {
 								t.Run(strings.TrimSpace(op.variant+" "+c.String()), c.run)
 							}
 						}
@@ -100,7 +98,7 @@ func TestRegistryFaults(t *testing.T) {
 }
 
 // Each statement meets each fault once, in a sequence of calls that runs them all.
-func TestActivityFaults(t *testing.T) {
+func TestActivityStatementsSurviveASingleFault(t *testing.T) {
 	t.Parallel()
 	for _, name := range statementNames(t) {
 		if !inActivitySuite(name) {
@@ -109,10 +107,10 @@ func TestActivityFaults(t *testing.T) {
 		for _, f := range []mitm.Fault{{Kind: mitm.RefuseAtSync, Code: "40001"}, {Kind: mitm.LoseAtSync, Code: "40003"}, {Kind: mitm.DropAfter}} {
 			t.Run(fmt.Sprint(name, "/", f), func(t *testing.T) {
 				t.Parallel()
-				d := newDoubted(t, name, f)
-				d.left.Store(1)
-				useActivity(t, d.behind.(*sqlstore.Store), d.clock)
-				if d.struck.Load() != 1 {
+				d := newStatementFault(t, name, f)
+				d.faultsLeft.Store(1)
+				runActivityStatements(t, d.proxied.(*sqlstore.Store), d.clock)
+				if d.faultsInjected.Load() != 1 {
 					t.Error("the statement did not run")
 				}
 			})

@@ -9,16 +9,16 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// Every statement that grants must add the offset, and what the driver returns
-// without reading it back must equal what is stored.
+// A fencing token is the grant time plus an offset from the registry. Every statement that grants
+// must add it, and the record that the driver returns without a read must equal the stored one.
 func TestFenceOffsetAppliesToEveryGrant(t *testing.T) {
 	t.Parallel()
 	const offset = claim.Fence(10 * 365 * 24 * time.Hour / time.Microsecond)
 	ctx, url, clock := t.Context(), cleanSchema(t), storagetest.NewClock(time.Now())
-	if err := open(t, url, clock, time.Hour, nil).Registry().PutNote(ctx, "store/fence-offset", fmt.Append(nil, int64(offset)), time.Hour); err != nil {
+	if err := openStore(t, url, clock, time.Hour, nil).Registry().PutNote(ctx, "store/fence-offset", fmt.Append(nil, int64(offset)), time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	s := open(t, url, clock, time.Hour, nil)
+	s := openStore(t, url, clock, time.Hour, nil)
 	request := func(consumer, event string, attempt byte) claim.Request {
 		return claim.Request{
 			Key: claim.Key{Tenant: 1, Consumer: consumer, EventID: event}, Attempt: claim.AttemptID{attempt},

@@ -10,8 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// decorated puts the decorator before s, with its own filter or another.
-func decorated(t storagetest.T, s storage.Store, f bloom.Filter) *bloom.Store {
+// withFilter wraps s in the Bloom filter decorator. A nil f selects the real filter.
+func withFilter(t storagetest.T, s storage.Store, f bloom.Filter) *bloom.Store {
 	t.Helper()
 	d, err := bloom.New(bloom.Config{Store: s, Capacity: 64, Filter: f})
 	if err != nil {
@@ -20,43 +20,43 @@ func decorated(t storagetest.T, s storage.Store, f bloom.Filter) *bloom.Store {
 	return d
 }
 
-// filterOn is so small that it rotates.
-func filterOn(t storagetest.T, s storage.Store) storage.Store {
+// withRotatingFilter uses a real filter that is small enough to rotate.
+func withRotatingFilter(t storagetest.T, s storage.Store) storage.Store {
 	t.Helper()
-	return decorated(t, s, nil)
+	return withFilter(t, s, nil)
 }
 
-// filterStale knows only what it was told before it last looked.
-func filterStale(t storagetest.T, s storage.Store) storage.Store {
+// withLaggingFilter uses a filter that misses the most recent keys.
+func withLaggingFilter(t storagetest.T, s storage.Store) storage.Store {
 	t.Helper()
-	return decorated(t, s, &late{known: map[claim.Key]bool{}})
+	return withFilter(t, s, &laggingFilter{known: map[claim.Key]bool{}})
 }
 
-// filterLies guesses.
-func filterLies(t storagetest.T, s storage.Store) storage.Store {
+// withRandomFilter uses a filter that guesses.
+func withRandomFilter(t storagetest.T, s storage.Store) storage.Store {
 	t.Helper()
-	return decorated(t, s, liar{})
+	return withFilter(t, s, randomFilter{})
 }
 
-type liar struct{}
+type randomFilter struct{}
 
-func (liar) MaybeHas(claim.Key) bool { return rand.IntN(2) == 0 }
-func (liar) Add(claim.Key)           {}
+func (randomFilter) MaybeHas(claim.Key) bool { return rand.IntN(2) == 0 }
+func (randomFilter) Add(claim.Key)           {}
 
-// late learns of a key when the next but one is added.
-type late struct {
+// laggingFilter reports a key only after two more have been added.
+type laggingFilter struct {
 	mu      sync.Mutex
 	known   map[claim.Key]bool
 	waiting []claim.Key
 }
 
-func (l *late) MaybeHas(k claim.Key) bool {
+func (l *laggingFilter) MaybeHas(k claim.Key) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.known[k]
 }
 
-func (l *late) Add(k claim.Key) {
+func (l *laggingFilter) Add(k claim.Key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiting = append(l.waiting, k)

@@ -15,28 +15,28 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestHistories runs the same random scripts on both isolation levels, with the
-// decorator that chooses which trip is made first off, on, stale and lying.
-func TestHistories(t *testing.T) {
+// The same random scripts run at both isolation levels, with no Bloom filter and with a real, a
+// lagging and a random one. The filter only chooses whether a claim reads or inserts first.
+func TestRandomHistoriesMatchTheModel(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
 	storagetest.Histories(t, map[string]storagetest.Backend{
-		"read committed":        backend(nil, nil),
-		"serializable":          backend(serializable, nil),
-		"filter on":             backend(nil, filterOn),
-		"filter stale":          backend(nil, filterStale),
-		"filter lies":           backend(nil, filterLies),
-		"serializable, stale":   backend(serializable, filterStale),
-		"serializable, it lies": backend(serializable, filterLies),
+		"read committed":        historyBackend(nil, nil),
+		"serializable":          historyBackend(serializable, nil),
+		"filter on":             historyBackend(nil, withRotatingFilter),
+		"filter stale":          historyBackend(nil, withLaggingFilter),
+		"filter lies":           historyBackend(nil, withRandomFilter),
+		"serializable, stale":   historyBackend(serializable, withLaggingFilter),
+		"serializable, it lies": historyBackend(serializable, withRandomFilter),
 	})
 }
 
-// backend is a store that a restart opens again on the same schema.
-func backend(change func(*sqlstore.Config), filter func(t storagetest.T, s storage.Store) storage.Store) storagetest.Backend {
+// historyBackend returns a backend that reopens the same schema on a restart.
+func historyBackend(change func(*sqlstore.Config), filter func(t storagetest.T, s storage.Store) storage.Store) storagetest.Backend {
 	var mu sync.Mutex
 	urls := map[storage.Store]string{}
 	open := func(t storagetest.T, url string, clock *storagetest.Clock, grace time.Duration) storage.Store {
-		s := storage.Store(open(t, url, clock, grace, change))
+		s := storage.Store(openStore(t, url, clock, grace, change))
 		if filter != nil {
 			s = filter(t, s)
 		}

@@ -17,35 +17,34 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestFreshDisappoints: a batch that was taken for fresh and is not is answered
-// by what is stored and grants the rest, in two trips; those behind it are not
-// taken for fresh, and need one.
-func TestFreshDisappoints(t *testing.T) {
+// An optimistic insert assumes that all its keys are new. If one is not, the store needs a second
+// round trip to return the stored record and grant the rest. Its next batch is then not optimistic.
+func TestFailedOptimisticInsertFallsBackAndBacksOff(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Postgres)
+	l := newFaultFixture(t, sqlstore.Postgres)
 	now := claim.FromTime(l.clock.Now())
-	fresh := sqlstore.Words("insert_fresh", sqlstore.Postgres)
+	optimisticSQL := sqlstore.StatementSQL("insert_fresh", sqlstore.Postgres)
 	for name, c := range map[string]struct {
-		prepare step
-		change  func(*claim.Request) // of the second request, which is of the first key
-		want    claim.AttemptID      // of what is found of it
+		prepare setupStep
+		change  func(*claim.Request) // changes the second request, whose key prepare may claim
+		want    claim.AttemptID      // the attempt that then owns that key
 		trips   int
 	}{
-		"all fresh":          {steps(), func(*claim.Request) {}, attemptID(2), 1},
-		"a key is taken":     {claimed(), func(*claim.Request) {}, attemptID(1), 2},
-		"its own resend":     {claimed(), func(r *claim.Request) { r.Attempt = attemptID(1) }, attemptID(1), 2},
-		"an event in time":   {steps(), func(r *claim.Request) { r.EventTime, r.InsertBefore = now-1, now+1 }, attemptID(2), 1},
-		"an event too old":   {steps(), func(r *claim.Request) { r.EventTime, r.InsertBefore = now-1, now }, claim.AttemptID{}, 2},
-		"the end of a limit": {steps(), func(r *claim.Request) { r.InsertBefore = now }, claim.AttemptID{}, 2},
+		"all keys are new":        {inSequence(), func(*claim.Request) {}, attemptID(2), 1},
+		"a key is taken":          {claimStep(), func(*claim.Request) {}, attemptID(1), 2},
+		"its own resend":          {claimStep(), func(r *claim.Request) { r.Attempt = attemptID(1) }, attemptID(1), 2},
+		"an event in time":        {inSequence(), func(r *claim.Request) { r.EventTime, r.InsertBefore = now-1, now+1 }, attemptID(2), 1},
+		"an event too old":        {inSequence(), func(r *claim.Request) { r.EventTime, r.InsertBefore = now-1, now }, claim.AttemptID{}, 2},
+		"InsertBefore is reached": {inSequence(), func(r *claim.Request) { r.InsertBefore = now }, claim.AttemptID{}, 2},
 	} {
-		if err := emptied(t.Context(), l.url); err != nil {
+		if err := deleteAllRows(t.Context(), l.url); err != nil {
 			t.Fatal(err)
 		}
 		c.prepare(t.Context(), t, l.direct, l.clock)
-		s := l.patient
-		s.Trust(true)
+		s := l.proxied
+		s.SetOptimistic(true)
 		l.proxy.Reset()
-		reqs := freshRequests(2)
+		reqs := optimisticRequests(2)
 		c.change(&reqs[1])
 		for i, f := range mustFind(t, s.InsertOrGet, reqs) {
 			want := attemptID(2)
@@ -60,28 +59,27 @@ func TestFreshDisappoints(t *testing.T) {
 			t.Errorf("%s: %d trips, want %d", name, got, c.trips)
 		}
 		l.proxy.Reset()
-		mustFind(t, s.InsertOrGet, freshRequests(3))
-		again := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, fresh) })
+		mustFind(t, s.InsertOrGet, optimisticRequests(3))
+		again := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, optimisticSQL) })
 		if want := 2 - c.trips; again != want {
-			t.Errorf("%s: the next batch was taken for fresh %d times, want %d", name, again, want)
+			t.Errorf("%s: the next batch made %d optimistic inserts, want %d", name, again, want)
 		}
 	}
 }
 
-// TestFreshHasABound: below it a batch is never taken for fresh, and one trip.
-func TestFreshHasABound(t *testing.T) {
+func TestSmallBatchIsNotInsertedOptimistically(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Postgres)
-	fresh := sqlstore.Words("insert_fresh", sqlstore.Postgres)
-	for _, c := range []struct{ size, fresh int }{{sqlstore.FreshMin - 1, 0}, {sqlstore.FreshMin, 1}} {
-		if err := emptied(t.Context(), l.url); err != nil {
+	l := newFaultFixture(t, sqlstore.Postgres)
+	fresh := sqlstore.StatementSQL("insert_fresh", sqlstore.Postgres)
+	for _, c := range []struct{ size, fresh int }{{sqlstore.OptimisticBatchMin - 1, 0}, {sqlstore.OptimisticBatchMin, 1}} {
+		if err := deleteAllRows(t.Context(), l.url); err != nil {
 			t.Fatal(err)
 		}
 		l.proxy.Reset()
-		mustFind(t, l.patient.InsertOrGet, freshRequests(1)[:c.size])
+		mustFind(t, l.proxied.InsertOrGet, optimisticRequests(1)[:c.size])
 		got := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, fresh) })
 		if got != c.fresh || l.proxy.Trips() != 1 {
-			t.Errorf("%d claims: %d of %d trips with the statement, want %d of 1", c.size, got, l.proxy.Trips(), c.fresh)
+			t.Errorf("%d claims: %d of %d trips were optimistic, want %d of 1", c.size, got, l.proxy.Trips(), c.fresh)
 		}
 	}
 }
@@ -91,18 +89,18 @@ func TestDuplicatesStayOutOfTheDatabaseLog(t *testing.T) {
 	t.Parallel()
 	server := testdb.Private(t, pgtest.Config{})
 	ctx, url := t.Context(), server.URL()
-	if err := migrated(ctx, url); err != nil {
+	if err := migrateUp(ctx, url); err != nil {
 		t.Fatal(err)
 	}
-	s := open(t, url, storagetest.NewClock(storagetest.Start), claim.SweepGrace, func(*sqlstore.Config) {})
-	reqs := freshRequests(1)
+	s := openStore(t, url, storagetest.NewClock(storagetest.Start), claim.SweepGrace, func(*sqlstore.Config) {})
+	reqs := optimisticRequests(1)
 	for i := range reqs {
 		reqs[i].Key.Tenant, reqs[i].Key.EventID = 1, fmt.Sprint("private-", i)
 	}
 	mixed := slices.Clone(reqs)
 	mixed[0].Key.Consumer = "another"
 	for _, batch := range [][]claim.Request{reqs[:1], reqs[:1], reqs[:2], reqs, reqs, mixed} {
-		s.Trust(true)
+		s.SetOptimistic(true)
 		mustFind(t, s.InsertOrGet, batch)
 	}
 	conn, err := pgx.Connect(ctx, url)

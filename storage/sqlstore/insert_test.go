@@ -20,13 +20,13 @@ func TestInsertReturnsWhatItStored(t *testing.T) {
 	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	clock := storagetest.NewClock(storagetest.Start)
-	s := open(t, cleanSchema(t), clock, time.Hour, nil)
+	s := openStore(t, cleanSchema(t), clock, time.Hour, nil)
 	for round := range 30 {
 		clock.Advance(time.Duration(r.IntN(1000)) * time.Microsecond)
 		now := claim.FromTime(clock.Now())
 		reqs := mixedRequests(r, round, now)
-		s.Trust(round%4 < 2)
-		told := mustFind(t, s.InsertOrGet, reqs)
+		s.SetOptimistic(round%4 < 2)
+		returned := mustFind(t, s.InsertOrGet, reqs)
 		keys := make([]claim.Key, len(reqs))
 		for i := range reqs {
 			keys[i] = reqs[i].Key
@@ -35,9 +35,9 @@ func TestInsertReturnsWhatItStored(t *testing.T) {
 		for i := range reqs {
 			want := claim.Record{}
 			if now < reqs[i].InsertBefore {
-				want = claim.Fresh(micro(&reqs[i]), now, 0)
+				want = claim.Fresh(truncatedToMicros(&reqs[i]), now, 0)
 			}
-			for what, got := range map[string]storage.Found{"told": told[i], "stored": stored[i], "told again": again[i]} {
+			for what, got := range map[string]storage.Found{"returned": returned[i], "stored": stored[i], "returned again": again[i]} {
 				if !storagetest.SameRecord(got.Record, want) || got.Now != now {
 					t.Fatalf("seed %d, round %d, item %d is %s at %v:\n%+v\nwant %+v", seed, round, i, what, got.Now, got.Record, want)
 				}
@@ -59,7 +59,7 @@ func mixedRequests(r *rand.Rand, round int, now claim.Time) []claim.Request {
 				Hold: r.IntN(2) == 0, AttemptsMax: r.Uint32N(9), Window: span(), Retention: span(), HoldMax: span(),
 				ResultBytesMax: r.Int32N(1 << 20),
 			},
-			Record: []*claim.Completion{nil, nil, nil, small(), large()}[r.IntN(5)],
+			Record: []*claim.Completion{nil, nil, nil, smallResult(), largeResult()}[r.IntN(5)],
 		}
 		if round%8 < 2 { // a uniform batch, for the optimistic insert
 			if i > 0 {
@@ -79,8 +79,8 @@ func mixedRequests(r *rand.Rand, round int, now claim.Time) []claim.Request {
 	return reqs
 }
 
-// micro is a request in the precision of the store.
-func micro(r *claim.Request) *claim.Request {
+// truncatedToMicros is a request in the precision of the store.
+func truncatedToMicros(r *claim.Request) *claim.Request {
 	out := *r
 	for _, d := range []*time.Duration{&out.Policy.Window, &out.Policy.Retention, &out.Policy.HoldMax} {
 		*d = d.Truncate(time.Microsecond)
@@ -105,7 +105,7 @@ func mustFind[I any](t *testing.T, call func(context.Context, []I) ([]storage.Fo
 // Keys that differ in only one part must not be mistaken for the one that was inserted.
 func TestMixedInsertFindsDuplicatesInOneTrip(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Postgres)
+	l := newFaultFixture(t, sqlstore.Postgres)
 	var first, second []claim.Request
 	for i := range 64 {
 		k := claim.Key{Tenant: claim.TenantID(1 + i%4), Consumer: fmt.Sprint("c", i/4%4), EventID: fmt.Sprint(i / 16)}
@@ -113,22 +113,21 @@ func TestMixedInsertFindsDuplicatesInOneTrip(t *testing.T) {
 			first = append(first, matrixRequest(k, 1))
 		}
 	}
-	mustFind(t, l.patient.InsertOrGet, first)
+	mustFind(t, l.proxied.InsertOrGet, first)
 	l.proxy.Reset()
-	for i, f := range mustFind(t, l.patient.InsertOrGet, second) {
+	for i, f := range mustFind(t, l.proxied.InsertOrGet, second) {
 		if want := attemptID(byte(1 + min(i%3, 1))); f.Record.AttemptID != want {
 			t.Errorf("%v belongs to attempt %v, want %v", second[i].Key, f.Record.AttemptID, want)
 		}
 	}
 	if got := l.proxy.Trips(); got != 1 {
-		t.Errorf("%d trips", got)
+		t.Errorf("%d trips, want 1", got)
 	}
 }
 
-// TestInsertMeetsTheUncommitted: a key that somebody else is taking is waited for.
-// When that is committed the claim finds it, though its own statement began
-// before; when it is undone the claim has the key.
-func TestInsertMeetsTheUncommitted(t *testing.T) {
+// If the other transaction commits, the claim finds its record, even though the claim's statement
+// started earlier. If it rolls back, the claim is granted.
+func TestClaimWaitsForAnUncommittedInsertOfItsKey(t *testing.T) {
 	t.Parallel()
 	for _, isolation := range []sqlstore.Isolation{sqlstore.ReadCommitted, sqlstore.Serializable} {
 		for n, end := range []string{"COMMIT", "ROLLBACK", "COMMIT", "ROLLBACK", "COMMIT", "ROLLBACK"} {
@@ -136,15 +135,15 @@ func TestInsertMeetsTheUncommitted(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, %s, %d", isolation, end, others), func(t *testing.T) {
 				t.Parallel()
 				url := cleanSchema(t)
-				s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Isolation = isolation })
+				s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Isolation = isolation })
 				mustFind(t, s.InsertOrGet, []claim.Request{matrixRequest(matrixKeys[0], 1)})
-				holder := newSession(t, url)
+				holder := newSQLSession(t, url)
 				holder.run("BEGIN", fmt.Sprintf(`INSERT INTO claims
 					SELECT (jsonb_populate_record(c, '{"event_id": %q, "shard": %d}')).* FROM claims AS c`,
 					matrixKeys[1].EventID, sqlstore.ShardOf(matrixKeys[1])))
 				done := make(chan []storage.Found, 1)
 				reqs := []claim.Request{matrixRequest(matrixKeys[1], 2)}
-				reqs = append(reqs, freshRequests(2)[2:2+others]...)
+				reqs = append(reqs, optimisticRequests(2)[2:2+others]...)
 				go func() {
 					found, err := s.InsertOrGet(context.WithoutCancel(t.Context()), reqs)
 					if err != nil {
@@ -152,7 +151,7 @@ func TestInsertMeetsTheUncommitted(t *testing.T) {
 					}
 					done <- found
 				}()
-				newSession(t, url).waited(holder)
+				newSQLSession(t, url).awaitBlockedBy(holder)
 				holder.run(end)
 				found, want := <-done, attemptID(1)
 				if end == "ROLLBACK" {
@@ -171,21 +170,20 @@ func TestInsertMeetsTheUncommitted(t *testing.T) {
 	}
 }
 
-// TestInsertsInTheOrderOfKeys: all statements that insert lock their keys in one order, or
-// two batches could wait for each other. A new table has its rows in that in which
-// they were inserted.
-func TestInsertsInTheOrderOfKeys(t *testing.T) {
+// Batches that locked keys in different orders could deadlock. In a new table, the physical order
+// of rows (ctid) is the order of insertion.
+func TestEveryInsertStatementWritesInKeyOrder(t *testing.T) {
 	t.Parallel()
 	same := func(*claim.Request) {}
 	for name, c := range map[string]struct {
-		change   func(*claim.Request)
-		trusting bool
-	}{"fresh": {same, true}, "alike": {same, false}, "not alike": {longer, true}} {
+		change     func(*claim.Request)
+		optimistic bool
+	}{"optimistic": {same, true}, "uniform": {same, false}, "mixed": {doubleLease, true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url := ownSchema(t)
-			s := open(t, url, nil, time.Hour, nil)
-			s.Trust(c.trusting)
+			url := dedicatedSchema(t)
+			s := openStore(t, url, nil, time.Hour, nil)
+			s.SetOptimistic(c.optimistic)
 			seed := testseed.New(t)
 			r := rand.New(rand.NewPCG(seed, 0))
 			var reqs []claim.Request
@@ -195,29 +193,28 @@ func TestInsertsInTheOrderOfKeys(t *testing.T) {
 			}
 			c.change(&reqs[0])
 			mustFind(t, s.InsertOrGet, reqs)
-			n := newSession(t, url).number(`SELECT count(*) FROM
+			n := newSQLSession(t, url).queryInt(`SELECT count(*) FROM
 				(SELECT (shard, event_id) < lag((shard, event_id)) OVER (ORDER BY ctid) AS back FROM claims) AS c WHERE back`)
 			if n != 0 {
-				t.Errorf("seed %d: %d of %d rows are behind a larger key", seed, n, len(reqs))
+				t.Errorf("seed %d: %d of %d rows were inserted after a larger key", seed, n, len(reqs))
 			}
 		})
 	}
 }
 
-// TestNowOfWhatIsInserted: a claim that waited, and is granted in the end, is not
-// older than what its store has answered meanwhile.
-func TestNowOfWhatIsInserted(t *testing.T) {
+// The time in the response is not earlier than a time that the store returned during the wait.
+func TestGrantAfterALockWaitReportsTheLatestTime(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
+	s := openStore(t, url, nil, time.Hour, nil)
 	first := matrixKeys[0]
 	mustFind(t, s.InsertOrGet, []claim.Request{matrixRequest(first, 1)})
-	w := waitsFor(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
+	w := startBlockedBatch(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
 		return s.InsertOrGet(ctx, []claim.Request{matrixRequest(first, 2)})
 	})
 	seen := mustFind(t, s.Get, matrixKeys[1:2])
-	out := w.free()
+	out := w.unblock()
 	if out[0].Record.AttemptID != attemptID(2) || out[0].Now < seen[0].Now || seen[0].Now <= out[0].Record.GrantedAt {
-		t.Errorf("%+v, and %v was seen", out[0], seen[0].Now)
+		t.Errorf("claim = %+v; want attempt 2, granted before %v and reported at that time or later", out[0], seen[0].Now)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// admitted opens connections until the database refuses one, closes them, and returns their number.
-func admitted(t *testing.T, url string) (n int64) {
+// countAllowedConnections opens connections until the database rejects one, and returns their number.
+func countAllowedConnections(t *testing.T, url string) (n int64) {
 	t.Helper()
 	for ; ; n++ {
 		conn, err := pgx.Connect(t.Context(), url)
@@ -30,12 +30,12 @@ func admitted(t *testing.T, url string) (n int64) {
 	}
 }
 
-// The step postgres-latest runs this test on a PostgreSQL that has reserved_connections.
+// The CI step postgres-latest runs this test on a PostgreSQL that has reserved_connections.
 func TestInspectCountsTheConnectionsThatARoleCanOpen(t *testing.T) {
 	t.Parallel()
 	roles := map[string]string{"plain": ""}
 	settings := map[string]string{"max_connections": "16"}
-	if newSession(t, testdb.Private(t, pgtest.Config{}).URL()).number("SELECT count(*) FROM pg_settings WHERE name = 'reserved_connections'") == 1 {
+	if newSQLSession(t, testdb.Private(t, pgtest.Config{}).URL()).queryInt("SELECT count(*) FROM pg_settings WHERE name = 'reserved_connections'") == 1 {
 		settings["reserved_connections"] = "5"
 		roles["member"] = "IN ROLE pg_use_reserved_connections"
 		roles["passive_member"] = "NOINHERIT IN ROLE pg_use_reserved_connections"
@@ -43,10 +43,10 @@ func TestInspectCountsTheConnectionsThatARoleCanOpen(t *testing.T) {
 		t.Fatal("this PostgreSQL has no reserved_connections")
 	}
 	server := testdb.Private(t, pgtest.Config{Settings: settings})
-	superuser := newSession(t, server.URL())
+	superuser := newSQLSession(t, server.URL())
 	awaitDisconnects := func() {
 		poll.Eventually(t, "the role's connections to end", func() bool {
-			return superuser.number("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'") == 1
+			return superuser.queryInt("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'") == 1
 		})
 	}
 	for role, options := range roles {
@@ -55,7 +55,7 @@ func TestInspectCountsTheConnectionsThatARoleCanOpen(t *testing.T) {
 		seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url}, time.Now)
 		check(t, err)
 		awaitDisconnects()
-		if want := admitted(t, url) + 1; seen.Connections.Max != want { // one is the superuser's
+		if want := countAllowedConnections(t, url) + 1; seen.Connections.Max != want { // one is the superuser's
 			t.Errorf("%s: the limit is reported as %d, but is %d", role, seen.Connections.Max, want)
 		}
 		awaitDisconnects()

@@ -8,11 +8,12 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// TestPlansOnNewCockroach imitates a cluster whose tables did not exist ten seconds
-// ago, and whose optimizer always scans claim_results.
-func TestPlansOnNewCockroach(t *testing.T) {
+// The proxy imitates a new cluster: historical reads fail because the tables did not exist ten
+// seconds ago, and the optimizer always scans claim_results. That scan counts as harmless ("small")
+// while the table is empty, and as a full scan once it has over 1000 rows.
+func TestPlanCheckToleratesScansOnlyOfSmallCockroachTables(t *testing.T) {
 	t.Parallel()
-	direct := ownSchema(t)
+	direct := dedicatedSchema(t)
 	_, url := startProxy(t, direct, sqlstore.Cockroach, mitm.Config{
 		Rewrite: func(sql string) string {
 			if strings.Contains(sql, "AS OF SYSTEM TIME") {
@@ -21,17 +22,17 @@ func TestPlansOnNewCockroach(t *testing.T) {
 			return mitm.ExplainAs(sql, "• scan\n  table: claim_results@claim_results_pkey\n  spans: FULL SCAN")
 		},
 	})
-	want := func(full, small int) {
+	wantScans := func(full, small int) {
 		t.Helper()
 		all, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
 		check(t, err)
 		for _, p := range all.Plans {
 			if p.Err != nil || len(p.FullScans) != full || len(p.SmallScans) != small {
-				t.Errorf("%+v, want %d full and %d small scans", p, full, small)
+				t.Errorf("plan = %+v, want %d full and %d small scans", p, full, small)
 			}
 		}
 	}
-	want(0, 1)
-	newSession(t, direct).run("INSERT INTO claim_results SELECT 0, 1, 'c', n::TEXT, 1, '' FROM generate_series(0, 1000) AS n")
-	want(1, 0)
+	wantScans(0, 1)
+	newSQLSession(t, direct).run("INSERT INTO claim_results SELECT 0, 1, 'c', n::TEXT, 1, '' FROM generate_series(0, 1000) AS n")
+	wantScans(1, 0)
 }

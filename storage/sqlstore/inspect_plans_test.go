@@ -7,10 +7,8 @@ import (
 	"testing"
 )
 
-// Plans of PostgreSQL 15.18, as it printed them, less the fields that nobody
-// reads: of get with all indexes, of get without its primary key, and of
-// sweep_delete and body_delete on an empty table whose second index began with
-// shard too.
+// Plans from PostgreSQL 15.18, without unused fields: get with all indexes, get without the primary
+// key, and sweep_delete and body_delete on an empty table whose second index also started with shard.
 const (
 	planGet = `[{"Plan": {"Node Type": "Nested Loop", "Join Type": "Left", "Inner Unique": true, "Plans": [
   {"Node Type": "Function Scan", "Parent Relationship": "Outer", "Alias": "i"},
@@ -33,7 +31,8 @@ const (
    {"Node Type": "Index Scan", "Index Name": "claims_expiry_idx", "Relation Name": "claims", "Alias": "c", "Index Cond": "(shard = r.shard)"}]}]}}]`
 )
 
-func TestPostgresScans(t *testing.T) {
+// A full scan reads a whole table or index. A wide scan uses too few of an index's columns.
+func TestPostgresScansFindsFullAndWideScans(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, text string
@@ -52,18 +51,17 @@ func TestPostgresScans(t *testing.T) {
 	} {
 		got, err := postgresScans(c.text, true)
 		if err != nil || !slices.Equal(got.full, c.full) || !slices.Equal(got.wide, c.wide) {
-			t.Errorf("%s: %+v, %v; want %v and %v", c.name, got, err, c.full, c.wide)
+			t.Errorf("%s: scans = %+v, %v; want full %v and wide %v", c.name, got, err, c.full, c.wide)
 		}
 	}
 	for _, text := range []string{"", "[]", "{}", "[{}]", `[{"Plan": {}}]`, "Nested Loop  (cost=0.14..8.2)", planGet + "x"} {
 		if got, err := postgresScans(text, true); err == nil {
-			t.Errorf("%q was taken for a plan: %+v", text, got)
+			t.Errorf("%q was accepted as a plan: %+v", text, got)
 		}
 	}
 }
 
-// Plans of CockroachDB, written by hand after its documentation of EXPLAIN:
-// there is no CockroachDB where these tests run, and nobody has captured them.
+// These CockroachDB plans follow its documentation of EXPLAIN. They were not captured from a cluster.
 const (
 	cockroachGet = `distribution: local
 vectorized: true
@@ -104,7 +102,7 @@ vectorized: true
   limit: 1000`
 )
 
-func TestCockroachScans(t *testing.T) {
+func TestCockroachScansFindsFullScansOfOurTables(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, text string
@@ -121,18 +119,17 @@ func TestCockroachScans(t *testing.T) {
 	} {
 		got, err := cockroachScans(c.text)
 		if err != nil || !slices.Equal(got.full, c.full) || got.wide != nil {
-			t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.full)
+			t.Errorf("%s: scans = %+v, %v; want full %v", c.name, got, err, c.full)
 		}
 	}
 	for _, text := range []string{"", "Index Scan using claims_pkey on claims c", "spans: FULL SCAN", "• group (scalar)\n└── • norows", "• update\n│ table: claims\n└── • norows"} {
 		if got, err := cockroachScans(text); err == nil {
-			t.Errorf("%q was taken for a plan: %+v", text, got)
+			t.Errorf("%q was accepted as a plan: %+v", text, got)
 		}
 	}
 }
 
-// TestPlanned: no statement on claims is left out, in no dialect.
-func TestPlanned(t *testing.T) {
+func TestPlanCheckCoversEveryClaimStatement(t *testing.T) {
 	t.Parallel()
 	for _, d := range []Dialect{Postgres, Cockroach} {
 		got := claimStatements(d)
@@ -167,7 +164,7 @@ func TestCockroachStatementsNameTheirIndexes(t *testing.T) {
 	for _, name := range claimStatements(Cockroach) {
 		for _, m := range table.FindAllStringSubmatch(statement(name).cockroach, -1) {
 			if inserts, hinted := m[1] == "INTO", m[2] != ""; inserts == hinted {
-				t.Errorf("%s has %q", name, m[0])
+				t.Errorf("%s has %q; want an index hint on every table except an INSERT's target", name, m[0])
 			}
 		}
 	}
@@ -179,22 +176,22 @@ func TestHintIndexesHintsOnlyTheListedTables(t *testing.T) {
 	const want = "SELECT 1 FROM registry_meta@{FORCE_INDEX=registry_meta_pkey,AVOID_FULL_SCAN} AS m\n" +
 		"  LEFT JOIN registry_rows@{FORCE_INDEX=registry_rows_revision_idx,AVOID_FULL_SCAN} AS r ON true JOIN registry_seen AS s ON true"
 	if got := hintIndexes(sql, []string{"registry_meta@registry_meta_pkey", "registry_rows@registry_rows_revision_idx"}); got != want {
-		t.Errorf("got %s", got)
+		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
-func TestParameters(t *testing.T) {
+func TestExampleArgsFollowTheParameterCasts(t *testing.T) {
 	t.Parallel()
 	const sql = "SELECT $2::TEXT[], $1::INT8 WHERE $1 > 2 AND $11::BOOL[] IS NULL"
 	types := parameterTypes(sql)
 	if len(types) != 11 || types[0] != "INT8" || types[1] != "TEXT[]" || types[2] != "" || types[10] != "BOOL[]" {
-		t.Errorf("%q", types)
+		t.Errorf("types = %q, want 11, with INT8, TEXT[] and BOOL[] for $1, $2 and $11", types)
 	}
 	if got, err := exampleArgs(sql); err == nil {
-		t.Errorf("a parameter without a type: %s", got)
+		t.Errorf("exampleArgs = %s, want an error for a parameter without a type", got)
 	}
 	got, err := exampleArgs("SELECT $2::TEXT[], $1::INT8 WHERE $1 > 2")
 	if err != nil || !slices.Equal(got, []any{"1", "{a,b}"}) {
-		t.Errorf("%s, %v", got, err)
+		t.Errorf("exampleArgs = %s, %v; want 1 and {a,b}", got, err)
 	}
 }

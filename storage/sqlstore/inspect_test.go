@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func TestInspect(t *testing.T) {
+func TestInspectReportsClockOffsetConnectionsAndSettings(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
 	const ahead = 3 * time.Hour // the caller's clock is behind by so much
@@ -26,17 +26,17 @@ func TestInspect(t *testing.T) {
 		t.Errorf("offset %v, want %v", seen.Offset, ahead)
 	}
 	if seen.RoundTrip <= 0 || seen.RoundTrip > time.Minute {
-		t.Errorf("round trip %v", seen.RoundTrip)
+		t.Errorf("round trip = %v, want between 0 and a minute", seen.RoundTrip)
 	}
 	if seen.Connections.Server != 11 || seen.Connections.Max < 10 || seen.Connections.InUse < 1 {
-		t.Errorf("connections %+v", seen.Connections)
+		t.Errorf("connections = %+v, want 11 for this server, a limit of 10 or more, and some in use", seen.Connections)
 	}
 	seen.Offset, seen.RoundTrip, seen.Connections = 0, 0, sqlstore.Connections{}
 	if !strings.HasPrefix(seen.Version, "1") {
-		t.Errorf("version %q", seen.Version)
+		t.Errorf("version = %q, want 1x", seen.Version)
 	}
 	// An external server may have fsync on.
-	fsync := newSession(t, url).number("SELECT current_setting('fsync')::BOOL::INT4") == 1
+	fsync := newSQLSession(t, url).queryInt("SELECT current_setting('fsync')::BOOL::INT4") == 1
 	want := sqlstore.Inspection{
 		Address: testdb.Shared(t).Addr(), Dialect: sqlstore.Postgres, Named: sqlstore.Postgres, Version: seen.Version, VersionMin: "15.0",
 		Isolation: sqlstore.Serializable, Wanted: sqlstore.Serializable, Encoding: "UTF8", Durability: sqlstore.Durability{Fsync: fsync, SynchronousCommit: "on"},
@@ -46,36 +46,34 @@ func TestInspect(t *testing.T) {
 	}
 }
 
-// TestInspectRefusesNothing: what Open refuses is what there is to see.
-func TestInspectRefusesNothing(t *testing.T) {
+// Open would reject a URL that names the wrong dialect. Inspect must show the mismatch instead.
+func TestInspectReportsAMismatchAndFailsOnlyOnABadURL(t *testing.T) {
 	t.Parallel()
 	url := strings.Replace(cleanSchema(t), "postgres://", "cockroach://", 1)
 	seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url}, time.Now)
 	if err != nil || seen.Named != sqlstore.Cockroach || seen.Dialect != sqlstore.Postgres {
-		t.Errorf("%+v, %v", seen, err)
+		t.Errorf("Inspect = %+v, %v; want named CockroachDB and actual PostgreSQL", seen, err)
 	}
 	for name, url := range map[string]string{
-		"no URL": "", "another scheme": "mysql://h/x", "no number": "postgres://h/x?pool_max_conns=many", "nobody": "postgres:///x?host=" + t.TempDir(),
+		"no URL": "", "another scheme": "mysql://h/x", "no number": "postgres://h/x?pool_max_conns=many", "no server": "postgres:///x?host=" + t.TempDir(),
 	} {
 		if seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url}, time.Now); err == nil {
-			t.Errorf("%s: %+v", name, seen)
+			t.Errorf("%s: Inspect = %+v, want an error", name, seen)
 		}
 		if plans, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url}); err == nil {
-			t.Errorf("%s: %+v", name, plans)
+			t.Errorf("%s: Plans = %+v, want an error", name, plans)
 		}
 	}
 }
 
-// TestPlans: on a new table PostgreSQL reads no more than it is asked for, and
-// what an index is missing for is found.
-func TestPlans(t *testing.T) {
+func TestPlansFindsOnlyTheStatementsThatLackAnIndex(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	check := func() (bad map[string][]string) {
+	url := dedicatedSchema(t)
+	badScans := func() (bad map[string][]string) {
 		t.Helper()
 		got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
 		if err != nil || len(got.Plans) < 20 || got.ClaimsBytes < 0 {
-			t.Fatalf("%+v, %v", got, err)
+			t.Fatalf("Plans = %+v, %v; want 20 or more plans and a table size", got, err)
 		}
 		bad = map[string][]string{}
 		for _, p := range got.Plans {
@@ -88,8 +86,8 @@ func TestPlans(t *testing.T) {
 		}
 		return bad
 	}
-	if bad := check(); len(bad) > 0 {
-		t.Errorf("on a new table: %v", bad)
+	if bad := badScans(); len(bad) > 0 {
+		t.Errorf("scans on a new table = %v, want none", bad)
 	}
 	pool, err := sqlstore.NewMaintenancePool(t.Context(), sqlstore.Config{URL: url})
 	if err != nil {
@@ -99,14 +97,13 @@ func TestPlans(t *testing.T) {
 	if _, err := pool.Exec(t.Context(), "DROP INDEX claims_expiry_idx"); err != nil {
 		t.Fatal(err)
 	}
-	if bad := check(); len(bad) != 3 || bad["sweep_delete"] == nil || bad["sweep_scan"] == nil || bad["sweep_oldest"] == nil {
-		t.Errorf("without the index of expiries: %v", bad)
+	if bad := badScans(); len(bad) != 3 || bad["sweep_delete"] == nil || bad["sweep_scan"] == nil || bad["sweep_oldest"] == nil {
+		t.Errorf("scans without the expiry index = %v, want the three sweep statements", bad)
 	}
 }
 
-// TestMaintenancePool: a migration is not ended by a timeout of the role's, and
-// does not make others wait for long.
-func TestMaintenancePool(t *testing.T) {
+// A statement timeout must not abort a migration, and a migration must not block others for long.
+func TestMaintenancePoolSetsItsTimeoutsAndChecksTheDialect(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
 	pool, err := sqlstore.NewMaintenancePool(t.Context(), sqlstore.Config{URL: url + "&statement_timeout=5"})
@@ -126,28 +123,27 @@ func TestMaintenancePool(t *testing.T) {
 	}
 	defer wrong.Close()
 	if err := wrong.Ping(t.Context()); !errors.Is(err, sqlstore.ErrMismatch) {
-		t.Errorf("the other dialect: %v", err)
+		t.Errorf("ping with the wrong dialect = %v, want ErrMismatch", err)
 	}
 }
 
-// TestExamplesAreSQL: the statements with example values, which are explained
-// on CockroachDB, are at least statements to PostgreSQL, which is announced as
-// a CockroachDB here. Its plans are not CockroachDB's, and are not read.
-func TestExamplesAreSQL(t *testing.T) {
+// PostgreSQL, announced as CockroachDB, explains the statements. The only expected error is that
+// its plans do not have CockroachDB's format.
+func TestCockroachStatementsAreValidWithSampleValues(t *testing.T) {
 	t.Parallel()
 	_, url := startProxy(t, cleanSchema(t), sqlstore.Cockroach, mitm.Config{})
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
 	if err != nil || len(got.Plans) < 20 || got.ClaimsBytes != -1 {
-		t.Fatalf("%+v, %v", got, err)
+		t.Fatalf("Plans = %+v, %v; want 20 or more plans and no table size", got, err)
 	}
 	for _, p := range got.Plans {
 		if p.Err == nil || !strings.Contains(p.Err.Error(), "not a CockroachDB query plan") {
-			t.Errorf("%s: %v", p.Statement, p.Err)
+			t.Errorf("%s: err = %v, want only the plan's format to be rejected", p.Statement, p.Err)
 		}
 	}
 	seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url}, time.Now)
 	if err != nil || seen.Dialect != sqlstore.Cockroach || seen.VersionMin != "25.2" || seen.Isolation != sqlstore.Serializable {
-		t.Errorf("%+v, %v", seen, err)
+		t.Errorf("Inspect = %+v, %v; want CockroachDB, minimum version 25.2 and serializable", seen, err)
 	}
 }
 
@@ -156,12 +152,12 @@ func TestOpenWarnsOfAReleaseThatCanLoseData(t *testing.T) {
 	for _, d := range dialects {
 		_, url := startProxy(t, cleanSchema(t), d, mitm.Config{})
 		var log strings.Builder
-		s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) {
+		s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) {
 			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		})
 		check(t, s.Close())
 		if warned := strings.Contains(log.String(), "A-162085"); warned != (d == sqlstore.Cockroach) {
-			t.Errorf("%s logged %q", d, &log)
+			t.Errorf("%s logged %q, want advisory A-162085 only for CockroachDB", d, &log)
 		}
 	}
 }

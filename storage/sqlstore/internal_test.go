@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func TestParseURL(t *testing.T) {
+func TestParseURLTakesTheDialectFromTheScheme(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		url  string
@@ -34,12 +34,12 @@ func TestParseURL(t *testing.T) {
 	} {
 		d, as, err := parseURL(c.url)
 		if d != c.want || as != c.as || (err == nil) != (c.want != "") {
-			t.Errorf("%q: %q, %q, %v", c.url, d, as, err)
+			t.Errorf("parseURL(%q) = %q, %q, %v; want %q, %q", c.url, d, as, err, c.want, c.as)
 		}
 	}
 }
 
-func TestParseVersion(t *testing.T) {
+func TestVersionsAreParsedAndComparedByMajorAndMinor(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]version{
 		"15.18 (Debian 15.18-0+deb12u1)": {15, 18},
@@ -58,14 +58,13 @@ func TestParseVersion(t *testing.T) {
 	oldest := version{25, 2}
 	for v, want := range map[version]bool{{25, 1}: false, {25, 2}: true, {24, 9}: false, {26, 0}: true, {}: true} {
 		if v.atLeast(oldest) != want {
-			t.Errorf("%v is at least %v: %t", v, oldest, !want)
+			t.Errorf("%v.atLeast(%v) = %t, want %t", v, oldest, !want, want)
 		}
 	}
 }
 
-// TestClassify holds every code of the table to what is done about it, and to
-// whether anything may have been applied.
-func TestClassify(t *testing.T) {
+// The class decides how the store retries. A statement that was sent may have been applied.
+func TestClassifyReturnsTheErrorClassAndWhetherItWasSent(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -101,9 +100,8 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// TestOutcome: what a call says of itself when it is given up. Nobody above
-// sees a code of the database, or takes its deadline for the caller's.
-func TestOutcome(t *testing.T) {
+// Callers must not see the database's error, or mistake the store's deadline for their own.
+func TestStorageErrorReportsTheOutcomeAndHidesTheCause(t *testing.T) {
 	t.Parallel()
 	cut, bug := io.ErrUnexpectedEOF, &pgconn.PgError{Code: "42601"}
 	for _, c := range []struct {
@@ -120,23 +118,23 @@ func TestOutcome(t *testing.T) {
 		{"a wrong password", storageError(writes, classPermanent, false, notSentError{bug}), storage.ErrUnavailable},
 	} {
 		if !errors.Is(c.err, c.want) {
-			t.Errorf("%s says %v, want %v", c.name, c.err, c.want)
+			t.Errorf("%s: err = %v, want %v", c.name, c.err, c.want)
 		}
 		var pg *pgconn.PgError
 		if errors.As(c.err, &pg) || errors.Is(c.err, context.DeadlineExceeded) || errors.Is(c.err, io.ErrUnexpectedEOF) {
-			t.Errorf("%s shows its cause: %v", c.name, c.err)
+			t.Errorf("%s exposes its cause: %v", c.name, c.err)
 		}
 	}
 	wrong := storageError(reads, classPermanent, true, bug)
 	for _, sentinel := range []error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrDamaged} {
 		if errors.Is(wrong, sentinel) {
-			t.Errorf("a wrong read says %v", wrong)
+			t.Errorf("a read with a syntax error = %v, want none of the storage errors", wrong)
 		}
 	}
 }
 
-// TestShardOf holds the shards still: they are part of every primary key.
-func TestShardOf(t *testing.T) {
+// The shard is part of every stored primary key.
+func TestShardFunctionNeverChanges(t *testing.T) {
 	t.Parallel()
 	var got []int16
 	for _, k := range []claim.Key{
@@ -151,8 +149,7 @@ func TestShardOf(t *testing.T) {
 	}
 }
 
-// TestShardsAreEven: keys that grow are spread, whatever part of them grows.
-func TestShardsAreEven(t *testing.T) {
+func TestSequentialKeysSpreadEvenlyOverShards(t *testing.T) {
 	t.Parallel()
 	for name, event := range map[string]func(i int) string{
 		"numbers":    func(i int) string { return fmt.Sprint(i) },
@@ -167,20 +164,20 @@ func TestShardsAreEven(t *testing.T) {
 		}
 		for shard, c := range count {
 			if c < n/shards*8/10 || c > n/shards*12/10 {
-				t.Errorf("%s: shard %d has %d of %d keys", name, shard, c, n)
+				t.Errorf("%s: shard %d has %d of %d keys, want within 20%% of an even share", name, shard, c, n)
 			}
 		}
 	}
 }
 
-func TestSorted(t *testing.T) {
+func TestSortKeysOrdersByShardAndMapsBackToItems(t *testing.T) {
 	t.Parallel()
 	ids := []claim.Key{{Tenant: 2, Consumer: "b", EventID: "x"}, {Tenant: 1, Consumer: "b", EventID: "y"}, {Tenant: 1, Consumer: "a", EventID: "z"}, {Tenant: 1, Consumer: "a", EventID: "a"}}
 	k := sortKeys(len(ids), func(i int) *claim.Key { return &ids[i] })
 	for p := range ids {
 		i, err := k.item(k.position[p])
 		if err != nil || k.event[p] != ids[i].EventID || k.shard[p] != shardOf(&ids[i]) || k.tenant[p] != int64(ids[i].Tenant) {
-			t.Errorf("place %d is item %d, %v", p, i, err)
+			t.Errorf("position %d maps to item %d, %v; want the item with the same key", p, i, err)
 		}
 		if p > 0 && k.shard[p] < k.shard[p-1] {
 			t.Errorf("shards are not in order: %v", k.shard)
@@ -188,41 +185,40 @@ func TestSorted(t *testing.T) {
 	}
 	for _, n := range []int16{-1, 4} {
 		if _, err := k.item(n); err == nil {
-			t.Errorf("place %d is an item", n)
+			t.Errorf("invalid position %d was accepted", n)
 		}
 	}
 	if some := k.subset([]int{3, 1}); !slices.Equal(some.position, []int16{3, 1}) || some.event[0] != k.event[3] {
-		t.Errorf("only: %+v", some)
+		t.Errorf("subset = %+v, want positions 3 and 1", some)
 	}
 }
 
-// TestCursor: what was changed, cut off or made for something else is refused.
-func TestCursor(t *testing.T) {
+func TestAlteredTruncatedOrForeignCursorIsRejected(t *testing.T) {
 	t.Parallel()
 	p := cursorPos{expiry: 1 << 50, key: claim.Key{Tenant: 1 << 40, Consumer: "c", EventID: strings.Repeat("é", 200)}}
 	b := p.encode(listCursor)
 	if got, err := decodeCursor(listCursor, b); err != nil || got != p {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("decoded cursor = %+v, %v; want %+v", got, err, p)
 	}
 	if _, err := decodeCursor(sweepCursor, b); !errors.Is(err, storage.ErrCursor) {
-		t.Errorf("a list's cursor is a sweep's: %v", err)
+		t.Errorf("list cursor used for a sweep: err = %v, want ErrCursor", err)
 	}
 	for i := range b {
 		bad := slices.Clone(b)
 		bad[i] ^= 1
 		if _, err := decodeCursor(listCursor, bad); !errors.Is(err, storage.ErrCursor) {
-			t.Errorf("with byte %d changed: %v", i, err)
+			t.Errorf("byte %d changed: err = %v, want ErrCursor", i, err)
 		}
 		if i == 0 {
-			continue // no bytes are the beginning
+			continue // an empty cursor is valid and means the start
 		}
 		if _, err := decodeCursor(listCursor, b[:i]); !errors.Is(err, storage.ErrCursor) {
-			t.Errorf("cut off at %d: %v", i, err)
+			t.Errorf("truncated at %d: err = %v, want ErrCursor", i, err)
 		}
 	}
 }
 
-func TestValid(t *testing.T) {
+func TestValidPrefixDropsAnIncompleteCharacter(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{"": "", "abc": "abc", "aé": "aé", "a\xc3": "a", "\xf0\x9f\x8d": "", "é\xf0\x9f": "é"} {
 		if got := validPrefix(in); got != want {
@@ -231,41 +227,41 @@ func TestValid(t *testing.T) {
 	}
 }
 
-// TestRow: a row that is not as expected is refused, and none panics.
-func TestRow(t *testing.T) {
+func TestRowDecoderRejectsMalformedRows(t *testing.T) {
 	t.Parallel()
 	eight := make([]byte, 8)
 	for name, read := range map[string]func(*row){
-		"too few columns":   func(r *row) { r.int8(); r.int8() },
-		"too many":          func(*row) {},
-		"another length":    func(r *row) { r.int2() },
-		"an instant of two": func(r *row) { *r = row{values: [][]byte{{1, 2}}}; r.time() },
-		"months":            func(r *row) { *r = row{values: [][]byte{append(make([]byte, 15), 1)}}; r.interval() },
+		"too few columns":     func(r *row) { r.int8(); r.int8() },
+		"too many":            func(*row) {},
+		"another length":      func(r *row) { r.int2() },
+		"a time of two bytes": func(r *row) { *r = row{values: [][]byte{{1, 2}}}; r.time() },
+		"months":              func(r *row) { *r = row{values: [][]byte{append(make([]byte, 15), 1)}}; r.interval() },
 		"unknown sum": func(r *row) {
-			*r = completed([]byte("short"))
+			*r = completedRow([]byte("short"))
 			r.completion(&claim.Record{State: claim.Completed}, true)
 		},
-		"no sum":              func(r *row) { *r = completed(nil); r.completion(&claim.Record{State: claim.Completed}, true) },
+		"no sum":              func(r *row) { *r = completedRow(nil); r.completion(&claim.Record{State: claim.Completed}, true) },
 		"digests of nonsense": func(r *row) { *r = row{values: [][]byte{{9, 9}}}; r.digests() },
 	} {
 		r := row{values: [][]byte{eight}}
 		read(&r)
 		if err := r.end(); !errors.Is(err, errRow) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: err = %v, want errRow", name, err)
 		}
 	}
+	// A valid row: one second after 2000-01-01, NULL, and an interval of two days and 5 µs.
 	r := row{values: [][]byte{binary.BigEndian.AppendUint64(nil, 1_000_000), nil, slices.Concat(binary.BigEndian.AppendUint64(nil, 5), []byte{0, 0, 0, 2, 0, 0, 0, 0})}}
 	if at, none, d := r.time(), r.time(), r.interval(); at != epoch2000+1_000_000 || none != 0 || d != 48*time.Hour+5*time.Microsecond || r.end() != nil {
-		t.Errorf("%v, %v, %v, %v", at, none, d, r.end())
+		t.Errorf("decoded %v, %v, %v, %v; want the three values and no error", at, none, d, r.end())
 	}
 }
 
-func completed(sum []byte) row {
+func completedRow(sum []byte) row {
 	two := []byte{0, 1}
 	return row{values: [][]byte{two, two, nil, nil, sum, nil, make([]byte, 8)}}
 }
 
-func TestConfig(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	t.Parallel()
 	_, err := Config{Isolation: "snapshot", Conns: -1, CallTimeout: -1}.withDefaults()
 	for _, want := range []string{"URL", "snapshot", "Conns", "CallTimeout"} {
@@ -274,28 +270,28 @@ func TestConfig(t *testing.T) {
 		}
 	}
 	if _, err := Open(context.Background(), Config{URL: "postgres:///y?default_query_exec_mode=simple_protocol&host=" + t.TempDir()}); !errors.Is(err, ErrMismatch) {
-		t.Errorf("the simple protocol: %v", err)
+		t.Errorf("Open with the simple protocol = %v, want ErrMismatch", err)
 	}
 }
 
-// TestTrust: every disappointment doubles how many batches are not taken for
-// fresh, up to a bound, and as many that were fresh make it forgotten.
-func TestTrust(t *testing.T) {
+// Each failed optimistic insert doubles the number of batches that skip it, up to a limit. As many
+// successes as the current backoff reset it.
+func TestOptimisticBackoffDoublesAndResetsAfterSuccesses(t *testing.T) {
 	t.Parallel()
 	var s optimisticBackoff
-	careful := func() (n int) {
+	skippedBatches := func() (n int) {
 		for ; !s.allow(); n++ {
 		}
 		return n
 	}
-	if got := careful(); got != 0 {
-		t.Errorf("at first %d batches are not trusted", got)
+	if got := skippedBatches(); got != 0 {
+		t.Errorf("initial backoff = %d batches, want 0", got)
 	}
 	want := backoffBatchesMin
 	for range 20 {
 		s.record(false)
-		if got := careful(); got != want {
-			t.Fatalf("%d batches are not trusted, want %d", got, want)
+		if got := skippedBatches(); got != want {
+			t.Fatalf("backoff = %d batches, want %d", got, want)
 		}
 		want = min(2*want, backoffBatchesMax)
 	}
@@ -303,14 +299,14 @@ func TestTrust(t *testing.T) {
 		s.record(true)
 	}
 	s.record(false)
-	if got := careful(); got != want {
-		t.Errorf("too few good ones made it forget: %d, want %d", got, want)
+	if got := skippedBatches(); got != want {
+		t.Errorf("backoff after too few successes = %d, want %d", got, want)
 	}
 	for range want {
 		s.record(true)
 	}
 	s.record(false)
-	if got := careful(); got != backoffBatchesMin {
-		t.Errorf("enough good ones did not: %d, want %d", got, backoffBatchesMin)
+	if got := skippedBatches(); got != backoffBatchesMin {
+		t.Errorf("backoff after enough successes = %d, want %d", got, backoffBatchesMin)
 	}
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// abandon grants one lease under REGRANT and one under HOLD, and returns their records.
-func abandon(t *testing.T, s storage.Store, event string) []claim.Record {
+// grantUnderBothPolicies grants one lease under REGRANT and one under HOLD, and returns their records.
+func grantUnderBothPolicies(t *testing.T, s storage.Store, event string) []claim.Record {
 	t.Helper()
 	found, err := s.InsertOrGet(t.Context(), []claim.Request{
 		matrixRequest(claim.Key{Tenant: 1, Consumer: "regrant", EventID: event}, 1),
-		matrixRequest(claim.Key{Tenant: 1, Consumer: "hold", EventID: event}, 1, held),
+		matrixRequest(claim.Key{Tenant: 1, Consumer: "hold", EventID: event}, 1, withHoldPolicy),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -71,87 +71,89 @@ func cloneLeases(t *testing.T, url string, n int) {
 	t.Helper()
 	const sql = `INSERT INTO claims SELECT other.* FROM claims AS c, generate_series(1, $1::INT4) AS g, jsonb_populate_record(c,
 		jsonb_build_object('event_id', c.event_id || '-' || g, 'lease_until', c.lease_until + g * INTERVAL '1 ms')) AS other`
-	if _, err := newSession(t, url).Exec(t.Context(), sql, n); err != nil {
+	if _, err := newSQLSession(t, url).Exec(t.Context(), sql, n); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// newServer opens another store behind a CockroachDB lane's proxy.
-func (l *lane) newServer(t *testing.T, clock *storagetest.Clock) *sqlstore.Store {
+// newServer opens another store behind the fixture's CockroachDB proxy.
+func (l *faultFixture) newServer(t *testing.T, clock *storagetest.Clock) *sqlstore.Store {
 	t.Helper()
 	url, err := l.proxy.URL(l.url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return open(t, "cockroach"+strings.TrimPrefix(url, "postgres"), clock, time.Hour, nil)
+	return openStore(t, "cockroach"+strings.TrimPrefix(url, "postgres"), clock, time.Hour, nil)
 }
 
-func TestLeaseGapMissesNothing(t *testing.T) {
+// A lease gap is a past range of lease expiry times that was already scanned. On CockroachDB readers
+// skip it to avoid tombstones, except for the listed times at which an expired lease remains.
+func TestLeaseGapMissesNoExpiredLease(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Cockroach)
+	l := newFaultFixture(t, sqlstore.Cockroach)
 	for i, wait := range []time.Duration{matrixLease, time.Minute, 10 * time.Minute, 5 * time.Hour, 8 * time.Hour, time.Minute, 48 * time.Hour} {
-		abandon(t, l.direct, fmt.Sprint(i)) // like an older server, this store keeps no gaps
+		grantUnderBothPolicies(t, l.direct, fmt.Sprint(i)) // like an older server, this store keeps no gaps
 		l.clock.Advance(wait)
-		wantExpired(t, l.patient, i+1)
+		wantExpired(t, l.proxied, i+1)
 	}
 }
 
-// Rows that are planted in a scanned range stand in for tombstones: a reader that steps over the
-// range returns them.
-func TestLeaseGapIsSkipped(t *testing.T) {
+// Rows planted in a scanned range stand in for tombstones: only a reader that scans the range
+// again returns them.
+func TestLeaseGapIsSkippedUntilItsPeriodicRescan(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Cockroach)
-	abandon(t, l.direct, "a")
+	l := newFaultFixture(t, sqlstore.Cockroach)
+	grantUnderBothPolicies(t, l.direct, "a")
 	l.clock.Advance(4 * time.Hour)
-	if _, err := tallyUnfinished(t.Context(), l.patient, claim.Record{}); err != nil {
+	if _, err := tallyUnfinished(t.Context(), l.proxied, claim.Record{}); err != nil {
 		t.Fatal(err)
 	}
 	cloneLeases(t, l.url, 3)
 	l.clock.Advance(time.Minute)
 	wantExpired(t, l.newServer(t, l.clock), 1)
 	l.clock.Advance(8 * time.Hour) // no range is skipped for more than 12 hours
-	wantExpired(t, l.patient, 4)
+	wantExpired(t, l.proxied, 4)
 }
 
-func TestLeaseGapWithTooManyExceptions(t *testing.T) {
+func TestFullLeaseGapStillFindsEveryExpiredLease(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Cockroach)
-	abandon(t, l.direct, "a")
+	l := newFaultFixture(t, sqlstore.Cockroach)
+	grantUnderBothPolicies(t, l.direct, "a")
 	cloneLeases(t, l.url, sqlstore.GapExceptionsMax+5)
 	l.clock.Advance(time.Hour)
-	wantExpired(t, l.patient, sqlstore.GapExceptionsMax+6)
+	wantExpired(t, l.proxied, sqlstore.GapExceptionsMax+6)
 }
 
-func TestLeaseGapAndLeasesInThePast(t *testing.T) {
+func TestLeaseGapFindsLeasesWrittenInThePast(t *testing.T) {
 	t.Parallel()
-	for name, write := range map[string]func(*testing.T, *lane){
-		"a slow write": func(t *testing.T, l *lane) {
+	for name, write := range map[string]func(*testing.T, *faultFixture){
+		"a slow write": func(t *testing.T, l *faultFixture) {
 			t.Helper()
-			abandon(t, l.newServer(t, storagetest.NewClock(l.clock.Now().Add(-matrixLease-time.Minute))), "b")
+			grantUnderBothPolicies(t, l.newServer(t, storagetest.NewClock(l.clock.Now().Add(-matrixLease-time.Minute))), "b")
 		},
-		"the clock steps back": func(t *testing.T, l *lane) {
+		"the clock steps back": func(t *testing.T, l *faultFixture) {
 			t.Helper()
 			earlier := l.newServer(t, storagetest.NewClock(l.clock.Now().Add(-10*time.Minute)))
 			wantExpired(t, earlier, 1)
-			abandon(t, earlier, "b")
+			grantUnderBothPolicies(t, earlier, "b")
 		},
-		"an import": func(t *testing.T, l *lane) {
+		"an import": func(t *testing.T, l *faultFixture) {
 			t.Helper()
 			source := storagetest.NewModel(func() time.Time { return l.clock.Now().Add(-10 * time.Minute) }, time.Hour)
 			target := sqlstore.CopyStore{Store: l.newServer(t, l.clock)}
-			if err := target.Import(t.Context(), &transfer.Batch{Records: abandon(t, source, "b")}, nil, []byte("mark")); err != nil {
+			if err := target.Import(t.Context(), &transfer.Batch{Records: grantUnderBothPolicies(t, source, "b")}, nil, []byte("mark")); err != nil {
 				t.Fatal(err)
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newLane(t, sqlstore.Cockroach)
-			abandon(t, l.direct, "a")
+			l := newFaultFixture(t, sqlstore.Cockroach)
+			grantUnderBothPolicies(t, l.direct, "a")
 			l.clock.Advance(time.Hour)
-			wantExpired(t, l.patient, 1)
+			wantExpired(t, l.proxied, 1)
 			write(t, l)
-			wantExpired(t, l.patient, 2)
+			wantExpired(t, l.proxied, 2)
 		})
 	}
 }

@@ -14,20 +14,22 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// haystack copies a record. Those after the 1000th whose number is a multiple of $2 have two
-// attempts. Every tenth number also has a record of another tenant.
-const haystack = `
+// copyRecordSQL copies a record $1 times. Copies after the 1000th whose number is a multiple of $2
+// have two attempts, and so match the search. Every tenth number also has a record of another tenant.
+const copyRecordSQL = `
 INSERT INTO claims
 SELECT other.*
 FROM claims AS c CROSS JOIN generate_series(1, $1::INT4) AS g CROSS JOIN generate_series(1, CASE g % 10 WHEN 0 THEN 2 ELSE 1 END) AS tenant
   CROSS JOIN LATERAL jsonb_populate_record(c, jsonb_build_object('shard', g % 16, 'tenant_id', tenant, 'event_id', lpad(g::TEXT, 5, '0'),
     'attempt', CASE WHEN g > 1000 AND g % $2::INT4 = 0 THEN 2 ELSE 1 END)) AS other`
 
+// A filtered list that is still paging after a second starts one background table scan, unless the
+// prefix is narrow or another server is scanning. Either way it returns exactly the matches.
 func TestLongSearchScansTheTable(t *testing.T) {
 	t.Parallel()
 	const records = 5000
 	for name, c := range map[string]struct {
-		every, pagesMax int
+		every, pagesMax int // the spacing of matches, and the limit on further pages
 		prefix          string
 		lockedTable     string // another server is scanning it
 		scans           bool
@@ -42,14 +44,14 @@ func TestLongSearchScansTheTable(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			// A reused table may have so many empty pages that a scan would not pay.
-			url, clock := ownSchema(t), storagetest.NewClock(storagetest.Start)
-			s := open(t, url, clock, time.Hour, nil)
-			must(t.Context(), t, s, []claim.Request{matrixRequest(matrixKeys[0], 1)}, storage.Store.InsertOrGet)
-			if _, err := newSession(t, url).Exec(t.Context(), haystack, records, c.every); err != nil {
+			url, clock := dedicatedSchema(t), storagetest.NewClock(storagetest.Start)
+			s := openStore(t, url, clock, time.Hour, nil)
+			mustApply(t.Context(), t, s, []claim.Request{matrixRequest(matrixKeys[0], 1)}, storage.Store.InsertOrGet)
+			if _, err := newSQLSession(t, url).Exec(t.Context(), copyRecordSQL, records, c.every); err != nil {
 				t.Fatal(err)
 			}
 			if c.lockedTable != "" {
-				newSession(t, url).run(fmt.Sprintf("SELECT pg_advisory_lock(%d, '%s'::REGCLASS::INT4)", sqlstore.TableScanLock, c.lockedTable))
+				newSQLSession(t, url).run(fmt.Sprintf("SELECT pg_advisory_lock(%d, '%s'::REGCLASS::INT4)", sqlstore.TableScanLock, c.lockedTable))
 			}
 			l := storage.List{
 				Tenant: 1, Consumer: "c", Prefix: c.prefix, Limit: storage.ListLimitMax, Filter: storage.ListFilter{AttemptsMin: 2}, ScanLimit: 16,
@@ -76,7 +78,7 @@ func TestLongSearchScansTheTable(t *testing.T) {
 			other := l
 			other.Filter.AttemptsMin = 1
 			if page, err := s.List(t.Context(), other); err != nil || len(page.Records) == 0 || page.Records[0].Attempt != 1 {
-				t.Fatalf("another search got %d records of the wrong kind, %v", len(page.Records), err)
+				t.Fatalf("a search with another filter got %d records, %v; want its own matches, not the scan's", len(page.Records), err)
 			}
 			for pages := 0; l.Cursor != nil; pages++ {
 				if next(); pages == c.pagesMax {

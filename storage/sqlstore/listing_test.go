@@ -17,14 +17,13 @@ import (
 
 const (
 	listedKeys = 240
-	// listedPages bounds a list: one that goes on is wrong.
-	listedPages = 400
+	// listPagesMax stops a list that never ends.
+	listPagesMax = 400
 )
 
-// listed returns all that a list finds, page by page.
-func listed(ctx context.Context, s storage.Store, l storage.List) ([]claim.Record, error) {
+func listAllPages(ctx context.Context, s storage.Store, l storage.List) ([]claim.Record, error) {
 	var all []claim.Record
-	for range listedPages {
+	for range listPagesMax {
 		page, err := s.List(ctx, l)
 		if err != nil {
 			return nil, err
@@ -37,19 +36,18 @@ func listed(ctx context.Context, s storage.Store, l storage.List) ([]claim.Recor
 			return all, nil
 		}
 	}
-	return nil, fmt.Errorf("no end after %d pages with %d records", listedPages, len(all))
+	return nil, fmt.Errorf("no end after %d pages with %d records", listPagesMax, len(all))
 }
 
-// sameList demands what the model lists, in its order.
-func sameList(t *testing.T, s, model storage.Store, l storage.List) {
+func wantSameListAsModel(t *testing.T, s, model storage.Store, l storage.List) {
 	t.Helper()
-	got, err := listed(t.Context(), s, l)
+	got, err := listAllPages(t.Context(), s, l)
 	if err != nil {
 		t.Fatalf("%#v: %v", l, err)
 	}
 	whole := l
 	whole.Limit = storage.ListLimitMax // the model sorts all its keys for each page
-	want, err := listed(t.Context(), model, whole)
+	want, err := listAllPages(t.Context(), model, whole)
 	if err != nil {
 		t.Fatalf("%#v: the model: %v", l, err)
 	}
@@ -63,12 +61,11 @@ func sameList(t *testing.T, s, model storage.Store, l storage.List) {
 	}
 }
 
-// listedKey spreads keys over tenants, consumers and beginnings of different
-// lengths in bytes.
+// listedKey spreads keys over tenants, consumers and prefixes of different byte lengths.
 func listedKey(i int) claim.Key {
 	consumers := []string{"a", "ab", "b", "b", "b", "é"}
-	begins := []string{"", "x", "x/", "é", "éa", "日", "\U0001F600"}
-	k := claim.Key{Tenant: 1, Consumer: consumers[i%len(consumers)], EventID: fmt.Sprintf("%s%d", begins[i%len(begins)], i*7919%1000)}
+	prefixes := []string{"", "x", "x/", "é", "éa", "日", "\U0001F600"}
+	k := claim.Key{Tenant: 1, Consumer: consumers[i%len(consumers)], EventID: fmt.Sprintf("%s%d", prefixes[i%len(prefixes)], i*7919%1000)}
 	if i%16 == 0 {
 		k.Tenant = 2
 	}
@@ -85,7 +82,7 @@ func fillList(t *testing.T, s storage.Store, clock *storagetest.Clock) {
 		r.Policy.Hold = i%5 == 4
 		reqs = append(reqs, r)
 	}
-	must(ctx, t, s, reqs, storage.Store.InsertOrGet)
+	mustApply(ctx, t, s, reqs, storage.Store.InsertOrGet)
 	clock.Advance(time.Second)
 	var ids []claim.Key
 	for i := range reqs {
@@ -99,10 +96,10 @@ func fillList(t *testing.T, s storage.Store, clock *storagetest.Clock) {
 	var swaps []claim.Swap
 	for i := range found {
 		rec := &found[i].Record
-		tr := claim.Transition{Kind: claim.Complete, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Completion: small()}
+		tr := claim.Transition{Kind: claim.Complete, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Completion: smallResult()}
 		switch i % 5 {
 		case 0:
-			tr.Completion = large()
+			tr.Completion = largeResult()
 			ts = append(ts, tr)
 		case 1, 2:
 			tr.Kind = claim.Release
@@ -114,21 +111,20 @@ func fillList(t *testing.T, s storage.Store, clock *storagetest.Clock) {
 			}
 		}
 	}
-	must(ctx, t, s, ts, storage.Store.Transition)
-	must(ctx, t, s, swaps, storage.Store.Replace)
+	mustApply(ctx, t, s, ts, storage.Store.Transition)
+	mustApply(ctx, t, s, swaps, storage.Store.Replace)
 	clock.Advance(matrixLease) // now those under HOLD are in doubt
 }
 
-// TestListsLikeTheModel: every list, in pages of every size, is the model's.
-func TestListsLikeTheModel(t *testing.T) {
+func TestListMatchesTheModelAtEveryPageSize(t *testing.T) {
 	t.Parallel()
 	clock := storagetest.NewClock(storagetest.Start)
-	s, model := open(t, cleanSchema(t), clock, time.Hour, nil), storagetest.NewModel(clock.Now, time.Hour)
+	s, model := openStore(t, cleanSchema(t), clock, time.Hour, nil), storagetest.NewModel(clock.Now, time.Hour)
 	for _, each := range []storage.Store{s, model} {
 		clock.Set(storagetest.Start)
 		fillList(t, each, clock)
 	}
-	all, err := listed(t.Context(), model, storage.List{Tenant: 1, Limit: storage.ListLimitMax})
+	all, err := listAllPages(t.Context(), model, storage.List{Tenant: 1, Limit: storage.ListLimitMax})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +133,7 @@ func TestListsLikeTheModel(t *testing.T) {
 		states[all[i].Effective(claim.FromTime(clock.Now()))]++
 	}
 	if len(states) != 5 {
-		t.Fatalf("the records are in the states %v", states)
+		t.Fatalf("records by state = %v, want all five states", states)
 	}
 	for limit := 1; limit <= 20; limit++ {
 		if !soak() && limit > 3 && limit%5 != 0 {
@@ -156,7 +152,7 @@ func TestListsLikeTheModel(t *testing.T) {
 			{Consumer: "a", Prefix: "\xe6\x97"},
 		} {
 			l.Tenant, l.Limit = 1, limit
-			sameList(t, s, model, l)
+			wantSameListAsModel(t, s, model, l)
 		}
 	}
 	// With 1 every list of leases walks the primary key, and with 60 only some do.
@@ -169,17 +165,17 @@ func TestListsLikeTheModel(t *testing.T) {
 			{Consumer: "a", Prefix: "\xe6\x97", States: []claim.State{claim.Released, claim.InProgress}},
 		} {
 			l.Tenant, l.Limit = 1, 7
-			sameList(t, s, model, l)
+			wantSameListAsModel(t, s, model, l)
 		}
 	}
 }
 
 const (
-	// crowdedKeys are records of the same consumer that no prefix or filter here
-	// finds: in each of two shards more than one page looks at, and not as many in both.
-	crowdedKeys  = 1400
-	prefixedKeys = 40 // that begin alike
-	crowded      = `
+	// fillerKeys records of the same consumer match no prefix or filter here. They fill two shards
+	// unevenly, each with more rows than one page examines.
+	fillerKeys      = 1400
+	prefixedKeys    = 40 // per prefix
+	insertFillerSQL = `
 INSERT INTO claims
 SELECT other.*
 FROM claims AS c CROSS JOIN generate_series(1, $1::INT4) AS g
@@ -187,45 +183,43 @@ FROM claims AS c CROSS JOIN generate_series(1, $1::INT4) AS g
 WHERE c.event_id = 'a0'`
 )
 
-// TestPrefixWithinACharacter: a prefix is bytes. One that ends within a
-// character finds what begins with it, however much else is looked at before.
-func TestPrefixWithinACharacter(t *testing.T) {
+// A prefix is a byte string. Its matches are found however many other rows come first.
+func TestListPrefixMayEndInsideAUTF8Character(t *testing.T) {
 	t.Parallel()
 	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
-	s, model := open(t, url, clock, time.Hour, nil), storagetest.NewModel(clock.Now, time.Hour)
+	s, model := openStore(t, url, clock, time.Hour, nil), storagetest.NewModel(clock.Now, time.Hour)
 	for _, each := range []storage.Store{s, model} {
-		for _, begin := range []string{"a%d", "zé%d", "é%d", "è%d", "日%d", "ÿ%d"} {
+		for _, format := range []string{"a%d", "zé%d", "é%d", "è%d", "日%d", "ÿ%d"} {
 			var reqs []claim.Request
 			for i := range prefixedKeys {
-				r := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: fmt.Sprintf(begin, i)}, 1)
+				r := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: fmt.Sprintf(format, i)}, 1)
 				if i%3 == 1 {
-					r.Record = small()
+					r.Record = smallResult()
 				}
 				reqs = append(reqs, r)
 			}
-			must(t.Context(), t, each, reqs, storage.Store.InsertOrGet)
+			mustApply(t.Context(), t, each, reqs, storage.Store.InsertOrGet)
 		}
 	}
-	if _, err := newSession(t, url).Exec(t.Context(), crowded, crowdedKeys); err != nil {
+	if _, err := newSQLSession(t, url).Exec(t.Context(), insertFillerSQL, fillerKeys); err != nil {
 		t.Fatal(err)
 	}
 	for _, prefix := range []string{"\xc3", "z\xc3", "\xe6", "\xe6\x97", "\xe6\x97\xa5", "\xff", "é\xc3", "a1\xf0\x9f"} {
 		for _, limit := range []int{1, 7, storage.ListLimitMax} {
-			sameList(t, s, model, storage.List{Tenant: 1, Consumer: "c", Prefix: prefix, Limit: limit})
+			wantSameListAsModel(t, s, model, storage.List{Tenant: 1, Consumer: "c", Prefix: prefix, Limit: limit})
 		}
 	}
-	sameList(t, s, model, storage.List{Tenant: 1, States: []claim.State{claim.Completed}, Limit: 7})
-	sameList(t, s, model, storage.List{Tenant: 1, Consumer: "c", Prefix: "é", States: []claim.State{claim.Completed}, Limit: 7})
+	wantSameListAsModel(t, s, model, storage.List{Tenant: 1, States: []claim.State{claim.Completed}, Limit: 7})
+	wantSameListAsModel(t, s, model, storage.List{Tenant: 1, Consumer: "c", Prefix: "é", States: []claim.State{claim.Completed}, Limit: 7})
 	for _, limit := range []int{100, storage.ListLimitMax} {
-		wholeList(t, s, storage.List{Tenant: 1, Limit: limit}, crowdedKeys+6*prefixedKeys)
+		wantCompleteOrderedList(t, s, storage.List{Tenant: 1, Limit: limit}, fillerKeys+6*prefixedKeys)
 	}
 }
 
-// wholeList demands so many records, each once and in order, of a list over
-// shards that are not even.
-func wholeList(t *testing.T, s storage.Store, l storage.List, want int) {
+// wantCompleteOrderedList checks that a list returns want records, each once and in order.
+func wantCompleteOrderedList(t *testing.T, s storage.Store, l storage.List, want int) {
 	t.Helper()
-	all, err := listed(t.Context(), s, l)
+	all, err := listAllPages(t.Context(), s, l)
 	if err != nil || len(all) != want {
 		t.Fatalf("%#v: %d records, want %d (%v)", l, len(all), want, err)
 	}

@@ -27,8 +27,8 @@ import (
 
 func shortLockTimeout(c *sqlstore.Config) { c.LockTimeout = 20 * time.Millisecond }
 
-// requestsOf returns 12 claims spread over some tenants. The first is for event e0.
-func requestsOf(tenants int) (reqs []claim.Request) {
+// twelveClaims spreads its claims over the given number of tenants. The first is for event e0.
+func twelveClaims(tenants int) (reqs []claim.Request) {
 	for i := range 12 {
 		reqs = append(reqs, matrixRequest(claim.Key{Tenant: claim.TenantID(1 + i%tenants), Consumer: "c", EventID: fmt.Sprint("e", i)}, 1))
 	}
@@ -43,7 +43,7 @@ func wantOnlyFirstBusy(t *testing.T, found []storage.Found, err error, state cla
 	}
 	for i := 1; i < len(found); i++ {
 		if found[i].Err != nil || found[i].Record.State != state {
-			t.Errorf("item %d: %v, %v", i, found[i].Record.State, found[i].Err)
+			t.Errorf("item %d = %v, %v; want %v", i, found[i].Record.State, found[i].Err, state)
 		}
 	}
 }
@@ -53,13 +53,13 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 	for _, d := range dialects {
 		t.Run(string(d), func(t *testing.T) {
 			t.Parallel()
-			l, ctx := newLane(t, d), t.Context()
+			l, ctx := newFaultFixture(t, d), t.Context()
 			url, err := l.proxy.URL(l.url)
 			check(t, err)
-			s := open(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
-			grants, err := recordsOf(s.InsertOrGet(ctx, requestsOf(3)))
+			s := openStore(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
+			grants, err := recordsOf(s.InsertOrGet(ctx, twelveClaims(3)))
 			check(t, err)
-			holder := newSession(t, l.url)
+			holder := newSQLSession(t, l.url)
 			holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 
 			var retries []claim.Swap
@@ -67,29 +67,29 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 			for i := range grants {
 				g := &grants[i]
 				retries = append(retries, claim.NewSwap(claim.ResolveRetry, g, nil))
-				completions = append(completions, claim.Transition{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: small()})
+				completions = append(completions, claim.Transition{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: smallResult()})
 			}
 			found, err := s.Replace(ctx, retries)
 			wantOnlyFirstBusy(t, found, err, claim.Released)
 			found, err = s.Transition(ctx, completions)
 			wantOnlyFirstBusy(t, found, err, claim.Completed)
-			tries := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, sqlstore.Words("complete", d)) })
+			tries := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, sqlstore.StatementSQL("complete", d)) })
 			if tries != 1 {
 				t.Errorf("%d tries: the batch waited for a lock that the store knew about", tries)
 			}
 
 			l.proxy.Refusing(true)
 			l.proxy.Cut()
-			if found, err = s.InsertOrGet(ctx, requestsOf(3)); err == nil {
+			if found, err = s.InsertOrGet(ctx, twelveClaims(3)); err == nil {
 				err = found[1].Err
 			}
 			if err == nil || errors.Is(err, storage.ErrBusy) {
-				t.Errorf("another tenant's key in an outage: %v", err)
+				t.Errorf("another tenant's key in an outage: err = %v, want an error other than ErrBusy", err)
 			}
 			l.proxy.Refusing(false)
 
 			holder.run("ROLLBACK")
-			must(ctx, t, s, completions, storage.Store.Transition)
+			mustApply(ctx, t, s, completions, storage.Store.Transition)
 		})
 	}
 }
@@ -97,17 +97,17 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 func TestAnUncommittedInsertFailsOnlyItsOwnItem(t *testing.T) {
 	t.Parallel()
 	for _, tenants := range []int{1, 3} {
-		url, reqs := cleanSchema(t), requestsOf(tenants)
-		s := open(t, url, nil, time.Hour, shortLockTimeout)
-		must(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
-		newSession(t, url).run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
+		url, reqs := cleanSchema(t), twelveClaims(tenants)
+		s := openStore(t, url, nil, time.Hour, shortLockTimeout)
+		mustApply(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
+		newSQLSession(t, url).run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
 		found, err := s.InsertOrGet(t.Context(), reqs)
 		wantOnlyFirstBusy(t, found, err, claim.InProgress)
 	}
 }
 
 // The store's own lock timeout is far away, so a call that waited for it would fail the test.
-func TestABriefCallFailsOnlyTheLockedTenant(t *testing.T) {
+func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 	t.Parallel()
 	for name, lock := range map[string][]string{
 		"row lock": {"BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE"},
@@ -117,13 +117,13 @@ func TestABriefCallFailsOnlyTheLockedTenant(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url, reqs := cleanSchema(t), requestsOf(3)
-			s := open(t, url, nil, time.Hour, nil)
+			url, reqs := cleanSchema(t), twelveClaims(3)
+			s := openStore(t, url, nil, time.Hour, nil)
 			grants, err := recordsOf(s.InsertOrGet(t.Context(), reqs))
 			check(t, err)
 			var completions []claim.Transition
 			for _, g := range grants {
-				completions = append(completions, claim.Transition{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: small()})
+				completions = append(completions, claim.Transition{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: smallResult()})
 			}
 			call := func(ctx context.Context) ([]storage.Found, error) {
 				if name == "insert" {
@@ -131,20 +131,20 @@ func TestABriefCallFailsOnlyTheLockedTenant(t *testing.T) {
 				}
 				return s.Transition(ctx, completions)
 			}
-			holder := newSession(t, url)
+			holder := newSQLSession(t, url)
 			holder.run(lock...)
 			found, err := call(lockwait.Brief(t.Context()))
 			check(t, err)
 			for i := range found {
 				if err := found[i].Err; i == 0 && !errors.Is(err, lockwait.ErrLocked) || reqs[i].Key.Tenant != 1 && err != nil {
-					t.Errorf("item %d: %v", i, err)
+					t.Errorf("item %d: err = %v, want ErrLocked for item 0 and no error for other tenants", i, err)
 				}
 			}
 
 			// The retry must still wait for the lock.
 			var retry sync.WaitGroup
 			retry.Go(func() { _, err = recordsOf(call(t.Context())) })
-			newSession(t, url).waited(holder)
+			newSQLSession(t, url).awaitBlockedBy(holder)
 			holder.run("ROLLBACK")
 			retry.Wait()
 			check(t, err)
@@ -154,17 +154,17 @@ func TestABriefCallFailsOnlyTheLockedTenant(t *testing.T) {
 
 func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
 	t.Parallel()
-	l, reqs := newLane(t, sqlstore.Postgres), requestsOf(1)
+	l, reqs := newFaultFixture(t, sqlstore.Postgres), twelveClaims(1)
 	url, err := l.proxy.URL(l.url)
 	check(t, err)
-	s := open(t, url, l.clock, matrixGrace, shortLockTimeout)
-	s.Trust(false)
-	must(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
-	holder := newSession(t, l.url)
+	s := openStore(t, url, l.clock, matrixGrace, shortLockTimeout)
+	s.SetOptimistic(false)
+	mustApply(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
+	holder := newSQLSession(t, l.url)
 	holder.run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
 	tries := func() int {
 		inserts := func(trip mitm.Trip) bool {
-			return slices.Contains(trip.SQL, sqlstore.Words("insert", sqlstore.Postgres))
+			return slices.Contains(trip.SQL, sqlstore.StatementSQL("insert", sqlstore.Postgres))
 		}
 		before := l.proxy.Count(inserts)
 		found, err := s.InsertOrGet(t.Context(), reqs)
@@ -175,7 +175,7 @@ func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
 		t.Errorf("%d and then %d tries; want one for the locked key and one for the rest", first, second)
 	}
 	holder.run("ROLLBACK")
-	must(t.Context(), t, s, reqs, storage.Store.InsertOrGet)
+	mustApply(t.Context(), t, s, reqs, storage.Store.InsertOrGet)
 }
 
 func TestSweepSkipsALockedRow(t *testing.T) {
@@ -185,10 +185,10 @@ func TestSweepSkipsALockedRow(t *testing.T) {
 			t.Parallel()
 			direct, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
 			proxy, url := startProxy(t, direct, d, mitm.Config{})
-			s := open(t, url, clock, matrixGrace, shortLockTimeout)
-			must(t.Context(), t, s, requestsOf(3), storage.Store.InsertOrGet)
+			s := openStore(t, url, clock, matrixGrace, shortLockTimeout)
+			mustApply(t.Context(), t, s, twelveClaims(3), storage.Store.InsertOrGet)
 			clock.Advance(time.Hour)
-			holder := newSession(t, direct)
+			holder := newSQLSession(t, direct)
 			holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 			for _, want := range []int{11, 0} {
 				if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != want {
@@ -224,17 +224,17 @@ func TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey(t *testing.T) {
 				}
 				return mitm.Fault{}
 			}})
-			s := open(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, func(c *sqlstore.Config) {
+			s := openStore(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, func(c *sqlstore.Config) {
 				shortLockTimeout(c)
 				c.Retries = 2
 			})
-			grants, err := recordsOf(s.InsertOrGet(t.Context(), requestsOf(3)))
+			grants, err := recordsOf(s.InsertOrGet(t.Context(), twelveClaims(3)))
 			check(t, err)
 			var retries []claim.Swap
 			for i := range grants {
 				retries = append(retries, claim.NewSwap(claim.ResolveRetry, &grants[i], nil))
 			}
-			newSession(t, direct).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+			newSQLSession(t, direct).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 			found, err := s.Replace(t.Context(), retries)
 			wantOnlyFirstBusy(t, found, err, claim.Released)
 			if proxy.Count(func(trip mitm.Trip) bool { return searches(trip) && atHighPriority(trip) }) == 0 {
@@ -247,7 +247,7 @@ func TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey(t *testing.T) {
 // The deadline usually ends a series of lost races in the middle of a try.
 func TestADeadlineAfterLostRacesIsNotAnOutage(t *testing.T) {
 	t.Parallel()
-	s := open(t, cleanSchema(t), nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 1 })
+	s := openStore(t, cleanSchema(t), nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 1 })
 	failures := []error{&pgconn.PgError{Code: "40001"}, context.DeadlineExceeded}
 	err := s.Transact(t.Context(), func(context.Context, pgx.Tx) (err error) {
 		err, failures = failures[0], failures[1:]
@@ -266,7 +266,7 @@ func directAndPooled(t *testing.T, pooled bool) (direct, second string) {
 		return direct, direct
 	}
 	server := testdb.Private(t, pgtest.Config{})
-	check(t, migrated(t.Context(), server.URL()))
+	check(t, migrateUp(t.Context(), server.URL()))
 	return server.URL(), newPooler(t, server).URL(server.URL())
 }
 
@@ -285,13 +285,13 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			t.Parallel()
 			url, holderURL := directAndPooled(t, tc.pooled)
 			ctx, clock := t.Context(), storagetest.NewClock(storagetest.Start)
-			s := open(t, holderURL, clock, matrixGrace, func(c *sqlstore.Config) { shortLockTimeout(c); c.Conns = 1 })
-			other := open(t, url, clock, matrixGrace, nil)
+			s := openStore(t, holderURL, clock, matrixGrace, func(c *sqlstore.Config) { shortLockTimeout(c); c.Conns = 1 })
+			other := openStore(t, url, clock, matrixGrace, nil)
 			const completing, extending, releasing, silent, dead, earlier = 0, 1, 2, 3, 4, 5
-			grants, err := recordsOf(other.InsertOrGet(ctx, requestsOf(1)[:6]))
+			grants, err := recordsOf(other.InsertOrGet(ctx, twelveClaims(1)[:6]))
 			check(t, err)
 			transition := func(kind claim.TransitionKind, i int) claim.Transition {
-				return claim.Transition{Kind: kind, Key: grants[i].Key, Attempt: grants[i].AttemptID, Fence: grants[i].Fence, Completion: small(), Lease: matrixLease}
+				return claim.Transition{Kind: kind, Key: grants[i].Key, Attempt: grants[i].AttemptID, Fence: grants[i].Fence, Completion: smallResult(), Lease: matrixLease}
 			}
 			takeOver := func(i int) storage.Found {
 				t.Helper()
@@ -303,7 +303,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 				t.Helper()
 				for _, i := range events {
 					if found := takeOver(i); !errors.Is(found.Err, storage.ErrBusy) {
-						t.Fatalf("%s: event %d: applied %v, error %v", when, i, found.Applied, found.Err)
+						t.Fatalf("%s: takeover of event %d: applied %v, error %v; want ErrBusy", when, i, found.Applied, found.Err)
 					}
 				}
 			}
@@ -312,12 +312,12 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 				clock.Advance(after)
 				found, err := s.Transition(ctx, sent)
 				if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
-					t.Fatalf("a call during the lock: %+v", found[0])
+					t.Fatalf("a call during the lock = %+v, want ErrBusy", found[0])
 				}
 			}
 			// The connection knows the extension from before the lock, but must describe the completion during it.
-			must(ctx, t, s, []claim.Transition{transition(claim.Extend, earlier)}, storage.Store.Transition)
-			locker := newSession(t, url)
+			mustApply(ctx, t, s, []claim.Transition{transition(claim.Extend, earlier)}, storage.Store.Transition)
+			locker := newSQLSession(t, url)
 			locker.run("BEGIN", tc.lock)
 			blocked(0, transition(claim.Extend, earlier))
 			blocked(0, transition(claim.Extend, earlier))
@@ -329,25 +329,26 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			wantBusy("after the lock", completing, extending)
 			for _, i := range []int{releasing, silent, dead} {
 				if found := takeOver(i); !found.Applied {
-					t.Errorf("event %d, whose holder has no result or stopped resending: %v", i, found.Err)
+					t.Errorf("takeover of event %d, whose holder has no result or stopped resending, was not applied: %v", i, found.Err)
 				}
 			}
 			clock.Advance(26 * time.Second)
 			wantBusy("59 s after the extension", extending)
 			clock.Advance(2 * time.Second)
 			if found := takeOver(extending); !found.Applied {
-				t.Errorf("61 s after the extension: %+v", found)
+				t.Errorf("takeover 61 s after the extension = %+v, want applied", found)
 			}
 			wantBusy("28 s after the resend", completing)
-			must(ctx, t, s, []claim.Transition{transition(claim.Complete, completing)}, storage.Store.Transition)
+			mustApply(ctx, t, s, []claim.Transition{transition(claim.Complete, completing)}, storage.Store.Transition)
 			if found := takeOver(completing); found.Err != nil || found.Record.State != claim.Completed {
-				t.Errorf("after the completion: %+v", found)
+				t.Errorf("takeover after the completion = %+v, want the completed record", found)
 			}
 		})
 	}
 }
 
-// Retries would delay the holder's note, and only a warning tells the operator that it is missing.
+// A holder that is blocked by a lock writes a registry note, which delays takeovers. Retries would
+// delay that note. If the note cannot be written either, the store logs a warning.
 func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 	t.Parallel()
 	for tables, want := range map[string]int{"claims": 0, "claims, registry_notes": 1} {
@@ -355,24 +356,24 @@ func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 			t.Parallel()
 			url, ctx := cleanSchema(t), t.Context()
 			var log bytes.Buffer
-			s := open(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, func(c *sqlstore.Config) {
+			s := openStore(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, func(c *sqlstore.Config) {
 				shortLockTimeout(c)
 				c.Logger, c.Retries = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})), 1
 			})
-			grants, err := recordsOf(s.InsertOrGet(ctx, requestsOf(1)[:1]))
+			grants, err := recordsOf(s.InsertOrGet(ctx, twelveClaims(1)[:1]))
 			check(t, err)
 			g := grants[0]
-			newSession(t, url).run("BEGIN", "LOCK TABLE "+tables)
+			newSQLSession(t, url).run("BEGIN", "LOCK TABLE "+tables)
 			log.Reset()
 			for range 2 {
-				found, err := s.Transition(ctx, []claim.Transition{{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: small()}})
+				found, err := s.Transition(ctx, []claim.Transition{{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: smallResult()}})
 				if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
-					t.Fatalf("a completion during the lock: %+v", found[0])
+					t.Fatalf("a completion during the lock = %+v, want ErrBusy", found[0])
 				}
 			}
 			warnings, retries := strings.Count(log.String(), "level=WARN"), strings.Count(log.String(), "level=DEBUG")
 			if warnings != want || want == 0 && retries > 0 {
-				t.Errorf("%d warnings and %d retries:\n%s", warnings, retries, &log)
+				t.Errorf("%d warnings and %d retries, want %d warnings and no retry of the completion:\n%s", warnings, retries, want, &log)
 			}
 		})
 	}
@@ -382,11 +383,11 @@ func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
 	t.Parallel()
 	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
-	other := open(t, url, clock, matrixGrace, nil)
-	s := open(t, url, clock, matrixGrace, func(c *sqlstore.Config) { c.Conns, c.LockTimeout, c.AcquireTimeout = 1, 2*time.Second, time.Second })
-	reqs := requestsOf(1)
+	other := openStore(t, url, clock, matrixGrace, nil)
+	s := openStore(t, url, clock, matrixGrace, func(c *sqlstore.Config) { c.Conns, c.LockTimeout, c.AcquireTimeout = 1, 2*time.Second, time.Second })
+	reqs := twelveClaims(1)
 	grant := mustFind(t, other.InsertOrGet, reqs[:1])[0].Record
-	locker := newSession(t, url)
+	locker := newSQLSession(t, url)
 	locker.run("BEGIN", "LOCK TABLE claims")
 	_, _ = s.Get(ctx, []claim.Key{grant.Key}) // meets the lock
 
@@ -395,7 +396,7 @@ func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
 		claims.Go(func() { _, _ = s.InsertOrGet(ctx, reqs[i+1:i+2]) })
 	}
 	time.Sleep(50 * time.Millisecond) // so that the claims ask for the connection first
-	_, _ = s.Transition(ctx, []claim.Transition{{Kind: claim.Complete, Key: grant.Key, Attempt: grant.AttemptID, Fence: grant.Fence, Completion: small()}})
+	_, _ = s.Transition(ctx, []claim.Transition{{Kind: claim.Complete, Key: grant.Key, Attempt: grant.AttemptID, Fence: grant.Fence, Completion: smallResult()}})
 	claims.Wait()
 	locker.run("ROLLBACK")
 	clock.Advance(matrixLease)
@@ -408,11 +409,11 @@ func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
 func TestRecoveryAfterALockWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
 	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
-	s := open(t, url, clock, matrixGrace, shortLockTimeout)
-	request := requestsOf(1)[0]
+	s := openStore(t, url, clock, matrixGrace, shortLockTimeout)
+	request := twelveClaims(1)[0]
 	request.Policy.Hold = true
 	grant := mustFind(t, s.InsertOrGet, []claim.Request{request})[0].Record
-	locker := newSession(t, url)
+	locker := newSQLSession(t, url)
 	locker.run("BEGIN", "SELECT FROM claims FOR UPDATE")
 	_, err := s.Transition(ctx, []claim.Transition{{Kind: claim.Extend, Key: grant.Key, Attempt: grant.AttemptID, Fence: grant.Fence, Lease: matrixLease}})
 	check(t, err)

@@ -24,8 +24,7 @@ func TestMain(m *testing.M) {
 	os.Exit(testdb.Run(m))
 }
 
-// migrated brings the schema of a database up.
-func migrated(ctx context.Context, url string) error {
+func migrateUp(ctx context.Context, url string) error {
 	dialect, plain := migrate.Postgres, url
 	if rest, ok := strings.CutPrefix(url, "cockroach://"); ok {
 		dialect, plain = migrate.Cockroach, "postgres://"+rest
@@ -51,16 +50,15 @@ func migrated(ctx context.Context, url string) error {
 	return err
 }
 
-// scratch hands out databases without a record, one after the other: making
-// one takes longer than most cases.
-type scratch struct {
+// schemaPool reuses empty schemas, because creating one takes longer than most tests.
+type schemaPool struct {
 	create func(context.Context) (url string, err error)
 
 	mu   sync.Mutex
 	free []string
 }
 
-var schemas = scratch{create: func(ctx context.Context) (string, error) {
+var schemas = schemaPool{create: func(ctx context.Context) (string, error) {
 	server, err := testdb.Open()
 	if err != nil {
 		return "", err
@@ -71,7 +69,7 @@ var schemas = scratch{create: func(ctx context.Context) (string, error) {
 
 // cleanSchema returns the URL of a PostgreSQL schema without a record, until
 // the test ends. The schema is reused and keeps its planner statistics, so a
-// test of query plans needs ownSchema.
+// test of query plans needs dedicatedSchema.
 func cleanSchema(t storagetest.T) string {
 	t.Helper()
 	if tb, ok := t.(testing.TB); ok {
@@ -80,18 +78,17 @@ func cleanSchema(t storagetest.T) string {
 	return schemas.clean(t)
 }
 
-// ownSchema returns the URL of a migrated schema that nobody uses after the
-// test, which may change it.
-func ownSchema(t *testing.T) string {
+// dedicatedSchema returns the URL of a migrated schema that is never reused, so the test may alter it.
+func dedicatedSchema(t *testing.T) string {
 	t.Helper()
 	url := testdb.Schema(t)
-	if err := migrated(t.Context(), url); err != nil {
+	if err := migrateUp(t.Context(), url); err != nil {
 		t.Fatal(err)
 	}
 	return url
 }
 
-func (s *scratch) clean(t storagetest.T) string {
+func (s *schemaPool) clean(t storagetest.T) string {
 	t.Helper()
 	s.mu.Lock()
 	var url string
@@ -104,12 +101,12 @@ func (s *scratch) clean(t storagetest.T) string {
 		if url, err = s.create(t.Context()); err != nil {
 			t.Fatalf("create: %v", err)
 		}
-		if err := migrated(t.Context(), url); err != nil {
+		if err := migrateUp(t.Context(), url); err != nil {
 			t.Fatalf("migrate: %v", err)
 		}
 	}
 	t.Cleanup(func() {
-		if err := emptied(context.Background(), url); err != nil {
+		if err := deleteAllRows(context.Background(), url); err != nil {
 			t.Errorf("clean up: %v", err)
 			return
 		}
@@ -128,8 +125,7 @@ const emptyTables = `DELETE FROM claims; DELETE FROM claim_results; DELETE FROM 
 	DELETE FROM registry_meta; DELETE FROM registry_rows; DELETE FROM registry_audit;
 	DELETE FROM registry_seen; DELETE FROM registry_leases; DELETE FROM registry_notes`
 
-// emptied removes what a case has stored.
-func emptied(ctx context.Context, url string) error {
+func deleteAllRows(ctx context.Context, url string) error {
 	conn, ok := cleaners.Load(url)
 	if !ok {
 		var err error
@@ -145,15 +141,15 @@ func emptied(ctx context.Context, url string) error {
 // testTimeout is so long that only a hang reaches it.
 const testTimeout = 20 * time.Second
 
-// opener opens stores whose time is the suite's.
+// opener opens stores that use the suite's clock.
 func opener(change func(*sqlstore.Config)) storagetest.Opener {
 	return func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		t.Helper()
-		return open(t, cleanSchema(t), clock, grace, change)
+		return openStore(t, cleanSchema(t), clock, grace, change)
 	}
 }
 
-func open(t storagetest.T, url string, clock *storagetest.Clock, grace time.Duration, change func(*sqlstore.Config)) *sqlstore.Store {
+func openStore(t storagetest.T, url string, clock *storagetest.Clock, grace time.Duration, change func(*sqlstore.Config)) *sqlstore.Store {
 	t.Helper()
 	c := sqlstore.Config{
 		URL: url, SweepGrace: grace, Conns: 2, SweepConns: 1,

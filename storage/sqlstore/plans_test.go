@@ -21,18 +21,17 @@ func wantIndexedPlans(t *testing.T, url, when string, mayBeWide ...string) {
 	check(t, err)
 	for _, p := range got.Plans {
 		if p.Err != nil || len(p.FullScans) > 0 || len(p.WideScans) > 0 && !slices.Contains(mayBeWide, p.Statement) {
-			t.Errorf("%s, %s: full %v, wide %v, %v", when, p.Statement, p.FullScans, p.WideScans, p.Err)
+			t.Errorf("%s, %s: full scans %v, wide scans %v, error %v; want none", when, p.Statement, p.FullScans, p.WideScans, p.Err)
 		}
 	}
 }
 
-// TestPlansServeATableOfAnySize: connections keep their plans, so those made for an empty table
-// must serve a full one: by key and by range, with statistics of a smaller table,
-// and when there are none yet.
-func TestPlansServeATableOfAnySize(t *testing.T) {
+// Connections keep their plans, so a plan for an empty table must also suit a full one, with
+// missing or stale statistics.
+func TestPlansUseIndexesAtEveryTableSize(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	url := ownSchema(t)
+	url := dedicatedSchema(t)
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +46,7 @@ func TestPlansServeATableOfAnySize(t *testing.T) {
 	exec("ANALYZE claims")
 	exec("ANALYZE claim_results")
 	wantIndexedPlans(t, url, "analyzed when empty")
-	s := open(t, url, nil, time.Hour, nil)
+	s := openStore(t, url, nil, time.Hour, nil)
 	for i := range 10 {
 		var reqs []claim.Request
 		for j := range claim.BatchItemsMax {
@@ -68,10 +67,10 @@ func TestPlansServeATableOfAnySize(t *testing.T) {
 
 // If ANALYZE finds only dead rows, the planner treats the table as empty, however much it grows.
 // Until the next ANALYZE, that may mislead the lists and counts of unfinished claims, but nothing else.
-func TestPlansAfterATableIsEmptiedAndRefilled(t *testing.T) {
+func TestPlansUseIndexesAfterATableIsEmptiedAndRefilled(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	s, db := open(t, url, nil, time.Hour, nil), newSession(t, url)
+	url := dedicatedSchema(t)
+	s, db := openStore(t, url, nil, time.Hour, nil), newSQLSession(t, url)
 	_, err := s.InsertOrGet(t.Context(), []claim.Request{matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, 1)})
 	check(t, err)
 	const fillInDoubt = `INSERT INTO claims SELECT other.* FROM sample AS c, generate_series(1, 5000) AS g,
@@ -85,8 +84,8 @@ func TestPlansAfterATableIsEmptiedAndRefilled(t *testing.T) {
 
 func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	db := newSession(t, url)
+	url := dedicatedSchema(t)
+	db := newSQLSession(t, url)
 	plans := func() []sqlstore.Plan {
 		got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
 		check(t, err)
@@ -101,24 +100,24 @@ func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 		if p.Statement == "copy/write_results" { // a plain INSERT, which reads nothing
 			continue
 		}
-		needsKey := strings.Contains(sqlstore.Words(p.Statement, sqlstore.Postgres), "ON CONFLICT")
+		needsKey := strings.Contains(sqlstore.StatementSQL(p.Statement, sqlstore.Postgres), "ON CONFLICT")
 		if needsKey && p.Err == nil || !needsKey && len(p.FullScans) == 0 {
-			t.Errorf("without indexes: %+v", p)
+			t.Errorf("plan without indexes = %+v, want a full scan, or an error for ON CONFLICT", p)
 		}
 	}
 
 	db.run("CREATE INDEX claims_pkey ON claims (shard, tenant_id)", "CREATE INDEX claims_expiry_idx ON claims (expiry_shard)")
 	for _, p := range plans() {
 		if slices.Contains([]string{"get", "complete", "take_over", "sweep_oldest", "sweep_scan", "sweep_delete"}, p.Statement) && len(p.WideScans) == 0 {
-			t.Errorf("with shortened indexes: %+v", p)
+			t.Errorf("plan with shortened indexes = %+v, want a wide scan", p)
 		}
 	}
 }
 
 func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	db := newSession(t, url)
+	url := dedicatedSchema(t)
+	db := newSQLSession(t, url)
 	for _, notes := range []int{0, 5, 5000} {
 		db.run("DELETE FROM registry_notes", fmt.Sprintf("INSERT INTO registry_notes SELECT g::TEXT, '', now() FROM generate_series(1, %d) AS g", notes))
 		db.run("VACUUM ANALYZE registry_notes")
@@ -129,7 +128,7 @@ func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 	check(t, err)
 	takeOver := got.Plans[slices.IndexFunc(got.Plans, func(p sqlstore.Plan) bool { return p.Statement == "take_over" })]
 	if len(takeOver.FullScans)+len(takeOver.WideScans) == 0 {
-		t.Errorf("without the primary key of the notes: %+v", takeOver)
+		t.Errorf("plan without the notes' primary key = %+v, want a full or wide scan", takeOver)
 	}
 }
 
@@ -137,11 +136,11 @@ func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 // Such a plan would pass whatever the indexes are. With constraint_exclusion, PostgreSQL does the same.
 func TestSampleValuesLeaveEveryReadInThePlan(t *testing.T) {
 	t.Parallel()
-	conn, err := pgx.Connect(t.Context(), with(ownSchema(t), "constraint_exclusion=on"))
+	conn, err := pgx.Connect(t.Context(), with(dedicatedSchema(t), "constraint_exclusion=on"))
 	check(t, err)
 	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
 	for _, name := range sqlstore.PlannedStatements(sqlstore.Cockroach) {
-		sql := sqlstore.Words(name, sqlstore.Cockroach)
+		sql := sqlstore.StatementSQL(name, sqlstore.Cockroach)
 		args, err := sqlstore.SampleArgs(sql)
 		check(t, err)
 		var plan string
@@ -155,10 +154,10 @@ func TestSampleValuesLeaveEveryReadInThePlan(t *testing.T) {
 // The store turns hash and merge joins off, so a join between two lists would compare every pair.
 func TestInsertJoinsOnlyByKey(t *testing.T) {
 	t.Parallel()
-	conn, err := pgx.Connect(t.Context(), with(ownSchema(t), "enable_hashjoin=off&enable_mergejoin=off&enable_seqscan=off"))
+	conn, err := pgx.Connect(t.Context(), with(dedicatedSchema(t), "enable_hashjoin=off&enable_mergejoin=off&enable_seqscan=off"))
 	check(t, err)
 	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
-	sql := sqlstore.Words("insert", sqlstore.Postgres)
+	sql := sqlstore.StatementSQL("insert", sqlstore.Postgres)
 	args, err := sqlstore.SampleArgs(sql)
 	check(t, err)
 	var plan string

@@ -18,17 +18,17 @@ func TestNoTransactionStaysOpenBehindAPooler(t *testing.T) {
 	t.Parallel()
 	direct, ctx := cleanSchema(t), t.Context()
 	proxy, url := startProxy(t, direct, sqlstore.Postgres, mitm.Config{})
-	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { shortLockTimeout(c); c.Pooler = true })
-	must(ctx, t, s, requestsOf(1)[:1], storage.Store.InsertOrGet)
-	newSession(t, direct).run("BEGIN", "LOCK TABLE claims")
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { shortLockTimeout(c); c.Pooler = true })
+	mustApply(ctx, t, s, twelveClaims(1)[:1], storage.Store.InsertOrGet)
+	newSQLSession(t, direct).run("BEGIN", "LOCK TABLE claims")
 	for range 2 {
-		found, err := s.InsertOrGet(ctx, requestsOf(1)[1:2])
+		found, err := s.InsertOrGet(ctx, twelveClaims(1)[1:2])
 		if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
-			t.Fatalf("a claim during the lock: %+v", found[0])
+			t.Fatalf("a claim during the lock = %+v, want ErrBusy", found[0])
 		}
 	}
 	if n := proxy.Count(func(trip mitm.Trip) bool { return trip.InTransaction }); n > 0 {
-		t.Errorf("%d round trips began inside a transaction", n)
+		t.Errorf("%d round trips started inside a transaction, want 0", n)
 	}
 }
 
@@ -42,8 +42,8 @@ func TestAFailedCommitBehindAPoolerGrantsNothing(t *testing.T) {
 		}
 		return mitm.Fault{}
 	}})
-	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Pooler, c.Conns = true, 1 })
-	requests := requestsOf(1)
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Pooler, c.Conns = true, 1 })
+	requests := twelveClaims(1)
 	mustFind(t, s.InsertOrGet, requests[:1]) // describes the statements
 	refusing.Store(true)
 	if found, err := s.InsertOrGet(t.Context(), requests[1:2]); !errors.Is(err, storage.ErrUnknown) {
@@ -51,7 +51,7 @@ func TestAFailedCommitBehindAPoolerGrantsNothing(t *testing.T) {
 	}
 	refusing.Store(false)
 	if found := mustFind(t, s.Get, []claim.Key{requests[1].Key}); found[0].Record.State != claim.Absent {
-		t.Errorf("after the rollback: %+v", found[0])
+		t.Errorf("record after the rollback = %+v, want absent", found[0])
 	}
 }
 
@@ -60,8 +60,8 @@ func TestAKnownTableLockIsNotAwaitedBehindAPooler(t *testing.T) {
 	t.Parallel()
 	direct, ctx := cleanSchema(t), t.Context()
 	proxy, url := startProxy(t, direct, sqlstore.Postgres, mitm.Config{})
-	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { shortLockTimeout(c); c.Pooler, c.Conns = true, 1 })
-	requests := requestsOf(1)
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { shortLockTimeout(c); c.Pooler, c.Conns = true, 1 })
+	requests := twelveClaims(1)
 	// claimAndRead returns how many of its trips on the claims table kept the full lock timeout.
 	claimAndRead := func(i int) (full int) {
 		proxy.Reset()
@@ -74,13 +74,13 @@ func TestAKnownTableLockIsNotAwaitedBehindAPooler(t *testing.T) {
 		})
 	}
 	claimAndRead(0)
-	locker := newSession(t, direct)
+	locker := newSQLSession(t, direct)
 	locker.run("BEGIN", "LOCK TABLE claims")
 	claimAndRead(1)
 	known := claimAndRead(2)
 	locker.run("ROLLBACK")
 	claimAndRead(3)
 	if after := claimAndRead(4); known != 0 || after < 2 {
-		t.Errorf("full waits: %d once the lock is known, %d after it", known, after)
+		t.Errorf("trips with the full lock timeout: %d while the lock is known, %d after it; want 0, and 2 or more", known, after)
 	}
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// stepsMax bounds the steps over a tenant: one that goes on is wrong.
+// stepsMax stops a tally or purge that never ends.
 const stepsMax = 4000
 
-// tallied returns the sum of all steps, and how many there were.
-func tallied(ctx context.Context, s storage.Store, step storage.TenantStep) (map[string]storage.Counts, int, error) {
+// tallyAllSteps returns the total counts and the number of steps.
+func tallyAllSteps(ctx context.Context, s storage.Store, step storage.TenantStep) (map[string]storage.Counts, int, error) {
 	sum := map[string]storage.Counts{}
 	for n := range stepsMax {
 		out, err := s.Tally(ctx, step)
@@ -37,8 +37,8 @@ func tallied(ctx context.Context, s storage.Store, step storage.TenantStep) (map
 	return nil, 0, fmt.Errorf("no end after %d steps", stepsMax)
 }
 
-// purged returns how many records went in all steps, and how many there were.
-func purged(ctx context.Context, s storage.Store, step storage.TenantStep) (deleted, n int, err error) {
+// purgeAllSteps returns the number of deleted records and the number of steps.
+func purgeAllSteps(ctx context.Context, s storage.Store, step storage.TenantStep) (deleted, n int, err error) {
 	for n := range stepsMax {
 		out, err := s.Purge(ctx, step)
 		if err != nil {
@@ -55,13 +55,12 @@ func purged(ctx context.Context, s storage.Store, step storage.TenantStep) (dele
 	return 0, 0, fmt.Errorf("no end after %d steps", stepsMax)
 }
 
-// TestPurgeMeetsCompletion: completions that are under way while their records
-// are purged leave no body behind, and a purge survives them.
-func TestPurgeMeetsCompletion(t *testing.T) {
+// The results are large enough for claim_results, where a completion could leave an orphan row.
+func TestPurgeRacingWithCompletionsLeavesNoRows(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
-	watch := newSession(t, url)
+	s := openStore(t, url, nil, time.Hour, nil)
+	watch := newSQLSession(t, url)
 	for round := range 10 {
 		var reqs []claim.Request
 		for i := range 40 {
@@ -75,19 +74,19 @@ func TestPurgeMeetsCompletion(t *testing.T) {
 		for i := range found {
 			owners.Go(func() {
 				_, err := s.Transition(t.Context(), []claim.Transition{{
-					Kind: claim.Complete, Key: reqs[i].Key, Attempt: reqs[i].Attempt, Fence: found[i].Record.Fence, Completion: large(),
+					Kind: claim.Complete, Key: reqs[i].Key, Attempt: reqs[i].Attempt, Fence: found[i].Record.Fence, Completion: largeResult(),
 				}})
 				if err != nil {
 					t.Errorf("completion: %v", err)
 				}
 			})
 		}
-		if deleted, _, err := purged(t.Context(), s, storage.TenantStep{Tenant: 1, Limit: 5}); err != nil || deleted != len(reqs) {
-			t.Errorf("round %d: %d records went, want %d: %v", round, deleted, len(reqs), err)
+		if deleted, _, err := purgeAllSteps(t.Context(), s, storage.TenantStep{Tenant: 1, Limit: 5}); err != nil || deleted != len(reqs) {
+			t.Errorf("round %d: purged %d records, want %d: %v", round, deleted, len(reqs), err)
 		}
 		owners.Wait()
-		if n := watch.number("SELECT (SELECT count(*) FROM claims) + (SELECT count(*) FROM claim_results)"); n != 0 {
-			t.Fatalf("round %d: %d rows are left", round, n)
+		if n := watch.queryInt("SELECT (SELECT count(*) FROM claims) + (SELECT count(*) FROM claim_results)"); n != 0 {
+			t.Fatalf("round %d: %d rows are left, want 0", round, n)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func behindProxy(t storagetest.T, url string, clock *storagetest.Clock, d sqlsto
 	t.Helper()
 	f := &faulty{}
 	f.proxy, url = startProxy(t, url, d, mitm.Config{Decide: f.decide})
-	s := open(t, url, clock, 0, change)
+	s := openStore(t, url, clock, 0, change)
 	if err := s.AwaitConnections(t.Context()); err != nil {
 		t.Fatalf("connect: %v", err)
 	}

@@ -13,18 +13,18 @@ const (
 	matrixNote  = "notes/work"
 )
 
-func notes(ctx context.Context, r registry.Registry) ([]registry.Note, error) {
+func readNotes(ctx context.Context, r registry.Registry) ([]registry.Note, error) {
 	n, err := r.Notes(ctx, matrixNotes)
 	return n.Notes, err
 }
 
-func noted(doc string) registryStep {
+func putNoteStep(doc string) registryStep {
 	return func(ctx context.Context, r registry.Registry, _ *storagetest.Clock) error {
 		return r.PutNote(ctx, matrixNote, []byte(doc), time.Minute)
 	}
 }
 
-func unnoted(ctx context.Context, r registry.Registry, _ *storagetest.Clock) error {
+func dropNoteStep(ctx context.Context, r registry.Registry, _ *storagetest.Clock) error {
 	return r.DropNote(ctx, matrixNote)
 }
 
@@ -45,24 +45,26 @@ func dropNote(ctx context.Context, r registry.Registry, _ registryState) (any, e
 	return nil, r.DropNote(ctx, matrixNote)
 }
 
+// registryNoteOperations maps each note statement to the calls that the fault matrix runs for it.
+// A note is a registry value with a time to live, here one minute.
 func registryNoteOperations() map[string][]registryOperation {
-	there := inTurn(furnished, noted("there"), passes(time.Second))
+	noteExists := registrySteps(populateRegistry, putNoteStep("there"), clockStep(time.Second))
 	putting := []registryOperation{
-		{prepare: furnished, call: putNote, after: passes(time.Second)},
-		{variant: "over", prepare: inTurn(there, passes(2*time.Minute)), call: putNote},
-		{variant: "dropped", overtaken: true, prepare: furnished, call: putNote, after: unnoted},
+		{prepare: populateRegistry, call: putNote, beforeLateDelivery: clockStep(time.Second)},
+		{variant: "expired", prepare: registrySteps(noteExists, clockStep(2*time.Minute)), call: putNote},
+		{variant: "dropped", lateDeliveryOnly: true, prepare: populateRegistry, call: putNote, beforeLateDelivery: dropNoteStep},
 	}
 	return map[string][]registryOperation{
 		"registry_note_put": putting, "registry_notes_sweep": putting,
 		"registry_note_renew": {
-			{prepare: there, call: renewNote, after: unnoted},
-			{variant: "over", prepare: inTurn(there, passes(2*time.Minute)), call: renewNote, after: noted("anew")},
+			{prepare: noteExists, call: renewNote, beforeLateDelivery: dropNoteStep},
+			{variant: "expired", prepare: registrySteps(noteExists, clockStep(2*time.Minute)), call: renewNote, beforeLateDelivery: putNoteStep("anew")},
 		},
 		"registry_note_swap": {
-			{prepare: there, call: swapNote, after: unnoted},
-			{variant: "over", prepare: inTurn(there, passes(2*time.Minute)), call: swapNote, after: noted("anew")},
-			{variant: "changed", prepare: inTurn(there, noted("anew")), call: swapNote},
+			{prepare: noteExists, call: swapNote, beforeLateDelivery: dropNoteStep},
+			{variant: "expired", prepare: registrySteps(noteExists, clockStep(2*time.Minute)), call: swapNote, beforeLateDelivery: putNoteStep("anew")},
+			{variant: "changed", prepare: registrySteps(noteExists, putNoteStep("anew")), call: swapNote},
 		},
-		"registry_note_drop": {{prepare: there, call: dropNote}},
+		"registry_note_drop": {{prepare: noteExists, call: dropNote}},
 	}
 }

@@ -24,7 +24,7 @@ func registryStatementNames(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob("queries/registry_*.sql")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("%d files, error %v", len(files), err)
+		t.Fatalf("%d query files, error %v; want some", len(files), err)
 	}
 	var out []string
 	for _, f := range files {
@@ -36,48 +36,47 @@ func registryStatementNames(t *testing.T) []string {
 	return out
 }
 
-// registryCell is one of the matrix. Of the cell within, the proxy's decision is
-// used.
-type registryCell struct {
-	cell
+// registryFaultCase is one cell of the registry's fault matrix. The embedded faultCase injects the fault.
+type registryFaultCase struct {
+	faultCase
 	statement string
 	dialect   sqlstore.Dialect
 	op        registryOperation
 	model     registry.Registry
 }
 
-// tells reports whether this cell tells more than the others. A trip that is
-// late takes all the time of its call, so that there is no second one; and what
-// others do meanwhile matters to what comes after them only, which Late leaves
-// to chance.
-func (c *registryCell) tells() bool {
-	if c.times > 1 && (answers(c.fault) || c.fault.Kind == mitm.Late) {
+// addsCoverage reports whether the case tests anything that the others do not. A late trip uses up
+// its call's timeout, so there is no second try. Variants about late delivery need TwiceLate,
+// because Late leaves the order to chance.
+func (c *registryFaultCase) addsCoverage() bool {
+	if c.times > 1 && (deliversResponse(c.fault) || c.fault.Kind == mitm.Late) {
 		return false
 	}
-	return !c.op.overtaken || c.fault.Kind == mitm.TwiceLate
+	return !c.op.lateDeliveryOnly || c.fault.Kind == mitm.TwiceLate
 }
 
-func (c *registryCell) run(t *testing.T) {
+// run injects the fault, resends the call, and compares the result with the in-memory model's.
+func (c *registryFaultCase) run(t *testing.T) {
 	ctx := t.Context()
-	if err := emptied(ctx, c.url); err != nil {
+	if err := deleteAllRows(ctx, c.url); err != nil {
 		t.Fatal(err)
 	}
 	c.proxy.Reset()
 	c.model = storagetest.NewRegistryModel(c.clock.Now)
-	c.current.Store(&c.cell)
-	c.start = c.start.Add(cellLength)
-	c.onBoth(t, c.start, c.op.prepare)
+	c.current.Store(&c.faultCase)
+	c.start = c.start.Add(caseDuration)
+	c.onStoreAndModel(t, c.start, c.op.prepare)
 	before := c.stored(t)
-	same(t, "prepared", before, readRegistry(t, c.model))
+	wantEqual(t, "prepared", before, readRegistry(t, c.model))
 
 	var answer any
 	err := c.inject(t, func(s *sqlstore.Store) (err error) {
 		answer, err = c.op.call(ctx, s.Registry(), before)
 		return err
 	})
-	c.judge(t, err, before)
+	c.checkFirstCall(t, err, before)
 
-	again, err2 := c.op.call(ctx, c.patient.Registry(), before)
+	again, err2 := c.op.call(ctx, c.proxied.Registry(), before)
 	if err2 != nil {
 		t.Fatalf("sent again: %v", err2)
 	}
@@ -86,16 +85,15 @@ func (c *registryCell) run(t *testing.T) {
 		t.Fatalf("the model: %v", errModel)
 	}
 	if err == nil {
-		same(t, "answer", answer, want)
+		wantEqual(t, "answer", answer, want)
 	}
-	same(t, "sent again", again, want)
-	c.compare(t, "stored", c.fault.Kind == mitm.Twice)
+	wantEqual(t, "sent again", again, want)
+	c.compareWithModel(t, "stored", c.fault.Kind == mitm.Twice)
 	c.deliverLate(t)
 }
 
-// onBoth does a step on the tables and on the model, at the same time of the
-// clock.
-func (c *registryCell) onBoth(t *testing.T, at time.Time, do registryStep) {
+// onStoreAndModel runs a step on both, at the same clock time.
+func (c *registryFaultCase) onStoreAndModel(t *testing.T, at time.Time, do registryStep) {
 	t.Helper()
 	if do == nil {
 		return
@@ -108,22 +106,22 @@ func (c *registryCell) onBoth(t *testing.T, at time.Time, do registryStep) {
 	}
 }
 
-// judge demands of the first call what its error may mean.
-func (c *registryCell) judge(t *testing.T, err error, before registryState) {
+// checkFirstCall checks the error of the faulted call. ErrUnavailable must mean that nothing was applied.
+func (c *registryFaultCase) checkFirstCall(t *testing.T, err error, before registryState) {
 	t.Helper()
 	tries := int64(matrixRetries + 1)
 	if c.dialect == sqlstore.Cockroach && c.op.transaction && c.fault.Code == "40001" {
 		tries *= matrixRestarts + 1
 	}
-	if n := c.struck.Load(); n > tries {
+	if n := c.faultsInjected.Load(); n > tries {
 		t.Fatalf("%d tries, want at most %d", n, tries)
 	}
 	survives := c.times == 1 && c.fault.Kind != mitm.Late
-	if x := c.exception(); x != nil && x.unknown {
+	if x := c.deviation(); x != nil && x.unknown {
 		if !errors.Is(err, storage.ErrUnknown) {
-			t.Fatalf("error %v: the exception is none any more: %s", err, x)
+			t.Fatalf("err = %v, want ErrUnknown; the known deviation no longer occurs: %s", err, x)
 		}
-		t.Logf("known exception: %s", x)
+		t.Logf("known deviation: %s", x)
 		return
 	}
 	switch {
@@ -132,31 +130,30 @@ func (c *registryCell) judge(t *testing.T, err error, before registryState) {
 	case err == nil:
 		return
 	case survives:
-		t.Fatalf("one fault is not survived: %v", err)
+		t.Fatalf("a single fault was not retried successfully: %v", err)
 	case errors.Is(err, storage.ErrUnavailable) == errors.Is(err, storage.ErrUnknown):
-		t.Fatalf("failed with %v", err)
+		t.Fatalf("err = %v, want exactly one of ErrUnavailable and ErrUnknown", err)
 	case c.op.reads && !errors.Is(err, storage.ErrUnavailable):
-		t.Fatalf("a read that failed says %v, want %v", err, storage.ErrUnavailable)
+		t.Fatalf("a failed read returned %v, want %v", err, storage.ErrUnavailable)
 	}
 	if errors.Is(err, storage.ErrUnavailable) {
-		same(t, "nothing was applied", c.stored(t), before)
+		wantEqual(t, "nothing was applied", c.stored(t), before)
 	}
 }
 
-// deliverLate lets others act, and then lets the database execute what was sent
-// before.
-func (c *registryCell) deliverLate(t *testing.T) {
+// deliverLate lets other clients act, and then lets the database execute the delayed statement.
+func (c *registryFaultCase) deliverLate(t *testing.T) {
 	t.Helper()
 	if c.fault.Kind != mitm.TwiceLate && c.fault.Kind != mitm.Late {
 		return
 	}
-	c.onBoth(t, c.clock.Now(), c.op.after)
+	c.onStoreAndModel(t, c.clock.Now(), c.op.beforeLateDelivery)
 	deliver := c.proxy.Redeliver
 	if c.fault.Kind == mitm.Late {
 		deliver = c.proxy.Late
 	}
 	if n, err := deliver(t.Context()); err != nil || n == 0 {
-		t.Fatalf("%d delivered late: %v", n, err)
+		t.Fatalf("%d trips delivered late, %v; want at least one", n, err)
 	}
-	c.compare(t, "after a late delivery", c.fault.Kind == mitm.TwiceLate)
+	c.compareWithModel(t, "after a late delivery", c.fault.Kind == mitm.TwiceLate)
 }

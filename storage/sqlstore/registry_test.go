@@ -11,12 +11,12 @@ import (
 func registryOpener(change func(*sqlstore.Config)) storagetest.RegistryOpener {
 	return func(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 		url := cleanSchema(t)
-		s := open(t, url, clock, 0, change)
+		s := openStore(t, url, clock, 0, change)
 		return storagetest.RegistryHandle{Registry: s.Registry(), Reopen: func(t storagetest.T) registry.Registry {
 			if err := s.Close(); err != nil {
 				t.Fatalf("close: %v", err)
 			}
-			s = open(t, url, clock, 0, change)
+			s = openStore(t, url, clock, 0, change)
 			return s.Registry()
 		}}
 	}
@@ -38,7 +38,7 @@ func TestRegistryConformance(t *testing.T) {
 // running server, so this store must not.
 func TestLoadNamesTheLastAuditedChangeWhileStoreTimeStandsStill(t *testing.T) {
 	t.Parallel()
-	r := open(t, cleanSchema(t), storagetest.NewClock(storagetest.Start), 0, nil).Registry()
+	r := openStore(t, cleanSchema(t), storagetest.NewClock(storagetest.Start), 0, nil).Registry()
 	audit := []registry.AuditEntry{{Actor: "k0", Action: "test"}}
 	job := func(n byte) []registry.Write[registry.Job] {
 		return []registry.Write[registry.Job]{registry.Put(registry.Job{ID: registry.ID{n}, Kind: "x", State: registry.JobPending})}

@@ -14,7 +14,7 @@ func TestRegistryUnreadable(t *testing.T) {
 	t.Parallel()
 	storagetest.RunRegistryUnreadable(t, func(t storagetest.T, clock *storagetest.Clock) storagetest.Scribbler {
 		url := cleanSchema(t)
-		s := open(t, url, clock, 0, nil)
+		s := openStore(t, url, clock, 0, nil)
 		change := func(t storagetest.T, sql string, args ...any) {
 			t.Helper()
 			conn, err := pgx.Connect(t.Context(), url)
@@ -34,7 +34,7 @@ func TestRegistryUnreadable(t *testing.T) {
 				if err := s.Close(); err != nil {
 					t.Fatalf("close: %v", err)
 				}
-				s = open(t, url, clock, 0, nil)
+				s = openStore(t, url, clock, 0, nil)
 				return s.Registry()
 			}},
 			Row: func(t storagetest.T, ref registry.Ref, doc string) {

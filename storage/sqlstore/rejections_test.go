@@ -15,14 +15,14 @@ import (
 
 func TestRejectedStatementIsLoggedOnceWithoutItsValues(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
+	url := dedicatedSchema(t)
 	var log bytes.Buffer
-	s := open(t, url, storagetest.NewClock(storagetest.Start), time.Hour, func(c *sqlstore.Config) {
+	s := openStore(t, url, storagetest.NewClock(storagetest.Start), time.Hour, func(c *sqlstore.Config) {
 		c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	})
-	newSession(t, url).run("ALTER TABLE claims ADD CHECK (event_id <> 'e11')")
+	newSQLSession(t, url).run("ALTER TABLE claims ADD CHECK (event_id <> 'e11')")
 	for range 2 {
-		if _, err := s.InsertOrGet(t.Context(), requestsOf(1)); !errors.Is(err, storage.ErrUnknown) {
+		if _, err := s.InsertOrGet(t.Context(), twelveClaims(1)); !errors.Is(err, storage.ErrUnknown) {
 			t.Fatalf("error %v, want %v", err, storage.ErrUnknown)
 		}
 	}

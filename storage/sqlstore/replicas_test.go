@@ -24,8 +24,8 @@ func TestReplicas(t *testing.T) {
 			url := cleanSchema(t)
 			change := func(c *sqlstore.Config) { c.Isolation = isolation }
 			var all []storage.Store
-			for _, filter := range []func(storagetest.T, storage.Store) storage.Store{filterOn, filterOn, filterStale, filterLies} {
-				all = append(all, filter(t, open(t, url, nil, time.Hour, change)))
+			for _, filter := range []func(storagetest.T, storage.Store) storage.Store{withRotatingFilter, withRotatingFilter, withLaggingFilter, withRandomFilter} {
+				all = append(all, filter(t, openStore(t, url, nil, time.Hour, change)))
 			}
 			for round := range 5 {
 				replicasRound(t, all, round)
@@ -60,7 +60,7 @@ func replicasRound(t *testing.T, all []storage.Store, round int) {
 			case a.Decision == claim.Granted && granted[k].Fence != 0:
 				t.Fatalf("%v is granted twice", k)
 			case a.Decision == claim.Granted:
-				granted[k] = claim.Transition{Kind: claim.Complete, Key: k, Attempt: attemptID(byte(caller + 1)), Fence: a.Fence, Completion: small()}
+				granted[k] = claim.Transition{Kind: claim.Complete, Key: k, Attempt: attemptID(byte(caller + 1)), Fence: a.Fence, Completion: smallResult()}
 			case a.Decision != claim.HeldByOther:
 				t.Fatalf("%v: %s", k, a.Decision)
 			}
@@ -84,7 +84,7 @@ func replicasRound(t *testing.T, all []storage.Store, round int) {
 		return storagetest.Claim(t.Context(), s, reqs)
 	}) {
 		for i, a := range as {
-			if a.Decision != claim.Duplicate || !a.Completion.Same(small()) {
+			if a.Decision != claim.Duplicate || !a.Completion.Same(smallResult()) {
 				t.Fatalf("caller %d is told %s of %v, which is completed", caller, a.Decision, ids[i])
 			}
 		}

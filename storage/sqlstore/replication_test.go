@@ -56,7 +56,7 @@ func newReplicaSet(t *testing.T, pooled bool) *replicaSet {
 	var r replicaSet
 	var err error
 	r.primary = testdb.Private(t, pgtest.Config{})
-	check(t, migrated(t.Context(), r.primary.URL()))
+	check(t, migrateUp(t.Context(), r.primary.URL()))
 	r.standby, err = r.primary.NewStandby(t.Context())
 	check(t, err)
 	closeLater(t, r.standby)
@@ -78,7 +78,7 @@ func newPooler(t *testing.T, s *pgtest.Server, settings ...string) *pgtest.Poole
 
 // cancelReplicationWaits runs call and cancels each of its waits for the
 // standby, as a client deadline does. PostgreSQL then reports success.
-func cancelReplicationWaits(admin *session, call func(context.Context) error) error {
+func cancelReplicationWaits(admin *sqlSession, call func(context.Context) error) error {
 	done := make(chan error, 1)
 	go func() { done <- call(admin.t.Context()) }()
 	poll.Eventually(admin.t, "the call returns", func() bool {
@@ -94,18 +94,18 @@ func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 		byDefault(t, r.primary.URL(), "database", "client_min_messages = error") // would hide the warning
 		check(t, r.primary.RequireStandby(t.Context()))
 		oneRetry := func(c *sqlstore.Config) { c.Retries = 1 }
-		first, second := open(t, r.url, nil, time.Hour, oneRetry), open(t, r.url, nil, time.Hour, oneRetry)
-		claimed()(t.Context(), t, first, nil)
-		grant := records(t, first)[0]
-		on := func(c call) func(context.Context, *sqlstore.Store) error {
+		first, second := openStore(t, r.url, nil, time.Hour, oneRetry), openStore(t, r.url, nil, time.Hour, oneRetry)
+		claimStep()(t.Context(), t, first, nil)
+		grant := readMatrixRecords(t, first)[0]
+		on := func(c storeCall) func(context.Context, *sqlstore.Store) error {
 			return func(ctx context.Context, s *sqlstore.Store) error { _, err := c(ctx, s, grant); return err }
 		}
 		calls := []struct {
 			name string
 			do   func(context.Context, *sqlstore.Store) error
 		}{
-			{"claim", on(insertAlike)},
-			{"complete", on(transition(claim.Complete, small()))},
+			{"claim", on(insertOneConsumer)},
+			{"complete", on(transitionCall(claim.Complete, smallResult()))},
 			{"duplicate", on(claimOnce(2))},
 			{"lookup", on(getAll)},
 			{"registry change", createTenant},
@@ -113,7 +113,7 @@ func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 		}
 
 		check(t, r.standby.Stop())
-		admin := newSession(t, r.primary.URL())
+		admin := newSQLSession(t, r.primary.URL())
 		for _, c := range calls {
 			for send, s := range []*sqlstore.Store{first, first, second} {
 				err := cancelReplicationWaits(admin, func(ctx context.Context) error { return c.do(ctx, s) })
@@ -122,7 +122,7 @@ func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 				}
 			}
 		}
-		if n := admin.number("SELECT count(*) FROM claims WHERE state = 4"); n != 1 {
+		if n := admin.queryInt("SELECT count(*) FROM claims WHERE state = 4"); n != 1 {
 			t.Fatalf("%d completions are visible on the primary, want 1", n)
 		}
 		if _, err := listInProgress(t.Context(), first, grant); err != nil {

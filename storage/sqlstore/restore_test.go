@@ -30,21 +30,21 @@ func dumpOf(t *testing.T, server *pgtest.Server) []byte {
 func migratedServer(t *testing.T) *pgtest.Server {
 	t.Helper()
 	server := testdb.Private(t, pgtest.Config{})
-	check(t, migrated(t.Context(), server.URL()))
+	check(t, migrateUp(t.Context(), server.URL()))
 	return server
 }
 
 // startStore opens a store as a server does.
 func startStore(t *testing.T, url string) *sqlstore.Store {
 	t.Helper()
-	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 7 })
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 7 })
 	check(t, errors.Join(s.DetectRestore(t.Context()), s.SaveOrigin(t.Context())))
 	return s
 }
 
 func recordEvent(t *testing.T, s *sqlstore.Store, event string, attempt byte) error {
 	t.Helper()
-	r := matrixRequest(claim.Key{Tenant: 1, Consumer: t.Name(), EventID: event}, attempt, shot(small()))
+	r := matrixRequest(claim.Key{Tenant: 1, Consumer: t.Name(), EventID: event}, attempt, withResult(smallResult()))
 	r.Policy.Retention = time.Hour
 	_, err := recordsOf(s.InsertOrGet(t.Context(), []claim.Request{r}))
 	return err
@@ -133,12 +133,12 @@ func TestRestoreInPlace(t *testing.T) {
 	})
 
 	t.Run("half restored", func(t *testing.T) {
-		s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 3 })
+		s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 3 })
 		check(t, recordEvent(t, s, "kept", 1))
 		dump := dumpOf(t, server)
 		for _, flags := range [][]string{{"--clean", "--section=pre-data"}, {"--section=data"}} {
 			runTool(t, server, dump, "pg_restore", append(flags, "--dbname", url)...)
-			s.Trust(true)
+			s.SetOptimistic(true)
 			if err := recordEvent(t, s, "kept", 2); err == nil {
 				t.Errorf("a claim was decided after only %v", flags)
 			}
@@ -155,8 +155,8 @@ func TestRestoreInPlace(t *testing.T) {
 
 func TestMaintenanceIsNoLoss(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	s, admin := startStore(t, url), newSession(t, url)
+	url := dedicatedSchema(t)
+	s, admin := startStore(t, url), newSQLSession(t, url)
 	for _, sql := range []string{"VACUUM FULL claims", "CLUSTER claims USING claims_pkey", "REINDEX TABLE claims"} {
 		admin.run(sql)
 		wantNoLoss(t, startStore(t, url))
@@ -184,7 +184,7 @@ func TestDumpToAnotherCluster(t *testing.T) {
 	from, to := migratedServer(t), testdb.Private(t, pgtest.Config{})
 	check(t, to.Stop())
 	url := strings.Replace(from.URL(), from.Addr(), from.Addr()+","+to.Addr(), 1)
-	newSession(t, from.URL()).run("SELECT pg_switch_wal()") // puts the old WAL ahead of the new one
+	newSQLSession(t, from.URL()).run("SELECT pg_switch_wal()") // puts the old WAL ahead of the new one
 	early, late := startStore(t, url), startStore(t, url)
 	check(t, recordEvent(t, early, "kept", 1))
 	dump := dumpOf(t, from)
@@ -212,7 +212,7 @@ func TestPgUpgradeAfterPromotionIsNoLoss(t *testing.T) {
 func TestForbiddenSystemFunctions(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
-	admin := newSession(t, server.URL())
+	admin := newSQLSession(t, server.URL())
 	admin.run("CREATE ROLE app LOGIN", "GRANT ALL ON ALL TABLES IN SCHEMA public TO app")
 	url := strings.Replace(server.URL(), "//warifu@", "//app@", 1)
 	for function, reason := range map[string]func(sqlstore.Durability) string{

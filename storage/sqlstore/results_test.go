@@ -20,12 +20,12 @@ import (
 func TestForgetMeetsResend(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
-	claimed()(t.Context(), t, s, nil)
-	ts := owner(claim.Complete, records(t, s)[0], large())
-	must(t.Context(), t, s, ts, storage.Store.Transition)
+	s := openStore(t, url, nil, time.Hour, nil)
+	claimStep()(t.Context(), t, s, nil)
+	ts := ownerTransition(claim.Complete, readMatrixRecords(t, s)[0], largeResult())
+	mustApply(t.Context(), t, s, ts, storage.Store.Transition)
 
-	forget, watch := newSession(t, url), newSession(t, url)
+	forget, watch := newSQLSession(t, url), newSQLSession(t, url)
 	forget.run("BEGIN",
 		`UPDATE claims SET version = version + 1, state = 5, outcome = 0, content_type = NULL, metadata = NULL,
 			result_sum = NULL, result = NULL, aside_bytes = 0 WHERE aside_bytes > 0`,
@@ -45,7 +45,7 @@ func TestForgetMeetsResend(t *testing.T) {
 			}
 		default:
 		}
-		return answered || watch.waiting(forget) > 0
+		return answered || watch.countBlockedBy(forget) > 0
 	})
 	forget.run("COMMIT")
 	if !answered {
@@ -53,10 +53,10 @@ func TestForgetMeetsResend(t *testing.T) {
 			t.Errorf("resend: %v", err)
 		}
 	}
-	if state := records(t, s)[0].State; state != claim.Forgotten {
+	if state := readMatrixRecords(t, s)[0].State; state != claim.Forgotten {
 		t.Errorf("the record is %v", state)
 	}
-	if n := watch.number("SELECT count(*) FROM claim_results"); n != 0 {
+	if n := watch.queryInt("SELECT count(*) FROM claim_results"); n != 0 {
 		t.Errorf("%d bodies are left of what was forgotten", n)
 	}
 }
@@ -66,11 +66,11 @@ func TestForgetMeetsResend(t *testing.T) {
 func TestLostBody(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
-	must(t.Context(), t, s, []claim.Request{
-		matrixRequest(matrixKeys[0], 1, shot(large())), matrixRequest(matrixKeys[1], 1, shot(large())), matrixRequest(matrixKeys[2], 1, shot(small())),
+	s := openStore(t, url, nil, time.Hour, nil)
+	mustApply(t.Context(), t, s, []claim.Request{
+		matrixRequest(matrixKeys[0], 1, withResult(largeResult())), matrixRequest(matrixKeys[1], 1, withResult(largeResult())), matrixRequest(matrixKeys[2], 1, withResult(smallResult())),
 	}, storage.Store.InsertOrGet)
-	newSession(t, url).run(fmt.Sprintf("DELETE FROM claim_results WHERE event_id = '%s'", matrixKeys[0].EventID))
+	newSQLSession(t, url).run(fmt.Sprintf("DELETE FROM claim_results WHERE event_id = '%s'", matrixKeys[0].EventID))
 	for name, call := range map[string]func() ([]storage.Found, error){
 		"get": func() ([]storage.Found, error) { return s.Get(t.Context(), matrixKeys) },
 		"insert": func() ([]storage.Found, error) {
@@ -89,7 +89,7 @@ func TestLostBody(t *testing.T) {
 		if !errors.Is(found[0].Err, storage.ErrDamaged) {
 			t.Errorf("%s: a lost result is answered %v, want %v", name, found[0].Err, storage.ErrDamaged)
 		}
-		for i, want := range []*claim.Completion{1: large(), 2: small()} {
+		for i, want := range []*claim.Completion{1: largeResult(), 2: smallResult()} {
 			if i > 0 && (found[i].Err != nil || !bytes.Equal(found[i].Record.Completion.Body, want.Body)) {
 				t.Errorf("%s, item %d: %+v", name, i, found[i])
 			}
@@ -107,13 +107,13 @@ const (
 // is beyond that is completed all the same, and says what is missing.
 func TestBodyBudget(t *testing.T) {
 	t.Parallel()
-	s := open(t, cleanSchema(t), nil, time.Hour, nil)
+	s := openStore(t, cleanSchema(t), nil, time.Hour, nil)
 	var ids []claim.Key
 	done := map[claim.Key]claim.Completion{}
 	for i := range budgetKeys {
 		k := claim.Key{Tenant: 1, Consumer: "budget", EventID: fmt.Sprint(i)}
 		c := claim.Completion{Outcome: claim.Succeeded, ContentType: "text/plain", Body: bytes.Repeat([]byte{byte(i)}, budgetBody)}.Summed()
-		must(t.Context(), t, s, []claim.Request{matrixRequest(k, 1, shot(&c))}, storage.Store.InsertOrGet)
+		mustApply(t.Context(), t, s, []claim.Request{matrixRequest(k, 1, withResult(&c))}, storage.Store.InsertOrGet)
 		ids, done[k] = append(ids, k), c
 	}
 	found, err := s.Get(t.Context(), ids)
@@ -155,19 +155,19 @@ func anyOmitted(found []storage.Found) bool {
 // it would be damage.
 func TestNoOutcome(t *testing.T) {
 	t.Parallel()
-	s := open(t, cleanSchema(t), nil, time.Hour, nil)
-	claimed()(t.Context(), t, s, nil)
-	before := records(t, s)
+	s := openStore(t, cleanSchema(t), nil, time.Hour, nil)
+	claimStep()(t.Context(), t, s, nil)
+	before := readMatrixRecords(t, s)
 	for name, c := range map[string]*claim.Completion{"none": nil, "empty": {}, "a body alone": {Body: []byte("x")}} {
-		if found, err := s.Transition(t.Context(), owner(claim.Complete, before[0], c)); err == nil {
+		if found, err := s.Transition(t.Context(), ownerTransition(claim.Complete, before[0], c)); err == nil {
 			t.Errorf("complete with %s: %+v", name, found)
 		}
 	}
 	// In doubt, an operator may complete it.
-	doubt := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "b"}, 1, held)
+	doubt := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "b"}, 1, withHoldPolicy)
 	doubt.Lease = time.Microsecond
-	must(t.Context(), t, s, []claim.Request{doubt}, storage.Store.InsertOrGet)
-	before = records(t, s)
+	mustApply(t.Context(), t, s, []claim.Request{doubt}, storage.Store.InsertOrGet)
+	before = readMatrixRecords(t, s)
 	for name, c := range map[string]*claim.Completion{"none": nil, "empty": {}} {
 		sw := claim.NewSwap(claim.ResolveComplete, &before[1], nil)
 		sw.Result = c
@@ -175,7 +175,7 @@ func TestNoOutcome(t *testing.T) {
 			t.Errorf("resolve with %s: %+v", name, found)
 		}
 	}
-	after := records(t, s)
+	after := readMatrixRecords(t, s)
 	for i := range before {
 		if !storagetest.SameRecord(before[i], after[i]) {
 			t.Errorf("stored is %+v\nand was %+v", after[i], before[i])

@@ -21,7 +21,7 @@ func atHighPriority(trip mitm.Trip) bool {
 }
 
 func runsOnCockroach(name string) func(mitm.Trip) bool {
-	sql := sqlstore.Words(name, sqlstore.Cockroach)
+	sql := sqlstore.StatementSQL(name, sqlstore.Cockroach)
 	return func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, sql) }
 }
 
@@ -37,7 +37,7 @@ func timeOutPlainReads(trip mitm.Trip) mitm.Fault {
 func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	t.Parallel()
 	proxy, url := startProxy(t, cleanSchema(t), sqlstore.Cockroach, mitm.Config{Decide: timeOutPlainReads})
-	ctx, s := t.Context(), open(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, nil)
+	ctx, s := t.Context(), openStore(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, nil)
 	succeeds := func(_ any, err error) {
 		t.Helper()
 		check(t, err)
@@ -66,7 +66,7 @@ func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 // CockroachDB rejects a statement that reads another time than its transaction.
 func TestCockroachSweepsAndCountsInATransactionOfThePast(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Cockroach)
+	l := newFaultFixture(t, sqlstore.Cockroach)
 	s := l.newServer(t, nil)
 	_, err := s.Sweep(t.Context(), storage.Sweep{Limit: 10})
 	check(t, err)
@@ -78,7 +78,7 @@ func TestCockroachSweepsAndCountsInATransactionOfThePast(t *testing.T) {
 	} {
 		want := []string{
 			fmt.Sprintf("%s AS OF SYSTEM TIME '-%v'", beginHigh, lag),
-			sqlstore.Words(names[0], sqlstore.Cockroach), sqlstore.Words(names[1], sqlstore.Cockroach),
+			sqlstore.StatementSQL(names[0], sqlstore.Cockroach), sqlstore.StatementSQL(names[1], sqlstore.Cockroach),
 			"COMMIT",
 		}
 		if n := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Equal(trip.SQL, want) }); n != 1 {

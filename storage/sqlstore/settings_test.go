@@ -27,7 +27,7 @@ func with(url, parameter string) string {
 func ownDatabase(t *testing.T) string {
 	t.Helper()
 	url := testdb.Database(t)
-	if err := migrated(t.Context(), url); err != nil {
+	if err := migrateUp(t.Context(), url); err != nil {
 		t.Fatal(err)
 	}
 	return url
@@ -37,7 +37,7 @@ func ownDatabase(t *testing.T) string {
 // for a role in it.
 func byDefault(t *testing.T, url, who, setting string) {
 	t.Helper()
-	s := newSession(t, url)
+	s := newSQLSession(t, url)
 	database := pgx.Identifier{s.Config().Database}.Sanitize()
 	sql := "ALTER DATABASE " + database + " SET " + setting
 	if who == "role" {
@@ -83,12 +83,12 @@ func TestSettingsInForce(t *testing.T) {
 				} {
 					byDefault(t, url, who, setting)
 				}
-				probe := newSession(t, url)
-				if probe.number("SELECT count(*) FROM pg_settings WHERE name = 'synchronous_commit' AND setting = 'off'") != 1 {
+				probe := newSQLSession(t, url)
+				if probe.queryInt("SELECT count(*) FROM pg_settings WHERE name = 'synchronous_commit' AND setting = 'off'") != 1 {
 					t.Fatal("the default does not reach sessions")
 				}
 			}
-			s := open(t, url, nil, time.Hour, nil)
+			s := openStore(t, url, nil, time.Hour, nil)
 			for name, want := range pinned {
 				traffic, sweeps, err := s.Setting(t.Context(), name)
 				if err != nil || traffic != want || sweeps != want {
@@ -107,7 +107,7 @@ func TestCommitsThatCanBeLost(t *testing.T) {
 	for _, off := range []string{"off", "OFF", "Off", "false", "no", "0"} {
 		mustRefuse(t, plain(with(url, "synchronous_commit="+off)), sqlstore.ErrMismatch)
 	}
-	s := open(t, with(url, "synchronous_commit=remote_apply"), nil, time.Hour, nil)
+	s := openStore(t, with(url, "synchronous_commit=remote_apply"), nil, time.Hour, nil)
 	if traffic, sweeps, err := s.Setting(t.Context(), "synchronous_commit"); err != nil || traffic != "remote_apply" || sweeps != traffic {
 		t.Errorf("%s and %s (%v)", traffic, sweeps, err)
 	}
@@ -118,9 +118,9 @@ func TestCommitsThatCanBeLost(t *testing.T) {
 func TestOneEncoding(t *testing.T) {
 	t.Parallel()
 	url := ownDatabase(t)
-	stores := []storage.Store{open(t, url, nil, time.Hour, nil)}
+	stores := []storage.Store{openStore(t, url, nil, time.Hour, nil)}
 	byDefault(t, url, "role", "client_encoding = 'LATIN1'")
-	stores = append(stores, open(t, url, nil, time.Hour, nil), open(t, with(url, "client_encoding=LATIN1"), nil, time.Hour, nil))
+	stores = append(stores, openStore(t, url, nil, time.Hour, nil), openStore(t, with(url, "client_encoding=LATIN1"), nil, time.Hour, nil))
 	k := claim.Key{Tenant: 1, Consumer: "c", EventID: "é"}
 	for i, s := range stores {
 		found, err := s.InsertOrGet(t.Context(), []claim.Request{matrixRequest(k, byte(i+1))})
@@ -128,11 +128,11 @@ func TestOneEncoding(t *testing.T) {
 			t.Errorf("store %d has attempt %d (%v)", i, found[0].Record.AttemptID[15], err)
 		}
 	}
-	watch := newSession(t, url)
-	if n := watch.number("SELECT count(*) FROM claims"); n != 1 {
+	watch := newSQLSession(t, url)
+	if n := watch.queryInt("SELECT count(*) FROM claims"); n != 1 {
 		t.Errorf("one event is %d keys", n)
 	}
-	if n := watch.number("SELECT max(octet_length(event_id)) FROM claims"); n != int64(len(k.EventID)) {
+	if n := watch.queryInt("SELECT max(octet_length(event_id)) FROM claims"); n != int64(len(k.EventID)) {
 		t.Errorf("it is stored in %d bytes", n)
 	}
 }
@@ -144,7 +144,7 @@ func TestReadOnlyDatabase(t *testing.T) {
 	const readOnly = "default_transaction_read_only = on"
 	url := ownDatabase(t)
 	atOnce := func(c *sqlstore.Config) { c.Rand = func() float64 { return 0 } }
-	old, cut := open(t, url, nil, time.Hour, atOnce), open(t, url, nil, time.Hour, atOnce)
+	old, cut := openStore(t, url, nil, time.Hour, atOnce), openStore(t, url, nil, time.Hour, atOnce)
 	for _, s := range []storage.Store{old, cut} {
 		if err := s.Ready(t.Context()); err != nil {
 			t.Fatal(err)
@@ -153,10 +153,10 @@ func TestReadOnlyDatabase(t *testing.T) {
 	byDefault(t, url, "database", readOnly)
 	mustRefuse(t, plain(url), storage.ErrUnavailable)
 
-	if err := old.OnProbe(t.Context(), "SET "+readOnly); err != nil {
+	if err := old.ExecOnProbeConns(t.Context(), "SET "+readOnly); err != nil {
 		t.Fatal(err)
 	}
-	watch := newSession(t, url)
+	watch := newSQLSession(t, url)
 	if err := old.Ready(t.Context()); err == nil {
 		t.Error("ready on a connection from before")
 	}

@@ -30,10 +30,10 @@ type sharedCalls struct {
 
 func newSharedCalls(t *testing.T, s storage.Store) sharedCalls {
 	t.Helper()
-	reqs := requestsOf(1)
+	reqs := twelveClaims(1)
 	c := sharedCalls{claims: []claim.Request{reqs[3], reqs[2]}}
 	for _, f := range mustFind(t, s.InsertOrGet, reqs[:3])[:2] {
-		c.completions = append(c.completions, claim.Transition{Kind: claim.Complete, Key: f.Record.Key, Attempt: f.Record.AttemptID, Fence: f.Record.Fence, Completion: small()})
+		c.completions = append(c.completions, claim.Transition{Kind: claim.Complete, Key: f.Record.Key, Attempt: f.Record.AttemptID, Fence: f.Record.Fence, Completion: smallResult()})
 	}
 	return c
 }
@@ -75,13 +75,13 @@ func TestSharedTransactionTrips(t *testing.T) {
 		dialect sqlstore.Dialect
 		result  *claim.Completion
 		trips   int
-	}{{sqlstore.Postgres, small(), 1}, {sqlstore.Postgres, large(), 2}, {sqlstore.Cockroach, small(), 3}} {
+	}{{sqlstore.Postgres, smallResult(), 1}, {sqlstore.Postgres, largeResult(), 2}, {sqlstore.Cockroach, smallResult(), 3}} {
 		// Under SERIALIZABLE, the concurrent calls can abort each other, and the retry adds a trip.
-		l := newLane(t, c.dialect, func(cfg *sqlstore.Config) { cfg.Isolation = sqlstore.ReadCommitted })
+		l := newFaultFixture(t, c.dialect, func(cfg *sqlstore.Config) { cfg.Isolation = sqlstore.ReadCommitted })
 		calls := newSharedCalls(t, l.direct)
 		calls.completions[0].Completion = c.result
 		l.proxy.Reset()
-		calls.want(t, l.patient, [4]error{})
+		calls.want(t, l.proxied, [4]error{})
 		if got := l.proxy.Trips(); got != c.trips {
 			t.Errorf("%s: %d trips, want %d", c.dialect, got, c.trips)
 		}
@@ -102,13 +102,13 @@ func TestSharedTransactionFaults(t *testing.T) {
 		{mitm.Fault{Kind: mitm.RefuseAtSync, Code: "22000"}, 100, unknown},
 	} {
 		t.Run(fmt.Sprint(c.fault), func(t *testing.T) {
-			d := newDoubted(t, "complete", c.fault)
+			d := newStatementFault(t, "complete", c.fault)
 			calls := newSharedCalls(t, d.direct)
-			d.left.Store(c.times)
-			calls.want(t, d.behind, c.want)
+			d.faultsLeft.Store(c.times)
+			calls.want(t, d.proxied, c.want)
 			stored := mustFind(t, d.direct.Get, []claim.Key{calls.claims[0].Key})[0].Record
-			if d.struck.Load() == 0 || stored.State != claim.InProgress {
-				t.Errorf("after %d faults, the granted claim is %v", d.struck.Load(), stored.State)
+			if d.faultsInjected.Load() == 0 || stored.State != claim.InProgress {
+				t.Errorf("after %d faults, the granted claim is %v", d.faultsInjected.Load(), stored.State)
 			}
 		})
 	}
@@ -116,18 +116,18 @@ func TestSharedTransactionFaults(t *testing.T) {
 
 func TestSharedCommitThatIsNeverConfirmed(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Postgres)
+	l := newFaultFixture(t, sqlstore.Postgres)
 	url, err := l.proxy.URL(l.url)
 	check(t, err)
-	s := open(t, url, l.clock, matrixGrace, func(c *sqlstore.Config) { c.Retries = 1 })
-	calls, holder := newSharedCalls(t, l.direct), newSession(t, l.url)
+	s := openStore(t, url, l.clock, matrixGrace, func(c *sqlstore.Config) { c.Retries = 1 })
+	calls, holder := newSharedCalls(t, l.direct), newSQLSession(t, l.url)
 	holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 	var running sync.WaitGroup
 	running.Go(func() {
 		calls.want(t, s, [4]error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrUnknown, storage.ErrUnknown})
 	})
-	watcher := newSession(t, l.url)
-	watcher.waited(holder)
+	watcher := newSQLSession(t, l.url)
+	watcher.awaitBlockedBy(holder)
 	l.proxy.Refusing(true)
 	l.proxy.Cut()
 	running.Wait()
@@ -138,9 +138,9 @@ func TestSharedCommitThatIsNeverConfirmed(t *testing.T) {
 func TestSharedTransactionFailsOnlyTheLockedKey(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, shortLockTimeout)
+	s := openStore(t, url, nil, time.Hour, shortLockTimeout)
 	calls := newSharedCalls(t, s)
-	newSession(t, url).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+	newSQLSession(t, url).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 	for range 2 { // the second time, the store knows of the lock
 		calls.want(t, s, [4]error{2: storage.ErrBusy})
 	}
@@ -150,12 +150,12 @@ func TestSharedTransactionFailsOnlyTheLockedKey(t *testing.T) {
 func TestSharedTransactionInsertsBeforeItLocks(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
+	s := openStore(t, url, nil, time.Hour, nil)
 	calls := newSharedCalls(t, s)
 	mustFind(t, s.InsertOrGet, calls.claims[:1])
-	w := waitsFor(t, url, calls.claims[0].Key, func(ctx context.Context) ([]storage.Found, error) { return calls.run(ctx, s) })
+	w := startBlockedBatch(t, url, calls.claims[0].Key, func(ctx context.Context) ([]storage.Found, error) { return calls.run(ctx, s) })
 	w.holder.run("SELECT FROM claims FOR UPDATE NOWAIT", "UPDATE claims SET version = 7 WHERE event_id = 'e2'")
-	if got := w.free()[1].Record.Version; got != 7 {
+	if got := w.unblock()[1].Record.Version; got != 7 {
 		t.Errorf("read version %d, from before the wait", got)
 	}
 }

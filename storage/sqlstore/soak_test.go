@@ -8,15 +8,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// historiesShort is how many random histories an ordinary run makes; a long one
-// makes rapid's own number. Each opens a store for every way of running it.
+// historiesShort is the number of random histories in an ordinary run. A soak run uses rapid's
+// default. Each history opens one store per configuration.
 const historiesShort = 1
 
-// soak: the long form of tests that have one.
+// soak reports whether tests should run their long form.
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 
-// sampler says which cells of a matrix of faults are run: in an ordinary run every
-// second, by chance, and all of them in a long one.
+// sampler selects the cases of a fault matrix: a random half, or all of them in a soak run.
 func sampler(t *testing.T) func() bool {
 	t.Helper()
 	seed := testseed.New(t)

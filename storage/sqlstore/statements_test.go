@@ -24,7 +24,7 @@ func TestPrepare(t *testing.T) {
 	defer conn.Close(ctx) //nolint:errcheck // the test is over
 	for _, name := range slices.Concat(statementNames(t), registryStatementNames(t)) {
 		for _, d := range dialects {
-			sql := sqlstore.Words(name, d)
+			sql := sqlstore.StatementSQL(name, d)
 			if d == sqlstore.Cockroach {
 				sql = mitm.ForPostgres(sql)
 			}

@@ -11,7 +11,7 @@ import (
 // TestPoolStats: the pools say how large they are and what came of calls.
 func TestPoolStats(t *testing.T) {
 	t.Parallel()
-	s := open(t, ownSchema(t), storagetest.NewClock(storagetest.Start), claim.SweepGrace, func(c *sqlstore.Config) { c.Conns, c.SweepConns = 3, 2 })
+	s := openStore(t, dedicatedSchema(t), storagetest.NewClock(storagetest.Start), claim.SweepGrace, func(c *sqlstore.Config) { c.Conns, c.SweepConns = 3, 2 })
 	const calls = 5
 	for range calls {
 		if _, err := s.Get(t.Context(), []claim.Key{{Tenant: 1, Consumer: "c", EventID: "e"}}); err != nil {

@@ -60,7 +60,7 @@ func TestSweepBetween(t *testing.T) {
 			}
 			return mitm.Fault{}
 		}})
-		s := open(t, through, clock, grace, func(c *sqlstore.Config) { c.SweepConns = 2 }) // two sweeps at once
+		s := openStore(t, through, clock, grace, func(c *sqlstore.Config) { c.SweepConns = 2 }) // two sweeps at once
 		opened <- s
 		return s
 	}

@@ -18,25 +18,25 @@ func TestSweepReportsALockedRow(t *testing.T) {
 	for _, d := range dialects {
 		t.Run(string(d), func(t *testing.T) {
 			t.Parallel()
-			l := newLane(t, d)
+			l := newFaultFixture(t, d)
 			url, err := l.proxy.URL(l.url)
 			check(t, err)
-			s := open(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
-			reqs := requestsOf(1)[:4]
+			s := openStore(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
+			reqs := twelveClaims(1)[:4]
 			for i := range reqs {
-				shot(large())(&reqs[i])
+				withResult(largeResult())(&reqs[i])
 			}
-			must(t.Context(), t, s, reqs, storage.Store.InsertOrGet)
+			mustApply(t.Context(), t, s, reqs, storage.Store.InsertOrGet)
 			l.clock.Advance(time.Hour)
-			holder, watch := newSession(t, l.url), newSession(t, l.url)
+			holder, watch := newSQLSession(t, l.url), newSQLSession(t, l.url)
 			holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 			swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100})
-			if bodies := watch.number("SELECT count(*) FROM claim_results"); err != nil || swept.Due != 4 || swept.Deleted != 3 || bodies != 1 {
+			if bodies := watch.queryInt("SELECT count(*) FROM claim_results"); err != nil || swept.Due != 4 || swept.Deleted != 3 || bodies != 1 {
 				t.Fatalf("%+v, %v; %d bodies are left", swept, err, bodies)
 			}
 			holder.run("ROLLBACK")
 			swept, err = s.Sweep(t.Context(), storage.Sweep{Limit: 100, After: swept.OldestDue})
-			if bodies := watch.number("SELECT count(*) FROM claim_results"); err != nil || swept.Deleted != 1 || bodies != 0 {
+			if bodies := watch.queryInt("SELECT count(*) FROM claim_results"); err != nil || swept.Deleted != 1 || bodies != 0 {
 				t.Errorf("once unlocked: %+v, %v; %d bodies are left", swept, err, bodies)
 			}
 		})
@@ -48,23 +48,23 @@ func TestSweepReportsALockedRow(t *testing.T) {
 func TestSweepKeepsARowChangedDuringTheStatement(t *testing.T) {
 	t.Parallel()
 	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
-	s := open(t, url, clock, matrixGrace, nil)
-	must(t.Context(), t, s, requestsOf(1), storage.Store.InsertOrGet)
-	claimer, sweeper := newSession(t, url), newSession(t, url)
+	s := openStore(t, url, clock, matrixGrace, nil)
+	mustApply(t.Context(), t, s, twelveClaims(1), storage.Store.InsertOrGet)
+	claimer, sweeper := newSQLSession(t, url), newSQLSession(t, url)
 	claimer.run("UPDATE claims SET expiry_shard = 0", "SELECT pg_advisory_lock(pg_backend_pid())")
 	// The limit is evaluated after the snapshot is taken, so a lock there holds the statement.
-	held := fmt.Sprintf("(SELECT $7::INT8 FROM pg_advisory_xact_lock(%d))", claimer.number("SELECT pg_backend_pid()::INT8"))
-	sweeper.run("PREPARE sweep AS " + strings.Replace(sqlstore.Words("sweep_delete", sqlstore.Postgres), "$7::INT8", held, 1))
+	held := fmt.Sprintf("(SELECT $7::INT8 FROM pg_advisory_xact_lock(%d))", claimer.queryInt("SELECT pg_backend_pid()::INT8"))
+	sweeper.run("PREPARE sweep AS " + strings.Replace(sqlstore.StatementSQL("sweep_delete", sqlstore.Postgres), "$7::INT8", held, 1))
 	done := make(chan error, 1)
 	go func() {
 		_, err := sweeper.Exec(t.Context(), "EXECUTE sweep(0, '2900-01-01', '1970-01-01', 0, '', '', 100, '2900-01-01')")
 		done <- err
 	}()
-	watch := newSession(t, url)
-	watch.waited(claimer)
+	watch := newSQLSession(t, url)
+	watch.awaitBlockedBy(claimer)
 	claimer.run("UPDATE claims SET expires_at = '2901-01-01' WHERE event_id = 'e0'", "SELECT pg_advisory_unlock_all()")
 	check(t, <-done)
-	if all, kept := watch.number("SELECT count(*) FROM claims"), watch.number("SELECT count(*) FROM claims WHERE event_id = 'e0'"); all != 1 || kept != 1 {
+	if all, kept := watch.queryInt("SELECT count(*) FROM claims"), watch.queryInt("SELECT count(*) FROM claims WHERE event_id = 'e0'"); all != 1 || kept != 1 {
 		t.Errorf("%d rows are left, %d of them renewed; want only the renewed one", all, kept)
 	}
 }

@@ -29,11 +29,11 @@ func (n *planNode) claimsRead() (rows float64) {
 
 func TestCountingClaimsInDoubtReadsNoCompletedRows(t *testing.T) {
 	t.Parallel()
-	url, clock := ownSchema(t), storagetest.NewClock(storagetest.Start)
-	s, db := open(t, url, clock, time.Hour, nil), newSession(t, url)
+	url, clock := dedicatedSchema(t), storagetest.NewClock(storagetest.Start)
+	s, db := openStore(t, url, clock, time.Hour, nil), newSQLSession(t, url)
 	key := func(event string) claim.Key { return claim.Key{Tenant: 1, Consumer: "c", EventID: event} }
 	_, err := s.InsertOrGet(t.Context(), []claim.Request{
-		matrixRequest(key("completed"), 1, held, shot(small())), matrixRequest(key("marked"), 1, held), matrixRequest(key("unmarked"), 1, held),
+		matrixRequest(key("completed"), 1, withHoldPolicy, withResult(smallResult())), matrixRequest(key("marked"), 1, withHoldPolicy), matrixRequest(key("unmarked"), 1, withHoldPolicy),
 	})
 	check(t, err)
 	_, err = db.Exec(t.Context(), cloneRecord, "completed", 5000)
@@ -43,7 +43,7 @@ func TestCountingClaimsInDoubtReadsNoCompletedRows(t *testing.T) {
 
 	for statement, args := range map[string][]any{"tally_in_doubt": {1, "", "", 1000}, "tally_leases": {1, clock.Now()}} {
 		var plans []struct{ Plan planNode }
-		check(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.Words(statement, sqlstore.Postgres), args...).Scan(&plans))
+		check(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.StatementSQL(statement, sqlstore.Postgres), args...).Scan(&plans))
 		if rows := plans[0].Plan.claimsRead(); rows != 1 {
 			t.Errorf("%s read %v rows to count one claim", statement, rows)
 		}

@@ -14,51 +14,51 @@ import (
 // where a result is stored aside, and two for a claim that needs a second look.
 func TestTrips(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Postgres)
-	claims := func(change ...func(*claim.Request)) call { return claimOnce(2, change...) }
-	finished := func(c *claim.Completion) step { return steps(claimed(), moved(claim.Complete, c)) }
-	lapsed := later(matrixLease)
-	store := l.patient
-	trusting := func(context.Context, *testing.T, storage.Store, *storagetest.Clock) { store.Trust(true) }
+	l := newFaultFixture(t, sqlstore.Postgres)
+	claims := func(change ...func(*claim.Request)) storeCall { return claimOnce(2, change...) }
+	finished := func(c *claim.Completion) setupStep { return inSequence(claimStep(), transitionStep(claim.Complete, c)) }
+	lapsed := advanceClock(matrixLease)
+	store := l.proxied
+	trusting := func(context.Context, *testing.T, storage.Store, *storagetest.Clock) { store.SetOptimistic(true) }
 	for _, c := range []struct {
 		name    string
-		prepare step
-		call    call
+		prepare setupStep
+		call    storeCall
 		trips   int
 	}{
-		{"new", steps(), claims(), 1},
-		{"new, recorded at once", steps(), claims(shot(small())), 1},
-		{"new, recorded at once with a large result", steps(), claims(shot(large())), 1},
-		{"live in progress", claimed(), claims(), 1},
-		{"resend of a live grant", claimed(), claimOnce(1), 1},
-		{"duplicate", finished(small()), claims(), 1},
-		{"duplicate after only new claims", steps(finished(small()), trusting), claims(), 2},
+		{"new", inSequence(), claims(), 1},
+		{"new, recorded at once", inSequence(), claims(withResult(smallResult())), 1},
+		{"new, recorded at once with a large result", inSequence(), claims(withResult(largeResult())), 1},
+		{"live in progress", claimStep(), claims(), 1},
+		{"resend of a live grant", claimStep(), claimOnce(1), 1},
+		{"duplicate", finished(smallResult()), claims(), 1},
+		{"duplicate after only new claims", inSequence(finished(smallResult()), trusting), claims(), 2},
 		{"new after only new claims", trusting, claims(), 1},
-		{"duplicate with a large result", finished(large()), claims(), 2},
-		{"mismatch", claimed(), claims(func(r *claim.Request) { r.Digests[0].Value = []byte("x") }), 1},
-		{"in doubt", steps(claimed(held), lapsed), claims(), 1},
-		{"takeover", steps(claimed(), lapsed), claims(), 2},
-		{"released", steps(claimed(), moved(claim.Release, nil)), claims(), 2},
-		{"expired, unswept", steps(claimed(), later(10*matrixWindow)), claims(), 2},
-		{"complete", claimed(), transition(claim.Complete, small()), 1},
-		{"complete with a large result", claimed(), transition(claim.Complete, large()), 1},
-		{"extend", claimed(), transition(claim.Extend, nil), 1},
-		{"release", claimed(), transition(claim.Release, nil), 1},
-		{"abandon", claimed(), transition(claim.Abandon, nil), 1},
-		{"complete what is complete", finished(small()), transition(claim.Complete, small()), 2},
+		{"duplicate with a large result", finished(largeResult()), claims(), 2},
+		{"mismatch", claimStep(), claims(func(r *claim.Request) { r.Digests[0].Value = []byte("x") }), 1},
+		{"in doubt", inSequence(claimStep(withHoldPolicy), lapsed), claims(), 1},
+		{"takeover", inSequence(claimStep(), lapsed), claims(), 2},
+		{"released", inSequence(claimStep(), transitionStep(claim.Release, nil)), claims(), 2},
+		{"expired, unswept", inSequence(claimStep(), advanceClock(10*matrixWindow)), claims(), 2},
+		{"complete", claimStep(), transitionCall(claim.Complete, smallResult()), 1},
+		{"complete with a large result", claimStep(), transitionCall(claim.Complete, largeResult()), 1},
+		{"extend", claimStep(), transitionCall(claim.Extend, nil), 1},
+		{"release", claimStep(), transitionCall(claim.Release, nil), 1},
+		{"abandon", claimStep(), transitionCall(claim.Abandon, nil), 1},
+		{"complete what is complete", finished(smallResult()), transitionCall(claim.Complete, smallResult()), 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ctx := t.Context()
-			if err := emptied(ctx, l.url); err != nil {
+			if err := deleteAllRows(ctx, l.url); err != nil {
 				t.Fatal(err)
 			}
-			l.start = l.start.Add(cellLength)
+			l.start = l.start.Add(caseDuration)
 			l.clock.Set(l.start)
-			store.Trust(false)
+			store.SetOptimistic(false)
 			c.prepare(ctx, t, l.direct, l.clock)
-			seen := records(t, l.direct)[0]
+			seen := readMatrixRecords(t, l.direct)[0]
 			l.proxy.Reset()
-			if _, err := c.call(ctx, l.patient, seen); err != nil {
+			if _, err := c.call(ctx, l.proxied, seen); err != nil {
 				t.Fatal(err)
 			}
 			if got := l.proxy.Trips(); got != c.trips {
@@ -70,7 +70,7 @@ func TestTrips(t *testing.T) {
 }
 
 // claimOnce is a whole claim of the first key, decided and written.
-func claimOnce(attempt byte, change ...func(*claim.Request)) call {
+func claimOnce(attempt byte, change ...func(*claim.Request)) storeCall {
 	return func(ctx context.Context, s storage.Store, _ claim.Record) ([]claim.Record, error) {
 		_, err := storagetest.Claim(ctx, s, []claim.Request{matrixRequest(matrixKeys[0], attempt, change...)})
 		return nil, err
@@ -78,7 +78,7 @@ func claimOnce(attempt byte, change ...func(*claim.Request)) call {
 }
 
 // tripsOfABatch: 200 completions are one trip, and so are as many claims.
-func tripsOfABatch(t *testing.T, l *lane) {
+func tripsOfABatch(t *testing.T, l *faultFixture) {
 	t.Helper()
 	const n = 200
 	ctx := t.Context()
@@ -89,18 +89,18 @@ func tripsOfABatch(t *testing.T, l *lane) {
 		reqs = append(reqs, r)
 	}
 	l.proxy.Reset()
-	found, err := l.patient.InsertOrGet(ctx, reqs)
+	found, err := l.proxied.InsertOrGet(ctx, reqs)
 	if err != nil || l.proxy.Trips() != 1 {
 		t.Fatalf("%d trips for a batch of claims, error %v", l.proxy.Trips(), err)
 	}
 	var ts []claim.Transition
 	for i := range found {
 		ts = append(ts, claim.Transition{
-			Kind: claim.Complete, Key: reqs[i].Key, Attempt: reqs[i].Attempt, Fence: found[i].Record.Fence, Completion: small(),
+			Kind: claim.Complete, Key: reqs[i].Key, Attempt: reqs[i].Attempt, Fence: found[i].Record.Fence, Completion: smallResult(),
 		})
 	}
 	l.proxy.Reset()
-	done, err := l.patient.Transition(ctx, ts)
+	done, err := l.proxied.Transition(ctx, ts)
 	if err != nil || l.proxy.Trips() != 1 {
 		t.Fatalf("%d trips for a batch of completions, error %v", l.proxy.Trips(), err)
 	}

@@ -7,12 +7,12 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// PostgresTx is one transaction of the runner for PostgreSQL, for tests.
+// PostgresTx runs fn in one PostgreSQL transaction, without retries.
 func PostgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
 	return postgresTx(ctx, conn, fn)
 }
 
-// Transact is a call of several statements, for tests.
+// Transact runs fn as a multi-statement call on the traffic pool.
 func (s *Store) Transact(ctx context.Context, fn func(context.Context, pgx.Tx) error) error {
 	return s.transact(ctx, s.traffic, fn)
 }

@@ -76,7 +76,7 @@ func (w *ward) onDuty(id int) (on bool) {
 
 func (w *ward) store() *sqlstore.Store {
 	w.t.Helper()
-	return open(w.t, w.url, nil, 0, nil)
+	return openStore(w.t, w.url, nil, 0, nil)
 }
 
 // TestExecuteTxLosesCommits shows why ExecuteTx must not run on PostgreSQL: it

@@ -33,17 +33,17 @@ func fillUneven(t *testing.T, url string, s storage.Store, clock *storagetest.Cl
 	model := storagetest.NewModel(clock.Now, time.Hour)
 	for _, each := range []storage.Store{s, model} {
 		clock.Set(storagetest.Start)
-		must(t.Context(), t, each, []claim.Request{matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "a"}, 1)}, storage.Store.InsertOrGet)
+		mustApply(t.Context(), t, each, []claim.Request{matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "a"}, 1)}, storage.Store.InsertOrGet)
 		fillList(t, each, clock)
 	}
 	var err error
-	if one, _, err = tallied(t.Context(), model, storage.TenantStep{Tenant: 1, Limit: 10}); err != nil {
+	if one, _, err = tallyAllSteps(t.Context(), model, storage.TenantStep{Tenant: 1, Limit: 10}); err != nil {
 		t.Fatal(err)
 	}
-	if two, _, err = tallied(t.Context(), model, storage.TenantStep{Tenant: 2, Limit: 10}); err != nil {
+	if two, _, err = tallyAllSteps(t.Context(), model, storage.TenantStep{Tenant: 2, Limit: 10}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := newSession(t, url).Exec(t.Context(), uneven, unevenKeys); err != nil {
+	if _, err := newSQLSession(t, url).Exec(t.Context(), uneven, unevenKeys); err != nil {
 		t.Fatal(err)
 	}
 	c := one["c"] // one record, and its copies, whose event IDs are longer by 6
@@ -59,15 +59,15 @@ func fillUneven(t *testing.T, url string, s storage.Store, clock *storagetest.Cl
 func TestTallyOfUnevenShards(t *testing.T) {
 	t.Parallel()
 	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
-	s := open(t, url, clock, time.Hour, nil)
+	s := openStore(t, url, clock, time.Hour, nil)
 	one, two := fillUneven(t, url, s, clock)
 	for _, limit := range []int{3, 15, 16, 17, 40, 333, storage.TenantStepMax} {
-		got, _, err := tallied(t.Context(), s, storage.TenantStep{Tenant: 1, Limit: limit})
+		got, _, err := tallyAllSteps(t.Context(), s, storage.TenantStep{Tenant: 1, Limit: limit})
 		if err != nil || !maps.Equal(got, one) {
 			t.Fatalf("in steps of %d: %v\ngot  %+v\nwant %+v", limit, err, got, one)
 		}
 	}
-	got, n, err := tallied(t.Context(), s, storage.TenantStep{Tenant: 2, Limit: storage.TenantStepMax})
+	got, n, err := tallyAllSteps(t.Context(), s, storage.TenantStep{Tenant: 2, Limit: storage.TenantStepMax})
 	if err != nil || n != 1 || !maps.Equal(got, two) {
 		t.Fatalf("few records took %d steps: %v\ngot  %+v\nwant %+v", n, err, got, two)
 	}
@@ -81,28 +81,28 @@ func TestPurgeOfUnevenShards(t *testing.T) {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			t.Parallel()
 			url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
-			s := open(t, url, clock, time.Hour, nil)
+			s := openStore(t, url, clock, time.Hour, nil)
 			one, two := fillUneven(t, url, s, clock)
-			watch := newSession(t, url)
+			watch := newSQLSession(t, url)
 			watch.run("INSERT INTO claim_results SELECT shard, tenant_id, consumer, event_id, fence - 1, body FROM claim_results",
 				"INSERT INTO claim_results VALUES (3, 1, 'a', 'nobody''s', 1, 'x'), (3, 2, 'a', 'nobody''s', 1, 'x')")
-			bodies := watch.number("SELECT count(*) FROM claim_results WHERE tenant_id = 2")
+			bodies := watch.queryInt("SELECT count(*) FROM claim_results WHERE tenant_id = 2")
 			want := int64(0)
 			for _, c := range one {
 				want += c.Keys
 			}
-			deleted, _, err := purged(t.Context(), s, storage.TenantStep{Tenant: 1, Limit: limit})
+			deleted, _, err := purgeAllSteps(t.Context(), s, storage.TenantStep{Tenant: 1, Limit: limit})
 			if err != nil || int64(deleted) != want {
 				t.Errorf("%d records went, want %d: %v", deleted, want, err)
 			}
-			if n := watch.number("SELECT (SELECT count(*) FROM claims WHERE tenant_id = 1) + (SELECT count(*) FROM claim_results WHERE tenant_id = 1)"); n != 0 {
+			if n := watch.queryInt("SELECT (SELECT count(*) FROM claims WHERE tenant_id = 1) + (SELECT count(*) FROM claim_results WHERE tenant_id = 1)"); n != 0 {
 				t.Errorf("%d rows are left", n)
 			}
-			got, _, err := tallied(t.Context(), s, storage.TenantStep{Tenant: 2, Limit: 10})
+			got, _, err := tallyAllSteps(t.Context(), s, storage.TenantStep{Tenant: 2, Limit: 10})
 			if err != nil || !maps.Equal(got, two) {
 				t.Errorf("the other tenant: %v\ngot  %+v\nwant %+v", err, got, two)
 			}
-			if n := watch.number("SELECT count(*) FROM claim_results WHERE tenant_id = 2"); n != bodies {
+			if n := watch.queryInt("SELECT count(*) FROM claim_results WHERE tenant_id = 2"); n != bodies {
 				t.Errorf("the other tenant has %d bodies, want %d", n, bodies)
 			}
 		})

@@ -29,20 +29,20 @@ func TestUnfinishedClaimsAreFoundInOneStep(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
-	s := open(t, url, clock, time.Hour, nil)
+	s := openStore(t, url, clock, time.Hour, nil)
 	key := func(event string) claim.Key { return claim.Key{Tenant: 1, Consumer: "c", EventID: event} }
 	doubt := key("z")
 	reqs := []claim.Request{
-		matrixRequest(key("completed"), 1, held, shot(small())), matrixRequest(key("lapsed"), 1), matrixRequest(key("released"), 1, held),
-		matrixRequest(doubt, 1, held),
+		matrixRequest(key("completed"), 1, withHoldPolicy, withResult(smallResult())), matrixRequest(key("lapsed"), 1), matrixRequest(key("released"), 1, withHoldPolicy),
+		matrixRequest(doubt, 1, withHoldPolicy),
 	}
 	found, err := s.InsertOrGet(ctx, reqs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	rec := found[2].Record
-	must(ctx, t, s, []claim.Transition{{Kind: claim.Release, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence}}, storage.Store.Transition)
-	db := newSession(t, url)
+	mustApply(ctx, t, s, []claim.Transition{{Kind: claim.Release, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence}}, storage.Store.Transition)
+	db := newSQLSession(t, url)
 	for _, r := range reqs[:3] {
 		if _, err := db.Exec(ctx, cloneRecord, r.Key.EventID, 300); err != nil {
 			t.Fatal(err)

@@ -104,7 +104,7 @@ func TestInterruptedIndexBuildIsRepaired(t *testing.T) {
 			m := newMigrator(t, Config{DB: pool, Steps: steps})
 			if by == "up" {
 				mustUp(t, m, "006.1")
-			} else if out, err := psql(t, url+"&search_path=public", script(t, Postgres, steps[len(steps)-1:])); err != nil {
+			} else if out, err := psql(t, url+"&search_path=public", printedScript(t, Postgres, steps[len(steps)-1:])); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
 			if got := indexes(t, pool); got != validIndex {

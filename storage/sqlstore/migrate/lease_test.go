@@ -16,8 +16,8 @@ import (
 // shortLease is short enough to wait for, and outlasts a pause of a busy machine.
 const shortLease = 4 * time.Second
 
-// at runs do before the statement that contains text, once.
-func at(text string, do func(context.Context) error) func(context.Context, int, string, func() error) error {
+// onceBefore returns a hook that runs do before the first statement that contains text.
+func onceBefore(text string, do func(context.Context) error) func(context.Context, int, string, func() error) error {
 	var done bool
 	return func(ctx context.Context, _ int, sql string, run func() error) error {
 		if !done && strings.Contains(sql, text) {
@@ -30,9 +30,8 @@ func at(text string, do func(context.Context) error) func(context.Context, int, 
 	}
 }
 
-// TestHolderDies: the lease of a holder that is gone is waited for until it
-// lapses by the database's time, and then taken.
-func TestHolderDies(t *testing.T) {
+// Expiry is judged by the database's clock.
+func TestDeadHoldersLeaseIsTakenOnlyAfterItExpires(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	dead := false
@@ -44,17 +43,17 @@ func TestHolderDies(t *testing.T) {
 		return run()
 	}}, Lease: shortLease})
 	if _, err := first.Up(t.Context()); !errors.Is(err, errKilled) {
-		t.Fatal(err)
+		t.Fatalf("Up = %v, want errKilled", err)
 	}
 	s, err := first.Status(t.Context())
 	if err == nil {
-		t.Fatalf("status of the dead: %+v", s)
+		t.Fatalf("Status of the killed migrator = %+v, want an error", s)
 	}
 	end := queryText(t, pool, `SELECT lease_until FROM warifu_schema`)
 	second := newMigrator(t, Config{DB: pool, Lease: shortLease})
 	s, err = second.Status(t.Context())
 	if err != nil || !strings.HasPrefix(s.Holder, "first ") || s.HeldUntil.IsZero() {
-		t.Fatalf("status %+v, %v", s, err)
+		t.Fatalf("status = %+v, %v; want the lease still held by first", s, err)
 	}
 	mustUp(t, second, allStepIDs[5:]...)
 	early := queryText(t, pool, `SELECT count(*) FROM warifu_schema_steps WHERE (version, statement) >= (4, 2) AND applied_at < $1::TEXT::TIMESTAMPTZ`,
@@ -63,42 +62,41 @@ func TestHolderDies(t *testing.T) {
 		t.Errorf("%s steps were applied before the lease ended at %s", early, end)
 	}
 	if got := queryText(t, pool, `SELECT lease_owner, lease_fence FROM warifu_schema`); got != " 2\n" {
-		t.Errorf("lease afterwards: %q", got)
+		t.Errorf("lease owner and fence = %q, want no owner and fence 2", got)
 	}
 }
 
-// TestWaitMax: a holder that renews for ever is not waited for for ever.
-func TestWaitMax(t *testing.T) {
+func TestWaitForTheLeaseEndsAtWaitMaxOrCancellation(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
-	blocked := newMigrator(t, Config{Owner: "slow", DB: &hookedDB{pool: pool, around: at("CREATE TABLE IF NOT EXISTS things", func(ctx context.Context) error {
+	blocked := newMigrator(t, Config{Owner: "slow", DB: &hookedDB{pool: pool, around: onceBefore("CREATE TABLE IF NOT EXISTS things", func(ctx context.Context) error {
 		m := newMigrator(t, Config{DB: pool, WaitMax: 300 * time.Millisecond, Lease: 200 * time.Millisecond})
 		if _, err := m.Up(ctx); !errors.Is(err, ErrHeld) || !strings.Contains(err.Error(), `by "slow `) {
-			t.Errorf("got %v", err)
+			t.Errorf("Up = %v, want ErrHeld with the holder's name", err)
 		}
-		ended, cancel := context.WithCancel(ctx)
+		canceled, cancel := context.WithCancel(ctx)
 		cancel()
-		if _, err := m.Up(ended); !errors.Is(err, context.Canceled) {
-			t.Errorf("got %v", err)
+		if _, err := m.Up(canceled); !errors.Is(err, context.Canceled) {
+			t.Errorf("Up = %v, want context.Canceled", err)
 		}
 		return nil
 	})}})
 	mustUp(t, blocked, allStepIDs...)
 }
 
-// TestStaleHolder stops a holder before each of its statements for longer than
-// its lease; another finishes meanwhile. Whatever it does then changes nothing.
-func TestStaleHolder(t *testing.T) {
+// The holder pauses before one of its statements. Meanwhile its lease expires and another
+// migrator finishes the migration.
+func TestHolderThatLostItsLeaseChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		sql, step string // stopped before this statement, of this step
-		lost      bool   // what it does then needs the lease
+		sql, step string // the holder pauses before the statement that contains sql
+		lost      bool   // Up must return ErrLeaseLost
 	}{
-		"look":    {sql: "FROM warifu_schema_steps", lost: true},
-		"renew":   {sql: renewLease, lost: true},
-		"step":    {sql: "CREATE UNIQUE INDEX", lost: true},
-		"record":  {sql: recordStep, lost: true},
-		"release": {sql: releaseLease},
+		"read steps": {sql: "FROM warifu_schema_steps", lost: true},
+		"renew":      {sql: renewLease, lost: true},
+		"step":       {sql: "CREATE UNIQUE INDEX", lost: true},
+		"record":     {sql: recordStep, lost: true},
+		"release":    {sql: releaseLease},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -125,32 +123,31 @@ func TestStaleHolder(t *testing.T) {
 			}}})
 			applied, err := stale.Up(t.Context())
 			if c.lost && !errors.Is(err, ErrLeaseLost) || !c.lost && err != nil {
-				t.Errorf("applied %v, got %v", stepIDs(applied), err)
+				t.Errorf("Up = %v, %v; want ErrLeaseLost: %t", stepIDs(applied), err, c.lost)
 			}
 			if !stopped {
-				t.Fatal("it was not stopped")
+				t.Fatal("the holder never reached the statement")
 			}
 			if got := dumpSchema(t, pool, true); got != want {
-				t.Errorf("it changed\n%sto\n%s", want, got)
+				t.Errorf("the stale holder changed\n%sto\n%s", want, got)
 			}
-			for _, sql := range later { // after what it was stopped before
+			for _, sql := range later { // the statements that followed the paused one
 				if strings.HasPrefix(sql, "CREATE") || strings.HasPrefix(sql, "ALTER") {
-					t.Errorf("it went on with %s", sql)
+					t.Errorf("the stale holder went on to run %s", sql)
 				}
 			}
 		})
 	}
 }
 
-// TestRenewsMeanwhile: a statement longer than the lease keeps it.
-func TestRenewsMeanwhile(t *testing.T) {
+func TestLeaseIsRenewedDuringALongStatement(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
-	m := newMigrator(t, Config{Lease: shortLease, DB: &hookedDB{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
+	m := newMigrator(t, Config{Lease: shortLease, DB: &hookedDB{pool: pool, around: onceBefore("CREATE UNIQUE INDEX", func(context.Context) error {
 		first := queryText(t, pool, `SELECT lease_until FROM warifu_schema`)
 		poll.Eventually(t, "two leases have passed", func() bool {
 			if queryText(t, pool, `SELECT lease_until < now() FROM warifu_schema`) != "false\n" {
-				t.Error("the lease lapsed")
+				t.Error("the lease expired")
 				return true
 			}
 			return queryText(t, pool, `SELECT now() > $1::TEXT::TIMESTAMPTZ + $2::TEXT::INTERVAL`, pgTime(first), shortLease.String()) == "true\n"
@@ -160,19 +157,17 @@ func TestRenewsMeanwhile(t *testing.T) {
 	mustUp(t, m, allStepIDs...)
 }
 
-// pgTime turns what query prints of a time into what PostgreSQL reads.
+// pgTime converts a time from queryText's format to PostgreSQL's.
 func pgTime(printed string) string {
 	fields := strings.Fields(printed)
 	return fields[0] + " " + fields[1] + fields[2]
 }
 
-// TestLostMeanwhile: a statement under way is given up when the lease is gone,
-// taken by another or just not renewed.
-func TestLostMeanwhile(t *testing.T) {
+func TestRunningStatementIsCanceledWhenTheLeaseIsLost(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		lose     func(t *testing.T, db DB) bool // whether renewals fail from now on
-		notKnown bool                           // only that it was not renewed
+		lose           func(t *testing.T, db DB) bool // whether renewals fail from now on
+		wantNotRenewed bool                           // the error reports a failed renewal, not a takeover
 	}{
 		"taken": {func(t *testing.T, db DB) bool {
 			t.Helper()
@@ -185,7 +180,7 @@ func TestLostMeanwhile(t *testing.T) {
 			t.Parallel()
 			pool, _ := newEmptySchema(t)
 			var failing atomic.Bool
-			var later []string
+			var recorded []string
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 			defer cancel()
 			m := newMigrator(t, Config{Lease: shortLease, DB: &hookedDB{pool: pool, around: func(ctx context.Context, _ int, sql string, run func() error) error {
@@ -197,90 +192,87 @@ func TestLostMeanwhile(t *testing.T) {
 				case sql == renewLease && failing.Load():
 					return errKilled
 				case sql == recordStep:
-					later = append(later, sql)
+					recorded = append(recorded, sql)
 				}
 				return run()
 			}}})
 			applied, err := m.Up(ctx)
-			if !errors.Is(err, ErrLeaseLost) || strings.Contains(err.Error(), "not renewed") != c.notKnown || len(applied) != 5 {
-				t.Errorf("applied %v, got %v", stepIDs(applied), err)
+			if !errors.Is(err, ErrLeaseLost) || strings.Contains(err.Error(), "not renewed") != c.wantNotRenewed || len(applied) != 5 {
+				t.Errorf("Up = %v, %v; want 5 steps and ErrLeaseLost with its cause", stepIDs(applied), err)
 			}
-			if len(later) != 5 {
-				t.Errorf("%d steps recorded", len(later))
+			if len(recorded) != 5 {
+				t.Errorf("%d steps recorded, want 5", len(recorded))
 			}
 		})
 	}
 }
 
-// TestRecordsUntilTaken: a holder whose lease lapsed may record until another
-// takes it, also after the other has looked. The other does not run that step.
-func TestRecordsUntilTaken(t *testing.T) {
+// The first holder records its step just before the second takes the lease, when the second has
+// already read the list of steps. The second must not run that step again.
+func TestExpiredHolderMayRecordAStepUntilTakeover(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	m := newMigrator(t, Config{DB: pool, Steps: loadSteps(t, Postgres, nil)})
 	if err := m.createBookkeeping(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	first := mustTake(t, &lease{m: m, owner: "first", fence: 1})
+	first := mustAcquire(t, &lease{m: m, owner: "first", fence: 1})
 	mustExec(t, pool, m.cfg.Steps[0].SQL)
 	expireLease(t, pool)
-	second := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: at(takeLease, func(ctx context.Context) error {
+	second := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: onceBefore(takeLease, func(ctx context.Context) error {
 		return first.record(ctx, m.cfg.Steps[0])
 	})}})
 	mustUp(t, second, allStepIDs[1:]...)
 	if err := first.record(t.Context(), m.cfg.Steps[1]); !errors.Is(err, ErrLeaseLost) {
-		t.Errorf("got %v", err)
+		t.Errorf("record after the takeover = %v, want ErrLeaseLost", err)
 	}
 }
 
-// TestLeaseRaces: who acts on what it read too long ago changes nothing, also
-// where the schema has not moved since.
-func TestLeaseRaces(t *testing.T) {
+func TestLeaseIsExclusiveAndFencesItsFormerHolder(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	m := newMigrator(t, Config{DB: pool})
 	if err := m.createBookkeeping(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	first := mustTake(t, &lease{m: m, owner: "first", fence: 1})
+	first := mustAcquire(t, &lease{m: m, owner: "first", fence: 1})
 	second := &lease{m: m, owner: "second", fence: 2}
-	if mine, err := second.tryAcquire(t.Context()); mine || err != nil { // it saw the lease free
-		t.Fatalf("taken while it was held: %t, %v", mine, err)
+	if mine, err := second.tryAcquire(t.Context()); mine || err != nil { // as if it had earlier read the lease as free
+		t.Fatalf("tryAcquire of a held lease = %t, %v; want false", mine, err)
 	}
 	expireLease(t, pool)
-	mustTake(t, second)
+	mustAcquire(t, second)
 	want := dumpSchema(t, pool, true)
 	for name, act := range map[string]func() error{
 		"record": func() error { return first.record(t.Context(), m.cfg.Steps[0]) },
 		"renew":  func() error { return first.renew(t.Context()) },
 	} {
 		if err := act(); !errors.Is(err, ErrLeaseLost) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s by the former holder = %v, want ErrLeaseLost", name, err)
 		}
 	}
 	first.release(t.Context())
 	if got := dumpSchema(t, pool, true); got != want {
-		t.Errorf("changed\n%sto\n%s", want, got)
+		t.Errorf("the former holder changed\n%sto\n%s", want, got)
 	}
 	if err := second.record(t.Context(), m.cfg.Steps[0]); err != nil {
 		t.Error(err)
 	}
 }
 
-func mustTake(t *testing.T, l *lease) *lease {
+func mustAcquire(t *testing.T, l *lease) *lease {
 	t.Helper()
 	if mine, err := l.tryAcquire(t.Context()); !mine {
-		t.Fatalf("not taken: %v", err)
+		t.Fatalf("the lease was not acquired: %v", err)
 	}
 	return l
 }
 
-// TestLateCopies sends everything that Up wrote once more, when all is done and
-// another holds the lease: it arrives late, and does nothing.
-func TestLateCopies(t *testing.T) {
+// The test resends every write of a finished Up while the lease is free, held and expired.
+func TestLateDuplicatesOfUpsWritesChangeNothing(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
-	copies := &copying{DB: pool}
+	copies := &recordingDB{DB: pool}
 	mustUp(t, newMigrator(t, Config{DB: copies}), allStepIDs...)
 	check := func(when string) {
 		t.Helper()
@@ -299,21 +291,21 @@ func TestLateCopies(t *testing.T) {
 	mustExec(t, pool, takeLease, "another", 1, time.Minute)
 	check("held")
 	expireLease(t, pool)
-	check("lapsed")
+	check("expired")
 }
 
-// copying keeps what is written through it.
-type copying struct {
+// recordingDB records every Exec.
+type recordingDB struct {
 	DB
-	sent []sent // by one goroutine: the lease is long
+	sent []sentStatement // needs no lock: the lease is too long for a renewal to run
 }
 
-type sent struct {
+type sentStatement struct {
 	sql  string
 	args []any
 }
 
-func (c *copying) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	c.sent = append(c.sent, sent{sql, args})
+func (c *recordingDB) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	c.sent = append(c.sent, sentStatement{sql, args})
 	return c.DB.Exec(ctx, sql, args...)
 }

@@ -10,37 +10,37 @@ import (
 	"time"
 )
 
-func TestUpFresh(t *testing.T) {
+func TestUpAppliesEveryStepToAnEmptySchemaOnce(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	m := newMigrator(t, Config{DB: pool})
 	s, err := m.Status(t.Context())
 	if err != nil || s.Version != 0 || s.Known != 5 || len(s.Pending) != len(allStepIDs) || s.Newer || s.Holder != "" {
-		t.Fatalf("status of nothing: %+v, %v", s, err)
+		t.Fatalf("status of an empty schema = %+v, %v; want version 0 with all steps pending", s, err)
 	}
 	if got := dumpSchema(t, pool, true); got != "nothing yet\n" {
-		t.Fatalf("status left something behind: %s", got)
+		t.Fatalf("Status changed the schema: %s", got)
 	}
 	mustUp(t, m, allStepIDs...)
 	s, err = m.Status(t.Context())
 	if err != nil || s.Version != 5 || len(s.Pending) != 0 || s.Newer || s.Holder != "" {
-		t.Fatalf("status after up: %+v, %v", s, err)
+		t.Fatalf("status after Up = %+v, %v; want version 5 with nothing pending", s, err)
 	}
 	got := dumpSchema(t, pool, true)
+	// The version row (version 5, lease free, fence 1), two recorded steps, an index, and the owners.
 	for _, want := range []string{"1 5 0  1\n", "3 1 003_zones.cockroach.sql ", "2 1 002_owners.postgres.sql ", "things_owner_idx", "1\n3\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}
 	}
-	// Twice is nothing: not a row is written.
+	// A second Up writes nothing.
 	mustUp(t, m)
 	if again := dumpSchema(t, pool, true); again != got {
 		t.Errorf("second up changed something:\n%s", again)
 	}
 }
 
-// TestUpOnlyReads: where nothing is missing, a role needs no right to write.
-func TestUpOnlyReads(t *testing.T) {
+func TestUpToDateSchemaNeedsNoWriteAccess(t *testing.T) {
 	t.Parallel()
 	pool, url := newEmptySchema(t)
 	mustUp(t, newMigrator(t, Config{DB: pool}), allStepIDs...)
@@ -55,8 +55,7 @@ func TestUpOnlyReads(t *testing.T) {
 	}
 }
 
-// TestUpGrows: a release at a time comes to the same as all at once.
-func TestUpGrows(t *testing.T) {
+func TestMigratingStepByStepEqualsMigratingAtOnce(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	steps := loadSteps(t, Postgres, nil)
@@ -70,7 +69,7 @@ func TestUpGrows(t *testing.T) {
 	}
 }
 
-func TestUpTogether(t *testing.T) {
+func TestConcurrentUpsRunEachStepOnce(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{2, 8} {
 		for round := range 4 {
@@ -104,11 +103,11 @@ func TestUpTogether(t *testing.T) {
 				}
 				ups.Wait()
 				if strings.Join(all, " ") != strings.Join(allStepIDs, " ") {
-					t.Errorf("applied %v", all)
+					t.Errorf("applied %v, want every step once, in order", all)
 				}
 				for _, s := range loadSteps(t, Postgres, nil) {
 					if s.SQL != "" && ran[s.statement()] != 1 {
-						t.Errorf("%s ran %d times", s.ID(), ran[s.statement()])
+						t.Errorf("%s ran %d times, want once", s.ID(), ran[s.statement()])
 					}
 				}
 			})
@@ -116,7 +115,7 @@ func TestUpTogether(t *testing.T) {
 	}
 }
 
-func TestChangedFiles(t *testing.T) {
+func TestUpRejectsEditsToAppliedStatements(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	mustUp(t, newMigrator(t, Config{DB: pool}), allStepIDs...)
@@ -124,45 +123,45 @@ func TestChangedFiles(t *testing.T) {
 	things := migrationFiles["001_things.sql"]
 	for name, c := range map[string]struct {
 		file, text string
-		refused    string // as part of the error; empty: it is not
+		wantErr    string // part of the error; empty if the edit is allowed
 	}{
-		"another statement": {"001_things.sql", strings.Replace(things, "'none'", "'some'", 1), "statement 1 of 001_things.sql differs"},
-		"the second":        {"001_things.sql", strings.Replace(things, "things (name)", "things (name, id)", 1), "statement 2 of 001_things.sql differs"},
-		"one more":          {"001_things.sql", things + "DROP TABLE IF EXISTS things;\n", "statement 3 of 001_things.sql was added"},
-		"one fewer":         {"004_more.sql", migrationFiles["004_more.sql"][:strings.LastIndex(migrationFiles["004_more.sql"], "ALTER TABLE")], "statement 3 of 004_more.sql was applied but is no longer"},
-		"not of dialect":    {"003_zones.cockroach.sql", "-- only: so\nDROP TABLE IF EXISTS zones;\n", ""},
-		"a comment":         {"001_things.sql", "-- Better words.\n" + strings.ReplaceAll(things, "-- of the thing", "-- its name"), ""},
-		"line ends":         {"001_things.sql", strings.ReplaceAll(things, "\n", "\r\n"), ""},
+		"first statement changed":  {"001_things.sql", strings.Replace(things, "'none'", "'some'", 1), "statement 1 of 001_things.sql differs"},
+		"second statement changed": {"001_things.sql", strings.Replace(things, "things (name)", "things (name, id)", 1), "statement 2 of 001_things.sql differs"},
+		"statement added":          {"001_things.sql", things + "DROP TABLE IF EXISTS things;\n", "statement 3 of 001_things.sql was added"},
+		"statement removed":        {"004_more.sql", migrationFiles["004_more.sql"][:strings.LastIndex(migrationFiles["004_more.sql"], "ALTER TABLE")], "statement 3 of 004_more.sql was applied but is no longer"},
+		"other dialect's file":     {"003_zones.cockroach.sql", "-- only: so\nDROP TABLE IF EXISTS zones;\n", ""},
+		"comments changed":         {"001_things.sql", "-- Better words.\n" + strings.ReplaceAll(things, "-- of the thing", "-- its name"), ""},
+		"line endings changed":     {"001_things.sql", strings.ReplaceAll(things, "\n", "\r\n"), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			changed := loadSteps(t, Postgres, map[string]string{c.file: c.text, "006_new.sql": "DROP TABLE IF EXISTS things;\n"})
-			if c.refused == "" {
+			if c.wantErr == "" {
 				changed = loadSteps(t, Postgres, map[string]string{c.file: c.text})
 			}
 			m := newMigrator(t, Config{DB: pool, Steps: changed})
 			applied, err := m.Up(t.Context())
 			_, statusErr := m.Status(t.Context())
 			for _, err := range []error{err, statusErr} {
-				if c.refused == "" && err != nil {
+				if c.wantErr == "" && err != nil {
 					t.Error(err)
 				}
-				if c.refused != "" && (!errors.Is(err, ErrChanged) || !strings.Contains(err.Error(), c.refused)) {
-					t.Errorf("got %v, want %s", err, c.refused)
+				if c.wantErr != "" && (!errors.Is(err, ErrChanged) || !strings.Contains(err.Error(), c.wantErr)) {
+					t.Errorf("got %v, want %s", err, c.wantErr)
 				}
 			}
 			if got := dumpSchema(t, pool, true); got != want || len(applied) > 0 {
-				t.Errorf("applied %v, left\n%s", applied, got)
+				t.Errorf("applied %v, want no change; the schema is\n%s", applied, got)
 			}
 		})
 	}
 }
 
-func TestSchemaNewer(t *testing.T) {
+func TestUpLeavesANewerSchemaAlone(t *testing.T) {
 	t.Parallel()
 	steps := loadSteps(t, Postgres, nil)
 	for name, c := range map[string]struct {
-		applied, known int
+		applied, known int // steps in the database, and steps that this migrator has
 		newer          bool
 		version        int64
 	}{
@@ -177,18 +176,18 @@ func TestSchemaNewer(t *testing.T) {
 			m := newMigrator(t, Config{DB: pool, Steps: steps[:c.known]})
 			s, err := m.Status(t.Context())
 			if err != nil || s.Newer != c.newer || s.Version != c.version || s.Known != 3 || len(s.Pending) != 0 {
-				t.Errorf("status %+v, %v", s, err)
+				t.Errorf("status = %+v, %v; want version %d, newer %t, nothing pending", s, err, c.version, c.newer)
 			}
 			want := dumpSchema(t, pool, true)
 			mustUp(t, m)
 			if got := dumpSchema(t, pool, true); got != want {
-				t.Errorf("changed to\n%s", got)
+				t.Errorf("Up changed the schema to\n%s", got)
 			}
 		})
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckFailsUntilTheNeededVersionIsComplete(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	steps := loadSteps(t, Postgres, nil)
@@ -196,10 +195,10 @@ func TestCheck(t *testing.T) {
 		t.Helper()
 		err := Check(t.Context(), pool, need)
 		if ok && err != nil {
-			t.Errorf("need %d: %v", need, err)
+			t.Errorf("Check(%d) = %v, want nil", need, err)
 		}
 		if !ok && (!errors.Is(err, ErrOld) || !strings.Contains(err.Error(), "run `warifu migrate up`")) {
-			t.Errorf("need %d: %v", need, err)
+			t.Errorf("Check(%d) = %v, want ErrOld with the command to run", need, err)
 		}
 	}
 	check(1, false)
@@ -215,7 +214,7 @@ func TestCheck(t *testing.T) {
 	check(6, false)
 }
 
-func TestNewChecks(t *testing.T) {
+func TestNewRejectsInvalidConfigs(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	steps := loadSteps(t, Postgres, nil)
@@ -228,7 +227,7 @@ func TestNewChecks(t *testing.T) {
 		"no start":   {Config{DB: pool, Steps: steps[1:]}, "step 001.2 does not follow"},
 	} {
 		if _, err := New(c.config); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: err = %v, want %q", name, err, c.want)
 		}
 	}
 }

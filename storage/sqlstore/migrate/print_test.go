@@ -10,14 +10,14 @@ import (
 	"testing"
 )
 
-// psql runs a script as an operator would, who forgets every option.
+// psql runs a script with no special options, such as ON_ERROR_STOP.
 func psql(t *testing.T, to, script string) (string, error) {
 	t.Helper()
 	u, err := url.Parse(to)
 	if err != nil {
 		t.Fatal(err)
 	}
-	path := u.Query().Get("search_path") // which is not libpq's
+	path := u.Query().Get("search_path") // libpq does not accept it in a URL
 	u.RawQuery = "sslmode=disable"
 	cmd := exec.CommandContext(t.Context(), "psql", "--no-psqlrc", "-q", "-f", "-", u.String())
 	cmd.Env = append(os.Environ(), "PGOPTIONS=-c search_path="+path+" -c client_min_messages=warning")
@@ -26,7 +26,7 @@ func psql(t *testing.T, to, script string) (string, error) {
 	return string(out), err
 }
 
-func script(t *testing.T, dialect Dialect, steps []Step) string {
+func printedScript(t *testing.T, dialect Dialect, steps []Step) string {
 	t.Helper()
 	var b strings.Builder
 	if err := Print(&b, dialect, steps); err != nil {
@@ -35,18 +35,17 @@ func script(t *testing.T, dialect Dialect, steps []Step) string {
 	return b.String()
 }
 
-// TestPrint: what psql makes of the script is what Up makes, lease and all.
-func TestPrint(t *testing.T) {
+func TestPrintedScriptProducesTheSameSchemaAsUp(t *testing.T) {
 	t.Parallel()
 	steps := loadSteps(t, Postgres, nil)
 	byUp, _ := newEmptySchema(t)
 	mustUp(t, newMigrator(t, Config{DB: byUp}), allStepIDs...)
 	want := dumpSchema(t, byUp, true)
-	printed := script(t, Postgres, steps)
+	printed := printedScript(t, Postgres, steps)
 
 	byPsql, to := newEmptySchema(t)
 	if out, err := psql(t, to, printed); err != nil || out != "" {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("psql = %v, want success and no output: %s", err, out)
 	}
 	if got := dumpSchema(t, byPsql, true); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
@@ -55,15 +54,13 @@ func TestPrint(t *testing.T) {
 
 	// As one message, in which statements have no transactions of their own.
 	simple, _ := newEmptySchema(t)
-	mustExec(t, simple, script(t, Cockroach, steps))
+	mustExec(t, simple, printedScript(t, Cockroach, steps))
 	if got := dumpSchema(t, simple, true); got != want {
 		t.Errorf("as one message: got\n%swant\n%s", got, want)
 	}
 }
 
-// TestPrintPending: after each number of steps the script of the rest comes to
-// the same, and so does the script of all, once or again.
-func TestPrintPending(t *testing.T) {
+func TestScriptOfPendingStepsCompletesAPartialMigration(t *testing.T) {
 	t.Parallel()
 	steps := loadSteps(t, Postgres, nil)
 	whole, _ := newEmptySchema(t)
@@ -76,29 +73,27 @@ func TestPrintPending(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		out, err := psql(t, to, script(t, Postgres, s.Pending))
+		out, err := psql(t, to, printedScript(t, Postgres, s.Pending))
 		if got := dumpSchema(t, pool, false); err != nil || out != "" || got != want {
 			t.Errorf("after %d: %v, %s, got\n%swant\n%s", n, err, out, got, want)
 		}
 	}
-	if got := script(t, Postgres, nil); got != "" {
-		t.Errorf("nothing is %q", got)
+	if got := printedScript(t, Postgres, nil); got != "" {
+		t.Errorf("script of no steps = %q, want it empty", got)
 	}
 }
 
-// TestPrintStops: a statement that fails is not recorded, nor what follows it,
-// and the script goes on from there when it is run again.
-func TestPrintStops(t *testing.T) {
+func TestPrintedScriptStopsAtAnErrorAndCanBeRerun(t *testing.T) {
 	t.Parallel()
 	pool, to := newEmptySchema(t)
-	printed := script(t, Postgres, loadSteps(t, Postgres, nil))
+	printed := printedScript(t, Postgres, loadSteps(t, Postgres, nil))
 	mustExec(t, pool, `CREATE TABLE owners (other INT8)`) // 002 passes, 005 cannot
 	if out, err := psql(t, to, printed); err == nil {
-		t.Fatalf("psql went on: %s", out)
+		t.Fatalf("psql succeeded despite a failing statement: %s", out)
 	}
 	s, err := newMigrator(t, Config{DB: pool}).Status(t.Context())
 	if err != nil || s.Version != 4 || len(s.Pending) != 2 {
-		t.Errorf("status %+v, %v", s, err)
+		t.Errorf("status = %+v, %v; want version 4 with 2 steps pending", s, err)
 	}
 	mustExec(t, pool, `DROP TABLE owners`)
 	if out, err := psql(t, to, printed); err != nil {
@@ -107,13 +102,12 @@ func TestPrintStops(t *testing.T) {
 	mustUp(t, newMigrator(t, Config{DB: pool}))
 }
 
-// TestPrintFences: a script that is run beside a migrator stops it.
-func TestPrintFences(t *testing.T) {
+func TestPrintedScriptFencesARunningMigrator(t *testing.T) {
 	t.Parallel()
 	pool, to := newEmptySchema(t)
 	steps := loadSteps(t, Postgres, nil)
-	m := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: at("CREATE UNIQUE INDEX", func(context.Context) error {
-		out, err := psql(t, to, script(t, Postgres, steps))
+	m := newMigrator(t, Config{DB: &hookedDB{pool: pool, around: onceBefore("CREATE UNIQUE INDEX", func(context.Context) error {
+		out, err := psql(t, to, printedScript(t, Postgres, steps))
 		if err != nil {
 			t.Errorf("%v: %s", err, out)
 		}
@@ -121,7 +115,7 @@ func TestPrintFences(t *testing.T) {
 	})}})
 	applied, err := m.Up(t.Context())
 	if !errors.Is(err, ErrLeaseLost) || len(applied) != 5 {
-		t.Errorf("applied %v, got %v", stepIDs(applied), err)
+		t.Errorf("Up = %v, %v; want 5 steps and ErrLeaseLost", stepIDs(applied), err)
 	}
 	mustUp(t, m)
 }

@@ -8,8 +8,9 @@ import (
 	"testing/fstest"
 )
 
-func TestLoad(t *testing.T) {
+func TestLoadSplitsTheDialectsFilesIntoSteps(t *testing.T) {
 	t.Parallel()
+	// Each string is a step's ID, its file, and whether it is the file's last step.
 	for dialect, want := range map[Dialect][]string{
 		Postgres: {
 			"001.1 001_things.sql false", "001.2 001_things.sql true", "002.1 002_owners.postgres.sql true", "003.1 003_zones.cockroach.sql true",
@@ -26,44 +27,45 @@ func TestLoad(t *testing.T) {
 			got = append(got, fmt.Sprintln(s.ID(), s.File, s.last))
 		}
 		if strings.Join(got, "") != strings.Join(want, "\n")+"\n" {
-			t.Errorf("%s: %v", dialect, got)
+			t.Errorf("%s: steps = %v, want %v", dialect, got, want)
 		}
 		if want := "CREATE TABLE IF NOT EXISTS things (\n  id   INT8 NOT NULL PRIMARY KEY,\n  name TEXT NOT NULL DEFAULT 'none',\n  CHECK (name <> '')\n)"; steps[0].SQL != want {
-			t.Errorf("%s: %q", dialect, steps[0].SQL)
+			t.Errorf("%s: first statement = %q, want it without comments", dialect, steps[0].SQL)
 		}
 		if empty := steps[3].SQL == ""; empty != (dialect == Postgres) {
-			t.Errorf("%s: 003 is %q", dialect, steps[3].SQL)
+			t.Errorf("%s: step 003 = %q, want it empty only on PostgreSQL", dialect, steps[3].SQL)
 		}
-		// New takes what Load returns, whatever the position.
+		// New accepts the steps that Load returns.
 		newMigrator(t, Config{DB: &hookedDB{}, Steps: steps})
 	}
 }
 
-func TestLoadRefuses(t *testing.T) {
+// Twins are the two dialects' files of one migration. A file without a twin needs an `-- only:` reason.
+func TestLoadRejectsInvalidFileSets(t *testing.T) {
 	t.Parallel()
 	const ok = "DROP TABLE IF EXISTS t;\n"
 	for name, c := range map[string]struct {
 		files map[string]string
 		want  string
 	}{
-		"nothing":            {map[string]string{}, "no files"},
-		"zero":               {map[string]string{"000_a.sql": ok}, "000_a.sql: numbers begin at 001"},
-		"begins later":       {map[string]string{"002_a.sql": ok}, "002_a.sql: expected number 001"},
-		"gap":                {map[string]string{"001_a.sql": ok, "003_b.sql": ok}, "003_b.sql: expected number 002"},
-		"duplicate":          {map[string]string{"001_a.sql": ok, "001_b.sql": ok}, "001_a.sql and 001_b.sql: two migrations have one number"},
-		"both kinds":         {map[string]string{"001_a.sql": ok, "001_a.postgres.sql": ok}, "have one number"},
-		"twins of two names": {map[string]string{"001_a.cockroach.sql": ok, "001_b.postgres.sql": ok}, "have one number"},
-		"three":              {map[string]string{"001_a.cockroach.sql": ok, "001_a.postgres.sql": ok, "001_a.sql": ok}, "have one number"},
-		"no twin":            {map[string]string{"001_a.postgres.sql": ok}, "001_a.postgres.sql: no twin for the other dialect"},
-		"only why":           {map[string]string{"001_a.postgres.sql": "-- only: \n" + ok}, "no twin for the other dialect"},
-		"only of two":        {map[string]string{"001_a.postgres.sql": "-- only: so\n" + ok, "001_a.cockroach.sql": ok}, "in one of two twins"},
-		"only for all":       {map[string]string{"001_a.sql": "-- only: so\n" + ok}, "`-- only:` in a file for every dialect"},
-		"name":               {map[string]string{"001_a.sql": ok, "README.md": ""}, "README.md: not NNN_name.sql"},
-		"no digits":          {map[string]string{"1_a.sql": ok}, "1_a.sql: not NNN_name.sql"},
-		"dialect":            {map[string]string{"001_a.mysql.sql": ok}, "001_a.mysql.sql: not NNN_name.sql"},
-		"folder":             {map[string]string{"001_a.sql/x": ok}, "001_a.sql: not NNN_name.sql"},
-		"the other's fault":  {map[string]string{"001_a.postgres.sql": ok, "001_a.cockroach.sql": "DROP TABLE t;\n"}, "001_a.cockroach.sql: DROP TABLE T"},
-		"all faults": {
+		"nothing":                    {map[string]string{}, "no files"},
+		"zero":                       {map[string]string{"000_a.sql": ok}, "000_a.sql: numbers begin at 001"},
+		"begins later":               {map[string]string{"002_a.sql": ok}, "002_a.sql: expected number 001"},
+		"gap":                        {map[string]string{"001_a.sql": ok, "003_b.sql": ok}, "003_b.sql: expected number 002"},
+		"duplicate":                  {map[string]string{"001_a.sql": ok, "001_b.sql": ok}, "001_a.sql and 001_b.sql: two migrations have one number"},
+		"both kinds":                 {map[string]string{"001_a.sql": ok, "001_a.postgres.sql": ok}, "have one number"},
+		"twins of two names":         {map[string]string{"001_a.cockroach.sql": ok, "001_b.postgres.sql": ok}, "have one number"},
+		"three":                      {map[string]string{"001_a.cockroach.sql": ok, "001_a.postgres.sql": ok, "001_a.sql": ok}, "have one number"},
+		"no twin":                    {map[string]string{"001_a.postgres.sql": ok}, "001_a.postgres.sql: no twin for the other dialect"},
+		"only without a reason":      {map[string]string{"001_a.postgres.sql": "-- only: \n" + ok}, "no twin for the other dialect"},
+		"only in a twin":             {map[string]string{"001_a.postgres.sql": "-- only: so\n" + ok, "001_a.cockroach.sql": ok}, "in one of two twins"},
+		"only in a shared file":      {map[string]string{"001_a.sql": "-- only: so\n" + ok}, "`-- only:` in a file for every dialect"},
+		"name":                       {map[string]string{"001_a.sql": ok, "README.md": ""}, "README.md: not NNN_name.sql"},
+		"no digits":                  {map[string]string{"1_a.sql": ok}, "1_a.sql: not NNN_name.sql"},
+		"dialect":                    {map[string]string{"001_a.mysql.sql": ok}, "001_a.mysql.sql: not NNN_name.sql"},
+		"folder":                     {map[string]string{"001_a.sql/x": ok}, "001_a.sql: not NNN_name.sql"},
+		"error in the other dialect": {map[string]string{"001_a.postgres.sql": ok, "001_a.cockroach.sql": "DROP TABLE t;\n"}, "001_a.cockroach.sql: DROP TABLE T"},
+		"all errors are reported": {
 			map[string]string{"001_a.sql": "DROP TABLE t;\n", "002_b.sql": "", "003_c.postgres.sql": ok},
 			"001_a.sql: DROP TABLE T…: a step is CREATE TABLE/INDEX IF NOT EXISTS, DROP TABLE/INDEX IF EXISTS, ALTER TABLE, INSERT … ON CONFLICT … DO NOTHING or UPDATE … WHERE\n002_b.sql: no statement\n003_c.postgres.sql: no twin",
 		},
@@ -81,13 +83,13 @@ func TestLoadRefuses(t *testing.T) {
 		})
 	}
 	if _, err := Load(asFS(nil), "mysql"); err == nil {
-		t.Error("a dialect that does not exist was taken")
+		t.Error("Load accepted an unknown dialect")
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsOnlyRepeatableStatements(t *testing.T) {
 	t.Parallel()
-	for text, want := range map[string]string{ // empty: it is good
+	for text, want := range map[string]string{ // part of the error; empty if the text is valid
 		"create table if not exists t (a INT8);":                                   "",
 		"CREATE UNIQUE INDEX\n  IF NOT EXISTS i ON t (a);":                         "",
 		"CREATE INDEX IF NOT EXISTS i ON t (a) WHERE b <> 'x--y';":                 "",
@@ -141,15 +143,15 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestQueries holds our own statements to what both databases take.
-func TestQueries(t *testing.T) {
+// Placeholders need explicit types to work on both PostgreSQL and CockroachDB.
+func TestBookkeepingQueriesAreCommentedTypedAndSingle(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
 	mustExec(t, pool, createSteps)
 	mustExec(t, pool, createSchema)
 	for _, sql := range []string{createSteps, createSchema, insertRow, readRowSQL, readStepsSQL, takeLease, renewLease, releaseLease, recordStep, printFence, printRecord} {
 		if !strings.HasPrefix(sql, "-- ") {
-			t.Errorf("no reason before\n%s", sql)
+			t.Errorf("no leading comment in\n%s", sql)
 		}
 		for i := range sql {
 			if sql[i] == '$' && !strings.HasPrefix(strings.TrimLeft(sql[i+1:], "0123456789"), "::") {
@@ -158,7 +160,7 @@ func TestQueries(t *testing.T) {
 		}
 		statements, err := split(inline(sql, "1", "2", "3", "4", "5", "6", "7", "8", "9", "10"))
 		if err != nil || len(statements) != 1 {
-			t.Errorf("%d statements, %v, in\n%s", len(statements), err, sql)
+			t.Errorf("%d statements, %v; want one in\n%s", len(statements), err, sql)
 		}
 	}
 }

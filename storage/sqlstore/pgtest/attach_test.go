@@ -8,16 +8,16 @@ import (
 	"testing"
 )
 
-func TestAttach(t *testing.T) {
+func TestAttachIsolatesItsDataAndCannotControlTheServer(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
-	hba := filepath.Join(openDir(t), "hba.conf")
+	hba := filepath.Join(worldWritableDir(t), "hba.conf")
 	mustNil(t, os.WriteFile(hba, []byte("host all warifu 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n"), 0o644))
-	host := setup(t, Config{Settings: map[string]string{"hba_file": hba}})
+	host := startServer(t, Config{Settings: map[string]string{"hba_file": hba}})
 	admin := dial(t, host.URL())
-	run(t, admin, "CREATE ROLE tester SUPERUSER LOGIN PASSWORD 's3cret/'", "CREATE DATABASE existing")
+	mustExec(t, admin, "CREATE ROLE tester SUPERUSER LOGIN PASSWORD 's3cret/'", "CREATE DATABASE existing")
 	const databases = "SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database"
-	before := value(t, admin, databases)
+	before := queryValue(t, admin, databases)
 
 	if _, err := Attach(t.Context(), "postgres://tester:wrong@"+host.Addr()+"/existing"); err == nil {
 		t.Error("attached with a wrong password")
@@ -35,10 +35,10 @@ func TestAttach(t *testing.T) {
 		database, _, err := s.Database(t.Context())
 		mustNil(t, err)
 		for _, url := range []string{s.URL(), schema, database} {
-			run(t, dial(t, url), "CREATE TABLE items (n int)")
+			mustExec(t, dial(t, url), "CREATE TABLE items (n int)")
 		}
 	}
-	if got := value(t, dial(t, url), "SELECT count(*)::text FROM pg_stat_user_tables"); got != "0" {
+	if got := queryValue(t, dial(t, url), "SELECT count(*)::text FROM pg_stat_user_tables"); got != "0" {
 		t.Errorf("the existing database has %s new tables", got)
 	}
 
@@ -55,14 +55,14 @@ func TestAttach(t *testing.T) {
 	}
 
 	mustNil(t, first.Close())
-	run(t, dial(t, second.URL()), "SELECT FROM items")
+	mustExec(t, dial(t, second.URL()), "SELECT FROM items")
 	mustNil(t, second.Close())
-	if after := value(t, admin, databases); after != before {
+	if after := queryValue(t, admin, databases); after != before {
 		t.Errorf("databases after Close: %s; want %s", after, before)
 	}
 }
 
-func TestAttachRejectsURL(t *testing.T) {
+func TestAttachRejectsBadURLsWithoutLeakingThePassword(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{
 		"", "host=127.0.0.1 password=s3cret", "mysql://u:s3cret@127.0.0.1/db", "postgres://u:s3cret@/db",
@@ -73,6 +73,6 @@ func TestAttachRejectsURL(t *testing.T) {
 		}
 	}
 	if u, err := parseExternal("postgres://u@[::1]"); err != nil || u.String() != "postgres://u@[::1]:5432?sslmode=disable" {
-		t.Errorf("defaults: got %v, %v", u, err)
+		t.Errorf("got %v, %v; want the default port and sslmode", u, err)
 	}
 }

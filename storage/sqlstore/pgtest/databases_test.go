@@ -8,16 +8,14 @@ import (
 	"testing"
 )
 
-// TestSeparate: schemas and databases made at the same time have the same
-// tables without seeing each other's, and go without a trace.
-func TestSeparate(t *testing.T) {
+func TestSchemasAndDatabasesAreIsolatedAndDroppable(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{})
+	s := startServer(t, Config{})
 	admin := dial(t, s.URL())
 	for _, c := range []struct {
 		name   string
 		create func(context.Context) (string, func(context.Context) error, error)
-		count  string // of what is there besides PostgreSQL's own
+		count  string // a query that counts the objects of this kind
 		before string
 	}{
 		{"schemas", s.Schema, "SELECT count(*)::text FROM pg_namespace WHERE nspname LIKE 'schema%'", "0"},
@@ -40,37 +38,37 @@ func TestSeparate(t *testing.T) {
 			return
 		}
 		for i, url := range urls {
-			run(t, dial(t, url), "CREATE TABLE lonely (n int)", fmt.Sprintf("INSERT INTO lonely VALUES (%d)", i))
+			mustExec(t, dial(t, url), "CREATE TABLE lonely (n int)", fmt.Sprintf("INSERT INTO lonely VALUES (%d)", i))
 		}
 		for i, url := range urls {
-			if got := value(t, dial(t, url), "SELECT string_agg(n::text, ' ') FROM lonely"); got != fmt.Sprint(i) {
-				t.Errorf("%s: number %d holds %s", c.name, i, got)
+			if got := queryValue(t, dial(t, url), "SELECT string_agg(n::text, ' ') FROM lonely"); got != fmt.Sprint(i) {
+				t.Errorf("%s: number %d has the rows %s, want only its own", c.name, i, got)
 			}
 		}
-		if got := value(t, admin, "SELECT (to_regclass('lonely') IS NULL)::text"); got != "true" {
-			t.Errorf("%s: a table came into the server's own database", c.name)
+		if got := queryValue(t, admin, "SELECT (to_regclass('lonely') IS NULL)::text"); got != "true" {
+			t.Errorf("%s: the table was created in the server's default database", c.name)
 		}
 		for _, drop := range drops { // the connections are still open
 			mustNil(t, drop(t.Context()))
 			mustNil(t, drop(t.Context()))
 		}
-		if got := value(t, admin, c.count); got != c.before {
+		if got := queryValue(t, admin, c.count); got != c.before {
 			t.Errorf("%s: %s are left, want %s", c.name, got, c.before)
 		}
 	}
 }
 
-func TestSearchPath(t *testing.T) {
+func TestOnlyTheSchemasURLSetsItsSearchPath(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{})
+	s := startServer(t, Config{})
 	url, _, err := s.Schema(t.Context())
 	mustNil(t, err)
 	conn := dial(t, url)
-	schema, rest, _ := strings.Cut(value(t, conn, "SHOW search_path"), ",")
-	if rest != "pg_catalog" || value(t, conn, "SELECT current_schema()::text") != schema {
-		t.Errorf("search_path is %s and %s", schema, rest)
+	schema, rest, _ := strings.Cut(queryValue(t, conn, "SHOW search_path"), ",")
+	if rest != "pg_catalog" || queryValue(t, conn, "SELECT current_schema()::text") != schema {
+		t.Errorf("search_path = %s,%s; want the current schema and then pg_catalog", schema, rest)
 	}
-	if got := value(t, dial(t, s.URL()), "SHOW search_path"); strings.Contains(got, schema) {
-		t.Errorf("the server's own search_path is %s", got)
+	if got := queryValue(t, dial(t, s.URL()), "SHOW search_path"); strings.Contains(got, schema) {
+		t.Errorf("the default search_path = %s, want it without the test schema", got)
 	}
 }

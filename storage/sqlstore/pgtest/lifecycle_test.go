@@ -15,13 +15,11 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// TestRestart: what was committed is there after an end in good order and
-// after crashes, at the same address.
-func TestRestart(t *testing.T) {
+func TestCommitsAndAddressSurviveStopAndKill(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{Durable: true})
+	s := startServer(t, Config{Durable: true})
 	url, addr := s.URL(), s.Addr()
-	run(t, dial(t, url), "CREATE TABLE acked (n bigint PRIMARY KEY)")
+	mustExec(t, dial(t, url), "CREATE TABLE acked (n bigint PRIMARY KEY)")
 	var next atomic.Int64
 	var acked []int64
 	for _, end := range []func() error{s.Kill, s.Stop, s.Kill} {
@@ -71,30 +69,30 @@ func insertUntil(t *testing.T, s *Server, next *atomic.Int64, end func() error) 
 	return acked
 }
 
-func TestPause(t *testing.T) {
+func TestPausedServerRespondsOnlyAfterResume(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{})
+	s := startServer(t, Config{})
 	waiting, timed := dial(t, s.URL()), dial(t, s.URL())
 	mustNil(t, s.Pause())
 	mustNil(t, s.Pause())
 	all, err := s.mu.main.processes()
 	mustNil(t, err)
 	if len(all) < 3 {
-		t.Fatalf("the family is %v, with two connections", all)
+		t.Fatalf("processes = %v, want at least the postmaster and two backends", all)
 	}
 	for _, p := range all {
 		if p.state != 'T' {
-			t.Errorf("process %d is in state %c", p.pid, p.state)
+			t.Errorf("process %d is in state %c, want T (stopped)", p.pid, p.state)
 		}
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if _, err := timed.Exec(ctx, "SELECT 1"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("a paused server answers %v", err)
+		t.Fatalf("query on a paused server = %v, want a timeout", err)
 	}
 	if _, err := pgx.Connect(ctx, s.URL()); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("a paused server answers a new connection with %v", err)
+		t.Fatalf("connect to a paused server = %v, want a timeout", err)
 	}
 	answered := make(chan error, 1)
 	go func() {
@@ -104,14 +102,12 @@ func TestPause(t *testing.T) {
 	mustNil(t, s.Resume())
 	mustNil(t, <-answered)
 	mustNil(t, s.Resume())
-	run(t, dial(t, s.URL()), "SELECT 1")
+	mustExec(t, dial(t, s.URL()), "SELECT 1")
 }
 
-// TestPauseBusy: nothing moves in a paused server that had all hands full, and
-// that was just making new processes.
-func TestPauseBusy(t *testing.T) {
+func TestPauseSuspendsEveryProcessOfAForkingServer(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{})
+	s := startServer(t, Config{})
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
 	for range 4 {
@@ -136,7 +132,7 @@ func TestPauseBusy(t *testing.T) {
 		mustNil(t, err)
 		for _, p := range all {
 			if p.state != 'T' {
-				t.Errorf("process %d of %v is in state %c", p.pid, all, p.state)
+				t.Errorf("process %d of %v is in state %c, want T (stopped)", p.pid, all, p.state)
 			}
 		}
 		mustNil(t, s.Resume())
@@ -146,14 +142,13 @@ func TestPauseBusy(t *testing.T) {
 	group.Wait()
 	mustNil(t, s.Stop())
 	mustNil(t, s.Start())
-	run(t, dial(t, s.URL()), "SELECT 1")
+	mustExec(t, dial(t, s.URL()), "SELECT 1")
 }
 
-// TestKillPaused: what came in during the pause is not done on the way out.
-func TestKillPaused(t *testing.T) {
+func TestKillDoesNotRunStatementsSentDuringAPause(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{Durable: true})
-	run(t, dial(t, s.URL()), "CREATE TABLE late (n int)")
+	s := startServer(t, Config{Durable: true})
+	mustExec(t, dial(t, s.URL()), "CREATE TABLE late (n int)")
 	var conns []*pgx.Conn
 	for range 8 {
 		conns = append(conns, dial(t, s.URL()))
@@ -172,24 +167,23 @@ func TestKillPaused(t *testing.T) {
 	group.Wait()
 	mustNil(t, s.Kill())
 	mustNil(t, s.Start())
-	if n := value(t, dial(t, s.URL()), "SELECT count(*)::text FROM late"); n != "0" {
-		t.Errorf("%s rows were inserted", n)
+	if n := queryValue(t, dial(t, s.URL()), "SELECT count(*)::text FROM late"); n != "0" {
+		t.Errorf("%s rows were inserted, want 0", n)
 	}
 }
 
-// TestWrongTime: what the methods answer when it is not their turn.
-func TestWrongTime(t *testing.T) {
+func TestControlMethodsRejectCallsInTheWrongState(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{})
+	s := startServer(t, Config{})
 	if err := s.Start(); err == nil || !strings.Contains(err.Error(), "started already") {
-		t.Errorf("Start of a running server: %v", err)
+		t.Errorf("Start of a running server = %v, want an already-started error", err)
 	}
 	mustNil(t, s.Stop())
 	mustNil(t, s.Stop())
 	mustNil(t, s.Kill())
 	for name, method := range map[string]func() error{"Pause": s.Pause, "Resume": s.Resume} {
 		if err := method(); !errors.Is(err, ErrNotRunning) {
-			t.Errorf("%s of a stopped server: %v", name, err)
+			t.Errorf("%s of a stopped server = %v, want ErrNotRunning", name, err)
 		}
 	}
 	mustNil(t, s.Close())
@@ -197,24 +191,22 @@ func TestWrongTime(t *testing.T) {
 		"Kill": s.Kill, "Stop": s.Stop, "Start": s.Start, "Pause": s.Pause, "Resume": s.Resume,
 	} {
 		if err := method(); !errors.Is(err, ErrClosed) {
-			t.Errorf("%s of a closed server: %v", name, err)
+			t.Errorf("%s of a closed server = %v, want ErrClosed", name, err)
 		}
 	}
 }
 
-// TestEndedByItself: a server that somebody else ended is noticed, and can be
-// started again.
-func TestEndedByItself(t *testing.T) {
+func TestUnexpectedExitIsReportedOnceAndStartRecovers(t *testing.T) {
 	t.Parallel()
-	s := setup(t, Config{})
+	s := startServer(t, Config{})
 	main := s.mu.main
-	signalled(t, main.cmd.Process.Pid, syscall.SIGINT)
+	sendSignal(t, main.cmd.Process.Pid, syscall.SIGINT)
 	<-main.exited
 	for i, want := range []string{"ended by itself", ""} {
 		if err := s.Stop(); (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("Stop number %d: %v", i+1, err)
+			t.Errorf("Stop number %d = %v, want %q", i+1, err, want)
 		}
 	}
 	mustNil(t, s.Start())
-	run(t, dial(t, s.URL()), "SELECT 1")
+	mustExec(t, dial(t, s.URL()), "SELECT 1")
 }

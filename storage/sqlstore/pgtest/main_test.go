@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) {
 	if stage := os.Getenv(childStage); stage != "" {
-		child(stage, os.Getenv(childDir))
+		runChild(stage, os.Getenv(childDir))
 		return
 	}
 	goleak.VerifyTestMain(m)
@@ -30,8 +30,8 @@ func needPostgres(t *testing.T) {
 	}
 }
 
-// setup starts a server that ends with the test.
-func setup(t *testing.T, cfg Config) *Server {
+// startServer starts a server that ends with the test.
+func startServer(t *testing.T, cfg Config) *Server {
 	t.Helper()
 	needPostgres(t)
 	s, err := New(t.Context(), cfg)
@@ -49,8 +49,7 @@ func mustNil(t *testing.T, err error) {
 	}
 }
 
-// dial connects, and closes the connection at the end of the test. What then
-// fails is a connection that the test broke.
+// dial connects until the end of the test. It ignores errors from Close, because tests break connections.
 func dial(t *testing.T, url string) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), url)
@@ -61,7 +60,7 @@ func dial(t *testing.T, url string) *pgx.Conn {
 	return conn
 }
 
-func run(t *testing.T, conn *pgx.Conn, statements ...string) {
+func mustExec(t *testing.T, conn *pgx.Conn, statements ...string) {
 	t.Helper()
 	for _, statement := range statements {
 		if _, err := conn.Exec(t.Context(), statement); err != nil {
@@ -70,8 +69,8 @@ func run(t *testing.T, conn *pgx.Conn, statements ...string) {
 	}
 }
 
-// value asks for one value as text.
-func value(t *testing.T, conn *pgx.Conn, query string) string {
+// queryValue returns a query's single value as text.
+func queryValue(t *testing.T, conn *pgx.Conn, query string) string {
 	t.Helper()
 	var v string
 	if err := conn.QueryRow(t.Context(), query).Scan(&v); err != nil {
@@ -80,8 +79,8 @@ func value(t *testing.T, conn *pgx.Conn, query string) string {
 	return v
 }
 
-// openDir is a folder that every account may use; T.TempDir is root's alone.
-func openDir(t *testing.T) string {
+// worldWritableDir returns a directory that the server's account can enter, unlike root's T.TempDir.
+func worldWritableDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgtest-parent-") //nolint:usetesting // see above
 	if err != nil {
@@ -92,8 +91,8 @@ func openDir(t *testing.T) string {
 	return dir
 }
 
-// pids are those of all processes of a server, its watchdog's last.
-func pids(t *testing.T, s *Server) []int {
+// serverPIDs returns the IDs of a server's processes, with its watchdog's last.
+func serverPIDs(t *testing.T, s *Server) []int {
 	t.Helper()
 	all, err := s.mu.main.processes()
 	if err != nil {
@@ -106,9 +105,9 @@ func pids(t *testing.T, s *Server) []int {
 	return append(ids, s.watchdog.cmd.Process.Pid)
 }
 
-// lives says whether a process does anything. One that is dead and was not
-// collected does not: where tests run, nobody may be there to collect orphans.
-func lives(pid int) bool {
+// isRunning reports whether a process exists and is not a zombie. A container may have no init
+// process that reaps orphans.
+func isRunning(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
@@ -117,13 +116,13 @@ func lives(pid int) bool {
 	return err != nil || state != 'Z' && state != 'X'
 }
 
-// leftovers are what should be gone: processes, entries of a folder, and
-// shared memory that one of the processes made.
+// leftovers returns an error that lists the processes, directory entries and shared memory
+// segments that a server has left behind.
 func leftovers(t *testing.T, ids []int, dir string) error {
 	t.Helper()
 	var left []string
-	for _, pid := range append(workingIn(t, dir), ids...) {
-		if lives(pid) {
+	for _, pid := range append(processesWorkingIn(t, dir), ids...) {
+		if isRunning(pid) {
 			left = append(left, fmt.Sprintf("process %d", pid))
 		}
 	}
@@ -132,7 +131,7 @@ func leftovers(t *testing.T, ids []int, dir string) error {
 		t.Fatal(err)
 	}
 	for _, entry := range entries {
-		left = append(left, "folder "+filepath.Join(dir, entry.Name()))
+		left = append(left, "directory "+filepath.Join(dir, entry.Name()))
 	}
 	segments, err := os.ReadFile("/proc/sysvipc/shm")
 	if err != nil {
@@ -146,13 +145,12 @@ func leftovers(t *testing.T, ids []int, dir string) error {
 		}
 	}
 	if len(left) > 0 {
-		return fmt.Errorf("left: %s", strings.Join(left, ", "))
+		return fmt.Errorf("left behind: %s", strings.Join(left, ", "))
 	}
 	return nil
 }
 
-// signalled ends a process as the outside world would.
-func signalled(t *testing.T, pid int, sig syscall.Signal) {
+func sendSignal(t *testing.T, pid int, sig syscall.Signal) {
 	t.Helper()
 	mustNil(t, syscall.Kill(pid, sig))
 }

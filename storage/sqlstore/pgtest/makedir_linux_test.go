@@ -25,10 +25,10 @@ func TestMakeDirCleansUpAfterAnError(t *testing.T) {
 		if _, err := makeDir(parent, account{}); err == nil {
 			created++
 		} else if !errors.Is(err, syscall.ENAMETOOLONG) {
-			t.Fatal(err)
+			t.Fatalf("makeDir = %v, want ENAMETOOLONG", err)
 		}
 	}
 	if left, err := os.ReadDir(parent); err != nil || len(left) != created || created == tries {
-		t.Errorf("%d of %d calls succeeded and left %d directories (%v)", created, tries, len(left), err)
+		t.Errorf("%d of %d calls succeeded and left %d directories (%v); want some failures, and one directory per success", created, tries, len(left), err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func TestSettings(t *testing.T) {
+func TestNewAppliesDefaultAndCustomSettings(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -23,7 +23,7 @@ func TestSettings(t *testing.T) {
 			"fsync": "off", "synchronous_commit": "off", "full_page_writes": "off", "shared_buffers": "64MB",
 			"max_connections": "200", "listen_addresses": "127.0.0.1", "TimeZone": "UTC", "server_encoding": "UTF8",
 		}},
-		{"durable, and further ones", Config{Durable: true, Settings: map[string]string{"max_connections": "20", "work_mem": "7MB"}},
+		{"durable, with overrides", Config{Durable: true, Settings: map[string]string{"max_connections": "20", "work_mem": "7MB"}},
 			map[string]string{
 				"fsync": "on", "synchronous_commit": "on", "full_page_writes": "on", "shared_buffers": "256MB",
 				"max_connections": "20", "work_mem": "7MB",
@@ -31,34 +31,33 @@ func TestSettings(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := setup(t, c.cfg)
+			s := startServer(t, c.cfg)
 			conn := dial(t, s.URL())
 			for name, want := range c.want {
-				if got := value(t, conn, "SHOW "+name); got != want {
+				if got := queryValue(t, conn, "SHOW "+name); got != want {
 					t.Errorf("%s is %s, want %s", name, got, want)
 				}
 			}
 			for query, want := range map[string]string{
 				"SELECT current_user || ' ' || current_database()": "warifu warifu",
-				// The order of a language, unless bytes are asked for.
+				// The default collation is linguistic, not byte order.
 				"SELECT (('a' < 'B') AND NOT ('a' COLLATE \"C\" < 'B' COLLATE \"C\"))::text": "true",
 			} {
-				if got := value(t, conn, query); got != want {
+				if got := queryValue(t, conn, query); got != want {
 					t.Errorf("%s: %s, want %s", query, got, want)
 				}
 			}
-			environ, err := os.ReadFile(filepath.Join("/proc", value(t, conn, "SELECT pg_backend_pid()::text"), "environ"))
+			environ, err := os.ReadFile(filepath.Join("/proc", queryValue(t, conn, "SELECT pg_backend_pid()::text"), "environ"))
 			if err != nil {
-				t.Logf("the environment is not to be seen here: %v", err) // as in a container
+				t.Logf("cannot read the server's environment: %v", err) // as in a container
 			} else if strings.Contains(string(environ), "HOME=") {
-				t.Errorf("the server's environment is %q", environ)
+				t.Errorf("the server inherited the test's environment: %q", environ)
 			}
 		})
 	}
 }
 
-// TestTwoServers: made at the same time, they share nothing.
-func TestTwoServers(t *testing.T) {
+func TestServersCreatedConcurrentlyAreIndependent(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
 	var group sync.WaitGroup
@@ -84,29 +83,29 @@ func TestTwoServers(t *testing.T) {
 		return
 	}
 	a, b := servers[0], servers[1]
-	run(t, dial(t, a.URL()), "CREATE TABLE here (n int)")
-	run(t, dial(t, b.URL()), "CREATE TABLE here (n int)")
+	mustExec(t, dial(t, a.URL()), "CREATE TABLE here (n int)")
+	mustExec(t, dial(t, b.URL()), "CREATE TABLE here (n int)")
 	mustNil(t, a.Pause())
-	run(t, dial(t, b.URL()), "SELECT * FROM here")
+	mustExec(t, dial(t, b.URL()), "SELECT * FROM here")
 	mustNil(t, a.Close())
-	run(t, dial(t, b.URL()), "SELECT * FROM here")
+	mustExec(t, dial(t, b.URL()), "SELECT * FROM here")
 }
 
 func TestCopiedClustersHaveDistinctSystemIdentifiers(t *testing.T) {
 	t.Parallel()
 	ids := map[string]bool{}
 	for range 3 { // the last two are copies
-		ids[value(t, dial(t, setup(t, Config{}).URL()), "SELECT system_identifier::text FROM pg_control_system()")] = true
+		ids[queryValue(t, dial(t, startServer(t, Config{}).URL()), "SELECT system_identifier::text FROM pg_control_system()")] = true
 	}
 	if len(ids) != 3 {
-		t.Errorf("three servers have the identifiers %v", ids)
+		t.Errorf("system identifiers = %v, want three different ones", ids)
 	}
 }
 
-// TestPortTaken: New looks for another, be it that a server like ours has it.
-func TestPortTaken(t *testing.T) {
+// The port belongs to another PostgreSQL server, which New must not mistake for its own.
+func TestNewRetriesATakenPortButStartReportsIt(t *testing.T) {
 	t.Parallel()
-	other := setup(t, Config{})
+	other := startServer(t, Config{})
 	s, err := prepare(t.Context(), Config{})
 	mustNil(t, err)
 	t.Cleanup(func() { mustNil(t, s.Close()) })
@@ -119,22 +118,22 @@ func TestPortTaken(t *testing.T) {
 	}
 	mustNil(t, s.create(t.Context()))
 	if draws != 3 || s.Addr() == other.Addr() {
-		t.Errorf("%d ports were drawn, %s and %s", draws, s.Addr(), other.Addr())
+		t.Errorf("%d ports tried, addresses %s and %s; want 3 tries and different addresses", draws, s.Addr(), other.Addr())
 	}
 
-	// Start has no choice, and says what is wrong.
+	// Start must keep the port.
 	mustNil(t, s.Stop())
 	l, err := net.Listen("tcp4", s.Addr())
 	mustNil(t, err)
 	if err := s.Start(); !errors.Is(err, errPortTaken) {
-		t.Errorf("Start on a taken port: %v", err)
+		t.Errorf("Start on a taken port = %v, want errPortTaken", err)
 	}
 	mustNil(t, l.Close())
 	mustNil(t, s.Start())
-	run(t, dial(t, s.URL()), "SELECT 1")
+	mustExec(t, dial(t, s.URL()), "SELECT 1")
 }
 
-func TestNewFails(t *testing.T) {
+func TestNewRejectsBadSettingsAndCleansUp(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
 	for _, c := range []struct {
@@ -144,18 +143,18 @@ func TestNewFails(t *testing.T) {
 	}{
 		{"unknown setting", map[string]string{"nonsense": "1"}, `unrecognized configuration parameter "nonsense"`},
 		{"bad value", map[string]string{"work_mem": "much"}, `invalid value for parameter "work_mem"`},
-		{"ours", map[string]string{"port": "1"}, "port is chosen by New"},
-		{"ours in other letters", map[string]string{"Listen-Addresses": "*"}, "Listen-Addresses is chosen by New"},
+		{"reserved setting", map[string]string{"port": "1"}, "port is chosen by New"},
+		{"reserved, spelled differently", map[string]string{"Listen-Addresses": "*"}, "Listen-Addresses is chosen by New"},
 		{"no name", map[string]string{"": "1"}, "not the name of a setting"},
 		{"value in the name", map[string]string{"port=1 ": "1"}, "not the name of a setting"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			dir := openDir(t)
+			dir := worldWritableDir(t)
 			s, err := New(t.Context(), Config{Dir: dir, Settings: c.settings})
 			if err == nil {
 				mustNil(t, s.Close())
-				t.Fatal("there is a server")
+				t.Fatal("New succeeded, want an error")
 			}
 			if !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v, want %s", err, c.want)
@@ -165,26 +164,26 @@ func TestNewFails(t *testing.T) {
 	}
 }
 
-func TestNewCancelledBeforeInitdb(t *testing.T) {
+func TestNewCanceledBeforeInitdbLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	dir := openDir(t)
+	dir := worldWritableDir(t)
 	if _, err := New(ctx, Config{Dir: dir}); !errors.Is(err, context.Canceled) {
 		t.Errorf("New: %v, want a cancellation", err)
 	}
 	other := account{name: "other", credential: &syscall.Credential{}}
 	if err := other.checkAccess(ctx, dir); !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "Config.Dir") {
-		t.Errorf("mustEnter: %v, want a cancellation that does not blame the directory", err)
+		t.Errorf("checkAccess: %v, want a cancellation that does not blame the directory", err)
 	}
 	mustNil(t, leftovers(t, nil, dir))
 }
 
-func TestNewCancelledDuringInitdb(t *testing.T) {
+func TestNewCanceledDuringInitdbLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
-	dir := openDir(t)
+	dir := worldWritableDir(t)
 	var creating sync.WaitGroup
 	defer creating.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -208,19 +207,19 @@ func TestNewCancelledDuringInitdb(t *testing.T) {
 	mustNil(t, leftovers(t, nil, dir))
 }
 
-func TestNewBadDir(t *testing.T) {
+func TestNewRejectsAMissingOrInaccessibleDir(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
 	if _, err := New(t.Context(), Config{Dir: filepath.Join(t.TempDir(), "missing")}); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a missing Dir: %v", err)
+		t.Errorf("missing Dir: err = %v, want ErrNotExist", err)
 	}
 	if os.Geteuid() != 0 {
-		return // who may make a folder may enter it
+		return // only root runs the server under another account
 	}
 	dir := t.TempDir()
 	_, err := New(t.Context(), Config{Dir: dir})
 	if err == nil || !strings.Contains(err.Error(), "cannot enter") || !strings.Contains(err.Error(), "Config.Dir") {
-		t.Errorf("a Dir of root alone: %v", err)
+		t.Errorf("Dir that only root can enter: err = %v, want it to blame Config.Dir", err)
 	}
 	mustNil(t, leftovers(t, nil, dir))
 }

@@ -9,7 +9,7 @@ import (
 
 func TestPoolerRestartsUntilClosed(t *testing.T) {
 	t.Parallel()
-	first, second := setup(t, Config{}), setup(t, Config{})
+	first, second := startServer(t, Config{}), startServer(t, Config{})
 	p, err := first.NewPooler(t.Context())
 	mustNil(t, err)
 	t.Cleanup(func() { _ = p.Close() }) // in case the test ends early

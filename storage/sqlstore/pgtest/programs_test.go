@@ -8,16 +8,15 @@ import (
 	"testing"
 )
 
-// TestFindPrograms with programs that only say their version.
-func TestFindPrograms(t *testing.T) {
+func TestFindProgramsPicksTheNewestSupportedVersion(t *testing.T) {
 	t.Parallel()
 	const nowhere = ""
 	for _, c := range []struct {
 		name      string
-		installed map[string]string // folder: what postgres --version says
-		inPath    string            // folder
-		noInitdb  string            // folder
-		want      string            // folder; nowhere: an error that says what to install
+		installed map[string]string // the output of postgres --version, by directory
+		inPath    string            // the directory that is in PATH
+		noInitdb  string            // a directory that lacks initdb
+		want      string            // the chosen directory, or nowhere for errMissing
 	}{
 		{name: "none", want: nowhere},
 		{name: "too old", installed: map[string]string{"14": "postgres (PostgreSQL) 14.12"}, want: nowhere},
@@ -39,13 +38,13 @@ func TestFindPrograms(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			root := t.TempDir()
-			for folder, says := range c.installed {
-				where := filepath.Join(root, "lib", folder)
-				if folder == c.inPath {
-					where = filepath.Join(root, folder)
+			for dir, version := range c.installed {
+				where := filepath.Join(root, "lib", dir)
+				if dir == c.inPath {
+					where = filepath.Join(root, dir)
 				}
-				fakeProgram(t, filepath.Join(where, "postgres"), says)
-				if folder != c.noInitdb {
+				fakeProgram(t, filepath.Join(where, "postgres"), version)
+				if dir != c.noInitdb {
 					fakeProgram(t, filepath.Join(where, "initdb"), "")
 				}
 			}
@@ -59,25 +58,25 @@ func TestFindPrograms(t *testing.T) {
 			got, err := findPrograms(t.Context(), filepath.Join(root, "lib", "*"), lookPath)
 			if c.want == nowhere {
 				if !errors.Is(err, errMissing) {
-					t.Errorf("found %+v, %v", got, err)
+					t.Errorf("findPrograms = %+v, %v; want errMissing", got, err)
 				}
 				return
 			}
 			mustNil(t, err)
-			if folder := filepath.Base(filepath.Dir(got.postgres)); folder != c.want || filepath.Dir(got.initdb) != filepath.Dir(got.postgres) {
+			if gotDir := filepath.Base(filepath.Dir(got.postgres)); gotDir != c.want || filepath.Dir(got.initdb) != filepath.Dir(got.postgres) {
 				t.Errorf("found %+v, want the one in %s", got, c.want)
 			}
 		})
 	}
 }
 
-func fakeProgram(t *testing.T, path, says string) {
+func fakeProgram(t *testing.T, path, output string) {
 	t.Helper()
 	mustNil(t, os.MkdirAll(filepath.Dir(path), 0o755))
-	mustNil(t, os.WriteFile(path, []byte("#!/bin/sh\necho '"+says+"'\n"), 0o755))
+	mustNil(t, os.WriteFile(path, []byte("#!/bin/sh\necho '"+output+"'\n"), 0o755))
 }
 
-func TestServerAccount(t *testing.T) {
+func TestRootRunsTheServerAsTheFirstExistingAccount(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
@@ -94,13 +93,13 @@ func TestServerAccount(t *testing.T) {
 			t.Parallel()
 			got, err := serverAccount(c.euid, c.names)
 			if (err != nil) != c.fails || got.name != c.want || (got.credential != nil) != (c.want != "") {
-				t.Errorf("%+v, %v", got, err)
+				t.Errorf("account = %+v, %v; want %q, error %t", got, err, c.want, c.fails)
 			}
 		})
 	}
 }
 
-func TestParseStat(t *testing.T) {
+func TestParseStatHandlesParenthesesInProcessNames(t *testing.T) {
 	t.Parallel()
 	for stat, want := range map[string]struct {
 		state  byte
@@ -112,7 +111,7 @@ func TestParseStat(t *testing.T) {
 	} {
 		state, parent, err := parseStat([]byte(stat))
 		if err != nil || state != want.state || parent != want.parent {
-			t.Errorf("%s: %c %d %v", stat, state, parent, err)
+			t.Errorf("parseStat(%q) = %c, %d, %v; want %c, %d", stat, state, parent, err, want.state, want.parent)
 		}
 	}
 	for _, stat := range []string{"", "12", "12 (x)", "12 (x) S", "12 (x) S y", "12 (x) SS 1"} {

@@ -5,7 +5,7 @@ import "testing"
 func TestFormerPrimaryRejoinsWithoutItsUnreplicatedCommits(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	first := setup(t, Config{Durable: true})
+	first := startServer(t, Config{Durable: true})
 	url := first.URL()
 	second, err := first.NewStandby(ctx)
 	mustNil(t, err)
@@ -14,17 +14,17 @@ func TestFormerPrimaryRejoinsWithoutItsUnreplicatedCommits(t *testing.T) {
 		t.Fatal("Rejoin replaced the data of a running server")
 	}
 
-	run(t, dial(t, url), "CREATE TABLE commits (name text)", "INSERT INTO commits VALUES ('kept')")
+	mustExec(t, dial(t, url), "CREATE TABLE commits (name text)", "INSERT INTO commits VALUES ('kept')")
 	mustNil(t, second.CatchUp(ctx, first))
 	mustNil(t, second.StopReplication(ctx))
-	run(t, dial(t, url), "INSERT INTO commits VALUES ('lost')")
+	mustExec(t, dial(t, url), "INSERT INTO commits VALUES ('lost')")
 	mustNil(t, first.Kill())
 	mustNil(t, second.Promote(ctx))
 	mustNil(t, first.Rejoin(ctx, second))
-	run(t, dial(t, second.URL()), "INSERT INTO commits VALUES ('new')")
+	mustExec(t, dial(t, second.URL()), "INSERT INTO commits VALUES ('new')")
 	mustNil(t, first.CatchUp(ctx, second))
 
-	if got := value(t, dial(t, url), "SELECT string_agg(name, ' ' ORDER BY name) FROM commits"); got != "kept new" {
+	if got := queryValue(t, dial(t, url), "SELECT string_agg(name, ' ' ORDER BY name) FROM commits"); got != "kept new" {
 		t.Errorf("the former primary has %q, want \"kept new\"", got)
 	}
 }

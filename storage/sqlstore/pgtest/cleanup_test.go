@@ -14,24 +14,23 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
-// The test binary runs itself as a process that dies with a server.
+// With these variables set, the test binary starts a server and waits to be killed.
 const (
 	childStage = "WARIFU_PGTEST_CHILD"
 	childDir   = "WARIFU_PGTEST_DIR"
 )
 
-// child starts a server, tells its processes in one line, and waits for its
-// end.
-func child(stage, dir string) {
+// runChild starts a server, brings it to a stage, prints its process IDs as JSON, and waits.
+func runChild(stage, dir string) {
 	s, err := New(context.Background(), Config{Dir: dir})
 	if err != nil {
 		fmt.Println(err)
 		os.Exit(1)
 	}
 	all, err := s.mu.main.processes()
-	told := []int{s.watchdog.cmd.Process.Pid}
+	serverIDs := []int{s.watchdog.cmd.Process.Pid}
 	for _, p := range all {
-		told = append(told, p.pid)
+		serverIDs = append(serverIDs, p.pid)
 	}
 	if err == nil && stage == "paused" {
 		err = s.Pause()
@@ -43,38 +42,36 @@ func child(stage, dir string) {
 		fmt.Println(err)
 		os.Exit(1)
 	}
-	_ = json.NewEncoder(os.Stdout).Encode(told)
+	_ = json.NewEncoder(os.Stdout).Encode(serverIDs)
 	if stage == "exits" {
 		os.Exit(0)
 	}
 	time.Sleep(time.Hour) // until it is killed; the runtime could report an empty select as a deadlock
 }
 
-// TestDeath: a server does not survive the process that started it, however
-// that one died and whatever the server was doing.
-func TestDeath(t *testing.T) {
+func TestServerDoesNotOutliveItsParentProcess(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
 	for _, c := range []struct {
 		stage string
-		group bool // the whole process group is killed, as a runner of tests does
+		group bool // the whole process group is killed, as a test runner does
 	}{
 		{stage: "running"}, {stage: "running", group: true}, {stage: "paused"}, {stage: "stopped"},
 		{stage: "initdb"}, {stage: "exits"},
 	} {
 		t.Run(fmt.Sprintf("%s,group=%v", c.stage, c.group), func(t *testing.T) {
 			t.Parallel()
-			dir := openDir(t)
+			dir := worldWritableDir(t)
 			child, ids := startChild(t, c.stage, dir)
 			if len(ids) == 0 {
-				t.Fatalf("the server had the processes %v", ids)
+				t.Fatalf("the server's processes = %v, want some", ids)
 			}
 			if c.stage != "exits" {
 				target := child.PID()
 				if c.group {
 					target = -target
 				}
-				signalled(t, target, syscall.SIGKILL)
+				sendSignal(t, target, syscall.SIGKILL)
 			}
 			child.MustAwaitExit(t)
 			poll.EventuallyNoError(t, "the cleanup", func() error { return leftovers(t, ids, dir) })
@@ -97,16 +94,15 @@ func startChild(t *testing.T, stage, dir string) (*subprocess.Process, []int) {
 	return child, ids
 }
 
-// stopInitdb waits until an initdb is at work and stops it: then it notices
-// nothing by itself.
+// stopInitdb waits for an initdb and suspends it, so that it cannot exit by itself.
 func stopInitdb(t *testing.T, dir string) []int {
 	t.Helper()
 	var stopped []int
 	poll.Eventually(t, "initdb to start", func() bool {
-		for _, pid := range workingIn(t, dir) {
+		for _, pid := range processesWorkingIn(t, dir) {
 			exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 			if err == nil && filepath.Base(exe) == "initdb" {
-				signalled(t, pid, syscall.SIGSTOP)
+				sendSignal(t, pid, syscall.SIGSTOP)
 				stopped = append(stopped, pid)
 			}
 		}
@@ -115,9 +111,9 @@ func stopInitdb(t *testing.T, dir string) []int {
 	return stopped
 }
 
-// workingIn are the processes that work below dir, of an initdb too. Where
-// root may not look at those of others it finds none.
-func workingIn(t *testing.T, dir string) []int {
+// processesWorkingIn returns the processes whose working directory is a data directory below dir.
+// It finds none where root may not inspect other users' processes.
+func processesWorkingIn(t *testing.T, dir string) []int {
 	t.Helper()
 	links, err := filepath.Glob("/proc/[0-9]*/cwd")
 	mustNil(t, err)
@@ -137,37 +133,36 @@ func workingIn(t *testing.T, dir string) []int {
 	return ids
 }
 
-// TestCloseLeavesNothing, whatever the server was doing.
-func TestCloseLeavesNothing(t *testing.T) {
+func TestCloseLeavesNothingBehindInAnyState(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)
 	for name, before := range map[string]func(*testing.T, *Server){
 		"running": func(*testing.T, *Server) {},
 		"busy": func(t *testing.T, s *Server) {
 			t.Helper()
-			run(t, dial(t, s.URL()), "BEGIN", "CREATE TABLE half (n int)")
+			mustExec(t, dial(t, s.URL()), "BEGIN", "CREATE TABLE half (n int)")
 		},
 		"paused":  func(t *testing.T, s *Server) { t.Helper(); mustNil(t, s.Pause()) },
 		"stopped": func(t *testing.T, s *Server) { t.Helper(); mustNil(t, s.Stop()) },
 		"its watchdog was killed": func(t *testing.T, s *Server) {
 			t.Helper()
-			signalled(t, s.watchdog.cmd.Process.Pid, syscall.SIGKILL)
+			sendSignal(t, s.watchdog.cmd.Process.Pid, syscall.SIGKILL)
 			<-s.watchdog.exited
 		},
-		"frozen in its end": func(t *testing.T, s *Server) {
+		"one backend is suspended": func(t *testing.T, s *Server) {
 			t.Helper()
-			// A transaction under way, and a backend that does not notice.
-			run(t, dial(t, s.URL()), "BEGIN")
+			// An open transaction, and a backend that cannot react to a shutdown.
+			mustExec(t, dial(t, s.URL()), "BEGIN")
 			all, err := s.mu.main.processes()
 			mustNil(t, err)
-			signalled(t, all[len(all)-1].pid, syscall.SIGSTOP)
+			sendSignal(t, all[len(all)-1].pid, syscall.SIGSTOP)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir := openDir(t)
-			s := setup(t, Config{Dir: dir})
-			ids := pids(t, s)
+			dir := worldWritableDir(t)
+			s := startServer(t, Config{Dir: dir})
+			ids := serverPIDs(t, s)
 			before(t, s)
 			mustNil(t, s.Close())
 			mustNil(t, leftovers(t, ids, dir))

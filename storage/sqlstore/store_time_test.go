@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// behindOf returns keys that statements take after k.
-func behindOf(k claim.Key, n int) []claim.Key {
+// keysLockedAfter returns n keys that a batch locks after k.
+func keysLockedAfter(k claim.Key, n int) []claim.Key {
 	var out []claim.Key
 	for i := 0; len(out) < n; i++ {
 		next := claim.Key{Tenant: k.Tenant, Consumer: k.Consumer, EventID: fmt.Sprintf("%s-%d", k.EventID, i)}
@@ -24,37 +24,36 @@ func behindOf(k claim.Key, n int) []claim.Key {
 	return out
 }
 
-// TestNowIsNotBeforeTheRecord has the transaction of a batch wait for its first
-// key, while another server grants its second key and completes its third: the
-// database's time in the batch is older than that of what it reads. The batch
-// extends leases, because an insert sees nothing that is committed while it waits.
-func TestNowIsNotBeforeTheRecord(t *testing.T) {
+// A batch waits for a lock on its first key. Meanwhile another server grants its second key and
+// completes its third, so the batch's transaction time is older than the records that it reads.
+// The batch extends leases, because an insert would not see commits made during its wait.
+func TestReportedTimeIsNeverBeforeTheRecordsLastWrite(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s, other := open(t, url, nil, time.Hour, nil), open(t, url, nil, time.Hour, nil)
+	s, other := openStore(t, url, nil, time.Hour, nil), openStore(t, url, nil, time.Hour, nil)
 	first := matrixKeys[0]
-	rest := behindOf(first, 2)
-	must(t.Context(), t, other, []claim.Request{matrixRequest(first, 1), matrixRequest(rest[1], 1)}, storage.Store.InsertOrGet)
+	rest := keysLockedAfter(first, 2)
+	mustApply(t.Context(), t, other, []claim.Request{matrixRequest(first, 1), matrixRequest(rest[1], 1)}, storage.Store.InsertOrGet)
 	found, err := other.Get(t.Context(), []claim.Key{rest[1], first})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	w := waitsFor(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
+	w := startBlockedBatch(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
 		return s.Transition(ctx, []claim.Transition{
 			{Kind: claim.Extend, Key: first, Attempt: attemptID(1), Fence: found[1].Record.Fence, Lease: matrixLease},
 			{Kind: claim.Extend, Key: rest[0], Attempt: attemptID(2)}, {Kind: claim.Extend, Key: rest[1], Attempt: attemptID(2)},
 		})
 	})
-	must(t.Context(), t, other, []claim.Request{matrixRequest(rest[0], 3)}, storage.Store.InsertOrGet)
-	must(t.Context(), t, other, []claim.Transition{{
-		Kind: claim.Complete, Key: rest[1], Attempt: attemptID(1), Fence: found[0].Record.Fence, Completion: small(),
+	mustApply(t.Context(), t, other, []claim.Request{matrixRequest(rest[0], 3)}, storage.Store.InsertOrGet)
+	mustApply(t.Context(), t, other, []claim.Transition{{
+		Kind: claim.Complete, Key: rest[1], Attempt: attemptID(1), Fence: found[0].Record.Fence, Completion: smallResult(),
 	}}, storage.Store.Transition)
-	out := w.free()
-	began := out[0].Now
+	out := w.unblock()
+	batchStart := out[0].Now
 	for i, at := range map[int]claim.Time{1: out[1].Record.GrantedAt, 2: out[2].Record.EndedAt} {
-		if at <= began {
-			t.Fatalf("item %d was written at %d, before the batch began at %d: nothing is tested", i, at, began)
+		if at <= batchStart {
+			t.Fatalf("item %d was written at %d, before the batch started at %d, so the test proves nothing", i, at, batchStart)
 		}
 		if out[i].Now < at {
 			t.Errorf("item %d: now is %v before the record was written", i, at.Sub(out[i].Now))
@@ -82,80 +81,81 @@ func TestInsertRereadsALeaseThatExpiredWhileItWaited(t *testing.T) {
 func claimBehindACompletion(t *testing.T, lease time.Duration) (got storage.Found, inTime bool) {
 	t.Helper()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
+	s := openStore(t, url, nil, time.Hour, nil)
 	first := matrixKeys[0]
-	second := behindOf(first, 1)[0]
+	second := keysLockedAfter(first, 1)[0]
 	brief := matrixRequest(second, 1, func(r *claim.Request) { r.Lease = lease })
 	granted := mustFind(t, s.InsertOrGet, []claim.Request{matrixRequest(first, 1), brief})[1].Record
-	w := waitsFor(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
+	w := startBlockedBatch(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
 		return s.InsertOrGet(ctx, []claim.Request{matrixRequest(first, 2), matrixRequest(second, 2)})
 	})
-	done := mustFind(t, s.Transition, []claim.Transition{{Kind: claim.Complete, Key: second, Attempt: brief.Attempt, Fence: granted.Fence, Completion: small()}})[0]
+	done := mustFind(t, s.Transition, []claim.Transition{{Kind: claim.Complete, Key: second, Attempt: brief.Attempt, Fence: granted.Fence, Completion: smallResult()}})[0]
 	time.Sleep(granted.LeaseUntil.Sub(done.Now))
 	poll.Eventually(t, "store time passes the lease", func() bool { return granted.Lapsed(mustFind(t, s.Get, []claim.Key{second})[0].Now) })
-	return w.free()[1], granted.Live(done.Now)
+	return w.unblock()[1], granted.Live(done.Now)
 }
 
-func longer(r *claim.Request) { r.Lease *= 2 }
+func doubleLease(r *claim.Request) { r.Lease *= 2 }
 
-// TestNowDoesNotRunBackwards: what a store has answered while a transaction
-// waited, it answers in that transaction too. Nobody sees a lease lapse and
-// then live.
-func TestNowDoesNotRunBackwards(t *testing.T) {
+// Otherwise a client could see a lease as expired and later as live. Uniform and mixed batches use
+// different statements.
+func TestReportedTimeDoesNotRunBackwardsAfterALockWait(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(*claim.Request){"alike": func(*claim.Request) {}, "not alike": longer} {
+	for name, change := range map[string]func(*claim.Request){"uniform": func(*claim.Request) {}, "mixed": doubleLease} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			neverBackwards(t, change)
+			wantTimeNeverRunsBackwards(t, change)
 		})
 	}
 }
 
-func neverBackwards(t *testing.T, change func(*claim.Request)) {
+func wantTimeNeverRunsBackwards(t *testing.T, change func(*claim.Request)) {
 	t.Helper()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
+	s := openStore(t, url, nil, time.Hour, nil)
 	first := matrixKeys[0]
-	second := behindOf(first, 1)[0]
-	must(t.Context(), t, s, []claim.Request{matrixRequest(first, 1)}, storage.Store.InsertOrGet)
-	w := waitsFor(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
+	second := keysLockedAfter(first, 1)[0]
+	mustApply(t.Context(), t, s, []claim.Request{matrixRequest(first, 1)}, storage.Store.InsertOrGet)
+	w := startBlockedBatch(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
 		return s.InsertOrGet(ctx, []claim.Request{matrixRequest(first, 2), matrixRequest(second, 2, change)})
 	})
 	short := matrixRequest(second, 2)
 	short.Lease = time.Microsecond // the same attempt, sent again elsewhere
-	must(t.Context(), t, s, []claim.Request{short}, storage.Store.InsertOrGet)
+	mustApply(t.Context(), t, s, []claim.Request{short}, storage.Store.InsertOrGet)
 	seen, err := s.Get(t.Context(), []claim.Key{second})
 	if err != nil || !seen[0].Record.Lapsed(seen[0].Now) {
-		t.Fatalf("%+v %v", seen, err)
+		t.Fatalf("Get = %+v, %v; want an expired lease", seen, err)
 	}
-	out := w.free()
+	out := w.unblock()
 	if out[1].Now < seen[0].Now || out[1].Record.Live(out[1].Now) {
-		t.Errorf("now runs back by %v; the lease lives: %v", seen[0].Now.Sub(out[1].Now), out[1].Record.Live(out[1].Now))
+		t.Errorf("time ran back by %v, lease live = %v; want no step back and an expired lease", seen[0].Now.Sub(out[1].Now), out[1].Record.Live(out[1].Now))
 	}
 }
 
-// waiter is a call on several keys that waits for the first one's record.
-type waiter struct {
-	holder *session
+// blockedBatch is a call that waits for another session's lock on its first key.
+type blockedBatch struct {
+	holder *sqlSession
 	found  chan []storage.Found
 }
 
-func waitsFor(t *testing.T, url string, k claim.Key, call func(context.Context) ([]storage.Found, error)) *waiter {
+// startBlockedBatch deletes k in an open transaction, starts call, and returns once the call waits.
+func startBlockedBatch(t *testing.T, url string, k claim.Key, call func(context.Context) ([]storage.Found, error)) *blockedBatch {
 	t.Helper()
-	w := &waiter{holder: newSession(t, url), found: make(chan []storage.Found, 1)}
+	w := &blockedBatch{holder: newSQLSession(t, url), found: make(chan []storage.Found, 1)}
 	w.holder.run("BEGIN", fmt.Sprintf("DELETE FROM claims WHERE event_id = '%s'", k.EventID))
 	go func() {
 		found, err := call(context.WithoutCancel(t.Context()))
 		if err != nil {
-			t.Errorf("the call that waits: %v", err)
+			t.Errorf("the blocked call: %v", err)
 		}
 		w.found <- found
 	}()
-	newSession(t, url).waited(w.holder)
+	newSQLSession(t, url).awaitBlockedBy(w.holder)
 	return w
 }
 
-func (w *waiter) free() []storage.Found {
+// unblock commits the delete and returns the call's results.
+func (w *blockedBatch) unblock() []storage.Found {
 	w.holder.t.Helper()
 	w.holder.run("COMMIT")
 	found := <-w.found

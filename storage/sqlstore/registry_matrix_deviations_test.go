@@ -16,46 +16,46 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// exception is where the registry does not do what the model says. Those of
-// Apply need a trip of a transaction that is executed once more, and no network
-// does that to a session: a late one ends with its transaction. Those of leases
-// need no more than a statement whose client gave up and went on before it was
-// executed; TwiceLate stands for that here, because its order is certain.
-type exception struct {
+// knownDeviation is a case in which the SQL registry differs from the model.
+//
+// The deviations of Apply need a round trip within a transaction to run twice. No network does that
+// to a session: a late trip ends with its transaction. Those of leases need only a statement that
+// runs after its client gave up and continued. TwiceLate simulates that in a deterministic order.
+type knownDeviation struct {
 	statements []string
 	variant    string
 	kinds      []mitm.Kind
 	dialect    sqlstore.Dialect // "": both
 	reason     string
-	// unknown: the call says storage.ErrUnknown though it was struck only once.
+	// unknown means that the call returns storage.ErrUnknown after a single fault.
 	unknown bool
-	// change makes of what should be stored what is; nil: nothing.
+	// change turns the model's state into the state that is really stored. It is nil if they are equal.
 	change func(s *registryState)
 }
 
-func (x exception) String() string {
+func (x knownDeviation) String() string {
 	return fmt.Sprintf("%v %q, %v: %s", x.statements, x.variant, x.kinds, x.reason)
 }
 
-func exceptions() []exception {
+func knownDeviations() []knownDeviation {
 	twiceLate := []mitm.Kind{mitm.TwiceLate}
-	return []exception{
+	return []knownDeviation{
 		{
 			statements: []string{"registry_meta_seed", "registry_meta_next", "registry_proof", "registry_rows_get", "registry_labels"},
 			kinds:      []mitm.Kind{mitm.Twice, mitm.TwiceLate},
-			reason:     "counts the revision up without a change; readers see a gap, which means nothing to them",
+			reason:     "increments the revision without a change; readers ignore the gap",
 			change:     func(s *registryState) { s.All.Revision++; s.Later.Revision++ },
 		},
 		{
 			statements: []string{"registry_rows_put", "registry_rows_drop", "registry_audit_put"},
 			kinds:      []mitm.Kind{mitm.Twice}, dialect: sqlstore.Cockroach, unknown: true,
-			reason: "the audit entry's primary key fails the second delivery, and with it a transaction whose client has heard of no error; RELEASE is then refused with 25P02, which is not run again",
+			reason: "the repeat violates the audit entry's primary key and aborts the transaction without the client's knowledge; RELEASE then fails with 25P02, which is not retried",
 		},
 		{
 			statements: []string{"registry_rows_put"}, variant: "dropped", kinds: twiceLate,
-			reason: "a finding or job that the system wrote, without an audit entry, comes back after it was dropped: nothing is left that says it was there",
+			reason: "a finding or job that the system wrote without an audit entry reappears after deletion, because no trace of the first write remains",
 			change: func(s *registryState) {
-				f := aFinding(0, "again").Row
+				f := putFinding(0, "again").Row
 				made := s.Leases.Now.Add(-time.Second)
 				f.Head = registry.Head{Version: 1, Revision: s.All.Revision - 1, Change: registry.ID{3}, Created: made, Updated: made}
 				s.Findings = append(s.Findings, f)
@@ -63,19 +63,19 @@ func exceptions() []exception {
 		},
 		{
 			statements: []string{"registry_lease"}, variant: "given back", kinds: twiceLate,
-			reason: "a lease that was given back is taken again, for one term, by an owner who does not know: work stands still for that long",
+			reason: "a released lease is acquired again without its owner's knowledge, so the work stalls for one lease term",
 			change: changeLease(func(l *registry.Lease, now claim.Time) {
 				l.Owner, l.Fence, l.Until = "me", max(l.Fence+1, claim.Fence(now)), now.Add(time.Minute)
 			}),
 		},
 		{
 			statements: []string{"registry_lease_save"}, variant: "goes on", kinds: twiceLate,
-			reason: "the cursor goes back to what the same holder had saved before: whoever takes over does some work again",
+			reason: "the cursor reverts to the holder's earlier value, so the next holder repeats some work",
 			change: changeLease(func(l *registry.Lease, _ claim.Time) { l.Cursor = []byte("here") }),
 		},
 		{
 			statements: []string{"registry_note_put", "registry_notes_sweep"}, variant: "dropped", kinds: twiceLate,
-			reason: "a note that was dropped comes back, for its time: nobody was told that it was put, or it is said anew all the time",
+			reason: "a deleted note reappears until it expires; either its write was never acknowledged, or it is rewritten regularly anyway",
 			change: func(s *registryState) {
 				s.Notes = append(s.Notes, registry.Note{Name: matrixNote, Doc: []byte("here"), Until: s.Leases.Now.Add(time.Minute)})
 			},
@@ -83,7 +83,7 @@ func exceptions() []exception {
 	}
 }
 
-// changeLease changes the lease of the work.
+// changeLease changes the lease named matrixWork.
 func changeLease(change func(l *registry.Lease, now claim.Time)) func(*registryState) {
 	return func(s *registryState) {
 		for i := range s.Leases.Leases {
@@ -94,9 +94,9 @@ func changeLease(change func(l *registry.Lease, now claim.Time)) func(*registryS
 	}
 }
 
-// exception returns the known exception that this cell is, if it is one.
-func (c *registryCell) exception() *exception {
-	for _, x := range exceptions() {
+// deviation returns the known deviation that applies to this case, or nil.
+func (c *registryFaultCase) deviation() *knownDeviation {
+	for _, x := range knownDeviations() {
 		if slices.Contains(x.statements, c.statement) && slices.Contains(x.kinds, c.fault.Kind) &&
 			x.variant == c.op.variant && (x.dialect == "" || x.dialect == c.dialect) {
 			return &x
@@ -105,30 +105,29 @@ func (c *registryCell) exception() *exception {
 	return nil
 }
 
-// compare demands that what is stored is what the model says. At the stage where
-// a known exception shows, it demands exactly that, so that none outlives its
-// cause.
-func (c *registryCell) compare(t *testing.T, what string, shows bool) {
+// compareWithModel checks the stored state against the model. Where a known deviation is expected,
+// it requires exactly that deviation, so that an obsolete entry fails the test.
+func (c *registryFaultCase) compareWithModel(t *testing.T, what string, deviationExpected bool) {
 	t.Helper()
 	got, want := c.stored(t), readRegistry(t, c.model)
-	x := c.exception()
-	if x == nil || x.change == nil || !shows {
-		same(t, what, got, want)
+	x := c.deviation()
+	if x == nil || x.change == nil || !deviationExpected {
+		wantEqual(t, what, got, want)
 		return
 	}
-	if alike(got, want) {
-		t.Fatalf("%s: the exception is none any more: %s", what, x)
+	if deepEqual(got, want) {
+		t.Fatalf("%s: the known deviation no longer occurs: %s", what, x)
 	}
 	x.change(&want)
-	same(t, what+", as an exception", got, want)
-	t.Logf("known exception: %s", x)
+	wantEqual(t, what+", with the known deviation", got, want)
+	t.Logf("known deviation: %s", x)
 }
 
-// registryState is everything that can be read. All of it is compared as it is:
-// times are the suite's and fences are made of them, so the model has the same.
+// registryState is everything that can be read. It is compared exactly, because times come from
+// the test's clock and fencing tokens derive from them.
 type registryState struct {
 	All      registry.Changes
-	Later    registry.Changes // than the first revision: tombstones are in it
+	Later    registry.Changes // the changes after revision 1, which include tombstones
 	Audit    []registry.AuditEntry
 	Findings []registry.Finding
 	Jobs     []registry.Job
@@ -137,8 +136,8 @@ type registryState struct {
 	Notes    []registry.Note
 }
 
-// stored is what the tables have, read beside the proxy.
-func (c *registryCell) stored(t *testing.T) registryState {
+// stored reads the tables without going through the proxy.
+func (c *registryFaultCase) stored(t *testing.T) registryState {
 	t.Helper()
 	return readRegistry(t, c.direct.Registry())
 }
@@ -151,19 +150,19 @@ func readRegistry(t *testing.T, r registry.Registry) (s registryState) {
 	jobs, err3 := r.Jobs(ctx, registry.JobQuery{Scope: scope, Limit: matrixPage})
 	s.Audit, s.Findings, s.Jobs = audit.Entries, findings.Findings, jobs.Jobs
 	var errs [5]error
-	s.All, errs[0] = loaded(ctx, r, 0)
-	s.Later, errs[1] = loaded(ctx, r, 1)
-	s.Leases, errs[2] = leases(ctx, r)
+	s.All, errs[0] = loadSorted(ctx, r, 0)
+	s.Later, errs[1] = loadSorted(ctx, r, 1)
+	s.Leases, errs[2] = readLeases(ctx, r)
 	s.Used, errs[3] = r.Used(ctx, []string{matrixKey, unknownKey})
-	s.Notes, errs[4] = notes(ctx, r)
+	s.Notes, errs[4] = readNotes(ctx, r)
 	if err := errors.Join(append(errs[:], err1, err2, err3)...); err != nil {
 		t.Fatalf("read: %v", err)
 	}
 	return s
 }
 
-// loaded is a Load in a fixed order: it promises none.
-func loaded(ctx context.Context, r registry.Registry, since registry.Revision) (registry.Changes, error) {
+// loadSorted sorts the result of Load, which has no defined order.
+func loadSorted(ctx context.Context, r registry.Registry, since registry.Revision) (registry.Changes, error) {
 	c, err := r.Load(ctx, since)
 	slices.SortFunc(c.Tenants, func(a, b registry.Tenant) int { return cmp.Compare(a.ID, b.ID) })
 	slices.SortFunc(c.Consumers, func(a, b registry.Consumer) int { return cmp.Compare(a.Name, b.Name) })
@@ -171,27 +170,27 @@ func loaded(ctx context.Context, r registry.Registry, since registry.Revision) (
 	return c, err
 }
 
-func leases(ctx context.Context, r registry.Registry) (registry.Leases, error) {
+func readLeases(ctx context.Context, r registry.Registry) (registry.Leases, error) {
 	l, err := r.Leases(ctx)
 	for i := range l.Leases {
-		l.Leases[i] = bare(l.Leases[i])
+		l.Leases[i] = normalizeLease(l.Leases[i])
 	}
 	return l, err
 }
 
-// bare makes no cursor and an empty one the same.
-func bare(l registry.Lease) registry.Lease {
+// normalizeLease replaces an empty cursor with nil.
+func normalizeLease(l registry.Lease) registry.Lease {
 	if len(l.Cursor) == 0 {
 		l.Cursor = nil
 	}
 	return l
 }
 
-func same[V any](t *testing.T, what string, got, want V) {
+func wantEqual[V any](t *testing.T, what string, got, want V) {
 	t.Helper()
-	if !alike(got, want) {
+	if !deepEqual(got, want) {
 		t.Fatalf("%s:\ngot  %+v\nwant %+v", what, got, want)
 	}
 }
 
-func alike[R any](a, b R) bool { return reflect.DeepEqual(a, b) }
+func deepEqual[R any](a, b R) bool { return reflect.DeepEqual(a, b) }
