@@ -119,7 +119,7 @@ func TestRandomHistoriesMatchWithSealingOnOrOff(t *testing.T) {
 func reopenWithMode(next func(plaintextMode) plaintextMode) func(storagetest.T, storage.Store, *storagetest.Clock, time.Duration) storage.Store {
 	return func(t storagetest.T, s storage.Store, _ *storagetest.Clock, _ time.Duration) storage.Store {
 		t.Helper()
-		old := s.(measured)
+		old := s.(plainTallyStore)
 		return wrapStore(t, old.Store.Store.(*storagetest.Model).Reopen(), next(plaintextMode(old.plain)))
 	}
 }

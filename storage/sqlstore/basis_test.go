@@ -16,7 +16,7 @@ func applyAudited(t *testing.T, s *sqlstore.Store, c registry.Change) {
 	t.Helper()
 	c.ID, c.Audit = registry.NewID(), []registry.AuditEntry{{Actor: "test", Action: "test"}}
 	_, err := s.Registry().Apply(t.Context(), c)
-	check(t, err)
+	mustSucceed(t, err)
 }
 
 // putMark stores a restore mark, and returns its ID.
@@ -85,7 +85,7 @@ func TestTakeoverThatMissedAMarkWritesNothing(t *testing.T) {
 func TestWriteWithAnOutdatedAliasResolutionIsRejected(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, dedicatedSchema(t), nil, time.Hour, nil)
-	check(t, createTenant(t.Context(), s))
+	mustSucceed(t, createTenant(t.Context(), s))
 	applyAudited(t, s, registry.Change{Consumers: []registry.Write[registry.Consumer]{
 		registry.Put(registry.Consumer{Tenant: 1, Name: "alias", AliasOf: "orders", OnUnavailable: registry.PolicyOfAlias}),
 		registry.Put(registry.Consumer{Tenant: 1, Name: "orders", Note: `"alias_of":"other"`}),
@@ -119,5 +119,5 @@ func TestOutdatedClaimFailsNoOtherCallInItsTransaction(t *testing.T) {
 	putMark(t, s, registry.JobRunning)
 	withBasis(&claim.Basis{}, calls.claims...)
 	// Of the four calls that share the transaction, only the first, with the claims, must fail.
-	calls.want(t, s, [4]error{0: storage.ErrOutdated})
+	calls.wantResults(t, s, [4]error{0: storage.ErrOutdated})
 }

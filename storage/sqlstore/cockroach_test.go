@@ -22,7 +22,7 @@ import (
 const cockroachVariable = "WARIFU_TEST_COCKROACH"
 
 // This test is manual. All others in this package run on PostgreSQL.
-func TestRealCockroachPassesConformanceAndHistories(t *testing.T) {
+func TestCockroachPassesConformanceAndHistories(t *testing.T) {
 	given := os.Getenv(cockroachVariable)
 	if given == "" {
 		t.Skipf("manual: needs CockroachDB; set %s to a URL, or to testserver", cockroachVariable)

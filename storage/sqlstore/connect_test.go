@@ -32,17 +32,17 @@ func TestSettingsApplyThroughPgBouncer(t *testing.T) {
 			t.Parallel()
 			server := testdb.Private(t, pgtest.Config{}) // its default is synchronous_commit=off
 			direct := server.URL()
-			check(t, migrateUp(t.Context(), direct))
+			mustSucceed(t, migrateUp(t.Context(), direct))
 			newSQLSession(t, direct).run("ALTER TABLE claims"+requireSettings, "ALTER TABLE registry_rows"+requireSettings)
 			url := newPooler(t, server, setting, "default_pool_size = 1").URL(direct)
 			s := openStore(t, url, nil, time.Hour, serializable)
 			inSequence(claimStep(), transitionStep(claim.Complete, largeResult()))(t.Context(), t, s, nil)
-			check(t, createTenant(t.Context(), s))
+			mustSucceed(t, createTenant(t.Context(), s))
 			if newSQLSession(t, url).queryInt("SELECT count(*) FROM pg_settings WHERE name = 'enable_seqscan' AND setting = 'on'") != 1 {
 				t.Error("the store's settings leak to other clients of the pooler")
 			}
 			// The schema cannot be chosen per transaction, and the wrong one has other claims.
-			mustRefuse(t, plain(with(url, "search_path=other")), sqlstore.ErrMismatch)
+			wantOpenError(t, minimalConfig(withParameter(url, "search_path=other")), sqlstore.ErrMismatch)
 		})
 	}
 }
@@ -50,30 +50,30 @@ func TestSettingsApplyThroughPgBouncer(t *testing.T) {
 func TestOpenSkipsAFirstHostThatNeverResponds(t *testing.T) {
 	t.Parallel()
 	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // the kernel accepts; nothing responds
-	check(t, err)
-	closeLater(t, silent)
+	mustSucceed(t, err)
+	closeAtCleanup(t, silent)
 	url := strings.Replace(cleanSchema(t), testdb.Shared(t).Addr(), silent.Addr().String()+","+testdb.Shared(t).Addr(), 1)
-	s, err := sqlstore.Open(t.Context(), plain(url))
-	check(t, err)
-	closeLater(t, s)
+	s, err := sqlstore.Open(t.Context(), minimalConfig(url))
+	mustSucceed(t, err)
+	closeAtCleanup(t, s)
 	claimStep()(t.Context(), t, s, nil)
 }
 
 func TestToolsSkipAStandbyListedFirst(t *testing.T) {
 	t.Parallel()
 	r := newReplicaSet(t, false)
-	seen, err := sqlstore.Inspect(t.Context(), plain(r.url), time.Now)
+	seen, err := sqlstore.Inspect(t.Context(), minimalConfig(r.url), time.Now)
 	if err != nil || seen.ReadOnly || seen.Address != r.primary.Addr() {
 		t.Errorf("inspected %s, want %s (%v)", seen.Address, r.primary.Addr(), err)
 	}
-	pool, err := sqlstore.NewMaintenancePool(t.Context(), plain(r.url))
-	check(t, err)
+	pool, err := sqlstore.NewMaintenancePool(t.Context(), minimalConfig(r.url))
+	mustSucceed(t, err)
 	defer pool.Close()
 	if _, err := pool.Exec(t.Context(), "CREATE TABLE written ()"); err != nil {
 		t.Error(err)
 	}
-	check(t, r.primary.Stop())
-	if seen, err := sqlstore.Inspect(t.Context(), plain(r.url), time.Now); err != nil || !seen.ReadOnly {
+	mustSucceed(t, r.primary.Stop())
+	if seen, err := sqlstore.Inspect(t.Context(), minimalConfig(r.url), time.Now); err != nil || !seen.ReadOnly {
 		t.Errorf("Inspect without a primary = %+v, %v; want the read-only standby", seen, err)
 	}
 }
@@ -92,15 +92,15 @@ func TestStoreIsReadyWhileBackgroundWorkIsBlocked(t *testing.T) {
 	if _, err := s.Registry().Jobs(t.Context(), registry.JobQuery{Scope: registry.Platform(), Limit: 1}); err != nil {
 		t.Errorf("cannot read jobs, which hold the restore marks: %v", err)
 	}
-	check(t, b.unblock())
+	mustSucceed(t, b.unblock())
 }
 
 // The store recognizes RDS Proxy's wording and then applies its settings per transaction. With an
 // unknown wording it needs Config.Pooler.
 func TestStoreWorksBehindAPoolerThatRejectsParameters(t *testing.T) {
 	t.Parallel()
-	direct := ownDatabase(t)
-	check(t, migrateUp(t.Context(), direct))
+	direct := dedicatedDatabase(t)
+	mustSucceed(t, migrateUp(t.Context(), direct))
 	newSQLSession(t, direct).run("ALTER TABLE claims" + requireSettings)
 	through := func(message func(name string) string) string {
 		_, url := startProxy(t, direct, sqlstore.Postgres, mitm.Config{RejectParameter: func(name string) (string, string) {
@@ -118,33 +118,33 @@ func TestStoreWorksBehindAPoolerThatRejectsParameters(t *testing.T) {
 		return "Feature not supported: RDS Proxy currently doesn’t support the option " + name + "."
 	})
 	claimStep()(t.Context(), t, openStore(t, rds, nil, time.Hour, serializable), nil)
-	mustRefuse(t, plain(with(rds, "search_path=other")), sqlstore.ErrMismatch)
-	mustRefuse(t, plain(with(rds, "options=-cjit%3Doff")), sqlstore.ErrMismatch)
+	wantOpenError(t, minimalConfig(withParameter(rds, "search_path=other")), sqlstore.ErrMismatch)
+	wantOpenError(t, minimalConfig(withParameter(rds, "options=-cjit%3Doff")), sqlstore.ErrMismatch)
 
 	unknown := through(func(string) string { return "not allowed" })
-	mustRefuse(t, plain(unknown), storage.ErrUnavailable)
+	wantOpenError(t, minimalConfig(unknown), storage.ErrUnavailable)
 	forced := openStore(t, unknown, nil, time.Hour, func(c *sqlstore.Config) { c.Pooler, c.Isolation = true, sqlstore.Serializable })
 	transitionStep(claim.Complete, largeResult())(t.Context(), t, forced, nil)
-	mustRefuse(t, sqlstore.Config{URL: strings.Replace(unknown, "postgres", "cockroach", 1), Pooler: true}, sqlstore.ErrMismatch)
+	wantOpenError(t, sqlstore.Config{URL: strings.Replace(unknown, "postgres", "cockroach", 1), Pooler: true}, sqlstore.ErrMismatch)
 }
 
 func TestClaimsBypassBlockedBackgroundWorkAtTheSmallestCap(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := openStore(t, with(url, "application_name=capped"), nil, time.Hour, func(c *sqlstore.Config) { c.MaxConns = sqlstore.MaxConnsMin })
+	s := openStore(t, withParameter(url, "application_name=capped"), nil, time.Hour, func(c *sqlstore.Config) { c.MaxConns = sqlstore.MaxConnsMin })
 	_, err := s.Activity().Get(t.Context(), 1, []string{"k"})
-	check(t, err)
+	mustSucceed(t, err)
 	b := &blockedCall{holder: newSQLSession(t, url), done: make(chan error, 1)}
 	b.holder.run("BEGIN", "LOCK TABLE registry_notes IN EXCLUSIVE MODE")
 	go func() { b.done <- s.Registry().PutNote(t.Context(), "note", nil, time.Minute) }()
 	watcher := newSQLSession(t, url)
 	watcher.awaitBlockedBy(b.holder)
 	inSequence(claimStep(), transitionStep(claim.Complete, largeResult()))(t.Context(), t, s, nil)
-	check(t, s.Ready(t.Context()))
+	mustSucceed(t, s.Ready(t.Context()))
 	poll.Eventually(t, "three connections", func() bool {
 		return watcher.queryInt("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'capped' AND datname = current_database()") == sqlstore.MaxConnsMin
 	})
-	check(t, b.unblock())
+	mustSucceed(t, b.unblock())
 	seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url, MaxConns: 5}, time.Now)
 	if err != nil || seen.Connections.Server != 5 {
 		t.Errorf("inspected connections = %+v, %v; want the cap of 5", seen.Connections, err)

@@ -193,7 +193,7 @@ const (
 // Two callers send batches on the same keys at once, each with a different mix of transitions.
 func TestMixedBatchesNeverDeadlock(t *testing.T) {
 	t.Parallel()
-	url := ownDatabase(t)
+	url := dedicatedDatabase(t)
 	watch := newSQLSession(t, testdb.Shared(t).URL())
 	name := newSQLSession(t, url).Config().Database
 	deadlocks := func() int64 {
@@ -202,7 +202,7 @@ func TestMixedBatchesNeverDeadlock(t *testing.T) {
 	}
 	t.Run("rounds", func(t *testing.T) {
 		// A short deadlock_timeout keeps the test fast if there are deadlocks.
-		s := openStore(t, with(url, "deadlock_timeout=20"), nil, time.Hour, func(c *sqlstore.Config) { c.Conns = 6 })
+		s := openStore(t, withParameter(url, "deadlock_timeout=20"), nil, time.Hour, func(c *sqlstore.Config) { c.Conns = 6 })
 		for round := range overlapRounds {
 			runOverlappingBatches(t, s, round)
 		}

@@ -39,7 +39,7 @@ func (r *rotation) publish(url string) { r.url.Store(&url) }
 func (r *rotation) setPassword(user, password string) string {
 	r.t.Helper()
 	url, err := r.server.SetPassword(r.t.Context(), r.server.URL(), user, password)
-	check(r.t, err)
+	mustSucceed(r.t, err)
 	return url
 }
 
@@ -61,7 +61,7 @@ func (r *rotation) connections(user string) int64 {
 func TestClaimsContinueThroughCredentialRotation(t *testing.T) {
 	t.Parallel()
 	server := testdb.Private(t, pgtest.Config{})
-	check(t, migrateUp(t.Context(), server.URL()))
+	mustSucceed(t, migrateUp(t.Context(), server.URL()))
 
 	t.Run("URL changes first", func(t *testing.T) {
 		r := newRotation(t, server, time.Hour)
@@ -72,7 +72,7 @@ func TestClaimsContinueThroughCredentialRotation(t *testing.T) {
 		r.mustReconnect()
 		r.setPassword("blue", "second")
 		r.mustReconnect()
-		check(t, r.Reload(t.Context()))
+		mustSucceed(t, r.Reload(t.Context()))
 	})
 	t.Run("database password changes first", func(t *testing.T) {
 		r := newRotation(t, server, 100*time.Millisecond)
@@ -86,7 +86,7 @@ func TestClaimsContinueThroughCredentialRotation(t *testing.T) {
 			t.Error("the stale password is not reported")
 		}
 		r.mustClaim()
-		check(t, r.Ready(t.Context()))
+		mustSucceed(t, r.Ready(t.Context()))
 		old := r.admin.queryInt("SELECT min(pid) FROM pg_stat_activity WHERE application_name = 'warifu'")
 		r.publish(next)
 		poll.Eventually(t, "connections are replaced again", func() bool {
@@ -105,7 +105,7 @@ func TestClaimsContinueThroughCredentialRotation(t *testing.T) {
 		r := newRotation(t, server, time.Hour)
 		elsewhere, reader := r.setPassword("elsewhere", "second"), r.setPassword("reader", "second")
 		r.admin.run("CREATE SCHEMA elsewhere", "ALTER USER reader NOINHERIT", "GRANT SELECT ON ALL TABLES IN SCHEMA public TO reader")
-		check(t, migrateUp(t.Context(), with(elsewhere, "search_path=elsewhere"))) // the default search_path starts with the user's name
+		mustSucceed(t, migrateUp(t.Context(), withParameter(elsewhere, "search_path=elsewhere"))) // the default search_path starts with the user's name
 		for _, url := range []string{"", strings.Replace(*r.url.Load(), "/warifu", "/postgres", 1), reader, elsewhere} {
 			r.publish(url)
 			if err := r.Reload(t.Context()); !errors.Is(err, sqlstore.ErrOtherDatabase) {

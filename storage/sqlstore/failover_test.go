@@ -12,20 +12,20 @@ import (
 
 func (r *replicaSet) catchUp(t *testing.T) {
 	t.Helper()
-	check(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+	mustSucceed(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
 }
 
 // promote also moves the new primary's WAL and transaction IDs past the old
 // one's, as other applications would.
 func (r *replicaSet) promote(t *testing.T) {
 	t.Helper()
-	check(t, r.standby.Promote(t.Context()))
+	mustSucceed(t, r.standby.Promote(t.Context()))
 	other := newSQLSession(t, r.standby.URL())
 	for range 20 {
 		other.run("SELECT pg_logical_emit_message(true, 'other', repeat('x', 100000))")
 	}
 	if r.pooler != nil {
-		check(t, r.pooler.Redirect(t.Context(), r.standby))
+		mustSucceed(t, r.pooler.Redirect(t.Context(), r.standby))
 	}
 }
 
@@ -35,12 +35,12 @@ func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 	t.Parallel()
 	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
 		s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
-		check(t, createTenant(t.Context(), s))
+		mustSucceed(t, createTenant(t.Context(), s))
 		r.catchUp(t)
-		check(t, r.standby.Kill())
+		mustSucceed(t, r.standby.Kill())
 		claimStep(withResult(smallResult()))(t.Context(), t, s, nil)
 		lost := readMatrixRecords(t, s)[0]
-		check(t, errors.Join(r.primary.Kill(), r.standby.Start()))
+		mustSucceed(t, errors.Join(r.primary.Kill(), r.standby.Start()))
 		r.promote(t)
 
 		if _, err := claimOnce(2)(t.Context(), s, lost); !errors.Is(err, storage.ErrBusy) {
@@ -67,13 +67,13 @@ func TestLosslessRestartsAndFailoverReportNothing(t *testing.T) {
 		s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
 		claimStep()(t.Context(), t, s, nil)
 		for _, stop := range []func() error{r.primary.Stop, r.primary.Kill} {
-			check(t, errors.Join(stop(), r.primary.Start()))
+			mustSucceed(t, errors.Join(stop(), r.primary.Start()))
 			transitionStep(claim.Release, nil)(t.Context(), t, s, nil)
 		}
 		transitionStep(claim.Complete, smallResult())(t.Context(), t, s, nil)
-		check(t, errors.Join(r.standby.Stop(), r.standby.Start())) // reconnects at once
+		mustSucceed(t, errors.Join(r.standby.Stop(), r.standby.Start())) // reconnects at once
 		r.catchUp(t)
-		check(t, r.primary.Kill())
+		mustSucceed(t, r.primary.Kill())
 		r.promote(t)
 		if got := readMatrixRecords(t, s)[0]; got.State != claim.Completed || len(s.HistoryLosses()) > 0 {
 			t.Errorf("state %v, losses %+v; want completed and no losses", got.State, s.HistoryLosses())
@@ -91,19 +91,19 @@ func TestIdleStoreDetectsLossAfterPromotionAndRestart(t *testing.T) {
 			t.Parallel()
 			r := newReplicaSet(t, false)
 			s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
-			check(t, s.Heartbeat(t.Context()))
+			mustSucceed(t, s.Heartbeat(t.Context()))
 			r.catchUp(t)
 			if c.lossy {
-				check(t, errors.Join(r.standby.Kill(), s.Heartbeat(t.Context()), r.primary.Kill(), r.standby.Start()))
+				mustSucceed(t, errors.Join(r.standby.Kill(), s.Heartbeat(t.Context()), r.primary.Kill(), r.standby.Start()))
 			} else {
-				check(t, r.primary.Stop())
+				mustSucceed(t, r.primary.Stop())
 			}
 			r.promote(t)
 			stop := r.standby.Stop
 			if c.crash {
 				stop = r.standby.Kill
 			}
-			check(t, errors.Join(stop(), r.standby.Start(), s.Heartbeat(t.Context())))
+			mustSucceed(t, errors.Join(stop(), r.standby.Start(), s.Heartbeat(t.Context())))
 			if losses := s.HistoryLosses(); c.lossy != (len(losses) > 0) || c.lossy && (!losses[0].Confirmed || losses[0].LastWrite == 0) {
 				t.Errorf("losses = %+v, want a confirmed loss: %t", losses, c.lossy)
 			}
@@ -115,32 +115,32 @@ func TestClaimsPauseAfterARestartUntilItIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
 	s := openStore(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
-	check(t, errors.Join(recordEvent(t, s, "before", 1), server.Stop(), server.Start()))
+	mustSucceed(t, errors.Join(recordEvent(t, s, "before", 1), server.Stop(), server.Start()))
 	err := recordEvent(t, s, "after", 1)
 	change, ok := s.PendingChange()
 	if !errors.Is(err, storage.ErrBusy) || !ok || change.LastWrite == 0 {
 		t.Fatalf("claim = %v, pending change = %+v; want ErrBusy and a change with its last write", err, change)
 	}
 	s.AcknowledgeChange(change)
-	check(t, recordEvent(t, s, "after", 1))
+	mustSucceed(t, recordEvent(t, s, "after", 1))
 }
 
 func TestAcknowledgingAnEarlierRestartKeepsClaimsPaused(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
 	s := openStore(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange, c.Retries = true, 5 })
-	check(t, recordEvent(t, s, "before", 1))
+	mustSucceed(t, recordEvent(t, s, "before", 1))
 	wantPaused := func() {
 		t.Helper()
 		if err := recordEvent(t, s, "after", 1); !errors.Is(err, storage.ErrBusy) {
 			t.Fatalf("got %v, want ErrBusy", err)
 		}
 	}
-	check(t, errors.Join(server.Stop(), server.Start()))
+	mustSucceed(t, errors.Join(server.Stop(), server.Start()))
 	wantPaused()
 	first, _ := s.PendingChange()
-	check(t, errors.Join(server.Stop(), server.Start()))
-	check(t, s.Heartbeat(t.Context())) // detects the second restart
+	mustSucceed(t, errors.Join(server.Stop(), server.Start()))
+	mustSucceed(t, s.Heartbeat(t.Context())) // detects the second restart
 	s.AcknowledgeChange(first)
 	wantPaused()
 }

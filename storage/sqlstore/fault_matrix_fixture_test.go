@@ -73,7 +73,7 @@ type faultFixture struct {
 	proxy   *mitm.Proxy
 	proxied *sqlstore.Store // behind the proxy
 	direct  *sqlstore.Store // bypasses the proxy
-	current atomic.Pointer[cell]
+	current atomic.Pointer[faultCase]
 	// start is the store time at which the current case starts. It only moves forward.
 	start time.Time
 }
@@ -227,7 +227,7 @@ func newFaultFixture(t *testing.T, d sqlstore.Dialect, changes ...func(*sqlstore
 		}
 	})
 	l.direct = openStore(t, l.url, l.clock, matrixGrace, nil)
-	check(t, l.proxied.AwaitConnections(t.Context()))
+	mustSucceed(t, l.proxied.AwaitConnections(t.Context()))
 	return l
 }
 

@@ -387,7 +387,7 @@ func operations() map[string]operation {
 		"resolve_retry":    {prepare: inDoubt, call: swapCall(claim.ResolveRetry), beforeLateDelivery: supersede},
 		"forget":           {prepare: finished(smallResult()), call: swapCall(claim.Forget), beforeLateDelivery: supersede},
 		"slide":            {prepare: inSequence(finished(largeResult()), advanceClock(matrixLease)), call: swapCall(claim.Slide), beforeLateDelivery: supersede},
-		"redate":           {prepare: claimStep(), call: swapCall(claim.Redate), beforeLateDelivery: supersede}, // a miss; TestClockJumps applies it
+		"redate":           {prepare: claimStep(), call: swapCall(claim.Redate), beforeLateDelivery: supersede}, // a miss; TestStorePassesTheClockJumpSuite applies it
 		"retain":           {prepare: finished(largeResult()), call: extendRetention, beforeLateDelivery: supersede},
 		"purge_before":     {prepare: finished(largeResult()), call: purgeAll, beforeLateDelivery: completeInOtherTenant},
 		"sweep_scan":       {prepare: inSequence(finished(smallResult()), advanceClock(time.Hour)), call: previewAll, reads: true},

@@ -25,7 +25,7 @@ func countAllowedConnections(t *testing.T, url string) (n int64) {
 		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && refusal.Code == "53300" {
 			return n
 		}
-		check(t, err)
+		mustSucceed(t, err)
 		defer conn.Close(context.Background()) //nolint:errcheck // all stay open until the refusal
 	}
 }
@@ -53,7 +53,7 @@ func TestInspectCountsTheConnectionsThatARoleCanOpen(t *testing.T) {
 		superuser.run("CREATE ROLE " + role + " LOGIN " + options)
 		url := strings.Replace(server.URL(), "//warifu", "//"+role, 1)
 		seen, err := sqlstore.Inspect(t.Context(), sqlstore.Config{URL: url}, time.Now)
-		check(t, err)
+		mustSucceed(t, err)
 		awaitDisconnects()
 		if want := countAllowedConnections(t, url) + 1; seen.Connections.Max != want { // one is the superuser's
 			t.Errorf("%s: the limit is reported as %d, but is %d", role, seen.Connections.Max, want)

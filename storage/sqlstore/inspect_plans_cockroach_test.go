@@ -25,7 +25,7 @@ func TestPlanCheckToleratesScansOnlyOfSmallCockroachTables(t *testing.T) {
 	wantScans := func(full, small int) {
 		t.Helper()
 		all, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
-		check(t, err)
+		mustSucceed(t, err)
 		for _, p := range all.Plans {
 			if p.Err != nil || len(p.FullScans) != full || len(p.SmallScans) != small {
 				t.Errorf("plan = %+v, want %d full and %d small scans", p, full, small)

@@ -155,7 +155,7 @@ func TestOpenWarnsOfAReleaseThatCanLoseData(t *testing.T) {
 		s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) {
 			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		})
-		check(t, s.Close())
+		mustSucceed(t, s.Close())
 		if warned := strings.Contains(log.String(), "A-162085"); warned != (d == sqlstore.Cockroach) {
 			t.Errorf("%s logged %q, want advisory A-162085 only for CockroachDB", d, &log)
 		}

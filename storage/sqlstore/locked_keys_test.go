@@ -37,7 +37,7 @@ func twelveClaims(tenants int) (reqs []claim.Request) {
 
 func wantOnlyFirstBusy(t *testing.T, found []storage.Found, err error, state claim.State) {
 	t.Helper()
-	check(t, err)
+	mustSucceed(t, err)
 	if !errors.Is(found[0].Err, storage.ErrBusy) {
 		t.Errorf("the locked key: got %v, want ErrBusy", found[0].Err)
 	}
@@ -55,10 +55,10 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 			t.Parallel()
 			l, ctx := newFaultFixture(t, d), t.Context()
 			url, err := l.proxy.URL(l.url)
-			check(t, err)
+			mustSucceed(t, err)
 			s := openStore(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
 			grants, err := recordsOf(s.InsertOrGet(ctx, twelveClaims(3)))
-			check(t, err)
+			mustSucceed(t, err)
 			holder := newSQLSession(t, l.url)
 			holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 
@@ -120,7 +120,7 @@ func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 			url, reqs := cleanSchema(t), twelveClaims(3)
 			s := openStore(t, url, nil, time.Hour, nil)
 			grants, err := recordsOf(s.InsertOrGet(t.Context(), reqs))
-			check(t, err)
+			mustSucceed(t, err)
 			var completions []claim.Transition
 			for _, g := range grants {
 				completions = append(completions, claim.Transition{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: smallResult()})
@@ -134,7 +134,7 @@ func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 			holder := newSQLSession(t, url)
 			holder.run(lock...)
 			found, err := call(lockwait.Brief(t.Context()))
-			check(t, err)
+			mustSucceed(t, err)
 			for i := range found {
 				if err := found[i].Err; i == 0 && !errors.Is(err, lockwait.ErrLocked) || reqs[i].Key.Tenant != 1 && err != nil {
 					t.Errorf("item %d: err = %v, want ErrLocked for item 0 and no error for other tenants", i, err)
@@ -147,7 +147,7 @@ func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 			newSQLSession(t, url).awaitBlockedBy(holder)
 			holder.run("ROLLBACK")
 			retry.Wait()
-			check(t, err)
+			mustSucceed(t, err)
 		})
 	}
 }
@@ -156,7 +156,7 @@ func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
 	t.Parallel()
 	l, reqs := newFaultFixture(t, sqlstore.Postgres), twelveClaims(1)
 	url, err := l.proxy.URL(l.url)
-	check(t, err)
+	mustSucceed(t, err)
 	s := openStore(t, url, l.clock, matrixGrace, shortLockTimeout)
 	s.SetOptimistic(false)
 	mustApply(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
@@ -229,7 +229,7 @@ func TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey(t *testing.T) {
 				c.Retries = 2
 			})
 			grants, err := recordsOf(s.InsertOrGet(t.Context(), twelveClaims(3)))
-			check(t, err)
+			mustSucceed(t, err)
 			var retries []claim.Swap
 			for i := range grants {
 				retries = append(retries, claim.NewSwap(claim.ResolveRetry, &grants[i], nil))
@@ -266,7 +266,7 @@ func directAndPooled(t *testing.T, pooled bool) (direct, second string) {
 		return direct, direct
 	}
 	server := testdb.Private(t, pgtest.Config{})
-	check(t, migrateUp(t.Context(), server.URL()))
+	mustSucceed(t, migrateUp(t.Context(), server.URL()))
 	return server.URL(), newPooler(t, server).URL(server.URL())
 }
 
@@ -289,14 +289,14 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			other := openStore(t, url, clock, matrixGrace, nil)
 			const completing, extending, releasing, silent, dead, earlier = 0, 1, 2, 3, 4, 5
 			grants, err := recordsOf(other.InsertOrGet(ctx, twelveClaims(1)[:6]))
-			check(t, err)
+			mustSucceed(t, err)
 			transition := func(kind claim.TransitionKind, i int) claim.Transition {
 				return claim.Transition{Kind: kind, Key: grants[i].Key, Attempt: grants[i].AttemptID, Fence: grants[i].Fence, Completion: smallResult(), Lease: matrixLease}
 			}
 			takeOver := func(i int) storage.Found {
 				t.Helper()
 				found, err := other.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &grants[i], new(matrixRequest(grants[i].Key, 2)))})
-				check(t, err)
+				mustSucceed(t, err)
 				return found[0]
 			}
 			wantBusy := func(when string, events ...int) {
@@ -311,7 +311,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 				t.Helper()
 				clock.Advance(after)
 				found, err := s.Transition(ctx, sent)
-				if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+				if mustSucceed(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
 					t.Fatalf("a call during the lock = %+v, want ErrBusy", found[0])
 				}
 			}
@@ -361,13 +361,13 @@ func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 				c.Logger, c.Retries = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})), 1
 			})
 			grants, err := recordsOf(s.InsertOrGet(ctx, twelveClaims(1)[:1]))
-			check(t, err)
+			mustSucceed(t, err)
 			g := grants[0]
 			newSQLSession(t, url).run("BEGIN", "LOCK TABLE "+tables)
 			log.Reset()
 			for range 2 {
 				found, err := s.Transition(ctx, []claim.Transition{{Kind: claim.Complete, Key: g.Key, Attempt: g.AttemptID, Fence: g.Fence, Completion: smallResult()}})
-				if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+				if mustSucceed(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
 					t.Fatalf("a completion during the lock = %+v, want ErrBusy", found[0])
 				}
 			}
@@ -401,7 +401,7 @@ func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
 	locker.run("ROLLBACK")
 	clock.Advance(matrixLease)
 	found, err := other.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &grant, new(matrixRequest(grant.Key, 2)))})
-	if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+	if mustSucceed(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
 		t.Errorf("the takeover got %+v, want ErrBusy", found[0])
 	}
 }
@@ -416,7 +416,7 @@ func TestRecoveryAfterALockWaitsForTheHolder(t *testing.T) {
 	locker := newSQLSession(t, url)
 	locker.run("BEGIN", "SELECT FROM claims FOR UPDATE")
 	_, err := s.Transition(ctx, []claim.Transition{{Kind: claim.Extend, Key: grant.Key, Attempt: grant.AttemptID, Fence: grant.Fence, Lease: matrixLease}})
-	check(t, err)
+	mustSucceed(t, err)
 	locker.run("ROLLBACK")
 	clock.Advance(matrixLease)
 	inDoubt := mustFind(t, s.Replace, []claim.Swap{claim.NewSwap(claim.PutInDoubt, &grant, nil)})[0].Record
@@ -424,7 +424,7 @@ func TestRecoveryAfterALockWaitsForTheHolder(t *testing.T) {
 	recovery.Recover = grant.Fence
 	for _, wantErr := range []error{storage.ErrBusy, nil} {
 		found, err := s.Replace(ctx, []claim.Swap{claim.NewSwap(claim.TakeOver, &inDoubt, &recovery)})
-		if check(t, err); !errors.Is(found[0].Err, wantErr) || found[0].Applied != (wantErr == nil) {
+		if mustSucceed(t, err); !errors.Is(found[0].Err, wantErr) || found[0].Applied != (wantErr == nil) {
 			t.Fatalf("applied %v with error %v, want %v", found[0].Applied, found[0].Err, wantErr)
 		}
 		clock.Advance(31 * time.Second)

@@ -18,7 +18,7 @@ import (
 func wantIndexedPlans(t *testing.T, url, when string, mayBeWide ...string) {
 	t.Helper()
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
-	check(t, err)
+	mustSucceed(t, err)
 	for _, p := range got.Plans {
 		if p.Err != nil || len(p.FullScans) > 0 || len(p.WideScans) > 0 && !slices.Contains(mayBeWide, p.Statement) {
 			t.Errorf("%s, %s: full scans %v, wide scans %v, error %v; want none", when, p.Statement, p.FullScans, p.WideScans, p.Err)
@@ -72,7 +72,7 @@ func TestPlansUseIndexesAfterATableIsEmptiedAndRefilled(t *testing.T) {
 	url := dedicatedSchema(t)
 	s, db := openStore(t, url, nil, time.Hour, nil), newSQLSession(t, url)
 	_, err := s.InsertOrGet(t.Context(), []claim.Request{matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, 1)})
-	check(t, err)
+	mustSucceed(t, err)
 	const fillInDoubt = `INSERT INTO claims SELECT other.* FROM sample AS c, generate_series(1, 5000) AS g,
 		jsonb_populate_record(c, jsonb_build_object('event_id', 'e' || g, 'shard', g % 16, 'expiry_shard', g % 16, 'state', 3)) AS other`
 	db.run("ALTER TABLE claims SET (autovacuum_enabled = off)", "CREATE TEMP TABLE sample AS TABLE claims")
@@ -88,7 +88,7 @@ func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 	db := newSQLSession(t, url)
 	plans := func() []sqlstore.Plan {
 		got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
-		check(t, err)
+		mustSucceed(t, err)
 		return got.Plans
 	}
 	db.run("ALTER TABLE claims DROP CONSTRAINT claims_pkey", "ALTER TABLE claim_results DROP CONSTRAINT claim_results_pkey",
@@ -125,7 +125,7 @@ func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 	}
 	db.run("ALTER TABLE registry_notes DROP CONSTRAINT registry_notes_pkey")
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
-	check(t, err)
+	mustSucceed(t, err)
 	takeOver := got.Plans[slices.IndexFunc(got.Plans, func(p sqlstore.Plan) bool { return p.Statement == "take_over" })]
 	if len(takeOver.FullScans)+len(takeOver.WideScans) == 0 {
 		t.Errorf("plan without the notes' primary key = %+v, want a full or wide scan", takeOver)
@@ -136,15 +136,15 @@ func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 // Such a plan would pass whatever the indexes are. With constraint_exclusion, PostgreSQL does the same.
 func TestSampleValuesLeaveEveryReadInThePlan(t *testing.T) {
 	t.Parallel()
-	conn, err := pgx.Connect(t.Context(), with(dedicatedSchema(t), "constraint_exclusion=on"))
-	check(t, err)
+	conn, err := pgx.Connect(t.Context(), withParameter(dedicatedSchema(t), "constraint_exclusion=on"))
+	mustSucceed(t, err)
 	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
 	for _, name := range sqlstore.PlannedStatements(sqlstore.Cockroach) {
 		sql := sqlstore.StatementSQL(name, sqlstore.Cockroach)
 		args, err := sqlstore.SampleArgs(sql)
-		check(t, err)
+		mustSucceed(t, err)
 		var plan string
-		check(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+mitm.ForPostgres(sql), args...).Scan(&plan))
+		mustSucceed(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+mitm.ForPostgres(sql), args...).Scan(&plan))
 		if strings.Contains(plan, `"One-Time Filter": "false"`) {
 			t.Errorf("%s drops a read for %q", name, args)
 		}
@@ -154,14 +154,14 @@ func TestSampleValuesLeaveEveryReadInThePlan(t *testing.T) {
 // The store turns hash and merge joins off, so a join between two lists would compare every pair.
 func TestInsertJoinsOnlyByKey(t *testing.T) {
 	t.Parallel()
-	conn, err := pgx.Connect(t.Context(), with(dedicatedSchema(t), "enable_hashjoin=off&enable_mergejoin=off&enable_seqscan=off"))
-	check(t, err)
+	conn, err := pgx.Connect(t.Context(), withParameter(dedicatedSchema(t), "enable_hashjoin=off&enable_mergejoin=off&enable_seqscan=off"))
+	mustSucceed(t, err)
 	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
 	sql := sqlstore.StatementSQL("insert", sqlstore.Postgres)
 	args, err := sqlstore.SampleArgs(sql)
-	check(t, err)
+	mustSucceed(t, err)
 	var plan string
-	check(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+sql, args...).Scan(&plan))
+	mustSucceed(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+sql, args...).Scan(&plan))
 	if strings.Contains(plan, `"Join Type": "Anti"`) || strings.Contains(plan, "SubPlan") {
 		t.Errorf("the insert searches its own result for each key:\n%s", plan)
 	}

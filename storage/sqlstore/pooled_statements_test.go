@@ -23,7 +23,7 @@ func TestNoTransactionStaysOpenBehindAPooler(t *testing.T) {
 	newSQLSession(t, direct).run("BEGIN", "LOCK TABLE claims")
 	for range 2 {
 		found, err := s.InsertOrGet(ctx, twelveClaims(1)[1:2])
-		if check(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
+		if mustSucceed(t, err); !errors.Is(found[0].Err, storage.ErrBusy) {
 			t.Fatalf("a claim during the lock = %+v, want ErrBusy", found[0])
 		}
 	}
@@ -67,7 +67,7 @@ func TestAKnownTableLockIsNotAwaitedBehindAPooler(t *testing.T) {
 		proxy.Reset()
 		_, insertErr := s.InsertOrGet(ctx, requests[i:i+1])
 		_, getErr := s.Get(ctx, []claim.Key{requests[i].Key})
-		check(t, errors.Join(insertErr, getErr))
+		mustSucceed(t, errors.Join(insertErr, getErr))
 		return proxy.Count(func(trip mitm.Trip) bool {
 			sql := strings.Join(trip.SQL, ";")
 			return strings.Contains(sql, "claims") && !strings.Contains(sql, "set_config('lock_timeout'")

@@ -16,16 +16,16 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// faulty is a registry behind a proxy.
-type faulty struct {
+// proxiedRegistry is a registry behind a fault-injecting proxy.
+type proxiedRegistry struct {
 	registry.Registry
 	proxy *mitm.Proxy
 	fault atomic.Pointer[mitm.Fault]
-	text  string       // what a trip has to execute to meet the fault
-	times atomic.Int32 // how many more trips meet it
+	text  string       // the fault hits round trips whose SQL contains this
+	times atomic.Int32 // how many more it hits
 }
 
-func (f *faulty) decide(trip mitm.Trip) mitm.Fault {
+func (f *proxiedRegistry) decide(trip mitm.Trip) mitm.Fault {
 	fault := f.fault.Load()
 	if fault == nil {
 		return mitm.Fault{}
@@ -38,16 +38,15 @@ func (f *faulty) decide(trip mitm.Trip) mitm.Fault {
 	return mitm.Fault{}
 }
 
-// inject makes the next trips with this text meet the fault.
-func (f *faulty) inject(text string, times int32, fault mitm.Fault) {
+func (f *proxiedRegistry) inject(text string, times int32, fault mitm.Fault) {
 	f.text = text
 	f.times.Store(times)
 	f.fault.Store(&fault)
 }
 
-func behindProxy(t storagetest.T, url string, clock *storagetest.Clock, d sqlstore.Dialect, change func(*sqlstore.Config)) *faulty {
+func newProxiedRegistry(t storagetest.T, url string, clock *storagetest.Clock, d sqlstore.Dialect, change func(*sqlstore.Config)) *proxiedRegistry {
 	t.Helper()
-	f := &faulty{}
+	f := &proxiedRegistry{}
 	f.proxy, url = startProxy(t, url, d, mitm.Config{Decide: f.decide})
 	s := openStore(t, url, clock, 0, change)
 	if err := s.AwaitConnections(t.Context()); err != nil {
@@ -57,30 +56,27 @@ func behindProxy(t storagetest.T, url string, clock *storagetest.Clock, d sqlsto
 	return f
 }
 
-// TestRegistryInTheOtherRunner runs the suite with the transactions that
-// CockroachDB gets, against a proxy that imitates its savepoint.
-func TestRegistryInTheOtherRunner(t *testing.T) {
+// The proxy imitates CockroachDB's savepoint protocol.
+func TestRegistryPassesItsSuiteWithCockroachTransactions(t *testing.T) {
 	t.Parallel()
 	storagetest.RunRegistry(t, func(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 		url := cleanSchema(t)
 		return storagetest.RegistryHandle{
-			Registry: behindProxy(t, url, clock, sqlstore.Cockroach, nil),
+			Registry: newProxiedRegistry(t, url, clock, sqlstore.Cockroach, nil),
 			Reopen: func(t storagetest.T) registry.Registry {
-				return behindProxy(t, url, clock, sqlstore.Cockroach, nil)
+				return newProxiedRegistry(t, url, clock, sqlstore.Cockroach, nil)
 			},
 		}
 	})
 }
 
-func aChange(n byte, name string) registry.Change {
+func putTenantChange(n byte, name string) registry.Change {
 	c := registry.Change{ID: registry.ID{n}, Audit: []registry.AuditEntry{{Actor: "a", Action: "b"}}}
 	c.Tenants = []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: name, State: registry.TenantActive})}
 	return c
 }
 
-// TestApplyIsMadeOnce: whatever becomes of a trip or of its reply, the change is
-// made once and answered as if nothing had been.
-func TestApplyIsMadeOnce(t *testing.T) {
+func TestApplyTakesEffectOnceDespiteAFault(t *testing.T) {
 	t.Parallel()
 	for d, commit := range map[sqlstore.Dialect]string{sqlstore.Postgres: "commit", sqlstore.Cockroach: "release"} {
 		t.Run(fmt.Sprint(d), func(t *testing.T) {
@@ -98,7 +94,7 @@ func TestApplyIsMadeOnce(t *testing.T) {
 				for _, fault := range faults {
 					t.Run(text+" "+fault.String(), func(t *testing.T) {
 						t.Parallel()
-						madeOnce(t, d, text, fault)
+						wantAppliedOnce(t, d, text, fault)
 					})
 				}
 			}
@@ -106,58 +102,57 @@ func TestApplyIsMadeOnce(t *testing.T) {
 	}
 }
 
-func madeOnce(t *testing.T, d sqlstore.Dialect, text string, fault mitm.Fault) {
+func wantAppliedOnce(t *testing.T, d sqlstore.Dialect, text string, fault mitm.Fault) {
 	t.Helper()
-	f := behindProxy(t, cleanSchema(t), nil, d, func(c *sqlstore.Config) { c.CallTimeout = 20 * time.Second })
+	f := newProxiedRegistry(t, cleanSchema(t), nil, d, func(c *sqlstore.Config) { c.CallTimeout = 20 * time.Second })
 	f.inject(text, 1, fault)
 	if fault.Kind == mitm.Late {
 		timeOutAtFault(t, f)
 	}
-	got, err := f.Apply(t.Context(), aChange(1, "one"))
+	got, err := f.Apply(t.Context(), putTenantChange(1, "one"))
 	if err != nil || got.Revision != 1 || got.At == 0 {
-		t.Fatalf("Apply: %+v, %v", got, err)
+		t.Fatalf("Apply = %+v, %v; want revision 1 with a time", got, err)
 	}
 	if f.times.Load() > 0 {
-		t.Fatal("no trip met the fault")
+		t.Fatal("the fault was never injected")
 	}
-	again, err := f.Apply(t.Context(), aChange(1, "one"))
+	again, err := f.Apply(t.Context(), putTenantChange(1, "one"))
 	if err != nil || again != got {
 		t.Fatalf("sent again: %+v, %v; want %+v", again, err, got)
 	}
-	if _, err := f.Apply(t.Context(), aChange(2, "two")); !errors.Is(err, registry.ErrConflict) {
-		t.Fatalf("another: %v", err)
+	if _, err := f.Apply(t.Context(), putTenantChange(2, "two")); !errors.Is(err, registry.ErrConflict) {
+		t.Fatalf("another change that creates the same tenant: err = %v, want ErrConflict", err)
 	}
 	c, err := f.Load(t.Context(), 0)
 	if err != nil || c.Revision != 1 || len(c.Tenants) != 1 || c.Tenants[0].Version != 1 || c.Tenants[0].Name != "one" {
-		t.Fatalf("%+v, %v", c, err)
+		t.Fatalf("Load = %+v, %v; want one tenant at version 1 and revision 1", c, err)
 	}
 	page, err := f.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 10})
 	if err != nil || len(page.Entries) != 1 {
-		t.Fatalf("%+v, %v", page, err)
+		t.Fatalf("Audit = %+v, %v; want one entry", page, err)
 	}
 }
 
 // timeOutAtFault has Apply time out on a trip that the proxy holds back. On a busy machine it may
 // time out before it sends that trip, and is then repeated with more time.
-func timeOutAtFault(t *testing.T, f *faulty) {
+func timeOutAtFault(t *testing.T, f *proxiedRegistry) {
 	t.Helper()
 	for first, timeout := true, 500*time.Millisecond; f.times.Load() > 0; first, timeout = false, 2*timeout {
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
-		_, err := f.Apply(ctx, aChange(1, "one"))
+		_, err := f.Apply(ctx, putTenantChange(1, "one"))
 		cancel()
 		if err == nil && !first {
 			return // the proxy read the previous try's trip after its timeout
 		}
 		if !errors.Is(err, storage.ErrUnknown) && !errors.Is(err, storage.ErrUnavailable) {
-			t.Fatalf("Apply: %v", err)
+			t.Fatalf("Apply = %v, want ErrUnknown or ErrUnavailable", err)
 		}
 	}
 }
 
-// TestApplySaysWhatItDoesNotKnow: when time is up, an error in front of the
-// commit says that nothing was applied, and one from the commit on says that it
-// is unknown.
-func TestApplySaysWhatItDoesNotKnow(t *testing.T) {
+// The fault hits every try. ErrUnavailable promises that nothing was applied, which the store cannot
+// know once it has sent COMMIT.
+func TestApplyIsUnavailableBeforeCommitAndUnknownAtCommit(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		text  string
@@ -173,28 +168,27 @@ func TestApplySaysWhatItDoesNotKnow(t *testing.T) {
 	} {
 		t.Run(c.text+" "+c.fault.String(), func(t *testing.T) {
 			t.Parallel()
-			f := behindProxy(t, cleanSchema(t), nil, sqlstore.Postgres, func(c *sqlstore.Config) { c.CallTimeout = 4 * time.Second })
+			f := newProxiedRegistry(t, cleanSchema(t), nil, sqlstore.Postgres, func(c *sqlstore.Config) { c.CallTimeout = 4 * time.Second })
 			f.inject(c.text, 1<<20, c.fault)
-			_, err := f.Apply(t.Context(), aChange(1, "one"))
+			_, err := f.Apply(t.Context(), putTenantChange(1, "one"))
 			if !errors.Is(err, c.want) {
 				t.Fatalf("error %v, want %v", err, c.want)
 			}
 			if errors.Is(err, storage.ErrUnknown) && errors.Is(err, storage.ErrUnavailable) {
-				t.Fatalf("error %v says both", err)
+				t.Fatalf("error %v is both ErrUnknown and ErrUnavailable", err)
 			}
 			f.times.Store(0)
-			if got, err := f.Apply(t.Context(), aChange(1, "one")); err != nil || got.Revision != 1 {
-				t.Fatalf("sent again: %+v, %v", got, err)
+			if got, err := f.Apply(t.Context(), putTenantChange(1, "one")); err != nil || got.Revision != 1 {
+				t.Fatalf("resend = %+v, %v; want revision 1", got, err)
 			}
 		})
 	}
 }
 
-// TestRegistryTrips counts what calls cost.
-func TestRegistryTrips(t *testing.T) {
+func TestRegistryCallsTakeAFixedNumberOfRoundTrips(t *testing.T) {
 	t.Parallel()
-	f := behindProxy(t, cleanSchema(t), nil, sqlstore.Postgres, nil)
-	a, err := f.Apply(t.Context(), aChange(1, "one"))
+	f := newProxiedRegistry(t, cleanSchema(t), nil, sqlstore.Postgres, nil)
+	a, err := f.Apply(t.Context(), putTenantChange(1, "one"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,7 +207,7 @@ func TestRegistryTrips(t *testing.T) {
 		}, 5},
 		{"Lease", func() error { _, _, err := f.Lease(t.Context(), "a", "me", time.Minute); return err }, 1},
 	} {
-		if err := c.call(); err != nil { // statements are prepared
+		if err := c.call(); err != nil { // the first call prepares the statements
 			t.Fatalf("%s: %v", c.what, err)
 		}
 		f.proxy.Reset()

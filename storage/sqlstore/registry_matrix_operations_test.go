@@ -76,7 +76,7 @@ func applyCall(c registry.Change) registryCall {
 // rewriteAllKinds writes a tenant, a consumer, a finding and a job, all expected at this version.
 func rewriteAllKinds(n byte, version int64, name string) registry.Change {
 	head := registry.Head{Version: version}
-	c := aChange(n, name)
+	c := putTenantChange(n, name)
 	c.Tenants[0].Row.Head = head
 	c.Consumers = []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Head: head, Tenant: 1, Name: "c", Note: name})}
 	c.Findings = []registry.Write[registry.Finding]{putFinding(version, name)}
@@ -210,7 +210,7 @@ func registryOperations() map[string][]registryOperation {
 	for _, name := range []string{"registry_meta_next", "registry_proof", "registry_rows_get", "registry_labels", "registry_audit_put"} {
 		ops[name] = []registryOperation{change}
 	}
-	ops["registry_meta_seed"] = []registryOperation{applyOperation("", registrySteps(), aChange(1, "one"), renameTenant(2, 1, "two"))}
+	ops["registry_meta_seed"] = []registryOperation{applyOperation("", registrySteps(), putTenantChange(1, "one"), renameTenant(2, 1, "two"))}
 	gone := applyOperation("dropped", registrySteps(populateRegistry, applyStep(dropKeyAndFinding(2, 1))), unauditedChange(3, 0, "again"), dropFinding(4, 1))
 	gone.lateDeliveryOnly = true
 	ops["registry_rows_put"] = []registryOperation{
@@ -281,7 +281,7 @@ func registryReads() map[string][]registryOperation {
 }
 
 func renameTenant(n byte, version int64, name string) registry.Change {
-	c := aChange(n, name)
+	c := putTenantChange(n, name)
 	c.Tenants[0].Row.Version = version
 	return c
 }

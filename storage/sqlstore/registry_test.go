@@ -36,7 +36,7 @@ func TestRegistryConformance(t *testing.T) {
 
 // The conformance suite lets a store leave LastAudited zero. A database can fail over under a
 // running server, so this store must not.
-func TestLoadNamesTheLastAuditedChangeWhileStoreTimeStandsStill(t *testing.T) {
+func TestLoadReportsTheLastAuditedChangeWhenTimesAreEqual(t *testing.T) {
 	t.Parallel()
 	r := openStore(t, cleanSchema(t), storagetest.NewClock(storagetest.Start), 0, nil).Registry()
 	audit := []registry.AuditEntry{{Actor: "k0", Action: "test"}}

@@ -9,13 +9,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestRegistryUnreadable: documents as a hand in the database may leave them.
-func TestRegistryUnreadable(t *testing.T) {
+// The shared suite corrupts stored JSON documents, as a manual edit of the database could, and checks
+// how the registry reports them. This test supplies the SQL that overwrites a row or an audit entry.
+func TestRegistryPassesTheCorruptDocumentSuite(t *testing.T) {
 	t.Parallel()
 	storagetest.RunRegistryUnreadable(t, func(t storagetest.T, clock *storagetest.Clock) storagetest.Scribbler {
 		url := cleanSchema(t)
 		s := openStore(t, url, clock, 0, nil)
-		change := func(t storagetest.T, sql string, args ...any) {
+		overwrite := func(t storagetest.T, sql string, args ...any) {
 			t.Helper()
 			conn, err := pgx.Connect(t.Context(), url)
 			if err != nil {
@@ -23,7 +24,7 @@ func TestRegistryUnreadable(t *testing.T) {
 			}
 			tag, err := conn.Exec(t.Context(), sql, args...)
 			if err != nil || tag.RowsAffected() != 1 {
-				t.Fatalf("scribble: %v, %v", tag, err)
+				t.Fatalf("overwrite = %v, %v; want one row changed", tag, err)
 			}
 			if err := conn.Close(t.Context()); err != nil {
 				t.Fatalf("close: %v", err)
@@ -39,11 +40,11 @@ func TestRegistryUnreadable(t *testing.T) {
 			}},
 			Row: func(t storagetest.T, ref registry.Ref, doc string) {
 				t.Helper()
-				change(t, "UPDATE registry_rows SET doc = $3::BYTEA WHERE kind = $1 AND name = $2", int16(ref.Kind), ref.Name, []byte(doc))
+				overwrite(t, "UPDATE registry_rows SET doc = $3::BYTEA WHERE kind = $1 AND name = $2", int16(ref.Kind), ref.Name, []byte(doc))
 			},
 			Audit: func(t storagetest.T, e registry.AuditEntry, doc string) {
 				t.Helper()
-				change(t, "UPDATE registry_audit SET doc = $3::BYTEA WHERE change_id = $1 AND n = $2", [16]byte(e.Change), int16(e.N), []byte(doc))
+				overwrite(t, "UPDATE registry_audit SET doc = $3::BYTEA WHERE change_id = $1 AND n = $2", [16]byte(e.Change), int16(e.N), []byte(doc))
 			},
 		}
 	})

@@ -27,6 +27,6 @@ func TestRejectedStatementIsLoggedOnceWithoutItsValues(t *testing.T) {
 		}
 	}
 	if got := log.String(); strings.Count(got, "sqlstate=23514") != 1 || strings.Contains(got, "e11") {
-		t.Errorf("log: %s", got)
+		t.Errorf("want one entry for the check violation (23514), without the event ID, in the log: %s", got)
 	}
 }

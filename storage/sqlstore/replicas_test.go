@@ -12,11 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestReplicas: servers with filters of their own, of every kind, on one
-// database. What one stores the others have not heard of, and each answers
-// right: of all who claim a key one is granted it, and once it is completed all
-// are told so.
-func TestReplicas(t *testing.T) {
+// Several servers share a database, and each has a Bloom filter that misses the others' writes.
+// One caller is granted each key. After its completion, every caller gets a duplicate.
+func TestServersWithSeparateFiltersGrantEachKeyOnce(t *testing.T) {
 	t.Parallel()
 	for _, isolation := range []sqlstore.Isolation{sqlstore.ReadCommitted, sqlstore.Serializable} {
 		t.Run(string(isolation), func(t *testing.T) {
@@ -28,24 +26,23 @@ func TestReplicas(t *testing.T) {
 				all = append(all, filter(t, openStore(t, url, nil, time.Hour, change)))
 			}
 			for round := range 5 {
-				replicasRound(t, all, round)
+				wantOneGrantThenDuplicates(t, all, round)
 			}
 		})
 	}
 }
 
-// replicasKeys is prime, so that every step through them visits all.
+// replicasKeys is prime, so that any stride visits all keys.
 const replicasKeys = 61
 
-func replicasRound(t *testing.T, all []storage.Store, round int) {
+func wantOneGrantThenDuplicates(t *testing.T, all []storage.Store, round int) {
 	t.Helper()
 	ids := make([]claim.Key, replicasKeys)
 	for i := range ids {
 		ids[i] = claim.Key{Tenant: 5, Consumer: "replicas", EventID: fmt.Sprintf("%d-%d", round, i)}
 	}
-	// Twice as many callers as stores, each with the keys in an order of its
-	// own.
-	answers := everyone(t, all, func(caller int, s storage.Store) ([]claim.Answer, error) {
+	// Each caller sends the keys in a different order.
+	answers := callConcurrently(t, all, func(caller int, s storage.Store) ([]claim.Answer, error) {
 		reqs := make([]claim.Request, len(ids))
 		for i := range ids {
 			reqs[i] = matrixRequest(ids[(i*(2*caller+1)+caller)%len(ids)], byte(caller+1))
@@ -62,7 +59,7 @@ func replicasRound(t *testing.T, all []storage.Store, round int) {
 			case a.Decision == claim.Granted:
 				granted[k] = claim.Transition{Kind: claim.Complete, Key: k, Attempt: attemptID(byte(caller + 1)), Fence: a.Fence, Completion: smallResult()}
 			case a.Decision != claim.HeldByOther:
-				t.Fatalf("%v: %s", k, a.Decision)
+				t.Fatalf("%v: decision = %s, want granted or held by another attempt", k, a.Decision)
 			}
 		}
 	}
@@ -76,7 +73,7 @@ func replicasRound(t *testing.T, all []storage.Store, round int) {
 	if _, err := storagetest.Move(t.Context(), all[round%len(all)], ts); err != nil {
 		t.Fatal(err)
 	}
-	for caller, as := range everyone(t, all, func(caller int, s storage.Store) ([]claim.Answer, error) {
+	for caller, as := range callConcurrently(t, all, func(caller int, s storage.Store) ([]claim.Answer, error) {
 		reqs := make([]claim.Request, len(ids))
 		for i := range ids {
 			reqs[i] = matrixRequest(ids[i], byte(caller+100))
@@ -85,20 +82,20 @@ func replicasRound(t *testing.T, all []storage.Store, round int) {
 	}) {
 		for i, a := range as {
 			if a.Decision != claim.Duplicate || !a.Completion.Same(smallResult()) {
-				t.Fatalf("caller %d is told %s of %v, which is completed", caller, a.Decision, ids[i])
+				t.Fatalf("caller %d got %s for the completed %v, want a duplicate with its result", caller, a.Decision, ids[i])
 			}
 		}
 	}
 }
 
-// everyone lets two callers of each store ask at once.
-func everyone(t *testing.T, all []storage.Store, ask func(caller int, s storage.Store) ([]claim.Answer, error)) [][]claim.Answer {
+// callConcurrently runs two callers per store at once.
+func callConcurrently(t *testing.T, all []storage.Store, call func(caller int, s storage.Store) ([]claim.Answer, error)) [][]claim.Answer {
 	t.Helper()
 	out := make([][]claim.Answer, 2*len(all))
 	errs := make([]error, len(out))
 	var wg sync.WaitGroup
 	for caller := range out {
-		wg.Go(func() { out[caller], errs[caller] = ask(caller, all[caller%len(all)]) })
+		wg.Go(func() { out[caller], errs[caller] = call(caller, all[caller%len(all)]) })
 	}
 	wg.Wait()
 	for caller, err := range errs {

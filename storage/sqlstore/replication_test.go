@@ -17,14 +17,14 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func check(t *testing.T, err error) {
+func mustSucceed(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func closeLater(t *testing.T, c io.Closer) {
+func closeAtCleanup(t *testing.T, c io.Closer) {
 	t.Helper()
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
@@ -36,7 +36,7 @@ func closeLater(t *testing.T, c io.Closer) {
 // replicaSet is a migrated primary with one asynchronous standby.
 type replicaSet struct {
 	primary, standby *pgtest.Server
-	pooler           *pgtest.Pooler // nil: url names both hosts
+	pooler           *pgtest.Pooler // nil if url lists both hosts
 	url              string
 }
 
@@ -56,10 +56,10 @@ func newReplicaSet(t *testing.T, pooled bool) *replicaSet {
 	var r replicaSet
 	var err error
 	r.primary = testdb.Private(t, pgtest.Config{})
-	check(t, migrateUp(t.Context(), r.primary.URL()))
+	mustSucceed(t, migrateUp(t.Context(), r.primary.URL()))
 	r.standby, err = r.primary.NewStandby(t.Context())
-	check(t, err)
-	closeLater(t, r.standby)
+	mustSucceed(t, err)
+	closeAtCleanup(t, r.standby)
 	r.url = strings.Replace(r.primary.URL(), r.primary.Addr(), r.standby.Addr()+","+r.primary.Addr(), 1)
 	if pooled {
 		r.pooler = newPooler(t, r.primary)
@@ -71,8 +71,8 @@ func newReplicaSet(t *testing.T, pooled bool) *replicaSet {
 func newPooler(t *testing.T, s *pgtest.Server, settings ...string) *pgtest.Pooler {
 	t.Helper()
 	p, err := s.NewPooler(t.Context(), settings...)
-	check(t, err)
-	closeLater(t, p)
+	mustSucceed(t, err)
+	closeAtCleanup(t, p)
 	return p
 }
 
@@ -91,8 +91,8 @@ func cancelReplicationWaits(admin *sqlSession, call func(context.Context) error)
 func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 	t.Parallel()
 	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
-		byDefault(t, r.primary.URL(), "database", "client_min_messages = error") // would hide the warning
-		check(t, r.primary.RequireStandby(t.Context()))
+		setSessionDefault(t, r.primary.URL(), "database", "client_min_messages = error") // would hide the warning
+		mustSucceed(t, r.primary.RequireStandby(t.Context()))
 		oneRetry := func(c *sqlstore.Config) { c.Retries = 1 }
 		first, second := openStore(t, r.url, nil, time.Hour, oneRetry), openStore(t, r.url, nil, time.Hour, oneRetry)
 		claimStep()(t.Context(), t, first, nil)
@@ -112,7 +112,7 @@ func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 			{"registry read", func(ctx context.Context, s *sqlstore.Store) error { _, err := s.Registry().Load(ctx, 0); return err }},
 		}
 
-		check(t, r.standby.Stop())
+		mustSucceed(t, r.standby.Stop())
 		admin := newSQLSession(t, r.primary.URL())
 		for _, c := range calls {
 			for send, s := range []*sqlstore.Store{first, first, second} {
@@ -129,7 +129,7 @@ func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 			t.Errorf("operators cannot list claims during the outage: %v", err)
 		}
 
-		check(t, r.standby.Start())
+		mustSucceed(t, r.standby.Start())
 		for _, c := range calls {
 			if err := c.do(t.Context(), second); err != nil {
 				t.Errorf("%s after the standby returned: %v", c.name, err)

@@ -18,7 +18,7 @@ import (
 func runTool(t *testing.T, server *pgtest.Server, input []byte, program string, args ...string) []byte {
 	t.Helper()
 	output, err := server.Run(t.Context(), input, program, args...)
-	check(t, err)
+	mustSucceed(t, err)
 	return output
 }
 
@@ -30,7 +30,7 @@ func dumpOf(t *testing.T, server *pgtest.Server) []byte {
 func migratedServer(t *testing.T) *pgtest.Server {
 	t.Helper()
 	server := testdb.Private(t, pgtest.Config{})
-	check(t, migrateUp(t.Context(), server.URL()))
+	mustSucceed(t, migrateUp(t.Context(), server.URL()))
 	return server
 }
 
@@ -38,7 +38,7 @@ func migratedServer(t *testing.T) *pgtest.Server {
 func startStore(t *testing.T, url string) *sqlstore.Store {
 	t.Helper()
 	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 7 })
-	check(t, errors.Join(s.DetectRestore(t.Context()), s.SaveOrigin(t.Context())))
+	mustSucceed(t, errors.Join(s.DetectRestore(t.Context()), s.SaveOrigin(t.Context())))
 	return s
 }
 
@@ -50,7 +50,8 @@ func recordEvent(t *testing.T, s *sqlstore.Store, event string, attempt byte) er
 	return err
 }
 
-// wantLoss checks that the very next claim is refused, and acknowledges the loss.
+// wantLoss checks that the next claim is rejected, and acknowledges the loss. A loss is confirmed if
+// the store finds one of its own writes missing.
 func wantLoss(t *testing.T, s *sqlstore.Store, confirmed bool) sqlstore.HistoryLoss {
 	t.Helper()
 	err := recordEvent(t, s, "lost", 2)
@@ -59,19 +60,19 @@ func wantLoss(t *testing.T, s *sqlstore.Store, confirmed bool) sqlstore.HistoryL
 		t.Fatalf("got %v and losses %+v; want ErrBusy and one loss with Confirmed = %v", err, losses, confirmed)
 	}
 	s.AcknowledgeLoss(losses[0])
-	check(t, s.SaveOrigin(t.Context()))
+	mustSucceed(t, s.SaveOrigin(t.Context()))
 	return losses[0]
 }
 
 func wantNoLoss(t *testing.T, s *sqlstore.Store) {
 	t.Helper()
 	if err := recordEvent(t, s, "new", 1); err != nil || len(s.HistoryLosses()) > 0 {
-		t.Fatalf("got %v and losses %+v", err, s.HistoryLosses())
+		t.Fatalf("claim = %v, losses = %+v; want no error and no losses", err, s.HistoryLosses())
 	}
-	check(t, s.SaveOrigin(t.Context()))
+	mustSucceed(t, s.SaveOrigin(t.Context()))
 }
 
-func TestRestoreInPlace(t *testing.T) {
+func TestRestoreInPlaceIsReportedAsALoss(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
 	url := server.URL()
@@ -85,7 +86,7 @@ func TestRestoreInPlace(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startStore(t, url)
-			check(t, recordEvent(t, s, "kept", 1))
+			mustSucceed(t, recordEvent(t, s, "kept", 1))
 			dump := dumpOf(t, server)
 			restore := func() {
 				if c.before != "" {
@@ -101,15 +102,15 @@ func TestRestoreInPlace(t *testing.T) {
 			dump = dumpOf(t, server)
 
 			before, err := s.ReadTime(t.Context())
-			check(t, errors.Join(err, recordEvent(t, s, "lost", 1)))
+			mustSucceed(t, errors.Join(err, recordEvent(t, s, "lost", 1)))
 			// An unrelated audit entry survives the data-only restore, and must not hide the loss.
 			_, err = s.Registry().Apply(t.Context(), registry.Change{
 				ID: registry.NewID(), Audit: []registry.AuditEntry{{Tenant: 1, Actor: "test", Action: "consumer.put"}},
 			})
-			check(t, err)
+			mustSucceed(t, err)
 			restore()
 			if l := wantLoss(t, s, true); l.From == 0 || l.LastWrite == 0 || l.From > before.Now || l.Until < before.Now {
-				t.Errorf("%+v does not enclose %d", l, before.Now)
+				t.Errorf("loss = %+v, want a time range that includes %d", l, before.Now)
 			}
 			wantNoLoss(t, s)
 		})
@@ -117,24 +118,24 @@ func TestRestoreInPlace(t *testing.T) {
 
 	t.Run("idle and stopped servers", func(t *testing.T) {
 		busy, idle := startStore(t, newPooler(t, server).URL(url)), startStore(t, url)
-		check(t, recordEvent(t, busy, "kept", 1))
+		mustSucceed(t, recordEvent(t, busy, "kept", 1))
 		dump := dumpOf(t, server)
-		check(t, recordEvent(t, busy, "lost", 1))
+		mustSucceed(t, recordEvent(t, busy, "lost", 1))
 		for range sqlstore.RecentWritesMax { // duplicates must not displace the lost write
-			check(t, recordEvent(t, busy, "kept", 2))
+			mustSucceed(t, recordEvent(t, busy, "kept", 2))
 		}
 		runTool(t, server, dump, "pg_restore", "--clean", "--dbname", url)
-		check(t, startStore(t, url).Close()) // stops before it has recorded the loss
+		mustSucceed(t, startStore(t, url).Close()) // stops before it has recorded the loss
 		a, b, c := wantLoss(t, startStore(t, url), false), wantLoss(t, idle, false), wantLoss(t, busy, true)
 		if a.ID != b.ID || b.ID != c.ID {
-			t.Errorf("one restore has the IDs %q, %q and %q", a.ID, b.ID, c.ID)
+			t.Errorf("one restore has the IDs %q, %q and %q, want the same on every server", a.ID, b.ID, c.ID)
 		}
 		wantNoLoss(t, startStore(t, url))
 	})
 
 	t.Run("half restored", func(t *testing.T) {
 		s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 3 })
-		check(t, recordEvent(t, s, "kept", 1))
+		mustSucceed(t, recordEvent(t, s, "kept", 1))
 		dump := dumpOf(t, server)
 		for _, flags := range [][]string{{"--clean", "--section=pre-data"}, {"--section=data"}} {
 			runTool(t, server, dump, "pg_restore", append(flags, "--dbname", url)...)
@@ -153,7 +154,7 @@ func TestRestoreInPlace(t *testing.T) {
 	})
 }
 
-func TestMaintenanceIsNoLoss(t *testing.T) {
+func TestMaintenanceAndErasureAreNotReportedAsALoss(t *testing.T) {
 	t.Parallel()
 	url := dedicatedSchema(t)
 	s, admin := startStore(t, url), newSQLSession(t, url)
@@ -170,46 +171,46 @@ func TestMaintenanceIsNoLoss(t *testing.T) {
 			Audit:   []registry.AuditEntry{{Actor: "test", Action: "tenant.delete"}},
 		},
 	} {
-		check(t, recordEvent(t, s, "erased", 1))
+		mustSucceed(t, recordEvent(t, s, "erased", 1))
 		change.ID[0] = byte(i + 1)
 		_, err := s.Registry().Apply(t.Context(), change)
-		check(t, err)
+		mustSucceed(t, err)
 		admin.run("DELETE FROM claims", "VACUUM FULL claims")
 		wantNoLoss(t, s)
 	}
 }
 
-func TestDumpToAnotherCluster(t *testing.T) {
+func TestMoveToAnotherClusterIsALossOnlyIfWritesAreMissing(t *testing.T) {
 	t.Parallel()
 	from, to := migratedServer(t), testdb.Private(t, pgtest.Config{})
-	check(t, to.Stop())
+	mustSucceed(t, to.Stop())
 	url := strings.Replace(from.URL(), from.Addr(), from.Addr()+","+to.Addr(), 1)
 	newSQLSession(t, from.URL()).run("SELECT pg_switch_wal()") // puts the old WAL ahead of the new one
 	early, late := startStore(t, url), startStore(t, url)
-	check(t, recordEvent(t, early, "kept", 1))
+	mustSucceed(t, recordEvent(t, early, "kept", 1))
 	dump := dumpOf(t, from)
-	check(t, errors.Join(recordEvent(t, late, "lost", 1), from.Stop(), to.Start()))
+	mustSucceed(t, errors.Join(recordEvent(t, late, "lost", 1), from.Stop(), to.Start()))
 	runTool(t, to, dump, "pg_restore", "--dbname", to.URL())
 
 	wantNoLoss(t, startStore(t, url))
 	wantNoLoss(t, early)
 	wantLoss(t, late, true)
-	check(t, errors.Join(to.Stop(), to.Start())) // neither the old WAL position nor the reported loss counts any more
+	mustSucceed(t, errors.Join(to.Stop(), to.Start())) // neither the old WAL position nor the reported loss counts any more
 	wantNoLoss(t, early)
 	wantNoLoss(t, late)
 }
 
-func TestPgUpgradeAfterPromotionIsNoLoss(t *testing.T) {
+func TestPgUpgradeAfterPromotionIsNotReportedAsALoss(t *testing.T) {
 	t.Parallel()
 	r := newReplicaSet(t, false)
-	check(t, errors.Join(r.primary.Stop(), r.standby.Promote(t.Context())))
+	mustSucceed(t, errors.Join(r.primary.Stop(), r.standby.Promote(t.Context())))
 	s := startStore(t, r.standby.URL())
-	check(t, errors.Join(recordEvent(t, s, "kept", 1), r.standby.Upgrade(t.Context())))
+	mustSucceed(t, errors.Join(recordEvent(t, s, "kept", 1), r.standby.Upgrade(t.Context())))
 	wantNoLoss(t, startStore(t, r.standby.URL()))
 	wantNoLoss(t, s)
 }
 
-func TestForbiddenSystemFunctions(t *testing.T) {
+func TestStoreWorksWithoutAccessToSystemFunctions(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
 	admin := newSQLSession(t, server.URL())
@@ -227,9 +228,9 @@ func TestForbiddenSystemFunctions(t *testing.T) {
 	} {
 		t.Run(function, func(t *testing.T) {
 			running := startStore(t, url)
-			check(t, recordEvent(t, running, "lost", 1))
+			mustSucceed(t, recordEvent(t, running, "lost", 1))
 			var overloads string
-			check(t, admin.QueryRow(t.Context(), "SELECT string_agg(oid::REGPROCEDURE::TEXT, ', ') FROM pg_proc WHERE proname = $1", function).Scan(&overloads))
+			mustSucceed(t, admin.QueryRow(t.Context(), "SELECT string_agg(oid::REGPROCEDURE::TEXT, ', ') FROM pg_proc WHERE proname = $1", function).Scan(&overloads))
 			admin.run(fmt.Sprintf("REVOKE ALL ON FUNCTION %s FROM PUBLIC", overloads))
 			defer admin.run(fmt.Sprintf("GRANT ALL ON FUNCTION %s TO PUBLIC", overloads))
 			wantNoLoss(t, running)

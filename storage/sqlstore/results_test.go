@@ -14,10 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestForgetMeetsResend holds a Forget open between its statements and its
-// commit, and has the completion sent again meanwhile: no body is left of a
-// record that is forgotten.
-func TestForgetMeetsResend(t *testing.T) {
+// A session imitates a Forget that has run its statements but has not committed yet.
+func TestCompletionResentDuringAForgetLeavesNoBody(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
 	s := openStore(t, url, nil, time.Hour, nil)
@@ -54,16 +52,14 @@ func TestForgetMeetsResend(t *testing.T) {
 		}
 	}
 	if state := readMatrixRecords(t, s)[0].State; state != claim.Forgotten {
-		t.Errorf("the record is %v", state)
+		t.Errorf("state = %v, want Forgotten", state)
 	}
 	if n := watch.queryInt("SELECT count(*) FROM claim_results"); n != 0 {
-		t.Errorf("%d bodies are left of what was forgotten", n)
+		t.Errorf("%d bodies are left, want 0", n)
 	}
 }
 
-// TestLostBody: a result that is gone for good is damage of that item, however
-// it is asked for, and of no other.
-func TestLostBody(t *testing.T) {
+func TestMissingBodyIsReportedAsCorruptForThatItemOnly(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
 	s := openStore(t, url, nil, time.Hour, nil)
@@ -87,11 +83,11 @@ func TestLostBody(t *testing.T) {
 			continue
 		}
 		if !errors.Is(found[0].Err, storage.ErrDamaged) {
-			t.Errorf("%s: a lost result is answered %v, want %v", name, found[0].Err, storage.ErrDamaged)
+			t.Errorf("%s: error for the missing body = %v, want %v", name, found[0].Err, storage.ErrDamaged)
 		}
 		for i, want := range []*claim.Completion{1: largeResult(), 2: smallResult()} {
 			if i > 0 && (found[i].Err != nil || !bytes.Equal(found[i].Record.Completion.Body, want.Body)) {
-				t.Errorf("%s, item %d: %+v", name, i, found[i])
+				t.Errorf("%s, item %d = %+v, want its body", name, i, found[i])
 			}
 		}
 	}
@@ -103,9 +99,8 @@ const (
 	budgetBytes = 16 << 20 // as in get.go
 )
 
-// TestBodyBudget: one call returns so many bytes of results and no more. What
-// is beyond that is completed all the same, and says what is missing.
-func TestBodyBudget(t *testing.T) {
+// The records beyond the budget are still reported as completed, with the reason BatchBudget.
+func TestGetOmitsBodiesBeyondItsByteBudget(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, cleanSchema(t), nil, time.Hour, nil)
 	var ids []claim.Key
@@ -124,21 +119,21 @@ func TestBodyBudget(t *testing.T) {
 	for i := range found {
 		c, want := found[i].Record.Completion, done[ids[i]]
 		if found[i].Err != nil || c == nil || found[i].Record.State != claim.Completed || !c.Same(&want) {
-			t.Fatalf("item %d: state %v, error %v", i, found[i].Record.State, found[i].Err)
+			t.Fatalf("item %d: state %v, error %v; want completed with its digest", i, found[i].Record.State, found[i].Err)
 		}
 		total += len(c.Body)
 		switch {
 		case len(c.Body) == 0 && c.Omitted == claim.BatchBudget:
 			omitted++
 		case c.Omitted != claim.NotOmitted || !bytes.Equal(c.Body, want.Body):
-			t.Errorf("item %d: %d bytes, omitted because of %d", i, len(c.Body), c.Omitted)
+			t.Errorf("item %d: %d bytes, omission reason %d; want the whole body or BatchBudget", i, len(c.Body), c.Omitted)
 		}
 	}
 	if total != budgetBytes || omitted != budgetKeys-budgetBytes/budgetBody {
 		t.Errorf("%d bytes in one answer and %d results omitted, want %d and %d", total, omitted, budgetBytes, budgetKeys-budgetBytes/budgetBody)
 	}
 	if alone, err := s.Get(t.Context(), ids[:budgetBytes/budgetBody]); err != nil || anyOmitted(alone) {
-		t.Errorf("what fits exactly is not whole (%v)", err)
+		t.Errorf("bodies that exactly fit the budget were omitted (%v)", err)
 	}
 }
 
@@ -151,19 +146,18 @@ func anyOmitted(found []storage.Found) bool {
 	return false
 }
 
-// TestNoOutcome: what has no outcome is not complete, whoever says so. Stored,
-// it would be damage.
-func TestNoOutcome(t *testing.T) {
+// Such a record would be corrupt.
+func TestCompletionWithoutAnOutcomeIsRejected(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, cleanSchema(t), nil, time.Hour, nil)
 	claimStep()(t.Context(), t, s, nil)
 	before := readMatrixRecords(t, s)
 	for name, c := range map[string]*claim.Completion{"none": nil, "empty": {}, "a body alone": {Body: []byte("x")}} {
 		if found, err := s.Transition(t.Context(), ownerTransition(claim.Complete, before[0], c)); err == nil {
-			t.Errorf("complete with %s: %+v", name, found)
+			t.Errorf("complete with %s = %+v, want an error", name, found)
 		}
 	}
-	// In doubt, an operator may complete it.
+	// The same holds for an operator who resolves an event in doubt.
 	doubt := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "b"}, 1, withHoldPolicy)
 	doubt.Lease = time.Microsecond
 	mustApply(t.Context(), t, s, []claim.Request{doubt}, storage.Store.InsertOrGet)
@@ -172,13 +166,13 @@ func TestNoOutcome(t *testing.T) {
 		sw := claim.NewSwap(claim.ResolveComplete, &before[1], nil)
 		sw.Result = c
 		if found, err := s.Replace(t.Context(), []claim.Swap{sw}); err == nil && found[0].Applied {
-			t.Errorf("resolve with %s: %+v", name, found)
+			t.Errorf("resolve with %s = %+v, want not applied", name, found)
 		}
 	}
 	after := readMatrixRecords(t, s)
 	for i := range before {
 		if !storagetest.SameRecord(before[i], after[i]) {
-			t.Errorf("stored is %+v\nand was %+v", after[i], before[i])
+			t.Errorf("the record changed to %+v\nfrom %+v", after[i], before[i])
 		}
 	}
 }

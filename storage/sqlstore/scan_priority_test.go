@@ -40,7 +40,7 @@ func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	ctx, s := t.Context(), openStore(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, nil)
 	succeeds := func(_ any, err error) {
 		t.Helper()
-		check(t, err)
+		mustSucceed(t, err)
 	}
 	succeeds(s.Sweep(ctx, storage.Sweep{Limit: 10}))
 	for _, states := range [][]claim.State{nil, {claim.Completed}, {claim.InProgress, claim.InDoubt}} {
@@ -50,7 +50,7 @@ func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	succeeds(s.Tally(ctx, storage.TenantStep{Tenant: 1, Limit: 10, Unfinished: true}))
 	succeeds(s.Lapsed(ctx, storage.LapseStep{Limit: 10}))
 	succeeds(s.Consumers(ctx, storage.ConsumerQuery{Tenant: 1, Limit: 10}))
-	check(t, s.Scan(ctx, func(claim.Key) error { return nil }))
+	mustSucceed(t, s.Scan(ctx, func(claim.Key) error { return nil }))
 
 	for _, name := range []string{
 		"sweep_oldest", "sweep_scan", "list", "list_horizon", "list_unfinished", "tally", "tally_leases", "tally_in_doubt",
@@ -63,15 +63,15 @@ func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	}
 }
 
-// CockroachDB rejects a statement that reads another time than its transaction.
-func TestCockroachSweepsAndCountsInATransactionOfThePast(t *testing.T) {
+// CockroachDB rejects a statement whose AS OF SYSTEM TIME differs from its transaction's.
+func TestCockroachSweepsAndCountsInOneHistoricalTransaction(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Cockroach)
 	s := l.newServer(t, nil)
 	_, err := s.Sweep(t.Context(), storage.Sweep{Limit: 10})
-	check(t, err)
+	mustSucceed(t, err)
 	tallied, err := s.Tally(t.Context(), storage.TenantStep{Tenant: 1, Limit: 10, Unfinished: true})
-	check(t, err)
+	mustSucceed(t, err)
 	for lag, names := range map[time.Duration][]string{
 		10 * time.Second: {"sweep_oldest", "sweep_scan"},
 		tallied.Lag:      {"tally_leases", "tally_in_doubt"},
@@ -82,7 +82,7 @@ func TestCockroachSweepsAndCountsInATransactionOfThePast(t *testing.T) {
 			"COMMIT",
 		}
 		if n := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Equal(trip.SQL, want) }); n != 1 {
-			t.Errorf("%v ran %d times in one round trip with a lag of %v", names, n, lag)
+			t.Errorf("%v ran %d times in one round trip with a lag of %v, want once", names, n, lag)
 		}
 	}
 }

@@ -22,7 +22,8 @@ type seenKey claim.Key
 func (s seenKey) MaybeHas(k claim.Key) bool { return k == claim.Key(s) }
 func (seenKey) Add(claim.Key)               {}
 
-// sharedCalls is a group with every phase: a new claim, a duplicate and completions of e0 and e1.
+// sharedCalls are calls that a txgroup runs in one transaction. Their four items are a new claim, a
+// duplicate that is only read, and completions of e0 and e1.
 type sharedCalls struct {
 	claims      []claim.Request
 	completions []claim.Transition
@@ -57,11 +58,11 @@ func (c sharedCalls) run(ctx context.Context, s storage.Store) ([]storage.Found,
 	return append(claimed, completed...), err
 }
 
-// want runs the calls. It expects the given errors, or else success.
-func (c sharedCalls) want(t *testing.T, s storage.Store, errs [4]error) {
+// wantResults runs the calls. It expects the given error for each item, or else success.
+func (c sharedCalls) wantResults(t *testing.T, s storage.Store, errs [4]error) {
 	t.Helper()
 	found, err := c.run(t.Context(), s)
-	check(t, err)
+	mustSucceed(t, err)
 	for i, state := range []claim.State{claim.InProgress, claim.InProgress, claim.Completed, claim.Completed} {
 		if f := found[i]; !errors.Is(f.Err, errs[i]) || f.Err == nil && f.Record.State != state {
 			t.Errorf("item %d: got %v, %v; want %v, %v", i, f.Record.State, f.Err, state, errs[i])
@@ -69,7 +70,7 @@ func (c sharedCalls) want(t *testing.T, s storage.Store, errs [4]error) {
 	}
 }
 
-func TestSharedTransactionTrips(t *testing.T) {
+func TestGroupedCallsShareOneRoundTripOnlyOnPostgres(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		dialect sqlstore.Dialect
@@ -81,15 +82,15 @@ func TestSharedTransactionTrips(t *testing.T) {
 		calls := newSharedCalls(t, l.direct)
 		calls.completions[0].Completion = c.result
 		l.proxy.Reset()
-		calls.want(t, l.proxied, [4]error{})
+		calls.wantResults(t, l.proxied, [4]error{})
 		if got := l.proxy.Trips(); got != c.trips {
 			t.Errorf("%s: %d trips, want %d", c.dialect, got, c.trips)
 		}
 	}
 }
 
-// The faults strike every transaction that has the completions.
-func TestSharedTransactionFaults(t *testing.T) {
+// The faults hit every transaction that contains the completions. A single one is retried.
+func TestFaultInSharedCompletionsDoesNotFailTheClaims(t *testing.T) {
 	t.Parallel()
 	unknown := [4]error{2: storage.ErrUnknown, 3: storage.ErrUnknown}
 	for _, c := range []struct {
@@ -105,26 +106,26 @@ func TestSharedTransactionFaults(t *testing.T) {
 			d := newStatementFault(t, "complete", c.fault)
 			calls := newSharedCalls(t, d.direct)
 			d.faultsLeft.Store(c.times)
-			calls.want(t, d.proxied, c.want)
+			calls.wantResults(t, d.proxied, c.want)
 			stored := mustFind(t, d.direct.Get, []claim.Key{calls.claims[0].Key})[0].Record
 			if d.faultsInjected.Load() == 0 || stored.State != claim.InProgress {
-				t.Errorf("after %d faults, the granted claim is %v", d.faultsInjected.Load(), stored.State)
+				t.Errorf("after %d faults the claim is %v, want a fault and a claim in progress", d.faultsInjected.Load(), stored.State)
 			}
 		})
 	}
 }
 
-func TestSharedCommitThatIsNeverConfirmed(t *testing.T) {
+func TestUnconfirmedSharedCommitMakesOnlyItsWritesUnknown(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Postgres)
 	url, err := l.proxy.URL(l.url)
-	check(t, err)
+	mustSucceed(t, err)
 	s := openStore(t, url, l.clock, matrixGrace, func(c *sqlstore.Config) { c.Retries = 1 })
 	calls, holder := newSharedCalls(t, l.direct), newSQLSession(t, l.url)
 	holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 	var running sync.WaitGroup
 	running.Go(func() {
-		calls.want(t, s, [4]error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrUnknown, storage.ErrUnknown})
+		calls.wantResults(t, s, [4]error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrUnknown, storage.ErrUnknown})
 	})
 	watcher := newSQLSession(t, l.url)
 	watcher.awaitBlockedBy(holder)
@@ -142,7 +143,7 @@ func TestSharedTransactionFailsOnlyTheLockedKey(t *testing.T) {
 	calls := newSharedCalls(t, s)
 	newSQLSession(t, url).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 	for range 2 { // the second time, the store knows of the lock
-		calls.want(t, s, [4]error{2: storage.ErrBusy})
+		calls.wantResults(t, s, [4]error{2: storage.ErrBusy})
 	}
 }
 
@@ -156,6 +157,6 @@ func TestSharedTransactionInsertsBeforeItLocks(t *testing.T) {
 	w := startBlockedBatch(t, url, calls.claims[0].Key, func(ctx context.Context) ([]storage.Found, error) { return calls.run(ctx, s) })
 	w.holder.run("SELECT FROM claims FOR UPDATE NOWAIT", "UPDATE claims SET version = 7 WHERE event_id = 'e2'")
 	if got := w.unblock()[1].Record.Version; got != 7 {
-		t.Errorf("read version %d, from before the wait", got)
+		t.Errorf("read version %d, want 7, which was written during the wait", got)
 	}
 }

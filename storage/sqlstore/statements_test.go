@@ -12,9 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// TestPrepare: PostgreSQL takes every statement in both dialects' words, but for
-// what only CockroachDB can say. Package dialect asks CockroachDB's grammar.
-func TestPrepare(t *testing.T) {
+// ForPostgres removes CockroachDB's own syntax first. Package dialect checks that against
+// CockroachDB's parser.
+func TestPostgresCanPrepareEveryStatementOfBothDialects(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	conn, err := pgx.Connect(ctx, cleanSchema(t))
@@ -35,8 +35,7 @@ func TestPrepare(t *testing.T) {
 	}
 }
 
-// TestStatementsAreUsed: no file is left over.
-func TestStatementsAreUsed(t *testing.T) {
+func TestEveryQueryFileIsUsed(t *testing.T) {
 	t.Parallel()
 	code, err := os.ReadFile("statements.go")
 	if err != nil {

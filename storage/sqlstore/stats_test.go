@@ -8,8 +8,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestPoolStats: the pools say how large they are and what came of calls.
-func TestPoolStats(t *testing.T) {
+func TestPoolStatsReportSizesAndAcquisitions(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, dedicatedSchema(t), storagetest.NewClock(storagetest.Start), claim.SweepGrace, func(c *sqlstore.Config) { c.Conns, c.SweepConns = 3, 2 })
 	const calls = 5
@@ -23,12 +22,12 @@ func TestPoolStats(t *testing.T) {
 	}
 	stats := s.PoolStats()
 	if len(stats) != 3 || stats[0].Name != "traffic" || stats[0].Max != 3 || stats[1].Name != "sweeps" || stats[1].Max != 2 {
-		t.Fatalf("pools %+v", stats)
+		t.Fatalf("pools = %+v, want three, starting with traffic (3) and sweeps (2)", stats)
 	}
 	if p := stats[0]; p.Acquired < calls || p.Made < 1 || p.Used != 0 || p.Idle+p.Making < 1 || p.Left != 0 {
-		t.Errorf("after %d calls: %+v", calls, p)
+		t.Errorf("traffic pool after %d calls = %+v, want each call counted and no connection in use", calls, p)
 	}
 	if p := stats[2]; p.Name != "activity" || p.Acquired < 1 {
-		t.Errorf("after reading an activity row: %+v", p)
+		t.Errorf("third pool = %+v, want activity with an acquisition", p)
 	}
 }

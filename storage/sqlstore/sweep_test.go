@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestSweepReportsALockedRow: a row that another transaction holds is due but not
-// deleted, so the sweeper comes back to it. Other rows go, with their bodies.
+// A locked row counts as due but not deleted, so the sweeper returns to it. The other rows are
+// deleted with their bodies.
 func TestSweepReportsALockedRow(t *testing.T) {
 	t.Parallel()
 	for _, d := range dialects {
@@ -20,7 +20,7 @@ func TestSweepReportsALockedRow(t *testing.T) {
 			t.Parallel()
 			l := newFaultFixture(t, d)
 			url, err := l.proxy.URL(l.url)
-			check(t, err)
+			mustSucceed(t, err)
 			s := openStore(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
 			reqs := twelveClaims(1)[:4]
 			for i := range reqs {
@@ -32,19 +32,19 @@ func TestSweepReportsALockedRow(t *testing.T) {
 			holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 			swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100})
 			if bodies := watch.queryInt("SELECT count(*) FROM claim_results"); err != nil || swept.Due != 4 || swept.Deleted != 3 || bodies != 1 {
-				t.Fatalf("%+v, %v; %d bodies are left", swept, err, bodies)
+				t.Fatalf("Sweep = %+v, %v with %d bodies left; want 4 due, 3 deleted and 1 body", swept, err, bodies)
 			}
 			holder.run("ROLLBACK")
 			swept, err = s.Sweep(t.Context(), storage.Sweep{Limit: 100, After: swept.OldestDue})
 			if bodies := watch.queryInt("SELECT count(*) FROM claim_results"); err != nil || swept.Deleted != 1 || bodies != 0 {
-				t.Errorf("once unlocked: %+v, %v; %d bodies are left", swept, err, bodies)
+				t.Errorf("Sweep after the unlock = %+v, %v with %d bodies left; want 1 deleted and no bodies", swept, err, bodies)
 			}
 		})
 	}
 }
 
-// TestSweepKeepsARowChangedDuringTheStatement: PostgreSQL's single statement finds
-// a row in its snapshot, and a claim renews that row before the statement locks it.
+// PostgreSQL's single statement finds a row in its snapshot, and a claim renews that row before the
+// statement locks it.
 func TestSweepKeepsARowChangedDuringTheStatement(t *testing.T) {
 	t.Parallel()
 	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
@@ -63,7 +63,7 @@ func TestSweepKeepsARowChangedDuringTheStatement(t *testing.T) {
 	watch := newSQLSession(t, url)
 	watch.awaitBlockedBy(claimer)
 	claimer.run("UPDATE claims SET expires_at = '2901-01-01' WHERE event_id = 'e0'", "SELECT pg_advisory_unlock_all()")
-	check(t, <-done)
+	mustSucceed(t, <-done)
 	if all, kept := watch.queryInt("SELECT count(*) FROM claims"), watch.queryInt("SELECT count(*) FROM claims WHERE event_id = 'e0'"); all != 1 || kept != 1 {
 		t.Errorf("%d rows are left, %d of them renewed; want only the renewed one", all, kept)
 	}

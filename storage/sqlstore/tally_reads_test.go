@@ -35,15 +35,15 @@ func TestCountingClaimsInDoubtReadsNoCompletedRows(t *testing.T) {
 	_, err := s.InsertOrGet(t.Context(), []claim.Request{
 		matrixRequest(key("completed"), 1, withHoldPolicy, withResult(smallResult())), matrixRequest(key("marked"), 1, withHoldPolicy), matrixRequest(key("unmarked"), 1, withHoldPolicy),
 	})
-	check(t, err)
+	mustSucceed(t, err)
 	_, err = db.Exec(t.Context(), cloneRecord, "completed", 5000)
-	check(t, err)
+	mustSucceed(t, err)
 	db.run("UPDATE claims SET state = 3 WHERE event_id = 'marked'", "ANALYZE claims")
 	clock.Advance(matrixLease)
 
 	for statement, args := range map[string][]any{"tally_in_doubt": {1, "", "", 1000}, "tally_leases": {1, clock.Now()}} {
 		var plans []struct{ Plan planNode }
-		check(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.StatementSQL(statement, sqlstore.Postgres), args...).Scan(&plans))
+		mustSucceed(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.StatementSQL(statement, sqlstore.Postgres), args...).Scan(&plans))
 		if rows := plans[0].Plan.claimsRead(); rows != 1 {
 			t.Errorf("%s read %v rows to count one claim", statement, rows)
 		}

@@ -10,16 +10,16 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestTrips counts what goes to the database: one trip for each call, one more
-// where a result is stored aside, and two for a claim that needs a second look.
-func TestTrips(t *testing.T) {
+// A call takes one round trip. It needs a second to read an out-of-line result, to replace a record
+// that it has just read, or to read a record after a write that missed.
+func TestEachOperationTakesItsExpectedRoundTrips(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Postgres)
 	claims := func(change ...func(*claim.Request)) storeCall { return claimOnce(2, change...) }
 	finished := func(c *claim.Completion) setupStep { return inSequence(claimStep(), transitionStep(claim.Complete, c)) }
 	lapsed := advanceClock(matrixLease)
 	store := l.proxied
-	trusting := func(context.Context, *testing.T, storage.Store, *storagetest.Clock) { store.SetOptimistic(true) }
+	optimistic := func(context.Context, *testing.T, storage.Store, *storagetest.Clock) { store.SetOptimistic(true) }
 	for _, c := range []struct {
 		name    string
 		prepare setupStep
@@ -32,8 +32,8 @@ func TestTrips(t *testing.T) {
 		{"live in progress", claimStep(), claims(), 1},
 		{"resend of a live grant", claimStep(), claimOnce(1), 1},
 		{"duplicate", finished(smallResult()), claims(), 1},
-		{"duplicate after only new claims", inSequence(finished(smallResult()), trusting), claims(), 2},
-		{"new after only new claims", trusting, claims(), 1},
+		{"duplicate after only new claims", inSequence(finished(smallResult()), optimistic), claims(), 2},
+		{"new after only new claims", optimistic, claims(), 1},
 		{"duplicate with a large result", finished(largeResult()), claims(), 2},
 		{"mismatch", claimStep(), claims(func(r *claim.Request) { r.Digests[0].Value = []byte("x") }), 1},
 		{"in doubt", inSequence(claimStep(withHoldPolicy), lapsed), claims(), 1},
@@ -66,10 +66,10 @@ func TestTrips(t *testing.T) {
 			}
 		})
 	}
-	t.Run("a batch", func(t *testing.T) { tripsOfABatch(t, l) })
+	t.Run("a batch", func(t *testing.T) { wantOneTripPerBatch(t, l) })
 }
 
-// claimOnce is a whole claim of the first key, decided and written.
+// claimOnce runs a complete claim of the first key: the read, the decision and any write.
 func claimOnce(attempt byte, change ...func(*claim.Request)) storeCall {
 	return func(ctx context.Context, s storage.Store, _ claim.Record) ([]claim.Record, error) {
 		_, err := storagetest.Claim(ctx, s, []claim.Request{matrixRequest(matrixKeys[0], attempt, change...)})
@@ -77,8 +77,7 @@ func claimOnce(attempt byte, change ...func(*claim.Request)) storeCall {
 	}
 }
 
-// tripsOfABatch: 200 completions are one trip, and so are as many claims.
-func tripsOfABatch(t *testing.T, l *faultFixture) {
+func wantOneTripPerBatch(t *testing.T, l *faultFixture) {
 	t.Helper()
 	const n = 200
 	ctx := t.Context()
@@ -91,7 +90,7 @@ func tripsOfABatch(t *testing.T, l *faultFixture) {
 	l.proxy.Reset()
 	found, err := l.proxied.InsertOrGet(ctx, reqs)
 	if err != nil || l.proxy.Trips() != 1 {
-		t.Fatalf("%d trips for a batch of claims, error %v", l.proxy.Trips(), err)
+		t.Fatalf("%d trips for a batch of claims, error %v; want 1", l.proxy.Trips(), err)
 	}
 	var ts []claim.Transition
 	for i := range found {
@@ -102,7 +101,7 @@ func tripsOfABatch(t *testing.T, l *faultFixture) {
 	l.proxy.Reset()
 	done, err := l.proxied.Transition(ctx, ts)
 	if err != nil || l.proxy.Trips() != 1 {
-		t.Fatalf("%d trips for a batch of completions, error %v", l.proxy.Trips(), err)
+		t.Fatalf("%d trips for a batch of completions, error %v; want 1", l.proxy.Trips(), err)
 	}
 	for i := range done {
 		if !done[i].Applied {

@@ -15,16 +15,15 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// ward is a table with two doctors on duty, of whom one has to stay. Each signs
-// off where it sees two: under SERIALIZABLE one of two that do so at once has to
-// fail, and PostgreSQL tells it at its COMMIT.
-type ward struct {
+// writeSkewFixture is a table with two doctors on duty, of whom one must stay. Each signs off if it
+// sees both. If they do so concurrently under SERIALIZABLE, PostgreSQL fails one of the COMMITs.
+type writeSkewFixture struct {
 	t    *testing.T
 	url  string
 	pool *pgxpool.Pool
 }
 
-func newWard(t *testing.T) *ward {
+func newWriteSkewFixture(t *testing.T) *writeSkewFixture {
 	t.Helper()
 	url, _, err := testdb.Shared(t).Schema(t.Context())
 	if err != nil {
@@ -39,7 +38,7 @@ func newWard(t *testing.T) *ward {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &ward{t, url, pool}
+	return &writeSkewFixture{t, url, pool}
 }
 
 // signOff takes a doctor off duty unless it is the last one.
@@ -55,8 +54,8 @@ func signOff(ctx context.Context, tx pgx.Tx, id int) error {
 	return err
 }
 
-// overtake signs the second doctor off in a transaction of its own.
-func (w *ward) overtake() {
+// commitConflictingSignOff signs the second doctor off in a separate transaction.
+func (w *writeSkewFixture) commitConflictingSignOff() {
 	w.t.Helper()
 	err := pgx.BeginTxFunc(w.t.Context(), w.pool, pgx.TxOptions{IsoLevel: pgx.Serializable}, func(tx pgx.Tx) error {
 		return signOff(w.t.Context(), tx, 2)
@@ -66,7 +65,7 @@ func (w *ward) overtake() {
 	}
 }
 
-func (w *ward) onDuty(id int) (on bool) {
+func (w *writeSkewFixture) onDuty(id int) (on bool) {
 	w.t.Helper()
 	if err := w.pool.QueryRow(w.t.Context(), "SELECT on_duty FROM doctors WHERE id = $1", id).Scan(&on); err != nil {
 		w.t.Fatal(err)
@@ -74,32 +73,31 @@ func (w *ward) onDuty(id int) (on bool) {
 	return on
 }
 
-func (w *ward) store() *sqlstore.Store {
+func (w *writeSkewFixture) store() *sqlstore.Store {
 	w.t.Helper()
 	return openStore(w.t, w.url, nil, 0, nil)
 }
 
-// TestExecuteTxLosesCommits shows why ExecuteTx must not run on PostgreSQL: it
-// says that a transaction was committed which the database refused.
-func TestExecuteTxLosesCommits(t *testing.T) {
+// This is why the store has its own transaction runner for PostgreSQL.
+func TestExecuteTxLosesCommitsOnPostgres(t *testing.T) {
 	t.Parallel()
-	w := newWard(t)
+	w := newWriteSkewFixture(t)
 	err := crdbpgx.ExecuteTx(t.Context(), w.pool, pgx.TxOptions{IsoLevel: pgx.Serializable}, func(tx pgx.Tx) error {
 		err := signOff(t.Context(), tx, 1)
-		w.overtake()
+		w.commitConflictingSignOff()
 		return err
 	})
 	if err != nil {
-		t.Fatalf("ExecuteTx has become honest on PostgreSQL (%v): is a runner of our own still needed?", err)
+		t.Fatalf("ExecuteTx now reports the failed commit (%v): check whether our own runner is still needed", err)
 	}
 	if !w.onDuty(1) || w.onDuty(2) {
-		t.Fatal("both transactions have committed: this is no test of a lost commit")
+		t.Fatal("want only the second doctor signed off; otherwise no commit was lost")
 	}
 }
 
-func TestPostgresTxTellsOfItsCommit(t *testing.T) {
+func TestPostgresTxReturnsAFailedCommit(t *testing.T) {
 	t.Parallel()
-	w := newWard(t)
+	w := newWriteSkewFixture(t)
 	conn, err := w.pool.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +105,7 @@ func TestPostgresTxTellsOfItsCommit(t *testing.T) {
 	defer conn.Release()
 	err = sqlstore.PostgresTx(t.Context(), conn, func(ctx context.Context, tx pgx.Tx) error {
 		err := signOff(ctx, tx, 1)
-		w.overtake()
+		w.commitConflictingSignOff()
 		return err
 	})
 	var pg *pgconn.PgError
@@ -115,18 +113,17 @@ func TestPostgresTxTellsOfItsCommit(t *testing.T) {
 		t.Fatalf("error %v, want a serialization failure", err)
 	}
 	if !w.onDuty(1) || w.onDuty(2) {
-		t.Fatal("the refused transaction has done something")
+		t.Fatal("want only the second doctor signed off")
 	}
 }
 
-// TestTransactRunsAgain: the whole transaction, with what it reads.
-func TestTransactRunsAgain(t *testing.T) {
+func TestTransactRetriesAfterASerializationFailure(t *testing.T) {
 	t.Parallel()
-	w, tries := newWard(t), 0
+	w, tries := newWriteSkewFixture(t), 0
 	err := w.store().Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
 		err := signOff(ctx, tx, 1)
 		if tries++; tries == 1 {
-			w.overtake()
+			w.commitConflictingSignOff()
 		}
 		return err
 	})
@@ -134,34 +131,31 @@ func TestTransactRunsAgain(t *testing.T) {
 		t.Fatalf("%d tries, error %v; want 2 and none", tries, err)
 	}
 	if !w.onDuty(1) || w.onDuty(2) {
-		t.Fatal("nobody is on duty")
+		t.Fatal("want only the second doctor signed off")
 	}
 }
 
-// TestTransactNoticesARollback: COMMIT of a transaction in which a statement
-// failed is a rollback, without an error of the database.
-func TestTransactNoticesARollback(t *testing.T) {
+// After a failed statement, PostgreSQL turns COMMIT into a rollback without returning an error.
+func TestTransactRetriesACommitThatRolledBack(t *testing.T) {
 	t.Parallel()
-	w, tries := newWard(t), 0
+	w, tries := newWriteSkewFixture(t), 0
 	err := w.store().Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
 		err := signOff(ctx, tx, 1)
 		if tries++; tries == 1 {
 			if _, err := tx.Exec(ctx, "SELECT 1/0"); err == nil {
-				t.Error("a division by zero went well")
+				t.Error("a division by zero succeeded")
 			}
 		}
-		return err // forgets the failed statement
+		return err // ignores the failed statement
 	})
 	if err != nil || tries != 2 || w.onDuty(1) {
 		t.Fatalf("%d tries, error %v, on duty: %v; want 2, none, and not", tries, err, w.onDuty(1))
 	}
 }
 
-// TestTransactGivesUp: what fails for good is not run again, and says that
-// nothing was applied.
-func TestTransactGivesUp(t *testing.T) {
+func TestTransactDoesNotRetryAPermanentError(t *testing.T) {
 	t.Parallel()
-	w, tries := newWard(t), 0
+	w, tries := newWriteSkewFixture(t), 0
 	err := w.store().Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
 		tries++
 		if err := signOff(ctx, tx, 1); err != nil {
@@ -171,6 +165,6 @@ func TestTransactGivesUp(t *testing.T) {
 		return err
 	})
 	if tries != 1 || !errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown) || !w.onDuty(1) {
-		t.Fatalf("%d tries, error %v", tries, err)
+		t.Fatalf("%d tries, error %v; want 1 try, ErrUnavailable and nothing applied", tries, err)
 	}
 }

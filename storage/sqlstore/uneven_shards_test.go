@@ -15,9 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// uneven makes records of tenant 1 that lie in two shards, besides those of
-// fillList: more than a step of any shard, and not as many in both.
-const uneven = `
+// insertUnevenSQL adds records of tenant 1 to only two shards, in unequal numbers that exceed a step.
+const insertUnevenSQL = `
 INSERT INTO claims
 SELECT other.*
 FROM claims AS c CROSS JOIN generate_series(1, $1::INT4) AS g
@@ -43,7 +42,7 @@ func fillUneven(t *testing.T, url string, s storage.Store, clock *storagetest.Cl
 	if two, _, err = tallyAllSteps(t.Context(), model, storage.TenantStep{Tenant: 2, Limit: 10}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := newSQLSession(t, url).Exec(t.Context(), uneven, unevenKeys); err != nil {
+	if _, err := newSQLSession(t, url).Exec(t.Context(), insertUnevenSQL, unevenKeys); err != nil {
 		t.Fatal(err)
 	}
 	c := one["c"] // one record, and its copies, whose event IDs are longer by 6
@@ -54,9 +53,7 @@ func fillUneven(t *testing.T, url string, s storage.Store, clock *storagetest.Cl
 	return one, two
 }
 
-// TestTallyOfUnevenShards: whatever the steps, all is counted once, and a tenant
-// with few records takes one step.
-func TestTallyOfUnevenShards(t *testing.T) {
+func TestTallyCountsUnevenShardsOnceAtEveryStepSize(t *testing.T) {
 	t.Parallel()
 	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
 	s := openStore(t, url, clock, time.Hour, nil)
@@ -69,13 +66,12 @@ func TestTallyOfUnevenShards(t *testing.T) {
 	}
 	got, n, err := tallyAllSteps(t.Context(), s, storage.TenantStep{Tenant: 2, Limit: storage.TenantStepMax})
 	if err != nil || n != 1 || !maps.Equal(got, two) {
-		t.Fatalf("few records took %d steps: %v\ngot  %+v\nwant %+v", n, err, got, two)
+		t.Fatalf("the small tenant took %d steps, want 1: %v\ngot  %+v\nwant %+v", n, err, got, two)
 	}
 }
 
-// TestPurgeOfUnevenShards: whatever the steps, all goes, bodies too, also those
-// that no record names; and nothing of others.
-func TestPurgeOfUnevenShards(t *testing.T) {
+// Purge also deletes orphaned bodies, and leaves the other tenant untouched.
+func TestPurgeDeletesAllOfOneTenantAtEveryStepSize(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []int{7, 40, storage.TenantStepMax} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
@@ -93,10 +89,10 @@ func TestPurgeOfUnevenShards(t *testing.T) {
 			}
 			deleted, _, err := purgeAllSteps(t.Context(), s, storage.TenantStep{Tenant: 1, Limit: limit})
 			if err != nil || int64(deleted) != want {
-				t.Errorf("%d records went, want %d: %v", deleted, want, err)
+				t.Errorf("purged %d records, want %d: %v", deleted, want, err)
 			}
 			if n := watch.queryInt("SELECT (SELECT count(*) FROM claims WHERE tenant_id = 1) + (SELECT count(*) FROM claim_results WHERE tenant_id = 1)"); n != 0 {
-				t.Errorf("%d rows are left", n)
+				t.Errorf("%d rows are left, want 0", n)
 			}
 			got, _, err := tallyAllSteps(t.Context(), s, storage.TenantStep{Tenant: 2, Limit: 10})
 			if err != nil || !maps.Equal(got, two) {

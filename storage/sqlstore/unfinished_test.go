@@ -22,9 +22,9 @@ FROM claims AS c CROSS JOIN generate_series(1, $2::INT4) AS g
   CROSS JOIN LATERAL jsonb_populate_record(c, jsonb_build_object('event_id', c.event_id || g)) AS other
 WHERE c.event_id = $1`
 
-// One page and one step find the record in doubt, although more records of each
-// other state precede it than a page looks at. TestPlansServeATableOfAnySize shows
-// that the statements read only their index ranges.
+// One page and one step find the record in doubt, although more records of each other state precede
+// it than a page examines. TestPlansUseIndexesAtEveryTableSize shows that the statements read only
+// their index ranges.
 func TestUnfinishedClaimsAreFoundInOneStep(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -53,21 +53,21 @@ func TestUnfinishedClaimsAreFoundInOneStep(t *testing.T) {
 
 	page, err := s.List(ctx, storage.List{Tenant: 1, States: []claim.State{claim.InDoubt}, Limit: 10})
 	if err != nil || len(page.Records) != 1 || page.Records[0].Key != doubt || page.Cursor != nil {
-		t.Errorf("List: %d records, cursor %x, error %v", len(page.Records), page.Cursor, err)
+		t.Errorf("List: %d records, cursor %x, error %v; want only the record in doubt, on one page", len(page.Records), page.Cursor, err)
 	}
-	looked, overdue := 0, []claim.Key{}
+	examined, overdue := 0, []claim.Key{}
 	for shard := range 16 {
 		lapses, err := s.Lapsed(ctx, storage.LapseStep{Shard: shard, Limit: 10})
 		if err != nil {
 			t.Fatal(err)
 		}
-		looked += lapses.Looked
+		examined += lapses.Looked
 		for _, rec := range lapses.Records {
 			overdue = append(overdue, rec.Key)
 		}
 	}
-	if looked != 1 || fmt.Sprint(overdue) != fmt.Sprint([]claim.Key{doubt}) {
-		t.Errorf("Lapsed looked at %d records and found %v", looked, overdue)
+	if examined != 1 || fmt.Sprint(overdue) != fmt.Sprint([]claim.Key{doubt}) {
+		t.Errorf("Lapsed examined %d records and found %v, want only the record in doubt", examined, overdue)
 	}
 }
 

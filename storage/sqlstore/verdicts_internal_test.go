@@ -13,7 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func TestLostSince(t *testing.T) {
+// old is the write-ahead log position of the store's last commit, and now is the database's state after
+// a reconnect. A loss that is not confirmed is possible but unproven.
+func TestWALStateRevealsLostCommits(t *testing.T) {
 	t.Parallel()
 	old := walPosition{timeline: 1, lsn: 100, writes: 1, heartbeat: 7}
 	for name, c := range map[string]struct {
@@ -34,12 +36,13 @@ func TestLostSince(t *testing.T) {
 		"a lagging standby, then a crash":  {walState{timeline: 2, lsn: 200, recoveredLSN: 140, heartbeat: 6}, true, true},
 	} {
 		if loss, lost := c.now.lostSince(old); lost != c.lost || loss.Confirmed != c.confirmed {
-			t.Errorf("%s: lost %v, %+v", name, lost, loss)
+			t.Errorf("%s: lost %v, %+v; want lost %v, confirmed %v", name, lost, loss, c.lost, c.confirmed)
 		}
 	}
 }
 
-func TestWritesFound(t *testing.T) {
+// After a restore, the store compares a write that it remembers with the record that is stored now.
+func TestMissingWriteIsLostUnlessSweptErasedOrReplaced(t *testing.T) {
 	t.Parallel()
 	w := recentWrite{fence: 10, version: 2, written: 5, expiresAt: 100}
 	for name, c := range map[string]struct {
@@ -64,7 +67,9 @@ func TestWritesFound(t *testing.T) {
 	}
 }
 
-func TestNextClockVerdict(t *testing.T) {
+// Servers share a verdict on the database's clock: both clocks' readings, and how far ahead the
+// database is suspected to be. Each row merges the stored verdict with one server's own.
+func TestSharedClockVerdictTracksTheSuspectedJump(t *testing.T) {
 	t.Parallel()
 	const h = time.Hour
 	at := func(database, host, ahead time.Duration) clockVerdict {
@@ -99,7 +104,7 @@ func TestNextClockVerdict(t *testing.T) {
 }
 
 // Only errors that match neither ErrBusy nor ErrFull may fail open.
-func TestRefusalsAreNotOutages(t *testing.T) {
+func TestContentionAndAFullDiskAreNotOutages(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[error]error{
 		&pgconn.PgError{Code: "40001"}:               storage.ErrBusy,
@@ -115,11 +120,11 @@ func TestRefusalsAreNotOutages(t *testing.T) {
 		err := storageError(writesClaimBatch, c, sent, cause)
 		for _, refusal := range []error{storage.ErrBusy, storage.ErrFull} {
 			if errors.Is(err, refusal) != errors.Is(want, refusal) {
-				t.Errorf("%v: want %v", err, want)
+				t.Errorf("err = %v, want %v", err, want)
 			}
 		}
 		if errors.Is(err, storage.ErrUnknown) != sent || errors.Is(err, storage.ErrUnavailable) == sent {
-			t.Errorf("%v: sent is %v", err, sent)
+			t.Errorf("err = %v, want ErrUnknown if sent and otherwise ErrUnavailable; sent is %v", err, sent)
 		}
 	}
 }

@@ -57,7 +57,7 @@ def main():
         server = Server(Path(directory))
         try:
             runs = contenders(server)
-            rounds = [{name: measure(run) for name, run in runs.items()} for _ in range(1 + ROUNDS)][1:]  # one warms up
+            rounds = [{name: measure(run) for name, run in runs.items()} for _ in range(1 + ROUNDS)][1:]  # drops the warm-up
         finally:
             server.kill()
     missed = False

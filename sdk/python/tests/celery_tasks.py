@@ -96,7 +96,7 @@ def paged(self, key, how, page=0):
 
 
 class InContext(Task):
-    """As in Flask's documentation, it never calls the next class."""
+    """As in Flask's documentation, its __call__ does not call super()."""
 
     def __call__(self, *args, **kwargs):
         return ["in context", self.run(*args, **kwargs)]

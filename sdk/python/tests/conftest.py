@@ -25,7 +25,7 @@ def proxy(server):
 
 @pytest.fixture
 def client(server, proxy):
-    """A client whose requests pass the proxy."""
+    """A client whose requests go through the fault proxy."""
     with warifu.Client(proxy.url, api_key=server.key) as client:
         yield client
         proxy.cut = False
@@ -35,7 +35,7 @@ def client(server, proxy):
 
 @pytest.fixture
 def other(server):
-    """Another worker's client, which no fault reaches."""
+    """Another worker's client, which bypasses the fault proxy."""
     with warifu.Client(server.url, api_key=server.key, timeout=30) as client:
         yield client
 

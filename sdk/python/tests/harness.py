@@ -1,4 +1,4 @@
-"""Real servers for the tests, and proxies that break the way to them."""
+"""Real servers for the tests, and proxies that inject faults in front of them."""
 
 import json
 import os
@@ -22,7 +22,7 @@ import pytest
 import warifu
 
 ROOT = Path(__file__).parents[3]
-PATIENCE = 90
+TIMEOUT = 90
 ALL = 10**9
 ENV = {name: value for name, value in os.environ.items() if not name.startswith("WARIFU_")}
 
@@ -34,7 +34,7 @@ def setting(name):
 
 
 def until(condition):
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not (result := condition()):
         assert time.monotonic() < deadline, "the condition did not come true in time"
         time.sleep(0.02)
@@ -110,7 +110,7 @@ class Server(Process):
 
     def cli(self, *args):
         flags = ["--url", self.url, "--api-key-file", self._admin_key, "--timeout", "60s", "-o", "json"]
-        return json.loads(subprocess.check_output([setting("WARIFU_BINARY"), *args, *flags], env=ENV, timeout=PATIENCE))
+        return json.loads(subprocess.check_output([setting("WARIFU_BINARY"), *args, *flags], env=ENV, timeout=TIMEOUT))
 
     def new_key(self):
         return self.cli("keys", "create", "--scope", "claim", "--reason", "a worker", "--yes")
@@ -130,7 +130,7 @@ class Server(Process):
 
 
 def post(url, method, body, authorization):
-    with closing(HTTPConnection(urlsplit(url).netloc, timeout=PATIENCE)) as connection:
+    with closing(HTTPConnection(urlsplit(url).netloc, timeout=TIMEOUT)) as connection:
         headers = {"Authorization": authorization, "Content-Type": "application/json"}
         connection.request("POST", f"/warifu.v1.ClaimService/{method}", body, headers)
         response = connection.getresponse()
@@ -151,7 +151,7 @@ class _Background:
 
 
 class FaultProxy(_Background, ThreadingHTTPServer):
-    """Stands between a client and Warifu. The dictionaries are by method, such as "Claim"."""
+    """Injects faults between a client and Warifu. The dictionaries are keyed by method, such as "Claim"."""
 
     def __init__(self, upstream):
         super().__init__(("127.0.0.1", 0), _FaultyRequest)
@@ -188,7 +188,7 @@ def _take(counts, method):
     return counts[method] >= 0
 
 
-class Cable(_Background, socketserver.ThreadingTCPServer):
+class TCPProxy(_Background, socketserver.ThreadingTCPServer):
     """Forwards TCP connections, until it is cut."""
 
     def __init__(self, host, port):

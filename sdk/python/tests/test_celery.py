@@ -12,7 +12,7 @@ from pathlib import Path
 import celery
 import pytest
 import redis
-from harness import ALL, ENV, PATIENCE, FaultProxy, Process, fails_with, never, until
+from harness import ALL, ENV, TIMEOUT, FaultProxy, Process, fails_with, never, until
 
 import warifu
 from warifu.celery import WarifuTask
@@ -21,7 +21,7 @@ TESTS = Path(__file__).parent
 
 
 class Cluster:
-    """Each has its own queue, and its own proxy in front of Warifu."""
+    """A set of workers with its own queue, and its own proxy in front of Warifu."""
 
     def __init__(self, server, proxy, redis_url, hold_consumer, directory):
         self.proxy, self._directory, self._queue = proxy, directory, str(uuid.uuid4())
@@ -39,7 +39,7 @@ class Cluster:
         return self.app.signature(name, args, kwargs, queue=self._queue)
 
     def run(self, name, *args, **kwargs):
-        return self.task(name, *args, **kwargs).delay().get(PATIENCE)
+        return self.task(name, *args, **kwargs).delay().get(TIMEOUT)
 
     def runs(self, key):
         return int(self.store.get(f"runs/{key}") or 0)
@@ -67,7 +67,7 @@ def key():
     return str(uuid.uuid4())
 
 
-def test_second_task_for_an_order_gets_the_first_one_s_result(cluster, key):
+def test_second_task_for_an_order_gets_the_first_result(cluster, key):
     assert [cluster.run("charge", key, 5), cluster.run("charge", order=key, amount=5)] == [Decimal(5)] * 2
     with fails_with("MISMATCH"):
         cluster.run("charge", key, 6)
@@ -78,7 +78,7 @@ def test_redelivered_chain_runs_each_task_once(cluster, key):
     steps = [cluster.task("by_task_id", key=key).set(task_id=f"{key}-{n}") for n in (1, 2)]
     for delivery in 1, 2:
         result = celery.chain(steps, app=cluster.app).delay()
-        assert (result.get(PATIENCE), cluster.claims(f"{key}-2"), cluster.runs(key)) == (2, delivery, 2)
+        assert (result.get(TIMEOUT), cluster.claims(f"{key}-2"), cluster.runs(key)) == (2, delivery, 2)
         result.forget()
 
 
@@ -88,7 +88,7 @@ def test_duplicate_waits_out_the_holder_without_using_a_retry(new_cluster, proxy
         results = [cluster.task("gated", key).delay() for _ in range(2)]
         until(lambda: cluster.claims(key) >= 5)  # by then, the first lease would have expired
         cluster.store.set(f"gate/{key}", 1)
-        assert ([result.get(PATIENCE) for result in results], cluster.runs(key)) == ([0, 0], 1)
+        assert ([result.get(TIMEOUT) for result in results], cluster.runs(key)) == ([0, 0], 1)
 
 
 @pytest.mark.parametrize(
@@ -96,13 +96,13 @@ def test_duplicate_waits_out_the_holder_without_using_a_retry(new_cluster, proxy
     [("flaky", how) for how in ("retry", "retry without an exception", "autoretry", "Retryable")]
     + [("plain", "requeue"), ("plain", "Retryable")],
 )
-def test_celery_s_own_retry_releases_the_event(cluster, key, server, name, how):
+def test_celery_retry_releases_the_event(cluster, key, server, name, how):
     cluster.task(name, key, how).delay()
     until(lambda: server.state(warifu.Event(name, key)) == "COMPLETED")  # long before the lease's end
     assert cluster.runs(key) == 2
 
 
-def test_replacement_is_no_retry_under_autoretry(cluster, key):
+def test_replacement_does_not_count_as_a_retry_under_autoretry(cluster, key):
     assert (cluster.run("flaky", key, "replace"), cluster.runs(key)) == (0, 2)
 
 
@@ -127,13 +127,13 @@ def test_rejection_is_replayed_and_never_retried(cluster, key):
 def test_duplicate_of_a_replaced_task_sends_no_second_replacement(cluster, key):
     assert cluster.run("plain", key, "replace") == 1
     duplicate = cluster.task("plain", key, "replace") | cluster.task("by_task_id", key=f"{key}/next")
-    assert duplicate.delay().get(PATIENCE) == 1
+    assert duplicate.delay().get(TIMEOUT) == 1
     assert (cluster.runs(key), cluster.runs(f"{key}/replacement")) == (1, 1)
 
 
 def test_redelivery_of_a_replaced_task_is_ignored(cluster, key):
     task = cluster.task("plain", key, "replace").set(task_id=key)
-    assert task.delay().get(PATIENCE) == 1
+    assert task.delay().get(TIMEOUT) == 1
     task.delay()
     until(lambda: cluster.ignored(key) == 2)
     assert (cluster.runs(key), cluster.runs(f"{key}/replacement")) == (1, 1)
@@ -145,9 +145,9 @@ def test_replacement_continues_its_event_once(cluster, key, how):
 
 
 @pytest.mark.parametrize("name", ["Before", "After", "Delegating"])
-def test_class_with_its_own_call_is_deduplicated(cluster, key, name):
+def test_task_class_that_overrides_call_is_deduplicated(cluster, key, name):
     first = cluster.task(name, key).delay()
-    assert [first.get(PATIENCE), cluster.run(name, key), cluster.runs(key)] == [["in context", first.id]] * 2 + [1]
+    assert [first.get(TIMEOUT), cluster.run(name, key), cluster.runs(key)] == [["in context", first.id]] * 2 + [1]
 
 
 def test_map_deduplicates_its_items_and_waits_for_their_holder(cluster, key):
@@ -157,27 +157,27 @@ def test_map_deduplicates_its_items_and_waits_for_their_holder(cluster, key):
     mapped = cluster.task("celery.map", task=cluster.task("gated"), it=[f"{key}-new", f"{key}-new", key]).delay()
     until(lambda: cluster.ignored(mapped.id))
     cluster.store.set(f"gate/{key}", 1)
-    assert (mapped.get(PATIENCE), cluster.runs(key), cluster.runs(f"{key}-new")) == ([0, 0, 0], 1, 1)
+    assert (mapped.get(TIMEOUT), cluster.runs(key), cluster.runs(f"{key}-new")) == ([0, 0, 0], 1, 1)
 
 
 @pytest.mark.parametrize(("method", "name", "flags"), [("Claim", "hard_limit", []), ("Complete", "charge", ["--time-limit=4"])])
 def test_hard_time_limit_outlasts_a_silent_server(new_cluster, proxy, key, method, name, flags):
     ended = threading.Event()
-    proxy.rewrite[method] = lambda _, forward: ended.wait(PATIENCE) and forward()
+    proxy.rewrite[method] = lambda _, forward: ended.wait(TIMEOUT) and forward()
     with (cluster := new_cluster(proxy)).worker("prefork", *flags):
         first = cluster.task(name, key).delay()
         until(lambda: first.ready() or cluster.ignored(first.id))
         ended.set()
-        assert [first.get(PATIENCE), cluster.run(name, key)] == [1, 1]
+        assert [first.get(TIMEOUT), cluster.run(name, key)] == [1, 1]
 
 
-def test_task_that_replaces_itself_is_no_duplicate(cluster, key):
+def test_task_that_replaces_itself_is_not_a_duplicate(cluster, key):
     assert (cluster.run("countdown", key, 2), cluster.runs(key)) == ("done", 3)
 
 
-def test_duplicate_of_a_large_result_leaves_celery_s_copy(cluster, key):
+def test_duplicate_does_not_overwrite_a_large_result_in_celery(cluster, key):
     task = cluster.task("large", key).set(task_id=key)
-    assert len(task.delay().get(PATIENCE)) == 300 << 10
+    assert len(task.delay().get(TIMEOUT)) == 300 << 10
     task.delay()
     until(lambda: cluster.ignored(key))
     assert cluster.runs(key) == 1
@@ -188,7 +188,7 @@ def test_task_of_a_killed_pool_process_runs_again_after_its_lease(cluster, key):
     until(lambda: cluster.runs(key))
     os.kill(int(cluster.store.get(f"pid/{key}")), signal.SIGKILL)
     cluster.store.set(f"gate/{key}", 1)
-    assert (result.get(PATIENCE), cluster.runs(key)) == (0, 2)
+    assert (result.get(TIMEOUT), cluster.runs(key)) == (0, 2)
 
 
 def test_task_killed_after_its_effect_is_recovered_by_lookup(cluster, key):
@@ -214,7 +214,7 @@ def test_cut_connection_neither_repeats_nor_loses_a_task(new_cluster, proxy, key
         duplicate, new = cluster.task("gated", key).delay(), cluster.task("charge", f"{key}-new").delay()
         until(lambda: cluster.store.get(f"lost/{key}") == b"1")
         cluster.store.set(f"gate/{key}", 1)
-        assert first.get(PATIENCE) == 0
+        assert first.get(TIMEOUT) == 0
 
         def probe(body, forward):
             (item,) = json.loads(body)["items"]
@@ -224,7 +224,7 @@ def test_cut_connection_neither_repeats_nor_loses_a_task(new_cluster, proxy, key
 
         claimed = {request["attemptId"] for request in proxy.requests["Claim"]}
         proxy.lose_requests["Complete"], proxy.rewrite["Reconcile"], proxy.cut = ALL, probe, False
-        assert [duplicate.get(PATIENCE), new.get(PATIENCE)] == [0, 1]
+        assert [duplicate.get(TIMEOUT), new.get(TIMEOUT)] == [0, 1]
         assert (cluster.runs(key), cluster.runs(f"{key}-new")) == (1, 1)
 
 

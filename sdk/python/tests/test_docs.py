@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import celery
 import psycopg
 import pytest
-from harness import ENV, PATIENCE, ROOT, Process
+from harness import ENV, ROOT, TIMEOUT, Process
 
 GUIDE, CELERY, REFERENCE = "docs/build/python.md", "docs/build/celery.md", "docs/reference/python.md"
 
@@ -32,7 +32,7 @@ def test_every_page_with_python_is_run_here():
     assert {str(page.relative_to(ROOT)) for page in pages if blocks(page)} == {GUIDE, CELERY, REFERENCE}
 
 
-def test_guide_s_examples_run_each_effect_once(settings, database_url, capsys):
+def test_guide_examples_run_each_effect_once(settings, database_url, capsys):
     first, consume, write, _ = blocks(GUIDE)
     reader, acks = {"DATABASE_URL": database_url}, []
     exec(first, reader)
@@ -51,23 +51,23 @@ def test_guide_s_examples_run_each_effect_once(settings, database_url, capsys):
         assert connection.execute("SELECT quantity FROM stock").fetchone() == (7,)
 
 
-def test_guide_s_test_passes_without_a_server(tmp_path):
+def test_example_test_in_the_guide_passes_without_a_server(tmp_path):
     first, *_, test = blocks(GUIDE)
     (tmp_path / "test_charge.py").write_text(first.partition("\n\n\nprint")[0] + "\n" + test)
-    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=ENV, timeout=PATIENCE, check=True)
+    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=ENV, timeout=TIMEOUT, check=True)
 
 
-def test_reference_s_examples_run(settings):
+def test_reference_examples_run(settings):
     reader = {"search_charges": lambda event_id: None, "make_charge": lambda order_id: asyncio.sleep(0, "paid")}
     for block in blocks(REFERENCE):
         exec(block, reader)
-    with pytest.raises(reader["warifu"].WarifuError) as caught:  # the consumer lacks HOLD, which the page asks for
+    with pytest.raises(reader["warifu"].WarifuError) as caught:  # the consumer lacks HOLD, which the page requires
         asyncio.run(reader["charge"]("order-17"))
     assert caught.value.kind == "PERMISSION_DENIED"
     assert [reader["quote"](order_id).total for order_id in ("a", "a")] == [1990, 1990]
 
 
-def test_celery_guide_s_task_takes_ten_lines_and_runs_once(settings, redis_url, tmp_path):
+def test_celery_guide_task_fits_ten_lines_and_runs_once(settings, redis_url, tmp_path):
     (program,) = blocks(CELERY)
     assert len(program.splitlines()) <= 10
     (tmp_path / "tasks.py").write_text(program.replace("redis://127.0.0.1:6379", f"{redis_url}/1"))

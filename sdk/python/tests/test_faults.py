@@ -15,7 +15,7 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import urlsplit
 
 import pytest
-from harness import ALL, ENV, PATIENCE, Cable, Server, fails_with, free_port, never, post, setting, until, when_free
+from harness import ALL, ENV, TIMEOUT, Server, TCPProxy, fails_with, free_port, never, post, setting, until, when_free
 
 import warifu
 from warifu import _backlog, digest
@@ -23,8 +23,8 @@ from warifu._delivery import Delivery
 
 
 @pytest.fixture
-def impatient(server, proxy):
-    """It gives a completion up as soon as the lease ends."""
+def short_timeout_client(server, proxy):
+    """A client that stops waiting for a completion as soon as the lease expires."""
     with warifu.Client(proxy.url, api_key=server.key, timeout=2) as client:
         yield client
 
@@ -60,7 +60,7 @@ def test_claim_that_arrives_after_its_abandonment_is_released_too(client, proxy,
     proxy.lose_requests["Claim"] = ALL
     with fails_with("UNAVAILABLE"):
         client.do(event, never, lease=300)
-    assert answered.wait(PATIENCE)
+    assert answered.wait(TIMEOUT)
     post(server.url, "Claim", json.dumps(proxy.requests["Claim"][0]), f"Bearer {server.key}")
     until(lambda: server.state(event) == "RELEASED")
 
@@ -92,32 +92,32 @@ def test_lost_release_is_resent(client, proxy, server, event):
     until(lambda: server.state(event) == "RELEASED")
 
 
-def test_completion_is_resent_after_its_lease_and_blocks_a_rerun(impatient, other, proxy, server, event):
+def test_completion_is_resent_after_its_lease_and_blocks_a_rerun(short_timeout_client, other, proxy, server, event):
     def handler(_):
         proxy.lose_requests.update(Complete=ALL, Extend=ALL)
         return "paid"
 
     with fails_with("UNAVAILABLE") as caught:
-        impatient.do(event, handler, lease=2)
+        short_timeout_client.do(event, handler, lease=2)
     assert caught.value.applied
     with fails_with("UNAVAILABLE"):
-        impatient.do(event, never)
+        short_timeout_client.do(event, never)
     proxy.lose_requests.clear()
     until(lambda: server.state(event) == "COMPLETED")
     assert other.do(event, never).value == "paid"
 
 
-def test_full_backlog_refuses_new_events(impatient, proxy, server, event, monkeypatch):
+def test_full_backlog_refuses_new_events(short_timeout_client, proxy, server, event, monkeypatch):
     monkeypatch.setattr(_backlog, "_BODY_BYTES_MAX", 100)
     proxy.lose_requests["Complete"] = ALL
     with fails_with("UNAVAILABLE"):
-        impatient.do(event, lambda _: "x" * 100, lease=2)
+        short_timeout_client.do(event, lambda _: "x" * 100, lease=2)
     later = replace(event, id=f"{event.id}-later")
     with fails_with("OVERLOADED"):
-        impatient.do(later, never)
+        short_timeout_client.do(later, never)
     proxy.lose_requests.clear()
-    until(lambda: not impatient._engine().backlog.full)
-    assert (server.state(event), impatient.do(later, lambda _: 1).value) == ("COMPLETED", 1)
+    until(lambda: not short_timeout_client._engine().backlog.full)
+    assert (server.state(event), short_timeout_client.do(later, lambda _: 1).value) == ("COMPLETED", 1)
 
 
 def test_completion_after_a_takeover_is_stale(client, other, proxy, event):
@@ -146,12 +146,12 @@ def test_result_that_a_proxy_refuses_completes_without_its_body(client, other, p
 
 
 @pytest.mark.parametrize("first_renewal", ["answered", "lost", "hangs"])
-def test_lease_outlives_its_length_while_the_handler_runs(client, other, proxy, event, first_renewal):
+def test_lease_is_renewed_while_the_handler_runs(client, other, proxy, event, first_renewal):
     done = threading.Event()
     if first_renewal == "lost":
         proxy.lose_requests["Extend"] = 1
     if first_renewal == "hangs":
-        proxy.rewrite["Extend"] = lambda _, forward: (proxy.rewrite.clear(), done.wait(PATIENCE), forward())[2]
+        proxy.rewrite["Extend"] = lambda _, forward: (proxy.rewrite.clear(), done.wait(TIMEOUT), forward())[2]
 
     def handler(grant):
         time.sleep(4.2)
@@ -193,7 +193,7 @@ def test_late_renewal_does_not_restore_a_lost_lease(client, proxy, event):
         time.sleep(0.3)  # lets the delayed responses arrive
         return grant.lost
 
-    proxy.rewrite["Extend"] = lambda _, forward: (forward(), seen.wait(PATIENCE))[0]
+    proxy.rewrite["Extend"] = lambda _, forward: (forward(), seen.wait(TIMEOUT))[0]
     assert client.do(event, handler, lease=2).value
 
 
@@ -206,7 +206,7 @@ def test_renewals_stop_with_the_handler(client, other, event):
 def test_async_handler_is_cancelled_when_its_lease_is_lost(proxy, server, event):
     async def deliver():
         async with warifu.AsyncClient(proxy.url, api_key=server.key) as client:
-            await client.do(event, lambda _: asyncio.sleep(PATIENCE), lease=2)
+            await client.do(event, lambda _: asyncio.sleep(TIMEOUT), lease=2)
 
     proxy.lose_requests["Extend"] = ALL
     with fails_with("LEASE_LOST"):
@@ -216,7 +216,7 @@ def test_async_handler_is_cancelled_when_its_lease_is_lost(proxy, server, event)
 @pytest.mark.parametrize(("method", "state"), [("Claim", "RELEASED"), ("Complete", "COMPLETED")])
 def test_cancelled_call_leaves_no_lease_behind(proxy, server, event, method, state):
     cancelled = threading.Event()
-    proxy.rewrite[method] = lambda _, forward: (cancelled.wait(PATIENCE), forward())[1]
+    proxy.rewrite[method] = lambda _, forward: (cancelled.wait(TIMEOUT), forward())[1]
 
     async def deliver():
         async with warifu.AsyncClient(proxy.url, api_key=server.key, timeout=30) as client:
@@ -287,12 +287,12 @@ def test_client_without_a_server_fails_closed(server, event):
     assert caught.value.not_applied
 
 
-def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path):
+def test_runs_while_the_server_failed_open_are_reconciled(new_database, tmp_path):
     def refuse(_):
         raise warifu.Retryable
 
-    with new_database() as url, Cable(urlsplit(url).hostname, urlsplit(url).port) as cable:
-        subprocess.run([setting("WARIFU_BINARY"), "migrate", "up", "--store", url], env=ENV, timeout=PATIENCE, check=True)
+    with new_database() as url, TCPProxy(urlsplit(url).hostname, urlsplit(url).port) as database_proxy:
+        subprocess.run([setting("WARIFU_BINARY"), "migrate", "up", "--store", url], env=ENV, timeout=TIMEOUT, check=True)
         store = url.replace(f":{urlsplit(url).port}/", f":{cable.port}/")
         server = Server(tmp_path, "--store", store, "--journal", tmp_path / "journal")
         with server, warifu.Client(server.url, api_key=server.key, timeout=30) as client:
@@ -305,7 +305,7 @@ def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path)
                     client.do(ran, never)
                 return grant.unprotected
 
-            with cable.cut():
+            with database_proxy.cut():
                 assert client.do(ran, handler).unprotected
                 assert client.do(ran, never).value is True
                 with fails_with("UNAVAILABLE"):
@@ -336,7 +336,7 @@ def test_forked_child_renews_and_completes_while_its_parent_does(other, server, 
         process = multiprocessing.get_context("fork").Process(target=child)
         with other._engine()._changed, other._engine().backlog._lock:  # as if another thread held them
             process.start()
-        process.join(PATIENCE)
+        process.join(TIMEOUT)
         process.kill()
         return [process.exitcode, grant.lost]
 
@@ -352,7 +352,7 @@ warifu.Client(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease
 """
     proxy.lose_requests["Release"] = 3
     settings = {"WARIFU_URL": proxy.url, "WARIFU_API_KEY": server.key}
-    subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=PATIENCE, check=False)
+    subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=TIMEOUT, check=False)
     assert server.state(event) == "RELEASED"
 
 

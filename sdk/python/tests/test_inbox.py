@@ -15,7 +15,7 @@ import psycopg
 import pytest
 import sqlalchemy
 from django.conf import settings
-from harness import PATIENCE, fails_with, never, until
+from harness import TIMEOUT, fails_with, never, until
 from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
@@ -110,7 +110,7 @@ def test_event_changes_the_database_once(transaction, event, effects, value):
     assert (first.value, first.replayed, second.value, second.replayed, effects()) == (value, False, value, True, 1)
 
 
-def test_application_s_rollback_undoes_the_record(transaction, event, effects):
+def test_application_rollback_undoes_the_record(transaction, event, effects):
     with pytest.raises(ZeroDivisionError), transaction() as tx:
         apply(tx, event)
         raise ZeroDivisionError
@@ -142,7 +142,7 @@ def test_failed_handler_leaves_nothing_even_if_the_application_commits(transacti
     assert not deliver(transaction, event).replayed
 
 
-def test_rejection_is_stored_without_the_handler_s_writes(transaction, event, effects):
+def test_rejection_is_stored_and_handler_writes_are_undone(transaction, event, effects):
     for handler in reject, never:
         result = deliver(transaction, event, handler)
         with pytest.raises(warifu.RejectedError) as caught:
@@ -155,7 +155,7 @@ def test_concurrent_delivery_waits_for_the_first(transaction, event, effects, sq
     applied = threading.Event()
 
     def second():
-        assert applied.wait(PATIENCE)
+        assert applied.wait(TIMEOUT)
         return deliver(transaction, event)
 
     with ThreadPoolExecutor() as pool:
@@ -166,7 +166,7 @@ def test_concurrent_delivery_waits_for_the_first(transaction, event, effects, sq
             waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()"
             until(lambda: sql.execute(waiting).fetchone())
             _ = 1 / first_commits
-        assert (duplicate.result(PATIENCE).replayed, effects()) == (first_commits, 1)
+        assert (duplicate.result(TIMEOUT).replayed, effects()) == (first_commits, 1)
 
 
 def test_other_content_is_a_mismatch_and_another_tenant_is_separate(transaction, event, effects):
@@ -199,7 +199,7 @@ def test_event_outside_the_retention_leaves_no_record(transaction, event, hours,
 
 
 @pytest.mark.parametrize(("database_now", "local_now"), [(10**6, 0), (0, 10**6), (-(10**6), 0)])
-def test_one_wrong_clock_refuses_no_event_for_good(database_now, local_now):
+def test_one_wrong_clock_causes_only_a_retryable_error(database_now, local_now):
     with fails_with("UNAVAILABLE"):
         _check_age(0, database_now, local_now, kept=7200)
 
@@ -226,7 +226,7 @@ def test_autocommit_connection_gets_a_transaction(sql, event, effects):
     assert (apply(tx, event).replayed, apply(tx, event).replayed, effects()) == (False, True, 1)
 
 
-def test_psycopg_s_silent_rollback_is_reported(sql, event, effects):
+def test_silent_psycopg_rollback_is_reported(sql, event, effects):
     def roll_back():
         raise psycopg.Rollback
 

@@ -6,7 +6,7 @@ import subprocess
 
 import psycopg
 import pytest
-from harness import ENV, PATIENCE, ROOT, never
+from harness import ENV, ROOT, TIMEOUT, never
 
 import warifu
 from warifu import digest
@@ -22,7 +22,7 @@ VALUE = {"receipt": "é<", "lines": [1, 2.5]}
 def run(server):
     def run(*command, **options):
         env = ENV | {"WARIFU_URL": server.url, "WARIFU_API_KEY": server.key}
-        return json.loads(subprocess.check_output(command, env=env, text=True, timeout=PATIENCE, **options))
+        return json.loads(subprocess.check_output(command, env=env, text=True, timeout=TIMEOUT, **options))
 
     return run
 
@@ -47,7 +47,7 @@ def reject(*_):
     raise warifu.Reject({"item": "snack"})
 
 
-def test_go_and_python_replay_each_other_s_values(go, other, event):
+def test_values_replay_between_go_and_python(go, other, event):
     go("do_json", event.id, value=VALUE)
     assert other.do(shared(event.id), never).value == VALUE
     other.do(shared(f"{event.id}-2"), lambda _: VALUE)
@@ -55,7 +55,7 @@ def test_go_and_python_replay_each_other_s_values(go, other, event):
     assert (replay["ran"], replay["value"]) == (False, VALUE)
 
 
-def test_go_and_python_replay_each_other_s_rejections(go, other, event):
+def test_rejections_replay_between_go_and_python(go, other, event):
     go("do_json", event.id, sold_out="snack")
     with pytest.raises(warifu.RejectedError) as caught:
         other.do(shared(event.id), never)
@@ -76,7 +76,7 @@ def test_go_and_python_share_an_inbox_table(go, database_url, event):
     assert (replay["ran"], json.loads(base64.b64decode(replay["stored"]["body"]))) == (False, VALUE)
 
 
-def test_typescript_and_python_replay_each_other_s_values(run, other, event):
+def test_values_replay_between_typescript_and_python(run, other, event):
     program = """
 import { createClient } from "@warifu/client";
 import { doJSON } from "@warifu/client/json";

@@ -1,4 +1,4 @@
-"""What a handler's end means. Each test runs with both clients, against a real server and against the test double."""
+"""The effect of each handler outcome. Each test runs with both clients, on a real server and on the test double."""
 
 import asyncio
 import pickle
@@ -206,7 +206,7 @@ def test_unusable_id_is_refused_before_any_request(order_id):
         warifu.Client().once("orders", event_id="order_id")(lambda order_id: never())(order_id)
 
 
-def test_mistaken_declarations_are_refused():
+def test_invalid_declarations_are_refused():
     async def charge(order_id): ...
 
     pytest.raises(TypeError, warifu.Client().once("orders", event_id="order_id"), charge)
@@ -243,7 +243,7 @@ def test_fake_needs_no_settings_and_simulates_an_outage(warifu_fake, event):
 
 
 @pytest.mark.parametrize("part", [None, True, 1.5, object()])
-def test_composite_key_refuses_a_part_whose_text_is_no_id(part):
+def test_composite_key_refuses_a_part_whose_text_is_not_an_id(part):
     with fails_with("INVALID"):
         warifu.composite_key("shop", part)
 

@@ -61,7 +61,7 @@ def test_number_has_the_shared_form(case):
     assert got == (case.get("error") or hashlib.sha256(case["text"].encode()).hexdigest())
 
 
-def test_damaged_document_is_refused_exactly_if_it_is_not_json():
+def test_corrupt_document_is_refused_exactly_if_it_is_not_json():
     generator, document = random.Random(1), '{"a":[1,-2.5,true,null,{"b":"c\\n"}],"d":{},"e":[]}'
     for _ in range(5000):
         at = generator.randrange(len(document))

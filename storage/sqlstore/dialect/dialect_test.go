@@ -10,54 +10,51 @@ import (
 	"testing/fstest"
 )
 
-// TestSQL applies the rules to all SQL of storage/sqlstore, wherever it is kept.
-func TestSQL(t *testing.T) {
+func TestStoreSQLPassesThePortabilityRules(t *testing.T) {
 	t.Parallel()
 	files := mustLoad(t, os.DirFS(".."))
 	for _, f := range lint(files) {
-		// A wrong answer from this statement costs a retry, and decides no write.
+		// A wrong result from this statement only costs a retry, and decides no write.
 		if f.file == "queries/lock_search_free.cockroach.sql" && f.rule == "no-locking" {
 			continue
 		}
 		t.Error(f)
 	}
-	for _, folder := range []string{"queries/", "migrations/"} {
+	for _, dir := range []string{"queries/", "migrations/"} {
 		count := 0
 		for _, f := range files {
-			if strings.HasPrefix(f.path, folder) && f.dialect != "postgres" {
+			if strings.HasPrefix(f.path, dir) && f.dialect != "postgres" {
 				count += len(f.statements)
 			}
 		}
-		t.Logf("%s: %d statements", folder, count)
+		t.Logf("%s: %d statements", dir, count)
 		if count == 0 {
-			t.Errorf("no statement in storage/sqlstore/%s: it moved, or nothing is checked", folder)
+			t.Errorf("no statement in storage/sqlstore/%s: it moved, or nothing is checked", dir)
 		}
 	}
 }
 
-// TestRules shows of every rule that it sees what it is for, and nothing else.
-func TestRules(t *testing.T) {
+func TestEachRuleFlagsOnlyItsBadFixtures(t *testing.T) {
 	t.Parallel()
 	for _, f := range allFixtures() {
 		t.Run(f.rule, func(t *testing.T) {
 			t.Parallel()
-			bad := findings(t, f.bad)
+			bad := lintFixture(t, f.bad)
 			if len(bad) == 0 {
-				t.Errorf("nothing found in %s", slices.Collect(maps.Values(f.bad)))
+				t.Errorf("no violation found in %s", slices.Collect(maps.Values(f.bad)))
 			}
 			for _, found := range bad {
 				if found.rule != f.rule {
 					t.Errorf("%q also breaks another rule: %v", f.bad, found)
 				}
 			}
-			for _, found := range findings(t, f.good) {
-				t.Errorf("%q is good: %v", f.good, found)
+			for _, found := range lintFixture(t, f.good) {
+				t.Errorf("%q should pass, but has the violation %v", f.good, found)
 			}
 		})
 	}
 }
 
-// TestEveryRuleHasAFixture, and every fixture has a rule.
 func TestEveryRuleHasAFixture(t *testing.T) {
 	t.Parallel()
 	missing := map[string]bool{}
@@ -76,25 +73,23 @@ func TestEveryRuleHasAFixture(t *testing.T) {
 		}
 		missing[f.rule] = false
 	}
-	for name, is := range missing {
-		if is {
+	for name, isMissing := range missing {
+		if isMissing {
 			t.Errorf("rule %q has no fixture", name)
 		}
 	}
 }
 
-// TestAllowedFunctionsSayWhy keeps the list from growing without thought.
-func TestAllowedFunctionsSayWhy(t *testing.T) {
+func TestEveryAllowedFunctionHasAReason(t *testing.T) {
 	t.Parallel()
 	for name, why := range allowedFunctions {
 		if why == "" || name != strings.ToLower(name) {
-			t.Errorf("%q needs a reason and small letters", name)
+			t.Errorf("%q needs a reason and a lowercase name", name)
 		}
 	}
 }
 
-// TestLoad looks into all folders but those of tests.
-func TestLoad(t *testing.T) {
+func TestLoadFindsSQLFilesOutsideTestdata(t *testing.T) {
 	t.Parallel()
 	files := mustLoad(t, fstest.MapFS{
 		"a/b/q.sql":        {Data: []byte("SELECT 1")},
@@ -111,10 +106,10 @@ func allFixtures() []fixture {
 	return slices.Concat(fileFixtures, ddlFixtures, writeFixtures, keyedFixtures, readFixtures, indexFixtures, registryFixtures)
 }
 
-// findings of files, beside the schema of the fixtures.
-func findings(t *testing.T, texts map[string]string) []finding {
+// lintFixture returns the violations in the given files, against the fixtures' schema.
+func lintFixture(t *testing.T, texts map[string]string) []finding {
 	t.Helper()
-	files := fstest.MapFS{"migrations/001_base.sql": {Data: []byte(base)}}
+	files := fstest.MapFS{"migrations/001_base.sql": {Data: []byte(fixtureSchema)}}
 	for name, text := range texts {
 		files[name] = &fstest.MapFile{Data: []byte(text)}
 	}

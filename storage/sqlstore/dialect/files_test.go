@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/types"
 )
 
-// sqlFile is one *.sql file. A file for PostgreSQL alone has no statements here.
+// sqlFile is one *.sql file. A PostgreSQL-only file is not parsed, and has no statements.
 type sqlFile struct {
 	path       string // queries/name.cockroach.sql
 	base       string // queries/name
@@ -24,21 +24,21 @@ type sqlFile struct {
 	parseError error
 }
 
-// statement is what a rule looks at.
+// statement is the input of a rule.
 type statement struct {
 	file   *sqlFile
 	ast    tree.Statement
-	tokens []parser.TokenString // in the order of the text, which the tree has not
+	tokens []parser.TokenString // in source order, which the tree does not keep
 	schema schema
 }
 
-// portable says whether PostgreSQL gets the statement too.
+// portable reports whether the statement also runs on PostgreSQL.
 func (s statement) portable() bool { return s.file.dialect == "" }
 
-// migration files change the schema; all others hold one query.
+// migration reports whether the file changes the schema. Every other file holds one query.
 func (f *sqlFile) migration() bool { return path.Base(path.Dir(f.path)) == "migrations" }
 
-// load reads and parses all *.sql files, but those of tests.
+// load reads and parses all *.sql files outside testdata.
 func load(files fs.FS) ([]*sqlFile, error) {
 	var found []*sqlFile
 	err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -95,8 +95,8 @@ func newFile(name, text string) *sqlFile {
 	return f
 }
 
-// parse reads INT without a size as INT4, which it is to PostgreSQL, so that it
-// is told from INT8. The parser panics on what it needs the server for, as DO.
+// parse reads INT as INT4, as PostgreSQL does, to distinguish it from INT8. The parser panics on
+// statements that need the server, such as DO.
 func parse(text string) (parsed statements.Statements, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
@@ -106,29 +106,28 @@ func parse(text string) (parsed statements.Statements, err error) {
 	return parser.ParseWithInt(text, types.Int4)
 }
 
-// fileRules look at a file as a whole, and at those beside it.
+// fileRules check a whole file and its neighbors. Each returns the violations that it finds.
 var fileRules = []struct {
 	name  string
 	check func(f *sqlFile, all []*sqlFile) []string
 }{
 	{"parse", checkParse},
 	{"one-statement", checkOneStatement},
-	{"why", checkWhy},
+	{"why", checkLeadingComment},
 	{"twins", checkTwins},
 	{"ddl-apart", checkDDLApart},
 }
 
-// checkParse: CockroachDB's grammar has it. This is also the rule for what never
-// parses there: DO blocks, MERGE, LOCK, LISTEN, NOTIFY, VACUUM, COLLATE "C" of a
-// column, deferrable constraints.
+// checkParse requires SQL that CockroachDB's grammar accepts. That excludes DO blocks, MERGE, LOCK,
+// LISTEN, NOTIFY, VACUUM, COLLATE "C" on a column, and deferrable constraints.
 func checkParse(f *sqlFile, _ []*sqlFile) []string {
 	if f.parseError != nil {
-		return []string{fmt.Sprintf("is no SQL for CockroachDB: %v", f.parseError)}
+		return []string{fmt.Sprintf("is not valid SQL for CockroachDB: %v", f.parseError)}
 	}
 	return nil
 }
 
-// checkOneStatement: a query is prepared, and PostgreSQL prepares one statement.
+// checkOneStatement requires one statement per query, because PostgreSQL cannot prepare more.
 func checkOneStatement(f *sqlFile, _ []*sqlFile) []string {
 	if f.dialect == "postgres" || f.parseError != nil {
 		return nil
@@ -137,7 +136,7 @@ func checkOneStatement(f *sqlFile, _ []*sqlFile) []string {
 	case n == 0:
 		return []string{"has no statement"}
 	case n > 1 && !f.migration():
-		return []string{fmt.Sprintf("has %d statements, and a query is one", n)}
+		return []string{fmt.Sprintf("has %d statements, but a query must have one", n)}
 	}
 	return nil
 }
@@ -148,9 +147,8 @@ var (
 	letter   = regexp.MustCompile(`\pL`)
 )
 
-// checkWhy: a file begins with a comment, which says why it is as it is. That it
-// has no twin is not that reason.
-func checkWhy(f *sqlFile, _ []*sqlFile) []string {
+// checkLeadingComment requires an opening comment that explains the file. An `-- only:` line does not count.
+func checkLeadingComment(f *sqlFile, _ []*sqlFile) []string {
 	for line := range strings.Lines(f.text) {
 		comment, ok := strings.CutPrefix(line, "--")
 		if !ok {
@@ -160,11 +158,11 @@ func checkWhy(f *sqlFile, _ []*sqlFile) []string {
 			return nil
 		}
 	}
-	return []string{"does not begin with a `--` comment that says why"}
+	return []string{"does not start with a `--` comment that explains it"}
 }
 
-// checkTwins: a file for one dialect has one for the other beside it, or says
-// why there is none; and a name never means two things.
+// checkTwins requires a file for one dialect to have a twin for the other, or an `-- only:` reason.
+// A name cannot have both a shared file and a dialect's file.
 func checkTwins(f *sqlFile, all []*sqlFile) []string {
 	var dialects []string
 	for _, other := range all {
@@ -175,7 +173,7 @@ func checkTwins(f *sqlFile, all []*sqlFile) []string {
 	only := onlyLine.MatchString(f.text)
 	switch {
 	case onlyMark.MatchString(f.text) && !only:
-		return []string{"`-- only:` is followed by a blank and the reason"}
+		return []string{"`-- only:` must be followed by a space and the reason"}
 	case f.dialect == "" && only:
 		return []string{"`-- only:` in a file for both dialects"}
 	case f.dialect == "" && len(dialects) > 0:
@@ -188,8 +186,8 @@ func checkTwins(f *sqlFile, all []*sqlFile) []string {
 	return nil
 }
 
-// checkDDLApart: CockroachDB commits before a schema change in the middle of a
-// transaction, so the changes of rows before it are not undone with it.
+// checkDDLApart forbids mixing schema and data changes. CockroachDB commits before a schema change
+// in mid-transaction, so earlier data changes could not be rolled back.
 func checkDDLApart(f *sqlFile, _ []*sqlFile) []string {
 	var ddl, data bool
 	for _, s := range f.statements {
@@ -200,7 +198,7 @@ func checkDDLApart(f *sqlFile, _ []*sqlFile) []string {
 		}
 	}
 	if ddl && data {
-		return []string{"changes the schema and reads or changes rows: make two files of it"}
+		return []string{"changes the schema and reads or changes rows: split it into two files"}
 	}
 	return nil
 }

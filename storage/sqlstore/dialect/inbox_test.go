@@ -6,12 +6,12 @@ import (
 	"testing"
 )
 
-// inboxSQL is the SQL that the SDK's inbox runs in databases of its users.
+// inboxSQL is the directory of the SQL that the SDK's inbox runs in its users' databases.
 const inboxSQL = "../../../sdk/go/inbox/sql/"
 
-// TestInboxSQL applies the rules to it, but for the savepoints, which the rules
-// refuse: they are set on SQLite, and where a user asks for them.
-func TestInboxSQL(t *testing.T) {
+// The lint rules keep SQL portable between PostgreSQL and CockroachDB. They forbid savepoints, so those
+// files only have to parse: the inbox uses them on SQLite, and where a user opts in.
+func TestInboxSQLPassesThePortabilityRules(t *testing.T) {
 	t.Parallel()
 	files := mustLoad(t, os.DirFS(inboxSQL+"postgres"))
 	for _, f := range mustLoad(t, os.DirFS(inboxSQL+"../../internal/attempts")) {
@@ -33,10 +33,10 @@ func TestInboxSQL(t *testing.T) {
 	savepoints := mustLoad(t, os.DirFS(inboxSQL+"savepoint"))
 	for _, f := range savepoints {
 		if f.parseError != nil || len(f.statements) != 1 {
-			t.Errorf("%s: %v, %d statements", f.path, f.parseError, len(f.statements))
+			t.Errorf("%s: %v, %d statements; want one that parses", f.path, f.parseError, len(f.statements))
 		}
 	}
 	if len(savepoints) != 3 {
-		t.Errorf("%d files in %ssavepoint", len(savepoints), inboxSQL)
+		t.Errorf("%d files in %ssavepoint, want 3", len(savepoints), inboxSQL)
 	}
 }

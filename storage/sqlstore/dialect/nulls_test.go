@@ -12,12 +12,12 @@ import (
 type source struct {
 	alias string
 	table *table
-	outer bool // a LEFT, RIGHT or FULL JOIN fills it up with NULLs
+	outer bool // a LEFT, RIGHT or FULL JOIN can make its columns NULL
 }
 
-// checkNullsOrder: CockroachDB sorts NULLs first and PostgreSQL last. A column of
-// a table that is sorted by is NOT NULL, or the WHERE leaves no NULL, or NULLS
-// FIRST or LAST is written. Expressions and columns of subqueries are not judged.
+// checkNullsOrder exists because CockroachDB sorts NULLs first and PostgreSQL last. A sort column must
+// be NOT NULL, have its NULLs excluded by WHERE, or specify NULLS FIRST or LAST. Expressions and
+// columns of subqueries are not checked.
 func checkNullsOrder(s statement) []string {
 	var found []string
 	for _, n := range nodesOf[*tree.Select](s.ast) {
@@ -33,7 +33,7 @@ func checkNullsOrder(s statement) []string {
 			if order.OrderType != tree.OrderByColumn || order.NullsOrder != tree.DefaultNullsOrder {
 				continue
 			}
-			name, ok := strip(order.Expr).(*tree.UnresolvedName)
+			name, ok := stripParens(order.Expr).(*tree.UnresolvedName)
 			if ok && !isOutput(name, clause) && mayBeNull(name, sources) && !excludesNull(clause.Where, name) {
 				found = append(found, fmt.Sprintf("ORDER BY %s, which may be NULL, without NULLS FIRST or LAST", name))
 			}
@@ -57,7 +57,7 @@ func sourcesOf(e tree.TableExpr, outer bool, all schema) []source {
 	return nil
 }
 
-// isOutput says whether name is that of a column of the result and of no table.
+// isOutput reports whether name is an alias in the select list.
 func isOutput(name *tree.UnresolvedName, clause *tree.SelectClause) bool {
 	return name.NumParts == 1 && slices.ContainsFunc(clause.Exprs, func(e tree.SelectExpr) bool {
 		return string(e.As) == name.Parts[0]
@@ -67,22 +67,22 @@ func isOutput(name *tree.UnresolvedName, clause *tree.SelectClause) bool {
 func mayBeNull(name *tree.UnresolvedName, sources []source) bool {
 	return slices.ContainsFunc(sources, func(s source) bool {
 		return target{s.alias, s.table}.owns(name) && s.table.has(name.Parts[0]) &&
-			(s.outer || s.table.null[name.Parts[0]])
+			(s.outer || s.table.nullable[name.Parts[0]])
 	})
 }
 
-// excludesNull says whether a condition that must hold is never true for NULL.
+// excludesNull reports whether a required condition is never true for NULL.
 func excludesNull(where *tree.Where, name *tree.UnresolvedName) bool {
 	if where == nil {
 		return false
 	}
 	same := func(e tree.Expr) bool {
-		other, ok := strip(e).(*tree.UnresolvedName)
+		other, ok := stripParens(e).(*tree.UnresolvedName)
 		return ok && other.Parts == name.Parts
 	}
 	var excludes func(e tree.Expr) bool
 	excludes = func(e tree.Expr) bool {
-		switch e := strip(e).(type) {
+		switch e := stripParens(e).(type) {
 		case *tree.AndExpr:
 			return excludes(e.Left) || excludes(e.Right)
 		case *tree.IsNotNullExpr:

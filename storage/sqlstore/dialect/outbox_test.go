@@ -8,20 +8,20 @@ import (
 	"testing/fstest"
 )
 
-// outboxSQL is the SQL that the SDK's outbox runs in databases of its users.
+// outboxSQL is the directory of the SQL that the SDK's outbox runs in its users' databases.
 const outboxSQL = "../../../sdk/go/outbox/"
 
-// outboxNow stands in its files for the clock, and is replaced by this.
+// The outbox's files use the macro outboxNow, which expands to outboxClock.
 const (
 	outboxNow   = "outbox_now()"
 	outboxClock = "(extract(epoch FROM now()) * 1000000)::INT8"
 )
 
-// outboxExceptions are the house rules that the outbox breaks, and why it may. All
-// else, CockroachDB's grammar first, holds for it too.
+// outboxExceptions lists, by file and rule, the allowed violations and their reasons. The rules keep
+// SQL portable between PostgreSQL and CockroachDB.
 var outboxExceptions = map[string]string{
-	"queries/lease.sql no-locking":           "relays pass by a slot that another takes right now; the condition decides all the same",
-	"queries/sweep_keys.sql no-locking":      "passes by a key that a writer holds, so as to be in no deadlock with business transactions",
+	"queries/lease.sql no-locking":           "a relay skips a slot that another is acquiring; the WHERE condition still decides",
+	"queries/sweep_keys.sql no-locking":      "skips keys that a writer holds, to avoid deadlocks with business transactions",
 	"queries/sweep_keys_scan.sql no-locking": "skips keys that a writer holds; the delete checks again",
 	"queries/mark.sql no-locking":            "the lease must not change hands while its events are marked",
 	"queries/mark.sql functions":             "jsonb_to_recordset: one parameter for marks of several columns, on both databases",
@@ -30,8 +30,8 @@ var outboxExceptions = map[string]string{
 	"queries/release.sql write-by-key":       "a table of 65 rows, found by the token",
 }
 
-// TestOutboxSQL applies the rules to all but what is SQLite's alone.
-func TestOutboxSQL(t *testing.T) {
+// Files for SQLite alone are not checked.
+func TestOutboxSQLPassesThePortabilityRules(t *testing.T) {
 	t.Parallel()
 	used := map[string]bool{}
 	files := outboxFiles(t)
@@ -52,14 +52,14 @@ func TestOutboxSQL(t *testing.T) {
 	}
 }
 
-// outboxFiles are those of the schema, as migrations, and the queries.
+// outboxFiles returns the outbox's queries, and its schema files as migrations.
 func outboxFiles(t *testing.T) fstest.MapFS {
 	t.Helper()
 	all := fstest.MapFS{}
 	// outbox_ready stands for queries/ready.sql, which is checked as its own file.
 	macros := strings.NewReplacer(outboxNow, outboxClock, "outbox_ready(o)", "true", "outbox_ready(h)", "true")
-	for folder, as := range map[string]string{"schema/": "migrations/", "queries/": "queries/"} {
-		found, err := fs.Glob(os.DirFS(outboxSQL+folder), "*.sql")
+	for dir, as := range map[string]string{"schema/": "migrations/", "queries/": "queries/"} {
+		found, err := fs.Glob(os.DirFS(outboxSQL+dir), "*.sql")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +67,7 @@ func outboxFiles(t *testing.T) fstest.MapFS {
 			if strings.HasSuffix(name, ".sqlite.sql") {
 				continue
 			}
-			text, err := os.ReadFile(outboxSQL + folder + name)
+			text, err := os.ReadFile(outboxSQL + dir + name)
 			if err != nil {
 				t.Fatal(err)
 			}

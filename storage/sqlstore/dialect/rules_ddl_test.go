@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
 )
 
-// checkGuardedDDL: schema changes are not transactions on CockroachDB, so a
-// migration that was cut off runs again from the statement that may have run.
+// checkGuardedDDL requires IF [NOT] EXISTS. Schema changes are not transactional on CockroachDB, so
+// an interrupted migration may repeat a statement.
 func checkGuardedDDL(s statement) []string {
 	guarded := true
 	switch n := s.ast.(type) {
@@ -36,8 +36,7 @@ func checkGuardedDDL(s statement) []string {
 	return nil
 }
 
-// checkAlter returns what is wrong with one part of an ALTER TABLE, or "". The
-// last commands need no guard: run twice, they do the same.
+// checkAlter returns the violation in one ALTER TABLE command, or "". Idempotent commands need no guard.
 func checkAlter(command tree.AlterTableCmd, portable bool) string {
 	var guarded bool
 	switch n := command.(type) {
@@ -49,13 +48,13 @@ func checkAlter(command tree.AlterTableCmd, portable bool) string {
 		guarded = n.IfExists
 	case *tree.AlterTableAddConstraint:
 		if portable {
-			return "ADD CONSTRAINT: PostgreSQL has no IF NOT EXISTS for it, so make two files"
+			return "ADD CONSTRAINT: PostgreSQL has no IF NOT EXISTS for it, so write a file per dialect"
 		}
 		guarded = constraintGuarded(n.ConstraintDef)
 	case *tree.AlterTableSetDefault, *tree.AlterTableSetNotNull, *tree.AlterTableDropNotNull:
 		guarded = true
 	default:
-		return fmt.Sprintf("ALTER TABLE %s cannot be run twice on both", command.TelemetryName())
+		return fmt.Sprintf("ALTER TABLE %s is not repeatable on both databases", command.TelemetryName())
 	}
 	if !guarded {
 		return fmt.Sprintf("ALTER TABLE %s without IF NOT EXISTS or IF EXISTS", command.TelemetryName())
@@ -75,7 +74,7 @@ func constraintGuarded(def tree.ConstraintTableDef) bool {
 	return false
 }
 
-// checkPrimaryKey: CockroachDB adds a hidden one, and write-by-key needs it.
+// checkPrimaryKey requires a primary key. CockroachDB would add a hidden one, and write-by-key needs it.
 func checkPrimaryKey(s statement) []string {
 	n, ok := s.ast.(*tree.CreateTable)
 	if !ok || n.As() {
@@ -87,8 +86,8 @@ func checkPrimaryKey(s statement) []string {
 	return nil
 }
 
-// checkGeneratedKeys: the database numbers rows differently on each side, and
-// rising numbers make one range hot.
+// checkGeneratedKeys forbids SERIAL and IDENTITY. The databases generate different values, and
+// ascending keys create a hot range.
 func checkGeneratedKeys(s statement) []string {
 	var found []string
 	for _, column := range nodesOf[*tree.ColumnTableDef](s.ast) {
@@ -99,7 +98,7 @@ func checkGeneratedKeys(s statement) []string {
 	return found
 }
 
-// What follows is SQL that only CockroachDB has: in *.cockroach.sql, if at all.
+// The remaining rules allow CockroachDB's own syntax only in *.cockroach.sql.
 
 func checkUpsert(s statement) []string {
 	for _, insert := range nodesOf[*tree.Insert](s.ast) {
@@ -110,7 +109,7 @@ func checkUpsert(s statement) []string {
 	return nil
 }
 
-// checkAsOf: the time is written out, also there: a parameter is refused.
+// checkAsOf also requires a literal time, because CockroachDB rejects a parameter there.
 func checkAsOf(s statement) []string {
 	for _, clause := range nodesOf[*tree.AsOfClause](s.ast) {
 		switch {
@@ -139,8 +138,8 @@ func checkFamily(s statement) []string {
 	return nil
 }
 
-// checkStoring: the tree has no other word for INCLUDE, which both have, so the
-// word itself is looked for. It may be the name of a column, too.
+// checkStoring requires INCLUDE, which both databases accept. The tree does not distinguish it from
+// STORING, so the rule also checks the tokens. A token alone could be a column's name.
 func checkStoring(s statement) []string {
 	stores := false
 	walk(s.ast, func(n any) bool {
@@ -152,8 +151,8 @@ func checkStoring(s statement) []string {
 		}
 		return true
 	})
-	words := func(t parser.TokenString) bool { return t.TokenID == parser.STORING || t.TokenID == parser.COVERING }
-	if stores && s.portable() && slices.ContainsFunc(s.tokens, words) {
+	isKeyword := func(t parser.TokenString) bool { return t.TokenID == parser.STORING || t.TokenID == parser.COVERING }
+	if stores && s.portable() && slices.ContainsFunc(s.tokens, isKeyword) {
 		return []string{"STORING outside of *.cockroach.sql: INCLUDE is for both"}
 	}
 	return nil

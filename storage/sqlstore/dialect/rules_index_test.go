@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree/treecmp"
 )
 
-// checkIndexHints: CockroachDB rejects a statement that names a missing index, or a partial index
+// checkIndexHints validates index hints. CockroachDB rejects a missing index, or a partial index
 // whose predicate it cannot prove. It substitutes constants first, after which a predicate with
 // arithmetic or CASE may no longer match.
 func checkIndexHints(s statement) (found []string) {
@@ -54,10 +54,10 @@ func checkHint(s statement, e *tree.AliasedTableExpr, where *tree.Where) string 
 }
 
 func conjuncts(e tree.Expr) []tree.Expr {
-	if and, ok := strip(e).(*tree.AndExpr); ok {
+	if and, ok := stripParens(e).(*tree.AndExpr); ok {
 		return append(conjuncts(and.Left), conjuncts(and.Right)...)
 	}
-	return []tree.Expr{strip(e)}
+	return []tree.Expr{stripParens(e)}
 }
 
 // implies accepts the needed condition itself, or an equality with one value of its IN list.
@@ -73,21 +73,22 @@ func implies(given []string, needed tree.Expr) bool {
 
 // hinted is a fixture with a partial index, and a statement that reads through a hint.
 func hinted(predicate, hint, where string) map[string]string {
-	files := cockroach("SELECT c.id FROM claims@{FORCE_INDEX=" + hint + "} AS c WHERE c.fence = 1 AND " + where)
+	files := cockroachFile("SELECT c.id FROM claims@{FORCE_INDEX=" + hint + "} AS c WHERE c.fence = 1 AND " + where)
 	files["migrations/002_x.sql"] = "-- Why: it is a fixture.\nCREATE INDEX IF NOT EXISTS i ON claims (fence) WHERE " + predicate
 	return files
 }
 
+// Each fixture is the rule's name, SQL that breaks it, and SQL that does not.
 var indexFixtures = []fixture{
 	{"index-hints", hinted("state + 0 = 1", "i,NO_FULL_SCAN", "c.state + 0 = 1"), hinted("state = 1", "i,NO_FULL_SCAN", "c.state = 1")},
 	{"index-hints", hinted("state IN (2, 3)", "i,NO_FULL_SCAN", "c.state = 1"), hinted("state IN (2, 3)", "i,NO_FULL_SCAN", "c.state = 3")},
 	// The good statements have the hint that package sqlstore adds when it loads a file.
 	{
 		"index-hints", hinted("state = 1", "missing,NO_FULL_SCAN", "c.state = 1"),
-		cockroach("UPDATE claims@{FORCE_INDEX=claims_pkey,AVOID_FULL_SCAN} AS c SET state = 2 WHERE c.shard = 1"),
+		cockroachFile("UPDATE claims@{FORCE_INDEX=claims_pkey,AVOID_FULL_SCAN} AS c SET state = 2 WHERE c.shard = 1"),
 	},
 	{
 		"index-hints", hinted("state = 1", "i", "c.state = 1"),
-		cockroach("DELETE FROM claims@{FORCE_INDEX=claims_pkey,AVOID_FULL_SCAN} AS c WHERE c.shard = 1"),
+		cockroachFile("DELETE FROM claims@{FORCE_INDEX=claims_pkey,AVOID_FULL_SCAN} AS c WHERE c.shard = 1"),
 	},
 }

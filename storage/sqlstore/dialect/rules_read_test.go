@@ -12,29 +12,29 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/types"
 )
 
-// allowedFunctions are those that mean the same on both, by the name the parser
-// gives them (current_timestamp is one of its own, AT TIME ZONE is timezone).
+// allowedFunctions behave the same on PostgreSQL and CockroachDB. The keys are the parser's names:
+// current_timestamp is a separate function, and AT TIME ZONE is timezone.
 var allowedFunctions = map[string]string{
-	"now":             "fixed for the transaction, one clock: the only time that decides",
-	"length":          "characters of TEXT and bytes of BYTEA, on both",
-	"octet_length":    "bytes of both",
-	"greatest":        "ignores NULL on both; fences",
-	"least":           "ignores NULL on both",
-	"coalesce":        "standard",
-	"nullif":          "standard",
-	"unnest":          "how a batch is passed; arrays of one length, which Go checks",
-	"array_length":    "of dimension 1; NULL for an empty array on both",
-	"count":           "INT8 on both",
-	"min":             "standard",
-	"max":             "standard",
-	"sum":             "of INT8 a DECIMAL on both: cast it",
+	"fixed for the transaction; the only clock that decisions use": "fixed for the transaction, one clock: the only time that decides",
+	"length":       "characters of TEXT and bytes of BYTEA, on both",
+	"octet_length": "bytes of both",
+	"ignores NULL on both; used for fencing tokens": "ignores NULL on both; fences",
+	"least":        "ignores NULL on both",
+	"coalesce":     "standard",
+	"nullif":       "standard",
+	"unnest":       "how a batch is passed; arrays of one length, which Go checks",
+	"array_length": "of dimension 1; NULL for an empty array on both",
+	"count":        "INT8 on both",
+	"min":          "standard",
+	"max":          "standard",
+	"returns DECIMAL for INT8 on both: cast it": "of INT8 a DECIMAL on both: cast it",
 	"extract":         "DOUBLE PRECISION on one, NUMERIC on the other: cast it",
 	"current_setting": "for the checks at the start; an unknown name is an error on both",
 	"strpos":          "the parser's name for position(x IN y), which both have for BYTEA",
 }
 
-// checkFunctions: so no clock_timestamp (another value in each row and node),
-// no advisory locks (CockroachDB has some that do nothing), no crdb_internal.
+// checkFunctions allows only allowedFunctions. That excludes clock_timestamp (it differs per row and
+// node), advisory locks (some do nothing on CockroachDB) and crdb_internal.
 func checkFunctions(s statement) []string {
 	var found []string
 	walk(s.ast, func(n any) bool {
@@ -61,17 +61,16 @@ func checkFunctions(s statement) []string {
 	return found
 }
 
-// checkNoStar: a prepared statement with * breaks when a column is added.
-// count(*) names no columns.
+// checkNoStar forbids * except in count(*), because adding a column breaks such a prepared statement.
 func checkNoStar(s statement) []string {
 	var found []string
 	star := func() { found = append(found, "* instead of columns") }
-	var look func(n any) bool
-	look = func(n any) bool {
+	var visit func(n any) bool
+	visit = func(n any) bool {
 		switch n := n.(type) {
 		case *tree.FuncExpr:
 			if isCountStar(n) {
-				walk(n.Filter, look)
+				walk(n.Filter, visit)
 				return false
 			}
 		case tree.UnqualifiedStar, *tree.UnqualifiedStar, *tree.AllColumnsSelector, *tree.TupleStar:
@@ -83,7 +82,7 @@ func checkNoStar(s statement) []string {
 		}
 		return true
 	}
-	walk(s.ast, look)
+	walk(s.ast, visit)
 	return found
 }
 
@@ -95,8 +94,8 @@ func isCountStar(f *tree.FuncExpr) bool {
 	return ok
 }
 
-// checkNoLocking: FOR UPDATE is best effort under SERIALIZABLE on CockroachDB,
-// and SKIP LOCKED skips rows that are not locked. Writes compare and set.
+// checkNoLocking forbids locking clauses; writes use compare-and-set instead. On CockroachDB, FOR UPDATE
+// is best effort under SERIALIZABLE, and SKIP LOCKED can skip rows that are not locked.
 func checkNoLocking(s statement) []string {
 	for _, n := range nodesOf[*tree.LockingItem](s.ast) {
 		return []string{strings.TrimSpace(tree.AsString(n)) + ": write with a condition instead"}
@@ -104,28 +103,28 @@ func checkNoLocking(s statement) []string {
 	return nil
 }
 
-// checkAnyArraySubquery: CockroachDB evaluates the subquery after planning, so its
-// result cannot constrain the scan.
+// checkAnyArraySubquery forbids ANY (ARRAY(SELECT ...)). CockroachDB evaluates the subquery after
+// planning, so its result cannot constrain the scan.
 func checkAnyArraySubquery(s statement) []string {
 	for _, n := range nodesOf[*tree.ComparisonExpr](s.ast) {
-		if _, ok := strip(n.Right).(*tree.ArrayFlatten); ok {
+		if _, ok := stripParens(n.Right).(*tree.ArrayFlatten); ok {
 			return []string{"ANY (ARRAY(SELECT ...)) scans the table: pass the keys as a parameter"}
 		}
 	}
 	return nil
 }
 
-// checkNotInSubquery: if a value may be NULL, CockroachDB compares every pair of rows.
+// checkNotInSubquery forbids NOT IN (SELECT ...). If a value may be NULL, CockroachDB compares every pair of rows.
 func checkNotInSubquery(s statement) []string {
 	for _, n := range nodesOf[*tree.ComparisonExpr](s.ast) {
-		if _, ok := strip(n.Right).(*tree.Subquery); ok && (n.Operator.Symbol == treecmp.NotIn || n.Operator.Symbol == treecmp.All) {
+		if _, ok := stripParens(n.Right).(*tree.Subquery); ok && (n.Operator.Symbol == treecmp.NotIn || n.Operator.Symbol == treecmp.All) {
 			return []string{"NOT IN (SELECT ...) can be planned as a cross join: use EXCEPT, GROUP BY or NOT EXISTS"}
 		}
 	}
 	return nil
 }
 
-// checkFirstCast: PostgreSQL takes the type of $n from its first use in the text.
+// checkFirstCast requires a cast on the first use of $n, from which PostgreSQL takes its type.
 func checkFirstCast(s statement) []string {
 	var found, seen []string
 	for i, token := range s.tokens {
@@ -140,9 +139,8 @@ func checkFirstCast(s statement) []string {
 	return found
 }
 
-// checkCastsAgree: CockroachDB takes the type of $n from its casts only when all
-// its uses have one and they are the same. Otherwise the type comes from what is
-// around the use that it looks at first, which need not be the first in the text.
+// checkCastsAgree requires the same cast on every use of $n. Otherwise CockroachDB infers the type
+// from the first use that it visits, which need not be the first in the text.
 func checkCastsAgree(s statement) []string {
 	var found []string
 	casts := map[tree.PlaceholderIdx]string{}
@@ -167,8 +165,8 @@ func checkCastsAgree(s statement) []string {
 	return found
 }
 
-// allowedTypes are those of one size and one meaning on both, as the parser calls
-// them: BYTES is BYTEA, STRING is TEXT. INT is not here: 4 bytes or 8.
+// allowedTypes have the same size and meaning on both databases. These are the parser's names: BYTES
+// is BYTEA, and STRING is TEXT. INT is excluded, because it has 4 bytes on one and 8 on the other.
 var allowedTypes = []string{"INT2", "INT8", "BYTES", "STRING", "UUID", "BOOL", "TIMESTAMPTZ", "INTERVAL"}
 
 func checkTypes(s statement) []string {
@@ -177,7 +175,7 @@ func checkTypes(s statement) []string {
 		name := use.SQLString()
 		known, ok := tree.GetStaticallyKnownType(use.ResolvableTypeReference)
 		if ok && isCollated(known) {
-			continue // checkCollate says so
+			continue // checkCollate reports it
 		}
 		if !ok || !slices.Contains(allowedTypes, strings.TrimSuffix(name, "[]")) {
 			found = append(found, fmt.Sprintf("type %s is not in allowedTypes", name))
@@ -186,8 +184,7 @@ func checkTypes(s statement) []string {
 	return found
 }
 
-// systemColumns: those of PostgreSQL are missing in CockroachDB or mean nothing
-// there, and the parser takes all for columns of ours.
+// systemColumns exist or have a meaning on only one database. The parser treats them as ordinary columns.
 var systemColumns = []string{
 	"xmin", "xmax", "cmin", "cmax", "ctid", "oid", "tableoid",
 	"crdb_internal_mvcc_timestamp", "crdb_internal_origin_id", "crdb_internal_origin_timestamp",
@@ -211,8 +208,8 @@ func checkSystemColumns(s statement) []string {
 	return found
 }
 
-// checkCollate: CockroachDB compares TEXT by its bytes and knows no "C"; it keeps
-// text of another collation as another type. A column's COLLATE is PostgreSQL's.
+// checkCollate allows COLLATE only in PostgreSQL's files. CockroachDB compares TEXT by bytes, has no
+// "C" collation, and treats collated text as a different type.
 func checkCollate(s statement) []string {
 	var found []string
 	walk(s.ast, func(n any) bool {
@@ -240,8 +237,8 @@ func isCollated(t *types.T) bool {
 	return t.Family() == types.CollatedStringFamily
 }
 
-// checkDivision: of integers it is an integer on PostgreSQL and a decimal on
-// CockroachDB. Divide in Go.
+// checkDivision forbids division; do it in Go. Dividing integers yields an integer on PostgreSQL and a
+// decimal on CockroachDB.
 func checkDivision(s statement) []string {
 	for _, n := range nodesOf[*tree.BinaryExpr](s.ast) {
 		if n.Operator.Symbol == treebin.Div || n.Operator.Symbol == treebin.FloorDiv {

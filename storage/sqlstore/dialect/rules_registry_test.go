@@ -11,9 +11,9 @@ import (
 
 var indexesLine = regexp.MustCompile(`(?m)^-- indexes:(.*)$`)
 
-// checkRegistryIndexes: package sqlstore turns the line `-- indexes: table@index …` into hints and
-// plan checks. A statement that uses claims needs it for each registry table that it reads. A hint
-// for an index that the statement does not constrain would force a scan.
+// checkRegistryIndexes validates the line `-- indexes: table@index …`, which package sqlstore turns into
+// hints and plan checks. A statement that uses claims needs an entry for each registry table that it
+// reads. A hint for an index that the statement does not constrain would force a scan.
 func checkRegistryIndexes(s statement) (found []string) {
 	listed := map[string]*tree.CreateIndex{}
 	for _, line := range indexesLine.FindAllStringSubmatch(s.file.text, -1) {
@@ -64,13 +64,14 @@ func compares(s statement, column string) bool {
 
 // withNotes is a fixture with a registry table, and a statement on claims that reads it.
 func withNotes(line, where string) map[string]string {
-	files := query(line + "\nUPDATE claims AS c SET state = 2 WHERE c.shard = 1 AND NOT EXISTS (SELECT 1 FROM registry_notes AS h WHERE " + where + ")")
+	files := queryFile(line + "\nUPDATE claims AS c SET state = 2 WHERE c.shard = 1 AND NOT EXISTS (SELECT 1 FROM registry_notes AS h WHERE " + where + ")")
 	files["migrations/002_x.sql"] = "-- Why: it is a fixture.\nCREATE TABLE IF NOT EXISTS registry_notes (name TEXT NOT NULL PRIMARY KEY, doc TEXT)"
 	return files
 }
 
 const notesByKey = "-- indexes: registry_notes@registry_notes_pkey"
 
+// Each fixture is the rule's name, SQL that breaks it, and SQL that does not.
 var registryFixtures = []fixture{
 	{"registry-indexes", withNotes("", "h.name = c.id"), withNotes(notesByKey, "h.name = c.id")},
 	{"registry-indexes", withNotes("-- indexes: registry_notes@missing", "h.name = c.id"), withNotes(notesByKey, "c.id = h.name")},

@@ -1,8 +1,7 @@
 package dialect
 
-// A rule is about what CockroachDB's parser accepts and its server does not, or
-// takes for something else than PostgreSQL does. check returns what is wrong with
-// a statement. Every rule has a fixture in fixtures_*_test.go.
+// rule is a lint rule for SQL that CockroachDB's parser accepts, but that its server rejects or
+// interprets differently from PostgreSQL. check returns a statement's violations. Every rule has a fixture.
 type rule struct {
 	name  string
 	check func(s statement) []string
@@ -51,7 +50,7 @@ var rules = []rule{
 	{"registry-indexes", checkRegistryIndexes},
 }
 
-// finding is one fault of one file.
+// finding is one violation in one file.
 type finding struct{ file, rule, text string }
 
 func (f finding) String() string { return f.file + ": " + f.text + " [" + f.rule + "]" }

@@ -7,9 +7,9 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
 )
 
-// checkKind: only what both databases have and we use. So no SAVEPOINT (releases
-// of CockroachDB lost writes behind one), no TRUNCATE, no CREATE TYPE, and no
-// SET that outlives its transaction, which CockroachDB does not roll back.
+// checkKind allows only the statement kinds that both databases support and the project uses. That
+// excludes SAVEPOINT (some CockroachDB releases lost writes after one), TRUNCATE, CREATE TYPE, and a
+// session-wide SET, which CockroachDB does not roll back.
 func checkKind(s statement) []string {
 	switch n := s.ast.(type) {
 	case *tree.Select, *tree.Insert, *tree.Update, *tree.Delete:
@@ -29,8 +29,8 @@ func checkKind(s statement) []string {
 	return []string{s.ast.StatementTag() + " is not a kind of statement that is used here"}
 }
 
-// checkOneMutation: CockroachDB refuses a second change of a table when it plans,
-// and PostgreSQL does not. It allows several plain INSERTs; nothing here needs it.
+// checkOneMutation allows one change per table, because CockroachDB's planner rejects a second. It
+// does allow several plain INSERTs, but no statement here needs that.
 func checkOneMutation(s statement) []string {
 	var found []string
 	count := map[string]int{}
@@ -42,7 +42,7 @@ func checkOneMutation(s statement) []string {
 	return found
 }
 
-// checkMutationAtTop: the statement itself, or a WITH of it, not deeper.
+// checkMutationAtTop allows a change only as the statement itself or in its top-level WITH.
 func checkMutationAtTop(s statement) []string {
 	top := map[tree.Statement]bool{s.ast: true}
 	if with := withOf(s.ast); with != nil {
@@ -73,9 +73,9 @@ func withOf(ast tree.Statement) *tree.With {
 	return nil
 }
 
-// checkConflictTarget: the columns of exactly one unique index, written out.
-// Without them CockroachDB takes all unique indexes, which had wrong answers, and
-// PREPARE on PostgreSQL does not notice columns that are no index.
+// checkConflictTarget requires ON CONFLICT to list the columns of one unique index. Without them
+// CockroachDB uses all unique indexes, which has produced wrong results. PostgreSQL's PREPARE does not
+// detect columns that match no index.
 func checkConflictTarget(s statement) []string {
 	var found []string
 	for _, insert := range nodesOf[*tree.Insert](s.ast) {
@@ -91,18 +91,18 @@ func checkConflictTarget(s statement) []string {
 		case len(columns) == 0:
 			found = append(found, "ON CONFLICT without columns")
 		case conflict.ArbiterPredicate != nil:
-			found = append(found, "ON CONFLICT (...) WHERE: no partial index decides who was first")
+			found = append(found, "ON CONFLICT (...) WHERE: a partial index must not arbitrate conflicts")
 		case t == nil:
 			found = append(found, fmt.Sprintf("no file creates table %s", name))
 		case !t.isUnique(columns):
-			found = append(found, fmt.Sprintf("ON CONFLICT (%s) is no unique index of %s", strings.Join(columns, ", "), name))
+			found = append(found, fmt.Sprintf("ON CONFLICT (%s) is not a unique index of %s", strings.Join(columns, ", "), name))
 		}
 	}
 	return found
 }
 
-// checkWriteByKey: an UPDATE or DELETE gives the first column of the primary key,
-// so that it touches the ranges of its rows and no others. See keyed_test.go.
+// checkWriteByKey requires an UPDATE or DELETE to fix the first primary key column, so that it
+// touches only the ranges of its rows. See write_by_key_test.go.
 func checkWriteByKey(s statement) []string {
 	var found []string
 	for _, m := range mutationsOf(s.ast) {
@@ -113,10 +113,10 @@ func checkWriteByKey(s statement) []string {
 		switch {
 		case t == nil:
 			found = append(found, fmt.Sprintf("no file creates table %s", m.table))
-		case len(t.key) == 0: // primary-key says so
+		case len(t.key) == 0: // the rule primary-key reports it
 		case m.where == nil:
 			found = append(found, fmt.Sprintf("changes all rows of %s", m.table))
-		case !givesColumn(m.where.Expr, target{m.alias, t}, t.key[0]):
+		case !fixesColumn(m.where.Expr, target{m.alias, t}, t.key[0]):
 			found = append(found, fmt.Sprintf("the WHERE does not set %s.%s, the first column of the primary key, equal to anything",
 				m.alias, t.key[0]))
 		}
@@ -124,8 +124,8 @@ func checkWriteByKey(s statement) []string {
 	return found
 }
 
-// checkMutationOrder: PostgreSQL has no UPDATE or DELETE with ORDER BY or LIMIT.
-// That the rows of an INSERT are read in an order is meant: keys are locked in it.
+// checkMutationOrder forbids ORDER BY and LIMIT on UPDATE and DELETE, which PostgreSQL lacks. An
+// INSERT may order its rows, because that is the order in which it locks keys.
 func checkMutationOrder(s statement) []string {
 	var found []string
 	add := func(table tree.TableExpr, order tree.OrderBy, limit *tree.Limit) {

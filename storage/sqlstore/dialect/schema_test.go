@@ -6,14 +6,15 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
 )
 
-// schema is what the CREATE and ALTER statements of all files add up to.
+// schema is the result of all files' CREATE, ALTER and DROP statements. Lint rules look up keys,
+// indexes and nullability in it.
 type schema map[string]*table
 
 type table struct {
-	key     []string        // primary key
-	unique  [][]string      // other unique sets of columns, partial ones left out
-	null    map[string]bool // may the column be NULL; has every column
-	indexes map[string]*tree.CreateIndex
+	key      []string        // primary key
+	unique   [][]string      // other unique sets of columns, partial ones left out
+	nullable map[string]bool // has an entry for every column
+	indexes  map[string]*tree.CreateIndex
 }
 
 // schemaOf reads the files in the order of their names, which is the order in
@@ -53,7 +54,7 @@ func (s schema) apply(ast tree.Statement) {
 }
 
 func newTable(n *tree.CreateTable) *table {
-	t := &table{null: map[string]bool{}, indexes: map[string]*tree.CreateIndex{}}
+	t := &table{nullable: map[string]bool{}, indexes: map[string]*tree.CreateIndex{}}
 	for _, def := range n.Defs {
 		switch def := def.(type) {
 		case *tree.ColumnTableDef:
@@ -64,7 +65,7 @@ func newTable(n *tree.CreateTable) *table {
 	}
 	primary := &tree.CreateIndex{}
 	for _, column := range t.key {
-		t.null[column] = false
+		t.nullable[column] = false
 		primary.Columns = append(primary.Columns, tree.IndexElem{Column: tree.Name(column)})
 	}
 	t.indexes[n.Table.Table()+"_pkey"] = primary
@@ -73,7 +74,7 @@ func newTable(n *tree.CreateTable) *table {
 
 func (t *table) addColumn(def *tree.ColumnTableDef) {
 	name := string(def.Name)
-	t.null[name] = def.Nullable.Nullability != tree.NotNull
+	t.nullable[name] = def.Nullable.Nullability != tree.NotNull
 	switch {
 	case def.PrimaryKey.IsPrimaryKey:
 		t.key = []string{name}
@@ -96,11 +97,11 @@ func (t *table) alter(command tree.AlterTableCmd) {
 	case *tree.AlterTableAddColumn:
 		t.addColumn(n.ColumnDef)
 	case *tree.AlterTableDropColumn:
-		delete(t.null, string(n.Column))
+		delete(t.nullable, string(n.Column))
 	case *tree.AlterTableSetNotNull:
-		t.null[string(n.Column)] = false
+		t.nullable[string(n.Column)] = false
 	case *tree.AlterTableDropNotNull:
-		t.null[string(n.Column)] = true
+		t.nullable[string(n.Column)] = true
 	case *tree.AlterTableAddConstraint:
 		if unique, ok := n.ConstraintDef.(*tree.UniqueConstraintTableDef); ok {
 			t.addUnique(unique)
@@ -108,7 +109,7 @@ func (t *table) alter(command tree.AlterTableCmd) {
 	}
 }
 
-// isUnique says whether the columns are those of one unique index, in any order.
+// isUnique reports whether the columns are those of one unique index, in any order.
 func (t *table) isUnique(columns []string) bool {
 	same := func(index []string) bool {
 		return slices.Equal(slices.Sorted(slices.Values(index)), slices.Sorted(slices.Values(columns)))
@@ -117,7 +118,7 @@ func (t *table) isUnique(columns []string) bool {
 }
 
 func (t *table) has(column string) bool {
-	_, ok := t.null[column]
+	_, ok := t.nullable[column]
 	return ok
 }
 

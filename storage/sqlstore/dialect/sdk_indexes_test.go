@@ -18,9 +18,9 @@ func isPostgresIndexFile(f finding) bool {
 // CockroachDB 26.1 and later lock a new table's schema, so a migration tool's CREATE INDEX fails.
 func TestSDKTablesDeclareThePostgresIndexesOnCockroach(t *testing.T) {
 	t.Parallel()
-	for _, folder := range []string{inboxSQL + "postgres/migrations", outboxSQL + "schema"} {
+	for _, dir := range []string{inboxSQL + "postgres/migrations", outboxSQL + "schema"} {
 		cockroach, postgres := definitions{}, definitions{}
-		for _, f := range mustLoad(t, os.DirFS(folder)) {
+		for _, f := range mustLoad(t, os.DirFS(dir)) {
 			parsed, err := parse(f.text)
 			if err != nil {
 				t.Fatalf("%s: %v", f.path, err)
@@ -37,7 +37,7 @@ func TestSDKTablesDeclareThePostgresIndexesOnCockroach(t *testing.T) {
 			}
 		}
 		if len(postgres) == 0 || !maps.Equal(cockroach, postgres) {
-			t.Errorf("%s:\nCockroachDB has %v\nPostgreSQL has  %v", folder, cockroach, postgres)
+			t.Errorf("%s:\nCockroachDB has %v\nPostgreSQL has  %v", dir, cockroach, postgres)
 		}
 	}
 }

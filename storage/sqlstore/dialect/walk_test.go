@@ -7,14 +7,12 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
 )
 
-// typeUse is what walk visits for a type that the SQL names: in a cast, in a
-// column, in a list of columns.
+// typeUse is the node that walk visits for a type name, as in a cast or a column definition.
 type typeUse struct{ tree.ResolvableTypeReference }
 
-// walk visits all nodes below node, itself included, by reflection: the parser's
-// own walker sees expressions only, and a rule must not miss a clause that
-// nobody thought of. Structs are visited as pointers where that is possible.
-// Where visit returns false, walk does not go into the node.
+// walk visits node and all its descendants. It uses reflection, because the parser's walker sees only
+// expressions and a lint rule must not miss any clause. Structs are visited as pointers where
+// possible. If visit returns false, walk skips the node's children.
 func walk(node any, visit func(node any) bool) {
 	walkValue(reflect.ValueOf(node), visit)
 }
@@ -56,8 +54,8 @@ func walkValue(v reflect.Value, visit func(any) bool) {
 	}
 }
 
-// walkFields stays inside the syntax tree: what hangs on it from elsewhere
-// (types, the definitions of built-in functions) is not SQL that was written.
+// walkFields stays inside the syntax tree. Attached types and built-in function definitions are not
+// part of the SQL text.
 func walkFields(v reflect.Value, visit func(any) bool) {
 	t := v.Type()
 	if t == reflect.TypeFor[tree.ResolvableFunctionReference]() {
@@ -73,7 +71,7 @@ func walkFields(v reflect.Value, visit func(any) bool) {
 	}
 }
 
-// nodesOf returns all nodes of type T below node, in no promised order.
+// nodesOf returns all nodes of type T below node, in no particular order.
 func nodesOf[T any](node any) []T {
 	var found []T
 	walk(node, func(n any) bool {
@@ -85,7 +83,7 @@ func nodesOf[T any](node any) []T {
 	return found
 }
 
-// mutation is an INSERT, UPDATE or DELETE, wherever it stands.
+// mutation is an INSERT, UPDATE or DELETE at any depth.
 type mutation struct {
 	ast   tree.Statement
 	table string // without schema, and not its alias

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	dialTimeout   = 10 * time.Second
-	cancelTimeout = 10 * time.Second // bounds forwarding a PostgreSQL CancelRequest, including the dial
-	offersMax     = 2                // a client may request TLS and GSSAPI encryption once each
+	dialTimeout           = 10 * time.Second
+	cancelTimeout         = 10 * time.Second // bounds forwarding a PostgreSQL CancelRequest, including the dial
+	encryptionRequestsMax = 2                // a client may request TLS and GSSAPI encryption once each
 )
 
 func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
@@ -77,7 +77,7 @@ func dial(ctx context.Context, upstream string) (net.Conn, error) {
 
 // handshake handles the connection's startup. It returns false for a CancelRequest connection.
 func (s *session) handshake(ctx context.Context) (bool, error) {
-	for range offersMax + 1 {
+	for range encryptionRequestsMax + 1 {
 		code, body, err := readStartup(s.fromClient)
 		if err != nil {
 			return false, err

@@ -26,7 +26,7 @@ type deferredTrips struct {
 	duplicates []duplicate
 }
 
-// duplicate is a trip that is to be delivered once more.
+// duplicate is a trip that Redeliver will repeat.
 type duplicate struct {
 	startup *pgproto3.StartupMessage
 	needs   []*statement
@@ -126,7 +126,7 @@ func discardReply(fromServer *bufio.Reader, mayRefuse bool) error {
 	}
 }
 
-// late waits for the client to give up and executes the trip then.
+// late waits for the client to give up, and then executes the trip.
 func (s *session) late(t *trip) error {
 	for {
 		f, err := s.read()

@@ -78,7 +78,7 @@ type Fault struct {
 	// as on a real server: the connection closes without ReadyForQuery, and an open transaction
 	// rolls back.
 	Code string
-	// Message is the error's text; the default says that it was injected.
+	// Message is the error's text. The default states that the error was injected.
 	Message string
 }
 

@@ -65,8 +65,7 @@ func (r *reply) untilReady() []byte {
 	return slices.Concat(r.frames[:max(0, len(r.frames)-1)]...)
 }
 
-// untilMidRow is the reply up to the middle of the first DataRow, or of the
-// first message.
+// untilMidRow returns the reply up to the middle of its first DataRow, or else of its first message.
 func (r *reply) untilMidRow() []byte {
 	at := slices.IndexFunc(r.frames, func(f frame) bool { return f.kind() == toClientDataRow })
 	at = max(0, at)

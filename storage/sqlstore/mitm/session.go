@@ -12,8 +12,8 @@ import (
 )
 
 // session is one connection through the fault-injecting PostgreSQL proxy. It pairs a client
-// connection with a database connection. The serve goroutine reads from the client, and the pump
-// goroutine from the database.
+// connection with a database connection. The serve goroutine reads from the client, and the
+// relayFromServer goroutine from the database.
 type session struct {
 	proxy      *Proxy
 	number     int
@@ -40,7 +40,7 @@ type session struct {
 	mu struct {
 		sync.Mutex
 		reply *reply
-		ended error // why pump ended
+		ended error // why relayFromServer returned
 	}
 }
 
@@ -67,9 +67,9 @@ func closeQuietly(c net.Conn) { _ = c.Close() }
 // serve handles the client's round trips (trips) after the handshake, until either side
 // disconnects.
 func (s *session) serve() {
-	var pumping sync.WaitGroup
-	pumping.Go(s.pump)
-	defer pumping.Wait()
+	var relaying sync.WaitGroup
+	relaying.Go(s.relayFromServer)
+	defer relaying.Wait()
 	defer s.close()
 	for {
 		t, err := s.readTrip()
@@ -161,8 +161,8 @@ func (s *session) expectReply(stream, replay bool) (*reply, error) {
 	return s.mu.reply, nil
 }
 
-// pump dispatches the database's messages until the connection closes.
-func (s *session) pump() {
+// relayFromServer dispatches the database's messages until the connection closes.
+func (s *session) relayFromServer() {
 	defer s.close()
 	for {
 		f, err := readFrame(s.fromServer)

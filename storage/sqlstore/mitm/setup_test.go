@@ -35,7 +35,7 @@ type fixture struct {
 	proxy   *mitm.Proxy
 	table   string
 	direct  *pgx.Conn
-	pending atomic.Pointer[order]
+	pending atomic.Pointer[pendingFault]
 }
 
 // pendingFault is a fault for the first round trip whose SQL contains text.

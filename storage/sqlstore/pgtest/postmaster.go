@@ -209,7 +209,7 @@ func (s *Server) ping(ctx context.Context) error {
 	return errors.Join(err, conn.Close(ctx))
 }
 
-// freePort is a port that was free a moment ago.
+// freePort returns a port that was free a moment ago.
 func freePort(ctx context.Context) (int, error) {
 	var config net.ListenConfig
 	var err error

@@ -22,7 +22,7 @@ func (s *Server) NewStandby(ctx context.Context) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("new standby: %w", err)
 	}
-	if err := standby.follow(ctx, s, standby.startOnFreePort); err != nil {
+	if err := standby.startAsStandbyOf(ctx, s, standby.startOnFreePort); err != nil {
 		return nil, fmt.Errorf("new standby: %w", errors.Join(err, standby.Close()))
 	}
 	return standby, nil
@@ -34,7 +34,7 @@ func (s *Server) Rejoin(ctx context.Context, primary *Server) error {
 	if err := s.removeData(); err != nil {
 		return fmt.Errorf("rejoin: %w", err)
 	}
-	if err := s.follow(ctx, primary, func(context.Context) error { return s.Start() }); err != nil {
+	if err := s.startAsStandbyOf(ctx, primary, func(context.Context) error { return s.Start() }); err != nil {
 		return fmt.Errorf("rejoin: %w", err)
 	}
 	return nil
@@ -57,7 +57,7 @@ func (s *Server) removeData() error {
 	return err
 }
 
-func (s *Server) follow(ctx context.Context, primary *Server, start func(context.Context) error) error {
+func (s *Server) startAsStandbyOf(ctx context.Context, primary *Server, start func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, initWait)
 	defer cancel()
 	program := filepath.Join(filepath.Dir(s.programs.postgres), "pg_basebackup")
@@ -85,7 +85,7 @@ func (s *Server) CatchUp(ctx context.Context, primary *Server) error {
 }
 
 // StopReplication disconnects a standby from its primary. The standby keeps running, and
-// lacks every commit that begins after the call.
+// lacks every commit that starts after the call.
 func (s *Server) StopReplication(ctx context.Context) error {
 	if s.external != nil {
 		return fmt.Errorf("stop replication: %w", ErrAttached)

@@ -18,19 +18,19 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// betweens are what happens before a store's next deletion, by store.
-type betweens struct {
+// beforeDeleteHooks holds, for each store, a function to run before its next DELETE.
+type beforeDeleteHooks struct {
 	mu   sync.Mutex
 	next map[storage.Store]func()
 }
 
-func (b *betweens) set(s storage.Store, do func()) {
+func (b *beforeDeleteHooks) set(s storage.Store, do func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.next[s] = do
 }
 
-func (b *betweens) take(s storage.Store) func() {
+func (b *beforeDeleteHooks) take(s storage.Store) func() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	do := b.next[s]
@@ -38,12 +38,12 @@ func (b *betweens) take(s storage.Store) func() {
 	return do
 }
 
-// TestSweepBetween stops sweeps between the statement that finds and the one that
-// deletes. Only CockroachDB's sweep has two.
-func TestSweepBetween(t *testing.T) {
+// CockroachDB's sweep has one statement that finds expired records and another that deletes them.
+// The proxy lets the shared suite change records between the two.
+func TestSweepMatchesTheModelIfARecordChangesBeforeItsDelete(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
-	all := &betweens{next: map[storage.Store]func(){}}
+	hooks := &beforeDeleteHooks{next: map[storage.Store]func(){}}
 	proxied := func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 		t.Helper()
 		url := cleanSchema(t)
@@ -54,7 +54,7 @@ func TestSweepBetween(t *testing.T) {
 			deletes := func(sql string) bool { return strings.Contains(sql, "DELETE FROM claims@") }
 			if slices.ContainsFunc(trip.SQL, deletes) {
 				once.Do(func() { store = <-opened })
-				if do := all.take(store); do != nil {
+				if do := hooks.take(store); do != nil {
 					do()
 				}
 			}
@@ -64,5 +64,5 @@ func TestSweepBetween(t *testing.T) {
 		opened <- s
 		return s
 	}
-	storagetest.SweepBetween(t, proxied, all.set)
+	storagetest.SweepBetween(t, proxied, hooks.set)
 }

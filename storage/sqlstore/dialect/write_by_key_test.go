@@ -5,22 +5,23 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree/treecmp"
 )
 
-// target is the table that a statement changes, under its name in the statement.
+// This file analyzes WHERE clauses for the lint rule write-by-key.
+
+// target is the table that a statement changes, with its name in that statement.
 type target struct {
 	alias string
 	table *table
 }
 
-// givesColumn says whether a condition that must hold sets the column equal to
-// something that is not from the changed row itself: `c.shard = $1`, `c.shard =
-// i.shard` of another table, `shard = ANY (...)`, `(shard, ...) IN (...)`. What
-// stands under OR or NOT need not hold; a range has no end that we know.
-func givesColumn(where tree.Expr, t target, column string) bool {
+// fixesColumn reports whether a required condition equates the column with a value from outside the
+// changed row: `c.shard = $1`, `c.shard = i.shard`, `shard = ANY (...)` or `(shard, ...) IN (...)`.
+// Conditions under OR or NOT do not count, and neither do ranges.
+func fixesColumn(where tree.Expr, t target, column string) bool {
 	switch e := where.(type) {
 	case *tree.ParenExpr:
-		return givesColumn(e.Expr, t, column)
+		return fixesColumn(e.Expr, t, column)
 	case *tree.AndExpr:
-		return givesColumn(e.Left, t, column) || givesColumn(e.Right, t, column)
+		return fixesColumn(e.Left, t, column) || fixesColumn(e.Right, t, column)
 	case *tree.ComparisonExpr:
 		return equates(e, t, column)
 	}
@@ -30,7 +31,7 @@ func givesColumn(where tree.Expr, t target, column string) bool {
 func equates(e *tree.ComparisonExpr, t target, column string) bool {
 	switch e.Operator.Symbol {
 	case treecmp.EQ:
-		return pairs(e.Left, e.Right, t, column) || pairs(e.Right, e.Left, t, column)
+		return equalityFixes(e.Left, e.Right, t, column) || equalityFixes(e.Right, e.Left, t, column)
 	case treecmp.In:
 		return mentions(e.Left, t, column) && !t.reads(e.Right)
 	case treecmp.Any:
@@ -40,41 +41,41 @@ func equates(e *tree.ComparisonExpr, t target, column string) bool {
 	}
 }
 
-// pairs says whether left = right sets the column: as a whole, or in its place in
-// two rows `(shard, id) = ($1, $2)`.
-func pairs(left, right tree.Expr, t target, column string) bool {
-	left, right = strip(left), strip(right)
+// equalityFixes reports whether left = right fixes the column, directly or as an element of a row
+// comparison such as `(shard, id) = ($1, $2)`.
+func equalityFixes(left, right tree.Expr, t target, column string) bool {
+	left, right = stripParens(left), stripParens(right)
 	a, isRow := left.(*tree.Tuple)
 	if !isRow {
-		return t.is(left, column) && !t.reads(right)
+		return t.isColumn(left, column) && !t.reads(right)
 	}
 	b, ok := right.(*tree.Tuple)
 	if !ok {
 		return mentions(left, t, column) && !t.reads(right)
 	}
 	for i := range min(len(a.Exprs), len(b.Exprs)) {
-		if pairs(a.Exprs[i], b.Exprs[i], t, column) {
+		if equalityFixes(a.Exprs[i], b.Exprs[i], t, column) {
 			return true
 		}
 	}
 	return false
 }
 
-// mentions says whether e is the column, or a row with the column in it.
+// mentions reports whether e is the column, or a row that contains it.
 func mentions(e tree.Expr, t target, column string) bool {
-	e = strip(e)
+	e = stripParens(e)
 	if row, ok := e.(*tree.Tuple); ok {
 		for _, part := range row.Exprs {
-			if t.is(part, column) {
+			if t.isColumn(part, column) {
 				return true
 			}
 		}
 		return false
 	}
-	return t.is(e, column)
+	return t.isColumn(e, column)
 }
 
-func strip(e tree.Expr) tree.Expr {
+func stripParens(e tree.Expr) tree.Expr {
 	for {
 		inner, ok := e.(*tree.ParenExpr)
 		if !ok {
@@ -84,11 +85,10 @@ func strip(e tree.Expr) tree.Expr {
 	}
 }
 
-// is says whether e is that column of the target. A name without a table is the
-// target's when it has such a column: if another table has one too, the servers
-// refuse the statement.
-func (t target) is(e tree.Expr, column string) bool {
-	name, ok := strip(e).(*tree.UnresolvedName)
+// isColumn reports whether e is that column of the target. An unqualified name is the target's if it
+// has such a column, because the databases reject an ambiguous name.
+func (t target) isColumn(e tree.Expr, column string) bool {
+	name, ok := stripParens(e).(*tree.UnresolvedName)
 	return ok && !name.Star && name.Parts[0] == column && t.owns(name)
 }
 
@@ -99,9 +99,9 @@ func (t target) owns(name *tree.UnresolvedName) bool {
 	return name.Parts[1] == t.alias
 }
 
-// reads says whether e depends on a column of the target: `c.shard = c.shard`
-// holds for every row. In a subquery with tables of its own, names without a
-// table are theirs, and so is everything when one of them has the target's name.
+// reads reports whether e depends on a column of the target, as in `c.shard = c.shard`, which holds
+// for every row. In a subquery with its own tables, unqualified names belong to those tables. So do
+// all names if one of them shadows the target's alias.
 func (t target) reads(e tree.Expr) bool { return t.readsIn(e, false) }
 
 func (t target) readsIn(node any, inner bool) bool {
