@@ -323,7 +323,7 @@ func tallyUnfinished(ctx context.Context, s storage.Store, _ claim.Record) ([]cl
 func purgeAll(ctx context.Context, s storage.Store, _ claim.Record) ([]claim.Record, error) {
 	purged, err := s.Purge(ctx, storage.TenantStep{Tenant: matrixKeys[0].Tenant, Limit: storage.TenantStepMax})
 	if err == nil && (purged.Cursor != nil || purged.Deleted > 1) {
-		err = fmt.Errorf("Purge = %+v, want one record purged in one step", purged)
+		err = fmt.Errorf("purge returned %+v, want one record purged in one step", purged)
 	}
 	return nil, err
 }

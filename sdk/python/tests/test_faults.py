@@ -293,7 +293,7 @@ def test_runs_while_the_server_failed_open_are_reconciled(new_database, tmp_path
 
     with new_database() as url, TCPProxy(urlsplit(url).hostname, urlsplit(url).port) as database_proxy:
         subprocess.run([setting("WARIFU_BINARY"), "migrate", "up", "--store", url], env=ENV, timeout=TIMEOUT, check=True)
-        store = url.replace(f":{urlsplit(url).port}/", f":{cable.port}/")
+        store = url.replace(f":{urlsplit(url).port}/", f":{database_proxy.port}/")
         server = Server(tmp_path, "--store", store, "--journal", tmp_path / "journal")
         with server, warifu.Client(server.url, api_key=server.key, timeout=30) as client:
             consumer = server.consumer("--on-unavailable", "FAIL_OPEN")
