@@ -77,7 +77,8 @@ func BenchmarkSealingOverhead(b *testing.B) {
 	}
 }
 
-// Measures one-shot claims and reads of their duplicates, 50 per call, on an in-memory store.
+// Measures one-shot claims (claim and completion in one call) and reads of their duplicates, 50
+// per call, on an in-memory store.
 func BenchmarkPebbleWithAndWithoutSealing(b *testing.B) {
 	const batch = 50
 	for _, size := range []int{100, 4 << 10, 256 << 10} {

@@ -91,6 +91,7 @@ func overModel(m plaintextMode) storagetest.Opener {
 	}
 }
 
+// The encrypting store passes the shared storage suite on top of Pebble and of the in-memory model.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, open := range map[string]storagetest.Opener{
@@ -106,7 +107,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// The backend "on, off" toggles encryption at every restart.
+// Random operations must give the same results as on the in-memory model. The backend "on, off"
+// toggles encryption at every restart.
 func TestRandomHistoriesMatchWithSealingOnOrOff(t *testing.T) {
 	t.Parallel()
 	storagetest.Histories(t, map[string]storagetest.Backend{
@@ -133,6 +135,6 @@ func TestTallyCountsEncryptedBytes(t *testing.T) {
 	tally, err := b.Tally(t.Context(), storage.TenantStep{Tenant: 1, Limit: 10})
 	raw := b.get(b.rawStore, key(1, "own", "e")).Record
 	if want := codec.RecordBytes(&raw, int64(len(raw.Completion.Body))); err != nil || tally.Counts["own"].Bytes != want || len(raw.Completion.Body) != 100+Overhead {
-		t.Errorf("Tally = %v, %+v, want %d bytes, including the envelope", err, tally.Counts, want)
+		t.Errorf("Tally = %v, %+v, stored body of %d bytes; want %d bytes, with a body of 100 plus the envelope's overhead", err, tally.Counts, len(raw.Completion.Body), want)
 	}
 }

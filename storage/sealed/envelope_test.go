@@ -14,6 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// To seal is to encrypt and authenticate. The envelope is the stored form: header, nonce and ciphertext.
+//
 // goldens pin the on-disk format. Never regenerate them. "By attempt" and "by fence" name the value
 // to which the ciphertext is bound. The sealed digest is stored as part of the content type.
 var goldens = map[string]struct{ plain, sealedDigest, body string }{
@@ -132,6 +134,8 @@ func TestEverySealUsesANewNonce(t *testing.T) {
 	}
 }
 
+// Arbitrary input must fail with ErrDamaged or open as what was really sealed. Escaping a content
+// type must be reversible, and must never make it look sealed.
 func FuzzEnvelope(f *testing.F) {
 	// Fixed values, because every fuzzing process must use the same ones.
 	dk, k, g := NewDataKey(0x01020304, [32]byte{0: 1, 31: 2}), key(7, "inventory", "order-1"), goldens["compressed"]

@@ -7,6 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// load returns the registry's changes after a revision, or a full snapshot for 0. The registry
+// stores the data keys of tenants and consumers, and each server's ring caches them.
 func (b *fixture) load(since registry.Revision) registry.Changes {
 	b.t.Helper()
 	c, err := b.reg.Load(b.t.Context(), since)
@@ -20,7 +22,7 @@ func (b *fixture) load(since registry.Revision) registry.Changes {
 // ring's own latest read of the registry.
 func TestStaleUpdateDoesNotOverwriteNewerKeys(t *testing.T) {
 	t.Parallel()
-	for name, full := range map[string]bool{"all": true, "changes": false} {
+	for name, full := range map[string]bool{"full snapshot": true, "incremental snapshot": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newFixture(t)
@@ -36,6 +38,7 @@ func TestStaleUpdateDoesNotOverwriteNewerKeys(t *testing.T) {
 			if _, own, ok := b.ring.cache.Load().keysForWrite(1, "own"); !ok || len(own) != 1 {
 				t.Errorf("the consumer's keys = %+v, want the first key to remain", own)
 			}
+			// Shredding destroys the consumer's key, and so its results.
 			if err := b.ring.Shred(t.Context(), 1, "own", 0, auditReason()); err != nil {
 				t.Fatal(err)
 			}
@@ -44,6 +47,7 @@ func TestStaleUpdateDoesNotOverwriteNewerKeys(t *testing.T) {
 			if len(b.ring.mu.secrets) != 0 {
 				t.Error("a shredded key is in memory again")
 			}
+			// The undeclared consumer "x" uses the tenant's key, which is newer than the stale snapshot.
 			later := key(1, "x", "later")
 			b.claimAndComplete(b.Store, later, c)
 			applyStale(afterFirstKey)
@@ -79,7 +83,7 @@ func TestStaleUpdateDoesNotUndoConsumerChanges(t *testing.T) {
 	// A current full snapshot has no tombstones, so the cache drops its own.
 	b.ring.Update(b.load(0))
 	if n := b.ring.cache.Load().consumers.Len(); n != 2+1-1 {
-		t.Errorf("%d consumers are cached, want 2 (one added, one deleted)", n)
+		t.Errorf("%d consumers are cached, want 2 (the fixture's two, plus one added, minus one deleted)", n)
 	}
 }
 
@@ -113,7 +117,7 @@ func TestRegistryRestoreDropsCachedKeys(t *testing.T) {
 			replaceable.Registry = newFixture(t).reg // as it was before any key
 			restored := b.load(now.Revision)
 			if !restored.Full || restored.Revision >= now.Revision {
-				t.Fatalf("%+v did not go back from %d", restored, now.Revision)
+				t.Fatalf("restored snapshot = %+v, want a full one with a revision below %d", restored, now.Revision)
 			}
 			detectRestore(b, restored)
 			table := b.ring.cache.Load()
@@ -145,6 +149,7 @@ func TestDeletedTenantsCompletionsAreStoredWithoutBodies(t *testing.T) {
 	if _, _, ok := b.ring.cache.Load().keysForWrite(2, "x"); ok {
 		t.Error("the cache still has a key owner for the deleted tenant")
 	}
+	// The claim carries its result, so one call claims and completes the event.
 	oneShot := request(key(2, "x", "e"), 1)
 	oneShot.Record = successWithBody("a result")
 	rec := b.onlyRecord(b.InsertOrGet(t.Context(), []claim.Request{oneShot}))

@@ -49,6 +49,9 @@ func (b *fixture) auditLog() []registry.AuditEntry {
 	return page.Entries
 }
 
+// A ring is a server's cache of the data keys that encrypt results. The registry stores them
+// wrapped (encrypted) by a key-encryption key (KEK).
+//
 // The declared consumer "own" gets its own key. The undeclared "x" and "y" share their tenant's.
 // The audit log records each key's creation, but not the wrapped key.
 func TestDataKeysAreCreatedOnFirstUse(t *testing.T) {
@@ -77,6 +80,7 @@ func TestDataKeysAreCreatedOnFirstUse(t *testing.T) {
 			}
 		}
 	}
+	// Adding a key must preserve the rest of the consumer's row, such as the fixture's note.
 	if c, err := b.reg.Load(t.Context(), 0); err != nil || c.Consumers[0].Note != "keep" {
 		t.Errorf("consumers = %v, %+v; want the note to be preserved", err, c.Consumers)
 	}
@@ -119,6 +123,8 @@ func TestConcurrentServersCreateOneDataKey(t *testing.T) {
 	b.wantResult(b.storeWithKeys(late), key(1, "x", "e"), c)
 }
 
+// Four workers write and read back results while another server creates new data keys (Rotate) and
+// moves all data keys between two KEKs (Rewrap).
 func TestRotateAndRewrapDoNotDisturbAnotherServer(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
@@ -174,6 +180,7 @@ func TestRotateAndRewrapDoNotDisturbAnotherServer(t *testing.T) {
 	}
 }
 
+// A retry with the same change ID creates no second key. An empty consumer name means the tenant's key.
 func TestRotateIsIdempotentAndLimited(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
@@ -212,12 +219,13 @@ func TestRewrapMovesEveryDataKeyToTheNewKEK(t *testing.T) {
 	}
 	second := newFakeKMS("kms-2")
 	admin := b.newRing(second, b.kms)
-	b.kms.setFailure(errKMS, false)
+	b.kms.setFailure(errKMS, false) // fails at once, without hanging
 	if done, err := admin.Rewrap(t.Context(), "kms-2", auditReason()); err == nil || done.Keys != 0 {
 		t.Fatalf("Rewrap while the old KEK fails = %v, %+v; want an error and no keys", err, done)
 	}
 	b.kms.setFailure(nil, false)
 	b.clock.Advance(time.Minute)
+	// The consumer's row has 2 keys after the rotation, and the tenant's row has 1.
 	if done, err := admin.Rewrap(t.Context(), "kms-2", auditReason()); err != nil || done != (Rewrapped{Rows: 2, Keys: 3}) {
 		t.Fatalf("Rewrap = %v, %+v; want 3 keys in 2 rows", err, done)
 	}
@@ -268,7 +276,7 @@ func TestKMSFailureMakesResultsUnreadableUntilItRecovers(t *testing.T) {
 	if got := b.kms.calls.Load(); got != before {
 		t.Errorf("%d more KMS calls during the backoff, want none", got-before)
 	}
-	b.wantResult(b.Store, key(1, "own", "done"), c)                                              // unwrapped before
+	b.wantResult(b.Store, key(1, "own", "done"), c)                                              // this server still has the unwrapped key
 	b.onlyRecord(cold.InsertOrGet(t.Context(), []claim.Request{request(key(1, "x", "new"), 1)})) // grants need no key
 	b.kms.setFailure(nil, false)
 	b.clock.Advance(b.ring.cfg.RetryAfter)
@@ -286,7 +294,7 @@ func TestHungKMSCostsOneTimeoutPerKEK(t *testing.T) {
 			b.claimAndComplete(b.Store, k, c)
 		}
 		cold := b.storeWithKeys(b.newRing(b.kms))
-		b.kms.setFailure(nil, true)
+		b.kms.setFailure(nil, true) // the KMS hangs
 		start := time.Now()
 		found, err := cold.Get(t.Context(), keys)
 		if took := time.Since(start); err != nil || took != time.Second {
@@ -304,7 +312,7 @@ func TestHungKMSCostsOneTimeoutPerKEK(t *testing.T) {
 		if took := time.Since(start); err != nil || f[0].Err != nil || f[0].Record.Completion.Omitted != claim.Unreadable || took != 0 {
 			t.Errorf("write during the backoff = %v, %+v after %v; want an unreadable result at once", err, f, took)
 		}
-		b.clock.Advance(time.Minute)
+		b.clock.Advance(time.Minute) // ends the backoff
 		start = time.Now()
 		b.kms.calls.Store(0)
 		var wg sync.WaitGroup
@@ -333,7 +341,8 @@ func TestHungKMSCostsOneTimeoutForSeveralNewKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
-		b.kms.setFailure(nil, true)
+		b.kms.setFailure(nil, true) // the KMS hangs
+		// Each request claims and completes an event in one call, and needs a different new data key.
 		oneShots := make([]claim.Request, 0, 4)
 		for tenant := range claim.TenantID(2) {
 			for _, consumer := range []string{"own", "x"} {
@@ -361,6 +370,7 @@ func TestHungKMSCostsOneTimeoutForSeveralNewKeys(t *testing.T) {
 	})
 }
 
+// During the outage the result is reported as unreadable, not as shredded (destroyed with its key).
 func TestRegistryOutageIsNotMistakenForShredding(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)

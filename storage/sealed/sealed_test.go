@@ -70,6 +70,8 @@ func (e tamperedStore) change(rec *claim.Record) {
 	}
 }
 
+// Sealing (authenticated encryption) stores the body in an envelope, and the encrypted digest inside
+// the content type. Each edit simulates tampering with the stored record.
 func TestMovedOrAlteredResultIsUnreadableButStaysCompleted(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
@@ -108,12 +110,14 @@ func TestMovedOrAlteredResultIsUnreadableButStaysCompleted(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			b.wantUnreadable(s, here)
+			// wantUnreadable reads the result three times: by Get, by List and by another attempt's claim.
 			if n := s.SealStats(); n.Damaged != 3 || n.Opened+n.Unavailable != 0 {
 				t.Errorf("stats = %+v, want 3 damaged reads and no others", n)
 			}
 		})
 	}
-	// Another tenant's keys are never tried, so a result copied from there looks shredded.
+	// Another tenant's keys are never tried, so a result copied from there looks shredded, as if its
+	// key had been destroyed.
 	elsewhere, err := New(Config{Store: tamperedStore{b.rawStore, replaceCompletion(sealedFor(key(2, "own", "here")))}, Keys: b.ring})
 	if err != nil {
 		t.Fatal(err)
@@ -157,7 +161,8 @@ func TestChangingAnyStoredByteIsDetected(t *testing.T) {
 			ct[i] ^= 0x02
 			r.Completion.ContentType = string(ct)
 		})
-		// A change in the key ID refers to a key that does not exist, which looks like shredding.
+		// The first 8 base64 characters include the key ID. A change there refers to a key that does not
+		// exist, which looks like shredding.
 		shredded := f.Err == nil && f.Record.Completion.Omitted == claim.Shredded && i < len(sealedPrefix)+8
 		got := f.Record.Completion
 		if !shredded && (f.Err != nil || got.Omitted != claim.Unreadable || got.Body != nil || got.Sum == c.Sum) {
@@ -167,7 +172,7 @@ func TestChangingAnyStoredByteIsDetected(t *testing.T) {
 }
 
 // The ciphertext is bound to the attempt ID, except that an operator's resolution binds it to the
-// fencing token.
+// fencing token. Setting Request.Record makes a claim also complete the event ("one shot").
 func TestEveryWritePathSealsTheResult(t *testing.T) {
 	t.Parallel()
 	for name, do := range map[string]func(b *fixture, k claim.Key, c *claim.Completion) claim.Record{
@@ -194,7 +199,7 @@ func TestEveryWritePathSealsTheResult(t *testing.T) {
 		},
 		"resolved": func(b *fixture, k claim.Key, c *claim.Completion) claim.Record {
 			r := request(k, 1)
-			r.Policy.Hold = true
+			r.Policy.Hold = true // an expired lease then awaits an operator's resolution
 			rec := b.onlyRecord(b.InsertOrGet(b.t.Context(), []claim.Request{r}))
 			b.clock.Advance(r.Lease)
 			swap := claim.NewSwap(claim.ResolveComplete, &rec, nil)
@@ -213,7 +218,7 @@ func TestEveryWritePathSealsTheResult(t *testing.T) {
 			b.wantResult(b.Store, k, c)
 			raw := b.get(b.rawStore, k).Record.Completion
 			if e, err := parseEnvelope(raw.Body); err != nil || e.flags&flagByFence != 0 != (name == "resolved") || raw.Sum == c.Sum {
-				t.Fatalf("stored envelope = %v, %+v; want the right binding and no plaintext digest", err, e)
+				t.Fatalf("stored envelope = %v, %+v; want it bound to the fence only if resolved, and no plaintext digest", err, e)
 			}
 			if c.ContentType != "text/plain" || string(c.Body) != "a result" {
 				t.Fatalf("the caller's completion was changed: %+v", c)

@@ -66,6 +66,7 @@ func newFakeKMS(id string) *fakeKMS {
 
 var errKMS = errors.New("the service says no")
 
+// setFailure makes every later call return err, or hang until it is canceled if stall is set.
 func (k *fakeKMS) setFailure(err error, stall bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -134,7 +135,7 @@ func (b *fixture) apply(c registry.Change) {
 	}
 }
 
-// newRing returns the key ring of another server that shares the registry.
+// newRing returns the key ring (the cache of data keys) of another server that shares the registry.
 func (b *fixture) newRing(keks ...KEK) *Ring {
 	b.t.Helper()
 	r, err := NewRing(RingConfig{
@@ -177,6 +178,7 @@ func attempt(n int) (a claim.AttemptID) {
 	return a
 }
 
+// request returns a claim of k by attempt number n.
 func request(k claim.Key, n int) claim.Request {
 	return claim.Request{
 		Key: k, Attempt: attempt(n), InsertBefore: claim.Never, Lease: time.Minute,
@@ -232,7 +234,8 @@ func (b *fixture) wantResult(s storage.Store, k claim.Key, c *claim.Completion) 
 	}
 }
 
-// wantShredded checks that a read returns c without its body, and that another attempt is a duplicate.
+// wantShredded checks that a read returns c without its body, marked as shredded (its key was
+// destroyed), and that another attempt is a duplicate.
 func (b *fixture) wantShredded(s *Store, k claim.Key, c *claim.Completion) {
 	b.t.Helper()
 	f := b.get(s, k)
@@ -279,7 +282,7 @@ func (b *fixture) wantUnreadable(s *Store, k claim.Key) *claim.Completion {
 }
 
 // wantResendAccepted checks that the attempt that completed rec can resend c, as a completion and
-// as a one-shot claim, and that another attempt cannot.
+// as a one-shot claim (claim and completion in one call), and that another attempt cannot.
 func (b *fixture) wantResendAccepted(s *Store, rec *claim.Record, c *claim.Completion) {
 	b.t.Helper()
 	again := completeTransition(rec, c)

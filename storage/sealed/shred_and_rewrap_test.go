@@ -11,7 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Shredding destroys a data key, so that the results encrypted with it can never be read again.
+// Shredding destroys a data key, so that the results encrypted with it can never be read again. The
+// consumer "own" is declared and has its own key. Undeclared consumers, such as "x", use their
+// tenant's. Shred takes a tenant, a consumer ("" for all) and an expected row version (0 for any).
 func TestShredDestroysOneConsumersResultsOnEveryServer(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
@@ -46,11 +48,12 @@ func TestShredDestroysOneConsumersResultsOnEveryServer(t *testing.T) {
 	if err != nil || page.Records[0].Completion.Omitted != claim.Shredded || page.Records[0].Completion.ContentType != c.ContentType {
 		t.Errorf("List = %v, %+v; want a shredded result with its content type", err, page.Records[0].Completion)
 	}
+	// A new result gets a new key. With the first 3 results, that makes 4 sealed (encrypted) ones.
 	later := key(1, "own", "later")
 	b.claimAndComplete(b.Store, later, c)
 	b.wantResult(b.Store, later, c)
 	if s := b.SealStats(); s.Sealed != 4 || s.Shredded == 0 || s.Damaged+s.Unavailable != 0 || s.StoredBytes != s.PlainBytes+4*Overhead {
-		t.Errorf("stats = %+v, want 4 sealed results, some shredded reads and no failures", s)
+		t.Errorf("stats = %+v, want 4 sealed results with one envelope's overhead each, some shredded reads and no failures", s)
 	}
 }
 
@@ -73,6 +76,7 @@ func TestResendIsStillAcceptedAfterShredding(t *testing.T) {
 	if reply, _ := otherAttempt.Explain(&found, claim.FromTime(b.clock.Now())); reply.Status != claim.Stale {
 		t.Errorf("completion by another attempt = %+v, want Stale", reply)
 	}
+	// The same attempt also resends its result as a one-shot claim, which claims and completes in one call.
 	oneShot := request(k, 1)
 	oneShot.Record = c
 	found = b.onlyRecord(b.InsertOrGet(t.Context(), []claim.Request{oneShot}))

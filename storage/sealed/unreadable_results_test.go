@@ -61,6 +61,7 @@ func TestEventStaysCompletedWhenItsResultIsUnreadable(t *testing.T) {
 			if got := b.wantUnreadable(s, k); got.Outcome != c.Outcome || got.ContentType != c.ContentType || len(got.Metadata) != 1 || got.Metadata[0] != c.Metadata[0] {
 				t.Errorf("completion = %+v, want the original outcome, content type and metadata", got)
 			}
+			// wantUnreadable read the result three times: by Get, by List and by another attempt's claim.
 			if n := s.SealStats(); n.Unavailable+n.Damaged != 3 || (n.Damaged == 3) != (name == "damaged") || n.Shredded+n.Opened+n.Unkept != 0 {
 				t.Errorf("stats = %+v, want 3 failed reads, counted as damaged only for corruption", n)
 			}
@@ -79,7 +80,7 @@ func wantExpiryAndForgetToWork(b *fixture, s *Store, k claim.Key) {
 	rec := b.onlyRecord(s.InsertOrGet(b.t.Context(), []claim.Request{next}))
 	step := claim.Decide(&rec, &next, claim.FromTime(b.clock.Now()))
 	if step.Swap.Kind != claim.BeginAnew {
-		b.t.Fatalf("decision for an expired record = %+v, want BeginAnew", step)
+		b.t.Fatalf("decision for an expired record = %+v, want a new record generation (BeginAnew)", step)
 	}
 	f, err := s.Replace(b.t.Context(), []claim.Swap{step.Swap})
 	if fresh := b.onlyRecord(f, err); !f[0].Applied || fresh.AttemptID != next.Attempt {
@@ -119,7 +120,8 @@ func TestCorruptBodyKeepsItsDigestForConflictChecks(t *testing.T) {
 	}
 }
 
-// The reason matters to the caller: after BatchBudget, it requests the result again.
+// The reason matters to the caller: if the response was merely full (BatchBudget), it requests the
+// result again.
 func TestDriversOmissionReasonIsNotReplacedByUnreadable(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
@@ -136,7 +138,8 @@ func TestDriversOmissionReasonIsNotReplacedByUnreadable(t *testing.T) {
 	}
 }
 
-// completionPaths are the store calls with which an attempt can record its result.
+// completionPaths are the store calls with which an attempt can record its result. Setting
+// Request.Record makes a claim also complete the event ("one shot").
 var completionPaths = map[string]func(b *fixture, k claim.Key, c *claim.Completion) ([]storage.Found, error){
 	"one shot": func(b *fixture, k claim.Key, c *claim.Completion) ([]storage.Found, error) {
 		r := request(k, 1)
@@ -173,7 +176,7 @@ var completionPaths = map[string]func(b *fixture, k claim.Key, c *claim.Completi
 func TestCompletionWithoutAKeyIsStoredWithoutItsBody(t *testing.T) {
 	t.Parallel()
 	for name, do := range completionPaths {
-		for kind, contentType := range map[string]string{"": "text/plain", ", odd type": sealedPrefix + "x"} {
+		for kind, contentType := range map[string]string{"": "text/plain", ", content type that looks encrypted": sealedPrefix + "x"} {
 			t.Run(name+kind, func(t *testing.T) {
 				t.Parallel()
 				b := newFixture(t)
@@ -202,7 +205,7 @@ func TestCompletionWithoutAKeyIsStoredWithoutItsBody(t *testing.T) {
 					b.clock.Advance(b.ring.cfg.RetryAfter)
 				}
 				if n := b.SealStats(); n.Unkept != 1 || n.Damaged+n.Shredded+n.Unavailable != 0 {
-					t.Errorf("stats = %+v, want 1 unkept result and no other failures", n)
+					t.Errorf("stats = %+v, want 1 result stored without its body (Unkept) and no other failures", n)
 				}
 				b.claimAndComplete(b.Store, key(1, "own", "later"), c)
 			})
@@ -216,6 +219,7 @@ func TestResolveWithoutAKeyFailsOnlyItsOwnItem(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
 	c := successWithBody("a result")
+	// resolve lets a lease expire under a policy that forbids takeovers, and returns the resolution.
 	resolve := func(event string) claim.Swap {
 		r := request(key(1, "own", event), 1)
 		r.Policy.Hold = true
@@ -233,6 +237,7 @@ func TestResolveWithoutAKeyFailsOnlyItsOwnItem(t *testing.T) {
 	none := claim.Completion{Outcome: claim.Rejected}.Summed()
 	empty.Result = &none
 	b.kms.setFailure(errKMS, false)
+	// The batch has a resolution with a body, a worker's completion, and a resolution without a body.
 	found, err := b.Replace(t.Context(), []claim.Swap{resolution, claim.NewSwap(claim.RecordOwn, &rec, &oneShot), empty})
 	if err != nil || !errors.Is(found[0].Err, storage.ErrUnavailable) || found[0].Record.State != claim.Absent {
 		t.Fatalf("Replace = %v, %+v; want ErrUnavailable for the first item only", err, found)
@@ -244,7 +249,7 @@ func TestResolveWithoutAKeyFailsOnlyItsOwnItem(t *testing.T) {
 		t.Errorf("record of the failed resolution = %+v, want still in progress", raw)
 	}
 	if n := b.SealStats(); n.Unavailable != 1 || n.Unkept != 1 {
-		t.Errorf("stats = %+v, want 1 unavailable and 1 unkept", n)
+		t.Errorf("stats = %+v, want 1 rejected write (Unavailable) and 1 result stored without its body (Unkept)", n)
 	}
 	if _, err := b.Replace(t.Context(), []claim.Swap{resolution, resolution}); !errors.Is(err, storage.ErrRepeatedKey) {
 		t.Errorf("the failing item twice in a batch: err = %v, want ErrRepeatedKey", err)
@@ -289,6 +294,7 @@ func TestFailureLogsAreRateLimitedAndHideUserData(t *testing.T) {
 	broken := b.storeWithKeys(b.ring)
 	broken.Store = tamperedStore{b.rawStore, func(r *claim.Record) { r.Completion.Body[Overhead] ^= 1 }}
 	broken.omissions.logger, broken.omissions.clock = s.omissions.logger, s.omissions.clock
+	// Each round has 10 failures of each cause: unavailable key, corrupt body, and body not stored.
 	for round := range 2 {
 		for i := range 10 {
 			b.get(s, key(1, "own", fmt.Sprint("done-", i)))
@@ -307,6 +313,7 @@ func TestFailureLogsAreRateLimitedAndHideUserData(t *testing.T) {
 			t.Errorf("%q is logged %d times, want twice at its level:\n%s", message, n, text)
 		}
 	}
+	// The first of each 10 is logged and 9 are suppressed. The extra read makes that 10 for one cause.
 	if !strings.Contains(text, "others_before=9") || !strings.Contains(text, "others_before=10") || strings.Contains(text, "canary") || strings.Contains(text, "done-") {
 		t.Errorf("want suppressed counts of 9 and 10, and no results or event IDs, in the log:\n%s", text)
 	}

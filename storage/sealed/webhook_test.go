@@ -14,6 +14,7 @@ func plainWebhook() *registry.Webhook {
 	return &registry.Webhook{ID: registry.NewID(), Version: 3, URL: "https://example.com/token", Secret: "whsec_new", Previous: "whsec_old", PreviousUntil: 9}
 }
 
+// sealedWebhook returns w with its URL and secrets encrypted under a key-encryption key (KEK).
 func (b *fixture) sealedWebhook(tenant claim.TenantID, w *registry.Webhook) *registry.Webhook {
 	b.t.Helper()
 	sealed, err := b.ring.SealWebhook(b.t.Context(), tenant, w)
@@ -66,6 +67,7 @@ func TestWebhookThatAnEarlierReleaseRotatedIsSealedAgain(t *testing.T) {
 	}
 }
 
+// Rewrap encrypts under another KEK. A second call finds nothing to do.
 func TestRewrapMovesOnlyEncryptedWebhooks(t *testing.T) {
 	t.Parallel()
 	b, plain, newKEK := newFixture(t), plainWebhook(), newFakeKMS("kms-2")

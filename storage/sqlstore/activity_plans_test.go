@@ -25,7 +25,8 @@ func (s *sqlSession) pagesRead(call string) int {
 }
 
 // Connections keep the plans that they prepared for empty tables. Those plans must still use
-// indexes after the tables have grown. The map calls has each statement's arguments.
+// indexes after the tables have grown. The map calls has each statement's arguments. The test's
+// session copies the store's planner settings.
 func TestActivityAndConsumersReadFewPages(t *testing.T) {
 	t.Parallel()
 	const rows, pagesMax = 40_000, 100 // a scan of either table or its index reads several hundred

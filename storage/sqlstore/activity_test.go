@@ -16,6 +16,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// Activity is a per-tenant key-value table for traffic counts and repeated deliveries. A batch applies only if
+// its guard row still has the value Batch.Was.
 func TestActivityConformance(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
@@ -57,6 +59,7 @@ func inActivitySuite(statement string) bool {
 }
 
 // runActivityStatements sends every activity and erasure statement, and checks the results.
+// want(text)(call) requires that the call succeeds and that its result prints as text.
 func runActivityStatements(t *testing.T, store *sqlstore.Store, clock *storagetest.Clock) {
 	t.Helper()
 	ctx, s := t.Context(), store.Activity()
@@ -79,10 +82,12 @@ func runActivityStatements(t *testing.T, store *sqlstore.Store, clock *storagete
 	want("[[] [8] [2]]")(s.Get(ctx, 1, []string{"a", "b", "g"}))
 	want("[{b [8]} {g [2]}]")(s.Range(ctx, activity.Range{Tenant: 1, From: "a", To: "z", Limit: 9}))
 	want("[{g [2]} {b [8]}]")(s.Range(ctx, activity.Range{Tenant: 1, From: "a", To: "z", Limit: 9, Reverse: true}))
-	want("2")(s.Purge(ctx, 1))
+	want("2")(s.Purge(ctx, 1)) // deletes the rows b and g
 	want("0")(s.Purge(ctx, 1))
 	want("[]")(store.Consumers(ctx, storage.ConsumerQuery{Tenant: 1, Limit: 1}))
 
+	// EraseRecord reports the erasure of a forgotten record as pending (true) until the grace period
+	// has passed. It then deletes the record, which leaves the tenant without consumers.
 	key := claim.Key{Tenant: 1, Consumer: "c", EventID: "erased"}
 	found, err := store.InsertOrGet(ctx, []claim.Request{{
 		Key: key, Attempt: claim.AttemptID{1}, InsertBefore: claim.Never, Lease: time.Second, Policy: claim.DefaultPolicy(), Record: smallResult(),

@@ -175,7 +175,7 @@ func TestResendIsUnknownIfAnotherClientChangedTheRecord(t *testing.T) {
 				if f == mitm.DropBefore && interfere {
 					continue // the grant is still live, so it cannot be taken over
 				}
-				t.Run(fmt.Sprintf("%s, %s, others %v", name, mitm.Fault{Kind: f}, interfere), func(t *testing.T) {
+				t.Run(fmt.Sprintf("%s, %s, interference %v", name, mitm.Fault{Kind: f}, interfere), func(t *testing.T) {
 					t.Parallel()
 					d := newStatementFault(t, r.statement, mitm.Fault{Kind: f})
 					d.resend(t, r, interfere)
@@ -185,6 +185,8 @@ func TestResendIsUnknownIfAnotherClientChangedTheRecord(t *testing.T) {
 	}
 }
 
+// resend makes r's call with one fault. DropAfter breaks the connection after the statement has
+// run, and DropBefore before.
 func (d *statementFault) resend(t *testing.T, r resendCase, interfere bool) {
 	t.Helper()
 	ctx := t.Context()
@@ -218,7 +220,8 @@ func (d *statementFault) resend(t *testing.T, r resendCase, interfere bool) {
 	}
 }
 
-// One completion is applied. The other matches no row, and the read that would explain why fails.
+// One completion is applied. The other is for an unclaimed key and so matches no row, and the read
+// that would explain why fails.
 func TestMissedCompletionFailsAlone(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

@@ -19,7 +19,8 @@ func applyAudited(t *testing.T, s *sqlstore.Store, c registry.Change) {
 	mustSucceed(t, err)
 }
 
-// putMark stores a restore mark, and returns its ID.
+// putMark stores a restore mark, and returns its ID. A mark records that the store has lost data, so
+// that earlier events must not be granted as new. It is active while its job is running.
 func putMark(t *testing.T, s *sqlstore.Store, state registry.JobState) string {
 	t.Helper()
 	job := registry.Job{ID: registry.NewID(), Kind: "restore.mark", State: state}
@@ -52,6 +53,7 @@ func TestInsertThatMissedAMarkWritesNothing(t *testing.T) {
 		current := &claim.Basis{Marks: []string{putMark(t, s, registry.JobRunning)}}
 		for _, size := range []int{1, 2, 12} { // each has its own statement on PostgreSQL
 			reqs := withBasis(current, twelveClaims(1)[:size]...)
+			// One request's basis lacks the active mark.
 			reqs[size-1].Basis = &claim.Basis{Marks: []string{"a mark that a failover lost"}}
 			wantOutdated(t, s.InsertOrGet, reqs)
 			if got := mustFind(t, s.Get, []claim.Key{reqs[0].Key})[0]; got.Record.State != claim.Absent {
@@ -67,6 +69,7 @@ func TestInsertThatMissedAMarkWritesNothing(t *testing.T) {
 func TestTakeoverThatMissedAMarkWritesNothing(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, dedicatedSchema(t), nil, time.Hour, nil)
+	// The claim's basis has no marks, so it is outdated once putMark has run. A release is still allowed.
 	req := withBasis(&claim.Basis{}, twelveClaims(1)[0])[0]
 	rec := mustFind(t, s.InsertOrGet, []claim.Request{req})[0].Record
 	mark := putMark(t, s, registry.JobRunning)
@@ -82,6 +85,7 @@ func TestTakeoverThatMissedAMarkWritesNothing(t *testing.T) {
 	}
 }
 
+// An alias is a second name for a consumer, and its claims are stored under that consumer's name.
 func TestWriteWithAnOutdatedAliasResolutionIsRejected(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, dedicatedSchema(t), nil, time.Hour, nil)
@@ -91,7 +95,7 @@ func TestWriteWithAnOutdatedAliasResolutionIsRejected(t *testing.T) {
 		registry.Put(registry.Consumer{Tenant: 1, Name: "orders", Note: `"alias_of":"other"`}),
 	}})
 	for _, c := range []struct {
-		requested, stored string
+		requested, stored string // the name in the client's request ("" skips the check), and the name that the server resolved it to
 		outdated          bool
 	}{
 		{"orders", "orders", false}, {"undeclared", "undeclared", false}, {"alias", "orders", false}, {"", "alias", false},

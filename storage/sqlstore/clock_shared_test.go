@@ -9,7 +9,8 @@ import (
 )
 
 // The database's clock jumps hours ahead. The stores distrust ("suspect") it until it is confirmed,
-// corrected, or has run steadily for ten minutes.
+// corrected, or has run steadily for ten minutes. jump moves only the database's clock, and elapse
+// lets real time pass. The fixture's held and done events are from before the jump.
 func TestServersAgreeOnTimeAfterAJump(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -61,11 +62,14 @@ func (h *databaseClock) Start() clocktest.Store { return h.open() }
 func (h *databaseClock) Jump(d time.Duration)   { h.jump(d) }
 func (h *databaseClock) Pass(d time.Duration)   { h.elapse(d) }
 
+// The shared suite drives the store through the three methods above.
 func TestStorePassesTheClockJumpSuite(t *testing.T) {
 	t.Parallel()
 	clocktest.Run(t, newDatabaseClock)
 }
 
+// After a large step back, the store rejects claims until an operator calls RepairTime. One server
+// has noticed the step and the other is idle. The repair runs on a third.
 func TestClockRepairReachesOtherServers(t *testing.T) {
 	t.Parallel()
 	first := newClockFixture(t)

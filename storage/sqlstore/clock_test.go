@@ -202,12 +202,13 @@ func (j *clockFixture) observeClock() {
 // anything. Operations that do not depend on time continue.
 func TestClockJumpsNeverExpireLeasesOrRecordsEarly(t *testing.T) {
 	t.Parallel()
+	// "GRANTED 2" is a takeover by the second attempt. "GRANTED 1" means that the record had expired.
 	const inProgress, duplicate, suspect, takenOver, regranted = "IN_PROGRESS", "DUPLICATE", "SUSPECT", "GRANTED 2", "GRANTED 1"
 	for _, c := range []struct {
 		name                 string
 		moveClock            func(*clockFixture)
-		held, done, released string
-		suspect              bool
+		held, done, released string // the expected decisions
+		suspect              bool   // the store distrusts its clock afterwards
 	}{
 		{"stays", func(*clockFixture) {}, inProgress, duplicate, takenOver, false},
 		{"advances past the lease", func(j *clockFixture) { j.elapse(jumpLease + time.Second) }, takenOver, duplicate, takenOver, false},
@@ -287,8 +288,8 @@ func TestFirstStatementAfterAJumpDistrustsTheClock(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		kind claim.SwapKind
-		hold bool
-	}{"take over": {claim.TakeOver, false}, "begin anew": {claim.BeginAnew, false}, "put in doubt": {claim.PutInDoubt, true}} {
+		hold bool // the policy puts an expired lease in doubt instead of allowing a takeover
+	}{"take over": {claim.TakeOver, false}, "replace an expired record": {claim.BeginAnew, false}, "put in doubt": {claim.PutInDoubt, true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			j := newClockFixture(t)
@@ -310,6 +311,7 @@ func TestFirstStatementAfterAJumpDistrustsTheClock(t *testing.T) {
 			}
 		})
 	}
+	// Each row selects another insert statement. Expiry follows the jumped clock, but the fencing token must not.
 	for name, result := range map[string]*claim.Completion{"insert one": nil, "insert alike": nil, "insert": smallResult()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

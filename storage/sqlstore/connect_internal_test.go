@@ -20,7 +20,7 @@ func TestReloadedURLMayChangeOnlyItsCredentials(t *testing.T) {
 	}
 	const url = "postgres://blue:first@db-1:5432,db-2/claims?search_path=a&sslmode=verify-full"
 	for _, c := range []struct {
-		from, to string
+		from, to string // a part of the URL and its replacement
 		want     error
 	}{
 		{"blue:first", "green:a%2Ftoken%3F", nil},

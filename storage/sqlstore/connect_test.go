@@ -21,7 +21,7 @@ const ignoreOurParameters = "ignore_startup_parameters = default_transaction_iso
 	"idle_in_transaction_session_timeout, synchronous_commit, tcp_keepalives_idle, tcp_keepalives_interval, tcp_keepalives_count, " +
 	"tcp_user_timeout, enable_seqscan, enable_hashjoin, enable_mergejoin, enable_bitmapscan, plan_cache_mode, jit, search_path"
 
-// A constraint observes the settings inside the store's own transactions.
+// requireSettings is a constraint that fails every write of the store that runs without its settings.
 const requireSettings = ` ADD CHECK (current_setting('synchronous_commit') = 'on'
   AND current_setting('transaction_isolation') = 'serializable' AND current_setting('enable_seqscan') = 'off')`
 
@@ -61,7 +61,7 @@ func TestOpenSkipsAFirstHostThatNeverResponds(t *testing.T) {
 
 func TestToolsSkipAStandbyListedFirst(t *testing.T) {
 	t.Parallel()
-	r := newReplicaSet(t, false)
+	r := newReplicaSet(t, false) // without a pooler; r.url lists the standby first
 	seen, err := sqlstore.Inspect(t.Context(), minimalConfig(r.url), time.Now)
 	if err != nil || seen.ReadOnly || seen.Address != r.primary.Addr() {
 		t.Errorf("inspected %s, want %s (%v)", seen.Address, r.primary.Addr(), err)

@@ -34,6 +34,7 @@ func newRotation(t *testing.T, server *pgtest.Server, lifetime time.Duration) *r
 	return r
 }
 
+// publish sets the URL that the store finds when it next reads its configuration.
 func (r *rotation) publish(url string) { r.url.Store(&url) }
 
 func (r *rotation) setPassword(user, password string) string {
@@ -48,6 +49,7 @@ func (r *rotation) mustClaim() {
 	claimStep()(r.t.Context(), r.t, r.Store, nil)
 }
 
+// mustReconnect terminates the store's connections, and checks that a claim still succeeds.
 func (r *rotation) mustReconnect() {
 	r.t.Helper()
 	r.admin.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename <> current_user")
@@ -79,7 +81,7 @@ func TestClaimsContinueThroughCredentialRotation(t *testing.T) {
 		loginCheck := r.ManualLoginChecks()
 		r.mustClaim()
 		next := r.setPassword("blue", "second")
-		for range 15 { // more than a lifetime
+		for range 15 { // together these checks span more than a connection's lifetime
 			loginCheck(t.Context())
 		}
 		if !r.LoginFailing() {

@@ -12,7 +12,7 @@ import (
 // OptimisticBatchMin is the smallest batch that is inserted optimistically, on the assumption that all its keys are new.
 const OptimisticBatchMin = optimisticBatchMin
 
-// GapExceptionsMax is the number of expiry times at which a lease gap is full.
+// GapExceptionsMax is how many remaining leases a leaseGap, a time range that readers skip, can list.
 const GapExceptionsMax = gapExceptionsMax
 
 // RecentWritesMax is how many writes a store looks up after a restore.

@@ -29,6 +29,8 @@ func (r *replicaSet) promote(t *testing.T) {
 	}
 }
 
+// pauseOnLoss makes the store reject claims with ErrBusy from the moment it detects lost commits
+// until AcknowledgeLoss.
 func pauseOnLoss(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 40 }
 
 func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
@@ -37,12 +39,14 @@ func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 		s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
 		mustSucceed(t, createTenant(t.Context(), s))
 		r.catchUp(t)
+		// The standby misses the next commit, which completes an event, and is then promoted.
 		mustSucceed(t, r.standby.Kill())
 		claimStep(withResult(smallResult()))(t.Context(), t, s, nil)
 		lost := readMatrixRecords(t, s)[0]
 		mustSucceed(t, errors.Join(r.primary.Kill(), r.standby.Start()))
 		r.promote(t)
 
+		// A second attempt must not be granted the lost event.
 		if _, err := claimOnce(2)(t.Context(), s, lost); !errors.Is(err, storage.ErrBusy) {
 			t.Errorf("a lost event: got %v, want ErrBusy", err)
 		}
@@ -54,7 +58,7 @@ func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 			t.Fatalf("losses = %+v, want one", losses)
 		}
 		if l := losses[0]; !l.Confirmed || l.From == 0 || l.From > lost.EndedAt || l.Until < lost.EndedAt || l.OldTimeline != 1 || l.NewTimeline != 2 {
-			t.Errorf("%+v does not describe the loss of a commit at %d", l, lost.EndedAt)
+			t.Errorf("loss = %+v, want it confirmed, covering the commit at %d, and from timeline 1 to 2", l, lost.EndedAt)
 		}
 		s.AcknowledgeLoss(losses[0])
 		claimStep()(t.Context(), t, s, nil)
@@ -94,6 +98,7 @@ func TestIdleStoreDetectsLossAfterPromotionAndRestart(t *testing.T) {
 			mustSucceed(t, s.Heartbeat(t.Context()))
 			r.catchUp(t)
 			if c.lossy {
+				// The heartbeat is a write that the standby misses.
 				mustSucceed(t, errors.Join(r.standby.Kill(), s.Heartbeat(t.Context()), r.primary.Kill(), r.standby.Start()))
 			} else {
 				mustSucceed(t, r.primary.Stop())

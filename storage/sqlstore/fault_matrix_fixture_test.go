@@ -17,7 +17,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// matrixFaults are injected into the round trip that carries a statement.
+// matrixFaults are injected into the round trip that carries a statement. Refuse returns an error
+// without committing the trip, and Lose returns it after committing. Drop faults break the
+// connection. Late executes the trip after its client has given up, and Twice faults repeat it.
 var matrixFaults = []mitm.Fault{
 	{Kind: mitm.Refuse, Code: "XX000"}, {Kind: mitm.Lose, Code: "XX000"},
 	{Kind: mitm.Refuse, Code: "40001"}, {Kind: mitm.RefuseAtSync, Code: "40001"},

@@ -25,10 +25,10 @@ var matrixKeys = []claim.Key{
 	{Tenant: 1, Consumer: "c", EventID: "a"}, {Tenant: 1, Consumer: "c", EventID: "b"}, {Tenant: 2, Consumer: "c", EventID: "a"},
 }
 
-// operation is a call that sends a statement. It runs on the store and on the
-// model alike, and may be sent again.
+// operation is a call that sends a statement. The fault matrix runs it on the store, with a fault
+// in that statement, and on the in-memory model. It then resends the call and compares the two.
 type operation struct {
-	reads            bool
+	reads            bool // the call writes nothing
 	onlyBumpsVersion bool // each application counts the version up and changes nothing else
 	// recoversByReading means that another statement can discover the effect of a try whose
 	// response was lost, so the call can succeed although every try fails.
@@ -55,6 +55,8 @@ func matrixRequest(k claim.Key, attempt byte, change ...func(*claim.Request)) cl
 	return r
 }
 
+// withHoldPolicy makes an expired lease put its event in doubt, for an operator to resolve,
+// instead of allowing a takeover.
 func withHoldPolicy(r *claim.Request) { r.Policy.Hold = true }
 
 func smallResult() *claim.Completion {
@@ -139,7 +141,8 @@ func recordsOf(found []storage.Found, err error) ([]claim.Record, error) {
 	return out, err
 }
 
-// swapCall returns a call that swaps the first key, on the condition that its record is unchanged.
+// swapCall returns a call that changes the first key by compare-and-swap, on the condition that its
+// record is still the one that the caller saw.
 func swapCall(kind claim.SwapKind, change ...func(*claim.Request)) storeCall {
 	return func(ctx context.Context, s storage.Store, seen claim.Record) ([]claim.Record, error) {
 		attempt := byte(2)
@@ -201,8 +204,8 @@ func insertOneConsumer(ctx context.Context, s storage.Store, _ claim.Record) ([]
 	return recordsOf(s.InsertOrGet(ctx, []claim.Request{matrixRequest(matrixKeys[1], 1, timed), matrixRequest(matrixKeys[0], 1)}))
 }
 
-// insertOptimistically claims enough keys for an optimistic insert. It first clears any backoff
-// from an earlier call.
+// insertOptimistically claims enough keys for an optimistic insert, which assumes that all are new.
+// It first clears any backoff from an earlier call.
 func insertOptimistically(ctx context.Context, s storage.Store, _ claim.Record) ([]claim.Record, error) {
 	if s, ok := s.(*sqlstore.Store); ok {
 		s.SetOptimistic(true)
@@ -387,7 +390,7 @@ func operations() map[string]operation {
 		"resolve_retry":    {prepare: inDoubt, call: swapCall(claim.ResolveRetry), beforeLateDelivery: supersede},
 		"forget":           {prepare: finished(smallResult()), call: swapCall(claim.Forget), beforeLateDelivery: supersede},
 		"slide":            {prepare: inSequence(finished(largeResult()), advanceClock(matrixLease)), call: swapCall(claim.Slide), beforeLateDelivery: supersede},
-		"redate":           {prepare: claimStep(), call: swapCall(claim.Redate), beforeLateDelivery: supersede}, // a miss; TestStorePassesTheClockJumpSuite applies it
+		"redate":           {prepare: claimStep(), call: swapCall(claim.Redate), beforeLateDelivery: supersede}, // matches no row here; TestStorePassesTheClockJumpSuite applies it
 		"retain":           {prepare: finished(largeResult()), call: extendRetention, beforeLateDelivery: supersede},
 		"purge_before":     {prepare: finished(largeResult()), call: purgeAll, beforeLateDelivery: completeInOtherTenant},
 		"sweep_scan":       {prepare: inSequence(finished(smallResult()), advanceClock(time.Hour)), call: previewAll, reads: true},

@@ -16,7 +16,8 @@ import (
 
 // Whatever happens to a statement's round trip, once or persistently, an error that means "not
 // applied" wrote nothing, a resend succeeds, and the stored records match the model. A late
-// delivery changes nothing that was written after it.
+// delivery changes nothing that was written after it. faultCase.run makes these checks for each
+// statement, dialect and fault. An ordinary run samples half of the cases.
 func TestStatementFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 	t.Parallel()
 	ops := operations()
@@ -58,7 +59,8 @@ func runsPersistently(statement string, fault, dialect int) bool {
 	return soak() || (fault+len(statement)+2*dialect)%8 == 1
 }
 
-// The same guarantees hold for the registry, except in the cases that knownDeviations lists.
+// The same guarantees hold for the registry of tenants, keys and jobs, except in the cases that
+// knownDeviations lists.
 // Several statements share one round trip of Apply, and a fault hits the whole trip. Each is still
 // listed, so that it stays covered if it moves to another trip.
 func TestRegistryFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
@@ -97,7 +99,8 @@ func TestRegistryFaultsReportTheOutcomeAndAllowAResend(t *testing.T) {
 	}
 }
 
-// Each statement meets each fault once, in a sequence of calls that runs them all.
+// Each statement for traffic counts (activity) and erasure meets each fault once. runActivityStatements sends
+// them all and checks their results.
 func TestActivityStatementsSurviveASingleFault(t *testing.T) {
 	t.Parallel()
 	for _, name := range statementNames(t) {

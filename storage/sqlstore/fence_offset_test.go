@@ -38,6 +38,7 @@ func TestFenceOffsetAppliesToEveryGrant(t *testing.T) {
 			}
 		}
 	}
+	// Each batch selects another insert statement.
 	batches := map[string][]claim.Request{
 		"one": {request("a", "one", 1)}, "mixed": {request("a", "mixed", 1), request("b", "mixed", 1)},
 	}
@@ -53,6 +54,7 @@ func TestFenceOffsetAppliesToEveryGrant(t *testing.T) {
 		last = found[0].Record
 		check(name, last)
 	}
+	// The last event is granted again after its lease has expired, and then after its record has.
 	for i, step := range []struct {
 		kind  claim.SwapKind
 		after time.Duration

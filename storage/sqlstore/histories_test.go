@@ -15,8 +15,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// The same random scripts run at both isolation levels, with no Bloom filter and with a real, a
-// lagging and a random one. The filter only chooses whether a claim reads or inserts first.
+// Random sequences of operations must give the same results as on the in-memory model. They run at
+// both isolation levels, with no Bloom filter and with a real, a lagging and a random one. The
+// filter only chooses whether a claim reads or inserts first.
 func TestRandomHistoriesMatchTheModel(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)

@@ -27,8 +27,8 @@ func TestFailedOptimisticInsertFallsBackAndBacksOff(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare setupStep
 		change  func(*claim.Request) // changes the second request, whose key prepare may claim
-		want    claim.AttemptID      // the attempt that then owns that key
-		trips   int
+		want    claim.AttemptID      // the attempt that then owns that key; zero if the store's time has reached InsertBefore
+		trips   int                  // round trips: 1 if the optimistic insert succeeds, and 2 if it fails
 	}{
 		"all keys are new":        {inSequence(), func(*claim.Request) {}, attemptID(2), 1},
 		"a key is taken":          {claimStep(), func(*claim.Request) {}, attemptID(1), 2},
@@ -70,16 +70,16 @@ func TestFailedOptimisticInsertFallsBackAndBacksOff(t *testing.T) {
 func TestSmallBatchIsNotInsertedOptimistically(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Postgres)
-	fresh := sqlstore.StatementSQL("insert_fresh", sqlstore.Postgres)
-	for _, c := range []struct{ size, fresh int }{{sqlstore.OptimisticBatchMin - 1, 0}, {sqlstore.OptimisticBatchMin, 1}} {
+	optimisticSQL := sqlstore.StatementSQL("insert_fresh", sqlstore.Postgres)
+	for _, c := range []struct{ size, wantOptimistic int }{{sqlstore.OptimisticBatchMin - 1, 0}, {sqlstore.OptimisticBatchMin, 1}} {
 		if err := deleteAllRows(t.Context(), l.url); err != nil {
 			t.Fatal(err)
 		}
 		l.proxy.Reset()
 		mustFind(t, l.proxied.InsertOrGet, optimisticRequests(1)[:c.size])
-		got := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, fresh) })
-		if got != c.fresh || l.proxy.Trips() != 1 {
-			t.Errorf("%d claims: %d of %d trips were optimistic, want %d of 1", c.size, got, l.proxy.Trips(), c.fresh)
+		got := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, optimisticSQL) })
+		if got != c.wantOptimistic || l.proxy.Trips() != 1 {
+			t.Errorf("%d claims: %d of %d trips were optimistic, want %d of 1", c.size, got, l.proxy.Trips(), c.wantOptimistic)
 		}
 	}
 }

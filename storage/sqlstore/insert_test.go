@@ -46,8 +46,8 @@ func TestInsertReturnsWhatItStored(t *testing.T) {
 	}
 }
 
-// mixedRequests mostly differ in every setting. Durations are not whole microseconds, half of
-// the rounds have times, and some events are too old.
+// mixedRequests returns a batch whose requests mostly differ in every setting. Durations are not
+// whole microseconds, half of the rounds have event times, and some events are too old to insert.
 func mixedRequests(r *rand.Rand, round int, now claim.Time) []claim.Request {
 	span := func() time.Duration { return time.Second + time.Duration(r.Int64N(int64(100*time.Hour))) }
 	reqs := make([]claim.Request, 1+round%3*r.IntN(30))
@@ -106,6 +106,7 @@ func mustFind[I any](t *testing.T, call func(context.Context, []I) ([]storage.Fo
 func TestMixedInsertFindsDuplicatesInOneTrip(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Postgres)
+	// Attempt 1 claims every third key. Attempt 2 then claims all keys, and gets only the others.
 	var first, second []claim.Request
 	for i := range 64 {
 		k := claim.Key{Tenant: claim.TenantID(1 + i%4), Consumer: fmt.Sprint("c", i/4%4), EventID: fmt.Sprint(i / 16)}
@@ -130,6 +131,7 @@ func TestMixedInsertFindsDuplicatesInOneTrip(t *testing.T) {
 func TestClaimWaitsForAnUncommittedInsertOfItsKey(t *testing.T) {
 	t.Parallel()
 	for _, isolation := range []sqlstore.Isolation{sqlstore.ReadCommitted, sqlstore.Serializable} {
+		// The batch has the contested key and 0, 5 or 10 new ones.
 		for n, end := range []string{"COMMIT", "ROLLBACK", "COMMIT", "ROLLBACK", "COMMIT", "ROLLBACK"} {
 			others := n / 2 * 5 // each batch size selects another statement
 			t.Run(fmt.Sprintf("%s, %s, %d", isolation, end, others), func(t *testing.T) {
@@ -137,6 +139,7 @@ func TestClaimWaitsForAnUncommittedInsertOfItsKey(t *testing.T) {
 				url := cleanSchema(t)
 				s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Isolation = isolation })
 				mustFind(t, s.InsertOrGet, []claim.Request{matrixRequest(matrixKeys[0], 1)})
+				// The other transaction inserts the contested key as a copy of attempt 1's record.
 				holder := newSQLSession(t, url)
 				holder.run("BEGIN", fmt.Sprintf(`INSERT INTO claims
 					SELECT (jsonb_populate_record(c, '{"event_id": %q, "shard": %d}')).* FROM claims AS c`,
@@ -157,6 +160,7 @@ func TestClaimWaitsForAnUncommittedInsertOfItsKey(t *testing.T) {
 				if end == "ROLLBACK" {
 					want = attemptID(2)
 				}
+				// The new keys always go to attempt 2.
 				for i := range reqs {
 					if i == 1 {
 						want = attemptID(2)

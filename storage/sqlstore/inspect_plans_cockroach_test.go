@@ -22,6 +22,7 @@ func TestPlanCheckToleratesScansOnlyOfSmallCockroachTables(t *testing.T) {
 			return mitm.ExplainAs(sql, "• scan\n  table: claim_results@claim_results_pkey\n  spans: FULL SCAN")
 		},
 	})
+	// wantScans checks the numbers of full and small scans in every statement's plan.
 	wantScans := func(full, small int) {
 		t.Helper()
 		all, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})

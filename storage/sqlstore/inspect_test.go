@@ -28,12 +28,13 @@ func TestInspectReportsClockOffsetConnectionsAndSettings(t *testing.T) {
 	if seen.RoundTrip <= 0 || seen.RoundTrip > time.Minute {
 		t.Errorf("round trip = %v, want between 0 and a minute", seen.RoundTrip)
 	}
+	// The 11 connections are 5 for traffic, 3 for sweeps, and the fixed 3 for activity and readiness.
 	if seen.Connections.Server != 11 || seen.Connections.Max < 10 || seen.Connections.InUse < 1 {
 		t.Errorf("connections = %+v, want 11 for this server, a limit of 10 or more, and some in use", seen.Connections)
 	}
 	seen.Offset, seen.RoundTrip, seen.Connections = 0, 0, sqlstore.Connections{}
 	if !strings.HasPrefix(seen.Version, "1") {
-		t.Errorf("version = %q, want 1x", seen.Version)
+		t.Errorf("version = %q, want a major version from 10 to 19", seen.Version)
 	}
 	// An external server may have fsync on.
 	fsync := newSQLSession(t, url).queryInt("SELECT current_setting('fsync')::BOOL::INT4") == 1
@@ -147,6 +148,7 @@ func TestCockroachStatementsAreValidWithSampleValues(t *testing.T) {
 	}
 }
 
+// The proxy announces CockroachDB v25.2.3, which the technical advisory A-162085 affects.
 func TestOpenWarnsOfAReleaseThatCanLoseData(t *testing.T) {
 	t.Parallel()
 	for _, d := range dialects {

@@ -22,7 +22,7 @@ func TestParseURLTakesTheDialectFromTheScheme(t *testing.T) {
 	for _, c := range []struct {
 		url  string
 		want Dialect
-		as   string
+		as   string // the URL for pgx
 	}{
 		{"cockroach://root@db:26257/warifu?sslmode=verify-full", Cockroach, "postgres://root@db:26257/warifu?sslmode=verify-full"},
 		{"cockroachdb://db/warifu", Cockroach, "postgres://db/warifu"},
@@ -74,15 +74,15 @@ func TestClassifyReturnsTheErrorClassAndWhetherItWasSent(t *testing.T) {
 	}{
 		{"no connection in time", notSentError{context.DeadlineExceeded}, classBusy, false},
 		{"connection refused", notSentError{&pgconn.ConnectError{}}, classDisconnected, false},
-		{"too many connections, at the start of one", notSentError{&pgconn.PgError{Code: "53300"}}, classOverloaded, false},
+		{"too many connections, at login", notSentError{&pgconn.PgError{Code: "53300"}}, classOverloaded, false},
 		{"wrong password", notSentError{&pgconn.PgError{Code: "28P01"}}, classDisconnected, false},
 		{"wrong database", notSentError{fmt.Errorf("connect: %w", ErrMismatch)}, classPermanent, false},
-		{"retry", &pgconn.PgError{Code: "40001"}, classRolledBack, true},
+		{"serialization failure", &pgconn.PgError{Code: "40001"}, classRolledBack, true},
 		{"ambiguous", &pgconn.PgError{Code: "40003"}, classAmbiguous, true},
 		{"deadlock", &pgconn.PgError{Code: "40P01"}, classRolledBack, true},
-		{"drain", &pgconn.PgError{Code: "57P01"}, classDisconnected, true},
+		{"server shutdown", &pgconn.PgError{Code: "57P01"}, classDisconnected, true},
 		{"cancelled", &pgconn.PgError{Code: "57014"}, classDisconnected, true},
-		{"prepared half", &pgconn.PgError{Code: "42P05"}, classDisconnected, true},
+		{"statement name already prepared", &pgconn.PgError{Code: "42P05"}, classDisconnected, true},
 		{"standby", &pgconn.PgError{Code: "25006"}, classDisconnected, true},
 		{"range unavailable", &pgconn.PgError{Code: "58C00"}, classOverloaded, true},
 		{"schema changed", &pgconn.PgError{Code: "0A000", Message: "cached plan must not change result type"}, classStale, true},
@@ -92,7 +92,7 @@ func TestClassifyReturnsTheErrorClassAndWhetherItWasSent(t *testing.T) {
 		{"corrupted", &pgconn.PgError{Code: "XX001"}, classCorrupt, true},
 		{"cut off", io.ErrUnexpectedEOF, classDisconnected, true},
 		{"timed out", context.DeadlineExceeded, classDisconnected, true},
-		{"row", fmt.Errorf("read: %w", errRow), classPermanent, true},
+		{"malformed row", fmt.Errorf("read: %w", errRow), classPermanent, true},
 	} {
 		if got, sent := classify(c.err); got != c.want || sent != c.sent {
 			t.Errorf("%s: class %d, sent %t; want %d, %t", c.name, got, sent, c.want, c.sent)
@@ -106,11 +106,11 @@ func TestStorageErrorReportsTheOutcomeAndHidesTheCause(t *testing.T) {
 	cut, bug := io.ErrUnexpectedEOF, &pgconn.PgError{Code: "42601"}
 	for _, c := range []struct {
 		name string
-		err  error
+		err  error // storageError's arguments are the kind of call, the class, whether it was sent, and the cause
 		want error
 	}{
 		{"a write that was sent", storageError(writes, classDisconnected, true, cut), storage.ErrUnknown},
-		{"a wrong write that was sent", storageError(writes, classPermanent, true, bug), storage.ErrUnknown},
+		{"a write with a syntax error", storageError(writes, classPermanent, true, bug), storage.ErrUnknown},
 		{"a write that was not sent", storageError(writes, classOverloaded, false, notSentError{context.DeadlineExceeded}), storage.ErrUnavailable},
 		{"a read that was sent", storageError(reads, classDisconnected, true, context.DeadlineExceeded), storage.ErrUnavailable},
 		{"a damaged read", storageError(reads, classCorrupt, true, cut), storage.ErrDamaged},
@@ -231,17 +231,17 @@ func TestRowDecoderRejectsMalformedRows(t *testing.T) {
 	t.Parallel()
 	eight := make([]byte, 8)
 	for name, read := range map[string]func(*row){
-		"too few columns":     func(r *row) { r.int8(); r.int8() },
-		"too many":            func(*row) {},
-		"another length":      func(r *row) { r.int2() },
-		"a time of two bytes": func(r *row) { *r = row{values: [][]byte{{1, 2}}}; r.time() },
-		"months":              func(r *row) { *r = row{values: [][]byte{append(make([]byte, 15), 1)}}; r.interval() },
-		"unknown sum": func(r *row) {
+		"too few columns":             func(r *row) { r.int8(); r.int8() },
+		"too many columns":            func(*row) {},
+		"a column of the wrong width": func(r *row) { r.int2() },
+		"a time of two bytes":         func(r *row) { *r = row{values: [][]byte{{1, 2}}}; r.time() },
+		"an interval with months":     func(r *row) { *r = row{values: [][]byte{append(make([]byte, 15), 1)}}; r.interval() },
+		"a result digest that is too short": func(r *row) {
 			*r = completedRow([]byte("short"))
 			r.completion(&claim.Record{State: claim.Completed}, true)
 		},
-		"no sum":              func(r *row) { *r = completedRow(nil); r.completion(&claim.Record{State: claim.Completed}, true) },
-		"digests of nonsense": func(r *row) { *r = row{values: [][]byte{{9, 9}}}; r.digests() },
+		"no result digest":        func(r *row) { *r = completedRow(nil); r.completion(&claim.Record{State: claim.Completed}, true) },
+		"malformed event digests": func(r *row) { *r = row{values: [][]byte{{9, 9}}}; r.digests() },
 	} {
 		r := row{values: [][]byte{eight}}
 		read(&r)
@@ -256,6 +256,7 @@ func TestRowDecoderRejectsMalformedRows(t *testing.T) {
 	}
 }
 
+// completedRow returns the columns of a completion whose result has the digest sum.
 func completedRow(sum []byte) row {
 	two := []byte{0, 1}
 	return row{values: [][]byte{two, two, nil, nil, sum, nil, make([]byte, 8)}}

@@ -13,7 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// grantUnderBothPolicies grants one lease under REGRANT and one under HOLD, and returns their records.
+// grantUnderBothPolicies grants two leases and returns their records. After expiry, the REGRANT
+// lease stays in progress until it is taken over, and the HOLD lease counts as in doubt.
 func grantUnderBothPolicies(t *testing.T, s storage.Store, event string) []claim.Record {
 	t.Helper()
 	found, err := s.InsertOrGet(t.Context(), []claim.Request{
@@ -110,11 +111,12 @@ func TestLeaseGapIsSkippedUntilItsPeriodicRescan(t *testing.T) {
 	}
 	cloneLeases(t, l.url, 3)
 	l.clock.Advance(time.Minute)
-	wantExpired(t, l.newServer(t, l.clock), 1)
-	l.clock.Advance(8 * time.Hour) // no range is skipped for more than 12 hours
-	wantExpired(t, l.proxied, 4)
+	wantExpired(t, l.newServer(t, l.clock), 1) // another server shares the gap, and so skips the 3 clones
+	l.clock.Advance(8 * time.Hour)             // no range is skipped for more than 12 hours
+	wantExpired(t, l.proxied, 4)               // the original and its 3 clones
 }
 
+// A gap can list only GapExceptionsMax expiry times. Here the original lease and its clones need 6 more.
 func TestFullLeaseGapStillFindsEveryExpiredLease(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Cockroach)

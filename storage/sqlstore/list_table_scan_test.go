@@ -32,7 +32,7 @@ func TestLongSearchScansTheTable(t *testing.T) {
 		every, pagesMax int // the spacing of matches, and the limit on further pages
 		prefix          string
 		lockedTable     string // another server is scanning it
-		scans           bool
+		scans           bool   // whether the search must start a table scan
 	}{
 		"no match":                       {every: 2 * records, pagesMax: 2, scans: true},
 		"few matches":                    {every: 500, pagesMax: 2, scans: true},
@@ -53,6 +53,7 @@ func TestLongSearchScansTheTable(t *testing.T) {
 			if c.lockedTable != "" {
 				newSQLSession(t, url).run(fmt.Sprintf("SELECT pg_advisory_lock(%d, '%s'::REGCLASS::INT4)", sqlstore.TableScanLock, c.lockedTable))
 			}
+			// ScanLimit lets a page examine only 16 rows, so without a scan the search needs records/16 pages.
 			l := storage.List{
 				Tenant: 1, Consumer: "c", Prefix: c.prefix, Limit: storage.ListLimitMax, Filter: storage.ListFilter{AttemptsMin: 2}, ScanLimit: 16,
 				Cursor: sqlstore.ReleasedListCursor(claim.Key{Tenant: 1, Consumer: "c", EventID: "00001"}),
@@ -75,6 +76,7 @@ func TestLongSearchScansTheTable(t *testing.T) {
 			if next(); s.AwaitTableScan() != c.scans {
 				t.Fatalf("a scan has a result: %v, want %v", !c.scans, c.scans)
 			}
+			// The scan's result belongs to its own search only.
 			other := l
 			other.Filter.AttemptsMin = 1
 			if page, err := s.List(t.Context(), other); err != nil || len(page.Records) == 0 || page.Records[0].Attempt != 1 {

@@ -97,6 +97,7 @@ func fillList(t *testing.T, s storage.Store, clock *storagetest.Clock) {
 	for i := range found {
 		rec := &found[i].Record
 		tr := claim.Transition{Kind: claim.Complete, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Completion: smallResult()}
+		// Of every five events, one is completed, one released and one forgotten. Two stay unfinished.
 		switch i % 5 {
 		case 0:
 			tr.Completion = largeResult()
@@ -113,7 +114,7 @@ func fillList(t *testing.T, s storage.Store, clock *storagetest.Clock) {
 	}
 	mustApply(ctx, t, s, ts, storage.Store.Transition)
 	mustApply(ctx, t, s, swaps, storage.Store.Replace)
-	clock.Advance(matrixLease) // now those under HOLD are in doubt
+	clock.Advance(matrixLease) // the leases expire, which puts the events with Policy.Hold in doubt
 }
 
 func TestListMatchesTheModelAtEveryPageSize(t *testing.T) {
@@ -155,7 +156,8 @@ func TestListMatchesTheModelAtEveryPageSize(t *testing.T) {
 			wantSameListAsModel(t, s, model, l)
 		}
 	}
-	// With 1 every list of leases walks the primary key, and with 60 only some do.
+	// A list of unfinished events sorts their leases, or walks the primary key if there are more than
+	// leasesMax. With 1 every list walks, and with 60 only some do.
 	for _, leasesMax := range []int64{1, 60, listedKeys} {
 		s.SetListLeasesMax(leasesMax)
 		for _, l := range []storage.List{
@@ -212,7 +214,7 @@ func TestListPrefixMayEndInsideAUTF8Character(t *testing.T) {
 	wantSameListAsModel(t, s, model, storage.List{Tenant: 1, States: []claim.State{claim.Completed}, Limit: 7})
 	wantSameListAsModel(t, s, model, storage.List{Tenant: 1, Consumer: "c", Prefix: "é", States: []claim.State{claim.Completed}, Limit: 7})
 	for _, limit := range []int{100, storage.ListLimitMax} {
-		wantCompleteOrderedList(t, s, storage.List{Tenant: 1, Limit: limit}, fillerKeys+6*prefixedKeys)
+		wantCompleteOrderedList(t, s, storage.List{Tenant: 1, Limit: limit}, fillerKeys+6*prefixedKeys) // 6 ID formats
 	}
 }
 

@@ -75,9 +75,10 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 			wantOnlyFirstBusy(t, found, err, claim.Completed)
 			tries := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, sqlstore.StatementSQL("complete", d)) })
 			if tries != 1 {
-				t.Errorf("%d tries: the batch waited for a lock that the store knew about", tries)
+				t.Errorf("the completion statement ran %d times, want once: the store already knew which key is locked", tries)
 			}
 
+			// During an outage, the known lock must not make other keys look merely busy.
 			l.proxy.Refusing(true)
 			l.proxy.Cut()
 			if found, err = s.InsertOrGet(ctx, twelveClaims(3)); err == nil {
@@ -100,13 +101,15 @@ func TestAnUncommittedInsertFailsOnlyItsOwnItem(t *testing.T) {
 		url, reqs := cleanSchema(t), twelveClaims(tenants)
 		s := openStore(t, url, nil, time.Hour, shortLockTimeout)
 		mustApply(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
+		// Another session holds an uncommitted insert of the first key.
 		newSQLSession(t, url).run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
 		found, err := s.InsertOrGet(t.Context(), reqs)
 		wantOnlyFirstBusy(t, found, err, claim.InProgress)
 	}
 }
 
-// The store's own lock timeout is far away, so a call that waited for it would fail the test.
+// lockwait.Brief makes a call give up on a lock quickly. The store's own lock timeout is long, so a
+// call that waited for it would fail the test.
 func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 	t.Parallel()
 	for name, lock := range map[string][]string{
@@ -152,6 +155,7 @@ func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 	}
 }
 
+// The first batch discovers which key is locked. The second must send that key separately at once.
 func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
 	t.Parallel()
 	l, reqs := newFaultFixture(t, sqlstore.Postgres), twelveClaims(1)
@@ -190,6 +194,7 @@ func TestSweepSkipsALockedRow(t *testing.T) {
 			clock.Advance(time.Hour)
 			holder := newSQLSession(t, direct)
 			holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+			// The first sweep deletes 11 of the 12 expired rows, and the second finds only the locked one.
 			for _, want := range []int{11, 0} {
 				if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != want {
 					t.Errorf("deleted %d of %d unlocked rows (%v)", swept.Deleted, want, err)
@@ -209,7 +214,8 @@ func TestSweepSkipsALockedRow(t *testing.T) {
 	}
 }
 
-// The search times out if the holder also has high priority. On PostgreSQL that would mean a table lock.
+// After a lock timeout, the store searches for the locked keys at high priority. The search itself
+// times out (55P03) if the lock's holder also has high priority. On PostgreSQL that would mean a table lock.
 func TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []mitm.Fault{
@@ -244,7 +250,8 @@ func TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey(t *testing.T) {
 	}
 }
 
-// The deadline usually ends a series of lost races in the middle of a try.
+// Serialization failures (40001) are lost races. The deadline usually ends a series of them in the
+// middle of a try, and the call must then report ErrBusy.
 func TestADeadlineAfterLostRacesIsNotAnOutage(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, cleanSchema(t), nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 1 })
@@ -287,6 +294,8 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			ctx, clock := t.Context(), storagetest.NewClock(storagetest.Start)
 			s := openStore(t, holderURL, clock, matrixGrace, func(c *sqlstore.Config) { shortLockTimeout(c); c.Conns = 1 })
 			other := openStore(t, url, clock, matrixGrace, nil)
+			// Each event is named for what its holder does during the lock. The silent one sends nothing, the
+			// dead one tries to complete only once, and the earlier one serves to make the store notice the lock.
 			const completing, extending, releasing, silent, dead, earlier = 0, 1, 2, 3, 4, 5
 			grants, err := recordsOf(other.InsertOrGet(ctx, twelveClaims(1)[:6]))
 			mustSucceed(t, err)
@@ -307,6 +316,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 					}
 				}
 			}
+			// blocked advances the clock and sends transitions that the lock makes fail.
 			blocked := func(after time.Duration, sent ...claim.Transition) {
 				t.Helper()
 				clock.Advance(after)
@@ -315,7 +325,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 					t.Fatalf("a call during the lock = %+v, want ErrBusy", found[0])
 				}
 			}
-			// The connection knows the extension from before the lock, but must describe the completion during it.
+			// This prepares the extension's statement before the lock. The completion's is first prepared during it.
 			mustApply(ctx, t, s, []claim.Transition{transition(claim.Extend, earlier)}, storage.Store.Transition)
 			locker := newSQLSession(t, url)
 			locker.run("BEGIN", tc.lock)
@@ -326,6 +336,9 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			blocked(33*time.Second, transition(claim.Complete, completing), transition(claim.Release, releasing))
 			locker.run("ROLLBACK")
 
+			// It is now 62 s after the grants, so all the 30 s leases have expired. A blocked completion or
+			// extension postpones takeovers for a minute. The extension was blocked at 29 s, the dead
+			// holder's completion at 1 s, and the resent completion at 62 s.
 			wantBusy("after the lock", completing, extending)
 			for _, i := range []int{releasing, silent, dead} {
 				if found := takeOver(i); !found.Applied {
@@ -351,6 +364,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 // delay that note. If the note cannot be written either, the store logs a warning.
 func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 	t.Parallel()
+	// The map gives the locked tables and the expected number of warnings. Retries are logged at DEBUG.
 	for tables, want := range map[string]int{"claims": 0, "claims, registry_notes": 1} {
 		t.Run(tables, func(t *testing.T) {
 			t.Parallel()
@@ -380,6 +394,8 @@ func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 }
 
 // New connections, as after a failover, have yet to prepare their statements, which needs the table.
+// Claims must not occupy the only connection while they wait for that. The holder's blocked completion
+// needs it to write the note that delays takeovers, and the final ErrBusy shows that it did.
 func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
 	t.Parallel()
 	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
@@ -406,6 +422,8 @@ func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
 	}
 }
 
+// Under Policy.Hold an expired lease is in doubt, and only a recovery claim can take it over. That
+// claim also waits for a minute after the holder was blocked: it fails at 30 s and succeeds at 61 s.
 func TestRecoveryAfterALockWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
 	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)

@@ -14,7 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// wantIndexedPlans fails the test if a statement has a full scan, or a wide scan that mayBeWide does not allow.
+// wantIndexedPlans fails the test if a statement has a full scan, or a wide scan that mayBeWide does
+// not allow. A wide scan uses too few of an index's columns.
 func wantIndexedPlans(t *testing.T, url, when string, mayBeWide ...string) {
 	t.Helper()
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
@@ -114,6 +115,7 @@ func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 	}
 }
 
+// A takeover also reads registry_notes, to see whether a lock has blocked the event's holder.
 func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 	t.Parallel()
 	url := dedicatedSchema(t)

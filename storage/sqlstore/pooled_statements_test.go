@@ -32,7 +32,7 @@ func TestNoTransactionStaysOpenBehindAPooler(t *testing.T) {
 	}
 }
 
-// The rows of a grant arrive before its commit.
+// The rows of a grant arrive before its commit. RefuseAtSync relays those rows and then rolls back.
 func TestAFailedCommitBehindAPoolerGrantsNothing(t *testing.T) {
 	t.Parallel()
 	var refusing atomic.Bool
@@ -44,7 +44,7 @@ func TestAFailedCommitBehindAPoolerGrantsNothing(t *testing.T) {
 	}})
 	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Pooler, c.Conns = true, 1 })
 	requests := twelveClaims(1)
-	mustFind(t, s.InsertOrGet, requests[:1]) // describes the statements
+	mustFind(t, s.InsertOrGet, requests[:1]) // prepares the statements before the fault
 	refusing.Store(true)
 	if found, err := s.InsertOrGet(t.Context(), requests[1:2]); !errors.Is(err, storage.ErrUnknown) {
 		t.Errorf("got %+v and %v, want ErrUnknown", found, err)
@@ -73,13 +73,13 @@ func TestAKnownTableLockIsNotAwaitedBehindAPooler(t *testing.T) {
 			return strings.Contains(sql, "claims") && !strings.Contains(sql, "set_config('lock_timeout'")
 		})
 	}
-	claimAndRead(0)
+	claimAndRead(0) // prepares the statements
 	locker := newSQLSession(t, direct)
 	locker.run("BEGIN", "LOCK TABLE claims")
-	claimAndRead(1)
+	claimAndRead(1) // discovers the lock
 	known := claimAndRead(2)
 	locker.run("ROLLBACK")
-	claimAndRead(3)
+	claimAndRead(3) // discovers that the lock has ended
 	if after := claimAndRead(4); known != 0 || after < 2 {
 		t.Errorf("trips with the full lock timeout: %d while the lock is known, %d after it; want 0, and 2 or more", known, after)
 	}

@@ -55,7 +55,8 @@ func purgeAllSteps(ctx context.Context, s storage.Store, step storage.TenantStep
 	return 0, 0, fmt.Errorf("no end after %d steps", stepsMax)
 }
 
-// The results are large enough for claim_results, where a completion could leave an orphan row.
+// Purge deletes all of a tenant's records. The results are large enough for the separate table
+// claim_results, where a concurrent completion could leave an orphan row.
 func TestPurgeRacingWithCompletionsLeavesNoRows(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// proxiedRegistry is a registry behind a fault-injecting proxy.
+// proxiedRegistry is a registry (the tables of tenants, keys and jobs) behind a fault-injecting proxy.
 type proxiedRegistry struct {
 	registry.Registry
 	proxy *mitm.Proxy
@@ -70,12 +70,16 @@ func TestRegistryPassesItsSuiteWithCockroachTransactions(t *testing.T) {
 	})
 }
 
+// putTenantChange creates tenant 1. n is the change's ID, which makes a resend idempotent.
 func putTenantChange(n byte, name string) registry.Change {
 	c := registry.Change{ID: registry.ID{n}, Audit: []registry.AuditEntry{{Actor: "a", Action: "b"}}}
 	c.Tenants = []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 1, Name: name, State: registry.TenantActive})}
 	return c
 }
 
+// One fault hits the statement that takes the registry's lock (registry_meta), the write, or the
+// commit, which on CockroachDB is RELEASE SAVEPOINT. Refuse returns an error instead of executing
+// the statement, Lose returns it afterwards, and Late executes it after the client has given up.
 func TestApplyTakesEffectOnceDespiteAFault(t *testing.T) {
 	t.Parallel()
 	for d, commit := range map[sqlstore.Dialect]string{sqlstore.Postgres: "commit", sqlstore.Cockroach: "release"} {
@@ -204,7 +208,7 @@ func TestRegistryCallsTakeAFixedNumberOfRoundTrips(t *testing.T) {
 			changes++
 			_, err := f.Apply(t.Context(), registry.Change{ID: registry.ID{changes}, Audit: []registry.AuditEntry{{Actor: "a", Action: "b"}}})
 			return err
-		}, 5},
+		}, 5}, // BEGIN, the lock and reads, the writes, the failover check, and COMMIT
 		{"Lease", func() error { _, _, err := f.Lease(t.Context(), "a", "me", time.Minute); return err }, 1},
 	} {
 		if err := c.call(); err != nil { // the first call prepares the statements

@@ -16,14 +16,16 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// knownDeviation is a case in which the SQL registry differs from the model.
+// knownDeviation is a case of the fault matrix in which the SQL registry (tenants, keys, jobs and
+// leases) differs from the in-memory model. The Twice fault repeats a round trip at once, and
+// TwiceLate repeats it later on another connection.
 //
 // The deviations of Apply need a round trip within a transaction to run twice. No network does that
 // to a session: a late trip ends with its transaction. Those of leases need only a statement that
 // runs after its client gave up and continued. TwiceLate simulates that in a deterministic order.
 type knownDeviation struct {
 	statements []string
-	variant    string
+	variant    string // the registryOperation's variant
 	kinds      []mitm.Kind
 	dialect    sqlstore.Dialect // "": both
 	reason     string
@@ -62,14 +64,14 @@ func knownDeviations() []knownDeviation {
 			},
 		},
 		{
-			statements: []string{"registry_lease"}, variant: "given back", kinds: twiceLate,
+			statements: []string{"registry_lease"}, variant: "released", kinds: twiceLate,
 			reason: "a released lease is acquired again without its owner's knowledge, so the work stalls for one lease term",
 			change: changeLease(func(l *registry.Lease, now claim.Time) {
 				l.Owner, l.Fence, l.Until = "me", max(l.Fence+1, claim.Fence(now)), now.Add(time.Minute)
 			}),
 		},
 		{
-			statements: []string{"registry_lease_save"}, variant: "goes on", kinds: twiceLate,
+			statements: []string{"registry_lease_save"}, variant: "holder saves again", kinds: twiceLate,
 			reason: "the cursor reverts to the holder's earlier value, so the next holder repeats some work",
 			change: changeLease(func(l *registry.Lease, _ claim.Time) { l.Cursor = []byte("here") }),
 		},

@@ -16,14 +16,15 @@ const (
 	matrixPage = 100 // more than a case ever has
 	matrixKey  = "key-1"
 	unknownKey = "key-2"
-	matrixWork = "work"
+	matrixWork = "work" // the name of the lease under test
 )
 
-// matrixFinding is the ID of both the finding and the job that the changes write.
+// matrixFinding is the ID of both the finding (a problem recorded for an operator) and the job that
+// the changes write.
 var matrixFinding = registry.ID{0xf1}
 
-// registryOperation is a call that sends a statement. It runs on the store and
-// on the model alike, and may be sent again.
+// registryOperation is a registry call that sends a statement. The fault matrix runs it on the store,
+// with a fault in that statement, and on the in-memory model. It then resends the call and compares the two.
 type registryOperation struct {
 	// variant distinguishes several operations of one statement.
 	variant     string
@@ -74,6 +75,7 @@ func applyCall(c registry.Change) registryCall {
 }
 
 // rewriteAllKinds writes a tenant, a consumer, a finding and a job, all expected at this version.
+// Here and in the helpers below, n is the change's ID, and version 0 creates a row.
 func rewriteAllKinds(n byte, version int64, name string) registry.Change {
 	head := registry.Head{Version: version}
 	c := putTenantChange(n, name)
@@ -235,13 +237,14 @@ func applyOperation(variant string, prepare registryStep, call registry.Change, 
 }
 
 func registryLeaseOperations() map[string][]registryOperation {
+	// Under mine, the caller holds the lease. Under theirs, it expires and another owner takes it.
 	mine, theirs := registrySteps(populateRegistry, acquireLeaseStep("me"), clockStep(time.Second)), registrySteps(clockStep(2*time.Minute), acquireLeaseStep("you"))
 	taking := registryOperation{prepare: populateRegistry, call: acquireLeaseCall, beforeLateDelivery: theirs}
 	extending := registryOperation{variant: "extend", prepare: mine, call: acquireLeaseCall, beforeLateDelivery: theirs}
 	return map[string][]registryOperation{
 		"registry_lease": {
 			taking, extending,
-			{variant: "given back", lateDeliveryOnly: true, prepare: mine, call: acquireLeaseCall, beforeLateDelivery: asLeaseHolder(
+			{variant: "released", lateDeliveryOnly: true, prepare: mine, call: acquireLeaseCall, beforeLateDelivery: asLeaseHolder(
 				func(ctx context.Context, r registry.Registry, f claim.Fence) error {
 					return r.Unlease(ctx, matrixWork, f)
 				},
@@ -250,7 +253,7 @@ func registryLeaseOperations() map[string][]registryOperation {
 		"registry_lease_get": {taking, extending},
 		"registry_lease_save": {
 			{prepare: mine, call: saveCursor, beforeLateDelivery: registrySteps(theirs, saveCursorStep("there"))},
-			{variant: "goes on", lateDeliveryOnly: true, prepare: mine, call: saveCursor, beforeLateDelivery: saveCursorStep("there")},
+			{variant: "holder saves again", lateDeliveryOnly: true, prepare: mine, call: saveCursor, beforeLateDelivery: saveCursorStep("there")},
 		},
 		"registry_lease_end": {{prepare: mine, call: releaseLeaseCall, beforeLateDelivery: registrySteps(acquireLeaseStep("you"), clockStep(time.Second))}},
 		"registry_seen_put":  {{prepare: registrySteps(populateRegistry, clockStep(time.Hour)), call: recordKeyUseCall, beforeLateDelivery: registrySteps(clockStep(time.Hour), recordKeyUseStep)}},

@@ -36,7 +36,8 @@ func registryStatementNames(t *testing.T) []string {
 	return out
 }
 
-// registryFaultCase is one cell of the registry's fault matrix. The embedded faultCase injects the fault.
+// registryFaultCase is one cell of the registry's fault matrix: a statement, a fault in its round
+// trip, and how often that is injected. The embedded faultCase injects the fault.
 type registryFaultCase struct {
 	faultCase
 	statement string
@@ -45,9 +46,9 @@ type registryFaultCase struct {
 	model     registry.Registry
 }
 
-// addsCoverage reports whether the case tests anything that the others do not. A late trip uses up
-// its call's timeout, so there is no second try. Variants about late delivery need TwiceLate,
-// because Late leaves the order to chance.
+// addsCoverage reports whether the case tests anything that the others do not. A Late fault delays
+// the trip past its call's timeout, so there is no second try. Variants about late delivery need
+// TwiceLate, which repeats the trip on demand, because Late leaves the order to chance.
 func (c *registryFaultCase) addsCoverage() bool {
 	if c.times > 1 && (deliversResponse(c.fault) || c.fault.Kind == mitm.Late) {
 		return false

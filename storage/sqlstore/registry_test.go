@@ -34,8 +34,9 @@ func TestRegistryConformance(t *testing.T) {
 	})
 }
 
-// The conformance suite lets a store leave LastAudited zero. A database can fail over under a
-// running server, so this store must not.
+// LastAudited is the ID of the latest change with an audit entry. It distinguishes the registry's
+// states before and after a failover, even if the clock stands still, as it does here. The
+// conformance suite lets a store leave it zero, but a database can fail over under a running server.
 func TestLoadReportsTheLastAuditedChangeWhenTimesAreEqual(t *testing.T) {
 	t.Parallel()
 	r := openStore(t, cleanSchema(t), storagetest.NewClock(storagetest.Start), 0, nil).Registry()

@@ -88,6 +88,8 @@ func cancelReplicationWaits(admin *sqlSession, call func(context.Context) error)
 	return <-done
 }
 
+// With the standby down, commits are visible on the primary but not durable. Every write and read must
+// then fail: when first sent, when resent, and when sent to another server.
 func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 	t.Parallel()
 	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
@@ -122,6 +124,7 @@ func TestNothingIsAcknowledgedWithoutTheSynchronousStandby(t *testing.T) {
 				}
 			}
 		}
+		// The completion (state 4) did commit locally, so the calls above could have seen it.
 		if n := admin.queryInt("SELECT count(*) FROM claims WHERE state = 4"); n != 1 {
 			t.Fatalf("%d completions are visible on the primary, want 1", n)
 		}

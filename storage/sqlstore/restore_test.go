@@ -42,6 +42,7 @@ func startStore(t *testing.T, url string) *sqlstore.Store {
 	return s
 }
 
+// recordEvent claims and completes an event in one call.
 func recordEvent(t *testing.T, s *sqlstore.Store, event string, attempt byte) error {
 	t.Helper()
 	r := matrixRequest(claim.Key{Tenant: 1, Consumer: t.Name(), EventID: event}, attempt, withResult(smallResult()))
@@ -50,8 +51,8 @@ func recordEvent(t *testing.T, s *sqlstore.Store, event string, attempt byte) er
 	return err
 }
 
-// wantLoss checks that the next claim is rejected, and acknowledges the loss. A loss is confirmed if
-// the store finds one of its own writes missing.
+// wantLoss checks that the store reports a loss of committed data and rejects the next claim, and
+// then acknowledges the loss. A loss is confirmed if the store finds one of its own writes missing.
 func wantLoss(t *testing.T, s *sqlstore.Store, confirmed bool) sqlstore.HistoryLoss {
 	t.Helper()
 	err := recordEvent(t, s, "lost", 2)
@@ -94,6 +95,7 @@ func TestRestoreInPlaceIsReportedAsALoss(t *testing.T) {
 				}
 				runTool(t, server, dump, "pg_restore", append(c.flags, "--dbname", url)...)
 			}
+			// First restore a dump that has all of this store's writes.
 			restore()
 			if name != "data only" {
 				wantLoss(t, s, false) // its own records are there, but another server's may not be
@@ -101,6 +103,7 @@ func TestRestoreInPlaceIsReportedAsALoss(t *testing.T) {
 			wantNoLoss(t, s)
 			dump = dumpOf(t, server)
 
+			// Then restore a dump that lacks its latest write.
 			before, err := s.ReadTime(t.Context())
 			mustSucceed(t, errors.Join(err, recordEvent(t, s, "lost", 1)))
 			// An unrelated audit entry survives the data-only restore, and must not hide the loss.
@@ -163,6 +166,7 @@ func TestMaintenanceAndErasureAreNotReportedAsALoss(t *testing.T) {
 		wantNoLoss(t, startStore(t, url))
 		wantNoLoss(t, s)
 	}
+	// Each audit entry explains why the record is missing after the DELETE.
 	for i, change := range []registry.Change{
 		{Audit: []registry.AuditEntry{{Tenant: 1, Actor: "test", Action: "claim.erase"}}},
 		{Audit: []registry.AuditEntry{{Tenant: 1, Actor: "test", Action: "consumer.apply_retention"}}},
@@ -186,6 +190,7 @@ func TestMoveToAnotherClusterIsALossOnlyIfWritesAreMissing(t *testing.T) {
 	mustSucceed(t, to.Stop())
 	url := strings.Replace(from.URL(), from.Addr(), from.Addr()+","+to.Addr(), 1)
 	newSQLSession(t, from.URL()).run("SELECT pg_switch_wal()") // puts the old WAL ahead of the new one
+	// The early server's only write is in the dump. The late server writes after the dump.
 	early, late := startStore(t, url), startStore(t, url)
 	mustSucceed(t, recordEvent(t, early, "kept", 1))
 	dump := dumpOf(t, from)
@@ -210,6 +215,8 @@ func TestPgUpgradeAfterPromotionIsNotReportedAsALoss(t *testing.T) {
 	wantNoLoss(t, s)
 }
 
+// Managed databases may deny these functions. Claims must continue without a false loss, and Inspect
+// must name the function. A real loss is still detected, unless InstanceError is set.
 func TestStoreWorksWithoutAccessToSystemFunctions(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)

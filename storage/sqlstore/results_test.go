@@ -14,7 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// A session imitates a Forget that has run its statements but has not committed yet.
+// Forget discards an event's outcome. A session imitates one that has run its statements but has not
+// committed yet: it sets state 5 (forgotten) and deletes the body, which is stored out of line.
 func TestCompletionResentDuringAForgetLeavesNoBody(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
@@ -146,7 +147,7 @@ func anyOmitted(found []storage.Found) bool {
 	return false
 }
 
-// Such a record would be corrupt.
+// A completed record without an outcome would be corrupt.
 func TestCompletionWithoutAnOutcomeIsRejected(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, cleanSchema(t), nil, time.Hour, nil)
@@ -157,7 +158,7 @@ func TestCompletionWithoutAnOutcomeIsRejected(t *testing.T) {
 			t.Errorf("complete with %s = %+v, want an error", name, found)
 		}
 	}
-	// The same holds for an operator who resolves an event in doubt.
+	// The same holds for an operator who resolves an event whose lease has expired.
 	doubt := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "b"}, 1, withHoldPolicy)
 	doubt.Lease = time.Microsecond
 	mustApply(t.Context(), t, s, []claim.Request{doubt}, storage.Store.InsertOrGet)

@@ -34,6 +34,7 @@ func timeOutPlainReads(trip mitm.Trip) mitm.Fault {
 	return mitm.Fault{}
 }
 
+// On CockroachDB, only a read at high priority does not wait for a locked row.
 func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	t.Parallel()
 	proxy, url := startProxy(t, cleanSchema(t), sqlstore.Cockroach, mitm.Config{Decide: timeOutPlainReads})

@@ -5,6 +5,7 @@ import (
 	"time"
 )
 
+// Each row checks the deadlock_timeout that the store sets on its connections. "" means none.
 func TestCockroachDetectsDeadlocksBeforeTheLockTimeout(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -166,6 +166,7 @@ func TestOpenRejectsAURLOfTheWrongDialect(t *testing.T) {
 func TestSweepGraceMustExceedTheCallAndSweepTimeouts(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
+	// The two timeouts add up to 5 s.
 	for grace, refused := range map[time.Duration]bool{
 		time.Millisecond: true, 5*time.Second - 1: true, 5 * time.Second: true, 5*time.Second + 1: false, time.Hour: false,
 	} {

@@ -70,6 +70,8 @@ func (c sharedCalls) wantResults(t *testing.T, s storage.Store, errs [4]error) {
 	}
 }
 
+// A large result needs a separate transaction. On CockroachDB the insert, the read and the
+// completions each take their own trip.
 func TestGroupedCallsShareOneRoundTripOnlyOnPostgres(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -96,7 +98,7 @@ func TestFaultInSharedCompletionsDoesNotFailTheClaims(t *testing.T) {
 	for _, c := range []struct {
 		fault mitm.Fault
 		times int64
-		want  [4]error
+		want  [4]error // for the claim, the duplicate and the two completions
 	}{
 		{fault: mitm.Fault{Kind: mitm.DropAfter}, times: 1},
 		{fault: mitm.Fault{Kind: mitm.RefuseAtSync, Code: "40001"}, times: 1},
@@ -115,6 +117,8 @@ func TestFaultInSharedCompletionsDoesNotFailTheClaims(t *testing.T) {
 	}
 }
 
+// The connection is cut while the transaction waits for a lock. The duplicate was only being read,
+// so it gets ErrUnavailable, which promises that nothing was applied.
 func TestUnconfirmedSharedCommitMakesOnlyItsWritesUnknown(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Postgres)
@@ -155,6 +159,7 @@ func TestSharedTransactionInsertsBeforeItLocks(t *testing.T) {
 	calls := newSharedCalls(t, s)
 	mustFind(t, s.InsertOrGet, calls.claims[:1])
 	w := startBlockedBatch(t, url, calls.claims[0].Key, func(ctx context.Context) ([]storage.Found, error) { return calls.run(ctx, s) })
+	// While the insert waits, no row may be locked yet (NOWAIT), and the duplicate e2 not yet read.
 	w.holder.run("SELECT FROM claims FOR UPDATE NOWAIT", "UPDATE claims SET version = 7 WHERE event_id = 'e2'")
 	if got := w.unblock()[1].Record.Version; got != 7 {
 		t.Errorf("read version %d, want 7, which was written during the wait", got)

@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// ForPostgres removes CockroachDB's own syntax first. Package dialect checks that against
-// CockroachDB's parser.
+// ForPostgres removes the syntax that only CockroachDB has. The tests of package dialect check the
+// original text with CockroachDB's parser.
 func TestPostgresCanPrepareEveryStatementOfBothDialects(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

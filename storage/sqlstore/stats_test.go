@@ -24,8 +24,9 @@ func TestPoolStatsReportSizesAndAcquisitions(t *testing.T) {
 	if len(stats) != 3 || stats[0].Name != "traffic" || stats[0].Max != 3 || stats[1].Name != "sweeps" || stats[1].Max != 2 {
 		t.Fatalf("pools = %+v, want three, starting with traffic (3) and sweeps (2)", stats)
 	}
+	// Made counts opened connections, Making those being opened, and Left the calls that gave up waiting.
 	if p := stats[0]; p.Acquired < calls || p.Made < 1 || p.Used != 0 || p.Idle+p.Making < 1 || p.Left != 0 {
-		t.Errorf("traffic pool after %d calls = %+v, want each call counted and no connection in use", calls, p)
+		t.Errorf("traffic pool after %d calls = %+v, want each call counted, a connection open or opening, none in use, and no call that gave up", calls, p)
 	}
 	if p := stats[2]; p.Name != "activity" || p.Acquired < 1 {
 		t.Errorf("third pool = %+v, want activity with an acquisition", p)

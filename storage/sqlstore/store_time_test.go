@@ -61,8 +61,9 @@ func TestReportedTimeIsNeverBeforeTheRecordsLastWrite(t *testing.T) {
 	}
 }
 
-// An insert that waits for a lock reads records as they were before the wait. Under HOLD, judging
-// such a lease at a later time would report a completed event as in doubt.
+// An insert that waits for a lock reads records as they were before the wait. If the store judged
+// such a lease at a later time, it would report a completed event's lease as expired. The test
+// doubles the lease until the machine is fast enough to complete within it.
 func TestInsertRereadsALeaseThatExpiredWhileItWaited(t *testing.T) {
 	t.Parallel()
 	for lease := 300 * time.Millisecond; lease < 15*time.Second; lease *= 2 {

@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// A locked row counts as due but not deleted, so the sweeper returns to it. The other rows are
-// deleted with their bodies.
+// A sweep deletes expired records. A locked row counts as due but not deleted, so the sweeper returns
+// to it. The other rows are deleted with their bodies.
 func TestSweepReportsALockedRow(t *testing.T) {
 	t.Parallel()
 	for _, d := range dialects {
@@ -57,6 +57,7 @@ func TestSweepKeepsARowChangedDuringTheStatement(t *testing.T) {
 	sweeper.run("PREPARE sweep AS " + strings.Replace(sqlstore.StatementSQL("sweep_delete", sqlstore.Postgres), "$7::INT8", held, 1))
 	done := make(chan error, 1)
 	go func() {
+		// This sweeps shard 0 from its start, for up to 100 records that expire by the year 2900.
 		_, err := sweeper.Exec(t.Context(), "EXECUTE sweep(0, '2900-01-01', '1970-01-01', 0, '', '', 100, '2900-01-01')")
 		done <- err
 	}()

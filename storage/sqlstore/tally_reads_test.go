@@ -27,6 +27,9 @@ func (n *planNode) claimsRead() (rows float64) {
 	return rows
 }
 
+// A claim is in doubt if its lease expired under a policy that forbids takeovers. tally_in_doubt counts
+// those already marked so (state 3), and tally_leases the unmarked ones. Each must read only its own
+// row, and none of the 5000 completed copies.
 func TestCountingClaimsInDoubtReadsNoCompletedRows(t *testing.T) {
 	t.Parallel()
 	url, clock := dedicatedSchema(t), storagetest.NewClock(storagetest.Start)
@@ -45,7 +48,7 @@ func TestCountingClaimsInDoubtReadsNoCompletedRows(t *testing.T) {
 		var plans []struct{ Plan planNode }
 		mustSucceed(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.StatementSQL(statement, sqlstore.Postgres), args...).Scan(&plans))
 		if rows := plans[0].Plan.claimsRead(); rows != 1 {
-			t.Errorf("%s read %v rows to count one claim", statement, rows)
+			t.Errorf("%s read %v rows to count one claim, want 1", statement, rows)
 		}
 	}
 }

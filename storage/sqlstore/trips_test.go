@@ -11,7 +11,8 @@ import (
 )
 
 // A call takes one round trip. It needs a second to read an out-of-line result, to replace a record
-// that it has just read, or to read a record after a write that missed.
+// that it has just read, or to read a record after a write that missed. After only new claims, the
+// store inserts optimistically, and such an insert misses if the key exists.
 func TestEachOperationTakesItsExpectedRoundTrips(t *testing.T) {
 	t.Parallel()
 	l := newFaultFixture(t, sqlstore.Postgres)
@@ -27,16 +28,16 @@ func TestEachOperationTakesItsExpectedRoundTrips(t *testing.T) {
 		trips   int
 	}{
 		{"new", inSequence(), claims(), 1},
-		{"new, recorded at once", inSequence(), claims(withResult(smallResult())), 1},
-		{"new, recorded at once with a large result", inSequence(), claims(withResult(largeResult())), 1},
+		{"new, completed in the same call", inSequence(), claims(withResult(smallResult())), 1},
+		{"new, completed in the same call with a large result", inSequence(), claims(withResult(largeResult())), 1},
 		{"live in progress", claimStep(), claims(), 1},
 		{"resend of a live grant", claimStep(), claimOnce(1), 1},
 		{"duplicate", finished(smallResult()), claims(), 1},
 		{"duplicate after only new claims", inSequence(finished(smallResult()), optimistic), claims(), 2},
 		{"new after only new claims", optimistic, claims(), 1},
 		{"duplicate with a large result", finished(largeResult()), claims(), 2},
-		{"mismatch", claimStep(), claims(func(r *claim.Request) { r.Digests[0].Value = []byte("x") }), 1},
-		{"in doubt", inSequence(claimStep(withHoldPolicy), lapsed), claims(), 1},
+		{"same event with another digest", claimStep(), claims(func(r *claim.Request) { r.Digests[0].Value = []byte("x") }), 1},
+		{"expired lease that forbids a takeover", inSequence(claimStep(withHoldPolicy), lapsed), claims(), 1},
 		{"takeover", inSequence(claimStep(), lapsed), claims(), 2},
 		{"released", inSequence(claimStep(), transitionStep(claim.Release, nil)), claims(), 2},
 		{"expired, unswept", inSequence(claimStep(), advanceClock(10*matrixWindow)), claims(), 2},

@@ -45,7 +45,8 @@ func fillUneven(t *testing.T, url string, s storage.Store, clock *storagetest.Cl
 	if _, err := newSQLSession(t, url).Exec(t.Context(), insertUnevenSQL, unevenKeys); err != nil {
 		t.Fatal(err)
 	}
-	c := one["c"] // one record, and its copies, whose event IDs are longer by 6
+	// Consumer "c" has the record "a" and its unevenKeys copies. A copy's ID, such as "m000001", is 6 bytes longer.
+	c := one["c"]
 	one["c"] = storage.Counts{
 		Keys: c.Keys * (unevenKeys + 1), Live: c.Live * (unevenKeys + 1), Lapsed: c.Lapsed * (unevenKeys + 1),
 		Bytes: c.Bytes*(unevenKeys+1) + 6*unevenKeys,
@@ -53,6 +54,8 @@ func fillUneven(t *testing.T, url string, s storage.Store, clock *storagetest.Cl
 	return one, two
 }
 
+// Tally counts a tenant's records in steps of a limited size. There are 16 shards, so the sizes
+// include some just below and above that.
 func TestTallyCountsUnevenShardsOnceAtEveryStepSize(t *testing.T) {
 	t.Parallel()
 	url, clock := cleanSchema(t), storagetest.NewClock(storagetest.Start)
@@ -80,6 +83,7 @@ func TestPurgeDeletesAllOfOneTenantAtEveryStepSize(t *testing.T) {
 			s := openStore(t, url, clock, time.Hour, nil)
 			one, two := fillUneven(t, url, s, clock)
 			watch := newSQLSession(t, url)
+			// These are the orphans: bodies of an earlier fencing token, and bodies without any record.
 			watch.run("INSERT INTO claim_results SELECT shard, tenant_id, consumer, event_id, fence - 1, body FROM claim_results",
 				"INSERT INTO claim_results VALUES (3, 1, 'a', 'nobody''s', 1, 'x'), (3, 2, 'a', 'nobody''s', 1, 'x')")
 			bodies := watch.queryInt("SELECT count(*) FROM claim_results WHERE tenant_id = 2")

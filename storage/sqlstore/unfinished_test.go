@@ -22,9 +22,9 @@ FROM claims AS c CROSS JOIN generate_series(1, $2::INT4) AS g
   CROSS JOIN LATERAL jsonb_populate_record(c, jsonb_build_object('event_id', c.event_id || g)) AS other
 WHERE c.event_id = $1`
 
-// One page and one step find the record in doubt, although more records of each other state precede
-// it than a page examines. TestPlansUseIndexesAtEveryTableSize shows that the statements read only
-// their index ranges.
+// A record is in doubt if its lease expired under the hold policy, which forbids takeovers. One page
+// of List and one step of Lapsed find that record, although 300 records of each other state precede
+// it. TestPlansUseIndexesAtEveryTableSize shows that the statements read only their index ranges.
 func TestUnfinishedClaimsAreFoundInOneStep(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -71,7 +71,7 @@ func TestUnfinishedClaimsAreFoundInOneStep(t *testing.T) {
 	}
 }
 
-// Schema 4 was the first release, so later migrations run beside servers.
+// Schema 4 was the first release, so later migrations run while servers write claims.
 func TestMigrationsIndexClaimsConcurrently(t *testing.T) {
 	t.Parallel()
 	files, err := fs.Sub(sqlstore.Migrations, "migrations")

@@ -14,7 +14,9 @@ import (
 )
 
 // old is the write-ahead log position of the store's last commit, and now is the database's state after
-// a reconnect. A loss that is not confirmed is possible but unproven.
+// a reconnect. A loss that is not confirmed is possible but unproven. A promotion starts a new
+// timeline. recoveredLSN is where recovery ended, or 0 after a clean start. missing counts acknowledged
+// transactions that the database lacks, and heartbeat is a counter that the store writes periodically.
 func TestWALStateRevealsLostCommits(t *testing.T) {
 	t.Parallel()
 	old := walPosition{timeline: 1, lsn: 100, writes: 1, heartbeat: 7}
@@ -22,18 +24,18 @@ func TestWALStateRevealsLostCommits(t *testing.T) {
 		now             walState
 		lost, confirmed bool
 	}{
-		"clean restart":                    {walState{timeline: 1, lsn: 200}, false, false},
-		"crash recovery":                   {walState{timeline: 1, lsn: 200, recoveredLSN: 140}, false, false},
-		"older disk snapshot":              {walState{timeline: 1, lsn: 90}, true, true},
-		"lossless promotion":               {walState{timeline: 2, lsn: 200, recoveredLSN: 140}, false, false},
-		"lagging standby":                  {walState{timeline: 2, lsn: 200, recoveredLSN: 90}, true, true},
-		"ends before the commit record":    {walState{timeline: 2, lsn: 200, recoveredLSN: 100}, true, true},
-		"a concurrent commit is missing":   {walState{timeline: 2, lsn: 200, recoveredLSN: 140, missing: 1}, true, true},
-		"promoted, then restarted cleanly": {walState{timeline: 2, lsn: 200}, true, false},
-		"the same, with the heartbeat":     {walState{timeline: 2, lsn: 200, heartbeat: 7}, false, false},
-		"with an unacknowledged heartbeat": {walState{timeline: 2, lsn: 200, heartbeat: 8}, false, false},
-		"with an older heartbeat":          {walState{timeline: 2, lsn: 200, heartbeat: 6}, true, true},
-		"a lagging standby, then a crash":  {walState{timeline: 2, lsn: 200, recoveredLSN: 140, heartbeat: 6}, true, true},
+		"clean restart":                                     {walState{timeline: 1, lsn: 200}, false, false},
+		"crash recovery":                                    {walState{timeline: 1, lsn: 200, recoveredLSN: 140}, false, false},
+		"older disk snapshot":                               {walState{timeline: 1, lsn: 90}, true, true},
+		"lossless promotion":                                {walState{timeline: 2, lsn: 200, recoveredLSN: 140}, false, false},
+		"lagging standby":                                   {walState{timeline: 2, lsn: 200, recoveredLSN: 90}, true, true},
+		"ends before the commit record":                     {walState{timeline: 2, lsn: 200, recoveredLSN: 100}, true, true},
+		"a concurrent commit is missing":                    {walState{timeline: 2, lsn: 200, recoveredLSN: 140, missing: 1}, true, true},
+		"promoted, then restarted cleanly":                  {walState{timeline: 2, lsn: 200}, true, false},
+		"promoted and restarted, with the latest heartbeat": {walState{timeline: 2, lsn: 200, heartbeat: 7}, false, false},
+		"with an unacknowledged heartbeat":                  {walState{timeline: 2, lsn: 200, heartbeat: 8}, false, false},
+		"with an older heartbeat":                           {walState{timeline: 2, lsn: 200, heartbeat: 6}, true, true},
+		"a lagging standby, then a crash":                   {walState{timeline: 2, lsn: 200, recoveredLSN: 140, heartbeat: 6}, true, true},
 	} {
 		if loss, lost := c.now.lostSince(old); lost != c.lost || loss.Confirmed != c.confirmed {
 			t.Errorf("%s: lost %v, %+v; want lost %v, confirmed %v", name, lost, loss, c.lost, c.confirmed)
@@ -46,9 +48,9 @@ func TestMissingWriteIsLostUnlessSweptErasedOrReplaced(t *testing.T) {
 	t.Parallel()
 	w := recentWrite{fence: 10, version: 2, written: 5, expiresAt: 100}
 	for name, c := range map[string]struct {
-		got  storedWrite
-		now  claim.Time
-		want writesFound
+		got  storedWrite // zero if absent; erasable means that an operator may have deleted the record
+		now  claim.Time  // the record expires at 100, and may be swept from then on
+		want writesFound // keptUntil is the time of the latest write that is stored unchanged
 	}{
 		"unchanged":         {storedWrite{fence: 10, version: 2}, 50, writesFound{keptUntil: 5}},
 		"taken over":        {storedWrite{fence: 11, version: 3}, 50, writesFound{}},
@@ -72,14 +74,15 @@ func TestMissingWriteIsLostUnlessSweptErasedOrReplaced(t *testing.T) {
 func TestSharedClockVerdictTracksTheSuspectedJump(t *testing.T) {
 	t.Parallel()
 	const h = time.Hour
+	// at builds a verdict from the database's time, the server's wall clock and the suspected jump.
 	at := func(database, host, ahead time.Duration) clockVerdict {
 		const start = claim.Time(1 << 50)
 		return clockVerdict{Reading: start.Add(database), Host: start.Add(host), Ahead: ahead}
 	}
 	for name, c := range map[string]struct {
 		stored, own clockVerdict
-		starting    bool
-		ahead       time.Duration
+		starting    bool          // the server has just started, so it has only the wall clock to compare with
+		ahead       time.Duration // the expected jump: 0 if the clock is trusted, and negative for a jump back
 	}{
 		"first server":                     {clockVerdict{}, at(0, 0, 0), true, 0},
 		"start after a long downtime":      {at(0, 0, 0), at(9*h, 9*h, 0), true, 0},
@@ -103,16 +106,17 @@ func TestSharedClockVerdictTracksTheSuspectedJump(t *testing.T) {
 	}
 }
 
-// Only errors that match neither ErrBusy nor ErrFull may fail open.
+// Only errors that match neither ErrBusy nor ErrFull may fail open, which lets handlers run without
+// deduplication.
 func TestContentionAndAFullDiskAreNotOutages(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[error]error{
-		&pgconn.PgError{Code: "40001"}:               storage.ErrBusy,
-		&pgconn.PgError{Code: "40P01"}:               storage.ErrBusy,
-		&pgconn.PgError{Code: "XXC02"}:               storage.ErrBusy,
-		notSentError{&pgconn.PgError{Code: "53300"}}: storage.ErrBusy,
-		&pgconn.PgError{Code: "53100"}:               storage.ErrFull,
-		&pgconn.PgError{Code: "57P01"}:               nil,
+		&pgconn.PgError{Code: "40001"}:               storage.ErrBusy, // serialization failure
+		&pgconn.PgError{Code: "40P01"}:               storage.ErrBusy, // deadlock
+		&pgconn.PgError{Code: "XXC02"}:               storage.ErrBusy, // CockroachDB's license throttling
+		notSentError{&pgconn.PgError{Code: "53300"}}: storage.ErrBusy, // too many connections
+		&pgconn.PgError{Code: "53100"}:               storage.ErrFull, // disk full
+		&pgconn.PgError{Code: "57P01"}:               nil,             // shutdown
 		notSentError{context.DeadlineExceeded}:       nil,
 		io.ErrUnexpectedEOF:                          nil,
 	} {

@@ -10,6 +10,7 @@ import (
 	"testing/fstest"
 )
 
+// The lint rules flag SQL that CockroachDB rejects or interprets differently from PostgreSQL.
 func TestStoreSQLPassesThePortabilityRules(t *testing.T) {
 	t.Parallel()
 	files := mustLoad(t, os.DirFS(".."))

@@ -3,7 +3,12 @@ package dialect
 // Each fixture in this file is a lint rule's name, SQL that breaks only that rule, and similar SQL
 // that breaks none. The rules keep SQL portable between PostgreSQL and CockroachDB.
 
-// writeFixtures cover the rules about statements that change rows.
+// writeFixtures cover the rules about statements that change rows. A statement may change a table
+// only once, and only at its top level or in its outermost WITH. ON CONFLICT must list the columns of
+// a unique index that is not partial. UPDATE and DELETE may not have ORDER BY or LIMIT.
+//
+// The primary keys are (shard, tenant_id, id) for claims, (shard, id) for bodies, and tenant_id for
+// tenants. The table strangers does not exist.
 var writeFixtures = []fixture{
 	{
 		"one-mutation-per-table",
@@ -125,7 +130,9 @@ var keyedFixtures = []fixture{
 	},
 }
 
-// readFixtures cover the rules about expressions and clauses.
+// readFixtures cover the rules about expressions and clauses. Functions and types must be on a list of
+// those that behave alike on both databases. The two differ in integer division, in collations, and
+// in where they sort NULLs. lease_until and body are the nullable columns of claims.
 var readFixtures = []fixture{
 	{"no-star", queryFile("SELECT * FROM claims;"), queryFile("SELECT id FROM claims;")},
 	{"no-star", queryFile("SELECT c.* FROM claims AS c;"), queryFile("SELECT count(*) FROM claims AS c;")},

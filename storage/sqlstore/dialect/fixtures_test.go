@@ -40,7 +40,8 @@ func cockroachFile(sql string) map[string]string {
 func singleFile(name, text string) map[string]string { return map[string]string{name: text} }
 
 // fileFixtures cover the rules about whole files. "why" requires an opening comment, and "twins"
-// requires a file for each dialect or an `-- only:` reason.
+// requires a file for each dialect or an `-- only:` reason. "parse" uses CockroachDB's grammar, and
+// "ddl-apart" forbids schema and data changes in one file.
 var fileFixtures = []fixture{
 	{"parse", queryFile("LOCK TABLE claims;"), queryFile("SELECT 1 AS one;")},
 	{"parse", queryFile("LISTEN claims;"), singleFile("queries/x.postgres.sql", "-- Why.\n-- only: a fixture\nLISTEN claims;")},
@@ -102,7 +103,8 @@ var fileFixtures = []fixture{
 	},
 }
 
-// ddlFixtures cover the rules about the schema and about CockroachDB's own syntax.
+// ddlFixtures cover the rules about the schema and about CockroachDB's own syntax, which only a
+// cockroachFile may use. "guarded-ddl" requires that a schema change can safely run twice.
 var ddlFixtures = []fixture{
 	{"statement-kind", migrationFile("CREATE TYPE state AS ENUM ('a');"), migrationFile("DROP TABLE IF EXISTS bodies;")},
 	{

@@ -71,7 +71,8 @@ func implies(given []string, needed tree.Expr) bool {
 	return slices.Contains(given, tree.AsString(needed))
 }
 
-// hinted is a fixture with a partial index, and a statement that reads through a hint.
+// hinted returns fixture files: a partial index i with the predicate, and a query that has the index
+// hint and the WHERE condition.
 func hinted(predicate, hint, where string) map[string]string {
 	files := cockroachFile("SELECT c.id FROM claims@{FORCE_INDEX=" + hint + "} AS c WHERE c.fence = 1 AND " + where)
 	files["migrations/002_x.sql"] = "-- Why: it is a fixture.\nCREATE INDEX IF NOT EXISTS i ON claims (fence) WHERE " + predicate

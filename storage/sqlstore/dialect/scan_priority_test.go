@@ -8,7 +8,8 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
 )
 
-// The statements that begin a scan have no SQL file.
+// On CockroachDB, a scan must run at high priority so that it does not wait for locked rows. Its BEGIN
+// statements are in Go source and not in SQL files, so this test extracts and parses them.
 func TestScansBeginAtHighPriority(t *testing.T) {
 	t.Parallel()
 	code, err := os.ReadFile("../scan_priority.go")

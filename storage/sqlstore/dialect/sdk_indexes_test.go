@@ -9,13 +9,14 @@ import (
 	"github.com/cockroachdb/cockroachdb-parser/pkg/sql/sem/tree"
 )
 
-// isPostgresIndexFile reports whether a finding is about a PostgreSQL file of an SDK's schema that has
-// no twin. Such a file may hold only an index, which the test below checks.
+// isPostgresIndexFile reports whether a lint violation is only that a PostgreSQL file of an SDK's schema
+// has no CockroachDB twin. Such a file may hold only an index, which the test below checks.
 func isPostgresIndexFile(f finding) bool {
 	return f.rule == "twins" && strings.HasPrefix(f.file, "migrations/") && strings.HasSuffix(f.file, ".postgres.sql")
 }
 
-// CockroachDB 26.1 and later lock a new table's schema, so a migration tool's CREATE INDEX fails.
+// CockroachDB 26.1 and later lock a new table's schema, so a migration tool's CREATE INDEX fails. Each
+// table must therefore declare inline the same indexes that PostgreSQL creates separately.
 func TestSDKTablesDeclareThePostgresIndexesOnCockroach(t *testing.T) {
 	t.Parallel()
 	for _, dir := range []string{inboxSQL + "postgres/migrations", outboxSQL + "schema"} {

@@ -5,7 +5,9 @@ import (
 	"time"
 )
 
-// A write that queued behind the ALTER for the session's lock timeout would fail.
+// An open transaction keeps ALTER TABLE from getting its lock. The migrator must wait only briefly
+// on each try. If it waited for its session's one-minute lock timeout, the writes would queue
+// behind it and fail after their five seconds.
 func TestWritesContinueWhileAColumnWaits(t *testing.T) {
 	t.Parallel()
 	_, url, _ := databaseBeforeIndexStep(t)

@@ -86,8 +86,11 @@ func TestUpRecoversFromAFaultAtAnyStatement(t *testing.T) {
 		return run()
 	}}})
 	mustUp(t, m, allStepIDs...)
+	// The expected schema without the lease columns, which a second Up changes, and with them.
 	want := [2]string{dumpSchema(t, pool, false), dumpSchema(t, pool, true)}
 	t.Logf("%d statements", len(statements))
+	// Each step renews the lease, runs and is recorded, except that one is empty on PostgreSQL. At
+	// least 3 more statements set up the bookkeeping.
 	if least := 3 + 3*len(allStepIDs) - 1; len(statements) < least {
 		t.Fatalf("%d statements seen, want %d or more", len(statements), least)
 	}
@@ -112,6 +115,7 @@ func TestUpRecoversFromAFaultAtAnyStatement(t *testing.T) {
 	}
 }
 
+// testUpFault injects f at the nth statement, after running that statement if after is set.
 func testUpFault(t *testing.T, pool *pgxpool.Pool, n int, f fault, after bool, want [2]string) {
 	t.Helper()
 	var hit string
@@ -187,11 +191,12 @@ func TestUpSurvivesLosingItsConnections(t *testing.T) {
 	}
 }
 
+// Step 004.2, the sixth, fails with the row's SQLSTATE on every try.
 func TestUpStopsAtAPermanentErrorOrTheRetryLimit(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		code  string
-		want  error
+		want  error // an error that Up must also wrap, or nil
 		tries int
 	}{
 		"half applied":      {"XXA00", ErrHalfApplied, 1},
@@ -231,6 +236,7 @@ func TestUpStopsAtAPermanentErrorOrTheRetryLimit(t *testing.T) {
 
 func TestIsTransientClassifiesErrors(t *testing.T) {
 	t.Parallel()
+	// pgError returns a wrapped database error with a SQLSTATE.
 	pgError := func(code, constraint, message string) error {
 		return fmt.Errorf("exec: %w", &pgconn.PgError{Code: code, ConstraintName: constraint, Message: message})
 	}
@@ -238,22 +244,22 @@ func TestIsTransientClassifiesErrors(t *testing.T) {
 		err  error
 		want bool
 	}{
-		{pgError("40001", "", ""), true},
-		{pgError("40003", "", ""), true},
-		{pgError("40P01", "", ""), true},
-		{pgError("57P01", "", ""), true},
-		{pgError("08006", "", ""), true},
-		{pgError("55P03", "", ""), true},
-		{pgError("42P07", "", ""), true},
-		{pgError("23505", "pg_class_relname_nsp_index", ""), true},
-		{pgError("23505", "things_owner_idx", ""), false},
+		{pgError("40001", "", ""), true},                           // serialization failure
+		{pgError("40003", "", ""), true},                           // completion unknown
+		{pgError("40P01", "", ""), true},                           // deadlock
+		{pgError("57P01", "", ""), true},                           // shutdown
+		{pgError("08006", "", ""), true},                           // connection failure
+		{pgError("55P03", "", ""), true},                           // lock timeout
+		{pgError("42P07", "", ""), true},                           // a concurrent CREATE of the same table
+		{pgError("23505", "pg_class_relname_nsp_index", ""), true}, // the same race, detected in the catalog
+		{pgError("23505", "things_owner_idx", ""), false},          // duplicate rows
 		{pgError("XX000", "", "tuple concurrently updated"), true},
 		{pgError("XX000", "", "cache lookup failed"), false},
-		{pgError("XXA00", "", ""), false},
-		{pgError("42601", "", ""), false},
-		{pgError("42501", "", ""), false},
-		{pgError("28P01", "", ""), false},
-		{pgError("57014", "", ""), false},
+		{pgError("XXA00", "", ""), false}, // a half-applied schema change on CockroachDB
+		{pgError("42601", "", ""), false}, // syntax error
+		{pgError("42501", "", ""), false}, // insufficient privilege
+		{pgError("28P01", "", ""), false}, // wrong password
+		{pgError("57014", "", ""), false}, // canceled
 		{fmt.Errorf("receive: %w", io.ErrUnexpectedEOF), true},
 		{fmt.Errorf("read: %w", net.ErrClosed), true},
 		{&net.OpError{Op: "write", Err: syscall.EPIPE}, true},

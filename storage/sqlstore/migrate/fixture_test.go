@@ -95,6 +95,7 @@ func stepIDs(steps []Step) []string {
 	return out
 }
 
+// allStepIDs lists the steps of migrationFiles. "004.2" is the second statement of file 004.
 var allStepIDs = []string{"001.1", "001.2", "002.1", "003.1", "004.1", "004.2", "004.3", "005.1", "005.2"}
 
 // dumpSchema returns everything that migrations leave in the pool's schema, except timestamps.

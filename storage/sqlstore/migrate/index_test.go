@@ -83,6 +83,8 @@ func TestWritesContinueDuringAnIndexBuild(t *testing.T) {
 	}
 }
 
+// An interrupted concurrent build leaves invalid indexes. Both Up and the script printed
+// for psql must replace them with one valid index.
 func TestInterruptedIndexBuildIsRepaired(t *testing.T) {
 	t.Parallel()
 	for _, by := range []string{"up", "psql"} {
@@ -110,7 +112,7 @@ func TestInterruptedIndexBuildIsRepaired(t *testing.T) {
 			if got := indexes(t, pool); got != validIndex {
 				t.Errorf("indexes = %q, want %q", got, validIndex)
 			}
-			mustUp(t, m)
+			mustUp(t, m) // nothing is left to apply
 		})
 	}
 }

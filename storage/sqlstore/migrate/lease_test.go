@@ -30,7 +30,8 @@ func onceBefore(text string, do func(context.Context) error) func(context.Contex
 	}
 }
 
-// Expiry is judged by the database's clock.
+// A migrator holds a lease while it applies steps. The first one dies at the sixth step, 004.2,
+// which creates the unique index things_owner_idx. Expiry is judged by the database's clock.
 func TestDeadHoldersLeaseIsTakenOnlyAfterItExpires(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
@@ -66,6 +67,7 @@ func TestDeadHoldersLeaseIsTakenOnlyAfterItExpires(t *testing.T) {
 	}
 }
 
+// While the migrator "slow" holds the lease and is about to run its first step, another one waits.
 func TestWaitForTheLeaseEndsAtWaitMaxOrCancellation(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
@@ -163,6 +165,7 @@ func pgTime(printed string) string {
 	return fields[0] + " " + fields[1] + fields[2]
 }
 
+// The sixth step hangs until it is canceled. Meanwhile the lease is taken, or cannot be renewed.
 func TestRunningStatementIsCanceledWhenTheLeaseIsLost(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -279,7 +282,7 @@ func TestLateDuplicatesOfUpsWritesChangeNothing(t *testing.T) {
 		want := queryText(t, pool, `SELECT version, statement, lease_owner, lease_fence, lease_until FROM warifu_schema`) + dumpSchema(t, pool, true)
 		for _, c := range copies.sent {
 			if strings.HasPrefix(c.sql, "INSERT INTO owners") || strings.HasPrefix(c.sql, "UPDATE owners") {
-				continue // a migration's own: see the package comment
+				continue // the lease does not fence a migration's own data changes
 			}
 			_, err := pool.Exec(t.Context(), c.sql, c.args...)
 			if got := queryText(t, pool, `SELECT version, statement, lease_owner, lease_fence, lease_until FROM warifu_schema`) + dumpSchema(t, pool, true); err != nil || got != want {

@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+// A step is one statement of a migration file, and a version is a file's number. The fixture's five
+// files have 2, 1, 1, 3 and 2 steps. mustUp's further arguments are the steps that Up must apply.
 func TestUpAppliesEveryStepToAnEmptySchemaOnce(t *testing.T) {
 	t.Parallel()
 	pool, _ := newEmptySchema(t)
@@ -161,9 +163,9 @@ func TestUpLeavesANewerSchemaAlone(t *testing.T) {
 	t.Parallel()
 	steps := loadSteps(t, Postgres, nil)
 	for name, c := range map[string]struct {
-		applied, known int // steps in the database, and steps that this migrator has
-		newer          bool
-		version        int64
+		applied, known int   // steps in the database, and steps that this migrator has
+		newer          bool  // the expected Status.Newer
+		version        int64 // the last file that is completely applied
 	}{
 		"whole file":   {9, 4, true, 5},
 		"part of next": {5, 4, true, 3},
@@ -173,6 +175,7 @@ func TestUpLeavesANewerSchemaAlone(t *testing.T) {
 			t.Parallel()
 			pool, _ := newEmptySchema(t)
 			mustUp(t, newMigrator(t, Config{DB: pool, Steps: steps[:c.applied]}), allStepIDs[:c.applied]...)
+			// This migrator has the first 4 steps, which are files 1 to 3.
 			m := newMigrator(t, Config{DB: pool, Steps: steps[:c.known]})
 			s, err := m.Status(t.Context())
 			if err != nil || s.Newer != c.newer || s.Version != c.version || s.Known != 3 || len(s.Pending) != 0 {

@@ -35,6 +35,7 @@ func printedScript(t *testing.T, dialect Dialect, steps []Step) string {
 	return b.String()
 }
 
+// Print writes the migration as a script, for an operator to run instead of Up.
 func TestPrintedScriptProducesTheSameSchemaAsUp(t *testing.T) {
 	t.Parallel()
 	steps := loadSteps(t, Postgres, nil)
@@ -50,7 +51,7 @@ func TestPrintedScriptProducesTheSameSchemaAsUp(t *testing.T) {
 	if got := dumpSchema(t, byPsql, true); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
-	mustUp(t, newMigrator(t, Config{DB: byPsql}))
+	mustUp(t, newMigrator(t, Config{DB: byPsql})) // Up finds nothing to apply
 
 	// As one message, in which statements have no transactions of their own.
 	simple, _ := newEmptySchema(t)
@@ -87,7 +88,7 @@ func TestPrintedScriptStopsAtAnErrorAndCanBeRerun(t *testing.T) {
 	t.Parallel()
 	pool, to := newEmptySchema(t)
 	printed := printedScript(t, Postgres, loadSteps(t, Postgres, nil))
-	mustExec(t, pool, `CREATE TABLE owners (other INT8)`) // 002 passes, 005 cannot
+	mustExec(t, pool, `CREATE TABLE owners (other INT8)`) // file 002 skips the existing table, and both steps of file 005 need its missing id column
 	if out, err := psql(t, to, printed); err == nil {
 		t.Fatalf("psql succeeded despite a failing statement: %s", out)
 	}
@@ -102,6 +103,7 @@ func TestPrintedScriptStopsAtAnErrorAndCanBeRerun(t *testing.T) {
 	mustUp(t, newMigrator(t, Config{DB: pool}))
 }
 
+// The script runs just before the migrator's sixth step, which creates a unique index.
 func TestPrintedScriptFencesARunningMigrator(t *testing.T) {
 	t.Parallel()
 	pool, to := newEmptySchema(t)

@@ -70,6 +70,7 @@ func (r *fixture) insertTx(conn *pgx.Conn, id int) (attempts int, err error) {
 	return attempts, err
 }
 
+// ExecuteTx ends with RELEASE SAVEPOINT and then COMMIT. CockroachDB commits at the first of these.
 func TestEmulatedExecuteTxCommitsAtRelease(t *testing.T) {
 	r := newFixture(t, emulateCockroach)
 	conn := r.connect()
@@ -91,17 +92,18 @@ func TestEmulatedExecuteTxCommitsAtRelease(t *testing.T) {
 	r.wantRowCount(7, 1)
 }
 
-// Each row injects a fault into the statement that contains text. The other columns are the
-// expected SQLSTATE, whether the commit is ambiguous, the attempts and the committed rows.
+// Each row injects a fault into the statement that contains text. Refuse faults return their SQLSTATE
+// without committing the statement, and Lose faults return it after executing the statement. Drop
+// faults break the connection, and Twice faults repeat the statement. 40001 asks for a retry.
 func TestEmulatedExecuteTxRetriesOrReportsAmbiguity(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		text      string
 		fault     mitm.Fault
-		code      string
-		ambiguous bool
-		attempts  int
-		rows      int
+		code      string // the SQLSTATE that ExecuteTx returns, "" for success, or "dropped"
+		ambiguous bool   // the error is an AmbiguousCommitError
+		attempts  int    // runs of the transaction's body
+		rows      int    // committed copies of the inserted row
 	}{
 		{"insert", mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, "", false, 2, 1},
 		{"insert", mitm.Fault{Kind: mitm.RefuseAtSync, Code: "40001"}, "", false, 2, 1},
@@ -146,6 +148,7 @@ func TestEmulatedExecuteTxRetriesOrReportsAmbiguity(t *testing.T) {
 	}
 }
 
+// A deferred constraint fails only at commit. ExecuteTx calls such an error from RELEASE ambiguous.
 func TestCommitErrorIsReturnedAsTheResponseToRelease(t *testing.T) {
 	r := newFixture(t, emulateCockroach)
 	if _, err := r.direct.Exec(r.ctx, "alter table "+r.table+" add unique (id) deferrable initially deferred"); err != nil {
@@ -191,6 +194,7 @@ func TestEmulatedExecuteTxRetriesAfterWriteSkew(t *testing.T) {
 		if attempts > 1 {
 			return nil
 		}
+		// During the first attempt, another transaction reads what this one wrote and writes what it read.
 		return crdbpgx.ExecuteTx(r.ctx, other, serializable, func(tx pgx.Tx) error {
 			if err := tx.QueryRow(r.ctx, "select count(*) from "+r.table+" where id = 2").Scan(&n); err != nil {
 				return err
@@ -202,8 +206,8 @@ func TestEmulatedExecuteTxRetriesAfterWriteSkew(t *testing.T) {
 	if err != nil || attempts != 2 {
 		t.Errorf("%d attempts, %v; want 2 and none", attempts, err)
 	}
-	r.wantRowCount(2, 1)
-	r.wantRowCount(1, 3)
+	r.wantRowCount(2, 1) // only the retry's insert was committed
+	r.wantRowCount(1, 3) // the 2 initial rows and the other transaction's
 }
 
 func TestReleaseCommitsInTheExtendedProtocol(t *testing.T) {

@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
+// A trip is one round trip to the database. The Late fault delays it until its client has
+// disconnected. Proxy.Late waits for such trips and returns how many were executed.
 func TestLateTripRunsAfterItsClientGivesUp(t *testing.T) {
 	t.Parallel()
 	for name, insert := range insertModes {
@@ -31,7 +33,7 @@ func TestLateTripRunsAfterItsClientGivesUp(t *testing.T) {
 			if err := r.awaitTrips(func(tr mitm.Trip) bool { return len(tr.SQL) > 0 }, 2); err != nil {
 				t.Fatal(err)
 			}
-			r.wantRowCount(2, 0) // the client still waits
+			r.wantRowCount(2, 0) // no row with ID 2 exists while the client waits
 			giveUp()
 			if err := <-done; !errors.Is(err, context.Canceled) {
 				t.Errorf("client error = %v, want context.Canceled", err)
@@ -41,7 +43,7 @@ func TestLateTripRunsAfterItsClientGivesUp(t *testing.T) {
 				t.Errorf("Late = %d, %v; want 1 executed trip", n, err)
 			}
 			r.wantRowCount(2, 1)
-			r.wantConnAlive(conn, false, "")
+			r.wantConnAlive(conn, false, "") // giving up closed the connection
 			if name != "batch" {
 				return
 			}
@@ -147,6 +149,7 @@ func TestLateWaitsForDecide(t *testing.T) {
 	}
 }
 
+// Cut closes all of the proxy's connections, so the delayed trips can no longer be executed.
 func TestLateReportsTripsThatWereCutOff(t *testing.T) {
 	const clients = 8
 	r := newFixture(t, func(c *mitm.Config) {
@@ -180,7 +183,8 @@ func TestLateReportsTripsThatWereCutOff(t *testing.T) {
 	r.wantRowCount(7, 0)
 }
 
-// The proxy must prepare the trip's statements again on the new connection.
+// The TwiceLate fault forwards a trip normally and saves it for Redeliver, which must prepare the
+// trip's statements again on the new connection.
 func TestRedeliverRepeatsATripOnceOnANewConnection(t *testing.T) {
 	t.Parallel()
 	for name, insert := range insertModes {
@@ -229,7 +233,7 @@ func TestRedeliverRepeatsABatchThatBindsAStatementTwice(t *testing.T) {
 	if n, err := r.proxy.Redeliver(r.ctx); n != 1 || err != nil {
 		t.Errorf("Redeliver = %d, %v; want 1", n, err)
 	}
-	r.wantRowCount(5, 6)
+	r.wantRowCount(5, 6) // two sends and one redelivery each insert ID 5 twice
 }
 
 func TestRedeliverIgnoresSQLErrorsButReportsFailedDelivery(t *testing.T) {

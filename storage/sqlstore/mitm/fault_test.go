@@ -68,15 +68,18 @@ func countRows(rows pgx.Rows) (n int, err error) {
 	return n, rows.Err()
 }
 
-// faultCase is the expected effect of a fault on one round trip.
+// faultCase is the expected effect of a fault on one round trip (a trip).
 type faultCase struct {
 	fault      mitm.Fault
-	wantCode   string // the SQLSTATE that the client gets
+	wantCode   string // the SQLSTATE that the client gets, "" for success, or "dropped" for a broken connection
 	wantStored int    // copies of the row in the table afterwards
 	wantRead   int    // rows the client read, in a pipeline
 	wantAlive  bool   // the connection stays usable
 }
 
+// faultCases covers the faults that act at once. Refuse commits nothing and returns the error, and
+// Lose commits and then returns the error. Their AtSync forms relay the rows first. Twice repeats
+// the trip. The code 57P01 (shutdown) also closes the connection, as does an unknown kind.
 func faultCases() []faultCase {
 	return []faultCase{
 		{mitm.Fault{}, "", 1, 1, true},
@@ -140,7 +143,7 @@ func TestFailedStatementAbortsItsTransactionOnBothSides(t *testing.T) {
 				conn := r.connect()
 				if _, err := insert(r.ctx, r, conn, 1); err != nil {
 					t.Fatal(err)
-				}
+				} // row 1 is the warm-up; row 2 precedes the fault in the transaction, and row 3 meets it
 				tx, err := conn.Begin(r.ctx)
 				if err != nil {
 					t.Fatal(err)
@@ -200,7 +203,7 @@ func TestFaultAtCommitOrRollbackEndsTheTransaction(t *testing.T) {
 					t.Errorf("the client got %q (%v), want %q", got, err, p.wantCode)
 				}
 				r.awaitDeferredTrips()
-				want := min(p.wantStored, 1)
+				want := min(p.wantStored, 1) // repeating a COMMIT inserts no second row
 				if ending == "rollback" {
 					want = 0
 				}

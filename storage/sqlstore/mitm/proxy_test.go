@@ -61,6 +61,7 @@ func TestProxyStartsOnceAndCloseEndsItsConnections(t *testing.T) {
 	}
 }
 
+// A trip is one round trip to the database. The proxy passes each to Decide, which chooses its fault.
 func TestDecideSeesEachTripWithItsSQL(t *testing.T) {
 	var got []mitm.Trip
 	r := newFixture(t, func(c *mitm.Config) {
@@ -95,13 +96,13 @@ func TestDecideSeesEachTripWithItsSQL(t *testing.T) {
 	}
 	both, all := []string{insert, read}, []string{insert, read, insert}
 	want := []mitm.Trip{
-		{Prepares: both},
+		{Prepares: both}, // pgx prepares a batch's new statements in a separate trip
 		{SQL: all},
 		{SQL: []string{"begin"}},
 		{SQL: all, InTransaction: true},
 		{SQL: []string{"rollback"}, InTransaction: true},
 		{SQL: []string{"deallocate all"}},
-		{Prepares: both},
+		{Prepares: both}, // DeallocateAll emptied pgx's statement cache
 		{SQL: all},
 		{SQL: []string{read}, Prepares: []string{read}},
 	}
@@ -168,8 +169,9 @@ func TestStatsCountTripsUntilReset(t *testing.T) {
 	if err := conn.Ping(r.ctx); err != nil {
 		t.Fatal(err)
 	}
-	// pgx prepares; after the error it closes the statement and prepares again.
-	// The ping is forwarded, but it is not one of Trips.
+	// Decide is asked about 7 trips: 3 inserts, 1 ping, 2 prepares, and the Close with which pgx
+	// discards the statement after the error. All but the refused insert are forwarded. Only the
+	// inserts count as Trips.
 	if got, want := r.proxy.Stats(), (mitm.Stats{Connections: 2, Asked: 7, Trips: 3, Forwarded: 6}); got != want {
 		t.Errorf("the counters are %+v, want %+v", got, want)
 	}
@@ -179,7 +181,7 @@ func TestStatsCountTripsUntilReset(t *testing.T) {
 	}
 	r.proxy.Reset()
 	if got := r.proxy.Stats(); got != (mitm.Stats{}) || r.proxy.Count(inserts) != 0 {
-		t.Errorf("stats after Reset = %+v, want zero", got)
+		t.Errorf("after Reset: stats = %+v, %d inserts; want all zero", got, r.proxy.Count(inserts))
 	}
 }
 
@@ -284,6 +286,7 @@ func TestClientThatPrefersTLSFallsBackToPlaintext(t *testing.T) {
 	}
 }
 
+// The TwiceLate fault saves each trip, and Redeliver sends it again on a new connection.
 // The expected strings list wire message types: R is an authentication message, I is
 // EmptyQueryResponse, and ZI is ReadyForQuery in the idle state.
 func TestPasswordIsRelayedButNotReusedForRedelivery(t *testing.T) {
@@ -389,6 +392,8 @@ func TestNotificationReachesAnIdleClient(t *testing.T) {
 	}
 }
 
+// Each direction carries about 12 MB, more than the sockets buffer. The batch is executed under all
+// three faults. LoseAtSync then reports its default error, XX000.
 func TestLargePipelineAndReplyDoNotDeadlock(t *testing.T) {
 	r := newFixture(t)
 	conn := r.connect()

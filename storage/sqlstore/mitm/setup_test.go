@@ -28,7 +28,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(testdb.M{M: m})
 }
 
-// fixture is a proxy in front of PostgreSQL, a direct connection that bypasses it, and a table.
+// fixture is a fault-injecting proxy in front of PostgreSQL, a direct connection that bypasses
+// it, and a table. A trip is one round trip: a client's messages up to ReadyForQuery.
 type fixture struct {
 	t       *testing.T
 	ctx     context.Context //nolint:containedctx // bounds every call of the test, as t.Context would

@@ -85,6 +85,8 @@ func insertMessages(table string, id int) []pgproto3.FrontendMessage {
 	}
 }
 
+// Refuse replaces the trip (one round trip) with an error, and Lose replaces only its reply. Their
+// AtSync forms relay the reply up to ReadyForQuery first. The code 57P01 closes the connection.
 func TestEachFaultSendsItsDocumentedMessages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -121,9 +123,9 @@ func TestEachFaultSendsItsDocumentedMessages(t *testing.T) {
 func TestDropMidRowSendsHalfOfTheFirstRow(t *testing.T) {
 	t.Parallel()
 	for sql, want := range map[string]string{
-		// T: 1+4+2+"a\0"+18 bytes; D: 1+4+2+4+6 bytes, of which 8.
+		// The whole RowDescription (T), and then 8 of the 17 bytes of the DataRow (D).
 		"select 'abcdef' as a": "T\x00\x00\x00\x1a\x00\x01a\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x19\xff\xff\xff\xff\xff\xff\x00\x00" + "D\x00\x00\x00\x10\x00\x01\x00",
-		// C: 1+4+"BEGIN\0", of which 5.
+		// 5 of the 11 bytes of the CommandComplete (C).
 		"begin": "C\x00\x00\x00\x0a",
 	} {
 		t.Run(sql, func(t *testing.T) {
@@ -139,12 +141,13 @@ func TestDropMidRowSendsHalfOfTheFirstRow(t *testing.T) {
 	}
 }
 
+// One trip inserts row 1, flushes, and inserts row 2. The fault affects both inserts.
 func TestFlushIsAnsweredAtOnceButDoesNotEndTheTrip(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		fault mitm.Fault
-		want  string
-		rows  int
+		want  string // the response to the part after the Flush
+		rows  int    // committed copies of each row
 	}{
 		{mitm.Fault{}, "1 2 D C ZI", 1},
 		{mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, "E40001 ZI", 0},
@@ -209,6 +212,7 @@ func TestFaultAffectsOnlyOneOfSeveralPipelinedTrips(t *testing.T) {
 	}
 }
 
+// In the expected response, 3 is CloseComplete.
 func TestClosingAPortalKeepsTheStatementOfTheSameName(t *testing.T) {
 	r := newFixture(t)
 	w := r.dialWire()
@@ -294,7 +298,7 @@ func TestFailedCopyLeavesTheConnectionUsable(t *testing.T) {
 	if sqlState(err) != "23505" {
 		t.Errorf("err = %v, want a unique violation (23505)", err)
 	}
-	r.wantConnAlive(conn, true, "")
+	r.wantConnAlive(conn, true, "") // the next statement succeeds
 }
 
 func TestMalformedInputClosesOnlyItsOwnConnection(t *testing.T) {

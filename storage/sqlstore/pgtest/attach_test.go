@@ -8,6 +8,7 @@ import (
 	"testing"
 )
 
+// Attach uses an existing PostgreSQL server instead of starting one.
 func TestAttachIsolatesItsDataAndCannotControlTheServer(t *testing.T) {
 	t.Parallel()
 	needPostgres(t)

@@ -16,7 +16,7 @@ func TestSchemasAndDatabasesAreIsolatedAndDroppable(t *testing.T) {
 		name   string
 		create func(context.Context) (string, func(context.Context) error, error)
 		count  string // a query that counts the objects of this kind
-		before string
+		before string // the query's result without any of the test's objects
 	}{
 		{"schemas", s.Schema, "SELECT count(*)::text FROM pg_namespace WHERE nspname LIKE 'schema%'", "0"},
 		{"databases", s.Database, "SELECT count(*)::text FROM pg_database WHERE NOT datistemplate", "2"},

@@ -7,6 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// PgBouncer is shut down through its admin console. It must come back by itself, forward to
+// whichever server Redirect names, and stay down after Close.
 func TestPoolerRestartsUntilClosed(t *testing.T) {
 	t.Parallel()
 	first, second := startServer(t, Config{}), startServer(t, Config{})

@@ -80,9 +80,9 @@ func TestRootRunsTheServerAsTheFirstExistingAccount(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
-		euid  int
-		names []string
-		want  string
+		euid  int      // 0 is root
+		names []string // the candidate accounts
+		want  string   // "" if the server keeps the caller's account
 		fails bool
 	}{
 		{name: "not root", euid: 1000, names: []string{"nobody"}},
