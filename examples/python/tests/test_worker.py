@@ -1,4 +1,9 @@
-"""Runs worker processes against `warifu dev`."""
+"""Runs worker processes against `warifu dev` and a mock payment provider.
+
+`deliver` returns the worker's action for a message, and `settle` redelivers until that is not NACK. The
+consumer has the HOLD policy: after a lease expires, a worker asks the provider before it charges again.
+`provider.fences` has the fencing token of each charge request.
+"""
 
 import signal
 import unittest
@@ -22,6 +27,7 @@ class WorkerTest(unittest.TestCase):
         return self.enterContext(Worker(self.server.url, self.server.worker_key, self.provider.url, *flags))
 
     def stall(self, worker: Worker, when: Literal["before", "after"] = "after") -> None:
+        """Sends an order, and returns once the provider hangs before or after charging it."""
         self.provider.stall = when
         worker.send("order")
         self.provider.wait_for_stall()
@@ -54,6 +60,7 @@ class WorkerTest(unittest.TestCase):
 
     def test_recovery_waits_for_its_delay_and_parks_if_the_lookup_fails(self) -> None:
         worker = self.start(lease=2)
+        # The charge and the later lookup both fail, so the message is parked: set aside for a later retry.
         self.provider.status = 500
         self.assertEqual(worker.settle("order"), "PARK")
         self.provider.status = 200
@@ -68,7 +75,7 @@ class WorkerTest(unittest.TestCase):
         worker.child.wait(TIMEOUT)
         self.assertEqual(self.record()["state"], "STATE_IN_PROGRESS")
 
-    def test_refusal_is_released_and_rejection_is_stored(self) -> None:
+    def test_rate_limited_charge_is_released_and_declined_one_is_stored(self) -> None:
         worker = self.start(NEVER)
         self.provider.status = 429
         self.assertEqual(worker.deliver("order"), "NACK")
@@ -79,9 +86,11 @@ class WorkerTest(unittest.TestCase):
     def test_only_valid_new_events_are_charged(self) -> None:
         worker = self.start(NEVER)
         self.assertEqual(worker.deliver("order"), "ACK")
+        # Only the amount and currency identify the content. This is a duplicate, and the next is a mismatch.
         self.assertEqual(worker.deliver("order", '{"currency": "EUR", "amount": 1990.0, "try": 2}'), "ACK")
         self.assertEqual(worker.deliver("order", '{"amount": 1, "currency": "EUR"}'), "DEAD_LETTER")
         self.assertEqual(worker.deliver("no-amount", "{}"), "DEAD_LETTER")
+        # These have an ID that is too long, and a time that is too old to deduplicate.
         self.assertEqual(worker.deliver("x" * 513), "DEAD_LETTER")
         self.assertEqual(worker.deliver("old", created=datetime(2020, 1, 1, tzinfo=UTC)), "DEAD_LETTER")
         self.assert_charged_once(attempt=1)

@@ -13,7 +13,7 @@ from harness import Server
 
 import warifu
 
-ROUNDS, EVENTS, TARGET = 15, 300, 1.5
+ROUNDS, EVENTS, TARGET = 15, 300, 1.5  # TARGET is the largest allowed ratio to the time of the bare requests
 
 
 def contenders(server):

@@ -48,6 +48,7 @@ def gated(self, key):
 
 @app.task(name="flaky", bind=True, event_id="key", lease=300, autoretry_for=[Exception], max_retries=2, default_retry_delay=0)
 def flaky(self, key, how, failures=1):
+    """Ends its first `failures` runs in the way that `how` names. Later runs return Celery's retry count."""
     if count(key) > failures:
         return self.request.retries
     match how:
@@ -67,6 +68,7 @@ def flaky(self, key, how, failures=1):
 
 @app.task(name="plain", bind=True, event_id="key", lease=300)
 def plain(self, key, how):
+    """Like flaky, but without autoretry. Returns its number of runs."""
     runs = count(key)
     match how:
         case "error":
@@ -89,6 +91,7 @@ def countdown(self, key, steps):
 
 @app.task(name="paged", bind=True, event_id="key")
 def paged(self, key, how, page=0):
+    """Replaces itself twice under one event ID: directly, or as the end of a chain or chord."""
     count(key)
     following = paged.si(key, how, page + 1)
     steps = {"itself": following, "chain": by_task_id.si() | following, "chord": chord([by_task_id.si()], following)}
@@ -107,6 +110,7 @@ class Delegating(WarifuTask):
         return ["in context", super().__call__(*args, **kwargs)]
 
 
+# These tasks override __call__ before WarifuTask in the method resolution order, after it, and in a subclass.
 for base in type("Before", (InContext, WarifuTask), {}), type("After", (WarifuTask, InContext), {}), Delegating:
 
     @app.task(name=base.__name__, base=base, bind=True, event_id="key")
@@ -122,11 +126,12 @@ def hard_limit(key):
 @app.task(name="large")
 def large(key):
     count(key)
-    return "x" * (300 << 10)
+    return "x" * (300 << 10)  # more than Warifu stores
 
 
 @app.task(name="recovered", event_id="key", consumer=os.environ["HOLD_CONSUMER"], lease=2)
 def recovered(key):
+    """Dies after its effect. Its consumer forbids a rerun, so the recovery lookup must find the effect."""
     count(key)
     os.kill(os.getpid(), signal.SIGKILL)
 

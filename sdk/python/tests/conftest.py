@@ -47,11 +47,13 @@ def event():
 
 @pytest.fixture(scope="session")
 def hold_consumer(server):
+    """A consumer whose expired leases put their events in doubt, instead of allowing a takeover."""
     return server.consumer("--on-lease-loss", "HOLD")
 
 
 @pytest.fixture
 def held_event(hold_consumer):
+    """A new, unclaimed event of the HOLD consumer."""
     return warifu.Event(hold_consumer, str(uuid.uuid4()))
 
 

@@ -23,7 +23,7 @@ import warifu
 
 ROOT = Path(__file__).parents[3]
 TIMEOUT = 90
-ALL = 10**9
+ALL = 10**9  # as a number of requests or responses to lose
 ENV = {name: value for name, value in os.environ.items() if not name.startswith("WARIFU_")}
 
 
@@ -34,6 +34,7 @@ def setting(name):
 
 
 def until(condition):
+    """Polls until the condition returns a true value, and returns that value."""
     deadline = time.monotonic() + TIMEOUT
     while not (result := condition()):
         assert time.monotonic() < deadline, "the condition did not come true in time"
@@ -49,6 +50,7 @@ def fails_with(kind):
 
 
 def never(*_):
+    """A handler that must not run."""
     pytest.fail("the handler ran, but must not")
 
 
@@ -79,6 +81,8 @@ class Process:
             self.child = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True, **options)
 
     def expect(self, pattern):
+        """Waits until the output matches the pattern, and returns the match."""
+
         def search():
             exited = self.child.poll() is not None
             found = re.search(pattern, self.log.read_text())
@@ -101,6 +105,8 @@ class Process:
 
 
 class Server(Process):
+    """A `warifu dev` process, with an API key for workers."""
+
     def __init__(self, directory, *flags):
         command = [setting("WARIFU_BINARY"), "dev", "--listen", "127.0.0.1:0", *flags]
         super().__init__(command, directory / "server.log", cwd=directory, env=ENV)
@@ -156,11 +162,11 @@ class FaultProxy(_Background, ThreadingHTTPServer):
     def __init__(self, upstream):
         super().__init__(("127.0.0.1", 0), _FaultyRequest)
         self.upstream, self.url = upstream, f"http://127.0.0.1:{self.server_port}"
-        self.cut = False
+        self.cut = False  # drops every request
         self.requests = defaultdict(list)
-        self.lose_requests = defaultdict(int)
+        self.lose_requests = defaultdict(int)  # how many of the next ones to drop
         self.lose_responses = defaultdict(int)
-        self.rewrite = {}  # a function from the request and the real response to a status and a body
+        self.rewrite = {}  # a function of the request body and `forward`, which returns a status and a body
 
 
 class _FaultyRequest(BaseHTTPRequestHandler):

@@ -1,4 +1,12 @@
-"""Real Celery workers on Redis, with a real server."""
+"""Real Celery workers on Redis, with a real server.
+
+The tasks are in celery_tasks.py, and `key` is their event ID unless they use Celery's task ID:
+
+- charge returns its amount, and by_task_id returns its number of runs.
+- gated runs until Redis has gate/KEY. Its lease is 3 s, and it may not retry.
+- flaky (at most 2 automatic retries) and plain (none) first end in the way that `how` names. Their lease is 300 s.
+- gated and flaky return Celery's retry count, so 0 means that no retry was used.
+"""
 
 import json
 import os
@@ -45,6 +53,7 @@ class Cluster:
         return int(self.store.get(f"runs/{key}") or 0)
 
     def ignored(self, task_id):
+        """Counts the deliveries that ended in Celery's Ignore: replaced, skipped, or sent again to wait."""
         return sum(log.read_text().count(f"{task_id}] ignored") for log in self._directory.iterdir())
 
     def claims(self, key):
@@ -75,6 +84,7 @@ def test_second_task_for_an_order_gets_the_first_result(cluster, key):
 
 
 def test_redelivered_chain_runs_each_task_once(cluster, key):
+    """Each delivery claims the last step again, but the two steps together run only twice."""
     steps = [cluster.task("by_task_id", key=key).set(task_id=f"{key}-{n}") for n in (1, 2)]
     for delivery in 1, 2:
         result = celery.chain(steps, app=cluster.app).delay()
@@ -107,6 +117,7 @@ def test_replacement_does_not_count_as_a_retry_under_autoretry(cluster, key):
 
 
 def test_task_out_of_retries_fails_and_can_be_sent_again(cluster, key):
+    # The first send uses up its 3 runs. The second succeeds in the 4th run, with no retry of its own.
     with pytest.raises(ConnectionError):
         cluster.run("flaky", key, "autoretry", failures=3)
     assert (cluster.run("flaky", key, "autoretry", failures=3), cluster.runs(key)) == (0, 4)
@@ -125,6 +136,7 @@ def test_rejection_is_replayed_and_never_retried(cluster, key):
 
 
 def test_duplicate_of_a_replaced_task_sends_no_second_replacement(cluster, key):
+    # The task and its replacement each run once. The duplicate continues its own chain, whose last task returns 1.
     assert cluster.run("plain", key, "replace") == 1
     duplicate = cluster.task("plain", key, "replace") | cluster.task("by_task_id", key=f"{key}/next")
     assert duplicate.delay().get(TIMEOUT) == 1
@@ -135,18 +147,20 @@ def test_redelivery_of_a_replaced_task_is_ignored(cluster, key):
     task = cluster.task("plain", key, "replace").set(task_id=key)
     assert task.delay().get(TIMEOUT) == 1
     task.delay()
-    until(lambda: cluster.ignored(key) == 2)
+    until(lambda: cluster.ignored(key) == 2)  # the replaced first delivery, and the redelivery
     assert (cluster.runs(key), cluster.runs(f"{key}/replacement")) == (1, 1)
 
 
 @pytest.mark.parametrize("how", ["itself", "chain", "chord"])
 def test_replacement_continues_its_event_once(cluster, key, how):
+    # The task replaces itself twice, which makes 3 runs. The duplicate adds none.
     assert [cluster.run("paged", key, how), cluster.run("paged", key, how), cluster.runs(key)] == ["done", "done", 3]
 
 
 @pytest.mark.parametrize("name", ["Before", "After", "Delegating"])
 def test_task_class_that_overrides_call_is_deduplicated(cluster, key, name):
     first = cluster.task(name, key).delay()
+    # The override returns "in context" and the ID of the task that ran. The duplicate gets the first task's ID.
     assert [first.get(TIMEOUT), cluster.run(name, key), cluster.runs(key)] == [["in context", first.id]] * 2 + [1]
 
 
@@ -162,6 +176,7 @@ def test_map_deduplicates_its_items_and_waits_for_their_holder(cluster, key):
 
 @pytest.mark.parametrize(("method", "name", "flags"), [("Claim", "hard_limit", []), ("Complete", "charge", ["--time-limit=4"])])
 def test_hard_time_limit_outlasts_a_silent_server(new_cluster, proxy, key, method, name, flags):
+    """The client stops waiting before the task's or the worker's 4 s limit, at which Celery would drop the task."""
     ended = threading.Event()
     proxy.rewrite[method] = lambda _, forward: ended.wait(TIMEOUT) and forward()
     with (cluster := new_cluster(proxy)).worker("prefork", *flags):
@@ -172,10 +187,11 @@ def test_hard_time_limit_outlasts_a_silent_server(new_cluster, proxy, key, metho
 
 
 def test_task_that_replaces_itself_is_not_a_duplicate(cluster, key):
-    assert (cluster.run("countdown", key, 2), cluster.runs(key)) == ("done", 3)
+    assert (cluster.run("countdown", key, 2), cluster.runs(key)) == ("done", 3)  # the task and its 2 replacements
 
 
 def test_duplicate_does_not_overwrite_a_large_result_in_celery(cluster, key):
+    # Warifu does not store a result this large, so the duplicate must be ignored and leave Celery's copy alone.
     task = cluster.task("large", key).set(task_id=key)
     assert len(task.delay().get(TIMEOUT)) == 300 << 10
     task.delay()
@@ -212,10 +228,11 @@ def test_cut_connection_neither_repeats_nor_loses_a_task(new_cluster, proxy, key
         until(lambda: cluster.runs(key))
         proxy.cut = True
         duplicate, new = cluster.task("gated", key).delay(), cluster.task("charge", f"{key}-new").delay()
-        until(lambda: cluster.store.get(f"lost/{key}") == b"1")
+        until(lambda: cluster.store.get(f"lost/{key}") == b"1")  # the task sees that its lease is lost
         cluster.store.set(f"gate/{key}", 1)
         assert first.get(TIMEOUT) == 0
 
+        # After an outage, a waiting task first probes with a Reconcile call. Completions are dropped until then.
         def probe(body, forward):
             (item,) = json.loads(body)["items"]
             if item["eventId"] == key and item["attemptId"] not in claimed:
@@ -229,6 +246,7 @@ def test_cut_connection_neither_repeats_nor_loses_a_task(new_cluster, proxy, key
 
 
 def test_task_fails_with_its_last_error_after_wait_max(new_cluster, proxy, key):
+    """The task "impatient" waits for Warifu for at most 1 s."""
     proxy.cut = True
     with (cluster := new_cluster(proxy)).worker("solo"), fails_with("UNAVAILABLE"):
         cluster.run("impatient", key)
@@ -243,6 +261,7 @@ def test_eager_and_direct_calls_are_deduplicated(warifu_fake):
         runs.append(order)
         return nested or self(order, nested=True)
 
+    # The first eager call runs, and so does its nested call for the same event. Later calls for order 7 are duplicates.
     assert [charge.apply([7]).get(), charge.apply([7]).get()] == [True, True]
     assert (runs, warifu_fake.state(charge.name, "7")) == ([7, 7], "COMPLETED")
     assert ([charge(order, nested=True) for order in (7, 8, 8)], runs) == ([True] * 3, [7, 7, 8])
@@ -263,6 +282,7 @@ def test_retry_in_a_direct_call_releases_only_its_own_event(warifu_fake):
 
 
 def test_message_is_requeued_if_its_waiting_copy_cannot_be_sent(warifu_fake, monkeypatch):
+    # During an outage, a task waits by sending a delayed copy of its message. Here that send fails.
     task = celery.Celery(broker="memory://", set_as_current=False).task(base=WarifuTask, shared=False)(never)
     warifu_fake.available = False
     monkeypatch.setattr(task, "apply_async", lambda *_, **__: 1 / 0)

@@ -33,7 +33,7 @@ def test_every_page_with_python_is_run_here():
 
 
 def test_guide_examples_run_each_effect_once(settings, database_url, capsys):
-    first, consume, write, _ = blocks(GUIDE)
+    first, consume, write, _ = blocks(GUIDE)  # the decorator, a message consumer and the inbox
     reader, acks = {"DATABASE_URL": database_url}, []
     exec(first, reader)
     assert capsys.readouterr().out.splitlines() == ["charging order-17", *["{'receipt': 'r-order-17'}"] * 2]
@@ -48,7 +48,7 @@ def test_guide_examples_run_each_effect_once(settings, database_url, capsys):
         connection.execute("CREATE TABLE stock AS SELECT 10 AS quantity")
         for _ in range(2):
             exec(write, reader)
-        assert connection.execute("SELECT quantity FROM stock").fetchone() == (7,)
+        assert connection.execute("SELECT quantity FROM stock").fetchone() == (7,)  # the example takes 3, once
 
 
 def test_example_test_in_the_guide_passes_without_a_server(tmp_path):
@@ -61,10 +61,10 @@ def test_reference_examples_run(settings):
     reader = {"search_charges": lambda event_id: None, "make_charge": lambda order_id: asyncio.sleep(0, "paid")}
     for block in blocks(REFERENCE):
         exec(block, reader)
-    with pytest.raises(reader["warifu"].WarifuError) as caught:  # the consumer lacks HOLD, which the page requires
+    with pytest.raises(reader["warifu"].WarifuError) as caught:  # recovery needs the HOLD policy, which is not set here
         asyncio.run(reader["charge"]("order-17"))
     assert caught.value.kind == "PERMISSION_DENIED"
-    assert [reader["quote"](order_id).total for order_id in ("a", "a")] == [1990, 1990]
+    assert [reader["quote"](order_id).total for order_id in ("a", "a")] == [1990, 1990]  # computed, then replayed
 
 
 def test_celery_guide_task_fits_ten_lines_and_runs_once(settings, redis_url, tmp_path):

@@ -1,4 +1,9 @@
-"""Lost requests, lost responses and lost leases, against a real server."""
+"""Lost requests, lost responses and lost leases, against a real server.
+
+`client` goes through the fault proxy, and `other` is a second worker that bypasses it. `never` is a handler that fails
+the test if it runs. A `proxy.rewrite` function replaces a call, and `forward()` returns the real status and body.
+An expired lease of a `held_event` would put it in doubt, so that no other attempt could take it over.
+"""
 
 import asyncio
 import base64
@@ -47,6 +52,7 @@ def test_lost_call_is_resent_with_the_same_attempt(client, other, proxy, event, 
 
 
 def test_grant_whose_response_never_arrives_is_abandoned(client, other, proxy, server, held_event):
+    """The client abandons an attempt with a Reconcile call, which reports that it never started and so releases it."""
     proxy.lose_responses["Claim"] = ALL
     with fails_with("UNAVAILABLE"):
         client.do(held_event, never, lease=300)
@@ -65,7 +71,8 @@ def test_claim_that_arrives_after_its_abandonment_is_released_too(client, proxy,
     until(lambda: server.state(event) == "RELEASED")
 
 
-def test_delayed_try_is_abandoned_after_a_later_try_met_another_holder(client, other, proxy, event):
+def test_lost_claim_is_abandoned_even_if_its_resend_finds_another_holder(client, other, proxy, event):
+    # The other worker keeps its lease. The lost claim could still arrive after that lease has ended.
     with pytest.raises(ZeroDivisionError):
         other.do(event, lambda _: 1 / 0, lease=300)
     proxy.lose_requests["Claim"] = 1
@@ -99,7 +106,7 @@ def test_completion_is_resent_after_its_lease_and_blocks_a_rerun(short_timeout_c
 
     with fails_with("UNAVAILABLE") as caught:
         short_timeout_client.do(event, handler, lease=2)
-    assert caught.value.applied
+    assert caught.value.applied  # the handler has run
     with fails_with("UNAVAILABLE"):
         short_timeout_client.do(event, never)
     proxy.lose_requests.clear()
@@ -108,6 +115,7 @@ def test_completion_is_resent_after_its_lease_and_blocks_a_rerun(short_timeout_c
 
 
 def test_full_backlog_refuses_new_events(short_timeout_client, proxy, server, event, monkeypatch):
+    # The backlog holds the completions that await a resend. One result of 100 bytes now fills it.
     monkeypatch.setattr(_backlog, "_BODY_BYTES_MAX", 100)
     proxy.lose_requests["Complete"] = ALL
     with fails_with("UNAVAILABLE"):
@@ -154,7 +162,7 @@ def test_lease_is_renewed_while_the_handler_runs(client, other, proxy, event, fi
         proxy.rewrite["Extend"] = lambda _, forward: (proxy.rewrite.clear(), done.wait(TIMEOUT), forward())[2]
 
     def handler(grant):
-        time.sleep(4.2)
+        time.sleep(4.2)  # longer than the lease
         with fails_with("IN_PROGRESS"):
             other.do(event, never)
         return grant.lost
@@ -246,6 +254,7 @@ def test_async_lookup_is_awaited_after_the_delay(other, server, held_event):
 
 
 def test_recovery_under_regrant_is_refused_without_losing_the_message(other, event):
+    """A recovery lookup needs the HOLD policy. The default, REGRANT, lets any attempt take over an expired lease."""
     with fails_with("PERMISSION_DENIED") as caught:
         other.do(event, never, recovery=warifu.Recovery(0, never))
     assert warifu.disposition(caught.value).action == "NACK"
@@ -261,6 +270,7 @@ def test_invalid_lease_does_not_dead_letter_the_message(other, event):
         pytest.raises(ValueError, other.do, event, never, lease=lease)
 
 
+# Each row is the status, a function that corrupts the real response, and the error's kind. REPLY is an invalid response.
 @pytest.mark.parametrize(
     ("status", "body", "kind"),
     [
@@ -281,6 +291,7 @@ def test_unusable_response_runs_nothing_and_frees_the_event(client, proxy, serve
 
 
 def test_client_without_a_server_fails_closed(server, event):
+    """This SDK leaves failing open to the server. If it reaches none, it runs nothing, even under FAIL_OPEN."""
     event = replace(event, consumer=server.consumer("--on-unavailable", "FAIL_OPEN"))
     with warifu.Client(f"http://127.0.0.1:{free_port()}", api_key=server.key) as client, fails_with("UNAVAILABLE") as caught:
         client.do(event, never)
@@ -288,6 +299,8 @@ def test_client_without_a_server_fails_closed(server, event):
 
 
 def test_runs_while_the_server_failed_open_are_reconciled(new_database, tmp_path):
+    """While its database is down, the server allows unprotected runs. Their outcomes are stored after the outage."""
+
     def refuse(_):
         raise warifu.Retryable
 
@@ -305,6 +318,7 @@ def test_runs_while_the_server_failed_open_are_reconciled(new_database, tmp_path
                     client.do(ran, never)
                 return grant.unprotected
 
+            # During the outage, the client itself deduplicates the events that it has run.
             with database_proxy.cut():
                 assert client.do(ran, handler).unprotected
                 assert client.do(ran, never).value is True
@@ -315,10 +329,12 @@ def test_runs_while_the_server_failed_open_are_reconciled(new_database, tmp_path
                 for _ in range(2):
                     with fails_with("RELEASED"):
                         client.do(released, refuse)
+                # Neither an event that the server already knows nor a consumer without FAIL_OPEN may run unprotected.
                 for event in earlier, warifu.Event("fails-closed", "a"):
                     with fails_with("UNAVAILABLE"):
                         client.do(event, never)
 
+            # Finished runs are recorded. The run that raised is reported to operators as a finding, and leaves no record.
             until(lambda: server.state(large) == "COMPLETED")
             assert until(lambda: server.record(ran).get("result"))["result"] == base64.b64encode(b"true").decode()
             until(lambda: "unprotected_unknown" in json.dumps(server.cli("findings", "list")))
@@ -340,7 +356,7 @@ def test_forked_child_renews_and_completes_while_its_parent_does(other, server, 
         process.kill()
         return [process.exitcode, grant.lost]
 
-    assert other.do(event, parent, lease=4).value == [0, False]
+    assert other.do(event, parent, lease=4).value == [0, False]  # neither the child nor the parent lost its lease
     assert server.state(replace(event, id=f"{event.id}-child")) == "COMPLETED"
 
 
@@ -396,4 +412,5 @@ def test_missing_or_wrong_settings_lose_no_message(server, event, tmp_path, monk
     for url, key in [*urls, (server.url, None), (server.url, "wrong"), (server.url, tmp_path / "none")]:
         with warifu.Client(url, api_key=key) as client, pytest.raises(warifu.WarifuError) as caught:
             client.do(event, never)
+        # The message is redelivered after at least a minute, because an operator must correct the setting.
         assert warifu.disposition(caught.value).delay >= 60, caught.value

@@ -1,4 +1,7 @@
-"""The inbox on a real PostgreSQL, through each database library."""
+"""The inbox on a real PostgreSQL, through each database library.
+
+The inbox records an event in the same transaction as its effect. `never` is a handler that fails the test if it runs.
+"""
 
 import asyncio
 import threading
@@ -24,7 +27,7 @@ import warifu
 from warifu import digest
 from warifu.inbox import Inbox, _check_age
 
-inbox = Inbox(redelivery_window=3600)
+inbox = Inbox(redelivery_window=3600)  # records are retained for twice as long
 
 
 class Base(DeclarativeBase): ...
@@ -88,6 +91,8 @@ def effects(sql, event):
 
 
 def apply(tx, event, then=lambda: "done", inbox=inbox):
+    """Applies the event with a handler that inserts one effect and returns `then()`."""
+
     def handler():
         tx.execute(f"INSERT INTO effects VALUES ('{event.id}')")
         return then()
@@ -165,7 +170,7 @@ def test_concurrent_delivery_waits_for_the_first(transaction, event, effects, sq
             applied.set()
             waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()"
             until(lambda: sql.execute(waiting).fetchone())
-            _ = 1 / first_commits
+            _ = 1 / first_commits  # False raises, which rolls the transaction back
         assert (duplicate.result(TIMEOUT).replayed, effects()) == (first_commits, 1)
 
 
@@ -184,7 +189,7 @@ def test_oversized_result_is_omitted(transaction, event):
     assert deliver(transaction, event, never).stored.omitted == "TOO_LARGE"
 
 
-def test_record_without_an_outcome_is_in_doubt(transaction, event, sql):
+def test_record_without_an_outcome_is_in_doubt_and_not_run_again(transaction, event, sql):
     deliver(transaction, event)
     sql.execute("UPDATE warifu_inbox SET outcome = 0 WHERE event_id = %s", [event.id])
     with fails_with("IN_DOUBT"):
@@ -200,12 +205,14 @@ def test_event_outside_the_retention_leaves_no_record(transaction, event, hours,
 
 @pytest.mark.parametrize(("database_now", "local_now"), [(10**6, 0), (0, 10**6), (-(10**6), 0)])
 def test_one_wrong_clock_causes_only_a_retryable_error(database_now, local_now):
+    # The event was created at time 0. One clock agrees, and the other is about 12 days ahead or behind.
     with fails_with("UNAVAILABLE"):
         _check_age(0, database_now, local_now, kept=7200)
 
 
 def test_sweep_deletes_only_records_that_expired_an_hour_ago_by_both_clocks(transaction, event, sql, monkeypatch):
     def sweep_at_age(minutes):
+        """Makes the record expire so many minutes ago, and returns how many records a sweep deletes."""
         sql.execute("UPDATE warifu_inbox SET expires_at = now() - %s WHERE event_id = %s", [timedelta(minutes=minutes), event.id])
         with transaction() as tx:
             return inbox.sweep(tx.db)
@@ -215,6 +222,7 @@ def test_sweep_deletes_only_records_that_expired_an_hour_ago_by_both_clocks(tran
     assert retention == (timedelta(hours=2),)
     assert sweep_at_age(50) == 0
     with monkeypatch.context() as patch:
+        # The process's clock is a day behind the database's.
         patch.setattr("warifu.inbox.time", SimpleNamespace(time=lambda: time.time() - 86400))
         assert sweep_at_age(70) == 0
     assert sweep_at_age(70) == 1

@@ -29,6 +29,7 @@ def run(server):
 
 @pytest.fixture(scope="module")
 def go(run, tmp_path_factory):
+    """Returns a function that delivers the event `shared(name)` with the Go SDK, and reports whether its handler ran."""
     program = tmp_path_factory.mktemp("go") / "testclient"
     subprocess.run(["go", "build", "-o", program, "./sdk/vectors/testclient"], cwd=ROOT, check=True)
 
@@ -40,6 +41,7 @@ def go(run, tmp_path_factory):
 
 
 def shared(name):
+    """Returns the event, with the ID and digest that the Go client computes for the same name."""
     return warifu.Event("orders", warifu.composite_key(name, "é"), [digest.Scheme("order", 1).digest(CONTENT)])
 
 
@@ -56,7 +58,7 @@ def test_values_replay_between_go_and_python(go, other, event):
 
 
 def test_rejections_replay_between_go_and_python(go, other, event):
-    go("do_json", event.id, sold_out="snack")
+    go("do_json", event.id, sold_out="snack")  # the Go handler rejects the event
     with pytest.raises(warifu.RejectedError) as caught:
         other.do(shared(event.id), never)
     assert caught.value.value == {"item": "snack"}

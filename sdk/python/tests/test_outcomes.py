@@ -1,4 +1,8 @@
-"""The effect of each handler outcome. Each test runs with both clients, on a real server and on the test double."""
+"""The effect of each handler outcome. Each test runs with both clients, on a real server and on the test double.
+
+`never` is a handler that fails the test if it runs. A `held_event` has the HOLD policy: an expired lease puts it in
+doubt, and it runs again only if a recovery lookup finds no effect.
+"""
 
 import asyncio
 import pickle
@@ -130,6 +134,7 @@ def test_other_content_is_a_mismatch(do, event):
 
 @pytest.mark.parametrize("inner_end", [warifu.Reject(), warifu.Retryable()])
 def test_outcome_of_a_nested_call_does_not_end_the_outer_event(do, backend, event, inner_end):
+    # The nested event's rejection or release proves nothing about the outer handler's effect.
     with fails_with("HANDLER_FAILED") as caught:
         do(event, lambda _: do(replace(event, id=str(uuid4())), raising(inner_end)))
     assert warifu.disposition(caught.value).action == "NACK"

@@ -43,4 +43,5 @@ def test_installed_package_deduplicates_with_only_its_dependencies(source, serve
     env = ENV | {"WARIFU_URL": server.url, "WARIFU_API_KEY": server.key}
     output = run(tmp_path / "venv/bin/python", "-I", "-c", PROGRAM.format(id=event.id), env=env)
     version = Version((ROOT / "VERSION").read_text())
+    # The package has its version and py.typed, and the second delivery replays the first one's value.
     assert output.splitlines() == [f"{version} True", "[1, 1]"]

@@ -1,4 +1,8 @@
-"""The cases that every SDK must pass. sdk/vectors/README.md describes them."""
+"""The cases that every SDK must pass. sdk/vectors/README.md describes them.
+
+A scheme selects the JSON fields that a content digest covers. A disposition is what a worker does with its message:
+an action such as ACK, NACK or DEAD_LETTER, and a delay.
+"""
 
 import base64
 import hashlib
@@ -16,6 +20,7 @@ SELECTION = ("include", "optional", "exclude")
 
 
 def cases(file, section, *fields):
+    """Parametrizes a test with a section's cases. They must have exactly these fields, so that a new one is not ignored."""
     vectors = json.loads((ROOT / "sdk/vectors" / file).read_bytes())
     assert vectors["format"] == 1
     assert {field for case in vectors[section] for field in case} - {"name"} == set(fields)
@@ -80,6 +85,7 @@ def test_composite_key_is_the_shared_one(case):
 
 
 def assert_disposition(end, case, monkeypatch):
+    """Checks the disposition of a result or error. The case's two delays are for the least and the most jitter."""
     for jitter, delay_ms in zip((0, 1), case.get("delay_ms", (0, 0)), strict=True):
         monkeypatch.setattr(random, "random", lambda jitter=jitter: jitter)
         assert warifu.disposition(end) == warifu.Disposition(case["action"], delay_ms / 1000)
@@ -102,7 +108,7 @@ def test_end_of_a_delivery_has_the_shared_disposition(case, monkeypatch):
 
 @cases("disposition.json", "claims", "decision", "outcome", "accepted", "retry_after_ms", "action", "delay_ms")
 def test_decision_has_the_shared_disposition(case, client, proxy, event, monkeypatch):
-    """The client sends no one-shot claim, so a grant is accepted once its handler has run."""
+    """The proxy substitutes the decision. A case that runs the handler ends in ACK, because the handler succeeds."""
     decided = {
         "decision": f"DECISION_{case['decision']}",
         "result": {"outcome": f"OUTCOME_{case.get('outcome')}"},
