@@ -14,25 +14,25 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// wantIndexedPlans fails the test if a statement has a full scan, or a wide scan that mayBeWide does not allow.
+// wantIndexedPlans fails the test if a statement has a full scan, or a wide scan that mayBeWide does
+// not allow. A wide scan uses too few of an index's columns.
 func wantIndexedPlans(t *testing.T, url, when string, mayBeWide ...string) {
 	t.Helper()
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
-	check(t, err)
+	mustSucceed(t, err)
 	for _, p := range got.Plans {
 		if p.Err != nil || len(p.FullScans) > 0 || len(p.WideScans) > 0 && !slices.Contains(mayBeWide, p.Statement) {
-			t.Errorf("%s, %s: full %v, wide %v, %v", when, p.Statement, p.FullScans, p.WideScans, p.Err)
+			t.Errorf("%s, %s: full scans %v, wide scans %v, error %v; want none", when, p.Statement, p.FullScans, p.WideScans, p.Err)
 		}
 	}
 }
 
-// TestPlansServeATableOfAnySize: connections keep their plans, so those made for an empty table
-// must serve a full one: by key and by range, with statistics of a smaller table,
-// and when there are none yet.
-func TestPlansServeATableOfAnySize(t *testing.T) {
+// Connections keep their plans, so a plan for an empty table must also suit a full one, with
+// missing or stale statistics.
+func TestPlansUseIndexesAtEveryTableSize(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	url := ownSchema(t)
+	url := dedicatedSchema(t)
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestPlansServeATableOfAnySize(t *testing.T) {
 	exec("ANALYZE claims")
 	exec("ANALYZE claim_results")
 	wantIndexedPlans(t, url, "analyzed when empty")
-	s := open(t, url, nil, time.Hour, nil)
+	s := openStore(t, url, nil, time.Hour, nil)
 	for i := range 10 {
 		var reqs []claim.Request
 		for j := range claim.BatchItemsMax {
@@ -68,12 +68,12 @@ func TestPlansServeATableOfAnySize(t *testing.T) {
 
 // If ANALYZE finds only dead rows, the planner treats the table as empty, however much it grows.
 // Until the next ANALYZE, that may mislead the lists and counts of unfinished claims, but nothing else.
-func TestPlansAfterATableIsEmptiedAndRefilled(t *testing.T) {
+func TestPlansUseIndexesAfterATableIsEmptiedAndRefilled(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	s, db := open(t, url, nil, time.Hour, nil), newSession(t, url)
+	url := dedicatedSchema(t)
+	s, db := openStore(t, url, nil, time.Hour, nil), newSQLSession(t, url)
 	_, err := s.InsertOrGet(t.Context(), []claim.Request{matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, 1)})
-	check(t, err)
+	mustSucceed(t, err)
 	const fillInDoubt = `INSERT INTO claims SELECT other.* FROM sample AS c, generate_series(1, 5000) AS g,
 		jsonb_populate_record(c, jsonb_build_object('event_id', 'e' || g, 'shard', g % 16, 'expiry_shard', g % 16, 'state', 3)) AS other`
 	db.run("ALTER TABLE claims SET (autovacuum_enabled = off)", "CREATE TEMP TABLE sample AS TABLE claims")
@@ -85,11 +85,11 @@ func TestPlansAfterATableIsEmptiedAndRefilled(t *testing.T) {
 
 func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	db := newSession(t, url)
+	url := dedicatedSchema(t)
+	db := newSQLSession(t, url)
 	plans := func() []sqlstore.Plan {
 		got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
-		check(t, err)
+		mustSucceed(t, err)
 		return got.Plans
 	}
 	db.run("ALTER TABLE claims DROP CONSTRAINT claims_pkey", "ALTER TABLE claim_results DROP CONSTRAINT claim_results_pkey",
@@ -101,24 +101,25 @@ func TestEveryPlanCheckRejectsABadPlan(t *testing.T) {
 		if p.Statement == "copy/write_results" { // a plain INSERT, which reads nothing
 			continue
 		}
-		needsKey := strings.Contains(sqlstore.Words(p.Statement, sqlstore.Postgres), "ON CONFLICT")
+		needsKey := strings.Contains(sqlstore.StatementSQL(p.Statement, sqlstore.Postgres), "ON CONFLICT")
 		if needsKey && p.Err == nil || !needsKey && len(p.FullScans) == 0 {
-			t.Errorf("without indexes: %+v", p)
+			t.Errorf("plan without indexes = %+v, want a full scan, or an error for ON CONFLICT", p)
 		}
 	}
 
 	db.run("CREATE INDEX claims_pkey ON claims (shard, tenant_id)", "CREATE INDEX claims_expiry_idx ON claims (expiry_shard)")
 	for _, p := range plans() {
 		if slices.Contains([]string{"get", "complete", "take_over", "sweep_oldest", "sweep_scan", "sweep_delete"}, p.Statement) && len(p.WideScans) == 0 {
-			t.Errorf("with shortened indexes: %+v", p)
+			t.Errorf("plan with shortened indexes = %+v, want a wide scan", p)
 		}
 	}
 }
 
+// A takeover also reads registry_notes, to see whether a lock has blocked the event's holder.
 func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	db := newSession(t, url)
+	url := dedicatedSchema(t)
+	db := newSQLSession(t, url)
 	for _, notes := range []int{0, 5, 5000} {
 		db.run("DELETE FROM registry_notes", fmt.Sprintf("INSERT INTO registry_notes SELECT g::TEXT, '', now() FROM generate_series(1, %d) AS g", notes))
 		db.run("VACUUM ANALYZE registry_notes")
@@ -126,10 +127,10 @@ func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 	}
 	db.run("ALTER TABLE registry_notes DROP CONSTRAINT registry_notes_pkey")
 	got, err := sqlstore.Plans(t.Context(), sqlstore.Config{URL: url})
-	check(t, err)
+	mustSucceed(t, err)
 	takeOver := got.Plans[slices.IndexFunc(got.Plans, func(p sqlstore.Plan) bool { return p.Statement == "take_over" })]
 	if len(takeOver.FullScans)+len(takeOver.WideScans) == 0 {
-		t.Errorf("without the primary key of the notes: %+v", takeOver)
+		t.Errorf("plan without the notes' primary key = %+v, want a full or wide scan", takeOver)
 	}
 }
 
@@ -137,15 +138,15 @@ func TestPlanCheckCoversTheNotesThatATakeoverReads(t *testing.T) {
 // Such a plan would pass whatever the indexes are. With constraint_exclusion, PostgreSQL does the same.
 func TestSampleValuesLeaveEveryReadInThePlan(t *testing.T) {
 	t.Parallel()
-	conn, err := pgx.Connect(t.Context(), with(ownSchema(t), "constraint_exclusion=on"))
-	check(t, err)
+	conn, err := pgx.Connect(t.Context(), withParameter(dedicatedSchema(t), "constraint_exclusion=on"))
+	mustSucceed(t, err)
 	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
 	for _, name := range sqlstore.PlannedStatements(sqlstore.Cockroach) {
-		sql := sqlstore.Words(name, sqlstore.Cockroach)
+		sql := sqlstore.StatementSQL(name, sqlstore.Cockroach)
 		args, err := sqlstore.SampleArgs(sql)
-		check(t, err)
+		mustSucceed(t, err)
 		var plan string
-		check(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+mitm.ForPostgres(sql), args...).Scan(&plan))
+		mustSucceed(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+mitm.ForPostgres(sql), args...).Scan(&plan))
 		if strings.Contains(plan, `"One-Time Filter": "false"`) {
 			t.Errorf("%s drops a read for %q", name, args)
 		}
@@ -155,14 +156,14 @@ func TestSampleValuesLeaveEveryReadInThePlan(t *testing.T) {
 // The store turns hash and merge joins off, so a join between two lists would compare every pair.
 func TestInsertJoinsOnlyByKey(t *testing.T) {
 	t.Parallel()
-	conn, err := pgx.Connect(t.Context(), with(ownSchema(t), "enable_hashjoin=off&enable_mergejoin=off&enable_seqscan=off"))
-	check(t, err)
+	conn, err := pgx.Connect(t.Context(), withParameter(dedicatedSchema(t), "enable_hashjoin=off&enable_mergejoin=off&enable_seqscan=off"))
+	mustSucceed(t, err)
 	defer conn.Close(t.Context()) //nolint:errcheck // the test is over
-	sql := sqlstore.Words("insert", sqlstore.Postgres)
+	sql := sqlstore.StatementSQL("insert", sqlstore.Postgres)
 	args, err := sqlstore.SampleArgs(sql)
-	check(t, err)
+	mustSucceed(t, err)
 	var plan string
-	check(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+sql, args...).Scan(&plan))
+	mustSucceed(t, conn.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+sql, args...).Scan(&plan))
 	if strings.Contains(plan, `"Join Type": "Anti"`) || strings.Contains(plan, "SubPlan") {
 		t.Errorf("the insert searches its own result for each key:\n%s", plan)
 	}

@@ -15,18 +15,18 @@ import (
 
 func TestRejectedStatementIsLoggedOnceWithoutItsValues(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
+	url := dedicatedSchema(t)
 	var log bytes.Buffer
-	s := open(t, url, storagetest.NewClock(storagetest.Start), time.Hour, func(c *sqlstore.Config) {
+	s := openStore(t, url, storagetest.NewClock(storagetest.Start), time.Hour, func(c *sqlstore.Config) {
 		c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	})
-	newSession(t, url).run("ALTER TABLE claims ADD CHECK (event_id <> 'e11')")
+	newSQLSession(t, url).run("ALTER TABLE claims ADD CHECK (event_id <> 'e11')")
 	for range 2 {
-		if _, err := s.InsertOrGet(t.Context(), requestsOf(1)); !errors.Is(err, storage.ErrUnknown) {
+		if _, err := s.InsertOrGet(t.Context(), twelveClaims(1)); !errors.Is(err, storage.ErrUnknown) {
 			t.Fatalf("error %v, want %v", err, storage.ErrUnknown)
 		}
 	}
 	if got := log.String(); strings.Count(got, "sqlstate=23514") != 1 || strings.Contains(got, "e11") {
-		t.Errorf("log: %s", got)
+		t.Errorf("want one entry for the check violation (23514), without the event ID, in the log: %s", got)
 	}
 }

@@ -18,7 +18,7 @@ import (
 func runTool(t *testing.T, server *pgtest.Server, input []byte, program string, args ...string) []byte {
 	t.Helper()
 	output, err := server.Run(t.Context(), input, program, args...)
-	check(t, err)
+	mustSucceed(t, err)
 	return output
 }
 
@@ -30,27 +30,29 @@ func dumpOf(t *testing.T, server *pgtest.Server) []byte {
 func migratedServer(t *testing.T) *pgtest.Server {
 	t.Helper()
 	server := testdb.Private(t, pgtest.Config{})
-	check(t, migrated(t.Context(), server.URL()))
+	mustSucceed(t, migrateUp(t.Context(), server.URL()))
 	return server
 }
 
 // startStore opens a store as a server does.
 func startStore(t *testing.T, url string) *sqlstore.Store {
 	t.Helper()
-	s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 7 })
-	check(t, errors.Join(s.DetectRestore(t.Context()), s.SaveOrigin(t.Context())))
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 7 })
+	mustSucceed(t, errors.Join(s.DetectRestore(t.Context()), s.SaveOrigin(t.Context())))
 	return s
 }
 
+// recordEvent claims and completes an event in one call.
 func recordEvent(t *testing.T, s *sqlstore.Store, event string, attempt byte) error {
 	t.Helper()
-	r := matrixRequest(claim.Key{Tenant: 1, Consumer: t.Name(), EventID: event}, attempt, shot(small()))
+	r := matrixRequest(claim.Key{Tenant: 1, Consumer: t.Name(), EventID: event}, attempt, withResult(smallResult()))
 	r.Policy.Retention = time.Hour
 	_, err := recordsOf(s.InsertOrGet(t.Context(), []claim.Request{r}))
 	return err
 }
 
-// wantLoss checks that the very next claim is refused, and acknowledges the loss.
+// wantLoss checks that the store reports a loss of committed data and rejects the next claim, and
+// then acknowledges the loss. A loss is confirmed if the store finds one of its own writes missing.
 func wantLoss(t *testing.T, s *sqlstore.Store, confirmed bool) sqlstore.HistoryLoss {
 	t.Helper()
 	err := recordEvent(t, s, "lost", 2)
@@ -59,19 +61,19 @@ func wantLoss(t *testing.T, s *sqlstore.Store, confirmed bool) sqlstore.HistoryL
 		t.Fatalf("got %v and losses %+v; want ErrBusy and one loss with Confirmed = %v", err, losses, confirmed)
 	}
 	s.AcknowledgeLoss(losses[0])
-	check(t, s.SaveOrigin(t.Context()))
+	mustSucceed(t, s.SaveOrigin(t.Context()))
 	return losses[0]
 }
 
 func wantNoLoss(t *testing.T, s *sqlstore.Store) {
 	t.Helper()
 	if err := recordEvent(t, s, "new", 1); err != nil || len(s.HistoryLosses()) > 0 {
-		t.Fatalf("got %v and losses %+v", err, s.HistoryLosses())
+		t.Fatalf("claim = %v, losses = %+v; want no error and no losses", err, s.HistoryLosses())
 	}
-	check(t, s.SaveOrigin(t.Context()))
+	mustSucceed(t, s.SaveOrigin(t.Context()))
 }
 
-func TestRestoreInPlace(t *testing.T) {
+func TestRestoreInPlaceIsReportedAsALoss(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
 	url := server.URL()
@@ -85,7 +87,7 @@ func TestRestoreInPlace(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startStore(t, url)
-			check(t, recordEvent(t, s, "kept", 1))
+			mustSucceed(t, recordEvent(t, s, "kept", 1))
 			dump := dumpOf(t, server)
 			restore := func() {
 				if c.before != "" {
@@ -93,6 +95,7 @@ func TestRestoreInPlace(t *testing.T) {
 				}
 				runTool(t, server, dump, "pg_restore", append(c.flags, "--dbname", url)...)
 			}
+			// First restore a dump that has all of this store's writes.
 			restore()
 			if name != "data only" {
 				wantLoss(t, s, false) // its own records are there, but another server's may not be
@@ -100,16 +103,17 @@ func TestRestoreInPlace(t *testing.T) {
 			wantNoLoss(t, s)
 			dump = dumpOf(t, server)
 
+			// Then restore a dump that lacks its latest write.
 			before, err := s.ReadTime(t.Context())
-			check(t, errors.Join(err, recordEvent(t, s, "lost", 1)))
+			mustSucceed(t, errors.Join(err, recordEvent(t, s, "lost", 1)))
 			// An unrelated audit entry survives the data-only restore, and must not hide the loss.
 			_, err = s.Registry().Apply(t.Context(), registry.Change{
 				ID: registry.NewID(), Audit: []registry.AuditEntry{{Tenant: 1, Actor: "test", Action: "consumer.put"}},
 			})
-			check(t, err)
+			mustSucceed(t, err)
 			restore()
 			if l := wantLoss(t, s, true); l.From == 0 || l.LastWrite == 0 || l.From > before.Now || l.Until < before.Now {
-				t.Errorf("%+v does not enclose %d", l, before.Now)
+				t.Errorf("loss = %+v, want a time range that includes %d", l, before.Now)
 			}
 			wantNoLoss(t, s)
 		})
@@ -117,28 +121,28 @@ func TestRestoreInPlace(t *testing.T) {
 
 	t.Run("idle and stopped servers", func(t *testing.T) {
 		busy, idle := startStore(t, newPooler(t, server).URL(url)), startStore(t, url)
-		check(t, recordEvent(t, busy, "kept", 1))
+		mustSucceed(t, recordEvent(t, busy, "kept", 1))
 		dump := dumpOf(t, server)
-		check(t, recordEvent(t, busy, "lost", 1))
+		mustSucceed(t, recordEvent(t, busy, "lost", 1))
 		for range sqlstore.RecentWritesMax { // duplicates must not displace the lost write
-			check(t, recordEvent(t, busy, "kept", 2))
+			mustSucceed(t, recordEvent(t, busy, "kept", 2))
 		}
 		runTool(t, server, dump, "pg_restore", "--clean", "--dbname", url)
-		check(t, startStore(t, url).Close()) // stops before it has recorded the loss
+		mustSucceed(t, startStore(t, url).Close()) // stops before it has recorded the loss
 		a, b, c := wantLoss(t, startStore(t, url), false), wantLoss(t, idle, false), wantLoss(t, busy, true)
 		if a.ID != b.ID || b.ID != c.ID {
-			t.Errorf("one restore has the IDs %q, %q and %q", a.ID, b.ID, c.ID)
+			t.Errorf("one restore has the IDs %q, %q and %q, want the same on every server", a.ID, b.ID, c.ID)
 		}
 		wantNoLoss(t, startStore(t, url))
 	})
 
 	t.Run("half restored", func(t *testing.T) {
-		s := open(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 3 })
-		check(t, recordEvent(t, s, "kept", 1))
+		s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 3 })
+		mustSucceed(t, recordEvent(t, s, "kept", 1))
 		dump := dumpOf(t, server)
 		for _, flags := range [][]string{{"--clean", "--section=pre-data"}, {"--section=data"}} {
 			runTool(t, server, dump, "pg_restore", append(flags, "--dbname", url)...)
-			s.Trust(true)
+			s.SetOptimistic(true)
 			if err := recordEvent(t, s, "kept", 2); err == nil {
 				t.Errorf("a claim was decided after only %v", flags)
 			}
@@ -153,15 +157,16 @@ func TestRestoreInPlace(t *testing.T) {
 	})
 }
 
-func TestMaintenanceIsNoLoss(t *testing.T) {
+func TestMaintenanceAndErasureAreNotReportedAsALoss(t *testing.T) {
 	t.Parallel()
-	url := ownSchema(t)
-	s, admin := startStore(t, url), newSession(t, url)
+	url := dedicatedSchema(t)
+	s, admin := startStore(t, url), newSQLSession(t, url)
 	for _, sql := range []string{"VACUUM FULL claims", "CLUSTER claims USING claims_pkey", "REINDEX TABLE claims"} {
 		admin.run(sql)
 		wantNoLoss(t, startStore(t, url))
 		wantNoLoss(t, s)
 	}
+	// Each audit entry explains why the record is missing after the DELETE.
 	for i, change := range []registry.Change{
 		{Audit: []registry.AuditEntry{{Tenant: 1, Actor: "test", Action: "claim.erase"}}},
 		{Audit: []registry.AuditEntry{{Tenant: 1, Actor: "test", Action: "consumer.apply_retention"}}},
@@ -170,49 +175,52 @@ func TestMaintenanceIsNoLoss(t *testing.T) {
 			Audit:   []registry.AuditEntry{{Actor: "test", Action: "tenant.delete"}},
 		},
 	} {
-		check(t, recordEvent(t, s, "erased", 1))
+		mustSucceed(t, recordEvent(t, s, "erased", 1))
 		change.ID[0] = byte(i + 1)
 		_, err := s.Registry().Apply(t.Context(), change)
-		check(t, err)
+		mustSucceed(t, err)
 		admin.run("DELETE FROM claims", "VACUUM FULL claims")
 		wantNoLoss(t, s)
 	}
 }
 
-func TestDumpToAnotherCluster(t *testing.T) {
+func TestMoveToAnotherClusterIsALossOnlyIfWritesAreMissing(t *testing.T) {
 	t.Parallel()
 	from, to := migratedServer(t), testdb.Private(t, pgtest.Config{})
-	check(t, to.Stop())
+	mustSucceed(t, to.Stop())
 	url := strings.Replace(from.URL(), from.Addr(), from.Addr()+","+to.Addr(), 1)
-	newSession(t, from.URL()).run("SELECT pg_switch_wal()") // puts the old WAL ahead of the new one
+	newSQLSession(t, from.URL()).run("SELECT pg_switch_wal()") // puts the old WAL ahead of the new one
+	// The early server's only write is in the dump. The late server writes after the dump.
 	early, late := startStore(t, url), startStore(t, url)
-	check(t, recordEvent(t, early, "kept", 1))
+	mustSucceed(t, recordEvent(t, early, "kept", 1))
 	dump := dumpOf(t, from)
-	check(t, errors.Join(recordEvent(t, late, "lost", 1), from.Stop(), to.Start()))
+	mustSucceed(t, errors.Join(recordEvent(t, late, "lost", 1), from.Stop(), to.Start()))
 	runTool(t, to, dump, "pg_restore", "--dbname", to.URL())
 
 	wantNoLoss(t, startStore(t, url))
 	wantNoLoss(t, early)
 	wantLoss(t, late, true)
-	check(t, errors.Join(to.Stop(), to.Start())) // neither the old WAL position nor the reported loss counts any more
+	mustSucceed(t, errors.Join(to.Stop(), to.Start())) // neither the old WAL position nor the reported loss counts any more
 	wantNoLoss(t, early)
 	wantNoLoss(t, late)
 }
 
-func TestPgUpgradeAfterPromotionIsNoLoss(t *testing.T) {
+func TestPgUpgradeAfterPromotionIsNotReportedAsALoss(t *testing.T) {
 	t.Parallel()
 	r := newReplicaSet(t, false)
-	check(t, errors.Join(r.primary.Stop(), r.standby.Promote(t.Context())))
+	mustSucceed(t, errors.Join(r.primary.Stop(), r.standby.Promote(t.Context())))
 	s := startStore(t, r.standby.URL())
-	check(t, errors.Join(recordEvent(t, s, "kept", 1), r.standby.Upgrade(t.Context())))
+	mustSucceed(t, errors.Join(recordEvent(t, s, "kept", 1), r.standby.Upgrade(t.Context())))
 	wantNoLoss(t, startStore(t, r.standby.URL()))
 	wantNoLoss(t, s)
 }
 
-func TestForbiddenSystemFunctions(t *testing.T) {
+// Managed databases may deny these functions. Claims must continue without a false loss, and Inspect
+// must name the function. A real loss is still detected, unless InstanceError is set.
+func TestStoreWorksWithoutAccessToSystemFunctions(t *testing.T) {
 	t.Parallel()
 	server := migratedServer(t)
-	admin := newSession(t, server.URL())
+	admin := newSQLSession(t, server.URL())
 	admin.run("CREATE ROLE app LOGIN", "GRANT ALL ON ALL TABLES IN SCHEMA public TO app")
 	url := strings.Replace(server.URL(), "//warifu@", "//app@", 1)
 	for function, reason := range map[string]func(sqlstore.Durability) string{
@@ -227,9 +235,9 @@ func TestForbiddenSystemFunctions(t *testing.T) {
 	} {
 		t.Run(function, func(t *testing.T) {
 			running := startStore(t, url)
-			check(t, recordEvent(t, running, "lost", 1))
+			mustSucceed(t, recordEvent(t, running, "lost", 1))
 			var overloads string
-			check(t, admin.QueryRow(t.Context(), "SELECT string_agg(oid::REGPROCEDURE::TEXT, ', ') FROM pg_proc WHERE proname = $1", function).Scan(&overloads))
+			mustSucceed(t, admin.QueryRow(t.Context(), "SELECT string_agg(oid::REGPROCEDURE::TEXT, ', ') FROM pg_proc WHERE proname = $1", function).Scan(&overloads))
 			admin.run(fmt.Sprintf("REVOKE ALL ON FUNCTION %s FROM PUBLIC", overloads))
 			defer admin.run(fmt.Sprintf("GRANT ALL ON FUNCTION %s TO PUBLIC", overloads))
 			wantNoLoss(t, running)

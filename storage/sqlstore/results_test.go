@@ -14,18 +14,17 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestForgetMeetsResend holds a Forget open between its statements and its
-// commit, and has the completion sent again meanwhile: no body is left of a
-// record that is forgotten.
-func TestForgetMeetsResend(t *testing.T) {
+// Forget discards an event's outcome. A session imitates one that has run its statements but has not
+// committed yet: it sets state 5 (forgotten) and deletes the body, which is stored out of line.
+func TestCompletionResentDuringAForgetLeavesNoBody(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
-	claimed()(t.Context(), t, s, nil)
-	ts := owner(claim.Complete, records(t, s)[0], large())
-	must(t.Context(), t, s, ts, storage.Store.Transition)
+	s := openStore(t, url, nil, time.Hour, nil)
+	claimStep()(t.Context(), t, s, nil)
+	ts := ownerTransition(claim.Complete, readMatrixRecords(t, s)[0], largeResult())
+	mustApply(t.Context(), t, s, ts, storage.Store.Transition)
 
-	forget, watch := newSession(t, url), newSession(t, url)
+	forget, watch := newSQLSession(t, url), newSQLSession(t, url)
 	forget.run("BEGIN",
 		`UPDATE claims SET version = version + 1, state = 5, outcome = 0, content_type = NULL, metadata = NULL,
 			result_sum = NULL, result = NULL, aside_bytes = 0 WHERE aside_bytes > 0`,
@@ -45,7 +44,7 @@ func TestForgetMeetsResend(t *testing.T) {
 			}
 		default:
 		}
-		return answered || watch.waiting(forget) > 0
+		return answered || watch.countBlockedBy(forget) > 0
 	})
 	forget.run("COMMIT")
 	if !answered {
@@ -53,24 +52,22 @@ func TestForgetMeetsResend(t *testing.T) {
 			t.Errorf("resend: %v", err)
 		}
 	}
-	if state := records(t, s)[0].State; state != claim.Forgotten {
-		t.Errorf("the record is %v", state)
+	if state := readMatrixRecords(t, s)[0].State; state != claim.Forgotten {
+		t.Errorf("state = %v, want Forgotten", state)
 	}
-	if n := watch.number("SELECT count(*) FROM claim_results"); n != 0 {
-		t.Errorf("%d bodies are left of what was forgotten", n)
+	if n := watch.queryInt("SELECT count(*) FROM claim_results"); n != 0 {
+		t.Errorf("%d bodies are left, want 0", n)
 	}
 }
 
-// TestLostBody: a result that is gone for good is damage of that item, however
-// it is asked for, and of no other.
-func TestLostBody(t *testing.T) {
+func TestMissingBodyIsReportedAsCorruptForThatItemOnly(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
-	must(t.Context(), t, s, []claim.Request{
-		matrixRequest(matrixKeys[0], 1, shot(large())), matrixRequest(matrixKeys[1], 1, shot(large())), matrixRequest(matrixKeys[2], 1, shot(small())),
+	s := openStore(t, url, nil, time.Hour, nil)
+	mustApply(t.Context(), t, s, []claim.Request{
+		matrixRequest(matrixKeys[0], 1, withResult(largeResult())), matrixRequest(matrixKeys[1], 1, withResult(largeResult())), matrixRequest(matrixKeys[2], 1, withResult(smallResult())),
 	}, storage.Store.InsertOrGet)
-	newSession(t, url).run(fmt.Sprintf("DELETE FROM claim_results WHERE event_id = '%s'", matrixKeys[0].EventID))
+	newSQLSession(t, url).run(fmt.Sprintf("DELETE FROM claim_results WHERE event_id = '%s'", matrixKeys[0].EventID))
 	for name, call := range map[string]func() ([]storage.Found, error){
 		"get": func() ([]storage.Found, error) { return s.Get(t.Context(), matrixKeys) },
 		"insert": func() ([]storage.Found, error) {
@@ -87,11 +84,11 @@ func TestLostBody(t *testing.T) {
 			continue
 		}
 		if !errors.Is(found[0].Err, storage.ErrDamaged) {
-			t.Errorf("%s: a lost result is answered %v, want %v", name, found[0].Err, storage.ErrDamaged)
+			t.Errorf("%s: error for the missing body = %v, want %v", name, found[0].Err, storage.ErrDamaged)
 		}
-		for i, want := range []*claim.Completion{1: large(), 2: small()} {
+		for i, want := range []*claim.Completion{1: largeResult(), 2: smallResult()} {
 			if i > 0 && (found[i].Err != nil || !bytes.Equal(found[i].Record.Completion.Body, want.Body)) {
-				t.Errorf("%s, item %d: %+v", name, i, found[i])
+				t.Errorf("%s, item %d = %+v, want its body", name, i, found[i])
 			}
 		}
 	}
@@ -103,17 +100,16 @@ const (
 	budgetBytes = 16 << 20 // as in get.go
 )
 
-// TestBodyBudget: one call returns so many bytes of results and no more. What
-// is beyond that is completed all the same, and says what is missing.
-func TestBodyBudget(t *testing.T) {
+// The records beyond the budget are still reported as completed, with the reason BatchBudget.
+func TestGetOmitsBodiesBeyondItsByteBudget(t *testing.T) {
 	t.Parallel()
-	s := open(t, cleanSchema(t), nil, time.Hour, nil)
+	s := openStore(t, cleanSchema(t), nil, time.Hour, nil)
 	var ids []claim.Key
 	done := map[claim.Key]claim.Completion{}
 	for i := range budgetKeys {
 		k := claim.Key{Tenant: 1, Consumer: "budget", EventID: fmt.Sprint(i)}
 		c := claim.Completion{Outcome: claim.Succeeded, ContentType: "text/plain", Body: bytes.Repeat([]byte{byte(i)}, budgetBody)}.Summed()
-		must(t.Context(), t, s, []claim.Request{matrixRequest(k, 1, shot(&c))}, storage.Store.InsertOrGet)
+		mustApply(t.Context(), t, s, []claim.Request{matrixRequest(k, 1, withResult(&c))}, storage.Store.InsertOrGet)
 		ids, done[k] = append(ids, k), c
 	}
 	found, err := s.Get(t.Context(), ids)
@@ -124,21 +120,21 @@ func TestBodyBudget(t *testing.T) {
 	for i := range found {
 		c, want := found[i].Record.Completion, done[ids[i]]
 		if found[i].Err != nil || c == nil || found[i].Record.State != claim.Completed || !c.Same(&want) {
-			t.Fatalf("item %d: state %v, error %v", i, found[i].Record.State, found[i].Err)
+			t.Fatalf("item %d: state %v, error %v; want completed with its digest", i, found[i].Record.State, found[i].Err)
 		}
 		total += len(c.Body)
 		switch {
 		case len(c.Body) == 0 && c.Omitted == claim.BatchBudget:
 			omitted++
 		case c.Omitted != claim.NotOmitted || !bytes.Equal(c.Body, want.Body):
-			t.Errorf("item %d: %d bytes, omitted because of %d", i, len(c.Body), c.Omitted)
+			t.Errorf("item %d: %d bytes, omission reason %d; want the whole body or BatchBudget", i, len(c.Body), c.Omitted)
 		}
 	}
 	if total != budgetBytes || omitted != budgetKeys-budgetBytes/budgetBody {
 		t.Errorf("%d bytes in one answer and %d results omitted, want %d and %d", total, omitted, budgetBytes, budgetKeys-budgetBytes/budgetBody)
 	}
 	if alone, err := s.Get(t.Context(), ids[:budgetBytes/budgetBody]); err != nil || anyOmitted(alone) {
-		t.Errorf("what fits exactly is not whole (%v)", err)
+		t.Errorf("bodies that exactly fit the budget were omitted (%v)", err)
 	}
 }
 
@@ -151,34 +147,33 @@ func anyOmitted(found []storage.Found) bool {
 	return false
 }
 
-// TestNoOutcome: what has no outcome is not complete, whoever says so. Stored,
-// it would be damage.
-func TestNoOutcome(t *testing.T) {
+// A completed record without an outcome would be corrupt.
+func TestCompletionWithoutAnOutcomeIsRejected(t *testing.T) {
 	t.Parallel()
-	s := open(t, cleanSchema(t), nil, time.Hour, nil)
-	claimed()(t.Context(), t, s, nil)
-	before := records(t, s)
+	s := openStore(t, cleanSchema(t), nil, time.Hour, nil)
+	claimStep()(t.Context(), t, s, nil)
+	before := readMatrixRecords(t, s)
 	for name, c := range map[string]*claim.Completion{"none": nil, "empty": {}, "a body alone": {Body: []byte("x")}} {
-		if found, err := s.Transition(t.Context(), owner(claim.Complete, before[0], c)); err == nil {
-			t.Errorf("complete with %s: %+v", name, found)
+		if found, err := s.Transition(t.Context(), ownerTransition(claim.Complete, before[0], c)); err == nil {
+			t.Errorf("complete with %s = %+v, want an error", name, found)
 		}
 	}
-	// In doubt, an operator may complete it.
-	doubt := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "b"}, 1, held)
+	// The same holds for an operator who resolves an event whose lease has expired.
+	doubt := matrixRequest(claim.Key{Tenant: 1, Consumer: "c", EventID: "b"}, 1, withHoldPolicy)
 	doubt.Lease = time.Microsecond
-	must(t.Context(), t, s, []claim.Request{doubt}, storage.Store.InsertOrGet)
-	before = records(t, s)
+	mustApply(t.Context(), t, s, []claim.Request{doubt}, storage.Store.InsertOrGet)
+	before = readMatrixRecords(t, s)
 	for name, c := range map[string]*claim.Completion{"none": nil, "empty": {}} {
 		sw := claim.NewSwap(claim.ResolveComplete, &before[1], nil)
 		sw.Result = c
 		if found, err := s.Replace(t.Context(), []claim.Swap{sw}); err == nil && found[0].Applied {
-			t.Errorf("resolve with %s: %+v", name, found)
+			t.Errorf("resolve with %s = %+v, want not applied", name, found)
 		}
 	}
-	after := records(t, s)
+	after := readMatrixRecords(t, s)
 	for i := range before {
 		if !storagetest.SameRecord(before[i], after[i]) {
-			t.Errorf("stored is %+v\nand was %+v", after[i], before[i])
+			t.Errorf("the record changed to %+v\nfrom %+v", after[i], before[i])
 		}
 	}
 }

@@ -21,7 +21,7 @@ func atHighPriority(trip mitm.Trip) bool {
 }
 
 func runsOnCockroach(name string) func(mitm.Trip) bool {
-	sql := sqlstore.Words(name, sqlstore.Cockroach)
+	sql := sqlstore.StatementSQL(name, sqlstore.Cockroach)
 	return func(trip mitm.Trip) bool { return slices.Contains(trip.SQL, sql) }
 }
 
@@ -34,13 +34,14 @@ func timeOutPlainReads(trip mitm.Trip) mitm.Fault {
 	return mitm.Fault{}
 }
 
+// On CockroachDB, only a read at high priority does not wait for a locked row.
 func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	t.Parallel()
 	proxy, url := startProxy(t, cleanSchema(t), sqlstore.Cockroach, mitm.Config{Decide: timeOutPlainReads})
-	ctx, s := t.Context(), open(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, nil)
+	ctx, s := t.Context(), openStore(t, url, storagetest.NewClock(storagetest.Start), matrixGrace, nil)
 	succeeds := func(_ any, err error) {
 		t.Helper()
-		check(t, err)
+		mustSucceed(t, err)
 	}
 	succeeds(s.Sweep(ctx, storage.Sweep{Limit: 10}))
 	for _, states := range [][]claim.State{nil, {claim.Completed}, {claim.InProgress, claim.InDoubt}} {
@@ -50,7 +51,7 @@ func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	succeeds(s.Tally(ctx, storage.TenantStep{Tenant: 1, Limit: 10, Unfinished: true}))
 	succeeds(s.Lapsed(ctx, storage.LapseStep{Limit: 10}))
 	succeeds(s.Consumers(ctx, storage.ConsumerQuery{Tenant: 1, Limit: 10}))
-	check(t, s.Scan(ctx, func(claim.Key) error { return nil }))
+	mustSucceed(t, s.Scan(ctx, func(claim.Key) error { return nil }))
 
 	for _, name := range []string{
 		"sweep_oldest", "sweep_scan", "list", "list_horizon", "list_unfinished", "tally", "tally_leases", "tally_in_doubt",
@@ -63,26 +64,26 @@ func TestCockroachScansDoNotWaitForLocks(t *testing.T) {
 	}
 }
 
-// CockroachDB rejects a statement that reads another time than its transaction.
-func TestCockroachSweepsAndCountsInATransactionOfThePast(t *testing.T) {
+// CockroachDB rejects a statement whose AS OF SYSTEM TIME differs from its transaction's.
+func TestCockroachSweepsAndCountsInOneHistoricalTransaction(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Cockroach)
+	l := newFaultFixture(t, sqlstore.Cockroach)
 	s := l.newServer(t, nil)
 	_, err := s.Sweep(t.Context(), storage.Sweep{Limit: 10})
-	check(t, err)
+	mustSucceed(t, err)
 	tallied, err := s.Tally(t.Context(), storage.TenantStep{Tenant: 1, Limit: 10, Unfinished: true})
-	check(t, err)
+	mustSucceed(t, err)
 	for lag, names := range map[time.Duration][]string{
 		10 * time.Second: {"sweep_oldest", "sweep_scan"},
 		tallied.Lag:      {"tally_leases", "tally_in_doubt"},
 	} {
 		want := []string{
 			fmt.Sprintf("%s AS OF SYSTEM TIME '-%v'", beginHigh, lag),
-			sqlstore.Words(names[0], sqlstore.Cockroach), sqlstore.Words(names[1], sqlstore.Cockroach),
+			sqlstore.StatementSQL(names[0], sqlstore.Cockroach), sqlstore.StatementSQL(names[1], sqlstore.Cockroach),
 			"COMMIT",
 		}
 		if n := l.proxy.Count(func(trip mitm.Trip) bool { return slices.Equal(trip.SQL, want) }); n != 1 {
-			t.Errorf("%v ran %d times in one round trip with a lag of %v", names, n, lag)
+			t.Errorf("%v ran %d times in one round trip with a lag of %v, want once", names, n, lag)
 		}
 	}
 }

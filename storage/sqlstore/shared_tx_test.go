@@ -22,7 +22,8 @@ type seenKey claim.Key
 func (s seenKey) MaybeHas(k claim.Key) bool { return k == claim.Key(s) }
 func (seenKey) Add(claim.Key)               {}
 
-// sharedCalls is a group with every phase: a new claim, a duplicate and completions of e0 and e1.
+// sharedCalls are calls that a txgroup runs in one transaction. Their four items are a new claim, a
+// duplicate that is only read, and completions of e0 and e1.
 type sharedCalls struct {
 	claims      []claim.Request
 	completions []claim.Transition
@@ -30,10 +31,10 @@ type sharedCalls struct {
 
 func newSharedCalls(t *testing.T, s storage.Store) sharedCalls {
 	t.Helper()
-	reqs := requestsOf(1)
+	reqs := twelveClaims(1)
 	c := sharedCalls{claims: []claim.Request{reqs[3], reqs[2]}}
 	for _, f := range mustFind(t, s.InsertOrGet, reqs[:3])[:2] {
-		c.completions = append(c.completions, claim.Transition{Kind: claim.Complete, Key: f.Record.Key, Attempt: f.Record.AttemptID, Fence: f.Record.Fence, Completion: small()})
+		c.completions = append(c.completions, claim.Transition{Kind: claim.Complete, Key: f.Record.Key, Attempt: f.Record.AttemptID, Fence: f.Record.Fence, Completion: smallResult()})
 	}
 	return c
 }
@@ -57,11 +58,11 @@ func (c sharedCalls) run(ctx context.Context, s storage.Store) ([]storage.Found,
 	return append(claimed, completed...), err
 }
 
-// want runs the calls. It expects the given errors, or else success.
-func (c sharedCalls) want(t *testing.T, s storage.Store, errs [4]error) {
+// wantResults runs the calls. It expects the given error for each item, or else success.
+func (c sharedCalls) wantResults(t *testing.T, s storage.Store, errs [4]error) {
 	t.Helper()
 	found, err := c.run(t.Context(), s)
-	check(t, err)
+	mustSucceed(t, err)
 	for i, state := range []claim.State{claim.InProgress, claim.InProgress, claim.Completed, claim.Completed} {
 		if f := found[i]; !errors.Is(f.Err, errs[i]) || f.Err == nil && f.Record.State != state {
 			t.Errorf("item %d: got %v, %v; want %v, %v", i, f.Record.State, f.Err, state, errs[i])
@@ -69,65 +70,69 @@ func (c sharedCalls) want(t *testing.T, s storage.Store, errs [4]error) {
 	}
 }
 
-func TestSharedTransactionTrips(t *testing.T) {
+// A large result needs a separate transaction. On CockroachDB the insert, the read and the
+// completions each take their own trip.
+func TestGroupedCallsShareOneRoundTripOnlyOnPostgres(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		dialect sqlstore.Dialect
 		result  *claim.Completion
 		trips   int
-	}{{sqlstore.Postgres, small(), 1}, {sqlstore.Postgres, large(), 2}, {sqlstore.Cockroach, small(), 3}} {
+	}{{sqlstore.Postgres, smallResult(), 1}, {sqlstore.Postgres, largeResult(), 2}, {sqlstore.Cockroach, smallResult(), 3}} {
 		// Under SERIALIZABLE, the concurrent calls can abort each other, and the retry adds a trip.
-		l := newLane(t, c.dialect, func(cfg *sqlstore.Config) { cfg.Isolation = sqlstore.ReadCommitted })
+		l := newFaultFixture(t, c.dialect, func(cfg *sqlstore.Config) { cfg.Isolation = sqlstore.ReadCommitted })
 		calls := newSharedCalls(t, l.direct)
 		calls.completions[0].Completion = c.result
 		l.proxy.Reset()
-		calls.want(t, l.patient, [4]error{})
+		calls.wantResults(t, l.proxied, [4]error{})
 		if got := l.proxy.Trips(); got != c.trips {
 			t.Errorf("%s: %d trips, want %d", c.dialect, got, c.trips)
 		}
 	}
 }
 
-// The faults strike every transaction that has the completions.
-func TestSharedTransactionFaults(t *testing.T) {
+// The faults hit every transaction that contains the completions. A single one is retried.
+func TestFaultInSharedCompletionsDoesNotFailTheClaims(t *testing.T) {
 	t.Parallel()
 	unknown := [4]error{2: storage.ErrUnknown, 3: storage.ErrUnknown}
 	for _, c := range []struct {
 		fault mitm.Fault
 		times int64
-		want  [4]error
+		want  [4]error // for the claim, the duplicate and the two completions
 	}{
 		{fault: mitm.Fault{Kind: mitm.DropAfter}, times: 1},
 		{fault: mitm.Fault{Kind: mitm.RefuseAtSync, Code: "40001"}, times: 1},
 		{mitm.Fault{Kind: mitm.RefuseAtSync, Code: "22000"}, 100, unknown},
 	} {
 		t.Run(fmt.Sprint(c.fault), func(t *testing.T) {
-			d := newDoubted(t, "complete", c.fault)
+			d := newStatementFault(t, "complete", c.fault)
 			calls := newSharedCalls(t, d.direct)
-			d.left.Store(c.times)
-			calls.want(t, d.behind, c.want)
+			d.faultsLeft.Store(c.times)
+			calls.wantResults(t, d.proxied, c.want)
 			stored := mustFind(t, d.direct.Get, []claim.Key{calls.claims[0].Key})[0].Record
-			if d.struck.Load() == 0 || stored.State != claim.InProgress {
-				t.Errorf("after %d faults, the granted claim is %v", d.struck.Load(), stored.State)
+			if d.faultsInjected.Load() == 0 || stored.State != claim.InProgress {
+				t.Errorf("after %d faults the claim is %v, want a fault and a claim in progress", d.faultsInjected.Load(), stored.State)
 			}
 		})
 	}
 }
 
-func TestSharedCommitThatIsNeverConfirmed(t *testing.T) {
+// The connection is cut while the transaction waits for a lock. The duplicate was only being read,
+// so it gets ErrUnavailable, which promises that nothing was applied.
+func TestUnconfirmedSharedCommitMakesOnlyItsWritesUnknown(t *testing.T) {
 	t.Parallel()
-	l := newLane(t, sqlstore.Postgres)
+	l := newFaultFixture(t, sqlstore.Postgres)
 	url, err := l.proxy.URL(l.url)
-	check(t, err)
-	s := open(t, url, l.clock, matrixGrace, func(c *sqlstore.Config) { c.Retries = 1 })
-	calls, holder := newSharedCalls(t, l.direct), newSession(t, l.url)
+	mustSucceed(t, err)
+	s := openStore(t, url, l.clock, matrixGrace, func(c *sqlstore.Config) { c.Retries = 1 })
+	calls, holder := newSharedCalls(t, l.direct), newSQLSession(t, l.url)
 	holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 	var running sync.WaitGroup
 	running.Go(func() {
-		calls.want(t, s, [4]error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrUnknown, storage.ErrUnknown})
+		calls.wantResults(t, s, [4]error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrUnknown, storage.ErrUnknown})
 	})
-	watcher := newSession(t, l.url)
-	watcher.waited(holder)
+	watcher := newSQLSession(t, l.url)
+	watcher.awaitBlockedBy(holder)
 	l.proxy.Refusing(true)
 	l.proxy.Cut()
 	running.Wait()
@@ -138,11 +143,11 @@ func TestSharedCommitThatIsNeverConfirmed(t *testing.T) {
 func TestSharedTransactionFailsOnlyTheLockedKey(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, shortLockTimeout)
+	s := openStore(t, url, nil, time.Hour, shortLockTimeout)
 	calls := newSharedCalls(t, s)
-	newSession(t, url).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+	newSQLSession(t, url).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 	for range 2 { // the second time, the store knows of the lock
-		calls.want(t, s, [4]error{2: storage.ErrBusy})
+		calls.wantResults(t, s, [4]error{2: storage.ErrBusy})
 	}
 }
 
@@ -150,12 +155,13 @@ func TestSharedTransactionFailsOnlyTheLockedKey(t *testing.T) {
 func TestSharedTransactionInsertsBeforeItLocks(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
-	s := open(t, url, nil, time.Hour, nil)
+	s := openStore(t, url, nil, time.Hour, nil)
 	calls := newSharedCalls(t, s)
 	mustFind(t, s.InsertOrGet, calls.claims[:1])
-	w := waitsFor(t, url, calls.claims[0].Key, func(ctx context.Context) ([]storage.Found, error) { return calls.run(ctx, s) })
+	w := startBlockedBatch(t, url, calls.claims[0].Key, func(ctx context.Context) ([]storage.Found, error) { return calls.run(ctx, s) })
+	// While the insert waits, no row may be locked yet (NOWAIT), and the duplicate e2 not yet read.
 	w.holder.run("SELECT FROM claims FOR UPDATE NOWAIT", "UPDATE claims SET version = 7 WHERE event_id = 'e2'")
-	if got := w.free()[1].Record.Version; got != 7 {
-		t.Errorf("read version %d, from before the wait", got)
+	if got := w.unblock()[1].Record.Version; got != 7 {
+		t.Errorf("read version %d, want 7, which was written during the wait", got)
 	}
 }

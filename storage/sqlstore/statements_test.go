@@ -12,9 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/mitm"
 )
 
-// TestPrepare: PostgreSQL takes every statement in both dialects' words, but for
-// what only CockroachDB can say. Package dialect asks CockroachDB's grammar.
-func TestPrepare(t *testing.T) {
+// ForPostgres removes the syntax that only CockroachDB has. The tests of package dialect check the
+// original text with CockroachDB's parser.
+func TestPostgresCanPrepareEveryStatementOfBothDialects(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	conn, err := pgx.Connect(ctx, cleanSchema(t))
@@ -24,7 +24,7 @@ func TestPrepare(t *testing.T) {
 	defer conn.Close(ctx) //nolint:errcheck // the test is over
 	for _, name := range slices.Concat(statementNames(t), registryStatementNames(t)) {
 		for _, d := range dialects {
-			sql := sqlstore.Words(name, d)
+			sql := sqlstore.StatementSQL(name, d)
 			if d == sqlstore.Cockroach {
 				sql = mitm.ForPostgres(sql)
 			}
@@ -35,8 +35,7 @@ func TestPrepare(t *testing.T) {
 	}
 }
 
-// TestStatementsAreUsed: no file is left over.
-func TestStatementsAreUsed(t *testing.T) {
+func TestEveryQueryFileIsUsed(t *testing.T) {
 	t.Parallel()
 	code, err := os.ReadFile("statements.go")
 	if err != nil {

@@ -27,25 +27,28 @@ func (n *planNode) claimsRead() (rows float64) {
 	return rows
 }
 
+// A claim is in doubt if its lease expired under a policy that forbids takeovers. tally_in_doubt counts
+// those already marked so (state 3), and tally_leases the unmarked ones. Each must read only its own
+// row, and none of the 5000 completed copies.
 func TestCountingClaimsInDoubtReadsNoCompletedRows(t *testing.T) {
 	t.Parallel()
-	url, clock := ownSchema(t), storagetest.NewClock(storagetest.Start)
-	s, db := open(t, url, clock, time.Hour, nil), newSession(t, url)
+	url, clock := dedicatedSchema(t), storagetest.NewClock(storagetest.Start)
+	s, db := openStore(t, url, clock, time.Hour, nil), newSQLSession(t, url)
 	key := func(event string) claim.Key { return claim.Key{Tenant: 1, Consumer: "c", EventID: event} }
 	_, err := s.InsertOrGet(t.Context(), []claim.Request{
-		matrixRequest(key("completed"), 1, held, shot(small())), matrixRequest(key("marked"), 1, held), matrixRequest(key("unmarked"), 1, held),
+		matrixRequest(key("completed"), 1, withHoldPolicy, withResult(smallResult())), matrixRequest(key("marked"), 1, withHoldPolicy), matrixRequest(key("unmarked"), 1, withHoldPolicy),
 	})
-	check(t, err)
+	mustSucceed(t, err)
 	_, err = db.Exec(t.Context(), cloneRecord, "completed", 5000)
-	check(t, err)
+	mustSucceed(t, err)
 	db.run("UPDATE claims SET state = 3 WHERE event_id = 'marked'", "ANALYZE claims")
 	clock.Advance(matrixLease)
 
 	for statement, args := range map[string][]any{"tally_in_doubt": {1, "", "", 1000}, "tally_leases": {1, clock.Now()}} {
 		var plans []struct{ Plan planNode }
-		check(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.Words(statement, sqlstore.Postgres), args...).Scan(&plans))
+		mustSucceed(t, db.QueryRow(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON)\n"+sqlstore.StatementSQL(statement, sqlstore.Postgres), args...).Scan(&plans))
 		if rows := plans[0].Plan.claimsRead(); rows != 1 {
-			t.Errorf("%s read %v rows to count one claim", statement, rows)
+			t.Errorf("%s read %v rows to count one claim, want 1", statement, rows)
 		}
 	}
 }

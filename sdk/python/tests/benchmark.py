@@ -13,7 +13,7 @@ from harness import Server
 
 import warifu
 
-ROUNDS, EVENTS, TARGET = 15, 300, 1.5
+ROUNDS, EVENTS, TARGET = 15, 300, 1.5  # TARGET is the largest allowed ratio to the time of the bare requests
 
 
 def contenders(server):
@@ -57,7 +57,7 @@ def main():
         server = Server(Path(directory))
         try:
             runs = contenders(server)
-            rounds = [{name: measure(run) for name, run in runs.items()} for _ in range(1 + ROUNDS)][1:]  # one warms up
+            rounds = [{name: measure(run) for name, run in runs.items()} for _ in range(1 + ROUNDS)][1:]  # drops the warm-up
         finally:
             server.kill()
     missed = False

@@ -1,4 +1,4 @@
-"""Real servers for the tests, and proxies that break the way to them."""
+"""Real servers for the tests, and proxies that inject faults in front of them."""
 
 import json
 import os
@@ -22,8 +22,8 @@ import pytest
 import warifu
 
 ROOT = Path(__file__).parents[3]
-PATIENCE = 90
-ALL = 10**9
+TIMEOUT = 90
+ALL = 10**9  # as a number of requests or responses to lose
 ENV = {name: value for name, value in os.environ.items() if not name.startswith("WARIFU_")}
 
 
@@ -34,7 +34,8 @@ def setting(name):
 
 
 def until(condition):
-    deadline = time.monotonic() + PATIENCE
+    """Polls until the condition returns a true value, and returns that value."""
+    deadline = time.monotonic() + TIMEOUT
     while not (result := condition()):
         assert time.monotonic() < deadline, "the condition did not come true in time"
         time.sleep(0.02)
@@ -49,6 +50,7 @@ def fails_with(kind):
 
 
 def never(*_):
+    """A handler that must not run."""
     pytest.fail("the handler ran, but must not")
 
 
@@ -79,6 +81,8 @@ class Process:
             self.child = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True, **options)
 
     def expect(self, pattern):
+        """Waits until the output matches the pattern, and returns the match."""
+
         def search():
             exited = self.child.poll() is not None
             found = re.search(pattern, self.log.read_text())
@@ -101,6 +105,8 @@ class Process:
 
 
 class Server(Process):
+    """A `warifu dev` process, with an API key for workers."""
+
     def __init__(self, directory, *flags):
         command = [setting("WARIFU_BINARY"), "dev", "--listen", "127.0.0.1:0", *flags]
         super().__init__(command, directory / "server.log", cwd=directory, env=ENV)
@@ -110,7 +116,7 @@ class Server(Process):
 
     def cli(self, *args):
         flags = ["--url", self.url, "--api-key-file", self._admin_key, "--timeout", "60s", "-o", "json"]
-        return json.loads(subprocess.check_output([setting("WARIFU_BINARY"), *args, *flags], env=ENV, timeout=PATIENCE))
+        return json.loads(subprocess.check_output([setting("WARIFU_BINARY"), *args, *flags], env=ENV, timeout=TIMEOUT))
 
     def new_key(self):
         return self.cli("keys", "create", "--scope", "claim", "--reason", "a worker", "--yes")
@@ -130,7 +136,7 @@ class Server(Process):
 
 
 def post(url, method, body, authorization):
-    with closing(HTTPConnection(urlsplit(url).netloc, timeout=PATIENCE)) as connection:
+    with closing(HTTPConnection(urlsplit(url).netloc, timeout=TIMEOUT)) as connection:
         headers = {"Authorization": authorization, "Content-Type": "application/json"}
         connection.request("POST", f"/warifu.v1.ClaimService/{method}", body, headers)
         response = connection.getresponse()
@@ -151,16 +157,16 @@ class _Background:
 
 
 class FaultProxy(_Background, ThreadingHTTPServer):
-    """Stands between a client and Warifu. The dictionaries are by method, such as "Claim"."""
+    """Injects faults between a client and Warifu. The dictionaries are keyed by method, such as "Claim"."""
 
     def __init__(self, upstream):
         super().__init__(("127.0.0.1", 0), _FaultyRequest)
         self.upstream, self.url = upstream, f"http://127.0.0.1:{self.server_port}"
-        self.cut = False
+        self.cut = False  # drops every request
         self.requests = defaultdict(list)
-        self.lose_requests = defaultdict(int)
+        self.lose_requests = defaultdict(int)  # how many of the next ones to drop
         self.lose_responses = defaultdict(int)
-        self.rewrite = {}  # a function from the request and the real response to a status and a body
+        self.rewrite = {}  # a function of the request body and `forward`, which returns a status and a body
 
 
 class _FaultyRequest(BaseHTTPRequestHandler):
@@ -188,7 +194,7 @@ def _take(counts, method):
     return counts[method] >= 0
 
 
-class Cable(_Background, socketserver.ThreadingTCPServer):
+class TCPProxy(_Background, socketserver.ThreadingTCPServer):
     """Forwards TCP connections, until it is cut."""
 
     def __init__(self, host, port):

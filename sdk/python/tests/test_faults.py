@@ -1,4 +1,9 @@
-"""Lost requests, lost responses and lost leases, against a real server."""
+"""Lost requests, lost responses and lost leases, against a real server.
+
+`client` goes through the fault proxy, and `other` is a second worker that bypasses it. `never` is a handler that fails
+the test if it runs. A `proxy.rewrite` function replaces a call, and `forward()` returns the real status and body.
+An expired lease of a `held_event` would put it in doubt, so that no other attempt could take it over.
+"""
 
 import asyncio
 import base64
@@ -15,7 +20,7 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import urlsplit
 
 import pytest
-from harness import ALL, ENV, PATIENCE, Cable, Server, fails_with, free_port, never, post, setting, until, when_free
+from harness import ALL, ENV, TIMEOUT, Server, TCPProxy, fails_with, free_port, never, post, setting, until, when_free
 
 import warifu
 from warifu import _backlog, digest
@@ -23,8 +28,8 @@ from warifu._delivery import Delivery
 
 
 @pytest.fixture
-def impatient(server, proxy):
-    """It gives a completion up as soon as the lease ends."""
+def short_timeout_client(server, proxy):
+    """A client that stops waiting for a completion as soon as the lease expires."""
     with warifu.Client(proxy.url, api_key=server.key, timeout=2) as client:
         yield client
 
@@ -47,6 +52,7 @@ def test_lost_call_is_resent_with_the_same_attempt(client, other, proxy, event, 
 
 
 def test_grant_whose_response_never_arrives_is_abandoned(client, other, proxy, server, held_event):
+    """The client abandons an attempt with a Reconcile call, which reports that it never started and so releases it."""
     proxy.lose_responses["Claim"] = ALL
     with fails_with("UNAVAILABLE"):
         client.do(held_event, never, lease=300)
@@ -60,12 +66,13 @@ def test_claim_that_arrives_after_its_abandonment_is_released_too(client, proxy,
     proxy.lose_requests["Claim"] = ALL
     with fails_with("UNAVAILABLE"):
         client.do(event, never, lease=300)
-    assert answered.wait(PATIENCE)
+    assert answered.wait(TIMEOUT)
     post(server.url, "Claim", json.dumps(proxy.requests["Claim"][0]), f"Bearer {server.key}")
     until(lambda: server.state(event) == "RELEASED")
 
 
-def test_delayed_try_is_abandoned_after_a_later_try_met_another_holder(client, other, proxy, event):
+def test_lost_claim_is_abandoned_even_if_its_resend_finds_another_holder(client, other, proxy, event):
+    # The other worker keeps its lease. The lost claim could still arrive after that lease has ended.
     with pytest.raises(ZeroDivisionError):
         other.do(event, lambda _: 1 / 0, lease=300)
     proxy.lose_requests["Claim"] = 1
@@ -92,32 +99,33 @@ def test_lost_release_is_resent(client, proxy, server, event):
     until(lambda: server.state(event) == "RELEASED")
 
 
-def test_completion_is_resent_after_its_lease_and_blocks_a_rerun(impatient, other, proxy, server, event):
+def test_completion_is_resent_after_its_lease_and_blocks_a_rerun(short_timeout_client, other, proxy, server, event):
     def handler(_):
         proxy.lose_requests.update(Complete=ALL, Extend=ALL)
         return "paid"
 
     with fails_with("UNAVAILABLE") as caught:
-        impatient.do(event, handler, lease=2)
-    assert caught.value.applied
+        short_timeout_client.do(event, handler, lease=2)
+    assert caught.value.applied  # the handler has run
     with fails_with("UNAVAILABLE"):
-        impatient.do(event, never)
+        short_timeout_client.do(event, never)
     proxy.lose_requests.clear()
     until(lambda: server.state(event) == "COMPLETED")
     assert other.do(event, never).value == "paid"
 
 
-def test_full_backlog_refuses_new_events(impatient, proxy, server, event, monkeypatch):
+def test_full_backlog_refuses_new_events(short_timeout_client, proxy, server, event, monkeypatch):
+    # The backlog holds the completions that await a resend. One result of 100 bytes now fills it.
     monkeypatch.setattr(_backlog, "_BODY_BYTES_MAX", 100)
     proxy.lose_requests["Complete"] = ALL
     with fails_with("UNAVAILABLE"):
-        impatient.do(event, lambda _: "x" * 100, lease=2)
+        short_timeout_client.do(event, lambda _: "x" * 100, lease=2)
     later = replace(event, id=f"{event.id}-later")
     with fails_with("OVERLOADED"):
-        impatient.do(later, never)
+        short_timeout_client.do(later, never)
     proxy.lose_requests.clear()
-    until(lambda: not impatient._engine().backlog.full)
-    assert (server.state(event), impatient.do(later, lambda _: 1).value) == ("COMPLETED", 1)
+    until(lambda: not short_timeout_client._engine().backlog.full)
+    assert (server.state(event), short_timeout_client.do(later, lambda _: 1).value) == ("COMPLETED", 1)
 
 
 def test_completion_after_a_takeover_is_stale(client, other, proxy, event):
@@ -146,15 +154,15 @@ def test_result_that_a_proxy_refuses_completes_without_its_body(client, other, p
 
 
 @pytest.mark.parametrize("first_renewal", ["answered", "lost", "hangs"])
-def test_lease_outlives_its_length_while_the_handler_runs(client, other, proxy, event, first_renewal):
+def test_lease_is_renewed_while_the_handler_runs(client, other, proxy, event, first_renewal):
     done = threading.Event()
     if first_renewal == "lost":
         proxy.lose_requests["Extend"] = 1
     if first_renewal == "hangs":
-        proxy.rewrite["Extend"] = lambda _, forward: (proxy.rewrite.clear(), done.wait(PATIENCE), forward())[2]
+        proxy.rewrite["Extend"] = lambda _, forward: (proxy.rewrite.clear(), done.wait(TIMEOUT), forward())[2]
 
     def handler(grant):
-        time.sleep(4.2)
+        time.sleep(4.2)  # longer than the lease
         with fails_with("IN_PROGRESS"):
             other.do(event, never)
         return grant.lost
@@ -193,7 +201,7 @@ def test_late_renewal_does_not_restore_a_lost_lease(client, proxy, event):
         time.sleep(0.3)  # lets the delayed responses arrive
         return grant.lost
 
-    proxy.rewrite["Extend"] = lambda _, forward: (forward(), seen.wait(PATIENCE))[0]
+    proxy.rewrite["Extend"] = lambda _, forward: (forward(), seen.wait(TIMEOUT))[0]
     assert client.do(event, handler, lease=2).value
 
 
@@ -206,7 +214,7 @@ def test_renewals_stop_with_the_handler(client, other, event):
 def test_async_handler_is_cancelled_when_its_lease_is_lost(proxy, server, event):
     async def deliver():
         async with warifu.AsyncClient(proxy.url, api_key=server.key) as client:
-            await client.do(event, lambda _: asyncio.sleep(PATIENCE), lease=2)
+            await client.do(event, lambda _: asyncio.sleep(TIMEOUT), lease=2)
 
     proxy.lose_requests["Extend"] = ALL
     with fails_with("LEASE_LOST"):
@@ -216,7 +224,7 @@ def test_async_handler_is_cancelled_when_its_lease_is_lost(proxy, server, event)
 @pytest.mark.parametrize(("method", "state"), [("Claim", "RELEASED"), ("Complete", "COMPLETED")])
 def test_cancelled_call_leaves_no_lease_behind(proxy, server, event, method, state):
     cancelled = threading.Event()
-    proxy.rewrite[method] = lambda _, forward: (cancelled.wait(PATIENCE), forward())[1]
+    proxy.rewrite[method] = lambda _, forward: (cancelled.wait(TIMEOUT), forward())[1]
 
     async def deliver():
         async with warifu.AsyncClient(proxy.url, api_key=server.key, timeout=30) as client:
@@ -246,6 +254,7 @@ def test_async_lookup_is_awaited_after_the_delay(other, server, held_event):
 
 
 def test_recovery_under_regrant_is_refused_without_losing_the_message(other, event):
+    """A recovery lookup needs the HOLD policy. The default, REGRANT, lets any attempt take over an expired lease."""
     with fails_with("PERMISSION_DENIED") as caught:
         other.do(event, never, recovery=warifu.Recovery(0, never))
     assert warifu.disposition(caught.value).action == "NACK"
@@ -261,6 +270,7 @@ def test_invalid_lease_does_not_dead_letter_the_message(other, event):
         pytest.raises(ValueError, other.do, event, never, lease=lease)
 
 
+# Each row is the status, a function that corrupts the real response, and the error's kind. REPLY is an invalid response.
 @pytest.mark.parametrize(
     ("status", "body", "kind"),
     [
@@ -281,19 +291,22 @@ def test_unusable_response_runs_nothing_and_frees_the_event(client, proxy, serve
 
 
 def test_client_without_a_server_fails_closed(server, event):
+    """This SDK leaves failing open to the server. If it reaches none, it runs nothing, even under FAIL_OPEN."""
     event = replace(event, consumer=server.consumer("--on-unavailable", "FAIL_OPEN"))
     with warifu.Client(f"http://127.0.0.1:{free_port()}", api_key=server.key) as client, fails_with("UNAVAILABLE") as caught:
         client.do(event, never)
     assert caught.value.not_applied
 
 
-def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path):
+def test_runs_while_the_server_failed_open_are_reconciled(new_database, tmp_path):
+    """While its database is down, the server allows unprotected runs. Their outcomes are stored after the outage."""
+
     def refuse(_):
         raise warifu.Retryable
 
-    with new_database() as url, Cable(urlsplit(url).hostname, urlsplit(url).port) as cable:
-        subprocess.run([setting("WARIFU_BINARY"), "migrate", "up", "--store", url], env=ENV, timeout=PATIENCE, check=True)
-        store = url.replace(f":{urlsplit(url).port}/", f":{cable.port}/")
+    with new_database() as url, TCPProxy(urlsplit(url).hostname, urlsplit(url).port) as database_proxy:
+        subprocess.run([setting("WARIFU_BINARY"), "migrate", "up", "--store", url], env=ENV, timeout=TIMEOUT, check=True)
+        store = url.replace(f":{urlsplit(url).port}/", f":{database_proxy.port}/")
         server = Server(tmp_path, "--store", store, "--journal", tmp_path / "journal")
         with server, warifu.Client(server.url, api_key=server.key, timeout=30) as client:
             consumer = server.consumer("--on-unavailable", "FAIL_OPEN")
@@ -305,7 +318,8 @@ def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path)
                     client.do(ran, never)
                 return grant.unprotected
 
-            with cable.cut():
+            # During the outage, the client itself deduplicates the events that it has run.
+            with database_proxy.cut():
                 assert client.do(ran, handler).unprotected
                 assert client.do(ran, never).value is True
                 with fails_with("UNAVAILABLE"):
@@ -315,10 +329,12 @@ def test_runs_that_the_server_let_through_are_reconciled(new_database, tmp_path)
                 for _ in range(2):
                     with fails_with("RELEASED"):
                         client.do(released, refuse)
+                # Neither an event that the server already knows nor a consumer without FAIL_OPEN may run unprotected.
                 for event in earlier, warifu.Event("fails-closed", "a"):
                     with fails_with("UNAVAILABLE"):
                         client.do(event, never)
 
+            # Finished runs are recorded. The run that raised is reported to operators as a finding, and leaves no record.
             until(lambda: server.state(large) == "COMPLETED")
             assert until(lambda: server.record(ran).get("result"))["result"] == base64.b64encode(b"true").decode()
             until(lambda: "unprotected_unknown" in json.dumps(server.cli("findings", "list")))
@@ -336,11 +352,11 @@ def test_forked_child_renews_and_completes_while_its_parent_does(other, server, 
         process = multiprocessing.get_context("fork").Process(target=child)
         with other._engine()._changed, other._engine().backlog._lock:  # as if another thread held them
             process.start()
-        process.join(PATIENCE)
+        process.join(TIMEOUT)
         process.kill()
         return [process.exitcode, grant.lost]
 
-    assert other.do(event, parent, lease=4).value == [0, False]
+    assert other.do(event, parent, lease=4).value == [0, False]  # neither the child nor the parent lost its lease
     assert server.state(replace(event, id=f"{event.id}-child")) == "COMPLETED"
 
 
@@ -352,7 +368,7 @@ warifu.Client(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease
 """
     proxy.lose_requests["Release"] = 3
     settings = {"WARIFU_URL": proxy.url, "WARIFU_API_KEY": server.key}
-    subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=PATIENCE, check=False)
+    subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=TIMEOUT, check=False)
     assert server.state(event) == "RELEASED"
 
 
@@ -396,4 +412,5 @@ def test_missing_or_wrong_settings_lose_no_message(server, event, tmp_path, monk
     for url, key in [*urls, (server.url, None), (server.url, "wrong"), (server.url, tmp_path / "none")]:
         with warifu.Client(url, api_key=key) as client, pytest.raises(warifu.WarifuError) as caught:
             client.do(event, never)
+        # The message is redelivered after at least a minute, because an operator must correct the setting.
         assert warifu.disposition(caught.value).delay >= 60, caught.value

@@ -7,9 +7,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// PgBouncer is shut down through its admin console. It must come back by itself, forward to
+// whichever server Redirect names, and stay down after Close.
 func TestPoolerRestartsUntilClosed(t *testing.T) {
 	t.Parallel()
-	first, second := setup(t, Config{}), setup(t, Config{})
+	first, second := startServer(t, Config{}), startServer(t, Config{})
 	p, err := first.NewPooler(t.Context())
 	mustNil(t, err)
 	t.Cleanup(func() { _ = p.Close() }) // in case the test ends early
