@@ -162,13 +162,12 @@ func TestApplyIsUnavailableBeforeCommitAndUnknownAtCommit(t *testing.T) {
 		text  string
 		fault mitm.Fault
 		want  error
-		made  bool
 	}{
-		{"begin", mitm.Fault{Kind: mitm.Refuse, Code: "53300"}, storage.ErrUnavailable, false},
-		{"registry_meta", mitm.Fault{Kind: mitm.DropAfter}, storage.ErrUnavailable, false},
-		{"insert into registry_rows", mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, storage.ErrUnavailable, false},
-		{"commit", mitm.Fault{Kind: mitm.DropBefore}, storage.ErrUnknown, false},
-		{"commit", mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, storage.ErrUnknown, false},
+		{"begin", mitm.Fault{Kind: mitm.Refuse, Code: "53300"}, storage.ErrUnavailable},
+		{"registry_meta", mitm.Fault{Kind: mitm.DropAfter}, storage.ErrUnavailable},
+		{"insert into registry_rows", mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, storage.ErrUnavailable},
+		{"commit", mitm.Fault{Kind: mitm.DropBefore}, storage.ErrUnknown},
+		{"commit", mitm.Fault{Kind: mitm.Refuse, Code: "40001"}, storage.ErrUnknown},
 	} {
 		t.Run(c.text+" "+c.fault.String(), func(t *testing.T) {
 			t.Parallel()

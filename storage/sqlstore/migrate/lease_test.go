@@ -91,8 +91,8 @@ func TestWaitForTheLeaseEndsAtWaitMaxOrCancellation(t *testing.T) {
 func TestHolderThatLostItsLeaseChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		sql, step string // the holder pauses before the statement that contains sql
-		lost      bool   // Up must return ErrLeaseLost
+		sql  string // the holder pauses before the statement that contains sql
+		lost bool   // Up must return ErrLeaseLost
 	}{
 		"read steps": {sql: "FROM warifu_schema_steps", lost: true},
 		"renew":      {sql: renewLease, lost: true},
