@@ -19,52 +19,53 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// away is a store that says one thing to every write, some time after.
-type away struct {
+// stubStore responds to every call after latency. It fails the call with err, or
+// else each item with itemErr.
+type stubStore struct {
 	storage.Store
-	err   error
-	item  error
-	takes time.Duration
-	trips atomic.Int64
+	err     error
+	itemErr error
+	latency time.Duration
+	calls   atomic.Int64
 }
 
-func (s *away) answer(ctx context.Context, n int) ([]storage.Found, error) {
-	s.trips.Add(1)
+func (s *stubStore) respond(ctx context.Context, n int) ([]storage.Found, error) {
+	s.calls.Add(1)
 	select {
-	case <-time.After(s.takes):
+	case <-time.After(s.latency):
 	case <-ctx.Done():
 		return nil, storage.ErrUnknown
 	}
 	if s.err != nil {
 		return nil, s.err
 	}
-	return slices.Repeat([]storage.Found{{Err: s.item}}, n), nil
+	return slices.Repeat([]storage.Found{{Err: s.itemErr}}, n), nil
 }
 
-func (s *away) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	return s.answer(ctx, len(reqs))
+func (s *stubStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+	return s.respond(ctx, len(reqs))
 }
 
-func (s *away) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
-	return s.answer(ctx, len(swaps))
+func (s *stubStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+	return s.respond(ctx, len(swaps))
 }
 
-func (s *away) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	return s.answer(ctx, len(ts))
+func (s *stubStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+	return s.respond(ctx, len(ts))
 }
 
-func (s *away) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
-	return s.answer(ctx, len(keys))
+func (s *stubStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+	return s.respond(ctx, len(keys))
 }
 
-func TestConfig(t *testing.T) {
+func TestNewRequiresAClock(t *testing.T) {
 	t.Parallel()
 	if b, err := New(Config{}); err == nil || b != nil {
-		t.Error("a breaker without a clock is made")
+		t.Error("New succeeded without a clock, want an error")
 	}
 }
 
-func watch(t *testing.T, s *away) (*Breaker, storage.Store) {
+func newWatchedStore(t *testing.T, s *stubStore) (*Breaker, storage.Store) {
 	t.Helper()
 	b, err := New(Config{Clock: time.Now})
 	if err != nil {
@@ -73,8 +74,8 @@ func watch(t *testing.T, s *away) (*Breaker, storage.Store) {
 	return b, b.Watch(s)
 }
 
-// ask makes one trip of claims, if one is let in.
-func ask(t *testing.T, b *Breaker, s storage.Store) error {
+// tryClaim makes one store call if the breaker admits it, and returns ErrAway otherwise.
+func tryClaim(t *testing.T, b *Breaker, s storage.Store) error {
 	t.Helper()
 	if b.Admit(1).Refused {
 		return ErrAway
@@ -83,57 +84,58 @@ func ask(t *testing.T, b *Breaker, s storage.Store) error {
 	return err
 }
 
-// TestWhatIsSilence: only a store that says nothing is away.
-func TestWhatIsSilence(t *testing.T) {
+// An error that the store itself reports, such as full or busy, shows that it is
+// reachable. Breaker.Away reports that the breaker is open.
+func TestOnlyAnUnresponsiveStoreOpensTheBreaker(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		err, item error
 		opens     bool
 	}{
-		"unavailable":           {err: storage.ErrUnavailable, opens: true},
-		"unknown":               {err: storage.ErrUnknown, opens: true},
-		"unknown for fullness":  {err: fmt.Errorf("%w: %w", storage.ErrUnknown, storage.ErrFull)},
-		"busy":                  {err: storage.ErrBusy},
-		"items busy":            {item: storage.ErrBusy},
-		"not replicated":        {err: storage.ErrNotDurable},
-		"outage after a read":   {item: storage.KeySeen(storage.ErrUnknown), opens: true},
-		"deadline":              {err: context.DeadlineExceeded, opens: true},
-		"something":             {err: errors.New("?"), opens: true},
-		"items unavailable":     {item: storage.ErrUnavailable, opens: true},
-		"answered":              {},
-		"full":                  {err: storage.ErrFull},
-		"items full":            {item: storage.ErrFull},
-		"clock suspect":         {err: storage.ErrClockSuspect},
-		"damaged":               {err: storage.ErrDamaged},
-		"closed":                {err: storage.ErrClosed},
-		"a key twice":           {err: storage.ErrRepeatedKey},
-		"a batch that is large": {err: storage.ErrBatchTooLarge},
+		"unavailable":          {err: storage.ErrUnavailable, opens: true},
+		"unknown":              {err: storage.ErrUnknown, opens: true},
+		"unknown because full": {err: fmt.Errorf("%w: %w", storage.ErrUnknown, storage.ErrFull)},
+		"busy":                 {err: storage.ErrBusy},
+		"items busy":           {item: storage.ErrBusy},
+		"not replicated":       {err: storage.ErrNotDurable},
+		"outage after a read":  {item: storage.KeySeen(storage.ErrUnknown), opens: true},
+		"deadline":             {err: context.DeadlineExceeded, opens: true},
+		"unrecognized error":   {err: errors.New("?"), opens: true},
+		"items unavailable":    {item: storage.ErrUnavailable, opens: true},
+		"success":              {},
+		"full":                 {err: storage.ErrFull},
+		"items full":           {item: storage.ErrFull},
+		"clock suspect":        {err: storage.ErrClockSuspect},
+		"corrupt":              {err: storage.ErrDamaged},
+		"closed":               {err: storage.ErrClosed},
+		"repeated key":         {err: storage.ErrRepeatedKey},
+		"batch too large":      {err: storage.ErrBatchTooLarge},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				inner := &away{err: row.err, item: row.item, takes: time.Second}
-				b, s := watch(t, inner)
+				inner := &stubStore{err: row.err, itemErr: row.item, latency: time.Second}
+				b, s := newWatchedStore(t, inner)
 				for range 3 {
-					_ = ask(t, b, s) // what it says is the row's
+					_ = tryClaim(t, b, s) // returns the row's error
 				}
 				if opened := b.Opened() > 0; opened != row.opens || b.Away() != row.opens {
 					t.Errorf("opened: %v, want %v", opened, row.opens)
 				}
-				if err := ask(t, b, s); errors.Is(err, ErrAway) != row.opens {
-					t.Errorf("then a claim is answered %v", err)
+				if err := tryClaim(t, b, s); errors.Is(err, ErrAway) != row.opens {
+					t.Errorf("next claim = %v, want ErrAway only if the breaker is open", err)
 				}
 			})
 		})
 	}
 	if !errors.Is(ErrAway, storage.ErrUnavailable) {
-		t.Error("what is not asked may have been applied")
+		t.Error("ErrAway does not wrap ErrUnavailable, which means that nothing was applied")
 	}
 }
 
-// TestWhoIsWatched: completions and second halves of claims open and close it and
-// are never refused; reads do neither.
-func TestWhoIsWatched(t *testing.T) {
+// Replace and Transition finish work that was admitted earlier, so the breaker
+// never rejects them.
+func TestWritesOpenAndCloseTheBreakerAndReadsDoNot(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		call    func(context.Context, storage.Store) ([]storage.Found, error)
@@ -152,57 +154,56 @@ func TestWhoIsWatched(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				inner := &away{err: storage.ErrUnavailable, takes: time.Second}
-				b, s := watch(t, inner)
+				inner := &stubStore{err: storage.ErrUnavailable, latency: time.Second}
+				b, s := newWatchedStore(t, inner)
 				for range 3 {
 					if _, err := row.call(t.Context(), s); errors.Is(err, ErrAway) {
-						t.Error("it is refused")
+						t.Error("the breaker rejected the call, want it passed to the store")
 					}
 				}
 				if b.Away() != row.watched {
-					t.Errorf("its failures opened: %v", b.Away())
+					t.Errorf("open after three failed calls = %v, want %v", b.Away(), row.watched)
 				}
 				for range 3 {
-					_ = ask(t, b, s) // it is away
+					_ = tryClaim(t, b, s) // failed claims open the breaker
 				}
 				if inner.err = nil; !b.Away() {
-					t.Fatal("it is not open")
+					t.Fatal("the breaker is closed after three failed claims")
 				}
 				if _, err := row.call(t.Context(), s); err != nil || b.Away() == row.watched {
-					t.Errorf("its answer, %v, left it open: %v", err, b.Away())
+					t.Errorf("after recovery: err = %v, open = %v, want nil and %v", err, b.Away(), !row.watched)
 				}
 			})
 		})
 	}
 }
 
-// TestHungProbe: a probe whose packets are lost does not keep later ones from
-// finding that the store is back, and a store that takes seconds is found to be.
-func TestHungProbe(t *testing.T) {
+// Later probes close the breaker, even if the recovered store takes seconds to respond.
+func TestHungProbeDoesNotKeepTheBreakerOpen(t *testing.T) {
 	t.Parallel()
-	for name, takes := range map[string]time.Duration{"back": 0, "back and slow": 4 * time.Second} {
+	for name, latency := range map[string]time.Duration{"back": 0, "back and slow": 4 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				lost := &away{err: storage.ErrUnknown, takes: 5 * time.Second}
-				b, s := watch(t, lost)
+				hanging := &stubStore{err: storage.ErrUnknown, latency: 5 * time.Second}
+				b, s := newWatchedStore(t, hanging)
 				for !b.Away() {
-					_ = ask(t, b, s) // it is away
+					_ = tryClaim(t, b, s) // fails until the breaker opens
 				}
 				time.Sleep(2 * time.Second) // a probe is due
 				var claims sync.WaitGroup
-				claim := func() { claims.Go(func() { _ = ask(t, b, s) }) } // what matters is whether it closes
+				claim := func() { claims.Go(func() { _ = tryClaim(t, b, s) }) } // what matters is whether it closes
 				claim()
-				synctest.Wait() // it hangs, and takes its time
-				back := &away{takes: takes}
-				b2 := b.Watch(back)
-				began := time.Now()
-				for b.Away() && time.Since(began) < time.Minute {
+				synctest.Wait() // the first probe is now hanging
+				recovered := &stubStore{latency: latency}
+				watchedRecovered := b.Watch(recovered)
+				start := time.Now()
+				for b.Away() && time.Since(start) < time.Minute {
 					time.Sleep(10 * time.Millisecond)
-					claims.Go(func() { _ = ask(t, b, b2) })
+					claims.Go(func() { _ = tryClaim(t, b, watchedRecovered) })
 				}
-				if took := time.Since(began); took > 2*time.Second+3*takes {
-					t.Errorf("it closed after %v", took)
+				if took := time.Since(start); took > 2*time.Second+3*latency {
+					t.Errorf("the breaker closed after %v, want at most %v", took, 2*time.Second+3*latency)
 				}
 				claims.Wait()
 			})
@@ -210,22 +211,21 @@ func TestHungProbe(t *testing.T) {
 	}
 }
 
-// TestSecondProbe: a trip that shall show whether the store is back, while another
-// one hangs, is over before the next is due.
-func TestSecondProbe(t *testing.T) {
+// A probe that is sent while another hangs must finish before the next one is due.
+func TestSecondProbeTimesOutWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b, s := watch(t, &away{err: storage.ErrUnknown, takes: 5 * time.Second})
+		b, s := newWatchedStore(t, &stubStore{err: storage.ErrUnknown, latency: 5 * time.Second})
 		for !b.Away() {
-			_ = ask(t, b, s) // it is away
+			_ = tryClaim(t, b, s) // fails until the breaker opens
 		}
 		time.Sleep(2 * time.Second)
 		var first sync.WaitGroup
-		first.Go(func() { _ = ask(t, b, s) }) // it hangs
+		first.Go(func() { _ = tryClaim(t, b, s) }) // the first probe hangs
 		time.Sleep(2 * time.Second)
-		began := time.Now()
-		if err := ask(t, b, s); errors.Is(err, ErrAway) || time.Since(began) > time.Second {
-			t.Errorf("after %v: %v", time.Since(began), err)
+		start := time.Now()
+		if err := tryClaim(t, b, s); errors.Is(err, ErrAway) || time.Since(start) > time.Second {
+			t.Errorf("second probe took %v and returned %v, want it admitted and finished within 1s", time.Since(start), err)
 		}
 		first.Wait()
 	})

@@ -7,18 +7,18 @@ import (
 	"testing"
 )
 
-// TestContrast: text is readable in both schemes, by WCAG 2.2's 4.5 to 1.
-func TestContrast(t *testing.T) {
+// WCAG 2.2 requires a ratio of 4.5 to 1.
+func TestTextHasEnoughContrastInLightAndDarkSchemes(t *testing.T) {
 	t.Parallel()
 	schemes := regexp.MustCompile(`--text: (#\w+); --soft: (#\w+); --back: (#\w+); --raised: (#\w+); --line: #\w+; --link: (#\w+); --mark: (#\w+)`).FindAllStringSubmatch(string(style), -1)
 	if len(schemes) != 2 {
-		t.Fatalf("%d schemes", len(schemes))
+		t.Fatalf("found %d color schemes in the style sheet, want 2", len(schemes))
 	}
 	for _, c := range schemes {
 		text, soft, back, raised, link, mark := c[1], c[2], c[3], c[4], c[5], c[6]
 		for _, pair := range [][2]string{{text, back}, {text, raised}, {soft, back}, {link, back}, {link, raised}, {soft, mark}, {text, mark}} {
 			if ratio := contrast(t, pair[0], pair[1]); ratio < 4.5 {
-				t.Errorf("%s on %s: %.2f", pair[0], pair[1], ratio)
+				t.Errorf("%s on %s has contrast %.2f, want at least 4.5", pair[0], pair[1], ratio)
 			}
 		}
 	}

@@ -16,13 +16,13 @@ import (
 
 const root = "../.."
 
-// get asks a site; headers are name, value, name, value.
+// get sends a GET request. Headers are name and value pairs.
 func get(t *testing.T, s *Site, url string, headers ...string) *httptest.ResponseRecorder {
 	t.Helper()
-	return ask(t, s, http.MethodGet, url, headers...)
+	return request(t, s, http.MethodGet, url, headers...)
 }
 
-func ask(t *testing.T, s *Site, method, url string, headers ...string) *httptest.ResponseRecorder {
+func request(t *testing.T, s *Site, method, url string, headers ...string) *httptest.ResponseRecorder {
 	t.Helper()
 	r := httptest.NewRequest(method, url, http.NoBody)
 	for i := 0; i < len(headers); i += 2 {
@@ -33,8 +33,7 @@ func ask(t *testing.T, s *Site, method, url string, headers ...string) *httptest
 	return w
 }
 
-// TestEmbedded: every page on disk is in the binary.
-func TestEmbedded(t *testing.T) {
+func TestEveryPageOnDiskIsEmbedded(t *testing.T) {
 	t.Parallel()
 	disk := os.DirFS(filepath.Join(root, "docs"))
 	err := fs.WalkDir(disk, ".", func(name string, _ fs.DirEntry, err error) error {
@@ -50,7 +49,7 @@ func TestEmbedded(t *testing.T) {
 	}
 }
 
-func TestImages(t *testing.T) {
+func TestImagesAreLinkedAndServedWithTheirType(t *testing.T) {
 	t.Parallel()
 	site, err := New(Config{PublicPath: "/warifu", Pages: fstest.MapFS{
 		"README.md":    {Data: []byte("# Home\n\n## Part\n\n[A](dir/a.md)\n")},
@@ -65,26 +64,26 @@ func TestImages(t *testing.T) {
 		t.Errorf("the page does not show the image:\n%s", page)
 	}
 	if got := get(t, site, "/docs/images/y.svg").Header().Get("Content-Type"); got != "image/svg+xml" {
-		t.Errorf("the SVG image has the type %q", got)
+		t.Errorf("Content-Type of the SVG image = %q, want image/svg+xml", got)
 	}
 	if got := get(t, site, "/docs/images/x.png"); got.Body.String() != "pixels" || got.Header().Get("Content-Type") != "image/png" {
-		t.Errorf("got %q with headers %v", got.Body, got.Header())
+		t.Errorf("PNG = %q with headers %v, want its bytes as image/png", got.Body, got.Header())
 	}
 }
 
-// TestFaults: New finds what is wrong with pages, and says where.
-func TestFaults(t *testing.T) {
+// Each row replaces or adds one file of a valid site. An empty wantErr means no error.
+func TestNewReportsInvalidPagesByName(t *testing.T) {
 	t.Parallel()
 	const index = "# Home\n\n## Part\n\n- [A](a.md)\n- [B](dir/README.md)\n"
-	for _, c := range []struct{ name, file, text, says string }{
-		{"all is well", "a.md", "# A\n\n[b](dir/README.md#part-one) [src](../server/x.go) [i](.) [self](#a)\n", ""},
+	for _, c := range []struct{ name, file, text, wantErr string }{
+		{"valid links", "a.md", "# A\n\n[b](dir/README.md#part-one) [src](../server/x.go) [i](.) [self](#a)\n", ""},
 		{"a comment", "a.md", "# A\n\n<!-- not run: needs a disk -->\ntext\n\ntext <!-- so --> text\n", ""},
-		{"a page that is not there", "a.md", "# A\n\n[x](x.md)\n", "a.md: linked page x.md does not exist"},
-		{"a heading that is not there", "a.md", "# A\n\n[b](dir/README.md#two)\n", `dir/README.md has no heading "two"`},
-		{"a heading of its own", "a.md", "# A\n\n[b](#two)\n", `a.md has no heading "two"`},
-		{"outside of everything", "a.md", "# A\n\n[x](../../etc/passwd)\n", "is outside of the repository"},
-		{"no link", "a.md", "# A\n\n[x](%zz)\n", "a.md: the link"},
-		{"a title twice", "a.md", "# B\n", `same title "B"`},
+		{"link to a missing page", "a.md", "# A\n\n[x](x.md)\n", "a.md: linked page x.md does not exist"},
+		{"link to a missing heading", "a.md", "# A\n\n[b](dir/README.md#two)\n", `dir/README.md has no heading "two"`},
+		{"link to a missing heading on the same page", "a.md", "# A\n\n[b](#two)\n", `a.md has no heading "two"`},
+		{"link outside the repository", "a.md", "# A\n\n[x](../../etc/passwd)\n", "is outside of the repository"},
+		{"malformed link", "a.md", "# A\n\n[x](%zz)\n", "a.md: the link"},
+		{"duplicate title", "a.md", "# B\n", `same title "B"`},
 		{"no title", "a.md", "## A\n", "a.md: the page must start with a title"},
 		{"no text", "a.md", "", "a.md: the page must start with a title"},
 		{"HTML", "a.md", "# A\n\n<div>x</div>\n", "a.md: raw HTML is not supported"},
@@ -92,13 +91,13 @@ func TestFaults(t *testing.T) {
 		{"HTML in text", "a.md", "# A\n\nof <b>it</b>\n", "a.md: raw HTML is not supported: <b>"},
 		{"a picture", "a.md", "# A\n\n![x](x.png)\n", "a.md: image x.png is not a PNG or SVG file of this site"},
 		{"a remote picture", "a.md", "# A\n\n![x](https://example.com/x.png)\n", "is not a PNG or SVG file of this site"},
-		{"a page without a place", "c.md", "# C\n", "no README.md lists c.md"},
-		{"a page of a folder without a place", "dir/c.md", "# C\n", "no README.md lists dir/c.md"},
-		{"no list", "README.md", "# Home\n\n[A](a.md) [B](dir/README.md)\n", "no README.md lists a.md"},
+		{"unlisted page", "c.md", "# C\n", "no README.md lists c.md"},
+		{"unlisted page in a directory", "dir/c.md", "# C\n", "no README.md lists dir/c.md"},
+		{"index without a list", "README.md", "# Home\n\n[A](a.md) [B](dir/README.md)\n", "no README.md lists a.md"},
 		{"a redirect", "moved.txt", "# former, current\nold.md dir/d.md\n", ""},
-		{"a redirect to nowhere", "moved.txt", "old.md x.md\n", `moved.txt: "old.md x.md"`},
+		{"a redirect to a missing page", "moved.txt", "old.md x.md\n", `moved.txt: "old.md x.md"`},
 		{"a redirect of a current page", "moved.txt", "a.md dir/d.md\n", `moved.txt: "a.md dir/d.md"`},
-		{"a table", "README.md", "# Home\n\n## Part\n\n| page |\n|---|\n| [A](a.md) |\n| [B](dir) |\n", ""},
+		{"index as a table", "README.md", "# Home\n\n## Part\n\n| page |\n|---|\n| [A](a.md) |\n| [B](dir) |\n", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -108,21 +107,21 @@ func TestFaults(t *testing.T) {
 			}
 			files[c.file] = &fstest.MapFile{Data: []byte(c.text)}
 			_, err := New(Config{Pages: files})
-			if said := fmt.Sprint(err); (err == nil) != (c.says == "") || !strings.Contains(said, c.says) {
-				t.Errorf("%v, want %q", err, c.says)
+			if got := fmt.Sprint(err); (err == nil) != (c.wantErr == "") || !strings.Contains(got, c.wantErr) {
+				t.Errorf("New() = %v, want %q", err, c.wantErr)
 			}
 		})
 	}
 	if _, err := New(Config{}); err == nil {
-		t.Error("no pages are taken")
+		t.Error("New succeeded without pages")
 	}
 	if _, err := New(Config{Pages: fstest.MapFS{}}); err == nil {
-		t.Error("no README.md is taken")
+		t.Error("New succeeded without a README.md")
 	}
 }
 
-// TestSearch: titles before headings before text, all words, nothing but text.
-func TestSearch(t *testing.T) {
+// A page must contain every word. The results page escapes the query.
+func TestSearchRanksTitlesThenHeadingsThenText(t *testing.T) {
 	t.Parallel()
 	files := fstest.MapFS{
 		"README.md": {Data: []byte("# Home\n\n## Part\n\n- [1](1.md)\n- [2](2.md)\n- [3](3.md)\n")},
@@ -136,7 +135,7 @@ func TestSearch(t *testing.T) {
 	}
 	for query, want := range map[string]string{
 		"fence": "3.md 2.md 1.md", "FENCE number": "2.md", "fence unheard": "", "--consumer": "3.md", "": "", "  ,; ": "",
-		"number number number number number number unheard": "2.md", // no more words than six
+		"number number number number number number unheard": "2.md", // only the first six words count
 	} {
 		var got []string
 		for _, f := range s.find(query) {
@@ -148,28 +147,27 @@ func TestSearch(t *testing.T) {
 	}
 	body := get(t, s, "/docs/search?q=fence+%3Cscript%3E").Body.String()
 	if strings.Contains(body, "<script") || !strings.Contains(body, "No page contains all") || !strings.Contains(body, "&lt;script&gt;") {
-		t.Error(body)
+		t.Errorf("want no results and the query escaped, got:\n%s", body)
 	}
 	body = get(t, s, "/docs/search?q=fence").Body.String()
 	for _, want := range []string{`href="/docs/2#what-a-fence-is"`, "The <mark>fence</mark>, the", "3 pages found."} {
 		if !strings.Contains(body, want) {
-			t.Errorf("without %s:\n%s", want, body)
+			t.Errorf("the results lack %s:\n%s", want, body)
 		}
 	}
 	if w := get(t, s, "/docs/search?q=%ff"+strings.Repeat("ab%20", 4000)); w.Code != http.StatusOK || w.Body.Len() > 20_000 {
-		t.Errorf("%d, %d bytes", w.Code, w.Body.Len())
+		t.Errorf("huge invalid query: status %d, %d bytes, want 200 and at most 20,000", w.Code, w.Body.Len())
 	}
 }
 
-// TestHeadings: their names are GitHub's.
-func TestHeadings(t *testing.T) {
+func TestHeadingIDsMatchGitHubs(t *testing.T) {
 	t.Parallel()
-	i := headingIDs{}
+	ids := headingIDs{}
 	for _, c := range [][2]string{
 		{"Which guarantee do I get?", "which-guarantee-do-i-get"}, {"`warifu once`, and --more", "warifu-once-and---more"},
 		{"Same", "same"}, {"Same", "same-1"}, {"Über snake_case", "über-snake_case"},
 	} {
-		if got := string(i.Generate([]byte(c[0]), 0)); got != c[1] {
+		if got := string(ids.Generate([]byte(c[0]), 0)); got != c[1] {
 			t.Errorf("%s: %s, want %s", c[0], got, c[1])
 		}
 	}

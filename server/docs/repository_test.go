@@ -21,7 +21,7 @@ var (
 func TestMentionedPagesExist(t *testing.T) {
 	t.Parallel()
 	current := map[string]*page{}
-	for _, p := range project(t).pages {
+	for _, p := range sharedProjectSite(t).pages {
 		current[p.file] = p
 	}
 	files, found := os.DirFS(root), 0
@@ -48,6 +48,6 @@ func TestMentionedPagesExist(t *testing.T) {
 		return nil
 	})
 	if err != nil || found < 100 {
-		t.Errorf("found %d mentions: %v", found, err)
+		t.Errorf("found %d mentions, %v, want at least 100", found, err)
 	}
 }

@@ -12,16 +12,16 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// promise is what callers are told of a reason. The table below states it a
-// second time on purpose: clients of released versions act on it, so a change
-// has to be made twice and in sight.
-type promise struct {
+// contract is what a reason guarantees to clients. The table below repeats the
+// product's table on purpose: released clients depend on it, so a change must be
+// made in both places.
+type contract struct {
 	code       connect.Code
 	mayApply   bool // the caller has to resend with the same attempt ID
 	retryAfter time.Duration
 }
 
-var promises = map[warifuv1.Reason]promise{
+var contracts = map[warifuv1.Reason]contract{
 	warifuv1.Reason_REASON_UNSPECIFIED:        {code: connect.CodeUnimplemented},
 	warifuv1.Reason_REASON_INVALID_FIELD:      {code: connect.CodeInvalidArgument},
 	warifuv1.Reason_REASON_UNAUTHENTICATED:    {code: connect.CodeUnauthenticated},
@@ -47,49 +47,47 @@ var promises = map[warifuv1.Reason]promise{
 	warifuv1.Reason_REASON_PRECONDITION:       {code: connect.CodeFailedPrecondition},
 }
 
-func TestEveryReasonKeepsItsPromise(t *testing.T) {
+func TestEveryReasonKeepsItsCodeAndRetryAdvice(t *testing.T) {
 	t.Parallel()
 	for number, name := range warifuv1.Reason_name {
 		reason := warifuv1.Reason(number)
-		want, ok := promises[reason]
+		want, ok := contracts[reason]
 		if !ok {
-			t.Errorf("%s: nobody has said what callers are promised", name)
+			t.Errorf("%s is missing from the contracts table", name)
 		}
 		f := New(reason, "text")
-		if got := (promise{f.Code(), !f.NotApplied(), f.RetryAfter()}); got != want {
+		if got := (contract{f.Code(), !f.NotApplied(), f.RetryAfter()}); got != want {
 			t.Errorf("%s is %+v, want %+v", name, got, want)
 		}
 		if f.Reason != reason || f.Message != "text" || f.Field != "" || f.Limit != "" || f.Unwrap() != nil {
-			t.Errorf("New(%s) = %#v", name, f)
+			t.Errorf("New(%s) = %#v, want only the reason and message set", name, f)
 		}
 	}
-	if len(promises) != len(warifuv1.Reason_name) {
-		t.Errorf("%d promises, %d reasons", len(promises), len(warifuv1.Reason_name))
+	if len(contracts) != len(warifuv1.Reason_name) {
+		t.Errorf("the table has %d contracts, want one for each of %d reasons", len(contracts), len(warifuv1.Reason_name))
 	}
 }
 
-// TestReasonsThatAreNotOurs: a number outside the registry promises as little as
-// a bug does.
-func TestReasonsThatAreNotOurs(t *testing.T) {
+func TestUnknownReasonBehavesAsInternal(t *testing.T) {
 	t.Parallel()
 	for _, reason := range []warifuv1.Reason{-1, warifuv1.Reason(len(reasonSpecs)), 1 << 30, -1 << 31} {
 		f := New(reason, "text")
-		if got := (promise{f.Code(), !f.NotApplied(), f.RetryAfter()}); got != promises[warifuv1.Reason_REASON_INTERNAL] {
-			t.Errorf("reason %d is %+v", reason, got)
+		if got := (contract{f.Code(), !f.NotApplied(), f.RetryAfter()}); got != contracts[warifuv1.Reason_REASON_INTERNAL] {
+			t.Errorf("reason %d = %+v, want the contract of REASON_INTERNAL", reason, got)
 		}
 	}
 }
 
-func TestInvalid(t *testing.T) {
+func TestInvalidNamesTheFieldAndItsLimit(t *testing.T) {
 	t.Parallel()
 	f := Invalid("event_id", "1-512 bytes")
 	if f.Reason != warifuv1.Reason_REASON_INVALID_FIELD || f.Field != "event_id" || f.Limit != "1-512 bytes" ||
 		f.Message != "event_id: must be 1-512 bytes" || f.Unwrap() != nil {
-		t.Errorf("Invalid = %#v", f)
+		t.Errorf("Invalid = %#v, want INVALID_FIELD with the field and limit, both also in the message", f)
 	}
 }
 
-func TestWithin(t *testing.T) {
+func TestWithinPrefixesTheFieldPathInACopy(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("cause")
 	for name, c := range map[string]struct {
@@ -108,69 +106,66 @@ func TestWithin(t *testing.T) {
 			f = f.Within(outer)
 		}
 		if f.Field != c.field || f.Limit != c.limit || f.Message != c.message {
-			t.Errorf("%s: %q, %q, %q", name, f.Field, f.Limit, f.Message)
+			t.Errorf("%s: field, limit, message = %q, %q, %q, want %q, %q, %q", name, f.Field, f.Limit, f.Message, c.field, c.limit, c.message)
 		}
 		if f.Reason != before.Reason || !errors.Is(f.Unwrap(), before.Unwrap()) {
-			t.Errorf("%s: reason or cause became %v, %v", name, f.Reason, f.Unwrap())
+			t.Errorf("%s: reason, cause = %v, %v, want both unchanged", name, f.Reason, f.Unwrap())
 		}
 		if *c.fault != before {
-			t.Errorf("%s: the fault within changed to %#v", name, c.fault)
+			t.Errorf("%s: Within changed its receiver to %#v", name, c.fault)
 		}
 	}
 }
 
-// TestShared: faults are made once and returned to many callers, each of whom
-// may name a field around it or give it a cause.
-func TestShared(t *testing.T) {
+// Faults are created once and returned to many callers.
+func TestWithCauseDoesNotModifyASharedFault(t *testing.T) {
 	t.Parallel()
 	shared := Invalid("fence", "above 0")
 	before := *shared
 	first, second := shared.WithCause(errors.New("first")), shared.WithCause(errors.New("second"))
 	if first.Error() != "fence: must be above 0: first" || second.Error() != "fence: must be above 0: second" {
-		t.Errorf("causes became %q and %q", first, second)
+		t.Errorf("errors = %q and %q, want each with its own cause", first, second)
 	}
 	if *shared != before || shared.Unwrap() != nil || shared.Error() != "fence: must be above 0" {
-		t.Errorf("the shared fault became %#v", shared)
+		t.Errorf("the shared fault = %#v, want it unchanged", shared)
 	}
 }
 
 var errDisk = errors.New("disk on fire")
 
-func TestWrapping(t *testing.T) {
+func TestCauseIsInTheErrorButNotInTheClientMessage(t *testing.T) {
 	t.Parallel()
 	f := New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "ask again").WithCause(fmt.Errorf("replace: %w", errDisk))
 	if got := f.Error(); got != "ask again: replace: disk on fire" {
-		t.Errorf("the text for logs is %q", got)
+		t.Errorf("Error() = %q, want the message followed by the cause", got)
 	}
 	if !errors.Is(f, errDisk) {
-		t.Error("the cause is not found")
+		t.Error("errors.Is does not find the cause")
 	}
 	wrapped := fmt.Errorf("claim: %w", f)
 	var found *Fault
 	if !errors.As(wrapped, &found) || found != f {
-		t.Errorf("found %v within what wraps it", found)
+		t.Errorf("errors.As found %v, want the wrapped fault", found)
 	}
 	if strings.Contains(f.Message, "disk") {
-		t.Errorf("the text for callers is %q", f.Message)
+		t.Errorf("Message = %q, want it without the cause", f.Message)
 	}
 }
 
-// TestInternal: a bug says nothing about itself, and does not claim to know what
-// it left behind.
-func TestInternal(t *testing.T) {
+func TestInternalHidesItsCauseAndMayHaveBeenApplied(t *testing.T) {
 	t.Parallel()
 	for _, cause := range []error{errDisk, nil} {
 		f := Internal(cause)
 		if f.Reason != warifuv1.Reason_REASON_INTERNAL || f.NotApplied() || !errors.Is(f.Unwrap(), cause) {
-			t.Errorf("Internal(%v) = %#v", cause, f)
+			t.Errorf("Internal(%v) = %#v, want REASON_INTERNAL, possibly applied, wrapping the cause", cause, f)
 		}
-		for _, word := range []string{"same attempt ID", "request ID"} { // what the caller is to do
+		for _, word := range []string{"same attempt ID", "request ID"} { // the advice to the caller
 			if !strings.Contains(f.Message, word) {
-				t.Errorf("%q does not speak of the %s", f.Message, word)
+				t.Errorf("Message = %q, want it to mention the %s", f.Message, word)
 			}
 		}
 		if strings.Contains(f.Message, "disk") {
-			t.Errorf("callers are told %q", f.Message)
+			t.Errorf("Message = %q, want it without the cause", f.Message)
 		}
 	}
 }

@@ -20,22 +20,22 @@ import (
 
 var noon = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
-// gate is a directory with keys by name, and a method to call with them.
-type gate struct {
+// authFixture holds a key cache, its API keys by name, and a throttle.
+type authFixture struct {
 	dir      *tenant.Directory
 	keys     map[string]string
 	throttle *Throttle
 }
 
-// newGate has a tenant in every state, each with a key for everything a tenant
-// can do and one revoked, and two keys of the platform.
-func newGate(t *testing.T) *gate {
+// newAuthFixture creates a tenant in every state and two platform keys. Each tenant
+// has a key with all tenant scopes, a read-only key and a revoked key.
+func newAuthFixture(t *testing.T) *authFixture {
 	t.Helper()
 	rows, err := tenant.NewRows(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &gate{keys: map[string]string{}, throttle: NewThrottle(0)}
+	g := &authFixture{keys: map[string]string{}, throttle: NewThrottle(0)}
 	c := registry.Changes{Full: true, Revision: 1}
 	add := func(name string, k registry.Key, scopes ...string) {
 		text, made := tenant.NewKey("test")
@@ -60,11 +60,11 @@ func newGate(t *testing.T) *gate {
 	return g
 }
 
-// ask calls a method of that kind, from an address.
-func (g *gate) ask(ctx context.Context, m Method, credential, peer string, now time.Time) (*connect.CallInfo, error) {
+// call invokes method m from the address peer.
+func (g *authFixture) call(ctx context.Context, m Method, credential, peer string, now time.Time) (*connect.CallInfo, error) {
 	clock := func() time.Time { return now }
-	s := connect.NewServer(RequestID(table(m), clock), Authenticate(g.dir, g.throttle))
-	s.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: ok})
+	s := connect.NewServer(RequestID(methodTable(m), clock), Authenticate(g.dir, g.throttle))
+	s.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: okHandler})
 	info := &connect.CallInfo{PeerAddr: peer}
 	info.RequestHeader().Set(RequestIDHeader, "fixed")
 	if credential != "" {
@@ -73,10 +73,9 @@ func (g *gate) ask(ctx context.Context, m Method, credential, peer string, now t
 	return info, s.Call(ctx, procedure, info, nil)
 }
 
-// TestWhoMayCall: every kind of key with every kind of method.
-func TestWhoMayCall(t *testing.T) {
+func TestAccessDependsOnScopeAndTenantState(t *testing.T) {
 	t.Parallel()
-	g := newGate(t)
+	g := newAuthFixture(t)
 	methods := map[string]Method{
 		"claim":    {Scope: tenant.ScopeClaim, Tenant: true, Class: overload.Claim},
 		"complete": {Scope: tenant.ScopeClaim, Tenant: true, Class: overload.Finish},
@@ -88,26 +87,26 @@ func TestWhoMayCall(t *testing.T) {
 		"open":     {},
 	}
 	const (
-		in        = warifuv1.Reason(-1)
+		allow     = warifuv1.Reason(-1)
 		forbidden = warifuv1.Reason_REASON_PERMISSION_DENIED
 		suspended = warifuv1.Reason_REASON_TENANT_SUSPENDED
 		unknown   = warifuv1.Reason_REASON_UNAUTHENTICATED
 	)
-	order := []string{"claim", "complete", "policy", "lookup", "resolve", "keys", "tenants", "open"}
+	columns := []string{"claim", "complete", "policy", "lookup", "resolve", "keys", "tenants", "open"}
 	for key, want := range map[string][]warifuv1.Reason{
-		"active":               {in, in, in, in, in, in, forbidden, in},
-		"active, read only":    {forbidden, forbidden, forbidden, in, forbidden, forbidden, forbidden, in},
-		"suspended":            {suspended, in, in, in, in, in, forbidden, in},
-		"suspended, read only": {forbidden, forbidden, forbidden, in, forbidden, forbidden, forbidden, in},
+		"active":               {allow, allow, allow, allow, allow, allow, forbidden, allow},
+		"active, read only":    {forbidden, forbidden, forbidden, allow, forbidden, forbidden, forbidden, allow},
+		"suspended":            {suspended, allow, allow, allow, allow, allow, forbidden, allow},
+		"suspended, read only": {forbidden, forbidden, forbidden, allow, forbidden, forbidden, forbidden, allow},
 		"deleting":             slices.Repeat([]warifuv1.Reason{unknown}, 8),
 		"deleted":              slices.Repeat([]warifuv1.Reason{unknown}, 8),
 		"active, revoked":      slices.Repeat([]warifuv1.Reason{unknown}, 8),
-		"platform":             {forbidden, forbidden, forbidden, forbidden, forbidden, in, in, in},
-		"platform, all":        {forbidden, forbidden, forbidden, forbidden, forbidden, in, in, in},
+		"platform":             {forbidden, forbidden, forbidden, forbidden, forbidden, allow, allow, allow},
+		"platform, all":        {forbidden, forbidden, forbidden, forbidden, forbidden, allow, allow, allow},
 	} {
-		for i, name := range order {
-			_, err := g.ask(t.Context(), methods[name], g.keys[key], "", noon)
-			got := in
+		for i, name := range columns {
+			_, err := g.call(t.Context(), methods[name], g.keys[key], "", noon)
+			got := allow
 			if err != nil {
 				got = fault.Of(err).Reason
 			}
@@ -118,10 +117,10 @@ func TestWhoMayCall(t *testing.T) {
 	}
 }
 
-// TestMissingScopes covers combinations that no method has today.
-func TestMissingScopes(t *testing.T) {
+// No method requires these combinations of scopes today.
+func TestPermissionErrorNamesTheMissingScopes(t *testing.T) {
 	t.Parallel()
-	g := newGate(t)
+	g := newAuthFixture(t)
 	for _, tt := range []struct {
 		key    string
 		method Method
@@ -131,50 +130,49 @@ func TestMissingScopes(t *testing.T) {
 		{"active, read only", Method{Scope: tenant.ScopeClaim | tenant.ScopeResolve}, `lacks the "claim" and "resolve" scopes,`},
 		{"platform", Method{Tenant: true}, "requires a tenant's API key, but"},
 	} {
-		if _, err := g.ask(t.Context(), tt.method, g.keys[tt.key], "", noon); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if _, err := g.call(t.Context(), tt.method, g.keys[tt.key], "", noon); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%+v with the key %q: %v, want %s", tt.method, tt.key, err, tt.want)
 		}
 	}
 }
 
-// TestStrangersAreAlike: whoever is not let in gets the same answer.
-func TestStrangersAreAlike(t *testing.T) {
+func TestAllInvalidCredentialsGetTheSameResponse(t *testing.T) {
 	t.Parallel()
-	g := newGate(t)
-	stranger, _ := tenant.NewKey("test")
+	g := newAuthFixture(t)
+	unknownKey, _ := tenant.NewKey("test")
 	m := Method{Scope: tenant.ScopeClaim, Tenant: true, Class: overload.Claim}
-	answer := func(credential string) string {
-		info, err := g.ask(t.Context(), m, credential, "", noon)
+	response := func(credential string) string {
+		info, err := g.call(t.Context(), m, credential, "", noon)
 		if err == nil {
 			return "let in"
 		}
 		return fmt.Sprintf("%v %+v %v %v", err, fault.Of(err), info.ResponseHeader().Get("WWW-Authenticate"), info.ResponseHeader().Get(RequestIDHeader))
 	}
-	want := answer("")
+	want := response("")
 	if !strings.Contains(want, "Bearer fixed") {
-		t.Fatalf("the answer is %s", want)
+		t.Fatalf("response without a key = %s, want a Bearer challenge and the request ID", want)
 	}
 	for _, credential := range []string{
-		stranger, "wf_x", g.keys["active"] + "x", g.keys["active, revoked"], g.keys["suspended, revoked"],
+		unknownKey, "wf_x", g.keys["active"] + "x", g.keys["active, revoked"], g.keys["suspended, revoked"],
 		g.keys["deleting"], g.keys["deleted"], g.keys["deleted, revoked"],
 	} {
-		if got := answer(credential); got != want {
+		if got := response(credential); got != want {
 			t.Errorf("%q:\n%s\nwant\n%s", credential, got, want)
 		}
 	}
 }
 
-// TestThrottle: an address that sends too many wrong keys in a minute is told
-// so; its valid keys, other addresses and the next minute are served as ever.
-func TestThrottle(t *testing.T) {
+// Valid keys from the same address still work, and the count resets each minute.
+func TestAddressIsThrottledAfterTooManyInvalidKeys(t *testing.T) {
 	t.Parallel()
-	g := newGate(t)
+	g := newAuthFixture(t)
 	g.throttle = NewThrottle(3)
 	m := Method{Scope: tenant.ScopeClaim, Tenant: true, Class: overload.Claim}
-	demand := func(when, credential, peer string, now time.Time, want warifuv1.Reason) {
+	// A reason of -1 means success. -2 means UNAUTHENTICATED with a retry delay.
+	expect := func(when, credential, peer string, now time.Time, want warifuv1.Reason) {
 		t.Helper()
-		_, err := g.ask(t.Context(), m, credential, peer, now)
-		got := reason(err)
+		_, err := g.call(t.Context(), m, credential, peer, now)
+		got := reasonOf(err)
 		if got == warifuv1.Reason_REASON_UNAUTHENTICATED && fault.Of(err).RetryAfter() > 0 {
 			got = -2
 		}
@@ -182,39 +180,38 @@ func TestThrottle(t *testing.T) {
 			t.Errorf("%s: %v, want %v", when, got, want)
 		}
 	}
-	const refused, stop = warifuv1.Reason_REASON_UNAUTHENTICATED, warifuv1.Reason(-2) // the second says when to come back
+	const rejected, throttled = warifuv1.Reason_REASON_UNAUTHENTICATED, warifuv1.Reason(-2)
 	bad, good := g.keys["deleted"], g.keys["active"]
-	for i := range 3 { // from whatever port
-		demand("within", bad, fmt.Sprint("192.0.2.1:", 1000+i), noon, refused)
-		demand("valid", good, "192.0.2.1:1", noon, -1)
-		demand("forbidden is no failure", g.keys["active, read only"], "192.0.2.1:1", noon, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	for i := range 3 { // the port does not matter
+		expect("within the limit", bad, fmt.Sprint("192.0.2.1:", 1000+i), noon, rejected)
+		expect("valid", good, "192.0.2.1:1", noon, -1)
+		expect("forbidden is no failure", g.keys["active, read only"], "192.0.2.1:1", noon, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	}
 	last := noon.Add(time.Minute - 1)
 	for _, credential := range []string{bad, "", "wf_x", g.keys["active, revoked"]} {
-		demand("beyond", credential, "192.0.2.1:9", last, stop)
+		expect("over the limit", credential, "192.0.2.1:9", last, throttled)
 	}
-	demand("mapped", bad, "[::ffff:192.0.2.1]:9", last, stop)
-	demand("valid, beyond", good, "192.0.2.1:9", last, -1)
-	demand("suspended, beyond", g.keys["suspended"], "192.0.2.1:9", last, warifuv1.Reason_REASON_TENANT_SUSPENDED)
-	demand("the next minute", bad, "192.0.2.1:9", noon.Add(time.Minute), refused)
+	expect("IPv4-mapped address", bad, "[::ffff:192.0.2.1]:9", last, throttled)
+	expect("valid key over the limit", good, "192.0.2.1:9", last, -1)
+	expect("suspended tenant over the limit", g.keys["suspended"], "192.0.2.1:9", last, warifuv1.Reason_REASON_TENANT_SUSPENDED)
+	expect("the next minute", bad, "192.0.2.1:9", noon.Add(time.Minute), rejected)
 	if n := g.throttle.Refused(); n != 5 {
-		t.Errorf("%d were told to stop, want 5", n)
+		t.Errorf("%d requests were throttled, want 5", n)
 	}
-	_, err := g.ask(t.Context(), m, bad, "192.0.2.1:9", noon)
-	if connect.CodeOf(err) != connect.CodeUnauthenticated { // a clock that goes back begins another minute
-		t.Errorf("a clock that went back: %v", err)
+	_, err := g.call(t.Context(), m, bad, "192.0.2.1:9", noon)
+	if connect.CodeOf(err) != connect.CodeUnauthenticated { // a clock that goes back starts a new window
+		t.Errorf("after the clock went back: %v, want unauthenticated", err)
 	}
 }
 
 func TestThrottledIsNotApplied(t *testing.T) {
 	t.Parallel()
 	if !errThrottled.NotApplied() || errThrottled.Code() != connect.CodeUnauthenticated || errThrottled.RetryAfter() != time.Minute {
-		t.Errorf("%v %v %v", errThrottled.NotApplied(), errThrottled.Code(), errThrottled.RetryAfter())
+		t.Errorf("not applied, code, retry after = %v, %v, %v, want true, unauthenticated, 1m", errThrottled.NotApplied(), errThrottled.Code(), errThrottled.RetryAfter())
 	}
 }
 
-// TestAddress: what counts as one.
-func TestAddress(t *testing.T) {
+func TestPeersAreGroupedByIPv4AddressOrIPv6Prefix(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		same bool
@@ -233,13 +230,12 @@ func TestAddress(t *testing.T) {
 		{false, "", "[2001:db8::1]:1"},
 	} {
 		if got := peerAddress(row.a) == peerAddress(row.b); got != row.same {
-			t.Errorf("%q and %q are one: %v", row.a, row.b, got)
+			t.Errorf("%q and %q count as one address = %v, want %v", row.a, row.b, got, row.same)
 		}
 	}
 }
 
-// TestThrottleCounts exactly, also when all come at once.
-func TestThrottleCounts(t *testing.T) {
+func TestThrottleCountsConcurrentFailuresExactly(t *testing.T) {
 	t.Parallel()
 	throttle := NewThrottle(0)
 	within := make(chan int, 8)
@@ -262,31 +258,30 @@ func TestThrottleCounts(t *testing.T) {
 		sum += n
 	}
 	if sum != FailuresPerMinute || throttle.Refused() != 800-FailuresPerMinute {
-		t.Errorf("%d within, %d refused", sum, throttle.Refused())
+		t.Errorf("of 800 failures %d were within the limit and %d throttled, want exactly FailuresPerMinute within it", sum, throttle.Refused())
 	}
 }
 
-// TestSpent: asking counts nothing, and says what the next failure would be told.
-func TestSpent(t *testing.T) {
+func TestSpentReportsTheLimitWithoutCountingAFailure(t *testing.T) {
 	t.Parallel()
 	throttle := NewThrottle(3)
 	for i := range 5 {
 		for range 10 {
 			if got := throttle.Spent("192.0.2.1:1", noon); got != (i >= 3) {
-				t.Fatalf("after %d failures: %v", i, got)
+				t.Fatalf("Spent after %d failures = %v, want true from 3 on", i, got)
 			}
 		}
 		throttle.Failed("192.0.2.1:2", noon)
 	}
 	if throttle.Spent("192.0.2.2:1", noon) || throttle.Spent("192.0.2.1:1", noon.Add(time.Minute)) {
-		t.Error("another address, or another minute, is spent too")
+		t.Error("Spent is true for another address or the next minute")
 	}
 }
 
-// TestFailuresAreCheap: they are what an attacker has most of.
-func TestFailuresAreCheap(t *testing.T) {
+// An attacker can cause any number of failures, so they must be cheap.
+func TestCountingAFailureDoesNotAllocate(t *testing.T) {
 	throttle := NewThrottle(0)
 	if n := testing.AllocsPerRun(100, func() { throttle.Failed("[2001:db8::1]:1", noon) }); n != 0 {
-		t.Errorf("a failure allocates %v times", n)
+		t.Errorf("a failure allocates %v times, want 0", n)
 	}
 }

@@ -20,9 +20,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// door is a Gate, and how many calls it has let through.
-type door struct {
-	*gate
+// gateFixture wraps a Gate, which rejects over-quota calls before their body is
+// read, and counts the calls that pass. The key "active" belongs to tenant 11.
+type gateFixture struct {
+	*authFixture
 	t       *testing.T
 	quotas  *quota.Quotas
 	limits  quota.Limits
@@ -30,10 +31,10 @@ type door struct {
 	passed  atomic.Int64
 }
 
-func newDoor(t *testing.T, limits quota.Limits) *door {
+func newGateFixture(t *testing.T, limits quota.Limits) *gateFixture {
 	t.Helper()
-	began := time.Now()
-	q, err := quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(began) }})
+	start := time.Now()
+	q, err := quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(start) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,25 +47,25 @@ func newDoor(t *testing.T, limits quota.Limits) *door {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &door{gate: newGate(t), t: t, quotas: q, limits: limits}
+	d := &gateFixture{authFixture: newAuthFixture(t), t: t, quotas: q, limits: limits}
 	d.handler = Gate(GateConfig{
 		Directory: d.dir, Quotas: q, Defaults: limits, Meter: meter, Clock: time.Now, Single: []string{"/t/Claim"},
 	}, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { d.passed.Add(1) }))
 	return d
 }
 
-// unread is a body that must not be read.
-type unread struct{ t *testing.T }
+// forbiddenBody is a body that must not be read.
+type forbiddenBody struct{ t *testing.T }
 
-func (u unread) Read([]byte) (int, error) {
-	u.t.Error("the body of a refused call is read")
+func (u forbiddenBody) Read([]byte) (int, error) {
+	u.t.Error("the body of a rejected call was read")
 	return 0, io.EOF
 }
 
-// ask sends a call, and returns its status and whether it was let through.
-func (d *door) ask(ctx context.Context, path, key string, headers ...string) (status int, through bool) {
+// post sends a call, and returns its status and whether it passed the gate.
+func (d *gateFixture) post(ctx context.Context, path, key string, headers ...string) (status int, through bool) {
 	d.t.Helper()
-	r := httptest.NewRequestWithContext(ctx, http.MethodPost, path, unread{d.t})
+	r := httptest.NewRequestWithContext(ctx, http.MethodPost, path, forbiddenBody{d.t})
 	r.Header.Set("Content-Type", "application/proto")
 	r.Header.Set("Authorization", "Bearer "+d.keys[key])
 	for i := 0; i < len(headers); i += 2 {
@@ -76,85 +77,85 @@ func (d *door) ask(ctx context.Context, path, key string, headers ...string) (st
 	return w.Code, d.passed.Load() > before
 }
 
-// nobodyIsHeld demands that every place that was taken is left.
-func (d *door) nobodyIsHeld() {
+// wantNoDelayedCalls checks that every delay slot has been released.
+func (d *gateFixture) wantNoDelayedCalls() {
 	d.t.Helper()
 	p := d.handler.(*earlyRejecter).delayed
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.total != 0 || len(p.mu.byTenant) != 0 {
-		d.t.Errorf("%d places are taken by nobody, of %d tenants", p.mu.total, len(p.mu.byTenant))
+		d.t.Errorf("%d delay slots of %d tenants are still taken, want none", p.mu.total, len(p.mu.byTenant))
 	}
 }
 
-func TestGateLetsOthersThrough(t *testing.T) {
+func TestGateRejectsOnlySingleClaimsOfATenantOverItsItemQuota(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDoor(t, quota.Limits{Items: 1})
-		const hurried = "Connect-Timeout-Ms"
+		d := newGateFixture(t, quota.Limits{Items: 1})
+		const timeoutHeader = "Connect-Timeout-Ms" // a 9 ms timeout keeps rejections from being delayed
 		d.quotas.TakeItems(11, &d.limits, 500)
-		if _, through := d.ask(t.Context(), "/t/Claim", "active", hurried, "9"); !through {
-			t.Error("a tenant that nobody has refused is refused")
+		if _, through := d.post(t.Context(), "/t/Claim", "active", timeoutHeader, "9"); !through {
+			t.Error("the gate rejected a tenant that has had no quota rejection")
 		}
-		d.quotas.TakeItems(11, &d.limits, 1)
+		d.quotas.TakeItems(11, &d.limits, 1) // the first quota rejection
 		for name, row := range map[string]struct {
-			path, key, kind string
-			through         bool
+			path, key, contentType string
+			through                bool
 		}{
-			"one item, of which there is none":   {path: "/t/Claim", key: "active"},
-			"the same in JSON":                   {path: "/t/Claim", key: "active", kind: "application/json; charset=utf-8"},
-			"the same in gRPC":                   {path: "/t/Claim", key: "active", kind: "application/grpc"},
-			"a batch":                            {path: "/t/Batch", key: "active", through: true},
-			"finishing calls":                    {path: "/t/Complete", key: "active", through: true},
-			"calls that need no tenant":          {path: "/t/List", key: "active", through: true},
-			"no method":                          {path: "/livez", key: "active", through: true},
-			"no protocol":                        {path: "/t/Claim", key: "active", kind: "text/html", through: true},
-			"a key that is not valid":            {path: "/t/Claim", key: "active, revoked", through: true},
-			"a key that may not do this":         {path: "/t/Claim", key: "active, read only", through: true},
-			"a tenant that gets no new work":     {path: "/t/Claim", key: "suspended", through: true},
-			"the platform, which has no tenant":  {path: "/t/Claim", key: "platform, all", through: true},
-			"somebody whom the table has no key": {path: "/t/Claim", key: "nobody", through: true},
+			"a single claim":            {path: "/t/Claim", key: "active"},
+			"the same in JSON":          {path: "/t/Claim", key: "active", contentType: "application/json; charset=utf-8"},
+			"the same in gRPC":          {path: "/t/Claim", key: "active", contentType: "application/grpc"},
+			"a batch":                   {path: "/t/Batch", key: "active", through: true},
+			"finishing calls":           {path: "/t/Complete", key: "active", through: true},
+			"calls that need no tenant": {path: "/t/List", key: "active", through: true},
+			"unknown method":            {path: "/livez", key: "active", through: true},
+			"unknown protocol":          {path: "/t/Claim", key: "active", contentType: "text/html", through: true},
+			"a key that is not valid":   {path: "/t/Claim", key: "active, revoked", through: true},
+			"a key without the scope":   {path: "/t/Claim", key: "active, read only", through: true},
+			"a suspended tenant":        {path: "/t/Claim", key: "suspended", through: true},
+			"a platform key":            {path: "/t/Claim", key: "platform, all", through: true},
+			"an unknown key":            {path: "/t/Claim", key: "nobody", through: true},
 		} {
-			headers := []string{hurried, "9"}
-			if row.kind != "" {
-				headers = append(headers, "Content-Type", row.kind)
+			headers := []string{timeoutHeader, "9"}
+			if row.contentType != "" {
+				headers = append(headers, "Content-Type", row.contentType)
 			}
-			if _, through := d.ask(t.Context(), row.path, row.key, headers...); through != row.through {
-				t.Errorf("%s: let through %v", name, through)
+			if _, through := d.post(t.Context(), row.path, row.key, headers...); through != row.through {
+				t.Errorf("%s: passed = %v, want %v", name, through, row.through)
 			}
 		}
 		time.Sleep(time.Second)
-		if _, through := d.ask(t.Context(), "/t/Claim", "active", hurried, "9"); !through {
-			t.Error("a tenant is refused that nobody has refused for a second")
+		if _, through := d.post(t.Context(), "/t/Claim", "active", timeoutHeader, "9"); !through {
+			t.Error("the gate rejected a tenant a second after its last quota rejection")
 		}
 	})
 }
 
-// TestGateHolds: who comes back at once waits; only so many do, and nobody who
-// has no time.
-func TestGateHolds(t *testing.T) {
+// Delaying a rejection by HoldMax slows clients that retry at once. The gate delays
+// a limited number of calls per tenant, and none whose timeout is under 1 s or malformed.
+func TestGateDelaysRejectionsOfCallsThatHaveTime(t *testing.T) {
 	t.Parallel()
 	const calls = delayedPerTenantMax + 20
 	for name, row := range map[string]struct {
 		headers []string
-		held    int // of calls
+		delayed int // how many of the calls are delayed
 	}{
-		"the bound":              {held: delayedPerTenantMax},
+		"no timeout":             {delayed: delayedPerTenantMax},
 		"999 ms":                 {headers: []string{"Connect-Timeout-Ms", "999"}},
-		"1 s":                    {headers: []string{"Connect-Timeout-Ms", "1000"}, held: delayedPerTenantMax},
+		"1 s":                    {headers: []string{"Connect-Timeout-Ms", "1000"}, delayed: delayedPerTenantMax},
 		"gRPC, 999 ms":           {headers: []string{"Grpc-Timeout", "999m"}},
-		"gRPC, 1 s in ms":        {headers: []string{"Grpc-Timeout", "1000m"}, held: delayedPerTenantMax},
-		"gRPC, 1 s":              {headers: []string{"Grpc-Timeout", "1S"}, held: delayedPerTenantMax},
+		"gRPC, 1 s in ms":        {headers: []string{"Grpc-Timeout", "1000m"}, delayed: delayedPerTenantMax},
+		"gRPC, 1 s":              {headers: []string{"Grpc-Timeout", "1S"}, delayed: delayedPerTenantMax},
 		"gRPC, many nanoseconds": {headers: []string{"Grpc-Timeout", "99999999n"}},
 		"gRPC, 999999 µs":        {headers: []string{"Grpc-Timeout", "999999u"}},
-		"gRPC, 1 s in µs":        {headers: []string{"Grpc-Timeout", "1000000u"}, held: delayedPerTenantMax},
+		"gRPC, 1 s in µs":        {headers: []string{"Grpc-Timeout", "1000000u"}, delayed: delayedPerTenantMax},
 		"gRPC, 0 s":              {headers: []string{"Grpc-Timeout", "0S"}},
 		"gRPC, 0 min":            {headers: []string{"Grpc-Timeout", "0M"}},
-		"gRPC, 1 min":            {headers: []string{"Grpc-Timeout", "1M"}, held: delayedPerTenantMax},
+		"gRPC, 1 min":            {headers: []string{"Grpc-Timeout", "1M"}, delayed: delayedPerTenantMax},
 		"gRPC, 0 h":              {headers: []string{"Grpc-Timeout", "0H"}},
-		"gRPC, 1 h":              {headers: []string{"Grpc-Timeout", "1H"}, held: delayedPerTenantMax},
-		"gRPC, overflow":         {headers: []string{"Grpc-Timeout", "2562048H"}, held: delayedPerTenantMax},
-		"gRPC, largest":          {headers: []string{"Grpc-Timeout", "99999999H"}, held: delayedPerTenantMax},
+		"gRPC, 1 h":              {headers: []string{"Grpc-Timeout", "1H"}, delayed: delayedPerTenantMax},
+		"gRPC, overflow":         {headers: []string{"Grpc-Timeout", "2562048H"}, delayed: delayedPerTenantMax},
+		"gRPC, largest":          {headers: []string{"Grpc-Timeout", "99999999H"}, delayed: delayedPerTenantMax},
 		"gRPC, leading zeros":    {headers: []string{"Grpc-Timeout", "0005m"}},
 		"gRPC, nine digits":      {headers: []string{"Grpc-Timeout", "100000000S"}},
 		"gRPC, negative":         {headers: []string{"Grpc-Timeout", "-500m"}},
@@ -165,77 +166,76 @@ func TestGateHolds(t *testing.T) {
 		"leading zeros":          {headers: []string{"Connect-Timeout-Ms", "0005"}},
 		"negative":               {headers: []string{"Connect-Timeout-Ms", "-500"}},
 		"not a number":           {headers: []string{"Connect-Timeout-Ms", "soon"}},
-		"largest":                {headers: []string{"Connect-Timeout-Ms", "9999999999"}, held: delayedPerTenantMax},
+		"largest":                {headers: []string{"Connect-Timeout-Ms", "9999999999"}, delayed: delayedPerTenantMax},
 		"eleven digits":          {headers: []string{"Connect-Timeout-Ms", "10000000000"}},
 		"the shorter of both":    {headers: []string{"Connect-Timeout-Ms", "5000", "Grpc-Timeout", "5m"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDoor(t, quota.Limits{Requests: 1})
-				for !d.quotas.TakeRequest(11, &d.limits).Over() { // until the burst is taken
+				d := newGateFixture(t, quota.Limits{Requests: 1})
+				for !d.quotas.TakeRequest(11, &d.limits).Over() { // use up the burst
 				}
-				var held atomic.Int64
+				var delayed atomic.Int64
 				var all sync.WaitGroup
 				for range calls {
 					all.Go(func() {
-						began := time.Now()
-						status, through := d.ask(t.Context(), "/t/Batch", "active", row.headers...)
-						if took := time.Since(began); took > 0 {
-							held.Add(1)
+						start := time.Now()
+						status, through := d.post(t.Context(), "/t/Batch", "active", row.headers...)
+						if took := time.Since(start); took > 0 {
+							delayed.Add(1)
 							if took != HoldMax {
-								t.Errorf("held for %v", took)
+								t.Errorf("delayed for %v, want HoldMax", took)
 							}
 						}
 						if through || status != http.StatusTooManyRequests {
-							t.Errorf("status %d, let through %v", status, through)
+							t.Errorf("status = %d, passed = %v, want 429 and false", status, through)
 						}
 					})
 				}
 				all.Wait()
-				if held.Load() != int64(row.held) {
-					t.Errorf("%d calls were held, want %d", held.Load(), row.held)
+				if delayed.Load() != int64(row.delayed) {
+					t.Errorf("%d calls were delayed, want %d", delayed.Load(), row.delayed)
 				}
-				d.nobodyIsHeld()
+				d.wantNoDelayedCalls()
 			})
 		})
 	}
-	t.Run("whatever another tenant does", func(t *testing.T) {
+	t.Run("another tenant has used its delay slots", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
-			d := newDoor(t, quota.Limits{Requests: 1})
-			for !d.quotas.TakeRequest(11, &d.limits).Over() { // until the burst is taken
+			d := newGateFixture(t, quota.Limits{Requests: 1})
+			for !d.quotas.TakeRequest(11, &d.limits).Over() { // use up the burst
 			}
-			for d.handler.(*earlyRejecter).delayed.acquire(12) { // all that it gets
+			for d.handler.(*earlyRejecter).delayed.acquire(12) { // take all of tenant 12's slots
 			}
 			began := time.Now()
-			d.ask(t.Context(), "/t/Batch", "active")
+			d.post(t.Context(), "/t/Batch", "active")
 			if took := time.Since(began); took != HoldMax {
-				t.Errorf("held for %v while another tenant is", took)
+				t.Errorf("delayed for %v, want HoldMax", took)
 			}
 		})
 	})
-	t.Run("whoever leaves", func(t *testing.T) {
+	t.Run("the caller cancels", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
-			d := newDoor(t, quota.Limits{Requests: 1})
-			for !d.quotas.TakeRequest(11, &d.limits).Over() { // until the burst is taken
+			d := newGateFixture(t, quota.Limits{Requests: 1})
+			for !d.quotas.TakeRequest(11, &d.limits).Over() { // use up the burst
 			}
 			ctx, leave := context.WithCancelCause(t.Context())
 			time.AfterFunc(time.Millisecond, func() { leave(errors.New("gone")) })
 			began := time.Now()
-			d.ask(ctx, "/t/Batch", "active")
+			d.post(ctx, "/t/Batch", "active")
 			if took := time.Since(began); took != time.Millisecond {
-				t.Errorf("held for %v after it left", took-time.Millisecond)
+				t.Errorf("delayed for %v after the caller canceled, want 0", took-time.Millisecond)
 			}
-			d.nobodyIsHeld()
+			d.wantNoDelayedCalls()
 		})
 	})
 }
 
-// TestPlaces: a tenant gets some of the places, all together no more than there
-// are, and those that were left are there again, and nothing is kept of them.
-func TestPlaces(t *testing.T) {
+// Three rounds show that released slots can be taken again.
+func TestDelaySlotsAreLimitedPerTenantAndInTotal(t *testing.T) {
 	t.Parallel()
 	p := newDelaySlots()
 	for range 3 {
@@ -246,7 +246,7 @@ func TestPlaces(t *testing.T) {
 			}
 		}
 		if taken[0] != delayedPerTenantMax || taken[1] != delayedMax-delayedPerTenantMax || len(taken) != 2 {
-			t.Errorf("places were taken: %v", taken)
+			t.Errorf("slots by tenant = %v, want the per-tenant maximum for tenant 0 and the rest for tenant 1", taken)
 		}
 		for id, n := range taken {
 			for range n {
@@ -255,6 +255,6 @@ func TestPlaces(t *testing.T) {
 		}
 	}
 	if p.mu.total != 0 || len(p.mu.byTenant) != 0 {
-		t.Errorf("%d places are taken by nobody, %d tenants are remembered", p.mu.total, len(p.mu.byTenant))
+		t.Errorf("%d slots of %d tenants are still taken, want none", p.mu.total, len(p.mu.byTenant))
 	}
 }

@@ -30,28 +30,28 @@ func call(ctx context.Context, handler connect.ServerFunc, chain ...connect.Serv
 	return info, s.Call(ctx, procedure, info, nil)
 }
 
-func table(m Method) Methods { return Methods{procedure: &m} }
+func methodTable(m Method) Methods { return Methods{procedure: &m} }
 
-func ok(context.Context, connect.Spec, connect.ServerStream) error { return nil }
+func okHandler(context.Context, connect.Spec, connect.ServerStream) error { return nil }
 
-// reason is what a caller would be told.
-func reason(err error) warifuv1.Reason {
+// reasonOf returns the reason that a client would receive, or -1 for success.
+func reasonOf(err error) warifuv1.Reason {
 	if err == nil {
 		return -1
 	}
 	return fault.Of(err).Reason
 }
 
-func TestRecover(t *testing.T) {
+func TestPanicIsLoggedAndReturnedAsAnInternalError(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, nil))
 	for _, value := range []any{"boom 4711", errors.New("boom 4711"), &bytes.Buffer{}} {
 		log.Reset()
 		info, err := call(t.Context(), func(context.Context, connect.Spec, connect.ServerStream) error { panic(value) },
-			RequestID(table(Method{Name: "Call"}), time.Now), Log(logger, time.Now, nil), Recover(logger))
+			RequestID(methodTable(Method{Name: "Call"}), time.Now), Log(logger, time.Now, nil), Recover(logger))
 		if connect.CodeOf(err) != connect.CodeInternal || strings.Contains(err.Error(), "4711") || fault.Of(err).NotApplied() {
-			t.Errorf("a panic became %v", err)
+			t.Errorf("error after a panic = %v, want internal, possibly applied, without the panic value", err)
 		}
 		id := info.ResponseHeader().Get(RequestIDHeader)
 		if id == "" || !strings.Contains(log.String(), id) || !strings.Contains(log.String(), "interceptor_test.go") {
@@ -61,13 +61,13 @@ func TestRecover(t *testing.T) {
 	_, err := call(t.Context(), func(context.Context, connect.Spec, connect.ServerStream) error {
 		var none []string
 		return errors.New(strings.Join(none[:len(none)+1], ""))
-	}, RequestID(table(Method{}), time.Now), Recover(logger))
-	if reason(err) != warifuv1.Reason_REASON_INTERNAL {
-		t.Errorf("a runtime error became %v", err)
+	}, RequestID(methodTable(Method{}), time.Now), Recover(logger))
+	if reasonOf(err) != warifuv1.Reason_REASON_INTERNAL {
+		t.Errorf("error after a runtime panic = %v, want REASON_INTERNAL", err)
 	}
 }
 
-func TestUnlistedProcedureIsClosed(t *testing.T) {
+func TestUnlistedProcedureIsNotServed(t *testing.T) {
 	t.Parallel()
 	served := false
 	_, err := call(t.Context(), func(context.Context, connect.Spec, connect.ServerStream) error {
@@ -75,7 +75,7 @@ func TestUnlistedProcedureIsClosed(t *testing.T) {
 		return nil
 	}, RequestID(Methods{"/test.v1.Test/Other": {}}, time.Now))
 	if served || connect.CodeOf(err) != connect.CodeUnimplemented {
-		t.Errorf("an unlisted procedure: served %v, %v", served, err)
+		t.Errorf("served = %v, err = %v, want false and unimplemented", served, err)
 	}
 }
 
@@ -85,45 +85,45 @@ func TestRequestIDsAreUnique(t *testing.T) {
 	for range 1000 {
 		id := s.next()
 		if seen[id] || len(id) != 21 || !validRequestID(id) {
-			t.Fatalf("request ID %q", id)
+			t.Fatalf("request ID = %q, want a new, valid ID of 21 bytes", id)
 		}
 		seen[id] = true
 	}
 	if a, b := newIDGenerator().next(), newIDGenerator().next(); a == b {
-		t.Errorf("two processes make the same ID %s", a)
+		t.Errorf("two generators produced the same ID %s", a)
 	}
 }
 
-func TestDeadline(t *testing.T) {
+func TestDeadlineCapsCallsAndSkipsExpiredOnes(t *testing.T) {
 	t.Parallel()
 	served := false
-	see := func(ctx context.Context, _ connect.Spec, _ connect.ServerStream) error {
+	handler := func(ctx context.Context, _ connect.Spec, _ connect.ServerStream) error {
 		served = true
 		if _, has := ctx.Deadline(); !has {
-			t.Error("a call without an end")
+			t.Error("the handler's context has no deadline")
 		}
 		return nil
 	}
-	chain := []connect.ServerInterceptor{RequestID(table(Method{}), time.Now), Deadline(time.Minute)}
-	if _, err := call(t.Context(), see, chain...); err != nil || !served {
-		t.Errorf("served %v, %v", served, err)
+	chain := []connect.ServerInterceptor{RequestID(methodTable(Method{}), time.Now), Deadline(time.Minute)}
+	if _, err := call(t.Context(), handler, chain...); err != nil || !served {
+		t.Errorf("served = %v, err = %v, want true and nil", served, err)
 	}
 	served = false
 	past, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
-	if _, err := call(past, see, chain...); served || reason(err) != warifuv1.Reason_REASON_DEADLINE_EXCEEDED {
-		t.Errorf("a past deadline: served %v, %v", served, err)
+	if _, err := call(past, handler, chain...); served || reasonOf(err) != warifuv1.Reason_REASON_DEADLINE_EXCEEDED {
+		t.Errorf("expired deadline: served = %v, err = %v, want false and DEADLINE_EXCEEDED", served, err)
 	}
-	gone, leave := context.WithCancel(t.Context())
-	leave()
-	if _, err := call(gone, see, chain...); served || reason(err) != warifuv1.Reason_REASON_CANCELED {
-		t.Errorf("a caller who left: served %v, %v", served, err)
+	canceled, cancelNow := context.WithCancel(t.Context())
+	cancelNow()
+	if _, err := call(canceled, handler, chain...); served || reasonOf(err) != warifuv1.Reason_REASON_CANCELED {
+		t.Errorf("canceled call: served = %v, err = %v, want false and CANCELED", served, err)
 	}
-	near, cancelNear := context.WithTimeout(t.Context(), time.Hour)
-	defer cancelNear()
-	_, err := call(near, func(ctx context.Context, _ connect.Spec, _ connect.ServerStream) error {
+	long, cancelLong := context.WithTimeout(t.Context(), time.Hour)
+	defer cancelLong()
+	_, err := call(long, func(ctx context.Context, _ connect.Spec, _ connect.ServerStream) error {
 		if end, _ := ctx.Deadline(); time.Until(end) > time.Minute {
-			t.Errorf("the server's maximum does not hold: %v", time.Until(end))
+			t.Errorf("the deadline is in %v, want at most the server's maximum of 1m", time.Until(end))
 		}
 		return nil
 	}, chain...)
@@ -132,21 +132,20 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
-func TestLogLevels(t *testing.T) {
+func TestOnlyInternalErrorsAreLoggedAtErrorLevel(t *testing.T) {
 	t.Parallel()
 	for number, name := range warifuv1.Reason_name {
 		level := levelOf(warifuv1.Reason(number))
 		if (level == slog.LevelError) != (name == "REASON_INTERNAL") {
-			t.Errorf("%s is logged at %v", name, level)
+			t.Errorf("%s is logged at %v, want ERROR for REASON_INTERNAL only", name, level)
 		}
 	}
 }
 
-// TestCheap holds what the interceptors may allocate on a call that succeeds:
-// they are on the path of every one.
-func TestCheap(t *testing.T) {
+// Every call passes through these interceptors.
+func TestInterceptorsAllocateAtMostTenTimesPerCall(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	m := table(Method{Name: "Call", Scope: tenant.ScopeClaim})
+	m := methodTable(Method{Name: "Call", Scope: tenant.ScopeClaim})
 	measured, err := NewMeter(registry, m, time.Now, false)
 	if err != nil {
 		t.Fatal(err)
@@ -158,10 +157,10 @@ func TestCheap(t *testing.T) {
 	}
 	logger := slog.New(slog.DiscardHandler)
 	s := connect.NewServer(RequestID(m, time.Now), Log(logger, time.Now, nil), measured.Intercept, Recover(logger),
-		Authenticate(tenant.NewDirectory(keys)), Limit(limiterOf(t, 10)), Deadline(time.Minute))
+		Authenticate(tenant.NewDirectory(keys)), Limit(mustNewLimiter(t, 10)), Deadline(time.Minute))
 	bare := connect.NewServer()
 	for _, server := range []*connect.Server{s, bare} {
-		server.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: ok})
+		server.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: okHandler})
 	}
 	ctx := t.Context()
 	measure := func(server *connect.Server) float64 {
@@ -182,7 +181,7 @@ func TestCheap(t *testing.T) {
 }
 
 func BenchmarkInterceptors(b *testing.B) {
-	m := table(Method{Name: "Call", Scope: tenant.ScopeClaim})
+	m := methodTable(Method{Name: "Call", Scope: tenant.ScopeClaim})
 	measured, err := NewMeter(prometheus.NewRegistry(), m, time.Now, false)
 	if err != nil {
 		b.Fatal(err)
@@ -194,8 +193,8 @@ func BenchmarkInterceptors(b *testing.B) {
 	}
 	logger := slog.New(slog.DiscardHandler)
 	s := connect.NewServer(RequestID(m, time.Now), Log(logger, time.Now, nil), measured.Intercept, Recover(logger),
-		Authenticate(tenant.NewDirectory(keys)), Limit(limiterOf(b, 1000)), Deadline(time.Minute))
-	s.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: ok})
+		Authenticate(tenant.NewDirectory(keys)), Limit(mustNewLimiter(b, 1000)), Deadline(time.Minute))
+	s.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: okHandler})
 	b.ReportAllocs()
 	for b.Loop() {
 		info := &connect.CallInfo{}

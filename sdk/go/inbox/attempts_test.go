@@ -7,21 +7,21 @@ import (
 	"github.com/warifu/warifu/sdk/go/inbox"
 )
 
-func TestAttemptCounter(t *testing.T) {
+func TestAttemptCounterIsSeparateFromTheRecordAndIsSwept(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		in := s.inbox(t, nil)
+		in := s.newInbox(t, nil)
 		add := func(in *inbox.Inbox, id string, delta, want int) {
 			t.Helper()
-			if got, err := s.count(t.Context(), in, id, delta); got != want || err != nil {
+			if got, err := s.addAttempts(t.Context(), in, id, delta); got != want || err != nil {
 				t.Fatalf("adding %d to %q: got %d, %v; want %d", delta, id, got, err, want)
 			}
 		}
 		var wg sync.WaitGroup
 		for range 12 {
 			wg.Go(func() {
-				if _, err := s.count(t.Context(), in, "e", 1); err != nil {
+				if _, err := s.addAttempts(t.Context(), in, "e", 1); err != nil {
 					t.Error(err)
 				}
 			})
@@ -30,19 +30,20 @@ func TestAttemptCounter(t *testing.T) {
 		if r, err := s.deliver(t.Context(), in, "e", "item", -1); !r.Applied {
 			t.Fatalf("the counter hid the event: %+v, %v", r, err)
 		}
+		// Counters are per tenant, never go below zero, and are deleted at zero.
 		other, _ := in.ForTenant("other")
 		add(other, "e", -1, 0)
 		add(in, "e", -1, 11)
 		add(in, "e", -11, 0)
-		s.want(t, "item", 99, 1)
+		s.wantStockAndRecords(t, "item", 99, 1)
 
 		add(in, "\x00\xff", 1, 1)
 		past := "'2000-01-01'"
 		if s.Backend == "sqlite" {
 			past = "0"
 		}
-		s.script(t, "UPDATE warifu_inbox SET expires_at = "+past)
-		if n, err := in.Sweep(t.Context(), s.read, 10); n != 2 {
+		s.execScript(t, "UPDATE warifu_inbox SET expires_at = "+past)
+		if n, err := in.Sweep(t.Context(), s.pool, 10); n != 2 {
 			t.Errorf("swept %d rows, %v; want the record and the counter", n, err)
 		}
 	})

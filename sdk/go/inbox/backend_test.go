@@ -26,45 +26,45 @@ import (
 // The databases that the suite runs on, through each driver.
 var backends = []string{"pgx", "database/sql", "sqlite"}
 
-// each runs a case on all of them, with a shop of its own.
-func each(t *testing.T, run func(t *testing.T, s *shop)) {
+// forEachBackend runs a subtest on a new database of each backend.
+func forEachBackend(t *testing.T, run func(t *testing.T, s *stockDB)) {
 	t.Helper()
 	for _, backend := range backends {
 		t.Run(backend, func(t *testing.T) {
 			t.Parallel()
-			run(t, newShop(t, backend))
+			run(t, newStockDB(t, backend))
 		})
 	}
 }
 
-// shop is a stock whose changes are events.
-type shop struct {
-	place
-	cfg   inbox.Config
-	begin func(ctx context.Context) (begun, error)
-	read  sqltx.Tx // a pool
-	run   func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error)
-	conn  func(ctx context.Context) (tx sqltx.Tx, giveBack func(), err error)
-	count func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error)
-	close func()
-	other *shop // with connections of its own, to look from outside
+// stockDB is a database with an inbox table and a stock table that events change.
+type stockDB struct {
+	dbLocation
+	cfg         inbox.Config
+	begin       func(ctx context.Context) (testTx, error)
+	pool        sqltx.Tx
+	run         func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error)
+	conn        func(ctx context.Context) (tx sqltx.Tx, release func(), err error)
+	addAttempts func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error)
+	close       func()
+	observer    *stockDB // has separate connections, so it sees only committed data
 }
 
-// place is where a shop is, for other processes too.
-type place struct{ Backend, URL string }
+// dbLocation identifies a database. It can be passed to another process.
+type dbLocation struct{ Backend, URL string }
 
 type handler func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error)
 
-// begun is a transaction without its type.
-type begun struct {
+// testTx is a transaction of any driver.
+type testTx struct {
 	sqltx.Tx
 	commit, rollback func(context.Context) error
 }
 
-// newShop has 100 pieces of "item" and none of "snack".
-func newShop(t testing.TB, backend string) *shop {
+// newStockDB starts with 100 of "item" and 0 of "snack".
+func newStockDB(t testing.TB, backend string) *stockDB {
 	t.Helper()
-	p := place{backend, filepath.Join(t.TempDir(), "shop.db")}
+	p := dbLocation{backend, filepath.Join(t.TempDir(), "shop.db")}
 	dialect := "sqlite"
 	if backend != "sqlite" {
 		dialect = "postgres"
@@ -72,29 +72,31 @@ func newShop(t testing.TB, backend string) *shop {
 	}
 	s := p.open(t.Context(), t.Fatal)
 	t.Cleanup(s.close)
-	s.other = p.open(t.Context(), t.Fatal)
-	t.Cleanup(s.other.close)
+	s.observer = p.open(t.Context(), t.Fatal)
+	t.Cleanup(s.observer.close)
 	ddl, err := inbox.DDL(dialect, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.script(t, ddl)
-	s.script(t, "CREATE TABLE stock (item TEXT PRIMARY KEY, quantity BIGINT NOT NULL); INSERT INTO stock VALUES ('item', 100), ('snack', 0)")
+	s.execScript(t, ddl)
+	s.execScript(t, "CREATE TABLE stock (item TEXT PRIMARY KEY, quantity BIGINT NOT NULL); INSERT INTO stock VALUES ('item', 100), ('snack', 0)")
 	return s
 }
 
-// open connects; every call has connections of its own.
-func (p place) open(ctx context.Context, fatal func(...any)) *shop { return p.openPool(ctx, 8, fatal) }
+// open creates a new connection pool.
+func (p dbLocation) open(ctx context.Context, fatal func(...any)) *stockDB {
+	return p.openPool(ctx, 8, fatal)
+}
 
-func (p place) openPool(ctx context.Context, size int, fatal func(...any)) *shop {
-	s := &shop{place: p, cfg: inbox.Config{RedeliveryWindow: time.Hour, Attempts: 100}}
+func (p dbLocation) openPool(ctx context.Context, size int, fatal func(...any)) *stockDB {
+	s := &stockDB{dbLocation: p, cfg: inbox.Config{RedeliveryWindow: time.Hour, Attempts: 100}}
 	switch p.Backend {
 	case "pgx":
 		pool, err := pgxpool.New(ctx, p.URL+"&pool_max_conns="+strconv.Itoa(size))
 		if err != nil {
 			fatal(err)
 		}
-		s.close, s.read = pool.Close, sqltx.Postgres(pool)
+		s.close, s.pool = pool.Close, sqltx.Postgres(pool)
 		bind(s, sqltx.PostgresDB(pool))
 		s.conn = func(ctx context.Context) (sqltx.Tx, func(), error) {
 			conn, err := pool.Acquire(ctx)
@@ -103,13 +105,13 @@ func (p place) openPool(ctx context.Context, size int, fatal func(...any)) *shop
 	case "database/sql":
 		db := openSQL("pgx", p.URL, fatal)
 		db.SetMaxOpenConns(size)
-		s.close, s.read = func() { _ = db.Close() }, sqltx.PostgresSQL(db)
+		s.close, s.pool = func() { _ = db.Close() }, sqltx.PostgresSQL(db)
 		bind(s, sqltx.PostgresSQLDB(db, nil))
 		s.conn = connOf(db, sqltx.PostgresSQL)
 	case "sqlite":
 		db := openSQL("sqlite", p.URL+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(2000)", fatal)
 		db.SetMaxOpenConns(size)
-		s.close, s.read = func() { _ = db.Close() }, sqltx.SQLite(db)
+		s.close, s.pool = func() { _ = db.Close() }, sqltx.SQLite(db)
 		bind(s, sqltx.SQLiteDB(db))
 		s.conn = connOf(db, sqltx.SQLite)
 	default:
@@ -134,24 +136,24 @@ func connOf(db *sql.DB, over func(sqltx.SQL) sqltx.Tx) func(context.Context) (sq
 	}
 }
 
-// connection is one that is in no transaction.
-func (s *shop) connection(t *testing.T) sqltx.Tx {
+// connection returns a connection that is not in a transaction.
+func (s *stockDB) connection(t *testing.T) sqltx.Tx {
 	t.Helper()
-	tx, giveBack, err := s.conn(t.Context())
+	tx, release, err := s.conn(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(giveBack)
+	t.Cleanup(release)
 	return tx
 }
 
-// bind forgets the type of the transactions, as the suite is one for all.
-func bind[T any](s *shop, db sqltx.DB[T]) {
-	s.begin = func(ctx context.Context) (begun, error) {
+// bind hides the driver's transaction type, so that one suite serves all drivers.
+func bind[T any](s *stockDB, db sqltx.DB[T]) {
+	s.begin = func(ctx context.Context) (testTx, error) {
 		tx, err := db.Begin(ctx)
-		return begun{tx.Tx, tx.Commit, tx.Rollback}, err
+		return testTx{tx.Tx, tx.Commit, tx.Rollback}, err
 	}
-	s.count = func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error) {
+	s.addAttempts = func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error) {
 		return attempts.Add(ctx, in, db, "stock", id, delta)
 	}
 	s.run = func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error) {
@@ -172,7 +174,7 @@ func bind[T any](s *shop, db sqltx.DB[T]) {
 	}
 }
 
-func (s *shop) inbox(t testing.TB, change func(*inbox.Config)) *inbox.Inbox {
+func (s *stockDB) newInbox(t testing.TB, change func(*inbox.Config)) *inbox.Inbox {
 	t.Helper()
 	c := s.cfg
 	if change != nil {
@@ -186,63 +188,63 @@ func (s *shop) inbox(t testing.TB, change func(*inbox.Config)) *inbox.Inbox {
 }
 
 // sql writes parameters as the dialect has them.
-func (s *shop) sql(query string) string {
+func (s *stockDB) sql(query string) string {
 	if s.Backend == "sqlite" {
 		return strings.ReplaceAll(query, "$", "?")
 	}
 	return query
 }
 
-func (s *shop) script(t testing.TB, text string) {
+func (s *stockDB) execScript(t testing.TB, text string) {
 	t.Helper()
 	for statement := range strings.SplitSeq(text, ";") {
 		if strings.TrimSpace(statement) == "" {
 			continue
 		}
-		if _, err := s.read.Exec(t.Context(), statement); err != nil {
+		if _, err := s.pool.Exec(t.Context(), statement); err != nil {
 			t.Fatalf("%s: %v", statement, err)
 		}
 	}
 }
 
-// event is a change of the stock; its content is the change.
+// event returns a stock change whose digest is the amount.
 func event(id string, change int64) warifu.Event {
 	return warifu.Event{Consumer: "stock", ID: id, Digests: []warifu.Digest{{Scheme: "plain/change.v1", Value: []byte(strconv.FormatInt(change, 10))}}}
 }
 
-var errShort = errors.New("not enough in stock")
+var errOutOfStock = errors.New("not enough in stock")
 
-// change makes the effect, and rejects what is not in stock. Once it has read the
-// stock nobody else may change it, as the level of isolation would otherwise allow.
-func (s *shop) change(ctx context.Context, tx sqltx.Tx, item string, change int64) (warifu.Completion, error) {
+// changeStock applies the effect, and rejects the event if the stock is too low.
+// One statement checks and updates, so it is safe at any isolation level.
+func (s *stockDB) changeStock(ctx context.Context, tx sqltx.Tx, item string, change int64) (warifu.Completion, error) {
 	n, err := tx.Exec(ctx, s.sql("UPDATE stock SET quantity = quantity + $1 WHERE item = $2 AND quantity + $1 >= 0"), change, item)
 	switch {
 	case err != nil:
 		return warifu.Completion{}, err
 	case n == 0:
-		return warifu.Completion{}, warifu.Reject(warifu.Completion{Body: []byte(errShort.Error())})
+		return warifu.Completion{}, warifu.Reject(warifu.Completion{Body: []byte(errOutOfStock.Error())})
 	}
 	return warifu.Completion{Body: fmt.Appendf(nil, "changed by %d", change), ContentType: "text/plain", Metadata: map[string]string{"item": item}}, nil
 }
 
-// deliver is what the consumer of a broker does with a message.
-func (s *shop) deliver(ctx context.Context, in *inbox.Inbox, id, item string, change int64) (warifu.Result, error) {
+// deliver handles one delivery of an event that changes an item's stock.
+func (s *stockDB) deliver(ctx context.Context, in *inbox.Inbox, id, item string, change int64) (warifu.Result, error) {
 	return s.run(ctx, in, event(id, change), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
-		return s.change(ctx, tx, item, change)
+		return s.changeStock(ctx, tx, item, change)
 	})
 }
 
-// want reads the state through connections that nothing else has used.
-func (s *shop) want(t *testing.T, item string, quantity, records int64) {
+// wantStockAndRecords checks the committed quantity and the number of inbox records.
+func (s *stockDB) wantStockAndRecords(t *testing.T, item string, quantity, records int64) {
 	t.Helper()
 	var q, n int64
-	if err := s.other.read.QueryRow(t.Context(), s.sql("SELECT quantity FROM stock WHERE item = $1"), item).Scan(&q); err != nil {
+	if err := s.observer.pool.QueryRow(t.Context(), s.sql("SELECT quantity FROM stock WHERE item = $1"), item).Scan(&q); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.other.read.QueryRow(t.Context(), "SELECT count(*) FROM warifu_inbox").Scan(&n); err != nil {
+	if err := s.observer.pool.QueryRow(t.Context(), "SELECT count(*) FROM warifu_inbox").Scan(&n); err != nil {
 		t.Fatal(err)
 	}
 	if q != quantity || n != records {
-		t.Errorf("%d of %s and %d records, wanted %d and %d", q, item, n, quantity, records)
+		t.Errorf("stock = %d of %s with %d inbox records, want %d and %d", q, item, n, quantity, records)
 	}
 }

@@ -5,13 +5,12 @@ import (
 	"testing"
 )
 
-// BenchmarkRun applies b.N new events one after the other, each in a transaction of
-// its own with an UPDATE as its effect; and then one of them again and again.
+// Each event runs in its own transaction, with an UPDATE as its effect.
 func BenchmarkRun(b *testing.B) {
 	for _, backend := range backends {
 		b.Run(backend, func(b *testing.B) {
-			s := newShop(b, backend)
-			in := s.inbox(b, nil)
+			s := newStockDB(b, backend)
+			in := s.newInbox(b, nil)
 			deliver := func(id string) {
 				if _, err := s.deliver(b.Context(), in, id, "item", 1); err != nil {
 					b.Fatal(err)

@@ -12,11 +12,11 @@ import (
 
 const day = 24 * time.Hour
 
-// shifted commits a transaction in which PostgreSQL's now() is off by an interval.
-func (s *shop) shifted(t *testing.T, interval string, do func(tx begun)) {
+// withClockOffset commits a transaction in which PostgreSQL's now() is off by an interval.
+func (s *stockDB) withClockOffset(t *testing.T, interval string, do func(tx testTx)) {
 	t.Helper()
-	s.script(t, "CREATE OR REPLACE FUNCTION now() RETURNS TIMESTAMPTZ LANGUAGE sql RETURN pg_catalog.now() + INTERVAL '"+interval+"'")
-	tx := s.tx(t)
+	s.execScript(t, "CREATE OR REPLACE FUNCTION now() RETURNS TIMESTAMPTZ LANGUAGE sql RETURN pg_catalog.now() + INTERVAL '"+interval+"'")
+	tx := s.beginTx(t)
 	if _, err := tx.Exec(t.Context(), "SELECT set_config('search_path', current_schema() || ',pg_catalog', true)"); err != nil {
 		t.Fatal(err)
 	}
@@ -28,29 +28,31 @@ func succeed(context.Context) (warifu.Completion, error) { return warifu.Complet
 
 func TestWrongDatabaseClockKeepsLiveRecords(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, "pgx")
-	in := s.inbox(t, nil)
+	s := newStockDB(t, "pgx")
+	in := s.newInbox(t, nil)
+	// Each row has the database clock's offset at the write and at the sweep.
 	for _, c := range []struct{ written, swept string }{{"0", "1 day"}, {"-1 day", "0"}, {"0", "400 years"}} {
-		s.script(t, "DELETE FROM warifu_inbox")
-		s.shifted(t, c.written, func(tx begun) { _, _ = in.Apply(t.Context(), tx.Tx, event("E1", 0), succeed) })
-		s.shifted(t, c.swept, func(tx begun) {
+		s.execScript(t, "DELETE FROM warifu_inbox")
+		s.withClockOffset(t, c.written, func(tx testTx) { _, _ = in.Apply(t.Context(), tx.Tx, event("E1", 0), succeed) })
+		s.withClockOffset(t, c.swept, func(tx testTx) {
 			if n, err := in.Sweep(t.Context(), tx.Tx, 10); n != 0 || err != nil {
-				t.Errorf("%+v: swept %d, %v", c, n, err)
+				t.Errorf("offsets %+v: swept %d, %v, want 0", c, n, err)
 			}
 		})
-		s.want(t, "item", 100, 1)
+		s.wantStockAndRecords(t, "item", 100, 1)
 	}
-	s.age(t)
-	s.shifted(t, "1 day", func(tx begun) { _, _ = in.Sweep(t.Context(), tx.Tx, 10) })
-	s.want(t, "item", 100, 0)
+	// A record that has really expired is still deleted.
+	s.ageRecordsByADay(t)
+	s.withClockOffset(t, "1 day", func(tx testTx) { _, _ = in.Sweep(t.Context(), tx.Tx, 10) })
+	s.wantStockAndRecords(t, "item", 100, 0)
 }
 
-func TestEventTimeWithWrongDatabaseClock(t *testing.T) {
+func TestEventIsDeadLetteredOnlyIfBothClocksRejectItsTime(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, "pgx")
+	s := newStockDB(t, "pgx")
 	for _, c := range []struct {
-		clock  string
-		event  time.Duration
+		clock  string        // offset of the database's clock from the application's
+		event  time.Duration // offset of the event's time
 		err    error
 		action warifu.ActionKind
 	}{
@@ -61,13 +63,13 @@ func TestEventTimeWithWrongDatabaseClock(t *testing.T) {
 		{"-1 day", day, warifu.ErrInvalid, warifu.ActionDeadLetter},
 		{"1 day", day, nil, warifu.ActionAck},
 	} {
-		s.want(t, "item", 100, 0)
-		s.shifted(t, c.clock, func(tx begun) {
+		s.wantStockAndRecords(t, "item", 100, 0)
+		s.withClockOffset(t, c.clock, func(tx testTx) {
 			e := event("E1", 0)
 			e.Time = time.Now().Add(c.event)
-			r, err := s.inbox(t, nil).Apply(t.Context(), tx.Tx, e, succeed)
+			r, err := s.newInbox(t, nil).Apply(t.Context(), tx.Tx, e, succeed)
 			if !errors.Is(err, c.err) || inbox.Disposition(r, err).Kind != c.action {
-				t.Errorf("%+v: %v", c, err)
+				t.Errorf("got %v and action %s, want %+v", err, inbox.Disposition(r, err).Kind, c)
 			}
 		})
 	}

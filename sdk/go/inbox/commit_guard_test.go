@@ -10,48 +10,45 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// TestCommitAfterOpenRows: a handler fails and leaves rows unread, so that no other
-// statement can run in the transaction. Nothing of it can be committed all the same,
-// and nobody waits for the rows where they have the handler's context.
-func TestCommitAfterOpenRows(t *testing.T) {
+// Unread rows block every other statement in the transaction. The inbox must
+// still prevent the commit, whichever context the query used.
+func TestFailedHandlerWithOpenRowsCannotBeCommitted(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		for _, own := range []bool{true, false} {
-			if !own && s.Backend == "sqlite" {
-				continue // it runs statements beside open rows
+		for _, handlerContext := range []bool{true, false} {
+			if !handlerContext && s.Backend == "sqlite" {
+				continue // SQLite can run statements while rows are open
 			}
-			tx, failed := s.tx(t), errors.New("failed")
-			_, err := s.inbox(t, nil).Apply(t.Context(), tx.Tx, event("E1", -3), func(ctx context.Context) (warifu.Completion, error) {
-				if _, err := s.change(ctx, tx.Tx, "item", -3); err != nil {
+			tx, failed := s.beginTx(t), errors.New("failed")
+			_, err := s.newInbox(t, nil).Apply(t.Context(), tx.Tx, event("E1", -3), func(ctx context.Context) (warifu.Completion, error) {
+				if _, err := s.changeStock(ctx, tx.Tx, "item", -3); err != nil {
 					return warifu.Completion{}, err
 				}
-				if !own {
+				if !handlerContext {
 					ctx = t.Context()
 				}
 				rows, err := tx.Query(ctx, "WITH RECURSIVE n (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM n WHERE n < 100000) SELECT n FROM n")
 				if err != nil || !rows.Next() {
-					t.Error("no rows", err)
+					t.Error("the query returned no rows:", err)
 				}
 				return warifu.Completion{}, failed
 			})
 			if !errors.Is(err, failed) {
-				t.Error(err)
+				t.Errorf("Apply = %v, want the handler's error", err)
 			}
 			_ = tx.commit(t.Context())
-			s.want(t, "item", 100, 0)
+			s.wantStockAndRecords(t, "item", 100, 0)
 		}
 	})
 }
 
-// TestMisuse: what is no transaction, or no handler, is told before anything is
-// written. (A pool by embedding is what some libraries have.)
-func TestMisuse(t *testing.T) {
+func TestApplyRequiresAnOpenTransactionAndAHandler(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		in, ran := s.inbox(t, nil), func(context.Context) (warifu.Completion, error) { panic("ran") }
-		outside, rolledBack := s.connection(t), s.tx(t)
+		in, mustNotRun := s.newInbox(t, nil), func(context.Context) (warifu.Completion, error) { panic("ran") }
+		outside, rolledBack := s.connection(t), s.beginTx(t)
 		if err := rolledBack.rollback(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -60,29 +57,28 @@ func TestMisuse(t *testing.T) {
 			handler inbox.Handler
 			want    error // any when nil
 		}{
-			"a pool":                             {s.read, ran, inbox.ErrNoTransaction},
-			"a connection outside a transaction": {outside, ran, inbox.ErrNoTransaction},
-			"nothing":                            {sqltx.Tx{}, ran, inbox.ErrNoDatabase},
-			"no handler":                         {s.tx(t).Tx, nil, warifu.ErrInvalid},
-			"a transaction that is over":         {rolledBack.Tx, ran, nil},
+			"a pool":                             {s.pool, mustNotRun, inbox.ErrNoTransaction},
+			"a connection outside a transaction": {outside, mustNotRun, inbox.ErrNoTransaction},
+			"nothing":                            {sqltx.Tx{}, mustNotRun, inbox.ErrNoDatabase},
+			"no handler":                         {s.beginTx(t).Tx, nil, warifu.ErrInvalid},
+			"a transaction that is over":         {rolledBack.Tx, mustNotRun, nil},
 		} {
 			if _, err := in.Apply(t.Context(), c.tx, event("E1", 1), c.handler); err == nil || !errors.Is(err, c.want) && c.want != nil {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: Apply = %v, want an error matching %v", name, err, c.want)
 			}
 		}
 		if _, err := s.run(t.Context(), in, event("E1", 1), nil); !errors.Is(err, warifu.ErrInvalid) {
-			t.Errorf("Run without a handler: %v", err)
+			t.Errorf("Run without a handler = %v, want ErrInvalid", err)
 		}
-		s.want(t, "item", 100, 0)
+		s.wantStockAndRecords(t, "item", 100, 0)
 	})
 }
 
-// TestConnection: a connection whose user has said BEGIN is a transaction.
-func TestConnection(t *testing.T) {
+func TestApplyAcceptsAConnectionAfterAManualBegin(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		conn, in := s.connection(t), s.inbox(t, nil)
+		conn, in := s.connection(t), s.newInbox(t, nil)
 		for _, end := range []struct {
 			statement string
 			quantity  int64
@@ -92,15 +88,15 @@ func TestConnection(t *testing.T) {
 				t.Fatal(err)
 			}
 			r, err := in.Apply(t.Context(), conn, event("E1", -3), func(ctx context.Context) (warifu.Completion, error) {
-				return s.change(ctx, conn, "item", -3)
+				return s.changeStock(ctx, conn, "item", -3)
 			})
 			if err != nil || !r.Applied {
-				t.Errorf("%+v, %v", r, err)
+				t.Errorf("result = %+v, %v, want applied", r, err)
 			}
 			if _, err := conn.Exec(t.Context(), end.statement); err != nil {
 				t.Fatal(err)
 			}
-			s.want(t, "item", end.quantity, end.records)
+			s.wantStockAndRecords(t, "item", end.quantity, end.records)
 		}
 	})
 }

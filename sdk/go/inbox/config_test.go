@@ -8,16 +8,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/inbox"
 )
 
-// TestNew says everything that is wrong at once.
-func TestNew(t *testing.T) {
+func TestNewReportsEveryInvalidSetting(t *testing.T) {
 	t.Parallel()
 	ok := inbox.Config{RedeliveryWindow: 400 * 24 * time.Hour, Retention: 400 * 24 * time.Hour, Table: "a_1.b_2", MaxBody: 16 << 20, Attempts: 100, SweepBatch: 10_000, SweepEvery: time.Millisecond}
 	if _, err := inbox.New(ok); err != nil {
 		t.Error(err)
 	}
 	for _, c := range []struct {
-		cfg  inbox.Config
-		says []string
+		cfg        inbox.Config
+		wantErrors []string
 	}{
 		{inbox.Config{}, []string{"RedeliveryWindow 0s"}},
 		{inbox.Config{RedeliveryWindow: 401 * 24 * time.Hour}, []string{"RedeliveryWindow", "Retention"}},
@@ -28,9 +27,9 @@ func TestNew(t *testing.T) {
 		},
 	} {
 		_, err := inbox.New(c.cfg)
-		for _, says := range c.says {
-			if err == nil || !strings.Contains(err.Error(), says) {
-				t.Errorf("%v, wanted %q", err, says)
+		for _, want := range c.wantErrors {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("New() = %v, want an error containing %q", err, want)
 			}
 		}
 	}
@@ -40,12 +39,12 @@ func TestNew(t *testing.T) {
 	}
 	for _, name := range []string{"", "a b", strings.Repeat("x", 129)} {
 		if _, err := in.ForTenant(name); err == nil {
-			t.Errorf("tenant %q", name)
+			t.Errorf("ForTenant(%q) succeeded, want an error", name)
 		}
 	}
 }
 
-func TestDDL(t *testing.T) {
+func TestDDLMatchesTheDialectAndRejectsBadTableNames(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ dialect, table, has, hasNot string }{
 		{"postgres", "", "CREATE TABLE IF NOT EXISTS warifu_inbox (", "USING HASH"},
@@ -56,7 +55,7 @@ func TestDDL(t *testing.T) {
 	} {
 		text, err := inbox.DDL(c.dialect, c.table)
 		if err != nil || !strings.Contains(text, c.has) || strings.Contains(text, c.hasNot) || !strings.Contains(text, "schema version 1\n") {
-			t.Errorf("%s: %v\n%s", c.dialect, err, text)
+			t.Errorf("%s: %v, want a schema version and %q but not %q in:\n%s", c.dialect, err, c.has, c.hasNot, text)
 		}
 		if n, statements := strings.Count(text, ";"), strings.Count(text, "\nCREATE "); n != statements {
 			t.Errorf("%s: %d semicolons in %d statements: scripts are split at them", c.dialect, n, statements)
@@ -64,44 +63,44 @@ func TestDDL(t *testing.T) {
 	}
 	for _, c := range [][2]string{{"oracle", ""}, {"sqlite", "app.seen"}, {"postgres", "a;b"}, {"postgres", "A"}, {"postgres", "a.b.c"}, {"postgres", strings.Repeat("x", 57)}, {"postgres", "1a"}} {
 		if text, err := inbox.DDL(c[0], c[1]); err == nil {
-			t.Errorf("%s, %s: %s", c[0], c[1], text)
+			t.Errorf("DDL(%s, %s) = %s, want an error", c[0], c[1], text)
 		}
 	}
 }
 
-// TestOtherTable: the table's name is everywhere, and its DDL can be run again.
-func TestOtherTable(t *testing.T) {
+// The test's name becomes a schema name, so it must stay short.
+func TestCustomTableNameIsUsed(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		dialect, table := "postgres", "app_"+strings.ToLower(strings.Map(letters, t.Name()))+".seen"
+		dialect, table := "postgres", "app_"+strings.ToLower(strings.Map(letterOrUnderscore, t.Name()))+".seen"
 		if s.Backend == "sqlite" {
 			dialect, table = "sqlite", "seen"
 		} else {
 			schema, _, _ := strings.Cut(table, ".")
-			s.script(t, "CREATE SCHEMA "+schema)
+			s.execScript(t, "CREATE SCHEMA "+schema)
 		}
-		s.script(t, "DROP TABLE warifu_inbox")
+		s.execScript(t, "DROP TABLE warifu_inbox")
 		ddl, err := inbox.DDL(dialect, table)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for range 2 {
-			s.script(t, ddl)
+		for range 2 { // the DDL is idempotent
+			s.execScript(t, ddl)
 		}
-		in := s.inbox(t, func(c *inbox.Config) { c.Table = table })
+		in := s.newInbox(t, func(c *inbox.Config) { c.Table = table })
 		for _, applied := range []bool{true, false} {
 			if r, err := s.deliver(t.Context(), in, "E1", "item", -3); err != nil || r.Applied != applied {
-				t.Errorf("%+v, %v", r, err)
+				t.Errorf("result = %+v, %v, want Applied = %t", r, err, applied)
 			}
 		}
-		if n, err := in.Sweep(t.Context(), s.read, 10); err != nil || n != 0 {
-			t.Errorf("%d, %v", n, err)
+		if n, err := in.Sweep(t.Context(), s.pool, 10); err != nil || n != 0 {
+			t.Errorf("swept %d, %v, want 0", n, err)
 		}
 	})
 }
 
-func letters(r rune) rune {
+func letterOrUnderscore(r rune) rune {
 	if r >= 'a' && r <= 'z' {
 		return r
 	}

@@ -14,20 +14,20 @@ import (
 )
 
 // scripted runs comma-separated steps, and ignores their errors as a careless handler would.
-func (s *shop) scripted(script string) handler {
+func (s *stockDB) scripted(script string) handler {
 	return func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
 		for step := range strings.SplitSeq(script, ", ") {
 			switch step {
 			case "write":
-				_, _ = s.change(ctx, tx, "item", -1)
+				_, _ = s.changeStock(ctx, tx, "item", -1)
 			case "Rollback()":
 				_ = tx.Abort(ctx)
 			case "fail":
-				return warifu.Completion{}, errShort
+				return warifu.Completion{}, errOutOfStock
 			case "reject":
 				return warifu.Completion{Outcome: warifu.Rejected}, nil
 			case "panic":
-				panic(errShort)
+				panic(errOutOfStock)
 			default:
 				_, _ = tx.Exec(ctx, step)
 			}
@@ -38,8 +38,9 @@ func (s *shop) scripted(script string) handler {
 
 func TestTransactionControlInAHandlerDoesNotRepeatEffects(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
+		// Each script is delivered three times, and exactly one write must persist.
 		for script, inDoubt := range map[string]bool{
 			"BEGIN, invalid, ROLLBACK, write": true, "ROLLBACK, write, fail": true, "ROLLBACK, write, panic": true,
 			"ROLLBACK, write, reject": true, "ROLLBACK, write, BEGIN, write": true, "ROLLBACK, BEGIN, write, COMMIT": true,
@@ -48,38 +49,38 @@ func TestTransactionControlInAHandlerDoesNotRepeatEffects(t *testing.T) {
 		} {
 			for _, undo := range []bool{false, true} {
 				t.Run(fmt.Sprint(script, "/", undo), func(t *testing.T) {
-					s.script(t, "DELETE FROM warifu_inbox; UPDATE stock SET quantity = 100")
-					in := s.inbox(t, func(c *inbox.Config) { c.UndoRejected = undo })
+					s.execScript(t, "DELETE FROM warifu_inbox; UPDATE stock SET quantity = 100")
+					in := s.newInbox(t, func(c *inbox.Config) { c.UndoRejected = undo })
 					for range 3 {
 						func() {
 							defer func() { _ = recover() }()
 							if _, err := s.run(t.Context(), in, event("E1", -1), s.scripted(script)); inDoubt && !errors.Is(err, inbox.ErrUnfinished) {
-								t.Errorf("got %v", err)
+								t.Errorf("Run = %v, want ErrUnfinished", err)
 							}
 						}()
 					}
-					s.want(t, "item", 99, 1)
+					s.wantStockAndRecords(t, "item", 99, 1)
 				})
 			}
 		}
 	})
 }
 
-func TestRollbackInApply(t *testing.T) {
+func TestWriteAfterARollbackInTheHandlerIsInDoubt(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
 		// The driver rejects writes after its own Rollback, so that event can run again.
 		for effects, script := range []string{"Rollback(), write", "ROLLBACK, write"} {
-			tx := s.tx(t)
-			r, err := s.inbox(t, nil).Apply(t.Context(), tx.Tx, event("E1", -1), func(ctx context.Context) (warifu.Completion, error) {
+			tx := s.beginTx(t)
+			r, err := s.newInbox(t, nil).Apply(t.Context(), tx.Tx, event("E1", -1), func(ctx context.Context) (warifu.Completion, error) {
 				return s.scripted(script)(ctx, tx.Tx)
 			})
 			if r.Accepted || errors.Is(err, inbox.ErrUnfinished) != (effects == 1) {
-				t.Errorf("%s: %+v, %v", script, r, err)
+				t.Errorf("%s: result = %+v, %v, want not accepted, and ErrUnfinished only if the write persisted", script, r, err)
 			}
 			_ = tx.rollback(t.Context())
-			s.want(t, "item", int64(100-effects), int64(effects))
+			s.wantStockAndRecords(t, "item", int64(100-effects), int64(effects))
 		}
 	})
 }
@@ -87,42 +88,42 @@ func TestRollbackInApply(t *testing.T) {
 // SQLite rolls the whole transaction back when the disk is full.
 func TestAutomaticRollbackIsNotInDoubt(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, "sqlite")
-	_, err := s.run(t.Context(), s.inbox(t, nil), event("E1", -1), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
+	s := newStockDB(t, "sqlite")
+	_, err := s.run(t.Context(), s.newInbox(t, nil), event("E1", -1), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
 		_, err := tx.Exec(ctx, "PRAGMA max_page_count = 20; INSERT INTO stock VALUES (zeroblob(1000000), 1)")
 		return warifu.Completion{}, err
 	})
 	if err == nil {
-		t.Error("no error")
+		t.Error("Run succeeded on a full database")
 	}
-	s.want(t, "item", 100, 0)
+	s.wantStockAndRecords(t, "item", 100, 0)
 }
 
 func TestHandlersErrNoRowsIsAnOrdinaryError(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
 		runs := 0
-		in := s.inbox(t, func(c *inbox.Config) { c.Attempts = 2 })
+		in := s.newInbox(t, func(c *inbox.Config) { c.Attempts = 2 })
 		_, err := s.run(t.Context(), in, event("E1", -1), func(context.Context, sqltx.Tx) (warifu.Completion, error) {
 			runs++
 			return warifu.Completion{}, sql.ErrNoRows
 		})
 		if !errors.Is(err, sql.ErrNoRows) || runs != 1 {
-			t.Errorf("%v after %d runs", err, runs)
+			t.Errorf("got %v after %d runs, want ErrNoRows after 1", err, runs)
 		}
 	})
 }
 
 func TestTransactionIsUnusableAfterRun(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
 		var earlier []sqltx.Tx
-		for i, outcome := range []error{errShort, nil, nil} {
-			_, _ = s.run(t.Context(), s.inbox(t, nil), event(fmt.Sprint("E", i), 0), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
+		for i, outcome := range []error{errOutOfStock, nil, nil} {
+			_, _ = s.run(t.Context(), s.newInbox(t, nil), event(fmt.Sprint("E", i), 0), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
 				for _, stale := range earlier {
-					if _, err := s.change(ctx, stale, "item", -1); err == nil {
+					if _, err := s.changeStock(ctx, stale, "item", -1); err == nil {
 						t.Error("a late write succeeded")
 					}
 					_ = stale.Abort(ctx)
@@ -131,6 +132,6 @@ func TestTransactionIsUnusableAfterRun(t *testing.T) {
 				return warifu.Completion{}, outcome
 			})
 		}
-		s.want(t, "item", 100, 2)
+		s.wantStockAndRecords(t, "item", 100, 2)
 	})
 }

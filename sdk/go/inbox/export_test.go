@@ -1,6 +1,6 @@
 package inbox
 
-// Statement is one of PostgreSQL, for tests.
+// Statement returns the named PostgreSQL statement.
 func Statement(name string) string {
 	return table.ReadStatement("sql/postgres/queries/" + name + ".sql")
 }

@@ -21,14 +21,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// Ten handlers lock the same row and hang, on a pool of four.
-func TestHungHandlers(t *testing.T) {
+// Ten handlers lock the same row and hang, on a pool of four. Canceling them must
+// free their locks and connections, and their late writes must fail.
+func TestCanceledHungHandlersLoseTheirTransactions(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, observer *shop) {
+	forEachBackend(t, func(t *testing.T, observer *stockDB) {
 		t.Helper()
 		s := observer.openPool(t.Context(), 4, t.Fatal)
 		defer s.close()
-		in, wake := s.inbox(t, nil), make(chan struct{})
+		in, wake := s.newInbox(t, nil), make(chan struct{})
 		alive, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var hung, done sync.WaitGroup
@@ -39,7 +40,7 @@ func TestHungHandlers(t *testing.T) {
 				defer timeout()
 				context.AfterFunc(ctx, hung.Done)
 				_, err := s.run(ctx, in, event(strconv.Itoa(i), -1), func(_ context.Context, tx sqltx.Tx) (warifu.Completion, error) {
-					write := func() error { _, err := s.change(alive, tx, "item", -1); return err }
+					write := func() error { _, err := s.changeStock(alive, tx, "item", -1); return err }
 					if err := write(); err != nil {
 						return warifu.Completion{}, err
 					}
@@ -63,31 +64,32 @@ func TestHungHandlers(t *testing.T) {
 					return warifu.Completion{}, nil
 				})
 				if !errors.Is(err, context.Canceled) {
-					t.Errorf("event %d: %v", i, err)
+					t.Errorf("event %d = %v, want context.Canceled", i, err)
 				}
 			})
 		}
 		hung.Wait()
 		for i := range 11 {
 			if r, err := s.deliver(alive, in, strconv.Itoa(i), "item", -1); !r.Applied {
-				t.Errorf("event %d: %+v, %v", i, r, err)
+				t.Errorf("redelivery of event %d = %+v, %v, want applied", i, r, err)
 			}
 		}
 		close(wake)
 		done.Wait()
-		observer.want(t, "item", 89, 11)
+		observer.wantStockAndRecords(t, "item", 89, 11)
 	})
 }
 
-func TestHandlerErrorsAreNotTheInboxs(t *testing.T) {
+// Each cause looks like an error that the inbox would retry or act on if it were its own.
+func TestHandlerErrorIsNotMistakenForAnInboxError(t *testing.T) {
 	t.Parallel()
 	_, invalidCall := warifutest.NewServer(t).Client().Claim(t.Context(), warifu.Event{})
 	if !errors.Is(invalidCall, warifu.ErrInvalid) {
-		t.Fatal(invalidCall)
+		t.Fatalf("claim of an empty event = %v, want ErrInvalid", invalidCall)
 	}
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		in, other := s.inbox(t, func(c *inbox.Config) { c.Attempts = 2 }), newShop(t, "pgx")
+		in, other := s.newInbox(t, func(c *inbox.Config) { c.Attempts = 2 }), newStockDB(t, "pgx")
 		_, nested := other.run(t.Context(), in, event("E0", 0), func(context.Context, sqltx.Tx) (warifu.Completion, error) {
 			return warifu.Completion{}, &pgconn.PgError{Code: "40001"}
 		})
@@ -100,37 +102,37 @@ func TestHandlerErrorsAreNotTheInboxs(t *testing.T) {
 			runs := 0
 			r, err := s.run(t.Context(), in, event("E1", -1), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
 				runs++
-				done, err := s.change(ctx, tx, "item", -1)
+				done, err := s.changeStock(ctx, tx, "item", -1)
 				return done, errors.Join(err, cause)
 			})
 			if action := inbox.Disposition(r, err).Kind; runs != 1 || !errors.Is(err, cause) || inbox.IsRetryable(err) || action != warifu.ActionNack {
-				t.Errorf("%v: %d runs, %s, %v", cause, runs, action, err)
+				t.Errorf("cause %v: %d runs, action %s, error %v; want 1 run, a nack and the cause, not retryable", cause, runs, action, err)
 			}
 		}
-		s.want(t, "item", 100, 0)
+		s.wantStockAndRecords(t, "item", 100, 0)
 	})
 }
 
-func TestDeferredConstraint(t *testing.T) {
+func TestCommitRejectedByAConstraintIsNotRetried(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, observer *shop) {
+	forEachBackend(t, func(t *testing.T, observer *stockDB) {
 		t.Helper()
 		s := observer.openPool(t.Context(), 1, t.Fatal)
 		defer s.close()
 		if s.Backend == "sqlite" {
-			s.script(t, "PRAGMA foreign_keys = ON")
+			s.execScript(t, "PRAGMA foreign_keys = ON")
 		}
-		if err := s.violateDeferred(t, s.inbox(t, func(c *inbox.Config) { c.Attempts = 2 })); inbox.IsRetryable(err) {
-			t.Errorf("retryable: %v", err)
+		if err := s.violateDeferred(t, s.newInbox(t, func(c *inbox.Config) { c.Attempts = 2 })); inbox.IsRetryable(err) {
+			t.Errorf("%v is retryable, want it permanent", err)
 		}
-		observer.want(t, "item", 100, 0)
+		observer.wantStockAndRecords(t, "item", 100, 0)
 	})
 }
 
 // violateDeferred returns the error of a commit that a constraint rejects.
-func (s *shop) violateDeferred(t *testing.T, in *inbox.Inbox) error {
+func (s *stockDB) violateDeferred(t *testing.T, in *inbox.Inbox) error {
 	t.Helper()
-	s.script(t, "CREATE TABLE orders (item TEXT REFERENCES stock DEFERRABLE INITIALLY DEFERRED)")
+	s.execScript(t, "CREATE TABLE orders (item TEXT REFERENCES stock DEFERRABLE INITIALLY DEFERRED)")
 	runs := 0
 	_, err := s.run(t.Context(), in, event("order", 0), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
 		runs++
@@ -138,7 +140,7 @@ func (s *shop) violateDeferred(t *testing.T, in *inbox.Inbox) error {
 		return warifu.Completion{}, err
 	})
 	if runs != 1 || err == nil {
-		t.Errorf("%d runs, %v", runs, err)
+		t.Errorf("%d runs, error %v, want 1 run and an error", runs, err)
 	}
 	return err
 }

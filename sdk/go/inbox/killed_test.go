@@ -19,12 +19,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// childTask is the variable that makes this program one delivery.
+// childTask is the environment variable that makes the test binary run one delivery.
 const childTask = "WARIFU_INBOX_DELIVERY"
 
 // delivery is what a process delivers, and where it stops to be killed.
 type delivery struct {
-	place
+	dbLocation
 	ID, Item string
 	Change   int64
 	Stop     string
@@ -37,7 +37,7 @@ const (
 	afterCommit = "committed"
 )
 
-// child delivers, says each step, and waits at the one where it is to be killed.
+// child runs a delivery, prints each step, and blocks at the one where it is to be killed.
 func child(ctx context.Context, task string, out io.Writer) int {
 	var d delivery
 	if err := json.Unmarshal([]byte(task), &d); err != nil {
@@ -60,7 +60,7 @@ func child(ctx context.Context, task string, out io.Writer) int {
 	}
 	r, err := s.run(ctx, in, event(d.ID, d.Change), func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
 		reached(afterClaim)
-		done, err := s.change(ctx, tx, d.Item, d.Change)
+		done, err := s.changeStock(ctx, tx, d.Item, d.Change)
 		reached(afterEffect)
 		return done, err
 	})
@@ -72,9 +72,9 @@ func child(ctx context.Context, task string, out io.Writer) int {
 	return 0
 }
 
-// killed runs a delivery in a process of its own, kills that with SIGKILL at the
-// step, and returns what it said before.
-func killed(t *testing.T, d delivery) []string {
+// deliverAndKill runs a delivery in a child process, sends it SIGKILL at d.Stop,
+// and returns the lines that it printed.
+func deliverAndKill(t *testing.T, d delivery) []string {
 	t.Helper()
 	task, err := json.Marshal(d)
 	if err != nil {
@@ -91,15 +91,14 @@ func killed(t *testing.T, d delivery) []string {
 	return strings.Split(strings.TrimSpace(p.Stdout()), "\n")
 }
 
-// TestCutTable: a stock of 100, and E42 takes 3. Wherever the consumer is killed,
-// after two redeliveries 97 are left and there is one record. (Complaint 25: a crash
-// between the commit and the record.)
-func TestCutTable(t *testing.T) {
+// The stock is 100, and E42 takes 3. After the kill and two redeliveries, 97 are
+// left and there is one record.
+func TestEffectHappensOnceWhereverTheWorkerIsKilled(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		stop             string
-		quantity, record int64 // right after the cut
-		first            bool  // does the first redelivery make the effect
+		stop              string
+		quantity, record  int64 // right after the kill
+		redeliveryApplies bool  // whether the first redelivery runs the handler
 	}{
 		{afterClaim, 100, 0, true},
 		{afterEffect, 100, 0, true},
@@ -107,51 +106,50 @@ func TestCutTable(t *testing.T) {
 	} {
 		t.Run(c.stop, func(t *testing.T) {
 			t.Parallel()
-			each(t, func(t *testing.T, s *shop) {
+			forEachBackend(t, func(t *testing.T, s *stockDB) {
 				t.Helper()
-				killed(t, delivery{s.place, "E42", "item", -3, c.stop})
-				s.want(t, "item", c.quantity, c.record)
-				in := s.inbox(t, nil)
-				for _, applied := range []bool{c.first, false} {
+				deliverAndKill(t, delivery{s.dbLocation, "E42", "item", -3, c.stop})
+				s.wantStockAndRecords(t, "item", c.quantity, c.record)
+				in := s.newInbox(t, nil)
+				for _, applied := range []bool{c.redeliveryApplies, false} {
 					r, err := s.deliver(t.Context(), in, "E42", "item", -3)
 					if err != nil || r.Applied != applied || r.Replayed == applied || !r.Accepted || string(r.Body) != "changed by -3" {
-						t.Errorf("redelivery: %+v, %v", r, err)
+						t.Errorf("redelivery = %+v, %v, want accepted with the stored body and Applied = %t", r, err, applied)
 					}
 				}
-				s.want(t, "item", 97, 1)
-				s.refuses(t, in)
+				s.wantStockAndRecords(t, "item", 97, 1)
+				s.checkConflictAndRejection(t, in)
 			})
 		})
 	}
 }
 
-// refuses: E42 with other content is a conflict, and E43 asks for what is not there.
-func (s *shop) refuses(t *testing.T, in *inbox.Inbox) {
+// checkConflictAndRejection delivers E42 with other content, and E43, which exceeds the stock.
+func (s *stockDB) checkConflictAndRejection(t *testing.T, in *inbox.Inbox) {
 	t.Helper()
 	if r, err := s.deliver(t.Context(), in, "E42", "item", -4); !errors.Is(err, warifu.ErrMismatch) || r.Accepted || r.Body != nil {
-		t.Errorf("E42 with 4: %+v, %v", r, err)
+		t.Errorf("E42 with other content = %+v, %v, want ErrMismatch and no body", r, err)
 	}
-	s.want(t, "item", 97, 1)
+	s.wantStockAndRecords(t, "item", 97, 1)
 	for _, applied := range []bool{true, false} {
 		r, err := s.deliver(t.Context(), in, "E43", "item", -200)
 		refused, ok := errors.AsType[*warifu.RejectedError](err)
-		if !ok || r.Applied != applied || !r.Accepted || string(refused.Stored.Body) != errShort.Error() {
-			t.Errorf("E43 with 200: %+v, %v", r, err)
+		if !ok || r.Applied != applied || !r.Accepted || string(refused.Stored.Body) != errOutOfStock.Error() {
+			t.Errorf("E43 = %+v, %v, want an accepted out-of-stock rejection with Applied = %t", r, err, applied)
 		}
 	}
-	s.want(t, "item", 97, 2)
+	s.wantStockAndRecords(t, "item", 97, 2)
 }
 
-// TestOrderTable: orders by ID and content. Each delivery is a process that is
-// killed once it has committed, before it could ack.
-func TestOrderTable(t *testing.T) {
+// Each delivery is a process that is killed after its commit, before it could ack.
+func TestDuplicatesAndConflictsAreDetectedAcrossCrashes(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
 		for i, row := range []struct {
 			id             string
 			pieces         int64
-			said           string
+			wantOutput     string
 			total, records int64
 		}{
 			{"snack-7", 7, "applied=true ack=true conflict=false", 7, 1},
@@ -159,11 +157,11 @@ func TestOrderTable(t *testing.T) {
 			{"snack-7", 8, "applied=false ack=false conflict=true", 7, 1},
 			{"snack-8", 7, "applied=true ack=true conflict=false", 14, 2},
 		} {
-			said := killed(t, delivery{s.place, row.id, "snack", row.pieces, afterCommit})
-			if got := said[len(said)-2]; got != row.said {
-				t.Errorf("row %d: %s, wanted %s", i+1, got, row.said)
+			output := deliverAndKill(t, delivery{s.dbLocation, row.id, "snack", row.pieces, afterCommit})
+			if got := output[len(output)-2]; got != row.wantOutput {
+				t.Errorf("row %d printed %s, want %s", i+1, got, row.wantOutput)
 			}
-			s.want(t, "snack", row.total, row.records)
+			s.wantStockAndRecords(t, "snack", row.total, row.records)
 		}
 	})
 }

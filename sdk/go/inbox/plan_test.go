@@ -9,11 +9,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/inbox"
 )
 
-// TestPlans: with 30,000 records there, no statement walks over all of them,
-// neither as planned for its arguments nor as planned for any.
-func TestPlans(t *testing.T) {
+// The table has 30,000 records. Both custom and generic plans are checked.
+func TestNoStatementScansTheWholeTable(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, "pgx")
+	s := newStockDB(t, "pgx")
 	conn, err := pgx.Connect(t.Context(), s.URL)
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +45,7 @@ SELECT sha256(n::TEXT::BYTEA), '', 'c', n::TEXT, '{}', 1, 0, '', '', now(), now(
 				t.Fatal(err)
 			}
 			if plan := strings.Join(lines, "\n"); strings.Contains(plan, "Seq Scan on warifu_inbox") {
-				t.Errorf("%s, %s:\n%s", name, mode, plan)
+				t.Errorf("%s with %s uses a sequential scan:\n%s", name, mode, plan)
 			}
 		}
 	}

@@ -14,8 +14,9 @@ import (
 // opaque hides the driver, and with it the driver's transaction status.
 type opaque struct{ sqltx.SQL }
 
-// TestCheckWhereSavepointsNeverFail imitates CockroachDB's autocommit_before_ddl.
-func TestCheckWhereSavepointsNeverFail(t *testing.T) {
+// The proxy imitates CockroachDB's autocommit_before_ddl, under which a SAVEPOINT
+// succeeds outside a transaction. The setting test.status replaces transaction_status.
+func TestCheckDetectsTransactionsWhereSavepointsNeverFail(t *testing.T) {
 	t.Parallel()
 	proxy, err := mitm.New(mitm.Config{Upstream: testdb.Shared(t).Addr(), Rewrite: func(query string) string {
 		if strings.Contains(query, "SAVEPOINT") {
@@ -34,26 +35,26 @@ func TestCheckWhereSavepointsNeverFail(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wrapped := func(url string) *shop {
+	wrapped := func(url string) *stockDB {
 		db := openSQL("pgx", url, t.Fatal)
-		return &shop{close: func() { _ = db.Close() }, conn: connOf(db, func(c sqltx.SQL) sqltx.Tx { return sqltx.PostgresSQL(opaque{c}) })}
+		return &stockDB{close: func() { _ = db.Close() }, conn: connOf(db, func(c sqltx.SQL) sqltx.Tx { return sqltx.PostgresSQL(opaque{c}) })}
 	}
-	for name, s := range map[string]*shop{
-		"pgx":                   place{"pgx", url}.open(t.Context(), t.Fatal),
-		"database/sql":          place{"database/sql", url}.open(t.Context(), t.Fatal),
+	for name, s := range map[string]*stockDB{
+		"pgx":                   dbLocation{"pgx", url}.open(t.Context(), t.Fatal),
+		"database/sql":          dbLocation{"database/sql", url}.open(t.Context(), t.Fatal),
 		"wrapper":               wrapped(url + "&test.status=NoTxn"),
 		"wrapper on PostgreSQL": wrapped(testdb.Shared(t).URL()),
 	} {
 		t.Cleanup(s.close)
 		conn := s.connection(t)
 		if err := conn.Check(t.Context()); !errors.Is(err, sqltx.ErrNoTransaction) {
-			t.Errorf("%s, outside a transaction: %v", name, err)
+			t.Errorf("%s: Check outside a transaction = %v, want ErrNoTransaction", name, err)
 		}
 		if _, err := conn.Exec(t.Context(), "BEGIN; SET LOCAL test.status = 'Open'"); err != nil {
 			t.Fatal(err)
 		}
 		if err := conn.Check(t.Context()); err != nil {
-			t.Errorf("%s, inside a transaction: %v", name, err)
+			t.Errorf("%s: Check inside a transaction = %v, want nil", name, err)
 		}
 	}
 }

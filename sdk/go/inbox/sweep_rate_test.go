@@ -19,11 +19,11 @@ func TestRunSweeperKeepsUpByDefault(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f := &full{n: 60 * 20_000} // a minute of 20,000 events per second
+		f := &fakeSweepDB{expired: 60 * 20_000} // a minute of 20,000 events per second
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := in.RunSweeper(ctx, sqltx.Postgres(f)); err != nil || f.n != 0 {
-			t.Errorf("%d records are left, %v", f.n, err)
+		if err := in.RunSweeper(ctx, sqltx.Postgres(f)); err != nil || f.expired != 0 {
+			t.Errorf("%d expired records are left after 10s, %v, want 0", f.expired, err)
 		}
 	})
 }

@@ -14,69 +14,68 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// age makes every record a day older.
-func (s *shop) age(t *testing.T) {
+// ageRecordsByADay makes every record a day older.
+func (s *stockDB) ageRecordsByADay(t *testing.T) {
 	t.Helper()
 	if s.Backend == "sqlite" {
-		s.script(t, "UPDATE warifu_inbox SET expires_at = expires_at - 86400000")
+		s.execScript(t, "UPDATE warifu_inbox SET expires_at = expires_at - 86400000")
 		return
 	}
-	s.script(t, "UPDATE warifu_inbox SET expires_at = expires_at - INTERVAL '1 day'")
+	s.execScript(t, "UPDATE warifu_inbox SET expires_at = expires_at - INTERVAL '1 day'")
 }
 
-// TestSweep: within retention and the hour after it nothing goes, later at most
-// the limit does, and what went is new again.
-func TestSweep(t *testing.T) {
+// A sweep deletes at most its limit. A swept event is new again.
+func TestSweepDeletesOnlyRecordsExpiredForAnHour(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, s *shop) {
+	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		in := s.inbox(t, func(c *inbox.Config) { c.RedeliveryWindow, c.Retention = time.Hour, 23*time.Hour-time.Minute })
-		kept := s.inbox(t, func(c *inbox.Config) { c.RedeliveryWindow, c.Retention = time.Hour, 23*time.Hour+time.Minute })
+		in := s.newInbox(t, func(c *inbox.Config) { c.RedeliveryWindow, c.Retention = time.Hour, 23*time.Hour-time.Minute })
+		longerRetention := s.newInbox(t, func(c *inbox.Config) { c.RedeliveryWindow, c.Retention = time.Hour, 23*time.Hour+time.Minute })
 		deliver := func(in *inbox.Inbox, id string, applied bool) {
 			t.Helper()
 			if r, err := s.deliver(t.Context(), in, id, "item", -1); err != nil || r.Applied != applied {
-				t.Errorf("%s: %+v, %v", id, r, err)
+				t.Errorf("%s: result = %+v, %v, want Applied = %t", id, r, err, applied)
 			}
 		}
 		sweep := func(limit int, want int64) {
 			t.Helper()
-			if n, err := in.Sweep(t.Context(), s.read, limit); err != nil || n != want {
+			if n, err := in.Sweep(t.Context(), s.pool, limit); err != nil || n != want {
 				t.Errorf("swept %d, %v, wanted %d", n, err, want)
 			}
 		}
 		for _, id := range []string{"E1", "E2", "E3"} {
 			deliver(in, id, true)
 		}
-		deliver(kept, "E4", true)
+		deliver(longerRetention, "E4", true)
 		sweep(10, 0)
-		s.age(t) // E1-E3 have been expired for 61 minutes, E4 for 59
+		s.ageRecordsByADay(t) // E1-E3 have been expired for 61 minutes, E4 for 59
 		deliver(in, "E1", false)
 		sweep(2, 2)
 		sweep(2, 1)
 		sweep(2, 0)
-		deliver(kept, "E4", false)
+		deliver(longerRetention, "E4", false)
 		deliver(in, "E1", true)
-		s.want(t, "item", 95, 2)
+		s.wantStockAndRecords(t, "item", 95, 2)
 		for _, limit := range []int{0, -1, 10_001} {
-			if _, err := in.Sweep(t.Context(), s.read, limit); err == nil {
-				t.Errorf("limit %d", limit)
+			if _, err := in.Sweep(t.Context(), s.pool, limit); err == nil {
+				t.Errorf("Sweep accepted the limit %d", limit)
 			}
 		}
 	})
 }
 
-// full is a database that always has n records to sweep, and counts.
-type full struct {
+// fakeSweepDB is a database with a number of expired records. It counts the sweep's batches.
+type fakeSweepDB struct {
 	sync.Mutex
-	n      int64
-	jump   time.Duration
-	swept  int
-	failed bool
+	expired   int64
+	clockJump time.Duration
+	batches   int
+	failed    bool
 }
 
-type done int64
+type rowsAffected int64
 
-func (d done) RowsAffected() int64 { return int64(d) }
+func (d rowsAffected) RowsAffected() int64 { return int64(d) }
 
 type clockRow struct{ now time.Time }
 
@@ -84,42 +83,40 @@ func (r clockRow) Scan(dest ...any) error {
 	return dest[0].(interface{ Scan(src any) error }).Scan(r.now)
 }
 
-func (f *full) QueryRow(context.Context, string, ...any) clockRow {
+func (f *fakeSweepDB) QueryRow(context.Context, string, ...any) clockRow {
 	f.Lock()
 	defer f.Unlock()
-	return clockRow{time.Now().Add(f.jump)}
+	return clockRow{time.Now().Add(f.clockJump)}
 }
 
-// keys is a result with this many rows left.
-type keys int64
+// keyRows is a result with this many rows left.
+type keyRows int64
 
-func (k *keys) Next() bool      { *k--; return *k >= 0 }
-func (*keys) Scan(...any) error { return nil }
-func (*keys) Err() error        { return nil }
-func (*keys) Close()            {}
+func (k *keyRows) Next() bool      { *k--; return *k >= 0 }
+func (*keyRows) Scan(...any) error { return nil }
+func (*keyRows) Err() error        { return nil }
+func (*keyRows) Close()            {}
 
-func (f *full) Query(_ context.Context, _ string, args ...any) (sqltx.Rows, error) {
+func (f *fakeSweepDB) Query(_ context.Context, _ string, args ...any) (sqltx.Rows, error) {
 	f.Lock()
 	defer f.Unlock()
-	f.swept++
+	f.batches++
 	if f.failed {
 		return nil, errors.New("failed")
 	}
-	found := keys(min(f.n, args[1].(int64)))
+	found := keyRows(min(f.expired, args[1].(int64)))
 	return &found, nil
 }
 
-func (f *full) Exec(_ context.Context, _ string, args ...any) (done, error) {
+func (f *fakeSweepDB) Exec(_ context.Context, _ string, args ...any) (rowsAffected, error) {
 	f.Lock()
 	defer f.Unlock()
 	n := int64(strings.Count(args[1].(string), ",") + 1)
-	f.n -= n
-	return done(n), nil
+	f.expired -= n
+	return rowsAffected(n), nil
 }
 
-// TestRunSweeper: batches of bounded size, pauses between rounds,
-// failures that are logged and tried again, and a clock that jumps.
-func TestRunSweeper(t *testing.T) {
+func TestSweeperRetriesFailuresAndPausesAfterAClockJump(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -127,36 +124,39 @@ func TestRunSweeper(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f := &full{n: 35}
+		db := &fakeSweepDB{expired: 35}
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
-		go func() { ended <- in.RunSweeper(ctx, sqltx.Postgres(f)) }()
-		after := func(d time.Duration, swept int, says string) {
+		go func() { ended <- in.RunSweeper(ctx, sqltx.Postgres(db)) }()
+		after := func(d time.Duration, wantBatches int, wantLog string) {
 			t.Helper()
 			time.Sleep(d) // in the bubble's time
 			synctest.Wait()
-			f.Lock()
-			defer f.Unlock()
-			if f.swept != swept || !strings.Contains(log.String(), says) {
-				t.Errorf("%d batches, wanted %d; the log says %q, wanted %q", f.swept, swept, log.String(), says)
+			db.Lock()
+			defer db.Unlock()
+			if db.batches != wantBatches || !strings.Contains(log.String(), wantLog) {
+				t.Errorf("%d batches, want %d; log = %q, want it to contain %q", db.batches, wantBatches, log.String(), wantLog)
 			}
 			log.Reset()
 		}
+		// 35 records take four batches of ten. Later rounds are a minute apart.
 		after(time.Second, 4, "")
 		set := func(n int64, failed bool, jump time.Duration) {
-			f.Lock()
-			defer f.Unlock()
-			f.n, f.failed, f.jump = n, failed, jump
+			db.Lock()
+			defer db.Unlock()
+			db.expired, db.failed, db.clockJump = n, failed, jump
 		}
 		set(995, false, 0)
 		after(time.Minute+5*time.Second, 104, "")
+		// The database fails.
 		set(0, true, 0)
 		after(time.Minute, 105, "failed")
+		// Its clock jumps two hours ahead. Sweeping resumes about ten minutes later.
 		set(0, false, 2*time.Hour)
 		after(time.Minute, 105, "jumped ahead")
 		after(8*time.Minute, 105, "jumped ahead")
 		after(2*time.Minute, 106, "earlier one")
-		set(0, false, 0) // back again
+		set(0, false, 0) // the clock returns
 		after(time.Minute, 107, "")
 		cancel()
 		if err := <-ended; err != nil {
@@ -165,13 +165,13 @@ func TestRunSweeper(t *testing.T) {
 	})
 }
 
-func TestRunSweeperWithoutDatabase(t *testing.T) {
+func TestRunSweeperRequiresADatabase(t *testing.T) {
 	t.Parallel()
 	in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := in.RunSweeper(t.Context(), sqltx.Tx{}); !errors.Is(err, inbox.ErrNoDatabase) {
-		t.Error(err)
+		t.Errorf("RunSweeper = %v, want ErrNoDatabase", err)
 	}
 }

@@ -17,46 +17,46 @@ func digests(pairs ...string) []warifu.Digest {
 	return d
 }
 
-// TestAgree: as the service has it.
-func TestAgree(t *testing.T) {
+// The rule is the same as the server's.
+func TestDigestsMatchIfAllSharedSchemesAgree(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name        string
-		kept, given []warifu.Digest
-		want        bool
+		name          string
+		stored, given []warifu.Digest
+		want          bool
 	}{
 		{"neither", nil, nil, true},
 		{"same", digests("a", "1"), digests("a", "1"), true},
 		{"different", digests("a", "1"), digests("a", "2"), false},
-		{"only kept", digests("a", "1"), nil, false},
+		{"only stored", digests("a", "1"), nil, false},
 		{"only given", nil, digests("a", "1"), false},
 		{"none in common", digests("a", "1"), digests("b", "1"), false},
 		{"one in common", digests("a", "1", "b", "2"), digests("b", "2", "c", "3"), true},
 		{"one agrees, one differs", digests("a", "1", "b", "2"), digests("a", "1", "b", "3"), false},
-		{"schemes are bytes", digests("A", "1"), digests("a", "1"), false},
+		{"schemes are case-sensitive", digests("A", "1"), digests("a", "1"), false},
 		{"bytes", digests("<&>\"", "\x00\xff"), digests("<&>\"", "\x00\xff"), true},
 	} {
-		text, err := encodeDigests(c.kept)
+		text, err := encodeDigests(c.stored)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got, err := digestsMatch(text, c.given); err != nil || got != c.want {
-			t.Errorf("%s: %t, %v", c.name, got, err)
+			t.Errorf("%s: match = %t, %v, want %t", c.name, got, err, c.want)
 		}
 	}
 	for _, text := range []string{"", "[]", "{", `{"a":1}`} {
 		if same, err := digestsMatch(text, nil); same || err == nil {
-			t.Errorf("%q is read as digests", text)
+			t.Errorf("malformed digests %q were accepted", text)
 		}
 	}
 }
 
-func TestCheckEvent(t *testing.T) {
+func TestCheckEventNamesTheInvalidField(t *testing.T) {
 	t.Parallel()
 	long := func(n int) string { return strings.Repeat("x", n) }
 	nine := digests("1", "1", "2", "1", "3", "1", "4", "1", "5", "1", "6", "1", "7", "1", "8", "1", "9", "1")
 	for _, c := range []struct {
-		field string // "" is fine
+		field string // the invalid field, or "" for a valid event
 		event warifu.Event
 	}{
 		{"", warifu.Event{Consumer: long(128), ID: long(512), Digests: nine[:8]}},
@@ -78,33 +78,33 @@ func TestCheckEvent(t *testing.T) {
 	} {
 		err := checkEvent(&c.event)
 		if c.field == "" && err != nil || c.field != "" && (!errors.Is(err, warifu.ErrInvalid) || !strings.Contains(err.Error(), "field "+c.field)) {
-			t.Errorf("%q: %v", c.field, err)
+			t.Errorf("want invalid field %q, got %v", c.field, err)
 		}
 	}
 }
 
-func TestCheckTime(t *testing.T) {
+func TestCheckTimeRejectsFutureAndTooOldEvents(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	for _, c := range []struct {
-		made time.Time
-		want error
+		eventTime time.Time
+		want      error
 	}{
 		{time.Time{}, nil},
 		{now, nil},
 		{now.Add(5 * time.Minute), nil},
 		{now.Add(5*time.Minute + 1), warifu.ErrInvalid},
 		{now.Add(-55*time.Minute + 1), nil},
-		{now.Add(-55 * time.Minute), warifu.ErrTooOld}, // horizon and skew
+		{now.Add(-55 * time.Minute), warifu.ErrTooOld}, // the 1-hour horizon less 5 minutes of skew
 		{now.Add(-2 * time.Hour), warifu.ErrTooOld},
 	} {
-		if err := checkTime(c.made, now, time.Hour); !errors.Is(err, c.want) || c.want == nil && err != nil {
-			t.Errorf("%s: %v", c.made, err)
+		if err := checkTime(c.eventTime, now, time.Hour); !errors.Is(err, c.want) || c.want == nil && err != nil {
+			t.Errorf("checkTime(%s) = %v, want %v", c.eventTime, err, c.want)
 		}
 	}
 }
 
-func TestCheckCompletion(t *testing.T) {
+func TestCheckCompletionNamesTheInvalidField(t *testing.T) {
 	t.Parallel()
 	many := map[string]string{}
 	for c := 'a'; len(many) < 17; c++ {
@@ -123,21 +123,20 @@ func TestCheckCompletion(t *testing.T) {
 	} {
 		err := checkCompletion(&c.done)
 		if c.field == "" && err != nil || c.field != "" && (!errors.Is(err, warifu.ErrInvalid) || !strings.Contains(err.Error(), "field "+c.field)) {
-			t.Errorf("%q: %v", c.field, err)
+			t.Errorf("want invalid field %q, got %v", c.field, err)
 		}
 	}
 }
 
-// TestUnreadableRecord: what cannot be read is an error, never absent or done.
-func TestUnreadableRecord(t *testing.T) {
+func TestCorruptOrMismatchedRecordIsNeverReplayed(t *testing.T) {
 	t.Parallel()
 	for _, r := range []record{{digests: "x", outcome: 1}, {digests: "{}", metadata: "x", outcome: 1}, {digests: "{}"}} {
 		if result, err := r.replay(nil); err == nil || result.Accepted {
-			t.Errorf("%+v: %+v", r, result)
+			t.Errorf("replay of %+v = %+v, want an error and not accepted", r, result)
 		}
 	}
 	conflict := record{digests: `{"a":"00"}`, outcome: 1, stored: warifu.Stored{Body: []byte("secret")}}
 	if result, err := conflict.replay(digests("a", "1")); !errors.Is(err, warifu.ErrMismatch) || result.Body != nil || strings.Contains(err.Error(), "secret") {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("replay with another digest = %+v, %v, want ErrMismatch without the stored body", result, err)
 	}
 }

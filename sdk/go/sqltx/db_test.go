@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// The shapes fit the drivers they were made for, without type arguments.
+// The constructors accept each driver's types without type arguments.
 var (
 	_ sqltx.DB[pgx.Tx]    = sqltx.PostgresDB((*pgxpool.Pool)(nil))
 	_ sqltx.DB[pgx.Tx]    = sqltx.PostgresDB((*pgx.Conn)(nil))
@@ -22,33 +22,33 @@ var (
 	_ sqltx.DB[*sql.Conn] = sqltx.SQLiteDB((*sql.DB)(nil))
 )
 
-// library is what others build around a pool of database/sql.
-type library struct{ *sql.DB }
+// wrappedPool embeds a database/sql pool, as query libraries do.
+type wrappedPool struct{ *sql.DB }
 
-// TestKinds: what is a pool or a transaction by its shape is not asked.
-func TestKinds(t *testing.T) {
+// The pointers are nil, so any query would panic.
+func TestCheckTellsPoolsFromTransactionsWithoutAQuery(t *testing.T) {
 	t.Parallel()
 	for _, tx := range []sqltx.Tx{
-		sqltx.Postgres((*pgxpool.Pool)(nil)), sqltx.PostgresSQL((*sql.DB)(nil)), sqltx.SQLite((*sql.DB)(nil)), sqltx.SQLite(library{}),
+		sqltx.Postgres((*pgxpool.Pool)(nil)), sqltx.PostgresSQL((*sql.DB)(nil)), sqltx.SQLite((*sql.DB)(nil)), sqltx.SQLite(wrappedPool{}),
 	} {
 		if err := tx.Check(t.Context()); !errors.Is(err, sqltx.ErrNoTransaction) || tx.Transaction() {
-			t.Errorf("%v: a pool is taken for a transaction: %v", tx.Dialect(), err)
+			t.Errorf("%v: Check(pool) = %v, want ErrNoTransaction and Transaction() false", tx.Dialect(), err)
 		}
 	}
 	for _, tx := range []sqltx.Tx{sqltx.Postgres((*pgxpool.Tx)(nil)), sqltx.PostgresSQL((*sql.Tx)(nil)), sqltx.SQLite((*sql.Tx)(nil))} {
 		if err := tx.Check(t.Context()); err != nil || !tx.Transaction() {
-			t.Errorf("%v: a transaction is not taken for one: %v", tx.Dialect(), err)
+			t.Errorf("%v: Check(transaction) = %v, want nil and Transaction() true", tx.Dialect(), err)
 		}
 	}
 	if err := (sqltx.Tx{}).Check(t.Context()); !errors.Is(err, sqltx.ErrNoDatabase) {
-		t.Error(err)
+		t.Errorf("Check(zero Tx) = %v, want ErrNoDatabase", err)
 	}
 }
 
-// TestCheckConnection: a connection of SQLite is asked, and left as it was.
-func TestCheckConnection(t *testing.T) {
+// Check must query a SQLite connection, and must leave its state unchanged.
+func TestCheckDetectsATransactionOnASQLiteConnection(t *testing.T) {
 	t.Parallel()
-	db, txs := setup(t)
+	db, txs := openSQLite(t)
 	conn, err := db.Conn(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func TestCheckConnection(t *testing.T) {
 	tx := sqltx.SQLite(conn)
 	for range 2 {
 		if err := tx.Check(t.Context()); !errors.Is(err, sqltx.ErrNoTransaction) {
-			t.Error(err)
+			t.Errorf("Check before BEGIN = %v, want ErrNoTransaction", err)
 		}
 	}
 	for _, statement := range []string{"BEGIN IMMEDIATE", "INSERT INTO t VALUES (1)"} {
@@ -64,11 +64,11 @@ func TestCheckConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := tx.Check(t.Context()); err != nil {
-			t.Error(err)
+			t.Errorf("Check after %s = %v, want nil", statement, err)
 		}
 	}
 	if err := tx.Abort(t.Context()); err == nil {
-		t.Error("a connection has a Rollback")
+		t.Error("Abort succeeded on a bare connection, which has no Rollback method")
 	}
 	if _, err := tx.Exec(t.Context(), "COMMIT"); err != nil {
 		t.Error(err)
@@ -82,12 +82,12 @@ func TestCheckConnection(t *testing.T) {
 		t.Error(err)
 	}
 	if err := b.Commit(t.Context()); err == nil {
-		t.Error("committed after Abort")
+		t.Error("Commit succeeded after Abort")
 	}
 }
 
-// setup is a database whose only connection is whoever holds it.
-func setup(t *testing.T) (*sql.DB, sqltx.DB[*sql.Conn]) {
+// openSQLite opens a pool of one connection, so a leaked connection blocks the test.
+func openSQLite(t *testing.T) (*sql.DB, sqltx.DB[*sql.Conn]) {
 	t.Helper()
 	db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "db"))
 	if err != nil {
@@ -101,9 +101,8 @@ func setup(t *testing.T) (*sql.DB, sqltx.DB[*sql.Conn]) {
 	return db, sqltx.SQLiteDB(db)
 }
 
-// TestSQLiteEnds: however a transaction ends, its connection goes back to the pool
-// without one, and only a commit stays; the caller's context decides neither.
-func TestSQLiteEnds(t *testing.T) {
+// Only a commit keeps the row. Canceling the caller's context changes neither.
+func TestSQLiteCommitAndRollbackReturnACleanConnection(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -121,27 +120,27 @@ func TestSQLiteEnds(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			db, txs := setup(t)
+			db, txs := openSQLite(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			b, err := txs.Begin(ctx)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if n, err := b.Tx.Exec(ctx, "INSERT INTO t VALUES (1)"); err != nil || n != 1 {
-				t.Fatal(n, err)
+				t.Fatalf("insert = %d rows, %v, want 1", n, err)
 			}
 			cancel()
 			if err := c.end(ctx, b); err != nil {
 				t.Error(err)
 			}
 			for range 2 {
-				next, err := txs.Begin(t.Context()) // fails where a transaction is left
+				next, err := txs.Begin(t.Context()) // fails if a transaction is still open
 				if err != nil {
 					t.Fatal(err)
 				}
 				var n int64
 				if err := next.Tx.QueryRow(t.Context(), "SELECT count(*) FROM t").Scan(&n); err != nil || n != c.rows {
-					t.Errorf("%d rows, %v", n, err)
+					t.Errorf("count = %d, %v, want %d", n, err, c.rows)
 				}
 				if err := next.Rollback(t.Context()); err != nil {
 					t.Error(err)
@@ -154,10 +153,9 @@ func TestSQLiteEnds(t *testing.T) {
 	}
 }
 
-// TestSQLiteRows: rows come as the interface has them, none is sql.ErrNoRows.
-func TestSQLiteRows(t *testing.T) {
+func TestSQLiteQueryReturnsRowsOrErrNoRows(t *testing.T) {
 	t.Parallel()
-	_, txs := setup(t)
+	_, txs := openSQLite(t)
 	b, err := txs.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -179,23 +177,22 @@ func TestSQLiteRows(t *testing.T) {
 	}
 	rows.Close()
 	if err := rows.Err(); err != nil || sum != 3 {
-		t.Error(sum, err)
+		t.Errorf("sum = %d, %v, want 3", sum, err)
 	}
 	if err := b.Tx.QueryRow(t.Context(), "SELECT n FROM t WHERE n = 9").Scan(&sum); !errors.Is(err, sql.ErrNoRows) {
-		t.Error(err)
+		t.Errorf("QueryRow without a match = %v, want ErrNoRows", err)
 	}
 	if _, err := b.Tx.Query(t.Context(), "SELECT nothing"); err == nil {
-		t.Error("no error")
+		t.Error("an invalid query succeeded")
 	}
 	if err := b.Commit(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestSQLiteBusy: a BEGIN that fails holds no connection.
-func TestSQLiteBusy(t *testing.T) {
+func TestSQLiteFailedBeginReleasesItsConnection(t *testing.T) {
 	t.Parallel()
-	db, txs := setup(t)
+	db, txs := openSQLite(t)
 	db.SetMaxOpenConns(2)
 	first, err := txs.Begin(t.Context())
 	if err != nil {
@@ -203,11 +200,11 @@ func TestSQLiteBusy(t *testing.T) {
 	}
 	for range 3 {
 		if _, err := txs.Begin(t.Context()); err == nil {
-			t.Fatal("two writers")
+			t.Fatal("a second write transaction started while the first was open")
 		}
 	}
 	if held := db.Stats().InUse; held != 1 {
-		t.Errorf("%d connections are held", held)
+		t.Errorf("%d connections are in use, want 1", held)
 	}
 	if err := first.Commit(t.Context()); err != nil {
 		t.Error(err)

@@ -22,12 +22,12 @@ func (c *countedFS) Open(name string) (fs.File, error) {
 	return c.FS.Open(name)
 }
 
-// TestOnDemand: pages are read for the first reader and never again, good or not.
-func TestOnDemand(t *testing.T) {
+// A failure to build the site is cached too.
+func TestOnDemandReadsPagesOnlyForTheFirstRequest(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		page, says string
-		status     int
+		page, wantBody string
+		status         int
 	}{
 		{"# Welcome\n", "Welcome", http.StatusOK},
 		{"# Welcome\n\n[gone](gone.md)\n", "gone.md", http.StatusInternalServerError},
@@ -35,14 +35,14 @@ func TestOnDemand(t *testing.T) {
 		pages := &countedFS{FS: fstest.MapFS{"README.md": {Data: []byte(c.page)}}}
 		site := docs.OnDemand(docs.Config{Pages: pages})
 		if pages.opened != 0 {
-			t.Error("pages were read before anybody asked")
+			t.Error("pages were read before the first request")
 		}
 		for _, first := range []bool{true, false} {
 			pages.opened = 0
 			w := httptest.NewRecorder()
 			site.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, docs.Path, http.NoBody))
-			if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) || (pages.opened > 0) != first {
-				t.Errorf("first %v: status %d, %d files opened: %s", first, w.Code, pages.opened, w.Body)
+			if w.Code != c.status || !strings.Contains(w.Body.String(), c.wantBody) || (pages.opened > 0) != first {
+				t.Errorf("first request %v: status %d, %d files opened, body %s; want %d with %q, and reads only the first time", first, w.Code, pages.opened, w.Body, c.status, c.wantBody)
 			}
 		}
 	}
