@@ -11,16 +11,16 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// BenchmarkRelay writes b.N events of 200 bytes with 500 keys in transactions of
-// 100, and publishes them all, on a disk that syncs as the database is set to.
+// This writes b.N events of 200 bytes with 500 keys in transactions of 100, and times
+// their publication.
 func BenchmarkRelay(b *testing.B) {
-	for name, open := range map[string]func(testing.TB) *world{"pgx": openPgx, "sqlite": openSQLite} {
+	for name, open := range map[string]func(testing.TB) *testOutbox{"pgx": openPgx, "sqlite": openSQLite} {
 		b.Run(name, func(b *testing.B) {
 			w := open(b)
 			box, err := New(Config{Table: "box"})
-			mustNil(b, err)
+			mustSucceed(b, err)
 			w.box = box
-			r := w.relay(b, PublisherFunc(func(context.Context, []Message) []error { return nil }))
+			r := w.newRelay(b, PublisherFunc(func(context.Context, []Message) []error { return nil }))
 			events := make([]Event, 0, 100)
 			for i := range b.N {
 				events = append(events, Event{Key: fmt.Sprint(i % 500), Body: make([]byte, 200)})
@@ -61,12 +61,12 @@ func BenchmarkBuffers(b *testing.B) {
 func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64 {
 	b.Helper()
 	conn, err := pgx.Connect(b.Context(), testdb.Schema(b)) // a connection can flush only its own counters
-	mustNil(b, err)
+	mustSucceed(b, err)
 	b.Cleanup(func() { _ = conn.Close(context.Background()) })
-	w := &world{pool: sqltx.Postgres(conn)}
+	w := &testOutbox{pool: sqltx.Postgres(conn)}
 	w.create(b)
 	w.box, err = New(Config{Table: "box"})
-	mustNil(b, err)
+	mustSucceed(b, err)
 	w.exec(b, "ALTER TABLE box SET (autovacuum_enabled = false)")
 	if statistics == "all-sent" {
 		w.fill(b, "sent", 10_000, "'old' || n", "n % 64", stateSent)
@@ -77,7 +77,7 @@ func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64
 	if statistics == "cached-plans" { // the relay was running while the table was small
 		for i := range 10 {
 			w.fill(b, fmt.Sprint("early", i), 1, "'early'", "1", stateWaiting)
-			drain(b, w.relay(b, &sink{}))
+			drain(b, w.newRelay(b, &fakeBroker{}))
 		}
 	}
 	key, slot := "'k' || n % 640", "n % 64"
@@ -97,14 +97,14 @@ func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64
 	}
 	buffers := func() (n float64) {
 		w.exec(b, "SELECT pg_stat_force_next_flush()")
-		mustNil(b, conn.QueryRow(b.Context(), `SELECT sum(heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit)
+		mustSucceed(b, conn.QueryRow(b.Context(), `SELECT sum(heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit)
 			FROM pg_statio_user_tables WHERE schemaname = current_schema()`).Scan(&n))
 		return n
 	}
-	r, before := w.relay(b, &sink{}), buffers()
+	r, before := w.newRelay(b, &fakeBroker{}), buffers()
 	for r.Stats().Sent < 4000 {
 		_, err := r.round(b.Context())
-		mustNil(b, err)
+		mustSucceed(b, err)
 	}
 	return (buffers() - before) / float64(r.Stats().Sent)
 }

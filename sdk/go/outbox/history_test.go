@@ -16,74 +16,73 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// shaky is a database whose answers fail, before or after the statement ran. It
-// is dead, when its process is: nothing reaches the database any more.
-type shaky struct {
+// flakyDB fails statements before or after they run. Once it is dead, like its
+// crashed process, no statement reaches the database.
+type flakyDB struct {
 	*sql.DB
-	mu     sync.Mutex
-	before []bool // what fails next; then chance decides
-	chance func() (before, after, dies bool)
-	dead   bool
+	mu          sync.Mutex
+	scripted    []bool // whether each next statement fails; then randomFault decides
+	randomFault func() (before, after, dies bool)
+	dead        bool
 }
 
-var errShaky = errors.New("the connection is gone")
+var errConnectionLost = errors.New("the connection is gone")
 
-func (s *shaky) fate() (before, after bool) {
+func (s *flakyDB) nextFault() (before, after bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.before) > 0 {
-		before, s.before = s.before[0], s.before[1:]
+	if len(s.scripted) > 0 {
+		before, s.scripted = s.scripted[0], s.scripted[1:]
 		return before, false
 	}
-	if s.dead || s.chance == nil {
+	if s.dead || s.randomFault == nil {
 		return s.dead, false
 	}
-	before, after, s.dead = s.chance()
+	before, after, s.dead = s.randomFault()
 	return before, after || s.dead
 }
 
-func (s *shaky) die() {
+func (s *flakyDB) die() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dead = true
 }
 
-func (s *shaky) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
-	before, after := s.fate()
+func (s *flakyDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	before, after := s.nextFault()
 	if before {
-		return nil, errShaky
+		return nil, errConnectionLost
 	}
 	rows, err := s.DB.QueryContext(ctx, query, args...)
 	if err != nil || !after {
 		return rows, err
 	}
-	for rows.Next() { // the database has done it all
+	for rows.Next() { // let the statement finish
 	}
-	return nil, errors.Join(errShaky, rows.Close(), rows.Err())
+	return nil, errors.Join(errConnectionLost, rows.Close(), rows.Err())
 }
 
-func (s *shaky) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	before, after := s.fate()
+func (s *flakyDB) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	before, after := s.nextFault()
 	if before {
-		return nil, errShaky
+		return nil, errConnectionLost
 	}
 	done, err := s.DB.ExecContext(ctx, query, args...)
 	if after {
-		return nil, errShaky
+		return nil, errConnectionLost
 	}
 	return done, err
 }
 
-// TestHistories: whatever fails, and whoever dies when, each committed event is
-// published, no other is, and each key's first publications are in the order of
-// commits.
-func TestHistories(t *testing.T) {
+// Random histories mix database faults, broker faults and relay crashes. Only committed
+// events are published, and each key's first publications are in commit order.
+func TestEveryCommittedEventIsPublishedInOrderDespiteFaults(t *testing.T) {
 	t.Parallel()
 	histories, steps := 4, 60
 	if soak() {
 		histories, steps = 300, 200
 	}
-	for name, open := range map[string]func(testing.TB) *world{"postgres": openPostgres, "sqlite": openSQLite} {
+	for name, open := range map[string]func(testing.TB) *testOutbox{"postgres": openPostgres, "sqlite": openSQLite} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for i := 0; i < histories && !t.Failed(); i++ {
@@ -101,19 +100,19 @@ func TestHistories(t *testing.T) {
 }
 
 type history struct {
-	t         *testing.T
-	w         *world
-	random    *rand.Rand
-	relays    []*Relay
-	dbs       []*shaky
-	open      map[string]*writer // by the key that they hold
-	committed map[string][]string
-	allowed   map[string]string // body by ID
-	first     map[string][]string
-	seen      map[string]bool
-	nested    bool
-	calm      bool
-	n         int
+	t              *testing.T
+	outbox         *testOutbox
+	random         *rand.Rand
+	relays         []*Relay
+	dbs            []*flakyDB
+	open           map[string]*writer // by the key that they hold
+	committed      map[string][]string
+	allowed        map[string]string // body by ID
+	firstPublished map[string][]string
+	seen           map[string]bool
+	nested         bool // another relay is running inside a paused one's Publish
+	faultsOff      bool
+	n              int
 }
 
 // writer is an open transaction with events of one key.
@@ -122,14 +121,14 @@ type writer struct {
 	commit, rollback func()
 }
 
-func newHistory(t *testing.T, w *world) *history {
+func newHistory(t *testing.T, w *testOutbox) *history {
 	t.Helper()
 	h := &history{
-		t: t, w: w, open: map[string]*writer{}, committed: map[string][]string{},
-		allowed: map[string]string{}, first: map[string][]string{}, seen: map[string]bool{},
+		t: t, outbox: w, open: map[string]*writer{}, committed: map[string][]string{},
+		allowed: map[string]string{}, firstPublished: map[string][]string{}, seen: map[string]bool{},
 	}
 	h.random = rand.New(rand.NewPCG(testseed.New(t), 0))
-	h.relays, h.dbs = make([]*Relay, 3), make([]*shaky, 3)
+	h.relays, h.dbs = make([]*Relay, 3), make([]*flakyDB, 3)
 	for i := range h.relays {
 		h.start(i)
 	}
@@ -139,30 +138,30 @@ func newHistory(t *testing.T, w *world) *history {
 // start replaces relay i by a new process.
 func (h *history) start(i int) {
 	h.t.Helper()
-	h.dbs[i] = &shaky{DB: h.w.db, chance: func() (bool, bool, bool) {
-		if h.calm {
+	h.dbs[i] = &flakyDB{DB: h.outbox.db, randomFault: func() (bool, bool, bool) {
+		if h.faultsOff {
 			return false, false, false
 		}
-		return h.one(25), h.one(25), h.one(40)
+		return h.oneIn(25), h.oneIn(25), h.oneIn(40)
 	}}
-	h.relays[i] = h.w.relay(h.t, PublisherFunc(func(ctx context.Context, got []Message) []error { return h.publish(ctx, i, got) }),
+	h.relays[i] = h.outbox.newRelay(h.t, PublisherFunc(func(ctx context.Context, got []Message) []error { return h.publish(ctx, i, got) }),
 		func(c *RelayConfig) {
-			c.DB, c.AttemptsMax, c.Batch = h.w.over(h.dbs[i]), 3, 1+h.random.IntN(20)
+			c.DB, c.AttemptsMax, c.Batch = h.outbox.wrap(h.dbs[i]), 3, 1+h.random.IntN(20)
 		})
-	h.relays[i].indexed.Store(h.one(2))
+	h.relays[i].indexed.Store(h.oneIn(2))
 }
 
-// one is true once in n times.
-func (h *history) one(n int) bool { return h.random.IntN(n) == 0 }
+// oneIn is true with probability 1/n.
+func (h *history) oneIn(n int) bool { return h.random.IntN(n) == 0 }
 
 func (h *history) step() {
 	switch h.random.IntN(8) {
 	case 0, 1, 2:
 		h.write()
 	case 3:
-		h.end()
+		h.endTransaction()
 	case 4:
-		h.w.advance(h.t, time.Duration(h.random.IntN(90_000))*time.Millisecond)
+		h.outbox.advance(h.t, time.Duration(h.random.IntN(90_000))*time.Millisecond)
 	case 5:
 		h.start(h.random.IntN(len(h.relays)))
 	default:
@@ -175,7 +174,7 @@ func (h *history) round(ctx context.Context, relay int) {
 	r := h.relays[relay]
 	r.blocked.reset()
 	clear(r.topics.mu.failed)
-	_, _ = r.round(ctx) // its failures are the point
+	_, _ = r.round(ctx) // failures are injected
 }
 
 func (h *history) write() {
@@ -183,32 +182,32 @@ func (h *history) write() {
 	if key != "" && h.open[key] != nil {
 		return // it would wait
 	}
-	tx, commit, rollback := h.w.begin(h.t)
+	tx, commit, rollback := h.outbox.begin(h.t)
 	w := &writer{commit: commit, rollback: rollback}
 	for range 1 + h.random.IntN(4) {
 		h.n++
 		w.events = append(w.events, Event{ID: fmt.Sprintf("%s%d", key, h.n), Key: key, Body: []byte(fmt.Sprint(h.n))})
 	}
-	_, err := h.w.box.Write(h.t.Context(), tx, w.events...)
-	mustNil(h.t, err)
+	_, err := h.outbox.box.Write(h.t.Context(), tx, w.events...)
+	mustSucceed(h.t, err)
 	if key == "" {
 		key = fmt.Sprint(h.n) // any number of these are open at once
 	}
 	h.open[key] = w
 	if tx.Dialect() == sqltx.DialectSQLite {
-		h.end() // it has one writer at a time
+		h.endTransaction() // SQLite has one writer at a time
 	}
 }
 
-// end commits a transaction or rolls it back.
-func (h *history) end() {
+// endTransaction commits a transaction or rolls it back.
+func (h *history) endTransaction() {
 	if len(h.open) == 0 {
 		return
 	}
 	key := slices.Sorted(maps.Keys(h.open))[h.random.IntN(len(h.open))]
 	w := h.open[key]
 	delete(h.open, key)
-	if h.one(4) {
+	if h.oneIn(4) {
 		w.rollback()
 		return
 	}
@@ -219,22 +218,22 @@ func (h *history) end() {
 	}
 }
 
-// publish is what happens in a broker, and around it.
+// publish simulates a broker with random faults, and records what it accepts.
 func (h *history) publish(ctx context.Context, relay int, got []Message) []error {
 	errs := make([]error, len(got))
 	for i, m := range got {
-		if !h.calm {
+		if !h.faultsOff {
 			errs[i] = h.fault(ctx, relay)
 		}
 		if errors.Is(errs[i], ErrUnavailable) || errors.Is(errs[i], errBroken) {
 			continue
 		}
 		if body, ok := h.allowed[m.ID]; !ok || body != string(m.Body) {
-			h.t.Errorf("published %+v, which nobody committed", m)
+			h.t.Errorf("published %+v, which was never committed", m)
 		}
 		if !h.seen[m.ID] {
 			h.seen[m.ID] = true
-			h.first[m.Key] = append(h.first[m.Key], m.ID)
+			h.firstPublished[m.Key] = append(h.firstPublished[m.Key], m.ID)
 		}
 	}
 	return errs
@@ -255,7 +254,7 @@ func (h *history) fault(ctx context.Context, relay int) error {
 	case 4: // paused until after its lease, while another works
 		if other := (relay + 1) % len(h.relays); !h.nested {
 			h.nested = true
-			h.w.advance(h.t, time.Duration(h.random.IntN(120))*time.Second)
+			h.outbox.advance(h.t, time.Duration(h.random.IntN(120))*time.Second)
 			h.round(ctx, other)
 			h.nested = false
 		}
@@ -263,27 +262,27 @@ func (h *history) fault(ctx context.Context, relay int) error {
 	return nil
 }
 
-// finish lets everything calm down, and looks.
+// finish turns faults off, drains the outbox, and compares publications with commits.
 func (h *history) finish() {
 	for len(h.open) > 0 {
-		h.end()
+		h.endTransaction()
 	}
-	h.calm = true
+	h.faultsOff = true
 	h.start(0)
 	for range 20 {
-		h.w.advance(h.t, 10*time.Minute)
-		parked, err := h.w.box.Parked(h.t.Context(), h.w.pool, "", 100)
-		mustNil(h.t, err)
+		h.outbox.advance(h.t, 10*time.Minute)
+		parked, err := h.outbox.box.Parked(h.t.Context(), h.outbox.pool, "", 100)
+		mustSucceed(h.t, err)
 		for _, e := range parked {
-			mustNil(h.t, h.w.box.Requeue(h.t.Context(), h.w.pool, e.ID))
+			mustSucceed(h.t, h.outbox.box.Requeue(h.t.Context(), h.outbox.pool, e.ID))
 		}
 		drain(h.t, h.relays[0])
 	}
-	if b, err := h.w.box.Backlog(h.t.Context(), h.w.pool); err != nil || b != (Backlog{}) {
-		h.t.Errorf("left: %+v, %v", b, err)
+	if b, err := h.outbox.box.Backlog(h.t.Context(), h.outbox.pool); err != nil || b != (Backlog{}) {
+		h.t.Errorf("backlog = %+v, %v, want empty", b, err)
 	}
 	for key, want := range h.committed {
-		if got := h.first[key]; len(got) != len(want) || key != "" && fmt.Sprint(got) != fmt.Sprint(want) {
+		if got := h.firstPublished[key]; len(got) != len(want) || key != "" && fmt.Sprint(got) != fmt.Sprint(want) {
 			h.t.Errorf("key %q: published %v, committed %v", key, got, want)
 		}
 	}

@@ -12,15 +12,14 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// TestRelayReadsAtReadCommitted uses pools that default to SERIALIZABLE, as they do
-// on CockroachDB.
+// The pools default to SERIALIZABLE, as they do on CockroachDB.
 func TestRelayReadsAtReadCommitted(t *testing.T) {
 	t.Parallel()
 	w := openPgx(t)
 	var schema string
-	mustNil(t, w.pool.QueryRow(t.Context(), "SELECT current_schema()").Scan(&schema))
+	mustSucceed(t, w.pool.QueryRow(t.Context(), "SELECT current_schema()").Scan(&schema))
 	pool, err := pgxpool.New(context.Background(), testdb.Shared(t).URL()+"&default_transaction_isolation=serializable&search_path="+schema)
-	mustNil(t, err)
+	mustSucceed(t, err)
 	t.Cleanup(pool.Close)
 	db := stdlib.OpenDBFromPool(pool)
 	t.Cleanup(func() { _ = db.Close() })
@@ -29,26 +28,26 @@ func TestRelayReadsAtReadCommitted(t *testing.T) {
 	for name, over := range map[string]sqltx.Tx{"pgx": sqltx.Postgres(pool), "database/sql": sqltx.PostgresSQL(db)} {
 		w.write(t, Event{ID: name, Key: "k"})
 		if b, err := strict.Backlog(t.Context(), over); err != nil || b.Waiting != 1 {
-			t.Errorf("%s: %+v, %v", name, b, err)
+			t.Errorf("%s: backlog = %+v, %v, want 1 waiting", name, b, err)
 		}
-		var s sink
-		drain(t, w.relay(t, &s, func(c *RelayConfig) { c.Outbox, c.DB = strict, over }))
-		s.want(t, name)
+		var s fakeBroker
+		drain(t, w.newRelay(t, &s, func(c *RelayConfig) { c.Outbox, c.DB = strict, over }))
+		s.wantPublished(t, name)
 	}
 }
 
-func TestSweepQuotesKeys(t *testing.T) {
+func TestSweepHandlesKeysWithArraySyntaxCharacters(t *testing.T) {
 	t.Parallel()
-	backends(t, func(t *testing.T, w *world) {
+	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
 		names := []string{"NULL", `a"b`, `c\`, "{d,e}", " é '"}
 		for _, name := range names {
 			w.write(t, Event{ID: name, Key: name})
 		}
-		drain(t, w.relay(t, &sink{}))
+		drain(t, w.newRelay(t, &fakeBroker{}))
 		w.advance(t, time.Hour)
 		if n, err := w.box.Sweep(t.Context(), w.pool, time.Minute, 100); err != nil || n != int64(2*len(names)) {
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("swept %d, %v, want 5 events and 5 keys", n, err)
 		}
 	})
 }

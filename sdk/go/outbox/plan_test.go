@@ -12,16 +12,16 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// TestPlans: with 30,000 events and keys there (100,000 in a soak), no statement walks over all of
-// them, neither as planned for its arguments nor as planned for any.
-func TestPlans(t *testing.T) {
+// The tables have 30,000 events and keys (100,000 in a soak run). Both custom and
+// generic plans are checked.
+func TestNoPostgreSQLStatementScansAWholeTable(t *testing.T) {
 	t.Parallel()
 	url := testdb.Schema(t)
 	conn, err := pgx.Connect(t.Context(), url)
-	mustNil(t, err)
+	mustSucceed(t, err)
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })
 	ddl, err := DDL("postgres", "")
-	mustNil(t, err)
+	mustSucceed(t, err)
 	exec := func(statement string) {
 		t.Helper()
 		if _, err := conn.Exec(t.Context(), statement); err != nil {
@@ -36,7 +36,7 @@ func TestPlans(t *testing.T) {
 	exec(strings.ReplaceAll(fillOutbox, "100000)", many+")"))
 	exec("ANALYZE")
 	box, err := New(Config{})
-	mustNil(t, err)
+	mustSucceed(t, err)
 	for name, c := range map[string]struct{ text, args string }{
 		"lease":       {box.postgres.lease, "'token', 60000000, 8, 0"},
 		"lease_sweep": {box.postgres.leaseSweep, "60000000"},
@@ -67,18 +67,18 @@ func TestPlans(t *testing.T) {
 				q += "(" + c.args + ")"
 			}
 			rows, err := conn.Query(t.Context(), q, pgx.QueryExecModeSimpleProtocol)
-			mustNil(t, err)
+			mustSucceed(t, err)
 			lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-			mustNil(t, err)
+			mustSucceed(t, err)
 			plan := strings.Join(lines, "\n")
-			if whole.MatchString(plan) {
-				t.Errorf("%s, %s:\n%s", name, mode, plan)
+			if seqScan.MatchString(plan) {
+				t.Errorf("%s with %s uses a sequential scan:\n%s", name, mode, plan)
 			}
 		}
 	}
 }
 
-func TestSQLitePlans(t *testing.T) {
+func TestSQLiteStatementsUseTheirIndexes(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
 	q, scan := &w.box.sqlite, regexp.MustCompile(`SCAN [ohp]\b|MATERIALIZE walk`)
@@ -87,17 +87,17 @@ func TestSQLitePlans(t *testing.T) {
 		q.readyKeys: "box_heads (slot=? AND order_key>?)", q.batchKeys: "box_heads (slot=? AND order_key=?)", q.mark: "(id=?)", q.oldest: "(id=?)",
 	} {
 		var steps []string
-		mustNil(t, w.relay(t, &sink{}).queryRows(t.Context(), func(row sqltx.Rows) error {
+		mustSucceed(t, w.newRelay(t, &fakeBroker{}).queryRows(t.Context(), func(row sqltx.Rows) error {
 			steps = append(steps, "")
 			return row.Scan(new(int), new(int), new(int), &steps[len(steps)-1])
 		}, "EXPLAIN QUERY PLAN "+statement, 1, 1, 1, 1, 1))
 		if plan := strings.Join(steps, "\n"); scan.MatchString(plan) || !strings.Contains(plan, want) {
-			t.Errorf("%s\n%s", statement, plan)
+			t.Errorf("%s\nplan:\n%s\nwant no scan, and a search by %s", statement, plan, want)
 		}
 	}
 }
 
-var whole = regexp.MustCompile(`Seq Scan on warifu_outbox(_keys)? `)
+var seqScan = regexp.MustCompile(`Seq Scan on warifu_outbox(_keys)? `)
 
 const fillOutbox = `
 INSERT INTO warifu_outbox (id, order_key, seq, slot, topic, body, content_type, headers, made_at, state, attempts, due_at, changed_at, error)

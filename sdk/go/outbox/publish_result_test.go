@@ -11,7 +11,8 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-func TestVerdict(t *testing.T) {
+// Delays are in microseconds. Stored errors lose NUL and invalid UTF-8.
+func TestPublishErrorAndAttemptDecideRetryOrParking(t *testing.T) {
 	t.Parallel()
 	p := retryPolicy{attemptsMax: 3, delayMin: time.Second, delayMax: time.Minute}
 	broken := errors.New("no \x00 \xff")
@@ -22,7 +23,7 @@ func TestVerdict(t *testing.T) {
 		want    publishResult
 	}{
 		{"sent", 1, nil, publishResult{ID: "a", State: stateSent}},
-		{"sent at last", 9, nil, publishResult{ID: "a", State: stateSent}},
+		{"sent on a late attempt", 9, nil, publishResult{ID: "a", State: stateSent}},
 		{"refused", 1, broken, publishResult{ID: "a", Delay: 500_000, Error: "no  "}},
 		{"refused again", 2, broken, publishResult{ID: "a", Delay: 1_000_000, Error: "no  "}},
 		{"the last attempt", 3, broken, publishResult{ID: "a", State: stateParked, Error: "no  "}},
@@ -33,11 +34,11 @@ func TestVerdict(t *testing.T) {
 		}
 	}
 	if got := sanitizeError(strings.Repeat("ü", 1<<10)); len(got) > errorBytesMax {
-		t.Error(len(got))
+		t.Errorf("sanitized error has %d bytes, want at most %d", len(got), errorBytesMax)
 	}
 }
 
-func TestBackoff(t *testing.T) {
+func TestBackoffDoublesWithJitterUpToTheMaximum(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		attempt int
@@ -48,12 +49,13 @@ func TestBackoff(t *testing.T) {
 		{7, 0, 30 * time.Second}, {1000, 0, 30 * time.Second},
 	} {
 		if got := backoff.EqualJitter(time.Second, time.Minute, c.attempt-1, c.random); got != c.want {
-			t.Errorf("%d, %v: %v, want %v", c.attempt, c.random, got, c.want)
+			t.Errorf("attempt %d, random %v: delay = %v, want %v", c.attempt, c.random, got, c.want)
 		}
 	}
 }
 
-func TestWaves(t *testing.T) {
+// The messages' IDs are their indexes. Keyless messages all go in the first wave.
+func TestEachWaveHasAtMostOneMessagePerKey(t *testing.T) {
 	t.Parallel()
 	var batch []Message
 	for i, key := range strings.Split("a,b,,a,,a,c", ",") {
@@ -68,39 +70,40 @@ func TestWaves(t *testing.T) {
 		got = append(got, ids)
 	}
 	if strings.Join(got, " ") != "01246 3 5" {
-		t.Error(got)
+		t.Errorf("waves = %v, want [01246 3 5]", got)
 	}
 }
 
-func TestRhythm(t *testing.T) {
+func TestPacerPollsWhenIdleAndBacksOffAfterErrors(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
 	var r roundPacer
 	for i, step := range []struct {
-		did  roundOutcome
-		err  error
-		want time.Duration
+		outcome roundOutcome
+		err     error
+		want    time.Duration
 	}{
 		{roundProgressed, nil, 0}, {roundIdle, nil, time.Second}, {roundBlocked, broken, time.Second / 2}, {roundProgressed, broken, time.Second},
 		{roundIdle, broken, 2 * time.Second}, {roundIdle, nil, time.Second}, {roundIdle, broken, time.Second / 2},
 	} {
-		if got := r.next(step.did, step.err, time.Second, 0); got != step.want {
-			t.Errorf("step %d: %v, want %v", i, got, step.want)
+		if got := r.next(step.outcome, step.err, time.Second, 0); got != step.want {
+			t.Errorf("step %d: delay = %v, want %v", i, got, step.want)
 		}
 	}
+	// Blocked rounds run without delay until they have covered every slot.
 	for i := range 2 * slots / slotsPerRound {
 		want := time.Duration(0)
 		if i%(slots/slotsPerRound) == slots/slotsPerRound-1 {
 			want = time.Second
 		}
 		if got := r.next(roundBlocked, nil, time.Second, 0); got != want {
-			t.Errorf("futile round %d: %v, want %v", i, got, want)
+			t.Errorf("blocked round %d: delay = %v, want %v", i, got, want)
 		}
 	}
 }
 
-// However a publisher answers, each message has one result.
-func TestPublishResults(t *testing.T) {
+// No errors means that all were sent. A wrong number of errors fails every message.
+func TestEveryMessageGetsExactlyOnePublishResult(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
 	for _, c := range []struct{ got, want []error }{
@@ -110,7 +113,7 @@ func TestPublishResults(t *testing.T) {
 		p := PublisherFunc(func(context.Context, []Message) []error { return c.got })
 		got := publish(t.Context(), p, make([]Message, 2))
 		if len(got) != 2 || !errors.Is(got[0], c.want[0]) || !errors.Is(got[1], c.want[1]) {
-			t.Errorf("%v: %v, want %v", c.got, got, c.want)
+			t.Errorf("publisher returned %v: results = %v, want %v", c.got, got, c.want)
 		}
 	}
 }

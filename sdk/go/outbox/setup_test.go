@@ -24,28 +24,29 @@ func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
 
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 
-func mustNil(t testing.TB, err error) {
+func mustSucceed(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-// world is an outbox in a database whose clock only the test moves.
-type world struct {
+// testOutbox is an outbox in a database whose clock only the test moves. The clock
+// starts one second after the epoch.
+type testOutbox struct {
 	box   *Outbox
 	pool  sqltx.Tx
 	begin func(t testing.TB) (tx sqltx.Tx, commit, rollback func())
-	over  func(sqltx.SQL) sqltx.Tx // of the same dialect
+	wrap  func(sqltx.SQL) sqltx.Tx // wraps a connection in the database's dialect
 	db    *sql.DB
 }
 
 const clockTable = "(SELECT at FROM test_clock)"
 
-// backends run a test on each database and driver.
-func backends(t *testing.T, test func(t *testing.T, w *world)) {
+// forEachBackend runs a subtest on each database and driver.
+func forEachBackend(t *testing.T, test func(t *testing.T, w *testOutbox)) {
 	t.Helper()
-	for name, open := range map[string]func(testing.TB) *world{"pgx": openPgx, "postgres": openPostgres, "sqlite": openSQLite} {
+	for name, open := range map[string]func(testing.TB) *testOutbox{"pgx": openPgx, "postgres": openPostgres, "sqlite": openSQLite} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, open(t))
@@ -53,106 +54,106 @@ func backends(t *testing.T, test func(t *testing.T, w *world)) {
 	}
 }
 
-func openSQLite(t testing.TB) *world {
+func openSQLite(t testing.TB) *testOutbox {
 	t.Helper()
 	db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "box.db")+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)&_txlock=immediate")
-	mustNil(t, err)
-	w := &world{db: db, pool: sqltx.SQLite(db), over: sqltx.SQLite}
-	w.overSQL(t)
+	mustSucceed(t, err)
+	w := &testOutbox{db: db, pool: sqltx.SQLite(db), wrap: sqltx.SQLite}
+	w.initSQL(t)
 	return w
 }
 
-func openPostgres(t testing.TB) *world {
+func openPostgres(t testing.TB) *testOutbox {
 	t.Helper()
 	url := testdb.Schema(t)
 	db, err := sql.Open("pgx", url)
-	mustNil(t, err)
-	w := &world{db: db, pool: sqltx.PostgresSQL(db), over: sqltx.PostgresSQL}
-	w.overSQL(t)
+	mustSucceed(t, err)
+	w := &testOutbox{db: db, pool: sqltx.PostgresSQL(db), wrap: sqltx.PostgresSQL}
+	w.initSQL(t)
 	return w
 }
 
-// overSQL makes the world of a *sql.DB.
-func (w *world) overSQL(t testing.TB) {
+// initSQL finishes the setup for a *sql.DB.
+func (w *testOutbox) initSQL(t testing.TB) {
 	t.Helper()
-	t.Cleanup(func() { mustNil(t, w.db.Close()) })
+	t.Cleanup(func() { mustSucceed(t, w.db.Close()) })
 	w.begin = func(t testing.TB) (sqltx.Tx, func(), func()) {
 		t.Helper()
 		tx, err := w.db.BeginTx(context.Background(), nil)
-		mustNil(t, err)
-		return w.over(tx), func() { mustNil(t, tx.Commit()) }, func() { mustNil(t, tx.Rollback()) }
+		mustSucceed(t, err)
+		return w.wrap(tx), func() { mustSucceed(t, tx.Commit()) }, func() { mustSucceed(t, tx.Rollback()) }
 	}
 	w.create(t)
 }
 
-func openPgx(t testing.TB) *world {
+func openPgx(t testing.TB) *testOutbox {
 	t.Helper()
 	url := testdb.Schema(t)
 	pool, err := pgxpool.New(t.Context(), url)
-	mustNil(t, err)
+	mustSucceed(t, err)
 	t.Cleanup(pool.Close)
-	w := &world{pool: sqltx.Postgres(pool)}
+	w := &testOutbox{pool: sqltx.Postgres(pool)}
 	w.begin = func(t testing.TB) (sqltx.Tx, func(), func()) {
 		t.Helper()
 		tx, err := pool.Begin(context.Background())
-		mustNil(t, err)
-		return sqltx.Postgres(tx), func() { mustNil(t, tx.Commit(context.Background())) }, func() { mustNil(t, tx.Rollback(context.Background())) }
+		mustSucceed(t, err)
+		return sqltx.Postgres(tx), func() { mustSucceed(t, tx.Commit(context.Background())) }, func() { mustSucceed(t, tx.Rollback(context.Background())) }
 	}
 	w.create(t)
 	return w
 }
 
-func (w *world) create(t testing.TB) {
+func (w *testOutbox) create(t testing.TB) {
 	t.Helper()
 	ddl, err := DDL(w.pool.Dialect().String(), "box")
-	mustNil(t, err)
-	for _, s := range []string{ddl, ddl, "CREATE TABLE test_clock (at INT8)", "INSERT INTO test_clock VALUES (1000000)"} { // twice: it may be run again
+	mustSucceed(t, err)
+	for _, s := range []string{ddl, ddl, "CREATE TABLE test_clock (at INT8)", "INSERT INTO test_clock VALUES (1000000)"} { // the DDL must be idempotent
 		w.exec(t, s)
 	}
 	w.box = newWithClocks("box", clockTable, clockTable)
 }
 
-func (w *world) exec(t testing.TB, statement string, args ...any) {
+func (w *testOutbox) exec(t testing.TB, statement string, args ...any) {
 	t.Helper()
 	if _, err := w.pool.Exec(context.Background(), statement, args...); err != nil {
 		t.Fatalf("%s: %v", statement, err)
 	}
 }
 
-func (w *world) advance(t testing.TB, d time.Duration) {
+func (w *testOutbox) advance(t testing.TB, d time.Duration) {
 	t.Helper()
 	w.exec(t, fmt.Sprintf("UPDATE test_clock SET at = at + %d", d.Microseconds()))
 }
 
 // write commits events.
-func (w *world) write(t testing.TB, events ...Event) {
+func (w *testOutbox) write(t testing.TB, events ...Event) {
 	t.Helper()
 	tx, commit, _ := w.begin(t)
 	_, err := w.box.Write(t.Context(), tx, events...)
-	mustNil(t, err)
+	mustSucceed(t, err)
 	commit()
 }
 
-func (w *world) relay(t testing.TB, p Publisher, change ...func(*RelayConfig)) *Relay {
+func (w *testOutbox) newRelay(t testing.TB, p Publisher, change ...func(*RelayConfig)) *Relay {
 	t.Helper()
 	cfg := RelayConfig{Outbox: w.box, DB: w.pool, Publisher: p, Logger: slog.New(slog.DiscardHandler)}
 	for _, c := range change {
 		c(&cfg)
 	}
 	r, err := NewRelay(cfg)
-	mustNil(t, err)
+	mustSucceed(t, err)
 	r.checkIndex(t.Context())
 	return r
 }
 
-// drain runs rounds until nothing is noted any more.
+// drain runs rounds until the relay makes no more progress.
 func drain(t testing.TB, r *Relay) {
 	t.Helper()
 	r.blocked.reset()
 	for futile := 0; futile < slots/slotsPerRound; {
-		did, err := r.round(t.Context())
-		mustNil(t, err)
-		switch did {
+		outcome, err := r.round(t.Context())
+		mustSucceed(t, err)
+		switch outcome {
 		case roundIdle:
 			return
 		case roundBlocked:
@@ -163,8 +164,8 @@ func drain(t testing.TB, r *Relay) {
 	}
 }
 
-// sink is a broker that answers with what the test says.
-type sink struct {
+// fakeBroker records messages, and fails the IDs that the test has set an error for.
+type fakeBroker struct {
 	mu struct {
 		sync.Mutex
 		got  []Message
@@ -172,7 +173,7 @@ type sink struct {
 	}
 }
 
-func (s *sink) Publish(_ context.Context, messages []Message) []error {
+func (s *fakeBroker) Publish(_ context.Context, messages []Message) []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	errs := make([]error, len(messages))
@@ -184,7 +185,7 @@ func (s *sink) Publish(_ context.Context, messages []Message) []error {
 	return errs
 }
 
-func (s *sink) fail(id string, err error) {
+func (s *fakeBroker) fail(id string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.fail == nil {
@@ -193,7 +194,7 @@ func (s *sink) fail(id string, err error) {
 	s.mu.fail[id] = err
 }
 
-func (s *sink) ids() []string {
+func (s *fakeBroker) ids() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var ids []string
@@ -203,7 +204,7 @@ func (s *sink) ids() []string {
 	return ids
 }
 
-func (s *sink) want(t *testing.T, ids ...string) {
+func (s *fakeBroker) wantPublished(t *testing.T, ids ...string) {
 	t.Helper()
 	if got := s.ids(); !slices.Equal(got, ids) {
 		t.Errorf("published %q, want %q", got, ids)

@@ -11,212 +11,214 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// Each function here that takes a scenario checks one guarantee. The table in
+// complaints_test.go runs them as subtests.
+
 // lease is the server's default.
 const lease = 30 * time.Second
 
-func (s *scene) event(id string) warifu.Event { return warifu.Event{Consumer: s.consumer, ID: id} }
+func (s *scenario) event(id string) warifu.Event { return warifu.Event{Consumer: s.consumer, ID: id} }
 
-// claim demands an answer and the decision.
-func (s *scene) claim(id string, want warifu.Decision, opts ...warifu.ClaimOption) warifu.Claim {
+// mustClaim claims an event and requires the given decision.
+func (s *scenario) mustClaim(id string, want warifu.Decision, opts ...warifu.ClaimOption) warifu.Claim {
 	s.Helper()
-	got, err := s.c.Claim(s.Context(), s.event(id), opts...)
+	got, err := s.client.Claim(s.Context(), s.event(id), opts...)
 	if err != nil || got.Decision != want {
 		s.Fatalf("%s: %+v, %v; want %s", id, got, err, want)
 	}
 	return got
 }
 
-func (s *scene) complete(g warifu.Grant, body string) {
+func (s *scenario) complete(g warifu.Grant, body string) {
 	s.Helper()
-	if err := s.c.Complete(s.Context(), g, warifu.Completion{Body: []byte(body)}); err != nil {
+	if err := s.client.Complete(s.Context(), g, warifu.Completion{Body: []byte(body)}); err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s *scene) mustBe(err, want error) {
+func (s *scenario) wantError(err, want error) {
 	s.Helper()
 	if !errors.Is(err, want) {
-		s.Errorf("%v, want %v", err, want)
+		s.Errorf("error = %v, want %v", err, want)
 	}
 }
 
-func onlyTheOwnerReleases(s *scene) {
-	owner := s.claim("e", warifu.Granted)
-	s.claim("e", warifu.InProgress)
+func onlyTheOwnerReleases(s *scenario) {
+	owner := s.mustClaim("e", warifu.Granted)
+	s.mustClaim("e", warifu.InProgress)
 	forged := owner.Grant
 	forged.AttemptID = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"
-	s.mustBe(s.c.Release(s.Context(), forged), warifu.ErrStale)
+	s.wantError(s.client.Release(s.Context(), forged), warifu.ErrStale)
 	forged = owner.Grant
 	forged.Fence--
-	s.mustBe(s.c.Release(s.Context(), forged), warifu.ErrStale)
-	s.claim("e", warifu.InProgress)
+	s.wantError(s.client.Release(s.Context(), forged), warifu.ErrStale)
+	s.mustClaim("e", warifu.InProgress)
 	s.complete(owner.Grant, "the owner's")
 }
 
-func takeoverKeepsResults(s *scene) {
-	first := s.claim("e", warifu.Granted)
+func takeoverNeverOverwritesAResult(s *scenario) {
+	first := s.mustClaim("e", warifu.Granted)
 	s.srv.Clock.Advance(lease)
-	s.complete(first.Grant, "first") // late, and nobody has taken over
-	if got := s.claim("e", warifu.Duplicate); string(got.Stored.Body) != "first" {
-		s.Errorf("%q is stored", got.Stored.Body)
+	s.complete(first.Grant, "first") // late, but before any takeover
+	if got := s.mustClaim("e", warifu.Duplicate); string(got.Stored.Body) != "first" {
+		s.Errorf("stored body = %q, want first", got.Stored.Body)
 	}
-	first = s.claim("f", warifu.Granted)
+	first = s.mustClaim("f", warifu.Granted)
 	s.srv.Clock.Advance(lease)
-	second := s.claim("f", warifu.Granted)
+	second := s.mustClaim("f", warifu.Granted)
 	s.complete(second.Grant, "second")
-	s.mustBe(s.c.Complete(s.Context(), first.Grant, warifu.Completion{Body: []byte("first")}), warifu.ErrStale)
-	if got := s.claim("f", warifu.Duplicate); string(got.Stored.Body) != "second" {
-		s.Errorf("%q is stored", got.Stored.Body)
+	s.wantError(s.client.Complete(s.Context(), first.Grant, warifu.Completion{Body: []byte("first")}), warifu.ErrStale)
+	if got := s.mustClaim("f", warifu.Duplicate); string(got.Stored.Body) != "second" {
+		s.Errorf("stored body = %q, want second", got.Stored.Body)
 	}
 }
 
-func noLeaseIsTheDefault(s *scene) {
-	s.claim("e", warifu.Granted, warifu.WithLease(0))
+func zeroLeaseMeansTheDefault(s *scenario) {
+	s.mustClaim("e", warifu.Granted, warifu.WithLease(0))
 	s.srv.Clock.Advance(lease - time.Microsecond)
-	s.claim("e", warifu.InProgress)
+	s.mustClaim("e", warifu.InProgress)
 }
 
-func leaseEndsWhenItEnds(s *scene) {
-	s.claim("e", warifu.Granted, warifu.WithLease(time.Second))
-	s.srv.Clock.Advance(time.Second) // half open: nothing remains, and that is not "unset"
-	s.claim("e", warifu.Granted)
-	_, err := s.c.Claim(s.Context(), s.event("f"), warifu.WithLease(-time.Second))
-	s.mustBe(err, warifu.ErrInvalid)
+func leaseExpiresExactlyOnTime(s *scenario) {
+	s.mustClaim("e", warifu.Granted, warifu.WithLease(time.Second))
+	s.srv.Clock.Advance(time.Second) // zero time left means expired, not unset
+	s.mustClaim("e", warifu.Granted)
+	_, err := s.client.Claim(s.Context(), s.event("f"), warifu.WithLease(-time.Second))
+	s.wantError(err, warifu.ErrInvalid)
 }
 
-func leaseLossIsPolicy(s *scene) {
+func policyDecidesWhatFollowsLeaseExpiry(s *scenario) {
 	s.srv.Consumer(s.consumer, warifutest.Policy{Hold: true})
-	s.claim("withdrawal", warifu.Granted)
+	s.mustClaim("withdrawal", warifu.Granted)
 	s.srv.Clock.Advance(lease)
-	s.claim("withdrawal", warifu.InDoubt)
+	s.mustClaim("withdrawal", warifu.InDoubt)
 	s.srv.Consumer(s.consumer, warifutest.Policy{})
-	s.claim("e", warifu.Granted)
+	s.mustClaim("e", warifu.Granted)
 	s.srv.Clock.Advance(lease)
-	if got := s.claim("e", warifu.Granted); got.Grant.Takeover != warifu.LeaseLapsed {
-		s.Errorf("the takeover is said to be for %s", got.Grant.Takeover)
+	if got := s.mustClaim("e", warifu.Granted); got.Grant.Takeover != warifu.LeaseLapsed {
+		s.Errorf("takeover = %s, want LeaseLapsed", got.Grant.Takeover)
 	}
 }
 
-func deadWorkerHoldsForALease(s *scene) {
-	s.claim("e", warifu.Granted) // and dies
+func deadWorkerBlocksForOneLease(s *scenario) {
+	s.mustClaim("e", warifu.Granted) // the worker then dies
 	s.srv.Clock.Advance(lease)
-	got := s.claim("e", warifu.Granted)
+	got := s.mustClaim("e", warifu.Granted)
 	if kept := got.ExpiresAt.Sub(s.srv.Clock.Now()); kept < 24*time.Hour {
-		s.Errorf("remembered for %s", kept)
+		s.Errorf("the record expires in %s, want at least 24h", kept)
 	}
 }
 
-func missingKeyIsAnError(s *scene) {
-	for range 2 { // two of them share nothing
-		_, err := s.c.Do(s.Context(), s.event(""), newLedger().handler(0))
-		s.mustBe(err, warifu.ErrInvalid)
-		_, err = s.c.Do(s.Context(), warifu.Event{ID: "e"}, newLedger().handler(0))
-		s.mustBe(err, warifu.ErrInvalid)
+func missingKeyIsAnError(s *scenario) {
+	for range 2 { // the second must not be a duplicate of the first
+		_, err := s.client.Do(s.Context(), s.event(""), newRunLog().handler(0))
+		s.wantError(err, warifu.ErrInvalid)
+		_, err = s.client.Do(s.Context(), warifu.Event{ID: "e"}, newRunLog().handler(0))
+		s.wantError(err, warifu.ErrInvalid)
 	}
 }
 
-// oneFingerprint sends two spellings of an order, and another order, on every path
-// that an event can take to the server.
-func oneFingerprint(s *scene) {
+// Each kind of call sends the same order in a different JSON encoding, and then a
+// different order.
+func everyCallComparesTheSameDigest(s *scenario) {
 	scheme, err := digest.New(digest.Config{Schema: "order", Version: 1, Exclude: []string{"/sent_at"}})
-	s.mustBe(err, nil)
+	s.wantError(err, nil)
 	order := func(body string) warifu.Event {
 		d, err := scheme.JSON([]byte(body))
-		s.mustBe(err, nil)
+		s.wantError(err, nil)
 		e := s.event("e")
 		e.Digests = []warifu.Digest{d}
 		return e
 	}
-	first, err := s.c.Claim(s.Context(), order(`{"item":"snack","pieces":7,"sent_at":1}`))
-	s.mustBe(err, nil)
+	first, err := s.client.Claim(s.Context(), order(`{"item":"snack","pieces":7,"sent_at":1}`))
+	s.wantError(err, nil)
 	s.complete(first.Grant, "first")
-	asked := func(opts ...warifu.ClaimOption) func(warifu.Event) error {
+	claimWith := func(opts ...warifu.ClaimOption) func(warifu.Event) error {
 		return func(e warifu.Event) error {
-			got, err := s.c.Claim(s.Context(), e, opts...)
+			got, err := s.client.Claim(s.Context(), e, opts...)
 			return errors.Join(err, got.Err())
 		}
 	}
-	for path, ask := range map[string]func(warifu.Event) error{
-		"in a batch": asked(), "alone": asked(warifu.WithWait(time.Millisecond)),
+	for path, send := range map[string]func(warifu.Event) error{
+		"in a batch": claimWith(), "alone": claimWith(warifu.WithWait(time.Millisecond)),
 		"record": func(e warifu.Event) error {
-			got, err := s.c.Record(s.Context(), e, warifu.Completion{})
+			got, err := s.client.Record(s.Context(), e, warifu.Completion{})
 			return errors.Join(err, got.Err())
 		},
 		"do": func(e warifu.Event) error {
-			_, err := s.c.Do(s.Context(), e, nil) // it must not run
+			_, err := s.client.Do(s.Context(), e, nil) // it must not run
 			return err
 		},
 	} {
-		if err := ask(order(`{"sent_at":2, "pieces":7.0, "item":"sn\u0061ck"}`)); err != nil {
-			s.Errorf("%s, the same order: %v", path, err)
+		if err := send(order(`{"sent_at":2, "pieces":7.0, "item":"sn\u0061ck"}`)); err != nil {
+			s.Errorf("%s, the same order: %v, want nil", path, err)
 		}
-		if err := ask(order(`{"item":"snack","pieces":8,"sent_at":1}`)); !errors.Is(err, warifu.ErrMismatch) {
-			s.Errorf("%s, another order: %v", path, err)
+		if err := send(order(`{"item":"snack","pieces":8,"sent_at":1}`)); !errors.Is(err, warifu.ErrMismatch) {
+			s.Errorf("%s, a different order: %v, want ErrMismatch", path, err)
 		}
 	}
 }
 
-// everyEventCanBeLookedAt: what is kept says who had the event, when and how often.
-func everyEventCanBeLookedAt(s *scene) {
-	began := s.srv.Clock.Now()
-	s.claim("e", warifu.Granted)
+func lookupReportsAttemptsAndTimes(s *scenario) {
+	start := s.srv.Clock.Now()
+	s.mustClaim("e", warifu.Granted)
 	s.srv.Clock.Advance(lease)
-	second := s.claim("e", warifu.Granted)
+	second := s.mustClaim("e", warifu.Granted)
 	s.complete(second.Grant, "done")
-	got, err := s.c.Lookup(s.Context(), s.consumer, "e")
+	got, err := s.client.Lookup(s.Context(), s.consumer, "e")
 	if err != nil || got.State != warifu.StateCompleted || got.AttemptID != second.Grant.AttemptID || got.Fence != second.Grant.Fence ||
-		got.Attempt != 2 || got.Takeover != warifu.LeaseLapsed || !got.ClaimedAt.Equal(began) || got.GrantedAt.Sub(began) != lease ||
+		got.Attempt != 2 || got.Takeover != warifu.LeaseLapsed || !got.ClaimedAt.Equal(start) || got.GrantedAt.Sub(start) != lease ||
 		!got.Stored.CompletedAt.Equal(s.srv.Clock.Now()) || string(got.Stored.Body) != "done" {
-		s.Errorf("%+v, %v", got, err)
+		s.Errorf("Lookup = %+v, %v, want the second attempt's completion, takeover and times", got, err)
 	}
 }
 
-func lookedUpAndForgotten(s *scene) {
-	old := s.claim("e", warifu.Granted)
+func forgetAffectsOnlyOneEvent(s *scenario) {
+	old := s.mustClaim("e", warifu.Granted)
 	s.complete(old.Grant, "wrong")
-	s.complete(s.claim("other", warifu.Granted).Grant, "right")
-	if got, err := s.c.Lookup(s.Context(), s.consumer, "e"); err != nil || string(got.Stored.Body) != "wrong" {
-		s.Errorf("%+v, %v", got, err)
+	s.complete(s.mustClaim("other", warifu.Granted).Grant, "right")
+	if got, err := s.client.Lookup(s.Context(), s.consumer, "e"); err != nil || string(got.Stored.Body) != "wrong" {
+		s.Errorf("Lookup = %+v, %v, want the stored body", got, err)
 	}
 	s.srv.Forget(s.consumer, "e")
-	if again := s.claim("e", warifu.Granted); again.Grant.Fence <= old.Grant.Fence {
-		s.Errorf("fence %d after %d", again.Grant.Fence, old.Grant.Fence)
+	if again := s.mustClaim("e", warifu.Granted); again.Grant.Fence <= old.Grant.Fence {
+		s.Errorf("fence after Forget = %d, want more than %d", again.Grant.Fence, old.Grant.Fence)
 	}
-	s.claim("other", warifu.Duplicate)
+	s.mustClaim("other", warifu.Duplicate)
 }
 
-func doneOutlivesACrash(s *scene) {
-	s.complete(s.claim("e", warifu.Granted).Grant, "x")
+func completionSurvivesACrash(s *scenario) {
+	s.complete(s.mustClaim("e", warifu.Granted).Grant, "x")
 	s.srv.Crash()
-	s.claim("e", warifu.Duplicate)
+	s.mustClaim("e", warifu.Duplicate)
 	s.srv.Restart()
-	s.claim("e", warifu.Duplicate)
+	s.mustClaim("e", warifu.Duplicate)
 }
 
-func givenUpBlocksNothing(s *scene) {
-	got := s.claim("e", warifu.Granted)
-	if err := s.c.Release(s.Context(), got.Grant); err != nil {
+func releasedEventIsGrantedAgain(s *scenario) {
+	got := s.mustClaim("e", warifu.Granted)
+	if err := s.client.Release(s.Context(), got.Grant); err != nil {
 		s.Fatal(err)
 	}
-	s.claim("e", warifu.Granted)
+	s.mustClaim("e", warifu.Granted)
 }
 
-func retentionSlides(s *scene) {
-	const kept = 48 * time.Hour
+func duplicatesExtendSlidingRetention(s *scenario) {
+	const retention = 48 * time.Hour
 	for id, sliding := range map[string]bool{"slides": true, "stays": false} {
-		s.srv.Consumer(s.consumer, warifutest.Policy{Window: kept / 2, Retention: kept, Sliding: sliding})
-		s.complete(s.claim(id, warifu.Granted).Grant, "x")
+		s.srv.Consumer(s.consumer, warifutest.Policy{Window: retention / 2, Retention: retention, Sliding: sliding})
+		s.complete(s.mustClaim(id, warifu.Granted).Grant, "x")
 		for range 2 {
-			s.srv.Clock.Advance(kept * 3 / 8)
-			s.claim(id, warifu.Duplicate)
+			s.srv.Clock.Advance(retention * 3 / 8)
+			s.mustClaim(id, warifu.Duplicate)
 		}
-		s.srv.Clock.Advance(kept * 3 / 8)
-		s.claim(id, map[bool]warifu.Decision{true: warifu.Duplicate, false: warifu.Granted}[sliding])
+		s.srv.Clock.Advance(retention * 3 / 8)
+		s.mustClaim(id, map[bool]warifu.Decision{true: warifu.Duplicate, false: warifu.Granted}[sliding])
 	}
 }
 
-func duplicatesHoldUpNothing(s *scene) {
-	s.complete(s.claim("dup", warifu.Granted).Grant, "x")
+func duplicatesDoNotBlockNewEvents(s *scenario) {
+	s.complete(s.mustClaim("dup", warifu.Granted).Grant, "x")
 	var together sync.WaitGroup
 	for n := range 100 {
 		id, want := "dup", warifu.Duplicate
@@ -224,55 +226,55 @@ func duplicatesHoldUpNothing(s *scene) {
 			id, want = fmt.Sprint("fresh-", n), warifu.Granted
 		}
 		together.Go(func() {
-			if got, err := s.c.Claim(s.Context(), s.event(id)); err != nil || got.Decision != want {
-				s.Errorf("%s: %+v, %v", id, got, err)
+			if got, err := s.client.Claim(s.Context(), s.event(id)); err != nil || got.Decision != want {
+				s.Errorf("%s: %+v, %v, want %s", id, got, err, want)
 			}
 		})
 	}
 	together.Wait()
 }
 
-func notDoneIsNoDuplicate(s *scene) {
+func failedRecordLeavesNoDuplicate(s *scenario) {
 	link := s.srv.NewLink()
 	c := link.Client(warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
 	link.Unavailable(1, warifutest.CallClaim)
 	_, err := c.Record(s.Context(), s.event("e"), warifu.Completion{})
-	s.mustBe(err, warifu.ErrUnavailable)
+	s.wantError(err, warifu.ErrUnavailable)
 	outage := s.srv.StoreOutage()
 	_, err = c.Record(s.Context(), s.event("e"), warifu.Completion{})
-	s.mustBe(err, warifu.ErrUnavailable)
+	s.wantError(err, warifu.ErrUnavailable)
 	outage.End()
-	s.claim("e", warifu.Granted)
+	s.mustClaim("e", warifu.Granted)
 }
 
-func lateReleaseChangesNothing(s *scene) {
-	late := s.claim("e", warifu.Granted)
+func lateReleaseChangesNothing(s *scenario) {
+	late := s.mustClaim("e", warifu.Granted)
 	s.srv.Clock.Advance(lease)
-	newer := s.claim("e", warifu.Granted)
-	s.mustBe(s.c.Release(s.Context(), late.Grant), warifu.ErrStale)
-	s.claim("e", warifu.InProgress)
+	newer := s.mustClaim("e", warifu.Granted)
+	s.wantError(s.client.Release(s.Context(), late.Grant), warifu.ErrStale)
+	s.mustClaim("e", warifu.InProgress)
 	s.complete(newer.Grant, "newer")
-	s.mustBe(s.c.Release(s.Context(), late.Grant), warifu.ErrStale)
-	s.claim("e", warifu.Duplicate)
+	s.wantError(s.client.Release(s.Context(), late.Grant), warifu.ErrStale)
+	s.mustClaim("e", warifu.Duplicate)
 }
 
-func expiredIsGone(s *scene) {
+func expiredRecordIsIgnored(s *scenario) {
 	s.srv.Consumer(s.consumer, warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour})
-	got := s.claim("e", warifu.Granted)
+	got := s.mustClaim("e", warifu.Granted)
 	s.complete(got.Grant, "x")
 	s.srv.Clock.Set(got.ExpiresAt.Add(-time.Microsecond))
-	s.claim("e", warifu.Duplicate)
+	s.mustClaim("e", warifu.Duplicate)
 	s.srv.Clock.Set(got.ExpiresAt)
-	if again := s.claim("e", warifu.Granted); again.Grant.Attempt != 1 || again.Grant.Fence <= got.Grant.Fence {
-		s.Errorf("%+v after fence %d", again.Grant, got.Grant.Fence)
+	if again := s.mustClaim("e", warifu.Granted); again.Grant.Attempt != 1 || again.Grant.Fence <= got.Grant.Fence {
+		s.Errorf("grant = %+v, want attempt 1 with a fence above %d", again.Grant, got.Grant.Fence)
 	}
 }
 
-func answersSayUntilWhen(s *scene) {
-	got := s.claim("e", warifu.Granted)
+func responsesReportTheExpiry(s *scenario) {
+	got := s.mustClaim("e", warifu.Granted)
 	want := s.srv.Clock.Now().Add(48 * time.Hour)
 	s.complete(got.Grant, "x")
-	if again := s.claim("e", warifu.Duplicate); !got.ExpiresAt.Equal(want) || !again.ExpiresAt.Equal(want) {
-		s.Errorf("until %s, then %s; want %s", got.ExpiresAt, again.ExpiresAt, want)
+	if again := s.mustClaim("e", warifu.Duplicate); !got.ExpiresAt.Equal(want) || !again.ExpiresAt.Equal(want) {
+		s.Errorf("ExpiresAt = %s for the grant and %s for the duplicate, want %s", got.ExpiresAt, again.ExpiresAt, want)
 	}
 }

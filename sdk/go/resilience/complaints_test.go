@@ -14,111 +14,110 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// complaint is one that users of another system make, and what is right here.
-// Numbers are those of the list that the product was designed against.
+// complaint is a known problem of other deduplication systems, with the guarantee
+// that prevents it here. The numbers come from the list that Warifu was designed against.
 type complaint struct {
-	number int
-	right  string
-	// shown plays the case; nil where other tests do.
-	shown func(c *scene)
-	// elsewhere are tests that show it, too: "sdk/go.TestX".
-	elsewhere []string
+	number    int
+	guarantee string
+	// check tests the guarantee. It is nil if only other tests do.
+	check func(c *scenario)
+	// otherTests also cover the guarantee, in the form "sdk/go.TestX". They must exist.
+	otherTests []string
 }
 
-// complaints are all of the list: 17, 36 and 39 are the server's alone, and here for
-// where they are tested.
+// complaints is the whole list. Numbers 17, 36 and 39 concern only the server.
 var complaints = []complaint{
-	{1, "who was refused cannot release the owner's lock", onlyTheOwnerReleases, []string{"storage/claim.TestNoHistoryBreaksAnInvariant"}},
-	{2, "a takeover never overwrites a completed result", takeoverKeepsResults, []string{"storage/claim.TestNoHistoryBreaksAnInvariant"}},
-	{3, "a missing lease is no stealable one", noLeaseIsTheDefault, nil},
-	{4, "durations are explicit: none is read as unset, and nothing is stuck", leaseEndsWhenItEnds, []string{"sdk/go/warifutest.TestLeasesFollowTheServersClock"}},
-	{5, "what a lost lease means is the consumer's policy", leaseLossIsPolicy, []string{"sdk/go/warifutest.TestLeasesFollowTheServersClock"}},
-	{6, "a worker that died holds its event for a lease, not for the retention", deadWorkerHoldsForALease, nil},
-	{7, "a missing key is an error, never a shared one", missingKeyIsAnError, []string{"sdk/go/idemhttp.TestRequestsThatAreRefused"}},
-	{8, "the order of JSON members changes no digest", oneFingerprint, []string{"sdk/go/digest.TestVectors"}},
-	{9, "one fingerprint on the whole path", oneFingerprint, []string{"sdk/go/digest.TestVectors", "sdk/go/idemhttp.TestCanonicalContent"}},
-	{10, "an event is looked up by its own ID, and forgotten alone", lookedUpAndForgotten, []string{"sdk/go/warifutest.TestResolve"}},
-	{11, "what is done outlives a crash", doneOutlivesACrash, []string{"sdk/go/warifutest.TestRestartAndCrash", "cmd/warifu/reliability.TestAcknowledgedWritesSurviveServerKill"}},
-	{12, "what was begun and given up blocks no later try", givenUpBlocksNothing, nil},
-	{13, "retention can slide with the duplicates", retentionSlides, []string{"server.TestSliding"}},
-	{14, "duplicates hold up nothing that travels with them", duplicatesHoldUpNothing, nil},
-	{15, "nothing is a duplicate that was not durably done", notDoneIsNoDuplicate, []string{"sdk/go/inbox.TestCutTable"}},
-	{16, "a failed handler's message runs again", failedRunsAgain, []string{"sdk/go.TestHandlersErrors", "sdk/go/inbox.TestCommitAfterAnError"}},
-	{17, "persistence is proved", nil, []string{"storage/pebble.TestCrashClones", "storage/pebble.TestFailedSyncIsFatal", "cmd/warifu/reliability.TestAcknowledgedWritesSurviveServerKill"}},
-	{18, "a store that forgets is found out, and each event can be looked at", everyEventCanBeLookedAt, []string{"storage/pebble.TestFilterAudit", "storage/pebble.TestCorruptFilesNeverLoseClaimsSilently"}},
-	{19, "retryable and terminal failures are apart", retryableAndTerminal, []string{"sdk/go.TestHandlersErrors"}},
-	{20, "another content is a typed conflict", conflictIsTyped, []string{"sdk/go/idemhttp.TestAnotherContent"}},
-	{21, "parts of a key do not run into each other", nil, []string{"sdk/go/digest.TestKeyVectors", "sdk/go/idemhttp.TestCompositeKeysKeepTheirParts"}},
+	{1, "only the owner can release a grant", onlyTheOwnerReleases, []string{"storage/claim.TestNoHistoryBreaksAnInvariant"}},
+	{2, "a takeover never overwrites a completed result", takeoverNeverOverwritesAResult, []string{"storage/claim.TestNoHistoryBreaksAnInvariant"}},
+	{3, "an omitted lease is the default lease", zeroLeaseMeansTheDefault, nil},
+	{4, "a lease expires exactly on time, and a negative one is invalid", leaseExpiresExactlyOnTime, []string{"sdk/go/warifutest.TestLeasesFollowTheServersClock"}},
+	{5, "the consumer's policy decides what follows a lease expiry", policyDecidesWhatFollowsLeaseExpiry, []string{"sdk/go/warifutest.TestLeasesFollowTheServersClock"}},
+	{6, "a dead worker blocks its event for a lease, not for the retention", deadWorkerBlocksForOneLease, nil},
+	{7, "an empty event ID or consumer is an error", missingKeyIsAnError, []string{"sdk/go/idemhttp.TestRequestsThatAreRefused"}},
+	{8, "the order of JSON members changes no digest", everyCallComparesTheSameDigest, []string{"sdk/go/digest.TestVectors"}},
+	{9, "every kind of call compares the same digest", everyCallComparesTheSameDigest, []string{"sdk/go/digest.TestVectors", "sdk/go/idemhttp.TestCanonicalContent"}},
+	{10, "one event can be looked up and forgotten by its ID", forgetAffectsOnlyOneEvent, []string{"sdk/go/warifutest.TestResolve"}},
+	{11, "a completion survives a server crash", completionSurvivesACrash, []string{"sdk/go/warifutest.TestRestartAndCrash", "cmd/warifu/reliability.TestAcknowledgedWritesSurviveServerKill"}},
+	{12, "a released event can be claimed again", releasedEventIsGrantedAgain, nil},
+	{13, "duplicates can extend a sliding retention", duplicatesExtendSlidingRetention, []string{"server.TestSliding"}},
+	{14, "duplicates do not block new events in the same batch", duplicatesDoNotBlockNewEvents, nil},
+	{15, "an event that was not stored is not a duplicate", failedRecordLeavesNoDuplicate, []string{"sdk/go/inbox.TestCutTable"}},
+	{16, "a failed handler's message runs again", failedHandlerRunsAgain, []string{"sdk/go.TestHandlersErrors", "sdk/go/inbox.TestCommitAfterAnError"}},
+	{17, "acknowledged writes are durable", nil, []string{"storage/pebble.TestCrashClones", "storage/pebble.TestFailedSyncIsFatal", "cmd/warifu/reliability.TestAcknowledgedWritesSurviveServerKill"}},
+	{18, "data loss is detected, and each event can be inspected", lookupReportsAttemptsAndTimes, []string{"storage/pebble.TestFilterAudit", "storage/pebble.TestCorruptFilesNeverLoseClaimsSilently"}},
+	{19, "retryable and terminal failures are handled differently", handlerErrorKindDecidesTheNextClaim, []string{"sdk/go.TestHandlersErrors"}},
+	{20, "different content is a typed conflict", conflictIsTyped, []string{"sdk/go/idemhttp.TestAnotherContent"}},
+	{21, "the parts of a composite key are unambiguous", nil, []string{"sdk/go/digest.TestKeyVectors", "sdk/go/idemhttp.TestCompositeKeysKeepTheirParts"}},
 	{22, "keys are scoped, and waits are bounded", waitsAreBounded, []string{"sdk/go/idemhttp.TestKeysAreScoped"}},
-	{23, "what an outage means is said beforehand", nil, []string{"sdk/go/resilience.TestOutage", "sdk/go/idemhttp.TestFailsOpenOrClosed"}},
-	{24, "a crash blocks an event for a lease only", deadWorkerHoldsForALease, []string{"sdk/go/idemhttp.TestPanicLeavesTheKeyToThePolicy"}},
+	{23, "the policy determines the behavior in an outage", nil, []string{"sdk/go/resilience.TestOutage", "sdk/go/idemhttp.TestFailsOpenOrClosed"}},
+	{24, "a crash blocks an event for a lease only", deadWorkerBlocksForOneLease, []string{"sdk/go/idemhttp.TestPanicLeavesTheKeyToThePolicy"}},
 	{25, "a crash between effect and record is in doubt, or impossible", crashAfterEffectIsInDoubt, []string{"sdk/go/inbox.TestCutTable"}},
 	{26, "transient failures are not replayed", nil, []string{"sdk/go/idemhttp.TestStatusPolicy"}},
-	{27, "a caller that leaves loses no completion", callerLeaves, []string{"sdk/go.TestCallersDisconnectCannotLoseACompletion", "sdk/go/idemhttp.TestClientThatLeaves"}},
-	{28, "a result that is too large is done, and does not run again; no cookie is replayed", tooLargeIsDone, []string{"sdk/go.TestResultsOverTheLimit", "sdk/go/idemhttp.TestResponsesAtTheLimit", "sdk/go/idemhttp.TestHeadersThatAreNotReplayed"}},
-	{29, "nothing crosses tenants, nor accounts", nil, []string{"server.TestAnotherTenantsEventsLookAbsent", "sdk/go/idemhttp.TestKeysAreScoped"}},
+	{27, "a canceled caller loses no completion", canceledCallerStillCompletes, []string{"sdk/go.TestCallersDisconnectCannotLoseACompletion", "sdk/go/idemhttp.TestClientThatLeaves"}},
+	{28, "an oversized result still completes the event, and cookies are not replayed", oversizedResultStillCompletes, []string{"sdk/go.TestResultsOverTheLimit", "sdk/go/idemhttp.TestResponsesAtTheLimit", "sdk/go/idemhttp.TestHeadersThatAreNotReplayed"}},
+	{29, "no data crosses tenants or accounts", nil, []string{"server.TestAnotherTenantsEventsLookAbsent", "sdk/go/idemhttp.TestKeysAreScoped"}},
 	{30, "another credential of the same tenant is the same caller", nil, []string{"sdk/go/idemhttp.TestKeysAreScoped"}},
-	{31, "of callers at once one runs, and the others choose to wait or to fail", waitOrFail, []string{"sdk/go/resilience.TestCrowd"}},
-	{32, "a batch is answered as its items are alone", batchIsAsSingle, []string{"sdk/go.TestItemsAreAnsweredOneByOne"}},
-	{33, "a late release takes nothing from the newer holder", lateReleaseChangesNothing, nil},
-	{34, "a test's server is the product's", testServerIsTheProduct, []string{"sdk/go/warifutest.TestDoAgainstTheRealServer"}},
-	{35, "an event can be claimed again before its time", lookedUpAndForgotten, []string{"sdk/go/warifutest.TestResolve"}},
+	{31, "one concurrent caller runs, and the others wait or fail", concurrentCallersWaitOrFail, []string{"sdk/go/resilience.TestCrowd"}},
+	{32, "batched and single claims get the same decisions", batchedAndSingleClaimsAgree, []string{"sdk/go.TestItemsAreAnsweredOneByOne"}},
+	{33, "a late release does not affect the new owner", lateReleaseChangesNothing, nil},
+	{34, "the test server behaves like the real one", testServerDeduplicatesAndAuthenticates, []string{"sdk/go/warifutest.TestDoAgainstTheRealServer"}},
+	{35, "a forgotten event can be claimed again before it expires", forgetAffectsOnlyOneEvent, []string{"sdk/go/warifutest.TestResolve"}},
 	{36, "retention is no shorter than the redelivery window", nil, []string{"server/redelivery.TestFinding"}},
-	{37, "brokers redeliver whatever they promise", brokersRedeliver, []string{"sdk/go/inbox.TestRedeliveriesAtOnce"}},
-	{38, "a message that is redriven is not swallowed", redriveRuns, []string{"sdk/go/outbox.TestParked"}},
+	{37, "deliveries to several workers run once", deliveriesToSeveralWorkersRunOnce, []string{"sdk/go/inbox.TestRedeliveriesAtOnce"}},
+	{38, "a redriven message runs", redrivenMessageRuns, []string{"sdk/go/outbox.TestParked"}},
 	{39, "one sweeper at a time", nil, []string{"retention/sweep.TestTwoSweepers"}},
-	{40, "races and serialization failures are the store's to repeat", nil, []string{"storage/sqlstore.TestTransactRunsAgain", "sdk/go/inbox.TestIsRetryable"}},
-	{41, "an expired record is not answered from, swept or not", expiredIsGone, []string{"retention/sweep.TestYields"}},
-	{42, "an answer says until when it holds", answersSayUntilWhen, nil},
+	{40, "the store retries races and serialization failures", nil, []string{"storage/sqlstore.TestTransactRunsAgain", "sdk/go/inbox.TestIsRetryable"}},
+	{41, "an expired record is ignored even before the sweep", expiredRecordIsIgnored, []string{"retention/sweep.TestYields"}},
+	{42, "a response reports when the record expires", responsesReportTheExpiry, nil},
 }
 
-// Complaints of the list: each has its row.
-const complaintsAll = 42
+// complaintCount is the length of the list. Each number must have a row.
+const complaintCount = 42
 
-// scene is one complaint's test, with a consumer of its own.
-type scene struct {
+// scenario runs one complaint's check, with a separate consumer.
+type scenario struct {
 	*testing.T
 
 	srv      *warifutest.Server
-	c        *warifu.Client
+	client   *warifu.Client
 	consumer string
 }
 
-func TestComplaints(t *testing.T) {
+func TestKnownProblemsOfOtherSystemsAreCovered(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	c := srv.Client()
 	seen := map[int]bool{}
 	for _, it := range complaints {
 		seen[it.number] = true
-		t.Run(fmt.Sprintf("%02d %s", it.number, it.right), func(t *testing.T) { // not parallel: the cases share a clock
-			if it.shown == nil && len(it.elsewhere) == 0 {
-				t.Error("is shown nowhere")
+		t.Run(fmt.Sprintf("%02d %s", it.number, it.guarantee), func(t *testing.T) { // not parallel: the cases share a clock
+			if it.check == nil && len(it.otherTests) == 0 {
+				t.Error("the complaint has neither a check nor another test")
 			}
-			for _, name := range it.elsewhere {
-				mustExist(t, name)
+			for _, name := range it.otherTests {
+				mustHaveTest(t, name)
 			}
-			if it.shown != nil {
-				it.shown(&scene{t, srv, c, fmt.Sprintf("complaint-%d", it.number)})
+			if it.check != nil {
+				it.check(&scenario{t, srv, c, fmt.Sprintf("complaint-%d", it.number)})
 			}
 		})
 	}
-	for n := range complaintsAll {
+	for n := range complaintCount {
 		if !seen[n+1] {
 			t.Errorf("complaint %d has no row", n+1)
 		}
 	}
 }
 
-// root leads from this package to the module's root.
+// root is the path from this package to the module's root.
 const root = "../../.."
 
-// mustExist demands that a test exists: "sdk/go.TestX".
-func mustExist(t *testing.T, name string) {
+// mustHaveTest checks that a test such as "sdk/go.TestX" exists.
+func mustHaveTest(t *testing.T, name string) {
 	t.Helper()
 	dir, test, ok := strings.Cut(name, ".Test")
 	if !ok {
-		t.Fatalf("%s names no test", name)
+		t.Fatalf("%s is not of the form dir.TestName", name)
 	}
 	files, err := os.ReadDir(filepath.Join(root, filepath.FromSlash(dir)))
 	if err != nil {
@@ -129,7 +128,7 @@ func mustExist(t *testing.T, name string) {
 			return
 		}
 	}
-	t.Errorf("there is no %s", name)
+	t.Errorf("the test %s does not exist; if it was renamed, update the complaints table", name)
 }
 
 func declares(t *testing.T, path, test string) bool {

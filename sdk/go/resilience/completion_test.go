@@ -13,14 +13,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// strand runs n events whose handlers finish during an outage of twice their lease.
-func strand(t stage, c *warifu.Client, l *ledger, n int, calls ...warifutest.Call) *warifutest.Fault {
+// finishDuringOutage runs n events whose handlers finish during an outage of twice
+// their lease. Their completions stay pending in the client.
+func finishDuringOutage(t simulation, c *warifu.Client, l *runLog, n int, calls ...warifutest.Call) *warifutest.Fault {
 	var wg sync.WaitGroup
 	for i := range n {
 		wg.Go(func() {
 			r, err := c.Do(t.Context(), event(strconv.Itoa(i)), l.handler(2*time.Second))
 			if !r.Applied || r.Accepted || !errors.Is(err, warifu.ErrUnavailable) {
-				t.Errorf("%+v, %v", r, err)
+				t.Errorf("result = %+v, %v, want applied but not accepted, with ErrUnavailable", r, err)
 			}
 			clear(r.Body) // the caller may reuse its buffer
 		})
@@ -32,18 +33,19 @@ func strand(t stage, c *warifu.Client, l *ledger, n int, calls ...warifutest.Cal
 	return down
 }
 
-func TestOutageLongerThanTheLease(t *testing.T) {
+func TestPendingCompletionSurvivesAnOutageLongerThanTheLease(t *testing.T) {
 	t.Parallel()
 	for name, policy := range map[string]warifutest.Policy{"regrant": {}, "hold": {Hold: true}, "open": {FailOpen: true}} {
-		for _, by := range []string{"redelivery", "background", "close"} {
-			t.Run(name+"/"+by, func(t *testing.T) {
-				bubble(t, func(t stage) {
+		// The trigger is what makes the client send its pending completions.
+		for _, trigger := range []string{"redelivery", "background", "close"} {
+			t.Run(name+"/"+trigger, func(t *testing.T) {
+				simulate(t, func(t simulation) {
 					t.srv.Consumer(consumer, policy)
-					c, l := t.srv.Client(), newLedger()
-					down := strand(t, c, l, 8)
+					c, l := t.srv.Client(), newRunLog()
+					down := finishDuringOutage(t, c, l, 8)
 					t.srv.Crash()
 					down.End()
-					switch by {
+					switch trigger {
 					case "background":
 						time.Sleep(5 * time.Second)
 						c = t.srv.Client()
@@ -56,8 +58,8 @@ func TestOutageLongerThanTheLease(t *testing.T) {
 					for i := range 8 {
 						id := strconv.Itoa(i)
 						r, err := c.Do(t.Context(), event(id), l.handler(0))
-						if err != nil || !r.Replayed || string(r.Body) != "of "+id || l.ran(id) != 1 {
-							t.Fatalf("%s ran %d times: %+v, %v", id, l.ran(id), r, err)
+						if err != nil || !r.Replayed || string(r.Body) != "of "+id || l.runCount(id) != 1 {
+							t.Fatalf("%s ran %d times with result %+v, %v; want 1 run and its body replayed", id, l.runCount(id), r, err)
 						}
 					}
 				})
@@ -69,8 +71,8 @@ func TestOutageLongerThanTheLease(t *testing.T) {
 // The redelivery is already waiting at the server when the handler finishes, and is
 // granted the event when the lease expires.
 func TestTakeoverByTheSameClientRecordsThePendingCompletion(t *testing.T) {
-	bubble(t, func(t stage) {
-		c, l := t.srv.Client(), newLedger()
+	simulate(t, func(t simulation) {
+		c, l := t.srv.Client(), newRunLog()
 		down := t.srv.Unavailable(0, warifutest.CallComplete)
 		var wg sync.WaitGroup
 		wg.Go(func() {
@@ -80,27 +82,28 @@ func TestTakeoverByTheSameClientRecordsThePendingCompletion(t *testing.T) {
 		_, _ = c.Do(t.Context(), event("e"), l.handler(0), warifu.WithWait(20*time.Second))
 		wg.Wait()
 		down.End()
-		r := deliver(t.T, c, event("e"), l.handler(0))
-		if kept := t.srv.Lookup(consumer, "e"); l.ran("e") != 1 || string(r.Body) != "of e" || kept.Attempt != 2 {
-			t.Errorf("ran %d times: %+v", l.ran("e"), kept)
+		r := deliverUntilAccepted(t.T, c, event("e"), l.handler(0))
+		if record := t.srv.Lookup(consumer, "e"); l.runCount("e") != 1 || string(r.Body) != "of e" || record.Attempt != 2 {
+			t.Errorf("ran %d times with record %+v, want 1 run, stored by attempt 2", l.runCount("e"), record)
 		}
 	})
 }
 
 func TestPendingCompletionYieldsToAnotherOwner(t *testing.T) {
-	bubble(t, func(t stage) {
-		c, l := t.srv.Client(), newLedger()
-		down := strand(t, c, l, 1, warifutest.CallComplete)
+	simulate(t, func(t simulation) {
+		c, l := t.srv.Client(), newRunLog()
+		down := finishDuringOutage(t, c, l, 1, warifutest.CallComplete)
 		if _, err := t.srv.Client().Record(t.Context(), event("0"), warifu.Completion{Body: []byte("other")}); err != nil {
 			t.Fatal(err)
 		}
 		down.End()
-		if r := deliver(t.T, c, event("0"), l.handler(0)); string(r.Body) != "other" || c.Close() != nil {
-			t.Errorf("%+v, %v", r, c.Close())
+		if r := deliverUntilAccepted(t.T, c, event("0"), l.handler(0)); string(r.Body) != "other" || c.Close() != nil {
+			t.Errorf("result = %+v, Close() = %v, want the other client's body and nil", r, c.Close())
 		}
 	})
 }
 
+// The event completes without its invalid result, so a redelivery does not run it again.
 func TestInvalidCompletionRunsOnce(t *testing.T) {
 	entries := func(n int) map[string]string {
 		m := map[string]string{}
@@ -123,7 +126,7 @@ func TestInvalidCompletionRunsOnce(t *testing.T) {
 		"outcome":       {Outcome: 9},
 		"rejected":      {Outcome: warifu.Rejected, Metadata: entries(17)},
 	}
-	bubble(t, func(t stage) {
+	simulate(t, func(t simulation) {
 		t.srv.Consumer(consumer, warifutest.Policy{FailOpen: true})
 		c, other := t.srv.Client(), t.srv.Client()
 		// The client fails closed until its background fetch of the policy has succeeded.
@@ -140,7 +143,7 @@ func TestInvalidCompletionRunsOnce(t *testing.T) {
 				}
 				r, err := c.Do(t.Context(), e, handler)
 				if !r.Accepted || r.Unprotected != unprotected || errors.Is(err, warifu.ErrInvalid) == valid || errors.Is(err, warifu.ErrRejected) != rejected {
-					t.Errorf("%s: accepted %v, %v", e.ID, r.Accepted, err)
+					t.Errorf("%s: result = %+v, %v, want accepted, and ErrInvalid only for an invalid completion", e.ID, r, err)
 				}
 				down.End()
 				for n := 0; c.Unprotected().Waiting > 0; n++ {
@@ -151,7 +154,7 @@ func TestInvalidCompletionRunsOnce(t *testing.T) {
 				}
 				r, err = other.Do(t.Context(), e, handler)
 				if !r.Replayed || (r.Omitted == warifu.NotOmitted) != valid || errors.Is(err, warifu.ErrRejected) != rejected {
-					t.Errorf("%s again: replayed %v, omitted %s, %v", e.ID, r.Replayed, r.Omitted, err)
+					t.Errorf("%s again: replayed %v, omitted %s, %v; want replayed, and omitted only if invalid", e.ID, r.Replayed, r.Omitted, err)
 				}
 			}
 		}

@@ -37,7 +37,7 @@ var frozenTimeout = func() time.Duration {
 	return time.Second
 }()
 
-// balancer stands for a TCP balancer. Connections to a frozen server stay open and
+// balancer simulates a TCP balancer. Connections to a frozen server stay open and
 // silent, and later connections reach a healthy one.
 type balancer struct {
 	net.Listener
@@ -113,14 +113,14 @@ type wrapper struct{ http.RoundTripper }
 
 // client must be called before t.Parallel: the SDK's own transport takes its TLS
 // roots from http.DefaultTransport.
-func (b *balancer) client(t *testing.T, supplied bool, more ...warifu.Option) *warifu.Client {
+func (b *balancer) client(t *testing.T, customHTTPClient bool, more ...warifu.Option) *warifu.Client {
 	t.Helper()
 	transport := b.front.Client().Transport.(*http.Transport)
 	transport.MaxIdleConnsPerHost = 2 * frozenPool
 	opts := []warifu.Option{
 		warifu.WithAPIKey(b.apiKey), warifu.WithTimeout(frozenTimeout), warifu.WithRetry(warifu.RetryPolicy{Tries: 2}),
 	}
-	if supplied {
+	if customHTTPClient {
 		opts = append(opts, warifu.WithHTTPClient(&http.Client{Transport: wrapper{transport}}))
 	}
 	defer func(original http.RoundTripper) { http.DefaultTransport = original }(http.DefaultTransport)
@@ -179,22 +179,22 @@ func mustClaim(t *testing.T, c *warifu.Client, id string) warifu.Claim {
 // Not parallel, because it replaces http.DefaultTransport.
 func TestFrozenServerCostsOneTry(t *testing.T) {
 	for name, tt := range map[string]struct {
-		protocol                             string
-		supplied, stream, handshake, waiting bool
+		protocol                                     string
+		customHTTPClient, stream, handshake, waiting bool
 	}{
 		"HTTP2":                    {protocol: "h2"},
-		"HTTP2, supplied":          {protocol: "h2", supplied: true},
+		"HTTP2, supplied":          {protocol: "h2", customHTTPClient: true},
 		"pool":                     {protocol: "http/1.1"},
-		"pool, supplied":           {protocol: "http/1.1", supplied: true},
+		"pool, supplied":           {protocol: "http/1.1", customHTTPClient: true},
 		"stream beside HTTP2":      {protocol: "h2", stream: true},
 		"stream beside busy HTTP2": {protocol: "h2", stream: true, waiting: true},
 		"stream beside the pool":   {protocol: "http/1.1", stream: true},
 		"handshake":                {protocol: "h2", handshake: true},
-		"handshake, supplied":      {protocol: "h2", handshake: true, supplied: true},
+		"handshake, supplied":      {protocol: "h2", handshake: true, customHTTPClient: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBalancer(t, tt.protocol)
-			c := b.client(t, tt.supplied)
+			c := b.client(t, tt.customHTTPClient)
 			t.Parallel()
 			if tt.handshake {
 				b.frozen.Store(2) // the claim's connection and the policy's
@@ -225,6 +225,8 @@ func TestFrozenServerCostsOneTry(t *testing.T) {
 	}
 }
 
+// Canceling a long poll is not a sign of a frozen server.
+//
 // Not parallel, because it replaces http.DefaultTransport.
 func TestAbandonedWaitKeepsItsConnection(t *testing.T) {
 	b := newBalancer(t, "h2")
@@ -238,7 +240,7 @@ func TestAbandonedWaitKeepsItsConnection(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer time.AfterFunc(frozenTimeout, cancel).Stop()
 	if _, err := c.Claim(ctx, event("held"), warifu.WithWait(20*time.Second)); !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
+		t.Fatalf("Claim = %v, want context.Canceled", err)
 	}
 	mustClaim(t, c, "next")
 	if got := b.accepted.Load(); got != before {

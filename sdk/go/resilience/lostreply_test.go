@@ -13,12 +13,12 @@ import (
 const (
 	// tries is how often a client sends a call by default.
 	tries = 3
-	// roundsMax bounds how often a caller makes a call that nobody answers.
+	// roundsMax limits how often the test repeats a call that gets no response.
 	roundsMax = 20
 )
 
-// befalls are the things that happen to requests, n in a row.
-var befalls = map[string]func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault{
+// linkFaults make the next n requests lose their reply, never arrive, or time out.
+var linkFaults = map[string]func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault{
 	"lost":    func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault { return l.LoseReplies(n, c) },
 	"unheard": func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault { return l.Unavailable(n, c) },
 	"late": func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault {
@@ -26,11 +26,11 @@ var befalls = map[string]func(l *warifutest.Link, n int, c warifutest.Call) *war
 	},
 }
 
-// life is one event's whole life by single calls, each of which is made until
-// it is answered. It reports what was left of the event.
-func life(t stage, c *warifu.Client, id string) (fence int64) {
+// runLifecycle claims, releases, reclaims, extends, completes and looks up an event.
+// It repeats each call until it succeeds, and returns the last fencing token.
+func runLifecycle(t simulation, c *warifu.Client, id string) (fence int64) {
 	t.Helper()
-	until := func(call func() error) {
+	retry := func(call func() error) {
 		t.Helper()
 		for n := 0; ; n++ {
 			err := call()
@@ -39,55 +39,54 @@ func life(t stage, c *warifu.Client, id string) (fence int64) {
 			}
 			e, ok := errors.AsType[*warifu.Error](err)
 			if !ok || !errors.Is(err, warifu.ErrUnavailable) || n == roundsMax {
-				t.Fatalf("%s: %v", id, err)
+				t.Fatalf("%s: %v, want success after a bounded number of ErrUnavailable", id, err)
 			}
 			time.Sleep(e.RetryAfter)
 		}
 	}
 	claim := func(attempt string) (got warifu.Claim) {
-		until(func() (err error) {
+		retry(func() (err error) {
 			got, err = c.Claim(t.Context(), event(id), warifu.WithAttemptID(attempt), warifu.WithLease(time.Hour))
 			return err
 		})
 		if got.Decision != warifu.Granted {
-			t.Fatalf("%s: %s", id, got.Decision)
+			t.Fatalf("%s: decision = %s, want GRANTED", id, got.Decision)
 		}
 		return got
 	}
 	first := claim("6fd3f6bb-0d1b-44ff-97ac-42b0bcd7e201")
-	until(func() error { return c.Release(t.Context(), first.Grant) })
+	retry(func() error { return c.Release(t.Context(), first.Grant) })
 	second := claim("6fd3f6bb-0d1b-44ff-97ac-42b0bcd7e202")
 	if second.Grant.Attempt != 2 || second.Grant.Takeover != warifu.AttemptReleased || second.Grant.Fence <= first.Grant.Fence {
-		t.Errorf("%s: the second grant is %+v", id, second.Grant)
+		t.Errorf("%s: second grant = %+v, want attempt 2 after a release, with a higher fence", id, second.Grant)
 	}
-	until(func() (err error) { second.Grant, err = c.Extend(t.Context(), second.Grant, 2*time.Hour); return err })
-	until(func() error { return c.Complete(t.Context(), second.Grant, warifu.Completion{Body: []byte("x")}) })
-	until(func() error {
+	retry(func() (err error) { second.Grant, err = c.Extend(t.Context(), second.Grant, 2*time.Hour); return err })
+	retry(func() error { return c.Complete(t.Context(), second.Grant, warifu.Completion{Body: []byte("x")}) })
+	retry(func() error {
 		got, err := c.Lookup(t.Context(), consumer, id)
 		if err == nil && got.State != warifu.StateCompleted {
-			t.Errorf("%s: looked up as %s", id, got.State)
+			t.Errorf("%s: state = %s, want COMPLETED", id, got.State)
 		}
 		return err
 	})
 	return second.Grant.Fence
 }
 
-// Whatever befalls whichever call, and whether the client's own tries are enough
-// or its caller asks again: the event's life is the one it would have been.
-func TestLostRepliesAtEveryCall(t *testing.T) {
-	bubble(t, func(t stage) {
-		for what, befall := range befalls {
+// This holds whether the client's own retries suffice or its caller must retry.
+func TestLostRepliesDoNotChangeAnEventsOutcome(t *testing.T) {
+	simulate(t, func(t simulation) {
+		for what, inject := range linkFaults {
 			for _, call := range []warifutest.Call{
 				warifutest.CallClaim, warifutest.CallRelease, warifutest.CallExtend, warifutest.CallComplete, warifutest.CallLookup,
 			} {
-				for n := longer(tries, 1); n <= longer(tries, tries+1); n++ {
+				for n := shortOrSoak(tries, 1); n <= shortOrSoak(tries, tries+1); n++ {
 					id := fmt.Sprintf("%s-%d-%d", what, call, n)
 					link := t.srv.NewLink()
-					fault := befall(link, n, call)
-					fence := life(t, link.Client(), id)
-					kept := t.srv.Lookup(consumer, id)
-					if fault.Hits() != n || kept.Attempt != 2 || kept.Fence != fence || string(kept.Stored.Body) != "x" {
-						t.Errorf("%s: %d hits, and what is kept is %+v", id, fault.Hits(), kept)
+					fault := inject(link, n, call)
+					fence := runLifecycle(t, link.Client(), id)
+					record := t.srv.Lookup(consumer, id)
+					if fault.Hits() != n || record.Attempt != 2 || record.Fence != fence || string(record.Stored.Body) != "x" {
+						t.Errorf("%s: %d faults and record %+v, want %d faults and attempt 2 completed with fence %d", id, fault.Hits(), record, n, fence)
 					}
 				}
 			}
@@ -95,23 +94,22 @@ func TestLostRepliesAtEveryCall(t *testing.T) {
 	})
 }
 
-// Do runs its handler once, whatever befalls the calls it makes.
-func TestDoOverABadLink(t *testing.T) {
-	bubble(t, func(t stage) {
-		ledger := newLedger()
-		for what, befall := range befalls {
+func TestDoRunsItsHandlerOnceOverAFaultyLink(t *testing.T) {
+	simulate(t, func(t simulation) {
+		runs := newRunLog()
+		for what, inject := range linkFaults {
 			for _, call := range []warifutest.Call{warifutest.CallClaim, warifutest.CallExtend, warifutest.CallComplete} {
 				id := fmt.Sprintf("%s-%d", what, call)
 				link := t.srv.NewLink()
-				fault := befall(link, tries-1, call)
-				// The handler takes longer than its lease, which heartbeats keep.
-				r := deliver(t.T, link.Client(warifu.WithTimeout(time.Second)), event(id), ledger.handler(40*time.Second))
-				if !r.Applied || ledger.ran(id) != 1 || fault.Hits() != tries-1 {
-					t.Errorf("%s: %+v; ran %d times, %d hits", id, r, ledger.ran(id), fault.Hits())
+				fault := inject(link, tries-1, call)
+				// The handler outlasts its lease, so heartbeats must extend it.
+				r := deliverUntilAccepted(t.T, link.Client(warifu.WithTimeout(time.Second)), event(id), runs.handler(40*time.Second))
+				if !r.Applied || runs.runCount(id) != 1 || fault.Hits() != tries-1 {
+					t.Errorf("%s: result = %+v after %d runs and %d faults, want applied after 1 run and 2 faults", id, r, runs.runCount(id), fault.Hits())
 				}
-				again, err := t.srv.Client().Do(t.Context(), event(id), ledger.handler(0))
-				if err != nil || !again.Replayed || string(again.Body) != "of "+id || ledger.ran(id) != 1 {
-					t.Errorf("%s, again: %+v, %v", id, again, err)
+				again, err := t.srv.Client().Do(t.Context(), event(id), runs.handler(0))
+				if err != nil || !again.Replayed || string(again.Body) != "of "+id || runs.runCount(id) != 1 {
+					t.Errorf("%s: redelivery = %+v, %v, want replayed without another run", id, again, err)
 				}
 			}
 		}

@@ -12,30 +12,29 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// An outage as it is played.
 const (
 	openConsumer, closedConsumer = "open", "closed"
 
-	calm = 30 * time.Second // before, and after until all is settled
-	down = 10 * time.Minute
-	// settledWithin is how long after the outage the journals may take.
-	settledWithin = time.Minute
+	leadTime     = 30 * time.Second // normal operation before the outage
+	outageLength = 10 * time.Minute
+	// reconcileWithin is how long after the outage the journals may take to drain.
+	reconcileWithin = time.Minute
 )
 
-// books count every delivery and every run, and what they were said to be.
-type books struct {
+// tally counts every delivery and handler run by its result.
+type tally struct {
 	mu   sync.Mutex
-	runs map[string]map[bool]int // by consumer and event: unprotected or not
+	runs map[string]map[bool]int // by "consumer/event", then by whether the run was unprotected
 
 	deliveries, protected, unprotected, replayed, refused int
-	settled                                               map[string]map[warifu.Settlement]int // as runs
+	reconciled                                            map[string]map[warifu.Settlement]int // by "consumer/event"
 }
 
-func newBooks() *books {
-	return &books{runs: map[string]map[bool]int{}, settled: map[string]map[warifu.Settlement]int{}}
+func newTally() *tally {
+	return &tally{runs: map[string]map[bool]int{}, reconciled: map[string]map[warifu.Settlement]int{}}
 }
 
-func (b *books) handle(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+func (b *tally) handle(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
 	time.Sleep(100 * time.Millisecond)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -47,19 +46,19 @@ func (b *books) handle(_ context.Context, g warifu.Grant) (warifu.Completion, er
 	return warifu.Completion{Body: []byte("done")}, nil
 }
 
-// told notes what became of an unprotected run.
-func (b *books) told(r warifu.Reconciled) {
+// onReconciled records how an unprotected run was reconciled.
+func (b *tally) onReconciled(r warifu.Reconciled) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	key := r.Consumer + "/" + r.EventID
-	if b.settled[key] == nil {
-		b.settled[key] = map[warifu.Settlement]int{}
+	if b.reconciled[key] == nil {
+		b.reconciled[key] = map[warifu.Settlement]int{}
 	}
-	b.settled[key][r.Settlement]++
+	b.reconciled[key][r.Settlement]++
 }
 
-// deliver delivers once and notes how it ended; true when it need not come again.
-func (b *books) deliver(t *testing.T, c *warifu.Client, consumer, id string) bool {
+// deliver delivers once, counts the result, and reports whether it was accepted.
+func (b *tally) deliver(t *testing.T, c *warifu.Client, consumer, id string) bool {
 	t.Helper()
 	e := warifu.Event{Consumer: consumer, ID: id, Digests: []warifu.Digest{{Scheme: "raw/v1", Value: []byte(id)}}}
 	r, err := c.Do(t.Context(), e, b.handle)
@@ -76,63 +75,62 @@ func (b *books) deliver(t *testing.T, c *warifu.Client, consumer, id string) boo
 	case errors.Is(err, warifu.ErrUnavailable) && !r.Applied, errors.Is(err, warifu.ErrInProgress):
 		b.refused++
 	default:
-		t.Errorf("%s of %s: %+v, %v", id, consumer, r, err)
+		t.Errorf("%s of %s: unexpected result %+v, %v", id, consumer, r, err)
 	}
 	if (err == nil) != r.Accepted {
-		t.Errorf("%s of %s: accepted is %t with %v", id, consumer, r.Accepted, err)
+		t.Errorf("%s of %s: Accepted = %t with error %v, want it true exactly without an error", id, consumer, r.Accepted, err)
 	}
 	return r.Accepted
 }
 
-// TestOutage: ten minutes without a store, and then without a server, with a
-// consumer that fails open beside one that fails closed, each with two workers. The
-// closed one runs nothing it should not and loses nothing. The open one goes on;
-// what a worker has seen itself does not run again, what the other has may, and
-// each such run is found out: nothing is unaccounted for.
-func TestOutage(t *testing.T) {
-	bubble(t, func(t stage) {
+// The store is down for five minutes, and then the server too for five more. Two
+// workers serve one consumer that fails open and one that fails closed. The closed
+// consumer runs each event exactly once. The open consumer may run an event once
+// on each worker, and reconciliation reports every such repeat.
+func TestEveryRunDuringAnOutageIsAccountedFor(t *testing.T) {
+	simulate(t, func(t simulation) {
 		t.srv.Consumer(openConsumer, warifutest.Policy{FailOpen: true})
 		t.srv.Consumer(closedConsumer, warifutest.Policy{})
-		books := newBooks()
-		workers := []*warifu.Client{t.srv.Client(warifu.WithReconciled(books.told)), t.srv.Client(warifu.WithReconciled(books.told))}
-		every := time.Second * time.Duration(longer(40, 1))
+		counts := newTally()
+		workers := []*warifu.Client{t.srv.Client(warifu.WithReconciled(counts.onReconciled)), t.srv.Client(warifu.WithReconciled(counts.onReconciled))}
+		every := time.Second * time.Duration(shortOrSoak(40, 1))
 		var brokers sync.WaitGroup
-		events := produce(t, books, workers, every, &brokers)
+		events := produce(t, counts, workers, every, &brokers)
 
-		time.Sleep(calm + 500*time.Millisecond) // handlers take 100 ms of each second
-		began := time.Now()
+		time.Sleep(leadTime + 500*time.Millisecond) // handlers take 100 ms of each second
+		start := time.Now()
 		outage := t.srv.StoreOutage()
-		time.Sleep(down / 2)
+		time.Sleep(outageLength / 2)
 		outage.End()
 		unreachable := t.srv.Unavailable(0)
-		outage = t.srv.StoreOutage() // nor is it there for who waits for it
-		time.Sleep(down / 2)
-		if took := time.Since(began); took != down {
-			t.Errorf("an outage of %s", took)
+		outage = t.srv.StoreOutage() // also for requests that are already waiting
+		time.Sleep(outageLength / 2)
+		if took := time.Since(start); took != outageLength {
+			t.Errorf("the outage lasted %s, want 10m", took)
 		}
 		unreachable.End()
 		outage.End()
-		time.Sleep(settledWithin)
+		time.Sleep(reconcileWithin)
 		for n, c := range workers {
 			if s := c.Unprotected(); s.Waiting != 0 || s.Open != 0 || s.Refused != 0 || s.Broken {
-				t.Errorf("worker %d, %s after the outage: %+v", n, settledWithin, s)
+				t.Errorf("worker %d, %s after the outage: %+v, want an empty, healthy journal", n, reconcileWithin, s)
 			}
 		}
 		brokers.Wait()
-		books.balance(t, events())
+		counts.verify(t, events())
 	})
 }
 
-// produce has brokers deliver events of both consumers until the time is over: each
-// to one worker until it is accepted, and then again to it, and to the other.
-func produce(t stage, b *books, workers []*warifu.Client, every time.Duration, brokers *sync.WaitGroup) (events func() int) {
+// produce creates events for both consumers until the test's time is over. Each goes
+// to one worker until it is accepted, then to that worker again, then to the other.
+func produce(t simulation, b *tally, workers []*warifu.Client, every time.Duration, brokers *sync.WaitGroup) (events func() int) {
 	t.Helper()
-	redelivery := time.Second * time.Duration(longer(45, 20))
+	redelivery := time.Second * time.Duration(shortOrSoak(45, 20))
 	n := 0
-	made := make(chan struct{})
-	until := time.Now().Add(calm + down + settledWithin)
+	produced := make(chan struct{})
+	until := time.Now().Add(leadTime + outageLength + reconcileWithin)
 	brokers.Go(func() {
-		defer close(made)
+		defer close(produced)
 		for ; time.Now().Before(until); time.Sleep(every) {
 			n++
 			id, first, second := fmt.Sprint("e-", n), workers[n%2], workers[(n+1)%2]
@@ -148,40 +146,40 @@ func produce(t stage, b *books, workers []*warifu.Client, every time.Duration, b
 			}
 		}
 	})
-	return func() int { <-made; return n }
+	return func() int { <-produced; return n }
 }
 
-// balance demands that nothing is unaccounted for.
-func (b *books) balance(t stage, events int) {
+// verify checks each event's runs and reconciliations against the totals.
+func (b *tally) verify(t simulation, events int) {
 	t.Helper()
-	runs, alone, twice := map[bool]int{}, 0, 0
+	runs, reconciledRuns, twice := map[bool]int{}, 0, 0
 	for n := range events {
 		id := fmt.Sprint("e-", n+1)
 		closed, open := b.runs[closedConsumer+"/"+id], b.runs[openConsumer+"/"+id]
-		settled := b.settled[openConsumer+"/"+id]
-		if closed[false] != 1 || closed[true] != 0 || b.settled[closedConsumer+"/"+id] != nil {
-			t.Errorf("closed, %s: runs %v", id, closed)
+		settled := b.reconciled[openConsumer+"/"+id]
+		if closed[false] != 1 || closed[true] != 0 || b.reconciled[closedConsumer+"/"+id] != nil {
+			t.Errorf("closed consumer, %s: runs by unprotected = %v, want one protected run and no reconciliation", id, closed)
 		}
 		all := open[false] + open[true]
-		judged := settled[warifu.RunRecorded] + settled[warifu.RunCompleted] + settled[warifu.RanTwice]
-		if all < 1 || all > 2 || open[false] > 1 || judged != open[true] || settled[warifu.RanTwice] != all-1 || len(settled) > 2 {
-			t.Errorf("open, %s: runs %v, settled %v", id, open, settled)
+		reports := settled[warifu.RunRecorded] + settled[warifu.RunCompleted] + settled[warifu.RanTwice]
+		if all < 1 || all > 2 || open[false] > 1 || reports != open[true] || settled[warifu.RanTwice] != all-1 || len(settled) > 2 {
+			t.Errorf("open consumer, %s: runs by unprotected = %v, reconciled = %v; want 1 or 2 runs, each unprotected one reconciled, and a repeat reported as RanTwice", id, open, settled)
 		}
 		for _, consumer := range []string{openConsumer, closedConsumer} {
 			if kept := t.srv.Lookup(consumer, id); kept.State != warifu.StateCompleted {
-				t.Errorf("%s, %s: %s in the end", consumer, id, kept.State)
+				t.Errorf("%s, %s: final state = %s, want COMPLETED", consumer, id, kept.State)
 			}
 		}
 		runs[false] += closed[false] + open[false]
 		runs[true] += open[true]
-		alone += judged
+		reconciledRuns += reports
 		twice += settled[warifu.RanTwice]
 	}
-	if runs[false] != b.protected || runs[true] != b.unprotected || alone != b.unprotected || b.deliveries != b.protected+b.unprotected+b.replayed+b.refused {
-		t.Errorf("%v runs; %d settled; %+v", runs, alone, b)
+	if runs[false] != b.protected || runs[true] != b.unprotected || reconciledRuns != b.unprotected || b.deliveries != b.protected+b.unprotected+b.replayed+b.refused {
+		t.Errorf("runs by unprotected = %v and %d reconciled do not match the totals %+v", runs, reconciledRuns, b)
 	}
 	if b.unprotected == 0 || twice == 0 || b.replayed == 0 || b.refused == 0 {
-		t.Error("something was not shown")
+		t.Error("the scenario lacks an unprotected run, a repeat, a replay or a rejection")
 	}
 	t.Logf("%d events of each: %d deliveries: %d ran protected, %d unprotected and reconciled (%d of them twice), %d replayed, %d refused",
 		events, b.deliveries, b.protected, b.unprotected, twice, b.replayed, b.refused)

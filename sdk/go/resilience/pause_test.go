@@ -20,16 +20,16 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// What a worker process is told.
+// Environment variables of the worker process.
 const (
 	workerURL      = "WARIFU_TEST_WORKER_URL"
 	workerKey      = "WARIFU_TEST_WORKER_KEY"
 	workerResource = "WARIFU_TEST_WORKER_RESOURCE"
 )
 
-// work is a worker process: it is granted, waits for a line, acts, and reports
-// what the resource and the server said.
-func work() int {
+// workerMain claims an event, waits for a line on stdin, writes to the resource, and
+// prints the responses of the resource and the server.
+func workerMain() int {
 	c, err := warifu.New(os.Getenv(workerURL), warifu.WithAPIKey(os.Getenv(workerKey)))
 	if err != nil {
 		fmt.Println(err)
@@ -39,16 +39,16 @@ func work() int {
 	_, err = c.Do(context.Background(), event("sleepy"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
 		fmt.Println("granted")
 		_, _ = bufio.NewReader(os.Stdin).ReadString('\n')
-		said, err := act(os.Getenv(workerResource), g.Fence)
-		fmt.Println("the resource says", said, err)
-		return warifu.Completion{Body: []byte("by the sleeper")}, nil // as if it had not listened
+		status, err := takeFromStock(os.Getenv(workerResource), g.Fence)
+		fmt.Println("the resource says", status, err)
+		return warifu.Completion{Body: []byte("by the sleeper")}, nil // ignores the resource's rejection
 	})
 	fmt.Println("the server says stale:", errors.Is(err, warifu.ErrStale), "lost:", errors.Is(err, warifu.ErrLeaseLost))
 	return 0
 }
 
-// act has the resource take one from the stock, under a fence.
-func act(url string, fence int64) (status int, err error) {
+// takeFromStock sends a write with a fencing token to the resource.
+func takeFromStock(url string, fence int64) (status int, err error) {
 	r, err := http.Post(url+"?fence="+strconv.FormatInt(fence, 10), "", nil)
 	if err != nil {
 		return 0, err
@@ -56,7 +56,7 @@ func act(url string, fence int64) (status int, err error) {
 	return r.StatusCode, r.Body.Close()
 }
 
-// resource is a stock that refuses fences smaller than one it has seen.
+// resource is a stock that rejects fencing tokens below the highest it has seen.
 type resource struct {
 	mu             sync.Mutex
 	fence          int64
@@ -96,10 +96,9 @@ func startPausedWorker(t *testing.T, srv *warifutest.Server, resource string) (_
 	return worker, stdin
 }
 
-// A worker process is stopped past its lease. Who takes over acts under a larger
-// fence; when the first goes on, the resource refuses it and the server says that
-// it is too late. There is one effect, and it stays the one that was stored.
-func TestStoppedWorker(t *testing.T) {
+// A worker is paused past its lease, and a second one takes over with a higher
+// fencing token. When the first resumes, the resource and the server both reject it.
+func TestStoppedWorkerIsFencedOutAfterATakeover(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	stock := &resource{}
@@ -110,21 +109,21 @@ func TestStoppedWorker(t *testing.T) {
 
 	c := srv.Client()
 	if _, err := c.Do(t.Context(), event("sleepy"), nil); !errors.Is(err, warifu.ErrInProgress) {
-		t.Errorf("while its lease lives: %v", err)
+		t.Errorf("Do during the first lease = %v, want ErrInProgress", err)
 	}
 	srv.Clock.Advance(31 * time.Second)
 	r, err := c.Do(t.Context(), event("sleepy"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if g.Takeover != warifu.LeaseLapsed || g.Attempt != 2 {
-			t.Errorf("the second grant: %+v", g)
+			t.Errorf("second grant = %+v, want attempt 2 after a lease expiry", g)
 		}
-		status, err := act(shop.URL, g.Fence)
+		status, err := takeFromStock(shop.URL, g.Fence)
 		if status != http.StatusOK {
-			t.Errorf("the resource says %d, %v", status, err)
+			t.Errorf("the resource returned %d, %v, want 200", status, err)
 		}
 		return warifu.Completion{Body: []byte("by the second")}, err
 	})
 	if err != nil || !r.Applied {
-		t.Fatalf("the second worker: %+v, %v", r, err)
+		t.Fatalf("second worker = %+v, %v, want applied", r, err)
 	}
 	first.MustSignal(t, syscall.SIGCONT)
 	if _, err := io.WriteString(stdin, "go on\n"); err != nil {
@@ -134,8 +133,8 @@ func TestStoppedWorker(t *testing.T) {
 	if code := first.MustAwaitExit(t); code != 0 || first.Stdout() != want {
 		t.Errorf("the first worker exited with %d and printed %q, want %q", code, first.Stdout(), want)
 	}
-	kept := srv.Lookup(consumer, "sleepy")
-	if stock.taken != 1 || stock.refused != 1 || string(kept.Stored.Body) != "by the second" || kept.Fence != stock.fence {
-		t.Errorf("taken %d times, refused %d; what is kept is %+v", stock.taken, stock.refused, kept)
+	record := srv.Lookup(consumer, "sleepy")
+	if stock.taken != 1 || stock.refused != 1 || string(record.Stored.Body) != "by the second" || record.Fence != stock.fence {
+		t.Errorf("%d writes, %d rejections, record %+v; want 1, 1 and the second worker's result and fence", stock.taken, stock.refused, record)
 	}
 }

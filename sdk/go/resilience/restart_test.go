@@ -11,15 +11,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// A server is restarted, and crashes, again and again under load. Every event is
-// accepted, and every handler runs once: completions outlive the server that they
-// were made for, and grants that nobody heard of lapse.
-func TestRestartsUnderLoad(t *testing.T) {
+// The server restarts and crashes at random while replies are lost. Clients resend
+// completions to the new server, and grants whose reply was lost expire.
+func TestEveryHandlerRunsOnceAcrossServerRestarts(t *testing.T) {
 	seed := testseed.New(t)
-	bubble(t, func(t stage) {
+	simulate(t, func(t simulation) {
 		const workers = 8
-		events, restarts := longer(5, 200), longer(4, 60)
-		ledger := newLedger()
+		events, restarts := shortOrSoak(5, 200), shortOrSoak(4, 60)
+		runs := newRunLog()
 		var wg sync.WaitGroup
 		for w := range workers {
 			rng := rand.New(rand.NewPCG(seed, uint64(w)))
@@ -29,7 +28,7 @@ func TestRestartsUnderLoad(t *testing.T) {
 				for n := range events {
 					e := event(fmt.Sprintf("%d-%d", w/2, n)) // each event has two deliveries
 					link.LoseReplies(1 + rng.IntN(2))
-					deliver(t.T, c, e, ledger.handler(time.Duration(rng.IntN(500))*time.Millisecond), warifu.WithWait(time.Second))
+					deliverUntilAccepted(t.T, c, e, runs.handler(time.Duration(rng.IntN(500))*time.Millisecond), warifu.WithWait(time.Second))
 				}
 			})
 		}
@@ -46,9 +45,9 @@ func TestRestartsUnderLoad(t *testing.T) {
 		for w := range workers / 2 {
 			for n := range events {
 				id := fmt.Sprintf("%d-%d", w, n)
-				kept := t.srv.Lookup(consumer, id)
-				if ledger.ran(id) != 1 || kept.State != warifu.StateCompleted || kept.Fence != ledger.fences[id] || string(kept.Stored.Body) != "of "+id {
-					t.Errorf("%s ran %d times, and what is kept is %+v", id, ledger.ran(id), kept)
+				record := t.srv.Lookup(consumer, id)
+				if runs.runCount(id) != 1 || record.State != warifu.StateCompleted || record.Fence != runs.fences[id] || string(record.Stored.Body) != "of "+id {
+					t.Errorf("%s ran %d times with record %+v, want 1 run, completed with its fence and body", id, runs.runCount(id), record)
 				}
 			}
 		}

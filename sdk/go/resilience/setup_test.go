@@ -16,49 +16,48 @@ import (
 
 func TestMain(m *testing.M) {
 	if os.Getenv(workerURL) != "" {
-		os.Exit(work())
+		os.Exit(workerMain())
 	}
 	goleak.VerifyTestMain(m)
 }
 
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 
-// longer is short, or long when there is time.
-func longer(short, long int) int {
+// shortOrSoak returns long in a soak run, and short otherwise.
+func shortOrSoak(short, long int) int {
 	if soak() {
 		return long
 	}
 	return short
 }
 
-// stage is a test with a server, where the client's time is simulated and the
-// server's goes along with it.
-type stage struct {
+// simulation is a test with a server. Client and server share simulated time.
+type simulation struct {
 	*testing.T
 
 	srv *warifutest.Server
 }
 
-// bubble plays where the server's clock says what the client's says.
-func bubble(t *testing.T, play func(t stage)) {
+// simulate runs a parallel test in a synctest bubble, with a server.
+func simulate(t *testing.T, test func(t simulation)) {
 	t.Helper()
-	bubbleAt(t, 0, play)
+	simulateWithSkew(t, 0, test)
 }
 
-// bubbleAt plays where the server's clock is ahead of the client's.
-func bubbleAt(t *testing.T, ahead time.Duration, play func(t stage)) {
+// simulateWithSkew is simulate with the server's clock ahead of the client's.
+func simulateWithSkew(t *testing.T, ahead time.Duration, test func(t simulation)) {
 	t.Helper()
 	t.Parallel()
-	serialBubble(t, ahead, play)
+	simulateSerially(t, ahead, test)
 }
 
-// serialBubble is for tests that measure the whole process, to which parallel tests would add.
-func serialBubble(t *testing.T, ahead time.Duration, play func(t stage)) {
+// simulateSerially is for tests that measure the whole process, to which parallel tests would add.
+func simulateSerially(t *testing.T, ahead time.Duration, test func(t simulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t, warifutest.WithStart(time.Now().Add(ahead)))
 		srv.Clock.Run()
-		play(stage{t, srv})
+		test(simulation{t, srv})
 	})
 }
 
@@ -66,17 +65,17 @@ const consumer = "stock"
 
 func event(id string) warifu.Event { return warifu.Event{Consumer: consumer, ID: id} }
 
-// ledger counts what happened to events, and refuses fences as a resource should.
-type ledger struct {
+// runLog counts each event's finished handler runs, and keeps its highest fencing token.
+type runLog struct {
 	mu     sync.Mutex
 	runs   map[string]int
 	fences map[string]int64
 }
 
-func newLedger() *ledger { return &ledger{runs: map[string]int{}, fences: map[string]int64{}} }
+func newRunLog() *runLog { return &runLog{runs: map[string]int{}, fences: map[string]int64{}} }
 
-// handler notes a run of g's event that takes d.
-func (l *ledger) handler(d time.Duration) warifu.Handler {
+// handler returns a handler that takes d and records its run.
+func (l *runLog) handler(d time.Duration) warifu.Handler {
 	return func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		select {
 		case <-time.After(d):
@@ -91,18 +90,18 @@ func (l *ledger) handler(d time.Duration) warifu.Handler {
 	}
 }
 
-// ran is how often an event's handler came to its end.
-func (l *ledger) ran(id string) int {
+// runCount returns how often an event's handler finished.
+func (l *runLog) runCount(id string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.runs[id]
 }
 
-// deliveriesMax bounds how often one message is delivered again.
+// deliveriesMax limits the deliveries of one message.
 const deliveriesMax = 1000
 
-// deliver does what a broker does: it delivers until the event is accepted.
-func deliver(t *testing.T, c *warifu.Client, e warifu.Event, h warifu.Handler, opts ...warifu.ClaimOption) warifu.Result {
+// deliverUntilAccepted redelivers every second, as a broker does.
+func deliverUntilAccepted(t *testing.T, c *warifu.Client, e warifu.Event, h warifu.Handler, opts ...warifu.ClaimOption) warifu.Result {
 	t.Helper()
 	for range deliveriesMax {
 		r, err := c.Do(t.Context(), e, h, opts...)
@@ -110,10 +109,10 @@ func deliver(t *testing.T, c *warifu.Client, e warifu.Event, h warifu.Handler, o
 			return r
 		}
 		if err == nil {
-			t.Fatalf("%s: neither accepted nor refused: %+v", e.ID, r)
+			t.Fatalf("%s: result = %+v, want it accepted or an error", e.ID, r)
 		}
-		time.Sleep(time.Second) // of a bubble's time
+		time.Sleep(time.Second) // simulated time
 	}
-	t.Fatalf("%s: delivered %d times", e.ID, deliveriesMax)
+	t.Fatalf("%s: not accepted after %d deliveries", e.ID, deliveriesMax)
 	return warifu.Result{}
 }

@@ -9,34 +9,33 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// The clocks of client and server differ by anything. Leases are counted from when
-// the client sent, on its own clock, and the server's are its own: what is held
-// stays held, and what is late is late.
-func TestClocksDisagree(t *testing.T) {
+// The client measures a lease on its own clock, from when it sent the request. A
+// renewed lease stays exclusive, and an abandoned one expires on time.
+func TestLeasesWorkWithAnyClockSkew(t *testing.T) {
 	for name, skew := range map[string]time.Duration{
-		"alike": 0, "behind": -time.Hour, "ahead": time.Hour, "a year ahead": 365 * 24 * time.Hour, "a year behind": -365 * 24 * time.Hour,
+		"equal": 0, "behind": -time.Hour, "ahead": time.Hour, "a year ahead": 365 * 24 * time.Hour, "a year behind": -365 * 24 * time.Hour,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubbleAt(t, skew, func(t stage) {
+			simulateWithSkew(t, skew, func(t simulation) {
 				if apart := time.Until(t.srv.Clock.Now()).Round(time.Second); apart != skew {
 					t.Fatalf("the clocks are %s apart, want %s", apart, skew)
 				}
 				const lease = 10 * time.Second
-				long := lease * time.Duration(longer(4, 30))
+				long := lease * time.Duration(shortOrSoak(4, 30))
 				c, other := t.srv.Client(), t.srv.Client()
 				r, err := c.Do(t.Context(), event("e"), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 					if left := time.Until(g.LeaseUntil); left != lease {
-						t.Errorf("%s left of %s", left, lease)
+						t.Errorf("%s left of the lease, want %s", left, lease)
 					}
-					for began := time.Now(); time.Since(began) < long; time.Sleep(lease / 2) {
+					for start := time.Now(); time.Since(start) < long; time.Sleep(lease / 2) {
 						if got, err := other.Claim(ctx, event("e")); err != nil || got.Decision != warifu.InProgress || got.RetryAfter > 2*lease {
-							t.Errorf("after %s: %+v, %v", time.Since(began), got, err)
+							t.Errorf("another client's claim after %s = %+v, %v, want IN_PROGRESS with a delay of at most two leases", time.Since(start), got, err)
 						}
 					}
 					return warifu.Completion{}, ctx.Err()
 				}, warifu.WithLease(lease))
 				if err != nil || !r.Applied {
-					t.Errorf("%+v, %v", r, err)
+					t.Errorf("result = %+v, %v, want applied", r, err)
 				}
 				abandoned, err := c.Claim(t.Context(), event("f"), warifu.WithLease(lease))
 				if err != nil {
@@ -44,16 +43,15 @@ func TestClocksDisagree(t *testing.T) {
 				}
 				time.Sleep(time.Until(abandoned.Grant.LeaseUntil))
 				if got, err := other.Claim(t.Context(), event("f")); err != nil || got.Decision != warifu.Granted {
-					t.Errorf("when the client's own clock says that the lease is over: %+v, %v", got, err)
+					t.Errorf("claim after the lease expired on the client's clock = %+v, %v, want GRANTED", got, err)
 				}
 			})
 		})
 	}
 }
 
-// Event times are judged by the server's clock, whatever the client's says.
-func TestEventTimesAreTheServers(t *testing.T) {
-	bubble(t, func(t stage) {
+func TestEventTimeIsCheckedAgainstTheServersClock(t *testing.T) {
+	simulate(t, func(t simulation) {
 		c := t.srv.Client()
 		e := event("e")
 		for age, want := range map[time.Duration]error{-time.Minute: nil, time.Hour: nil, -time.Hour: warifu.ErrInvalid, 72 * time.Hour: warifu.ErrTooOld} {
@@ -69,16 +67,14 @@ func TestEventTimesAreTheServers(t *testing.T) {
 	})
 }
 
-// The server's clock jumps under a lease: forward within what a heartbeat makes
-// good, forward beyond it, and back.
-func TestClockJumps(t *testing.T) {
+func TestLeaseIsLostOnlyIfTheServersClockJumpsPastIt(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		jump time.Duration
 		lost bool
 	}{{"less than the lease", 5 * time.Second, false}, {"more than the lease", 11 * time.Second, true}, {"back", -time.Hour, false}} {
 		t.Run(tt.name, func(t *testing.T) {
-			bubble(t, func(t stage) {
+			simulate(t, func(t simulation) {
 				r, err := t.srv.Client().Do(t.Context(), event("e"), func(ctx context.Context, _ warifu.Grant) (warifu.Completion, error) {
 					t.srv.Clock.Advance(tt.jump)
 					select {
@@ -88,7 +84,7 @@ func TestClockJumps(t *testing.T) {
 					return warifu.Completion{}, context.Cause(ctx)
 				}, warifu.WithLease(10*time.Second))
 				if errors.Is(err, warifu.ErrLeaseLost) != tt.lost || r.Applied == tt.lost {
-					t.Errorf("%+v, %v", r, err)
+					t.Errorf("result = %+v, %v, want lease lost = %t", r, err, tt.lost)
 				}
 			})
 		})

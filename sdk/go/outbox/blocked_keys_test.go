@@ -14,7 +14,7 @@ import (
 )
 
 // fill appends events with the IDs prefix1, prefix2 and so on. key and slot are SQL expressions of n.
-func (w *world) fill(t testing.TB, prefix string, count int, key, slot string, state int) {
+func (w *testOutbox) fill(t testing.TB, prefix string, count int, key, slot string, state int) {
 	t.Helper()
 	w.exec(t, fmt.Sprintf(`INSERT INTO box
 		WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < %d)
@@ -22,12 +22,12 @@ func (w *world) fill(t testing.TB, prefix string, count int, key, slot string, s
 		count, prefix, key, slot, strings.Repeat("x", 200), state))
 }
 
-// schemas runs a test on each backend, with and without the heads index.
-func schemas(t *testing.T, test func(t *testing.T, w *world)) {
+// forEachSchema runs a test on each backend, with and without the heads index.
+func forEachSchema(t *testing.T, test func(t *testing.T, w *testOutbox)) {
 	t.Helper()
-	t.Run("index", func(t *testing.T) { backends(t, test) })
+	t.Run("index", func(t *testing.T) { forEachBackend(t, test) })
 	t.Run("no index", func(t *testing.T) {
-		backends(t, func(t *testing.T, w *world) {
+		forEachBackend(t, func(t *testing.T, w *testOutbox) {
 			t.Helper()
 			w.exec(t, "DROP INDEX box_heads")
 			test(t, w)
@@ -44,7 +44,7 @@ func (l *logs) values(t *testing.T, level, name string) (all []string) {
 	t.Helper()
 	for line := range strings.Lines(l.String()) {
 		var record map[string]any
-		mustNil(t, json.Unmarshal([]byte(line), &record))
+		mustSucceed(t, json.Unmarshal([]byte(line), &record))
 		if value, ok := record[name].(string); ok && record["level"] == level {
 			all = append(all, value)
 		}
@@ -54,34 +54,34 @@ func (l *logs) values(t *testing.T, level, name string) (all []string) {
 
 func TestBlockedKeyDelaysNoOther(t *testing.T) {
 	t.Parallel()
-	schemas(t, func(t *testing.T, w *world) {
+	forEachSchema(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
 		w.fill(t, "big", 20_001, "'big'", "63", stateWaiting)
-		var s sink
-		r := w.relay(t, &s)
+		var s fakeBroker
+		r := w.newRelay(t, &s)
 		for i, failure := range []error{errBroken, ErrPoison} { // the head is delayed, then parked
 			s.fail("big1", failure)
 			w.fill(t, fmt.Sprint("keyed", i), 30, "CASE WHEN n % 2 = 0 THEN 'a' ELSE 'z' END", "63", stateWaiting)
 			w.fill(t, fmt.Sprint("keyless", i), 20, "''", "63", stateWaiting)
 			drain(t, r)
 			if got := r.Stats(); got != (Stats{Sent: uint64(50 * (i + 1)), Refused: 1, Parked: uint64(i)}) {
-				t.Fatalf("%+v", got)
+				t.Fatalf("stats = %+v, want %d sent, 1 refused and %d parked", got, 50*(i+1), i)
 			}
 			w.advance(t, time.Minute)
 		}
-		mustNil(t, w.box.Skip(t.Context(), w.pool, "big1"))
+		mustSucceed(t, w.box.Skip(t.Context(), w.pool, "big1"))
 		r.blocked.reset()
 		_, err := r.round(t.Context())
-		if mustNil(t, err); !slices.Equal(s.ids()[100:102], []string{"big2", "big3"}) {
-			t.Error(s.ids())
+		if mustSucceed(t, err); !slices.Equal(s.ids()[100:102], []string{"big2", "big3"}) {
+			t.Errorf("published %v, want big2 and big3 after the first 100", s.ids())
 		}
 	})
 }
 
-// All keys share a slot, so every batch size takes another way past the blocked ones.
+// All keys share a slot. Each batch size skips the blocked keys by a different query.
 func TestOrderHoldsPastBlockedKeys(t *testing.T) {
 	t.Parallel()
-	schemas(t, func(t *testing.T, w *world) {
+	forEachSchema(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
 		for _, batch := range []int{1, 3, 16} {
 			w.exec(t, "DELETE FROM box")
@@ -90,17 +90,17 @@ func TestOrderHoldsPastBlockedKeys(t *testing.T) {
 			w.fill(t, "delayed", 20, "''", "0", stateWaiting)
 			w.fill(t, "e", 30, "CASE WHEN n % 6 = 0 THEN '' ELSE (n % 6) || ' \"{,' END", "0", stateWaiting)
 			w.exec(t, "UPDATE box SET due_at = 9000000 WHERE topic = 'delayed' OR id = 'e13'") // blocks e19 and e25
-			var s sink
-			drain(t, w.relay(t, &s, func(c *RelayConfig) { c.Batch = batch }))
+			var s fakeBroker
+			drain(t, w.newRelay(t, &s, func(c *RelayConfig) { c.Batch = batch }))
 			last := map[string]int64{}
 			for _, m := range s.mu.got {
 				if m.Topic != "e" || m.Position <= last[m.Key] || m.ID == "e19" {
-					t.Errorf("batch %d: published %s in %v", batch, m.ID, s.ids())
+					t.Errorf("batch %d: published %s although it is blocked or out of order, in %v", batch, m.ID, s.ids())
 				}
 				last[m.Key] = m.Position
 			}
 			if len(s.ids()) != 27 {
-				t.Errorf("batch %d: %v", batch, s.ids())
+				t.Errorf("batch %d: published %v, want the 27 unblocked events", batch, s.ids())
 			}
 		}
 	})
@@ -108,16 +108,16 @@ func TestOrderHoldsPastBlockedKeys(t *testing.T) {
 
 func TestMissingIndexWarningGivesTheStatement(t *testing.T) {
 	t.Parallel()
-	backends(t, func(t *testing.T, w *world) {
+	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
 		var log logs
-		r := w.relay(t, &sink{}, log.attach)
+		r := w.newRelay(t, &fakeBroker{}, log.attach)
 		w.exec(t, "DROP INDEX box_heads")
 		r.checkIndex(t.Context())
 		r.checkIndex(t.Context())
 		statements := log.values(t, "WARN", "statement")
 		if len(statements) != 1 || r.indexed.Load() {
-			t.Fatal(log.String())
+			t.Fatalf("want one warning with a statement and the index unused, got:\n%s", log.String())
 		}
 		// A concurrent build would wait for the transactions of other tests.
 		w.exec(t, strings.Replace(statements[0], " CONCURRENTLY", "", 1))
@@ -129,18 +129,18 @@ func TestMissingIndexWarningGivesTheStatement(t *testing.T) {
 
 func TestRelayCreatesItsSlotRows(t *testing.T) {
 	t.Parallel()
-	backends(t, func(t *testing.T, w *world) {
+	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		var s sink
-		r := w.relay(t, &s)
+		var s fakeBroker
+		r := w.newRelay(t, &s)
 		for i, which := range []string{"true", "true", fmt.Sprint("slot = ", (&Event{Key: "k"}).slot()), "slot = 64"} {
 			w.exec(t, "DELETE FROM box_leases WHERE "+which)
 			w.write(t, Event{ID: fmt.Sprint(i), Key: "k"})
 			drain(t, r)
 		}
-		s.want(t, "0", "1", "2", "3")
+		s.wantPublished(t, "0", "1", "2", "3")
 		if leased, err := r.leaseSweep(t.Context()); err != nil || !leased {
-			t.Errorf("the sweep's lease: %v, %v", leased, err)
+			t.Errorf("leaseSweep = %v, %v, want true", leased, err)
 		}
 	})
 }
@@ -148,7 +148,7 @@ func TestRelayCreatesItsSlotRows(t *testing.T) {
 // The failing topic has more events than a batch, and they come first in each slot.
 func TestFailingTopicDelaysNoOther(t *testing.T) {
 	t.Parallel()
-	schemas(t, func(t *testing.T, w *world) {
+	forEachSchema(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
 		for _, failure := range []error{ErrUnavailable, ErrForbidden, ErrNoTopic} {
 			w.exec(t, "DELETE FROM box")
@@ -157,7 +157,7 @@ func TestFailingTopicDelaysNoOther(t *testing.T) {
 			w.fill(t, "good", 100, "CASE WHEN n % 3 = 0 THEN '' ELSE 'g' || n END", "n % 2", stateWaiting)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			sent := 0
-			r := w.relay(t, PublisherFunc(func(_ context.Context, messages []Message) []error {
+			r := w.newRelay(t, PublisherFunc(func(_ context.Context, messages []Message) []error {
 				errs := make([]error, len(messages))
 				for i, m := range messages {
 					switch m.Topic {
@@ -173,9 +173,9 @@ func TestFailingTopicDelaysNoOther(t *testing.T) {
 				}
 				return errs
 			}))
-			mustNil(t, r.Run(ctx))
+			mustSucceed(t, r.Run(ctx))
 			if cancel(); r.Stats().Sent != 100 || r.Stats().Parked != 0 {
-				t.Errorf("%v: %+v", failure, r.Stats())
+				t.Errorf("%v: stats = %+v, want 100 sent and none parked", failure, r.Stats())
 			}
 		}
 	})
@@ -183,22 +183,22 @@ func TestFailingTopicDelaysNoOther(t *testing.T) {
 
 func TestUnavailablePartitionUsesNoAttempt(t *testing.T) {
 	t.Parallel()
-	backends(t, func(t *testing.T, w *world) {
+	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
 		w.write(t, Event{ID: "a1", Key: "a"}, Event{ID: "a2", Key: "a"}, Event{ID: "b1", Key: "b"}, Event{ID: "b2", Key: "b"})
-		var s sink
+		var s fakeBroker
 		s.fail("a1", ErrUnavailable)
-		r := w.relay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 1 })
+		r := w.newRelay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 1 })
 		if _, err := r.round(t.Context()); !errors.Is(err, ErrUnavailable) {
-			t.Fatal(err)
+			t.Fatalf("round = %v, want ErrUnavailable", err)
 		}
 		drain(t, r)
-		s.want(t, "b1", "b2")
+		s.wantPublished(t, "b1", "b2")
 		s.fail("a1", nil)
 		w.advance(t, time.Minute)
 		drain(t, r)
-		if s.want(t, "b1", "b2", "a1", "a2"); s.mu.got[2].Attempt != 1 {
-			t.Error(s.mu.got[2])
+		if s.wantPublished(t, "b1", "b2", "a1", "a2"); s.mu.got[2].Attempt != 1 {
+			t.Errorf("published %+v, want attempt 1", s.mu.got[2])
 		}
 	})
 }
@@ -207,9 +207,9 @@ func TestForbiddenParksOnlyWhileOthersSucceed(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
 	w.write(t, Event{ID: "a", Topic: "secret"})
-	var s sink
+	var s fakeBroker
 	s.fail("a", ErrForbidden)
-	r := w.relay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 2 })
+	r := w.newRelay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 2 })
 	for range 4 {
 		drain(t, r)
 		w.advance(t, time.Hour)
@@ -217,7 +217,7 @@ func TestForbiddenParksOnlyWhileOthersSucceed(t *testing.T) {
 	}
 	w.write(t, Event{ID: "b"})
 	if drain(t, r); r.Stats() != (Stats{Sent: 1, Refused: 4, Parked: 1}) {
-		t.Errorf("%+v", r.Stats())
+		t.Errorf("stats = %+v, want 1 sent, 4 refused and 1 parked", r.Stats())
 	}
 }
 
@@ -229,7 +229,7 @@ func TestSuspendedTopicsAreBoundedAndExpire(t *testing.T) {
 			b.record([]Message{{Event: Event{Topic: fmt.Sprint(now, i)}}}, []error{ErrUnavailable}, now.Add(-time.Hour), now)
 		}
 		if got := b.suspended(now); len(got) != suspendedMax {
-			t.Error(len(got))
+			t.Errorf("%d topics are suspended, want %d", len(got), suspendedMax)
 		}
 		if now = now.Add(pauseMax); b.suspended(now) != nil {
 			t.Error("a suspension outlasts the longest pause")
@@ -239,27 +239,27 @@ func TestSuspendedTopicsAreBoundedAndExpire(t *testing.T) {
 
 func TestParkedEventsAndStallsAreLogged(t *testing.T) {
 	t.Parallel()
-	backends(t, func(t *testing.T, w *world) {
+	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
 		w.write(t, Event{ID: "p1", Key: "k"}, Event{ID: "follower", Key: "k"}, Event{ID: "p2"})
-		var s sink
+		var s fakeBroker
 		var log logs
 		s.fail("p1", ErrPoison)
 		s.fail("p2", ErrPoison)
-		r := w.relay(t, &s, log.attach)
+		r := w.newRelay(t, &s, log.attach)
 		drain(t, r)
-		mustNil(t, r.reportStall(t.Context())) // too early
+		mustSucceed(t, r.reportStall(t.Context())) // too early
 		w.advance(t, time.Minute)
-		mustNil(t, r.reportStall(t.Context()))
-		mustNil(t, w.box.Skip(t.Context(), w.pool, "p1"))
+		mustSucceed(t, r.reportStall(t.Context()))
+		mustSucceed(t, w.box.Skip(t.Context(), w.pool, "p1"))
 		s.fail("follower", errBroken)
 		drain(t, r)
-		mustNil(t, r.reportStall(t.Context()))
+		mustSucceed(t, r.reportStall(t.Context()))
 		parked := log.values(t, "ERROR", "event_id")
 		slices.Sort(parked)
 		got := fmt.Sprint(parked, log.values(t, "WARN", "parked_event_id"), log.values(t, "WARN", "error"), log.values(t, "WARN", "last_error"))
 		if got != "[p1 p2] [p1] [broken] [broken]" {
-			t.Errorf("%s in\n%s", got, log.String())
+			t.Errorf("logged %s, want [p1 p2] [p1] [broken] [broken] in\n%s", got, log.String())
 		}
 	})
 }
