@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// notStarted abandons an attempt: the client reports that its handler never started.
 func notStarted(eventID, attempt string) *warifuv1.ReconcileItem {
 	return &warifuv1.ReconcileItem{Consumer: "orders", EventId: eventID, AttemptId: attempt, Evidence: warifuv1.Evidence_EVIDENCE_NOT_STARTED}
 }
@@ -52,11 +53,11 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 		}
 	}
 	if found := in.findings(4); len(found) != 0 {
-		t.Errorf("findings: %v", found)
+		t.Errorf("findings = %v, want none", found)
 	}
 	next, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "own", AttemptId: uuid.NewString()})
 	if next.GetGrant().GetTakeover() != warifuv1.Takeover_TAKEOVER_RELEASED {
-		t.Errorf("next claim: %v, %v", next, err)
+		t.Errorf("next claim = %v, %v, want a grant after a release", next, err)
 	}
 }
 
@@ -76,6 +77,6 @@ func TestAbandonsThatChangeNothingLeaveTheRateLimitToClaims(t *testing.T) {
 	}
 	r.reconcile("shop", items...)
 	if _, err := r.client("shop").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "new", AttemptId: attemptB}); err != nil {
-		t.Error(err)
+		t.Errorf("claim after 100 no-op abandons = %v, want it within the rate limit", err)
 	}
 }

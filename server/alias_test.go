@@ -18,12 +18,12 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// renaming is an installation whose tenant "acme" has the HOLD consumer "old".
-type renaming struct{ *installation }
+// aliasFixture is an installation whose tenant "acme" has the HOLD consumer "old".
+type aliasFixture struct{ *installation }
 
-func newRenaming(t *testing.T, opts ...option) renaming {
+func newAliasFixture(t *testing.T, opts ...option) aliasFixture {
 	t.Helper()
-	r := renaming{install(t, opts...)}
+	r := aliasFixture{install(t, opts...)}
 	r.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
 	_, err := r.team("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{
 		Name: "old", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
@@ -34,23 +34,23 @@ func newRenaming(t *testing.T, opts ...option) renaming {
 	return r
 }
 
-func (r renaming) aliases() warifuv1connect.AliasServiceClient {
+func (r aliasFixture) aliases() warifuv1connect.AliasServiceClient {
 	return warifuv1connect.NewAliasServiceClient(r.connectClient("acme"))
 }
 
-func (r renaming) rename(consumer, alias string) error {
+func (r aliasFixture) rename(consumer, alias string) error {
 	_, err := r.aliases().AddAlias(r.t.Context(), &warifuv1.AddAliasRequest{Consumer: consumer, Alias: alias, Change: reason(0)})
 	return err
 }
 
-func (r renaming) mustRename(consumer, alias string) {
+func (r aliasFixture) mustRename(consumer, alias string) {
 	r.t.Helper()
 	if err := r.rename(consumer, alias); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r renaming) claim(key, consumer, event string, want warifuv1.Decision) *warifuv1.Grant {
+func (r aliasFixture) claim(key, consumer, event string, want warifuv1.Decision) *warifuv1.Grant {
 	r.t.Helper()
 	res, err := r.client(key).Claim(r.t.Context(), &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString()})
 	if err != nil || res.GetDecision() != want || res.GetConsumer() != consumer {
@@ -59,7 +59,7 @@ func (r renaming) claim(key, consumer, event string, want warifuv1.Decision) *wa
 	return res.GetGrant()
 }
 
-func (r renaming) finish(consumer, event string, g *warifuv1.Grant) {
+func (r aliasFixture) completeAs(consumer, event string, g *warifuv1.Grant) {
 	r.t.Helper()
 	res, err := r.client("acme").BatchComplete(r.t.Context(), &warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{
 		{Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: success("done")},
@@ -68,7 +68,7 @@ func (r renaming) finish(consumer, event string, g *warifuv1.Grant) {
 		r.t.Fatal(err)
 	}
 	if got := res.GetResults()[0].GetComplete(); got.GetStatus() != warifuv1.Status_STATUS_OK || got.GetConsumer() != consumer {
-		r.t.Fatalf("completion of %s/%s: %v", consumer, event, res)
+		r.t.Fatalf("completion of %s/%s = %v, want OK under the same name", consumer, event, res)
 	}
 }
 
@@ -80,8 +80,8 @@ const (
 
 func TestOldAndNewNamesShareRecords(t *testing.T) {
 	t.Parallel()
-	r, ctx := newRenaming(t), t.Context()
-	r.finish("old", "before", r.claim("acme", "old", "before", decisionGranted))
+	r, ctx := newAliasFixture(t), t.Context()
+	r.completeAs("old", "before", r.claim("acme", "old", "before", decisionGranted))
 	running := r.claim("acme", "old", "during", decisionGranted)
 	r.mustRename("old", "new")
 	r.mustRename("old", "new")
@@ -89,45 +89,46 @@ func TestOldAndNewNamesShareRecords(t *testing.T) {
 
 	r.claim("acme", "new", "before", decisionDuplicate)
 	r.claim("acme", "newer", "during", decisionInProgress)
-	r.finish("old", "during", running)
-	r.finish("new", "after", r.claim("acme", "new", "after", decisionGranted))
+	r.completeAs("old", "during", running)
+	r.completeAs("new", "after", r.claim("acme", "new", "after", decisionGranted))
 	r.claim("acme", "old", "after", decisionDuplicate)
 
 	batch, err := r.client("acme").BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
 		{Consumer: "new", EventId: "batch", AttemptId: attemptA}, {Consumer: "old", EventId: "batch", AttemptId: attemptB},
 	}})
 	if err != nil || batch.GetResults()[1].GetClaim().GetDecision() != decisionInProgress {
-		t.Errorf("both names in one batch: %v, %v", batch, err)
+		t.Errorf("batch with both names = %v, %v, want the second item IN_PROGRESS", batch, err)
 	}
 	policy, err := r.client("acme").GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: "new"})
 	if err != nil || policy.GetConsumer() != "new" || policy.GetPolicy().GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
-		t.Errorf("the alias's policy: %v, %v", policy, err)
+		t.Errorf("the alias's policy = %v, %v, want HOLD under the name new", policy, err)
 	}
 	found, err := r.client("acme").Lookup(ctx, &warifuv1.LookupRequest{Consumer: "new", EventId: "before"})
 	if err != nil || found.GetRecord().GetConsumer() != "new" || found.GetRecord().GetState() != warifuv1.State_STATE_COMPLETED {
-		t.Errorf("lookup by alias: %v, %v", found, err)
+		t.Errorf("lookup by alias = %v, %v, want COMPLETED under the name new", found, err)
 	}
 	for _, key := range []string{"acme", "platform"} {
 		list, err := r.adminClient(key).ListClaims(ctx, &warifuv1.ListClaimsRequest{Tenant: "acme", Consumer: "newer"})
 		if err != nil || len(list.GetClaims()) != 4 || list.GetClaims()[0].GetConsumer() != "old" {
-			t.Errorf("list by alias with the key %s: %v, %v", key, list, err)
+			t.Errorf("list by alias with the key %s = %v, %v, want 4 claims of old", key, list, err)
 		}
 	}
 	all, err := r.team("acme").ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
 	if err != nil || len(all.GetConsumers()) != 1 || !slices.Equal(all.GetConsumers()[0].GetAliases(), []string{"new", "newer"}) {
-		t.Errorf("consumers: %v, %v", all, err)
+		t.Errorf("consumers = %v, %v, want one, with the aliases new and newer", all, err)
 	}
 }
 
 func TestUnsafeRenamesAreRefused(t *testing.T) {
 	t.Parallel()
-	r, ctx := newRenaming(t), t.Context()
+	r, ctx := newAliasFixture(t), t.Context()
 	r.claim("acme", "undeclared", "e", decisionGranted)
 	mustFail(t, r.rename("mistyped", "new"), warifuv1.Reason_REASON_NOT_FOUND)
 	mustFail(t, r.rename("old", "undeclared"), warifuv1.Reason_REASON_ALREADY_EXISTS)
 	mustFail(t, r.rename("undeclared", "old"), warifuv1.Reason_REASON_ALREADY_EXISTS)
 	mustFail(t, r.rename("old", "old"), warifuv1.Reason_REASON_INVALID_FIELD)
 
+	// This heartbeat is from an older server, which does not know aliases.
 	if err := r.rows.PutNote(ctx, "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +151,7 @@ func TestUnsafeRenamesAreRefused(t *testing.T) {
 
 func TestRemovedAliasIsAFreeName(t *testing.T) {
 	t.Parallel()
-	r := newRenaming(t)
+	r := newAliasFixture(t)
 	r.mustRename("old", "new")
 	r.claim("acme", "new", "e", decisionGranted)
 	remove := &warifuv1.RemoveAliasRequest{Alias: "new", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
@@ -168,7 +169,7 @@ func TestRemovedAliasIsAFreeName(t *testing.T) {
 func TestPrefixKeyReachesAConsumerByAnyName(t *testing.T) {
 	t.Parallel()
 	index := &struct{ storage.ConsumerIndex }{}
-	r, ctx := newRenaming(t, func(c *server.Config) { c.Platform.Consumers = index }), t.Context()
+	r, ctx := newAliasFixture(t, func(c *server.Config) { c.Platform.Consumers = index }), t.Context()
 	index.ConsumerIndex = r.model
 	r.claim("acme", "old", "e", decisionGranted)
 	r.claim("acme", "private", "e", decisionGranted)
@@ -206,7 +207,7 @@ func TestPrefixKeyReachesAConsumerByAnyName(t *testing.T) {
 // laggingRegistry fails every Load while it has an error.
 type laggingRegistry struct {
 	registry.Registry
-	fault settable
+	fault sharedError
 }
 
 func (l *laggingRegistry) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
@@ -216,12 +217,12 @@ func (l *laggingRegistry) Load(ctx context.Context, since registry.Revision) (re
 	return l.Registry.Load(ctx, since)
 }
 
-// A server that has not loaded an alias must not take it for a new consumer.
+// A server that has not loaded an alias must not treat it as a new consumer.
 func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	t.Parallel()
 	rows := &laggingRegistry{}
 	var syncer *tenant.Syncer
-	r := newRenaming(t, func(c *server.Config) {
+	r := newAliasFixture(t, func(c *server.Config) {
 		rows.Registry = c.Platform.Registry
 		syncer = orPanic(tenant.NewSyncer(tenant.SyncConfig{
 			Registry: rows, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, Interval: tenant.IntervalMax,
@@ -263,7 +264,7 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.finish("newer", "e", grant)
+	r.completeAs("newer", "e", grant)
 	r.claim("acme", "new", "e", decisionDuplicate)
 }
 
@@ -282,7 +283,7 @@ func (s *firstClaimDuringList) List(ctx context.Context, q storage.List) (storag
 func TestRenameThatRacesWithAFirstClaimRaisesAFinding(t *testing.T) {
 	t.Parallel()
 	store := &firstClaimDuringList{}
-	r := newRenaming(t, func(c *server.Config) { store.Store, c.Store = c.Store, store })
+	r := newAliasFixture(t, func(c *server.Config) { store.Store, c.Store = c.Store, store })
 	store.claim = sync.OnceFunc(func() { r.claim("acme", "new", "early", decisionGranted) })
 	r.mustRename("old", "new")
 	r.mustRename("old", "unused")

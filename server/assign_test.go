@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// inDoubt makes claims of acme's that are in doubt, and returns their fences.
+// inDoubt creates the tenant "acme" with claims in doubt, and returns their fences.
 func (in *installation) inDoubt(events ...string) map[string]int64 {
 	in.t.Helper()
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
@@ -33,8 +33,8 @@ func (in *installation) inDoubt(events ...string) map[string]int64 {
 	return fences
 }
 
-// assigned says who looks after which claims, as a key sees it.
-func (in *installation) assigned(key string, m *warifuv1.ListAssignmentsRequest) string {
+// listAssignments returns the assignments that a key sees as text, or the error's reason.
+func (in *installation) listAssignments(key string, m *warifuv1.ListAssignmentsRequest) string {
 	in.t.Helper()
 	res, err := in.adminClient(key).ListAssignments(in.t.Context(), m)
 	if err != nil {
@@ -43,61 +43,60 @@ func (in *installation) assigned(key string, m *warifuv1.ListAssignmentsRequest)
 	all := make([]string, 0, len(res.GetAssignments()))
 	for _, a := range res.GetAssignments() {
 		if !a.GetAssignedTime().AsTime().Equal(in.clock.Now()) {
-			in.t.Errorf("assigned at %v", a.GetAssignedTime().AsTime())
+			in.t.Errorf("assigned at %v, want now", a.GetAssignedTime().AsTime())
 		}
 		all = append(all, fmt.Sprint(a.GetConsumer(), "/", a.GetEventId(), " ", a.GetFence(), " ", a.GetAssignee()))
 	}
 	return strings.Join(all, ", ")
 }
 
-// TestAssignClaim: somebody looks after a claim in doubt until another does, nobody does,
-// or it is decided; each change is in the audit log, and others see none of it.
-func TestAssignClaim(t *testing.T) {
+// Each change is audited. Keys of other consumers and tenants see no assignment.
+func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	fences := in.inDoubt("a", "b")
-	assign := func(event, who string) {
+	assign := func(event, assignee string) {
 		t.Helper()
 		_, err := in.adminClient("resolver").AssignClaim(t.Context(), &warifuv1.AssignClaimRequest{
-			Consumer: "orders", EventId: event, ExpectedFence: fences[event], Assignee: who, Reason: "on call",
+			Consumer: "orders", EventId: event, ExpectedFence: fences[event], Assignee: assignee, Reason: "on call",
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	see := func(want string) {
+	wantAssignments := func(want string) {
 		t.Helper()
 		for _, key := range []string{"resolver", "acme"} {
-			if got := in.assigned(key, &warifuv1.ListAssignmentsRequest{}); got != want {
-				t.Errorf("%s sees %q, not %q", key, got, want)
+			if got := in.listAssignments(key, &warifuv1.ListAssignmentsRequest{}); got != want {
+				t.Errorf("%s sees %q, want %q", key, got, want)
 			}
 		}
 	}
-	see("")
+	wantAssignments("")
 	assign("a", "Ann")
-	see(fmt.Sprintf("orders/a %d Ann", fences["a"]))
+	wantAssignments(fmt.Sprintf("orders/a %d Ann", fences["a"]))
 	assign("a", "Bo")
 	assign("a", "Bo")
-	see(fmt.Sprintf("orders/a %d Bo", fences["a"]))
+	wantAssignments(fmt.Sprintf("orders/a %d Bo", fences["a"]))
 	narrow, err := in.team("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay-", Change: reason(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	in.keys["narrow"] = narrow.GetSecret()
-	if got := in.assigned("narrow", &warifuv1.ListAssignmentsRequest{}); got != "" {
-		t.Errorf("a key of other consumers sees %s", got)
+	if got := in.listAssignments("narrow", &warifuv1.ListAssignmentsRequest{}); got != "" {
+		t.Errorf("a key for other consumers sees %s, want nothing", got)
 	}
-	if got := in.assigned("shop", &warifuv1.ListAssignmentsRequest{}); got != "" {
-		t.Errorf("another tenant sees %s", got)
+	if got := in.listAssignments("shop", &warifuv1.ListAssignmentsRequest{}); got != "" {
+		t.Errorf("another tenant sees %s, want nothing", got)
 	}
-	if got := in.assigned("shop", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); got != "REASON_NOT_FOUND" {
-		t.Errorf("another tenant, by name, sees %s", got)
+	if got := in.listAssignments("shop", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); got != "REASON_NOT_FOUND" {
+		t.Errorf("another tenant that names acme gets %s, want REASON_NOT_FOUND", got)
 	}
-	if got := in.assigned("platform", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); !strings.Contains(got, "Bo") {
-		t.Errorf("the platform sees %q", got)
+	if got := in.listAssignments("platform", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); !strings.Contains(got, "Bo") {
+		t.Errorf("the platform sees %q, want Bo's assignment", got)
 	}
 	assign("a", "")
-	see("")
+	wantAssignments("")
 	assign("b", "Bo")
 	_, err = in.adminClient("resolver").ResolveClaims(t.Context(), &warifuv1.ResolveClaimsRequest{
 		Consumer: "orders", States: []warifuv1.State{warifuv1.State_STATE_IN_DOUBT}, Action: warifuv1.BulkAction_BULK_ACTION_RETRY, Reason: "again",
@@ -105,7 +104,7 @@ func TestAssignClaim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	see("")
+	wantAssignments("")
 	log, err := in.team("admin").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -117,13 +116,11 @@ func TestAssignClaim(t *testing.T) {
 		}
 	}
 	if len(entries) != 5 || !strings.HasPrefix(entries[0], "orders/b on call ") || !strings.Contains(entries[0], `"Bo"`) {
-		t.Errorf("the log has %q", entries)
+		t.Errorf("audit entries = %q, want 5, the newest assigning orders/b to Bo", entries)
 	}
 }
 
-// TestAssignClaimRefused: what is not in doubt, has moved on, or is said badly is not
-// assigned, and leaves no trace.
-func TestAssignClaimRefused(t *testing.T) {
+func TestInvalidAssignmentIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	fences := in.inDoubt("a", "done")
@@ -139,34 +136,33 @@ func TestAssignClaimRefused(t *testing.T) {
 		key    string
 		want   string
 	}{
-		"decided":        {func(m *warifuv1.AssignClaimRequest) { m.EventId, m.ExpectedFence = "done", fences["done"] }, "resolver", "REASON_CONFLICT "},
-		"another fence":  {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence++ }, "resolver", "REASON_CONFLICT "},
-		"nothing there":  {func(m *warifuv1.AssignClaimRequest) { m.EventId = "none" }, "resolver", "REASON_NOT_FOUND "},
-		"no fence":       {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence = 0 }, "resolver", "REASON_INVALID_FIELD expected_fence"},
-		"no reason":      {func(m *warifuv1.AssignClaimRequest) { m.Reason = "" }, "resolver", "REASON_INVALID_FIELD reason"},
-		"a long name":    {func(m *warifuv1.AssignClaimRequest) { m.Assignee = strings.Repeat("n", 129) }, "resolver", "REASON_INVALID_FIELD assignee"},
-		"a name in two":  {func(m *warifuv1.AssignClaimRequest) { m.Assignee = "a\nb" }, "resolver", "REASON_INVALID_FIELD assignee"},
-		"who may not":    {func(*warifuv1.AssignClaimRequest) {}, "acme", "REASON_PERMISSION_DENIED "},
-		"another tenant": {func(m *warifuv1.AssignClaimRequest) { m.Tenant = "shop" }, "resolver", "REASON_NOT_FOUND "},
+		"already resolved":      {func(m *warifuv1.AssignClaimRequest) { m.EventId, m.ExpectedFence = "done", fences["done"] }, "resolver", "REASON_CONFLICT "},
+		"another fence":         {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence++ }, "resolver", "REASON_CONFLICT "},
+		"unknown event":         {func(m *warifuv1.AssignClaimRequest) { m.EventId = "none" }, "resolver", "REASON_NOT_FOUND "},
+		"no fence":              {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence = 0 }, "resolver", "REASON_INVALID_FIELD expected_fence"},
+		"no reason":             {func(m *warifuv1.AssignClaimRequest) { m.Reason = "" }, "resolver", "REASON_INVALID_FIELD reason"},
+		"a long name":           {func(m *warifuv1.AssignClaimRequest) { m.Assignee = strings.Repeat("n", 129) }, "resolver", "REASON_INVALID_FIELD assignee"},
+		"a newline in the name": {func(m *warifuv1.AssignClaimRequest) { m.Assignee = "a\nb" }, "resolver", "REASON_INVALID_FIELD assignee"},
+		"no resolve scope":      {func(*warifuv1.AssignClaimRequest) {}, "acme", "REASON_PERMISSION_DENIED "},
+		"another tenant":        {func(m *warifuv1.AssignClaimRequest) { m.Tenant = "shop" }, "resolver", "REASON_NOT_FOUND "},
 	} {
 		m := &warifuv1.AssignClaimRequest{Consumer: "orders", EventId: "a", ExpectedFence: fences["a"], Assignee: "Ann", Reason: "r"}
 		row.change(m)
 		_, err := in.adminClient(row.key).AssignClaim(t.Context(), m)
 		if err == nil {
-			t.Errorf("%s: it is assigned", name)
+			t.Errorf("%s: AssignClaim succeeded, want an error", name)
 			continue
 		}
 		if got := info(t, err).GetReason().String() + " " + info(t, err).GetField(); got != row.want {
-			t.Errorf("%s: %q, not %q", name, got, row.want)
+			t.Errorf("%s: reason and field = %q, want %q", name, got, row.want)
 		}
 	}
-	if got := in.assigned("resolver", &warifuv1.ListAssignmentsRequest{}); got != "" {
-		t.Errorf("assigned: %s", got)
+	if got := in.listAssignments("resolver", &warifuv1.ListAssignmentsRequest{}); got != "" {
+		t.Errorf("assignments = %s, want none", got)
 	}
 }
 
-// TestAssignmentsAreBounded: no more are kept than a list shows, and those that are can
-// change.
+// The limit is what one list call returns. Existing assignments can still change.
 func TestAssignmentsAreBounded(t *testing.T) {
 	t.Parallel()
 	in := install(t)
@@ -182,7 +178,7 @@ func TestAssignmentsAreBounded(t *testing.T) {
 	}
 	acme, ok := in.dir.Tenant("acme")
 	if !ok {
-		t.Fatal("no acme")
+		t.Fatal("the tenant acme does not exist")
 	}
 	for i := range registry.NotesMax - 1 {
 		if err := in.rows.PutNote(t.Context(), fmt.Sprintf("%sassigned/%d", registry.TenantNotes(acme.ID), i), []byte("{}"), time.Hour); err != nil {

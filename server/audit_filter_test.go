@@ -52,8 +52,9 @@ func TestAuditFilterCoversTheWholeLogInBoundedCalls(t *testing.T) {
 	} {
 		for _, size := range []uint32{1, 2, 500} {
 			got, scanned := in.auditTargets(&warifuv1.ListAuditRequest{Action: c.action, Actor: c.actor, PageSize: size})
+			// One call scans at most 4000 entries.
 			if strings.Join(got, " ") != c.want || scanned != 4000 {
-				t.Errorf("%+v in pages of %d: %v, with at most %d scanned in a call", c, size, got, scanned)
+				t.Errorf("%+v in pages of %d: got %v with at most %d scanned per call, want 4000", c, size, got, scanned)
 			}
 		}
 	}
@@ -68,7 +69,7 @@ func TestAuditTokenOfAServerThatIgnoresTheFilterIsAccepted(t *testing.T) {
 	unfiltered := orPanic(in.team("platform").ListAudit(t.Context(), &warifuv1.ListAuditRequest{PageSize: 1}))
 	got, _ := in.auditTargets(&warifuv1.ListAuditRequest{Actor: "alice", PageSize: 1, PageToken: unfiltered.GetNextPageToken()})
 	if !slices.Equal(got, []string{"a"}) {
-		t.Errorf("got %v", got)
+		t.Errorf("targets = %v, want [a]", got)
 	}
 }
 
@@ -102,6 +103,6 @@ func TestAuditFilterSkipsNothingWhileEntriesArrive(t *testing.T) {
 	watched.afterRead()
 	got, _ := in.auditTargets(&warifuv1.ListAuditRequest{Actor: "alice", PageSize: 1})
 	if !slices.Equal(got, []string{"6", "5", "4", "3", "2", "1"}) {
-		t.Errorf("got %v", got)
+		t.Errorf("targets = %v, want 6 down to 1", got)
 	}
 }

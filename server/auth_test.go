@@ -17,14 +17,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// answer is all that a caller sees of a reply.
-type answer struct {
+// httpResponse is everything that a client receives.
+type httpResponse struct {
 	status int
 	header http.Header
 	body   string
 }
 
-func (a answer) String() string {
+func (a httpResponse) String() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, a.status)
 	for _, k := range slices.Sorted(maps.Keys(a.header)) {
@@ -33,8 +33,8 @@ func (a answer) String() string {
 	return b.String() + a.body
 }
 
-// ask sends a claim with an Authorization header and a fixed request ID.
-func (r *rig) ask(authorization string) answer {
+// claimWithAuthorization sends a claim with a fixed request ID.
+func (r *rig) claimWithAuthorization(authorization string) httpResponse {
 	req := httptest.NewRequestWithContext(r.t.Context(), http.MethodPost, "/warifu.v1.ClaimService/Claim",
 		strings.NewReader(`{"consumer":"orders","eventId":"e","attemptId":"`+attemptA+`"}`))
 	req.Header.Set("Content-Type", "application/json")
@@ -44,17 +44,16 @@ func (r *rig) ask(authorization string) answer {
 	}
 	w := httptest.NewRecorder()
 	r.server.Handler().ServeHTTP(w, req)
-	return answer{w.Code, w.Header(), w.Body.String()}
+	return httpResponse{w.Code, w.Header(), w.Body.String()}
 }
 
-// TestUnauthenticated: whatever is wrong with a credential, the answer is the
-// same to the byte, and nothing is asked of the store.
-func TestUnauthenticated(t *testing.T) {
+// The responses are equal byte for byte, and the store is not called.
+func TestEveryInvalidCredentialGetsTheSame401(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	good := r.keys["shop"]
 	parts := strings.Split(good, "_")
-	stranger, _ := tenant.NewKey("test")
+	unknownKey, _ := tenant.NewKey("test")
 	otherSecret, _ := tenant.NewKey("test")
 	mixed := strings.Join([]string{parts[0], parts[1], parts[2], strings.Split(otherSecret, "_")[3]}, "_")
 	rows := map[string]string{
@@ -62,7 +61,7 @@ func TestUnauthenticated(t *testing.T) {
 		"no scheme":       good,
 		"other scheme":    "Basic " + good,
 		"empty":           "Bearer ",
-		"unknown":         "Bearer " + stranger,
+		"unknown":         "Bearer " + unknownKey,
 		"wrong secret":    "Bearer " + withChecksum(mixed),
 		"wrong checksum":  "Bearer " + good[:len(good)-1] + string('0'+(good[len(good)-1]-'0'+1)%2),
 		"revoked":         "Bearer " + r.keys["revoked"],
@@ -75,53 +74,51 @@ func TestUnauthenticated(t *testing.T) {
 		"upper-case":      "Bearer " + strings.ToUpper(good),
 		"two credentials": "Bearer " + good + "," + good,
 	}
-	want := r.ask("").String()
+	want := r.claimWithAuthorization("").String()
 	for name, authorization := range rows {
-		if got := r.ask(authorization).String(); got != want {
+		if got := r.claimWithAuthorization(authorization).String(); got != want {
 			t.Errorf("%s:\n%s\nwant\n%s", name, got, want)
 		}
 	}
 	if !strings.Contains(want, "401") || !strings.Contains(want, "unauthenticated") || !strings.Contains(want, "Bearer") {
-		t.Errorf("the answer is %s", want)
+		t.Errorf("response = %s, want 401 unauthenticated with a Bearer challenge", want)
 	}
 	if n := r.store.Trips(); n != 0 {
-		t.Errorf("the store was asked %d times", n)
+		t.Errorf("%d store calls, want 0", n)
 	}
 	for _, scheme := range []string{"Bearer ", "bearer ", "BEARER "} {
-		if got := r.ask(scheme + good); got.status != http.StatusOK {
-			t.Errorf("%q with a good key: %v", scheme, got)
+		if got := r.claimWithAuthorization(scheme + good); got.status != http.StatusOK {
+			t.Errorf("%q with a valid key: %v, want 200", scheme, got)
 		}
 	}
 }
 
-// TestSwap: a key that is revoked is refused from the next call on, and one
-// that expires at the instant it says.
-func TestSwap(t *testing.T) {
+func TestKeyChangesTakeEffectOnTheNextCall(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
-	if got := r.ask("Bearer " + r.keys["shop"]).status; got != http.StatusOK {
-		t.Fatalf("status %d", got)
+	if got := r.claimWithAuthorization("Bearer " + r.keys["shop"]).status; got != http.StatusOK {
+		t.Fatalf("valid key: status %d, want 200", got)
 	}
 	r.clock.Set(storagetest.Start.Add(-1000))
-	if got := r.ask("Bearer " + r.keys["expired"]).status; got != http.StatusOK {
-		t.Errorf("before it expires: status %d", got)
+	if got := r.claimWithAuthorization("Bearer " + r.keys["expired"]).status; got != http.StatusOK {
+		t.Errorf("key just before its expiry: status %d, want 200", got)
 	}
 	empty, err := tenant.NewTable(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.dir.Swap(empty)
-	if got := r.ask("Bearer " + r.keys["shop"]).status; got != http.StatusUnauthorized {
-		t.Errorf("after the swap: status %d", got)
+	if got := r.claimWithAuthorization("Bearer " + r.keys["shop"]).status; got != http.StatusUnauthorized {
+		t.Errorf("removed key: status %d, want 401", got)
 	}
 	r.dir.Swap(r.table)
-	if got := r.ask("Bearer " + r.keys["shop"]).status; got != http.StatusOK {
-		t.Errorf("after swapping back: status %d", got)
+	if got := r.claimWithAuthorization("Bearer " + r.keys["shop"]).status; got != http.StatusOK {
+		t.Errorf("restored key: status %d, want 200", got)
 	}
 }
 
-// scopeOf says a second time which scope each procedure demands: a change has to
-// be made twice and in sight.
+// scopeOf repeats each procedure's required scope on purpose, so that a change must
+// be made in both places.
 var scopeOf = map[string]string{
 	"EraseEvent": "admin:tenant", "ExplainEvent": "read", "ListProblems": "read", "GetTraffic": "read",
 	"ListMonthlyUsage": "admin:platform", "GetInstallationStatus": "admin:platform",
@@ -145,9 +142,8 @@ var scopeOf = map[string]string{
 	"GetSweep": "admin:platform", "PauseSweep": "admin:platform", "ResumeSweep": "admin:platform", "RunSweep": "admin:platform", "PreviewSweep": "admin:platform",
 }
 
-// TestScopes: every procedure demands one scope, and takes no other for it. Keys
-// of the platform claim nothing, whatever their scopes.
-func TestScopes(t *testing.T) {
+// Platform keys cannot use the claim service, whatever their scopes.
+func TestScopesAllowOnlyTheirOwnProcedures(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	keys := map[string][]string{}
@@ -173,21 +169,20 @@ func TestScopes(t *testing.T) {
 			w := httptest.NewRecorder()
 			in.server.Handler().ServeHTTP(w, req)
 			if got := w.Code != http.StatusForbidden; got != allowed {
-				t.Errorf("%s with %q: status %d", method, key, w.Code)
+				t.Errorf("%s with %q: status %d, want allowed = %v", method, key, w.Code, allowed)
 			}
 			if !allowed && !strings.Contains(w.Body.String(), "permission_denied") {
-				t.Errorf("%s: %s", method, w.Body)
+				t.Errorf("%s: body = %s, want permission_denied", method, w.Body)
 			}
 		}
 	}
 	if seen != len(scopeOf) {
-		t.Errorf("%d procedures, and %d have a scope here", seen, len(scopeOf))
+		t.Errorf("the server has %d procedures, but scopeOf lists %d", seen, len(scopeOf))
 	}
 }
 
-// TestAnotherTenantsEventsLookAbsent: nothing of tenant "shop" is observable with the credentials
-// of tenant "other": what it is told is what it is told of keys that nobody
-// ever used.
+// The tenant "other" gets the same responses for the events of "shop" as for an
+// event ID that was never used.
 func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
@@ -203,7 +198,7 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 		}
 	}
 	fence := r.grant(request("live", attemptA)).GetFence()
-	untouched := func(method, body string) string {
+	unusedResponse := func(method, body string) string {
 		_, want := r.post("other", method, strings.ReplaceAll(body, "%", "nobody"))
 		return compact(t, strings.ReplaceAll(want, "nobody", "%"))
 	}
@@ -216,27 +211,26 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 		"Claim":    fmt.Sprintf(`{"consumer":"orders","eventId":"%%","attemptId":%q}`, attemptA),
 	}
 	for _, method := range []string{"Lookup", "Complete", "Release", "Extend", "Claim"} {
-		want := untouched(method, calls[method])
+		want := unusedResponse(method, calls[method])
 		for _, id := range []string{"live", "done", "released"} {
 			_, got := r.post("other", method, strings.ReplaceAll(calls[method], "%", id))
 			if got = compact(t, strings.ReplaceAll(got, `"`+id+`"`, `"%"`)); got != want {
-				t.Errorf("%s of %s tells\n%s\nand of a key that nobody used\n%s", method, id, got, want)
+				t.Errorf("%s of %s returns\n%s\nbut for an unused ID\n%s", method, id, got, want)
 			}
 		}
 	}
 	list, err := r.adminClient("other").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{})
 	if err != nil || len(list.GetClaims()) != 4 { // its own, from the claims above
-		t.Errorf("list = %v, %v", list, err)
+		t.Errorf("list = %v, %v, want the tenant's own 4 claims", list, err)
 	}
-	// And the other way round: what "other" did changed nothing for "shop".
+	// The calls of "other" changed nothing for "shop".
 	res, err := r.client("shop").Claim(t.Context(), request("done", attemptB))
 	if err != nil || string(res.GetResult().GetResult()) != "secret" {
-		t.Errorf("shop's own event = %v, %v", res, err)
+		t.Errorf("shop's own event = %v, %v, want its stored result", res, err)
 	}
 }
 
-// TestListClaims pages, filters, and refuses page tokens that are not ours.
-func TestListClaims(t *testing.T) {
+func TestListClaimsPagesFiltersAndRejectsForeignTokens(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	var g *warifuv1.Grant
@@ -259,7 +253,7 @@ func TestListClaims(t *testing.T) {
 		for _, c := range res.GetClaims() {
 			ids = append(ids, c.GetEventId())
 			if len(c.GetResult().GetResult()) != 0 {
-				t.Errorf("%s shows a body", c.GetEventId())
+				t.Errorf("the list includes the result body of %s", c.GetEventId())
 			}
 		}
 		return ids, res
@@ -274,13 +268,13 @@ func TestListClaims(t *testing.T) {
 		}
 	}
 	if got := fmt.Sprint(all(&warifuv1.ListClaimsRequest{PageSize: 1})); got != "[a1 a2 a3 b1]" {
-		t.Errorf("page by page: %s", got)
+		t.Errorf("pages of 1: %s, want [a1 a2 a3 b1]", got)
 	}
 	if got := fmt.Sprint(all(&warifuv1.ListClaimsRequest{Consumer: "orders", EventIdPrefix: "a"})); got != "[a1 a2 a3]" {
-		t.Errorf("by prefix: %s", got)
+		t.Errorf("by prefix: %s, want [a1 a2 a3]", got)
 	}
 	if got := fmt.Sprint(all(&warifuv1.ListClaimsRequest{States: []warifuv1.State{warifuv1.State_STATE_COMPLETED}})); got != "[a2]" {
-		t.Errorf("by state: %s", got)
+		t.Errorf("by state: %s, want [a2]", got)
 	}
 	if _, err := r.client("shop").Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "b1", AttemptId: attemptA, Fence: g.GetFence()}); err != nil {
 		t.Fatal(err)
@@ -303,13 +297,13 @@ func TestListClaims(t *testing.T) {
 	rare := &warifuv1.ListClaimsRequest{Outcomes: []warifuv1.Outcome{warifuv1.Outcome_OUTCOME_SUCCEEDED}, PageSize: 1}
 	r.store.Reset()
 	if got := all(rare); fmt.Sprint(got) != "[a2]" || r.store.Calls(storagetest.ListPage) != 1 {
-		t.Errorf("%v in %d pages", got, r.store.Calls(storagetest.ListPage))
+		t.Errorf("got %v in %d store calls, want [a2] in 1", got, r.store.Calls(storagetest.ListPage))
 	}
 	_, res := list(&warifuv1.ListClaimsRequest{Consumer: "orders", PageSize: 1})
 	token := res.GetNextPageToken()
 	flipped := []byte(token)
 	flipped[len(flipped)-2] ^= 1
-	refuse := map[string]struct {
+	badTokens := map[string]struct {
 		key string
 		m   *warifuv1.ListClaimsRequest
 	}{
@@ -327,20 +321,20 @@ func TestListClaims(t *testing.T) {
 		"truncated to its MAC": {"shop", &warifuv1.ListClaimsRequest{Consumer: "orders", PageToken: token[:22]}},
 	}
 	r.store.Reset()
-	for name, row := range refuse {
+	for name, row := range badTokens {
 		_, err := r.adminClient(row.key).ListClaims(t.Context(), row.m)
 		if connect.CodeOf(err) != connect.CodeInvalidArgument || info(t, err).GetReason() != warifuv1.Reason_REASON_INVALID_PAGE_TOKEN {
-			t.Errorf("a token %s: %v", name, err)
+			t.Errorf("a token %s: %v, want INVALID_PAGE_TOKEN", name, err)
 		}
 	}
 	if n := r.store.Calls(storagetest.ListPage); n != 0 {
-		t.Errorf("the store was asked %d times with a forged token", n)
+		t.Errorf("%d store calls with invalid tokens, want 0", n)
 	}
-	// The page size is no part of what a token is for, the order of states neither.
+	// A token is not bound to the page size.
 	if ids, _ := list(&warifuv1.ListClaimsRequest{Consumer: "orders", PageSize: 3, PageToken: token}); fmt.Sprint(ids) != "[a2 a3 b1]" {
-		t.Errorf("with another page size: %v", ids)
+		t.Errorf("with another page size: %v, want [a2 a3 b1]", ids)
 	}
-	r.clock.Advance(claim.RetentionDefault) // swept or not, what has expired is not there
+	r.clock.Advance(claim.RetentionDefault) // expired claims are hidden even before the sweep
 	if ids, _ := list(&warifuv1.ListClaimsRequest{}); len(ids) != 0 {
 		t.Errorf("expired claims are listed: %v", ids)
 	}

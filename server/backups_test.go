@@ -15,18 +15,18 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// shelf is a folder of backups in memory; each waits for leave to end.
-type shelf struct {
-	mu    sync.Mutex
-	made  map[string]backup.Made
-	leave chan struct{}
-	free  int64
+// fakeBackupStore keeps backups in memory. Each backup blocks until finish receives a value.
+type fakeBackupStore struct {
+	mu      sync.Mutex
+	backups map[string]backup.Made
+	finish  chan struct{}
+	free    int64
 }
 
-func (s *shelf) Backup(ctx context.Context, name string) (backup.Made, error) {
+func (s *fakeBackupStore) Backup(ctx context.Context, name string) (backup.Made, error) {
 	s.put(backup.Made{Name: name})
 	select {
-	case <-s.leave:
+	case <-s.finish:
 	case <-ctx.Done():
 		return backup.Made{}, ctx.Err()
 	}
@@ -35,34 +35,34 @@ func (s *shelf) Backup(ctx context.Context, name string) (backup.Made, error) {
 	return m, nil
 }
 
-func (s *shelf) put(m backup.Made) {
+func (s *fakeBackupStore) put(m backup.Made) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.made[m.Name] = m
+	s.backups[m.Name] = m
 }
 
-func (s *shelf) List() (all []backup.Made, err error) {
+func (s *fakeBackupStore) List() (all []backup.Made, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, m := range s.made {
+	for _, m := range s.backups {
 		all = append(all, m)
 	}
 	return all, nil
 }
 
-func (s *shelf) Delete(name string) error {
+func (s *fakeBackupStore) Delete(name string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.made, name)
+	delete(s.backups, name)
 	return nil
 }
 
-func (s *shelf) Room() (free, needs int64, err error) { return s.free, 1, nil }
+func (s *fakeBackupStore) Room() (free, needs int64, err error) { return s.free, 1, nil }
 
-// shelved is an installation whose server makes backups, and runs.
-func shelved(t *testing.T, free int64) (*installation, *shelf) {
+// installWithBackups starts an installation whose backup disk has free bytes. A backup needs 1.
+func installWithBackups(t *testing.T, free int64) (*installation, *fakeBackupStore) {
 	t.Helper()
-	s := &shelf{made: map[string]backup.Made{}, leave: make(chan struct{}), free: free}
+	s := &fakeBackupStore{backups: map[string]backup.Made{}, finish: make(chan struct{}), free: free}
 	in := install(t, func(c *server.Config) {
 		var err error
 		c.Platform.Backups, err = backup.New(backup.Config{Store: s, Clock: c.Clock, Pause: c.Platform.Pause})
@@ -76,17 +76,15 @@ func shelved(t *testing.T, free int64) (*installation, *shelf) {
 func wantRefused(t *testing.T, err error, want warifuv1.Reason) {
 	t.Helper()
 	if err == nil {
-		t.Error("it is not refused")
+		t.Errorf("no error, want %v", want)
 	} else if got := info(t, err).GetReason(); got != want {
-		t.Errorf("refused for %v: %v", got, err)
+		t.Errorf("%v: reason %v, want %v", err, got, want)
 	}
 }
 
-// TestBackups: one is begun, listed, made and deleted, and the audit log has who did so
-// and why.
-func TestBackups(t *testing.T) {
+func TestBackupCanBeStartedListedAndDeletedWithAudit(t *testing.T) {
 	t.Parallel()
-	in, s := shelved(t, 1)
+	in, s := installWithBackups(t, 1)
 	api, ctx := in.platform("platform"), t.Context()
 	list := func() *warifuv1.ListBackupsResponse {
 		t.Helper()
@@ -99,33 +97,33 @@ func TestBackups(t *testing.T) {
 	dry := reason(0)
 	dry.DryRun = true
 	if res, err := api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: dry}); err != nil || res.GetBackup().GetName() != "" || len(list().GetBackups()) != 0 {
-		t.Fatal(res, err)
+		t.Fatalf("dry run = %v, %v, want no backup", res, err)
 	}
 	res, err := api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: reason(0)})
 	if err != nil || res.GetBackup().GetState() != warifuv1.BackupState_BACKUP_STATE_RUNNING {
-		t.Fatal(res, err)
+		t.Fatalf("StartBackup = %v, %v, want a running backup", res, err)
 	}
 	name := res.GetBackup().GetName()
 	_, err = api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: reason(0)})
 	wantRefused(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	_, err = api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: reason(0)})
 	wantRefused(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	s.leave <- struct{}{}
+	s.finish <- struct{}{}
 	poll.Eventually(t, "the backup to finish", func() bool {
 		all := list().GetBackups()
 		return len(all) == 1 && all[0].GetState() == warifuv1.BackupState_BACKUP_STATE_WHOLE
 	})
 	if b := list().GetBackups()[0]; b.GetName() != name || b.GetBytes() != 3 || b.GetFiles() != 2 || b.GetOf().GetSeconds() != 1 {
-		t.Errorf("%v", b)
+		t.Errorf("backup = %v, want the store's name, size, file count and time", b)
 	}
 	if text := in.metricsText(); !strings.Contains(text, "warifu_backup_failures_total 0") || strings.Contains(text, "warifu_backup_last_timestamp_seconds 0\n") {
-		t.Error("the metrics do not know of it")
+		t.Error("the metrics lack the backup's time or zero failures")
 	}
 	if _, err := api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: dry}); err != nil || len(list().GetBackups()) != 1 {
-		t.Errorf("a dry run: %v", err)
+		t.Errorf("dry-run delete = %v, want the backup kept", err)
 	}
 	if _, err := api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: reason(0)}); err != nil || len(list().GetBackups()) != 0 {
-		t.Error(err)
+		t.Errorf("DeleteBackup = %v, want the backup deleted", err)
 	}
 	_, err = api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: reason(0)})
 	wantRefused(t, err, warifuv1.Reason_REASON_NOT_FOUND)
@@ -140,24 +138,23 @@ func TestBackups(t *testing.T) {
 		}
 	}
 	if slices.Sort(log); strings.Join(log, " ") != "backup.delete backup.start" {
-		t.Errorf("the log has %s", log)
+		t.Errorf("audit actions = %s, want backup.delete and backup.start", log)
 	}
 }
 
-// TestRefusedBackups: without a folder, a reason or the room nothing is begun.
-func TestRefusedBackups(t *testing.T) {
+func TestBackupCallsNeedADirectoryAReasonAndSpace(t *testing.T) {
 	t.Parallel()
-	without, full := install(t), func() *installation { in, _ := shelved(t, 0); return in }()
+	without, full := install(t), func() *installation { in, _ := installWithBackups(t, 0); return in }()
 	for name, row := range map[string]struct {
 		in   *installation
 		call func(*installation) error
 		want warifuv1.Reason
 	}{
-		"no folder": {without, func(in *installation) error {
+		"start without a directory": {without, func(in *installation) error {
 			_, err := in.platform("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{Change: reason(0)})
 			return err
 		}, warifuv1.Reason_REASON_PRECONDITION},
-		"nothing to list": {without, func(in *installation) error {
+		"list without a directory": {without, func(in *installation) error {
 			_, err := in.platform("platform").ListBackups(t.Context(), &warifuv1.ListBackupsRequest{})
 			return err
 		}, warifuv1.Reason_REASON_PRECONDITION},
@@ -165,11 +162,11 @@ func TestRefusedBackups(t *testing.T) {
 			_, err := in.platform("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{})
 			return err
 		}, warifuv1.Reason_REASON_INVALID_FIELD},
-		"no room": {full, func(in *installation) error {
+		"no disk space": {full, func(in *installation) error {
 			_, err := in.platform("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{Change: reason(0)})
 			return err
 		}, warifuv1.Reason_REASON_PRECONDITION},
-		"a path": {full, func(in *installation) error {
+		"a path as the name": {full, func(in *installation) error {
 			_, err := in.platform("platform").DeleteBackup(t.Context(), &warifuv1.DeleteBackupRequest{Name: "../store", Change: reason(0)})
 			return err
 		}, warifuv1.Reason_REASON_NOT_FOUND},

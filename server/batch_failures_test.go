@@ -26,11 +26,11 @@ func failBatches(r *rig, cause error) {
 	_, claimErr := c.BatchClaim(ctx, claims)
 	_, completeErr := c.BatchComplete(ctx, completions)
 	if _, err := c.Extend(ctx, extensions); err != nil || claimErr != nil || completeErr != nil {
-		r.t.Fatal(claimErr, completeErr, err)
+		r.t.Fatalf("batch calls failed as a whole: %v, %v, %v", claimErr, completeErr, err)
 	}
 }
 
-func TestFailedItemsCountAsTheirShareOfTheCall(t *testing.T) {
+func TestFailedItemsCountAsAFractionOfTheirCall(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	failBatches(r, storage.ErrUnavailable)
@@ -64,7 +64,7 @@ func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
 	after := counters()
 	maps.DeleteFunc(after, func(series string, _ bool) bool { return before[series] })
 	if len(after) > 0 || len(before) == 0 {
-		t.Errorf("%d series at the start; new ones: %v", len(before), slices.Sorted(maps.Keys(after)))
+		t.Errorf("%d series at the start, and %v appeared later; want none to appear", len(before), slices.Sorted(maps.Keys(after)))
 	}
 	if got := metric(t, in.rig, "warifu_store_full_refused_total"); got != 9 {
 		t.Errorf("%v items were refused for a full disk, want 9", got)

@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func TestBatchLimits(t *testing.T) {
+func TestBatchIsLimitedTo500ItemsAnd1MiB(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
@@ -35,28 +35,27 @@ func TestBatchLimits(t *testing.T) {
 	_, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: large})
 	r.demandInvalid("1.25 MiB", err, "items", "at most 1048576 bytes")
 	if r.store.Trips() != 0 {
-		t.Fatal("the store was asked about a batch that is refused")
+		t.Fatal("a rejected batch reached the store")
 	}
 	res, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: items(500)})
 	if err != nil || len(res.GetResults()) != 500 {
-		t.Fatalf("500 claims: %d, %v", len(res.GetResults()), err)
+		t.Fatalf("500 claims: %d results, %v, want 500", len(res.GetResults()), err)
 	}
 	for i, item := range res.GetResults() {
 		if item.GetClaim().GetDecision() != warifuv1.Decision_DECISION_GRANTED || item.GetClaim().GetEventId() != fmt.Sprint(i) {
-			t.Fatalf("item %d = %v", i, item)
+			t.Fatalf("item %d = %v, want a grant for its event", i, item)
 		}
 	}
 	if n := r.store.Trips(); n != 1 {
-		t.Errorf("500 fresh claims took %d trips, want 1", n)
+		t.Errorf("500 new claims took %d store calls, want 1", n)
 	}
 	if n := metric(t, r, `warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regrant"}`); n != 500 {
-		t.Errorf("granted counted = %v", n)
+		t.Errorf("the granted metric = %v, want 500", n)
 	}
 }
 
-// TestBatchMixed: invalid items have errors of their own; the valid ones are
-// served, in order, in one trip.
-func TestBatchMixed(t *testing.T) {
+// The valid items are served in order, in one store call.
+func TestInvalidItemsFailWithoutFailingTheBatch(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	long := request("long", attemptA)
@@ -88,17 +87,16 @@ func TestBatchMixed(t *testing.T) {
 		}
 	}
 	if n := r.store.Items(storagetest.InsertOrGet); n != 2 || r.store.Trips() != 1 {
-		t.Errorf("the store saw %d items in %d trips, want the 2 valid ones in 1", n, r.store.Trips())
+		t.Errorf("the store saw %d items in %d calls, want the 2 valid ones in 1", n, r.store.Trips())
 	}
 	r.store.Reset()
 	res, err = r.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{{}, {}}})
 	if err != nil || len(res.GetResults()) != 2 || res.GetResults()[1].GetError() == nil || r.store.Trips() != 0 {
-		t.Errorf("nothing valid: %v, %v, %d trips", res, err, r.store.Trips())
+		t.Errorf("all items invalid: %v, %v, %d store calls; want 2 item errors and no store call", res, err, r.store.Trips())
 	}
 }
 
-// TestBatchFolding: an event that appears twice is answered in order.
-func TestBatchFolding(t *testing.T) {
+func TestRepeatedEventInABatchIsDecidedInOrder(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	recorded := request("b", attemptA)
@@ -122,13 +120,12 @@ func TestBatchFolding(t *testing.T) {
 		t.Errorf("the same attempt got fences %d and %d", a.GetFence(), b.GetFence())
 	}
 	if string(res.GetResults()[3].GetClaim().GetResult().GetResult()) != "once" {
-		t.Errorf("duplicate in the same batch = %v", res.GetResults()[3])
+		t.Errorf("duplicate in the same batch = %v, want the result once", res.GetResults()[3])
 	}
 }
 
-// TestBatchBudget: bodies beyond 1 MiB are left out, the outcome is not, and
-// the event can be asked for alone.
-func TestBatchBudget(t *testing.T) {
+// The outcome is still returned, and a single claim returns the body.
+func TestBatchResponseOmitsBodiesBeyond1MiB(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
@@ -147,21 +144,21 @@ func TestBatchBudget(t *testing.T) {
 	}
 	for i, item := range res.GetResults() {
 		got := item.GetClaim()
-		left := i == 5
+		wantOmitted := i == 5
 		if got.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE || !got.GetAccepted() || got.GetResult().GetOutcome() != warifuv1.Outcome_OUTCOME_SUCCEEDED {
-			t.Errorf("item %d = %v", i, got.GetDecision())
+			t.Errorf("item %d = %v, want an accepted, succeeded DUPLICATE", i, got.GetDecision())
 		}
-		if (got.GetResult().GetResultOmitted() == warifuv1.ResultOmitted_RESULT_OMITTED_BATCH_BUDGET) != left || (len(got.GetResult().GetResult()) == 0) != left {
-			t.Errorf("item %d: omitted %v, %d bytes", i, got.GetResult().GetResultOmitted(), len(got.GetResult().GetResult()))
+		if (got.GetResult().GetResultOmitted() == warifuv1.ResultOmitted_RESULT_OMITTED_BATCH_BUDGET) != wantOmitted || (len(got.GetResult().GetResult()) == 0) != wantOmitted {
+			t.Errorf("item %d: omitted %v, %d bytes; want only item 5 omitted, for the batch budget", i, got.GetResult().GetResultOmitted(), len(got.GetResult().GetResult()))
 		}
 	}
 	alone, err := c.Claim(t.Context(), request("5", attemptB))
 	if err != nil || len(alone.GetResult().GetResult()) != size || alone.GetResult().GetResultOmitted() != 0 {
-		t.Errorf("alone: %d bytes, %v", len(alone.GetResult().GetResult()), err)
+		t.Errorf("single claim: %d bytes, %v, want the whole body", len(alone.GetResult().GetResult()), err)
 	}
 }
 
-func TestBatchComplete(t *testing.T) {
+func TestBatchCompleteGivesEachItemItsOwnStatus(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	a, b := r.grant(request("a", attemptA)), r.grant(request("b", attemptA))
@@ -186,6 +183,6 @@ func TestBatchComplete(t *testing.T) {
 		}
 	}
 	if f := got[1].GetError().GetInfo().GetField(); f != "items[1].completion.outcome" {
-		t.Errorf("item 1: field %q", f)
+		t.Errorf("item 1: invalid field = %q, want items[1].completion.outcome", f)
 	}
 }

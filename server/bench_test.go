@@ -25,7 +25,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// nullStore grants everything and keeps nothing: what is left is the server.
+// nullStore grants everything and stores nothing, so only the server is measured.
 type nullStore struct{ storage.Store }
 
 func (nullStore) InsertOrGet(_ context.Context, reqs []claim.Request) ([]storage.Found, error) {
@@ -37,12 +37,12 @@ func (nullStore) InsertOrGet(_ context.Context, reqs []claim.Request) ([]storage
 	return out, nil
 }
 
-// doneStore answers every claim with a completed record of another attempt.
-type doneStore struct{ storage.Store }
+// duplicateStore responds to every claim with a completed record of another attempt.
+type duplicateStore struct{ storage.Store }
 
 var doneResult = &claim.Completion{Outcome: claim.Succeeded, Body: make([]byte, 64)}
 
-func (doneStore) InsertOrGet(_ context.Context, reqs []claim.Request) ([]storage.Found, error) {
+func (duplicateStore) InsertOrGet(_ context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	now := claim.FromTime(time.Now())
 	out := make([]storage.Found, len(reqs))
 	for i := range reqs {
@@ -67,10 +67,9 @@ func benchServer(b *testing.B, store storage.Store) (*Server, string, *tenant.Te
 	return s, text, shop
 }
 
-// BenchmarkBatchClaim is the work on one batch of 500, decoding and encoding
-// left out.
+// This measures one batch of 500, without decoding and encoding.
 func BenchmarkBatchClaim(b *testing.B) {
-	for name, store := range map[string]storage.Store{"fresh": nullStore{}, "replay": doneStore{}} {
+	for name, store := range map[string]storage.Store{"fresh": nullStore{}, "replay": duplicateStore{}} {
 		b.Run(name, func(b *testing.B) {
 			s, _, shop := benchServer(b, store)
 			m := &warifuv1.BatchClaimRequest{}
@@ -93,7 +92,7 @@ func BenchmarkBatchClaim(b *testing.B) {
 	}
 }
 
-// emptyHandler answers with the same messages and does nothing.
+// emptyHandler returns a similar response and does no other work.
 type emptyHandler struct {
 	warifuv1connect.UnimplementedClaimServiceHandler
 }
@@ -112,8 +111,8 @@ func emptyMux() http.Handler {
 	return mux
 }
 
-// BenchmarkHandler is the handler's work on a claim alone and in a batch of 256,
-// without a network and a store, and an empty handler's on the former.
+// This measures the HTTP handler without a network or a store: a single claim, the
+// same against an empty handler, and a batch of 256.
 func BenchmarkHandler(b *testing.B) {
 	s, text, _ := benchServer(b, nullStore{})
 	one := &warifuv1.ClaimRequest{
@@ -148,7 +147,7 @@ func BenchmarkHandler(b *testing.B) {
 				r := httptest.NewRequestWithContext(ctx, http.MethodPost, row.procedure, bytes.NewReader(body))
 				r.Header.Set("Content-Type", "application/proto")
 				r.Header.Set("Authorization", "Bearer "+text)
-				w := discard{header: http.Header{}, status: http.StatusOK}
+				w := discardWriter{header: http.Header{}, status: http.StatusOK}
 				row.handler.ServeHTTP(&w, r)
 				if cancel(); w.status != http.StatusOK {
 					b.Fatal(w.status)
@@ -158,18 +157,18 @@ func BenchmarkHandler(b *testing.B) {
 	}
 }
 
-// discard is a response nobody reads.
-type discard struct {
+// discardWriter is a ResponseWriter that keeps only the status.
+type discardWriter struct {
 	header http.Header
 	status int
 }
 
-func (d *discard) Header() http.Header         { return d.header }
-func (d *discard) WriteHeader(status int)      { d.status = status }
-func (d *discard) Write(p []byte) (int, error) { return len(p), nil }
+func (d *discardWriter) Header() http.Header         { return d.header }
+func (d *discardWriter) WriteHeader(status int)      { d.status = status }
+func (d *discardWriter) Write(p []byte) (int, error) { return len(p), nil }
 
-// BenchmarkUnary is the "unbatched" experiment without a store: a claim over HTTP by 64 callers,
-// against an empty handler without interceptors.
+// This measures unbatched claims over HTTP from 64 callers, without a store. The
+// baseline is an empty handler without interceptors.
 func BenchmarkUnary(b *testing.B) {
 	s, text, _ := benchServer(b, nullStore{})
 	mux := emptyMux()

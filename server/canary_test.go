@@ -27,7 +27,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// The canaries, one for each kind of thing that callers send.
+// Canaries are markers in what clients send. None may appear in telemetry or errors.
 const (
 	canaryEvent  = "CANARYevent"
 	canaryBytes  = "CANARYbytes" // results and digests
@@ -43,9 +43,9 @@ const (
 	openMetrics = "application/openmetrics-text"
 )
 
-// traps is where canaries must not turn up: everything that leaves the server
-// but answers and the store.
-type traps struct {
+// leakDetector is an installation that searches its log, metrics, spans, audit log
+// and error responses for canaries.
+type leakDetector struct {
 	*installation
 	spans *tracetest.InMemoryExporter
 	rows  *failingRegistry
@@ -56,7 +56,7 @@ type traps struct {
 // failingRegistry is a registry that a test can fail.
 type failingRegistry struct {
 	registry.Registry
-	fault settable
+	fault sharedError
 	calls *atomic.Int64
 }
 
@@ -86,9 +86,9 @@ func (f *failingRegistry) Audit(ctx context.Context, q registry.AuditQuery) (reg
 	return f.Registry.Audit(ctx, q)
 }
 
-func setTraps(t *testing.T, opts ...option) *traps {
+func newLeakDetector(t *testing.T, opts ...option) *leakDetector {
 	t.Helper()
-	tr := &traps{spans: tracetest.NewInMemoryExporter(), rows: &failingRegistry{}}
+	tr := &leakDetector{spans: tracetest.NewInMemoryExporter(), rows: &failingRegistry{}}
 	tr.rows.calls = &tr.faults
 	tr.installation = install(t, append(opts, func(c *server.Config) {
 		c.Tracer = sdktrace.NewTracerProvider(sdktrace.WithSyncer(tr.spans))
@@ -106,14 +106,14 @@ func setTraps(t *testing.T, opts ...option) *traps {
 	return tr
 }
 
-// finish makes an event that is completed with canaries, and returns its fence.
-func (tr *traps) finish(event string) int64 {
+// completeWithCanaries completes an event with canaries in its result, and returns its fence.
+func (tr *leakDetector) completeWithCanaries(event string) int64 {
 	tr.t.Helper()
 	m := request(event, attemptA)
 	m.Digests = []*warifuv1.Digest{{Scheme: "s", Value: []byte(canaryBytes)}}
 	res, err := tr.client("acme").Claim(tr.t.Context(), m)
 	if err != nil || res.GetGrant() == nil {
-		tr.t.Fatalf("claim: %v, %v", res, err)
+		tr.t.Fatalf("claim = %v, %v, want a grant", res, err)
 	}
 	_, err = tr.client("acme").Complete(tr.t.Context(), &warifuv1.CompleteRequest{
 		Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: res.GetGrant().GetFence(),
@@ -128,18 +128,18 @@ func (tr *traps) finish(event string) int64 {
 	return res.GetGrant().GetFence()
 }
 
-// spoil puts a canary into everything of a message that callers choose freely;
-// where all is set, also into what has a form, which makes it invalid.
-func spoil(m protoreflect.Message, all bool) {
+// plantCanaries puts a canary into every free-text field of a message. If all is set,
+// it also overwrites the other strings, which makes the message invalid.
+func plantCanaries(m protoreflect.Message, all bool) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case f.IsMap():
 		case f.Kind() == protoreflect.MessageKind && f.IsList():
 			for i := range v.List().Len() {
-				spoil(v.List().Get(i).Message(), all)
+				plantCanaries(v.List().Get(i).Message(), all)
 			}
 		case f.Kind() == protoreflect.MessageKind:
-			spoil(v.Message(), all)
+			plantCanaries(v.Message(), all)
 		case f.Kind() == protoreflect.StringKind && all && f.IsList():
 			v.List().Set(0, protoreflect.ValueOfString(canaryOther+" \x1b\nx"))
 		case f.Kind() == protoreflect.StringKind && all:
@@ -164,9 +164,9 @@ func spoil(m protoreflect.Message, all bool) {
 	}
 }
 
-// requests are one that is as right as a generated one can be, one with a page
-// token that is none, and one that is wrong everywhere.
-func (tr *traps) requests(method protoreflect.MethodDescriptor, fence int64) (out []protoreflect.Message) {
+// requests returns three requests: one as valid as possible, one with an invalid page
+// token, and one with every string invalid.
+func (tr *leakDetector) requests(method protoreflect.MethodDescriptor, fence int64) (out []protoreflect.Message) {
 	for n := range 3 {
 		things := names{
 			tenant: "acme", consumer: "orders", event: canaryEvent, prefix: canaryEvent[:8], attempt: attemptA, key: "0123456789abcdef",
@@ -178,15 +178,14 @@ func (tr *traps) requests(method protoreflect.MethodDescriptor, fence int64) (ou
 		}
 		m := dynamicpb.NewMessage(method.Input())
 		tr.fill(m, &things, with)
-		spoil(m, n == 2)
+		plantCanaries(m, n == 2)
 		out = append(out, m)
 	}
 	return out
 }
 
-// call sends a request as a client of the network does. Whatever it can say
-// beside the message is a canary too.
-func (tr *traps) call(w http.ResponseWriter, credential string, method protoreflect.MethodDescriptor, body io.Reader) {
+// call sends an HTTP request whose headers and query also contain canaries.
+func (tr *leakDetector) call(w http.ResponseWriter, credential string, method protoreflect.MethodDescriptor, body io.Reader) {
 	path := fmt.Sprintf("/%s/%s?%s", method.Parent().FullName(), method.Name(), canaryOther)
 	req := httptest.NewRequestWithContext(tr.t.Context(), http.MethodPost, path, body)
 	for name, value := range map[string]string{
@@ -203,7 +202,7 @@ type brokenWriter struct{ http.ResponseWriter }
 
 func (brokenWriter) Write([]byte) (int, error) { panic("the writer is broken") }
 
-// brokenReader is a connection that panics once all was read.
+// brokenReader is a connection that panics at the end of its data.
 type brokenReader struct{ io.Reader }
 
 func (b brokenReader) Read(p []byte) (int, error) {
@@ -214,8 +213,8 @@ func (b brokenReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// answered demands that an error repeats nothing of the request.
-func (tr *traps) answered(method protoreflect.MethodDescriptor, credential string, body []byte) {
+// checkResponse sends a request and checks that no error or header echoes a canary.
+func (tr *leakDetector) checkResponse(method protoreflect.MethodDescriptor, credential string, body []byte) {
 	tr.t.Helper()
 	w := httptest.NewRecorder()
 	tr.call(w, credential, method, bytes.NewReader(body))
@@ -225,72 +224,71 @@ func (tr *traps) answered(method protoreflect.MethodDescriptor, credential strin
 	}
 	generated := bytes.HasPrefix(body, []byte("{")) && !bytes.HasPrefix(body, []byte(`{"`+canaryOther))
 	if w.Code != http.StatusOK && generated {
-		tr.clean("an error", string(text))
+		tr.wantNoCanary("an error", string(text))
 	}
 	if !generated { // this header returns the caller's own field names
 		w.Header().Del("Warifu-Unknown-Fields")
 	}
 	if strings.Contains(fmt.Sprint(w.Header()), "CANARY") {
-		tr.t.Errorf("headers %v", w.Header())
+		tr.t.Errorf("the response headers contain a canary: %v", w.Header())
 	}
 }
 
-// look looks into all traps.
-func (tr *traps) look(metricFormats ...string) {
+// checkTelemetry searches the log, metrics, spans and audit log for canaries.
+func (tr *leakDetector) checkTelemetry(metricFormats ...string) {
 	tr.t.Helper()
-	tr.clean("the log", tr.log.String())
+	tr.wantNoCanary("the log", tr.log.String())
 	for _, format := range metricFormats {
 		req := httptest.NewRequestWithContext(tr.t.Context(), http.MethodGet, "/metrics", nil)
 		req.Header.Set("Accept", format)
 		w := httptest.NewRecorder()
 		tr.server.MetricsHandler().ServeHTTP(w, req)
-		tr.clean("metrics as "+format, w.Body.String())
+		tr.wantNoCanary("metrics as "+format, w.Body.String())
 	}
 	spans := tr.spans.GetSpans()
 	if len(spans) == 0 || !strings.Contains(tr.log.String(), `"trace_id":"0af7651916cd43dd8448eb211c80319c"`) {
 		tr.t.Error("nothing was traced")
 	}
-	tr.clean("a span", fmt.Sprintf("%+v", spans))
+	tr.wantNoCanary("a span", fmt.Sprintf("%+v", spans))
 	page, err := tr.installation.rows.Audit(tr.t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
 		tr.t.Fatal(err)
 	}
 	for _, e := range page.Entries {
-		// Whom it is about and why is what the log is for.
-		tr.clean("the audit log", strings.NewReplacer(canaryEvent, "", canaryReason, "").Replace(fmt.Sprintf("%s %s %s %s %s", e.Actor, e.Action, e.Target, e.Before, e.After)))
+		// The audit log is meant to record the event ID and the reason.
+		tr.wantNoCanary("the audit log", strings.NewReplacer(canaryEvent, "", canaryReason, "").Replace(fmt.Sprintf("%s %s %s %s %s", e.Actor, e.Action, e.Target, e.Before, e.After)))
 	}
 }
 
-// clean demands that a text has no canary, and no secret of a credential.
-func (tr *traps) clean(where, text string) {
+// wantNoCanary checks that text contains no canary and no API key secret.
+func (tr *leakDetector) wantNoCanary(where, text string) {
 	tr.t.Helper()
-	// As it is, in base64 as JSON has bytes, and as %v prints bytes.
+	// The canary as text, in base64, and as %v prints bytes.
 	for _, form := range append([]string{"CANARY", "Q0FOQVJZ", "67 65 78 65 82 89"}, secrets(tr.rig)...) {
 		at := strings.Index(text, form)
 		if at < 0 {
 			continue
 		}
-		tr.t.Errorf("%s shows %q: …%s…", where, form, text[max(0, at-300):min(len(text), at+100)])
+		tr.t.Errorf("%s leaks %q: …%s…", where, form, text[max(0, at-300):min(len(text), at+100)])
 	}
 }
 
-// TestCanariesUnderOverload: a call that is shed says nothing either.
-func TestCanariesUnderOverload(t *testing.T) {
+func TestShedCallsLeakNoClientData(t *testing.T) {
 	t.Parallel()
-	tr := setTraps(t, func(c *server.Config) { c.InFlightMax = 1 })
-	fence := tr.finish(canaryEvent)
-	entered, leave := make(chan struct{}), make(chan struct{})
-	release := sync.OnceFunc(func() { close(leave) })
+	tr := newLeakDetector(t, func(c *server.Config) { c.InFlightMax = 1 })
+	fence := tr.completeWithCanaries(canaryEvent)
+	entered, unblock := make(chan struct{}), make(chan struct{})
+	release := sync.OnceFunc(func() { close(unblock) })
 	defer release() // after a failure, the server could not stop otherwise
 	var once sync.Once
 	tr.failing(func(context.Context, storagetest.Call) storagetest.Fault {
-		once.Do(func() { close(entered); <-leave })
+		once.Do(func() { close(entered); <-unblock })
 		return storagetest.Fault{}
 	})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = tr.client("acme").Claim(tr.t.Context(), request("busy", attemptA)) // it only takes the room
+		_, _ = tr.client("acme").Claim(tr.t.Context(), request("busy", attemptA)) // occupies the only slot
 	}()
 	<-entered
 	for _, service := range services() {
@@ -301,25 +299,24 @@ func TestCanariesUnderOverload(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				tr.answered(method, tr.keys["acme"], body)
+				tr.checkResponse(method, tr.keys["acme"], body)
 			}
 		}
 	}
 	release()
 	<-done
-	tr.look(textMetrics, openMetrics)
+	tr.checkTelemetry(textMetrics, openMetrics)
 	if shed := metric(t, tr.rig, `warifu_rpc_shed_total{class="claim"}`); shed == 0 {
 		t.Error("nothing was shed")
 	}
 }
 
-// TestAuditHoldsNoResult: what an operator does to a completed claim is in the
-// log, and its result is not.
-func TestAuditHoldsNoResult(t *testing.T) {
+// The audit entry has the claim's state and outcome, but neither its result nor its digest.
+func TestAuditOfAForgottenClaimOmitsItsResult(t *testing.T) {
 	t.Parallel()
-	tr, ctx := setTraps(t), t.Context()
+	tr, ctx := newLeakDetector(t), t.Context()
 	_, err := tr.adminClient("acme").ForgetClaim(ctx, &warifuv1.ForgetClaimRequest{
-		Consumer: "orders", EventId: canaryEvent, ExpectedFence: tr.finish(canaryEvent), ExpectedState: warifuv1.State_STATE_COMPLETED, Reason: canaryReason,
+		Consumer: "orders", EventId: canaryEvent, ExpectedFence: tr.completeWithCanaries(canaryEvent), ExpectedState: warifuv1.State_STATE_COMPLETED, Reason: canaryReason,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -330,12 +327,12 @@ func TestAuditHoldsNoResult(t *testing.T) {
 	}
 	i := slices.IndexFunc(page.Entries, func(e registry.AuditEntry) bool { return e.Action == "claim.forget" })
 	if i < 0 || !strings.Contains(string(page.Entries[i].Before), "STATE_COMPLETED") || !strings.Contains(string(page.Entries[i].Before), "OUTCOME_SUCCEEDED") {
-		t.Fatalf("the log does not say what was forgotten: %v", page.Entries)
+		t.Fatalf("no claim.forget entry with the state and outcome in %v", page.Entries)
 	}
 	for _, digest := range []string{"sha256", "Sha256"} {
 		if strings.Contains(string(page.Entries[i].Before), digest) {
 			t.Errorf("the log has the digest of the result: %s", page.Entries[i].Before)
 		}
 	}
-	tr.clean("the audit log", strings.ReplaceAll(string(page.Entries[i].Before), canaryEvent, ""))
+	tr.wantNoCanary("the audit log", strings.ReplaceAll(string(page.Entries[i].Before), canaryEvent, ""))
 }

@@ -13,18 +13,19 @@ func TestDeclaredEncodingIsRefusedWhileAnOlderServerRuns(t *testing.T) {
 	in := install(t)
 	in.inDoubt("a")
 	req := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve"), Last: true, DryRun: true, Encoding: "klingon"}
-	_, err := in.files("resolver").ResolveClaimFile(t.Context(), req)
+	_, err := in.claimFileClient("resolver").ResolveClaimFile(t.Context(), req)
 	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 
 	req.Encoding = "shift_jis"
-	in.wantRows("resolver", req, "READY")
+	in.wantRowStatuses("resolver", req, "READY")
+	// This heartbeat is from an older server, which would ignore the encoding.
 	if err := in.rows.PutNote(t.Context(), "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
 		t.Fatal(err)
 	}
-	_, err = in.files("resolver").ResolveClaimFile(t.Context(), req)
+	_, err = in.claimFileClient("resolver").ResolveClaimFile(t.Context(), req)
 	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	req.Encoding = "utf-8"
-	in.wantRows("resolver", req, "READY")
+	in.wantRowStatuses("resolver", req, "READY")
 }
 
 func TestSoleServerIgnoresTheHeartbeatOfACrashedPredecessor(t *testing.T) {
@@ -35,5 +36,5 @@ func TestSoleServerIgnoresTheHeartbeatOfACrashedPredecessor(t *testing.T) {
 		t.Fatal(err)
 	}
 	req := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve"), Last: true, DryRun: true, Encoding: "shift_jis"}
-	in.wantRows("resolver", req, "READY")
+	in.wantRowStatuses("resolver", req, "READY")
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func (in *installation) files(key string) warifuv1connect.ClaimFileServiceClient {
+func (in *installation) claimFileClient(key string) warifuv1connect.ClaimFileServiceClient {
 	return warifuv1connect.NewClaimFileServiceClient(in.connectClient(key))
 }
 
 // decidedFile exports the claims in doubt, and fills in the actions in the order of the rows.
 func (in *installation) decidedFile(key string, actions ...string) []byte {
-	page := orPanic(in.files(key).ExportClaimFile(in.t.Context(), &warifuv1.ExportClaimFileRequest{}))
+	page := orPanic(in.claimFileClient(key).ExportClaimFile(in.t.Context(), &warifuv1.ExportClaimFileRequest{}))
 	lines := strings.SplitAfter(string(page.GetData()), "\n")
 	for i, action := range actions {
 		lines[i+1] = action + lines[i+1]
@@ -29,11 +29,11 @@ func (in *installation) decidedFile(key string, actions ...string) []byte {
 	return []byte(strings.Join(lines, ""))
 }
 
-// wantRows sends a file and checks the statuses of its rows.
-func (in *installation) wantRows(key string, m *warifuv1.ResolveClaimFileRequest, want string) {
+// wantRowStatuses sends a file and checks the statuses of its rows.
+func (in *installation) wantRowStatuses(key string, m *warifuv1.ResolveClaimFileRequest, want string) {
 	in.t.Helper()
 	m.Last, m.Reason = true, "a file"
-	res := orPanic(in.files(key).ResolveClaimFile(in.t.Context(), m))
+	res := orPanic(in.claimFileClient(key).ResolveClaimFile(in.t.Context(), m))
 	var got []string
 	for _, row := range res.GetRows() {
 		got = append(got, strings.TrimPrefix(row.GetStatus().String(), "ROW_STATUS_"))
@@ -53,7 +53,7 @@ func (in *installation) auditedFromFile() (entries []string) {
 	return entries
 }
 
-func TestResolveClaimFile(t *testing.T) {
+func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	fences := in.inDoubt("a", "b", "c", "d", "e", "f")
@@ -61,6 +61,7 @@ func TestResolveClaimFile(t *testing.T) {
 	if strings.Contains(string(file), "1970-") {
 		t.Errorf("a time is missing:\n%s", file)
 	}
+	// Give the first row a result and a content type.
 	file = []byte(strings.Replace(string(file), ",1,,,", ",1,text:007,text/plain,", 1))
 	// Claim e runs again and is in doubt again, so only its fencing token differs from the export.
 	orPanic(in.adminClient("resolver").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{
@@ -69,23 +70,23 @@ func TestResolveClaimFile(t *testing.T) {
 	in.claimed("acme", request("e", attemptB), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Hour)
 
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DryRun: true}, "READY READY READY SKIPPED MOVED_ON SKIPPED")
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, []byte("retry,x\n"))}, "READY READY READY SKIPPED MOVED_ON SKIPPED INVALID")
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DryRun: true}, "READY READY READY SKIPPED MOVED_ON SKIPPED")
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, []byte("retry,x\n"))}, "READY READY READY SKIPPED MOVED_ON SKIPPED INVALID")
 	if entries := in.auditedFromFile(); entries != nil {
 		t.Fatalf("a dry run or an invalid file changed %v", entries)
 	}
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: file}, "CHANGED CHANGED CHANGED SKIPPED MOVED_ON SKIPPED")
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file}, "CHANGED CHANGED CHANGED SKIPPED MOVED_ON SKIPPED")
 	resultOf := func(event string) string {
 		r := orPanic(in.client("acme").Claim(t.Context(), request(event, attemptB))).GetResult()
 		return fmt.Sprintf("%v %s %s", r.GetOutcome(), r.GetContentType(), r.GetResult())
 	}
 	if a, c := resultOf("a"), resultOf("c"); a != "OUTCOME_SUCCEEDED text/plain 007" || c != "OUTCOME_REJECTED  " {
-		t.Errorf("duplicates get %q and %q", a, c)
+		t.Errorf("duplicates of a and c get %q and %q, want the file's result and a rejection", a, c)
 	}
 	in.claimed("acme", request("b", attemptB), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Hour)
 
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DefaultAction: warifuv1.RowAction_ROW_ACTION_RETRY},
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DefaultAction: warifuv1.RowAction_ROW_ACTION_RETRY},
 		"ALREADY_RESOLVED ALREADY_RESOLVED ALREADY_RESOLVED CHANGED MOVED_ON SKIPPED")
 	want := []string{"claim.complete orders/a", "claim.complete orders/c", "claim.retry orders/b", "claim.retry orders/d"}
 	if got := in.auditedFromFile(); !slices.Equal(got, want) {
@@ -96,24 +97,25 @@ func TestResolveClaimFile(t *testing.T) {
 	}
 }
 
-func TestResolveClaimFileAfterAFailure(t *testing.T) {
+func TestClaimFileCanBeResentAfterAPartialFailure(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.inDoubt("a", "b")
 	m := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve", "retry"), Last: true, Reason: "a file"}
+	// The store fails once the second row has been audited.
 	in.failing(func(context.Context, storagetest.Call) (f storagetest.Fault) {
 		if orPanic(in.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 1})).Entries[0].Action == "claim.retry" {
 			f.Before = storage.ErrUnavailable
 		}
 		return f
 	})
-	_, err := in.files("resolver").ResolveClaimFile(t.Context(), m)
+	_, err := in.claimFileClient("resolver").ResolveClaimFile(t.Context(), m)
 	mustFail(t, err, warifuv1.Reason_REASON_OUTCOME_UNKNOWN)
 	in.failing(nil)
-	in.wantRows("resolver", m, "ALREADY_RESOLVED CHANGED")
+	in.wantRowStatuses("resolver", m, "ALREADY_RESOLVED CHANGED")
 }
 
-func TestClaimFileIsolation(t *testing.T) {
+func TestClaimFileIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.inDoubt("a")
@@ -123,11 +125,11 @@ func TestClaimFileIsolation(t *testing.T) {
 		Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay", Change: reason(0),
 	})).GetSecret()
 	for _, key := range []string{"globex", "prefix"} {
-		in.wantRows(key, &warifuv1.ResolveClaimFileRequest{Data: file}, "INVALID")
-		if page, _ := in.files(key).ExportClaimFile(t.Context(), &warifuv1.ExportClaimFileRequest{Consumer: "orders"}); page.GetClaims() != 0 {
-			t.Errorf("key %s exports %s", key, page.GetData())
+		in.wantRowStatuses(key, &warifuv1.ResolveClaimFileRequest{Data: file}, "INVALID")
+		if page, _ := in.claimFileClient(key).ExportClaimFile(t.Context(), &warifuv1.ExportClaimFileRequest{Consumer: "orders"}); page.GetClaims() != 0 {
+			t.Errorf("key %s exports %s, want no claims", key, page.GetData())
 		}
 	}
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, file)}, "READY INVALID")
-	in.wantRows("platform", &warifuv1.ResolveClaimFileRequest{Tenant: "acme", Data: file}, "CHANGED")
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, file)}, "READY INVALID")
+	in.wantRowStatuses("platform", &warifuv1.ResolveClaimFileRequest{Tenant: "acme", Data: file}, "CHANGED")
 }

@@ -23,6 +23,7 @@ func (r *rig) postJSON(key, procedure, body string, status int) string {
 	return w.Body.String()
 }
 
+// A misspelled filter must be rejected. Ignoring it would forget every claim.
 func TestJSONBulkForgetKeepsItsFilter(t *testing.T) {
 	t.Parallel()
 	in := install(t)
@@ -44,7 +45,7 @@ func TestJSONBulkForgetKeepsItsFilter(t *testing.T) {
 	}
 }
 
-func TestJSONShortEnumAndMisplacedDryRun(t *testing.T) {
+func TestJSONAcceptsShortEnumsAndRejectsAMisplacedDryRun(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
@@ -54,7 +55,7 @@ func TestJSONShortEnumAndMisplacedDryRun(t *testing.T) {
 		`{"name":"payouts","dryRun":true,"change":{"reason":"test","expectedVersion":1}}`, http.StatusBadRequest)
 	got, err := in.team("acme").GetConsumer(t.Context(), &warifuv1.GetConsumerRequest{Name: "payouts"})
 	if err != nil || got.GetConsumer().GetPolicy().GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("consumer = %v, %v, want it still there with HOLD", got, err)
 	}
 }
 
@@ -84,6 +85,8 @@ func TestJSONIsCheckedOnEveryRoute(t *testing.T) {
 		},
 	}
 	for name, send := range routes {
+		// The first two succeed, and the header names the unknown fields. The last two are
+		// rejected, for an unknown enum value and a near miss of pageSize.
 		for body, want := range map[string]string{
 			`{"states":["in_doubt"]}`: "", `{"colour":1,"x\r\ny":2}`: "colour, x??y", `{"states":["DONE"]}`: "", `{"pageSiz":1}`: "",
 		} {

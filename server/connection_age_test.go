@@ -77,7 +77,7 @@ func TestOldConnectionsEndWithoutErrors(t *testing.T) {
 				r.clock.Advance(time.Second)
 			}
 			if n := accepted.Load(); n < ages {
-				t.Errorf("%d connections in %d lifetimes", n, ages)
+				t.Errorf("%d connections in %d lifetimes, want one or more per lifetime", n, ages)
 			}
 			r.doWhileAging(c, time.Second)
 		})
@@ -101,7 +101,7 @@ func TestOldStreamsEndWithoutErrors(t *testing.T) {
 	r.doWhileAging(c, time.Second)
 }
 
-func TestImpairedServerEndsConnectionsEarly(t *testing.T) {
+func TestDrainingOrStorelessServerClosesConnectionsEarly(t *testing.T) {
 	t.Parallel()
 	for name, impair := range map[string]func(*rig){
 		"draining": func(r *rig) { r.server.Drain() },
@@ -119,7 +119,7 @@ func TestImpairedServerEndsConnectionsEarly(t *testing.T) {
 			r := setup(t, func(c *server.Config) { c.ConnectionAgeMax = time.Hour })
 			impair(r)
 			if young, old := r.endsAfter(time.Second/2, ""), r.endsAfter(2*time.Second, ""); young || !old {
-				t.Errorf("a connection ends after 0.5 s: %v; after 2 s: %v", young, old)
+				t.Errorf("closed after 0.5 s = %v and after 2 s = %v, want false and true", young, old)
 			}
 		})
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// browser asks a server as the console's page does.
+// browser sends requests as the console's page does.
 type browser struct {
 	*rig
 	cookie *http.Cookie
@@ -42,25 +42,24 @@ func (b *browser) signIn(key string) {
 	b.t.Helper()
 	w := b.do(http.MethodPost, "/warifu/console/session", `{"key":"`+b.keys[key]+`"}`, "Content-Type", "application/json")
 	if w.Code != http.StatusOK {
-		b.t.Fatalf("%d %s", w.Code, w.Body)
+		b.t.Fatalf("sign-in: status %d, want 200: %s", w.Code, w.Body)
 	}
 	b.cookie = w.Result().Cookies()[0]
 }
 
-// call returns the status and the answer of a call of the page.
+// call invokes the API through the console, and returns the status and the JSON body.
 func (b *browser) call(method, body string) (int, map[string]any) {
 	b.t.Helper()
 	w := b.do(http.MethodPost, "/warifu/console/api/"+method, body, "Content-Type", "application/json", "Connect-Protocol-Version", "1")
 	var got map[string]any
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil {
-		b.t.Fatalf("%s: %d %s", method, w.Code, w.Body)
+		b.t.Fatalf("%s: status %d with a body that is not JSON: %s", method, w.Code, w.Body)
 	}
 	return w.Code, got
 }
 
-// TestConsole: a session does what its key may, for its tenant, and nothing more; the
-// cookie is no key elsewhere.
-func TestConsole(t *testing.T) {
+// The session cookie is not accepted outside the console.
+func TestConsoleSessionHasExactlyItsKeysPermissions(t *testing.T) {
 	t.Parallel()
 	r := install(t, withConsole).rig
 	claim := `{"consumer":"orders","eventId":"e","attemptId":"` + attemptA + `"}`
@@ -69,7 +68,7 @@ func TestConsole(t *testing.T) {
 	other.signIn("other")
 	reader.signIn("read only")
 	if code, got := shop.call("warifu.v1.ClaimService/Claim", claim); code != http.StatusOK || got["decision"] != "DECISION_GRANTED" {
-		t.Fatalf("%d %v", code, got)
+		t.Fatalf("claim: status %d, %v, want a grant", code, got)
 	}
 	list := func(b *browser) string {
 		code, got := b.call("warifu.v1.ClaimAdminService/ListClaims", "{}")
@@ -77,20 +76,20 @@ func TestConsole(t *testing.T) {
 		return fmt.Sprint(code, " ", len(claims))
 	}
 	if got := list(shop) + ", " + list(other) + ", " + list(reader); got != "200 1, 200 0, 200 1" {
-		t.Errorf("lists: %s", got)
+		t.Errorf("status and claim count for shop, other and reader = %s, want 200 1, 200 0, 200 1", got)
 	}
 	if code, got := reader.call("warifu.v1.ClaimService/Claim", claim); code != http.StatusForbidden || got["code"] != "permission_denied" {
-		t.Errorf("a reader claims: %d %v", code, got)
+		t.Errorf("claim with a read-only session: status %d, %v, want 403", code, got)
 	}
 	for _, path := range []string{"/warifu.v1.ClaimAdminService/ListClaims", "/warifu/warifu.v1.ClaimAdminService/ListClaims"} {
 		if w := shop.do(http.MethodPost, path, "{}", "Content-Type", "application/json", "Connect-Protocol-Version", "1"); w.Code != http.StatusUnauthorized {
-			t.Errorf("the cookie is a key at %s: %d", path, w.Code)
+			t.Errorf("cookie at %s: status %d, want 401", path, w.Code)
 		}
 	}
-	// As they are now, and not as they were when somebody signed in.
+	// Each call checks the key's current state, not its state at sign-in.
 	r.dir.Swap(r.undeclared)
 	if code, _ := shop.call("warifu.v1.ClaimAdminService/ListClaims", "{}"); code != http.StatusOK {
-		t.Errorf("a key that stays: %d", code)
+		t.Errorf("after a reload that keeps the key: status %d, want 200", code)
 	}
 	none, err := tenant.NewTable(nil)
 	if err != nil {
@@ -98,25 +97,24 @@ func TestConsole(t *testing.T) {
 	}
 	r.dir.Swap(none)
 	if code, _ := shop.call("warifu.v1.ClaimAdminService/ListClaims", "{}"); code != http.StatusUnauthorized {
-		t.Errorf("a key that is gone: %d", code)
+		t.Errorf("after the key was removed: status %d, want 401", code)
 	}
 	if log := r.log.String(); strings.Contains(log, r.keys["shop"][20:]) || strings.Contains(log, shop.cookie.Value) {
 		t.Error("a secret is in the log")
 	}
 }
 
-// TestConsoleOfTwo: servers of one store share their sessions, and name each other.
-func TestConsoleOfTwo(t *testing.T) {
+func TestServersOfOneStoreShareSessionsAndListEachOther(t *testing.T) {
 	t.Parallel()
 	in := install(t, withConsole)
-	beside := setup(t, withConsole, func(c *server.Config) {
+	second := setup(t, withConsole, func(c *server.Config) {
 		c.Clock, c.Directory = in.clock.Now, in.dir
 		c.Platform = &server.Platform{
 			Registry: in.rows, Refresh: func(context.Context) error { return nil }, Owner: "other", Name: "two",
 			Pause: func(ctx context.Context, _ time.Duration) error { <-ctx.Done(); return ctx.Err() },
 		}
 	})
-	one, two := &browser{rig: in.rig}, &browser{rig: beside}
+	one, two := &browser{rig: in.rig}, &browser{rig: second}
 	one.signIn("platform")
 	two.cookie = one.cookie
 	var all []any
@@ -128,18 +126,17 @@ func TestConsoleOfTwo(t *testing.T) {
 	for i, want := range []string{"test <nil>", "two true"} {
 		s, _ := all[i].(map[string]any)
 		if text := fmt.Sprint(s["name"], " ", s["answers"]); text != want || s["heard"] != "0s" || s["startTime"] == nil || s["silent"] != nil {
-			t.Errorf("%v, want %s", s, want)
+			t.Errorf("server = %v, want name and answers %s, with a current heartbeat", s, want)
 		}
 	}
 	one.do(http.MethodDelete, "/warifu/console/session", "")
 	in.clock.Advance(5 * time.Second)
 	if code, _ := two.call("warifu.v1.OverviewService/ListServers", "{}"); code != http.StatusUnauthorized {
-		t.Errorf("signed out at one server, and at the other: %d", code)
+		t.Errorf("after signing out at the other server: status %d, want 401", code)
 	}
 }
 
-// TestConsoleDenies: without a session nothing of the API is there.
-func TestConsoleDenies(t *testing.T) {
+func TestConsoleAPIRequiresASession(t *testing.T) {
 	t.Parallel()
 	in := install(t, withConsole)
 	b := &browser{rig: in.rig}
@@ -148,16 +145,15 @@ func TestConsoleDenies(t *testing.T) {
 		n++
 		w := b.do(http.MethodPost, "/warifu/console/api"+spec.Procedure, "{}", "Content-Type", "application/json", "Connect-Protocol-Version", "1")
 		if w.Code != http.StatusUnauthorized {
-			t.Errorf("%s: %d", spec.Procedure, w.Code)
+			t.Errorf("%s: status %d, want 401", spec.Procedure, w.Code)
 		}
 	}
 	if n < 40 {
-		t.Errorf("only %d procedures", n)
+		t.Errorf("%d procedures, want at least 40", n)
 	}
 }
 
-// TestConsoleIsCharged: calls of the console are within the tenant's quota, too.
-func TestConsoleIsCharged(t *testing.T) {
+func TestConsoleCallsCountAgainstTheTenantsQuota(t *testing.T) {
 	t.Parallel()
 	r := install(t, withConsole, func(c *server.Config) {
 		var err error
@@ -168,24 +164,23 @@ func TestConsoleIsCharged(t *testing.T) {
 	})
 	b := &browser{rig: r.rig}
 	b.signIn("shop")
-	look := `{"consumer":"orders","eventId":"e"}`
+	lookup := `{"consumer":"orders","eventId":"e"}`
 	codes := map[int]int{}
-	for range 20 { // those that come back at once are held
-		code, _ := b.call("warifu.v1.ClaimService/Lookup", look)
+	for range 20 { // immediate retries are delayed
+		code, _ := b.call("warifu.v1.ClaimService/Lookup", lookup)
 		codes[code]++
 	}
 	if codes[http.StatusOK] == 0 || codes[http.StatusTooManyRequests] == 0 || len(codes) != 2 {
-		t.Errorf("%v", codes)
+		t.Errorf("status counts = %v, want only 200s and 429s, and some of each", codes)
 	}
-	// The gate refuses who comes back at once, and does not write each of them down.
+	// The gate rejects immediate retries early, without logging each one.
 	if n := strings.Count(r.log.String(), `"code":"resource_exhausted"`); n == 0 || n >= codes[http.StatusTooManyRequests] {
-		t.Errorf("%d of %d refusals are in the log", n, codes[http.StatusTooManyRequests])
+		t.Errorf("%d of %d rejections are logged, want some but not all", n, codes[http.StatusTooManyRequests])
 	}
 }
 
-// TestConsoleIsFound: browsers that come to the address are led there, below the public
-// path; programs are not, and without a console there is none.
-func TestConsoleIsFound(t *testing.T) {
+// The redirect includes the public path. Other clients get 404.
+func TestRootRedirectsBrowsersToTheConsole(t *testing.T) {
 	t.Parallel()
 	with, without := &browser{rig: install(t, withConsole).rig}, &browser{rig: setup(t)}
 	const html = "text/html,*/*"
@@ -208,13 +203,13 @@ func TestConsoleIsFound(t *testing.T) {
 	} {
 		w := row.b.do(http.MethodGet, row.path, "", "Accept", row.accept)
 		if w.Code != row.code || w.Header().Get("Location") != row.location {
-			t.Errorf("%s: %d %s", row.path, w.Code, w.Header().Get("Location"))
+			t.Errorf("%s: status %d, location %q, want %d, %q", row.path, w.Code, w.Header().Get("Location"), row.code, row.location)
 		}
 	}
 	for _, path := range []string{"warifu", "/warifu/", "/a//b", "/a b", "/..", "//evil.example"} {
 		_, err := server.New(server.Config{Store: with.store, Directory: with.dir, Clock: storagetest.NewClock(storagetest.Start).Now, PublicPath: path})
 		if err == nil {
-			t.Errorf("%q is taken for a public path", path)
+			t.Errorf("the invalid public path %q was accepted", path)
 		}
 	}
 }

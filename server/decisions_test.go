@@ -15,14 +15,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// decisionRow brings the event "e" of a consumer into a state and says what
-// the next claim, by attempt B, is answered.
+// decisionRow prepares the event "e" of a consumer, and specifies the response to the
+// next claim, by attempt B.
 type decisionRow struct {
 	name     string
 	consumer string
 	claim    string // further fields of the claim, as JSON
 	prepare  func(*testing.T, *rig)
-	// want is parts of the compacted JSON reply.
+	// The compact JSON response must contain each of want and none of never.
 	want, never []string
 	check       func(*testing.T, *warifuv1.ClaimResponse)
 }
@@ -41,7 +41,7 @@ func thenAdvance(prepare func(*testing.T, *rig), d time.Duration) func(*testing.
 	}
 }
 
-func completed(attempt string) func(*testing.T, *rig) {
+func completedBy(attempt string) func(*testing.T, *rig) {
 	return func(_ *testing.T, r *rig) {
 		g := r.grant(request("e", attempt))
 		c := success("receipt 7")
@@ -54,17 +54,17 @@ func released(_ *testing.T, r *rig) {
 	g := r.grant(request("e", attemptA))
 	res, err := r.client("shop").Release(r.t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence()})
 	if err != nil || res.GetStatus() != warifuv1.Status_STATUS_OK || res.GetState() != warifuv1.State_STATE_RELEASED {
-		r.t.Fatalf("release = %v, %v", res, err)
+		r.t.Fatalf("Release = %v, %v, want OK and RELEASED", res, err)
 	}
 }
 
-func nothing(*testing.T, *rig) {}
+func noSetup(*testing.T, *rig) {}
 
 func decisionRows() []decisionRow {
 	const past = `"eventTime":"2026-01-01T00:00:00Z"`
 	return []decisionRow{
 		{
-			name: "absent", consumer: "orders", prepare: nothing,
+			name: "absent", consumer: "orders", prepare: noSetup,
 			want: []string{
 				`"decision":"DECISION_GRANTED"`, `"accepted":false`, `"protocolVersion":1`, `"consumer":"orders"`, `"eventId":"e"`,
 				`"fence":"1772366400000000"`, `"attempt":1`, `"leaseRemaining":"30s"`, `"attemptId":"` + attemptB + `"`, `"expiresAt":"2026-03-03T12:00:00Z"`,
@@ -76,7 +76,7 @@ func decisionRows() []decisionRow {
 			want: []string{`"decision":"DECISION_GRANTED"`, `"takeover":"TAKEOVER_RELEASED"`, `"attempt":2`, `"accepted":false`},
 		},
 		{
-			name: "lapsed", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptA), 30*time.Second),
+			name: "expired lease", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptA), 30*time.Second),
 			want: []string{`"decision":"DECISION_GRANTED"`, `"takeover":"TAKEOVER_LEASE_LAPSED"`, `"attempt":2`},
 		},
 		{
@@ -84,12 +84,12 @@ func decisionRows() []decisionRow {
 			want: []string{`"decision":"DECISION_GRANTED"`, `"leaseRemaining":"20s"`, `"attempt":1`}, never: []string{"takeover"},
 		},
 		{
-			name: "record", consumer: "orders", prepare: nothing, claim: `,"record":{"outcome":"OUTCOME_REJECTED"}`,
+			name: "record", consumer: "orders", prepare: noSetup, claim: `,"record":{"outcome":"OUTCOME_REJECTED"}`,
 			want:  []string{`"decision":"DECISION_GRANTED"`, `"accepted":true`, `"recorded":true`},
 			never: []string{"leaseRemaining"},
 		},
 		{
-			name: "completed", consumer: "orders", prepare: completed(attemptA),
+			name: "completed", consumer: "orders", prepare: completedBy(attemptA),
 			want: []string{
 				`"decision":"DECISION_DUPLICATE"`, `"accepted":true`, `"outcome":"OUTCOME_SUCCEEDED"`, `"result":"cmVjZWlwdCA3"`,
 				`"contentType":"text/plain"`, `"completedAt":"2026-03-01T12:00:00Z"`, `"expiresAt":`,
@@ -98,12 +98,12 @@ func decisionRows() []decisionRow {
 			check: func(t *testing.T, res *warifuv1.ClaimResponse) {
 				t.Helper()
 				if m := res.GetResult().GetMetadata(); len(m) != 2 || m["a"] != "1" || m["b"] != "2" {
-					t.Errorf("metadata = %v", m)
+					t.Errorf("metadata = %v, want a=1 and b=2", m)
 				}
 			},
 		},
 		{
-			name: "completed by itself", consumer: "orders", prepare: completed(attemptB),
+			name: "completed by itself", consumer: "orders", prepare: completedBy(attemptB),
 			want: []string{`"decision":"DECISION_DUPLICATE"`, `"accepted":true`, `"ownAttempt":true`},
 		},
 		{
@@ -117,7 +117,7 @@ func decisionRows() []decisionRow {
 			},
 		},
 		{
-			name: "live, other, nearly lapsed", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptA), 29*time.Second),
+			name: "live, other, nearly expired", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptA), 29*time.Second),
 			want: []string{`"decision":"DECISION_IN_PROGRESS"`},
 			check: func(t *testing.T, res *warifuv1.ClaimResponse) {
 				t.Helper()
@@ -145,29 +145,28 @@ func decisionRows() []decisionRow {
 			want: []string{`"decision":"DECISION_IN_PROGRESS"`},
 		},
 		{
-			name: "lapsed, HOLD", consumer: "held", prepare: thenAdvance(grantTo("held", attemptA), 30*time.Second),
+			name: "expired lease, HOLD", consumer: "held", prepare: thenAdvance(grantTo("held", attemptA), 30*time.Second),
 			want: []string{`"decision":"DECISION_IN_DOUBT"`, `"accepted":false`, `"retryAfter":"60s"`}, never: []string{"grant", "expiresAt"},
 		},
 		{
-			name: "at the cap", consumer: "capped", prepare: thenAdvance(grantTo("capped", attemptA), 30*time.Second),
+			name: "at the attempt limit", consumer: "capped", prepare: thenAdvance(grantTo("capped", attemptA), 30*time.Second),
 			want: []string{`"decision":"DECISION_IN_DOUBT"`},
 		},
 		{
-			name: "too old", consumer: "orders", prepare: nothing, claim: "," + past,
+			name: "too old", consumer: "orders", prepare: noSetup, claim: "," + past,
 			want: []string{`"decision":"DECISION_TOO_OLD"`, `"accepted":false`}, never: []string{"grant", "expiresAt", "retryAfter"},
 		},
 		{
-			name: "store away, FAIL_OPEN", consumer: "open",
+			name: "store unavailable, FAIL_OPEN", consumer: "open",
 			prepare: func(_ *testing.T, r *rig) { r.failing(failAll(storage.ErrUnavailable)) },
 			want:    []string{`"decision":"DECISION_UNPROTECTED"`, `"accepted":false`, `"consumer":"open"`, `"eventId":"e"`}, never: []string{"grant", "expiresAt"},
 		},
 	}
 }
 
-// TestDecisions asks every question twice: over HTTP as JSON, byte for byte
-// what curl shows, and in process. The attempt is the same, so that the second
-// answer is that of a resend and equals the first.
-func TestDecisions(t *testing.T) {
+// Each claim is sent as JSON over HTTP, and then in process. The second has the same
+// attempt ID, so it is a resend and must get the same decision.
+func TestClaimDecisionFollowsRecordStateAndPolicy(t *testing.T) {
 	t.Parallel()
 	for _, row := range decisionRows() {
 		t.Run(row.name, func(t *testing.T) {
@@ -176,7 +175,7 @@ func TestDecisions(t *testing.T) {
 			row.prepare(t, r)
 			status, body := r.post("shop", "Claim", fmt.Sprintf(`{"consumer":%q,"eventId":"e","attemptId":%q%s}`, row.consumer, attemptB, row.claim))
 			if status != 200 {
-				t.Fatalf("status %d: %s", status, body)
+				t.Fatalf("status %d, want 200: %s", status, body)
 			}
 			got := compact(t, body)
 			for _, part := range row.want {
@@ -186,7 +185,7 @@ func TestDecisions(t *testing.T) {
 			}
 			for _, part := range row.never {
 				if strings.Contains(got, part) {
-					t.Errorf("%s\nhas %s", got, part)
+					t.Errorf("%s\nmust not contain %s", got, part)
 				}
 			}
 			if row.claim != "" {
@@ -197,7 +196,7 @@ func TestDecisions(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !strings.Contains(got, `"decision":"`+res.GetDecision().String()+`"`) || res.Accepted == nil || res.GetProtocolVersion() != 1 {
-				t.Errorf("in process: %v", res)
+				t.Errorf("in process: %v, want the same decision, accepted set and protocol version 1", res)
 			}
 			if row.check != nil {
 				row.check(t, res)
@@ -206,27 +205,26 @@ func TestDecisions(t *testing.T) {
 	}
 }
 
-func TestAttemptEnded(t *testing.T) {
+func TestReleasedAttemptCannotClaimAgain(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	released(t, r)
 	_, err := r.client("shop").Claim(t.Context(), request("e", attemptA))
 	if connect.CodeOf(err) != connect.CodeFailedPrecondition || info(t, err).GetReason() != warifuv1.Reason_REASON_ATTEMPT_ENDED || !info(t, err).GetNotApplied() {
-		t.Errorf("own released attempt: %v", err)
+		t.Errorf("claim by the released attempt = %v, want ATTEMPT_ENDED, not applied", err)
 	}
 }
 
-// TestFailurePolicy: only claims of FAIL_OPEN consumers, and only when the
-// store cannot answer, are UNPROTECTED.
-func TestFailurePolicy(t *testing.T) {
+// Every other call returns an error that hides its cause.
+func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 	t.Parallel()
 	rows := []struct {
-		err    error
-		open   bool
-		code   connect.Code
-		reason warifuv1.Reason
-		known  bool // not applied, for certain
-		retry  bool
+		err        error
+		failsOpen  bool
+		code       connect.Code
+		reason     warifuv1.Reason
+		notApplied bool
+		retry      bool
 	}{
 		{storage.ErrUnavailable, true, connect.CodeUnavailable, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true, true},
 		{storage.ErrUnknown, true, connect.CodeUnavailable, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, false, true},
@@ -242,36 +240,36 @@ func TestFailurePolicy(t *testing.T) {
 			c := r.client("shop")
 			g := r.grant(request("mine", attemptA))
 			r.failing(failAll(fmt.Errorf("driver detail 4711: %w", row.err)))
-			demand := func(what string, err error) {
+			wantStoreError := func(what string, err error) {
 				t.Helper()
 				i := info(t, err)
-				if connect.CodeOf(err) != row.code || i.GetReason() != row.reason || i.GetNotApplied() != row.known {
+				if connect.CodeOf(err) != row.code || i.GetReason() != row.reason || i.GetNotApplied() != row.notApplied {
 					t.Errorf("%s: %v %v, want %v %v", what, err, i, row.code, row.reason)
 				}
 				if (i.GetRetryAfter() != nil) != row.retry || (retryInfo(t, err) != nil) != row.retry {
-					t.Errorf("%s: retry_after %v, RetryInfo %v", what, i.GetRetryAfter(), retryInfo(t, err))
+					t.Errorf("%s: retry_after %v, RetryInfo %v, want both set = %v", what, i.GetRetryAfter(), retryInfo(t, err), row.retry)
 				}
 				if strings.Contains(err.Error(), "4711") {
 					t.Errorf("%s leaks its cause: %v", what, err)
 				}
 			}
 			_, err := c.Claim(t.Context(), request("e", attemptA))
-			demand("claim", err)
+			wantStoreError("claim", err)
 			res, err := c.Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "e", AttemptId: attemptA, Record: success("x")})
-			if row.open {
+			if row.failsOpen {
 				if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED || res.GetAccepted() || res.GetGrant() != nil {
-					t.Errorf("FAIL_OPEN claim = %v, %v", res, err)
+					t.Errorf("FAIL_OPEN claim = %v, %v, want UNPROTECTED without a grant", res, err)
 				}
 			} else {
-				demand("FAIL_OPEN claim", err)
+				wantStoreError("FAIL_OPEN claim", err)
 			}
 			_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "open", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence(), Completion: success("")})
-			demand("complete", err)
+			wantStoreError("complete", err)
 			_, err = c.Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "open", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence()})
-			demand("release", err)
+			wantStoreError("release", err)
 			ext, err := c.Extend(t.Context(), &warifuv1.ExtendRequest{Items: []*warifuv1.ExtendItem{{Consumer: "open", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence()}}})
 			if err != nil || ext.GetResults()[0].GetError().GetInfo().GetReason() != row.reason {
-				t.Errorf("extend = %v, %v", ext, err)
+				t.Errorf("extend = %v, %v, want an item error %v", ext, err, row.reason)
 			}
 			batch, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
 				request("f", attemptA), {Consumer: "open", EventId: "g", AttemptId: attemptA},
@@ -281,33 +279,30 @@ func TestFailurePolicy(t *testing.T) {
 			}
 			closed, open := batch.GetResults()[0], batch.GetResults()[1]
 			if closed.GetError().GetInfo().GetReason() != row.reason || closed.GetError().GetCode() != row.code.String() {
-				t.Errorf("batch, FAIL_CLOSED = %v", closed)
+				t.Errorf("FAIL_CLOSED item = %v, want %v", closed, row.reason)
 			}
-			if got := open.GetClaim().GetDecision() == warifuv1.Decision_DECISION_UNPROTECTED; got != row.open {
-				t.Errorf("batch, FAIL_OPEN = %v", open)
+			if got := open.GetClaim().GetDecision() == warifuv1.Decision_DECISION_UNPROTECTED; got != row.failsOpen {
+				t.Errorf("FAIL_OPEN item = %v, want UNPROTECTED = %v", open, row.failsOpen)
 			}
 		})
 	}
 }
 
-// TestLookupUnknown: a read whose answer was lost has changed nothing.
-func TestLookupUnknown(t *testing.T) {
+func TestReadWithAnUnknownOutcomeIsReportedAsNotApplied(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	r.failing(failAll(storage.ErrUnknown))
 	_, err := r.client("shop").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "orders", EventId: "e"})
 	if i := info(t, err); i.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !i.GetNotApplied() {
-		t.Errorf("info = %v", i)
+		t.Errorf("Lookup error = %v, want STORE_UNAVAILABLE, not applied", i)
 	}
 	_, err = r.adminClient("shop").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{})
 	if i := info(t, err); i.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !i.GetNotApplied() {
-		t.Errorf("info = %v", i)
+		t.Errorf("ListClaims error = %v, want STORE_UNAVAILABLE, not applied", i)
 	}
 }
 
-// TestWait: a claim that waits is answered when the other attempt ends, with
-// its result.
-func TestWait(t *testing.T) {
+func TestWaitingClaimGetsTheResultWhenTheHolderCompletes(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	g := r.grant(request("e", attemptA))
@@ -323,18 +318,17 @@ func TestWait(t *testing.T) {
 	}()
 	poll.Eventually(t, "the claim to wait", func() bool { return metric(t, r, "warifu_waiters") == 1 })
 	if n := metric(t, r, "warifu_rpc_in_flight"); n != 0 {
-		t.Errorf("%v calls in flight while one waits, want 0: it gave its slot back", n)
+		t.Errorf("%v calls in flight, want 0 because a waiting claim releases its slot", n)
 	}
 	r.complete("e", g, success("done"))
 	res := <-answer
 	if res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE || string(res.GetResult().GetResult()) != "done" {
-		t.Errorf("after the wait: %v", res)
+		t.Errorf("after the wait: %v, want DUPLICATE with the result", res)
 	}
 }
 
-// TestWaitIsToldWithTheGrant: a grant says how long its call had waited, so
-// that the client does not count the wait as part of the lease.
-func TestWaitIsToldWithTheGrant(t *testing.T) {
+// The client needs this so that it does not count the wait as part of the lease.
+func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	g := r.grant(request("e", attemptA))
@@ -357,29 +351,29 @@ func TestWaitIsToldWithTheGrant(t *testing.T) {
 	}
 	late := (<-answer).GetGrant()
 	if late.GetWaited().AsDuration() != 12*time.Second || late.GetLeaseRemaining().AsDuration() != claim.LeaseDefault {
-		t.Errorf("after the wait: %v", late)
+		t.Errorf("grant = %v, want 12s waited and a full lease", late)
 	}
 	if g.GetWaited() != nil {
-		t.Errorf("without a wait: %v", g)
+		t.Errorf("grant without a wait = %v, want waited unset", g)
 	}
 	m := request("unheld", attemptA)
 	wait(time.Second)(m)
 	if res, err := r.client("shop").Claim(t.Context(), m); err != nil || res.GetGrant().GetWaited() != nil {
-		t.Errorf("with nobody to wait for: %v, %v", res, err)
+		t.Errorf("grant of a free event = %v, %v, want waited unset", res, err)
 	}
 	for method, want := range map[string]float64{"Claim": 1, "ClaimWait": 2} {
 		if got := metric(t, r, `warifu_rpc_duration_seconds_count{method="`+method+`"}`); got != want {
-			t.Errorf("%v calls took their time as %s, want %v", got, method, want)
+			t.Errorf("%v durations were recorded as %s, want %v", got, method, want)
 		}
 	}
 }
 
-func TestMadeAttempt(t *testing.T) {
+func TestAttemptIDIsGeneratedOrNormalized(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	g := r.grant(request("e", ""))
 	if len(g.GetAttemptId()) != 36 || g.GetAttemptId()[14] != '4' {
-		t.Fatalf("made attempt ID %q is no version 4 UUID", g.GetAttemptId())
+		t.Fatalf("generated attempt ID %q is not a version 4 UUID", g.GetAttemptId())
 	}
 	r.complete("e", g, success("x"))
 	upper := r.grant(request("f", strings.ToUpper(attemptA)))
@@ -388,11 +382,11 @@ func TestMadeAttempt(t *testing.T) {
 	}
 	bare := r.grant(request("f", strings.ReplaceAll(attemptA, "-", "")))
 	if bare.GetAttemptId() != attemptA || bare.GetFence() != upper.GetFence() {
-		t.Errorf("the same attempt written otherwise = %v, want %v", bare, upper)
+		t.Errorf("the same attempt ID without dashes = %v, want %v", bare, upper)
 	}
 }
 
-func TestTransitions(t *testing.T) {
+func TestOnlyTheOwnerExtendsAndAResultCannotChange(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
@@ -409,33 +403,32 @@ func TestTransitions(t *testing.T) {
 	}
 	got := ext.GetResults()
 	if a := got[0].GetExtend(); a.GetStatus() != warifuv1.Status_STATUS_OK || a.GetLeaseRemaining().AsDuration() != 30*time.Second || a.GetState() != warifuv1.State_STATE_IN_PROGRESS {
-		t.Errorf("extend by the owner = %v", a)
+		t.Errorf("extend by the owner = %v, want OK with 30s remaining", a)
 	}
 	if a := got[1].GetExtend(); a.GetStatus() != warifuv1.Status_STATUS_STALE || a.GetLeaseRemaining() != nil {
-		t.Errorf("extend by another = %v", a)
+		t.Errorf("extend by another attempt = %v, want STALE", a)
 	}
 	if e := got[2].GetError(); e.GetInfo().GetField() != "items[2].attempt_id" || e.GetCode() != "invalid_argument" {
-		t.Errorf("extend, invalid = %v", e)
+		t.Errorf("extend with an invalid attempt ID = %v, want an error for items[2].attempt_id", e)
 	}
 	if a := got[3].GetExtend(); a.GetStatus() != warifuv1.Status_STATUS_STALE || a.GetState() != warifuv1.State_STATE_ABSENT {
-		t.Errorf("extend of nothing = %v", a)
+		t.Errorf("extend of an unknown event = %v, want STALE and ABSENT", a)
 	}
 	r.complete("e", g, success("one"))
-	r.complete("e", g, success("one")) // its reply was lost
+	r.complete("e", g, success("one")) // a resend
 	res, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence(), Completion: success("two")})
 	if err != nil || res.GetStatus() != warifuv1.Status_STATUS_RESULT_CONFLICT || res.GetAccepted() || res.Accepted == nil || res.GetState() != warifuv1.State_STATE_COMPLETED {
-		t.Errorf("another result = %v, %v", res, err)
+		t.Errorf("completion with another result = %v, %v, want RESULT_CONFLICT, not accepted", res, err)
 	}
 	if n := metric(t, r, `warifu_transitions_total{kind="complete",status="ok"}`); n != 2 {
-		t.Errorf("completions counted = %v", n)
+		t.Errorf("%v successful completions counted, want 2", n)
 	}
 }
 
-// TestLookup shows a record as decisions see it.
-func TestLookup(t *testing.T) {
+func TestLookupAppliesLeaseAndRecordExpiry(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
-	look := func(consumer, event string) *warifuv1.ClaimRecord {
+	lookup := func(consumer, event string) *warifuv1.ClaimRecord {
 		t.Helper()
 		res, err := r.client("shop").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: consumer, EventId: event})
 		if err != nil {
@@ -443,69 +436,69 @@ func TestLookup(t *testing.T) {
 		}
 		return res.GetRecord()
 	}
-	if rec := look("orders", "e"); rec.GetState() != warifuv1.State_STATE_ABSENT || rec.GetEventId() != "e" || rec.GetClaimedAt() != nil {
-		t.Errorf("absent = %v", rec)
+	if rec := lookup("orders", "e"); rec.GetState() != warifuv1.State_STATE_ABSENT || rec.GetEventId() != "e" || rec.GetClaimedAt() != nil {
+		t.Errorf("unknown event = %v, want ABSENT", rec)
 	}
 	m := &warifuv1.ClaimRequest{Consumer: "held", EventId: "e", AttemptId: attemptA}
 	digest("raw", 4)(m)
 	made(storagetest.Start.Add(-time.Minute))(m)
 	r.grant(m)
-	rec := look("held", "e")
+	rec := lookup("held", "e")
 	if rec.GetState() != warifuv1.State_STATE_IN_PROGRESS || rec.GetLeaseUntil().AsTime() != storagetest.Start.Add(30*time.Second) ||
 		rec.GetDigestSchemes()[0] != "raw" || rec.GetEventTime().AsTime() != storagetest.Start.Add(-time.Minute) || rec.GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
-		t.Errorf("in progress = %v", rec)
+		t.Errorf("granted event = %v, want IN_PROGRESS with its lease, digest scheme, event time and HOLD", rec)
 	}
 	r.clock.Advance(30 * time.Second)
-	if rec := look("held", "e"); rec.GetState() != warifuv1.State_STATE_IN_DOUBT || rec.GetExpiresAt() != nil {
-		t.Errorf("lapsed under HOLD = %v", rec)
+	if rec := lookup("held", "e"); rec.GetState() != warifuv1.State_STATE_IN_DOUBT || rec.GetExpiresAt() != nil {
+		t.Errorf("expired lease under HOLD = %v, want IN_DOUBT without an expiry", rec)
 	}
 	r.complete("f", r.grant(request("f", attemptA)), success("body"))
-	if rec := look("orders", "f"); string(rec.GetResult().GetResult()) != "body" || rec.GetState() != warifuv1.State_STATE_COMPLETED {
-		t.Errorf("completed = %v", rec)
+	if rec := lookup("orders", "f"); string(rec.GetResult().GetResult()) != "body" || rec.GetState() != warifuv1.State_STATE_COMPLETED {
+		t.Errorf("completed event = %v, want COMPLETED with its body", rec)
 	}
 	r.clock.Advance(claim.RetentionDefault)
-	if rec := look("orders", "f"); rec.GetState() != warifuv1.State_STATE_ABSENT || rec.GetResult() != nil {
-		t.Errorf("expired = %v", rec)
+	if rec := lookup("orders", "f"); rec.GetState() != warifuv1.State_STATE_ABSENT || rec.GetResult() != nil {
+		t.Errorf("expired record = %v, want ABSENT", rec)
 	}
 }
 
-func TestGetPolicy(t *testing.T) {
+func TestUndeclaredConsumerGetsDefaultsUnlessTheTenantIsStrict(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
 	res, err := c.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "open"})
 	if err != nil || !res.GetDeclared() || res.GetPolicy().GetOnUnavailable() != warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN || res.GetProtocolVersion() != 1 {
-		t.Errorf("declared = %v, %v", res, err)
+		t.Errorf("declared consumer = %v, %v, want its FAIL_OPEN policy", res, err)
 	}
 	res, err = c.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "made-up"})
 	p := res.GetPolicy()
 	if err != nil || res.GetDeclared() || p.GetRedeliveryWindow().AsDuration() != 24*time.Hour || p.GetRetention().AsDuration() != 48*time.Hour ||
 		p.GetLeaseDefault().AsDuration() != 30*time.Second || p.GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT ||
 		p.GetOnUnavailable() != warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED || p.GetResultBytesMax() != 256<<10 || len(res.GetVersion()) != 16 {
-		t.Errorf("undeclared = %v, %v", res, err)
+		t.Errorf("undeclared consumer = %v, %v, want the default policy", res, err)
 	}
 	_, err = r.client("strict").GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "made-up"})
 	if connect.CodeOf(err) != connect.CodeNotFound || info(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER {
-		t.Errorf("strict = %v", err)
+		t.Errorf("undeclared consumer of a strict tenant = %v, want UNKNOWN_CONSUMER", err)
 	}
-	// What is not declared any more cannot begin, and what began can end.
-	began, err := r.client("strict").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "known", EventId: "e", AttemptId: attemptA})
+	// A consumer that is no longer declared can finish its work, but not start more.
+	granted, err := r.client("strict").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "known", EventId: "e", AttemptId: attemptA})
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.dir.Swap(r.undeclared)
 	done, err := r.client("strict").Complete(t.Context(), &warifuv1.CompleteRequest{
-		Consumer: "known", EventId: "e", AttemptId: attemptA, Fence: began.GetGrant().GetFence(), Completion: success(""),
+		Consumer: "known", EventId: "e", AttemptId: attemptA, Fence: granted.GetGrant().GetFence(), Completion: success(""),
 	})
 	if err != nil || done.GetStatus() != warifuv1.Status_STATUS_OK {
-		t.Errorf("completion for a consumer that is declared no longer = %v, %v", done, err)
+		t.Errorf("completion for a removed consumer = %v, %v, want OK", done, err)
 	}
 	if res, err := r.client("strict").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "known", EventId: "e"}); err != nil || res.GetRecord().GetState() != warifuv1.State_STATE_COMPLETED {
-		t.Errorf("its look-up = %v, %v", res, err)
+		t.Errorf("lookup for a removed consumer = %v, %v, want COMPLETED", res, err)
 	}
 	r.store.Reset()
 	_, err = r.client("strict").Claim(t.Context(), request("e", attemptA))
 	if info(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER || r.store.Calls(storagetest.InsertOrGet) != 0 {
-		t.Errorf("strict claim = %v", err)
+		t.Errorf("claim for an undeclared consumer = %v, want UNKNOWN_CONSUMER without a store call", err)
 	}
 }

@@ -8,9 +8,7 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// TestDocs: the documents are served to everybody, with and without the public path,
-// beside the console and without it, and not where they are off.
-func TestDocs(t *testing.T) {
+func TestDocsAreServedWithoutAKeyUnlessDisabled(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*server.Config){
 		"alone":              func(c *server.Config) { c.Docs = true },
@@ -31,11 +29,11 @@ func TestDocs(t *testing.T) {
 					t.Errorf("%s: %d, want %d", path, w.Code, want)
 				}
 				if h := w.Header(); want == http.StatusOK && (h.Get("Cache-Control") != "no-cache" || h.Get("X-Content-Type-Options") != "nosniff" || h.Get("ETag") == "") {
-					t.Errorf("%s: %v", path, h)
+					t.Errorf("%s: headers = %v, want no-cache, nosniff and an ETag", path, h)
 				}
 			}
 			if w := b.do(http.MethodPost, "/warifu.v1.ClaimService/Claim", "{}", "Content-Type", "application/json"); w.Code != http.StatusUnauthorized {
-				t.Errorf("the API answers %d", w.Code)
+				t.Errorf("API call without a key: status %d, want 401", w.Code)
 			}
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
+// planned wraps a request in the PlannedChange field of its type.
 func planned(request proto.Message) *warifuv1.PlannedChange {
 	change := &warifuv1.PlannedChange{}
 	fields := change.ProtoReflect().Descriptor().Fields()
@@ -71,6 +72,7 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 		"deletion after an alias": {[]proto.Message{
 			&warifuv1.AddAliasRequest{Tenant: "new", Consumer: "pay", Alias: "charge"},
 			&warifuv1.DeleteConsumerRequest{Tenant: "new", Name: "pay", Change: reason(2)},
+			// The last three rows each exceed a limit by one.
 		}, precondition},
 		"aliases": {numbered(17, func(name string) proto.Message {
 			return &warifuv1.AddAliasRequest{Tenant: "new", Consumer: "pay", Alias: name}
@@ -92,7 +94,7 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 
 func TestDryRunLeavesNoTraceInTheServersCache(t *testing.T) {
 	t.Parallel()
-	in := newRenaming(t)
+	in := newAliasFixture(t)
 	acme := orPanic(in.platform("platform").GetTenant(t.Context(), &warifuv1.GetTenantRequest{Name: "acme"})).GetTenant()
 	key := orPanic(in.team("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]
 	changes := []proto.Message{
@@ -107,7 +109,7 @@ func TestDryRunLeavesNoTraceInTheServersCache(t *testing.T) {
 	}
 	for run := range 2 {
 		if refused := in.dryRun("platform", changes...); len(refused) > 0 {
-			t.Fatalf("run %d: %v", run, refused)
+			t.Fatalf("run %d refused %v, want nothing", run, refused)
 		}
 	}
 	if got := orPanic(in.team("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]; got.GetRevokedAt() != nil {
@@ -117,15 +119,15 @@ func TestDryRunLeavesNoTraceInTheServersCache(t *testing.T) {
 
 func TestDryRunRequiresTheScopeOfEachChange(t *testing.T) {
 	t.Parallel()
-	in := newRenaming(t)
+	in := newAliasFixture(t)
 	in.keys["tenants only"] = in.platformKey("admin:platform")
-	for key, last := range map[string][]proto.Message{
+	for key, changes := range map[string][]proto.Message{
 		"tenants only": {&warifuv1.CreateTenantRequest{Name: "new"}, &warifuv1.PutConsumerRequest{Tenant: "new", Name: "pay"}},
 		"acme":         {&warifuv1.PutConsumerRequest{Name: "pay"}, &warifuv1.CreateTenantRequest{Name: "new"}},
 	} {
-		refused := in.dryRun(key, last...)
+		refused := in.dryRun(key, changes...)
 		if len(refused) != 1 || refused[0].GetIndex() != 1 || refused[0].GetError().GetInfo().GetReason() != warifuv1.Reason_REASON_PERMISSION_DENIED {
-			t.Errorf("%s: %v", key, refused)
+			t.Errorf("%s: refused %v, want only the second change, with PERMISSION_DENIED", key, refused)
 		}
 	}
 }
@@ -145,10 +147,10 @@ func TestDryRunRevealsNoOtherTenant(t *testing.T) {
 				if len(refused) == 0 {
 					return "accepted"
 				}
-				return named.hide(t, fmt.Sprintf("%q", refused[0].GetError().GetMessage()))
+				return named.normalize(t, fmt.Sprintf("%q", refused[0].GetError().GetMessage()))
 			}
 			if got, want := try(victim), try(nobody(victim)); got != want || with != nil && got == "accepted" {
-				t.Errorf("%s with %v, of another tenant: %s\nof nobody: %s", kinds.Get(i).Name(), with, got, want)
+				t.Errorf("%s with %v, naming another tenant's resources: %s\nnaming absent ones: %s\nwant the same error", kinds.Get(i).Name(), with, got, want)
 			}
 		}
 	}

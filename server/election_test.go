@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// electionEvent has the reserved form of the IDs with which workers elect an active instance.
 var electionEvent = "warifu/crash/" + strings.Repeat("a0", 32) + "/active"
 
 // extendForDays renews a grant every 12 hours, and reports whether every renewal got its full lease.
@@ -63,6 +64,6 @@ func TestElectionClaimsAreNotRedeliveries(t *testing.T) {
 	}
 	res, err := warifuv1connect.NewOverviewServiceClient(in.connectClient("acme")).ListRepeats(t.Context(), &warifuv1.ListRepeatsRequest{})
 	if err != nil || len(res.GetRepeats()) != 0 {
-		t.Errorf("repeated events: %v, %v", res, err)
+		t.Errorf("repeated events = %v, %v, want none", res, err)
 	}
 }

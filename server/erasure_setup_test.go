@@ -42,8 +42,8 @@ type driver interface {
 	Activity() activity.Store
 }
 
-// site is a real store that outlives its servers, so that a test can dump it between them.
-type site struct {
+// dumpableStore is a real store that outlives its servers, so that a test can dump it between them.
+type dumpableStore struct {
 	t     *testing.T
 	clock *storagetest.Clock
 	keys  map[string]string
@@ -58,9 +58,9 @@ func orPanic[T any](v T, err error) T {
 	return v
 }
 
-func embeddedSite(t *testing.T) *site {
+func newEmbeddedStore(t *testing.T) *dumpableStore {
 	t.Helper()
-	s, dir := &site{t: t, clock: storagetest.NewClock(storagetest.Start)}, t.TempDir()
+	s, dir := &dumpableStore{t: t, clock: storagetest.NewClock(storagetest.Start)}, t.TempDir()
 	s.open = func() driver { return orPanic(pebble.Open(pebble.Config{Dir: dir, Clock: s.clock.Now})) }
 	s.dump = func() (data, audit [][]byte) {
 		orPanic(0, s.open().Close()) // opening moves the write-ahead log into the engine
@@ -79,9 +79,9 @@ func embeddedSite(t *testing.T) *site {
 	return s
 }
 
-func postgresSite(t *testing.T) *site {
+func newPostgresStore(t *testing.T) *dumpableStore {
 	t.Helper()
-	s, pg := &site{t: t, clock: storagetest.NewClock(storagetest.Start)}, testdb.Private(t, pgtest.Config{})
+	s, pg := &dumpableStore{t: t, clock: storagetest.NewClock(storagetest.Start)}, testdb.Private(t, pgtest.Config{})
 	cfg := sqlstore.Config{URL: pg.URL(), Clock: s.clock.Now}
 	pool := orPanic(sqlstore.NewMaintenancePool(t.Context(), cfg))
 	defer pool.Close()
@@ -117,7 +117,7 @@ func containing(rows [][]byte, text string) (found [][]byte) {
 }
 
 // wantDump checks which words the store contains outside its audit log, and returns that log.
-func (s *site) wantDump(present, absent string) (audit [][]byte) {
+func (s *dumpableStore) wantDump(present, absent string) (audit [][]byte) {
 	s.t.Helper()
 	data, audit := s.dump()
 	for word := range strings.FieldsSeq(present) {
@@ -142,17 +142,17 @@ func briefPause(ctx context.Context, d time.Duration) error {
 	return backoff.Sleep(ctx, min(d, 100*time.Millisecond))
 }
 
-// served is a running server of a site.
-type served struct {
+// runningServer is a server over a dumpableStore.
+type runningServer struct {
 	*installation
 	driver driver
 }
 
 // serve runs a subtest with a new server, lease monitor and usage ledger. They write their buffers
 // when it ends.
-func (s *site) serve(name string, test func(*served)) {
+func (s *dumpableStore) serve(name string, test func(*runningServer)) {
 	ok := s.t.Run(name, func(t *testing.T) {
-		in := &served{installation: &installation{}, driver: s.open()}
+		in := &runningServer{installation: &installation{}, driver: s.open()}
 		t.Cleanup(func() { orPanic(0, in.driver.Close()) })
 		reg := in.driver.Registry()
 		if s.keys == nil {
@@ -198,7 +198,7 @@ func (s *site) serve(name string, test func(*served)) {
 }
 
 // write changes the registry directly, as another server would.
-func (in *served) write(c registry.Change) {
+func (in *runningServer) write(c registry.Change) {
 	c.ID, c.Audit = registry.NewID(), []registry.AuditEntry{{Actor: "test", Action: "test"}}
 	orPanic(in.driver.Registry().Apply(context.Background(), c))
 }

@@ -27,20 +27,25 @@ const (
 	oldID
 )
 
-// TestErasure searches full dumps of both stores. Every name contains its tenant's marker, such as
+// The test searches full dumps of both stores. Every name contains its tenant's marker, such as
 // GONE. An event ID starts with its own letter, because the embedded store compresses shared prefixes.
-func TestErasure(t *testing.T) {
+func TestErasedEventsAndTenantsLeaveNoDataInTheStore(t *testing.T) {
 	t.Parallel()
-	for name, newSite := range map[string]func(*testing.T) *site{"embedded": embeddedSite, "postgres": postgresSite} {
+	for name, newStore := range map[string]func(*testing.T) *dumpableStore{"embedded": newEmbeddedStore, "postgres": newPostgresStore} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t)
-			s.serve("fill", func(in *served) { in.fill("KEPT"); in.fill("GONE"); in.fill("OLDER") })
+			s := newStore(t)
+			s.serve("fill", func(in *runningServer) {
+				in.populateTenant("KEPT")
+				in.populateTenant("GONE")
+				in.populateTenant("OLDER")
+			})
+			// wantDump takes the words that must be present, and then those that must be absent.
 			s.wantDump("GONE-name GONE-note GONE-hook a-GONE-result b-GONE-worker GONE-assignee GONE-person d-GONE", "")
 
 			s.serve("erase events", eraseEvents)
 			s.wantDump("e-GONE-result", "a-GONE-result a-GONE-worker b-GONE-worker c-GONE-worker GONE-assignee")
-			s.serve("finish the erasures", func(in *served) { in.clock.Advance(claim.SweepGrace); in.awaitJobs() })
+			s.serve("finish the erasures", func(in *runningServer) { in.clock.Advance(claim.SweepGrace); in.awaitJobs() })
 			audit := s.wantDump("e-GONE-result f-GONE a-KEPT-result KEPT-assignee", "a-GONE b-GONE c-GONE d-GONE")
 			if containing(audit, "claim.erase.done") == nil || containing(audit, "a-GONE") != nil {
 				t.Error("the audit log must record the erasure without the event ID")
@@ -55,7 +60,7 @@ func TestErasure(t *testing.T) {
 				"GONE-note": false, "GONE-hook": false, "GONE-result": false, "GONE-worker": false, "e-GONE": false,
 			} {
 				if (containing(audit, text) != nil) != kept {
-					t.Errorf("%s in the audit log: the runbook says %v", text, kept)
+					t.Errorf("%s: want present in the audit log = %v, as the runbook documents", text, kept)
 				}
 			}
 		})
@@ -66,14 +71,14 @@ func eventKey(id claim.TenantID, marker, letter string) claim.Key {
 	return claim.Key{Tenant: id, Consumer: marker + "-consumer", EventID: letter + "-" + marker}
 }
 
-func (in *served) claimEvent(marker string, k claim.Key, attempt string) *warifuv1.ClaimResponse {
+func (in *runningServer) claimEvent(marker string, k claim.Key, attempt string) *warifuv1.ClaimResponse {
 	m := request(k.EventID, attempt)
 	m.Consumer, m.HistoryWorker = k.Consumer, k.EventID+"-worker"
 	m.HistoryOperation, m.HistoryReference = k.EventID+"-operation", k.EventID+"-reference"
 	return orPanic(in.client(marker).Claim(in.t.Context(), m))
 }
 
-func (in *served) completeEvent(marker string, k claim.Key, attempt string, fence claim.Fence) claim.State {
+func (in *runningServer) completeEvent(marker string, k claim.Key, attempt string, fence claim.Fence) claim.State {
 	orPanic(in.client(marker).Complete(in.t.Context(), &warifuv1.CompleteRequest{
 		Consumer: k.Consumer, EventId: k.EventID, AttemptId: attempt, Fence: int64(fence),
 		Completion: &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: bytes.Repeat([]byte(k.EventID+"-result"), 1500)},
@@ -81,13 +86,13 @@ func (in *served) completeEvent(marker string, k claim.Key, attempt string, fenc
 	return in.record(k).State
 }
 
-func (in *served) record(k claim.Key) claim.Record {
+func (in *runningServer) record(k claim.Key) claim.Record {
 	return orPanic(in.driver.Get(in.t.Context(), []claim.Key{k}))[0].Record
 }
 
-// fill creates a tenant. Its events a and e are completed, b and f are in doubt, c is forgotten,
+// populateTenant creates a tenant. Its events a and e are completed, b and f are in doubt, c is forgotten,
 // and d only ran unprotected.
-func (in *served) fill(marker string) {
+func (in *runningServer) populateTenant(marker string) {
 	ctx, name := in.t.Context(), marker+"-name"
 	made := orPanic(in.platform("platform").CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: name, Note: marker + "-note", Change: reason(0)}))
 	key := func(letter string) claim.Key {
@@ -120,14 +125,14 @@ func (in *served) fill(marker string) {
 		settle.RunFinding(claim.RanTwice, &claim.Run{Claim: claim.Request{Key: key("a")}}, claim.FromTime(in.clock.Now()), &claim.Record{}, 0))}})
 }
 
-func (in *served) assign(marker string, k claim.Key) {
+func (in *runningServer) assign(marker string, k claim.Key) {
 	orPanic(in.adminClient(marker).AssignClaim(in.t.Context(), &warifuv1.AssignClaimRequest{
 		Consumer: k.Consumer, EventId: k.EventID, ExpectedFence: int64(in.record(k).Fence), Assignee: marker + "-assignee", Reason: "r",
 	}))
 }
 
 // reconcileJournal acts as another server that ran the events unprotected a moment ago.
-func (in *served) reconcileJournal(keys ...claim.Key) {
+func (in *runningServer) reconcileJournal(keys ...claim.Key) {
 	j := orPanic(journal.New(journal.Config{Dir: in.t.TempDir() + "/journal", Clock: in.clock.Now}))
 	for _, k := range keys {
 		orPanic(0, j.Append(in.t.Context(), []journal.Entry{{Key: k, Attempt: claim.AttemptID(uuid.New())}}))
@@ -138,7 +143,7 @@ func (in *served) reconcileJournal(keys ...claim.Key) {
 	orPanic(0, j.Close())
 }
 
-func (in *served) erase(apiKey string, k claim.Key, fence claim.Fence) error {
+func (in *runningServer) erase(apiKey string, k claim.Key, fence claim.Fence) error {
 	_, err := warifuv1connect.NewErasureServiceClient(in.connectClient(apiKey)).EraseEvent(in.t.Context(), &warifuv1.EraseEventRequest{
 		Consumer: k.Consumer, EventId: k.EventID, ExpectedFence: int64(fence), Reason: "a test",
 	})
@@ -146,7 +151,7 @@ func (in *served) erase(apiKey string, k claim.Key, fence claim.Fence) error {
 }
 
 // awaitJobs waits until all listed jobs are done. The rows of the stalled webhook must not be listed.
-func (in *served) awaitJobs() {
+func (in *runningServer) awaitJobs() {
 	poll.Eventually(in.t, "the jobs to finish", func() bool {
 		jobs := orPanic(in.platform("platform").ListJobs(in.t.Context(), &warifuv1.ListJobsRequest{})).GetJobs()
 		return !slices.ContainsFunc(jobs, func(j *warifuv1.Job) bool {
@@ -158,14 +163,14 @@ func (in *served) awaitJobs() {
 	})
 }
 
-func eraseEvents(in *served) {
+func eraseEvents(in *runningServer) {
 	for letter, want := range map[string]bool{"d": true, "z": false} { // neither has a record
 		k := eventKey(goneID, "GONE", letter)
 		res := orPanic(warifuv1connect.NewErasureServiceClient(in.connectClient("GONE")).EraseEvent(in.t.Context(), &warifuv1.EraseEventRequest{
 			Consumer: k.Consumer, EventId: k.EventID, DryRun: true,
 		}))
 		if res.GetTracesFound() != want {
-			in.t.Errorf("traces of %s: got %v", k.EventID, res)
+			in.t.Errorf("dry run for %s = %v, want traces found = %v", k.EventID, res, want)
 		}
 	}
 	for letter := range strings.SplitSeq("abcda", "") { // the last is a resend
@@ -177,14 +182,14 @@ func eraseEvents(in *served) {
 	in.reconcileJournal(eventKey(goneID, "GONE", "a"))
 }
 
-func (in *served) tenantRow(id claim.TenantID) registry.Tenant {
+func (in *runningServer) tenantRow(id claim.TenantID) registry.Tenant {
 	rows := orPanic(in.driver.Registry().Load(in.t.Context(), 0)).Tenants
 	return rows[slices.IndexFunc(rows, func(t registry.Tenant) bool { return t.ID == id })]
 }
 
 // purgeTenants deletes one tenant, and leaves another as an earlier release does: marked as
 // deleted, with tombstones for its consumers and keys.
-func purgeTenants(in *served) {
+func purgeTenants(in *runningServer) {
 	ctx := in.t.Context()
 	orPanic(in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "GONE-name", ExpectedId: int64(goneID), Change: reason(2)}))
 	old, rows := in.tenantRow(oldID), orPanic(in.driver.Registry().Load(ctx, 0))
@@ -204,7 +209,7 @@ func purgeTenants(in *served) {
 }
 
 // writeLate acts as a server that was frozen during the purge.
-func writeLate(in *served) {
+func writeLate(in *runningServer) {
 	ctx, k := in.t.Context(), eventKey(goneID, "GONE", "z")
 	in.reconcileJournal(k)
 	orPanic(in.driver.InsertOrGet(ctx, []claim.Request{{Key: k, Attempt: claim.AttemptID{1}, InsertBefore: claim.Never, Lease: time.Second, Policy: claim.DefaultPolicy()}}))
@@ -232,10 +237,10 @@ func writeLate(in *served) {
 
 func TestErasedEventRunsAgain(t *testing.T) {
 	t.Parallel()
-	s := embeddedSite(t)
-	s.serve("erase", func(in *served) {
+	s := newEmbeddedStore(t)
+	s.serve("erase", func(in *runningServer) {
 		t, k := in.t, eventKey(keptID, "KEPT", "g")
-		in.fill("KEPT")
+		in.populateTenant("KEPT")
 		in.tenant("neighbor", map[string][]string{"neighbor": {"admin:tenant"}})
 		in.claimEvent("KEPT", k, attemptA)
 		first := in.record(k).Fence
@@ -243,14 +248,14 @@ func TestErasedEventRunsAgain(t *testing.T) {
 		in.completeEvent("KEPT", k, attemptA, first)
 		mustFail(t, in.erase("KEPT", k, 0), warifuv1.Reason_REASON_CONFLICT)
 		if err := in.erase("neighbor", k, first); err != nil || in.record(k).State != claim.Completed {
-			t.Fatalf("another tenant's erasure: %v, %+v", err, in.record(k))
+			t.Fatalf("another tenant's erasure = %v, record %+v, want no effect", err, in.record(k))
 		}
 		orPanic(0, in.erase("KEPT", k, first))
 		if in.completeEvent("KEPT", k, attemptA, first) != claim.Forgotten {
 			t.Error("a resent completion stored the erased result again")
 		}
 		if in.claimEvent("KEPT", k, attemptB); in.record(k).Fence <= first { // the clock has not moved
-			t.Errorf("fence %d follows %d", in.record(k).Fence, first)
+			t.Errorf("fence %d after the erasure, want more than %d", in.record(k).Fence, first)
 		}
 
 		// Neither a resend nor the job touches the second run.
@@ -266,14 +271,15 @@ func TestErasedEventRunsAgain(t *testing.T) {
 			t.Errorf("the second run lost its finding or assignment: %v, %v", findings, assigned)
 		}
 		if state := in.completeEvent("KEPT", k, attemptB, in.record(k).Fence); state != claim.Completed {
-			t.Errorf("the second run ended as %v", state)
+			t.Errorf("the second run ended as %v, want COMPLETED", state)
 		}
 	})
 }
 
+// A recheck purges a deleted tenant again, to remove late writes.
 func TestRecheckSparesAConfiguredTenant(t *testing.T) {
 	t.Parallel()
-	embeddedSite(t).serve("recheck", func(in *served) {
+	newEmbeddedStore(t).serve("recheck", func(in *runningServer) {
 		k := eventKey(1, "shop", "a") // the configuration file has a tenant with this ID
 		orPanic(in.driver.InsertOrGet(in.t.Context(), []claim.Request{{
 			Key: k, Attempt: claim.AttemptID{1}, InsertBefore: claim.Never, Lease: time.Second, Policy: claim.DefaultPolicy(),

@@ -93,12 +93,13 @@ func TestRespondingStoreNeverFailsOpen(t *testing.T) {
 				}
 			}
 			if n := metric(t, r, "warifu_breaker_opened_total"); n != 0 {
-				t.Errorf("the circuit breaker opened %v times", n)
+				t.Errorf("the circuit breaker opened %v times, want 0", n)
 			}
 		})
 	}
 }
 
+// The store has shown that the event has a record, so failing open would risk a repeat.
 func TestFailedTakeoverStaysClosed(t *testing.T) {
 	t.Parallel()
 	for err, notApplied := range map[error]bool{storage.ErrUnavailable: true, storage.ErrUnknown: false, storage.ErrDamaged: false} {
@@ -226,7 +227,7 @@ func TestLockedKeyKeepsConcurrencyLimit(t *testing.T) {
 			t.Errorf("the limit fell from %v to %v", before, after)
 		}
 		if calls.Load() != 3*rounds {
-			t.Errorf("%d store calls for %d requests", calls.Load(), 3*rounds)
+			t.Errorf("%d store calls for %d requests, want one each", calls.Load(), 3*rounds)
 		}
 	})
 }

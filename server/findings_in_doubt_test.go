@@ -9,6 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A finding cannot be resolved while its consumer has claims in doubt ("waits"), or
+// reopened when it has none ("settled").
 func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		const (
@@ -45,7 +47,7 @@ func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
 				if c.refused {
 					wantRefused(r.t, err, warifuv1.Reason_REASON_PRECONDITION)
 				} else if err != nil {
-					r.t.Errorf("%+v: %v", c, err)
+					r.t.Errorf("%+v: UpdateFinding = %v, want nil", c, err)
 				}
 			}
 		}

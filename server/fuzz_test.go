@@ -17,8 +17,8 @@ import (
 
 const fuzzAttempt = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"
 
-// FuzzBatchClaimDecode: arbitrary bytes as a batch, binary or JSON, are
-// answered without a panic, and whatever reaches the store keeps the limits.
+// Arbitrary bytes, as a binary or JSON batch, must get 200 or 400 without a panic.
+// The store fails the test if it receives a request that breaks a limit.
 func FuzzBatchClaimDecode(f *testing.F) {
 	good := &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
 		{Consumer: "orders", EventId: "e", AttemptId: fuzzAttempt, Digests: []*warifuv1.Digest{{Scheme: "raw", Value: []byte{1}}}},
@@ -48,7 +48,7 @@ func FuzzBatchClaimDecode(f *testing.F) {
 		w := httptest.NewRecorder()
 		h.server.Handler().ServeHTTP(w, req)
 		if w.Code != http.StatusOK && w.Code != http.StatusBadRequest {
-			t.Fatalf("status %d: %s", w.Code, w.Body)
+			t.Fatalf("status %d, want 200 or 400: %s", w.Code, w.Body)
 		}
 	})
 }

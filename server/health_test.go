@@ -19,7 +19,7 @@ import (
 // probedStore counts its health checks and answers them with a set error.
 type probedStore struct {
 	storage.Store
-	err    settable
+	err    sharedError
 	probes atomic.Int64
 }
 

@@ -60,7 +60,7 @@ func (r *rig) httpClient(h2c bool) *http.Client {
 	return &http.Client{Transport: tr}
 }
 
-func (r *rig) raw(url string, header http.Header, body io.Reader) answer {
+func (r *rig) raw(url string, header http.Header, body io.Reader) httpResponse {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodPost, url, body)
 	if err != nil {
@@ -79,7 +79,7 @@ func (r *rig) raw(url string, header http.Header, body io.Reader) answer {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return answer{res.StatusCode, res.Header, string(text)}
+	return httpResponse{res.StatusCode, res.Header, string(text)}
 }
 
 // TestProtocols claims over every protocol and codec the listener speaks.
@@ -309,7 +309,7 @@ func TestHealth(t *testing.T) {
 // unready is a store whose readiness a test decides.
 type unready struct {
 	*storagetest.Model
-	state settable
+	state sharedError
 }
 
 func (u *unready) set(err error) { u.state.set(err) }

@@ -37,15 +37,15 @@ func services() []protoreflect.ServiceDescriptor {
 	return out
 }
 
-// names are what a request can name things by.
+// names holds a value for each kind of identifier in a request.
 type names struct {
 	tenant, consumer, event, attempt, key, finding, prefix string
 	fence                                                  int64
-	tokens                                                 map[string]string // by list
+	tokens                                                 map[string]string // page tokens, by the list request's type name
 }
 
-// everythingOf is all that is stored of a tenant.
-func (in *installation) everythingOf(id claim.TenantID) string {
+// dumpTenant returns everything that is stored for a tenant, as text.
+func (in *installation) dumpTenant(id claim.TenantID) string {
 	in.t.Helper()
 	ctx := in.t.Context()
 	all, err := in.rows.Load(ctx, 0)
@@ -90,7 +90,7 @@ func (in *installation) everythingOf(id claim.TenantID) string {
 	return strings.Join(lines, "\n")
 }
 
-// victim is a tenant that has one of everything, and more than a page of it.
+// victim creates a tenant that has every kind of resource, and at least two pages of each list.
 func (in *installation) victim() names {
 	in.t.Helper()
 	ctx := in.t.Context()
@@ -105,15 +105,16 @@ func (in *installation) victim() names {
 		if err != nil {
 			in.t.Fatal(err)
 		}
+		// A redelivery.
 		if _, err := in.client("victim").Claim(ctx, &warifuv1.ClaimRequest{Consumer: n.consumer, EventId: fmt.Sprint("event-", i), AttemptId: attemptB}); err != nil {
-			in.t.Fatal(err) // it came again
+			in.t.Fatal(err)
 		}
 		if i == 0 {
 			n.attempt, n.fence = attemptA, res.GetGrant().GetFence()
 		}
 		f := registry.Finding{ID: registry.ID(uuid.New()), Tenant: 4, Kind: "test", State: registry.FindingAssigned, Consumer: n.consumer}
 		if f.Tenant != 4 || made.GetId() != 4 {
-			in.t.Fatalf("the victim is tenant %d", made.GetId())
+			in.t.Fatalf("the victim is tenant %d, want 4", made.GetId())
 		}
 		if _, err := in.rows.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
 			in.t.Fatal(err)
@@ -128,13 +129,13 @@ func (in *installation) victim() names {
 	in.bind("victim", n.consumer, "read")
 	in.storeSession(n.consumer, "", n.consumer)
 	in.storeSession(n.consumer, n.key)
-	in.tokensOf(&n)
+	in.collectPageTokens(&n)
 	in.storeWebhook(4)
 	return n
 }
 
-// tokensOf takes the page token of each list of the victim.
-func (in *installation) tokensOf(n *names) {
+// collectPageTokens stores a page token of each of the victim's lists.
+func (in *installation) collectPageTokens(n *names) {
 	in.t.Helper()
 	ctx, a, c := in.t.Context(), in.team("victim"), in.adminClient("victim")
 	take := func(name string, page interface{ GetNextPageToken() string }, err error) {
@@ -144,7 +145,7 @@ func (in *installation) tokensOf(n *names) {
 		}
 		n.tokens[name] = page.GetNextPageToken()
 	}
-	// With the filters that fill sets: then nothing but the tenant is another.
+	// Use the filters that fillRequest sets, so that only the tenant differs.
 	claims, err := c.ListClaims(ctx, &warifuv1.ListClaimsRequest{
 		Consumer: n.consumer, EventIdPrefix: n.prefix, PageSize: 1, States: []warifuv1.State{warifuv1.State_STATE_IN_PROGRESS},
 	})
@@ -159,13 +160,13 @@ func (in *installation) tokensOf(n *names) {
 	take("ListFindingsRequest", findings, err)
 	sessions, err := in.sessions("victim").ListSessions(ctx, &warifuv1.ListSessionsRequest{PageSize: 1, Search: n.consumer})
 	take("ListSessionsRequest", sessions, err)
-	// Lists that the victim cannot see: any token is a wrong one.
+	// The victim has no token for these lists, so any token is invalid.
 	for _, name := range []string{"ResolveClaimsRequest", "ListTenantsRequest", "ListJobsRequest", "PreviewRetentionRequest", "ListMonthlyUsageRequest"} {
 		n.tokens[name] = n.tokens["ListClaimsRequest"]
 	}
 }
 
-// nobody has things of the same shapes that do not exist.
+// nobody returns names of the same shapes for things that do not exist.
 func nobody(like names) names {
 	n := names{
 		tenant: "nobody", consumer: "other--consumer", event: "thing-0", prefix: "thing-", attempt: uuid.NewString(), fence: like.fence + 17,
@@ -181,8 +182,9 @@ func nobody(like names) names {
 
 func randomText(n int) string { return strings.ToLower(rand.Text() + rand.Text())[:n] }
 
-// fill sets every field of a request that names something. A field that is not
-// known here fails the test: somebody has to say what it names.
+// fill sets every identifying field of a request. An unknown field fails the test,
+// so each new field must be added here. The fields tenant and page_token are set
+// only if they are in with.
 func (in *installation) fill(m protoreflect.Message, n *names, with []protoreflect.Name) {
 	in.t.Helper()
 	list := string(m.Descriptor().Name())
@@ -211,7 +213,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 	}
 	for _, name := range []protoreflect.Name{"tenant", "page_token"} {
 		if !slices.Contains(with, name) {
-			values[name] = "" // the intruder's own, from the beginning
+			values[name] = "" // the caller's own tenant, or the first page
 		}
 	}
 	for i := range m.Descriptor().Fields().Len() {
@@ -221,7 +223,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		case f.IsMap() || f.Kind() == protoreflect.BoolKind || f.Kind() == protoreflect.Uint32Kind || f.Kind() == protoreflect.DoubleKind:
 		case f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes(bytes.Repeat([]byte{1}, 32)))
-		case f.Name() == "outcomes": // with these no list would have what is to be hidden
+		case f.Name() == "outcomes": // this filter would exclude the victim's claims
 		case f.Kind() == protoreflect.EnumKind && f.IsList():
 			m.Mutable(f).List().Append(protoreflect.ValueOfEnum(2))
 		case f.Kind() == protoreflect.EnumKind:
@@ -238,7 +240,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 			m.Mutable(f).List().Append(protoreflect.ValueOf(value))
 		case f.Kind() == protoreflect.Int64Kind && strings.HasPrefix(string(m.Descriptor().FullName()), "warifu.v1.Quotas"):
 		case !known:
-			in.t.Fatalf("%s: nobody says what this field names", f.FullName())
+			in.t.Fatalf("%s: unknown field; add a value for it to fillRequest", f.FullName())
 		default:
 			m.Set(f, protoreflect.ValueOf(value))
 		}
@@ -249,14 +251,14 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 	}
 }
 
-// anew are fields whose values are new in every installation.
-var anew = regexp.MustCompile(`"(secret|id|attemptId|changeId|fence|requestId|value|debug)":"[^"]*"`)
+// randomFields matches JSON fields whose values differ in every installation.
+var randomFields = regexp.MustCompile(`"(secret|id|attemptId|changeId|fence|requestId|value|debug)":"[^"]*"`)
 
-// keyIDs stand in audit logs, as who did it and to what.
+// keyIDs appear in audit logs, as actors and targets.
 var keyIDs = regexp.MustCompile(`\b[0-9a-hjkmnp-tv-z]{16}\b`)
 
-// hide takes what was sent, and what is random, out of a reply.
-func (n *names) hide(t *testing.T, body string) string {
+// normalize replaces echoed names and random values in a response with placeholders.
+func (n *names) normalize(t *testing.T, body string) string {
 	t.Helper()
 	var b bytes.Buffer
 	if err := json.Compact(&b, []byte(body)); err != nil {
@@ -266,5 +268,5 @@ func (n *names) hide(t *testing.T, body string) string {
 	for i, text := range []string{n.consumer, n.event, n.attempt, n.key, n.finding, n.tenant, n.prefix, fmt.Sprint(n.fence)} {
 		out = strings.ReplaceAll(out, text, fmt.Sprintf("(%d)", i))
 	}
-	return keyIDs.ReplaceAllString(anew.ReplaceAllString(out, `"$1":"*"`), "(key)")
+	return keyIDs.ReplaceAllString(randomFields.ReplaceAllString(out, `"$1":"*"`), "(key)")
 }

@@ -86,7 +86,7 @@ func TestProvisionalMarkAppliesToAConsumerThatGrantsOldEvents(t *testing.T) {
 
 func TestPausedServerReloadsKeysBeforeItAuthenticates(t *testing.T) {
 	t.Parallel()
-	in := newRenaming(t, func(c *server.Config) {
+	in := newAliasFixture(t, func(c *server.Config) {
 		syncer := orPanic(tenant.NewSyncer(tenant.SyncConfig{
 			Registry: c.Platform.Registry, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, Interval: tenant.IntervalMax,
 		}))

@@ -35,7 +35,7 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 	prefix.signIn("prefix")
 	member := interceptor.WithSession(t.Context(), interceptor.Session{Person: "eve", Tenant: "intruder", Groups: in.dir.Table().Groups([]string{"intruders"})})
 
-	before := in.everythingOf(4)
+	before := in.dumpTenant(4)
 	for _, service := range services() {
 		for i := range service.Methods().Len() {
 			method := service.Methods().Get(i)
@@ -64,14 +64,14 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 				if w.Code == http.StatusUnauthorized {
 					t.Fatalf("%s: the member is not signed in", path)
 				}
-				return fmt.Sprint(w.Code, " ", named.hide(t, w.Body.String()))
+				return fmt.Sprint(w.Code, " ", named.normalize(t, w.Body.String()))
 			}
 			if got, want := call(victim), call(nobody(victim)); got != want {
 				t.Errorf("%s, of another tenant:\n%s\nof nobody:\n%s", path, got, want)
 			}
 		}
 	}
-	if after := in.everythingOf(4); after != before {
+	if after := in.dumpTenant(4); after != before {
 		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
 	}
 }

@@ -38,9 +38,9 @@ func TestCanaries(t *testing.T) {
 			method := service.Methods().Get(i)
 			t.Run(string(method.FullName()), func(t *testing.T) {
 				t.Parallel()
-				tr := setTraps(t)
-				tr.ways(method, tr.finish(canaryEvent))
-				tr.look(openMetrics)
+				tr := newLeakDetector(t)
+				tr.ways(method, tr.completeWithCanaries(canaryEvent))
+				tr.checkTelemetry(openMetrics)
 			})
 		}
 	}
@@ -50,9 +50,9 @@ func TestCanaries(t *testing.T) {
 // nothing either.
 func TestCanariesWhileThrottled(t *testing.T) {
 	t.Parallel()
-	tr := setTraps(t)
+	tr := newLeakDetector(t)
 	for range interceptor.FailuresPerMinute {
-		tr.answered(services()[0].Methods().Get(0), wrongKeys[0], []byte("{}"))
+		tr.checkResponse(services()[0].Methods().Get(0), wrongKeys[0], []byte("{}"))
 	}
 	calls := 0
 	for _, service := range services() {
@@ -60,12 +60,12 @@ func TestCanariesWhileThrottled(t *testing.T) {
 			method := service.Methods().Get(i)
 			body := orPanic(protojson.Marshal(tr.requests(method, 1)[0].Interface()))
 			for _, key := range wrongKeys {
-				tr.answered(method, key, body)
+				tr.checkResponse(method, key, body)
 				calls++
 			}
 		}
 	}
-	tr.look(textMetrics, openMetrics)
+	tr.checkTelemetry(textMetrics, openMetrics)
 	if got := metric(t, tr.rig, "warifu_auth_throttled_total"); int(got) != calls {
 		t.Errorf("%v of %d calls were throttled", got, calls)
 	}
@@ -73,7 +73,7 @@ func TestCanariesWhileThrottled(t *testing.T) {
 
 var wrongKeys = []string{"wf_test_" + canaryKey, withChecksum("wf_test_0123456789abcdef_" + canaryKey)}
 
-func (tr *traps) failStore(fault storagetest.Fault) {
+func (tr *leakDetector) failStore(fault storagetest.Fault) {
 	tr.failing(func(context.Context, storagetest.Call) storagetest.Fault {
 		tr.faults.Add(1)
 		return fault
@@ -81,7 +81,7 @@ func (tr *traps) failStore(fault storagetest.Fault) {
 }
 
 // ways calls a procedure in every way.
-func (tr *traps) ways(method protoreflect.MethodDescriptor, fence int64) {
+func (tr *leakDetector) ways(method protoreflect.MethodDescriptor, fence int64) {
 	tr.t.Helper()
 	keys := append([]string{tr.keys["acme"], tr.keys["platform"]}, wrongKeys...)
 	var bodies [][]byte
@@ -108,14 +108,14 @@ func (tr *traps) ways(method protoreflect.MethodDescriptor, fence int64) {
 			send(c.credential, c.body)
 		}
 	}
-	each(func(credential string, body []byte) { tr.answered(method, credential, body) })
+	each(func(credential string, body []byte) { tr.checkResponse(method, credential, body) })
 	// A call that ends before it reaches the store or the registry cannot depend on how they fail,
 	// so it is sent under the first fault only.
 	reaching := slices.Clone(all)
 	sendReaching := func() {
 		reaching = slices.DeleteFunc(reaching, func(c call) bool {
 			before := tr.faults.Load()
-			tr.answered(method, c.credential, c.body)
+			tr.checkResponse(method, c.credential, c.body)
 			return tr.faults.Load() == before
 		})
 	}
@@ -257,14 +257,14 @@ func (in *twoTenants) call(method protoreflect.MethodDescriptor, with []protoref
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Authorization", "Bearer "+in.keys["intruder"])
 	req.Header.Set("X-Request-Id", "r")
-	before := in.everythingOf(4)
+	before := in.dumpTenant(4)
 	w := httptest.NewRecorder()
 	in.server.Handler().ServeHTTP(w, req)
-	if after := in.everythingOf(4); after != before {
+	if after := in.dumpTenant(4); after != before {
 		t.Errorf("%s with %v: the other tenant had\n%s\nand has\n%s", method.Name(), with, before, after)
 	}
 	if w.Code == http.StatusNotFound && strings.Contains(w.Body.String(), "does not implement") {
 		t.Fatalf("%s is not served", path)
 	}
-	return fmt.Sprint(w.Code, " ", named.hide(t, w.Body.String()))
+	return fmt.Sprint(w.Code, " ", named.normalize(t, w.Body.String()))
 }

@@ -403,13 +403,13 @@ func TestReconcileApart(t *testing.T) {
 	victim := in.victim()
 	in.tenant("intruder", map[string][]string{"intruder": {"claim"}})
 	item := run(victim.event, victim.attempt, func(m *warifuv1.ReconcileItem) { m.Consumer = victim.consumer })
-	before := in.everythingOf(4)
+	before := in.dumpTenant(4)
 	for n, want := range []warifuv1.Settlement{recorded, unchanged} {
 		if got := in.reconcile("intruder", item)[0]; got.GetSettlement() != want || got.GetFindingId() != "" {
 			t.Errorf("%d: %v", n, got)
 		}
 	}
-	if after := in.everythingOf(4); after != before {
+	if after := in.dumpTenant(4); after != before {
 		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
 	}
 	if got := in.reconcile("victim", item)[0].GetSettlement(); got != warifuv1.Settlement_SETTLEMENT_COMPLETED {

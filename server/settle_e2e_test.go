@@ -129,8 +129,8 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 	if n.Settled != want || n.Findings != 2 || a.list.Stats().Entries != 0 {
 		t.Errorf("%+v, want %v; journal %+v", n, want, a.list.Stats())
 	}
-	stored := a.everythingOf(4)
-	if again := a.settle(); again != (settle.Stats{}) || a.everythingOf(4) != stored {
+	stored := a.dumpTenant(4)
+	if again := a.settle(); again != (settle.Stats{}) || a.dumpTenant(4) != stored {
 		t.Errorf("settled again: %+v", again)
 	}
 	for kind, want := range map[string]int64{"reconcile.unprotected_unknown": events - 15, "reconcile.may_run_twice": 5} {

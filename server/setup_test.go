@@ -43,14 +43,14 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// Attempts of the tests.
+// Attempt IDs.
 const (
 	attemptA = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"
 	attemptB = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a02"
 )
 
-// rig is a server over the in-memory model, with a clock that stands still and
-// two tenants, "shop" and "other".
+// rig is a server over the in-memory store, with a manual clock and three configured
+// tenants: "shop", "other" and "strict".
 type rig struct {
 	t        *testing.T
 	clock    *storagetest.Clock
@@ -193,7 +193,7 @@ func (r *rig) get(h http.Handler, path string) int {
 	return w.Code
 }
 
-// failing makes store calls fail as hook says, nil to stop.
+// failing makes hook decide the fault of each store call. A nil hook ends the faults.
 func (r *rig) failing(hook func(context.Context, storagetest.Call) storagetest.Fault) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -245,7 +245,7 @@ func (r *rig) post(key, method, body string) (int, string) {
 	return w.Code, string(out)
 }
 
-// compact takes the spaces out of JSON, which protojson adds at random.
+// compact removes the whitespace that protojson adds at random.
 func compact(t *testing.T, body string) string {
 	t.Helper()
 	var b bytes.Buffer
@@ -255,7 +255,7 @@ func compact(t *testing.T, body string) string {
 	return b.String()
 }
 
-// request is a valid claim.
+// request returns a valid claim for the consumer "orders".
 func request(eventID, attempt string) *warifuv1.ClaimRequest {
 	return &warifuv1.ClaimRequest{Consumer: "orders", EventId: eventID, AttemptId: attempt}
 }
@@ -264,7 +264,7 @@ func success(result string) *warifuv1.Completion {
 	return &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte(result)}
 }
 
-// grant claims and demands a grant.
+// grant claims as the tenant "shop" and requires a grant.
 func (r *rig) grant(m *warifuv1.ClaimRequest) *warifuv1.Grant {
 	r.t.Helper()
 	res, err := r.client("shop").Claim(r.t.Context(), m)
@@ -277,7 +277,7 @@ func (r *rig) grant(m *warifuv1.ClaimRequest) *warifuv1.Grant {
 	return res.GetGrant()
 }
 
-// complete completes a grant of "orders" and demands OK.
+// complete completes a grant of "orders" and requires OK.
 func (r *rig) complete(eventID string, g *warifuv1.Grant, c *warifuv1.Completion) {
 	r.t.Helper()
 	res, err := r.client("shop").Complete(r.t.Context(), &warifuv1.CompleteRequest{
@@ -287,16 +287,16 @@ func (r *rig) complete(eventID string, g *warifuv1.Grant, c *warifuv1.Completion
 		r.t.Fatal(err)
 	}
 	if res.GetStatus() != warifuv1.Status_STATUS_OK || !res.GetAccepted() {
-		r.t.Fatalf("complete = %v", res)
+		r.t.Fatalf("Complete = %v, want OK and accepted", res)
 	}
 }
 
-// info takes the ErrorInfo out of an error; every error has one.
+// info returns the ErrorInfo detail, which every error must have.
 func info(t *testing.T, err error) *warifuv1.ErrorInfo {
 	t.Helper()
 	var wire *connect.Error
 	if !errors.As(err, &wire) {
-		t.Fatalf("%v is no Connect error", err)
+		t.Fatalf("%v is not a Connect error", err)
 	}
 	for _, d := range wire.Details() {
 		m, err := connectproto.UnmarshalErrorDetail(d)
@@ -311,12 +311,12 @@ func info(t *testing.T, err error) *warifuv1.ErrorInfo {
 	return nil
 }
 
-// retryInfo takes google.rpc.RetryInfo out of an error, nil when there is none.
+// retryInfo returns the delay in an error's google.rpc.RetryInfo, or nil.
 func retryInfo(t *testing.T, err error) *durationpb.Duration {
 	t.Helper()
 	var wire *connect.Error
 	if !errors.As(err, &wire) {
-		t.Fatalf("%v is no Connect error", err)
+		t.Fatalf("%v is not a Connect error", err)
 	}
 	for _, d := range wire.Details() {
 		m, err := connectproto.UnmarshalErrorDetail(d)
@@ -332,26 +332,25 @@ func retryInfo(t *testing.T, err error) *durationpb.Duration {
 
 var _ storage.Store = (*storagetest.Counting)(nil)
 
-// settable is an error that a test sets while a server reads it.
-type settable struct {
+// sharedError is an error that a test sets while a server reads it.
+type sharedError struct {
 	mu  sync.Mutex
 	err error
 }
 
-func (s *settable) set(err error) {
+func (s *sharedError) set(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = err
 }
 
-func (s *settable) get() error {
+func (s *sharedError) get() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// withChecksum gives a made-up credential the checksum that it needs to be
-// looked up at all.
+// withChecksum appends a valid checksum to an invented key, so that the server looks it up.
 func withChecksum(body string) string {
 	return body + "_" + fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(body)))
 }

@@ -8,7 +8,9 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-func TestListClaimsByReference(t *testing.T) {
+// The match is exact. A completed claim has lost its reference. The key "narrow" sees
+// only consumers with the prefix "pay-".
+func TestListClaimsFindsUnfinishedClaimsByReference(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
 	long := strings.Repeat("€", 1000)
@@ -36,7 +38,7 @@ func TestListClaimsByReference(t *testing.T) {
 				return info(t, err).GetReason().String() + " " + info(t, err).GetField()
 			}
 			if q.GetPageSize() > 0 && len(page.GetClaims()) > int(q.GetPageSize()) {
-				t.Errorf("%v: a page has %d claims", q, len(page.GetClaims()))
+				t.Errorf("%v: a page has %d claims, more than its size", q, len(page.GetClaims()))
 			}
 			for _, r := range page.GetClaims() {
 				ids = append(ids, r.GetEventId())
@@ -67,6 +69,6 @@ func TestListClaimsByReference(t *testing.T) {
 		}
 	}
 	if page := orPanic(in.adminClient("acme").ListClaims(t.Context(), &query{Reference: "key-2", PageSize: 1})); len(page.GetClaims()) != 1 {
-		t.Errorf("a small page shortened the search: %v", page)
+		t.Errorf("page of size 1 = %v, want the match, however many records precede it", page)
 	}
 }

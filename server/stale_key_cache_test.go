@@ -9,9 +9,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// TestTooOldToServe: a server that may not know of revoked keys any more refuses
-// those of the store, and serves those of its configuration.
-func TestTooOldToServe(t *testing.T) {
+// A stale cache may have missed a revocation. Keys from the configuration still work.
+func TestStaleKeyCacheRejectsStoredKeysUntilReloaded(t *testing.T) {
 	t.Parallel()
 	var synced *tenant.Syncer
 	in := install(t, func(c *server.Config) {
@@ -32,22 +31,22 @@ func TestTooOldToServe(t *testing.T) {
 		}
 	}
 	load()
-	claims := func(key, event string) error {
+	claimAs := func(key, event string) error {
 		_, err := in.client(key).Claim(t.Context(), request(event, attemptA))
 		return err
 	}
 	for _, key := range []string{"acme", "shop"} {
-		if err := claims(key, "fresh"); err != nil {
-			t.Errorf("%s, fresh: %v", key, err)
+		if err := claimAs(key, "fresh"); err != nil {
+			t.Errorf("%s with a fresh cache: %v, want nil", key, err)
 		}
 	}
 	in.clock.Advance(tenant.AgeMaxMin + time.Second)
-	mustFail(t, claims("acme", "stale"), warifuv1.Reason_REASON_STORE_UNAVAILABLE)
-	if err := claims("shop", "stale"); err != nil {
-		t.Errorf("a key of the configuration: %v", err)
+	mustFail(t, claimAs("acme", "stale"), warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	if err := claimAs("shop", "stale"); err != nil {
+		t.Errorf("configured key with a stale cache: %v, want nil", err)
 	}
 	load()
-	if err := claims("acme", "stale"); err != nil {
-		t.Errorf("fresh again: %v", err)
+	if err := claimAs("acme", "stale"); err != nil {
+		t.Errorf("stored key after a reload: %v, want nil", err)
 	}
 }
