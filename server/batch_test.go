@@ -24,16 +24,16 @@ func TestBatchIsLimitedTo500ItemsAnd1MiB(t *testing.T) {
 	}
 	for _, n := range []int{0, 501, 5000} {
 		_, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: items(n)})
-		r.demandInvalid(fmt.Sprint(n, " claims"), err, "items", "1-500 items")
+		r.wantInvalidField(fmt.Sprint(n, " claims"), err, "items", "1-500 items")
 		_, err = c.BatchComplete(t.Context(), &warifuv1.BatchCompleteRequest{Items: make([]*warifuv1.CompleteRequest, n)})
-		r.demandInvalid(fmt.Sprint(n, " completions"), err, "items", "1-500 items")
+		r.wantInvalidField(fmt.Sprint(n, " completions"), err, "items", "1-500 items")
 	}
 	large := items(5)
 	for i := range large {
 		large[i].Record = success(strings.Repeat("x", claim.ResultBytesDefault-i))
 	}
 	_, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: large})
-	r.demandInvalid("1.25 MiB", err, "items", "at most 1048576 bytes")
+	r.wantInvalidField("1.25 MiB", err, "items", "at most 1048576 bytes")
 	if r.store.Trips() != 0 {
 		t.Fatal("a rejected batch reached the store")
 	}
@@ -61,10 +61,10 @@ func TestInvalidItemsFailWithoutFailingTheBatch(t *testing.T) {
 	long := request("long", attemptA)
 	long.EventId = strings.Repeat("x", 513)
 	waiting := request("waiting", attemptA)
-	wait(time.Second)(waiting)
+	withWait(time.Second)(waiting)
 	twice := request("twice", attemptA)
-	digest("a", 1)(twice)
-	digest("a", 1)(twice)
+	withDigest("a", 1)(twice)
+	withDigest("a", 1)(twice)
 	res, err := r.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
 		long, request("first", attemptA), waiting, {}, request("second", attemptB), twice, nil,
 	}})

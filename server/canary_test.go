@@ -264,7 +264,7 @@ func (tr *leakDetector) checkTelemetry(metricFormats ...string) {
 func (tr *leakDetector) wantNoCanary(where, text string) {
 	tr.t.Helper()
 	// The canary as text, in base64, and as %v prints bytes.
-	for _, form := range append([]string{"CANARY", "Q0FOQVJZ", "67 65 78 65 82 89"}, secrets(tr.rig)...) {
+	for _, form := range append([]string{"CANARY", "Q0FOQVJZ", "67 65 78 65 82 89"}, keySecrets(tr.rig)...) {
 		at := strings.Index(text, form)
 		if at < 0 {
 			continue

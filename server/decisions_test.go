@@ -309,7 +309,7 @@ func TestWaitingClaimGetsTheResultWhenTheHolderCompletes(t *testing.T) {
 	answer := make(chan *warifuv1.ClaimResponse, 1)
 	go func() {
 		m := request("e", attemptB)
-		wait(30 * time.Second)(m)
+		withWait(30 * time.Second)(m)
 		res, err := r.client("shop").Claim(r.t.Context(), m)
 		if err != nil {
 			t.Error(err)
@@ -335,7 +335,7 @@ func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 	answer := make(chan *warifuv1.ClaimResponse, 1)
 	go func() {
 		m := request("e", attemptB)
-		wait(30 * time.Second)(m)
+		withWait(30 * time.Second)(m)
 		res, err := r.client("shop").Claim(r.t.Context(), m)
 		if err != nil {
 			t.Error(err)
@@ -357,7 +357,7 @@ func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 		t.Errorf("grant without a wait = %v, want waited unset", g)
 	}
 	m := request("unheld", attemptA)
-	wait(time.Second)(m)
+	withWait(time.Second)(m)
 	if res, err := r.client("shop").Claim(t.Context(), m); err != nil || res.GetGrant().GetWaited() != nil {
 		t.Errorf("grant of a free event = %v, %v, want waited unset", res, err)
 	}
@@ -440,8 +440,8 @@ func TestLookupAppliesLeaseAndRecordExpiry(t *testing.T) {
 		t.Errorf("unknown event = %v, want ABSENT", rec)
 	}
 	m := &warifuv1.ClaimRequest{Consumer: "held", EventId: "e", AttemptId: attemptA}
-	digest("raw", 4)(m)
-	made(storagetest.Start.Add(-time.Minute))(m)
+	withDigest("raw", 4)(m)
+	withEventTime(storagetest.Start.Add(-time.Minute))(m)
 	r.grant(m)
 	rec := lookup("held", "e")
 	if rec.GetState() != warifuv1.State_STATE_IN_PROGRESS || rec.GetLeaseUntil().AsTime() != storagetest.Start.Add(30*time.Second) ||

@@ -67,7 +67,7 @@ func mustTable(tb testing.TB, keys ...tenant.Key) *tenant.Table {
 // fuzzServer is a server over a store that checks what reaches it.
 type fuzzServer struct {
 	server *Server
-	store  *pickyStore
+	store  *validatingStore
 	key    string
 }
 
@@ -75,7 +75,7 @@ func newFuzzServer(f *testing.F) *fuzzServer {
 	f.Helper()
 	clock := storagetest.NewClock(storagetest.Start)
 	text, key := tenant.NewKey("fuzz")
-	h := &fuzzServer{store: &pickyStore{Model: storagetest.NewModel(clock.Now, claim.SweepGrace)}, key: text}
+	h := &fuzzServer{store: &validatingStore{Model: storagetest.NewModel(clock.Now, claim.SweepGrace)}, key: text}
 	var err error
 	h.server, err = New(Config{Store: h.store, Directory: tenant.NewDirectory(mustTable(f, key)), Clock: clock.Now})
 	if err != nil {

@@ -27,7 +27,7 @@ func (in *installation) putBinding(key, tenant, group string, version int64, sco
 	return res.GetBinding(), err
 }
 
-func (in *installation) bind(tenant, group string, scopes ...string) *warifuv1.GroupBinding {
+func (in *installation) bindGroup(tenant, group string, scopes ...string) *warifuv1.GroupBinding {
 	in.t.Helper()
 	b, err := in.putBinding("platform", tenant, group, 0, scopes...)
 	if err != nil {
@@ -48,7 +48,7 @@ func (in *installation) wantBindings(want string) {
 	}
 }
 
-func TestWhoMayBindGroups(t *testing.T) {
+func TestGroupBindingCannotEscalatePrivileges(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	acme := in.tenant("acme", map[string][]string{"admin": {"admin:tenant", "read"}})
@@ -65,8 +65,10 @@ func TestWhoMayBindGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := in.bind("acme", "devs", "claim", "resolve")
+	b := in.bindGroup("acme", "devs", "claim", "resolve")
 
+	// A new binding needs a platform admin key that has the bound scopes. A key with a
+	// prefix cannot change a binding.
 	for _, denied := range []struct {
 		key, group string
 		version    int64
@@ -102,6 +104,7 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 		Tenant: "acme", Group: "devs", Scopes: []string{"read"}, Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), DryRun: true},
 	}
 	var version int64
+	// A dry run, the change, and a resend.
 	for _, want := range []string{"", "devs[read]", "devs[read]"} {
 		res, err := api.PutGroupBinding(ctx, put)
 		if err != nil {
@@ -143,21 +146,21 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 		}
 	}
 	if err != nil || !slices.Equal(actions, []string{"group.unbind", "group.bind"}) {
-		t.Errorf("audit log: %v, %v", actions, err)
+		t.Errorf("audit actions = %v, %v, want one bind and one unbind", actions, err)
 	}
 	for i := 3; i < registry.GroupBindingsMax; i++ {
-		in.bind("acme", fmt.Sprintf("%0*d", registry.GroupBytesMax, i), "read")
+		in.bindGroup("acme", fmt.Sprintf("%0*d", registry.GroupBytesMax, i), "read")
 	}
 	_, err = in.putBinding("platform", "acme", "one more", 0, "read")
 	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
 }
 
-func TestBindingsWaitForEarlierReleases(t *testing.T) {
+func TestOlderServerBlocksNewBindingsButNotNarrowing(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.tenant("acme", nil)
-	b := in.bind("acme", "devs", "read", "resolve")
-	in.earlierRelease()
+	b := in.bindGroup("acme", "devs", "read", "resolve")
+	in.addOlderServer()
 	_, err := in.putBinding("platform", "acme", "new", 0, "read")
 	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	if b, err = in.putBinding("platform", "acme", "devs", b.GetVersion(), "read"); err != nil {

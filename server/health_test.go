@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// probedStore counts its health checks and answers them with a set error.
+// probedStore counts its health checks and returns the error that the test sets.
 type probedStore struct {
 	storage.Store
 	err    sharedError
@@ -37,18 +37,18 @@ func TestReadinessDoesNotWaitForTheStore(t *testing.T) {
 	store.err.set(storage.ErrUnavailable)
 	store.probes.Store(0)
 	if got := r.get(r.server.Handler(), "/readyz"); got != http.StatusOK {
-		t.Errorf("/readyz during an outage: %d", got)
+		t.Errorf("/readyz during an outage = %d, want 200", got)
 	}
 	url, _ := r.listen()
 	res, err := grpchealth.NewClient(r.httpClient(true), url).Check(t.Context(), &grpchealth.CheckRequest{})
 	if err != nil || res.Status != grpchealth.StatusServing {
-		t.Errorf("gRPC health during an outage: %v, %v", res, err)
+		t.Errorf("gRPC health during an outage = %v, %v, want SERVING", res, err)
 	}
 	if n := store.probes.Load(); n != 0 {
-		t.Errorf("the probes called the store %d times", n)
+		t.Errorf("the probes called the store %d times, want 0", n)
 	}
 	if err := r.server.Ready(t.Context()); !errors.Is(err, storage.ErrUnavailable) {
-		t.Errorf("Ready during an outage: %v", err)
+		t.Errorf("Ready during an outage = %v, want ErrUnavailable", err)
 	}
 }
 

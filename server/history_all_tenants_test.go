@@ -45,11 +45,11 @@ func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 			t.Errorf("one call searched more than 2,500 consumers: %v", got)
 		}
 		if (res.GetTenantsRemaining() == 0) != (res.GetNextPageToken() == "") {
-			t.Errorf("%d tenants remain, with the token %q", res.GetTenantsRemaining(), res.GetNextPageToken())
+			t.Errorf("%d tenants remain with the token %q, want a token exactly while tenants remain", res.GetTenantsRemaining(), res.GetNextPageToken())
 		}
 		if req.PageToken = res.GetNextPageToken(); req.GetPageToken() == "" {
 			if pages < 3 {
-				t.Errorf("%d calls searched 3,000 consumers and then 120 tenants", pages)
+				t.Errorf("%d calls searched 3,000 consumers and 120 tenants, want at least 3", pages)
 			}
 			break
 		}
@@ -74,7 +74,7 @@ func TestSearchOfAllTenantsRejectsBadInput(t *testing.T) {
 	} {
 		c.req.AllTenants = true
 		if got := in.histories("platform", c.req); got != "REASON_INVALID_FIELD "+c.field {
-			t.Errorf("%v: %s", c.req, got)
+			t.Errorf("%v: got %s, want an invalid %s", c.req, got, c.field)
 		}
 	}
 }

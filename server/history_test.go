@@ -18,7 +18,8 @@ import (
 
 const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"
 
-// installWithHistory adds the tenant "acme", with the keys "acme" and "narrow".
+// installWithHistory adds the tenant "acme", with the keys "acme" and "narrow". The
+// latter is limited to the consumer prefix "pay-".
 func installWithHistory(t *testing.T) *installation {
 	t.Helper()
 	index := &struct{ storage.ConsumerIndex }{}
@@ -41,7 +42,9 @@ func (in *installation) explain(key string, m *warifuv1.ExplainEventRequest) (*w
 	return warifuv1connect.NewHistoryServiceClient(in.connectClient(key)).ExplainEvent(in.t.Context(), m)
 }
 
-// histories returns the entries of each consumer in a short form, or the error's reason and field.
+// histories returns each consumer's name and entries, or the error's reason and field.
+// An attempt is written as number(key,worker,trace)STATUS, and an operator action
+// as VERB(key,reason).
 func (in *installation) histories(key string, m *warifuv1.ExplainEventRequest) string {
 	in.t.Helper()
 	res, err := in.explain(key, m)
@@ -68,7 +71,7 @@ func claimBy(worker, consumer, eventID string) *warifuv1.ClaimRequest {
 	return &warifuv1.ClaimRequest{Consumer: consumer, EventId: eventID, AttemptId: uuid.NewString(), HistoryWorker: worker}
 }
 
-func TestExplainEvent(t *testing.T) {
+func TestExplainEventShowsHistoriesOfVisibleConsumers(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
 	const granted = warifuv1.Decision_DECISION_GRANTED
@@ -83,7 +86,7 @@ func TestExplainEvent(t *testing.T) {
 	in.claimed("acme", claimBy("w4", "pay-out", "e2"), granted)
 	res, err := in.explain("acme", &warifuv1.ExplainEventRequest{EventId: "e"})
 	if err != nil || strings.Contains(res.String(), "secret") {
-		t.Fatalf("%v, %v", res, err)
+		t.Fatalf("ExplainEvent = %v, %v, want histories without the result body", res, err)
 	}
 	record := res.GetHistories()[1].GetRecord()
 	if _, err := in.adminClient("acme").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{
@@ -123,7 +126,7 @@ func TestExplainEvent(t *testing.T) {
 
 	in.clock.Advance(400 * 24 * time.Hour)
 	if got := in.histories("acme", &query{EventId: "e"}); got != "" {
-		t.Errorf("after the records expired: %s", got)
+		t.Errorf("history after the records expired = %s, want none", got)
 	}
 }
 
@@ -135,14 +138,14 @@ func TestExplainEventHidesConsumersAfterThePrefix(t *testing.T) {
 	in.awaitProblems("acme", "shipping/e MISMATCH 1")
 	query := &warifuv1.ExplainEventRequest{EventId: "e"}
 	if got := in.histories("acme", query); got != "shipping 1(acme key,,)RUNNING" {
-		t.Errorf("without a prefix: %s", got)
+		t.Errorf("key without a prefix sees %s, want the running attempt", got)
 	}
 	if got := in.histories("narrow", query); got != "" {
-		t.Errorf("with the prefix pay-: %s", got)
+		t.Errorf("key with the prefix pay- sees %s, want nothing", got)
 	}
 }
 
-func TestExplainEventPages(t *testing.T) {
+func TestExplainEventPagesListEachConsumerOnce(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
 	const consumers = 1001
@@ -163,20 +166,22 @@ func TestExplainEventPages(t *testing.T) {
 		m.PageToken = res.GetNextPageToken()
 	}
 	if len(seen) != consumers || pages != 3 {
-		t.Errorf("%d consumers on %d pages", len(seen), pages)
+		t.Errorf("%d consumers on %d pages, want 1001 on 3", len(seen), pages)
 	}
 }
 
-func TestExplainEventWithoutConsumerIndex(t *testing.T) {
+func TestExplainEventWorksWithoutAConsumerIndex(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.grant(claimBy("w", "orders", "e"))
 	if got := in.histories("shop", &warifuv1.ExplainEventRequest{EventId: "e"}); got != "orders 1(,w,)RUNNING" {
-		t.Error(got)
+		t.Errorf("history = %q, want one running attempt of orders", got)
 	}
 }
 
-func TestClaimCaller(t *testing.T) {
+// The trace ID comes from the request, or else from the traceparent header. An empty
+// want means that the claim is rejected.
+func TestClaimRecordsAValidWorkerAndTraceID(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
 	for i, row := range []struct{ fields, header, want string }{
@@ -197,11 +202,13 @@ func TestClaimCaller(t *testing.T) {
 		w := httptest.NewRecorder()
 		in.server.Handler().ServeHTTP(w, req)
 		if got := in.histories("acme", &warifuv1.ExplainEventRequest{EventId: id}); got != row.want || (w.Code == http.StatusBadRequest) != (row.want == "") {
-			t.Errorf("%s: status %d, history %q", body, w.Code, got)
+			t.Errorf("%s: status %d, history %q, want %q", body, w.Code, got, row.want)
 		}
 	}
 }
 
+// A burst of duplicates overflows the delivery buffer. Histories that may lack
+// deliveries are marked, but not those of events first claimed afterwards.
 func TestDroppedDeliveriesDoNotMarkLaterEvents(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
@@ -232,7 +239,7 @@ func TestDroppedDeliveriesDoNotMarkLaterEvents(t *testing.T) {
 	}
 	for event, want := range map[string]bool{"later": false, "0-0": true, "without a record": true} {
 		if got := marked(event); got != want {
-			t.Errorf("%s: marked is %v", event, got)
+			t.Errorf("%s: marked = %v, want %v", event, got, want)
 		}
 	}
 }

@@ -29,27 +29,27 @@ func runUntilCleanup(tb testing.TB, s *Server) {
 	<-s.arbiter.Started()
 }
 
-// pickyStore fails the test when anything reaches it that breaks a limit of
-// the contract. It checks by its own means, not by the server's.
-type pickyStore struct {
+// validatingStore fails the test when it receives a request that breaks a limit. It
+// does not use the server's validation code.
+type validatingStore struct {
 	*storagetest.Model
 	mu sync.Mutex
 	t  *testing.T
 }
 
-func (p *pickyStore) reset(t *testing.T) {
+func (p *validatingStore) reset(t *testing.T) {
 	t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.t = t
 }
 
-func (p *pickyStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+func (p *validatingStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	p.mu.Lock()
 	t := p.t
 	p.mu.Unlock()
 	if len(reqs) == 0 || len(reqs) > claim.BatchItemsMax {
-		t.Errorf("%d requests reached the store", len(reqs))
+		t.Errorf("a batch of %d requests reached the store", len(reqs))
 	}
 	for i := range reqs {
 		checkRequest(t, &reqs[i])
@@ -61,17 +61,17 @@ func checkRequest(t *testing.T, r *claim.Request) {
 	t.Helper()
 	k := r.Key
 	if k.Tenant != 1 || !tenant.ValidConsumer(k.Consumer) || k.EventID == "" || len(k.EventID) > 512 || !utf8.ValidString(k.EventID) || strings.Contains(k.EventID, "\x00") {
-		t.Errorf("key %+v reached the store", k)
+		t.Errorf("the invalid key %+v reached the store", k)
 	}
 	if r.Attempt.IsZero() || r.Lease < claim.LeaseMin || r.Lease > claim.LeaseMax || len(r.Digests) > 8 || r.EventTime < 0 || r.Policy.Window == 0 {
-		t.Errorf("request %+v reached the store", r)
+		t.Errorf("the invalid request %+v reached the store", r)
 	}
 	if c := r.Record; c != nil && (c.Outcome == claim.NoOutcome || c.Outcome > claim.Rejected || len(c.Body) > 256<<10 || len(c.Metadata) > 16 || c.Sum == [32]byte{}) {
-		t.Errorf("completion %+v reached the store", c)
+		t.Errorf("the invalid completion %+v reached the store", c)
 	}
 }
 
-func TestNewReportsAllFaults(t *testing.T) {
+func TestNewReportsEveryInvalidSetting(t *testing.T) {
 	t.Parallel()
 	_, err := New(Config{InFlightMax: -1, CallTimeout: -1, PageTokenKey: []byte("short")})
 	if err == nil {
@@ -84,7 +84,8 @@ func TestNewReportsAllFaults(t *testing.T) {
 	}
 }
 
-func TestClaimRate(t *testing.T) {
+// The rate is per second, and -1 until the first 10 s window is complete.
+func TestClaimRateIsUpdatedOncePerWindow(t *testing.T) {
 	t.Parallel()
 	now, n := time.Unix(1000, 0), int64(500)
 	rate := newClaimRate(func() time.Time { return now }, func() int64 { return n })
@@ -97,7 +98,7 @@ func TestClaimRate(t *testing.T) {
 		{claimRateWindow - 1, 1000, -1},
 		{1, 0, 100},
 		{claimRateWindow / 2, 9999, 100},
-		{-claimRateWindow, 0, 100}, // set back: counted anew from here
+		{-claimRateWindow, 0, 100}, // the clock goes back, so a new window starts
 		{2 * claimRateWindow, 400, 20},
 		{claimRateWindow, 0, 0},
 	} {

@@ -126,7 +126,7 @@ func (in *installation) victim() names {
 		}
 		n.key = key.GetKey().GetId()
 	}
-	in.bind("victim", n.consumer, "read")
+	in.bindGroup("victim", n.consumer, "read")
 	in.storeSession(n.consumer, "", n.consumer)
 	in.storeSession(n.consumer, n.key)
 	in.collectPageTokens(&n)

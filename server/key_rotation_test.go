@@ -92,7 +92,7 @@ func TestRotationKeepsTheLifetime(t *testing.T) {
 }
 
 // Earlier releases record no lifetime, and their rotation passes the expiry on to the new key.
-func TestRotationOfAnEarlierReleasesKey(t *testing.T) {
+func TestRotationRecoversAnOldKeysLifetimeFromTheAuditLog(t *testing.T) {
 	t.Parallel()
 	for _, lifetime := range []time.Duration{90 * keyDay, 0} {
 		in := install(t)
@@ -127,6 +127,8 @@ func TestOnlyValidKeysCountTowardsTheLimit(t *testing.T) {
 			Issuer: "https://id.example", ClientID: "c", ClientSecret: "s", URL: "https://h", Grants: []console.Grant{{Group: "g", KeyID: "ended-0"}},
 		}
 	})
+	// The limit is 1000 valid keys. The oldest expired or revoked keys beyond 1000 are
+	// deleted, except ended-0, which single sign-on refers to.
 	id, now := claim.TenantID(in.tenant("acme", nil).GetId()), claim.FromTime(in.clock.Now())
 	var keys []registry.Key
 	for i := range 1003 {
@@ -212,14 +214,15 @@ func TestNewKeyWorksAtOnceOnAnotherServer(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 }
 
-// earlierRelease adds the heartbeat of a server that reports no features.
-func (in *installation) earlierRelease() {
+// addOlderServer adds the heartbeat of a server that reports no features.
+func (in *installation) addOlderServer() {
 	in.t.Helper()
 	if err := in.rows.PutNote(in.t.Context(), "server/old", []byte(`{"name":"old","version":"v0"}`), time.Minute); err != nil {
 		in.t.Fatal(err)
 	}
 }
 
+// An older server learns of a key only at its next periodic reload.
 func TestNewKeyWaitsForEarlierReleases(t *testing.T) {
 	t.Parallel()
 	var waits atomic.Int64
@@ -238,7 +241,7 @@ func TestNewKeyWaitsForEarlierReleases(t *testing.T) {
 	if in.rotate(id, 0); waits.Load() != 0 {
 		t.Error("a call waited although every server is current")
 	}
-	in.earlierRelease()
+	in.addOlderServer()
 	if in.rotate(id, 0); waits.Load() != 1 {
 		t.Errorf("%d waits, want 1", waits.Load())
 	}

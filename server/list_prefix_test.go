@@ -10,7 +10,9 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-func TestListClaimsWithConsumerPrefix(t *testing.T) {
+// The key "narrow" has the prefix "pay-". Its page tokens must not reveal other
+// consumers, and must not work for the unrestricted key "acme".
+func TestPrefixKeyListsOnlyItsOwnConsumersClaims(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
 	add := func(consumer, event string) string {
@@ -32,7 +34,7 @@ func TestListClaimsWithConsumerPrefix(t *testing.T) {
 				return got
 			}
 			if raw, err := base64.RawURLEncoding.DecodeString(m.GetPageToken()); err != nil || bytes.Contains(raw, []byte("secret")) {
-				t.Fatalf("the page token is %q, %v", raw, err)
+				t.Fatalf("page token = %q, %v, want base64 without another consumer's name", raw, err)
 			}
 			_, err = in.adminClient("acme").ListClaims(t.Context(), m)
 			mustFail(t, err, warifuv1.Reason_REASON_INVALID_PAGE_TOKEN)
@@ -44,7 +46,7 @@ func TestListClaimsWithConsumerPrefix(t *testing.T) {
 		add(consumer, "secret")
 	}
 	if got := list(&warifuv1.ListClaimsRequest{}); len(got) != 0 {
-		t.Errorf("without claims of its own: %v", got)
+		t.Errorf("list before any pay- claim = %v, want empty", got)
 	}
 	want := []string{add("pay-", "e")}
 	for c := range 25 {
@@ -58,7 +60,7 @@ func TestListClaimsWithConsumerPrefix(t *testing.T) {
 		}
 	}
 	if got := list(&warifuv1.ListClaimsRequest{AttemptsMin: 2}); len(got) != 0 {
-		t.Errorf("with a filter that matches nothing: %v", got)
+		t.Errorf("list with a filter that matches nothing = %v, want empty", got)
 	}
 	_, err := in.adminClient("narrow").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{Consumer: "secret"})
 	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)

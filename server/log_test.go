@@ -13,9 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestLogCanary: what callers send does not reach logs or metrics, at the
-// finest level and however a call ends.
-func TestLogCanary(t *testing.T) {
+// This holds at debug level, for successes, invalid requests and store errors.
+func TestClientDataNeverReachesLogsOrMetrics(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
@@ -29,7 +28,7 @@ func TestLogCanary(t *testing.T) {
 	g := r.grant(m)
 	ctx := t.Context()
 	calls := func() {
-		// Their answers are tested elsewhere; here only the log counts.
+		// Other tests check the responses.
 		_, _ = c.Complete(ctx, &warifuv1.CompleteRequest{Consumer: "orders", EventId: m.GetEventId(), AttemptId: attemptA, Fence: g.GetFence(), Completion: result})
 		_, _ = c.Claim(ctx, request(canary+"-event", attemptB))
 		_, _ = c.Claim(ctx, request(canary+"-event\x00", attemptB))
@@ -58,9 +57,9 @@ func TestLogCanary(t *testing.T) {
 
 	log := r.log.String()
 	for where, text := range map[string]string{"log": log, "metrics": scrape(t, r)} {
-		for _, secret := range append([]string{canary, "Q0FOQVJZ"}, secrets(r)...) { // Q0FO… is base64 of the canary
+		for _, secret := range append([]string{canary, "Q0FOQVJZ"}, keySecrets(r)...) { // Q0FO… is base64 of the canary
 			if strings.Contains(text, secret) {
-				t.Errorf("the %s shows %q", where, secret)
+				t.Errorf("%s: leaked %q", where, secret)
 			}
 		}
 	}
@@ -74,17 +73,16 @@ func TestLogCanary(t *testing.T) {
 	}
 }
 
-// secrets are the parts of credentials that must not be shown; key IDs may.
-func secrets(r *rig) (out []string) {
+// keySecrets returns the secret part of each API key. Key IDs may be logged.
+func keySecrets(r *rig) (out []string) {
 	for _, key := range r.keys {
 		out = append(out, strings.Split(key, "_")[3])
 	}
 	return out
 }
 
-// TestLogStorm: a storm of refusals does not fill the log, and says how many
-// lines it left out.
-func TestLogStorm(t *testing.T) {
+// The next line after the burst reports how many were dropped.
+func TestFailedCallsAreLoggedAtMost50TimesPerSecond(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
@@ -93,14 +91,14 @@ func TestLogStorm(t *testing.T) {
 	}
 	failed := func() int { return strings.Count(r.log.String(), `"msg":"call failed"`) }
 	if n := failed(); n != 50 {
-		t.Errorf("500 refusals within a second wrote %d lines, want 50", n)
+		t.Errorf("500 rejections within a second wrote %d lines, want 50", n)
 	}
 	r.clock.Advance(1_000_000_000)
 	_, _ = c.Claim(t.Context(), request("", attemptA))
 	if n := failed(); n != 51 || !strings.Contains(r.log.String(), fmt.Sprintf(`"lines_left_out":%d`, 450)) {
-		t.Errorf("a second later: %d lines, and what was left out is not said", n)
+		t.Errorf("a second later: %d lines, want 51, the last with lines_left_out 450", n)
 	}
 	if lines := strings.Count(r.log.String(), "\n"); lines > 60 {
-		t.Errorf("%d lines", lines)
+		t.Errorf("the log has %d lines, want at most 60", lines)
 	}
 }

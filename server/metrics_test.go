@@ -36,16 +36,16 @@ func metric(t *testing.T, r *rig, series string) float64 {
 			return v
 		}
 	}
-	t.Fatalf("there is no series %s", series)
+	t.Fatalf("the series %s does not exist", series)
 	return 0
 }
 
-func TestMetrics(t *testing.T) {
+func TestMetricsCountCallsAndFollowPrometheusConventions(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
 	r.grant(request("e", attemptA))
-	released(t, setup(t)) // another server: its counts are its own
+	released(t, setup(t)) // another server's calls must not count here
 	if _, err := c.Claim(t.Context(), request("e", attemptB)); err != nil {
 		t.Fatal(err)
 	}
@@ -84,13 +84,12 @@ func TestMetrics(t *testing.T) {
 	for line := range strings.Lines(scrape(t, r)) {
 		name := strings.TrimPrefix(strings.TrimPrefix(line, "# HELP "), "# TYPE ")
 		if !strings.HasPrefix(name, "warifu_") && !strings.HasPrefix(name, "promhttp_") {
-			t.Errorf("a foreign name: %s", line)
+			t.Errorf("a metric lacks the warifu_ prefix: %s", line)
 		}
 	}
 }
 
-// TestMetricsAreBounded: nothing that callers choose becomes a label.
-func TestMetricsAreBounded(t *testing.T) {
+func TestClientChosenNamesAddNoMetricSeries(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	before := strings.Count(scrape(t, r), "\n")
@@ -105,20 +104,20 @@ func TestMetricsAreBounded(t *testing.T) {
 	}
 }
 
-func TestMetricsWithoutStore(t *testing.T) {
+func TestClosedStoreIsReportedAsDown(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	if err := r.store.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if up := metric(t, r, "warifu_store_up"); up != 0 {
-		t.Errorf("warifu_store_up = %v on a closed store", up)
+		t.Errorf("warifu_store_up = %v on a closed store, want 0", up)
 	}
 	if strings.Contains(scrape(t, r), "warifu_filter_keys ") {
-		t.Error("a store that does not answer shows numbers")
+		t.Error("a closed store still exports warifu_filter_keys")
 	}
 	_, err := r.client("shop").Claim(t.Context(), request("e", attemptA))
 	if info(t, err).GetReason() != warifuv1.Reason_REASON_SHUTTING_DOWN {
-		t.Errorf("claim on a closed store: %v (%v)", err, storage.ErrClosed)
+		t.Errorf("claim on a closed store = %v, want SHUTTING_DOWN for %v", err, storage.ErrClosed)
 	}
 }

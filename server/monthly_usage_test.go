@@ -26,8 +26,9 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 				r.sendClaims("acme", "mail", "d", "e")
 				time.Sleep(11 * time.Second) // a sample of the stored bytes
 				r.sendClaims("acme", "mail", "a")
+				// The tenant's ID, whether it is deleted, its decisions and its peak bytes.
 				want := fmt.Sprintf(`%d true granted=3 duplicate=1 quota_exceeded=2 %d`, id, quotas.Usage(claim.TenantID(id), &quota.Limits{}).Bytes)
-				mustEndWith := func(name string) {
+				wantLastRow := func(name string) {
 					t.Helper()
 					res, err := r.activityClient("platform").ListMonthlyUsage(t.Context(), &warifuv1.ListMonthlyUsageRequest{})
 					if err != nil {
@@ -46,7 +47,7 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 					t.Fatal(err)
 				}
 				awaitTrafficFlush()
-				mustEndWith("acme")
+				wantLastRow("acme")
 				if earlierRelease {
 					time.Sleep(time.Minute) // the delay before a purge
 					if _, err := r.cfg.Platform.Activity.Purge(t.Context(), claim.TenantID(id)); err != nil {
@@ -54,9 +55,10 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 					}
 				}
 				r.clock.Advance(2 * time.Minute)
-				r.awaitJob()
+				r.awaitPurge()
 				r.tenant("acme", nil)
-				mustEndWith("")
+				// The purge removes the name, so a new tenant "acme" does not inherit the usage.
+				wantLastRow("")
 			}, func(c *server.Config) { c.Quotas, c.QuotaDefaults.Keys = quotas, 3 })
 		})
 	}

@@ -23,6 +23,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// A provisional restore mark means that the store may have lost records. Earlier
+// events then get REASON_RESTORED until an operator accepts the loss.
 func TestWaitingClaimGetsRestoredAfterAMark(t *testing.T) {
 	t.Parallel()
 	in := restorable(t)
@@ -39,6 +41,7 @@ func TestWaitingClaimGetsRestoredAfterAMark(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
 }
 
+// The store returns ErrOutdated if a claim was checked against an older restore mark.
 func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
 	t.Parallel()
 	for name, batch := range map[string]bool{"single": false, "batch": true} {
@@ -116,6 +119,8 @@ func TestClaimThatStaysOutdatedDoesNotFailOpen(t *testing.T) {
 	}
 }
 
+// The server reads the record to find the grant's result limit. A lock on it is
+// retried once. A second lock is reported as overload, not as an invalid result.
 func TestStoreSeesTheHolderOfALargeResultWhoseRecordIsLocked(t *testing.T) {
 	t.Parallel()
 	for want, lockedReads := range map[warifuv1.Reason]int{warifuv1.Reason_REASON_OVERLOADED: 2, warifuv1.Reason_REASON_INVALID_FIELD: 1} {

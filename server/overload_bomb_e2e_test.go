@@ -41,9 +41,8 @@ var gzippedMiB = sync.OnceValue(func() []byte {
 // bomb is a MiB that would expand to about a GiB.
 var bomb = sync.OnceValue(func() []byte { return bytes.Repeat(gzippedMiB(), 1<<20/len(gzippedMiB())+1)[:1<<20] })
 
-// TestBombIsRefusedUnread: a compressed request is answered before it has come
-// in, so nothing of it can have been expanded.
-func TestBombIsRefusedUnread(t *testing.T) {
+// The response arrives before the body has, so nothing can have been decompressed.
+func TestCompressedRequestIsRejectedBeforeItsBodyIsRead(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		contentType, encoding string
@@ -62,9 +61,9 @@ func TestBombIsRefusedUnread(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/%v", tt.contentType, http2), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					w := overHTTP(t, &slowStore{})
+					w := newHTTPFixture(t, &slowStore{})
 					header := http.Header{"Content-Type": {tt.contentType}, tt.encoding: {"gzip"}, "Authorization": {"Bearer " + w.keys["shop"]}}
-					if status, grpcStatus := w.half(http2, header); status != tt.status || grpcStatus != tt.grpcStatus {
+					if status, grpcStatus := w.sendPartialBomb(http2, header); status != tt.status || grpcStatus != tt.grpcStatus {
 						t.Errorf("status %d, Grpc-Status %q; want %d and %q", status, grpcStatus, tt.status, tt.grpcStatus)
 					}
 				})
@@ -73,13 +72,13 @@ func TestBombIsRefusedUnread(t *testing.T) {
 	}
 }
 
-// half sends the first KiB of a bomb and waits for the answer to all of it.
-func (w *wire) half(http2 bool, header http.Header) (status int, grpcStatus string) {
+// sendPartialBomb sends only the first KiB of a bomb, and waits for the response.
+func (w *httpFixture) sendPartialBomb(http2 bool, header http.Header) (status int, grpcStatus string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), headersWithin)
 	defer cancel()
 	body, in := io.Pipe()
-	defer context.AfterFunc(ctx, func() { _ = in.Close() })() // who waits for the rest waits no longer
+	defer context.AfterFunc(ctx, func() { _ = in.Close() })() // unblocks a reader of the body
 	defer in.Close()                                          //nolint:errcheck // a pipe
 	go func() { _, _ = in.Write(bomb()[:1024]) }()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://warifu.test"+warifuv1connect.ClaimServiceClaimProcedure, body)
@@ -87,7 +86,7 @@ func (w *wire) half(http2 bool, header http.Header) (status int, grpcStatus stri
 		w.t.Fatal(err)
 	}
 	req.ContentLength, req.Header = int64(len(bomb())), header
-	res, err := (&http.Client{Transport: w.network(http2)}).Do(req)
+	res, err := (&http.Client{Transport: w.transport(http2)}).Do(req)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -98,18 +97,17 @@ func (w *wire) half(http2 bool, header http.Header) (status int, grpcStatus stri
 	return res.StatusCode, res.Header.Get("Grpc-Status") + res.Trailer.Get("Grpc-Status")
 }
 
-// attack is what somebody with a key of a tenant does: bombs, and connections
-// whose headers and bodies drip.
+// attack sends gzip bombs with a tenant's key, and holds connections whose headers
+// and bodies arrive byte by byte.
 type attack struct {
 	rig      *rig
 	address  string
 	cancel   context.CancelFunc
 	all      sync.WaitGroup
-	faults   chan error
+	errs     chan error
 	rejected atomic.Int64 // bombs
 }
 
-// Its size.
 const (
 	slowConns  = 200
 	bombPause  = 100 * time.Millisecond
@@ -119,12 +117,12 @@ const (
 
 func (r *rig) attack(address string) *attack {
 	ctx, cancel := context.WithCancel(r.t.Context())
-	a := &attack{rig: r, address: address, cancel: cancel, faults: make(chan error, slowConns+1)}
+	a := &attack{rig: r, address: address, cancel: cancel, errs: make(chan error, slowConns+1)}
 	headers := []byte("POST / HTTP/1.1\r\nHost: warifu.test\r\nX: ")
 	for n := range slowConns {
 		start, rest := headers, []byte("x")
 		if n%2 == 0 {
-			start, rest = head(r.keys["other"], 1000), []byte(" ")
+			start, rest = claimHead(r.keys["other"], 1000), []byte(" ")
 		}
 		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 		if err != nil {
@@ -137,7 +135,7 @@ func (r *rig) attack(address string) *attack {
 }
 
 func (a *attack) drip(ctx context.Context, conn net.Conn, start, rest []byte) {
-	defer conn.Close() //nolint:errcheck // it is cut
+	defer conn.Close() //nolint:errcheck // the server may have closed it
 	ticker := time.NewTicker(attackTick)
 	defer ticker.Stop()
 	for _, err := conn.Write(start); err == nil; _, err = conn.Write(rest) {
@@ -156,7 +154,7 @@ func (a *attack) bomb(ctx context.Context) {
 	for ctx.Err() == nil {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+a.address+warifuv1connect.ClaimServiceClaimProcedure, bytes.NewReader(bomb()[:bombPart]))
 		if err != nil {
-			a.faults <- err
+			a.errs <- err
 			return
 		}
 		req.Header = http.Header{"Content-Type": {"application/proto"}, "Content-Encoding": {"gzip"}, "Authorization": {"Bearer " + a.rig.keys["other"]}}
@@ -165,13 +163,13 @@ func (a *attack) bomb(ctx context.Context) {
 			_, err = io.Copy(io.Discard, res.Body)
 			err = errors.Join(err, res.Body.Close())
 			if res.StatusCode != http.StatusNotImplemented {
-				a.faults <- fmt.Errorf("a bomb is answered with %d", res.StatusCode)
+				a.errs <- fmt.Errorf("a bomb got status %d, want 501", res.StatusCode)
 				return
 			}
 			a.rejected.Add(1)
 		}
 		if err != nil && ctx.Err() == nil {
-			a.faults <- err
+			a.errs <- err
 			return
 		}
 		select {
@@ -184,16 +182,15 @@ func (a *attack) bomb(ctx context.Context) {
 func (a *attack) end() {
 	a.cancel()
 	a.all.Wait()
-	close(a.faults)
-	for err := range a.faults {
+	close(a.errs)
+	for err := range a.errs {
 		a.rig.t.Error(err)
 	}
 }
 
-// TestOthersUnderAttack: while one tenant sends gzip bombs and holds 200 slow
-// connections, every claim of another is granted and none is shed. The
-// "neighbours" benchmark of loadtest/bench measures the effect on their speed.
-func TestOthersUnderAttack(t *testing.T) {
+// One tenant sends gzip bombs and holds 200 slow connections. The "neighbours"
+// benchmark of loadtest/bench measures the effect on other tenants' speed.
+func TestOtherTenantsClaimsAreGrantedDuringAnAttack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: holds hundreds of TCP connections under load")
 	}
@@ -205,8 +202,8 @@ func TestOthersUnderAttack(t *testing.T) {
 		connecthttp.NewTransport(r.httpClient(false), url, connecthttp.WithCompressors()), bearer(r.keys["shop"])))
 	a := r.attack(strings.TrimPrefix(url, "http://"))
 	defer a.end()
-	// a.faults ends the loop early, and a.end reports them.
-	for n := 0; (n < claimsMin || a.rejected.Load() < bombsMin) && len(a.faults) == 0; n++ {
+	// An error in a.errs ends the loop early, and a.end reports it.
+	for n := 0; (n < claimsMin || a.rejected.Load() < bombsMin) && len(a.errs) == 0; n++ {
 		res, err := c.Claim(t.Context(), request(uuid.NewString(), uuid.NewString()))
 		if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 			t.Fatalf("claim %d: got %v, %v; want GRANTED", n, res, err)

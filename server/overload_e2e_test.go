@@ -1,6 +1,6 @@
-// The tests of this file run the whole server behind HTTP, in virtual time: what
-// a store of known speed does to callers is then the same on every machine. Only
-// the store takes time there; what CPU costs is for loadtest/bench.
+// These tests run the whole server behind HTTP, in simulated time, so their results
+// are the same on every machine. Only the store takes time. loadtest/bench measures
+// CPU cost.
 package server_test
 
 import (
@@ -27,30 +27,29 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// slowStore is how long a store takes: some time for each batch and for each of
-// its keys, one batch after the other, or all at once. Time that was overslept is
-// not lost, so that its capacity is what it says.
+// slowStore adds latency for each batch and each of its keys. Batches run one after
+// another unless parallel is set. It keeps a schedule, so its capacity is exact.
 type slowStore struct {
 	batch, key time.Duration
 	parallel   bool
 	mu         sync.Mutex
-	free       time.Time
-	stalled    chan struct{} // nil: it answers; closed when it does again
+	idleAt     time.Time
+	stalled    chan struct{} // non-nil during a stall, and closed at its end
 }
 
 func (s *slowStore) hook(ctx context.Context, c storagetest.Call) storagetest.Fault {
 	s.mu.Lock()
 	now, stalled := time.Now(), s.stalled
-	if s.parallel || s.free.Before(now) {
-		s.free = now
+	if s.parallel || s.idleAt.Before(now) {
+		s.idleAt = now
 	}
-	s.free = s.free.Add(s.batch + time.Duration(len(c.Keys))*s.key)
-	wait := s.free.Sub(now)
+	s.idleAt = s.idleAt.Add(s.batch + time.Duration(len(c.Keys))*s.key)
+	wait := s.idleAt.Sub(now)
 	s.mu.Unlock()
 	if stalled != nil {
 		select {
 		case <-stalled:
-		case <-ctx.Done(): // it was sent, and nobody knows what became of it
+		case <-ctx.Done(): // the write was sent, so its outcome is unknown
 			return storagetest.Fault{After: storage.ErrUnknown}
 		}
 	}
@@ -58,7 +57,7 @@ func (s *slowStore) hook(ctx context.Context, c storagetest.Call) storagetest.Fa
 	return storagetest.Fault{}
 }
 
-// stall keeps the store from answering until the returned function is called.
+// stall keeps the store from responding until the returned function is called.
 func (s *slowStore) stall() (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,21 +66,23 @@ func (s *slowStore) stall() (end func()) {
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.stalled, s.free = nil, time.Time{}
+		s.stalled, s.idleAt = nil, time.Time{}
 		close(stalled)
 	}
 }
 
-// pipes is a listener without a network.
-type pipes struct {
+// pipeListener is a listener without a network.
+type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
 }
 
-func newPipes() *pipes { return &pipes{conns: make(chan net.Conn), closed: make(chan struct{})} }
+func newPipeListener() *pipeListener {
+	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+}
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *pipeListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-p.conns:
 		return c, nil
@@ -90,19 +91,19 @@ func (p *pipes) Accept() (net.Conn, error) {
 	}
 }
 
-func (p *pipes) Close() error {
+func (p *pipeListener) Close() error {
 	p.once.Do(func() { close(p.closed) })
 	return nil
 }
 
-func (p *pipes) Addr() net.Addr { return pipeAddr{} }
+func (p *pipeListener) Addr() net.Addr { return pipeAddr{} }
 
 type pipeAddr struct{}
 
 func (pipeAddr) Network() string { return "pipe" }
 func (pipeAddr) String() string  { return "127.0.0.1:1" }
 
-func (p *pipes) dial(ctx context.Context) (net.Conn, error) {
+func (p *pipeListener) dial(ctx context.Context) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	select {
 	case p.conns <- theirs:
@@ -114,35 +115,35 @@ func (p *pipes) dial(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// wire is a rig behind the product's HTTP server.
-type wire struct {
+// httpFixture is a test server behind the product's HTTP server, on in-memory connections.
+type httpFixture struct {
 	*rig
-	pipes *pipes
+	pipes *pipeListener
 }
 
-// overHTTP is made within a bubble of virtual time.
-func overHTTP(t *testing.T, store *slowStore, opts ...option) *wire {
+// newHTTPFixture must be called in a synctest bubble.
+func newHTTPFixture(t *testing.T, store *slowStore, opts ...option) *httpFixture {
 	t.Helper()
 	opts = append([]option{func(c *server.Config) { c.Clock, c.Logger = time.Now, nil }}, opts...)
-	w := &wire{rig: setup(t, opts...), pipes: newPipes()}
+	w := &httpFixture{rig: setup(t, opts...), pipes: newPipeListener()}
 	w.serve(server.NewHTTPServer(w.server.Handler()))
 	w.failing(store.hook)
 	return w
 }
 
-func (w *wire) serve(h *http.Server) {
+func (w *httpFixture) serve(h *http.Server) {
 	served := make(chan error, 1)
 	go func() { served <- h.Serve(w.pipes) }()
 	w.t.Cleanup(func() {
 		if err := errors.Join(h.Close(), <-served); !errors.Is(err, http.ErrServerClosed) {
 			w.t.Error(err)
 		}
-		time.Sleep(time.Second) // of virtual time: connections linger for half of one
+		time.Sleep(time.Second) // simulated; closed connections linger for 500 ms
 	})
 }
 
-// network is a client's side of it: HTTP/2 is one connection for all calls.
-func (w *wire) network(http2 bool) *http.Transport {
+// transport returns a client transport. With HTTP/2, all calls share one connection.
+func (w *httpFixture) transport(http2 bool) *http.Transport {
 	protocols := &http.Protocols{}
 	protocols.SetHTTP1(!http2)
 	protocols.SetUnencryptedHTTP2(http2)
@@ -154,61 +155,61 @@ func (w *wire) network(http2 bool) *http.Transport {
 	return network
 }
 
-func (w *wire) dial(key string, http2 bool) warifuv1connect.ClaimServiceClient {
-	transport := connecthttp.NewTransport(&http.Client{Transport: w.network(http2)}, "http://warifu.test", connecthttp.WithCompressors())
+func (w *httpFixture) dial(key string, http2 bool) warifuv1connect.ClaimServiceClient {
+	transport := connecthttp.NewTransport(&http.Client{Transport: w.transport(http2)}, "http://warifu.test", connecthttp.WithCompressors())
 	return warifuv1connect.NewClaimServiceClient(connect.NewClient(transport, bearer(w.keys[key])))
 }
 
-// tally is what came of the calls of one load.
-type tally struct {
-	mu        sync.Mutex
-	good      int             // granted in time
-	took      []time.Duration // of those
-	shed      int
-	dishonest []error // refusals that say too little or something else
-	unclosed  []error // completions that were not taken
+// loadResult summarizes the calls of one load phase.
+type loadResult struct {
+	mu                sync.Mutex
+	granted           int             // granted in time
+	latencies         []time.Duration // of the granted claims
+	shed              int
+	badErrors         []error // failures other than a retryable OVERLOADED
+	failedCompletions []error
 }
 
-func (y *tally) p50() time.Duration {
-	slices.Sort(y.took)
-	if len(y.took) == 0 {
+func (r *loadResult) p50() time.Duration {
+	slices.Sort(r.latencies)
+	if len(r.latencies) == 0 {
 		return 0
 	}
-	return y.took[len(y.took)/2]
+	return r.latencies[len(r.latencies)/2]
 }
 
-// load sends claims at a rate, whatever becomes of them, and completes what is
-// granted. Every caller waits a second, and each event is its own.
-func (w *wire) load(c warifuv1connect.ClaimServiceClient, perSecond int, length time.Duration) *tally {
-	var y tally
+// runLoad sends claims of new events at a fixed rate, regardless of their results, and
+// completes each grant.
+func (w *httpFixture) runLoad(c warifuv1connect.ClaimServiceClient, perSecond int, length time.Duration) *loadResult {
+	var result loadResult
 	var calls sync.WaitGroup
 	for range int(length.Seconds() * float64(perSecond)) {
 		time.Sleep(time.Second / time.Duration(perSecond))
-		calls.Go(func() { w.life(c, &y) })
+		calls.Go(func() { w.claimAndComplete(c, &result) })
 	}
 	calls.Wait()
-	return &y
+	return &result
 }
 
-const callerPatience = time.Second
+const claimTimeout = time.Second
 
-func (w *wire) life(c warifuv1connect.ClaimServiceClient, y *tally) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), callerPatience)
+func (w *httpFixture) claimAndComplete(c warifuv1connect.ClaimServiceClient, result *loadResult) {
+	ctx, cancel := context.WithTimeout(w.t.Context(), claimTimeout)
 	defer cancel()
-	began, m := time.Now(), request(uuid.NewString(), uuid.NewString())
+	start, m := time.Now(), request(uuid.NewString(), uuid.NewString())
 	res, err := c.Claim(ctx, m)
-	took := time.Since(began)
-	y.mu.Lock()
+	took := time.Since(start)
+	result.mu.Lock()
 	switch {
 	case err != nil:
-		y.refused(w.t, err)
+		result.recordRejection(w.t, err)
 	case res.GetDecision() == warifuv1.Decision_DECISION_GRANTED:
-		y.good++
-		y.took = append(y.took, took)
+		result.granted++
+		result.latencies = append(result.latencies, took)
 	default:
-		y.dishonest = append(y.dishonest, fmt.Errorf("a fresh event is answered %v", res.GetDecision()))
+		result.badErrors = append(result.badErrors, fmt.Errorf("a new event got %v", res.GetDecision()))
 	}
-	y.mu.Unlock()
+	result.mu.Unlock()
 	if err != nil {
 		return
 	}
@@ -216,41 +217,41 @@ func (w *wire) life(c warifuv1connect.ClaimServiceClient, y *tally) {
 		Consumer: m.GetConsumer(), EventId: m.GetEventId(), AttemptId: m.GetAttemptId(), Fence: res.GetGrant().GetFence(), Completion: success("done"),
 	})
 	if err != nil || !done.GetAccepted() {
-		y.mu.Lock()
-		y.unclosed = append(y.unclosed, fmt.Errorf("%v: %w", done, err))
-		y.mu.Unlock()
+		result.mu.Lock()
+		result.failedCompletions = append(result.failedCompletions, fmt.Errorf("%v: %w", done, err))
+		result.mu.Unlock()
 	}
 }
 
-// refused takes note of a claim that was not answered. mu is held.
-func (y *tally) refused(t *testing.T, err error) {
+// recordRejection counts a failed claim. The caller holds mu.
+func (r *loadResult) recordRejection(t *testing.T, err error) {
 	t.Helper()
-	y.shed++
+	r.shed++
 	var wire *connect.Error
 	if !errors.As(err, &wire) || connect.CodeOf(err) != connect.CodeResourceExhausted {
-		y.dishonest = append(y.dishonest, err)
+		r.badErrors = append(r.badErrors, err)
 		return
 	}
 	i, retry := info(t, err), retryInfo(t, err)
 	if i.GetReason() != warifuv1.Reason_REASON_OVERLOADED || !i.GetNotApplied() || i.GetRetryAfter().AsDuration() <= 0 || retry.AsDuration() <= 0 {
-		y.dishonest = append(y.dishonest, fmt.Errorf("%w: %v, retry in %v", err, i, retry))
+		r.badErrors = append(r.badErrors, fmt.Errorf("%w: %v, retry in %v", err, i, retry))
 	}
 }
 
-// mustBeHonest fails the test where a refusal is none, or where work that was
-// granted could not be completed.
-func (y *tally) mustBeHonest(t *testing.T, what string) {
+// wantCleanShedding requires that every failed claim is a retryable OVERLOADED, and
+// that every grant could be completed.
+func (r *loadResult) wantCleanShedding(t *testing.T, what string) {
 	t.Helper()
-	if len(y.dishonest) > 0 {
-		t.Errorf("%s: %d of %d refusals are dishonest, such as %v", what, len(y.dishonest), y.shed, y.dishonest[0])
+	if len(r.badErrors) > 0 {
+		t.Errorf("%s: %d of %d failures are not a retryable OVERLOADED, such as %v", what, len(r.badErrors), r.shed, r.badErrors[0])
 	}
-	if len(y.unclosed) > 0 {
-		t.Errorf("%s: %d of %d completions were not taken, such as %v", what, len(y.unclosed), y.good, y.unclosed[0])
+	if len(r.failedCompletions) > 0 {
+		t.Errorf("%s: %d of %d completions failed, such as %v", what, len(r.failedCompletions), r.granted, r.failedCompletions[0])
 	}
 }
 
-// TestGoodputStaysNearPeakUnderOverload: three times what the store can take for 20 s leaves
-// at least 90 % of the best goodput, and nothing of it is felt 5 s later.
+// At three times the store's capacity for 20 s, goodput stays above 90 % of its peak.
+// Latency is back to normal 5 s later.
 func TestGoodputStaysNearPeakUnderOverload(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: simulates sustained overload")
@@ -269,31 +270,31 @@ func TestGoodputStaysNearPeakUnderOverload(t *testing.T) {
 
 func goodput(t *testing.T, http2 bool) {
 	t.Helper()
-	// 10 ms for a batch and 8 ms for a key: some 50 lives a second, of two keys.
-	const capacity, calm = 50, 5 * time.Second
-	w := overHTTP(t, &slowStore{batch: 10 * time.Millisecond, key: 8 * time.Millisecond})
+	// 10 ms per batch and 8 ms per key allow about 50 events a second, at two writes each.
+	const capacity, phaseLength = 50, 5 * time.Second
+	w := newHTTPFixture(t, &slowStore{batch: 10 * time.Millisecond, key: 8 * time.Millisecond})
 	c := w.dial("shop", http2)
-	before := w.load(c, capacity/2, calm)
-	if before.mustBeHonest(t, "half load"); before.shed > 0 {
+	before := w.runLoad(c, capacity/2, phaseLength)
+	if before.wantCleanShedding(t, "half load"); before.shed > 0 {
 		t.Errorf("half load: %d calls were shed", before.shed)
 	}
 	peak := 0.0
 	for _, load := range []int{capacity * 9 / 10, capacity, capacity * 5 / 4} {
-		y := w.load(c, load, calm)
-		y.mustBeHonest(t, fmt.Sprintf("%d/s", load))
-		peak = max(peak, float64(y.good)/calm.Seconds())
+		result := w.runLoad(c, load, phaseLength)
+		result.wantCleanShedding(t, fmt.Sprintf("%d/s", load))
+		peak = max(peak, float64(result.granted)/phaseLength.Seconds())
 	}
 	const long = 20 * time.Second
-	over := w.load(c, 3*capacity, long)
-	over.mustBeHonest(t, "overload")
-	got := float64(over.good) / long.Seconds()
+	over := w.runLoad(c, 3*capacity, long)
+	over.wantCleanShedding(t, "overload")
+	got := float64(over.granted) / long.Seconds()
 	t.Logf("peak %.0f/s; at 3x %.0f/s, p50 %v, %d shed", peak, got, over.p50(), over.shed)
 	if got < 0.9*peak || over.shed == 0 {
 		t.Errorf("goodput %.0f/s with %d shed, want 90 %% of %.0f/s", got, over.shed, peak)
 	}
 	time.Sleep(5 * time.Second)
-	after := w.load(c, capacity/2, calm)
+	after := w.runLoad(c, capacity/2, phaseLength)
 	if after.shed > 0 || after.p50() > before.p50()*3/2 {
-		t.Errorf("afterwards: %d shed, p50 %v; before it was %v", after.shed, after.p50(), before.p50())
+		t.Errorf("after the overload: %d shed and p50 %v, want none shed and at most 1.5 times %v", after.shed, after.p50(), before.p50())
 	}
 }

@@ -17,16 +17,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// noise is a tenant that asks at a rate and hears what it hears.
-type noise struct {
-	mu                     sync.Mutex
-	answered, over, silent int   // silent: refused, and not told what or until when
-	strange                error // another refusal
+// noisyResult counts the responses to a noisy tenant.
+type noisyResult struct {
+	mu                            sync.Mutex
+	served, overQuota, incomplete int   // incomplete: a quota error without its field or retry delay
+	otherErr                      error // any error other than QUOTA_EXCEEDED
 }
 
-// begin makes noise until the returned function is called, which waits for it.
-func (w *wire) begin(c warifuv1connect.ClaimServiceClient, perSecond int) (n *noise, end func()) {
-	n = &noise{}
+// startNoisyTenant sends claims at a rate. The returned function stops and awaits them.
+func (w *httpFixture) startNoisyTenant(c warifuv1connect.ClaimServiceClient, perSecond int) (n *noisyResult, end func()) {
+	n = &noisyResult{}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var calls sync.WaitGroup
 	calls.Go(func() {
@@ -41,31 +41,31 @@ func (w *wire) begin(c warifuv1connect.ClaimServiceClient, perSecond int) (n *no
 	}
 }
 
-func (n *noise) call(w *wire, c warifuv1connect.ClaimServiceClient) {
+func (n *noisyResult) call(w *httpFixture, c warifuv1connect.ClaimServiceClient) {
 	_, err := c.Claim(w.t.Context(), request(uuid.NewString(), uuid.NewString()))
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if err == nil {
-		n.answered++
+		n.served++
 		return
 	}
 	switch i := info(w.t, err); {
 	case i.GetReason() != warifuv1.Reason_REASON_QUOTA_EXCEEDED:
-		n.strange = err
+		n.otherErr = err
 	case i.GetRetryAfter().AsDuration() <= 0 || !i.GetNotApplied() || i.GetField() == "" || retryInfo(w.t, err).AsDuration() <= 0:
-		n.silent++
+		n.incomplete++
 	default:
-		n.over++
+		n.overQuota++
 	}
 }
 
-// withQuota gives the tenant "other" a quota of items a second.
+// withQuota limits the tenant "other" to a number of items per second.
 func withQuota(t *testing.T, items int64) option {
 	t.Helper()
 	return func(c *server.Config) {
-		began := time.Now()
+		start := time.Now()
 		var err error
-		c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(began) }})
+		c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(start) }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -73,43 +73,42 @@ func withQuota(t *testing.T, items int64) option {
 		if !ok {
 			t.Fatal("there is no other tenant")
 		}
-		other.Limits = registry.Limits{ItemsPerSecond: items} // nobody has seen it yet
+		other.Limits = registry.Limits{ItemsPerSecond: items} // safe, because the server has not started
 	}
 }
 
-// TestNoisyTenant: whatever one tenant does, the others' claims take what they
-// took without it. Within its quota it is answered, beyond it is told so, and
-// until when.
-func TestNoisyTenant(t *testing.T) {
+// The noisy tenant is served within its quota. Beyond it, each error names the quota
+// and has a retry delay.
+func TestNoisyTenantDoesNotSlowOthers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: simulates thousands of calls by two tenants")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		// The others are enough to keep group commits going: who was alone with the
-		// store would feel the first neighbour, however quiet.
-		const most, quiet, length = 100, 250, 2 * time.Second
-		w := overHTTP(t, &slowStore{batch: 4 * time.Millisecond, key: 20 * time.Microsecond, parallel: true}, withQuota(t, most))
+		// The other tenant sends enough to keep group commits running. With an idle store,
+		// even a quiet neighbor would add latency.
+		const quotaRate, othersRate, length = 100, 250, 2 * time.Second
+		w := newHTTPFixture(t, &slowStore{batch: 4 * time.Millisecond, key: 20 * time.Microsecond, parallel: true}, withQuota(t, quotaRate))
 		others, noisy := w.dial("shop", false), w.dial("other", true)
-		alone := w.load(others, quiet, length)
+		alone := w.runLoad(others, othersRate, length)
 		for _, tt := range []struct {
 			name    string
 			rate    int
 			refused bool
-		}{{"within its quota", most * 9 / 10, false}, {"ten times its quota", 10 * most, true}} {
-			n, end := w.begin(noisy, tt.rate)
-			beside := w.load(others, quiet, length)
+		}{{"within its quota", quotaRate * 9 / 10, false}, {"ten times its quota", 10 * quotaRate, true}} {
+			n, end := w.startNoisyTenant(noisy, tt.rate)
+			beside := w.runLoad(others, othersRate, length)
 			end()
-			t.Logf("%s: others' p50 %v, alone %v; of its calls %d were answered and %d not", tt.name, beside.p50(), alone.p50(), n.answered, n.over)
-			beside.mustBeHonest(t, tt.name)
+			t.Logf("%s: others' p50 %v, alone %v; noisy calls: %d served, %d over quota", tt.name, beside.p50(), alone.p50(), n.served, n.overQuota)
+			beside.wantCleanShedding(t, tt.name)
 			if beside.shed > 0 || beside.p50() > alone.p50()*6/5 {
-				t.Errorf("%s: %d of the others' calls were refused, p50 %v; alone %v", tt.name, beside.shed, beside.p50(), alone.p50())
+				t.Errorf("%s: %d of the others' calls were shed and p50 = %v, want none and at most 1.2 times %v", tt.name, beside.shed, beside.p50(), alone.p50())
 			}
-			if n.strange != nil || n.silent > 0 || (n.over > 0) != tt.refused || n.answered < most {
-				t.Errorf("%s: %+v", tt.name, n)
+			if n.otherErr != nil || n.incomplete > 0 || (n.overQuota > 0) != tt.refused || n.served < quotaRate {
+				t.Errorf("%s: noisy tenant got %+v, want at least its quota served and complete quota errors = %v", tt.name, n, tt.refused)
 			}
-			if most := most*int(length/time.Second+1) + claim.BatchItemsMax; n.answered > most { // a burst is a batch at least
-				t.Errorf("%s: %d calls were answered, want %d at most", tt.name, n.answered, most)
+			if servedMax := quotaRate*int(length/time.Second+1) + claim.BatchItemsMax; n.served > servedMax { // the burst is at least one batch
+				t.Errorf("%s: %d calls were served, want at most %d", tt.name, n.served, servedMax)
 			}
 		}
 	})

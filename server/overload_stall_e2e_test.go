@@ -21,14 +21,13 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// items counts the claims and completions that are sent, however many of them
-// one request carries.
-type items struct {
+// countingTransport counts the claims and completions that are sent, batched or not.
+type countingTransport struct {
 	next http.RoundTripper
 	sent *atomic.Int64
 }
 
-func (i items) RoundTrip(r *http.Request) (*http.Response, error) {
+func (i countingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, err := io.ReadAll(r.Body)
 	if err := errors.Join(err, r.Body.Close()); err != nil {
 		return nil, err
@@ -41,7 +40,7 @@ func (i items) RoundTrip(r *http.Request) (*http.Response, error) {
 		err = proto.Unmarshal(body, claims)
 	case warifuv1connect.ClaimServiceBatchCompleteProcedure:
 		err = proto.Unmarshal(body, completions)
-	case warifuv1connect.ClaimServiceGetPolicyProcedure: // asked beside the calls
+	case warifuv1connect.ClaimServiceGetPolicyProcedure: // a background request, not counted
 	default:
 		i.sent.Add(1)
 	}
@@ -52,20 +51,19 @@ func (i items) RoundTrip(r *http.Request) (*http.Response, error) {
 	return i.next.RoundTrip(r)
 }
 
-// crowd are programs with the product's client, each with a budget of retries of
-// its own.
-type crowd struct {
-	*wire
+// workerPool is a set of SDK clients, each with a separate retry budget.
+type workerPool struct {
+	*httpFixture
 	clients []*warifu.Client
-	calls   atomic.Int64 // that the programs made
-	sent    atomic.Int64 // that came of them
+	calls   atomic.Int64 // SDK calls
+	sent    atomic.Int64 // items sent, including retries
 }
 
-func (w *wire) crowd(n int, batching warifu.Batching) *crowd {
-	c := &crowd{wire: w}
+func (w *httpFixture) newWorkerPool(n int, batching warifu.Batching) *workerPool {
+	c := &workerPool{httpFixture: w}
 	for range n {
 		client, err := warifu.New("http://warifu.test", warifu.WithAPIKey(w.keys["shop"]), warifu.WithBatching(batching),
-			warifu.WithHTTPClient(&http.Client{Transport: items{w.network(false), &c.sent}}))
+			warifu.WithHTTPClient(&http.Client{Transport: countingTransport{w.transport(false), &c.sent}}))
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -79,24 +77,23 @@ func (w *wire) crowd(n int, batching warifu.Batching) *crowd {
 	return c
 }
 
-// phase is what the programs saw of a while.
-type phase struct {
+// phaseResult summarizes the events of one load phase.
+type phaseResult struct {
 	mu     sync.Mutex
 	good   int
 	failed []error
 	took   []time.Duration
 }
 
-// work has events come in at a rate, each claimed and completed by one of the
-// programs, and returns when all of them have ended.
-func (c *crowd) work(perSecond int, length time.Duration) *phase {
-	var p phase
+// runLoad claims and completes events at a rate, and waits for all of them.
+func (c *workerPool) runLoad(perSecond int, length time.Duration) *phaseResult {
+	var p phaseResult
 	var events sync.WaitGroup
 	for n := range int(length.Seconds() * float64(perSecond)) {
 		time.Sleep(time.Second / time.Duration(perSecond))
 		events.Go(func() {
-			began := time.Now()
-			err := c.life(c.clients[n%len(c.clients)])
+			start := time.Now()
+			err := c.claimAndComplete(c.clients[n%len(c.clients)])
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			if err != nil {
@@ -104,18 +101,18 @@ func (c *crowd) work(perSecond int, length time.Duration) *phase {
 				return
 			}
 			p.good++
-			p.took = append(p.took, time.Since(began))
+			p.took = append(p.took, time.Since(start))
 		})
 	}
 	events.Wait()
 	return &p
 }
 
-// stallPatience is how long a program waits for one call.
-const stallPatience = 10 * time.Second
+// callTimeout is how long a worker waits for one event.
+const callTimeout = 10 * time.Second
 
-func (c *crowd) life(client *warifu.Client) error {
-	ctx, cancel := context.WithTimeout(c.t.Context(), stallPatience)
+func (c *workerPool) claimAndComplete(client *warifu.Client) error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
 	c.calls.Add(1)
 	claimed, err := client.Claim(ctx, warifu.Event{Consumer: "orders", ID: uuid.NewString()})
@@ -123,7 +120,7 @@ func (c *crowd) life(client *warifu.Client) error {
 		return fmt.Errorf("claim: %w", err)
 	}
 	if claimed.Decision != warifu.Granted {
-		return fmt.Errorf("a fresh event is answered %v", claimed.Decision)
+		return fmt.Errorf("a new event got %v", claimed.Decision)
 	}
 	c.calls.Add(1)
 	if err := client.Complete(ctx, claimed.Grant, warifu.Completion{Body: []byte("done")}); err != nil {
@@ -132,58 +129,57 @@ func (c *crowd) life(client *warifu.Client) error {
 	return nil
 }
 
-// TestStoreStall: a store that answers nobody for 30 s, at 70 % of its load and
-// with clients that try again, is not buried when it is back, and nobody has to
-// restart anything.
-func TestStoreStall(t *testing.T) {
+// The store stalls for 30 s at 70 % of its capacity. Clients retry only a little, and
+// latency is back to normal 5 s after the stall, without a restart.
+func TestStoreStallCausesNoRetryStorm(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: simulates a 30 s store stall under load")
 	}
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		batching warifu.Batching
-		most     float64 // sends for each call while there was no store
+		batching        warifu.Batching
+		sendsPerCallMax float64 // during the stall
 	}{
 		"OneByOne":  {warifu.Batching{ItemsMax: 1, Senders: 64}, 1.2},
 		"InBatches": {warifu.Batching{}, 1.2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { stall(t, tt.batching, tt.most) })
+			synctest.Test(t, func(t *testing.T) { checkStoreStall(t, tt.batching, tt.sendsPerCallMax) })
 		})
 	}
 }
 
-func stall(t *testing.T, batching warifu.Batching, most float64) {
+func checkStoreStall(t *testing.T, batching warifu.Batching, sendsPerCallMax float64) {
 	t.Helper()
-	const rate, calm, long, within = 70, 3 * time.Second, 30 * time.Second, 5 * time.Second
+	const rate, phaseLength, stallLength, recoveryTime = 70, 3 * time.Second, 30 * time.Second, 5 * time.Second
 	store := &slowStore{batch: 5 * time.Millisecond, key: 4 * time.Millisecond}
-	c := overHTTP(t, store).crowd(8, batching)
-	before := c.work(rate, calm)
+	c := newHTTPFixture(t, store).newWorkerPool(8, batching)
+	before := c.runLoad(rate, phaseLength)
 	if len(before.failed) > 0 {
 		t.Fatalf("before: %d events failed, such as %v", len(before.failed), before.failed[0])
 	}
 	calls, sent := c.calls.Load(), c.sent.Load()
 	if sent != calls {
-		t.Errorf("before: %d calls became %d", calls, sent)
+		t.Errorf("before: %d calls sent %d items, want no retries", calls, sent)
 	}
-	timer := time.AfterFunc(long, store.stall())
+	timer := time.AfterFunc(stallLength, store.stall())
 	defer timer.Stop()
-	during := c.work(rate, long+within)
+	during := c.runLoad(rate, stallLength+recoveryTime)
 	calls, sent = c.calls.Load()-calls, c.sent.Load()-sent
-	t.Logf("the stall: %d events went well and %d did not; %d calls became %d", during.good, len(during.failed), calls, sent)
-	if len(during.failed) < rate*int((long-stallPatience)/time.Second)/2 {
-		t.Errorf("only %d events failed while there was no store", len(during.failed))
+	t.Logf("during the stall: %d events succeeded and %d failed; %d calls sent %d items", during.good, len(during.failed), calls, sent)
+	if len(during.failed) < rate*int((stallLength-callTimeout)/time.Second)/2 {
+		t.Errorf("only %d events failed during the stall, so it had too little effect", len(during.failed))
 	}
-	if float64(sent) > most*float64(calls) || sent == calls {
-		t.Errorf("%d calls became %d, want more and at most %v times as many", calls, sent, most)
+	if float64(sent) > sendsPerCallMax*float64(calls) || sent == calls {
+		t.Errorf("%d calls sent %d items, want some retries and at most %v times as many", calls, sent, sendsPerCallMax)
 	}
-	after := c.work(rate, calm)
+	after := c.runLoad(rate, phaseLength)
 	if len(after.failed) > 0 {
 		t.Errorf("after: %d of %d events failed, such as %v", len(after.failed), after.good+len(after.failed), after.failed[0])
 	}
-	was, is := (&tally{took: before.took}).p50(), (&tally{took: after.took}).p50()
+	was, is := (&loadResult{latencies: before.took}).p50(), (&loadResult{latencies: after.took}).p50()
 	if is > was*3/2 {
-		t.Errorf("after: p50 %v; before it was %v", is, was)
+		t.Errorf("after: p50 = %v, want at most 1.5 times the earlier %v", is, was)
 	}
 }

@@ -59,7 +59,7 @@ func TestOverviewDropsAClaimResolvedOnAnotherServer(t *testing.T) {
 				other, _ := r.start()
 				for i, event := range []string{"a", "b"} {
 					if got := r.inDoubtCount(key); got != int64(2-i) {
-						t.Errorf("before %s is resolved: %d in doubt", event, got)
+						t.Errorf("before %s is resolved: %d in doubt, want %d", event, got, 2-i)
 					}
 					orPanic(other.adminClient("narrow").ResolveClaims(t.Context(), &warifuv1.ResolveClaimsRequest{
 						Consumer: "pay-out", EventIdPrefix: event, States: []warifuv1.State{warifuv1.State_STATE_IN_DOUBT},
@@ -67,13 +67,15 @@ func TestOverviewDropsAClaimResolvedOnAnotherServer(t *testing.T) {
 					}))
 				}
 				if got := r.inDoubtCount(key); got != 0 {
-					t.Errorf("at the end: %d in doubt", got)
+					t.Errorf("after both are resolved: %d in doubt, want 0", got)
 				}
 			}, withQuotas(t, quota.Limits{}))
 		})
 	}
 }
 
+// One overview recounts at most 50 tenants, and only those with claims in doubt. If
+// the store fails, it reports the cached counts.
 func TestOverviewRecountsFewTenantsAndSurvivesAnOutage(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
@@ -84,13 +86,13 @@ func TestOverviewRecountsFewTenantsAndSurvivesAnOutage(t *testing.T) {
 		store := r.countOnDemand()
 		store.down.Store(true)
 		if got := r.inDoubtCount("platform"); got != 0 || store.calls.Load() != 0 {
-			t.Errorf("without claims in doubt: %d, after %d store calls", got, store.calls.Load())
+			t.Errorf("without claims in doubt: count %d after %d store calls, want 0 and 0", got, store.calls.Load())
 		}
 		for _, id := range ids {
 			r.cfg.Quotas.Note(id, quota.Delta{InDoubt: 1})
 		}
 		if got := r.inDoubtCount("platform"); got != 60 || store.calls.Load() != 50 {
-			t.Errorf("during an outage: %d, after %d store calls", got, store.calls.Load())
+			t.Errorf("during an outage: count %d after %d store calls, want 60 and 50", got, store.calls.Load())
 		}
 	}, withQuotas(t, quota.Limits{}))
 }

@@ -17,9 +17,8 @@ import (
 	"github.com/warifu/warifu/server/quota"
 )
 
-// TestOverview: a tenant sees its own claims and nothing of the server or of others, the
-// platform sees each and the whole.
-func TestOverview(t *testing.T) {
+// Only a platform admin sees the totals of all tenants and the server's own figures.
+func TestOverviewShowsATenantOnlyItsOwnFigures(t *testing.T) {
 	t.Parallel()
 	in := install(t, func(c *server.Config) {
 		c.QuotaDefaults.Keys = 2
@@ -30,7 +29,9 @@ func TestOverview(t *testing.T) {
 	})
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	in.keys["tenants"] = in.platformKey("admin:tenant", "read")
-	ask := func(key, name string) string {
+	// overview summarizes a response: the count of each decision, the stored records
+	// ("keeps"), and whether it has server figures. On an error it returns the reason.
+	overview := func(key, name string) string {
 		m, err := warifuv1connect.NewOverviewServiceClient(in.connectClient(key)).GetOverview(t.Context(), &warifuv1.GetOverviewRequest{Tenant: name})
 		if err != nil {
 			return info(t, err).GetReason().String()
@@ -47,22 +48,22 @@ func TestOverview(t *testing.T) {
 		}
 		for _, f := range m.GetFigures() {
 			if f.GetName() == "breaker_state" && f.GetValue() != 0 {
-				t.Error("the breaker keeps claims from a store that answers")
+				t.Error("the circuit breaker is open although the store is healthy")
 			}
 		}
 		if st := m.GetStanding(); name != "" || key != "platform" { // of one tenant
 			if st.GetLiveLeases() != st.GetRetainedKeys() || st.GetInDoubt() != 0 {
-				t.Errorf("%s about %q: %v", key, name, st)
+				t.Errorf("%s about %q: usage = %v, want a live lease per record and none in doubt", key, name, st)
 			}
 			text += fmt.Sprint("keeps ", st.GetRetainedKeys(), " ")
 		} else {
 			text += fmt.Sprint("all keep ", st.GetRetainedKeys(), " ")
 		}
 		if ofPlatform := key == "platform" || key == "tenants"; (m.GetServer() != "") != ofPlatform {
-			t.Errorf("%s about %q: the server is %q", key, name, m.GetServer())
+			t.Errorf("%s about %q: server name = %q, want one only for platform keys", key, name, m.GetServer())
 		}
 		if !m.GetStartTime().AsTime().Equal(in.clock.Now()) {
-			t.Errorf("began at %v", m.GetStartTime().AsTime())
+			t.Errorf("start time = %v, want now", m.GetStartTime().AsTime())
 		}
 		if len(m.GetFigures()) > 0 || len(m.GetP99Seconds()) > 0 {
 			text += "and the server"
@@ -90,7 +91,7 @@ func TestOverview(t *testing.T) {
 		case <-in.paused:
 		default:
 		}
-		return strings.Contains(ask("shop", ""), "granted")
+		return strings.Contains(overview("shop", ""), "granted")
 	})
 	for _, row := range []struct{ key, name, want string }{
 		{"shop", "", shop},
@@ -107,7 +108,7 @@ func TestOverview(t *testing.T) {
 		{"tenants", "acme", acme},
 		{"claim only", "", "REASON_PERMISSION_DENIED"},
 	} {
-		if got := ask(row.key, row.name); got != row.want {
+		if got := overview(row.key, row.name); got != row.want {
 			t.Errorf("%s about %q: %s, want %s", row.key, row.name, got, row.want)
 		}
 	}

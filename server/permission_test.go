@@ -12,8 +12,7 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// TestPermissionErrorsNameWhatIsMissing compares whole messages, which also shows
-// that they reveal nothing about other tenants.
+// Whole messages are compared, which also shows that they reveal nothing about other tenants.
 func TestPermissionErrorsNameWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
@@ -82,7 +81,7 @@ func TestPermissionErrorsNameWhatIsMissing(t *testing.T) {
 	// A list filter outside the prefix is an invalid field, with the same explanation.
 	_, err := in.adminClient("billing").ListClaims(ctx, &warifuv1.ListClaimsRequest{})
 	if got := info(t, err); got.GetLimit() != prefixed || !strings.HasSuffix(err.Error(), "consumer: "+prefixed) {
-		t.Errorf("ListClaims: %v, %v", err, got)
+		t.Errorf("ListClaims = %v, %v, want an invalid consumer that explains the prefix", err, got)
 	}
 }
 

@@ -13,13 +13,13 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// TestPlanCapacity: a plan is that of the command, from the measurement that comes with
-// the program or from somebody's own.
-func TestPlanCapacity(t *testing.T) {
+// The measurement is the built-in reference, or one that the client supplies. Invalid
+// requests name their field.
+func TestPlanCapacityMatchesTheCapacityModel(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.plans("read only")
-	ask := &warifuv1.PlanCapacityRequest{
+	req := &warifuv1.PlanCapacityRequest{
 		PeakPerSecond: 20_000, PeakFactor: 4, Duplicates: proto.Float64(0.2), Retention: durationpb.New(14 * 24 * time.Hour), SweepGrace: durationpb.New(2 * time.Hour),
 		Store: warifuv1.PlanStore_PLAN_STORE_POSTGRESQL, ResultBytes: proto.Float64(100), RecordBytes: 300, Copies: 2, Overhead: 2, FalsePositives: 0.02,
 		VcpusPerReplica: 8, Utilisation: 0.5, Spare: proto.Uint32(2), TripTime: durationpb.New(time.Millisecond), VcpusPerNode: 16, Clients: 12,
@@ -33,19 +33,19 @@ func TestPlanCapacity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, err := json.Marshal(want)
+	supplied, err := json.Marshal(want)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, measurement := range [][]byte{nil, own} {
-		ask.Measurement = measurement
-		got, err := c.PlanCapacity(t.Context(), ask)
+	for _, measurement := range [][]byte{nil, supplied} {
+		req.Measurement = measurement
+		got, err := c.PlanCapacity(t.Context(), req)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got.GetReference() != (measurement == nil) || got.GetMeasured() != want.From.About || len(got.GetDoubts()) != len(want.From.Doubts) ||
 			len(got.GetWarnings()) != len(want.Warnings) || len(got.GetSummary()) != len(want.Summary()) || len(got.GetSections()) != len(want.Sections) {
-			t.Fatalf("%v", got)
+			t.Fatalf("plan = %v, want the source, warnings and sections of %+v", got, want)
 		}
 		for i, s := range want.Sections {
 			for j, f := range s.Figures {
@@ -69,7 +69,7 @@ func TestPlanCapacity(t *testing.T) {
 	} {
 		_, err := c.PlanCapacity(t.Context(), row.m)
 		if info(t, err).GetField() != row.field {
-			t.Errorf("%v: %v", row.m, err)
+			t.Errorf("%v: error = %v, want an invalid %s", row.m, err, row.field)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// post asks a procedure of PlanService as JSON.
-func (r *rig) plan(method, credential, body string) (int, string) {
+// postPlan calls a PlanService method with JSON.
+func (r *rig) postPlan(method, credential, body string) (int, string) {
 	req := httptest.NewRequest(http.MethodPost, "/warifu.v1.PlanService/"+method, strings.NewReader(body))
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Authorization", "Bearer "+r.keys[credential])
@@ -26,13 +26,13 @@ func (r *rig) plan(method, credential, body string) (int, string) {
 	return w.Code, strings.ReplaceAll(w.Body.String(), `": "`, `":"`)
 }
 
-func TestPlanService(t *testing.T) {
+func TestPlanServiceComputesPlansAndNamesInvalidFields(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	for _, c := range []struct {
-		name, method, as, body string
-		code                   int
-		says                   []string
+		name, method, key, body string
+		code                    int
+		wantParts               []string
 	}{
 		{"Window", "PlanWindow", "read only", `{"duration":"14400s"}`, 200, []string{`"window":"14400s"`, `"retention":"28800s"`, `"skewAllowance":"300s"`}},
 		{"Scope", "PlanWindow", "claim only", `{"duration":"14400s"}`, 403, []string{"REASON_PERMISSION_DENIED"}},
@@ -48,13 +48,13 @@ func TestPlanService(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			code, body := r.plan(c.method, c.as, c.body)
+			code, body := r.postPlan(c.method, c.key, c.body)
 			if code != c.code {
-				t.Fatalf("status %d: %s", code, body)
+				t.Fatalf("status %d, want %d: %s", code, c.code, body)
 			}
-			for _, text := range c.says {
+			for _, text := range c.wantParts {
 				if !strings.Contains(body, text) {
-					t.Errorf("%s does not say %s", body, text)
+					t.Errorf("%s lacks %s", body, text)
 				}
 			}
 		})
@@ -63,14 +63,13 @@ func TestPlanService(t *testing.T) {
 
 func seconds(n int64) *durationpb.Duration { return &durationpb.Duration{Seconds: n} }
 
-// TestPlanFields sets every field of every upstream and demands that each changes
-// the answer: one that was forgotten on the way to the arithmetic does not.
-func TestPlanFields(t *testing.T) {
+// Clearing a field must change the plan. Otherwise the calculation ignores it.
+func TestEveryUpstreamFieldAffectsThePlannedWindow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
 		base *warifuv1.PlanWindowRequest
-		// Without these fields the answer is the same, as documented.
+		// These fields are unset, or documented to have no effect in this case.
 		same []string
 	}{
 		{name: "sqs", base: &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Sqs{Sqs: &warifuv1.SqsUpstream{
@@ -123,15 +122,14 @@ func TestPlanFields(t *testing.T) {
 				got, err := server.PlanWindow(without)
 				same := err == nil && proto.Equal(got, full)
 				if listed := slices.Contains(c.same, string(name.Name())); same != listed {
-					t.Errorf("without %s the answer is the same: %v, want %v", name.Name(), same, listed)
+					t.Errorf("without %s: plan unchanged = %v, want %v", name.Name(), same, listed)
 				}
 			}
 		})
 	}
 }
 
-// TestPlanSizeFields is the same for sizes.
-func TestPlanSizeFields(t *testing.T) {
+func TestEverySizeFieldAffectsThePlannedSize(t *testing.T) {
 	t.Parallel()
 	base := &warifuv1.PlanSizeRequest{
 		EventsPerSecond: 2, Retention: seconds(7200), SweepGrace: seconds(60), Store: warifuv1.PlanStore_PLAN_STORE_COCKROACHDB,
@@ -152,9 +150,9 @@ func TestPlanSizeFields(t *testing.T) {
 			}
 			to.Clear(fields.Get(i))
 			got, err := server.PlanSize(without)
-			// A figure that is given goes before that of the store.
+			// Explicit figures override the store's defaults, so only store has no effect.
 			if same := err == nil && proto.Equal(got, full); same != (fields.Get(i).Name() == "store") {
-				t.Errorf("without %s the answer is the same: %v", fields.Get(i).FullName(), same)
+				t.Errorf("without %s: plan unchanged = %v, want that only for store", fields.Get(i).FullName(), same)
 			}
 		}
 	}
@@ -173,25 +171,24 @@ func TestPlanSizeFields(t *testing.T) {
 	}
 }
 
-// TestPlanWindowOverTheWire: what a client gets is what a command prints.
-func TestPlanWindowOverTheWire(t *testing.T) {
+func TestPlanWindowRPCMatchesTheLocalCalculation(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	m := &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Duration{Duration: durationpb.New(time.Hour)}}
-	here, err := server.PlanWindow(m)
+	local, err := server.PlanWindow(m)
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := &warifuv1.PlanWindowResponse{}
-	if code := call(t, r, "read only", "PlanWindow", m, there); code != 0 {
-		t.Fatalf("code %v", code)
+	remote := &warifuv1.PlanWindowResponse{}
+	if code := callPlanProto(t, r, "read only", "PlanWindow", m, remote); code != 0 {
+		t.Fatalf("code = %v, want success", code)
 	}
-	if !proto.Equal(here, there) {
-		t.Errorf("here %v\nthere %v", here, there)
+	if !proto.Equal(local, remote) {
+		t.Errorf("local  %v\nremote %v", local, remote)
 	}
 }
 
-func call(t *testing.T, r *rig, as, method string, m, into proto.Message) connect.Code {
+func callPlanProto(t *testing.T, r *rig, key, method string, m, into proto.Message) connect.Code {
 	t.Helper()
 	body, err := proto.Marshal(m)
 	if err != nil {
@@ -199,7 +196,7 @@ func call(t *testing.T, r *rig, as, method string, m, into proto.Message) connec
 	}
 	req := httptest.NewRequest(http.MethodPost, "/warifu.v1.PlanService/"+method, strings.NewReader(string(body)))
 	req.Header.Set("Content-Type", "application/proto")
-	req.Header.Set("Authorization", "Bearer "+r.keys[as])
+	req.Header.Set("Authorization", "Bearer "+r.keys[key])
 	w := httptest.NewRecorder()
 	r.server.Handler().ServeHTTP(w, req)
 	if w.Code != http.StatusOK {

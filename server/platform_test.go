@@ -26,12 +26,12 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// installation is a rig whose tenants are in a registry, with a key of the
-// platform, and no tenant beside those of the rig's configuration.
+// installation is a test server with a registry and the platform admin key "platform".
+// The configured tenants have IDs 1-3, so the first tenant in the registry gets 4.
 type installation struct {
 	*rig
 	rows *storagetest.RegistryModel
-	// paused is told how long background work would wait, and lets it go on.
+	// paused receives each delay of a background job. Receiving lets the job continue.
 	paused  chan time.Duration
 	refresh func(context.Context) error
 }
@@ -52,7 +52,7 @@ func install(t *testing.T, opts ...option) *installation {
 				return err
 			}
 			for _, fault := range rows.Merge(&changes) {
-				t.Errorf("a row is left out: %v", fault)
+				t.Errorf("the cache skipped a row: %v", fault)
 			}
 			marks, err := tenant.ReadMarks(ctx, in.rows)
 			if err != nil {
@@ -78,8 +78,7 @@ func install(t *testing.T, opts ...option) *installation {
 	return in
 }
 
-// platformKey stores a key of the platform, as an operator does who has the
-// store.
+// platformKey writes a platform admin key directly to the registry, as a bootstrap does.
 func (in *installation) platformKey(scopes ...string) string {
 	in.t.Helper()
 	text, made := tenant.NewKey("test")
@@ -112,11 +111,12 @@ func (in *installation) team(key string) warifuv1connect.TenantAdminServiceClien
 	return warifuv1connect.NewTenantAdminServiceClient(in.connectClient(key))
 }
 
+// reason returns an audited Change that expects the given version. 0 creates a row.
 func reason(version int64) *warifuv1.Change {
 	return &warifuv1.Change{Reason: "a test", ExpectedVersion: version}
 }
 
-// tenant makes a tenant with a key for each name, which has the scopes beside.
+// tenant creates a tenant, and an API key with the given scopes for each name in keys.
 func (in *installation) tenant(name string, keys map[string][]string) *warifuv1.Tenant {
 	in.t.Helper()
 	made, err := in.platform("platform").CreateTenant(in.t.Context(), &warifuv1.CreateTenantRequest{Name: name, Change: reason(0)})
@@ -143,14 +143,14 @@ func mustFail(t *testing.T, err error, want warifuv1.Reason) {
 	}
 }
 
-// TestOperatorsDay is what an operator does with a fresh installation.
-func TestOperatorsDay(t *testing.T) {
+// The steps are: create, declare a consumer, claim, rotate a key, and suspend.
+func TestTenantLifecycleTakesEffectAndIsAudited(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	acme := in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "acme admin": {"admin:tenant"}})
 	in.tenant("globex", map[string][]string{"globex": {"claim"}})
 	if acme.GetId() <= 3 || acme.GetVersion() != 1 {
-		t.Errorf("tenant %v: its number is one that the configuration may use", acme)
+		t.Errorf("tenant = %v, want version 1 and an ID above the configured tenants'", acme)
 	}
 	admin := in.team("acme admin")
 
@@ -162,21 +162,21 @@ func TestOperatorsDay(t *testing.T) {
 	}
 	policy, err := in.client("acme").GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: "orders"})
 	if err != nil || policy.GetVersion() != put.GetConsumer().GetPolicyVersion() || policy.GetPolicy().GetRetention().AsDuration() != 8*time.Hour {
-		t.Fatalf("policy %v, %v; declared was %v", policy, err, put)
+		t.Fatalf("policy = %v, %v, want the version of %v and 8h retention", policy, err, put)
 	}
 
 	claimed, err := in.client("acme").Claim(ctx, request("e-1", attemptA))
 	if err != nil || claimed.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
-		t.Fatalf("claim: %v, %v", claimed, err)
+		t.Fatalf("claim = %v, %v, want a grant", claimed, err)
 	}
 	again, err := in.client("globex").Claim(ctx, request("e-1", attemptB))
 	if err != nil || again.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
-		t.Fatalf("the same event of another tenant: %v, %v", again, err)
+		t.Fatalf("the same event for another tenant = %v, %v, want a grant", again, err)
 	}
 
 	keys, err := admin.ListKeys(ctx, &warifuv1.ListKeysRequest{})
 	if err != nil || len(keys.GetKeys()) != 2 {
-		t.Fatalf("keys: %v, %v", keys, err)
+		t.Fatalf("keys = %v, %v, want 2", keys, err)
 	}
 	old := keys.GetKeys()[slices.IndexFunc(keys.GetKeys(), func(k *warifuv1.Key) bool { return slices.Contains(k.GetScopes(), "claim") })]
 	rotated, err := admin.RotateKey(ctx, &warifuv1.RotateKeyRequest{Id: old.GetId(), Overlap: durationpb.New(time.Hour), Change: reason(0)})
@@ -191,12 +191,12 @@ func TestOperatorsDay(t *testing.T) {
 	}
 	in.clock.Advance(time.Hour)
 	if _, err := in.client("acme").Claim(ctx, request("e-2", attemptA)); connect.CodeOf(err) != connect.CodeUnauthenticated {
-		t.Errorf("the old key after the overlap: %v", err)
+		t.Errorf("the old key after the overlap = %v, want unauthenticated", err)
 	}
 
 	suspended, err := in.platform("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: "acme", Change: reason(1)})
 	if err != nil || suspended.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_SUSPENDED {
-		t.Fatalf("suspend: %v, %v", suspended, err)
+		t.Fatalf("SuspendTenant = %v, %v, want SUSPENDED", suspended, err)
 	}
 	_, err = in.client("acme new").Claim(ctx, request("e-3", attemptA))
 	mustFail(t, err, warifuv1.Reason_REASON_TENANT_SUSPENDED)
@@ -204,7 +204,7 @@ func TestOperatorsDay(t *testing.T) {
 		Consumer: "orders", EventId: "e-1", AttemptId: attemptA, Fence: claimed.GetGrant().GetFence(), Completion: success("done"),
 	})
 	if err != nil || !res.GetAccepted() {
-		t.Errorf("what was granted before cannot be completed: %v, %v", res, err)
+		t.Errorf("completion of an earlier grant = %v, %v, want accepted", res, err)
 	}
 
 	log, err := in.team("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{Tenant: "acme"})
@@ -215,7 +215,7 @@ func TestOperatorsDay(t *testing.T) {
 	for _, e := range log.GetEntries() {
 		actions = append(actions, e.GetAction())
 		if e.GetReason() != "a test" || e.GetActor() == "" || e.GetRequestId() == "" || e.GetAt() == nil {
-			t.Errorf("an entry says too little: %v", e)
+			t.Errorf("audit entry %v lacks its reason, actor, request ID or time", e)
 		}
 	}
 	want := []string{"tenant.suspend", "key.rotate", "consumer.put", "key.create", "key.create", "tenant.create"}
@@ -230,34 +230,34 @@ func TestOperatorsDay(t *testing.T) {
 	}
 }
 
-// TestChangeIsMadeOnce: a call that is sent again with its change_id changes
-// nothing more, although its expected version has moved on by its own doing.
-func TestChangeIsMadeOnce(t *testing.T) {
+// The resend succeeds although its first send raised the version. A resent CreateKey
+// fails, because its secret cannot be returned again.
+func TestResentChangeIDIsAppliedOnce(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
-	again := func(version int64) *warifuv1.Change {
+	withChangeID := func(version int64) *warifuv1.Change {
 		c := reason(version)
 		c.ChangeId = uuid.NewString()
 		return c
 	}
-	create := &warifuv1.CreateTenantRequest{Name: "once", Change: again(0)}
-	put := &warifuv1.PutConsumerRequest{Name: "c", Change: again(0)}
-	suspend := &warifuv1.SuspendTenantRequest{Name: "once", Change: again(1)}
+	create := &warifuv1.CreateTenantRequest{Name: "once", Change: withChangeID(0)}
+	put := &warifuv1.PutConsumerRequest{Name: "c", Change: withChangeID(0)}
+	suspend := &warifuv1.SuspendTenantRequest{Name: "once", Change: withChangeID(1)}
 	for n := range 2 {
 		if _, err := in.platform("platform").CreateTenant(ctx, create); err != nil {
-			t.Fatalf("create, time %d: %v", n, err)
+			t.Fatalf("create, send %d: %v", n, err)
 		}
 		if res, err := in.team("admin").PutConsumer(ctx, put); err != nil || res.GetConsumer().GetVersion() != 1 {
-			t.Fatalf("put, time %d: %v, %v", n, res, err)
+			t.Fatalf("put, send %d = %v, %v, want version 1", n, res, err)
 		}
 	}
 	for n := range 2 {
 		if res, err := in.platform("platform").SuspendTenant(ctx, suspend); err != nil || res.GetTenant().GetVersion() != 2 {
-			t.Fatalf("suspend, time %d: %v, %v", n, res, err)
+			t.Fatalf("suspend, send %d = %v, %v, want version 2", n, res, err)
 		}
 	}
-	key := &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, Change: again(0)}
+	key := &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, Change: withChangeID(0)}
 	if _, err := in.team("admin").CreateKey(ctx, key); err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +273,6 @@ func TestChangeIsMadeOnce(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
 }
 
-// TestDryRunChangesNothing: it says what would be, and nothing is.
 func TestDryRunChangesNothing(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
@@ -292,7 +291,7 @@ func TestDryRunChangesNothing(t *testing.T) {
 	shorter := &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(time.Hour)}
 	put, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c", Policy: shorter, Change: dry(1)})
 	if err != nil || len(put.GetConsequence().GetNotes()) < 2 {
-		t.Errorf("shortening retention says %v, %v", put.GetConsequence(), err)
+		t.Errorf("consequence of a shorter retention = %v, %v, want at least 2 notes", put.GetConsequence(), err)
 	}
 	for name, call := range map[string]func() error{
 		"create tenant": func() error {
@@ -320,12 +319,11 @@ func TestDryRunChangesNothing(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
 	after, err := in.rows.Load(ctx, 0)
 	if err != nil || after.Revision != before.Revision {
-		t.Errorf("revision %d, was %d: %v", after.Revision, before.Revision, err)
+		t.Errorf("revision = %d, want it unchanged at %d: %v", after.Revision, before.Revision, err)
 	}
 }
 
-// TestRefusedChanges: each refusal names the field.
-func TestRefusedChanges(t *testing.T) {
+func TestInvalidAdminRequestNamesItsField(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
@@ -338,7 +336,7 @@ func TestRefusedChanges(t *testing.T) {
 			_, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c"})
 			return err
 		}},
-		"not looked": {"change.expected_version", func() error {
+		"no expected version": {"change.expected_version", func() error {
 			_, err := a.DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: "c", Change: reason(0)})
 			return err
 		}},
@@ -389,7 +387,7 @@ func TestRefusedChanges(t *testing.T) {
 	} {
 		err := c.call()
 		if err == nil {
-			t.Errorf("%s: it is done", name)
+			t.Errorf("%s: the call succeeded, want an error", name)
 			continue
 		}
 		if got := info(t, err); got.GetReason() != warifuv1.Reason_REASON_INVALID_FIELD || got.GetField() != c.field {
@@ -398,9 +396,8 @@ func TestRefusedChanges(t *testing.T) {
 	}
 }
 
-// TestRetentionRaised: what was forgotten under the shorter retention is not
-// taken for new.
-func TestRetentionRaised(t *testing.T) {
+// Their records may have expired under the shorter retention.
+func TestRaisedRetentionStillRefusesOlderEvents(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
@@ -413,7 +410,7 @@ func TestRetentionRaised(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	old := func(age time.Duration) warifuv1.Decision {
+	claimOfAge := func(age time.Duration) warifuv1.Decision {
 		t.Helper()
 		m := request(uuid.NewString(), attemptA)
 		m.EventTime = timestamppb.New(in.clock.Now().Add(-age))
@@ -423,24 +420,23 @@ func TestRetentionRaised(t *testing.T) {
 		}
 		return res.GetDecision()
 	}
-	put(0, time.Hour) // remembered for 2 h
+	put(0, time.Hour) // a retention of 2 h
 	put(1, 12*time.Hour)
-	if got := old(3 * time.Hour); got != warifuv1.Decision_DECISION_TOO_OLD {
-		t.Errorf("an event of 3 h ago, just after retention was raised from 2 h: %v", got)
+	if got := claimOfAge(3 * time.Hour); got != warifuv1.Decision_DECISION_TOO_OLD {
+		t.Errorf("3-hour-old event just after the raise = %v, want TOO_OLD", got)
 	}
 	in.clock.Advance(6 * time.Hour)
-	if got := old(4 * time.Hour); got != warifuv1.Decision_DECISION_GRANTED {
-		t.Errorf("an event of 4 h ago, 6 h after: %v", got)
+	if got := claimOfAge(4 * time.Hour); got != warifuv1.Decision_DECISION_GRANTED {
+		t.Errorf("4-hour-old event 6 h after the raise = %v, want GRANTED", got)
 	}
 	put(2, 48*time.Hour)
-	if got := old(7 * time.Hour); got != warifuv1.Decision_DECISION_TOO_OLD {
-		t.Errorf("an event from before the first raise, after the second: %v", got)
+	if got := claimOfAge(7 * time.Hour); got != warifuv1.Decision_DECISION_TOO_OLD {
+		t.Errorf("event from before the first raise, after the second = %v, want TOO_OLD", got)
 	}
 }
 
-// TestDeclaredLater: a consumer that was used under the default policy and is
-// declared with a longer retention takes nothing for new that it had forgotten.
-func TestDeclaredLater(t *testing.T) {
+// The consumer may have run under the default retention of 48 h.
+func TestNewConsumerRefusesEventsOlderThanTheDefaultRetention(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
@@ -456,13 +452,13 @@ func TestDeclaredLater(t *testing.T) {
 		m := request(uuid.NewString(), attemptA)
 		m.EventTime = timestamppb.New(in.clock.Now().Add(-age))
 		if res, err := in.client("acme").Claim(ctx, m); err != nil || res.GetDecision() != want {
-			t.Errorf("an event of %v ago: %v, %v", age, res.GetDecision(), err)
+			t.Errorf("event of age %v = %v, %v, want %v", age, res.GetDecision(), err, want)
 		}
 	}
 }
 
-// TestDeletedTenantIsPurged: keys stop at once; records go later; the name
-// comes back without anything of the old tenant.
+// Keys stop working at once, and records are deleted later. The name can then be
+// reused without any of the old data.
 func TestDeletedTenantIsPurged(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
@@ -480,7 +476,7 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 	}
 	res, err := in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: reason(1)})
 	if err != nil || res.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_DELETING {
-		t.Fatalf("delete: %v, %v", res, err)
+		t.Fatalf("DeleteTenant = %v, %v, want DELETING", res, err)
 	}
 	_, err = in.client("acme").Lookup(ctx, &warifuv1.LookupRequest{Consumer: "orders", EventId: "a"})
 	mustFail(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
@@ -488,33 +484,33 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_ALREADY_EXISTS)
 
 	in.clock.Advance(2 * time.Minute)
-	in.awaitJob()
+	in.awaitPurge()
 	again := in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	if again.GetId() == acme.GetId() {
-		t.Error("the number of a tenant is used again")
+		t.Error("the deleted tenant's ID was reused")
 	}
 	claimed, err := in.client("acme").Claim(ctx, request("a", attemptB))
 	if err != nil || claimed.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
-		t.Errorf("a claim of the new tenant: %v, %v", claimed, err)
+		t.Errorf("claim of the new tenant = %v, %v, want a grant", claimed, err)
 	}
 	for prefix, want := range map[string]int{own: 0, "tenant/": 1, "else": 1} {
 		if left, err := in.rows.Notes(ctx, prefix); err != nil || len(left.Notes) != want {
-			t.Errorf("notes of %s: %v, %v", prefix, left, err)
+			t.Errorf("notes under %s = %v, %v, want %d", prefix, left, err, want)
 		}
 	}
 	if left := in.recordsOf(acme.GetId()); left != 0 {
-		t.Errorf("%d records are left", left)
+		t.Errorf("%d records are left, want 0", left)
 	}
 }
 
-// awaitJob lets background work go on until its job is done.
-func (in *installation) awaitJob() {
+// awaitPurge steps the background job until it has deleted the tenant's 3 records.
+func (in *installation) awaitPurge() {
 	in.t.Helper()
 	for {
 		<-in.paused
 		jobs, err := in.platform("platform").ListJobs(in.t.Context(), &warifuv1.ListJobsRequest{})
 		if err != nil || len(jobs.GetJobs()) != 1 {
-			in.t.Fatalf("jobs: %v, %v", jobs, err)
+			in.t.Fatalf("jobs = %v, %v, want one", jobs, err)
 		}
 		j := jobs.GetJobs()[0]
 		if j.GetState() == warifuv1.JobState_JOB_STATE_FAILED {
@@ -522,16 +518,15 @@ func (in *installation) awaitJob() {
 		}
 		if j.GetState() == warifuv1.JobState_JOB_STATE_DONE {
 			if j.GetDone() != 3 {
-				in.t.Errorf("%d records were deleted: %v", j.GetDone(), j)
+				in.t.Errorf("%d records were deleted, want 3: %v", j.GetDone(), j)
 			}
 			return
 		}
 	}
 }
 
-// TestOperatorDecides: the verbs act on what was looked at and nothing else, and
-// each is in the log.
-func TestOperatorDecides(t *testing.T) {
+// An action needs the expected fence and state. A resend is audited only once.
+func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
@@ -564,25 +559,25 @@ func TestOperatorDecides(t *testing.T) {
 	for range 2 { // the second is a resend
 		done, err := resolve("a", fence["a"], doubt, warifuv1.Resolution_RESOLUTION_COMPLETE, success("by hand"))
 		if err != nil || done.GetRecord().GetState() != warifuv1.State_STATE_COMPLETED {
-			t.Fatalf("complete: %v, %v", done, err)
+			t.Fatalf("resolve = %v, %v, want COMPLETED", done, err)
 		}
 	}
 	dup, err := in.client("acme").Claim(ctx, request("a", attemptB))
 	if err != nil || string(dup.GetResult().GetResult()) != "by hand" {
-		t.Errorf("after it was completed by hand: %v, %v", dup, err)
+		t.Errorf("claim after the resolution = %v, %v, want the operator's result", dup, err)
 	}
 	bulk := &warifuv1.ResolveClaimsRequest{
 		Consumer: "orders", States: []warifuv1.State{doubt}, Action: warifuv1.BulkAction_BULK_ACTION_RETRY, Reason: "all again", DryRun: true,
 	}
 	seen, err := decide.ResolveClaims(ctx, bulk)
 	if err != nil || seen.GetMatched() != 3 || seen.GetChanged() != 0 {
-		t.Fatalf("a dry run: %v, %v", seen, err)
+		t.Fatalf("dry run = %v, %v, want 3 matched and none changed", seen, err)
 	}
 	for matched, wanted := range map[uint32]*warifuv1.ResolveClaimsRequest{3: {AttemptsMin: 1}, 0: {AttemptsMin: 2}} {
 		narrow := proto.CloneOf(bulk)
 		proto.Merge(narrow, wanted)
 		if seen, err := decide.ResolveClaims(ctx, narrow); err != nil || seen.GetMatched() != matched {
-			t.Errorf("%v: %v, %v", wanted, seen, err)
+			t.Errorf("filter %v = %v, %v, want %d matched", wanted, seen, err, matched)
 		}
 	}
 	done := &warifuv1.ResolveClaimsRequest{
@@ -591,21 +586,21 @@ func TestOperatorDecides(t *testing.T) {
 	for outcome, matched := range map[warifuv1.Outcome]uint32{warifuv1.Outcome_OUTCOME_SUCCEEDED: 1, warifuv1.Outcome_OUTCOME_REJECTED: 0} {
 		done.Outcomes = []warifuv1.Outcome{outcome}
 		if seen, err := decide.ResolveClaims(ctx, done); err != nil || seen.GetMatched() != matched {
-			t.Errorf("%v: %v, %v", outcome, seen, err)
+			t.Errorf("filter %v = %v, %v, want %d matched", outcome, seen, err, matched)
 		}
 	}
 	bulk.DryRun = false
 	if done, err := decide.ResolveClaims(ctx, bulk); err != nil || done.GetChanged() != 3 {
-		t.Fatalf("retry all: %v, %v", done, err)
+		t.Fatalf("bulk retry = %v, %v, want 3 changed", done, err)
 	}
 	if again, err := in.client("acme").Claim(ctx, request("b", attemptB)); err != nil || again.GetGrant() == nil {
-		t.Errorf("after it was given back: %v, %v", again, err)
+		t.Errorf("claim after the retry = %v, %v, want a grant", again, err)
 	}
 	forgot, err := decide.ForgetClaim(ctx, &warifuv1.ForgetClaimRequest{
 		Consumer: "orders", EventId: "a", ExpectedFence: fence["a"], ExpectedState: warifuv1.State_STATE_COMPLETED, Reason: "wrong",
 	})
 	if err != nil || forgot.GetRecord().GetState() != warifuv1.State_STATE_FORGOTTEN {
-		t.Fatalf("forget: %v, %v", forgot, err)
+		t.Fatalf("ForgetClaim = %v, %v, want FORGOTTEN", forgot, err)
 	}
 	log, err := in.team("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})
 	if err != nil {
@@ -616,14 +611,13 @@ func TestOperatorDecides(t *testing.T) {
 		counts[e.GetAction()]++
 	}
 	if counts["claim.complete"] != 1 || counts["claim.retry"] != 3 || counts["claim.forget"] != 1 {
-		t.Errorf("the log has %v", counts)
+		t.Errorf("audit actions = %v, want 1 complete, 3 retries and 1 forget", counts)
 	}
 	_, err = in.adminClient("acme").ForgetClaim(ctx, &warifuv1.ForgetClaimRequest{Consumer: "orders", EventId: "a", Reason: "r"})
 	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 }
 
-// TestPrefixedKey: a key that is limited to some consumers meets no other.
-func TestPrefixedKey(t *testing.T) {
+func TestPrefixKeyCannotAccessOtherConsumers(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
@@ -648,9 +642,7 @@ func TestPrefixedKey(t *testing.T) {
 	}
 }
 
-// TestListsPage: every list of rows goes on where it stopped, for its own filter
-// and its own tenant alone.
-func TestListsPage(t *testing.T) {
+func TestPageTokenWorksOnlyForItsListFilterAndTenant(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"acme": {"admin:tenant"}})
@@ -677,7 +669,7 @@ func TestListsPage(t *testing.T) {
 		tokens = append(tokens, m.GetPageToken())
 	}
 	if !slices.Equal(names, []string{"a1", "a2", "a3"}) || len(tokens) != 1 {
-		t.Fatalf("%v in %d pages", names, len(tokens)+1)
+		t.Fatalf("got %v in %d pages, want a1, a2 and a3 in 2", names, len(tokens)+1)
 	}
 	for name, call := range map[string]func() error{
 		"another tenant": func() error {
@@ -694,20 +686,20 @@ func TestListsPage(t *testing.T) {
 		},
 	} {
 		if err := call(); err == nil || info(t, err).GetReason() != warifuv1.Reason_REASON_INVALID_PAGE_TOKEN {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want INVALID_PAGE_TOKEN", name, err)
 		}
 	}
 	tenants, err := in.platform("platform").ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: 1})
 	if err != nil || len(tenants.GetTenants()) != 1 || tenants.GetNextPageToken() == "" {
-		t.Fatalf("tenants: %v, %v", tenants, err)
+		t.Fatalf("first page = %v, %v, want one tenant and a token", tenants, err)
 	}
 	tenants, err = in.platform("platform").ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: 1, PageToken: tenants.GetNextPageToken()})
 	if err != nil || len(tenants.GetTenants()) != 1 || tenants.GetTenants()[0].GetName() != "globex" || tenants.GetNextPageToken() != "" {
-		t.Fatalf("tenants, second page: %v, %v", tenants, err)
+		t.Fatalf("second page = %v, %v, want globex and no token", tenants, err)
 	}
 }
 
-// recordsOf counts what is stored of a tenant.
+// recordsOf counts a tenant's stored records.
 func (in *installation) recordsOf(id int64) int {
 	in.t.Helper()
 	n := 0
@@ -723,9 +715,9 @@ func (in *installation) recordsOf(id int64) int {
 	return n
 }
 
-// TestNumberOfRecordsIsNotGivenOut: whoever got the number of a tenant that was
-// configured once would read what it has stored.
-func TestNumberOfRecordsIsNotGivenOut(t *testing.T) {
+// A tenant that was removed from the configuration may have left records. A new
+// tenant with its ID could read them.
+func TestTenantIDWithLeftoverRecordsIsSkipped(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	left := claim.Request{Key: claim.Key{Tenant: 4, Consumer: "orders", EventID: "e"}, Attempt: claim.AttemptID{1}, Lease: time.Minute, InsertBefore: claim.Never}
@@ -734,16 +726,17 @@ func TestNumberOfRecordsIsNotGivenOut(t *testing.T) {
 	}
 	made := in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	if made.GetId() != 5 {
-		t.Errorf("the new tenant has the number %d", made.GetId())
+		t.Errorf("the new tenant's ID = %d, want 5", made.GetId())
 	}
 	res, err := in.client("acme").Lookup(ctx, &warifuv1.LookupRequest{Consumer: "orders", EventId: "e"})
 	if err != nil || res.GetRecord().GetState() != warifuv1.State_STATE_ABSENT {
-		t.Errorf("it finds %v, %v", res, err)
+		t.Errorf("Lookup = %v, %v, want ABSENT", res, err)
 	}
 }
 
-// TestDeletedConsumerIsRetired: what its row knows stays, and it is not declared.
-func TestDeletedConsumerIsRetired(t *testing.T) {
+// The consumer gets the default policy, but still refuses events whose records may
+// have expired under its earlier, shorter retention.
+func TestDeletedConsumerStillRefusesEventsItMayHaveLost(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
@@ -761,29 +754,27 @@ func TestDeletedConsumerIsRetired(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	list, err := a.ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
 	if err != nil || len(list.GetConsumers()) != 0 {
-		t.Errorf("declared are %v, %v", list, err)
+		t.Errorf("consumers = %v, %v, want none", list, err)
 	}
 	policy, err := in.client("acme").GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: "orders"})
 	if err != nil || policy.GetDeclared() || policy.GetPolicy().GetRetention().AsDuration() != 48*time.Hour {
-		t.Errorf("policy %v, %v", policy, err)
+		t.Errorf("policy = %v, %v, want undeclared with the default retention", policy, err)
 	}
 	m := request("e", attemptA)
 	m.EventTime = timestamppb.New(in.clock.Now().Add(-10 * time.Hour))
 	if res, err := in.client("acme").Claim(ctx, m); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_TOO_OLD {
-		t.Errorf("an event that was forgotten before: %v, %v", res.GetDecision(), err)
+		t.Errorf("event older than the earlier retention = %v, %v, want TOO_OLD", res.GetDecision(), err)
 	}
 }
 
-// TestPlatformKeysOfLessScope: a key of the platform that acts for tenants gets
-// no further by itself.
-func TestPlatformKeysOfLessScope(t *testing.T) {
+func TestTenantAdminScopeCannotManagePlatformKeys(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", nil)
 	in.keys["for tenants"] = in.platformKey("admin:tenant")
 	a := in.team("for tenants")
 	if _, err := a.ListConsumers(ctx, &warifuv1.ListConsumersRequest{Tenant: "acme"}); err != nil {
-		t.Errorf("for a tenant: %v", err)
+		t.Errorf("ListConsumers for a named tenant = %v, want nil", err)
 	}
 	for name, call := range map[string]func() error{
 		"create": func() error {
@@ -798,13 +789,13 @@ func TestPlatformKeysOfLessScope(t *testing.T) {
 		"audit": func() error { _, err := a.ListAudit(ctx, &warifuv1.ListAuditRequest{}); return err },
 	} {
 		if err := call(); err == nil || info(t, err).GetField() != "tenant" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want an error that requires a tenant", name, err)
 		}
 	}
 }
 
-// TestChangeIDProvesItsOwnCall: another call with the same ID is another change.
-func TestChangeIDProvesItsOwnCall(t *testing.T) {
+// A different call with the same change ID is a different change.
+func TestChangeIDDeduplicatesOnlyTheSameCall(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("a", nil)
@@ -814,7 +805,7 @@ func TestChangeIDProvesItsOwnCall(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		res, err := in.platform("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: name, Change: c})
 		if err != nil || res.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_SUSPENDED {
-			t.Errorf("%s: %v, %v", name, res, err)
+			t.Errorf("suspend %s = %v, %v, want SUSPENDED", name, res, err)
 		}
 	}
 	_, err := in.platform("platform").UpdateTenant(ctx, &warifuv1.UpdateTenantRequest{Name: "gone", NewName: "b", Change: reason(2)})
@@ -822,14 +813,12 @@ func TestChangeIDProvesItsOwnCall(t *testing.T) {
 	rename := &warifuv1.UpdateTenantRequest{Name: "a", NewName: "c", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), ExpectedVersion: 2}}
 	for range 2 {
 		if res, err := in.platform("platform").UpdateTenant(ctx, rename); err != nil || res.GetTenant().GetVersion() != 3 {
-			t.Errorf("rename: %v, %v", res, err)
+			t.Errorf("rename = %v, %v, want version 3 after both sends", res, err)
 		}
 	}
 }
 
-// TestWaiterIsLetInNoMore: a claim that waits is not granted to a tenant that was
-// suspended meanwhile.
-func TestWaiterIsLetInNoMore(t *testing.T) {
+func TestWaitingClaimFailsIfItsTenantIsSuspended(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"acme": {"claim"}})
@@ -843,7 +832,7 @@ func TestWaiterIsLetInNoMore(t *testing.T) {
 	go func() {
 		res, err := in.client("acme").Claim(ctx, waiting)
 		if err == nil {
-			err = fmt.Errorf("it is answered %v", res.GetDecision())
+			err = fmt.Errorf("got the decision %v", res.GetDecision())
 		}
 		answer <- err
 	}()

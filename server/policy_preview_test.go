@@ -11,6 +11,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// Durations must read like 2d or 2h, never like Go's 48h0m0s.
 func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
 	t.Parallel()
 	in := install(t)
@@ -38,7 +39,7 @@ func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
 			text = err.Error()
 		}
 		if !strings.Contains(text, want) || goDuration.MatchString(text) {
-			t.Errorf("want %q in:\n%s", want, text)
+			t.Errorf("want %q and no Go-style duration in:\n%s", want, text)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 	in := install(t, withConsole)
 	victim := in.victim()
 	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
-	in.bind("intruder", "intruders", "claim", "read", "resolve", "admin:tenant")
+	in.bindGroup("intruder", "intruders", "claim", "read", "resolve", "admin:tenant")
 	prefixed, err := in.team("victim").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read"}, ConsumerPrefix: "x", Change: reason(0)})
 	if err != nil {
 		t.Fatal(err)

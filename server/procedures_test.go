@@ -189,7 +189,7 @@ func TestOnlyAPlatformAdminSearchesAllTenants(t *testing.T) {
 			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 		}
 	}
-	in.bind("intruder", "intruders", "read", "admin:tenant")
+	in.bindGroup("intruder", "intruders", "read", "admin:tenant")
 	member := interceptor.WithSession(t.Context(), interceptor.Session{Person: "eve", Tenant: "intruder", Groups: in.dir.Table().Groups([]string{"intruders"})})
 	req := httptest.NewRequestWithContext(member, http.MethodPost, "/warifu.v1.HistoryService/ExplainEvent", strings.NewReader(`{"eventId":"event-0","allTenants":true}`))
 	req.Header.Set("Content-Type", "application/json")

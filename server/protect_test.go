@@ -41,7 +41,7 @@ type asked struct {
 // team claims for one consumer, whatever the answers, and completes what it is
 // granted.
 type team struct {
-	w        *wire
+	w        *httpFixture
 	client   warifuv1connect.ClaimServiceClient
 	consumer string
 	calls    sync.WaitGroup
@@ -50,7 +50,7 @@ type team struct {
 }
 
 func (m *team) life() {
-	ctx, cancel := context.WithTimeout(m.w.t.Context(), stallPatience)
+	ctx, cancel := context.WithTimeout(m.w.t.Context(), callTimeout)
 	defer cancel()
 	began, r := time.Now(), request(uuid.NewString(), uuid.NewString())
 	r.Consumer = m.consumer
@@ -122,7 +122,7 @@ func outage(t *testing.T) {
 		long = time.Minute
 	}
 	store := &slowStore{batch: 5 * time.Millisecond, key: 4 * time.Millisecond}
-	w := overHTTP(t, store)
+	w := newHTTPFixture(t, store)
 	open := &team{w: w, client: w.dial("shop", true), consumer: "open"}
 	closed := &team{w: w, client: open.client, consumer: "orders"}
 	work(rate, calm, open, closed)
@@ -173,7 +173,7 @@ func outage(t *testing.T) {
 
 // firstAnswers is how long after its beginning an outage was answered at once, and
 // how long after its end a claim was granted.
-func (w *wire) firstAnswers(m *team, stalled, ended time.Time) (opened, back time.Duration) {
+func (w *httpFixture) firstAnswers(m *team, stalled, ended time.Time) (opened, back time.Duration) {
 	w.t.Helper()
 	opened, back = time.Hour, time.Hour
 	for i := range m.all {

@@ -33,7 +33,7 @@ func TestDeletedTenantLosesItsActivity(t *testing.T) {
 		t.Fatal(err)
 	}
 	in.clock.Advance(2 * time.Minute)
-	in.awaitJob()
+	in.awaitPurge()
 	for id, want := range map[int64]int{gone: 0, kept: activity.RowsMax} {
 		left, err := rows.Range(ctx, activity.Range{Tenant: claim.TenantID(id), From: "~", To: "~~", Limit: activity.RowsMax})
 		if err != nil || len(left) != want {

@@ -30,7 +30,7 @@ func TestRefusedByHeaders(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := &lockedBuffer{}
-		w := overHTTP(t, &slowStore{batch: time.Millisecond}, func(c *server.Config) {
+		w := newHTTPFixture(t, &slowStore{batch: time.Millisecond}, func(c *server.Config) {
 			c.Logger = slog.New(slog.NewTextHandler(log, nil))
 			began := time.Now()
 			var err error
@@ -54,7 +54,7 @@ func TestRefusedByHeaders(t *testing.T) {
 			"gRPC": {connecthttp.WithGRPC()}, "gRPC-Web": {connecthttp.WithGRPCWeb()},
 		} {
 			options = append(options, connecthttp.WithCompressors())
-			transport := connecthttp.NewTransport(&http.Client{Transport: w.network(proto == "gRPC")}, "http://warifu.test", options...)
+			transport := connecthttp.NewTransport(&http.Client{Transport: w.transport(proto == "gRPC")}, "http://warifu.test", options...)
 			c := warifuv1connect.NewClaimServiceClient(connect.NewClient(transport, bearer(w.keys["other"])))
 			for name, ask := range map[string]func(context.Context, warifuv1connect.ClaimServiceClient) error{"one": one, "many": many} {
 				for one(t.Context(), w.client("other")) == nil { // until the burst is taken, and refused once
@@ -102,7 +102,7 @@ func mustBeAlike(t *testing.T, name string, direct, early error) {
 func TestGateEchoesRequestIDs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := overHTTP(t, &slowStore{batch: time.Millisecond}, withQuota(t, 1))
+		w := newHTTPFixture(t, &slowStore{batch: time.Millisecond}, withQuota(t, 1))
 		c := w.client("other")
 		for {
 			if _, err := c.Claim(t.Context(), request("e", attemptA)); err != nil {
@@ -114,7 +114,7 @@ func TestGateEchoesRequestIDs(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Header = http.Header{"Content-Type": {"application/json"}, "Authorization": {"Bearer " + w.keys["other"]}, interceptor.RequestIDHeader: {"mine"}}
-		answer, err := w.network(false).RoundTrip(r)
+		answer, err := w.transport(false).RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -144,7 +144,7 @@ func TestPlanRetentionRefuses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			if code, body := r.plan("PlanRetention", c.as, c.body); code != c.code || !strings.Contains(body, c.says) {
+			if code, body := r.postPlan("PlanRetention", c.as, c.body); code != c.code || !strings.Contains(body, c.says) {
 				t.Errorf("status %d: %s", code, body)
 			}
 		})
@@ -208,7 +208,7 @@ func TestMeasurementsAreRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	in.clock.Advance(2 * time.Minute)
-	in.awaitJob()
+	in.awaitPurge()
 	page, err := in.rows.Jobs(ctx, registry.JobQuery{Scope: registry.Of(4), Limit: registry.PageMax})
 	if err != nil {
 		t.Fatal(err)

@@ -57,8 +57,8 @@ func installTwoTeams(t *testing.T) *installation {
 	in := install(t, withConsole)
 	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}, "acme viewer": {"read"}})
 	in.tenant("bank", map[string][]string{"bank": {"admin:tenant", "read"}})
-	in.bind("acme", "devs", "read")
-	in.bind("bank", "bankers", "read")
+	in.bindGroup("acme", "devs", "read")
+	in.bindGroup("bank", "bankers", "read")
 	in.storeSession("ann@example.com", "", "devs")
 	in.storeSession("ann@example.com", "", "devs")
 	in.storeSession("bob", "", "devs", "bankers")
@@ -124,7 +124,7 @@ func TestKeyWithAConsumerPrefixListsNoSessions(t *testing.T) {
 			ID: key.ID, Tenant: claim.TenantID(acme.GetId()), Secret: key.SecretSHA256, Scopes: []string{"admin:tenant"}, ConsumerPrefix: "a",
 		})},
 	}))
-	in.bind("acme", "devs", "read") // also reloads the keys
+	in.bindGroup("acme", "devs", "read") // also reloads the keys
 	_, err := in.sessions("prefix").ListSessions(t.Context(), &warifuv1.ListSessionsRequest{})
 	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 }

@@ -180,7 +180,7 @@ func (h *history) round(ctx context.Context, relay int) {
 func (h *history) write() {
 	key := []string{"", "a", "b", "c", "d"}[h.random.IntN(5)]
 	if key != "" && h.open[key] != nil {
-		return // it would wait
+		return // a second writer of the key would block
 	}
 	tx, commit, rollback := h.outbox.begin(h.t)
 	w := &writer{commit: commit, rollback: rollback}

@@ -33,7 +33,9 @@ func completeRequest(eventID string, g *warifuv1.Grant, result string) *warifuv1
 	}
 }
 
-func TestExtensionIsClamped(t *testing.T) {
+// The first extension keeps the 30 s that were granted under the old policy. The
+// second gets the new maximum.
+func TestExtensionIsClampedToALoweredLeaseMax(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	g := r.grant(request("e", attemptA)) // 30 s
@@ -49,6 +51,8 @@ func TestExtensionIsClamped(t *testing.T) {
 	}
 }
 
+// The result limit is lowered, or the consumer deleted, after the grant. The server
+// must read the record to find the old limit.
 func TestCompletionUsesTheLimitOfItsGrant(t *testing.T) {
 	t.Parallel()
 	result := strings.Repeat("r", claim.ResultBytesDefault+1)
@@ -72,7 +76,7 @@ func TestCompletionUsesTheLimitOfItsGrant(t *testing.T) {
 				completeRequest("b", b, result+"!"), completeRequest("b", b, result),
 			}})
 			if err != nil || res.GetResults()[0].GetError().GetInfo().GetField() != "items[0].completion.result" || !res.GetResults()[1].GetComplete().GetAccepted() {
-				t.Fatalf("%v, %v", res, err)
+				t.Fatalf("BatchComplete = %v, %v, want the oversized result rejected and the other accepted", res, err)
 			}
 			stored, err := c.Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "orders", EventId: "b"})
 			if err != nil || string(stored.GetRecord().GetResult().GetResult()) != result {
@@ -82,6 +86,7 @@ func TestCompletionUsesTheLimitOfItsGrant(t *testing.T) {
 	}
 }
 
+// Only the resend keeps its grant. Other claims are checked against the new policy.
 func TestResentClaimSurvivesPolicyChange(t *testing.T) {
 	t.Parallel()
 	const invalid = warifuv1.Reason_REASON_INVALID_FIELD
@@ -113,7 +118,7 @@ func TestResentClaimSurvivesPolicyChange(t *testing.T) {
 				item("e", attemptA), item("e", attemptB), item("new", attemptA),
 			}})
 			if err != nil || res.GetResults()[0].GetClaim().GetGrant().GetFence() != fence {
-				t.Fatalf("%v, %v", res, err)
+				t.Fatalf("BatchClaim = %v, %v, want the resend granted with its fence", res, err)
 			}
 			for _, other := range res.GetResults()[1:] {
 				if other.GetError().GetInfo().GetReason() != row.others {
