@@ -20,7 +20,7 @@ func notStarted(eventID, attempt string) *warifuv1.ReconcileItem {
 
 func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 	t.Parallel()
-	in := acme(t)
+	in := installWithAcme(t)
 	for _, event := range []string{"own", "other", "completed"} {
 		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Lease: durationpb.New(time.Minute)}
 		if event == "completed" {
@@ -37,7 +37,7 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 		state      warifuv1.State
 	}{
 		{notStarted("own", attemptA), released, warifuv1.State_STATE_RELEASED},
-		{run("unprotected", attemptB), recorded, warifuv1.State_STATE_COMPLETED},
+		{unprotectedRun("unprotected", attemptB), recorded, warifuv1.State_STATE_COMPLETED},
 		{notStarted("own", attemptA), unchanged, warifuv1.State_STATE_RELEASED},
 		{notStarted("other", attemptB), unchanged, warifuv1.State_STATE_IN_PROGRESS},
 		{notStarted("completed", attemptA), unchanged, warifuv1.State_STATE_COMPLETED},

@@ -36,22 +36,22 @@ func (in *installation) extendForDays(days int, event string, g *warifuv1.Grant)
 func TestElectionLeaseOutlastsHoldMax(t *testing.T) {
 	t.Parallel()
 	in := installWithResolver(t)
-	if in.extendForDays(2, "order", in.begin("orders", "order", attemptA)) {
+	if in.extendForDays(2, "order", in.mustStart("orders", "order", attemptA)) {
 		t.Error("an ordinary grant outlasted hold_max")
 	}
 	for _, attempt := range []string{attemptA, attemptB} {
-		g := in.begin("orders", electionEvent, attempt)
+		g := in.mustStart("orders", electionEvent, attempt)
 		if !in.extendForDays(21, electionEvent, g) {
 			t.Fatalf("the lease of attempt %d was capped", g.GetAttempt())
 		}
-		in.letGo("orders", electionEvent, g)
+		in.mustRelease("orders", electionEvent, g)
 	}
 }
 
 func TestElectionClaimsAreNotRedeliveries(t *testing.T) {
 	t.Parallel()
 	in := installWithResolver(t)
-	g := in.begin("orders", electionEvent, attemptA)
+	g := in.mustStart("orders", electionEvent, attemptA)
 	in.extendForDays(7, electionEvent, g)
 	in.claimed("acme", request(electionEvent, attemptB), warifuv1.Decision_DECISION_IN_PROGRESS)
 	if err := in.resolveAsDone(electionEvent, g, warifuv1.State_STATE_IN_PROGRESS); err != nil {

@@ -39,7 +39,7 @@ func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
 			{"settled", registry.FindingResolved, assigned, true},
 		} {
 			f := registry.Finding{ID: registry.NewID(), Tenant: acme.ID, Kind: doubt.FindingKind, Consumer: c.consumer, State: c.from, Assignee: "kim"}
-			r.put([]registry.Finding{f})
+			r.putFindings([]registry.Finding{f})
 			for _, dryRun := range []bool{true, false} {
 				change := reason(1)
 				change.DryRun = dryRun

@@ -27,15 +27,15 @@ import (
 // events then get REASON_RESTORED until an operator accepts the loss.
 func TestWaitingClaimGetsRestoredAfterAMark(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	in.begin("orders", "e", attemptA)
+	in := installForRestore(t)
+	in.mustStart("orders", "e", attemptA)
 	var waiting sync.WaitGroup
 	var err error
 	waiting.Go(func() {
 		_, err = in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "e", AttemptId: attemptB, Wait: durationpb.New(claim.WaitMax)})
 	})
 	poll.Eventually(t, "the claim waits", func() bool { return strings.Contains(in.metricsText(), "\nwarifu_waiters 1\n") })
-	in.markAs(provisional)
+	in.storeRestoreMark(provisional)
 	in.clock.Advance(11 * time.Minute)
 	waiting.Wait()
 	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
@@ -47,12 +47,12 @@ func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
 	for name, batch := range map[string]bool{"single": false, "batch": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			in := restorable(t)
-			in.finish("orders", "done", in.begin("orders", "done", attemptA))
+			in := installForRestore(t)
+			in.mustFinish("orders", "done", in.mustStart("orders", "done", attemptA))
 			var first sync.Once
 			in.failing(failMethod(storagetest.InsertOrGet, func(ctx context.Context, c storagetest.Call) (f storagetest.Fault) {
 				first.Do(func() {
-					in.markAs(provisional)
+					in.storeRestoreMark(provisional)
 					f = failItem(storage.ErrOutdated)(ctx, c)
 				})
 				return f
@@ -76,13 +76,13 @@ func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
 
 func TestProvisionalMarkAppliesToAConsumerThatGrantsOldEvents(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
+	in := installForRestore(t)
 	lost := &warifuv1.ClaimRequest{Consumer: "forgetful", EventId: "e", AttemptId: attemptA, EventTime: timestamppb.New(in.clock.Now())}
-	version := in.markAs(provisional)
+	version := in.storeRestoreMark(provisional)
 	_, err := in.client("acme").Claim(t.Context(), lost)
 	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
-	in.accept(version)
-	if res, err := in.client("acme").Claim(t.Context(), lost); answered(t, res, err) != "GRANTED" {
+	in.acceptRestore(version)
+	if res, err := in.client("acme").Claim(t.Context(), lost); decisionOrReason(t, res, err) != "GRANTED" {
 		t.Errorf("after the acceptance: got %v, %v; want a grant", res, err)
 	}
 }
@@ -119,13 +119,14 @@ func TestClaimThatStaysOutdatedDoesNotFailOpen(t *testing.T) {
 	}
 }
 
-// The server reads the record to find the grant's result limit. A lock on it is
-// retried once. A second lock is reported as overload, not as an invalid result.
+// The server reads the record to find the result limit of the grant. If it is locked,
+// the server sends one write as the holder, because the store protects the lease only
+// of a holder that it has seen blocked. Then it reads once more.
 func TestStoreSeesTheHolderOfALargeResultWhoseRecordIsLocked(t *testing.T) {
 	t.Parallel()
 	for want, lockedReads := range map[warifuv1.Reason]int{warifuv1.Reason_REASON_OVERLOADED: 2, warifuv1.Reason_REASON_INVALID_FIELD: 1} {
-		in := restorable(t)
-		grant := in.begin("orders", "e", attemptA)
+		in := installForRestore(t)
+		grant := in.mustStart("orders", "e", attemptA)
 		var reads, writes atomic.Int64
 		in.failing(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
 			switch {

@@ -18,7 +18,7 @@ import (
 func TestPlanCapacityMatchesTheCapacityModel(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
-	c := r.plans("read only")
+	c := r.planClient("read only")
 	req := &warifuv1.PlanCapacityRequest{
 		PeakPerSecond: 20_000, PeakFactor: 4, Duplicates: proto.Float64(0.2), Retention: durationpb.New(14 * 24 * time.Hour), SweepGrace: durationpb.New(2 * time.Hour),
 		Store: warifuv1.PlanStore_PLAN_STORE_POSTGRESQL, ResultBytes: proto.Float64(100), RecordBytes: 300, Copies: 2, Overhead: 2, FalsePositives: 0.02,

@@ -16,8 +16,8 @@ func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
-	in.policyOf(24*time.Hour, 0)
-	in.claimed("acme", done("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
+	in.putOrdersWindow(24*time.Hour, 0)
+	in.claimed("acme", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
 	in.claimed("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	days := func(n int) *durationpb.Duration { return durationpb.New(time.Duration(n) * 24 * time.Hour) }
 	goDuration := regexp.MustCompile(`\dm0s`)

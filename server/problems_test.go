@@ -60,7 +60,9 @@ func (in *installation) causeMismatch(key, consumer, eventID string) {
 	in.claimed(key, claimWithDigest(consumer, eventID, "b"), warifuv1.Decision_DECISION_MISMATCH)
 }
 
-func TestListProblems(t *testing.T) {
+// Takeovers, mismatches, claims in doubt and too-old events are problems. Duplicates
+// and resends are not.
+func TestProblemsAreListedNewestFirstUntilTheirRecordsExpire(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.complete("done", in.grant(request("done", attemptA)), success("x"))
@@ -86,15 +88,15 @@ func TestListProblems(t *testing.T) {
 
 	res, err := in.listProblems("shop", &warifuv1.ListProblemsRequest{Limit: 1})
 	if err != nil || len(res.GetProblems()) != 1 || !res.GetProblems()[0].GetLastTime().AsTime().Equal(in.clock.Now()) {
-		t.Fatalf("the newest problem: %v, %v", res, err)
+		t.Fatalf("limit 1 = %v, %v, want the newest problem", res, err)
 	}
 	if c := res.GetProblems()[0].GetCaller(); c.GetKeyId() == "" || c.GetWorker() != old.GetHistoryWorker() || c.GetTraceId() != old.GetHistoryTraceId() {
-		t.Errorf("its caller: %v", c)
+		t.Errorf("caller = %v, want the claim's key, worker and trace ID", c)
 	}
 
 	in.clock.Advance(49 * time.Hour)
 	if got := in.problemsText("shop", &warifuv1.ListProblemsRequest{}); got != "held/stuck IN_DOUBT 1" {
-		t.Errorf("after the retention, only the record in doubt remains, but got: %s", got)
+		t.Errorf("after the retention: %s, want only the claim in doubt", got)
 	}
 
 	in.failing(failAll(storage.ErrUnavailable))
@@ -102,7 +104,7 @@ func TestListProblems(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 }
 
-func TestListProblemsAccess(t *testing.T) {
+func TestListProblemsIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})

@@ -17,8 +17,8 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 )
 
-// TestNoSessionReachesAnotherTenant calls every procedure from a console tab that names another
-// tenant, and as a group's member with another tenant in the request.
+// Every procedure is called from a console tab that names another tenant, and as a
+// group's member with another tenant in the request.
 func TestNoSessionReachesAnotherTenant(t *testing.T) {
 	t.Parallel()
 	in := install(t, withConsole)
@@ -47,7 +47,7 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 				w := tab.do(http.MethodPost, "/warifu/console/"+tab.api+path, "{}",
 					"Content-Type", "application/json", "Connect-Protocol-Version", "1", "Warifu-Tenant", "victim")
 				if w.Code != http.StatusForbidden {
-					t.Errorf("%s%s: %d %s", tab.api, path, w.Code, w.Body)
+					t.Errorf("%s%s: status %d, want 403: %s", tab.api, path, w.Code, w.Body)
 				}
 			}
 			if method.Input().Fields().ByName("tenant") == nil {
@@ -67,7 +67,7 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 				return fmt.Sprint(w.Code, " ", named.normalize(t, w.Body.String()))
 			}
 			if got, want := call(victim), call(nobody(victim)); got != want {
-				t.Errorf("%s, of another tenant:\n%s\nof nobody:\n%s", path, got, want)
+				t.Errorf("%s, naming another tenant:\n%s\nnaming an absent one:\n%s\nwant the same response", path, got, want)
 			}
 		}
 	}

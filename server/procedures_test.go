@@ -27,11 +27,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestCanaries calls every procedure with canaries in all that callers choose,
-// while all is well, with a store that fails in every way and quotes what it
-// fails on, with a bug, and under overload. None comes out where nobody may look
-// for it.
-func TestCanaries(t *testing.T) {
+// Every procedure is called with canaries in each field that a client chooses: with
+// a healthy store, with store errors that quote the canaries, and with panics.
+func TestNoProcedureLeaksClientData(t *testing.T) {
 	t.Parallel()
 	for _, service := range services() {
 		for i := range service.Methods().Len() {
@@ -39,16 +37,14 @@ func TestCanaries(t *testing.T) {
 			t.Run(string(method.FullName()), func(t *testing.T) {
 				t.Parallel()
 				tr := newLeakDetector(t)
-				tr.ways(method, tr.completeWithCanaries(canaryEvent))
+				tr.callUnderEveryFault(method, tr.completeWithCanaries(canaryEvent))
 				tr.checkTelemetry(openMetrics)
 			})
 		}
 	}
 }
 
-// TestCanariesWhileThrottled: the rejection of an address that sent too many wrong keys repeats
-// nothing either.
-func TestCanariesWhileThrottled(t *testing.T) {
+func TestThrottledCallsLeakNoClientData(t *testing.T) {
 	t.Parallel()
 	tr := newLeakDetector(t)
 	for range interceptor.FailuresPerMinute {
@@ -67,7 +63,7 @@ func TestCanariesWhileThrottled(t *testing.T) {
 	}
 	tr.checkTelemetry(textMetrics, openMetrics)
 	if got := metric(t, tr.rig, "warifu_auth_throttled_total"); int(got) != calls {
-		t.Errorf("%v of %d calls were throttled", got, calls)
+		t.Errorf("%v of %d calls were throttled, want all", got, calls)
 	}
 }
 
@@ -80,8 +76,7 @@ func (tr *leakDetector) failStore(fault storagetest.Fault) {
 	})
 }
 
-// ways calls a procedure in every way.
-func (tr *leakDetector) ways(method protoreflect.MethodDescriptor, fence int64) {
+func (tr *leakDetector) callUnderEveryFault(method protoreflect.MethodDescriptor, fence int64) {
 	tr.t.Helper()
 	keys := append([]string{tr.keys["acme"], tr.keys["platform"]}, wrongKeys...)
 	var bodies [][]byte
@@ -123,7 +118,7 @@ func (tr *leakDetector) ways(method protoreflect.MethodDescriptor, fence int64) 
 		storage.ErrUnknown, storage.ErrUnavailable, storage.ErrFull, storage.ErrClockSuspect, storage.ErrDamaged, storage.ErrCursor, errors.New("a bug"),
 	} {
 		fault := fmt.Errorf(`%w: ERROR: restart transaction: WriteTooOldError: key /Table/106/1/4/"orders"/"%s"/0: value '%s' (SQLSTATE 40001)`, sentinel, canaryEvent, canaryBytes)
-		if !errors.Is(sentinel, storage.ErrUnknown) { // of an engine that names no codes
+		if !errors.Is(sentinel, storage.ErrUnknown) { // as from an engine without SQLSTATE codes
 			fault = fmt.Errorf(`%w: row "%s" is '%s'`, sentinel, canaryEvent, canaryBytes)
 		}
 		tr.rows.fault.set(fault)
@@ -135,19 +130,19 @@ func (tr *leakDetector) ways(method protoreflect.MethodDescriptor, fence int64) 
 	tr.rows.fault.set(nil)
 	tr.failing(nil)
 	each(func(credential string, body []byte) {
-		defer func() { _ = recover() }() // of the error's own answer, which cannot be written either
+		defer func() { _ = recover() }() // writing the error response panics too
 		tr.call(brokenWriter{httptest.NewRecorder()}, credential, method, bytes.NewReader(body))
 	})
 	each(func(credential string, body []byte) {
 		tr.call(httptest.NewRecorder(), credential, method, brokenReader{bytes.NewReader(body)})
 	})
 	if !strings.Contains(tr.log.String(), "panic while serving") {
-		tr.t.Error("there was no panic")
+		tr.t.Error("the broken connections caused no logged panic")
 	}
 }
 
-// TestNoProcedureRevealsOrChangesAnotherTenant calls every procedure with one tenant's key and the
-// names of another tenant's things. The response must equal that for things that do not exist.
+// Every procedure is called with one tenant's key and the names of another tenant's
+// resources. The response must equal that for resources that do not exist.
 func TestNoProcedureRevealsOrChangesAnotherTenant(t *testing.T) {
 	t.Parallel()
 	for _, service := range services() {
@@ -165,7 +160,7 @@ func TestNoProcedureRevealsOrChangesAnotherTenant(t *testing.T) {
 					}
 					got, want := existing.call(method, fields, existing.victim), absent.call(method, fields, nobody(absent.victim))
 					if got != want {
-						t.Errorf("%s with %v, of another tenant:\n%s\nof nobody:\n%s", method.Name(), fields, got, want)
+						t.Errorf("%s with %v, naming another tenant's resources:\n%s\nnaming absent ones:\n%s\nwant the same response", method.Name(), fields, got, want)
 					}
 					if strings.HasPrefix(got, "200 ") && !readOnly.MatchString(string(method.Name())) {
 						existing = nil // what the intruder has written could hide a leak from the next call
@@ -196,11 +191,11 @@ func TestOnlyAPlatformAdminSearchesAllTenants(t *testing.T) {
 	w := httptest.NewRecorder()
 	in.server.Handler().ServeHTTP(w, req)
 	if w.Code != http.StatusForbidden {
-		t.Errorf("a group member: %d %s", w.Code, w.Body)
+		t.Errorf("a group member got status %d, want 403: %s", w.Code, w.Body)
 	}
 }
 
-// TestTenantMetricsRevealNoOtherTenant is the same check for /v1/metrics, which is not a procedure.
+// /v1/metrics is not a procedure, so it needs a separate check.
 func TestTenantMetricsRevealNoOtherTenant(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		victim := r.victim()
@@ -209,17 +204,17 @@ func TestTenantMetricsRevealNoOtherTenant(t *testing.T) {
 		r.prefixKey("victim with a prefix", "victim", "public")
 		awaitTrafficFlush()
 		if _, body := r.tenantMetrics("victim", ""); !strings.Contains(body, victim.consumer) {
-			r.t.Fatalf("the victim's own metrics:\n%s", body)
+			r.t.Fatalf("the victim's own metrics lack its consumer:\n%s", body)
 		}
 		for _, key := range []string{"intruder", "intruder with a prefix", "victim with a prefix"} {
 			if status, body := r.tenantMetrics(key, ""); status != http.StatusOK || strings.Contains(body, victim.consumer) || strings.Contains(body, "victim") {
-				r.t.Errorf("%s: %d\n%s", key, status, body)
+				r.t.Errorf("%s: status %d, want 200 without the victim's data:\n%s", key, status, body)
 			}
 		}
 		for _, key := range []string{"intruder", "intruder with a prefix"} {
 			status, got := r.tenantMetrics(key, "?tenant=victim")
 			if _, want := r.tenantMetrics(key, "?tenant=nobody"); status != http.StatusNotFound || got != want {
-				r.t.Errorf("%s, of another tenant: %d %s\nof nobody: %s", key, status, got, want)
+				r.t.Errorf("%s, naming another tenant: %d %s\nwant 404 as for an absent one: %s", key, status, got, want)
 			}
 		}
 	})

@@ -16,13 +16,13 @@ func TestDeletedTenantLosesItsActivity(t *testing.T) {
 	rows, ctx := &activity.Memory{}, t.Context()
 	in := install(t, func(c *server.Config) { c.Platform.Activity = rows })
 	gone, kept := in.tenant("gone", map[string][]string{"gone": {"claim"}}).GetId(), in.tenant("kept", nil).GetId()
-	for _, event := range []string{"a", "b", "c"} { // awaitJob expects three records
+	for _, event := range []string{"a", "b", "c"} { // awaitPurge expects three records
 		if _, err := in.client("gone").Claim(ctx, request(event, attemptA)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, id := range []int64{gone, kept} {
-		for i := range activity.RowsMax + 1 { // more than one step deletes
+		for i := range activity.RowsMax + 1 { // more than one purge step can delete
 			row := activity.Row{Key: fmt.Sprint("~", i), Value: []byte{1}}
 			if _, err := rows.Write(ctx, activity.Batch{Tenant: claim.TenantID(id), Guard: row}); err != nil {
 				t.Fatal(err)

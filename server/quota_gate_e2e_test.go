@@ -23,22 +23,21 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// TestRefusedByHeaders: who is refused while its call is only headers hears what
-// the interceptors would have said, in every protocol and for one item and many.
-// It is counted, and not logged again.
-func TestRefusedByHeaders(t *testing.T) {
+// The gate rejects an over-quota call from its headers alone, after a delay. This holds
+// in every protocol, for single and batch claims. The rejection is counted but not logged.
+func TestEarlyQuotaRejectionMatchesTheInterceptorsError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := &lockedBuffer{}
 		w := newHTTPFixture(t, &slowStore{batch: time.Millisecond}, func(c *server.Config) {
 			c.Logger = slog.New(slog.NewTextHandler(log, nil))
-			began := time.Now()
+			epoch := time.Now()
 			var err error
-			if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(began) }}); err != nil {
+			if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(epoch) }}); err != nil {
 				t.Fatal(err)
 			}
 			other, _ := c.Directory.Table().Tenant("other")
-			other.Limits = registry.Limits{RequestsPerSecond: 1} // nobody has seen it yet
+			other.Limits = registry.Limits{RequestsPerSecond: 1} // safe, because the server has not started
 		})
 		one := func(ctx context.Context, c warifuv1connect.ClaimServiceClient) error {
 			_, err := c.Claim(ctx, request("e", attemptA))
@@ -56,50 +55,51 @@ func TestRefusedByHeaders(t *testing.T) {
 			options = append(options, connecthttp.WithCompressors())
 			transport := connecthttp.NewTransport(&http.Client{Transport: w.transport(proto == "gRPC")}, "http://warifu.test", options...)
 			c := warifuv1connect.NewClaimServiceClient(connect.NewClient(transport, bearer(w.keys["other"])))
-			for name, ask := range map[string]func(context.Context, warifuv1connect.ClaimServiceClient) error{"one": one, "many": many} {
-				for one(t.Context(), w.client("other")) == nil { // until the burst is taken, and refused once
+			for name, send := range map[string]func(context.Context, warifuv1connect.ClaimServiceClient) error{"one": one, "many": many} {
+				for one(t.Context(), w.client("other")) == nil { // use up the burst
 				}
-				direct := ask(t.Context(), w.client("other"))
-				lines, began := strings.Count(log.String(), "\n"), time.Now()
-				early := ask(t.Context(), c)
+				// An in-process call bypasses the gate, and an HTTP call meets it.
+				direct := send(t.Context(), w.client("other"))
+				lines, start := strings.Count(log.String(), "\n"), time.Now()
+				early := send(t.Context(), c)
 				calls++
-				if early == nil || strings.Count(log.String(), "\n") != lines || time.Since(began) < interceptor.HoldMax {
-					t.Fatalf("%s, %s: the gate has not refused: %v", proto, name, early)
+				if early == nil || strings.Count(log.String(), "\n") != lines || time.Since(start) < interceptor.HoldMax {
+					t.Fatalf("%s, %s: got %v, want a delayed, unlogged rejection by the gate", proto, name, early)
 				}
-				mustBeAlike(t, proto+", "+name, direct, early)
+				wantSameRejection(t, proto+", "+name, direct, early)
 			}
 		}
 		if got := metric(t, w.rig, `warifu_quota_refused_total{quota="requests"}`); got < 2*calls {
-			t.Errorf("%v refusals are counted, and there were %v by headers alone", got, calls)
+			t.Errorf("%v rejections are counted, want at least twice the gate's %v", got, calls)
 		}
 		text := scrape(t, w.rig)
 		for _, method := range []string{"Claim", "BatchClaim"} {
 			series := `warifu_rpc_requests_total{code="resource_exhausted",method="` + method + `"} `
 			if !strings.Contains(text, series) || strings.Contains(text, series+"0\n") {
-				t.Errorf("refused calls of %s are not counted", method)
+				t.Errorf("rejected calls of %s are not counted", method)
 			}
 		}
 	})
 }
 
-// mustBeAlike compares what two refusals say, but for their request IDs and when
-// to come back, which the second must say too.
-func mustBeAlike(t *testing.T, name string, direct, early error) {
+// wantSameRejection compares two errors, except for their request IDs and retry delays.
+// The early one must have both.
+func wantSameRejection(t *testing.T, name string, direct, early error) {
 	t.Helper()
 	want, got := info(t, direct), info(t, early)
 	after := got.GetRetryAfter().AsDuration()
 	if after <= 0 || retryInfo(t, early).AsDuration() != after || got.GetRequestId() == "" || got.GetRequestId() == want.GetRequestId() {
-		t.Errorf("%s: says %v and retry info %v", name, got, retryInfo(t, early))
+		t.Errorf("%s: detail %v and RetryInfo %v, want a new request ID and equal retry delays", name, got, retryInfo(t, early))
 	}
 	want, got = proto.CloneOf(want), proto.CloneOf(got)
 	want.RequestId, got.RequestId, want.RetryAfter, got.RetryAfter = "", "", &durationpb.Duration{}, &durationpb.Duration{}
 	if !proto.Equal(want, got) || !got.GetNotApplied() || connect.CodeOf(direct) != connect.CodeOf(early) || direct.Error() != early.Error() {
-		t.Errorf("%s: says %v %v, want %v %v", name, early, got, direct, want)
+		t.Errorf("%s: got %v %v, want %v %v", name, early, got, direct, want)
 	}
 }
 
-// TestGateEchoesRequestIDs, and what browsers have to hear.
-func TestGateEchoesRequestIDs(t *testing.T) {
+// The body is invalid, so a 429 shows that the gate rejected the call.
+func TestEarlyQuotaRejectionHasTheUsualHeaders(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newHTTPFixture(t, &slowStore{batch: time.Millisecond}, withQuota(t, 1))
@@ -114,16 +114,16 @@ func TestGateEchoesRequestIDs(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Header = http.Header{"Content-Type": {"application/json"}, "Authorization": {"Bearer " + w.keys["other"]}, interceptor.RequestIDHeader: {"mine"}}
-		answer, err := w.transport(false).RoundTrip(r)
+		res, err := w.transport(false).RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := answer.Body.Close(); err != nil {
+		if err := res.Body.Close(); err != nil {
 			t.Error(err)
 		}
-		h := answer.Header
-		if answer.StatusCode != http.StatusTooManyRequests || h.Get(interceptor.RequestIDHeader) != "mine" || h.Get("Cache-Control") != "no-store" || h.Get("Content-Type") != "application/json" {
-			t.Errorf("status %d, headers %v", answer.StatusCode, h)
+		h := res.Header
+		if res.StatusCode != http.StatusTooManyRequests || h.Get(interceptor.RequestIDHeader) != "mine" || h.Get("Cache-Control") != "no-store" || h.Get("Content-Type") != "application/json" {
+			t.Errorf("status %d, headers %v; want 429 with the request ID, no-store and JSON", res.StatusCode, h)
 		}
 	})
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// TestOverQuota: at its quota of keys a tenant still hears what it has, each item
-// in its place, and a look at the quotas that fails opens nothing.
-func TestOverQuota(t *testing.T) {
+// Known events still get their decision, in their position in the batch. If the
+// lookup for this fails, a FAIL_OPEN consumer does not fail open.
+func TestRecordQuotaRejectsOnlyNewEvents(t *testing.T) {
 	t.Parallel()
 	r := setup(t, func(c *server.Config) {
 		var err error
@@ -23,7 +23,7 @@ func TestOverQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		shop, _ := c.Directory.Table().Tenant("shop")
-		shop.Limits = registry.Limits{KeysMax: 1} // nobody has seen it yet
+		shop.Limits = registry.Limits{KeysMax: 1} // safe, because the server has not started
 	})
 	r.grant(request("a", attemptA))
 	batch := func(events ...string) (got []warifuv1.Reason) {
@@ -38,20 +38,20 @@ func TestOverQuota(t *testing.T) {
 		}
 		for i, item := range res.GetResults() {
 			if c := item.GetClaim(); c != nil && (c.GetEventId() != events[i] || c.GetDecision() != warifuv1.Decision_DECISION_IN_PROGRESS) {
-				t.Errorf("%s is answered %v", events[i], c)
+				t.Errorf("%s = %v, want IN_PROGRESS", events[i], c)
 			}
 			got = append(got, item.GetError().GetInfo().GetReason())
 		}
 		return got
 	}
-	const over, answered = warifuv1.Reason_REASON_QUOTA_EXCEEDED, warifuv1.Reason_REASON_UNSPECIFIED
+	const over, decided = warifuv1.Reason_REASON_QUOTA_EXCEEDED, warifuv1.Reason_REASON_UNSPECIFIED
 	for _, row := range []struct {
 		events []string
 		want   []warifuv1.Reason
 	}{
-		{[]string{"b", "a", "c"}, []warifuv1.Reason{over, answered, over}},
+		{[]string{"b", "a", "c"}, []warifuv1.Reason{over, decided, over}},
 		{[]string{"b", "c"}, []warifuv1.Reason{over, over}},
-		{[]string{"a"}, []warifuv1.Reason{answered}},
+		{[]string{"a"}, []warifuv1.Reason{decided}},
 	} {
 		got := batch(row.events...)
 		for i := range got {
@@ -84,6 +84,6 @@ func TestForgottenEventRunsAgainAtTheKeyQuota(t *testing.T) {
 	_, err = in.client("acme").Claim(t.Context(), request("b", attemptB))
 	mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
 	if res, err := in.client("acme").Claim(t.Context(), request("a", attemptB)); err != nil || res.GetGrant() == nil {
-		t.Errorf("the forgotten event: %v, %v", res, err)
+		t.Errorf("claim of the forgotten event = %v, %v, want a grant", res, err)
 	}
 }

@@ -21,22 +21,22 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// Settlements and evidence of the tests.
+// Short names for reconciliation results and evidence.
 const (
-	recorded   = warifuv1.Settlement_SETTLEMENT_RECORDED
-	unchanged  = warifuv1.Settlement_SETTLEMENT_UNCHANGED
-	ranTwice   = warifuv1.Settlement_SETTLEMENT_RAN_TWICE
-	conflict   = warifuv1.Settlement_SETTLEMENT_CONFLICT
-	mayTwice   = warifuv1.Settlement_SETTLEMENT_MAY_RUN_TWICE
-	cannotTell = warifuv1.Settlement_SETTLEMENT_CANNOT_TELL
-	unknownRun = warifuv1.Settlement_SETTLEMENT_UNKNOWN_RUN
+	recorded    = warifuv1.Settlement_SETTLEMENT_RECORDED
+	unchanged   = warifuv1.Settlement_SETTLEMENT_UNCHANGED
+	ranTwice    = warifuv1.Settlement_SETTLEMENT_RAN_TWICE
+	conflict    = warifuv1.Settlement_SETTLEMENT_CONFLICT
+	mayRunTwice = warifuv1.Settlement_SETTLEMENT_MAY_RUN_TWICE
+	cannotTell  = warifuv1.Settlement_SETTLEMENT_CANNOT_TELL
+	unknownRun  = warifuv1.Settlement_SETTLEMENT_UNKNOWN_RUN
 
 	evidenceRan = warifuv1.Evidence_EVIDENCE_RAN
 	evidenceMay = warifuv1.Evidence_EVIDENCE_MAY_HAVE_RUN
 )
 
-// run is a run that finished now, with nothing known of its result.
-func run(eventID, attempt string, edits ...func(*warifuv1.ReconcileItem)) *warifuv1.ReconcileItem {
+// unprotectedRun reports a handler that ran at the start time, with an unknown result.
+func unprotectedRun(eventID, attempt string, edits ...func(*warifuv1.ReconcileItem)) *warifuv1.ReconcileItem {
 	m := &warifuv1.ReconcileItem{
 		Consumer: "orders", EventId: eventID, AttemptId: attempt, Evidence: evidenceRan, RanAt: timestamppb.New(storagetest.Start),
 	}
@@ -46,15 +46,15 @@ func run(eventID, attempt string, edits ...func(*warifuv1.ReconcileItem)) *warif
 	return m
 }
 
-func suspected(m *warifuv1.ReconcileItem) { m.Evidence = evidenceMay }
+func mayHaveRun(m *warifuv1.ReconcileItem) { m.Evidence = evidenceMay }
 
-func ofContent(value string) func(*warifuv1.ReconcileItem) {
+func withRunDigest(value string) func(*warifuv1.ReconcileItem) {
 	return func(m *warifuv1.ReconcileItem) {
 		m.Digests = []*warifuv1.Digest{{Scheme: "raw", Value: []byte(value)}}
 	}
 }
 
-// reconcile sends runs and demands an answer about each.
+// reconcile reports runs and requires a result for each.
 func (r *rig) reconcile(key string, items ...*warifuv1.ReconcileItem) []*warifuv1.ReconcileAnswer {
 	r.t.Helper()
 	res, err := r.client(key).Reconcile(r.t.Context(), &warifuv1.ReconcileRequest{Items: items})
@@ -64,7 +64,7 @@ func (r *rig) reconcile(key string, items ...*warifuv1.ReconcileItem) []*warifuv
 	out := make([]*warifuv1.ReconcileAnswer, len(items))
 	for i, item := range res.GetResults() {
 		if out[i] = item.GetReconcile(); out[i] == nil || out[i].GetEventId() != items[i].GetEventId() || out[i].GetAttemptId() != items[i].GetAttemptId() {
-			r.t.Fatalf("item %d is answered %v", i, item)
+			r.t.Fatalf("item %d = %v, want a result for its event and attempt", i, item)
 		}
 	}
 	return out
@@ -79,28 +79,27 @@ func (in *installation) findings(tenant claim.TenantID) (found []registry.Findin
 	return page.Findings
 }
 
-// acme is an installation with one tenant of the registry, whose number is 4.
-func acme(t *testing.T, opts ...option) *installation {
+// installWithAcme adds the tenant "acme", whose ID is 4.
+func installWithAcme(t *testing.T, opts ...option) *installation {
 	t.Helper()
 	in := install(t, opts...)
 	if made := in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}}); made.GetId() != 4 {
-		t.Fatalf("acme is tenant %d", made.GetId())
+		t.Fatalf("acme is tenant %d, want 4", made.GetId())
 	}
 	return in
 }
 
-// TestReconcile: each kind of run comes to what it should, and to the same when it
-// is sent again; findings are there once and name what they are about.
-func TestReconcile(t *testing.T) {
+// A resend changes nothing, and returns the same finding.
+func TestReconcileClassifiesEachRunAndRaisesFindingsOnce(t *testing.T) {
 	t.Parallel()
-	in, ctx := acme(t), t.Context()
+	in, ctx := installWithAcme(t), t.Context()
 	c := in.client("acme")
 	grant := func(event, attempt string) *warifuv1.Grant {
 		res, err := c.Claim(ctx, &warifuv1.ClaimRequest{
 			Consumer: "orders", EventId: event, AttemptId: attempt, Digests: []*warifuv1.Digest{{Scheme: "raw", Value: []byte("seven")}},
 		})
 		if err != nil || res.GetGrant() == nil {
-			t.Fatalf("%v, %v", res, err)
+			t.Fatalf("claim = %v, %v, want a grant", res, err)
 		}
 		return res.GetGrant()
 	}
@@ -112,17 +111,17 @@ func TestReconcile(t *testing.T) {
 	}
 	grant("granted", attemptA)
 	grant("its own", attemptB)
-	seven := ofContent("seven")
-	long := func(m *warifuv1.ReconcileItem) {
+	seven := withRunDigest("seven")
+	beyondRetention := func(m *warifuv1.ReconcileItem) {
 		m.RanAt = timestamppb.New(storagetest.Start.Add(-claim.RetentionDefault))
 	}
 	items := []*warifuv1.ReconcileItem{
-		run("new", attemptB, seven), run("old", attemptB, long), run("suspect", attemptB, suspected),
-		run("done", attemptB, seven), run("done", attemptB, ofContent("eight")), run("done by it", attemptA, seven),
-		run("granted", attemptB, seven), run("its own", attemptB, seven), run("done", attemptB, seven, suspected),
+		unprotectedRun("new", attemptB, seven), unprotectedRun("old", attemptB, beyondRetention), unprotectedRun("suspect", attemptB, mayHaveRun),
+		unprotectedRun("done", attemptB, seven), unprotectedRun("done", attemptB, withRunDigest("eight")), unprotectedRun("done by it", attemptA, seven),
+		unprotectedRun("granted", attemptB, seven), unprotectedRun("its own", attemptB, seven), unprotectedRun("done", attemptB, seven, mayHaveRun),
 	}
 	want := []warifuv1.Settlement{
-		recorded, cannotTell, unknownRun, ranTwice, conflict, unchanged, mayTwice, warifuv1.Settlement_SETTLEMENT_COMPLETED, mayTwice,
+		recorded, cannotTell, unknownRun, ranTwice, conflict, unchanged, mayRunTwice, warifuv1.Settlement_SETTLEMENT_COMPLETED, mayRunTwice,
 	}
 	first := in.reconcile("acme", items...)
 	again := in.reconcile("acme", items...)
@@ -139,22 +138,22 @@ func TestReconcile(t *testing.T) {
 	}
 	found := in.findings(4)
 	if len(found) != 6 {
-		t.Errorf("%d findings: %+v", len(found), found)
+		t.Errorf("%d findings, want 6: %+v", len(found), found)
 	}
 	for _, f := range found {
 		if f.Consumer != "orders" || f.EventID == "" || !strings.HasPrefix(f.Kind, "reconcile.") || !strings.Contains(string(f.Details), attemptB) {
-			t.Errorf("finding %+v", f)
+			t.Errorf("finding = %+v, want a reconcile kind with its consumer, event and attempt", f)
 		}
 	}
 	if state := first[3].GetState(); state != warifuv1.State_STATE_COMPLETED {
-		t.Errorf("state %v", state)
+		t.Errorf("state of the event that ran twice = %v, want COMPLETED", state)
 	}
-	if body := in.scrape(); !strings.Contains(body, `warifu_reconciled_runs_total{evidence="ran",settlement="unchanged"} 4`) {
-		t.Errorf("metrics: %s", body)
+	if body := in.reconciledRunMetrics(); !strings.Contains(body, `warifu_reconciled_runs_total{evidence="ran",settlement="unchanged"} 4`) {
+		t.Errorf("metrics = %s, want 4 unchanged runs", body)
 	}
 }
 
-func (r *rig) scrape() string {
+func (r *rig) reconciledRunMetrics() string {
 	r.t.Helper()
 	families, err := r.registry.Gather()
 	if err != nil {
@@ -171,9 +170,8 @@ func (r *rig) scrape() string {
 	return out.String()
 }
 
-// TestReconcileReplays: who comes after a recorded run is answered with what it
-// left, as far as anybody knows, and is told when it ran.
-func TestReconcileReplays(t *testing.T) {
+// The duplicate gets the reported result, with the time of the run in its metadata.
+func TestReconciledRunIsReplayedToDuplicates(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	result := func(c *warifuv1.Completion) func(*warifuv1.ReconcileItem) {
@@ -181,8 +179,8 @@ func TestReconcileReplays(t *testing.T) {
 	}
 	unprotected := warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED
 	for name, row := range map[string]struct {
-		left *warifuv1.Completion
-		want *warifuv1.StoredResult
+		reported *warifuv1.Completion
+		want     *warifuv1.StoredResult
 	}{
 		"nothing known": {nil, &warifuv1.StoredResult{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, ResultOmitted: unprotected}},
 		"outcome known": {
@@ -191,24 +189,22 @@ func TestReconcileReplays(t *testing.T) {
 		},
 		"all known": {success("sold"), &warifuv1.StoredResult{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte("sold")}},
 	} {
-		if got := r.reconcile("shop", run(name, attemptA, result(row.left)))[0].GetSettlement(); got != recorded {
-			t.Fatalf("%s: %v", name, got)
+		if got := r.reconcile("shop", unprotectedRun(name, attemptA, result(row.reported)))[0].GetSettlement(); got != recorded {
+			t.Fatalf("%s: settlement = %v, want RECORDED", name, got)
 		}
 		res, err := r.client("shop").Claim(t.Context(), request(name, attemptB))
 		if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE || !res.GetAccepted() {
-			t.Fatalf("%s: %v, %v", name, res, err)
+			t.Fatalf("%s: claim = %v, %v, want an accepted DUPLICATE", name, res, err)
 		}
 		got := res.GetResult()
 		if got.GetOutcome() != row.want.GetOutcome() || string(got.GetResult()) != string(row.want.GetResult()) || got.GetResultOmitted() != row.want.GetResultOmitted() ||
 			len(got.GetMetadata()) != len(row.want.GetMetadata())+1 || got.GetMetadata()[claim.UnprotectedSince] != storagetest.Start.UTC().Format(time.RFC3339) {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: result = %v, want %v and the time of the run", name, got, row.want)
 		}
 	}
 }
 
-// TestReconcileInvalid: each refusal names the field, changes nothing, and leaves
-// the other items alone.
-func TestReconcileInvalid(t *testing.T) {
+func TestInvalidReconcileItemFailsAloneAndNamesItsField(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	for field, edits := range map[string][]func(*warifuv1.ReconcileItem){
@@ -217,7 +213,7 @@ func TestReconcileInvalid(t *testing.T) {
 		"attempt_id": {
 			func(m *warifuv1.ReconcileItem) { m.AttemptId = "" }, func(m *warifuv1.ReconcileItem) { m.AttemptId = uuid.Nil.String() },
 		},
-		"digests[0].value": {ofContent("")},
+		"digests[0].value": {withRunDigest("")},
 		"evidence":         {func(m *warifuv1.ReconcileItem) { m.Evidence = 0 }, func(m *warifuv1.ReconcileItem) { m.Evidence = 77 }},
 		"ran_at": {
 			func(m *warifuv1.ReconcileItem) { m.RanAt = nil }, func(m *warifuv1.ReconcileItem) { m.RanAt = &timestamppb.Timestamp{} },
@@ -226,7 +222,7 @@ func TestReconcileInvalid(t *testing.T) {
 				m.RanAt = timestamppb.New(storagetest.Start.Add(claim.SkewMax + time.Microsecond))
 			},
 		},
-		"completion":         {func(m *warifuv1.ReconcileItem) { suspected(m); m.Completion = success("") }},
+		"completion":         {func(m *warifuv1.ReconcileItem) { mayHaveRun(m); m.Completion = success("") }},
 		"completion.outcome": {func(m *warifuv1.ReconcileItem) { m.Completion = &warifuv1.Completion{} }},
 		"completion.result": {func(m *warifuv1.ReconcileItem) {
 			m.Completion = success("sold")
@@ -242,76 +238,74 @@ func TestReconcileInvalid(t *testing.T) {
 		}},
 	} {
 		for n, edit := range edits {
-			good := run(fmt.Sprint(field, n), attemptA)
-			res, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{run("e", attemptA, edit), good}})
+			good := unprotectedRun(fmt.Sprint(field, n), attemptA)
+			res, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{unprotectedRun("e", attemptA, edit), good}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			if got := res.GetResults()[0].GetError().GetInfo(); got.GetField() != "items[0]."+field || !got.GetNotApplied() {
-				t.Errorf("%s %d: %v", field, n, res.GetResults()[0])
+				t.Errorf("%s %d: item = %v, want an error for that field, not applied", field, n, res.GetResults()[0])
 			}
 			if got := res.GetResults()[1].GetReconcile().GetSettlement(); got != recorded {
-				t.Errorf("%s %d: the other item: %v", field, n, res.GetResults()[1])
+				t.Errorf("%s %d: the valid item = %v, want RECORDED", field, n, res.GetResults()[1])
 			}
 		}
 	}
 	in, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{})
 	if info(t, err).GetField() != "items" {
-		t.Errorf("%v, %v", in, err)
+		t.Errorf("empty request = %v, %v, want an error for items", in, err)
 	}
-	limit := run("limit", attemptA, func(m *warifuv1.ReconcileItem) { m.RanAt = timestamppb.New(storagetest.Start.Add(claim.SkewMax)) })
+	limit := unprotectedRun("limit", attemptA, func(m *warifuv1.ReconcileItem) { m.RanAt = timestamppb.New(storagetest.Start.Add(claim.SkewMax)) })
 	if got := r.reconcile("shop", limit)[0].GetSettlement(); got != recorded {
-		t.Errorf("at the limit: %v", got)
+		t.Errorf("run time at the skew limit: %v, want RECORDED", got)
 	}
-	// A declaration that was made since refuses nothing that ran before it.
-	signed := run("signed", attemptA, func(m *warifuv1.ReconcileItem) { m.Consumer = "signed" })
-	unknown := run("undeclared", attemptA, func(m *warifuv1.ReconcileItem) { m.Consumer = "gone" })
+	// The run has happened, so the consumer's current policy cannot reject it.
+	signed := unprotectedRun("signed", attemptA, func(m *warifuv1.ReconcileItem) { m.Consumer = "signed" })
+	unknown := unprotectedRun("undeclared", attemptA, func(m *warifuv1.ReconcileItem) { m.Consumer = "gone" })
 	for key, item := range map[string]*warifuv1.ReconcileItem{"shop": signed, "strict": unknown} {
 		if got := r.reconcile(key, item)[0].GetSettlement(); got != recorded {
-			t.Errorf("%s: %v", key, got)
+			t.Errorf("%s: settlement = %v, want RECORDED", key, got)
 		}
 	}
 }
 
-// TestReconcileOneEvent: runs of one event in one batch meet each other in order.
-func TestReconcileOneEvent(t *testing.T) {
+func TestRunsOfOneEventInABatchAreReconciledInOrder(t *testing.T) {
 	t.Parallel()
-	in := acme(t)
+	in := installWithAcme(t)
 	third := uuid.NewString()
 	got := in.reconcile("acme",
-		run("e", attemptA), run("e", attemptB), run("other", attemptA), run("e", attemptA), run("e", third, ofContent("eight")), run("e", attemptB))
+		unprotectedRun("e", attemptA), unprotectedRun("e", attemptB), unprotectedRun("other", attemptA), unprotectedRun("e", attemptA), unprotectedRun("e", third, withRunDigest("eight")), unprotectedRun("e", attemptB))
 	for i, want := range []warifuv1.Settlement{recorded, ranTwice, recorded, unchanged, conflict, ranTwice} {
 		if got[i].GetSettlement() != want {
 			t.Errorf("item %d: %v, want %v", i, got[i].GetSettlement(), want)
 		}
 	}
 	if n := len(in.findings(4)); n != 2 || got[1].GetFindingId() != got[5].GetFindingId() {
-		t.Errorf("%d findings", n)
+		t.Errorf("%d findings, want 2, with the same one for the resent run", n)
 	}
 }
 
-// TestReconcileRaces: what somebody writes between the look and the write is
-// looked at again, and decides.
-func TestReconcileRaces(t *testing.T) {
+// Each row changes the record between Reconcile's read and its write.
+func TestReconcileDecidesAgainAfterAConcurrentWrite(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		method  storagetest.Method
 		between func(r *rig, event string)
 		want    warifuv1.Settlement
 	}{
-		"claimed by another": {storagetest.InsertOrGet, func(r *rig, e string) { r.grant(request(e, attemptB)) }, mayTwice},
+		"claimed by another": {storagetest.InsertOrGet, func(r *rig, e string) { r.grant(request(e, attemptB)) }, mayRunTwice},
 		"claimed by itself":  {storagetest.InsertOrGet, func(r *rig, e string) { r.grant(request(e, attemptA)) }, warifuv1.Settlement_SETTLEMENT_COMPLETED},
-		"reconciled twice":   {storagetest.InsertOrGet, func(r *rig, e string) { r.reconcile("shop", run(e, attemptA)) }, recorded},
+		"reconciled twice":   {storagetest.InsertOrGet, func(r *rig, e string) { r.reconcile("shop", unprotectedRun(e, attemptA)) }, recorded},
 		"done by another": {storagetest.InsertOrGet, func(r *rig, e string) {
 			m := request(e, attemptB)
 			m.Record = success("sold")
 			r.grant(m)
 		}, ranTwice},
-		"the horizon came": {storagetest.InsertOrGet, func(r *rig, _ string) { r.clock.Advance(claim.RetentionDefault) }, cannotTell},
+		"retention passed": {storagetest.InsertOrGet, func(r *rig, _ string) { r.clock.Advance(claim.RetentionDefault) }, cannotTell},
 		"taken over": {storagetest.Transition, func(r *rig, e string) {
 			r.clock.Advance(time.Minute)
 			r.grant(request(e, attemptB))
-		}, mayTwice},
+		}, mayRunTwice},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -326,16 +320,16 @@ func TestReconcileRaces(t *testing.T) {
 				}
 				return storagetest.Fault{}
 			})
-			if got := r.reconcile("shop", run("e", attemptA))[0].GetSettlement(); got != row.want {
-				t.Errorf("%v, want %v", got, row.want)
+			if got := r.reconcile("shop", unprotectedRun("e", attemptA))[0].GetSettlement(); got != row.want {
+				t.Errorf("settlement = %v, want %v", got, row.want)
 			}
 		})
 	}
 }
 
-// TestReconcileUnknown: a write that nobody knows of is unknown, and is found to be
-// made when it is sent again; a read that failed is known to have changed nothing.
-func TestReconcileUnknown(t *testing.T) {
+// A write with an unknown outcome is UNCHANGED on the resend. A failed read or
+// unsent write is reported as not applied, and the resend records the run.
+func TestReconcileCanBeResentAfterAStoreError(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		method storagetest.Method
@@ -351,23 +345,22 @@ func TestReconcileUnknown(t *testing.T) {
 	} {
 		r := setup(t)
 		r.failing(storagetest.FaultAt(row.method, 0, row.fault))
-		res, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{run("e", attemptA)}})
+		res, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{unprotectedRun("e", attemptA)}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		got := res.GetResults()[0].GetError().GetInfo()
 		if got.GetReason() != row.reason || got.GetNotApplied() == (row.reason == warifuv1.Reason_REASON_OUTCOME_UNKNOWN) {
-			t.Errorf("%v %+v: %v", row.method, row.fault, got)
+			t.Errorf("%v %+v: error = %v, want %v", row.method, row.fault, got, row.reason)
 		}
-		if got := r.reconcile("shop", run("e", attemptA))[0].GetSettlement(); got != row.again {
+		if got := r.reconcile("shop", unprotectedRun("e", attemptA))[0].GetSettlement(); got != row.again {
 			t.Errorf("%v %+v: again %v, want %v", row.method, row.fault, got, row.again)
 		}
 	}
 }
 
-// TestReconcileQuota: the rate of items holds for runs, and no quota of what is
-// kept: what ran and is not recorded runs again.
-func TestReconcileQuota(t *testing.T) {
+// A run that is not recorded would run again, so the record quota must not block it.
+func TestReconcileObeysTheRateLimitButNotTheRecordQuota(t *testing.T) {
 	t.Parallel()
 	r := setup(t, func(c *server.Config) {
 		var err error
@@ -375,15 +368,15 @@ func TestReconcileQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		shop, _ := c.Directory.Table().Tenant("shop")
-		shop.Limits = registry.Limits{KeysMax: 1, ItemsPerSecond: 1} // nobody has seen it yet
+		shop.Limits = registry.Limits{KeysMax: 1, ItemsPerSecond: 1} // safe, because the server has not started
 	})
-	var full []*warifuv1.ReconcileItem // all but three of a batch
+	var full []*warifuv1.ReconcileItem // uses all but three items of the burst
 	for n := range claim.BatchItemsMax - 3 {
-		full = append(full, run(fmt.Sprint(n), attemptA, suspected))
+		full = append(full, unprotectedRun(fmt.Sprint(n), attemptA, mayHaveRun))
 	}
 	r.reconcile("shop", full...)
 	res, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{
-		run("a", attemptA), run("b", attemptA), run("c", attemptA), run("d", attemptA),
+		unprotectedRun("a", attemptA), unprotectedRun("b", attemptA), unprotectedRun("c", attemptA), unprotectedRun("d", attemptA),
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -391,64 +384,63 @@ func TestReconcileQuota(t *testing.T) {
 	for i, item := range res.GetResults() {
 		over := item.GetError().GetInfo()
 		if i < 3 && item.GetReconcile().GetSettlement() != recorded || i == 3 && (over.GetReason() != warifuv1.Reason_REASON_QUOTA_EXCEEDED || !over.GetNotApplied()) {
-			t.Errorf("item %d: %v", i, item)
+			t.Errorf("item %d = %v, want three RECORDED and then QUOTA_EXCEEDED", i, item)
 		}
 	}
 }
 
-// TestReconcileApart: a run settles with the records of its own tenant alone.
-func TestReconcileApart(t *testing.T) {
+func TestReconcileUsesOnlyItsOwnTenantsRecords(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	victim := in.victim()
 	in.tenant("intruder", map[string][]string{"intruder": {"claim"}})
-	item := run(victim.event, victim.attempt, func(m *warifuv1.ReconcileItem) { m.Consumer = victim.consumer })
+	item := unprotectedRun(victim.event, victim.attempt, func(m *warifuv1.ReconcileItem) { m.Consumer = victim.consumer })
 	before := in.dumpTenant(4)
 	for n, want := range []warifuv1.Settlement{recorded, unchanged} {
 		if got := in.reconcile("intruder", item)[0]; got.GetSettlement() != want || got.GetFindingId() != "" {
-			t.Errorf("%d: %v", n, got)
+			t.Errorf("send %d = %v, want %v without a finding", n, got, want)
 		}
 	}
 	if after := in.dumpTenant(4); after != before {
 		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
 	}
 	if got := in.reconcile("victim", item)[0].GetSettlement(); got != warifuv1.Settlement_SETTLEMENT_COMPLETED {
-		t.Errorf("its owner: %v", got)
+		t.Errorf("the owner's report = %v, want COMPLETED", got)
 	}
 }
 
-// TestReconcileManyFindings: a batch of nothing but incidents is raised whole, and
-// once: also where all were resolved since, and then it costs no change for each.
-func TestReconcileManyFindings(t *testing.T) {
+// The batch has more findings than one registry change can hold. A resend reopens no
+// resolved finding, and costs at most one change.
+func TestLargeBatchRaisesEachFindingOnce(t *testing.T) {
 	t.Parallel()
 	const n = registry.ChangeRowsMax + 3
-	changes := &counting{}
-	in := acme(t, func(c *server.Config) { changes.Registry, c.Platform.Registry = c.Platform.Registry, changes })
+	changes := &countingRegistry{}
+	in := installWithAcme(t, func(c *server.Config) { changes.Registry, c.Platform.Registry = c.Platform.Registry, changes })
 	var items []*warifuv1.ReconcileItem
 	for i := range n {
-		items = append(items, run(fmt.Sprint("e", i), attemptA, suspected))
+		items = append(items, unprotectedRun(fmt.Sprint("e", i), attemptA, mayHaveRun))
 	}
 	first := in.reconcile("acme", items...)
 	raised := in.findings(4)
 	if len(raised) != n {
-		t.Fatalf("%d findings", len(raised))
+		t.Fatalf("%d findings, want %d", len(raised), n)
 	}
 	for i := range raised {
 		raised[i].State = registry.FindingResolved
 	}
-	in.put(raised)
-	for name, most := range map[string]int64{"resolved": 1, "and again": 1} {
+	in.putFindings(raised)
+	for name, changesMax := range map[string]int64{"resolved": 1, "and again": 1} {
 		before := changes.n.Load()
 		for i, got := range in.reconcile("acme", items...) {
 			if got.GetFindingId() != first[i].GetFindingId() || got.GetFindingId() == "" {
-				t.Fatalf("%s: item %d: %v, and before %v", name, i, got, first[i])
+				t.Fatalf("%s: item %d = %v, want the finding of the first send, %v", name, i, got, first[i])
 			}
 		}
-		if cost := changes.n.Load() - before; cost > most {
-			t.Errorf("%s: %d changes were sent", name, cost)
+		if cost := changes.n.Load() - before; cost > changesMax {
+			t.Errorf("%s: %d registry changes, want at most 1", name, cost)
 		}
 	}
-	in.reconcile("acme", append(items[:2:2], run("new", attemptA, suspected))...)
+	in.reconcile("acme", append(items[:2:2], unprotectedRun("new", attemptA, mayHaveRun))...)
 	open := 0
 	for _, f := range in.findings(4) {
 		if f.State == registry.FindingOpen {
@@ -456,64 +448,62 @@ func TestReconcileManyFindings(t *testing.T) {
 		}
 	}
 	if open != 1 {
-		t.Errorf("one beside those that are there: %d are open", open)
+		t.Errorf("%d findings are open, want only the new one", open)
 	}
 }
 
-// counting counts the changes that are sent to a registry.
-type counting struct {
+// countingRegistry counts the changes that are sent to a registry.
+type countingRegistry struct {
 	registry.Registry
 	n atomic.Int64
 }
 
-func (c *counting) Apply(ctx context.Context, change registry.Change) (registry.Applied, error) {
+func (c *countingRegistry) Apply(ctx context.Context, change registry.Change) (registry.Applied, error) {
 	c.n.Add(1)
 	return c.Registry.Apply(ctx, change)
 }
 
-// put writes findings as they are.
-func (in *installation) put(all []registry.Finding) {
+// putFindings writes findings directly to the registry.
+func (in *installation) putFindings(all []registry.Finding) {
 	in.t.Helper()
 	for some := range slices.Chunk(all, registry.ChangeRowsMax) {
 		c := registry.Change{ID: registry.ID(uuid.New())}
 		for _, f := range some {
 			c.Findings = append(c.Findings, registry.Put(f))
 		}
-		in.must(in.rows.Apply(in.t.Context(), c))
+		in.mustApply(in.rows.Apply(in.t.Context(), c))
 	}
 }
 
-// TestReconcileFull: with as many open findings as there may be nothing more is raised,
-// what was is named, and what is resolved makes room.
-func TestReconcileFull(t *testing.T) {
+// Existing findings are still returned. Resolving one frees space for another.
+func TestNoFindingIsRaisedBeyondTheOpenLimit(t *testing.T) {
 	t.Parallel()
-	in := acme(t)
+	in := installWithAcme(t)
 	const fits = 2
 	var all []registry.Finding
 	for range registry.PageMax - fits {
 		all = append(all, registry.Finding{ID: registry.ID(uuid.New()), Tenant: 4, Kind: "quota.keys", State: registry.FindingOpen})
 	}
-	in.put(all)
-	items := []*warifuv1.ReconcileItem{run("a", attemptA, suspected), run("b", attemptA, suspected), run("late", attemptA, suspected)}
+	in.putFindings(all)
+	items := []*warifuv1.ReconcileItem{unprotectedRun("a", attemptA, mayHaveRun), unprotectedRun("b", attemptA, mayHaveRun), unprotectedRun("late", attemptA, mayHaveRun)}
 	first := in.reconcile("acme", items[:fits]...)
 	for i, got := range in.reconcile("acme", items...) {
 		if got.GetSettlement() != unknownRun || (got.GetFindingId() != "") != (i < fits) || i < fits && got.GetFindingId() != first[i].GetFindingId() {
-			t.Errorf("full: item %d: %v", i, got)
+			t.Errorf("at the limit: item %d = %v, want UNKNOWN_RUN, with a finding only for the first two", i, got)
 		}
 	}
 	newest := in.findings(4)[:1]
 	newest[0].State = registry.FindingResolved
-	in.put(newest)
+	in.putFindings(newest)
 	if got := in.reconcile("acme", items[fits])[0]; got.GetFindingId() == "" {
-		t.Errorf("with room: %v", got)
+		t.Errorf("after one was resolved: %v, want a finding", got)
 	}
 }
 
-// TestListFindingsFilters: kinds, kinds that begin so, and consumers; pages go on
-// where a filter has shown little.
-func TestListFindingsFilters(t *testing.T) {
+// A kind that ends in a dot is a prefix.
+func TestListFindingsFiltersByKindAndConsumerAcrossPages(t *testing.T) {
 	t.Parallel()
-	in, ctx := acme(t), t.Context()
+	in, ctx := installWithAcme(t), t.Context()
 	all := registry.Change{ID: registry.ID(uuid.New())}
 	for n := range 40 {
 		kind, consumer := "reconcile.ran_twice", "orders"
@@ -530,7 +520,7 @@ func TestListFindingsFilters(t *testing.T) {
 			ID: registry.ID(uuid.New()), Tenant: 4, Kind: kind, State: registry.FindingOpen, Consumer: consumer,
 		}))
 	}
-	in.must(in.rows.Apply(ctx, all))
+	in.mustApply(in.rows.Apply(ctx, all))
 	for _, row := range []struct {
 		kind, consumer string
 		want           int
@@ -546,10 +536,10 @@ func TestListFindingsFilters(t *testing.T) {
 				break
 			}
 			if n > 9 {
-				continue // a token is tried on another list once
+				continue // only early tokens are tried with another filter
 			}
 			if _, err := in.team("acme").ListFindings(ctx, &warifuv1.ListFindingsRequest{Kind: row.kind + "x", PageSize: 9, PageToken: token}); err == nil {
-				t.Fatal("a token of another filter is taken")
+				t.Fatal("a page token was accepted with another filter")
 			}
 		}
 		if n != row.want {
@@ -558,8 +548,8 @@ func TestListFindingsFilters(t *testing.T) {
 	}
 }
 
-// must demands that a change was made.
-func (in *installation) must(_ registry.Applied, err error) {
+// mustApply takes the results of Registry.Apply and requires success.
+func (in *installation) mustApply(_ registry.Applied, err error) {
 	in.t.Helper()
 	if err != nil {
 		in.t.Fatal(err)

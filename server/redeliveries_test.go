@@ -17,20 +17,20 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-func (r *rig) plans(key string) warifuv1connect.PlanServiceClient {
+func (r *rig) planClient(key string) warifuv1connect.PlanServiceClient {
 	return warifuv1connect.NewPlanServiceClient(r.connectClient(key))
 }
 
 func (r *rig) planRetention(key string, m *warifuv1.PlanRetentionRequest) *warifuv1.PlanRetentionResponse {
 	r.t.Helper()
-	res, err := r.plans(key).PlanRetention(r.t.Context(), m)
+	res, err := r.planClient(key).PlanRetention(r.t.Context(), m)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	return res
 }
 
-// claimed claims as a new attempt and demands a decision.
+// claimed requires a decision. It generates an attempt ID if the claim has none.
 func (r *rig) claimed(key string, m *warifuv1.ClaimRequest, want warifuv1.Decision) {
 	r.t.Helper()
 	if m.AttemptId == "" {
@@ -38,17 +38,17 @@ func (r *rig) claimed(key string, m *warifuv1.ClaimRequest, want warifuv1.Decisi
 	}
 	res, err := r.client(key).Claim(r.t.Context(), m)
 	if err != nil || res.GetDecision() != want {
-		r.t.Fatalf("%v, %v; want %v", res, err, want)
+		r.t.Fatalf("claim = %v, %v; want %v", res, err, want)
 	}
 }
 
-// done is an event that was handled, in one shot.
-func done(consumer, event string) *warifuv1.ClaimRequest {
+// oneShotClaim claims and completes an event in one call.
+func oneShotClaim(consumer, event string) *warifuv1.ClaimRequest {
 	return &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: attemptA, Record: success("r")}
 }
 
-// TestRedeliveriesAreMeasured: what counts is a duplicate of another attempt, alone
-// or in a batch, by the time since the first claim, and what is too old.
+// A redelivery is a duplicate from another attempt, measured from the first claim.
+// Too-old events are counted separately.
 func TestRedeliveriesAreMeasured(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
@@ -56,17 +56,17 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 	again := func(event string) *warifuv1.ClaimRequest {
 		return &warifuv1.ClaimRequest{Consumer: "orders", EventId: event}
 	}
-	began := r.clock.Now()
-	r.claimed("shop", done("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
+	start := r.clock.Now()
+	r.claimed("shop", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
 	r.claimed("shop", again("held"), warifuv1.Decision_DECISION_GRANTED)
 	r.clock.Advance(5 * time.Second)
 	r.claimed("shop", again("held"), warifuv1.Decision_DECISION_IN_PROGRESS)
-	r.claimed("shop", done("orders", "a"), warifuv1.Decision_DECISION_GRANTED) // its own, resent
+	r.claimed("shop", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED) // a resend
 	own := again("a")
 	own.AttemptId = attemptA
 	r.claimed("shop", own, duplicate)
 	if res := r.planRetention("read only", &warifuv1.PlanRetentionRequest{Consumer: "orders"}); res.GetRedeliveries() != nil {
-		t.Fatalf("nothing came again, and there is %v", res.GetRedeliveries())
+		t.Fatalf("redeliveries = %v, want none for resends and claims in progress", res.GetRedeliveries())
 	}
 	r.claimed("shop", again("a"), duplicate)
 	r.clock.Advance(25 * time.Hour)
@@ -75,7 +75,7 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 		{Consumer: "orders", EventId: "a", AttemptId: uuid.NewString()},
 	}})
 	if err != nil || batch.GetResults()[2].GetClaim().GetDecision() != duplicate {
-		t.Fatal(batch, err)
+		t.Fatalf("BatchClaim = %v, %v, want a DUPLICATE", batch, err)
 	}
 	old := again("old")
 	old.EventTime = timestamppb.New(r.clock.Now().Add(-49 * time.Hour))
@@ -84,52 +84,50 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 	res := r.planRetention("read only", &warifuv1.PlanRetentionRequest{Consumer: "orders"})
 	seen := res.GetRedeliveries()
 	if seen.GetTotal() != 3 || seen.GetAfterWindow() != 2 || seen.GetOldest().AsDuration() != 25*time.Hour+5*time.Second || seen.GetShared() ||
-		!seen.GetSince().AsTime().Equal(began.Add(5*time.Second)) {
-		t.Errorf("%v", seen)
+		!seen.GetSince().AsTime().Equal(start.Add(5*time.Second)) {
+		t.Errorf("redeliveries = %v, want 3, of which 2 came after the window", seen)
 	}
 	if seen.GetTooOld() != 1 || seen.GetTooOldBeyond().AsDuration() != time.Hour+5*time.Minute || seen.GetTooOldForThePast() != 0 {
-		t.Errorf("too old: %v", seen)
+		t.Errorf("redeliveries = %v, want 1 too-old event, 65m beyond the horizon", seen)
 	}
 	if b := seen.GetBuckets(); len(b) != 2 || b[0].GetUpTo().AsDuration() != 8*time.Second || b[0].GetCount() != 1 || b[1].GetCount() != 2 {
-		t.Errorf("%v", b)
+		t.Errorf("buckets = %v, want 1 redelivery within 8s and 2 later", b)
 	}
 	if res.GetVerdict() != warifuv1.RetentionVerdict_RETENTION_VERDICT_LENGTHEN || !res.GetDeclared() ||
 		res.GetWindow().AsDuration() != 24*time.Hour || res.GetRecommendedWindow().AsDuration() != 50*time.Hour {
-		t.Errorf("%v", res)
+		t.Errorf("plan = %v, want advice to lengthen the window from 24h to 50h", res)
 	}
-	// A tenant has nothing of another's.
+	// Another tenant sees none of this.
 	if res := r.planRetention("other", &warifuv1.PlanRetentionRequest{Consumer: "orders"}); res.GetRedeliveries() != nil || res.GetDeclared() {
-		t.Errorf("%v", res)
+		t.Errorf("another tenant's plan = %v, want no redeliveries", res)
 	}
 }
 
-// TestUndeclaredAreMeasuredTogether: their names are the callers'.
-func TestUndeclaredAreMeasuredTogether(t *testing.T) {
+// Clients choose these names, so separate measurements would be unbounded.
+func TestUndeclaredConsumersShareOneMeasurement(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	for i := range 3 {
 		name := fmt.Sprint("made-up-", i)
-		r.claimed("shop", done(name, "a"), warifuv1.Decision_DECISION_GRANTED)
+		r.claimed("shop", oneShotClaim(name, "a"), warifuv1.Decision_DECISION_GRANTED)
 		r.claimed("shop", &warifuv1.ClaimRequest{Consumer: name, EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	}
 	res := r.planRetention("shop", &warifuv1.PlanRetentionRequest{Consumer: "another"})
 	if res.GetRedeliveries().GetTotal() != 3 || res.GetDeclared() || res.GetVerdict() != warifuv1.RetentionVerdict_RETENTION_VERDICT_NOT_ENOUGH {
-		t.Errorf("%v", res)
+		t.Errorf("plan = %v, want the 3 shared redeliveries and NOT_ENOUGH", res)
 	}
 	if res := r.planRetention("shop", &warifuv1.PlanRetentionRequest{Consumer: "held"}); res.GetRedeliveries() != nil {
-		t.Errorf("%v", res)
+		t.Errorf("a declared consumer's plan = %v, want no redeliveries", res)
 	}
 }
 
-// TestPlanRetentionRefuses: bad fields are named, and what is not the caller's is
-// not there.
-func TestPlanRetentionRefuses(t *testing.T) {
+func TestPlanRetentionChecksScopeTenantAndFields(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	for _, c := range []struct {
-		name, as, body string
-		code           int
-		says           string
+		name, key, body string
+		code            int
+		want            string
 	}{
 		{"Scope", "claim only", `{"consumer":"orders"}`, 403, "REASON_PERMISSION_DENIED"},
 		{"Consumer", "shop", `{"consumer":"no spaces"}`, 400, `"field":"consumer"`},
@@ -144,21 +142,20 @@ func TestPlanRetentionRefuses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			if code, body := r.postPlan("PlanRetention", c.as, c.body); code != c.code || !strings.Contains(body, c.says) {
-				t.Errorf("status %d: %s", code, body)
+			if code, body := r.postPlan("PlanRetention", c.key, c.body); code != c.code || !strings.Contains(body, c.want) {
+				t.Errorf("got %d %s, want %d with %s", code, body, c.code, c.want)
 			}
 		})
 	}
 }
 
-// TestNewWindowIsHeldAgainstRedeliveries: who changes a window is told what would
-// have come after it, and what was measured under another policy says nothing.
-func TestNewWindowIsHeldAgainstRedeliveries(t *testing.T) {
+// Measurements from an earlier policy are not used.
+func TestWindowPreviewCountsRedeliveriesItWouldMiss(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
-	in.policyOf(24*time.Hour, 0)
-	in.claimed("acme", done("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
+	in.putOrdersWindow(24*time.Hour, 0)
+	in.claimed("acme", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
 	for _, later := range []time.Duration{time.Minute, 3 * time.Hour} {
 		in.clock.Advance(later)
 		in.claimed("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
@@ -175,18 +172,18 @@ func TestNewWindowIsHeldAgainstRedeliveries(t *testing.T) {
 		}
 		notes := strings.Join(res.GetConsequence().GetNotes(), "\n")
 		if want == "" && strings.Contains(notes, "redeliveries") || !strings.Contains(notes, want) {
-			t.Errorf("%v: %s", window, notes)
+			t.Errorf("window %v: notes = %s, want %q", window, notes, want)
 		}
 	}
-	in.policyOf(6*time.Hour, 1)
+	in.putOrdersWindow(6*time.Hour, 1)
 	res := in.planRetention("platform", &warifuv1.PlanRetentionRequest{Tenant: "acme", Consumer: "orders"})
 	if res.GetRedeliveries() != nil || len(res.GetNotes()) != 2 || !strings.Contains(res.GetNotes()[1], "different policy") {
-		t.Errorf("%v", res)
+		t.Errorf("plan after the change = %v, want no redeliveries and a note about the different policy", res)
 	}
 }
 
-// TestMeasurementsAreRows: they are in no list of jobs, and go with their tenant.
-func TestMeasurementsAreRows(t *testing.T) {
+// Measurements are stored as job rows.
+func TestMeasurementsAreHiddenFromJobsAndPurgedWithTheTenant(t *testing.T) {
 	t.Parallel()
 	in, ctx := install(t), t.Context()
 	acme := in.tenant("acme", map[string][]string{"acme": {"claim"}})
@@ -198,11 +195,11 @@ func TestMeasurementsAreRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := registry.ID(uuid.New())
-	in.must(in.rows.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Jobs: []registry.Write[registry.Job]{registry.Put(registry.Job{
+	in.mustApply(in.rows.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Jobs: []registry.Write[registry.Job]{registry.Put(registry.Job{
 		ID: id, Tenant: 4, Kind: redelivery.JobKind, State: registry.JobDone, Params: params,
 	})}}))
 	if jobs, err := in.platform("platform").ListJobs(ctx, &warifuv1.ListJobsRequest{}); err != nil || len(jobs.GetJobs()) != 0 {
-		t.Errorf("%v %v", jobs, err)
+		t.Errorf("jobs = %v, %v, want none", jobs, err)
 	}
 	if _, err := in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: reason(1)}); err != nil {
 		t.Fatal(err)
@@ -215,7 +212,7 @@ func TestMeasurementsAreRows(t *testing.T) {
 	}
 	for _, j := range page.Jobs {
 		if j.ID == id && j.Params != nil {
-			t.Errorf("what was measured is left: %s", j.Params)
+			t.Errorf("the measurement survived the purge: %s", j.Params)
 		}
 	}
 }

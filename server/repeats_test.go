@@ -11,9 +11,9 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// TestListRepeats: a tenant sees which of its events came again and how they were
-// answered, one by one and in batches; resends are not counted, and nobody else's shown.
-func TestListRepeats(t *testing.T) {
+// Single and batched claims count, and resends do not. A key sees only its own
+// tenant and prefix.
+func TestListRepeatsCountsDecisionsPerRepeatedEvent(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
@@ -29,7 +29,7 @@ func TestListRepeats(t *testing.T) {
 			return info(t, err).GetReason().String() + " " + info(t, err).GetField()
 		}
 		if res.GetSince().AsTime() != in.clock.Now() {
-			t.Errorf("since %v", res.GetSince().AsTime())
+			t.Errorf("since = %v, want now", res.GetSince().AsTime())
 		}
 		var all []string
 		for _, r := range res.GetRepeats() {
@@ -38,14 +38,14 @@ func TestListRepeats(t *testing.T) {
 				text += fmt.Sprint(" ", c.GetDecision(), " ", c.GetCount())
 			}
 			if r.GetFirstTime().AsTime() != in.clock.Now() || r.GetLastTime().AsTime() != in.clock.Now() {
-				t.Errorf("%v", r)
+				t.Errorf("repeat = %v, want its first and last time to be now", r)
 			}
 			all = append(all, text)
 		}
 		return strings.Join(all, ", ")
 	}
 	if got := list("shop", &warifuv1.ListRepeatsRequest{}); got != "" {
-		t.Errorf("at the start: %s", got)
+		t.Errorf("repeats before any claim = %s, want none", got)
 	}
 	g := in.grant(request("a", attemptA))
 	in.grant(request("a", attemptA)) // a resend

@@ -28,14 +28,14 @@ func (in *installation) resolveAsDone(event string, g *warifuv1.Grant, expected 
 	return err
 }
 
-// unfinishedClaims makes the events "lapsed", "released" and "live".
+// unfinishedClaims creates the events "lapsed" (expired lease), "released" and "live".
 func (in *installation) unfinishedClaims() map[string]*warifuv1.Grant {
 	in.t.Helper()
-	grants := map[string]*warifuv1.Grant{"lapsed": in.begin("orders", "lapsed", attemptA)}
+	grants := map[string]*warifuv1.Grant{"lapsed": in.mustStart("orders", "lapsed", attemptA)}
 	in.clock.Advance(time.Hour)
-	grants["released"] = in.begin("orders", "released", attemptA)
-	in.letGo("orders", "released", grants["released"])
-	grants["live"] = in.begin("orders", "live", attemptA)
+	grants["released"] = in.mustStart("orders", "released", attemptA)
+	in.mustRelease("orders", "released", grants["released"])
+	grants["live"] = in.mustStart("orders", "live", attemptA)
 	return grants
 }
 
@@ -51,7 +51,7 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 			in, ctx := installWithResolver(t), t.Context()
 			g := in.unfinishedClaims()[event]
 			mustFail(t, in.resolveAsDone(event, g, warifuv1.State_STATE_IN_DOUBT), warifuv1.Reason_REASON_CONFLICT)
-			_, err := in.adminClient("acme").ResolveClaim(ctx, &warifuv1.ResolveClaimRequest{ // as a released client sends it
+			_, err := in.adminClient("acme").ResolveClaim(ctx, &warifuv1.ResolveClaimRequest{ // an older client omits Unfinished
 				Consumer: "orders", EventId: event, ExpectedFence: g.GetFence(), ExpectedState: want.state,
 				Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("by hand"), Reason: "finished",
 			})
@@ -64,15 +64,15 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 
 			late, err := in.client("acme").Complete(ctx, completeRequest(event, g, "late"))
 			if late.GetAccepted() {
-				t.Errorf("the late completion: %v, %v", late, err)
+				t.Errorf("the worker's late completion = %v, %v, want it rejected", late, err)
 			}
 			duplicate, err := in.client("acme").Claim(ctx, request(event, attemptB))
 			if err != nil || string(duplicate.GetResult().GetResult()) != "by hand" {
-				t.Errorf("the next claim: %v, %v", duplicate, err)
+				t.Errorf("next claim = %v, %v, want the operator's result", duplicate, err)
 			}
 			history := in.histories("acme", &warifuv1.ExplainEventRequest{Consumer: "orders", EventId: event})
 			if history != "orders 1(,,)"+want.attempt+" COMPLETE(,finished)" {
-				t.Errorf("history: %s", history)
+				t.Errorf("history = %s, want an attempt %s and the operator's completion", history, want.attempt)
 			}
 			log, err := in.team("acme").ListAudit(ctx, &warifuv1.ListAuditRequest{})
 			audited := 0
@@ -82,7 +82,7 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 				}
 			}
 			if err != nil || audited != 1 {
-				t.Errorf("%d audit entries, %v", audited, err)
+				t.Errorf("%d audit entries, %v, want 1", audited, err)
 			}
 		})
 	}
@@ -107,14 +107,14 @@ func TestBulkResolveCompletesOnlyClaimsInDoubt(t *testing.T) {
 		Action: warifuv1.BulkAction_BULK_ACTION_COMPLETE, Completion: success("by hand"), Reason: "all",
 	})
 	if err != nil || res.GetMatched() != 0 || res.GetChanged() != 0 {
-		t.Errorf("%v, %v", res, err)
+		t.Errorf("ResolveClaims = %v, %v, want nothing matched", res, err)
 	}
 }
 
 func TestResolvingALiveClaimFreesItsLeaseQuota(t *testing.T) {
 	t.Parallel()
 	in := installWithResolver(t, withQuotas(t, quota.Limits{LiveLeases: 1}))
-	g := in.begin("orders", "first", attemptA)
+	g := in.mustStart("orders", "first", attemptA)
 	_, err := in.client("acme").Claim(t.Context(), request("second", attemptA))
 	mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
 	if err := in.resolveAsDone("first", g, warifuv1.State_STATE_IN_PROGRESS); err != nil {
@@ -127,24 +127,24 @@ func TestResolvingALiveClaimAnswersAWaitingOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		in := installWithResolver(t)
-		g := in.begin("orders", "e", attemptA)
+		g := in.mustStart("orders", "e", attemptA)
 		answered := make(chan struct{})
 		go func() {
 			defer close(answered)
 			m := request("e", attemptB)
 			m.Wait = durationpb.New(10 * time.Second)
 			if res, err := in.client("acme").Claim(t.Context(), m); err != nil || string(res.GetResult().GetResult()) != "by hand" {
-				t.Errorf("%v, %v", res, err)
+				t.Errorf("waiting claim = %v, %v, want the operator's result", res, err)
 			}
 		}()
 		synctest.Wait()
-		began := time.Now()
+		start := time.Now()
 		if err := in.resolveAsDone("e", g, warifuv1.State_STATE_IN_PROGRESS); err != nil {
 			t.Error(err)
 		}
 		<-answered
-		if waited := time.Since(began); waited > arbiter.PollMax {
-			t.Errorf("answered after %v", waited)
+		if waited := time.Since(start); waited > arbiter.PollMax {
+			t.Errorf("the waiting claim returned after %v, want at most one poll interval", waited)
 		}
 	})
 }

@@ -13,25 +13,25 @@ import (
 
 // A SQL store derives fencing tokens from its clock, as the model does. Restored
 // on a machine whose clock is behind, it must issue none until that is fixed.
-func TestRestoreWithStoreClockBehind(t *testing.T) {
+func TestRestoredStoreGrantsNothingWhileItsClockIsBehind(t *testing.T) {
 	t.Parallel()
 	const behind = 20 * time.Minute
 	var lag atomic.Int64
-	in := restorable(t, func(c *server.Config) {
+	in := installForRestore(t, func(c *server.Config) {
 		store := c.Clock
 		c.Clock = func() time.Time { return store().Add(time.Duration(lag.Load())) }
 	})
-	in.finish("forgetful", "done", in.begin("forgetful", "done", attemptA))
-	in.letGo("forgetful", "released", in.begin("forgetful", "released", attemptA))
+	in.mustFinish("forgetful", "done", in.mustStart("forgetful", "done", attemptA))
+	in.mustRelease("forgetful", "released", in.mustStart("forgetful", "released", attemptA))
 	lag.Store(int64(behind))
 	lost := in.clock.Now().Add(behind - time.Minute) // the lost store's last grant
-	mark := in.mark()
+	mark := in.markRestored()
 	expect := func(consumer, event, want string) {
 		t.Helper()
 		res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{
 			Consumer: consumer, EventId: event, AttemptId: attemptB, EventTime: timestamppb.New(lost),
 		})
-		if got := answered(t, res, err); got != want {
+		if got := decisionOrReason(t, res, err); got != want {
 			t.Errorf("%s/%s: %s, want %s", consumer, event, got, want)
 		}
 		if g := res.GetGrant(); g != nil && g.GetFence() <= lost.UnixMicro() {
@@ -48,7 +48,7 @@ func TestRestoreWithStoreClockBehind(t *testing.T) {
 
 	lag.Store(0)
 	in.clock.Advance(behind)
-	in.accept(mark.GetVersion())
+	in.acceptRestore(mark.GetVersion())
 	expect("orders", "lost", "TOO_OLD")
 	expect("forgetful", "lost", "GRANTED")
 	expect("forgetful", "released", "GRANTED")

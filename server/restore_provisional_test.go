@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// markAs stores a mark as a server does, after the given change, and returns its version.
-func (in *installation) markAs(change func(*tenant.RestoreMark)) int64 {
+// storeRestoreMark edits a new restore mark, stores it as a server does, and returns its version.
+func (in *installation) storeRestoreMark(change func(*tenant.RestoreMark)) int64 {
 	in.t.Helper()
 	must := func(_ any, err error) {
 		in.t.Helper()
@@ -39,8 +39,8 @@ func (in *installation) markAs(change func(*tenant.RestoreMark)) int64 {
 
 func provisional(m *tenant.RestoreMark) { m.Provisional = true }
 
-// wantNew checks the answers to new events with these times.
-func (in *installation) wantNew(want string, times ...time.Time) {
+// wantNewEvents checks the decisions for new events with these times. Zero means no event time.
+func (in *installation) wantNewEvents(want string, times ...time.Time) {
 	in.t.Helper()
 	for _, at := range times {
 		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: uuid.NewString(), AttemptId: attemptA}
@@ -48,13 +48,13 @@ func (in *installation) wantNew(want string, times ...time.Time) {
 			m.EventTime = timestamppb.New(at)
 		}
 		res, err := in.client("acme").Claim(in.t.Context(), m)
-		if got := answered(in.t, res, err); got != want {
+		if got := decisionOrReason(in.t, res, err); got != want {
 			in.t.Errorf("an event of %v: got %s, want %s", at, got, want)
 		}
 	}
 }
 
-func (in *installation) settle(m *warifuv1.AcceptRestoreRequest, want warifuv1.RestoreState) int64 {
+func (in *installation) mustAcceptOrWithdraw(m *warifuv1.AcceptRestoreRequest, want warifuv1.RestoreState) int64 {
 	in.t.Helper()
 	res, err := in.platform("platform").AcceptRestore(in.t.Context(), m)
 	if err != nil || res.GetRestore().GetState() != want {
@@ -63,73 +63,74 @@ func (in *installation) settle(m *warifuv1.AcceptRestoreRequest, want warifuv1.R
 	return res.GetRestore().GetVersion()
 }
 
-func TestProvisionalMarkIsWithdrawn(t *testing.T) {
+// A provisional mark makes events up to its time, plus clock skew, wait for an operator.
+func TestWithdrawingAProvisionalMarkLetsEventsRunAgain(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	in.letGo("orders", "released", in.begin("orders", "released", attemptA))
+	in := installForRestore(t)
+	in.mustRelease("orders", "released", in.mustStart("orders", "released", attemptA))
 	at := in.clock.Now()
-	version := in.markAs(provisional)
+	version := in.storeRestoreMark(provisional)
 	in.clock.Advance(10 * time.Minute)
 	affected := []time.Time{{}, at.Add(-time.Minute), at.Add(claim.SkewMax)}
-	in.wantNew("RESTORED", affected...)
-	in.wantNew("GRANTED", at.Add(claim.SkewMax+time.Second))
+	in.wantNewEvents("RESTORED", affected...)
+	in.wantNewEvents("GRANTED", at.Add(claim.SkewMax+time.Second))
 	released := &warifuv1.ClaimRequest{Consumer: "orders", EventId: "released", AttemptId: attemptB, EventTime: timestamppb.New(at)}
 	_, err := in.client("acme").Claim(t.Context(), released)
 	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
 
 	for range 2 { // the second is a resend
-		in.settle(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
+		in.mustAcceptOrWithdraw(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
 	}
-	in.wantNew("GRANTED", affected...)
-	if res, err := in.client("acme").Claim(t.Context(), released); answered(t, res, err) != "GRANTED" {
-		t.Errorf("the released event: %v, %v", res, err)
+	in.wantNewEvents("GRANTED", affected...)
+	if res, err := in.client("acme").Claim(t.Context(), released); decisionOrReason(t, res, err) != "GRANTED" {
+		t.Errorf("claim of the released event = %v, %v, want a grant", res, err)
 	}
 	page, err := in.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 2})
 	if err != nil || page.Entries[0].Action != "restore.withdraw" || page.Entries[1].Action == "restore.withdraw" {
-		t.Errorf("the audit log: %+v, %v", page.Entries, err)
+		t.Errorf("audit log = %+v, %v, want one restore.withdraw", page.Entries, err)
 	}
 }
 
 func TestWithdrawalKeepsTheEarlierHorizon(t *testing.T) {
 	t.Parallel()
-	for state, timeless := range map[warifuv1.RestoreState]string{
+	for state, wantWithoutTime := range map[warifuv1.RestoreState]string{
 		warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN: "GRANTED", warifuv1.RestoreState_RESTORE_STATE_OPEN: "RESTORED",
 	} {
-		in := restorable(t)
-		first := in.mark()
-		if timeless == "GRANTED" {
-			in.accept(first.GetVersion())
+		in := installForRestore(t)
+		first := in.markRestored()
+		if wantWithoutTime == "GRANTED" {
+			in.acceptRestore(first.GetVersion())
 		}
 		in.clock.Advance(10 * time.Minute)
-		request := &warifuv1.AcceptRestoreRequest{Withdraw: reason(in.markAs(provisional))}
+		request := &warifuv1.AcceptRestoreRequest{Withdraw: reason(in.storeRestoreMark(provisional))}
 		request.Withdraw.ChangeId = uuid.NewString()
 		for range 2 { // a resend must not withdraw the earlier mark
-			in.settle(request, state)
+			in.mustAcceptOrWithdraw(request, state)
 		}
-		in.wantNew("TOO_OLD", first.GetAt().AsTime())
-		in.wantNew("GRANTED", in.clock.Now())
-		in.wantNew(timeless, time.Time{})
+		in.wantNewEvents("TOO_OLD", first.GetAt().AsTime())
+		in.wantNewEvents("GRANTED", in.clock.Now())
+		in.wantNewEvents(wantWithoutTime, time.Time{})
 	}
 }
 
 func TestAcceptanceShortensTheSkewAllowance(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	at, version := in.clock.Now(), in.markAs(provisional)
+	in := installForRestore(t)
+	at, version := in.clock.Now(), in.storeRestoreMark(provisional)
 	for _, skew := range []time.Duration{time.Minute, 0} {
 		request := &warifuv1.AcceptRestoreRequest{Change: reason(version), Skew: durationpb.New(skew)}
-		version = in.settle(request, warifuv1.RestoreState_RESTORE_STATE_ACCEPTED)
-		in.wantNew("TOO_OLD", at.Add(-time.Minute), at.Add(skew), at.Add(-3*time.Hour))
-		in.wantNew("GRANTED", at.Add(skew+time.Millisecond), time.Time{})
+		version = in.mustAcceptOrWithdraw(request, warifuv1.RestoreState_RESTORE_STATE_ACCEPTED)
+		in.wantNewEvents("TOO_OLD", at.Add(-time.Minute), at.Add(skew), at.Add(-3*time.Hour))
+		in.wantNewEvents("GRANTED", at.Add(skew+time.Millisecond), time.Time{})
 	}
-	in.mark()
-	in.wantNew("TOO_OLD", at.Add(claim.SkewMax))
+	in.markRestored()
+	in.wantNewEvents("TOO_OLD", at.Add(claim.SkewMax))
 }
 
-func TestSettlementIsRefused(t *testing.T) {
+func TestInvalidAcceptOrWithdrawIsRejected(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	version := in.markAs(func(m *tenant.RestoreMark) { m.Previous = nil }) // as an earlier release stores it
+	in := installForRestore(t)
+	version := in.storeRestoreMark(func(m *tenant.RestoreMark) { m.Previous = nil }) // as an earlier release stores it
 	for request, want := range map[*warifuv1.AcceptRestoreRequest]warifuv1.Reason{
 		{Withdraw: reason(version)}:                                    warifuv1.Reason_REASON_PRECONDITION,
 		{Withdraw: reason(version), Change: reason(version)}:           warifuv1.Reason_REASON_INVALID_FIELD,
@@ -144,17 +145,17 @@ func TestSettlementIsRefused(t *testing.T) {
 
 func TestUnprotectedRunIsRecordedUnderAProvisionalMark(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	at, version := timestamppb.New(in.clock.Now()), in.markAs(provisional)
+	in := installForRestore(t)
+	at, version := timestamppb.New(in.clock.Now()), in.storeRestoreMark(provisional)
 	_, err := in.client("acme").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{{
 		Consumer: "open", EventId: "ran", AttemptId: attemptA, RanAt: at, Evidence: warifuv1.Evidence_EVIDENCE_RAN, Completion: success("done"),
 	}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	in.settle(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
+	in.mustAcceptOrWithdraw(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
 	res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "ran", AttemptId: attemptB})
-	if got := answered(t, res, err); got != "DUPLICATE" {
-		t.Errorf("a redelivery got %s", got)
+	if got := decisionOrReason(t, res, err); got != "DUPLICATE" {
+		t.Errorf("a redelivery got %s, want DUPLICATE", got)
 	}
 }

@@ -20,8 +20,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// restorable is an installation whose tenant has a consumer of each kind.
-func restorable(t *testing.T, opts ...option) *installation {
+// installForRestore adds the tenant "acme" with three consumers: "orders", "open" (fails
+// open) and "forgetful" (grants too-old events). Each has a retention of two hours.
+func installForRestore(t *testing.T, opts ...option) *installation {
 	t.Helper()
 	in := install(t, opts...)
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve"}, "admin": {"admin:tenant"}})
@@ -37,8 +38,8 @@ func restorable(t *testing.T, opts ...option) *installation {
 	return in
 }
 
-// mark marks a restore at the store's time.
-func (in *installation) mark() *warifuv1.Restore {
+// markRestored records a restore at the store's current time.
+func (in *installation) markRestored() *warifuv1.Restore {
 	in.t.Helper()
 	api := in.platform("platform")
 	now, err := api.GetRestore(in.t.Context(), &warifuv1.GetRestoreRequest{})
@@ -52,7 +53,7 @@ func (in *installation) mark() *warifuv1.Restore {
 	return res.GetRestore()
 }
 
-func (in *installation) accept(version int64) *warifuv1.Restore {
+func (in *installation) acceptRestore(version int64) *warifuv1.Restore {
 	in.t.Helper()
 	res, err := in.platform("platform").AcceptRestore(in.t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(version)})
 	if err != nil {
@@ -61,8 +62,8 @@ func (in *installation) accept(version int64) *warifuv1.Restore {
 	return res.GetRestore()
 }
 
-// answered is the decision, or the reason of a refusal.
-func answered(t *testing.T, res *warifuv1.ClaimResponse, err error) string {
+// decisionOrReason returns a claim's decision, or the reason of its error.
+func decisionOrReason(t *testing.T, res *warifuv1.ClaimResponse, err error) string {
 	t.Helper()
 	if err != nil {
 		return strings.TrimPrefix(info(t, err).GetReason().String(), "REASON_")
@@ -70,35 +71,36 @@ func answered(t *testing.T, res *warifuv1.ClaimResponse, err error) string {
 	return strings.TrimPrefix(res.GetDecision().String(), "DECISION_")
 }
 
-// known are the ways in which a key is stored when a restore is marked.
-var known = map[string]struct {
-	make func(in *installation, consumer, event string)
-	then time.Duration
+// storedStates are the states of a record when the restore is marked. "own" is held by
+// the attempt that claims later, and "lapsed" has an expired lease.
+var storedStates = map[string]struct {
+	prepare func(in *installation, consumer, event string)
+	advance time.Duration
 }{
-	"absent":      {make: func(*installation, string, string) {}},
-	"in progress": {make: func(in *installation, c, e string) { in.begin(c, e, attemptA) }},
-	"own":         {make: func(in *installation, c, e string) { in.begin(c, e, attemptB) }},
-	"lapsed":      {make: func(in *installation, c, e string) { in.begin(c, e, attemptA) }, then: 11 * time.Minute},
-	"own lapsed":  {make: func(in *installation, c, e string) { in.begin(c, e, attemptB) }, then: 11 * time.Minute},
-	"completed":   {make: func(in *installation, c, e string) { in.finish(c, e, in.begin(c, e, attemptA)) }},
-	"expired":     {make: func(in *installation, c, e string) { in.finish(c, e, in.begin(c, e, attemptA)) }, then: 3 * time.Hour},
-	"released":    {make: func(in *installation, c, e string) { in.letGo(c, e, in.begin(c, e, attemptA)) }},
-	"forgotten": {make: func(in *installation, c, e string) {
-		in.finish(c, e, in.begin(c, e, attemptA))
+	"absent":      {prepare: func(*installation, string, string) {}},
+	"in progress": {prepare: func(in *installation, c, e string) { in.mustStart(c, e, attemptA) }},
+	"own":         {prepare: func(in *installation, c, e string) { in.mustStart(c, e, attemptB) }},
+	"lapsed":      {prepare: func(in *installation, c, e string) { in.mustStart(c, e, attemptA) }, advance: 11 * time.Minute},
+	"own lapsed":  {prepare: func(in *installation, c, e string) { in.mustStart(c, e, attemptB) }, advance: 11 * time.Minute},
+	"completed":   {prepare: func(in *installation, c, e string) { in.mustFinish(c, e, in.mustStart(c, e, attemptA)) }},
+	"expired":     {prepare: func(in *installation, c, e string) { in.mustFinish(c, e, in.mustStart(c, e, attemptA)) }, advance: 3 * time.Hour},
+	"released":    {prepare: func(in *installation, c, e string) { in.mustRelease(c, e, in.mustStart(c, e, attemptA)) }},
+	"forgotten": {prepare: func(in *installation, c, e string) {
+		in.mustFinish(c, e, in.mustStart(c, e, attemptA))
 		in.forget(c, e, warifuv1.State_STATE_COMPLETED)
 	}},
-	"released and forgotten": {make: func(in *installation, c, e string) {
-		in.letGo(c, e, in.begin(c, e, attemptA))
+	"released and forgotten": {prepare: func(in *installation, c, e string) {
+		in.mustRelease(c, e, in.mustStart(c, e, attemptA))
 		in.forget(c, e, warifuv1.State_STATE_RELEASED)
 	}},
-	"lapsed and forgotten": {make: func(in *installation, c, e string) {
-		in.begin(c, e, attemptA)
+	"lapsed and forgotten": {prepare: func(in *installation, c, e string) {
+		in.mustStart(c, e, attemptA)
 		in.clock.Advance(11 * time.Minute)
 		in.forget(c, e, warifuv1.State_STATE_IN_PROGRESS)
 	}},
 }
 
-func (in *installation) letGo(consumer, event string, g *warifuv1.Grant) {
+func (in *installation) mustRelease(consumer, event string, g *warifuv1.Grant) {
 	in.t.Helper()
 	_, err := in.client("acme").Release(in.t.Context(), &warifuv1.ReleaseRequest{Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence()})
 	if err != nil {
@@ -116,18 +118,19 @@ func (in *installation) forget(consumer, event string, state warifuv1.State) {
 	}
 }
 
-func (in *installation) begin(consumer, event, attempt string) *warifuv1.Grant {
+// mustStart claims an event of the tenant "acme" for ten minutes, and requires a grant.
+func (in *installation) mustStart(consumer, event, attempt string) *warifuv1.Grant {
 	in.t.Helper()
 	res, err := in.client("acme").Claim(in.t.Context(), &warifuv1.ClaimRequest{
 		Consumer: consumer, EventId: event, AttemptId: attempt, Lease: durationpb.New(10 * time.Minute),
 	})
 	if err != nil || res.GetGrant() == nil {
-		in.t.Fatalf("%v, %v", res, err)
+		in.t.Fatalf("claim = %v, %v, want a grant", res, err)
 	}
 	return res.GetGrant()
 }
 
-func (in *installation) finish(consumer, event string, g *warifuv1.Grant) {
+func (in *installation) mustFinish(consumer, event string, g *warifuv1.Grant) {
 	in.t.Helper()
 	_, err := in.client("acme").Complete(in.t.Context(), &warifuv1.CompleteRequest{
 		Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: success("done"),
@@ -148,10 +151,10 @@ func (in *installation) fence(consumer, event string) int64 {
 
 // restoredRow is a claim after a restore.
 type restoredRow struct {
-	stored   []string
-	consumer string
-	made     time.Duration // from the mark on
-	want     [3]string     // never marked, open, accepted
+	stored      []string
+	consumer    string
+	eventOffset time.Duration // the event's time, relative to the mark
+	want        [3]string     // without a mark, with an open one, and with an accepted one
 }
 
 func restoredRows() []restoredRow {
@@ -159,38 +162,38 @@ func restoredRows() []restoredRow {
 	same := func(decision string) [3]string { return [3]string{decision, decision, decision} }
 	refused, tooOld := [3]string{"GRANTED", "RESTORED", "GRANTED"}, [3]string{"GRANTED", "TOO_OLD", "TOO_OLD"}
 	return []restoredRow{
-		{lost, "orders", timeless, refused},
+		{lost, "orders", noEventTime, refused},
 		{lost, "orders", -time.Minute, tooOld},
 		{lost, "orders", 0, tooOld},
 		{lost, "orders", claim.SkewMax, tooOld},
 		{lost, "orders", claim.SkewMax + time.Microsecond, same("GRANTED")},
-		{lost, "open", timeless, refused},
-		{[]string{"absent", "forgotten"}, "undeclared", timeless, refused}, // it expires later
-		{lost, "forgetful", timeless, refused},
+		{lost, "open", noEventTime, refused},
+		{[]string{"absent", "forgotten"}, "undeclared", noEventTime, refused}, // it expires later
+		{lost, "forgetful", noEventTime, refused},
 		{lost, "forgetful", -time.Minute, same("GRANTED")},
-		{[]string{"released and forgotten", "lapsed and forgotten"}, "orders", timeless, refused},
+		{[]string{"released and forgotten", "lapsed and forgotten"}, "orders", noEventTime, refused},
 		{[]string{"released and forgotten", "lapsed and forgotten"}, "orders", -time.Minute, tooOld},
-		{[]string{"in progress"}, "orders", timeless, same("IN_PROGRESS")},
+		{[]string{"in progress"}, "orders", noEventTime, same("IN_PROGRESS")},
 		{[]string{"in progress"}, "orders", -time.Minute, same("IN_PROGRESS")},
-		{granted, "orders", timeless, same("GRANTED")},
+		{granted, "orders", noEventTime, same("GRANTED")},
 		{granted, "orders", -time.Minute, same("GRANTED")},
-		{[]string{"completed"}, "orders", timeless, same("DUPLICATE")},
+		{[]string{"completed"}, "orders", noEventTime, same("DUPLICATE")},
 		{[]string{"completed"}, "open", -time.Minute, same("DUPLICATE")},
 	}
 }
 
-const timeless = time.Duration(-1 << 62) // no event time
+const noEventTime = time.Duration(-1 << 62)
 
-// TestClaimsAfterARestore: what is completed or held is answered as ever; the rest is granted
-// where the event was made after the mark, TOO_OLD where it was made before, and where
-// nobody knows, refused until the restore is accepted.
-func TestClaimsAfterARestore(t *testing.T) {
+// Completed and held events are decided as usual. Others are granted if their time is
+// after the mark, and TOO_OLD if it is before. Without a time they get RESTORED until
+// an operator accepts the restore. The subtest's number indexes restoredRow.want.
+func TestRestoreMarkRefusesEventsWhoseRecordMayBeLost(t *testing.T) {
 	t.Parallel()
-	for stored := range known {
+	for stored := range storedStates {
 		for marked := range 3 {
 			t.Run(fmt.Sprintf("%s/%d", stored, marked), func(t *testing.T) {
 				t.Parallel()
-				in := restorable(t)
+				in := installForRestore(t)
 				claimAfterRestore(t, in, stored, marked)
 			})
 		}
@@ -201,44 +204,44 @@ func claimAfterRestore(t *testing.T, in *installation, stored string, marked int
 	t.Helper()
 	rows := slices.DeleteFunc(restoredRows(), func(r restoredRow) bool { return !slices.Contains(r.stored, stored) })
 	for i := range rows {
-		known[stored].make(in, rows[i].consumer, fmt.Sprint(i))
+		storedStates[stored].prepare(in, rows[i].consumer, fmt.Sprint(i))
 	}
-	in.clock.Advance(known[stored].then)
+	in.clock.Advance(storedStates[stored].advance)
 	at := in.clock.Now()
 	if marked > 0 {
-		restore := in.mark()
+		restore := in.markRestored()
 		if marked > 1 {
-			in.accept(restore.GetVersion())
+			in.acceptRestore(restore.GetVersion())
 		}
 	}
 	in.clock.Advance(time.Minute)
 	for i, r := range rows {
 		m := &warifuv1.ClaimRequest{Consumer: r.consumer, EventId: fmt.Sprint(i), AttemptId: attemptB}
-		if r.made != timeless {
-			m.EventTime = timestamppb.New(at.Add(r.made))
+		if r.eventOffset != noEventTime {
+			m.EventTime = timestamppb.New(at.Add(r.eventOffset))
 		}
 		res, err := in.client("acme").Claim(t.Context(), m)
-		if got := answered(t, res, err); got != r.want[marked] {
-			t.Errorf("%s, made %v: %s, want %s (%v)", r.consumer, r.made, got, r.want[marked], err)
+		if got := decisionOrReason(t, res, err); got != r.want[marked] {
+			t.Errorf("%s, event offset %v: %s, want %s (%v)", r.consumer, r.eventOffset, got, r.want[marked], err)
 		}
 		if r.want[marked] == "RESTORED" {
-			refusedForRestore(t, in, m, err)
+			checkRestoredError(t, in, m, err)
 		}
 	}
 	if len(rows) == 0 {
-		t.Errorf("no row is about %s", stored)
+		t.Errorf("no row covers the state %s", stored)
 	}
 }
 
-// A worker's release says nothing about later attempts, whose records the restore may have lost.
+// A worker's release proves nothing about later attempts, whose records the restore may have lost.
 func TestOnlyACompletionOrAnOperatorEndsARestoredAttempt(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	done, given, retried := in.begin("orders", "done", attemptA), in.begin("orders", "given", attemptA), in.begin("orders", "retried", attemptA)
-	in.mark()
+	in := installForRestore(t)
+	done, given, retried := in.mustStart("orders", "done", attemptA), in.mustStart("orders", "given", attemptA), in.mustStart("orders", "retried", attemptA)
+	in.markRestored()
 	in.clock.Advance(11 * time.Minute)
-	in.finish("orders", "done", done)
-	in.letGo("orders", "given", given)
+	in.mustFinish("orders", "done", done)
+	in.mustRelease("orders", "given", given)
 	_, err := in.adminClient("acme").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: "retried", Reason: "r", Resolution: warifuv1.Resolution_RESOLUTION_RETRY,
 		ExpectedState: warifuv1.State_STATE_IN_PROGRESS, ExpectedFence: retried.GetFence(),
@@ -248,42 +251,42 @@ func TestOnlyACompletionOrAnOperatorEndsARestoredAttempt(t *testing.T) {
 	}
 	for event, want := range map[string]string{"done": "DUPLICATE", "given": "RESTORED", "retried": "GRANTED"} {
 		res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: attemptB})
-		if got := answered(t, res, err); got != want {
+		if got := decisionOrReason(t, res, err); got != want {
 			t.Errorf("%s: %s, want %s", event, got, want)
 		}
 	}
 }
 
-// refusedForRestore: the refusal says that nothing was applied and when to come back,
-// nothing is stored, and it is the same in a batch and with a wait.
-func refusedForRestore(t *testing.T, in *installation, m *warifuv1.ClaimRequest, err error) {
+// checkRestoredError requires a retry delay and an unchanged record. The error must be
+// the same in a batch and with a wait.
+func checkRestoredError(t *testing.T, in *installation, m *warifuv1.ClaimRequest, err error) {
 	t.Helper()
 	if retryInfo(t, err).AsDuration() != 30*time.Second || !info(t, err).GetNotApplied() {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want not applied with a retry delay of 30s", err)
 	}
 	fence := in.fence(m.GetConsumer(), m.GetEventId())
 	batch, err := in.client("acme").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
 		m, {Consumer: m.GetConsumer(), EventId: m.GetEventId() + " new", AttemptId: attemptB, EventTime: timestamppb.New(in.clock.Now())},
 	}})
 	if err != nil || batch.GetResults()[0].GetError().GetInfo().GetReason() != warifuv1.Reason_REASON_RESTORED || batch.GetResults()[1].GetClaim() == nil {
-		t.Errorf("in a batch: %v, %v", batch, err)
+		t.Errorf("batch = %v, %v, want RESTORED for this item and a decision for the new one", batch, err)
 	}
 	waits := &warifuv1.ClaimRequest{Consumer: m.GetConsumer(), EventId: m.GetEventId(), AttemptId: m.GetAttemptId(), Wait: durationpb.New(time.Second)}
 	_, err = in.client("acme").Claim(t.Context(), waits)
 	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
 	if in.fence(m.GetConsumer(), m.GetEventId()) != fence {
-		t.Error("something was granted")
+		t.Error("the rejected claim changed the record's fence")
 	}
 	if text := in.metricsText(); !strings.Contains(text, "warifu_restore_open 1") {
-		t.Error("no metric says that a restore is open")
+		t.Error("warifu_restore_open is not 1")
 	}
 }
 
-// TestRestoreIsMarkedOnce: whoever changes the mark has looked at it, a call that is
-// sent again changes nothing more, and the audit log has all of it.
-func TestRestoreIsMarkedOnce(t *testing.T) {
+// Each change needs the mark's current version, and gives policies a new version.
+// A resend changes nothing.
+func TestRestoreMarkChangesAreVersionedAndAudited(t *testing.T) {
 	t.Parallel()
-	in, ctx := restorable(t), t.Context()
+	in, ctx := installForRestore(t), t.Context()
 	api := in.platform("platform")
 	version := func() string {
 		res, err := in.client("acme").GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: "orders"})
@@ -292,30 +295,30 @@ func TestRestoreIsMarkedOnce(t *testing.T) {
 		}
 		c, err := in.team("admin").GetConsumer(ctx, &warifuv1.GetConsumerRequest{Name: "orders"})
 		if err != nil || c.GetConsumer().GetPolicyVersion() != res.GetVersion() {
-			t.Errorf("administrators are told of %v, clients of %v, %v", c.GetConsumer().GetPolicyVersion(), res.GetVersion(), err)
+			t.Errorf("policy version = %v in GetConsumer and %v in GetPolicy, %v; want them equal", c.GetConsumer().GetPolicyVersion(), res.GetVersion(), err)
 		}
 		return res.GetVersion()
 	}
 	if none, err := api.GetRestore(ctx, &warifuv1.GetRestoreRequest{}); err != nil || none.GetRestore() != nil {
-		t.Fatalf("%v, %v", none, err)
+		t.Fatalf("GetRestore before a mark = %v, %v, want none", none, err)
 	}
 	_, err := api.AcceptRestore(ctx, &warifuv1.AcceptRestoreRequest{Change: reason(1)})
 	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	versions := []string{version()}
-	ask := &warifuv1.MarkRestoredRequest{
+	req := &warifuv1.MarkRestoredRequest{
 		At: timestamppb.New(in.clock.Now().Add(time.Minute)), RestoredTo: timestamppb.New(in.clock.Now().Add(-time.Hour)),
 		Change: &warifuv1.Change{Reason: "disk", ChangeId: uuid.NewString()},
 	}
-	first, err := api.MarkRestored(ctx, ask)
+	first, err := api.MarkRestored(ctx, req)
 	r := first.GetRestore()
 	if err != nil || r.GetState() != warifuv1.RestoreState_RESTORE_STATE_OPEN || !r.GetAt().AsTime().Equal(in.clock.Now().Add(time.Minute)) ||
 		!r.GetRestoredTo().AsTime().Equal(in.clock.Now().Add(-time.Hour)) || r.GetReason() != "disk" || r.GetActor() == "" || len(first.GetConsequence().GetNotes()) == 0 {
-		t.Fatalf("%v, %v", first, err)
+		t.Fatalf("MarkRestored = %v, %v, want an open mark with the request's times, reason and actor, and notes", first, err)
 	}
 	versions = append(versions, version())
 	in.clock.Advance(2 * time.Minute)
-	if again, err := api.MarkRestored(ctx, ask); err != nil || again.GetRestore().GetVersion() != r.GetVersion() {
-		t.Errorf("sent again: %v, %v", again, err)
+	if again, err := api.MarkRestored(ctx, req); err != nil || again.GetRestore().GetVersion() != r.GetVersion() {
+		t.Errorf("resend = %v, %v, want the same version", again, err)
 	}
 	_, err = api.MarkRestored(ctx, &warifuv1.MarkRestoredRequest{Change: reason(0)})
 	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
@@ -324,31 +327,31 @@ func TestRestoreIsMarkedOnce(t *testing.T) {
 	dry := reason(r.GetVersion())
 	dry.DryRun = true
 	if seen, err := api.AcceptRestore(ctx, &warifuv1.AcceptRestoreRequest{Change: dry}); err != nil || len(seen.GetConsequence().GetNotes()) == 0 || version() != versions[1] {
-		t.Errorf("dry run: %v, %v", seen, err)
+		t.Errorf("dry run = %v, %v, want notes and no change", seen, err)
 	}
 	for range 2 { // the second is a resend
-		done := in.accept(r.GetVersion())
+		done := in.acceptRestore(r.GetVersion())
 		if done.GetState() != warifuv1.RestoreState_RESTORE_STATE_ACCEPTED || !done.GetAt().AsTime().Equal(r.GetAt().AsTime()) || done.GetAcceptReason() != "a test" {
-			t.Errorf("%v", done)
+			t.Errorf("mark = %v, want ACCEPTED with its time unchanged and the reason", done)
 		}
 	}
 	versions = append(versions, version())
-	if last := in.mark(); last.GetState() != warifuv1.RestoreState_RESTORE_STATE_OPEN || !last.GetAt().AsTime().Equal(in.clock.Now()) || last.GetAcceptedAt() != nil {
-		t.Errorf("marked again: %v", last)
+	if last := in.markRestored(); last.GetState() != warifuv1.RestoreState_RESTORE_STATE_OPEN || !last.GetAt().AsTime().Equal(in.clock.Now()) || last.GetAcceptedAt() != nil {
+		t.Errorf("second mark = %v, want a new open one at the current time", last)
 	}
 	versions = append(versions, version())
 	for i, v := range versions {
 		for _, w := range versions[:i] {
 			if v == w {
-				t.Errorf("versions of the policy: %v", versions)
+				t.Errorf("policy versions = %v, want all different", versions)
 			}
 		}
 	}
-	in.restoreLog("restore.mark", "restore.accept", "restore.mark")
+	in.wantRestoreAudit("restore.mark", "restore.accept", "restore.mark")
 }
 
-// restoreLog demands what the audit log has about restores, newest first.
-func (in *installation) restoreLog(want ...string) {
+// wantRestoreAudit checks the audit log's restore actions, newest first.
+func (in *installation) wantRestoreAudit(want ...string) {
 	in.t.Helper()
 	page, err := in.rows.Audit(in.t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
@@ -359,31 +362,31 @@ func (in *installation) restoreLog(want ...string) {
 		if e.Target == "restore" {
 			got = append(got, e.Action)
 			if e.Tenant != 0 || e.Actor == "" || e.Reason == "" || len(e.After) == 0 {
-				in.t.Errorf("%+v", e)
+				in.t.Errorf("entry = %+v, want a platform entry with actor, reason and new state", e)
 			}
 		}
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		in.t.Errorf("in the log: %v, want %v", got, want)
+		in.t.Errorf("audit actions = %v, want %v", got, want)
 	}
 }
 
-func TestRefusedMarks(t *testing.T) {
+func TestMarkRestoredValidatesItsTimesAndCaller(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
+	in := installForRestore(t)
 	now := in.clock.Now()
 	for name, c := range map[string]struct {
 		m  *warifuv1.MarkRestoredRequest
 		ok bool
 	}{
-		"at once":                     {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now)}, true},
-		"earlier than now":            {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now.Add(-time.Microsecond))}, false},
-		"an hour ahead":               {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now.Add(time.Hour))}, true},
-		"more than an hour ahead":     {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now.Add(time.Hour + time.Microsecond))}, false},
-		"no time":                     {&warifuv1.MarkRestoredRequest{At: &timestamppb.Timestamp{Seconds: 1 << 40}}, false},
-		"a backup of now":             {&warifuv1.MarkRestoredRequest{RestoredTo: timestamppb.New(now)}, true},
-		"a backup of the future":      {&warifuv1.MarkRestoredRequest{RestoredTo: timestamppb.New(now.Add(time.Microsecond))}, false},
-		"a backup of before the time": {&warifuv1.MarkRestoredRequest{RestoredTo: timestamppb.New(time.Unix(0, 0))}, false},
+		"at once":                 {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now)}, true},
+		"earlier than now":        {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now.Add(-time.Microsecond))}, false},
+		"an hour ahead":           {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now.Add(time.Hour))}, true},
+		"more than an hour ahead": {&warifuv1.MarkRestoredRequest{At: timestamppb.New(now.Add(time.Hour + time.Microsecond))}, false},
+		"invalid time":            {&warifuv1.MarkRestoredRequest{At: &timestamppb.Timestamp{Seconds: 1 << 40}}, false},
+		"a backup of now":         {&warifuv1.MarkRestoredRequest{RestoredTo: timestamppb.New(now)}, true},
+		"a backup of the future":  {&warifuv1.MarkRestoredRequest{RestoredTo: timestamppb.New(now.Add(time.Microsecond))}, false},
+		"a backup at the epoch":   {&warifuv1.MarkRestoredRequest{RestoredTo: timestamppb.New(time.Unix(0, 0))}, false},
 	} {
 		c.m.Change = &warifuv1.Change{Reason: "r", DryRun: true}
 		_, err := in.platform("platform").MarkRestored(t.Context(), c.m)
@@ -401,45 +404,42 @@ func TestRefusedMarks(t *testing.T) {
 	_, err = in.platform("admin").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: reason(0)})
 	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	if in.dir.Table().Restored() != (tenant.Restored{}) {
-		t.Error("something is marked")
+		t.Error("a dry run or a rejected call left a mark")
 	}
 }
 
-// TestOpenMarkAndAStoreThatIsAway: that the store cannot answer is another matter, and
-// is opened where the policy says so.
-func TestOpenMarkAndAStoreThatIsAway(t *testing.T) {
+func TestOutageFailsOpenEvenUnderARestoreMark(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
-	in.mark()
-	ask := func() string {
+	in := installForRestore(t)
+	in.markRestored()
+	claimOpen := func() string {
 		res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "e", AttemptId: attemptB})
-		return answered(t, res, err)
+		return decisionOrReason(t, res, err)
 	}
-	if got := ask(); got != "RESTORED" {
-		t.Errorf("the store answers: %s", got)
+	if got := claimOpen(); got != "RESTORED" {
+		t.Errorf("with a healthy store: %s, want RESTORED", got)
 	}
 	in.failing(failAll(storage.ErrUnavailable))
-	if got := ask(); got != "UNPROTECTED" {
-		t.Errorf("the store is away: %s", got)
+	if got := claimOpen(); got != "UNPROTECTED" {
+		t.Errorf("with the store down: %s, want UNPROTECTED", got)
 	}
 	in.failing(func(context.Context, storagetest.Call) storagetest.Fault { return storagetest.Fault{} })
 }
 
-// TestRunsOfBeforeARestore: an unprotected run of before the mark whose record is not
-// there may have been settled and lost, and a later one was not.
-func TestRunsOfBeforeARestore(t *testing.T) {
+// The restore may have lost the record of an earlier run, but not of a later one.
+func TestUnprotectedRunBeforeTheMarkCannotBeReconciled(t *testing.T) {
 	t.Parallel()
-	in := restorable(t)
+	in := installForRestore(t)
 	in.clock.Advance(time.Minute)
-	at := in.mark().GetAt().AsTime()
+	at := in.markRestored().GetAt().AsTime()
 	in.clock.Advance(time.Minute)
 	for event, c := range map[string]struct {
 		at   time.Time
 		want warifuv1.Settlement
 	}{"at": {at, cannotTell}, "after": {at.Add(time.Microsecond), recorded}} {
-		item := run(event, attemptA, func(m *warifuv1.ReconcileItem) { m.RanAt = timestamppb.New(c.at) })
+		item := unprotectedRun(event, attemptA, func(m *warifuv1.ReconcileItem) { m.RanAt = timestamppb.New(c.at) })
 		if got := in.reconcile("acme", item)[0].GetSettlement(); got != c.want {
-			t.Errorf("%s: %v", event, got)
+			t.Errorf("%s: settlement = %v, want %v", event, got, c.want)
 		}
 	}
 }

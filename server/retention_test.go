@@ -25,8 +25,8 @@ func (in *installation) sweeps() warifuv1connect.RetentionAdminServiceClient {
 	return warifuv1connect.NewRetentionAdminServiceClient(in.connectClient("platform"))
 }
 
-// policyOf declares orders with a window and twice that as retention.
-func (in *installation) policyOf(window time.Duration, version int64) *warifuv1.Consumer {
+// putOrdersWindow declares "orders" with a redelivery window, and twice that as retention.
+func (in *installation) putOrdersWindow(window time.Duration, version int64) *warifuv1.Consumer {
 	in.t.Helper()
 	res, err := in.team("admin").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
 		Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(window)}, Change: reason(version),
@@ -37,23 +37,23 @@ func (in *installation) policyOf(window time.Duration, version int64) *warifuv1.
 	return res.GetConsumer()
 }
 
-// retained is an installation with three records of orders, whose policy was changed
-// from a day to an hour.
-func retained(t *testing.T) (*installation, *warifuv1.Consumer) {
+// installWithShortenedRetention stores three records of "orders" under a retention of
+// 48 h, and then shortens the policy's retention to 2 h.
+func installWithShortenedRetention(t *testing.T) (*installation, *warifuv1.Consumer) {
 	t.Helper()
 	in := install(t)
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
-	in.policyOf(24*time.Hour, 0)
+	in.putOrdersWindow(24*time.Hour, 0)
 	for i := range 3 {
 		if _, err := in.client("acme").Claim(t.Context(), request(fmt.Sprint("e", i), attemptA)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return in, in.policyOf(time.Hour, 1)
+	return in, in.putOrdersWindow(time.Hour, 1)
 }
 
-// expiry is for how long a record is kept from its first claim.
-func (in *installation) expiry(event string) time.Duration {
+// retentionOf returns how long a record is kept from its first claim.
+func (in *installation) retentionOf(event string) time.Duration {
 	in.t.Helper()
 	found, err := in.store.Get(in.t.Context(), []claim.Key{{Tenant: 4, Consumer: "orders", EventID: event}})
 	if err != nil {
@@ -62,10 +62,10 @@ func (in *installation) expiry(event string) time.Duration {
 	return found[0].Record.ExpiresAt.Sub(found[0].Record.ClaimedAt)
 }
 
-// awaitRetention lets background work go on until the job is in a state.
+// awaitRetention steps the background jobs until the retention job is in a state.
 func (in *installation) awaitRetention(want warifuv1.JobState) *warifuv1.RetentionJob {
 	in.t.Helper()
-	// Not a number of pauses: the other loops can pause often before the job's is scheduled.
+	// Counting pauses would not work: other loops can pause often before the job is scheduled.
 	timeLeft, cancel := context.WithTimeout(in.t.Context(), poll.Timeout)
 	defer cancel()
 	for timeLeft.Err() == nil {
@@ -78,26 +78,26 @@ func (in *installation) awaitRetention(want warifuv1.JobState) *warifuv1.Retenti
 			return res.GetJob()
 		}
 	}
-	in.t.Fatalf("the job never is %v", want)
+	in.t.Fatalf("the job did not reach %v", want)
 	return nil
 }
 
-// TestApplyRetention: what is stored keeps what it was made with until it is asked
-// to follow; what the preview counts happens; and one job at a time does it.
-func TestApplyRetention(t *testing.T) {
+// Records keep their retention until the job runs. Only one job runs at a time, and
+// a resend returns the same job.
+func TestApplyRetentionChangesTheRecordsThatItsPreviewCounted(t *testing.T) {
 	t.Parallel()
-	in, c := retained(t)
+	in, c := installWithShortenedRetention(t)
 	ctx, api := t.Context(), in.retention("admin")
-	if got := in.expiry("e0"); got != 48*time.Hour {
-		t.Fatalf("before: kept for %v", got)
+	if got := in.retentionOf("e0"); got != 48*time.Hour {
+		t.Fatalf("retention before the job = %v, want 48h", got)
 	}
 	seen, err := api.PreviewRetention(ctx, &warifuv1.PreviewRetentionRequest{Consumer: "orders"})
 	if err != nil || seen.GetEffect().GetShorter() != 3 || seen.GetEffect().GetLooked() != 3 || seen.GetVersion() != c.GetVersion() ||
 		seen.GetRetention().AsDuration() != 2*time.Hour || seen.GetNextPageToken() != "" {
-		t.Fatalf("preview: %v, %v", seen, err)
+		t.Fatalf("preview = %v, %v, want 3 of 3 records shortened to 2h", seen, err)
 	}
-	ask := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion())}
-	ask.Change.ChangeId = uuid.NewString()
+	req := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion())}
+	req.Change.ChangeId = uuid.NewString()
 	stale := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion() - 1)}
 	_, err = api.ApplyRetention(ctx, stale)
 	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
@@ -107,39 +107,38 @@ func TestApplyRetention(t *testing.T) {
 	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	dry := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: &warifuv1.Change{Reason: "r", DryRun: true, ExpectedVersion: c.GetVersion()}}
 	if res, err := api.ApplyRetention(ctx, dry); err != nil || res.GetEffect().GetShorter() != 3 || len(res.GetConsequence().GetNotes()) == 0 {
-		t.Fatalf("dry run: %v, %v", res, err)
+		t.Fatalf("dry run = %v, %v, want 3 shortened and notes", res, err)
 	}
 	_, err = api.GetRetentionJob(ctx, &warifuv1.GetRetentionJobRequest{Consumer: "orders"})
 	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 
-	made, err := api.ApplyRetention(ctx, ask)
-	if err != nil || made.GetJob().GetState() != warifuv1.JobState_JOB_STATE_PENDING {
-		t.Fatalf("apply: %v, %v", made, err)
+	started, err := api.ApplyRetention(ctx, req)
+	if err != nil || started.GetJob().GetState() != warifuv1.JobState_JOB_STATE_PENDING {
+		t.Fatalf("ApplyRetention = %v, %v, want a pending job", started, err)
 	}
-	if again, err := api.ApplyRetention(ctx, ask); err != nil || again.GetJob().GetId() != made.GetJob().GetId() {
-		t.Fatalf("sent again: %v, %v", again, err)
+	if again, err := api.ApplyRetention(ctx, req); err != nil || again.GetJob().GetId() != started.GetJob().GetId() {
+		t.Fatalf("resend = %v, %v, want the same job", again, err)
 	}
 	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion() + 1)})
 	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	in.clock.Advance(11 * time.Second)
 	done := in.awaitRetention(warifuv1.JobState_JOB_STATE_DONE)
-	if done.GetChanged() != 3 || done.GetLooked() != 3 || in.expiry("e1") != 2*time.Hour {
-		t.Fatalf("%v; kept for %v", done, in.expiry("e1"))
+	if done.GetChanged() != 3 || done.GetLooked() != 3 || in.retentionOf("e1") != 2*time.Hour {
+		t.Fatalf("job = %v and retention = %v, want 3 records changed to 2h", done, in.retentionOf("e1"))
 	}
-	if again, err := api.ApplyRetention(ctx, ask); err != nil || again.GetJob().GetId() != made.GetJob().GetId() {
-		t.Fatalf("sent again after it was done: %v, %v", again, err)
+	if again, err := api.ApplyRetention(ctx, req); err != nil || again.GetJob().GetId() != started.GetJob().GetId() {
+		t.Fatalf("resend after the job finished = %v, %v, want the same job", again, err)
 	}
 	log, err := in.team("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{PageSize: 1})
 	if err != nil || log.GetEntries()[0].GetAction() != "consumer.apply_retention" || log.GetEntries()[0].GetReason() != "a test" {
-		t.Errorf("the log says %v, %v", log, err)
+		t.Errorf("audit log = %v, %v, want consumer.apply_retention with its reason", log, err)
 	}
 }
 
-// TestRetentionJobIsStopped: paused it waits, resumed it goes on, cancelled it ends,
-// and what has ended stays so.
-func TestRetentionJobIsStopped(t *testing.T) {
+// A canceled job cannot be paused or resumed, but a new one can start.
+func TestRetentionJobCanBePausedResumedAndCanceled(t *testing.T) {
 	t.Parallel()
-	in, c := retained(t)
+	in, c := installWithShortenedRetention(t)
 	ctx, api := t.Context(), in.retention("admin")
 	if _, err := api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion())}); err != nil {
 		t.Fatal(err)
@@ -152,64 +151,62 @@ func TestRetentionJobIsStopped(t *testing.T) {
 		warifuv1.RetentionJobAction_RETENTION_JOB_ACTION_CANCEL
 	for range 2 {
 		if j, err := update(pauses); err != nil || !j.GetPaused() || j.GetVersion() != 2 {
-			t.Fatalf("pause: %v, %v", j, err)
+			t.Fatalf("pause = %v, %v, want paused at version 2", j, err)
 		}
 	}
 	in.clock.Advance(time.Minute)
 	for range 10 {
 		<-in.paused
 	}
-	if got := in.expiry("e0"); got != 48*time.Hour {
-		t.Fatalf("paused, and a record is kept for %v", got)
+	if got := in.retentionOf("e0"); got != 48*time.Hour {
+		t.Fatalf("retention while the job is paused = %v, want 48h", got)
 	}
 	_, err := api.UpdateRetentionJob(ctx, &warifuv1.UpdateRetentionJobRequest{Consumer: "orders", Action: cancels, Change: reason(1)})
 	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
 	_, err = update(0)
 	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 	if j, err := update(cancels); err != nil || j.GetState() != warifuv1.JobState_JOB_STATE_CANCELLED || j.GetPaused() {
-		t.Fatalf("cancel: %v, %v", j, err)
+		t.Fatalf("cancel = %v, %v, want CANCELLED and not paused", j, err)
 	}
 	for _, a := range []warifuv1.RetentionJobAction{pauses, resumes} {
 		_, err = update(a)
 		mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	}
 	if _, err := update(cancels); err != nil {
-		t.Fatalf("cancelled again: %v", err)
+		t.Fatalf("second cancel = %v, want nil", err)
 	}
 	if _, err := api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion() + 1)}); err != nil {
-		t.Fatalf("after it was cancelled: %v", err)
+		t.Fatalf("ApplyRetention after the cancel = %v, want nil", err)
 	}
 	for _, a := range []warifuv1.RetentionJobAction{pauses, resumes} {
 		if j, err := update(a); err != nil || j.GetPaused() != (a == pauses) {
-			t.Fatalf("%v: %v, %v", a, j, err)
+			t.Fatalf("%v = %v, %v, want paused only after PAUSE", a, j, err)
 		}
 	}
 	in.clock.Advance(time.Minute)
 	if j := in.awaitRetention(warifuv1.JobState_JOB_STATE_DONE); j.GetChanged() != 3 {
-		t.Fatalf("%v", j)
+		t.Fatalf("job = %v, want 3 records changed", j)
 	}
 }
 
-// TestSweepByHand: preview, pause, resume and run, with what each refuses, and each
-// change in the log.
-func TestSweepByHand(t *testing.T) {
+func TestOperatorCanPausePreviewResumeAndRunTheSweep(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, sweepByHand)
+	synctest.Test(t, checkManualSweep)
 }
 
-func sweepByHand(t *testing.T) {
-	in, _ := retained(t)
+func checkManualSweep(t *testing.T) {
+	in, _ := installWithShortenedRetention(t)
 	synctest.Wait() // a pass that began before the pause would delete the records
 	ctx, api := t.Context(), in.sweeps()
 	if _, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: reason(7)}); err == nil {
-		t.Fatal("paused, although a pause was expected to be there")
+		t.Fatal("PauseSweep succeeded with a wrong expected version")
 	}
 	if s, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: &warifuv1.Change{Reason: "r", DryRun: true}}); err != nil || s.GetSweeps().GetPause() != nil {
-		t.Fatalf("dry run: %v, %v", s, err)
+		t.Fatalf("dry run = %v, %v, want no pause", s, err)
 	}
 	paused, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: reason(0)})
 	if err != nil || paused.GetSweeps().GetPause().GetReason() != "a test" || paused.GetSweeps().GetVersion() == 0 {
-		t.Fatalf("pause: %v, %v", paused, err)
+		t.Fatalf("PauseSweep = %v, %v, want a pause with its reason and version", paused, err)
 	}
 	in.clock.Advance(claim.FromTime(storagetest.Start.Add(48*time.Hour)).Sub(claim.FromTime(in.clock.Now())) + claim.SweepGrace)
 	_, err = api.RunSweep(ctx, &warifuv1.RunSweepRequest{})
@@ -217,13 +214,13 @@ func sweepByHand(t *testing.T) {
 	_, err = api.RunSweep(ctx, &warifuv1.RunSweepRequest{TimeMax: durationpb.New(time.Minute)})
 	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 	if p, err := api.PreviewSweep(ctx, &warifuv1.PreviewSweepRequest{}); err != nil || p.GetDue() != 3 || !p.GetComplete() {
-		t.Fatalf("preview: %v, %v", p, err)
+		t.Fatalf("preview = %v, %v, want 3 records due", p, err)
 	}
 	_, err = api.ResumeSweep(ctx, &warifuv1.ResumeSweepRequest{Change: reason(paused.GetSweeps().GetVersion() + 1)})
 	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
 	resumed, err := api.ResumeSweep(ctx, &warifuv1.ResumeSweepRequest{Change: reason(paused.GetSweeps().GetVersion())})
 	if err != nil || resumed.GetSweeps().GetPause() != nil {
-		t.Fatalf("resume: %v, %v", resumed, err)
+		t.Fatalf("ResumeSweep = %v, %v, want no pause", resumed, err)
 	}
 	for deleted := int64(0); ; { // a pass in the background may be faster
 		run, err := api.RunSweep(ctx, &warifuv1.RunSweepRequest{})
@@ -235,14 +232,14 @@ func sweepByHand(t *testing.T) {
 		}
 	}
 	if n := in.recordsOf(4); n != 0 {
-		t.Fatalf("%d records are left", n)
+		t.Fatalf("%d records are left, want 0", n)
 	}
 	now, err := api.GetSweep(ctx, &warifuv1.GetSweepRequest{})
 	if err != nil || len(now.GetSweeps().GetShards()) == 0 || now.GetSweeps().GetShards()[0].GetState() == warifuv1.SweepState_SWEEP_STATE_PAUSED {
-		t.Fatalf("status: %v, %v", now, err)
+		t.Fatalf("GetSweep = %v, %v, want shards that are not paused", now, err)
 	}
 	log, err := in.team("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{PageSize: 2})
 	if err != nil || log.GetEntries()[0].GetAction() != "sweep.resume" || log.GetEntries()[1].GetAction() != "sweep.pause" {
-		t.Errorf("the log says %v, %v", log, err)
+		t.Errorf("audit log = %v, %v, want sweep.resume after sweep.pause", log, err)
 	}
 }

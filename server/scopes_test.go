@@ -14,7 +14,7 @@ import (
 
 var update = flags.Bool("update", false, "write api/describe/scopes.txt")
 
-// TestScopesAreDescribed: the reference names the scope that each method asks for.
+// The API reference lists each method's required scope from this file.
 func TestScopesAreDescribed(t *testing.T) {
 	t.Parallel()
 	table := methods()
@@ -36,6 +36,6 @@ func TestScopesAreDescribed(t *testing.T) {
 	}
 	got, err := os.ReadFile(file)
 	if err != nil || string(got) != want || !strings.Contains(want, warifuv1connect.ClaimServiceClaimProcedure[1:]+" claim\n") {
-		t.Errorf("%s is not what the server asks for (%v): run 'make docs'", file, err)
+		t.Errorf("%s differs from the server's required scopes (%v): run 'make docs'", file, err)
 	}
 }

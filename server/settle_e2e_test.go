@@ -29,7 +29,7 @@ type aftermath struct {
 func newAftermath(t *testing.T) *aftermath {
 	t.Helper()
 	a := &aftermath{}
-	a.installation = acme(t, func(c *server.Config) { a.list = c.Journal })
+	a.installation = installWithAcme(t, func(c *server.Config) { a.list = c.Journal })
 	_, err := a.team("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: "open", Change: reason(0), Policy: &warifuv1.ConsumerPolicy{
 		OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN,
 	}})
@@ -106,7 +106,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 
 	var known []*warifuv1.ReconcileItem // 0-9: their client knows that they ran
 	for n := range 10 {
-		known = append(known, run(event(n), attempts[n], func(m *warifuv1.ReconcileItem) { m.Consumer = "open" }))
+		known = append(known, unprotectedRun(event(n), attempts[n], func(m *warifuv1.ReconcileItem) { m.Consumer = "open" }))
 	}
 	for n, r := range a.reconcile("acme", known...) {
 		want := recorded
@@ -144,7 +144,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 	}
 
 	// Who knows wins, however late, and what never ran is not lost.
-	late := run(event(20), attempts[20], func(m *warifuv1.ReconcileItem) { m.Consumer = "open" })
+	late := unprotectedRun(event(20), attempts[20], func(m *warifuv1.ReconcileItem) { m.Consumer = "open" })
 	if got := a.reconcile("acme", late)[0].GetSettlement(); got != recorded {
 		t.Errorf("late: %v", got)
 	}

@@ -417,7 +417,7 @@ func TestStatusOfFailOpen(t *testing.T) {
 func TestStatusOfClientFailOpen(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		other, _ := r.start()
-		r.reconcile("shop", run("e", attemptA))
+		r.reconcile("shop", unprotectedRun("e", attemptA))
 		awaitTrafficFlush()
 		other.mustAlert(warifuv1.AlertKind_ALERT_KIND_FAIL_OPEN)
 		if got := other.trafficText("platform", &warifuv1.GetTrafficRequest{}); got != "" {

@@ -35,7 +35,7 @@ func (in *installation) storeWebhook(id claim.TenantID) {
 	rows := orPanic(in.rows.Load(in.t.Context(), 0)).Tenants
 	row := rows[slices.IndexFunc(rows, func(t registry.Tenant) bool { return t.ID == id })]
 	row.Webhook = &registry.Webhook{ID: registry.NewID(), Version: 1, URL: "secret-url", Secret: webhook.NewSecretText()}
-	in.must(in.rows.Apply(in.t.Context(), registry.Change{
+	in.mustApply(in.rows.Apply(in.t.Context(), registry.Change{
 		ID: registry.NewID(), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
 	}))
 }

@@ -24,39 +24,38 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// What the product promises of an outage.
+// The documented behavior during an outage.
 const (
-	atOnce     = 50 * time.Millisecond // an answer that did not wait for the store
-	backWithin = 2 * time.Second       // after the store is back
+	fastWithin = 50 * time.Millisecond // a response that did not wait for the store
+	backWithin = 2 * time.Second       // until claims are granted again after a recovery
 )
 
-// asked is one claim and what came of it.
-type asked struct {
-	began    time.Time
+// claimOutcome is one claim's timing and result.
+type claimOutcome struct {
+	start    time.Time
 	took     time.Duration
 	decision warifuv1.Decision
 	err      error
 }
 
-// team claims for one consumer, whatever the answers, and completes what it is
-// granted.
-type team struct {
+// loadClient claims events for one consumer, completes its grants, and records each outcome.
+type loadClient struct {
 	w        *httpFixture
 	client   warifuv1connect.ClaimServiceClient
 	consumer string
 	calls    sync.WaitGroup
 	mu       sync.Mutex
-	all      []asked
+	outcomes []claimOutcome
 }
 
-func (m *team) life() {
+func (m *loadClient) claimAndComplete() {
 	ctx, cancel := context.WithTimeout(m.w.t.Context(), callTimeout)
 	defer cancel()
-	began, r := time.Now(), request(uuid.NewString(), uuid.NewString())
+	sent, r := time.Now(), request(uuid.NewString(), uuid.NewString())
 	r.Consumer = m.consumer
 	res, err := m.client.Claim(ctx, r)
 	m.mu.Lock()
-	m.all = append(m.all, asked{began, time.Since(began), res.GetDecision(), err})
+	m.outcomes = append(m.outcomes, claimOutcome{sent, time.Since(sent), res.GetDecision(), err})
 	m.mu.Unlock()
 	if res.GetDecision() == warifuv1.Decision_DECISION_GRANTED {
 		_, _ = m.client.Complete(ctx, &warifuv1.CompleteRequest{ // fails while there is no store
@@ -65,154 +64,153 @@ func (m *team) life() {
 	}
 }
 
-// work has events come in at a rate, for both consumers in turn.
-func work(perSecond int, length time.Duration, teams ...*team) {
+// runClients starts events at a rate, for each client in turn.
+func runClients(perSecond int, length time.Duration, clients ...*loadClient) {
 	for n := range int(length.Seconds() * float64(perSecond)) {
 		time.Sleep(time.Second / time.Duration(perSecond))
-		m := teams[n%len(teams)]
-		m.calls.Go(m.life)
+		m := clients[n%len(clients)]
+		m.calls.Go(m.claimAndComplete)
 	}
 }
 
-// since are the claims that began within a time.
-func (m *team) since(from, to time.Time) (out []asked) {
-	for _, a := range m.all {
-		if !a.began.Before(from) && a.began.Before(to) {
+func (m *loadClient) startedBetween(from, to time.Time) (out []claimOutcome) {
+	for _, a := range m.outcomes {
+		if !a.start.Before(from) && a.start.Before(to) {
 			out = append(out, a)
 		}
 	}
 	return out
 }
 
-// count is how many of them are such.
-func count(all []asked, such func(*asked) bool) (n int) {
+// count returns how many outcomes match.
+func count(all []claimOutcome, match func(*claimOutcome) bool) (n int) {
 	for i := range all {
-		if such(&all[i]) {
+		if match(&all[i]) {
 			n++
 		}
 	}
 	return n
 }
 
-func granted(a *asked) bool { return a.decision == warifuv1.Decision_DECISION_GRANTED }
+func wasGranted(a *claimOutcome) bool { return a.decision == warifuv1.Decision_DECISION_GRANTED }
 
-func openedAtOnce(a *asked) bool {
-	return a.decision == warifuv1.Decision_DECISION_UNPROTECTED && a.took < atOnce
+func failedOpenFast(a *claimOutcome) bool {
+	return a.decision == warifuv1.Decision_DECISION_UNPROTECTED && a.took < fastWithin
 }
 
-func closedAtOnce(a *asked) bool {
-	return connect.CodeOf(a.err) == connect.CodeUnavailable && a.took < atOnce
+func failedClosedFast(a *claimOutcome) bool {
+	return connect.CodeOf(a.err) == connect.CodeUnavailable && a.took < fastWithin
 }
 
-// TestOutage: when a store answers nobody any more the first claims wait for it,
-// and soon nobody does: FAIL_OPEN consumers go on unprotected, FAIL_CLOSED ones are
-// told when to come back. When it is back, so is protection.
-func TestOutage(t *testing.T) {
+// The store stalls. Once the first claims time out, the circuit breaker opens: FAIL_OPEN
+// claims are UNPROTECTED at once, and FAIL_CLOSED ones get a retry delay at once.
+// Claims are granted again within 2 s of the recovery.
+func TestClaimsFailFastDuringAnOutageAndRecoverAfterIt(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: simulates a store outage under load")
 	}
 	t.Parallel()
-	synctest.Test(t, outage)
+	synctest.Test(t, checkOutage)
 }
 
-func outage(t *testing.T) {
-	const rate, calm = 40, 3 * time.Second
+func checkOutage(t *testing.T) {
+	const rate, phaseLength = 40, 3 * time.Second
 	long := 12 * time.Second
 	if os.Getenv("WARIFU_SOAK") != "" {
 		long = time.Minute
 	}
 	store := &slowStore{batch: 5 * time.Millisecond, key: 4 * time.Millisecond}
 	w := newHTTPFixture(t, store)
-	open := &team{w: w, client: w.dial("shop", true), consumer: "open"}
-	closed := &team{w: w, client: open.client, consumer: "orders"}
-	work(rate, calm, open, closed)
+	open := &loadClient{w: w, client: w.dial("shop", true), consumer: "open"}
+	closed := &loadClient{w: w, client: open.client, consumer: "orders"}
+	runClients(rate, phaseLength, open, closed)
 
 	stalled := time.Now()
-	back := store.stall()
-	work(rate, long, open, closed)
-	back()
+	endStall := store.stall()
+	runClients(rate, long, open, closed)
+	endStall()
 	ended := time.Now()
-	work(rate, calm, open, closed)
+	runClients(rate, phaseLength, open, closed)
 	over := time.Now()
 	open.calls.Wait()
 	closed.calls.Wait()
 
 	opened := stalled.Add(arbiter.StoreTimeoutDefault + 50*time.Millisecond)
 	for _, m := range []struct {
-		*team
-		well func(*asked) bool
-	}{{open, openedAtOnce}, {closed, closedAtOnce}} {
-		before := m.since(time.Time{}, stalled.Add(-time.Second)) // those after may have been under way
-		if n := count(before, granted); n != len(before) || n == 0 {
-			t.Errorf("%s: before, %d of %d claims were granted", m.consumer, n, len(before))
+		*loadClient
+		isFast func(*claimOutcome) bool
+	}{{open, failedOpenFast}, {closed, failedClosedFast}} {
+		before := m.startedBetween(time.Time{}, stalled.Add(-time.Second)) // later ones may have been in flight
+		if n := count(before, wasGranted); n != len(before) || n == 0 {
+			t.Errorf("%s: %d of %d claims were granted before the stall, want all", m.consumer, n, len(before))
 		}
-		during := m.since(opened, ended)
-		well := count(during, m.well)
-		t.Logf("%s: from %v into the stall on %d of %d claims were answered at once", m.consumer, opened.Sub(stalled), well, len(during))
-		if 10*well < 9*len(during) || well == 0 {
-			t.Errorf("%s: %d of %d claims were answered at once while the store was away", m.consumer, well, len(during))
+		during := m.startedBetween(opened, ended)
+		fast := count(during, m.isFast)
+		t.Logf("%s: from %v into the stall, %d of %d claims returned at once", m.consumer, opened.Sub(stalled), fast, len(during))
+		if 10*fast < 9*len(during) || fast == 0 {
+			t.Errorf("%s: %d of %d claims returned at once during the outage, want 90 %%", m.consumer, fast, len(during))
 		}
-		after := m.since(ended.Add(backWithin), over)
-		if n := count(after, granted); n != len(after) || n == 0 {
-			t.Errorf("%s: %d of %d claims are granted %v after the store is back", m.consumer, n, len(after), backWithin)
+		after := m.startedBetween(ended.Add(backWithin), over)
+		if n := count(after, wasGranted); n != len(after) || n == 0 {
+			t.Errorf("%s: %d of %d claims were granted %v after the recovery, want all", m.consumer, n, len(after), backWithin)
 		}
 	}
-	mustSayWhenToComeBack(t, closed.since(opened, ended))
-	first, last := w.firstAnswers(open, stalled, ended)
-	t.Logf("an UNPROTECTED answer took less than %v first %v after the store was gone; the first claim was granted %v after it was back", atOnce, first, last)
+	wantJitteredRetryDelays(t, closed.startedBetween(opened, ended))
+	first, last := w.reactionTimes(open, stalled, ended)
+	t.Logf("first UNPROTECTED within %v: %v into the stall; first grant: %v after the recovery", fastWithin, first, last)
 	if got := metric(t, w.rig, "warifu_breaker_opened_total"); got != 1 {
-		t.Errorf("it opened %v times", got)
+		t.Errorf("the breaker opened %v times, want 1", got)
 	}
 	if got := metric(t, w.rig, `warifu_breaker_state{state="closed"}`); got != 1 {
-		t.Error("it is not closed")
+		t.Error("the breaker is not closed after the recovery")
 	}
 	if got := metric(t, w.rig, "warifu_breaker_refused_claims_total"); got < float64(rate)*(ended.Sub(opened).Seconds()-2) {
-		t.Errorf("%v claims are counted as not asked", got)
+		t.Errorf("the breaker counted %v rejected claims, want nearly all of the outage's", got)
 	}
 }
 
-// firstAnswers is how long after its beginning an outage was answered at once, and
-// how long after its end a claim was granted.
-func (w *httpFixture) firstAnswers(m *team, stalled, ended time.Time) (opened, back time.Duration) {
+// reactionTimes returns the time from the stall to the first fast UNPROTECTED, and
+// from the recovery to the first grant.
+func (w *httpFixture) reactionTimes(m *loadClient, stalled, ended time.Time) (opened, back time.Duration) {
 	w.t.Helper()
 	opened, back = time.Hour, time.Hour
-	for i := range m.all {
-		a := &m.all[i]
-		if openedAtOnce(a) {
-			opened = min(opened, a.began.Sub(stalled))
+	for i := range m.outcomes {
+		a := &m.outcomes[i]
+		if failedOpenFast(a) {
+			opened = min(opened, a.start.Sub(stalled))
 		}
-		if granted(a) && a.began.After(ended) {
-			back = min(back, a.began.Sub(ended))
+		if wasGranted(a) && a.start.After(ended) {
+			back = min(back, a.start.Sub(ended))
 		}
 	}
 	return opened, back
 }
 
-func mustSayWhenToComeBack(t *testing.T, all []asked) {
+func wantJitteredRetryDelays(t *testing.T, all []claimOutcome) {
 	t.Helper()
 	waits := map[time.Duration]bool{}
 	for i := range all {
-		if !closedAtOnce(&all[i]) {
+		if !failedClosedFast(&all[i]) {
 			continue
 		}
 		err := all[i].err
 		detail, wait := info(t, err), retryInfo(t, err).AsDuration()
 		if detail.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !detail.GetNotApplied() || wait <= 0 || wait > backWithin+time.Second/2 {
-			t.Fatalf("a claim that was not asked is told %v, retry in %v", detail, wait)
+			t.Fatalf("a fast rejection has %v and retry delay %v, want STORE_UNAVAILABLE, not applied, within 2.5s", detail, wait)
 		}
 		waits[wait] = true
 	}
 	if len(waits) < len(all)/2 {
-		t.Errorf("%d callers are told to come back at %d times", len(all), len(waits))
+		t.Errorf("%d claims got only %d distinct retry delays, want them spread", len(all), len(waits))
 	}
 }
 
-// gone makes the store of a rig answer nobody, and claims until that is known.
-func (r *rig) gone(c warifuv1connect.ClaimServiceClient, trips *atomic.Int64) {
+// openBreaker makes the store unavailable, and claims until the circuit breaker opens.
+func (r *rig) openBreaker(c warifuv1connect.ClaimServiceClient, storeCalls *atomic.Int64) {
 	r.t.Helper()
 	r.failing(func(_ context.Context, call storagetest.Call) storagetest.Fault {
 		if call.Method == storagetest.InsertOrGet {
-			trips.Add(1)
+			storeCalls.Add(1)
 		}
 		time.Sleep(time.Second)
 		return storagetest.Fault{Before: storage.ErrUnavailable}
@@ -223,21 +221,21 @@ func (r *rig) gone(c warifuv1connect.ClaimServiceClient, trips *atomic.Int64) {
 			return
 		}
 	}
-	r.t.Fatal("it does not open")
+	r.t.Fatal("the circuit breaker did not open")
 }
 
-func virtual(c *server.Config) { c.Clock = time.Now }
+func withBubbleClock(c *server.Config) { c.Clock = time.Now }
 
-// TestProbesAreFew: of a thousand claims that race for a store that is away,
-// alone, in batches and in long polls, few are sent, and completions all are.
-func TestProbesAreFew(t *testing.T) {
+// A thousand claims arrive singly, in batches and as long polls. Completions always
+// reach the store, and a successful one closes the breaker.
+func TestOpenBreakerSendsAtMostOneProbeOfManyClaims(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := setup(t, virtual)
-		c, trips := r.client("shop"), &atomic.Int64{}
+		r := setup(t, withBubbleClock)
+		c, storeCalls := r.client("shop"), &atomic.Int64{}
 		g := r.grant(request("mine", attemptA))
-		r.gone(c, trips)
-		before, began := trips.Load(), time.Now()
+		r.openBreaker(c, storeCalls)
+		before, start := storeCalls.Load(), time.Now()
 		var racing sync.WaitGroup
 		for n := range 1000 {
 			racing.Go(func() {
@@ -248,41 +246,39 @@ func TestProbesAreFew(t *testing.T) {
 					fallthrough
 				case 1:
 					if res, err := c.Claim(t.Context(), m); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED {
-						t.Errorf("claim: %v, %v", res, err)
+						t.Errorf("claim = %v, %v, want UNPROTECTED", res, err)
 					}
 				case 2:
 					res, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{m, request(m.GetEventId(), attemptB)}})
 					if err != nil || res.GetResults()[0].GetClaim().GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED ||
 						!res.GetResults()[1].GetError().GetInfo().GetNotApplied() {
-						t.Errorf("batch: %v, %v", res, err)
+						t.Errorf("batch = %v, %v, want UNPROTECTED for the FAIL_OPEN item and an error for the other", res, err)
 					}
 				}
 			})
 		}
 		racing.Wait()
-		if sent := trips.Load() - before; sent > 1 || time.Since(began) > 2*time.Second {
-			t.Errorf("%d trips were made, and all took %v", sent, time.Since(began))
+		if sent := storeCalls.Load() - before; sent > 1 || time.Since(start) > 2*time.Second {
+			t.Errorf("%d store calls in %v, want at most 1 within 2s", sent, time.Since(start))
 		}
 		_, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{
 			Consumer: "orders", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence(), Completion: success(""),
 		})
 		mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 		r.failing(nil)
-		r.complete("mine", g, success("")) // it is asked, and closes
+		r.complete("mine", g, success("")) // reaches the store, and closes the breaker
 		if res, err := c.Claim(t.Context(), request("mine", attemptB)); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE {
-			t.Errorf("after a completion: %v, %v", res, err)
+			t.Errorf("claim after the completion = %v, %v, want DUPLICATE", res, err)
 		}
 	})
 }
 
-// TestCompletionsKeepNoClaimsOut: completions wait for a store that is away, hold
-// all slots there are, and no claim is refused for it.
-func TestCompletionsKeepNoClaimsOut(t *testing.T) {
+func TestClaimsFailOpenWhileStuckCompletionsHoldEverySlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := setup(t, virtual)
+		r := setup(t, withBubbleClock)
 		c := r.client("shop")
-		r.gone(c, &atomic.Int64{})
+		r.openBreaker(c, &atomic.Int64{})
 		r.failing(func(ctx context.Context, _ storagetest.Call) storagetest.Fault {
 			<-ctx.Done()
 			return storagetest.Fault{After: storage.ErrUnknown}
@@ -297,29 +293,29 @@ func TestCompletionsKeepNoClaimsOut(t *testing.T) {
 		}
 		synctest.Wait()
 		if used, slots := metric(t, r, "warifu_rpc_slots_used"), metric(t, r, "warifu_rpc_slots"); used < slots {
-			t.Fatalf("completions hold %v slots of %v", used, slots)
+			t.Fatalf("completions hold %v of %v slots, want all", used, slots)
 		}
 		slow := 0
 		for n := range 100 {
-			began := time.Now()
+			start := time.Now()
 			res, err := c.Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: fmt.Sprint(n), AttemptId: attemptA})
 			if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED {
-				t.Fatalf("claim %d: %v, %v", n, res, err)
+				t.Fatalf("claim %d = %v, %v, want UNPROTECTED", n, res, err)
 			}
-			if time.Since(began) > atOnce {
+			if time.Since(start) > fastWithin {
 				slow++
 			}
 		}
 		if slow > 1 {
-			t.Errorf("%d claims waited for the store", slow)
+			t.Errorf("%d claims waited for the store, want at most 1", slow)
 		}
 		completions.Wait()
 	})
 }
 
-// TestRefusalsAreNotOpened: what is refused for another reason stays refused while
-// the store is away, and what a probe is answered is never UNPROTECTED.
-func TestRefusalsAreNotOpened(t *testing.T) {
+// A probe gets the store's real decision, without waiting. A claim that is rejected
+// before the store is not turned into UNPROTECTED.
+func TestFailOpenNeverOverridesAKnownDecisionOrRejection(t *testing.T) {
 	t.Parallel()
 	past := time.Date(1999, 12, 1, 0, 0, 0, 0, time.UTC) // before the bubble's time, and long before the store's
 	digest := func(v byte) []*warifuv1.Digest { return []*warifuv1.Digest{{Scheme: "raw", Value: []byte{v}}} }
@@ -344,7 +340,7 @@ func TestRefusalsAreNotOpened(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := setup(t, virtual)
+				r := setup(t, withBubbleClock)
 				c := r.client("shop")
 				claim := func(m *warifuv1.ClaimRequest) *warifuv1.ClaimResponse {
 					t.Helper()
@@ -358,58 +354,59 @@ func TestRefusalsAreNotOpened(t *testing.T) {
 				if row.first != nil {
 					claim(row.first)
 				}
-				r.gone(c, &atomic.Int64{})
+				r.openBreaker(c, &atomic.Int64{})
 				if got := claim(row.then).GetDecision(); got != warifuv1.Decision_DECISION_UNPROTECTED {
-					t.Errorf("while nobody knows: %v", got)
+					t.Errorf("decision while the breaker is open = %v, want UNPROTECTED", got)
 				}
 				r.failing(nil)
-				began := time.Now()
+				start := time.Now()
 				time.Sleep(backWithin)
 				if got := claim(row.then).GetDecision(); got != row.want {
-					t.Errorf("the probe is answered %v, want %v", got, row.want)
+					t.Errorf("the probe's decision = %v, want %v", got, row.want)
 				}
-				if took := time.Since(began); took > backWithin {
-					t.Errorf("the probe took %v: it waited for its key", took-backWithin)
+				if took := time.Since(start); took > backWithin {
+					t.Errorf("the probe took %v, want it not to wait for the event's holder", took-backWithin)
 				}
 			})
 		})
 	}
-	t.Run("refused before", func(t *testing.T) {
+	t.Run("rejected before the store", func(t *testing.T) {
 		t.Parallel()
-		synctest.Test(t, refusedBefore)
+		synctest.Test(t, checkEarlyRejections)
 	})
 }
 
-// refusedBefore: calls that nobody has to ask the store about.
-func refusedBefore(t *testing.T) {
-	began := time.Now()
-	r := setup(t, virtual, func(c *server.Config) {
+// checkEarlyRejections sends claims that fail authentication, validation or a quota
+// while the breaker is open.
+func checkEarlyRejections(t *testing.T) {
+	start := time.Now()
+	r := setup(t, withBubbleClock, func(c *server.Config) {
 		var err error
-		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(began) }}); err != nil {
+		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(start) }}); err != nil {
 			t.Fatal(err)
 		}
 		c.QuotaDefaults = quota.Limits{Items: 2}
 	})
-	r.gone(r.client("shop"), &atomic.Int64{})
+	r.openBreaker(r.client("shop"), &atomic.Int64{})
 	valid := func() *warifuv1.ClaimRequest {
 		return &warifuv1.ClaimRequest{Consumer: "open", EventId: uuid.NewString(), AttemptId: attemptA}
 	}
-	demand := func(key string, m *warifuv1.ClaimRequest, want warifuv1.Reason) {
+	wantRejected := func(key string, m *warifuv1.ClaimRequest, want warifuv1.Reason) {
 		t.Helper()
 		_, err := r.client(key).Claim(t.Context(), m)
 		mustFail(t, err, want)
 	}
-	demand("revoked", valid(), warifuv1.Reason_REASON_UNAUTHENTICATED)
-	demand("read only", valid(), warifuv1.Reason_REASON_PERMISSION_DENIED)
+	wantRejected("revoked", valid(), warifuv1.Reason_REASON_UNAUTHENTICATED)
+	wantRejected("read only", valid(), warifuv1.Reason_REASON_PERMISSION_DENIED)
 	unnamed := valid()
 	unnamed.EventId = ""
-	demand("shop", unnamed, warifuv1.Reason_REASON_INVALID_FIELD)
+	wantRejected("shop", unnamed, warifuv1.Reason_REASON_INVALID_FIELD)
 	batch := &warifuv1.BatchClaimRequest{}
 	for range 500 {
 		batch.Items = append(batch.Items, valid())
 	}
 	refused, opened := 0, 0
-	for range 2 { // the burst, and what is over it
+	for range 2 { // the burst, and then more than it
 		res, err := r.client("shop").BatchClaim(t.Context(), batch)
 		if err != nil {
 			t.Fatal(err)
@@ -421,26 +418,25 @@ func refusedBefore(t *testing.T) {
 			case item.GetClaim().GetDecision() == warifuv1.Decision_DECISION_UNPROTECTED:
 				opened++
 			default:
-				t.Fatalf("an item is answered %v", item)
+				t.Fatalf("item = %v, want QUOTA_EXCEEDED or UNPROTECTED", item)
 			}
 		}
 	}
 	if refused == 0 || opened == 0 {
-		t.Errorf("%d items are refused for the quota and %d opened", refused, opened)
+		t.Errorf("%d items over quota and %d UNPROTECTED, want some of each", refused, opened)
 	}
 }
 
-// TestFlappingStore: a store that comes and goes is used while it is there, and
-// nobody waits for it long while it is not.
-func TestFlappingStore(t *testing.T) {
+// The breaker opens once per outage, and no claim waits longer than a second.
+func TestFlappingStoreIsUsedWhileItIsUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := setup(t, virtual)
-		c, began := r.client("shop"), time.Now()
+		r := setup(t, withBubbleClock)
+		c, start := r.client("shop"), time.Now()
 		const up, down, rounds = 4 * time.Second, 3 * time.Second, 3
-		there := func() bool { return time.Since(began)%(up+down) < up }
+		storeIsUp := func() bool { return time.Since(start)%(up+down) < up }
 		r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
-			if there() {
+			if storeIsUp() {
 				return storagetest.Fault{}
 			}
 			time.Sleep(300 * time.Millisecond)
@@ -448,42 +444,42 @@ func TestFlappingStore(t *testing.T) {
 		})
 		var mu sync.Mutex
 		var claims sync.WaitGroup
-		protected, possible, busy, most := 0, 0, 0, time.Duration(0)
+		protected, possible, busy, longest := 0, 0, 0, time.Duration(0)
 		for n := range int(rounds * (up + down) / (50 * time.Millisecond)) {
 			time.Sleep(50 * time.Millisecond)
 			claims.Go(func() {
-				at, was := time.Now(), there()
+				at, wasUp := time.Now(), storeIsUp()
 				res, err := c.Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: fmt.Sprint(n), AttemptId: attemptA})
 				mu.Lock()
 				defer mu.Unlock()
-				most = max(most, time.Since(at))
-				if was {
+				longest = max(longest, time.Since(at))
+				if wasUp {
 					possible++
 				}
 				switch d := res.GetDecision(); {
 				case err == nil && d == warifuv1.Decision_DECISION_GRANTED:
 					protected++
 				case err != nil && info(t, err).GetReason() == warifuv1.Reason_REASON_OVERLOADED:
-					busy++ // before it opened
+					busy++ // before the breaker opened
 				case err != nil || d != warifuv1.Decision_DECISION_UNPROTECTED:
-					t.Errorf("claim %d: %v, %v", n, res, err)
+					t.Errorf("claim %d = %v, %v, want GRANTED, UNPROTECTED or OVERLOADED", n, res, err)
 				}
 			})
 		}
 		claims.Wait()
 		opened := metric(t, r, "warifu_breaker_opened_total")
-		t.Logf("%d of %d claims that could be protected were, %d met a busy server; it opened %v times in %d rounds; the longest took %v", protected, possible, busy, opened, rounds, most)
+		t.Logf("%d of %d possible claims were protected, %d were shed; the breaker opened %v times in %d rounds; the longest claim took %v", protected, possible, busy, opened, rounds, longest)
 		if opened != rounds {
-			t.Errorf("it opened %v times in %d rounds", opened, rounds)
+			t.Errorf("the breaker opened %v times in %d rounds, want once per round", opened, rounds)
 		}
 		if protected*2 < possible || protected > possible {
-			t.Errorf("%d claims were protected of %d that could be", protected, possible)
+			t.Errorf("%d claims were protected of %d sent while the store was up, want at least half", protected, possible)
 		}
 		if busy > possible/10 {
-			t.Errorf("%d claims met a busy server", busy)
+			t.Errorf("%d claims were shed, want at most a tenth", busy)
 		}
-		if most > time.Second {
-			t.Errorf("a claim took %v", most)
+		if longest > time.Second {
+			t.Errorf("a claim took %v, want at most 1s", longest)
 		}
 	})
 }
