@@ -40,7 +40,7 @@ func (r *streamRig) httpSDK(protocol string) *warifu.Client {
 	transport.Protocols.SetHTTP1(protocol == "HTTP1")
 	transport.Protocols.SetUnencryptedHTTP2(protocol == "HTTP2")
 	r.t.Cleanup(transport.CloseIdleConnections)
-	return r.sdk(r.url, warifu.WithHTTPClient(&http.Client{Transport: transport}))
+	return r.sdkClient(r.url, warifu.WithHTTPClient(&http.Client{Transport: transport}))
 }
 
 // doWhileAging runs concurrent events while every connection expires several times.
@@ -57,7 +57,7 @@ func (r *streamRig) doWhileAging(c *warifu.Client, age time.Duration) {
 				if n == 0 && i%4 == 0 {
 					r.clock.Advance(age)
 				}
-				r.do(c, body)
+				r.runAndReplay(c, body)
 			}
 		})
 	}
@@ -73,7 +73,7 @@ func TestOldConnectionsEndWithoutErrors(t *testing.T) {
 			c := r.httpSDK(protocol)
 			const ages = 5
 			for range ages {
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 				r.clock.Advance(time.Second)
 			}
 			if n := accepted.Load(); n < ages {
@@ -87,17 +87,17 @@ func TestOldConnectionsEndWithoutErrors(t *testing.T) {
 func TestOldStreamsEndWithoutErrors(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true, func(c *server.Config) { c.ConnectionAgeMax = time.Second })
-	c := r.sdk(r.url)
-	r.warm(c)
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
 	before := r.batches.Load()
 	for range 3 { // a stream that was still opening starts its lifetime later
 		r.clock.Advance(time.Second)
-		r.do(c, nil)
+		r.runAndReplay(c, nil)
 	}
 	if r.batches.Load() == before {
 		t.Error("an expired stream carried the calls")
 	}
-	r.warm(c)
+	r.warmUpStream(c)
 	r.doWhileAging(c, time.Second)
 }
 

@@ -18,10 +18,10 @@ func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
 			assigned = warifuv1.FindingState_FINDING_STATE_ASSIGNED
 			resolved = warifuv1.FindingState_FINDING_STATE_RESOLVED
 		)
-		r.acme("waits", "settled")
-		r.lease("waits", "e")
+		r.createAcme("waits", "settled")
+		r.takeLease("waits", "e")
 		r.clock.Advance(time.Minute)
-		r.lease("settled", "live")
+		r.takeLease("settled", "live")
 		acme, _ := r.dir.Tenant("acme")
 		for _, c := range []struct {
 			consumer string

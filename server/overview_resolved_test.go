@@ -49,14 +49,14 @@ func TestOverviewDropsAClaimResolvedOnAnotherServer(t *testing.T) {
 		t.Run(key, func(t *testing.T) {
 			withTraffic(t, func(r *trafficRig) {
 				t := r.t
-				r.acme("pay-out")
+				r.createAcme("pay-out")
 				r.countOnDemand()
-				r.lease("pay-out", "a")
-				r.lease("pay-out", "b")
+				r.takeLease("pay-out", "a")
+				r.takeLease("pay-out", "b")
 				r.clock.Advance(time.Minute)
 				orPanic(r.team("platform").GetUsage(t.Context(), &warifuv1.GetUsageRequest{Tenant: "acme"}))
 				r.cfg.Quotas = nil
-				other, _ := r.start()
+				other, _ := r.startAnotherServer()
 				for i, event := range []string{"a", "b"} {
 					if got := r.inDoubtCount(key); got != int64(2-i) {
 						t.Errorf("before %s is resolved: %d in doubt, want %d", event, got, 2-i)

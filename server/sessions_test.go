@@ -39,7 +39,7 @@ func (in *installation) storeSession(person, keyID string, groups ...string) {
 
 func (in *installation) keyID(name string) string { return strings.Split(in.keys[name], "_")[2] }
 
-// wantSessions compares each session's person, tenants, and whether it names a key.
+// wantSessions compares sessions in the form "person[tenants] hasKeyID".
 func (in *installation) wantSessions(key string, request *warifuv1.ListSessionsRequest, want ...string) {
 	in.t.Helper()
 	res, err := in.sessions(key).ListSessions(in.t.Context(), request)
@@ -106,7 +106,7 @@ func TestTenantAdminEndsOnlySessionsWithoutOtherAccess(t *testing.T) {
 		if row.denied {
 			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 		} else if err != nil || len(res.GetSessions()) != row.ended {
-			t.Errorf("%+v: ended %d, %v", row, len(res.GetSessions()), err)
+			t.Errorf("%+v: %d sessions ended, %v", row, len(res.GetSessions()), err)
 		}
 	}
 	in.wantSessions("platform", &warifuv1.ListSessionsRequest{}, "cat[acme bank] true", "dan[bank] false", "olga[acme] true")
@@ -166,7 +166,7 @@ func TestEndedKeySessionIsRefusedAndAudited(t *testing.T) {
 	in.wantSessions("platform", &warifuv1.ListSessionsRequest{})
 }
 
-func TestListHasMoreSessionsThanOneRegistryRead(t *testing.T) {
+func TestListSessionsPagesBeyondOneRegistryRead(t *testing.T) {
 	t.Parallel()
 	in := install(t)
 	const count = 2*registry.NotesMax + 300

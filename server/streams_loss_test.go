@@ -17,8 +17,8 @@ import (
 func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true)
-	c := r.sdk(r.url, warifu.WithTimeout(2*time.Second))
-	release := r.warmOne(c)
+	c := r.sdkClient(r.url, warifu.WithTimeout(2*time.Second))
+	release := r.warmUpOneStream(c)
 	frozen, thaw := context.WithCancel(t.Context())
 	defer thaw()
 	stuck := make(chan struct{}, 2)
@@ -49,7 +49,7 @@ func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 
 func TestProxyThatCutsOffEveryStreamCostsOneRetry(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tap{cutsStreams: true}
+	r, p := setupStreams(t, true), &tcpProxy{cutsStreams: true}
 	c, err := warifu.New(p.start(t, r.url), warifu.WithAPIKey(r.keys["shop"]))
 	if err != nil {
 		t.Fatal(err)
@@ -57,12 +57,12 @@ func TestProxyThatCutsOffEveryStreamCostsOneRetry(t *testing.T) {
 	t.Cleanup(func() { _ = c.Close() })
 	poll.Eventually(t, "the proxy cuts off a stream", func() bool {
 		for range 20 {
-			r.do(c, nil)
+			r.runAndReplay(c, nil)
 		}
 		return p.streamsCut.Load() > 0
 	})
 	for range 50 {
-		r.do(c, nil)
+		r.runAndReplay(c, nil)
 	}
 	if got := r.upgrades.Load(); got > 2 { // a second one can start before the first stream is cut off
 		t.Errorf("%d upgrades, want at most 2", got)

@@ -43,7 +43,7 @@ func (r *streamRig) upgrade(connection, features string) (s *rawStream, status i
 	r.t.Cleanup(func() { _ = socket.Close() })
 	_, _ = fmt.Fprintf(socket, "GET %s HTTP/1.1\r\nHost: x\r\nConnection: %s\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
 		stream.Path, connection, stream.Protocol, stream.FeaturesHeader, features)
-	s = r.over(socket)
+	s = r.newRawStream(socket)
 	response, err := http.ReadResponse(s.in, nil)
 	if err != nil {
 		r.t.Fatal(err)
@@ -62,10 +62,10 @@ func (r *streamRig) webSocket() *rawStream {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() { _ = socket.Close() })
-	return r.over(socket)
+	return r.newRawStream(socket)
 }
 
-func (r *streamRig) over(socket net.Conn) *rawStream {
+func (r *streamRig) newRawStream(socket net.Conn) *rawStream {
 	return &rawStream{r, socket, bufio.NewReader(socket)}
 }
 
@@ -77,7 +77,7 @@ func openWebSocket(r *streamRig) *rawStream {
 	return s
 }
 
-// eachUpgrade runs a test on a WebSocket, and on the upgrade of earlier releases behind a balancer.
+// eachUpgrade runs a test on a WebSocket, and on the legacy upgrade behind a balancer.
 func eachUpgrade(t *testing.T, test func(*testing.T, openStream)) {
 	t.Helper()
 	t.Parallel()
@@ -169,6 +169,8 @@ func (s *rawStream) expect(frames ...string) {
 	}
 }
 
+// A pair is two calls sent together. The second one's response comes first. An error
+// ends the stream, so the following call "c" gets no response.
 func TestPairGetsBothResponses(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct{ events, want []string }{
@@ -205,7 +207,8 @@ func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 	s.expect("a", "end")
 }
 
-// Such a batch is fast however far the store is.
+// An Elapsed frame signals a nearby store. An invalid batch is fast without reaching the
+// store, so it must not cause one.
 func TestBatchOfInvalidCompletionsDoesNotMakeTheStoreNear(t *testing.T) {
 	t.Parallel()
 	s, _ := setupStreams(t, true).upgrade(stream.Connection, stream.Features)
@@ -213,16 +216,16 @@ func TestBatchOfInvalidCompletionsDoesNotMakeTheStoreNear(t *testing.T) {
 		s.send(&warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{{}}})
 		kind, size, err := stream.ReadPrefix(s.in, 1<<20)
 		if err != nil || kind != stream.Message {
-			t.Fatalf("frame of kind %d, error %v", kind, err)
+			t.Fatalf("got a frame of kind %d, %v, want a message", kind, err)
 		}
 		_, _ = s.in.Discard(size) // the next read shows a failure
 	}
 }
 
-func TestBalancedStreamNeedsAClientThatKnowsPings(t *testing.T) {
+func TestBalancedStreamRequiresAClientThatSupportsPings(t *testing.T) {
 	t.Parallel()
 	if _, status := setupStreams(t, true).upgrade(stream.ConnectionBalanced, ""); status != http.StatusBadRequest {
-		t.Errorf("status %d", status)
+		t.Errorf("status %d, want 400", status)
 	}
 }
 
@@ -238,12 +241,12 @@ func TestBalancedStreamGetsPingsDuringASlowCall(t *testing.T) {
 		got := []string{s.next(), s.next()}
 		close(slow)
 		if s.expect("a"); got[0] != "ping" || got[1] != "ping" {
-			t.Errorf("got %q during the call", got)
+			t.Errorf("got %q during the call, want two pings", got)
 		}
 	})
 }
 
-func TestBalancedStreamEndsWithoutAConnectionAge(t *testing.T) {
+func TestBalancedStreamExpiresEvenWithoutAConnectionAgeLimit(t *testing.T) {
 	t.Parallel()
 	var later atomic.Int64
 	r := setupStreams(t, true, func(c *server.Config) {
@@ -267,8 +270,8 @@ func TestBalancedStreamEndsWithoutAConnectionAge(t *testing.T) {
 	direct.expect("a")
 }
 
-// tap forwards connections, and counts the pairs that clients send. It can cut a pair's response off.
-type tap struct {
+// tcpProxy forwards connections, and counts the pairs that clients send. It can cut a pair's response off.
+type tcpProxy struct {
 	pairs atomic.Int64
 	cut   atomic.Bool
 	// cutsStreams closes a connection instead of passing on its first WebSocket message.
@@ -276,7 +279,7 @@ type tap struct {
 	streamsCut  atomic.Int64
 }
 
-func (p *tap) start(t *testing.T, url string) string {
+func (p *tcpProxy) start(t *testing.T, url string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -308,7 +311,7 @@ func (p *tap) start(t *testing.T, url string) string {
 	return "http://" + listener.Addr().String()
 }
 
-func (p *tap) forward(client, upstream net.Conn) {
+func (p *tcpProxy) forward(client, upstream net.Conn) {
 	defer func() { _ = upstream.Close() }()
 	for buffer := make([]byte, 1<<20); ; {
 		n, err := client.Read(buffer)
@@ -336,8 +339,8 @@ func startsPair(b []byte) bool {
 	return len(b) > payloadAt && b[0] == finalBinary && b[1] == masked16BitLength && stream.Kind(b[payloadAt]^b[maskAt]) == stream.Pair
 }
 
-// untilPairs runs a few concurrent callers until the tap has seen more pairs.
-func (p *tap) untilPairs(t *testing.T, more int64, call func()) {
+// untilPairs runs a few concurrent callers until the proxy has seen more pairs.
+func (p *tcpProxy) untilPairs(t *testing.T, more int64, call func()) {
 	t.Helper()
 	want := p.pairs.Load() + more
 	var callers sync.WaitGroup
@@ -355,15 +358,15 @@ func (p *tap) untilPairs(t *testing.T, more int64, call func()) {
 
 func TestSmallClientPairsClaimsWithCompletions(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tap{}
-	c := r.sdk(p.start(t, r.url))
-	p.untilPairs(t, 20, func() { r.do(c, fmt.Append(nil, r.events.Load())) })
+	r, p := setupStreams(t, true), &tcpProxy{}
+	c := r.sdkClient(p.start(t, r.url))
+	p.untilPairs(t, 20, func() { r.runAndReplay(c, fmt.Append(nil, r.events.Load())) })
 }
 
 func TestLostPairIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tap{}
-	c := r.sdk(p.start(t, r.url))
+	r, p := setupStreams(t, true), &tcpProxy{}
+	c := r.sdkClient(p.start(t, r.url))
 	var lost sync.Map
 	p.cut.Store(true)
 	p.untilPairs(t, 2, func() {
@@ -388,24 +391,24 @@ func TestLostPairIsAnUnknownOutcome(t *testing.T) {
 func TestCallAfterALostBalancedStreamWaitsForANewOne(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	release := r.warmOne(c)
+	c := r.sdkClient(r.url)
+	release := r.warmUpOneStream(c)
 	r.cutStreams()
 	before := r.batches.Load()
 	if _, err := c.Claim(t.Context(), r.nextEvent()); !errors.Is(err, warifu.ErrOutcomeUnknown) {
-		t.Fatalf("on the lost stream: %v", err)
+		t.Fatalf("claim on the lost stream = %v, want ErrOutcomeUnknown", err)
 	}
 	release()
 	if _, err := c.Claim(t.Context(), r.nextEvent()); err != nil || r.batches.Load() != before {
-		t.Errorf("%d calls used HTTP; error %v", r.batches.Load()-before, err)
+		t.Errorf("%d calls used HTTP, error %v; want 0 and nil", r.batches.Load()-before, err)
 	}
 }
 
 func TestStuckClaimDoesNotHoldBackACompletion(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true)
-	c := r.sdk(r.url, warifu.WithTimeout(time.Minute))
-	r.warm(c)
+	c := r.sdkClient(r.url, warifu.WithTimeout(time.Minute))
+	r.warmUpStream(c)
 	granted, err := c.Claim(t.Context(), r.nextEvent())
 	if err != nil {
 		t.Fatal(err)

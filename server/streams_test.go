@@ -64,8 +64,8 @@ func setupStreams(t *testing.T, enabled bool, opts ...option) *streamRig {
 	return r
 }
 
-// sdk returns a client that does not retry, so that every failure shows.
-func (r *streamRig) sdk(address string, opts ...warifu.Option) *warifu.Client {
+// sdkClient returns a client that does not retry, so that every failure shows.
+func (r *streamRig) sdkClient(address string, opts ...warifu.Option) *warifu.Client {
 	r.t.Helper()
 	c, err := warifu.New(address, append(opts, warifu.WithAPIKey(r.keys["shop"]), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))...)
 	if err != nil {
@@ -79,8 +79,8 @@ func (r *streamRig) nextEvent() warifu.Event {
 	return warifu.Event{Consumer: "orders", ID: fmt.Sprint("event-", r.events.Add(1))}
 }
 
-// do runs a new event, and checks that a second delivery replays its result.
-func (r *streamRig) do(c *warifu.Client, body []byte) {
+// runAndReplay runs a new event, and checks that a second delivery replays its result.
+func (r *streamRig) runAndReplay(c *warifu.Client, body []byte) {
 	r.t.Helper()
 	e := r.nextEvent()
 	for _, replay := range []bool{false, true} {
@@ -93,26 +93,26 @@ func (r *streamRig) do(c *warifu.Client, body []byte) {
 	}
 }
 
-// warm keeps the client busy until a whole event bypasses HTTP.
-func (r *streamRig) warm(c *warifu.Client) {
+// warmUpStream keeps the client busy until a whole event bypasses HTTP.
+func (r *streamRig) warmUpStream(c *warifu.Client) {
 	r.t.Helper()
 	for range 10_000 {
 		before := r.batches.Load()
-		if r.do(c, nil); r.batches.Load() == before {
+		if r.runAndReplay(c, nil); r.batches.Load() == before {
 			return
 		}
 	}
 	r.t.Fatal("the client never used a stream")
 }
 
-// warmOne leaves a new client with exactly one stream until release is called. After warm, a second
-// upgrade may be in flight, and the client may get that stream only after a test has cut it.
-func (r *streamRig) warmOne(c *warifu.Client) (release func()) {
+// warmUpOneStream leaves a new client with exactly one stream until release is called. Otherwise a
+// second upgrade may be in flight, and the client may get that stream only after a test has cut it.
+func (r *streamRig) warmUpOneStream(c *warifu.Client) (release func()) {
 	r.t.Helper()
 	r.spareUpgrades = make(chan struct{})
 	release = sync.OnceFunc(func() { close(r.spareUpgrades) })
 	r.t.Cleanup(release)
-	r.warm(c)
+	r.warmUpStream(c)
 	return release
 }
 
@@ -128,13 +128,13 @@ func (r *streamRig) cutStreams() {
 func TestStreamsCarryConcurrentCallsAndLargeResults(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	r.warm(c)
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
 	var callers sync.WaitGroup
 	for n := range 32 {
 		callers.Go(func() {
 			for range 5 {
-				r.do(c, bytes.Repeat([]byte{byte(n)}, n*1900))
+				r.runAndReplay(c, bytes.Repeat([]byte{byte(n)}, n*1900))
 			}
 		})
 	}
@@ -163,10 +163,10 @@ func withoutResponseHeader(name string) func(*httputil.ReverseProxy) {
 func TestStreamsPassAnUnconfiguredProxy(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true)
-	r.warm(r.sdk(r.reverseProxy(func(*httputil.ReverseProxy) {})))
+	r.warmUpStream(r.sdkClient(r.reverseProxy(func(*httputil.ReverseProxy) {})))
 }
 
-func TestClientsStayOnHTTP(t *testing.T) {
+func TestClientsStayOnHTTPWhereStreamsAreUnavailable(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name     string
@@ -194,12 +194,12 @@ func TestClientsStayOnHTTP(t *testing.T) {
 			if tc.proxy != nil {
 				address = r.reverseProxy(tc.proxy)
 			}
-			c := r.sdk(address, tc.options...)
+			c := r.sdkClient(address, tc.options...)
 			for n := 0; n < 50 || n < 10_000 && r.upgrades.Load() < tc.upgrades; n++ {
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 			}
 			for range 20 {
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 			}
 			if got, want := r.batches.Load(), 3*r.events.Load(); got != want || r.upgrades.Load() != tc.upgrades {
 				t.Errorf("%d of %d calls used HTTP; %d upgrade requests, want %d", got, want, r.upgrades.Load(), tc.upgrades)
@@ -211,8 +211,8 @@ func TestClientsStayOnHTTP(t *testing.T) {
 func TestDrainMovesStreamsToHTTPWithoutErrors(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	r.warm(c)
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
 	var callers sync.WaitGroup
 	for n := range 8 {
 		callers.Go(func() {
@@ -220,13 +220,13 @@ func TestDrainMovesStreamsToHTTPWithoutErrors(t *testing.T) {
 				if n == 0 && i == 10 {
 					r.server.Drain()
 				}
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 			}
 		})
 	}
 	callers.Wait()
 	before := r.batches.Load()
-	if r.do(c, nil); r.batches.Load() != before+3 {
+	if r.runAndReplay(c, nil); r.batches.Load() != before+3 {
 		t.Errorf("%d of 3 calls used HTTP after the drain", r.batches.Load()-before)
 	}
 }
@@ -234,8 +234,8 @@ func TestDrainMovesStreamsToHTTPWithoutErrors(t *testing.T) {
 func TestStreamAuthenticatesEveryCall(t *testing.T) {
 	t.Parallel()
 	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	r.warm(c)
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
 	empty, err := tenant.NewTable(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -243,10 +243,10 @@ func TestStreamAuthenticatesEveryCall(t *testing.T) {
 	r.dir.Swap(empty)
 	_, err = c.Claim(t.Context(), r.nextEvent())
 	if e, ok := errors.AsType[*warifu.Error](err); !ok || !errors.Is(err, warifu.ErrUnauthenticated) || !e.NotApplied || e.RequestID == "" {
-		t.Fatalf("claim with a deleted key: %#v", err)
+		t.Fatalf("claim with a deleted key = %#v, want unauthenticated, not applied, with a request ID", err)
 	}
 	r.dir.Swap(r.table)
-	r.warm(c)
+	r.warmUpStream(c)
 }
 
 func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
@@ -255,8 +255,8 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := setupStreams(t, true)
-			c := r.sdk(r.url, warifu.WithTimeout(2*time.Second))
-			r.warmOne(c)
+			c := r.sdkClient(r.url, warifu.WithTimeout(2*time.Second))
+			r.warmUpOneStream(c)
 			returned := make(chan struct{})
 			r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
 				return storagetest.Fault{Then: func() {
@@ -271,10 +271,10 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 			r.failing(nil)
 			close(returned)
 			if !errors.Is(err, warifu.ErrOutcomeUnknown) || r.batches.Load() != before {
-				t.Fatalf("first send: %d calls used HTTP; error %v", r.batches.Load()-before, err)
+				t.Fatalf("first send: %d calls used HTTP, error %v; want 0 and ErrOutcomeUnknown", r.batches.Load()-before, err)
 			}
 			if got, err := c.Claim(t.Context(), e, warifu.WithAttemptID(attemptA)); err != nil || got.Decision != warifu.Granted {
-				t.Fatalf("resend: %v, %v", got.Decision, err)
+				t.Fatalf("resend = %v, %v, want GRANTED", got.Decision, err)
 			}
 		})
 	}

@@ -79,7 +79,7 @@ func TestConsoleCookieDoesNotAuthorizeAStream(t *testing.T) {
 		t.Errorf("upgrade in the console's API: status %d, want 405", got)
 	}
 	ws, _ := handshake(t, front.URL+"/warifu"+stream.Path, cookie, stream.Subprotocol)
-	s := (&streamRig{rig: &rig{t: t}}).over(websocket.NetConn(t.Context(), ws, websocket.MessageBinary)) // has no keys
+	s := (&streamRig{rig: &rig{t: t}}).newRawStream(websocket.NetConn(t.Context(), ws, websocket.MessageBinary)) // has no keys
 	s.expect("ping")
 	s.claim("a")
 	s.expect("unauthenticated", "end")
@@ -102,12 +102,12 @@ func TestClientWorksBehindAProxyThatAddsItsKey(t *testing.T) {
 	t.Cleanup(func() { _ = c.Close() })
 	poll.Eventually(t, "the client tries an upgrade", func() bool {
 		for range 50 {
-			r.do(c, nil)
+			r.runAndReplay(c, nil)
 		}
 		return r.upgrades.Load() > 0
 	})
 	for range 50 {
-		r.do(c, nil)
+		r.runAndReplay(c, nil)
 	}
 }
 
@@ -157,7 +157,7 @@ func TestWebSocketWithoutAValidCallIsClosed(t *testing.T) {
 	}
 }
 
-func TestWebSocketWithValidCallsOutlastsTheLimitForTheFirst(t *testing.T) {
+func TestActiveWebSocketOutlastsTheFirstCallTimeout(t *testing.T) {
 	t.Parallel()
 	s := openWebSocket(setupStreams(t, true))
 	for range 8 {

@@ -23,8 +23,7 @@ import (
 	"github.com/warifu/warifu/storage/observe"
 )
 
-// TestTraceReachesTheStore: one trace leads from the caller's span over the
-// server's and the batch's to the store's.
+// The spans nest in this order: client, RPC, batch, store call.
 func TestTraceReachesTheStore(t *testing.T) {
 	t.Parallel()
 	spans := tracetest.NewInMemoryExporter()
@@ -44,12 +43,12 @@ func TestTraceReachesTheStore(t *testing.T) {
 	w := httptest.NewRecorder()
 	r.server.Handler().ServeHTTP(w, req)
 	if w.Code != http.StatusOK {
-		t.Fatal(w.Body.String())
+		t.Fatalf("status %d, want 200: %s", w.Code, w.Body)
 	}
-	above := parent[36:52]
+	wantParent := parent[36:52]
 	for _, name := range []string{"warifu.v1.ClaimService/Claim", "arbiter claim", "store insert_or_get"} {
 		var got tracetest.SpanStub
-		poll.Eventually(t, "the span "+name, func() bool { // the batch's span ends beside the answer
+		poll.Eventually(t, "the span "+name, func() bool { // the batch's span can end after the response
 			all := spans.GetSpans()
 			i := slices.IndexFunc(all, func(s tracetest.SpanStub) bool { return s.Name == name })
 			if i >= 0 {
@@ -57,18 +56,18 @@ func TestTraceReachesTheStore(t *testing.T) {
 			}
 			return i >= 0
 		})
-		if got.Parent.SpanID().String() != above || got.SpanContext.TraceID().String() != parent[3:35] {
-			t.Errorf("%s is under %s of trace %s, want %s", name, got.Parent.SpanID(), got.SpanContext.TraceID(), above)
+		if got.Parent.SpanID().String() != wantParent || got.SpanContext.TraceID().String() != parent[3:35] {
+			t.Errorf("%s is under %s of trace %s, want %s", name, got.Parent.SpanID(), got.SpanContext.TraceID(), wantParent)
 		}
-		above = got.SpanContext.SpanID().String()
+		wantParent = got.SpanContext.SpanID().String()
 	}
 	if !strings.Contains(r.log.String(), `"trace_id":"`+parent[3:35]+`"`) {
 		t.Error("the log does not name the trace")
 	}
 }
 
-// TestEventHashInLogs: who has the key finds the lines about an event.
-func TestEventHashInLogs(t *testing.T) {
+// An operator who has the key can find an event's log lines.
+func TestLogsIdentifyEventsByAKeyedHash(t *testing.T) {
 	t.Parallel()
 	key := []byte("sixteen bytes or")
 	r := setup(t, func(c *server.Config) { c.EventHashKey = key })
@@ -79,17 +78,16 @@ func TestEventHashInLogs(t *testing.T) {
 	other := setup(t)
 	other.grant(request("order-1", attemptA))
 	if strings.Contains(other.log.String(), interceptor.EventHash(key, "order-1")) || strings.Contains(other.log.String(), interceptor.EventHash(nil, "order-1")) {
-		t.Error("without a key the hash can be computed")
+		t.Error("a server without a configured key logs a predictable hash")
 	}
 	_, err := server.New(server.Config{Store: r.store, Directory: r.dir, Clock: r.clock.Now, EventHashKey: key[:15]})
 	if err == nil || !strings.Contains(err.Error(), "EventHashKey") {
-		t.Errorf("a key of 15 bytes: %v", err)
+		t.Errorf("New with a 15-byte key = %v, want an error about EventHashKey", err)
 	}
 }
 
-// TestClaimsByClass: claims are counted by what is known of their consumer, also
-// those of batches, and also those that fail.
-func TestClaimsByClass(t *testing.T) {
+// Batch items and failed claims count too.
+func TestClaimMetricIsLabeledByConsumerKindAndDecision(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	c := r.client("shop")
@@ -132,16 +130,14 @@ func TestClaimsByClass(t *testing.T) {
 	}
 }
 
-// TestQuotaRefusals: each refusal is counted once, under its quota: of calls, of
-// calls with one item, and of items of batches.
-func TestQuotaRefusals(t *testing.T) {
+func TestEachQuotaRejectionIsCountedOnceUnderItsQuota(t *testing.T) {
 	t.Parallel()
 	var clock func() time.Time
 	in := install(t, func(c *server.Config) {
 		clock = c.Clock
-		began := clock()
+		start := clock()
 		var err error
-		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return clock().Sub(began) }}); err != nil {
+		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return clock().Sub(start) }}); err != nil {
 			t.Fatal(err)
 		}
 		c.QuotaDefaults = quota.Limits{Items: 1, Keys: 1_000}
@@ -153,7 +149,7 @@ func TestQuotaRefusals(t *testing.T) {
 		items[i] = request(fmt.Sprint(i), attemptA)
 	}
 	refused := 0
-	for range 2 { // the burst, and what is over it
+	for range 2 { // the burst, and then more than it
 		res, err := in.client("acme").BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: items})
 		if err != nil {
 			t.Fatal(err)
@@ -167,7 +163,7 @@ func TestQuotaRefusals(t *testing.T) {
 	if refused == 0 {
 		t.Fatal("no item was refused")
 	}
-	for range 3 { // one more each
+	for range 3 { // each adds one rejection
 		_, err := in.client("acme").Claim(ctx, request("more", attemptA))
 		mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
 	}
@@ -177,13 +173,12 @@ func TestQuotaRefusals(t *testing.T) {
 		t.Errorf("%v refusals are counted, want %d", got, refused+4)
 	}
 	if got := metric(t, in.rig, `warifu_quota_refused_total{quota="keys"}`); got != 0 {
-		t.Errorf("%v refusals for keys", got)
+		t.Errorf("%v rejections under the keys quota, want 0", got)
 	}
 }
 
-// TestPlatformMetrics: tenants by state, the directory, classes of the limiter,
-// and throttled addresses.
-func TestPlatformMetrics(t *testing.T) {
+// The warifu_directory metrics describe the tenant and key cache.
+func TestPlatformMetricsCountTenantsWithoutNamingThem(t *testing.T) {
 	t.Parallel()
 	var synced *tenant.Syncer
 	in := install(t, func(c *server.Config) {
@@ -211,7 +206,7 @@ func TestPlatformMetrics(t *testing.T) {
 		}
 	}
 	if strings.Contains(scrape(t, in.rig), "warifu_directory_") {
-		t.Error("a server without a syncer shows a directory")
+		t.Error("a server without a syncer exports warifu_directory metrics")
 	}
 	own := prometheus.NewPedanticRegistry()
 	s, err := server.New(server.Config{Store: in.store, Directory: in.dir, Clock: in.clock.Now, Registry: own, Synced: synced})
@@ -219,11 +214,11 @@ func TestPlatformMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	in.clock.Advance(time.Minute)
-	with := &rig{t: t, server: s, registry: own}
-	if age := metric(t, with, "warifu_directory_age_seconds"); age != 60 {
-		t.Errorf("the directory is %v s old", age)
+	withSyncer := &rig{t: t, server: s, registry: own}
+	if age := metric(t, withSyncer, "warifu_directory_age_seconds"); age != 60 {
+		t.Errorf("cache age = %v s, want 60", age)
 	}
-	if text := scrape(t, with); strings.Contains(text, "acme") || strings.Contains(text, "shop") {
-		t.Error("a tenant is named")
+	if text := scrape(t, withSyncer); strings.Contains(text, "acme") || strings.Contains(text, "shop") {
+		t.Error("the metrics contain a tenant's name")
 	}
 }

@@ -50,9 +50,9 @@ func withQuotas(t *testing.T, defaults quota.Limits) option {
 	return func(c *server.Config) { c.Quotas, c.QuotaDefaults = quotas, defaults }
 }
 
-// acme creates the tenant "acme" with a key of that name, and the key "narrow" for consumers that
+// createAcme creates the tenant "acme" with a key of that name, and the key "narrow" for consumers that
 // start with "pay-". It declares the consumers with the policy HOLD.
-func (in *installation) acme(consumers ...string) {
+func (in *installation) createAcme(consumers ...string) {
 	in.t.Helper()
 	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	in.prefixKey("narrow", "acme", "pay-")
@@ -77,16 +77,16 @@ func (in *installation) prefixKey(name, tenant, prefix string) {
 	in.keys[name] = key.GetSecret()
 }
 
-// lease takes a lease of ten seconds for the tenant "acme".
-func (r *rig) lease(consumer, event string) {
+// takeLease takes a lease of ten seconds for the tenant "acme".
+func (r *rig) takeLease(consumer, event string) {
 	r.t.Helper()
 	r.claimed("acme", &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, Lease: durationpb.New(10 * time.Second)}, warifuv1.Decision_DECISION_GRANTED)
 }
 
 func TestTenantCountersCoverAllServersAndNeverFall(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
-		r.acme("idle")
-		second, stop := r.start()
+		r.createAcme("idle")
+		second, stop := r.startAnotherServer()
 		r.sendClaims("acme", "mail", "a", "b")
 		awaitTrafficFlush()
 		r.wantSamples("acme", `consumer_claims_total{consumer="mail",decision="granted"} 2`,
@@ -94,23 +94,24 @@ func TestTenantCountersCoverAllServersAndNeverFall(t *testing.T) {
 
 		second.sendClaims("acme", "mail", "b", "c")
 		stop()
-		restarted, _ := r.start()
-		for _, s := range []*rig{restarted, r.rig} { // the clock stands still, so a cache would not have expired
+		restarted, _ := r.startAnotherServer()
+		for _, s := range []*rig{restarted, r.rig} { // the clock is stopped, so a cache would not have expired
 			s.wantSamples("acme", `consumer_claims_total{consumer="mail",decision="granted"} 3`, `consumer_claims_total{consumer="mail",decision="duplicate"} 1`)
 		}
 	})
 }
 
-func TestTenantGauges(t *testing.T) {
+// The oldest claim in doubt is on the second page of the list. Results are cached for 10 s.
+func TestTenantGaugesReportClaimsInDoubtAndQuotaUsage(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
-		r.acme("pay-out", "ship")
-		r.lease("pay-out", "z-oldest")
+		r.createAcme("pay-out", "ship")
+		r.takeLease("pay-out", "z-oldest")
 		r.clock.Advance(time.Minute)
 		for i := range storage.ListLimitMax {
-			r.lease("pay-out", fmt.Sprint(i))
+			r.takeLease("pay-out", fmt.Sprint(i))
 		}
 		r.clock.Advance(time.Minute)
-		r.lease("ship", "live")
+		r.takeLease("ship", "live")
 		body := r.wantSamples("acme",
 			`consumer_in_doubt{consumer="pay-out"} 501`, `consumer_in_doubt_oldest_seconds{consumer="pay-out"} 110`,
 			`consumer_in_doubt{consumer="ship"} 0`, `consumer_in_doubt_oldest_seconds{consumer="ship"} 0`, `consumer_live_leases{consumer="ship"} 1`,
@@ -123,39 +124,40 @@ func TestTenantGauges(t *testing.T) {
 		r.wantSamples("acme", `consumer_in_doubt{consumer="pay-out"} 501`) // from the cache
 		r.clock.Advance(10 * time.Second)
 		if status, body := r.tenantMetrics("acme", ""); status != http.StatusServiceUnavailable {
-			r.t.Errorf("during an outage: %d %s", status, body)
+			r.t.Errorf("during an outage: status %d, want 503: %s", status, body)
 		}
 		r.failing(nil)
 		r.wantSamples("acme", `consumer_in_doubt{consumer="ship"} 1`)
 	}, withQuotas(t, quota.Limits{Keys: 1000}))
 }
 
+// Consumers beyond the first 250, and undeclared ones, share the empty label.
 func TestTenantMetricsAreBounded(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		var declared []string
 		for i := range 300 {
 			declared = append(declared, fmt.Sprint("c", i))
 		}
-		r.acme(declared...)
+		r.createAcme(declared...)
 		for _, name := range declared {
-			r.lease(name, "e")
+			r.takeLease(name, "e")
 			r.sendClaims("acme", "undeclared-"+name, "e")
 		}
 		awaitTrafficFlush()
 		r.clock.Advance(time.Minute)
 		body := r.wantSamples("acme", `consumer_in_doubt{consumer=""} 50`, `consumer_claims_total{consumer="",decision="granted"} 350`)
 		if n := strings.Count(body, "\nwarifu_"); n >= 4800 {
-			r.t.Errorf("%d series", n)
+			r.t.Errorf("%d series, want fewer than 4800", n)
 		}
 		if _, body := r.tenantMetrics("narrow", ""); body != "" {
-			r.t.Errorf("a key without consumers got\n%.2000s", body)
+			r.t.Errorf("a key without consumers got\n%.2000s\nwant nothing", body)
 		}
 	})
 }
 
-func TestTenantMetricsAccess(t *testing.T) {
+func TestTenantMetricsNeedTheReadScopeAndCountAgainstTheQuota(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
-		r.acme()
+		r.createAcme()
 		for _, c := range []struct {
 			key, query string
 			want       int
@@ -174,24 +176,24 @@ func TestTenantMetricsAccess(t *testing.T) {
 func TestPrefixKeySeesOnlyItsOwnTotals(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
-		r.acme("pay-out", "secret")
-		r.lease("pay-out", "a")
-		r.lease("secret", "a")
+		r.createAcme("pay-out", "secret")
+		r.takeLease("pay-out", "a")
+		r.takeLease("secret", "a")
 		r.sendClaims("acme", "secret-undeclared", "a")
 		r.clock.Advance(time.Minute)
 		r.sendClaims("acme", "secret-undeclared", "a")
-		r.lease("secret", "b")
+		r.takeLease("secret", "b")
 		awaitTrafficFlush()
 
 		overview, err := warifuv1connect.NewOverviewServiceClient(r.connectClient("narrow")).GetOverview(t.Context(), &warifuv1.GetOverviewRequest{})
 		if s := overview.GetStanding(); err != nil || s.GetInDoubt() != 1 || s.GetLiveLeases() != 0 || s.GetRetainedKeys() > 1 {
-			t.Errorf("standing: %v, %v", s, err)
+			t.Errorf("usage = %v, %v, want only pay-out's one claim in doubt", s, err)
 		}
 		if d := overview.GetDecisions(); len(d) != 1 || !slices.Equal(slices.DeleteFunc(d[0].GetCounts(), func(n int64) bool { return n == 0 }), []int64{1}) {
-			t.Errorf("decisions: %v", d)
+			t.Errorf("decisions = %v, want only pay-out's one grant", d)
 		}
 		if body := r.wantSamples("narrow", `consumer_in_doubt{consumer="pay-out"} 1`); strings.Contains(body, "secret") || strings.Contains(body, "warifu_tenant_") {
-			t.Errorf("metrics:\n%s", body)
+			t.Errorf("the metrics reveal other consumers or tenant totals:\n%s", body)
 		}
 		for key, want := range map[string]uint64{"acme": 1, "narrow": 0} {
 			if got := r.planRetention(key, &warifuv1.PlanRetentionRequest{Consumer: "pay-undeclared"}).GetRedeliveries().GetTotal(); got != want {
@@ -201,7 +203,7 @@ func TestPrefixKeySeesOnlyItsOwnTotals(t *testing.T) {
 		for key, wantTotal := range map[string]bool{"acme": true, "narrow": false} {
 			_, err := r.client(key).Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "pay-out", EventId: "b", AttemptId: uuid.NewString()})
 			if mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED); strings.Contains(err.Error(), "4") != wantTotal {
-				t.Errorf("%s: %v", key, err)
+				t.Errorf("%s: error = %v, want the tenant's total in it = %v", key, err, wantTotal)
 			}
 		}
 	}, withQuotas(t, quota.Limits{Keys: 4}))

@@ -28,16 +28,16 @@ import (
 type trafficRig struct {
 	*installation
 	cfg   server.Config
-	store *troubledStore
+	store *degradedStore
 }
 
-// troubledStore reports conditions that the model cannot have.
-type troubledStore struct {
+// degradedStore simulates conditions that the in-memory store cannot have.
+type degradedStore struct {
 	storage.Store
 	suspect, hung, full atomic.Bool
 }
 
-func (s *troubledStore) Ready(ctx context.Context) error {
+func (s *degradedStore) Ready(ctx context.Context) error {
 	switch {
 	case s.hung.Load():
 		<-ctx.Done()
@@ -48,7 +48,7 @@ func (s *troubledStore) Ready(ctx context.Context) error {
 	return s.Store.Ready(ctx)
 }
 
-func (s *troubledStore) Stats(ctx context.Context) (storage.Stats, error) {
+func (s *degradedStore) Stats(ctx context.Context) (storage.Stats, error) {
 	if s.hung.Load() {
 		<-ctx.Done()
 		return storage.Stats{}, storage.ErrUnavailable
@@ -64,7 +64,7 @@ func withTraffic(t *testing.T, test func(*trafficRig), opts ...option) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &trafficRig{}
 		r.installation = install(t, func(c *server.Config) {
-			r.store = &troubledStore{Store: c.Store}
+			r.store = &degradedStore{Store: c.Store}
 			c.Store, c.Platform.Activity = r.store, &activity.Memory{}
 			for _, opt := range opts {
 				opt(c)
@@ -75,8 +75,8 @@ func withTraffic(t *testing.T, test func(*trafficRig), opts ...option) {
 	})
 }
 
-// start runs another server on the same store. It has no journal.
-func (r *trafficRig) start() (other *rig, stop func()) {
+// startAnotherServer runs another server on the same store. It has no journal.
+func (r *trafficRig) startAnotherServer() (other *rig, stop func()) {
 	r.t.Helper()
 	cfg, platform := r.cfg, *r.cfg.Platform
 	platform.Owner = uuid.NewString()
@@ -160,7 +160,7 @@ func TestTrafficCoversServersAndRestarts(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		for i := range 3 {
-			other, stop := r.start()
+			other, stop := r.startAnotherServer()
 			event := fmt.Sprint("e", i)
 			other.sendClaims("shop", "orders", event, event+"b")
 			r.sendClaims("shop", "orders", event)
@@ -169,7 +169,7 @@ func TestTrafficCoversServersAndRestarts(t *testing.T) {
 			r.clock.Advance(time.Minute)
 		}
 		awaitTrafficFlush()
-		reader, _ := r.start()
+		reader, _ := r.startAnotherServer()
 		const want = "granted=9 duplicate=3; orders granted=6 duplicate=3; ordres? granted=3"
 		for _, span := range []time.Duration{3 * time.Minute, time.Hour, 24 * time.Hour, 7 * 24 * time.Hour, 30 * 24 * time.Hour} {
 			if got := reader.trafficText("shop", &warifuv1.GetTrafficRequest{Range: durationpb.New(span)}); got != want {
@@ -182,12 +182,12 @@ func TestTrafficCoversServersAndRestarts(t *testing.T) {
 		}
 		granted, start := res.GetSeries()[0].GetCounts(), r.clock.Now().Add(-time.Hour).Truncate(time.Minute)
 		if !res.GetStartTime().AsTime().Equal(start) || res.GetStep().AsDuration() != time.Minute || !slices.Equal(granted[56:], []int64{0, 3, 3, 3, 0}) {
-			t.Errorf("the default range: %v", res)
+			t.Errorf("default range = %v, want an hour in one-minute steps, with 3 grants in each of three minutes", res)
 		}
 	})
 }
 
-func TestTrafficAccess(t *testing.T) {
+func TestTrafficIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		r.keys["tenants"] = r.platformKey("admin:tenant", "read")
@@ -237,7 +237,7 @@ func TestTrafficAccess(t *testing.T) {
 		}
 		for _, span := range []time.Duration{-time.Hour, 0, 59 * time.Second, 30*24*time.Hour + time.Second} {
 			if got := r.trafficText("shop", &warifuv1.GetTrafficRequest{Range: durationpb.New(span)}); got != invalid {
-				t.Errorf("range %v: %s", span, got)
+				t.Errorf("range %v: %s, want REASON_INVALID_FIELD", span, got)
 			}
 		}
 		for _, key := range []string{"shop", "tenants"} {
@@ -249,7 +249,7 @@ func TestTrafficAccess(t *testing.T) {
 	})
 }
 
-func TestTrafficOfDeletedTenant(t *testing.T) {
+func TestDeletedTenantsTrafficRemainsWithoutItsName(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		acme := r.tenant("acme", map[string][]string{"acme": {"claim"}})
@@ -264,7 +264,7 @@ func TestTrafficOfDeletedTenant(t *testing.T) {
 	})
 }
 
-func TestMonthlyUsage(t *testing.T) {
+func TestMonthlyUsageListsEveryTenantForTheRequestedMonth(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		for i := range 100 {
@@ -296,7 +296,7 @@ func TestMonthlyUsage(t *testing.T) {
 				}
 			}
 			if got != want || len(names) != 103 || !slices.IsSorted(names) {
-				t.Errorf("month %q: %s, want %s; tenants %v", month, got, want, names)
+				t.Errorf("month %q: %s, want %s; tenants %v, want all 103 sorted", month, got, want, names)
 			}
 		}
 		for _, m := range []*warifuv1.ListMonthlyUsageRequest{{Month: "2026-13"}, {Month: "2026-3"}, {PageToken: "x"}, {Month: "2000-01", PageToken: token}} {
@@ -323,13 +323,13 @@ func (r *rig) mustAlert(want ...warifuv1.AlertKind) *warifuv1.GetInstallationSta
 	return res
 }
 
-func TestStatusOfStore(t *testing.T) {
+func TestStatusAlertsOnAFullHungOrClockSuspectStore(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		const unavailable, clock = warifuv1.AlertKind_ALERT_KIND_STORE_UNAVAILABLE, warifuv1.AlertKind_ALERT_KIND_CLOCK_SUSPECT
 		r.sendClaims("shop", "orders", "a", "b")
 		if s := r.mustAlert().GetStore(); !s.GetReady() || s.GetEngine() != "model" || s.GetRecords() != 2 || s.DiskBytes != nil {
-			t.Errorf("a healthy store: %v", s)
+			t.Errorf("healthy store = %v, want ready with its engine and 2 records", s)
 		}
 		r.store.full.Store(true)
 		r.mustAlert(unavailable)
@@ -338,7 +338,7 @@ func TestStatusOfStore(t *testing.T) {
 		r.mustAlert(clock)
 		r.store.hung.Store(true)
 		if s := r.mustAlert(unavailable, clock).GetStore(); s.GetReady() || s.GetEngine() != "model" || s.Records != nil {
-			t.Errorf("a store that does not respond: %v", s)
+			t.Errorf("hung store = %v, want not ready, with its engine but no record count", s)
 		}
 		r.store.hung.Store(false)
 		r.store.suspect.Store(false)
@@ -346,7 +346,7 @@ func TestStatusOfStore(t *testing.T) {
 	})
 }
 
-func TestStatusOfRestore(t *testing.T) {
+func TestStatusAlertsOnARestoreUntilItIsAccepted(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		mark, err := r.platform("platform").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: reason(0)})
@@ -354,7 +354,7 @@ func TestStatusOfRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if a := r.mustAlert(warifuv1.AlertKind_ALERT_KIND_RESTORE).GetAlerts()[0]; !a.GetTime().AsTime().Equal(mark.GetRestore().GetAt().AsTime()) {
-			t.Errorf("alert %v for mark %v", a, mark)
+			t.Errorf("alert = %v, want the time of the mark %v", a, mark)
 		}
 		if _, err := r.platform("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(mark.GetRestore().GetVersion())}); err != nil {
 			t.Fatal(err)
@@ -363,7 +363,7 @@ func TestStatusOfRestore(t *testing.T) {
 	})
 }
 
-func TestStatusOfFailover(t *testing.T) {
+func TestStatusAlertsOnAFailoverUntilItsFindingIsResolved(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		put := func(f registry.Finding) {
@@ -389,11 +389,13 @@ func TestStatusOfFailover(t *testing.T) {
 	})
 }
 
-func TestStatusOfFailOpen(t *testing.T) {
+// Other servers show the alert for an hour. The server that failed open shows it
+// until its journal is reconciled.
+func TestStatusAlertsAfterAServerFailsOpen(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
 		t := r.t
 		const failOpen = warifuv1.AlertKind_ALERT_KIND_FAIL_OPEN
-		other, _ := r.start()
+		other, _ := r.startAnotherServer()
 		r.failing(failAll(storage.ErrUnavailable))
 		r.sendClaims("shop", "orders", "a")
 		if _, err := r.client("shop").Claim(t.Context(), openRequest("b", attemptA)); err != nil {
@@ -414,9 +416,9 @@ func TestStatusOfFailOpen(t *testing.T) {
 	})
 }
 
-func TestStatusOfClientFailOpen(t *testing.T) {
+func TestStatusAlertsAfterAClientReportsAnUnprotectedRun(t *testing.T) {
 	withTraffic(t, func(r *trafficRig) {
-		other, _ := r.start()
+		other, _ := r.startAnotherServer()
 		r.reconcile("shop", unprotectedRun("e", attemptA))
 		awaitTrafficFlush()
 		other.mustAlert(warifuv1.AlertKind_ALERT_KIND_FAIL_OPEN)

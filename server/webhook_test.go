@@ -48,7 +48,7 @@ func installWithNetwork(t *testing.T, n doubt.Network) *installation {
 }
 
 // The resolver and the dialer are fakes, so no address in this test is contacted.
-func TestWebhookAddressGuards(t *testing.T) {
+func TestWebhookNeverConnectsToAPrivateAddress(t *testing.T) {
 	t.Parallel()
 	var rebound atomic.Bool
 	var dials atomic.Int32
@@ -87,6 +87,7 @@ func TestWebhookAddressGuards(t *testing.T) {
 	if err := errors.Join(put("http://127.0.0.1:8443/x", true), put("https://hook.example/x", false)); err != nil {
 		t.Fatal(err)
 	}
+	// After the webhook is stored, its name starts to resolve to a private address too.
 	for _, rebind := range []bool{false, true} {
 		rebound.Store(rebind)
 		if res := orPanic(in.webhooks("admin").TestWebhook(t.Context(), &warifuv1.TestWebhookRequest{})); res.GetDelivered() || dials.Load() != 1 {
@@ -95,7 +96,7 @@ func TestWebhookAddressGuards(t *testing.T) {
 	}
 }
 
-func TestWebhookLifecycle(t *testing.T) {
+func TestWebhookCanBeCreatedRotatedAndDeletedWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	signatures := make(chan int, 10)
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -108,7 +109,7 @@ func TestWebhookLifecycle(t *testing.T) {
 	defer receiver.Close()
 	in, ctx := installWithNetwork(t, doubt.Network{Allow: []string{"127.0.0.1"}}), t.Context()
 	api := in.webhooks("admin")
-	wantTest := func(signed int) {
+	wantSignatures := func(signed int) {
 		t.Helper()
 		res := orPanic(api.TestWebhook(ctx, &warifuv1.TestWebhookRequest{}))
 		if res.GetDelivered() != (signed > 0) || len(signatures) != min(signed, 1) || signed > 0 && <-signatures != signed {
@@ -117,6 +118,7 @@ func TestWebhookLifecycle(t *testing.T) {
 	}
 	create := &warifuv1.PutWebhookRequest{Url: receiver.URL + "/hidden-path", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
 
+	// An older server, which does not know webhooks, blocks the first one.
 	orPanic(0, in.rows.PutNote(ctx, "server/old", []byte(`{"name":"old"}`), time.Minute))
 	_, err := api.PutWebhook(ctx, create)
 	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
@@ -124,17 +126,17 @@ func TestWebhookLifecycle(t *testing.T) {
 
 	created := orPanic(api.PutWebhook(ctx, create))
 	reads := fmt.Sprint(orPanic(api.PutWebhook(ctx, create)))
-	wantTest(1)
+	wantSignatures(1)
 	_, err = api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL, Change: reason(0)})
 	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
 
 	rotated := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: create.GetUrl(), RotateSecret: true, Change: reason(created.GetWebhook().GetVersion())}))
-	wantTest(2)
+	wantSignatures(2) // the old secret also signs for 24 hours
 	in.clock.Advance(24 * time.Hour)
-	wantTest(1)
+	wantSignatures(1)
 
 	moved := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL + "/moved", Change: reason(rotated.GetWebhook().GetVersion())}))
-	wantTest(0) // the redirect is not followed
+	wantSignatures(0) // the redirect is not followed
 	reads += fmt.Sprint(moved, orPanic(api.GetWebhook(ctx, &warifuv1.GetWebhookRequest{})))
 
 	orPanic(api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: reason(moved.GetWebhook().GetVersion())}))
@@ -143,7 +145,7 @@ func TestWebhookLifecycle(t *testing.T) {
 
 	audit := fmt.Sprint(orPanic(in.team("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})))
 	if created.GetSecret() == "" || rotated.GetSecret() == "" || rotated.GetSecret() == created.GetSecret() {
-		t.Errorf("the secrets are %q and %q", created.GetSecret(), rotated.GetSecret())
+		t.Errorf("secrets = %q and %q, want two different ones", created.GetSecret(), rotated.GetSecret())
 	}
 	if all := reads + audit + in.log.String(); strings.Contains(all, "whsec_") || strings.Contains(audit, "hidden-path") || !strings.Contains(audit, "webhook.rotate") {
 		t.Errorf("a secret appears again, or an audit entry is missing:\n%s", all)

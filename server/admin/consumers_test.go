@@ -12,10 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The consumer limit blocks new consumers, but not policy changes to existing ones.
-func TestPutConsumerAtLimit(t *testing.T) {
+func TestConsumerLimitBlocksNewConsumersButNotUpdates(t *testing.T) {
 	t.Parallel()
-	w := newRetainWorld(t) // declares "orders"
+	w := newRetentionFixture(t) // declares "orders"
 	var rows []registry.Write[registry.Consumer]
 	for i := range consumersMax - 1 {
 		rows = append(rows, registry.Put(registry.Consumer{Tenant: 4, Name: fmt.Sprint("c", i)}))
@@ -23,7 +22,7 @@ func TestPutConsumerAtLimit(t *testing.T) {
 	for chunk := range slices.Chunk(rows, registry.ChangeRowsMax/2) {
 		w.change(registry.Change{Consumers: chunk})
 	}
-	service := &tenantService{w.server("a", &mortal{replaces: -1}, nil)}
+	service := &tenantService{w.newAdmin("a", &crashingProcess{replacesLeft: -1}, nil)}
 	call := &interceptor.Call{Context: t.Context(), Principal: &tenant.Principal{KeyID: "admin", Scopes: tenant.ScopeAdminTenant}}
 	put := func(name string, version int64) error {
 		_, err := service.PutConsumer(call, &warifuv1.PutConsumerRequest{

@@ -15,37 +15,37 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// mortal is a registry and a store that one process reaches until it is killed: then
-// nothing that it does takes effect any more.
-type mortal struct {
+// crashingProcess is one server's connection to the registry and the store. After a
+// number of Replace calls it is killed, and its later writes fail.
+type crashingProcess struct {
 	registry.Registry
 	storage.Store
-	replaces int    // until it is killed; below 0: it lives
-	writes   int    // changes of rows it has made
-	listed   func() // after records were read
+	replacesLeft int // negative means that it is never killed
+	writes       int // registry changes so far
+	afterList    func()
 }
 
-func (m *mortal) List(ctx context.Context, l storage.List) (storage.Page, error) {
+func (m *crashingProcess) List(ctx context.Context, l storage.List) (storage.Page, error) {
 	page, err := m.Store.List(ctx, l)
-	if m.listed != nil {
-		m.listed()
+	if m.afterList != nil {
+		m.afterList()
 	}
 	return page, err
 }
 
 var errKilled = errors.New("the process was killed")
 
-func (m *mortal) dead() bool { return m.replaces == 0 }
+func (m *crashingProcess) dead() bool { return m.replacesLeft == 0 }
 
-func (m *mortal) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+func (m *crashingProcess) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	if m.dead() {
 		return nil, errKilled
 	}
-	m.replaces--
+	m.replacesLeft--
 	return m.Store.Replace(ctx, swaps)
 }
 
-func (m *mortal) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (m *crashingProcess) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	if m.dead() {
 		return registry.Applied{}, errKilled
 	}
@@ -53,15 +53,16 @@ func (m *mortal) Apply(ctx context.Context, c registry.Change) (registry.Applied
 	return m.Registry.Apply(ctx, c)
 }
 
-func (m *mortal) Unlease(ctx context.Context, name string, fence claim.Fence) error {
+func (m *crashingProcess) Unlease(ctx context.Context, name string, fence claim.Fence) error {
 	if m.dead() {
 		return errKilled
 	}
 	return m.Registry.Unlease(ctx, name, fence)
 }
 
-// retainWorld is a consumer with records, whose policy has changed since, and a job.
-type retainWorld struct {
+// retentionFixture has a consumer whose retention was shortened after its records were
+// written, and a pending job that applies the new retention to them.
+type retentionFixture struct {
 	*testing.T
 	clock *storagetest.Clock
 	rows  *storagetest.RegistryModel
@@ -71,9 +72,9 @@ type retainWorld struct {
 
 const retainRecords = 1_600 // four steps
 
-func newRetainWorld(t *testing.T) *retainWorld {
+func newRetentionFixture(t *testing.T) *retentionFixture {
 	t.Helper()
-	w := &retainWorld{T: t, clock: storagetest.NewClock(storagetest.Start), job: registry.ID{9}}
+	w := &retentionFixture{T: t, clock: storagetest.NewClock(storagetest.Start), job: registry.ID{9}}
 	w.rows, w.store = storagetest.NewRegistryModel(w.clock.Now), storagetest.NewModel(w.clock.Now, time.Hour)
 	for from := 0; from < retainRecords; from += claim.BatchItemsMax {
 		var reqs []claim.Request
@@ -96,7 +97,7 @@ func newRetainWorld(t *testing.T) *retainWorld {
 	return w
 }
 
-func (w *retainWorld) change(c registry.Change) {
+func (w *retentionFixture) change(c registry.Change) {
 	w.Helper()
 	c.ID, c.Audit = registry.NewID(), []registry.AuditEntry{{Actor: "me", Action: "test"}}
 	if _, err := w.rows.Apply(w.Context(), c); err != nil {
@@ -104,8 +105,8 @@ func (w *retainWorld) change(c registry.Change) {
 	}
 }
 
-// server is one process; paused is called between its steps.
-func (w *retainWorld) server(name string, m *mortal, paused func()) *Admin {
+// newAdmin simulates one server process. paused is called between the job's steps.
+func (w *retentionFixture) newAdmin(name string, m *crashingProcess, paused func()) *Admin {
 	w.Helper()
 	m.Registry, m.Store = w.rows, w.store
 	a, err := New(Config{
@@ -124,15 +125,16 @@ func (w *retainWorld) server(name string, m *mortal, paused func()) *Admin {
 	return a
 }
 
-func (w *retainWorld) turn(a *Admin) (more bool, err error) {
+// runTurn runs the job for one time slice, and reports whether work remains.
+func (w *retentionFixture) runTurn(a *Admin) (more bool, err error) {
 	return a.runPending(w.Context(), &jobKind{name: retainKind, leaseTTL: retainLeaseTTL, run: a.retain})
 }
 
-func (w *retainWorld) stored() (*registry.Job, retainParams) {
+func (w *retentionFixture) storedJob() (*registry.Job, retainParams) {
 	w.Helper()
 	page, err := w.rows.Jobs(w.Context(), registry.JobQuery{Scope: registry.Platform(), Limit: 1})
 	if err != nil || len(page.Jobs) != 1 {
-		w.Fatalf("%+v, %v", page, err)
+		w.Fatalf("jobs = %+v, %v, want one", page, err)
 	}
 	p, err := retainParamsOf(&page.Jobs[0])
 	if err != nil {
@@ -141,8 +143,8 @@ func (w *retainWorld) stored() (*registry.Job, retainParams) {
 	return &page.Jobs[0], p
 }
 
-// follow counts the records that follow the policy.
-func (w *retainWorld) follow() (n int) {
+// updatedRecords counts the records that have the new policy.
+func (w *retentionFixture) updatedRecords() (n int) {
 	w.Helper()
 	l := storage.List{Tenant: 4, Consumer: "orders", Limit: storage.ListLimitMax}
 	for {
@@ -162,64 +164,61 @@ func (w *retainWorld) follow() (n int) {
 	return n
 }
 
-// TestRetainSurvivesAKill: wherever a server is killed, another one goes on from what
-// was saved last, and everything follows in the end.
-func TestRetainSurvivesAKill(t *testing.T) {
+// The second server waits for the first one's lease, and resumes from the saved progress.
+func TestAnotherServerFinishesARetentionJobAfterAKill(t *testing.T) {
 	t.Parallel()
 	for kill := 1; kill <= 4; kill++ {
-		w := newRetainWorld(t)
-		if _, err := w.turn(w.server("first", &mortal{replaces: kill}, nil)); kill < 4 && !errors.Is(err, errKilled) {
-			t.Fatalf("killed after %d steps: %v", kill, err)
+		w := newRetentionFixture(t)
+		if _, err := w.runTurn(w.newAdmin("first", &crashingProcess{replacesLeft: kill}, nil)); kill < 4 && !errors.Is(err, errKilled) {
+			t.Fatalf("killed after %d steps: %v, want errKilled", kill, err)
 		}
-		before, _ := w.stored()
-		second := w.server("second", &mortal{replaces: -1}, nil)
-		if more, err := w.turn(second); more || err != nil {
-			t.Fatalf("while the lease of the first lives: %v, %v", more, err)
+		before, _ := w.storedJob()
+		second := w.newAdmin("second", &crashingProcess{replacesLeft: -1}, nil)
+		if more, err := w.runTurn(second); more || err != nil {
+			t.Fatalf("turn during the first server's lease = %v, %v, want false and nil", more, err)
 		}
-		if now, _ := w.stored(); now.Version != before.Version {
-			t.Fatal("two work at one job")
+		if now, _ := w.storedJob(); now.Version != before.Version {
+			t.Fatal("the second server changed the job during the first one's lease")
 		}
 		w.clock.Advance(30 * time.Second)
 		for more := true; more; {
 			var err error
-			if more, err = w.turn(second); err != nil {
+			if more, err = w.runTurn(second); err != nil {
 				t.Fatal(err)
 			}
 		}
-		job, p := w.stored()
-		if job.State != registry.JobDone || job.Done != retainRecords || w.follow() != retainRecords {
-			t.Fatalf("killed after %d steps: %+v, %+v; %d follow", kill, job, p, w.follow())
+		job, p := w.storedJob()
+		if job.State != registry.JobDone || job.Done != retainRecords || w.updatedRecords() != retainRecords {
+			t.Fatalf("killed after %d steps: job = %+v, %+v with %d records updated, want all done", kill, job, p, w.updatedRecords())
 		}
 		if lost := retainRecords - p.Changed; lost > 3*claim.BatchItemsMax {
-			t.Errorf("killed after %d steps: %d changes were not counted, more than what is saved at once", kill, lost)
+			t.Errorf("killed after %d steps: %d changes were not counted, want at most three pages", kill, lost)
 		}
 	}
 }
 
-// TestRetainTurns: a job that takes long lets others have their turn, and goes on.
-func TestRetainTurns(t *testing.T) {
+func TestLongRetentionJobYieldsAndResumes(t *testing.T) {
 	t.Parallel()
-	w := newRetainWorld(t)
-	a := w.server("me", &mortal{replaces: -1}, func() { w.clock.Advance(20 * time.Second) })
-	more, err := w.turn(a)
-	if job, p := w.stored(); !more || err != nil || job.State != registry.JobRunning || job.Cursor == nil || p.Changed != job.Done || job.Done >= retainRecords {
-		t.Fatalf("%v, %v: %+v, %+v", more, err, job, p)
+	w := newRetentionFixture(t)
+	a := w.newAdmin("me", &crashingProcess{replacesLeft: -1}, func() { w.clock.Advance(20 * time.Second) })
+	more, err := w.runTurn(a)
+	if job, p := w.storedJob(); !more || err != nil || job.State != registry.JobRunning || job.Cursor == nil || p.Changed != job.Done || job.Done >= retainRecords {
+		t.Fatalf("first turn = %v, %v with job %+v, %+v; want it running with its progress saved", more, err, job, p)
 	}
 	for more {
-		if more, err = w.turn(a); err != nil {
+		if more, err = w.runTurn(a); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if job, p := w.stored(); job.State != registry.JobDone || p.Changed != retainRecords || job.Error != "" {
-		t.Fatalf("%+v, %+v", job, p)
+	if job, p := w.storedJob(); job.State != registry.JobDone || p.Changed != retainRecords || job.Error != "" {
+		t.Fatalf("job = %+v, %+v, want done with every record changed", job, p)
 	}
 }
 
-// TestRetainEndsEarly: a job does nothing to records whose policy is another one by
-// now, and nothing before servers know of the policy.
-func TestRetainEndsEarly(t *testing.T) {
+// "early" is before every server can have loaded the new policy.
+func TestRetentionJobChangesNothingIfStaleStoppedOrEarly(t *testing.T) {
 	t.Parallel()
-	consumer := func(w *retainWorld, edit func(*registry.Consumer)) {
+	consumer := func(w *retentionFixture, edit func(*registry.Consumer)) {
 		all, err := w.rows.Load(w.Context(), 0)
 		if err != nil {
 			w.Fatal(err)
@@ -227,26 +226,26 @@ func TestRetainEndsEarly(t *testing.T) {
 		edit(&all.Consumers[0])
 		w.change(registry.Change{Consumers: []registry.Write[registry.Consumer]{registry.Put(all.Consumers[0])}})
 	}
-	job := func(w *retainWorld, edit func(*registry.Job, *retainParams)) {
-		j, p := w.stored()
+	job := func(w *retentionFixture, edit func(*registry.Job, *retainParams)) {
+		j, p := w.storedJob()
 		edit(j, &p)
 		p.encodeInto(j)
 		w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(*j)}})
 	}
 	for name, row := range map[string]struct {
-		edit func(*retainWorld)
+		edit func(*retentionFixture)
 		want registry.JobState
 	}{
-		"raised":       {func(w *retainWorld) { consumer(w, func(c *registry.Consumer) { c.Retention *= 2 }) }, registry.JobFailed},
-		"other window": {func(w *retainWorld) { consumer(w, func(c *registry.Consumer) { c.Window = 2 * time.Hour }) }, registry.JobFailed},
-		"a note":       {func(w *retainWorld) { consumer(w, func(c *registry.Consumer) { c.Note = "n" }) }, registry.JobDone},
-		"taken back":   {func(w *retainWorld) { consumer(w, func(c *registry.Consumer) { c.Retired = true }) }, registry.JobFailed},
-		"paused":       {func(w *retainWorld) { job(w, func(_ *registry.Job, p *retainParams) { p.Paused = true }) }, registry.JobPending},
-		"cancelled": {func(w *retainWorld) {
+		"raised":           {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Retention *= 2 }) }, registry.JobFailed},
+		"other window":     {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Window = 2 * time.Hour }) }, registry.JobFailed},
+		"a note":           {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Note = "n" }) }, registry.JobDone},
+		"consumer deleted": {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Retired = true }) }, registry.JobFailed},
+		"paused":           {func(w *retentionFixture) { job(w, func(_ *registry.Job, p *retainParams) { p.Paused = true }) }, registry.JobPending},
+		"cancelled": {func(w *retentionFixture) {
 			job(w, func(j *registry.Job, _ *retainParams) { j.State = registry.JobCancelled })
 		}, registry.JobCancelled},
-		"early": {func(w *retainWorld) { w.clock.Advance(-time.Second) }, registry.JobPending},
-		"tenant deleted": {func(w *retainWorld) {
+		"early": {func(w *retentionFixture) { w.clock.Advance(-time.Second) }, registry.JobPending},
+		"tenant deleted": {func(w *retentionFixture) {
 			all, err := w.rows.Load(w.Context(), 0)
 			if err != nil {
 				w.Fatal(err)
@@ -257,30 +256,29 @@ func TestRetainEndsEarly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newRetainWorld(t)
+			w := newRetentionFixture(t)
 			row.edit(w)
-			if more, err := w.turn(w.server("me", &mortal{replaces: -1}, nil)); more || err != nil {
-				t.Fatalf("%v, %v", more, err)
+			if more, err := w.runTurn(w.newAdmin("me", &crashingProcess{replacesLeft: -1}, nil)); more || err != nil {
+				t.Fatalf("turn = %v, %v, want false and nil", more, err)
 			}
-			done, _ := w.stored()
+			done, _ := w.storedJob()
 			if done.State != row.want || (row.want == registry.JobFailed) != (done.Error != "") && row.want != registry.JobCancelled {
-				t.Fatalf("%+v", done)
+				t.Fatalf("job = %+v, want state %v, with an error if it failed", done, row.want)
 			}
-			if n := w.follow(); (n == retainRecords) != (row.want == registry.JobDone) || n != 0 && row.want != registry.JobDone {
-				t.Errorf("%d records follow", n)
+			if n := w.updatedRecords(); (n == retainRecords) != (row.want == registry.JobDone) || n != 0 && row.want != registry.JobDone {
+				t.Errorf("%d records were updated, want all if the job is done and none otherwise", n)
 			}
 		})
 	}
 }
 
-// TestRetainIsRaisedAtWork: a policy that is raised while records are read ends the job
-// before it writes any of them. What is claimed from then on has the longer retention,
-// and the horizon relies on it.
-func TestRetainIsRaisedAtWork(t *testing.T) {
+// The retention is raised while the second page is read. Later claims have the longer
+// retention, and the too-old check relies on that, so the job must not shorten them.
+func TestRetentionJobFailsBeforeWritingIfThePolicyIsRaised(t *testing.T) {
 	t.Parallel()
-	w := newRetainWorld(t)
+	w := newRetentionFixture(t)
 	reads := 0
-	m := &mortal{replaces: -1, listed: func() {
+	m := &crashingProcess{replacesLeft: -1, afterList: func() {
 		if reads++; reads != 2 {
 			return
 		}
@@ -291,86 +289,84 @@ func TestRetainIsRaisedAtWork(t *testing.T) {
 		all.Consumers[0].Retention *= 2
 		w.change(registry.Change{Consumers: []registry.Write[registry.Consumer]{registry.Put(all.Consumers[0])}})
 	}}
-	if more, err := w.turn(w.server("me", m, nil)); more || err != nil {
-		t.Fatalf("%v, %v", more, err)
+	if more, err := w.runTurn(w.newAdmin("me", m, nil)); more || err != nil {
+		t.Fatalf("turn = %v, %v, want false and nil", more, err)
 	}
 	first := int64(claim.BatchItemsMax)
-	if job, p := w.stored(); job.State != registry.JobFailed || job.Error == "" || p.Changed != first || int64(w.follow()) != first {
-		t.Errorf("%+v, %+v; %d follow", job, p, w.follow())
+	if job, p := w.storedJob(); job.State != registry.JobFailed || job.Error == "" || p.Changed != first || int64(w.updatedRecords()) != first {
+		t.Errorf("job = %+v, %+v with %d records updated, want it failed after the first page", job, p, w.updatedRecords())
 	}
 }
 
-// TestRetainIsPausedAtWork: what somebody changes about a job that is at work holds
-// with its next save, and is not overwritten.
-func TestRetainIsPausedAtWork(t *testing.T) {
+func TestRunningRetentionJobDoesNotOverwriteAPause(t *testing.T) {
 	t.Parallel()
-	w := newRetainWorld(t)
+	w := newRetentionFixture(t)
 	once := false
-	a := w.server("me", &mortal{replaces: -1}, func() {
+	a := w.newAdmin("me", &crashingProcess{replacesLeft: -1}, func() {
 		if once {
 			return
 		}
 		once = true
-		j, p := w.stored()
+		j, p := w.storedJob()
 		p.Paused = true
 		p.encodeInto(j)
 		w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(*j)}})
 	})
 	for range 3 {
-		if more, err := w.turn(a); more || err != nil {
-			t.Fatalf("%v, %v", more, err)
+		if more, err := w.runTurn(a); more || err != nil {
+			t.Fatalf("turn = %v, %v, want false and nil", more, err)
 		}
 	}
-	if job, p := w.stored(); !p.Paused || job.State == registry.JobDone || w.follow() == retainRecords {
-		t.Fatalf("%+v, %+v", job, p)
+	if job, p := w.storedJob(); !p.Paused || job.State == registry.JobDone || w.updatedRecords() == retainRecords {
+		t.Fatalf("job = %+v, %+v, want it paused and unfinished", job, p)
 	}
 }
 
-func TestRetainStopsBeforeItsNextWriteAndKeepsItsCounts(t *testing.T) {
+func TestStoppedRetentionJobWritesNoMoreAndKeepsItsCounts(t *testing.T) {
 	t.Parallel()
 	for _, state := range []registry.JobState{registry.JobCancelled, registry.JobPending} {
-		w := newRetainWorld(t)
+		w := newRetentionFixture(t)
 		update := func(paused bool) {
-			j, p := w.stored()
+			j, p := w.storedJob()
 			j.State, p.Paused = state, paused
 			p.encodeInto(j)
 			w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(*j)}})
 		}
 		paused := state == registry.JobPending
-		a := w.server("me", &mortal{replaces: -1}, sync.OnceFunc(func() { update(paused) }))
-		if more, err := w.turn(a); more || err != nil {
-			t.Fatalf("%v, %v", more, err)
+		a := w.newAdmin("me", &crashingProcess{replacesLeft: -1}, sync.OnceFunc(func() { update(paused) }))
+		if more, err := w.runTurn(a); more || err != nil {
+			t.Fatalf("turn = %v, %v, want false and nil", more, err)
 		}
 		const page = claim.BatchItemsMax
-		if job, p := w.stored(); job.State != state || p.Paused != paused || w.follow() != page || p.Changed != page || job.Done != page {
-			t.Fatalf("%d records changed; the job is %+v, %+v", w.follow(), job, p)
+		if job, p := w.storedJob(); job.State != state || p.Paused != paused || w.updatedRecords() != page || p.Changed != page || job.Done != page {
+			t.Fatalf("%d records updated, job = %+v, %+v; want it stopped after one counted page", w.updatedRecords(), job, p)
 		}
 		if !paused {
 			continue
 		}
 		update(false)
-		if _, err := w.turn(a); err != nil {
+		if _, err := w.runTurn(a); err != nil {
 			t.Fatal(err)
 		}
-		if job, p := w.stored(); job.State != registry.JobDone || p.Changed != retainRecords || job.Done != retainRecords {
-			t.Errorf("after the resume: %+v, %+v", job, p)
+		if job, p := w.storedJob(); job.State != registry.JobDone || p.Changed != retainRecords || job.Done != retainRecords {
+			t.Errorf("after the resume: job = %+v, %+v, want done with every record counted", job, p)
 		}
 	}
 }
 
-func TestRetainCountsAPartlyWrittenPageAfterACancel(t *testing.T) {
+func TestCanceledRetentionJobCountsAPartlyWrittenPage(t *testing.T) {
 	t.Parallel()
-	w := newRetainWorld(t)
-	job, params := w.stored()
+	w := newRetentionFixture(t)
+	job, params := w.storedJob()
 	params.Changed = 499
-	run := &retentionRun{Admin: w.server("me", &mortal{replaces: -1}, nil), job: job, params: params}
+	run := &retentionRun{Admin: w.newAdmin("me", &crashingProcess{replacesLeft: -1}, nil), job: job, params: params}
 	cancelled := *job
 	cancelled.State = registry.JobCancelled
 	w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(cancelled)}})
 	if err := run.saveAfterConflict(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if job, p := w.stored(); job.State != registry.JobCancelled || p.Changed != 499 {
-		t.Errorf("%+v, %+v", job, p)
+	if job, p := w.storedJob(); job.State != registry.JobCancelled || p.Changed != 499 {
+		t.Errorf("job = %+v, %+v, want it canceled with 499 changed", job, p)
 	}
 }

@@ -25,14 +25,14 @@ func TestCancellingAnIdleJobRecountsUsage(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			w := newRetainWorld(t)
-			job, params := w.stored()
+			w := newRetentionFixture(t)
+			job, params := w.storedJob()
 			params.Paused, params.Changed = true, changed
 			params.encodeInto(job)
 			w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(*job)}})
 			quotas, err := quota.New(quota.Config{Monotonic: func() time.Duration { return time.Second }})
 			must(err)
-			s := &retentionService{w.server("a", &mortal{replaces: -1}, nil)}
+			s := &retentionService{w.newAdmin("a", &crashingProcess{replacesLeft: -1}, nil)}
 			s.cfg.Quotas = quotas
 			actor := &caller{tenant: &registry.Tenant{ID: job.Tenant}, call: &interceptor.Call{Context: t.Context(), Principal: &tenant.Principal{KeyID: "key"}}}
 			_, err = s.updateRetention(t.Context(), actor, &warifuv1.UpdateRetentionJobRequest{
@@ -48,7 +48,7 @@ func TestCancellingAnIdleJobRecountsUsage(t *testing.T) {
 			ledgers, err := joblist.OfKind(t.Context(), s.cfg.Registry.Jobs, registry.Of(job.Tenant), quota.JobKind)
 			must(err)
 			if requested := len(ledgers) == 1 && bytes.Contains(ledgers[0].Params, []byte("recount_us")); requested != (changed > 0) {
-				t.Errorf("after %d changed records, a recount is requested: %v", changed, requested)
+				t.Errorf("after %d changed records, recount requested = %v, want it only after a change", changed, requested)
 			}
 		})
 	}

@@ -49,6 +49,6 @@ func TestTenantKeepsANameThatADeletedOneHad(t *testing.T) {
 		{ID: 3, Name: "shop", State: registry.TenantActive}, {ID: 2, Name: "shop", State: registry.TenantDeleted},
 	}})
 	if got := snap.byName.Get("shop"); got == nil || got.ID != 3 {
-		t.Errorf("the name leads to %v", got)
+		t.Errorf("the name resolves to %v, want tenant 3", got)
 	}
 }

@@ -20,7 +20,7 @@ func TestStoreTimeoutAtTheTimeLimitIsAPartialSweep(t *testing.T) {
 	t.Parallel()
 	for left, fails := range map[time.Duration]bool{-time.Microsecond: false, time.Hour: true} {
 		if err := sweepFault(t.Context(), lateTimer{t.Context(), time.Now().Add(left)}, storage.ErrUnavailable); (err != nil) != fails {
-			t.Errorf("with %v left: %v", left, err)
+			t.Errorf("with %v left: error = %v, want an error = %v", left, err, fails)
 		}
 	}
 }

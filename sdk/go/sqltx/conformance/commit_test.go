@@ -71,17 +71,17 @@ func wantRecords(t *testing.T, pool *pgxpool.Pool, n int) {
 	}
 }
 
-// PostgreSQL answers the COMMIT of an aborted transaction with a rollback, and not with an error.
+// PostgreSQL responds to the COMMIT of an aborted transaction with a rollback, and not with an error.
 func TestCommitFailsAfterIgnoredSQLError(t *testing.T) {
 	for name, transaction := range transactions {
 		t.Run(name, func(t *testing.T) {
-			pool := newShop(t)
+			pool := newStockDB(t)
 			err := transaction(t, pool, func(tx sqltx.Tx) {
 				record(t.Context(), tx)
 				_, _ = tx.Exec(t.Context(), "SELECT 1/0")
 			})
 			if !errors.Is(err, pgx.ErrTxCommitRollback) {
-				t.Fatalf("the commit returned %v", err)
+				t.Fatalf("commit = %v, want ErrTxCommitRollback", err)
 			}
 			wantRecords(t, pool, 0)
 		})
@@ -90,7 +90,7 @@ func TestCommitFailsAfterIgnoredSQLError(t *testing.T) {
 
 func TestTablesSurviveAutoMigrate(t *testing.T) {
 	type customer struct{ ID int }
-	pool := newShop(t)
+	pool := newStockDB(t)
 	if err := gormTransaction(false)(t, pool, func(tx sqltx.Tx) { record(t.Context(), tx) }); err != nil {
 		t.Fatal(err)
 	}

@@ -28,7 +28,7 @@ func must[T any](value T, err error) T {
 
 var order = warifu.Event{Consumer: "inventory", ID: "order-1"}
 
-func newShop(t *testing.T) *pgxpool.Pool {
+func newStockDB(t *testing.T) *pgxpool.Pool {
 	t.Helper()
 	pool := must(pgxpool.New(t.Context(), testdb.Schema(t)))
 	t.Cleanup(pool.Close)
@@ -49,7 +49,7 @@ func checkRecipe(t *testing.T, pool *pgxpool.Pool, deliver func(reserved outbox.
 		}
 	}
 	if _, err := deliver(outbox.Event{Topic: "\x00"}); !errors.Is(err, outbox.ErrInvalid) {
-		t.Fatalf("the failing delivery returned %v", err)
+		t.Fatalf("the failing delivery = %v, want ErrInvalid", err)
 	}
 	wantRows(0)
 
@@ -58,7 +58,7 @@ func checkRecipe(t *testing.T, pool *pgxpool.Pool, deliver func(reserved outbox.
 	for range 6 {
 		deliveries.Go(func() {
 			if result, err := deliver(outbox.Event{Topic: "reserved"}); err != nil || !result.Accepted {
-				t.Errorf("%+v, %v", result, err)
+				t.Errorf("delivery = %+v, %v, want accepted", result, err)
 			} else if result.Applied {
 				applied.Add(1)
 			}
@@ -66,12 +66,12 @@ func checkRecipe(t *testing.T, pool *pgxpool.Pool, deliver func(reserved outbox.
 	}
 	deliveries.Wait()
 	if wantRows(1); applied.Load() != 1 {
-		t.Errorf("%d deliveries were applied", applied.Load())
+		t.Errorf("%d deliveries were applied, want 1", applied.Load())
 	}
 }
 
-func TestSQLC(t *testing.T) {
-	pool := newShop(t)
+func TestSQLCRecipeAppliesAnEventOnceAndAtomically(t *testing.T) {
+	pool := newStockDB(t)
 	checkRecipe(t, pool, func(reserved outbox.Event) (warifu.Result, error) { return sqlcRun(t.Context(), pool, order, reserved) })
 }
 
@@ -93,10 +93,10 @@ func reserveNested(tx *gorm.DB, reserved outbox.Event) error {
 	return errors.Join(take(1), gormWrite(tx, reserved))
 }
 
-func TestGORM(t *testing.T) {
+func TestGORMRecipesApplyAnEventOnceAndAtomically(t *testing.T) {
 	for _, c := range []struct{ apply, prepare bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
-			pool, recipe := newShop(t), gormRun
+			pool, recipe := newStockDB(t), gormRun
 			if c.apply {
 				recipe = gormApply
 			}
@@ -105,7 +105,7 @@ func TestGORM(t *testing.T) {
 				return recipe(t.Context(), db, order, func(tx *gorm.DB) error { return reserveNested(tx, reserved) })
 			})
 			if err := gormWrite(db, outbox.Event{Topic: "reserved"}); !errors.Is(err, outbox.ErrNoTransaction) {
-				t.Errorf("a write outside a transaction returned %v", err)
+				t.Errorf("write outside a transaction = %v, want ErrNoTransaction", err)
 			}
 		})
 	}

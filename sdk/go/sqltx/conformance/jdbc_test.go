@@ -37,10 +37,10 @@ func TestGuidesJavaChangesTheStockOnce(t *testing.T) {
 	s.exec("CREATE TABLE stock AS SELECT 'snack' AS item, 100 AS quantity")
 	java := s.startJava()
 	for range 2 {
-		want(t, "Java", java.deliver("guide", "order-1", body), "returned")
+		wantEqual(t, "Java", java.deliver("guide", "order-1", body), "returned")
 	}
-	want(t, "Go", s.deliverGo(brokerEvent("order-1", body)), "duplicate")
-	want(t, "the stock", s.text("SELECT quantity::TEXT FROM stock"), "97")
+	wantEqual(t, "Go", s.deliverGo(brokerEvent("order-1", body)), "duplicate")
+	wantEqual(t, "the stock", s.text("SELECT quantity::TEXT FROM stock"), "97")
 }
 
 func TestJavaAndGoRecognizeEachOthersEvents(t *testing.T) {
@@ -50,12 +50,12 @@ func TestJavaAndGoRecognizeEachOthersEvents(t *testing.T) {
 	// The two forms of é are different events. The last ID has the largest size, with the prefix.
 	for _, id := range []string{"order-1", "注文-17", "🎁", "\u00e9", "e\u0301", "a 'b' \\ ?\n", strings.Repeat("é", 255)} {
 		javaFirst, goFirst := "j/"+id, "g/"+id
-		want(t, "Java first", java.deliver("apply", javaFirst, body), "applied")
-		want(t, "Go second", s.deliverGo(brokerEvent(javaFirst, body)), "duplicate")
+		wantEqual(t, "Java first", java.deliver("apply", javaFirst, body), "applied")
+		wantEqual(t, "Go second", s.deliverGo(brokerEvent(javaFirst, body)), "duplicate")
 		s.wantEffects(javaFirst, "java")
 
-		want(t, "Go first", s.deliverGo(brokerEvent(goFirst, body)), "applied")
-		want(t, "Java second", java.deliver("apply", goFirst, body), "duplicate")
+		wantEqual(t, "Go first", s.deliverGo(brokerEvent(goFirst, body)), "applied")
+		wantEqual(t, "Java second", java.deliver("apply", goFirst, body), "duplicate")
 		s.wantEffects(goFirst, "go")
 	}
 }
@@ -63,7 +63,7 @@ func TestJavaAndGoRecognizeEachOthersEvents(t *testing.T) {
 func TestReferenceGivesTheKeyThatGoWrites(t *testing.T) {
 	t.Parallel()
 	s := newSharedInbox(t)
-	want(t, "Go", s.deliverGo(brokerEvent("注文-17", body)), "applied")
+	wantEqual(t, "Go", s.deliverGo(brokerEvent("注文-17", body)), "applied")
 	row := s.text("SELECT format('| | `%s` | `%s` | `%s` |', consumer, event_id, encode(key_hash, 'hex')) FROM warifu_inbox")
 	if !strings.Contains(string(must(os.ReadFile(referencePage))), row) {
 		t.Errorf("the reference does not have the row %s", row)
@@ -73,14 +73,14 @@ func TestReferenceGivesTheKeyThatGoWrites(t *testing.T) {
 func TestJavaRefusesAnIDThatIsNotUnicode(t *testing.T) {
 	t.Parallel()
 	s := newSharedInbox(t)
-	want(t, "Java", s.startJava().deliver("surrogate", "order-1", body), "MalformedInputException")
+	wantEqual(t, "Java", s.startJava().deliver("surrogate", "order-1", body), "MalformedInputException")
 	s.wantEffects("order-1", "")
 }
 
 func TestJavaRefusesAnEmptyID(t *testing.T) {
 	t.Parallel()
 	s := newSharedInbox(t)
-	want(t, "Java", s.startJava().deliver("apply", "", body), "IllegalArgumentException")
+	wantEqual(t, "Java", s.startJava().deliver("apply", "", body), "IllegalArgumentException")
 	s.wantEffects("", "")
 }
 
@@ -100,13 +100,13 @@ func TestJavaAndGoCompareDigestsAlike(t *testing.T) {
 		"no digest":            {nil, "Mismatch"},
 	} {
 		javaFirst := warifu.Event{Consumer: "inventory", ID: "j/" + name, Digests: c.digests}
-		want(t, name, java.deliver("apply", javaFirst.ID, body), "applied")
-		want(t, name+" in Go", s.deliverGo(javaFirst), c.second)
+		wantEqual(t, name, java.deliver("apply", javaFirst.ID, body), "applied")
+		wantEqual(t, name+" in Go", s.deliverGo(javaFirst), c.second)
 		s.wantEffects(javaFirst.ID, "java")
 
 		goFirst := warifu.Event{Consumer: "inventory", ID: "g/" + name, Digests: c.digests}
-		want(t, name, s.deliverGo(goFirst), "applied")
-		want(t, name+" in Java", java.deliver("apply", goFirst.ID, body), c.second)
+		wantEqual(t, name, s.deliverGo(goFirst), "applied")
+		wantEqual(t, name+" in Java", java.deliver("apply", goFirst.ID, body), c.second)
 		s.wantEffects(goFirst.ID, "go")
 	}
 }
@@ -116,8 +116,8 @@ func TestFailedJavaEffectIsReportedAndLeavesTheEventToGo(t *testing.T) {
 	s := newSharedInbox(t)
 	java := s.startJava()
 	for action, reply := range map[string]string{"fail": "Failure", "swallow": "25P02", "rollback": "SQLTransientException"} {
-		want(t, action, java.deliver(action, action, body), reply)
-		want(t, "Go after "+action, s.deliverGo(brokerEvent(action, body)), "applied")
+		wantEqual(t, action, java.deliver(action, action, body), reply)
+		wantEqual(t, "Go after "+action, s.deliverGo(brokerEvent(action, body)), "applied")
 		s.wantEffects(action, "go")
 	}
 }
@@ -136,12 +136,12 @@ func TestGoWaitsForJavasTransaction(t *testing.T) {
 			t.Parallel()
 			s := newSharedInbox(t)
 			java := s.startJava()
-			want(t, "Java", java.deliver("hold", "order-1", body), "holding")
+			wantEqual(t, "Java", java.deliver("hold", "order-1", body), "holding")
 			goReply := make(chan string, 1)
 			go func() { goReply <- s.deliverGo(brokerEvent("order-1", body)) }()
 			s.awaitBlocked()
 			c.end(java)
-			want(t, "Go", <-goReply, c.goReply)
+			wantEqual(t, "Go", <-goReply, c.goReply)
 			s.wantEffects("order-1", c.effects)
 		})
 	}
@@ -174,8 +174,8 @@ func TestJavaWaitsForGosTransaction(t *testing.T) {
 			if !errors.Is(err, c.goErr) {
 				t.Fatalf("Go returned %v, want %v", err, c.goErr)
 			}
-			want(t, "Java", java.reply(), c.javaReply)
-			want(t, "a redelivery", java.deliver("apply", "order-1", body), "duplicate")
+			wantEqual(t, "Java", java.reply(), c.javaReply)
+			wantEqual(t, "a redelivery", java.deliver("apply", "order-1", body), "duplicate")
 			s.wantEffects("order-1", c.effects)
 		})
 	}
@@ -199,9 +199,9 @@ func TestRacingJavaAndGoWorkersApplyEachEventOnce(t *testing.T) {
 		deliveries.Wait()
 		replies := append(goReplies[:], javas[0].reply(), javas[1].reply())
 		slices.Sort(replies)
-		want(t, id, strings.Join(replies, " "), "applied duplicate duplicate duplicate")
+		wantEqual(t, id, strings.Join(replies, " "), "applied duplicate duplicate duplicate")
 	}
-	want(t, "effects and events", s.text("SELECT count(*) || ' ' || count(DISTINCT event_id) FROM effects"), fmt.Sprint(events, events))
+	wantEqual(t, "effects and events", s.text("SELECT count(*) || ' ' || count(DISTINCT event_id) FROM effects"), fmt.Sprint(events, events))
 }
 
 func TestJavaAcceptsGosRejectionButNotItsUnfinishedRow(t *testing.T) {
@@ -209,11 +209,11 @@ func TestJavaAcceptsGosRejectionButNotItsUnfinishedRow(t *testing.T) {
 	s := newSharedInbox(t)
 	java := s.startJava()
 	if _, err := s.runGo(brokerEvent("order-1", body), func() error { return warifu.Reject(warifu.Completion{}) }); !errors.Is(err, warifu.ErrRejected) {
-		t.Fatalf("Go returned %v", err)
+		t.Fatalf("Go returned %v, want ErrRejected", err)
 	}
-	want(t, "after a rejection", java.deliver("apply", "order-1", body), "duplicate")
+	wantEqual(t, "after a rejection", java.deliver("apply", "order-1", body), "duplicate")
 	s.exec("UPDATE warifu_inbox SET outcome = 0")
-	want(t, "without an outcome", java.deliver("apply", "order-1", body), "InDoubt")
+	wantEqual(t, "without an outcome", java.deliver("apply", "order-1", body), "InDoubt")
 	s.wantEffects("order-1", "go")
 }
 
@@ -235,16 +235,16 @@ func referenceStatement(t *testing.T, verb string) string {
 func TestGoReplaysAResultStoredWithSQL(t *testing.T) {
 	t.Parallel()
 	s := newSharedInbox(t)
-	want(t, "Java", s.startJava().deliver("apply", "order-1", body), "applied")
+	wantEqual(t, "Java", s.startJava().deliver("apply", "order-1", body), "applied")
 	result, err := s.runGo(brokerEvent("order-1", body), succeed)
 	if err != nil || !result.Replayed || result.Outcome != warifu.Succeeded || len(result.Body) != 0 {
-		t.Errorf("without a result: %+v, %v", result, err)
+		t.Errorf("result = %+v, %v, want a replayed success without a body", result, err)
 	}
 	key := must(hex.DecodeString(s.text("SELECT encode(key_hash, 'hex') FROM warifu_inbox")))
 	s.exec(referenceStatement(t, "UPDATE"), 2, "text/plain", []byte("sold out"), key)
 	result, err = s.runGo(brokerEvent("order-1", body), succeed)
 	if !errors.Is(err, warifu.ErrRejected) || result.ContentType != "text/plain" || string(result.Body) != "sold out" {
-		t.Errorf("with a rejection: %+v, %v", result, err)
+		t.Errorf("result = %+v, %v, want the rejection that SQL stored", result, err)
 	}
 }
 
@@ -259,19 +259,19 @@ func TestExpiredRowsDeduplicateUntilEitherSweepDeletesThem(t *testing.T) {
 			s := newSharedInbox(t)
 			java := s.startJava()
 			for _, id := range []string{"java", "fresh", "recent", "unfinished"} {
-				want(t, id, java.deliver("apply", id, body), "applied")
+				wantEqual(t, id, java.deliver("apply", id, body), "applied")
 			}
-			want(t, "go", s.deliverGo(brokerEvent("go", body)), "applied")
+			wantEqual(t, "go", s.deliverGo(brokerEvent("go", body)), "applied")
 			s.exec("UPDATE warifu_inbox SET expires_at = now() - INTERVAL '2 hours' WHERE event_id IN ('java', 'go', 'unfinished')")
 			s.exec("UPDATE warifu_inbox SET expires_at = now() - INTERVAL '1 minute' WHERE event_id = 'recent'")
 			s.exec("UPDATE warifu_inbox SET outcome = 0 WHERE event_id = 'unfinished'")
-			want(t, "Java before the sweep", java.deliver("apply", "go", body), "duplicate")
-			want(t, "Go before the sweep", s.deliverGo(brokerEvent("java", body)), "duplicate")
+			wantEqual(t, "Java before the sweep", java.deliver("apply", "go", body), "duplicate")
+			wantEqual(t, "Go before the sweep", s.deliverGo(brokerEvent("java", body)), "duplicate")
 
 			sweep(s)
-			want(t, "the remaining rows", s.text("SELECT string_agg(event_id, ' ' ORDER BY event_id) FROM warifu_inbox"), "fresh recent unfinished")
-			want(t, "Java after the sweep", java.deliver("apply", "go", body), "applied")
-			want(t, "Go after the sweep", s.deliverGo(brokerEvent("java", body)), "applied")
+			wantEqual(t, "the remaining rows", s.text("SELECT string_agg(event_id, ' ' ORDER BY event_id) FROM warifu_inbox"), "fresh recent unfinished")
+			wantEqual(t, "Java after the sweep", java.deliver("apply", "go", body), "applied")
+			wantEqual(t, "Go after the sweep", s.deliverGo(brokerEvent("java", body)), "applied")
 		})
 	}
 }

@@ -133,7 +133,7 @@ func (s *sharedInbox) runGo(e warifu.Event, finish func() error) (warifu.Result,
 
 func succeed() error { return nil }
 
-// deliverGo returns the same words as the Java worker.
+// deliverGo returns the same reply strings as the Java worker.
 func (s *sharedInbox) deliverGo(e warifu.Event) string {
 	result, err := s.runGo(e, succeed)
 	switch {
@@ -192,7 +192,7 @@ func (w *javaWorker) deliver(action, id, body string) string {
 	return w.reply()
 }
 
-func want(t *testing.T, what, got, wanted string) {
+func wantEqual(t *testing.T, what, got, wanted string) {
 	t.Helper()
 	if got != wanted {
 		t.Fatalf("%s: got %q, want %q", what, got, wanted)

@@ -19,17 +19,17 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// aftermath is an installation whose tenant "acme" has a FAIL_OPEN consumer
-// "open", and what settles its journal.
-type aftermath struct {
+// failOpenFixture is an installation whose tenant "acme" has the FAIL_OPEN consumer
+// "open", with access to the server's journal.
+type failOpenFixture struct {
 	*installation
-	list *journal.Journal
+	journal *journal.Journal
 }
 
-func newAftermath(t *testing.T) *aftermath {
+func newFailOpenFixture(t *testing.T) *failOpenFixture {
 	t.Helper()
-	a := &aftermath{}
-	a.installation = installWithAcme(t, func(c *server.Config) { a.list = c.Journal })
+	a := &failOpenFixture{}
+	a.installation = installWithAcme(t, func(c *server.Config) { a.journal = c.Journal })
 	_, err := a.team("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: "open", Change: reason(0), Policy: &warifuv1.ConsumerPolicy{
 		OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN,
 	}})
@@ -39,11 +39,11 @@ func newAftermath(t *testing.T) *aftermath {
 	return a
 }
 
-// settle does what a server's loop does once; it is a new process each time.
-func (a *aftermath) settle() settle.Stats {
+// reconcileJournal runs one pass of the server's background loop, as a new process would.
+func (a *failOpenFixture) reconcileJournal() settle.Stats {
 	a.t.Helper()
 	s, err := settle.New(settle.Config{
-		Journal: a.list, Store: a.store, Registry: a.rows, Clock: a.clock.Now,
+		Journal: a.journal, Store: a.store, Registry: a.rows, Clock: a.clock.Now,
 		Pause: func(ctx context.Context, _ time.Duration) error { return ctx.Err() },
 	})
 	if err != nil {
@@ -55,7 +55,7 @@ func (a *aftermath) settle() settle.Stats {
 	return s.Stats()
 }
 
-func (a *aftermath) claim(event, attempt string) warifuv1.Decision {
+func (a *failOpenFixture) claim(event, attempt string) warifuv1.Decision {
 	a.t.Helper()
 	res, err := a.client("acme").Claim(a.t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: event, AttemptId: attempt})
 	if err != nil {
@@ -64,8 +64,8 @@ func (a *aftermath) claim(event, attempt string) warifuv1.Decision {
 	return res.GetDecision()
 }
 
-// counts sums what findings of a kind count.
-func (a *aftermath) counts(kind string) (runs, findings int64) {
+// findingTotals returns the number of findings of a kind, and the runs that they report.
+func (a *failOpenFixture) findingTotals(kind string) (runs, findings int64) {
 	a.t.Helper()
 	res, err := a.team("acme").ListFindings(a.t.Context(), &warifuv1.ListFindingsRequest{Kind: kind, Consumer: "open"})
 	if err != nil {
@@ -81,30 +81,28 @@ func (a *aftermath) counts(kind string) (runs, findings int64) {
 	return runs, findings
 }
 
-// TestUnprotectedRunsAreJournaledAndReconciled: an outage from its first unprotected run to the last one that is
-// accounted for.
 func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 	t.Parallel()
 	const events = 40
-	a := newAftermath(t)
+	a := newFailOpenFixture(t)
 	attempts := make([]string, events)
 	event := func(n int) string { return fmt.Sprint("event-", n) }
 	a.failing(func(_ context.Context, c storagetest.Call) storagetest.Fault {
 		if c.Method == storagetest.InsertOrGet && c.Index == 0 {
-			return storagetest.Fault{After: storage.ErrUnknown} // the first one is made, and nobody hears of it
+			return storagetest.Fault{After: storage.ErrUnknown} // the first write succeeds, but its reply is lost
 		}
 		return storagetest.Fault{Before: storage.ErrUnavailable}
 	})
 	for n := range events {
 		attempts[n] = uuid.NewString()
 		if got := a.claim(event(n), attempts[n]); got != warifuv1.Decision_DECISION_UNPROTECTED {
-			t.Fatalf("event %d: %v", n, got)
+			t.Fatalf("event %d during the outage: %v, want UNPROTECTED", n, got)
 		}
 	}
 	a.failing(nil)
-	a.clock.Advance(time.Minute) // the breaker asks again
+	a.clock.Advance(time.Minute) // the circuit breaker allows a probe
 
-	var known []*warifuv1.ReconcileItem // 0-9: their client knows that they ran
+	var known []*warifuv1.ReconcileItem // the client reports that events 0-9 ran
 	for n := range 10 {
 		known = append(known, unprotectedRun(event(n), attempts[n], func(m *warifuv1.ReconcileItem) { m.Consumer = "open" }))
 	}
@@ -117,43 +115,43 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 			t.Errorf("event %d: %v, want %v", n, r.GetSettlement(), want)
 		}
 	}
-	for n := 10; n < 15; n++ { // 10-14: delivered again
+	for n := 10; n < 15; n++ { // events 10-14 are redelivered
 		if got := a.claim(event(n), uuid.NewString()); got != warifuv1.Decision_DECISION_GRANTED {
-			t.Errorf("event %d: %v", n, got)
+			t.Errorf("redelivery of event %d: %v, want GRANTED", n, got)
 		}
 	}
 
 	a.clock.Advance(settle.GraceDefault)
-	n := a.settle()
+	stats := a.reconcileJournal()
 	want := [claim.Settlements]int64{claim.RunUnchanged: 10, claim.MayRunTwice: 5, claim.RunUnknown: events - 15}
-	if n.Settled != want || n.Findings != 2 || a.list.Stats().Entries != 0 {
-		t.Errorf("%+v, want %v; journal %+v", n, want, a.list.Stats())
+	if stats.Settled != want || stats.Findings != 2 || a.journal.Stats().Entries != 0 {
+		t.Errorf("stats = %+v, want settlements %v, 2 findings and an empty journal; journal = %+v", stats, want, a.journal.Stats())
 	}
 	stored := a.dumpTenant(4)
-	if again := a.settle(); again != (settle.Stats{}) || a.dumpTenant(4) != stored {
-		t.Errorf("settled again: %+v", again)
+	if again := a.reconcileJournal(); again != (settle.Stats{}) || a.dumpTenant(4) != stored {
+		t.Errorf("second pass = %+v, want it to change nothing", again)
 	}
 	for kind, want := range map[string]int64{"reconcile.unprotected_unknown": events - 15, "reconcile.may_run_twice": 5} {
-		if runs, findings := a.counts(kind); runs != want || findings != 1 {
+		if runs, findings := a.findingTotals(kind); runs != want || findings != 1 {
 			t.Errorf("%s: %d runs in %d findings, want %d in one", kind, runs, findings, want)
 		}
 	}
 	page, err := a.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Of(4), Limit: 1})
 	if err != nil || page.Entries[0].Actor != settle.Actor || page.Entries[0].Target != "open" {
-		t.Errorf("audit %+v, %v", page.Entries, err)
+		t.Errorf("audit log = %+v, %v, want the reconciler's entry for the consumer open", page.Entries, err)
 	}
 
-	// Who knows wins, however late, and what never ran is not lost.
+	// A client's late report still records its run. An event without a report runs again.
 	late := unprotectedRun(event(20), attempts[20], func(m *warifuv1.ReconcileItem) { m.Consumer = "open" })
 	if got := a.reconcile("acme", late)[0].GetSettlement(); got != recorded {
-		t.Errorf("late: %v", got)
+		t.Errorf("late report: %v, want RECORDED", got)
 	}
 	for n, want := range map[int]warifuv1.Decision{
 		0: warifuv1.Decision_DECISION_DUPLICATE, 9: warifuv1.Decision_DECISION_DUPLICATE, 20: warifuv1.Decision_DECISION_DUPLICATE,
 		21: warifuv1.Decision_DECISION_GRANTED,
 	} {
 		if got := a.claim(event(n), uuid.NewString()); got != want {
-			t.Errorf("event %d comes again: %v, want %v", n, got, want)
+			t.Errorf("redelivery of event %d: %v, want %v", n, got, want)
 		}
 	}
 }
