@@ -24,7 +24,7 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 	for _, event := range []string{"own", "other", "completed"} {
 		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Lease: durationpb.New(time.Minute)}
 		if event == "completed" {
-			m.Record = success("sold")
+			m.Record = succeeded("sold")
 		}
 		if _, err := in.client("acme").Claim(t.Context(), m); err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 
 func TestAbandonsThatChangeNothingLeaveTheRateLimitToClaims(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) {
+	r := newTestServer(t, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)

@@ -23,10 +23,10 @@ type aliasFixture struct{ *installation }
 
 func newAliasFixture(t *testing.T, opts ...option) aliasFixture {
 	t.Helper()
-	r := aliasFixture{install(t, opts...)}
-	r.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
-	_, err := r.team("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{
-		Name: "old", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
+	r := aliasFixture{newInstallation(t, opts...)}
+	r.createTenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
+	_, err := r.tenantAdmin("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{
+		Name: "old", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: changeAtVersion(0),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func (r aliasFixture) aliases() warifuv1connect.AliasServiceClient {
 }
 
 func (r aliasFixture) rename(consumer, alias string) error {
-	_, err := r.aliases().AddAlias(r.t.Context(), &warifuv1.AddAliasRequest{Consumer: consumer, Alias: alias, Change: reason(0)})
+	_, err := r.aliases().AddAlias(r.t.Context(), &warifuv1.AddAliasRequest{Consumer: consumer, Alias: alias, Change: changeAtVersion(0)})
 	return err
 }
 
@@ -62,7 +62,7 @@ func (r aliasFixture) claim(key, consumer, event string, want warifuv1.Decision)
 func (r aliasFixture) completeAs(consumer, event string, g *warifuv1.Grant) {
 	r.t.Helper()
 	res, err := r.client("acme").BatchComplete(r.t.Context(), &warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{
-		{Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: success("done")},
+		{Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: succeeded("done")},
 	}})
 	if err != nil {
 		r.t.Fatal(err)
@@ -113,7 +113,7 @@ func TestOldAndNewNamesShareRecords(t *testing.T) {
 			t.Errorf("list by alias with the key %s = %v, %v, want 4 claims of old", key, list, err)
 		}
 	}
-	all, err := r.team("acme").ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
+	all, err := r.tenantAdmin("acme").ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
 	if err != nil || len(all.GetConsumers()) != 1 || !slices.Equal(all.GetConsumers()[0].GetAliases(), []string{"new", "newer"}) {
 		t.Errorf("consumers = %v, %v, want one, with the aliases new and newer", all, err)
 	}
@@ -123,27 +123,27 @@ func TestUnsafeRenamesAreRefused(t *testing.T) {
 	t.Parallel()
 	r, ctx := newAliasFixture(t), t.Context()
 	r.claim("acme", "undeclared", "e", decisionGranted)
-	mustFail(t, r.rename("mistyped", "new"), warifuv1.Reason_REASON_NOT_FOUND)
-	mustFail(t, r.rename("old", "undeclared"), warifuv1.Reason_REASON_ALREADY_EXISTS)
-	mustFail(t, r.rename("undeclared", "old"), warifuv1.Reason_REASON_ALREADY_EXISTS)
-	mustFail(t, r.rename("old", "old"), warifuv1.Reason_REASON_INVALID_FIELD)
+	mustFailWith(t, r.rename("mistyped", "new"), warifuv1.Reason_REASON_NOT_FOUND)
+	mustFailWith(t, r.rename("old", "undeclared"), warifuv1.Reason_REASON_ALREADY_EXISTS)
+	mustFailWith(t, r.rename("undeclared", "old"), warifuv1.Reason_REASON_ALREADY_EXISTS)
+	mustFailWith(t, r.rename("old", "old"), warifuv1.Reason_REASON_INVALID_FIELD)
 
 	// This heartbeat is from an older server, which does not know aliases.
-	if err := r.rows.PutNote(ctx, "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
+	if err := r.registryStore.PutNote(ctx, "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
 		t.Fatal(err)
 	}
-	mustFail(t, r.rename("old", "new"), warifuv1.Reason_REASON_PRECONDITION)
-	if err := r.rows.DropNote(ctx, "server/released"); err != nil {
+	mustFailWith(t, r.rename("old", "new"), warifuv1.Reason_REASON_PRECONDITION)
+	if err := r.registryStore.DropNote(ctx, "server/released"); err != nil {
 		t.Fatal(err)
 	}
 
 	r.mustRename("old", "new")
-	mustFail(t, r.rename("undeclared", "new"), warifuv1.Reason_REASON_ALREADY_EXISTS)
-	_, err := r.team("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "new", Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	mustFailWith(t, r.rename("undeclared", "new"), warifuv1.Reason_REASON_ALREADY_EXISTS)
+	_, err := r.tenantAdmin("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "new", Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	for _, name := range []string{"old", "new"} {
-		_, err = r.team("acme").DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: name, Change: reason(2)})
-		mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+		_, err = r.tenantAdmin("acme").DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: name, Change: changeAtVersion(2)})
+		mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	}
 	r.mustRename("undeclared", "other")
 	r.claim("acme", "other", "e", decisionInProgress)
@@ -160,8 +160,8 @@ func TestRemovedAliasIsAFreeName(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, err := r.aliases().RemoveAlias(t.Context(), &warifuv1.RemoveAliasRequest{Alias: "new", Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	_, err := r.aliases().RemoveAlias(t.Context(), &warifuv1.RemoveAliasRequest{Alias: "new", Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	r.claim("acme", "old", "e", decisionInProgress)
 	r.claim("acme", "new", "e", decisionGranted)
 }
@@ -175,7 +175,7 @@ func TestPrefixKeyReachesAConsumerByAnyName(t *testing.T) {
 	r.claim("acme", "private", "e", decisionGranted)
 	r.claim("acme", "team/other", "e", decisionGranted)
 	r.mustRename("old", "team/new")
-	key, err := r.team("acme").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim", "read"}, ConsumerPrefix: "team/", Change: reason(0)})
+	key, err := r.tenantAdmin("acme").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim", "read"}, ConsumerPrefix: "team/", Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	rows.fault.set(storage.ErrUnavailable)
 	r.mustRename("old", "new")
 	_, err := r.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "new", EventId: "e", AttemptId: attemptA})
-	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 	r.claim("acme", "undeclared", "e", decisionInProgress)
 
 	rows.fault.set(nil)
@@ -257,7 +257,7 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	r.claim("acme", "new", "e", decisionInProgress)
 
 	// Another server adds this alias.
-	_, err = r.rows.Apply(t.Context(), registry.Change{
+	_, err = r.registryStore.Apply(t.Context(), registry.Change{
 		ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "test", Action: "alias.add"}},
 		Consumers: []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 4, Name: "newer", AliasOf: "old"})},
 	})
@@ -288,7 +288,7 @@ func TestRenameThatRacesWithAFirstClaimRaisesAFinding(t *testing.T) {
 	r.mustRename("old", "new")
 	r.mustRename("old", "unused")
 
-	res, err := r.team("acme").ListFindings(t.Context(), &warifuv1.ListFindingsRequest{Kind: "alias_hides_records"})
+	res, err := r.tenantAdmin("acme").ListFindings(t.Context(), &warifuv1.ListFindingsRequest{Kind: "alias_hides_records"})
 	if err != nil || len(res.GetFindings()) != 1 || res.GetFindings()[0].GetConsumer() != "new" {
 		t.Errorf("got %v, %v; want one finding about the name new", res, err)
 	}

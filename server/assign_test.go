@@ -11,19 +11,19 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// inDoubt creates the tenant "acme" with claims in doubt, and returns their fences.
-func (in *installation) inDoubt(events ...string) map[string]int64 {
+// createClaimsInDoubt creates the tenant "acme" with claims in doubt, and returns their fences.
+func (in *installation) createClaimsInDoubt(events ...string) map[string]int64 {
 	in.t.Helper()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
-	_, err := in.team("admin").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
-		Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
+	_, err := in.tenantAdmin("admin").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
+		Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: changeAtVersion(0),
 	})
 	if err != nil {
 		in.t.Fatal(err)
 	}
 	fences := map[string]int64{}
 	for _, event := range events {
-		res, err := in.client("acme").Claim(in.t.Context(), request(event, attemptA))
+		res, err := in.client("acme").Claim(in.t.Context(), claimRequest(event, attemptA))
 		if err != nil {
 			in.t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func (in *installation) listAssignments(key string, m *warifuv1.ListAssignmentsR
 	in.t.Helper()
 	res, err := in.adminClient(key).ListAssignments(in.t.Context(), m)
 	if err != nil {
-		return info(in.t, err).GetReason().String()
+		return errorInfo(in.t, err).GetReason().String()
 	}
 	all := make([]string, 0, len(res.GetAssignments()))
 	for _, a := range res.GetAssignments() {
@@ -53,8 +53,8 @@ func (in *installation) listAssignments(key string, m *warifuv1.ListAssignmentsR
 // Each change is audited. Keys of other consumers and tenants see no assignment.
 func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "b")
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "b")
 	assign := func(event, assignee string) {
 		t.Helper()
 		_, err := in.adminClient("resolver").AssignClaim(t.Context(), &warifuv1.AssignClaimRequest{
@@ -78,7 +78,7 @@ func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 	assign("a", "Bo")
 	assign("a", "Bo")
 	wantAssignments(fmt.Sprintf("orders/a %d Bo", fences["a"]))
-	narrow, err := in.team("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay-", Change: reason(0)})
+	narrow, err := in.tenantAdmin("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay-", Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantAssignments("")
-	log, err := in.team("admin").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})
+	log, err := in.tenantAdmin("admin").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,11 +122,11 @@ func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 
 func TestInvalidAssignmentIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "done")
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "done")
 	_, err := in.adminClient("resolver").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: "done", ExpectedFence: fences["done"], ExpectedState: warifuv1.State_STATE_IN_DOUBT,
-		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("x"), Reason: "r",
+		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: succeeded("x"), Reason: "r",
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func TestInvalidAssignmentIsRejectedAndNotStored(t *testing.T) {
 			t.Errorf("%s: AssignClaim succeeded, want an error", name)
 			continue
 		}
-		if got := info(t, err).GetReason().String() + " " + info(t, err).GetField(); got != row.want {
+		if got := errorInfo(t, err).GetReason().String() + " " + errorInfo(t, err).GetField(); got != row.want {
 			t.Errorf("%s: reason and field = %q, want %q", name, got, row.want)
 		}
 	}
@@ -165,8 +165,8 @@ func TestInvalidAssignmentIsRejectedAndNotStored(t *testing.T) {
 // The limit is what one list call returns. Existing assignments can still change.
 func TestAssignmentsAreBounded(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "b")
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "b")
 	assign := func(event, who string) error {
 		_, err := in.adminClient("resolver").AssignClaim(t.Context(), &warifuv1.AssignClaimRequest{
 			Consumer: "orders", EventId: event, ExpectedFence: fences[event], Assignee: who, Reason: "r",
@@ -181,11 +181,11 @@ func TestAssignmentsAreBounded(t *testing.T) {
 		t.Fatal("the tenant acme does not exist")
 	}
 	for i := range registry.NotesMax - 1 {
-		if err := in.rows.PutNote(t.Context(), fmt.Sprintf("%sassigned/%d", registry.TenantNotes(acme.ID), i), []byte("{}"), time.Hour); err != nil {
+		if err := in.registryStore.PutNote(t.Context(), fmt.Sprintf("%sassigned/%d", registry.TenantNotes(acme.ID), i), []byte("{}"), time.Hour); err != nil {
 			t.Fatal(err)
 		}
 	}
-	mustFail(t, assign("b", "Ann"), warifuv1.Reason_REASON_PRECONDITION)
+	mustFailWith(t, assign("b", "Ann"), warifuv1.Reason_REASON_PRECONDITION)
 	if err := assign("b", ""); err != nil {
 		t.Errorf("clear an unassigned claim at the limit: %v", err)
 	}

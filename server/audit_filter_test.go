@@ -15,7 +15,7 @@ import (
 func (in *installation) appendAudit(entries ...registry.AuditEntry) {
 	in.t.Helper()
 	for _, e := range entries {
-		orPanic(in.rows.Apply(in.t.Context(), registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{e}}))
+		orPanic(in.registryStore.Apply(in.t.Context(), registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{e}}))
 	}
 }
 
@@ -23,7 +23,7 @@ func (in *installation) appendAudit(entries ...registry.AuditEntry) {
 func (in *installation) auditTargets(req *warifuv1.ListAuditRequest) (targets []string, scanned uint32) {
 	in.t.Helper()
 	for {
-		res := orPanic(in.team("platform").ListAudit(in.t.Context(), req))
+		res := orPanic(in.tenantAdmin("platform").ListAudit(in.t.Context(), req))
 		if len(res.GetEntries()) > int(req.GetPageSize()) {
 			in.t.Errorf("a page of %d has %d entries", req.GetPageSize(), len(res.GetEntries()))
 		}
@@ -39,7 +39,7 @@ func (in *installation) auditTargets(req *warifuv1.ListAuditRequest) (targets []
 
 func TestAuditFilterCoversTheWholeLogInBoundedCalls(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	in := newInstallation(t)
 	in.appendAudit(
 		registry.AuditEntry{Actor: "k1 (alice@example.com)", Action: "key.revoke", Target: "a"},
 		registry.AuditEntry{Actor: "k2 (8f3a, Alice Ødegård)", Action: "claim.retry", Target: "b"},
@@ -58,15 +58,15 @@ func TestAuditFilterCoversTheWholeLogInBoundedCalls(t *testing.T) {
 			}
 		}
 	}
-	_, err := in.team("platform").ListAudit(t.Context(), &warifuv1.ListAuditRequest{Actor: strings.Repeat("x", registry.TextBytesMax+1)})
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	_, err := in.tenantAdmin("platform").ListAudit(t.Context(), &warifuv1.ListAuditRequest{Actor: strings.Repeat("x", registry.TextBytesMax+1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 }
 
 func TestAuditTokenOfAServerThatIgnoresTheFilterIsAccepted(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	in := newInstallation(t)
 	in.appendAudit(registry.AuditEntry{Actor: "alice", Action: "key.create", Target: "a"}, registry.AuditEntry{Actor: "bob", Action: "key.create"})
-	unfiltered := orPanic(in.team("platform").ListAudit(t.Context(), &warifuv1.ListAuditRequest{PageSize: 1}))
+	unfiltered := orPanic(in.tenantAdmin("platform").ListAudit(t.Context(), &warifuv1.ListAuditRequest{PageSize: 1}))
 	got, _ := in.auditTargets(&warifuv1.ListAuditRequest{Actor: "alice", PageSize: 1, PageToken: unfiltered.GetNextPageToken()})
 	if !slices.Equal(got, []string{"a"}) {
 		t.Errorf("targets = %v, want [a]", got)
@@ -87,7 +87,7 @@ func (r *watchedAudit) Audit(ctx context.Context, q registry.AuditQuery) (regist
 func TestAuditFilterSkipsNothingWhileEntriesArrive(t *testing.T) {
 	t.Parallel()
 	watched := &watchedAudit{}
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		watched.Registry = c.Platform.Registry
 		c.Platform.Registry = watched
 	})

@@ -34,7 +34,7 @@ func (a httpResponse) String() string {
 }
 
 // claimWithAuthorization sends a claim with a fixed request ID.
-func (r *rig) claimWithAuthorization(authorization string) httpResponse {
+func (r *testServer) claimWithAuthorization(authorization string) httpResponse {
 	req := httptest.NewRequestWithContext(r.t.Context(), http.MethodPost, "/warifu.v1.ClaimService/Claim",
 		strings.NewReader(`{"consumer":"orders","eventId":"e","attemptId":"`+attemptA+`"}`))
 	req.Header.Set("Content-Type", "application/json")
@@ -50,7 +50,7 @@ func (r *rig) claimWithAuthorization(authorization string) httpResponse {
 // The responses are equal byte for byte, and the store is not called.
 func TestEveryInvalidCredentialGetsTheSame401(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	good := r.keys["shop"]
 	parts := strings.Split(good, "_")
 	unknownKey, _ := tenant.NewKey("test")
@@ -95,7 +95,7 @@ func TestEveryInvalidCredentialGetsTheSame401(t *testing.T) {
 
 func TestKeyChangesTakeEffectOnTheNextCall(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	if got := r.claimWithAuthorization("Bearer " + r.keys["shop"]).status; got != http.StatusOK {
 		t.Fatalf("valid key: status %d, want 200", got)
 	}
@@ -145,12 +145,12 @@ var scopeOf = map[string]string{
 // Platform keys cannot use the claim service, whatever their scopes.
 func TestScopesAllowOnlyTheirOwnProcedures(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	in := newInstallation(t)
 	keys := map[string][]string{}
 	for _, scope := range []string{"claim", "read", "resolve", "admin:tenant"} {
 		keys[scope] = []string{scope}
 	}
-	in.tenant("acme", keys)
+	in.createTenant("acme", keys)
 	in.keys["admin:platform"] = in.platformKey("admin:platform")
 	in.keys["platform, all"] = in.platformKey("claim", "read", "resolve", "admin:tenant", "admin:platform")
 	seen := 0
@@ -185,22 +185,22 @@ func TestScopesAllowOnlyTheirOwnProcedures(t *testing.T) {
 // event ID that was never used.
 func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	for _, id := range []string{"live", "done", "released"} {
-		g := r.grant(request(id, attemptA))
+		g := r.mustGrant(claimRequest(id, attemptA))
 		switch id {
 		case "done":
-			r.complete(id, g, success("secret"))
+			r.mustComplete(id, g, succeeded("secret"))
 		case "released":
 			if _, err := r.client("shop").Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: id, AttemptId: attemptA, Fence: g.GetFence()}); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	fence := r.grant(request("live", attemptA)).GetFence()
+	fence := r.mustGrant(claimRequest("live", attemptA)).GetFence()
 	unusedResponse := func(method, body string) string {
 		_, want := r.post("other", method, strings.ReplaceAll(body, "%", "nobody"))
-		return compact(t, strings.ReplaceAll(want, "nobody", "%"))
+		return compactJSON(t, strings.ReplaceAll(want, "nobody", "%"))
 	}
 	owner := fmt.Sprintf(`{"consumer":"orders","eventId":"%%","attemptId":%q,"fence":%d`, attemptA, fence)
 	calls := map[string]string{
@@ -214,7 +214,7 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 		want := unusedResponse(method, calls[method])
 		for _, id := range []string{"live", "done", "released"} {
 			_, got := r.post("other", method, strings.ReplaceAll(calls[method], "%", id))
-			if got = compact(t, strings.ReplaceAll(got, `"`+id+`"`, `"%"`)); got != want {
+			if got = compactJSON(t, strings.ReplaceAll(got, `"`+id+`"`, `"%"`)); got != want {
 				t.Errorf("%s of %s returns\n%s\nbut for an unused ID\n%s", method, id, got, want)
 			}
 		}
@@ -224,7 +224,7 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 		t.Errorf("list = %v, %v, want the tenant's own 4 claims", list, err)
 	}
 	// The calls of "other" changed nothing for "shop".
-	res, err := r.client("shop").Claim(t.Context(), request("done", attemptB))
+	res, err := r.client("shop").Claim(t.Context(), claimRequest("done", attemptB))
 	if err != nil || string(res.GetResult().GetResult()) != "secret" {
 		t.Errorf("shop's own event = %v, %v, want its stored result", res, err)
 	}
@@ -232,15 +232,15 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 
 func TestListClaimsPagesFiltersAndRejectsForeignTokens(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	var g *warifuv1.Grant
 	for _, id := range []string{"a1", "a2", "a3", "b1"} {
-		g = r.grant(request(id, attemptA))
+		g = r.mustGrant(claimRequest(id, attemptA))
 		if id == "a2" {
-			r.complete(id, g, success("body"))
+			r.mustComplete(id, g, succeeded("body"))
 		}
 	}
-	if _, err := r.client("other").Claim(t.Context(), request("a9", attemptA)); err != nil {
+	if _, err := r.client("other").Claim(t.Context(), claimRequest("a9", attemptA)); err != nil {
 		t.Fatal(err)
 	}
 	admin := r.adminClient("shop")
@@ -279,7 +279,7 @@ func TestListClaimsPagesFiltersAndRejectsForeignTokens(t *testing.T) {
 	if _, err := r.client("shop").Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "b1", AttemptId: attemptA, Fence: g.GetFence()}); err != nil {
 		t.Fatal(err)
 	}
-	r.complete("b1", r.grant(request("b1", attemptB)), &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_REJECTED})
+	r.mustComplete("b1", r.mustGrant(claimRequest("b1", attemptB)), &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_REJECTED})
 	for want, m := range map[string]*warifuv1.ListClaimsRequest{
 		"[a2]":    {Outcomes: []warifuv1.Outcome{warifuv1.Outcome_OUTCOME_SUCCEEDED}},
 		"[a2 b1]": {Outcomes: []warifuv1.Outcome{warifuv1.Outcome_OUTCOME_REJECTED, warifuv1.Outcome_OUTCOME_SUCCEEDED}, PageSize: 1},
@@ -292,7 +292,7 @@ func TestListClaimsPagesFiltersAndRejectsForeignTokens(t *testing.T) {
 	}
 	// The store skips what does not match, so the call reads one page.
 	for i := range 12 {
-		r.grant(request(fmt.Sprintf("c%02d", i), attemptA))
+		r.mustGrant(claimRequest(fmt.Sprintf("c%02d", i), attemptA))
 	}
 	rare := &warifuv1.ListClaimsRequest{Outcomes: []warifuv1.Outcome{warifuv1.Outcome_OUTCOME_SUCCEEDED}, PageSize: 1}
 	r.store.Reset()
@@ -323,7 +323,7 @@ func TestListClaimsPagesFiltersAndRejectsForeignTokens(t *testing.T) {
 	r.store.Reset()
 	for name, row := range badTokens {
 		_, err := r.adminClient(row.key).ListClaims(t.Context(), row.m)
-		if connect.CodeOf(err) != connect.CodeInvalidArgument || info(t, err).GetReason() != warifuv1.Reason_REASON_INVALID_PAGE_TOKEN {
+		if connect.CodeOf(err) != connect.CodeInvalidArgument || errorInfo(t, err).GetReason() != warifuv1.Reason_REASON_INVALID_PAGE_TOKEN {
 			t.Errorf("a token %s: %v, want INVALID_PAGE_TOKEN", name, err)
 		}
 	}

@@ -63,7 +63,7 @@ func (s *fakeBackupStore) Room() (free, needs int64, err error) { return s.free,
 func installWithBackups(t *testing.T, free int64) (*installation, *fakeBackupStore) {
 	t.Helper()
 	s := &fakeBackupStore{backups: map[string]backup.Made{}, finish: make(chan struct{}), free: free}
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		var err error
 		c.Platform.Backups, err = backup.New(backup.Config{Store: s, Clock: c.Clock, Pause: c.Platform.Pause})
 		if err != nil {
@@ -77,7 +77,7 @@ func wantRefused(t *testing.T, err error, want warifuv1.Reason) {
 	t.Helper()
 	if err == nil {
 		t.Errorf("no error, want %v", want)
-	} else if got := info(t, err).GetReason(); got != want {
+	} else if got := errorInfo(t, err).GetReason(); got != want {
 		t.Errorf("%v: reason %v, want %v", err, got, want)
 	}
 }
@@ -85,7 +85,7 @@ func wantRefused(t *testing.T, err error, want warifuv1.Reason) {
 func TestBackupCanBeStartedListedAndDeletedWithAudit(t *testing.T) {
 	t.Parallel()
 	in, s := installWithBackups(t, 1)
-	api, ctx := in.platform("platform"), t.Context()
+	api, ctx := in.platformAdmin("platform"), t.Context()
 	list := func() *warifuv1.ListBackupsResponse {
 		t.Helper()
 		all, err := api.ListBackups(ctx, &warifuv1.ListBackupsRequest{})
@@ -94,19 +94,19 @@ func TestBackupCanBeStartedListedAndDeletedWithAudit(t *testing.T) {
 		}
 		return all
 	}
-	dry := reason(0)
+	dry := changeAtVersion(0)
 	dry.DryRun = true
 	if res, err := api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: dry}); err != nil || res.GetBackup().GetName() != "" || len(list().GetBackups()) != 0 {
 		t.Fatalf("dry run = %v, %v, want no backup", res, err)
 	}
-	res, err := api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: reason(0)})
+	res, err := api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: changeAtVersion(0)})
 	if err != nil || res.GetBackup().GetState() != warifuv1.BackupState_BACKUP_STATE_RUNNING {
 		t.Fatalf("StartBackup = %v, %v, want a running backup", res, err)
 	}
 	name := res.GetBackup().GetName()
-	_, err = api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: reason(0)})
+	_, err = api.StartBackup(ctx, &warifuv1.StartBackupRequest{Change: changeAtVersion(0)})
 	wantRefused(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	_, err = api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: reason(0)})
+	_, err = api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: changeAtVersion(0)})
 	wantRefused(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	s.finish <- struct{}{}
 	poll.Eventually(t, "the backup to finish", func() bool {
@@ -122,12 +122,12 @@ func TestBackupCanBeStartedListedAndDeletedWithAudit(t *testing.T) {
 	if _, err := api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: dry}); err != nil || len(list().GetBackups()) != 1 {
 		t.Errorf("dry-run delete = %v, want the backup kept", err)
 	}
-	if _, err := api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: reason(0)}); err != nil || len(list().GetBackups()) != 0 {
+	if _, err := api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: changeAtVersion(0)}); err != nil || len(list().GetBackups()) != 0 {
 		t.Errorf("DeleteBackup = %v, want the backup deleted", err)
 	}
-	_, err = api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: reason(0)})
+	_, err = api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: changeAtVersion(0)})
 	wantRefused(t, err, warifuv1.Reason_REASON_NOT_FOUND)
-	page, err := in.rows.Audit(ctx, registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
+	page, err := in.registryStore.Audit(ctx, registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,30 +144,30 @@ func TestBackupCanBeStartedListedAndDeletedWithAudit(t *testing.T) {
 
 func TestBackupCallsNeedADirectoryAReasonAndSpace(t *testing.T) {
 	t.Parallel()
-	without, full := install(t), func() *installation { in, _ := installWithBackups(t, 0); return in }()
+	without, full := newInstallation(t), func() *installation { in, _ := installWithBackups(t, 0); return in }()
 	for name, row := range map[string]struct {
 		in   *installation
 		call func(*installation) error
 		want warifuv1.Reason
 	}{
 		"start without a directory": {without, func(in *installation) error {
-			_, err := in.platform("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{Change: reason(0)})
+			_, err := in.platformAdmin("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{Change: changeAtVersion(0)})
 			return err
 		}, warifuv1.Reason_REASON_PRECONDITION},
 		"list without a directory": {without, func(in *installation) error {
-			_, err := in.platform("platform").ListBackups(t.Context(), &warifuv1.ListBackupsRequest{})
+			_, err := in.platformAdmin("platform").ListBackups(t.Context(), &warifuv1.ListBackupsRequest{})
 			return err
 		}, warifuv1.Reason_REASON_PRECONDITION},
 		"no reason": {full, func(in *installation) error {
-			_, err := in.platform("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{})
+			_, err := in.platformAdmin("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{})
 			return err
 		}, warifuv1.Reason_REASON_INVALID_FIELD},
 		"no disk space": {full, func(in *installation) error {
-			_, err := in.platform("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{Change: reason(0)})
+			_, err := in.platformAdmin("platform").StartBackup(t.Context(), &warifuv1.StartBackupRequest{Change: changeAtVersion(0)})
 			return err
 		}, warifuv1.Reason_REASON_PRECONDITION},
 		"a path as the name": {full, func(in *installation) error {
-			_, err := in.platform("platform").DeleteBackup(t.Context(), &warifuv1.DeleteBackupRequest{Name: "../store", Change: reason(0)})
+			_, err := in.platformAdmin("platform").DeleteBackup(t.Context(), &warifuv1.DeleteBackupRequest{Name: "../store", Change: changeAtVersion(0)})
 			return err
 		}, warifuv1.Reason_REASON_NOT_FOUND},
 	} {

@@ -12,16 +12,16 @@ import (
 )
 
 // failBatches sends each batch method one invalid item, and three that the store fails.
-func failBatches(r *rig, cause error) {
+func failBatches(r *testServer, cause error) {
 	r.t.Helper()
 	claims, completions, extensions := &warifuv1.BatchClaimRequest{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.ExtendRequest{}
 	for _, event := range []string{"", "a", "b", "c"} {
-		claims.Items = append(claims.Items, request(event, attemptA))
-		completions.Items = append(completions.Items, &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1, Completion: success("r")})
+		claims.Items = append(claims.Items, claimRequest(event, attemptA))
+		completions.Items = append(completions.Items, &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1, Completion: succeeded("r")})
 		extensions.Items = append(extensions.Items, &warifuv1.ExtendItem{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1})
 	}
-	r.failing(failAll(cause))
-	defer r.failing(nil)
+	r.injectFaults(failEveryCall(cause))
+	defer r.injectFaults(nil)
 	c, ctx := r.client("shop"), r.t.Context()
 	_, claimErr := c.BatchClaim(ctx, claims)
 	_, completeErr := c.BatchComplete(ctx, completions)
@@ -32,11 +32,11 @@ func failBatches(r *rig, cause error) {
 
 func TestFailedItemsCountAsAFractionOfTheirCall(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	failBatches(r, storage.ErrUnavailable)
 	for _, method := range []string{"BatchClaim", "BatchComplete", "Extend"} {
 		for code, want := range map[string]float64{"unavailable": 0.75, "invalid_argument": 0.25} {
-			if got := metric(t, r, fmt.Sprintf("warifu_rpc_partial_failures_total{code=%q,method=%q}", code, method)); got != want {
+			if got := metricValue(t, r, fmt.Sprintf("warifu_rpc_partial_failures_total{code=%q,method=%q}", code, method)); got != want {
 				t.Errorf("%s, %s: %v, want %v", method, code, got, want)
 			}
 		}
@@ -46,10 +46,10 @@ func TestFailedItemsCountAsAFractionOfTheirCall(t *testing.T) {
 // Prometheus cannot see the increase that creates a series.
 func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	in := newInstallation(t)
 	counters := func() map[string]bool {
 		all := map[string]bool{}
-		for line := range strings.Lines(scrape(t, in.rig)) {
+		for line := range strings.Lines(scrape(t, in.testServer)) {
 			if series, _, _ := strings.Cut(line, " "); strings.Contains(series, "_total") || strings.Contains(series, "_count") {
 				all[series] = true
 			}
@@ -57,8 +57,8 @@ func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
 		return all
 	}
 	before := counters()
-	in.victim()
-	failBatches(in.rig, storage.ErrFull)
+	in.createVictimTenant()
+	failBatches(in.testServer, storage.ErrFull)
 	in.tenantMetrics("none", "")
 	in.post("shop", "Claim", `{"unknown":1}`)
 	after := counters()
@@ -66,7 +66,7 @@ func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
 	if len(after) > 0 || len(before) == 0 {
 		t.Errorf("%d series at the start, and %v appeared later; want none to appear", len(before), slices.Sorted(maps.Keys(after)))
 	}
-	if got := metric(t, in.rig, "warifu_store_full_refused_total"); got != 9 {
+	if got := metricValue(t, in.testServer, "warifu_store_full_refused_total"); got != 9 {
 		t.Errorf("%v items were refused for a full disk, want 9", got)
 	}
 }

@@ -13,12 +13,12 @@ import (
 
 func TestBatchIsLimitedTo500ItemsAnd1MiB(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
 	items := func(n int) []*warifuv1.ClaimRequest {
 		out := make([]*warifuv1.ClaimRequest, n)
 		for i := range out {
-			out[i] = request(fmt.Sprint(i), attemptA)
+			out[i] = claimRequest(fmt.Sprint(i), attemptA)
 		}
 		return out
 	}
@@ -30,7 +30,7 @@ func TestBatchIsLimitedTo500ItemsAnd1MiB(t *testing.T) {
 	}
 	large := items(5)
 	for i := range large {
-		large[i].Record = success(strings.Repeat("x", claim.ResultBytesDefault-i))
+		large[i].Record = succeeded(strings.Repeat("x", claim.ResultBytesDefault-i))
 	}
 	_, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: large})
 	r.wantInvalidField("1.25 MiB", err, "items", "at most 1048576 bytes")
@@ -49,7 +49,7 @@ func TestBatchIsLimitedTo500ItemsAnd1MiB(t *testing.T) {
 	if n := r.store.Trips(); n != 1 {
 		t.Errorf("500 new claims took %d store calls, want 1", n)
 	}
-	if n := metric(t, r, `warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regrant"}`); n != 500 {
+	if n := metricValue(t, r, `warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regrant"}`); n != 500 {
 		t.Errorf("the granted metric = %v, want 500", n)
 	}
 }
@@ -57,16 +57,16 @@ func TestBatchIsLimitedTo500ItemsAnd1MiB(t *testing.T) {
 // The valid items are served in order, in one store call.
 func TestInvalidItemsFailWithoutFailingTheBatch(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	long := request("long", attemptA)
+	r := newTestServer(t)
+	long := claimRequest("long", attemptA)
 	long.EventId = strings.Repeat("x", 513)
-	waiting := request("waiting", attemptA)
+	waiting := claimRequest("waiting", attemptA)
 	withWait(time.Second)(waiting)
-	twice := request("twice", attemptA)
+	twice := claimRequest("twice", attemptA)
 	withDigest("a", 1)(twice)
 	withDigest("a", 1)(twice)
 	res, err := r.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
-		long, request("first", attemptA), waiting, {}, request("second", attemptB), twice, nil,
+		long, claimRequest("first", attemptA), waiting, {}, claimRequest("second", attemptB), twice, nil,
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -98,11 +98,11 @@ func TestInvalidItemsFailWithoutFailingTheBatch(t *testing.T) {
 
 func TestRepeatedEventInABatchIsDecidedInOrder(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	recorded := request("b", attemptA)
-	recorded.Record = success("once")
+	r := newTestServer(t)
+	recorded := claimRequest("b", attemptA)
+	recorded.Record = succeeded("once")
 	res, err := r.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
-		request("a", attemptA), recorded, request("a", attemptB), request("b", attemptB), request("a", attemptA),
+		claimRequest("a", attemptA), recorded, claimRequest("a", attemptB), claimRequest("b", attemptB), claimRequest("a", attemptA),
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -127,17 +127,17 @@ func TestRepeatedEventInABatchIsDecidedInOrder(t *testing.T) {
 // The outcome is still returned, and a single claim returns the body.
 func TestBatchResponseOmitsBodiesBeyond1MiB(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
 	const n, size = 6, 200 << 10 // five of them fit
 	items := make([]*warifuv1.ClaimRequest, 0, n+1)
 	for i := range n {
 		name := fmt.Sprint(i)
-		r.complete(name, r.grant(request(name, attemptA)), success(strings.Repeat("x", size)))
-		items = append(items, request(name, attemptB))
+		r.mustComplete(name, r.mustGrant(claimRequest(name, attemptA)), succeeded(strings.Repeat("x", size)))
+		items = append(items, claimRequest(name, attemptB))
 	}
-	r.complete("tiny", r.grant(request("tiny", attemptA)), success("x"))
-	items = append(items, request("tiny", attemptB))
+	r.mustComplete("tiny", r.mustGrant(claimRequest("tiny", attemptA)), succeeded("x"))
+	items = append(items, claimRequest("tiny", attemptB))
 	res, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: items})
 	if err != nil {
 		t.Fatal(err)
@@ -152,7 +152,7 @@ func TestBatchResponseOmitsBodiesBeyond1MiB(t *testing.T) {
 			t.Errorf("item %d: omitted %v, %d bytes; want only item 5 omitted, for the batch budget", i, got.GetResult().GetResultOmitted(), len(got.GetResult().GetResult()))
 		}
 	}
-	alone, err := c.Claim(t.Context(), request("5", attemptB))
+	alone, err := c.Claim(t.Context(), claimRequest("5", attemptB))
 	if err != nil || len(alone.GetResult().GetResult()) != size || alone.GetResult().GetResultOmitted() != 0 {
 		t.Errorf("single claim: %d bytes, %v, want the whole body", len(alone.GetResult().GetResult()), err)
 	}
@@ -160,14 +160,14 @@ func TestBatchResponseOmitsBodiesBeyond1MiB(t *testing.T) {
 
 func TestBatchCompleteGivesEachItemItsOwnStatus(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	a, b := r.grant(request("a", attemptA)), r.grant(request("b", attemptA))
+	r := newTestServer(t)
+	a, b := r.mustGrant(claimRequest("a", attemptA)), r.mustGrant(claimRequest("b", attemptA))
 	one := func(event string, fence int64, c *warifuv1.Completion) *warifuv1.CompleteRequest {
 		return &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: fence, Completion: c}
 	}
 	res, err := r.client("shop").BatchComplete(t.Context(), &warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{
-		one("a", a.GetFence(), success("1")), one("b", b.GetFence(), nil), one("a", a.GetFence(), success("1")),
-		one("a", a.GetFence(), success("2")), one("b", b.GetFence()+1, success("3")),
+		one("a", a.GetFence(), succeeded("1")), one("b", b.GetFence(), nil), one("a", a.GetFence(), succeeded("1")),
+		one("a", a.GetFence(), succeeded("2")), one("b", b.GetFence()+1, succeeded("3")),
 	}})
 	if err != nil {
 		t.Fatal(err)

@@ -90,14 +90,14 @@ func newLeakDetector(t *testing.T, opts ...option) *leakDetector {
 	t.Helper()
 	tr := &leakDetector{spans: tracetest.NewInMemoryExporter(), rows: &failingRegistry{}}
 	tr.rows.calls = &tr.faults
-	tr.installation = install(t, append(opts, func(c *server.Config) {
+	tr.installation = newInstallation(t, append(opts, func(c *server.Config) {
 		c.Tracer = sdktrace.NewTracerProvider(sdktrace.WithSyncer(tr.spans))
 		c.Registry = prometheus.NewRegistry() // a pedantic one is slow to gather
 		tr.rows.Registry = c.Platform.Registry
 		c.Platform.Registry = tr.rows
 	})...)
-	tr.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
-	_, err := tr.team("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: "orders", Change: reason(0), Policy: &warifuv1.ConsumerPolicy{
+	tr.createTenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
+	_, err := tr.tenantAdmin("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: "orders", Change: changeAtVersion(0), Policy: &warifuv1.ConsumerPolicy{
 		OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN,
 	}})
 	if err != nil {
@@ -109,7 +109,7 @@ func newLeakDetector(t *testing.T, opts ...option) *leakDetector {
 // completeWithCanaries completes an event with canaries in its result, and returns its fence.
 func (tr *leakDetector) completeWithCanaries(event string) int64 {
 	tr.t.Helper()
-	m := request(event, attemptA)
+	m := claimRequest(event, attemptA)
 	m.Digests = []*warifuv1.Digest{{Scheme: "s", Value: []byte(canaryBytes)}}
 	res, err := tr.client("acme").Claim(tr.t.Context(), m)
 	if err != nil || res.GetGrant() == nil {
@@ -168,7 +168,7 @@ func plantCanaries(m protoreflect.Message, all bool) {
 // token, and one with every string invalid.
 func (tr *leakDetector) requests(method protoreflect.MethodDescriptor, fence int64) (out []protoreflect.Message) {
 	for n := range 3 {
-		things := names{
+		things := resourceNames{
 			tenant: "acme", consumer: "orders", event: canaryEvent, prefix: canaryEvent[:8], attempt: attemptA, key: "0123456789abcdef",
 			finding: uuid.NewString(), fence: fence, tokens: map[string]string{string(method.Input().Name()): canaryOther},
 		}
@@ -177,7 +177,7 @@ func (tr *leakDetector) requests(method protoreflect.MethodDescriptor, fence int
 			with = []protoreflect.Name{"page_token"}
 		}
 		m := dynamicpb.NewMessage(method.Input())
-		tr.fill(m, &things, with)
+		tr.fillRequest(m, &things, with)
 		plantCanaries(m, n == 2)
 		out = append(out, m)
 	}
@@ -250,7 +250,7 @@ func (tr *leakDetector) checkTelemetry(metricFormats ...string) {
 		tr.t.Error("nothing was traced")
 	}
 	tr.wantNoCanary("a span", fmt.Sprintf("%+v", spans))
-	page, err := tr.installation.rows.Audit(tr.t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
+	page, err := tr.installation.registryStore.Audit(tr.t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
 		tr.t.Fatal(err)
 	}
@@ -264,7 +264,7 @@ func (tr *leakDetector) checkTelemetry(metricFormats ...string) {
 func (tr *leakDetector) wantNoCanary(where, text string) {
 	tr.t.Helper()
 	// The canary as text, in base64, and as %v prints bytes.
-	for _, form := range append([]string{"CANARY", "Q0FOQVJZ", "67 65 78 65 82 89"}, keySecrets(tr.rig)...) {
+	for _, form := range append([]string{"CANARY", "Q0FOQVJZ", "67 65 78 65 82 89"}, keySecrets(tr.testServer)...) {
 		at := strings.Index(text, form)
 		if at < 0 {
 			continue
@@ -281,14 +281,14 @@ func TestShedCallsLeakNoClientData(t *testing.T) {
 	release := sync.OnceFunc(func() { close(unblock) })
 	defer release() // after a failure, the server could not stop otherwise
 	var once sync.Once
-	tr.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	tr.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		once.Do(func() { close(entered); <-unblock })
 		return storagetest.Fault{}
 	})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = tr.client("acme").Claim(tr.t.Context(), request("busy", attemptA)) // occupies the only slot
+		_, _ = tr.client("acme").Claim(tr.t.Context(), claimRequest("busy", attemptA)) // occupies the only slot
 	}()
 	<-entered
 	for _, service := range services() {
@@ -306,7 +306,7 @@ func TestShedCallsLeakNoClientData(t *testing.T) {
 	release()
 	<-done
 	tr.checkTelemetry(textMetrics, openMetrics)
-	if shed := metric(t, tr.rig, `warifu_rpc_shed_total{class="claim"}`); shed == 0 {
+	if shed := metricValue(t, tr.testServer, `warifu_rpc_shed_total{class="claim"}`); shed == 0 {
 		t.Error("nothing was shed")
 	}
 }
@@ -321,7 +321,7 @@ func TestAuditOfAForgottenClaimOmitsItsResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := tr.installation.rows.Audit(ctx, registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
+	page, err := tr.installation.registryStore.Audit(ctx, registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,7 +44,7 @@ func (in *installation) wantRowStatuses(key string, m *warifuv1.ResolveClaimFile
 }
 
 func (in *installation) auditedFromFile() (entries []string) {
-	for _, e := range orPanic(in.team("admin").ListAudit(in.t.Context(), &warifuv1.ListAuditRequest{PageSize: 500})).GetEntries() {
+	for _, e := range orPanic(in.tenantAdmin("admin").ListAudit(in.t.Context(), &warifuv1.ListAuditRequest{PageSize: 500})).GetEntries() {
 		if e.GetReason() == "a file" {
 			entries = append(entries, e.GetAction()+" "+e.GetTarget())
 		}
@@ -55,8 +55,8 @@ func (in *installation) auditedFromFile() (entries []string) {
 
 func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "b", "c", "d", "e", "f")
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "b", "c", "d", "e", "f")
 	file := in.decidedFile("acme", "resolve", "retry", "reject", "", "resolve", "skip")
 	if strings.Contains(string(file), "1970-") {
 		t.Errorf("a time is missing:\n%s", file)
@@ -67,7 +67,7 @@ func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 	orPanic(in.adminClient("resolver").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: "e", Resolution: warifuv1.Resolution_RESOLUTION_RETRY, ExpectedFence: fences["e"], ExpectedState: warifuv1.State_STATE_IN_DOUBT, Reason: "r",
 	}))
-	in.claimed("acme", request("e", attemptB), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", claimRequest("e", attemptB), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Hour)
 
 	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DryRun: true}, "READY READY READY SKIPPED MOVED_ON SKIPPED")
@@ -77,13 +77,13 @@ func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 	}
 	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file}, "CHANGED CHANGED CHANGED SKIPPED MOVED_ON SKIPPED")
 	resultOf := func(event string) string {
-		r := orPanic(in.client("acme").Claim(t.Context(), request(event, attemptB))).GetResult()
+		r := orPanic(in.client("acme").Claim(t.Context(), claimRequest(event, attemptB))).GetResult()
 		return fmt.Sprintf("%v %s %s", r.GetOutcome(), r.GetContentType(), r.GetResult())
 	}
 	if a, c := resultOf("a"), resultOf("c"); a != "OUTCOME_SUCCEEDED text/plain 007" || c != "OUTCOME_REJECTED  " {
 		t.Errorf("duplicates of a and c get %q and %q, want the file's result and a rejection", a, c)
 	}
-	in.claimed("acme", request("b", attemptB), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", claimRequest("b", attemptB), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Hour)
 
 	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DefaultAction: warifuv1.RowAction_ROW_ACTION_RETRY},
@@ -93,36 +93,36 @@ func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 		t.Errorf("audited %v, want %v", got, want)
 	}
 	for _, event := range []string{"b", "e", "f"} {
-		in.claimed("acme", request(event, attemptA), warifuv1.Decision_DECISION_IN_DOUBT)
+		in.mustDecide("acme", claimRequest(event, attemptA), warifuv1.Decision_DECISION_IN_DOUBT)
 	}
 }
 
 func TestClaimFileCanBeResentAfterAPartialFailure(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.inDoubt("a", "b")
+	in := newInstallation(t)
+	in.createClaimsInDoubt("a", "b")
 	m := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve", "retry"), Last: true, Reason: "a file"}
 	// The store fails once the second row has been audited.
-	in.failing(func(context.Context, storagetest.Call) (f storagetest.Fault) {
-		if orPanic(in.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 1})).Entries[0].Action == "claim.retry" {
+	in.injectFaults(func(context.Context, storagetest.Call) (f storagetest.Fault) {
+		if orPanic(in.registryStore.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 1})).Entries[0].Action == "claim.retry" {
 			f.Before = storage.ErrUnavailable
 		}
 		return f
 	})
 	_, err := in.claimFileClient("resolver").ResolveClaimFile(t.Context(), m)
-	mustFail(t, err, warifuv1.Reason_REASON_OUTCOME_UNKNOWN)
-	in.failing(nil)
+	mustFailWith(t, err, warifuv1.Reason_REASON_OUTCOME_UNKNOWN)
+	in.injectFaults(nil)
 	in.wantRowStatuses("resolver", m, "ALREADY_RESOLVED CHANGED")
 }
 
 func TestClaimFileIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.inDoubt("a")
+	in := newInstallation(t)
+	in.createClaimsInDoubt("a")
 	file := in.decidedFile("acme", "resolve")
-	in.tenant("globex", map[string][]string{"globex": {"read", "resolve"}})
-	in.keys["prefix"] = orPanic(in.team("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-		Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay", Change: reason(0),
+	in.createTenant("globex", map[string][]string{"globex": {"read", "resolve"}})
+	in.keys["prefix"] = orPanic(in.tenantAdmin("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+		Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay", Change: changeAtVersion(0),
 	})).GetSecret()
 	for _, key := range []string{"globex", "prefix"} {
 		in.wantRowStatuses(key, &warifuv1.ResolveClaimFileRequest{Data: file}, "INVALID")

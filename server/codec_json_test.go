@@ -13,9 +13,9 @@ import (
 )
 
 // postJSON calls a procedure such as "ClaimService/Claim" and checks the status.
-func (r *rig) postJSON(key, procedure, body string, status int) string {
+func (r *testServer) postJSON(key, procedure, body string, status int) string {
 	r.t.Helper()
-	w := (&browser{rig: r}).do(http.MethodPost, "/warifu.v1."+procedure, body,
+	w := (&browser{testServer: r}).do(http.MethodPost, "/warifu.v1."+procedure, body,
 		"Content-Type", "application/json", "Authorization", "Bearer "+r.keys[key])
 	if w.Code != status {
 		r.t.Fatalf("%s %s: %d %s, want %d", procedure, body, w.Code, w.Body, status)
@@ -26,8 +26,8 @@ func (r *rig) postJSON(key, procedure, body string, status int) string {
 // A misspelled filter must be rejected. Ignoring it would forget every claim.
 func TestJSONBulkForgetKeepsItsFilter(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve"}})
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read", "resolve"}})
 	for _, outcome := range []string{"SUCCEEDED", "REJECTED"} {
 		in.postJSON("acme", "ClaimService/Claim",
 			fmt.Sprintf(`{"consumer":"c","eventId":%q,"attemptId":%q,"record":{"outcome":"OUTCOME_%[1]s"}}`, outcome, attemptA), http.StatusOK)
@@ -47,13 +47,13 @@ func TestJSONBulkForgetKeepsItsFilter(t *testing.T) {
 
 func TestJSONAcceptsShortEnumsAndRejectsAMisplacedDryRun(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
 	in.postJSON("acme", "TenantAdminService/PutConsumer",
 		`{"name":"payouts","policy":{"onLeaseLoss":"HOLD","redeliveryWindow":"3600s"},"change":{"reason":"test"}}`, http.StatusOK)
 	in.postJSON("acme", "TenantAdminService/DeleteConsumer",
 		`{"name":"payouts","dryRun":true,"change":{"reason":"test","expectedVersion":1}}`, http.StatusBadRequest)
-	got, err := in.team("acme").GetConsumer(t.Context(), &warifuv1.GetConsumerRequest{Name: "payouts"})
+	got, err := in.tenantAdmin("acme").GetConsumer(t.Context(), &warifuv1.GetConsumerRequest{Name: "payouts"})
 	if err != nil || got.GetConsumer().GetPolicy().GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
 		t.Errorf("consumer = %v, %v, want it still there with HOLD", got, err)
 	}
@@ -61,7 +61,7 @@ func TestJSONAcceptsShortEnumsAndRejectsAMisplacedDryRun(t *testing.T) {
 
 func TestJSONIsCheckedOnEveryRoute(t *testing.T) {
 	t.Parallel()
-	b := &browser{rig: install(t, withConsole).rig}
+	b := &browser{testServer: newInstallation(t, withConsole).testServer}
 	b.signIn("shop")
 	const path = "/warifu.v1.ClaimAdminService/ListClaims"
 	key := "Bearer " + b.keys["shop"]

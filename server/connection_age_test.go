@@ -17,10 +17,10 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// setupAge serves on a socket and counts the connections that it accepts.
-func setupAge(t *testing.T, age time.Duration) (*streamRig, *atomic.Int64) {
+// newAgingFixture serves on a socket and counts the connections that it accepts.
+func newAgingFixture(t *testing.T, age time.Duration) (*streamFixture, *atomic.Int64) {
 	t.Helper()
-	r := &streamRig{rig: setup(t, func(c *server.Config) { c.ConnectionAgeMax = age })}
+	r := &streamFixture{testServer: newTestServer(t, func(c *server.Config) { c.ConnectionAgeMax = age })}
 	s := httptest.NewUnstartedServer(nil)
 	s.Config = server.NewHTTPServer(r.server.Handler())
 	var accepted atomic.Int64
@@ -35,7 +35,7 @@ func setupAge(t *testing.T, age time.Duration) (*streamRig, *atomic.Int64) {
 	return r, &accepted
 }
 
-func (r *streamRig) httpSDK(protocol string) *warifu.Client {
+func (r *streamFixture) httpSDK(protocol string) *warifu.Client {
 	transport := &http.Transport{Protocols: &http.Protocols{}}
 	transport.Protocols.SetHTTP1(protocol == "HTTP1")
 	transport.Protocols.SetUnencryptedHTTP2(protocol == "HTTP2")
@@ -44,7 +44,7 @@ func (r *streamRig) httpSDK(protocol string) *warifu.Client {
 }
 
 // doWhileAging runs concurrent events while every connection expires several times.
-func (r *streamRig) doWhileAging(c *warifu.Client, age time.Duration) {
+func (r *streamFixture) doWhileAging(c *warifu.Client, age time.Duration) {
 	body := []byte(strings.Repeat("x", 30<<10))
 	events := 12
 	if os.Getenv("WARIFU_SOAK") != "" {
@@ -69,7 +69,7 @@ func TestOldConnectionsEndWithoutErrors(t *testing.T) {
 	for _, protocol := range []string{"HTTP1", "HTTP2"} {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
-			r, accepted := setupAge(t, time.Second)
+			r, accepted := newAgingFixture(t, time.Second)
 			c := r.httpSDK(protocol)
 			const ages = 5
 			for range ages {
@@ -86,7 +86,7 @@ func TestOldConnectionsEndWithoutErrors(t *testing.T) {
 
 func TestOldStreamsEndWithoutErrors(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true, func(c *server.Config) { c.ConnectionAgeMax = time.Second })
+	r := newStreamFixture(t, true, func(c *server.Config) { c.ConnectionAgeMax = time.Second })
 	c := r.sdkClient(r.url)
 	r.warmUpStream(c)
 	before := r.batches.Load()
@@ -103,20 +103,20 @@ func TestOldStreamsEndWithoutErrors(t *testing.T) {
 
 func TestDrainingOrStorelessServerClosesConnectionsEarly(t *testing.T) {
 	t.Parallel()
-	for name, impair := range map[string]func(*rig){
-		"draining": func(r *rig) { r.server.Drain() },
-		"store down": func(r *rig) {
-			r.failing(failAll(storage.ErrUnavailable))
+	for name, impair := range map[string]func(*testServer){
+		"draining": func(r *testServer) { r.server.Drain() },
+		"store down": func(r *testServer) {
+			r.injectFaults(failEveryCall(storage.ErrUnavailable))
 			poll.Eventually(r.t, "the circuit breaker to open", func() bool {
 				r.clock.Advance(100 * time.Millisecond)
-				_, err := r.client("shop").Claim(r.t.Context(), request("event", attemptA))
-				return err != nil && metric(r.t, r, "warifu_breaker_opened_total") > 0
+				_, err := r.client("shop").Claim(r.t.Context(), claimRequest("event", attemptA))
+				return err != nil && metricValue(r.t, r, "warifu_breaker_opened_total") > 0
 			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t, func(c *server.Config) { c.ConnectionAgeMax = time.Hour })
+			r := newTestServer(t, func(c *server.Config) { c.ConnectionAgeMax = time.Hour })
 			impair(r)
 			if young, old := r.endsAfter(time.Second/2, ""), r.endsAfter(2*time.Second, ""); young || !old {
 				t.Errorf("closed after 0.5 s = %v and after 2 s = %v, want false and true", young, old)
@@ -126,7 +126,7 @@ func TestDrainingOrStorelessServerClosesConnectionsEarly(t *testing.T) {
 }
 
 // endsAfter reports whether the server ends an HTTP/2 connection of the given age.
-func (r *rig) endsAfter(age time.Duration, userAgent string) bool {
+func (r *testServer) endsAfter(age time.Duration, userAgent string) bool {
 	s := server.NewHTTPServer(r.server.Handler())
 	request := httptest.NewRequestWithContext(s.ConnContext(r.t.Context(), nil), http.MethodGet, "/livez", nil)
 	request.ProtoMajor = 2
@@ -154,7 +154,7 @@ func TestConnectionLifetimesAreSpread(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t, func(c *server.Config) { c.ConnectionAgeMax = tc.age })
+			r := newTestServer(t, func(c *server.Config) { c.ConnectionAgeMax = tc.age })
 			closed := 0
 			for range connections {
 				if r.endsAfter(tc.elapsed, tc.userAgent) {

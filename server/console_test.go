@@ -19,7 +19,7 @@ import (
 
 // browser sends requests as the console's page does.
 type browser struct {
-	*rig
+	*testServer
 	cookie *http.Cookie
 }
 
@@ -61,9 +61,9 @@ func (b *browser) call(method, body string) (int, map[string]any) {
 // The session cookie is not accepted outside the console.
 func TestConsoleSessionHasExactlyItsKeysPermissions(t *testing.T) {
 	t.Parallel()
-	r := install(t, withConsole).rig
+	r := newInstallation(t, withConsole).testServer
 	claim := `{"consumer":"orders","eventId":"e","attemptId":"` + attemptA + `"}`
-	shop, other, reader := &browser{rig: r}, &browser{rig: r}, &browser{rig: r}
+	shop, other, reader := &browser{testServer: r}, &browser{testServer: r}, &browser{testServer: r}
 	shop.signIn("shop")
 	other.signIn("other")
 	reader.signIn("read only")
@@ -106,15 +106,15 @@ func TestConsoleSessionHasExactlyItsKeysPermissions(t *testing.T) {
 
 func TestServersOfOneStoreShareSessionsAndListEachOther(t *testing.T) {
 	t.Parallel()
-	in := install(t, withConsole)
-	second := setup(t, withConsole, func(c *server.Config) {
+	in := newInstallation(t, withConsole)
+	second := newTestServer(t, withConsole, func(c *server.Config) {
 		c.Clock, c.Directory = in.clock.Now, in.dir
 		c.Platform = &server.Platform{
-			Registry: in.rows, Refresh: func(context.Context) error { return nil }, Owner: "other", Name: "two",
+			Registry: in.registryStore, Refresh: func(context.Context) error { return nil }, Owner: "other", Name: "two",
 			Pause: func(ctx context.Context, _ time.Duration) error { <-ctx.Done(); return ctx.Err() },
 		}
 	})
-	one, two := &browser{rig: in.rig}, &browser{rig: second}
+	one, two := &browser{testServer: in.testServer}, &browser{testServer: second}
 	one.signIn("platform")
 	two.cookie = one.cookie
 	var all []any
@@ -138,8 +138,8 @@ func TestServersOfOneStoreShareSessionsAndListEachOther(t *testing.T) {
 
 func TestConsoleAPIRequiresASession(t *testing.T) {
 	t.Parallel()
-	in := install(t, withConsole)
-	b := &browser{rig: in.rig}
+	in := newInstallation(t, withConsole)
+	b := &browser{testServer: in.testServer}
 	n := 0
 	for spec := range in.server.Connect().Specs() {
 		n++
@@ -155,14 +155,14 @@ func TestConsoleAPIRequiresASession(t *testing.T) {
 
 func TestConsoleCallsCountAgainstTheTenantsQuota(t *testing.T) {
 	t.Parallel()
-	r := install(t, withConsole, func(c *server.Config) {
+	r := newInstallation(t, withConsole, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
 		}
 		c.QuotaDefaults = quota.Limits{Requests: 5}
 	})
-	b := &browser{rig: r.rig}
+	b := &browser{testServer: r.testServer}
 	b.signIn("shop")
 	lookup := `{"consumer":"orders","eventId":"e"}`
 	codes := map[int]int{}
@@ -182,7 +182,7 @@ func TestConsoleCallsCountAgainstTheTenantsQuota(t *testing.T) {
 // The redirect includes the public path. Other clients get 404.
 func TestRootRedirectsBrowsersToTheConsole(t *testing.T) {
 	t.Parallel()
-	with, without := &browser{rig: install(t, withConsole).rig}, &browser{rig: setup(t)}
+	with, without := &browser{testServer: newInstallation(t, withConsole).testServer}, &browser{testServer: newTestServer(t)}
 	const html = "text/html,*/*"
 	for _, row := range []struct {
 		b            *browser

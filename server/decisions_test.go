@@ -21,44 +21,44 @@ type decisionRow struct {
 	name     string
 	consumer string
 	claim    string // further fields of the claim, as JSON
-	prepare  func(*testing.T, *rig)
+	prepare  func(*testing.T, *testServer)
 	// The compact JSON response must contain each of want and none of never.
 	want, never []string
 	check       func(*testing.T, *warifuv1.ClaimResponse)
 }
 
-func grantTo(consumer, attempt string) func(*testing.T, *rig) {
-	return func(_ *testing.T, r *rig) {
-		r.grant(&warifuv1.ClaimRequest{Consumer: consumer, EventId: "e", AttemptId: attempt})
+func grantTo(consumer, attempt string) func(*testing.T, *testServer) {
+	return func(_ *testing.T, r *testServer) {
+		r.mustGrant(&warifuv1.ClaimRequest{Consumer: consumer, EventId: "e", AttemptId: attempt})
 	}
 }
 
-func thenAdvance(prepare func(*testing.T, *rig), d time.Duration) func(*testing.T, *rig) {
-	return func(t *testing.T, r *rig) {
+func thenAdvance(prepare func(*testing.T, *testServer), d time.Duration) func(*testing.T, *testServer) {
+	return func(t *testing.T, r *testServer) {
 		t.Helper()
 		prepare(t, r)
 		r.clock.Advance(d)
 	}
 }
 
-func completedBy(attempt string) func(*testing.T, *rig) {
-	return func(_ *testing.T, r *rig) {
-		g := r.grant(request("e", attempt))
-		c := success("receipt 7")
+func completedBy(attempt string) func(*testing.T, *testServer) {
+	return func(_ *testing.T, r *testServer) {
+		g := r.mustGrant(claimRequest("e", attempt))
+		c := succeeded("receipt 7")
 		c.ContentType, c.Metadata = "text/plain", map[string]string{"b": "2", "a": "1"}
-		r.complete("e", g, c)
+		r.mustComplete("e", g, c)
 	}
 }
 
-func released(_ *testing.T, r *rig) {
-	g := r.grant(request("e", attemptA))
+func released(_ *testing.T, r *testServer) {
+	g := r.mustGrant(claimRequest("e", attemptA))
 	res, err := r.client("shop").Release(r.t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence()})
 	if err != nil || res.GetStatus() != warifuv1.Status_STATUS_OK || res.GetState() != warifuv1.State_STATE_RELEASED {
 		r.t.Fatalf("Release = %v, %v, want OK and RELEASED", res, err)
 	}
 }
 
-func noSetup(*testing.T, *rig) {}
+func noSetup(*testing.T, *testServer) {}
 
 func decisionRows() []decisionRow {
 	const past = `"eventTime":"2026-01-01T00:00:00Z"`
@@ -128,10 +128,10 @@ func decisionRows() []decisionRow {
 		},
 		{
 			name: "other content", consumer: "orders", claim: `,"digests":[{"scheme":"raw","value":"AQ=="}]`,
-			prepare: func(_ *testing.T, r *rig) {
-				m := request("e", attemptA)
+			prepare: func(_ *testing.T, r *testServer) {
+				m := claimRequest("e", attemptA)
 				m.Digests = []*warifuv1.Digest{{Scheme: "raw", Value: []byte{2}}}
-				r.complete("e", r.grant(m), success("secret of another"))
+				r.mustComplete("e", r.mustGrant(m), succeeded("secret of another"))
 			},
 			want:  []string{`"decision":"DECISION_MISMATCH"`, `"accepted":false`},
 			never: []string{"result", "grant", "expiresAt", "retryAfter", "ownAttempt", "raw"},
@@ -158,7 +158,7 @@ func decisionRows() []decisionRow {
 		},
 		{
 			name: "store unavailable, FAIL_OPEN", consumer: "open",
-			prepare: func(_ *testing.T, r *rig) { r.failing(failAll(storage.ErrUnavailable)) },
+			prepare: func(_ *testing.T, r *testServer) { r.injectFaults(failEveryCall(storage.ErrUnavailable)) },
 			want:    []string{`"decision":"DECISION_UNPROTECTED"`, `"accepted":false`, `"consumer":"open"`, `"eventId":"e"`}, never: []string{"grant", "expiresAt"},
 		},
 	}
@@ -171,13 +171,13 @@ func TestClaimDecisionFollowsRecordStateAndPolicy(t *testing.T) {
 	for _, row := range decisionRows() {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
+			r := newTestServer(t)
 			row.prepare(t, r)
 			status, body := r.post("shop", "Claim", fmt.Sprintf(`{"consumer":%q,"eventId":"e","attemptId":%q%s}`, row.consumer, attemptB, row.claim))
 			if status != 200 {
 				t.Fatalf("status %d, want 200: %s", status, body)
 			}
-			got := compact(t, body)
+			got := compactJSON(t, body)
 			for _, part := range row.want {
 				if !strings.Contains(got, part) {
 					t.Errorf("%s\nlacks %s", got, part)
@@ -207,10 +207,10 @@ func TestClaimDecisionFollowsRecordStateAndPolicy(t *testing.T) {
 
 func TestReleasedAttemptCannotClaimAgain(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	released(t, r)
-	_, err := r.client("shop").Claim(t.Context(), request("e", attemptA))
-	if connect.CodeOf(err) != connect.CodeFailedPrecondition || info(t, err).GetReason() != warifuv1.Reason_REASON_ATTEMPT_ENDED || !info(t, err).GetNotApplied() {
+	_, err := r.client("shop").Claim(t.Context(), claimRequest("e", attemptA))
+	if connect.CodeOf(err) != connect.CodeFailedPrecondition || errorInfo(t, err).GetReason() != warifuv1.Reason_REASON_ATTEMPT_ENDED || !errorInfo(t, err).GetNotApplied() {
 		t.Errorf("claim by the released attempt = %v, want ATTEMPT_ENDED, not applied", err)
 	}
 }
@@ -236,13 +236,13 @@ func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.err.Error(), func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
+			r := newTestServer(t)
 			c := r.client("shop")
-			g := r.grant(request("mine", attemptA))
-			r.failing(failAll(fmt.Errorf("driver detail 4711: %w", row.err)))
+			g := r.mustGrant(claimRequest("mine", attemptA))
+			r.injectFaults(failEveryCall(fmt.Errorf("driver detail 4711: %w", row.err)))
 			wantStoreError := func(what string, err error) {
 				t.Helper()
-				i := info(t, err)
+				i := errorInfo(t, err)
 				if connect.CodeOf(err) != row.code || i.GetReason() != row.reason || i.GetNotApplied() != row.notApplied {
 					t.Errorf("%s: %v %v, want %v %v", what, err, i, row.code, row.reason)
 				}
@@ -253,9 +253,9 @@ func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 					t.Errorf("%s leaks its cause: %v", what, err)
 				}
 			}
-			_, err := c.Claim(t.Context(), request("e", attemptA))
+			_, err := c.Claim(t.Context(), claimRequest("e", attemptA))
 			wantStoreError("claim", err)
-			res, err := c.Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "e", AttemptId: attemptA, Record: success("x")})
+			res, err := c.Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "e", AttemptId: attemptA, Record: succeeded("x")})
 			if row.failsOpen {
 				if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED || res.GetAccepted() || res.GetGrant() != nil {
 					t.Errorf("FAIL_OPEN claim = %v, %v, want UNPROTECTED without a grant", res, err)
@@ -263,7 +263,7 @@ func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 			} else {
 				wantStoreError("FAIL_OPEN claim", err)
 			}
-			_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "open", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence(), Completion: success("")})
+			_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "open", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence(), Completion: succeeded("")})
 			wantStoreError("complete", err)
 			_, err = c.Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "open", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence()})
 			wantStoreError("release", err)
@@ -272,7 +272,7 @@ func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 				t.Errorf("extend = %v, %v, want an item error %v", ext, err, row.reason)
 			}
 			batch, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
-				request("f", attemptA), {Consumer: "open", EventId: "g", AttemptId: attemptA},
+				claimRequest("f", attemptA), {Consumer: "open", EventId: "g", AttemptId: attemptA},
 			}})
 			if err != nil {
 				t.Fatal(err)
@@ -290,25 +290,25 @@ func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 
 func TestReadWithAnUnknownOutcomeIsReportedAsNotApplied(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	r.failing(failAll(storage.ErrUnknown))
+	r := newTestServer(t)
+	r.injectFaults(failEveryCall(storage.ErrUnknown))
 	_, err := r.client("shop").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "orders", EventId: "e"})
-	if i := info(t, err); i.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !i.GetNotApplied() {
+	if i := errorInfo(t, err); i.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !i.GetNotApplied() {
 		t.Errorf("Lookup error = %v, want STORE_UNAVAILABLE, not applied", i)
 	}
 	_, err = r.adminClient("shop").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{})
-	if i := info(t, err); i.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !i.GetNotApplied() {
+	if i := errorInfo(t, err); i.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !i.GetNotApplied() {
 		t.Errorf("ListClaims error = %v, want STORE_UNAVAILABLE, not applied", i)
 	}
 }
 
 func TestWaitingClaimGetsTheResultWhenTheHolderCompletes(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	g := r.grant(request("e", attemptA))
+	r := newTestServer(t)
+	g := r.mustGrant(claimRequest("e", attemptA))
 	answer := make(chan *warifuv1.ClaimResponse, 1)
 	go func() {
-		m := request("e", attemptB)
+		m := claimRequest("e", attemptB)
 		withWait(30 * time.Second)(m)
 		res, err := r.client("shop").Claim(r.t.Context(), m)
 		if err != nil {
@@ -316,11 +316,11 @@ func TestWaitingClaimGetsTheResultWhenTheHolderCompletes(t *testing.T) {
 		}
 		answer <- res
 	}()
-	poll.Eventually(t, "the claim to wait", func() bool { return metric(t, r, "warifu_waiters") == 1 })
-	if n := metric(t, r, "warifu_rpc_in_flight"); n != 0 {
+	poll.Eventually(t, "the claim to wait", func() bool { return metricValue(t, r, "warifu_waiters") == 1 })
+	if n := metricValue(t, r, "warifu_rpc_in_flight"); n != 0 {
 		t.Errorf("%v calls in flight, want 0 because a waiting claim releases its slot", n)
 	}
-	r.complete("e", g, success("done"))
+	r.mustComplete("e", g, succeeded("done"))
 	res := <-answer
 	if res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE || string(res.GetResult().GetResult()) != "done" {
 		t.Errorf("after the wait: %v, want DUPLICATE with the result", res)
@@ -330,11 +330,11 @@ func TestWaitingClaimGetsTheResultWhenTheHolderCompletes(t *testing.T) {
 // The client needs this so that it does not count the wait as part of the lease.
 func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	g := r.grant(request("e", attemptA))
+	r := newTestServer(t)
+	g := r.mustGrant(claimRequest("e", attemptA))
 	answer := make(chan *warifuv1.ClaimResponse, 1)
 	go func() {
-		m := request("e", attemptB)
+		m := claimRequest("e", attemptB)
 		withWait(30 * time.Second)(m)
 		res, err := r.client("shop").Claim(r.t.Context(), m)
 		if err != nil {
@@ -342,7 +342,7 @@ func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 		}
 		answer <- res
 	}()
-	poll.Eventually(t, "the claim to wait", func() bool { return metric(t, r, "warifu_waiters") == 1 })
+	poll.Eventually(t, "the claim to wait", func() bool { return metricValue(t, r, "warifu_waiters") == 1 })
 	r.clock.Advance(12 * time.Second)
 	if _, err := r.client("shop").Release(t.Context(), &warifuv1.ReleaseRequest{
 		Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence(),
@@ -356,13 +356,13 @@ func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 	if g.GetWaited() != nil {
 		t.Errorf("grant without a wait = %v, want waited unset", g)
 	}
-	m := request("unheld", attemptA)
+	m := claimRequest("unheld", attemptA)
 	withWait(time.Second)(m)
 	if res, err := r.client("shop").Claim(t.Context(), m); err != nil || res.GetGrant().GetWaited() != nil {
 		t.Errorf("grant of a free event = %v, %v, want waited unset", res, err)
 	}
 	for method, want := range map[string]float64{"Claim": 1, "ClaimWait": 2} {
-		if got := metric(t, r, `warifu_rpc_duration_seconds_count{method="`+method+`"}`); got != want {
+		if got := metricValue(t, r, `warifu_rpc_duration_seconds_count{method="`+method+`"}`); got != want {
 			t.Errorf("%v durations were recorded as %s, want %v", got, method, want)
 		}
 	}
@@ -370,17 +370,17 @@ func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 
 func TestAttemptIDIsGeneratedOrNormalized(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	g := r.grant(request("e", ""))
+	r := newTestServer(t)
+	g := r.mustGrant(claimRequest("e", ""))
 	if len(g.GetAttemptId()) != 36 || g.GetAttemptId()[14] != '4' {
 		t.Fatalf("generated attempt ID %q is not a version 4 UUID", g.GetAttemptId())
 	}
-	r.complete("e", g, success("x"))
-	upper := r.grant(request("f", strings.ToUpper(attemptA)))
+	r.mustComplete("e", g, succeeded("x"))
+	upper := r.mustGrant(claimRequest("f", strings.ToUpper(attemptA)))
 	if upper.GetAttemptId() != attemptA {
 		t.Errorf("attempt ID = %q, want it as 8-4-4-4-12 in lower case", upper.GetAttemptId())
 	}
-	bare := r.grant(request("f", strings.ReplaceAll(attemptA, "-", "")))
+	bare := r.mustGrant(claimRequest("f", strings.ReplaceAll(attemptA, "-", "")))
 	if bare.GetAttemptId() != attemptA || bare.GetFence() != upper.GetFence() {
 		t.Errorf("the same attempt ID without dashes = %v, want %v", bare, upper)
 	}
@@ -388,9 +388,9 @@ func TestAttemptIDIsGeneratedOrNormalized(t *testing.T) {
 
 func TestOnlyTheOwnerExtendsAndAResultCannotChange(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
-	g := r.grant(request("e", attemptA))
+	g := r.mustGrant(claimRequest("e", attemptA))
 	r.clock.Advance(10 * time.Second)
 	ext, err := c.Extend(t.Context(), &warifuv1.ExtendRequest{Items: []*warifuv1.ExtendItem{
 		{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence()},
@@ -414,20 +414,20 @@ func TestOnlyTheOwnerExtendsAndAResultCannotChange(t *testing.T) {
 	if a := got[3].GetExtend(); a.GetStatus() != warifuv1.Status_STATUS_STALE || a.GetState() != warifuv1.State_STATE_ABSENT {
 		t.Errorf("extend of an unknown event = %v, want STALE and ABSENT", a)
 	}
-	r.complete("e", g, success("one"))
-	r.complete("e", g, success("one")) // a resend
-	res, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence(), Completion: success("two")})
+	r.mustComplete("e", g, succeeded("one"))
+	r.mustComplete("e", g, succeeded("one")) // a resend
+	res, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence(), Completion: succeeded("two")})
 	if err != nil || res.GetStatus() != warifuv1.Status_STATUS_RESULT_CONFLICT || res.GetAccepted() || res.Accepted == nil || res.GetState() != warifuv1.State_STATE_COMPLETED {
 		t.Errorf("completion with another result = %v, %v, want RESULT_CONFLICT, not accepted", res, err)
 	}
-	if n := metric(t, r, `warifu_transitions_total{kind="complete",status="ok"}`); n != 2 {
+	if n := metricValue(t, r, `warifu_transitions_total{kind="complete",status="ok"}`); n != 2 {
 		t.Errorf("%v successful completions counted, want 2", n)
 	}
 }
 
 func TestLookupAppliesLeaseAndRecordExpiry(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	lookup := func(consumer, event string) *warifuv1.ClaimRecord {
 		t.Helper()
 		res, err := r.client("shop").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: consumer, EventId: event})
@@ -442,7 +442,7 @@ func TestLookupAppliesLeaseAndRecordExpiry(t *testing.T) {
 	m := &warifuv1.ClaimRequest{Consumer: "held", EventId: "e", AttemptId: attemptA}
 	withDigest("raw", 4)(m)
 	withEventTime(storagetest.Start.Add(-time.Minute))(m)
-	r.grant(m)
+	r.mustGrant(m)
 	rec := lookup("held", "e")
 	if rec.GetState() != warifuv1.State_STATE_IN_PROGRESS || rec.GetLeaseUntil().AsTime() != storagetest.Start.Add(30*time.Second) ||
 		rec.GetDigestSchemes()[0] != "raw" || rec.GetEventTime().AsTime() != storagetest.Start.Add(-time.Minute) || rec.GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
@@ -452,7 +452,7 @@ func TestLookupAppliesLeaseAndRecordExpiry(t *testing.T) {
 	if rec := lookup("held", "e"); rec.GetState() != warifuv1.State_STATE_IN_DOUBT || rec.GetExpiresAt() != nil {
 		t.Errorf("expired lease under HOLD = %v, want IN_DOUBT without an expiry", rec)
 	}
-	r.complete("f", r.grant(request("f", attemptA)), success("body"))
+	r.mustComplete("f", r.mustGrant(claimRequest("f", attemptA)), succeeded("body"))
 	if rec := lookup("orders", "f"); string(rec.GetResult().GetResult()) != "body" || rec.GetState() != warifuv1.State_STATE_COMPLETED {
 		t.Errorf("completed event = %v, want COMPLETED with its body", rec)
 	}
@@ -464,7 +464,7 @@ func TestLookupAppliesLeaseAndRecordExpiry(t *testing.T) {
 
 func TestUndeclaredConsumerGetsDefaultsUnlessTheTenantIsStrict(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
 	res, err := c.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "open"})
 	if err != nil || !res.GetDeclared() || res.GetPolicy().GetOnUnavailable() != warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN || res.GetProtocolVersion() != 1 {
@@ -478,7 +478,7 @@ func TestUndeclaredConsumerGetsDefaultsUnlessTheTenantIsStrict(t *testing.T) {
 		t.Errorf("undeclared consumer = %v, %v, want the default policy", res, err)
 	}
 	_, err = r.client("strict").GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "made-up"})
-	if connect.CodeOf(err) != connect.CodeNotFound || info(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER {
+	if connect.CodeOf(err) != connect.CodeNotFound || errorInfo(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER {
 		t.Errorf("undeclared consumer of a strict tenant = %v, want UNKNOWN_CONSUMER", err)
 	}
 	// A consumer that is no longer declared can finish its work, but not start more.
@@ -488,7 +488,7 @@ func TestUndeclaredConsumerGetsDefaultsUnlessTheTenantIsStrict(t *testing.T) {
 	}
 	r.dir.Swap(r.undeclared)
 	done, err := r.client("strict").Complete(t.Context(), &warifuv1.CompleteRequest{
-		Consumer: "known", EventId: "e", AttemptId: attemptA, Fence: granted.GetGrant().GetFence(), Completion: success(""),
+		Consumer: "known", EventId: "e", AttemptId: attemptA, Fence: granted.GetGrant().GetFence(), Completion: succeeded(""),
 	})
 	if err != nil || done.GetStatus() != warifuv1.Status_STATUS_OK {
 		t.Errorf("completion for a removed consumer = %v, %v, want OK", done, err)
@@ -497,8 +497,8 @@ func TestUndeclaredConsumerGetsDefaultsUnlessTheTenantIsStrict(t *testing.T) {
 		t.Errorf("lookup for a removed consumer = %v, %v, want COMPLETED", res, err)
 	}
 	r.store.Reset()
-	_, err = r.client("strict").Claim(t.Context(), request("e", attemptA))
-	if info(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER || r.store.Calls(storagetest.InsertOrGet) != 0 {
+	_, err = r.client("strict").Claim(t.Context(), claimRequest("e", attemptA))
+	if errorInfo(t, err).GetReason() != warifuv1.Reason_REASON_UNKNOWN_CONSUMER || r.store.Calls(storagetest.InsertOrGet) != 0 {
 		t.Errorf("claim for an undeclared consumer = %v, want UNKNOWN_CONSUMER without a store call", err)
 	}
 }

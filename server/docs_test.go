@@ -18,7 +18,7 @@ func TestDocsAreServedWithoutAKeyUnlessDisabled(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := &browser{rig: install(t, change).rig}
+			b := &browser{testServer: newInstallation(t, change).testServer}
 			for _, path := range []string{"/docs/", "/warifu/docs/", "/docs/openapi.json"} {
 				want := http.StatusOK
 				if name == "off" || (name == "alone" && strings.HasPrefix(path, "/warifu")) {

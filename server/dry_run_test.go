@@ -32,12 +32,12 @@ func (in *installation) dryRun(key string, requests ...proto.Message) []*warifuv
 	for _, r := range requests {
 		req.Changes = append(req.Changes, planned(r))
 	}
-	before := orPanic(in.rows.Load(in.t.Context(), 0)).Revision
+	before := orPanic(in.registryStore.Load(in.t.Context(), 0)).Revision
 	res, err := warifuv1connect.NewDryRunServiceClient(in.connectClient(key)).DryRunChanges(in.t.Context(), req)
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	if after := orPanic(in.rows.Load(in.t.Context(), 0)).Revision; after != before {
+	if after := orPanic(in.registryStore.Load(in.t.Context(), 0)).Revision; after != before {
 		in.t.Errorf("the registry went from revision %d to %d", before, after)
 	}
 	return res.GetRefused()
@@ -56,7 +56,7 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 		invalid      = warifuv1.Reason_REASON_INVALID_FIELD
 		precondition = warifuv1.Reason_REASON_PRECONDITION
 	)
-	in := install(t)
+	in := newInstallation(t)
 	start := []proto.Message{&warifuv1.CreateTenantRequest{Name: "new"}, &warifuv1.PutConsumerRequest{Tenant: "new", Name: "pay"}}
 	for name, c := range map[string]struct {
 		then []proto.Message
@@ -71,7 +71,7 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 		"unknown kind":  {[]proto.Message{&warifuv1.GetUsageRequest{}}, invalid},
 		"deletion after an alias": {[]proto.Message{
 			&warifuv1.AddAliasRequest{Tenant: "new", Consumer: "pay", Alias: "charge"},
-			&warifuv1.DeleteConsumerRequest{Tenant: "new", Name: "pay", Change: reason(2)},
+			&warifuv1.DeleteConsumerRequest{Tenant: "new", Name: "pay", Change: changeAtVersion(2)},
 			// The last three rows each exceed a limit by one.
 		}, precondition},
 		"aliases": {numbered(17, func(name string) proto.Message {
@@ -95,24 +95,24 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 func TestDryRunLeavesNoTraceInTheServersCache(t *testing.T) {
 	t.Parallel()
 	in := newAliasFixture(t)
-	acme := orPanic(in.platform("platform").GetTenant(t.Context(), &warifuv1.GetTenantRequest{Name: "acme"})).GetTenant()
-	key := orPanic(in.team("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]
+	acme := orPanic(in.platformAdmin("platform").GetTenant(t.Context(), &warifuv1.GetTenantRequest{Name: "acme"})).GetTenant()
+	key := orPanic(in.tenantAdmin("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]
 	changes := []proto.Message{
 		&warifuv1.CreateTenantRequest{Name: "new"},
-		&warifuv1.UpdateTenantRequest{Name: "acme", Note: "changed", Change: reason(acme.GetVersion())},
+		&warifuv1.UpdateTenantRequest{Name: "acme", Note: "changed", Change: changeAtVersion(acme.GetVersion())},
 		&warifuv1.PutGroupBindingRequest{Tenant: "acme", Group: "g", Scopes: []string{"read"}},
-		&warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "g", Change: reason(acme.GetVersion() + 2)},
+		&warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "g", Change: changeAtVersion(acme.GetVersion() + 2)},
 		&warifuv1.AddAliasRequest{Tenant: "acme", Consumer: "old", Alias: "young"},
 		&warifuv1.RemoveAliasRequest{Tenant: "acme", Alias: "young"},
-		&warifuv1.DeleteConsumerRequest{Tenant: "acme", Name: "old", Change: reason(2)},
-		&warifuv1.RevokeKeyRequest{Tenant: "acme", Id: key.GetId(), Change: reason(key.GetVersion())},
+		&warifuv1.DeleteConsumerRequest{Tenant: "acme", Name: "old", Change: changeAtVersion(2)},
+		&warifuv1.RevokeKeyRequest{Tenant: "acme", Id: key.GetId(), Change: changeAtVersion(key.GetVersion())},
 	}
 	for run := range 2 {
 		if refused := in.dryRun("platform", changes...); len(refused) > 0 {
 			t.Fatalf("run %d refused %v, want nothing", run, refused)
 		}
 	}
-	if got := orPanic(in.team("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]; got.GetRevokedAt() != nil {
+	if got := orPanic(in.tenantAdmin("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]; got.GetRevokedAt() != nil {
 		t.Errorf("the key is shown as revoked: %v", got)
 	}
 }
@@ -134,22 +134,22 @@ func TestDryRunRequiresTheScopeOfEachChange(t *testing.T) {
 
 func TestDryRunRevealsNoOtherTenant(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	victim := in.victim()
-	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+	in := newInstallation(t)
+	victim := in.createVictimTenant()
+	in.createTenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
 	kinds := (&warifuv1.PlannedChange{}).ProtoReflect().Descriptor().Fields()
 	for i := range kinds.Len() {
 		for _, with := range [][]protoreflect.Name{nil, {"tenant"}} {
-			try := func(named names) string {
+			try := func(named resourceNames) string {
 				request := (&warifuv1.PlannedChange{}).ProtoReflect().Mutable(kinds.Get(i)).Message()
-				in.fill(request, &named, with)
+				in.fillRequest(request, &named, with)
 				refused := in.dryRun("intruder", request.Interface())
 				if len(refused) == 0 {
 					return "accepted"
 				}
 				return named.normalize(t, fmt.Sprintf("%q", refused[0].GetError().GetMessage()))
 			}
-			if got, want := try(victim), try(nobody(victim)); got != want || with != nil && got == "accepted" {
+			if got, want := try(victim), try(absentNames(victim)); got != want || with != nil && got == "accepted" {
 				t.Errorf("%s with %v, naming another tenant's resources: %s\nnaming absent ones: %s\nwant the same error", kinds.Get(i).Name(), with, got, want)
 			}
 		}

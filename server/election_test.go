@@ -53,11 +53,11 @@ func TestElectionClaimsAreNotRedeliveries(t *testing.T) {
 	in := installWithResolver(t)
 	g := in.mustStart("orders", electionEvent, attemptA)
 	in.extendForDays(7, electionEvent, g)
-	in.claimed("acme", request(electionEvent, attemptB), warifuv1.Decision_DECISION_IN_PROGRESS)
+	in.mustDecide("acme", claimRequest(electionEvent, attemptB), warifuv1.Decision_DECISION_IN_PROGRESS)
 	if err := in.resolveAsDone(electionEvent, g, warifuv1.State_STATE_IN_PROGRESS); err != nil {
 		t.Fatal(err)
 	}
-	in.claimed("acme", request(electionEvent, attemptB), warifuv1.Decision_DECISION_DUPLICATE)
+	in.mustDecide("acme", claimRequest(electionEvent, attemptB), warifuv1.Decision_DECISION_DUPLICATE)
 
 	if !strings.Contains(in.metricsText(), "\nwarifu_redelivery_late_total 0\n") {
 		t.Error("a standby's claim counts as a late redelivery")

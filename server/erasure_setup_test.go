@@ -165,7 +165,7 @@ func (s *dumpableStore) serve(name string, test func(*runningServer)) {
 		quotas := orPanic(quota.New(quota.Config{Monotonic: func() time.Duration { return s.clock.Now().Sub(storagetest.Start) }}))
 		var running sync.WaitGroup
 		t.Cleanup(running.Wait)
-		in.rig = setup(t, func(c *server.Config) {
+		in.testServer = newTestServer(t, func(c *server.Config) {
 			syncer := orPanic(tenant.NewSyncer(tenant.SyncConfig{Registry: reg, Directory: c.Directory, Configured: c.Directory.Table(), Clock: s.clock.Now}))
 			running.Go(func() { _ = syncer.Run(t.Context()) })
 			orPanic(0, syncer.Refresh(t.Context()))

@@ -72,7 +72,7 @@ func eventKey(id claim.TenantID, marker, letter string) claim.Key {
 }
 
 func (in *runningServer) claimEvent(marker string, k claim.Key, attempt string) *warifuv1.ClaimResponse {
-	m := request(k.EventID, attempt)
+	m := claimRequest(k.EventID, attempt)
 	m.Consumer, m.HistoryWorker = k.Consumer, k.EventID+"-worker"
 	m.HistoryOperation, m.HistoryReference = k.EventID+"-operation", k.EventID+"-reference"
 	return orPanic(in.client(marker).Claim(in.t.Context(), m))
@@ -94,19 +94,19 @@ func (in *runningServer) record(k claim.Key) claim.Record {
 // and d only ran unprotected.
 func (in *runningServer) populateTenant(marker string) {
 	ctx, name := in.t.Context(), marker+"-name"
-	made := orPanic(in.platform("platform").CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: name, Note: marker + "-note", Change: reason(0)}))
+	made := orPanic(in.platformAdmin("platform").CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: name, Note: marker + "-note", Change: changeAtVersion(0)}))
 	key := func(letter string) claim.Key {
 		return eventKey(claim.TenantID(made.GetTenant().GetId()), marker, letter)
 	}
-	apiKey := orPanic(in.team("platform").CreateKey(ctx, &warifuv1.CreateKeyRequest{
-		Tenant: name, Note: marker + "-key", Scopes: []string{"claim", "read", "resolve", "admin:tenant"}, Change: reason(0),
+	apiKey := orPanic(in.tenantAdmin("platform").CreateKey(ctx, &warifuv1.CreateKeyRequest{
+		Tenant: name, Note: marker + "-key", Scopes: []string{"claim", "read", "resolve", "admin:tenant"}, Change: changeAtVersion(0),
 	}))
 	in.keys[marker] = apiKey.GetSecret()
 	orPanic(0, in.driver.Registry().PutNote(ctx, registry.SessionNotePrefix+apiKey.GetKey().GetId()+"/s", []byte(marker+"-person"), registry.NoteMax))
-	orPanic(in.team(marker).PutConsumer(ctx, &warifuv1.PutConsumerRequest{
-		Name: marker + "-consumer", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
+	orPanic(in.tenantAdmin(marker).PutConsumer(ctx, &warifuv1.PutConsumerRequest{
+		Name: marker + "-consumer", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: changeAtVersion(0),
 	}))
-	orPanic(in.webhooks(marker).PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: "http://127.0.0.1/" + marker + "-hook", Change: reason(0)}))
+	orPanic(in.webhooks(marker).PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: "http://127.0.0.1/" + marker + "-hook", Change: changeAtVersion(0)}))
 	for letter := range strings.SplitSeq("abcef", "") {
 		if in.claimEvent(marker, key(letter), attemptA); strings.ContainsAny(letter, "ace") {
 			in.completeEvent(marker, key(letter), attemptA, in.record(key(letter)).Fence)
@@ -153,7 +153,7 @@ func (in *runningServer) erase(apiKey string, k claim.Key, fence claim.Fence) er
 // awaitJobs waits until all listed jobs are done. The rows of the stalled webhook must not be listed.
 func (in *runningServer) awaitJobs() {
 	poll.Eventually(in.t, "the jobs to finish", func() bool {
-		jobs := orPanic(in.platform("platform").ListJobs(in.t.Context(), &warifuv1.ListJobsRequest{})).GetJobs()
+		jobs := orPanic(in.platformAdmin("platform").ListJobs(in.t.Context(), &warifuv1.ListJobsRequest{})).GetJobs()
 		return !slices.ContainsFunc(jobs, func(j *warifuv1.Job) bool {
 			if j.GetKind() != "claim.erase" && j.GetKind() != "tenant.purge" {
 				in.t.Fatalf("an internal row is listed: %v", j)
@@ -191,7 +191,7 @@ func (in *runningServer) tenantRow(id claim.TenantID) registry.Tenant {
 // deleted, with tombstones for its consumers and keys.
 func purgeTenants(in *runningServer) {
 	ctx := in.t.Context()
-	orPanic(in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "GONE-name", ExpectedId: int64(goneID), Change: reason(2)}))
+	orPanic(in.platformAdmin("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "GONE-name", ExpectedId: int64(goneID), Change: changeAtVersion(2)}))
 	old, rows := in.tenantRow(oldID), orPanic(in.driver.Registry().Load(ctx, 0))
 	old.State = registry.TenantDeleted
 	key := rows.Keys[slices.IndexFunc(rows.Keys, func(k registry.Key) bool { return k.Tenant == oldID })]
@@ -241,12 +241,12 @@ func TestErasedEventRunsAgain(t *testing.T) {
 	s.serve("erase", func(in *runningServer) {
 		t, k := in.t, eventKey(keptID, "KEPT", "g")
 		in.populateTenant("KEPT")
-		in.tenant("neighbor", map[string][]string{"neighbor": {"admin:tenant"}})
+		in.createTenant("neighbor", map[string][]string{"neighbor": {"admin:tenant"}})
 		in.claimEvent("KEPT", k, attemptA)
 		first := in.record(k).Fence
-		mustFail(t, in.erase("KEPT", k, first), warifuv1.Reason_REASON_PRECONDITION)
+		mustFailWith(t, in.erase("KEPT", k, first), warifuv1.Reason_REASON_PRECONDITION)
 		in.completeEvent("KEPT", k, attemptA, first)
-		mustFail(t, in.erase("KEPT", k, 0), warifuv1.Reason_REASON_CONFLICT)
+		mustFailWith(t, in.erase("KEPT", k, 0), warifuv1.Reason_REASON_CONFLICT)
 		if err := in.erase("neighbor", k, first); err != nil || in.record(k).State != claim.Completed {
 			t.Fatalf("another tenant's erasure = %v, record %+v, want no effect", err, in.record(k))
 		}
@@ -260,12 +260,12 @@ func TestErasedEventRunsAgain(t *testing.T) {
 
 		// Neither a resend nor the job touches the second run.
 		in.clock.Advance(2 * time.Minute)
-		mustFail(t, in.erase("KEPT", k, first), warifuv1.Reason_REASON_CONFLICT)
+		mustFailWith(t, in.erase("KEPT", k, first), warifuv1.Reason_REASON_CONFLICT)
 		in.assign("KEPT", k)
 		in.reconcileJournal(k)
 		in.clock.Advance(claim.SweepGrace)
 		in.awaitJobs()
-		findings := orPanic(in.team("KEPT").ListFindings(t.Context(), &warifuv1.ListFindingsRequest{}))
+		findings := orPanic(in.tenantAdmin("KEPT").ListFindings(t.Context(), &warifuv1.ListFindingsRequest{}))
 		assigned := orPanic(in.adminClient("KEPT").ListAssignments(t.Context(), &warifuv1.ListAssignmentsRequest{}))
 		if !strings.Contains(findings.String(), k.EventID) || !strings.Contains(assigned.String(), k.EventID) {
 			t.Errorf("the second run lost its finding or assignment: %v, %v", findings, assigned)

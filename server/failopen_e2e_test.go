@@ -42,7 +42,7 @@ func failMethod(m storagetest.Method, hook storagetest.Hook) storagetest.Hook {
 
 // mustStayClosed sends a claim, a one-shot claim, a long poll and a batch for
 // event "e", and requires the same retryable error for each.
-func (r *rig) mustStayClosed(reason warifuv1.Reason, notApplied bool) {
+func (r *testServer) mustStayClosed(reason warifuv1.Reason, notApplied bool) {
 	r.t.Helper()
 	check := func(i *warifuv1.ErrorInfo) {
 		r.t.Helper()
@@ -51,13 +51,13 @@ func (r *rig) mustStayClosed(reason warifuv1.Reason, notApplied bool) {
 		}
 	}
 	plain, record, poll := openRequest("e", attemptB), openRequest("e", attemptB), openRequest("e", attemptB)
-	record.Record, poll.Wait = success("done"), durationpb.New(time.Second)
+	record.Record, poll.Wait = succeeded("done"), durationpb.New(time.Second)
 	for _, m := range []*warifuv1.ClaimRequest{plain, record, poll} {
 		res, err := r.client("shop").Claim(r.t.Context(), m)
 		if err == nil {
 			r.t.Fatalf("got %v, want %v", res.GetDecision(), reason)
 		}
-		check(info(r.t, err))
+		check(errorInfo(r.t, err))
 	}
 	res, err := r.client("shop").BatchClaim(r.t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{plain, record}})
 	if err != nil {
@@ -84,15 +84,15 @@ func TestRespondingStoreNeverFailsOpen(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
-			for _, hook := range []storagetest.Hook{failAll(row.err), failItem(row.err)} {
-				r.failing(hook)
+			r := newTestServer(t)
+			for _, hook := range []storagetest.Hook{failEveryCall(row.err), failItem(row.err)} {
+				r.injectFaults(hook)
 				for range 10 { // long enough for the circuit breaker to open
 					r.mustStayClosed(row.reason, row.notApplied)
 					r.clock.Advance(300 * time.Millisecond)
 				}
 			}
-			if n := metric(t, r, "warifu_breaker_opened_total"); n != 0 {
+			if n := metricValue(t, r, "warifu_breaker_opened_total"); n != 0 {
 				t.Errorf("the circuit breaker opened %v times, want 0", n)
 			}
 		})
@@ -103,11 +103,11 @@ func TestRespondingStoreNeverFailsOpen(t *testing.T) {
 func TestFailedTakeoverStaysClosed(t *testing.T) {
 	t.Parallel()
 	for err, notApplied := range map[error]bool{storage.ErrUnavailable: true, storage.ErrUnknown: false, storage.ErrDamaged: false} {
-		r := setup(t)
-		r.grant(openRequest("e", attemptA))
+		r := newTestServer(t)
+		r.mustGrant(openRequest("e", attemptA))
 		r.clock.Advance(time.Minute)
-		for _, hook := range []storagetest.Hook{failAll(err), failItem(err)} {
-			r.failing(failMethod(storagetest.Replace, hook))
+		for _, hook := range []storagetest.Hook{failEveryCall(err), failItem(err)} {
+			r.injectFaults(failMethod(storagetest.Replace, hook))
 			r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, notApplied)
 		}
 	}
@@ -126,14 +126,14 @@ func (s losingStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage
 
 func TestLostRacesStayClosed(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) { c.Store = losingStore{c.Store} })
-	r.grant(openRequest("e", attemptA))
+	r := newTestServer(t, func(c *server.Config) { c.Store = losingStore{c.Store} })
+	r.mustGrant(openRequest("e", attemptA))
 	r.clock.Advance(time.Minute)
 	r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, true)
 
 	// The store goes down between a lost race and the next read.
 	var lost atomic.Bool
-	r.failing(func(_ context.Context, c storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(_ context.Context, c storagetest.Call) storagetest.Fault {
 		if lost.Swap(c.Method == storagetest.Replace) {
 			return storagetest.Fault{Before: storage.ErrUnavailable}
 		}
@@ -144,7 +144,7 @@ func TestLostRacesStayClosed(t *testing.T) {
 
 func TestKeySeenByQuotaCheckStaysClosed(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) {
+	r := newTestServer(t, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
@@ -152,8 +152,8 @@ func TestKeySeenByQuotaCheckStaysClosed(t *testing.T) {
 		shop, _ := c.Directory.Table().Tenant("shop")
 		shop.Limits = registry.Limits{KeysMax: 1}
 	})
-	r.grant(openRequest("e", attemptA))
-	r.failing(failMethod(storagetest.InsertOrGet, failAll(storage.ErrUnavailable)))
+	r.mustGrant(openRequest("e", attemptA))
+	r.injectFaults(failMethod(storagetest.InsertOrGet, failEveryCall(storage.ErrUnavailable)))
 	r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, true)
 }
 
@@ -171,10 +171,10 @@ func TestLongPollDuringOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := setup(t)
+				r := newTestServer(t)
 				holder, poll := openRequest("e", attemptA), openRequest("e", attemptB)
 				holder.Lease, poll.Wait = durationpb.New(row.lease), durationpb.New(wait)
-				g := r.grant(holder)
+				g := r.mustGrant(holder)
 				var res *warifuv1.ClaimResponse
 				done := make(chan error)
 				go func() {
@@ -189,9 +189,9 @@ func TestLongPollDuringOutage(t *testing.T) {
 					t.Error(err)
 				}
 				time.Sleep(time.Second)
-				r.failing(failAll(storage.ErrUnknown))
+				r.injectFaults(failEveryCall(storage.ErrUnknown))
 				if err := <-done; !row.live {
-					mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
+					mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
 				} else if res.GetDecision() != warifuv1.Decision_DECISION_IN_PROGRESS || res.GetRetryAfter().AsDuration() <= 0 {
 					t.Errorf("got %v, %v; want IN_PROGRESS", res, err)
 				}
@@ -206,24 +206,24 @@ func TestLockedKeyKeepsConcurrencyLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const rounds = 200
-		r := setup(t)
-		before := metric(t, r, "warifu_rpc_slots")
+		r := newTestServer(t)
+		before := metricValue(t, r, "warifu_rpc_slots")
 		var calls atomic.Int64
-		r.failing(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
+		r.injectFaults(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
 			calls.Add(1)
 			time.Sleep(250 * time.Millisecond)
 			return failItem(storage.ErrBusy)(ctx, c)
 		})
 		c := r.client("shop")
 		for range rounds {
-			_, err := c.Claim(t.Context(), request("e", attemptA))
-			mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
-			_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: 1, Completion: success("")})
-			mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
+			_, err := c.Claim(t.Context(), claimRequest("e", attemptA))
+			mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
+			_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: 1, Completion: succeeded("")})
+			mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
 			_, err = c.Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "orders", EventId: "e"})
-			mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
 		}
-		if after := metric(t, r, "warifu_rpc_slots"); after < before {
+		if after := metricValue(t, r, "warifu_rpc_slots"); after < before {
 			t.Errorf("the limit fell from %v to %v", before, after)
 		}
 		if calls.Load() != 3*rounds {

@@ -12,7 +12,7 @@ import (
 // A finding cannot be resolved while its consumer has claims in doubt ("waits"), or
 // reopened when it has none ("settled").
 func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		const (
 			open     = warifuv1.FindingState_FINDING_STATE_OPEN
 			assigned = warifuv1.FindingState_FINDING_STATE_ASSIGNED
@@ -41,9 +41,9 @@ func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
 			f := registry.Finding{ID: registry.NewID(), Tenant: acme.ID, Kind: doubt.FindingKind, Consumer: c.consumer, State: c.from, Assignee: "kim"}
 			r.putFindings([]registry.Finding{f})
 			for _, dryRun := range []bool{true, false} {
-				change := reason(1)
+				change := changeAtVersion(1)
 				change.DryRun = dryRun
-				_, err := r.team("platform").UpdateFinding(r.t.Context(), &warifuv1.UpdateFindingRequest{Id: f.ID.String(), State: c.to, Assignee: "kim", Change: change})
+				_, err := r.tenantAdmin("platform").UpdateFinding(r.t.Context(), &warifuv1.UpdateFindingRequest{Id: f.ID.String(), State: c.to, Assignee: "kim", Change: change})
 				if c.refused {
 					wantRefused(r.t, err, warifuv1.Reason_REASON_PRECONDITION)
 				} else if err != nil {

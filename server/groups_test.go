@@ -22,7 +22,7 @@ func (in *installation) groups(key string) warifuv1connect.GroupServiceClient {
 
 func (in *installation) putBinding(key, tenant, group string, version int64, scopes ...string) (*warifuv1.GroupBinding, error) {
 	res, err := in.groups(key).PutGroupBinding(in.t.Context(), &warifuv1.PutGroupBindingRequest{
-		Tenant: tenant, Group: group, Scopes: scopes, Change: reason(version),
+		Tenant: tenant, Group: group, Scopes: scopes, Change: changeAtVersion(version),
 	})
 	return res.GetBinding(), err
 }
@@ -50,13 +50,13 @@ func (in *installation) wantBindings(want string) {
 
 func TestGroupBindingCannotEscalatePrivileges(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	acme := in.tenant("acme", map[string][]string{"admin": {"admin:tenant", "read"}})
+	in := newInstallation(t)
+	acme := in.createTenant("acme", map[string][]string{"admin": {"admin:tenant", "read"}})
 	in.keys["bootstrap"] = in.platformKey("admin:platform", "admin:tenant")
 	in.keys["support"] = in.platformKey("admin:tenant", "read")
 	text, key := tenant.NewKey("test") // the API creates no admin key with a prefix
 	in.keys["prefix"] = text
-	_, err := in.rows.Apply(t.Context(), registry.Change{
+	_, err := in.registryStore.Apply(t.Context(), registry.Change{
 		ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
 		Keys: []registry.Write[registry.Key]{registry.Put(registry.Key{
 			ID: key.ID, Tenant: claim.TenantID(acme.GetId()), Secret: key.SecretSHA256, Scopes: []string{"admin:tenant", "read"}, ConsumerPrefix: "a",
@@ -80,25 +80,25 @@ func TestGroupBindingCannotEscalatePrivileges(t *testing.T) {
 		{"prefix", "devs", b.GetVersion(), "read"},
 	} {
 		_, err := in.putBinding(denied.key, "acme", denied.group, denied.version, denied.scopes)
-		mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+		mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	}
 	// A tenant admin may keep a scope that it lacks, but not add one.
 	if b, err = in.putBinding("admin", "", "devs", b.GetVersion(), "resolve", "read", "read"); err != nil {
 		t.Fatal(err)
 	}
 	_, err = in.putBinding("admin", "", "devs", b.GetVersion(), "read", "claim")
-	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	for _, bad := range [][]string{{"g"}, {"g", "admin:platform"}, {"g", "write"}, {"", "read"}, {" g", "read"}, {"a\u202eb", "read"}} {
 		_, err = in.putBinding("platform", "acme", bad[0], 0, bad[1:]...)
-		mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+		mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 	}
 	in.wantBindings("devs[read resolve]")
 }
 
 func TestBindingChangesApplyOnce(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", nil)
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", nil)
 	api := in.groups("platform")
 	put := &warifuv1.PutGroupBindingRequest{
 		Tenant: "acme", Group: "devs", Scopes: []string{"read"}, Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), DryRun: true},
@@ -114,7 +114,7 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 		version, put.Change.DryRun = res.GetBinding().GetVersion(), false
 	}
 	_, err := in.putBinding("platform", "acme", "devs", 0, "resolve")
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 
 	var others sync.WaitGroup
 	for _, group := range []string{"a", "b", "c"} {
@@ -135,10 +135,10 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 	}
 	unbind.Change.ChangeId = ""
 	_, err = api.DeleteGroupBinding(ctx, unbind)
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	in.wantBindings("a[read] b[read] c[read]")
 
-	log, err := in.team("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{Tenant: "acme"})
+	log, err := in.tenantAdmin("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{Tenant: "acme"})
 	var actions []string
 	for _, e := range log.GetEntries() {
 		if e.GetTarget() == "devs" {
@@ -152,21 +152,21 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 		in.bindGroup("acme", fmt.Sprintf("%0*d", registry.GroupBytesMax, i), "read")
 	}
 	_, err = in.putBinding("platform", "acme", "one more", 0, "read")
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 }
 
 func TestOlderServerBlocksNewBindingsButNotNarrowing(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", nil)
+	in := newInstallation(t)
+	in.createTenant("acme", nil)
 	b := in.bindGroup("acme", "devs", "read", "resolve")
 	in.addOlderServer()
 	_, err := in.putBinding("platform", "acme", "new", 0, "read")
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	if b, err = in.putBinding("platform", "acme", "devs", b.GetVersion(), "read"); err != nil {
 		t.Fatalf("narrowing: %v", err)
 	}
-	_, err = in.groups("platform").DeleteGroupBinding(t.Context(), &warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "devs", Change: reason(b.GetVersion())})
+	_, err = in.groups("platform").DeleteGroupBinding(t.Context(), &warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "devs", Change: changeAtVersion(b.GetVersion())})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func (s *probedStore) wrap(c *server.Config) { s.Store, c.Store = c.Store, s }
 func TestReadinessDoesNotWaitForTheStore(t *testing.T) {
 	t.Parallel()
 	store := &probedStore{}
-	r := setup(t, store.wrap)
+	r := newTestServer(t, store.wrap)
 	store.err.set(storage.ErrUnavailable)
 	store.probes.Store(0)
 	if got := r.get(r.server.Handler(), "/readyz"); got != http.StatusOK {
@@ -54,7 +54,7 @@ func TestReadinessDoesNotWaitForTheStore(t *testing.T) {
 
 func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	store := &probedStore{Store: r.model}
 	store.err.set(storage.ErrUnavailable)
 	srv, err := server.New(server.Config{Store: store, Directory: r.dir, Clock: time.Now})
@@ -66,7 +66,7 @@ func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 	t.Cleanup(func() { <-done })
 	r.server = srv
 	poll.Eventually(t, "a claim to succeed", func() bool {
-		_, err := r.client("shop").Claim(t.Context(), request("e", attemptA))
+		_, err := r.client("shop").Claim(t.Context(), claimRequest("e", attemptA))
 		return err == nil
 	})
 	for _, step := range []struct {
@@ -85,7 +85,7 @@ func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 // A store outage also stops the cache from reloading, on every server at once.
 func TestStaleCacheFailsOnlyStrictReadiness(t *testing.T) {
 	t.Parallel()
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		var err error
 		c.Synced, err = tenant.NewSyncer(tenant.SyncConfig{
 			Registry: c.Platform.Registry, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock,

@@ -17,7 +17,7 @@ func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 		for i := range 500 {
 			item := claimBy("w", fmt.Sprintf("c%d-%03d", batch, i), "other")
 			if i == 0 || i == 499 { // the ends of a page of consumers
-				item.EventId, item.Record = "e", success("a stored result")
+				item.EventId, item.Record = "e", succeeded("a stored result")
 				want = append(want, "acme "+item.GetConsumer())
 			}
 			req.Items = append(req.Items, item)
@@ -25,9 +25,9 @@ func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 		orPanic(in.client("acme").BatchClaim(t.Context(), req))
 	}
 	for i := range 120 {
-		orPanic(in.platform("platform").CreateTenant(t.Context(), &warifuv1.CreateTenantRequest{Name: fmt.Sprint("idle-", i), Change: reason(0)}))
+		orPanic(in.platformAdmin("platform").CreateTenant(t.Context(), &warifuv1.CreateTenantRequest{Name: fmt.Sprint("idle-", i), Change: changeAtVersion(0)}))
 	}
-	in.tenant("last", map[string][]string{"last": {"claim"}})
+	in.createTenant("last", map[string][]string{"last": {"claim"}})
 	in.sendClaims("last", "a", "e")
 	want = append(want, "last a")
 

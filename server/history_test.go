@@ -23,12 +23,12 @@ const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"
 func installWithHistory(t *testing.T) *installation {
 	t.Helper()
 	index := &struct{ storage.ConsumerIndex }{}
-	in := install(t, func(c *server.Config) { c.Platform.Consumers = index })
+	in := newInstallation(t, func(c *server.Config) { c.Platform.Consumers = index })
 	index.ConsumerIndex = in.model
-	in.tenant("acme", nil)
+	in.createTenant("acme", nil)
 	for name, prefix := range map[string]string{"acme": "", "narrow": "pay-"} {
-		key, err := in.team("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-			Tenant: "acme", Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: prefix, Note: name + " key", Change: reason(0),
+		key, err := in.tenantAdmin("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+			Tenant: "acme", Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: prefix, Note: name + " key", Change: changeAtVersion(0),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -49,7 +49,7 @@ func (in *installation) histories(key string, m *warifuv1.ExplainEventRequest) s
 	in.t.Helper()
 	res, err := in.explain(key, m)
 	if err != nil {
-		return strings.TrimSpace(info(in.t, err).GetReason().String() + " " + info(in.t, err).GetField())
+		return strings.TrimSpace(errorInfo(in.t, err).GetReason().String() + " " + errorInfo(in.t, err).GetField())
 	}
 	var parts []string
 	for _, h := range res.GetHistories() {
@@ -77,13 +77,13 @@ func TestExplainEventShowsHistoriesOfVisibleConsumers(t *testing.T) {
 	const granted = warifuv1.Decision_DECISION_GRANTED
 	traced := claimBy("w1", "inventroy", "e")
 	traced.HistoryTraceId = traceID
-	in.claimed("acme", traced, granted)
+	in.mustDecide("acme", traced, granted)
 	in.clock.Advance(time.Minute)
 	takeover := claimBy("w2", "inventroy", "e")
-	takeover.Record = success("secret")
-	in.claimed("acme", takeover, granted)
-	in.claimed("narrow", claimBy("w3", "pay-out", "e"), granted)
-	in.claimed("acme", claimBy("w4", "pay-out", "e2"), granted)
+	takeover.Record = succeeded("secret")
+	in.mustDecide("acme", takeover, granted)
+	in.mustDecide("narrow", claimBy("w3", "pay-out", "e"), granted)
+	in.mustDecide("acme", claimBy("w4", "pay-out", "e2"), granted)
 	res, err := in.explain("acme", &warifuv1.ExplainEventRequest{EventId: "e"})
 	if err != nil || strings.Contains(res.String(), "secret") {
 		t.Fatalf("ExplainEvent = %v, %v, want histories without the result body", res, err)
@@ -150,7 +150,7 @@ func TestExplainEventPagesListEachConsumerOnce(t *testing.T) {
 	in := installWithHistory(t)
 	const consumers = 1001
 	for i := range consumers {
-		in.claimed("acme", claimBy("", fmt.Sprint("c", i), "e"), warifuv1.Decision_DECISION_GRANTED)
+		in.mustDecide("acme", claimBy("", fmt.Sprint("c", i), "e"), warifuv1.Decision_DECISION_GRANTED)
 	}
 	seen, pages := map[string]int{}, 0
 	for m := (&warifuv1.ExplainEventRequest{EventId: "e"}); pages == 0 || m.GetPageToken() != ""; pages++ {
@@ -172,8 +172,8 @@ func TestExplainEventPagesListEachConsumerOnce(t *testing.T) {
 
 func TestExplainEventWorksWithoutAConsumerIndex(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.grant(claimBy("w", "orders", "e"))
+	in := newInstallation(t)
+	in.mustGrant(claimBy("w", "orders", "e"))
 	if got := in.histories("shop", &warifuv1.ExplainEventRequest{EventId: "e"}); got != "orders 1(,w,)RUNNING" {
 		t.Errorf("history = %q, want one running attempt of orders", got)
 	}

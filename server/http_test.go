@@ -30,7 +30,7 @@ import (
 
 // listen serves the public handler on a loopback port with the product's own
 // http.Server. It stops with the test.
-func (r *rig) listen() (url string, srv *http.Server) {
+func (r *testServer) listen() (url string, srv *http.Server) {
 	r.t.Helper()
 	ln, err := (&net.ListenConfig{}).Listen(r.t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -51,7 +51,7 @@ func (r *rig) listen() (url string, srv *http.Server) {
 }
 
 // httpClient speaks HTTP/1.1, or HTTP/2 without TLS.
-func (r *rig) httpClient(h2c bool) *http.Client {
+func (r *testServer) httpClient(h2c bool) *http.Client {
 	p := &http.Protocols{}
 	p.SetHTTP1(!h2c)
 	p.SetUnencryptedHTTP2(h2c)
@@ -60,7 +60,7 @@ func (r *rig) httpClient(h2c bool) *http.Client {
 	return &http.Client{Transport: tr}
 }
 
-func (r *rig) postRaw(url string, header http.Header, body io.Reader) httpResponse {
+func (r *testServer) postRaw(url string, header http.Header, body io.Reader) httpResponse {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodPost, url, body)
 	if err != nil {
@@ -84,7 +84,7 @@ func (r *rig) postRaw(url string, header http.Header, body io.Reader) httpRespon
 
 func TestClaimWorksOverEveryProtocolAndCodec(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	url, _ := r.listen()
 	for name, tr := range map[string]connect.Transport{
 		"connect":          connecthttp.NewTransport(r.httpClient(false), url),
@@ -94,11 +94,11 @@ func TestClaimWorksOverEveryProtocolAndCodec(t *testing.T) {
 		"grpc-web":         connecthttp.NewTransport(r.httpClient(false), url, connecthttp.WithGRPCWeb()),
 	} {
 		c := warifuv1connect.NewClaimServiceClient(connect.NewClient(tr, bearer(r.keys["shop"])))
-		res, err := c.Claim(t.Context(), request(name, attemptA))
+		res, err := c.Claim(t.Context(), claimRequest(name, attemptA))
 		if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_GRANTED || res.Accepted == nil {
 			t.Errorf("%s: claim = %v, %v, want a grant", name, res, err)
 		}
-		if _, err = c.Claim(t.Context(), request("", attemptA)); info(t, err).GetField() != "event_id" {
+		if _, err = c.Claim(t.Context(), claimRequest("", attemptA)); errorInfo(t, err).GetField() != "event_id" {
 			t.Errorf("%s: invalid claim = %v, want an error detail for event_id", name, err)
 		}
 	}
@@ -112,7 +112,7 @@ func TestClaimWorksOverEveryProtocolAndCodec(t *testing.T) {
 // The server never decompresses, so a decompression bomb cannot harm it.
 func TestCompressedRequestsAreRejected(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	url, _ := r.listen()
 	compressed := bytes.Repeat(gzippedMiB(), 64)
 	for _, encoding := range []string{"gzip", "br", "zstd", "deflate", "GZIP", "gzip, gzip"} {
@@ -145,7 +145,7 @@ func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 func TestOversizedOrMalformedBodiesNeverReachTheStore(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	url, _ := r.listen()
 	jsonType := http.Header{"Content-Type": {"application/json"}}
 	justOver := fmt.Sprintf(`{"items":[{"consumer":"orders","eventId":"e","attemptId":%q}],"x":%q}`, attemptA, strings.Repeat("x", claim.BatchBytesMax))
@@ -189,7 +189,7 @@ func TestOversizedOrMalformedBodiesNeverReachTheStore(t *testing.T) {
 // The ID in use appears in both the response header and the error.
 func TestValidRequestIDIsEchoedAndAnyOtherReplaced(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	url, _ := r.listen()
 	for given, kept := range map[string]bool{
 		"order-7.retry_2": true, "": false, "a b": false, strings.Repeat("x", 64): true, strings.Repeat("x", 65): false, "naïve": false, "a;b": false,
@@ -209,7 +209,7 @@ func TestValidRequestIDIsEchoedAndAnyOtherReplaced(t *testing.T) {
 // The test also checks unknown routes and the HTTP server's limits.
 func TestEveryResponseHasSecurityHeaders(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	url, _ := r.listen()
 	for _, path := range []string{"/livez", "/readyz", "/", "/warifu.v1.ClaimService/Claim", "/nothing"} {
 		got := r.postRaw(url+path, http.Header{"Content-Type": {"application/json"}}, strings.NewReader("{}"))
@@ -240,7 +240,7 @@ func TestHealthEndpointsFollowStartupOutageAndDrain(t *testing.T) {
 	clock := storagetest.NewClock(storagetest.Start)
 	var log lockedBuffer
 	stub := &readinessStub{Model: storagetest.NewModel(clock.Now, claim.SweepGrace)}
-	r := setup(t) // for its directory
+	r := newTestServer(t) // for its directory
 	srv, err := server.New(server.Config{Store: stub, Directory: r.dir, Clock: clock.Now, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	if err != nil {
 		t.Fatal(err)
@@ -298,7 +298,7 @@ func TestHealthEndpointsFollowStartupOutageAndDrain(t *testing.T) {
 		t.Errorf("gRPC health while draining = %v, %v, want NOT_SERVING", res, err)
 	}
 	// Draining servers still serve.
-	if res, err := r.client("shop").Claim(t.Context(), request("e", attemptA)); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
+	if res, err := r.client("shop").Claim(t.Context(), claimRequest("e", attemptA)); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 		t.Errorf("claim while draining = %v, %v, want a grant", res, err)
 	}
 }
@@ -315,10 +315,10 @@ func (u *readinessStub) Ready(context.Context) error { return u.state.get() }
 
 func TestDrainAndShutdownFinishACallInFlight(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	url, srv := r.listen()
 	entered, proceed := make(chan struct{}), make(chan struct{})
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		close(entered)
 		<-proceed
 		return storagetest.Fault{}
@@ -326,7 +326,7 @@ func TestDrainAndShutdownFinishACallInFlight(t *testing.T) {
 	c := warifuv1connect.NewClaimServiceClient(connect.NewClient(connecthttp.NewTransport(r.httpClient(false), url), bearer(r.keys["shop"])))
 	callResult := make(chan error, 1)
 	go func() {
-		res, err := c.Claim(context.WithoutCancel(t.Context()), request("e", attemptA))
+		res, err := c.Claim(context.WithoutCancel(t.Context()), claimRequest("e", attemptA))
 		if err == nil && res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 			err = fmt.Errorf("%v", res)
 		}
@@ -357,22 +357,22 @@ func TestDrainAndShutdownFinishACallInFlight(t *testing.T) {
 
 func TestPanicFailsOneCallAndIsLoggedWithItsStack(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault { panic("boom 4711") })
+	r := newTestServer(t)
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault { panic("boom 4711") })
 	_, err := r.adminClient("shop").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{})
-	if i := info(t, err); connect.CodeOf(err) != connect.CodeInternal || i.GetReason() != warifuv1.Reason_REASON_INTERNAL || i.GetNotApplied() || strings.Contains(err.Error(), "4711") {
+	if i := errorInfo(t, err); connect.CodeOf(err) != connect.CodeInternal || i.GetReason() != warifuv1.Reason_REASON_INTERNAL || i.GetNotApplied() || strings.Contains(err.Error(), "4711") {
 		t.Errorf("error = %v, %v, want INTERNAL, possibly applied, without the panic value", err, i)
 	}
-	if log := r.log.String(); !strings.Contains(log, "boom 4711") || !strings.Contains(log, "list.go") || !strings.Contains(log, info(t, err).GetRequestId()) {
+	if log := r.log.String(); !strings.Contains(log, "boom 4711") || !strings.Contains(log, "list.go") || !strings.Contains(log, errorInfo(t, err).GetRequestId()) {
 		t.Errorf("the log lacks the panic, its stack or its request ID: %s", log)
 	}
-	r.failing(nil)
-	r.grant(request("e", attemptA))
+	r.injectFaults(nil)
+	r.mustGrant(claimRequest("e", attemptA))
 }
 
 func TestReflectionListsServicesOnlyWithAKey(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	url, _ := r.listen()
 	names := func(key string) ([]string, error) {
 		ctx, cancel := context.WithCancel(t.Context())

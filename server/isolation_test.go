@@ -37,8 +37,8 @@ func services() []protoreflect.ServiceDescriptor {
 	return out
 }
 
-// names holds a value for each kind of identifier in a request.
-type names struct {
+// resourceNames holds a value for each kind of identifier in a request.
+type resourceNames struct {
 	tenant, consumer, event, attempt, key, finding, prefix string
 	fence                                                  int64
 	tokens                                                 map[string]string // page tokens, by the list request's type name
@@ -48,7 +48,7 @@ type names struct {
 func (in *installation) dumpTenant(id claim.TenantID) string {
 	in.t.Helper()
 	ctx := in.t.Context()
-	all, err := in.rows.Load(ctx, 0)
+	all, err := in.registryStore.Load(ctx, 0)
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func (in *installation) dumpTenant(id claim.TenantID) string {
 			fmt.Fprintf(&out, "%+v\n", r)
 		}
 	}
-	findings, err := in.rows.Findings(ctx, registry.FindingQuery{Scope: registry.Of(id), Limit: registry.PageMax})
+	findings, err := in.registryStore.Findings(ctx, registry.FindingQuery{Scope: registry.Of(id), Limit: registry.PageMax})
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func (in *installation) dumpTenant(id claim.TenantID) string {
 	for _, r := range page.Records {
 		fmt.Fprintf(&out, "%+v\n", r)
 	}
-	for _, note := range orPanic(in.rows.Notes(ctx, registry.SessionNotePrefix)).Notes {
+	for _, note := range orPanic(in.registryStore.Notes(ctx, registry.SessionNotePrefix)).Notes {
 		fmt.Fprintln(&out, note.Name)
 	}
 	lines := strings.Split(out.String(), "\n") // rows come in no order
@@ -90,14 +90,14 @@ func (in *installation) dumpTenant(id claim.TenantID) string {
 	return strings.Join(lines, "\n")
 }
 
-// victim creates a tenant that has every kind of resource, and at least two pages of each list.
-func (in *installation) victim() names {
+// createVictimTenant creates a tenant that has every kind of resource, and at least two pages of each list.
+func (in *installation) createVictimTenant() resourceNames {
 	in.t.Helper()
 	ctx := in.t.Context()
-	made := in.tenant("victim", map[string][]string{"victim": {"claim", "read", "resolve", "admin:tenant"}})
-	n := names{tenant: "victim", consumer: "secret-consumer", event: "event-0", prefix: "event-", tokens: map[string]string{}}
+	made := in.createTenant("victim", map[string][]string{"victim": {"claim", "read", "resolve", "admin:tenant"}})
+	n := resourceNames{tenant: "victim", consumer: "secret-consumer", event: "event-0", prefix: "event-", tokens: map[string]string{}}
 	for i := range 3 {
-		_, err := in.team("victim").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: fmt.Sprintf("secret-consumer%.*s", i, "xx"), Change: reason(0)})
+		_, err := in.tenantAdmin("victim").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: fmt.Sprintf("secret-consumer%.*s", i, "xx"), Change: changeAtVersion(0)})
 		if err != nil {
 			in.t.Fatal(err)
 		}
@@ -116,11 +116,11 @@ func (in *installation) victim() names {
 		if f.Tenant != 4 || made.GetId() != 4 {
 			in.t.Fatalf("the victim is tenant %d, want 4", made.GetId())
 		}
-		if _, err := in.rows.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
+		if _, err := in.registryStore.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
 			in.t.Fatal(err)
 		}
 		n.finding = f.ID.String()
-		key, err := in.team("victim").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, Change: reason(0)})
+		key, err := in.tenantAdmin("victim").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, Change: changeAtVersion(0)})
 		if err != nil {
 			in.t.Fatal(err)
 		}
@@ -135,9 +135,9 @@ func (in *installation) victim() names {
 }
 
 // collectPageTokens stores a page token of each of the victim's lists.
-func (in *installation) collectPageTokens(n *names) {
+func (in *installation) collectPageTokens(n *resourceNames) {
 	in.t.Helper()
-	ctx, a, c := in.t.Context(), in.team("victim"), in.adminClient("victim")
+	ctx, a, c := in.t.Context(), in.tenantAdmin("victim"), in.adminClient("victim")
 	take := func(name string, page interface{ GetNextPageToken() string }, err error) {
 		in.t.Helper()
 		if err != nil || page.GetNextPageToken() == "" {
@@ -166,9 +166,9 @@ func (in *installation) collectPageTokens(n *names) {
 	}
 }
 
-// nobody returns names of the same shapes for things that do not exist.
-func nobody(like names) names {
-	n := names{
+// absentNames returns names of the same shapes for things that do not exist.
+func absentNames(like resourceNames) resourceNames {
+	n := resourceNames{
 		tenant: "nobody", consumer: "other--consumer", event: "thing-0", prefix: "thing-", attempt: uuid.NewString(), fence: like.fence + 17,
 		key: randomText(len(like.key)), finding: hex.EncodeToString([]byte(randomText(16))), tokens: map[string]string{},
 	}
@@ -182,10 +182,10 @@ func nobody(like names) names {
 
 func randomText(n int) string { return strings.ToLower(rand.Text() + rand.Text())[:n] }
 
-// fill sets every identifying field of a request. An unknown field fails the test,
+// fillRequest sets every identifying field of a request. An unknown field fails the test,
 // so each new field must be added here. The fields tenant and page_token are set
 // only if they are in with.
-func (in *installation) fill(m protoreflect.Message, n *names, with []protoreflect.Name) {
+func (in *installation) fillRequest(m protoreflect.Message, n *resourceNames, with []protoreflect.Name) {
 	in.t.Helper()
 	list := string(m.Descriptor().Name())
 	values := map[protoreflect.Name]any{
@@ -232,9 +232,9 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		case f.Kind() == protoreflect.MessageKind && f.IsList():
 			list := m.Mutable(f).List()
 			element := list.AppendMutable()
-			in.fill(element.Message(), n, with)
+			in.fillRequest(element.Message(), n, with)
 		case f.Kind() == protoreflect.MessageKind && f.Name() != "record" && f.Name() != "policy":
-			in.fill(m.Mutable(f).Message(), n, with)
+			in.fillRequest(m.Mutable(f).Message(), n, with)
 		case f.Kind() == protoreflect.MessageKind:
 		case f.IsList():
 			m.Mutable(f).List().Append(protoreflect.ValueOf(value))
@@ -258,7 +258,7 @@ var randomFields = regexp.MustCompile(`"(secret|id|attemptId|changeId|fence|requ
 var keyIDs = regexp.MustCompile(`\b[0-9a-hjkmnp-tv-z]{16}\b`)
 
 // normalize replaces echoed names and random values in a response with placeholders.
-func (n *names) normalize(t *testing.T, body string) string {
+func (n *resourceNames) normalize(t *testing.T, body string) string {
 	t.Helper()
 	var b bytes.Buffer
 	if err := json.Compact(&b, []byte(body)); err != nil {

@@ -30,7 +30,7 @@ func newFailOpenFixture(t *testing.T) *failOpenFixture {
 	t.Helper()
 	a := &failOpenFixture{}
 	a.installation = installWithAcme(t, func(c *server.Config) { a.journal = c.Journal })
-	_, err := a.team("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: "open", Change: reason(0), Policy: &warifuv1.ConsumerPolicy{
+	_, err := a.tenantAdmin("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: "open", Change: changeAtVersion(0), Policy: &warifuv1.ConsumerPolicy{
 		OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN,
 	}})
 	if err != nil {
@@ -43,7 +43,7 @@ func newFailOpenFixture(t *testing.T) *failOpenFixture {
 func (a *failOpenFixture) reconcileJournal() settle.Stats {
 	a.t.Helper()
 	s, err := settle.New(settle.Config{
-		Journal: a.journal, Store: a.store, Registry: a.rows, Clock: a.clock.Now,
+		Journal: a.journal, Store: a.store, Registry: a.registryStore, Clock: a.clock.Now,
 		Pause: func(ctx context.Context, _ time.Duration) error { return ctx.Err() },
 	})
 	if err != nil {
@@ -67,7 +67,7 @@ func (a *failOpenFixture) claim(event, attempt string) warifuv1.Decision {
 // findingTotals returns the number of findings of a kind, and the runs that they report.
 func (a *failOpenFixture) findingTotals(kind string) (runs, findings int64) {
 	a.t.Helper()
-	res, err := a.team("acme").ListFindings(a.t.Context(), &warifuv1.ListFindingsRequest{Kind: kind, Consumer: "open"})
+	res, err := a.tenantAdmin("acme").ListFindings(a.t.Context(), &warifuv1.ListFindingsRequest{Kind: kind, Consumer: "open"})
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 	a := newFailOpenFixture(t)
 	attempts := make([]string, events)
 	event := func(n int) string { return fmt.Sprint("event-", n) }
-	a.failing(func(_ context.Context, c storagetest.Call) storagetest.Fault {
+	a.injectFaults(func(_ context.Context, c storagetest.Call) storagetest.Fault {
 		if c.Method == storagetest.InsertOrGet && c.Index == 0 {
 			return storagetest.Fault{After: storage.ErrUnknown} // the first write succeeds, but its reply is lost
 		}
@@ -99,7 +99,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 			t.Fatalf("event %d during the outage: %v, want UNPROTECTED", n, got)
 		}
 	}
-	a.failing(nil)
+	a.injectFaults(nil)
 	a.clock.Advance(time.Minute) // the circuit breaker allows a probe
 
 	var known []*warifuv1.ReconcileItem // the client reports that events 0-9 ran
@@ -136,7 +136,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 			t.Errorf("%s: %d runs in %d findings, want %d in one", kind, runs, findings, want)
 		}
 	}
-	page, err := a.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Of(4), Limit: 1})
+	page, err := a.registryStore.Audit(t.Context(), registry.AuditQuery{Scope: registry.Of(4), Limit: 1})
 	if err != nil || page.Entries[0].Actor != settle.Actor || page.Entries[0].Target != "open" {
 		t.Errorf("audit log = %+v, %v, want the reconciler's entry for the consumer open", page.Entries, err)
 	}

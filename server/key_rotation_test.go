@@ -28,8 +28,8 @@ const keyDay = 24 * time.Hour
 // rotate rotates a key of the tenant acme, and checks that the new key has the lifetime. 0 means no expiry.
 func (in *installation) rotate(id string, lifetime time.Duration) *warifuv1.Key {
 	in.t.Helper()
-	res, err := in.team("platform").RotateKey(in.t.Context(), &warifuv1.RotateKeyRequest{
-		Tenant: "acme", Id: id, Overlap: durationpb.New(keyDay), Change: reason(0),
+	res, err := in.tenantAdmin("platform").RotateKey(in.t.Context(), &warifuv1.RotateKeyRequest{
+		Tenant: "acme", Id: id, Overlap: durationpb.New(keyDay), Change: changeAtVersion(0),
 	})
 	if err != nil {
 		in.t.Fatal(err)
@@ -53,7 +53,7 @@ func (in *installation) putKeys(entry registry.AuditEntry, keys ...registry.Key)
 			k.Secret = registry.Hash{1}
 			c.Keys = append(c.Keys, registry.Put(k))
 		}
-		if _, err := in.rows.Apply(in.t.Context(), c); err != nil {
+		if _, err := in.registryStore.Apply(in.t.Context(), c); err != nil {
 			in.t.Fatal(err)
 		}
 	}
@@ -62,13 +62,13 @@ func (in *installation) putKeys(entry registry.AuditEntry, keys ...registry.Key)
 func TestRotationKeepsTheLifetime(t *testing.T) {
 	t.Parallel()
 	for _, lifetime := range []time.Duration{90 * keyDay, 0} {
-		in := install(t)
-		in.tenant("acme", nil)
-		create := &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim"}, Change: reason(0)}
+		in := newInstallation(t)
+		in.createTenant("acme", nil)
+		create := &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim"}, Change: changeAtVersion(0)}
 		if lifetime > 0 {
 			create.ExpiresAt = timestamppb.New(in.clock.Now().Add(lifetime))
 		}
-		created, err := in.team("platform").CreateKey(t.Context(), create)
+		created, err := in.tenantAdmin("platform").CreateKey(t.Context(), create)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,11 +77,11 @@ func TestRotationKeepsTheLifetime(t *testing.T) {
 			in.clock.Advance(80 * keyDay)
 			// The response is lost, and the resend must not create a second key.
 			lost := &warifuv1.RotateKeyRequest{Tenant: "acme", Id: key.GetId(), Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
-			if _, err := in.team("platform").RotateKey(t.Context(), lost); err != nil {
+			if _, err := in.tenantAdmin("platform").RotateKey(t.Context(), lost); err != nil {
 				t.Fatal(err)
 			}
-			_, err := in.team("platform").RotateKey(t.Context(), lost)
-			mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+			_, err := in.tenantAdmin("platform").RotateKey(t.Context(), lost)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 			in.clock.Advance(time.Hour)
 			key = in.rotate(key.GetId(), lifetime) // the key is in its overlap
 			if !key.GetFirstExpiresAt().AsTime().Equal(create.GetExpiresAt().AsTime()) {
@@ -95,8 +95,8 @@ func TestRotationKeepsTheLifetime(t *testing.T) {
 func TestRotationRecoversAnOldKeysLifetimeFromTheAuditLog(t *testing.T) {
 	t.Parallel()
 	for _, lifetime := range []time.Duration{90 * keyDay, 0} {
-		in := install(t)
-		id := claim.TenantID(in.tenant("acme", nil).GetId())
+		in := newInstallation(t)
+		id := claim.TenantID(in.createTenant("acme", nil).GetId())
 		first := registry.Key{ID: "first", Tenant: id, Scopes: []string{"claim"}}
 		audited := &warifuv1.Key{Id: first.ID}
 		if lifetime > 0 {
@@ -122,14 +122,14 @@ func TestRotationRecoversAnOldKeysLifetimeFromTheAuditLog(t *testing.T) {
 
 func TestOnlyValidKeysCountTowardsTheLimit(t *testing.T) {
 	t.Parallel()
-	in := install(t, withConsole, func(c *server.Config) {
+	in := newInstallation(t, withConsole, func(c *server.Config) {
 		c.SignOn = &console.SignOn{
 			Issuer: "https://id.example", ClientID: "c", ClientSecret: "s", URL: "https://h", Grants: []console.Grant{{Group: "g", KeyID: "ended-0"}},
 		}
 	})
 	// The limit is 1000 valid keys. The oldest expired or revoked keys beyond 1000 are
 	// deleted, except ended-0, which single sign-on refers to.
-	id, now := claim.TenantID(in.tenant("acme", nil).GetId()), claim.FromTime(in.clock.Now())
+	id, now := claim.TenantID(in.createTenant("acme", nil).GetId()), claim.FromTime(in.clock.Now())
 	var keys []registry.Key
 	for i := range 1003 {
 		k := registry.Key{ID: fmt.Sprint("ended-", i), Tenant: id, Scopes: []string{"claim"}}
@@ -145,16 +145,16 @@ func TestOnlyValidKeysCountTowardsTheLimit(t *testing.T) {
 	}
 	in.putKeys(registry.AuditEntry{Action: "test"}, keys...)
 	create := func() error {
-		_, err := in.team("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim"}, Change: reason(0)})
+		_, err := in.tenantAdmin("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim"}, Change: changeAtVersion(0)})
 		return err
 	}
 	in.rotate("valid-0", 0)
 	if err := create(); err != nil {
 		t.Fatal(err)
 	}
-	mustFail(t, create(), warifuv1.Reason_REASON_PRECONDITION)
+	mustFailWith(t, create(), warifuv1.Reason_REASON_PRECONDITION)
 
-	stored, err := in.rows.Load(t.Context(), 0)
+	stored, err := in.registryStore.Load(t.Context(), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +173,7 @@ func TestOnlyValidKeysCountTowardsTheLimit(t *testing.T) {
 func TestNewKeyWorksAtOnceOnAnotherServer(t *testing.T) {
 	t.Parallel()
 	var synced *tenant.Syncer
-	in := install(t, withConsole, func(c *server.Config) {
+	in := newInstallation(t, withConsole, func(c *server.Config) {
 		var err error
 		synced, err = tenant.NewSyncer(tenant.SyncConfig{
 			Registry: c.Platform.Registry, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, Interval: tenant.IntervalMax,
@@ -197,27 +197,27 @@ func TestNewKeyWorksAtOnceOnAnotherServer(t *testing.T) {
 	}
 	for i := range 3 {
 		name := fmt.Sprint("team", i)
-		in.tenant(name, map[string][]string{name: {"claim"}})
-		if _, err := in.client(name).Claim(t.Context(), request("e", attemptA)); err != nil {
+		in.createTenant(name, map[string][]string{name: {"claim"}})
+		if _, err := in.client(name).Claim(t.Context(), claimRequest("e", attemptA)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	in.tenant("acme", map[string][]string{"acme": {"read"}})
-	(&browser{rig: in.rig}).signIn("acme")
+	in.createTenant("acme", map[string][]string{"acme": {"read"}})
+	(&browser{testServer: in.testServer}).signIn("acme")
 
 	in.keys["wrong"], _ = tenant.NewKey("test")
-	_, err := in.client("wrong").Claim(t.Context(), request("e", attemptA))
-	mustFail(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
+	_, err := in.client("wrong").Claim(t.Context(), claimRequest("e", attemptA))
+	mustFailWith(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
 	stop()
 	running.Wait()
-	_, err = in.client("wrong").Claim(t.Context(), request("e", attemptA))
-	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	_, err = in.client("wrong").Claim(t.Context(), claimRequest("e", attemptA))
+	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 }
 
 // addOlderServer adds the heartbeat of a server that reports no features.
 func (in *installation) addOlderServer() {
 	in.t.Helper()
-	if err := in.rows.PutNote(in.t.Context(), "server/old", []byte(`{"name":"old","version":"v0"}`), time.Minute); err != nil {
+	if err := in.registryStore.PutNote(in.t.Context(), "server/old", []byte(`{"name":"old","version":"v0"}`), time.Minute); err != nil {
 		in.t.Fatal(err)
 	}
 }
@@ -226,7 +226,7 @@ func (in *installation) addOlderServer() {
 func TestNewKeyWaitsForEarlierReleases(t *testing.T) {
 	t.Parallel()
 	var waits atomic.Int64
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		c.Platform.Pause = func(ctx context.Context, d time.Duration) error {
 			if interceptor.CallFrom(ctx) == nil {
 				<-ctx.Done()
@@ -236,7 +236,7 @@ func TestNewKeyWaitsForEarlierReleases(t *testing.T) {
 			return ctx.Err()
 		}
 	})
-	in.tenant("acme", map[string][]string{"acme": {"claim"}})
+	in.createTenant("acme", map[string][]string{"acme": {"claim"}})
 	id, _, _ := tenant.ParseKey(in.keys["acme"])
 	if in.rotate(id, 0); waits.Load() != 0 {
 		t.Error("a call waited although every server is current")

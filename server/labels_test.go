@@ -11,12 +11,12 @@ import (
 // Labels are sorted and audited. A client with only the claim scope sees them too.
 func TestLabelsAreReturnedWithoutChangingThePolicyVersion(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}, "acme": {"claim"}})
-	a := in.team("admin")
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}, "acme": {"claim"}})
+	a := in.tenantAdmin("admin")
 	put := func(version int64, labels ...string) *warifuv1.Consumer {
 		t.Helper()
-		res, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Labels: labels, Change: reason(version)})
+		res, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Labels: labels, Change: changeAtVersion(version)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +56,7 @@ func TestLabelsAreReturnedWithoutChangingThePolicyVersion(t *testing.T) {
 	if !strings.Contains(last.GetBefore(), "loadtest") || strings.Contains(last.GetAfter(), "loadtest") || !strings.Contains(last.GetAfter(), "stock") {
 		t.Errorf("audit entry = %v, want the removal of loadtest", last)
 	}
-	if _, err := a.DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: "orders", Change: reason(3)}); err != nil {
+	if _, err := a.DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: "orders", Change: changeAtVersion(3)}); err != nil {
 		t.Fatal(err)
 	}
 	wantClientLabels("no longer declared")
@@ -64,8 +64,8 @@ func TestLabelsAreReturnedWithoutChangingThePolicyVersion(t *testing.T) {
 
 func TestInvalidLabelsAreAllReportedAndNothingIsStored(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
 	many := make([]string, 17)
 	for i := range many {
 		many[i] = "l" + string(rune('a'+i))
@@ -79,22 +79,22 @@ func TestInvalidLabelsAreAllReportedAndNothingIsStored(t *testing.T) {
 		"long":           {[]string{strings.Repeat("x", 64)}, []string{"1-63 characters from [a-z0-9._-]"}},
 	} {
 		for _, dry := range []bool{true, false} {
-			change := reason(0)
+			change := changeAtVersion(0)
 			change.DryRun = dry
-			_, err := in.team("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Labels: row.labels, Change: change})
-			mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+			_, err := in.tenantAdmin("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Labels: row.labels, Change: change})
+			mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 			for _, want := range row.wantErrors {
-				if !strings.Contains(err.Error(), want) || info(t, err).GetField() != "labels" {
-					t.Errorf("%s: error = %v (field %s), want %q for the field labels", name, err, info(t, err).GetField(), want)
+				if !strings.Contains(err.Error(), want) || errorInfo(t, err).GetField() != "labels" {
+					t.Errorf("%s: error = %v (field %s), want %q for the field labels", name, err, errorInfo(t, err).GetField(), want)
 				}
 			}
 		}
 	}
-	_, err := in.team("admin").GetConsumer(ctx, &warifuv1.GetConsumerRequest{Name: "orders"})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	_, err := in.tenantAdmin("admin").GetConsumer(ctx, &warifuv1.GetConsumerRequest{Name: "orders"})
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	full := slices.Clone(many[:16])
 	full[15] = strings.Repeat("x", 63)
-	if res, err := in.team("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Labels: full, Change: reason(0)}); err != nil || len(res.GetConsumer().GetLabels()) != 16 {
+	if res, err := in.tenantAdmin("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Labels: full, Change: changeAtVersion(0)}); err != nil || len(res.GetConsumer().GetLabels()) != 16 {
 		t.Errorf("16 labels = %v, %v, want all stored", res, err)
 	}
 }

@@ -80,7 +80,7 @@ func combine(fs ...func(*warifuv1.ClaimRequest)) func(*warifuv1.ClaimRequest) {
 
 func withRecord(edit func(*warifuv1.Completion)) func(*warifuv1.ClaimRequest) {
 	return func(m *warifuv1.ClaimRequest) {
-		m.Record = success("")
+		m.Record = succeeded("")
 		edit(m.Record)
 	}
 }
@@ -256,10 +256,10 @@ func TestClaimFieldsAreAcceptedAtTheirLimitAndRejectedBeyond(t *testing.T) {
 	for _, row := range limitRows() {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
+			r := newTestServer(t)
 			client := r.client("shop")
 			for i, edit := range row.beyond {
-				m := request("beyond", attemptA)
+				m := claimRequest("beyond", attemptA)
 				edit(m)
 				_, err := client.Claim(t.Context(), m)
 				r.wantInvalidField(fmt.Sprintf("beyond %d", i), err, row.field, row.limit)
@@ -272,7 +272,7 @@ func TestClaimFieldsAreAcceptedAtTheirLimitAndRejectedBeyond(t *testing.T) {
 				t.Errorf("%d store calls for invalid claims, want 0", n)
 			}
 			for i, edit := range row.within {
-				m := request(fmt.Sprintf("within %d", i), attemptA)
+				m := claimRequest(fmt.Sprintf("within %d", i), attemptA)
 				edit(m)
 				if _, err := client.Claim(t.Context(), m); err != nil {
 					t.Errorf("within %d: %v", i, err)
@@ -287,13 +287,13 @@ func TestClaimFieldsAreAcceptedAtTheirLimitAndRejectedBeyond(t *testing.T) {
 
 // wantInvalidField requires an invalid_argument error that applied nothing, with the
 // field and limit in both its detail and its message.
-func (r *rig) wantInvalidField(what string, err error, field, limit string) {
+func (r *testServer) wantInvalidField(what string, err error, field, limit string) {
 	r.t.Helper()
 	if connect.CodeOf(err) != connect.CodeInvalidArgument {
 		r.t.Errorf("%s: %v, want invalid_argument", what, err)
 		return
 	}
-	i := info(r.t, err)
+	i := errorInfo(r.t, err)
 	if i.GetReason() != warifuv1.Reason_REASON_INVALID_FIELD || i.GetField() != field || i.GetLimit() != limit || !i.GetNotApplied() {
 		r.t.Errorf("%s: info = %v, want field %q and limit %q", what, i, field, limit)
 	}
@@ -307,7 +307,7 @@ func (r *rig) wantInvalidField(what string, err error, field, limit string) {
 
 func TestOtherMethodsRejectInvalidFieldsBeforeTheStore(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
 	_, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: 1})
 	r.wantInvalidField("complete without outcome", err, "completion.outcome", "OUTCOME_SUCCEEDED or OUTCOME_REJECTED")
@@ -317,7 +317,7 @@ func TestOtherMethodsRejectInvalidFieldsBeforeTheStore(t *testing.T) {
 	})
 	r.wantInvalidField("complete, large result", err, "completion.result", "at most 262144 bytes, the result limit of this consumer")
 	for _, fence := range []int64{0, -1, math.MinInt64} {
-		_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: fence, Completion: success("")})
+		_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: fence, Completion: succeeded("")})
 		r.wantInvalidField("complete, fence", err, "fence", "the grant's fencing token, a positive integer")
 		_, err = c.Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: fence})
 		r.wantInvalidField("release, fence", err, "fence", "the grant's fencing token, a positive integer")

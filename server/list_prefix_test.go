@@ -37,7 +37,7 @@ func TestPrefixKeyListsOnlyItsOwnConsumersClaims(t *testing.T) {
 				t.Fatalf("page token = %q, %v, want base64 without another consumer's name", raw, err)
 			}
 			_, err = in.adminClient("acme").ListClaims(t.Context(), m)
-			mustFail(t, err, warifuv1.Reason_REASON_INVALID_PAGE_TOKEN)
+			mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_PAGE_TOKEN)
 		}
 		t.Fatal("the list does not end")
 		return nil
@@ -63,5 +63,5 @@ func TestPrefixKeyListsOnlyItsOwnConsumersClaims(t *testing.T) {
 		t.Errorf("list with a filter that matches nothing = %v, want empty", got)
 	}
 	_, err := in.adminClient("narrow").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{Consumer: "secret"})
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 }

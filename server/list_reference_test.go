@@ -17,14 +17,14 @@ func TestListClaimsFindsUnfinishedClaimsByReference(t *testing.T) {
 	send := func(consumer, id, reference string, done *warifuv1.Completion) {
 		m := claimBy("", consumer, id)
 		m.HistoryReference, m.Record = reference, done
-		in.claimed("acme", m, warifuv1.Decision_DECISION_GRANTED)
+		in.mustDecide("acme", m, warifuv1.Decision_DECISION_GRANTED)
 	}
 	for i := range 30 {
 		send("api", fmt.Sprint(i), "", nil)
 	}
 	send("api", "a", "key", nil)
 	send("api", "b", "key", nil)
-	send("api", "completed", "key", success("ok"))
+	send("api", "completed", "key", succeeded("ok"))
 	send("api", "longer", "key-2", nil)
 	send("api", "long", long, nil)
 	send("pay-out", "c", "key", nil)
@@ -35,7 +35,7 @@ func TestListClaimsFindsUnfinishedClaimsByReference(t *testing.T) {
 		for {
 			page, err := in.adminClient(key).ListClaims(t.Context(), q)
 			if err != nil {
-				return info(t, err).GetReason().String() + " " + info(t, err).GetField()
+				return errorInfo(t, err).GetReason().String() + " " + errorInfo(t, err).GetField()
 			}
 			if q.GetPageSize() > 0 && len(page.GetClaims()) > int(q.GetPageSize()) {
 				t.Errorf("%v: a page has %d claims, more than its size", q, len(page.GetClaims()))

@@ -16,23 +16,23 @@ import (
 // This holds at debug level, for successes, invalid requests and store errors.
 func TestClientDataNeverReachesLogsOrMetrics(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
 	const canary = "CANARY"
-	m := request(canary+"-event", attemptA)
+	m := claimRequest(canary+"-event", attemptA)
 	m.Digests = []*warifuv1.Digest{{Scheme: "raw", Value: []byte(canary + "-digest")}}
 	result := &warifuv1.Completion{
 		Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte(canary + "-result"),
 		ContentType: canary + "/type", Metadata: map[string]string{canary + "-name": canary + "-value"},
 	}
-	g := r.grant(m)
+	g := r.mustGrant(m)
 	ctx := t.Context()
 	calls := func() {
 		// Other tests check the responses.
 		_, _ = c.Complete(ctx, &warifuv1.CompleteRequest{Consumer: "orders", EventId: m.GetEventId(), AttemptId: attemptA, Fence: g.GetFence(), Completion: result})
-		_, _ = c.Claim(ctx, request(canary+"-event", attemptB))
-		_, _ = c.Claim(ctx, request(canary+"-event\x00", attemptB))
-		_, _ = c.Claim(ctx, request(canary+"-event", canary+"-attempt"))
+		_, _ = c.Claim(ctx, claimRequest(canary+"-event", attemptB))
+		_, _ = c.Claim(ctx, claimRequest(canary+"-event\x00", attemptB))
+		_, _ = c.Claim(ctx, claimRequest(canary+"-event", canary+"-attempt"))
 		_, _ = c.Claim(ctx, &warifuv1.ClaimRequest{Consumer: canary + " bad", EventId: "e"})
 		_, _ = c.BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{m, {EventId: canary}}})
 		_, _ = c.Lookup(ctx, &warifuv1.LookupRequest{Consumer: "orders", EventId: m.GetEventId()})
@@ -45,10 +45,10 @@ func TestClientDataNeverReachesLogsOrMetrics(t *testing.T) {
 	}
 	calls()
 	for _, err := range []error{storage.ErrUnknown, storage.ErrFull, storage.ErrDamaged} {
-		r.failing(failAll(err))
+		r.injectFaults(failEveryCall(err))
 		calls()
 	}
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault { return storagetest.Fault{} })
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault { return storagetest.Fault{} })
 	req := httptest.NewRequestWithContext(ctx, http.MethodPost, "/warifu.v1.ClaimService/Claim?"+canary, strings.NewReader(canary))
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Authorization", "Bearer "+canary)
@@ -74,7 +74,7 @@ func TestClientDataNeverReachesLogsOrMetrics(t *testing.T) {
 }
 
 // keySecrets returns the secret part of each API key. Key IDs may be logged.
-func keySecrets(r *rig) (out []string) {
+func keySecrets(r *testServer) (out []string) {
 	for _, key := range r.keys {
 		out = append(out, strings.Split(key, "_")[3])
 	}
@@ -84,17 +84,17 @@ func keySecrets(r *rig) (out []string) {
 // The next line after the burst reports how many were dropped.
 func TestFailedCallsAreLoggedAtMost50TimesPerSecond(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
 	for range 500 {
-		_, _ = c.Claim(t.Context(), request("", attemptA))
+		_, _ = c.Claim(t.Context(), claimRequest("", attemptA))
 	}
 	failed := func() int { return strings.Count(r.log.String(), `"msg":"call failed"`) }
 	if n := failed(); n != 50 {
 		t.Errorf("500 rejections within a second wrote %d lines, want 50", n)
 	}
 	r.clock.Advance(1_000_000_000)
-	_, _ = c.Claim(t.Context(), request("", attemptA))
+	_, _ = c.Claim(t.Context(), claimRequest("", attemptA))
 	if n := failed(); n != 51 || !strings.Contains(r.log.String(), fmt.Sprintf(`"lines_left_out":%d`, 450)) {
 		t.Errorf("a second later: %d lines, want 51, the last with lines_left_out 450", n)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // scrape returns the metrics as Prometheus reads them.
-func scrape(t *testing.T, r *rig) string {
+func scrape(t *testing.T, r *testServer) string {
 	t.Helper()
 	w := httptest.NewRecorder()
 	r.server.MetricsHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
@@ -24,8 +24,8 @@ func scrape(t *testing.T, r *rig) string {
 	return w.Body.String()
 }
 
-// metric returns one series' value.
-func metric(t *testing.T, r *rig, series string) float64 {
+// metricValue returns one series' value.
+func metricValue(t *testing.T, r *testServer, series string) float64 {
 	t.Helper()
 	for line := range strings.Lines(scrape(t, r)) {
 		if rest, ok := strings.CutPrefix(line, series+" "); ok {
@@ -42,15 +42,15 @@ func metric(t *testing.T, r *rig, series string) float64 {
 
 func TestMetricsCountCallsAndFollowPrometheusConventions(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
-	r.grant(request("e", attemptA))
-	released(t, setup(t)) // another server's calls must not count here
-	if _, err := c.Claim(t.Context(), request("e", attemptB)); err != nil {
+	r.mustGrant(claimRequest("e", attemptA))
+	released(t, newTestServer(t)) // another server's calls must not count here
+	if _, err := c.Claim(t.Context(), claimRequest("e", attemptB)); err != nil {
 		t.Fatal(err)
 	}
-	_, _ = c.Claim(t.Context(), request("", attemptB)) // counted below
-	if _, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "gone", AttemptId: attemptA, Fence: 7, Completion: success("")}); err != nil {
+	_, _ = c.Claim(t.Context(), claimRequest("", attemptB)) // counted below
+	if _, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "gone", AttemptId: attemptA, Fence: 7, Completion: succeeded("")}); err != nil {
 		t.Fatal(err)
 	}
 	for series, want := range map[string]float64{
@@ -67,7 +67,7 @@ func TestMetricsCountCallsAndFollowPrometheusConventions(t *testing.T) {
 		`warifu_ready`:                                                                            1,
 		`warifu_arbiter_items_total{lane="claim"}`:                                                2,
 	} {
-		if got := metric(t, r, series); got != want {
+		if got := metricValue(t, r, series); got != want {
 			t.Errorf("%s = %v, want %v", series, got, want)
 		}
 	}
@@ -91,12 +91,12 @@ func TestMetricsCountCallsAndFollowPrometheusConventions(t *testing.T) {
 
 func TestClientChosenNamesAddNoMetricSeries(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	before := strings.Count(scrape(t, r), "\n")
 	for _, name := range []string{"x1", "x2", "x3"} {
-		m := request(name, "")
+		m := claimRequest(name, "")
 		m.Consumer = name
-		r.grant(m)
+		r.mustGrant(m)
 		r.post("shop", "NoSuchMethod"+name, "{}")
 	}
 	if after := strings.Count(scrape(t, r), "\n"); after != before {
@@ -106,18 +106,18 @@ func TestClientChosenNamesAddNoMetricSeries(t *testing.T) {
 
 func TestClosedStoreIsReportedAsDown(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	if err := r.store.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if up := metric(t, r, "warifu_store_up"); up != 0 {
+	if up := metricValue(t, r, "warifu_store_up"); up != 0 {
 		t.Errorf("warifu_store_up = %v on a closed store, want 0", up)
 	}
 	if strings.Contains(scrape(t, r), "warifu_filter_keys ") {
 		t.Error("a closed store still exports warifu_filter_keys")
 	}
-	_, err := r.client("shop").Claim(t.Context(), request("e", attemptA))
-	if info(t, err).GetReason() != warifuv1.Reason_REASON_SHUTTING_DOWN {
+	_, err := r.client("shop").Claim(t.Context(), claimRequest("e", attemptA))
+	if errorInfo(t, err).GetReason() != warifuv1.Reason_REASON_SHUTTING_DOWN {
 		t.Errorf("claim on a closed store = %v, want SHUTTING_DOWN for %v", err, storage.ErrClosed)
 	}
 }

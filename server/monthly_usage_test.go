@@ -19,9 +19,9 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			withTraffic(t, func(r *trafficRig) {
+			withTraffic(t, func(r *trafficFixture) {
 				t := r.t
-				id := r.tenant("acme", map[string][]string{"acme": {"claim"}}).GetId()
+				id := r.createTenant("acme", map[string][]string{"acme": {"claim"}}).GetId()
 				r.sendClaims("acme", "mail", "a", "b", "c")
 				r.sendClaims("acme", "mail", "d", "e")
 				time.Sleep(11 * time.Second) // a sample of the stored bytes
@@ -43,7 +43,7 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 					}
 				}
 
-				if _, err := r.platform("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: id, Change: reason(1)}); err != nil {
+				if _, err := r.platformAdmin("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: id, Change: changeAtVersion(1)}); err != nil {
 					t.Fatal(err)
 				}
 				awaitTrafficFlush()
@@ -56,7 +56,7 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 				}
 				r.clock.Advance(2 * time.Minute)
 				r.awaitPurge()
-				r.tenant("acme", nil)
+				r.createTenant("acme", nil)
 				// The purge removes the name, so a new tenant "acme" does not inherit the usage.
 				wantLastRow("")
 			}, func(c *server.Config) { c.Quotas, c.QuotaDefaults.Keys = quotas, 3 })

@@ -20,8 +20,8 @@ func TestClaimCanRequestFailClosedButNotFailOpen(t *testing.T) {
 		open        = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
 	)
 	var entries *journal.Journal
-	r := setup(t, func(c *server.Config) { entries = c.Journal })
-	r.failing(failAll(storage.ErrUnavailable))
+	r := newTestServer(t, func(c *server.Config) { entries = c.Journal })
+	r.injectFaults(failEveryCall(storage.ErrUnavailable))
 	c, unprotected := r.client("shop"), uint64(0)
 	for _, row := range []struct {
 		consumer  string
@@ -39,7 +39,7 @@ func TestClaimCanRequestFailClosedButNotFailOpen(t *testing.T) {
 				t.Errorf("%s, %s: %v, %v, want UNPROTECTED = %v", row.consumer, row.requested, res, err, row.failsOpen)
 			}
 			if err != nil {
-				mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+				mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 			}
 		}
 		// The other item of the batch follows its own setting.

@@ -51,7 +51,7 @@ type loadClient struct {
 func (m *loadClient) claimAndComplete() {
 	ctx, cancel := context.WithTimeout(m.w.t.Context(), callTimeout)
 	defer cancel()
-	sent, r := time.Now(), request(uuid.NewString(), uuid.NewString())
+	sent, r := time.Now(), claimRequest(uuid.NewString(), uuid.NewString())
 	r.Consumer = m.consumer
 	res, err := m.client.Claim(ctx, r)
 	m.mu.Lock()
@@ -59,7 +59,7 @@ func (m *loadClient) claimAndComplete() {
 	m.mu.Unlock()
 	if res.GetDecision() == warifuv1.Decision_DECISION_GRANTED {
 		_, _ = m.client.Complete(ctx, &warifuv1.CompleteRequest{ // fails while there is no store
-			Consumer: r.GetConsumer(), EventId: r.GetEventId(), AttemptId: r.GetAttemptId(), Fence: res.GetGrant().GetFence(), Completion: success(""),
+			Consumer: r.GetConsumer(), EventId: r.GetEventId(), AttemptId: r.GetAttemptId(), Fence: res.GetGrant().GetFence(), Completion: succeeded(""),
 		})
 	}
 }
@@ -158,13 +158,13 @@ func checkOutage(t *testing.T) {
 	wantJitteredRetryDelays(t, closed.startedBetween(opened, ended))
 	first, last := w.reactionTimes(open, stalled, ended)
 	t.Logf("first UNPROTECTED within %v: %v into the stall; first grant: %v after the recovery", fastWithin, first, last)
-	if got := metric(t, w.rig, "warifu_breaker_opened_total"); got != 1 {
+	if got := metricValue(t, w.testServer, "warifu_breaker_opened_total"); got != 1 {
 		t.Errorf("the breaker opened %v times, want 1", got)
 	}
-	if got := metric(t, w.rig, `warifu_breaker_state{state="closed"}`); got != 1 {
+	if got := metricValue(t, w.testServer, `warifu_breaker_state{state="closed"}`); got != 1 {
 		t.Error("the breaker is not closed after the recovery")
 	}
-	if got := metric(t, w.rig, "warifu_breaker_refused_claims_total"); got < float64(rate)*(ended.Sub(opened).Seconds()-2) {
+	if got := metricValue(t, w.testServer, "warifu_breaker_refused_claims_total"); got < float64(rate)*(ended.Sub(opened).Seconds()-2) {
 		t.Errorf("the breaker counted %v rejected claims, want nearly all of the outage's", got)
 	}
 }
@@ -194,7 +194,7 @@ func wantJitteredRetryDelays(t *testing.T, all []claimOutcome) {
 			continue
 		}
 		err := all[i].err
-		detail, wait := info(t, err), retryInfo(t, err).AsDuration()
+		detail, wait := errorInfo(t, err), retryInfo(t, err).AsDuration()
 		if detail.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !detail.GetNotApplied() || wait <= 0 || wait > backWithin+time.Second/2 {
 			t.Fatalf("a fast rejection has %v and retry delay %v, want STORE_UNAVAILABLE, not applied, within 2.5s", detail, wait)
 		}
@@ -206,9 +206,9 @@ func wantJitteredRetryDelays(t *testing.T, all []claimOutcome) {
 }
 
 // openBreaker makes the store unavailable, and claims until the circuit breaker opens.
-func (r *rig) openBreaker(c warifuv1connect.ClaimServiceClient, storeCalls *atomic.Int64) {
+func (r *testServer) openBreaker(c warifuv1connect.ClaimServiceClient, storeCalls *atomic.Int64) {
 	r.t.Helper()
-	r.failing(func(_ context.Context, call storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(_ context.Context, call storagetest.Call) storagetest.Fault {
 		if call.Method == storagetest.InsertOrGet {
 			storeCalls.Add(1)
 		}
@@ -216,8 +216,8 @@ func (r *rig) openBreaker(c warifuv1connect.ClaimServiceClient, storeCalls *atom
 		return storagetest.Fault{Before: storage.ErrUnavailable}
 	})
 	for range 10 {
-		_, _ = c.Claim(r.t.Context(), request(uuid.NewString(), attemptA)) // there is no store
-		if metric(r.t, r, `warifu_breaker_state{state="open"}`) == 1 {
+		_, _ = c.Claim(r.t.Context(), claimRequest(uuid.NewString(), attemptA)) // there is no store
+		if metricValue(r.t, r, `warifu_breaker_state{state="open"}`) == 1 {
 			return
 		}
 	}
@@ -231,9 +231,9 @@ func withBubbleClock(c *server.Config) { c.Clock = time.Now }
 func TestOpenBreakerSendsAtMostOneProbeOfManyClaims(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := setup(t, withBubbleClock)
+		r := newTestServer(t, withBubbleClock)
 		c, storeCalls := r.client("shop"), &atomic.Int64{}
-		g := r.grant(request("mine", attemptA))
+		g := r.mustGrant(claimRequest("mine", attemptA))
 		r.openBreaker(c, storeCalls)
 		before, start := storeCalls.Load(), time.Now()
 		var racing sync.WaitGroup
@@ -249,7 +249,7 @@ func TestOpenBreakerSendsAtMostOneProbeOfManyClaims(t *testing.T) {
 						t.Errorf("claim = %v, %v, want UNPROTECTED", res, err)
 					}
 				case 2:
-					res, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{m, request(m.GetEventId(), attemptB)}})
+					res, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{m, claimRequest(m.GetEventId(), attemptB)}})
 					if err != nil || res.GetResults()[0].GetClaim().GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED ||
 						!res.GetResults()[1].GetError().GetInfo().GetNotApplied() {
 						t.Errorf("batch = %v, %v, want UNPROTECTED for the FAIL_OPEN item and an error for the other", res, err)
@@ -262,12 +262,12 @@ func TestOpenBreakerSendsAtMostOneProbeOfManyClaims(t *testing.T) {
 			t.Errorf("%d store calls in %v, want at most 1 within 2s", sent, time.Since(start))
 		}
 		_, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{
-			Consumer: "orders", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence(), Completion: success(""),
+			Consumer: "orders", EventId: "mine", AttemptId: attemptA, Fence: g.GetFence(), Completion: succeeded(""),
 		})
-		mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
-		r.failing(nil)
-		r.complete("mine", g, success("")) // reaches the store, and closes the breaker
-		if res, err := c.Claim(t.Context(), request("mine", attemptB)); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE {
+		mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+		r.injectFaults(nil)
+		r.mustComplete("mine", g, succeeded("")) // reaches the store, and closes the breaker
+		if res, err := c.Claim(t.Context(), claimRequest("mine", attemptB)); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE {
 			t.Errorf("claim after the completion = %v, %v, want DUPLICATE", res, err)
 		}
 	})
@@ -276,10 +276,10 @@ func TestOpenBreakerSendsAtMostOneProbeOfManyClaims(t *testing.T) {
 func TestClaimsFailOpenWhileStuckCompletionsHoldEverySlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := setup(t, withBubbleClock)
+		r := newTestServer(t, withBubbleClock)
 		c := r.client("shop")
 		r.openBreaker(c, &atomic.Int64{})
-		r.failing(func(ctx context.Context, _ storagetest.Call) storagetest.Fault {
+		r.injectFaults(func(ctx context.Context, _ storagetest.Call) storagetest.Fault {
 			<-ctx.Done()
 			return storagetest.Fault{After: storage.ErrUnknown}
 		})
@@ -287,12 +287,12 @@ func TestClaimsFailOpenWhileStuckCompletionsHoldEverySlot(t *testing.T) {
 		for range 200 {
 			completions.Go(func() {
 				_, _ = c.Complete(t.Context(), &warifuv1.CompleteRequest{ // there is no store
-					Consumer: "open", EventId: "e", AttemptId: attemptA, Fence: 1, Completion: success(""),
+					Consumer: "open", EventId: "e", AttemptId: attemptA, Fence: 1, Completion: succeeded(""),
 				})
 			})
 		}
 		synctest.Wait()
-		if used, slots := metric(t, r, "warifu_rpc_slots_used"), metric(t, r, "warifu_rpc_slots"); used < slots {
+		if used, slots := metricValue(t, r, "warifu_rpc_slots_used"), metricValue(t, r, "warifu_rpc_slots"); used < slots {
 			t.Fatalf("completions hold %v of %v slots, want all", used, slots)
 		}
 		slow := 0
@@ -324,7 +324,7 @@ func TestFailOpenNeverOverridesAKnownDecisionOrRejection(t *testing.T) {
 		want        warifuv1.Decision
 	}{
 		"duplicate": {
-			&warifuv1.ClaimRequest{AttemptId: attemptA, Record: success("")}, &warifuv1.ClaimRequest{AttemptId: attemptB},
+			&warifuv1.ClaimRequest{AttemptId: attemptA, Record: succeeded("")}, &warifuv1.ClaimRequest{AttemptId: attemptB},
 			warifuv1.Decision_DECISION_DUPLICATE,
 		},
 		"in progress": {
@@ -340,7 +340,7 @@ func TestFailOpenNeverOverridesAKnownDecisionOrRejection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := setup(t, withBubbleClock)
+				r := newTestServer(t, withBubbleClock)
 				c := r.client("shop")
 				claim := func(m *warifuv1.ClaimRequest) *warifuv1.ClaimResponse {
 					t.Helper()
@@ -358,7 +358,7 @@ func TestFailOpenNeverOverridesAKnownDecisionOrRejection(t *testing.T) {
 				if got := claim(row.then).GetDecision(); got != warifuv1.Decision_DECISION_UNPROTECTED {
 					t.Errorf("decision while the breaker is open = %v, want UNPROTECTED", got)
 				}
-				r.failing(nil)
+				r.injectFaults(nil)
 				start := time.Now()
 				time.Sleep(backWithin)
 				if got := claim(row.then).GetDecision(); got != row.want {
@@ -380,7 +380,7 @@ func TestFailOpenNeverOverridesAKnownDecisionOrRejection(t *testing.T) {
 // while the breaker is open.
 func checkEarlyRejections(t *testing.T) {
 	start := time.Now()
-	r := setup(t, withBubbleClock, func(c *server.Config) {
+	r := newTestServer(t, withBubbleClock, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(start) }}); err != nil {
 			t.Fatal(err)
@@ -394,7 +394,7 @@ func checkEarlyRejections(t *testing.T) {
 	wantRejected := func(key string, m *warifuv1.ClaimRequest, want warifuv1.Reason) {
 		t.Helper()
 		_, err := r.client(key).Claim(t.Context(), m)
-		mustFail(t, err, want)
+		mustFailWith(t, err, want)
 	}
 	wantRejected("revoked", valid(), warifuv1.Reason_REASON_UNAUTHENTICATED)
 	wantRejected("read only", valid(), warifuv1.Reason_REASON_PERMISSION_DENIED)
@@ -431,11 +431,11 @@ func checkEarlyRejections(t *testing.T) {
 func TestFlappingStoreIsUsedWhileItIsUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := setup(t, withBubbleClock)
+		r := newTestServer(t, withBubbleClock)
 		c, start := r.client("shop"), time.Now()
 		const up, down, rounds = 4 * time.Second, 3 * time.Second, 3
 		storeIsUp := func() bool { return time.Since(start)%(up+down) < up }
-		r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+		r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 			if storeIsUp() {
 				return storagetest.Fault{}
 			}
@@ -459,7 +459,7 @@ func TestFlappingStoreIsUsedWhileItIsUp(t *testing.T) {
 				switch d := res.GetDecision(); {
 				case err == nil && d == warifuv1.Decision_DECISION_GRANTED:
 					protected++
-				case err != nil && info(t, err).GetReason() == warifuv1.Reason_REASON_OVERLOADED:
+				case err != nil && errorInfo(t, err).GetReason() == warifuv1.Reason_REASON_OVERLOADED:
 					busy++ // before the breaker opened
 				case err != nil || d != warifuv1.Decision_DECISION_UNPROTECTED:
 					t.Errorf("claim %d = %v, %v, want GRANTED, UNPROTECTED or OVERLOADED", n, res, err)
@@ -467,7 +467,7 @@ func TestFlappingStoreIsUsedWhileItIsUp(t *testing.T) {
 			})
 		}
 		claims.Wait()
-		opened := metric(t, r, "warifu_breaker_opened_total")
+		opened := metricValue(t, r, "warifu_breaker_opened_total")
 		t.Logf("%d of %d possible claims were protected, %d were shed; the breaker opened %v times in %d rounds; the longest claim took %v", protected, possible, busy, opened, rounds, longest)
 		if opened != rounds {
 			t.Errorf("the breaker opened %v times in %d rounds, want once per round", opened, rounds)

@@ -38,7 +38,7 @@ func TestWaitingClaimGetsRestoredAfterAMark(t *testing.T) {
 	in.storeRestoreMark(provisional)
 	in.clock.Advance(11 * time.Minute)
 	waiting.Wait()
-	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_RESTORED)
 }
 
 // The store returns ErrOutdated if a claim was checked against an older restore mark.
@@ -50,7 +50,7 @@ func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
 			in := installForRestore(t)
 			in.mustFinish("orders", "done", in.mustStart("orders", "done", attemptA))
 			var first sync.Once
-			in.failing(failMethod(storagetest.InsertOrGet, func(ctx context.Context, c storagetest.Call) (f storagetest.Fault) {
+			in.injectFaults(failMethod(storagetest.InsertOrGet, func(ctx context.Context, c storagetest.Call) (f storagetest.Fault) {
 				first.Do(func() {
 					in.storeRestoreMark(provisional)
 					f = failItem(storage.ErrOutdated)(ctx, c)
@@ -60,7 +60,7 @@ func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
 			lost := &warifuv1.ClaimRequest{Consumer: "orders", EventId: "lost", AttemptId: attemptB}
 			if !batch {
 				_, err := in.client("acme").Claim(t.Context(), lost)
-				mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+				mustFailWith(t, err, warifuv1.Reason_REASON_RESTORED)
 				return
 			}
 			res, err := in.client("acme").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
@@ -80,7 +80,7 @@ func TestProvisionalMarkAppliesToAConsumerThatGrantsOldEvents(t *testing.T) {
 	lost := &warifuv1.ClaimRequest{Consumer: "forgetful", EventId: "e", AttemptId: attemptA, EventTime: timestamppb.New(in.clock.Now())}
 	version := in.storeRestoreMark(provisional)
 	_, err := in.client("acme").Claim(t.Context(), lost)
-	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_RESTORED)
 	in.acceptRestore(version)
 	if res, err := in.client("acme").Claim(t.Context(), lost); decisionOrReason(t, res, err) != "GRANTED" {
 		t.Errorf("after the acceptance: got %v, %v; want a grant", res, err)
@@ -100,21 +100,21 @@ func TestPausedServerReloadsKeysBeforeItAuthenticates(t *testing.T) {
 		poll.Eventually(t, "the first load", func() bool { return syncer.Ready() == nil })
 	})
 	revocation := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "another server", Action: "key.revoke"}}}
-	for _, key := range orPanic(in.rows.Load(t.Context(), 0)).Keys {
+	for _, key := range orPanic(in.registryStore.Load(t.Context(), 0)).Keys {
 		key.Revoked = 1
 		revocation.Keys = append(revocation.Keys, registry.Put(key))
 	}
-	orPanic(in.rows.Apply(t.Context(), revocation))
+	orPanic(in.registryStore.Apply(t.Context(), revocation))
 	in.clock.Advance(time.Minute)
 	_, err := in.client("acme").Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "old", EventId: "e"})
-	mustFail(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
 }
 
 func TestClaimThatStaysOutdatedDoesNotFailOpen(t *testing.T) {
 	t.Parallel()
 	for notApplied, err := range map[bool]error{true: storage.ErrOutdated, false: errors.Join(storage.ErrUnknown, storage.ErrOutdated)} {
-		r := setup(t)
-		r.failing(failItem(err))
+		r := newTestServer(t)
+		r.injectFaults(failItem(err))
 		r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, notApplied)
 	}
 }
@@ -128,7 +128,7 @@ func TestStoreSeesTheHolderOfALargeResultWhoseRecordIsLocked(t *testing.T) {
 		in := installForRestore(t)
 		grant := in.mustStart("orders", "e", attemptA)
 		var reads, writes atomic.Int64
-		in.failing(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
+		in.injectFaults(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
 			switch {
 			case c.Method == storagetest.Transition:
 				writes.Add(1)
@@ -138,9 +138,9 @@ func TestStoreSeesTheHolderOfALargeResultWhoseRecordIsLocked(t *testing.T) {
 			return storagetest.Fault{}
 		})
 		_, err := in.client("acme").Complete(t.Context(), &warifuv1.CompleteRequest{
-			Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: grant.GetFence(), Completion: success(strings.Repeat("x", claim.ResultBytesDefault+1)),
+			Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: grant.GetFence(), Completion: succeeded(strings.Repeat("x", claim.ResultBytesDefault+1)),
 		})
-		mustFail(t, err, want)
+		mustFailWith(t, err, want)
 		if writes.Load() != 1 {
 			t.Errorf("the store got %d writes from the holder, want 1", writes.Load())
 		}

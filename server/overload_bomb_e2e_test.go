@@ -100,7 +100,7 @@ func (w *httpFixture) sendPartialBomb(http2 bool, header http.Header) (status in
 // attack sends gzip bombs with a tenant's key, and holds connections whose headers
 // and bodies arrive byte by byte.
 type attack struct {
-	rig      *rig
+	rig      *testServer
 	address  string
 	cancel   context.CancelFunc
 	all      sync.WaitGroup
@@ -115,7 +115,7 @@ const (
 	attackTick = 50 * time.Millisecond
 )
 
-func (r *rig) attack(address string) *attack {
+func (r *testServer) attack(address string) *attack {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	a := &attack{rig: r, address: address, cancel: cancel, errs: make(chan error, slowConns+1)}
 	headers := []byte("POST / HTTP/1.1\r\nHost: warifu.test\r\nX: ")
@@ -196,7 +196,7 @@ func TestOtherTenantsClaimsAreGrantedDuringAnAttack(t *testing.T) {
 	}
 	t.Parallel()
 	const claimsMin, bombsMin = 100, 3
-	r := setup(t, withQuota(t, 1000), func(c *server.Config) { c.Logger = nil })
+	r := newTestServer(t, withQuota(t, 1000), func(c *server.Config) { c.Logger = nil })
 	url, _ := r.listen()
 	c := warifuv1connect.NewClaimServiceClient(connect.NewClient(
 		connecthttp.NewTransport(r.httpClient(false), url, connecthttp.WithCompressors()), bearer(r.keys["shop"])))
@@ -204,7 +204,7 @@ func TestOtherTenantsClaimsAreGrantedDuringAnAttack(t *testing.T) {
 	defer a.end()
 	// An error in a.errs ends the loop early, and a.end reports it.
 	for n := 0; (n < claimsMin || a.rejected.Load() < bombsMin) && len(a.errs) == 0; n++ {
-		res, err := c.Claim(t.Context(), request(uuid.NewString(), uuid.NewString()))
+		res, err := c.Claim(t.Context(), claimRequest(uuid.NewString(), uuid.NewString()))
 		if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 			t.Fatalf("claim %d: got %v, %v; want GRANTED", n, res, err)
 		}

@@ -117,7 +117,7 @@ func (p *pipeListener) dial(ctx context.Context) (net.Conn, error) {
 
 // httpFixture is a test server behind the product's HTTP server, on in-memory connections.
 type httpFixture struct {
-	*rig
+	*testServer
 	pipes *pipeListener
 }
 
@@ -125,9 +125,9 @@ type httpFixture struct {
 func newHTTPFixture(t *testing.T, store *slowStore, opts ...option) *httpFixture {
 	t.Helper()
 	opts = append([]option{func(c *server.Config) { c.Clock, c.Logger = time.Now, nil }}, opts...)
-	w := &httpFixture{rig: setup(t, opts...), pipes: newPipeListener()}
+	w := &httpFixture{testServer: newTestServer(t, opts...), pipes: newPipeListener()}
 	w.serve(server.NewHTTPServer(w.server.Handler()))
-	w.failing(store.hook)
+	w.injectFaults(store.hook)
 	return w
 }
 
@@ -196,7 +196,7 @@ const claimTimeout = time.Second
 func (w *httpFixture) claimAndComplete(c warifuv1connect.ClaimServiceClient, result *loadResult) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), claimTimeout)
 	defer cancel()
-	start, m := time.Now(), request(uuid.NewString(), uuid.NewString())
+	start, m := time.Now(), claimRequest(uuid.NewString(), uuid.NewString())
 	res, err := c.Claim(ctx, m)
 	took := time.Since(start)
 	result.mu.Lock()
@@ -214,7 +214,7 @@ func (w *httpFixture) claimAndComplete(c warifuv1connect.ClaimServiceClient, res
 		return
 	}
 	done, err := c.Complete(w.t.Context(), &warifuv1.CompleteRequest{
-		Consumer: m.GetConsumer(), EventId: m.GetEventId(), AttemptId: m.GetAttemptId(), Fence: res.GetGrant().GetFence(), Completion: success("done"),
+		Consumer: m.GetConsumer(), EventId: m.GetEventId(), AttemptId: m.GetAttemptId(), Fence: res.GetGrant().GetFence(), Completion: succeeded("done"),
 	})
 	if err != nil || !done.GetAccepted() {
 		result.mu.Lock()
@@ -232,7 +232,7 @@ func (r *loadResult) recordRejection(t *testing.T, err error) {
 		r.badErrors = append(r.badErrors, err)
 		return
 	}
-	i, retry := info(t, err), retryInfo(t, err)
+	i, retry := errorInfo(t, err), retryInfo(t, err)
 	if i.GetReason() != warifuv1.Reason_REASON_OVERLOADED || !i.GetNotApplied() || i.GetRetryAfter().AsDuration() <= 0 || retry.AsDuration() <= 0 {
 		r.badErrors = append(r.badErrors, fmt.Errorf("%w: %v, retry in %v", err, i, retry))
 	}

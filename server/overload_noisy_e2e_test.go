@@ -42,14 +42,14 @@ func (w *httpFixture) startNoisyTenant(c warifuv1connect.ClaimServiceClient, per
 }
 
 func (n *noisyResult) call(w *httpFixture, c warifuv1connect.ClaimServiceClient) {
-	_, err := c.Claim(w.t.Context(), request(uuid.NewString(), uuid.NewString()))
+	_, err := c.Claim(w.t.Context(), claimRequest(uuid.NewString(), uuid.NewString()))
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if err == nil {
 		n.served++
 		return
 	}
-	switch i := info(w.t, err); {
+	switch i := errorInfo(w.t, err); {
 	case i.GetReason() != warifuv1.Reason_REASON_QUOTA_EXCEEDED:
 		n.otherErr = err
 	case i.GetRetryAfter().AsDuration() <= 0 || !i.GetNotApplied() || i.GetField() == "" || retryInfo(w.t, err).AsDuration() <= 0:

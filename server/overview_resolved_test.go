@@ -30,15 +30,15 @@ func (s *countedTallies) Tally(ctx context.Context, step storage.TenantStep) (st
 }
 
 // countOnDemand lets the server count unfinished claims, but not in the background.
-func (r *trafficRig) countOnDemand() *countedTallies {
+func (r *trafficFixture) countOnDemand() *countedTallies {
 	store := &countedTallies{Store: r.store}
 	orPanic(quota.NewCensus(quota.CensusConfig{
-		Quotas: r.cfg.Quotas, Registry: r.rows, Store: store, Owner: "test", Tenants: func() []quota.Tenant { return nil },
+		Quotas: r.cfg.Quotas, Registry: r.registryStore, Store: store, Owner: "test", Tenants: func() []quota.Tenant { return nil },
 	}))
 	return store
 }
 
-func (r *rig) inDoubtCount(key string) int64 {
+func (r *testServer) inDoubtCount(key string) int64 {
 	client := warifuv1connect.NewOverviewServiceClient(r.connectClient(key))
 	return orPanic(client.GetOverview(r.t.Context(), &warifuv1.GetOverviewRequest{})).GetStanding().GetInDoubt()
 }
@@ -47,14 +47,14 @@ func TestOverviewDropsAClaimResolvedOnAnotherServer(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{"acme", "narrow", "platform"} {
 		t.Run(key, func(t *testing.T) {
-			withTraffic(t, func(r *trafficRig) {
+			withTraffic(t, func(r *trafficFixture) {
 				t := r.t
 				r.createAcme("pay-out")
 				r.countOnDemand()
 				r.takeLease("pay-out", "a")
 				r.takeLease("pay-out", "b")
 				r.clock.Advance(time.Minute)
-				orPanic(r.team("platform").GetUsage(t.Context(), &warifuv1.GetUsageRequest{Tenant: "acme"}))
+				orPanic(r.tenantAdmin("platform").GetUsage(t.Context(), &warifuv1.GetUsageRequest{Tenant: "acme"}))
 				r.cfg.Quotas = nil
 				other, _ := r.startAnotherServer()
 				for i, event := range []string{"a", "b"} {
@@ -77,11 +77,11 @@ func TestOverviewDropsAClaimResolvedOnAnotherServer(t *testing.T) {
 // One overview recounts at most 50 tenants, and only those with claims in doubt. If
 // the store fails, it reports the cached counts.
 func TestOverviewRecountsFewTenantsAndSurvivesAnOutage(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		var ids []claim.TenantID
 		for i := range 60 {
-			ids = append(ids, claim.TenantID(r.tenant(fmt.Sprint("t", i), nil).GetId()))
+			ids = append(ids, claim.TenantID(r.createTenant(fmt.Sprint("t", i), nil).GetId()))
 		}
 		store := r.countOnDemand()
 		store.down.Store(true)

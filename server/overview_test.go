@@ -20,21 +20,21 @@ import (
 // Only a platform admin sees the totals of all tenants and the server's own figures.
 func TestOverviewShowsATenantOnlyItsOwnFigures(t *testing.T) {
 	t.Parallel()
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		c.QuotaDefaults.Keys = 2
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
 		}
 	})
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	in.keys["tenants"] = in.platformKey("admin:tenant", "read")
 	// overview summarizes a response: the count of each decision, the stored records
 	// ("keeps"), and whether it has server figures. On an error it returns the reason.
 	overview := func(key, name string) string {
 		m, err := warifuv1connect.NewOverviewServiceClient(in.connectClient(key)).GetOverview(t.Context(), &warifuv1.GetOverviewRequest{Tenant: name})
 		if err != nil {
-			return info(t, err).GetReason().String()
+			return errorInfo(t, err).GetReason().String()
 		}
 		sums := map[string]int64{}
 		for _, d := range m.GetDecisions() {

@@ -17,7 +17,7 @@ import (
 // requests name their field.
 func TestPlanCapacityMatchesTheCapacityModel(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.planClient("read only")
 	req := &warifuv1.PlanCapacityRequest{
 		PeakPerSecond: 20_000, PeakFactor: 4, Duplicates: proto.Float64(0.2), Retention: durationpb.New(14 * 24 * time.Hour), SweepGrace: durationpb.New(2 * time.Hour),
@@ -68,7 +68,7 @@ func TestPlanCapacityMatchesTheCapacityModel(t *testing.T) {
 		{&warifuv1.PlanCapacityRequest{PeakPerSecond: 5, Retention: durationpb.New(time.Hour), Measurement: []byte(strings.Repeat(" ", capacity.MeasurementBytesMax+1))}, "measurement"},
 	} {
 		_, err := c.PlanCapacity(t.Context(), row.m)
-		if info(t, err).GetField() != row.field {
+		if errorInfo(t, err).GetField() != row.field {
 			t.Errorf("%v: error = %v, want an invalid %s", row.m, err, row.field)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // postPlan calls a PlanService method with JSON.
-func (r *rig) postPlan(method, credential, body string) (int, string) {
+func (r *testServer) postPlan(method, credential, body string) (int, string) {
 	req := httptest.NewRequest(http.MethodPost, "/warifu.v1.PlanService/"+method, strings.NewReader(body))
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Authorization", "Bearer "+r.keys[credential])
@@ -28,7 +28,7 @@ func (r *rig) postPlan(method, credential, body string) (int, string) {
 
 func TestPlanServiceComputesPlansAndNamesInvalidFields(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	for _, c := range []struct {
 		name, method, key, body string
 		code                    int
@@ -173,7 +173,7 @@ func TestEverySizeFieldAffectsThePlannedSize(t *testing.T) {
 
 func TestPlanWindowRPCMatchesTheLocalCalculation(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	m := &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Duration{Duration: durationpb.New(time.Hour)}}
 	local, err := server.PlanWindow(m)
 	if err != nil {
@@ -188,7 +188,7 @@ func TestPlanWindowRPCMatchesTheLocalCalculation(t *testing.T) {
 	}
 }
 
-func callPlanProto(t *testing.T, r *rig, key, method string, m, into proto.Message) connect.Code {
+func callPlanProto(t *testing.T, r *testServer, key, method string, m, into proto.Message) connect.Code {
 	t.Helper()
 	body, err := proto.Marshal(m)
 	if err != nil {

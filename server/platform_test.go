@@ -29,32 +29,32 @@ import (
 // installation is a test server with a registry and the platform admin key "platform".
 // The configured tenants have IDs 1-3, so the first tenant in the registry gets 4.
 type installation struct {
-	*rig
-	rows *storagetest.RegistryModel
+	*testServer
+	registryStore *storagetest.RegistryModel
 	// paused receives each delay of a background job. Receiving lets the job continue.
 	paused  chan time.Duration
 	refresh func(context.Context) error
 }
 
-func install(t *testing.T, opts ...option) *installation {
+func newInstallation(t *testing.T, opts ...option) *installation {
 	t.Helper()
 	in := &installation{paused: make(chan time.Duration)}
-	in.rig = setup(t, append([]option{func(c *server.Config) {
-		in.rows = storagetest.NewRegistryModel(c.Clock)
+	in.testServer = newTestServer(t, append([]option{func(c *server.Config) {
+		in.registryStore = storagetest.NewRegistryModel(c.Clock)
 		configured := c.Directory.Table()
 		rows, err := tenant.NewRows(configured)
 		if err != nil {
 			t.Fatal(err)
 		}
 		in.refresh = func(ctx context.Context) error {
-			changes, err := in.rows.Load(ctx, rows.Revision())
+			changes, err := in.registryStore.Load(ctx, rows.Revision())
 			if err != nil {
 				return err
 			}
 			for _, fault := range rows.Merge(&changes) {
 				t.Errorf("the cache skipped a row: %v", fault)
 			}
-			marks, err := tenant.ReadMarks(ctx, in.rows)
+			marks, err := tenant.ReadMarks(ctx, in.registryStore)
 			if err != nil {
 				return err
 			}
@@ -63,7 +63,7 @@ func install(t *testing.T, opts ...option) *installation {
 			return nil
 		}
 		c.Platform = &server.Platform{
-			Registry: in.rows, Refresh: in.refresh, Owner: "test", Reserved: 3,
+			Registry: in.registryStore, Refresh: in.refresh, Owner: "test", Reserved: 3,
 			Pause: func(ctx context.Context, d time.Duration) error {
 				select {
 				case in.paused <- d:
@@ -82,7 +82,7 @@ func install(t *testing.T, opts ...option) *installation {
 func (in *installation) platformKey(scopes ...string) string {
 	in.t.Helper()
 	text, made := tenant.NewKey("test")
-	_, err := in.rows.Apply(in.t.Context(), registry.Change{
+	_, err := in.registryStore.Apply(in.t.Context(), registry.Change{
 		ID:    registry.ID(uuid.New()),
 		Keys:  []registry.Write[registry.Key]{registry.Put(registry.Key{ID: made.ID, Secret: registry.Hash(made.SecretSHA256), Scopes: scopes})},
 		Audit: []registry.AuditEntry{{Actor: "test", Action: "bootstrap"}},
@@ -90,7 +90,7 @@ func (in *installation) platformKey(scopes ...string) string {
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	changes, err := in.rows.Load(in.t.Context(), 0)
+	changes, err := in.registryStore.Load(in.t.Context(), 0)
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -103,28 +103,28 @@ func (in *installation) platformKey(scopes ...string) string {
 	return text
 }
 
-func (in *installation) platform(key string) warifuv1connect.PlatformAdminServiceClient {
+func (in *installation) platformAdmin(key string) warifuv1connect.PlatformAdminServiceClient {
 	return warifuv1connect.NewPlatformAdminServiceClient(in.connectClient(key))
 }
 
-func (in *installation) team(key string) warifuv1connect.TenantAdminServiceClient {
+func (in *installation) tenantAdmin(key string) warifuv1connect.TenantAdminServiceClient {
 	return warifuv1connect.NewTenantAdminServiceClient(in.connectClient(key))
 }
 
-// reason returns an audited Change that expects the given version. 0 creates a row.
-func reason(version int64) *warifuv1.Change {
+// changeAtVersion returns an audited Change that expects the given version. 0 creates a row.
+func changeAtVersion(version int64) *warifuv1.Change {
 	return &warifuv1.Change{Reason: "a test", ExpectedVersion: version}
 }
 
-// tenant creates a tenant, and an API key with the given scopes for each name in keys.
-func (in *installation) tenant(name string, keys map[string][]string) *warifuv1.Tenant {
+// createTenant creates a tenant, and an API key with the given scopes for each name in keys.
+func (in *installation) createTenant(name string, keys map[string][]string) *warifuv1.Tenant {
 	in.t.Helper()
-	made, err := in.platform("platform").CreateTenant(in.t.Context(), &warifuv1.CreateTenantRequest{Name: name, Change: reason(0)})
+	made, err := in.platformAdmin("platform").CreateTenant(in.t.Context(), &warifuv1.CreateTenantRequest{Name: name, Change: changeAtVersion(0)})
 	if err != nil {
 		in.t.Fatal(err)
 	}
 	for key, scopes := range keys {
-		k, err := in.team("platform").CreateKey(in.t.Context(), &warifuv1.CreateKeyRequest{Tenant: name, Scopes: scopes, Change: reason(0)})
+		k, err := in.tenantAdmin("platform").CreateKey(in.t.Context(), &warifuv1.CreateKeyRequest{Tenant: name, Scopes: scopes, Change: changeAtVersion(0)})
 		if err != nil {
 			in.t.Fatal(err)
 		}
@@ -133,12 +133,12 @@ func (in *installation) tenant(name string, keys map[string][]string) *warifuv1.
 	return made.GetTenant()
 }
 
-func mustFail(t *testing.T, err error, want warifuv1.Reason) {
+func mustFailWith(t *testing.T, err error, want warifuv1.Reason) {
 	t.Helper()
 	if err == nil {
 		t.Fatalf("no error, want %v", want)
 	}
-	if got := info(t, err).GetReason(); got != want {
+	if got := errorInfo(t, err).GetReason(); got != want {
 		t.Fatalf("%v: reason %v, want %v", err, got, want)
 	}
 }
@@ -146,15 +146,15 @@ func mustFail(t *testing.T, err error, want warifuv1.Reason) {
 // The steps are: create, declare a consumer, claim, rotate a key, and suspend.
 func TestTenantLifecycleTakesEffectAndIsAudited(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	acme := in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "acme admin": {"admin:tenant"}})
-	in.tenant("globex", map[string][]string{"globex": {"claim"}})
+	in, ctx := newInstallation(t), t.Context()
+	acme := in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "acme admin": {"admin:tenant"}})
+	in.createTenant("globex", map[string][]string{"globex": {"claim"}})
 	if acme.GetId() <= 3 || acme.GetVersion() != 1 {
 		t.Errorf("tenant = %v, want version 1 and an ID above the configured tenants'", acme)
 	}
-	admin := in.team("acme admin")
+	admin := in.tenantAdmin("acme admin")
 
-	put, err := admin.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Change: reason(0), Policy: &warifuv1.ConsumerPolicy{
+	put, err := admin.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Change: changeAtVersion(0), Policy: &warifuv1.ConsumerPolicy{
 		OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN, RedeliveryWindow: durationpb.New(4 * time.Hour),
 	}})
 	if err != nil {
@@ -165,11 +165,11 @@ func TestTenantLifecycleTakesEffectAndIsAudited(t *testing.T) {
 		t.Fatalf("policy = %v, %v, want the version of %v and 8h retention", policy, err, put)
 	}
 
-	claimed, err := in.client("acme").Claim(ctx, request("e-1", attemptA))
+	claimed, err := in.client("acme").Claim(ctx, claimRequest("e-1", attemptA))
 	if err != nil || claimed.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 		t.Fatalf("claim = %v, %v, want a grant", claimed, err)
 	}
-	again, err := in.client("globex").Claim(ctx, request("e-1", attemptB))
+	again, err := in.client("globex").Claim(ctx, claimRequest("e-1", attemptB))
 	if err != nil || again.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 		t.Fatalf("the same event for another tenant = %v, %v, want a grant", again, err)
 	}
@@ -179,35 +179,35 @@ func TestTenantLifecycleTakesEffectAndIsAudited(t *testing.T) {
 		t.Fatalf("keys = %v, %v, want 2", keys, err)
 	}
 	old := keys.GetKeys()[slices.IndexFunc(keys.GetKeys(), func(k *warifuv1.Key) bool { return slices.Contains(k.GetScopes(), "claim") })]
-	rotated, err := admin.RotateKey(ctx, &warifuv1.RotateKeyRequest{Id: old.GetId(), Overlap: durationpb.New(time.Hour), Change: reason(0)})
+	rotated, err := admin.RotateKey(ctx, &warifuv1.RotateKeyRequest{Id: old.GetId(), Overlap: durationpb.New(time.Hour), Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	in.keys["acme new"] = rotated.GetSecret()
 	for _, key := range []string{"acme", "acme new"} {
-		if _, err := in.client(key).Claim(ctx, request("e-2", attemptA)); err != nil {
+		if _, err := in.client(key).Claim(ctx, claimRequest("e-2", attemptA)); err != nil {
 			t.Errorf("%s within the overlap: %v", key, err)
 		}
 	}
 	in.clock.Advance(time.Hour)
-	if _, err := in.client("acme").Claim(ctx, request("e-2", attemptA)); connect.CodeOf(err) != connect.CodeUnauthenticated {
+	if _, err := in.client("acme").Claim(ctx, claimRequest("e-2", attemptA)); connect.CodeOf(err) != connect.CodeUnauthenticated {
 		t.Errorf("the old key after the overlap = %v, want unauthenticated", err)
 	}
 
-	suspended, err := in.platform("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: "acme", Change: reason(1)})
+	suspended, err := in.platformAdmin("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: "acme", Change: changeAtVersion(1)})
 	if err != nil || suspended.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_SUSPENDED {
 		t.Fatalf("SuspendTenant = %v, %v, want SUSPENDED", suspended, err)
 	}
-	_, err = in.client("acme new").Claim(ctx, request("e-3", attemptA))
-	mustFail(t, err, warifuv1.Reason_REASON_TENANT_SUSPENDED)
+	_, err = in.client("acme new").Claim(ctx, claimRequest("e-3", attemptA))
+	mustFailWith(t, err, warifuv1.Reason_REASON_TENANT_SUSPENDED)
 	res, err := in.client("acme new").Complete(ctx, &warifuv1.CompleteRequest{
-		Consumer: "orders", EventId: "e-1", AttemptId: attemptA, Fence: claimed.GetGrant().GetFence(), Completion: success("done"),
+		Consumer: "orders", EventId: "e-1", AttemptId: attemptA, Fence: claimed.GetGrant().GetFence(), Completion: succeeded("done"),
 	})
 	if err != nil || !res.GetAccepted() {
 		t.Errorf("completion of an earlier grant = %v, %v, want accepted", res, err)
 	}
 
-	log, err := in.team("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{Tenant: "acme"})
+	log, err := in.tenantAdmin("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{Tenant: "acme"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -234,10 +234,10 @@ func TestTenantLifecycleTakesEffectAndIsAudited(t *testing.T) {
 // fails, because its secret cannot be returned again.
 func TestResentChangeIDIsAppliedOnce(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
 	withChangeID := func(version int64) *warifuv1.Change {
-		c := reason(version)
+		c := changeAtVersion(version)
 		c.ChangeId = uuid.NewString()
 		return c
 	}
@@ -245,43 +245,43 @@ func TestResentChangeIDIsAppliedOnce(t *testing.T) {
 	put := &warifuv1.PutConsumerRequest{Name: "c", Change: withChangeID(0)}
 	suspend := &warifuv1.SuspendTenantRequest{Name: "once", Change: withChangeID(1)}
 	for n := range 2 {
-		if _, err := in.platform("platform").CreateTenant(ctx, create); err != nil {
+		if _, err := in.platformAdmin("platform").CreateTenant(ctx, create); err != nil {
 			t.Fatalf("create, send %d: %v", n, err)
 		}
-		if res, err := in.team("admin").PutConsumer(ctx, put); err != nil || res.GetConsumer().GetVersion() != 1 {
+		if res, err := in.tenantAdmin("admin").PutConsumer(ctx, put); err != nil || res.GetConsumer().GetVersion() != 1 {
 			t.Fatalf("put, send %d = %v, %v, want version 1", n, res, err)
 		}
 	}
 	for n := range 2 {
-		if res, err := in.platform("platform").SuspendTenant(ctx, suspend); err != nil || res.GetTenant().GetVersion() != 2 {
+		if res, err := in.platformAdmin("platform").SuspendTenant(ctx, suspend); err != nil || res.GetTenant().GetVersion() != 2 {
 			t.Fatalf("suspend, send %d = %v, %v, want version 2", n, res, err)
 		}
 	}
 	key := &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, Change: withChangeID(0)}
-	if _, err := in.team("admin").CreateKey(ctx, key); err != nil {
+	if _, err := in.tenantAdmin("admin").CreateKey(ctx, key); err != nil {
 		t.Fatal(err)
 	}
-	_, err := in.team("admin").CreateKey(ctx, key)
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	keys, err := in.team("admin").ListKeys(ctx, &warifuv1.ListKeysRequest{})
+	_, err := in.tenantAdmin("admin").CreateKey(ctx, key)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	keys, err := in.tenantAdmin("admin").ListKeys(ctx, &warifuv1.ListKeysRequest{})
 	if err != nil || len(keys.GetKeys()) != 2 {
 		t.Errorf("%d keys, want the administrator's and one: %v", len(keys.GetKeys()), err)
 	}
-	_, err = in.platform("platform").CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "once", Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_ALREADY_EXISTS)
-	_, err = in.platform("platform").ResumeTenant(ctx, &warifuv1.ResumeTenantRequest{Name: "once", Change: reason(1)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
+	_, err = in.platformAdmin("platform").CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "once", Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_ALREADY_EXISTS)
+	_, err = in.platformAdmin("platform").ResumeTenant(ctx, &warifuv1.ResumeTenantRequest{Name: "once", Change: changeAtVersion(1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 }
 
 func TestDryRunChangesNothing(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
-	p, a := in.platform("platform"), in.team("admin")
-	if _, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c", Change: reason(0)}); err != nil {
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
+	p, a := in.platformAdmin("platform"), in.tenantAdmin("admin")
+	if _, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c", Change: changeAtVersion(0)}); err != nil {
 		t.Fatal(err)
 	}
-	before, err := in.rows.Load(ctx, 0)
+	before, err := in.registryStore.Load(ctx, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -316,8 +316,8 @@ func TestDryRunChangesNothing(t *testing.T) {
 		}
 	}
 	_, err = p.DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: 4, Change: dry(7)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
-	after, err := in.rows.Load(ctx, 0)
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
+	after, err := in.registryStore.Load(ctx, 0)
 	if err != nil || after.Revision != before.Revision {
 		t.Errorf("revision = %d, want it unchanged at %d: %v", after.Revision, before.Revision, err)
 	}
@@ -325,9 +325,9 @@ func TestDryRunChangesNothing(t *testing.T) {
 
 func TestInvalidAdminRequestNamesItsField(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
-	a, p := in.team("admin"), in.platform("platform")
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
+	a, p := in.tenantAdmin("admin"), in.platformAdmin("platform")
 	for name, c := range map[string]struct {
 		field string
 		call  func() error
@@ -337,7 +337,7 @@ func TestInvalidAdminRequestNamesItsField(t *testing.T) {
 			return err
 		}},
 		"no expected version": {"change.expected_version", func() error {
-			_, err := a.DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: "c", Change: reason(0)})
+			_, err := a.DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: "c", Change: changeAtVersion(0)})
 			return err
 		}},
 		"bad change ID": {"change.change_id", func() error {
@@ -345,35 +345,35 @@ func TestInvalidAdminRequestNamesItsField(t *testing.T) {
 			return err
 		}},
 		"contradiction": {"policy", func() error {
-			_, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c", Change: reason(0), Policy: &warifuv1.ConsumerPolicy{
+			_, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c", Change: changeAtVersion(0), Policy: &warifuv1.ConsumerPolicy{
 				OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD, OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN,
 			}})
 			return err
 		}},
 		"retention below the window": {"policy", func() error {
-			_, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c", Change: reason(0), Policy: &warifuv1.ConsumerPolicy{
+			_, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "c", Change: changeAtVersion(0), Policy: &warifuv1.ConsumerPolicy{
 				RedeliveryWindow: durationpb.New(2 * time.Hour), Retention: durationpb.New(time.Hour),
 			}})
 			return err
 		}},
 		"the platform's scope": {"scopes[0]", func() error {
-			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"admin:platform"}, Change: reason(0)})
+			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"admin:platform"}, Change: changeAtVersion(0)})
 			return err
 		}},
 		"no scope": {"scopes", func() error {
-			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Change: reason(0)})
+			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Change: changeAtVersion(0)})
 			return err
 		}},
 		"a prefix for an administrator": {"consumer_prefix", func() error {
-			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"admin:tenant"}, ConsumerPrefix: "x", Change: reason(0)})
+			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"admin:tenant"}, ConsumerPrefix: "x", Change: changeAtVersion(0)})
 			return err
 		}},
 		"expired at once": {"expires_at", func() error {
-			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, ExpiresAt: timestamppb.New(in.clock.Now()), Change: reason(0)})
+			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, ExpiresAt: timestamppb.New(in.clock.Now()), Change: changeAtVersion(0)})
 			return err
 		}},
 		"tenant's name": {"name", func() error {
-			_, err := p.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "a b", Change: reason(0)})
+			_, err := p.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "a b", Change: changeAtVersion(0)})
 			return err
 		}},
 		"page size": {"page_size", func() error {
@@ -381,7 +381,7 @@ func TestInvalidAdminRequestNamesItsField(t *testing.T) {
 			return err
 		}},
 		"no tenant named": {"tenant", func() error {
-			_, err := in.team("platform").ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
+			_, err := in.tenantAdmin("platform").ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
 			return err
 		}},
 	} {
@@ -390,7 +390,7 @@ func TestInvalidAdminRequestNamesItsField(t *testing.T) {
 			t.Errorf("%s: the call succeeded, want an error", name)
 			continue
 		}
-		if got := info(t, err); got.GetReason() != warifuv1.Reason_REASON_INVALID_FIELD || got.GetField() != c.field {
+		if got := errorInfo(t, err); got.GetReason() != warifuv1.Reason_REASON_INVALID_FIELD || got.GetField() != c.field {
 			t.Errorf("%s: %v, field %q, want %q", name, err, got.GetField(), c.field)
 		}
 	}
@@ -399,12 +399,12 @@ func TestInvalidAdminRequestNamesItsField(t *testing.T) {
 // Their records may have expired under the shorter retention.
 func TestRaisedRetentionStillRefusesOlderEvents(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
 	put := func(version int64, window time.Duration) {
 		t.Helper()
-		_, err := in.team("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
-			Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(window)}, Change: reason(version),
+		_, err := in.tenantAdmin("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
+			Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(window)}, Change: changeAtVersion(version),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -412,7 +412,7 @@ func TestRaisedRetentionStillRefusesOlderEvents(t *testing.T) {
 	}
 	claimOfAge := func(age time.Duration) warifuv1.Decision {
 		t.Helper()
-		m := request(uuid.NewString(), attemptA)
+		m := claimRequest(uuid.NewString(), attemptA)
 		m.EventTime = timestamppb.New(in.clock.Now().Add(-age))
 		res, err := in.client("acme").Claim(ctx, m)
 		if err != nil {
@@ -438,10 +438,10 @@ func TestRaisedRetentionStillRefusesOlderEvents(t *testing.T) {
 // The consumer may have run under the default retention of 48 h.
 func TestNewConsumerRefusesEventsOlderThanTheDefaultRetention(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
-	_, err := in.team("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
-		Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(30 * 24 * time.Hour)}, Change: reason(0),
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
+	_, err := in.tenantAdmin("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
+		Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(30 * 24 * time.Hour)}, Change: changeAtVersion(0),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -449,7 +449,7 @@ func TestNewConsumerRefusesEventsOlderThanTheDefaultRetention(t *testing.T) {
 	for age, want := range map[time.Duration]warifuv1.Decision{
 		40 * time.Hour: warifuv1.Decision_DECISION_GRANTED, 50 * time.Hour: warifuv1.Decision_DECISION_TOO_OLD,
 	} {
-		m := request(uuid.NewString(), attemptA)
+		m := claimRequest(uuid.NewString(), attemptA)
 		m.EventTime = timestamppb.New(in.clock.Now().Add(-age))
 		if res, err := in.client("acme").Claim(ctx, m); err != nil || res.GetDecision() != want {
 			t.Errorf("event of age %v = %v, %v, want %v", age, res.GetDecision(), err, want)
@@ -461,40 +461,40 @@ func TestNewConsumerRefusesEventsOlderThanTheDefaultRetention(t *testing.T) {
 // reused without any of the old data.
 func TestDeletedTenantIsPurged(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	acme := in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	in, ctx := newInstallation(t), t.Context()
+	acme := in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	for _, event := range []string{"a", "b", "c"} {
-		if _, err := in.client("acme").Claim(ctx, request(event, attemptA)); err != nil {
+		if _, err := in.client("acme").Claim(ctx, claimRequest(event, attemptA)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	own := registry.TenantNotes(claim.TenantID(acme.GetId()))
 	for _, name := range []string{own + "assigned/a", own + "other", registry.TenantNotes(claim.TenantID(acme.GetId())*10) + "a", "else"} {
-		if err := in.rows.PutNote(ctx, name, []byte("{}"), time.Hour); err != nil {
+		if err := in.registryStore.PutNote(ctx, name, []byte("{}"), time.Hour); err != nil {
 			t.Fatal(err)
 		}
 	}
-	res, err := in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: reason(1)})
+	res, err := in.platformAdmin("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: changeAtVersion(1)})
 	if err != nil || res.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_DELETING {
 		t.Fatalf("DeleteTenant = %v, %v, want DELETING", res, err)
 	}
 	_, err = in.client("acme").Lookup(ctx, &warifuv1.LookupRequest{Consumer: "orders", EventId: "a"})
-	mustFail(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
-	_, err = in.platform("platform").CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "acme", Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_ALREADY_EXISTS)
+	mustFailWith(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
+	_, err = in.platformAdmin("platform").CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "acme", Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_ALREADY_EXISTS)
 
 	in.clock.Advance(2 * time.Minute)
 	in.awaitPurge()
-	again := in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	again := in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	if again.GetId() == acme.GetId() {
 		t.Error("the deleted tenant's ID was reused")
 	}
-	claimed, err := in.client("acme").Claim(ctx, request("a", attemptB))
+	claimed, err := in.client("acme").Claim(ctx, claimRequest("a", attemptB))
 	if err != nil || claimed.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 		t.Errorf("claim of the new tenant = %v, %v, want a grant", claimed, err)
 	}
 	for prefix, want := range map[string]int{own: 0, "tenant/": 1, "else": 1} {
-		if left, err := in.rows.Notes(ctx, prefix); err != nil || len(left.Notes) != want {
+		if left, err := in.registryStore.Notes(ctx, prefix); err != nil || len(left.Notes) != want {
 			t.Errorf("notes under %s = %v, %v, want %d", prefix, left, err, want)
 		}
 	}
@@ -508,7 +508,7 @@ func (in *installation) awaitPurge() {
 	in.t.Helper()
 	for {
 		<-in.paused
-		jobs, err := in.platform("platform").ListJobs(in.t.Context(), &warifuv1.ListJobsRequest{})
+		jobs, err := in.platformAdmin("platform").ListJobs(in.t.Context(), &warifuv1.ListJobsRequest{})
 		if err != nil || len(jobs.GetJobs()) != 1 {
 			in.t.Fatalf("jobs = %v, %v, want one", jobs, err)
 		}
@@ -528,17 +528,17 @@ func (in *installation) awaitPurge() {
 // An action needs the expected fence and state. A resend is audited only once.
 func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
-	_, err := in.team("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
-		Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
+	_, err := in.tenantAdmin("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
+		Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: changeAtVersion(0),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	fence := map[string]int64{}
 	for _, event := range []string{"a", "b", "c", "d"} {
-		res, err := in.client("acme").Claim(ctx, request(event, attemptA))
+		res, err := in.client("acme").Claim(ctx, claimRequest(event, attemptA))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -553,16 +553,16 @@ func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 	}
 	const doubt = warifuv1.State_STATE_IN_DOUBT
 	_, err = resolve("a", fence["a"]+1, doubt, warifuv1.Resolution_RESOLUTION_RETRY, nil)
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 	_, err = resolve("nothing", 1, doubt, warifuv1.Resolution_RESOLUTION_RETRY, nil)
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	for range 2 { // the second is a resend
-		done, err := resolve("a", fence["a"], doubt, warifuv1.Resolution_RESOLUTION_COMPLETE, success("by hand"))
+		done, err := resolve("a", fence["a"], doubt, warifuv1.Resolution_RESOLUTION_COMPLETE, succeeded("by hand"))
 		if err != nil || done.GetRecord().GetState() != warifuv1.State_STATE_COMPLETED {
 			t.Fatalf("resolve = %v, %v, want COMPLETED", done, err)
 		}
 	}
-	dup, err := in.client("acme").Claim(ctx, request("a", attemptB))
+	dup, err := in.client("acme").Claim(ctx, claimRequest("a", attemptB))
 	if err != nil || string(dup.GetResult().GetResult()) != "by hand" {
 		t.Errorf("claim after the resolution = %v, %v, want the operator's result", dup, err)
 	}
@@ -593,7 +593,7 @@ func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 	if done, err := decide.ResolveClaims(ctx, bulk); err != nil || done.GetChanged() != 3 {
 		t.Fatalf("bulk retry = %v, %v, want 3 changed", done, err)
 	}
-	if again, err := in.client("acme").Claim(ctx, request("b", attemptB)); err != nil || again.GetGrant() == nil {
+	if again, err := in.client("acme").Claim(ctx, claimRequest("b", attemptB)); err != nil || again.GetGrant() == nil {
 		t.Errorf("claim after the retry = %v, %v, want a grant", again, err)
 	}
 	forgot, err := decide.ForgetClaim(ctx, &warifuv1.ForgetClaimRequest{
@@ -602,7 +602,7 @@ func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 	if err != nil || forgot.GetRecord().GetState() != warifuv1.State_STATE_FORGOTTEN {
 		t.Fatalf("ForgetClaim = %v, %v, want FORGOTTEN", forgot, err)
 	}
-	log, err := in.team("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})
+	log, err := in.tenantAdmin("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -614,14 +614,14 @@ func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 		t.Errorf("audit actions = %v, want 1 complete, 3 retries and 1 forget", counts)
 	}
 	_, err = in.adminClient("acme").ForgetClaim(ctx, &warifuv1.ForgetClaimRequest{Consumer: "orders", EventId: "a", Reason: "r"})
-	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 }
 
 func TestPrefixKeyCannotAccessOtherConsumers(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
-	made, err := in.team("admin").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim", "read"}, ConsumerPrefix: "billing/", Change: reason(0)})
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
+	made, err := in.tenantAdmin("admin").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim", "read"}, ConsumerPrefix: "billing/", Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -629,13 +629,13 @@ func TestPrefixKeyCannotAccessOtherConsumers(t *testing.T) {
 	if _, err := in.client("billing").Claim(ctx, &warifuv1.ClaimRequest{Consumer: "billing/invoices", EventId: "e", AttemptId: attemptA}); err != nil {
 		t.Errorf("its own consumer: %v", err)
 	}
-	_, err = in.client("billing").Claim(ctx, request("e", attemptA))
-	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	_, err = in.client("billing").Claim(ctx, claimRequest("e", attemptA))
+	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	_, err = in.client("billing").GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: "orders"})
-	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	for _, consumer := range []string{"", "orders"} {
 		_, err = in.adminClient("billing").ListClaims(ctx, &warifuv1.ListClaimsRequest{Consumer: consumer})
-		mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+		mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 	}
 	if _, err := in.adminClient("billing").ListClaims(ctx, &warifuv1.ListClaimsRequest{Consumer: "billing/invoices"}); err != nil {
 		t.Errorf("listing its own consumer: %v", err)
@@ -644,11 +644,11 @@ func TestPrefixKeyCannotAccessOtherConsumers(t *testing.T) {
 
 func TestPageTokenWorksOnlyForItsListFilterAndTenant(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"admin:tenant"}})
-	in.tenant("globex", map[string][]string{"globex": {"admin:tenant"}})
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"acme": {"admin:tenant"}})
+	in.createTenant("globex", map[string][]string{"globex": {"admin:tenant"}})
 	for _, name := range []string{"a1", "a2", "a3", "b1"} {
-		if _, err := in.team("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: name, Change: reason(0)}); err != nil {
+		if _, err := in.tenantAdmin("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: name, Change: changeAtVersion(0)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -656,7 +656,7 @@ func TestPageTokenWorksOnlyForItsListFilterAndTenant(t *testing.T) {
 	var tokens []string
 	m := &warifuv1.ListConsumersRequest{PageSize: 2, Prefix: "a"}
 	for {
-		page, err := in.team("acme").ListConsumers(ctx, m)
+		page, err := in.tenantAdmin("acme").ListConsumers(ctx, m)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -673,27 +673,27 @@ func TestPageTokenWorksOnlyForItsListFilterAndTenant(t *testing.T) {
 	}
 	for name, call := range map[string]func() error{
 		"another tenant": func() error {
-			_, err := in.team("globex").ListConsumers(ctx, &warifuv1.ListConsumersRequest{PageSize: 2, Prefix: "a", PageToken: tokens[0]})
+			_, err := in.tenantAdmin("globex").ListConsumers(ctx, &warifuv1.ListConsumersRequest{PageSize: 2, Prefix: "a", PageToken: tokens[0]})
 			return err
 		},
 		"another filter": func() error {
-			_, err := in.team("acme").ListConsumers(ctx, &warifuv1.ListConsumersRequest{PageSize: 2, PageToken: tokens[0]})
+			_, err := in.tenantAdmin("acme").ListConsumers(ctx, &warifuv1.ListConsumersRequest{PageSize: 2, PageToken: tokens[0]})
 			return err
 		},
 		"another list": func() error {
-			_, err := in.team("acme").ListKeys(ctx, &warifuv1.ListKeysRequest{PageToken: tokens[0]})
+			_, err := in.tenantAdmin("acme").ListKeys(ctx, &warifuv1.ListKeysRequest{PageToken: tokens[0]})
 			return err
 		},
 	} {
-		if err := call(); err == nil || info(t, err).GetReason() != warifuv1.Reason_REASON_INVALID_PAGE_TOKEN {
+		if err := call(); err == nil || errorInfo(t, err).GetReason() != warifuv1.Reason_REASON_INVALID_PAGE_TOKEN {
 			t.Errorf("%s: %v, want INVALID_PAGE_TOKEN", name, err)
 		}
 	}
-	tenants, err := in.platform("platform").ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: 1})
+	tenants, err := in.platformAdmin("platform").ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: 1})
 	if err != nil || len(tenants.GetTenants()) != 1 || tenants.GetNextPageToken() == "" {
 		t.Fatalf("first page = %v, %v, want one tenant and a token", tenants, err)
 	}
-	tenants, err = in.platform("platform").ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: 1, PageToken: tenants.GetNextPageToken()})
+	tenants, err = in.platformAdmin("platform").ListTenants(ctx, &warifuv1.ListTenantsRequest{PageSize: 1, PageToken: tenants.GetNextPageToken()})
 	if err != nil || len(tenants.GetTenants()) != 1 || tenants.GetTenants()[0].GetName() != "globex" || tenants.GetNextPageToken() != "" {
 		t.Fatalf("second page = %v, %v, want globex and no token", tenants, err)
 	}
@@ -719,12 +719,12 @@ func (in *installation) recordsOf(id int64) int {
 // tenant with its ID could read them.
 func TestTenantIDWithLeftoverRecordsIsSkipped(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
+	in, ctx := newInstallation(t), t.Context()
 	left := claim.Request{Key: claim.Key{Tenant: 4, Consumer: "orders", EventID: "e"}, Attempt: claim.AttemptID{1}, Lease: time.Minute, InsertBefore: claim.Never}
 	if _, err := in.store.InsertOrGet(ctx, []claim.Request{left}); err != nil {
 		t.Fatal(err)
 	}
-	made := in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	made := in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	if made.GetId() != 5 {
 		t.Errorf("the new tenant's ID = %d, want 5", made.GetId())
 	}
@@ -738,20 +738,20 @@ func TestTenantIDWithLeftoverRecordsIsSkipped(t *testing.T) {
 // have expired under its earlier, shorter retention.
 func TestDeletedConsumerStillRefusesEventsItMayHaveLost(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
-	a := in.team("acme")
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "admin:tenant"}})
+	a := in.tenantAdmin("acme")
 	_, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{
-		Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(time.Hour)}, Change: reason(0),
+		Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(time.Hour)}, Change: changeAtVersion(0),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: "orders", Change: reason(1)}); err != nil {
+	if _, err := a.DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: "orders", Change: changeAtVersion(1)}); err != nil {
 		t.Fatal(err)
 	}
 	_, err = a.GetConsumer(ctx, &warifuv1.GetConsumerRequest{Name: "orders"})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	list, err := a.ListConsumers(ctx, &warifuv1.ListConsumersRequest{})
 	if err != nil || len(list.GetConsumers()) != 0 {
 		t.Errorf("consumers = %v, %v, want none", list, err)
@@ -760,7 +760,7 @@ func TestDeletedConsumerStillRefusesEventsItMayHaveLost(t *testing.T) {
 	if err != nil || policy.GetDeclared() || policy.GetPolicy().GetRetention().AsDuration() != 48*time.Hour {
 		t.Errorf("policy = %v, %v, want undeclared with the default retention", policy, err)
 	}
-	m := request("e", attemptA)
+	m := claimRequest("e", attemptA)
 	m.EventTime = timestamppb.New(in.clock.Now().Add(-10 * time.Hour))
 	if res, err := in.client("acme").Claim(ctx, m); err != nil || res.GetDecision() != warifuv1.Decision_DECISION_TOO_OLD {
 		t.Errorf("event older than the earlier retention = %v, %v, want TOO_OLD", res.GetDecision(), err)
@@ -769,26 +769,26 @@ func TestDeletedConsumerStillRefusesEventsItMayHaveLost(t *testing.T) {
 
 func TestTenantAdminScopeCannotManagePlatformKeys(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", nil)
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", nil)
 	in.keys["for tenants"] = in.platformKey("admin:tenant")
-	a := in.team("for tenants")
+	a := in.tenantAdmin("for tenants")
 	if _, err := a.ListConsumers(ctx, &warifuv1.ListConsumersRequest{Tenant: "acme"}); err != nil {
 		t.Errorf("ListConsumers for a named tenant = %v, want nil", err)
 	}
 	for name, call := range map[string]func() error{
 		"create": func() error {
-			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"admin:platform"}, Change: reason(0)})
+			_, err := a.CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"admin:platform"}, Change: changeAtVersion(0)})
 			return err
 		},
 		"list keys": func() error { _, err := a.ListKeys(ctx, &warifuv1.ListKeysRequest{}); return err },
 		"rotate": func() error {
-			_, err := a.RotateKey(ctx, &warifuv1.RotateKeyRequest{Id: strings.Split(in.keys["platform"], "_")[2], Change: reason(0)})
+			_, err := a.RotateKey(ctx, &warifuv1.RotateKeyRequest{Id: strings.Split(in.keys["platform"], "_")[2], Change: changeAtVersion(0)})
 			return err
 		},
 		"audit": func() error { _, err := a.ListAudit(ctx, &warifuv1.ListAuditRequest{}); return err },
 	} {
-		if err := call(); err == nil || info(t, err).GetField() != "tenant" {
+		if err := call(); err == nil || errorInfo(t, err).GetField() != "tenant" {
 			t.Errorf("%s: %v, want an error that requires a tenant", name, err)
 		}
 	}
@@ -797,22 +797,22 @@ func TestTenantAdminScopeCannotManagePlatformKeys(t *testing.T) {
 // A different call with the same change ID is a different change.
 func TestChangeIDDeduplicatesOnlyTheSameCall(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("a", nil)
-	in.tenant("b", nil)
-	c := reason(1)
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("a", nil)
+	in.createTenant("b", nil)
+	c := changeAtVersion(1)
 	c.ChangeId = uuid.NewString()
 	for _, name := range []string{"a", "b"} {
-		res, err := in.platform("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: name, Change: c})
+		res, err := in.platformAdmin("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: name, Change: c})
 		if err != nil || res.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_SUSPENDED {
 			t.Errorf("suspend %s = %v, %v, want SUSPENDED", name, res, err)
 		}
 	}
-	_, err := in.platform("platform").UpdateTenant(ctx, &warifuv1.UpdateTenantRequest{Name: "gone", NewName: "b", Change: reason(2)})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	_, err := in.platformAdmin("platform").UpdateTenant(ctx, &warifuv1.UpdateTenantRequest{Name: "gone", NewName: "b", Change: changeAtVersion(2)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	rename := &warifuv1.UpdateTenantRequest{Name: "a", NewName: "c", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), ExpectedVersion: 2}}
 	for range 2 {
-		if res, err := in.platform("platform").UpdateTenant(ctx, rename); err != nil || res.GetTenant().GetVersion() != 3 {
+		if res, err := in.platformAdmin("platform").UpdateTenant(ctx, rename); err != nil || res.GetTenant().GetVersion() != 3 {
 			t.Errorf("rename = %v, %v, want version 3 after both sends", res, err)
 		}
 	}
@@ -820,13 +820,13 @@ func TestChangeIDDeduplicatesOnlyTheSameCall(t *testing.T) {
 
 func TestWaitingClaimFailsIfItsTenantIsSuspended(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"claim"}})
-	first, err := in.client("acme").Claim(ctx, request("e", attemptA))
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"acme": {"claim"}})
+	first, err := in.client("acme").Claim(ctx, claimRequest("e", attemptA))
 	if err != nil {
 		t.Fatal(err)
 	}
-	waiting := request("e", attemptB)
+	waiting := claimRequest("e", attemptB)
 	waiting.Wait = durationpb.New(20 * time.Second)
 	answer := make(chan error, 1)
 	go func() {
@@ -837,14 +837,14 @@ func TestWaitingClaimFailsIfItsTenantIsSuspended(t *testing.T) {
 		answer <- err
 	}()
 	poll.Eventually(t, "the claim to wait", func() bool { return strings.Contains(in.metricsText(), "\nwarifu_waiters 1\n") })
-	if _, err := in.platform("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: "acme", Change: reason(1)}); err != nil {
+	if _, err := in.platformAdmin("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: "acme", Change: changeAtVersion(1)}); err != nil {
 		t.Fatal(err)
 	}
 	_, err = in.client("acme").Release(ctx, &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: first.GetGrant().GetFence()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustFail(t, <-answer, warifuv1.Reason_REASON_TENANT_SUSPENDED)
+	mustFailWith(t, <-answer, warifuv1.Reason_REASON_TENANT_SUSPENDED)
 }
 
 func (in *installation) metricsText() string {

@@ -16,7 +16,7 @@ import (
 )
 
 // declare makes "shop" a strict tenant with only these consumers.
-func (r *rig) declare(consumers ...tenant.ConsumerConfig) {
+func (r *testServer) declare(consumers ...tenant.ConsumerConfig) {
 	r.t.Helper()
 	text, key := tenant.NewKey("test")
 	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "shop", Strict: true, Consumers: consumers, Keys: []tenant.Key{key}}})
@@ -29,7 +29,7 @@ func (r *rig) declare(consumers ...tenant.ConsumerConfig) {
 
 func completeRequest(eventID string, g *warifuv1.Grant, result string) *warifuv1.CompleteRequest {
 	return &warifuv1.CompleteRequest{
-		Consumer: "orders", EventId: eventID, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: success(result),
+		Consumer: "orders", EventId: eventID, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: succeeded(result),
 	}
 }
 
@@ -37,8 +37,8 @@ func completeRequest(eventID string, g *warifuv1.Grant, result string) *warifuv1
 // second gets the new maximum.
 func TestExtensionIsClampedToALoweredLeaseMax(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	g := r.grant(request("e", attemptA)) // 30 s
+	r := newTestServer(t)
+	g := r.mustGrant(claimRequest("e", attemptA)) // 30 s
 	r.declare(tenant.ConsumerConfig{Name: "orders", LeaseMax: 10 * time.Second, HoldMax: 10 * time.Second})
 	for _, want := range []time.Duration{30 * time.Second, 10 * time.Second} {
 		res, err := r.client("shop").Extend(t.Context(), &warifuv1.ExtendRequest{Items: []*warifuv1.ExtendItem{{
@@ -59,19 +59,19 @@ func TestCompletionUsesTheLimitOfItsGrant(t *testing.T) {
 	for name, after := range map[string][]tenant.ConsumerConfig{"lowered": {{Name: "orders", ResultBytesMax: 16}}, "deleted": nil} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
+			r := newTestServer(t)
 			r.declare(tenant.ConsumerConfig{Name: "orders", ResultBytesMax: len(result)})
-			a, b := r.grant(request("a", attemptA)), r.grant(request("b", attemptA))
+			a, b := r.mustGrant(claimRequest("a", attemptA)), r.mustGrant(claimRequest("b", attemptA))
 			r.declare(after...)
 			c := r.client("shop")
 
-			r.failing(failMethod(storagetest.Get, failAll(storage.ErrUnavailable)))
+			r.injectFaults(failMethod(storagetest.Get, failEveryCall(storage.ErrUnavailable)))
 			_, err := c.Complete(t.Context(), completeRequest("a", a, result))
-			mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
-			r.failing(nil)
+			mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+			r.injectFaults(nil)
 
-			r.complete("a", a, success(result))
-			r.complete("a", a, success(result))
+			r.mustComplete("a", a, succeeded(result))
+			r.mustComplete("a", a, succeeded(result))
 			res, err := c.BatchComplete(t.Context(), &warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{
 				completeRequest("b", b, result+"!"), completeRequest("b", b, result),
 			}})
@@ -96,22 +96,22 @@ func TestResentClaimSurvivesPolicyChange(t *testing.T) {
 		others warifuv1.Reason
 	}{
 		"lease":      {tenant.ConsumerConfig{Name: "orders", LeaseMax: time.Second}, nil, invalid},
-		"result":     {tenant.ConsumerConfig{Name: "orders", ResultBytesMax: 1}, success("done"), invalid},
+		"result":     {tenant.ConsumerConfig{Name: "orders", ResultBytesMax: 1}, succeeded("done"), invalid},
 		"digest":     {tenant.ConsumerConfig{Name: "orders", DigestRequired: true, OnUnavailable: tenant.FailOpen}, nil, invalid},
 		"event time": {tenant.ConsumerConfig{Name: "orders", EventTimeRequired: true}, nil, invalid},
-		"deleted":    {tenant.ConsumerConfig{Name: "another"}, success("done"), warifuv1.Reason_REASON_UNKNOWN_CONSUMER},
+		"deleted":    {tenant.ConsumerConfig{Name: "another"}, succeeded("done"), warifuv1.Reason_REASON_UNKNOWN_CONSUMER},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
+			r := newTestServer(t)
 			item := func(eventID, attempt string) *warifuv1.ClaimRequest {
-				m := request(eventID, attempt)
+				m := claimRequest(eventID, attempt)
 				m.Lease, m.Record = durationpb.New(time.Minute), row.record
 				return m
 			}
-			fence := r.grant(item("e", attemptA)).GetFence()
+			fence := r.mustGrant(item("e", attemptA)).GetFence()
 			r.declare(row.after)
-			if got := r.grant(item("e", attemptA)).GetFence(); got != fence {
+			if got := r.mustGrant(item("e", attemptA)).GetFence(); got != fence {
 				t.Errorf("fence %d, want %d", got, fence)
 			}
 			res, err := r.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
@@ -125,24 +125,24 @@ func TestResentClaimSurvivesPolicyChange(t *testing.T) {
 					t.Errorf("got %v, want %v", other, row.others)
 				}
 			}
-			r.failing(failAll(storage.ErrUnavailable))
+			r.injectFaults(failEveryCall(storage.ErrUnavailable))
 			_, err = r.client("shop").Claim(t.Context(), item("new", attemptA))
-			mustFail(t, err, row.others)
+			mustFailWith(t, err, row.others)
 		})
 	}
 }
 
 func TestReconcileOmitsOversizedResult(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	r.declare(tenant.ConsumerConfig{Name: "orders", ResultBytesMax: 1})
 	if _, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{{
 		Consumer: "orders", EventId: "e", AttemptId: attemptA, RanAt: timestamppb.New(r.clock.Now()),
-		Evidence: warifuv1.Evidence_EVIDENCE_RAN, Completion: success("done"),
+		Evidence: warifuv1.Evidence_EVIDENCE_RAN, Completion: succeeded("done"),
 	}}}); err != nil {
 		t.Fatal(err)
 	}
-	res, err := r.client("shop").Claim(t.Context(), request("e", attemptB))
+	res, err := r.client("shop").Claim(t.Context(), claimRequest("e", attemptB))
 	if err != nil || res.GetResult().GetResultOmitted() != warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE {
 		t.Errorf("got %v, %v; want DUPLICATE without its result", res, err)
 	}

@@ -20,7 +20,7 @@ import (
 // If the store cannot write the extension, the claim is still a duplicate.
 func TestDuplicatesExtendOnlyASlidingRetention(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	redeliver := func(consumer string, batch bool) *warifuv1.ClaimResponse {
 		m := &warifuv1.ClaimRequest{Consumer: consumer, EventId: "e", AttemptId: attemptB}
 		if !batch {
@@ -38,7 +38,7 @@ func TestDuplicatesExtendOnlyASlidingRetention(t *testing.T) {
 	}
 	start := r.clock.Now()
 	for _, consumer := range []string{"sliding", "orders"} {
-		r.grant(&warifuv1.ClaimRequest{Consumer: consumer, EventId: "e", AttemptId: attemptA, Record: success("receipt")})
+		r.mustGrant(&warifuv1.ClaimRequest{Consumer: consumer, EventId: "e", AttemptId: attemptA, Record: succeeded("receipt")})
 	}
 	r.clock.Advance(claim.RetentionDefault / 2)
 	for _, batch := range []bool{false, true} {
@@ -53,7 +53,7 @@ func TestDuplicatesExtendOnlyASlidingRetention(t *testing.T) {
 	}
 	until := r.clock.Now().Add(claim.RetentionDefault)
 	r.clock.Advance(claim.RetentionDefault / 2)
-	r.failing(func(_ context.Context, c storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(_ context.Context, c storagetest.Call) storagetest.Fault {
 		if c.Method == storagetest.Replace {
 			return storagetest.Fault{Before: storage.ErrFull}
 		}
@@ -62,7 +62,7 @@ func TestDuplicatesExtendOnlyASlidingRetention(t *testing.T) {
 	if res := redeliver("sliding", false); res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE || !res.GetExpiresAt().AsTime().Equal(until) {
 		t.Errorf("with a full store: %v, want a DUPLICATE with its expiry unchanged", res)
 	}
-	r.failing(nil)
+	r.injectFaults(nil)
 	if res := redeliver("orders", false); res.GetDecision() == warifuv1.Decision_DECISION_DUPLICATE {
 		t.Errorf("fixed retention after its expiry: %v, want no duplicate", res)
 	}
@@ -73,7 +73,7 @@ func TestDuplicatesExtendOnlyASlidingRetention(t *testing.T) {
 func TestPolicyDecidesWhetherTooOldEventsAreGranted(t *testing.T) {
 	t.Parallel()
 	const series = `warifu_claims_beyond_horizon_total{consumer="declared",on_lease_loss="regrant"}`
-	r := setup(t)
+	r := newTestServer(t)
 	claimOfAge := func(consumer, event string, age time.Duration) *warifuv1.ClaimRequest {
 		return &warifuv1.ClaimRequest{
 			Consumer: consumer, EventId: event, AttemptId: attemptB, EventTime: timestamppb.New(r.clock.Now().Add(-age)),
@@ -92,15 +92,15 @@ func TestPolicyDecidesWhetherTooOldEventsAreGranted(t *testing.T) {
 		{"forgetful", horizon - claim.SkewMax*2, warifuv1.Decision_DECISION_GRANTED, 1},
 		{"forgetful", 10 * horizon, warifuv1.Decision_DECISION_GRANTED, 1},
 	} {
-		before := metric(t, r, series)
+		before := metricValue(t, r, series)
 		res, err := r.client("shop").Claim(t.Context(), claimOfAge(row.consumer, row.age.String(), row.age))
-		if err != nil || res.GetDecision() != row.want || metric(t, r, series)-before != row.counted {
-			t.Errorf("%s, %v old: %v, %v, counted %v; want %v, counted %v", row.consumer, row.age, res, err, metric(t, r, series)-before, row.want, row.counted)
+		if err != nil || res.GetDecision() != row.want || metricValue(t, r, series)-before != row.counted {
+			t.Errorf("%s, %v old: %v, %v, counted %v; want %v, counted %v", row.consumer, row.age, res, err, metricValue(t, r, series)-before, row.want, row.counted)
 		}
 	}
-	before := metric(t, r, series)
+	before := metricValue(t, r, series)
 	again := claimOfAge("forgetful", "again", 10*horizon)
-	again.Record = success("done")
+	again.Record = succeeded("done")
 	other := proto.CloneOf(again)
 	other.AttemptId = attemptA
 	without := claimOfAge("forgetful", "without", 0)
@@ -119,7 +119,7 @@ func TestPolicyDecidesWhetherTooOldEventsAreGranted(t *testing.T) {
 			t.Errorf("item %d = %v, want %v", i, result, want[i])
 		}
 	}
-	if got := metric(t, r, series) - before; got != 1 { // the duplicate has a record, so it does not count
+	if got := metricValue(t, r, series) - before; got != 1 { // the duplicate has a record, so it does not count
 		t.Errorf("a batch counts %v, want 1", got)
 	}
 }
@@ -127,13 +127,13 @@ func TestPolicyDecidesWhetherTooOldEventsAreGranted(t *testing.T) {
 // A dry run explains the consequence of each changed option.
 func TestPolicyOptionsAreStoredReturnedAndPreviewed(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}, "acme": {"claim", "read"}})
-	a := in.team("admin")
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}, "acme": {"claim", "read"}})
+	a := in.tenantAdmin("admin")
 	declared := &warifuv1.ConsumerPolicy{Sliding: true, OnTooOld: warifuv1.OnTooOld_ON_TOO_OLD_GRANT, EventTimeRequired: true}
 	put := func(p *warifuv1.ConsumerPolicy, version int64, dry bool) *warifuv1.PutConsumerResponse {
 		t.Helper()
-		change := reason(version)
+		change := changeAtVersion(version)
 		change.DryRun = dry
 		res, err := a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Policy: p, Change: change})
 		if err != nil {
@@ -169,8 +169,8 @@ func TestPolicyOptionsAreStoredReturnedAndPreviewed(t *testing.T) {
 	if p := policy.GetPolicy(); err != nil || p.GetSliding() || p.GetOnTooOld() != warifuv1.OnTooOld_ON_TOO_OLD_REFUSE || p.GetEventTimeRequired() {
 		t.Errorf("undeclared consumer's policy = %v, %v, want all three options off", policy, err)
 	}
-	_, err = a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnTooOld: 9, RedeliveryWindow: durationpb.New(time.Hour)}, Change: reason(2)})
-	if err == nil || !strings.Contains(err.Error(), "ON_TOO_OLD_REFUSE or ON_TOO_OLD_GRANT") || info(t, err).GetField() != "policy.on_too_old" {
+	_, err = a.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnTooOld: 9, RedeliveryWindow: durationpb.New(time.Hour)}, Change: changeAtVersion(2)})
+	if err == nil || !strings.Contains(err.Error(), "ON_TOO_OLD_REFUSE or ON_TOO_OLD_GRANT") || errorInfo(t, err).GetField() != "policy.on_too_old" {
 		t.Errorf("unknown on_too_old value = %v, want an error that lists the valid ones", err)
 	}
 }

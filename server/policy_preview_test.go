@@ -14,11 +14,11 @@ import (
 // Durations must read like 2d or 2h, never like Go's 48h0m0s.
 func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
 	in.putOrdersWindow(24*time.Hour, 0)
-	in.claimed("acme", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
-	in.claimed("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
+	in.mustDecide("acme", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	days := func(n int) *durationpb.Duration { return durationpb.New(time.Duration(n) * 24 * time.Hour) }
 	goDuration := regexp.MustCompile(`\dm0s`)
 	for want, policy := range map[string]*warifuv1.ConsumerPolicy{
@@ -31,7 +31,7 @@ func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
 		"hold 1h":            {HoldMax: durationpb.New(time.Hour)},
 		"retention: must be": {Retention: days(9000)},
 	} {
-		res, err := in.team("admin").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{
+		res, err := in.tenantAdmin("admin").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{
 			Name: "orders", Policy: policy, Change: &warifuv1.Change{Reason: "look", ExpectedVersion: 1, DryRun: true},
 		})
 		text := strings.Join(res.GetConsequence().GetNotes(), "\n")

@@ -24,7 +24,7 @@ func (in *installation) problemsText(key string, m *warifuv1.ListProblemsRequest
 	in.t.Helper()
 	res, err := in.listProblems(key, m)
 	if err != nil {
-		return info(in.t, err).GetReason().String() + " " + info(in.t, err).GetField()
+		return errorInfo(in.t, err).GetReason().String() + " " + errorInfo(in.t, err).GetField()
 	}
 	var all []string
 	for _, p := range res.GetProblems() {
@@ -55,35 +55,35 @@ func claimWithDigest(consumer, eventID, digest string) *warifuv1.ClaimRequest {
 
 func (in *installation) causeMismatch(key, consumer, eventID string) {
 	in.t.Helper()
-	in.claimed(key, claimWithDigest(consumer, eventID, "a"), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide(key, claimWithDigest(consumer, eventID, "a"), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Second)
-	in.claimed(key, claimWithDigest(consumer, eventID, "b"), warifuv1.Decision_DECISION_MISMATCH)
+	in.mustDecide(key, claimWithDigest(consumer, eventID, "b"), warifuv1.Decision_DECISION_MISMATCH)
 }
 
 // Takeovers, mismatches, claims in doubt and too-old events are problems. Duplicates
 // and resends are not.
 func TestProblemsAreListedNewestFirstUntilTheirRecordsExpire(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.complete("done", in.grant(request("done", attemptA)), success("x"))
-	in.claimed("shop", request("done", attemptB), warifuv1.Decision_DECISION_DUPLICATE)
-	in.grant(request("crashed", attemptA))
-	in.grant(claimWithDigest("held", "stuck", "a"))
+	in := newInstallation(t)
+	in.mustComplete("done", in.mustGrant(claimRequest("done", attemptA)), succeeded("x"))
+	in.mustDecide("shop", claimRequest("done", attemptB), warifuv1.Decision_DECISION_DUPLICATE)
+	in.mustGrant(claimRequest("crashed", attemptA))
+	in.mustGrant(claimWithDigest("held", "stuck", "a"))
 	in.causeMismatch("shop", "orders", "reused")
 	batch := &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{claimWithDigest("orders", "reused", "c")}}
 	if _, err := in.client("shop").BatchClaim(t.Context(), batch); err != nil {
 		t.Fatal(err)
 	}
 	in.clock.Advance(time.Minute)
-	in.grant(request("crashed", attemptB))
-	in.grant(request("crashed", attemptB)) // a resend
+	in.mustGrant(claimRequest("crashed", attemptB))
+	in.mustGrant(claimRequest("crashed", attemptB)) // a resend
 	in.clock.Advance(time.Second)
-	in.claimed("shop", claimWithDigest("held", "stuck", "a"), warifuv1.Decision_DECISION_IN_DOUBT)
+	in.mustDecide("shop", claimWithDigest("held", "stuck", "a"), warifuv1.Decision_DECISION_IN_DOUBT)
 	in.clock.Advance(time.Second)
-	old := request("<b>old</b>", attemptA)
+	old := claimRequest("<b>old</b>", attemptA)
 	old.EventTime = timestamppb.New(in.clock.Now().Add(-100 * time.Hour))
 	old.HistoryWorker, old.HistoryTraceId = "worker-1", strings.Repeat("ab", 16)
-	in.claimed("shop", old, warifuv1.Decision_DECISION_TOO_OLD)
+	in.mustDecide("shop", old, warifuv1.Decision_DECISION_TOO_OLD)
 	in.awaitProblems("read only", "orders/<b>old</b> TOO_OLD 1, held/stuck IN_DOUBT 1, orders/crashed GRANTED 1, orders/reused MISMATCH 2")
 
 	res, err := in.listProblems("shop", &warifuv1.ListProblemsRequest{Limit: 1})
@@ -99,17 +99,17 @@ func TestProblemsAreListedNewestFirstUntilTheirRecordsExpire(t *testing.T) {
 		t.Errorf("after the retention: %s, want only the claim in doubt", got)
 	}
 
-	in.failing(failAll(storage.ErrUnavailable))
+	in.injectFaults(failEveryCall(storage.ErrUnavailable))
 	_, err = in.listProblems("shop", &warifuv1.ListProblemsRequest{})
-	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 }
 
 func TestListProblemsIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
-	narrow, err := in.team("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-		Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "pay-", Change: reason(0),
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	narrow, err := in.tenantAdmin("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+		Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "pay-", Change: changeAtVersion(0),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -21,16 +21,16 @@ import (
 // group's member with another tenant in the request.
 func TestNoSessionReachesAnotherTenant(t *testing.T) {
 	t.Parallel()
-	in := install(t, withConsole)
-	victim := in.victim()
-	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+	in := newInstallation(t, withConsole)
+	victim := in.createVictimTenant()
+	in.createTenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
 	in.bindGroup("intruder", "intruders", "claim", "read", "resolve", "admin:tenant")
-	prefixed, err := in.team("victim").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read"}, ConsumerPrefix: "x", Change: reason(0)})
+	prefixed, err := in.tenantAdmin("victim").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read"}, ConsumerPrefix: "x", Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	in.keys["prefix"] = prefixed.GetSecret()
-	intruder, prefix := &browser{rig: in.rig}, &browser{rig: in.rig}
+	intruder, prefix := &browser{testServer: in.testServer}, &browser{testServer: in.testServer}
 	intruder.signIn("intruder")
 	prefix.signIn("prefix")
 	member := interceptor.WithSession(t.Context(), interceptor.Session{Person: "eve", Tenant: "intruder", Groups: in.dir.Table().Groups([]string{"intruders"})})
@@ -53,9 +53,9 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 			if method.Input().Fields().ByName("tenant") == nil {
 				continue
 			}
-			call := func(named names) string {
+			call := func(named resourceNames) string {
 				m := dynamicpb.NewMessage(method.Input())
-				in.fill(m, &named, []protoreflect.Name{"tenant"})
+				in.fillRequest(m, &named, []protoreflect.Name{"tenant"})
 				req := httptest.NewRequestWithContext(member, http.MethodPost, path, bytes.NewReader(orPanic(protojson.Marshal(m))))
 				req.Header.Set("Content-Type", "application/json")
 				req.Header.Set("X-Request-Id", "r")
@@ -66,7 +66,7 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 				}
 				return fmt.Sprint(w.Code, " ", named.normalize(t, w.Body.String()))
 			}
-			if got, want := call(victim), call(nobody(victim)); got != want {
+			if got, want := call(victim), call(absentNames(victim)); got != want {
 				t.Errorf("%s, naming another tenant:\n%s\nnaming an absent one:\n%s\nwant the same response", path, got, want)
 			}
 		}

@@ -62,7 +62,7 @@ func TestThrottledCallsLeakNoClientData(t *testing.T) {
 		}
 	}
 	tr.checkTelemetry(textMetrics, openMetrics)
-	if got := metric(t, tr.rig, "warifu_auth_throttled_total"); int(got) != calls {
+	if got := metricValue(t, tr.testServer, "warifu_auth_throttled_total"); int(got) != calls {
 		t.Errorf("%v of %d calls were throttled, want all", got, calls)
 	}
 }
@@ -70,7 +70,7 @@ func TestThrottledCallsLeakNoClientData(t *testing.T) {
 var wrongKeys = []string{"wf_test_" + canaryKey, withChecksum("wf_test_0123456789abcdef_" + canaryKey)}
 
 func (tr *leakDetector) failStore(fault storagetest.Fault) {
-	tr.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	tr.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		tr.faults.Add(1)
 		return fault
 	})
@@ -128,7 +128,7 @@ func (tr *leakDetector) callUnderEveryFault(method protoreflect.MethodDescriptor
 		sendReaching()
 	}
 	tr.rows.fault.set(nil)
-	tr.failing(nil)
+	tr.injectFaults(nil)
 	each(func(credential string, body []byte) {
 		defer func() { _ = recover() }() // writing the error response panics too
 		tr.call(brokenWriter{httptest.NewRecorder()}, credential, method, bytes.NewReader(body))
@@ -158,7 +158,7 @@ func TestNoProcedureRevealsOrChangesAnotherTenant(t *testing.T) {
 					if existing == nil {
 						existing, absent = newTwoTenants(t), newTwoTenants(t)
 					}
-					got, want := existing.call(method, fields, existing.victim), absent.call(method, fields, nobody(absent.victim))
+					got, want := existing.call(method, fields, existing.victim), absent.call(method, fields, absentNames(absent.victim))
 					if got != want {
 						t.Errorf("%s with %v, naming another tenant's resources:\n%s\nnaming absent ones:\n%s\nwant the same response", method.Name(), fields, got, want)
 					}
@@ -181,7 +181,7 @@ func TestOnlyAPlatformAdminSearchesAllTenants(t *testing.T) {
 		m.EventId, m.AllTenants = in.victim.event, true
 		for _, key := range []string{"intruder", "victim", "victim with a prefix", "platform reader", "platform without read"} {
 			_, err := in.explain(key, m)
-			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 		}
 	}
 	in.bindGroup("intruder", "intruders", "read", "admin:tenant")
@@ -197,9 +197,9 @@ func TestOnlyAPlatformAdminSearchesAllTenants(t *testing.T) {
 
 // /v1/metrics is not a procedure, so it needs a separate check.
 func TestTenantMetricsRevealNoOtherTenant(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
-		victim := r.victim()
-		r.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+	withTraffic(t, func(r *trafficFixture) {
+		victim := r.createVictimTenant()
+		r.createTenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
 		r.prefixKey("intruder with a prefix", "intruder", "secret")
 		r.prefixKey("victim with a prefix", "victim", "public")
 		awaitTrafficFlush()
@@ -225,24 +225,24 @@ var readOnly = regexp.MustCompile(`^(Get|List|Lookup|Explain|Plan|Preview)`)
 // twoTenants is an installation with the tenants "victim" and "intruder".
 type twoTenants struct {
 	*installation
-	victim names
+	victim resourceNames
 }
 
 func newTwoTenants(t *testing.T) *twoTenants {
 	t.Helper()
-	in := install(t)
-	victim := in.victim()
-	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+	in := newInstallation(t)
+	victim := in.createVictimTenant()
+	in.createTenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
 	return &twoTenants{in, victim}
 }
 
 // call calls the method as the intruder. It returns the status and the response, without the names
 // that were sent.
-func (in *twoTenants) call(method protoreflect.MethodDescriptor, with []protoreflect.Name, named names) string {
+func (in *twoTenants) call(method protoreflect.MethodDescriptor, with []protoreflect.Name, named resourceNames) string {
 	t := in.t
 	t.Helper()
 	m := dynamicpb.NewMessage(method.Input())
-	in.fill(m, &named, with)
+	in.fillRequest(m, &named, with)
 	body, err := protojson.Marshal(m)
 	if err != nil {
 		t.Fatal(err)

@@ -14,10 +14,10 @@ import (
 func TestDeletedTenantLosesItsActivity(t *testing.T) {
 	t.Parallel()
 	rows, ctx := &activity.Memory{}, t.Context()
-	in := install(t, func(c *server.Config) { c.Platform.Activity = rows })
-	gone, kept := in.tenant("gone", map[string][]string{"gone": {"claim"}}).GetId(), in.tenant("kept", nil).GetId()
+	in := newInstallation(t, func(c *server.Config) { c.Platform.Activity = rows })
+	gone, kept := in.createTenant("gone", map[string][]string{"gone": {"claim"}}).GetId(), in.createTenant("kept", nil).GetId()
 	for _, event := range []string{"a", "b", "c"} { // awaitPurge expects three records
-		if _, err := in.client("gone").Claim(ctx, request(event, attemptA)); err != nil {
+		if _, err := in.client("gone").Claim(ctx, claimRequest(event, attemptA)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -29,7 +29,7 @@ func TestDeletedTenantLosesItsActivity(t *testing.T) {
 			}
 		}
 	}
-	if _, err := in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "gone", ExpectedId: gone, Change: reason(1)}); err != nil {
+	if _, err := in.platformAdmin("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "gone", ExpectedId: gone, Change: changeAtVersion(1)}); err != nil {
 		t.Fatal(err)
 	}
 	in.clock.Advance(2 * time.Minute)

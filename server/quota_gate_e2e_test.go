@@ -40,11 +40,11 @@ func TestEarlyQuotaRejectionMatchesTheInterceptorsError(t *testing.T) {
 			other.Limits = registry.Limits{RequestsPerSecond: 1} // safe, because the server has not started
 		})
 		one := func(ctx context.Context, c warifuv1connect.ClaimServiceClient) error {
-			_, err := c.Claim(ctx, request("e", attemptA))
+			_, err := c.Claim(ctx, claimRequest("e", attemptA))
 			return err
 		}
 		many := func(ctx context.Context, c warifuv1connect.ClaimServiceClient) error {
-			_, err := c.BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{request("e", attemptA)}})
+			_, err := c.BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{claimRequest("e", attemptA)}})
 			return err
 		}
 		calls := 0.0
@@ -69,10 +69,10 @@ func TestEarlyQuotaRejectionMatchesTheInterceptorsError(t *testing.T) {
 				wantSameRejection(t, proto+", "+name, direct, early)
 			}
 		}
-		if got := metric(t, w.rig, `warifu_quota_refused_total{quota="requests"}`); got < 2*calls {
+		if got := metricValue(t, w.testServer, `warifu_quota_refused_total{quota="requests"}`); got < 2*calls {
 			t.Errorf("%v rejections are counted, want at least twice the gate's %v", got, calls)
 		}
-		text := scrape(t, w.rig)
+		text := scrape(t, w.testServer)
 		for _, method := range []string{"Claim", "BatchClaim"} {
 			series := `warifu_rpc_requests_total{code="resource_exhausted",method="` + method + `"} `
 			if !strings.Contains(text, series) || strings.Contains(text, series+"0\n") {
@@ -86,7 +86,7 @@ func TestEarlyQuotaRejectionMatchesTheInterceptorsError(t *testing.T) {
 // The early one must have both.
 func wantSameRejection(t *testing.T, name string, direct, early error) {
 	t.Helper()
-	want, got := info(t, direct), info(t, early)
+	want, got := errorInfo(t, direct), errorInfo(t, early)
 	after := got.GetRetryAfter().AsDuration()
 	if after <= 0 || retryInfo(t, early).AsDuration() != after || got.GetRequestId() == "" || got.GetRequestId() == want.GetRequestId() {
 		t.Errorf("%s: detail %v and RetryInfo %v, want a new request ID and equal retry delays", name, got, retryInfo(t, early))
@@ -105,7 +105,7 @@ func TestEarlyQuotaRejectionHasTheUsualHeaders(t *testing.T) {
 		w := newHTTPFixture(t, &slowStore{batch: time.Millisecond}, withQuota(t, 1))
 		c := w.client("other")
 		for {
-			if _, err := c.Claim(t.Context(), request("e", attemptA)); err != nil {
+			if _, err := c.Claim(t.Context(), claimRequest("e", attemptA)); err != nil {
 				break
 			}
 		}

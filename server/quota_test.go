@@ -17,7 +17,7 @@ import (
 // lookup for this fails, a FAIL_OPEN consumer does not fail open.
 func TestRecordQuotaRejectsOnlyNewEvents(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) {
+	r := newTestServer(t, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
@@ -25,12 +25,12 @@ func TestRecordQuotaRejectsOnlyNewEvents(t *testing.T) {
 		shop, _ := c.Directory.Table().Tenant("shop")
 		shop.Limits = registry.Limits{KeysMax: 1} // safe, because the server has not started
 	})
-	r.grant(request("a", attemptA))
+	r.mustGrant(claimRequest("a", attemptA))
 	batch := func(events ...string) (got []warifuv1.Reason) {
 		t.Helper()
 		m := &warifuv1.BatchClaimRequest{}
 		for _, e := range events {
-			m.Items = append(m.Items, request(e, attemptB))
+			m.Items = append(m.Items, claimRequest(e, attemptB))
 		}
 		res, err := r.client("shop").BatchClaim(t.Context(), m)
 		if err != nil {
@@ -60,30 +60,30 @@ func TestRecordQuotaRejectsOnlyNewEvents(t *testing.T) {
 			}
 		}
 	}
-	r.failing(failAll(storage.ErrUnavailable))
+	r.injectFaults(failEveryCall(storage.ErrUnavailable))
 	_, err := r.client("shop").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "d", AttemptId: uuid.NewString()})
-	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 }
 
 func TestForgottenEventRunsAgainAtTheKeyQuota(t *testing.T) {
 	t.Parallel()
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
 		}
 		c.QuotaDefaults.Keys = 1
 	})
-	fences := in.inDoubt("a")
+	fences := in.createClaimsInDoubt("a")
 	_, err := in.adminClient("resolver").ForgetClaim(t.Context(), &warifuv1.ForgetClaimRequest{
 		Consumer: "orders", EventId: "a", ExpectedFence: fences["a"], ExpectedState: warifuv1.State_STATE_IN_DOUBT, Reason: "r",
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = in.client("acme").Claim(t.Context(), request("b", attemptB))
-	mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
-	if res, err := in.client("acme").Claim(t.Context(), request("a", attemptB)); err != nil || res.GetGrant() == nil {
+	_, err = in.client("acme").Claim(t.Context(), claimRequest("b", attemptB))
+	mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
+	if res, err := in.client("acme").Claim(t.Context(), claimRequest("a", attemptB)); err != nil || res.GetGrant() == nil {
 		t.Errorf("claim of the forgotten event = %v, %v, want a grant", res, err)
 	}
 }

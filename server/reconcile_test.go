@@ -55,7 +55,7 @@ func withRunDigest(value string) func(*warifuv1.ReconcileItem) {
 }
 
 // reconcile reports runs and requires a result for each.
-func (r *rig) reconcile(key string, items ...*warifuv1.ReconcileItem) []*warifuv1.ReconcileAnswer {
+func (r *testServer) reconcile(key string, items ...*warifuv1.ReconcileItem) []*warifuv1.ReconcileAnswer {
 	r.t.Helper()
 	res, err := r.client(key).Reconcile(r.t.Context(), &warifuv1.ReconcileRequest{Items: items})
 	if err != nil {
@@ -72,7 +72,7 @@ func (r *rig) reconcile(key string, items ...*warifuv1.ReconcileItem) []*warifuv
 
 func (in *installation) findings(tenant claim.TenantID) (found []registry.Finding) {
 	in.t.Helper()
-	page, err := in.rows.Findings(in.t.Context(), registry.FindingQuery{Scope: registry.Of(tenant), Limit: registry.PageMax})
+	page, err := in.registryStore.Findings(in.t.Context(), registry.FindingQuery{Scope: registry.Of(tenant), Limit: registry.PageMax})
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -82,8 +82,8 @@ func (in *installation) findings(tenant claim.TenantID) (found []registry.Findin
 // installWithAcme adds the tenant "acme", whose ID is 4.
 func installWithAcme(t *testing.T, opts ...option) *installation {
 	t.Helper()
-	in := install(t, opts...)
-	if made := in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}}); made.GetId() != 4 {
+	in := newInstallation(t, opts...)
+	if made := in.createTenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}}); made.GetId() != 4 {
 		t.Fatalf("acme is tenant %d, want 4", made.GetId())
 	}
 	return in
@@ -105,7 +105,7 @@ func TestReconcileClassifiesEachRunAndRaisesFindingsOnce(t *testing.T) {
 	}
 	for _, event := range []string{"done", "done by it"} {
 		g := grant(event, attemptA)
-		if _, err := c.Complete(ctx, &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: g.GetFence(), Completion: success("sold")}); err != nil {
+		if _, err := c.Complete(ctx, &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: g.GetFence(), Completion: succeeded("sold")}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -153,7 +153,7 @@ func TestReconcileClassifiesEachRunAndRaisesFindingsOnce(t *testing.T) {
 	}
 }
 
-func (r *rig) reconciledRunMetrics() string {
+func (r *testServer) reconciledRunMetrics() string {
 	r.t.Helper()
 	families, err := r.registry.Gather()
 	if err != nil {
@@ -173,7 +173,7 @@ func (r *rig) reconciledRunMetrics() string {
 // The duplicate gets the reported result, with the time of the run in its metadata.
 func TestReconciledRunIsReplayedToDuplicates(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	result := func(c *warifuv1.Completion) func(*warifuv1.ReconcileItem) {
 		return func(m *warifuv1.ReconcileItem) { m.Completion = c }
 	}
@@ -187,12 +187,12 @@ func TestReconciledRunIsReplayedToDuplicates(t *testing.T) {
 			&warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_REJECTED, ResultOmitted: unprotected, Metadata: map[string]string{"a": "b"}},
 			&warifuv1.StoredResult{Outcome: warifuv1.Outcome_OUTCOME_REJECTED, ResultOmitted: unprotected, Metadata: map[string]string{"a": "b"}},
 		},
-		"all known": {success("sold"), &warifuv1.StoredResult{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte("sold")}},
+		"all known": {succeeded("sold"), &warifuv1.StoredResult{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte("sold")}},
 	} {
 		if got := r.reconcile("shop", unprotectedRun(name, attemptA, result(row.reported)))[0].GetSettlement(); got != recorded {
 			t.Fatalf("%s: settlement = %v, want RECORDED", name, got)
 		}
-		res, err := r.client("shop").Claim(t.Context(), request(name, attemptB))
+		res, err := r.client("shop").Claim(t.Context(), claimRequest(name, attemptB))
 		if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_DUPLICATE || !res.GetAccepted() {
 			t.Fatalf("%s: claim = %v, %v, want an accepted DUPLICATE", name, res, err)
 		}
@@ -206,7 +206,7 @@ func TestReconciledRunIsReplayedToDuplicates(t *testing.T) {
 
 func TestInvalidReconcileItemFailsAloneAndNamesItsField(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	for field, edits := range map[string][]func(*warifuv1.ReconcileItem){
 		"consumer": {func(m *warifuv1.ReconcileItem) { m.Consumer = "" }},
 		"event_id": {func(m *warifuv1.ReconcileItem) { m.EventId = "" }},
@@ -222,18 +222,18 @@ func TestInvalidReconcileItemFailsAloneAndNamesItsField(t *testing.T) {
 				m.RanAt = timestamppb.New(storagetest.Start.Add(claim.SkewMax + time.Microsecond))
 			},
 		},
-		"completion":         {func(m *warifuv1.ReconcileItem) { mayHaveRun(m); m.Completion = success("") }},
+		"completion":         {func(m *warifuv1.ReconcileItem) { mayHaveRun(m); m.Completion = succeeded("") }},
 		"completion.outcome": {func(m *warifuv1.ReconcileItem) { m.Completion = &warifuv1.Completion{} }},
 		"completion.result": {func(m *warifuv1.ReconcileItem) {
-			m.Completion = success("sold")
+			m.Completion = succeeded("sold")
 			m.Completion.ResultOmitted = warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED
 		}},
 		"completion.result_sha256": {func(m *warifuv1.ReconcileItem) {
-			m.Completion = success("")
+			m.Completion = succeeded("")
 			m.Completion.ResultOmitted, m.Completion.ResultSha256 = warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED, make([]byte, 32)
 		}},
 		"completion.result_omitted": {func(m *warifuv1.ReconcileItem) {
-			m.Completion = success("")
+			m.Completion = succeeded("")
 			m.Completion.ResultOmitted = warifuv1.ResultOmitted_RESULT_OMITTED_SHREDDED
 		}},
 	} {
@@ -252,7 +252,7 @@ func TestInvalidReconcileItemFailsAloneAndNamesItsField(t *testing.T) {
 		}
 	}
 	in, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{})
-	if info(t, err).GetField() != "items" {
+	if errorInfo(t, err).GetField() != "items" {
 		t.Errorf("empty request = %v, %v, want an error for items", in, err)
 	}
 	limit := unprotectedRun("limit", attemptA, func(m *warifuv1.ReconcileItem) { m.RanAt = timestamppb.New(storagetest.Start.Add(claim.SkewMax)) })
@@ -290,32 +290,32 @@ func TestReconcileDecidesAgainAfterAConcurrentWrite(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		method  storagetest.Method
-		between func(r *rig, event string)
+		between func(r *testServer, event string)
 		want    warifuv1.Settlement
 	}{
-		"claimed by another": {storagetest.InsertOrGet, func(r *rig, e string) { r.grant(request(e, attemptB)) }, mayRunTwice},
-		"claimed by itself":  {storagetest.InsertOrGet, func(r *rig, e string) { r.grant(request(e, attemptA)) }, warifuv1.Settlement_SETTLEMENT_COMPLETED},
-		"reconciled twice":   {storagetest.InsertOrGet, func(r *rig, e string) { r.reconcile("shop", unprotectedRun(e, attemptA)) }, recorded},
-		"done by another": {storagetest.InsertOrGet, func(r *rig, e string) {
-			m := request(e, attemptB)
-			m.Record = success("sold")
-			r.grant(m)
+		"claimed by another": {storagetest.InsertOrGet, func(r *testServer, e string) { r.mustGrant(claimRequest(e, attemptB)) }, mayRunTwice},
+		"claimed by itself":  {storagetest.InsertOrGet, func(r *testServer, e string) { r.mustGrant(claimRequest(e, attemptA)) }, warifuv1.Settlement_SETTLEMENT_COMPLETED},
+		"reconciled twice":   {storagetest.InsertOrGet, func(r *testServer, e string) { r.reconcile("shop", unprotectedRun(e, attemptA)) }, recorded},
+		"done by another": {storagetest.InsertOrGet, func(r *testServer, e string) {
+			m := claimRequest(e, attemptB)
+			m.Record = succeeded("sold")
+			r.mustGrant(m)
 		}, ranTwice},
-		"retention passed": {storagetest.InsertOrGet, func(r *rig, _ string) { r.clock.Advance(claim.RetentionDefault) }, cannotTell},
-		"taken over": {storagetest.Transition, func(r *rig, e string) {
+		"retention passed": {storagetest.InsertOrGet, func(r *testServer, _ string) { r.clock.Advance(claim.RetentionDefault) }, cannotTell},
+		"taken over": {storagetest.Transition, func(r *testServer, e string) {
 			r.clock.Advance(time.Minute)
-			r.grant(request(e, attemptB))
+			r.mustGrant(claimRequest(e, attemptB))
 		}, mayRunTwice},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
+			r := newTestServer(t)
 			if row.method == storagetest.Transition {
-				r.grant(request("e", attemptA))
+				r.mustGrant(claimRequest("e", attemptA))
 			}
-			r.failing(func(_ context.Context, c storagetest.Call) storagetest.Fault {
+			r.injectFaults(func(_ context.Context, c storagetest.Call) storagetest.Fault {
 				if c.Method == row.method {
-					r.failing(nil)
+					r.injectFaults(nil)
 					row.between(r, "e")
 				}
 				return storagetest.Fault{}
@@ -343,8 +343,8 @@ func TestReconcileCanBeResentAfterAStoreError(t *testing.T) {
 		{storagetest.InsertOrGet, storagetest.Fault{Lose: map[int]error{0: storage.ErrUnknown}}, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, unchanged},
 		{storagetest.Get, storagetest.Fault{Before: storage.ErrUnknown}, warifuv1.Reason_REASON_STORE_UNAVAILABLE, recorded},
 	} {
-		r := setup(t)
-		r.failing(storagetest.FaultAt(row.method, 0, row.fault))
+		r := newTestServer(t)
+		r.injectFaults(storagetest.FaultAt(row.method, 0, row.fault))
 		res, err := r.client("shop").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{unprotectedRun("e", attemptA)}})
 		if err != nil {
 			t.Fatal(err)
@@ -362,7 +362,7 @@ func TestReconcileCanBeResentAfterAStoreError(t *testing.T) {
 // A run that is not recorded would run again, so the record quota must not block it.
 func TestReconcileObeysTheRateLimitButNotTheRecordQuota(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) {
+	r := newTestServer(t, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
@@ -391,9 +391,9 @@ func TestReconcileObeysTheRateLimitButNotTheRecordQuota(t *testing.T) {
 
 func TestReconcileUsesOnlyItsOwnTenantsRecords(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	victim := in.victim()
-	in.tenant("intruder", map[string][]string{"intruder": {"claim"}})
+	in := newInstallation(t)
+	victim := in.createVictimTenant()
+	in.createTenant("intruder", map[string][]string{"intruder": {"claim"}})
 	item := unprotectedRun(victim.event, victim.attempt, func(m *warifuv1.ReconcileItem) { m.Consumer = victim.consumer })
 	before := in.dumpTenant(4)
 	for n, want := range []warifuv1.Settlement{recorded, unchanged} {
@@ -471,7 +471,7 @@ func (in *installation) putFindings(all []registry.Finding) {
 		for _, f := range some {
 			c.Findings = append(c.Findings, registry.Put(f))
 		}
-		in.mustApply(in.rows.Apply(in.t.Context(), c))
+		in.mustApply(in.registryStore.Apply(in.t.Context(), c))
 	}
 }
 
@@ -520,14 +520,14 @@ func TestListFindingsFiltersByKindAndConsumerAcrossPages(t *testing.T) {
 			ID: registry.ID(uuid.New()), Tenant: 4, Kind: kind, State: registry.FindingOpen, Consumer: consumer,
 		}))
 	}
-	in.mustApply(in.rows.Apply(ctx, all))
+	in.mustApply(in.registryStore.Apply(ctx, all))
 	for _, row := range []struct {
 		kind, consumer string
 		want           int
 	}{{"", "", 40}, {"reconcile.", "", 20}, {"reconcile.conflict", "", 4}, {"reconcile", "", 0}, {"", "billing", 10}, {"reconcile.conflict", "billing", 2}} {
 		n, token := 0, ""
 		for {
-			res, err := in.team("acme").ListFindings(ctx, &warifuv1.ListFindingsRequest{Kind: row.kind, Consumer: row.consumer, PageSize: 9, PageToken: token})
+			res, err := in.tenantAdmin("acme").ListFindings(ctx, &warifuv1.ListFindingsRequest{Kind: row.kind, Consumer: row.consumer, PageSize: 9, PageToken: token})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -538,7 +538,7 @@ func TestListFindingsFiltersByKindAndConsumerAcrossPages(t *testing.T) {
 			if n > 9 {
 				continue // only early tokens are tried with another filter
 			}
-			if _, err := in.team("acme").ListFindings(ctx, &warifuv1.ListFindingsRequest{Kind: row.kind + "x", PageSize: 9, PageToken: token}); err == nil {
+			if _, err := in.tenantAdmin("acme").ListFindings(ctx, &warifuv1.ListFindingsRequest{Kind: row.kind + "x", PageSize: 9, PageToken: token}); err == nil {
 				t.Fatal("a page token was accepted with another filter")
 			}
 		}

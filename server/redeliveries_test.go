@@ -17,11 +17,11 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-func (r *rig) planClient(key string) warifuv1connect.PlanServiceClient {
+func (r *testServer) planClient(key string) warifuv1connect.PlanServiceClient {
 	return warifuv1connect.NewPlanServiceClient(r.connectClient(key))
 }
 
-func (r *rig) planRetention(key string, m *warifuv1.PlanRetentionRequest) *warifuv1.PlanRetentionResponse {
+func (r *testServer) planRetention(key string, m *warifuv1.PlanRetentionRequest) *warifuv1.PlanRetentionResponse {
 	r.t.Helper()
 	res, err := r.planClient(key).PlanRetention(r.t.Context(), m)
 	if err != nil {
@@ -30,8 +30,8 @@ func (r *rig) planRetention(key string, m *warifuv1.PlanRetentionRequest) *warif
 	return res
 }
 
-// claimed requires a decision. It generates an attempt ID if the claim has none.
-func (r *rig) claimed(key string, m *warifuv1.ClaimRequest, want warifuv1.Decision) {
+// mustDecide requires a decision. It generates an attempt ID if the claim has none.
+func (r *testServer) mustDecide(key string, m *warifuv1.ClaimRequest, want warifuv1.Decision) {
 	r.t.Helper()
 	if m.AttemptId == "" {
 		m.AttemptId = uuid.NewString()
@@ -44,34 +44,34 @@ func (r *rig) claimed(key string, m *warifuv1.ClaimRequest, want warifuv1.Decisi
 
 // oneShotClaim claims and completes an event in one call.
 func oneShotClaim(consumer, event string) *warifuv1.ClaimRequest {
-	return &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: attemptA, Record: success("r")}
+	return &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: attemptA, Record: succeeded("r")}
 }
 
 // A redelivery is a duplicate from another attempt, measured from the first claim.
 // Too-old events are counted separately.
 func TestRedeliveriesAreMeasured(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	const duplicate, tooOld = warifuv1.Decision_DECISION_DUPLICATE, warifuv1.Decision_DECISION_TOO_OLD
 	again := func(event string) *warifuv1.ClaimRequest {
 		return &warifuv1.ClaimRequest{Consumer: "orders", EventId: event}
 	}
 	start := r.clock.Now()
-	r.claimed("shop", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
-	r.claimed("shop", again("held"), warifuv1.Decision_DECISION_GRANTED)
+	r.mustDecide("shop", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
+	r.mustDecide("shop", again("held"), warifuv1.Decision_DECISION_GRANTED)
 	r.clock.Advance(5 * time.Second)
-	r.claimed("shop", again("held"), warifuv1.Decision_DECISION_IN_PROGRESS)
-	r.claimed("shop", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED) // a resend
+	r.mustDecide("shop", again("held"), warifuv1.Decision_DECISION_IN_PROGRESS)
+	r.mustDecide("shop", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED) // a resend
 	own := again("a")
 	own.AttemptId = attemptA
-	r.claimed("shop", own, duplicate)
+	r.mustDecide("shop", own, duplicate)
 	if res := r.planRetention("read only", &warifuv1.PlanRetentionRequest{Consumer: "orders"}); res.GetRedeliveries() != nil {
 		t.Fatalf("redeliveries = %v, want none for resends and claims in progress", res.GetRedeliveries())
 	}
-	r.claimed("shop", again("a"), duplicate)
+	r.mustDecide("shop", again("a"), duplicate)
 	r.clock.Advance(25 * time.Hour)
 	batch, err := r.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
-		{Consumer: "orders", EventId: "a", AttemptId: uuid.NewString()}, {Consumer: "unheard", EventId: "b", AttemptId: attemptA, Record: success("r")},
+		{Consumer: "orders", EventId: "a", AttemptId: uuid.NewString()}, {Consumer: "unheard", EventId: "b", AttemptId: attemptA, Record: succeeded("r")},
 		{Consumer: "orders", EventId: "a", AttemptId: uuid.NewString()},
 	}})
 	if err != nil || batch.GetResults()[2].GetClaim().GetDecision() != duplicate {
@@ -79,7 +79,7 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 	}
 	old := again("old")
 	old.EventTime = timestamppb.New(r.clock.Now().Add(-49 * time.Hour))
-	r.claimed("shop", old, tooOld)
+	r.mustDecide("shop", old, tooOld)
 
 	res := r.planRetention("read only", &warifuv1.PlanRetentionRequest{Consumer: "orders"})
 	seen := res.GetRedeliveries()
@@ -106,11 +106,11 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 // Clients choose these names, so separate measurements would be unbounded.
 func TestUndeclaredConsumersShareOneMeasurement(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	for i := range 3 {
 		name := fmt.Sprint("made-up-", i)
-		r.claimed("shop", oneShotClaim(name, "a"), warifuv1.Decision_DECISION_GRANTED)
-		r.claimed("shop", &warifuv1.ClaimRequest{Consumer: name, EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
+		r.mustDecide("shop", oneShotClaim(name, "a"), warifuv1.Decision_DECISION_GRANTED)
+		r.mustDecide("shop", &warifuv1.ClaimRequest{Consumer: name, EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	}
 	res := r.planRetention("shop", &warifuv1.PlanRetentionRequest{Consumer: "another"})
 	if res.GetRedeliveries().GetTotal() != 3 || res.GetDeclared() || res.GetVerdict() != warifuv1.RetentionVerdict_RETENTION_VERDICT_NOT_ENOUGH {
@@ -123,7 +123,7 @@ func TestUndeclaredConsumersShareOneMeasurement(t *testing.T) {
 
 func TestPlanRetentionChecksScopeTenantAndFields(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	for _, c := range []struct {
 		name, key, body string
 		code            int
@@ -152,18 +152,18 @@ func TestPlanRetentionChecksScopeTenantAndFields(t *testing.T) {
 // Measurements from an earlier policy are not used.
 func TestWindowPreviewCountsRedeliveriesItWouldMiss(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
+	in, ctx := newInstallation(t), t.Context()
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
 	in.putOrdersWindow(24*time.Hour, 0)
-	in.claimed("acme", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", oneShotClaim("orders", "a"), warifuv1.Decision_DECISION_GRANTED)
 	for _, later := range []time.Duration{time.Minute, 3 * time.Hour} {
 		in.clock.Advance(later)
-		in.claimed("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
+		in.mustDecide("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	}
 	for window, want := range map[time.Duration]string{
 		time.Hour: "of 2 redeliveries observed since 2", 2 * time.Hour: " 1 would have arrived", 6 * time.Hour: " 0 would have arrived", 24 * time.Hour: "",
 	} {
-		res, err := in.team("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
+		res, err := in.tenantAdmin("admin").PutConsumer(ctx, &warifuv1.PutConsumerRequest{
 			Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(window)},
 			Change: &warifuv1.Change{Reason: "look", ExpectedVersion: 1, DryRun: true},
 		})
@@ -185,28 +185,28 @@ func TestWindowPreviewCountsRedeliveriesItWouldMiss(t *testing.T) {
 // Measurements are stored as job rows.
 func TestMeasurementsAreHiddenFromJobsAndPurgedWithTheTenant(t *testing.T) {
 	t.Parallel()
-	in, ctx := install(t), t.Context()
-	acme := in.tenant("acme", map[string][]string{"acme": {"claim"}})
+	in, ctx := newInstallation(t), t.Context()
+	acme := in.createTenant("acme", map[string][]string{"acme": {"claim"}})
 	for _, event := range []string{"a", "b", "c"} {
-		in.claimed("acme", request(event, attemptA), warifuv1.Decision_DECISION_GRANTED)
+		in.mustDecide("acme", claimRequest(event, attemptA), warifuv1.Decision_DECISION_GRANTED)
 	}
 	params, err := json.Marshal(map[string]any{"consumers": []any{map[string]any{"consumer": "orders", "since_us": 1}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	id := registry.ID(uuid.New())
-	in.mustApply(in.rows.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Jobs: []registry.Write[registry.Job]{registry.Put(registry.Job{
+	in.mustApply(in.registryStore.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Jobs: []registry.Write[registry.Job]{registry.Put(registry.Job{
 		ID: id, Tenant: 4, Kind: redelivery.JobKind, State: registry.JobDone, Params: params,
 	})}}))
-	if jobs, err := in.platform("platform").ListJobs(ctx, &warifuv1.ListJobsRequest{}); err != nil || len(jobs.GetJobs()) != 0 {
+	if jobs, err := in.platformAdmin("platform").ListJobs(ctx, &warifuv1.ListJobsRequest{}); err != nil || len(jobs.GetJobs()) != 0 {
 		t.Errorf("jobs = %v, %v, want none", jobs, err)
 	}
-	if _, err := in.platform("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: reason(1)}); err != nil {
+	if _, err := in.platformAdmin("platform").DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: changeAtVersion(1)}); err != nil {
 		t.Fatal(err)
 	}
 	in.clock.Advance(2 * time.Minute)
 	in.awaitPurge()
-	page, err := in.rows.Jobs(ctx, registry.JobQuery{Scope: registry.Of(4), Limit: registry.PageMax})
+	page, err := in.registryStore.Jobs(ctx, registry.JobQuery{Scope: registry.Of(4), Limit: registry.PageMax})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,9 +15,9 @@ import (
 // tenant and prefix.
 func TestListRepeatsCountsDecisionsPerRepeatedEvent(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
-	narrow, err := in.team("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "pay-", Change: reason(0)})
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	narrow, err := in.tenantAdmin("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "pay-", Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func TestListRepeatsCountsDecisionsPerRepeatedEvent(t *testing.T) {
 		t.Helper()
 		res, err := warifuv1connect.NewOverviewServiceClient(in.connectClient(key)).ListRepeats(t.Context(), m)
 		if err != nil {
-			return info(t, err).GetReason().String() + " " + info(t, err).GetField()
+			return errorInfo(t, err).GetReason().String() + " " + errorInfo(t, err).GetField()
 		}
 		if res.GetSince().AsTime() != in.clock.Now() {
 			t.Errorf("since = %v, want now", res.GetSince().AsTime())
@@ -47,27 +47,27 @@ func TestListRepeatsCountsDecisionsPerRepeatedEvent(t *testing.T) {
 	if got := list("shop", &warifuv1.ListRepeatsRequest{}); got != "" {
 		t.Errorf("repeats before any claim = %s, want none", got)
 	}
-	g := in.grant(request("a", attemptA))
-	in.grant(request("a", attemptA)) // a resend
+	g := in.mustGrant(claimRequest("a", attemptA))
+	in.mustGrant(claimRequest("a", attemptA)) // a resend
 	for range 2 {
-		in.claimed("shop", request("a", uuid.NewString()), warifuv1.Decision_DECISION_IN_PROGRESS)
+		in.mustDecide("shop", claimRequest("a", uuid.NewString()), warifuv1.Decision_DECISION_IN_PROGRESS)
 	}
-	in.complete("a", g, success("x"))
+	in.mustComplete("a", g, succeeded("x"))
 	items := []*warifuv1.ClaimRequest{}
 	for _, event := range []string{"a", "a", "b", "new"} {
 		items = append(items, &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: uuid.NewString()})
 	}
-	in.grant(request("b", attemptA))
+	in.mustGrant(claimRequest("b", attemptA))
 	if _, err := in.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: items}); err != nil {
 		t.Fatal(err)
 	}
-	in.claimed("acme", request("a", attemptA), warifuv1.Decision_DECISION_GRANTED)
-	in.claimed("acme", request("a", attemptB), warifuv1.Decision_DECISION_IN_PROGRESS)
-	paid := request("p", attemptA)
+	in.mustDecide("acme", claimRequest("a", attemptA), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", claimRequest("a", attemptB), warifuv1.Decision_DECISION_IN_PROGRESS)
+	paid := claimRequest("p", attemptA)
 	paid.Consumer = "pay-out"
-	in.claimed("narrow", paid, warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("narrow", paid, warifuv1.Decision_DECISION_GRANTED)
 	paid.AttemptId = attemptB
-	in.claimed("narrow", paid, warifuv1.Decision_DECISION_IN_PROGRESS)
+	in.mustDecide("narrow", paid, warifuv1.Decision_DECISION_IN_PROGRESS)
 	const a, b = "orders/a duplicate 2 in_progress 2", "orders/b in_progress 1"
 	for _, row := range []struct {
 		want, key string

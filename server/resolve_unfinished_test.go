@@ -15,15 +15,15 @@ import (
 // installWithResolver adds the tenant "acme", whose key of that name may also resolve.
 func installWithResolver(t *testing.T, opts ...option) *installation {
 	t.Helper()
-	in := install(t, opts...)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
+	in := newInstallation(t, opts...)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read", "resolve", "admin:tenant"}})
 	return in
 }
 
 func (in *installation) resolveAsDone(event string, g *warifuv1.Grant, expected warifuv1.State) error {
 	_, err := in.adminClient("acme").ResolveClaim(in.t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: event, ExpectedFence: g.GetFence(), ExpectedState: expected,
-		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("by hand"), Reason: "finished", Unfinished: true,
+		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: succeeded("by hand"), Reason: "finished", Unfinished: true,
 	})
 	return err
 }
@@ -50,12 +50,12 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 			t.Parallel()
 			in, ctx := installWithResolver(t), t.Context()
 			g := in.unfinishedClaims()[event]
-			mustFail(t, in.resolveAsDone(event, g, warifuv1.State_STATE_IN_DOUBT), warifuv1.Reason_REASON_CONFLICT)
+			mustFailWith(t, in.resolveAsDone(event, g, warifuv1.State_STATE_IN_DOUBT), warifuv1.Reason_REASON_CONFLICT)
 			_, err := in.adminClient("acme").ResolveClaim(ctx, &warifuv1.ResolveClaimRequest{ // an older client omits Unfinished
 				Consumer: "orders", EventId: event, ExpectedFence: g.GetFence(), ExpectedState: want.state,
-				Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("by hand"), Reason: "finished",
+				Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: succeeded("by hand"), Reason: "finished",
 			})
-			mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
+			mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 			for range 2 { // the second is a resend
 				if err := in.resolveAsDone(event, g, want.state); err != nil {
 					t.Fatal(err)
@@ -66,7 +66,7 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 			if late.GetAccepted() {
 				t.Errorf("the worker's late completion = %v, %v, want it rejected", late, err)
 			}
-			duplicate, err := in.client("acme").Claim(ctx, request(event, attemptB))
+			duplicate, err := in.client("acme").Claim(ctx, claimRequest(event, attemptB))
 			if err != nil || string(duplicate.GetResult().GetResult()) != "by hand" {
 				t.Errorf("next claim = %v, %v, want the operator's result", duplicate, err)
 			}
@@ -74,7 +74,7 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 			if history != "orders 1(,,)"+want.attempt+" COMPLETE(,finished)" {
 				t.Errorf("history = %s, want an attempt %s and the operator's completion", history, want.attempt)
 			}
-			log, err := in.team("acme").ListAudit(ctx, &warifuv1.ListAuditRequest{})
+			log, err := in.tenantAdmin("acme").ListAudit(ctx, &warifuv1.ListAuditRequest{})
 			audited := 0
 			for _, e := range log.GetEntries() {
 				if e.GetAction() == "claim.complete" {
@@ -93,9 +93,9 @@ func TestOperatorCannotCompleteAForgottenOrExpiredClaim(t *testing.T) {
 	in := installWithResolver(t)
 	grants := in.unfinishedClaims()
 	in.forget("orders", "lapsed", warifuv1.State_STATE_IN_PROGRESS)
-	mustFail(t, in.resolveAsDone("lapsed", grants["lapsed"], warifuv1.State_STATE_FORGOTTEN), warifuv1.Reason_REASON_CONFLICT)
+	mustFailWith(t, in.resolveAsDone("lapsed", grants["lapsed"], warifuv1.State_STATE_FORGOTTEN), warifuv1.Reason_REASON_CONFLICT)
 	in.clock.Advance(72 * time.Hour)
-	mustFail(t, in.resolveAsDone("released", grants["released"], warifuv1.State_STATE_RELEASED), warifuv1.Reason_REASON_NOT_FOUND)
+	mustFailWith(t, in.resolveAsDone("released", grants["released"], warifuv1.State_STATE_RELEASED), warifuv1.Reason_REASON_NOT_FOUND)
 }
 
 func TestBulkResolveCompletesOnlyClaimsInDoubt(t *testing.T) {
@@ -104,7 +104,7 @@ func TestBulkResolveCompletesOnlyClaimsInDoubt(t *testing.T) {
 	in.unfinishedClaims()
 	res, err := in.adminClient("acme").ResolveClaims(t.Context(), &warifuv1.ResolveClaimsRequest{
 		Consumer: "orders", States: []warifuv1.State{warifuv1.State_STATE_IN_PROGRESS, warifuv1.State_STATE_RELEASED},
-		Action: warifuv1.BulkAction_BULK_ACTION_COMPLETE, Completion: success("by hand"), Reason: "all",
+		Action: warifuv1.BulkAction_BULK_ACTION_COMPLETE, Completion: succeeded("by hand"), Reason: "all",
 	})
 	if err != nil || res.GetMatched() != 0 || res.GetChanged() != 0 {
 		t.Errorf("ResolveClaims = %v, %v, want nothing matched", res, err)
@@ -115,12 +115,12 @@ func TestResolvingALiveClaimFreesItsLeaseQuota(t *testing.T) {
 	t.Parallel()
 	in := installWithResolver(t, withQuotas(t, quota.Limits{LiveLeases: 1}))
 	g := in.mustStart("orders", "first", attemptA)
-	_, err := in.client("acme").Claim(t.Context(), request("second", attemptA))
-	mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
+	_, err := in.client("acme").Claim(t.Context(), claimRequest("second", attemptA))
+	mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
 	if err := in.resolveAsDone("first", g, warifuv1.State_STATE_IN_PROGRESS); err != nil {
 		t.Fatal(err)
 	}
-	in.claimed("acme", request("second", attemptA), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", claimRequest("second", attemptA), warifuv1.Decision_DECISION_GRANTED)
 }
 
 func TestResolvingALiveClaimAnswersAWaitingOne(t *testing.T) {
@@ -131,7 +131,7 @@ func TestResolvingALiveClaimAnswersAWaitingOne(t *testing.T) {
 		answered := make(chan struct{})
 		go func() {
 			defer close(answered)
-			m := request("e", attemptB)
+			m := claimRequest("e", attemptB)
 			m.Wait = durationpb.New(10 * time.Second)
 			if res, err := in.client("acme").Claim(t.Context(), m); err != nil || string(res.GetResult().GetResult()) != "by hand" {
 				t.Errorf("waiting claim = %v, %v, want the operator's result", res, err)

@@ -43,8 +43,8 @@ func TestRestoredStoreGrantsNothingWhileItsClockIsBehind(t *testing.T) {
 	}
 	expect("forgetful", "released", "RESTORED")
 	expect("forgetful", "done", "DUPLICATE")
-	_, err := in.platform("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(mark.GetVersion())})
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	_, err := in.platformAdmin("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(mark.GetVersion())})
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 
 	lag.Store(0)
 	in.clock.Advance(behind)

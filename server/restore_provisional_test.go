@@ -23,16 +23,16 @@ func (in *installation) storeRestoreMark(change func(*tenant.RestoreMark)) int64
 			in.t.Fatal(err)
 		}
 	}
-	marks, err := tenant.ReadMarks(in.t.Context(), in.rows)
+	marks, err := tenant.ReadMarks(in.t.Context(), in.registryStore)
 	must(marks, err)
 	now := claim.FromTime(in.clock.Now())
 	next := marks.Next(now, now)
 	change(next)
 	jobs, err := marks.Replace(next)
 	must(jobs, err)
-	must(in.rows.Apply(in.t.Context(), registry.Change{ID: registry.NewID(), Jobs: jobs, Audit: []registry.AuditEntry{{Actor: "server", Action: "restore.mark"}}}))
+	must(in.registryStore.Apply(in.t.Context(), registry.Change{ID: registry.NewID(), Jobs: jobs, Audit: []registry.AuditEntry{{Actor: "server", Action: "restore.mark"}}}))
 	must(nil, in.refresh(in.t.Context()))
-	marks, err = tenant.ReadMarks(in.t.Context(), in.rows)
+	marks, err = tenant.ReadMarks(in.t.Context(), in.registryStore)
 	must(marks, err)
 	return int64(marks.Version)
 }
@@ -56,7 +56,7 @@ func (in *installation) wantNewEvents(want string, times ...time.Time) {
 
 func (in *installation) mustAcceptOrWithdraw(m *warifuv1.AcceptRestoreRequest, want warifuv1.RestoreState) int64 {
 	in.t.Helper()
-	res, err := in.platform("platform").AcceptRestore(in.t.Context(), m)
+	res, err := in.platformAdmin("platform").AcceptRestore(in.t.Context(), m)
 	if err != nil || res.GetRestore().GetState() != want {
 		in.t.Fatalf("got %v, %v; want %v", res, err, want)
 	}
@@ -76,16 +76,16 @@ func TestWithdrawingAProvisionalMarkLetsEventsRunAgain(t *testing.T) {
 	in.wantNewEvents("GRANTED", at.Add(claim.SkewMax+time.Second))
 	released := &warifuv1.ClaimRequest{Consumer: "orders", EventId: "released", AttemptId: attemptB, EventTime: timestamppb.New(at)}
 	_, err := in.client("acme").Claim(t.Context(), released)
-	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_RESTORED)
 
 	for range 2 { // the second is a resend
-		in.mustAcceptOrWithdraw(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
+		in.mustAcceptOrWithdraw(&warifuv1.AcceptRestoreRequest{Withdraw: changeAtVersion(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
 	}
 	in.wantNewEvents("GRANTED", affected...)
 	if res, err := in.client("acme").Claim(t.Context(), released); decisionOrReason(t, res, err) != "GRANTED" {
 		t.Errorf("claim of the released event = %v, %v, want a grant", res, err)
 	}
-	page, err := in.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 2})
+	page, err := in.registryStore.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 2})
 	if err != nil || page.Entries[0].Action != "restore.withdraw" || page.Entries[1].Action == "restore.withdraw" {
 		t.Errorf("audit log = %+v, %v, want one restore.withdraw", page.Entries, err)
 	}
@@ -102,7 +102,7 @@ func TestWithdrawalKeepsTheEarlierHorizon(t *testing.T) {
 			in.acceptRestore(first.GetVersion())
 		}
 		in.clock.Advance(10 * time.Minute)
-		request := &warifuv1.AcceptRestoreRequest{Withdraw: reason(in.storeRestoreMark(provisional))}
+		request := &warifuv1.AcceptRestoreRequest{Withdraw: changeAtVersion(in.storeRestoreMark(provisional))}
 		request.Withdraw.ChangeId = uuid.NewString()
 		for range 2 { // a resend must not withdraw the earlier mark
 			in.mustAcceptOrWithdraw(request, state)
@@ -118,7 +118,7 @@ func TestAcceptanceShortensTheSkewAllowance(t *testing.T) {
 	in := installForRestore(t)
 	at, version := in.clock.Now(), in.storeRestoreMark(provisional)
 	for _, skew := range []time.Duration{time.Minute, 0} {
-		request := &warifuv1.AcceptRestoreRequest{Change: reason(version), Skew: durationpb.New(skew)}
+		request := &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(version), Skew: durationpb.New(skew)}
 		version = in.mustAcceptOrWithdraw(request, warifuv1.RestoreState_RESTORE_STATE_ACCEPTED)
 		in.wantNewEvents("TOO_OLD", at.Add(-time.Minute), at.Add(skew), at.Add(-3*time.Hour))
 		in.wantNewEvents("GRANTED", at.Add(skew+time.Millisecond), time.Time{})
@@ -132,14 +132,14 @@ func TestInvalidAcceptOrWithdrawIsRejected(t *testing.T) {
 	in := installForRestore(t)
 	version := in.storeRestoreMark(func(m *tenant.RestoreMark) { m.Previous = nil }) // as an earlier release stores it
 	for request, want := range map[*warifuv1.AcceptRestoreRequest]warifuv1.Reason{
-		{Withdraw: reason(version)}:                                    warifuv1.Reason_REASON_PRECONDITION,
-		{Withdraw: reason(version), Change: reason(version)}:           warifuv1.Reason_REASON_INVALID_FIELD,
-		{Withdraw: reason(version), Skew: durationpb.New(0)}:           warifuv1.Reason_REASON_INVALID_FIELD,
-		{Change: reason(version), Skew: durationpb.New(-time.Second)}:  warifuv1.Reason_REASON_INVALID_FIELD,
-		{Change: reason(version), Skew: durationpb.New(6 * time.Hour)}: warifuv1.Reason_REASON_INVALID_FIELD,
+		{Withdraw: changeAtVersion(version)}:                                    warifuv1.Reason_REASON_PRECONDITION,
+		{Withdraw: changeAtVersion(version), Change: changeAtVersion(version)}:  warifuv1.Reason_REASON_INVALID_FIELD,
+		{Withdraw: changeAtVersion(version), Skew: durationpb.New(0)}:           warifuv1.Reason_REASON_INVALID_FIELD,
+		{Change: changeAtVersion(version), Skew: durationpb.New(-time.Second)}:  warifuv1.Reason_REASON_INVALID_FIELD,
+		{Change: changeAtVersion(version), Skew: durationpb.New(6 * time.Hour)}: warifuv1.Reason_REASON_INVALID_FIELD,
 	} {
-		_, err := in.platform("platform").AcceptRestore(t.Context(), request)
-		mustFail(t, err, want)
+		_, err := in.platformAdmin("platform").AcceptRestore(t.Context(), request)
+		mustFailWith(t, err, want)
 	}
 }
 
@@ -148,12 +148,12 @@ func TestUnprotectedRunIsRecordedUnderAProvisionalMark(t *testing.T) {
 	in := installForRestore(t)
 	at, version := timestamppb.New(in.clock.Now()), in.storeRestoreMark(provisional)
 	_, err := in.client("acme").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{{
-		Consumer: "open", EventId: "ran", AttemptId: attemptA, RanAt: at, Evidence: warifuv1.Evidence_EVIDENCE_RAN, Completion: success("done"),
+		Consumer: "open", EventId: "ran", AttemptId: attemptA, RanAt: at, Evidence: warifuv1.Evidence_EVIDENCE_RAN, Completion: succeeded("done"),
 	}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	in.mustAcceptOrWithdraw(&warifuv1.AcceptRestoreRequest{Withdraw: reason(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
+	in.mustAcceptOrWithdraw(&warifuv1.AcceptRestoreRequest{Withdraw: changeAtVersion(version)}, warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
 	res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "ran", AttemptId: attemptB})
 	if got := decisionOrReason(t, res, err); got != "DUPLICATE" {
 		t.Errorf("a redelivery got %s, want DUPLICATE", got)

@@ -24,14 +24,14 @@ import (
 // open) and "forgetful" (grants too-old events). Each has a retention of two hours.
 func installForRestore(t *testing.T, opts ...option) *installation {
 	t.Helper()
-	in := install(t, opts...)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve"}, "admin": {"admin:tenant"}})
+	in := newInstallation(t, opts...)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read", "resolve"}, "admin": {"admin:tenant"}})
 	for name, p := range map[string]*warifuv1.ConsumerPolicy{
 		"orders": {}, "open": {OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN},
 		"forgetful": {OnTooOld: warifuv1.OnTooOld_ON_TOO_OLD_GRANT},
 	} {
 		p.RedeliveryWindow, p.Retention = durationpb.New(time.Hour), durationpb.New(2*time.Hour)
-		if _, err := in.team("admin").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: name, Policy: p, Change: reason(0)}); err != nil {
+		if _, err := in.tenantAdmin("admin").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: name, Policy: p, Change: changeAtVersion(0)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -41,12 +41,12 @@ func installForRestore(t *testing.T, opts ...option) *installation {
 // markRestored records a restore at the store's current time.
 func (in *installation) markRestored() *warifuv1.Restore {
 	in.t.Helper()
-	api := in.platform("platform")
+	api := in.platformAdmin("platform")
 	now, err := api.GetRestore(in.t.Context(), &warifuv1.GetRestoreRequest{})
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	res, err := api.MarkRestored(in.t.Context(), &warifuv1.MarkRestoredRequest{Change: reason(now.GetRestore().GetVersion())})
+	res, err := api.MarkRestored(in.t.Context(), &warifuv1.MarkRestoredRequest{Change: changeAtVersion(now.GetRestore().GetVersion())})
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func (in *installation) markRestored() *warifuv1.Restore {
 
 func (in *installation) acceptRestore(version int64) *warifuv1.Restore {
 	in.t.Helper()
-	res, err := in.platform("platform").AcceptRestore(in.t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(version)})
+	res, err := in.platformAdmin("platform").AcceptRestore(in.t.Context(), &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(version)})
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func (in *installation) acceptRestore(version int64) *warifuv1.Restore {
 func decisionOrReason(t *testing.T, res *warifuv1.ClaimResponse, err error) string {
 	t.Helper()
 	if err != nil {
-		return strings.TrimPrefix(info(t, err).GetReason().String(), "REASON_")
+		return strings.TrimPrefix(errorInfo(t, err).GetReason().String(), "REASON_")
 	}
 	return strings.TrimPrefix(res.GetDecision().String(), "DECISION_")
 }
@@ -133,7 +133,7 @@ func (in *installation) mustStart(consumer, event, attempt string) *warifuv1.Gra
 func (in *installation) mustFinish(consumer, event string, g *warifuv1.Grant) {
 	in.t.Helper()
 	_, err := in.client("acme").Complete(in.t.Context(), &warifuv1.CompleteRequest{
-		Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: success("done"),
+		Consumer: consumer, EventId: event, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: succeeded("done"),
 	})
 	if err != nil {
 		in.t.Fatal(err)
@@ -261,7 +261,7 @@ func TestOnlyACompletionOrAnOperatorEndsARestoredAttempt(t *testing.T) {
 // the same in a batch and with a wait.
 func checkRestoredError(t *testing.T, in *installation, m *warifuv1.ClaimRequest, err error) {
 	t.Helper()
-	if retryInfo(t, err).AsDuration() != 30*time.Second || !info(t, err).GetNotApplied() {
+	if retryInfo(t, err).AsDuration() != 30*time.Second || !errorInfo(t, err).GetNotApplied() {
 		t.Errorf("error = %v, want not applied with a retry delay of 30s", err)
 	}
 	fence := in.fence(m.GetConsumer(), m.GetEventId())
@@ -273,7 +273,7 @@ func checkRestoredError(t *testing.T, in *installation, m *warifuv1.ClaimRequest
 	}
 	waits := &warifuv1.ClaimRequest{Consumer: m.GetConsumer(), EventId: m.GetEventId(), AttemptId: m.GetAttemptId(), Wait: durationpb.New(time.Second)}
 	_, err = in.client("acme").Claim(t.Context(), waits)
-	mustFail(t, err, warifuv1.Reason_REASON_RESTORED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_RESTORED)
 	if in.fence(m.GetConsumer(), m.GetEventId()) != fence {
 		t.Error("the rejected claim changed the record's fence")
 	}
@@ -287,13 +287,13 @@ func checkRestoredError(t *testing.T, in *installation, m *warifuv1.ClaimRequest
 func TestRestoreMarkChangesAreVersionedAndAudited(t *testing.T) {
 	t.Parallel()
 	in, ctx := installForRestore(t), t.Context()
-	api := in.platform("platform")
+	api := in.platformAdmin("platform")
 	version := func() string {
 		res, err := in.client("acme").GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: "orders"})
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, err := in.team("admin").GetConsumer(ctx, &warifuv1.GetConsumerRequest{Name: "orders"})
+		c, err := in.tenantAdmin("admin").GetConsumer(ctx, &warifuv1.GetConsumerRequest{Name: "orders"})
 		if err != nil || c.GetConsumer().GetPolicyVersion() != res.GetVersion() {
 			t.Errorf("policy version = %v in GetConsumer and %v in GetPolicy, %v; want them equal", c.GetConsumer().GetPolicyVersion(), res.GetVersion(), err)
 		}
@@ -302,8 +302,8 @@ func TestRestoreMarkChangesAreVersionedAndAudited(t *testing.T) {
 	if none, err := api.GetRestore(ctx, &warifuv1.GetRestoreRequest{}); err != nil || none.GetRestore() != nil {
 		t.Fatalf("GetRestore before a mark = %v, %v, want none", none, err)
 	}
-	_, err := api.AcceptRestore(ctx, &warifuv1.AcceptRestoreRequest{Change: reason(1)})
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	_, err := api.AcceptRestore(ctx, &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	versions := []string{version()}
 	req := &warifuv1.MarkRestoredRequest{
 		At: timestamppb.New(in.clock.Now().Add(time.Minute)), RestoredTo: timestamppb.New(in.clock.Now().Add(-time.Hour)),
@@ -320,11 +320,11 @@ func TestRestoreMarkChangesAreVersionedAndAudited(t *testing.T) {
 	if again, err := api.MarkRestored(ctx, req); err != nil || again.GetRestore().GetVersion() != r.GetVersion() {
 		t.Errorf("resend = %v, %v, want the same version", again, err)
 	}
-	_, err = api.MarkRestored(ctx, &warifuv1.MarkRestoredRequest{Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
-	_, err = api.AcceptRestore(ctx, &warifuv1.AcceptRestoreRequest{Change: reason(r.GetVersion() + 1)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
-	dry := reason(r.GetVersion())
+	_, err = api.MarkRestored(ctx, &warifuv1.MarkRestoredRequest{Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
+	_, err = api.AcceptRestore(ctx, &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(r.GetVersion() + 1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
+	dry := changeAtVersion(r.GetVersion())
 	dry.DryRun = true
 	if seen, err := api.AcceptRestore(ctx, &warifuv1.AcceptRestoreRequest{Change: dry}); err != nil || len(seen.GetConsequence().GetNotes()) == 0 || version() != versions[1] {
 		t.Errorf("dry run = %v, %v, want notes and no change", seen, err)
@@ -353,7 +353,7 @@ func TestRestoreMarkChangesAreVersionedAndAudited(t *testing.T) {
 // wantRestoreAudit checks the audit log's restore actions, newest first.
 func (in *installation) wantRestoreAudit(want ...string) {
 	in.t.Helper()
-	page, err := in.rows.Audit(in.t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
+	page, err := in.registryStore.Audit(in.t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -389,20 +389,20 @@ func TestMarkRestoredValidatesItsTimesAndCaller(t *testing.T) {
 		"a backup at the epoch":   {&warifuv1.MarkRestoredRequest{RestoredTo: timestamppb.New(time.Unix(0, 0))}, false},
 	} {
 		c.m.Change = &warifuv1.Change{Reason: "r", DryRun: true}
-		_, err := in.platform("platform").MarkRestored(t.Context(), c.m)
+		_, err := in.platformAdmin("platform").MarkRestored(t.Context(), c.m)
 		if c.ok && err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		if !c.ok {
-			mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+			mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 		}
 	}
-	_, err := in.platform("platform").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: &warifuv1.Change{}})
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
-	_, err = in.platform("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
-	_, err = in.platform("admin").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	_, err := in.platformAdmin("platform").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: &warifuv1.Change{}})
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	_, err = in.platformAdmin("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	_, err = in.platformAdmin("admin").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	if in.dir.Table().Restored() != (tenant.Restored{}) {
 		t.Error("a dry run or a rejected call left a mark")
 	}
@@ -419,11 +419,11 @@ func TestOutageFailsOpenEvenUnderARestoreMark(t *testing.T) {
 	if got := claimOpen(); got != "RESTORED" {
 		t.Errorf("with a healthy store: %s, want RESTORED", got)
 	}
-	in.failing(failAll(storage.ErrUnavailable))
+	in.injectFaults(failEveryCall(storage.ErrUnavailable))
 	if got := claimOpen(); got != "UNPROTECTED" {
 		t.Errorf("with the store down: %s, want UNPROTECTED", got)
 	}
-	in.failing(func(context.Context, storagetest.Call) storagetest.Fault { return storagetest.Fault{} })
+	in.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault { return storagetest.Fault{} })
 }
 
 // The restore may have lost the record of an earlier run, but not of a later one.

@@ -28,8 +28,8 @@ func (in *installation) sweeps() warifuv1connect.RetentionAdminServiceClient {
 // putOrdersWindow declares "orders" with a redelivery window, and twice that as retention.
 func (in *installation) putOrdersWindow(window time.Duration, version int64) *warifuv1.Consumer {
 	in.t.Helper()
-	res, err := in.team("admin").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
-		Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(window)}, Change: reason(version),
+	res, err := in.tenantAdmin("admin").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
+		Name: "orders", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(window)}, Change: changeAtVersion(version),
 	})
 	if err != nil {
 		in.t.Fatal(err)
@@ -41,11 +41,11 @@ func (in *installation) putOrdersWindow(window time.Duration, version int64) *wa
 // 48 h, and then shortens the policy's retention to 2 h.
 func installWithShortenedRetention(t *testing.T) (*installation, *warifuv1.Consumer) {
 	t.Helper()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "admin": {"admin:tenant"}})
 	in.putOrdersWindow(24*time.Hour, 0)
 	for i := range 3 {
-		if _, err := in.client("acme").Claim(t.Context(), request(fmt.Sprint("e", i), attemptA)); err != nil {
+		if _, err := in.client("acme").Claim(t.Context(), claimRequest(fmt.Sprint("e", i), attemptA)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -96,21 +96,21 @@ func TestApplyRetentionChangesTheRecordsThatItsPreviewCounted(t *testing.T) {
 		seen.GetRetention().AsDuration() != 2*time.Hour || seen.GetNextPageToken() != "" {
 		t.Fatalf("preview = %v, %v, want 3 of 3 records shortened to 2h", seen, err)
 	}
-	req := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion())}
+	req := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion())}
 	req.Change.ChangeId = uuid.NewString()
-	stale := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion() - 1)}
+	stale := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion() - 1)}
 	_, err = api.ApplyRetention(ctx, stale)
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
-	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
-	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "nobody", Change: reason(1)})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
+	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "nobody", Change: changeAtVersion(1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 	dry := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: &warifuv1.Change{Reason: "r", DryRun: true, ExpectedVersion: c.GetVersion()}}
 	if res, err := api.ApplyRetention(ctx, dry); err != nil || res.GetEffect().GetShorter() != 3 || len(res.GetConsequence().GetNotes()) == 0 {
 		t.Fatalf("dry run = %v, %v, want 3 shortened and notes", res, err)
 	}
 	_, err = api.GetRetentionJob(ctx, &warifuv1.GetRetentionJobRequest{Consumer: "orders"})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 
 	started, err := api.ApplyRetention(ctx, req)
 	if err != nil || started.GetJob().GetState() != warifuv1.JobState_JOB_STATE_PENDING {
@@ -119,8 +119,8 @@ func TestApplyRetentionChangesTheRecordsThatItsPreviewCounted(t *testing.T) {
 	if again, err := api.ApplyRetention(ctx, req); err != nil || again.GetJob().GetId() != started.GetJob().GetId() {
 		t.Fatalf("resend = %v, %v, want the same job", again, err)
 	}
-	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion() + 1)})
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion() + 1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	in.clock.Advance(11 * time.Second)
 	done := in.awaitRetention(warifuv1.JobState_JOB_STATE_DONE)
 	if done.GetChanged() != 3 || done.GetLooked() != 3 || in.retentionOf("e1") != 2*time.Hour {
@@ -129,7 +129,7 @@ func TestApplyRetentionChangesTheRecordsThatItsPreviewCounted(t *testing.T) {
 	if again, err := api.ApplyRetention(ctx, req); err != nil || again.GetJob().GetId() != started.GetJob().GetId() {
 		t.Fatalf("resend after the job finished = %v, %v, want the same job", again, err)
 	}
-	log, err := in.team("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{PageSize: 1})
+	log, err := in.tenantAdmin("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{PageSize: 1})
 	if err != nil || log.GetEntries()[0].GetAction() != "consumer.apply_retention" || log.GetEntries()[0].GetReason() != "a test" {
 		t.Errorf("audit log = %v, %v, want consumer.apply_retention with its reason", log, err)
 	}
@@ -140,11 +140,11 @@ func TestRetentionJobCanBePausedResumedAndCanceled(t *testing.T) {
 	t.Parallel()
 	in, c := installWithShortenedRetention(t)
 	ctx, api := t.Context(), in.retention("admin")
-	if _, err := api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion())}); err != nil {
+	if _, err := api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion())}); err != nil {
 		t.Fatal(err)
 	}
 	update := func(a warifuv1.RetentionJobAction) (*warifuv1.RetentionJob, error) {
-		res, err := api.UpdateRetentionJob(ctx, &warifuv1.UpdateRetentionJobRequest{Consumer: "orders", Action: a, Change: reason(0)})
+		res, err := api.UpdateRetentionJob(ctx, &warifuv1.UpdateRetentionJobRequest{Consumer: "orders", Action: a, Change: changeAtVersion(0)})
 		return res.GetJob(), err
 	}
 	const pauses, resumes, cancels = warifuv1.RetentionJobAction_RETENTION_JOB_ACTION_PAUSE, warifuv1.RetentionJobAction_RETENTION_JOB_ACTION_RESUME,
@@ -161,21 +161,21 @@ func TestRetentionJobCanBePausedResumedAndCanceled(t *testing.T) {
 	if got := in.retentionOf("e0"); got != 48*time.Hour {
 		t.Fatalf("retention while the job is paused = %v, want 48h", got)
 	}
-	_, err := api.UpdateRetentionJob(ctx, &warifuv1.UpdateRetentionJobRequest{Consumer: "orders", Action: cancels, Change: reason(1)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
+	_, err := api.UpdateRetentionJob(ctx, &warifuv1.UpdateRetentionJobRequest{Consumer: "orders", Action: cancels, Change: changeAtVersion(1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 	_, err = update(0)
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 	if j, err := update(cancels); err != nil || j.GetState() != warifuv1.JobState_JOB_STATE_CANCELLED || j.GetPaused() {
 		t.Fatalf("cancel = %v, %v, want CANCELLED and not paused", j, err)
 	}
 	for _, a := range []warifuv1.RetentionJobAction{pauses, resumes} {
 		_, err = update(a)
-		mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+		mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	}
 	if _, err := update(cancels); err != nil {
 		t.Fatalf("second cancel = %v, want nil", err)
 	}
-	if _, err := api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: reason(c.GetVersion() + 1)}); err != nil {
+	if _, err := api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion() + 1)}); err != nil {
 		t.Fatalf("ApplyRetention after the cancel = %v, want nil", err)
 	}
 	for _, a := range []warifuv1.RetentionJobAction{pauses, resumes} {
@@ -198,27 +198,27 @@ func checkManualSweep(t *testing.T) {
 	in, _ := installWithShortenedRetention(t)
 	synctest.Wait() // a pass that began before the pause would delete the records
 	ctx, api := t.Context(), in.sweeps()
-	if _, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: reason(7)}); err == nil {
+	if _, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: changeAtVersion(7)}); err == nil {
 		t.Fatal("PauseSweep succeeded with a wrong expected version")
 	}
 	if s, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: &warifuv1.Change{Reason: "r", DryRun: true}}); err != nil || s.GetSweeps().GetPause() != nil {
 		t.Fatalf("dry run = %v, %v, want no pause", s, err)
 	}
-	paused, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: reason(0)})
+	paused, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: changeAtVersion(0)})
 	if err != nil || paused.GetSweeps().GetPause().GetReason() != "a test" || paused.GetSweeps().GetVersion() == 0 {
 		t.Fatalf("PauseSweep = %v, %v, want a pause with its reason and version", paused, err)
 	}
 	in.clock.Advance(claim.FromTime(storagetest.Start.Add(48*time.Hour)).Sub(claim.FromTime(in.clock.Now())) + claim.SweepGrace)
 	_, err = api.RunSweep(ctx, &warifuv1.RunSweepRequest{})
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	_, err = api.RunSweep(ctx, &warifuv1.RunSweepRequest{TimeMax: durationpb.New(time.Minute)})
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 	if p, err := api.PreviewSweep(ctx, &warifuv1.PreviewSweepRequest{}); err != nil || p.GetDue() != 3 || !p.GetComplete() {
 		t.Fatalf("preview = %v, %v, want 3 records due", p, err)
 	}
-	_, err = api.ResumeSweep(ctx, &warifuv1.ResumeSweepRequest{Change: reason(paused.GetSweeps().GetVersion() + 1)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
-	resumed, err := api.ResumeSweep(ctx, &warifuv1.ResumeSweepRequest{Change: reason(paused.GetSweeps().GetVersion())})
+	_, err = api.ResumeSweep(ctx, &warifuv1.ResumeSweepRequest{Change: changeAtVersion(paused.GetSweeps().GetVersion() + 1)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
+	resumed, err := api.ResumeSweep(ctx, &warifuv1.ResumeSweepRequest{Change: changeAtVersion(paused.GetSweeps().GetVersion())})
 	if err != nil || resumed.GetSweeps().GetPause() != nil {
 		t.Fatalf("ResumeSweep = %v, %v, want no pause", resumed, err)
 	}
@@ -238,7 +238,7 @@ func checkManualSweep(t *testing.T) {
 	if err != nil || len(now.GetSweeps().GetShards()) == 0 || now.GetSweeps().GetShards()[0].GetState() == warifuv1.SweepState_SWEEP_STATE_PAUSED {
 		t.Fatalf("GetSweep = %v, %v, want shards that are not paused", now, err)
 	}
-	log, err := in.team("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{PageSize: 2})
+	log, err := in.tenantAdmin("platform").ListAudit(ctx, &warifuv1.ListAuditRequest{PageSize: 2})
 	if err != nil || log.GetEntries()[0].GetAction() != "sweep.resume" || log.GetEntries()[1].GetAction() != "sweep.pause" {
 		t.Errorf("audit log = %v, %v, want sweep.resume after sweep.pause", log, err)
 	}

@@ -32,7 +32,7 @@ func (in *installation) storeSession(person, keyID string, groups ...string) {
 		owner.KeyID, owner.Group = keyID, "mapped"
 	}
 	name := registry.SessionNotePrefix + owner.KeyID + "/" + uuid.NewString()
-	if err := in.rows.PutNote(in.t.Context(), name, orPanic(json.Marshal(owner)), time.Hour); err != nil {
+	if err := in.registryStore.PutNote(in.t.Context(), name, orPanic(json.Marshal(owner)), time.Hour); err != nil {
 		in.t.Fatal(err)
 	}
 }
@@ -54,9 +54,9 @@ func (in *installation) wantSessions(key string, request *warifuv1.ListSessionsR
 
 func installTwoTeams(t *testing.T) *installation {
 	t.Helper()
-	in := install(t, withConsole)
-	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}, "acme viewer": {"read"}})
-	in.tenant("bank", map[string][]string{"bank": {"admin:tenant", "read"}})
+	in := newInstallation(t, withConsole)
+	in.createTenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}, "acme viewer": {"read"}})
+	in.createTenant("bank", map[string][]string{"bank": {"admin:tenant", "read"}})
 	in.bindGroup("acme", "devs", "read")
 	in.bindGroup("bank", "bankers", "read")
 	in.storeSession("ann@example.com", "", "devs")
@@ -100,11 +100,11 @@ func TestTenantAdminEndsOnlySessionsWithoutOtherAccess(t *testing.T) {
 		{key: "acme", person: "ann@example.com"},
 		{key: "platform", person: "name of bob", ended: 1},
 	} {
-		change := reason(0)
+		change := changeAtVersion(0)
 		change.DryRun = row.dryRun
 		res, err := in.sessions(row.key).EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Person: row.person, Change: change})
 		if row.denied {
-			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 		} else if err != nil || len(res.GetSessions()) != row.ended {
 			t.Errorf("%+v: %d sessions ended, %v", row, len(res.GetSessions()), err)
 		}
@@ -114,11 +114,11 @@ func TestTenantAdminEndsOnlySessionsWithoutOtherAccess(t *testing.T) {
 
 func TestKeyWithAConsumerPrefixListsNoSessions(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	acme := in.tenant("acme", nil)
+	in := newInstallation(t)
+	acme := in.createTenant("acme", nil)
 	text, key := tenant.NewKey("test") // the API creates no admin key with a prefix
 	in.keys["prefix"] = text
-	orPanic(in.rows.Apply(t.Context(), registry.Change{
+	orPanic(in.registryStore.Apply(t.Context(), registry.Change{
 		ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
 		Keys: []registry.Write[registry.Key]{registry.Put(registry.Key{
 			ID: key.ID, Tenant: claim.TenantID(acme.GetId()), Secret: key.SecretSHA256, Scopes: []string{"admin:tenant"}, ConsumerPrefix: "a",
@@ -126,49 +126,49 @@ func TestKeyWithAConsumerPrefixListsNoSessions(t *testing.T) {
 	}))
 	in.bindGroup("acme", "devs", "read") // also reloads the keys
 	_, err := in.sessions("prefix").ListSessions(t.Context(), &warifuv1.ListSessionsRequest{})
-	mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 }
 
 func TestEndSessionsNeedsExactlyOneSelector(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	in := newInstallation(t)
 	for _, text := range []string{"", "both"} {
-		_, err := in.sessions("platform").EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Id: text, Person: text, Change: reason(0)})
-		mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+		_, err := in.sessions("platform").EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Id: text, Person: text, Change: changeAtVersion(0)})
+		mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 	}
 }
 
 func TestEndedKeySessionIsRefusedAndAudited(t *testing.T) {
 	t.Parallel()
-	in := install(t, withConsole)
-	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
-	lost := &browser{rig: in.rig}
+	in := newInstallation(t, withConsole)
+	in.createTenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
+	lost := &browser{testServer: in.testServer}
 	lost.signIn("acme")
 	listed := orPanic(in.sessions("acme").ListSessions(t.Context(), &warifuv1.ListSessionsRequest{})).GetSessions()
 	if len(listed) != 1 || listed[0].GetKeyId() != in.keyID("acme") {
 		t.Fatalf("sessions %v, want the key's one", listed)
 	}
-	kept := &browser{rig: in.rig}
+	kept := &browser{testServer: in.testServer}
 	kept.signIn("acme")
-	orPanic(in.sessions("acme").EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Id: listed[0].GetId(), Change: reason(0)}))
+	orPanic(in.sessions("acme").EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Id: listed[0].GetId(), Change: changeAtVersion(0)}))
 	in.clock.Advance(5 * time.Second)
 	for b, want := range map[*browser]int{lost: http.StatusUnauthorized, kept: http.StatusOK} {
 		if got := b.do(http.MethodGet, "/warifu/console/session", "").Code; got != want {
 			t.Errorf("status %d, want %d", got, want)
 		}
 	}
-	entry := orPanic(in.team("acme").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})).GetEntries()[0]
+	entry := orPanic(in.tenantAdmin("acme").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})).GetEntries()[0]
 	if entry.GetAction() != "session.end" || entry.GetTarget() != listed[0].GetId() {
 		t.Errorf("the last audit entry is %v, want the end of the session", entry)
 	}
 
-	orPanic(in.team("acme").RevokeKey(t.Context(), &warifuv1.RevokeKeyRequest{Id: in.keyID("acme"), Change: reason(0)}))
+	orPanic(in.tenantAdmin("acme").RevokeKey(t.Context(), &warifuv1.RevokeKeyRequest{Id: in.keyID("acme"), Change: changeAtVersion(0)}))
 	in.wantSessions("platform", &warifuv1.ListSessionsRequest{})
 }
 
 func TestListSessionsPagesBeyondOneRegistryRead(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	in := newInstallation(t)
 	const count = 2*registry.NotesMax + 300
 	for i := range count {
 		keyID := ""

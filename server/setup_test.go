@@ -49,9 +49,9 @@ const (
 	attemptB = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a02"
 )
 
-// rig is a server over the in-memory store, with a manual clock and three configured
+// testServer is a server over the in-memory store, with a manual clock and three configured
 // tenants: "shop", "other" and "strict".
-type rig struct {
+type testServer struct {
 	t        *testing.T
 	clock    *storagetest.Clock
 	model    *storagetest.Model
@@ -88,8 +88,8 @@ func (l *lockedBuffer) String() string {
 	return l.b.String()
 }
 
-// consumers that the tenant "shop" declares.
-func consumers() []tenant.ConsumerConfig {
+// shopConsumers that the tenant "shop" declares.
+func shopConsumers() []tenant.ConsumerConfig {
 	return []tenant.ConsumerConfig{
 		{Name: "orders"},
 		{Name: "held", Hold: true},
@@ -105,9 +105,9 @@ func consumers() []tenant.ConsumerConfig {
 	}
 }
 
-func setup(t *testing.T, opts ...option) *rig {
+func newTestServer(t *testing.T, opts ...option) *testServer {
 	t.Helper()
-	r := &rig{
+	r := &testServer{
 		t: t, clock: storagetest.NewClock(storagetest.Start), registry: prometheus.NewPedanticRegistry(),
 		log: &lockedBuffer{}, keys: map[string]string{},
 	}
@@ -119,7 +119,7 @@ func setup(t *testing.T, opts ...option) *rig {
 	}
 	keep := func(*tenant.Key) {}
 	configs := []tenant.Config{
-		{ID: 1, Name: "shop", Consumers: consumers(), Keys: []tenant.Key{
+		{ID: 1, Name: "shop", Consumers: shopConsumers(), Keys: []tenant.Key{
 			key("shop", keep),
 			key("revoked", func(k *tenant.Key) { k.Revoked = true }),
 			key("expired", func(k *tenant.Key) { k.ExpiresAt = storagetest.Start }),
@@ -174,7 +174,7 @@ func setup(t *testing.T, opts ...option) *rig {
 }
 
 // run starts the server; it stops with the test.
-func (r *rig) run() {
+func (r *testServer) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- r.server.Run(ctx) }()
@@ -187,33 +187,33 @@ func (r *rig) run() {
 	poll.Eventually(r.t, "the server to be ready", func() bool { return r.get(r.server.Handler(), "/readyz") == http.StatusOK })
 }
 
-func (r *rig) get(h http.Handler, path string) int {
+func (r *testServer) get(h http.Handler, path string) int {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 	return w.Code
 }
 
-// failing makes hook decide the fault of each store call. A nil hook ends the faults.
-func (r *rig) failing(hook func(context.Context, storagetest.Call) storagetest.Fault) {
+// injectFaults makes hook decide the fault of each store call. A nil hook ends the faults.
+func (r *testServer) injectFaults(hook func(context.Context, storagetest.Call) storagetest.Fault) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.fail = hook
 }
 
-func failAll(err error) func(context.Context, storagetest.Call) storagetest.Fault {
+func failEveryCall(err error) func(context.Context, storagetest.Call) storagetest.Fault {
 	return func(context.Context, storagetest.Call) storagetest.Fault { return storagetest.Fault{Before: err} }
 }
 
 // client is an in-process client with a named key.
-func (r *rig) client(key string) warifuv1connect.ClaimServiceClient {
+func (r *testServer) client(key string) warifuv1connect.ClaimServiceClient {
 	return warifuv1connect.NewClaimServiceClient(r.connectClient(key))
 }
 
-func (r *rig) adminClient(key string) warifuv1connect.ClaimAdminServiceClient {
+func (r *testServer) adminClient(key string) warifuv1connect.ClaimAdminServiceClient {
 	return warifuv1connect.NewClaimAdminServiceClient(r.connectClient(key))
 }
 
-func (r *rig) connectClient(key string) *connect.Client {
+func (r *testServer) connectClient(key string) *connect.Client {
 	return connect.NewClient(connectinprocess.New(r.server.Connect()), bearer(r.keys[key]))
 }
 
@@ -229,7 +229,7 @@ func bearer(credential string) connect.ClientInterceptor {
 
 // post sends JSON with a named key to a procedure of ClaimService and returns
 // status and body.
-func (r *rig) post(key, method, body string) (int, string) {
+func (r *testServer) post(key, method, body string) (int, string) {
 	r.t.Helper()
 	req := httptest.NewRequestWithContext(r.t.Context(), http.MethodPost, "/warifu.v1.ClaimService/"+method, bytes.NewReader([]byte(body)))
 	req.Header.Set("Content-Type", "application/json")
@@ -245,8 +245,8 @@ func (r *rig) post(key, method, body string) (int, string) {
 	return w.Code, string(out)
 }
 
-// compact removes the whitespace that protojson adds at random.
-func compact(t *testing.T, body string) string {
+// compactJSON removes the whitespace that protojson adds at random.
+func compactJSON(t *testing.T, body string) string {
 	t.Helper()
 	var b bytes.Buffer
 	if err := json.Compact(&b, []byte(body)); err != nil {
@@ -255,17 +255,17 @@ func compact(t *testing.T, body string) string {
 	return b.String()
 }
 
-// request returns a valid claim for the consumer "orders".
-func request(eventID, attempt string) *warifuv1.ClaimRequest {
+// claimRequest returns a valid claim for the consumer "orders".
+func claimRequest(eventID, attempt string) *warifuv1.ClaimRequest {
 	return &warifuv1.ClaimRequest{Consumer: "orders", EventId: eventID, AttemptId: attempt}
 }
 
-func success(result string) *warifuv1.Completion {
+func succeeded(result string) *warifuv1.Completion {
 	return &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte(result)}
 }
 
-// grant claims as the tenant "shop" and requires a grant.
-func (r *rig) grant(m *warifuv1.ClaimRequest) *warifuv1.Grant {
+// mustGrant claims as the tenant "shop" and requires a grant.
+func (r *testServer) mustGrant(m *warifuv1.ClaimRequest) *warifuv1.Grant {
 	r.t.Helper()
 	res, err := r.client("shop").Claim(r.t.Context(), m)
 	if err != nil {
@@ -277,8 +277,8 @@ func (r *rig) grant(m *warifuv1.ClaimRequest) *warifuv1.Grant {
 	return res.GetGrant()
 }
 
-// complete completes a grant of "orders" and requires OK.
-func (r *rig) complete(eventID string, g *warifuv1.Grant, c *warifuv1.Completion) {
+// mustComplete completes a grant of "orders" and requires OK.
+func (r *testServer) mustComplete(eventID string, g *warifuv1.Grant, c *warifuv1.Completion) {
 	r.t.Helper()
 	res, err := r.client("shop").Complete(r.t.Context(), &warifuv1.CompleteRequest{
 		Consumer: "orders", EventId: eventID, AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: c,
@@ -291,8 +291,8 @@ func (r *rig) complete(eventID string, g *warifuv1.Grant, c *warifuv1.Completion
 	}
 }
 
-// info returns the ErrorInfo detail, which every error must have.
-func info(t *testing.T, err error) *warifuv1.ErrorInfo {
+// errorInfo returns the ErrorInfo detail, which every error must have.
+func errorInfo(t *testing.T, err error) *warifuv1.ErrorInfo {
 	t.Helper()
 	var wire *connect.Error
 	if !errors.As(err, &wire) {

@@ -13,7 +13,7 @@ import (
 func TestStaleKeyCacheRejectsStoredKeysUntilReloaded(t *testing.T) {
 	t.Parallel()
 	var synced *tenant.Syncer
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		var err error
 		synced, err = tenant.NewSyncer(tenant.SyncConfig{Registry: c.Platform.Registry, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock, AgeMax: tenant.AgeMaxMin})
 		if err == nil {
@@ -24,7 +24,7 @@ func TestStaleKeyCacheRejectsStoredKeysUntilReloaded(t *testing.T) {
 		}
 		c.Synced = synced
 	})
-	in.tenant("acme", map[string][]string{"acme": {"claim"}})
+	in.createTenant("acme", map[string][]string{"acme": {"claim"}})
 	load := func() {
 		if _, err := synced.First(t.Context()); err != nil {
 			t.Fatal(err)
@@ -32,7 +32,7 @@ func TestStaleKeyCacheRejectsStoredKeysUntilReloaded(t *testing.T) {
 	}
 	load()
 	claimAs := func(key, event string) error {
-		_, err := in.client(key).Claim(t.Context(), request(event, attemptA))
+		_, err := in.client(key).Claim(t.Context(), claimRequest(event, attemptA))
 		return err
 	}
 	for _, key := range []string{"acme", "shop"} {
@@ -41,7 +41,7 @@ func TestStaleKeyCacheRejectsStoredKeysUntilReloaded(t *testing.T) {
 		}
 	}
 	in.clock.Advance(tenant.AgeMaxMin + time.Second)
-	mustFail(t, claimAs("acme", "stale"), warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	mustFailWith(t, claimAs("acme", "stale"), warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 	if err := claimAs("shop", "stale"); err != nil {
 		t.Errorf("configured key with a stale cache: %v, want nil", err)
 	}

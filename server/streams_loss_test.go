@@ -16,13 +16,13 @@ import (
 // removes the server. An open breaker would fail claims, or run them unprotected, beside a healthy server.
 func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	c := r.sdkClient(r.url, warifu.WithTimeout(2*time.Second))
 	release := r.warmUpOneStream(c)
 	frozen, thaw := context.WithCancel(t.Context())
 	defer thaw()
 	stuck := make(chan struct{}, 2)
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		stuck <- struct{}{}
 		return storagetest.Fault{Then: func() { <-frozen.Done() }}
 	})
@@ -39,7 +39,7 @@ func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 	poll.Eventually(t, "the second claim uses HTTP", func() bool { return r.batches.Load() > before })
 	r.cutStreams()
 	claiming.Wait()
-	r.failing(nil)
+	r.injectFaults(nil)
 	thaw()
 	release()
 	if _, err := c.Claim(t.Context(), r.nextEvent()); err != nil {
@@ -49,7 +49,7 @@ func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 
 func TestProxyThatCutsOffEveryStreamCostsOneRetry(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tcpProxy{cutsStreams: true}
+	r, p := newStreamFixture(t, true), &tcpProxy{cutsStreams: true}
 	c, err := warifu.New(p.start(t, r.url), warifu.WithAPIKey(r.keys["shop"]))
 	if err != nil {
 		t.Fatal(err)

@@ -29,12 +29,12 @@ import (
 
 // rawStream sends frames of the test's choice.
 type rawStream struct {
-	*streamRig
+	*streamFixture
 	socket net.Conn
 	in     *bufio.Reader
 }
 
-func (r *streamRig) upgrade(connection, features string) (s *rawStream, status int) {
+func (r *streamFixture) upgrade(connection, features string) (s *rawStream, status int) {
 	r.t.Helper()
 	socket, err := net.Dial("tcp", strings.TrimPrefix(r.url, "http://"))
 	if err != nil {
@@ -53,7 +53,7 @@ func (r *streamRig) upgrade(connection, features string) (s *rawStream, status i
 }
 
 // webSocket opens a stream as the SDKs do, and leaves the server's greeting unread.
-func (r *streamRig) webSocket() *rawStream {
+func (r *streamFixture) webSocket() *rawStream {
 	r.t.Helper()
 	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()
@@ -65,13 +65,13 @@ func (r *streamRig) webSocket() *rawStream {
 	return r.newRawStream(socket)
 }
 
-func (r *streamRig) newRawStream(socket net.Conn) *rawStream {
+func (r *streamFixture) newRawStream(socket net.Conn) *rawStream {
 	return &rawStream{r, socket, bufio.NewReader(socket)}
 }
 
-type openStream func(*streamRig) *rawStream
+type openStream func(*streamFixture) *rawStream
 
-func openWebSocket(r *streamRig) *rawStream {
+func openWebSocket(r *streamFixture) *rawStream {
 	s := r.webSocket()
 	s.expect("ping")
 	return s
@@ -83,7 +83,7 @@ func eachUpgrade(t *testing.T, test func(*testing.T, openStream)) {
 	t.Parallel()
 	for name, open := range map[string]openStream{
 		"WebSocket": openWebSocket,
-		"legacy": func(r *streamRig) *rawStream {
+		"legacy": func(r *streamFixture) *rawStream {
 			s, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
 			return s
 		},
@@ -108,7 +108,7 @@ func claimBatch(event string) proto.Message {
 	if event == "" {
 		return &warifuv1.BatchClaimRequest{}
 	}
-	return &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{request(event, attemptA)}}
+	return &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{claimRequest(event, attemptA)}}
 }
 
 // send sends batches of claims or completions, as a pair if there are two.
@@ -181,7 +181,7 @@ func TestPairGetsBothResponses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-				s := open(setupStreams(t, true))
+				s := open(newStreamFixture(t, true))
 				s.claim(tc.events...)
 				s.expect(tc.want[:2]...)
 				s.claim("c")
@@ -193,11 +193,11 @@ func TestPairGetsBothResponses(t *testing.T) {
 
 func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	s, _ := r.upgrade(stream.Connection, stream.Features)
 	stuck, release := context.WithCancel(t.Context())
 	defer release()
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		return storagetest.Fault{Then: func() { <-stuck.Done() }}
 	})
 	_ = s.socket.SetReadDeadline(time.Now().Add(20 * time.Second)) // a failure shows as the end
@@ -211,7 +211,7 @@ func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 // store, so it must not cause one.
 func TestBatchOfInvalidCompletionsDoesNotMakeTheStoreNear(t *testing.T) {
 	t.Parallel()
-	s, _ := setupStreams(t, true).upgrade(stream.Connection, stream.Features)
+	s, _ := newStreamFixture(t, true).upgrade(stream.Connection, stream.Features)
 	for range 20 {
 		s.send(&warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{{}}})
 		kind, size, err := stream.ReadPrefix(s.in, 1<<20)
@@ -224,17 +224,17 @@ func TestBatchOfInvalidCompletionsDoesNotMakeTheStoreNear(t *testing.T) {
 
 func TestBalancedStreamRequiresAClientThatSupportsPings(t *testing.T) {
 	t.Parallel()
-	if _, status := setupStreams(t, true).upgrade(stream.ConnectionBalanced, ""); status != http.StatusBadRequest {
+	if _, status := newStreamFixture(t, true).upgrade(stream.ConnectionBalanced, ""); status != http.StatusBadRequest {
 		t.Errorf("status %d, want 400", status)
 	}
 }
 
 func TestBalancedStreamGetsPingsDuringASlowCall(t *testing.T) {
 	eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-		r := setupStreams(t, true)
+		r := newStreamFixture(t, true)
 		s := open(r)
 		slow := make(chan struct{})
-		r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+		r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 			return storagetest.Fault{Then: func() { <-slow }}
 		})
 		s.claim("a")
@@ -249,7 +249,7 @@ func TestBalancedStreamGetsPingsDuringASlowCall(t *testing.T) {
 func TestBalancedStreamExpiresEvenWithoutAConnectionAgeLimit(t *testing.T) {
 	t.Parallel()
 	var later atomic.Int64
-	r := setupStreams(t, true, func(c *server.Config) {
+	r := newStreamFixture(t, true, func(c *server.Config) {
 		clock := c.Clock
 		c.ConnectionAgeMax, c.Clock = 0, func() time.Time { return clock().Add(time.Duration(later.Load())) }
 	})
@@ -257,7 +257,7 @@ func TestBalancedStreamExpiresEvenWithoutAConnectionAgeLimit(t *testing.T) {
 	balanced, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
 	standard := openWebSocket(r)
 	later.Store(int64(time.Minute))
-	r.failing(func(_ context.Context, call storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(_ context.Context, call storagetest.Call) storagetest.Fault {
 		t.Errorf("a declined call reached the store: %+v", call)
 		return storagetest.Fault{}
 	})
@@ -265,7 +265,7 @@ func TestBalancedStreamExpiresEvenWithoutAConnectionAgeLimit(t *testing.T) {
 		s.claim("a", "b")
 		s.expect("go away", "end")
 	}
-	r.failing(nil)
+	r.injectFaults(nil)
 	direct.claim("a")
 	direct.expect("a")
 }
@@ -358,14 +358,14 @@ func (p *tcpProxy) untilPairs(t *testing.T, more int64, call func()) {
 
 func TestSmallClientPairsClaimsWithCompletions(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tcpProxy{}
+	r, p := newStreamFixture(t, true), &tcpProxy{}
 	c := r.sdkClient(p.start(t, r.url))
 	p.untilPairs(t, 20, func() { r.runAndReplay(c, fmt.Append(nil, r.events.Load())) })
 }
 
 func TestLostPairIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tcpProxy{}
+	r, p := newStreamFixture(t, true), &tcpProxy{}
 	c := r.sdkClient(p.start(t, r.url))
 	var lost sync.Map
 	p.cut.Store(true)
@@ -390,7 +390,7 @@ func TestLostPairIsAnUnknownOutcome(t *testing.T) {
 // A call over HTTP could go to the frozen server that the balancer has just cut the stream off from.
 func TestCallAfterALostBalancedStreamWaitsForANewOne(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	c := r.sdkClient(r.url)
 	release := r.warmUpOneStream(c)
 	r.cutStreams()
@@ -406,7 +406,7 @@ func TestCallAfterALostBalancedStreamWaitsForANewOne(t *testing.T) {
 
 func TestStuckClaimDoesNotHoldBackACompletion(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	c := r.sdkClient(r.url, warifu.WithTimeout(time.Minute))
 	r.warmUpStream(c)
 	granted, err := c.Claim(t.Context(), r.nextEvent())
@@ -415,7 +415,7 @@ func TestStuckClaimDoesNotHoldBackACompletion(t *testing.T) {
 	}
 	stuck, completed := make(chan struct{}), make(chan struct{})
 	var first atomic.Bool
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		if !first.CompareAndSwap(false, true) {
 			return storagetest.Fault{}
 		}

@@ -28,9 +28,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// streamRig is a server on a socket that counts what reaches it over HTTP.
-type streamRig struct {
-	*rig
+// streamFixture is a server on a socket that counts what reaches it over HTTP.
+type streamFixture struct {
+	*testServer
 	url               string
 	batches, upgrades atomic.Int64
 	events            atomic.Int64
@@ -40,9 +40,9 @@ type streamRig struct {
 	upgraded  []net.Conn
 }
 
-func setupStreams(t *testing.T, enabled bool, opts ...option) *streamRig {
+func newStreamFixture(t *testing.T, enabled bool, opts ...option) *streamFixture {
 	t.Helper()
-	r := &streamRig{rig: setup(t, append(opts, func(c *server.Config) { c.Streams = enabled })...)}
+	r := &streamFixture{testServer: newTestServer(t, append(opts, func(c *server.Config) { c.Streams = enabled })...)}
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if stream.Carries(req.URL.Path) {
 			r.batches.Add(1)
@@ -65,7 +65,7 @@ func setupStreams(t *testing.T, enabled bool, opts ...option) *streamRig {
 }
 
 // sdkClient returns a client that does not retry, so that every failure shows.
-func (r *streamRig) sdkClient(address string, opts ...warifu.Option) *warifu.Client {
+func (r *streamFixture) sdkClient(address string, opts ...warifu.Option) *warifu.Client {
 	r.t.Helper()
 	c, err := warifu.New(address, append(opts, warifu.WithAPIKey(r.keys["shop"]), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))...)
 	if err != nil {
@@ -75,12 +75,12 @@ func (r *streamRig) sdkClient(address string, opts ...warifu.Option) *warifu.Cli
 	return c
 }
 
-func (r *streamRig) nextEvent() warifu.Event {
+func (r *streamFixture) nextEvent() warifu.Event {
 	return warifu.Event{Consumer: "orders", ID: fmt.Sprint("event-", r.events.Add(1))}
 }
 
 // runAndReplay runs a new event, and checks that a second delivery replays its result.
-func (r *streamRig) runAndReplay(c *warifu.Client, body []byte) {
+func (r *streamFixture) runAndReplay(c *warifu.Client, body []byte) {
 	r.t.Helper()
 	e := r.nextEvent()
 	for _, replay := range []bool{false, true} {
@@ -94,7 +94,7 @@ func (r *streamRig) runAndReplay(c *warifu.Client, body []byte) {
 }
 
 // warmUpStream keeps the client busy until a whole event bypasses HTTP.
-func (r *streamRig) warmUpStream(c *warifu.Client) {
+func (r *streamFixture) warmUpStream(c *warifu.Client) {
 	r.t.Helper()
 	for range 10_000 {
 		before := r.batches.Load()
@@ -107,7 +107,7 @@ func (r *streamRig) warmUpStream(c *warifu.Client) {
 
 // warmUpOneStream leaves a new client with exactly one stream until release is called. Otherwise a
 // second upgrade may be in flight, and the client may get that stream only after a test has cut it.
-func (r *streamRig) warmUpOneStream(c *warifu.Client) (release func()) {
+func (r *streamFixture) warmUpOneStream(c *warifu.Client) (release func()) {
 	r.t.Helper()
 	r.spareUpgrades = make(chan struct{})
 	release = sync.OnceFunc(func() { close(r.spareUpgrades) })
@@ -117,7 +117,7 @@ func (r *streamRig) warmUpOneStream(c *warifu.Client) (release func()) {
 }
 
 // cutStreams closes the server's end of every stream.
-func (r *streamRig) cutStreams() {
+func (r *streamFixture) cutStreams() {
 	r.socketsMu.Lock()
 	defer r.socketsMu.Unlock()
 	for _, socket := range r.upgraded {
@@ -127,7 +127,7 @@ func (r *streamRig) cutStreams() {
 
 func TestStreamsCarryConcurrentCallsAndLargeResults(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	c := r.sdkClient(r.url)
 	r.warmUpStream(c)
 	var callers sync.WaitGroup
@@ -142,7 +142,7 @@ func TestStreamsCarryConcurrentCallsAndLargeResults(t *testing.T) {
 }
 
 // reverseProxy starts the standard library's proxy, on which Traefik and Caddy build.
-func (r *streamRig) reverseProxy(configure func(*httputil.ReverseProxy)) string {
+func (r *streamFixture) reverseProxy(configure func(*httputil.ReverseProxy)) string {
 	target, _ := url.Parse(r.url)
 	p := &httputil.ReverseProxy{Rewrite: func(request *httputil.ProxyRequest) { request.SetURL(target) }}
 	configure(p)
@@ -162,7 +162,7 @@ func withoutResponseHeader(name string) func(*httputil.ReverseProxy) {
 
 func TestStreamsPassAnUnconfiguredProxy(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	r.warmUpStream(r.sdkClient(r.reverseProxy(func(*httputil.ReverseProxy) {})))
 }
 
@@ -189,7 +189,7 @@ func TestClientsStayOnHTTPWhereStreamsAreUnavailable(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			r := setupStreams(t, tc.enabled)
+			r := newStreamFixture(t, tc.enabled)
 			address := r.url
 			if tc.proxy != nil {
 				address = r.reverseProxy(tc.proxy)
@@ -210,7 +210,7 @@ func TestClientsStayOnHTTPWhereStreamsAreUnavailable(t *testing.T) {
 
 func TestDrainMovesStreamsToHTTPWithoutErrors(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	c := r.sdkClient(r.url)
 	r.warmUpStream(c)
 	var callers sync.WaitGroup
@@ -233,7 +233,7 @@ func TestDrainMovesStreamsToHTTPWithoutErrors(t *testing.T) {
 
 func TestStreamAuthenticatesEveryCall(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	c := r.sdkClient(r.url)
 	r.warmUpStream(c)
 	empty, err := tenant.NewTable(nil)
@@ -254,11 +254,11 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 	for name, cut := range map[string]bool{"connection lost": true, "timeout": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setupStreams(t, true)
+			r := newStreamFixture(t, true)
 			c := r.sdkClient(r.url, warifu.WithTimeout(2*time.Second))
 			r.warmUpOneStream(c)
 			returned := make(chan struct{})
-			r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+			r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 				return storagetest.Fault{Then: func() {
 					if cut {
 						r.cutStreams()
@@ -268,7 +268,7 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 			})
 			e, before := r.nextEvent(), r.batches.Load()
 			_, err := c.Claim(t.Context(), e, warifu.WithAttemptID(attemptA))
-			r.failing(nil)
+			r.injectFaults(nil)
 			close(returned)
 			if !errors.Is(err, warifu.ErrOutcomeUnknown) || r.batches.Load() != before {
 				t.Fatalf("first send: %d calls used HTTP, error %v; want 0 and ErrOutcomeUnknown", r.batches.Load()-before, err)
@@ -282,7 +282,7 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 
 func TestStreamRejectsBadFrames(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	frame := func(kind stream.Kind, payload []byte) []byte {
 		var b bytes.Buffer
 		start := stream.BeginFrame(&b, kind)
@@ -296,7 +296,7 @@ func TestStreamRejectsBadFrames(t *testing.T) {
 		return frame(stream.Header, stream.AppendHeader(nil, procedure, time.Minute, &h))
 	}
 	batch := header(warifuv1connect.ClaimServiceBatchClaimProcedure)
-	single, _ := proto.Marshal(request("single", attemptA))
+	single, _ := proto.Marshal(claimRequest("single", attemptA))
 	for name, tc := range map[string]struct {
 		sent [][]byte
 		want connect.Code // 0: closed without a response
@@ -335,7 +335,7 @@ func TestStreamRejectsBadFrames(t *testing.T) {
 
 func TestIdleStreamGetsGoAwayOnDrain(t *testing.T) {
 	eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-		r := setupStreams(t, true)
+		r := newStreamFixture(t, true)
 		s := open(r)
 		r.server.Drain()
 		s.expect("go away", "end")

@@ -39,7 +39,7 @@ func handshake(t *testing.T, url string, header http.Header, subprotocols ...str
 
 func TestWebSocketRefusesAForeignOrigin(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	for origin, want := range map[string]int{
 		"":                     http.StatusSwitchingProtocols,
 		r.url:                  http.StatusSwitchingProtocols,
@@ -55,14 +55,14 @@ func TestWebSocketRefusesAForeignOrigin(t *testing.T) {
 
 func TestWebSocketIsRefusedIfStreamsAreOff(t *testing.T) {
 	t.Parallel()
-	if _, got := handshake(t, setupStreams(t, false).url+stream.Path, nil, stream.Subprotocol); got != http.StatusNotFound {
+	if _, got := handshake(t, newStreamFixture(t, false).url+stream.Path, nil, stream.Subprotocol); got != http.StatusNotFound {
 		t.Errorf("status %d, want 404", got)
 	}
 }
 
 func TestWebSocketWithAnotherSubprotocolGetsNoFrame(t *testing.T) {
 	t.Parallel()
-	ws, _ := handshake(t, setupStreams(t, true).url+stream.Path, nil, "warifu.stream.v2")
+	ws, _ := handshake(t, newStreamFixture(t, true).url+stream.Path, nil, "warifu.stream.v2")
 	if _, frame, err := ws.Read(t.Context()); err == nil {
 		t.Errorf("got the frame %v, want the end of the stream", frame)
 	}
@@ -70,7 +70,7 @@ func TestWebSocketWithAnotherSubprotocolGetsNoFrame(t *testing.T) {
 
 func TestConsoleCookieDoesNotAuthorizeAStream(t *testing.T) {
 	t.Parallel()
-	b := &browser{rig: install(t, withConsole, func(c *server.Config) { c.Streams = true }).rig}
+	b := &browser{testServer: newInstallation(t, withConsole, func(c *server.Config) { c.Streams = true }).testServer}
 	b.signIn("shop")
 	front := httptest.NewServer(b.server.Handler())
 	t.Cleanup(front.Close)
@@ -79,7 +79,7 @@ func TestConsoleCookieDoesNotAuthorizeAStream(t *testing.T) {
 		t.Errorf("upgrade in the console's API: status %d, want 405", got)
 	}
 	ws, _ := handshake(t, front.URL+"/warifu"+stream.Path, cookie, stream.Subprotocol)
-	s := (&streamRig{rig: &rig{t: t}}).newRawStream(websocket.NetConn(t.Context(), ws, websocket.MessageBinary)) // has no keys
+	s := (&streamFixture{testServer: &testServer{t: t}}).newRawStream(websocket.NetConn(t.Context(), ws, websocket.MessageBinary)) // has no keys
 	s.expect("ping")
 	s.claim("a")
 	s.expect("unauthenticated", "end")
@@ -88,7 +88,7 @@ func TestConsoleCookieDoesNotAuthorizeAStream(t *testing.T) {
 // Such a proxy cannot add the key to the calls on a stream.
 func TestClientWorksBehindAProxyThatAddsItsKey(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	c, err := warifu.New(r.reverseProxy(func(p *httputil.ReverseProxy) {
 		rewrite := p.Rewrite
 		p.Rewrite = func(request *httputil.ProxyRequest) {
@@ -114,7 +114,7 @@ func TestClientWorksBehindAProxyThatAddsItsKey(t *testing.T) {
 // An HTTP error would count against the server in a balancer's passive health check.
 func TestDrainingServerDeclinesAWebSocketWithAFrame(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	r.server.Drain()
 	r.webSocket().expect("go away", "end")
 }
@@ -134,7 +134,7 @@ func TestWebSocketWithoutAValidCallIsClosed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setupStreams(t, true)
+			r := newStreamFixture(t, true)
 			ws, _ := handshake(t, r.url+stream.Path, nil, stream.Subprotocol)
 			ended := make(chan struct{})
 			go func() {
@@ -159,7 +159,7 @@ func TestWebSocketWithoutAValidCallIsClosed(t *testing.T) {
 
 func TestActiveWebSocketOutlastsTheFirstCallTimeout(t *testing.T) {
 	t.Parallel()
-	s := openWebSocket(setupStreams(t, true))
+	s := openWebSocket(newStreamFixture(t, true))
 	for range 8 {
 		s.claim("a")
 		s.expect("a")
@@ -179,17 +179,17 @@ func slowly(prefix []byte) func(context.Context, *websocket.Conn) error {
 
 func TestWebSocketWithUnreadResponsesIsClosed(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true, func(c *server.Config) { c.CallTimeout = time.Second })
-	r.complete("large", r.grant(request("large", attemptA)), &warifuv1.Completion{
+	r := newStreamFixture(t, true, func(c *server.Config) { c.CallTimeout = time.Second })
+	r.mustComplete("large", r.mustGrant(claimRequest("large", attemptA)), &warifuv1.Completion{
 		Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: make([]byte, 60<<10),
 	})
 	s := openWebSocket(r)
 	_ = s.socket.SetDeadline(time.Now().Add(time.Minute))
 	const calls = 600 // their responses exceed the buffers of a loopback connection
 	for range calls {
-		s.send(&warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{request("large", attemptB)}})
+		s.send(&warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{claimRequest("large", attemptB)}})
 	}
-	poll.Eventually(t, "the server closes the stream", func() bool { return strings.Contains(scrape(t, r.rig), "\nwarifu_streams_open 0\n") })
+	poll.Eventually(t, "the server closes the stream", func() bool { return strings.Contains(scrape(t, r.testServer), "\nwarifu_streams_open 0\n") })
 	responses := 0
 	for frame := s.next(); frame != "end"; frame = s.next() {
 		if frame == "large" {

@@ -27,7 +27,7 @@ import (
 func TestTraceReachesTheStore(t *testing.T) {
 	t.Parallel()
 	spans := tracetest.NewInMemoryExporter()
-	r := setup(t, func(c *server.Config) {
+	r := newTestServer(t, func(c *server.Config) {
 		c.Tracer = sdktrace.NewTracerProvider(sdktrace.WithSyncer(spans))
 		measured, err := observe.New(observe.Config{Store: c.Store, Registry: c.Registry, Clock: c.Clock, Tracer: c.Tracer})
 		if err != nil {
@@ -70,13 +70,13 @@ func TestTraceReachesTheStore(t *testing.T) {
 func TestLogsIdentifyEventsByAKeyedHash(t *testing.T) {
 	t.Parallel()
 	key := []byte("sixteen bytes or")
-	r := setup(t, func(c *server.Config) { c.EventHashKey = key })
-	r.grant(request("order-1", attemptA))
+	r := newTestServer(t, func(c *server.Config) { c.EventHashKey = key })
+	r.mustGrant(claimRequest("order-1", attemptA))
 	if want := `"event":"` + interceptor.EventHash(key, "order-1") + `"`; !strings.Contains(r.log.String(), want) {
 		t.Errorf("the log lacks %s:\n%s", want, r.log)
 	}
-	other := setup(t)
-	other.grant(request("order-1", attemptA))
+	other := newTestServer(t)
+	other.mustGrant(claimRequest("order-1", attemptA))
 	if strings.Contains(other.log.String(), interceptor.EventHash(key, "order-1")) || strings.Contains(other.log.String(), interceptor.EventHash(nil, "order-1")) {
 		t.Error("a server without a configured key logs a predictable hash")
 	}
@@ -89,7 +89,7 @@ func TestLogsIdentifyEventsByAKeyedHash(t *testing.T) {
 // Batch items and failed claims count too.
 func TestClaimMetricIsLabeledByConsumerKindAndDecision(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	c := r.client("shop")
 	item := func(consumer, event string) *warifuv1.ClaimRequest {
 		return &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: attemptA}
@@ -100,13 +100,13 @@ func TestClaimMetricIsLabeledByConsumerKindAndDecision(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := c.Claim(t.Context(), item("orders", ""))
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
-	r.failing(failAll(storage.ErrUnavailable))
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	r.injectFaults(failEveryCall(storage.ErrUnavailable))
 	if _, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{item("held", "6"), item("anything", "7"), item("open", "8")}}); err != nil {
 		t.Fatal(err)
 	}
 	_, err = c.Claim(t.Context(), item("held", "9"))
-	mustFail(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
+	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 	for labels, want := range map[string]float64{
 		`consumer="declared",decision="granted",on_lease_loss="regrant"`:     2,
 		`consumer="declared",decision="granted",on_lease_loss="hold"`:        1,
@@ -116,7 +116,7 @@ func TestClaimMetricIsLabeledByConsumerKindAndDecision(t *testing.T) {
 		`consumer="undeclared",decision="failed",on_lease_loss="regrant"`:    1,
 		`consumer="declared",decision="unprotected",on_lease_loss="regrant"`: 1,
 	} {
-		if got := metric(t, r, "warifu_claims_total{"+labels+"}"); got != want {
+		if got := metricValue(t, r, "warifu_claims_total{"+labels+"}"); got != want {
 			t.Errorf("%s = %v, want %v", labels, got, want)
 		}
 	}
@@ -124,7 +124,7 @@ func TestClaimMetricIsLabeledByConsumerKindAndDecision(t *testing.T) {
 		"warifu_unprotected_runs_total": 1, "warifu_journal_entries": 1, "warifu_journal_up": 1,
 		"warifu_journal_oldest_timestamp_seconds": float64(r.clock.Now().Unix()), `warifu_journal_refused_total{cause="full"}`: 0,
 	} {
-		if got := metric(t, r, series); got != want {
+		if got := metricValue(t, r, series); got != want {
 			t.Errorf("%s = %v, want %v", series, got, want)
 		}
 	}
@@ -133,7 +133,7 @@ func TestClaimMetricIsLabeledByConsumerKindAndDecision(t *testing.T) {
 func TestEachQuotaRejectionIsCountedOnceUnderItsQuota(t *testing.T) {
 	t.Parallel()
 	var clock func() time.Time
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		clock = c.Clock
 		start := clock()
 		var err error
@@ -143,10 +143,10 @@ func TestEachQuotaRejectionIsCountedOnceUnderItsQuota(t *testing.T) {
 		c.QuotaDefaults = quota.Limits{Items: 1, Keys: 1_000}
 	})
 	ctx := t.Context()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	items := make([]*warifuv1.ClaimRequest, 500)
 	for i := range items {
-		items[i] = request(fmt.Sprint(i), attemptA)
+		items[i] = claimRequest(fmt.Sprint(i), attemptA)
 	}
 	refused := 0
 	for range 2 { // the burst, and then more than it
@@ -164,15 +164,15 @@ func TestEachQuotaRejectionIsCountedOnceUnderItsQuota(t *testing.T) {
 		t.Fatal("no item was refused")
 	}
 	for range 3 { // each adds one rejection
-		_, err := in.client("acme").Claim(ctx, request("more", attemptA))
-		mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
+		_, err := in.client("acme").Claim(ctx, claimRequest("more", attemptA))
+		mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
 	}
 	_, err := in.client("acme").Lookup(ctx, &warifuv1.LookupRequest{Consumer: "orders", EventId: "1"})
-	mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
-	if got := metric(t, in.rig, `warifu_quota_refused_total{quota="items"}`); got != float64(refused+4) {
+	mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
+	if got := metricValue(t, in.testServer, `warifu_quota_refused_total{quota="items"}`); got != float64(refused+4) {
 		t.Errorf("%v refusals are counted, want %d", got, refused+4)
 	}
-	if got := metric(t, in.rig, `warifu_quota_refused_total{quota="keys"}`); got != 0 {
+	if got := metricValue(t, in.testServer, `warifu_quota_refused_total{quota="keys"}`); got != 0 {
 		t.Errorf("%v rejections under the keys quota, want 0", got)
 	}
 }
@@ -181,31 +181,31 @@ func TestEachQuotaRejectionIsCountedOnceUnderItsQuota(t *testing.T) {
 func TestPlatformMetricsCountTenantsWithoutNamingThem(t *testing.T) {
 	t.Parallel()
 	var synced *tenant.Syncer
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		rows := c.Platform.Registry
 		var err error
 		if synced, err = tenant.NewSyncer(tenant.SyncConfig{Registry: rows, Directory: c.Directory, Clock: c.Clock}); err != nil {
 			t.Fatal(err)
 		}
 	})
-	in.tenant("acme", nil)
-	if _, err := in.platform("platform").SuspendTenant(t.Context(), &warifuv1.SuspendTenantRequest{Name: "acme", Change: reason(1)}); err != nil {
+	in.createTenant("acme", nil)
+	if _, err := in.platformAdmin("platform").SuspendTenant(t.Context(), &warifuv1.SuspendTenantRequest{Name: "acme", Change: changeAtVersion(1)}); err != nil {
 		t.Fatal(err)
 	}
 	for range interceptor.FailuresPerMinute + 5 {
 		in.post("", "Claim", "{}")
 	}
-	in.grant(request("e", attemptA))
+	in.mustGrant(claimRequest("e", attemptA))
 	for series, want := range map[string]float64{
 		`warifu_tenants{state="active"}`: 3, `warifu_tenants{state="suspended"}`: 1, `warifu_tenants{state="deleting"}`: 0,
 		"warifu_auth_throttled_total": 5, `warifu_rpc_admitted_total{class="claim"}`: 1, `warifu_rpc_admitted_total{class="finish"}`: 0,
 		`warifu_rpc_queued{class="read"}`: 0, "warifu_rpc_slots_used": 0,
 	} {
-		if got := metric(t, in.rig, series); got != want {
+		if got := metricValue(t, in.testServer, series); got != want {
 			t.Errorf("%s = %v, want %v", series, got, want)
 		}
 	}
-	if strings.Contains(scrape(t, in.rig), "warifu_directory_") {
+	if strings.Contains(scrape(t, in.testServer), "warifu_directory_") {
 		t.Error("a server without a syncer exports warifu_directory metrics")
 	}
 	own := prometheus.NewPedanticRegistry()
@@ -214,8 +214,8 @@ func TestPlatformMetricsCountTenantsWithoutNamingThem(t *testing.T) {
 		t.Fatal(err)
 	}
 	in.clock.Advance(time.Minute)
-	withSyncer := &rig{t: t, server: s, registry: own}
-	if age := metric(t, withSyncer, "warifu_directory_age_seconds"); age != 60 {
+	withSyncer := &testServer{t: t, server: s, registry: own}
+	if age := metricValue(t, withSyncer, "warifu_directory_age_seconds"); age != 60 {
 		t.Errorf("cache age = %v s, want 60", age)
 	}
 	if text := scrape(t, withSyncer); strings.Contains(text, "acme") || strings.Contains(text, "shop") {

@@ -20,7 +20,7 @@ import (
 )
 
 // tenantMetrics scrapes /v1/metrics with a named key.
-func (r *rig) tenantMetrics(key, query string) (status int, body string) {
+func (r *testServer) tenantMetrics(key, query string) (status int, body string) {
 	req := httptest.NewRequestWithContext(r.t.Context(), http.MethodGet, "/v1/metrics"+query, nil)
 	req.Header.Set("Authorization", "Bearer "+r.keys[key])
 	req.Header.Set("X-Request-Id", "r")
@@ -30,7 +30,7 @@ func (r *rig) tenantMetrics(key, query string) (status int, body string) {
 }
 
 // wantSamples checks lines of a scrape. They omit the prefix "warifu_" and the tenant's label.
-func (r *rig) wantSamples(key string, samples ...string) (body string) {
+func (r *testServer) wantSamples(key string, samples ...string) (body string) {
 	r.t.Helper()
 	status, body := r.tenantMetrics(key, "")
 	for _, sample := range samples {
@@ -54,11 +54,11 @@ func withQuotas(t *testing.T, defaults quota.Limits) option {
 // start with "pay-". It declares the consumers with the policy HOLD.
 func (in *installation) createAcme(consumers ...string) {
 	in.t.Helper()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
 	in.prefixKey("narrow", "acme", "pay-")
 	for _, name := range consumers {
-		_, err := in.team("platform").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
-			Tenant: "acme", Name: name, Change: reason(0), Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD},
+		_, err := in.tenantAdmin("platform").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
+			Tenant: "acme", Name: name, Change: changeAtVersion(0), Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD},
 		})
 		if err != nil {
 			in.t.Fatal(err)
@@ -68,8 +68,8 @@ func (in *installation) createAcme(consumers ...string) {
 
 func (in *installation) prefixKey(name, tenant, prefix string) {
 	in.t.Helper()
-	key, err := in.team("platform").CreateKey(in.t.Context(), &warifuv1.CreateKeyRequest{
-		Tenant: tenant, Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: prefix, Change: reason(0),
+	key, err := in.tenantAdmin("platform").CreateKey(in.t.Context(), &warifuv1.CreateKeyRequest{
+		Tenant: tenant, Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: prefix, Change: changeAtVersion(0),
 	})
 	if err != nil {
 		in.t.Fatal(err)
@@ -78,13 +78,13 @@ func (in *installation) prefixKey(name, tenant, prefix string) {
 }
 
 // takeLease takes a lease of ten seconds for the tenant "acme".
-func (r *rig) takeLease(consumer, event string) {
+func (r *testServer) takeLease(consumer, event string) {
 	r.t.Helper()
-	r.claimed("acme", &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, Lease: durationpb.New(10 * time.Second)}, warifuv1.Decision_DECISION_GRANTED)
+	r.mustDecide("acme", &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, Lease: durationpb.New(10 * time.Second)}, warifuv1.Decision_DECISION_GRANTED)
 }
 
 func TestTenantCountersCoverAllServersAndNeverFall(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		r.createAcme("idle")
 		second, stop := r.startAnotherServer()
 		r.sendClaims("acme", "mail", "a", "b")
@@ -95,7 +95,7 @@ func TestTenantCountersCoverAllServersAndNeverFall(t *testing.T) {
 		second.sendClaims("acme", "mail", "b", "c")
 		stop()
 		restarted, _ := r.startAnotherServer()
-		for _, s := range []*rig{restarted, r.rig} { // the clock is stopped, so a cache would not have expired
+		for _, s := range []*testServer{restarted, r.testServer} { // the clock is stopped, so a cache would not have expired
 			s.wantSamples("acme", `consumer_claims_total{consumer="mail",decision="granted"} 3`, `consumer_claims_total{consumer="mail",decision="duplicate"} 1`)
 		}
 	})
@@ -103,7 +103,7 @@ func TestTenantCountersCoverAllServersAndNeverFall(t *testing.T) {
 
 // The oldest claim in doubt is on the second page of the list. Results are cached for 10 s.
 func TestTenantGaugesReportClaimsInDoubtAndQuotaUsage(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		r.createAcme("pay-out", "ship")
 		r.takeLease("pay-out", "z-oldest")
 		r.clock.Advance(time.Minute)
@@ -120,20 +120,20 @@ func TestTenantGaugesReportClaimsInDoubtAndQuotaUsage(t *testing.T) {
 			r.t.Error("an unlimited quota has a limit")
 		}
 
-		r.failing(failAll(storage.ErrUnavailable))
+		r.injectFaults(failEveryCall(storage.ErrUnavailable))
 		r.wantSamples("acme", `consumer_in_doubt{consumer="pay-out"} 501`) // from the cache
 		r.clock.Advance(10 * time.Second)
 		if status, body := r.tenantMetrics("acme", ""); status != http.StatusServiceUnavailable {
 			r.t.Errorf("during an outage: status %d, want 503: %s", status, body)
 		}
-		r.failing(nil)
+		r.injectFaults(nil)
 		r.wantSamples("acme", `consumer_in_doubt{consumer="ship"} 1`)
 	}, withQuotas(t, quota.Limits{Keys: 1000}))
 }
 
 // Consumers beyond the first 250, and undeclared ones, share the empty label.
 func TestTenantMetricsAreBounded(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		var declared []string
 		for i := range 300 {
 			declared = append(declared, fmt.Sprint("c", i))
@@ -156,7 +156,7 @@ func TestTenantMetricsAreBounded(t *testing.T) {
 }
 
 func TestTenantMetricsNeedTheReadScopeAndCountAgainstTheQuota(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		r.createAcme()
 		for _, c := range []struct {
 			key, query string
@@ -174,7 +174,7 @@ func TestTenantMetricsNeedTheReadScopeAndCountAgainstTheQuota(t *testing.T) {
 }
 
 func TestPrefixKeySeesOnlyItsOwnTotals(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		r.createAcme("pay-out", "secret")
 		r.takeLease("pay-out", "a")
@@ -202,7 +202,7 @@ func TestPrefixKeySeesOnlyItsOwnTotals(t *testing.T) {
 		}
 		for key, wantTotal := range map[string]bool{"acme": true, "narrow": false} {
 			_, err := r.client(key).Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "pay-out", EventId: "b", AttemptId: uuid.NewString()})
-			if mustFail(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED); strings.Contains(err.Error(), "4") != wantTotal {
+			if mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED); strings.Contains(err.Error(), "4") != wantTotal {
 				t.Errorf("%s: error = %v, want the tenant's total in it = %v", key, err, wantTotal)
 			}
 		}

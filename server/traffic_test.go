@@ -23,9 +23,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// trafficRig is an installation whose store can have more servers. It needs a
+// trafficFixture is an installation whose store can have more servers. It needs a
 // synctest bubble, in which the wait for a flush takes no time.
-type trafficRig struct {
+type trafficFixture struct {
 	*installation
 	cfg   server.Config
 	store *degradedStore
@@ -58,12 +58,12 @@ func (s *degradedStore) Stats(ctx context.Context) (storage.Stats, error) {
 	return stats, err
 }
 
-func withTraffic(t *testing.T, test func(*trafficRig), opts ...option) {
+func withTraffic(t *testing.T, test func(*trafficFixture), opts ...option) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &trafficRig{}
-		r.installation = install(t, func(c *server.Config) {
+		r := &trafficFixture{}
+		r.installation = newInstallation(t, func(c *server.Config) {
 			r.store = &degradedStore{Store: c.Store}
 			c.Store, c.Platform.Activity = r.store, &activity.Memory{}
 			for _, opt := range opts {
@@ -76,7 +76,7 @@ func withTraffic(t *testing.T, test func(*trafficRig), opts ...option) {
 }
 
 // startAnotherServer runs another server on the same store. It has no journal.
-func (r *trafficRig) startAnotherServer() (other *rig, stop func()) {
+func (r *trafficFixture) startAnotherServer() (other *testServer, stop func()) {
 	r.t.Helper()
 	cfg, platform := r.cfg, *r.cfg.Platform
 	platform.Owner = uuid.NewString()
@@ -96,21 +96,21 @@ func (r *trafficRig) startAnotherServer() (other *rig, stop func()) {
 	})
 	r.t.Cleanup(stop)
 	synctest.Wait()
-	return &rig{t: r.t, server: s, keys: r.keys}, stop
+	return &testServer{t: r.t, server: s, keys: r.keys}, stop
 }
 
 func awaitTrafficFlush() { time.Sleep(3 * time.Second) }
 
-func (r *rig) activityClient(key string) warifuv1connect.ActivityServiceClient {
+func (r *testServer) activityClient(key string) warifuv1connect.ActivityServiceClient {
 	return warifuv1connect.NewActivityServiceClient(r.connectClient(key))
 }
 
 // sendClaims claims each event in one batch. The tests check the decisions through the counts.
-func (r *rig) sendClaims(key, consumer string, events ...string) {
+func (r *testServer) sendClaims(key, consumer string, events ...string) {
 	r.t.Helper()
 	batch := &warifuv1.BatchClaimRequest{}
 	for _, event := range events {
-		batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString(), Record: success("done")})
+		batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString(), Record: succeeded("done")})
 	}
 	if _, err := r.client(key).BatchClaim(r.t.Context(), batch); err != nil {
 		r.t.Fatal(err)
@@ -127,11 +127,11 @@ func totalsText(totals []*warifuv1.DecisionCount) string {
 
 // trafficText returns the totals and the rows of a response, or the reason of an
 // error. A question mark follows the name of an undeclared consumer.
-func (r *rig) trafficText(key string, m *warifuv1.GetTrafficRequest) string {
+func (r *testServer) trafficText(key string, m *warifuv1.GetTrafficRequest) string {
 	r.t.Helper()
 	res, err := r.activityClient(key).GetTraffic(r.t.Context(), m)
 	if err != nil {
-		return info(r.t, err).GetReason().String()
+		return errorInfo(r.t, err).GetReason().String()
 	}
 	var sums []*warifuv1.DecisionCount
 	for _, series := range res.GetSeries() {
@@ -157,7 +157,7 @@ func (r *rig) trafficText(key string, m *warifuv1.GetTrafficRequest) string {
 }
 
 func TestTrafficCoversServersAndRestarts(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		for i := range 3 {
 			other, stop := r.startAnotherServer()
@@ -188,12 +188,12 @@ func TestTrafficCoversServersAndRestarts(t *testing.T) {
 }
 
 func TestTrafficIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		r.keys["tenants"] = r.platformKey("admin:tenant", "read")
-		r.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
-		key, err := r.team("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-			Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "billing/", Change: reason(0),
+		r.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
+		key, err := r.tenantAdmin("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+			Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "billing/", Change: changeAtVersion(0),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -242,19 +242,19 @@ func TestTrafficIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 		}
 		for _, key := range []string{"shop", "tenants"} {
 			_, err := r.activityClient(key).ListMonthlyUsage(t.Context(), &warifuv1.ListMonthlyUsageRequest{})
-			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 			_, err = r.activityClient(key).GetInstallationStatus(t.Context(), &warifuv1.GetInstallationStatusRequest{})
-			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 		}
 	})
 }
 
 func TestDeletedTenantsTrafficRemainsWithoutItsName(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
-		acme := r.tenant("acme", map[string][]string{"acme": {"claim"}})
+		acme := r.createTenant("acme", map[string][]string{"acme": {"claim"}})
 		r.sendClaims("acme", "mail", "a", "b")
-		if _, err := r.platform("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: reason(1)}); err != nil {
+		if _, err := r.platformAdmin("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: changeAtVersion(1)}); err != nil {
 			t.Fatal(err)
 		}
 		awaitTrafficFlush()
@@ -265,10 +265,10 @@ func TestDeletedTenantsTrafficRemainsWithoutItsName(t *testing.T) {
 }
 
 func TestMonthlyUsageListsEveryTenantForTheRequestedMonth(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		for i := range 100 {
-			r.tenant(fmt.Sprintf("idle-%03d", i), nil)
+			r.createTenant(fmt.Sprintf("idle-%03d", i), nil)
 		}
 		first := r.clock.Now().UTC().Format("2006-01")
 		r.sendClaims("shop", "orders", "a", "b")
@@ -301,13 +301,13 @@ func TestMonthlyUsageListsEveryTenantForTheRequestedMonth(t *testing.T) {
 		}
 		for _, m := range []*warifuv1.ListMonthlyUsageRequest{{Month: "2026-13"}, {Month: "2026-3"}, {PageToken: "x"}, {Month: "2000-01", PageToken: token}} {
 			_, err := api.ListMonthlyUsage(t.Context(), m)
-			mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+			mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 		}
 	})
 }
 
 // mustAlert requires exactly these kinds of alert, in this order.
-func (r *rig) mustAlert(want ...warifuv1.AlertKind) *warifuv1.GetInstallationStatusResponse {
+func (r *testServer) mustAlert(want ...warifuv1.AlertKind) *warifuv1.GetInstallationStatusResponse {
 	r.t.Helper()
 	res, err := r.activityClient("platform").GetInstallationStatus(r.t.Context(), &warifuv1.GetInstallationStatusRequest{})
 	if err != nil {
@@ -324,7 +324,7 @@ func (r *rig) mustAlert(want ...warifuv1.AlertKind) *warifuv1.GetInstallationSta
 }
 
 func TestStatusAlertsOnAFullHungOrClockSuspectStore(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		const unavailable, clock = warifuv1.AlertKind_ALERT_KIND_STORE_UNAVAILABLE, warifuv1.AlertKind_ALERT_KIND_CLOCK_SUSPECT
 		r.sendClaims("shop", "orders", "a", "b")
@@ -347,16 +347,16 @@ func TestStatusAlertsOnAFullHungOrClockSuspectStore(t *testing.T) {
 }
 
 func TestStatusAlertsOnARestoreUntilItIsAccepted(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
-		mark, err := r.platform("platform").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: reason(0)})
+		mark, err := r.platformAdmin("platform").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: changeAtVersion(0)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if a := r.mustAlert(warifuv1.AlertKind_ALERT_KIND_RESTORE).GetAlerts()[0]; !a.GetTime().AsTime().Equal(mark.GetRestore().GetAt().AsTime()) {
 			t.Errorf("alert = %v, want the time of the mark %v", a, mark)
 		}
-		if _, err := r.platform("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(mark.GetRestore().GetVersion())}); err != nil {
+		if _, err := r.platformAdmin("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(mark.GetRestore().GetVersion())}); err != nil {
 			t.Fatal(err)
 		}
 		r.mustAlert()
@@ -364,10 +364,10 @@ func TestStatusAlertsOnARestoreUntilItIsAccepted(t *testing.T) {
 }
 
 func TestStatusAlertsOnAFailoverUntilItsFindingIsResolved(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		put := func(f registry.Finding) {
-			if _, err := r.rows.Apply(t.Context(), registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
+			if _, err := r.registryStore.Apply(t.Context(), registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -375,7 +375,7 @@ func TestStatusAlertsOnAFailoverUntilItsFindingIsResolved(t *testing.T) {
 		put(lost)
 		r.mustAlert(warifuv1.AlertKind_ALERT_KIND_FAILOVER)
 
-		acme := claim.TenantID(r.tenant("acme", nil).GetId())
+		acme := claim.TenantID(r.createTenant("acme", nil).GetId())
 		r.clock.Advance(time.Second)
 		for range registry.PageMax { // newer findings push it to the second page
 			put(registry.Finding{ID: registry.ID(uuid.New()), Tenant: acme, Kind: "reconcile.ran_twice", State: registry.FindingOpen})
@@ -392,16 +392,16 @@ func TestStatusAlertsOnAFailoverUntilItsFindingIsResolved(t *testing.T) {
 // Other servers show the alert for an hour. The server that failed open shows it
 // until its journal is reconciled.
 func TestStatusAlertsAfterAServerFailsOpen(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		const failOpen = warifuv1.AlertKind_ALERT_KIND_FAIL_OPEN
 		other, _ := r.startAnotherServer()
-		r.failing(failAll(storage.ErrUnavailable))
+		r.injectFaults(failEveryCall(storage.ErrUnavailable))
 		r.sendClaims("shop", "orders", "a")
 		if _, err := r.client("shop").Claim(t.Context(), openRequest("b", attemptA)); err != nil {
 			t.Fatal(err)
 		}
-		r.failing(nil)
+		r.injectFaults(nil)
 		r.mustAlert(failOpen) // from the journal
 		other.mustAlert()
 
@@ -417,7 +417,7 @@ func TestStatusAlertsAfterAServerFailsOpen(t *testing.T) {
 }
 
 func TestStatusAlertsAfterAClientReportsAnUnprotectedRun(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		other, _ := r.startAnotherServer()
 		r.reconcile("shop", unprotectedRun("e", attemptA))
 		awaitTrafficFlush()

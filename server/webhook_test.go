@@ -32,18 +32,18 @@ func (in *installation) webhooks(key string) warifuv1connect.WebhookServiceClien
 
 // storeWebhook gives a tenant a webhook that no server would connect to.
 func (in *installation) storeWebhook(id claim.TenantID) {
-	rows := orPanic(in.rows.Load(in.t.Context(), 0)).Tenants
+	rows := orPanic(in.registryStore.Load(in.t.Context(), 0)).Tenants
 	row := rows[slices.IndexFunc(rows, func(t registry.Tenant) bool { return t.ID == id })]
 	row.Webhook = &registry.Webhook{ID: registry.NewID(), Version: 1, URL: "secret-url", Secret: webhook.NewSecretText()}
-	in.mustApply(in.rows.Apply(in.t.Context(), registry.Change{
+	in.mustApply(in.registryStore.Apply(in.t.Context(), registry.Change{
 		ID: registry.NewID(), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
 	}))
 }
 
 func installWithNetwork(t *testing.T, n doubt.Network) *installation {
 	t.Helper()
-	in := install(t, func(c *server.Config) { c.Platform.Webhooks = n })
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
+	in := newInstallation(t, func(c *server.Config) { c.Platform.Webhooks = n })
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
 	return in
 }
 
@@ -80,7 +80,7 @@ func TestWebhookNeverConnectsToAPrivateAddress(t *testing.T) {
 		"https://[::ffff:10.0.0.7]", "http://localhost:8443", "http://127.0.0.1:8080", "https://[::1]", "https://0.0.0.0", "https://hook.example/" + strings.Repeat("x", 2048),
 	} {
 		err := put(url, false)
-		if mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD); strings.Contains(err.Error(), "10.0.0.2") {
+		if mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD); strings.Contains(err.Error(), "10.0.0.2") {
 			t.Errorf("the error names the resolver: %v", err)
 		}
 	}
@@ -119,31 +119,31 @@ func TestWebhookCanBeCreatedRotatedAndDeletedWithoutLeakingSecrets(t *testing.T)
 	create := &warifuv1.PutWebhookRequest{Url: receiver.URL + "/hidden-path", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
 
 	// An older server, which does not know webhooks, blocks the first one.
-	orPanic(0, in.rows.PutNote(ctx, "server/old", []byte(`{"name":"old"}`), time.Minute))
+	orPanic(0, in.registryStore.PutNote(ctx, "server/old", []byte(`{"name":"old"}`), time.Minute))
 	_, err := api.PutWebhook(ctx, create)
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	orPanic(0, in.rows.DropNote(ctx, "server/old"))
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	orPanic(0, in.registryStore.DropNote(ctx, "server/old"))
 
 	created := orPanic(api.PutWebhook(ctx, create))
 	reads := fmt.Sprint(orPanic(api.PutWebhook(ctx, create)))
 	wantSignatures(1)
-	_, err = api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL, Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
+	_, err = api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL, Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 
-	rotated := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: create.GetUrl(), RotateSecret: true, Change: reason(created.GetWebhook().GetVersion())}))
+	rotated := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: create.GetUrl(), RotateSecret: true, Change: changeAtVersion(created.GetWebhook().GetVersion())}))
 	wantSignatures(2) // the old secret also signs for 24 hours
 	in.clock.Advance(24 * time.Hour)
 	wantSignatures(1)
 
-	moved := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL + "/moved", Change: reason(rotated.GetWebhook().GetVersion())}))
+	moved := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL + "/moved", Change: changeAtVersion(rotated.GetWebhook().GetVersion())}))
 	wantSignatures(0) // the redirect is not followed
 	reads += fmt.Sprint(moved, orPanic(api.GetWebhook(ctx, &warifuv1.GetWebhookRequest{})))
 
-	orPanic(api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: reason(moved.GetWebhook().GetVersion())}))
-	_, err = api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: reason(moved.GetWebhook().GetVersion())})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	orPanic(api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: changeAtVersion(moved.GetWebhook().GetVersion())}))
+	_, err = api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: changeAtVersion(moved.GetWebhook().GetVersion())})
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 
-	audit := fmt.Sprint(orPanic(in.team("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})))
+	audit := fmt.Sprint(orPanic(in.tenantAdmin("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})))
 	if created.GetSecret() == "" || rotated.GetSecret() == "" || rotated.GetSecret() == created.GetSecret() {
 		t.Errorf("secrets = %q and %q, want two different ones", created.GetSecret(), rotated.GetSecret())
 	}
@@ -157,15 +157,15 @@ func TestPrefixKeyCannotUseTheWebhook(t *testing.T) {
 	t.Parallel()
 	in := installWithNetwork(t, doubt.Network{})
 	in.storeWebhook(4)
-	in.keys["prefix"] = orPanic(in.team("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-		Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: "pay", Change: reason(0),
+	in.keys["prefix"] = orPanic(in.tenantAdmin("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+		Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: "pay", Change: changeAtVersion(0),
 	})).GetSecret()
 	api := in.webhooks("prefix")
 	_, getErr := api.GetWebhook(t.Context(), &warifuv1.GetWebhookRequest{})
-	_, putErr := api.PutWebhook(t.Context(), &warifuv1.PutWebhookRequest{Change: reason(1)})
+	_, putErr := api.PutWebhook(t.Context(), &warifuv1.PutWebhookRequest{Change: changeAtVersion(1)})
 	_, testErr := api.TestWebhook(t.Context(), &warifuv1.TestWebhookRequest{})
-	_, deleteErr := api.DeleteWebhook(t.Context(), &warifuv1.DeleteWebhookRequest{Change: reason(1)})
+	_, deleteErr := api.DeleteWebhook(t.Context(), &warifuv1.DeleteWebhookRequest{Change: changeAtVersion(1)})
 	for _, err := range []error{getErr, putErr, testErr, deleteErr} {
-		mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+		mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	}
 }
