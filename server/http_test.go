@@ -328,7 +328,7 @@ func TestDrainAndShutdownFinishACallInFlight(t *testing.T) {
 	go func() {
 		res, err := c.Claim(context.WithoutCancel(t.Context()), claimRequest("e", attemptA))
 		if err == nil && res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
-			err = fmt.Errorf("%v", res)
+			err = fmt.Errorf("got %v, want a grant", res)
 		}
 		callResult <- err
 	}()

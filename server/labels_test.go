@@ -45,7 +45,7 @@ func TestLabelsAreReturnedWithoutChangingThePolicyVersion(t *testing.T) {
 	if err != nil || listErr != nil || !slices.Equal(got.GetConsumer().GetLabels(), sorted) || !slices.Equal(list.GetConsumers()[0].GetLabels(), sorted) {
 		t.Errorf("GetConsumer = %v, %v; ListConsumers = %v, %v; want the sorted labels in both", got, err, list, listErr)
 	}
-	if put(2, "one removed"); wantClientLabels("one is taken back", "stock") != version {
+	if put(2, "stock"); wantClientLabels("one removed", "stock") != version {
 		t.Error("labels change the version of the policy")
 	}
 	log, err := a.ListAudit(ctx, &warifuv1.ListAuditRequest{})

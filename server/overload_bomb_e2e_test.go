@@ -100,7 +100,7 @@ func (w *httpFixture) sendPartialBomb(http2 bool, header http.Header) (status in
 // attack sends gzip bombs with a tenant's key, and holds connections whose headers
 // and bodies arrive byte by byte.
 type attack struct {
-	rig      *testServer
+	srv      *testServer
 	address  string
 	cancel   context.CancelFunc
 	all      sync.WaitGroup
@@ -117,7 +117,7 @@ const (
 
 func (r *testServer) attack(address string) *attack {
 	ctx, cancel := context.WithCancel(r.t.Context())
-	a := &attack{rig: r, address: address, cancel: cancel, errs: make(chan error, slowConns+1)}
+	a := &attack{srv: r, address: address, cancel: cancel, errs: make(chan error, slowConns+1)}
 	headers := []byte("POST / HTTP/1.1\r\nHost: warifu.test\r\nX: ")
 	for n := range slowConns {
 		start, rest := headers, []byte("x")
@@ -148,7 +148,7 @@ func (a *attack) drip(ctx context.Context, conn net.Conn, start, rest []byte) {
 }
 
 func (a *attack) bomb(ctx context.Context) {
-	client := a.rig.httpClient(false)
+	client := a.srv.httpClient(false)
 	ticker := time.NewTicker(bombPause)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
@@ -157,7 +157,7 @@ func (a *attack) bomb(ctx context.Context) {
 			a.errs <- err
 			return
 		}
-		req.Header = http.Header{"Content-Type": {"application/proto"}, "Content-Encoding": {"gzip"}, "Authorization": {"Bearer " + a.rig.keys["other"]}}
+		req.Header = http.Header{"Content-Type": {"application/proto"}, "Content-Encoding": {"gzip"}, "Authorization": {"Bearer " + a.srv.keys["other"]}}
 		res, err := client.Do(req)
 		if err == nil {
 			_, err = io.Copy(io.Discard, res.Body)
@@ -184,7 +184,7 @@ func (a *attack) end() {
 	a.all.Wait()
 	close(a.errs)
 	for err := range a.errs {
-		a.rig.t.Error(err)
+		a.srv.t.Error(err)
 	}
 }
 

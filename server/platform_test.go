@@ -312,7 +312,7 @@ func TestDryRunChangesNothing(t *testing.T) {
 		},
 	} {
 		if err := call(); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("dry run of %s = %v, want nil", name, err)
 		}
 	}
 	_, err = p.DeleteTenant(ctx, &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: 4, Change: dry(7)})

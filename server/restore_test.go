@@ -391,7 +391,7 @@ func TestMarkRestoredValidatesItsTimesAndCaller(t *testing.T) {
 		c.m.Change = &warifuv1.Change{Reason: "r", DryRun: true}
 		_, err := in.platformAdmin("platform").MarkRestored(t.Context(), c.m)
 		if c.ok && err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: MarkRestored = %v, want nil", name, err)
 		}
 		if !c.ok {
 			mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)

@@ -209,9 +209,9 @@ func TestGateDelaysRejectionsOfCallsThatHaveTime(t *testing.T) {
 			}
 			for d.handler.(*earlyRejecter).delayed.acquire(12) { // take all of tenant 12's slots
 			}
-			began := time.Now()
+			start := time.Now()
 			d.post(t.Context(), "/t/Batch", "active")
-			if took := time.Since(began); took != HoldMax {
+			if took := time.Since(start); took != HoldMax {
 				t.Errorf("delayed for %v, want HoldMax", took)
 			}
 		})
@@ -224,9 +224,9 @@ func TestGateDelaysRejectionsOfCallsThatHaveTime(t *testing.T) {
 			}
 			ctx, leave := context.WithCancelCause(t.Context())
 			time.AfterFunc(time.Millisecond, func() { leave(errors.New("gone")) })
-			began := time.Now()
+			start := time.Now()
 			d.post(ctx, "/t/Batch", "active")
-			if took := time.Since(began); took != time.Millisecond {
+			if took := time.Since(start); took != time.Millisecond {
 				t.Errorf("delayed for %v after the caller canceled, want 0", took-time.Millisecond)
 			}
 			d.wantNoDelayedCalls()

@@ -40,7 +40,7 @@ func BenchmarkRelay(b *testing.B) {
 	}
 }
 
-// BenchmarkBuffers counts PostgreSQL's buffer accesses per published event. Ten times the
+// This counts PostgreSQL's buffer accesses per published event. Ten times the
 // backlog must cost at most 1.5 times as many, whatever the planner's statistics say.
 func BenchmarkBuffers(b *testing.B) {
 	for _, backlog := range []string{"healthy", "healthy-no-index", "parked-key", "keyless"} {

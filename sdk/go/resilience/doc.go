@@ -7,7 +7,7 @@
 //   - frozen_test.go: a frozen server whose connections stay open
 //   - pause_test.go: a process paused past its lease, and fencing tokens
 //   - skew_test.go: clock skew and clock jumps
-//   - crowd_test.go: ten thousand concurrent callers for one event
+//   - many_callers_test.go: ten thousand concurrent callers for one event
 //   - outage_test.go: a ten-minute store outage and the recovery from it
 //   - complaints*_test.go: problems that users report about similar systems
 //
