@@ -18,6 +18,8 @@ func notStarted(eventID, attempt string) *warifuv1.ReconcileItem {
 	return &warifuv1.ReconcileItem{Consumer: "orders", EventId: eventID, AttemptId: attempt, Evidence: warifuv1.Evidence_EVIDENCE_NOT_STARTED}
 }
 
+// A client sends such reports through Reconcile. The settlement in each result is what
+// the server did with the report.
 func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 	t.Parallel()
 	in := installWithAcme(t)
@@ -37,8 +39,8 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 		state      warifuv1.State
 	}{
 		{notStarted("own", attemptA), released, warifuv1.State_STATE_RELEASED},
-		{unprotectedRun("unprotected", attemptB), recorded, warifuv1.State_STATE_COMPLETED},
-		{notStarted("own", attemptA), unchanged, warifuv1.State_STATE_RELEASED},
+		{unprotectedRun("unprotected", attemptB), recorded, warifuv1.State_STATE_COMPLETED}, // another kind of report in the same call
+		{notStarted("own", attemptA), unchanged, warifuv1.State_STATE_RELEASED},             // a resend
 		{notStarted("other", attemptB), unchanged, warifuv1.State_STATE_IN_PROGRESS},
 		{notStarted("completed", attemptA), unchanged, warifuv1.State_STATE_COMPLETED},
 		{notStarted("absent", attemptA), unchanged, warifuv1.State_STATE_ABSENT},
@@ -52,7 +54,7 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 			t.Errorf("item %d: got %v, want %v and %v", i, got, cases[i].settlement, cases[i].state)
 		}
 	}
-	if found := in.findings(4); len(found) != 0 {
+	if found := in.findings(4); len(found) != 0 { // problems recorded for an operator; acme is tenant 4
 		t.Errorf("findings = %v, want none", found)
 	}
 	next, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "own", AttemptId: uuid.NewString()})

@@ -18,7 +18,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// aliasFixture is an installation whose tenant "acme" has the HOLD consumer "old".
+// aliasFixture is an installation whose tenant "acme" has the consumer "old". Its policy is
+// HOLD, unlike the default. Renaming a consumer adds an alias, and the old name keeps working.
 type aliasFixture struct{ *installation }
 
 func newAliasFixture(t *testing.T, opts ...option) aliasFixture {
@@ -84,7 +85,7 @@ func TestOldAndNewNamesShareRecords(t *testing.T) {
 	r.completeAs("old", "before", r.claim("acme", "old", "before", decisionGranted))
 	running := r.claim("acme", "old", "during", decisionGranted)
 	r.mustRename("old", "new")
-	r.mustRename("old", "new")
+	r.mustRename("old", "new") // a repeat is accepted
 	r.mustRename("new", "newer")
 
 	r.claim("acme", "new", "before", decisionDuplicate)
@@ -109,7 +110,7 @@ func TestOldAndNewNamesShareRecords(t *testing.T) {
 	}
 	for _, key := range []string{"acme", "platform"} {
 		list, err := r.adminClient(key).ListClaims(ctx, &warifuv1.ListClaimsRequest{Tenant: "acme", Consumer: "newer"})
-		if err != nil || len(list.GetClaims()) != 4 || list.GetClaims()[0].GetConsumer() != "old" {
+		if err != nil || len(list.GetClaims()) != 4 || list.GetClaims()[0].GetConsumer() != "old" { // before, during, after and batch
 			t.Errorf("list by alias with the key %s = %v, %v, want 4 claims of old", key, list, err)
 		}
 	}
@@ -137,6 +138,7 @@ func TestUnsafeRenamesAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// An alias cannot be taken or declared, and neither name can be deleted.
 	r.mustRename("old", "new")
 	mustFailWith(t, r.rename("undeclared", "new"), warifuv1.Reason_REASON_ALREADY_EXISTS)
 	_, err := r.tenantAdmin("acme").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "new", Change: changeAtVersion(0)})
@@ -145,6 +147,7 @@ func TestUnsafeRenamesAreRefused(t *testing.T) {
 		_, err = r.tenantAdmin("acme").DeleteConsumer(ctx, &warifuv1.DeleteConsumerRequest{Name: name, Change: changeAtVersion(2)})
 		mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	}
+	// An undeclared consumer that has records can be renamed.
 	r.mustRename("undeclared", "other")
 	r.claim("acme", "other", "e", decisionInProgress)
 }
@@ -155,7 +158,7 @@ func TestRemovedAliasIsAFreeName(t *testing.T) {
 	r.mustRename("old", "new")
 	r.claim("acme", "new", "e", decisionGranted)
 	remove := &warifuv1.RemoveAliasRequest{Alias: "new", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
-	for range 2 {
+	for range 2 { // the second is a resend with the same change ID
 		if _, err := r.aliases().RemoveAlias(t.Context(), remove); err != nil {
 			t.Fatal(err)
 		}
@@ -204,7 +207,7 @@ func TestPrefixKeyReachesAConsumerByAnyName(t *testing.T) {
 	}
 }
 
-// laggingRegistry fails every Load while it has an error.
+// laggingRegistry fails every load of tenants and consumers while it has an error.
 type laggingRegistry struct {
 	registry.Registry
 	fault sharedError
@@ -280,6 +283,8 @@ func (s *firstClaimDuringList) List(ctx context.Context, q storage.List) (storag
 	return page, err
 }
 
+// The rename checks that the new name has no records. If one appears just afterwards, the
+// alias hides it, so the server records a finding: a problem for an operator to review.
 func TestRenameThatRacesWithAFirstClaimRaisesAFinding(t *testing.T) {
 	t.Parallel()
 	store := &firstClaimDuringList{}

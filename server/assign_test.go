@@ -12,6 +12,7 @@ import (
 )
 
 // createClaimsInDoubt creates the tenant "acme" with claims in doubt, and returns their fences.
+// Under the policy HOLD, a claim whose lease expires is in doubt until an operator resolves it.
 func (in *installation) createClaimsInDoubt(events ...string) map[string]int64 {
 	in.t.Helper()
 	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
@@ -50,7 +51,8 @@ func (in *installation) listAssignments(key string, m *warifuv1.ListAssignmentsR
 	return strings.Join(all, ", ")
 }
 
-// Each change is audited. Keys of other consumers and tenants see no assignment.
+// An assignment names the person who is to resolve a claim in doubt. Each change is audited.
+// Keys of other consumers and tenants see no assignment.
 func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
@@ -109,6 +111,7 @@ func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The test called assign five times.
 	var entries []string
 	for _, e := range log.GetEntries() {
 		if e.GetAction() == "claim.assign" {
@@ -180,6 +183,7 @@ func TestAssignmentsAreBounded(t *testing.T) {
 	if !ok {
 		t.Fatal("the tenant acme does not exist")
 	}
+	// Assignments are stored as notes. With Ann's, these reach the limit.
 	for i := range registry.NotesMax - 1 {
 		if err := in.registryStore.PutNote(t.Context(), fmt.Sprintf("%sassigned/%d", registry.TenantNotes(acme.ID), i), []byte("{}"), time.Hour); err != nil {
 			t.Fatal(err)

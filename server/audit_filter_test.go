@@ -47,6 +47,7 @@ func TestAuditFilterCoversTheWholeLogInBoundedCalls(t *testing.T) {
 	)
 	in.appendAudit(slices.Repeat([]registry.AuditEntry{{Actor: "k3", Action: "consumer.put"}}, 4500)...)
 	in.appendAudit(registry.AuditEntry{Actor: "k1 (alice@example.com)", Action: "key.create", Target: "d"})
+	// The filters match substrings in any case. want lists the targets, newest first.
 	for _, c := range []struct{ action, actor, want string }{
 		{"KEY.", "", "d c a"}, {"", "ALICE", "d b a"}, {"", "ødeGÅRD", "b"}, {"create", "k2", "c"}, {"delete", "", ""},
 	} {
@@ -54,7 +55,7 @@ func TestAuditFilterCoversTheWholeLogInBoundedCalls(t *testing.T) {
 			got, scanned := in.auditTargets(&warifuv1.ListAuditRequest{Action: c.action, Actor: c.actor, PageSize: size})
 			// One call scans at most 4000 entries.
 			if strings.Join(got, " ") != c.want || scanned != 4000 {
-				t.Errorf("%+v in pages of %d: got %v with at most %d scanned per call, want 4000", c, size, got, scanned)
+				t.Errorf("%+v in pages of %d: targets %v with at most %d scanned per call, want %q and 4000", c, size, got, scanned, c.want)
 			}
 		}
 	}

@@ -99,7 +99,7 @@ func TestKeyChangesTakeEffectOnTheNextCall(t *testing.T) {
 	if got := r.claimWithAuthorization("Bearer " + r.keys["shop"]).status; got != http.StatusOK {
 		t.Fatalf("valid key: status %d, want 200", got)
 	}
-	r.clock.Set(storagetest.Start.Add(-1000))
+	r.clock.Set(storagetest.Start.Add(-1000)) // the key "expired" expires at Start
 	if got := r.claimWithAuthorization("Bearer " + r.keys["expired"]).status; got != http.StatusOK {
 		t.Errorf("key just before its expiry: status %d, want 200", got)
 	}
@@ -198,6 +198,7 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 		}
 	}
 	fence := r.mustGrant(claimRequest("live", attemptA)).GetFence()
+	// In the request bodies below, % stands for the event ID.
 	unusedResponse := func(method, body string) string {
 		_, want := r.post("other", method, strings.ReplaceAll(body, "%", "nobody"))
 		return compactJSON(t, strings.ReplaceAll(want, "nobody", "%"))
@@ -220,7 +221,7 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 		}
 	}
 	list, err := r.adminClient("other").ListClaims(t.Context(), &warifuv1.ListClaimsRequest{})
-	if err != nil || len(list.GetClaims()) != 4 { // its own, from the claims above
+	if err != nil || len(list.GetClaims()) != 4 { // "other" claimed the three IDs and the unused one
 		t.Errorf("list = %v, %v, want the tenant's own 4 claims", list, err)
 	}
 	// The calls of "other" changed nothing for "shop".

@@ -35,6 +35,7 @@ func TestFailedItemsCountAsAFractionOfTheirCall(t *testing.T) {
 	r := newTestServer(t)
 	failBatches(r, storage.ErrUnavailable)
 	for _, method := range []string{"BatchClaim", "BatchComplete", "Extend"} {
+		// Of each call's four items, three are unavailable and one is invalid.
 		for code, want := range map[string]float64{"unavailable": 0.75, "invalid_argument": 0.25} {
 			if got := metricValue(t, r, fmt.Sprintf("warifu_rpc_partial_failures_total{code=%q,method=%q}", code, method)); got != want {
 				t.Errorf("%s, %s: %v, want %v", method, code, got, want)
@@ -57,6 +58,7 @@ func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
 		return all
 	}
 	before := counters()
+	// Exercise many procedures and error paths.
 	in.createVictimTenant()
 	failBatches(in.testServer, storage.ErrFull)
 	in.tenantMetrics("none", "")
@@ -66,7 +68,7 @@ func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
 	if len(after) > 0 || len(before) == 0 {
 		t.Errorf("%d series at the start, and %v appeared later; want none to appear", len(before), slices.Sorted(maps.Keys(after)))
 	}
-	if got := metricValue(t, in.testServer, "warifu_store_full_refused_total"); got != 9 {
+	if got := metricValue(t, in.testServer, "warifu_store_full_refused_total"); got != 9 { // three items in each of three batch calls
 		t.Errorf("%v items were refused for a full disk, want 9", got)
 	}
 }

@@ -166,8 +166,11 @@ func TestBatchCompleteGivesEachItemItsOwnStatus(t *testing.T) {
 		return &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: fence, Completion: c}
 	}
 	res, err := r.client("shop").BatchComplete(t.Context(), &warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{
-		one("a", a.GetFence(), succeeded("1")), one("b", b.GetFence(), nil), one("a", a.GetFence(), succeeded("1")),
-		one("a", a.GetFence(), succeeded("2")), one("b", b.GetFence()+1, succeeded("3")),
+		one("a", a.GetFence(), succeeded("1")),
+		one("b", b.GetFence(), nil),              // no completion
+		one("a", a.GetFence(), succeeded("1")),   // a resend
+		one("a", a.GetFence(), succeeded("2")),   // another result
+		one("b", b.GetFence()+1, succeeded("3")), // a wrong fencing token
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -179,7 +182,7 @@ func TestBatchCompleteGivesEachItemItsOwnStatus(t *testing.T) {
 	}
 	for i, status := range want {
 		if c := got[i].GetComplete(); c.GetStatus() != status || c.GetAccepted() != (status == warifuv1.Status_STATUS_OK) || c.Accepted == nil || c.GetProtocolVersion() != 1 {
-			t.Errorf("item %d = %v, want %v", i, got[i], status)
+			t.Errorf("item %d = %v, want %v with protocol version 1, accepted only if OK", i, got[i], status)
 		}
 	}
 	if f := got[1].GetError().GetInfo().GetField(); f != "items[1].completion.outcome" {

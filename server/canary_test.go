@@ -53,7 +53,7 @@ type leakDetector struct {
 	faults atomic.Int64
 }
 
-// failingRegistry is a registry that a test can fail.
+// failingRegistry is a registry (the store of tenants, keys and the audit log) that a test can fail.
 type failingRegistry struct {
 	registry.Registry
 	fault sharedError
@@ -273,6 +273,7 @@ func (tr *leakDetector) wantNoCanary(where, text string) {
 	}
 }
 
+// With its only concurrency slot taken, the server sheds calls. Every procedure is called.
 func TestShedCallsLeakNoClientData(t *testing.T) {
 	t.Parallel()
 	tr := newLeakDetector(t, func(c *server.Config) { c.InFlightMax = 1 })

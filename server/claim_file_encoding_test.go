@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/server/presence"
 )
 
+// A claim file is a CSV export of unresolved claims, in which an operator fills in an action
+// for each row. READY is the status of a valid row in a dry run.
 func TestDeclaredEncodingIsRefusedWhileAnOlderServerRuns(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
@@ -28,6 +30,7 @@ func TestDeclaredEncodingIsRefusedWhileAnOlderServerRuns(t *testing.T) {
 	in.wantRowStatuses("resolver", req, "READY")
 }
 
+// A store that allows only one server cannot have an older one running.
 func TestSoleServerIgnoresTheHeartbeatOfACrashedPredecessor(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t, func(c *server.Config) { c.Platform.SoleServer = true })

@@ -19,7 +19,8 @@ func (in *installation) claimFileClient(key string) warifuv1connect.ClaimFileSer
 	return warifuv1connect.NewClaimFileServiceClient(in.connectClient(key))
 }
 
-// decidedFile exports the claims in doubt, and fills in the actions in the order of the rows.
+// decidedFile exports the claims in doubt, which wait for an operator, as a CSV file. It fills
+// in each row's first column, the operator's action.
 func (in *installation) decidedFile(key string, actions ...string) []byte {
 	page := orPanic(in.claimFileClient(key).ExportClaimFile(in.t.Context(), &warifuv1.ExportClaimFileRequest{}))
 	lines := strings.SplitAfter(string(page.GetData()), "\n")
@@ -53,6 +54,8 @@ func (in *installation) auditedFromFile() (entries []string) {
 	return entries
 }
 
+// A row is MOVED_ON if its claim has changed since the export. One invalid row
+// keeps the whole file from being applied.
 func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
@@ -86,6 +89,7 @@ func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 	in.mustDecide("acme", claimRequest("b", attemptB), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Hour)
 
+	// Send the file again. The default action applies to d, whose action is empty.
 	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DefaultAction: warifuv1.RowAction_ROW_ACTION_RETRY},
 		"ALREADY_RESOLVED ALREADY_RESOLVED ALREADY_RESOLVED CHANGED MOVED_ON SKIPPED")
 	want := []string{"claim.complete orders/a", "claim.complete orders/c", "claim.retry orders/b", "claim.retry orders/d"}
@@ -130,6 +134,7 @@ func TestClaimFileIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 			t.Errorf("key %s exports %s, want no claims", key, page.GetData())
 		}
 	}
+	// The second copy's header line is an invalid row.
 	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, file)}, "READY INVALID")
 	in.wantRowStatuses("platform", &warifuv1.ResolveClaimFileRequest{Tenant: "acme", Data: file}, "CHANGED")
 }

@@ -89,8 +89,8 @@ func TestOldStreamsEndWithoutErrors(t *testing.T) {
 	r := newStreamFixture(t, true, func(c *server.Config) { c.ConnectionAgeMax = time.Second })
 	c := r.sdkClient(r.url)
 	r.warmUpStream(c)
-	before := r.batches.Load()
-	for range 3 { // a stream that was still opening starts its lifetime later
+	before := r.batches.Load() // counts HTTP batch calls, which the client uses when it has no stream
+	for range 3 {              // a stream that was still opening starts its lifetime later
 		r.clock.Advance(time.Second)
 		r.runAndReplay(c, nil)
 	}
@@ -138,6 +138,8 @@ func (r *testServer) endsAfter(age time.Duration, userAgent string) bool {
 	return response.Header().Get("Connection") == "close"
 }
 
+// Each connection's lifetime is random, between half of the maximum and all of it, so that
+// clients do not reconnect together.
 func TestConnectionLifetimesAreSpread(t *testing.T) {
 	t.Parallel()
 	const connections = 64
@@ -150,7 +152,7 @@ func TestConnectionLifetimesAreSpread(t *testing.T) {
 		"three quarters":   {time.Minute, 45 * time.Second, 1, connections - 1, ""},
 		"at the limit":     {time.Minute, time.Minute, connections, connections, ""},
 		"no limit":         {0, time.Hour, 0, 0, ""},
-		"Connect for Node": {time.Minute, time.Hour, 0, 0, "connect-es/2.3.0"},
+		"Connect for Node": {time.Minute, time.Hour, 0, 0, "connect-es/2.3.0"}, // exempt, because that client fails on GOAWAY
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -123,6 +123,7 @@ func TestServersOfOneStoreShareSessionsAndListEachOther(t *testing.T) {
 		all, _ = got["servers"].([]any)
 		return len(all) == 2
 	})
+	// Each entry is a server's name, and whether it is the one that responded to this call.
 	for i, want := range []string{"test <nil>", "two true"} {
 		s, _ := all[i].(map[string]any)
 		if text := fmt.Sprint(s["name"], " ", s["answers"]); text != want || s["heard"] != "0s" || s["startTime"] == nil || s["silent"] != nil {

@@ -60,6 +60,10 @@ func released(_ *testing.T, r *testServer) {
 
 func noSetup(*testing.T, *testServer) {}
 
+// The clock starts at 2026-03-01T12:00:00Z. A first fencing token is that time in microseconds.
+// By default a lease lasts 30 s and a record 48 h. The consumers other than "orders" differ in
+// one setting: "loose" accepts digests without a common scheme, "held" (HOLD) grants no expired
+// lease again, "capped" allows one attempt, and "open" (FAIL_OPEN) runs during an outage.
 func decisionRows() []decisionRow {
 	const past = `"eventTime":"2026-01-01T00:00:00Z"`
 	return []decisionRow{
@@ -80,11 +84,11 @@ func decisionRows() []decisionRow {
 			want: []string{`"decision":"DECISION_GRANTED"`, `"takeover":"TAKEOVER_LEASE_LAPSED"`, `"attempt":2`},
 		},
 		{
-			name: "own, live", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptB), 10*time.Second),
+			name: "resend during its own lease", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptB), 10*time.Second),
 			want: []string{`"decision":"DECISION_GRANTED"`, `"leaseRemaining":"20s"`, `"attempt":1`}, never: []string{"takeover"},
 		},
 		{
-			name: "record", consumer: "orders", prepare: noSetup, claim: `,"record":{"outcome":"OUTCOME_REJECTED"}`,
+			name: "claim and completion in one call", consumer: "orders", prepare: noSetup, claim: `,"record":{"outcome":"OUTCOME_REJECTED"}`,
 			want:  []string{`"decision":"DECISION_GRANTED"`, `"accepted":true`, `"recorded":true`},
 			never: []string{"leaseRemaining"},
 		},
@@ -107,7 +111,7 @@ func decisionRows() []decisionRow {
 			want: []string{`"decision":"DECISION_DUPLICATE"`, `"accepted":true`, `"ownAttempt":true`},
 		},
 		{
-			name: "live, other", consumer: "orders", prepare: grantTo("orders", attemptA),
+			name: "leased to another attempt", consumer: "orders", prepare: grantTo("orders", attemptA),
 			want: []string{`"decision":"DECISION_IN_PROGRESS"`, `"accepted":false`, `"retryAfter":"`}, never: []string{"grant", "fence"},
 			check: func(t *testing.T, res *warifuv1.ClaimResponse) {
 				t.Helper()
@@ -117,7 +121,7 @@ func decisionRows() []decisionRow {
 			},
 		},
 		{
-			name: "live, other, nearly expired", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptA), 29*time.Second),
+			name: "leased to another attempt, nearly expired", consumer: "orders", prepare: thenAdvance(grantTo("orders", attemptA), 29*time.Second),
 			want: []string{`"decision":"DECISION_IN_PROGRESS"`},
 			check: func(t *testing.T, res *warifuv1.ClaimResponse) {
 				t.Helper()
@@ -215,16 +219,17 @@ func TestReleasedAttemptCannotClaimAgain(t *testing.T) {
 	}
 }
 
-// Every other call returns an error that hides its cause.
+// UNPROTECTED tells a worker to run the event without deduplication. Every other call
+// returns an error that hides its cause.
 func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 	t.Parallel()
 	rows := []struct {
 		err        error
-		failsOpen  bool
+		failsOpen  bool // the FAIL_OPEN consumer gets UNPROTECTED
 		code       connect.Code
 		reason     warifuv1.Reason
 		notApplied bool
-		retry      bool
+		retry      bool // the error has a retry delay
 	}{
 		{storage.ErrUnavailable, true, connect.CodeUnavailable, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true, true},
 		{storage.ErrUnknown, true, connect.CodeUnavailable, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, false, true},
@@ -244,7 +249,7 @@ func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 				t.Helper()
 				i := errorInfo(t, err)
 				if connect.CodeOf(err) != row.code || i.GetReason() != row.reason || i.GetNotApplied() != row.notApplied {
-					t.Errorf("%s: %v %v, want %v %v", what, err, i, row.code, row.reason)
+					t.Errorf("%s: %v %v, want %v %v with not_applied = %v", what, err, i, row.code, row.reason, row.notApplied)
 				}
 				if (i.GetRetryAfter() != nil) != row.retry || (retryInfo(t, err) != nil) != row.retry {
 					t.Errorf("%s: retry_after %v, RetryInfo %v, want both set = %v", what, i.GetRetryAfter(), retryInfo(t, err), row.retry)
@@ -361,6 +366,7 @@ func TestGrantReportsHowLongItsClaimWaited(t *testing.T) {
 	if res, err := r.client("shop").Claim(t.Context(), m); err != nil || res.GetGrant().GetWaited() != nil {
 		t.Errorf("grant of a free event = %v, %v, want waited unset", res, err)
 	}
+	// The two claims that asked to wait are measured separately from the one that did not.
 	for method, want := range map[string]float64{"Claim": 1, "ClaimWait": 2} {
 		if got := metricValue(t, r, `warifu_rpc_duration_seconds_count{method="`+method+`"}`); got != want {
 			t.Errorf("%v durations were recorded as %s, want %v", got, method, want)

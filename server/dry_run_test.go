@@ -60,7 +60,7 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 	start := []proto.Message{&warifuv1.CreateTenantRequest{Name: "new"}, &warifuv1.PutConsumerRequest{Tenant: "new", Name: "pay"}}
 	for name, c := range map[string]struct {
 		then []proto.Message
-		want warifuv1.Reason // of the last change
+		want warifuv1.Reason // of the last change, which must be the only one refused
 	}{
 		"consumer name": {[]proto.Message{&warifuv1.PutConsumerRequest{Tenant: "new", Name: "a b"}}, invalid},
 		"long note":     {[]proto.Message{&warifuv1.PutConsumerRequest{Tenant: "new", Name: "c", Note: strings.Repeat("x", 5000)}}, invalid},
@@ -72,8 +72,9 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 		"deletion after an alias": {[]proto.Message{
 			&warifuv1.AddAliasRequest{Tenant: "new", Consumer: "pay", Alias: "charge"},
 			&warifuv1.DeleteConsumerRequest{Tenant: "new", Name: "pay", Change: changeAtVersion(2)},
-			// The last three rows each exceed a limit by one.
 		}, precondition},
+		// The last three rows each exceed a limit by one: 16 aliases, 1,000 keys, and
+		// 10,000 consumers including "pay".
 		"aliases": {numbered(17, func(name string) proto.Message {
 			return &warifuv1.AddAliasRequest{Tenant: "new", Consumer: "pay", Alias: name}
 		}), precondition},
@@ -101,7 +102,7 @@ func TestDryRunLeavesNoTraceInTheServersCache(t *testing.T) {
 		&warifuv1.CreateTenantRequest{Name: "new"},
 		&warifuv1.UpdateTenantRequest{Name: "acme", Note: "changed", Change: changeAtVersion(acme.GetVersion())},
 		&warifuv1.PutGroupBindingRequest{Tenant: "acme", Group: "g", Scopes: []string{"read"}},
-		&warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "g", Change: changeAtVersion(acme.GetVersion() + 2)},
+		&warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "g", Change: changeAtVersion(acme.GetVersion() + 2)}, // the two changes above each raise the version
 		&warifuv1.AddAliasRequest{Tenant: "acme", Consumer: "old", Alias: "young"},
 		&warifuv1.RemoveAliasRequest{Tenant: "acme", Alias: "young"},
 		&warifuv1.DeleteConsumerRequest{Tenant: "acme", Name: "old", Change: changeAtVersion(2)},
@@ -132,6 +133,8 @@ func TestDryRunRequiresTheScopeOfEachChange(t *testing.T) {
 	}
 }
 
+// Each kind of change must get the same response for another tenant's resources as for
+// resources that do not exist, with and without the tenant field.
 func TestDryRunRevealsNoOtherTenant(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)

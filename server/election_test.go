@@ -33,6 +33,8 @@ func (in *installation) extendForDays(days int, event string, g *warifuv1.Grant)
 	return true
 }
 
+// The policy's hold_max limits how long renewals can keep one grant. It does not apply to
+// an election, whose winner may stay active for weeks.
 func TestElectionLeaseOutlastsHoldMax(t *testing.T) {
 	t.Parallel()
 	in := installWithResolver(t)
@@ -48,6 +50,8 @@ func TestElectionLeaseOutlastsHoldMax(t *testing.T) {
 	}
 }
 
+// A standby claims the election's event again and again. That must count neither as a late
+// redelivery nor as a repeated event.
 func TestElectionClaimsAreNotRedeliveries(t *testing.T) {
 	t.Parallel()
 	in := installWithResolver(t)

@@ -35,6 +35,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// driver is what the embedded store and the SQL store have in common.
 type driver interface {
 	storage.Store
 	storage.Eraser
@@ -67,7 +68,7 @@ func newEmbeddedStore(t *testing.T) *dumpableStore {
 		db := orPanic(engine.Open(filepath.Join(dir, "db"), &engine.Options{ReadOnly: true}))
 		it := orPanic(db.NewIter(nil))
 		for ok := it.First(); ok; ok = it.Next() {
-			if row := slices.Concat(it.Key(), it.Value()); bytes.HasPrefix(row, []byte("au")) {
+			if row := slices.Concat(it.Key(), it.Value()); bytes.HasPrefix(row, []byte("au")) { // the key prefix of audit entries
 				audit = append(audit, row)
 			} else {
 				data = append(data, row)

@@ -43,6 +43,7 @@ func TestErasedEventsAndTenantsLeaveNoDataInTheStore(t *testing.T) {
 			// wantDump takes the words that must be present, and then those that must be absent.
 			s.wantDump("GONE-name GONE-note GONE-hook a-GONE-result b-GONE-worker GONE-assignee GONE-person d-GONE", "")
 
+			// Erasing events a to d removes their content at once, and their IDs when the job has run.
 			s.serve("erase events", eraseEvents)
 			s.wantDump("e-GONE-result", "a-GONE-result a-GONE-worker b-GONE-worker c-GONE-worker GONE-assignee")
 			s.serve("finish the erasures", func(in *runningServer) { in.clock.Advance(claim.SweepGrace); in.awaitJobs() })
@@ -51,6 +52,7 @@ func TestErasedEventsAndTenantsLeaveNoDataInTheStore(t *testing.T) {
 				t.Error("the audit log must record the erasure without the event ID")
 			}
 
+			// Purging a deleted tenant removes all of its data, including what is written afterwards.
 			s.serve("purge tenants", purgeTenants)
 			s.wantDump("", "GONE OLDER")
 			s.serve("late writes", writeLate)
@@ -131,7 +133,8 @@ func (in *runningServer) assign(marker string, k claim.Key) {
 	}))
 }
 
-// reconcileJournal acts as another server that ran the events unprotected a moment ago.
+// reconcileJournal acts as another server that ran the events unprotected (without a claim,
+// during an outage) a moment ago, and now writes its journal of those runs to the store.
 func (in *runningServer) reconcileJournal(keys ...claim.Key) {
 	j := orPanic(journal.New(journal.Config{Dir: in.t.TempDir() + "/journal", Clock: in.clock.Now}))
 	for _, k := range keys {
@@ -214,7 +217,8 @@ func writeLate(in *runningServer) {
 	in.reconcileJournal(k)
 	orPanic(in.driver.InsertOrGet(ctx, []claim.Request{{Key: k, Attempt: claim.AttemptID{1}, InsertBefore: claim.Never, Lease: time.Second, Policy: claim.DefaultPolicy()}}))
 	orPanic(in.driver.Activity().Write(ctx, activity.Batch{Tenant: goneID, Guard: activity.Row{Key: k.EventID, Value: []byte{1}}}))
-	// A recheck lists the jobs once, so each round sees another recheck. The second begins after all
+	// A recheck purges a deleted tenant again, and deletes the marker job that each round adds.
+	// It lists the jobs once, so each round sees another recheck. The second begins after all
 	// writes, and has ended when the third runs.
 	for range 3 {
 		id := registry.NewID()
@@ -244,9 +248,9 @@ func TestErasedEventRunsAgain(t *testing.T) {
 		in.createTenant("neighbor", map[string][]string{"neighbor": {"admin:tenant"}})
 		in.claimEvent("KEPT", k, attemptA)
 		first := in.record(k).Fence
-		mustFailWith(t, in.erase("KEPT", k, first), warifuv1.Reason_REASON_PRECONDITION)
+		mustFailWith(t, in.erase("KEPT", k, first), warifuv1.Reason_REASON_PRECONDITION) // still in progress
 		in.completeEvent("KEPT", k, attemptA, first)
-		mustFailWith(t, in.erase("KEPT", k, 0), warifuv1.Reason_REASON_CONFLICT)
+		mustFailWith(t, in.erase("KEPT", k, 0), warifuv1.Reason_REASON_CONFLICT) // a wrong fencing token
 		if err := in.erase("neighbor", k, first); err != nil || in.record(k).State != claim.Completed {
 			t.Fatalf("another tenant's erasure = %v, record %+v, want no effect", err, in.record(k))
 		}

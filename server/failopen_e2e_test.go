@@ -20,11 +20,13 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// openRequest is a claim of the FAIL_OPEN consumer.
+// openRequest is a claim of the FAIL_OPEN consumer. In an outage, such a claim may fail open:
+// the server lets the worker run without deduplication. It "stays closed" if it gets an error.
 func openRequest(eventID, attempt string) *warifuv1.ClaimRequest {
 	return &warifuv1.ClaimRequest{Consumer: "open", EventId: eventID, AttemptId: attempt}
 }
 
+// failItem fails a store call's first item, and lets the call succeed.
 func failItem(err error) storagetest.Hook {
 	return func(context.Context, storagetest.Call) storagetest.Fault {
 		return storagetest.Fault{Withhold: map[int]error{0: err}}
@@ -40,7 +42,7 @@ func failMethod(m storagetest.Method, hook storagetest.Hook) storagetest.Hook {
 	}
 }
 
-// mustStayClosed sends a claim, a one-shot claim, a long poll and a batch for
+// mustStayClosed sends a claim, a claim with its completion, a long poll and a batch for
 // event "e", and requires the same retryable error for each.
 func (r *testServer) mustStayClosed(reason warifuv1.Reason, notApplied bool) {
 	r.t.Helper()
@@ -73,7 +75,7 @@ func TestRespondingStoreNeverFailsOpen(t *testing.T) {
 	for name, row := range map[string]struct {
 		err        error
 		reason     warifuv1.Reason
-		notApplied bool
+		notApplied bool // the error guarantees that nothing was written
 	}{
 		"full":               {storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, true},
 		"full after a write": {errors.Join(storage.ErrUnknown, storage.ErrFull), warifuv1.Reason_REASON_STORE_FULL, false},
@@ -142,6 +144,8 @@ func TestLostRacesStayClosed(t *testing.T) {
 	r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, true)
 }
 
+// A tenant at its record quota may claim only events that have a record, so the quota check
+// reads this one. The store then fails, but the server knows that the event has a record.
 func TestKeySeenByQuotaCheckStaysClosed(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t, func(c *server.Config) {
@@ -157,7 +161,9 @@ func TestKeySeenByQuotaCheckStaysClosed(t *testing.T) {
 	r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, true)
 }
 
-func TestLongPollDuringOutage(t *testing.T) {
+// A waiting claim has seen the holder's lease, so it never fails open. It gets IN_PROGRESS if
+// that lease is still live when the wait ends, and a retryable error otherwise.
+func TestLongPollStaysClosedDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	const wait = 10 * time.Second
 	for name, row := range map[string]struct {

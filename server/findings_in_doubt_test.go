@@ -9,8 +9,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A finding cannot be resolved while its consumer has claims in doubt ("waits"), or
-// reopened when it has none ("settled").
+// A finding is a problem recorded for an operator. This kind reports that a consumer has claims
+// in doubt, whose lease expired without a completion. It cannot be resolved while the consumer
+// has such claims ("waits"), or reopened when it has none ("settled").
 func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
 	withTraffic(t, func(r *trafficFixture) {
 		const (
@@ -20,7 +21,7 @@ func TestInDoubtFindingCannotContradictItsClaims(t *testing.T) {
 		)
 		r.createAcme("waits", "settled")
 		r.takeLease("waits", "e")
-		r.clock.Advance(time.Minute)
+		r.clock.Advance(time.Minute) // the lease expires
 		r.takeLease("settled", "live")
 		acme, _ := r.dir.Tenant("acme")
 		for _, c := range []struct {

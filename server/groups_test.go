@@ -20,6 +20,8 @@ func (in *installation) groups(key string) warifuv1connect.GroupServiceClient {
 	return warifuv1connect.NewGroupServiceClient(in.connectClient(key))
 }
 
+// putBinding gives the members of a single sign-on group the scopes in a tenant. key names the
+// caller's API key, and version is the binding's expected version, or 0 for a new binding.
 func (in *installation) putBinding(key, tenant, group string, version int64, scopes ...string) (*warifuv1.GroupBinding, error) {
 	res, err := in.groups(key).PutGroupBinding(in.t.Context(), &warifuv1.PutGroupBindingRequest{
 		Tenant: tenant, Group: group, Scopes: scopes, Change: changeAtVersion(version),
@@ -88,6 +90,7 @@ func TestGroupBindingCannotEscalatePrivileges(t *testing.T) {
 	}
 	_, err = in.putBinding("admin", "", "devs", b.GetVersion(), "read", "claim")
 	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+	// Each row is a group name followed by scopes.
 	for _, bad := range [][]string{{"g"}, {"g", "admin:platform"}, {"g", "write"}, {"", "read"}, {" g", "read"}, {"a\u202eb", "read"}} {
 		_, err = in.putBinding("platform", "acme", bad[0], 0, bad[1:]...)
 		mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
@@ -113,6 +116,7 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 		in.wantBindings(want)
 		version, put.Change.DryRun = res.GetBinding().GetVersion(), false
 	}
+	// Creating the same binding again is a conflict, but concurrent changes to other groups are not.
 	_, err := in.putBinding("platform", "acme", "devs", 0, "resolve")
 	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 
@@ -128,7 +132,7 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 	unbind := &warifuv1.DeleteGroupBindingRequest{
 		Tenant: "acme", Group: "devs", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), ExpectedVersion: version},
 	}
-	for range 2 {
+	for range 2 { // the second is a resend
 		if _, err := api.DeleteGroupBinding(ctx, unbind); err != nil {
 			t.Fatal(err)
 		}
@@ -148,6 +152,7 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 	if err != nil || !slices.Equal(actions, []string{"group.unbind", "group.bind"}) {
 		t.Errorf("audit actions = %v, %v, want one bind and one unbind", actions, err)
 	}
+	// Add to the three bindings until the tenant reaches its limit.
 	for i := 3; i < registry.GroupBindingsMax; i++ {
 		in.bindGroup("acme", fmt.Sprintf("%0*d", registry.GroupBytesMax, i), "read")
 	}

@@ -52,6 +52,7 @@ func TestReadinessDoesNotWaitForTheStore(t *testing.T) {
 	}
 }
 
+// A full store has responded, so it ends the startup. The strict check needs a healthy store.
 func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t)

@@ -8,6 +8,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// ExplainEvent searches every tenant for the event "e". The tenant acme has 3,000 consumers, of
+// which two in every 500 have that event. One call searches at most 2,500 consumers.
 func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)

@@ -75,6 +75,7 @@ func TestExplainEventShowsHistoriesOfVisibleConsumers(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
 	const granted = warifuv1.Decision_DECISION_GRANTED
+	// "inventroy" is a misspelled consumer name, which the search must find too.
 	traced := claimBy("w1", "inventroy", "e")
 	traced.HistoryTraceId = traceID
 	in.mustDecide("acme", traced, granted)
@@ -100,7 +101,7 @@ func TestExplainEventShowsHistoriesOfVisibleConsumers(t *testing.T) {
 	const typo = "inventroy 1(acme key,w1," + traceID + ")LEASE_EXPIRED 2(acme key,w2,)SUCCEEDED"
 	const payOut = "pay-out 1(narrow key,w3,)INTERRUPTED RETRY(acme key,stuck)"
 	for _, row := range []struct {
-		want, key string
+		want, key string // the expected output of histories, and the API key
 		m         *query
 	}{
 		{typo + " " + payOut, "acme", &query{EventId: "e"}},
@@ -148,7 +149,7 @@ func TestExplainEventHidesConsumersAfterThePrefix(t *testing.T) {
 func TestExplainEventPagesListEachConsumerOnce(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
-	const consumers = 1001
+	const consumers = 1001 // a page covers 500
 	for i := range consumers {
 		in.mustDecide("acme", claimBy("", fmt.Sprint("c", i), "e"), warifuv1.Decision_DECISION_GRANTED)
 	}
@@ -207,8 +208,9 @@ func TestClaimRecordsAValidWorkerAndTraceID(t *testing.T) {
 	}
 }
 
-// A burst of duplicates overflows the delivery buffer. Histories that may lack
-// deliveries are marked, but not those of events first claimed afterwards.
+// A burst of duplicates overflows the buffer in which the server records deliveries for
+// histories. Histories that may lack deliveries are marked, but not those of events first
+// claimed afterwards.
 func TestDroppedDeliveriesDoNotMarkLaterEvents(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)

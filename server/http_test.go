@@ -260,6 +260,7 @@ func TestHealthEndpointsFollowStartupOutageAndDrain(t *testing.T) {
 	expect("before Run", "/livez", "200 ok")
 	expect("before Run", "/readyz", "503 not ready")
 	expect("before Run", "/startupz", "503 not ready")
+	// The arbiter is the component that decides claims. [!] marks a failure that only the strict check counts.
 	expect("before Run", "/readyz?verbose", "503 [-] arbiter failed: the reason is in the log, [+] draining ok, [+] store ok, not ready")
 	r.run()
 	expect("running", "/readyz?verbose", "200 [+] arbiter ok, [+] draining ok, [+] store ok, ok")

@@ -96,10 +96,10 @@ func TestClaimRateIsUpdatedOncePerWindow(t *testing.T) {
 	}{
 		{0, 0, -1},
 		{claimRateWindow - 1, 1000, -1},
-		{1, 0, 100},
+		{1, 0, 100}, // 1,000 claims in 10 s
 		{claimRateWindow / 2, 9999, 100},
-		{-claimRateWindow, 0, 100}, // the clock goes back, so a new window starts
-		{2 * claimRateWindow, 400, 20},
+		{-claimRateWindow, 0, 100},     // the clock goes back, so a new window starts
+		{2 * claimRateWindow, 400, 20}, // 400 claims in 20 s
 		{claimRateWindow, 0, 0},
 	} {
 		now, n = now.Add(step.after), n+step.claims

@@ -90,7 +90,8 @@ func (in *installation) dumpTenant(id claim.TenantID) string {
 	return strings.Join(lines, "\n")
 }
 
-// createVictimTenant creates a tenant that has every kind of resource, and at least two pages of each list.
+// createVictimTenant creates the tenant whose data other tenants try to reach. It has every
+// kind of resource, and at least two pages of each list. Its ID is 4, after the configured three.
 func (in *installation) createVictimTenant() resourceNames {
 	in.t.Helper()
 	ctx := in.t.Context()

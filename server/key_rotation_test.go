@@ -83,7 +83,7 @@ func TestRotationKeepsTheLifetime(t *testing.T) {
 			_, err := in.tenantAdmin("platform").RotateKey(t.Context(), lost)
 			mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 			in.clock.Advance(time.Hour)
-			key = in.rotate(key.GetId(), lifetime) // the key is in its overlap
+			key = in.rotate(key.GetId(), lifetime) // the old key still works, during the overlap after its rotation
 			if !key.GetFirstExpiresAt().AsTime().Equal(create.GetExpiresAt().AsTime()) {
 				t.Errorf("first expiry %v, want %v", key.GetFirstExpiresAt(), create.GetExpiresAt())
 			}
@@ -106,6 +106,7 @@ func TestRotationRecoversAnOldKeysLifetimeFromTheAuditLog(t *testing.T) {
 		in.putKeys(registry.AuditEntry{Tenant: id, Action: "key.create", Target: first.ID, After: []byte(protojson.Format(audited))}, first)
 		audited.CreatedAt = timestamppb.New(in.clock.Now())
 
+		// Rotate the key as an earlier release would.
 		in.clock.Advance(80 * keyDay)
 		second := first
 		second.ID, first.Version, first.Expires = "second", 1, claim.FromTime(in.clock.Now().Add(keyDay))
@@ -148,6 +149,7 @@ func TestOnlyValidKeysCountTowardsTheLimit(t *testing.T) {
 		_, err := in.tenantAdmin("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Tenant: "acme", Scopes: []string{"claim"}, Change: changeAtVersion(0)})
 		return err
 	}
+	// The rotation and one new key bring the 998 valid keys to 1000.
 	in.rotate("valid-0", 0)
 	if err := create(); err != nil {
 		t.Fatal(err)
@@ -192,7 +194,7 @@ func TestNewKeyWorksAtOnceOnAnotherServer(t *testing.T) {
 	defer running.Wait()
 	defer stop()
 
-	for range interceptor.FailuresPerMinute { // the address is throttled from here on
+	for range interceptor.FailuresPerMinute { // invalid keys get the address throttled, which must not block a new key
 		in.post("none", "Claim", "{}")
 	}
 	for i := range 3 {
@@ -205,6 +207,7 @@ func TestNewKeyWorksAtOnceOnAnotherServer(t *testing.T) {
 	in.createTenant("acme", map[string][]string{"acme": {"read"}})
 	(&browser{testServer: in.testServer}).signIn("acme")
 
+	// An unknown key is rejected only after a reload. If the server cannot reload, the error is retryable.
 	in.keys["wrong"], _ = tenant.NewKey("test")
 	_, err := in.client("wrong").Claim(t.Context(), claimRequest("e", attemptA))
 	mustFailWith(t, err, warifuv1.Reason_REASON_UNAUTHENTICATED)
@@ -222,11 +225,13 @@ func (in *installation) addOlderServer() {
 	}
 }
 
-// An older server learns of a key only at its next periodic reload.
+// An older server learns of a key only at its next periodic reload, so a call that creates
+// a key waits that long before it returns.
 func TestNewKeyWaitsForEarlierReleases(t *testing.T) {
 	t.Parallel()
 	var waits atomic.Int64
 	in := newInstallation(t, func(c *server.Config) {
+		// Block the background jobs, and count the long pauses of API calls.
 		c.Platform.Pause = func(ctx context.Context, d time.Duration) error {
 			if interceptor.CallFrom(ctx) == nil {
 				<-ctx.Done()

@@ -85,6 +85,7 @@ func withRecord(edit func(*warifuv1.Completion)) func(*warifuv1.ClaimRequest) {
 	}
 }
 
+// withMetadata adds a completion with n metadata entries of size bytes in total.
 func withMetadata(n, size int) func(*warifuv1.ClaimRequest) {
 	return withRecord(func(c *warifuv1.Completion) {
 		c.Metadata = map[string]string{}
@@ -97,6 +98,7 @@ func withMetadata(n, size int) func(*warifuv1.ClaimRequest) {
 	})
 }
 
+// withOmittedResult adds a completion with the omission reason, the body and a checksum of sum bytes.
 func withOmittedResult(why warifuv1.ResultOmitted, body string, sum int) func(*warifuv1.ClaimRequest) {
 	return withRecord(func(c *warifuv1.Completion) {
 		c.ResultOmitted, c.Result, c.ResultSha256 = why, []byte(body), make([]byte, sum)
@@ -105,6 +107,8 @@ func withOmittedResult(why warifuv1.ResultOmitted, body string, sum int) func(*w
 
 const tooLarge = warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
 
+// The consumers "held", "signed", "dated", "small" and "tight" each have the policy that their
+// row's message describes.
 func limitRows() []limitRow {
 	start := storagetest.Start
 	return []limitRow{
@@ -325,7 +329,7 @@ func TestOtherMethodsRejectInvalidFieldsBeforeTheStore(t *testing.T) {
 	_, err = c.Release(t.Context(), &warifuv1.ReleaseRequest{Consumer: "orders", EventId: "e", Fence: 1})
 	r.wantInvalidField("release without attempt", err, "attempt_id", "a non-nil UUID (36 characters or 32 hexadecimal digits)")
 	_, err = c.Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "orders"})
-	r.wantInvalidField("look-up without event", err, "event_id", "1-512 bytes of UTF-8 without NUL")
+	r.wantInvalidField("lookup without event", err, "event_id", "1-512 bytes of UTF-8 without NUL")
 	_, err = c.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{})
 	r.wantInvalidField("policy without consumer", err, "consumer", "1-128 characters of [A-Za-z0-9._/-]")
 	_, err = c.Extend(t.Context(), &warifuv1.ExtendRequest{})

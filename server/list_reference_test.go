@@ -8,8 +8,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// The match is exact. A completed claim has lost its reference. The key "narrow" sees
-// only consumers with the prefix "pay-".
+// A reference is a searchable label that the client sends with a claim. The match is exact. A
+// completed claim has lost its reference. The key "narrow" sees only consumers with the prefix "pay-".
 func TestListClaimsFindsUnfinishedClaimsByReference(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
@@ -50,7 +50,7 @@ func TestListClaimsFindsUnfinishedClaimsByReference(t *testing.T) {
 	}
 	token := orPanic(in.adminClient("acme").ListClaims(t.Context(), &query{Reference: "key", PageSize: 1})).GetNextPageToken()
 	for _, row := range []struct {
-		want, key string
+		want, key string // the event IDs found, or the error's reason and field; the API key
 		q         *query
 	}{
 		{"a b c", "acme", &query{Reference: "key"}},

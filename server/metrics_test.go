@@ -50,6 +50,7 @@ func TestMetricsCountCallsAndFollowPrometheusConventions(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _ = c.Claim(t.Context(), claimRequest("", attemptB)) // counted below
+	// A completion of an event without a record is stale, and counts as lost.
 	if _, err := c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "gone", AttemptId: attemptA, Fence: 7, Completion: succeeded("")}); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +66,7 @@ func TestMetricsCountCallsAndFollowPrometheusConventions(t *testing.T) {
 		`warifu_lost_completions_total`:                                                           1,
 		`warifu_store_up`:                                                                         1,
 		`warifu_ready`:                                                                            1,
-		`warifu_arbiter_items_total{lane="claim"}`:                                                2,
+		`warifu_arbiter_items_total{lane="claim"}`:                                                2, // the valid claims
 	} {
 		if got := metricValue(t, r, series); got != want {
 			t.Errorf("%s = %v, want %v", series, got, want)

@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A purge deletes a deleted tenant's data, but must keep its usage for billing. An earlier
+// release's purge also deleted the tenant's activity rows.
 func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 	for name, earlierRelease := range map[string]bool{"purged at once": false, "purged by an earlier release": true} {
 		t.Run(name, func(t *testing.T) {
@@ -22,6 +24,7 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 			withTraffic(t, func(r *trafficFixture) {
 				t := r.t
 				id := r.createTenant("acme", map[string][]string{"acme": {"claim"}}).GetId()
+				// The quota is 3 records, so d and e exceed it.
 				r.sendClaims("acme", "mail", "a", "b", "c")
 				r.sendClaims("acme", "mail", "d", "e")
 				time.Sleep(11 * time.Second) // a sample of the stored bytes

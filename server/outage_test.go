@@ -102,9 +102,10 @@ func failedClosedFast(a *claimOutcome) bool {
 	return connect.CodeOf(a.err) == connect.CodeUnavailable && a.took < fastWithin
 }
 
-// The store stalls. Once the first claims time out, the circuit breaker opens: FAIL_OPEN
-// claims are UNPROTECTED at once, and FAIL_CLOSED ones get a retry delay at once.
-// Claims are granted again within 2 s of the recovery.
+// The store stalls. Once the first claims time out, the circuit breaker opens. Claims of the
+// FAIL_OPEN consumer "open" then get UNPROTECTED at once, which lets them run without
+// deduplication. Those of the FAIL_CLOSED "orders" get a retry delay at once. Claims are granted
+// again within 2 s of the recovery.
 func TestClaimsFailFastDuringAnOutageAndRecoverAfterIt(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: simulates a store outage under load")
@@ -313,8 +314,8 @@ func TestClaimsFailOpenWhileStuckCompletionsHoldEverySlot(t *testing.T) {
 	})
 }
 
-// A probe gets the store's real decision, without waiting. A claim that is rejected
-// before the store is not turned into UNPROTECTED.
+// A probe is the occasional claim that an open breaker lets through. It gets the store's real
+// decision, without waiting. A claim that is rejected before the store is not turned into UNPROTECTED.
 func TestFailOpenNeverOverridesAKnownDecisionOrRejection(t *testing.T) {
 	t.Parallel()
 	past := time.Date(1999, 12, 1, 0, 0, 0, 0, time.UTC) // before the bubble's time, and long before the store's

@@ -74,6 +74,7 @@ func TestOutdatedClaimIsDecidedAgainUnderTheNewMark(t *testing.T) {
 	}
 }
 
+// The consumer "forgetful" normally grants events whose record may have expired.
 func TestProvisionalMarkAppliesToAConsumerThatGrantsOldEvents(t *testing.T) {
 	t.Parallel()
 	in := installForRestore(t)
@@ -87,6 +88,7 @@ func TestProvisionalMarkAppliesToAConsumerThatGrantsOldEvents(t *testing.T) {
 	}
 }
 
+// The clock jumps a minute, as after a process pause, during which another server revoked the keys.
 func TestPausedServerReloadsKeysBeforeItAuthenticates(t *testing.T) {
 	t.Parallel()
 	in := newAliasFixture(t, func(c *server.Config) {
@@ -124,6 +126,8 @@ func TestClaimThatStaysOutdatedDoesNotFailOpen(t *testing.T) {
 // of a holder that it has seen blocked. Then it reads once more.
 func TestStoreSeesTheHolderOfALargeResultWhoseRecordIsLocked(t *testing.T) {
 	t.Parallel()
+	// If both reads are locked, the error is retryable. If the second succeeds, it shows that the
+	// result is too large.
 	for want, lockedReads := range map[warifuv1.Reason]int{warifuv1.Reason_REASON_OVERLOADED: 2, warifuv1.Reason_REASON_INVALID_FIELD: 1} {
 		in := installForRestore(t)
 		grant := in.mustStart("orders", "e", attemptA)

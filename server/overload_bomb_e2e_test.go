@@ -51,7 +51,7 @@ func TestCompressedRequestIsRejectedBeforeItsBodyIsRead(t *testing.T) {
 	}{
 		{"application/proto", "Content-Encoding", http.StatusNotImplemented, ""},
 		{"application/json", "Content-Encoding", http.StatusNotImplemented, ""},
-		{"application/grpc", "Grpc-Encoding", http.StatusOK, "12"},
+		{"application/grpc", "Grpc-Encoding", http.StatusOK, "12"}, // 12 is UNIMPLEMENTED
 		{"application/grpc-web", "Grpc-Encoding", http.StatusOK, "12"},
 	} {
 		for _, http2 := range []bool{false, true} {

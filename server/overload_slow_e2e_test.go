@@ -237,7 +237,7 @@ func TestHTTP2StreamsPerConnectionAreCapped(t *testing.T) {
 					t.Errorf("the server announces %d streams, want 250", n)
 				}
 			case resetFrame:
-				if stream != 2*streamsMax+1 {
+				if stream != 2*streamsMax+1 { // client streams have odd IDs
 					t.Errorf("stream %d was reset with %v, want only the one over the limit", stream, payload)
 				}
 				return

@@ -168,6 +168,7 @@ func checkStoreStall(t *testing.T, batching warifu.Batching, sendsPerCallMax flo
 	during := c.runLoad(rate, stallLength+recoveryTime)
 	calls, sent = c.calls.Load()-calls, c.sent.Load()-sent
 	t.Logf("during the stall: %d events succeeded and %d failed; %d calls sent %d items", during.good, len(during.failed), calls, sent)
+	// Events that start more than callTimeout before the stall ends should fail. Require half of them.
 	if len(during.failed) < rate*int((stallLength-callTimeout)/time.Second)/2 {
 		t.Errorf("only %d events failed during the stall, so it had too little effect", len(during.failed))
 	}

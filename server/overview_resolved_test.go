@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// countedTallies counts the calls to Tally, and can fail them.
+// countedTallies counts the calls to Tally, which counts a tenant's claims in the store, and can fail them.
 type countedTallies struct {
 	storage.Store
 	calls atomic.Int64
@@ -43,6 +43,8 @@ func (r *testServer) inDoubtCount(key string) int64 {
 	return orPanic(client.GetOverview(r.t.Context(), &warifuv1.GetOverviewRequest{})).GetStanding().GetInDoubt()
 }
 
+// A claim is in doubt once its lease has expired without a completion. The overview caches their
+// number, which must not outlast a resolution elsewhere.
 func TestOverviewDropsAClaimResolvedOnAnotherServer(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{"acme", "narrow", "platform"} {
@@ -54,6 +56,7 @@ func TestOverviewDropsAClaimResolvedOnAnotherServer(t *testing.T) {
 				r.takeLease("pay-out", "a")
 				r.takeLease("pay-out", "b")
 				r.clock.Advance(time.Minute)
+				// GetUsage fills the cache.
 				orPanic(r.tenantAdmin("platform").GetUsage(t.Context(), &warifuv1.GetUsageRequest{Tenant: "acme"}))
 				r.cfg.Quotas = nil
 				other, _ := r.startAnotherServer()

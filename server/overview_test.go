@@ -85,15 +85,16 @@ func TestOverviewShowsATenantOnlyItsOwnFigures(t *testing.T) {
 		t.Fatal(err)
 	}
 	claim("shop", "over its quota")
+	// The tenant shop was granted e and f, claimed e three more times, and then exceeded its quota of 2 records.
 	const shop, acme = "granted 2 in_progress 3 quota_exceeded 1 keeps 2 ", "failed 1 granted 1 keeps 1 "
-	poll.Eventually(t, "the first step to end", func() bool {
+	poll.Eventually(t, "the decision counts to be published", func() bool {
 		select {
 		case <-in.paused:
 		default:
 		}
 		return strings.Contains(overview("shop", ""), "granted")
 	})
-	for _, row := range []struct{ key, name, want string }{
+	for _, row := range []struct{ key, name, want string }{ // name is the tenant in the request
 		{"shop", "", shop},
 		{"shop", "shop", shop},
 		{"shop", "acme", "REASON_NOT_FOUND"},

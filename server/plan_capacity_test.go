@@ -13,8 +13,9 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// The measurement is the built-in reference, or one that the client supplies. Invalid
-// requests name their field.
+// PlanCapacity sizes an installation from a demand and a performance measurement. The RPC must
+// return what capacity.Of computes. The measurement is the built-in reference, or one that the
+// client supplies. Invalid requests name their field.
 func TestPlanCapacityMatchesTheCapacityModel(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t)
@@ -52,7 +53,7 @@ func TestPlanCapacityMatchesTheCapacityModel(t *testing.T) {
 				g := got.GetSections()[i].GetFigures()[j]
 				if got.GetSections()[i].GetName() != s.Name || g.GetName() != f.Name || g.GetValue() != f.Value || g.GetBasis() != string(f.Basis) || g.GetWhy() != f.Why ||
 					g.GetUnit() != string(f.Unit) || g.GetAmount() != capacity.Amount(f.Value, string(f.Unit)) || g.GetSource() != f.Source {
-					t.Errorf("%v, want %+v", g, f)
+					t.Errorf("figure = %v, want %+v", g, f)
 				}
 			}
 		}

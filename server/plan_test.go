@@ -26,6 +26,8 @@ func (r *testServer) postPlan(method, credential, body string) (int, string) {
 	return w.Code, strings.ReplaceAll(w.Body.String(), `": "`, `":"`)
 }
 
+// PlanWindow derives a consumer's redelivery window and retention from its upstream, the broker or
+// sender that redelivers. PlanSize estimates the storage.
 func TestPlanServiceComputesPlansAndNamesInvalidFields(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t)
@@ -34,17 +36,19 @@ func TestPlanServiceComputesPlansAndNamesInvalidFields(t *testing.T) {
 		code                    int
 		wantParts               []string
 	}{
-		{"Window", "PlanWindow", "read only", `{"duration":"14400s"}`, 200, []string{`"window":"14400s"`, `"retention":"28800s"`, `"skewAllowance":"300s"`}},
-		{"Scope", "PlanWindow", "claim only", `{"duration":"14400s"}`, 403, []string{"REASON_PERMISSION_DENIED"}},
-		{"SizeScope", "PlanSize", "claim only", `{}`, 403, []string{"REASON_PERMISSION_DENIED"}},
-		{"NoUpstream", "PlanWindow", "shop", `{}`, 400, []string{`"field":"upstream"`, "REASON_INVALID_FIELD"}},
-		{"Field", "PlanWindow", "shop", `{"kafka":{}}`, 400, []string{`"field":"kafka.offset_reset"`, "kafka.topic_retention: missing"}},
-		{"Retention", "PlanWindow", "shop", `{"duration":"14400s","retention":"14399s"}`, 400, []string{`"field":"retention"`, "processed again"}},
-		{"Huge", "PlanWindow", "shop", `{"sqs":{"messageRetention":"315576000000s","maxReceives":4294967295}}`, 400, []string{"sqs.message_retention", "sqs.max_receives"}},
-		{"Size", "PlanSize", "read only", `{"eventsPerSecond":1,"retention":"7200s","store":"PLAN_STORE_EMBEDDED"}`, 200, []string{`"keys"`, `10800`}},
-		{"SizeField", "PlanSize", "shop", `{"eventsPerSecond":1,"retention":"7200s"}`, 400, []string{`"field":"record_bytes"`}},
-		{"BacklogField", "PlanSize", "shop", `{"backlog":{"inPerSecond":-1}}`, 400, []string{`"field":"backlog.in_per_second"`}},
-		{"NotANumber", "PlanSize", "shop", `{"eventsPerSecond":"NaN","retention":"7200s","recordBytes":1}`, 400, []string{`"field":"events_per_second"`}},
+		// The retention is twice the window.
+		{"window from a duration", "PlanWindow", "read only", `{"duration":"14400s"}`, 200, []string{`"window":"14400s"`, `"retention":"28800s"`, `"skewAllowance":"300s"`}},
+		{"window without the read scope", "PlanWindow", "claim only", `{"duration":"14400s"}`, 403, []string{"REASON_PERMISSION_DENIED"}},
+		{"size without the read scope", "PlanSize", "claim only", `{}`, 403, []string{"REASON_PERMISSION_DENIED"}},
+		{"no upstream", "PlanWindow", "shop", `{}`, 400, []string{`"field":"upstream"`, "REASON_INVALID_FIELD"}},
+		{"missing Kafka settings", "PlanWindow", "shop", `{"kafka":{}}`, 400, []string{`"field":"kafka.offset_reset"`, "kafka.topic_retention: missing"}},
+		{"retention below the window", "PlanWindow", "shop", `{"duration":"14400s","retention":"14399s"}`, 400, []string{`"field":"retention"`, "processed again"}},
+		{"huge SQS settings", "PlanWindow", "shop", `{"sqs":{"messageRetention":"315576000000s","maxReceives":4294967295}}`, 400, []string{"sqs.message_retention", "sqs.max_receives"}},
+		// One event per second is kept for 7200 s, and 3600 s more until the sweep deletes it.
+		{"size from a rate", "PlanSize", "read only", `{"eventsPerSecond":1,"retention":"7200s","store":"PLAN_STORE_EMBEDDED"}`, 200, []string{`"keys"`, `10800`}},
+		{"size without a store or record size", "PlanSize", "shop", `{"eventsPerSecond":1,"retention":"7200s"}`, 400, []string{`"field":"record_bytes"`}},
+		{"negative backlog rate", "PlanSize", "shop", `{"backlog":{"inPerSecond":-1}}`, 400, []string{`"field":"backlog.in_per_second"`}},
+		{"rate is NaN", "PlanSize", "shop", `{"eventsPerSecond":"NaN","retention":"7200s","recordBytes":1}`, 400, []string{`"field":"events_per_second"`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

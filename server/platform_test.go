@@ -26,7 +26,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// installation is a test server with a registry and the platform admin key "platform".
+// installation is a test server with a registry (the store of tenants, consumers, keys and the
+// audit log) and the platform admin key "platform".
 // The configured tenants have IDs 1-3, so the first tenant in the registry gets 4.
 type installation struct {
 	*testServer
@@ -154,6 +155,7 @@ func TestTenantLifecycleTakesEffectAndIsAudited(t *testing.T) {
 	}
 	admin := in.tenantAdmin("acme admin")
 
+	// The retention defaults to twice the redelivery window.
 	put, err := admin.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: "orders", Change: changeAtVersion(0), Policy: &warifuv1.ConsumerPolicy{
 		OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN, RedeliveryWindow: durationpb.New(4 * time.Hour),
 	}})
@@ -468,6 +470,8 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// Notes are small named values in the registry. The first two are the tenant's own. The third
+	// belongs to a tenant whose ID has the same prefix.
 	own := registry.TenantNotes(claim.TenantID(acme.GetId()))
 	for _, name := range []string{own + "assigned/a", own + "other", registry.TenantNotes(claim.TenantID(acme.GetId())*10) + "a", "else"} {
 		if err := in.registryStore.PutNote(ctx, name, []byte("{}"), time.Hour); err != nil {
@@ -525,7 +529,8 @@ func (in *installation) awaitPurge() {
 	}
 }
 
-// An action needs the expected fence and state. A resend is audited only once.
+// Under HOLD, the four claims are in doubt once their leases expire. An action needs the expected
+// fence and state. A resend is audited only once.
 func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 	t.Parallel()
 	in, ctx := newInstallation(t), t.Context()
@@ -566,6 +571,7 @@ func TestOperatorCanCompleteRetryAndForgetClaims(t *testing.T) {
 	if err != nil || string(dup.GetResult().GetResult()) != "by hand" {
 		t.Errorf("claim after the resolution = %v, %v, want the operator's result", dup, err)
 	}
+	// Bulk actions apply to b, c and d, which are still in doubt.
 	bulk := &warifuv1.ResolveClaimsRequest{
 		Consumer: "orders", States: []warifuv1.State{doubt}, Action: warifuv1.BulkAction_BULK_ACTION_RETRY, Reason: "all again", DryRun: true,
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// declare makes "shop" a strict tenant with only these consumers.
+// declare replaces the consumers of "shop", and makes it strict: it rejects claims of any other.
 func (r *testServer) declare(consumers ...tenant.ConsumerConfig) {
 	r.t.Helper()
 	text, key := tenant.NewKey("test")
@@ -71,7 +71,7 @@ func TestCompletionUsesTheLimitOfItsGrant(t *testing.T) {
 			r.injectFaults(nil)
 
 			r.mustComplete("a", a, succeeded(result))
-			r.mustComplete("a", a, succeeded(result))
+			r.mustComplete("a", a, succeeded(result)) // a resend
 			res, err := c.BatchComplete(t.Context(), &warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{
 				completeRequest("b", b, result+"!"), completeRequest("b", b, result),
 			}})
@@ -91,9 +91,9 @@ func TestResentClaimSurvivesPolicyChange(t *testing.T) {
 	t.Parallel()
 	const invalid = warifuv1.Reason_REASON_INVALID_FIELD
 	for name, row := range map[string]struct {
-		after  tenant.ConsumerConfig
+		after  tenant.ConsumerConfig // a policy that the original claim breaks
 		record *warifuv1.Completion
-		others warifuv1.Reason
+		others warifuv1.Reason // the error for claims that are not resends
 	}{
 		"lease":      {tenant.ConsumerConfig{Name: "orders", LeaseMax: time.Second}, nil, invalid},
 		"result":     {tenant.ConsumerConfig{Name: "orders", ResultBytesMax: 1}, succeeded("done"), invalid},
@@ -125,6 +125,7 @@ func TestResentClaimSurvivesPolicyChange(t *testing.T) {
 					t.Errorf("got %v, want %v", other, row.others)
 				}
 			}
+			// A store outage does not hide the rejection, even if the consumer fails open.
 			r.injectFaults(failEveryCall(storage.ErrUnavailable))
 			_, err = r.client("shop").Claim(t.Context(), item("new", attemptA))
 			mustFailWith(t, err, row.others)
@@ -132,6 +133,8 @@ func TestResentClaimSurvivesPolicyChange(t *testing.T) {
 	}
 }
 
+// Reconcile reports a handler that ran during an outage. The event must complete even if its
+// result is too large to store.
 func TestReconcileOmitsOversizedResult(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t)

@@ -69,7 +69,8 @@ func TestDuplicatesExtendOnlyASlidingRetention(t *testing.T) {
 }
 
 // The consumer "forgetful" grants events whose record may have expired, and a metric
-// counts them. The consumer "orders" refuses them.
+// counts them. The consumer "orders" refuses them. An event is too old from the retention
+// minus SkewMax, the allowance for clock error, which is horizon - 2*SkewMax below.
 func TestPolicyDecidesWhetherTooOldEventsAreGranted(t *testing.T) {
 	t.Parallel()
 	const series = `warifu_claims_beyond_horizon_total{consumer="declared",on_lease_loss="regrant"}`
@@ -84,7 +85,7 @@ func TestPolicyDecidesWhetherTooOldEventsAreGranted(t *testing.T) {
 		consumer string
 		age      time.Duration
 		want     warifuv1.Decision
-		counted  float64
+		counted  float64 // the metric's increase
 	}{
 		{"orders", horizon - claim.SkewMax*2 - time.Microsecond, warifuv1.Decision_DECISION_GRANTED, 0},
 		{"orders", horizon, warifuv1.Decision_DECISION_TOO_OLD, 0},

@@ -21,6 +21,8 @@ func TestPolicyPreviewAndRefusalsReadAsPlainEnglish(t *testing.T) {
 	in.mustDecide("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	days := func(n int) *durationpb.Duration { return durationpb.New(time.Duration(n) * 24 * time.Hour) }
 	goDuration := regexp.MustCompile(`\dm0s`)
+	// Each key must appear in the dry run's notes, or in its error. The retention is twice the
+	// window, and the two claims above make one redelivery.
 	for want, policy := range map[string]*warifuv1.ConsumerPolicy{
 		"from 2d to 14d":     {RedeliveryWindow: days(7)},
 		"of 1 redelivery ":   {RedeliveryWindow: days(7)},

@@ -19,7 +19,8 @@ func (in *installation) listProblems(key string, m *warifuv1.ListProblemsRequest
 	return warifuv1connect.NewProblemServiceClient(in.connectClient(key)).ListProblems(in.t.Context(), m)
 }
 
-// problemsText returns the listed problems on one line, or the error's reason and field.
+// problemsText returns the listed problems as "consumer/event DECISION count", or the error's
+// reason and field.
 func (in *installation) problemsText(key string, m *warifuv1.ListProblemsRequest) string {
 	in.t.Helper()
 	res, err := in.listProblems(key, m)
@@ -60,8 +61,8 @@ func (in *installation) causeMismatch(key, consumer, eventID string) {
 	in.mustDecide(key, claimWithDigest(consumer, eventID, "b"), warifuv1.Decision_DECISION_MISMATCH)
 }
 
-// Takeovers, mismatches, claims in doubt and too-old events are problems. Duplicates
-// and resends are not.
+// Takeovers (grants after an expired lease), mismatches, claims in doubt and too-old events
+// are problems. Duplicates and resends are not. A claim in doubt does not expire.
 func TestProblemsAreListedNewestFirstUntilTheirRecordsExpire(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
@@ -122,7 +123,7 @@ func TestListProblemsIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 	in.awaitProblems("acme", orders+", "+pay)
 	in.awaitProblems("shop", "orders/s MISMATCH 1")
 	for _, row := range []struct {
-		want, key string
+		want, key string // the expected output of problemsText, and the API key
 		m         *warifuv1.ListProblemsRequest
 	}{
 		{"", "other", &warifuv1.ListProblemsRequest{}},

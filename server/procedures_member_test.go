@@ -17,8 +17,9 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 )
 
-// Every procedure is called from a console tab that names another tenant, and as a
-// group's member with another tenant in the request.
+// Every procedure is called from a console tab that names another tenant, which must get 403.
+// It is also called as a member of a single sign-on group with another tenant in the request,
+// which must get the same response as for a tenant that does not exist.
 func TestNoSessionReachesAnotherTenant(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t, withConsole)
@@ -35,7 +36,7 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 	prefix.signIn("prefix")
 	member := interceptor.WithSession(t.Context(), interceptor.Session{Person: "eve", Tenant: "intruder", Groups: in.dir.Table().Groups([]string{"intruders"})})
 
-	before := in.dumpTenant(4)
+	before := in.dumpTenant(4) // the victim's data
 	for _, service := range services() {
 		for i := range service.Methods().Len() {
 			method := service.Methods().Get(i)

@@ -27,8 +27,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// Every procedure is called with canaries in each field that a client chooses: with
-// a healthy store, with store errors that quote the canaries, and with panics.
+// Every procedure is called with canaries (marker strings) in each field that a client chooses:
+// with a healthy store, with store errors that quote the canaries, and with panics. checkResponse
+// fails if an error or header contains one, and checkTelemetry if a log, metric or span does.
 func TestNoProcedureLeaksClientData(t *testing.T) {
 	t.Parallel()
 	for _, service := range services() {
@@ -252,7 +253,7 @@ func (in *twoTenants) call(method protoreflect.MethodDescriptor, with []protoref
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Authorization", "Bearer "+in.keys["intruder"])
 	req.Header.Set("X-Request-Id", "r")
-	before := in.dumpTenant(4)
+	before := in.dumpTenant(4) // the victim's data
 	w := httptest.NewRecorder()
 	in.server.Handler().ServeHTTP(w, req)
 	if after := in.dumpTenant(4); after != before {

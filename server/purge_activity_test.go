@@ -11,6 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Activity rows hold a tenant's traffic counts and histories. The purge of a deleted tenant must
+// remove all of its rows and none of another tenant's, of which one full page is read.
 func TestDeletedTenantLosesItsActivity(t *testing.T) {
 	t.Parallel()
 	rows, ctx := &activity.Memory{}, t.Context()

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// fakeStore is a Store in memory.
+// fakeStore is a Store in memory. A backup in it is Unended from its start until
+// it succeeds, and then Whole.
 type fakeStore struct {
 	mu        sync.Mutex
 	backups   map[string]Made
@@ -71,17 +72,20 @@ func (s *fakeStore) Room() (free, needs int64, err error) {
 	return s.free, 10, nil
 }
 
-// fixture is a Keeper whose clock and pauses the test controls.
+// fixture is a Keeper, which schedules and prunes backups. The test controls its
+// clock and pauses.
 type fixture struct {
 	*Keeper
 	*fakeStore
 	mu     sync.Mutex
 	now    time.Time
-	paused chan time.Duration
+	paused chan time.Duration // receiving from it ends one pause of the schedule loop
 }
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
+// newFixture returns a Keeper that backs up at the interval every (0: only on request)
+// and keeps keep whole backups (0: the default). Its clock starts at noon.
 func newFixture(t *testing.T, every time.Duration, keep int, existing ...Made) *fixture {
 	t.Helper()
 	b := &fixture{now: noon, paused: make(chan time.Duration), fakeStore: &fakeStore{backups: map[string]Made{}, free: 10}}
@@ -159,7 +163,7 @@ func testRunningBackupBlocksOthers(t *testing.T) {
 	b.run(t)
 	name, err := b.Start()
 	if err != nil || !IsName(name) || <-b.started != name || b.Running() != name {
-		t.Fatalf("Start() = %q, %v, want the name of a running backup", name, err)
+		t.Fatalf("Start() = %q, %v, running %q, want the name of the running backup", name, err, b.Running())
 	}
 	b.advance(time.Hour)
 	for what, err := range map[string]error{"start": func() error { _, err := b.Start(); return err }(), "check": b.Check(), "delete": b.Keeper.Delete(name)} {
@@ -205,7 +209,7 @@ func testFailedBackupIsDeleted(t *testing.T) {
 	}
 	b.waitIdle(t)
 	if s := b.Stats(); s.Failures != 1 || s.Error != "the disk broke" || !s.Last.IsZero() || len(b.names(t)) != 0 || !slices.Contains(b.deleted, name) {
-		t.Errorf("stats = %+v, want 1 failure with its error, and the partial backup deleted", s)
+		t.Errorf("stats = %+v, deleted %v, want 1 failure with its error, no last backup, and the partial backup deleted", s, b.deleted)
 	}
 	b.fakeStore.mu.Lock()
 	b.backupErr = nil
@@ -254,7 +258,8 @@ func testPruning(t *testing.T) {
 }
 
 // Backups with names in the future neither delay the next backup nor cause it to
-// be pruned.
+// be pruned. The schedule is hourly and keeps two. Pruning orders backups by store
+// time, which keeps increasing while the clock that names them goes back.
 func TestBackupsContinueAfterTheClockIsSetBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, testClockSetBack)
@@ -296,6 +301,7 @@ func TestScheduledBackupStartsWhenDueAndRetriesAfterADelay(t *testing.T) {
 
 func testSchedule(t *testing.T) {
 	t.Helper()
+	// The schedule is hourly, and the last backup is 59 minutes old.
 	b := newFixture(t, time.Hour, 0, Made{Name: noon.Add(-59 * time.Minute).Format(nameLayout), Whole: true})
 	b.started, b.finish = make(chan string), make(chan struct{})
 	b.run(t)
@@ -327,6 +333,7 @@ func testSchedule(t *testing.T) {
 	b.advance(time.Minute)
 	wantBackup("when it is due")
 	wantNoBackup("after it was made")
+	// From here on every backup fails, so the next try is due after retryAfter.
 	b.fakeStore.mu.Lock()
 	b.backupErr = errors.New("no")
 	b.fakeStore.mu.Unlock()

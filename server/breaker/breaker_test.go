@@ -74,7 +74,8 @@ func newWatchedStore(t *testing.T, s *stubStore) (*Breaker, storage.Store) {
 	return b, b.Watch(s)
 }
 
-// tryClaim makes one store call if the breaker admits it, and returns ErrAway otherwise.
+// tryClaim makes one store call if the breaker admits it. Otherwise it returns
+// ErrAway, the error of an open breaker.
 func tryClaim(t *testing.T, b *Breaker, s storage.Store) error {
 	t.Helper()
 	if b.Admit(1).Refused {
@@ -89,7 +90,7 @@ func tryClaim(t *testing.T, b *Breaker, s storage.Store) error {
 func TestOnlyAnUnresponsiveStoreOpensTheBreaker(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		err, item error
+		err, item error // the error of the whole call, and of each item
 		opens     bool
 	}{
 		"unavailable":          {err: storage.ErrUnavailable, opens: true},
@@ -139,7 +140,7 @@ func TestWritesOpenAndCloseTheBreakerAndReadsDoNot(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		call    func(context.Context, storage.Store) ([]storage.Found, error)
-		watched bool
+		watched bool // whether the call's result opens and closes the breaker
 	}{
 		"replace": {func(ctx context.Context, s storage.Store) ([]storage.Found, error) {
 			return s.Replace(ctx, make([]claim.Swap, 1))
@@ -178,10 +179,11 @@ func TestWritesOpenAndCloseTheBreakerAndReadsDoNot(t *testing.T) {
 	}
 }
 
-// Later probes close the breaker, even if the recovered store takes seconds to respond.
+// An open breaker admits an occasional claim as a probe. Later probes close it, even
+// if the first one hangs and the recovered store takes seconds to respond.
 func TestHungProbeDoesNotKeepTheBreakerOpen(t *testing.T) {
 	t.Parallel()
-	for name, latency := range map[string]time.Duration{"back": 0, "back and slow": 4 * time.Second} {
+	for name, latency := range map[string]time.Duration{"store recovers": 0, "store recovers but is slow": 4 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

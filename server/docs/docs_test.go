@@ -133,6 +133,7 @@ func TestSearchRanksTitlesThenHeadingsThenText(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Each query maps to the files that it must find, best first.
 	for query, want := range map[string]string{
 		"fence": "3.md 2.md 1.md", "FENCE number": "2.md", "fence unheard": "", "--consumer": "3.md", "": "", "  ,; ": "",
 		"number number number number number number unheard": "2.md", // only the first six words count
@@ -163,6 +164,7 @@ func TestSearchRanksTitlesThenHeadingsThenText(t *testing.T) {
 func TestHeadingIDsMatchGitHubs(t *testing.T) {
 	t.Parallel()
 	ids := headingIDs{}
+	// Each pair is a heading and its ID.
 	for _, c := range [][2]string{
 		{"Which guarantee do I get?", "which-guarantee-do-i-get"}, {"`warifu once`, and --more", "warifu-once-and---more"},
 		{"Same", "same"}, {"Same", "same-1"}, {"Über snake_case", "über-snake_case"},

@@ -112,7 +112,7 @@ func TestRoutesReturnTheirStatusRedirectAndCSP(t *testing.T) {
 	} {
 		w := request(t, s, c.method, c.url)
 		if w.Code != c.code || w.Header().Get("Location") != c.location {
-			t.Errorf("%s %s: %d %q, want %d", c.method, c.url, w.Code, w.Header().Get("Location"), c.code)
+			t.Errorf("%s %s: status %d, Location %q, want %d and %q", c.method, c.url, w.Code, w.Header().Get("Location"), c.code, c.location)
 		}
 		if got := w.Header().Get("Content-Security-Policy"); got != contentSecurityPolicy {
 			t.Errorf("%s: Content-Security-Policy = %q, want the site's policy", c.url, got)

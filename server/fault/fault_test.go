@@ -87,6 +87,7 @@ func TestInvalidNamesTheFieldAndItsLimit(t *testing.T) {
 	}
 }
 
+// A row lists the fault, the enclosing fields, and the expected field, limit and message.
 func TestWithinPrefixesTheFieldPathInACopy(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("cause")

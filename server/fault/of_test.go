@@ -14,6 +14,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// Of converts any error to a Fault, the error type that the API reports to clients.
 func TestOfReturnsTheOutermostWrappedFault(t *testing.T) {
 	t.Parallel()
 	f := Invalid("lease", "1 s-24 h").WithCause(errDisk)

@@ -73,6 +73,9 @@ func (g *authFixture) call(ctx context.Context, m Method, credential, peer strin
 	return info, s.Call(ctx, procedure, info, nil)
 }
 
+// Each row is a key, with its expected result for each method in columns. A
+// suspended tenant may finish work but not claim. A platform key has no tenant, so
+// it cannot call a method that needs one, whatever its scopes.
 func TestAccessDependsOnScopeAndTenantState(t *testing.T) {
 	t.Parallel()
 	g := newAuthFixture(t)
@@ -149,7 +152,7 @@ func TestAllInvalidCredentialsGetTheSameResponse(t *testing.T) {
 		return fmt.Sprintf("%v %+v %v %v", err, fault.Of(err), info.ResponseHeader().Get("WWW-Authenticate"), info.ResponseHeader().Get(RequestIDHeader))
 	}
 	want := response("")
-	if !strings.Contains(want, "Bearer fixed") {
+	if !strings.Contains(want, "Bearer fixed") { // the challenge, then the request ID that call sets
 		t.Fatalf("response without a key = %s, want a Bearer challenge and the request ID", want)
 	}
 	for _, credential := range []string{
@@ -185,7 +188,7 @@ func TestAddressIsThrottledAfterTooManyInvalidKeys(t *testing.T) {
 	for i := range 3 { // the port does not matter
 		expect("within the limit", bad, fmt.Sprint("192.0.2.1:", 1000+i), noon, rejected)
 		expect("valid", good, "192.0.2.1:1", noon, -1)
-		expect("forbidden is no failure", g.keys["active, read only"], "192.0.2.1:1", noon, warifuv1.Reason_REASON_PERMISSION_DENIED)
+		expect("a missing scope does not count as an invalid key", g.keys["active, read only"], "192.0.2.1:1", noon, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	}
 	last := noon.Add(time.Minute - 1)
 	for _, credential := range []string{bad, "", "wf_x", g.keys["active, revoked"]} {
@@ -195,7 +198,7 @@ func TestAddressIsThrottledAfterTooManyInvalidKeys(t *testing.T) {
 	expect("valid key over the limit", good, "192.0.2.1:9", last, -1)
 	expect("suspended tenant over the limit", g.keys["suspended"], "192.0.2.1:9", last, warifuv1.Reason_REASON_TENANT_SUSPENDED)
 	expect("the next minute", bad, "192.0.2.1:9", noon.Add(time.Minute), rejected)
-	if n := g.throttle.Refused(); n != 5 {
+	if n := g.throttle.Refused(); n != 5 { // the 4 credentials over the limit and the IPv4-mapped address
 		t.Errorf("%d requests were throttled, want 5", n)
 	}
 	_, err := g.call(t.Context(), m, bad, "192.0.2.1:9", noon)
@@ -204,13 +207,14 @@ func TestAddressIsThrottledAfterTooManyInvalidKeys(t *testing.T) {
 	}
 }
 
-func TestThrottledIsNotApplied(t *testing.T) {
+func TestThrottledErrorIsNotAppliedAndRetryableAfterAMinute(t *testing.T) {
 	t.Parallel()
 	if !errThrottled.NotApplied() || errThrottled.Code() != connect.CodeUnauthenticated || errThrottled.RetryAfter() != time.Minute {
 		t.Errorf("not applied, code, retry after = %v, %v, %v, want true, unauthenticated, 1m", errThrottled.NotApplied(), errThrottled.Code(), errThrottled.RetryAfter())
 	}
 }
 
+// IPv6 peers share a count per /64 prefix. All peers without an IP address share one.
 func TestPeersAreGroupedByIPv4AddressOrIPv6Prefix(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -237,7 +241,7 @@ func TestPeersAreGroupedByIPv4AddressOrIPv6Prefix(t *testing.T) {
 
 func TestThrottleCountsConcurrentFailuresExactly(t *testing.T) {
 	t.Parallel()
-	throttle := NewThrottle(0)
+	throttle := NewThrottle(0) // 0 selects the default limit, FailuresPerMinute
 	within := make(chan int, 8)
 	var all sync.WaitGroup
 	for range cap(within) {
@@ -262,6 +266,7 @@ func TestThrottleCountsConcurrentFailuresExactly(t *testing.T) {
 	}
 }
 
+// Spent reports whether an address has used up its failures for this minute.
 func TestSpentReportsTheLimitWithoutCountingAFailure(t *testing.T) {
 	t.Parallel()
 	throttle := NewThrottle(3)

@@ -62,7 +62,7 @@ func newLimitFixture(t *testing.T, slots int) *limitFixture {
 	return &limitFixture{t: t, limiter: mustNewLimiter(t, slots)}
 }
 
-// do is one unary call whose handler receives, works, and sends.
+// do makes one unary call whose handler receives the request, runs work and responds.
 func (l *limitFixture) do(ctx context.Context, m Method, stream connect.ServerStream, work func(*Call) error) error {
 	s := connect.NewServer(RequestID(methodTable(m), time.Now), Recover(slog.New(slog.DiscardHandler)), Limit(l.limiter))
 	s.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: func(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
@@ -89,6 +89,7 @@ func (l *limitFixture) start(m Method, stream connect.ServerStream, work func(*C
 	synctest.Wait()
 }
 
+// wantUsage checks the number of calls in flight, and of those that hold a concurrency slot.
 func (l *limitFixture) wantUsage(when string, inFlight int64, working int) {
 	l.t.Helper()
 	if got, slots := l.limiter.InFlight(), l.limiter.Working(); got != inFlight || slots != working {

@@ -25,9 +25,9 @@ func isDone(ctx context.Context) bool {
 func TestServerMaximumCancelsAWaitingHandler(t *testing.T) {
 	t.Parallel()
 	waits := map[string]func(ctx context.Context) (context.Context, context.CancelFunc){
-		"own":     func(ctx context.Context) (context.Context, context.CancelFunc) { return ctx, func() {} },
-		"derived": context.WithCancel,
-		"longer": func(ctx context.Context) (context.Context, context.CancelFunc) {
+		"the call's context": func(ctx context.Context) (context.Context, context.CancelFunc) { return ctx, func() {} },
+		"a derived context":  context.WithCancel,
+		"a derived context with a longer timeout": func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, time.Hour)
 		},
 	}

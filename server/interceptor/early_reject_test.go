@@ -88,12 +88,14 @@ func (d *gateFixture) wantNoDelayedCalls() {
 	}
 }
 
+// The item quota limits the events claimed per second. A method in GateConfig.Single
+// claims exactly one, so the gate can reject it without reading the body.
 func TestGateRejectsOnlySingleClaimsOfATenantOverItsItemQuota(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newGateFixture(t, quota.Limits{Items: 1})
 		const timeoutHeader = "Connect-Timeout-Ms" // a 9 ms timeout keeps rejections from being delayed
-		d.quotas.TakeItems(11, &d.limits, 500)
+		d.quotas.TakeItems(11, &d.limits, 500)     // admitted, but leaves the tenant far over its quota
 		if _, through := d.post(t.Context(), "/t/Claim", "active", timeoutHeader, "9"); !through {
 			t.Error("the gate rejected a tenant that has had no quota rejection")
 		}

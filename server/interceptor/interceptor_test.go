@@ -172,7 +172,8 @@ func TestInterceptorsAllocateAtMostTenTimesPerCall(t *testing.T) {
 			}
 		})
 	}
-	// Call, request ID, its header map, entry and slice, and a deadline with its timer.
+	// The budget covers the Call, the request ID, its header map, entry and slice, and
+	// a deadline with its timer.
 	if added := measure(s) - measure(bare); added > 10 {
 		t.Errorf("the interceptors allocate %v times per call, want at most 10", added)
 	} else {

@@ -19,19 +19,20 @@ func TestQuotedDatabaseTextIsRedactedFromLogs(t *testing.T) {
 	cockroach := errors.New(`ERROR: restart transaction: TransactionRetryWithProtoRefreshError: WriteTooOldError: key /Table/106/1/7/"orders"/"` + canary + ` \"x` + canary + `"/0 (SQLSTATE 40001)`)
 	for name, c := range map[string]struct {
 		attr slog.Attr
-		want string
+		want string // text that must survive redaction
 	}{
-		"raw":                    {slog.Any("error", cockroach), "SQLSTATE 40001"},
-		"under unknown":          {slog.Any("error", fmt.Errorf("%w: row '%s it''s %[2]s'", storage.ErrUnknown, canary)), "outcome unknown"},
+		"raw": {slog.Any("error", cockroach), "SQLSTATE 40001"},
+		"wrapped in ErrUnknown, with an escaped quote": {slog.Any("error", fmt.Errorf("%w: row '%s it''s %[2]s'", storage.ErrUnknown, canary)), "outcome unknown"},
 		"string cause":           {slog.String("cause", cockroach.Error()), "restart transaction"},
 		"in a group":             {slog.Group("g", slog.Any("error", cockroach)), "Table/106"},
-		"unclosed":               {slog.Any("error", fmt.Errorf(`%w: near "%s`, storage.ErrDamaged, canary)), "near"},
+		"unclosed quote":         {slog.Any("error", fmt.Errorf(`%w: near "%s`, storage.ErrDamaged, canary)), "near"},
 		"apostrophe":             {slog.Any("error", fmt.Errorf(`%w: the store's row "%s"`, storage.ErrDamaged, canary)), "the store's row"},
 		"a bug":                  {slog.Any("error", errors.New(`row "`+canary+`" is broken`)), "is broken"},
 		"server's own attribute": {slog.String("tenant", `"acme"`), `acme`},
 	} {
 		var log bytes.Buffer
 		logger := slog.New(Redacted(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})))
+		// Log the attribute twice: with a record, and through WithAttrs.
 		logger.LogAttrs(t.Context(), slog.LevelDebug, "m", slog.Int("n", 1), c.attr)
 		slog.New(logger.Handler().WithAttrs([]slog.Attr{c.attr})).WithGroup("g").Debug("m", "n", 2)
 		if got := log.String(); strings.Contains(got, canary) || strings.Count(got, c.want) != 2 || !strings.Contains(got, "n=1") || !strings.Contains(got, "g.n=2") {

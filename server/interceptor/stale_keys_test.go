@@ -10,8 +10,9 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// Keys from the configuration do not depend on the cache. The rejection is
-// retryable and guarantees that nothing was applied.
+// The Fresh interceptor rejects an API key that was loaded from the store when the
+// server's key cache is too old. Keys from the configuration do not depend on the
+// cache. The rejection is retryable and guarantees that nothing was applied.
 func TestStaleKeyCacheRejectsOnlyStoredKeys(t *testing.T) {
 	t.Parallel()
 	for _, stale := range []bool{false, true} {

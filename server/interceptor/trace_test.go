@@ -33,6 +33,7 @@ func TestCallSpanHasAttributesButNoEventID(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A traceparent header has the trace ID at [3:35] and the span ID at [36:52].
 	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	var handlerSpan trace.SpanContext
 	s := connect.NewServer(outer, RequestID(methods, time.Now), annotate)
@@ -68,7 +69,8 @@ func TestCallSpanHasAttributesButNoEventID(t *testing.T) {
 	}
 }
 
-// Without a sampled call, the batch gets no span.
+// The arbiter combines concurrent calls into one batch for the store. Without a
+// sampled call, the batch gets no span.
 func TestBatchSpanIsUnderTheFirstSampledCallAndLinksTheRest(t *testing.T) {
 	t.Parallel()
 	provider, spans := newTracerProvider()

@@ -16,6 +16,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
+// Every test starts with 100 of "item" in stock, and most events take 3.
+// wantStockAndRecords checks the committed stock and the number of inbox records.
+
 func TestConcurrentDeliveriesApplyOnce(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, s *stockDB) {
@@ -45,7 +48,8 @@ func TestConcurrentDeliveriesApplyOnce(t *testing.T) {
 	})
 }
 
-const nestedMismatch = "another's content"
+// nestedMismatch names the row whose handler returns another event's ErrMismatch.
+const nestedMismatch = "another event's mismatch"
 
 // A caller that forgets to roll back commits neither the effect nor the record, so
 // the redelivery runs.
@@ -53,11 +57,11 @@ func TestCommitAfterAFailedHandlerPersistsNothing(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
 	failures := map[string]func() (warifu.Completion, error){
-		"error":             func() (warifu.Completion, error) { return warifu.Completion{}, broken },
-		"retryable":         func() (warifu.Completion, error) { return warifu.Completion{}, warifu.Retryable(broken) },
-		"panic":             func() (warifu.Completion, error) { panic(broken) },
-		"another's refusal": func() (warifu.Completion, error) { return warifu.Completion{}, &warifu.RejectedError{} },
-		nestedMismatch:      func() (warifu.Completion, error) { return warifu.Completion{}, warifu.ErrMismatch },
+		"error":                     func() (warifu.Completion, error) { return warifu.Completion{}, broken },
+		"retryable":                 func() (warifu.Completion, error) { return warifu.Completion{}, warifu.Retryable(broken) },
+		"panic":                     func() (warifu.Completion, error) { panic(broken) },
+		"another event's rejection": func() (warifu.Completion, error) { return warifu.Completion{}, &warifu.RejectedError{} },
+		nestedMismatch:              func() (warifu.Completion, error) { return warifu.Completion{}, warifu.ErrMismatch },
 		"too much metadata": func() (warifu.Completion, error) {
 			return warifu.Completion{Metadata: map[string]string{"a": strings.Repeat("x", 4096)}}, nil
 		},
@@ -184,7 +188,8 @@ func TestUndoRejectedRollsBackARejectingHandler(t *testing.T) {
 	}
 }
 
-// The record has no outcome, and the sweep never deletes it.
+// The effect is committed with a record that has no outcome. A redelivery gets
+// ErrInDoubt instead of running again, and the sweep never deletes the record.
 func TestHandlerThatCommitsLeavesTheEventInDoubt(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, s *stockDB) {
@@ -241,7 +246,7 @@ func TestOneTransactionCanApplySeveralEvents(t *testing.T) {
 		if err := tx.commit(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		s.wantStockAndRecords(t, "item", 94, 3) // E4 was undone with E3
+		s.wantStockAndRecords(t, "item", 94, 3) // E1 and E2 took 3 each; E3 has a record, and its rejection undid E4
 	})
 }
 
@@ -335,8 +340,9 @@ func TestUnknownEventOlderThanRetentionIsRefused(t *testing.T) {
 			t.Errorf("event from the future = %v, want ErrInvalid", err)
 		}
 		s.wantStockAndRecords(t, "item", 100, 0)
-		// Retention is two hours, nothing is deleted in the one after, and clocks may
-		// be off by five minutes.
+		// The limit is 2h55m: two hours of retention, plus the hour before the sweep may
+		// delete a record, minus five minutes for clock error. The second delivery is older
+		// than that, but the first has created a record.
 		for _, age := range []time.Duration{2*time.Hour + 54*time.Minute, 4 * time.Hour} {
 			if err := deliver("E1", age); err != nil {
 				t.Errorf("event of age %s = %v, want nil", age, err)

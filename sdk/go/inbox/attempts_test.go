@@ -7,6 +7,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/inbox"
 )
 
+// The inbox table also holds a counter of delivery attempts for each event.
 func TestAttemptCounterIsSeparateFromTheRecordAndIsSwept(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, s *stockDB) {
@@ -33,10 +34,11 @@ func TestAttemptCounterIsSeparateFromTheRecordAndIsSwept(t *testing.T) {
 		// Counters are per tenant, never go below zero, and are deleted at zero.
 		other, _ := in.ForTenant("other")
 		add(other, "e", -1, 0)
-		add(in, "e", -1, 11)
+		add(in, "e", -1, 11) // the goroutines added 12
 		add(in, "e", -11, 0)
-		s.wantStockAndRecords(t, "item", 99, 1)
+		s.wantStockAndRecords(t, "item", 99, 1) // the event took 1 of 100, and only its record is left
 
+		// The sweep deletes an expired counter as well. Its ID may be any bytes.
 		add(in, "\x00\xff", 1, 1)
 		past := "'2000-01-01'"
 		if s.Backend == "sqlite" {

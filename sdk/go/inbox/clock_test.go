@@ -26,6 +26,7 @@ func (s *stockDB) withClockOffset(t *testing.T, interval string, do func(tx test
 
 func succeed(context.Context) (warifu.Completion, error) { return warifu.Completion{}, nil }
 
+// The sweep deletes a record only if the application's clock agrees that it has expired.
 func TestWrongDatabaseClockKeepsLiveRecords(t *testing.T) {
 	t.Parallel()
 	s := newStockDB(t, "pgx")
@@ -39,14 +40,16 @@ func TestWrongDatabaseClockKeepsLiveRecords(t *testing.T) {
 				t.Errorf("offsets %+v: swept %d, %v, want 0", c, n, err)
 			}
 		})
-		s.wantStockAndRecords(t, "item", 100, 1)
+		s.wantStockAndRecords(t, "item", 100, 1) // the one record is still there
 	}
 	// A record that has really expired is still deleted.
 	s.ageRecordsByADay(t)
 	s.withClockOffset(t, "1 day", func(tx testTx) { _, _ = in.Sweep(t.Context(), tx.Tx, 10) })
-	s.wantStockAndRecords(t, "item", 100, 0)
+	s.wantStockAndRecords(t, "item", 100, 0) // no record is left
 }
 
+// If only the database's clock finds the event too old or in the future, the clock
+// may be wrong, so the event is retried.
 func TestEventIsDeadLetteredOnlyIfBothClocksRejectItsTime(t *testing.T) {
 	t.Parallel()
 	s := newStockDB(t, "pgx")

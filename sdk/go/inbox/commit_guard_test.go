@@ -38,7 +38,7 @@ func TestFailedHandlerWithOpenRowsCannotBeCommitted(t *testing.T) {
 				t.Errorf("Apply = %v, want the handler's error", err)
 			}
 			_ = tx.commit(t.Context())
-			s.wantStockAndRecords(t, "item", 100, 0)
+			s.wantStockAndRecords(t, "item", 100, 0) // the initial stock of 100, and no inbox record
 		}
 	})
 }
@@ -81,7 +81,7 @@ func TestApplyAcceptsAConnectionAfterAManualBegin(t *testing.T) {
 		conn, in := s.connection(t), s.newInbox(t, nil)
 		for _, end := range []struct {
 			statement string
-			quantity  int64
+			quantity  int64 // the stock starts at 100, and the event takes 3
 			records   int64
 		}{{"ROLLBACK", 100, 0}, {"COMMIT", 97, 1}} {
 			if _, err := conn.Exec(t.Context(), "BEGIN"); err != nil {

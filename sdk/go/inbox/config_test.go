@@ -61,6 +61,7 @@ func TestDDLMatchesTheDialectAndRejectsBadTableNames(t *testing.T) {
 			t.Errorf("%s: %d semicolons in %d statements: scripts are split at them", c.dialect, n, statements)
 		}
 	}
+	// Each pair is a dialect and a table name, one of which is invalid.
 	for _, c := range [][2]string{{"oracle", ""}, {"sqlite", "app.seen"}, {"postgres", "a;b"}, {"postgres", "A"}, {"postgres", "a.b.c"}, {"postgres", strings.Repeat("x", 57)}, {"postgres", "1a"}} {
 		if text, err := inbox.DDL(c[0], c[1]); err == nil {
 			t.Errorf("DDL(%s, %s) = %s, want an error", c[0], c[1], text)

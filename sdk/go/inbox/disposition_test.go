@@ -22,7 +22,7 @@ func TestDispositionMapsEachResultToABrokerAction(t *testing.T) {
 		"other content":                 {warifu.Result{}, fmt.Errorf("inbox: %w", warifu.ErrMismatch), warifu.ActionDeadLetter},
 		"too old":                       {warifu.Result{}, fmt.Errorf("inbox: %w", warifu.ErrTooOld), warifu.ActionDeadLetter},
 		"invalid":                       {warifu.Result{}, fmt.Errorf("inbox: %w", errNoHandler), warifu.ActionDeadLetter},
-		"unfinished":                    {warifu.Result{}, fmt.Errorf("inbox: %w", ErrUnfinished), warifu.ActionPark},
+		"unfinished":                    {warifu.Result{}, fmt.Errorf("inbox: %w", ErrUnfinished), warifu.ActionPark}, // set aside until an operator resolves it
 		"the database's error":          {warifu.Result{}, fmt.Errorf("inbox: %w", context.DeadlineExceeded), warifu.ActionNack},
 		"the commit failed":             {warifu.Result{}, &commitError{errors.New("reset")}, warifu.ActionNack},
 		"the caller's commit failed":    {warifu.Result{Applied: true, Accepted: true}, errors.New("reset"), warifu.ActionNack},

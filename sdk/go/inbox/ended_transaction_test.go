@@ -14,6 +14,8 @@ import (
 )
 
 // scripted runs comma-separated steps, and ignores their errors as a careless handler would.
+// "write" takes 1 from the stock of 100, and "Rollback()" calls the driver's method.
+// Steps without a case, including "invalid", are sent as SQL.
 func (s *stockDB) scripted(script string) handler {
 	return func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error) {
 		for step := range strings.SplitSeq(script, ", ") {
@@ -36,6 +38,8 @@ func (s *stockDB) scripted(script string) handler {
 	}
 }
 
+// A handler that ends the inbox's transaction may commit its effect without an outcome.
+// The event is then in doubt: every delivery gets ErrUnfinished and does not run again.
 func TestTransactionControlInAHandlerDoesNotRepeatEffects(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, s *stockDB) {
@@ -59,7 +63,7 @@ func TestTransactionControlInAHandlerDoesNotRepeatEffects(t *testing.T) {
 							}
 						}()
 					}
-					s.wantStockAndRecords(t, "item", 99, 1)
+					s.wantStockAndRecords(t, "item", 99, 1) // one write and one inbox record
 				})
 			}
 		}
@@ -70,7 +74,8 @@ func TestWriteAfterARollbackInTheHandlerIsInDoubt(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
-		// The driver rejects writes after its own Rollback, so that event can run again.
+		// The index is the number of writes that persist. The driver rejects writes after
+		// its own Rollback, so that event can run again. It cannot see an SQL ROLLBACK.
 		for effects, script := range []string{"Rollback(), write", "ROLLBACK, write"} {
 			tx := s.beginTx(t)
 			r, err := s.newInbox(t, nil).Apply(t.Context(), tx.Tx, event("E1", -1), func(ctx context.Context) (warifu.Completion, error) {
@@ -96,7 +101,7 @@ func TestAutomaticRollbackIsNotInDoubt(t *testing.T) {
 	if err == nil {
 		t.Error("Run succeeded on a full database")
 	}
-	s.wantStockAndRecords(t, "item", 100, 0)
+	s.wantStockAndRecords(t, "item", 100, 0) // no inbox record, so the event can run again
 }
 
 func TestHandlersErrNoRowsIsAnOrdinaryError(t *testing.T) {
@@ -132,6 +137,6 @@ func TestTransactionIsUnusableAfterRun(t *testing.T) {
 				return warifu.Completion{}, outcome
 			})
 		}
-		s.wantStockAndRecords(t, "item", 100, 2)
+		s.wantStockAndRecords(t, "item", 100, 2) // no late write, and records of the two successes
 	})
 }

@@ -45,6 +45,8 @@ func TestCanceledHungHandlersLoseTheirTransactions(t *testing.T) {
 						return warifu.Completion{}, err
 					}
 					time.AfterFunc(20*time.Millisecond, timeout)
+					// Vary what the transaction is doing when it is canceled: holding open rows,
+					// running a long statement, writing, or nothing.
 					switch {
 					case i == 0:
 						if rows, err := tx.Query(alive, "SELECT item FROM stock"); err == nil {
@@ -68,7 +70,8 @@ func TestCanceledHungHandlersLoseTheirTransactions(t *testing.T) {
 				}
 			})
 		}
-		hung.Wait()
+		hung.Wait() // until all ten are canceled
+		// The ten events and a new one can now run, while the old handlers still hang.
 		for i := range 11 {
 			if r, err := s.deliver(alive, in, strconv.Itoa(i), "item", -1); !r.Applied {
 				t.Errorf("redelivery of event %d = %+v, %v, want applied", i, r, err)
@@ -76,7 +79,7 @@ func TestCanceledHungHandlersLoseTheirTransactions(t *testing.T) {
 		}
 		close(wake)
 		done.Wait()
-		observer.wantStockAndRecords(t, "item", 89, 11)
+		observer.wantStockAndRecords(t, "item", 89, 11) // 11 events took 1 each from 100
 	})
 }
 
@@ -90,6 +93,7 @@ func TestHandlerErrorIsNotMistakenForAnInboxError(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, s *stockDB) {
 		t.Helper()
 		in, other := s.newInbox(t, func(c *inbox.Config) { c.Attempts = 2 }), newStockDB(t, "pgx")
+		// nested is a retryable serialization failure from another database's inbox.
 		_, nested := other.run(t.Context(), in, event("E0", 0), func(context.Context, sqltx.Tx) (warifu.Completion, error) {
 			return warifu.Completion{}, &pgconn.PgError{Code: "40001"}
 		})
@@ -109,7 +113,7 @@ func TestHandlerErrorIsNotMistakenForAnInboxError(t *testing.T) {
 				t.Errorf("cause %v: %d runs, action %s, error %v; want 1 run, a nack and the cause, not retryable", cause, runs, action, err)
 			}
 		}
-		s.wantStockAndRecords(t, "item", 100, 0)
+		s.wantStockAndRecords(t, "item", 100, 0) // the initial stock, and no inbox record
 	})
 }
 

@@ -55,7 +55,7 @@ func TestSweepDeletesOnlyRecordsExpiredForAnHour(t *testing.T) {
 		sweep(2, 0)
 		deliver(longerRetention, "E4", false)
 		deliver(in, "E1", true)
-		s.wantStockAndRecords(t, "item", 95, 2)
+		s.wantStockAndRecords(t, "item", 95, 2) // five runs took 1 each from 100; E4 and the new E1 have records
 		for _, limit := range []int{0, -1, 10_001} {
 			if _, err := in.Sweep(t.Context(), s.pool, limit); err == nil {
 				t.Errorf("Sweep accepted the limit %d", limit)
@@ -128,6 +128,7 @@ func TestSweeperRetriesFailuresAndPausesAfterAClockJump(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- in.RunSweeper(ctx, sqltx.Postgres(db)) }()
+		// after waits for d, and checks the total number of batches and the new log output.
 		after := func(d time.Duration, wantBatches int, wantLog string) {
 			t.Helper()
 			time.Sleep(d) // in the bubble's time
@@ -139,14 +140,15 @@ func TestSweeperRetriesFailuresAndPausesAfterAClockJump(t *testing.T) {
 			}
 			log.Reset()
 		}
-		// 35 records take four batches of ten. Later rounds are a minute apart.
+		// 35 records take four batches of ten. Later rounds are a minute apart, and a round
+		// with nothing to delete counts as one batch.
 		after(time.Second, 4, "")
 		set := func(n int64, failed bool, jump time.Duration) {
 			db.Lock()
 			defer db.Unlock()
 			db.expired, db.failed, db.clockJump = n, failed, jump
 		}
-		set(995, false, 0)
+		set(995, false, 0) // 100 more batches
 		after(time.Minute+5*time.Second, 104, "")
 		// The database fails.
 		set(0, true, 0)
@@ -155,8 +157,8 @@ func TestSweeperRetriesFailuresAndPausesAfterAClockJump(t *testing.T) {
 		set(0, false, 2*time.Hour)
 		after(time.Minute, 105, "jumped ahead")
 		after(8*time.Minute, 105, "jumped ahead")
-		after(2*time.Minute, 106, "earlier one")
-		set(0, false, 0) // the clock returns
+		after(2*time.Minute, 106, "earlier one") // it sweeps by the earlier of the two clocks
+		set(0, false, 0)                         // the clock returns
 		after(time.Minute, 107, "")
 		cancel()
 		if err := <-ended; err != nil {

@@ -83,6 +83,7 @@ func TestCheckEventNamesTheInvalidField(t *testing.T) {
 	}
 }
 
+// checkTime's last argument is how long a record is certain to be kept.
 func TestCheckTimeRejectsFutureAndTooOldEvents(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
@@ -95,7 +96,7 @@ func TestCheckTimeRejectsFutureAndTooOldEvents(t *testing.T) {
 		{now.Add(5 * time.Minute), nil},
 		{now.Add(5*time.Minute + 1), warifu.ErrInvalid},
 		{now.Add(-55*time.Minute + 1), nil},
-		{now.Add(-55 * time.Minute), warifu.ErrTooOld}, // the 1-hour horizon less 5 minutes of skew
+		{now.Add(-55 * time.Minute), warifu.ErrTooOld}, // that hour, minus 5 minutes for clock error
 		{now.Add(-2 * time.Hour), warifu.ErrTooOld},
 	} {
 		if err := checkTime(c.eventTime, now, time.Hour); !errors.Is(err, c.want) || c.want == nil && err != nil {
@@ -130,6 +131,7 @@ func TestCheckCompletionNamesTheInvalidField(t *testing.T) {
 
 func TestCorruptOrMismatchedRecordIsNeverReplayed(t *testing.T) {
 	t.Parallel()
+	// The records have malformed digests, malformed metadata, and no outcome.
 	for _, r := range []record{{digests: "x", outcome: 1}, {digests: "{}", metadata: "x", outcome: 1}, {digests: "{}"}} {
 		if result, err := r.replay(nil); err == nil || result.Accepted {
 			t.Errorf("replay of %+v = %+v, want an error and not accepted", r, result)

@@ -171,7 +171,9 @@ func (f *faultyDB) Begin(ctx context.Context) (faultyTx, error) {
 
 func (t faultyTx) Commit(ctx context.Context) error { return t.f.commit(ctx, t.Tx) }
 
-// A commit that really failed is retried at most Attempts times.
+// After a commit fails, Run tries again in a new transaction. If only the reply was
+// lost, it finds the record and replays it. A commit that really failed is tried at
+// most Attempts times.
 func TestLostCommitReplyIsResolvedByTheRecord(t *testing.T) {
 	t.Parallel()
 	s := newStockDB(t, "pgx")
@@ -196,7 +198,7 @@ func TestLostCommitReplyIsResolvedByTheRecord(t *testing.T) {
 	if r, err := run("E1", lost); err != nil || !r.Replayed || !r.Accepted || lost.begun != 2 {
 		t.Errorf("lost reply: %+v, %v after %d transactions, want replayed after 2", r, err, lost.begun)
 	}
-	s.wantStockAndRecords(t, "item", 97, 1)
+	s.wantStockAndRecords(t, "item", 97, 1) // the event took 3 of 100 once, and has one record
 	never := &faultyDB{begin: conn.Begin, commit: func(context.Context, pgx.Tx) error { return &pgconn.PgError{Code: "40001"} }}
 	if r, err := run("E2", never); !inbox.IsRetryable(err) || r.Accepted || never.begun != 4 {
 		t.Errorf("failing commit: %+v, %v after %d transactions, want a retryable error after 4", r, err, never.begun)
@@ -292,8 +294,11 @@ func TestOnlyContentionAndConnectionErrorsAreRetryable(t *testing.T) {
 		{nil, false},
 		{errors.New("other"), false},
 		{warifu.ErrMismatch, false},
+		// Serialization failure, deadlock, lock timeout, unknown completion, connection failure,
+		// shutdown, too many connections and CockroachDB's legacy retry code.
 		{state("40001"), true}, {state("40P01"), true}, {state("55P03"), true}, {state("40003"), true}, {state("08006"), true},
 		{state("57P01"), true}, {state("53300"), true}, {state("CR000"), true},
+		// Unique violation, aborted transaction, canceled query, bad input and constraint violation.
 		{state("23505"), false}, {state("25P02"), false}, {state("57014"), false}, {state("22P02"), false}, {state("40002"), false}, {state(""), false},
 		{sqliteError(5), true}, {sqliteError(6), true}, {sqliteError(517), true}, {sqliteError(261), true}, {sqliteError(262), true}, {sqliteError(19), false}, {sqliteError(2067), false}, {sqliteError(0), false},
 		{io.ErrUnexpectedEOF, true}, {net.ErrClosed, true}, {&net.OpError{Err: errors.New("refused")}, true},

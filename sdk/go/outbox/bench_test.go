@@ -58,6 +58,8 @@ func BenchmarkBuffers(b *testing.B) {
 	}
 }
 
+// buffersPerEvent fills a table with size events of the given kind of backlog, leaves the
+// planner's statistics in the given state, and measures the publication of 4,000 events.
 func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64 {
 	b.Helper()
 	conn, err := pgx.Connect(b.Context(), testdb.Schema(b)) // a connection can flush only its own counters

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// fill appends events with the IDs prefix1, prefix2 and so on. key and slot are SQL expressions of n.
+// fill appends events with the IDs prefix1, prefix2 and so on, and prefix as their topic.
+// key and slot are SQL expressions of n. A slot is one of the outbox's 64 partitions.
 func (w *testOutbox) fill(t testing.TB, prefix string, count int, key, slot string, state int) {
 	t.Helper()
 	w.exec(t, fmt.Sprintf(`INSERT INTO box
@@ -22,7 +23,8 @@ func (w *testOutbox) fill(t testing.TB, prefix string, count int, key, slot stri
 		count, prefix, key, slot, strings.Repeat("x", 200), state))
 }
 
-// forEachSchema runs a test on each backend, with and without the heads index.
+// forEachSchema runs a test on each backend, with and without box_heads, the optional
+// index that finds the first unpublished event of each key.
 func forEachSchema(t *testing.T, test func(t *testing.T, w *testOutbox)) {
 	t.Helper()
 	t.Run("index", func(t *testing.T) { forEachBackend(t, test) })
@@ -52,6 +54,8 @@ func (l *logs) values(t *testing.T, level, name string) (all []string) {
 	return all
 }
 
+// The first event of the key "big" fails, which blocks its other 20,000. The 50 events
+// that each pass adds to the same slot must still be published.
 func TestBlockedKeyDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	forEachSchema(t, func(t *testing.T, w *testOutbox) {
@@ -59,7 +63,7 @@ func TestBlockedKeyDelaysNoOther(t *testing.T) {
 		w.fill(t, "big", 20_001, "'big'", "63", stateWaiting)
 		var s fakeBroker
 		r := w.newRelay(t, &s)
-		for i, failure := range []error{errBroken, ErrPoison} { // the head is delayed, then parked
+		for i, failure := range []error{errBroken, ErrPoison} { // big1 is retried later, then parked (set aside)
 			s.fail("big1", failure)
 			w.fill(t, fmt.Sprint("keyed", i), 30, "CASE WHEN n % 2 = 0 THEN 'a' ELSE 'z' END", "63", stateWaiting)
 			w.fill(t, fmt.Sprint("keyless", i), 20, "''", "63", stateWaiting)
@@ -89,7 +93,7 @@ func TestOrderHoldsPastBlockedKeys(t *testing.T) {
 			w.fill(t, "follower", 20, "(n % 10 + 1) || 'p'", "0", stateWaiting)
 			w.fill(t, "delayed", 20, "''", "0", stateWaiting)
 			w.fill(t, "e", 30, "CASE WHEN n % 6 = 0 THEN '' ELSE (n % 6) || ' \"{,' END", "0", stateWaiting)
-			w.exec(t, "UPDATE box SET due_at = 9000000 WHERE topic = 'delayed' OR id = 'e13'") // blocks e19 and e25
+			w.exec(t, "UPDATE box SET due_at = 9000000 WHERE topic = 'delayed' OR id = 'e13'") // e13 blocks e19 and e25, so 27 of the 30 e events remain
 			var s fakeBroker
 			drain(t, w.newRelay(t, &s, func(c *RelayConfig) { c.Batch = batch }))
 			last := map[string]int64{}
@@ -127,6 +131,7 @@ func TestMissingIndexWarningGivesTheStatement(t *testing.T) {
 	})
 }
 
+// Each pass deletes lease rows: all (twice), the key's slot, and row 64, the sweep's lease.
 func TestRelayCreatesItsSlotRows(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
@@ -203,6 +208,8 @@ func TestUnavailablePartitionUsesNoAttempt(t *testing.T) {
 	})
 }
 
+// Losing all permissions must not park the whole outbox. Event a fails four times despite
+// AttemptsMax 2, and is parked only once the broker has accepted b.
 func TestForbiddenParksOnlyWhileOthersSucceed(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
@@ -257,6 +264,8 @@ func TestParkedEventsAndStallsAreLogged(t *testing.T) {
 		mustSucceed(t, r.reportStall(t.Context()))
 		parked := log.values(t, "ERROR", "event_id")
 		slices.Sort(parked)
+		// The lists are the parked events, the event that stalls its key, the error of the
+		// follower's failed attempt, and that error again in the stall report.
 		got := fmt.Sprint(parked, log.values(t, "WARN", "parked_event_id"), log.values(t, "WARN", "error"), log.values(t, "WARN", "last_error"))
 		if got != "[p1 p2] [p1] [broken] [broken]" {
 			t.Errorf("logged %s, want [p1 p2] [p1] [broken] [broken] in\n%s", got, log.String())

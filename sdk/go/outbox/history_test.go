@@ -99,6 +99,7 @@ func TestEveryCommittedEventIsPublishedInOrderDespiteFaults(t *testing.T) {
 	}
 }
 
+// history is one random run of writers and three relays over one outbox.
 type history struct {
 	t              *testing.T
 	outbox         *testOutbox
@@ -112,7 +113,7 @@ type history struct {
 	seen           map[string]bool
 	nested         bool // another relay is running inside a paused one's Publish
 	faultsOff      bool
-	n              int
+	n              int // events written so far
 }
 
 // writer is an open transaction with events of one key.
@@ -142,7 +143,7 @@ func (h *history) start(i int) {
 		if h.faultsOff {
 			return false, false, false
 		}
-		return h.oneIn(25), h.oneIn(25), h.oneIn(40)
+		return h.oneIn(25), h.oneIn(25), h.oneIn(40) // fail before the statement, fail after it, crash
 	}}
 	h.relays[i] = h.outbox.newRelay(h.t, PublisherFunc(func(ctx context.Context, got []Message) []error { return h.publish(ctx, i, got) }),
 		func(c *RelayConfig) {
@@ -169,7 +170,8 @@ func (h *history) step() {
 	}
 }
 
-// round ends the backoffs that run on real time, so that a seed reproduces.
+// round runs one round of a relay. It first clears the backoffs that run on real
+// time, so that a seed reproduces.
 func (h *history) round(ctx context.Context, relay int) {
 	r := h.relays[relay]
 	r.blocked.reset()
@@ -241,6 +243,7 @@ func (h *history) publish(ctx context.Context, relay int, got []Message) []error
 
 var errAmbiguous = errors.New("published, and the reply was lost")
 
+// fault returns the broker's response to one message. It may also crash or pause the relay.
 func (h *history) fault(ctx context.Context, relay int) error {
 	switch h.random.IntN(12) {
 	case 0:
@@ -251,7 +254,7 @@ func (h *history) fault(ctx context.Context, relay int) error {
 		return errAmbiguous
 	case 3:
 		h.dbs[relay].die()
-	case 4: // paused until after its lease, while another works
+	case 4: // the relay pauses, perhaps past its lease, while another one runs
 		if other := (relay + 1) % len(h.relays); !h.nested {
 			h.nested = true
 			h.outbox.advance(h.t, time.Duration(h.random.IntN(120))*time.Second)

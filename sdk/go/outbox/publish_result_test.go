@@ -11,7 +11,9 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// Delays are in microseconds. Stored errors lose NUL and invalid UTF-8.
+// A failed message is retried after a delay, or parked: set aside for an operator.
+// Delays are in microseconds, and the lowest jitter halves them. Stored errors lose NUL
+// and invalid UTF-8.
 func TestPublishErrorAndAttemptDecideRetryOrParking(t *testing.T) {
 	t.Parallel()
 	p := retryPolicy{attemptsMax: 3, delayMin: time.Second, delayMax: time.Minute}
@@ -54,7 +56,8 @@ func TestBackoffDoublesWithJitterUpToTheMaximum(t *testing.T) {
 	}
 }
 
-// The messages' IDs are their indexes. Keyless messages all go in the first wave.
+// A relay publishes a batch in consecutive waves, to keep each key in order. The
+// messages' IDs are their indexes. Keyless messages all go in the first wave.
 func TestEachWaveHasAtMostOneMessagePerKey(t *testing.T) {
 	t.Parallel()
 	var batch []Message
@@ -74,6 +77,8 @@ func TestEachWaveHasAtMostOneMessagePerKey(t *testing.T) {
 	}
 }
 
+// The poll interval is 1s. The delay after an error starts at half of that, because of
+// the lowest jitter, and doubles until a round succeeds.
 func TestPacerPollsWhenIdleAndBacksOffAfterErrors(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
@@ -90,7 +95,8 @@ func TestPacerPollsWhenIdleAndBacksOffAfterErrors(t *testing.T) {
 			t.Errorf("step %d: delay = %v, want %v", i, got, step.want)
 		}
 	}
-	// Blocked rounds run without delay until they have covered every slot.
+	// A blocked round finds only events that must wait. Each round reads slotsPerRound of
+	// the outbox's partitions (slots), so there is no delay until all have been read.
 	for i := range 2 * slots / slotsPerRound {
 		want := time.Duration(0)
 		if i%(slots/slotsPerRound) == slots/slotsPerRound-1 {

@@ -41,8 +41,8 @@ func TestRejectedMessageIsRetriedAndBlocksOnlyItsKey(t *testing.T) {
 	})
 }
 
-// Event p is parked, and q follows it with the same key. Each row lists what is
-// published before and after p is requeued or skipped.
+// Event p is parked (set aside after its last failed attempt), and q follows it with the
+// same key. Each row lists what is published before and after p is requeued or skipped.
 func TestParkedEventCanBeListedRequeuedOrSkipped(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -52,10 +52,10 @@ func TestParkedEventCanBeListedRequeuedOrSkipped(t *testing.T) {
 		before  []string
 		after   []string
 	}{
-		{"waits, requeued", KeyWaits, requeue, nil, []string{"p", "q"}},
-		{"waits, skipped", KeyWaits, skip, nil, []string{"q"}},
-		{"goes on, requeued", KeyGoesOn, requeue, []string{"q"}, []string{"q", "p"}},
-		{"goes on, skipped", KeyGoesOn, skip, []string{"q"}, []string{"q"}},
+		{"key waits, requeued", KeyWaits, requeue, nil, []string{"p", "q"}},
+		{"key waits, skipped", KeyWaits, skip, nil, []string{"q"}},
+		{"key continues, requeued", KeyGoesOn, requeue, []string{"q"}, []string{"q", "p"}},
+		{"key continues, skipped", KeyGoesOn, skip, []string{"q"}, []string{"q"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -85,6 +85,7 @@ func parkAndUnpark(t *testing.T, w *testOutbox, parking Parking, unpark func(*Ou
 		t.Errorf("stats = %+v, want 2 refused and 1 parked", got)
 	}
 	list, err := w.box.Parked(t.Context(), w.pool, "", 10)
+	// The clock starts at 1 s, and the third attempt comes two minutes later.
 	want := ParkedEvent{ID: "p", Key: "k", Topic: "to", Attempts: 3, Error: "broken", Time: fromMicros(1_000_000), ParkedAt: fromMicros(121_000_000)}
 	if err != nil || len(list) != 1 || list[0] != want {
 		t.Errorf("Parked() = %+v, %v, want %+v", list, err, want)
@@ -143,7 +144,8 @@ func TestPoisonMessageIsParkedOnItsFirstAttempt(t *testing.T) {
 	})
 }
 
-// After the lease expires, only the new owner can record results.
+// Keys are hashed to slots, and a relay leases a slot to publish its events. After the
+// lease expires, only the new owner can record results; the old one counts them as Lost.
 func TestSlotLeaseIsExclusiveUntilItExpires(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
@@ -193,7 +195,7 @@ func TestExpiredLeaseLosesItsResultsWithoutATakeover(t *testing.T) {
 	})
 }
 
-// A publisher gets one message of a key at a time.
+// A wave is one call of the publisher, which gets one message of a key at a time.
 func TestWaveStartsOnlyIfTheLeaseCoversItsTimeout(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
@@ -219,7 +221,7 @@ func TestWaveStartsOnlyIfTheLeaseCoversItsTimeout(t *testing.T) {
 	}
 }
 
-// The leased slots share a batch equally.
+// The leased slots share a batch equally, so each of the two keys gets 5 of 10.
 func TestBatchIsLimitedByCountAndBytes(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
@@ -237,7 +239,7 @@ func TestBatchIsLimitedByCountAndBytes(t *testing.T) {
 		t.Errorf("published %v, want 5 of the full key and alone", got)
 	}
 	batch := func() int {
-		all, err := r.readSlot(t.Context(), (&Event{Key: "big"}).slot(), 10, 5)
+		all, err := r.readSlot(t.Context(), (&Event{Key: "big"}).slot(), 10, 5) // at most 10 events and 5 bytes; the last event may exceed the bytes
 		mustSucceed(t, err)
 		return len(all)
 	}
@@ -355,7 +357,7 @@ func TestRunContinuesAfterDatabaseErrors(t *testing.T) {
 	w := openSQLite(t)
 	w.write(t, Event{ID: "a"})
 	ctx, cancel := context.WithCancel(t.Context())
-	db := &flakyDB{DB: w.db, scripted: []bool{true, true}}
+	db := &flakyDB{DB: w.db, scripted: []bool{true, true}} // the first two statements fail
 	r := w.newRelay(t, PublisherFunc(func(context.Context, []Message) []error { cancel(); return nil }), func(c *RelayConfig) {
 		c.DB, c.Poll = sqltx.SQLite(db), time.Millisecond
 	})

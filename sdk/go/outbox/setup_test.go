@@ -146,7 +146,8 @@ func (w *testOutbox) newRelay(t testing.TB, p Publisher, change ...func(*RelayCo
 	return r
 }
 
-// drain runs rounds until the relay makes no more progress.
+// drain runs rounds until the relay is idle, or has found every slot (partition of the
+// keys) blocked.
 func drain(t testing.TB, r *Relay) {
 	t.Helper()
 	r.blocked.reset()

@@ -33,12 +33,12 @@ func TestOnlyCommittedEventsArePublishedUnchanged(t *testing.T) {
 			t.Fatalf("published %v with IDs %q, want 2 events: e-1 and a generated UUID", s.mu.got, ids)
 		}
 		for _, m := range s.mu.got {
-			want := Event{ID: ids[1], Time: time.UnixMicro(1_000_000).UTC()}
+			want := Event{ID: ids[1], Time: time.UnixMicro(1_000_000).UTC()} // the test clock starts at 1 s
 			if m.Key != "" {
 				want = full
 			}
 			if !reflect.DeepEqual(m.Event, want) || m.Attempt != 1 || m.Position < 1_000_000 {
-				t.Errorf("%+v, want %+v", m, want)
+				t.Errorf("published %+v, want %+v on attempt 1, with a position no lower than the clock", m, want)
 			}
 		}
 		if got := r.Stats(); got != (Stats{Sent: 2}) {

@@ -87,6 +87,8 @@ func leaseExpiresExactlyOnTime(s *scenario) {
 	s.wantError(err, warifu.ErrInvalid)
 }
 
+// Under Hold, an expired lease puts the event in doubt until an operator resolves it.
+// The default policy grants it to the next attempt.
 func policyDecidesWhatFollowsLeaseExpiry(s *scenario) {
 	s.srv.Consumer(s.consumer, warifutest.Policy{Hold: true})
 	s.mustClaim("withdrawal", warifu.Granted)
@@ -173,6 +175,7 @@ func lookupReportsAttemptsAndTimes(s *scenario) {
 	}
 }
 
+// Forget is the operator action that discards an event's outcome, so that it runs again.
 func forgetAffectsOnlyOneEvent(s *scenario) {
 	old := s.mustClaim("e", warifu.Granted)
 	s.complete(old.Grant, "wrong")
@@ -203,6 +206,7 @@ func releasedEventIsGrantedAgain(s *scenario) {
 	s.mustClaim("e", warifu.Granted)
 }
 
+// Three steps of 3/8 of the retention pass its end, unless the duplicates have extended it.
 func duplicatesExtendSlidingRetention(s *scenario) {
 	const retention = 48 * time.Hour
 	for id, sliding := range map[string]bool{"slides": true, "stays": false} {
@@ -234,6 +238,8 @@ func duplicatesDoNotBlockNewEvents(s *scenario) {
 	together.Wait()
 }
 
+// Record claims and completes an event in one call. It fails here first on the network,
+// and then in the store.
 func failedRecordLeavesNoDuplicate(s *scenario) {
 	link := s.srv.NewLink()
 	c := link.Client(warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
@@ -272,7 +278,7 @@ func expiredRecordIsIgnored(s *scenario) {
 
 func responsesReportTheExpiry(s *scenario) {
 	got := s.mustClaim("e", warifu.Granted)
-	want := s.srv.Clock.Now().Add(48 * time.Hour)
+	want := s.srv.Clock.Now().Add(48 * time.Hour) // the default retention
 	s.complete(got.Grant, "x")
 	if again := s.mustClaim("e", warifu.Duplicate); !got.ExpiresAt.Equal(want) || !again.ExpiresAt.Equal(want) {
 		s.Errorf("ExpiresAt = %s for the grant and %s for the duplicate, want %s", got.ExpiresAt, again.ExpiresAt, want)

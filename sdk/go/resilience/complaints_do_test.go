@@ -75,6 +75,8 @@ func waitsAreBounded(s *scenario) {
 	s.wantError(err, warifu.ErrInvalid)
 }
 
+// Under Hold, an expired lease puts the event in doubt: it does not run again until an
+// operator resolves it.
 func crashAfterEffectIsInDoubt(s *scenario) {
 	s.srv.Consumer(s.consumer, warifutest.Policy{Hold: true})
 	var effects atomic.Int64
@@ -164,6 +166,7 @@ func batchedAndSingleClaimsAgree(s *scenario) {
 		together.Wait()
 		return fmt.Sprint(answers)
 	}
+	// Each entry is the decision, Accepted, the stored body and the error.
 	const want = "[IN_DOUBT false<nil> DUPLICATE truex<nil> IN_PROGRESS false<nil> TOO_OLD false<nil> MISMATCH false<nil> GRANTED false<nil>]"
 	if batch, single := claimAll(), claimAll(warifu.WithWait(time.Millisecond)); batch != want || single != want {
 		s.Errorf("together %s\nalone    %s\nwant     %s", batch, single, want)
@@ -202,6 +205,7 @@ func deliveriesToSeveralWorkersRunOnce(s *scenario) {
 	}
 }
 
+// A redrive sends a dead-lettered or parked message to the consumer again.
 func redrivenMessageRuns(s *scenario) {
 	s.srv.Consumer(s.consumer, warifutest.Policy{Hold: true})
 	var ran atomic.Int64
@@ -214,7 +218,7 @@ func redrivenMessageRuns(s *scenario) {
 	_, err := s.do("parked", &ran, nil)
 	s.wantError(err, warifu.ErrInDoubt)
 	s.srv.ResolveRetry(s.consumer, "parked")
-	if r, err := s.do("parked", &ran, nil); err != nil || !r.Applied || ran.Load() != 4 {
+	if r, err := s.do("parked", &ran, nil); err != nil || !r.Applied || ran.Load() != 4 { // each event failed once and succeeded once
 		s.Errorf("redrive after an operator's retry = %+v, %v after %d runs, want applied after 4", r, err, ran.Load())
 	}
 }

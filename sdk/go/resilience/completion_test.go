@@ -14,7 +14,8 @@ import (
 )
 
 // finishDuringOutage runs n events whose handlers finish during an outage of twice
-// their lease. Their completions stay pending in the client.
+// their lease. Their completions stay pending in the client. The outage affects the
+// given calls, or all of them, and lasts until the caller ends it.
 func finishDuringOutage(t simulation, c *warifu.Client, l *runLog, n int, calls ...warifutest.Call) *warifutest.Fault {
 	var wg sync.WaitGroup
 	for i := range n {
@@ -35,6 +36,8 @@ func finishDuringOutage(t simulation, c *warifu.Client, l *runLog, n int, calls 
 
 func TestPendingCompletionSurvivesAnOutageLongerThanTheLease(t *testing.T) {
 	t.Parallel()
+	// The policies differ in what follows an expired lease (a new grant, or in doubt) and in
+	// whether handlers run during an outage. Under each, the handler must run only once.
 	for name, policy := range map[string]warifutest.Policy{"regrant": {}, "hold": {Hold: true}, "open": {FailOpen: true}} {
 		// The trigger is what makes the client send its pending completions.
 		for _, trigger := range []string{"redelivery", "background", "close"} {
@@ -112,6 +115,7 @@ func TestInvalidCompletionRunsOnce(t *testing.T) {
 		}
 		return m
 	}
+	// Only the rows whose name starts with "valid" are within the limits.
 	cases := map[string]warifu.Completion{
 		"valid size":    {Metadata: map[string]string{"k": strings.Repeat("v", 4095)}},
 		"valid entries": {Metadata: entries(16)},
@@ -133,6 +137,8 @@ func TestInvalidCompletionRunsOnce(t *testing.T) {
 		if _, err := c.Policy(t.Context(), consumer); err != nil {
 			t.Fatal(err)
 		}
+		// An unprotected run happens during an outage. The client reports its completion
+		// to the server afterwards, which is called reconciling.
 		for _, unprotected := range []bool{false, true} {
 			for name, done := range cases {
 				e, valid, rejected := event(name+strconv.FormatBool(unprotected)), strings.HasPrefix(name, "valid"), name == "rejected"

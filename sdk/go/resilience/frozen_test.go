@@ -26,6 +26,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// frozenPool is how many idle connections the client has when the server freezes.
 const frozenPool = 8
 
 // frozenTimeout is the time for one try. It must allow frozenPool TLS handshakes, which are slow
@@ -179,8 +180,11 @@ func mustClaim(t *testing.T, c *warifu.Client, id string) warifu.Claim {
 // Not parallel, because it replaces http.DefaultTransport.
 func TestFrozenServerCostsOneTry(t *testing.T) {
 	for name, tt := range map[string]struct {
-		protocol                                     string
-		customHTTPClient, stream, handshake, waiting bool
+		protocol         string
+		customHTTPClient bool // the caller supplies the HTTP client
+		stream           bool // the server freezes when the client starts to use its stream
+		handshake        bool // the server is frozen before the first TLS handshake
+		waiting          bool // a long poll is open
 	}{
 		"HTTP2":                    {protocol: "h2"},
 		"HTTP2, supplied":          {protocol: "h2", customHTTPClient: true},
@@ -213,11 +217,13 @@ func TestFrozenServerCostsOneTry(t *testing.T) {
 			if !tt.stream {
 				b.freeze()
 			}
+			// With a stream, claim until the client opens one, which freezes the server.
 			for n := 0; b.frozen.Load() == 0; n++ {
 				if mustClaim(t, c, "busy"); n == 10_000 {
 					t.Fatal("the client opened no stream")
 				}
 			}
+			// The first try hangs, so this succeeds only if the second uses a new connection.
 			if err := c.Complete(t.Context(), held.Grant, warifu.Completion{}); err != nil {
 				t.Fatal(err)
 			}
@@ -248,6 +254,9 @@ func TestAbandonedWaitKeepsItsConnection(t *testing.T) {
 	}
 }
 
+// A renewal is urgent, so it skips connections that have been idle for a few seconds.
+// They may lead to a frozen server.
+//
 // Not parallel, because it replaces http.DefaultTransport.
 func TestRenewalAvoidsAConnectionThatWasIdle(t *testing.T) {
 	b := newBalancer(t, "http/1.1")
@@ -268,6 +277,9 @@ func TestRenewalAvoidsAConnectionThatWasIdle(t *testing.T) {
 	}
 }
 
+// A renewal that gets no prompt response is sent again in parallel. With one try and a
+// frozen pool, it succeeds only if that second request opens a new connection.
+//
 // Not parallel, because it replaces http.DefaultTransport.
 func TestHedgedRenewalHasItsOwnConnection(t *testing.T) {
 	for _, protocol := range []string{"h2", "http/1.1"} {

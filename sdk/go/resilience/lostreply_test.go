@@ -19,8 +19,8 @@ const (
 
 // linkFaults make the next n requests lose their reply, never arrive, or time out.
 var linkFaults = map[string]func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault{
-	"lost":    func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault { return l.LoseReplies(n, c) },
-	"unheard": func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault { return l.Unavailable(n, c) },
+	"lost":   func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault { return l.LoseReplies(n, c) },
+	"unsent": func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault { return l.Unavailable(n, c) },
 	"late": func(l *warifutest.Link, n int, c warifutest.Call) *warifutest.Fault {
 		return l.Slow(n, time.Minute, c)
 	},

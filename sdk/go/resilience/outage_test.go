@@ -17,7 +17,7 @@ const (
 
 	leadTime     = 30 * time.Second // normal operation before the outage
 	outageLength = 10 * time.Minute
-	// reconcileWithin is how long after the outage the journals may take to drain.
+	// reconcileWithin is how long after the outage the workers may take to report their unprotected runs.
 	reconcileWithin = time.Minute
 )
 
@@ -85,8 +85,10 @@ func (b *tally) deliver(t *testing.T, c *warifu.Client, consumer, id string) boo
 
 // The store is down for five minutes, and then the server too for five more. Two
 // workers serve one consumer that fails open and one that fails closed. The closed
-// consumer runs each event exactly once. The open consumer may run an event once
-// on each worker, and reconciliation reports every such repeat.
+// consumer runs each event exactly once. The open consumer keeps running handlers
+// without a grant ("unprotected"), so it may run an event once on each worker. Each
+// worker keeps a journal of those runs and reconciles it with the server afterwards,
+// which reports every repeat.
 func TestEveryRunDuringAnOutageIsAccountedFor(t *testing.T) {
 	simulate(t, func(t simulation) {
 		t.srv.Consumer(openConsumer, warifutest.Policy{FailOpen: true})
@@ -160,6 +162,7 @@ func (b *tally) verify(t simulation, events int) {
 		if closed[false] != 1 || closed[true] != 0 || b.reconciled[closedConsumer+"/"+id] != nil {
 			t.Errorf("closed consumer, %s: runs by unprotected = %v, want one protected run and no reconciliation", id, closed)
 		}
+		// The index true selects unprotected runs, and false protected ones.
 		all := open[false] + open[true]
 		reports := settled[warifu.RunRecorded] + settled[warifu.RunCompleted] + settled[warifu.RanTwice]
 		if all < 1 || all > 2 || open[false] > 1 || reports != open[true] || settled[warifu.RanTwice] != all-1 || len(settled) > 2 {

@@ -50,6 +50,8 @@ func TestLeasesWorkWithAnyClockSkew(t *testing.T) {
 	}
 }
 
+// A negative age is in the future. A minute ahead is tolerated as clock error, and 72
+// hours is beyond the default retention of 48.
 func TestEventTimeIsCheckedAgainstTheServersClock(t *testing.T) {
 	simulate(t, func(t simulation) {
 		c := t.srv.Client()

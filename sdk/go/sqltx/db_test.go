@@ -74,6 +74,7 @@ func TestCheckDetectsATransactionOnASQLiteConnection(t *testing.T) {
 		t.Error(err)
 	}
 	_ = conn.Close()
+	// A transaction from Begin can be aborted, and then cannot be committed.
 	b, err := txs.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +102,8 @@ func openSQLite(t *testing.T) (*sql.DB, sqltx.DB[*sql.Conn]) {
 	return db, sqltx.SQLiteDB(db)
 }
 
-// Only a commit keeps the row. Canceling the caller's context changes neither.
+// Only a commit keeps the row. Both commit and rollback work after the caller's
+// context is canceled.
 func TestSQLiteCommitAndRollbackReturnACleanConnection(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
