@@ -9,7 +9,7 @@ import (
 )
 
 // ExplainEvent searches every tenant for the event "e". The tenant acme has 3,000 consumers, of
-// which two in every 500 have that event. One call searches at most 2,500 consumers.
+// which two in every 500 have that event. A call stops once it has searched 2,000 consumers.
 func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)

@@ -81,6 +81,9 @@ func (a *failOpenFixture) findingTotals(kind string) (runs, findings int64) {
 	return runs, findings
 }
 
+// During an outage, the server lets workers run events without a grant (UNPROTECTED), and notes
+// each in its journal. It later compares the journal with the store, and raises findings for an
+// operator about the runs that it cannot account for.
 func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 	t.Parallel()
 	const events = 40
@@ -108,7 +111,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 	}
 	for n, r := range a.reconcile("acme", known...) {
 		want := recorded
-		if n == 0 {
+		if n == 0 { // its claim was written
 			want = warifuv1.Settlement_SETTLEMENT_COMPLETED
 		}
 		if r.GetSettlement() != want {
@@ -121,6 +124,8 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 		}
 	}
 
+	// The 10 reported runs need no change, the 5 redelivered events may run twice, and
+	// nothing is known about the rest.
 	a.clock.Advance(settle.GraceDefault)
 	stats := a.reconcileJournal()
 	want := [claim.Settlements]int64{claim.RunUnchanged: 10, claim.MayRunTwice: 5, claim.RunUnknown: events - 15}

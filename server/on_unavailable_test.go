@@ -11,7 +11,9 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// A claim's on_unavailable affects only that claim. Only UNPROTECTED claims are journaled.
+// In an outage, a claim that fails open gets UNPROTECTED: it may run without deduplication, and the
+// server notes it in its journal. The policy of "open" allows that, and that of "orders" does not.
+// A claim's on_unavailable affects only that claim.
 func TestClaimCanRequestFailClosedButNotFailOpen(t *testing.T) {
 	t.Parallel()
 	const (
@@ -54,6 +56,7 @@ func TestClaimCanRequestFailClosedButNotFailOpen(t *testing.T) {
 				t.Errorf("%s, %s, item %d: %v, want UNPROTECTED = %v", row.consumer, row.requested, i, res.GetResults()[i], opens)
 			}
 		}
+		// The batch's second item always fails open. The row's three claims may too.
 		if unprotected++; row.failsOpen {
 			unprotected += 3
 		}

@@ -55,7 +55,7 @@ func TestEarlyQuotaRejectionMatchesTheInterceptorsError(t *testing.T) {
 			options = append(options, connecthttp.WithCompressors())
 			transport := connecthttp.NewTransport(&http.Client{Transport: w.transport(proto == "gRPC")}, "http://warifu.test", options...)
 			c := warifuv1connect.NewClaimServiceClient(connect.NewClient(transport, bearer(w.keys["other"])))
-			for name, send := range map[string]func(context.Context, warifuv1connect.ClaimServiceClient) error{"one": one, "many": many} {
+			for name, send := range map[string]func(context.Context, warifuv1connect.ClaimServiceClient) error{"single": one, "batch": many} {
 				for one(t.Context(), w.client("other")) == nil { // use up the burst
 				}
 				// An in-process call bypasses the gate, and an HTTP call meets it.
@@ -69,6 +69,7 @@ func TestEarlyQuotaRejectionMatchesTheInterceptorsError(t *testing.T) {
 				wantSameRejection(t, proto+", "+name, direct, early)
 			}
 		}
+		// Each round had a direct rejection and an early one.
 		if got := metricValue(t, w.testServer, `warifu_quota_refused_total{quota="requests"}`); got < 2*calls {
 			t.Errorf("%v rejections are counted, want at least twice the gate's %v", got, calls)
 		}

@@ -65,6 +65,7 @@ func TestRecordQuotaRejectsOnlyNewEvents(t *testing.T) {
 	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 }
 
+// The key quota limits records. A forgotten event keeps its record, so it is not new.
 func TestForgottenEventRunsAgainAtTheKeyQuota(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t, func(c *server.Config) {

@@ -21,15 +21,17 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// Short names for reconciliation results and evidence.
+// During an outage, a client may run a handler without a grant: an unprotected run. It reports the
+// run through Reconcile afterwards. The settlement is how the run relates to the event's record.
+// One that suggests a repeated or unknown effect raises a finding, for an operator to review.
 const (
-	recorded    = warifuv1.Settlement_SETTLEMENT_RECORDED
-	unchanged   = warifuv1.Settlement_SETTLEMENT_UNCHANGED
-	ranTwice    = warifuv1.Settlement_SETTLEMENT_RAN_TWICE
-	conflict    = warifuv1.Settlement_SETTLEMENT_CONFLICT
-	mayRunTwice = warifuv1.Settlement_SETTLEMENT_MAY_RUN_TWICE
-	cannotTell  = warifuv1.Settlement_SETTLEMENT_CANNOT_TELL
-	unknownRun  = warifuv1.Settlement_SETTLEMENT_UNKNOWN_RUN
+	recorded    = warifuv1.Settlement_SETTLEMENT_RECORDED      // there was no record, and now it is completed
+	unchanged   = warifuv1.Settlement_SETTLEMENT_UNCHANGED     // the record already reflects the run
+	ranTwice    = warifuv1.Settlement_SETTLEMENT_RAN_TWICE     // another attempt completed the same content
+	conflict    = warifuv1.Settlement_SETTLEMENT_CONFLICT      // another attempt completed other content
+	mayRunTwice = warifuv1.Settlement_SETTLEMENT_MAY_RUN_TWICE // another attempt holds the event, or one of two runs is uncertain
+	cannotTell  = warifuv1.Settlement_SETTLEMENT_CANNOT_TELL   // the record may have expired
+	unknownRun  = warifuv1.Settlement_SETTLEMENT_UNKNOWN_RUN   // the handler may have run, and there is no record
 
 	evidenceRan = warifuv1.Evidence_EVIDENCE_RAN
 	evidenceMay = warifuv1.Evidence_EVIDENCE_MAY_HAVE_RUN
@@ -115,13 +117,16 @@ func TestReconcileClassifiesEachRunAndRaisesFindingsOnce(t *testing.T) {
 	beyondRetention := func(m *warifuv1.ReconcileItem) {
 		m.RanAt = timestamppb.New(storagetest.Start.Add(-claim.RetentionDefault))
 	}
+	// Each line of items has its settlements on the same line of want.
 	items := []*warifuv1.ReconcileItem{
 		unprotectedRun("new", attemptB, seven), unprotectedRun("old", attemptB, beyondRetention), unprotectedRun("suspect", attemptB, mayHaveRun),
 		unprotectedRun("done", attemptB, seven), unprotectedRun("done", attemptB, withRunDigest("eight")), unprotectedRun("done by it", attemptA, seven),
 		unprotectedRun("granted", attemptB, seven), unprotectedRun("its own", attemptB, seven), unprotectedRun("done", attemptB, seven, mayHaveRun),
 	}
 	want := []warifuv1.Settlement{
-		recorded, cannotTell, unknownRun, ranTwice, conflict, unchanged, mayRunTwice, warifuv1.Settlement_SETTLEMENT_COMPLETED, mayRunTwice,
+		recorded, cannotTell, unknownRun,
+		ranTwice, conflict, unchanged,
+		mayRunTwice, warifuv1.Settlement_SETTLEMENT_COMPLETED, mayRunTwice,
 	}
 	first := in.reconcile("acme", items...)
 	again := in.reconcile("acme", items...)
@@ -137,7 +142,7 @@ func TestReconcileClassifiesEachRunAndRaisesFindingsOnce(t *testing.T) {
 		}
 	}
 	found := in.findings(4)
-	if len(found) != 6 {
+	if len(found) != 6 { // every settlement but recorded, unchanged and completed
 		t.Errorf("%d findings, want 6: %+v", len(found), found)
 	}
 	for _, f := range found {
@@ -148,6 +153,7 @@ func TestReconcileClassifiesEachRunAndRaisesFindingsOnce(t *testing.T) {
 	if state := first[3].GetState(); state != warifuv1.State_STATE_COMPLETED {
 		t.Errorf("state of the event that ran twice = %v, want COMPLETED", state)
 	}
+	// One run was unchanged in the first call, and three in the resend.
 	if body := in.reconciledRunMetrics(); !strings.Contains(body, `warifu_reconciled_runs_total{evidence="ran",settlement="unchanged"} 4`) {
 		t.Errorf("metrics = %s, want 4 unchanged runs", body)
 	}
@@ -257,7 +263,7 @@ func TestInvalidReconcileItemFailsAloneAndNamesItsField(t *testing.T) {
 	}
 	limit := unprotectedRun("limit", attemptA, func(m *warifuv1.ReconcileItem) { m.RanAt = timestamppb.New(storagetest.Start.Add(claim.SkewMax)) })
 	if got := r.reconcile("shop", limit)[0].GetSettlement(); got != recorded {
-		t.Errorf("run time at the skew limit: %v, want RECORDED", got)
+		t.Errorf("run time at the largest tolerated clock error: %v, want RECORDED", got)
 	}
 	// The run has happened, so the consumer's current policy cannot reject it.
 	signed := unprotectedRun("signed", attemptA, func(m *warifuv1.ReconcileItem) { m.Consumer = "signed" })
@@ -289,7 +295,7 @@ func TestRunsOfOneEventInABatchAreReconciledInOrder(t *testing.T) {
 func TestReconcileDecidesAgainAfterAConcurrentWrite(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		method  storagetest.Method
+		method  storagetest.Method // the store call before which between runs
 		between func(r *testServer, event string)
 		want    warifuv1.Settlement
 	}{
@@ -521,6 +527,7 @@ func TestListFindingsFiltersByKindAndConsumerAcrossPages(t *testing.T) {
 		}))
 	}
 	in.mustApply(in.registryStore.Apply(ctx, all))
+	// Odd n have a reconcile kind (20). The conflicts are 3, 13, 23 and 33, of which 13 and 33 are billing's.
 	for _, row := range []struct {
 		kind, consumer string
 		want           int

@@ -48,7 +48,7 @@ func oneShotClaim(consumer, event string) *warifuv1.ClaimRequest {
 }
 
 // A redelivery is a duplicate from another attempt, measured from the first claim.
-// Too-old events are counted separately.
+// Too-old events are counted separately. The window is 24 h, and the retention 48 h.
 func TestRedeliveriesAreMeasured(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t)
@@ -81,14 +81,16 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 	old.EventTime = timestamppb.New(r.clock.Now().Add(-49 * time.Hour))
 	r.mustDecide("shop", old, tooOld)
 
+	// Event a was redelivered once after 5 s, and twice after 25 h.
 	res := r.planRetention("read only", &warifuv1.PlanRetentionRequest{Consumer: "orders"})
 	seen := res.GetRedeliveries()
 	if seen.GetTotal() != 3 || seen.GetAfterWindow() != 2 || seen.GetOldest().AsDuration() != 25*time.Hour+5*time.Second || seen.GetShared() ||
 		!seen.GetSince().AsTime().Equal(start.Add(5*time.Second)) {
 		t.Errorf("redeliveries = %v, want 3, of which 2 came after the window", seen)
 	}
+	// Events are too old from 47h55m, the retention minus 5 minutes for clock error. This one was 49 h old.
 	if seen.GetTooOld() != 1 || seen.GetTooOldBeyond().AsDuration() != time.Hour+5*time.Minute || seen.GetTooOldForThePast() != 0 {
-		t.Errorf("redeliveries = %v, want 1 too-old event, 65m beyond the horizon", seen)
+		t.Errorf("redeliveries = %v, want 1 too-old event, 65m beyond the limit", seen)
 	}
 	if b := seen.GetBuckets(); len(b) != 2 || b[0].GetUpTo().AsDuration() != 8*time.Second || b[0].GetCount() != 1 || b[1].GetCount() != 2 {
 		t.Errorf("buckets = %v, want 1 redelivery within 8s and 2 later", b)
@@ -129,16 +131,16 @@ func TestPlanRetentionChecksScopeTenantAndFields(t *testing.T) {
 		code            int
 		want            string
 	}{
-		{"Scope", "claim only", `{"consumer":"orders"}`, 403, "REASON_PERMISSION_DENIED"},
-		{"Consumer", "shop", `{"consumer":"no spaces"}`, 400, `"field":"consumer"`},
-		{"NoConsumer", "shop", `{}`, 400, `"field":"consumer"`},
-		{"OtherTenant", "shop", `{"tenant":"other","consumer":"orders"}`, 404, "no such tenant"},
-		{"NoTenant", "shop", `{"tenant":"nobody","consumer":"orders"}`, 404, "no such tenant"},
-		{"Strict", "strict", `{"consumer":"orders"}`, 404, "REASON_UNKNOWN_CONSUMER"},
-		{"NoUpstream", "shop", `{"consumer":"orders","upstream":{}}`, 400, `"field":"upstream.upstream"`},
-		{"Upstream", "shop", `{"consumer":"orders","upstream":{"sqs":{}}}`, 400, `"field":"upstream.sqs.message_retention"`},
-		{"Settings", "shop", `{"consumer":"orders","upstream":{"duration":"172800s"}}`, 200, `"recommendedWindow":"172800s"`},
-		{"Own", "shop", `{"tenant":"shop","consumer":"orders"}`, 200, "RETENTION_VERDICT_NOT_ENOUGH"},
+		{"no read scope", "claim only", `{"consumer":"orders"}`, 403, "REASON_PERMISSION_DENIED"},
+		{"invalid consumer", "shop", `{"consumer":"no spaces"}`, 400, `"field":"consumer"`},
+		{"no consumer", "shop", `{}`, 400, `"field":"consumer"`},
+		{"another tenant", "shop", `{"tenant":"other","consumer":"orders"}`, 404, "no such tenant"},
+		{"unknown tenant", "shop", `{"tenant":"nobody","consumer":"orders"}`, 404, "no such tenant"},
+		{"undeclared consumer of a strict tenant", "strict", `{"consumer":"orders"}`, 404, "REASON_UNKNOWN_CONSUMER"},
+		{"empty upstream", "shop", `{"consumer":"orders","upstream":{}}`, 400, `"field":"upstream.upstream"`},
+		{"incomplete upstream", "shop", `{"consumer":"orders","upstream":{"sqs":{}}}`, 400, `"field":"upstream.sqs.message_retention"`},
+		{"window from an upstream", "shop", `{"consumer":"orders","upstream":{"duration":"172800s"}}`, 200, `"recommendedWindow":"172800s"`},
+		{"own tenant without measurements", "shop", `{"tenant":"shop","consumer":"orders"}`, 200, "RETENTION_VERDICT_NOT_ENOUGH"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -160,6 +162,7 @@ func TestWindowPreviewCountsRedeliveriesItWouldMiss(t *testing.T) {
 		in.clock.Advance(later)
 		in.mustDecide("acme", &warifuv1.ClaimRequest{Consumer: "orders", EventId: "a"}, warifuv1.Decision_DECISION_DUPLICATE)
 	}
+	// The redeliveries came after 1m and 3h1m. An unchanged window gets no note about them.
 	for window, want := range map[time.Duration]string{
 		time.Hour: "of 2 redeliveries observed since 2", 2 * time.Hour: " 1 would have arrived", 6 * time.Hour: " 0 would have arrived", 24 * time.Hour: "",
 	} {

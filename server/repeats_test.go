@@ -70,7 +70,7 @@ func TestListRepeatsCountsDecisionsPerRepeatedEvent(t *testing.T) {
 	in.mustDecide("narrow", paid, warifuv1.Decision_DECISION_IN_PROGRESS)
 	const a, b = "orders/a duplicate 2 in_progress 2", "orders/b in_progress 1"
 	for _, row := range []struct {
-		want, key string
+		want, key string // "consumer/event" with the count of each decision, or the error; the API key
 		m         *warifuv1.ListRepeatsRequest
 	}{
 		{a + ", " + b, "shop", &warifuv1.ListRepeatsRequest{}},

@@ -20,6 +20,8 @@ func installWithResolver(t *testing.T, opts ...option) *installation {
 	return in
 }
 
+// resolveAsDone completes a claim as an operator. Unfinished allows that for a claim that is
+// not in doubt (waiting for an operator), such as a running or released one.
 func (in *installation) resolveAsDone(event string, g *warifuv1.Grant, expected warifuv1.State) error {
 	_, err := in.adminClient("acme").ResolveClaim(in.t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: event, ExpectedFence: g.GetFence(), ExpectedState: expected,
@@ -44,7 +46,7 @@ func TestOperatorCompletesAnUnfinishedClaim(t *testing.T) {
 	const inProgress, released = warifuv1.State_STATE_IN_PROGRESS, warifuv1.State_STATE_RELEASED
 	for event, want := range map[string]struct {
 		state   warifuv1.State
-		attempt string
+		attempt string // the attempt's status in the history
 	}{"live": {inProgress, "INTERRUPTED"}, "lapsed": {inProgress, "LEASE_EXPIRED"}, "released": {released, "RELEASED"}} {
 		t.Run(event, func(t *testing.T) {
 			t.Parallel()
@@ -94,7 +96,7 @@ func TestOperatorCannotCompleteAForgottenOrExpiredClaim(t *testing.T) {
 	grants := in.unfinishedClaims()
 	in.forget("orders", "lapsed", warifuv1.State_STATE_IN_PROGRESS)
 	mustFailWith(t, in.resolveAsDone("lapsed", grants["lapsed"], warifuv1.State_STATE_FORGOTTEN), warifuv1.Reason_REASON_CONFLICT)
-	in.clock.Advance(72 * time.Hour)
+	in.clock.Advance(72 * time.Hour) // past the retention
 	mustFailWith(t, in.resolveAsDone("released", grants["released"], warifuv1.State_STATE_RELEASED), warifuv1.Reason_REASON_NOT_FOUND)
 }
 

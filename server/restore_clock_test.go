@@ -13,6 +13,8 @@ import (
 
 // A SQL store derives fencing tokens from its clock, as the model does. Restored
 // on a machine whose clock is behind, it must issue none until that is fixed.
+// Until the operator accepts the restore, claims that need a grant fail with RESTORED.
+// The consumer "forgetful" grants events whose record may be lost, and "orders" does not.
 func TestRestoredStoreGrantsNothingWhileItsClockIsBehind(t *testing.T) {
 	t.Parallel()
 	const behind = 20 * time.Minute

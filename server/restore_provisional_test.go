@@ -14,6 +14,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A restore mark records that the store may have lost records up to a time. Claims of earlier
+// events then get the error RESTORED (wait for an operator) or the decision TOO_OLD. The operator
+// accepts the loss, or withdraws the mark if nothing was lost.
+
 // storeRestoreMark edits a new restore mark, stores it as a server does, and returns its version.
 func (in *installation) storeRestoreMark(change func(*tenant.RestoreMark)) int64 {
 	in.t.Helper()
@@ -63,7 +67,8 @@ func (in *installation) mustAcceptOrWithdraw(m *warifuv1.AcceptRestoreRequest, w
 	return res.GetRestore().GetVersion()
 }
 
-// A provisional mark makes events up to its time, plus clock skew, wait for an operator.
+// A provisional mark makes events up to its time wait for an operator. So do those up to SkewMax
+// later, because a producer's clock may be ahead.
 func TestWithdrawingAProvisionalMarkLetsEventsRunAgain(t *testing.T) {
 	t.Parallel()
 	in := installForRestore(t)
@@ -91,7 +96,9 @@ func TestWithdrawingAProvisionalMarkLetsEventsRunAgain(t *testing.T) {
 	}
 }
 
-func TestWithdrawalKeepsTheEarlierHorizon(t *testing.T) {
+// Withdrawing the second of two marks leaves the first in effect, whether it is accepted or
+// still open. Only an open one makes events without a time wait.
+func TestWithdrawalKeepsTheEarlierMark(t *testing.T) {
 	t.Parallel()
 	for state, wantWithoutTime := range map[warifuv1.RestoreState]string{
 		warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN: "GRANTED", warifuv1.RestoreState_RESTORE_STATE_OPEN: "RESTORED",
@@ -113,6 +120,8 @@ func TestWithdrawalKeepsTheEarlierHorizon(t *testing.T) {
 	}
 }
 
+// The operator can lower the margin after the mark within which events are refused. A new
+// mark has the full margin again.
 func TestAcceptanceShortensTheSkewAllowance(t *testing.T) {
 	t.Parallel()
 	in := installForRestore(t)
@@ -130,7 +139,7 @@ func TestAcceptanceShortensTheSkewAllowance(t *testing.T) {
 func TestInvalidAcceptOrWithdrawIsRejected(t *testing.T) {
 	t.Parallel()
 	in := installForRestore(t)
-	version := in.storeRestoreMark(func(m *tenant.RestoreMark) { m.Previous = nil }) // as an earlier release stores it
+	version := in.storeRestoreMark(func(m *tenant.RestoreMark) { m.Previous = nil }) // an earlier release's mark, which cannot be withdrawn
 	for request, want := range map[*warifuv1.AcceptRestoreRequest]warifuv1.Reason{
 		{Withdraw: changeAtVersion(version)}:                                    warifuv1.Reason_REASON_PRECONDITION,
 		{Withdraw: changeAtVersion(version), Change: changeAtVersion(version)}:  warifuv1.Reason_REASON_INVALID_FIELD,
@@ -143,6 +152,7 @@ func TestInvalidAcceptOrWithdrawIsRejected(t *testing.T) {
 	}
 }
 
+// Reconcile reports a handler that ran without a grant during an outage.
 func TestUnprotectedRunIsRecordedUnderAProvisionalMark(t *testing.T) {
 	t.Parallel()
 	in := installForRestore(t)

@@ -38,7 +38,8 @@ func installForRestore(t *testing.T, opts ...option) *installation {
 	return in
 }
 
-// markRestored records a restore at the store's current time.
+// markRestored sets a restore mark: it records that the store was restored from a backup at its
+// current time, and may have lost records. The mark is open until an operator accepts the loss.
 func (in *installation) markRestored() *warifuv1.Restore {
 	in.t.Helper()
 	api := in.platformAdmin("platform")
@@ -151,7 +152,7 @@ func (in *installation) fence(consumer, event string) int64 {
 
 // restoredRow is a claim after a restore.
 type restoredRow struct {
-	stored      []string
+	stored      []string // keys of storedStates
 	consumer    string
 	eventOffset time.Duration // the event's time, relative to the mark
 	want        [3]string     // without a mark, with an open one, and with an accepted one
@@ -185,8 +186,9 @@ func restoredRows() []restoredRow {
 const noEventTime = time.Duration(-1 << 62)
 
 // Completed and held events are decided as usual. Others are granted if their time is
-// after the mark, and TOO_OLD if it is before. Without a time they get RESTORED until
-// an operator accepts the restore. The subtest's number indexes restoredRow.want.
+// after the mark plus SkewMax, the margin for clock error, and are TOO_OLD otherwise.
+// Without a time they get RESTORED until an operator accepts the restore. The subtest's
+// number indexes restoredRow.want.
 func TestRestoreMarkRefusesEventsWhoseRecordMayBeLost(t *testing.T) {
 	t.Parallel()
 	for stored := range storedStates {
@@ -426,7 +428,8 @@ func TestOutageFailsOpenEvenUnderARestoreMark(t *testing.T) {
 	in.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault { return storagetest.Fault{} })
 }
 
-// The restore may have lost the record of an earlier run, but not of a later one.
+// A client reports a handler that ran without a grant during an outage. The restore may have
+// lost the event's record if that run was before the mark, but not if it was later.
 func TestUnprotectedRunBeforeTheMarkCannotBeReconciled(t *testing.T) {
 	t.Parallel()
 	in := installForRestore(t)

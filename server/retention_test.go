@@ -119,9 +119,10 @@ func TestApplyRetentionChangesTheRecordsThatItsPreviewCounted(t *testing.T) {
 	if again, err := api.ApplyRetention(ctx, req); err != nil || again.GetJob().GetId() != started.GetJob().GetId() {
 		t.Fatalf("resend = %v, %v, want the same job", again, err)
 	}
+	// A second job is refused. Starting the first raised the consumer's version.
 	_, err = api.ApplyRetention(ctx, &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion() + 1)})
 	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	in.clock.Advance(11 * time.Second)
+	in.clock.Advance(11 * time.Second) // the job waits until every server has loaded the policy
 	done := in.awaitRetention(warifuv1.JobState_JOB_STATE_DONE)
 	if done.GetChanged() != 3 || done.GetLooked() != 3 || in.retentionOf("e1") != 2*time.Hour {
 		t.Fatalf("job = %v and retention = %v, want 3 records changed to 2h", done, in.retentionOf("e1"))
@@ -155,7 +156,7 @@ func TestRetentionJobCanBePausedResumedAndCanceled(t *testing.T) {
 		}
 	}
 	in.clock.Advance(time.Minute)
-	for range 10 {
+	for range 10 { // let the background jobs run
 		<-in.paused
 	}
 	if got := in.retentionOf("e0"); got != 48*time.Hour {
@@ -208,6 +209,7 @@ func checkManualSweep(t *testing.T) {
 	if err != nil || paused.GetSweeps().GetPause().GetReason() != "a test" || paused.GetSweeps().GetVersion() == 0 {
 		t.Fatalf("PauseSweep = %v, %v, want a pause with its reason and version", paused, err)
 	}
+	// Advance until the sweep, which deletes expired records, may delete all three.
 	in.clock.Advance(claim.FromTime(storagetest.Start.Add(48*time.Hour)).Sub(claim.FromTime(in.clock.Now())) + claim.SweepGrace)
 	_, err = api.RunSweep(ctx, &warifuv1.RunSweepRequest{})
 	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)

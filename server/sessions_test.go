@@ -52,6 +52,8 @@ func (in *installation) wantSessions(key string, request *warifuv1.ListSessionsR
 	}
 }
 
+// installTwoTeams binds the group devs to the tenant acme, and bankers to bank. Ann has two
+// sessions. Cat and Olga also have the access of an API key: bank's, and the platform's.
 func installTwoTeams(t *testing.T) *installation {
 	t.Helper()
 	in := newInstallation(t, withConsole)
@@ -68,6 +70,7 @@ func installTwoTeams(t *testing.T) *installation {
 	return in
 }
 
+// A tenant admin sees neither a person's other tenants and keys, nor a platform admin's session.
 func TestTenantAdminListsOnlySessionsWithAccessToTheTenant(t *testing.T) {
 	t.Parallel()
 	in := installTwoTeams(t)
@@ -89,6 +92,7 @@ func TestTenantAdminEndsOnlySessionsWithoutOtherAccess(t *testing.T) {
 		ended       int
 		denied      bool
 	}{
+		// The rows run in order. Dan and Olga are invisible to acme, and a name must match in full.
 		{key: "acme viewer", person: "ann@example.com", denied: true},
 		{key: "acme", person: "bob", denied: true},
 		{key: "acme", person: "cat", denied: true},
@@ -106,7 +110,7 @@ func TestTenantAdminEndsOnlySessionsWithoutOtherAccess(t *testing.T) {
 		if row.denied {
 			mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 		} else if err != nil || len(res.GetSessions()) != row.ended {
-			t.Errorf("%+v: %d sessions ended, %v", row, len(res.GetSessions()), err)
+			t.Errorf("%+v: %d sessions ended, %v; want the row's count", row, len(res.GetSessions()), err)
 		}
 	}
 	in.wantSessions("platform", &warifuv1.ListSessionsRequest{}, "cat[acme bank] true", "dan[bank] false", "olga[acme] true")
@@ -151,7 +155,7 @@ func TestEndedKeySessionIsRefusedAndAudited(t *testing.T) {
 	kept := &browser{testServer: in.testServer}
 	kept.signIn("acme")
 	orPanic(in.sessions("acme").EndSessions(t.Context(), &warifuv1.EndSessionsRequest{Id: listed[0].GetId(), Change: changeAtVersion(0)}))
-	in.clock.Advance(5 * time.Second)
+	in.clock.Advance(5 * time.Second) // the session cache expires
 	for b, want := range map[*browser]int{lost: http.StatusUnauthorized, kept: http.StatusOK} {
 		if got := b.do(http.MethodGet, "/warifu/console/session", "").Code; got != want {
 			t.Errorf("status %d, want %d", got, want)
@@ -162,6 +166,7 @@ func TestEndedKeySessionIsRefusedAndAudited(t *testing.T) {
 		t.Errorf("the last audit entry is %v, want the end of the session", entry)
 	}
 
+	// The sessions of a revoked key are no longer listed.
 	orPanic(in.tenantAdmin("acme").RevokeKey(t.Context(), &warifuv1.RevokeKeyRequest{Id: in.keyID("acme"), Change: changeAtVersion(0)}))
 	in.wantSessions("platform", &warifuv1.ListSessionsRequest{})
 }

@@ -14,6 +14,7 @@ import (
 
 // nginx cuts off the stream to a frozen server 2 s before an HTTP call to it times out, and only then
 // removes the server. An open breaker would fail claims, or run them unprotected, beside a healthy server.
+// The SDK's circuit breaker must therefore count the HTTP call's timeout, but not the lost stream.
 func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 	t.Parallel()
 	r := newStreamFixture(t, true)
@@ -26,6 +27,7 @@ func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 		stuck <- struct{}{}
 		return storagetest.Fault{Then: func() { <-frozen.Done() }}
 	})
+	// The first claim hangs on the only stream, and the second on HTTP.
 	var claiming sync.WaitGroup
 	claim := func() {
 		if _, err := c.Claim(t.Context(), r.nextEvent()); !errors.Is(err, warifu.ErrOutcomeUnknown) {
@@ -47,6 +49,7 @@ func TestLostStreamDoesNotCountTowardsTheBreaker(t *testing.T) {
 	}
 }
 
+// The client must stay on HTTP after that. runAndReplay fails the test if a call fails.
 func TestProxyThatCutsOffEveryStreamCostsOneRetry(t *testing.T) {
 	t.Parallel()
 	r, p := newStreamFixture(t, true), &tcpProxy{cutsStreams: true}

@@ -34,6 +34,8 @@ type rawStream struct {
 	in     *bufio.Reader
 }
 
+// upgrade opens a stream, a long-lived connection for batch calls, with a plain HTTP upgrade.
+// connection is the Connection header, which marks the stream as direct or through a balancer.
 func (r *streamFixture) upgrade(connection, features string) (s *rawStream, status int) {
 	r.t.Helper()
 	socket, err := net.Dial("tcp", strings.TrimPrefix(r.url, "http://"))
@@ -207,9 +209,9 @@ func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 	s.expect("a", "end")
 }
 
-// An Elapsed frame signals a nearby store. An invalid batch is fast without reaching the
-// store, so it must not cause one.
-func TestBatchOfInvalidCompletionsDoesNotMakeTheStoreNear(t *testing.T) {
+// The server sends an Elapsed frame to signal that its store is fast. An invalid batch is fast
+// without reaching the store, so it must not cause one.
+func TestBatchOfInvalidCompletionsGetsNoElapsedFrame(t *testing.T) {
 	t.Parallel()
 	s, _ := newStreamFixture(t, true).upgrade(stream.Connection, stream.Features)
 	for range 20 {

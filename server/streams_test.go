@@ -28,11 +28,12 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// streamFixture is a server on a socket that counts what reaches it over HTTP.
+// streamFixture is a server on a socket that counts what reaches it over HTTP. A busy SDK client
+// upgrades to a stream, a long-lived connection that then carries its batch calls.
 type streamFixture struct {
 	*testServer
 	url               string
-	batches, upgrades atomic.Int64
+	batches, upgrades atomic.Int64 // batch calls over plain HTTP, and upgrade requests
 	events            atomic.Int64
 	spareUpgrades     chan struct{} // if set, every upgrade but the first waits until it is closed
 
@@ -40,6 +41,7 @@ type streamFixture struct {
 	upgraded  []net.Conn
 }
 
+// newStreamFixture starts a server with streams enabled or disabled.
 func newStreamFixture(t *testing.T, enabled bool, opts ...option) *streamFixture {
 	t.Helper()
 	r := &streamFixture{testServer: newTestServer(t, append(opts, func(c *server.Config) { c.Streams = enabled })...)}
@@ -160,6 +162,7 @@ func withoutResponseHeader(name string) func(*httputil.ReverseProxy) {
 	}
 }
 
+// warmUpStream fails the test unless the calls move to a stream.
 func TestStreamsPassAnUnconfiguredProxy(t *testing.T) {
 	t.Parallel()
 	r := newStreamFixture(t, true)
@@ -201,6 +204,7 @@ func TestClientsStayOnHTTPWhereStreamsAreUnavailable(t *testing.T) {
 			for range 20 {
 				r.runAndReplay(c, nil)
 			}
+			// Each event takes three calls: a claim, its completion, and the replay's claim.
 			if got, want := r.batches.Load(), 3*r.events.Load(); got != want || r.upgrades.Load() != tc.upgrades {
 				t.Errorf("%d of %d calls used HTTP; %d upgrade requests, want %d", got, want, r.upgrades.Load(), tc.upgrades)
 			}

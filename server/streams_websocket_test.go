@@ -85,7 +85,8 @@ func TestConsoleCookieDoesNotAuthorizeAStream(t *testing.T) {
 	s.expect("unauthenticated", "end")
 }
 
-// Such a proxy cannot add the key to the calls on a stream.
+// Such a proxy cannot add the key to the calls on a stream. runAndReplay fails the test if a call
+// fails, before or after the client tries to upgrade.
 func TestClientWorksBehindAProxyThatAddsItsKey(t *testing.T) {
 	t.Parallel()
 	r := newStreamFixture(t, true)

@@ -86,7 +86,8 @@ func TestLogsIdentifyEventsByAKeyedHash(t *testing.T) {
 	}
 }
 
-// Batch items and failed claims count too.
+// Batch items and failed claims count too. The consumer "held" has the policy hold, "anything" is
+// undeclared, and "open" fails open. The three invalid claims count under "unknown".
 func TestClaimMetricIsLabeledByConsumerKindAndDecision(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t)
@@ -169,7 +170,7 @@ func TestEachQuotaRejectionIsCountedOnceUnderItsQuota(t *testing.T) {
 	}
 	_, err := in.client("acme").Lookup(ctx, &warifuv1.LookupRequest{Consumer: "orders", EventId: "1"})
 	mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED)
-	if got := metricValue(t, in.testServer, `warifu_quota_refused_total{quota="items"}`); got != float64(refused+4) {
+	if got := metricValue(t, in.testServer, `warifu_quota_refused_total{quota="items"}`); got != float64(refused+4) { // the three claims and the lookup
 		t.Errorf("%v refusals are counted, want %d", got, refused+4)
 	}
 	if got := metricValue(t, in.testServer, `warifu_quota_refused_total{quota="keys"}`); got != 0 {

@@ -51,7 +51,8 @@ func withQuotas(t *testing.T, defaults quota.Limits) option {
 }
 
 // createAcme creates the tenant "acme" with a key of that name, and the key "narrow" for consumers that
-// start with "pay-". It declares the consumers with the policy HOLD.
+// start with "pay-". It declares the consumers with the policy HOLD, under which a claim whose lease
+// expires is in doubt until an operator resolves it.
 func (in *installation) createAcme(consumers ...string) {
 	in.t.Helper()
 	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
@@ -112,6 +113,7 @@ func TestTenantGaugesReportClaimsInDoubtAndQuotaUsage(t *testing.T) {
 		}
 		r.clock.Advance(time.Minute)
 		r.takeLease("ship", "live")
+		// 1 + 500 leases have expired, the oldest 120 s - 10 s ago. The live lease is the 502nd record.
 		body := r.wantSamples("acme",
 			`consumer_in_doubt{consumer="pay-out"} 501`, `consumer_in_doubt_oldest_seconds{consumer="pay-out"} 110`,
 			`consumer_in_doubt{consumer="ship"} 0`, `consumer_in_doubt_oldest_seconds{consumer="ship"} 0`, `consumer_live_leases{consumer="ship"} 1`,
@@ -145,6 +147,7 @@ func TestTenantMetricsAreBounded(t *testing.T) {
 		}
 		awaitTrafficFlush()
 		r.clock.Advance(time.Minute)
+		// The empty label has 50 of the 300 declared consumers, and the 300 undeclared ones.
 		body := r.wantSamples("acme", `consumer_in_doubt{consumer=""} 50`, `consumer_claims_total{consumer="",decision="granted"} 350`)
 		if n := strings.Count(body, "\nwarifu_"); n >= 4800 {
 			r.t.Errorf("%d series, want fewer than 4800", n)
@@ -164,6 +167,7 @@ func TestTenantMetricsNeedTheReadScopeAndCountAgainstTheQuota(t *testing.T) {
 		}{
 			{"none", "", http.StatusUnauthorized}, {"revoked", "", http.StatusUnauthorized}, {"claim only", "", http.StatusForbidden},
 			{"platform", "", http.StatusBadRequest}, {"platform", "?tenant=acme", http.StatusOK}, {"read only", "", http.StatusOK},
+			// The tenant acme uses up the burst of its request quota.
 			{"acme", "", http.StatusOK}, {"acme", "", http.StatusOK}, {"acme", "", http.StatusTooManyRequests},
 		} {
 			if status, body := r.tenantMetrics(c.key, c.query); status != c.want {
@@ -200,6 +204,7 @@ func TestPrefixKeySeesOnlyItsOwnTotals(t *testing.T) {
 				t.Errorf("%s sees %d redeliveries of undeclared consumers, want %d", key, got, want)
 			}
 		}
+		// The tenant has its 4 records. Only the unrestricted key may learn that number.
 		for key, wantTotal := range map[string]bool{"acme": true, "narrow": false} {
 			_, err := r.client(key).Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "pay-out", EventId: "b", AttemptId: uuid.NewString()})
 			if mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED); strings.Contains(err.Error(), "4") != wantTotal {

@@ -99,6 +99,7 @@ func (r *trafficFixture) startAnotherServer() (other *testServer, stop func()) {
 	return &testServer{t: r.t, server: s, keys: r.keys}, stop
 }
 
+// awaitTrafficFlush waits until the servers have written their decision counts to the store.
 func awaitTrafficFlush() { time.Sleep(3 * time.Second) }
 
 func (r *testServer) activityClient(key string) warifuv1connect.ActivityServiceClient {
@@ -159,6 +160,7 @@ func (r *testServer) trafficText(key string, m *warifuv1.GetTrafficRequest) stri
 func TestTrafficCoversServersAndRestarts(t *testing.T) {
 	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
+		// Each round has two grants and a duplicate for "orders", and a grant for the misspelled "ordres".
 		for i := range 3 {
 			other, stop := r.startAnotherServer()
 			event := fmt.Sprint("e", i)
@@ -202,7 +204,7 @@ func TestTrafficIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 		r.sendClaims("shop", "orders", "a")
 		r.sendClaims("acme", "mail", "a", "b", "c")
 		r.sendClaims("billing", "billing/eu", "a", "b")
-		r.sendClaims("billing", "forbidden", "a")
+		r.sendClaims("billing", "forbidden", "a") // outside the key's prefix, so it counts as failed, without a consumer
 		awaitTrafficFlush()
 
 		const (
@@ -295,7 +297,7 @@ func TestMonthlyUsageListsEveryTenantForTheRequestedMonth(t *testing.T) {
 					break
 				}
 			}
-			if got != want || len(names) != 103 || !slices.IsSorted(names) {
+			if got != want || len(names) != 103 || !slices.IsSorted(names) { // 100 idle and 3 configured
 				t.Errorf("month %q: %s, want %s; tenants %v, want all 103 sorted", month, got, want, names)
 			}
 		}
@@ -389,8 +391,8 @@ func TestStatusAlertsOnAFailoverUntilItsFindingIsResolved(t *testing.T) {
 	})
 }
 
-// Other servers show the alert for an hour. The server that failed open shows it
-// until its journal is reconciled.
+// A server fails open when it lets a claim run without deduplication during an outage. Other servers
+// show the alert for an hour. That server shows it until it has reconciled its journal of such runs.
 func TestStatusAlertsAfterAServerFailsOpen(t *testing.T) {
 	withTraffic(t, func(r *trafficFixture) {
 		t := r.t

@@ -70,7 +70,7 @@ type retentionFixture struct {
 	job   registry.ID
 }
 
-const retainRecords = 1_600 // four steps
+const retainRecords = 1_600 // the job takes four steps, of one page each
 
 func newRetentionFixture(t *testing.T) *retentionFixture {
 	t.Helper()
@@ -180,7 +180,7 @@ func TestAnotherServerFinishesARetentionJobAfterAKill(t *testing.T) {
 		if now, _ := w.storedJob(); now.Version != before.Version {
 			t.Fatal("the second server changed the job during the first one's lease")
 		}
-		w.clock.Advance(30 * time.Second)
+		w.clock.Advance(30 * time.Second) // the first server's lease expires
 		for more := true; more; {
 			var err error
 			if more, err = w.runTurn(second); err != nil {
@@ -215,7 +215,7 @@ func TestLongRetentionJobYieldsAndResumes(t *testing.T) {
 	}
 }
 
-// "early" is before every server can have loaded the new policy.
+// Each row changes something before the job starts. Only an edited note lets it run.
 func TestRetentionJobChangesNothingIfStaleStoppedOrEarly(t *testing.T) {
 	t.Parallel()
 	consumer := func(w *retentionFixture, edit func(*registry.Consumer)) {
@@ -236,15 +236,15 @@ func TestRetentionJobChangesNothingIfStaleStoppedOrEarly(t *testing.T) {
 		edit func(*retentionFixture)
 		want registry.JobState
 	}{
-		"raised":           {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Retention *= 2 }) }, registry.JobFailed},
-		"other window":     {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Window = 2 * time.Hour }) }, registry.JobFailed},
-		"a note":           {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Note = "n" }) }, registry.JobDone},
+		"retention raised": {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Retention *= 2 }) }, registry.JobFailed},
+		"window changed":   {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Window = 2 * time.Hour }) }, registry.JobFailed},
+		"note edited":      {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Note = "n" }) }, registry.JobDone},
 		"consumer deleted": {func(w *retentionFixture) { consumer(w, func(c *registry.Consumer) { c.Retired = true }) }, registry.JobFailed},
 		"paused":           {func(w *retentionFixture) { job(w, func(_ *registry.Job, p *retainParams) { p.Paused = true }) }, registry.JobPending},
 		"cancelled": {func(w *retentionFixture) {
 			job(w, func(j *registry.Job, _ *retainParams) { j.State = registry.JobCancelled })
 		}, registry.JobCancelled},
-		"early": {func(w *retentionFixture) { w.clock.Advance(-time.Second) }, registry.JobPending},
+		"before every server can have loaded the policy": {func(w *retentionFixture) { w.clock.Advance(-time.Second) }, registry.JobPending},
 		"tenant deleted": {func(w *retentionFixture) {
 			all, err := w.rows.Load(w.Context(), 0)
 			if err != nil {

@@ -15,6 +15,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A retention job changes when records expire, which makes the tenant's usage figures stale. Canceling
+// a paused job that has changed records must request a recount. The census, which counts usage, stores
+// that request as "recount_us" in the tenant's ledger row.
 func TestCancellingAnIdleJobRecountsUsage(t *testing.T) {
 	t.Parallel()
 	for _, changed := range []int64{0, 7} {

@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// describeSnapshot returns the aliases, keys and consumers of a snapshot, which is an immutable
+// cache of the registry's rows.
 func describeSnapshot(s *snapshot) string {
 	text := fmt.Sprint(maps.Collect(s.aliases.All()), slices.Sorted(s.keys.Keys()))
 	for id := range claim.TenantID(3) {

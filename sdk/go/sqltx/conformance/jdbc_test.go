@@ -14,6 +14,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
+// These tests run the Java example and the Go SDK against one inbox table. The Java worker takes an
+// action, an event ID and a body. It replies "applied", "duplicate", or an exception's SQLSTATE or class.
+
 const body = `{"item":"お菓子"}`
 
 func TestGuideQuotesTheStatementsOfTheJavaExample(t *testing.T) {
@@ -40,7 +43,7 @@ func TestGuidesJavaChangesTheStockOnce(t *testing.T) {
 		wantEqual(t, "Java", java.deliver("guide", "order-1", body), "returned")
 	}
 	wantEqual(t, "Go", s.deliverGo(brokerEvent("order-1", body)), "duplicate")
-	wantEqual(t, "the stock", s.text("SELECT quantity::TEXT FROM stock"), "97")
+	wantEqual(t, "the stock", s.text("SELECT quantity::TEXT FROM stock"), "97") // the guide's code takes 3
 }
 
 func TestJavaAndGoRecognizeEachOthersEvents(t *testing.T) {
@@ -115,6 +118,7 @@ func TestFailedJavaEffectIsReportedAndLeavesTheEventToGo(t *testing.T) {
 	t.Parallel()
 	s := newSharedInbox(t)
 	java := s.startJava()
+	// The effect throws, ignores an SQL error (25P02 is an aborted transaction), or rolls back.
 	for action, reply := range map[string]string{"fail": "Failure", "swallow": "25P02", "rollback": "SQLTransientException"} {
 		wantEqual(t, action, java.deliver(action, action, body), reply)
 		wantEqual(t, "Go after "+action, s.deliverGo(brokerEvent(action, body)), "applied")
@@ -157,7 +161,7 @@ func TestJavaWaitsForGosTransaction(t *testing.T) {
 	}{
 		"commit":                {"read committed", nil, "duplicate", "go"},
 		"rollback":              {"read committed", failure, "applied", "java"},
-		"repeatable read":       {"repeatable read", nil, "40001", "go"},
+		"repeatable read":       {"repeatable read", nil, "40001", "go"}, // a serialization failure
 		"serializable":          {"serializable", nil, "40001", "go"},
 		"serializable rollback": {"serializable", failure, "applied", "java"},
 	} {
@@ -241,7 +245,7 @@ func TestGoReplaysAResultStoredWithSQL(t *testing.T) {
 		t.Errorf("result = %+v, %v, want a replayed success without a body", result, err)
 	}
 	key := must(hex.DecodeString(s.text("SELECT encode(key_hash, 'hex') FROM warifu_inbox")))
-	s.exec(referenceStatement(t, "UPDATE"), 2, "text/plain", []byte("sold out"), key)
+	s.exec(referenceStatement(t, "UPDATE"), 2, "text/plain", []byte("sold out"), key) // outcome 2 is a rejection
 	result, err = s.runGo(brokerEvent("order-1", body), succeed)
 	if !errors.Is(err, warifu.ErrRejected) || result.ContentType != "text/plain" || string(result.Body) != "sold out" {
 		t.Errorf("result = %+v, %v, want the rejection that SQL stored", result, err)
@@ -258,6 +262,7 @@ func TestExpiredRowsDeduplicateUntilEitherSweepDeletesThem(t *testing.T) {
 			t.Parallel()
 			s := newSharedInbox(t)
 			java := s.startJava()
+			// A sweep spares rows that expired less than an hour ago, and rows without an outcome.
 			for _, id := range []string{"java", "fresh", "recent", "unfinished"} {
 				wantEqual(t, id, java.deliver("apply", id, body), "applied")
 			}

@@ -16,7 +16,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx/conformance/internal/stockdb"
 )
 
-// docs/build/inbox.md and docs/reference/orms.md quote this file.
+// docs/build/inbox.md and docs/reference/orms.md quote this file. Each recipe uses the inbox or
+// the outbox in a transaction of GORM or sqlc. conformance_test.go runs them.
 
 var (
 	in  = must(inbox.New(inbox.Config{RedeliveryWindow: time.Hour}))
