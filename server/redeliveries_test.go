@@ -95,6 +95,7 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 	if b := seen.GetBuckets(); len(b) != 2 || b[0].GetUpTo().AsDuration() != 8*time.Second || b[0].GetCount() != 1 || b[1].GetCount() != 2 {
 		t.Errorf("buckets = %v, want 1 redelivery within 8s and 2 later", b)
 	}
+	// The new window covers the retention plus those 65 minutes, rounded up.
 	if res.GetVerdict() != warifuv1.RetentionVerdict_RETENTION_VERDICT_LENGTHEN || !res.GetDeclared() ||
 		res.GetWindow().AsDuration() != 24*time.Hour || res.GetRecommendedWindow().AsDuration() != 50*time.Hour {
 		t.Errorf("plan = %v, want advice to lengthen the window from 24h to 50h", res)
