@@ -13,17 +13,20 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// notStarted abandons an attempt: the client reports that its handler never started.
 func notStarted(eventID, attempt string) *warifuv1.ReconcileItem {
 	return &warifuv1.ReconcileItem{Consumer: "orders", EventId: eventID, AttemptId: attempt, Evidence: warifuv1.Evidence_EVIDENCE_NOT_STARTED}
 }
 
+// A client sends such reports through Reconcile. The settlement in each result is what
+// the server did with the report.
 func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 	t.Parallel()
-	in := acme(t)
+	in := installWithAcme(t)
 	for _, event := range []string{"own", "other", "completed"} {
 		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Lease: durationpb.New(time.Minute)}
 		if event == "completed" {
-			m.Record = success("sold")
+			m.Record = succeeded("sold")
 		}
 		if _, err := in.client("acme").Claim(t.Context(), m); err != nil {
 			t.Fatal(err)
@@ -36,8 +39,8 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 		state      warifuv1.State
 	}{
 		{notStarted("own", attemptA), released, warifuv1.State_STATE_RELEASED},
-		{run("unprotected", attemptB), recorded, warifuv1.State_STATE_COMPLETED},
-		{notStarted("own", attemptA), unchanged, warifuv1.State_STATE_RELEASED},
+		{unprotectedRun("unprotected", attemptB), recorded, warifuv1.State_STATE_COMPLETED}, // another kind of report in the same call
+		{notStarted("own", attemptA), unchanged, warifuv1.State_STATE_RELEASED},             // a resend
 		{notStarted("other", attemptB), unchanged, warifuv1.State_STATE_IN_PROGRESS},
 		{notStarted("completed", attemptA), unchanged, warifuv1.State_STATE_COMPLETED},
 		{notStarted("absent", attemptA), unchanged, warifuv1.State_STATE_ABSENT},
@@ -51,18 +54,18 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 			t.Errorf("item %d: got %v, want %v and %v", i, got, cases[i].settlement, cases[i].state)
 		}
 	}
-	if found := in.findings(4); len(found) != 0 {
-		t.Errorf("findings: %v", found)
+	if found := in.findings(4); len(found) != 0 { // problems recorded for an operator; acme is tenant 4
+		t.Errorf("findings = %v, want none", found)
 	}
 	next, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "own", AttemptId: uuid.NewString()})
 	if next.GetGrant().GetTakeover() != warifuv1.Takeover_TAKEOVER_RELEASED {
-		t.Errorf("next claim: %v, %v", next, err)
+		t.Errorf("next claim = %v, %v, want a grant after a release", next, err)
 	}
 }
 
 func TestAbandonsThatChangeNothingLeaveTheRateLimitToClaims(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) {
+	r := newTestServer(t, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
@@ -76,6 +79,6 @@ func TestAbandonsThatChangeNothingLeaveTheRateLimitToClaims(t *testing.T) {
 	}
 	r.reconcile("shop", items...)
 	if _, err := r.client("shop").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "new", AttemptId: attemptB}); err != nil {
-		t.Error(err)
+		t.Errorf("claim after 100 no-op abandons = %v, want it within the rate limit", err)
 	}
 }

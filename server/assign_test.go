@@ -11,19 +11,20 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// inDoubt makes claims of acme's that are in doubt, and returns their fences.
-func (in *installation) inDoubt(events ...string) map[string]int64 {
+// createClaimsInDoubt creates the tenant "acme" with claims in doubt, and returns their fences.
+// Under the policy HOLD, a claim whose lease expires is in doubt until an operator resolves it.
+func (in *installation) createClaimsInDoubt(events ...string) map[string]int64 {
 	in.t.Helper()
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
-	_, err := in.team("admin").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
-		Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: reason(0),
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read"}, "resolver": {"resolve", "read"}, "admin": {"admin:tenant"}})
+	_, err := in.tenantAdmin("admin").PutConsumer(in.t.Context(), &warifuv1.PutConsumerRequest{
+		Name: "orders", Policy: &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}, Change: changeAtVersion(0),
 	})
 	if err != nil {
 		in.t.Fatal(err)
 	}
 	fences := map[string]int64{}
 	for _, event := range events {
-		res, err := in.client("acme").Claim(in.t.Context(), request(event, attemptA))
+		res, err := in.client("acme").Claim(in.t.Context(), claimRequest(event, attemptA))
 		if err != nil {
 			in.t.Fatal(err)
 		}
@@ -33,71 +34,71 @@ func (in *installation) inDoubt(events ...string) map[string]int64 {
 	return fences
 }
 
-// assigned says who looks after which claims, as a key sees it.
-func (in *installation) assigned(key string, m *warifuv1.ListAssignmentsRequest) string {
+// listAssignments returns the assignments that a key sees as text, or the error's reason.
+func (in *installation) listAssignments(key string, m *warifuv1.ListAssignmentsRequest) string {
 	in.t.Helper()
 	res, err := in.adminClient(key).ListAssignments(in.t.Context(), m)
 	if err != nil {
-		return info(in.t, err).GetReason().String()
+		return errorInfo(in.t, err).GetReason().String()
 	}
 	all := make([]string, 0, len(res.GetAssignments()))
 	for _, a := range res.GetAssignments() {
 		if !a.GetAssignedTime().AsTime().Equal(in.clock.Now()) {
-			in.t.Errorf("assigned at %v", a.GetAssignedTime().AsTime())
+			in.t.Errorf("assigned at %v, want now", a.GetAssignedTime().AsTime())
 		}
 		all = append(all, fmt.Sprint(a.GetConsumer(), "/", a.GetEventId(), " ", a.GetFence(), " ", a.GetAssignee()))
 	}
 	return strings.Join(all, ", ")
 }
 
-// TestAssignClaim: somebody looks after a claim in doubt until another does, nobody does,
-// or it is decided; each change is in the audit log, and others see none of it.
-func TestAssignClaim(t *testing.T) {
+// An assignment names the person who is to resolve a claim in doubt. Each change is audited.
+// Keys of other consumers and tenants see no assignment.
+func TestAssignmentLastsUntilReassignedClearedOrResolved(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "b")
-	assign := func(event, who string) {
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "b")
+	assign := func(event, assignee string) {
 		t.Helper()
 		_, err := in.adminClient("resolver").AssignClaim(t.Context(), &warifuv1.AssignClaimRequest{
-			Consumer: "orders", EventId: event, ExpectedFence: fences[event], Assignee: who, Reason: "on call",
+			Consumer: "orders", EventId: event, ExpectedFence: fences[event], Assignee: assignee, Reason: "on call",
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	see := func(want string) {
+	wantAssignments := func(want string) {
 		t.Helper()
 		for _, key := range []string{"resolver", "acme"} {
-			if got := in.assigned(key, &warifuv1.ListAssignmentsRequest{}); got != want {
-				t.Errorf("%s sees %q, not %q", key, got, want)
+			if got := in.listAssignments(key, &warifuv1.ListAssignmentsRequest{}); got != want {
+				t.Errorf("%s sees %q, want %q", key, got, want)
 			}
 		}
 	}
-	see("")
+	wantAssignments("")
 	assign("a", "Ann")
-	see(fmt.Sprintf("orders/a %d Ann", fences["a"]))
+	wantAssignments(fmt.Sprintf("orders/a %d Ann", fences["a"]))
 	assign("a", "Bo")
 	assign("a", "Bo")
-	see(fmt.Sprintf("orders/a %d Bo", fences["a"]))
-	narrow, err := in.team("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay-", Change: reason(0)})
+	wantAssignments(fmt.Sprintf("orders/a %d Bo", fences["a"]))
+	narrow, err := in.tenantAdmin("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay-", Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	in.keys["narrow"] = narrow.GetSecret()
-	if got := in.assigned("narrow", &warifuv1.ListAssignmentsRequest{}); got != "" {
-		t.Errorf("a key of other consumers sees %s", got)
+	if got := in.listAssignments("narrow", &warifuv1.ListAssignmentsRequest{}); got != "" {
+		t.Errorf("a key for other consumers sees %s, want nothing", got)
 	}
-	if got := in.assigned("shop", &warifuv1.ListAssignmentsRequest{}); got != "" {
-		t.Errorf("another tenant sees %s", got)
+	if got := in.listAssignments("shop", &warifuv1.ListAssignmentsRequest{}); got != "" {
+		t.Errorf("another tenant sees %s, want nothing", got)
 	}
-	if got := in.assigned("shop", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); got != "REASON_NOT_FOUND" {
-		t.Errorf("another tenant, by name, sees %s", got)
+	if got := in.listAssignments("shop", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); got != "REASON_NOT_FOUND" {
+		t.Errorf("another tenant that names acme gets %s, want REASON_NOT_FOUND", got)
 	}
-	if got := in.assigned("platform", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); !strings.Contains(got, "Bo") {
-		t.Errorf("the platform sees %q", got)
+	if got := in.listAssignments("platform", &warifuv1.ListAssignmentsRequest{Tenant: "acme"}); !strings.Contains(got, "Bo") {
+		t.Errorf("the platform sees %q, want Bo's assignment", got)
 	}
 	assign("a", "")
-	see("")
+	wantAssignments("")
 	assign("b", "Bo")
 	_, err = in.adminClient("resolver").ResolveClaims(t.Context(), &warifuv1.ResolveClaimsRequest{
 		Consumer: "orders", States: []warifuv1.State{warifuv1.State_STATE_IN_DOUBT}, Action: warifuv1.BulkAction_BULK_ACTION_RETRY, Reason: "again",
@@ -105,11 +106,12 @@ func TestAssignClaim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	see("")
-	log, err := in.team("admin").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})
+	wantAssignments("")
+	log, err := in.tenantAdmin("admin").ListAudit(t.Context(), &warifuv1.ListAuditRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The test called assign five times.
 	var entries []string
 	for _, e := range log.GetEntries() {
 		if e.GetAction() == "claim.assign" {
@@ -117,19 +119,17 @@ func TestAssignClaim(t *testing.T) {
 		}
 	}
 	if len(entries) != 5 || !strings.HasPrefix(entries[0], "orders/b on call ") || !strings.Contains(entries[0], `"Bo"`) {
-		t.Errorf("the log has %q", entries)
+		t.Errorf("audit entries = %q, want 5, the newest assigning orders/b to Bo", entries)
 	}
 }
 
-// TestAssignClaimRefused: what is not in doubt, has moved on, or is said badly is not
-// assigned, and leaves no trace.
-func TestAssignClaimRefused(t *testing.T) {
+func TestInvalidAssignmentIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "done")
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "done")
 	_, err := in.adminClient("resolver").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: "done", ExpectedFence: fences["done"], ExpectedState: warifuv1.State_STATE_IN_DOUBT,
-		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: success("x"), Reason: "r",
+		Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: succeeded("x"), Reason: "r",
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -139,38 +139,37 @@ func TestAssignClaimRefused(t *testing.T) {
 		key    string
 		want   string
 	}{
-		"decided":        {func(m *warifuv1.AssignClaimRequest) { m.EventId, m.ExpectedFence = "done", fences["done"] }, "resolver", "REASON_CONFLICT "},
-		"another fence":  {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence++ }, "resolver", "REASON_CONFLICT "},
-		"nothing there":  {func(m *warifuv1.AssignClaimRequest) { m.EventId = "none" }, "resolver", "REASON_NOT_FOUND "},
-		"no fence":       {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence = 0 }, "resolver", "REASON_INVALID_FIELD expected_fence"},
-		"no reason":      {func(m *warifuv1.AssignClaimRequest) { m.Reason = "" }, "resolver", "REASON_INVALID_FIELD reason"},
-		"a long name":    {func(m *warifuv1.AssignClaimRequest) { m.Assignee = strings.Repeat("n", 129) }, "resolver", "REASON_INVALID_FIELD assignee"},
-		"a name in two":  {func(m *warifuv1.AssignClaimRequest) { m.Assignee = "a\nb" }, "resolver", "REASON_INVALID_FIELD assignee"},
-		"who may not":    {func(*warifuv1.AssignClaimRequest) {}, "acme", "REASON_PERMISSION_DENIED "},
-		"another tenant": {func(m *warifuv1.AssignClaimRequest) { m.Tenant = "shop" }, "resolver", "REASON_NOT_FOUND "},
+		"already resolved":      {func(m *warifuv1.AssignClaimRequest) { m.EventId, m.ExpectedFence = "done", fences["done"] }, "resolver", "REASON_CONFLICT "},
+		"another fence":         {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence++ }, "resolver", "REASON_CONFLICT "},
+		"unknown event":         {func(m *warifuv1.AssignClaimRequest) { m.EventId = "none" }, "resolver", "REASON_NOT_FOUND "},
+		"no fence":              {func(m *warifuv1.AssignClaimRequest) { m.ExpectedFence = 0 }, "resolver", "REASON_INVALID_FIELD expected_fence"},
+		"no reason":             {func(m *warifuv1.AssignClaimRequest) { m.Reason = "" }, "resolver", "REASON_INVALID_FIELD reason"},
+		"a long name":           {func(m *warifuv1.AssignClaimRequest) { m.Assignee = strings.Repeat("n", 129) }, "resolver", "REASON_INVALID_FIELD assignee"},
+		"a newline in the name": {func(m *warifuv1.AssignClaimRequest) { m.Assignee = "a\nb" }, "resolver", "REASON_INVALID_FIELD assignee"},
+		"no resolve scope":      {func(*warifuv1.AssignClaimRequest) {}, "acme", "REASON_PERMISSION_DENIED "},
+		"another tenant":        {func(m *warifuv1.AssignClaimRequest) { m.Tenant = "shop" }, "resolver", "REASON_NOT_FOUND "},
 	} {
 		m := &warifuv1.AssignClaimRequest{Consumer: "orders", EventId: "a", ExpectedFence: fences["a"], Assignee: "Ann", Reason: "r"}
 		row.change(m)
 		_, err := in.adminClient(row.key).AssignClaim(t.Context(), m)
 		if err == nil {
-			t.Errorf("%s: it is assigned", name)
+			t.Errorf("%s: AssignClaim succeeded, want an error", name)
 			continue
 		}
-		if got := info(t, err).GetReason().String() + " " + info(t, err).GetField(); got != row.want {
-			t.Errorf("%s: %q, not %q", name, got, row.want)
+		if got := errorInfo(t, err).GetReason().String() + " " + errorInfo(t, err).GetField(); got != row.want {
+			t.Errorf("%s: reason and field = %q, want %q", name, got, row.want)
 		}
 	}
-	if got := in.assigned("resolver", &warifuv1.ListAssignmentsRequest{}); got != "" {
-		t.Errorf("assigned: %s", got)
+	if got := in.listAssignments("resolver", &warifuv1.ListAssignmentsRequest{}); got != "" {
+		t.Errorf("assignments = %s, want none", got)
 	}
 }
 
-// TestAssignmentsAreBounded: no more are kept than a list shows, and those that are can
-// change.
+// The limit is what one list call returns. Existing assignments can still change.
 func TestAssignmentsAreBounded(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "b")
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "b")
 	assign := func(event, who string) error {
 		_, err := in.adminClient("resolver").AssignClaim(t.Context(), &warifuv1.AssignClaimRequest{
 			Consumer: "orders", EventId: event, ExpectedFence: fences[event], Assignee: who, Reason: "r",
@@ -182,14 +181,15 @@ func TestAssignmentsAreBounded(t *testing.T) {
 	}
 	acme, ok := in.dir.Tenant("acme")
 	if !ok {
-		t.Fatal("no acme")
+		t.Fatal("the tenant acme does not exist")
 	}
+	// Assignments are stored as notes. With Ann's, these reach the limit.
 	for i := range registry.NotesMax - 1 {
-		if err := in.rows.PutNote(t.Context(), fmt.Sprintf("%sassigned/%d", registry.TenantNotes(acme.ID), i), []byte("{}"), time.Hour); err != nil {
+		if err := in.registryStore.PutNote(t.Context(), fmt.Sprintf("%sassigned/%d", registry.TenantNotes(acme.ID), i), []byte("{}"), time.Hour); err != nil {
 			t.Fatal(err)
 		}
 	}
-	mustFail(t, assign("b", "Ann"), warifuv1.Reason_REASON_PRECONDITION)
+	mustFailWith(t, assign("b", "Ann"), warifuv1.Reason_REASON_PRECONDITION)
 	if err := assign("b", ""); err != nil {
 		t.Errorf("clear an unassigned claim at the limit: %v", err)
 	}

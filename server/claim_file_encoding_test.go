@@ -8,32 +8,36 @@ import (
 	"github.com/warifu/warifu/server/presence"
 )
 
+// A claim file is a CSV export of unresolved claims, in which an operator fills in an action
+// for each row. READY is the status of a valid row in a dry run.
 func TestDeclaredEncodingIsRefusedWhileAnOlderServerRuns(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.inDoubt("a")
+	in := newInstallation(t)
+	in.createClaimsInDoubt("a")
 	req := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve"), Last: true, DryRun: true, Encoding: "klingon"}
-	_, err := in.files("resolver").ResolveClaimFile(t.Context(), req)
-	mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+	_, err := in.claimFileClient("resolver").ResolveClaimFile(t.Context(), req)
+	mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 
 	req.Encoding = "shift_jis"
-	in.wantRows("resolver", req, "READY")
-	if err := in.rows.PutNote(t.Context(), "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
+	in.wantRowStatuses("resolver", req, "READY")
+	// This heartbeat is from an older server, which would ignore the encoding.
+	if err := in.registryStore.PutNote(t.Context(), "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
 		t.Fatal(err)
 	}
-	_, err = in.files("resolver").ResolveClaimFile(t.Context(), req)
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	_, err = in.claimFileClient("resolver").ResolveClaimFile(t.Context(), req)
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	req.Encoding = "utf-8"
-	in.wantRows("resolver", req, "READY")
+	in.wantRowStatuses("resolver", req, "READY")
 }
 
+// A store that allows only one server cannot have an older one running.
 func TestSoleServerIgnoresTheHeartbeatOfACrashedPredecessor(t *testing.T) {
 	t.Parallel()
-	in := install(t, func(c *server.Config) { c.Platform.SoleServer = true })
-	in.inDoubt("a")
-	if err := in.rows.PutNote(t.Context(), "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
+	in := newInstallation(t, func(c *server.Config) { c.Platform.SoleServer = true })
+	in.createClaimsInDoubt("a")
+	if err := in.registryStore.PutNote(t.Context(), "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
 		t.Fatal(err)
 	}
 	req := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve"), Last: true, DryRun: true, Encoding: "shift_jis"}
-	in.wantRows("resolver", req, "READY")
+	in.wantRowStatuses("resolver", req, "READY")
 }

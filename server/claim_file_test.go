@@ -15,13 +15,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-func (in *installation) files(key string) warifuv1connect.ClaimFileServiceClient {
+func (in *installation) claimFileClient(key string) warifuv1connect.ClaimFileServiceClient {
 	return warifuv1connect.NewClaimFileServiceClient(in.connectClient(key))
 }
 
-// decidedFile exports the claims in doubt, and fills in the actions in the order of the rows.
+// decidedFile exports the claims in doubt, which wait for an operator, as a CSV file. It fills
+// in each row's first column, the operator's action.
 func (in *installation) decidedFile(key string, actions ...string) []byte {
-	page := orPanic(in.files(key).ExportClaimFile(in.t.Context(), &warifuv1.ExportClaimFileRequest{}))
+	page := orPanic(in.claimFileClient(key).ExportClaimFile(in.t.Context(), &warifuv1.ExportClaimFileRequest{}))
 	lines := strings.SplitAfter(string(page.GetData()), "\n")
 	for i, action := range actions {
 		lines[i+1] = action + lines[i+1]
@@ -29,11 +30,11 @@ func (in *installation) decidedFile(key string, actions ...string) []byte {
 	return []byte(strings.Join(lines, ""))
 }
 
-// wantRows sends a file and checks the statuses of its rows.
-func (in *installation) wantRows(key string, m *warifuv1.ResolveClaimFileRequest, want string) {
+// wantRowStatuses sends a file and checks the statuses of its rows.
+func (in *installation) wantRowStatuses(key string, m *warifuv1.ResolveClaimFileRequest, want string) {
 	in.t.Helper()
 	m.Last, m.Reason = true, "a file"
-	res := orPanic(in.files(key).ResolveClaimFile(in.t.Context(), m))
+	res := orPanic(in.claimFileClient(key).ResolveClaimFile(in.t.Context(), m))
 	var got []string
 	for _, row := range res.GetRows() {
 		got = append(got, strings.TrimPrefix(row.GetStatus().String(), "ROW_STATUS_"))
@@ -44,7 +45,7 @@ func (in *installation) wantRows(key string, m *warifuv1.ResolveClaimFileRequest
 }
 
 func (in *installation) auditedFromFile() (entries []string) {
-	for _, e := range orPanic(in.team("admin").ListAudit(in.t.Context(), &warifuv1.ListAuditRequest{PageSize: 500})).GetEntries() {
+	for _, e := range orPanic(in.tenantAdmin("admin").ListAudit(in.t.Context(), &warifuv1.ListAuditRequest{PageSize: 500})).GetEntries() {
 		if e.GetReason() == "a file" {
 			entries = append(entries, e.GetAction()+" "+e.GetTarget())
 		}
@@ -53,81 +54,87 @@ func (in *installation) auditedFromFile() (entries []string) {
 	return entries
 }
 
-func TestResolveClaimFile(t *testing.T) {
+// A row is MOVED_ON if its claim has changed since the export. One invalid row
+// keeps the whole file from being applied.
+func TestClaimFileAppliesEachRowOnceUnlessItsClaimMovedOn(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	fences := in.inDoubt("a", "b", "c", "d", "e", "f")
+	in := newInstallation(t)
+	fences := in.createClaimsInDoubt("a", "b", "c", "d", "e", "f")
 	file := in.decidedFile("acme", "resolve", "retry", "reject", "", "resolve", "skip")
 	if strings.Contains(string(file), "1970-") {
 		t.Errorf("a time is missing:\n%s", file)
 	}
+	// Give the first row a result and a content type.
 	file = []byte(strings.Replace(string(file), ",1,,,", ",1,text:007,text/plain,", 1))
 	// Claim e runs again and is in doubt again, so only its fencing token differs from the export.
 	orPanic(in.adminClient("resolver").ResolveClaim(t.Context(), &warifuv1.ResolveClaimRequest{
 		Consumer: "orders", EventId: "e", Resolution: warifuv1.Resolution_RESOLUTION_RETRY, ExpectedFence: fences["e"], ExpectedState: warifuv1.State_STATE_IN_DOUBT, Reason: "r",
 	}))
-	in.claimed("acme", request("e", attemptB), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", claimRequest("e", attemptB), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Hour)
 
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DryRun: true}, "READY READY READY SKIPPED MOVED_ON SKIPPED")
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, []byte("retry,x\n"))}, "READY READY READY SKIPPED MOVED_ON SKIPPED INVALID")
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DryRun: true}, "READY READY READY SKIPPED MOVED_ON SKIPPED")
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, []byte("retry,x\n"))}, "READY READY READY SKIPPED MOVED_ON SKIPPED INVALID")
 	if entries := in.auditedFromFile(); entries != nil {
 		t.Fatalf("a dry run or an invalid file changed %v", entries)
 	}
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: file}, "CHANGED CHANGED CHANGED SKIPPED MOVED_ON SKIPPED")
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file}, "CHANGED CHANGED CHANGED SKIPPED MOVED_ON SKIPPED")
 	resultOf := func(event string) string {
-		r := orPanic(in.client("acme").Claim(t.Context(), request(event, attemptB))).GetResult()
+		r := orPanic(in.client("acme").Claim(t.Context(), claimRequest(event, attemptB))).GetResult()
 		return fmt.Sprintf("%v %s %s", r.GetOutcome(), r.GetContentType(), r.GetResult())
 	}
 	if a, c := resultOf("a"), resultOf("c"); a != "OUTCOME_SUCCEEDED text/plain 007" || c != "OUTCOME_REJECTED  " {
-		t.Errorf("duplicates get %q and %q", a, c)
+		t.Errorf("duplicates of a and c get %q and %q, want the file's result and a rejection", a, c)
 	}
-	in.claimed("acme", request("b", attemptB), warifuv1.Decision_DECISION_GRANTED)
+	in.mustDecide("acme", claimRequest("b", attemptB), warifuv1.Decision_DECISION_GRANTED)
 	in.clock.Advance(time.Hour)
 
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DefaultAction: warifuv1.RowAction_ROW_ACTION_RETRY},
+	// Send the file again. The default action applies to d, whose action is empty.
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: file, DefaultAction: warifuv1.RowAction_ROW_ACTION_RETRY},
 		"ALREADY_RESOLVED ALREADY_RESOLVED ALREADY_RESOLVED CHANGED MOVED_ON SKIPPED")
 	want := []string{"claim.complete orders/a", "claim.complete orders/c", "claim.retry orders/b", "claim.retry orders/d"}
 	if got := in.auditedFromFile(); !slices.Equal(got, want) {
 		t.Errorf("audited %v, want %v", got, want)
 	}
 	for _, event := range []string{"b", "e", "f"} {
-		in.claimed("acme", request(event, attemptA), warifuv1.Decision_DECISION_IN_DOUBT)
+		in.mustDecide("acme", claimRequest(event, attemptA), warifuv1.Decision_DECISION_IN_DOUBT)
 	}
 }
 
-func TestResolveClaimFileAfterAFailure(t *testing.T) {
+func TestClaimFileCanBeResentAfterAPartialFailure(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.inDoubt("a", "b")
+	in := newInstallation(t)
+	in.createClaimsInDoubt("a", "b")
 	m := &warifuv1.ResolveClaimFileRequest{Data: in.decidedFile("acme", "resolve", "retry"), Last: true, Reason: "a file"}
-	in.failing(func(context.Context, storagetest.Call) (f storagetest.Fault) {
-		if orPanic(in.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 1})).Entries[0].Action == "claim.retry" {
+	// The store fails once the second row has been audited.
+	in.injectFaults(func(context.Context, storagetest.Call) (f storagetest.Fault) {
+		if orPanic(in.registryStore.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 1})).Entries[0].Action == "claim.retry" {
 			f.Before = storage.ErrUnavailable
 		}
 		return f
 	})
-	_, err := in.files("resolver").ResolveClaimFile(t.Context(), m)
-	mustFail(t, err, warifuv1.Reason_REASON_OUTCOME_UNKNOWN)
-	in.failing(nil)
-	in.wantRows("resolver", m, "ALREADY_RESOLVED CHANGED")
+	_, err := in.claimFileClient("resolver").ResolveClaimFile(t.Context(), m)
+	mustFailWith(t, err, warifuv1.Reason_REASON_OUTCOME_UNKNOWN)
+	in.injectFaults(nil)
+	in.wantRowStatuses("resolver", m, "ALREADY_RESOLVED CHANGED")
 }
 
-func TestClaimFileIsolation(t *testing.T) {
+func TestClaimFileIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.inDoubt("a")
+	in := newInstallation(t)
+	in.createClaimsInDoubt("a")
 	file := in.decidedFile("acme", "resolve")
-	in.tenant("globex", map[string][]string{"globex": {"read", "resolve"}})
-	in.keys["prefix"] = orPanic(in.team("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-		Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay", Change: reason(0),
+	in.createTenant("globex", map[string][]string{"globex": {"read", "resolve"}})
+	in.keys["prefix"] = orPanic(in.tenantAdmin("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+		Scopes: []string{"read", "resolve"}, ConsumerPrefix: "pay", Change: changeAtVersion(0),
 	})).GetSecret()
 	for _, key := range []string{"globex", "prefix"} {
-		in.wantRows(key, &warifuv1.ResolveClaimFileRequest{Data: file}, "INVALID")
-		if page, _ := in.files(key).ExportClaimFile(t.Context(), &warifuv1.ExportClaimFileRequest{Consumer: "orders"}); page.GetClaims() != 0 {
-			t.Errorf("key %s exports %s", key, page.GetData())
+		in.wantRowStatuses(key, &warifuv1.ResolveClaimFileRequest{Data: file}, "INVALID")
+		if page, _ := in.claimFileClient(key).ExportClaimFile(t.Context(), &warifuv1.ExportClaimFileRequest{Consumer: "orders"}); page.GetClaims() != 0 {
+			t.Errorf("key %s exports %s, want no claims", key, page.GetData())
 		}
 	}
-	in.wantRows("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, file)}, "READY INVALID")
-	in.wantRows("platform", &warifuv1.ResolveClaimFileRequest{Tenant: "acme", Data: file}, "CHANGED")
+	// The second copy's header line is an invalid row.
+	in.wantRowStatuses("resolver", &warifuv1.ResolveClaimFileRequest{Data: slices.Concat(file, file)}, "READY INVALID")
+	in.wantRowStatuses("platform", &warifuv1.ResolveClaimFileRequest{Tenant: "acme", Data: file}, "CHANGED")
 }

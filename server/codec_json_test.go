@@ -13,9 +13,9 @@ import (
 )
 
 // postJSON calls a procedure such as "ClaimService/Claim" and checks the status.
-func (r *rig) postJSON(key, procedure, body string, status int) string {
+func (r *testServer) postJSON(key, procedure, body string, status int) string {
 	r.t.Helper()
-	w := (&browser{rig: r}).do(http.MethodPost, "/warifu.v1."+procedure, body,
+	w := (&browser{testServer: r}).do(http.MethodPost, "/warifu.v1."+procedure, body,
 		"Content-Type", "application/json", "Authorization", "Bearer "+r.keys[key])
 	if w.Code != status {
 		r.t.Fatalf("%s %s: %d %s, want %d", procedure, body, w.Code, w.Body, status)
@@ -23,10 +23,11 @@ func (r *rig) postJSON(key, procedure, body string, status int) string {
 	return w.Body.String()
 }
 
+// A misspelled filter must be rejected. Ignoring it would forget every claim.
 func TestJSONBulkForgetKeepsItsFilter(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"claim", "read", "resolve"}})
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"claim", "read", "resolve"}})
 	for _, outcome := range []string{"SUCCEEDED", "REJECTED"} {
 		in.postJSON("acme", "ClaimService/Claim",
 			fmt.Sprintf(`{"consumer":"c","eventId":%q,"attemptId":%q,"record":{"outcome":"OUTCOME_%[1]s"}}`, outcome, attemptA), http.StatusOK)
@@ -44,23 +45,23 @@ func TestJSONBulkForgetKeepsItsFilter(t *testing.T) {
 	}
 }
 
-func TestJSONShortEnumAndMisplacedDryRun(t *testing.T) {
+func TestJSONAcceptsShortEnumsAndRejectsAMisplacedDryRun(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	in.tenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
+	in := newInstallation(t)
+	in.createTenant("acme", map[string][]string{"acme": {"admin:tenant", "read"}})
 	in.postJSON("acme", "TenantAdminService/PutConsumer",
 		`{"name":"payouts","policy":{"onLeaseLoss":"HOLD","redeliveryWindow":"3600s"},"change":{"reason":"test"}}`, http.StatusOK)
 	in.postJSON("acme", "TenantAdminService/DeleteConsumer",
 		`{"name":"payouts","dryRun":true,"change":{"reason":"test","expectedVersion":1}}`, http.StatusBadRequest)
-	got, err := in.team("acme").GetConsumer(t.Context(), &warifuv1.GetConsumerRequest{Name: "payouts"})
+	got, err := in.tenantAdmin("acme").GetConsumer(t.Context(), &warifuv1.GetConsumerRequest{Name: "payouts"})
 	if err != nil || got.GetConsumer().GetPolicy().GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("consumer = %v, %v, want it still there with HOLD", got, err)
 	}
 }
 
 func TestJSONIsCheckedOnEveryRoute(t *testing.T) {
 	t.Parallel()
-	b := &browser{rig: install(t, withConsole).rig}
+	b := &browser{testServer: newInstallation(t, withConsole).testServer}
 	b.signIn("shop")
 	const path = "/warifu.v1.ClaimAdminService/ListClaims"
 	key := "Bearer " + b.keys["shop"]
@@ -84,6 +85,8 @@ func TestJSONIsCheckedOnEveryRoute(t *testing.T) {
 		},
 	}
 	for name, send := range routes {
+		// The first two succeed, and the header names the unknown fields. The last two are
+		// rejected, for an unknown enum value and a near miss of pageSize.
 		for body, want := range map[string]string{
 			`{"states":["in_doubt"]}`: "", `{"colour":1,"x\r\ny":2}`: "colour, x??y", `{"states":["DONE"]}`: "", `{"pageSiz":1}`: "",
 		} {

@@ -17,10 +17,10 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// setupAge serves on a socket and counts the connections that it accepts.
-func setupAge(t *testing.T, age time.Duration) (*streamRig, *atomic.Int64) {
+// newAgingFixture serves on a socket and counts the connections that it accepts.
+func newAgingFixture(t *testing.T, age time.Duration) (*streamFixture, *atomic.Int64) {
 	t.Helper()
-	r := &streamRig{rig: setup(t, func(c *server.Config) { c.ConnectionAgeMax = age })}
+	r := &streamFixture{testServer: newTestServer(t, func(c *server.Config) { c.ConnectionAgeMax = age })}
 	s := httptest.NewUnstartedServer(nil)
 	s.Config = server.NewHTTPServer(r.server.Handler())
 	var accepted atomic.Int64
@@ -35,16 +35,16 @@ func setupAge(t *testing.T, age time.Duration) (*streamRig, *atomic.Int64) {
 	return r, &accepted
 }
 
-func (r *streamRig) httpSDK(protocol string) *warifu.Client {
+func (r *streamFixture) httpSDK(protocol string) *warifu.Client {
 	transport := &http.Transport{Protocols: &http.Protocols{}}
 	transport.Protocols.SetHTTP1(protocol == "HTTP1")
 	transport.Protocols.SetUnencryptedHTTP2(protocol == "HTTP2")
 	r.t.Cleanup(transport.CloseIdleConnections)
-	return r.sdk(r.url, warifu.WithHTTPClient(&http.Client{Transport: transport}))
+	return r.sdkClient(r.url, warifu.WithHTTPClient(&http.Client{Transport: transport}))
 }
 
 // doWhileAging runs concurrent events while every connection expires several times.
-func (r *streamRig) doWhileAging(c *warifu.Client, age time.Duration) {
+func (r *streamFixture) doWhileAging(c *warifu.Client, age time.Duration) {
 	body := []byte(strings.Repeat("x", 30<<10))
 	events := 12
 	if os.Getenv("WARIFU_SOAK") != "" {
@@ -57,7 +57,7 @@ func (r *streamRig) doWhileAging(c *warifu.Client, age time.Duration) {
 				if n == 0 && i%4 == 0 {
 					r.clock.Advance(age)
 				}
-				r.do(c, body)
+				r.runAndReplay(c, body)
 			}
 		})
 	}
@@ -69,15 +69,15 @@ func TestOldConnectionsEndWithoutErrors(t *testing.T) {
 	for _, protocol := range []string{"HTTP1", "HTTP2"} {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
-			r, accepted := setupAge(t, time.Second)
+			r, accepted := newAgingFixture(t, time.Second)
 			c := r.httpSDK(protocol)
 			const ages = 5
 			for range ages {
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 				r.clock.Advance(time.Second)
 			}
 			if n := accepted.Load(); n < ages {
-				t.Errorf("%d connections in %d lifetimes", n, ages)
+				t.Errorf("%d connections in %d lifetimes, want one or more per lifetime", n, ages)
 			}
 			r.doWhileAging(c, time.Second)
 		})
@@ -86,47 +86,47 @@ func TestOldConnectionsEndWithoutErrors(t *testing.T) {
 
 func TestOldStreamsEndWithoutErrors(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true, func(c *server.Config) { c.ConnectionAgeMax = time.Second })
-	c := r.sdk(r.url)
-	r.warm(c)
-	before := r.batches.Load()
-	for range 3 { // a stream that was still opening starts its lifetime later
+	r := newStreamFixture(t, true, func(c *server.Config) { c.ConnectionAgeMax = time.Second })
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
+	before := r.batches.Load() // counts HTTP batch calls, which the client uses when it has no stream
+	for range 3 {              // a stream that was still opening starts its lifetime later
 		r.clock.Advance(time.Second)
-		r.do(c, nil)
+		r.runAndReplay(c, nil)
 	}
 	if r.batches.Load() == before {
 		t.Error("an expired stream carried the calls")
 	}
-	r.warm(c)
+	r.warmUpStream(c)
 	r.doWhileAging(c, time.Second)
 }
 
-func TestImpairedServerEndsConnectionsEarly(t *testing.T) {
+func TestDrainingOrStorelessServerClosesConnectionsEarly(t *testing.T) {
 	t.Parallel()
-	for name, impair := range map[string]func(*rig){
-		"draining": func(r *rig) { r.server.Drain() },
-		"store down": func(r *rig) {
-			r.failing(failAll(storage.ErrUnavailable))
+	for name, impair := range map[string]func(*testServer){
+		"draining": func(r *testServer) { r.server.Drain() },
+		"store down": func(r *testServer) {
+			r.injectFaults(failEveryCall(storage.ErrUnavailable))
 			poll.Eventually(r.t, "the circuit breaker to open", func() bool {
 				r.clock.Advance(100 * time.Millisecond)
-				_, err := r.client("shop").Claim(r.t.Context(), request("event", attemptA))
-				return err != nil && metric(r.t, r, "warifu_breaker_opened_total") > 0
+				_, err := r.client("shop").Claim(r.t.Context(), claimRequest("event", attemptA))
+				return err != nil && metricValue(r.t, r, "warifu_breaker_opened_total") > 0
 			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t, func(c *server.Config) { c.ConnectionAgeMax = time.Hour })
+			r := newTestServer(t, func(c *server.Config) { c.ConnectionAgeMax = time.Hour })
 			impair(r)
 			if young, old := r.endsAfter(time.Second/2, ""), r.endsAfter(2*time.Second, ""); young || !old {
-				t.Errorf("a connection ends after 0.5 s: %v; after 2 s: %v", young, old)
+				t.Errorf("closed after 0.5 s = %v and after 2 s = %v, want false and true", young, old)
 			}
 		})
 	}
 }
 
 // endsAfter reports whether the server ends an HTTP/2 connection of the given age.
-func (r *rig) endsAfter(age time.Duration, userAgent string) bool {
+func (r *testServer) endsAfter(age time.Duration, userAgent string) bool {
 	s := server.NewHTTPServer(r.server.Handler())
 	request := httptest.NewRequestWithContext(s.ConnContext(r.t.Context(), nil), http.MethodGet, "/livez", nil)
 	request.ProtoMajor = 2
@@ -138,6 +138,8 @@ func (r *rig) endsAfter(age time.Duration, userAgent string) bool {
 	return response.Header().Get("Connection") == "close"
 }
 
+// Each connection's lifetime is random, between half of the maximum and all of it, so that
+// clients do not reconnect together.
 func TestConnectionLifetimesAreSpread(t *testing.T) {
 	t.Parallel()
 	const connections = 64
@@ -150,11 +152,11 @@ func TestConnectionLifetimesAreSpread(t *testing.T) {
 		"three quarters":   {time.Minute, 45 * time.Second, 1, connections - 1, ""},
 		"at the limit":     {time.Minute, time.Minute, connections, connections, ""},
 		"no limit":         {0, time.Hour, 0, 0, ""},
-		"Connect for Node": {time.Minute, time.Hour, 0, 0, "connect-es/2.3.0"},
+		"Connect for Node": {time.Minute, time.Hour, 0, 0, "connect-es/2.3.0"}, // exempt, because that client fails on GOAWAY
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t, func(c *server.Config) { c.ConnectionAgeMax = tc.age })
+			r := newTestServer(t, func(c *server.Config) { c.ConnectionAgeMax = tc.age })
 			closed := 0
 			for range connections {
 				if r.endsAfter(tc.elapsed, tc.userAgent) {

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
+// planned wraps a request in the PlannedChange field of its type.
 func planned(request proto.Message) *warifuv1.PlannedChange {
 	change := &warifuv1.PlannedChange{}
 	fields := change.ProtoReflect().Descriptor().Fields()
@@ -31,12 +32,12 @@ func (in *installation) dryRun(key string, requests ...proto.Message) []*warifuv
 	for _, r := range requests {
 		req.Changes = append(req.Changes, planned(r))
 	}
-	before := orPanic(in.rows.Load(in.t.Context(), 0)).Revision
+	before := orPanic(in.registryStore.Load(in.t.Context(), 0)).Revision
 	res, err := warifuv1connect.NewDryRunServiceClient(in.connectClient(key)).DryRunChanges(in.t.Context(), req)
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	if after := orPanic(in.rows.Load(in.t.Context(), 0)).Revision; after != before {
+	if after := orPanic(in.registryStore.Load(in.t.Context(), 0)).Revision; after != before {
 		in.t.Errorf("the registry went from revision %d to %d", before, after)
 	}
 	return res.GetRefused()
@@ -55,11 +56,11 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 		invalid      = warifuv1.Reason_REASON_INVALID_FIELD
 		precondition = warifuv1.Reason_REASON_PRECONDITION
 	)
-	in := install(t)
+	in := newInstallation(t)
 	start := []proto.Message{&warifuv1.CreateTenantRequest{Name: "new"}, &warifuv1.PutConsumerRequest{Tenant: "new", Name: "pay"}}
 	for name, c := range map[string]struct {
 		then []proto.Message
-		want warifuv1.Reason // of the last change
+		want warifuv1.Reason // of the last change, which must be the only one refused
 	}{
 		"consumer name": {[]proto.Message{&warifuv1.PutConsumerRequest{Tenant: "new", Name: "a b"}}, invalid},
 		"long note":     {[]proto.Message{&warifuv1.PutConsumerRequest{Tenant: "new", Name: "c", Note: strings.Repeat("x", 5000)}}, invalid},
@@ -70,8 +71,10 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 		"unknown kind":  {[]proto.Message{&warifuv1.GetUsageRequest{}}, invalid},
 		"deletion after an alias": {[]proto.Message{
 			&warifuv1.AddAliasRequest{Tenant: "new", Consumer: "pay", Alias: "charge"},
-			&warifuv1.DeleteConsumerRequest{Tenant: "new", Name: "pay", Change: reason(2)},
+			&warifuv1.DeleteConsumerRequest{Tenant: "new", Name: "pay", Change: changeAtVersion(2)},
 		}, precondition},
+		// The last three rows each exceed a limit by one: 16 aliases, 1,000 keys, and
+		// 10,000 consumers including "pay".
 		"aliases": {numbered(17, func(name string) proto.Message {
 			return &warifuv1.AddAliasRequest{Tenant: "new", Consumer: "pay", Alias: name}
 		}), precondition},
@@ -92,63 +95,65 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 
 func TestDryRunLeavesNoTraceInTheServersCache(t *testing.T) {
 	t.Parallel()
-	in := newRenaming(t)
-	acme := orPanic(in.platform("platform").GetTenant(t.Context(), &warifuv1.GetTenantRequest{Name: "acme"})).GetTenant()
-	key := orPanic(in.team("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]
+	in := newAliasFixture(t)
+	acme := orPanic(in.platformAdmin("platform").GetTenant(t.Context(), &warifuv1.GetTenantRequest{Name: "acme"})).GetTenant()
+	key := orPanic(in.tenantAdmin("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]
 	changes := []proto.Message{
 		&warifuv1.CreateTenantRequest{Name: "new"},
-		&warifuv1.UpdateTenantRequest{Name: "acme", Note: "changed", Change: reason(acme.GetVersion())},
+		&warifuv1.UpdateTenantRequest{Name: "acme", Note: "changed", Change: changeAtVersion(acme.GetVersion())},
 		&warifuv1.PutGroupBindingRequest{Tenant: "acme", Group: "g", Scopes: []string{"read"}},
-		&warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "g", Change: reason(acme.GetVersion() + 2)},
+		&warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "g", Change: changeAtVersion(acme.GetVersion() + 2)}, // the two changes above each raise the version
 		&warifuv1.AddAliasRequest{Tenant: "acme", Consumer: "old", Alias: "young"},
 		&warifuv1.RemoveAliasRequest{Tenant: "acme", Alias: "young"},
-		&warifuv1.DeleteConsumerRequest{Tenant: "acme", Name: "old", Change: reason(2)},
-		&warifuv1.RevokeKeyRequest{Tenant: "acme", Id: key.GetId(), Change: reason(key.GetVersion())},
+		&warifuv1.DeleteConsumerRequest{Tenant: "acme", Name: "old", Change: changeAtVersion(2)},
+		&warifuv1.RevokeKeyRequest{Tenant: "acme", Id: key.GetId(), Change: changeAtVersion(key.GetVersion())},
 	}
 	for run := range 2 {
 		if refused := in.dryRun("platform", changes...); len(refused) > 0 {
-			t.Fatalf("run %d: %v", run, refused)
+			t.Fatalf("run %d refused %v, want nothing", run, refused)
 		}
 	}
-	if got := orPanic(in.team("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]; got.GetRevokedAt() != nil {
+	if got := orPanic(in.tenantAdmin("acme").ListKeys(t.Context(), &warifuv1.ListKeysRequest{})).GetKeys()[0]; got.GetRevokedAt() != nil {
 		t.Errorf("the key is shown as revoked: %v", got)
 	}
 }
 
 func TestDryRunRequiresTheScopeOfEachChange(t *testing.T) {
 	t.Parallel()
-	in := newRenaming(t)
+	in := newAliasFixture(t)
 	in.keys["tenants only"] = in.platformKey("admin:platform")
-	for key, last := range map[string][]proto.Message{
+	for key, changes := range map[string][]proto.Message{
 		"tenants only": {&warifuv1.CreateTenantRequest{Name: "new"}, &warifuv1.PutConsumerRequest{Tenant: "new", Name: "pay"}},
 		"acme":         {&warifuv1.PutConsumerRequest{Name: "pay"}, &warifuv1.CreateTenantRequest{Name: "new"}},
 	} {
-		refused := in.dryRun(key, last...)
+		refused := in.dryRun(key, changes...)
 		if len(refused) != 1 || refused[0].GetIndex() != 1 || refused[0].GetError().GetInfo().GetReason() != warifuv1.Reason_REASON_PERMISSION_DENIED {
-			t.Errorf("%s: %v", key, refused)
+			t.Errorf("%s: refused %v, want only the second change, with PERMISSION_DENIED", key, refused)
 		}
 	}
 }
 
+// Each kind of change must get the same response for another tenant's resources as for
+// resources that do not exist, with and without the tenant field.
 func TestDryRunRevealsNoOtherTenant(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	victim := in.victim()
-	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+	in := newInstallation(t)
+	victim := in.createVictimTenant()
+	in.createTenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
 	kinds := (&warifuv1.PlannedChange{}).ProtoReflect().Descriptor().Fields()
 	for i := range kinds.Len() {
 		for _, with := range [][]protoreflect.Name{nil, {"tenant"}} {
-			try := func(named names) string {
+			try := func(named resourceNames) string {
 				request := (&warifuv1.PlannedChange{}).ProtoReflect().Mutable(kinds.Get(i)).Message()
-				in.fill(request, &named, with)
+				in.fillRequest(request, &named, with)
 				refused := in.dryRun("intruder", request.Interface())
 				if len(refused) == 0 {
 					return "accepted"
 				}
-				return named.hide(t, fmt.Sprintf("%q", refused[0].GetError().GetMessage()))
+				return named.normalize(t, fmt.Sprintf("%q", refused[0].GetError().GetMessage()))
 			}
-			if got, want := try(victim), try(nobody(victim)); got != want || with != nil && got == "accepted" {
-				t.Errorf("%s with %v, of another tenant: %s\nof nobody: %s", kinds.Get(i).Name(), with, got, want)
+			if got, want := try(victim), try(absentNames(victim)); got != want || with != nil && got == "accepted" {
+				t.Errorf("%s with %v, naming another tenant's resources: %s\nnaming absent ones: %s\nwant the same error", kinds.Get(i).Name(), with, got, want)
 			}
 		}
 	}

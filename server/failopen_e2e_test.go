@@ -20,11 +20,13 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// openRequest is a claim of the FAIL_OPEN consumer.
+// openRequest is a claim of the FAIL_OPEN consumer. In an outage, such a claim may fail open:
+// the server lets the worker run without deduplication. It "stays closed" if it gets an error.
 func openRequest(eventID, attempt string) *warifuv1.ClaimRequest {
 	return &warifuv1.ClaimRequest{Consumer: "open", EventId: eventID, AttemptId: attempt}
 }
 
+// failItem fails a store call's first item, and lets the call succeed.
 func failItem(err error) storagetest.Hook {
 	return func(context.Context, storagetest.Call) storagetest.Fault {
 		return storagetest.Fault{Withhold: map[int]error{0: err}}
@@ -40,9 +42,9 @@ func failMethod(m storagetest.Method, hook storagetest.Hook) storagetest.Hook {
 	}
 }
 
-// mustStayClosed sends a claim, a one-shot claim, a long poll and a batch for
+// mustStayClosed sends a claim, a claim with its completion, a long poll and a batch for
 // event "e", and requires the same retryable error for each.
-func (r *rig) mustStayClosed(reason warifuv1.Reason, notApplied bool) {
+func (r *testServer) mustStayClosed(reason warifuv1.Reason, notApplied bool) {
 	r.t.Helper()
 	check := func(i *warifuv1.ErrorInfo) {
 		r.t.Helper()
@@ -51,13 +53,13 @@ func (r *rig) mustStayClosed(reason warifuv1.Reason, notApplied bool) {
 		}
 	}
 	plain, record, poll := openRequest("e", attemptB), openRequest("e", attemptB), openRequest("e", attemptB)
-	record.Record, poll.Wait = success("done"), durationpb.New(time.Second)
+	record.Record, poll.Wait = succeeded("done"), durationpb.New(time.Second)
 	for _, m := range []*warifuv1.ClaimRequest{plain, record, poll} {
 		res, err := r.client("shop").Claim(r.t.Context(), m)
 		if err == nil {
 			r.t.Fatalf("got %v, want %v", res.GetDecision(), reason)
 		}
-		check(info(r.t, err))
+		check(errorInfo(r.t, err))
 	}
 	res, err := r.client("shop").BatchClaim(r.t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{plain, record}})
 	if err != nil {
@@ -73,7 +75,7 @@ func TestRespondingStoreNeverFailsOpen(t *testing.T) {
 	for name, row := range map[string]struct {
 		err        error
 		reason     warifuv1.Reason
-		notApplied bool
+		notApplied bool // the error guarantees that nothing was written
 	}{
 		"full":               {storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, true},
 		"full after a write": {errors.Join(storage.ErrUnknown, storage.ErrFull), warifuv1.Reason_REASON_STORE_FULL, false},
@@ -84,29 +86,30 @@ func TestRespondingStoreNeverFailsOpen(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
-			for _, hook := range []storagetest.Hook{failAll(row.err), failItem(row.err)} {
-				r.failing(hook)
+			r := newTestServer(t)
+			for _, hook := range []storagetest.Hook{failEveryCall(row.err), failItem(row.err)} {
+				r.injectFaults(hook)
 				for range 10 { // long enough for the circuit breaker to open
 					r.mustStayClosed(row.reason, row.notApplied)
 					r.clock.Advance(300 * time.Millisecond)
 				}
 			}
-			if n := metric(t, r, "warifu_breaker_opened_total"); n != 0 {
-				t.Errorf("the circuit breaker opened %v times", n)
+			if n := metricValue(t, r, "warifu_breaker_opened_total"); n != 0 {
+				t.Errorf("the circuit breaker opened %v times, want 0", n)
 			}
 		})
 	}
 }
 
+// The store has shown that the event has a record, so failing open would risk a repeat.
 func TestFailedTakeoverStaysClosed(t *testing.T) {
 	t.Parallel()
 	for err, notApplied := range map[error]bool{storage.ErrUnavailable: true, storage.ErrUnknown: false, storage.ErrDamaged: false} {
-		r := setup(t)
-		r.grant(openRequest("e", attemptA))
+		r := newTestServer(t)
+		r.mustGrant(openRequest("e", attemptA))
 		r.clock.Advance(time.Minute)
-		for _, hook := range []storagetest.Hook{failAll(err), failItem(err)} {
-			r.failing(failMethod(storagetest.Replace, hook))
+		for _, hook := range []storagetest.Hook{failEveryCall(err), failItem(err)} {
+			r.injectFaults(failMethod(storagetest.Replace, hook))
 			r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, notApplied)
 		}
 	}
@@ -125,14 +128,14 @@ func (s losingStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage
 
 func TestLostRacesStayClosed(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) { c.Store = losingStore{c.Store} })
-	r.grant(openRequest("e", attemptA))
+	r := newTestServer(t, func(c *server.Config) { c.Store = losingStore{c.Store} })
+	r.mustGrant(openRequest("e", attemptA))
 	r.clock.Advance(time.Minute)
 	r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, true)
 
 	// The store goes down between a lost race and the next read.
 	var lost atomic.Bool
-	r.failing(func(_ context.Context, c storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(_ context.Context, c storagetest.Call) storagetest.Fault {
 		if lost.Swap(c.Method == storagetest.Replace) {
 			return storagetest.Fault{Before: storage.ErrUnavailable}
 		}
@@ -141,9 +144,11 @@ func TestLostRacesStayClosed(t *testing.T) {
 	r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, true)
 }
 
+// A tenant at its record quota may claim only events that have a record, so the quota check
+// reads this one. The store then fails, but the server knows that the event has a record.
 func TestKeySeenByQuotaCheckStaysClosed(t *testing.T) {
 	t.Parallel()
-	r := setup(t, func(c *server.Config) {
+	r := newTestServer(t, func(c *server.Config) {
 		var err error
 		if c.Quotas, err = quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }}); err != nil {
 			t.Fatal(err)
@@ -151,12 +156,14 @@ func TestKeySeenByQuotaCheckStaysClosed(t *testing.T) {
 		shop, _ := c.Directory.Table().Tenant("shop")
 		shop.Limits = registry.Limits{KeysMax: 1}
 	})
-	r.grant(openRequest("e", attemptA))
-	r.failing(failMethod(storagetest.InsertOrGet, failAll(storage.ErrUnavailable)))
+	r.mustGrant(openRequest("e", attemptA))
+	r.injectFaults(failMethod(storagetest.InsertOrGet, failEveryCall(storage.ErrUnavailable)))
 	r.mustStayClosed(warifuv1.Reason_REASON_OVERLOADED, true)
 }
 
-func TestLongPollDuringOutage(t *testing.T) {
+// A waiting claim has seen the holder's lease, so it never fails open. It gets IN_PROGRESS if
+// that lease is still live when the wait ends, and a retryable error otherwise.
+func TestLongPollStaysClosedDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	const wait = 10 * time.Second
 	for name, row := range map[string]struct {
@@ -170,10 +177,10 @@ func TestLongPollDuringOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := setup(t)
+				r := newTestServer(t)
 				holder, poll := openRequest("e", attemptA), openRequest("e", attemptB)
 				holder.Lease, poll.Wait = durationpb.New(row.lease), durationpb.New(wait)
-				g := r.grant(holder)
+				g := r.mustGrant(holder)
 				var res *warifuv1.ClaimResponse
 				done := make(chan error)
 				go func() {
@@ -188,9 +195,9 @@ func TestLongPollDuringOutage(t *testing.T) {
 					t.Error(err)
 				}
 				time.Sleep(time.Second)
-				r.failing(failAll(storage.ErrUnknown))
+				r.injectFaults(failEveryCall(storage.ErrUnknown))
 				if err := <-done; !row.live {
-					mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
+					mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
 				} else if res.GetDecision() != warifuv1.Decision_DECISION_IN_PROGRESS || res.GetRetryAfter().AsDuration() <= 0 {
 					t.Errorf("got %v, %v; want IN_PROGRESS", res, err)
 				}
@@ -205,28 +212,28 @@ func TestLockedKeyKeepsConcurrencyLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const rounds = 200
-		r := setup(t)
-		before := metric(t, r, "warifu_rpc_slots")
+		r := newTestServer(t)
+		before := metricValue(t, r, "warifu_rpc_slots")
 		var calls atomic.Int64
-		r.failing(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
+		r.injectFaults(func(ctx context.Context, c storagetest.Call) storagetest.Fault {
 			calls.Add(1)
 			time.Sleep(250 * time.Millisecond)
 			return failItem(storage.ErrBusy)(ctx, c)
 		})
 		c := r.client("shop")
 		for range rounds {
-			_, err := c.Claim(t.Context(), request("e", attemptA))
-			mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
-			_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: 1, Completion: success("")})
-			mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
+			_, err := c.Claim(t.Context(), claimRequest("e", attemptA))
+			mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
+			_, err = c.Complete(t.Context(), &warifuv1.CompleteRequest{Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: 1, Completion: succeeded("")})
+			mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
 			_, err = c.Lookup(t.Context(), &warifuv1.LookupRequest{Consumer: "orders", EventId: "e"})
-			mustFail(t, err, warifuv1.Reason_REASON_OVERLOADED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_OVERLOADED)
 		}
-		if after := metric(t, r, "warifu_rpc_slots"); after < before {
+		if after := metricValue(t, r, "warifu_rpc_slots"); after < before {
 			t.Errorf("the limit fell from %v to %v", before, after)
 		}
 		if calls.Load() != 3*rounds {
-			t.Errorf("%d store calls for %d requests", calls.Load(), 3*rounds)
+			t.Errorf("%d store calls for %d requests, want one each", calls.Load(), 3*rounds)
 		}
 	})
 }

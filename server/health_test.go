@@ -16,10 +16,10 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// probedStore counts its health checks and answers them with a set error.
+// probedStore counts its health checks and returns the error that the test sets.
 type probedStore struct {
 	storage.Store
-	err    settable
+	err    sharedError
 	probes atomic.Int64
 }
 
@@ -33,28 +33,29 @@ func (s *probedStore) wrap(c *server.Config) { s.Store, c.Store = c.Store, s }
 func TestReadinessDoesNotWaitForTheStore(t *testing.T) {
 	t.Parallel()
 	store := &probedStore{}
-	r := setup(t, store.wrap)
+	r := newTestServer(t, store.wrap)
 	store.err.set(storage.ErrUnavailable)
 	store.probes.Store(0)
 	if got := r.get(r.server.Handler(), "/readyz"); got != http.StatusOK {
-		t.Errorf("/readyz during an outage: %d", got)
+		t.Errorf("/readyz during an outage = %d, want 200", got)
 	}
 	url, _ := r.listen()
 	res, err := grpchealth.NewClient(r.httpClient(true), url).Check(t.Context(), &grpchealth.CheckRequest{})
 	if err != nil || res.Status != grpchealth.StatusServing {
-		t.Errorf("gRPC health during an outage: %v, %v", res, err)
+		t.Errorf("gRPC health during an outage = %v, %v, want SERVING", res, err)
 	}
 	if n := store.probes.Load(); n != 0 {
-		t.Errorf("the probes called the store %d times", n)
+		t.Errorf("the probes called the store %d times, want 0", n)
 	}
 	if err := r.server.Ready(t.Context()); !errors.Is(err, storage.ErrUnavailable) {
-		t.Errorf("Ready during an outage: %v", err)
+		t.Errorf("Ready during an outage = %v, want ErrUnavailable", err)
 	}
 }
 
+// A full store has responded, so it ends the startup. The strict check needs a healthy store.
 func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	store := &probedStore{Store: r.model}
 	store.err.set(storage.ErrUnavailable)
 	srv, err := server.New(server.Config{Store: store, Directory: r.dir, Clock: time.Now})
@@ -66,7 +67,7 @@ func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 	t.Cleanup(func() { <-done })
 	r.server = srv
 	poll.Eventually(t, "a claim to succeed", func() bool {
-		_, err := r.client("shop").Claim(t.Context(), request("e", attemptA))
+		_, err := r.client("shop").Claim(t.Context(), claimRequest("e", attemptA))
 		return err == nil
 	})
 	for _, step := range []struct {
@@ -85,7 +86,7 @@ func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 // A store outage also stops the cache from reloading, on every server at once.
 func TestStaleCacheFailsOnlyStrictReadiness(t *testing.T) {
 	t.Parallel()
-	in := install(t, func(c *server.Config) {
+	in := newInstallation(t, func(c *server.Config) {
 		var err error
 		c.Synced, err = tenant.NewSyncer(tenant.SyncConfig{
 			Registry: c.Platform.Registry, Directory: c.Directory, Configured: c.Directory.Table(), Clock: c.Clock,

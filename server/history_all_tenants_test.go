@@ -8,6 +8,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// ExplainEvent searches every tenant for the event "e". The tenant acme has 3,000 consumers, of
+// which two in every 500 have that event. A call stops once it has searched 2,000 consumers.
 func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
@@ -17,7 +19,7 @@ func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 		for i := range 500 {
 			item := claimBy("w", fmt.Sprintf("c%d-%03d", batch, i), "other")
 			if i == 0 || i == 499 { // the ends of a page of consumers
-				item.EventId, item.Record = "e", success("a stored result")
+				item.EventId, item.Record = "e", succeeded("a stored result")
 				want = append(want, "acme "+item.GetConsumer())
 			}
 			req.Items = append(req.Items, item)
@@ -25,9 +27,9 @@ func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 		orPanic(in.client("acme").BatchClaim(t.Context(), req))
 	}
 	for i := range 120 {
-		orPanic(in.platform("platform").CreateTenant(t.Context(), &warifuv1.CreateTenantRequest{Name: fmt.Sprint("idle-", i), Change: reason(0)}))
+		orPanic(in.platformAdmin("platform").CreateTenant(t.Context(), &warifuv1.CreateTenantRequest{Name: fmt.Sprint("idle-", i), Change: changeAtVersion(0)}))
 	}
-	in.tenant("last", map[string][]string{"last": {"claim"}})
+	in.createTenant("last", map[string][]string{"last": {"claim"}})
 	in.sendClaims("last", "a", "e")
 	want = append(want, "last a")
 
@@ -45,11 +47,11 @@ func TestSearchOfAllTenantsFindsEachMatchOnceInBoundedPages(t *testing.T) {
 			t.Errorf("one call searched more than 2,500 consumers: %v", got)
 		}
 		if (res.GetTenantsRemaining() == 0) != (res.GetNextPageToken() == "") {
-			t.Errorf("%d tenants remain, with the token %q", res.GetTenantsRemaining(), res.GetNextPageToken())
+			t.Errorf("%d tenants remain with the token %q, want a token exactly while tenants remain", res.GetTenantsRemaining(), res.GetNextPageToken())
 		}
 		if req.PageToken = res.GetNextPageToken(); req.GetPageToken() == "" {
 			if pages < 3 {
-				t.Errorf("%d calls searched 3,000 consumers and then 120 tenants", pages)
+				t.Errorf("%d calls searched 3,000 consumers and 120 tenants, want at least 3", pages)
 			}
 			break
 		}
@@ -74,7 +76,7 @@ func TestSearchOfAllTenantsRejectsBadInput(t *testing.T) {
 	} {
 		c.req.AllTenants = true
 		if got := in.histories("platform", c.req); got != "REASON_INVALID_FIELD "+c.field {
-			t.Errorf("%v: %s", c.req, got)
+			t.Errorf("%v: got %s, want an invalid %s", c.req, got, c.field)
 		}
 	}
 }

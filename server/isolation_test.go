@@ -37,18 +37,18 @@ func services() []protoreflect.ServiceDescriptor {
 	return out
 }
 
-// names are what a request can name things by.
-type names struct {
+// resourceNames holds a value for each kind of identifier in a request.
+type resourceNames struct {
 	tenant, consumer, event, attempt, key, finding, prefix string
 	fence                                                  int64
-	tokens                                                 map[string]string // by list
+	tokens                                                 map[string]string // page tokens, by the list request's type name
 }
 
-// everythingOf is all that is stored of a tenant.
-func (in *installation) everythingOf(id claim.TenantID) string {
+// dumpTenant returns everything that is stored for a tenant, as text.
+func (in *installation) dumpTenant(id claim.TenantID) string {
 	in.t.Helper()
 	ctx := in.t.Context()
-	all, err := in.rows.Load(ctx, 0)
+	all, err := in.registryStore.Load(ctx, 0)
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func (in *installation) everythingOf(id claim.TenantID) string {
 			fmt.Fprintf(&out, "%+v\n", r)
 		}
 	}
-	findings, err := in.rows.Findings(ctx, registry.FindingQuery{Scope: registry.Of(id), Limit: registry.PageMax})
+	findings, err := in.registryStore.Findings(ctx, registry.FindingQuery{Scope: registry.Of(id), Limit: registry.PageMax})
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func (in *installation) everythingOf(id claim.TenantID) string {
 	for _, r := range page.Records {
 		fmt.Fprintf(&out, "%+v\n", r)
 	}
-	for _, note := range orPanic(in.rows.Notes(ctx, registry.SessionNotePrefix)).Notes {
+	for _, note := range orPanic(in.registryStore.Notes(ctx, registry.SessionNotePrefix)).Notes {
 		fmt.Fprintln(&out, note.Name)
 	}
 	lines := strings.Split(out.String(), "\n") // rows come in no order
@@ -90,14 +90,15 @@ func (in *installation) everythingOf(id claim.TenantID) string {
 	return strings.Join(lines, "\n")
 }
 
-// victim is a tenant that has one of everything, and more than a page of it.
-func (in *installation) victim() names {
+// createVictimTenant creates the tenant whose data other tenants try to reach. It has every
+// kind of resource, and at least two pages of each list. Its ID is 4, after the configured three.
+func (in *installation) createVictimTenant() resourceNames {
 	in.t.Helper()
 	ctx := in.t.Context()
-	made := in.tenant("victim", map[string][]string{"victim": {"claim", "read", "resolve", "admin:tenant"}})
-	n := names{tenant: "victim", consumer: "secret-consumer", event: "event-0", prefix: "event-", tokens: map[string]string{}}
+	made := in.createTenant("victim", map[string][]string{"victim": {"claim", "read", "resolve", "admin:tenant"}})
+	n := resourceNames{tenant: "victim", consumer: "secret-consumer", event: "event-0", prefix: "event-", tokens: map[string]string{}}
 	for i := range 3 {
-		_, err := in.team("victim").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: fmt.Sprintf("secret-consumer%.*s", i, "xx"), Change: reason(0)})
+		_, err := in.tenantAdmin("victim").PutConsumer(ctx, &warifuv1.PutConsumerRequest{Name: fmt.Sprintf("secret-consumer%.*s", i, "xx"), Change: changeAtVersion(0)})
 		if err != nil {
 			in.t.Fatal(err)
 		}
@@ -105,38 +106,39 @@ func (in *installation) victim() names {
 		if err != nil {
 			in.t.Fatal(err)
 		}
+		// A redelivery.
 		if _, err := in.client("victim").Claim(ctx, &warifuv1.ClaimRequest{Consumer: n.consumer, EventId: fmt.Sprint("event-", i), AttemptId: attemptB}); err != nil {
-			in.t.Fatal(err) // it came again
+			in.t.Fatal(err)
 		}
 		if i == 0 {
 			n.attempt, n.fence = attemptA, res.GetGrant().GetFence()
 		}
 		f := registry.Finding{ID: registry.ID(uuid.New()), Tenant: 4, Kind: "test", State: registry.FindingAssigned, Consumer: n.consumer}
 		if f.Tenant != 4 || made.GetId() != 4 {
-			in.t.Fatalf("the victim is tenant %d", made.GetId())
+			in.t.Fatalf("the victim is tenant %d, want 4", made.GetId())
 		}
-		if _, err := in.rows.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
+		if _, err := in.registryStore.Apply(ctx, registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
 			in.t.Fatal(err)
 		}
 		n.finding = f.ID.String()
-		key, err := in.team("victim").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, Change: reason(0)})
+		key, err := in.tenantAdmin("victim").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, Change: changeAtVersion(0)})
 		if err != nil {
 			in.t.Fatal(err)
 		}
 		n.key = key.GetKey().GetId()
 	}
-	in.bind("victim", n.consumer, "read")
+	in.bindGroup("victim", n.consumer, "read")
 	in.storeSession(n.consumer, "", n.consumer)
 	in.storeSession(n.consumer, n.key)
-	in.tokensOf(&n)
+	in.collectPageTokens(&n)
 	in.storeWebhook(4)
 	return n
 }
 
-// tokensOf takes the page token of each list of the victim.
-func (in *installation) tokensOf(n *names) {
+// collectPageTokens stores a page token of each of the victim's lists.
+func (in *installation) collectPageTokens(n *resourceNames) {
 	in.t.Helper()
-	ctx, a, c := in.t.Context(), in.team("victim"), in.adminClient("victim")
+	ctx, a, c := in.t.Context(), in.tenantAdmin("victim"), in.adminClient("victim")
 	take := func(name string, page interface{ GetNextPageToken() string }, err error) {
 		in.t.Helper()
 		if err != nil || page.GetNextPageToken() == "" {
@@ -144,7 +146,7 @@ func (in *installation) tokensOf(n *names) {
 		}
 		n.tokens[name] = page.GetNextPageToken()
 	}
-	// With the filters that fill sets: then nothing but the tenant is another.
+	// Use the filters that fillRequest sets, so that only the tenant differs.
 	claims, err := c.ListClaims(ctx, &warifuv1.ListClaimsRequest{
 		Consumer: n.consumer, EventIdPrefix: n.prefix, PageSize: 1, States: []warifuv1.State{warifuv1.State_STATE_IN_PROGRESS},
 	})
@@ -159,15 +161,15 @@ func (in *installation) tokensOf(n *names) {
 	take("ListFindingsRequest", findings, err)
 	sessions, err := in.sessions("victim").ListSessions(ctx, &warifuv1.ListSessionsRequest{PageSize: 1, Search: n.consumer})
 	take("ListSessionsRequest", sessions, err)
-	// Lists that the victim cannot see: any token is a wrong one.
+	// The victim has no token for these lists, so any token is invalid.
 	for _, name := range []string{"ResolveClaimsRequest", "ListTenantsRequest", "ListJobsRequest", "PreviewRetentionRequest", "ListMonthlyUsageRequest"} {
 		n.tokens[name] = n.tokens["ListClaimsRequest"]
 	}
 }
 
-// nobody has things of the same shapes that do not exist.
-func nobody(like names) names {
-	n := names{
+// absentNames returns names of the same shapes for things that do not exist.
+func absentNames(like resourceNames) resourceNames {
+	n := resourceNames{
 		tenant: "nobody", consumer: "other--consumer", event: "thing-0", prefix: "thing-", attempt: uuid.NewString(), fence: like.fence + 17,
 		key: randomText(len(like.key)), finding: hex.EncodeToString([]byte(randomText(16))), tokens: map[string]string{},
 	}
@@ -181,9 +183,10 @@ func nobody(like names) names {
 
 func randomText(n int) string { return strings.ToLower(rand.Text() + rand.Text())[:n] }
 
-// fill sets every field of a request that names something. A field that is not
-// known here fails the test: somebody has to say what it names.
-func (in *installation) fill(m protoreflect.Message, n *names, with []protoreflect.Name) {
+// fillRequest sets every identifying field of a request. An unknown field fails the test,
+// so each new field must be added here. The fields tenant and page_token are set
+// only if they are in with.
+func (in *installation) fillRequest(m protoreflect.Message, n *resourceNames, with []protoreflect.Name) {
 	in.t.Helper()
 	list := string(m.Descriptor().Name())
 	values := map[protoreflect.Name]any{
@@ -211,7 +214,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 	}
 	for _, name := range []protoreflect.Name{"tenant", "page_token"} {
 		if !slices.Contains(with, name) {
-			values[name] = "" // the intruder's own, from the beginning
+			values[name] = "" // the caller's own tenant, or the first page
 		}
 	}
 	for i := range m.Descriptor().Fields().Len() {
@@ -221,7 +224,7 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		case f.IsMap() || f.Kind() == protoreflect.BoolKind || f.Kind() == protoreflect.Uint32Kind || f.Kind() == protoreflect.DoubleKind:
 		case f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes(bytes.Repeat([]byte{1}, 32)))
-		case f.Name() == "outcomes": // with these no list would have what is to be hidden
+		case f.Name() == "outcomes": // this filter would exclude the victim's claims
 		case f.Kind() == protoreflect.EnumKind && f.IsList():
 			m.Mutable(f).List().Append(protoreflect.ValueOfEnum(2))
 		case f.Kind() == protoreflect.EnumKind:
@@ -230,15 +233,15 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 		case f.Kind() == protoreflect.MessageKind && f.IsList():
 			list := m.Mutable(f).List()
 			element := list.AppendMutable()
-			in.fill(element.Message(), n, with)
+			in.fillRequest(element.Message(), n, with)
 		case f.Kind() == protoreflect.MessageKind && f.Name() != "record" && f.Name() != "policy":
-			in.fill(m.Mutable(f).Message(), n, with)
+			in.fillRequest(m.Mutable(f).Message(), n, with)
 		case f.Kind() == protoreflect.MessageKind:
 		case f.IsList():
 			m.Mutable(f).List().Append(protoreflect.ValueOf(value))
 		case f.Kind() == protoreflect.Int64Kind && strings.HasPrefix(string(m.Descriptor().FullName()), "warifu.v1.Quotas"):
 		case !known:
-			in.t.Fatalf("%s: nobody says what this field names", f.FullName())
+			in.t.Fatalf("%s: unknown field; add a value for it to fillRequest", f.FullName())
 		default:
 			m.Set(f, protoreflect.ValueOf(value))
 		}
@@ -249,14 +252,14 @@ func (in *installation) fill(m protoreflect.Message, n *names, with []protorefle
 	}
 }
 
-// anew are fields whose values are new in every installation.
-var anew = regexp.MustCompile(`"(secret|id|attemptId|changeId|fence|requestId|value|debug)":"[^"]*"`)
+// randomFields matches JSON fields whose values differ in every installation.
+var randomFields = regexp.MustCompile(`"(secret|id|attemptId|changeId|fence|requestId|value|debug)":"[^"]*"`)
 
-// keyIDs stand in audit logs, as who did it and to what.
+// keyIDs appear in audit logs, as actors and targets.
 var keyIDs = regexp.MustCompile(`\b[0-9a-hjkmnp-tv-z]{16}\b`)
 
-// hide takes what was sent, and what is random, out of a reply.
-func (n *names) hide(t *testing.T, body string) string {
+// normalize replaces echoed names and random values in a response with placeholders.
+func (n *resourceNames) normalize(t *testing.T, body string) string {
 	t.Helper()
 	var b bytes.Buffer
 	if err := json.Compact(&b, []byte(body)); err != nil {
@@ -266,5 +269,5 @@ func (n *names) hide(t *testing.T, body string) string {
 	for i, text := range []string{n.consumer, n.event, n.attempt, n.key, n.finding, n.tenant, n.prefix, fmt.Sprint(n.fence)} {
 		out = strings.ReplaceAll(out, text, fmt.Sprintf("(%d)", i))
 	}
-	return keyIDs.ReplaceAllString(anew.ReplaceAllString(out, `"$1":"*"`), "(key)")
+	return keyIDs.ReplaceAllString(randomFields.ReplaceAllString(out, `"$1":"*"`), "(key)")
 }

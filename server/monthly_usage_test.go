@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A purge deletes a deleted tenant's data, but must keep its usage for billing. An earlier
+// release's purge also deleted the tenant's activity rows.
 func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 	for name, earlierRelease := range map[string]bool{"purged at once": false, "purged by an earlier release": true} {
 		t.Run(name, func(t *testing.T) {
@@ -19,15 +21,17 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			withTraffic(t, func(r *trafficRig) {
+			withTraffic(t, func(r *trafficFixture) {
 				t := r.t
-				id := r.tenant("acme", map[string][]string{"acme": {"claim"}}).GetId()
+				id := r.createTenant("acme", map[string][]string{"acme": {"claim"}}).GetId()
+				// The quota is 3 records, so d and e exceed it.
 				r.sendClaims("acme", "mail", "a", "b", "c")
 				r.sendClaims("acme", "mail", "d", "e")
 				time.Sleep(11 * time.Second) // a sample of the stored bytes
 				r.sendClaims("acme", "mail", "a")
+				// The tenant's ID, whether it is deleted, its decisions and its peak bytes.
 				want := fmt.Sprintf(`%d true granted=3 duplicate=1 quota_exceeded=2 %d`, id, quotas.Usage(claim.TenantID(id), &quota.Limits{}).Bytes)
-				mustEndWith := func(name string) {
+				wantLastRow := func(name string) {
 					t.Helper()
 					res, err := r.activityClient("platform").ListMonthlyUsage(t.Context(), &warifuv1.ListMonthlyUsageRequest{})
 					if err != nil {
@@ -42,11 +46,11 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 					}
 				}
 
-				if _, err := r.platform("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: id, Change: reason(1)}); err != nil {
+				if _, err := r.platformAdmin("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: id, Change: changeAtVersion(1)}); err != nil {
 					t.Fatal(err)
 				}
 				awaitTrafficFlush()
-				mustEndWith("acme")
+				wantLastRow("acme")
 				if earlierRelease {
 					time.Sleep(time.Minute) // the delay before a purge
 					if _, err := r.cfg.Platform.Activity.Purge(t.Context(), claim.TenantID(id)); err != nil {
@@ -54,9 +58,10 @@ func TestMonthlyUsageOutlivesTenant(t *testing.T) {
 					}
 				}
 				r.clock.Advance(2 * time.Minute)
-				r.awaitJob()
-				r.tenant("acme", nil)
-				mustEndWith("")
+				r.awaitPurge()
+				r.createTenant("acme", nil)
+				// The purge removes the name, so a new tenant "acme" does not inherit the usage.
+				wantLastRow("")
 			}, func(c *server.Config) { c.Quotas, c.QuotaDefaults.Keys = quotas, 3 })
 		})
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// post asks a procedure of PlanService as JSON.
-func (r *rig) plan(method, credential, body string) (int, string) {
+// postPlan calls a PlanService method with JSON.
+func (r *testServer) postPlan(method, credential, body string) (int, string) {
 	req := httptest.NewRequest(http.MethodPost, "/warifu.v1.PlanService/"+method, strings.NewReader(body))
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Authorization", "Bearer "+r.keys[credential])
@@ -26,35 +26,39 @@ func (r *rig) plan(method, credential, body string) (int, string) {
 	return w.Code, strings.ReplaceAll(w.Body.String(), `": "`, `":"`)
 }
 
-func TestPlanService(t *testing.T) {
+// PlanWindow derives a consumer's redelivery window and retention from its upstream, the broker or
+// sender that redelivers. PlanSize estimates the storage.
+func TestPlanServiceComputesPlansAndNamesInvalidFields(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	for _, c := range []struct {
-		name, method, as, body string
-		code                   int
-		says                   []string
+		name, method, key, body string
+		code                    int
+		wantParts               []string
 	}{
-		{"Window", "PlanWindow", "read only", `{"duration":"14400s"}`, 200, []string{`"window":"14400s"`, `"retention":"28800s"`, `"skewAllowance":"300s"`}},
-		{"Scope", "PlanWindow", "claim only", `{"duration":"14400s"}`, 403, []string{"REASON_PERMISSION_DENIED"}},
-		{"SizeScope", "PlanSize", "claim only", `{}`, 403, []string{"REASON_PERMISSION_DENIED"}},
-		{"NoUpstream", "PlanWindow", "shop", `{}`, 400, []string{`"field":"upstream"`, "REASON_INVALID_FIELD"}},
-		{"Field", "PlanWindow", "shop", `{"kafka":{}}`, 400, []string{`"field":"kafka.offset_reset"`, "kafka.topic_retention: missing"}},
-		{"Retention", "PlanWindow", "shop", `{"duration":"14400s","retention":"14399s"}`, 400, []string{`"field":"retention"`, "processed again"}},
-		{"Huge", "PlanWindow", "shop", `{"sqs":{"messageRetention":"315576000000s","maxReceives":4294967295}}`, 400, []string{"sqs.message_retention", "sqs.max_receives"}},
-		{"Size", "PlanSize", "read only", `{"eventsPerSecond":1,"retention":"7200s","store":"PLAN_STORE_EMBEDDED"}`, 200, []string{`"keys"`, `10800`}},
-		{"SizeField", "PlanSize", "shop", `{"eventsPerSecond":1,"retention":"7200s"}`, 400, []string{`"field":"record_bytes"`}},
-		{"BacklogField", "PlanSize", "shop", `{"backlog":{"inPerSecond":-1}}`, 400, []string{`"field":"backlog.in_per_second"`}},
-		{"NotANumber", "PlanSize", "shop", `{"eventsPerSecond":"NaN","retention":"7200s","recordBytes":1}`, 400, []string{`"field":"events_per_second"`}},
+		// The retention is twice the window.
+		{"window from a duration", "PlanWindow", "read only", `{"duration":"14400s"}`, 200, []string{`"window":"14400s"`, `"retention":"28800s"`, `"skewAllowance":"300s"`}},
+		{"window without the read scope", "PlanWindow", "claim only", `{"duration":"14400s"}`, 403, []string{"REASON_PERMISSION_DENIED"}},
+		{"size without the read scope", "PlanSize", "claim only", `{}`, 403, []string{"REASON_PERMISSION_DENIED"}},
+		{"no upstream", "PlanWindow", "shop", `{}`, 400, []string{`"field":"upstream"`, "REASON_INVALID_FIELD"}},
+		{"missing Kafka settings", "PlanWindow", "shop", `{"kafka":{}}`, 400, []string{`"field":"kafka.offset_reset"`, "kafka.topic_retention: missing"}},
+		{"retention below the window", "PlanWindow", "shop", `{"duration":"14400s","retention":"14399s"}`, 400, []string{`"field":"retention"`, "processed again"}},
+		{"huge SQS settings", "PlanWindow", "shop", `{"sqs":{"messageRetention":"315576000000s","maxReceives":4294967295}}`, 400, []string{"sqs.message_retention", "sqs.max_receives"}},
+		// One event per second is kept for 7200 s, and 3600 s more until the sweep deletes it.
+		{"size from a rate", "PlanSize", "read only", `{"eventsPerSecond":1,"retention":"7200s","store":"PLAN_STORE_EMBEDDED"}`, 200, []string{`"keys"`, `10800`}},
+		{"size without a store or record size", "PlanSize", "shop", `{"eventsPerSecond":1,"retention":"7200s"}`, 400, []string{`"field":"record_bytes"`}},
+		{"negative backlog rate", "PlanSize", "shop", `{"backlog":{"inPerSecond":-1}}`, 400, []string{`"field":"backlog.in_per_second"`}},
+		{"rate is NaN", "PlanSize", "shop", `{"eventsPerSecond":"NaN","retention":"7200s","recordBytes":1}`, 400, []string{`"field":"events_per_second"`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			code, body := r.plan(c.method, c.as, c.body)
+			code, body := r.postPlan(c.method, c.key, c.body)
 			if code != c.code {
-				t.Fatalf("status %d: %s", code, body)
+				t.Fatalf("status %d, want %d: %s", code, c.code, body)
 			}
-			for _, text := range c.says {
+			for _, text := range c.wantParts {
 				if !strings.Contains(body, text) {
-					t.Errorf("%s does not say %s", body, text)
+					t.Errorf("%s lacks %s", body, text)
 				}
 			}
 		})
@@ -63,14 +67,13 @@ func TestPlanService(t *testing.T) {
 
 func seconds(n int64) *durationpb.Duration { return &durationpb.Duration{Seconds: n} }
 
-// TestPlanFields sets every field of every upstream and demands that each changes
-// the answer: one that was forgotten on the way to the arithmetic does not.
-func TestPlanFields(t *testing.T) {
+// Clearing a field must change the plan. Otherwise the calculation ignores it.
+func TestEveryUpstreamFieldAffectsThePlannedWindow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
 		base *warifuv1.PlanWindowRequest
-		// Without these fields the answer is the same, as documented.
+		// These fields are unset, or documented to have no effect in this case.
 		same []string
 	}{
 		{name: "sqs", base: &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Sqs{Sqs: &warifuv1.SqsUpstream{
@@ -123,15 +126,14 @@ func TestPlanFields(t *testing.T) {
 				got, err := server.PlanWindow(without)
 				same := err == nil && proto.Equal(got, full)
 				if listed := slices.Contains(c.same, string(name.Name())); same != listed {
-					t.Errorf("without %s the answer is the same: %v, want %v", name.Name(), same, listed)
+					t.Errorf("without %s: plan unchanged = %v, want %v", name.Name(), same, listed)
 				}
 			}
 		})
 	}
 }
 
-// TestPlanSizeFields is the same for sizes.
-func TestPlanSizeFields(t *testing.T) {
+func TestEverySizeFieldAffectsThePlannedSize(t *testing.T) {
 	t.Parallel()
 	base := &warifuv1.PlanSizeRequest{
 		EventsPerSecond: 2, Retention: seconds(7200), SweepGrace: seconds(60), Store: warifuv1.PlanStore_PLAN_STORE_COCKROACHDB,
@@ -152,9 +154,9 @@ func TestPlanSizeFields(t *testing.T) {
 			}
 			to.Clear(fields.Get(i))
 			got, err := server.PlanSize(without)
-			// A figure that is given goes before that of the store.
+			// Explicit figures override the store's defaults, so only store has no effect.
 			if same := err == nil && proto.Equal(got, full); same != (fields.Get(i).Name() == "store") {
-				t.Errorf("without %s the answer is the same: %v", fields.Get(i).FullName(), same)
+				t.Errorf("without %s: plan unchanged = %v, want that only for store", fields.Get(i).FullName(), same)
 			}
 		}
 	}
@@ -173,25 +175,24 @@ func TestPlanSizeFields(t *testing.T) {
 	}
 }
 
-// TestPlanWindowOverTheWire: what a client gets is what a command prints.
-func TestPlanWindowOverTheWire(t *testing.T) {
+func TestPlanWindowRPCMatchesTheLocalCalculation(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
+	r := newTestServer(t)
 	m := &warifuv1.PlanWindowRequest{Upstream: &warifuv1.PlanWindowRequest_Duration{Duration: durationpb.New(time.Hour)}}
-	here, err := server.PlanWindow(m)
+	local, err := server.PlanWindow(m)
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := &warifuv1.PlanWindowResponse{}
-	if code := call(t, r, "read only", "PlanWindow", m, there); code != 0 {
-		t.Fatalf("code %v", code)
+	remote := &warifuv1.PlanWindowResponse{}
+	if code := callPlanProto(t, r, "read only", "PlanWindow", m, remote); code != 0 {
+		t.Fatalf("code = %v, want success", code)
 	}
-	if !proto.Equal(here, there) {
-		t.Errorf("here %v\nthere %v", here, there)
+	if !proto.Equal(local, remote) {
+		t.Errorf("local  %v\nremote %v", local, remote)
 	}
 }
 
-func call(t *testing.T, r *rig, as, method string, m, into proto.Message) connect.Code {
+func callPlanProto(t *testing.T, r *testServer, key, method string, m, into proto.Message) connect.Code {
 	t.Helper()
 	body, err := proto.Marshal(m)
 	if err != nil {
@@ -199,7 +200,7 @@ func call(t *testing.T, r *rig, as, method string, m, into proto.Message) connec
 	}
 	req := httptest.NewRequest(http.MethodPost, "/warifu.v1.PlanService/"+method, strings.NewReader(string(body)))
 	req.Header.Set("Content-Type", "application/proto")
-	req.Header.Set("Authorization", "Bearer "+r.keys[as])
+	req.Header.Set("Authorization", "Bearer "+r.keys[key])
 	w := httptest.NewRecorder()
 	r.server.Handler().ServeHTTP(w, req)
 	if w.Code != http.StatusOK {

@@ -17,25 +17,26 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 )
 
-// TestNoSessionReachesAnotherTenant calls every procedure from a console tab that names another
-// tenant, and as a group's member with another tenant in the request.
+// Every procedure is called from a console tab that names another tenant, which must get 403.
+// It is also called as a member of a single sign-on group with another tenant in the request,
+// which must get the same response as for a tenant that does not exist.
 func TestNoSessionReachesAnotherTenant(t *testing.T) {
 	t.Parallel()
-	in := install(t, withConsole)
-	victim := in.victim()
-	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
-	in.bind("intruder", "intruders", "claim", "read", "resolve", "admin:tenant")
-	prefixed, err := in.team("victim").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read"}, ConsumerPrefix: "x", Change: reason(0)})
+	in := newInstallation(t, withConsole)
+	victim := in.createVictimTenant()
+	in.createTenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
+	in.bindGroup("intruder", "intruders", "claim", "read", "resolve", "admin:tenant")
+	prefixed, err := in.tenantAdmin("victim").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{Scopes: []string{"read"}, ConsumerPrefix: "x", Change: changeAtVersion(0)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	in.keys["prefix"] = prefixed.GetSecret()
-	intruder, prefix := &browser{rig: in.rig}, &browser{rig: in.rig}
+	intruder, prefix := &browser{testServer: in.testServer}, &browser{testServer: in.testServer}
 	intruder.signIn("intruder")
 	prefix.signIn("prefix")
 	member := interceptor.WithSession(t.Context(), interceptor.Session{Person: "eve", Tenant: "intruder", Groups: in.dir.Table().Groups([]string{"intruders"})})
 
-	before := in.everythingOf(4)
+	before := in.dumpTenant(4) // the victim's data
 	for _, service := range services() {
 		for i := range service.Methods().Len() {
 			method := service.Methods().Get(i)
@@ -47,15 +48,15 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 				w := tab.do(http.MethodPost, "/warifu/console/"+tab.api+path, "{}",
 					"Content-Type", "application/json", "Connect-Protocol-Version", "1", "Warifu-Tenant", "victim")
 				if w.Code != http.StatusForbidden {
-					t.Errorf("%s%s: %d %s", tab.api, path, w.Code, w.Body)
+					t.Errorf("%s%s: status %d, want 403: %s", tab.api, path, w.Code, w.Body)
 				}
 			}
 			if method.Input().Fields().ByName("tenant") == nil {
 				continue
 			}
-			call := func(named names) string {
+			call := func(named resourceNames) string {
 				m := dynamicpb.NewMessage(method.Input())
-				in.fill(m, &named, []protoreflect.Name{"tenant"})
+				in.fillRequest(m, &named, []protoreflect.Name{"tenant"})
 				req := httptest.NewRequestWithContext(member, http.MethodPost, path, bytes.NewReader(orPanic(protojson.Marshal(m))))
 				req.Header.Set("Content-Type", "application/json")
 				req.Header.Set("X-Request-Id", "r")
@@ -64,14 +65,14 @@ func TestNoSessionReachesAnotherTenant(t *testing.T) {
 				if w.Code == http.StatusUnauthorized {
 					t.Fatalf("%s: the member is not signed in", path)
 				}
-				return fmt.Sprint(w.Code, " ", named.hide(t, w.Body.String()))
+				return fmt.Sprint(w.Code, " ", named.normalize(t, w.Body.String()))
 			}
-			if got, want := call(victim), call(nobody(victim)); got != want {
-				t.Errorf("%s, of another tenant:\n%s\nof nobody:\n%s", path, got, want)
+			if got, want := call(victim), call(absentNames(victim)); got != want {
+				t.Errorf("%s, naming another tenant:\n%s\nnaming an absent one:\n%s\nwant the same response", path, got, want)
 			}
 		}
 	}
-	if after := in.everythingOf(4); after != before {
+	if after := in.dumpTenant(4); after != before {
 		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
 	}
 }

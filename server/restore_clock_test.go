@@ -13,25 +13,27 @@ import (
 
 // A SQL store derives fencing tokens from its clock, as the model does. Restored
 // on a machine whose clock is behind, it must issue none until that is fixed.
-func TestRestoreWithStoreClockBehind(t *testing.T) {
+// Until the operator accepts the restore, claims that need a grant fail with RESTORED.
+// The consumer "forgetful" grants events whose record may be lost, and "orders" does not.
+func TestRestoredStoreGrantsNothingWhileItsClockIsBehind(t *testing.T) {
 	t.Parallel()
 	const behind = 20 * time.Minute
 	var lag atomic.Int64
-	in := restorable(t, func(c *server.Config) {
+	in := installForRestore(t, func(c *server.Config) {
 		store := c.Clock
 		c.Clock = func() time.Time { return store().Add(time.Duration(lag.Load())) }
 	})
-	in.finish("forgetful", "done", in.begin("forgetful", "done", attemptA))
-	in.letGo("forgetful", "released", in.begin("forgetful", "released", attemptA))
+	in.mustFinish("forgetful", "done", in.mustStart("forgetful", "done", attemptA))
+	in.mustRelease("forgetful", "released", in.mustStart("forgetful", "released", attemptA))
 	lag.Store(int64(behind))
 	lost := in.clock.Now().Add(behind - time.Minute) // the lost store's last grant
-	mark := in.mark()
+	mark := in.markRestored()
 	expect := func(consumer, event, want string) {
 		t.Helper()
 		res, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{
 			Consumer: consumer, EventId: event, AttemptId: attemptB, EventTime: timestamppb.New(lost),
 		})
-		if got := answered(t, res, err); got != want {
+		if got := decisionOrReason(t, res, err); got != want {
 			t.Errorf("%s/%s: %s, want %s", consumer, event, got, want)
 		}
 		if g := res.GetGrant(); g != nil && g.GetFence() <= lost.UnixMicro() {
@@ -43,12 +45,12 @@ func TestRestoreWithStoreClockBehind(t *testing.T) {
 	}
 	expect("forgetful", "released", "RESTORED")
 	expect("forgetful", "done", "DUPLICATE")
-	_, err := in.platform("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(mark.GetVersion())})
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	_, err := in.platformAdmin("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(mark.GetVersion())})
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 
 	lag.Store(0)
 	in.clock.Advance(behind)
-	in.accept(mark.GetVersion())
+	in.acceptRestore(mark.GetVersion())
 	expect("orders", "lost", "TOO_OLD")
 	expect("forgetful", "lost", "GRANTED")
 	expect("forgetful", "released", "GRANTED")

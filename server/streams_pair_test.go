@@ -29,12 +29,14 @@ import (
 
 // rawStream sends frames of the test's choice.
 type rawStream struct {
-	*streamRig
+	*streamFixture
 	socket net.Conn
 	in     *bufio.Reader
 }
 
-func (r *streamRig) upgrade(connection, features string) (s *rawStream, status int) {
+// upgrade opens a stream, a long-lived connection for batch calls, with a plain HTTP upgrade.
+// connection is the Connection header, which marks the stream as direct or through a balancer.
+func (r *streamFixture) upgrade(connection, features string) (s *rawStream, status int) {
 	r.t.Helper()
 	socket, err := net.Dial("tcp", strings.TrimPrefix(r.url, "http://"))
 	if err != nil {
@@ -43,7 +45,7 @@ func (r *streamRig) upgrade(connection, features string) (s *rawStream, status i
 	r.t.Cleanup(func() { _ = socket.Close() })
 	_, _ = fmt.Fprintf(socket, "GET %s HTTP/1.1\r\nHost: x\r\nConnection: %s\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
 		stream.Path, connection, stream.Protocol, stream.FeaturesHeader, features)
-	s = r.over(socket)
+	s = r.newRawStream(socket)
 	response, err := http.ReadResponse(s.in, nil)
 	if err != nil {
 		r.t.Fatal(err)
@@ -53,7 +55,7 @@ func (r *streamRig) upgrade(connection, features string) (s *rawStream, status i
 }
 
 // webSocket opens a stream as the SDKs do, and leaves the server's greeting unread.
-func (r *streamRig) webSocket() *rawStream {
+func (r *streamFixture) webSocket() *rawStream {
 	r.t.Helper()
 	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()
@@ -62,28 +64,28 @@ func (r *streamRig) webSocket() *rawStream {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() { _ = socket.Close() })
-	return r.over(socket)
+	return r.newRawStream(socket)
 }
 
-func (r *streamRig) over(socket net.Conn) *rawStream {
+func (r *streamFixture) newRawStream(socket net.Conn) *rawStream {
 	return &rawStream{r, socket, bufio.NewReader(socket)}
 }
 
-type openStream func(*streamRig) *rawStream
+type openStream func(*streamFixture) *rawStream
 
-func openWebSocket(r *streamRig) *rawStream {
+func openWebSocket(r *streamFixture) *rawStream {
 	s := r.webSocket()
 	s.expect("ping")
 	return s
 }
 
-// eachUpgrade runs a test on a WebSocket, and on the upgrade of earlier releases behind a balancer.
+// eachUpgrade runs a test on a WebSocket, and on the legacy upgrade behind a balancer.
 func eachUpgrade(t *testing.T, test func(*testing.T, openStream)) {
 	t.Helper()
 	t.Parallel()
 	for name, open := range map[string]openStream{
 		"WebSocket": openWebSocket,
-		"legacy": func(r *streamRig) *rawStream {
+		"legacy": func(r *streamFixture) *rawStream {
 			s, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
 			return s
 		},
@@ -108,7 +110,7 @@ func claimBatch(event string) proto.Message {
 	if event == "" {
 		return &warifuv1.BatchClaimRequest{}
 	}
-	return &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{request(event, attemptA)}}
+	return &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{claimRequest(event, attemptA)}}
 }
 
 // send sends batches of claims or completions, as a pair if there are two.
@@ -169,6 +171,8 @@ func (s *rawStream) expect(frames ...string) {
 	}
 }
 
+// A pair is two calls sent together. The second one's response comes first. An error
+// ends the stream, so the following call "c" gets no response.
 func TestPairGetsBothResponses(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct{ events, want []string }{
@@ -179,7 +183,7 @@ func TestPairGetsBothResponses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-				s := open(setupStreams(t, true))
+				s := open(newStreamFixture(t, true))
 				s.claim(tc.events...)
 				s.expect(tc.want[:2]...)
 				s.claim("c")
@@ -191,11 +195,11 @@ func TestPairGetsBothResponses(t *testing.T) {
 
 func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	s, _ := r.upgrade(stream.Connection, stream.Features)
 	stuck, release := context.WithCancel(t.Context())
 	defer release()
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		return storagetest.Fault{Then: func() { <-stuck.Done() }}
 	})
 	_ = s.socket.SetReadDeadline(time.Now().Add(20 * time.Second)) // a failure shows as the end
@@ -205,48 +209,49 @@ func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 	s.expect("a", "end")
 }
 
-// Such a batch is fast however far the store is.
-func TestBatchOfInvalidCompletionsDoesNotMakeTheStoreNear(t *testing.T) {
+// The server sends an Elapsed frame to signal that its store is fast. An invalid batch is fast
+// without reaching the store, so it must not cause one.
+func TestBatchOfInvalidCompletionsGetsNoElapsedFrame(t *testing.T) {
 	t.Parallel()
-	s, _ := setupStreams(t, true).upgrade(stream.Connection, stream.Features)
+	s, _ := newStreamFixture(t, true).upgrade(stream.Connection, stream.Features)
 	for range 20 {
 		s.send(&warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{{}}})
 		kind, size, err := stream.ReadPrefix(s.in, 1<<20)
 		if err != nil || kind != stream.Message {
-			t.Fatalf("frame of kind %d, error %v", kind, err)
+			t.Fatalf("got a frame of kind %d, %v, want a message", kind, err)
 		}
 		_, _ = s.in.Discard(size) // the next read shows a failure
 	}
 }
 
-func TestBalancedStreamNeedsAClientThatKnowsPings(t *testing.T) {
+func TestBalancedStreamRequiresAClientThatSupportsPings(t *testing.T) {
 	t.Parallel()
-	if _, status := setupStreams(t, true).upgrade(stream.ConnectionBalanced, ""); status != http.StatusBadRequest {
-		t.Errorf("status %d", status)
+	if _, status := newStreamFixture(t, true).upgrade(stream.ConnectionBalanced, ""); status != http.StatusBadRequest {
+		t.Errorf("status %d, want 400", status)
 	}
 }
 
 func TestBalancedStreamGetsPingsDuringASlowCall(t *testing.T) {
 	eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-		r := setupStreams(t, true)
+		r := newStreamFixture(t, true)
 		s := open(r)
 		slow := make(chan struct{})
-		r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+		r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 			return storagetest.Fault{Then: func() { <-slow }}
 		})
 		s.claim("a")
 		got := []string{s.next(), s.next()}
 		close(slow)
 		if s.expect("a"); got[0] != "ping" || got[1] != "ping" {
-			t.Errorf("got %q during the call", got)
+			t.Errorf("got %q during the call, want two pings", got)
 		}
 	})
 }
 
-func TestBalancedStreamEndsWithoutAConnectionAge(t *testing.T) {
+func TestBalancedStreamExpiresEvenWithoutAConnectionAgeLimit(t *testing.T) {
 	t.Parallel()
 	var later atomic.Int64
-	r := setupStreams(t, true, func(c *server.Config) {
+	r := newStreamFixture(t, true, func(c *server.Config) {
 		clock := c.Clock
 		c.ConnectionAgeMax, c.Clock = 0, func() time.Time { return clock().Add(time.Duration(later.Load())) }
 	})
@@ -254,7 +259,7 @@ func TestBalancedStreamEndsWithoutAConnectionAge(t *testing.T) {
 	balanced, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
 	standard := openWebSocket(r)
 	later.Store(int64(time.Minute))
-	r.failing(func(_ context.Context, call storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(_ context.Context, call storagetest.Call) storagetest.Fault {
 		t.Errorf("a declined call reached the store: %+v", call)
 		return storagetest.Fault{}
 	})
@@ -262,13 +267,13 @@ func TestBalancedStreamEndsWithoutAConnectionAge(t *testing.T) {
 		s.claim("a", "b")
 		s.expect("go away", "end")
 	}
-	r.failing(nil)
+	r.injectFaults(nil)
 	direct.claim("a")
 	direct.expect("a")
 }
 
-// tap forwards connections, and counts the pairs that clients send. It can cut a pair's response off.
-type tap struct {
+// tcpProxy forwards connections, and counts the pairs that clients send. It can cut a pair's response off.
+type tcpProxy struct {
 	pairs atomic.Int64
 	cut   atomic.Bool
 	// cutsStreams closes a connection instead of passing on its first WebSocket message.
@@ -276,7 +281,7 @@ type tap struct {
 	streamsCut  atomic.Int64
 }
 
-func (p *tap) start(t *testing.T, url string) string {
+func (p *tcpProxy) start(t *testing.T, url string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -308,7 +313,7 @@ func (p *tap) start(t *testing.T, url string) string {
 	return "http://" + listener.Addr().String()
 }
 
-func (p *tap) forward(client, upstream net.Conn) {
+func (p *tcpProxy) forward(client, upstream net.Conn) {
 	defer func() { _ = upstream.Close() }()
 	for buffer := make([]byte, 1<<20); ; {
 		n, err := client.Read(buffer)
@@ -336,8 +341,8 @@ func startsPair(b []byte) bool {
 	return len(b) > payloadAt && b[0] == finalBinary && b[1] == masked16BitLength && stream.Kind(b[payloadAt]^b[maskAt]) == stream.Pair
 }
 
-// untilPairs runs a few concurrent callers until the tap has seen more pairs.
-func (p *tap) untilPairs(t *testing.T, more int64, call func()) {
+// untilPairs runs a few concurrent callers until the proxy has seen more pairs.
+func (p *tcpProxy) untilPairs(t *testing.T, more int64, call func()) {
 	t.Helper()
 	want := p.pairs.Load() + more
 	var callers sync.WaitGroup
@@ -355,15 +360,15 @@ func (p *tap) untilPairs(t *testing.T, more int64, call func()) {
 
 func TestSmallClientPairsClaimsWithCompletions(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tap{}
-	c := r.sdk(p.start(t, r.url))
-	p.untilPairs(t, 20, func() { r.do(c, fmt.Append(nil, r.events.Load())) })
+	r, p := newStreamFixture(t, true), &tcpProxy{}
+	c := r.sdkClient(p.start(t, r.url))
+	p.untilPairs(t, 20, func() { r.runAndReplay(c, fmt.Append(nil, r.events.Load())) })
 }
 
 func TestLostPairIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	r, p := setupStreams(t, true), &tap{}
-	c := r.sdk(p.start(t, r.url))
+	r, p := newStreamFixture(t, true), &tcpProxy{}
+	c := r.sdkClient(p.start(t, r.url))
 	var lost sync.Map
 	p.cut.Store(true)
 	p.untilPairs(t, 2, func() {
@@ -387,32 +392,32 @@ func TestLostPairIsAnUnknownOutcome(t *testing.T) {
 // A call over HTTP could go to the frozen server that the balancer has just cut the stream off from.
 func TestCallAfterALostBalancedStreamWaitsForANewOne(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	release := r.warmOne(c)
+	r := newStreamFixture(t, true)
+	c := r.sdkClient(r.url)
+	release := r.warmUpOneStream(c)
 	r.cutStreams()
 	before := r.batches.Load()
 	if _, err := c.Claim(t.Context(), r.nextEvent()); !errors.Is(err, warifu.ErrOutcomeUnknown) {
-		t.Fatalf("on the lost stream: %v", err)
+		t.Fatalf("claim on the lost stream = %v, want ErrOutcomeUnknown", err)
 	}
 	release()
 	if _, err := c.Claim(t.Context(), r.nextEvent()); err != nil || r.batches.Load() != before {
-		t.Errorf("%d calls used HTTP; error %v", r.batches.Load()-before, err)
+		t.Errorf("%d calls used HTTP, error %v; want 0 and nil", r.batches.Load()-before, err)
 	}
 }
 
 func TestStuckClaimDoesNotHoldBackACompletion(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
-	c := r.sdk(r.url, warifu.WithTimeout(time.Minute))
-	r.warm(c)
+	r := newStreamFixture(t, true)
+	c := r.sdkClient(r.url, warifu.WithTimeout(time.Minute))
+	r.warmUpStream(c)
 	granted, err := c.Claim(t.Context(), r.nextEvent())
 	if err != nil {
 		t.Fatal(err)
 	}
 	stuck, completed := make(chan struct{}), make(chan struct{})
 	var first atomic.Bool
-	r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 		if !first.CompareAndSwap(false, true) {
 			return storagetest.Fault{}
 		}

@@ -28,11 +28,12 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// streamRig is a server on a socket that counts what reaches it over HTTP.
-type streamRig struct {
-	*rig
+// streamFixture is a server on a socket that counts what reaches it over HTTP. A busy SDK client
+// upgrades to a stream, a long-lived connection that then carries its batch calls.
+type streamFixture struct {
+	*testServer
 	url               string
-	batches, upgrades atomic.Int64
+	batches, upgrades atomic.Int64 // batch calls over plain HTTP, and upgrade requests
 	events            atomic.Int64
 	spareUpgrades     chan struct{} // if set, every upgrade but the first waits until it is closed
 
@@ -40,9 +41,10 @@ type streamRig struct {
 	upgraded  []net.Conn
 }
 
-func setupStreams(t *testing.T, enabled bool, opts ...option) *streamRig {
+// newStreamFixture starts a server with streams enabled or disabled.
+func newStreamFixture(t *testing.T, enabled bool, opts ...option) *streamFixture {
 	t.Helper()
-	r := &streamRig{rig: setup(t, append(opts, func(c *server.Config) { c.Streams = enabled })...)}
+	r := &streamFixture{testServer: newTestServer(t, append(opts, func(c *server.Config) { c.Streams = enabled })...)}
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if stream.Carries(req.URL.Path) {
 			r.batches.Add(1)
@@ -64,8 +66,8 @@ func setupStreams(t *testing.T, enabled bool, opts ...option) *streamRig {
 	return r
 }
 
-// sdk returns a client that does not retry, so that every failure shows.
-func (r *streamRig) sdk(address string, opts ...warifu.Option) *warifu.Client {
+// sdkClient returns a client that does not retry, so that every failure shows.
+func (r *streamFixture) sdkClient(address string, opts ...warifu.Option) *warifu.Client {
 	r.t.Helper()
 	c, err := warifu.New(address, append(opts, warifu.WithAPIKey(r.keys["shop"]), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))...)
 	if err != nil {
@@ -75,12 +77,12 @@ func (r *streamRig) sdk(address string, opts ...warifu.Option) *warifu.Client {
 	return c
 }
 
-func (r *streamRig) nextEvent() warifu.Event {
+func (r *streamFixture) nextEvent() warifu.Event {
 	return warifu.Event{Consumer: "orders", ID: fmt.Sprint("event-", r.events.Add(1))}
 }
 
-// do runs a new event, and checks that a second delivery replays its result.
-func (r *streamRig) do(c *warifu.Client, body []byte) {
+// runAndReplay runs a new event, and checks that a second delivery replays its result.
+func (r *streamFixture) runAndReplay(c *warifu.Client, body []byte) {
 	r.t.Helper()
 	e := r.nextEvent()
 	for _, replay := range []bool{false, true} {
@@ -93,31 +95,31 @@ func (r *streamRig) do(c *warifu.Client, body []byte) {
 	}
 }
 
-// warm keeps the client busy until a whole event bypasses HTTP.
-func (r *streamRig) warm(c *warifu.Client) {
+// warmUpStream keeps the client busy until a whole event bypasses HTTP.
+func (r *streamFixture) warmUpStream(c *warifu.Client) {
 	r.t.Helper()
 	for range 10_000 {
 		before := r.batches.Load()
-		if r.do(c, nil); r.batches.Load() == before {
+		if r.runAndReplay(c, nil); r.batches.Load() == before {
 			return
 		}
 	}
 	r.t.Fatal("the client never used a stream")
 }
 
-// warmOne leaves a new client with exactly one stream until release is called. After warm, a second
-// upgrade may be in flight, and the client may get that stream only after a test has cut it.
-func (r *streamRig) warmOne(c *warifu.Client) (release func()) {
+// warmUpOneStream leaves a new client with exactly one stream until release is called. Otherwise a
+// second upgrade may be in flight, and the client may get that stream only after a test has cut it.
+func (r *streamFixture) warmUpOneStream(c *warifu.Client) (release func()) {
 	r.t.Helper()
 	r.spareUpgrades = make(chan struct{})
 	release = sync.OnceFunc(func() { close(r.spareUpgrades) })
 	r.t.Cleanup(release)
-	r.warm(c)
+	r.warmUpStream(c)
 	return release
 }
 
 // cutStreams closes the server's end of every stream.
-func (r *streamRig) cutStreams() {
+func (r *streamFixture) cutStreams() {
 	r.socketsMu.Lock()
 	defer r.socketsMu.Unlock()
 	for _, socket := range r.upgraded {
@@ -127,14 +129,14 @@ func (r *streamRig) cutStreams() {
 
 func TestStreamsCarryConcurrentCallsAndLargeResults(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	r.warm(c)
+	r := newStreamFixture(t, true)
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
 	var callers sync.WaitGroup
 	for n := range 32 {
 		callers.Go(func() {
 			for range 5 {
-				r.do(c, bytes.Repeat([]byte{byte(n)}, n*1900))
+				r.runAndReplay(c, bytes.Repeat([]byte{byte(n)}, n*1900))
 			}
 		})
 	}
@@ -142,7 +144,7 @@ func TestStreamsCarryConcurrentCallsAndLargeResults(t *testing.T) {
 }
 
 // reverseProxy starts the standard library's proxy, on which Traefik and Caddy build.
-func (r *streamRig) reverseProxy(configure func(*httputil.ReverseProxy)) string {
+func (r *streamFixture) reverseProxy(configure func(*httputil.ReverseProxy)) string {
 	target, _ := url.Parse(r.url)
 	p := &httputil.ReverseProxy{Rewrite: func(request *httputil.ProxyRequest) { request.SetURL(target) }}
 	configure(p)
@@ -160,13 +162,14 @@ func withoutResponseHeader(name string) func(*httputil.ReverseProxy) {
 	}
 }
 
+// warmUpStream fails the test unless the calls move to a stream.
 func TestStreamsPassAnUnconfiguredProxy(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
-	r.warm(r.sdk(r.reverseProxy(func(*httputil.ReverseProxy) {})))
+	r := newStreamFixture(t, true)
+	r.warmUpStream(r.sdkClient(r.reverseProxy(func(*httputil.ReverseProxy) {})))
 }
 
-func TestClientsStayOnHTTP(t *testing.T) {
+func TestClientsStayOnHTTPWhereStreamsAreUnavailable(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name     string
@@ -189,18 +192,19 @@ func TestClientsStayOnHTTP(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			r := setupStreams(t, tc.enabled)
+			r := newStreamFixture(t, tc.enabled)
 			address := r.url
 			if tc.proxy != nil {
 				address = r.reverseProxy(tc.proxy)
 			}
-			c := r.sdk(address, tc.options...)
+			c := r.sdkClient(address, tc.options...)
 			for n := 0; n < 50 || n < 10_000 && r.upgrades.Load() < tc.upgrades; n++ {
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 			}
 			for range 20 {
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 			}
+			// Each event takes three calls: a claim, its completion, and the replay's claim.
 			if got, want := r.batches.Load(), 3*r.events.Load(); got != want || r.upgrades.Load() != tc.upgrades {
 				t.Errorf("%d of %d calls used HTTP; %d upgrade requests, want %d", got, want, r.upgrades.Load(), tc.upgrades)
 			}
@@ -210,9 +214,9 @@ func TestClientsStayOnHTTP(t *testing.T) {
 
 func TestDrainMovesStreamsToHTTPWithoutErrors(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	r.warm(c)
+	r := newStreamFixture(t, true)
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
 	var callers sync.WaitGroup
 	for n := range 8 {
 		callers.Go(func() {
@@ -220,22 +224,22 @@ func TestDrainMovesStreamsToHTTPWithoutErrors(t *testing.T) {
 				if n == 0 && i == 10 {
 					r.server.Drain()
 				}
-				r.do(c, nil)
+				r.runAndReplay(c, nil)
 			}
 		})
 	}
 	callers.Wait()
 	before := r.batches.Load()
-	if r.do(c, nil); r.batches.Load() != before+3 {
+	if r.runAndReplay(c, nil); r.batches.Load() != before+3 {
 		t.Errorf("%d of 3 calls used HTTP after the drain", r.batches.Load()-before)
 	}
 }
 
 func TestStreamAuthenticatesEveryCall(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
-	c := r.sdk(r.url)
-	r.warm(c)
+	r := newStreamFixture(t, true)
+	c := r.sdkClient(r.url)
+	r.warmUpStream(c)
 	empty, err := tenant.NewTable(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -243,10 +247,10 @@ func TestStreamAuthenticatesEveryCall(t *testing.T) {
 	r.dir.Swap(empty)
 	_, err = c.Claim(t.Context(), r.nextEvent())
 	if e, ok := errors.AsType[*warifu.Error](err); !ok || !errors.Is(err, warifu.ErrUnauthenticated) || !e.NotApplied || e.RequestID == "" {
-		t.Fatalf("claim with a deleted key: %#v", err)
+		t.Fatalf("claim with a deleted key = %#v, want unauthenticated, not applied, with a request ID", err)
 	}
 	r.dir.Swap(r.table)
-	r.warm(c)
+	r.warmUpStream(c)
 }
 
 func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
@@ -254,11 +258,11 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 	for name, cut := range map[string]bool{"connection lost": true, "timeout": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setupStreams(t, true)
-			c := r.sdk(r.url, warifu.WithTimeout(2*time.Second))
-			r.warmOne(c)
+			r := newStreamFixture(t, true)
+			c := r.sdkClient(r.url, warifu.WithTimeout(2*time.Second))
+			r.warmUpOneStream(c)
 			returned := make(chan struct{})
-			r.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+			r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
 				return storagetest.Fault{Then: func() {
 					if cut {
 						r.cutStreams()
@@ -268,13 +272,13 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 			})
 			e, before := r.nextEvent(), r.batches.Load()
 			_, err := c.Claim(t.Context(), e, warifu.WithAttemptID(attemptA))
-			r.failing(nil)
+			r.injectFaults(nil)
 			close(returned)
 			if !errors.Is(err, warifu.ErrOutcomeUnknown) || r.batches.Load() != before {
-				t.Fatalf("first send: %d calls used HTTP; error %v", r.batches.Load()-before, err)
+				t.Fatalf("first send: %d calls used HTTP, error %v; want 0 and ErrOutcomeUnknown", r.batches.Load()-before, err)
 			}
 			if got, err := c.Claim(t.Context(), e, warifu.WithAttemptID(attemptA)); err != nil || got.Decision != warifu.Granted {
-				t.Fatalf("resend: %v, %v", got.Decision, err)
+				t.Fatalf("resend = %v, %v, want GRANTED", got.Decision, err)
 			}
 		})
 	}
@@ -282,7 +286,7 @@ func TestLostStreamResponseIsAnUnknownOutcome(t *testing.T) {
 
 func TestStreamRejectsBadFrames(t *testing.T) {
 	t.Parallel()
-	r := setupStreams(t, true)
+	r := newStreamFixture(t, true)
 	frame := func(kind stream.Kind, payload []byte) []byte {
 		var b bytes.Buffer
 		start := stream.BeginFrame(&b, kind)
@@ -296,7 +300,7 @@ func TestStreamRejectsBadFrames(t *testing.T) {
 		return frame(stream.Header, stream.AppendHeader(nil, procedure, time.Minute, &h))
 	}
 	batch := header(warifuv1connect.ClaimServiceBatchClaimProcedure)
-	single, _ := proto.Marshal(request("single", attemptA))
+	single, _ := proto.Marshal(claimRequest("single", attemptA))
 	for name, tc := range map[string]struct {
 		sent [][]byte
 		want connect.Code // 0: closed without a response
@@ -335,7 +339,7 @@ func TestStreamRejectsBadFrames(t *testing.T) {
 
 func TestIdleStreamGetsGoAwayOnDrain(t *testing.T) {
 	eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-		r := setupStreams(t, true)
+		r := newStreamFixture(t, true)
 		s := open(r)
 		r.server.Drain()
 		s.expect("go away", "end")

@@ -23,21 +23,21 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// trafficRig is an installation whose store can have more servers. It needs a
+// trafficFixture is an installation whose store can have more servers. It needs a
 // synctest bubble, in which the wait for a flush takes no time.
-type trafficRig struct {
+type trafficFixture struct {
 	*installation
 	cfg   server.Config
-	store *troubledStore
+	store *degradedStore
 }
 
-// troubledStore reports conditions that the model cannot have.
-type troubledStore struct {
+// degradedStore simulates conditions that the in-memory store cannot have.
+type degradedStore struct {
 	storage.Store
 	suspect, hung, full atomic.Bool
 }
 
-func (s *troubledStore) Ready(ctx context.Context) error {
+func (s *degradedStore) Ready(ctx context.Context) error {
 	switch {
 	case s.hung.Load():
 		<-ctx.Done()
@@ -48,7 +48,7 @@ func (s *troubledStore) Ready(ctx context.Context) error {
 	return s.Store.Ready(ctx)
 }
 
-func (s *troubledStore) Stats(ctx context.Context) (storage.Stats, error) {
+func (s *degradedStore) Stats(ctx context.Context) (storage.Stats, error) {
 	if s.hung.Load() {
 		<-ctx.Done()
 		return storage.Stats{}, storage.ErrUnavailable
@@ -58,13 +58,13 @@ func (s *troubledStore) Stats(ctx context.Context) (storage.Stats, error) {
 	return stats, err
 }
 
-func withTraffic(t *testing.T, test func(*trafficRig), opts ...option) {
+func withTraffic(t *testing.T, test func(*trafficFixture), opts ...option) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &trafficRig{}
-		r.installation = install(t, func(c *server.Config) {
-			r.store = &troubledStore{Store: c.Store}
+		r := &trafficFixture{}
+		r.installation = newInstallation(t, func(c *server.Config) {
+			r.store = &degradedStore{Store: c.Store}
 			c.Store, c.Platform.Activity = r.store, &activity.Memory{}
 			for _, opt := range opts {
 				opt(c)
@@ -75,8 +75,8 @@ func withTraffic(t *testing.T, test func(*trafficRig), opts ...option) {
 	})
 }
 
-// start runs another server on the same store. It has no journal.
-func (r *trafficRig) start() (other *rig, stop func()) {
+// startAnotherServer runs another server on the same store. It has no journal.
+func (r *trafficFixture) startAnotherServer() (other *testServer, stop func()) {
 	r.t.Helper()
 	cfg, platform := r.cfg, *r.cfg.Platform
 	platform.Owner = uuid.NewString()
@@ -96,21 +96,22 @@ func (r *trafficRig) start() (other *rig, stop func()) {
 	})
 	r.t.Cleanup(stop)
 	synctest.Wait()
-	return &rig{t: r.t, server: s, keys: r.keys}, stop
+	return &testServer{t: r.t, server: s, keys: r.keys}, stop
 }
 
+// awaitTrafficFlush waits until the servers have written their decision counts to the store.
 func awaitTrafficFlush() { time.Sleep(3 * time.Second) }
 
-func (r *rig) activityClient(key string) warifuv1connect.ActivityServiceClient {
+func (r *testServer) activityClient(key string) warifuv1connect.ActivityServiceClient {
 	return warifuv1connect.NewActivityServiceClient(r.connectClient(key))
 }
 
 // sendClaims claims each event in one batch. The tests check the decisions through the counts.
-func (r *rig) sendClaims(key, consumer string, events ...string) {
+func (r *testServer) sendClaims(key, consumer string, events ...string) {
 	r.t.Helper()
 	batch := &warifuv1.BatchClaimRequest{}
 	for _, event := range events {
-		batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString(), Record: success("done")})
+		batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString(), Record: succeeded("done")})
 	}
 	if _, err := r.client(key).BatchClaim(r.t.Context(), batch); err != nil {
 		r.t.Fatal(err)
@@ -127,11 +128,11 @@ func totalsText(totals []*warifuv1.DecisionCount) string {
 
 // trafficText returns the totals and the rows of a response, or the reason of an
 // error. A question mark follows the name of an undeclared consumer.
-func (r *rig) trafficText(key string, m *warifuv1.GetTrafficRequest) string {
+func (r *testServer) trafficText(key string, m *warifuv1.GetTrafficRequest) string {
 	r.t.Helper()
 	res, err := r.activityClient(key).GetTraffic(r.t.Context(), m)
 	if err != nil {
-		return info(r.t, err).GetReason().String()
+		return errorInfo(r.t, err).GetReason().String()
 	}
 	var sums []*warifuv1.DecisionCount
 	for _, series := range res.GetSeries() {
@@ -157,10 +158,11 @@ func (r *rig) trafficText(key string, m *warifuv1.GetTrafficRequest) string {
 }
 
 func TestTrafficCoversServersAndRestarts(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
+		// Each round has two grants and a duplicate for "orders", and a grant for the misspelled "ordres".
 		for i := range 3 {
-			other, stop := r.start()
+			other, stop := r.startAnotherServer()
 			event := fmt.Sprint("e", i)
 			other.sendClaims("shop", "orders", event, event+"b")
 			r.sendClaims("shop", "orders", event)
@@ -169,7 +171,7 @@ func TestTrafficCoversServersAndRestarts(t *testing.T) {
 			r.clock.Advance(time.Minute)
 		}
 		awaitTrafficFlush()
-		reader, _ := r.start()
+		reader, _ := r.startAnotherServer()
 		const want = "granted=9 duplicate=3; orders granted=6 duplicate=3; ordres? granted=3"
 		for _, span := range []time.Duration{3 * time.Minute, time.Hour, 24 * time.Hour, 7 * 24 * time.Hour, 30 * 24 * time.Hour} {
 			if got := reader.trafficText("shop", &warifuv1.GetTrafficRequest{Range: durationpb.New(span)}); got != want {
@@ -182,18 +184,18 @@ func TestTrafficCoversServersAndRestarts(t *testing.T) {
 		}
 		granted, start := res.GetSeries()[0].GetCounts(), r.clock.Now().Add(-time.Hour).Truncate(time.Minute)
 		if !res.GetStartTime().AsTime().Equal(start) || res.GetStep().AsDuration() != time.Minute || !slices.Equal(granted[56:], []int64{0, 3, 3, 3, 0}) {
-			t.Errorf("the default range: %v", res)
+			t.Errorf("default range = %v, want an hour in one-minute steps, with 3 grants in each of three minutes", res)
 		}
 	})
 }
 
-func TestTrafficAccess(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+func TestTrafficIsLimitedToTheKeysTenantAndPrefix(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		r.keys["tenants"] = r.platformKey("admin:tenant", "read")
-		r.tenant("acme", map[string][]string{"acme": {"claim", "read"}})
-		key, err := r.team("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-			Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "billing/", Change: reason(0),
+		r.createTenant("acme", map[string][]string{"acme": {"claim", "read"}})
+		key, err := r.tenantAdmin("platform").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+			Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "billing/", Change: changeAtVersion(0),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -202,7 +204,7 @@ func TestTrafficAccess(t *testing.T) {
 		r.sendClaims("shop", "orders", "a")
 		r.sendClaims("acme", "mail", "a", "b", "c")
 		r.sendClaims("billing", "billing/eu", "a", "b")
-		r.sendClaims("billing", "forbidden", "a")
+		r.sendClaims("billing", "forbidden", "a") // outside the key's prefix, so it counts as failed, without a consumer
 		awaitTrafficFlush()
 
 		const (
@@ -237,24 +239,24 @@ func TestTrafficAccess(t *testing.T) {
 		}
 		for _, span := range []time.Duration{-time.Hour, 0, 59 * time.Second, 30*24*time.Hour + time.Second} {
 			if got := r.trafficText("shop", &warifuv1.GetTrafficRequest{Range: durationpb.New(span)}); got != invalid {
-				t.Errorf("range %v: %s", span, got)
+				t.Errorf("range %v: %s, want REASON_INVALID_FIELD", span, got)
 			}
 		}
 		for _, key := range []string{"shop", "tenants"} {
 			_, err := r.activityClient(key).ListMonthlyUsage(t.Context(), &warifuv1.ListMonthlyUsageRequest{})
-			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 			_, err = r.activityClient(key).GetInstallationStatus(t.Context(), &warifuv1.GetInstallationStatusRequest{})
-			mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 		}
 	})
 }
 
-func TestTrafficOfDeletedTenant(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+func TestDeletedTenantsTrafficRemainsWithoutItsName(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
-		acme := r.tenant("acme", map[string][]string{"acme": {"claim"}})
+		acme := r.createTenant("acme", map[string][]string{"acme": {"claim"}})
 		r.sendClaims("acme", "mail", "a", "b")
-		if _, err := r.platform("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: reason(1)}); err != nil {
+		if _, err := r.platformAdmin("platform").DeleteTenant(t.Context(), &warifuv1.DeleteTenantRequest{Name: "acme", ExpectedId: acme.GetId(), Change: changeAtVersion(1)}); err != nil {
 			t.Fatal(err)
 		}
 		awaitTrafficFlush()
@@ -264,11 +266,11 @@ func TestTrafficOfDeletedTenant(t *testing.T) {
 	})
 }
 
-func TestMonthlyUsage(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+func TestMonthlyUsageListsEveryTenantForTheRequestedMonth(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		for i := range 100 {
-			r.tenant(fmt.Sprintf("idle-%03d", i), nil)
+			r.createTenant(fmt.Sprintf("idle-%03d", i), nil)
 		}
 		first := r.clock.Now().UTC().Format("2006-01")
 		r.sendClaims("shop", "orders", "a", "b")
@@ -295,19 +297,19 @@ func TestMonthlyUsage(t *testing.T) {
 					break
 				}
 			}
-			if got != want || len(names) != 103 || !slices.IsSorted(names) {
-				t.Errorf("month %q: %s, want %s; tenants %v", month, got, want, names)
+			if got != want || len(names) != 103 || !slices.IsSorted(names) { // 100 idle and 3 configured
+				t.Errorf("month %q: %s, want %s; tenants %v, want all 103 sorted", month, got, want, names)
 			}
 		}
 		for _, m := range []*warifuv1.ListMonthlyUsageRequest{{Month: "2026-13"}, {Month: "2026-3"}, {PageToken: "x"}, {Month: "2000-01", PageToken: token}} {
 			_, err := api.ListMonthlyUsage(t.Context(), m)
-			mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
+			mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD)
 		}
 	})
 }
 
 // mustAlert requires exactly these kinds of alert, in this order.
-func (r *rig) mustAlert(want ...warifuv1.AlertKind) *warifuv1.GetInstallationStatusResponse {
+func (r *testServer) mustAlert(want ...warifuv1.AlertKind) *warifuv1.GetInstallationStatusResponse {
 	r.t.Helper()
 	res, err := r.activityClient("platform").GetInstallationStatus(r.t.Context(), &warifuv1.GetInstallationStatusRequest{})
 	if err != nil {
@@ -323,13 +325,13 @@ func (r *rig) mustAlert(want ...warifuv1.AlertKind) *warifuv1.GetInstallationSta
 	return res
 }
 
-func TestStatusOfStore(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+func TestStatusAlertsOnAFullHungOrClockSuspectStore(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		const unavailable, clock = warifuv1.AlertKind_ALERT_KIND_STORE_UNAVAILABLE, warifuv1.AlertKind_ALERT_KIND_CLOCK_SUSPECT
 		r.sendClaims("shop", "orders", "a", "b")
 		if s := r.mustAlert().GetStore(); !s.GetReady() || s.GetEngine() != "model" || s.GetRecords() != 2 || s.DiskBytes != nil {
-			t.Errorf("a healthy store: %v", s)
+			t.Errorf("healthy store = %v, want ready with its engine and 2 records", s)
 		}
 		r.store.full.Store(true)
 		r.mustAlert(unavailable)
@@ -338,7 +340,7 @@ func TestStatusOfStore(t *testing.T) {
 		r.mustAlert(clock)
 		r.store.hung.Store(true)
 		if s := r.mustAlert(unavailable, clock).GetStore(); s.GetReady() || s.GetEngine() != "model" || s.Records != nil {
-			t.Errorf("a store that does not respond: %v", s)
+			t.Errorf("hung store = %v, want not ready, with its engine but no record count", s)
 		}
 		r.store.hung.Store(false)
 		r.store.suspect.Store(false)
@@ -346,28 +348,28 @@ func TestStatusOfStore(t *testing.T) {
 	})
 }
 
-func TestStatusOfRestore(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+func TestStatusAlertsOnARestoreUntilItIsAccepted(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
-		mark, err := r.platform("platform").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: reason(0)})
+		mark, err := r.platformAdmin("platform").MarkRestored(t.Context(), &warifuv1.MarkRestoredRequest{Change: changeAtVersion(0)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if a := r.mustAlert(warifuv1.AlertKind_ALERT_KIND_RESTORE).GetAlerts()[0]; !a.GetTime().AsTime().Equal(mark.GetRestore().GetAt().AsTime()) {
-			t.Errorf("alert %v for mark %v", a, mark)
+			t.Errorf("alert = %v, want the time of the mark %v", a, mark)
 		}
-		if _, err := r.platform("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: reason(mark.GetRestore().GetVersion())}); err != nil {
+		if _, err := r.platformAdmin("platform").AcceptRestore(t.Context(), &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(mark.GetRestore().GetVersion())}); err != nil {
 			t.Fatal(err)
 		}
 		r.mustAlert()
 	})
 }
 
-func TestStatusOfFailover(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+func TestStatusAlertsOnAFailoverUntilItsFindingIsResolved(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		put := func(f registry.Finding) {
-			if _, err := r.rows.Apply(t.Context(), registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
+			if _, err := r.registryStore.Apply(t.Context(), registry.Change{ID: registry.ID(uuid.New()), Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -375,7 +377,7 @@ func TestStatusOfFailover(t *testing.T) {
 		put(lost)
 		r.mustAlert(warifuv1.AlertKind_ALERT_KIND_FAILOVER)
 
-		acme := claim.TenantID(r.tenant("acme", nil).GetId())
+		acme := claim.TenantID(r.createTenant("acme", nil).GetId())
 		r.clock.Advance(time.Second)
 		for range registry.PageMax { // newer findings push it to the second page
 			put(registry.Finding{ID: registry.ID(uuid.New()), Tenant: acme, Kind: "reconcile.ran_twice", State: registry.FindingOpen})
@@ -389,17 +391,19 @@ func TestStatusOfFailover(t *testing.T) {
 	})
 }
 
-func TestStatusOfFailOpen(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
+// A server fails open when it lets a claim run without deduplication during an outage. Other servers
+// show the alert for an hour. That server shows it until it has reconciled its journal of such runs.
+func TestStatusAlertsAfterAServerFailsOpen(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
 		t := r.t
 		const failOpen = warifuv1.AlertKind_ALERT_KIND_FAIL_OPEN
-		other, _ := r.start()
-		r.failing(failAll(storage.ErrUnavailable))
+		other, _ := r.startAnotherServer()
+		r.injectFaults(failEveryCall(storage.ErrUnavailable))
 		r.sendClaims("shop", "orders", "a")
 		if _, err := r.client("shop").Claim(t.Context(), openRequest("b", attemptA)); err != nil {
 			t.Fatal(err)
 		}
-		r.failing(nil)
+		r.injectFaults(nil)
 		r.mustAlert(failOpen) // from the journal
 		other.mustAlert()
 
@@ -414,10 +418,10 @@ func TestStatusOfFailOpen(t *testing.T) {
 	})
 }
 
-func TestStatusOfClientFailOpen(t *testing.T) {
-	withTraffic(t, func(r *trafficRig) {
-		other, _ := r.start()
-		r.reconcile("shop", run("e", attemptA))
+func TestStatusAlertsAfterAClientReportsAnUnprotectedRun(t *testing.T) {
+	withTraffic(t, func(r *trafficFixture) {
+		other, _ := r.startAnotherServer()
+		r.reconcile("shop", unprotectedRun("e", attemptA))
 		awaitTrafficFlush()
 		other.mustAlert(warifuv1.AlertKind_ALERT_KIND_FAIL_OPEN)
 		if got := other.trafficText("platform", &warifuv1.GetTrafficRequest{}); got != "" {

@@ -32,23 +32,23 @@ func (in *installation) webhooks(key string) warifuv1connect.WebhookServiceClien
 
 // storeWebhook gives a tenant a webhook that no server would connect to.
 func (in *installation) storeWebhook(id claim.TenantID) {
-	rows := orPanic(in.rows.Load(in.t.Context(), 0)).Tenants
+	rows := orPanic(in.registryStore.Load(in.t.Context(), 0)).Tenants
 	row := rows[slices.IndexFunc(rows, func(t registry.Tenant) bool { return t.ID == id })]
 	row.Webhook = &registry.Webhook{ID: registry.NewID(), Version: 1, URL: "secret-url", Secret: webhook.NewSecretText()}
-	in.must(in.rows.Apply(in.t.Context(), registry.Change{
+	in.mustApply(in.registryStore.Apply(in.t.Context(), registry.Change{
 		ID: registry.NewID(), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
 	}))
 }
 
 func installWithNetwork(t *testing.T, n doubt.Network) *installation {
 	t.Helper()
-	in := install(t, func(c *server.Config) { c.Platform.Webhooks = n })
-	in.tenant("acme", map[string][]string{"admin": {"admin:tenant"}})
+	in := newInstallation(t, func(c *server.Config) { c.Platform.Webhooks = n })
+	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
 	return in
 }
 
 // The resolver and the dialer are fakes, so no address in this test is contacted.
-func TestWebhookAddressGuards(t *testing.T) {
+func TestWebhookNeverConnectsToAPrivateAddress(t *testing.T) {
 	t.Parallel()
 	var rebound atomic.Bool
 	var dials atomic.Int32
@@ -80,13 +80,14 @@ func TestWebhookAddressGuards(t *testing.T) {
 		"https://[::ffff:10.0.0.7]", "http://localhost:8443", "http://127.0.0.1:8080", "https://[::1]", "https://0.0.0.0", "https://hook.example/" + strings.Repeat("x", 2048),
 	} {
 		err := put(url, false)
-		if mustFail(t, err, warifuv1.Reason_REASON_INVALID_FIELD); strings.Contains(err.Error(), "10.0.0.2") {
+		if mustFailWith(t, err, warifuv1.Reason_REASON_INVALID_FIELD); strings.Contains(err.Error(), "10.0.0.2") {
 			t.Errorf("the error names the resolver: %v", err)
 		}
 	}
 	if err := errors.Join(put("http://127.0.0.1:8443/x", true), put("https://hook.example/x", false)); err != nil {
 		t.Fatal(err)
 	}
+	// After the webhook is stored, its name starts to resolve to a private address too.
 	for _, rebind := range []bool{false, true} {
 		rebound.Store(rebind)
 		if res := orPanic(in.webhooks("admin").TestWebhook(t.Context(), &warifuv1.TestWebhookRequest{})); res.GetDelivered() || dials.Load() != 1 {
@@ -95,7 +96,7 @@ func TestWebhookAddressGuards(t *testing.T) {
 	}
 }
 
-func TestWebhookLifecycle(t *testing.T) {
+func TestWebhookCanBeCreatedRotatedAndDeletedWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	signatures := make(chan int, 10)
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -108,7 +109,7 @@ func TestWebhookLifecycle(t *testing.T) {
 	defer receiver.Close()
 	in, ctx := installWithNetwork(t, doubt.Network{Allow: []string{"127.0.0.1"}}), t.Context()
 	api := in.webhooks("admin")
-	wantTest := func(signed int) {
+	wantSignatures := func(signed int) {
 		t.Helper()
 		res := orPanic(api.TestWebhook(ctx, &warifuv1.TestWebhookRequest{}))
 		if res.GetDelivered() != (signed > 0) || len(signatures) != min(signed, 1) || signed > 0 && <-signatures != signed {
@@ -117,33 +118,34 @@ func TestWebhookLifecycle(t *testing.T) {
 	}
 	create := &warifuv1.PutWebhookRequest{Url: receiver.URL + "/hidden-path", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
 
-	orPanic(0, in.rows.PutNote(ctx, "server/old", []byte(`{"name":"old"}`), time.Minute))
+	// An older server, which does not know webhooks, blocks the first one.
+	orPanic(0, in.registryStore.PutNote(ctx, "server/old", []byte(`{"name":"old"}`), time.Minute))
 	_, err := api.PutWebhook(ctx, create)
-	mustFail(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	orPanic(0, in.rows.DropNote(ctx, "server/old"))
+	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
+	orPanic(0, in.registryStore.DropNote(ctx, "server/old"))
 
 	created := orPanic(api.PutWebhook(ctx, create))
 	reads := fmt.Sprint(orPanic(api.PutWebhook(ctx, create)))
-	wantTest(1)
-	_, err = api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL, Change: reason(0)})
-	mustFail(t, err, warifuv1.Reason_REASON_CONFLICT)
+	wantSignatures(1)
+	_, err = api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL, Change: changeAtVersion(0)})
+	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 
-	rotated := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: create.GetUrl(), RotateSecret: true, Change: reason(created.GetWebhook().GetVersion())}))
-	wantTest(2)
+	rotated := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: create.GetUrl(), RotateSecret: true, Change: changeAtVersion(created.GetWebhook().GetVersion())}))
+	wantSignatures(2) // the old secret also signs for 24 hours
 	in.clock.Advance(24 * time.Hour)
-	wantTest(1)
+	wantSignatures(1)
 
-	moved := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL + "/moved", Change: reason(rotated.GetWebhook().GetVersion())}))
-	wantTest(0) // the redirect is not followed
+	moved := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL + "/moved", Change: changeAtVersion(rotated.GetWebhook().GetVersion())}))
+	wantSignatures(0) // the redirect is not followed
 	reads += fmt.Sprint(moved, orPanic(api.GetWebhook(ctx, &warifuv1.GetWebhookRequest{})))
 
-	orPanic(api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: reason(moved.GetWebhook().GetVersion())}))
-	_, err = api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: reason(moved.GetWebhook().GetVersion())})
-	mustFail(t, err, warifuv1.Reason_REASON_NOT_FOUND)
+	orPanic(api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: changeAtVersion(moved.GetWebhook().GetVersion())}))
+	_, err = api.DeleteWebhook(ctx, &warifuv1.DeleteWebhookRequest{Change: changeAtVersion(moved.GetWebhook().GetVersion())})
+	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
 
-	audit := fmt.Sprint(orPanic(in.team("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})))
+	audit := fmt.Sprint(orPanic(in.tenantAdmin("admin").ListAudit(ctx, &warifuv1.ListAuditRequest{})))
 	if created.GetSecret() == "" || rotated.GetSecret() == "" || rotated.GetSecret() == created.GetSecret() {
-		t.Errorf("the secrets are %q and %q", created.GetSecret(), rotated.GetSecret())
+		t.Errorf("secrets = %q and %q, want two different ones", created.GetSecret(), rotated.GetSecret())
 	}
 	if all := reads + audit + in.log.String(); strings.Contains(all, "whsec_") || strings.Contains(audit, "hidden-path") || !strings.Contains(audit, "webhook.rotate") {
 		t.Errorf("a secret appears again, or an audit entry is missing:\n%s", all)
@@ -155,15 +157,15 @@ func TestPrefixKeyCannotUseTheWebhook(t *testing.T) {
 	t.Parallel()
 	in := installWithNetwork(t, doubt.Network{})
 	in.storeWebhook(4)
-	in.keys["prefix"] = orPanic(in.team("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
-		Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: "pay", Change: reason(0),
+	in.keys["prefix"] = orPanic(in.tenantAdmin("admin").CreateKey(t.Context(), &warifuv1.CreateKeyRequest{
+		Scopes: []string{"claim", "read", "resolve"}, ConsumerPrefix: "pay", Change: changeAtVersion(0),
 	})).GetSecret()
 	api := in.webhooks("prefix")
 	_, getErr := api.GetWebhook(t.Context(), &warifuv1.GetWebhookRequest{})
-	_, putErr := api.PutWebhook(t.Context(), &warifuv1.PutWebhookRequest{Change: reason(1)})
+	_, putErr := api.PutWebhook(t.Context(), &warifuv1.PutWebhookRequest{Change: changeAtVersion(1)})
 	_, testErr := api.TestWebhook(t.Context(), &warifuv1.TestWebhookRequest{})
-	_, deleteErr := api.DeleteWebhook(t.Context(), &warifuv1.DeleteWebhookRequest{Change: reason(1)})
+	_, deleteErr := api.DeleteWebhook(t.Context(), &warifuv1.DeleteWebhookRequest{Change: changeAtVersion(1)})
 	for _, err := range []error{getErr, putErr, testErr, deleteErr} {
-		mustFail(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
+		mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// describeSnapshot returns the aliases, keys and consumers of a snapshot, which is an immutable
+// cache of the registry's rows.
 func describeSnapshot(s *snapshot) string {
 	text := fmt.Sprint(maps.Collect(s.aliases.All()), slices.Sorted(s.keys.Keys()))
 	for id := range claim.TenantID(3) {
@@ -49,6 +51,6 @@ func TestTenantKeepsANameThatADeletedOneHad(t *testing.T) {
 		{ID: 3, Name: "shop", State: registry.TenantActive}, {ID: 2, Name: "shop", State: registry.TenantDeleted},
 	}})
 	if got := snap.byName.Get("shop"); got == nil || got.ID != 3 {
-		t.Errorf("the name leads to %v", got)
+		t.Errorf("the name resolves to %v, want tenant 3", got)
 	}
 }

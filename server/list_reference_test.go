@@ -8,21 +8,23 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-func TestListClaimsByReference(t *testing.T) {
+// A reference is a searchable label that the client sends with a claim. The match is exact. A
+// completed claim has lost its reference. The key "narrow" sees only consumers with the prefix "pay-".
+func TestListClaimsFindsUnfinishedClaimsByReference(t *testing.T) {
 	t.Parallel()
 	in := installWithHistory(t)
 	long := strings.Repeat("€", 1000)
 	send := func(consumer, id, reference string, done *warifuv1.Completion) {
 		m := claimBy("", consumer, id)
 		m.HistoryReference, m.Record = reference, done
-		in.claimed("acme", m, warifuv1.Decision_DECISION_GRANTED)
+		in.mustDecide("acme", m, warifuv1.Decision_DECISION_GRANTED)
 	}
 	for i := range 30 {
 		send("api", fmt.Sprint(i), "", nil)
 	}
 	send("api", "a", "key", nil)
 	send("api", "b", "key", nil)
-	send("api", "completed", "key", success("ok"))
+	send("api", "completed", "key", succeeded("ok"))
 	send("api", "longer", "key-2", nil)
 	send("api", "long", long, nil)
 	send("pay-out", "c", "key", nil)
@@ -33,10 +35,10 @@ func TestListClaimsByReference(t *testing.T) {
 		for {
 			page, err := in.adminClient(key).ListClaims(t.Context(), q)
 			if err != nil {
-				return info(t, err).GetReason().String() + " " + info(t, err).GetField()
+				return errorInfo(t, err).GetReason().String() + " " + errorInfo(t, err).GetField()
 			}
 			if q.GetPageSize() > 0 && len(page.GetClaims()) > int(q.GetPageSize()) {
-				t.Errorf("%v: a page has %d claims", q, len(page.GetClaims()))
+				t.Errorf("%v: a page has %d claims, more than its size", q, len(page.GetClaims()))
 			}
 			for _, r := range page.GetClaims() {
 				ids = append(ids, r.GetEventId())
@@ -48,7 +50,7 @@ func TestListClaimsByReference(t *testing.T) {
 	}
 	token := orPanic(in.adminClient("acme").ListClaims(t.Context(), &query{Reference: "key", PageSize: 1})).GetNextPageToken()
 	for _, row := range []struct {
-		want, key string
+		want, key string // the event IDs found, or the error's reason and field; the API key
 		q         *query
 	}{
 		{"a b c", "acme", &query{Reference: "key"}},
@@ -67,6 +69,6 @@ func TestListClaimsByReference(t *testing.T) {
 		}
 	}
 	if page := orPanic(in.adminClient("acme").ListClaims(t.Context(), &query{Reference: "key-2", PageSize: 1})); len(page.GetClaims()) != 1 {
-		t.Errorf("a small page shortened the search: %v", page)
+		t.Errorf("page of size 1 = %v, want the match, however many records precede it", page)
 	}
 }
