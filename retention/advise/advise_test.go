@@ -24,6 +24,7 @@ func ages(pairs ...any) (a Ages) {
 	return a
 }
 
+// Bucket 0 holds ages below 1 s, and bucket n starts at 2^(n-1) s. Bucket 27 has no upper limit.
 func TestAgeBucketsDoubleInWidthWithoutGaps(t *testing.T) {
 	t.Parallel()
 	for age, want := range map[time.Duration]int{
@@ -48,6 +49,7 @@ func TestAgeBucketsDoubleInWidthWithoutGaps(t *testing.T) {
 func TestHistogramBoundsQuantilesAndCountsBeyondAnAge(t *testing.T) {
 	t.Parallel()
 	a := ages(990, 3*time.Second, 9, 10*time.Second, 1, 5*time.Hour)
+	// A quantile is the upper bound of its bucket (2-4 s, 8-16 s), or the oldest age if that is lower.
 	for q, want := range map[float64]time.Duration{
 		0.5: 4 * time.Second, 0.99: 4 * time.Second, 0.991: 16 * time.Second, 0.999: 16 * time.Second, 0.9991: 5 * time.Hour, 1: 5 * time.Hour,
 	} {
@@ -58,6 +60,7 @@ func TestHistogramBoundsQuantilesAndCountsBeyondAnAge(t *testing.T) {
 	if got := new(Ages).Quantile(0.5); got != 0 {
 		t.Errorf("median of an empty histogram = %v, want 0", got)
 	}
+	// Beyond returns a lower and an upper bound, because a bucket can contain the given age.
 	for d, want := range map[time.Duration][2]uint64{
 		time.Second: {1000, 1000}, 3 * time.Second: {10, 1000}, 9 * time.Second: {1, 10},
 		time.Hour: {1, 1}, 5*time.Hour - 1: {1, 1}, 5 * time.Hour: {0, 0}, day: {0, 0},
@@ -68,8 +71,13 @@ func TestHistogramBoundsQuantilesAndCountsBeyondAnAge(t *testing.T) {
 	}
 }
 
-// Each case starts from a 4 h window and 8 h of retention. Upstream is the window
-// that the broker's settings imply.
+// Each case starts from a 4 h redelivery window and 8 h of retention. Watched is the length of the
+// observation, and Upstream is the window that the broker's settings imply. Late counts duplicates
+// after the window, and TooOld holds how far rejected events were past the retention.
+//
+// A shorter window is twice the 99.9th percentile of at least 1,000 samples, and must save a
+// quarter. A longer one covers the latest event. Windows between an hour and a day are rounded up
+// to 15 minutes, and the advised retention is twice the window.
 func TestAdviceFitsTheWindowToObservedRedeliveries(t *testing.T) {
 	t.Parallel()
 	enough := ages(1000, 3*time.Minute)
@@ -120,7 +128,7 @@ func TestAdviceNotesMissingUpstreamAndEventTimes(t *testing.T) {
 }
 
 // An older redelivery, a TOO_OLD claim or a longer upstream window must not shorten
-// the recommended window. It also covers the oldest redelivery and the upstream window.
+// the recommended window. That window must also cover the oldest redelivery and the upstream window.
 func TestLaterRedeliveriesNeverShortenTheAdvisedWindow(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)

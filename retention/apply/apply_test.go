@@ -32,7 +32,8 @@ func insert(t *testing.T, s storage.Store, reqs ...claim.Request) {
 	}
 }
 
-// The preview must count exactly what Apply then changes, and a second Apply must change nothing.
+// A retention change affects stored records only when Apply rewrites them, in steps. The preview
+// must count exactly what Apply then changes, and a second Apply must change nothing.
 func TestApplyChangesRetentionOfOnlyTheTargetConsumer(t *testing.T) {
 	t.Parallel()
 	const n = 1203 // needs several steps
@@ -45,6 +46,7 @@ func TestApplyChangesRetentionOfOnlyTheTargetConsumer(t *testing.T) {
 	clock.Advance(time.Hour)
 	target := apply.Target{Tenant: 7, Consumer: "orders", Window: 2 * time.Hour, Retention: 10 * time.Hour}
 	previewed := runAllSteps(t, func(c []byte) (apply.Step, error) { return target.Preview(t.Context(), s, c) })
+	// Every expiry moves 38 h earlier (from 48 h to 10 h), which is bucket 2 of Shifts: 1 to 7 days.
 	if want := (apply.Effect{Looked: n, Shorter: n, Shifts: [5]apply.Shift{{}, {}, {Shorter: n}}}); previewed.Effect != want || previewed.Changed != 0 {
 		t.Fatalf("preview = %+v, want effect %+v and no change", previewed, want)
 	}
@@ -80,13 +82,15 @@ func runAllSteps(t *testing.T, step func(cursor []byte) (apply.Step, error)) (su
 	}
 }
 
-// Effect.Shifts is a histogram of how far expiries move, from at most an hour in bucket 0 upward.
+// Effect.Shifts is a histogram of how far expiries move. Its buckets end at 1 hour, 1 day, 7 days
+// and 30 days, and bucket 4 holds the rest. Under the HOLD policy, an event whose lease expires is
+// in doubt, and its record never expires.
 func TestPreviewClassifiesHowEachExpiryWouldMove(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		after             time.Duration // since the claim
 		edit              func(*claim.Request)
-		window, retention time.Duration
+		window, retention time.Duration // the new policy
 		want              apply.Effect
 	}{
 		"same policy":                           {0, nil, window, retention, apply.Effect{Unchanged: 1}},
@@ -154,7 +158,13 @@ func TestApplyRetriesConflictingWritesABoundedNumberOfTimes(t *testing.T) {
 		fail      error
 		changed   int64
 		err       error
-	}{{0, nil, 1, nil}, {1, nil, 1, nil}, {4, nil, 1, nil}, {-1, nil, 0, apply.ErrMoving}, {0, storage.ErrUnavailable, 0, storage.ErrUnavailable}} {
+	}{
+		{changed: 1},
+		{conflicts: 1, changed: 1},
+		{conflicts: 4, changed: 1},
+		{conflicts: -1, err: apply.ErrMoving},
+		{fail: storage.ErrUnavailable, err: storage.ErrUnavailable},
+	} {
 		clock := storagetest.NewClock(storagetest.Start)
 		s := &conflictingStore{Model: storagetest.NewModel(clock.Now, time.Hour), conflictsLeft: row.conflicts, fail: row.fail}
 		insert(t, s, request(7, "orders", "a"))
@@ -166,9 +176,9 @@ func TestApplyRetriesConflictingWritesABoundedNumberOfTimes(t *testing.T) {
 	}
 }
 
-// Apply may shorten a record that it read before the policy was raised, because the
-// horizon allows for that. It must not shorten a record that was claimed since, even
-// one that replaced an expired record that the step had already read.
+// Before each write, Apply checks that the retention was not raised again. It may still shorten a
+// record that it read before the raise, because the TOO_OLD rule covers such old events. It must not
+// shorten a record that was claimed since, even one that replaced a record that it had already read.
 func TestApplyStopsWritingOnceThePolicyIsRaised(t *testing.T) {
 	t.Parallel()
 	raised := errors.New("raised")

@@ -15,6 +15,8 @@ import (
 )
 
 // fleetPoint simulates SDK clients with a round trip of 1 ms, or unbatched calls if there are none.
+// It is the ground truth that the planner must recover from a few measured points. Its CPU costs
+// are arbitrary: an idle cost, a cost per claim and per call, and a cost that batching amortizes.
 func fleetPoint(clients int, rate float64) model.Point {
 	p := model.Point{Offered: rate, Rate: rate, Clients: clients, Calls: 1.9 * rate}
 	if clients > 0 {

@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// A Shift is one server's lease on a shard of background work. The lease stores a cursor, from
+// which the next owner continues. Prolong renews the lease, or takes it again if it is free.
 func TestShardLeaseIsExclusiveAndPassesOnItsCursor(t *testing.T) {
 	t.Parallel()
 	ctx, clock := t.Context(), storagetest.NewClock(storagetest.Start)
@@ -44,6 +46,7 @@ func TestShardLeaseIsExclusiveAndPassesOnItsCursor(t *testing.T) {
 	if held, err := a.Save(ctx, []byte("9")); err != nil || held {
 		t.Errorf("Save after the takeover: error %v, want not held and no error", err)
 	}
+	// End saves the cursor and frees the lease, even with a canceled context.
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
 	if err := b.End(canceled, []byte("2")); err != nil {
@@ -60,6 +63,7 @@ func TestShardLeaseIsExclusiveAndPassesOnItsCursor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Sort indexes the leases by shard. Taken reports whether another owner than the given one holds a lease.
 	l := shift.Sort(all.Leases, 2, func(n int) string { return map[int]string{0: "none", 1: "work/0"}[n] })
 	if l[0].Owner != "" || !shift.Taken(&l[1], "b", all.Now) || shift.Taken(&l[1], "a", all.Now) || shift.Taken(&l[1], "b", l[1].Until) {
 		t.Errorf("leases = %+v, want shard 0 free and shard 1 held by a until it expires", l)
@@ -89,8 +93,11 @@ func TestApplyRetriesTransientErrorsWithTheSameChangeID(t *testing.T) {
 		err          error
 		wantSuccess  bool
 	}{
-		{0, 1, nil, true}, {4, 5, storage.ErrUnknown, true}, {2, 3, storage.ErrUnavailable, true},
-		{9, 5, storage.ErrUnknown, false}, {9, 1, registry.ErrConflict, false},
+		{fails: 0, tries: 1, wantSuccess: true},
+		{fails: 4, tries: 5, err: storage.ErrUnknown, wantSuccess: true},
+		{fails: 2, tries: 3, err: storage.ErrUnavailable, wantSuccess: true},
+		{fails: 9, tries: 5, err: storage.ErrUnknown},
+		{fails: 9, tries: 1, err: registry.ErrConflict},
 	} {
 		a := &failingApplier{fails: c.fails, err: c.err, ids: map[registry.ID]int{}}
 		id := registry.NewID()

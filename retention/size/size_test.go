@@ -21,6 +21,8 @@ func near(t *testing.T, what string, got, want float64) {
 	}
 }
 
+// Keys multiplies a rate by the retention plus a grace period. Bytes multiplies keys, bytes per key,
+// replicas and an overhead factor.
 func TestSizesMatchPublishedWorkedExamples(t *testing.T) {
 	t.Parallel()
 	keys, err := size.Keys(10_000, 7*day, 0)
@@ -54,6 +56,8 @@ func TestSizesMatchPublishedWorkedExamples(t *testing.T) {
 	near(t, "120,000 of 1 KiB, in MiB", float64(waiting)/(1<<20), 117.1875)
 }
 
+// The sweep deletes a record one hour after its expiry by default, so 2 events per second are stored
+// for 9 hours. The default overhead factor and the sweep's headroom are both 1.5.
 func TestKeyCountIncludesTheSweepGracePeriod(t *testing.T) {
 	t.Parallel()
 	got, err := size.Of(size.Load{EventsPerSecond: 2, Retention: 8 * time.Hour, Record: size.Given(100)})
@@ -82,6 +86,7 @@ func TestEachLoadFactorCanDoubleTheBytes(t *testing.T) {
 		t.Fatalf("baseline = %+v, %v; want 7,200 keys of 100 bytes", base, err)
 	}
 	for name, edit := range map[string]func(*size.Load){
+		// Either 3 h duration doubles the baseline's 1 h of retention plus 1 h of grace.
 		"rate": func(l *size.Load) { l.EventsPerSecond = 2 }, "retention": func(l *size.Load) { l.Retention = 3 * time.Hour },
 		"grace": func(l *size.Load) { l.SweepGrace = 3 * time.Hour }, "record": func(l *size.Load) { l.Record.Bytes = 200 },
 		"result": func(l *size.Load) { l.ResultBytes = 100 }, "replication": func(l *size.Load) { l.Replication = 2 }, "overhead": func(l *size.Load) { l.Overhead = 2 },

@@ -94,7 +94,8 @@ const (
 	calmPeriod = 4 * time.Hour
 )
 
-// The sweepers must also keep up, and delete every record in the end.
+// simulation.deliver checks each grant against the previous record's expiry. checkAllSwept checks
+// that the sweepers kept up, and delete every record in the end.
 func TestNoEventIsRegrantedEarlyWhileTheClockJumps(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)

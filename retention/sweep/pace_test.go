@@ -10,6 +10,10 @@ import (
 
 // The rate is in rows per second. In a load, expiring is the keys that expire per second,
 // lag is how long the oldest key has been due, and busy means that the server is overloaded.
+//
+// The backlog is expiring × lag, or all stored keys if expiring is unknown. A busy server sweeps at
+// backlog / window. An idle one sweeps at the expiry rate plus backlog / 2 h (or the window, if
+// shorter), and at no less than 1.5 times the expiry rate. A backlog adds at most clearingMax.
 func TestSweepRateFollowsExpiryRateLagAndServerLoad(t *testing.T) {
 	t.Parallel()
 	const hour, day = time.Hour, 24 * time.Hour
@@ -71,8 +75,9 @@ func TestIdleServerClearsAnyBacklogWithinOneWindow(t *testing.T) {
 	}
 }
 
-// After a step of n rows, pace sets the next step's size, and a wait that keeps the rate.
-// pace.late is lost time, which later waits make up.
+// A step of n rows should take n / rate seconds, and the wait is the rest of that time. pace.late is
+// lost time, which later waits make up. The next step grows by 100 rows after one of at most
+// stepFast (50 ms), and halves after one longer than stepSlow (250 ms). Sizes are 100 to 1,000.
 func TestStepSizeAndWaitAdaptToStepDuration(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -102,6 +107,7 @@ func TestStepSizeAndWaitAdaptToStepDuration(t *testing.T) {
 	}
 }
 
+// The fifth consecutive failure gives up, and the sixth starts the backoff again.
 func TestFailedStepsShrinkAndBackOffUntilThePassGivesUp(t *testing.T) {
 	t.Parallel()
 	p := pace{size: 1000}

@@ -36,9 +36,9 @@ func (s *corruptJobRegistry) Apply(ctx context.Context, c registry.Change) (regi
 	return s.crashingRegistry.Apply(ctx, c)
 }
 
-// A pause is stored as a running platform job, so an unreadable one counts as a pause
-// until an operator resumes. A tenant's job is never a pause. Neither is a restore mark,
-// which Resume must not delete.
+// A pause is stored as a running platform job (a job of tenant 0), so an unreadable one counts as a
+// pause until an operator resumes. A tenant's job is never a pause. Neither is a restore mark, the job
+// that records a restore from a backup, which Resume must not delete.
 func TestUnreadablePlatformJobPausesTheSweep(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {

@@ -23,14 +23,15 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // soak reports whether to run the long forms of the tests.
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
 
+// The sweep deletes expired records. A record is due for deletion one grace period after its expiry.
 const (
 	grace     = 10 * time.Minute
 	retention = 2 * time.Hour
 	lease     = time.Minute
 )
 
-// fixture is a store and a registry that share a fake clock. A sweeper's wait advances
-// that clock and returns at once. The store has three shards.
+// fixture is a store and a registry (which holds the shard leases and the pause) that share a fake
+// clock. A sweeper's wait advances that clock and returns at once. The store has three shards.
 type fixture struct {
 	clock      *storagetest.Clock
 	store      storage.Store
@@ -153,8 +154,8 @@ func (w *fixture) status(t *testing.T, s *sweep.Sweeper) sweep.Status {
 	return st
 }
 
-// crashingRegistry simulates a server crash: after left more calls, every registry call fails.
-// A negative left never fails.
+// crashingRegistry simulates a server crash: after callsLeft more calls, every registry call fails.
+// With a negative callsLeft, no call fails.
 type crashingRegistry struct {
 	registry.Registry
 	mu        sync.Mutex

@@ -68,8 +68,9 @@ func (w *fixture) wantKeys(t *testing.T, want int, when string) {
 	}
 }
 
-// importOverdueClaims replaces the records with claims that were due long ago, as an import
-// does. The model's clock never goes back, so it takes a new model.
+// importOverdueClaims replaces the records with claims that were due long ago, as an import does.
+// They lie before the resume point, so only a pass from the head finds them. It takes a new in-memory
+// store, because that store's clock never goes back.
 func (w *fixture) importOverdueClaims(t *testing.T, n int) {
 	t.Helper()
 	w.clock.Advance(-10 * retention)
@@ -86,12 +87,14 @@ func TestLaterPassesResumeInsteadOfStartingAtTheHead(t *testing.T) {
 		w.runPassAfter(t, time.Hour)
 	}
 	w.runPassAfter(t, retention+grace)
+	// Each of the 3 shards had 11 passes.
 	if w.wantKeys(t, 0, "after all expired"); r.headPasses != 0 || r.resumedPasses != 33 {
 		t.Errorf("%d passes from the head and %d resumed, want 0 and 33", r.headPasses, r.resumedPasses)
 	}
 }
 
-// A write can make a record sweepable after the passes have moved beyond its old expiry.
+// A write can make a record sweepable after the passes have moved beyond its old expiry. Two of the
+// records do not expire until then, because the HOLD policy puts them in doubt when their leases end.
 func TestResumedPassFindsRecordsThatAWriteMadeSweepable(t *testing.T) {
 	t.Parallel()
 	w, r := fixtureAfterFirstPass(t)
@@ -223,7 +226,7 @@ func TestProgressSavedByThePreviousReleaseSkipsNoRecord(t *testing.T) {
 			w.runPassAfter(t, sweep.PeriodDefault)
 		}
 		w.runPassAfter(t, sweep.PeriodDefault)
-		w.wantKeys(t, 0, fmt.Sprint("within a pass: ", midPass))
+		w.wantKeys(t, 0, fmt.Sprint("progress saved in mid-pass: ", midPass))
 	}
 }
 

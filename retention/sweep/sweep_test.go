@@ -28,6 +28,9 @@ func TestNewNamesEveryInvalidConfigField(t *testing.T) {
 	}
 }
 
+// The sweep deletes a record once it is due, a grace period after its expiry. A pass scans each of
+// the store's 3 shards in steps. insertClaims returns the time at which its records are due.
+
 func TestRunOnceDeletesExactlyTheDueKeysAndReportsThem(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -52,6 +55,7 @@ func TestRunOnceDeletesExactlyTheDueKeysAndReportsThem(t *testing.T) {
 	if n := w.countKeys(t); n != 10 {
 		t.Fatalf("%d keys are left, want the 10 young ones", n)
 	}
+	// Each shard reports its deletions in total (Deleted) and in its last pass (Run).
 	st := w.status(t, s)
 	var deleted, run int64
 	for _, shard := range st.Shards {
@@ -178,6 +182,7 @@ func TestPauseStopsARunningPassAndResumeContinuesIt(t *testing.T) {
 		}
 	}
 	done, err := s.RunOnce(t.Context())
+	// The pause starts after about 7 s and takes effect within 6 s. At 100 rows a second, that is under 1,500 rows.
 	if !errors.Is(err, sweep.ErrPaused) || done.Deleted == 0 || done.Deleted >= 1500 {
 		t.Fatalf("RunOnce = %+v, %v; want ErrPaused after 1 to 1499 deletions", done, err)
 	}
@@ -305,8 +310,9 @@ func TestAnotherServerFinishesTheSweepAfterACrash(t *testing.T) {
 		w.setClock(due - 1)
 		w.insertClaims(t, "young", 20)
 		w.setClock(due)
-		w.serverBusy = true                                                 // the smallest steps,
-		w.onWait = func(time.Duration) { w.clock.Advance(5 * time.Second) } // and a save after each
+		// A busy server takes the smallest steps, and the long waits make it save its cursor after each.
+		w.serverBusy = true
+		w.onWait = func(time.Duration) { w.clock.Advance(5 * time.Second) }
 		w.registry.failAfterCalls(calls)
 		first, err := w.newSweeper(t, withOwner("dies")).RunOnce(t.Context())
 		if finished = err == nil; finished {
@@ -330,7 +336,7 @@ func TestFailedStepIsRetriedOrLeftForTheNextPass(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		err        error
-		times      int
+		times      int  // how many steps fail
 		abortsPass bool // the first error ends the whole pass
 		state      sweep.State
 		deleted    int64

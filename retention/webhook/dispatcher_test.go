@@ -30,6 +30,10 @@ type sendCall struct {
 	at time.Duration
 }
 
+// The dispatcher delivers a batch in rounds, with a backoff between them. Each round tries the
+// undelivered messages, and ends early after 3 consecutive failures other than rejections (400).
+// After RoundsMax rounds, the dispatcher gives up.
+
 // deliverBatch runs a dispatcher (Courier) in virtual time over one batch of n messages,
 // with IDs m0, m1 and so on. It passes send the number of the call, starting at 1.
 func deliverBatch(t *testing.T, n int, send func(n int, m webhook.Message) error) (tries []sendCall, out webhook.Outcome, log string, counters webhook.Counters) {
@@ -75,6 +79,7 @@ func TestFailedSendIsRetriedWithTheSameIDAndBackoff(t *testing.T) {
 		}
 		return nil
 	})
+	// The backoff doubles: 2 s, 4 s and 8 s.
 	want := []sendCall{{"m0", 0}, {"m0", 2 * time.Second}, {"m0", 6 * time.Second}, {"m0", 14 * time.Second}}
 	if fmt.Sprint(tries) != fmt.Sprint(want) {
 		t.Errorf("tries = %v, want %v", tries, want)
@@ -188,6 +193,7 @@ func TestRejectedMessagesDoNotEndTheRound(t *testing.T) {
 	}
 }
 
+// A group, such as a tenant, has one request in flight. All groups together have at most 16.
 func TestConcurrentRequestsAreBounded(t *testing.T) {
 	t.Parallel()
 	for groups, want := range map[int64]int{1: 1, 3: 3, 50: 16} {

@@ -183,7 +183,7 @@ func TestOnly2xxIsDeliveredAndRedirectsAreNotFollowed(t *testing.T) {
 		{308, "", 0},
 		{400, "", 0},
 		{429, "7", 7 * time.Second},
-		{503, "99999999999", 5 * time.Minute},
+		{503, "99999999999", 5 * time.Minute}, // Retry-After is capped
 		{503, "soon", 0},
 	} {
 		r := newReceiver(t, false)

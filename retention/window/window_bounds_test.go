@@ -13,6 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The redelivery window is how long after its first delivery an event can arrive again. window.Of
+// computes it from the settings of the upstream (a broker or webhook sender), as a sum of named terms.
+
 // FuzzOf builds valid and invalid settings for every upstream from the same numbers.
 // Of must either reject a named setting or return a window that is within the bounds,
 // equals the exact sum of its terms, and is at least as long as each term.

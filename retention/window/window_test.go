@@ -16,6 +16,10 @@ import (
 
 const day = 24 * time.Hour
 
+// The redelivery window is how long after its first delivery an event can arrive again. Where
+// several settings each limit that time, Of counts only the shortest limit. LongestWait is the
+// longest time that a message waits in the queue for a delivery.
+
 // want is the expected result of window.Of: the terms that add up to the redelivery
 // window, by name, or else the names of the rejected settings.
 type want struct {
@@ -86,6 +90,8 @@ func rejectedSettings(t *testing.T, err error) (out []string) {
 	return out
 }
 
+// Each redrive from the dead-letter queue (DLQ) adds the DLQ's retention: 3 × 14 = 42 days in Redrives.
+// A FIFO queue restarts the retention in the DLQ, so the queue's own counts too: 4 + 14 = 18 days.
 func TestSQSWindowIsDerivedFromQueueAndRedriveSettings(t *testing.T) {
 	t.Parallel()
 	visibility := 30 * time.Second
@@ -124,6 +130,8 @@ func TestSQSWindowIsDerivedFromQueueAndRedriveSettings(t *testing.T) {
 	})
 }
 
+// A delivery limit of n allows n+1 deliveries. Likewise, 3 dead-letter cycles mean 4 stays in the
+// queue, and 3 × (1 + 10) = 33 minutes in the dead-letter queues.
 func TestRabbitMQWindowIsBoundedByTTLOrDeliveryLimit(t *testing.T) {
 	t.Parallel()
 	timeout := 30 * time.Minute
@@ -189,6 +197,9 @@ func TestKafkaWindowIsBoundedByRetentionLagOrReplayHorizon(t *testing.T) {
 	})
 }
 
+// With BackOff, "deliveries" is the sum of its values, and the last value repeats: 1 + 4 × 5 = 21 s
+// for 5 deliveries. The NATS server also lengthens a delayed nak by the current value minus the first.
+// That is "backoff on delays": 4 × (5 − 1) = 16 s.
 func TestNATSWindowIsBoundedByMaxAgeOrMaxDeliver(t *testing.T) {
 	t.Parallel()
 	s := time.Second
@@ -215,6 +226,8 @@ func TestNATSWindowIsBoundedByMaxAgeOrMaxDeliver(t *testing.T) {
 	})
 }
 
+// "attempts" is the number of attempts times their timeout. The delays are 1 + 2 + 4 + 8 = 15 s in
+// Doubling, and 1 + 10 + 20 + 20 = 51 s in Capped.
 func TestWebhookWindowSumsTheRetrySchedule(t *testing.T) {
 	t.Parallel()
 	s := time.Second
@@ -261,6 +274,8 @@ func TestComputedWindowIsRaisedToTheMinimum(t *testing.T) {
 	})
 }
 
+// The skew allowance is how far event times may be ahead of the store's clock. It is half of
+// retention − window, at most 5 minutes. Retain warns if it is less.
 func TestRetentionDefaultsToTwiceTheWindowAndLimitsSkew(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -15,6 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// Store wraps another store with a Bloom filter of the keys that it has seen. It reads a likely
+// duplicate instead of trying an insert. In FilterStats, Passed counts the keys that were read
+// first, and Skipped those that went straight to the insert.
+
 // filterFunc is a filter whose answers come from a function, whatever was added.
 type filterFunc func(k claim.Key) bool
 
@@ -98,7 +102,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// The filter may be on, off, stale or wrong (invariant I9).
+// The filter may be on, off, stale or wrong (invariant I9). Histories runs random calls on each
+// backend, and compares every result with that of an unfiltered reference store.
 func TestDecisionsAreIndependentOfTheFilter(t *testing.T) {
 	t.Parallel()
 	backends := map[string]storagetest.Backend{
@@ -189,12 +194,12 @@ func requestsForEvents(first, last int, attempt byte) (reqs []claim.Request) {
 func TestLikelyDuplicatesAreReadAndNewKeysAreInserted(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ duplicates, fresh, inserted, read int }{
-		"NewKeys":            {0, 2, 2, 0},
-		"OneDuplicate":       {1, 0, 0, 1},
-		"OnlyDuplicates":     {3, 0, 0, 3},
-		"FewDuplicates":      {15, 1, 16, 0},
-		"ManyDuplicates":     {16, 20, 20, 16},
-		"SmallShareOfABatch": {16, 200, 216, 0},
+		"NewKeys":            {fresh: 2, inserted: 2},
+		"OneDuplicate":       {duplicates: 1, read: 1},
+		"OnlyDuplicates":     {duplicates: 3, read: 3},
+		"FewDuplicates":      {duplicates: 15, fresh: 1, inserted: 16},
+		"ManyDuplicates":     {duplicates: 16, fresh: 20, inserted: 20, read: 16},
+		"SmallShareOfABatch": {duplicates: 16, fresh: 200, inserted: 216},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -220,7 +225,8 @@ func TestLikelyDuplicatesAreReadAndNewKeysAreInserted(t *testing.T) {
 	}
 }
 
-// After the purge, the filter still holds keys whose records are gone.
+// After the purge, the filter still holds keys whose records are gone. One wasted read stops the
+// reads. They resume once the filter has been right about balanceMax keys.
 func TestReadsStopWhileTheyFindNothing(t *testing.T) {
 	t.Parallel()
 	const n = 200
@@ -301,6 +307,7 @@ func TestStoreErrorsReachOnlyTheAffectedItems(t *testing.T) {
 			}
 			checkOtherCallSucceeds(t, m, fault, want)
 		}
+		// Per-item faults: the first item is not applied, and the reply to the second is lost.
 		b := newFixture(t, func(c *Config) {
 			c.Store = storagetest.NewFaulty(c.Store, storagetest.FaultAt(m, 0, storagetest.Fault{
 				Withhold: map[int]error{0: storage.ErrClockSuspect}, Lose: map[int]error{1: storage.ErrUnknown},

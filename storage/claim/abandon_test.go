@@ -2,8 +2,11 @@ package claim
 
 import "testing"
 
-// After a restore, a record that was unfinished before it gets TooOld, because the event
-// may have completed in the lost history.
+// A client abandons an attempt whose handler never ran, such as after a lost reply. That releases
+// the attempt's grant, if it has one.
+
+// Restored is the time of a restore from a backup. A record that was unfinished before it gets
+// TooOld, because the event may have completed in the lost history.
 func TestAbandonDoesNotUnlockARestoredRecord(t *testing.T) {
 	t.Parallel()
 	first, next := claimBy(AttemptID{1}), claimBy(AttemptID{2})
@@ -29,14 +32,16 @@ func TestAbandonReportsAnExpiredRecordAsAbsent(t *testing.T) {
 	}
 }
 
-// A Run is an execution while failing open, which a client reports afterward.
+// A Run is an execution of the handler while the service was unavailable, which a client reports
+// afterward. Reconcile stores its result (RunRecorded), unless an earlier attempt may also have run
+// the handler (MayRunTwice).
 func TestRunIsRecordedOverAnAbandonedAttemptUnlessALeaseExpired(t *testing.T) {
 	t.Parallel()
 	first, run := claimBy(AttemptID{1}), Run{Claim: claimBy(AttemptID{2}), Evidence: Ran}
 	run.Claim.Record = result("ran")
 	for _, c := range []struct {
-		attempt uint32
-		cause   Takeover
+		attempt uint32   // the number of the abandoned attempt
+		cause   Takeover // how the attempt before it ended
 		want    Settlement
 	}{
 		{1, NoTakeover, RunRecorded},

@@ -7,10 +7,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// claimRow is one rule of the contract: a request meets a stored record at a time.
-// via names the write that leads to the decision, and is empty if there is none.
-// In row names, "Own" is a claim by the record's last attempt, "Lapsed" is an expired lease,
-// and "Regrant" and "Hold" are the policies for an expired lease.
+// claimRow is one rule of the contract: the request req meets the stored record rec at the time now.
+// via names the write that leads to the decision, and is empty if there is none. "begin anew"
+// replaces an expired or forgotten (operator-discarded) record.
+//
+// liveRecord is a grant to ownAttempt at t0. Its lease ends at leaseEnd, and the record at expiry.
+// In row names, "Own" is a claim by that attempt, and "Lapsed" is an expired lease. The policy
+// "Regrant" then allows a takeover, up to an attempt cap. "Hold" puts the event in doubt instead,
+// until an operator resolves it.
 type claimRow struct {
 	rule string
 	rec  Record
@@ -150,6 +154,8 @@ func TestDuplicateAgeCountsFromTheFirstClaim(t *testing.T) {
 	}
 }
 
+// InsertBefore, which tooOldFrom sets, is the horizon: from then on an earlier record of the event
+// may have expired, so a claim that finds none is TOO_OLD.
 func TestLeaseExpiryAndHorizonTakeEffectAtTheExactInstant(t *testing.T) {
 	t.Parallel()
 	completedRec, completedHoldRec := with(liveRecord(), completed), with(liveRecord(), completed, holdPolicy)

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+// A Description is a claim's operation and reference, which the record stores in its encoded History.
 // The bytes are stored, so later releases must read them.
 func TestDescriptionEncodingIsStable(t *testing.T) {
 	t.Parallel()
@@ -41,6 +42,7 @@ func TestDescriptionIsCutTo256BytesOfValidUTF8(t *testing.T) {
 	}
 }
 
+// A history has a size limit. Two attempts and two operator actions of the largest size must still fit.
 func TestLongestDescriptionLeavesRoomForTheEssentialEntries(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", reasonBytesMax)

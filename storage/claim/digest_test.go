@@ -7,7 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// digestsOf builds digests from alternating schemes and values.
+// A digest is a hash of an event's content under a named scheme. digestsOf builds digests from
+// alternating schemes and values.
 func digestsOf(pairs ...string) []Digest {
 	var out []Digest
 	for i := 0; i < len(pairs); i += 2 {

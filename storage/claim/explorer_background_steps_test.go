@@ -3,13 +3,15 @@
 package claim
 
 // The model checker's steps other than client calls: time, the sweep, the lease monitor,
-// the retention job and operators. Each returns false if the step is not possible.
+// the retention job and operators. Each returns false if the step is not possible. Those that
+// read and write in separate steps keep a pending Swap (a compare-and-swap) in between.
 
 // advanceTime moves the clock to, or to just before, the next instant at which a rule changes its result.
 func (x *explorer) advanceTime(w *modelState, justBefore bool) bool {
 	to := Never
 	stops := [...]Time{w.rec.ExpiresAt, w.rec.ExpiresAt.Add(shortGrace), x.cutoff, w.rec.LeaseUntil, w.rec.HoldUntil}
 	for i, at := range stops {
+		// The last two stops apply only to a record in progress.
 		if at > w.now && (i < 3 || w.rec.State == InProgress) {
 			to = min(to, at)
 		}
@@ -32,7 +34,8 @@ func (x *explorer) sweep(w *modelState) bool {
 	return true
 }
 
-// stepLeaseMonitor is the lease monitor. It reads an overdue record in one step, and puts it in doubt in a later one.
+// stepLeaseMonitor is the lease monitor. It reads an overdue record (an expired lease that may not be
+// granted again) in one step, and marks it as in doubt in a later one.
 func (x *explorer) stepLeaseMonitor(w *modelState, commit bool) bool {
 	if !commit {
 		if w.monitor != nil || !w.rec.Overdue(w.now) {

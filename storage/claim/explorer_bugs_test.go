@@ -10,7 +10,9 @@ import (
 )
 
 // plantedBug is a deliberate bug in one rule, and the violation that the model checker must
-// report for it. explorer_checks_test.go defines the invariants I1 to I5.
+// report for it. explorer_checks_test.go defines the invariants: I1 is rising fencing tokens, I2 one
+// live lease, I3 a final result, I4 changes by the owner only, and I5 the same grant for a resend.
+// After a lease expires, the "Regrant" scenario allows a takeover, and "Hold" waits for an operator.
 type plantedBug struct {
 	bug       string
 	scenario  string // prefix of the scenario's name
@@ -43,7 +45,7 @@ func corruptSwap(bug func(s *Swap, cur, next *Record, now Time)) func(*rules) {
 	}
 }
 
-// alterTransition lets lie alter each transition, and the record that it sees, before it is applied.
+// alterTransition lets alter change each transition, and the record that it sees, before it is applied.
 func alterTransition(alter func(*Transition, *Record, Time)) func(*rules) {
 	return func(r *rules) {
 		r.transition = func(t *Transition, cur *Record, now Time) (Record, bool, Reply) {
@@ -128,7 +130,7 @@ func plantedBugs() []plantedBug {
 			}
 		}},
 		{"fence left where it was", "Regrant", "I1", corruptSwap(func(_ *Swap, cur, next *Record, _ Time) { next.Fence = cur.Fence })},
-		{"fence is store time alone", "Regrant", "I1", corruptSwap(func(s *Swap, _, next *Record, now Time) {
+		{"fence is only the store time", "Regrant", "I1", corruptSwap(func(s *Swap, _, next *Record, now Time) {
 			if s.Kind == TakeOver || s.Kind == BeginAnew {
 				next.Fence = Fence(now)
 			}
@@ -242,14 +244,14 @@ func plantedBugs() []plantedBug {
 				trusting.Digests = rec.Digests
 				return Decide(rec, &trusting, now)
 			})},
-		{"operator's verb ignores the fence", "Regrant", "an operator changed", func(r *rules) {
+		{"operator action ignores the fence", "Regrant", "an operator changed", func(r *rules) {
 			r.rule = func(v *Verb, rec *Record, now Time) (Ruling, Swap) {
 				blind := *v
 				blind.Fence = rec.Fence
 				return blind.Rule(rec, now)
 			}
 		}},
-		{"verb resent after it took effect is refused", "Regrant", "a verb resent", func(r *rules) {
+		{"resent operator action is rejected after it took effect", "Regrant", "a verb resent", func(r *rules) {
 			r.rule = func(v *Verb, rec *Record, now Time) (Ruling, Swap) {
 				ruling, s := v.Rule(rec, now)
 				if ruling == Done {
@@ -261,7 +263,7 @@ func plantedBugs() []plantedBug {
 		{"completed event answered as an ended attempt", "Regrant", "I3", overrideDecision(
 			func(rec *Record, req *Request, _ Time) bool { return rec.State == Completed && isOwnAttempt(rec, req) },
 			func(*Record, *Request, Time) Step { return finalStep(Answer{Decision: AttemptEnded}) })},
-		{"slide of what is expired", "Sliding", "sliding", func(r *rules) {
+		{"sliding retention extends an expired record", "Sliding", "sliding", func(r *rules) {
 			r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 				if s.Kind != Slide {
 					return s.Apply(cur, now, floor)
@@ -269,17 +271,17 @@ func plantedBugs() []plantedBug {
 				return s.Apply(cur, min(now, cur.ExpiresAt-1), floor)
 			}
 		}},
-		{"slide drops the result", "Sliding", "sliding", corruptSwap(func(s *Swap, _, next *Record, _ Time) {
+		{"sliding retention changes the result", "Sliding", "sliding", corruptSwap(func(s *Swap, _, next *Record, _ Time) {
 			if s.Kind == Slide {
 				next.Completion = resultSoldOut
 			}
 		})},
-		{"slide shortens", "Sliding", "sliding", corruptSwap(func(s *Swap, _, next *Record, now Time) {
+		{"sliding retention shortens the expiry", "Sliding", "sliding", corruptSwap(func(s *Swap, _, next *Record, now Time) {
 			if s.Kind == Slide {
 				next.ExpiresAt = now.Add(next.Policy.Window)
 			}
 		})},
-		{"other content slides", "OtherContent", "MISMATCH", overrideDecision(
+		{"claim with other content extends the retention", "OtherContent", "MISMATCH", overrideDecision(
 			func(rec *Record, req *Request, now Time) bool {
 				return rec.State == Completed && !isOwnAttempt(rec, req) && now < rec.ExpiresAt
 			},

@@ -14,6 +14,10 @@ import (
 //   - I3: a completed event is not granted again, and its result does not change.
 //   - I4: only the owner of the last grant changes the record.
 //   - I5: a resent claim returns the same grant.
+//
+// Under the HOLD policy or at the attempt cap, an event whose lease expires is in doubt: it is not
+// granted again until an operator resolves it. A client abandons an attempt whose grant it never
+// received. A Verb is an operator's action, and a forgotten record is a tombstone.
 
 // ledger is the checker's own account of the grants and promises so far, kept apart from the store.
 type ledger struct {
@@ -36,7 +40,7 @@ func (p *ledger) noteReported(c *Completion, till Time) {
 	case c == nil:
 	case p.reported == nil:
 		p.reported, p.reportedUntil = c, till
-	default: // a promise is never taken back by a later, shorter one
+	default: // a later, earlier-expiring reply does not revoke the first one
 		p.reportedUntil = max(p.reportedUntil, till)
 	}
 }
@@ -61,10 +65,10 @@ func (p *ledger) live(now Time) bool { return p.last.fence != 0 && !p.finished &
 
 // writeCause identifies the writer and the kind of write.
 type writeCause struct {
-	by    AttemptID // a claim or an owner call
-	kind  SwapKind
-	owner TransitionKind
-	verb  *Verb
+	by    AttemptID      // the attempt that sent the claim or the owner call
+	kind  SwapKind       // set for a compare-and-swap
+	owner TransitionKind // set for Complete, Extend, Release and Abandon
+	verb  *Verb          // set for an operator's action
 }
 
 func (x *explorer) violate(format string, args ...any) {
@@ -99,10 +103,10 @@ func (x *explorer) write(w *modelState, next Record, by writeCause) {
 		p.finished = true
 	}
 	if by.verb != nil && by.verb.Kind == Forget {
-		p.reported = nil // the audited exception
+		p.reported = nil // an operator may discard a result, as an exception to I3
 	}
 	if by.kind == Retain {
-		p.reportedUntil = min(p.reportedUntil, next.ExpiresAt) // the other exception, which an operator previews and confirms
+		p.reportedUntil = min(p.reportedUntil, next.ExpiresAt) // an operator may also shorten its retention
 	}
 	if by.verb != nil {
 		if ruling, _ := x.rules.rule(by.verb, w.rec, w.now); ruling != Done {

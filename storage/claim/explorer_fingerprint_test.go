@@ -24,10 +24,11 @@ func (x *explorer) fingerprint(w *modelState) (mark fingerprint) {
 	f.now, f.fences, f.out = w.now, f.fences[:0], f.out[:0]
 	f.collectOldFences(w)
 	f.record(w.rec)
-	f.past(&w.ledger)
+	f.ledger(&w.ledger)
 	f.add(f.since(x.cutoff, 0))
 	for i := range w.clients {
 		c := &w.clients[i]
+		// The test's attempt IDs differ only in byte 15.
 		f.add(c.attempt[15], f.fence(c.fence), c.late.attempt[15], f.fence(c.late.fence), boolByte(c.gaveUp))
 		if c.pending != nil {
 			f.add('t', c.pending.req.Attempt[15], boolByte(c.pending.req.Record != nil))
@@ -62,7 +63,8 @@ func (f *fingerprinter) record(r *Record) {
 	f.add('|', f.since(r.LeaseUntil, 0), f.since(until, 0), f.since(r.ExpiresAt, graceTime), '|')
 }
 
-func (f *fingerprinter) past(p *ledger) {
+// ledger encodes the checker's own account of past grants and results.
+func (f *fingerprinter) ledger(p *ledger) {
 	f.add(p.last.attempt[15], f.fence(p.last.fence), clampAttempt(p.number), f.since(p.leaseUntil, 0), f.since(p.expires, graceTime))
 	f.add(clampAttempt(p.counted), boolByte(p.finished)|boolByte(p.doubt)<<1|boolByte(p.leaseExpired)<<2|boolByte(p.abandoned)<<3, completionByte(p.reported), f.since(p.reportedUntil, 0))
 }
@@ -79,6 +81,7 @@ func (f *fingerprinter) since(t Time, memory Time) byte {
 	return byte(max(-memory, min(t-f.now, 100)))
 }
 
+// fence encodes a fencing token: 0 for none, 100 plus its lead over the clock, or else its rank among the old ones.
 func (f *fingerprinter) fence(fence Fence) byte {
 	if fence == 0 {
 		return 0

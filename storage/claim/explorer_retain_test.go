@@ -23,6 +23,7 @@ func retentionChangeScenarios(regrant, held Policy) (all []scenario) {
 		if !soak && (s.sliding || s.name == "LongerEventTime") {
 			continue
 		}
+		// "Everything" is the name of the searches that planted bugs run in. depth is the longest history, in steps.
 		s.name, s.retain, s.rules, s.depth = s.name+"/Everything", true, realRules(), 6
 		if soak {
 			s.depth = 9
@@ -33,8 +34,9 @@ func retentionChangeScenarios(regrant, held Policy) (all []scenario) {
 	return all
 }
 
-// retainBugs are deliberate bugs in the Retain swap, which the model checker must find.
-// The columns are the bug, the scenario and the prefix of the expected violation.
+// retainBugs are deliberate bugs in the Retain swap, the write that applies a new retention to a
+// record. TestExplorerFindsPlantedBugs checks that the model checker finds each. The columns are
+// the bug, the scenario and the prefix of the expected violation.
 func retainBugs() []plantedBug {
 	inRetain := func(bug func(s *Swap, cur, next *Record, now Time)) func(*rules) {
 		return corruptSwap(func(s *Swap, cur, next *Record, now Time) {

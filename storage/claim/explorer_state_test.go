@@ -119,12 +119,13 @@ func (s *scenario) events() (all []event) {
 	return all
 }
 
+// explorer runs the steps of one scenario.
 type explorer struct {
 	*scenario
 	requests map[AttemptID]*Request
-	oneShots map[AttemptID]*Request
-	cutoff   Time   // the instant from which an absent key is too old
-	broken   string // the first invariant that the last step broke
+	oneShots map[AttemptID]*Request // claims that also carry their result
+	cutoff   Time                   // the instant from which an absent key is too old
+	broken   string                 // the first invariant that the last step broke
 
 	// Reused by every step, which would otherwise allocate them.
 	transition Transition
@@ -252,7 +253,7 @@ func (x *explorer) answer(w *modelState, c *client, r *Request, lost bool) bool 
 	return informative || !lost
 }
 
-// abandon is the Transition of a client that has received no grant.
+// abandon gives up an attempt for which the client has received no grant, in case the store made one.
 func (x *explorer) abandon(w *modelState, c *client) bool {
 	c.gaveUp = true
 	t := &x.transition

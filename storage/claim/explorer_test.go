@@ -38,9 +38,9 @@ func realRules() rules {
 type scenario struct {
 	name         string
 	policy       Policy
-	hasEventTime bool // claims carry an event time: forgotten keys are too old
-	otherContent bool // B's event has other content under the same ID
-	sliding      bool // duplicates extend what is completed
+	hasEventTime bool // claims carry an event time, so an expired key is TOO_OLD
+	otherContent bool // the second client sends different content under the same event ID
+	sliding      bool // duplicates extend the retention of a completed record
 	retain       bool // a job applies newPolicy to the stored record
 	newPolicy    Policy
 	without      []action // actions that the scenario excludes
@@ -71,6 +71,7 @@ const (
 //     would add millions of states, so only the other two searches include it.
 func scenarios() (all []scenario) {
 	regrant := Policy{Window: shortWindow, Retention: shortRetention, HoldMax: shortHold}
+	// After a lease expires, regrant allows a takeover, held waits for an operator, and capped allows two attempts.
 	held, capped := regrant, regrant
 	held.Hold, capped.AttemptsMax = true, 2
 	operators := []action{adminResolvesComplete, adminResolvesRetry, adminForgets, adminSends, adminCommits}

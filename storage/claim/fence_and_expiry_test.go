@@ -5,7 +5,9 @@ import (
 	"time"
 )
 
-// A grant's fencing token is max(previous + 1, store time, floor). Nothing else moves it.
+// A grant's fencing token is max(previous + 1, store time, floor), where the store supplies the
+// floor. TakeOver and BeginAnew (which replaces an expired or forgotten record) are grants. No other
+// write moves the token.
 func TestEveryGrantRaisesTheFencingToken(t *testing.T) {
 	t.Parallel()
 	const at, far = leaseEnd, Fence(leaseEnd) + 1000
@@ -41,11 +43,11 @@ func TestEveryGrantRaisesTheFencingToken(t *testing.T) {
 	}
 }
 
-// The window counts from now or from the end of the lease, whichever is later. No write
+// The redelivery window counts from now or from the end of the lease, whichever is later. No write
 // moves the expiry earlier.
 func TestEveryWriteKeepsTheRecordForAtLeastOneWindow(t *testing.T) {
 	t.Parallel()
-	const edge = expiry - Time(window/time.Microsecond) // now + window is expires_at
+	const edge = expiry - Time(window/time.Microsecond) // the last instant at which a write leaves the expiry unchanged
 	releasedRec, inDoubtRec := with(liveRecord(), released), with(liveRecord(), inDoubt)
 	swapped := func(s Swap) func(*Record, Time) (Record, bool) {
 		return func(r *Record, now Time) (Record, bool) { return s.Apply(r, now, 0) }
@@ -60,7 +62,7 @@ func TestEveryWriteKeepsTheRecordForAtLeastOneWindow(t *testing.T) {
 		write string
 		rec   Record
 		do    func(*Record, Time) (Record, bool)
-		lease time.Duration // of the grant that is there afterwards, from now
+		lease time.Duration // the new lease that the write starts, if any
 	}{
 		{"Complete", liveRecord(), owner(complete(resultSold)), 0},
 		{"CompleteInDoubt", inDoubtRec, owner(complete(resultSold)), 0},
@@ -91,7 +93,7 @@ func TestEveryWriteKeepsTheRecordForAtLeastOneWindow(t *testing.T) {
 			})
 		}
 	}
-	for _, d := range []time.Duration{-tick, 0, tick} { // Extend moves with the end of the lease
+	for _, d := range []time.Duration{-tick, 0, tick} { // a lease of one window, plus the window, equals the retention
 		rec := with(liveRecord(), func(r *Record) { r.HoldUntil = Never })
 		got, changed, reply := new(extend(window+d)).Apply(&rec, t0)
 		if want := expiry.Add(max(0, d)); got.ExpiresAt != want || reply.ExpiresAt != want || !changed {

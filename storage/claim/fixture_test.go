@@ -60,6 +60,9 @@ func with(rec Record, changes ...func(*Record)) Record {
 	return rec
 }
 
+// Changes for with. An event is in doubt when its lease has expired and it may not be granted again:
+// under the HOLD policy, or at the attempt cap. A forgotten record is one that an operator discarded.
+
 func holdPolicy(r *Record) { r.Policy.Hold = true }
 func atCap(r *Record)      { r.Policy.AttemptsMax, r.Attempt = 3, 3 }
 func belowCap(r *Record)   { r.Policy.AttemptsMax, r.Attempt = 3, 2 }
@@ -110,6 +113,8 @@ func decideAndApply(t *testing.T, rec Record, r *Request, now Time) (via string,
 	return via, after, last.Answer
 }
 
+// swapNames names the kinds of compare-and-swap write. "begin anew" replaces an expired or forgotten
+// record, and "record own" completes the claimant's own grant with the result in its claim.
 var swapNames = map[SwapKind]string{
 	BeginAnew: "begin anew", TakeOver: "take over", Renew: "renew", RecordOwn: "record own",
 	PutInDoubt: "put in doubt", ResolveComplete: "resolve complete", ResolveRetry: "resolve retry", Forget: "forget",

@@ -7,6 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
+// The skew allowance is how far event times may be ahead of the store's clock. The spare retention
+// is the retention minus the redelivery window.
 func TestSkewIsHalfTheSpareRetentionUpToFiveMinutes(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -26,8 +28,9 @@ func TestSkewIsHalfTheSpareRetentionUpToFiveMinutes(t *testing.T) {
 	}
 }
 
-// The horizon is the latest event time whose record may already be gone. Here the
-// retention is two hours. In raised, it was one hour until the time T = t0.
+// The horizon is the latest event time whose record may already be gone. Normally it is now minus
+// the retention, here two hours. A Raise{T, old} means that the retention was old until the time T, so
+// records from before T still expire after old. A restore may have lost any record before it.
 func TestHorizonAccountsForRetentionRaisesAndRestores(t *testing.T) {
 	t.Parallel()
 	const hour = Time(time.Hour / time.Microsecond)
@@ -72,7 +75,8 @@ func TestHorizonAccountsForRetentionRaisesAndRestores(t *testing.T) {
 }
 
 // InsertBefore is the time from which an absent key is TOO_OLD, which is when
-// event time <= horizon + skew. 0 means always. "Made" is the event time minus the skew.
+// event time <= horizon + skew. 0 means always. "Made" is the event time minus the skew: the earliest
+// store time at which the event can have been claimed. The fixture's window is 1 h, and its retention 2 h.
 func TestInsertBeforeIsWhenTheEventBecomesTooOld(t *testing.T) {
 	t.Parallel()
 	const skew = 5 * time.Minute
@@ -88,8 +92,8 @@ func TestInsertBeforeIsWhenTheEventBecomesTooOld(t *testing.T) {
 		{"Skew", History{Retention: retention}, t0.Add(skew), t0.Add(retention)},
 		{"Raised/MadeExactlyAtT", History{Retention: retention, Raises: []Raise{{made, window}}}, t0, made.Add(window)},
 		{"Raised/MadeJustAfterT", History{Retention: retention, Raises: []Raise{{made - 1, window}}}, t0, made.Add(retention)},
-		{"Raised/FromMore", History{Retention: window, Raises: []Raise{{made, retention}}}, t0, made.Add(window)},
-		{"Twice/ShortestOfThoseAfter", History{Retention: retention, Raises: []Raise{{made - 1, 1}, {made, window}, {made + 1, window + 1}}}, t0, made.Add(window)},
+		{"Raised/CurrentRetentionIsShorterThanTheOldOne", History{Retention: window, Raises: []Raise{{made, retention}}}, t0, made.Add(window)},
+		{"Twice/ShortestRetentionSinceMadeApplies", History{Retention: retention, Raises: []Raise{{made - 1, 1}, {made, window}, {made + 1, window + 1}}}, t0, made.Add(window)},
 		{"NeverRaised", History{Retention: retention, Raises: []Raise{{0, window}}}, -1, 0},
 		{"Restored/MadeExactlyThen", History{Retention: retention, Restored: made}, t0, 0},
 		{"Restored/MadeJustAfter", History{Retention: retention, Restored: made - 1}, t0, made.Add(retention)},

@@ -8,6 +8,9 @@ import (
 
 // A Verb is an operator action. It names the fencing token and the state that the operator
 // saw. The ruling is SwapAllowed (write it), Done (already applied) or Refused.
+//
+// "Lapsed" is an expired lease. Under the policy "Hold" the event is then in doubt, and under
+// "Regrant" it stays in progress. An operator can complete an event, allow a retry, or forget it.
 func TestOperatorActionNeedsTheExpectedFenceAndAValidState(t *testing.T) {
 	t.Parallel()
 	const at, lapsed = t0 + 5, leaseEnd
@@ -111,6 +114,9 @@ func TestOperatorActionNeedsTheExpectedFenceAndAValidState(t *testing.T) {
 	}
 }
 
+// A claim row is: name, record, claim, time, the resulting write if any, and the decision. A transition
+// row is: name, record, call, time, the change to the record if any, and the reply. "Own" is the
+// attempt that held the event before the operator's action.
 func TestClaimsAndLateCompletionsAfterAnOperatorAction(t *testing.T) {
 	t.Parallel()
 	after := func(kind SwapKind, rec Record) Record {

@@ -8,8 +8,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// A Run is an execution of a handler while failing open, which the client reports later.
-// Reconcile compares it with the stored record and returns a Settlement.
+// A Run is an execution of a handler while the service was unavailable (failing open), which the
+// client reports later. Reconcile compares it with the stored record and returns a Settlement:
+//
+//   - RunCompleted, RunRecorded: the run completes its own grant, or is stored as a new record.
+//   - RunUnchanged: the record already reflects the run.
+//   - RanTwice, MayRunTwice: another attempt also ran the handler, or may do so.
+//   - RunConflict: the record has different content.
+//   - CannotTell: there is no record, but one may have expired (the run is at the horizon).
+//   - RunUnknown: there is no record, and the run may not have happened.
 
 // certainRun is a run that certainly happened, one second after t0, with the record's content.
 func certainRun(who AttemptID, changes ...func(*Request)) Run {
@@ -17,6 +24,7 @@ func certainRun(who AttemptID, changes ...func(*Request)) Run {
 	return Run{Claim: claimBy(who, changes...), Evidence: Ran}
 }
 
+// possibleRun is a run that may or may not have happened.
 func possibleRun(who AttemptID, changes ...func(*Request)) Run {
 	return Run{Claim: claimBy(who, changes...)}
 }
@@ -47,7 +55,8 @@ func reconcileAndApply(t *testing.T, rec *Record, run *Run, now Time) (via strin
 	return via, after, step.Settlement
 }
 
-// In row names, "Own" is a run of the record's last attempt, and "Lapsed" is an expired lease.
+// In row names, "Ran" is a certain run and "May" a possible one. "Own" is a run of the record's last
+// attempt, and "Lapsed" is an expired lease. Under the "Hold" policy, that puts the event in doubt.
 func TestReconcileSettlesARunByRecordStateAndEvidence(t *testing.T) {
 	t.Parallel()
 	const at = t0 + 5

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// In row names, "Lapsed" is an expired lease. Every other state is reported as stored.
+// When a lease expires ("Lapsed" in row names), the policy Regrant allows a takeover. Under Hold, the
+// event is in doubt until an operator resolves it. Effective reports every other state as stored.
 func TestExpiredLeaseUnderHoldIsInDoubtWithoutAWrite(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {

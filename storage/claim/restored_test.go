@@ -54,7 +54,8 @@ func grantedAt(t *rapid.T, rec Record, who AttemptID, now Time) Record {
 	return after
 }
 
-// The skew allowance extends the mark. After one retention, the mark has no further effect.
+// The restore mark is the time of a restore from a backup. Events up to it may have run in the lost
+// history. The skew allowance for event times extends the mark. After one retention, it has no effect.
 func TestEventsUpToTheRestoreMarkAreTooOld(t *testing.T) {
 	t.Parallel()
 	const skew = 5 * time.Minute
@@ -82,6 +83,9 @@ func TestEventsUpToTheRestoreMarkAreTooOld(t *testing.T) {
 	}
 }
 
+// The record was granted at t0, and released or retried by an operator at t0+1. restored is the
+// restore mark. An unfinished record from before the mark may have completed in the lost history, so
+// it gets TooOld instead of a new grant. "own" is a claim by the record's attempt.
 func TestUnfinishedRecordNeedsAGrantOrAnOperatorAfterTheRestore(t *testing.T) {
 	t.Parallel()
 	retried := func(r *Record) {
@@ -95,21 +99,21 @@ func TestUnfinishedRecordNeedsAGrantOrAnOperatorAfterTheRestore(t *testing.T) {
 		restored, now Time
 		want          Decision
 	}{
-		"lapsed":                {liveRecord(), otherAttempt, t0, leaseEnd, TooOld},
-		"lapsed, own":           {liveRecord(), ownAttempt, t0, leaseEnd, TooOld},
-		"lapsed, granted since": {liveRecord(), otherAttempt, t0 - 1, leaseEnd, Granted},
-		"lapsed, own, since":    {liveRecord(), ownAttempt, t0 - 1, leaseEnd, Granted},
-		"released":              {with(liveRecord(), released), otherAttempt, t0 + 1, leaseEnd, TooOld},
-		"released, own":         {with(liveRecord(), released), ownAttempt, t0 + 1, leaseEnd, AttemptEnded},
-		"released since":        {with(liveRecord(), released), otherAttempt, t0, leaseEnd, TooOld},
-		"granted since":         {with(liveRecord(), released), otherAttempt, t0 - 1, leaseEnd, Granted},
-		"retried before":        {with(liveRecord(), retried), otherAttempt, t0 + 1, leaseEnd, TooOld},
-		"retried since":         {with(liveRecord(), retried), otherAttempt, t0, leaseEnd, Granted},
-		"live":                  {liveRecord(), otherAttempt, t0, leaseEnd - 1, HeldByOther},
-		"live, own":             {liveRecord(), ownAttempt, t0, leaseEnd - 1, Granted},
-		"lapsed under HOLD":     {with(liveRecord(), holdPolicy), otherAttempt, t0, leaseEnd, Doubtful},
-		"lapsed at the cap":     {with(liveRecord(), atCap), otherAttempt, t0, leaseEnd, Doubtful},
-		"completed":             {with(liveRecord(), completed), otherAttempt, t0 + 1, leaseEnd, Duplicate},
+		"lease expired":                              {liveRecord(), otherAttempt, t0, leaseEnd, TooOld},
+		"lease expired, own":                         {liveRecord(), ownAttempt, t0, leaseEnd, TooOld},
+		"lease expired, granted after the mark":      {liveRecord(), otherAttempt, t0 - 1, leaseEnd, Granted},
+		"lease expired, own, granted after the mark": {liveRecord(), ownAttempt, t0 - 1, leaseEnd, Granted},
+		"released":                         {with(liveRecord(), released), otherAttempt, t0 + 1, leaseEnd, TooOld},
+		"released, own":                    {with(liveRecord(), released), ownAttempt, t0 + 1, leaseEnd, AttemptEnded},
+		"released after the mark":          {with(liveRecord(), released), otherAttempt, t0, leaseEnd, TooOld},
+		"released, granted after the mark": {with(liveRecord(), released), otherAttempt, t0 - 1, leaseEnd, Granted},
+		"retried before the mark":          {with(liveRecord(), retried), otherAttempt, t0 + 1, leaseEnd, TooOld},
+		"retried after the mark":           {with(liveRecord(), retried), otherAttempt, t0, leaseEnd, Granted},
+		"live":                             {liveRecord(), otherAttempt, t0, leaseEnd - 1, HeldByOther},
+		"live, own":                        {liveRecord(), ownAttempt, t0, leaseEnd - 1, Granted},
+		"lease expired under HOLD":         {with(liveRecord(), holdPolicy), otherAttempt, t0, leaseEnd, Doubtful},
+		"lease expired at the attempt cap": {with(liveRecord(), atCap), otherAttempt, t0, leaseEnd, Doubtful},
+		"completed":                        {with(liveRecord(), completed), otherAttempt, t0 + 1, leaseEnd, Duplicate},
 	} {
 		r := claimBy(c.who, tooOldFrom(0))
 		r.Restored = c.restored

@@ -14,6 +14,8 @@ func sliding(r *Request) { r.Sliding = true }
 // the completed fixture record.
 const slideFrom = t0 + Time(retention/SlideShare/tick)
 
+// The columns are: name, stored record, claim, time, the resulting write if any, and the decision.
+// "Own" is a claim by the attempt that completed the event, and a one-shot claim carries its result.
 func TestDuplicateExtendsACompletedRecordOncePerStep(t *testing.T) {
 	t.Parallel()
 	completedRec := with(liveRecord(), completed)
@@ -41,13 +43,13 @@ func TestDuplicateExtendsACompletedRecordOncePerStep(t *testing.T) {
 		}()},
 		{"JustBeforeExpiry", completedRec, claimBy(otherAttempt, sliding), expiry - 1, "slide", extended(duplicateAnswer(false), expiry-1)},
 		{"ExpiredIsAbsent", completedRec, claimBy(otherAttempt, sliding), expiry, "begin anew", firstGrant(expiry, Fence(expiry))},
-		{"ExpiredStaysSo/Own", completedRec, claimBy(ownAttempt, sliding), expiry, "", duplicateAnswer(true)},
+		{"ExpiredRecordIsNotExtended/Own", completedRec, claimBy(ownAttempt, sliding), expiry, "", duplicateAnswer(true)},
 		{"Mismatch", completedRec, claimBy(otherAttempt, sliding, withDigests(changedDigests)), expiry - 1, "", mismatch},
 		{"Live", liveRecord(), claimBy(otherAttempt, sliding), t0 + 5, "", heldFor(lease - 5*tick)},
 		{"Live/Own", liveRecord(), claimBy(ownAttempt, sliding), t0 + 5, "", sameGrant(lease - 5*tick)},
 		{"InDoubt", with(liveRecord(), inDoubt), claimBy(otherAttempt, sliding), expiry - 1, "", doubtful},
 		{"Forgotten/Own", with(liveRecord(), forgotten), claimBy(ownAttempt, sliding), expiry - 1, "", attemptEnded},
-		{"TheRecordsOwnRetention", completedRec, claimBy(otherAttempt, sliding, func(r *Request) { r.Policy.Retention = 1 << 40 }), slideFrom, "slide", extended(duplicateAnswer(false), slideFrom)},
+		{"UsesTheRecordsRetentionNotTheClaims", completedRec, claimBy(otherAttempt, sliding, func(r *Request) { r.Policy.Retention = 1 << 40 }), slideFrom, "slide", extended(duplicateAnswer(false), slideFrom)},
 	})
 }
 

@@ -7,8 +7,17 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// A Swap is a compare-and-swap of a record. swapOf builds one that expects the fencing
-// token and version of liveRecord.
+// A Swap is a compare-and-swap of a record. Its kinds are:
+//
+//   - BeginAnew: replace an expired or forgotten record with a first grant.
+//   - TakeOver, Renew: after a lease ends, grant to another attempt, or to the same one again.
+//   - RecordOwn: complete the claimant's own grant with the result in its claim (a one-shot claim).
+//   - PutInDoubt: hold an expired lease for an operator, under the Hold policy or at the attempt cap.
+//   - ResolveComplete, ResolveRetry, Forget: an operator's actions.
+//   - Slide, Retain: extend the retention for a duplicate, or apply a new retention policy.
+
+// swapOf builds a swap that expects the fencing token and version (7) of liveRecord. That record
+// was granted at t0. Its lease ends at leaseEnd, and the record at expiry.
 func swapOf(kind SwapKind, changes ...func(*Request)) Swap {
 	s := Swap{Kind: kind, Key: key, Fence: Fence(t0), Version: 7, Request: new(claimBy(otherAttempt, changes...)), Result: resultSold}
 	if kind == Renew || kind == RecordOwn {
@@ -47,10 +56,10 @@ func TestFreshBuildsTheFirstGrantFromTheRequest(t *testing.T) {
 		{"LeaseAboveMaximumHold", claimBy(ownAttempt, func(r *Request) { r.Lease = holdMax + tick }), 0, func(r *Record) {
 			r.LeaseUntil, r.HoldUntil = at(holdMax+tick), at(holdMax+tick)
 		}},
-		{"ExpiryCoversLeaseAndWindow/JustNot", claimBy(ownAttempt, func(r *Request) { r.Lease = time.Hour }), 0, func(r *Record) {
+		{"LeasePlusWindowEqualsRetention", claimBy(ownAttempt, func(r *Request) { r.Lease = time.Hour }), 0, func(r *Record) {
 			r.LeaseUntil, r.HoldUntil = at(time.Hour), at(time.Hour)
 		}},
-		{"ExpiryCoversLeaseAndWindow/Just", claimBy(ownAttempt, func(r *Request) { r.Lease = time.Hour + tick }), 0, func(r *Record) {
+		{"LeasePlusWindowExceedsRetention", claimBy(ownAttempt, func(r *Request) { r.Lease = time.Hour + tick }), 0, func(r *Record) {
 			r.LeaseUntil, r.HoldUntil, r.ExpiresAt = at(time.Hour+tick), at(time.Hour+tick), expiry+1
 		}},
 		{"OneShot", claimBy(ownAttempt, withResult(resultSold)), 0, completedAt(t0)},
@@ -65,7 +74,7 @@ func TestFreshBuildsTheFirstGrantFromTheRequest(t *testing.T) {
 }
 
 // The guard is evaluated at the store time of the write, not of the preceding read.
-// BeginAnew starts a new record generation, and "Lapse" is lease expiry.
+// "Lapse" is lease expiry, and "Regrant" is the policy that allows a takeover after it.
 func TestEachSwapKindAppliesOnlyInItsAllowedStates(t *testing.T) {
 	t.Parallel()
 	const at = t0 + 5
@@ -260,7 +269,7 @@ func TestEachSwapKindWritesTheExpectedRecord(t *testing.T) {
 		{"PutInDoubt", swapOf(PutInDoubt), with(liveRecord(), holdPolicy), []func(*Record){inDoubt}},
 		{"ResolveComplete", swapOf(ResolveComplete), with(liveRecord(), inDoubt), []func(*Record){completedAt(at)}},
 		{"ResolveRetry", swapOf(ResolveRetry), with(liveRecord(), inDoubt), []func(*Record){releasedAt(at)}},
-		{"Forget/ContentAndResultGoFenceAndAttemptStay", swapOf(Forget),
+		{"Forget/DropsContentAndResultButKeepsFenceAndAttempt", swapOf(Forget),
 			with(liveRecord(), completed, func(r *Record) { r.EventTime = 9 }),
 			[]func(*Record){forgotten, func(r *Record) { r.EndedAt, r.Completion, r.EventTime = at, nil, 0 }}},
 		{"Slide/OneRetentionFromNow", swapOf(Slide), with(liveRecord(), completed), []func(*Record){func(r *Record) { r.ExpiresAt = at.Add(retention) }}},

@@ -21,6 +21,8 @@ type scriptedRecord struct {
 	attempts int
 }
 
+// With hold, an expired lease puts the event in doubt instead of allowing a takeover. A lease lasts a
+// minute, the record two hours, and each call takes a second.
 func newScriptedRecord(t *testing.T, hold bool) *scriptedRecord {
 	t.Helper()
 	return &scriptedRecord{t: t, now: 1_000_000, policy: Policy{Hold: hold, Window: time.Hour, Retention: 2 * time.Hour}}
@@ -131,6 +133,7 @@ func TestTimelineListsAttemptsAndOperatorActionsInOrder(t *testing.T) {
 		{regrant().end(Complete, Succeeded).wait(3 * time.Hour).claim("b"), "1:b:running"},
 		{regrant().end(Complete, Succeeded).operate(Forget, "op", "x").wait(3 * time.Hour).claim("b"), "1:b:running"},
 
+		// An old server records no history, so the worker is unknown and the timeline is partial.
 		{legacy().end(Complete, Succeeded), "1::succeeded partial"},
 		{legacy().wait(time.Minute).claim("b"), "1::expired 2:b:running partial"},
 		{regrant().end(Release, 0).claim("b").end(Release, 0).claimOnOldServer(), "1:a:released 3::running partial"},

@@ -21,6 +21,8 @@ func release() Transition {
 
 // ownerRow is one rule for Complete, Extend or Release. becomes is the change to the
 // record besides its version, and nil means no change. In row names, "Lapsed" is an expired lease.
+// The policy "Regrant" then allows a takeover, and "Hold" puts the event in doubt.
+// liveRecord was granted at t0. Its lease ends at leaseEnd, and can be extended until holdEnd.
 type ownerRow struct {
 	rule    string
 	rec     Record
@@ -80,14 +82,15 @@ func leaseUntil(at Time) func(*Record) {
 func TestOwnerCallResultForEveryState(t *testing.T) {
 	t.Parallel()
 	const at, lapsed = t0 + 5, leaseEnd
+	// Lost reports a completion whose record is gone, so that the server can alert an operator.
 	lost := Reply{Status: Stale, State: Absent, Lost: true}
 	runTransitionRows(t, []ownerRow{
 		{"Absent/Extend", Record{}, extend(lease), at, nil, Reply{Status: Stale}},
-		{"Absent/Complete/WithFinding", Record{}, complete(resultSold), at, nil, lost},
+		{"Absent/Complete/ReportedAsLost", Record{}, complete(resultSold), at, nil, lost},
 		{"Absent/Release", Record{}, release(), at, nil, Reply{Status: Stale}},
 
 		{"Forgotten/Extend", with(liveRecord(), forgotten), extend(lease), at, nil, staleReply(Forgotten)},
-		{"Forgotten/Complete/WithoutFinding", with(liveRecord(), forgotten), complete(resultSold), at, nil, staleReply(Forgotten)},
+		{"Forgotten/Complete/NotReportedAsLost", with(liveRecord(), forgotten), complete(resultSold), at, nil, staleReply(Forgotten)},
 		{"Forgotten/Release", with(liveRecord(), forgotten), release(), at, nil, staleReply(Forgotten)},
 
 		{"InProgressLive/Extend", liveRecord(), extend(lease), at, leaseUntil(at.Add(lease)), okExtend(lease)},

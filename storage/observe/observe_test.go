@@ -130,6 +130,8 @@ func TestRequestedAndAppliedItemsAreCountedSeparately(t *testing.T) {
 	if _, err := r.Lapsed(ctx, storage.LapseStep{Limit: 100}); err != nil {
 		t.Fatal(err)
 	}
+	// InsertOrGet received 3 + 2 items and inserted the first 3. Transition received 2 + 2, and only
+	// the first completion of "a" applied, because "b" had a stale fencing token.
 	r.wantMetric("warifu_store_operations_total", "lapsed ok", 1)
 	r.wantMetric("warifu_store_operations_total", "insert_or_get ok", 2)
 	r.wantMetric("warifu_store_operation_items_total", "insert_or_get", 5)

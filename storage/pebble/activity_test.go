@@ -12,6 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
+// Activity is a key-value table beside the claim records. A batch applies only if its guard row
+// still has the value Was.
+
 func TestActivityConformance(t *testing.T) {
 	t.Parallel()
 	for name, memTable := range map[string]uint64{"often flushed": 4 << 10, "in memory": MemTableBytesDefault} {

@@ -142,6 +142,7 @@ func (d *removalRecorder) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
+// Without its manifest, a half-deleted backup cannot pass for a valid one.
 func TestRemoveBackupDurablyDeletesTheManifestFirst(t *testing.T) {
 	t.Parallel()
 	disk, _ := diskWithBackup(t, storagetest.NewClock(epoch))

@@ -36,14 +36,15 @@ func TestBackupUnderLoadHasEveryAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	clock, fs, l := storagetest.NewClock(epoch), crashdisk.New(), newAckedRecords()
+	clock, fs, ledger := storagetest.NewClock(epoch), crashdisk.New(), newAckedRecords()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
+	// Each send on turns lets one of the background writers do one round of claims and completions.
 	turns, late := make(chan struct{}), newAckedRecords()
 	var wg sync.WaitGroup
 	for w := range crashWriters {
 		wrng := rand.New(rand.NewPCG(rng.Uint64(), uint64(w)))
 		wg.Go(func() {
-			if err := runWorkload(s, []*ackedRecords{l, late}, wrng, fmt.Sprintf("w%d", w), turns); err != nil {
+			if err := runWorkload(s, []*ackedRecords{ledger, late}, wrng, fmt.Sprintf("w%d", w), turns); err != nil {
 				t.Errorf("worker: %v", err)
 			}
 		})
@@ -52,7 +53,7 @@ func TestBackupUnderLoadHasEveryAcknowledgedWrite(t *testing.T) {
 		for range 8 {
 			turns <- struct{}{}
 		}
-		acked, start := l.snapshot(), claim.FromTime(clock.Now())
+		acked, start := ledger.snapshot(), claim.FromTime(clock.Now())
 		dir := fmt.Sprintf("backup-%d", i)
 		m, err := s.Backup(t.Context(), dir, 0)
 		if err != nil {
@@ -70,7 +71,7 @@ func TestBackupUnderLoadHasEveryAcknowledgedWrite(t *testing.T) {
 			t.Fatalf("backup %d: %v", i, err)
 		}
 		fresh := claimOne(t, r, "fresh", rng)
-		for _, rec := range l.snapshot() {
+		for _, rec := range ledger.snapshot() {
 			if rec.Fence >= fresh.Fence {
 				t.Fatalf("fence %d after the restore is not above the earlier fence %d", fresh.Fence, rec.Fence)
 			}

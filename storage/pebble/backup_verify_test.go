@@ -121,16 +121,16 @@ func TestVerifyEntryValidatesEveryKindOfKey(t *testing.T) {
 		key, value []byte
 		ok         bool
 	}{
-		"a record":                  {key, value, true},
-		"half a record":             {key, value[:len(value)-1], false},
-		"a record without a key":    {key[:5], value, false},
-		"a record without its body": {key, without, false},
-		"a body":                    {appendBodyKey(nil, key), []byte("any"), true},
-		"an index":                  {expiryKey(1, 1, 0), appendToExpiryEntry(nil, nil, key), true},
-		"half an index":             {expiryKey(1, 1, 0), []byte{9}, false},
-		"the registry":              {registryKey(tagState, 0), withChecksum(registryKey(tagState, 0), []byte("x")), true},
-		"the registry, corrupt":     {registryKey(tagState, 0), []byte("xxxxxxxx"), false},
-		"an unknown prefix":         {[]byte("?"), nil, false},
+		"a record":                               {key, value, true},
+		"half a record":                          {key, value[:len(value)-1], false},
+		"a record without a key":                 {key[:5], value, false},
+		"a record without its body":              {key, without, false},
+		"an out-of-line result body":             {appendBodyKey(nil, key), []byte("any"), true},
+		"an expiry index entry":                  {expiryKey(1, 1, 0), appendToExpiryEntry(nil, nil, key), true},
+		"a truncated expiry index entry":         {expiryKey(1, 1, 0), []byte{9}, false},
+		"a registry value":                       {registryKey(tagState, 0), withChecksum(registryKey(tagState, 0), []byte("x")), true},
+		"a registry value with a wrong checksum": {registryKey(tagState, 0), []byte("xxxxxxxx"), false},
+		"an unknown prefix":                      {[]byte("?"), nil, false},
 	} {
 		if err := s.verifyEntry(row.key, row.value); (err == nil) != row.ok {
 			t.Errorf("%s: verifyEntry = %v, want valid: %v", name, err, row.ok)

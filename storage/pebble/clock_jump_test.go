@@ -12,7 +12,8 @@ import (
 )
 
 // host is a machine with an embedded store and fake clocks. In these tests, Restart moves
-// the wall clock while the store is down, and Expect claims an event and checks the decision.
+// the wall clock while the store is down, Pass advances both clocks, and Expect claims an event and
+// checks the decision. The option Recorded also completes the event. JumpSize exceeds the retention.
 type host struct {
 	*fakeClocks
 	t  *testing.T
@@ -47,12 +48,15 @@ func TestBriefStartWithTheClockAheadExpiresNothing(t *testing.T) {
 		w.SweepAll()
 		w.Expect("done", claim.Duplicate)
 		w.Expect("held", claim.HeldByOther)
+		// A new event with a correct event time is not too old.
 		w.Expect(jump.String(), claim.Granted, func(r *claim.Request) { r.InsertBefore = claim.FromTime(epoch.Add(clocktest.Retention)) })
 	}
 	w.Pass(clocktest.Lease)
 	w.Expect("held", claim.Granted)
 }
 
+// The store stops just before it would trust the new time (SteadyMin). After the clock is corrected,
+// it withholds the decision (Undecided) until an operator repairs its time.
 func TestLongerStartWithTheClockAheadNeedsRepairButLosesNothing(t *testing.T) {
 	t.Parallel()
 	w := clocktest.New(t, newHost(t))
@@ -67,6 +71,8 @@ func TestLongerStartWithTheClockAheadNeedsRepairButLosesNothing(t *testing.T) {
 	w.Expect("done", claim.Duplicate)
 }
 
+// The jump is real downtime here. Leases expire once the clock has run steadily for StartSteadyMin,
+// and the sweep resumes after SteadyMin. It deletes only "done".
 func TestLeasesAndRecordsExpireOnceTheClockIsSteadyAfterDowntime(t *testing.T) {
 	t.Parallel()
 	w := clocktest.New(t, newHost(t))

@@ -20,8 +20,9 @@ import (
 // keyFamily matches the declaration of a key prefix, or of a family below one.
 var keyFamily = regexp.MustCompile(`\b(\w+Prefix|tag\w+)(?:\s+byte)?\s*=\s*(?:byte\()?'.'|\{(\w+Prefix, '.')`)
 
-// A new kind of key must be added to Export and Import, or listed here as
-// something that a copy need not carry.
+// A copy moves a store's contents to another store with Export and Import. The test finds all key
+// prefixes in the package's source. A new one must be added to the copy, or listed here as something
+// that the target rebuilds or does not need.
 func TestCopyKnowsEveryKeyPrefix(t *testing.T) {
 	t.Parallel()
 	copied := []string{"recordPrefix", "bodyPrefix", "registryPrefix", "tagState", "tagRow", "tagAudit", "tagKeyUsed", "tagNote", "tagActivity"}

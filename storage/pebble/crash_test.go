@@ -23,7 +23,7 @@ import (
 const (
 	crashClones      = 520
 	crashGenerations = 26
-	crashesShort     = 4
+	crashesShort     = 4 // the short form's divisor
 	crashLineage     = 4 // consecutive generations on one disk
 	crashWriters     = 4
 	crashTurns       = 2 // rounds of work between two crashes

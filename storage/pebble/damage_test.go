@@ -33,7 +33,7 @@ func flipsPerFile() int {
 
 // Each file of a store is flipped, truncated and deleted in turn, after a clean shutdown and after
 // a crash. The store must refuse to open, report corruption on a read, or return everything that
-// was acknowledged.
+// was acknowledged. openAndCheck asserts that, and the tally is only logged.
 func TestCorruptFilesNeverLoseClaimsSilently(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
@@ -94,6 +94,7 @@ func storeCorruptions(t *testing.T, fs vfs.FS, rng *rand.Rand) (all []corruption
 		}
 		all = append(all, ds...)
 	}
+	// Outside a soak run, only a random sample is tried.
 	return slices.DeleteFunc(all, func(corruption) bool { return !storagetest.Chosen(rng) })
 }
 

@@ -32,6 +32,7 @@ func TestRecordEstimateTracksInsertsSweepsAndPurges(t *testing.T) {
 	wantEstimate("swept", 0)
 	insertMany(t, s, "a", 20) // swept, but still in the filter
 	insertMany(t, s, "b", 10)
+	// The 20 reclaimed keys and the 10 new ones make 30.
 	wantEstimate("claimed again", 30)
 	if err := s.RebuildFilter(t.Context()); err != nil {
 		t.Fatal(err)

@@ -94,7 +94,7 @@ func fillSegment(t *testing.T, s *Store) {
 }
 
 // A flush records the log segment at which recovery must start. That segment must be
-// kept, even if the log seals it during the flush.
+// kept, even if the log closes it with a seal frame during the flush.
 func TestFlushDuringLogRotationLosesNoClaim(t *testing.T) {
 	t.Parallel()
 	log, table := newFSFaults(), newFSFaults()
@@ -162,6 +162,7 @@ func TestResultThatLooksLikeALogFrameIsNotReplayed(t *testing.T) {
 	fs, clock := vfs.NewMem(), storagetest.NewClock(epoch)
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now, MemTableBytes: 1 << 20})
 	victim, evil := claimOne(t, s, "victim", testRng()), claimOne(t, s, "evil", testRng())
+	// Forge a frame that deletes "victim", and pad it so that it starts on a block boundary of the log.
 	seq := s.mu.last.seq + 1
 	ops := beginOp(nil, opDelete, 0, appendRecordKey(nil, &victim.Key))
 	b := meta{seq: seq, hwm: 1, ceil: 1}.append(make([]byte, frameHeader))
@@ -171,6 +172,7 @@ func TestResultThatLooksLikeALogFrameIsNotReplayed(t *testing.T) {
 	c := claim.Completion{Outcome: claim.Succeeded, Body: append(append(make([]byte, lead), forged...), make([]byte, 100)...)}.Summed()
 	segment, from := s.wal.mu.cur.number, s.wal.mu.cur.off
 	mustTransition(t, s, claim.Complete, evil, &c)
+	// The log writes each frame twice, so the second copy starts halfway.
 	half := (s.wal.mu.cur.off - from) / 2
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -187,6 +189,7 @@ func TestResultThatLooksLikeALogFrameIsNotReplayed(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
+	// mustGet fails if recovery replayed the forged deletion.
 	mustOpen(t, Config{FS: fs, Clock: clock.Now}).mustGet(t, "victim")
 }
 
@@ -271,7 +274,7 @@ func TestIndexEntryThatBecomesDueMidSweepOrphansNoRecord(t *testing.T) {
 	}
 }
 
-// The disk is stalled during the first rebuild.
+// The Bloom filter fills up while the disk is stalled, so the first rebuild fails.
 func TestFullFilterIsRebuiltAfterAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: time.Now, MemTableBytes: 1 << 20, FilterKeysMin: 100})
@@ -306,6 +309,7 @@ func TestCloseUnblocksCallsThatWaitForAStuckFlush(t *testing.T) {
 		insertMany(t, s, "a", 10)
 		clock.Advance(1000 * time.Hour)
 		gate := faults.block(createsFlushFile)
+		// Three calls wait for the flush: a sweep, a writer that has filled the memory, and a heartbeat.
 		ended := make(chan error, 3)
 		go func() {
 			_, err := s.Sweep(context.Background(), storage.Sweep{Limit: 10})

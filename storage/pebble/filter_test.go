@@ -45,8 +45,9 @@ func TestNewStoreSkipsReadsForNewKeysAtOnce(t *testing.T) {
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
 	insertMany(t, s, "a", 1000)
 	st := filterStats(t, s)
+	// The margin of 10 allows for false positives.
 	if !st.Ready || st.Keys < 990 || st.Skipped < 990 {
-		t.Fatalf("filter %+v: fresh keys of a new store should not be read", st)
+		t.Fatalf("filter = %+v, want it ready, with at least 990 keys and 990 skipped reads", st)
 	}
 }
 
@@ -184,7 +185,7 @@ func TestFullFilterHasAboutOnePercentFalsePositives(t *testing.T) {
 		}
 	}
 	if rate := float64(hits) / n; rate > 0.0105 {
-		t.Fatalf("false positives %.4f, promised 0.0096", rate)
+		t.Fatalf("false-positive rate = %.4f, want at most 0.0105 (0.0096 in theory)", rate)
 	}
 }
 

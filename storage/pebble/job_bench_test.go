@@ -43,6 +43,7 @@ func newClaimWorkload(seed byte, batch int) *claimWorkload {
 }
 
 func (j *claimWorkload) claim(s *Store) ([]storage.Found, error) {
+	// The parts are the event ID, the attempt ID, the digest, the result's sum and the result.
 	var random [18 + 16 + 32 + 32 + 100]byte
 	for i := range j.reqs {
 		_, _ = j.rng.Read(random[:])

@@ -17,8 +17,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// The lease index holds the leases whose expiry puts the record in doubt: those under the
-// HOLD policy or at the attempt cap. Lapsed reads it to find the expired ones.
+// A record in doubt is not granted again until an operator resolves it. The lease index holds the
+// leases whose expiry puts the record in doubt: those under the HOLD policy or at the attempt cap.
+// Lapsed reads it to find the expired ones.
 
 func holdPolicyRequest(event string, attempt claim.AttemptID) claim.Request {
 	req := testRequest(event, attempt)
@@ -86,7 +87,7 @@ func TestLeaseIndexHoldsOnlyLeasesThatCanEndInDoubt(t *testing.T) {
 	wantIndexed(t, s, 1)
 	clock.Advance(claim.RetentionDefault + claim.SweepGrace + time.Minute)
 	sweepAll(t, s, 10)
-	wantIndexed(t, s, 1) // it will be in doubt
+	wantIndexed(t, s, 1) // the sweep keeps a record that will be in doubt
 
 	for i := range 5 {
 		claimUnderHold(t, s, fmt.Sprint("purged-", i))
@@ -135,7 +136,7 @@ func TestLeaseIndexIsRebuiltAfterACrash(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ran := make(chan error, 1)
 		go func() { ran <- s.Run(ctx) }()
-		for !s.isScanned() { // by Run, without a call that would wait for it
+		for !s.isScanned() { // Run loads the index in the background
 			if err := s.heartbeat(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -190,7 +191,7 @@ func TestStaleLeaseFromAScanIsDroppedAndNotReported(t *testing.T) {
 	if err := s.loadLeases(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	wantIndexed(t, s, 4) // two are stale
+	wantIndexed(t, s, 4) // the three scanned leases and the extended one; two of the scanned are stale
 	clock.Set(completes.LeaseUntil.Std())
 	if found := lapsedEvents(t, s); len(found) != 1 || !found["stays"] {
 		t.Errorf("expired leases = %v, want only stays", found)

@@ -61,6 +61,7 @@ func TestRecordsAreReadableInMemtablesAndInTheEngine(t *testing.T) {
 			t.Fatal(err)
 		}
 		listed := listAll(t, s, 7)
+		// There are 40 original records, and 10 more from each changeAndInsert.
 		if len(scanned) != 70 || !slices.Equal(scanned, listed) || !slices.IsSorted(listed) {
 			t.Errorf("%s: %d scanned, %d listed, want 70 in order", where, len(scanned), len(listed))
 		}
@@ -135,6 +136,7 @@ func TestFailingFlushesRejectWritesOnceMemoryIsFullAndLoseNothing(t *testing.T) 
 		if !errors.Is(err, storage.ErrUnavailable) {
 			t.Fatalf("after %d claims: %v, want ErrUnavailable", accepted, err)
 		}
+		// A claim takes less than 300 bytes of a memtable.
 		if least := frozenMax * int(s.cfg.MemTableBytes) / 300; accepted < least {
 			t.Errorf("only %d claims were accepted, want at least %d", accepted, least)
 		}
@@ -223,6 +225,7 @@ func TestInterruptedRecoveryOfSeveralMemtablesLosesNothing(t *testing.T) {
 			time.Sleep(flushRetry)
 			synctest.Wait()
 			fs = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0, RNG: testRng()})
+			// Allow recovery to write one more table at each try, until it succeeds.
 			for tables := 0; ; tables++ {
 				limiter.set(tables)
 				s, err := Open(withSmallBuffers(Config{Dir: "store", FS: errorfs.Wrap(fs, limiter), Clock: time.Now}))

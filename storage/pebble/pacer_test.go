@@ -22,7 +22,7 @@ func TestBackgroundWritesPauseUnlessTheStoreIsBehind(t *testing.T) {
 		name     string
 		category vfs.DiskWriteCategory
 		before   func(*pacer)
-		pauses   int
+		pauses   int // during a write of 4 × pauseEvery bytes
 	}{
 		{"no pressure", backgroundWrites, func(*pacer) {}, 4},
 		{"another file", vfs.WriteCategoryUnspecified, func(*pacer) {}, 0},

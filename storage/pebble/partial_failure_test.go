@@ -18,7 +18,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// ErrKeySeen marks a failure for a key that is known to exist, so that the caller does not fail open.
+// ErrKeySeen marks a failure for a key that is known to exist. The caller must then not fail open,
+// that is, run the handler without deduplication.
 
 // wantKeySeenOnlyForStoredKey claims the stored key "done" and a new key. Both must fail, and
 // only the first with storage.ErrKeySeen.

@@ -119,6 +119,7 @@ func TestPurgeDeletesAllOfOneTenantAndNothingElse(t *testing.T) {
 				}
 				for range 2 {
 					wantPurged(t, s)
+					// The kept tenant has 9 records, and 3 of them have a body.
 					if n := countTenantKeys(t, s, recordPrefix, keptTenant) + countTenantKeys(t, s, bodyPrefix, keptTenant); n != 9+3 {
 						t.Errorf("another tenant has %d keys, want 12", n)
 					}
@@ -239,6 +240,8 @@ func TestWriteDuringAPurgeLeavesNoRecordWithoutItsBody(t *testing.T) {
 	}
 }
 
+// raceWithPurge runs one purge step in its phases, and calls act before the deletion (early) or,
+// if late allows it, after the deletion. mustReadTenant checks the records before and after each flush.
 func raceWithPurge(t *testing.T, s *Store, early, late bool, act func()) {
 	t.Helper()
 	ctx := t.Context()

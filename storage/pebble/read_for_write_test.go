@@ -72,10 +72,12 @@ func TestFlushesDoNotStarveAWrite(t *testing.T) {
 	}
 }
 
+// The Bloom filter is rebuilt between a claim's read and its write. If the new filter lacked the key,
+// the second claim would skip its read and be granted.
 func TestKeyEntersAFilterBuiltDuringItsRead(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now})
-	s.filter.skipped.Store(auditEvery - 1) // an audit makes the claim read
+	s.filter.skipped.Store(auditEvery - 1) // one in auditEvery skipped reads is made anyway, as an audit
 	interleave(s, func() { must(t, s.RebuildFilter(t.Context())) })
 	first := claimOne(t, s, "a", testRng())
 	found, err := s.InsertOrGet(t.Context(), []claim.Request{testRequest("a", claim.AttemptID{7})})

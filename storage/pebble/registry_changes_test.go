@@ -19,7 +19,8 @@ func applyAudited(t *testing.T, s *Store, c registry.Change) registry.Revision {
 	return applied.Revision
 }
 
-// Load serves an incremental request from a bounded list of recent writes, if that reaches back far enough.
+// The registry stores tenants, consumers and jobs. Load returns the rows that changed since a revision.
+// It reads them from a bounded list of recent writes if that reaches back far enough, and scans otherwise.
 func TestLoadFromRecentWritesEqualsAScan(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
@@ -45,6 +46,7 @@ func TestLoadFromRecentWritesEqualsAScan(t *testing.T) {
 	if n := len(s.recentWrites.writes); n != recentWritesMax {
 		t.Fatalf("%d writes are listed, want the limit", n)
 	}
+	// The revisions lie on both sides of the point where the list starts.
 	for _, since := range []registry.Revision{1, s.recentWrites.after - 1, s.recentWrites.after, last - 6, last - 1} {
 		got, err := r.Load(t.Context(), since)
 		must(t, err)
@@ -56,6 +58,8 @@ func TestLoadFromRecentWritesEqualsAScan(t *testing.T) {
 	}
 }
 
+// Load does not return jobs. The list must therefore start at the newest row that Load does return,
+// and not at the job's later revision.
 func TestJobsWrittenBeforeOpeningCauseNoRescans(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})
@@ -68,6 +72,8 @@ func TestJobsWrittenBeforeOpeningCauseNoRescans(t *testing.T) {
 	}
 }
 
+// Round 0 writes notes and flushes them. In memory, round 1 then overwrites every second one, and
+// round 2 deletes every third. A scan reads the memtable in windows of at least registryWindowMin keys.
 func TestRegistryScanMergesMemtablesWithFlushedRows(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now, MemTableBytes: 16 << 20})
@@ -108,6 +114,8 @@ func TestRegistryScanMergesMemtablesWithFlushedRows(t *testing.T) {
 	}
 }
 
+// A finding is a problem that is recorded for an operator. Scope limits a query to one tenant, or
+// covers the whole platform. Wanted is the ID to look up.
 func TestFindingLookupByIDRespectsScopeAndStates(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{FS: crashdisk.New(), Clock: time.Now})

@@ -20,6 +20,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The registry is the part of the store that holds API keys, findings (problems recorded for an
+// operator), the audit log and the leases of background jobs.
+
 // ackedChanges holds the registry writes that the store confirmed: each change's revision, and the last lease.
 type ackedChanges struct {
 	mu      sync.Mutex
@@ -161,7 +164,8 @@ func TestCrashLosesNoRegistryChangeAndLeavesNonePartial(t *testing.T) {
 	}
 }
 
-// The test flips bits in, truncates and deletes each file in turn.
+// The test flips bits in, truncates and deletes each file in turn. openAndCheckRegistry asserts that
+// the store refuses to open, reports corruption, or has every change. The tally is only logged.
 func TestCorruptFilesNeverLoseRegistryRowsSilently(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
@@ -227,12 +231,12 @@ func TestCorruptRegistryValueMarksTheWholeStoreDamaged(t *testing.T) {
 	row := rowKey(registry.Ref{Kind: registry.KindKey, Name: "k1"})
 	other := rowKey(registry.Ref{Kind: registry.KindKey, Name: "k2"})
 	for name, corrupt := range map[string]func(key, payload []byte) []byte{
-		"bit":       func(key, payload []byte) []byte { v := withChecksum(key, payload); v[len(v)-1] ^= 1; return v },
-		"other key": func(_, payload []byte) []byte { return withChecksum(other, payload) },
-		"format":    func(key, payload []byte) []byte { v := withChecksum(key, payload); v[0]++; return v },
-		"short":     func([]byte, []byte) []byte { return []byte{registryFormat} },
-		"no row":    func(key, _ []byte) []byte { return withChecksum(key, []byte("x")) },
-		"cut row":   func(key, payload []byte) []byte { return withChecksum(key, payload[:len(payload)-1]) },
+		"flipped bit":              func(key, payload []byte) []byte { v := withChecksum(key, payload); v[len(v)-1] ^= 1; return v },
+		"checksum of another key":  func(_, payload []byte) []byte { return withChecksum(other, payload) },
+		"unknown format":           func(key, payload []byte) []byte { v := withChecksum(key, payload); v[0]++; return v },
+		"too short for a checksum": func([]byte, []byte) []byte { return []byte{registryFormat} },
+		"payload is not a row":     func(key, _ []byte) []byte { return withChecksum(key, []byte("x")) },
+		"truncated row":            func(key, payload []byte) []byte { return withChecksum(key, payload[:len(payload)-1]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -288,6 +292,7 @@ func TestFlushedRegistryRowsAreReadableAndStayDeleted(t *testing.T) {
 		if err != nil || len(left.Findings) != 1 || left.Findings[0].ID != f.Findings[0].ID {
 			t.Fatalf("findings = %+v, %v; want only the one that was not deleted", left, err)
 		}
+		// These claims force a flush before the second check.
 		for n := range 200 {
 			claimOne(t, s, fmt.Sprintf("more-%d", n), rng)
 		}

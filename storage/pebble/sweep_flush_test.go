@@ -12,8 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
 
-// The shared suite writes to a record after a sweep has found it and before it deletes it.
-// The write stays in memory, or is flushed before the sweep continues.
+// SweepBetween is a shared suite. It writes to a record after a sweep has found it and before it
+// deletes it, and checks that the record survives. The callback installs that write (do) as a
+// one-time hook. The write stays in memory, or is flushed before the sweep continues.
 func TestSweepKeepsARecordWrittenBetweenFindAndDelete(t *testing.T) {
 	t.Parallel()
 	open := func(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {

@@ -67,6 +67,7 @@ func wantRecordCount(t *testing.T, s *Store, n int64) {
 }
 
 // onlyFilters makes Open use the filter of every table, as it does for the lower levels of a large store.
+// keysRead is the size in bytes up to which Open reads the keys of tables instead.
 var onlyFilters = hooks{keysRead: 1, tableBlock: smallBlocks.tableBlock}
 
 // filledStore returns the configuration of a closed store that has 500 events "old".
@@ -101,6 +102,7 @@ func TestOpenLoadsTheFilterAndLeasesWithoutAScan(t *testing.T) {
 		go func() { ran <- s.runFilter(ctx) }()
 		time.Sleep(time.Second)
 		wantFilterLoadedFromTables(t, s)
+		// 500 old, 100 flushed and 10 logged events.
 		wantRecordCount(t, s, 610)
 		if _, err := s.Lapsed(ctx, storage.LapseStep{Limit: 1}); err != nil {
 			t.Errorf("the leases are not loaded: %v", err)
@@ -322,6 +324,7 @@ func TestRecordCountSurvivesACrash(t *testing.T) {
 		mustTransition(t, s, claim.Release, rec, nil)
 	}
 	cfg.FS, cfg.MemTableBytes = fs.CrashClone(vfs.CrashCloneCfg{}), 16<<10 // so that the replay needs several flushes
+	// The 300 flushed and 200 logged records remain after the sweep.
 	wantRecordCount(t, mustOpen(t, cfg), 500)
 
 	_, err := s.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: 100})

@@ -163,6 +163,7 @@ func TestListOfUnfinishedSkipsCompleted(t *testing.T) {
 	}
 }
 
+// No record matches, so the pages scan 30 and then the remaining 20 of the 50 records.
 func TestListSkipsRecordsUpToTheScanLimit(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, Config{Dir: t.TempDir(), Clock: storagetest.NewClock(epoch).Now})
@@ -195,6 +196,8 @@ func flushAsOlderBinary(t *testing.T, s *Store) {
 	must(t, s.Close())
 }
 
+// An older release writes records without updating the index. The store must notice that, list
+// correctly meanwhile, and rebuild the index in steps (backfill) that survive a restart.
 func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	t.Parallel()
 	cfg := Config{FS: vfs.NewMem(), Clock: storagetest.NewClock(epoch).Now, MemTableBytes: 16 << 20, hooks: hooks{noBackfill: true}}
@@ -212,6 +215,7 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	insertMany(t, s, "unindexed", scanPauseEvery+100)
 	flushAsOlderBinary(t, s)
 
+	// Run one step of the rebuild by hand, and then write more.
 	s = open()
 	if s.unfinished.ready.Load() {
 		t.Fatal("the older binary's writes went unnoticed")
@@ -239,12 +243,14 @@ func TestIndexIsRebuiltAfterAnOlderBinary(t *testing.T) {
 	checkUnfinished(t, s)
 	must(t, s.Close())
 
+	// Let the rebuild finish.
 	cfg.hooks.noBackfill = false
 	s = open()
 	defer func() { must(t, s.Close()) }()
 	for !s.unfinished.ready.Load() {
 		must(t, s.heartbeat(t.Context()))
 	}
+	// Unfinished are 10 of "indexed", all but 200 of "unindexed", and the 5 of "early".
 	if want := 10 + scanPauseEvery + 100 - 200 + 5; len(checkUnfinished(t, s)) != want || indexEntries(t, s) != want {
 		t.Errorf("%d entries, want %d", indexEntries(t, s), want)
 	}

@@ -25,6 +25,7 @@ type testLog struct {
 	want []string // what each commit holds
 }
 
+// A test segment holds four small frames.
 const testSegmentBytes = firstFrameOffset + sealBytes + 4*2*blockBytes
 
 func newTestLog(t *testing.T) *testLog {
@@ -115,6 +116,7 @@ func TestLogReplaysWhatWasWritten(t *testing.T) {
 	t.Parallel()
 	l := newTestLog(t)
 	l.wantReplay("empty", 1, 0, nil)
+	// The frames hold 1, 2, 3, 1, ... commits. Segment 1 thus has commits 1-7, and segment 2 has 8-15.
 	for i := range 11 { // three segments
 		l.write(1+i%3, 10*i)
 	}
@@ -130,7 +132,7 @@ func TestLogReplaysWhatWasWritten(t *testing.T) {
 		t.Fatalf("commit 13 is in segment %d, want 2", from)
 	}
 	l.wantReplay("from a later segment", from, 12, l.want[12:])
-	l.wantCorrupt("a segment too late", 3, 12)
+	l.wantCorrupt("from a segment after the needed one", 3, 12)
 }
 
 func TestLogLosesNothingToOneCorruptByte(t *testing.T) {
@@ -220,6 +222,7 @@ func TestLogReusesReleasedSegmentsSafely(t *testing.T) {
 			}
 			maxFiles = max(maxFiles, len(numbers))
 		}
+		// A segment holds four commits, and up to four more files are partly needed, prepared or spare.
 		if limit := int(lag)/4 + 4; maxFiles > limit {
 			t.Errorf("%d files at a time for a lag of %d, want %d at most", maxFiles, lag, limit)
 		}

@@ -9,6 +9,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A data key encrypts stored data. It is stored wrapped, that is, encrypted by a key-encryption key
+// (KEK). Shredding destroys the wrapped key and leaves a tombstone. Prepare validates a change.
+
 func aDataKey(id uint32) registry.DataKey {
 	return registry.DataKey{ID: id, Wrapped: []byte{1, 2}, KEK: "kms/1", Created: 5}
 }
@@ -115,11 +118,17 @@ func TestUpdateCannotDropLiveOrReviveShreddedDataKeys(t *testing.T) {
 		old, next *registry.Stored
 		ok        bool
 	}{
-		"new row": {nil, stored(live), true}, "after a tombstone": {tombstone, stored(), true}, "one more": {stored(live), stored(live, aDataKey(4)), true},
-		"lost": {stored(live, aDataKey(4)), stored(aDataKey(4)), false}, "all lost": {stored(live), stored(), false},
-		"shredded": {stored(live), stored(shredded), true}, "dropped after shredding": {stored(shredded), stored(), true}, "revived": {stored(shredded), stored(live), false},
-		"rewrapped": {stored(live), stored(rewrapped), true}, "deleted": {stored(live), tombstone, true},
-		"corrupt old document": {&registry.Stored{Ref: registry.ConsumerRef(1, "c"), Doc: []byte("{")}, stored(), false},
+		"new row":                          {nil, stored(live), true},
+		"row created again after deletion": {tombstone, stored(), true},
+		"key added":                        {stored(live), stored(live, aDataKey(4)), true},
+		"one live key dropped":             {stored(live, aDataKey(4)), stored(aDataKey(4)), false},
+		"all live keys dropped":            {stored(live), stored(), false},
+		"key shredded":                     {stored(live), stored(shredded), true},
+		"key dropped after shredding":      {stored(shredded), stored(), true},
+		"shredded key revived":             {stored(shredded), stored(live), false},
+		"key rewrapped":                    {stored(live), stored(rewrapped), true},
+		"row deleted":                      {stored(live), tombstone, true},
+		"corrupt old document":             {&registry.Stored{Ref: registry.ConsumerRef(1, "c"), Doc: []byte("{")}, stored(), false},
 	} {
 		if err := registry.KeepsDataKeys(c.old, c.next); (err == nil) != c.ok {
 			t.Errorf("%s: KeepsDataKeys = %v, want allowed: %v", name, err, c.ok)

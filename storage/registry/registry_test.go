@@ -99,6 +99,8 @@ func TestTenantRefNamesSortInIDOrder(t *testing.T) {
 	}
 }
 
+// Taken returns the lease after the owner tries to take it. A new fencing token is the previous
+// one plus 1, or the current time if that is higher.
 func TestOnlyAFreeOrExpiredLeaseIsTakenWithANewFence(t *testing.T) {
 	t.Parallel()
 	const now = claim.Time(1_000_000)

@@ -36,7 +36,8 @@ func (h *timeSources) clock() *clock {
 }
 
 // Store time never runs backward. After a large jump of the wall clock it is marked as
-// suspect, and advances with the monotonic clock instead.
+// suspect, and advances with the monotonic clock instead. Large means more than JumpMax (an hour)
+// forward or SkewMax (5 minutes) back. SteadyMin is ten minutes.
 func TestStoreTimeFollowsTheWallClockExceptAcrossJumps(t *testing.T) {
 	t.Parallel()
 	start := claim.FromTime(epoch)

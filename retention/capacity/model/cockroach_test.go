@@ -23,6 +23,8 @@ func TestCockroachRatiosHaveSources(t *testing.T) {
 	}
 }
 
+// cores is the peak CPU use, and bytes the size of all replicas. A zero selects the default of 3
+// copies or 8 vCPUs per node. The expected totals are the vCPUs times the ratios of the test above.
 func TestCockroachClusterIsSizedByCPUStorageAndReplicas(t *testing.T) {
 	t.Parallel()
 	c := CockroachDB()
@@ -30,8 +32,8 @@ func TestCockroachClusterIsSizedByCPUStorageAndReplicas(t *testing.T) {
 	for _, tt := range []struct {
 		name                       string
 		cores, bytes               float64
-		copies, vcpusPerNode       int
-		nodes, vcpus               int
+		copies, vcpusPerNode       int     // the last input
+		nodes, vcpus               int     // expected, as are the following fields
 		memory, storage, iops, mbs float64 // GiB, TiB, operations/s, MB/s
 		connections                int
 	}{

@@ -10,7 +10,8 @@ import (
 )
 
 // The knee is the highest rate that a server sustains. By default, a load stage keeps up
-// if it achieves 95% of the offered rate with a p99 of at most 1 s.
+// if it achieves 95% of the offered rate with a p99 of at most 1 s. If throughput fails, the estimate
+// is the highest achieved rate. If latency fails, it is interpolated between the two stages.
 func TestKneeIsEstimatedBetweenTheLastGoodAndFirstFailedStage(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
@@ -30,15 +31,15 @@ func TestKneeIsEstimatedBetweenTheLastGoodAndFirstFailedStage(t *testing.T) {
 		{"not reached", []Point{low, mid}, Rule{}, 2000, 0, 1998, "", 0},
 		{"order does not matter", []Point{mid, low}, Rule{}, 2000, 0, 1998, "", 0},
 		{"throughput", []Point{low, mid, stage(4000, 2800, 500*ms, 900*ms)}, Rule{}, 2000, 4000, 2800, "70.0 % of 4000/s", 0},
-		{"just enough", []Point{low, stage(2000, 1900, 3*ms, 20*ms)}, Rule{}, 2000, 0, 1900, "", 0},
-		{"one less", []Point{low, stage(2000, 1899, 3*ms, 20*ms)}, Rule{}, 1000, 2000, 1899, "got a response", 0},
+		{"exactly 95% achieved", []Point{low, stage(2000, 1900, 3*ms, 20*ms)}, Rule{}, 2000, 0, 1900, "", 0},
+		{"just under 95% achieved", []Point{low, stage(2000, 1899, 3*ms, 20*ms)}, Rule{}, 1000, 2000, 1899, "got a response", 0},
 		{"latency at its limit", []Point{low, stage(2000, 2000, 3*ms, time.Second)}, Rule{}, 2000, 0, 2000, "", 0},
-		// From 10 ms to 1 s is half of the way from 10 ms to 100 s, by factors.
+		// On a log scale, the 1 s limit is halfway from 10 ms to 100 s, so the knee is halfway too.
 		{"latency", []Point{low, stage(3000, 2990, 3*ms, 100*time.Second)}, Rule{}, 1000, 3000, 2000, "intended p99 was 1m40s", 0},
 		{"both limits: the lower estimate wins", []Point{low, stage(3000, 2000, 3*ms, 100*time.Second)}, Rule{}, 1000, 3000, 2000, "", 0},
 		{"throughput collapses under overload", []Point{low, mid, stage(3000, 2700, 3*ms, 20*ms), stage(6000, 1500, 3*ms, 20*ms)}, Rule{}, 2000, 3000, 2700, "", 0},
 		{"p50 is ignored by default", []Point{low, stage(2000, 2000, 100*ms, 200*ms)}, Rule{}, 2000, 0, 2000, "", 0},
-		// From 2 to 20 ms is half of the way from 2 to 200 ms.
+		// The limit is 10 times the lowest stage's p50. On a log scale, 20 ms is halfway from 2 to 200 ms.
 		{"p50", []Point{low, stage(3000, 3000, 200*ms, 200*ms)}, Rule{P50Times: 10}, 1000, 3000, 2000, "100.0 times", 0},
 		{"custom achieved fraction", []Point{low, stage(2000, 1500, 3*ms, 20*ms)}, Rule{Achieved: 0.75}, 2000, 0, 1500, "", 0},
 		{"custom p99", []Point{low, mid}, Rule{P99: 20*ms - 1}, 1000, 2000, 1997, "", 0},

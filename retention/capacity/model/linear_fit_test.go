@@ -87,7 +87,7 @@ func TestLineGivesTheRateThatSaturatesTheCores(t *testing.T) {
 		rate               float64
 		ok                 bool
 	}{
-		{Line{Intercept: 0.1, Slope: 20e-6}, 2, 0.8, 75_000, true},
+		{Line{Intercept: 0.1, Slope: 20e-6}, 2, 0.8, 75_000, true}, // (2 × 0.8 − 0.1) / 20 µs
 		{Line{Intercept: 1.6, Slope: 20e-6}, 2, 0.8, 0, false},
 		{Line{Intercept: 0.1, Slope: 0}, 2, 0.8, 0, false},
 		{Line{Intercept: 0.1, Slope: -1}, 2, 0.8, 0, false},
@@ -100,7 +100,7 @@ func TestLineGivesTheRateThatSaturatesTheCores(t *testing.T) {
 			t.Errorf("%+v: ClaimsPerCore ok = %v, want true only for a positive slope", tt.line, ok)
 		}
 	}
-	// The server and the load generator share two cores.
+	// The server and the load generator share two cores: (2 − 0.1 − 0.3) / (20 + 12 µs) = 50,000/s.
 	s, ok := Share(&Line{Intercept: 0.1, Slope: 20e-6}, &Line{Intercept: 0.3, Slope: 12e-6}, 2, 1)
 	if !ok {
 		t.Fatal("Share found no rate that saturates two cores")

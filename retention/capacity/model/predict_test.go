@@ -57,7 +57,9 @@ func TestRunsAtQuarterAndHalfLoadPredictTheKnee(t *testing.T) {
 }
 
 // The points cost 0.02 idle cores, 10 µs per claim and 200 µs per batch. A batch holds
-// one claim plus the arrivals of 1 ms.
+// one claim plus the arrivals of 1 ms. The predicted rate is the spare cores divided by the cost per
+// claim, which is 10 + 200/100 = 12 µs in full batches of 100. The Basis tells which batch size
+// Predict assumed: the maximum (Full), one that grows with the rate (Gathered), or the measured one (Held).
 func TestPredictionMatchesTheClosedFormSolution(t *testing.T) {
 	t.Parallel()
 	point := func(rate, perBatch float64) Point {
@@ -72,11 +74,11 @@ func TestPredictionMatchesTheClosedFormSolution(t *testing.T) {
 		basis       Basis
 		rate        float64
 		perBatch    float64
-		measured    bool
+		measured    bool // there are enough points to measure the error; otherwise it is assumed to be 15 %
 		extraPoints []Point
 	}{
 		{"full batches", Assumption{Idle: &idle, ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, false, nil},
-		// 10x² ·1e-9 + (10+200−930)·1e-6·x − 0.93 = 0
+		// The rate x solves x·(10 µs + 200 µs / (1 + x·1 ms)) = 0.93, or 1e-8·x² − 720e-6·x − 0.93 = 0.
 		{"batches grow with the rate", Assumption{Idle: &idle}, BasisGathered, (720e-6 + math.Sqrt(720e-6*720e-6+4*1e-8*0.93)) / 2e-8, 1 + 1e-3*73_269, false, nil},
 		{"rest as a point", Assumption{ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, false, []Point{{ServerCPU: 0.02}}},
 		{"more points", Assumption{ClaimsPerBatchMax: 100}, BasisFull, spare / 12e-6, 100, true, []Point{point(2000, 3), point(500, 1.5)}},
@@ -97,7 +99,7 @@ func TestPredictionMatchesTheClosedFormSolution(t *testing.T) {
 		if p.Basis != tt.basis || p.Measured != tt.measured {
 			t.Errorf("%s: basis %s, measured %v; want %s, %v", tt.name, p.Basis, p.Measured, tt.basis, tt.measured)
 		}
-		// Held is the rate if batches stay at the largest measured size, 5 claims.
+		// Held is the rate if batches stay at the largest measured size, 5 claims: 10 + 200/5 = 50 µs each.
 		wantNear(t, tt.name+": held", p.Held, (tt.assume.Cores*p.Assumption.Utilisation-0.02)/50e-6, 1e-6)
 		if !tt.measured {
 			wantNear(t, tt.name+": high", p.High, 1.15*p.Rate, 1e-9)
@@ -107,7 +109,8 @@ func TestPredictionMatchesTheClosedFormSolution(t *testing.T) {
 	}
 }
 
-// Predict then assumes that batches do not grow (BasisHeld), and notes why.
+// Predict then assumes that batches do not grow (BasisHeld), and notes why. Calls is batches per
+// second. Each rate is 0.95 cores divided by the fitted cost per claim, such as 100 µs in the first case.
 func TestPredictNotesWhenClaimAndBatchCostsAreInseparable(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -117,7 +120,7 @@ func TestPredictNotesWhenClaimAndBatchCostsAreInseparable(t *testing.T) {
 		note   string
 	}{
 		{"batches of one size", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 2000, Calls: 200, ServerCPU: 0.2}}, 9500, "cannot separate"},
-		{"calls cost all", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 3000, Calls: 200, ServerCPU: 0.2}}, 0.95 / 1e-3 * 15, "cannot separate"},
+		{"all cost is per batch", []Point{{Rate: 1000, Calls: 100, ServerCPU: 0.1}, {Rate: 3000, Calls: 200, ServerCPU: 0.2}}, 0.95 / 1e-3 * 15, "cannot separate"},
 		{"cost grows faster than claims", []Point{{Rate: 1000, Calls: 300, ServerCPU: 0.1}, {Rate: 2000, Calls: 350, ServerCPU: 0.3}}, 0.95 * 5e6 / (1000*0.1 + 2000*0.3), "cannot separate"},
 		{"no batches", []Point{{Rate: 1000, ServerCPU: 0.1}, {Rate: 2000, ServerCPU: 0.2}}, 9500, "were not measured"},
 	} {
@@ -219,6 +222,7 @@ func TestPredictionIntervalUsuallyContainsTheTrueRate(t *testing.T) {
 				covered++
 			}
 		}
+		// 12 points and 3 coefficients leave 9 degrees of freedom.
 		wantNear(t, "half of the interval", math.Sqrt(mean(halves)), tQuantile(9)*deviation(rates), 0.2)
 		if share := float64(covered) / float64(tries); share < 0.9 {
 			t.Errorf("batch limit %v: %.1f %% of intervals contain the true rate, want at least 90 %%", maxBatch, 100*share)

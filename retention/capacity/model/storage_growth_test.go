@@ -10,7 +10,8 @@ import (
 )
 
 // Disk use is a sawtooth, because of flushes and compactions. A settled sample is one
-// taken after a flush. Samples up to 300,000 keys must predict a million within 10 %.
+// taken after a flush, and the swing is the height of the teeth. Samples up to 300,000 keys must
+// predict a million within 10 %. The true size there is 4 MB + 156 bytes per key = 160 MB.
 func TestGrowthFitExtrapolatesSawtoothDiskUse(t *testing.T) {
 	t.Parallel()
 	r := newRand(t)
@@ -52,7 +53,7 @@ func TestGrowthFitExtrapolatesSawtoothDiskUse(t *testing.T) {
 
 func TestGrowthFitOfTwoSamplesAssumesA10PercentError(t *testing.T) {
 	t.Parallel()
-	g, err := FitGrowth([]Sample{{1000, 5e5, true}, {2000, 7e5, true}, {2000, 9e5, false}})
+	g, err := FitGrowth([]Sample{{Keys: 1000, Bytes: 5e5, Settled: true}, {Keys: 2000, Bytes: 7e5, Settled: true}, {Keys: 2000, Bytes: 9e5}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,7 +73,7 @@ func (f *file) saveRange(offset int64, size int) error {
 	return nil
 }
 
-// applySync passes a deferred sync to MemFS. It takes back the later writes meanwhile, so that they
+// applySync passes a deferred sync to MemFS. It undoes the later writes during that sync, so that they
 // stay unsynced.
 func (f *file) applySync() (err error) {
 	if !f.deferred {
