@@ -33,7 +33,8 @@ func TestReferenceMeasurementIsCompleteAndPlansOneServer(t *testing.T) {
 }
 
 // The knee is the saturation rate: either measured, or only a lower bound. Files of the
-// first release lack knee_lower_bound, and get a caveat (Doubts).
+// first release lack knee_lower_bound, and get a caveat (Doubts). In both cases the plan shows a figure
+// of 1,000/s, under a different name.
 func TestReadMeasurementKeepsWhetherTheKneeIsALowerBound(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

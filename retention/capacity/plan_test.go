@@ -29,6 +29,7 @@ func sampleMeasurement(store string) *capacity.Measurement {
 			{Rate: 40_000, P50: 7 * time.Millisecond, Trips: 0.01, TripTime: 4 * time.Millisecond, DatabaseCPU: 40e-6, Written: 400, NetworkIn: 250, NetworkOut: 150},
 		},
 	}
+	// Each pair is claims per second and calls per second.
 	for _, x := range [][2]float64{{1000, 100}, {10_000, 250}, {40_000, 1000}, {40_000, 400}} {
 		m.Points = append(m.Points, model.Point{Offered: x[0], Rate: x[0], Calls: x[1], ServerCPU: 0.1 + 10e-6*x[0] + 400e-6*x[1]})
 	}
@@ -63,7 +64,7 @@ func figuresByName(p *capacity.Plan) map[string]capacity.Figure {
 // Each figure also has a basis: given by the user, measured, extrapolated or a rule of thumb.
 func TestEveryPlanFigureMatchesAWorkedExample(t *testing.T) {
 	t.Parallel()
-	const keys = 86400 * 22500 // 100,000 ÷ 4 × 0.9 a second, for 23 h and one of grace
+	const keys = 86400 * 22500 // 24 h (23 h of retention and 1 h of sweep grace) of new events
 	const filter = 2 << 20
 	got := figuresByName(mustPlan(t, sampleDemand(), sampleMeasurement(capacity.StorePostgreSQL)))
 	for name, want := range map[string]struct {
@@ -71,35 +72,38 @@ func TestEveryPlanFigureMatchesAWorkedExample(t *testing.T) {
 		basis capacity.Basis
 	}{
 		"peak_per_second":    {100_000, capacity.Given},
-		"average_per_second": {25_000, capacity.Given},
+		"average_per_second": {25_000, capacity.Given}, // the peak ÷ PeakFactor
 		"duplicates":         {0.1, capacity.Measured},
-		"events_per_second":  {22_500, capacity.Given},
+		"events_per_second":  {22_500, capacity.Given}, // the average without 10 % of duplicates
 		"result_bytes":       {50, capacity.Measured},
-		// Each client sends 10,000/s, where calls hold 40: 10 + 400 ÷ 40 µs.
-		"calls_per_claim":          {0.025, capacity.Measured},
-		"peak_cpu":                 {0.6, capacity.Measured},
-		"claim_cpu":                {20, capacity.Measured},
-		"rest_cpu":                 {0.1, capacity.Measured},
-		"utilisation":              {0.6, capacity.Rule},
-		"vcpus_per_server":         {1, capacity.Given},
-		"claims_per_server":        {25_000, capacity.Measured}, // (0.6 − 0.1) ÷ 20 µs
-		"servers":                  {5, capacity.Measured},
-		"vcpus":                    {5, capacity.Measured},
-		"claims_in_flight":         {500, capacity.Measured}, // 20,000 each: as at 10,000, 5 ms
+		// Each client sends 10,000/s. At that rate a call holds 40 claims, so a claim costs 10 + 400 ÷ 40 = 20 µs.
+		"calls_per_claim":   {0.025, capacity.Measured},
+		"peak_cpu":          {0.6, capacity.Measured}, // 0.1 + 25,000/s × 20 µs
+		"claim_cpu":         {20, capacity.Measured},
+		"rest_cpu":          {0.1, capacity.Measured},
+		"utilisation":       {0.6, capacity.Rule},
+		"vcpus_per_server":  {1, capacity.Given},
+		"claims_per_server": {25_000, capacity.Measured}, // (0.6 − 0.1) ÷ 20 µs
+		"servers":           {5, capacity.Measured},      // 100,000 ÷ 25,000, and 1 spare
+		"vcpus":             {5, capacity.Measured},
+		// Each server normally gets 20,000/s, so the figures below use the measured level of 10,000/s.
+		"claims_in_flight":         {500, capacity.Measured}, // 100,000/s × 5 ms
 		"keys":                     {keys, capacity.Given},
 		"record_bytes":             {100, capacity.Given},
-		"disk_bytes":               {keys * 150 * 1.5, capacity.Extrapolated},
-		"sweep_per_second":         {33_750, capacity.Rule},
+		"disk_bytes":               {keys * 150 * 1.5, capacity.Extrapolated}, // record and result, with overhead
+		"sweep_per_second":         {33_750, capacity.Rule},                   // 22,500/s × 1.5
 		"filter_bytes":             {filter, capacity.Rule},
-		"syncs_per_second":         {2000, capacity.Measured},
-		"written_bytes_per_second": {50e6, capacity.Measured},
-		"process_bytes":            {280e6, capacity.Measured},
+		"syncs_per_second":         {2000, capacity.Measured},  // 100,000/s × 0.02 store calls
+		"written_bytes_per_second": {50e6, capacity.Measured},  // 100,000/s × 500 bytes
+		"process_bytes":            {280e6, capacity.Measured}, // 300 MB without the 20 MB filter
 		"memory_bytes":             {(280e6 + filter) * 1.5, capacity.Extrapolated},
-		"network_in":               {240e6, capacity.Measured},
+		"network_in":               {240e6, capacity.Measured}, // 100,000/s × 300 bytes, in bits
 		"network_out":              {160e6, capacity.Measured},
-		"connections":              {15, capacity.Measured}, // 2000 × 3 ms × 1.5 = 9: 3 for each of 4, and of the spare one
-		"database_cores":           {5, capacity.Measured},
-		"database_vcpus":           {9, capacity.Measured},
+		// The peak needs 2,000 calls/s × 3 ms × 1.5 = 9 connections. That is 3 for each of the 4 serving
+		// servers after rounding up, and the spare opens 3 too.
+		"connections":    {15, capacity.Measured},
+		"database_cores": {5, capacity.Measured}, // 100,000/s × 50 µs
+		"database_vcpus": {9, capacity.Measured}, // 5 ÷ 0.6, rounded up
 	} {
 		f, ok := got[name]
 		if !ok || math.Abs(f.Value-want.value) > 1e-6*want.value || f.Basis != want.basis {
@@ -127,7 +131,7 @@ func TestPlannedStorageAgreesWithPackageSize(t *testing.T) {
 func TestEmbeddedPlanScalesUpOneServerToALimit(t *testing.T) {
 	t.Parallel()
 	p := mustPlan(t, sampleDemand(), sampleMeasurement(capacity.StoreEmbedded))
-	// 2 vCPU do (1.2 − 0.1) ÷ 20 µs = 55,000/s, 4 vCPU 115,000/s.
+	// At 60 % utilization, 2 vCPUs carry (1.2 − 0.1) ÷ 20 µs = 55,000/s, and 4 vCPUs carry 115,000/s.
 	if p.Replicas != 1 || p.VCPUs != 4 || p.Demand.VCPUsPerReplica != 4 || p.Connections != 0 {
 		t.Errorf("%d servers of %v vCPU, want 1 of 4 with no database connections", p.Replicas, p.VCPUs)
 	}
@@ -158,7 +162,7 @@ func TestCockroachDBPlanFromAPostgreSQLRunIsNotLabeledMeasured(t *testing.T) {
 	wantWarning(t, p, "nothing here was measured on CockroachDB")
 	wantWarning(t, p, "the load test ran on postgresql but the plan is for cockroachdb")
 	// 100,000 × 50 µs × 3 copies is 15 cores, or five nodes of 4 vCPU at 80 %. The disk is
-	// 1.944e9 × 645 × 3 × 2.7 bytes, or eight nodes of 4 × 320 GiB.
+	// 1.944e9 keys × (595 + 50) bytes × 3 copies × 2.7 overhead, or eight nodes of 4 × 320 GiB.
 	if c := p.Cluster; c == nil || c.Nodes != 8 || c.VCPUs != 32 || p.IOPS != 16_000 || figuresByName(p)["database_cores"].Value != 15 {
 		t.Errorf("cluster = %+v with %v IOPS, want 8 nodes, 32 vCPUs, 16,000 IOPS and 15 database cores", c, p.IOPS)
 	}
@@ -168,7 +172,7 @@ func TestFiguresOutsideTheMeasuredRatesAreExtrapolated(t *testing.T) {
 	t.Parallel()
 	d := sampleDemand()
 	d.Store, d.VCPUsPerReplica = capacity.StorePostgreSQL, 8
-	d.Peak = 1e6 // (4.8 − 0.1) ÷ 20 µs: five servers of 200,000/s
+	d.Peak = 1e6 // needs five servers, each at 200,000/s, which is 5 times the measured 40,000/s
 	p := mustPlan(t, d, sampleMeasurement(capacity.StorePostgreSQL))
 	f := figuresByName(p)
 	for _, name := range []string{"claims_per_server", "servers", "vcpus", "syncs_per_second", "network_in", "database_cores", "process_bytes", "disk_bytes"} {
@@ -178,7 +182,7 @@ func TestFiguresOutsideTheMeasuredRatesAreExtrapolated(t *testing.T) {
 	}
 	wantWarning(t, p, "5.0 times the highest measured rate")
 	d = sampleDemand()
-	d.Peak, d.Clients, d.Spare = 10_000, 1, new(99) // below all that was measured
+	d.Peak, d.Clients, d.Spare = 10_000, 1, new(99) // 100 servers get 100/s each
 	if b := figuresByName(mustPlan(t, d, sampleMeasurement(capacity.StorePostgreSQL)))["syncs_per_second"].Basis; b != capacity.Extrapolated {
 		t.Errorf("basis of syncs at 100/s, below the lowest measured 1000/s = %s, want Extrapolated", b)
 	}
@@ -305,18 +309,20 @@ func TestPlanRoundTripsAsJSONAndMarkdownShowsEveryFigure(t *testing.T) {
 
 // In a small run of the embedded store, most records are still in memory and the caches
 // are empty. The plan then uses at least the published record size and 1 GiB of memory.
+// Otherwise a record is the measured bytes per key (slope) minus the 50-byte result, and the
+// process is the measured memory minus the 20 MB filter.
 func TestSmallRunDoesNotShrinkThePlan(t *testing.T) {
 	t.Parallel()
 	published := size.Embedded().Bytes
 	for name, c := range map[string]struct {
 		records, slope, memory float64
-		settled                bool
+		settled                bool    // the disk was measured after a flush
 		record, process        float64 // the expected record_bytes and process_bytes
 	}{
-		"small":             {16_000, 100, 100e6, false, published, 1 << 30},
-		"small but settled": {16_000, 100, 100e6, true, 50, 1 << 30},
-		"small, yet larger": {16_000, 900, 2020e6, false, 850, 2000e6},
-		"large":             {4e6, 100, 100e6, false, 50, 80e6},
+		"small run uses both minimums":     {16_000, 100, 100e6, false, published, 1 << 30},
+		"small run measured after a flush": {16_000, 100, 100e6, true, 50, 1 << 30},
+		"small run above both minimums":    {16_000, 900, 2020e6, false, 850, 2000e6},
+		"large run uses no minimum":        {4e6, 100, 100e6, false, 50, 80e6},
 	} {
 		d, m := sampleDemand(), sampleMeasurement(capacity.StoreEmbedded)
 		d.RecordBytes, m.RecordsMost, m.MemoryMost = 0, c.records, c.memory

@@ -9,8 +9,9 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// A demand that overrides the load test's workload makes the dependent figures extrapolated.
-// Another result size also hides the bandwidth figures.
+// Each figure of a plan is labeled with its basis, such as measured or extrapolated. A demand that
+// overrides the load test's workload makes the dependent figures extrapolated. Another result size
+// also hides the bandwidth figures.
 func TestOverridesAreNotLabelledMeasured(t *testing.T) {
 	t.Parallel()
 	m := calibratedMeasurement()
@@ -21,8 +22,8 @@ func TestOverridesAreNotLabelledMeasured(t *testing.T) {
 	for name, row := range map[string]struct {
 		demand    capacity.Demand
 		basis     capacity.Basis
-		inFlight  float64
-		bandwidth bool
+		inFlight  float64 // 4,000/s × 2 ms of latency, or × 10 ms if a store call takes 8 ms longer
+		bandwidth bool    // the plan shows the bandwidth figures
 	}{
 		"none":       {capacity.Demand{}, capacity.Measured, 8, true},
 		"duplicates": {capacity.Demand{Duplicates: new(0.99)}, capacity.Extrapolated, 8, true},

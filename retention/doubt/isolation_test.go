@@ -23,8 +23,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// The receiver fails every message of tenant 1, for long enough to exhaust that
-// tenant's outbox. Tenant 2's messages, which share its rows, arrive without delay.
+// The lease monitor sends a webhook message for each lease that expires under the HOLD policy. It
+// queues the messages in outbox rows, which tenants share. The receiver fails every message of
+// tenant 1, for long enough to exhaust that tenant's outbox. Tenant 2's must arrive without delay.
 func TestFailingTenantDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(context.Context) error{
@@ -58,6 +59,8 @@ func TestFailingTenantDelaysNoOther(t *testing.T) {
 				m := w.runMonitor(t, 50, func(c *doubt.Config) {
 					pause := c.Pause
 					c.Courier = courier
+					// After each poll, check that tenant 2 has all its messages. Then give both tenants six
+					// more leases, which expire by the next poll.
 					c.Pause = func(ctx context.Context, d time.Duration) error {
 						if synctest.Wait(); delivered.Load() != sent.Load() {
 							t.Fatalf("%d of tenant 2's %d messages were delivered", delivered.Load(), sent.Load())
@@ -72,6 +75,7 @@ func TestFailingTenantDelaysNoOther(t *testing.T) {
 						return pause(ctx, d)
 					}
 				})
+				// Untold counts the dropped messages.
 				if m.Counters().Untold == 0 {
 					t.Error("no message of tenant 1 was dropped, so its outbox never filled up")
 				}

@@ -15,8 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The lease monitor puts an expired lease in doubt under the HOLD policy, or after a grace
-// period at the attempt cap. It logs only a hash of the event ID ("hash17" here).
+// A claim in doubt is not granted again until an operator resolves it. The lease monitor polls once
+// a second. It puts an expired lease in doubt under the HOLD policy, or after a grace period at the
+// attempt cap, and records a finding (a problem report for operators). It logs only a hash of the
+// event ID ("hash17" here). Counters.Put is the number of claims that it put in doubt.
 func TestExpiredLeaseIsPutInDoubtUnderHoldOrAtTheCap(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -31,6 +33,7 @@ func TestExpiredLeaseIsPutInDoubtUnderHoldOrAtTheCap(t *testing.T) {
 		{"hold, within a period", []func(*claim.Policy){holdPolicy}, lease - time.Microsecond, 2, claim.InDoubt},
 		{"at the cap, within its grace", []func(*claim.Policy){oneAttemptMax}, lease + doubt.CapGrace - time.Microsecond, 1, claim.InProgress},
 		{"at the cap, after its grace", []func(*claim.Policy){oneAttemptMax}, lease + doubt.CapGrace, 1, claim.InDoubt},
+		// 155 polls cover the lease (30 s), the grace (60 s) and the wait for a rescan (up to 60 s).
 		{"at the cap, polled throughout", []func(*claim.Policy){oneAttemptMax}, 0, 155, claim.InDoubt},
 		{"neither hold nor cap", nil, time.Hour, 2, claim.InProgress},
 	} {

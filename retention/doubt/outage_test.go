@@ -15,6 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// The lease monitor puts expired leases in doubt, where they wait for an operator. It reports them in
+// findings (problem reports) and in webhook messages. The findings and the outbox of messages are
+// rows in the registry, and the monitor tries each change to them up to 5 times.
+
 // afterEachPoll calls f after each poll of the monitor, with the number of polls so far.
 func afterEachPoll(f func(n int)) func(*doubt.Config) {
 	return func(c *doubt.Config) {
@@ -132,6 +136,7 @@ func TestRegainedShardResendsItsOutboxAfterAFailedRead(t *testing.T) {
 	}
 }
 
+// The test corrupts the pending rows twice: between two monitors, and while one runs.
 func TestCorruptOutboxRowBlocksNoOtherClaimOrMessage(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -19,7 +19,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// The leases are granted before a restart of the embedded store. Late completions race with the monitor.
+// Under the HOLD policy, the monitor puts an expired lease in doubt, where it waits for an operator.
+// The leases are granted before a restart of the embedded store. Late completions race with the
+// monitor, and must succeed whichever comes first.
 func TestMonitorOnTheEmbeddedStoreFindsLeasesAfterARestart(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(storagetest.Start), vfs.NewMem()

@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Most polls resume the scan of the lease index. A full round starts at its head.
+// The lease monitor polls an index of leases, and marks the expired ones as in doubt. Most polls
+// resume the scan where the last one ended. A full round starts at the head of the index.
 
 // headCounter counts the steps that start at the head of the index, and can fail them.
 type headCounter struct {

@@ -28,6 +28,10 @@ const (
 	secretEventID = "canary-event-4711" // an event ID that must not leak into logs
 )
 
+// An event is in doubt when its lease has expired and it may not be granted again: under the HOLD
+// policy, or at the attempt cap. The lease monitor marks such claims, and reports them in a finding
+// (a problem recorded for an operator) and by webhook.
+
 // fixture is a store and a registry that share a fake clock, which a monitor's waits advance.
 type fixture struct {
 	clock      *storagetest.Clock

@@ -24,6 +24,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A claim in doubt has lost its lease and waits for an operator. The Notifier searches the store for
+// such claims, and posts one message for each to the tenant's own webhook.
+
 // tenantReceiver is a tenant's webhook receiver. It checks that each message is signed with the tenant's own secret.
 type tenantReceiver struct {
 	doubt.Receiver
@@ -159,7 +162,7 @@ func TestAStuckReceiverDelaysNoOtherAndLosesNothing(t *testing.T) {
 		}
 	}))
 	w.putNewClaimsInDoubt(t, 1, "flood-", 10_000)
-	w.clock.Advance(time.Hour) // the watermark may now pass all of them
+	w.clock.Advance(time.Hour) // old enough that a finished search would not return to them
 	startNotifier(t, w.notifierConfig("server-1", stuck, healthy))
 	<-firstRequest
 	w.putNewClaimsInDoubt(t, 2, "few-", 3)
@@ -200,10 +203,12 @@ func TestDeliveriesSurviveAnOutageAndACrash(t *testing.T) {
 	first, reg := w.notifierConfig("server-1", receiver), &crashable{Registry: w.registry}
 	first.Registry = reg
 	stop := startNotifier(t, first)
+	// Two claims are delivered normally.
 	early := w.putNewClaimsInDoubt(t, 1, "early-", 2)
 	w.awaitStatus(t, receiver, "the first deliveries", func(s doubt.Status) bool { return s.Pending == 0 && s.DeliveredAt != 0 })
 	receiver.awaitEvents(t, 2)
 
+	// Ten more wait through a long outage of the receiver, and then the server crashes.
 	receiver.respondWith(http.StatusServiceUnavailable)
 	late := w.putNewClaimsInDoubt(t, 1, "late-", 10)
 	w.clock.Advance(30 * 24 * time.Hour)
@@ -213,13 +218,14 @@ func TestDeliveriesSurviveAnOutageAndACrash(t *testing.T) {
 	reg.crashed.Store(true)
 	stop()
 
+	// An operator discards one of the ten. Another server sends the other nine, so 2 + 9 arrive in all.
 	w.swap(t, claim.Forget, &late[0])
 	receiver.respondWith(http.StatusOK)
 	startNotifier(t, w.notifierConfig("server-2", receiver))
 	w.clock.Advance(time.Minute)
 	w.awaitStatus(t, receiver, "the failure to clear", func(s doubt.Status) bool { return s.Pending == 0 && s.FailingSince == 0 && s.Error == "" })
 	if events, messages := receiver.counts(); events != 11 || messages != 11 {
-		t.Errorf("got %d messages for %d claims, want one for each that is still in doubt", messages, events)
+		t.Errorf("got %d messages for %d claims, want 11 for 11", messages, events)
 	}
 }
 
@@ -251,6 +257,8 @@ func TestRefusedMessagesHoldUpNoOthers(t *testing.T) {
 	}
 }
 
+// The receiver fails the "a" and "b" messages. The notifier's pause never ends, so the 50 "c"
+// messages must arrive in the first round.
 func TestOneRoundGetsPastRefusedMessages(t *testing.T) {
 	t.Parallel()
 	w, receiver := newFixture(t), newTenantReceiver(t, 1)

@@ -19,6 +19,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// The Notifier posts a message to a tenant's webhook for each claim in doubt (one that lost its lease
+// and waits for an operator). Status.Pending counts the undelivered ones.
 func TestStatus410PausesDeliveriesUntilTheWebhookIsSaved(t *testing.T) {
 	t.Parallel()
 	w, receiver, other := newFixture(t), newTenantReceiver(t, 1), newTenantReceiver(t, 2)
@@ -28,7 +30,7 @@ func TestStatus410PausesDeliveriesUntilTheWebhookIsSaved(t *testing.T) {
 	stop := startNotifier(t, w.notifierConfig("server-1", receiver, other))
 	w.awaitStatus(t, receiver, "the pause", func(s doubt.Status) bool { return s.PausedAt != 0 && s.FailingSince != 0 && s.Pending == 5 })
 
-	// The pause outlasts the server, and the watermark stays behind the claims that wait.
+	// The pause outlasts the server. All 5 + 3 claims stay pending, and another tenant is unaffected.
 	stop()
 	startNotifier(t, w.notifierConfig("server-2", receiver, other))
 	w.putNewClaimsInDoubt(t, 1, "during-", 3)
@@ -41,6 +43,7 @@ func TestStatus410PausesDeliveriesUntilTheWebhookIsSaved(t *testing.T) {
 		t.Errorf("the receiver got %d requests, want only the first", n)
 	}
 
+	// Saving the webhook raises its version.
 	receiver.respondWith(http.StatusOK)
 	receiver.mu.Lock()
 	receiver.Webhook.Version++
@@ -104,7 +107,7 @@ func TestSlowReceiverHasFifteenSecondsAndGetsNoDuplicates(t *testing.T) {
 			time.Sleep(2 * webhook.AttemptTimeout) // one request, then four at once
 			status, err := doubt.ReadStatus(t.Context(), w.registry, &receivers[0])
 			if err != nil || (status.Pending == 0) != c.accepted || (status.FailingSince == 0) != c.accepted || c.accepted && requests[slow].Load() != claims {
-				t.Errorf("delay %v: %d requests, status %+v, error %v; want accepted: %v", c.delay, requests[slow].Load(), status, err, c.accepted)
+				t.Errorf("delay %v: %d requests, status %+v, error %v; want accepted: %v (5 requests, nothing pending or failing)", c.delay, requests[slow].Load(), status, err, c.accepted)
 			}
 		})
 	}

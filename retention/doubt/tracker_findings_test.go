@@ -12,7 +12,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The Tracker counts each consumer's claims in doubt, and keeps one finding with that count.
+// A claim is in doubt when its lease expires under the HOLD policy. The Tracker counts each consumer's
+// claims in doubt, and keeps one finding (a problem report for operators) with that count.
+// expireLeases(tenant, n) creates n such claims, and wantFinding(state, count) checks the finding.
+
 func TestFindingClosesWithTheLastClaimByAnyRoute(t *testing.T) {
 	t.Parallel()
 	swap := func(kind claim.SwapKind) func(*cluster, *claim.Record) {
@@ -108,6 +111,7 @@ func TestAssigneeLastsUntilTheFindingCloses(t *testing.T) {
 	})
 }
 
+// A monitor without a Tracker acts like an earlier release: it raises the count and never lowers it.
 func TestFindingsOfAnEarlierReleaseAreCorrected(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
@@ -130,6 +134,8 @@ func TestFindingsOfAnEarlierReleaseAreCorrected(t *testing.T) {
 	})
 }
 
+// With 1,000 tenants, a regular count comes only every few minutes, so the monitor's report must
+// trigger one. lag is how far the store's counts are behind.
 func TestNewClaimInDoubtGetsAFindingSoonAmongManyTenants(t *testing.T) {
 	t.Parallel()
 	for _, lag := range []time.Duration{0, 5 * time.Second} {

@@ -16,6 +16,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// A Tracker counts the claims in doubt (those that lost their lease and wait for an operator). It keeps
+// that count in one finding, or problem report, for each consumer.
+
 // oneRound is enough virtual time for a count and for every server to read it.
 const oneRound = 11 * time.Second
 
@@ -49,8 +52,8 @@ type node struct {
 type faults struct {
 	down         bool           // every call fails
 	damaged      claim.TenantID // counting this tenant fails
-	findingsDown bool
-	lag          time.Duration
+	findingsDown bool           // reads of findings fail
+	lag          time.Duration  // counts omit the claims that have been in doubt for less than this
 	afterTally   func(storage.TenantStep)
 }
 
@@ -62,6 +65,7 @@ func (n *node) set(f faults) {
 	n.faults = f
 }
 
+// recordCall applies count to the call counters, if it is set, and returns the faults and the counters.
 func (n *node) recordCall(count func(*calls)) (faults, calls) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

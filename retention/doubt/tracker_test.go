@@ -15,7 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// One server's Tracker counts the claims in doubt and saves the count. The others read it.
+// A claim is in doubt when its lease expires under the HOLD policy, and expireLeases(tenant, n)
+// creates n of them. One server's Tracker counts them with Store.Tally and saves the count. The others
+// read it. With faults{damaged: n}, counting fails for tenant n.
+
 func TestOneServerCountsClaimsInDoubtAndAllReportIt(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
@@ -121,6 +124,7 @@ func TestFailuresHideNoOtherTenantsClaims(t *testing.T) {
 	})
 }
 
+// Tenants without claims in doubt are counted at 5 per second, so 1,000 tenants take 200 s.
 func TestQuietTenantsAreCountedAtABoundedRate(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {

@@ -15,8 +15,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The monitor writes an outbox row, puts the claim in doubt, sends the message and frees
-// the row. The server crashes at each of these points, and another takes over.
+// When a lease expires under the HOLD policy, the monitor writes an outbox row, puts the claim in
+// doubt (to wait for an operator), sends a webhook message and frees the row. The server crashes at
+// each of these points, and another takes over. A message that was already queued is sent twice.
 func TestWebhookIsSentAtLeastOnceWithOneIDAcrossACrash(t *testing.T) {
 	t.Parallel()
 	dead := errors.New("the server is dead")
@@ -63,6 +64,7 @@ func TestWebhookIsSentWhenThePutInDoubtOutcomeIsUnknown(t *testing.T) {
 	w.clock.Advance(lease)
 	w.store.afterReplaceErr = storage.ErrUnknown
 	w.runMonitor(t, 4, w.withWebhook, func(c *doubt.Config) {
+		// The monitor reads its clock often, so the test uses it as a hook to end the fault.
 		c.Clock = func() time.Time {
 			if w.state(t, req.Key) == claim.InDoubt {
 				w.store.afterReplaceErr = nil
@@ -126,12 +128,15 @@ func TestLateOutcomeOfAnOldBatchDoesNotFreeAReusedRow(t *testing.T) {
 		pause := c.Pause
 		c.Pause = func(ctx context.Context, d time.Duration) error {
 			switch polls++; polls {
+			// The first batch is delivered, and its row is freed.
 			case 1:
 				oldDone = w.dispatcher.batches[0].Done
 				w.dispatcher.finishAll(nil)
+			// New claims reuse the row.
 			case 2:
 				w.claim(t, request("e", holdPolicy), request("e2", holdPolicy), request("e3", holdPolicy), request("e4", holdPolicy))
 				w.clock.Advance(lease)
+			// The first batch reports its outcome again.
 			case 4:
 				oldDone(webhook.Outcome{Delivered: 1})
 			}
@@ -152,6 +157,7 @@ func TestDeliveredOutboxRowIsFreedAndCleared(t *testing.T) {
 		w.runMonitor(t, 3, w.withWebhook, func(c *doubt.Config) {
 			c.OnPut = func(claim.TenantID, int64) {}
 			clock := c.Clock
+			// The clock is a hook here: each reading delivers the pending batches.
 			c.Clock = func() time.Time { w.dispatcher.finishAll(nil); return clock() }
 		})
 		if n := w.pendingOutboxRows(t); n != 0 {
@@ -172,7 +178,8 @@ func TestDeliveredOutboxRowIsFreedAndCleared(t *testing.T) {
 	}
 }
 
-// The claims are still put in doubt. Untold counts the messages that were dropped.
+// The claims are still put in doubt. Untold counts the messages that were dropped, and a finding
+// reports them to the operator.
 func TestFullOutboxDropsMessagesAndCountsThemInAFinding(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

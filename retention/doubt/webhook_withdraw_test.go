@@ -15,6 +15,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The monitor queues a webhook message for each of five expired leases. Before delivery, one event's
+// tenant is purged, and an operator forgets two events, of which one is claimed again (BeginAnew).
+// These three messages would reveal erased event IDs. An operator's retry erases nothing.
 func TestQueuedMessagesOfErasedEventsAreNotPosted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -61,6 +64,7 @@ func TestQueuedMessagesOfErasedEventsAreNotPosted(t *testing.T) {
 	})
 }
 
+// Withdraw removes the queued messages of "c" to "f". Those of "a" and "b" must still be sent.
 func TestWithdrawKeepsOtherMessages(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -277,6 +277,7 @@ func activityPurge(e *activityEnv) {
 	for _, guard := range []string{"\x00", lastKey} {
 		e.write(activity.Batch{Tenant: testTenant, Guard: activityRow(guard, "1"), Puts: numberedRows(guard[:1], activity.RowsMax-2)}, true)
 	}
+	// The tenant has 2 × (RowsMax − 1) rows, and each call deletes up to RowsMax.
 	for _, want := range []int{activity.RowsMax, activity.RowsMax - 2, 0} {
 		if got, err := e.Activity.Purge(e.Context(), testTenant); got != want || err != nil {
 			e.Fatalf("Purge: %d, %v; want %d", got, err, want)
@@ -289,6 +290,7 @@ func activityPurge(e *activityEnv) {
 	}
 }
 
+// activityOwnership checks that the store shares no memory with the slices that it gets or returns.
 func activityOwnership(e *activityEnv) {
 	guard := activityRow("g", "1")
 	e.write(activity.Batch{Tenant: testTenant, Guard: guard}, true)

@@ -9,6 +9,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover ConsumerIndex.Consumers, which lists the names of a tenant's consumers that have
+// records, in byte order.
+
+// claimFor inserts the given number of records for each consumer.
 func (e *activityEnv) claimFor(tenant claim.TenantID, records int, consumers ...string) {
 	e.Helper()
 	var reqs []claim.Request
@@ -22,6 +26,7 @@ func (e *activityEnv) claimFor(tenant claim.TenantID, records int, consumers ...
 	}
 }
 
+// wantConsumers checks the first limit names that sort at or after from.
 func (e *activityEnv) wantConsumers(from string, limit int, want ...string) {
 	e.Helper()
 	got, err := e.Records.Consumers(e.Context(), storage.ConsumerQuery{Tenant: testTenant, From: from, Limit: limit})
@@ -53,6 +58,7 @@ func consumerPages(e *activityEnv) {
 	}
 }
 
+// consumerShards uses enough names that a sharded store must merge all its shards.
 func consumerShards(e *activityEnv) {
 	var names []string
 	for i := range 150 {
@@ -62,12 +68,13 @@ func consumerShards(e *activityEnv) {
 	e.wantConsumers("", storage.ListLimitMax, names...)
 }
 
+// consumerDeletions checks that a consumer is listed until its last record is swept or purged.
 func consumerDeletions(e *activityEnv) {
 	e.claimFor(testTenant, 20, "gone", "stays")
 	e.clock.Advance(365 * 24 * time.Hour)
 	e.claimFor(testTenant, 1, "new", "stays")
 	e.wantConsumers("", 5, "gone", "new", "stays")
-	e.wantSwept(40)
+	e.wantSwept(40) // the first 20 records of each consumer
 	e.wantConsumers("", 5, "new", "stays")
 	e.wantConsumers("", 1, "new")
 	e.claimFor(testTenant, 1, "gone")

@@ -8,6 +8,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A claim's description is the operation and the reference that its request names, for operators to read.
 var descriptionCases = []testCase{
 	{"description/each-claim-of-a-batch-has-its-own", func(e *env) {
 		reqs := []claim.Request{request("a", 1), request("b", 1), request("c", 1)}
@@ -32,6 +33,7 @@ var descriptionCases = []testCase{
 		e.goTo(rec.LeaseUntil)
 		rec = e.mustApply(e.replace(swapOf(claim.TakeOver, rec, &third)))
 		e.wantDescription(rec, third.Description)
+		// A claim after the record's expiry inherits nothing.
 		e.goTo(rec.ExpiresAt)
 		e.wantDescription(e.mustApply(e.replace(swapOf(claim.BeginAnew, rec, &silent))), claim.Description{})
 	}},

@@ -9,6 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases check that a store reads back every field unchanged. e.granted compares the returned
+// record with the request, and e.wantStored reads it again.
 var encodingCases = []testCase{
 	{"round-trip/every-field", func(e *env) {
 		for i, req := range fullRequests() {

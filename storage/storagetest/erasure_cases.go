@@ -9,7 +9,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// erasure follows one event from its grant through its erasure to its next grant.
+// erasure follows one event from its grant through its erasure to its next grant. An operator first
+// forgets the event, which leaves a tombstone. EraseRecord clears the tombstone's history at once.
+// It deletes the tombstone only after the sweep's grace period, and reports "pending" until then.
 func erasure(e *activityEnv) {
 	eraser, ok := e.Records.(storage.Eraser)
 	if !ok {
@@ -20,10 +22,10 @@ func erasure(e *activityEnv) {
 		e.Fatalf("stats: %v", err)
 	}
 	key := claim.Key{Tenant: testTenant, Consumer: "c", EventID: "erased"}
-	erase := func(fence claim.Fence, want bool) {
+	erase := func(fence claim.Fence, wantPending bool) {
 		e.Helper()
-		if pending, err := eraser.EraseRecord(e.Context(), key, fence); err != nil || pending != want {
-			e.Fatalf("erase: pending is %v, %v; want %v", pending, err, want)
+		if pending, err := eraser.EraseRecord(e.Context(), key, fence); err != nil || pending != wantPending {
+			e.Fatalf("erase: pending is %v, %v; want %v", pending, err, wantPending)
 		}
 	}
 	req := requestFor(key, 1)
@@ -41,6 +43,7 @@ func erasure(e *activityEnv) {
 	if tombstone.Fence != first.Fence || tombstone.Version <= forgotten.Version || bytes.Contains(tombstone.History, []byte(req.Caller.Worker)) {
 		e.Fatalf("tombstone = %+v, want the same fence, a higher version and no worker in its history", tombstone)
 	}
+	// The grace period is over, but a wrong fencing token erases nothing.
 	e.clock.Advance(time.Microsecond)
 	erase(first.Fence+1, false)
 	e.wantStored(tombstone)
@@ -48,6 +51,7 @@ func erasure(e *activityEnv) {
 	e.reopen()
 	e.wantAbsent(key)
 
+	// Erasing again must spare the event's new record.
 	second := e.granted(requestFor(key, 2))
 	if second.Fence <= first.Fence {
 		e.Errorf("fence = %d, want above the erased record's %d", second.Fence, first.Fence)

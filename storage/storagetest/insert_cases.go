@@ -5,6 +5,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover Store.InsertOrGet. A key is "taken" if it has a record, which the call must return
+// unchanged. From the time Request.InsertBefore, an event is too old to get a new record.
 var insertCases = []testCase{
 	{"insert/fresh", func(e *env) {
 		rec := e.granted(request("a", 1))

@@ -21,6 +21,7 @@ func TestCheckInvariantsNamesTheInvariantThatAHistoryBreaks(t *testing.T) {
 	first := claim.Fresh(&one, now, 0)
 	finishing := complete(first, result("one"))
 	done, _, reply := finishing.Apply(&first, now)
+	// grant is the event of a claim r that is granted at the given time, with the record before and after it.
 	grant := func(r *claim.Request, at claim.Time, fence claim.Fence, before, after claim.Record) Event {
 		return Event{Now: at, Before: before, After: after, Request: r, Answer: claim.Answer{
 			Decision: claim.Granted, Attempt: 1, Fence: fence, Lease: testLease, ExpiresAt: after.ExpiresAt,

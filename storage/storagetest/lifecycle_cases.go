@@ -57,6 +57,7 @@ var lifecycleCases = []testCase{
 	{"life/time-never-runs-backwards", func(e *env) {
 		first := e.granted(request("a", 1))
 		high := e.now()
+		// The wall clock goes back, but store time must not.
 		e.clock.Advance(-time.Hour)
 		found, err := e.store.Get(e.Context(), []claim.Key{first.Key})
 		if err != nil || found[0].Now < high {

@@ -56,6 +56,7 @@ var listCases = []testCase{
 	}},
 	{"list/tenants-are-apart", listTenants},
 	{"list/keys-that-stay-are-seen-once-while-others-come-and-go", listWhileWriting},
+	// Invalid limits, a prefix without a consumer and malformed cursors are rejected.
 	{"list/refuses-what-it-cannot-mean", func(e *env) {
 		e.granted(request("a", 1))
 		for _, l := range []storage.List{

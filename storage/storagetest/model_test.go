@@ -10,6 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// openModel opens the in-memory reference store, with which the other stores are compared.
 func openModel(_ storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 	return storagetest.NewModel(clock.Now, grace)
 }
@@ -49,6 +50,7 @@ func TestModelKeepsARecordWrittenJustBeforeASweepStep(t *testing.T) {
 	})
 }
 
+// Trips checks the number of store calls for each kind of decision. PlainCaller is the minimal claim loop.
 func TestPlainCallerStaysWithinTheRoundTripBudget(t *testing.T) {
 	t.Parallel()
 	storagetest.Trips(t, storagetest.PlainCaller)

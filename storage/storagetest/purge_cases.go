@@ -12,6 +12,7 @@ import (
 // otherTenants sort on both sides of testTenant, to catch wrong range bounds.
 var otherTenants = []claim.TenantID{testTenant - 1, testTenant + 1, testTenant << 8, 1 << 40}
 
+// These cases cover Store.Purge, which deletes all records of one tenant in steps.
 var purgeCases = []testCase{
 	{"purge/nothing", func(e *env) { e.wantPurged(storage.TenantStep{Tenant: testTenant, Limit: 10}, 0) }},
 	{"purge/every-state", func(e *env) { purgeStates(e, storage.TenantStepMax) }},
@@ -74,6 +75,7 @@ var purgeCases = []testCase{
 			return purged.Cursor, err
 		})
 	}},
+	// A purge does not disturb other tenants' claims.
 	{"purge/beside-claims-of-others", purgeDuringClaims},
 }
 

@@ -8,7 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// This exercises the scripts, the comparison and the invariants without any driver.
+// Histories runs random sequences of calls on the in-memory reference store (the model) and on each
+// backend. It compares their results and checks the claim invariants. With a second model as the
+// backend, this tests the harness itself.
 func TestRandomHistoriesAgreeBetweenTwoModels(t *testing.T) {
 	t.Parallel()
 	storagetest.Histories(t, map[string]storagetest.Backend{

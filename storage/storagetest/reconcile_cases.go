@@ -7,6 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// An unprotected run is an execution of a handler while the service was unavailable. The client
+// reports it later, and Reconcile decides what to write and how to classify it (its Settlement).
 var reconcileCases = []testCase{
 	{"reconcile/every-state", func(e *env) { reconcileStates(e, 0) }},
 	{"reconcile/every-state-expired", func(e *env) { reconcileStates(e, testRetention) }},

@@ -11,6 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// These cases cover Registry.Apply, which writes a change (rows and audit entries) atomically. Each
+// change raises the registry's revision, and the version of each row that it writes.
 var registryApplyCases = []registryCase{
 	{"apply/nothing-yet", func(e *registryEnv) {
 		wantEqual(e, e.load(0), registry.Changes{Full: true})
@@ -76,6 +78,7 @@ var registryApplyCases = []registryCase{
 			e.Registry = e.Reopen(e.T) // like another server, the reopened registry has no earlier clock reading in memory
 		}
 	}},
+	// Apply is idempotent by change ID.
 	{"apply/sent-again-it-is-made-once", func(e *registryEnv) {
 		e.tenant()
 		c := e.change()
@@ -107,6 +110,7 @@ var registryApplyCases = []registryCase{
 		if got, err := e.Apply(e.Context(), c); err != nil || got != want {
 			e.Fatalf("sent again: %+v, %v; want %+v", got, err, want)
 		}
+		// The same writes under another change ID conflict.
 		d := c
 		d.ID = id(999)
 		e.wantRejected(d, &registry.Ref{Kind: registry.KindJob, Name: id(1).String()})
@@ -175,6 +179,7 @@ func registryRoundTrip(e *registryEnv) {
 	})
 }
 
+// These cases check that a write must name the row's current version, or 0 to create it.
 var registryGuardCases = []registryCase{
 	{"guard/versions", func(e *registryEnv) {
 		e.tenant()
@@ -212,6 +217,7 @@ var registryGuardCases = []registryCase{
 		c.Jobs = []registry.Write[registry.Job]{registry.Put(aJob(1))}
 		e.wantRejected(c, &ref)
 	}},
+	// A deleted and recreated row continues its version numbers, so an old writer still conflicts.
 	{"guard/a-name-that-comes-back-counts-on", func(e *registryEnv) {
 		e.tenant()
 		old := e.consumer("a")
@@ -256,15 +262,15 @@ var registryGuardCases = []registryCase{
 func registryInvalid(e *registryEnv) {
 	e.tenant()
 	for name, invalidate := range map[string]func(*registry.Change){
-		"no ID": func(c *registry.Change) { c.ID = registry.ID{} },
-		"empty": func(c *registry.Change) { c.Audit = nil },
+		"no change ID": func(c *registry.Change) { c.ID = registry.ID{} },
+		"empty change": func(c *registry.Change) { c.Audit = nil },
 		"no audit": func(c *registry.Change) {
 			c.Audit, c.Keys = nil, []registry.Write[registry.Key]{registry.Put(aKey("k"))}
 		},
-		"no actor":        func(c *registry.Change) { c.Audit[0].Actor = "" },
-		"no JSON":         func(c *registry.Change) { c.Audit[0].After = json.RawMessage(`{`) },
-		"long text":       func(c *registry.Change) { c.Audit[0].Reason = strings.Repeat("r", registry.TextBytesMax+1) },
-		"negative tenant": func(c *registry.Change) { c.Audit[0].Tenant = -1 },
+		"no actor":                   func(c *registry.Change) { c.Audit[0].Actor = "" },
+		"audit document is not JSON": func(c *registry.Change) { c.Audit[0].After = json.RawMessage(`{`) },
+		"long text":                  func(c *registry.Change) { c.Audit[0].Reason = strings.Repeat("r", registry.TextBytesMax+1) },
+		"negative tenant":            func(c *registry.Change) { c.Audit[0].Tenant = -1 },
 		"row twice": func(c *registry.Change) {
 			c.Keys = []registry.Write[registry.Key]{registry.Put(aKey("k")), registry.Put(aKey("k"))}
 		},
@@ -273,29 +279,29 @@ func registryInvalid(e *registryEnv) {
 		},
 		"tenant 0": func(c *registry.Change) { c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(0, "x"))} },
 		"no name":  func(c *registry.Change) { c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(8, ""))} },
-		"odd name": func(c *registry.Change) {
+		"space in a tenant name": func(c *registry.Change) {
 			c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(8, "a b"))}
 		},
 		"no state": func(c *registry.Change) {
 			c.Tenants = []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 8, Name: "x"})}
 		},
-		"job no ID": func(c *registry.Change) {
+		"job without an ID": func(c *registry.Change) {
 			c.Jobs = []registry.Write[registry.Job]{registry.Put(registry.Job{Kind: "k", State: registry.JobPending})}
 		},
-		"delete of 0": func(c *registry.Change) { c.Keys = []registry.Write[registry.Key]{registry.Delete(aKey("k"))} },
-		"delete of no name": func(c *registry.Change) {
+		"delete at version 0": func(c *registry.Change) { c.Keys = []registry.Write[registry.Key]{registry.Delete(aKey("k"))} },
+		"delete with an invalid name": func(c *registry.Change) {
 			k := aKey("\x00")
 			k.Version = 1
 			c.Keys = []registry.Write[registry.Key]{registry.Delete(k)}
 		},
-		"text": func(c *registry.Change) { c.Audit[0].Actor = "\xff" },
-		"raises": func(c *registry.Change) {
+		"actor is not UTF-8": func(c *registry.Change) { c.Audit[0].Actor = "\xff" },
+		"retention raises out of order": func(c *registry.Change) {
 			c.Consumers = []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 7, Name: "a", Raises: []registry.Raise{{At: 2}, {At: 1}}})}
 		},
-		"labels": func(c *registry.Change) {
+		"uppercase label": func(c *registry.Change) {
 			c.Consumers = []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 7, Name: "a", Labels: []string{"B"}})}
 		},
-		"labels in no order": func(c *registry.Change) {
+		"labels out of order": func(c *registry.Change) {
 			c.Consumers = []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 7, Name: "a", Labels: []string{"b", "a"}})}
 		},
 		"large document": func(c *registry.Change) {

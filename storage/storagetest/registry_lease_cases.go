@@ -10,6 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// These cases cover the leases that assign background work, such as a shard of the sweep, to one
+// server. Each lease has a fencing token, and a cursor that passes to the next owner.
+
 // lease calls Lease, and checks whether owner then holds the lease.
 func (e *registryEnv) lease(name, owner string, ttl time.Duration, want bool) registry.Lease {
 	e.Helper()
@@ -23,6 +26,7 @@ func (e *registryEnv) lease(name, owner string, ttl time.Duration, want bool) re
 	return l
 }
 
+// save calls SaveCursor, and checks whether it was accepted.
 func (e *registryEnv) save(name string, fence claim.Fence, cursor string, want bool) {
 	e.Helper()
 	saved, err := e.SaveCursor(e.Context(), name, fence, []byte(cursor))
@@ -138,6 +142,7 @@ var registryLeaseCases = []registryCase{
 		}
 		wantEqual(e, got.Leases, []registry.Lease{b, a})
 	}},
+	// Invalid names, owners, TTLs and cursors are rejected, and values at the limits are accepted.
 	{"lease/what-no-store-takes", func(e *registryEnv) {
 		long := strings.Repeat("n", registry.NameCharsMax+1)
 		for _, c := range []struct {

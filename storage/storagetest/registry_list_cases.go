@@ -61,6 +61,8 @@ func pages[R any](e *registryEnv, limit int, page func([]byte) ([]R, []byte, err
 
 var pageLimits = []int{1, 2, 3, 7, registry.PageMax}
 
+// A finding is a problem that is recorded for an operator. A Scope selects the rows of one tenant (Of),
+// those without a tenant (Installation), or all rows (Platform).
 var registryListCases = []registryCase{
 	{"audit/newest-first-by-tenant-and-time", registryAudit},
 	{"findings/newest-first-by-tenant-and-state", func(e *registryEnv) {
@@ -99,6 +101,7 @@ var registryListCases = []registryCase{
 			}
 		}
 	}},
+	// An update does not move a finding in the list, and a deletion removes it.
 	{"findings/keep-their-place-and-go", func(e *registryEnv) {
 		e.tenant()
 		e.putFindings([]registry.Finding{aFinding(1)})
@@ -134,6 +137,7 @@ var registryListCases = []registryCase{
 			e.apply(c)
 			e.clock.Advance(time.Second)
 		}
+		// Tenant 8 has the jobs 2 (running), 4 (failed) and 6 (pending).
 		for _, limit := range pageLimits {
 			var got []int
 			for _, j := range e.jobs(registry.JobQuery{Scope: registry.Of(8), States: []registry.JobState{registry.JobRunning, registry.JobFailed}, Limit: limit}) {
@@ -189,6 +193,7 @@ func registryAudit(e *registryEnv) {
 			e.Fatalf("entry %+v is listed before %+v, want newest first", a, b)
 		}
 	}
+	// There is 1 entry from the setup, and 1 + 2 + 3 + 1 + ... = 19 from the ten changes.
 	if len(all) != 20 {
 		e.Fatalf("%d entries, want 20", len(all))
 	}

@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// These cases cover Registry.Load. It returns the tenants, consumers and API keys that changed since a
+// revision, or all of them (Full) for revision 0.
 var registryLoadCases = []registryCase{
 	{"load/what-changed-since", func(e *registryEnv) {
 		e.tenant()
@@ -42,6 +44,7 @@ var registryLoadCases = []registryCase{
 			}
 		}
 	}},
+	// An incremental load reports deleted rows as tombstones.
 	{"load/says-what-is-gone", func(e *registryEnv) {
 		e.tenant()
 		a := e.consumer("a")
@@ -73,6 +76,7 @@ var registryLoadCases = []registryCase{
 			e.Fatalf("Load after deleting the tenant = %+v, want only its tombstone", got)
 		}
 	}},
+	// A revision that the registry never had gets a full load.
 	{"load/from-ahead-is-full", func(e *registryEnv) {
 		e.tenant()
 		want := e.load(0)
@@ -104,6 +108,7 @@ var registryLoadCases = []registryCase{
 			e.Fatalf("Load = %+v, want the next revision and no rows", got)
 		}
 	}},
+	// Seen records when an API key was last used, at most once per SeenGrain, and raises no revision.
 	{"seen/is-coalesced-and-no-change", func(e *registryEnv) {
 		e.tenant()
 		c := e.change()

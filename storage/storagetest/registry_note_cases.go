@@ -30,6 +30,7 @@ func (e *registryEnv) wantNotes(prefix string, want ...registry.Note) {
 	wantEqual(e, got.Notes, want)
 }
 
+// renewNote expects RenewNote to return want, or to find no live note if want is nil.
 func (e *registryEnv) renewNote(name string, ttl time.Duration, want *registry.Note) {
 	e.Helper()
 	got, live, err := e.RenewNote(e.Context(), name, ttl)
@@ -41,6 +42,8 @@ func (e *registryEnv) renewNote(name string, ttl time.Duration, want *registry.N
 	}
 }
 
+// swapNote replaces the document was with doc, and checks whether that succeeds. It returns the note
+// that a successful swap should store.
 func (e *registryEnv) swapNote(name, was, doc string, ttl time.Duration, want bool) registry.Note {
 	e.Helper()
 	got, err := e.SwapNote(e.Context(), name, []byte(was), []byte(doc), ttl)
@@ -82,6 +85,7 @@ var registryNoteCases = []registryCase{
 		e.wantNotes("a/1", n)
 		e.renewNote("a/2", time.Minute, nil)
 	}},
+	// SwapNote is a compare-and-swap on the document.
 	{"note/is-swapped-where-it-says-what-it-did", func(e *registryEnv) {
 		e.putNote("a/1", "one", time.Minute)
 		other := e.putNote("a/2", "one", time.Hour)
@@ -109,6 +113,7 @@ var registryNoteCases = []registryCase{
 			e.wantNotes("a/", other)
 		}
 	}},
+	// Notes lists the live notes by name prefix.
 	{"note/are-found-by-how-they-begin", func(e *registryEnv) {
 		var want []registry.Note
 		for _, name := range []string{"a/1", "a/2", "a/2/3"} {
@@ -141,17 +146,17 @@ var registryNoteCases = []registryCase{
 		long := strings.Repeat("n", registry.NameCharsMax+1)
 		large := make([]byte, registry.NoteDocMax+1)
 		for name, err := range map[string]error{
-			"no name":        e.PutNote(e.Context(), "", nil, time.Minute),
-			"a long name":    e.PutNote(e.Context(), long, nil, time.Minute),
-			"no prefix":      func() error { _, err := e.Notes(e.Context(), ""); return err }(),
-			"a blank":        e.DropNote(e.Context(), "a b"),
-			"a large note":   e.PutNote(e.Context(), "a", large, time.Minute),
-			"a short time":   e.PutNote(e.Context(), "a", nil, registry.NoteMin-1),
-			"a long time":    e.PutNote(e.Context(), "a", nil, registry.NoteMax+1),
-			"a large swap":   func() error { _, err := e.SwapNote(e.Context(), "a", nil, large, time.Minute); return err }(),
-			"a swap of it":   func() error { _, err := e.SwapNote(e.Context(), "a", large, nil, time.Minute); return err }(),
-			"a long swap":    func() error { _, err := e.SwapNote(e.Context(), "a", nil, nil, registry.NoteMax+1); return err }(),
-			"a long renewal": func() error { _, _, err := e.RenewNote(e.Context(), "a", registry.NoteMax+1); return err }(),
+			"no name":                       e.PutNote(e.Context(), "", nil, time.Minute),
+			"a long name":                   e.PutNote(e.Context(), long, nil, time.Minute),
+			"no prefix":                     func() error { _, err := e.Notes(e.Context(), ""); return err }(),
+			"a space in the name":           e.DropNote(e.Context(), "a b"),
+			"a large note":                  e.PutNote(e.Context(), "a", large, time.Minute),
+			"a TTL below the minimum":       e.PutNote(e.Context(), "a", nil, registry.NoteMin-1),
+			"a TTL above the maximum":       e.PutNote(e.Context(), "a", nil, registry.NoteMax+1),
+			"a swap to a large note":        func() error { _, err := e.SwapNote(e.Context(), "a", nil, large, time.Minute); return err }(),
+			"a swap from a large note":      func() error { _, err := e.SwapNote(e.Context(), "a", large, nil, time.Minute); return err }(),
+			"a swap with too long a TTL":    func() error { _, err := e.SwapNote(e.Context(), "a", nil, nil, registry.NoteMax+1); return err }(),
+			"a renewal with too long a TTL": func() error { _, _, err := e.RenewNote(e.Context(), "a", registry.NoteMax+1); return err }(),
 		} {
 			if !errors.Is(err, registry.ErrInvalid) {
 				e.Errorf("%s: error %v, want ErrInvalid", name, err)

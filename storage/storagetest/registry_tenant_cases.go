@@ -5,7 +5,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// wantRejected expects a conflict on the given row, or a validation error if the row is nil.
 var registryTenantCases = []registryCase{
+	// A new tenant's ID must exceed every earlier one, even that of a deleted tenant.
 	{"tenants/numbers-only-grow", func(e *registryEnv) {
 		e.tenant()
 		for _, n := range []claim.TenantID{1, 6} {
@@ -78,6 +80,7 @@ var registryTenantCases = []registryCase{
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(t)}
 		e.wantRejected(c, nil)
 	}},
+	// No consumer, key or finding can be created for a tenant that is absent or deleted.
 	{"tenants/nothing-is-made-for-one-that-is-gone", func(e *registryEnv) {
 		e.wantCreatesRejected(registry.TenantRef(7))
 		t := e.tenant()
@@ -94,6 +97,7 @@ var registryTenantCases = []registryCase{
 		c.Jobs = []registry.Write[registry.Job]{registry.Put(aJob(1))}
 		e.apply(c)
 	}},
+	// The tenant's state after a change decides whether that change may create rows for it.
 	{"tenants/are-made-and-filled-in-one-change", func(e *registryEnv) {
 		c := e.change()
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(aTenant(7, "seven"))}

@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover Store.Replace, which applies swaps: compare-and-swap writes such as a takeover or
+// an operator's action. claim.SwapKind describes each kind.
 var replaceCases = []testCase{
 	{"replace/every-guard-at-every-boundary", replaceMatrix},
 	{"replace/absent", func(e *env) {

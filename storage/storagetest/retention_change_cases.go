@@ -12,6 +12,8 @@ const (
 	moreWindow, moreRetention = 2 * testWindow, 3 * testRetention
 )
 
+// These cases cover the Retain swap, which applies a new redelivery window and retention to a stored
+// record, and moves its expiry by the change in retention.
 var retainCases = []testCase{
 	{"retain/keeps-all-but-policy-and-expiry", func(e *env) {
 		large := claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pseudorandomBytes(20<<10, 1)}.Summed()
@@ -46,6 +48,7 @@ var retainCases = []testCase{
 		e.wantSwept(0)
 		e.wantStored(longer)
 	}},
+	// A duplicate has extended (slid) the expiry by an hour. A shorter retention keeps that hour.
 	{"retain/a-slide-stays-added", func(e *env) {
 		done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 		e.clock.Advance(time.Hour)

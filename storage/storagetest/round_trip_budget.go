@@ -50,6 +50,9 @@ type tripRow struct {
 	trips   int
 }
 
+// unchanged, withResult and the slide functions edit a request. With sliding retention, a duplicate
+// extends the record's expiry. The other functions prepare the record: lapse and expire move the
+// clock to the end of its lease or retention, free releases it, and finish completes it.
 func unchanged(*claim.Request) {}
 
 func lapse(e *env, rec claim.Record)   { e.goTo(rec.LeaseUntil) }

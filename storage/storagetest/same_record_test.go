@@ -7,6 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// SameRecord lists the fields by hand. The test changes each field in turn by reflection, so it fails
+// if a new field is not compared.
 func TestSameRecordComparesEveryField(t *testing.T) {
 	t.Parallel()
 	record := func() claim.Record {

@@ -27,6 +27,8 @@ type stateSpec struct {
 // step applies one write to each record and returns the updated records.
 type step func(e *env, recs []claim.Record) []claim.Record
 
+// A "lapsing" lease has expired when statesOf returns. Under "hold", or "capped" at one attempt, that
+// puts the event in doubt. A "begun-anew" record was claimed again after an operator forgot it.
 var stateSpecs = []stateSpec{
 	{name: "live"},
 	{name: "live-hold", claim: hold},

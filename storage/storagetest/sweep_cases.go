@@ -10,6 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover Store.Sweep, which deletes a record once it is due: a grace period after its
+// expiry. A record in doubt waits for an operator, and is never due.
 var sweepCases = []testCase{
 	{"sweep/grace-is-half-open", func(e *env) {
 		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
@@ -262,7 +264,7 @@ func sweepDry(e *env) {
 		return due
 	}
 	if got := dry(100); got != 0 {
-		e.Fatalf("%d records are reported as due before they expire", got)
+		e.Fatalf("%d records are reported as due before their grace period ends", got)
 	}
 	e.goTo(recs[0].Record.ExpiresAt.Add(e.grace))
 	for _, limit := range []int{7, storage.SweepLimitMax} {

@@ -10,6 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover Store.Tally, which counts a tenant's records by consumer and state. Lapsed counts
+// expired leases. Under the HOLD policy they count as InDoubt instead, and wait for an operator.
+// With Unfinished, Tally counts only live leases and claims in doubt.
 var tallyCases = []testCase{
 	{"tally/empty", func(e *env) { e.wantTally(testTenant, nil) }},
 	{"tally/every-state", tallyStates},
@@ -205,12 +208,12 @@ func tallyStates(e *env) {
 		name := stateSpecs[i].name
 		for _, rec := range recs {
 			c := storage.Counts{Keys: 1, Bytes: recordBytes(&rec)}
-			l := c
+			afterExpiry := c
 			switch {
 			case name == "lapsing-hold", name == "in-doubt":
-				c.InDoubt, l.InDoubt = 1, 1
+				c.InDoubt, afterExpiry.InDoubt = 1, 1
 			case name == "live-hold":
-				c.Live, l.InDoubt = 1, 1
+				c.Live, afterExpiry.InDoubt = 1, 1
 			case strings.HasPrefix(name, "live"), name == "renewed", name == "taken-over", name == "begun-anew":
 				c.Live = 1
 			case strings.HasPrefix(name, "lapsing"):
@@ -222,10 +225,10 @@ func tallyStates(e *env) {
 				e.Fatalf("state %q is in no count", name)
 			}
 			if rec.EndsInDoubt() && !rec.Policy.Hold { // at the attempt cap, and no monitor marks it
-				l.Lapsed = 1
+				afterExpiry.Lapsed = 1
 			}
 			want[rec.Key.Consumer] = want[rec.Key.Consumer].Plus(c)
-			later[rec.Key.Consumer] = later[rec.Key.Consumer].Plus(l)
+			later[rec.Key.Consumer] = later[rec.Key.Consumer].Plus(afterExpiry)
 		}
 	}
 	e.wantTally(testTenant, want)
@@ -310,8 +313,8 @@ func (e *env) wantBadStepsRejected(call func(storage.TenantStep) (cursor []byte,
 	}
 	for name, step := range map[string]storage.TenantStep{
 		"another tenant's cursor": {Tenant: 2, Cursor: cursor, Limit: 1},
-		"a cursor cut off":        {Tenant: 1, Cursor: cursor[:4], Limit: 1},
-		"no cursor":               {Tenant: 1, Cursor: []byte("nonsense"), Limit: 1},
+		"a truncated cursor":      {Tenant: 1, Cursor: cursor[:4], Limit: 1},
+		"a malformed cursor":      {Tenant: 1, Cursor: []byte("nonsense"), Limit: 1},
 	} {
 		if _, err := call(step); !errors.Is(err, storage.ErrCursor) {
 			e.Errorf("%s: error %v, want %v", name, err, storage.ErrCursor)

@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover Store.Transition, which applies the calls of a grant's owner: complete, extend,
+// release and abandon. A client abandons an attempt whose handler never ran.
 var transitionCases = []testCase{
 	{"transition/every-guard-at-every-boundary", transitionMatrix},
 	{"transition/absent", func(e *env) {
@@ -33,6 +35,8 @@ var transitionCases = []testCase{
 			e.Fatalf("taken over after its completion: %s", show(f.Record))
 		}
 	}},
+	// HoldMax limits how long extensions can keep a lease. Redate shortens a lease that was granted under
+	// a fast clock, and must not mistake a long one for that.
 	{"transition/an-unlimited-hold-extends-for-weeks", func(e *env) {
 		req := request("a", 1)
 		req.Lease, req.Policy.HoldMax = claim.LeaseMax, claim.HoldMaxUnlimited
@@ -89,6 +93,8 @@ var transitionCases = []testCase{
 		}
 		e.wantStored(second)
 	}},
+	// An abandoned attempt raises the attempt cap by one, so it does not count. The next grant still
+	// reports the first attempt's expired lease.
 	{"transition/abandon-keeps-the-cap-and-the-expired-lease", func(e *env) {
 		req := request("a", 1)
 		req.Policy.AttemptsMax = 2

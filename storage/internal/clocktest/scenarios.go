@@ -54,6 +54,7 @@ func writesSurvive(f *Fixture, resolveJump func()) {
 	f.ApplyTransition("completed", claim.Complete)
 	f.ApplyTransition("released", claim.Release)
 
+	// Each lease must last its full length from here, and no longer.
 	resolveJump()
 	f.SweepAll()
 	f.ApplyTransition("retried", claim.Extend)
@@ -68,6 +69,7 @@ func writesSurvive(f *Fixture, resolveJump func()) {
 	f.Pass(Lease/2 + time.Second)
 	leases(claim.Granted)
 
+	// Each record must be kept for about its full retention.
 	f.Pass(Retention - 2*Lease)
 	f.SweepAll()
 	for _, event := range []string{"recorded", "completed", "slid"} {
@@ -94,6 +96,7 @@ func repair(f *Fixture, jump func(time.Duration)) {
 	_, _, err := f.Registry().Lease(ctx, "shard", "stopped", time.Minute)
 	f.Must(err)
 
+	// The clock is corrected. Waiting does not help, and ConfirmTime is the wrong remedy.
 	jump(-JumpSize)
 	for range 2 {
 		f.Expect("before", claim.Undecided)
@@ -107,6 +110,7 @@ func repair(f *Fixture, jump func(time.Duration)) {
 	f.Must(f.RepairTime(ctx))
 	jump(0)
 
+	// After the repair, stored results remain, and leases from the wrong time end.
 	if _, held, err := f.Registry().Lease(ctx, "shard", "running", time.Minute); !held {
 		f.t.Errorf("a stopped server still holds its shard: %v", err)
 	}
@@ -169,6 +173,8 @@ func backAndForth(f *Fixture) {
 	f.Expect("extended", claim.Granted)
 }
 
+// restartWhileSuspect checks that restarts do not make the store trust a forward jump. The record
+// expires only after an operator confirms the time.
 func restartWhileSuspect(f *Fixture) {
 	f.Expect("done", claim.Granted, Recorded)
 	f.Jump(JumpSize)
