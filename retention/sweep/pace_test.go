@@ -67,7 +67,7 @@ func TestIdleServerClearsAnyBacklogWithinOneWindow(t *testing.T) {
 		left := first.backlog()
 		for passed := time.Duration(0); left > 0; passed += time.Minute {
 			l := load{expiring: expiring, lag: time.Duration(left / expiring * float64(time.Second)), window: window}
-			left -= 60 * (max(l.rate(), first.rate()) - expiring)
+			left -= 60 * (l.rate() - expiring)
 			if passed > window {
 				t.Fatalf("%v behind: %.0f keys are left after a window", behind, left)
 			}
