@@ -23,18 +23,18 @@ import (
 )
 
 const (
-	document = "../openapi.json"
-	claims   = "/warifu.v1.ClaimService/"
+	documentPath = "../openapi.json"
+	claimService = "/warifu.v1.ClaimService/"
 )
 
 // validator checks requests and responses against the description.
 type validator struct{ spec *openapi3.T }
 
-// load reads the description and closes every object. Clients must tolerate an
+// loadValidator reads the description and closes every object. Clients must tolerate an
 // undescribed field, but here it means that the description is out of date.
-func load(t *testing.T) validator {
+func loadValidator(t *testing.T) validator {
 	t.Helper()
-	spec, err := openapi3.NewLoader().LoadFromFile(document)
+	spec, err := openapi3.NewLoader().LoadFromFile(documentPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,23 +69,22 @@ func requireBearer(_ context.Context, in *openapi3filter.AuthenticationInput) er
 	return nil
 }
 
-func (v validator) request(t *testing.T, q *http.Request) error {
+func (v validator) validateRequest(t *testing.T, q *http.Request) error {
 	t.Helper()
 	return openapi3filter.ValidateRequest(t.Context(), v.input(t, q))
 }
 
-func (v validator) response(t *testing.T, q *http.Request, status int, header http.Header, body []byte) error {
+func (v validator) validateResponse(t *testing.T, q *http.Request, status int, header http.Header, body []byte) error {
 	t.Helper()
 	request := v.input(t, q)
 	response := &openapi3filter.ResponseValidationInput{RequestValidationInput: request, Status: status, Header: header, Options: request.Options}
 	return openapi3filter.ValidateResponse(t.Context(), response.SetBodyBytes(body))
 }
 
-// TestDocument validates the description against the official OpenAPI 3.1 schema.
-// libopenapi only supplies that schema: its own validator takes minutes to compile.
-func TestDocument(t *testing.T) {
-	if version := load(t).spec.OpenAPI; version != "3.1.0" {
-		t.Errorf("version %s", version)
+// libopenapi only supplies the official schema: its own validator takes minutes to compile.
+func TestDocumentConformsToOpenAPI31(t *testing.T) {
+	if version := loadValidator(t).spec.OpenAPI; version != "3.1.0" {
+		t.Errorf("OpenAPI version = %s, want 3.1.0", version)
 	}
 	official, err := jsonschema.UnmarshalJSON(strings.NewReader(datamodel.OpenAPI31SchemaData))
 	if err != nil {
@@ -99,7 +98,7 @@ func TestDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(document)
+	text, err := os.ReadFile(documentPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,61 +115,59 @@ func TestDocument(t *testing.T) {
 	}
 }
 
-// TestCalls: what a server takes and answers is what is described.
-func TestCalls(t *testing.T) {
-	v := load(t)
-	s := start(t)
+func TestRealRequestsAndResponsesMatchTheDocument(t *testing.T) {
+	v := loadValidator(t)
+	s := startDevServer(t)
 	const attempt = `"consumer":"demo","eventId":"e-1","attemptId":"d30d9153-e20b-4416-9b17-a6c7a32733d1"`
-	granted := s.call(t, v, claims+"Claim", `{`+attempt+`,"lease":"300s","eventTime":"`+time.Now().UTC().Format(time.RFC3339)+`","digests":[{"scheme":"sha256","value":"AAECAw=="}]}`, 200)
+	granted := s.callAndValidate(t, v, claimService+"Claim", `{`+attempt+`,"lease":"300s","eventTime":"`+time.Now().UTC().Format(time.RFC3339)+`","digests":[{"scheme":"sha256","value":"AAECAw=="}]}`, 200)
 	fence := granted["grant"].(map[string]any)["fence"].(string)
-	s.call(t, v, claims+"Claim", `{`+strings.Replace(attempt, "33d1", "33d2", 1)+`,"digests":[{"scheme":"sha256","value":"AAECAw=="}]}`, 200)
-	s.call(t, v, claims+"Extend", `{"items":[{`+attempt+`,"fence":"`+fence+`","lease":"60.5s"}]}`, 200)
-	s.call(t, v, claims+"Complete", `{`+attempt+`,"fence":"`+fence+`","completion":{"outcome":"OUTCOME_SUCCEEDED","result":"cmVzZXJ2ZWQgMw==","metadata":{"a":"b"}}}`, 200)
-	s.call(t, v, claims+"BatchClaim", `{"items":[{`+strings.Replace(attempt, "33d1", "33d3", 1)+`},{"consumer":"?","eventId":"x"}]}`, 200)
-	s.call(t, v, claims+"Release", `{`+attempt+`,"fence":"`+fence+`"}`, 200)
-	s.call(t, v, claims+"Lookup", `{"consumer":"demo","eventId":"e-1"}`, 200)
-	s.call(t, v, claims+"GetPolicy", `{"consumer":"demo"}`, 200)
-	s.call(t, v, "/warifu.v1.ClaimAdminService/ListClaims", `{}`, 200)
-	s.call(t, v, "/warifu.v1.TenantAdminService/ListConsumers", `{}`, 200)
-	s.call(t, v, "/warifu.v1.OverviewService/GetOverview", `{}`, 200)
-	s.call(t, v, "/warifu.v1.PlanService/PlanSize", `{"eventsPerSecond":100,"retention":"86400s","recordBytes":300}`, 200)
-	s.call(t, v, claims+"Claim", `{"consumer":"?","eventId":"x"}`, 400)
-	s.call(t, v, "/warifu.v1.PlatformAdminService/ListTenants", `{}`, 403)
+	s.callAndValidate(t, v, claimService+"Claim", `{`+strings.Replace(attempt, "33d1", "33d2", 1)+`,"digests":[{"scheme":"sha256","value":"AAECAw=="}]}`, 200)
+	s.callAndValidate(t, v, claimService+"Extend", `{"items":[{`+attempt+`,"fence":"`+fence+`","lease":"60.5s"}]}`, 200)
+	s.callAndValidate(t, v, claimService+"Complete", `{`+attempt+`,"fence":"`+fence+`","completion":{"outcome":"OUTCOME_SUCCEEDED","result":"cmVzZXJ2ZWQgMw==","metadata":{"a":"b"}}}`, 200)
+	s.callAndValidate(t, v, claimService+"BatchClaim", `{"items":[{`+strings.Replace(attempt, "33d1", "33d3", 1)+`},{"consumer":"?","eventId":"x"}]}`, 200)
+	s.callAndValidate(t, v, claimService+"Release", `{`+attempt+`,"fence":"`+fence+`"}`, 200)
+	s.callAndValidate(t, v, claimService+"Lookup", `{"consumer":"demo","eventId":"e-1"}`, 200)
+	s.callAndValidate(t, v, claimService+"GetPolicy", `{"consumer":"demo"}`, 200)
+	s.callAndValidate(t, v, "/warifu.v1.ClaimAdminService/ListClaims", `{}`, 200)
+	s.callAndValidate(t, v, "/warifu.v1.TenantAdminService/ListConsumers", `{}`, 200)
+	s.callAndValidate(t, v, "/warifu.v1.OverviewService/GetOverview", `{}`, 200)
+	s.callAndValidate(t, v, "/warifu.v1.PlanService/PlanSize", `{"eventsPerSecond":100,"retention":"86400s","recordBytes":300}`, 200)
+	s.callAndValidate(t, v, claimService+"Claim", `{"consumer":"?","eventId":"x"}`, 400)
+	s.callAndValidate(t, v, "/warifu.v1.PlatformAdminService/ListTenants", `{}`, 403)
 	s.key = "wf_live_wrong"
-	s.call(t, v, claims+"Lookup", `{"consumer":"demo","eventId":"e-1"}`, 401)
+	s.callAndValidate(t, v, claimService+"Lookup", `{"consumer":"demo","eventId":"e-1"}`, 401)
 }
 
-// TestFaultsAreFound: the schemas refuse what is not the API's JSON.
-func TestFaultsAreFound(t *testing.T) {
-	v := load(t)
+func TestSchemasRejectMalformedMessages(t *testing.T) {
+	v := loadValidator(t)
 	for _, body := range []string{
 		`{"consumer":1}`, `{"lease":"5 minutes"}`, `{"eventTime":"yesterday"}`, `{"onUnavailable":"OPEN"}`, `{"record":{"outcome":1}}`, `{"consumer_name":"x"}`, `{"digests":{}}`,
 	} {
-		q := request(t, "http://127.0.0.1:8080", "key", claims+"Claim", body)
-		if v.request(t, q) == nil {
-			t.Errorf("%s is taken", body)
+		q := newRequest(t, "http://127.0.0.1:8080", "key", claimService+"Claim", body)
+		if v.validateRequest(t, q) == nil {
+			t.Errorf("request %s is valid, want a validation error", body)
 		}
 	}
-	both := request(t, "http://127.0.0.1:8080", "key", claims+"BatchClaim", `{}`)
+	both := newRequest(t, "http://127.0.0.1:8080", "key", claimService+"BatchClaim", `{}`)
 	header := http.Header{"Content-Type": {"application/json"}}
-	if err := v.response(t, both, 200, header, []byte(`{"results":[{"claim":{}}]}`)); err != nil {
-		t.Errorf("one of a oneof is rejected: %v", err)
+	if err := v.validateResponse(t, both, 200, header, []byte(`{"results":[{"claim":{}}]}`)); err != nil {
+		t.Errorf("a result with one member of the oneof is rejected: %v", err)
 	}
-	if v.response(t, both, 200, header, []byte(`{"results":[{"claim":{},"error":{}}]}`)) == nil {
-		t.Error("both of a oneof are taken")
+	if v.validateResponse(t, both, 200, header, []byte(`{"results":[{"claim":{},"error":{}}]}`)) == nil {
+		t.Error("a result with both members of the oneof is valid, want a validation error")
 	}
 }
 
-// server is `warifu dev`.
-type server struct{ url, key string }
+// devServer is a running `warifu dev`.
+type devServer struct{ url, key string }
 
-func start(t *testing.T) *server {
+func startDevServer(t *testing.T) *devServer {
 	t.Helper()
 	dev := subprocess.MustStartDev(t, subprocess.DevCommand(testbinary.Path(t), filepath.Join(t.TempDir(), "data")))
-	return &server{url: dev.URL, key: dev.Key}
+	return &devServer{url: dev.URL, key: dev.Key}
 }
 
-func request(t *testing.T, url, key, path, body string) *http.Request {
+func newRequest(t *testing.T, url, key, path, body string) *http.Request {
 	t.Helper()
 	q, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url+path, strings.NewReader(body))
 	if err != nil {
@@ -181,27 +178,28 @@ func request(t *testing.T, url, key, path, body string) *http.Request {
 	return q
 }
 
-// call makes a call; what is sent and answered is to be as described.
-func (s *server) call(t *testing.T, v validator, path, body string, status int) map[string]any {
+// callAndValidate sends a request, checks the status, and validates the request and the
+// response against the description.
+func (s *devServer) callAndValidate(t *testing.T, v validator, path, body string, status int) map[string]any {
 	t.Helper()
-	if err := v.request(t, request(t, s.url, s.key, path, body)); err != nil {
+	if err := v.validateRequest(t, newRequest(t, s.url, s.key, path, body)); err != nil {
 		t.Errorf("%s, request: %v", path, err)
 	}
 	client := &http.Client{Timeout: 30 * time.Second}
-	q := request(t, s.url, s.key, path, body)
-	answer, err := client.Do(q)
+	q := newRequest(t, s.url, s.key, path, body)
+	resp, err := client.Do(q)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if answer.StatusCode != status {
-		t.Errorf("%s: %d, want %d: %s", path, answer.StatusCode, status, text)
+	if resp.StatusCode != status {
+		t.Errorf("%s: %d, want %d: %s", path, resp.StatusCode, status, text)
 	}
-	if err := v.response(t, q, answer.StatusCode, answer.Header, text); err != nil {
+	if err := v.validateResponse(t, q, resp.StatusCode, resp.Header, text); err != nil {
 		t.Errorf("%s, response: %v\n%s", path, err, text)
 	}
 	var got map[string]any

@@ -24,8 +24,7 @@ import (
 
 const repository = "../.."
 
-// TestFresh: what is committed is what would be written.
-func TestFresh(t *testing.T) {
+func TestGeneratedFilesAreUpToDate(t *testing.T) {
 	t.Parallel()
 	all, err := files()
 	if err != nil {
@@ -39,17 +38,17 @@ func TestFresh(t *testing.T) {
 	}
 }
 
-// expression is one with where it stands.
+// expression is a PromQL expression and the panel or rule that contains it.
 type expression struct{ where, text string }
 
-// expressions are all of the dashboard and of the rules, with the dashboard's variables
-// as they are when somebody looks.
+// expressions returns every expression of the dashboard and the rules, with typical values
+// in place of the dashboard's variables.
 func expressions() (all []expression) {
-	shown := strings.NewReplacer("$__rate_interval", "5m", "$instance", ".*")
+	variables := strings.NewReplacer("$__rate_interval", "5m", "$instance", ".*")
 	for _, s := range sections() {
 		for _, p := range s.panels {
 			for _, q := range p.queries {
-				all = append(all, expression{s.title + "/" + p.title, shown.Replace(q.expr)})
+				all = append(all, expression{s.title + "/" + p.title, variables.Replace(q.expr)})
 			}
 		}
 	}
@@ -62,10 +61,9 @@ func expressions() (all []expression) {
 	return all
 }
 
-// TestExpressions: each can be parsed, and asks for metrics and labels that a server has.
-func TestExpressions(t *testing.T) {
+func TestExpressionsUseOnlyMetricsAndLabelsThatExist(t *testing.T) {
 	t.Parallel()
-	known := scrape(t)
+	known := scrapeMetricLabels(t)
 	known["up"] = map[string]bool{}
 	for _, r := range recordings() {
 		known[r.name] = map[string]bool{}
@@ -82,13 +80,13 @@ func TestExpressions(t *testing.T) {
 			if !ok {
 				return nil
 			}
-			has, ok := known[v.Name]
+			hasLabel, ok := known[v.Name]
 			if !ok {
-				t.Errorf("%s: no server has the metric %s", e.where, v.Name)
+				t.Errorf("%s: the server exports no metric %s", e.where, v.Name)
 				return nil
 			}
 			for _, m := range v.LabelMatchers {
-				if m.Name != labels.MetricName && m.Name != "instance" && !has[m.Name] {
+				if m.Name != labels.MetricName && m.Name != "instance" && !hasLabel[m.Name] {
 					t.Errorf("%s: %s has no label %s", e.where, v.Name, m.Name)
 				}
 			}
@@ -98,8 +96,8 @@ func TestExpressions(t *testing.T) {
 					continue
 				}
 				for _, label := range agg.Grouping {
-					if !slices.Contains([]string{"instance", "job", "namespace"}, label) && !has[label] { // Prometheus adds these
-						t.Errorf("%s: %s is summed by %s, which it has not", e.where, v.Name, label)
+					if !slices.Contains([]string{"instance", "job", "namespace"}, label) && !hasLabel[label] { // Prometheus adds these
+						t.Errorf("%s: %s is grouped by %s, which is not one of its labels", e.where, v.Name, label)
 					}
 				}
 			}
@@ -108,8 +106,8 @@ func TestExpressions(t *testing.T) {
 	}
 }
 
-// scrape are the metrics of a server that has answered some calls, with their labels.
-func scrape(t *testing.T) map[string]map[string]bool {
+// scrapeMetricLabels sends two claims to a dev server and returns the label names of each metric.
+func scrapeMetricLabels(t *testing.T) map[string]map[string]bool {
 	t.Helper()
 	server := subprocess.MustStartDev(t, subprocess.DevCommand(testbinary.Path(t), t.TempDir(), "--backup-dir", t.TempDir()))
 	for _, attempt := range []string{"d30d9153-e20b-4416-9b17-a6c7a32733d1", "d30d9153-e20b-4416-9b17-a6c7a32733d2"} {
@@ -122,21 +120,21 @@ func scrape(t *testing.T) map[string]map[string]bool {
 	})
 	known := map[string]map[string]bool{}
 	for name, f := range families {
-		has := map[string]bool{}
+		hasLabel := map[string]bool{}
 		for _, m := range f.GetMetric() {
 			for _, l := range m.GetLabel() {
-				has[l.GetName()] = true
+				hasLabel[l.GetName()] = true
 			}
 		}
 		if f.GetType() == dto.MetricType_HISTOGRAM {
-			has["le"] = true
-			known[name+"_bucket"], known[name+"_sum"], known[name+"_count"] = has, has, has
+			hasLabel["le"] = true
+			known[name+"_bucket"], known[name+"_sum"], known[name+"_count"] = hasLabel, hasLabel, hasLabel
 			continue
 		}
-		known[name] = has
+		known[name] = hasLabel
 	}
 	if len(known) < 100 {
-		t.Fatalf("only %d metrics", len(known))
+		t.Fatalf("the server exports %d metrics, want at least 100", len(known))
 	}
 	return known
 }
@@ -166,33 +164,33 @@ func post(t *testing.T, url, key, body string) {
 	req.Header.Set("Authorization", "Bearer "+key)
 	res, err := http.DefaultClient.Do(req)
 	if err != nil || res.StatusCode != http.StatusOK {
-		t.Fatalf("%v %v", res, err)
+		t.Fatalf("POST: response %v, error %v; want status 200", res, err)
 	}
 	if err := res.Body.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestRunbooks: each alert leads to a page that knows it, each page is led to or says
-// that it is not, and the first page leads to all.
-func TestRunbooks(t *testing.T) {
+// Each alert's runbook mentions the alert. A runbook without an alert has a paragraph that
+// starts with "No alert". The index links to every runbook.
+func TestAlertsAndRunbooksReferToEachOther(t *testing.T) {
 	t.Parallel()
 	used := map[string]bool{}
 	for _, a := range alerts() {
 		used[a.runbook+".md"] = true
 		text, err := os.ReadFile(filepath.Join(repository, "docs", "runbooks", a.runbook+".md"))
 		if err != nil || !strings.Contains(string(text), a.name) {
-			t.Errorf("%s: docs/runbooks/%s.md does not know it (%v)", a.name, a.runbook, err)
+			t.Errorf("%s: docs/runbooks/%s.md does not mention this alert (read error: %v)", a.name, a.runbook, err)
 		}
 		if a.summary == "" || a.description == "" || a.severity != page && a.severity != ticket {
-			t.Errorf("%s says too little", a.name)
+			t.Errorf("%s: want a summary, a description, and the severity page or ticket", a.name)
 		}
 	}
 	pages, err := filepath.Glob(filepath.Join(repository, "docs", "runbooks", "*.md"))
 	if err != nil || len(pages) == 0 {
-		t.Fatal(pages, err)
+		t.Fatalf("runbooks = %q, error %v; want at least one", pages, err)
 	}
-	first, err := os.ReadFile(filepath.Join(repository, "docs", "runbooks", "README.md"))
+	index, err := os.ReadFile(filepath.Join(repository, "docs", "runbooks", "README.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,16 +204,15 @@ func TestRunbooks(t *testing.T) {
 			t.Fatal(err)
 		}
 		if used[name] == strings.Contains(string(text), "\n\nNo alert") {
-			t.Errorf("%s: an alert leads to it (%v), and it says otherwise", name, used[name])
+			t.Errorf("%s: linked from an alert = %v; want a 'No alert' paragraph if and only if it is not", name, used[name])
 		}
-		if !strings.Contains(string(first), "]("+name+")") {
-			t.Errorf("the first page does not lead to %s", name)
+		if !strings.Contains(string(index), "]("+name+")") {
+			t.Errorf("docs/runbooks/README.md does not link to %s", name)
 		}
 	}
 }
 
-// TestDashboard: it has what Grafana needs to take it, and no two panels are alike.
-func TestDashboard(t *testing.T) {
+func TestDashboardHasEveryPanelOnceWithAQuery(t *testing.T) {
 	t.Parallel()
 	text, err := dashboardJSON()
 	if err != nil {
@@ -240,21 +237,20 @@ func TestDashboard(t *testing.T) {
 	}
 	for _, p := range board.Panels {
 		if titles[p.Title] || p.Type != "row" && len(p.Targets) == 0 || p.GridPos.W == 0 {
-			t.Errorf("%+v", p)
+			t.Errorf("panel = %+v, want a unique title, a width and (except for a row) a query", p)
 		}
 		titles[p.Title] = true
 	}
 	if board.UID != "warifu" || len(board.Panels) != want {
-		t.Errorf("%s has %d panels of %d", board.UID, len(board.Panels), want)
+		t.Errorf("dashboard %q has %d panels, want warifu with %d", board.UID, len(board.Panels), want)
 	}
 }
 
-// TestPromtool has Prometheus' own tool check the rules, and try them.
-func TestPromtool(t *testing.T) {
+func TestRulesPassPromtoolChecksAndUnitTests(t *testing.T) {
 	t.Parallel()
 	tool := os.Getenv("PROMTOOL")
 	if tool == "" {
-		t.Fatal("PROMTOOL names no promtool: run `make observability-check`, which fetches it")
+		t.Fatal("PROMTOOL is not set: run `make observability-check`, which fetches promtool")
 	}
 	for _, args := range [][]string{{"check", "rules", "prometheus/warifu.rules.yaml"}, {"test", "rules", "prometheus/warifu.rules.test.yaml", "prometheus/backups.rules.test.yaml", "prometheus/outages.rules.test.yaml", "prometheus/doubt.rules.test.yaml"}} {
 		if out, err := exec.CommandContext(t.Context(), tool, args...).CombinedOutput(); err != nil {

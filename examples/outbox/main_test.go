@@ -28,58 +28,57 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// orders are few: the number of steps, and so of lives, goes with them.
+// orders is small because each step of each order adds a subtest.
 const orders = 2
 
-// stepsMin is how many steps an undisturbed run has at the least: two in the shop,
-// five on the way, for each order, and the last.
+// stepsMin is the number of steps in an uninterrupted run: for each order, two in the shop and
+// five in delivery, and then a final one.
 const stepsMin = 7*orders + 1
 
-// TestKilledAtEveryStep: the program is killed at a step that it printed, with
-// SIGKILL, and run again to its end. Each order is taken from the stock once.
-func TestKilledAtEveryStep(t *testing.T) {
+// The program is killed with SIGKILL at a step that it printed, and then run to completion.
+func TestEachOrderIsAppliedOnceAfterAKillAtAnyStep(t *testing.T) {
 	t.Parallel()
 	for at := 1; at <= stepsMin; at++ {
 		t.Run(fmt.Sprint("step ", at), func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			killed(t, dir, at)
-			finished(t, dir)
+			killAtStep(t, dir, at)
+			finishAndCheck(t, dir)
 		})
 	}
-	for range lives() {
-		t.Run("again and again", func(t *testing.T) {
+	for range randomRuns() {
+		t.Run("four kills at random steps", func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			random := rand.New(rand.NewPCG(testseed.New(t), 0))
 			for range 4 {
-				killed(t, dir, 1+random.IntN(stepsMin))
+				killAtStep(t, dir, 1+random.IntN(stepsMin))
 			}
-			finished(t, dir)
+			finishAndCheck(t, dir)
 		})
 	}
 }
 
-func TestDirectoryNameWithURISyntax(t *testing.T) {
+func TestDirectoryNameMayContainURISyntax(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "sale #1? 50%25")
 	mustNil(t, os.Mkdir(dir, 0o700))
-	finished(t, dir)
+	finishAndCheck(t, dir)
 	for _, name := range []string{"shop.db", "stock.db"} {
 		_, err := os.Stat(filepath.Join(dir, name))
 		mustNil(t, err)
 	}
 }
 
-func lives() int {
+func randomRuns() int {
 	if os.Getenv("WARIFU_SOAK") != "" {
 		return 100
 	}
 	return 1
 }
 
-// killed runs the program up to the given step, or to its end before that.
-func killed(t *testing.T, dir string, at int) {
+// killAtStep runs the program and kills it at the given step, unless it finishes earlier.
+func killAtStep(t *testing.T, dir string, at int) {
 	t.Helper()
 	cmd := program(t, dir, "-step")
 	in, err := cmd.StdinPipe()
@@ -101,8 +100,9 @@ func killed(t *testing.T, dir string, at int) {
 	_ = cmd.Wait() // it was killed
 }
 
-// finished runs the program to its end, and looks at what is there.
-func finished(t *testing.T, dir string) {
+// finishAndCheck runs the program to completion, and checks that each order was published
+// and taken from the stock exactly once.
+func finishAndCheck(t *testing.T, dir string) {
 	t.Helper()
 	out, err := program(t, dir).CombinedOutput()
 	if err != nil {
@@ -126,7 +126,7 @@ func finished(t *testing.T, dir string) {
 		{stock, "SELECT quantity FROM stock", []string{fmt.Sprint(left)}},
 		{stock, "SELECT count(*) FROM warifu_inbox", []string{fmt.Sprint(orders)}},
 	} {
-		if got := rows(t, c.file, c.query); !slices.Equal(got, c.want) {
+		if got := queryStrings(t, c.file, c.query); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.query, got, c.want)
 		}
 	}
@@ -140,7 +140,7 @@ func program(t *testing.T, dir string, more ...string) *exec.Cmd {
 	return cmd
 }
 
-func rows(t *testing.T, file, query string) []string {
+func queryStrings(t *testing.T, file, query string) []string {
 	t.Helper()
 	db, err := sql.Open("sqlite", fileURI(file))
 	mustNil(t, err)
@@ -165,8 +165,8 @@ func mustNil(t *testing.T, err error) {
 	}
 }
 
-// Every step of an undisturbed run is one that the program is killed at.
-func TestUndisturbed(t *testing.T) {
+// The kill test relies on stepsMin to reach every step.
+func TestUninterruptedRunHasTheExpectedNumberOfSteps(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	mustNil(t, run(context.Background(), []string{"-dir", t.TempDir(), "-orders", fmt.Sprint(orders)}, nil, &out))

@@ -22,11 +22,11 @@ func numberedItems(n int, format string) string {
 
 func TestApplyRefusesBeforeItChangesAnything(t *testing.T) {
 	t.Parallel()
-	s := newKeyedShop(t)
-	before := s.warifu("export").Stdout
+	fixture := newApplyFixture(t)
+	before := fixture.warifu("export").Stdout
 	for settings, want := range map[string]struct {
-		code int
-		step string
+		code       int
+		failedStep string
 	}{
 		"consumers: [{name: order events, aliases: [orders]}]":                    {exit.Usage, "consumer new/order events: "},
 		"consumers: [{name: c, redelivery_window: 4h, retention: 1h}]":            {exit.Usage, "consumer new/c: "},
@@ -39,42 +39,43 @@ func TestApplyRefusesBeforeItChangesAnything(t *testing.T) {
 	} {
 		file := "tenants: [{name: first}, {name: new, " + settings + "}]"
 		for _, mode := range []string{"--dry-run", "--yes"} {
-			got := s.apply(file, mode, "--keys", s.path("keys"))
-			got.Want(t, want.code, "", want.step)
+			got := fixture.apply(file, mode, "--keys", fixture.path("keys"))
+			got.Want(t, want.code, "", want.failedStep)
 			if strings.Contains(got.Stderr, "not_found") {
-				t.Errorf("an error that only follows from another is shown: %s", got.Stderr)
+				t.Errorf("stderr shows a not_found error that only follows from the first error: %s", got.Stderr)
 			}
 		}
 	}
-	if after := s.warifu("export").Stdout; before == "" || after != before {
-		t.Errorf("the tenants were:\n%s\nand are now:\n%s", before, after)
+	if after := fixture.warifu("export").Stdout; before == "" || after != before {
+		t.Errorf("export before:\n%s\nafter:\n%s\nwant it unchanged", before, after)
 	}
 }
 
 func TestApplyAcceptsAChangeThatNeedsAnEarlierOne(t *testing.T) {
 	t.Parallel()
-	s := newKeyedShop(t)
+	s := newApplyFixture(t)
 	s.apply("tenants: [{name: new, consumers: [{name: a, aliases: [moved]}]}]").Want(t, exit.OK, "applied 3 changes", "")
+	// Consumer b can take the alias only after the same run has removed it from a.
 	s.apply("tenants: [{name: new, consumers: [{name: a, aliases: []}, {name: b, aliases: [moved]}]}]", "--prune", "--yes").
 		Want(t, exit.OK, "applied 3 changes", "")
 }
 
 func TestApplyWaitsForTheTenantsRateLimit(t *testing.T) {
 	t.Parallel()
-	s := newKeyedShop(t)
-	s.makes("tenants: [{name: slow, quotas: {requests_per_second: 5}, keys: [{name: boss, scopes: ['admin:tenant']}]}]")
-	s.apply("consumers: "+numberedItems(20, "{name: c%d}"), "--api-key-file", s.made["boss"].File).Want(t, exit.OK, "applied 20 changes", "")
+	s := newApplyFixture(t)
+	s.applyAndSaveKeys("tenants: [{name: slow, quotas: {requests_per_second: 5}, keys: [{name: boss, scopes: ['admin:tenant']}]}]")
+	s.apply("consumers: "+numberedItems(20, "{name: c%d}"), "--api-key-file", s.created["boss"].File).Want(t, exit.OK, "applied 20 changes", "")
 }
 
 func TestApplyChecksAFileAboveTheUsualRequestLimit(t *testing.T) {
 	t.Parallel()
 	consumers := numberedItems(2000, "{name: c%d, note: "+strings.Repeat("x", 1000)+"}")
-	newKeyedShop(t).apply("tenants: [{name: new, consumers: "+consumers+"}]", "--dry-run").Want(t, exit.OK, "would apply 2001 changes", "")
+	newApplyFixture(t).apply("tenants: [{name: new, consumers: "+consumers+"}]", "--dry-run").Want(t, exit.OK, "would apply 2001 changes", "")
 }
 
 func TestApplyDryRunChecksTheKeyDirectoryWithoutCreatingIt(t *testing.T) {
 	t.Parallel()
-	s := newKeyedShop(t)
+	s := newApplyFixture(t)
 	const file = "tenants: [{name: new, keys: [{name: k, scopes: [claim]}]}]"
 	plain := s.write("plain", "")
 	for _, dir := range []string{plain, filepath.Join(plain, "below", "it")} {
@@ -89,12 +90,12 @@ func TestApplyDryRunChecksTheKeyDirectoryWithoutCreatingIt(t *testing.T) {
 	}
 }
 
-func TestApplySavesAWebhookSecretBesideThatOfAnotherInstallation(t *testing.T) {
+func TestApplyKeepsAnotherInstallationsWebhookSecret(t *testing.T) {
 	t.Parallel()
 	keys := t.TempDir()
 	for range 2 {
-		s := &keyedShop{folder: newFolder(t)}
-		server := s.dev("--tenant-webhook-allow-hosts", "127.0.0.1")
+		s := &applyFixture{workDir: newWorkDir(t)}
+		server := s.startDev("--tenant-webhook-allow-hosts", "127.0.0.1")
 		s.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
 		s.apply("tenants: [{name: shop, webhook: {url: 'http://127.0.0.1:1/'}}]", "--keys", keys).Want(t, exit.OK, "applied 2 changes", "")
 	}

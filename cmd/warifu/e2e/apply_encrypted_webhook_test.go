@@ -6,11 +6,11 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-func TestApplyChangesAnEncryptedWebhook(t *testing.T) {
+func TestApplyUpdatesAWebhookThatIsEncryptedAtRest(t *testing.T) {
 	t.Parallel()
-	s := &keyedShop{folder: newFolder(t)}
+	s := &applyFixture{workDir: newWorkDir(t)}
 	kek := s.write("a.key", kekText(1))
-	server := s.dev("--seal-key-files", "a="+kek, "--tenant-webhook-allow-hosts", "127.0.0.1")
+	server := s.startDev("--seal-key-files", "a="+kek, "--tenant-webhook-allow-hosts", "127.0.0.1")
 	s.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
 	for _, path := range []string{"first", "second"} {
 		s.apply("tenants: [{name: shop, webhook: {url: 'http://127.0.0.1:1/"+path+"'}}]", "--keys", s.path("keys")).Want(t, exit.OK, "applied", "")

@@ -45,8 +45,8 @@ func TestApplyReportsASecretThatAKilledRunDidNotSave(t *testing.T) {
 	} {
 		t.Run(method, func(t *testing.T) {
 			t.Parallel()
-			s := &keyedShop{folder: newFolder(t)}
-			server := s.dev("--tenant-webhook-allow-hosts", "127.0.0.1")
+			s := &applyFixture{workDir: newWorkDir(t)}
+			server := s.startDev("--tenant-webhook-allow-hosts", "127.0.0.1")
 			s.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
 			file, keys := "tenants: [{name: shop, "+c.declared+"}]", s.path("keys")
 

@@ -10,84 +10,86 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// step is one change in the JSON output of `warifu apply`.
-type step struct{ Key, KeyID, File string }
+// applyStep is one change in the JSON output of `warifu apply`.
+type applyStep struct{ Key, KeyID, File string }
 
-// keyedShop is a real server on which that file is applied with a key of the platform.
-type keyedShop struct {
-	*folder
-	made map[string]step // the newest key of each name
+// applyFixture runs `warifu apply` against a real server with a platform admin key.
+type applyFixture struct {
+	*workDir
+	created map[string]applyStep // the newest key of each name
 }
 
-func newKeyedShop(t *testing.T) *keyedShop {
+// newApplyFixture starts a server and applies clitest.KeyedTenant. That file declares the tenant
+// shop with three keys: workers (for consumers with the prefix orders), lead (a tenant admin,
+// expires in 2999) and intern (already expired).
+func newApplyFixture(t *testing.T) *applyFixture {
 	t.Helper()
-	s := &keyedShop{folder: newFolder(t), made: map[string]step{}}
-	s.setenv("WARIFU_URL="+s.dev().url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
-	s.makes(clitest.KeyedTenant)
+	s := &applyFixture{workDir: newWorkDir(t), created: map[string]applyStep{}}
+	s.setenv("WARIFU_URL="+s.startDev().url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
+	s.applyAndSaveKeys(clitest.KeyedTenant)
 	return s
 }
 
-func (s *keyedShop) apply(text string, more ...string) clitest.Outcome {
+func (s *applyFixture) apply(text string, more ...string) clitest.Outcome {
 	return s.warifu(append([]string{"apply", "-f", s.write("declared.yaml", text), "--reason", "why"}, more...)...)
 }
 
-// makes applies a file, and demands that the texts of its keys are in their files alone.
-func (s *keyedShop) makes(text string) {
+// applyAndSaveKeys applies a file, and checks that new secrets are in private files and not printed.
+func (s *applyFixture) applyAndSaveKeys(text string) {
 	s.t.Helper()
 	got := s.apply(text, "--keys", s.path("keys"), "-o", "json")
-	var steps []step
+	var steps []applyStep
 	if err := json.Unmarshal([]byte(got.Stdout), &steps); err != nil || strings.Contains(got.Stdout+got.Stderr, "wf_") {
-		s.t.Fatalf("%v: %+v", err, got)
+		s.t.Fatalf("apply = %[2]+v (JSON error %[1]v), want JSON steps and no secret in the output", err, got)
 	}
 	for i := range steps {
 		if k := &steps[i]; k.Key != "" {
-			s.made[k.Key] = *k
+			s.created[k.Key] = *k
 			if file, err := os.Stat(k.File); err != nil || file.Mode().Perm() != 0o600 {
-				s.t.Fatalf("%s: %v, %v", k.File, file, err)
+				s.t.Fatalf("%s: info %v, error %v; want mode 0600", k.File, file, err)
 			}
 		}
 	}
 }
 
-func (s *keyedShop) claims(keyFile, consumer string) bool {
+func (s *applyFixture) canClaim(keyFile, consumer string) bool {
 	return s.spawn("once", "--api-key-file", keyFile, "--consumer", consumer, "--event-id", "e", "--", "true").Code == exit.OK
 }
 
-// TestApplyKeys: a declared key is made once, and a rotation is no difference.
-func TestApplyKeys(t *testing.T) {
+func TestApplyCreatesADeclaredKeyOnceAndAcceptsItsRotation(t *testing.T) {
 	t.Parallel()
-	s := newKeyedShop(t)
-	first := s.made["workers"]
-	if len(s.made) != 2 || !s.claims(first.File, "orders") || s.claims(first.File, "mails") {
-		t.Fatalf("not the keys or the rights of the file: %+v", s.made)
+	s := newApplyFixture(t)
+	first := s.created["workers"]
+	if len(s.created) != 2 || !s.canClaim(first.File, "orders") || s.canClaim(first.File, "mails") {
+		t.Fatalf("created keys = %+v, want 2, with workers allowed to claim for orders but not mails", s.created)
 	}
 	s.apply(clitest.KeyedTenant, "--prune").Want(t, exit.OK, "no change", "key intern is skipped")
 	s.warifu("keys", "rotate", first.KeyID, "--tenant", "shop", "--reason", "r").Want(t, exit.OK, "", "")
 	s.apply(clitest.KeyedTenant, "--prune").Want(t, exit.OK, "no change", "")
-	s.apply("tenants: [{name: shop}]", "--prune").Want(t, exit.OK, "no change", "") // no list is not an empty list
+	s.apply("tenants: [{name: shop}]", "--prune").Want(t, exit.OK, "no change", "") // an absent list prunes nothing
 	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "3000", 1), "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "+ key shop/lead")
 	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "2998", 1), "--prune", "--dry-run").Want(t, exit.OK, "would apply 2 changes", "- key shop/lead")
 	s.apply(strings.Replace(clitest.KeyedTenant, "read, claim, read", "claim", 1), "--dry-run").Want(t, exit.OK, "would apply 1 change", "scopes: - -> claim")
 }
 
-// TestApplyPrunesKeys: other rights are another key, the old one goes when that is asked
-// for and confirmed, and nobody locks themselves out.
-func TestApplyPrunesKeys(t *testing.T) {
+// A declaration with other permissions creates a new key. --prune never revokes the key that
+// the command itself uses.
+func TestApplyRevokesStaleKeysOnlyWithAConfirmedPrune(t *testing.T) {
 	t.Parallel()
-	s := newKeyedShop(t)
-	old, other := s.made["workers"], strings.Replace(clitest.KeyedTenant, "orders", "mails", 1)
-	s.makes(other)
-	s.apply(other).Want(t, exit.OK, "no change", old.KeyID+") does not match the file and is still active")
-	if got := s.apply(other, "--prune"); got.Code == exit.OK || !s.claims(old.File, "orders") {
-		t.Fatalf("revoked without a yes: %+v", got)
+	s := newApplyFixture(t)
+	old, changedPrefix := s.created["workers"], strings.Replace(clitest.KeyedTenant, "orders", "mails", 1)
+	s.applyAndSaveKeys(changedPrefix)
+	s.apply(changedPrefix).Want(t, exit.OK, "no change", old.KeyID+") does not match the file and is still active")
+	if got := s.apply(changedPrefix, "--prune"); got.Code == exit.OK || !s.canClaim(old.File, "orders") {
+		t.Fatalf("--prune without --yes = %+v, want a failure that leaves the old key working", got)
 	}
-	s.apply(other, "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "- key shop/workers")
-	if s.claims(old.File, "orders") || !s.claims(s.made["workers"].File, "mails") {
-		t.Error("the old key works, or the new one does not")
+	s.apply(changedPrefix, "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "- key shop/workers")
+	if s.canClaim(old.File, "orders") || !s.canClaim(s.created["workers"].File, "mails") {
+		t.Error("after pruning, want the old key rejected and the new key accepted")
 	}
-	s.apply("keys: []", "--prune", "--yes").Want(t, exit.Usage, "", "tenant") // not those of the platform
-	s.apply("keys: []", "--prune", "--yes", "--api-key-file", s.made["lead"].File).Want(t, exit.OK, "applied 1 change", "this command uses it")
-	s.sh("cat "+s.made["lead"].File+" | ./warifu apply -f declared.yaml --prune --yes --reason why --api-key-file /dev/stdin").
+	s.apply("keys: []", "--prune", "--yes").Want(t, exit.Usage, "", "tenant") // platform keys cannot be pruned
+	s.apply("keys: []", "--prune", "--yes", "--api-key-file", s.created["lead"].File).Want(t, exit.OK, "applied 1 change", "this command uses it")
+	s.sh("cat "+s.created["lead"].File+" | ./warifu apply -f declared.yaml --prune --yes --reason why --api-key-file /dev/stdin").
 		Want(t, exit.OK, "no change", "this command uses it")
-	s.apply(other, "--dry-run").Want(t, exit.OK, "would apply 1 change", "+ key shop/workers")
+	s.apply(changedPrefix, "--dry-run").Want(t, exit.OK, "would apply 1 change", "+ key shop/workers")
 }

@@ -21,58 +21,57 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// TestBackupAndRestore: a store is backed up, lost, and restored: what was acknowledged
-// before is a duplicate, what was made before and is not in it is not granted as new, and
-// nobody else's folder is written over.
-func TestBackupAndRestore(t *testing.T) {
+// After a restore, an event in the backup is still a duplicate. An event that was lost with the
+// disk is not granted as new. Neither command overwrites an existing directory.
+func TestOfflineRestoreKeepsOldClaimsAndRejectsLostOnes(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	data, kept := f.path("warifu-data"), f.path("kept")
-	f.warifu("backup", kept, "--data", data).Want(t, exit.NotFound, "", "no such file")
-	p := f.dev()
-	once := func(event, says string) clitest.Outcome {
-		return f.spawn("once", "--url", p.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", says)
+	f := newWorkDir(t)
+	data, backupDir := f.path("warifu-data"), f.path("kept")
+	f.warifu("backup", backupDir, "--data", data).Want(t, exit.NotFound, "", "no such file")
+	server := f.startDev()
+	once := func(event, output string) clitest.Outcome {
+		return f.spawn("once", "--url", server.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", output)
 	}
 	once("before", "first").Want(t, exit.OK, "first", "")
-	f.warifu("backup", kept, "--data", data).Want(t, exit.Precondition, "", "in use by another process")
-	p.kill()
+	f.warifu("backup", backupDir, "--data", data).Want(t, exit.Precondition, "", "in use by another process")
+	server.kill()
 
-	f.warifu("backup", kept, "--data", data).Want(t, exit.OK, "size", "")
-	f.warifu("backup", kept, "--data", data).Want(t, exit.Conflict, "", "already exists")
-	p = f.dev()
+	f.warifu("backup", backupDir, "--data", data).Want(t, exit.OK, "size", "")
+	f.warifu("backup", backupDir, "--data", data).Want(t, exit.Conflict, "", "already exists")
+	server = f.startDev()
 	once("lost", "second").Want(t, exit.OK, "second", "")
-	p.kill()
+	server.kill()
 
-	from := []string{"restore", "from", kept, "--data", data, "--reason", "the disk failed"}
-	f.warifu(from...).Want(t, exit.Failed, "", "not empty")
+	restoreArgs := []string{"restore", "from", backupDir, "--data", data, "--reason", "the disk failed"}
+	f.warifu(restoreArgs...).Want(t, exit.Failed, "", "not empty")
 	f.warifu("restore", "from", f.path("nowhere"), "--data", f.path("new"), "--reason", "r").Want(t, exit.Precondition, "", "invalid backup")
-	f.warifu("restore", "from", kept, "--data", data).Want(t, exit.Usage, "", "--reason")
-	f.warifu("restore", "from", kept, "--reason", "r").Want(t, exit.Usage, "", "--data")
-	lose(t, f, data)
-	f.warifu(from...).Want(t, exit.OK, "restored into", "")
-	giveKeys(t, f, data)
-	p = f.dev()
+	f.warifu("restore", "from", backupDir, "--data", data).Want(t, exit.Usage, "", "--reason")
+	f.warifu("restore", "from", backupDir, "--reason", "r").Want(t, exit.Usage, "", "--data")
+	loseStore(t, f, data)
+	f.warifu(restoreArgs...).Want(t, exit.OK, "restored into", "")
+	restoreDevKeys(t, f, data)
+	server = f.startDev()
 	once("before", "again").Want(t, exit.OK, "first", "")
 	once("lost", "again").Want(t, exit.OnceLater, "", "RESTORED")
-	var marked struct {
+	var mark struct {
 		State, Reason, Actor, RestoredTo string
 	}
-	operator := []string{"--url", p.url, "--api-key-file", f.path("warifu-data/dev-platform.key"), "-o", "json"}
+	operator := []string{"--url", server.url, "--api-key-file", f.path("warifu-data/dev-platform.key"), "-o", "json"}
 	status := f.warifu(append([]string{"restore", "status"}, operator...)...)
-	if err := json.Unmarshal([]byte(status.Stdout), &marked); err != nil {
-		t.Fatalf("%v: %+v", err, status)
+	if err := json.Unmarshal([]byte(status.Stdout), &mark); err != nil {
+		t.Fatalf("restore status: JSON error %v in %+v", err, status)
 	}
-	if marked.State != "RESTORE_STATE_OPEN" || marked.Reason != "the disk failed" || marked.Actor != "restore" || marked.RestoredTo == "" {
-		t.Errorf("%+v", marked)
+	if mark.State != "RESTORE_STATE_OPEN" || mark.Reason != "the disk failed" || mark.Actor != "restore" || mark.RestoredTo == "" {
+		t.Errorf("restore status = %+v, want an open mark by restore with the given reason and a time", mark)
 	}
 	if log := f.warifu(append([]string{"audit", "list"}, operator...)...).Stdout; !strings.Contains(log, "restore.mark") {
-		t.Error(log)
+		t.Errorf("the audit log lacks restore.mark:\n%s", log)
 	}
 }
 
-func TestRestoreMarksClockBehindBackup(t *testing.T) {
+func TestRestoreMarkRecordsAClockBehindTheBackup(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	open := func(dir string) *pebble.Store {
 		s, err := pebble.Open(pebble.Config{Dir: f.path(dir), Clock: time.Now})
 		if err != nil {
@@ -91,21 +90,21 @@ func TestRestoreMarksClockBehindBackup(t *testing.T) {
 			Args:   []string{"restore", "from", f.path("kept"), "--data", f.path(behind.String()), "--reason", "r"},
 			Stdout: &out, Stderr: &out, Now: func() time.Time { return time.Now().Add(-behind) },
 		}); code != exit.OK {
-			t.Fatal(out.String())
+			t.Fatalf("restore exited with %d, want success: %s", code, &out)
 		}
 		s := open(behind.String())
 		marks, err := tenant.ReadMarks(t.Context(), s.Registry())
 		if err = errors.Join(err, s.Close()); err != nil || marks.Restored().ClockBehind != (behind > 0) {
-			t.Errorf("%v behind: %+v, %v", behind, marks, err)
+			t.Errorf("clock %v behind: marks = %+v, error %v; want ClockBehind only if it is behind", behind, marks, err)
 		}
 	}
 }
 
-// devKeys lie beside the store of a server of `warifu dev`, and are not in a backup.
+// devKeys are the key files in the data directory of `warifu dev`. A backup does not have them.
 var devKeys = []string{"dev.key", "dev-platform.key"}
 
-// lose loses the disk with a store, but for its keys, which somebody has.
-func lose(t *testing.T, f *folder, data string) {
+// loseStore simulates a lost disk: it deletes the data directory, after moving the dev keys out.
+func loseStore(t *testing.T, f *workDir, data string) {
 	t.Helper()
 	for _, name := range devKeys {
 		if err := os.Rename(filepath.Join(data, name), f.path(name)); err != nil {
@@ -117,7 +116,7 @@ func lose(t *testing.T, f *folder, data string) {
 	}
 }
 
-func giveKeys(t *testing.T, f *folder, data string) {
+func restoreDevKeys(t *testing.T, f *workDir, data string) {
 	t.Helper()
 	for _, name := range devKeys {
 		if err := os.Rename(f.path(name), filepath.Join(data, name)); err != nil {
@@ -126,30 +125,30 @@ func giveKeys(t *testing.T, f *folder, data string) {
 	}
 }
 
-// TestOnlineBackup: a server that works makes a backup of its store when asked; its disk
-// is lost, and what the backup has is answered as ever, what it does not have is not
-// granted as new, and fences go on above all that were given out.
-func TestOnlineBackup(t *testing.T) {
+// A running server backs up its store and then loses its disk. After the restore, an event in
+// the backup is a duplicate, a later one is not granted as new, and fencing tokens continue
+// above all earlier ones.
+func TestOnlineBackupUnderLoadRestoresWithHigherFences(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	data, backups := f.path("warifu-data"), f.path("backups")
-	p := f.dev("--backup-dir", backups)
+	server := f.startDev("--backup-dir", backups)
 	operator := func(args ...string) clitest.Outcome {
-		return f.warifu(append(args, "--url", p.url, "--api-key-file", filepath.Join(data, "dev-platform.key"))...)
+		return f.warifu(append(args, "--url", server.url, "--api-key-file", filepath.Join(data, "dev-platform.key"))...)
 	}
-	once := func(event, says string) clitest.Outcome {
-		return f.spawn("once", "--url", p.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", says)
+	once := func(event, output string) clitest.Outcome {
+		return f.spawn("once", "--url", server.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", output)
 	}
 	fence := func(event string) int64 {
 		t.Helper()
 		var claim struct{ Fence string }
-		got := f.warifu("claims", "get", "--url", p.url, "--api-key-file", f.path(teamKeyFile), "-o", "json", "demo", event)
+		got := f.warifu("claims", "get", "--url", server.url, "--api-key-file", f.path(teamKeyFile), "-o", "json", "demo", event)
 		if err := json.Unmarshal([]byte(got.Stdout), &claim); err != nil {
-			t.Fatalf("%v: %+v", err, got)
+			t.Fatalf("claims get: JSON error %v in %+v", err, got)
 		}
 		n, err := strconv.ParseInt(claim.Fence, 10, 64)
 		if err != nil {
-			t.Fatalf("%v: %+v", err, got)
+			t.Fatalf("claims get: invalid fence (%v) in %+v", err, got)
 		}
 		return n
 	}
@@ -159,12 +158,12 @@ func TestOnlineBackup(t *testing.T) {
 	var worker sync.WaitGroup
 	defer worker.Wait()
 	defer stop()
-	worker.Go(func() { // others work meanwhile
+	worker.Go(func() { // load during the backup
 		for n := 0; n == 0 || working.Err() == nil; n++ {
-			done := claimOf("demo", fmt.Sprint("load-", n), n+1)
+			done := claimRequest("demo", fmt.Sprint("load-", n), n+1)
 			done["record"] = map[string]any{"outcome": "OUTCOME_SUCCEEDED"}
-			if got := p.call("Claim", done); got.Decision != "DECISION_GRANTED" {
-				t.Errorf("a claim during the backup: %+v", got)
+			if got := server.call("Claim", done); got.Decision != "DECISION_GRANTED" {
+				t.Errorf("claim during the backup = %+v, want a grant", got)
 				return
 			}
 		}
@@ -177,34 +176,34 @@ func TestOnlineBackup(t *testing.T) {
 		Keep    int
 	}
 	if err := json.Unmarshal([]byte(operator("backups", "list", "-o", "json").Stdout), &all); err != nil || len(all.Backups) != 1 || all.Keep != 7 {
-		t.Fatal(all, err)
+		t.Fatalf("backups list = %+v, error %v; want 1 backup and a limit of 7", all, err)
 	}
 	name := all.Backups[0].Name
-	kept := filepath.Join(backups, name)
-	f.warifu("backups", "verify", kept).Want(t, exit.OK, "records", "")
+	backupDir := filepath.Join(backups, name)
+	f.warifu("backups", "verify", backupDir).Want(t, exit.OK, "records", "")
 	once("lost", "second").Want(t, exit.OK, "second", "")
 	stop()
 	worker.Wait()
 	highest := fence("lost")
-	p.kill()
+	server.kill()
 
-	lose(t, f, data)
-	f.warifu("restore", "from", kept, "--data", data, "--reason", "the disk failed").Want(t, exit.OK, "restored into", "")
-	giveKeys(t, f, data)
-	p = f.dev("--backup-dir", backups)
+	loseStore(t, f, data)
+	f.warifu("restore", "from", backupDir, "--data", data, "--reason", "the disk failed").Want(t, exit.OK, "restored into", "")
+	restoreDevKeys(t, f, data)
+	server = f.startDev("--backup-dir", backups)
 	once("before", "again").Want(t, exit.OK, "first", "")
 	once("lost", "again").Want(t, exit.OnceLater, "", "RESTORED")
 	operator("restore", "accept", "--reason", "compared", "--yes").Want(t, exit.OK, "ACCEPTED", "")
 	once("fresh", "third").Want(t, exit.OK, "third", "")
 	if got := fence("fresh"); got <= highest {
-		t.Errorf("fence %d after %d", got, highest)
+		t.Errorf("fence after the restore = %d, want more than %d", got, highest)
 	}
 
 	operator("backups", "delete", name, "--reason", "r").Want(t, exit.Declined, "", "--yes")
 	operator("backups", "delete", name, "--reason", "r", "--yes").Want(t, exit.OK, "", "")
 	operator("backups", "delete", name, "--reason", "r", "--yes").Want(t, exit.NotFound, "", "no such backup")
-	if _, err := os.Stat(kept); !errors.Is(err, os.ErrNotExist) {
-		t.Error("it is there still")
+	if _, err := os.Stat(backupDir); !errors.Is(err, os.ErrNotExist) {
+		t.Error("the deleted backup's directory still exists")
 	}
-	f.warifu("backups", "verify", kept).Want(t, exit.Precondition, "", "invalid backup")
+	f.warifu("backups", "verify", backupDir).Want(t, exit.Precondition, "", "invalid backup")
 }

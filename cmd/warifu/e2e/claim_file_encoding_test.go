@@ -11,16 +11,17 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-func TestClaimFileInALegacyEncodingNeedsADeclaration(t *testing.T) {
+func TestClaimFileInShiftJISNeedsTheEncodingFlag(t *testing.T) {
 	t.Parallel()
 	const refunded, refundedInShiftJIS = "返金済み", "\x95\xd4\x8b\xe0\x8d\xcf\x82\xdd"
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
 	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "r", "--yes").Want(t, 0, "", "")
 	for i := range 7 {
-		server.call("Claim", map[string]any{"consumer": "pay", "eventId": fmt.Sprint("order-", i), "attemptId": attempt(1), "lease": "1s"})
+		server.call("Claim", map[string]any{"consumer": "pay", "eventId": fmt.Sprint("order-", i), "attemptId": attemptID(1), "lease": "1s"})
 	}
+	// Under HOLD, the claims are in doubt once their leases expire. The export has a header and 7 rows.
 	var lines []string
 	poll.Eventually(t, "the leases to expire", func() bool {
 		lines = strings.Split(strings.TrimSpace(strings.TrimPrefix(f.warifu("claims", "export").Stdout, "\ufeff")), "\n")
@@ -36,7 +37,7 @@ func TestClaimFileInALegacyEncodingNeedsADeclaration(t *testing.T) {
 	refused.Want(t, exit.Usage, "", "--encoding")
 	resolve = append(resolve, "--encoding", "cp932")
 	f.warifu(append(resolve, "--dry-run", "-o", "json")...).Want(t, exit.OK, refunded, "")
-	f.warifu(resolve...).Want(t, exit.Declined, "", refunded) // the last row is a sample, because its result is not ASCII
+	f.warifu(resolve...).Want(t, exit.Declined, "", refunded) // the preview shows this row, because its result is not ASCII
 	f.warifu(append(resolve, "--yes")...).Want(t, exit.OK, "", "to resolve: 7")
 	f.warifu("claims", "get", "pay", "order-6", "-o", "json").Want(t, exit.OK, base64.StdEncoding.EncodeToString([]byte(refunded)), "")
 }

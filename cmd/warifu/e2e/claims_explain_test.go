@@ -13,15 +13,16 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-func TestClaimsExplainShowsCallers(t *testing.T) {
+func TestClaimsExplainShowsEachClaimsWorkerAndTrace(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
 
 	once := func(worker string) []string {
 		return []string{"once", "--worker", worker, "--consumer", "reports", "--event-id", "e", "--", "true"}
 	}
+	// A worker name above 128 bytes is rejected before any claim.
 	f.spawn(once(strings.Repeat("w", 129))...).Want(t, exit.OnceBroken, "", "")
 	f.warifu("claims", "explain", "e").Want(t, exit.NotFound, "", "")
 	f.spawn(once("cron\x1b[2J")...).Want(t, exit.OK, "", "")
@@ -30,7 +31,7 @@ func TestClaimsExplainShowsCallers(t *testing.T) {
 	f.warifu("claims", "explain", "e", "--tenant", "dev", "--api-key-file", f.path(operatorKeyFile)).Want(t, exit.OK, "reports: COMPLETED", "")
 
 	// A busy client batches its claims and moves them to a stream.
-	sdk, err := warifu.New(server.url, warifu.WithAPIKey(server.key), warifu.WithWorker("pod-7"), warifu.WithTimeout(patience))
+	sdk, err := warifu.New(server.url, warifu.WithAPIKey(server.key), warifu.WithWorker("pod-7"), warifu.WithTimeout(commandTimeout))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,10 +63,10 @@ func TestClaimsExplainShowsCallers(t *testing.T) {
 
 func TestClaimsAreFoundByReference(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
-	sdk, err := warifu.New(server.url, warifu.WithAPIKey(server.key), warifu.WithTimeout(patience))
+	sdk, err := warifu.New(server.url, warifu.WithAPIKey(server.key), warifu.WithTimeout(commandTimeout))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,12 +79,13 @@ func TestClaimsAreFoundByReference(t *testing.T) {
 		"odd":    {Operation: "\xff", Reference: strings.Repeat("€", 8<<20)},
 	} {
 		if c, err := sdk.Claim(t.Context(), warifu.Event{Consumer: "api", ID: id, Description: d}); err != nil || c.Decision != warifu.Granted {
-			t.Fatalf("%q: %v, %v", id, c.Decision, err)
+			t.Fatalf("claim of %q: decision %v, error %v; want a grant", id, c.Decision, err)
 		}
 	}
+	// Invalid UTF-8 is replaced, and a long reference is cut at a character boundary (255 bytes).
 	want := warifu.Description{Operation: "\uFFFD", Reference: strings.Repeat("€", 85)}
 	if rec, err := sdk.Lookup(t.Context(), "api", "odd"); err != nil || rec.Description != want {
-		t.Errorf("%+v, %v", rec, err)
+		t.Errorf("record = %+v, error %v; want the description %+v", rec, err, want)
 	}
 	for _, args := range [][]string{{"claims", "get", "api", "hash-1"}, {"claims", "list", "--reference", key}, {"claims", "explain", key}} {
 		got := f.warifu(args...)

@@ -21,30 +21,29 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
 )
 
-const composeFolder = root + "/deploy/compose"
+const composeDir = repoRoot + "/deploy/compose"
 
-// composed is what a compose file says of a service, as far as this test goes.
-type composed struct {
+// composeService holds the fields of a compose service that this test reads.
+type composeService struct {
 	Image       string
-	Command     any // text for a shell, or words
+	Command     any // a shell command or a list of arguments
 	Environment map[string]string
 	Volumes     []string
 	Grace       string `yaml:"stop_grace_period"`
 }
 
-// TestComposeFiles: no container engine is at hand, so what can be known without one
-// is checked. Here: that Warifu has the commands, flags and variables it is started
-// with, takes the configuration they make, and is given the time it needs to end.
-// deploy/compose/check reads the files as docker compose does.
-func TestComposeFiles(t *testing.T) {
+// This test needs no container engine. It checks that the commands, flags and variables exist,
+// that the configuration loads, and that the server has enough time to stop.
+// deploy/compose/check loads the files as docker compose does.
+func TestComposeFilesStartWarifuWithAValidConfiguration(t *testing.T) {
 	t.Parallel()
-	files, err := filepath.Glob(composeFolder + "/*.yaml")
+	files, err := filepath.Glob(composeDir + "/*.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	files = slices.DeleteFunc(files, func(f string) bool { return strings.HasPrefix(filepath.Base(f), "warifu") }) // the server's own
+	files = slices.DeleteFunc(files, func(f string) bool { return strings.HasPrefix(filepath.Base(f), "warifu") }) // a Warifu configuration, not a compose file
 	if len(files) < 3 {
-		t.Fatalf("the compose files are %q", files)
+		t.Fatalf("compose files = %q, want at least 3", files)
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
@@ -53,7 +52,7 @@ func TestComposeFiles(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var all struct{ Services map[string]composed }
+			var all struct{ Services map[string]composeService }
 			if err := yaml.Unmarshal(text, &all); err != nil {
 				t.Fatal(err)
 			}
@@ -62,35 +61,35 @@ func TestComposeFiles(t *testing.T) {
 				if s.Image != "warifu:local" {
 					continue
 				}
-				commandExists(t, name, s.Command)
+				checkCommandParses(t, name, s.Command)
 				if s.Command.([]any)[0] == "serve" {
 					servers++
-					s.mustServe(t, name)
+					s.checkServeConfig(t, name)
 				}
 			}
 			if servers == 0 {
-				t.Error("it has no server")
+				t.Error("the file has no service that runs warifu serve")
 			}
 		})
 	}
 }
 
-// inCompose is a variable of a compose file, which its user sets.
-var inCompose = regexp.MustCompile(`\$\{\w+:\?[^}]*\}`)
+// requiredVariable matches ${NAME:?message}, which the user must set.
+var requiredVariable = regexp.MustCompile(`\$\{\w+:\?[^}]*\}`)
 
-// mustServe demands that a server takes its configuration, listens where its port is,
-// and keeps what it keeps on a volume.
-func (s *composed) mustServe(t *testing.T, name string) {
+// checkServeConfig checks that the server's configuration loads, that it listens on the published
+// port, that an embedded store is on a volume, and that the stop grace period is long enough.
+func (s *composeService) checkServeConfig(t *testing.T, name string) {
 	t.Helper()
 	var environ []string
 	for key, value := range s.Environment {
-		environ = append(environ, key+"="+inCompose.ReplaceAllString(value, "0123456789abcdef"))
+		environ = append(environ, key+"="+requiredVariable.ReplaceAllString(value, "0123456789abcdef"))
 	}
 	cmd := daemon.ServeCommand(&system.System{})
 	if err := cmd.ParseFlags(wordsOf(s.Command)[1:]); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
-	if f := cmd.Flag("config"); f.Changed { // it is the user's to write
+	if f := cmd.Flag("config"); f.Changed { // the user supplies this file
 		f.Changed = false
 		if err := f.Value.Set(""); err != nil {
 			t.Fatal(err)
@@ -101,30 +100,29 @@ func (s *composed) mustServe(t *testing.T, name string) {
 		t.Fatalf("%s: %v", name, err)
 	}
 	if err := tlsfiles.CheckPlaintext(c.Listen, c.Insecure); err != nil || c.Listen != "0.0.0.0:8080" {
-		t.Errorf("%s listens on %q: %v", name, c.Listen, err)
+		t.Errorf("%s listens on %q (error %v), want 0.0.0.0:8080 with plaintext allowed", name, c.Listen, err)
 	}
 	if !c.Target().IsSQL() && (!strings.HasPrefix(c.Target().Dir, "/data/") || !slices.Contains(s.Volumes, "data:/data")) {
-		t.Errorf("%s keeps its store in %q, and has the volumes %q", name, c.Target().Dir, s.Volumes)
+		t.Errorf("%s has its store in %q and the volumes %q, want it on the volume data:/data", name, c.Target().Dir, s.Volumes)
 	}
-	const composeGrace = "10s" // where a file names none
+	const composeGrace = "10s" // docker compose's default
 	grace, err := time.ParseDuration(cmp.Or(s.Grace, composeGrace))
 	if least := c.DrainDelay + c.ShutdownTimeout + daemon.LongPollGrace; err != nil || grace < least {
-		t.Errorf("%s takes up to %v to end, and is killed after %v", name, least, grace)
+		t.Errorf("%s takes up to %v to stop, but is killed after %v", name, least, grace)
 	}
 }
 
-// TestComposeImage: the image that is built beside the compose files is the one that
-// our CI builds and runs, from the same flags of the compiler to the last line.
-func TestComposeImage(t *testing.T) {
+// The compiler flags and the final image stage must be the same.
+func TestComposeImageIsBuiltLikeTheCIImage(t *testing.T) {
 	t.Parallel()
 	read := func(file string) string {
-		text, err := os.ReadFile(filepath.Join(root, "deploy", file))
+		text, err := os.ReadFile(filepath.Join(repoRoot, "deploy", file))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return string(text)
 	}
-	last := func(file string) (lines []string) {
+	finalStage := func(file string) (lines []string) {
 		_, stage, ok := strings.Cut(read(file), "FROM scratch\n")
 		if !ok {
 			t.Fatalf("%s has no stage from scratch", file)
@@ -140,16 +138,16 @@ func TestComposeImage(t *testing.T) {
 		}
 		return lines
 	}
-	if ours, theirs := last("container/Containerfile"), last("compose/Containerfile"); !slices.Equal(ours, theirs) {
-		t.Errorf("the image is %q, and that of the compose files %q", ours, theirs)
+	if ci, compose := finalStage("container/Containerfile"), finalStage("compose/Containerfile"); !slices.Equal(ci, compose) {
+		t.Errorf("final stage of the CI image = %q, of the compose image = %q; want them equal", ci, compose)
 	}
-	flags := regexp.MustCompile(`CGO_ENABLED=0 go build (.*?) -ldflags "-s -w`)
+	buildFlags := regexp.MustCompile(`CGO_ENABLED=0 go build (.*?) -ldflags "-s -w`)
 	command := func(file string) string {
-		return flags.FindString(strings.Join(strings.Fields(read(file)), " "))
+		return buildFlags.FindString(strings.Join(strings.Fields(read(file)), " "))
 	}
 	ours, theirs := command("container/build.sh"), command("compose/Containerfile")
 	if ours == "" || ours != theirs {
-		t.Errorf("the program is built with %q, and that of the compose files with %q", ours, theirs)
+		t.Errorf("build command of the CI image = %q, of the compose image = %q; want them equal", ours, theirs)
 	}
 }
 
@@ -160,8 +158,8 @@ func wordsOf(command any) (words []string) {
 	return words
 }
 
-// commandExists demands that Warifu takes these words.
-func commandExists(t *testing.T, service string, command any) {
+// checkCommandParses checks that a service's subcommand, flags and arguments are valid.
+func checkCommandParses(t *testing.T, service string, command any) {
 	t.Helper()
 	args := wordsOf(command)
 	cmd, rest, err := cli.Root().Find(args)

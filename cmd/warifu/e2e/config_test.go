@@ -11,66 +11,62 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// kekText is a key-encryption key.
+// kekText returns a key-encryption key in hexadecimal.
 func kekText(seed byte) string {
 	return hex.EncodeToString([]byte(strings.Repeat(string([]byte{seed, 7}), 16)))
 }
 
-// servers are the commands that serve, on a free port and with data in the folder.
-func (f *folder) servers() [][]string {
+// serverCommands returns the arguments of `serve` and `dev`, with a free port and data in f.dir.
+func (f *workDir) serverCommands() [][]string {
 	data := f.path("warifu-data")
 	return [][]string{{"serve", "--listen", "127.0.0.1:0", "--metrics-listen", "", "--data", data}, {"dev", "--listen", "127.0.0.1:0", "--data", data}}
 }
 
-// TestServersRefuseEarly: what cannot be served with is a fault of the
-// configuration, found before there is a store.
-func TestServersRefuseEarly(t *testing.T) {
+func TestInvalidConfigurationFailsBeforeAStoreIsCreated(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	a, b := f.write("a.key", kekText(1)), f.write("b.key", kekText(2))
 	bad, text := f.write("bad.key", "not a key"), f.write("text.pem", "text")
 	for _, c := range []struct {
-		name string
-		args []string
-		says string
+		name       string
+		args       []string
+		wantStderr string
 	}{
 		{"open to the network", []string{"--listen", "0.0.0.0:0"}, "--insecure-listen"},
 		{"no certificate", []string{"--tls-cert-file", "none.pem", "--tls-key-file", text}, "none.pem"},
 		{"not a certificate", []string{"--tls-cert-file", text, "--tls-key-file", text}, "text.pem"},
-		{"no sealing key", []string{"--seal-key-files", "a=none.key"}, "none.key"},
-		{"a bad sealing key", []string{"--seal-key-files", "a=" + a + ",b=" + bad}, "bad.key"},
+		{"missing encryption key", []string{"--seal-key-files", "a=none.key"}, "none.key"},
+		{"invalid encryption key", []string{"--seal-key-files", "a=" + a + ",b=" + bad}, "bad.key"},
 		{"a public path with a slash", []string{"--public-path", "/a/"}, "public_path"},
 		{"sign-on without an issuer", []string{"--oidc-client-id", "x"}, "oidc_issuer"},
 		{"sign-on without a console", []string{"--console=false", "--oidc-issuer", "https://i"}, "requires console"},
 		{"sign-on without a secret", []string{"--console", "--oidc-issuer", "https://i"}, "oidc_client_secret_file"},
-		{"sign-on from nowhere", []string{
+		{"sign-on with an invalid group key", []string{
 			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text, "--oidc-group-keys", "owners=",
 		}, "is not group=KEY_ID"},
-		{"sign-on without an address", []string{
+		{"sign-on without a public URL", []string{
 			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", text, "--oidc-group-keys", "a=key",
 		}, "public URL"},
-		{"sign-on with no such file", []string{
+		{"sign-on with a missing secret file", []string{
 			"--console", "--oidc-issuer", "https://i", "--oidc-client-id", "x", "--oidc-client-secret-file", "none", "--oidc-group-keys", "a=key", "--public-url", "https://w",
 		}, "none"},
-		{"two of one ID", []string{"--seal-key-files", "a=" + a + ", a=" + b}, `two keys have the ID "a"`},
+		{"two encryption keys with one ID", []string{"--seal-key-files", "a=" + a + ", a=" + b}, `two keys have the ID "a"`},
 	} {
-		for _, command := range f.servers() {
+		for _, command := range f.serverCommands() {
 			got := f.warifu(append(command, c.args...)...)
-			if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.says) || !strings.Contains(got.Stderr, "configuration: ") {
-				t.Errorf("%s, %s: %+v, want %q", command[0], c.name, got, c.says)
+			if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.wantStderr) || !strings.Contains(got.Stderr, "configuration: ") {
+				t.Errorf("%s, %s: %+v, want %q", command[0], c.name, got, c.wantStderr)
 			}
 			if _, err := os.Stat(f.path("warifu-data")); err == nil {
-				t.Fatalf("%s, %s: a store was made", command[0], c.name)
+				t.Fatalf("%s, %s: the data directory was created, want none", command[0], c.name)
 			}
 		}
 	}
 }
 
-// TestOthersDoNotServe: commands that look after a store run with a server's
-// configuration where that could not listen.
-func TestOthersDoNotServe(t *testing.T) {
+func TestStoreCommandsIgnoreUnusableListenerSettings(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.write("warifu.yaml", "listen: 0.0.0.0:8080\n")
 	f.setenv("WARIFU_CONFIG=" + f.path("warifu.yaml"))
 	f.warifu("migrate", "print", "--all", "--store", "postgres://nowhere.invalid/x").Want(t, exit.OK, "CREATE TABLE", "")
@@ -79,33 +75,31 @@ func TestOthersDoNotServe(t *testing.T) {
 	f.warifu("keys", "bootstrap", "--data", f.path("data"), "--force").Want(t, exit.OK, "WARIFU_API_KEY=", "")
 }
 
-// TestKEKFileMode: a sealing key that others can read, or change, is not used.
-func TestKEKFileMode(t *testing.T) {
+func TestEncryptionKeyAccessibleToOtherUsersIsRejected(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.write("a.key", kekText(1))
 	for _, mode := range []fs.FileMode{0o604, 0o620, 0o644, 0o660} {
 		if err := os.Chmod(f.path("a.key"), mode); err != nil {
 			t.Fatal(err)
 		}
-		for _, command := range f.servers() {
+		for _, command := range f.serverCommands() {
 			got := f.warifu(append(command, "--seal-key-files", "a="+f.path("a.key"))...)
 			if got.Code != exit.Usage || !strings.Contains(got.Stderr, "chmod 600 "+f.path("a.key")) || strings.Contains(got.Stderr, kekText(1)) {
-				t.Errorf("%s, mode %o: %+v", command[0], mode, got)
+				t.Errorf("%s, mode %o: result = %+v, want a usage error that suggests chmod and omits the key", command[0], mode, got)
 			}
 		}
 	}
 	if err := os.Chmod(f.path("a.key"), 0o400); err != nil {
 		t.Fatal(err)
 	}
-	f.dev("--seal-key-files", "a="+f.path("a.key"))
+	f.startDev("--seal-key-files", "a="+f.path("a.key"))
 }
 
-// TestOpenDataFolder: one that others can look into is used, and told of, once.
-func TestOpenDataFolder(t *testing.T) {
+func TestDataDirectoryOpenToOtherUsersLogsOneWarning(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	f.dev().kill() // makes it
+	f := newWorkDir(t)
+	f.startDev().kill() // creates the directory
 	for _, c := range []struct {
 		mode fs.FileMode
 		want int
@@ -113,29 +107,29 @@ func TestOpenDataFolder(t *testing.T) {
 		if err := os.Chmod(f.path("warifu-data"), c.mode); err != nil {
 			t.Fatal(err)
 		}
-		said := `"run":"chmod 700 ` + f.path("warifu-data") + `"`
-		p := f.dev()
+		warning := `"run":"chmod 700 ` + f.path("warifu-data") + `"`
+		p := f.startDev()
 		p.kill()
-		if n := strings.Count(p.Stderr(), said); n != c.want {
-			t.Errorf("dev, mode %o: told %d times, want %d: %s", c.mode, n, c.want, p.Stderr())
+		if n := strings.Count(p.Stderr(), warning); n != c.want {
+			t.Errorf("dev, mode %o: %d warnings, want %d: %s", c.mode, n, c.want, p.Stderr())
 		}
 		p = f.start("serve", "--listen", "127.0.0.1:0", "--metrics-listen", "", "--log-format", "json")
 		p.awaitText(p.Stderr, `"msg":"ready"`)
 		p.kill()
-		if n := strings.Count(p.Stderr(), said); n != c.want {
-			t.Errorf("serve, mode %o: told %d times, want %d: %s", c.mode, n, c.want, p.Stderr())
+		if n := strings.Count(p.Stderr(), warning); n != c.want {
+			t.Errorf("serve, mode %o: %d warnings, want %d: %s", c.mode, n, c.want, p.Stderr())
 		}
 	}
 }
 
-// TestPasswordsAreMasked: not even a driver's complaint about the URL says one.
-func TestPasswordsAreMasked(t *testing.T) {
+// Every URL is invalid or unreachable, so the error may come from the database driver.
+func TestNoCommandPrintsTheStorePasswordEvenInErrors(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	f.configure()
+	f := newWorkDir(t)
+	f.writeServeConfig()
 	for _, url := range []string{
 		"postgres://u:" + clitest.EscapedPassword + "@127.0.0.1:notaport/x",
-		"postgres://u:" + clitest.Password + "@127.0.0.1:1/x", // not escaped: no URL any more
+		"postgres://u:" + clitest.Password + "@127.0.0.1:1/x", // unescaped, so the URL does not parse
 		"postgres://u:s3cret@halves@127.0.0.1:1/x",
 		"postgres://127.0.0.1:1/x?user=u&password=" + clitest.EscapedPassword + "&pool_max_conns=many",
 		"postgres://u:" + clitest.EscapedPassword + "@127.0.0.1:1/x?sslmode=maybe",
@@ -148,7 +142,7 @@ func TestPasswordsAreMasked(t *testing.T) {
 			got := f.warifu(append(command, "--store", url)...)
 			got.WantNoPassword(t)
 			if got.Code == 0 && command[0] != "config" {
-				t.Errorf("%v %s: %+v", command, url, got)
+				t.Errorf("%v %s: result = %+v, want a failure", command, url, got)
 			}
 		}
 	}
@@ -158,9 +152,9 @@ func TestPasswordsAreMasked(t *testing.T) {
 	printed.WantNoPassword(t)
 }
 
-func TestConfigPrint(t *testing.T) {
+func TestConfigPrintMergesAllSourcesAndMasksSecrets(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.write("warifu.yaml", clitest.TenantYAML)
 	f.setenv("WARIFU_CONFIG="+f.path("warifu.yaml"), "WARIFU_LOG_LEVEL=debug")
 	got := f.warifu("config", "print", "--effective", "--data", "elsewhere")

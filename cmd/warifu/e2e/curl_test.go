@@ -12,7 +12,7 @@ import (
 )
 
 // provideCurl puts the test binary into PATH as curl, because make test must not need the real one.
-func (f *folder) provideCurl() {
+func (f *workDir) provideCurl() {
 	f.t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -44,7 +44,7 @@ func curl(args []string) error {
 		name, value, _ := strings.Cut(header, ": ")
 		req.Header.Add(name, value)
 	}
-	res, err := (&http.Client{Timeout: patience}).Do(req)
+	res, err := (&http.Client{Timeout: commandTimeout}).Do(req)
 	if err != nil {
 		return err
 	}

@@ -10,25 +10,25 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// demo starts `warifu dev --demo`, points the folder's commands at it and waits
-// until the scenarios have played. It returns the IDs in the startup message.
-func (f *folder) demo(inventory, payments string) (*process, []string) {
+// startDemo starts `warifu dev --demo`, points f's commands at it and waits until the scenarios
+// have run under the given consumer names. It returns the event IDs in the startup message.
+func (f *workDir) startDemo(inventory, payments string) (*process, []string) {
 	f.t.Helper()
-	p := f.dev("--demo")
+	p := f.startDev("--demo")
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	var ids []string
 	for _, m := range regexp.MustCompile(`(?m)^  (order-\d+)  `).FindAllStringSubmatch(p.Stdout(), -1) {
 		ids = append(ids, m[1])
 	}
 	if len(ids) != 6 {
-		f.t.Fatalf("the startup message names %q", ids)
+		f.t.Fatalf("the startup message names the events %q, want 6", ids)
 	}
 	for _, want := range []struct{ consumer, id, row string }{
 		{inventory, ids[0], `COMPLETED +2 `},
 		{inventory, ids[1], `COMPLETED +1 `},
 		{payments, ids[4], `IN_DOUBT`},
 		{payments, ids[5], `COMPLETED`},
-		{"inventroy", "order-", `COMPLETED`},
+		{"inventroy", "order-", `COMPLETED`}, // the demo misspells a consumer on purpose
 	} {
 		poll.Eventually(f.t, want.consumer+" "+want.id+" "+want.row, func() bool {
 			return regexp.MustCompile(want.row).MatchString(f.warifu("claims", "list", "--consumer", want.consumer, "--prefix", want.id).Stdout)
@@ -41,16 +41,16 @@ func (p *process) stopCleanly() {
 	p.t.Helper()
 	p.MustSignal(p.t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.OK || strings.Contains(p.Stderr(), "demo traffic failed") {
-		p.t.Fatalf("exit code %d: %s", code, p.Stderr())
+		p.t.Fatalf("exit code %d after SIGTERM, want 0 and no failed demo traffic: %s", code, p.Stderr())
 	}
 }
 
-func TestDevDemo(t *testing.T) {
+func TestDevDemoPlaysItsScenariosAndCanRunAgain(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server, ids := f.demo("inventory", "payments")
+	f := newWorkDir(t)
+	server, ids := f.startDemo("inventory", "payments")
 	if ids[0] != "order-4711" {
-		t.Errorf("the first example is %s", ids[0])
+		t.Errorf("the first event = %s, want order-4711", ids[0])
 	}
 	for i, wants := range [][]string{
 		{"attempt 1: lease expired", "worker inventory-1, key inventory-service", ", trace ", "2 deliveries: DUPLICATE"},
@@ -67,20 +67,20 @@ func TestDevDemo(t *testing.T) {
 	server.stopCleanly()
 
 	// A second run reuses the keys and consumers, and plays under new IDs.
-	server, again := f.demo("inventory", "payments")
+	server, again := f.startDemo("inventory", "payments")
 	if again[0] == ids[0] {
-		t.Errorf("%s was used twice", ids[0])
+		t.Errorf("the second run reused the event ID %s", ids[0])
 	}
 	if keys := f.warifu("keys", "list").Stdout; strings.Count(keys, "inventory-service") != 1 {
-		t.Errorf("keys after two runs:\n%s", keys)
+		t.Errorf("keys after two runs:\n%s\nwant one inventory-service key", keys)
 	}
 	server.stopCleanly()
 }
 
 func TestDevDemoLeavesUserDataAlone(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	// The user has records under one of the demo's names and has declared another.
 	f.spawn("once", "--consumer", "inventory", "--event-id", "order-4711", "--", "true").Want(t, exit.OK, "", "")
@@ -94,15 +94,15 @@ func TestDevDemoLeavesUserDataAlone(t *testing.T) {
 	before := state()
 	server.stopCleanly()
 
-	server, _ = f.demo("demo-inventory", "demo-payments")
+	server, _ = f.startDemo("demo-inventory", "demo-payments")
 	if after := state(); after != before || !strings.Contains(before, "order-4711") || !strings.Contains(before, "payments") {
-		t.Errorf("before the demo:\n%s\nafter:\n%s", before, after)
+		t.Errorf("user data before the demo:\n%s\nafter:\n%s\nwant it present and unchanged", before, after)
 	}
 	server.stopCleanly()
 }
 
 func TestDevDemoRejectsTLS(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.spawn("dev", "--demo", "--listen", "127.0.0.1:0", "--tls-cert-file", "cert.pem", "--tls-key-file", "key.pem").Want(t, exit.Usage, "", "--demo")
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// curls returns the requests that `warifu dev` prints.
-func curls(t *testing.T, welcome string) (claim, complete string) {
+// printedCurlCommands returns the two requests in the startup message of `warifu dev`.
+func printedCurlCommands(t *testing.T, welcome string) (claim, complete string) {
 	t.Helper()
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Fatal("missing: curl; '.ci/install curl' installs it")
@@ -33,67 +33,64 @@ func curls(t *testing.T, welcome string) (claim, complete string) {
 	return found[0], found[1]
 }
 
-// TestDevLife is what a new user does: the printed requests, as they are, with
-// a crash in between.
-func TestDevLife(t *testing.T) {
+func TestDevPrintedCurlCommandsWorkAcrossACrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs curl")
 	}
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
-	claim, complete := curls(t, server.Stdout())
-	first := match(t, `"attemptId":"([^"]+)"`, claim)
-	other := strings.Replace(claim, first, attempt(2), 1)
+	f := newWorkDir(t)
+	server := f.startDev()
+	claim, complete := printedCurlCommands(t, server.Stdout())
+	first := mustMatch(t, `"attemptId":"([^"]+)"`, claim)
+	other := strings.Replace(claim, first, attemptID(2), 1)
 
-	granted := parseAnswer(t, f.sh(claim).Stdout)
+	granted := parseClaimResponse(t, f.sh(claim).Stdout)
 	if granted.Decision != "DECISION_GRANTED" || granted.Grant.Fence == "" {
-		t.Fatalf("first claim: %+v", granted)
+		t.Fatalf("first claim = %+v, want a grant with a fencing token", granted)
 	}
-	if again := parseAnswer(t, f.sh(claim).Stdout); again.Decision != "DECISION_GRANTED" || again.Grant.Fence != granted.Grant.Fence {
+	if again := parseClaimResponse(t, f.sh(claim).Stdout); again.Decision != "DECISION_GRANTED" || again.Grant.Fence != granted.Grant.Fence {
 		t.Fatalf("the same claim again: %+v, want the same grant as %+v", again, granted)
 	}
-	if busy := parseAnswer(t, f.sh(other).Stdout); busy.Decision != "DECISION_IN_PROGRESS" {
-		t.Fatalf("another attempt: %+v", busy)
+	if busy := parseClaimResponse(t, f.sh(other).Stdout); busy.Decision != "DECISION_IN_PROGRESS" {
+		t.Fatalf("claim by another attempt = %+v, want IN_PROGRESS", busy)
 	}
-	done := parseAnswer(t, f.sh(strings.Replace(complete, "FENCE", granted.Grant.Fence, 1)).Stdout)
+	done := parseClaimResponse(t, f.sh(strings.Replace(complete, "FENCE", granted.Grant.Fence, 1)).Stdout)
 	if done.Status != "STATUS_OK" {
-		t.Fatalf("complete: %+v", done)
+		t.Fatalf("completion = %+v, want STATUS_OK", done)
 	}
 	server.kill()
 
-	again := f.dev()
+	again := f.startDev()
 	if again.key != server.key {
 		t.Fatalf("the key changed with a restart: %q, then %q", server.key, again.key)
 	}
-	third := strings.Replace(strings.ReplaceAll(claim, server.url, again.url), first, attempt(3), 1)
-	replay := parseAnswer(t, f.sh(third).Stdout)
+	third := strings.Replace(strings.ReplaceAll(claim, server.url, again.url), first, attemptID(3), 1)
+	replay := parseClaimResponse(t, f.sh(third).Stdout)
 	if replay.Decision != "DECISION_DUPLICATE" || string(replay.Result.Result) != "reserved 3" {
-		t.Fatalf("after kill -9: %+v", replay)
+		t.Fatalf("claim after SIGKILL = %+v, want a duplicate with the stored result", replay)
 	}
 	again.MustSignal(t, syscall.SIGTERM)
 	if code := again.wait(); code != 0 {
-		t.Fatalf("SIGTERM: exit code %d\n%s", code, again.Stderr())
+		t.Fatalf("exit code after SIGTERM = %d, want 0\n%s", code, again.Stderr())
 	}
 }
 
-// TestDevReplaysAfterKill: an acknowledged result survives kill -9 of the server.
-func TestDevReplaysAfterKill(t *testing.T) {
+func TestDevReplaysAnAcknowledgedResultAfterSIGKILL(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	server.completeOne()
 	server.kill()
 	if code := server.wait(); code != exit.Signalled+int(syscall.SIGKILL) {
-		t.Fatalf("exit code %d: %s", code, server.Stderr())
+		t.Fatalf("exit code %d, want that of SIGKILL: %s", code, server.Stderr())
 	}
-	f.dev().wantReplay(2)
+	f.startDev().wantReplay(2)
 }
 
-func TestDevKeepsItsSecrets(t *testing.T) {
+func TestDevSavesItsKeyWithPrivatePermissions(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	for name, mode := range map[string]os.FileMode{"warifu-data": 0o700, teamKeyFile: 0o600} {
 		info, err := os.Stat(f.path(name))
 		if err != nil {
@@ -103,63 +100,61 @@ func TestDevKeepsItsSecrets(t *testing.T) {
 			t.Errorf("%s has mode %04o, want %04o", name, info.Mode().Perm(), mode)
 		}
 	}
-	if kept := strings.TrimSpace(f.read("warifu-data/dev.key")); kept != server.key {
-		t.Errorf("kept key %q, printed key %q", kept, server.key)
+	if saved := strings.TrimSpace(f.read("warifu-data/dev.key")); saved != server.key {
+		t.Errorf("saved key = %q, want the printed key %q", saved, server.key)
 	}
 	left, err := filepath.Glob(f.path("warifu-data/.new-*"))
 	if err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("temporary files = %v (error %v), want none", left, err)
 	}
 }
 
-func TestDevRefusesADamagedKey(t *testing.T) {
+func TestDevRejectsACorruptKeyFile(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	f.dev().kill()
+	f := newWorkDir(t)
+	f.startDev().kill()
 	f.write("warifu-data/dev.key", "wf_dev_oops\n")
 	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Failed, "", "no valid API key; delete")
 }
 
-func TestSecondProcessRefuses(t *testing.T) {
+func TestSecondServerCannotOpenTheSameDataDirectory(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Failed, "", "in use by another process")
-	if got := server.call("Claim", claimOf("c", "e", 1)); got.Decision != "DECISION_GRANTED" {
-		t.Fatalf("the first process after that: %+v", got)
+	if got := server.call("Claim", claimRequest("c", "e", 1)); got.Decision != "DECISION_GRANTED" {
+		t.Fatalf("claim on the first server = %+v, want a grant", got)
 	}
 }
 
-func TestPortInUse(t *testing.T) {
+func TestDevFailsOnABusyPortWithoutCreatingAStore(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	address := strings.TrimPrefix(server.url, "http://")
 	f.spawn("dev", "--data", "other", "--listen", address).Want(t, exit.Failed, "", address+" is in use")
 	if _, err := os.Stat(f.path("other")); err == nil {
-		t.Fatal("a store was made for a server that cannot listen")
+		t.Fatal("a store was created for a server that cannot listen")
 	}
 }
 
-// TestDevMetrics: they are where only this machine can see them, or where they were
-// asked for.
-func TestDevMetrics(t *testing.T) {
+func TestDevServesMetricsOnTheAPIPortUnlessGivenAnother(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		args   []string
 		status int
 	}{
-		"loopback":            {nil, http.StatusOK},
-		"with their own port": {[]string{"--metrics-listen", "127.0.0.1:0"}, http.StatusNotFound},
+		"loopback":              {nil, http.StatusOK},
+		"separate metrics port": {[]string{"--metrics-listen", "127.0.0.1:0"}, http.StatusNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := newFolder(t)
-			server := f.dev(row.args...)
-			server.call("Claim", claimOf("loadtest", "e", 1))
-			status, text := server.page(server.url + "/metrics")
+			f := newWorkDir(t)
+			server := f.startDev(row.args...)
+			server.call("Claim", claimRequest("loadtest", "e", 1))
+			status, text := server.httpGet(server.url + "/metrics")
 			if status != row.status {
-				t.Fatalf("/metrics of the API's listener: %d", status)
+				t.Fatalf("/metrics on the API listener: status %d, want %d", status, row.status)
 			}
 			shown := status == http.StatusOK
 			for _, want := range []string{"\nprocess_cpu_seconds_total ", "\nwarifu_store_disk_bytes ", `
@@ -169,7 +164,7 @@ warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regran
 				}
 			}
 			for path, want := range map[string]int{"/debug/pprof/": http.StatusNotFound, "/readyz": http.StatusOK} {
-				if status, _ := server.page(server.url + path); status != want {
+				if status, _ := server.httpGet(server.url + path); status != want {
 					t.Errorf("%s: %d, want %d", path, status, want)
 				}
 			}
@@ -177,40 +172,38 @@ warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regran
 	}
 }
 
-// TestDevOverTLS: what is printed to be copied is true.
-func TestDevOverTLS(t *testing.T) {
+func TestDevWithTLSPrintsOnlyHTTPSURLs(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	cert, key := clitest.NewAuthority(t).Issue("dev", 100*clitest.Year)
 	f.write("cert.pem", string(cert))
 	f.write("key.pem", string(key))
 	p := f.start("dev", "--listen", "127.0.0.1:0", "--tls-cert-file", "cert.pem", "--tls-key-file", "key.pem")
-	said := p.awaitText(p.Stdout, "Stop with Ctrl-C")
-	if strings.Contains(said, "http://") {
-		t.Errorf("it is not served so: %s", said)
+	stdout := p.awaitText(p.Stdout, "Stop with Ctrl-C")
+	if strings.Contains(stdout, "http://") {
+		t.Errorf("the startup message has an http:// URL: %s", stdout)
 	}
-	url := match(t, `listens on (https://127\.0\.0\.1:\d+)\n`, said)
+	url := mustMatch(t, `listens on (https://127\.0\.0\.1:\d+)\n`, stdout)
 	for _, want := range []string{"curl -sS " + url + "/", "export WARIFU_URL=" + url + " "} {
-		if !strings.Contains(said, want) {
-			t.Errorf("without %q: %s", want, said)
+		if !strings.Contains(stdout, want) {
+			t.Errorf("the startup message lacks %q: %s", want, stdout)
 		}
 	}
 }
 
-// TestDevBeingDeleted: a key that can do nothing is not printed.
-func TestDevBeingDeleted(t *testing.T) {
+func TestDevPrintsNoKeyIfItsTenantIsBeingDeleted(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	f.dev().kill()
+	f := newWorkDir(t)
+	f.startDev().kill()
 	store := f.openEmbedded("warifu-data")
-	rows := store.Registry()
-	all, err := rows.Load(t.Context(), 0)
+	reg := store.Registry()
+	all, err := reg.Load(t.Context(), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	dev := all.Tenants[0]
 	dev.State = registry.TenantDeleting
-	_, err = rows.Apply(t.Context(), registry.Change{
+	_, err = reg.Apply(t.Context(), registry.Change{
 		ID: registry.ID{1}, Tenants: []registry.Write[registry.Tenant]{registry.Put(dev)},
 		Audit: []registry.AuditEntry{{Actor: "test", Action: "tenant.delete", Target: dev.Name}},
 	})
@@ -221,6 +214,6 @@ func TestDevBeingDeleted(t *testing.T) {
 	got.Want(t, exit.Precondition, "", `the tenant "dev" of pebble:./warifu-data is being deleted`)
 	got.Want(t, exit.Precondition, "", "warifu serve --store pebble:./warifu-data")
 	if got.Stdout != "" {
-		t.Errorf("it printed %q", got.Stdout)
+		t.Errorf("stdout = %q, want it empty", got.Stdout)
 	}
 }

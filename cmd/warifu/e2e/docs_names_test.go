@@ -20,13 +20,12 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/cli"
 )
 
-// TestDocumentsNames looks up what the text between blocks says of the packages,
-// their types, and what a reader's variables have.
-func TestDocumentsNames(t *testing.T) {
+// This checks inline code in the prose: package members, fields, methods and option names.
+func TestSDKNamesInTheDocsExist(t *testing.T) {
 	t.Parallel()
-	imports := importerOf(t, token.NewFileSet())
+	imports := newSnippetImporter(t, token.NewFileSet())
 	scopes := map[string]*types.Scope{}
-	for _, path := range imported {
+	for _, path := range snippetImports {
 		if strings.HasPrefix(path, module+"/sdk/go") {
 			p, err := imports.Import(path)
 			if err != nil {
@@ -47,21 +46,21 @@ func TestDocumentsNames(t *testing.T) {
 			if checked {
 				found++
 				if !known {
-					t.Errorf("%s: there is no %s", file, code)
+					t.Errorf("%s mentions %s, which the SDK does not have", file, code)
 				}
 			}
 		}
 	}
 	if found < 50 {
-		t.Errorf("%d names were found", found)
+		t.Errorf("checked %d names, want at least 50", found)
 	}
 }
 
 var (
-	nameInText = regexp.MustCompile(`^(?:(\w+)\.)?([A-Z]\w*)`)
-	nameOfSDK  = regexp.MustCompile(`^(Err|With|Action)[A-Z]`)
-	optionName = regexp.MustCompile(`^(?:[A-Z][a-z]+){2,}$`)
-	variables  = map[string]string{"client": "Client", "result": "Result", "grant": "Grant", "claim": "Claim"}
+	nameInText    = regexp.MustCompile(`^(?:(\w+)\.)?([A-Z]\w*)`)
+	nameOfSDK     = regexp.MustCompile(`^(Err|With|Action)[A-Z]`)
+	optionName    = regexp.MustCompile(`^(?:[A-Z][a-z]+){2,}$`)
+	variableTypes = map[string]string{"client": "Client", "result": "Result", "grant": "Grant", "claim": "Claim"}
 )
 
 // foreignNames look like options, but come from AWS, Twilio, a Python library or the TypeScript SDK.
@@ -74,7 +73,7 @@ var pythonPages = []string{"docs/build/celery.md", "docs/build/python.md", "docs
 // sdkWords returns every word in an SDK's source, including that of its separate modules.
 func sdkWords(t *testing.T, dir, extension string) map[string]bool {
 	t.Helper()
-	sdk, word, words := os.DirFS(filepath.Join(root, dir)), regexp.MustCompile(`\w+`), map[string]bool{}
+	sdk, word, words := os.DirFS(filepath.Join(repoRoot, dir)), regexp.MustCompile(`\w+`), map[string]bool{}
 	err := fs.WalkDir(sdk, ".", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(name, extension) || strings.HasSuffix(name, "_test.go") {
 			return err
@@ -91,7 +90,7 @@ func sdkWords(t *testing.T, dir, extension string) map[string]bool {
 	return words
 }
 
-// knownName reports whether a name exists, and whether it says enough to be looked up.
+// knownName reports whether a name exists, and whether it is specific enough to look up.
 func knownName(scopes map[string]*types.Scope, code string) (known, checked bool) {
 	m := nameInText.FindStringSubmatch(code)
 	switch {
@@ -103,7 +102,7 @@ func knownName(scopes map[string]*types.Scope, code string) (known, checked bool
 		return scopes[m[1]].Lookup(m[2]) != nil, true
 	}
 	for _, scope := range scopes {
-		if of, isType := scope.Lookup(cmp.Or(variables[m[1]], m[1])).(*types.TypeName); isType { // idemhttp.Grant is a function
+		if of, isType := scope.Lookup(cmp.Or(variableTypes[m[1]], m[1])).(*types.TypeName); isType { // idemhttp.Grant is a function
 			member, _, _ := types.LookupFieldOrMethod(types.NewPointer(of.Type()), true, of.Pkg(), m[2])
 			known, checked = known || member != nil, true // several packages have a type Event
 		}
@@ -111,10 +110,10 @@ func knownName(scopes map[string]*types.Scope, code string) (known, checked bool
 	return known, checked
 }
 
-// inlineCode is what a document has between single backticks.
+// inlineCode returns the text between single backticks, outside fenced blocks.
 func inlineCode(t *testing.T, file string) (all []string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, file))
+	text, err := os.ReadFile(filepath.Join(repoRoot, file))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,8 +124,7 @@ func inlineCode(t *testing.T, file string) (all []string) {
 	return all
 }
 
-// TestDocumentsCommands finds every command and flag that the documents name.
-func TestDocumentsCommands(t *testing.T) {
+func TestCommandsAndFlagsInTheDocsExist(t *testing.T) {
 	t.Parallel()
 	tree := cli.Root()
 	tree.InitDefaultCompletionCmd()
@@ -142,20 +140,20 @@ func TestDocumentsCommands(t *testing.T) {
 			command, _, _ := strings.Cut(line, " #")
 			if args := strings.Fields(command); len(args) > 1 && args[0] == "warifu" {
 				found++
-				if err := knownCommand(tree, args[1:]); err != nil {
+				if err := checkCommandExists(tree, args[1:]); err != nil {
 					t.Errorf("%s: %s: %v", file, line, err)
 				}
 			}
 		}
 	}
 	if found < 30 {
-		t.Errorf("%d commands were found", found)
+		t.Errorf("checked %d commands, want at least 30", found)
 	}
 }
 
-// knownCommand finds a command, and each of its flags up to a "--". What is not a
-// word, such as …, ends the search.
-func knownCommand(cmd *cobra.Command, args []string) error {
+// checkCommandExists looks up a command and each of its flags before a "--". It skips
+// arguments that are not lowercase words, such as "…".
+func checkCommandExists(cmd *cobra.Command, args []string) error {
 	if end := slices.Index(args, "--"); end >= 0 {
 		args = args[:end]
 	}

@@ -31,12 +31,12 @@ func TestDocsQuoteTestedCode(t *testing.T) {
 				continue
 			}
 			found[document]++
-			source, err := os.ReadFile(filepath.Join(root, quotedSources[document].file))
+			source, err := os.ReadFile(filepath.Join(repoRoot, quotedSources[document].file))
 			if err != nil {
-				t.Fatalf("%s: quotedSources names no readable file: %v", b.at(), err)
+				t.Fatalf("%s: quotedSources names no readable file: %v", b.location(), err)
 			}
 			if !strings.Contains(squeeze(string(source)), squeeze(b.text)) {
-				t.Errorf("%s: %s does not contain this block:\n%s", b.at(), quotedSources[document].file, b.text)
+				t.Errorf("%s: %s does not contain this block:\n%s", b.location(), quotedSources[document].file, b.text)
 			}
 		}
 	}

@@ -19,8 +19,8 @@ import (
 	"testing"
 )
 
-// imported is what blocks of Go may name.
-var imported = []string{
+// snippetImports are the packages that Go blocks may use without importing them.
+var snippetImports = []string{
 	"context", "database/sql", "errors", "fmt", "log", "net/http", "strings", "testing", "time",
 	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool",
 	module + "/sdk/go", module + "/sdk/go/consumer", module + "/sdk/go/digest", module + "/sdk/go/idemhttp", module + "/sdk/go/inbox", module + "/sdk/go/outbox",
@@ -28,8 +28,8 @@ var imported = []string{
 	module + "/sdk/go/idemhttp/idemjwt", module + "/sdk/go/sqltx", module + "/sdk/go/warifutest",
 }
 
-// world is what a reader has already.
-const world = `
+// snippetPrelude declares what Go blocks may assume that the reader already has.
+const snippetPrelude = `
 	var (
 		ctx     context.Context
 		client  *warifu.Client
@@ -50,31 +50,30 @@ const world = `
 	type SoldOutError struct{ error }
 `
 
-// TestDocumentsCompile has the compiler's checks of every block of Go, but for what
-// it leaves unused.
-func TestDocumentsCompile(t *testing.T) {
+// Unused variables and imports are allowed.
+func TestGoBlocksInTheDocsTypeCheck(t *testing.T) {
 	t.Parallel()
 	fset := token.NewFileSet()
-	imports := importerOf(t, fset)
+	imports := newSnippetImporter(t, fset)
 	checked := 0
 	for _, file := range documents(t) {
 		for _, b := range readBlocks(t, file) {
 			if b.kind() == "go" {
 				checked++
-				b.check(t, fset, imports)
+				b.typeCheck(t, fset, imports)
 			}
 		}
 	}
 	if checked < 10 {
-		t.Errorf("%d blocks of Go were found", checked)
+		t.Errorf("checked %d Go blocks, want at least 10", checked)
 	}
 }
 
-// check type-checks a block: a program, declarations or statements.
-func (b *block) check(t *testing.T, fset *token.FileSet, imports types.Importer) {
+// typeCheck type-checks a block: a program, declarations or statements.
+func (b *codeBlock) typeCheck(t *testing.T, fset *token.FileSet, imports types.Importer) {
 	t.Helper()
 	header := "package docs\nimport (\n"
-	for _, path := range imported {
+	for _, path := range snippetImports {
 		header += fmt.Sprintf("%q\n", path)
 	}
 	header += ")\n"
@@ -88,7 +87,7 @@ func (b *block) check(t *testing.T, fset *token.FileSet, imports types.Importer)
 	}
 	sources := []string{source}
 	if !strings.HasPrefix(b.text, "package") {
-		sources = append(sources, header+world)
+		sources = append(sources, header+snippetPrelude)
 	}
 	var files []*ast.File
 	for _, text := range sources {
@@ -104,13 +103,13 @@ func (b *block) check(t *testing.T, fset *token.FileSet, imports types.Importer)
 			t.Error(err)
 		}
 	}}
-	_, _ = config.Check("docs", fset, files, nil) // Error has it all
+	_, _ = config.Check("docs", fset, files, nil) // config.Error reports every error
 }
 
-// importerOf reads what the compiler has exported of what blocks import.
-func importerOf(t *testing.T, fset *token.FileSet) types.Importer {
+// newSnippetImporter imports packages from the compiler's export data.
+func newSnippetImporter(t *testing.T, fset *token.FileSet) types.Importer {
 	t.Helper()
-	exports, err := exported()
+	exports, err := exportData()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,13 +121,13 @@ func importerOf(t *testing.T, fset *token.FileSet) types.Importer {
 	})
 }
 
-// exported maps import paths to the compiler's export data.
-var exported = sync.OnceValues(func() (map[string]string, error) {
+// exportData maps import paths to the compiler's export data.
+var exportData = sync.OnceValues(func() (map[string]string, error) {
 	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}", "-buildvcs=false"}
-	ctx, cancel := context.WithTimeout(context.Background(), buildPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), buildTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "go", append(args, imported...)...)
-	cmd.Dir = root
+	cmd := exec.CommandContext(ctx, "go", append(args, snippetImports...)...)
+	cmd.Dir = repoRoot
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -143,34 +142,34 @@ var exported = sync.OnceValues(func() (map[string]string, error) {
 	return files, nil
 })
 
-// TestSnippets: no block is left out in silence. It lists those that are not run.
-func TestSnippets(t *testing.T) {
+// The log lists the blocks that are not run.
+func TestEveryDocsBlockIsTestedOrGivesAReasonNotToBe(t *testing.T) {
 	t.Parallel()
-	ran, not := 0, 0
+	ran, skipped := 0, 0
 	for _, file := range documents(t) {
 		for _, b := range readBlocks(t, file) {
-			check, known := checks[b.kind()]
+			check, known := blockChecks[b.kind()]
 			switch {
 			case b.language == "text":
-			case b.reason() != "":
-				not++
-				t.Logf("not run: %s: %s", b.at(), b.reason())
-			case b.mark == "" && (elsewhere[b.language] != "" || elsewhere[b.file+" "+b.language] != ""):
+			case b.skipReason() != "":
+				skipped++
+				t.Logf("not run: %s: %s", b.location(), b.skipReason())
+			case b.directive == "" && (testedElsewhere[b.language] != "" || testedElsewhere[b.file+" "+b.language] != ""):
 				ran++
 			case !known:
-				t.Errorf("%s: a block of %q is run by no test: say what it is, or why it is not run", b.at(), b.kind())
+				t.Errorf("%s: no test runs this %q block: mark its kind, or why it is not run", b.location(), b.kind())
 			case check != nil:
 				ran++
 				if err := check(t, &b); err != nil {
-					t.Errorf("%s: %v", b.at(), err)
+					t.Errorf("%s: %v", b.location(), err)
 				}
 			default:
 				ran++
 			}
 		}
 	}
-	t.Logf("%d blocks are run or checked, %d are not", ran, not)
+	t.Logf("%d blocks are run or checked, %d are not", ran, skipped)
 	if ran < 30 {
-		t.Errorf("%d blocks were found", ran)
+		t.Errorf("%d blocks are run or checked, want at least 30", ran)
 	}
 }

@@ -12,35 +12,39 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
+// The default test database runs with fsync=off.
 func TestDoctorReportsFsyncOff(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	wantFinding(t, f.doctor(exit.Failed, "--store", f.migratedDatabase()), "durability", statusFail, "fsync=off")
 }
 
+// Neon runs with fsync=off and gets durability from its replicated WAL service.
 func TestDoctorAcceptsFsyncOffOnlyOnNeon(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	url := f.migratedDatabase()
 	neon := clitest.NeonProxy(t, url)
 	wantFinding(t, f.doctor(0, "--store", neon), "durability", statusWarn, "Neon")
 	wantFinding(t, f.doctor(exit.Failed, "--store", neon+"&synchronous_commit=local"), "durability", statusFail, "Neon")
+	// A client can set a Neon parameter on any PostgreSQL, so that alone proves nothing.
 	wantFinding(t, f.doctor(exit.Failed, "--store", url+"&neon.timeline_id=1"), "durability", statusFail, "fsync=off")
 }
 
-func TestDoctorWithoutWALFunctions(t *testing.T) {
+func TestDoctorOnlyWarnsWhenWALFunctionsAreUnavailable(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	url := f.durableDatabase()
+	// The SQLSTATEs: feature not supported, wrong object state and undefined function.
 	for _, code := range []string{"0A000", "55000", "42883"} {
 		found := f.doctor(0, "--store", clitest.AuroraProxy(t, url, code))
 		wantFinding(t, found, "history", statusWarn, code)
@@ -48,17 +52,17 @@ func TestDoctorWithoutWALFunctions(t *testing.T) {
 	}
 }
 
-func TestDoctorNamesTheMissingGrants(t *testing.T) {
+func TestDoctorPrintsAGrantThatFixesMissingPrivileges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	owner := f.durableDatabase()
 	role := "role_" + databaseName(t, owner)
 	clitest.ExecSQL(t, owner, "CREATE ROLE "+role+" LOGIN")
 	url := strings.Replace(owner, "//warifu:", "//"+role+":", 1)
-	clitest.ExecSQL(t, owner, match(t, `(GRANT .*)`, f.doctor(exit.Failed, "--store", url)["privileges"].Detail))
+	clitest.ExecSQL(t, owner, mustMatch(t, `(GRANT .*)`, f.doctor(exit.Failed, "--store", url)["privileges"].Detail))
 	wantFinding(t, f.doctor(0, "--store", url), "history", statusOK, "")
 	f.warifu("keys", "bootstrap", "--store", url).Want(t, 0, "", "")
 }
@@ -77,18 +81,19 @@ func throughPgBouncer(t *testing.T, server *pgtest.Server, url string, settings 
 	return pooler.URL(url)
 }
 
-func TestDoctorBehindPgBouncer(t *testing.T) {
+func TestDoctorBehindPgBouncerWarnsAboutSessionSettings(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	found := f.doctor(0, "--store", throughPgBouncer(t, clitest.DurablePostgres(t), f.durableDatabase())) // the server's default is synchronous_commit=off
 	wantFinding(t, found, "durability", statusOK, "synchronous_commit=on")
 	wantFinding(t, found, "pooler", statusWarn, "ALTER ROLE warifu SET lock_timeout = '5s'")
 }
 
-func TestDoctorReportsLicenceThrottling(t *testing.T) {
+// A throttled CockroachDB rejects the sixth open transaction with XXC02.
+func TestDoctorReportsCockroachLicenseThrottling(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
@@ -112,7 +117,7 @@ func TestDoctorReportsLicenceThrottling(t *testing.T) {
 	}
 	defer proxy.Close() //nolint:errcheck // the test is over
 	url := clitest.WithScheme("cockroach", strings.Replace(clitest.Database(t), clitest.Postgres(t).Addr(), proxy.Addr(), 1))
-	if got := newFolder(t).doctor(exit.Failed, "--store", url)["licence"]; got.Status != statusFail || !strings.Contains(got.Detail, "XXC02") {
-		t.Errorf("%+v", got)
+	if got := newWorkDir(t).doctor(exit.Failed, "--store", url)["licence"]; got.Status != statusFail || !strings.Contains(got.Detail, "XXC02") {
+		t.Errorf("licence check = %+v, want a failure that names XXC02", got)
 	}
 }

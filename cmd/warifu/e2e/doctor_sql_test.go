@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// finding is one check in the JSON output of `warifu doctor`.
-type finding struct{ Check, Status, Detail string }
+// doctorFinding is one check in the JSON output of `warifu doctor`.
+type doctorFinding struct{ Check, Status, Detail string }
 
 const (
 	statusOK   = "ok"
@@ -18,17 +18,17 @@ const (
 	statusFail = "fail"
 )
 
-// doctor returns what the doctor finds, by check.
-func (f *folder) doctor(code int, args ...string) map[string]finding {
+// doctor runs `warifu doctor`, checks its exit code and returns its findings by check.
+func (f *workDir) doctor(code int, args ...string) map[string]doctorFinding {
 	f.t.Helper()
 	got := f.warifu(append([]string{"doctor", "-o", "json"}, args...)...)
 	got.Want(f.t, code, "", "")
 	got.WantNoPassword(f.t)
-	var all []finding
+	var all []doctorFinding
 	if err := json.Unmarshal([]byte(got.Stdout), &all); err != nil {
-		f.t.Fatalf("%v: %+v", err, got)
+		f.t.Fatalf("doctor: JSON error %v in %+v", err, got)
 	}
-	found := map[string]finding{}
+	found := map[string]doctorFinding{}
 	for _, one := range all {
 		if _, twice := found[one.Check]; twice {
 			f.t.Errorf("two findings of %s: %+v", one.Check, all)
@@ -38,29 +38,28 @@ func (f *folder) doctor(code int, args ...string) map[string]finding {
 	return found
 }
 
-// wantFinding demands one finding, and that of those that are not ok there are
-// no others.
-func wantFinding(t *testing.T, found map[string]finding, check, status, detail string) {
+// wantFinding checks the status and detail of one check, and that no other check failed.
+func wantFinding(t *testing.T, found map[string]doctorFinding, check, status, detail string) {
 	t.Helper()
 	if got := found[check]; got.Status != status || !strings.Contains(got.Detail, detail) {
 		t.Errorf("%s: %+v, want %s with %q", check, got, status, detail)
 	}
 	for _, other := range found {
 		if other.Check != check && other.Status == statusFail {
-			t.Errorf("beside %s: %+v", check, other)
+			t.Errorf("want no failure besides %s, got %+v", check, other)
 		}
 	}
 }
 
-func TestDoctorOfAGoodDatabase(t *testing.T) {
+func TestDoctorPassesAHealthyDatabase(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	url := f.durableDatabase()
 	if got := f.doctor(0, "--store", url)["plans"]; got.Status == statusFail {
-		t.Errorf("plans for an empty table: %+v", got)
+		t.Errorf("plans check on an empty table = %+v, want no failure", got)
 	}
 	clitest.FillClaims(t, url)
 	found := f.doctor(0, "--store", url)
@@ -74,49 +73,49 @@ func TestDoctorOfAGoodDatabase(t *testing.T) {
 		}
 	}
 	if len(found) != 15 {
-		t.Errorf("%d findings: %+v", len(found), found)
+		t.Errorf("%d findings, want 15: %+v", len(found), found)
 	}
 	f.write("warifu.yaml", "store_file: "+f.write("store.url", url)+"\nstore_isolation: serializable\n")
 	if got := f.doctor(0, "--config", f.path("warifu.yaml"))["isolation"]; !strings.Contains(got.Detail, "serializable") {
-		t.Errorf("by its configuration: %+v", got)
+		t.Errorf("isolation check with --config = %+v, want serializable", got)
 	}
 	clitest.ExecSQL(t, url, "UPDATE warifu_schema SET version = 99")
 	wantFinding(t, f.doctor(0, "--store", url), "schema", statusOK, "a newer schema is supported")
 }
 
-func TestDoctorOfBadDatabases(t *testing.T) {
+func TestDoctorFailsOnlyTheCheckThatADatabaseBreaks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
 	for _, c := range []struct {
-		name, spoil string // DB is the database's name
-		check       string
-		detail      string
-		scheme      string
-		grown       bool
+		name, setupSQL string // DB is the database's name
+		check          string // the check that must fail, or "" if all must pass
+		detail         string
+		scheme         string
+		withClaims     bool
 	}{
-		{name: "isolation is pinned", spoil: "ALTER DATABASE DB SET default_transaction_isolation = 'serializable'"},
-		{name: "a timeout of the role's", spoil: "ALTER DATABASE DB SET statement_timeout = '1ms'"},
-		{name: "read-only", spoil: "ALTER DATABASE DB SET default_transaction_read_only = on", check: "writable", detail: "transactions are read-only"},
-		{name: "without its key", spoil: "ALTER TABLE claims DROP CONSTRAINT claims_pkey", check: "plan of get", detail: "scans all of claims"},
-		{name: "without its index", spoil: "DROP INDEX claims_expiry_idx", check: "plan of sweep_scan", detail: "scans all of claims"},
-		{name: "another index in the way", grown: true, spoil: "DROP INDEX claims_expiry_idx; CREATE INDEX claims_wrong ON claims (expires_at)", check: "plan of sweep_scan", detail: "scans a wide range of claims_wrong"},
-		{name: "table gone", spoil: "DROP TABLE claim_results", check: "plan of bodies", detail: "claim_results"},
-		{name: "history changed", spoil: "UPDATE warifu_schema_steps SET sha256 = sha256('')", check: "schema", detail: "has changed since"},
-		{name: "few connections", spoil: "ALTER DATABASE DB CONNECTION LIMIT 17", check: "connections", detail: "cap them with store_max_conns"},
+		{name: "database default isolation is overridden", setupSQL: "ALTER DATABASE DB SET default_transaction_isolation = 'serializable'"},
+		{name: "database statement timeout is overridden", setupSQL: "ALTER DATABASE DB SET statement_timeout = '1ms'"},
+		{name: "read-only", setupSQL: "ALTER DATABASE DB SET default_transaction_read_only = on", check: "writable", detail: "transactions are read-only"},
+		{name: "no primary key", setupSQL: "ALTER TABLE claims DROP CONSTRAINT claims_pkey", check: "plan of get", detail: "scans all of claims"},
+		{name: "no expiry index", setupSQL: "DROP INDEX claims_expiry_idx", check: "plan of sweep_scan", detail: "scans all of claims"},
+		{name: "wrong expiry index", withClaims: true, setupSQL: "DROP INDEX claims_expiry_idx; CREATE INDEX claims_wrong ON claims (expires_at)", check: "plan of sweep_scan", detail: "scans a wide range of claims_wrong"},
+		{name: "table gone", setupSQL: "DROP TABLE claim_results", check: "plan of bodies", detail: "claim_results"},
+		{name: "migration checksum changed", setupSQL: "UPDATE warifu_schema_steps SET sha256 = sha256('')", check: "schema", detail: "has changed since"},
+		{name: "few connections", setupSQL: "ALTER DATABASE DB CONNECTION LIMIT 17", check: "connections", detail: "cap them with store_max_conns"},
 		{name: "other scheme", check: "dialect", scheme: "cockroach", detail: "use postgres://"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			f := newFolder(t)
+			f := newWorkDir(t)
 			url := f.durableDatabase()
 			name := databaseName(t, url)
-			if c.grown {
+			if c.withClaims {
 				clitest.FillClaims(t, url)
 			}
-			if c.spoil != "" {
-				clitest.ExecSQL(t, url, strings.ReplaceAll(c.spoil, " DB ", " "+name+" "))
+			if c.setupSQL != "" {
+				clitest.ExecSQL(t, url, strings.ReplaceAll(c.setupSQL, " DB ", " "+name+" "))
 			}
 			if c.scheme != "" {
 				url = clitest.WithScheme(c.scheme, url)
@@ -129,77 +128,76 @@ func TestDoctorOfBadDatabases(t *testing.T) {
 			if got := found[c.check]; got.Status != statusFail || !strings.Contains(got.Detail, c.detail) {
 				t.Errorf("%s: %+v, want fail with %q; all: %+v", c.check, got, c.detail, found)
 			}
-			for _, other := range found { // what is wrong is not said of anything else
+			for _, other := range found {
 				if other.Status == statusFail && other.Check != c.check && !(strings.HasPrefix(c.check, "plan") && strings.HasPrefix(other.Check, "plan")) {
-					t.Errorf("%+v", other)
+					t.Errorf("want only %s to fail, got %+v", c.check, other)
 				}
 			}
 		})
 	}
 }
 
-func TestDoctorOfAnEmptyDatabase(t *testing.T) {
+func TestDoctorSuggestsMigratingAnEmptyDatabase(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	found := f.doctor(exit.Failed, "--store", clitest.DatabaseOn(t, clitest.DurablePostgres(t)))
 	wantFinding(t, found, "schema", statusFail, "run 'warifu migrate up'")
 	if got := found["plans"]; got.Status != statusWarn {
-		t.Errorf("plans: %+v", got)
+		t.Errorf("plans check = %+v, want a warning", got)
 	}
 }
 
-func TestDoctorOfAnotherEncoding(t *testing.T) {
+func TestDoctorAndServeRejectANonUTF8Database(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	server := clitest.DurablePostgres(t)
 	clitest.ExecSQL(t, server.URL(), "CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'")
 	url := strings.Replace(clitest.WithPassword(t, server.URL()), "/warifu?", "/latin?", 1)
 	f.warifu("migrate", "up", "--store", url).Want(t, 0, "", "")
 	wantFinding(t, f.doctor(exit.Failed, "--store", url), "encoding", statusFail, "LATIN1: recreate the database WITH ENCODING 'UTF8'")
-	f.configure()
+	f.writeServeConfig()
 	f.warifu(f.serveArgs("--store", url)...).Want(t, exit.Failed, "", "encoding is not UTF8")
 }
 
-func TestDoctorWithoutADatabase(t *testing.T) {
+func TestDoctorReportsAnUnreachableOrInvalidStore(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	wantFinding(t, f.doctor(exit.Failed, "--store", "postgres://u:"+clitest.EscapedPassword+"@127.0.0.1:1/x"), "connect", statusFail, "u:xxxxx@127.0.0.1:1")
 	f.warifu("doctor", "--store", "tape").Want(t, exit.Usage, "", "store: must be pebble:DIR")
 	f.warifu("doctor", "--store", "pebble:a", "--data", "b").Want(t, exit.Usage, "", "set only one")
 }
 
-// TestDoctorOfServerAndStore: with the store in a variable it looks at both.
-func TestDoctorOfServerAndStore(t *testing.T) {
+func TestDoctorChecksServerAndStoreFromTheEnvironment(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.setenv("WARIFU_STORE="+f.durableDatabase(), "WARIFU_STORE_CONNS=4")
-	server := f.dev()
+	server := f.startDev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	found := f.doctor(0)
 	for _, check := range []string{"server", "ready", "api key", "connect", "schema", "plans"} {
 		if found[check].Status == "" {
-			t.Errorf("nothing of %s: %+v", check, found)
+			t.Errorf("the check %s is missing: %+v", check, found)
 		}
 	}
 }
 
-func TestDoctorOnTheCockroachPath(t *testing.T) {
+func TestDoctorChecksCockroachVersionsSchemeAndPlans(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
-	made := f.durableDatabase()
-	url := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.2.13 (x86_64-pc-linux-gnu)")
+	f := newWorkDir(t)
+	database := f.durableDatabase()
+	url := clitest.CockroachProxy(t, database, "CockroachDB CCL v25.2.13 (x86_64-pc-linux-gnu)")
 	found := f.doctor(exit.Failed, "--store", url) // PostgreSQL's plans and files are not CockroachDB's
 	for check, detail := range map[string]string{
 		"dialect": "cockroach", "version": "v25.2.13 (x86_64-pc-linux-gnu); 25.2 or newer", "isolation": "serializable", "encoding": "UTF8",
@@ -209,23 +207,24 @@ func TestDoctorOnTheCockroachPath(t *testing.T) {
 		}
 	}
 	if got := found["plan of get"]; got.Status != statusFail || !strings.Contains(got.Detail, "not a CockroachDB query plan") {
-		t.Errorf("plan of get: %+v: a text that is no plan was taken for a good one", got)
+		t.Errorf("plan of get = %+v, want a failure, because the text is not a CockroachDB plan", got)
 	}
 	if got, ok := found["connections"]; ok {
-		t.Errorf("CockroachDB says nothing of connections: %+v", got)
+		t.Errorf("connections check = %+v, want none on CockroachDB", got)
 	}
 	wantFinding(t, f.doctor(exit.Failed, "--store", clitest.WithScheme("postgres", url)), "dialect", statusFail, "use cockroach://")
-	affected := clitest.CockroachProxy(t, made, "CockroachDB CCL v25.4.4 (x86_64-pc-linux-gnu)")
+	// Cockroach Labs' technical advisory A-162085 covers this version.
+	affected := clitest.CockroachProxy(t, database, "CockroachDB CCL v25.4.4 (x86_64-pc-linux-gnu)")
 	if got := f.doctor(exit.Failed, "--store", affected)["version"]; got.Status != statusFail || !strings.Contains(got.Detail, "A-162085") {
-		t.Errorf("version: %+v", got)
+		t.Errorf("version check of v25.4.4 = %+v, want a failure that names A-162085", got)
 	}
-	old := clitest.CockroachProxy(t, made, "CockroachDB CCL v24.3.5 (x86_64-pc-linux-gnu)")
+	old := clitest.CockroachProxy(t, database, "CockroachDB CCL v24.3.5 (x86_64-pc-linux-gnu)")
 	if got := f.doctor(exit.Failed, "--store", old)["version"]; got.Status != statusFail {
-		t.Errorf("version: %+v", got)
+		t.Errorf("version check of v24.3.5 = %+v, want a failure", got)
 	}
 }
 
 func databaseName(t *testing.T, url string) string {
 	t.Helper()
-	return match(t, `/(\w+)\?`, url)
+	return mustMatch(t, `/(\w+)\?`, url)
 }

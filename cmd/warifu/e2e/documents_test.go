@@ -13,12 +13,12 @@ import (
 func documents(t *testing.T) (all []string) {
 	t.Helper()
 	for _, pattern := range []string{"README.md", "docs/*.md", "docs/*/*.md", "sdk/*/README.md", "deploy/README.md", "deploy/*/README.md", "deploy/helm/*/README.md"} {
-		pages, err := filepath.Glob(filepath.Join(root, pattern))
+		pages, err := filepath.Glob(filepath.Join(repoRoot, pattern))
 		if err != nil || len(pages) == 0 {
-			t.Fatalf("there is no %s: %v", pattern, err)
+			t.Fatalf("no file matches %s (error %v)", pattern, err)
 		}
 		for _, page := range pages {
-			file, err := filepath.Rel(root, page)
+			file, err := filepath.Rel(repoRoot, page)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -26,7 +26,7 @@ func documents(t *testing.T) (all []string) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !strings.Contains(string(text), madeOf) {
+			if !strings.Contains(string(text), generatedNotice) {
 				all = append(all, filepath.ToSlash(file))
 			}
 		}
@@ -34,20 +34,20 @@ func documents(t *testing.T) (all []string) {
 	return all
 }
 
-// block is a fenced block of a document.
-type block struct {
+// codeBlock is a fenced block of a document.
+type codeBlock struct {
 	file, language, text string
 	line                 int    // of its first line
-	mark                 string // what a comment on the line before it says
+	directive            string // the text of an HTML comment on the preceding line
 }
 
-func readBlocks(t *testing.T, file string) (all []block) {
+func readBlocks(t *testing.T, file string) (all []codeBlock) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, file))
+	text, err := os.ReadFile(filepath.Join(repoRoot, file))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var open *block
+	var open *codeBlock
 	before, indent := "", ""
 	for n, line := range strings.SplitAfter(string(text), "\n") {
 		if open == nil { // blocks in list items are indented
@@ -57,7 +57,7 @@ func readBlocks(t *testing.T, file string) (all []block) {
 		language, fence := strings.CutPrefix(line, "```")
 		switch {
 		case fence && open == nil:
-			open = &block{file: file, language: strings.TrimSpace(language), line: n + 2, mark: before}
+			open = &codeBlock{file: file, language: strings.TrimSpace(language), line: n + 2, directive: before}
 		case fence:
 			all = append(all, *open)
 			open = nil
@@ -65,18 +65,17 @@ func readBlocks(t *testing.T, file string) (all []block) {
 			open.text += line
 		}
 		before = ""
-		if m := comment.FindStringSubmatch(line); m != nil {
+		if m := htmlCommentLine.FindStringSubmatch(line); m != nil {
 			before = m[1]
 		}
 	}
 	if open != nil {
-		t.Errorf("%s:%d: the block does not end", file, open.line)
+		t.Errorf("%s:%d: the block has no closing fence", file, open.line)
 	}
 	return all
 }
 
-// comment is a line that is one.
-var comment = regexp.MustCompile(`^<!-- *(.*?) *-->\s*$`)
+var htmlCommentLine = regexp.MustCompile(`^<!-- *(.*?) *-->\s*$`)
 
-// reference is the directory of the generated pages.
-const reference = "docs/reference/"
+// referenceDir is the directory of the generated pages.
+const referenceDir = "docs/reference/"

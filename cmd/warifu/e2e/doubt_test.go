@@ -15,44 +15,44 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// TestInDoubt: a worker under HOLD that dies turns up in doubt by itself, is told
-// of, found and decided about, with nothing but the commands.
-func TestInDoubt(t *testing.T) {
+// Under HOLD, a claim whose lease expires is in doubt. The server then sends a webhook and opens a
+// finding. "canary" marks event IDs and the webhook's path, which must not leak to bodies or logs.
+func TestClaimsInDoubtAreReportedAndResolvedFromTheCLI(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
-	told := map[string]string{}
+	received := map[string]string{}
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		mu.Lock()
 		defer mu.Unlock()
-		if told[r.Header.Get("Webhook-Id")] = string(body); err != nil || !strings.HasPrefix(r.Header.Get("Webhook-Signature"), "v1,") {
-			t.Errorf("a message has no signature: %v, %v", r.Header, err)
+		if received[r.Header.Get("Webhook-Id")] = string(body); err != nil || !strings.HasPrefix(r.Header.Get("Webhook-Signature"), "v1,") {
+			t.Errorf("webhook headers = %v, read error %v; want a v1 signature", r.Header, err)
 		}
 	}))
 	defer receiver.Close()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	const secret = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
-	server := f.dev("--webhook-url", receiver.URL+"/canary-path", "--webhook-secret-file", f.write("hook", secret))
+	server := f.startDev("--webhook-url", receiver.URL+"/canary-path", "--webhook-secret-file", f.write("hook", secret))
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
 	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "no double payments", "--yes").Want(t, 0, "", "")
-	poll.Eventually(t, "the policy is in force", func() bool {
+	poll.Eventually(t, "the policy is in effect", func() bool {
 		return strings.Contains(f.warifu("consumers", "get", "pay").Stdout, "HOLD")
 	})
 	for i, event := range []string{"canary-1", "canary-2", "canary-3"} {
-		m := claimOf("pay", event, i)
-		m["attemptId"], m["lease"] = attempt(i+1), "1s"
+		m := claimRequest("pay", event, i)
+		m["attemptId"], m["lease"] = attemptID(i+1), "1s"
 		if a := server.call("Claim", m); a.Decision != "DECISION_GRANTED" {
-			t.Fatalf("%+v", a)
+			t.Fatalf("claim = %+v, want a grant", a)
 		}
 	}
-	poll.Eventually(t, "the webhook is told", func() bool {
+	poll.Eventually(t, "the webhook receives all three claims", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
-		return len(told) == 3
+		return len(received) == 3
 	})
-	for id, body := range told {
+	for id, body := range received {
 		if !strings.HasPrefix(id, "doubt_") || strings.Contains(body, "canary") || !strings.Contains(body, `"consumer":"pay"`) {
-			t.Errorf("message %s is %s", id, body)
+			t.Errorf("webhook %s = %s, want a doubt_ ID, the consumer and no event ID", id, body)
 		}
 	}
 	f.warifu("claims", "list", "--consumer", "pay", "--state", "IN_DOUBT").Want(t, 0, "canary-3", "")
@@ -68,7 +68,7 @@ func TestInDoubt(t *testing.T) {
 	f.warifu("findings", "resolve", finding, "--reason", "seen", "--yes").Want(t, exit.Precondition, "", "assign it")
 	f.warifu("findings", "assign", finding, "--to", "kim", "--reason", "seen", "--yes").Want(t, 0, "ASSIGNED", "")
 
-	counts := func(args ...string) (n struct{ Matched, Changed int }) {
+	runBulk := func(args ...string) (n struct{ Matched, Changed int }) {
 		t.Helper()
 		o := f.warifu(append(args, "pay", "--states", "IN_DOUBT", "--reason", "looked at", "--output", "json")...)
 		if o.Code != 0 || json.Unmarshal([]byte(o.Stdout), &n) != nil {
@@ -76,52 +76,51 @@ func TestInDoubt(t *testing.T) {
 		}
 		return n
 	}
-	if n := counts("claims", "retry-all", "--dry-run"); n.Matched != 3 || n.Changed != 0 {
-		t.Errorf("a dry run: %+v", n)
+	if n := runBulk("claims", "retry-all", "--dry-run"); n.Matched != 3 || n.Changed != 0 {
+		t.Errorf("dry run = %+v, want 3 matched and none changed", n)
 	}
-	if n := counts("claims", "resolve-all", "--prefix", "canary-1", "--result", "paid", "--yes"); n.Changed != 1 {
-		t.Errorf("complete with a result: %+v", n)
+	if n := runBulk("claims", "resolve-all", "--prefix", "canary-1", "--result", "paid", "--yes"); n.Changed != 1 {
+		t.Errorf("resolve-all = %+v, want 1 changed", n)
 	}
-	if n := counts("claims", "retry-all", "--yes"); n.Changed != 2 {
-		t.Errorf("retry: %+v", n)
+	if n := runBulk("claims", "retry-all", "--yes"); n.Changed != 2 {
+		t.Errorf("retry-all = %+v, want 2 changed", n)
 	}
 	poll.Eventually(t, "the finding closes", func() bool {
 		return strings.Contains(f.warifu("findings", "list", "--state", "RESOLVED").Stdout, finding)
 	})
-	if a := server.call("Claim", claimOf("pay", "canary-1", 9)); a.Decision != "DECISION_DUPLICATE" || string(a.Result.Result) != "paid" {
-		t.Errorf("what was completed: %+v", a)
+	if a := server.call("Claim", claimRequest("pay", "canary-1", 9)); a.Decision != "DECISION_DUPLICATE" || string(a.Result.Result) != "paid" {
+		t.Errorf("claim of the resolved event = %+v, want a duplicate with the result paid", a)
 	}
-	if a := server.call("Claim", claimOf("pay", "canary-2", 9)); a.Decision != "DECISION_GRANTED" || a.Grant.Attempt != 2 {
-		t.Errorf("what may be tried again: %+v", a)
+	if a := server.call("Claim", claimRequest("pay", "canary-2", 9)); a.Decision != "DECISION_GRANTED" || a.Grant.Attempt != 2 {
+		t.Errorf("claim of a retried event = %+v, want a grant of attempt 2", a)
 	}
-	said := server.Stderr()
-	if !strings.Contains(said, "in doubt") || strings.Contains(said, "canary") || strings.Contains(said, secret) {
-		t.Errorf("the log is\n%s", said)
+	serverLog := server.Stderr()
+	if !strings.Contains(serverLog, "in doubt") || strings.Contains(serverLog, "canary") || strings.Contains(serverLog, secret) {
+		t.Errorf("want the log to report claims in doubt without event IDs, the URL path or the secret:\n%s", serverLog)
 	}
 }
 
-// TestWebhookSettings: what is refused before the store is opened.
-func TestWebhookSettings(t *testing.T) {
+func TestWebhookSettingsAreValidatedAndTheURLPathIsMasked(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	good := f.write("hook", "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")
-	open := f.write("open", "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")
-	if err := os.Chmod(open, 0o644); err != nil {
+	worldReadable := f.write("open", "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")
+	if err := os.Chmod(worldReadable, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	for says, args := range map[string][]string{
+	for wantStderr, args := range map[string][]string{
 		"webhook_secret_file: is required": {"--webhook-url", "https://example.com/x"},
 		"webhook_url: is required":         {"--webhook-allow-hosts", "example.com"},
 		"must use https":                   {"--webhook-url", "http://example.com/x", "--webhook-secret-file", good},
-		"other users can read":             {"--webhook-url", "https://example.com/x", "--webhook-secret-file", open},
+		"other users can read":             {"--webhook-url", "https://example.com/x", "--webhook-secret-file", worldReadable},
 		"no such file":                     {"--webhook-url", "https://example.com/x", "--webhook-secret-file", f.path("none")},
 		"whsec_":                           {"--webhook-url", "https://example.com/x", "--webhook-secret-file", f.write("wrong", "canary")},
 		"not a valid host name":            {"--webhook-url", "https://example.com/x", "--webhook-secret-file", good, "--webhook-allow-hosts", "*.example.com"},
 	} {
-		f.warifu(append([]string{"config", "print", "--effective"}, args...)...).Want(t, exit.Usage, "", says)
+		f.warifu(append([]string{"config", "print", "--effective"}, args...)...).Want(t, exit.Usage, "", wantStderr)
 	}
 	o := f.warifu("config", "print", "--effective", "--webhook-url", "https://example.com/canary-path?canary", "--webhook-secret-file", good)
 	if o.Want(t, 0, "https://example.com/"+output.MaskedSecret, ""); strings.Contains(o.Stdout, "canary") {
-		t.Errorf("it shows the path:\n%s", o.Stdout)
+		t.Errorf("the output reveals the URL's path:\n%s", o.Stdout)
 	}
 }

@@ -23,15 +23,15 @@ import (
 // installation is a server with a platform admin key. Its only tenants are those of
 // its configuration file.
 type installation struct {
-	*folder
+	*workDir
 	url, configuredKey string
-	team               warifuv1connect.TenantAdminServiceClient
-	platform           warifuv1connect.PlatformAdminServiceClient
+	tenantAdmin        warifuv1connect.TenantAdminServiceClient
+	platformAdmin      warifuv1connect.PlatformAdminServiceClient
 }
 
 func newInstallation(t *testing.T) *installation {
 	t.Helper()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	key := f.bootstrap("--data", f.path("data")).Key
 	server := f.serve("--data", f.path("data"))
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+key)
@@ -49,22 +49,22 @@ func (s *installation) export(args ...string) string {
 	return path
 }
 
-// assigned are the fields that the server sets, and that no file can carry.
-var assigned = []protoreflect.Name{"id", "state", "version", "created_at", "updated_at", "policy_version"}
+// serverAssignedFields are the fields that no file can carry.
+var serverAssignedFields = []protoreflect.Name{"id", "state", "version", "created_at", "updated_at", "policy_version"}
 
 // state returns a tenant and its consumers without their assigned fields.
 func (s *installation) state(tenant string) []proto.Message {
 	s.t.Helper()
-	found, err := s.platform.GetTenant(s.t.Context(), &warifuv1.GetTenantRequest{Name: tenant})
+	found, err := s.platformAdmin.GetTenant(s.t.Context(), &warifuv1.GetTenantRequest{Name: tenant})
 	s.must(found, err)
-	page, err := s.team.ListConsumers(s.t.Context(), &warifuv1.ListConsumersRequest{Tenant: tenant, PageSize: 500})
+	page, err := s.tenantAdmin.ListConsumers(s.t.Context(), &warifuv1.ListConsumersRequest{Tenant: tenant, PageSize: 500})
 	s.must(page, err)
 	all := []proto.Message{found.GetTenant()}
 	for _, c := range page.GetConsumers() {
 		all = append(all, c)
 	}
 	for _, m := range all {
-		for _, name := range assigned {
+		for _, name := range serverAssignedFields {
 			if field := m.ProtoReflect().Descriptor().Fields().ByName(name); field != nil {
 				m.ProtoReflect().Clear(field)
 			}
@@ -86,7 +86,7 @@ func wantAllSet(t *testing.T, m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		switch field := fields.Get(i); {
-		case slices.Contains(assigned, field.Name()):
+		case slices.Contains(serverAssignedFields, field.Name()):
 		case !m.Has(field):
 			t.Errorf("set %s to a non-default value in this test, and make sure that export covers it", field.FullName())
 		case field.Message() != nil && field.Message().ParentFile().Package() == "warifu.v1":
@@ -95,17 +95,17 @@ func wantAllSet(t *testing.T, m protoreflect.Message) {
 	}
 }
 
-func TestExportRoundTrip(t *testing.T) {
+func TestExportAppliedToAnotherServerReproducesEveryField(t *testing.T) {
 	t.Parallel()
 	from, to := newInstallation(t), newInstallation(t)
 	from.export() // no tenants yet
 	ctx, change := t.Context(), &warifuv1.Change{Reason: "test"}
-	from.must(from.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{
+	from.must(from.platformAdmin.CreateTenant(ctx, &warifuv1.CreateTenantRequest{
 		Name: "full", StrictConsumers: true, Note: "the shop", Change: change, Quotas: &warifuv1.Quotas{
 			RequestsPerSecond: 1001, ItemsPerSecond: 1002, LiveLeasesMax: 1003, RetainedKeysMax: 1004, StoredBytesMax: 1<<53 + 1, InDoubtMax: 1006,
 		},
 	}))
-	from.must(from.team.PutConsumer(ctx, &warifuv1.PutConsumerRequest{
+	from.must(from.tenantAdmin.PutConsumer(ctx, &warifuv1.PutConsumerRequest{
 		Tenant: "full", Name: "a/b", Note: "all fields", Labels: []string{"no", "1e3", "stock"}, Change: change, Policy: &warifuv1.ConsumerPolicy{
 			OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD, OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN,
 			OnTooOld: warifuv1.OnTooOld_ON_TOO_OLD_GRANT, AttemptsMax: 7, ResultBytesMax: 1025,
@@ -119,19 +119,19 @@ func TestExportRoundTrip(t *testing.T) {
 		wantAllSet(t, m.ProtoReflect())
 	}
 	// Names and notes that YAML would read as something else.
-	from.must(from.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "null", Note: "~", Change: change}))
+	from.must(from.platformAdmin.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "null", Note: "~", Change: change}))
 	for name, note := range map[string]string{
 		"null": "null", "007": "0x1F", "1e3": "a: b # c", "true": " leading\n  and trailing \n\n", "-": "\u00a0no-break\u00a0", "---": "\ttab",
 		"2027-01-31": "*alias &anchor !tag", ".inf": "<<", "1_000": "é🎉\u2028\u0085\ufeff\x1b[2J\r\n", "NULL": `"quoted" \ 'text'`,
 	} {
-		from.must(from.team.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Tenant: "null", Name: name, Note: note, Change: change}))
+		from.must(from.tenantAdmin.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Tenant: "null", Name: name, Note: note, Change: change}))
 	}
-	from.must(from.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "empty", Change: change}))
+	from.must(from.platformAdmin.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "empty", Change: change}))
 	from.warifu("tenants", "suspend", "empty", "--reason", "test", "--yes").Want(t, exit.OK, "", "")
 	from.warifu("export").Want(t, exit.OK, "", "empty is suspended")
-	from.must(from.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "gone", Change: change}))
+	from.must(from.platformAdmin.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "gone", Change: change}))
 	from.warifu("tenants", "delete", "gone", "--reason", "test", "--yes").Want(t, exit.OK, "", "")
-	key, err := from.team.CreateKey(ctx, &warifuv1.CreateKeyRequest{Tenant: "full", Scopes: []string{"admin:tenant"}, Change: change})
+	key, err := from.tenantAdmin.CreateKey(ctx, &warifuv1.CreateKeyRequest{Tenant: "full", Scopes: []string{"admin:tenant"}, Change: change})
 	from.must(key, err)
 
 	to.warifu("apply", "-f", from.export(), "--reason", "test", "--yes").Want(t, exit.OK, "applied 15 changes", "")
@@ -142,23 +142,23 @@ func TestExportRoundTrip(t *testing.T) {
 	}
 	to.export()
 	if text := from.read("export.yaml"); text != to.read("export.yaml") || strings.Contains(text, key.GetKey().GetId()) {
-		t.Errorf("the first export:\n%s\nthe second:\n%s", text, to.read("export.yaml"))
+		t.Errorf("want equal exports without API keys; the first:\n%s\nthe second:\n%s", text, to.read("export.yaml"))
 	}
 
 	from.export("--tenant", "full")
 	if text := from.read("export.yaml"); !strings.Contains(text, "strict: true") || strings.Contains(text, "empty") {
-		t.Errorf("with --tenant:\n%s", text)
+		t.Errorf("export with --tenant:\n%s\nwant only the tenant full", text)
 	}
 	from.warifu("export", "--tenant", "gone").Want(t, exit.NotFound, "", "")
 
 	from.setenv("WARIFU_API_KEY=" + key.GetSecret())
 	from.export()
 	if text := from.read("export.yaml"); !strings.HasPrefix(text, "consumers:\n  - name: a/b\n") {
-		t.Errorf("with a tenant's key:\n%s", text)
+		t.Errorf("export with a tenant's key:\n%s\nwant a top-level list of its consumers", text)
 	}
 	for _, denied := range [][]string{{"--tenant", "null"}, {"--api-key-file", from.write("configured.key", from.configuredKey)}} {
 		if got := from.warifu(append([]string{"export"}, denied...)...); got.Code == exit.OK || got.Stdout != "" {
-			t.Errorf("%q: %+v", denied, got)
+			t.Errorf("export %q = %+v, want a failure with no output", denied, got)
 		}
 	}
 }
@@ -175,7 +175,7 @@ func TestExportReadsAllPages(t *testing.T) {
 		warifuv1connect.TenantAdminServiceListConsumersProcedure: &warifuv1.ListConsumersRequest{PageSize: 2},
 	}
 	var tenantPages atomic.Int64
-	s.setenv("WARIFU_URL=" + between(t, s.url, func(r *http.Request) {
+	s.setenv("WARIFU_URL=" + startRewritingProxy(t, s.url, func(r *http.Request) {
 		if r.URL.Path == warifuv1connect.PlatformAdminServiceListTenantsProcedure {
 			tenantPages.Add(1)
 		}

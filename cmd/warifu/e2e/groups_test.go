@@ -7,14 +7,16 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-func TestGroupsByCommandAndFile(t *testing.T) {
+func TestGroupBindingsAreManagedByCommandsAndByApply(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t)
+	// run runs a command and returns a function that checks its exit code and output.
 	run := func(line string) func(code int, stdout, stderr string) {
 		got := s.warifu(append(strings.Fields(line), "--reason", "test")...)
 		return func(code int, stdout, stderr string) { t.Helper(); got.Want(t, code, stdout, stderr) }
 	}
 	file := s.write("teams.yaml", `tenants: [{name: team, groups: [{name: "CN=devs,OU=team", scopes: [Read, resolve]}, {name: "007", scopes: [read]}]}]`)
+	// A key can bind a sign-on group only to scopes that it has. Bindings outlive that key.
 	run("apply -f "+file)(exit.Denied, "", "only scopes that you have")
 	run("keys create --scope admin:platform,admin:tenant,read,resolve --out "+s.path("operator.key"))(exit.OK, "written to", "")
 	s.setenv("WARIFU_API_KEY=", "WARIFU_API_KEY_FILE="+s.path("operator.key"))
@@ -22,6 +24,7 @@ func TestGroupsByCommandAndFile(t *testing.T) {
 	run("keys rotate --overlap 0s --yes --out "+s.path("operator.key"))(exit.OK, "written to", "")
 	run("apply -f "+file)(exit.OK, "no change", "")
 
+	// Bindings that commands change appear in the export, and apply --prune removes the extra one.
 	run("groups bind extra --tenant team --scope read")(exit.OK, "extra", "")
 	run("groups bind 007 --tenant team --scope read,admin:tenant")(exit.OK, "read,admin:tenant", "")
 	run("groups bind extra --tenant team --scope admin:platform")(exit.Usage, "", "--scope")
@@ -35,6 +38,6 @@ func TestGroupsByCommandAndFile(t *testing.T) {
 	run("groups unbind 007 --tenant team --yes")(exit.OK, "unbound: 007", "")
 	got := s.warifu("groups", "list", "--tenant", "team")
 	if got.Want(t, exit.OK, "read,resolve", ""); strings.Count(got.Stdout, "\n") != 2 {
-		t.Errorf("bindings:\n%s", got.Stdout)
+		t.Errorf("groups list:\n%s\nwant a header and one binding", got.Stdout)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestGuidePrograms runs each Go block marked "program", and compares its output with the next block.
-func TestGuidePrograms(t *testing.T) {
+// Each Go block marked "program" is run, and its output is compared with the next block.
+func TestGuideProgramsPrintTheDocumentedOutput(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: builds programs")
 	}
@@ -21,7 +21,7 @@ func TestGuidePrograms(t *testing.T) {
 				continue
 			}
 			found++
-			t.Run(b.at(), func(t *testing.T) {
+			t.Run(b.location(), func(t *testing.T) {
 				t.Parallel()
 				if got, want := runProgram(t, b.text), all[i+1].text; got != want {
 					t.Errorf("output:\n%swant:\n%s", got, want)
@@ -37,8 +37,8 @@ func TestGuidePrograms(t *testing.T) {
 // runProgram runs source against a new server. An overlay adds it to this module, which needs no downloads.
 func runProgram(t *testing.T, source string) string {
 	t.Helper()
-	f, _ := onceFolder(t)
-	checkout, err := filepath.Abs(root)
+	f, _ := newDevWorkDir(t)
+	checkout, err := filepath.Abs(repoRoot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,10 +49,10 @@ func runProgram(t *testing.T, source string) string {
 	}
 	f.write("overlay.json", string(overlay))
 	f.setenv("XDG_CONFIG_HOME=" + os.Getenv("XDG_CONFIG_HOME")) // the go command has its settings there
-	f.patience = buildPatience
-	got := f.finish(f.command("sh", "-ec", `go build -C "$0" -overlay "$PWD/overlay.json" -o "$PWD/guide" ./guide; ./guide`, checkout))
+	f.timeout = buildTimeout
+	got := f.runToExit(f.command("sh", "-ec", `go build -C "$0" -overlay "$PWD/overlay.json" -o "$PWD/guide" ./guide; ./guide`, checkout))
 	if got.Code != 0 {
-		t.Fatalf("%+v", got)
+		t.Fatalf("building and running the program = %+v, want exit code 0", got)
 	}
 	return got.Stdout
 }

@@ -20,14 +20,13 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// rule says what the packages that match may link, of this module and of
-// others. It is the import table of the architecture; depguard says the same
-// about import lines, this about everything that comes with them.
-type rule struct {
-	packages []string // path.Match patterns below the module
-	ours     []string // patterns below the module that may be linked
-	std      bool     // nothing from outside the standard library
-	never    []string // prefixes that may not be linked, of any module or the standard library
+// importRule limits what the matching packages may link. The rules are the architecture's import
+// table. depguard checks direct imports, and these rules check transitive ones.
+type importRule struct {
+	packages   []string // path.Match patterns below the module
+	allowed    []string // patterns below the module that may be linked
+	stdlibOnly bool     // nothing from outside the standard library
+	forbidden  []string // prefixes that may not be linked, of any module or the standard library
 }
 
 var drivers = []string{"storage/pebble", "storage/sqlstore", "storage/bloom", "storage/observe"}
@@ -37,95 +36,95 @@ var (
 	notInClients   = []string{"github.com/cockroachdb/", "github.com/go-jose/", "github.com/jackc/pgx", "github.com/prometheus/", "testing"}
 )
 
-var rules = []rule{
-	// os, net and the clock come with time and crypto; import lines are depguard's.
-	{packages: []string{"storage/claim"}, std: true, never: []string{"context", "net", "database/sql"}},
-	{packages: []string{"storage"}, ours: []string{"storage/claim"}, std: true},
-	{packages: drivers, ours: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff", "internal/claimshard", "internal/cowmap", "internal/lockwait", "internal/progress", "internal/txgroup"}},
-	{packages: []string{"storage/transfer"}, ours: []string{"storage/claim", "storage/registry"}, std: true},
-	{packages: []string{"storage/activity", "storage/codec", "storage/registry", "storage/storetime"}, ours: []string{"storage/claim"}, std: true},
+var importRules = []importRule{
+	// time and crypto link os and net indirectly, so only depguard can forbid importing those.
+	{packages: []string{"storage/claim"}, stdlibOnly: true, forbidden: []string{"context", "net", "database/sql"}},
+	{packages: []string{"storage"}, allowed: []string{"storage/claim"}, stdlibOnly: true},
+	{packages: drivers, allowed: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff", "internal/claimshard", "internal/cowmap", "internal/lockwait", "internal/progress", "internal/txgroup"}},
+	{packages: []string{"storage/transfer"}, allowed: []string{"storage/claim", "storage/registry"}, stdlibOnly: true},
+	{packages: []string{"storage/activity", "storage/codec", "storage/registry", "storage/storetime"}, allowed: []string{"storage/claim"}, stdlibOnly: true},
 	{
-		packages: []string{"storage/sqlstore/migrate"},
-		ours:     []string{"storage", "storage/claim", "internal/backoff", "internal/progress"},
-		never:    []string{"testing"},
+		packages:  []string{"storage/sqlstore/migrate"},
+		allowed:   []string{"storage", "storage/claim", "internal/backoff", "internal/progress"},
+		forbidden: []string{"testing"},
 	},
-	{packages: []string{"retention/leasejob"}, ours: []string{"storage", "storage/claim", "storage/registry"}, std: true},
+	{packages: []string{"retention/leasejob"}, allowed: []string{"storage", "storage/claim", "storage/registry"}, stdlibOnly: true},
 	// The capacity model is pure arithmetic.
-	{packages: []string{"retention/capacity", "retention/capacity/model"}, ours: []string{"retention/capacity/model", "retention/size", "retention/window", "storage/claim"}, std: true},
+	{packages: []string{"retention/capacity", "retention/capacity/model"}, allowed: []string{"retention/capacity/model", "retention/size", "retention/window", "storage/claim"}, stdlibOnly: true},
 	{
-		packages: []string{"retention/*", "retention/*/*"},
-		ours:     []string{"storage", "storage/claim", "storage/registry", "retention/*", "internal/backoff"},
-		std:      true,
+		packages:   []string{"retention/*", "retention/*/*"},
+		allowed:    []string{"storage", "storage/claim", "storage/registry", "retention/*", "internal/backoff"},
+		stdlibOnly: true,
 	},
-	{packages: []string{"server/arbiter"}, ours: []string{"storage", "storage/claim", "internal/lockwait", "internal/txgroup"}, std: true},
-	{packages: []string{"internal/lockwait", "internal/restoremark"}, ours: []string{"storage", "storage/claim"}, std: true},
+	{packages: []string{"server/arbiter"}, allowed: []string{"storage", "storage/claim", "internal/lockwait", "internal/txgroup"}, stdlibOnly: true},
+	{packages: []string{"internal/lockwait", "internal/restoremark"}, allowed: []string{"storage", "storage/claim"}, stdlibOnly: true},
 	{
-		packages: []string{"server", "server/*", "server/internal/*"},
-		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/streamsocket", "internal/txgroup"},
-		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
+		packages:  []string{"server", "server/*", "server/internal/*"},
+		allowed:   []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/streamsocket", "internal/txgroup"},
+		forbidden: []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// Shared utilities depend on no other layer.
-	{packages: []string{"internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/progress", "internal/txgroup"}, std: true},
-	{packages: []string{"internal/poll", "internal/subprocess"}, ours: []string{"internal/backoff", "internal/poll"}, std: true, never: []string{"testing"}},
-	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, ours: []string{"internal/backoff", "internal/breaker"}, std: true},
-	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
-	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, ours: []string{"sdk/go/internal/eventcache"}, std: true},
+	{packages: []string{"internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/progress", "internal/txgroup"}, stdlibOnly: true},
+	{packages: []string{"internal/poll", "internal/subprocess"}, allowed: []string{"internal/backoff", "internal/poll"}, stdlibOnly: true, forbidden: []string{"testing"}},
+	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, allowed: []string{"internal/backoff", "internal/breaker"}, stdlibOnly: true},
+	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, allowed: []string{"internal/filelog", "internal/filelog/*"}, stdlibOnly: true},
+	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, allowed: []string{"sdk/go/internal/eventcache"}, stdlibOnly: true},
 	// The client's lower layers import only downwards, and never the client.
-	{packages: []string{"sdk/go/internal/detach", "sdk/go/internal/resend"}, ours: []string{"internal/backoff", "internal/deadline", "internal/shutdown"}, std: true},
-	{packages: []string{"sdk/go/internal/transport"}, ours: belowTransport, never: notInClients},
-	{packages: []string{"sdk/go/internal/retry"}, ours: slices.Concat(belowTransport, []string{"sdk/go/internal/transport"}), never: notInClients},
+	{packages: []string{"sdk/go/internal/detach", "sdk/go/internal/resend"}, allowed: []string{"internal/backoff", "internal/deadline", "internal/shutdown"}, stdlibOnly: true},
+	{packages: []string{"sdk/go/internal/transport"}, allowed: belowTransport, forbidden: notInClients},
+	{packages: []string{"sdk/go/internal/retry"}, allowed: slices.Concat(belowTransport, []string{"sdk/go/internal/transport"}), forbidden: notInClients},
 	{
-		packages: []string{"sdk/go/internal/batch"},
-		ours:     slices.Concat(belowTransport, []string{"sdk/go/internal/detach", "sdk/go/internal/retry", "sdk/go/internal/transport"}),
-		never:    notInClients,
+		packages:  []string{"sdk/go/internal/batch"},
+		allowed:   slices.Concat(belowTransport, []string{"sdk/go/internal/detach", "sdk/go/internal/retry", "sdk/go/internal/transport"}),
+		forbidden: notInClients,
 	},
 	{
-		packages: []string{"sdk/go", "sdk/go/*", "sdk/go/internal/*"},
-		ours:     []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "internal/filelog/*"},
-		never:    notInClients,
+		packages:  []string{"sdk/go", "sdk/go/*", "sdk/go/internal/*"},
+		allowed:   []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "internal/filelog/*"},
+		forbidden: notInClients,
 	},
 }
 
-// excused packages are for tests: they may bring a whole server.
-var excused = []string{"sdk/go/warifutest", "storage/storagetest"}
+// exemptPackages support tests, so they may link a whole server.
+var exemptPackages = []string{"sdk/go/warifutest", "storage/storagetest"}
 
-type listed struct {
+type listedPackage struct {
 	ImportPath string
 	Standard   bool
 	Imports    []string
 	Deps       []string
 }
 
-func TestImports(t *testing.T) {
+func TestPackagesLinkOnlyWhatTheirLayerAllows(t *testing.T) {
 	t.Parallel()
 	all := listPackages(t)
 	standard := map[string]bool{}
 	for _, p := range all {
 		standard[p.ImportPath] = p.Standard
 	}
-	used := make([]bool, len(rules))
+	used := make([]bool, len(importRules))
 	for _, p := range all {
 		name, ours := strings.CutPrefix(p.ImportPath, module+"/")
-		if !ours || slices.Contains(excused, name) {
+		if !ours || slices.Contains(exemptPackages, name) {
 			continue
 		}
-		// The first rule that matches holds: server/arbiter has one of its own.
-		for i := range rules {
-			if matches(rules[i].packages, name) {
+		// Only the first matching rule applies, so specific rules come before general ones.
+		for i := range importRules {
+			if matches(importRules[i].packages, name) {
 				used[i] = true
-				for _, fault := range rules[i].faults(name, p.Deps, standard) {
-					t.Error(fault)
+				for _, violation := range importRules[i].violations(name, p.Deps, standard) {
+					t.Error(violation)
 				}
 				break
 			}
 		}
 		for _, dep := range p.Deps {
 			if strings.HasPrefix(dep, module+"/cmd/") && !strings.HasPrefix(name, "cmd/") {
-				t.Errorf("%s links %s: nobody imports cmd", name, dep)
+				t.Errorf("%s links %s; only packages under cmd may", name, dep)
 			}
 		}
 	}
-	for i, rule := range rules {
+	for i, rule := range importRules {
 		if !used[i] {
 			t.Errorf("no package matches %v: is the rule out of date?", rule.packages)
 		}
@@ -136,7 +135,7 @@ func TestImports(t *testing.T) {
 func TestServerLinksTheRequiredLibraries(t *testing.T) {
 	t.Parallel()
 	all := listPackages(t)
-	server := all[slices.IndexFunc(all, func(p listed) bool { return p.ImportPath == module+"/cmd/warifu" })]
+	server := all[slices.IndexFunc(all, func(p listedPackage) bool { return p.ImportPath == module+"/cmd/warifu" })]
 	for _, library := range []string{
 		"connectrpc.com/connect/v2",
 		"github.com/bits-and-blooms/bloom/v3",
@@ -144,7 +143,7 @@ func TestServerLinksTheRequiredLibraries(t *testing.T) {
 		"github.com/prometheus/client_golang/prometheus",
 	} {
 		// Another dependency could link the library without our use of it.
-		imported := slices.ContainsFunc(all, func(p listed) bool {
+		imported := slices.ContainsFunc(all, func(p listedPackage) bool {
 			ours := strings.HasPrefix(p.ImportPath, module+"/")
 			return ours && slices.Contains(server.Deps, p.ImportPath) && slices.Contains(p.Imports, library)
 		})
@@ -154,23 +153,23 @@ func TestServerLinksTheRequiredLibraries(t *testing.T) {
 	}
 }
 
-func (r *rule) faults(name string, deps []string, standard map[string]bool) []string {
-	var faults []string
+func (r *importRule) violations(name string, deps []string, standard map[string]bool) []string {
+	var found []string
 	for _, dep := range deps {
 		inside, ours := strings.CutPrefix(dep, module+"/")
 		switch {
-		case ours && inside != name && !matches(r.ours, inside):
-			faults = append(faults, fmt.Sprintf("%s links %s; it may link %v of this module", name, inside, r.ours))
-		case !ours && r.std && !standard[dep]:
-			faults = append(faults, fmt.Sprintf("%s links %s; it may link the standard library only", name, dep))
+		case ours && inside != name && !matches(r.allowed, inside):
+			found = append(found, fmt.Sprintf("%s links %s; it may link %v of this module", name, inside, r.allowed))
+		case !ours && r.stdlibOnly && !standard[dep]:
+			found = append(found, fmt.Sprintf("%s links %s; it may link the standard library only", name, dep))
 		}
-		for _, never := range r.never {
+		for _, never := range r.forbidden {
 			if dep == strings.TrimSuffix(never, "/") || strings.HasPrefix(dep, strings.TrimSuffix(never, "/")+"/") {
-				faults = append(faults, fmt.Sprintf("%s links %s, which it may not", name, dep))
+				found = append(found, fmt.Sprintf("%s links %s, which it may not", name, dep))
 			}
 		}
 	}
-	return faults
+	return found
 }
 
 func matches(patterns []string, name string) bool {
@@ -180,8 +179,7 @@ func matches(patterns []string, name string) bool {
 	})
 }
 
-// TestImportRuleNotices: the rules find what they are there for.
-func TestImportRuleNotices(t *testing.T) {
+func TestImportRulesRejectKnownViolations(t *testing.T) {
 	t.Parallel()
 	standard := map[string]bool{"fmt": true, "context": true}
 	for _, c := range []struct{ name, dep string }{
@@ -206,15 +204,14 @@ func TestImportRuleNotices(t *testing.T) {
 		{"sdk/go/internal/runjournal", module + "/storage"},
 		{"sdk/go", "github.com/cockroachdb/pebble/v2"},
 	} {
-		i := slices.IndexFunc(rules, func(r rule) bool { return matches(r.packages, c.name) })
-		if got := rules[i].faults(c.name, []string{"fmt", c.dep}, standard); len(got) == 0 {
-			t.Errorf("%s may link %s", c.name, c.dep)
+		i := slices.IndexFunc(importRules, func(r importRule) bool { return matches(r.packages, c.name) })
+		if got := importRules[i].violations(c.name, []string{"fmt", c.dep}, standard); len(got) == 0 {
+			t.Errorf("the rules allow %s to link %s, want a violation", c.name, c.dep)
 		}
 	}
 }
 
-// TestDepguardPatternsMatchFiles guards against dead rules: depguard does not
-// report a files pattern that matches nothing.
+// depguard does not report a files pattern that matches nothing, so a rule could be dead.
 func TestDepguardPatternsMatchFiles(t *testing.T) {
 	t.Parallel()
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
@@ -278,7 +275,7 @@ func sourceFiles(t *testing.T, root fs.FS) (files []string) {
 	return files
 }
 
-func listPackages(t *testing.T) []listed {
+func listPackages(t *testing.T) []listedPackage {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-buildvcs=false", "-deps", "-json=ImportPath,Standard,Imports,Deps", module+"/...")
 	var stderr bytes.Buffer
@@ -287,9 +284,9 @@ func listPackages(t *testing.T) []listed {
 	if err != nil {
 		t.Fatalf("go list: %v\n%s", err, stderr.String())
 	}
-	var all []listed
+	var all []listedPackage
 	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
-		var p listed
+		var p listedPackage
 		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
 			return all
 		} else if err != nil {

@@ -10,7 +10,7 @@ import (
 
 func TestInitIsSafeToRepeat(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	run := func(data, dir string, more ...string) int {
 		return f.warifu(append([]string{"init", "--data", f.path(data), "--dir", f.path(dir)}, more...)...).Code
 	}
@@ -20,7 +20,7 @@ func TestInitIsSafeToRepeat(t *testing.T) {
 	for _, name := range []string{"etc/admin.key", "etc/shop.key", "etc/page-token.key", "etc/warifu.yaml"} {
 		files[name] = f.read(name)
 		if info, err := os.Stat(f.path(name)); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: %v, %v", name, info.Mode(), err)
+			t.Errorf("%s: mode %v, error %v; want mode 0600", name, info.Mode(), err)
 		}
 	}
 	if strings.Contains(first.Stdout+first.Stderr, "wf_") {
@@ -41,19 +41,19 @@ func TestInitIsSafeToRepeat(t *testing.T) {
 	}
 	for name, text := range files {
 		if f.read(name) != text {
-			t.Errorf("%s changed", name)
+			t.Errorf("a later init changed %s", name)
 		}
 	}
 }
 
 func TestInitKeepsAnotherInstallationsKey(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.write("shop.key", "of another installation")
 	args := []string{"init", "--data", f.path("data"), "--dir", f.dir, "--tenant", "shop"}
 	f.warifu(args...).Want(t, exit.Conflict, "", "shop.key")
 	if f.read("shop.key") != "of another installation" {
-		t.Error("the file was replaced")
+		t.Error("init overwrote the existing key file")
 	}
 	if err := os.Remove(f.path("shop.key")); err != nil {
 		t.Fatal(err)
@@ -63,11 +63,11 @@ func TestInitKeepsAnotherInstallationsKey(t *testing.T) {
 
 func TestBootstrapWritesItsKeyToAFile(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.warifu("keys", "bootstrap", "--data", f.path("data"), "--out", f.dir).Want(t, exit.Usage, "", "")
 	got := f.warifu("keys", "bootstrap", "--data", f.path("data"), "--out", f.path("admin.key"))
 	if got.Code != exit.OK || strings.Contains(got.Stdout, "wf_") {
-		t.Fatalf("%+v", got)
+		t.Fatalf("result = %+v, want success without printing the key", got)
 	}
 	f.setenv("WARIFU_URL="+f.serve("--data", f.path("data")).url, "WARIFU_API_KEY_FILE="+f.path("admin.key"))
 	f.warifu("tenants", "create", "ink", "--reason", "r").Want(t, exit.OK, "ink", "")

@@ -17,8 +17,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// savedAs returns text as editors and shells save it.
-func savedAs(t *testing.T, text string) map[string]string {
+// fileEncodings returns text in the encodings and line endings in which editors and shells save it.
+func fileEncodings(t *testing.T, text string) map[string]string {
 	t.Helper()
 	crlf := strings.ReplaceAll(text, "\n", "\r\n")
 	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(crlf)
@@ -30,7 +30,7 @@ func savedAs(t *testing.T, text string) map[string]string {
 
 func TestInvalidFilesNameTheCause(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	const quota = "tenants:\n  - name: shop\n    quotas:\n      retained_keys_max: "
 	config, apply := []string{"config", "print", "--effective", "--config"}, []string{"apply", "--dry-run", "-f"}
 	for _, c := range []struct {
@@ -48,7 +48,7 @@ func TestInvalidFilesNameTheCause(t *testing.T) {
 		{apply, quota + "0.5\n", "line 4"},
 		{[]string{"loadtest", "run"}, "name: a\nstreams:\n\t- name: b\n", "tab"},
 	} {
-		for _, text := range savedAs(t, c.text) {
+		for _, text := range fileEncodings(t, c.text) {
 			f.warifu(append(c.args, f.write("input.yaml", text))...).Want(t, exit.Usage, "", c.want)
 		}
 	}
@@ -60,7 +60,7 @@ func TestInvalidFilesNameTheCause(t *testing.T) {
 
 func TestHugeFilesAreRejectedUnread(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	huge := f.write("huge", "")
 	if err := os.Truncate(huge, 103e6); err != nil {
 		t.Fatal(err)
@@ -73,11 +73,11 @@ func TestHugeFilesAreRejectedUnread(t *testing.T) {
 
 func TestEffectiveConfigurationLoadsAgain(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	for _, store := range []string{"", "pebble:/srv/warifu", "postgres://db.invalid/warifu"} {
 		first := f.warifu("config", "print", "--effective", "--store", store, "--quota-bytes", "10GiB")
 		first.Want(t, exit.OK, "10GiB", "")
-		for name, text := range savedAs(t, first.Stdout) {
+		for name, text := range fileEncodings(t, first.Stdout) {
 			if again := f.warifu("config", "print", "--effective", "--config", f.write("warifu.yaml", text)); again != first {
 				t.Errorf("store %q, %s: got %+v, want %+v", store, name, again, first)
 			}
@@ -85,29 +85,29 @@ func TestEffectiveConfigurationLoadsAgain(t *testing.T) {
 	}
 }
 
-func TestValuesAsTyped(t *testing.T) {
+func TestEquivalentSpellingsAndEncodingsOfInputAreAccepted(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
-	t.Run("key files", func(t *testing.T) {
-		for _, text := range savedAs(t, f.read(teamKeyFile)) {
+	f, _ := newDevWorkDir(t)
+	t.Run("key file in any encoding", func(t *testing.T) {
+		for _, text := range fileEncodings(t, f.read(teamKeyFile)) {
 			f.warifu("claims", "list", "--api-key-file", f.write("saved.key", text)).Want(t, exit.OK, "CONSUMER", "")
 		}
 	})
-	t.Run("once", func(t *testing.T) {
+	t.Run("durations, sizes and enum values in flags", func(t *testing.T) {
 		f.warifu("consumers", "put", "slow", "--lease-max", "1d", "--on-lease-loss", "hold", "--result-bytes-max", "64Ki", "--reason", "test", "-o", "json").
 			Want(t, exit.OK, `"resultBytesMax": 65536`, "")
 		today := time.Now().UTC().Format(time.DateOnly)
 		f.spawn("once", "--consumer", "slow", "--event-id", "e", "--lease", "1d", "--event-time", today, "--", "echo", "ran").Want(t, exit.OK, "ran", "")
 	})
-	t.Run("dates", func(t *testing.T) {
+	t.Run("dates without a time", func(t *testing.T) {
 		f.warifu("keys", "create", "--scope", "claim", "--expires", "2127-06-30", "--reason", "dated", "-o", "json").
 			Want(t, exit.OK, "2127-06-30T00:00:00Z", "")
 		f.warifu("audit", "list", "--from", "2026-01-01").Want(t, exit.OK, "dated", "")
 		if got := f.warifu("audit", "list", "--from", "2127-01-01"); got.Code != exit.OK || strings.Contains(got.Stdout, "dated") {
-			t.Errorf("entries from the future: %+v", got)
+			t.Errorf("audit list from a future date = %+v, want success and no entries", got)
 		}
 	})
-	t.Run("apply", func(t *testing.T) {
+	t.Run("apply file equals its canonical form", func(t *testing.T) {
 		const typed = `tenants:
   - name: shop
     quotas: {retained_keys_max: "500000", stored_bytes_max: 1.5GiB}
@@ -128,7 +128,7 @@ func TestValuesAsTyped(t *testing.T) {
 		if plan(strings.Replace(typed, "1.5GiB", "1.5GB", 1)) == want {
 			t.Fatalf("the plan does not show a changed quota: %s", want)
 		}
-		for name, text := range savedAs(t, typed) {
+		for name, text := range fileEncodings(t, typed) {
 			if got := plan(text); got != want {
 				t.Errorf("%s: got %s, want %s", name, got, want)
 			}
@@ -136,13 +136,13 @@ func TestValuesAsTyped(t *testing.T) {
 	})
 }
 
-func TestCertificatesAsSaved(t *testing.T) {
+func TestCAFileIsAcceptedInEveryTextEncoding(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
 	defer server.Close()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.setenv("WARIFU_API_KEY=unused")
-	for _, text := range savedAs(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))) {
+	for _, text := range fileEncodings(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))) {
 		// Denied means that the handshake succeeded.
 		f.spawn("claims", "list", "--url", server.URL, "--ca-file", f.write("ca.pem", text)).Want(t, exit.Denied, "", "")
 	}
@@ -154,11 +154,11 @@ func (*terminalBuffer) IsTerminal() bool { return true }
 
 func TestOnceAnnouncesReplayOnATerminal(t *testing.T) {
 	t.Parallel()
-	f, server := tenantFolder(t)
+	f, server := newTenantWorkDir(t)
 	const event = "-it's 1"
 	f.once(event, nil, "echo out").Want(t, exit.OK, "out", "")
 	if piped := f.once(event, nil, "echo out"); piped.Stderr != "" {
-		t.Errorf("a script got the notice: %q", piped.Stderr)
+		t.Errorf("stderr without a terminal = %q, want no replay notice", piped.Stderr)
 	}
 
 	f.setenv("WARIFU_URL=")
@@ -170,8 +170,9 @@ func TestOnceAnnouncesReplayOnATerminal(t *testing.T) {
 	})
 	_, command, found := strings.Cut(stderr.String(), "\n  warifu ")
 	if code != exit.OK || stdout.String() != "out\n" || !found || !strings.Contains(command, server.url) {
-		t.Fatalf("code %d, stdout %q, stderr %q", code, &stdout, &stderr.Buffer)
+		t.Fatalf("code %d, stdout %q, stderr %q; want the replayed output and a suggested command for this server", code, &stdout, &stderr.Buffer)
 	}
+	// The suggested command forgets the event, so that it runs again.
 	f.sh("./warifu "+strings.Replace(command, " -- ", " --yes -- ", 1)).Want(t, exit.OK, "", "")
 	f.once(event, []string{"--url", server.url}, "echo again").Want(t, exit.OK, "again", "")
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// killed crashes its server under a light load. The test stops the run when it has
-// seen enough. The files in loadtest/scenarios do the same at length.
-const killed = `
+// serverKillScenario crashes its server under a light load. The test stops the run when it has
+// seen enough. A "lab" scenario starts its own servers. loadtest/scenarios has longer ones.
+const serverKillScenario = `
 name: killed
 lab: {store: embedded}
 streams:
@@ -32,9 +32,9 @@ thresholds:
   - "violations == 0"
 `
 
-// labReport reads the report of a run with its own servers, and checks its
+// checkLabReport reads the report of a run with its own servers, and checks its
 // thresholds and that it cleaned up.
-func labReport(t *testing.T, f *folder) *loadreport.Report {
+func checkLabReport(t *testing.T, f *workDir) *loadreport.Report {
 	t.Helper()
 	r, err := loadcmd.ReadWholeReport(f.path("report.json"))
 	if err != nil {
@@ -42,51 +42,50 @@ func labReport(t *testing.T, f *folder) *loadreport.Report {
 	}
 	for i := range r.Thresholds {
 		if x := &r.Thresholds[i]; !x.Held {
-			t.Errorf("%s: %v %s", x.Text, x.Value, x.Why)
+			t.Errorf("threshold %s did not hold: value %v %s", x.Text, x.Value, x.Why)
 		}
 	}
 	if left, err := filepath.Glob(f.path("warifu-lab-*")); err != nil || len(left) != 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("lab directories = %v (error %v), want none left", left, err)
 	}
 	return r
 }
 
-// TestLoadtestKillsItsServer: claims fail while the server is down and succeed after
-// its restart, however long that takes, and no guarantee is violated.
-func TestLoadtestKillsItsServer(t *testing.T) {
+// Claims fail while the server is down and succeed after its restart, however long that takes.
+func TestLoadtestRecoversFromAServerKillWithoutViolations(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: generates load with several processes")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	// The lab's servers ignore the user's settings, and the user's server is not called.
 	f.setenv("WARIFU_URL=http://127.0.0.1:1", "WARIFU_API_KEY=wk_x", "WARIFU_DATA=elsewhere", "TMPDIR="+f.dir)
-	p := f.start("loadtest", "run", f.write("killed.yaml", killed))
+	p := f.start("loadtest", "run", f.write("killed.yaml", serverKillScenario))
 	p.MustAwait(t, "to report failed and then successful claims", func() bool { return recovered(p.Stderr()) })
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.Failed { // an interrupted run does not pass
-		t.Fatalf("exit code %d\n%s\n%s", code, p.Stdout(), p.Stderr())
+		t.Fatalf("exit code after SIGTERM = %d, want exit.Failed\n%s\n%s", code, p.Stdout(), p.Stderr())
 	}
 
-	r := labReport(t, f)
+	r := checkLabReport(t, f)
 	if !r.Interrupted || len(r.Thresholds) != 1 || !r.Server.Lab || r.Server.Store != "embedded" {
-		t.Errorf("interrupted: %v, thresholds %+v, server %+v", r.Interrupted, r.Thresholds, r.Server)
+		t.Errorf("interrupted %v, thresholds %+v, server %+v; want an interrupted run with one threshold on an embedded lab server", r.Interrupted, r.Thresholds, r.Server)
 	}
 	// The report caps a fault at its planned length, so this does not measure the restart.
 	if len(r.Faults) != 1 || r.Faults[0].Ended-r.Faults[0].Began > r.Faults[0].For {
-		t.Fatalf("faults %+v", r.Faults)
+		t.Fatalf("faults = %+v, want one that lasts no longer than planned", r.Faults)
 	}
-	var failed, answered, back int64
+	var failed, answered, answeredAfterRestart int64
 	for i := range r.Intervals {
 		s := &r.Intervals[i]
 		failed += s.Failed
 		answered += s.Answered
 		if s.At-time.Second >= r.Faults[0].Ended {
-			back += s.Answered
+			answeredAfterRestart += s.Answered
 		}
 	}
-	if all := r.Stages[0].All(); failed == 0 || 100*failed >= 60*(failed+answered) || back == 0 || all.Replays == 0 || all.Completed == 0 {
-		t.Errorf("%+v\n%+v", all.Tally, r.Intervals)
+	if all := r.Stages[0].All(); failed == 0 || 100*failed >= 60*(failed+answered) || answeredAfterRestart == 0 || all.Replays == 0 || all.Completed == 0 {
+		t.Errorf("tally %+v\nintervals %+v\nwant some failures (under 60%%), responses after the restart, replays and completions", all.Tally, r.Intervals)
 	}
 	// On a busy machine the kill can come before the stage's first cost reading.
 	if c := r.Stages[0].Costs; r.Faults[0].Began > r.Stages[0].From && (c.ServerCPU != 0 || c.Written != 0) {
@@ -115,9 +114,9 @@ func recovered(progress string) bool {
 // failureScenarios reads the scenarios that inject faults, by file name.
 func failureScenarios(t *testing.T) map[string]*scenario.Scenario {
 	t.Helper()
-	files, err := filepath.Glob(root + "/loadtest/scenarios/failure-*.yaml")
+	files, err := filepath.Glob(repoRoot + "/loadtest/scenarios/failure-*.yaml")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no files: %v", err)
+		t.Fatalf("found no failure scenarios (error %v)", err)
 	}
 	all := map[string]*scenario.Scenario{}
 	for _, file := range files {
@@ -141,9 +140,8 @@ func TestFailureScenariosAreValid(t *testing.T) {
 	}
 }
 
-// TestFailureScenarios runs them at full length, one at a time because each loads
-// the machine.
-func TestFailureScenarios(t *testing.T) {
+// The scenarios run at full length, and one at a time because each loads the machine.
+func TestFailureScenariosMeetTheirThresholds(t *testing.T) {
 	if os.Getenv("WARIFU_SOAK") == "" {
 		t.Skip("soak tier: needs WARIFU_SOAK=1")
 	}
@@ -153,8 +151,8 @@ func TestFailureScenarios(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			f := newFolder(t)
-			f.patience = s.SlowestPass() + 2*clitest.Timeout
+			f := newWorkDir(t)
+			f.timeout = s.SlowestPass() + 2*clitest.Timeout
 			f.setenv("TMPDIR=" + f.dir)
 			// Under root, PostgreSQL runs as its own user and must reach its data.
 			for _, dir := range []string{filepath.Dir(f.dir), f.dir} {
@@ -163,7 +161,7 @@ func TestFailureScenarios(t *testing.T) {
 				}
 			}
 			f.spawn("loadtest", "run", path).Want(t, exit.OK, "", "")
-			labReport(t, f)
+			checkLabReport(t, f)
 		})
 	}
 }

@@ -28,8 +28,8 @@ import (
 	"github.com/warifu/warifu/internal/testbinary"
 )
 
-// root is the repository's top directory.
-const root = "../../.."
+// repoRoot is the repository's top directory.
+const repoRoot = "../../.."
 
 const module = "github.com/warifu/warifu"
 
@@ -39,9 +39,9 @@ const (
 	operatorKeyFile = "warifu-data/dev-platform.key"
 )
 
-// asWarifu makes the test binary behave as the program: what is tested is a
-// process of its own, with the race detector where the tests have it. The name
-// does not begin with WARIFU_, which the program would refuse.
+// asWarifu makes the test binary behave as the program. Tests can then run it as a separate
+// process, with the race detector if they have it. The name has no WARIFU_ prefix, because
+// the program rejects unknown variables with that prefix.
 const asWarifu = "GO_TEST_AS_WARIFU"
 
 func TestMain(m *testing.M) {
@@ -59,25 +59,25 @@ func TestMain(m *testing.M) {
 	os.Exit(clitest.Main(m, stopSharedServer))
 }
 
-// patience bounds every wait for a command or a process. Under the race detector on a
+// commandTimeout bounds every wait for a command or a process. Under the race detector on a
 // busy machine, some take more than a minute.
-const patience = 5 * time.Minute
+const commandTimeout = 5 * time.Minute
 
-// buildPatience bounds waiting for the compiler, whose cache may be empty.
-const buildPatience = 10 * time.Minute
+// buildTimeout bounds waiting for the compiler, whose cache may be empty.
+const buildTimeout = 10 * time.Minute
 
-// folder is a working folder with this program in it as ./warifu.
-type folder struct {
+// workDir is a temporary working directory with this program in it as ./warifu.
+type workDir struct {
 	t   *testing.T
 	dir string
 	env []string
 
-	patience time.Duration // with a command
+	timeout time.Duration // for each command
 }
 
-func newFolder(t *testing.T) *folder {
+func newWorkDir(t *testing.T) *workDir {
 	t.Helper()
-	f := &folder{t: t, dir: t.TempDir(), patience: patience}
+	f := &workDir{t: t, dir: t.TempDir(), timeout: commandTimeout}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -92,12 +92,12 @@ func newFolder(t *testing.T) *folder {
 	return f
 }
 
-func (f *folder) setenv(entries ...string) { f.env = append(f.env, entries...) }
+func (f *workDir) setenv(entries ...string) { f.env = append(f.env, entries...) }
 
-func (f *folder) path(name string) string { return filepath.Join(f.dir, name) }
+func (f *workDir) path(name string) string { return filepath.Join(f.dir, name) }
 
 // write creates a file and returns its absolute path.
-func (f *folder) write(name, text string) string {
+func (f *workDir) write(name, text string) string {
 	f.t.Helper()
 	if err := os.WriteFile(f.path(name), []byte(text), 0o600); err != nil {
 		f.t.Fatal(err)
@@ -105,7 +105,7 @@ func (f *folder) write(name, text string) string {
 	return f.path(name)
 }
 
-func (f *folder) read(name string) string {
+func (f *workDir) read(name string) string {
 	f.t.Helper()
 	b, err := os.ReadFile(f.path(name))
 	if err != nil {
@@ -114,8 +114,8 @@ func (f *folder) read(name string) string {
 	return string(b)
 }
 
-func (f *folder) command(name string, args ...string) *exec.Cmd {
-	ctx, cancel := context.WithTimeout(context.Background(), f.patience)
+func (f *workDir) command(name string, args ...string) *exec.Cmd {
+	ctx, cancel := context.WithTimeout(context.Background(), f.timeout)
 	f.t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Env = f.dir, f.env
@@ -123,10 +123,10 @@ func (f *folder) command(name string, args ...string) *exec.Cmd {
 }
 
 // warifu runs a command in this process, which is much faster than starting one.
-// The working directory is not the folder, so paths must be absolute.
-func (f *folder) warifu(args ...string) clitest.Outcome {
+// The current directory is not f.dir, so paths must be absolute.
+func (f *workDir) warifu(args ...string) clitest.Outcome {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), f.patience)
+	ctx, cancel := context.WithTimeout(context.Background(), f.timeout)
 	defer cancel()
 	stdout, stderr := new(lockedBuffer), new(lockedBuffer)
 	code := cli.Run(ctx, system.System{
@@ -138,26 +138,26 @@ func (f *folder) warifu(args ...string) clitest.Outcome {
 	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
 }
 
-// spawn runs a command in a new process, with the folder as its working directory.
-func (f *folder) spawn(args ...string) clitest.Outcome {
+// spawn runs a command in a new process, with f.dir as its working directory.
+func (f *workDir) spawn(args ...string) clitest.Outcome {
 	f.t.Helper()
-	return f.finish(f.command("./warifu", args...))
+	return f.runToExit(f.command("./warifu", args...))
 }
 
 // spawnBuilt is spawn with a binary that never has the race detector. It is for
 // long commands whose code other tests already run under the detector.
-func (f *folder) spawnBuilt(args ...string) clitest.Outcome {
+func (f *workDir) spawnBuilt(args ...string) clitest.Outcome {
 	f.t.Helper()
-	return f.finish(f.command(testbinary.Path(f.t), args...))
+	return f.runToExit(f.command(testbinary.Path(f.t), args...))
 }
 
 // sh runs a script.
-func (f *folder) sh(script string) clitest.Outcome {
+func (f *workDir) sh(script string) clitest.Outcome {
 	f.t.Helper()
-	return f.finish(f.command("sh", "-eu", "-c", script))
+	return f.runToExit(f.command("sh", "-eu", "-c", script))
 }
 
-func (f *folder) finish(cmd *exec.Cmd) clitest.Outcome {
+func (f *workDir) runToExit(cmd *exec.Cmd) clitest.Outcome {
 	f.t.Helper()
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
@@ -168,29 +168,29 @@ func (f *folder) finish(cmd *exec.Cmd) clitest.Outcome {
 	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: exit.CodeOfProcess(cmd.ProcessState)}
 }
 
-// process is a warifu command that runs beside the test.
+// process is a warifu command that runs in the background.
 type process struct {
 	*subprocess.Process
 	t        *testing.T
 	url, key string // of a server
 }
 
-// dev starts `warifu dev` on a free port and waits until it is ready.
-func (f *folder) dev(args ...string) *process {
+// startDev starts `warifu dev` on a free port and waits until it is ready.
+func (f *workDir) startDev(args ...string) *process {
 	f.t.Helper()
 	d := subprocess.MustStartDev(f.t, f.background(append([]string{"dev", "--listen", "127.0.0.1:0"}, args...)))
 	return &process{d.Process, f.t, d.URL, d.Key}
 }
 
-func (f *folder) start(args ...string) *process {
+func (f *workDir) start(args ...string) *process {
 	f.t.Helper()
 	return &process{Process: subprocess.MustStart(f.t, f.background(args)), t: f.t}
 }
 
-func (f *folder) background(args []string) *exec.Cmd {
+func (f *workDir) background(args []string) *exec.Cmd {
 	cmd := exec.Command("./warifu", args...)
 	cmd.Dir, cmd.Env = f.dir, f.env
-	cmd.WaitDelay = patience // so that a descendant that survives and holds the output fails wait
+	cmd.WaitDelay = commandTimeout // so that a descendant that survives and holds the output fails wait
 	return cmd
 }
 
@@ -234,8 +234,8 @@ func (b *lockedBuffer) String() string {
 	return b.text.String()
 }
 
-// answer is the JSON of a reply of the API.
-type answer struct {
+// claimResponse is a JSON response of the claim service.
+type claimResponse struct {
 	Decision string
 	Status   string
 	Code     string
@@ -248,8 +248,8 @@ type answer struct {
 	}
 }
 
-// call makes one call of the claim service as curl would.
-func (p *process) call(method string, message map[string]any) answer {
+// call sends one request to the claim service, as curl would.
+func (p *process) call(method string, message map[string]any) claimResponse {
 	p.t.Helper()
 	body, err := json.Marshal(message)
 	if err != nil {
@@ -262,7 +262,7 @@ func (p *process) call(method string, message map[string]any) answer {
 	req.Header.Set("Authorization", "Bearer "+p.key)
 	req.Header.Set("Content-Type", "application/json")
 	req.Close = true // no connection outlives the test
-	client := &http.Client{Timeout: patience}
+	client := &http.Client{Timeout: commandTimeout}
 	reply, err := client.Do(req)
 	if err != nil {
 		p.t.Fatalf("%s: %v", method, err)
@@ -272,26 +272,27 @@ func (p *process) call(method string, message map[string]any) answer {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	return parseAnswer(p.t, string(text))
+	return parseClaimResponse(p.t, string(text))
 }
 
-func parseAnswer(t *testing.T, text string) answer {
+func parseClaimResponse(t *testing.T, text string) claimResponse {
 	t.Helper()
-	var a answer
+	var a claimResponse
 	if err := json.Unmarshal([]byte(text), &a); err != nil {
 		t.Fatalf("not JSON: %v: %q", err, text)
 	}
 	return a
 }
 
-// attempt is the n-th of a test's attempt IDs.
-func attempt(n int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", n) }
+// attemptID returns a fixed UUID for n.
+func attemptID(n int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", n) }
 
-func claimOf(consumer, event string, n int) map[string]any {
-	return map[string]any{"consumer": consumer, "eventId": event, "attemptId": attempt(n)}
+func claimRequest(consumer, event string, n int) map[string]any {
+	return map[string]any{"consumer": consumer, "eventId": event, "attemptId": attemptID(n)}
 }
 
-func match(t *testing.T, pattern, text string) string {
+// mustMatch returns the last submatch of pattern in text.
+func mustMatch(t *testing.T, pattern, text string) string {
 	t.Helper()
 	m := regexp.MustCompile(pattern).FindStringSubmatch(text)
 	if m == nil {

@@ -11,18 +11,18 @@ import (
 )
 
 // migratedDatabase returns the URL of a new database with this program's schema.
-func (f *folder) migratedDatabase() string {
+func (f *workDir) migratedDatabase() string {
 	f.t.Helper()
 	return f.migrate(clitest.Database(f.t))
 }
 
 // durableDatabase is migratedDatabase on a server with fsync.
-func (f *folder) durableDatabase() string {
+func (f *workDir) durableDatabase() string {
 	f.t.Helper()
 	return f.migrate(clitest.DatabaseOn(f.t, clitest.DurablePostgres(f.t)))
 }
 
-func (f *folder) migrate(url string) string {
+func (f *workDir) migrate(url string) string {
 	f.t.Helper()
 	f.warifu("migrate", "up", "--store", url).Want(f.t, 0, "no migrations are pending", "")
 	return url
@@ -36,67 +36,66 @@ type schemaStatus struct {
 	Holder         string
 }
 
-func (f *folder) schemaStatus(code int, args ...string) schemaStatus {
+func (f *workDir) schemaStatus(code int, args ...string) schemaStatus {
 	f.t.Helper()
 	got := f.warifu(append([]string{"migrate", "status", "-o", "json"}, args...)...)
 	got.Want(f.t, code, "", "")
 	var s schemaStatus
 	if err := json.Unmarshal([]byte(got.Stdout), &s); err != nil {
-		f.t.Fatalf("%v: %+v", err, got)
+		f.t.Fatalf("migrate status: JSON error %v in %+v", err, got)
 	}
 	return s
 }
 
-func TestMigrate(t *testing.T) {
+func TestMigrateUpAppliesPendingStepsOnce(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	url := clitest.Database(t)
 	f.setenv("WARIFU_STORE=" + url)
 	before := f.schemaStatus(exit.Schema)
 	if before.Version != 0 || before.Known < 1 || len(before.Pending) == 0 || before.Newer {
-		t.Fatalf("%+v", before)
+		t.Fatalf("status of an empty database = %+v, want version 0 with pending steps", before)
 	}
 	f.warifu("migrate", "status").Want(t, exit.Schema, "pending       001.1 (001_claims.postgres.sql)", "")
 	first := f.warifu("migrate", "up")
 	first.Want(t, 0, "no migrations are pending", "")
 	if n := strings.Count(first.Stdout, "applied "); n != len(before.Pending) {
-		t.Errorf("%d steps applied, %d were missing: %s", n, len(before.Pending), first.Stdout)
+		t.Errorf("%d steps applied, want the %d pending ones: %s", n, len(before.Pending), first.Stdout)
 	}
 	again := f.warifu("migrate", "up")
 	again.Want(t, 0, "no migrations are pending", "")
 	if strings.Contains(again.Stdout, "applied") {
-		t.Errorf("applied twice: %s", again.Stdout)
+		t.Errorf("the second run applied steps again: %s", again.Stdout)
 	}
 	after := f.schemaStatus(0)
 	if after.Version != after.Known || len(after.Pending) != 0 || after.Holder != "" {
-		t.Errorf("%+v", after)
+		t.Errorf("status after migrating = %+v, want the latest version, nothing pending and no lock holder", after)
 	}
 	f.warifu("migrate", "print").Want(t, 0, "", "no migrations are pending")
 	clitest.ExecSQL(t, url, "UPDATE warifu_schema SET version = 99")
 	if newer := f.schemaStatus(0); !newer.Newer {
-		t.Errorf("%+v", newer)
+		t.Errorf("status at version 99 = %+v, want Newer", newer)
 	}
 	f.warifu("migrate", "up").Want(t, 0, "newer than this version", "")
 	first.WantNoPassword(t)
 }
 
-// TestMigratePrint: the printed SQL, run by somebody else, is a migration.
-func TestMigratePrint(t *testing.T) {
+func TestPrintedMigrationCanBeAppliedWithPsql(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	url := clitest.Database(t)
 	printed := f.warifu("migrate", "print", "--store", url)
 	printed.Want(t, 0, "CREATE TABLE IF NOT EXISTS claims", "")
 	printed.WantNoPassword(t)
 	offline := f.warifu("migrate", "print", "--all", "--store", "postgres://nowhere.invalid/x")
 	if offline.Stdout != printed.Stdout {
-		t.Errorf("all of it, without a database: %+v", offline)
+		t.Errorf("print --all without a database = %+v, want the same SQL as for an empty database", offline)
 	}
 	f.warifu("migrate", "print", "--all", "--store", "cockroach://nowhere.invalid/x").Want(t, 0, "-- Warifu schema, cockroach", "")
 	psql := exec.CommandContext(t.Context(), "psql", "--no-psqlrc", "--quiet", "--file", "-", url)
@@ -105,26 +104,26 @@ func TestMigratePrint(t *testing.T) {
 		t.Fatalf("psql: %v\n%s", err, out)
 	}
 	if s := f.schemaStatus(0, "--store", url); s.Version != s.Known {
-		t.Errorf("%+v", s)
+		t.Errorf("status after psql = %+v, want the latest version", s)
 	}
 	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM claims"); n != 0 {
-		t.Errorf("%d claims", n)
+		t.Errorf("the new table has %d claims, want 0", n)
 	}
 }
 
-func TestMigrateFaults(t *testing.T) {
+func TestMigrateReportsUnusableStoresWithoutThePassword(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.warifu("migrate").Want(t, exit.Usage, "", "requires a subcommand")
 	f.warifu("migrate", "up").Want(t, exit.Usage, "", "has no schema to migrate")
 	f.warifu("migrate", "up", "--store", "mysql://u:"+clitest.EscapedPassword+"@h/x").Want(t, exit.Usage, "", "store: must be pebble:DIR")
 	wrong := f.warifu("migrate", "up", "--store", clitest.WithScheme("cockroach", clitest.Database(t)))
 	wrong.Want(t, exit.Failed, "", "cockroach, but the server is postgres")
 	wrong.WantNoPassword(t)
-	gone := f.warifu("migrate", "status", "--store", "postgres://u:"+clitest.EscapedPassword+"@127.0.0.1:1/x")
-	gone.Want(t, exit.Failed, "", "inspect postgres://u:xxxxx@127.0.0.1:1/x")
-	gone.WantNoPassword(t)
+	unreachable := f.warifu("migrate", "status", "--store", "postgres://u:"+clitest.EscapedPassword+"@127.0.0.1:1/x")
+	unreachable.Want(t, exit.Failed, "", "inspect postgres://u:xxxxx@127.0.0.1:1/x")
+	unreachable.WantNoPassword(t)
 }

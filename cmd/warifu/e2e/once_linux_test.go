@@ -14,14 +14,14 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// pulse is the reading end of a pipe that the processes of a command hold by
-// their file descriptor 3, having opened ./alive.
-type pulse struct {
+// livenessPipe is the reading end of the FIFO ./alive. A command's processes hold it open as file
+// descriptor 3, so it shows whether any of them is still running.
+type livenessPipe struct {
 	t    *testing.T
 	file *os.File
 }
 
-func (f *folder) pulse() *pulse {
+func (f *workDir) newLivenessPipe() *livenessPipe {
 	f.t.Helper()
 	if err := syscall.Mkfifo(f.path("alive"), 0o600); err != nil {
 		f.t.Fatal(err)
@@ -31,22 +31,22 @@ func (f *folder) pulse() *pulse {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { _ = file.Close() })
-	return &pulse{f.t, file}
+	return &livenessPipe{f.t, file}
 }
 
-// awaitEnd returns when nobody holds the pipe.
-func (p *pulse) awaitEnd() {
+// awaitClosed returns when no process holds the pipe.
+func (p *livenessPipe) awaitClosed() {
 	p.t.Helper()
 	if err := p.file.SetReadDeadline(time.Now().Add(clitest.Timeout)); err != nil {
 		p.t.Fatal(err)
 	}
 	if _, err := io.ReadAll(p.file); err != nil {
-		p.t.Fatalf("the command goes on: %v", err)
+		p.t.Fatalf("a process of the command is still running: %v", err)
 	}
 }
 
-// beats reports whether somebody holds the pipe now.
-func (p *pulse) beats() (held bool) {
+// isHeld reports whether a process holds the pipe now.
+func (p *livenessPipe) isHeld() (held bool) {
 	p.t.Helper()
 	raw, err := p.file.SyscallConn()
 	if err != nil {
@@ -63,73 +63,72 @@ func (p *pulse) beats() (held bool) {
 	return readErr != nil
 }
 
-// lives holds ./alive and says so.
-const lives = "exec 3> alive; echo up; exec sleep 1000"
+// holdPipeScript opens ./alive, prints "up" and sleeps.
+const holdPipeScript = "exec 3> alive; echo up; exec sleep 1000"
 
-// TestOnceStopsAll: when once has ended by a signal, nobody is at the event any
-// more, wherever the command has put them.
-func TestOnceStopsAll(t *testing.T) {
+// No descendant may keep working on the event, in whichever process group or session it runs.
+func TestSIGTERMStopsEveryDescendantBeforeOnceExits(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs setsid and timeout, and waits 10 s for SIGKILL")
 	}
 	t.Parallel()
 	for name, script := range map[string]string{
-		"Step":         "sh -c '" + lives + "'; echo next step",
-		"Group":        "timeout 1000 sh -c '" + lives + "'; exit 1",
-		"Session":      "setsid -w sh -c '" + lives + "'; exit 1",
-		"Orphan":       "(sh -c '" + lives + "' &); exec sleep 1000",
-		"BegunTooLate": "exec 3> alive; trap 'sleep 1000 & exit 7' TERM; echo up; while :; do read line; done",
-		"IgnoresIt":    "sh -c 'trap \"\" TERM; " + lives + "'; exit 1", // killed after 10 s
+		"Child":                     "sh -c '" + holdPipeScript + "'; echo next step",
+		"OtherProcessGroup":         "timeout 1000 sh -c '" + holdPipeScript + "'; exit 1",
+		"OtherSession":              "setsid -w sh -c '" + holdPipeScript + "'; exit 1",
+		"Orphan":                    "(sh -c '" + holdPipeScript + "' &); exec sleep 1000",
+		"StartedByTheSignalHandler": "exec 3> alive; trap 'sleep 1000 & exit 7' TERM; echo up; while :; do read line; done",
+		"IgnoresSIGTERM":            "sh -c 'trap \"\" TERM; " + holdPipeScript + "'; exit 1", // killed after 10 s
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := tenantFolder(t)
-			alive := f.pulse()
+			f, _ := newTenantWorkDir(t)
+			alive := f.newLivenessPipe()
 			p := f.startOnce(nil, script)
 			p.awaitText(p.Stdout, "up")
 			p.MustSignal(t, syscall.SIGTERM)
 			if code := p.wait(); code != exit.Signalled+int(syscall.SIGTERM) {
-				t.Errorf("exit code %d: %s", code, p.Stderr())
+				t.Errorf("exit code %d, want that of SIGTERM: %s", code, p.Stderr())
 			}
-			if alive.beats() {
-				t.Error("once has ended, and what the command started has not")
+			if alive.isHeld() {
+				t.Error("a descendant is still running after warifu once exited")
 			}
-			if said := p.Stdout(); said != "up\n" {
-				t.Errorf("it went on and said %q", said)
+			if stdout := p.Stdout(); stdout != "up\n" {
+				t.Errorf("stdout = %q, want nothing after the first line", stdout)
 			}
 			f.warifu("claims", "get", "c", "e").Want(t, 0, "IN_PROGRESS", "")
 		})
 	}
 }
 
-// TestOnceLeaves: what a command with an answer leaves running is its business;
-// without an answer others may be granted the event, so it is ended.
-func TestOnceLeaves(t *testing.T) {
+// A command that has an outcome may leave processes running. Without an outcome, another attempt
+// may be granted the event, so `warifu once` stops them.
+func TestOnceKeepsBackgroundProcessesOnlyAfterAnOutcome(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		end    string
-		code   int
-		leaves bool
+		lastCommand  string
+		code         int
+		wantSurvivor bool
 	}{
-		"Success":       {"exit 0", 0, true},
-		"Failure":       {"exit 3", 3, true},
-		"AsksForRetry":  {"exit 75", 75, false},
-		"Killed":        {"kill -9 $$", 137, false},
-		"SaysItsKilled": {"exit 137", 137, false},
+		"Success":                   {"exit 0", 0, true},
+		"Failure":                   {"exit 3", 3, true},
+		"AsksForRetry":              {"exit 75", 75, false},
+		"Killed":                    {"kill -9 $$", 137, false},
+		"ExitsWithTheCodeOfSIGKILL": {"exit 137", 137, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := tenantFolder(t)
-			alive := f.pulse()
-			got := f.once("e", nil, "exec 3> alive; sleep 1000 > /dev/null 2>&1 & echo $!; "+c.end)
+			f, _ := newTenantWorkDir(t)
+			alive := f.newLivenessPipe()
+			got := f.once("e", nil, "exec 3> alive; sleep 1000 > /dev/null 2>&1 & echo $!; "+c.lastCommand)
 			t.Cleanup(func() {
-				if pid, err := strconv.Atoi(strings.TrimSpace(got.Stdout)); err == nil && alive.beats() {
+				if pid, err := strconv.Atoi(strings.TrimSpace(got.Stdout)); err == nil && alive.isHeld() {
 					_ = syscall.Kill(pid, syscall.SIGKILL)
-					alive.awaitEnd()
+					alive.awaitClosed()
 				}
 			})
-			if got.Code != c.code || alive.beats() != c.leaves {
-				t.Errorf("%+v; is somebody left: %v, want %v", got, alive.beats(), c.leaves)
+			if got.Code != c.code || alive.isHeld() != c.wantSurvivor {
+				t.Errorf("result %+v, background process running = %v; want code %d and %v", got, alive.isHeld(), c.code, c.wantSurvivor)
 			}
 		})
 	}
@@ -138,7 +137,8 @@ func TestOnceLeaves(t *testing.T) {
 func TestOnceStopsABackgroundProcessThatHoldsTheOutput(t *testing.T) {
 	t.Parallel()
 	for _, code := range []int{75, 137} {
-		f, _ := tenantFolder(t)
+		f, _ := newTenantWorkDir(t)
+		// If the background process survived, it would record a second run.
 		f.once("e", nil, "(sleep 8; echo ran >> ran) & exit "+strconv.Itoa(code)).Want(t, code, "", "")
 		f.wantRuns(1)
 	}
@@ -146,56 +146,52 @@ func TestOnceStopsABackgroundProcessThatHoldsTheOutput(t *testing.T) {
 
 func TestOnceKeepsTheShutdownOutputOfASignaledDescendant(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	p := f.startOnce(nil, `sh -c 'trap "sleep 2; echo cleaned up; exit" TERM; echo up; while :; do sleep 0.1; done'; exit 1`)
 	p.awaitText(p.Stdout, "up")
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.Signalled+int(syscall.SIGTERM) || p.Stdout() != "up\ncleaned up\n" {
-		t.Errorf("exit code %d, output %q: %s", code, p.Stdout(), p.Stderr())
+		t.Errorf("exit code %d, output %q; want the code of SIGTERM and the cleanup message: %s", code, p.Stdout(), p.Stderr())
 	}
 }
 
 func TestOnceKeepsIgnoringSIGHUPUnderNohup(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	f.sh(`nohup ./warifu once --consumer c --event-id e -- sh -c 'kill -HUP $PPID $$; sleep 0.3; echo ran > ran'`).Want(t, 0, "", "")
 	f.wantRuns(1)
 }
 
-// TestOnceBuriesOrphans: they are adopted by once, and do not stay as zombies
-// while the command runs. kill finds zombies, too.
-func TestOnceBuriesOrphans(t *testing.T) {
+// kill -0 succeeds for a zombie, so the loop ends only when `warifu once` has reaped the orphan.
+func TestOnceReapsOrphansWhileTheCommandRuns(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	f.once("e", nil, `mkfifo go; orphan=$(sh -c '(exec > /dev/null; read line < go) & echo $!'); echo > go; while kill -0 $orphan; do :; done; echo buried`).
 		Want(t, 0, "buried\n", "No such process")
 }
 
-// TestOnceKilled: the command does not outlive the one who keeps its lease, and
-// when the lease is over another attempt takes over.
-func TestOnceKilled(t *testing.T) {
+func TestKillingOnceKillsTheCommandAndAllowsATakeover(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: waits for leases to expire")
 	}
 	t.Parallel()
-	f, _ := tenantFolder(t)
-	alive := f.pulse()
-	p := f.startOnce([]string{"--lease", "4s"}, lives)
+	f, _ := newTenantWorkDir(t)
+	alive := f.newLivenessPipe()
+	p := f.startOnce([]string{"--lease", "4s"}, holdPipeScript)
 	p.awaitText(p.Stdout, "up")
 	p.kill()
-	alive.awaitEnd()
+	alive.awaitClosed()
 	f.once("e", []string{"--wait", "30s"}, "echo $WARIFU_ATTEMPT").Want(t, 0, "2\n", "")
 }
 
-// TestOnceLosesItsLease: when nobody can be asked to extend it, the command and
-// its steps are ended before somebody else may begin.
-func TestOnceLosesItsLease(t *testing.T) {
+// The command and its children must stop before another attempt can be granted.
+func TestOnceStopsTheCommandWhenItCannotExtendTheLease(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: waits for leases to expire")
 	}
 	t.Parallel()
-	f, server := onceFolder(t)
-	alive := f.pulse()
+	f, server := newDevWorkDir(t)
+	alive := f.newLivenessPipe()
 	const step = `trap "echo TERM > signal; exit 1" TERM; exec 3> alive; sleep 1000 & echo up; wait`
 	p := f.startOnce([]string{"--lease", "4s"}, "sh -c '"+step+"'; echo next step")
 	p.awaitText(p.Stdout, "up")
@@ -204,19 +200,19 @@ func TestOnceLosesItsLease(t *testing.T) {
 		t.Fatalf("exit code %d, want %d: %s", code, exit.OnceUnrecorded, p.Stderr())
 	}
 	if f.read("signal") != "TERM\n" {
-		t.Error("the step was not stopped by SIGTERM")
+		t.Error("the child did not receive SIGTERM")
 	}
-	if said := p.Stderr(); !strings.Contains(said, "lease lost") {
-		t.Errorf("it said %q", said)
+	if stderr := p.Stderr(); !strings.Contains(stderr, "lease lost") {
+		t.Errorf("stderr = %q, want it to report the lost lease", stderr)
 	}
-	if alive.beats() || p.Stdout() != "up\n" {
-		t.Errorf("its step goes on; it said %q", p.Stdout())
+	if alive.isHeld() || p.Stdout() != "up\n" {
+		t.Errorf("the child is still running or the command continued; stdout = %q", p.Stdout())
 	}
 }
 
 func TestOnceReportsAFullDiskAndReplaysTheOutput(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	f.sh(`./warifu once --consumer c --event-id e -- echo effect > /dev/full`).Want(t, exit.OnceUnrecorded, "", "no space left")
 	f.once("e", nil, "echo again").Want(t, 0, "effect", "")
 }

@@ -43,22 +43,22 @@ func loseResponses(t *testing.T, server string, recovered *atomic.Bool, lost *at
 	return front.URL
 }
 
-// holdFolder has a server whose consumer "c" puts an event in doubt when its lease expires.
-func holdFolder(t *testing.T) (*folder, string) {
+// newHoldWorkDir starts a server whose consumer "c" puts an event in doubt when its lease expires.
+func newHoldWorkDir(t *testing.T) (*workDir, string) {
 	t.Helper()
-	f, server := onceFolder(t)
+	f, server := newDevWorkDir(t)
 	f.warifu("consumers", "put", "c", "--on-lease-loss", "HOLD", "--reason", "test", "--yes").Want(t, 0, "HOLD", "")
 	return f, server.url
 }
 
-func (f *folder) claimOnlyKeyFile() string {
+func (f *workDir) claimOnlyKeyFile() string {
 	f.t.Helper()
 	var key struct{ Secret string }
 	f.warifu("keys", "create", "--scope", "claim", "--reason", "test", "-o", "json").Decode(f.t, &key)
 	return f.write("claim.key", key.Secret)
 }
 
-func (f *folder) awaitInDoubt() {
+func (f *workDir) awaitInDoubt() {
 	f.t.Helper()
 	poll.Eventually(f.t, "the event is in doubt", func() bool {
 		return strings.Contains(f.warifu("claims", "get", "c", "e").Stdout, "IN_DOUBT")
@@ -70,7 +70,7 @@ func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
 	for name, lease := range map[string]string{"within the lease": "10m", "after the lease": "5s"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f, server := holdFolder(t)
+			f, server := newHoldWorkDir(t)
 			var recovered atomic.Bool
 			p := f.startOnce([]string{"--lease", lease, "--api-key-file", f.claimOnlyKeyFile(), "--url", loseResponses(t, server, &recovered, new(atomic.Int64))}, "echo effect")
 			p.awaitText(p.Stderr, resendNotice)
@@ -79,7 +79,7 @@ func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
 			}
 			recovered.Store(true)
 			if code := p.wait(); code != 0 || p.Stdout() != "effect\n" {
-				t.Errorf("exit code %d, output %q: %s", code, p.Stdout(), p.Stderr())
+				t.Errorf("exit code %d, output %q; want 0 and one run: %s", code, p.Stdout(), p.Stderr())
 			}
 		})
 	}
@@ -87,7 +87,7 @@ func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
 
 func TestOnceUsesNoAttemptsWhileResponsesAreLost(t *testing.T) {
 	t.Parallel()
-	f, server := tenantFolder(t)
+	f, server := newTenantWorkDir(t)
 	var recovered atomic.Bool
 	var lost atomic.Int64
 	p := f.startOnce([]string{"--lease", "8s", "--url", loseResponses(t, server.url, &recovered, &lost)}, "echo attempt $WARIFU_ATTEMPT")
@@ -98,7 +98,7 @@ func TestOnceUsesNoAttemptsWhileResponsesAreLost(t *testing.T) {
 	poll.Eventually(t, "another call is lost", func() bool { return lost.Load() > before })
 	recovered.Store(true)
 	if code := p.wait(); code != 0 || p.Stdout() != "attempt 2\n" {
-		t.Errorf("exit code %d, output %q: %s", code, p.Stdout(), p.Stderr())
+		t.Errorf("exit code %d, output %q; want 0 and attempt 2, one more than the expired grant: %s", code, p.Stdout(), p.Stderr())
 	}
 }
 
@@ -107,7 +107,7 @@ func TestOnceStopsRetryingAClaimOnTimeoutOrSignal(t *testing.T) {
 	for timeout, want := range map[string]int{"1ms": exit.OnceLater, "1h": exit.Signalled + int(syscall.SIGTERM)} {
 		t.Run(timeout, func(t *testing.T) {
 			t.Parallel()
-			f, server := tenantFolder(t)
+			f, server := newTenantWorkDir(t)
 			proxy := loseResponses(t, server.url, new(atomic.Bool), new(atomic.Int64))
 			p := f.startOnce([]string{"--complete-timeout", timeout, "--url", proxy}, "echo effect")
 			p.awaitText(p.Stderr, resendNotice)
@@ -123,22 +123,22 @@ func TestOnceStopsRetryingAClaimOnTimeoutOrSignal(t *testing.T) {
 
 func TestOnceReleasesALostGrantBeforeItExits(t *testing.T) {
 	t.Parallel()
-	f, server := holdFolder(t)
+	f, server := newHoldWorkDir(t)
 	var recovered atomic.Bool
 	p := f.startOnce([]string{"--lease", "10m", "--complete-timeout", "0", "--url", loseResponses(t, server, &recovered, new(atomic.Int64))}, "echo effect")
 	p.awaitText(p.Stderr, "may have been granted")
 	recovered.Store(true)
 	if code := p.wait(); code != exit.OnceLater {
-		t.Fatalf("exit code %d: %s", code, p.Stderr())
+		t.Fatalf("exit code %d, want exit.OnceLater: %s", code, p.Stderr())
 	}
 	f.once("e", nil, "echo effect").Want(t, 0, "effect", "")
 }
 
 func TestOnceResendsAReleaseAfterAnOutage(t *testing.T) {
 	t.Parallel()
-	f, server := holdFolder(t)
+	f, server := newHoldWorkDir(t)
 	var recovered atomic.Bool
-	proxy := between(t, server, func(r *http.Request) {
+	proxy := startRewritingProxy(t, server, func(r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "Release") && !recovered.Load() {
 			panic(http.ErrAbortHandler)
 		}
@@ -148,7 +148,7 @@ func TestOnceResendsAReleaseAfterAnOutage(t *testing.T) {
 	f.awaitInDoubt()
 	recovered.Store(true)
 	if code := p.wait(); code != exit.OnceLater || strings.Contains(p.Stderr(), "releasing the claim failed") {
-		t.Fatalf("exit code %d: %s", code, p.Stderr())
+		t.Fatalf("exit code %d, want exit.OnceLater and a successful release: %s", code, p.Stderr())
 	}
 	f.once("e", nil, "echo effect").Want(t, 0, "effect", "")
 }

@@ -12,23 +12,23 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// onceFolder is a folder with a server and the variables to use it.
-func onceFolder(t *testing.T) (*folder, *process) {
+// newDevWorkDir starts a dedicated `warifu dev` and points the directory's commands at it.
+func newDevWorkDir(t *testing.T) (*workDir, *process) {
 	t.Helper()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	return f, server
 }
 
-// once runs a shell script for an event, which counts its runs in ./ran.
-func (f *folder) once(event string, flags []string, script string) clitest.Outcome {
+// once runs a shell script under `warifu once` for consumer "c". Each run adds a line to ./ran.
+func (f *workDir) once(event string, flags []string, script string) clitest.Outcome {
 	f.t.Helper()
 	args := append([]string{"once", "--consumer", "c", "--event-id", event}, flags...)
 	return f.spawn(append(args, "--", "sh", "-c", "echo ran >> ran; "+script)...)
 }
 
-func (f *folder) runs() int {
+func (f *workDir) runs() int {
 	f.t.Helper()
 	b, err := os.ReadFile(f.path("ran"))
 	if os.IsNotExist(err) {
@@ -40,19 +40,19 @@ func (f *folder) runs() int {
 	return strings.Count(string(b), "ran")
 }
 
-func (f *folder) wantRuns(n int) {
+func (f *workDir) wantRuns(n int) {
 	f.t.Helper()
 	if got := f.runs(); got != n {
 		f.t.Fatalf("the command ran %d times, want %d", got, n)
 	}
 }
 
-func TestOnceReplays(t *testing.T) {
+func TestOnceRunsOnceAndReplaysOutputAndExitCode(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, script, stdout, stderr string
 		code                         int
-		Outcome                      string
+		outcome                      string
 	}{
 		{"Success", "echo out; echo err >&2", "out\n", "err\n", 0, "SUCCEEDED"},
 		{"Failure", "echo out; echo err >&2; exit 3", "out\n", "err\n", 3, "REJECTED"},
@@ -63,7 +63,7 @@ func TestOnceReplays(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := tenantFolder(t)
+			f, _ := newTenantWorkDir(t)
 			for range 3 {
 				got := f.once("e", nil, c.script)
 				if got.Stdout != c.stdout || got.Stderr != c.stderr || got.Code != c.code {
@@ -71,19 +71,18 @@ func TestOnceReplays(t *testing.T) {
 				}
 			}
 			f.wantRuns(1)
-			f.warifu("claims", "get", "c", "e").Want(t, 0, c.Outcome, "")
+			f.warifu("claims", "get", "c", "e").Want(t, 0, c.outcome, "")
 		})
 	}
 }
 
-// TestOnceStoresPartOfMuch: what does not fit is not stored, and that is said.
-func TestOnceStoresPartOfMuch(t *testing.T) {
+func TestOnceTruncatesLargeOutputAndReportsItOnReplay(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	const bytes, captureBytesMax = 300_000, 90 << 10
 	script := "dd if=/dev/zero bs=1000 count=300 2> /dev/null; exit 4"
 	if first := f.once("e", nil, script); first.Code != 4 || len(first.Stdout) != bytes || first.Stderr != "" {
-		t.Fatalf("first: code %d, %d bytes, stderr %q", first.Code, len(first.Stdout), first.Stderr)
+		t.Fatalf("first run: code %d, %d bytes, stderr %q; want code 4, all output and no warning", first.Code, len(first.Stdout), first.Stderr)
 	}
 	again := f.once("e", nil, script)
 	again.Want(t, 4, "", strconv.Itoa(bytes-captureBytesMax)+" bytes of its output were not stored")
@@ -93,10 +92,10 @@ func TestOnceStoresPartOfMuch(t *testing.T) {
 	f.wantRuns(1)
 }
 
-// TestOnceLater: a command that says "not now" runs again.
-func TestOnceLater(t *testing.T) {
+// The default retry code is 75 (EX_TEMPFAIL). --retry-exit replaces it, and 75 is then an outcome.
+func TestOnceRunsAgainAfterARetryExitCode(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	f.once("e", nil, "exit 75").Want(t, exit.OnceLater, "", "")
 	f.once("e", []string{"--retry-exit", "9,10"}, "exit 10").Want(t, exit.OnceLater, "", "")
 	f.once("e", []string{"--retry-exit", "any"}, "exit 1").Want(t, exit.OnceLater, "", "")
@@ -106,15 +105,15 @@ func TestOnceLater(t *testing.T) {
 	f.wantRuns(4)
 }
 
-// TestOnceWithoutAnAnswer: a command that was ended by a signal has none, nor
-// has one whose step was, and the event is left to the lease.
-func TestOnceWithoutAnAnswer(t *testing.T) {
+// No outcome is stored, so the event waits for its lease to expire. A shell reports a child's
+// signal as an exit code of 129-192.
+func TestCommandKilledByASignalLeavesTheClaimInProgress(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	for i, c := range []struct {
-		script string
-		code   int
-		says   string
+		script     string
+		code       int
+		wantStderr string
 	}{
 		{"kill -9 $$", 137, "the command was terminated by a signal"},
 		{"sh -c 'kill -9 $$'; exit", 137, "code 137, which means that signal 9 (killed)"},
@@ -122,18 +121,18 @@ func TestOnceWithoutAnAnswer(t *testing.T) {
 		{"exit 192", 192, "signal 64"},
 	} {
 		event := strconv.Itoa(i)
-		f.once(event, nil, c.script).Want(t, c.code, "", c.says)
+		f.once(event, nil, c.script).Want(t, c.code, "", c.wantStderr)
 		f.warifu("claims", "get", "c", event).Want(t, 0, "IN_PROGRESS", "")
 		f.once(event, nil, "echo never").Want(t, exit.OnceLater, "", "another attempt is in progress")
 		f.wantRuns(i + 1)
 	}
 }
 
-// TestOnceAnswersAll: codes beside those of signals are answers, and those that
-// the caller names.
-func TestOnceAnswersAll(t *testing.T) {
+// By default, 129-192 mean a signal and store no outcome. --answer-exit makes them outcomes, and
+// --retry-exit releases the claim.
+func TestOnceFlagsDecideWhichExitCodesAreOutcomes(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	for i, c := range []struct {
 		flags  []string
 		script string
@@ -156,9 +155,8 @@ func TestOnceAnswersAll(t *testing.T) {
 	}
 }
 
-// TestOncePassesSignalsOn: a command that is told to stop and then fails has
-// given no answer; one that then succeeds has.
-func TestOncePassesSignalsOn(t *testing.T) {
+// A failure after the signal may be caused by it, so it is not an outcome. A success still is.
+func TestOnceForwardsSIGTERMAndRecordsNoFailureAfterIt(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, trap string
@@ -167,11 +165,11 @@ func TestOncePassesSignalsOn(t *testing.T) {
 	}{
 		{"Fails", "exit 7", exit.Signalled + int(syscall.SIGTERM), "IN_PROGRESS"},
 		{"Succeeds", "exit 0", 0, "COMPLETED"},
-		{"SaysLater", "exit 75", exit.OnceLater, "RELEASED"},
+		{"AsksForRetry", "exit 75", exit.OnceLater, "RELEASED"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := tenantFolder(t)
+			f, _ := newTenantWorkDir(t)
 			p := f.start("once", "--consumer", "c", "--event-id", "e", "--",
 				"sh", "-c", "trap '"+c.trap+"' TERM; echo up; while :; do read line; done")
 			p.awaitText(p.Stdout, "up")
@@ -184,40 +182,37 @@ func TestOncePassesSignalsOn(t *testing.T) {
 	}
 }
 
-// TestOnceKeepsItsLease: a command that takes longer than its lease is the only
-// one all the same.
-func TestOnceKeepsItsLease(t *testing.T) {
+func TestOnceExtendsTheLeaseWhileTheCommandRuns(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: waits for leases to expire")
 	}
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	p := f.start("once", "--consumer", "c", "--event-id", "e", "--lease", "4s", "--", "sh", "-c", "echo up; exec sleep 1000")
 	p.awaitText(p.Stdout, "up")
 	f.once("e", []string{"--wait", "9s"}, "echo never").Want(t, exit.OnceLater, "", "in progress")
 	f.wantRuns(0)
 }
 
-func TestOnceTellsTheCommand(t *testing.T) {
+func TestOncePassesTheGrantInEnvironmentVariables(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	got := f.once("e 1", nil, `echo "$WARIFU_CONSUMER|$WARIFU_EVENT_ID|$WARIFU_ATTEMPT|$WARIFU_ATTEMPT_ID|$WARIFU_FENCE"`)
-	match(t, `^c\|e 1\|1\|[0-9a-f-]{36}\|[1-9][0-9]{15,}\n$`, got.Stdout)
+	mustMatch(t, `^c\|e 1\|1\|[0-9a-f-]{36}\|[1-9][0-9]{15,}\n$`, got.Stdout)
 }
 
-func TestOnceRefuses(t *testing.T) {
+func TestOnceRejectsADigestMismatchAndATooOldEvent(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	f.once("e", []string{"--digest", "sha256/v1:00ff"}, "echo done").Want(t, 0, "done\n", "")
 	f.once("e", []string{"--digest", "sha256/v1:00fe"}, "echo never").Want(t, exit.OnceRefused, "", "different content")
 	f.once("old", []string{"--event-time", "2001-01-01T00:00:00Z"}, "echo never").Want(t, exit.OnceRefused, "", "too old to deduplicate")
 	f.wantRuns(1)
 }
 
-// TestOnceOfAnotherKind: a result that another program stored is not an output.
-func TestOnceOfAnotherKind(t *testing.T) {
+func TestOnceRejectsAResultStoredByAnotherClient(t *testing.T) {
 	t.Parallel()
-	f, server := tenantFolder(t)
+	f, server := newTenantWorkDir(t)
 	const onceContentType = "application/vnd.warifu.once+json"
 	for event, record := range map[string]map[string]any{
 		"type": {"contentType": "text/plain", "metadata": map[string]string{"exit-code": "0"}},
@@ -225,27 +220,29 @@ func TestOnceOfAnotherKind(t *testing.T) {
 		"many": {"contentType": onceContentType, "metadata": map[string]string{"exit-code": "256"}},
 	} {
 		record["outcome"] = "OUTCOME_SUCCEEDED"
-		recorded := claimOf("c", event, 1)
+		recorded := claimRequest("c", event, 1)
 		recorded["record"] = record
 		if got := server.call("Claim", recorded); got.Decision != "DECISION_GRANTED" {
-			t.Fatalf("record: %+v", got)
+			t.Fatalf("claim with a record = %+v, want a grant", got)
 		}
 		f.once(event, nil, "echo never").Want(t, exit.OnceRefused, "", "completed by a client other than")
 	}
 	f.wantRuns(0)
 }
 
-func TestOnceAfterAnOperatorResolves(t *testing.T) {
+func TestOnceSkipsAnEventThatAnOperatorResolved(t *testing.T) {
 	t.Parallel()
-	f, server := onceFolder(t)
+	f, server := newDevWorkDir(t)
 	f.spawn("consumers", "put", "c", "--on-lease-loss", "HOLD", "--reason", "test").Want(t, 0, "HOLD", "")
 	for outcome, code := range map[string]int{"SUCCEEDED": 0, "REJECTED": exit.OnceRefused} {
-		crashed := claimOf("c", outcome, 1)
+		crashed := claimRequest("c", outcome, 1)
 		crashed["lease"] = "1s"
 		server.call("Claim", crashed)
-		poll.Eventually(t, "the doubt", func() bool { return server.call("Claim", claimOf("c", outcome, 2)).Decision == "DECISION_IN_DOUBT" })
+		poll.Eventually(t, "the event is in doubt", func() bool {
+			return server.call("Claim", claimRequest("c", outcome, 2)).Decision == "DECISION_IN_DOUBT"
+		})
 		if got := f.spawn("claims", "resolve", "c", outcome, "--outcome", outcome, "--result", "paid", "--yes", "--reason", "test"); got.Code != 0 {
-			t.Fatalf("%+v", got)
+			t.Fatalf("claims resolve = %+v, want success", got)
 		}
 		if got := f.once(outcome, nil, "echo never"); got.Code != code || got.Stdout != "" {
 			t.Errorf("%s: %+v, want exit code %d", outcome, got, code)
@@ -254,15 +251,15 @@ func TestOnceAfterAnOperatorResolves(t *testing.T) {
 	f.wantRuns(0)
 }
 
-func TestOnceItselfFails(t *testing.T) {
+func TestOnceClaimsNothingIfItsOwnSetupFails(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	f.write("plain", "text")
 	f.write("wrong.key", f.wrongKey())
 	for _, c := range []struct {
-		args []string
-		code int
-		says string
+		args       []string
+		code       int
+		wantStderr string
 	}{
 		{[]string{"--event-id", "e", "--", "true"}, exit.OnceBroken, "--consumer is required"},
 		{[]string{"--consumer", "c", "--", "true"}, exit.OnceBroken, "--event-id is required"},
@@ -278,17 +275,15 @@ func TestOnceItselfFails(t *testing.T) {
 		{[]string{"--consumer", "c", "--event-id", "e", "--", "no-such-command"}, exit.OnceNotFound, "no-such-command"},
 		{[]string{"--consumer", "c", "--event-id", "e", "--", f.path("plain")}, exit.OnceNotExecutable, "permission denied"},
 	} {
-		f.warifu(append([]string{"once"}, c.args...)...).Want(t, c.code, "", c.says)
+		f.warifu(append([]string{"once"}, c.args...)...).Want(t, c.code, "", c.wantStderr)
 	}
 	// Nothing was claimed for any of them.
 	f.warifu("claims", "get", "c", "e").Want(t, exit.NotFound, "", "no claim found")
 }
 
-// TestOnceCannotStart: a file that cannot be executed after all has done
-// nothing, and the event is given back.
-func TestOnceCannotStart(t *testing.T) {
+func TestOnceReleasesTheClaimIfTheCommandCannotStart(t *testing.T) {
 	t.Parallel()
-	f, _ := tenantFolder(t)
+	f, _ := newTenantWorkDir(t)
 	f.write("garbage", "\x7fELF and nothing")
 	if err := os.Chmod(f.path("garbage"), 0o700); err != nil {
 		t.Fatal(err)
@@ -297,8 +292,8 @@ func TestOnceCannotStart(t *testing.T) {
 	f.warifu("claims", "get", "c", "e").Want(t, 0, "RELEASED", "")
 }
 
-// wrongKey is well formed and nobody's.
-func (f *folder) wrongKey() string {
-	key, _, _ := f.keyLines()
+// wrongKey returns a well-formed API key that no server knows.
+func (f *workDir) wrongKey() string {
+	key, _, _ := f.newKey()
 	return key
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// A session pooler with one connection cannot serve a server. The error must name the setting to change.
 func TestFullSessionPoolerIsExplainedAtStartup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
@@ -18,7 +19,7 @@ func TestFullSessionPoolerIsExplainedAtStartup(t *testing.T) {
 	for name, others := range map[string]int{"too small for one server": 0, "held by other clients": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := newFolder(t)
+			f := newWorkDir(t)
 			url := throughPgBouncer(t, clitest.DurablePostgres(t), f.durableDatabase(), "pool_mode = session", "default_pool_size = 1")
 			for range others {
 				conn, err := pgx.Connect(t.Context(), url)

@@ -12,14 +12,14 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// TestProductionGuide follows the guides from an empty PostgreSQL to two teams' first claims, with
+// The test follows the guides from an empty PostgreSQL to two teams' first claims, with
 // TLS on both connections. Their blocks are marked bash, because they start their own server.
-func TestProductionGuide(t *testing.T) {
+func TestProductionAndTeamGuidesWorkEndToEnd(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs bash, curl, openssl and PostgreSQL")
 	}
 	t.Parallel()
-	f, db, ca := newFolder(t), testdb.Private(t, pgtest.Config{Durable: true}), clitest.NewAuthority(t)
+	f, db, ca := newWorkDir(t), testdb.Private(t, pgtest.Config{Durable: true}), clitest.NewAuthority(t)
 	cert, key := ca.Issue("server", 9*clitest.Year)
 	if err := db.RequireTLS(ca.PEM, cert, key); err != nil {
 		t.Fatal(err)
@@ -45,9 +45,9 @@ func TestProductionGuide(t *testing.T) {
 	script += "warifu claims list --tenant billing\nwarifu audit list --tenant shop\npg_restore --list warifu-*.dump\n"
 	f.setenv("ADMIN_URL="+db.URL(), "SSL_CERT_FILE="+f.path("db-ca.crt"), "CURL_CA_BUNDLE="+f.path("db-ca.crt"))
 	f.setenv("PATH="+f.dir+string(filepath.ListSeparator)+os.Getenv("PATH"), "WARIFU_DRAIN_DELAY=0s")
-	got := f.finish(f.command("bash", "-c", script))
+	got := f.runToExit(f.command("bash", "-c", script))
 	if got.Code != 0 {
-		t.Fatalf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
+		t.Fatalf("the guides' script exited with %d, want 0\n%s\n%s", got.Code, got.Stdout, got.Stderr)
 	}
 	for _, want := range []string{"reserved\n", "charged\n", "order-1", "tenant.create", "consumer.put", "key.create", "TABLE DATA public claims"} {
 		if !strings.Contains(got.Stdout, want) {

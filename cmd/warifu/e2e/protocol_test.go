@@ -21,7 +21,7 @@ import (
 const protocolPage = "docs/reference/protocol.md"
 
 // exchange is a request of the protocol page, and the response that follows it.
-type exchange struct{ request, response block }
+type exchange struct{ request, response codeBlock }
 
 func protocolExchanges(t *testing.T) (all []exchange) {
 	t.Helper()
@@ -31,7 +31,7 @@ func protocolExchanges(t *testing.T) (all []exchange) {
 			continue
 		}
 		if !strings.HasPrefix(blocks[i].text, "POST ") || i+1 == len(blocks) || !strings.HasPrefix(blocks[i+1].text, "HTTP/") {
-			t.Fatalf("%s: want a request, followed by its response", blocks[i].at())
+			t.Fatalf("%s: want a request, followed by its response", blocks[i].location())
 		}
 		all = append(all, exchange{blocks[i], blocks[i+1]})
 		i++
@@ -40,7 +40,7 @@ func protocolExchanges(t *testing.T) (all []exchange) {
 }
 
 // httpMessage returns the second word of the block's first line, which is a path or a status, and its body.
-func (b *block) httpMessage() (pathOrStatus, body string) {
+func (b *codeBlock) httpMessage() (pathOrStatus, body string) {
 	head, body, _ := strings.Cut(b.text, "\n\n")
 	return strings.Fields(head)[1], body
 }
@@ -64,10 +64,10 @@ func newProtocolServer(t *testing.T) *protocolServer {
 	return &protocolServer{Server: s, url: s.Listen(), fences: map[string]string{}}
 }
 
-// send makes a request of the page, in the situation that its mark names.
-func (s *protocolServer) send(t *testing.T, request *block) (status int, body []byte) {
+// send sends a request of the page, in the situation that the comment before its block names.
+func (s *protocolServer) send(t *testing.T, request *codeBlock) (status int, body []byte) {
 	t.Helper()
-	switch request.mark {
+	switch request.directive {
 	case "a minute later":
 		s.Clock.Advance(time.Minute)
 	case "during an outage":
@@ -84,13 +84,13 @@ func (s *protocolServer) send(t *testing.T, request *block) (status int, body []
 	req.Header.Set("Authorization", "Bearer "+s.APIKey)
 	req.Header.Set("Content-Type", "application/json")
 	req.Close = true // no connection outlives the test
-	res, err := (&http.Client{Timeout: patience}).Do(req)
+	res, err := (&http.Client{Timeout: commandTimeout}).Do(req)
 	if err != nil {
-		t.Fatalf("%s: %v", request.at(), err)
+		t.Fatalf("%s: %v", request.location(), err)
 	}
 	defer res.Body.Close() //nolint:errcheck // it has been read by then
 	if body, err = io.ReadAll(res.Body); err != nil {
-		t.Fatalf("%s: %v", request.at(), err)
+		t.Fatalf("%s: %v", request.location(), err)
 	}
 	return res.StatusCode, body
 }
@@ -142,13 +142,13 @@ func TestProtocolPageShowsTheServersResponses(t *testing.T) {
 		printedStatus, printedBody := e.response.httpMessage()
 		var printed, got any
 		if err := json.Unmarshal([]byte(printedBody), &printed); err != nil {
-			t.Fatalf("%s: %v", e.response.at(), err)
+			t.Fatalf("%s: %v", e.response.location(), err)
 		}
 		if err := json.Unmarshal(body, &got); err != nil {
-			t.Fatalf("%s: the server's response is not JSON: %v\n%s", e.response.at(), err, body)
+			t.Fatalf("%s: the server's response is not JSON: %v\n%s", e.response.location(), err, body)
 		}
 		if strconv.Itoa(status) != printedStatus || !s.matches("", printed, got) {
-			t.Fatalf("%s: the server responded with %d\n%s", e.response.at(), status, body)
+			t.Fatalf("%s: the page differs from the server's response, status %d:\n%s", e.response.location(), status, body)
 		}
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// blocks returns the README's code blocks of a language.
-func blocks(t *testing.T, language string) []string {
+// readmeBlocks returns the README's code blocks of a language.
+func readmeBlocks(t *testing.T, language string) []string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "README.md"))
+	text, err := os.ReadFile(filepath.Join(repoRoot, "README.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,11 +26,10 @@ func blocks(t *testing.T, language string) []string {
 	return found
 }
 
-// TestREADMECommands runs what the README says, in its order and in one shell,
-// against a server with the README's data folder.
+// The README's commands run in order, in one shell, against a server with the README's data directory.
 func TestREADMECommands(t *testing.T) {
 	t.Parallel()
-	f, server := onceFolder(t)
+	f, server := newDevWorkDir(t)
 	if testing.Short() {
 		f.provideCurl()
 	}
@@ -39,7 +38,7 @@ func TestREADMECommands(t *testing.T) {
 
 // followREADME runs the README's script: claims and other commands on one
 // server, the completion on another, which may be the same.
-func (f *folder) followREADME(claims, completion *process) {
+func (f *workDir) followREADME(claims, completion *process) {
 	t := f.t
 	t.Helper()
 	if err := os.Mkdir(f.path("bin"), 0o700); err != nil {
@@ -48,7 +47,7 @@ func (f *folder) followREADME(claims, completion *process) {
 	if err := os.Rename(f.path("warifu"), f.path("bin/warifu")); err != nil {
 		t.Fatal(err)
 	}
-	script := strings.Join(blocks(t, "sh"), "\n")
+	script := strings.Join(readmeBlocks(t, "sh"), "\n")
 	const address = "http://127.0.0.1:8080"
 	if strings.Count(script, address) != 2 {
 		t.Fatal("the README no longer uses the address of make run twice: to claim and to complete")
@@ -59,18 +58,18 @@ func (f *folder) followREADME(claims, completion *process) {
 	script = strings.ReplaceAll(script, "curl -sS", `curl -w '\n' -sS`)
 	got := f.sh(script)
 	if got.Code != 0 {
-		t.Fatalf("%+v", got)
+		t.Fatalf("the README's script = %+v, want exit code 0", got)
 	}
 	order := regexp.MustCompile(`(DECISION|STATUS)_[A-Z_]+`).FindAllString(got.Stdout, -1)
 	want := "DECISION_GRANTED DECISION_IN_PROGRESS STATUS_OK DECISION_DUPLICATE"
 	if strings.Join(order, " ") != want {
-		t.Errorf("answers are %v, want %s\n%s", order, want, got.Stdout)
+		t.Errorf("responses = %v, want %s\n%s", order, want, got.Stdout)
 	}
 	lines := strings.Split(got.Stdout, "\n")
-	for i := range lines { // `date` twice: the second is the first
+	for i := range lines { // the README runs `date` twice, and the second is a replay
 		if strings.HasPrefix(lines[i], "reports: COMPLETED") {
 			if lines[i-1] != lines[i-2] || lines[i-1] == "" {
-				t.Errorf("once printed %q, then %q", lines[i-2], lines[i-1])
+				t.Errorf("once printed %q and then %q, want the same date", lines[i-2], lines[i-1])
 			}
 			return
 		}
@@ -78,49 +77,48 @@ func (f *folder) followREADME(claims, completion *process) {
 	t.Errorf("claims explain printed no history: %s", got.Stdout)
 }
 
-// TestREADMEProgram pastes the README's program into a new module and follows the
-// README: one effect and one replay. Each command says what it prints.
-func TestREADMEProgram(t *testing.T) {
+// The program is pasted into a new module. A comment after each `go run .` gives its expected output.
+func TestREADMEProgramRunsOnceAndThenReplays(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: builds a program in a new module")
 	}
 	t.Parallel()
-	f, server := onceFolder(t)
-	program, script := blocks(t, "go")[0], blocks(t, "shell")[0]
+	f, server := newDevWorkDir(t)
+	program, script := readmeBlocks(t, "go")[0], readmeBlocks(t, "shell")[0]
 	if lines := len(strings.Fields(regexp.MustCompile(`(?m)^.*\S.*$`).ReplaceAllString(program, "line"))); lines > 20 {
 		t.Errorf("the program has %d lines that are not empty; the README promises 20", lines)
 	}
-	for old, now := range map[string]string{"http://127.0.0.1:8080": server.url, "$warifu/warifu-data": "../warifu-data"} {
+	for old, replacement := range map[string]string{"http://127.0.0.1:8080": server.url, "$warifu/warifu-data": "../warifu-data"} {
 		if strings.Count(script, old) != 1 {
-			t.Fatalf("the README no longer says %s", old)
+			t.Fatalf("the README no longer contains %s exactly once", old)
 		}
-		script = strings.ReplaceAll(script, old, now)
+		script = strings.ReplaceAll(script, old, replacement)
 	}
 	f.newModule("first", program)
-	got := f.finish(f.inModule("first", "sh", "-eu", "-c", script))
+	got := f.runToExit(f.inModule("first", "sh", "-eu", "-c", script))
 	var want []string
 	for _, m := range regexp.MustCompile(`(?m)^go run \. # (.*)$`).FindAllStringSubmatch(script, -1) {
 		want = append(want, m[1]+"\n")
 	}
 	if got.Code != 0 || len(want) != 2 || got.Stdout != strings.Join(want, "") {
-		t.Fatalf("%+v; want %q", got, want)
+		t.Fatalf("result = %+v, want exit code 0 and the output %q", got, want)
 	}
 }
 
-// newModule makes a folder of a stranger's own, which knows our checksums: a test
-// asks nobody else for them.
-func (f *folder) newModule(name, program string) {
+// newModule creates a user's module directory. It copies this repository's go.sum, so that the
+// test needs no checksum database.
+func (f *workDir) newModule(name, program string) {
 	f.t.Helper()
-	checkout, err := filepath.Abs(root)
+	checkout, err := filepath.Abs(repoRoot)
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.setenv("warifu="+checkout, "XDG_CONFIG_HOME="+os.Getenv("XDG_CONFIG_HOME")) // the go command has its settings there
-	f.patience = buildPatience
+	f.timeout = buildTimeout
 	if err := os.Mkdir(f.path(name), 0o700); err != nil {
 		f.t.Fatal(err)
 	}
-	sums, err := os.ReadFile(filepath.Join(root, "go.sum"))
+	sums, err := os.ReadFile(filepath.Join(repoRoot, "go.sum"))
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -128,7 +126,7 @@ func (f *folder) newModule(name, program string) {
 	f.write(filepath.Join(name, "main.go"), program)
 }
 
-func (f *folder) inModule(name, command string, args ...string) *exec.Cmd {
+func (f *workDir) inModule(name, command string, args ...string) *exec.Cmd {
 	cmd := f.command(command, args...)
 	cmd.Dir = f.path(name)
 	return cmd

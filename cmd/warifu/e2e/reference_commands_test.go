@@ -30,33 +30,32 @@ var sharedFlags = []struct {
 
 var connectionFlags = []string{"url", "api-key-file", "context", "ca-file", "client-cert-file", "client-key-file", "timeout"}
 
-// TestReferenceOfCommands checks that each command has a page with its help, and that no other page exists.
-func TestReferenceOfCommands(t *testing.T) {
+func TestReferenceHasACurrentPageForEachCommand(t *testing.T) {
 	t.Parallel()
 	tree := cli.Root()
 	tree.InitDefaultCompletionCmd()
 	flagsPage, shared := describeSharedFlags(t, tree)
 	pages := map[string]string{"cli/flags.md": flagsPage}
-	index := "# Commands\n\n" + madeOf + fenced(tree.Long) + "\nMany commands take the [shared flags](flags.md).\n\n| Command | Description |\n|---|---|\n"
+	index := "# Commands\n\n" + generatedNotice + fenced(tree.Long) + "\nMany commands take the [shared flags](flags.md).\n\n| Command | Description |\n|---|---|\n"
 	for _, cmd := range tree.Commands() {
 		if (cmd.IsAvailableCommand() || cmd.IsAdditionalHelpTopicCommand()) && cmd.Name() != "help" {
 			page := cmd.Name() + ".md"
-			pages["cli/"+page] = "# " + cmd.CommandPath() + "\n\n" + madeOf + commandText(cmd, shared, 2)
+			pages["cli/"+page] = "# " + cmd.CommandPath() + "\n\n" + generatedNotice + commandText(cmd, shared, 2)
 			index += fmt.Sprintf("| [`%s`](%s) | %s |\n", cmd.CommandPath(), page, cmd.Short)
 		}
 	}
 	pages["cli/README.md"] = index
-	holdPages(t, pages)
-	there, err := filepath.Glob(filepath.Join(root, reference, "cli", "*.md"))
-	if err != nil || len(there) != len(pages) || len(pages) < 20 {
-		t.Errorf("%d pages are there, and %d commands (%v)", len(there), len(pages), err)
+	checkGeneratedPages(t, pages)
+	onDisk, err := filepath.Glob(filepath.Join(repoRoot, referenceDir, "cli", "*.md"))
+	if err != nil || len(onDisk) != len(pages) || len(pages) < 20 {
+		t.Errorf("%d pages exist, want the %d generated ones and at least 20 (error %v)", len(onDisk), len(pages), err)
 	}
 }
 
 // describeSharedFlags returns flags.md and the flags that it describes.
 func describeSharedFlags(t *testing.T, tree *cobra.Command) (string, *pflag.FlagSet) {
 	t.Helper()
-	page := "# Shared flags\n\n" + madeOf + "A command's page names the shared flags that it takes. The page describes a flag itself if its\n" +
+	page := "# Shared flags\n\n" + generatedNotice + "A command's page names the shared flags that it takes. The page describes a flag itself if its\n" +
 		"meaning or default differs. Every command takes `--help`.\n"
 	all := &pflag.FlagSet{}
 	for _, section := range sharedFlags {

@@ -15,10 +15,9 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// TestReferenceOfSettings: every setting, with its defaults.
-func TestReferenceOfSettings(t *testing.T) {
+func TestReferenceListsEverySettingWithItsDefaults(t *testing.T) {
 	t.Parallel()
-	text := "# Settings\n\n" + madeOf + "These settings configure `warifu serve` and `warifu dev`. Flags override environment variables, which\n" +
+	text := "# Settings\n\n" + generatedNotice + "These settings configure `warifu serve` and `warifu dev`. Flags override environment variables, which\n" +
 		"override the YAML file. An unknown name is an error. Only the file can define `tenants`; see [`warifu serve`](cli/serve.md).\n" +
 		"[Input formats](input.md) lists the forms that each type accepts.\n"
 	value := func(s string) string {
@@ -30,14 +29,13 @@ func TestReferenceOfSettings(t *testing.T) {
 	for _, g := range config.Groups {
 		text += "\n## " + g.Title + "\n\n| Setting | Variable, flag | Type | `serve` default | `dev` default | Description |\n|---|---|---|---|---|---|\n"
 		for _, s := range g.Settings {
-			text += fmt.Sprintf("| `%s` | `%s`, `--%s` | %s | %s | %s | %s |\n", s.Key, s.Variable(), s.Flag(), s.Type(), value(s.Serve), value(s.Dev), tableText(s.Help))
+			text += fmt.Sprintf("| `%s` | `%s`, `--%s` | %s | %s | %s | %s |\n", s.Key, s.Variable(), s.Flag(), s.Type(), value(s.Serve), value(s.Dev), escapeTableCell(s.Help))
 		}
 	}
-	holdPages(t, map[string]string{"config.md": text})
+	checkGeneratedPages(t, map[string]string{"config.md": text})
 }
 
-// TestReferenceOfErrors: every reason, with what it means for who called.
-func TestReferenceOfErrors(t *testing.T) {
+func TestReferenceDescribesEveryErrorReason(t *testing.T) {
 	t.Parallel()
 	var described struct {
 		Components struct {
@@ -53,16 +51,16 @@ func TestReferenceOfErrors(t *testing.T) {
 			meanings[name] = meaning
 		}
 	}
-	text := "# Errors\n\n" + madeOf + "An error means that the server returned no decision. The error's first detail is an\n" +
+	text := "# Errors\n\n" + generatedNotice + "An error means that the server returned no decision. The error's first detail is an\n" +
 		"[ErrorInfo](rpc/claim-service.md#errorinfo) with one of these reasons.\n\n" +
 		"*Not applied* guarantees that the call changed nothing. Without it the outcome is unknown: resend the request with the\n" +
 		"same attempt ID to find out. The table shows the usual value. OVERLOADED, STORE_FULL and CLOCK_SUSPECT can also follow\n" +
 		"a write with an unknown outcome, so always read the field.\n\n" +
 		"| Reason | Code | Not applied | Retry after | Description |\n|---|---|---|---|---|\n"
-	for _, number := range reasons() {
+	for _, number := range errorReasons() {
 		f, name := fault.New(number, ""), number.String()
 		if meanings[name] == "" {
-			t.Errorf("nothing is said of %s", name)
+			t.Errorf("the OpenAPI document does not describe %s", name)
 		}
 		after, applied := "", ""
 		if f.RetryAfter() > 0 {
@@ -71,13 +69,13 @@ func TestReferenceOfErrors(t *testing.T) {
 		if f.NotApplied() {
 			applied = "yes"
 		}
-		text += fmt.Sprintf("| `%s` | `%s` | %s | %s | %s |\n", strings.TrimPrefix(name, "REASON_"), f.Code(), applied, after, tableText(meanings[name]))
+		text += fmt.Sprintf("| `%s` | `%s` | %s | %s | %s |\n", strings.TrimPrefix(name, "REASON_"), f.Code(), applied, after, escapeTableCell(meanings[name]))
 	}
-	holdPages(t, map[string]string{"errors.md": text})
+	checkGeneratedPages(t, map[string]string{"errors.md": text})
 }
 
-// reasons are all but the one that says nothing.
-func reasons() (all []warifuv1.Reason) {
+// errorReasons returns every reason except UNSPECIFIED.
+func errorReasons() (all []warifuv1.Reason) {
 	for number := range warifuv1.Reason_name {
 		if number != 0 {
 			all = append(all, warifuv1.Reason(number))

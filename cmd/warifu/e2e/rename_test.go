@@ -7,10 +7,11 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-func TestRenameByCommandAndByFile(t *testing.T) {
+func TestRenamedConsumerKeepsItsRecordsThroughAliases(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	f.setenv("WARIFU_URL="+f.dev().url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
+	f := newWorkDir(t)
+	f.setenv("WARIFU_URL="+f.startDev().url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
+	// A duplicate replays the first run's output, so "ran as inventory" shows that the record was found.
 	once := func(consumer, want string) {
 		t.Helper()
 		f.spawn("once", "--consumer", consumer, "--event-id", "e", "--", "sh", "-c", "echo ran as $WARIFU_CONSUMER").Want(t, exit.OK, want, "")

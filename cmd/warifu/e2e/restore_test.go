@@ -8,26 +8,25 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// TestRestoreCommands: a restore is marked and accepted from the command line, both
-// after a look at what that means, and the mark outlives the process.
-func TestRestoreCommands(t *testing.T) {
+// Marking and accepting both need confirmation, and the mark survives a restart.
+func TestRestoreMarkBlocksUnknownEventsUntilAccepted(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	restore := func(args ...string) clitest.Outcome {
 		return f.warifu(append([]string{"restore", "--url", server.url, "--api-key-file", f.path(operatorKeyFile)}, args...)...)
 	}
-	claim := func(event string, made time.Time) string {
-		m := claimOf("demo", event, 1)
-		if !made.IsZero() {
-			m["eventTime"] = made.UTC().Format(time.RFC3339Nano)
+	claim := func(event string, eventTime time.Time) string {
+		m := claimRequest("demo", event, 1)
+		if !eventTime.IsZero() {
+			m["eventTime"] = eventTime.UTC().Format(time.RFC3339Nano)
 		}
 		a := server.call("Claim", m)
 		return a.Decision + a.Code
 	}
-	known := attempt(1)
+	known := attemptID(1)
 	if got := claim(known, time.Time{}); got != "DECISION_GRANTED" {
-		t.Fatal(got)
+		t.Fatalf("claim before the mark = %q, want a grant", got)
 	}
 	restore("status").Want(t, exit.OK, "", "no restore has been marked")
 	restore("accept", "--reason", "r", "--yes").Want(t, exit.OK, "", "no restore has been marked")
@@ -37,22 +36,23 @@ func TestRestoreCommands(t *testing.T) {
 	restore("status").Want(t, exit.OK, "", "no restore has been marked")
 	restore("mark", "--restored-to", "1h", "--reason", "the disk broke", "--yes").Want(t, exit.OK, "the disk broke", "TOO_OLD")
 	server.kill()
-	server = f.dev()
+	server = f.startDev()
+	// A known attempt keeps its grant. An unknown event waits, or is too old if it predates the mark.
 	for event, c := range map[string]struct {
-		made time.Time
-		want string
+		eventTime time.Time
+		want      string
 	}{
-		known: {time.Time{}, "DECISION_GRANTED"}, attempt(2): {time.Time{}, "unavailable"}, attempt(3): {time.Now().Add(-time.Minute), "DECISION_TOO_OLD"},
+		known: {time.Time{}, "DECISION_GRANTED"}, attemptID(2): {time.Time{}, "unavailable"}, attemptID(3): {time.Now().Add(-time.Minute), "DECISION_TOO_OLD"},
 	} {
-		if got := claim(event, c.made); got != c.want {
-			t.Errorf("%s made %v: %q, want %q", event, c.made, got, c.want)
+		if got := claim(event, c.eventTime); got != c.want {
+			t.Errorf("claim of %s with event time %v = %q, want %q", event, c.eventTime, got, c.want)
 		}
 	}
 	restore("status", "-o", "json").Want(t, exit.OK, "RESTORE_STATE_OPEN", "")
 	restore("accept", "--reason", "compared").Want(t, exit.Declined, "", "run again")
 	restore("accept", "--reason", "compared", "--yes").Want(t, exit.OK, "ACCEPTED", "")
-	if got := claim(attempt(2), time.Time{}); got != "DECISION_GRANTED" {
-		t.Errorf("accepted: %q", got)
+	if got := claim(attemptID(2), time.Time{}); got != "DECISION_GRANTED" {
+		t.Errorf("claim after accepting = %q, want a grant", got)
 	}
 	f.warifu("restore", "status", "--url", server.url, "--api-key-file", f.path(teamKeyFile)).Want(t, exit.Denied, "", "")
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-func (f *folder) rewrap(args ...string) clitest.Outcome {
+func (f *workDir) rewrap(args ...string) clitest.Outcome {
 	f.t.Helper()
 	return f.warifu(append([]string{"data-keys", "rewrap"}, args...)...)
 }
 
-// kekFlag names keys of the folder, the first for new results.
-func (f *folder) kekFlag(ids ...string) []string {
+// kekFlag returns the flag for key-encryption keys (KEKs) in f.dir. The first wraps new data keys.
+func (f *workDir) kekFlag(ids ...string) []string {
 	var all []string
 	for _, id := range ids {
 		all = append(all, id+"="+f.path(id+".key"))
@@ -25,11 +25,11 @@ func (f *folder) kekFlag(ids ...string) []string {
 	return []string{"--seal-key-files", strings.Join(all, ",")}
 }
 
-// wantRewrapped runs it and checks how many keys it has wrapped.
-func (f *folder) wantRewrapped(place []string, keys int) {
+// wantRewrapped rewraps from the KEK "old" to "new", and checks the number of data keys changed.
+func (f *workDir) wantRewrapped(storeFlags []string, keys int) {
 	f.t.Helper()
 	args := append(f.kekFlag("new", "old"), "--reason", "the old one was seen", "-o", "json")
-	got := f.rewrap(append(args, place...)...)
+	got := f.rewrap(append(args, storeFlags...)...)
 	got.Want(f.t, exit.OK, "", "")
 	got.WantNoPassword(f.t)
 	var done struct {
@@ -40,59 +40,58 @@ func (f *folder) wantRewrapped(place []string, keys int) {
 		f.t.Fatal(err)
 	}
 	if done.KEK != "new" || done.Keys != keys || done.Rows != keys || done.Store == "" {
-		f.t.Errorf("%+v, want %d keys", done, keys)
+		f.t.Errorf("rewrap = %+v, want %d keys under the KEK new", done, keys)
 	}
 }
 
 // completeOne claims an event and completes it with the result that wantReplay expects.
 func (p *process) completeOne() {
 	p.t.Helper()
-	granted := p.call("Claim", claimOf("inventory", "e", 1))
-	done := claimOf("inventory", "e", 1)
+	granted := p.call("Claim", claimRequest("inventory", "e", 1))
+	done := claimRequest("inventory", "e", 1)
 	done["fence"], done["completion"] = granted.Grant.Fence, map[string]any{"outcome": "OUTCOME_SUCCEEDED", "result": "cmVzZXJ2ZWQgMw=="}
 	if got := p.call("Complete", done); got.Status != "STATUS_OK" {
-		p.t.Fatalf("complete: %+v", got)
+		p.t.Fatalf("completion = %+v, want STATUS_OK", got)
 	}
 }
 
+// wantReplay checks that attempt n is a duplicate with the result of completeOne.
 func (p *process) wantReplay(n int) {
 	p.t.Helper()
-	if got := p.call("Claim", claimOf("inventory", "e", n)); got.Decision != "DECISION_DUPLICATE" || string(got.Result.Result) != "reserved 3" {
-		p.t.Errorf("the replay: %+v", got)
+	if got := p.call("Claim", claimRequest("inventory", "e", n)); got.Decision != "DECISION_DUPLICATE" || string(got.Result.Result) != "reserved 3" {
+		p.t.Errorf("claim = %+v, want a duplicate with the stored result", got)
 	}
 }
 
-func rewrapFolder(t *testing.T) *folder {
+func newWorkDirWithKEKs(t *testing.T) *workDir {
 	t.Helper()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	for seed, id := range []string{"old", "new"} {
 		f.write(id+".key", kekText(byte(seed+1)))
 	}
 	return f
 }
 
-// TestRewrapEmbedded is how a key-encryption key is changed.
-func TestRewrapEmbedded(t *testing.T) {
+func TestRewrapLetsAnEmbeddedStoreDropItsOldKEK(t *testing.T) {
 	t.Parallel()
-	f := rewrapFolder(t)
-	place := []string{"--data", f.path("warifu-data")}
-	p := f.dev(f.kekFlag("old")...)
+	f := newWorkDirWithKEKs(t)
+	storeFlags := []string{"--data", f.path("warifu-data")}
+	p := f.startDev(f.kekFlag("old")...)
 	p.completeOne()
-	busy := f.rewrap(append(f.kekFlag("new", "old"), append(place, "--reason", "r")...)...)
+	busy := f.rewrap(append(f.kekFlag("new", "old"), append(storeFlags, "--reason", "r")...)...)
 	busy.Want(t, exit.Precondition, "", "stop the server")
 	p.kill()
-	// A key that is missing: nothing is wrapped, and that is said.
-	f.rewrap(append(f.kekFlag("new"), append(place, "--reason", "r")...)...).Want(t, exit.Usage, "data keys              0", `add key "old" to seal_key_files`)
-	f.wantRewrapped(place, 1)
-	f.wantRewrapped(place, 0)
-	f.dev(f.kekFlag("new")...).wantReplay(2)
+	// Without the old KEK nothing is rewrapped, and the error names it.
+	f.rewrap(append(f.kekFlag("new"), append(storeFlags, "--reason", "r")...)...).Want(t, exit.Usage, "data keys              0", `add key "old" to seal_key_files`)
+	f.wantRewrapped(storeFlags, 1)
+	f.wantRewrapped(storeFlags, 0)
+	f.startDev(f.kekFlag("new")...).wantReplay(2)
 }
 
-// TestRewrapRows: all rows have the new key, and the log says why.
-func TestRewrapRows(t *testing.T) {
+func TestRewrapUpdatesTheDataKeyAndAuditsTheReason(t *testing.T) {
 	t.Parallel()
-	f := rewrapFolder(t)
-	p := f.dev(f.kekFlag("old")...)
+	f := newWorkDirWithKEKs(t)
+	p := f.startDev(f.kekFlag("old")...)
 	p.completeOne()
 	p.kill()
 	f.wantRewrapped([]string{"--store", "pebble:" + f.path("warifu-data")}, 1)
@@ -104,43 +103,42 @@ func TestRewrapRows(t *testing.T) {
 	}
 	dev := all.Tenants[0]
 	if len(dev.DataKeys) != 1 || dev.DataKeys[0].KEK != "new" {
-		t.Errorf("%+v", dev.DataKeys)
+		t.Errorf("data keys = %+v, want one under the KEK new", dev.DataKeys)
 	}
 	log, err := store.Registry().Audit(t.Context(), registry.AuditQuery{Scope: registry.Of(dev.ID), Limit: 1})
 	if err != nil || len(log.Entries) != 1 {
-		t.Fatal(err, log)
+		t.Fatalf("audit log = %+v, error %v; want one entry", log, err)
 	}
 	if e := log.Entries[0]; e.Actor != "data-keys rewrap" || e.Action != "data_key.rewrap" || e.Reason != "the old one was seen" {
-		t.Errorf("%+v", e)
+		t.Errorf("audit entry = %+v, want data_key.rewrap by the command, with its reason", e)
 	}
 }
 
-// TestRewrapOnDatabase: also beside a server that has both keys.
-func TestRewrapOnDatabase(t *testing.T) {
+func TestRewrapOnADatabaseWorksWhileAServerRuns(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := rewrapFolder(t)
+	f := newWorkDirWithKEKs(t)
 	url := f.migratedDatabase()
-	place := []string{"--store", url}
-	both := f.dev(append(f.kekFlag("old", "new"), append(place, "--store-conns", "4")...)...)
+	storeFlags := []string{"--store", url}
+	both := f.startDev(append(f.kekFlag("old", "new"), append(storeFlags, "--store-conns", "4")...)...)
 	both.completeOne()
-	f.wantRewrapped(place, 1)
+	f.wantRewrapped(storeFlags, 1)
 	both.wantReplay(2)
 	both.kill()
-	f.wantRewrapped(place, 0)
-	f.dev(append(f.kekFlag("new"), append(place, "--store-conns", "4")...)...).wantReplay(3)
+	f.wantRewrapped(storeFlags, 0)
+	f.startDev(append(f.kekFlag("new"), append(storeFlags, "--store-conns", "4")...)...).wantReplay(3)
 }
 
-func TestRewrapRefuses(t *testing.T) {
+func TestRewrapRejectsInvalidFlagsAndMissingStores(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := rewrapFolder(t)
-	keys, place := f.kekFlag("new", "old"), []string{"--data", f.path("none")}
-	for says, c := range map[string]struct {
+	f := newWorkDirWithKEKs(t)
+	keys, storeFlags := f.kekFlag("new", "old"), []string{"--data", f.path("none")}
+	for wantStderr, c := range map[string]struct {
 		code int
 		args []string
 	}{
@@ -151,10 +149,10 @@ func TestRewrapRefuses(t *testing.T) {
 		"table, json or yaml":     {exit.Usage, append([]string{"--reason", "r", "-o", "xml"}, keys...)},
 		"there is no store in":    {exit.Precondition, append([]string{"--reason", "r"}, keys...)},
 	} {
-		f.rewrap(append(c.args, place...)...).Want(t, c.code, "", says)
+		f.rewrap(append(c.args, storeFlags...)...).Want(t, c.code, "", wantStderr)
 	}
 	if _, err := os.Stat(f.path("none")); err == nil {
-		t.Error("a store was made")
+		t.Error("the command created a store, want none")
 	}
 	f.rewrap(append(keys, "--reason", "r", "--store", clitest.Database(t))...).Want(t, exit.Schema, "", "migrate up")
 }

@@ -12,27 +12,27 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// keyLines makes an API key and its lines of configuration.
-func (f *folder) keyLines() (key, id, sum string) {
+// newKey returns an API key, and the ID and hash that declare it in a configuration file.
+func (f *workDir) newKey() (key, id, sum string) {
 	f.t.Helper()
-	var made struct{ Key, ID, SecretSHA256 string }
-	if err := json.Unmarshal([]byte(f.warifu("keys", "new", "-o", "json").Stdout), &made); err != nil {
+	var created struct{ Key, ID, SecretSHA256 string }
+	if err := json.Unmarshal([]byte(f.warifu("keys", "new", "-o", "json").Stdout), &created); err != nil {
 		f.t.Fatal(err)
 	}
-	return made.Key, made.ID, made.SecretSHA256
+	return created.Key, created.ID, created.SecretSHA256
 }
 
 // serve starts `warifu serve` with two tenants and waits until it is ready.
-func (f *folder) serve(args ...string) *process {
+func (f *workDir) serve(args ...string) *process {
 	f.t.Helper()
-	return f.serveAgain(f.configure(), args...)
+	return f.serveConfigured(f.writeServeConfig(), args...)
 }
 
-// configure writes warifu.yaml with two tenants and returns a key of the first.
-func (f *folder) configure() string {
+// writeServeConfig writes warifu.yaml with two tenants and returns a key of the first.
+func (f *workDir) writeServeConfig() string {
 	f.t.Helper()
-	key, id, sum := f.keyLines()
-	_, otherID, otherSum := f.keyLines()
+	key, id, sum := f.newKey()
+	_, otherID, otherSum := f.newKey()
 	f.write("warifu.yaml", `
 listen: 127.0.0.1:0
 metrics_listen: 127.0.0.1:0
@@ -54,33 +54,32 @@ tenants:
 	return key
 }
 
-// serveAgain starts a server with the configuration of serve, and returns when
-// it is ready.
-func (f *folder) serveAgain(key string, args ...string) *process {
+// serveConfigured starts a server with the existing warifu.yaml, and returns when it is ready.
+func (f *workDir) serveConfigured(key string, args ...string) *process {
 	f.t.Helper()
 	p := f.start(f.serveArgs(args...)...)
 	p.key = key
-	p.url = "http://" + match(f.t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
+	p.url = "http://" + mustMatch(f.t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
 	return p
 }
 
-func (f *folder) serveArgs(args ...string) []string {
+func (f *workDir) serveArgs(args ...string) []string {
 	return append([]string{"serve", "--config", f.path("warifu.yaml"), "--log-format", "json", "--log-level", "info"}, args...)
 }
 
 // metrics returns a page of the metrics listener.
 func (p *process) metrics(path string) string {
 	p.t.Helper()
-	address := match(p.t, `"msg":"metrics","listen":"([^"]+)"`, p.Stderr())
-	status, text := p.page("http://" + address + path)
+	address := mustMatch(p.t, `"msg":"metrics","listen":"([^"]+)"`, p.Stderr())
+	status, text := p.httpGet("http://" + address + path)
 	if status != http.StatusOK {
-		p.t.Fatalf("%s: status %d", path, status)
+		p.t.Fatalf("%s: status %d, want 200", path, status)
 	}
 	return text
 }
 
-// page returns a whole page, however long.
-func (p *process) page(url string) (status int, text string) {
+// httpGet returns the status and the whole body.
+func (p *process) httpGet(url string) (status int, text string) {
 	p.t.Helper()
 	req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, url, nil)
 	if err != nil {
@@ -99,36 +98,35 @@ func (p *process) page(url string) (status int, text string) {
 	return reply.StatusCode, string(body)
 }
 
-func TestServeTenants(t *testing.T) {
+func TestServeEnforcesTheTenantsOfItsConfigFile(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	p := f.serve("--drain-delay", "0s")
-	if got := p.call("Claim", claimOf("inventory", "e", 1)); got.Decision != "DECISION_GRANTED" {
-		t.Errorf("declared consumer: %+v", got)
+	if got := p.call("Claim", claimRequest("inventory", "e", 1)); got.Decision != "DECISION_GRANTED" {
+		t.Errorf("claim for a declared consumer = %+v, want a grant", got)
 	}
-	if got := p.call("Claim", claimOf("undeclared", "e", 1)); got.Code != "not_found" {
-		t.Errorf("undeclared consumer of a strict tenant: %+v", got)
+	if got := p.call("Claim", claimRequest("undeclared", "e", 1)); got.Code != "not_found" {
+		t.Errorf("claim for an undeclared consumer of a strict tenant = %+v, want not_found", got)
 	}
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY="+p.key)
 	f.warifu("claims", "list", "-o", "yaml").Want(t, 0, "eventId: e", "")
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Fatalf("exit code %d: %s", code, p.Stderr())
+		t.Fatalf("exit code after SIGTERM = %d, want 0: %s", code, p.Stderr())
 	}
 }
 
-// TestServeDrains: readiness ends first, while calls are still answered.
-func TestServeDrains(t *testing.T) {
+func TestServeStaysUpButUnreadyWhileDraining(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	p := f.serve("--drain-delay", "5m")
 	p.MustSignal(t, syscall.SIGTERM)
 	poll.Eventually(t, "it is not ready", func() bool {
-		status, _ := p.page(p.url + "/readyz") // fails if it stops serving before the delay is over
+		status, _ := p.httpGet(p.url + "/readyz") // fails if it stops serving before the delay is over
 		return status == http.StatusServiceUnavailable
 	})
-	if got := p.call("Claim", claimOf("inventory", "late", 1)); got.Decision != "DECISION_GRANTED" {
-		t.Fatalf("a claim while draining: %+v", got)
+	if got := p.call("Claim", claimRequest("inventory", "late", 1)); got.Decision != "DECISION_GRANTED" {
+		t.Fatalf("claim while draining = %+v, want a grant", got)
 	}
 	p.MustSignal(t, syscall.SIGTERM)
 	if code, want := p.wait(), exit.Signalled+int(syscall.SIGTERM); code != want {
@@ -136,55 +134,52 @@ func TestServeDrains(t *testing.T) {
 	}
 }
 
-// TestServeEndsLongPolls: a call that waits for another attempt does not hold
-// up the end, and is answered.
-func TestServeEndsLongPolls(t *testing.T) {
+func TestShutdownRespondsToWaitingClaimsPromptly(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	p := f.serve("--drain-delay", "0s", "--shutdown-timeout", "20s") // less than the wait, so a call that is waited for is cut off
-	p.call("Claim", claimOf("inventory", "busy", 1))
-	waiting := claimOf("inventory", "busy", 2)
+	p.call("Claim", claimRequest("inventory", "busy", 1))
+	waiting := claimRequest("inventory", "busy", 2)
 	waiting["wait"] = "30s"
-	waited := make(chan answer, 1)
+	waited := make(chan claimResponse, 1)
 	go func() { waited <- p.call("Claim", waiting) }()
 	poll.Eventually(t, "the call waits", func() bool { return strings.Contains(p.metrics("/metrics"), "\nwarifu_waiters 1\n") })
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Fatalf("exit code %d: %s", code, p.Stderr())
+		t.Fatalf("exit code after SIGTERM = %d, want 0: %s", code, p.Stderr())
 	}
 	if got := <-waited; got.Decision != "DECISION_IN_PROGRESS" && got.Code != "unavailable" {
-		t.Errorf("the waiting call was answered %+v", got)
+		t.Errorf("waiting claim = %+v, want IN_PROGRESS or unavailable", got)
 	}
 	if strings.Contains(p.Stderr(), "shutdown timed out") {
-		t.Errorf("calls were cut off: %s", p.Stderr())
+		t.Errorf("shutdown timed out, want it not to wait for the claim: %s", p.Stderr())
 	}
 }
 
-func TestServeMetricsAndProfiles(t *testing.T) {
+func TestServeHasMetricsAndProfilesOnlyOnTheMetricsPort(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	p := f.serve()
-	p.call("Claim", claimOf("inventory", "e", 1))
+	p.call("Claim", claimRequest("inventory", "e", 1))
 	for path, want := range map[string]string{
 		"/metrics":      `warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regrant"} 1`,
 		"/debug/pprof/": "goroutine",
 	} {
 		if got := p.metrics(path); !strings.Contains(got, want) {
-			t.Errorf("%s: without %q:\n%s", path, want, got)
+			t.Errorf("%s lacks %q:\n%s", path, want, got)
 		}
-		if status, _ := p.page(p.url + path); status != http.StatusNotFound {
-			t.Errorf("%s of the API's listener: %d", path, status)
+		if status, _ := p.httpGet(p.url + path); status != http.StatusNotFound {
+			t.Errorf("%s on the API listener: status %d, want 404", path, status)
 		}
 	}
 }
 
-// TestServeShowsNoMetrics: those that are off are not on the API's listener either,
-// as they are with 'warifu dev'.
-func TestServeShowsNoMetrics(t *testing.T) {
+// `warifu dev` does fall back to the API listener.
+func TestDisabledMetricsAreNotServedOnTheAPIPort(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	p := f.serve("--metrics-listen", "")
-	if status, _ := p.page(p.url + "/metrics"); status != http.StatusNotFound {
-		t.Errorf("/metrics of the API's listener: %d", status)
+	if status, _ := p.httpGet(p.url + "/metrics"); status != http.StatusNotFound {
+		t.Errorf("/metrics on the API listener: status %d, want 404", status)
 	}
 }

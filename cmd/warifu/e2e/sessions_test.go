@@ -11,7 +11,7 @@ import (
 
 func TestSessionsAreListedAndEndedByCommand(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	key := f.bootstrap("--data", f.path("data")).Key
 	server := f.serve("--data", f.path("data"), "--console")
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+key)

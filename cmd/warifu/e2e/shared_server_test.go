@@ -22,7 +22,7 @@ var shared struct {
 	tenants atomic.Int64
 }
 
-func startSharedServer(f *folder) (err error) {
+func startSharedServer(f *workDir) (err error) {
 	if shared.dir, err = os.MkdirTemp("", "warifu-e2e-"); err != nil {
 		return err
 	}
@@ -39,11 +39,11 @@ func stopSharedServer() {
 	_ = os.RemoveAll(shared.dir) // the tests are over
 }
 
-// tenantFolder is a folder whose commands use a new tenant of the shared server. The returned
-// server can only be called. A test that stops or reconfigures one needs onceFolder.
-func tenantFolder(t *testing.T) (*folder, *process) {
+// newTenantWorkDir returns a directory whose commands use a new tenant of the shared server. The
+// returned server can only be called. A test that stops or reconfigures one needs newDevWorkDir.
+func newTenantWorkDir(t *testing.T) (*workDir, *process) {
 	t.Helper()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	shared.once.Do(func() { shared.err = startSharedServer(f) })
 	if shared.err != nil {
 		t.Fatal(shared.err)

@@ -19,13 +19,12 @@ import (
 	"github.com/warifu/warifu/internal/testbinary"
 )
 
-// Every block of every document is run or checked by a test, or says why not in a comment
-// on the line before it: <!-- not run: REASON -->. "text" is no snippet.
+// Every fenced block of every document is run or checked by a test, or gives a reason in a comment
+// on the line before it: <!-- not run: REASON -->. Blocks of the language "text" are exempt.
 
-// elsewhere names the tests of blocks that those of this file leave to them, by
-// document and language, or by language alone.
-var elsewhere = map[string]string{
-	"go":                               "TestDocumentsCompile",
+// testedElsewhere names the tests that cover other blocks, by document and language or by language alone.
+var testedElsewhere = map[string]string{
+	"go":                               "TestGoBlocksInTheDocsTypeCheck",
 	"ts":                               "sdk/typescript/test/package/readme.test.ts",
 	"python":                           "sdk/python/tests/test_docs.py",
 	"docs/build/proxy.md yaml":         "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
@@ -33,29 +32,29 @@ var elsewhere = map[string]string{
 	"README.md sh":                     "TestREADMECommands",
 	"docs/reference/proxy.md yaml":     "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
 	"docs/reference/webhooks.md yaml":  "sdk/typescript/test/http/other-senders.integration.test.ts",
-	"docs/operate/production.md bash":  "TestProductionGuide",
-	"docs/operate/teams.md bash":       "TestProductionGuide",
-	"docs/runbooks/store-copy.md sh":   "TestStoreCopyRunbook",
+	"docs/operate/production.md bash":  "TestProductionAndTeamGuidesWorkEndToEnd",
+	"docs/operate/teams.md bash":       "TestProductionAndTeamGuidesWorkEndToEnd",
+	"docs/runbooks/store-copy.md sh":   "TestStoreCopyRunbookCopiesAndReopensTheSource",
 	"docs/reference/protocol.md http":  "TestProtocolPageShowsTheServersResponses",
 	"docs/build/sql-inbox.md java":     "TestGuidesJavaChangesTheStockOnce in sdk/go/sqltx/conformance",
 	"docs/build/sql-inbox.md sql":      "TestGuideQuotesTheStatementsOfTheJavaExample in sdk/go/sqltx/conformance",
 	"docs/reference/inbox.md sql":      "the callers of referenceStatement in sdk/go/sqltx/conformance",
-	"README.md shell":                  "TestREADMEProgram",
+	"README.md shell":                  "TestREADMEProgramRunsOnceAndThenReplays",
 	"sdk/typescript/README.md js":      "sdk/typescript/test/package/package.test.ts",
 	"sdk/typescript/README.md sh":      "sdk/typescript/test/package/package.test.ts",
 }
 
-// checks are for blocks that need no server.
-var checks = map[string]func(*testing.T, *block) error{
+// blockChecks lists the known kinds of block. A nil check means that the named test covers the kind.
+var blockChecks = map[string]func(*testing.T, *codeBlock) error{
 	"yaml config":     checkConfig,
 	"yaml apply":      nil, // by runDocument: it needs a server
 	"sh":              nil, // by runDocument
 	"sh platform":     nil, // the same, with the platform's key
 	"sh team":         nil, // the same, with a tenant's
-	"json":            func(_ *testing.T, b *block) error { var v any; return json.Unmarshal([]byte(b.text), &v) },
-	"sql fence":       nil, // by TestSnippetsOfSQL: it needs PostgreSQL
-	"sql version":     nil, // by TestSnippetsOfSQL
-	"go program":      nil, // by TestGuidePrograms
+	"json":            func(_ *testing.T, b *codeBlock) error { var v any; return json.Unmarshal([]byte(b.text), &v) },
+	"sql fence":       nil, // by TestDocumentedSQLGuardsRejectStaleTokens: it needs PostgreSQL
+	"sql version":     nil, // by the same test
+	"go program":      nil, // by TestGuideProgramsPrintTheDocumentedOutput
 	"go worker":       nil, // by sdk/go/brokers/conformance, as are the next two
 	"ts worker":       nil,
 	"sh worker":       nil,
@@ -72,23 +71,22 @@ var checks = map[string]func(*testing.T, *block) error{
 	"http during an outage": nil,
 }
 
-// reason is why a block is not run; empty: it is.
-func (b *block) reason() string {
-	reason, _ := strings.CutPrefix(b.mark, "not run:")
-	if reason == b.mark {
+// skipReason returns why a block is not run, or "" if it is run.
+func (b *codeBlock) skipReason() string {
+	reason, _ := strings.CutPrefix(b.directive, "not run:")
+	if reason == b.directive {
 		return ""
 	}
 	return strings.TrimSpace(reason)
 }
 
-// kind is a block's language with its mark.
-func (b *block) kind() string { return strings.TrimSpace(b.language + " " + b.mark) }
+// kind is a block's language and directive, such as "yaml config".
+func (b *codeBlock) kind() string { return strings.TrimSpace(b.language + " " + b.directive) }
 
-func (b *block) at() string { return fmt.Sprintf("%s:%d", b.file, b.line) }
+func (b *codeBlock) location() string { return fmt.Sprintf("%s:%d", b.file, b.line) }
 
-// TestSnippetsRun follows each document that has commands, in its order, in one shell and
-// against a server of its own.
-func TestSnippetsRun(t *testing.T) {
+// Each document's commands run in order, in one shell, against a separate server.
+func TestShellCommandsInEveryDocumentSucceed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs curl, and runs every document against its own server")
 	}
@@ -105,15 +103,15 @@ func TestSnippetsRun(t *testing.T) {
 	}
 }
 
-// scriptOf is all commands of a document.
+// scriptOf returns all commands of a document as one script.
 func scriptOf(t *testing.T, file string) string {
 	t.Helper()
 	var script strings.Builder
 	for n, b := range readBlocks(t, file) {
-		if _, known := checks[b.kind()]; !known || b.mark == "" && elsewhere[b.file+" "+b.language] != "" {
+		if _, known := blockChecks[b.kind()]; !known || b.directive == "" && testedElsewhere[b.file+" "+b.language] != "" {
 			continue
 		}
-		fmt.Fprintf(&script, "echo '== %s' >&2\n", b.at())
+		fmt.Fprintf(&script, "echo '== %s' >&2\n", b.location())
 		switch b.kind() {
 		case "sh":
 			script.WriteString(b.text)
@@ -136,14 +134,14 @@ func scriptOf(t *testing.T, file string) string {
 	return script.String()
 }
 
-// withKey runs commands with a key, and those after them with the one that was before.
+// withKey wraps commands so that they use the key in file, and then restores the previous key.
 func withKey(file, commands string) string {
 	return fmt.Sprintf("kept=$WARIFU_API_KEY_FILE; export WARIFU_API_KEY_FILE=%s\n%sexport WARIFU_API_KEY_FILE=$kept\n", file, commands)
 }
 
 func runDocument(t *testing.T, file, script string) {
 	t.Helper()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	if err := os.Mkdir(f.path("bin"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -153,9 +151,9 @@ func runDocument(t *testing.T, file, script string) {
 	}
 	key := teamKeyFile
 	if strings.HasPrefix(file, "docs/runbooks/") {
-		key, script = f.adminKeyFor(file), runbookWorld+script
+		key, script = f.adminKeyFor(file), runbookSetup+script
 	}
-	server := f.dev("--backup-dir", "backups")
+	server := f.startDev("--backup-dir", "backups")
 	address := strings.TrimPrefix(server.url, "http://")
 	for _, given := range []string{"127.0.0.1:8080", "127.0.0.1:9090", "localhost:8080", "localhost:9090"} {
 		script = strings.ReplaceAll(script, given, address)
@@ -163,13 +161,13 @@ func runDocument(t *testing.T, file, script string) {
 	f.setenv("PATH="+f.path("bin")+string(filepath.ListSeparator)+os.Getenv("PATH"), "WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+key)
 	got := f.sh(script)
 	if got.Code != 0 {
-		t.Errorf("code %d\n%s\n%s", got.Code, got.Stdout, got.Stderr)
+		t.Errorf("the document's script exited with %d, want 0\n%s\n%s", got.Code, got.Stdout, got.Stderr)
 	}
 }
 
 // adminKeyFor creates the platform admin key as `warifu init` does, and returns its file.
 // The restore runbook must also work with a key that has only the default scopes.
-func (f *folder) adminKeyFor(runbook string) string {
+func (f *workDir) adminKeyFor(runbook string) string {
 	f.t.Helper()
 	args := []string{"keys", "bootstrap", "-o", "json"}
 	if filepath.Base(runbook) != "restore.md" {
@@ -180,8 +178,8 @@ func (f *folder) adminKeyFor(runbook string) string {
 	return f.write("admin.key", created.Key)
 }
 
-// runbookWorld is the installation that runbooks take as given.
-const runbookWorld = `exec 3>&1 1>/dev/null
+// runbookSetup creates the tenant, consumer, key and claim that the runbooks assume.
+const runbookSetup = `exec 3>&1 1>/dev/null
 warifu tenants create shop --reason 'given'
 warifu consumers put orders --tenant shop --redelivery-window 4h --on-lease-loss HOLD --reason 'given'
 warifu keys create --tenant shop --scope claim,read --reason 'given' -o json | sed -n 's/.*"secret": "\(.*\)".*/\1/p' > shop.key
@@ -189,8 +187,8 @@ WARIFU_API_KEY_FILE=shop.key warifu once --consumer orders --event-id order-17 -
 exec 1>&3
 `
 
-// checkConfig reads a configuration as 'warifu serve' does, but for files that it names.
-func checkConfig(t *testing.T, b *block) error {
+// checkConfig loads a configuration as `warifu serve` does, without opening the files that it names.
+func checkConfig(t *testing.T, b *codeBlock) error {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "warifu.yaml")
 	if err := os.WriteFile(path, []byte(b.text), 0o600); err != nil {
@@ -215,7 +213,7 @@ var guardedTables = map[string]string{
 	"sql version": "CREATE TABLE customer (id INT PRIMARY KEY, address TEXT, version INT8)",
 }
 
-func TestSnippetsOfSQL(t *testing.T) {
+func TestDocumentedSQLGuardsRejectStaleTokens(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
@@ -226,19 +224,19 @@ func TestSnippetsOfSQL(t *testing.T) {
 			if table := guardedTables[b.kind()]; table != "" {
 				found[b.kind()] = true
 				if err := checkGuard(t, table, &b); err != nil {
-					t.Errorf("%s: %v", b.at(), err)
+					t.Errorf("%s: %v", b.location(), err)
 				}
 			}
 		}
 	}
 	if len(found) != len(guardedTables) {
-		t.Errorf("the documents have only these guarded statements: %v", found)
+		t.Errorf("kinds of guarded statement in the docs = %v, want sql fence and sql version", found)
 	}
 }
 
 // checkGuard runs a statement that takes a value, a token or version, and a row's ID. Only a
 // token that is larger than all before it may change the row.
-func checkGuard(t *testing.T, table string, b *block) (err error) {
+func checkGuard(t *testing.T, table string, b *codeBlock) (err error) {
 	t.Helper()
 	url := clitest.Database(t)
 	clitest.ExecSQL(t, url, table)
@@ -261,9 +259,9 @@ func checkGuard(t *testing.T, table string, b *block) (err error) {
 
 var metricName = regexp.MustCompile(`\bwarifu_[a-z0-9_]+`)
 
-// checkMetrics looks for the metrics that an expression asks for.
-func checkMetrics(_ *testing.T, b *block) error {
-	known, err := os.ReadFile(filepath.Join(root, reference, "metrics.md"))
+// checkMetrics checks that every metric in a PromQL block is in the metrics reference.
+func checkMetrics(_ *testing.T, b *codeBlock) error {
+	known, err := os.ReadFile(filepath.Join(repoRoot, referenceDir, "metrics.md"))
 	if err != nil {
 		return err
 	}

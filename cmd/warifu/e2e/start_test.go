@@ -10,18 +10,17 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// TestStartRefusesBeforeItOpens: what a server cannot start with is found before
-// there is a store, and `config print --effective` finds the same.
-func TestStartRefusesBeforeItOpens(t *testing.T) {
+// The servers find these errors before they create a store.
+func TestServersAndConfigPrintRejectTheSameBadSettings(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	short := f.write("short.key", "0123456789abcde\n")
 	good := f.write("16.key", "0123456789abcdef\n")
-	commands := append(f.servers(), []string{"config", "print", "--effective"})
+	commands := append(f.serverCommands(), []string{"config", "print", "--effective"})
 	for _, c := range []struct {
-		name string
-		args []string
-		says string
+		name       string
+		args       []string
+		wantStderr string
 	}{
 		{"no page token key", []string{"--page-token-key-file", "none.key"}, "page_token_key_file: "},
 		{"a short page token key", []string{"--page-token-key-file", short}, "page_token_key_file: " + short + " has 15 bytes; the key needs at least 16"},
@@ -29,16 +28,16 @@ func TestStartRefusesBeforeItOpens(t *testing.T) {
 		{"a short hash key", []string{"--log-hash-key-file", short}, "log_hash_key_file: " + short + " has 15 bytes"},
 		{"open to the network", []string{"--listen", "0.0.0.0:0"}, "--insecure-listen"},
 		{"no certificate", []string{"--tls-cert-file", "none.pem", "--tls-key-file", "none.pem"}, "none.pem"},
-		{"no sealing key", []string{"--seal-key-files", "a=none.key"}, "none.key"},
-		{"a short age", []string{"--directory-max-age", "9s"}, "directory_max_age: must be 0 or at least 10s, not 9s"},
+		{"no encryption key", []string{"--seal-key-files", "a=none.key"}, "none.key"},
+		{"directory_max_age too short", []string{"--directory-max-age", "9s"}, "directory_max_age: must be 0 or at least 10s, not 9s"},
 	} {
 		for _, command := range commands {
 			got := f.warifu(append(command, c.args...)...)
-			if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.says) || !strings.Contains(got.Stderr, "configuration: ") || got.Stdout != "" {
-				t.Errorf("%s, %s: %+v, want %q", command[0], c.name, got, c.says)
+			if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.wantStderr) || !strings.Contains(got.Stderr, "configuration: ") || got.Stdout != "" {
+				t.Errorf("%s, %s: %+v, want %q", command[0], c.name, got, c.wantStderr)
 			}
 			if _, err := os.Stat(f.path("warifu-data")); err == nil {
-				t.Fatalf("%s, %s: a store was made", command[0], c.name)
+				t.Fatalf("%s, %s: the data directory was created, want none", command[0], c.name)
 			}
 		}
 	}
@@ -46,13 +45,12 @@ func TestStartRefusesBeforeItOpens(t *testing.T) {
 		Want(t, exit.OK, "directory_max_age: 10s", "")
 }
 
-// TestProcessMetrics: a scrape has what Go and the system say of the process.
-func TestProcessMetrics(t *testing.T) {
+func TestMetricsHaveGoAndProcessSeriesWithoutDuplicates(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	f.configure()
+	f := newWorkDir(t)
+	f.writeServeConfig()
 	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json")
-	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
+	p.url = "http://" + mustMatch(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
 	text := p.metrics("/metrics")
 	wanted := []string{"go_goroutines ", "go_info{", "go_memstats_heap_alloc_bytes ", "process_cpu_seconds_total ", "process_open_fds ", "warifu_build_info{"}
 	if runtime.GOOS == "linux" { // macOS reports it only with cgo
@@ -60,19 +58,19 @@ func TestProcessMetrics(t *testing.T) {
 	}
 	for _, want := range wanted {
 		if strings.Count(text, "\n"+want) != 1 {
-			t.Errorf("metrics lack %s", want)
+			t.Errorf("want exactly one series %s", want)
 		}
 	}
 	seen := map[string]bool{}
 	for line := range strings.Lines(text) {
 		series, _, _ := strings.Cut(line, " ")
 		if !strings.HasPrefix(line, "#") && seen[series] {
-			t.Errorf("%s is there twice", series)
+			t.Errorf("the series %s appears twice", series)
 		}
 		seen[series] = true
 	}
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Errorf("exit code %d: %s", code, p.Stderr())
+		t.Errorf("exit code after SIGTERM = %d, want 0: %s", code, p.Stderr())
 	}
 }

@@ -17,33 +17,33 @@ import (
 )
 
 // store runs `warifu store`, which must never print a password.
-func (f *folder) store(args ...string) clitest.Outcome {
+func (f *workDir) store(args ...string) clitest.Outcome {
 	f.t.Helper()
 	got := f.warifu(append([]string{"store"}, args...)...)
 	got.WantNoPassword(f.t)
 	return got
 }
 
-func (f *folder) wantNoServer(store string) {
+// wantServeRefuses checks that a server does not start on a store that a copy has locked.
+func (f *workDir) wantServeRefuses(store string) {
 	f.t.Helper()
 	f.warifu("serve", "--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0", "--store", store).Want(f.t, exit.Failed, "", "warifu store status")
 }
 
-// TestStoreCopyThereAndBack moves an installation with encrypted results from the
-// embedded store to PostgreSQL and back.
-func TestStoreCopyThereAndBack(t *testing.T) {
+// An installation with encrypted results moves from the embedded store to PostgreSQL and back.
+func TestStoreCopyKeepsResultsGrantsAndFencesBothWays(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := rewrapFolder(t)
+	f := newWorkDirWithKEKs(t)
 	f.write("warifu.yaml", "listen: 127.0.0.1:0\nmetrics_listen: 127.0.0.1:0\n")
 	from := "pebble:" + f.path("warifu-data")
-	p := f.dev(f.kekFlag("old")...)
+	p := f.startDev(f.kekFlag("old")...)
 	p.completeOne()
 	var fence int64
 	for n, to := range []string{f.migratedDatabase(), "pebble:" + f.path("back")} {
-		open := claimOf("inventory", fmt.Sprint("open-", n), 10+n)
+		open := claimRequest("inventory", fmt.Sprint("open-", n), 10+n)
 		open["lease"] = "600s"
 		open["fence"] = p.wantGrantAbove(open, &fence)
 		f.store("copy", "--from", from, "--to", to).Want(t, exit.Precondition, "", "stop ")
@@ -51,14 +51,14 @@ func TestStoreCopyThereAndBack(t *testing.T) {
 		p.wait()
 
 		f.store("copy", "--from", from, "--to", to).Want(t, exit.OK, "verified checksum", "verifying: ")
-		f.wantNoServer(from)
+		f.wantServeRefuses(from)
 		f.store("status", "--store", from).Want(t, exit.OK, "source of a finished copy", "")
 		f.store("reopen", "--store", from).Want(t, exit.Declined, "", "--yes")
 		if n == 0 && clitest.QueryInt(t, to, "SELECT count(*) FROM claims WHERE length(result) > 0 AND position('reserved' IN result) = 0") != 1 {
 			t.Error("the result is not encrypted in the database")
 		}
 
-		p = f.serveAgain(p.key, few(append(f.kekFlag("old"), "--store", to)...)...)
+		p = f.serveConfigured(p.key, withSmallPool(append(f.kekFlag("old"), "--store", to)...)...)
 		p.wantReplay(20 + n)
 		delete(open, "lease")
 		open["completion"] = map[string]any{"outcome": "OUTCOME_SUCCEEDED"}
@@ -67,32 +67,32 @@ func TestStoreCopyThereAndBack(t *testing.T) {
 		}
 		from = to
 	}
-	p.wantGrantAbove(claimOf("inventory", "last", 30), &fence)
+	p.wantGrantAbove(claimRequest("inventory", "last", 30), &fence)
 }
 
-// wantGrantAbove makes a claim, and raises last to its fence.
+// wantGrantAbove sends a claim, checks that its fencing token is above last, and updates last.
 func (p *process) wantGrantAbove(request map[string]any, last *int64) string {
 	p.t.Helper()
 	got := p.call("Claim", request)
 	fence, err := strconv.ParseInt(got.Grant.Fence, 10, 64)
 	if err != nil || fence <= *last {
-		p.t.Fatalf("after fence %d: %+v", *last, got)
+		p.t.Fatalf("want a grant with a fence above %d, got %+v", *last, got)
 	}
 	*last = fence
 	return got.Grant.Fence
 }
 
-// TestStoreCopyResumesAfterKill blocks a copy on a database lock, so that it is
-// killed halfway: once into the embedded store and once into PostgreSQL.
+// A database lock blocks each copy, so that it is killed halfway: once into the embedded store
+// and once into PostgreSQL.
 func TestStoreCopyResumesAfterKill(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	first, embedded, last := f.migratedDatabase(), "pebble:"+f.path("data"), f.migratedDatabase()
 	records := clitest.FillClaims(t, first)
-	// One record that both drivers export late gets a result stored aside.
+	// One record that both drivers export late gets a result stored out of line.
 	clitest.ExecSQL(t, first, `WITH c AS (
 		UPDATE claims SET state = 4, outcome = 1, result_sum = sha256(''), aside_bytes = 5000
 		WHERE event_id = (SELECT max(event_id) FROM claims WHERE shard = 15) RETURNING *)
@@ -118,8 +118,8 @@ func TestStoreCopyResumesAfterKill(t *testing.T) {
 		if err := blocker.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		f.wantNoServer(c.from)
-		f.wantNoServer(c.to)
+		f.wantServeRefuses(c.from)
+		f.wantServeRefuses(c.to)
 		f.store("reopen", "--store", c.to, "--yes").Want(t, exit.Precondition, "", "")
 
 		var done struct {
@@ -131,21 +131,21 @@ func TestStoreCopyResumesAfterKill(t *testing.T) {
 		}
 		f.store("copy", "--from", c.from, "--to", c.to, "-o", "json").Decode(t, &done)
 		if done.ResumedAt == 0 || done.ResumedAt >= records || done.Verified.Records != records {
-			t.Errorf("%+v, want %d records", done, records)
+			t.Errorf("resumed copy = %+v, want it to resume midway and verify %d records", done, records)
 		}
 		checksums = append(checksums, done.Verified.Checksum)
 	}
 	if n := clitest.QueryInt(t, last, "SELECT count(*) FROM claims"); n != records || checksums[0] != checksums[1] {
-		t.Errorf("%d of %d records arrived, with checksums %q", n, records, checksums)
+		t.Errorf("%d of %d records arrived, with checksums %q; want all, with equal checksums", n, records, checksums)
 	}
 }
 
-func TestStoreCopyRefuses(t *testing.T) {
+func TestStoreCopyRejectsBadPairsAndLeavesTheSourceUnlocked(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	f.warifu("keys", "bootstrap", "--data", f.path("data")).Want(t, exit.OK, "", "")
 	if err := os.Symlink(f.path("data"), f.path("link")); err != nil {
 		t.Fatal(err)
@@ -174,14 +174,13 @@ func TestStoreCopyRefuses(t *testing.T) {
 	}
 }
 
-// TestStoreCopyRunbook follows the runbook, which ends by reopening the source.
-func TestStoreCopyRunbook(t *testing.T) {
+func TestStoreCopyRunbookCopiesAndReopensTheSource(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
-	f := newFolder(t)
-	p := f.dev()
+	f := newWorkDir(t)
+	p := f.startDev()
 	p.completeOne()
 	p.kill()
 	f.write("store.url", clitest.Database(t))
@@ -193,5 +192,5 @@ func TestStoreCopyRunbook(t *testing.T) {
 	got := f.sh(script.String())
 	got.Want(t, exit.OK, "verified checksum", "")
 	got.WantNoPassword(t)
-	f.dev().wantReplay(2)
+	f.startDev().wantReplay(2)
 }

@@ -8,14 +8,12 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// TestSweepLife: with the shortest window and grace, records go by themselves, unless
-// sweeps are paused, over a restart too; and from the command line all of it is seen
-// and done.
-func TestSweepLife(t *testing.T) {
+// The sweep deletes expired records. The shortest retention and grace make them due in seconds.
+func TestPausedSweepSurvivesARestartAndDeletesOnResume(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
+	f := newWorkDir(t)
 	flags := []string{"--sweep-grace", "1s", "--sweep-period", "1s"}
-	server := f.dev(flags...)
+	server := f.startDev(flags...)
 	operator, team := f.path("warifu-data/dev-platform.key"), f.path("warifu-data/dev.key")
 	sweep := func(args ...string) clitest.Outcome {
 		return f.warifu(append([]string{"sweep", "--url", server.url, "--api-key-file", operator, "-o", "json"}, args...)...)
@@ -25,12 +23,12 @@ func TestSweepLife(t *testing.T) {
 	sweep("pause", "--reason", "to look").Want(t, exit.OK, "to look", "")
 	sweep("run").Want(t, exit.Precondition, "", "resume them first")
 	for n := range 3 {
-		if got := server.call("Claim", claimOf("demo", attempt(n), n+1)); got.Decision != "DECISION_GRANTED" {
-			t.Fatalf("%+v", got)
+		if got := server.call("Claim", claimRequest("demo", attemptID(n), n+1)); got.Decision != "DECISION_GRANTED" {
+			t.Fatalf("claim = %+v, want a grant", got)
 		}
 	}
 	server.kill()
-	server = f.dev(flags...)
+	server = f.startDev(flags...)
 	var seen struct {
 		Due string `json:"due"`
 	}
@@ -51,11 +49,11 @@ func TestSweepLife(t *testing.T) {
 	f.warifu("sweep", "status", "--url", server.url, "--api-key-file", team).Want(t, exit.Denied, "", "")
 }
 
-// TestApplyRetentionCommand: it counts, asks where less is kept, and shows its job.
-func TestApplyRetentionCommand(t *testing.T) {
+// The command applies a changed retention to existing records. Shortening it needs confirmation.
+func TestApplyRetentionPreviewsConfirmsAndControlsItsJob(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	run := func(args ...string) clitest.Outcome {
 		return f.warifu(append([]string{"consumers", "--url", server.url, "--api-key-file", f.path("warifu-data/dev.key")}, args...)...)
 	}
@@ -64,7 +62,7 @@ func TestApplyRetentionCommand(t *testing.T) {
 	}
 	put("1d")
 	for n := range 2 {
-		server.call("Claim", claimOf("demo", attempt(n), n+1))
+		server.call("Claim", claimRequest("demo", attemptID(n), n+1))
 	}
 	put("1h")
 	run("apply-retention", "demo", "--dry-run").Want(t, exit.OK, "expire sooner  2", "nothing was changed")
@@ -80,7 +78,7 @@ func TestApplyRetentionCommand(t *testing.T) {
 	run("apply-retention", "demo", "--dry-run", "-o", "json").Want(t, exit.OK, `"longer": "2"`, "nothing was changed")
 }
 
-func TestSweepSettings(t *testing.T) {
+func TestSweepGraceAndPeriodAreRangeChecked(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		args []string
@@ -88,9 +86,10 @@ func TestSweepSettings(t *testing.T) {
 	}{
 		{[]string{"--sweep-grace", "1s"}, true}, {[]string{"--sweep-grace", "999ms"}, false}, {[]string{"--sweep-grace", "31d"}, false},
 		{[]string{"--sweep-period", "1s"}, true}, {[]string{"--sweep-period", "0s"}, false}, {[]string{"--sweep-period", "2h"}, false},
+		// A SQL store needs a grace of at least one hour.
 		{[]string{"--store", "postgres://u@h/d", "--sweep-grace", "1h"}, true}, {[]string{"--store", "postgres://u@h/d", "--sweep-grace", "59m"}, false},
 	} {
-		got := newFolder(t).warifu(append([]string{"config", "print", "--effective"}, row.args...)...)
+		got := newWorkDir(t).warifu(append([]string{"config", "print", "--effective"}, row.args...)...)
 		if want := map[bool]int{true: exit.OK, false: exit.Usage}[row.ok]; got.Code != want {
 			t.Errorf("%v: exit code %d, want %d: %s", row.args, got.Code, want, got.Stderr)
 		}

@@ -13,34 +13,33 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 )
 
-// collector takes spans as they come over the network.
-type collector struct {
-	mu   sync.Mutex
-	took bytes.Buffer
+// spanCollector is an OTLP endpoint that stores the raw request bodies.
+type spanCollector struct {
+	mu       sync.Mutex
+	received bytes.Buffer
 }
 
-func (c *collector) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
+func (c *spanCollector) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, _ = io.Copy(&c.took, r.Body) // what is missing, the test misses
+	_, _ = io.Copy(&c.received, r.Body) // a short read fails the checks of the spans
 }
 
-// TestServeTellsAboutItself: a server with everything on has all its metrics,
-// under names that Prometheus likes, sends its spans before it ends, and logs
-// the hash that `warifu claims hash` prints.
-func TestServeTellsAboutItself(t *testing.T) {
+// The metrics pass promlint, spans are flushed before exit, and the log has the hash that
+// `warifu claims hash` prints in place of the event ID (CANARY-1).
+func TestMetricsSpansAndLogsAreEmittedWithoutEventIDs(t *testing.T) {
 	t.Parallel()
-	sink := &collector{}
+	sink := &spanCollector{}
 	otlp := httptest.NewServer(sink)
 	defer otlp.Close()
-	f := newFolder(t)
-	key := f.configure()
+	f := newWorkDir(t)
+	key := f.writeServeConfig()
 	f.write("hash.key", "a key that nobody guesses\n")
 	f.setenv("OTEL_EXPORTER_OTLP_ENDPOINT="+otlp.URL, "OTEL_EXPORTER_OTLP_COMPRESSION=none", "WARIFU_LOG_HASH_KEY_FILE=hash.key")
 	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json", "--log-level", "debug")
 	p.key = key
-	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
-	p.call("Claim", claimOf("payments", "CANARY-1", 1))
+	p.url = "http://" + mustMatch(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
+	p.call("Claim", claimRequest("payments", "CANARY-1", 1))
 
 	text := p.metrics("/metrics")
 	for _, want := range []string{
@@ -52,47 +51,48 @@ func TestServeTellsAboutItself(t *testing.T) {
 			t.Errorf("metrics lack %s", want)
 		}
 	}
-	for _, none := range []string{"warifu_sql_pool_connections", "warifu_tls_certificate_expiry_timestamp_seconds ", "CANARY", "shop", "payments"} {
-		if strings.Contains(text, none) {
-			t.Errorf("metrics show %s", none)
+	for _, unwanted := range []string{"warifu_sql_pool_connections", "warifu_tls_certificate_expiry_timestamp_seconds ", "CANARY", "shop", "payments"} {
+		if strings.Contains(text, unwanted) {
+			t.Errorf("metrics contain %s, want it absent", unwanted)
 		}
 	}
 	if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
-		t.Errorf("promlint: %v, %v", problems, err)
+		t.Errorf("promlint problems = %v, error %v; want none", problems, err)
 	}
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Fatalf("exit code %d: %s", code, p.Stderr())
+		t.Fatalf("exit code after SIGTERM = %d, want 0: %s", code, p.Stderr())
 	}
 	hash := strings.TrimSpace(f.warifu("claims", "hash", "CANARY-1", "--key-file", f.path("hash.key")).Stdout)
 	if log := p.Stderr(); len(hash) != 16 || !strings.Contains(log, `"event":"`+hash+`"`) || strings.Contains(log, "CANARY") {
-		t.Errorf("the log has not the hash %q, or has the event: %s", hash, log)
+		t.Errorf("want the hash %q and not the event ID in the log: %s", hash, log)
 	}
 	sink.mu.Lock()
 	defer sink.mu.Unlock()
-	spans := sink.took.String()
+	spans := sink.received.String()
 	for _, want := range []string{"warifu.v1.ClaimService/Claim", "arbiter claim", "store insert_or_get", "service.name", "payments"} {
 		if !strings.Contains(spans, want) {
-			t.Errorf("no span came with %q", want)
+			t.Errorf("no span contains %q", want)
 		}
 	}
 	if strings.Contains(spans, "CANARY") {
-		t.Error("a span tells the event")
+		t.Error("a span contains the event ID")
 	}
 }
 
 func TestEventHashIsTheSameInAllLogsWithoutAKeyFile(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	key := f.configure()
+	f := newWorkDir(t)
+	key := f.writeServeConfig()
 	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json", "--log-level", "debug")
 	p.key = key
-	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
-	request := claimOf("payments", "order-1", 1)
+	p.url = "http://" + mustMatch(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
+	request := claimRequest("payments", "order-1", 1)
 	request["lease"] = "1s"
 	p.call("Claim", request)
+	// The lease monitor logs the expired lease with a "why" field.
 	log := p.awaitText(p.Stderr, `"why":`)
-	if hash := match(t, `"event":"(\w+)".*"why":`, log); strings.Count(p.Stderr(), hash) < 2 {
-		t.Errorf("only the lease monitor logs the hash %s:\n%s", hash, p.Stderr())
+	if hash := mustMatch(t, `"event":"(\w+)".*"why":`, log); strings.Count(p.Stderr(), hash) < 2 {
+		t.Errorf("only the lease monitor logs the hash %s, want the request log to use it too:\n%s", hash, p.Stderr())
 	}
 }

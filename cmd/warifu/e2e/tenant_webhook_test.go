@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-func TestTenantWebhook(t *testing.T) {
+func TestTenantWebhookGetsOnlyItsOwnClaimsAndIsRetried(t *testing.T) {
 	t.Parallel()
 	var down atomic.Bool
 	var got sync.Map // the latest claim's message, by path
@@ -26,53 +26,55 @@ func TestTenantWebhook(t *testing.T) {
 		}
 	}))
 	defer receiver.Close()
-	has := func(path, text string) func() bool {
+	received := func(path, text string) func() bool {
 		return func() bool { body, _ := got.Load(path); s, _ := body.(string); return strings.Contains(s, text) }
 	}
-	f := newFolder(t)
-	server := f.dev("--tenant-webhook-allow-hosts", receiver.Listener.Addr().String(),
+	f := newWorkDir(t)
+	server := f.startDev("--tenant-webhook-allow-hosts", receiver.Listener.Addr().String(),
 		"--webhook-url", receiver.URL+"/operator", "--webhook-secret-file", f.write("hook", "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="))
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
-	apply := func(text string, more ...string) []string {
+	applyArgs := func(text string, more ...string) []string {
 		return append([]string{"apply", "-f", f.write("team.yaml", text), "--reason", "r", "--yes"}, more...)
 	}
 
 	// Another tenant's webhook comes from a file, with the tenant.
 	operator := []string{"--api-key-file", f.path(operatorKeyFile)}
 	other := "tenants:\n  - name: other\n    webhook: {url: " + receiver.URL + "/other}\n"
-	f.warifu(apply(other, operator...)...).Want(t, exit.Usage, "", "--keys")
-	f.warifu(apply(other, append(operator, "--keys", f.path("keys"))...)...).Want(t, 0, "applied 2 changes", "other.webhook.2.secret")
+	f.warifu(applyArgs(other, operator...)...).Want(t, exit.Usage, "", "--keys")
+	f.warifu(applyArgs(other, append(operator, "--keys", f.path("keys"))...)...).Want(t, 0, "applied 2 changes", "other.webhook.2.secret")
 	exported := f.warifu(append([]string{"export"}, operator...)...)
 	if exported.Want(t, 0, receiver.URL+"/other", ""); strings.Contains(exported.Stdout, "whsec_") || !strings.HasPrefix(f.read("keys/other.webhook.2.secret"), "whsec_") {
 		t.Errorf("the secret must be in its file only:\n%s", exported.Stdout)
 	}
-	f.warifu(apply(exported.Stdout, operator...)...).Want(t, 0, "no change", "")
+	f.warifu(applyArgs(exported.Stdout, operator...)...).Want(t, 0, "no change", "")
 
+	// The team sets its own webhook. An existing secret file is not overwritten.
 	f.warifu("webhook", "test").Want(t, exit.NotFound, "", "")
 	set := []string{"webhook", "set", receiver.URL + "/team", "--reason", "r", "--secret-file"}
 	f.warifu(append(set, f.path("hook"))...).Want(t, exit.Usage, "", "nothing was changed")
 	created := f.warifu(append(set, f.path("team.secret"))...)
 	if file, err := os.Stat(f.path("team.secret")); err != nil || file.Mode().Perm() != 0o600 || strings.Contains(created.Stdout+created.Stderr, "whsec_") {
-		t.Fatalf("%v: %+v", err, created)
+		t.Fatalf("Stat error %v, result %+v; want the secret in a file with mode 0600 and not printed", err, created)
 	}
 	f.warifu("webhook", "test").Want(t, 0, "delivered", "")
 	down.Store(true)
 	f.warifu("webhook", "test").Want(t, exit.Failed, "", "502")
 
+	// A claim falls in doubt while the team's receiver is down. The operator's message has only a hash.
 	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "r", "--yes").Want(t, 0, "", "")
-	m := claimOf("pay", "order-17", 1)
+	m := claimRequest("pay", "order-17", 1)
 	m["lease"] = "1s"
 	server.call("Claim", m)
-	poll.Eventually(t, "the operator's message", has("/operator", `"event_hash"`))
+	poll.Eventually(t, "the operator's message", received("/operator", `"event_hash"`))
 	poll.Eventually(t, "the failure to show", func() bool { return strings.Contains(f.warifu("webhook", "get").Stdout, "502") })
 	down.Store(false)
-	poll.Eventually(t, "the team's message", has("/team", `"event_id":"order-17"`))
-	if has("/other", "claim")() {
-		t.Error("another tenant got the claim")
+	poll.Eventually(t, "the team's message", received("/team", `"event_id":"order-17"`))
+	if received("/other", "claim")() {
+		t.Error("another tenant's webhook received the claim")
 	}
 
 	f.warifu("webhook", "rotate-secret", "--reason", "r").Want(t, 0, "whsec_", "")
-	f.warifu(apply("webhook: {}")...).Want(t, 0, "no change", "--prune")
-	f.warifu(apply("webhook: {}", "--prune")...).Want(t, 0, "applied 1 change", "")
+	f.warifu(applyArgs("webhook: {}")...).Want(t, 0, "no change", "--prune")
+	f.warifu(applyArgs("webhook: {}", "--prune")...).Want(t, 0, "applied 1 change", "")
 	f.warifu("webhook", "delete", "--reason", "r", "--yes").Want(t, exit.NotFound, "", "")
 }

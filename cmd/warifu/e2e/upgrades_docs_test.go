@@ -14,17 +14,17 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// TestUpgradesNameFormats: whoever changes a format has to say in docs/reference/compatibility.md what
-// the version before makes of it.
-func TestUpgradesNameFormats(t *testing.T) {
+// A change to a format must update docs/reference/compatibility.md with how the previous release
+// handles it.
+func TestUpgradesPageListsTheCurrentFormatVersions(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(root, "docs/reference/compatibility.md"))
+	page, err := os.ReadFile(filepath.Join(repoRoot, "docs/reference/compatibility.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	constant := func(file, name string) string {
 		t.Helper()
-		text, err := os.ReadFile(filepath.Join(root, file))
+		text, err := os.ReadFile(filepath.Join(repoRoot, file))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -48,7 +48,7 @@ func TestUpgradesNameFormats(t *testing.T) {
 		fmt.Sprintf("Server and SDK journals (format %s)", constant("internal/filelog/frame.go", "formatVersion")),
 	} {
 		if !strings.Contains(string(page), want) {
-			t.Errorf("docs/reference/compatibility.md does not say %q", want)
+			t.Errorf("docs/reference/compatibility.md lacks %q", want)
 		}
 	}
 }

@@ -11,11 +11,12 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// TestUsageSurvivesRestart: the next server has the counters and the monthly usage, and finds the live lease.
+// After a restart the server has the counters and the monthly usage, and counts the live lease.
+// A consumer's row is "name records leases in-doubt".
 func TestUsageSurvivesRestart(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	p := f.dev()
+	f := newWorkDir(t)
+	p := f.startDev()
 	shows := func(lines ...string) func() bool {
 		return func() bool {
 			got := f.warifu("usage", "--url", p.url, "--api-key-file", f.path(teamKeyFile))
@@ -26,23 +27,23 @@ func TestUsageSurvivesRestart(t *testing.T) {
 	}
 	// A claim close to an audit's cutoff can be miscounted until the next audit, five minutes later.
 	poll.Eventually(t, "the first audit", shows("counted at 2"))
-	first := claimOf("inventory", "first", 2)
+	first := claimRequest("inventory", "first", 2)
 	first["lease"] = "300s" // the default could expire between two counts of the leases
 	p.call("Claim", first)
 	poll.Eventually(t, "the claim is counted", shows("inventory 1 1 0"))
 	p.completeOne()
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.OK {
-		t.Fatalf("exit code %d", code)
+		t.Fatalf("exit code after SIGTERM = %d, want 0", code)
 	}
-	p = f.dev()
+	p = f.startDev()
 	if !shows("live_leases 1 ", "keys 2 ", "inventory 2 1 0")() {
-		t.Errorf("after the restart: %+v", f.warifu("usage", "--url", p.url, "--api-key-file", f.path(teamKeyFile)))
+		t.Errorf("usage after the restart = %+v, want 2 records and 1 live lease", f.warifu("usage", "--url", p.url, "--api-key-file", f.path(teamKeyFile)))
 	}
 
 	monthly := []string{"tenants", "usage", "--url", p.url, "--api-key-file", f.path(operatorKeyFile)}
 	if got := f.warifu(monthly...); !regexp.MustCompile(`dev +no +2 +2 +0 +0 +0 +[1-9]`).MatchString(got.Stdout) {
-		t.Errorf("monthly usage: %+v", got)
+		t.Errorf("monthly usage = %+v, want the 2 claims of the tenant dev", got)
 	}
 	f.warifu(append(monthly, "--month", "March")...).Want(t, exit.Usage, "", "month")
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// The command in a preset's warning must end the warning and keep the rest of the policy.
-func TestWebhookRetentionCommand(t *testing.T) {
+// A webhook preset warns if retention is shorter than the sender retries. The command in that
+// warning must fix it and keep the rest of the policy.
+func TestSuggestedCommandFixesAWebhookRetentionWarning(t *testing.T) {
 	t.Parallel()
-	f := newFolder(t)
-	server := f.dev()
+	f := newWorkDir(t)
+	server := f.startDev()
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
 	policy := func(consumer string) warifu.Policy {
 		client, err := warifu.New(server.url, warifu.WithAPIKey(server.key)) // a new client has no cached policy
@@ -33,7 +34,7 @@ func TestWebhookRetentionCommand(t *testing.T) {
 	for _, consumer := range []string{"undeclared", "held"} {
 		warning := preset.CheckRetention(policy(consumer))
 		if warning == nil {
-			t.Fatalf("%s: no warning", consumer)
+			t.Fatalf("%s: CheckRetention = nil, want a warning", consumer)
 		}
 		_, command, _ := strings.Cut(warning.Error(), "run: warifu ")
 		f.warifu(strings.Fields(command)...).Want(t, 0, "", "")

@@ -16,8 +16,7 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 )
 
-// many is a fake with more consumers than one page has.
-func many(t *testing.T, n int) *fakeAPI {
+func newFakeWithConsumers(t *testing.T, n int) *fakeAPI {
 	t.Helper()
 	f := newFakeAPI(t)
 	for i := range n {
@@ -40,22 +39,21 @@ func namesIn(t *testing.T, text string) []string {
 	return names
 }
 
-// TestListsAll: one array over all pages, each asked for once.
-func TestListsAll(t *testing.T) {
+func TestListJoinsAllPagesUpToTheLimit(t *testing.T) {
 	t.Parallel()
-	f := many(t, 1203)
-	got := namesIn(t, f.do("consumers", "list", "-o", "json").Stdout)
+	f := newFakeWithConsumers(t, 1203)
+	got := namesIn(t, f.run("consumers", "list", "-o", "json").Stdout)
 	if len(got) != 1203 || got[0] != "c0000" || got[1202] != "c1202" {
-		t.Errorf("%d names, from %v", len(got), got[:1])
+		t.Errorf("got %d names starting with %v, want 1203 from c0000 to c1202", len(got), got[:1])
 	}
-	if asked := f.methods(); asked != "ListConsumers ListConsumers ListConsumers" {
-		t.Error(asked)
+	if calls := f.takeMethodNames(); calls != "ListConsumers ListConsumers ListConsumers" {
+		t.Errorf("calls = %q, want one ListConsumers for each of 3 pages", calls)
 	}
 	for limit, sizes := range map[int][]uint32{1: {1}, 500: {500}, 501: {500, 1}, 1203: {500, 500, 203}} {
-		got := namesIn(t, f.do("consumers", "list", "-o", "json", "--limit", fmt.Sprint(limit)).Stdout)
-		all := f.got()
+		got := namesIn(t, f.run("consumers", "list", "-o", "json", "--limit", fmt.Sprint(limit)).Stdout)
+		all := f.takeRequests()
 		if len(got) != limit || len(all) != len(sizes) {
-			t.Errorf("--limit %d: %d names with %d requests", limit, len(got), len(all))
+			t.Errorf("--limit %d: %d names with %d requests, want %d in %d", limit, len(got), len(all), limit, len(sizes))
 			continue
 		}
 		for i, r := range all {
@@ -66,10 +64,9 @@ func TestListsAll(t *testing.T) {
 	}
 }
 
-// TestListsPage: one page is the API's message, with the token of the next.
-func TestListsPage(t *testing.T) {
+func TestPageSizePrintsOnePageAndTheNextToken(t *testing.T) {
 	t.Parallel()
-	f := many(t, 5)
+	f := newFakeWithConsumers(t, 5)
 	var page struct {
 		Consumers     []struct{ Name string }
 		NextPageToken string
@@ -78,7 +75,7 @@ func TestListsPage(t *testing.T) {
 	args := []string{"consumers", "list", "-o", "json", "--page-size", "2"}
 	for range 3 {
 		page.NextPageToken, page.Consumers = "", nil
-		if err := json.Unmarshal([]byte(f.do(args...).Stdout), &page); err != nil {
+		if err := json.Unmarshal([]byte(f.run(args...).Stdout), &page); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range page.Consumers {
@@ -87,57 +84,52 @@ func TestListsPage(t *testing.T) {
 		args = []string{"consumers", "list", "-o", "json", "--page-size", "2", "--page-token", page.NextPageToken}
 	}
 	if seen != "c0000 c0001 c0002 c0003 c0004 " || page.NextPageToken != "" {
-		t.Errorf("%q, then %q", seen, page.NextPageToken)
+		t.Errorf("names = %q, last token = %q; want c0000 to c0004 and no token", seen, page.NextPageToken)
 	}
-	f.do("consumers", "list", "--page-size", "2").Want(t, exit.OK, "c0001", "--page-token 2")
-	f.do("consumers", "list", "--page-size", "2", "--limit", "2").Want(t, exit.Usage, "", "none of the others can be")
+	f.run("consumers", "list", "--page-size", "2").Want(t, exit.OK, "c0001", "--page-token 2")
+	f.run("consumers", "list", "--page-size", "2", "--limit", "2").Want(t, exit.Usage, "", "none of the others can be")
 }
 
-// TestListsNothing is an empty array, not null.
-func TestListsNothing(t *testing.T) {
+func TestEmptyListPrintsAnEmptyJSONArray(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	for _, args := range []string{"tenants list", "consumers list", "keys list", "audit list", "findings list", "claims list", "context list"} {
-		got := f.do(append(strings.Fields(args), "-o", "json")...)
+		got := f.run(append(strings.Fields(args), "-o", "json")...)
 		if got.Code != exit.OK || got.Stdout != "[]\n" {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("%s: result = %+v, want success and []", args, got)
 		}
 	}
 }
 
-// TestListsReadAgain: a list that a failing server broke off is read again, and
-// is an error rather than a part when it goes on failing.
-func TestListsReadAgain(t *testing.T) {
+func TestListRetriesAndNeverPrintsAPartialResult(t *testing.T) {
 	t.Parallel()
-	f := many(t, 600)
-	f.fail("ListConsumers", nil, lost())
-	if got := namesIn(t, f.do("consumers", "list", "-o", "json").Stdout); len(got) != 600 {
-		t.Errorf("%d names", len(got))
+	f := newFakeWithConsumers(t, 600)
+	f.failNext("ListConsumers", nil, lostReplyError())
+	if got := namesIn(t, f.run("consumers", "list", "-o", "json").Stdout); len(got) != 600 {
+		t.Errorf("got %d names after one lost reply, want 600", len(got))
 	}
-	f.fail("ListConsumers", nil, lost(), lost(), lost())
-	got := f.do("consumers", "list", "-o", "json")
+	f.failNext("ListConsumers", nil, lostReplyError(), lostReplyError(), lostReplyError())
+	got := f.run("consumers", "list", "-o", "json")
 	if got.Code != exit.Unavailable || got.Stdout != "" {
-		t.Errorf("%+v", got)
+		t.Errorf("result after three lost replies = %+v, want exit.Unavailable and no output", got)
 	}
 }
 
-// TestSameTokenForEver: a server that leads in a circle does not keep us there.
-func TestSameTokenForEver(t *testing.T) {
+func TestPagingFailsWhenTheServerRepeatsAToken(t *testing.T) {
 	t.Parallel()
-	asked := 0
+	requests := 0
 	_, _, err := client.Collect(0, func(uint32, string) (*warifuv1.ListKeysResponse, error) {
-		asked++
+		requests++
 		return &warifuv1.ListKeysResponse{Keys: []*warifuv1.Key{{}}, NextPageToken: "again"}, nil
 	}, (*warifuv1.ListKeysResponse).GetKeys)
-	if err == nil || asked != 2 {
-		t.Errorf("%v after %d pages", err, asked)
+	if err == nil || requests != 2 {
+		t.Errorf("error = %v after %d requests, want an error after 2", err, requests)
 	}
 }
 
-// TestAdminTables: what people see; text of others cannot move their cursor.
-func TestAdminTables(t *testing.T) {
+func TestTablesShowTheFieldsAndEscapeControlCharacters(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
+	f := newPopulatedFake(t)
 	f.mu.entries = []*warifuv1.AuditEntry{{At: timestamppb.New(fakeNow), Actor: "key1", Action: "tenant.suspend", Target: "shop", Reason: "\x1b[2Jgone"}}
 	f.mu.keys[0].ExpiresAt, f.mu.keys[1].RevokedAt = timestamppb.New(fakeNow), timestamppb.New(fakeNow)
 	for args, want := range map[string][]string{
@@ -152,7 +144,7 @@ func TestAdminTables(t *testing.T) {
 		"jobs list":               {"tenant.purge", "RUNNING", "5 of 9"},
 		"claims list":             {"inventory", "a-1", "IN_DOUBT", "78"},
 	} {
-		got := f.do(strings.Fields(args)...)
+		got := f.run(strings.Fields(args)...)
 		for _, text := range want {
 			if got.Code != exit.OK || !strings.Contains(got.Stdout, text) {
 				t.Errorf("%s lacks %q: %+v", args, text, got)
@@ -164,10 +156,9 @@ func TestAdminTables(t *testing.T) {
 	}
 }
 
-// TestAdminYAML has the names of the API.
-func TestAdminYAML(t *testing.T) {
+func TestYAMLOutputUsesTheAPIFieldNames(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
+	f := newPopulatedFake(t)
 	var row struct {
 		Version string   `yaml:"version"`
 		Labels  []string `yaml:"labels"`
@@ -175,44 +166,42 @@ func TestAdminYAML(t *testing.T) {
 			RedeliveryWindow string `yaml:"redeliveryWindow"`
 		} `yaml:"policy"`
 	}
-	got := f.do("consumers", "get", "inventory", "-o", "yaml")
+	got := f.run("consumers", "get", "inventory", "-o", "yaml")
 	if err := yaml.Unmarshal([]byte(got.Stdout), &row); err != nil || row.Version != "3" || len(row.Labels) != 2 || row.Policy.RedeliveryWindow != "14400s" {
-		t.Errorf("%v: %+v of %q", err, row, got.Stdout)
+		t.Errorf("parsed %[2]+v (error %[1]v) from %[3]q, want version 3, 2 labels and redeliveryWindow 14400s", err, row, got.Stdout)
 	}
 }
 
-// TestKeyIsShownOnce: on stdout, and nowhere else; not by a dry run.
-func TestKeyIsShownOnce(t *testing.T) {
+func TestNewKeyIsPrintedOnceAndOnlyToStdout(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	got := f.do("keys", "create", "--scope", "read", "--reason", "r")
+	got := f.run("keys", "create", "--scope", "read", "--reason", "r")
 	got.Want(t, exit.OK, "WARIFU_API_KEY=wf_live_key1_secret_sum\n", "")
 	if strings.Count(got.Stdout, "secret_sum") != 1 || strings.Contains(got.Stderr, "secret_sum") {
-		t.Errorf("%+v", got)
+		t.Errorf("result = %+v, want the secret once on stdout and not on stderr", got)
 	}
-	got = f.do("keys", "create", "--scope", "read", "--reason", "r", "--dry-run")
+	got = f.run("keys", "create", "--scope", "read", "--reason", "r", "--dry-run")
 	if got.Code != exit.OK || strings.Contains(got.Stdout, "WARIFU_API_KEY") || !strings.Contains(got.Stdout, "no key was created") {
-		t.Errorf("%+v", got)
+		t.Errorf("dry run = %+v, want success and no key", got)
 	}
-	f.do("keys", "rotate", "none", "--reason", "r").Want(t, exit.NotFound, "", "key none not found")
-	f.do("keys", "rotate", "key1", "--reason", "r", "-o", "json").Want(t, exit.OK, `"secret": "wf_live_key9_secret_sum"`, "")
+	f.run("keys", "rotate", "none", "--reason", "r").Want(t, exit.NotFound, "", "key none not found")
+	f.run("keys", "rotate", "key1", "--reason", "r", "-o", "json").Want(t, exit.OK, `"secret": "wf_live_key9_secret_sum"`, "")
 }
 
-// TestFindClaim: an event ID is not taken for another that begins with it.
-func TestFindClaim(t *testing.T) {
+func TestEventIDIsMatchedExactlyNotByPrefix(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "a-1", State: warifuv1.State_STATE_IN_DOUBT, Fence: 1}}
-	f.do("claims", "forget", "c", "a", "--reason", "r", "--yes").Want(t, exit.NotFound, "", "no claim found for event a ")
-	if asked := f.methods(); asked != "ListClaims" {
-		t.Error(asked)
+	f.run("claims", "forget", "c", "a", "--reason", "r", "--yes").Want(t, exit.NotFound, "", "no claim found for event a ")
+	if calls := f.takeMethodNames(); calls != "ListClaims" {
+		t.Errorf("calls = %q, want only ListClaims", calls)
 	}
 }
 
-// TestCompletionOfNames: from the server, and nothing from one that is slow.
-func TestCompletionOfNames(t *testing.T) {
+// ":4" is Cobra's directive not to complete file names. It ends every completion.
+func TestShellCompletionListsNamesFromTheServer(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
+	f := newPopulatedFake(t)
 	f.completionTimeout = clitest.Timeout
 	for args, want := range map[string]string{
 		"consumers get ":                      "inventory\n:4\n",
@@ -226,44 +215,44 @@ func TestCompletionOfNames(t *testing.T) {
 		"claims retry-all x --states IN_D":    "IN_DOUBT\nCOMPLETED\nFORGOTTEN\n:4\n",
 		"consumers put x --on-lease-loss REG": "REGRANT\nHOLD\n:4\n",
 	} {
-		got := f.do(append([]string{"__complete"}, strings.Split(args, " ")...)...)
+		got := f.run(append([]string{"__complete"}, strings.Split(args, " ")...)...)
 		if got.Code != exit.OK || !strings.HasSuffix(got.Stdout, want) {
 			t.Errorf("%s: %+v, want %q", args, got, want)
 		}
 	}
+	// A server that hangs, or a missing key, gives no suggestions and no error.
 	f.completionTimeout = 0 // the default
-	f.mu.hang = make(chan struct{})
-	defer close(f.mu.hang)
-	f.do("__complete", "consumers", "get", "--timeout", "10m", "").Want(t, exit.OK, ":4\n", "")
+	f.mu.blockListConsumers = make(chan struct{})
+	defer close(f.mu.blockListConsumers)
+	f.run("__complete", "consumers", "get", "--timeout", "10m", "").Want(t, exit.OK, ":4\n", "")
 	f.env = []string{"XDG_CONFIG_HOME=" + f.home} // no key
-	f.do("__complete", "tenants", "get", "").Want(t, exit.OK, ":4\n", "")
+	f.run("__complete", "tenants", "get", "").Want(t, exit.OK, ":4\n", "")
 }
 
-// TestClaimsHash: HMAC-SHA-256 of the event ID under the key, its first 8 bytes.
-// The value was computed with another program.
-func TestClaimsHash(t *testing.T) {
+// The hash is the first 8 bytes of the event ID's HMAC-SHA-256.
+// hashOfOrder1 was computed with another program.
+func TestClaimsHashPrintsTheKeyedHashOfAnEventID(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	path := f.keyFile("0123456789abcdef")
-	f.do("claims", "hash", "order-1", "--key-file", path).Want(t, exit.OK, hashOfOrder1+"\n", "")
+	f.run("claims", "hash", "order-1", "--key-file", path).Want(t, exit.OK, hashOfOrder1+"\n", "")
 	f.env = append(f.env, "WARIFU_LOG_HASH_KEY_FILE="+path)
-	f.do("claims", "hash", "order-1", "-o", "json").Want(t, exit.OK, `"hash": "`+hashOfOrder1+`"`, "")
-	f.do("claims", "hash", "order-1", "--key-file", f.keyFile("short")).Want(t, exit.Usage, "", "at least 16")
+	f.run("claims", "hash", "order-1", "-o", "json").Want(t, exit.OK, `"hash": "`+hashOfOrder1+`"`, "")
+	f.run("claims", "hash", "order-1", "--key-file", f.keyFile("short")).Want(t, exit.Usage, "", "at least 16")
 	f.env = nil
-	f.do("claims", "hash", "order-1").Want(t, exit.Usage, "", "--key-file is required")
+	f.run("claims", "hash", "order-1").Want(t, exit.Usage, "", "--key-file is required")
 }
 
 const hashOfOrder1 = "b50d76ee9190799b"
 
-// TestHashIsTheServers: `warifu claims hash` prints the hash that logs contain, and
-// accepts the same keys as the server.
-func TestHashIsTheServers(t *testing.T) {
+// The command and the server also reject the same short keys.
+func TestClaimsHashAgreesWithTheServerLogHash(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	key := strings.Repeat("k", interceptor.EventHashKeyBytesMin)
-	f.do("claims", "hash", "order-1", "--key-file", f.keyFile(key)).Want(t, exit.OK, interceptor.EventHash([]byte(key), "order-1")+"\n", "")
+	f.run("claims", "hash", "order-1", "--key-file", f.keyFile(key)).Want(t, exit.OK, interceptor.EventHash([]byte(key), "order-1")+"\n", "")
 
 	short := f.keyFile(key[1:])
-	f.do("claims", "hash", "order-1", "--key-file", short).Want(t, exit.Usage, "", "at least 16")
-	f.do("config", "print", "--effective", "--log-hash-key-file", short).Want(t, exit.Usage, "", "15 bytes")
+	f.run("claims", "hash", "order-1", "--key-file", short).Want(t, exit.Usage, "", "at least 16")
+	f.run("config", "print", "--effective", "--log-hash-key-file", short).Want(t, exit.Usage, "", "15 bytes")
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// furnished is a fake with one of everything.
-func furnished(t *testing.T) *fakeAPI {
+// newPopulatedFake returns a fake with a tenant, a consumer, keys, a finding and claims.
+func newPopulatedFake(t *testing.T) *fakeAPI {
 	t.Helper()
 	f := newFakeAPI(t)
 	f.mu.tenants["shop"] = &warifuv1.Tenant{
@@ -37,8 +37,9 @@ func furnished(t *testing.T) *fakeAPI {
 	return f
 }
 
-// TestAdminRequests: what each command says, in the one request that counts.
-func TestAdminRequests(t *testing.T) {
+// change(n) expects version n, which the command reads from the populated fake.
+// Bare numbers in enum fields are the protobuf values of the names in the arguments.
+func TestEachAdminCommandSendsTheExpectedRequest(t *testing.T) {
 	t.Parallel()
 	change := func(version int64) *warifuv1.Change { return &warifuv1.Change{Reason: "why", ExpectedVersion: version} }
 	hold, open := warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD, warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
@@ -138,18 +139,18 @@ func TestAdminRequests(t *testing.T) {
 	} {
 		t.Run(strings.ReplaceAll(c.args, "/", "_"), func(t *testing.T) {
 			t.Parallel()
-			f := furnished(t)
+			f := newPopulatedFake(t)
 			args := strings.Fields(c.args)
 			if hasFlag(t, args, "reason") {
 				args = append(args, "--reason", "why")
 			}
-			f.do(args...).Want(t, exit.OK, "", "")
-			f.lastIs(c.want)
+			f.run(args...).Want(t, exit.OK, "", "")
+			f.wantLastRequest(c.want)
 		})
 	}
 }
 
-// hasFlag asks the command itself.
+// hasFlag reports whether the command that args select has the named flag.
 func hasFlag(t *testing.T, args []string, name string) bool {
 	t.Helper()
 	root := Root()
@@ -160,24 +161,24 @@ func hasFlag(t *testing.T, args []string, name string) bool {
 	return cmd.Flags().Lookup(name) != nil
 }
 
-// lastIs compares the last request, whose change ID is its own. nil: nothing but
-// a count was asked for.
-func (f *fakeAPI) lastIs(want proto.Message) {
+// wantLastRequest compares the last request with want, ignoring its random change ID.
+// A nil want expects a bulk dry run, which only counts.
+func (f *fakeAPI) wantLastRequest(want proto.Message) {
 	f.t.Helper()
-	all := f.got()
+	all := f.takeRequests()
 	if len(all) == 0 {
-		f.t.Fatal("nothing was asked")
+		f.t.Fatal("the command sent no request")
 	}
 	last := all[len(all)-1].message
 	if want == nil {
 		if b, ok := last.(*warifuv1.ResolveClaimsRequest); !ok || !b.GetDryRun() {
-			f.t.Fatalf("the last request is %v", last)
+			f.t.Fatalf("last request = %v, want a dry run of ResolveClaims", last)
 		}
 		return
 	}
 	if c := changeIn(last); c != nil {
 		if len(c.GetChangeId()) != 36 {
-			f.t.Errorf("change ID %q", c.GetChangeId())
+			f.t.Errorf("change ID = %q, want a UUID", c.GetChangeId())
 		}
 		c.ChangeId = ""
 	}
@@ -186,14 +187,13 @@ func (f *fakeAPI) lastIs(want proto.Message) {
 	}
 }
 
-// TestAdminUsage: what is refused before anything is asked, and how.
-func TestAdminUsage(t *testing.T) {
+func TestInvalidArgumentsAreRejectedBeforeAnyRequest(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	long := strings.Repeat("x", client.ReasonBytesMax+1)
 	for _, c := range []struct {
-		args []string
-		says string
+		args       []string
+		wantStderr string
 	}{
 		{[]string{"tenants"}, "requires a subcommand"},
 		{[]string{"tenants", "create", "x"}, "--reason"},
@@ -231,30 +231,29 @@ func TestAdminUsage(t *testing.T) {
 		{[]string{"claims", "forget", "c", "e"}, "--reason"},
 		{[]string{"apply", "--reason", "r"}, "--file"},
 	} {
-		got := f.do(c.args...)
-		if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.says) {
-			t.Errorf("%v: code %d, %q; want %d and %q", c.args, got.Code, got.Stderr, exit.Usage, c.says)
+		got := f.run(c.args...)
+		if got.Code != exit.Usage || !strings.Contains(got.Stderr, c.wantStderr) {
+			t.Errorf("%v: code %d, %q; want %d and %q", c.args, got.Code, got.Stderr, exit.Usage, c.wantStderr)
 		}
 		if strings.Contains(got.Stderr, fakeKey) {
-			t.Errorf("%v: a key is shown: %q", c.args, got.Stderr)
+			t.Errorf("%v: stderr reveals the API key: %q", c.args, got.Stderr)
 		}
-		if asked := f.methods(); asked != "" {
-			t.Errorf("%v: %s was asked", c.args, asked)
+		if calls := f.takeMethodNames(); calls != "" {
+			t.Errorf("%v: calls = %q, want none", c.args, calls)
 		}
 	}
 }
 
-// TestResultFile: the result comes from a file as it is.
-func TestResultFile(t *testing.T) {
+func TestResultFileIsSentByteForByte(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
+	f := newPopulatedFake(t)
 	path := filepath.Join(t.TempDir(), "result")
 	if err := os.WriteFile(path, []byte("\xff\x00\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f.do("claims", "resolve", "inventory", "a", "--yes", "--reason", "r", "--result-file", path).Want(t, exit.OK, "COMPLETED", "IN_DOUBT")
-	all := f.got()
+	f.run("claims", "resolve", "inventory", "a", "--yes", "--reason", "r", "--result-file", path).Want(t, exit.OK, "COMPLETED", "IN_DOUBT")
+	all := f.takeRequests()
 	if got := all[len(all)-1].message.(*warifuv1.ResolveClaimRequest).GetCompletion().GetResult(); string(got) != "\xff\x00\n" {
-		t.Errorf("result %q", got)
+		t.Errorf("result = %q, want the file's three bytes", got)
 	}
 }

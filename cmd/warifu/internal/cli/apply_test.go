@@ -31,7 +31,7 @@ tenants:
   - name: paper
 `
 
-func (f *fakeAPI) declare(text string) string {
+func (f *fakeAPI) writeApplyFile(text string) string {
 	f.t.Helper()
 	path := filepath.Join(f.t.TempDir(), "warifu.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -40,15 +40,15 @@ func (f *fakeAPI) declare(text string) string {
 	return path
 }
 
-// apply runs it with a reason.
+// apply runs `warifu apply` with a reason on a file that contains text.
 func (f *fakeAPI) apply(text string, more ...string) clitest.Outcome {
-	return f.do(append([]string{"apply", "-f", f.declare(text), "--reason", "why"}, more...)...)
+	return f.run(append([]string{"apply", "-f", f.writeApplyFile(text), "--reason", "why"}, more...)...)
 }
 
-// changes are the requests that change something.
-func (f *fakeAPI) changes() string {
+// takeChanges is takeMethodNames without reads and dry runs.
+func (f *fakeAPI) takeChanges() string {
 	var out []string
-	for _, name := range strings.Fields(f.methods()) {
+	for _, name := range strings.Fields(f.takeMethodNames()) {
 		if !strings.HasPrefix(name, "Get") && !strings.HasPrefix(name, "List") && !strings.HasSuffix(name, "(dry)") {
 			out = append(out, name)
 		}
@@ -56,99 +56,94 @@ func (f *fakeAPI) changes() string {
 	return strings.Join(out, " ")
 }
 
-// TestApply: what is missing is made, what differs is changed, what is as it
-// should be is left alone.
-func TestApply(t *testing.T) {
+func TestApplyCreatesAndUpdatesOnlyWhatDiffers(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.apply(twoTenants).Want(t, exit.OK, "applied 4 changes", "+ consumer shop/inventory")
-	if got := f.changes(); got != "CreateTenant PutConsumer PutConsumer CreateTenant" {
-		t.Error(got)
+	if got := f.takeChanges(); got != "CreateTenant PutConsumer PutConsumer CreateTenant" {
+		t.Errorf("changes = %q, want shop, its two consumers and then paper created", got)
 	}
 	if c := f.mu.consumers["shop/inventory"]; c.GetPolicy().GetRedeliveryWindow().AsDuration() != 4*time.Hour ||
 		c.GetPolicy().GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD {
-		t.Errorf("%v", c)
+		t.Errorf("consumer = %v, want a 4h redelivery window and HOLD", c)
 	}
 	if tt := f.mu.tenants["shop"]; !tt.GetStrictConsumers() || tt.GetQuotas().GetRetainedKeysMax() != 1000 || tt.GetNote() != "team shop" {
-		t.Errorf("%v", tt)
+		t.Errorf("tenant = %v, want strict, 1000 retained keys and the note", tt)
 	}
-	f.do("apply", "-f", f.declare(twoTenants)).Want(t, exit.OK, "no change", "") // no reason is needed
-	if got := f.changes(); got != "" {
-		t.Errorf("the second run made %s", got)
+	f.run("apply", "-f", f.writeApplyFile(twoTenants)).Want(t, exit.OK, "no change", "") // no reason is needed
+	if got := f.takeChanges(); got != "" {
+		t.Errorf("changes of the second run = %q, want none", got)
 	}
 	longer := strings.Replace(twoTenants, "4h", "6h", 1)
 	f.apply(longer).Want(t, exit.OK, "applied 1 change", "redelivery_window: 4h -> 6h")
-	if got := f.changes(); got != "PutConsumer" {
-		t.Error(got)
+	if got := f.takeChanges(); got != "PutConsumer" {
+		t.Errorf("changes = %q, want PutConsumer", got)
 	}
 	wider := strings.Replace(longer, "1000", "2000", 1)
 	f.apply(wider, "-o", "json").Want(t, exit.OK, `"field": "retained-keys-max"`, "")
-	if got := f.changes(); got != "UpdateTenant" {
-		t.Error(got)
+	if got := f.takeChanges(); got != "UpdateTenant" {
+		t.Errorf("changes = %q, want UpdateTenant", got)
 	}
 }
 
-// TestApplyOwn is for keys of one tenant.
-func TestApplyOwn(t *testing.T) {
+// A tenant's own API key may not call the tenant methods.
+func TestApplyOfTopLevelConsumersNeedsNoTenantCalls(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	const own = "consumers:\n  - name: inventory\n    retention: 3d\n"
-	f.pipe(own, "apply", "-f", "-", "--reason", "r").Want(t, exit.OK, "applied 1 change", "+ consumer inventory")
-	f.pipe(own, "apply", "-f", "-").Want(t, exit.OK, "no change", "")
-	if asked := f.methods(); strings.Contains(asked, "Tenant") {
-		t.Errorf("tenants were asked for: %s", asked)
+	f.runPiped(own, "apply", "-f", "-", "--reason", "r").Want(t, exit.OK, "applied 1 change", "+ consumer inventory")
+	f.runPiped(own, "apply", "-f", "-").Want(t, exit.OK, "no change", "")
+	if calls := f.takeMethodNames(); strings.Contains(calls, "Tenant") {
+		t.Errorf("calls = %q, want no tenant method", calls)
 	}
-	f.pipe(own, "apply", "-f", "-", "--reason", "r", "--tenant", "shop").Want(t, exit.OK, "applied 1 change", "shop/inventory")
+	f.runPiped(own, "apply", "-f", "-", "--reason", "r", "--tenant", "shop").Want(t, exit.OK, "applied 1 change", "shop/inventory")
 	if f.mu.consumers["shop/inventory"] == nil {
-		t.Error("--tenant was not heard")
+		t.Error("the consumer was not created in the tenant that --tenant names")
 	}
 }
 
-// TestApplyEqual: what the server says in other words is the same.
-func TestApplyEqual(t *testing.T) {
+func TestApplyTreatsEquivalentValuesAsUnchanged(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.consumers["/a"] = &warifuv1.Consumer{Name: "a", Version: 1, Policy: &warifuv1.ConsumerPolicy{
 		OnLeaseLoss: 1, OnUnavailable: 1, RedeliveryWindow: durationpb.New(36 * time.Hour), LeaseMax: durationpb.New(90 * time.Minute),
 	}}
 	f.mu.consumers["/b"] = &warifuv1.Consumer{Name: "b", Version: 1}
-	f.do("apply", "-f", f.declare("consumers:\n  - {name: a, redelivery_window: 1d12h, lease_max: 1h30m, retention: 0s}\n  - {name: b, on_lease_loss: REGRANT}\n")).
+	f.run("apply", "-f", f.writeApplyFile("consumers:\n  - {name: a, redelivery_window: 1d12h, lease_max: 1h30m, retention: 0s}\n  - {name: b, on_lease_loss: REGRANT}\n")).
 		Want(t, exit.OK, "no change", "")
 }
 
-// TestApplyAsks: for what promises less, and for what is deleted.
-func TestApplyAsks(t *testing.T) {
+func TestApplyConfirmsDeletionsAndWeakerSettings(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.apply(twoTenants).Want(t, exit.OK, "", "")
 	f.mu.consumers["shop/old"] = &warifuv1.Consumer{Name: "old", Version: 9}
 	f.mu.consumers["ink/other"] = &warifuv1.Consumer{Name: "other", Version: 9}
 	f.mu.tenants["ink"] = &warifuv1.Tenant{Name: "ink", Version: 1}
-	_ = f.got()
+	_ = f.takeRequests()
 	f.apply(twoTenants).Want(t, exit.OK, "no change", "")
 	f.apply(twoTenants, "--prune").Want(t, exit.Declined, "", "- consumer shop/old")
 	f.apply(strings.Replace(twoTenants, "4h", "3h", 1)).Want(t, exit.Declined, "", "shortened")
 	f.apply(strings.Replace(twoTenants, "1000", "999", 1)).Want(t, exit.Declined, "", "may be rejected")
-	f.typing("no\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").Want(t, exit.Declined, "", "Type apply")
-	if got := f.changes(); got != "" {
-		t.Fatalf("%s without a confirmation", got)
+	f.runAtTerminal("no\n", "apply", "-f", f.writeApplyFile(twoTenants), "--prune", "--reason", "r").Want(t, exit.Declined, "", "Type apply")
+	if got := f.takeChanges(); got != "" {
+		t.Fatalf("changes without a confirmation = %q, want none", got)
 	}
-	f.do("apply", "-f", f.declare(twoTenants), "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "42 retained records")
-	if got := f.changes(); got != "" {
-		t.Fatalf("a dry run sends %s", got)
+	f.run("apply", "-f", f.writeApplyFile(twoTenants), "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "42 retained records")
+	if got := f.takeChanges(); got != "" {
+		t.Fatalf("changes of a dry run = %q, want none", got)
 	}
-	f.typing("apply\n", "apply", "-f", f.declare(twoTenants), "--prune", "--reason", "r").Want(t, exit.OK, "applied 1 change", "42 retained records")
-	if got := f.changes(); got != "DeleteConsumer" {
-		t.Error(got)
+	f.runAtTerminal("apply\n", "apply", "-f", f.writeApplyFile(twoTenants), "--prune", "--reason", "r").Want(t, exit.OK, "applied 1 change", "42 retained records")
+	if got := f.takeChanges(); got != "DeleteConsumer" {
+		t.Errorf("changes = %q, want DeleteConsumer", got)
 	}
 	if f.mu.tenants["ink"] == nil || f.mu.consumers["ink/other"] == nil {
-		t.Error("what the file does not name was touched")
+		t.Error("--prune deleted from the tenant ink, which the file does not name")
 	}
 }
 
-// TestApplyPrunesLists: what a file has no list of is not looked at, and an empty
-// list is a list.
-func TestApplyPrunesLists(t *testing.T) {
+// An absent or null list prunes nothing. An empty list prunes everything.
+func TestApplyPrunesOnlyListsThatTheFileDeclares(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	for _, name := range []string{"shop", "paper"} {
@@ -162,54 +157,50 @@ func TestApplyPrunesLists(t *testing.T) {
 	const empty = "tenants: [{name: shop, consumers: []}, {name: paper}]\n"
 	f.apply(empty).Want(t, exit.OK, "no change", "")
 	f.apply(empty, "--prune").Want(t, exit.Declined, "", "- consumer shop/old")
-	if got := f.changes(); got != "" {
-		t.Fatalf("%s without a confirmation, or without a list", got)
+	if got := f.takeChanges(); got != "" {
+		t.Fatalf("changes without a confirmation or without a list = %q, want none", got)
 	}
 	f.apply(empty, "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "")
 	f.apply("consumers: []\n", "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "- consumer own")
 	if f.mu.consumers["shop/old"] != nil || f.mu.consumers["/own"] != nil || f.mu.consumers["paper/old"] == nil {
-		t.Errorf("left: %v", f.mu.consumers)
+		t.Errorf("consumers = %v, want only paper/old", f.mu.consumers)
 	}
 }
 
-// TestApplyRehearses: when the server refuses one change, none is made.
-func TestApplyRehearses(t *testing.T) {
+func TestApplyChangesNothingIfItsDryRunIsRejected(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.tenants["shop"] = &warifuv1.Tenant{Name: "shop", Version: 1}
-	f.fail("PutConsumer", refusal(warifuv1.Reason_REASON_INVALID_FIELD))
+	f.failNext("PutConsumer", apiError(warifuv1.Reason_REASON_INVALID_FIELD))
 	got := f.apply(twoTenants)
 	got.Want(t, exit.Usage, "", "nothing was changed")
 	if !strings.Contains(got.Stderr, "consumer shop/inventory: ") {
-		t.Errorf("%q", got.Stderr)
+		t.Errorf("stderr = %q, want it to name the rejected consumer", got.Stderr)
 	}
-	if got := f.changes(); got != "" {
-		t.Error(got)
+	if got := f.takeChanges(); got != "" {
+		t.Errorf("changes = %q, want none", got)
 	}
 }
 
-// TestApplyGoesOn: what was broken off is taken up by the next run, each change
-// under an ID of its own.
-func TestApplyGoesOn(t *testing.T) {
+func TestApplyResumesAfterAPartialFailure(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	f.fail("PutConsumer", nil, refusal(warifuv1.Reason_REASON_CONFLICT))
+	f.failNext("PutConsumer", nil, apiError(warifuv1.Reason_REASON_CONFLICT))
 	f.apply(twoTenants).Want(t, exit.Conflict, "", "applied 2 of 4 changes")
 	ids := map[string]bool{}
-	for _, r := range f.got() {
+	for _, r := range f.takeRequests() {
 		if c := changeIn(r.message); c != nil && !c.GetDryRun() {
 			ids[c.GetChangeId()] = true
 		}
 	}
 	if len(ids) != 3 {
-		t.Errorf("change IDs: %v", ids)
+		t.Errorf("change IDs = %v, want a different one for each of the 3 changes sent", ids)
 	}
 	f.apply(twoTenants).Want(t, exit.OK, "applied 2 changes", "")
 	f.apply(twoTenants).Want(t, exit.OK, "no change", "")
 }
 
-// TestApplyJSON says what was done.
-func TestApplyJSON(t *testing.T) {
+func TestApplyJSONListsEachStepAndWhetherItIsDone(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	var steps []struct {
@@ -220,19 +211,18 @@ func TestApplyJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(steps) != 4 || steps[1].Action != "create" || steps[1].Consumer != "inventory" || steps[1].Done {
-		t.Errorf("%+v", steps)
+		t.Errorf("steps = %+v, want 4, the second a pending creation of inventory", steps)
 	}
 	if err := json.Unmarshal([]byte(f.apply(twoTenants, "-o", "json").Stdout), &steps); err != nil || !steps[3].Done {
-		t.Errorf("%v, %+v", err, steps)
+		t.Errorf("error %v, steps %+v; want the last step done", err, steps)
 	}
 	f.apply(twoTenants, "-o", "json").Want(t, exit.OK, "[]\n", "")
 }
 
-// TestApplyRefusesFiles: all faults are told, and nothing is asked.
-func TestApplyRefusesFiles(t *testing.T) {
+func TestApplyRejectsInvalidFilesBeforeAnyRequest(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	for text, says := range map[string]string{
+	for text, wantStderr := range map[string]string{
 		"":                                    "declares no tenants",
 		"tenants:":                            "declares no tenants",
 		"consumers:\n  - nam: x":              "nam",
@@ -244,56 +234,55 @@ func TestApplyRefusesFiles(t *testing.T) {
 		"consumers: []\n---\nconsumers: []":                                        "second YAML document",
 	} {
 		got := f.apply(text)
-		if got.Code != exit.Usage || !strings.Contains(got.Stderr, says) {
-			t.Errorf("%q: %+v, want %q", text, got, says)
+		if got.Code != exit.Usage || !strings.Contains(got.Stderr, wantStderr) {
+			t.Errorf("%q: %+v, want %q", text, got, wantStderr)
 		}
 	}
-	f.do("apply", "-f", "none", "--reason", "r").Want(t, exit.Usage, "", "none")
-	if asked := f.methods(); asked != "" {
-		t.Error(asked)
+	f.run("apply", "-f", "none", "--reason", "r").Want(t, exit.Usage, "", "none")
+	if calls := f.takeMethodNames(); calls != "" {
+		t.Errorf("calls = %q, want none", calls)
 	}
 }
 
-// TestApplyOnDeleting: a name that is not free yet.
-func TestApplyOnDeleting(t *testing.T) {
+func TestApplyRejectsATenantThatIsBeingDeleted(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.tenants["shop"] = &warifuv1.Tenant{Name: "shop", State: warifuv1.TenantState_TENANT_STATE_DELETING, Version: 2}
 	f.apply(twoTenants).Want(t, exit.Precondition, "", "being deleted")
-	if got := f.changes(); got != "" {
-		t.Error(got)
+	if got := f.takeChanges(); got != "" {
+		t.Errorf("changes = %q, want none", got)
 	}
 }
 
-// TestApplyLabels: they are a set, a change of them is shown, and bad ones are all
-// told before anything is asked.
-func TestApplyLabels(t *testing.T) {
+func TestApplyComparesLabelsAsASetAndValidatesThem(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.consumers["/a"] = &warifuv1.Consumer{Name: "a", Version: 1, Labels: []string{"loadtest", "stock"}}
-	for text, says := range map[string]string{
+	for text, wantOutput := range map[string]string{
 		"consumers: [{name: a, labels: [stock, loadtest]}]": "no change",
 		"consumers: [{name: a, labels: [stock]}]":           "labels: loadtest,stock -> stock",
 		"consumers: [{name: a}]":                            "labels: loadtest,stock -> -",
 	} {
-		if got := f.do("apply", "-f", f.declare(text), "--dry-run", "--reason", "r"); got.Code != exit.OK || !strings.Contains(got.Stdout+got.Stderr, says) {
-			t.Errorf("%s: %+v", text, got)
+		if got := f.run("apply", "-f", f.writeApplyFile(text), "--dry-run", "--reason", "r"); got.Code != exit.OK || !strings.Contains(got.Stdout+got.Stderr, wantOutput) {
+			t.Errorf("%s: result = %+v, want success and %q", text, got, wantOutput)
 		}
 	}
 	f.apply("consumers: [{name: a, labels: [x, stock]}, {name: b, labels: [one]}]").Want(t, exit.OK, "applied 2 changes", "")
 	if a, b := f.mu.consumers["/a"].GetLabels(), f.mu.consumers["/b"].GetLabels(); len(a) != 2 || len(b) != 1 {
-		t.Errorf("%q, %q", a, b)
+		t.Errorf("labels of a = %q, of b = %q; want 2 and 1", a, b)
 	}
-	_ = f.got()
+	_ = f.takeRequests()
+	// All validation errors are reported together.
 	bad := f.apply("consumers: [{name: a, labels: [A, b, b], on_too_old: OLD}, {name: c, labels: [-]}]")
-	for _, says := range []string{"labels[0] must be", "labels[2] repeats labels[1]", "REFUSE or GRANT", `consumer "c": labels[0]`} {
-		bad.Want(t, exit.Usage, "", says)
+	for _, wantStderr := range []string{"labels[0] must be", "labels[2] repeats labels[1]", "REFUSE or GRANT", `consumer "c": labels[0]`} {
+		bad.Want(t, exit.Usage, "", wantStderr)
 	}
-	if asked := f.methods(); asked != "" {
-		t.Errorf("asked for %s", asked)
+	if calls := f.takeMethodNames(); calls != "" {
+		t.Errorf("calls for an invalid file = %q, want none", calls)
 	}
 }
 
+// The fake, like an older server, has no DryRunService to check the changes as a sequence.
 func TestApplyWarnsThatAnOlderServerChecksLess(t *testing.T) {
 	t.Parallel()
 	newFakeAPI(t).apply(twoTenants, "--dry-run").Want(t, exit.OK, "would apply 4 changes", "earlier release")

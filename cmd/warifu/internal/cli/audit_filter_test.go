@@ -7,6 +7,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// The fake, like an older server, ignores the action and actor filters.
 func TestAuditListFiltersWhatAnOlderServerDoesNot(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
@@ -15,8 +16,8 @@ func TestAuditListFiltersWhatAnOlderServerDoesNot(t *testing.T) {
 		{Actor: "k1 (8f3a, Alice Smith)", Action: "claim.retry", Target: "other-action"},
 		{Actor: "k1 (8f3a, Alice Smith)", Action: "key.revoke", Target: "wanted"},
 	}
-	got := f.do("audit", "list", "--action", "KEY.", "--actor", "alice", "--limit", "1")
+	got := f.run("audit", "list", "--action", "KEY.", "--actor", "alice", "--limit", "1")
 	if got.Code != 0 || !strings.Contains(got.Stdout, "wanted") || strings.Contains(got.Stdout, "other-") {
-		t.Errorf("%+v", got)
+		t.Errorf("result = %+v, want only the entry that matches both filters", got)
 	}
 }

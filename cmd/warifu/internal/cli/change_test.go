@@ -14,11 +14,11 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// destructive are commands that have to be confirmed, with the name to type and
-// the requests that they send when they are.
-var destructive = []struct {
-	args, name string
-	dry, real  string
+// destructiveCommands need confirmation. Each row has the text to type, the calls sent
+// before the prompt, and the call sent after confirmation.
+var destructiveCommands = []struct {
+	args, confirmation        string
+	previewCalls, changeCalls string
 }{
 	{"tenants suspend shop", "shop", "GetTenant SuspendTenant(dry)", "SuspendTenant"},
 	{"tenants delete shop", "shop", "GetTenant DeleteTenant(dry)", "DeleteTenant"},
@@ -42,15 +42,13 @@ var destructive = []struct {
 	{"claims resolve-all inventory --states IN_DOUBT", "inventory", "ResolveClaims(dry)", "ResolveClaims"},
 }
 
-// TestDestructiveAsks: nothing is changed before somebody has typed the name or
-// said --yes.
-func TestDestructiveAsks(t *testing.T) {
+func TestDestructiveCommandsNeedTheNameTypedOrYes(t *testing.T) {
 	t.Parallel()
-	for _, c := range destructive {
+	for _, c := range destructiveCommands {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
-			f := furnished(t)
-			f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
+			f := newPopulatedFake(t)
+			f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
 			args := append(strings.Fields(c.args), "--reason", "why")
 			for _, try := range []struct {
 				name string
@@ -58,31 +56,30 @@ func TestDestructiveAsks(t *testing.T) {
 				code int
 				want string
 			}{
-				{"nobody there", func() clitest.Outcome { return f.do(args...) }, exit.Declined, c.dry},
-				{"another name", func() clitest.Outcome { return f.typing("yes\n", args...) }, exit.Declined, c.dry},
-				{"nothing typed", func() clitest.Outcome { return f.typing("\n", args...) }, exit.Declined, c.dry},
-				{"end of input", func() clitest.Outcome { return f.typing("", args...) }, exit.Declined, c.dry},
-				{"dry run", func() clitest.Outcome { return f.do(append(args, "--dry-run")...) }, exit.OK, c.dry},
-				{"dry run, yes", func() clitest.Outcome { return f.do(append(args, "--dry-run", "--yes")...) }, exit.OK, c.dry},
-				{"the name", func() clitest.Outcome { return f.typing(c.name+"\n", args...) }, exit.OK, c.dry + " " + c.real},
+				{"no terminal", func() clitest.Outcome { return f.run(args...) }, exit.Declined, c.previewCalls},
+				{"another name", func() clitest.Outcome { return f.runAtTerminal("yes\n", args...) }, exit.Declined, c.previewCalls},
+				{"nothing typed", func() clitest.Outcome { return f.runAtTerminal("\n", args...) }, exit.Declined, c.previewCalls},
+				{"end of input", func() clitest.Outcome { return f.runAtTerminal("", args...) }, exit.Declined, c.previewCalls},
+				{"dry run", func() clitest.Outcome { return f.run(append(args, "--dry-run")...) }, exit.OK, c.previewCalls},
+				{"dry run, yes", func() clitest.Outcome { return f.run(append(args, "--dry-run", "--yes")...) }, exit.OK, c.previewCalls},
+				{"the name", func() clitest.Outcome { return f.runAtTerminal(c.confirmation+"\n", args...) }, exit.OK, c.previewCalls + " " + c.changeCalls},
 			} {
 				got := try.Run()
-				if asked := f.methods(); got.Code != try.code || asked != try.want {
-					t.Errorf("%s: code %d after %q, want %d after %q\n%s", try.name, got.Code, asked, try.code, try.want, got.Stderr)
+				if calls := f.takeMethodNames(); got.Code != try.code || calls != try.want {
+					t.Errorf("%s: code %d after %q, want %d after %q\n%s", try.name, got.Code, calls, try.code, try.want, got.Stderr)
 				}
 			}
-			f = furnished(t)
-			f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
-			f.do(append(args, "-y")...).Want(t, exit.OK, "", "")
-			if asked := f.methods(); asked != c.dry+" "+c.real {
-				t.Errorf("--yes: %s", asked)
+			f = newPopulatedFake(t)
+			f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
+			f.run(append(args, "-y")...).Want(t, exit.OK, "", "")
+			if gotCalls := f.takeMethodNames(); gotCalls != c.previewCalls+" "+c.changeCalls {
+				t.Errorf("with --yes: calls = %q, want %q", gotCalls, c.previewCalls+" "+c.changeCalls)
 			}
 		})
 	}
 }
 
-// TestHarmlessDoesNotAsk: what takes nothing from anybody is made at once.
-func TestHarmlessDoesNotAsk(t *testing.T) {
+func TestHarmlessCommandsRunWithoutConfirmation(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"tenants resume shop":                            "GetTenant ResumeTenant",
@@ -96,93 +93,85 @@ func TestHarmlessDoesNotAsk(t *testing.T) {
 		"findings resolve f1":                            "ListFindings UpdateFinding",
 		"data-keys rotate":                               "RotateDataKey",
 	} {
-		f := furnished(t)
-		got := f.do(append(strings.Fields(args), "--reason", "why")...)
-		if asked := f.methods(); got.Code != exit.OK || asked != want {
-			t.Errorf("%s: code %d after %q, want %q\n%s", args, got.Code, asked, want, got.Stderr)
+		f := newPopulatedFake(t)
+		got := f.run(append(strings.Fields(args), "--reason", "why")...)
+		if calls := f.takeMethodNames(); got.Code != exit.OK || calls != want {
+			t.Errorf("%s: code %d after %q, want %q\n%s", args, got.Code, calls, want, got.Stderr)
 		}
 	}
 }
 
-// TestConsequenceIsShown: counts and notes, before the question.
-func TestConsequenceIsShown(t *testing.T) {
+func TestConsequenceIsShownBeforeTheConfirmationPrompt(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
-	got := f.typing("no\n", "tenants", "delete", "shop", "--reason", "why")
-	before, _, asked := strings.Cut(got.Stderr, "Type shop to confirm: ")
-	if !asked || !strings.Contains(before, "42 retained records, 3 active leases, 1 in doubt") || !strings.Contains(before, "a note of the server") {
-		t.Errorf("%+v", got)
+	f := newPopulatedFake(t)
+	got := f.runAtTerminal("no\n", "tenants", "delete", "shop", "--reason", "why")
+	before, _, prompted := strings.Cut(got.Stderr, "Type shop to confirm: ")
+	if !prompted || !strings.Contains(before, "42 retained records, 3 active leases, 1 in doubt") || !strings.Contains(before, "a note of the server") {
+		t.Errorf("result = %+v, want the counts and the server's note before the prompt", got)
 	}
 }
 
-// TestReasonIsAskedFor at a terminal, and goes out as it was typed.
-func TestReasonIsAskedFor(t *testing.T) {
+func TestMissingReasonIsPromptedForAtATerminal(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
-	f.typing("  they left \nshop\n", "tenants", "delete", "shop").Want(t, exit.OK, "DELETING", "Reason for the audit log")
-	all := f.got()
+	f := newPopulatedFake(t)
+	f.runAtTerminal("  they left \nshop\n", "tenants", "delete", "shop").Want(t, exit.OK, "DELETING", "Reason for the audit log")
+	all := f.takeRequests()
 	if reason := changeIn(all[len(all)-1].message).GetReason(); reason != "they left" {
-		t.Errorf("reason %q", reason)
+		t.Errorf("reason = %q, want the typed text without surrounding spaces", reason)
 	}
-	f.typing("\n", "tenants", "resume", "shop").Want(t, exit.Usage, "", "--reason")
+	f.runAtTerminal("\n", "tenants", "resume", "shop").Want(t, exit.Usage, "", "--reason")
 }
 
-// TestExpectedVersion: what was looked at is what is changed.
-func TestExpectedVersion(t *testing.T) {
+func TestStaleExpectedVersionOrFenceIsAConflict(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
-	f.do("tenants", "delete", "shop", "--reason", "r", "--yes", "--expected-version", "3").Want(t, exit.Conflict, "", "CONFLICT")
-	if asked := f.methods(); asked != "GetTenant DeleteTenant(dry)" { // its number has to be known
-		t.Errorf("%s was asked", asked)
+	f := newPopulatedFake(t)
+	f.run("tenants", "delete", "shop", "--reason", "r", "--yes", "--expected-version", "3").Want(t, exit.Conflict, "", "CONFLICT")
+	if calls := f.takeMethodNames(); calls != "GetTenant DeleteTenant(dry)" { // GetTenant supplies the tenant's ID
+		t.Errorf("calls = %q, want GetTenant and a dry run only", calls)
 	}
-	f.do("claims", "retry", "inventory", "a", "--reason", "r", "--yes", "--expected-fence", "76").Want(t, exit.Conflict, "", "token 77, not 76")
-	if asked := f.methods(); asked != "ListClaims" {
-		t.Errorf("%s was asked", asked)
+	f.run("claims", "retry", "inventory", "a", "--reason", "r", "--yes", "--expected-fence", "76").Want(t, exit.Conflict, "", "token 77, not 76")
+	if gotCalls := f.takeMethodNames(); gotCalls != "ListClaims" {
+		t.Errorf("calls = %q, want only ListClaims", gotCalls)
 	}
 }
 
-// TestChangeIsSentAgain: with one ID, so that it is one change, and not without
-// bound.
-func TestChangeIsSentAgain(t *testing.T) {
+func TestLostChangeIsTriedThreeTimesWithOneChangeID(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	f.fail("CreateTenant", lost(), lost())
-	f.do("tenants", "create", "paper", "--reason", "r").Want(t, exit.OK, "paper", "")
+	f.failNext("CreateTenant", lostReplyError(), lostReplyError())
+	f.run("tenants", "create", "paper", "--reason", "r").Want(t, exit.OK, "paper", "")
 	ids := map[string]int{}
-	for _, r := range f.got() {
+	for _, r := range f.takeRequests() {
 		ids[changeIn(r.message).GetChangeId()]++
 	}
 	if len(ids) != 1 || ids[""] != 0 {
-		t.Errorf("change IDs: %v", ids)
+		t.Errorf("requests by change ID = %v, want one non-empty ID", ids)
 	}
-	f.fail("CreateTenant", lost(), lost(), lost(), lost())
-	got := f.do("tenants", "create", "ink", "--reason", "r")
-	sent := f.got()
+	f.failNext("CreateTenant", lostReplyError(), lostReplyError(), lostReplyError(), lostReplyError())
+	got := f.run("tenants", "create", "ink", "--reason", "r")
+	sent := f.takeRequests()
 	got.Want(t, exit.Unavailable, "", "--change-id "+changeIn(sent[0].message).GetChangeId())
 	if len(sent) != 3 {
 		t.Errorf("%d tries, want 3", len(sent))
 	}
 }
 
-// TestNotApplied: when a server says that nothing was changed, nobody is sent to
-// look for it.
-func TestNotApplied(t *testing.T) {
+func TestRejectedChangeIsNotRetriedAndGivesNoRetryHint(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	full := refusal(warifuv1.Reason_REASON_QUOTA_EXCEEDED)
-	f.fail("CreateTenant", full)
-	got := f.do("tenants", "create", "paper", "--reason", "r")
+	full := apiError(warifuv1.Reason_REASON_QUOTA_EXCEEDED)
+	f.failNext("CreateTenant", full)
+	got := f.run("tenants", "create", "paper", "--reason", "r")
 	got.Want(t, exit.Quota, "", "QUOTA")
 	if strings.Contains(got.Stderr, "--change-id") {
-		t.Errorf("%q", got.Stderr)
+		t.Errorf("stderr = %q, want no --change-id hint", got.Stderr)
 	}
-	if asked := f.methods(); asked != "CreateTenant" {
-		t.Errorf("a refusal was sent again: %s", asked)
+	if calls := f.takeMethodNames(); calls != "CreateTenant" {
+		t.Errorf("calls = %q, want one CreateTenant", calls)
 	}
 }
 
-// TestAdminExitCodes: each reason has its code.
-func TestAdminExitCodes(t *testing.T) {
+func TestErrorReasonsMapToExitCodes(t *testing.T) {
 	t.Parallel()
 	var remote client.Flags
 	remote.Bind(&system.System{Environ: []string{"WARIFU_URL=http://x"}}, &cobra.Command{})
@@ -195,45 +184,43 @@ func TestAdminExitCodes(t *testing.T) {
 		warifuv1.Reason_REASON_INVALID_PAGE_TOKEN: exit.Usage, warifuv1.Reason_REASON_INTERNAL: exit.Failed,
 		warifuv1.Reason_REASON_STORE_FULL: exit.Unavailable, warifuv1.Reason_REASON_CLOCK_SUSPECT: exit.Unavailable,
 	} {
-		if got := exit.CodeOf(remote.WrapError(refusal(reason))); got != code {
+		if got := exit.CodeOf(remote.WrapError(apiError(reason))); got != code {
 			t.Errorf("%s: %d, want %d", reason, got, code)
 		}
 	}
 	if got := exit.CodeOf(remote.WrapError(connect.NewError(connect.CodeUnimplemented, "no"))); got != exit.Failed {
-		t.Errorf("another code: %d", got)
+		t.Errorf("exit code for an error without a reason = %d, want exit.Failed", got)
 	}
 }
 
-// TestBulkPages: counted over all pages first, then done page by page.
-func TestBulkPages(t *testing.T) {
+func TestBulkCommandCountsAllPagesBeforeChangingAny(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
-	f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}, {}, {Matched: 3, Changed: 2, MovedOn: 1}}
-	got := f.do("claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes", "-o", "json")
+	f := newPopulatedFake(t)
+	f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}, {}, {Matched: 3, Changed: 2, MovedOn: 1}}
+	got := f.run("claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes", "-o", "json")
 	got.Want(t, exit.Conflict, `"changed": 4`, "1 claims changed concurrently")
 	if !strings.Contains(got.Stderr, "5 claims of inventory match") {
-		t.Errorf("%q", got.Stderr)
+		t.Errorf("stderr = %q, want a count of 5 matches", got.Stderr)
 	}
-	if asked := f.methods(); asked != strings.Repeat("ResolveClaims(dry) ", 3)+"ResolveClaims ResolveClaims ResolveClaims" {
-		t.Error(asked)
+	if calls := f.takeMethodNames(); calls != strings.Repeat("ResolveClaims(dry) ", 3)+"ResolveClaims ResolveClaims ResolveClaims" {
+		t.Errorf("calls = %q, want 3 dry runs and then 3 changes", calls)
 	}
 }
 
-// TestBulkIsNotSentTwice: it has no ID, so that only what was surely not applied
-// goes out again.
-func TestBulkIsNotSentTwice(t *testing.T) {
+// A bulk change has no change ID, so the server cannot deduplicate it.
+func TestBulkChangeIsRetriedOnlyIfCertainlyNotApplied(t *testing.T) {
 	t.Parallel()
-	f := furnished(t)
-	f.mu.bulk = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
-	f.fail("ResolveClaims", nil, lost())
+	f := newPopulatedFake(t)
+	f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
+	f.failNext("ResolveClaims", nil, lostReplyError())
 	args := []string{"claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes"}
-	f.do(args...).Want(t, exit.Unavailable, "", "run the command again")
-	if asked := f.methods(); asked != "ResolveClaims(dry) ResolveClaims" {
-		t.Error(asked)
+	f.run(args...).Want(t, exit.Unavailable, "", "run the command again")
+	if calls := f.takeMethodNames(); calls != "ResolveClaims(dry) ResolveClaims" {
+		t.Errorf("calls after a lost reply = %q, want a dry run and one change", calls)
 	}
-	f.fail("ResolveClaims", nil, refusal(warifuv1.Reason_REASON_STORE_UNAVAILABLE))
-	f.do(args...).Want(t, exit.OK, "", "")
-	if asked := f.methods(); asked != "ResolveClaims(dry) ResolveClaims ResolveClaims" {
-		t.Error(asked)
+	f.failNext("ResolveClaims", nil, apiError(warifuv1.Reason_REASON_STORE_UNAVAILABLE))
+	f.run(args...).Want(t, exit.OK, "", "")
+	if gotCalls := f.takeMethodNames(); gotCalls != "ResolveClaims(dry) ResolveClaims ResolveClaims" {
+		t.Errorf("calls after STORE_UNAVAILABLE = %q, want a dry run, the change and one retry", gotCalls)
 	}
 }

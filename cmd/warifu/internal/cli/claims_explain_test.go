@@ -26,7 +26,7 @@ func (p historyPages) ExplainEvent(_ context.Context, r *warifuv1.ExplainEventRe
 
 // The e2e package tests this command against a real server. This test covers what is
 // expensive to produce there.
-func TestClaimsExplain(t *testing.T) {
+func TestClaimsExplainMergesPagesAndEscapesUntrustedText(t *testing.T) {
 	t.Parallel()
 	at := timestamppb.New(fakeNow)
 	caller := &warifuv1.Caller{KeyId: "k1", KeyName: "ci\tkey", Worker: "pod\x1b[2J", TraceId: "0af7"}
@@ -76,21 +76,21 @@ shipping: no record
 
 Note: the tenant reached its history limit, so duplicates and rejections up to NOW may be missing.
 `, "NOW", "2026-11-30T12:00:00Z")
-	if got := f.do("claims", "explain", "e"); got.Code != exit.OK || got.Stdout != want {
+	if got := f.run("claims", "explain", "e"); got.Code != exit.OK || got.Stdout != want {
 		t.Errorf("exit code %d, %s\n%s\nwant\n%s", got.Code, got.Stderr, got.Stdout, want)
 	}
 	var merged struct {
 		Histories                             []struct{ Consumer string }
 		NextPageToken, DeliveriesDroppedUntil string
 	}
-	f.do("claims", "explain", "e", "-o", "json").Decode(t, &merged)
+	f.run("claims", "explain", "e", "-o", "json").Decode(t, &merged)
 	if len(merged.Histories) != 2 || merged.NextPageToken != "" || merged.DeliveriesDroppedUntil == "" {
-		t.Errorf("%+v", merged)
+		t.Errorf("JSON = %+v, want 2 histories, no page token and deliveriesDroppedUntil", merged)
 	}
-	f.do("claims", "explain", "f", "--tenant", "shop", "--consumer", "shipping").Want(t, exit.OK, "TOO_OLD", "")
-	f.do("claims", "explain", "x\x1b").Want(t, exit.NotFound, "", `"x\x1b"`)
-	f.do("claims", "explain", "dropped").Want(t, exit.NotFound, "", "2026-11-30T12:00:00Z")
-	f.do("claims", "explain").Want(t, exit.Usage, "", "")
+	f.run("claims", "explain", "f", "--tenant", "shop", "--consumer", "shipping").Want(t, exit.OK, "TOO_OLD", "")
+	f.run("claims", "explain", "x\x1b").Want(t, exit.NotFound, "", `"x\x1b"`)
+	f.run("claims", "explain", "dropped").Want(t, exit.NotFound, "", "2026-11-30T12:00:00Z")
+	f.run("claims", "explain").Want(t, exit.Usage, "", "")
 }
 
 // The fake, like an older server, ignores the reference filter.
@@ -103,9 +103,9 @@ func TestAnIgnoredReferenceShowsNoClaims(t *testing.T) {
 	warifuv1connect.RegisterHistoryServiceHandler(api, historyPages{"/c/unrelated/": found, "//unrelated/": found})
 	connecthttp.Mount(f.mux, api)
 
-	if got := f.do("claims", "list", "--reference", "key"); got.Code == exit.OK || got.Stdout != "" {
-		t.Errorf("%+v", got)
+	if got := f.run("claims", "list", "--reference", "key"); got.Code == exit.OK || got.Stdout != "" {
+		t.Errorf("result = %+v, want a failure with no output", got)
 	}
-	f.do("claims", "explain", "key").Want(t, exit.NotFound, "", "")
-	f.do("claims", "explain", "unrelated").Want(t, exit.OK, "", "")
+	f.run("claims", "explain", "key").Want(t, exit.NotFound, "", "")
+	f.run("claims", "explain", "unrelated").Want(t, exit.OK, "", "")
 }

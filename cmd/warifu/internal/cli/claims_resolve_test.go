@@ -9,6 +9,7 @@ import (
 
 func TestResolveNeedsAFlagUnlessTheClaimIsInDoubt(t *testing.T) {
 	t.Parallel()
+	// The values are the exit codes without and with --unfinished.
 	for state, want := range map[warifuv1.State]struct{ plain, unfinished int }{
 		warifuv1.State_STATE_IN_DOUBT:    {exit.OK, exit.OK},
 		warifuv1.State_STATE_IN_PROGRESS: {exit.Conflict, exit.OK},
@@ -20,7 +21,7 @@ func TestResolveNeedsAFlagUnlessTheClaimIsInDoubt(t *testing.T) {
 		for flag, code := range map[string]int{"--unfinished=false": want.plain, "--unfinished": want.unfinished} {
 			t.Run(state.String()+flag, func(t *testing.T) {
 				t.Parallel()
-				f := furnished(t)
+				f := newPopulatedFake(t)
 				if state != warifuv1.State_STATE_ABSENT {
 					f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "e", State: state, Fence: 5}}
 				}
@@ -28,11 +29,11 @@ func TestResolveNeedsAFlagUnlessTheClaimIsInDoubt(t *testing.T) {
 				if code != want.unfinished {
 					hint = "--unfinished"
 				}
-				f.do("claims", "resolve", flag, "--reason", "r", "--yes", "c", "e").Want(t, code, "", hint)
-				all := f.got()
+				f.run("claims", "resolve", flag, "--reason", "r", "--yes", "c", "e").Want(t, code, "", hint)
+				all := f.takeRequests()
 				sent, ok := all[len(all)-1].message.(*warifuv1.ResolveClaimRequest)
 				if ok != (code == exit.OK) || ok && (sent.GetExpectedState() != state || sent.GetExpectedFence() != 5) {
-					t.Errorf("sent %v", sent)
+					t.Errorf("ResolveClaim request = %v, want one only on success, expecting the claim's state and fence 5", sent)
 				}
 			})
 		}

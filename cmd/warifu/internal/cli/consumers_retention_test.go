@@ -23,7 +23,7 @@ func (f *fakeRetention) GetRetentionJob(context.Context, *warifuv1.GetRetentionJ
 	return &warifuv1.GetRetentionJobResponse{Job: f.job}, nil
 }
 
-// PreviewRetention has no last page.
+// PreviewRetention fails on the second page, so a command that counts all records fails.
 func (*fakeRetention) PreviewRetention(_ context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
 	if m.GetPageToken() != "" {
 		return nil, errors.New("a second page was read")
@@ -46,26 +46,25 @@ func TestApplyRetentionWithoutCountAlwaysAsks(t *testing.T) {
 	warifuv1connect.RegisterRetentionServiceHandler(api, fake)
 	connecthttp.Mount(f.mux, api)
 	args := []string{"consumers", "apply-retention", "orders", "--no-count", "--reason", "r"}
-	f.typing("no\n", args...).Want(t, exit.Declined, "", "not counted")
+	f.runAtTerminal("no\n", args...).Want(t, exit.Declined, "", "not counted")
 	if fake.job != nil {
 		t.Fatal("the job started without a confirmation")
 	}
-	f.typing("orders\n", args...).Want(t, exit.OK, "state", "")
+	f.runAtTerminal("orders\n", args...).Want(t, exit.OK, "state", "")
 	if fake.job.GetVersion() != 7 {
 		t.Errorf("the job expects version %d of the consumer, want 7", fake.job.GetVersion())
 	}
 }
 
-// TestApplyRetentionWait: scripts learn from the exit code alone that a job that they
-// waited for did not do what it was for, and wait for none that waits itself.
-func TestApplyRetentionWait(t *testing.T) {
+// Scripts rely on the exit code alone. --wait fails on a paused job instead of hanging.
+func TestApplyRetentionWaitFailsUnlessTheJobIsDone(t *testing.T) {
 	t.Parallel()
 	fake := &fakeRetention{}
 	f := newFakeAPI(t)
 	api := connect.NewServer()
 	warifuv1connect.RegisterRetentionServiceHandler(api, fake)
 	connecthttp.Mount(f.mux, api)
-	wait := []string{"consumers", "apply-retention", "orders", "--status"}
+	statusArgs := []string{"consumers", "apply-retention", "orders", "--status"}
 	for _, row := range []struct {
 		job    *warifuv1.RetentionJob
 		code   int
@@ -78,9 +77,9 @@ func TestApplyRetentionWait(t *testing.T) {
 		{&warifuv1.RetentionJob{State: warifuv1.JobState_JOB_STATE_RUNNING, Paused: true}, exit.Failed, "--resume"},
 	} {
 		fake.job = row.job
-		f.do(append(wait, "--wait")...).Want(t, row.code, "state", row.stderr)
-		f.do(wait...).Want(t, exit.OK, "state", "")
+		f.run(append(statusArgs, "--wait")...).Want(t, row.code, "state", row.stderr)
+		f.run(statusArgs...).Want(t, exit.OK, "state", "")
 	}
-	f.do("consumers", "apply-retention", "orders", "--wait", "--pause", "--reason", "r").Want(t, exit.Usage, "", "wait")
-	f.do("consumers", "apply-retention", "orders", "--wait", "--cancel", "--reason", "r").Want(t, exit.Usage, "", "wait")
+	f.run("consumers", "apply-retention", "orders", "--wait", "--pause", "--reason", "r").Want(t, exit.Usage, "", "wait")
+	f.run("consumers", "apply-retention", "orders", "--wait", "--cancel", "--reason", "r").Want(t, exit.Usage, "", "wait")
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-func TestDDL(t *testing.T) {
+func TestDDLCommandsValidateDialectAndTableAndPrintSQL(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		args         string
-		code         int
-		stdout, says string
+		args           string
+		code           int
+		stdout, stderr string
 	}{
 		{"inbox", exit.Usage, "", "requires a subcommand"},
 		{"inbox ddl", exit.Usage, "", "postgres, cockroach, sqlite"},
@@ -31,13 +31,12 @@ func TestDDL(t *testing.T) {
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
-			inProcess(strings.Fields(c.args)...).Want(t, c.code, c.stdout, c.says)
+			runInProcess(strings.Fields(c.args)...).Want(t, c.code, c.stdout, c.stderr)
 		})
 	}
 }
 
-// TestDDLIsThePackages: what is printed is what the package has, to the byte.
-func TestDDLIsThePackages(t *testing.T) {
+func TestDDLCommandsPrintExactlyWhatTheSDKGenerates(t *testing.T) {
 	t.Parallel()
 	for name, ddl := range map[string]func(dialect, table string) (string, error){"inbox": inbox.DDL, "outbox": outbox.DDL} {
 		for _, dialect := range []string{"postgres", "cockroach", "sqlite"} {
@@ -45,8 +44,8 @@ func TestDDLIsThePackages(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if ran := inProcess(name, "ddl", "--dialect", dialect); ran.Code != exit.OK || ran.Stdout != want {
-				t.Errorf("%s, %s: %+v", name, dialect, ran)
+			if got := runInProcess(name, "ddl", "--dialect", dialect); got.Code != exit.OK || got.Stdout != want {
+				t.Errorf("%s, %s: result = %+v, want success and %q", name, dialect, got, want)
 			}
 		}
 	}

@@ -24,8 +24,8 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// fakeAPI is a server that keeps what it is told in memory, records every
-// request, and fails when a test asks for it.
+// fakeAPI is an in-memory Warifu server for CLI tests. It records every request and
+// returns the errors that a test injects.
 type fakeAPI struct {
 	warifuv1connect.UnimplementedClaimServiceHandler
 	warifuv1connect.UnimplementedClaimAdminServiceHandler
@@ -34,7 +34,7 @@ type fakeAPI struct {
 
 	t    *testing.T
 	url  string
-	home string // of contexts
+	home string // XDG_CONFIG_HOME, where saved contexts are stored
 	env  []string
 	mux  *http.ServeMux
 
@@ -42,22 +42,21 @@ type fakeAPI struct {
 
 	mu struct {
 		sync.Mutex
-		requests  []recorded
-		tenants   map[string]*warifuv1.Tenant
-		consumers map[string]*warifuv1.Consumer // by TENANT/NAME
-		keys      []*warifuv1.Key
-		findings  []*warifuv1.Finding
-		entries   []*warifuv1.AuditEntry
-		claims    []*warifuv1.ClaimRecord
-		faults    map[string][]error // of the next calls of a method
-		bulk      []*warifuv1.ResolveClaimsResponse
-		made      map[string]bool // change IDs
-		hang      chan struct{}   // ListConsumers waits for it
+		requests           []recordedRequest
+		tenants            map[string]*warifuv1.Tenant
+		consumers          map[string]*warifuv1.Consumer // by TENANT/NAME
+		keys               []*warifuv1.Key
+		findings           []*warifuv1.Finding
+		entries            []*warifuv1.AuditEntry
+		claims             []*warifuv1.ClaimRecord
+		failures           map[string][]error // by method: errors for its next calls
+		bulkPages          []*warifuv1.ResolveClaimsResponse
+		applied            map[string]bool // change IDs
+		blockListConsumers chan struct{}   // ListConsumers waits for it to close, unless it is nil
 	}
 }
 
-// recorded is one request.
-type recorded struct {
+type recordedRequest struct {
 	method  string
 	key     string // the credential
 	message proto.Message
@@ -65,14 +64,14 @@ type recorded struct {
 
 const fakeKey = "wf_live_3v8kq2m4x7np5rwt_aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa_00000000"
 
-// fakeNow is what commands take for the time.
+// fakeNow is the current time for commands under test.
 var fakeNow = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 
 func newFakeAPI(t *testing.T) *fakeAPI {
 	t.Helper()
 	f := &fakeAPI{t: t, home: t.TempDir()}
 	f.mu.tenants, f.mu.consumers = map[string]*warifuv1.Tenant{}, map[string]*warifuv1.Consumer{}
-	f.mu.faults, f.mu.made = map[string][]error{}, map[string]bool{}
+	f.mu.failures, f.mu.applied = map[string][]error{}, map[string]bool{}
 	api := connect.NewServer()
 	warifuv1connect.RegisterClaimServiceHandler(api, f)
 	warifuv1connect.RegisterClaimAdminServiceHandler(api, f)
@@ -87,20 +86,22 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 	return f
 }
 
-// keyboard is a terminal at which answers have been typed.
-type keyboard struct{ io.Reader }
+// fakeTerminal is a standard input that reports being a terminal.
+type fakeTerminal struct{ io.Reader }
 
-func (keyboard) IsTerminal() bool { return true }
+func (fakeTerminal) IsTerminal() bool { return true }
 
-// do runs a command where nobody can be asked.
-func (f *fakeAPI) do(args ...string) clitest.Outcome { return f.on(strings.NewReader(""), args...) }
-
-// typing runs a command at a terminal.
-func (f *fakeAPI) typing(answers string, args ...string) clitest.Outcome {
-	return f.on(keyboard{strings.NewReader(answers)}, args...)
+// run runs a command without a terminal, so the command cannot prompt.
+func (f *fakeAPI) run(args ...string) clitest.Outcome {
+	return f.runWithStdin(strings.NewReader(""), args...)
 }
 
-func (f *fakeAPI) on(stdin io.Reader, args ...string) clitest.Outcome {
+// runAtTerminal runs a command at a terminal, with the user's input already typed.
+func (f *fakeAPI) runAtTerminal(typed string, args ...string) clitest.Outcome {
+	return f.runWithStdin(fakeTerminal{strings.NewReader(typed)}, args...)
+}
+
+func (f *fakeAPI) runWithStdin(stdin io.Reader, args ...string) clitest.Outcome {
 	var stdout, stderr bytes.Buffer
 	code := Run(f.t.Context(), system.System{
 		Args: args, Environ: f.env, Stdin: stdin, Stdout: &stdout, Stderr: &stderr, Now: func() time.Time { return fakeNow },
@@ -109,8 +110,8 @@ func (f *fakeAPI) on(stdin io.Reader, args ...string) clitest.Outcome {
 	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
 }
 
-// got returns the requests since the last call, and forgets them.
-func (f *fakeAPI) got() []recorded {
+// takeRequests returns the requests received since the last call, and clears them.
+func (f *fakeAPI) takeRequests() []recordedRequest {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	all := f.mu.requests
@@ -118,10 +119,10 @@ func (f *fakeAPI) got() []recorded {
 	return all
 }
 
-// methods are the names of the requests since the last call.
-func (f *fakeAPI) methods() string {
+// takeMethodNames is takeRequests as a space-separated list, with "(dry)" after each dry run.
+func (f *fakeAPI) takeMethodNames() string {
 	var names []string
-	for _, r := range f.got() {
+	for _, r := range f.takeRequests() {
 		name := r.method
 		if c := changeIn(r.message); c.GetDryRun() {
 			name += "(dry)"
@@ -141,46 +142,47 @@ func changeIn(m proto.Message) *warifuv1.Change {
 	return nil
 }
 
-// fail has the next calls of a method fail.
-func (f *fakeAPI) fail(method string, errs ...error) {
+// failNext queues errors for the next calls of a method. A nil error lets that call succeed.
+func (f *fakeAPI) failNext(method string, errs ...error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.faults[method] = append(f.mu.faults[method], errs...)
+	f.mu.failures[method] = append(f.mu.failures[method], errs...)
 }
 
-func refusal(r warifuv1.Reason) error { return fault.New(r, "refused: "+r.String()).Wire("req-1") }
+func apiError(r warifuv1.Reason) error { return fault.New(r, "refused: "+r.String()).Wire("req-1") }
 
-// lost is what a call fails with whose reply never came.
-func lost() error { return connect.NewError(connect.CodeUnavailable, "the reply was lost") }
+// lostReplyError is the error of a call whose reply never arrived.
+func lostReplyError() error { return connect.NewError(connect.CodeUnavailable, "the reply was lost") }
 
-// begin records a request and locks what is kept. The caller unlocks.
-func (f *fakeAPI) begin(ctx context.Context, method string, m proto.Message) error {
+// lockAndRecord locks the state, records a request and returns its injected error, if any.
+// The caller unlocks.
+func (f *fakeAPI) lockAndRecord(ctx context.Context, method string, m proto.Message) error {
 	f.mu.Lock()
 	key := ""
 	if info, ok := connect.CallInfoForServerContext(ctx); ok {
 		key = strings.TrimPrefix(info.RequestHeader().Get("Authorization"), "Bearer ")
 	}
-	f.mu.requests = append(f.mu.requests, recorded{method, key, proto.Clone(m)})
-	if next := f.mu.faults[method]; len(next) > 0 {
-		f.mu.faults[method] = next[1:]
+	f.mu.requests = append(f.mu.requests, recordedRequest{method, key, proto.Clone(m)})
+	if next := f.mu.failures[method]; len(next) > 0 {
+		f.mu.failures[method] = next[1:]
 		return next[0]
 	}
 	return nil
 }
 
-// version judges a change of what has a version: made says that it was made
-// before.
-func (f *fakeAPI) version(c *warifuv1.Change, now int64) (made bool, err error) {
+// checkChange validates a change's reason and expected version. It reports whether a change
+// with the same ID was already applied.
+func (f *fakeAPI) checkChange(c *warifuv1.Change, currentVersion int64) (applied bool, err error) {
 	switch {
 	case c.GetReason() == "":
-		return false, refusal(warifuv1.Reason_REASON_INVALID_FIELD)
-	case f.mu.made[c.GetChangeId()]:
+		return false, apiError(warifuv1.Reason_REASON_INVALID_FIELD)
+	case f.mu.applied[c.GetChangeId()]:
 		return true, nil
-	case c.GetExpectedVersion() != now:
-		return false, refusal(warifuv1.Reason_REASON_CONFLICT)
+	case c.GetExpectedVersion() != currentVersion:
+		return false, apiError(warifuv1.Reason_REASON_CONFLICT)
 	}
 	if !c.GetDryRun() {
-		f.mu.made[c.GetChangeId()] = true
+		f.mu.applied[c.GetChangeId()] = true
 	}
 	return false, nil
 }
@@ -189,8 +191,8 @@ var fakeConsequence = &warifuv1.Consequence{
 	RetainedKeys: 42, LiveLeases: 3, InDoubt: 1, CountedAt: timestamppb.New(fakeNow), Notes: []string{"a note of the server"},
 }
 
-// cutPage is one page; its tokens are numbers.
-func cutPage[R any](all []R, size uint32, token string) (on []R, next string) {
+// paginate returns one page of rows. Page tokens are row offsets.
+func paginate[R any](all []R, size uint32, token string) (rows []R, next string) {
 	from, _ := strconv.Atoi(token)
 	if size == 0 {
 		size = 50

@@ -26,11 +26,11 @@ func TestEveryCommandIsInOneHelpGroup(t *testing.T) {
 
 func TestHelpLeadsWithTenCommands(t *testing.T) {
 	t.Parallel()
-	help := newFakeAPI(t).do("--help").Stdout
+	help := newFakeAPI(t).run("--help").Stdout
 	_, rest, _ := strings.Cut(help, Root().Example+"\n\n")
 	first, _, _ := strings.Cut(rest, "\n\n")
 	if strings.Count(first, "\n  ") != 10 || !strings.Contains(first, "\n  tenants ") || !strings.Contains(first, "\n  keys ") {
-		t.Errorf("the first group is:\n%s", first)
+		t.Errorf("first help group:\n%s\nwant ten commands, including tenants and keys", first)
 	}
 	if strings.Contains(help, "Additional Commands") {
 		t.Errorf("a command has no group:\n%s", help)

@@ -30,25 +30,25 @@ func TestOversizedFilesAreRefusedBeforeAnyRequest(t *testing.T) {
 		"apply -f", "claims list --api-key-file", "claims list --url https://127.0.0.1:1 --ca-file", "loadtest merge " + large, "loadtest run",
 	} {
 		for _, path := range []string{large, "/dev/zero"} {
-			f.do(append(strings.Fields(command), path)...).Want(t, exit.Usage, "", "larger than the limit")
+			f.run(append(strings.Fields(command), path)...).Want(t, exit.Usage, "", "larger than the limit")
 		}
 	}
-	if asked := f.methods(); asked != "" {
-		t.Errorf("the server got %s", asked)
+	if calls := f.takeMethodNames(); calls != "" {
+		t.Errorf("calls = %q, want none", calls)
 	}
 }
 
-func TestYAMLInALegacyEncodingIsNamedByLine(t *testing.T) {
+func TestNonUTF8YAMLIsRejectedWithItsLineNumber(t *testing.T) {
 	t.Parallel()
 	newFakeAPI(t).apply("consumers:\n  - name: a\n    note: r\xe9gl\xe9\n").Want(t, exit.Usage, "", "line 3: ")
 }
 
-// releasedClaimFiles answers as a server that does not know encodings.
-type releasedClaimFiles struct {
+// olderClaimFileService responds like an older server, which ignores the request's encoding.
+type olderClaimFileService struct {
 	warifuv1connect.UnimplementedClaimFileServiceHandler
 }
 
-func (releasedClaimFiles) ResolveClaimFile(context.Context, *warifuv1.ResolveClaimFileRequest) (*warifuv1.ResolveClaimFileResponse, error) {
+func (olderClaimFileService) ResolveClaimFile(context.Context, *warifuv1.ResolveClaimFileRequest) (*warifuv1.ResolveClaimFileResponse, error) {
 	return &warifuv1.ResolveClaimFileResponse{Rows: []*warifuv1.ClaimFileRow{
 		{Line: 2, Action: warifuv1.RowAction_ROW_ACTION_RESOLVE, Status: warifuv1.RowStatus_ROW_STATUS_READY},
 	}}, nil
@@ -57,8 +57,8 @@ func (releasedClaimFiles) ResolveClaimFile(context.Context, *warifuv1.ResolveCla
 func TestEncodingThatTheServerIgnoresIsRefused(t *testing.T) {
 	t.Parallel()
 	f, api := newFakeAPI(t), connect.NewServer()
-	warifuv1connect.RegisterClaimFileServiceHandler(api, releasedClaimFiles{})
+	warifuv1connect.RegisterClaimFileServiceHandler(api, olderClaimFileService{})
 	connecthttp.Mount(f.mux, api)
-	f.pipe("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes", "--encoding", "shift_jis").Want(t, exit.Precondition, "", "")
-	f.pipe("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes").Want(t, exit.OK, "", "")
+	f.runPiped("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes", "--encoding", "shift_jis").Want(t, exit.Precondition, "", "")
+	f.runPiped("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes").Want(t, exit.OK, "", "")
 }

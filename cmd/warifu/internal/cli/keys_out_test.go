@@ -22,51 +22,53 @@ func wantKeyFile(t *testing.T, path, key string) {
 		t.Fatalf("the file has %q, %v; want %q", text, err, key)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("key file: info %v, error %v; want mode 0600", info, err)
 	}
 	if all, err := os.ReadDir(filepath.Dir(path)); err != nil || len(all) != 1 {
-		t.Errorf("the directory has %v, %v", all, err)
+		t.Errorf("the directory has %v (error %v), want only the key file", all, err)
 	}
 }
 
-func TestKeysAreWrittenToAFile(t *testing.T) {
+func TestOutWritesTheKeyToAPrivateFileInsteadOfPrinting(t *testing.T) {
 	t.Parallel()
 	f, path := newFakeAPI(t), filepath.Join(t.TempDir(), "keys", "shop.key")
 	create := []string{"keys", "create", "--scope", "claim", "--reason", "r", "--out"}
-	got := f.do(append(create, path, "-o", "json")...)
+	got := f.run(append(create, path, "-o", "json")...)
 	got.Want(t, exit.OK, `"id": "key1"`, "")
 	if strings.Contains(got.Stdout+got.Stderr, "secret_sum") {
 		t.Errorf("the key was printed: %+v", got)
 	}
 	wantKeyFile(t, path, "wf_live_key1_secret_sum")
 
+	// An unusable path or a dry run creates no key, and a failed rotation leaves the file intact.
 	for _, bad := range []string{"", "-", filepath.Dir(path), filepath.Join(path, "below"), path + "-dir/", os.DevNull} {
-		f.do(append(create, bad)...).Want(t, exit.Usage, "", "--out")
-		f.do("keys", "rotate", "key1", "--reason", "r", "--out", bad).Want(t, exit.Usage, "", "--out")
+		f.run(append(create, bad)...).Want(t, exit.Usage, "", "--out")
+		f.run("keys", "rotate", "key1", "--reason", "r", "--out", bad).Want(t, exit.Usage, "", "--out")
 	}
-	f.do(append(create, path, "--dry-run")...).Want(t, exit.OK, "Dry run", "")
-	if got := f.changes(); got != "CreateKey" {
-		t.Errorf("changes: %s", got)
+	f.run(append(create, path, "--dry-run")...).Want(t, exit.OK, "Dry run", "")
+	if got := f.takeChanges(); got != "CreateKey" {
+		t.Errorf("changes = %q, want only the first CreateKey", got)
 	}
-	f.fail("RotateKey", refusal(warifuv1.Reason_REASON_PRECONDITION))
-	f.do("keys", "rotate", "key1", "--reason", "r", "--out", path).Want(t, exit.Precondition, "", "")
+	f.failNext("RotateKey", apiError(warifuv1.Reason_REASON_PRECONDITION))
+	f.run("keys", "rotate", "key1", "--reason", "r", "--out", path).Want(t, exit.Precondition, "", "")
 	wantKeyFile(t, path, "wf_live_key1_secret_sum")
 }
 
-func TestRotateTheKeyInAFile(t *testing.T) {
+func TestRotateReadsTheKeyIDFromTheOutFileAndReplacesIt(t *testing.T) {
 	t.Parallel()
 	f, path, link := newFakeAPI(t), filepath.Join(t.TempDir(), "shop.key"), filepath.Join(t.TempDir(), "link")
 	text, key := tenant.NewKey("live")
 	f.mu.keys = append(f.mu.keys, &warifuv1.Key{Id: key.ID, Version: 1})
-	f.do("keys", "rotate", "--reason", "r").Want(t, exit.Usage, "", "pass a key ID")
-	f.do("keys", "rotate", "--reason", "r", "--out", path).Want(t, exit.Usage, "", "pass a key ID")
+	f.run("keys", "rotate", "--reason", "r").Want(t, exit.Usage, "", "pass a key ID")
+	f.run("keys", "rotate", "--reason", "r", "--out", path).Want(t, exit.Usage, "", "pass a key ID")
 	if err := os.WriteFile(path, []byte(text+"\n"), 0o400); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Symlink(path, link); err != nil {
 		t.Fatal(err)
 	}
-	f.do("keys", "rotate", "--reason", "r", "--out", link).Want(t, exit.OK, key.ID+", until", "")
+	f.run("keys", "rotate", "--reason", "r", "--out", link).Want(t, exit.OK, key.ID+", until", "")
+	// The fake returns this secret for every rotation.
 	wantKeyFile(t, path, "wf_live_key9_secret_sum")
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-const ofTwoTenants = `name: two
+const twoTenantScenario = `name: two
 streams:
   - {name: a, tenant: quiet}
   - {name: b, tenant: noisy}
@@ -23,7 +23,8 @@ streams:
 stages: [{name: s, for: 1s, rate: 10}]
 `
 
-// scenarioFile is in a folder of its own, and keys are to be in another.
+// scenarioFile writes a scenario. It also returns the path of a key directory that does not
+// exist yet. That path has a space, which printed commands must quote.
 func scenarioFile(t *testing.T, text string) (file, keys string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -34,100 +35,99 @@ func scenarioFile(t *testing.T, text string) (file, keys string) {
 	return file, filepath.Join(dir, "the keys")
 }
 
-func TestLoadtestPrepare(t *testing.T) {
+func TestLoadtestPrepareCreatesOnlyWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
-	file, keys := scenarioFile(t, ofTwoTenants)
+	file, keys := scenarioFile(t, twoTenantScenario)
 	f.mu.tenants["noisy"] = &warifuv1.Tenant{Id: 9, Name: "noisy", State: warifuv1.TenantState_TENANT_STATE_ACTIVE}
-	kept := &warifuv1.Consumer{Name: "loadtest", Labels: []string{"blue", "loadtest"}, Note: "ours", Version: 3}
-	f.mu.consumers["noisy/loadtest"] = proto.CloneOf(kept)
+	existing := &warifuv1.Consumer{Name: "loadtest", Labels: []string{"blue", "loadtest"}, Note: "ours", Version: 3}
+	f.mu.consumers["noisy/loadtest"] = proto.CloneOf(existing)
 
-	first := f.do("loadtest", "prepare", file, "--keys", keys)
+	first := f.run("loadtest", "prepare", file, "--keys", keys)
 	first.Want(t, exit.OK, "created: tenant, consumer loadtest, key key1", "")
 	for _, want := range []string{
 		"created: consumer other, key key2", "skipped streams without a tenant",
 		"warifu loadtest run " + file + " --url " + f.url + " --key 'quiet=" + keys + "/quiet.key' --key 'noisy=" + keys + "/noisy.key'",
 	} {
 		if !strings.Contains(first.Stdout, want) {
-			t.Errorf("it does not say %q:\n%s", want, first.Stdout)
+			t.Errorf("stdout lacks %q:\n%s", want, first.Stdout)
 		}
 	}
-	for _, r := range f.got() {
+	for _, r := range f.takeRequests() {
 		switch m := r.message.(type) {
 		case *warifuv1.CreateKeyRequest:
 			if len(m.GetScopes()) != 1 || m.GetScopes()[0] != "claim" || m.GetTenant() == "" || m.GetChange().GetReason() == "" {
-				t.Errorf("a key: %v", m)
+				t.Errorf("CreateKey request = %v, want only the claim scope, a tenant and a reason", m)
 			}
 		case *warifuv1.PutConsumerRequest:
 			if len(m.GetLabels()) != 1 || m.GetLabels()[0] != "loadtest" || m.GetChange().GetExpectedVersion() != 0 || m.GetName() == "loadtest" && m.GetTenant() != "quiet" {
-				t.Errorf("a consumer: %v", m)
+				t.Errorf("PutConsumer request = %v, want a missing consumer created with the label loadtest", m)
 			}
 		}
 	}
-	if !proto.Equal(f.mu.consumers["noisy/loadtest"], kept) {
-		t.Errorf("what was there is now %v", f.mu.consumers["noisy/loadtest"])
+	if !proto.Equal(f.mu.consumers["noisy/loadtest"], existing) {
+		t.Errorf("the existing consumer = %v, want it unchanged", f.mu.consumers["noisy/loadtest"])
 	}
 	for name, want := range map[string]string{"quiet": "wf_live_key1_secret_sum", "noisy": "wf_live_key2_secret_sum"} {
 		path := filepath.Join(keys, name+".key")
 		info, err := os.Stat(path)
 		if err != nil || info.Mode().Perm() != 0o600 {
-			t.Fatalf("%v, %v", info, err)
+			t.Fatalf("key file: info %v, error %v; want mode 0600", info, err)
 		}
 		if got, err := system.ReadSecretFile(path); err != nil || got != want {
-			t.Errorf("%s holds %q, %v", path, got, err)
+			t.Errorf("%s holds %q, error %v; want %q", path, got, err, want)
 		}
 	}
 
-	again := f.do("loadtest", "prepare", file, "--keys", keys)
+	again := f.run("loadtest", "prepare", file, "--keys", keys)
 	again.Want(t, exit.OK, "already prepared", "")
-	if got := f.methods(); got != "GetTenant GetConsumer GetTenant GetConsumer GetConsumer" || strings.Contains(again.Stdout, "created:") {
-		t.Errorf("the second time: %s\n%s", got, again.Stdout)
+	if got := f.takeMethodNames(); got != "GetTenant GetConsumer GetTenant GetConsumer GetConsumer" || strings.Contains(again.Stdout, "created:") {
+		t.Errorf("second run: calls = %q, want only reads and nothing created:\n%s", got, again.Stdout)
 	}
 }
 
-// TestLoadtestPrepareRefuses: nothing is made then.
-func TestLoadtestPrepareRefuses(t *testing.T) {
+func TestLoadtestPrepareCreatesNothingWhenACheckFails(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		set  func(f *fakeAPI)
-		text string
-		args []string
-		code int
-		says string
+		setUp      func(f *fakeAPI)
+		text       string
+		args       []string
+		code       int
+		wantStderr string
 	}{
-		"not for load tests": {set: func(f *fakeAPI) {
+		"consumer without the loadtest label": {setUp: func(f *fakeAPI) {
 			f.mu.tenants["noisy"] = &warifuv1.Tenant{Name: "noisy", State: warifuv1.TenantState_TENANT_STATE_ACTIVE}
 			f.mu.consumers["noisy/other"] = &warifuv1.Consumer{Name: "other", Labels: []string{"blue"}}
-		}, code: exit.Precondition, says: "consumer other of tenant noisy exists without the label"},
-		"suspended": {set: func(f *fakeAPI) {
+		}, code: exit.Precondition, wantStderr: "consumer other of tenant noisy exists without the label"},
+		"suspended tenant": {setUp: func(f *fakeAPI) {
 			f.mu.tenants["noisy"] = &warifuv1.Tenant{Name: "noisy", State: warifuv1.TenantState_TENANT_STATE_SUSPENDED}
-		}, code: exit.Precondition, says: "SUSPENDED"},
-		"denied": {set: func(f *fakeAPI) {
-			f.fail("GetTenant", refusal(warifuv1.Reason_REASON_PERMISSION_DENIED))
-		}, code: exit.Denied, says: "get tenant quiet"},
-		"a lab":           {text: withLab, code: exit.Usage, says: "nothing to prepare"},
-		"another machine": {args: []string{"--url=http://example.com"}, code: exit.Usage, says: "--allow-host example.com"},
-		"no place":        {args: []string{"--keys=" + os.DevNull + "/none"}, code: exit.Usage, says: "--keys: "},
-		"no folder":       {args: []string{"--keys="}, code: exit.Usage, says: "--keys is required"},
+		}, code: exit.Precondition, wantStderr: "SUSPENDED"},
+		"denied": {setUp: func(f *fakeAPI) {
+			f.failNext("GetTenant", apiError(warifuv1.Reason_REASON_PERMISSION_DENIED))
+		}, code: exit.Denied, wantStderr: "get tenant quiet"},
+		"scenario with its own servers": {text: labScenario, code: exit.Usage, wantStderr: "nothing to prepare"},
+		"remote host":                   {args: []string{"--url=http://example.com"}, code: exit.Usage, wantStderr: "--allow-host example.com"},
+		"unusable key directory":        {args: []string{"--keys=" + os.DevNull + "/none"}, code: exit.Usage, wantStderr: "--keys: "},
+		"empty --keys":                  {args: []string{"--keys="}, code: exit.Usage, wantStderr: "--keys is required"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newFakeAPI(t)
 			if tt.text == "" {
-				tt.text = ofTwoTenants
+				tt.text = twoTenantScenario
 			}
-			if tt.set != nil {
-				tt.set(f)
+			if tt.setUp != nil {
+				tt.setUp(f)
 			}
 			file, keys := scenarioFile(t, tt.text)
-			f.do(append([]string{"loadtest", "prepare", file, "--keys", keys}, tt.args...)...).Want(t, tt.code, "", tt.says)
-			for _, r := range f.got() {
+			f.run(append([]string{"loadtest", "prepare", file, "--keys", keys}, tt.args...)...).Want(t, tt.code, "", tt.wantStderr)
+			for _, r := range f.takeRequests() {
 				if !strings.HasPrefix(r.method, "Get") {
-					t.Errorf("it made %s", r.method)
+					t.Errorf("the command called %s, want only reads", r.method)
 				}
 			}
 			if _, err := os.Stat(keys); !os.IsNotExist(err) {
-				t.Errorf("there are keys: %v", err)
+				t.Errorf("Stat of the key directory = %v, want it not to exist", err)
 			}
 		})
 	}

@@ -13,15 +13,13 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// TestManual: every command that is listed has a page, in which its flags are, and the
-// day is the one that was named; each shell has its completions.
-func TestManual(t *testing.T) {
+func TestManualWritesAPagePerCommandAndShellCompletions(t *testing.T) {
 	t.Parallel()
 	out := filepath.Join(t.TempDir(), "out")
-	inProcess("manual", out, "--date", "2027-03-01").Want(t, 0, "", "written to "+out)
+	runInProcess("manual", out, "--date", "2027-03-01").Want(t, 0, "", "written to "+out)
 	pages := 0
-	var look func(c *cobra.Command)
-	look = func(c *cobra.Command) {
+	var checkPages func(c *cobra.Command)
+	checkPages = func(c *cobra.Command) {
 		if !c.IsAvailableCommand() && c.HasParent() {
 			return
 		}
@@ -41,12 +39,12 @@ func TestManual(t *testing.T) {
 			t.Errorf("%s does not have the flags", name)
 		}
 		for _, sub := range c.Commands() {
-			look(sub)
+			checkPages(sub)
 		}
 	}
-	look(Root())
+	checkPages(Root())
 	if pages < 40 {
-		t.Errorf("%d commands were looked at", pages)
+		t.Errorf("checked %d commands, want at least 40", pages)
 	}
 	for file, want := range map[string]string{
 		"warifu.bash": "complete -o default", "warifu.zsh": "#compdef warifu", "warifu.fish": "complete -c warifu", "warifu.ps1": "Register-ArgumentCompleter",
@@ -56,5 +54,5 @@ func TestManual(t *testing.T) {
 			t.Errorf("%s does not have %q: %v", file, want, err)
 		}
 	}
-	inProcess("manual", out).Want(t, exit.Usage, "", "--date")
+	runInProcess("manual", out).Want(t, exit.Usage, "", "--date")
 }

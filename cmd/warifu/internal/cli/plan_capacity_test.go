@@ -15,8 +15,9 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// reportToPlanFrom is a file with one stage: 10,000 claims a second of 20 µs.
-func reportToPlanFrom(t *testing.T, keptUp bool) string {
+// writeLoadReport writes a load test report with one stage: 10,000 claims a second, each of
+// which takes 20 µs of CPU. keptUp is whether the server sustained that rate.
+func writeLoadReport(t *testing.T, keptUp bool) string {
 	t.Helper()
 	s, err := scenario.Read(strings.NewReader("name: one\nstreams: [{name: batches, call: unary}]\nstages: [{name: one, for: 10s, rate: 10000}]\n"))
 	if err != nil {
@@ -42,17 +43,17 @@ func reportToPlanFrom(t *testing.T, keptUp bool) string {
 	return file
 }
 
-func TestPlanCapacity(t *testing.T) {
+func TestPlanCapacityValidatesFlagsAndSizesADeployment(t *testing.T) {
 	t.Parallel()
-	file, broke := reportToPlanFrom(t, true), reportToPlanFrom(t, false)
+	file, overloaded := writeLoadReport(t, true), writeLoadReport(t, false)
 	for _, c := range []struct {
-		args         string
-		code         int
-		stdout, says string
+		args           string
+		code           int
+		stdout, stderr string
 	}{
 		{"", exit.Usage, "", "--from is missing"},
 		{"--from nowhere.json --peak 1", exit.Usage, "", "nowhere.json"},
-		{"--from " + broke + " --peak 100 --retention 1d", exit.Usage, "", "kept up"},
+		{"--from " + overloaded + " --peak 100 --retention 1d", exit.Usage, "", "kept up"},
 		{"--from " + file, exit.Usage, "", "--peak: 0 claims per second"},
 		{"--from " + file, exit.Usage, "", "--retention: 0s"},
 		{"--from " + file + " --peak 100 --retention 1d --copies 99 --overhead 0.5", exit.Usage, "", "--copies: 99 is not within 1-15"},
@@ -64,7 +65,8 @@ func TestPlanCapacity(t *testing.T) {
 		{"--from " + file + " --peak 10000 --retention 23h", exit.OK, "1 × 4 vCPU", ""},
 		{"--from " + file + " --peak 100 --retention 1d", exit.OK, "(--clients) was not given", ""},
 		{"--from " + file + " --peak 100 --retention 1d --clients -1", exit.Usage, "", "--clients: -1"},
-		// 3333 a second for a day, or for twice 11.5 h and the hour of grace.
+		// The default average is a third of the peak. Records stay for 24 h: the retention (23 h,
+		// or twice the window) and one hour of grace.
 		{"--from " + file + " --peak 10000 --retention 23h", exit.OK, "288000000 keys", ""},
 		{"--from " + file + " --peak 10000 --window 11h30m", exit.OK, "288000000 keys", ""},
 		{"--from " + file + " --peak 10000 --retention 23h --store postgresql -o markdown", exit.OK, "| servers | 2 × 4 vCPU", ""},
@@ -72,31 +74,30 @@ func TestPlanCapacity(t *testing.T) {
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
-			inProcess(append([]string{"plan", "capacity"}, strings.Fields(c.args)...)...).Want(t, c.code, c.stdout, c.says)
+			runInProcess(append([]string{"plan", "capacity"}, strings.Fields(c.args)...)...).Want(t, c.code, c.stdout, c.stderr)
 		})
 	}
 }
 
-// TestPlanCapacityFormats: JSON and YAML say the same.
-func TestPlanCapacityFormats(t *testing.T) {
+func TestPlanCapacityJSONAndYAMLAgree(t *testing.T) {
 	t.Parallel()
-	args := strings.Fields("plan capacity --peak 10000 --retention 23h --from " + reportToPlanFrom(t, true) + " -o")
-	var p capacity.Plan
-	if err := json.Unmarshal([]byte(inProcess(append(args, "json")...).Stdout), &p); err != nil {
+	args := strings.Fields("plan capacity --peak 10000 --retention 23h --from " + writeLoadReport(t, true) + " -o")
+	var fromJSON capacity.Plan
+	if err := json.Unmarshal([]byte(runInProcess(append(args, "json")...).Stdout), &fromJSON); err != nil {
 		t.Fatal(err)
 	}
-	if p.Replicas != 1 || p.IOPS != 200 || p.Demand.Peak != 10_000 || len(p.Sections) < 4 {
-		t.Errorf("%+v", p)
+	if fromJSON.Replicas != 1 || fromJSON.IOPS != 200 || fromJSON.Demand.Peak != 10_000 || len(fromJSON.Sections) < 4 {
+		t.Errorf("plan = %+v, want 1 replica, 200 IOPS, a peak of 10000 and at least 4 sections", fromJSON)
 	}
-	var y struct {
+	var fromYAML struct {
 		Replicas int
 		IOPS     float64 `yaml:"iops"`
 		Disk     float64 `yaml:"disk_bytes"`
 	}
-	if err := yaml.Unmarshal([]byte(inProcess(append(args, "yaml")...).Stdout), &y); err != nil {
+	if err := yaml.Unmarshal([]byte(runInProcess(append(args, "yaml")...).Stdout), &fromYAML); err != nil {
 		t.Fatal(err)
 	}
-	if y.Replicas != p.Replicas || y.IOPS != p.IOPS || y.Disk != p.Disk {
-		t.Errorf("%+v", y)
+	if fromYAML.Replicas != fromJSON.Replicas || fromYAML.IOPS != fromJSON.IOPS || fromYAML.Disk != fromJSON.Disk {
+		t.Errorf("YAML plan = %+v, want the values of the JSON plan %+v", fromYAML, fromJSON)
 	}
 }

@@ -17,21 +17,20 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// fakePlans answers with one plan, and keeps what it was asked last.
+// fakePlans returns one fixed plan and records the last request.
 type fakePlans struct {
 	warifuv1connect.UnimplementedPlanServiceHandler
-	asked atomic.Pointer[warifuv1.PlanRetentionRequest]
-	plan  *warifuv1.PlanRetentionResponse
-	fail  error
+	lastRequest atomic.Pointer[warifuv1.PlanRetentionRequest]
+	plan        *warifuv1.PlanRetentionResponse
+	err         error
 }
 
 func (f *fakePlans) PlanRetention(_ context.Context, m *warifuv1.PlanRetentionRequest) (*warifuv1.PlanRetentionResponse, error) {
-	f.asked.Store(m)
-	return f.plan, f.fail
+	f.lastRequest.Store(m)
+	return f.plan, f.err
 }
 
-// planning is a fake that has plans.
-func planning(t *testing.T) (*fakeAPI, *fakePlans) {
+func newFakeWithPlans(t *testing.T) (*fakeAPI, *fakePlans) {
 	t.Helper()
 	span := durationpb.New
 	plans := &fakePlans{plan: &warifuv1.PlanRetentionResponse{
@@ -51,10 +50,10 @@ func planning(t *testing.T) (*fakeAPI, *fakePlans) {
 	return f, plans
 }
 
-func TestPlanRetention(t *testing.T) {
+func TestPlanRetentionPrintsTheServersRecommendation(t *testing.T) {
 	t.Parallel()
-	f, plans := planning(t)
-	got := f.do("plan", "retention", "orders", "--tenant", "shop", "--upstream-window", "1d")
+	f, plans := newFakeWithPlans(t)
+	got := f.run("plan", "retention", "orders", "--tenant", "shop", "--upstream-window", "1d")
 	for _, line := range []string{
 		"verdict LENGTHEN because", "redelivery window 4h 5h", "retention 8h 10h", "redeliveries 7 since 2026-11-30T12:00:00Z, counted by all servers",
 		"99.9 % within 1h", "longest delay 5h", "after the window 1", "too old 2", "too old by up to 1h", "too old (earlier limit) 3", "under 2s 6", "longer 1", "note: mind this",
@@ -63,27 +62,27 @@ func TestPlanRetention(t *testing.T) {
 			t.Errorf("no %q in\n%s%s", line, got.Stdout, got.Stderr)
 		}
 	}
-	if m := plans.asked.Load(); m.GetConsumer() != "orders" || m.GetTenant() != "shop" || m.GetUpstream().GetDuration().AsDuration() != 24*time.Hour {
-		t.Errorf("asked %v", m)
+	if m := plans.lastRequest.Load(); m.GetConsumer() != "orders" || m.GetTenant() != "shop" || m.GetUpstream().GetDuration().AsDuration() != 24*time.Hour {
+		t.Errorf("request = %v, want orders of shop with an upstream window of 24h", m)
 	}
-	f.do("plan", "retention", "orders", "-o", "json").Want(t, exit.OK, `"afterWindow": "1"`, "")
-	if m := plans.asked.Load(); m.GetUpstream() != nil {
-		t.Errorf("asked %v", m)
+	f.run("plan", "retention", "orders", "-o", "json").Want(t, exit.OK, `"afterWindow": "1"`, "")
+	if m := plans.lastRequest.Load(); m.GetUpstream() != nil {
+		t.Errorf("request = %v, want no upstream window without the flag", m)
 	}
-	f.do("plan", "retention", "orders", "-o", "yaml").Want(t, exit.OK, "verdict: RETENTION_VERDICT_LENGTHEN", "")
+	f.run("plan", "retention", "orders", "-o", "yaml").Want(t, exit.OK, "verdict: RETENTION_VERDICT_LENGTHEN", "")
 }
 
-func TestPlanRetentionWords(t *testing.T) {
+func TestPlanRetentionExplainsMissingDataAndErrors(t *testing.T) {
 	t.Parallel()
-	f, plans := planning(t)
+	f, plans := newFakeWithPlans(t)
 	plans.plan.Redeliveries.Shared, plans.plan.Declared = false, false
-	f.do("plan", "retention", "orders").Want(t, exit.OK, "by this server since it started", "")
+	f.run("plan", "retention", "orders").Want(t, exit.OK, "by this server since it started", "")
 	plans.plan.Redeliveries = nil
-	f.do("plan", "retention", "orders").Want(t, exit.OK, "no redeliveries were observed", "")
-	f.do("plan", "retention", "orders").Want(t, exit.OK, "not declared", "")
-	plans.fail = refusal(warifuv1.Reason_REASON_NOT_FOUND)
-	f.do("plan", "retention", "orders").Want(t, exit.NotFound, "", "refused")
-	f.do("plan", "retention").Want(t, exit.Usage, "", "accepts 1 arg")
-	f.do("plan", "retention", "orders", "--upstream-window", "soon").Want(t, exit.Usage, "", "not a duration")
-	f.do("plan", "retention", "orders", "-o", "xml").Want(t, exit.Usage, "", "--output")
+	f.run("plan", "retention", "orders").Want(t, exit.OK, "no redeliveries were observed", "")
+	f.run("plan", "retention", "orders").Want(t, exit.OK, "not declared", "")
+	plans.err = apiError(warifuv1.Reason_REASON_NOT_FOUND)
+	f.run("plan", "retention", "orders").Want(t, exit.NotFound, "", "refused")
+	f.run("plan", "retention").Want(t, exit.Usage, "", "accepts 1 arg")
+	f.run("plan", "retention", "orders", "--upstream-window", "soon").Want(t, exit.Usage, "", "not a duration")
+	f.run("plan", "retention", "orders", "-o", "xml").Want(t, exit.Usage, "", "--output")
 }

@@ -10,12 +10,13 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-func TestPlan(t *testing.T) {
+// The redelivery window is how long a broker with the given settings can deliver an event again.
+func TestPlanWindowAndSizeValidateFlagsAndPrintResults(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		args         string
-		code         int
-		stdout, says string
+		args           string
+		code           int
+		stdout, stderr string
 	}{
 		{"plan", exit.Usage, "", "subcommand"},
 		{"plan window", exit.Usage, "", "subcommand"},
@@ -44,19 +45,18 @@ func TestPlan(t *testing.T) {
 		{"plan window webhook --initial 1s --attempts 5 --attempt-timeout 1s --resend 30d", exit.OK, "redelivery window  30d 20s", ""},
 		{"plan size", exit.Usage, "", "--events-per-second: 0 is not within"},
 		{"plan size --events-per-second 1 --retention 1h --store tape", exit.Usage, "", "embedded, postgresql, cockroachdb"},
-		{"plan size --events-per-second 10000 --retention 7d --record-bytes 36", exit.OK, "306 GiB", ""}, // an hour of grace more than the textbook
+		{"plan size --events-per-second 10000 --retention 7d --record-bytes 36", exit.OK, "306 GiB", ""}, // includes one hour of grace after the retention
 		{"plan size --in-per-second 1200 --out-per-second 1000 --duration 10m --message-bytes 1024", exit.OK, "122880000 B", ""},
 		{"plan size --in-per-second -1", exit.Usage, "", "--in-per-second: -1 is not within"},
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			t.Parallel()
-			inProcess(strings.Fields(c.args)...).Want(t, c.code, c.stdout, c.says)
+			runInProcess(strings.Fields(c.args)...).Want(t, c.code, c.stdout, c.stderr)
 		})
 	}
 }
 
-// TestPlanFormats: JSON and YAML say the same, as the API does.
-func TestPlanFormats(t *testing.T) {
+func TestPlanWindowJSONAndYAMLAgree(t *testing.T) {
 	t.Parallel()
 	args := strings.Fields("plan window sqs --message-retention 4d --max-receives 5 --dlq-retention 14d -o")
 	type plan struct {
@@ -68,26 +68,26 @@ func TestPlanFormats(t *testing.T) {
 		Warnings []string
 	}
 	var fromJSON plan
-	if err := json.Unmarshal([]byte(inProcess(append(args, "json")...).Stdout), &fromJSON); err != nil {
+	if err := json.Unmarshal([]byte(runInProcess(append(args, "json")...).Stdout), &fromJSON); err != nil {
 		t.Fatal(err)
 	}
 	if fromJSON.Window != "1555230s" || fromJSON.Retention != "3110460s" || fromJSON.SkewAllowance != "300s" ||
 		len(fromJSON.Terms) != 4 || fromJSON.Terms[1].Counted || fromJSON.Terms[2].Value != "1209600s" || len(fromJSON.Warnings) != 3 {
-		t.Fatalf("%+v", fromJSON)
+		t.Fatalf("JSON plan = %+v, want a window of 18d 30s, twice that retention, a 5m skew allowance, 4 terms and 3 warnings", fromJSON)
 	}
 	var fromYAML map[string]any
-	if err := yaml.Unmarshal([]byte(inProcess(append(args, "yaml")...).Stdout), &fromYAML); err != nil {
+	if err := yaml.Unmarshal([]byte(runInProcess(append(args, "yaml")...).Stdout), &fromYAML); err != nil {
 		t.Fatal(err)
 	}
 	again, err := json.Marshal(fromYAML)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var second plan
-	if err := json.Unmarshal(again, &second); err != nil {
+	var yamlPlan plan
+	if err := json.Unmarshal(again, &yamlPlan); err != nil {
 		t.Fatal(err)
 	}
-	if second.Window != fromJSON.Window || len(second.Terms) != 4 || second.Terms[3] != fromJSON.Terms[3] {
-		t.Fatalf("%+v", second)
+	if yamlPlan.Window != fromJSON.Window || len(yamlPlan.Terms) != 4 || yamlPlan.Terms[3] != fromJSON.Terms[3] {
+		t.Fatalf("YAML plan = %+v, want the JSON plan %+v", yamlPlan, fromJSON)
 	}
 }

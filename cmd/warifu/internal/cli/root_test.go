@@ -13,12 +13,12 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func TestUsage(t *testing.T) {
+func TestHelpAndUsageErrorsHaveTheRightExitCodeAndText(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		args         []string
-		code         int
-		stdout, says string
+		args           []string
+		code           int
+		stdout, stderr string
 	}{
 		{nil, exit.OK, "run 'warifu dev'", ""},
 		{[]string{"--help"}, exit.OK, "Run a command once per event", ""},
@@ -37,43 +37,43 @@ func TestUsage(t *testing.T) {
 	} {
 		t.Run(strings.Join(append([]string{"warifu"}, c.args...), "_"), func(t *testing.T) {
 			t.Parallel()
-			inProcess(c.args...).Want(t, c.code, c.stdout, c.says)
+			runInProcess(c.args...).Want(t, c.code, c.stdout, c.stderr)
 		})
 	}
 }
 
-func TestVersion(t *testing.T) {
+func TestVersionReportsBuildGoAndProtocolVersions(t *testing.T) {
 	t.Parallel()
 	var v system.Build
-	if err := json.Unmarshal([]byte(inProcess("version", "-o", "json").Stdout), &v); err != nil {
+	if err := json.Unmarshal([]byte(runInProcess("version", "-o", "json").Stdout), &v); err != nil {
 		t.Fatal(err)
 	}
 	if v.Version == "" || v.Go == "" || v.ProtocolVersion != system.ProtocolVersion {
-		t.Fatalf("%+v", v)
+		t.Fatalf("build = %+v, want a version, a Go version and the current protocol version", v)
 	}
-	inProcess("version").Want(t, 0, "warifu", "")
+	runInProcess("version").Want(t, 0, "warifu", "")
 }
 
-// inProcess runs a command that needs no process of its own.
-func inProcess(args ...string) clitest.Outcome {
+// runInProcess runs a command in this process, with no environment and no server.
+func runInProcess(args ...string) clitest.Outcome {
 	var stdout, stderr bytes.Buffer
 	code := Run(context.Background(), system.System{Args: args, Stdout: &stdout, Stderr: &stderr, Stdin: strings.NewReader("")})
 	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
 }
 
-func TestVersionOfTheLinker(t *testing.T) {
+func TestVersionPrintsTheValueSetAtLinkTime(t *testing.T) {
 	t.Parallel()
 	var stdout bytes.Buffer
 	code := Run(t.Context(), system.System{Version: "v1.2.3", Args: []string{"version"}, Stdout: &stdout, Stderr: io.Discard})
 	if code != exit.OK || !strings.Contains(stdout.String(), "v1.2.3") {
-		t.Errorf("exit code %d: %s", code, &stdout)
+		t.Errorf("exit code %d, stdout %q; want success and v1.2.3", code, &stdout)
 	}
 }
 
-func TestCompletion(t *testing.T) {
+func TestCompletionSupportsEveryShellAndFlagValues(t *testing.T) {
 	t.Parallel()
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
-		inProcess("completion", shell).Want(t, 0, "warifu", "")
+		runInProcess("completion", shell).Want(t, 0, "warifu", "")
 	}
-	inProcess("__complete", "version", "-o", "").Want(t, 0, "yaml", "")
+	runInProcess("__complete", "version", "-o", "").Want(t, 0, "yaml", "")
 }

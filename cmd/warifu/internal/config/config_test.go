@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// load reads a configuration as `warifu serve` does.
-func load(t *testing.T, yaml string, environ, args []string) (*Config, error) {
+// loadConfig reads a configuration as `warifu serve` does.
+func loadConfig(t *testing.T, yaml string, environ, args []string) (*Config, error) {
 	t.Helper()
 	cmd := &cobra.Command{}
 	BindFlags(cmd, ServeDefault)
@@ -33,32 +33,31 @@ func load(t *testing.T, yaml string, environ, args []string) (*Config, error) {
 	return Load(&system.System{Environ: environ}, cmd.Flags(), ServeDefault)
 }
 
-func TestConfigPrecedence(t *testing.T) {
+func TestFlagsOverrideEnvironmentThenFileThenDefaults(t *testing.T) {
 	t.Parallel()
 	file := "data: file\nlisten: file:1\nlog_level: error\n"
 	environ := []string{"WARIFU_DATA=environment", "WARIFU_LISTEN=environment:1", "WARIFU_INSECURE_LISTEN=true"}
-	c, err := load(t, file, environ, []string{"--data", "flag"})
+	c, err := loadConfig(t, file, environ, []string{"--data", "flag"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c.Data != "flag" || c.Listen != "environment:1" || c.LogLevel != "error" || c.LogFormat != system.LogAuto {
-		t.Fatalf("flags, environment, file, defaults in this order: %+v", c)
+		t.Fatalf("config = %+v, want data from the flag, listen from the environment, log_level from the file and the default log_format", c)
 	}
 }
 
-// TestConfigFlagDefault: a flag that says what the default says still counts.
-func TestConfigFlagDefault(t *testing.T) {
+func TestFlagSetToItsDefaultStillOverridesTheFile(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, "listen: 127.0.0.1:1\n", nil, []string{"--listen", "127.0.0.1:8080"})
+	c, err := loadConfig(t, "listen: 127.0.0.1:1\n", nil, []string{"--listen", "127.0.0.1:8080"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c.Listen != "127.0.0.1:8080" {
-		t.Fatalf("listen is %q", c.Listen)
+		t.Fatalf("listen = %q, want the flag's 127.0.0.1:8080", c.Listen)
 	}
 }
 
-func TestEveryLayerParsesAlike(t *testing.T) {
+func TestFileEnvironmentAndFlagsParseValuesAlike(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		key, text string
@@ -85,33 +84,33 @@ func TestEveryLayerParsesAlike(t *testing.T) {
 			{environ: []string{s.Variable() + "=" + c.text + "\r"}},
 			{args: []string{"--" + s.Flag() + "=" + c.text}},
 		} {
-			if got, err := load(t, in.yaml, in.environ, in.args); err != nil || !c.ok(got) {
-				t.Errorf("%+v: got %+v, %v", in, got, err)
+			if got, err := loadConfig(t, in.yaml, in.environ, in.args); err != nil || !c.ok(got) {
+				t.Errorf("%+v: config = %+v, error %v; want %s parsed from %q", in, got, err, c.key, c.text)
 			}
 		}
 	}
 }
 
 // The first release matched the keys of tenants in any letter case.
-func TestKeysIgnoreCase(t *testing.T) {
+func TestYAMLKeysAreCaseInsensitive(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, "Log_Level: error\nTenants: [{ID: 7, Name: Shop}]\n", nil, nil)
+	c, err := loadConfig(t, "Log_Level: error\nTenants: [{ID: 7, Name: Shop}]\n", nil, nil)
 	if err != nil || c.LogLevel != "error" || len(c.Tenants) != 1 || c.Tenants[0].ID != 7 || c.Tenants[0].Name != "Shop" {
-		t.Errorf("got %+v, %v", c, err)
+		t.Errorf("config = %+v, error %v; want log level error and tenant 7 named Shop", c, err)
 	}
 	for _, repeated := range []string{"data: a\nData: b\n", "tenants: [{id: 1, ID: 2}]\n"} {
-		if _, err := load(t, repeated, nil, nil); exit.CodeOf(err) != exit.Usage {
-			t.Errorf("%q: got %v", repeated, err)
+		if _, err := loadConfig(t, repeated, nil, nil); exit.CodeOf(err) != exit.Usage {
+			t.Errorf("%q: error = %v, want a usage error for the repeated key", repeated, err)
 		}
 	}
 }
 
-func TestConfigFaults(t *testing.T) {
+func TestInvalidSettingsAreUsageErrorsThatNameTheCause(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name, yaml string
-		environ    []string
-		says       []string
+		name, yaml  string
+		environ     []string
+		wantInError []string
 	}{
 		{"UnknownKey", "lisen: a:1\n", nil, []string{"lisen"}},
 		{"UnknownTenantKey", "tenants: [{id: 1, nam: x}]\n", nil, []string{"nam"}},
@@ -131,11 +130,11 @@ func TestConfigFaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			_, err := load(t, c.yaml, c.environ, nil)
+			_, err := loadConfig(t, c.yaml, c.environ, nil)
 			if exit.CodeOf(err) != exit.Usage {
-				t.Fatalf("got %v, want a fault with exit code %d", err, exit.Usage)
+				t.Fatalf("error = %v, want exit code %d", err, exit.Usage)
 			}
-			for _, want := range c.says {
+			for _, want := range c.wantInError {
 				if !strings.Contains(err.Error(), want) {
 					t.Errorf("%q is not in %q", want, err)
 				}
@@ -144,11 +143,11 @@ func TestConfigFaults(t *testing.T) {
 	}
 }
 
-// TestConfigInjectedVariables: an orchestrator's variables for a service that
-// is called warifu, those of clients and those of `once` are nobody's mistake.
-func TestConfigInjectedVariables(t *testing.T) {
+// Unknown WARIFU_ variables are errors. These are exceptions: Kubernetes sets some for a
+// service named warifu, and clients and `warifu once` use the rest.
+func TestKubernetesAndClientVariablesAreNotRejected(t *testing.T) {
 	t.Parallel()
-	_, err := load(t, "", []string{
+	_, err := loadConfig(t, "", []string{
 		"WARIFU_SERVICE_HOST=10.0.0.1", "WARIFU_SERVICE_PORT=8080", "WARIFU_SERVICE_PORT_HTTP=8080",
 		"WARIFU_PORT=tcp://10.0.0.1:8080", "WARIFU_PORT_8080_TCP=tcp://10.0.0.1:8080", "WARIFU_PORT_8080_TCP_ADDR=10.0.0.1",
 		"WARIFU_METRICS_SERVICE_HOST=10.0.0.2", "WARIFU_URL=x", "WARIFU_API_KEY=x", "WARIFU_API_KEY_FILE=x", "WARIFU_FENCE=1",
@@ -158,9 +157,9 @@ func TestConfigInjectedVariables(t *testing.T) {
 	}
 }
 
-func TestConfigTenants(t *testing.T) {
+func TestDeclaredTenantsLoadWithTheirPoliciesAndKeys(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, clitest.TenantYAML, nil, nil)
+	c, err := loadConfig(t, clitest.TenantYAML, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,26 +169,26 @@ func TestConfigTenants(t *testing.T) {
 	}
 	shop, ok := table.Tenant("shop")
 	if !ok || shop.ID != 7 || !shop.Strict {
-		t.Fatalf("tenant: %+v", shop)
+		t.Fatalf("tenant = %+v, want ID 7 and strict", shop)
 	}
 	got, declared, err := shop.Consumer("inventory")
 	if err != nil || !declared {
-		t.Fatal(declared, err)
+		t.Fatalf("inventory: declared = %v, error %v; want it declared", declared, err)
 	}
 	p := got.Policy
 	if !p.Hold || p.Window != 4*time.Hour || p.Retention != 24*time.Hour || p.HoldMax != time.Hour ||
 		p.AttemptsMax != 3 || p.ResultBytesMax != 1000 || !got.DigestRequired || !got.Sliding || !got.GrantTooOld || !got.EventTimeRequired ||
 		got.LeaseDefault != 10*time.Second || got.LeaseMax != time.Minute || !slices.Equal(got.Labels, []string{"loadtest", "stock"}) {
-		t.Fatalf("policy: %+v", got)
+		t.Fatalf("policy = %+v, want every setting of clitest.TenantYAML", got)
 	}
 	if expires := c.Tenants[0].Keys[0].ExpiresAt; !expires.Equal(time.Date(2027, 1, 31, 0, 0, 0, 0, time.UTC)) {
-		t.Fatalf("expires at %v", expires)
+		t.Fatalf("the key expires at %v, want 2027-01-31", expires)
 	}
 }
 
-func TestConfigTenantFaults(t *testing.T) {
+func TestAllInvalidTenantSettingsAreReportedTogether(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, `
+	c, err := loadConfig(t, `
 tenants:
   - id: 1
     name: a
@@ -207,7 +206,7 @@ tenants:
 	}
 	_, err = TenantTable(c.Tenants)
 	if exit.CodeOf(err) != exit.Usage {
-		t.Fatalf("got %v", err)
+		t.Fatalf("error = %v, want a usage error", err)
 	}
 	for _, want := range []string{"64 hexadecimal digits", "REGRANT or HOLD", "FAIL_CLOSED or FAIL_OPEN", "REFUSE or GRANT", `scope "write"`} {
 		if !strings.Contains(err.Error(), want) {
@@ -216,11 +215,9 @@ tenants:
 	}
 }
 
-// TestConfigLabelFaults: what a label cannot be is told with the other rules, of all
-// consumers at once.
-func TestConfigLabelFaults(t *testing.T) {
+func TestInvalidLabelsAreReportedWithOtherPolicyErrors(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, `
+	c, err := loadConfig(t, `
 tenants:
   - id: 1
     name: a
@@ -237,7 +234,7 @@ tenants:
 			t.Errorf("%q is not in %v", want, err)
 		}
 	}
-	if _, err := load(t, "tenants: [{id: 1, name: a, default: {labels: [x]}}]", nil, nil); err == nil {
-		t.Error("the default policy takes labels")
+	if _, err := loadConfig(t, "tenants: [{id: 1, name: a, default: {labels: [x]}}]", nil, nil); err == nil {
+		t.Error("labels in the default policy were accepted, want an error")
 	}
 }

@@ -7,11 +7,12 @@ import (
 	"github.com/warifu/warifu/server/console"
 )
 
-// TestGroupKeys: names of groups may have what separates them.
-func TestGroupKeys(t *testing.T) {
+// The setting is a comma-separated list of GROUP=KEY_ID. A group name may contain "=" and an
+// escaped comma, as LDAP names do. A nil expectation means that the text is invalid.
+func TestGroupKeysAllowSeparatorsInGroupNames(t *testing.T) {
 	t.Parallel()
 	if got, err := parseGroupKeys(""); got != nil || err != nil {
-		t.Errorf("without the setting: %v, %v", got, err)
+		t.Errorf("empty setting: grants = %v, error %v; want neither", got, err)
 	}
 	for text, want := range map[string][]console.Grant{
 		"a=k":                    {{Group: "a", KeyID: "k"}},
@@ -26,7 +27,7 @@ func TestGroupKeys(t *testing.T) {
 	} {
 		got, err := parseGroupKeys(text)
 		if (err == nil) != (want != nil) || err == nil && !reflect.DeepEqual(got, want) {
-			t.Errorf("%q: %v, %v", text, got, err)
+			t.Errorf("parseGroupKeys(%q) = %v, %v; want %v (an error if empty)", text, got, err, want)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 func TestPrintMasksSecretsInAnyLetterCase(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, strings.Replace(clitest.TenantYAML, "secret_sha256", "SECRET_SHA256", 1), nil, nil)
+	c, err := loadConfig(t, strings.Replace(clitest.TenantYAML, "secret_sha256", "SECRET_SHA256", 1), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

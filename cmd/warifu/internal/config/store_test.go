@@ -19,7 +19,7 @@ func secretFile(t *testing.T, text string) string {
 	return path
 }
 
-func TestConfigStore(t *testing.T) {
+func TestStoreTargetComesFromTheHighestPrioritySource(t *testing.T) {
 	t.Parallel()
 	const db, other = "postgres://u:pw@h/x", "cockroach://u@h/y"
 	file := secretFile(t, other+"\n")
@@ -28,7 +28,7 @@ func TestConfigStore(t *testing.T) {
 		environ    []string
 		args       []string
 		want       Target
-		data       string
+		wantData   string
 	}{
 		{"default", "", nil, nil, Target{Dir: "./warifu-data"}, "./warifu-data"},
 		{"data", "data: d\n", nil, nil, Target{Dir: "d"}, "d"},
@@ -38,26 +38,26 @@ func TestConfigStore(t *testing.T) {
 		{"secret file", "", []string{"WARIFU_STORE_FILE=" + file}, nil, Target{URL: other, file: file}, "./warifu-data"},
 		{"later store wins over earlier secret file", "store_file: " + file + "\n", []string{"WARIFU_STORE=" + db}, nil, Target{URL: db}, "./warifu-data"},
 		{"later secret file wins over earlier store", "store: " + db + "\n", nil, []string{"--store-file", file}, Target{URL: other, file: file}, "./warifu-data"},
-		{"an empty variable is none", "store: " + db + "\n", []string{"WARIFU_STORE_FILE="}, nil, Target{URL: db}, "./warifu-data"},
+		{"an empty variable is ignored", "store: " + db + "\n", []string{"WARIFU_STORE_FILE="}, nil, Target{URL: db}, "./warifu-data"},
 		{"pebble", "", nil, []string{"--store", "pebble:p"}, Target{Dir: "p"}, "p"},
 		{"pebble and the same data", "data: ./p\n", nil, []string{"--store", "pebble:p"}, Target{Dir: "p"}, "p"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			got, err := load(t, c.yaml, c.environ, c.args)
+			got, err := loadConfig(t, c.yaml, c.environ, c.args)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got.target != c.want || got.Data != c.data {
-				t.Errorf("target %+v and data %q, want %+v and %q", got.target, got.Data, c.want, c.data)
+			if got.target != c.want || got.Data != c.wantData {
+				t.Errorf("target %+v and data %q, want %+v and %q", got.target, got.Data, c.want, c.wantData)
 			}
 		})
 	}
 }
 
-func TestConfigStoreSettings(t *testing.T) {
+func TestStoreSettingsFromAllSourcesReachTheSQLConfig(t *testing.T) {
 	t.Parallel()
-	c, err := load(t, "store_conns: 7\nfilter_memory: 2 GiB\nstore_isolation: read committed\n",
+	c, err := loadConfig(t, "store_conns: 7\nfilter_memory: 2 GiB\nstore_isolation: read committed\n",
 		[]string{"WARIFU_STORE_SWEEP_CONNS=3", "WARIFU_STORE=postgres://h/x"},
 		[]string{"--store-timeout", "2s", "--filter", "off", "--store-connect-timeout", "3s", "--store-acquire-timeout", "40ms"})
 	if err != nil {
@@ -66,30 +66,30 @@ func TestConfigStoreSettings(t *testing.T) {
 	got := c.SQLConfig(nil)
 	if got.URL != "postgres://h/x" || got.Conns != 7 || got.SweepConns != 3 || got.Isolation != "read committed" ||
 		got.CallTimeout != 2*time.Second || got.ConnectTimeout != 3*time.Second || got.AcquireTimeout != 40*time.Millisecond {
-		t.Errorf("%+v", got)
+		t.Errorf("SQL config = %+v, want the values set in the file, environment and flags", got)
 	}
 	if c.FilterMemory != 2<<30 || c.Filter != FilterOff {
-		t.Errorf("filter %s, %d bytes", c.Filter, c.FilterMemory)
+		t.Errorf("filter = %s with %d bytes, want off with 2 GiB", c.Filter, c.FilterMemory)
 	}
 }
 
-func TestConfigStoreFaults(t *testing.T) {
+func TestInvalidStoreSettingsAreRejectedWithoutThePassword(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name, yaml string
-		environ    []string
-		says       []string
+		name, yaml  string
+		environ     []string
+		wantInError []string
 	}{
-		{"Scheme", "store: mysql://u:pw@h/x\n", nil, []string{"store: must be pebble:DIR"}},
+		{"UnknownScheme", "store: mysql://u:pw@h/x\n", nil, []string{"store: must be pebble:DIR"}},
 		{"NotEscaped", "store: postgres://u:pw@pw@h/x\n", nil, []string{"write @ as %40"}},
-		{"NoFolder", "store: 'pebble:'\n", nil, []string{"directory is missing"}},
-		{"Both", "store: postgres://h/x\nstore_file: f\n", nil, []string{"store and store_file are both set"}},
-		{"Cap", "store_max_conns: 2\nstore_pooler: maybe\n", nil, []string{"store_max_conns", "store_pooler"}},
+		{"NoDirectory", "store: 'pebble:'\n", nil, []string{"directory is missing"}},
+		{"StoreAndStoreFile", "store: postgres://h/x\nstore_file: f\n", nil, []string{"store and store_file are both set"}},
+		{"InvalidMaxConnsAndPooler", "store_max_conns: 2\nstore_pooler: maybe\n", nil, []string{"store_max_conns", "store_pooler"}},
 		{"NoFile", "store_file: nowhere\n", nil, []string{"store_file", "nowhere"}},
 		{"EmptyFile", "", []string{"WARIFU_STORE_FILE=" + os.DevNull}, []string{"is empty"}},
-		{"DataToo", "data: d\n", []string{"WARIFU_STORE=postgres://u:pw@h/x"}, []string{"postgres://u:xxxxx@h/x", "data (d)"}},
-		{"OtherData", "data: d\nstore: pebble:e\n", nil, []string{"pebble:e", "data (d)"}},
-		{"DataIsDefault", "data: ./warifu-data\nstore: postgres://h/x\n", nil, []string{"set only one"}},
+		{"DataWithSQLStore", "data: d\n", []string{"WARIFU_STORE=postgres://u:pw@h/x"}, []string{"postgres://u:xxxxx@h/x", "data (d)"}},
+		{"DataDiffersFromPebbleDirectory", "data: d\nstore: pebble:e\n", nil, []string{"pebble:e", "data (d)"}},
+		{"ExplicitDefaultDataWithSQLStore", "data: ./warifu-data\nstore: postgres://h/x\n", nil, []string{"set only one"}},
 		{
 			"Bounds", "store_conns: 0\nstore_sweep_conns: 1001\nstore_isolation: snapshot\nstore_timeout: 61s\nstore_connect_timeout: 9ms\n" +
 				"store_acquire_timeout: 0s\nstore_lock_timeout: 0s\non_history_loss: ignore\nfilter: maybe\nfilter_memory: 1KiB\n", nil,
@@ -102,23 +102,23 @@ func TestConfigStoreFaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			_, err := load(t, c.yaml, c.environ, nil)
+			_, err := loadConfig(t, c.yaml, c.environ, nil)
 			if exit.CodeOf(err) != exit.Usage {
-				t.Fatalf("got %v, want a fault with exit code %d", err, exit.Usage)
+				t.Fatalf("error = %v, want exit code %d", err, exit.Usage)
 			}
-			for _, want := range c.says {
+			for _, want := range c.wantInError {
 				if !strings.Contains(err.Error(), want) {
 					t.Errorf("%q is not in %q", want, err)
 				}
 			}
 			if strings.Contains(err.Error(), "pw") {
-				t.Errorf("the password is said: %v", err)
+				t.Errorf("the error reveals the password: %v", err)
 			}
 		})
 	}
 }
 
-func TestMaskURL(t *testing.T) {
+func TestMaskURLHidesPasswordsEvenInMalformedURLs(t *testing.T) {
 	t.Parallel()
 	for raw, want := range map[string]string{
 		"postgres://h/x":                                "postgres://h/x",
@@ -131,7 +131,7 @@ func TestMaskURL(t *testing.T) {
 		"postgres://h/x?a=b&pass%77ord=pw&c=d":          "postgres://h/x?a=b&pass%77ord=xxxxx&c=d",
 		"postgres://u:pw@h/x?sslpassword=pw&password=p": "postgres://u:xxxxx@h/x?sslpassword=xxxxx&password=xxxxx",
 		"postgres://h:5432/x?application_name=a@b":      "postgres://h:5432/x?application_name=a@b",
-		// Typos, in which a part of the password is somewhere else.
+		// Unescaped characters, which move part of the password into another URL component.
 		"postgres://u:p@w@h/x":   "postgres://u:xxxxx@h/x",
 		"postgres://u:p/w@h/x":   "postgres://u:xxxxx@h/x",
 		"postgres://u:p?w@h/x":   "postgres://u:xxxxx@h/x",
@@ -141,7 +141,7 @@ func TestMaskURL(t *testing.T) {
 		"postgres://?password=p": "postgres://?password=xxxxx",
 	} {
 		if got := maskURL(raw); got != want {
-			t.Errorf("%s is %s, want %s", raw, got, want)
+			t.Errorf("maskURL(%s) = %s, want %s", raw, got, want)
 		}
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// TestBackupFolder: what has no manifest never ended, what has one that cannot be read did,
-// and what has another name is not looked at.
-func TestBackupFolder(t *testing.T) {
+// A backup without a manifest is unfinished. One with an invalid manifest is finished but not
+// whole. Other files are ignored. Only one server at a time can lock the directory.
+func TestBackupDirListsWholeCorruptAndUnfinishedBackups(t *testing.T) {
 	t.Parallel()
 	fs := vfs.NewMem()
 	store, err := pebble.Open(pebble.Config{Dir: "data", FS: fs, Clock: time.Now})
@@ -26,60 +26,61 @@ func TestBackupFolder(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	hold, err := pebble.HoldBackups(fs, "deep/backups")
+	lock, err := pebble.HoldBackups(fs, "deep/backups")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := pebble.HoldBackups(fs, "deep/backups"); err == nil {
-		t.Error("two have the folder")
+		t.Error("the backup directory was locked twice, want an error")
 	}
-	f := &backupDir{store: store, fs: fs, dir: "deep/backups"}
-	const whole, other, begun = "backup-20260301T120000Z", "backup-20260301T120001Z", "backup-20260301T120002Z"
-	for _, name := range []string{whole, other, begun} {
-		if _, err := f.Backup(t.Context(), name); err != nil {
+	dir := &backupDir{store: store, fs: fs, dir: "deep/backups"}
+	const whole, corrupt, unfinished = "backup-20260301T120000Z", "backup-20260301T120001Z", "backup-20260301T120002Z"
+	for _, name := range []string{whole, corrupt, unfinished} {
+		if _, err := dir.Backup(t.Context(), name); err != nil {
 			t.Fatal(err)
 		}
 	}
-	put(t, fs, f.path(other)+"/"+pebble.ManifestName, "{}")
-	if err := fs.Remove(f.path(begun) + "/" + pebble.ManifestName); err != nil {
+	writeFile(t, fs, dir.path(corrupt)+"/"+pebble.ManifestName, "{}")
+	if err := fs.Remove(dir.path(unfinished) + "/" + pebble.ManifestName); err != nil {
 		t.Fatal(err)
 	}
-	put(t, fs, f.path("notes.txt"), "ours")
+	writeFile(t, fs, dir.path("notes.txt"), "ours")
 	list := func() map[string]backup.Made {
 		t.Helper()
-		all, err := f.List()
+		all, err := dir.List()
 		if err != nil {
 			t.Fatal(err)
 		}
-		made := map[string]backup.Made{}
+		byName := map[string]backup.Made{}
 		for _, m := range all {
-			made[m.Name] = m
+			byName[m.Name] = m
 		}
-		return made
+		return byName
 	}
 	got := list()
 	if len(got) != 3 || !got[whole].Whole || got[whole].Bytes == 0 || got[whole].Of.IsZero() ||
-		got[other] != (backup.Made{Name: other}) || got[begun] != (backup.Made{Name: begun, Unended: true}) {
-		t.Errorf("%+v", got)
+		got[corrupt] != (backup.Made{Name: corrupt}) || got[unfinished] != (backup.Made{Name: unfinished, Unended: true}) {
+		t.Errorf("backups = %+v, want one whole with a size and time, one corrupt and one unfinished", got)
 	}
-	if err := f.Delete(whole); err != nil || !slices.Equal(slices.Sorted(maps.Keys(list())), []string{other, begun}) {
-		t.Errorf("%v, %+v", err, list())
+	if err := dir.Delete(whole); err != nil || !slices.Equal(slices.Sorted(maps.Keys(list())), []string{corrupt, unfinished}) {
+		t.Errorf("after Delete: error %v, backups %+v; want only the corrupt and the unfinished one", err, list())
 	}
-	if free, needs, err := f.Room(); err != nil || free != needs || needs <= pebble.FreeClaimsMinDefault {
-		t.Errorf("%d of %d, %v", free, needs, err)
+	// The in-memory file system reports no free space figure, so Room assumes that there is enough.
+	if free, needs, err := dir.Room(); err != nil || free != needs || needs <= pebble.FreeClaimsMinDefault {
+		t.Errorf("Room() = %d free, %d needed, error %v; want both equal and above the reserve for claims", free, needs, err)
 	}
-	if err := hold.Close(); err != nil {
+	if err := lock.Close(); err != nil {
 		t.Error(err)
 	}
-	if hold, err = pebble.HoldBackups(fs, "deep/backups"); err != nil {
+	if lock, err = pebble.HoldBackups(fs, "deep/backups"); err != nil {
 		t.Fatal(err)
 	}
-	if err := hold.Close(); err != nil {
+	if err := lock.Close(); err != nil {
 		t.Error(err)
 	}
 }
 
-func put(t *testing.T, fs vfs.FS, path, text string) {
+func writeFile(t *testing.T, fs vfs.FS, path, text string) {
 	t.Helper()
 	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -13,9 +13,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// TestMetricsStayOffTheNetwork: `warifu dev` serves metrics on the API's listener
-// only if that is loopback, and profiles never.
-func TestMetricsStayOffTheNetwork(t *testing.T) {
+// metricsOnAPI is the setting of `warifu dev`. The API listener never serves profiles.
+func TestAPIListenerServesMetricsOnlyOnLoopback(t *testing.T) {
 	t.Parallel()
 	store := clitest.OpenEmbedded(t, t.TempDir())
 	defer store.Close() //nolint:errcheck // nothing is written

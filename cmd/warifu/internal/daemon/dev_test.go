@@ -12,18 +12,17 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestDevConsumers: what a load test may load is there, is told to a client, and is
-// not made again over what somebody has changed.
-func TestDevConsumers(t *testing.T) {
+func TestSeedCreatesLoadTestConsumersAndKeepsLaterEdits(t *testing.T) {
 	t.Parallel()
 	_, team := tenant.NewKey("dev")
 	_, operator := tenant.NewKey("dev")
-	m := storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)
-	state := func() (seen []string) {
-		if err := seed(t.Context(), m, team, operator); err != nil {
+	model := storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)
+	// Each consumer is listed as "name[labels] hold sliding retired version".
+	seedAndList := func() (seen []string) {
+		if err := seed(t.Context(), model, team, operator); err != nil {
 			t.Fatal(err)
 		}
-		all, err := m.Load(t.Context(), 0)
+		all, err := model.Load(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,12 +38,13 @@ func TestDevConsumers(t *testing.T) {
 		slices.Sort(seen)
 		return seen
 	}
-	if got, want := state(), []string{
+	if got, want := seedAndList(), []string{
 		"loadtest-hold[loadtest] true false false 1", "loadtest-other[loadtest] false true false 1", "loadtest[loadtest] false false false 1",
 	}; !slices.Equal(got, want) {
-		t.Fatalf("%q, want %q", got, want)
+		t.Fatalf("consumers = %q, want %q", got, want)
 	}
-	all, err := m.Load(t.Context(), 0)
+	// Edit one consumer, retire another and corrupt the third. Seeding again must change none.
+	all, err := model.Load(t.Context(), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,34 +58,32 @@ func TestDevConsumers(t *testing.T) {
 			c.Consumers = append(c.Consumers, registry.Put(registry.Consumer{Head: row.Head, Tenant: row.Tenant, Name: row.Name, Retired: true}))
 		}
 	}
-	if _, err := m.Apply(t.Context(), c); err != nil {
+	if _, err := model.Apply(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	m.Scribble(registry.ConsumerRef(1, "loadtest-other"), "{")
-	if got, want := state(), []string{
+	model.Scribble(registry.ConsumerRef(1, "loadtest-other"), "{")
+	if got, want := seedAndList(), []string{
 		"consumer 0000000000000001/loadtest-other", "loadtest-hold[] false false true 2", "loadtest[] false false false 2",
 	}; !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("consumers after seeding again = %q, want %q", got, want)
 	}
 }
 
-// TestSeedBesideAnUnreadableTenant: 'warifu dev' says which row has its name.
-func TestSeedBesideAnUnreadableTenant(t *testing.T) {
+func TestSeedErrorNamesAnUnreadableTenantRow(t *testing.T) {
 	t.Parallel()
 	_, team := tenant.NewKey("dev")
 	_, operator := tenant.NewKey("dev")
-	m := storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)
-	if err := seed(t.Context(), m, team, operator); err != nil {
+	model := storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)
+	if err := seed(t.Context(), model, team, operator); err != nil {
 		t.Fatal(err)
 	}
-	m.Scribble(registry.TenantRef(1), "{")
-	if err := seed(t.Context(), m, team, operator); err == nil || !strings.Contains(err.Error(), registry.TenantRef(1).String()) {
-		t.Errorf("%v", err)
+	model.Scribble(registry.TenantRef(1), "{") // corrupts the row
+	if err := seed(t.Context(), model, team, operator); err == nil || !strings.Contains(err.Error(), registry.TenantRef(1).String()) {
+		t.Errorf("error = %v, want one that names the tenant's row", err)
 	}
 }
 
-// TestDevKeyRace: of many processes that make a key at once, all have the same.
-func TestDevKeyRace(t *testing.T) {
+func TestConcurrentStartsAgreeOnOneDevKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir() + "/new"
 	const processes = 16
@@ -102,12 +100,12 @@ func TestDevKeyRace(t *testing.T) {
 	first := <-keys
 	for range processes - 1 {
 		if key := <-keys; key != first {
-			t.Errorf("keys %q and %q", first, key)
+			t.Errorf("got the keys %q and %q, want the same", first, key)
 		}
 	}
 	left, err := os.ReadDir(dir)
 	if err != nil || len(left) != 1 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("the directory has %v (error %v), want only the key file", left, err)
 	}
 }
 

@@ -44,7 +44,7 @@ var (
 	}
 )
 
-// adminChanges returns each kind of change as a function of a number that no earlier call had.
+// adminChanges returns a function for each kind of change. Each call needs a new n.
 func adminChanges(s *embeddedServer) map[string]func(n int) {
 	const change = `"change":{"reason":"r"}`
 	return map[string]func(int){
@@ -80,8 +80,8 @@ var versionField = regexp.MustCompile(`"version":\s*"(\d+)"`)
 
 const (
 	// keyTenants share the new keys, so that none reaches its limit.
-	keyTenants = 20
-	costMax    = 2
+	keyTenants   = 20
+	costRatioMax = 2
 )
 
 // The test is not parallel, because it reads the allocations of the whole process.
@@ -109,8 +109,8 @@ func TestAChangeAllocatesLittleMoreInALargeRegistry(t *testing.T) {
 	empty := allocated(emptyRegistry)
 	for _, p := range populations[1:] {
 		for kind, bytes := range allocated(p) {
-			if t.Logf("%s, %s: %d bytes, %d if empty", p.name, kind, bytes, empty[kind]); bytes > costMax*empty[kind] {
-				t.Errorf("with %s, a change of a %s allocates more than %d times as much", p.name, kind, costMax)
+			if t.Logf("%s, %s: %d bytes, %d if empty", p.name, kind, bytes, empty[kind]); bytes > costRatioMax*empty[kind] {
+				t.Errorf("with %s, a change of a %s allocates more than %d times as much", p.name, kind, costRatioMax)
 			}
 		}
 	}
@@ -186,11 +186,11 @@ func serveEmbedded(tb testing.TB, p population) *embeddedServer {
 		noError(tb, s.registry.PutNote(tb.Context(), fmt.Sprint("earlier/", n), nil, time.Hour))
 	}
 	ctx, cancel := context.WithCancel(tb.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- Serve(ctx, sys, cfg, listener, store) }()
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- Serve(ctx, sys, cfg, listener, store) }()
 	s.stop = func() {
 		cancel()
-		noError(tb, <-ended)
+		noError(tb, <-serveErr)
 		noError(tb, store.Close())
 	}
 	s.call("TenantAdminService/PutConsumer", `{"tenant":"t1","name":"named","change":{"reason":"r"}}`)

@@ -12,10 +12,11 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func TestServeHelpExampleLoads(t *testing.T) {
+func TestConfigExampleInServeHelpIsValid(t *testing.T) {
 	t.Parallel()
 	sys, path := &system.System{}, filepath.Join(t.TempDir(), "warifu.yaml")
 	cmd := ServeCommand(sys)
+	// The example is the first indented block of the help text.
 	example := regexp.MustCompile(`(?m)(^  .*\n)+`).FindString(cmd.Long)
 	example = strings.Replace(example, "64 hexadecimal digits", strings.Repeat("ab", 32), 1)
 	if err := errors.Join(os.WriteFile(path, []byte(example), 0o600), cmd.ParseFlags([]string{"--config", path})); err != nil {
@@ -26,6 +27,6 @@ func TestServeHelpExampleLoads(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := config.TenantTable(c.Tenants); err != nil || len(c.Tenants) != 1 {
-		t.Fatalf("%d tenants: %v", len(c.Tenants), err)
+		t.Fatalf("the example has %d tenants (error %v), want 1 valid tenant", len(c.Tenants), err)
 	}
 }

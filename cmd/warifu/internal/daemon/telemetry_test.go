@@ -20,8 +20,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// TestProcessMetricsConflict: nothing else may register their names.
-func TestProcessMetricsConflict(t *testing.T) {
+func TestProcessMetricsRegisterOnlyOnce(t *testing.T) {
 	t.Parallel()
 	m := &telemetry{registry: prometheus.NewPedanticRegistry()}
 	if err := m.registerProcess(); err != nil {
@@ -29,21 +28,20 @@ func TestProcessMetricsConflict(t *testing.T) {
 	}
 	families, err := m.registry.Gather()
 	if err != nil || len(families) < 20 {
-		t.Errorf("%d families, %v", len(families), err)
+		t.Errorf("gathered %d metric families (error %v), want at least 20", len(families), err)
 	}
 	if err := m.registerProcess(); err == nil {
-		t.Error("two that conflict are taken")
+		t.Error("registering the metrics again succeeded, want a conflict")
 	}
 }
 
-// TestTracingVariables: which variables ask for traces, and which are refused.
-func TestTracingVariables(t *testing.T) {
+func TestOTelVariablesEnableDisableOrRejectTracing(t *testing.T) {
 	t.Parallel()
 	const endpoint = "OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4318"
 	for _, c := range []struct {
 		environ string
 		on      bool
-		fault   string
+		wantErr string
 	}{
 		{"", false, ""},
 		{endpoint, true, ""},
@@ -58,27 +56,26 @@ func TestTracingVariables(t *testing.T) {
 		{"OTEL_SERVICE_NAME=claims", false, ""},
 	} {
 		on, err := tracingEnabled(&system.System{Environ: strings.Fields(c.environ)})
-		if on != c.on || (err == nil) != (c.fault == "") || err != nil && !strings.Contains(err.Error(), c.fault) {
-			t.Errorf("%q: %v, %v", c.environ, on, err)
+		if on != c.on || (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%q: enabled = %v, error %v; want %v, error %q", c.environ, on, err, c.on, c.wantErr)
 		}
 	}
 }
 
-// TestPoolMetrics: pools and the certificate are shown where there are any.
-func TestPoolMetrics(t *testing.T) {
+func TestPoolStatsAndCertificateExpiryAreExported(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewPedanticRegistry()
 	tel := &telemetry{registry: registry}
 	registry.MustRegister(certificateCollector{tel}, &poolCollector{stats: func() []sqlstore.PoolStats {
 		return []sqlstore.PoolStats{{Name: "traffic", Max: 16, Idle: 3, Used: 4, Making: 5, Acquired: 6, Waited: 7, Left: 8, Wait: 9 * time.Second, Made: 10}}
 	}})
-	end := time.Unix(1_800_000_000, 0)
-	cert, key := clitest.NewAuthority(t).Issue("server", end.Sub(clitest.CertStart))
-	both := filepath.Join(t.TempDir(), "server.pem")
-	if err := os.WriteFile(both, append(cert, key...), 0o600); err != nil {
+	expiry := time.Unix(1_800_000_000, 0)
+	cert, key := clitest.NewAuthority(t).Issue("server", expiry.Sub(clitest.CertStart))
+	certAndKey := filepath.Join(t.TempDir(), "server.pem")
+	if err := os.WriteFile(certAndKey, append(cert, key...), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	reloader, err := tlsfiles.NewReloader(tlsfiles.Server{Cert: both, Key: both}, func() time.Time { return clitest.CertStart }, slog.New(slog.DiscardHandler))
+	reloader, err := tlsfiles.NewReloader(tlsfiles.Server{Cert: certAndKey, Key: certAndKey}, func() time.Time { return clitest.CertStart }, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,9 +93,9 @@ func TestPoolMetrics(t *testing.T) {
 		}
 	}
 	if !strings.Contains(text, "\nwarifu_tls_certificate_expiry_timestamp_seconds 1.8e+09\n") {
-		t.Error("metrics lack the end of the certificate")
+		t.Error("metrics lack the certificate's expiry time")
 	}
 	if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
-		t.Errorf("promlint: %v, %v", problems, err)
+		t.Errorf("promlint problems = %v, error %v; want none", problems, err)
 	}
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-func TestDoctorJudgesReplication(t *testing.T) {
+// StandbyNames is PostgreSQL's synchronous_standby_names, and Standbys counts the connected ones.
+func TestReplicationCheckFlagsAsyncAndMissingStandbys(t *testing.T) {
 	t.Parallel()
 	for want, cases := range map[string][]sqlstore.Durability{
 		statusOK:   {{}, {StandbyNames: "*", Standbys: 1}},
@@ -25,9 +26,9 @@ func TestDoctorJudgesReplication(t *testing.T) {
 	}
 }
 
-// TestDoctorJudgesPlans: what is read too much of while the table is nearly
-// empty is worth a warning, a whole table never is only that.
-func TestDoctorJudgesPlans(t *testing.T) {
+// A wide index scan is only a warning while the table is nearly empty. A PostgreSQL full table
+// scan always fails.
+func TestPlanCheckFailsOnScansUnlessTheTableIsSmall(t *testing.T) {
 	t.Parallel()
 	good, wide := sqlstore.Plan{Statement: "get"}, sqlstore.Plan{Statement: "renew", WideScans: []string{"claims_expiry_idx"}}
 	full := sqlstore.Plan{Statement: "list", FullScans: []string{"claims"}}
@@ -40,7 +41,7 @@ func TestDoctorJudgesPlans(t *testing.T) {
 		{"good", 1 << 30, []sqlstore.Plan{good}, []string{"ok plans"}},
 		{"wide and small", smallTableBytes - 1, []sqlstore.Plan{good, wide}, []string{"warn plans"}},
 		{"wide and large", smallTableBytes, []sqlstore.Plan{good, wide}, []string{"fail plan of renew"}},
-		{"wide and nobody knows", -1, []sqlstore.Plan{wide}, []string{"fail plan of renew"}},
+		{"wide and size unknown", -1, []sqlstore.Plan{wide}, []string{"fail plan of renew"}},
 		{"full and small", 0, []sqlstore.Plan{full, wide, good}, []string{"fail plan of list"}},
 		{"new CockroachDB", -1, []sqlstore.Plan{{Statement: "get", SmallScans: []string{"claims"}}}, []string{"warn plans"}},
 		{"no plan", 0, []sqlstore.Plan{{Statement: "get", Err: context.Canceled}}, []string{"fail plan of get"}},
@@ -55,7 +56,7 @@ func TestDoctorJudgesPlans(t *testing.T) {
 	}
 }
 
-func TestDoctorClockAndRoom(t *testing.T) {
+func TestDatabaseChecksFlagSkewConnectionLimitsAndNoTLS(t *testing.T) {
 	t.Parallel()
 	for off, status := range map[time.Duration]string{
 		0: statusOK, time.Second: statusOK, -time.Second: statusOK, 1100 * time.Millisecond: statusWarn, -time.Hour: statusWarn,
@@ -64,9 +65,11 @@ func TestDoctorClockAndRoom(t *testing.T) {
 			t.Errorf("%v apart: %+v, want %s", off, got, status)
 		}
 	}
+	// Max is the database's limit, and Server is what one Warifu server needs. The detail has the
+	// number of servers that can be added.
 	for _, c := range []struct {
-		c            sqlstore.Connections
-		status, says string
+		c              sqlstore.Connections
+		status, detail string
 	}{
 		{sqlstore.Connections{Max: 97, InUse: 1, Server: 18}, statusOK, "can be added: 5"},
 		{sqlstore.Connections{Max: 97, InUse: 80, Server: 18}, statusOK, "can be added: 1"},
@@ -75,20 +78,19 @@ func TestDoctorClockAndRoom(t *testing.T) {
 		{sqlstore.Connections{Max: 18, InUse: 1, Server: 18}, statusOK, "can be added: 1"},
 		{sqlstore.Connections{Max: 18, InUse: 40, Server: 18}, statusWarn, "can be added: 0"},
 	} {
-		if got := checkConnectionLimit(c.c)[0]; got.Status != c.status || !strings.Contains(got.Detail, c.says) {
-			t.Errorf("%+v: %+v, want %s with %q", c.c, got, c.status, c.says)
+		if got := checkConnectionLimit(c.c)[0]; got.Status != c.status || !strings.Contains(got.Detail, c.detail) {
+			t.Errorf("%+v: %+v, want %s with %q", c.c, got, c.status, c.detail)
 		}
 	}
 	if got := checkConnection(sqlstore.Inspection{Address: "10.0.0.1:5432"}); got.Status != statusWarn {
-		t.Errorf("no TLS on a network: %+v", got)
+		t.Errorf("a remote database without TLS: %+v, want a warning", got)
 	}
 	if got := checkConnection(sqlstore.Inspection{Address: "10.0.0.1:5432", TLS: "TLS 1.3"}); got.Status != statusOK {
-		t.Errorf("TLS: %+v", got)
+		t.Errorf("a remote database with TLS: %+v, want ok", got)
 	}
 }
 
-// TestDoctorSeesOtherClocks: what a server's Date says about its clock.
-func TestDoctorSeesOtherClocks(t *testing.T) {
+func TestClockCheckWarnsWhenAServersDateIsFarOff(t *testing.T) {
 	t.Parallel()
 	for off, status := range map[time.Duration]string{0: statusOK, 3 * time.Second: statusOK, -time.Minute: statusWarn, time.Hour: statusWarn} {
 		now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)

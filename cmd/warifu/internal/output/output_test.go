@@ -9,8 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestYAMLKeepsAll: every character, and every digit.
-func TestYAMLKeepsAll(t *testing.T) {
+func TestYAMLRoundTripsEveryCharacterAndDigit(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
 	for r := range rune(0x3000) {
@@ -37,6 +36,6 @@ func TestYAMLKeepsAll(t *testing.T) {
 		Yes   bool     `yaml:"Yes"`
 	}
 	if err := yaml.Unmarshal(out.Bytes(), &got); err != nil || !reflect.DeepEqual(values(got), want) {
-		t.Errorf("%v; got %+v", err, got)
+		t.Errorf("reading the YAML back: error %v, values %+v; want the values that were written", err, got)
 	}
 }

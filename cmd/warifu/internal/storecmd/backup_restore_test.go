@@ -21,7 +21,7 @@ func TestBackupRequiresAnExistingStore(t *testing.T) {
 		t.Fatalf("got %v, want exit code %d", err, exit.NotFound)
 	}
 	if files, err := os.ReadDir(c.data); err != nil || len(files) > 0 {
-		t.Fatalf("the data directory has %v, %v", files, err)
+		t.Fatalf("the data directory has %v (error %v), want it still empty", files, err)
 	}
 	if err := clitest.OpenEmbedded(t, c.data).Close(); err != nil {
 		t.Fatal(err)

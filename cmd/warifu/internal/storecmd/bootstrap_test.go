@@ -17,24 +17,23 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// shaky is a registry whose first changes are made, and answered with doubt.
-type shaky struct {
+// lostReplyRegistry applies every change, but reports an unknown outcome for the first lostReplies.
+type lostReplyRegistry struct {
 	registry.Registry
-	doubts int
-	sent   []registry.ID
+	lostReplies int
+	sent        []registry.ID
 }
 
-func (s *shaky) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (s *lostReplyRegistry) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	s.sent = append(s.sent, c.ID)
 	done, err := s.Registry.Apply(ctx, c)
-	if err == nil && len(s.sent) <= s.doubts {
+	if err == nil && len(s.sent) <= s.lostReplies {
 		return registry.Applied{}, storage.ErrUnknown
 	}
 	return done, err
 }
 
-// embedded is a registry in a fresh folder.
-func embedded(t *testing.T) registry.Registry {
+func newEmbeddedRegistry(t *testing.T) registry.Registry {
 	t.Helper()
 	store := clitest.OpenEmbedded(t, t.TempDir())
 	t.Cleanup(func() {
@@ -45,101 +44,100 @@ func embedded(t *testing.T) registry.Registry {
 	return store.Registry()
 }
 
-func newBootstrapping() *bootstrapCommand {
+func newTestBootstrapCommand() *bootstrapCommand {
 	return &bootstrapCommand{sys: &system.System{Now: time.Now, Stderr: io.Discard}, env: "live", reason: "r"}
 }
 
-// clinging is a registry that gives no lease back.
-type clinging struct{ registry.Registry }
+type failingUnleaseRegistry struct{ registry.Registry }
 
-func (clinging) Unlease(context.Context, string, claim.Fence) error { return storage.ErrUnavailable }
+func (failingUnleaseRegistry) Unlease(context.Context, string, claim.Fence) error {
+	return storage.ErrUnavailable
+}
 
-// TestBootstrapTellsTheKey: also when what comes after it fails.
-func TestBootstrapTellsTheKey(t *testing.T) {
+func TestBootstrapReturnsTheKeyIfReleasingTheLockFails(t *testing.T) {
 	t.Parallel()
-	b := newBootstrapping()
+	b := newTestBootstrapCommand()
 	var stderr bytes.Buffer
 	b.sys.Stderr = &stderr
-	rows := clinging{embedded(t)}
-	text, made, err := b.createKey(t.Context(), rows)
+	reg := failingUnleaseRegistry{newEmbeddedRegistry(t)}
+	text, key, err := b.createKey(t.Context(), reg)
 	if err != nil || !strings.Contains(stderr.String(), "warning: could not release the bootstrap lock") {
-		t.Fatalf("%v, %q", err, stderr.String())
+		t.Fatalf("error = %v, stderr %q; want success with a warning about the lock", err, stderr.String())
 	}
-	clitest.WantBootstrapped(t, rows, 1, clitest.BootstrapKey{Key: text, ID: made.ID, Scopes: made.Scopes}, "r")
+	clitest.WantBootstrapped(t, reg, 1, clitest.BootstrapKey{Key: text, ID: key.ID, Scopes: key.Scopes}, "r")
 }
 
 func TestBootstrapScopesIgnoreCase(t *testing.T) {
 	t.Parallel()
-	b := newBootstrapping()
+	b := newTestBootstrapCommand()
 	b.out.Format, b.extraScopes = "table", []string{"READ", "Resolve", "read"}
 	if err := b.validate(); err != nil {
 		t.Fatal(err)
 	}
-	_, made, err := b.createKey(t.Context(), embedded(t))
-	if got := strings.Join(made.Scopes, " "); err != nil || got != "admin:platform admin:tenant read resolve" {
-		t.Errorf("scopes %q: %v", got, err)
+	_, key, err := b.createKey(t.Context(), newEmbeddedRegistry(t))
+	if got := strings.Join(key.Scopes, " "); err != nil || got != "admin:platform admin:tenant read resolve" {
+		t.Errorf("scopes = %q, error %v; want the admin scopes, read and resolve, once each in lower case", got, err)
 	}
 }
 
-// TestBootstrapInDoubt: one key, however often the change is sent.
-func TestBootstrapInDoubt(t *testing.T) {
+func TestBootstrapRetriesLostRepliesAndCreatesOneKey(t *testing.T) {
 	t.Parallel()
-	rows := &shaky{Registry: embedded(t), doubts: 2}
-	text, made, err := newBootstrapping().createKey(t.Context(), rows)
+	reg := &lostReplyRegistry{Registry: newEmbeddedRegistry(t), lostReplies: 2}
+	text, key, err := newTestBootstrapCommand().createKey(t.Context(), reg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(rows.sent) != 3 || rows.sent[0] != rows.sent[2] || rows.sent[0] == (registry.ID{}) {
-		t.Errorf("sent: %v", rows.sent)
+	if len(reg.sent) != 3 || reg.sent[0] != reg.sent[2] || reg.sent[0] == (registry.ID{}) {
+		t.Errorf("change IDs sent = %v, want the same non-zero ID 3 times", reg.sent)
 	}
-	clitest.WantBootstrapped(t, rows, 1, clitest.BootstrapKey{Key: text, ID: made.ID, Scopes: made.Scopes}, "r")
-	never := &shaky{Registry: embedded(t), doubts: changeAttemptsMax}
-	if _, _, err := newBootstrapping().createKey(t.Context(), never); !errors.Is(err, storage.ErrUnknown) || len(never.sent) != changeAttemptsMax {
-		t.Errorf("%v after %d", err, len(never.sent))
+	clitest.WantBootstrapped(t, reg, 1, clitest.BootstrapKey{Key: text, ID: key.ID, Scopes: key.Scopes}, "r")
+	alwaysLost := &lostReplyRegistry{Registry: newEmbeddedRegistry(t), lostReplies: changeAttemptsMax}
+	if _, _, err := newTestBootstrapCommand().createKey(t.Context(), alwaysLost); !errors.Is(err, storage.ErrUnknown) || len(alwaysLost.sent) != changeAttemptsMax {
+		t.Errorf("error = %v after %d attempts, want ErrUnknown after %d", err, len(alwaysLost.sent), changeAttemptsMax)
 	}
 }
 
-// TestBootstrapOneAtATime: the lease keeps others out, and is given back.
-func TestBootstrapOneAtATime(t *testing.T) {
+func TestBootstrapConflictsWithAHeldLockOrAnExistingKey(t *testing.T) {
 	t.Parallel()
-	rows := embedded(t)
-	other, held, err := rows.Lease(t.Context(), bootstrapLease, "other", bootstrapLeaseTTL)
+	reg := newEmbeddedRegistry(t)
+	other, held, err := reg.Lease(t.Context(), bootstrapLease, "other", bootstrapLeaseTTL)
 	if err != nil || !held {
-		t.Fatal(held, err)
+		t.Fatalf("taking the lock: held = %v, error %v; want it held", held, err)
 	}
-	if _, _, err := newBootstrapping().createKey(t.Context(), rows); exit.CodeOf(err) != exit.Conflict {
-		t.Errorf("beside another: %v", err)
+	if _, _, err := newTestBootstrapCommand().createKey(t.Context(), reg); exit.CodeOf(err) != exit.Conflict {
+		t.Errorf("while another holds the lock: error = %v, want a conflict", err)
 	}
-	if err := rows.Unlease(t.Context(), bootstrapLease, other.Fence); err != nil {
+	if err := reg.Unlease(t.Context(), bootstrapLease, other.Fence); err != nil {
 		t.Fatal(err)
 	}
+	// The first run creates the key, which then blocks the second.
 	for n, want := range []int{exit.OK, exit.Conflict} {
-		_, _, err := newBootstrapping().createKey(t.Context(), rows)
+		_, _, err := newTestBootstrapCommand().createKey(t.Context(), reg)
 		if err == nil && want != exit.OK || err != nil && exit.CodeOf(err) != want {
-			t.Errorf("try %d: %v", n, err)
+			t.Errorf("run %d: error = %v, want exit code %d", n, err, want)
 		}
 	}
 }
 
-// TestBootstrapCountsActiveKeys: one that works is in the way, and no other.
-func TestBootstrapCountsActiveKeys(t *testing.T) {
+// The current time is 10.
+func TestOnlyAnActivePlatformAdminKeyBlocksBootstrap(t *testing.T) {
 	t.Parallel()
 	admin := []string{"admin:tenant", "admin:platform"}
 	for name, c := range map[string]struct {
 		key  registry.Key
 		want bool
 	}{
-		"works":        {registry.Key{ID: "k", Scopes: admin}, true},
-		"expires":      {registry.Key{ID: "k", Scopes: admin, Expires: 11}, true},
-		"expired":      {registry.Key{ID: "k", Scopes: admin, Expires: 10}, false},
-		"revoked":      {registry.Key{ID: "k", Scopes: admin, Revoked: 1}, false},
-		"deleted":      {registry.Key{ID: "k", Scopes: admin, Head: registry.Head{Deleted: true}}, false},
-		"of a tenant":  {registry.Key{ID: "k", Scopes: admin, Tenant: 1}, false},
-		"reads only":   {registry.Key{ID: "k", Scopes: []string{"read"}}, false},
-		"has no scope": {registry.Key{ID: "k"}, false},
+		"active":        {registry.Key{ID: "k", Scopes: admin}, true},
+		"expires later": {registry.Key{ID: "k", Scopes: admin, Expires: 11}, true},
+		"expired":       {registry.Key{ID: "k", Scopes: admin, Expires: 10}, false},
+		"revoked":       {registry.Key{ID: "k", Scopes: admin, Revoked: 1}, false},
+		"deleted":       {registry.Key{ID: "k", Scopes: admin, Head: registry.Head{Deleted: true}}, false},
+		"of a tenant":   {registry.Key{ID: "k", Scopes: admin, Tenant: 1}, false},
+		"reads only":    {registry.Key{ID: "k", Scopes: []string{"read"}}, false},
+		"has no scope":  {registry.Key{ID: "k"}, false},
 	} {
 		if got := activePlatformKey([]registry.Key{c.key}, 10) != nil; got != c.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: counts as an active platform key = %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -17,9 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// TestConformanceEmptiesWhenEnded: a context that has ended does not keep it
-// from clearing up.
-func TestConformanceEmptiesWhenEnded(t *testing.T) {
+func TestConformanceCleansUpAfterItsContextIsCanceled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
@@ -31,28 +29,28 @@ func TestConformanceEmptiesWhenEnded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pool.Close()
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	s := &scratchDB{pool: pool}
-	if err := s.empty(ended); err != nil {
+	if err := s.empty(canceled); err != nil {
 		t.Fatal(err)
 	}
 	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM claims"); n != 0 {
-		t.Errorf("%d claims are left", n)
+		t.Errorf("%d claims are left, want 0", n)
 	}
 }
 
-// TestConformanceOnTheCockroachPath shows that the cases reach every CockroachDB
-// statement. PostgreSQL runs them, behind a proxy.
-func TestConformanceOnTheCockroachPath(t *testing.T) {
+// A run fails if any statement was not executed. PostgreSQL runs the statements, behind a proxy
+// that poses as CockroachDB.
+func TestConformanceCoversEveryCockroachStatement(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
 	url := cockroachWithPlan(t, migratedDatabase(t), "• lookup join\n  table: claims@claims_pkey")
 	var out strings.Builder
-	if err := testScratch(t, url).run(t.Context(), &out, sqlstore.Cockroach); err != nil {
-		t.Errorf("%v\n%s", err, &out)
+	if err := openScratchDB(t, url).run(t.Context(), &out, sqlstore.Cockroach); err != nil {
+		t.Errorf("conformance run: error = %v, want none\n%s", err, &out)
 	}
 	if !strings.Contains(out.String(), "PASS sql/no full scan") {
 		t.Errorf("the plans were not checked:\n%s", &out)
@@ -68,25 +66,26 @@ func TestConformanceFailsOnFullScans(t *testing.T) {
 	clitest.ExecSQL(t, postgres, "DROP INDEX claims_expiry_idx")
 	for _, url := range []string{postgres, cockroachWithPlan(t, postgres, "• scan\n  table: claims@claims_pkey\n  spans: FULL SCAN")} {
 		var out strings.Builder
-		err := testScratch(t, url).checkPlans(t.Context(), &out)
+		err := openScratchDB(t, url).checkPlans(t.Context(), &out)
 		if !errors.Is(err, storagetest.ErrFailed) || !strings.Contains(out.String(), "FAIL sql/plan of sweep_scan") {
-			t.Errorf("%v\n%s", err, &out)
+			t.Errorf("error = %v, want ErrFailed for the plan of sweep_scan\n%s", err, &out)
 		}
 	}
 }
 
+// cockroachWithPlan returns the URL of a proxy that poses as CockroachDB and returns plan for EXPLAIN.
 func cockroachWithPlan(t *testing.T, database, plan string) string {
 	t.Helper()
 	return clitest.CockroachProxyWith(t, database, "CockroachDB CCL v25.2.17", func(sql string) string { return mitm.ExplainAs(sql, plan) })
 }
 
-func TestConformanceWithoutWALFunctions(t *testing.T) {
+func TestConformanceCoverageIsTheSameWithoutWALFunctions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
 	notRun := func(url string) []string {
-		s := testScratch(t, url)
+		s := openScratchDB(t, url)
 		var out strings.Builder
 		if err := s.runLiveCases(t.Context(), &out); err != nil {
 			t.Fatalf("%v\n%s", err, &out)
@@ -95,8 +94,9 @@ func TestConformanceWithoutWALFunctions(t *testing.T) {
 		return names
 	}
 	url := migratedDatabase(t)
+	// Like Aurora, the proxy fails the WAL functions with SQLSTATE 0A000 (feature not supported).
 	if got, want := notRun(clitest.AuroraProxy(t, url, "0A000")), notRun(url); !slices.Equal(got, want) {
-		t.Errorf("statements that did not run: %v; with WAL functions: %v", got, want)
+		t.Errorf("statements that did not run = %v, want %v as with WAL functions", got, want)
 	}
 }
 
@@ -107,13 +107,13 @@ func TestConformanceNamesStatementsThatDidNotRun(t *testing.T) {
 	t.Parallel()
 	url := migratedDatabase(t)
 	clitest.ExecSQL(t, url, "ALTER TABLE claims ADD CHECK (event_id NOT IN ('kept', 'copied'))") // fails the sweep and copy cases
-	s := testScratch(t, url)
+	s := openScratchDB(t, url)
 	if err := s.runLiveCases(t.Context(), io.Discard); !errors.Is(err, storagetest.ErrFailed) {
-		t.Errorf("cases: %v", err)
+		t.Errorf("running the cases: error = %v, want ErrFailed", err)
 	}
 	var out strings.Builder
 	if err := reportCoverage(&out, s.cfg.Coverage, sqlstore.Postgres); !errors.Is(err, storagetest.ErrFailed) {
-		t.Errorf("coverage: %v", err)
+		t.Errorf("reporting coverage: error = %v, want ErrFailed", err)
 	}
 	// release was sent, but it timed out on the lock.
 	for name, want := range map[string]bool{"copy/write_claims": true, "sweep_scan": true, "registry_load": true, "release": true, "clock": false, "locked": false} {
@@ -123,13 +123,13 @@ func TestConformanceNamesStatementsThatDidNotRun(t *testing.T) {
 	}
 }
 
-func testScratch(t *testing.T, url string) *scratchDB {
+func openScratchDB(t *testing.T, url string) *scratchDB {
 	t.Helper()
-	at, err := config.ParseTarget(url)
+	target, err := config.ParseTarget(url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &scratchDB{target: at, cfg: scratchConfig(at, "")}
+	s := &scratchDB{target: target, cfg: scratchConfig(target, "")}
 	if s.pool, err = sqlstore.NewMaintenancePool(t.Context(), s.cfg); err != nil {
 		t.Fatal(err)
 	}

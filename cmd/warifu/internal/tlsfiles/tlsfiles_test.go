@@ -22,8 +22,8 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// tlsRig is a real listener with the files of a folder and a clock to set.
-type tlsRig struct {
+// tlsFixture is a real TLS listener with certificate files in a temporary directory and a fake clock.
+type tlsFixture struct {
 	*Reloader
 	t       *testing.T
 	ca      *clitest.Authority
@@ -31,40 +31,40 @@ type tlsRig struct {
 	address string
 	mu      sync.Mutex
 	time    time.Time
-	said    bytes.Buffer
+	logs    bytes.Buffer
 	served  int
 }
 
-func (r *tlsRig) now() time.Time {
+func (r *tlsFixture) now() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.time
 }
 
-func (r *tlsRig) advance(d time.Duration) {
+func (r *tlsFixture) advance(d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.time = r.time.Add(d)
 }
 
-func (r *tlsRig) Write(b []byte) (int, error) {
+func (r *tlsFixture) Write(b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.said.Write(b)
+	return r.logs.Write(b)
 }
 
-func (r *tlsRig) lines(text string) int {
+func (r *tlsFixture) countInLog(text string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return strings.Count(r.said.String(), text)
+	return strings.Count(r.logs.String(), text)
 }
 
-func (r *tlsRig) logger() *slog.Logger { return slog.New(slog.NewTextHandler(r, nil)) }
+func (r *tlsFixture) logger() *slog.Logger { return slog.New(slog.NewTextHandler(r, nil)) }
 
-// newTLSRig has the files of a server named "first".
-func newTLSRig(t *testing.T, clientCA *clitest.Authority) *tlsRig {
+// newTLSFixture writes a server certificate with the common name "first".
+func newTLSFixture(t *testing.T, clientCA *clitest.Authority) *tlsFixture {
 	t.Helper()
-	r := &tlsRig{t: t, ca: clitest.NewAuthority(t), time: clitest.CertStart}
+	r := &tlsFixture{t: t, ca: clitest.NewAuthority(t), time: clitest.CertStart}
 	folder := t.TempDir()
 	r.files = Server{Cert: filepath.Join(folder, "cert.pem"), Key: filepath.Join(folder, "key.pem")}
 	if clientCA != nil {
@@ -75,20 +75,20 @@ func newTLSRig(t *testing.T, clientCA *clitest.Authority) *tlsRig {
 	return r
 }
 
-func (r *tlsRig) write(path string, b []byte) {
+func (r *tlsFixture) write(path string, b []byte) {
 	r.t.Helper()
 	if err := os.WriteFile(path, b, 0o600); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *tlsRig) writePair(cert, key []byte) {
+func (r *tlsFixture) writePair(cert, key []byte) {
 	r.t.Helper()
 	r.write(r.files.Cert, cert)
 	r.write(r.files.Key, key)
 }
 
-func (r *tlsRig) start() {
+func (r *tlsFixture) start() {
 	r.t.Helper()
 	var err error
 	if r.Reloader, err = NewReloader(r.files, r.now, r.logger()); err != nil {
@@ -106,20 +106,20 @@ func (r *tlsRig) start() {
 		_, _ = io.WriteString(w, req.Proto)
 	}))
 	srv.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
-	ended := make(chan error, 1)
-	go func() { ended <- srv.Serve(tls.NewListener(plain, r.Config())) }()
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- srv.Serve(tls.NewListener(plain, r.Config())) }()
 	r.t.Cleanup(func() {
 		if err := srv.Close(); err != nil {
 			r.t.Error(err)
 		}
-		if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+		if err := <-serveErr; !errors.Is(err, http.ErrServerClosed) {
 			r.t.Error(err)
 		}
 	})
 }
 
-// client trusts the rig's authority and shows files' certificate, if any.
-func (r *tlsRig) client(edit func(*Client)) *http.Client {
+// client returns a new client that trusts the fixture's CA. edit, if not nil, changes its files.
+func (r *tlsFixture) client(edit func(*Client)) *http.Client {
 	r.t.Helper()
 	files := Client{CA: filepath.Join(r.t.TempDir(), "server-ca.pem")}
 	r.write(files.CA, r.ca.PEM)
@@ -136,16 +136,16 @@ func (r *tlsRig) client(edit func(*Client)) *http.Client {
 	return &http.Client{Transport: transport, Timeout: time.Minute}
 }
 
-// ask returns the protocol that was spoken and the server's name.
-func (r *tlsRig) ask(c *http.Client) (protocol, name string, err error) {
-	protocol, state, err := r.askState(c)
+// get sends a request and returns the HTTP protocol and the common name of the server's certificate.
+func (r *tlsFixture) get(c *http.Client) (protocol, name string, err error) {
+	protocol, state, err := r.getWithState(c)
 	if err == nil {
 		name = state.PeerCertificates[0].Subject.CommonName
 	}
 	return protocol, name, err
 }
 
-func (r *tlsRig) askState(c *http.Client) (protocol string, state *tls.ConnectionState, err error) {
+func (r *tlsFixture) getWithState(c *http.Client) (protocol string, state *tls.ConnectionState, err error) {
 	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodGet, "https://"+r.address, nil)
 	if err != nil {
 		return "", nil, err
@@ -158,28 +158,28 @@ func (r *tlsRig) askState(c *http.Client) (protocol string, state *tls.Connectio
 	return string(b), res.TLS, errors.Join(err, res.Body.Close())
 }
 
-func (r *tlsRig) wantName(c *http.Client, want string) {
+func (r *tlsFixture) wantServerCert(c *http.Client, want string) {
 	r.t.Helper()
-	protocol, name, err := r.ask(c)
+	protocol, name, err := r.get(c)
 	if err != nil || protocol != "HTTP/2.0" || name != want {
 		r.t.Errorf("%q over %q, %v; want %q over HTTP/2.0", name, protocol, err, want)
 	}
 }
 
-// TestTLSReload: a new pair is taken within reloadInterval, connections that stand
-// stay, and a broken pair changes nothing and is logged once.
-func TestTLSReload(t *testing.T) {
+// A new pair is loaded within reloadInterval, and open connections are not affected.
+// A broken pair is logged once and leaves the previous certificate in use.
+func TestReloadUsesNewCertificatesAndIgnoresBrokenOnes(t *testing.T) {
 	t.Parallel()
-	r := newTLSRig(t, nil)
+	r := newTLSFixture(t, nil)
 	r.start()
-	standing := r.client(nil)
-	r.wantName(standing, "first")
+	connected := r.client(nil)
+	r.wantServerCert(connected, "first")
 	r.writePair(r.ca.Issue("second", 2*clitest.Year))
 	r.advance(reloadInterval - time.Nanosecond)
-	r.wantName(r.client(nil), "first")
+	r.wantServerCert(r.client(nil), "first")
 	r.advance(time.Nanosecond)
-	r.wantName(r.client(nil), "second")
-	r.wantName(standing, "first")
+	r.wantServerCert(r.client(nil), "second")
+	r.wantServerCert(connected, "first")
 	if want := clitest.CertStart.Add(2 * clitest.Year); !r.Expires().Equal(want) {
 		t.Errorf("expires %v, want %v", r.Expires(), want)
 	}
@@ -195,58 +195,57 @@ func TestTLSReload(t *testing.T) {
 		r.writePair(pair.cert, pair.key)
 		for range 3 {
 			r.advance(reloadInterval)
-			r.wantName(r.client(nil), "second")
+			r.wantServerCert(r.client(nil), "second")
 		}
-		if n := r.lines("level=ERROR"); n != i+1 {
-			t.Errorf("broken pair %d: %d lines, want %d", i, n, i+1)
+		if n := r.countInLog("level=ERROR"); n != i+1 {
+			t.Errorf("broken pair %d: %d errors logged, want %d", i, n, i+1)
 		}
 	}
 	if err := os.Remove(r.files.Key); err != nil {
 		t.Fatal(err)
 	}
 	r.advance(reloadInterval)
-	r.wantName(r.client(nil), "second")
+	r.wantServerCert(r.client(nil), "second")
 	r.writePair(third, thirdKey)
 	r.advance(reloadInterval)
-	r.wantName(r.client(nil), "third")
-	r.wantName(standing, "first")
+	r.wantServerCert(r.client(nil), "third")
+	r.wantServerCert(connected, "first")
 }
 
-// TestTLSStart: what cannot be used is refused at the start, and says which
-// file it is about.
-func TestTLSStart(t *testing.T) {
+// Each case breaks the files and returns the text that the error must contain.
+func TestUnusableFilesAreRejectedAtStartup(t *testing.T) {
 	t.Parallel()
-	for name, edit := range map[string]func(r *tlsRig) (want string){
-		"no cert": func(r *tlsRig) string { r.files.Cert = ""; return "both" },
-		"no key":  func(r *tlsRig) string { r.files.Key = ""; return "both" },
-		"no file": func(r *tlsRig) string { r.files.Key += ".gone"; return r.files.Key },
-		"not a pair": func(r *tlsRig) string {
-			r.write(r.files.Key, second(r.ca.Issue("x", clitest.Year)))
+	for name, edit := range map[string]func(r *tlsFixture) (want string){
+		"no cert": func(r *tlsFixture) string { r.files.Cert = ""; return "both" },
+		"no key":  func(r *tlsFixture) string { r.files.Key = ""; return "both" },
+		"no file": func(r *tlsFixture) string { r.files.Key += ".gone"; return r.files.Key },
+		"not a pair": func(r *tlsFixture) string {
+			r.write(r.files.Key, keyOnly(r.ca.Issue("x", clitest.Year)))
 			return r.files.Key
 		},
-		"expired": func(r *tlsRig) string {
+		"expired": func(r *tlsFixture) string {
 			r.writePair(r.ca.Issue("x", -time.Second))
 			return "expired at 2026-01-02T03:04:04Z"
 		},
-		"too early":      func(r *tlsRig) string { r.advance(-2 * time.Hour); return "not valid before" },
-		"no CA file":     func(r *tlsRig) string { r.files.ClientCA = r.files.Key + ".gone"; return r.files.ClientCA },
-		"key in CA file": func(r *tlsRig) string { r.files.ClientCA = r.files.Key; return "no PEM certificate" },
+		"too early":      func(r *tlsFixture) string { r.advance(-2 * time.Hour); return "not valid before" },
+		"no CA file":     func(r *tlsFixture) string { r.files.ClientCA = r.files.Key + ".gone"; return r.files.ClientCA },
+		"key in CA file": func(r *tlsFixture) string { r.files.ClientCA = r.files.Key; return "no PEM certificate" },
 	} {
-		r := newTLSRig(t, nil)
+		r := newTLSFixture(t, nil)
 		want := edit(r)
 		if _, err := NewReloader(r.files, r.now, r.logger()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", name, err, want)
+			t.Errorf("%s: error = %v, want one containing %q", name, err, want)
 		}
 	}
 }
 
-func second(_, b []byte) []byte { return b }
+func keyOnly(_, b []byte) []byte { return b }
 
-// TestTLSExpiry: a certificate that expires soon is warned about once, and one
-// that ended while it was in force is not taken away: nothing else is there.
-func TestTLSExpiry(t *testing.T) {
+// The warning comes 7 days before expiry. The server keeps serving the certificate after it
+// expires, because it has no other.
+func TestExpiringCertificateIsLoggedOnceAndStaysInUse(t *testing.T) {
 	t.Parallel()
-	r := newTLSRig(t, nil)
+	r := newTLSFixture(t, nil)
 	r.writePair(r.ca.Issue("short", 8*24*time.Hour))
 	r.start()
 	for _, step := range []struct {
@@ -254,28 +253,27 @@ func TestTLSExpiry(t *testing.T) {
 		lines   int
 	}{{0, 0}, {24*time.Hour - reloadInterval, 0}, {reloadInterval, 1}, {24 * time.Hour, 1}} {
 		r.advance(step.advance)
-		r.wantName(r.client(nil), "short")
-		if n := r.lines("expires soon"); n != step.lines {
-			t.Errorf("after %v: %d lines, want %d", step.advance, n, step.lines)
+		r.wantServerCert(r.client(nil), "short")
+		if n := r.countInLog("expires soon"); n != step.lines {
+			t.Errorf("after another %v: %d expiry warnings, want %d", step.advance, n, step.lines)
 		}
 	}
 	r.advance(clitest.Year)
-	if _, _, err := r.ask(r.client(nil)); !errors.As(err, new(*tls.CertificateVerificationError)) {
-		t.Errorf("a client takes an expired certificate: %v", err)
+	if _, _, err := r.get(r.client(nil)); !errors.As(err, new(*tls.CertificateVerificationError)) {
+		t.Errorf("request after expiry: error = %v, want a certificate verification error", err)
 	}
-	if r.lines("level=ERROR") > 0 {
-		t.Error("what is in force was refused")
+	if r.countInLog("level=ERROR") > 0 {
+		t.Error("the server logged an error for the certificate in use, want none")
 	}
 }
 
-// TestMutualTLS: nobody gets in without a certificate of the client CA, and a
-// CA that is taken away counts from the next connection, resumed or not.
-func TestMutualTLS(t *testing.T) {
+// Removing a CA takes effect at the next connection, even if it resumes a session.
+func TestMutualTLSRequiresACertificateFromTheCurrentCA(t *testing.T) {
 	t.Parallel()
 	clients, others := clitest.NewAuthority(t), clitest.NewAuthority(t)
-	r := newTLSRig(t, clients)
+	r := newTLSFixture(t, clients)
 	r.start()
-	as := func(a *clitest.Authority, d time.Duration) *http.Client {
+	clientSignedBy := func(a *clitest.Authority, d time.Duration) *http.Client {
 		return r.client(func(f *Client) {
 			f.Cert, f.Key = f.CA+".cert", f.CA+".key"
 			cert, key := a.Issue("caller", d)
@@ -283,46 +281,44 @@ func TestMutualTLS(t *testing.T) {
 			r.write(f.Key, key)
 		})
 	}
-	for name, c := range map[string]*http.Client{"none": r.client(nil), "another CA's": as(others, clitest.Year), "the server CA's": as(r.ca, clitest.Year)} {
-		if _, _, err := r.ask(c); err == nil {
-			t.Errorf("let in with %s certificate", name)
+	for name, c := range map[string]*http.Client{"none": r.client(nil), "another CA's": clientSignedBy(others, clitest.Year), "the server CA's": clientSignedBy(r.ca, clitest.Year)} {
+		if _, _, err := r.get(c); err == nil {
+			t.Errorf("client certificate (%s) was accepted, want an error", name)
 		}
 	}
-	soon := as(clients, time.Hour)
-	known := as(clients, clitest.Year)
+	shortLived := clientSignedBy(clients, time.Hour)
+	trusted := clientSignedBy(clients, clitest.Year)
 	if r.served != 0 {
-		t.Errorf("%d requests reached the handler", r.served)
+		t.Errorf("%d rejected requests reached the handler, want 0", r.served)
 	}
-	r.wantName(known, "first")
-	known.CloseIdleConnections()
-	if _, state, err := r.askState(known); err != nil || !state.DidResume {
-		t.Errorf("known again: %v; without a resumed session the rest shows little", err)
+	r.wantServerCert(trusted, "first")
+	trusted.CloseIdleConnections()
+	if _, state, err := r.getWithState(trusted); err != nil || !state.DidResume {
+		t.Errorf("reconnecting: error %v; want a resumed session, which the checks below depend on", err)
 	}
 	r.advance(2 * time.Hour)
-	if _, _, err := r.ask(soon); err == nil {
-		t.Error("let in with an expired certificate")
+	if _, _, err := r.get(shortLived); err == nil {
+		t.Error("an expired client certificate was accepted")
 	}
-	known.CloseIdleConnections()
+	trusted.CloseIdleConnections()
 	r.write(r.files.ClientCA, others.PEM)
 	r.advance(reloadInterval)
-	if _, _, err := r.ask(known); err == nil {
-		t.Error("let in by a CA that was taken away")
+	if _, _, err := r.get(trusted); err == nil {
+		t.Error("a client certificate from the removed CA was accepted")
 	}
-	r.wantName(as(others, clitest.Year), "first")
+	r.wantServerCert(clientSignedBy(others, clitest.Year), "first")
 }
 
-// TestTLSClient: a server of another authority or name is refused, and so are
-// files that cannot be used.
-func TestTLSClient(t *testing.T) {
+func TestClientRejectsUntrustedServersAndUnusableFiles(t *testing.T) {
 	t.Parallel()
-	r := newTLSRig(t, nil)
+	r := newTLSFixture(t, nil)
 	r.start()
-	stranger := r.client(func(f *Client) { r.write(f.CA, clitest.NewAuthority(t).PEM) })
-	system := r.client(func(f *Client) { f.CA = "" })
+	otherCA := r.client(func(f *Client) { r.write(f.CA, clitest.NewAuthority(t).PEM) })
+	systemCAs := r.client(func(f *Client) { f.CA = "" })
 	misnamed := r.client(func(f *Client) { f.serverName = "warifu.example" })
-	for name, c := range map[string]*http.Client{"another CA": stranger, "the system's list": system, "another name": misnamed} {
-		if _, _, err := r.ask(c); !errors.As(err, new(*tls.CertificateVerificationError)) {
-			t.Errorf("%s: %v", name, err)
+	for name, c := range map[string]*http.Client{"another CA": otherCA, "the system's list": systemCAs, "another name": misnamed} {
+		if _, _, err := r.get(c); !errors.As(err, new(*tls.CertificateVerificationError)) {
+			t.Errorf("%s: error = %v, want a certificate verification error", name, err)
 		}
 	}
 	cert, key := r.ca.Issue("x", -time.Second)
@@ -336,15 +332,14 @@ func TestTLSClient(t *testing.T) {
 		"expired":            {Cert: old.Cert, Key: old.Key},
 	} {
 		if _, err := ClientConfig(files, r.now); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("error = %v, want one containing %q", err, want)
 		}
 	}
 }
 
-// TestTLSOnly: a TLS port serves nothing in the clear, and nothing below 1.2.
-func TestTLSOnly(t *testing.T) {
+func TestTLSPortRejectsPlaintextAndVersionsBelow12(t *testing.T) {
 	t.Parallel()
-	r := newTLSRig(t, nil)
+	r := newTLSFixture(t, nil)
 	r.start()
 	for name, hello := range map[string]string{
 		"HTTP/1.1": "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -357,14 +352,14 @@ func TestTLSOnly(t *testing.T) {
 		if _, err := io.WriteString(conn, hello); err != nil {
 			t.Fatal(err)
 		}
-		answer, _ := io.ReadAll(bufio.NewReader(conn)) // reset or ended: both are refusals
-		if bytes.Contains(answer, []byte(" 200 ")) || (len(answer) > 0 && !bytes.HasPrefix(answer, []byte("HTTP/1.0 400"))) {
-			t.Errorf("%s: answered %q", name, answer)
+		response, _ := io.ReadAll(bufio.NewReader(conn)) // a reset and a close both count as rejection
+		if bytes.Contains(response, []byte(" 200 ")) || (len(response) > 0 && !bytes.HasPrefix(response, []byte("HTTP/1.0 400"))) {
+			t.Errorf("plaintext %s: response = %q, want none or status 400", name, response)
 		}
 		_ = conn.Close()
 	}
 	if r.served > 0 {
-		t.Errorf("%d requests in the clear reached the handler", r.served)
+		t.Errorf("%d plaintext requests reached the handler, want 0", r.served)
 	}
 	for version, ok := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
 		pool := x509.NewCertPool()
@@ -374,7 +369,7 @@ func TestTLSOnly(t *testing.T) {
 		conn, err := dialer.DialContext(ctx, "tcp", r.address)
 		cancel()
 		if (err == nil) != ok {
-			t.Errorf("version %x: %v", version, err)
+			t.Errorf("TLS version %x: error = %v, want accepted = %v", version, err, ok)
 		}
 		if err == nil {
 			_ = conn.Close()
@@ -382,9 +377,7 @@ func TestTLSOnly(t *testing.T) {
 	}
 }
 
-// TestPlainAllowed: without TLS only this machine may call, unless somebody
-// said so by name.
-func TestPlainAllowed(t *testing.T) {
+func TestPlaintextIsLoopbackOnlyWithoutInsecureListen(t *testing.T) {
 	t.Parallel()
 	for address, ok := range map[string]bool{
 		"127.0.0.1:8080": true, "127.8.9.1:0": true, "[::1]:8080": true, "[::1%lo]:1": true, "localhost:8080": true, "LOCALHOST:8080": true,
@@ -394,23 +387,23 @@ func TestPlainAllowed(t *testing.T) {
 	} {
 		err := CheckPlaintext(address, false)
 		if (err == nil) != ok {
-			t.Errorf("%s: %v", address, err)
+			t.Errorf("%s: error = %v, want allowed = %v", address, err, ok)
 		}
 		if err != nil && (!strings.Contains(err.Error(), "--insecure-listen") || !strings.Contains(err.Error(), "tls_cert_file")) {
-			t.Errorf("%s does not say what to do: %v", address, err)
+			t.Errorf("%s: error = %v, want it to name --insecure-listen and tls_cert_file", address, err)
 		}
 		if err := CheckPlaintext(address, true); err != nil {
-			t.Errorf("%s, asked for by name: %v", address, err)
+			t.Errorf("%s with --insecure-listen: error = %v, want none", address, err)
 		}
 	}
 	if CheckPlaintext("127.0.0.1", true) == nil {
-		t.Error("no port, and allowed")
+		t.Error("an address without a port was allowed, want an error")
 	}
 }
 
-func TestTLSReloadOnRequest(t *testing.T) {
+func TestExplicitReloadAppliesAtOnceAndReportsErrors(t *testing.T) {
 	t.Parallel()
-	r := newTLSRig(t, nil)
+	r := newTLSFixture(t, nil)
 	r.start()
 	r.writePair(r.ca.Issue("second", clitest.Year))
 	if err := r.Reload(); err != nil {
@@ -418,7 +411,7 @@ func TestTLSReloadOnRequest(t *testing.T) {
 	}
 	r.writePair(nil, nil)
 	if r.Reload() == nil {
-		t.Error("empty files are not reported")
+		t.Error("Reload of empty files succeeded, want an error")
 	}
-	r.wantName(r.client(nil), "second")
+	r.wantServerCert(r.client(nil), "second")
 }

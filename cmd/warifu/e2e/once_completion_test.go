@@ -17,58 +17,59 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-func (f *folder) startOnce(flags []string, script string) *process {
+// startOnce starts `warifu once` for event "e" of consumer "c", with a shell script as its command.
+func (f *workDir) startOnce(flags []string, script string) *process {
 	f.t.Helper()
 	args := append([]string{"once", "--consumer", "c", "--event-id", "e"}, flags...)
 	return f.start(append(args, "--", "sh", "-c", script)...)
 }
 
-// TestOnceIsRefusedAfterTheEffect: a command that ran is never reported as one
-// that did not, whatever became of its outcome.
-func TestOnceIsRefusedAfterTheEffect(t *testing.T) {
+// A command that ran must never be reported as one that did not. Exit code 75 asks for a retry,
+// so `warifu once` releases the claim instead of completing it.
+func TestOnceReportsThatTheCommandRanIfRecordingFails(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		With, code int
-		says       string
+		commandExit, wantCode int
+		wantStderr            string
 	}{
-		"KeyIsRevoked":  {0, exit.OnceUnrecorded, unrecorded},
-		"SaysLaterThen": {75, exit.OnceLater, "releasing the claim failed"},
+		"KeyRevokedBeforeCompletion": {0, exit.OnceUnrecorded, unrecordedMessage},
+		"KeyRevokedBeforeRelease":    {75, exit.OnceLater, "releasing the claim failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f, server := tenantFolder(t)
+			f, server := newTenantWorkDir(t)
 			wrong := "Bearer " + f.wrongKey()
 			var revoked atomic.Bool
-			f.setenv("WARIFU_URL=" + between(t, server.url, func(r *http.Request) {
+			f.setenv("WARIFU_URL=" + startRewritingProxy(t, server.url, func(r *http.Request) {
 				if revoked.Load() {
 					r.Header.Set("Authorization", wrong)
 				}
 			}))
-			got := f.interrupted(c.With, func(string) { revoked.Store(true) })
-			got.Want(t, c.code, "effect", c.says)
-			got.Want(t, c.code, "effect", "API key")
+			got := f.oncePausedMidway(c.commandExit, func(string) { revoked.Store(true) })
+			got.Want(t, c.wantCode, "effect", c.wantStderr)
+			got.Want(t, c.wantCode, "effect", "API key")
 			f.warifu("claims", "get", "c", "e", "--url", server.url).Want(t, 0, "IN_PROGRESS", "")
 		})
 	}
 	t.Run("AnotherResultIsStored", func(t *testing.T) {
 		t.Parallel()
-		f, server := tenantFolder(t)
-		got := f.interrupted(0, func(said string) {
-			words := strings.Fields(said)
+		f, server := newTenantWorkDir(t)
+		got := f.oncePausedMidway(0, func(output string) {
+			words := strings.Fields(output)
 			done := map[string]any{
 				"consumer": "c", "eventId": "e", "attemptId": words[1], "fence": words[2],
 				"completion": map[string]any{"outcome": "OUTCOME_SUCCEEDED"},
 			}
 			if got := server.call("Complete", done); got.Status != "STATUS_OK" {
-				t.Errorf("complete: %+v", got)
+				t.Errorf("completion by the test = %+v, want STATUS_OK", got)
 			}
 		})
-		got.Want(t, exit.OnceUnrecorded, "effect", unrecorded)
+		got.Want(t, exit.OnceUnrecorded, "effect", unrecordedMessage)
 		got.Want(t, exit.OnceUnrecorded, "effect", "different result")
 	})
 }
 
-func TestOnceOutlastsAnOutage(t *testing.T) {
+func TestOnceRetriesCompletionUntilRecoveryTimeoutOrSignal(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: waits for leases to expire")
 	}
@@ -76,9 +77,9 @@ func TestOnceOutlastsAnOutage(t *testing.T) {
 	for _, end := range []string{"recovery", "timeout", "signal"} {
 		t.Run(end, func(t *testing.T) {
 			t.Parallel()
-			f, server := tenantFolder(t)
+			f, server := newTenantWorkDir(t)
 			var recovered atomic.Bool
-			f.setenv("WARIFU_URL=" + between(t, server.url, func(r *http.Request) {
+			f.setenv("WARIFU_URL=" + startRewritingProxy(t, server.url, func(r *http.Request) {
 				if strings.HasSuffix(r.URL.Path, "Complete") && !recovered.Load() {
 					panic(http.ErrAbortHandler)
 				}
@@ -110,11 +111,11 @@ func TestOnceOutlastsAnOutage(t *testing.T) {
 	}
 }
 
-const unrecorded = "the command ran, but its outcome is not recorded"
+const unrecordedMessage = "the command ran, but its outcome is not recorded"
 
-// interrupted runs a command that tells its attempt ID and fence, and waits for
-// what happens meanwhile.
-func (f *folder) interrupted(code int, meanwhile func(said string)) clitest.Outcome {
+// oncePausedMidway runs a command that prints "effect ATTEMPT_ID FENCE", waits until meanwhile
+// has returned, and exits with code.
+func (f *workDir) oncePausedMidway(code int, meanwhile func(output string)) clitest.Outcome {
 	f.t.Helper()
 	if err := syscall.Mkfifo(f.path("go"), 0o600); err != nil {
 		f.t.Fatal(err)
@@ -122,12 +123,12 @@ func (f *folder) interrupted(code int, meanwhile func(said string)) clitest.Outc
 	p := f.startOnce(nil, "echo effect $WARIFU_ATTEMPT_ID $WARIFU_FENCE; read line < go; exit "+strconv.Itoa(code))
 	meanwhile(p.awaitText(p.Stdout, "\n"))
 	f.sh("echo > go")
-	ended := p.wait()
-	return clitest.Outcome{Stdout: p.Stdout(), Stderr: p.Stderr(), Code: ended}
+	exitCode := p.wait()
+	return clitest.Outcome{Stdout: p.Stdout(), Stderr: p.Stderr(), Code: exitCode}
 }
 
-// between is a proxy before a server, that may change requests.
-func between(t *testing.T, to string, change func(*http.Request)) string {
+// startRewritingProxy returns the URL of a proxy that calls change on each request.
+func startRewritingProxy(t *testing.T, to string, change func(*http.Request)) string {
 	t.Helper()
 	target, err := url.Parse(to)
 	if err != nil {

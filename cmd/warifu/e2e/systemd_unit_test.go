@@ -16,14 +16,14 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-const packaged = root + "/deploy/release/linux"
+const linuxPackageDir = repoRoot + "/deploy/release/linux"
 
-// TestPackageUnit: what a package's unit starts is a command of ours, the server has
-// the time it takes to end, and what a restart cannot mend is not restarted.
-func TestPackageUnit(t *testing.T) {
+// The unit starts a valid command, allows enough time to stop, and does not restart after errors
+// that a restart cannot fix.
+func TestSystemdUnitMatchesThePackagedConfiguration(t *testing.T) {
 	t.Parallel()
 	unit := map[string]string{}
-	text, err := os.ReadFile(filepath.Join(packaged, "warifu.service"))
+	text, err := os.ReadFile(filepath.Join(linuxPackageDir, "warifu.service"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,28 +34,28 @@ func TestPackageUnit(t *testing.T) {
 	}
 	start := strings.Fields(unit["ExecStart"])
 	if len(start) == 0 || start[0] != "/usr/bin/warifu" {
-		t.Fatalf("ExecStart is %q", unit["ExecStart"])
+		t.Fatalf("ExecStart = %q, want /usr/bin/warifu", unit["ExecStart"])
 	}
 	var words []any
 	for _, w := range start[1:] {
 		words = append(words, w)
 	}
-	commandExists(t, "warifu.service", words)
+	checkCommandParses(t, "warifu.service", words)
 	if !slices.Equal(strings.Fields(unit["RestartPreventExitStatus"]), []string{"2", "6"}) || exit.Usage != 2 || exit.Schema != 6 {
-		t.Errorf("RestartPreventExitStatus is %q", unit["RestartPreventExitStatus"])
+		t.Errorf("RestartPreventExitStatus = %q, want exit.Usage and exit.Schema", unit["RestartPreventExitStatus"])
 	}
 	stop, err := time.ParseDuration(unit["TimeoutStopSec"] + "s")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := config.Load(&system.System{Environ: []string{"WARIFU_CONFIG=" + filepath.Join(packaged, "warifu.yaml")}}, daemon.ServeCommand(&system.System{}).Flags(), config.ServeDefault)
+	c, err := config.Load(&system.System{Environ: []string{"WARIFU_CONFIG=" + filepath.Join(linuxPackageDir, "warifu.yaml")}}, daemon.ServeCommand(&system.System{}).Flags(), config.ServeDefault)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if least := c.DrainDelay + c.ShutdownTimeout + daemon.LongPollGrace; stop < least {
-		t.Errorf("a server that ends takes up to %v, and is killed after %v", least, stop)
+		t.Errorf("the server takes up to %v to stop, but is killed after %v", least, stop)
 	}
 	if c.Target().Dir != "/var/lib/warifu" || unit["StateDirectory"] != "warifu" {
-		t.Errorf("the configuration keeps its store in %q, and the unit may write to %q below /var/lib", c.Target().Dir, unit["StateDirectory"])
+		t.Errorf("store directory = %q, StateDirectory = %q; want /var/lib/warifu and warifu", c.Target().Dir, unit["StateDirectory"])
 	}
 }

@@ -14,37 +14,37 @@ import (
 )
 
 func (f *fakeAPI) PutConsumer(ctx context.Context, m *warifuv1.PutConsumerRequest) (*warifuv1.PutConsumerResponse, error) {
-	err := f.begin(ctx, "PutConsumer", m)
+	err := f.lockAndRecord(ctx, "PutConsumer", m)
 	defer f.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
-	place := m.GetTenant() + "/" + m.GetName()
-	now := f.mu.consumers[place]
-	made, err := f.version(m.GetChange(), now.GetVersion())
-	if err != nil || made {
-		return &warifuv1.PutConsumerResponse{Consumer: now}, err
+	id := m.GetTenant() + "/" + m.GetName()
+	current := f.mu.consumers[id]
+	applied, err := f.checkChange(m.GetChange(), current.GetVersion())
+	if err != nil || applied {
+		return &warifuv1.PutConsumerResponse{Consumer: current}, err
 	}
-	next := &warifuv1.Consumer{Name: m.GetName(), Policy: m.GetPolicy(), Note: m.GetNote(), Labels: m.GetLabels(), Version: now.GetVersion() + 1}
+	next := &warifuv1.Consumer{Name: m.GetName(), Policy: m.GetPolicy(), Note: m.GetNote(), Labels: m.GetLabels(), Version: current.GetVersion() + 1}
 	if !m.GetChange().GetDryRun() {
-		f.mu.consumers[place] = next
+		f.mu.consumers[id] = next
 	}
 	return &warifuv1.PutConsumerResponse{Consumer: next, Consequence: fakeConsequence}, nil
 }
 
 func (f *fakeAPI) GetConsumer(ctx context.Context, m *warifuv1.GetConsumerRequest) (*warifuv1.GetConsumerResponse, error) {
-	err := f.begin(ctx, "GetConsumer", m)
+	err := f.lockAndRecord(ctx, "GetConsumer", m)
 	defer f.mu.Unlock()
 	found := f.mu.consumers[m.GetTenant()+"/"+m.GetName()]
 	if err == nil && found == nil {
-		err = refusal(warifuv1.Reason_REASON_NOT_FOUND)
+		err = apiError(warifuv1.Reason_REASON_NOT_FOUND)
 	}
 	return &warifuv1.GetConsumerResponse{Consumer: proto.CloneOf(found)}, err
 }
 
 func (f *fakeAPI) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersRequest) (*warifuv1.ListConsumersResponse, error) {
-	err := f.begin(ctx, "ListConsumers", m)
-	hang := f.mu.hang
+	err := f.lockAndRecord(ctx, "ListConsumers", m)
+	hang := f.mu.blockListConsumers
 	if hang != nil {
 		f.mu.Unlock()
 		<-hang
@@ -52,34 +52,34 @@ func (f *fakeAPI) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersRe
 	}
 	defer f.mu.Unlock()
 	var all []*warifuv1.Consumer
-	for place, c := range f.mu.consumers {
-		if strings.HasPrefix(place, m.GetTenant()+"/"+m.GetPrefix()) {
+	for id, c := range f.mu.consumers {
+		if strings.HasPrefix(id, m.GetTenant()+"/"+m.GetPrefix()) {
 			all = append(all, c)
 		}
 	}
 	slices.SortFunc(all, func(a, b *warifuv1.Consumer) int { return strings.Compare(a.GetName(), b.GetName()) })
-	on, next := cutPage(all, m.GetPageSize(), m.GetPageToken())
-	return &warifuv1.ListConsumersResponse{Consumers: on, NextPageToken: next}, err
+	rows, next := paginate(all, m.GetPageSize(), m.GetPageToken())
+	return &warifuv1.ListConsumersResponse{Consumers: rows, NextPageToken: next}, err
 }
 
 func (f *fakeAPI) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerRequest) (*warifuv1.DeleteConsumerResponse, error) {
-	err := f.begin(ctx, "DeleteConsumer", m)
+	err := f.lockAndRecord(ctx, "DeleteConsumer", m)
 	defer f.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
-	place := m.GetTenant() + "/" + m.GetName()
-	if _, err := f.version(m.GetChange(), f.mu.consumers[place].GetVersion()); err != nil {
+	id := m.GetTenant() + "/" + m.GetName()
+	if _, err := f.checkChange(m.GetChange(), f.mu.consumers[id].GetVersion()); err != nil {
 		return nil, err
 	}
 	if !m.GetChange().GetDryRun() {
-		delete(f.mu.consumers, place)
+		delete(f.mu.consumers, id)
 	}
 	return &warifuv1.DeleteConsumerResponse{Consequence: fakeConsequence}, nil
 }
 
 func (f *fakeAPI) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*warifuv1.CreateKeyResponse, error) {
-	err := f.begin(ctx, "CreateKey", m)
+	err := f.lockAndRecord(ctx, "CreateKey", m)
 	defer f.mu.Unlock()
 	if err != nil || m.GetChange().GetDryRun() {
 		return &warifuv1.CreateKeyResponse{Key: &warifuv1.Key{Scopes: m.GetScopes()}}, err
@@ -90,7 +90,7 @@ func (f *fakeAPI) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (
 }
 
 func (f *fakeAPI) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*warifuv1.RotateKeyResponse, error) {
-	err := f.begin(ctx, "RotateKey", m)
+	err := f.lockAndRecord(ctx, "RotateKey", m)
 	defer f.mu.Unlock()
 	return &warifuv1.RotateKeyResponse{
 		Key: &warifuv1.Key{Id: "key9"}, Secret: "wf_live_key9_secret_sum", Old: &warifuv1.Key{Id: m.GetId(), ExpiresAt: timestamppb.New(fakeNow)},
@@ -98,20 +98,20 @@ func (f *fakeAPI) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (
 }
 
 func (f *fakeAPI) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequest) (*warifuv1.RevokeKeyResponse, error) {
-	err := f.begin(ctx, "RevokeKey", m)
+	err := f.lockAndRecord(ctx, "RevokeKey", m)
 	defer f.mu.Unlock()
 	return &warifuv1.RevokeKeyResponse{Key: &warifuv1.Key{Id: m.GetId(), RevokedAt: timestamppb.New(fakeNow)}}, err
 }
 
 func (f *fakeAPI) ListKeys(ctx context.Context, m *warifuv1.ListKeysRequest) (*warifuv1.ListKeysResponse, error) {
-	err := f.begin(ctx, "ListKeys", m)
+	err := f.lockAndRecord(ctx, "ListKeys", m)
 	defer f.mu.Unlock()
-	on, next := cutPage(f.mu.keys, m.GetPageSize(), m.GetPageToken())
-	return &warifuv1.ListKeysResponse{Keys: on, NextPageToken: next}, err
+	rows, next := paginate(f.mu.keys, m.GetPageSize(), m.GetPageToken())
+	return &warifuv1.ListKeysResponse{Keys: rows, NextPageToken: next}, err
 }
 
 func (f *fakeAPI) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
-	err := f.begin(ctx, "GetUsage", m)
+	err := f.lockAndRecord(ctx, "GetUsage", m)
 	defer f.mu.Unlock()
 	return &warifuv1.GetUsageResponse{
 		Usage: []*warifuv1.Usage{
@@ -122,39 +122,39 @@ func (f *fakeAPI) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*w
 }
 
 func (f *fakeAPI) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequest) (*warifuv1.ListAuditResponse, error) {
-	err := f.begin(ctx, "ListAudit", m)
+	err := f.lockAndRecord(ctx, "ListAudit", m)
 	defer f.mu.Unlock()
-	on, next := cutPage(f.mu.entries, m.GetPageSize(), m.GetPageToken())
-	return &warifuv1.ListAuditResponse{Entries: on, NextPageToken: next}, err
+	rows, next := paginate(f.mu.entries, m.GetPageSize(), m.GetPageToken())
+	return &warifuv1.ListAuditResponse{Entries: rows, NextPageToken: next}, err
 }
 
 func (f *fakeAPI) ListFindings(ctx context.Context, m *warifuv1.ListFindingsRequest) (*warifuv1.ListFindingsResponse, error) {
-	err := f.begin(ctx, "ListFindings", m)
+	err := f.lockAndRecord(ctx, "ListFindings", m)
 	defer f.mu.Unlock()
-	on, next := cutPage(f.mu.findings, m.GetPageSize(), m.GetPageToken())
-	return &warifuv1.ListFindingsResponse{Findings: on, NextPageToken: next}, err
+	rows, next := paginate(f.mu.findings, m.GetPageSize(), m.GetPageToken())
+	return &warifuv1.ListFindingsResponse{Findings: rows, NextPageToken: next}, err
 }
 
 func (f *fakeAPI) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFindingRequest) (*warifuv1.UpdateFindingResponse, error) {
-	err := f.begin(ctx, "UpdateFinding", m)
+	err := f.lockAndRecord(ctx, "UpdateFinding", m)
 	defer f.mu.Unlock()
 	return &warifuv1.UpdateFindingResponse{Finding: &warifuv1.Finding{Id: m.GetId(), State: m.GetState(), Assignee: m.GetAssignee()}}, err
 }
 
 func (f *fakeAPI) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
-	err := f.begin(ctx, "RotateDataKey", m)
+	err := f.lockAndRecord(ctx, "RotateDataKey", m)
 	defer f.mu.Unlock()
 	return &warifuv1.RotateDataKeyResponse{DataKeyId: 12}, err
 }
 
 func (f *fakeAPI) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
-	err := f.begin(ctx, "ShredResults", m)
+	err := f.lockAndRecord(ctx, "ShredResults", m)
 	defer f.mu.Unlock()
 	return &warifuv1.ShredResultsResponse{Consequence: fakeConsequence}, err
 }
 
 func (f *fakeAPI) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest) (*warifuv1.ListClaimsResponse, error) {
-	err := f.begin(ctx, "ListClaims", m)
+	err := f.lockAndRecord(ctx, "ListClaims", m)
 	defer f.mu.Unlock()
 	var all []*warifuv1.ClaimRecord
 	for _, c := range f.mu.claims {
@@ -162,12 +162,12 @@ func (f *fakeAPI) ListClaims(ctx context.Context, m *warifuv1.ListClaimsRequest)
 			all = append(all, c)
 		}
 	}
-	on, next := cutPage(all, m.GetPageSize(), m.GetPageToken())
-	return &warifuv1.ListClaimsResponse{Claims: on, NextPageToken: next}, err
+	rows, next := paginate(all, m.GetPageSize(), m.GetPageToken())
+	return &warifuv1.ListClaimsResponse{Claims: rows, NextPageToken: next}, err
 }
 
 func (f *fakeAPI) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequest) (*warifuv1.ResolveClaimResponse, error) {
-	err := f.begin(ctx, "ResolveClaim", m)
+	err := f.lockAndRecord(ctx, "ResolveClaim", m)
 	defer f.mu.Unlock()
 	return &warifuv1.ResolveClaimResponse{Record: &warifuv1.ClaimRecord{
 		Consumer: m.GetConsumer(), EventId: m.GetEventId(), State: warifuv1.State_STATE_COMPLETED, Fence: m.GetExpectedFence(),
@@ -175,28 +175,28 @@ func (f *fakeAPI) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequ
 }
 
 func (f *fakeAPI) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimRequest) (*warifuv1.ForgetClaimResponse, error) {
-	err := f.begin(ctx, "ForgetClaim", m)
+	err := f.lockAndRecord(ctx, "ForgetClaim", m)
 	defer f.mu.Unlock()
 	return &warifuv1.ForgetClaimResponse{Record: &warifuv1.ClaimRecord{EventId: m.GetEventId(), State: warifuv1.State_STATE_FORGOTTEN}}, err
 }
 
-// ResolveClaims answers with what the test has laid ready, one page after the
-// other; a dry run begins anew.
+// ResolveClaims returns the page of bulkPages that the token selects. A dry run reports
+// the matches but no changes.
 func (f *fakeAPI) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequest) (*warifuv1.ResolveClaimsResponse, error) {
-	err := f.begin(ctx, "ResolveClaims", m)
+	err := f.lockAndRecord(ctx, "ResolveClaims", m)
 	defer f.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
 	n, _ := strconv.Atoi(m.GetPageToken())
-	if n >= len(f.mu.bulk) {
+	if n >= len(f.mu.bulkPages) {
 		return &warifuv1.ResolveClaimsResponse{}, nil
 	}
-	page := proto.CloneOf(f.mu.bulk[n])
+	page := proto.CloneOf(f.mu.bulkPages[n])
 	if m.GetDryRun() {
 		page.Changed, page.MovedOn = 0, 0
 	}
-	if n+1 < len(f.mu.bulk) {
+	if n+1 < len(f.mu.bulkPages) {
 		page.NextPageToken = strconv.Itoa(n + 1)
 	}
 	return page, nil
