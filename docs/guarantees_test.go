@@ -17,8 +17,8 @@ const invariants = 12
 // testLink matches a link such as [`TestExplore`](../../storage/claim/explorer_test.go).
 var testLink = regexp.MustCompile("\\[`(Test\\w+)`\\]\\(([^)]+_test\\.go)\\)")
 
-// TestInvariantsNameTheirTests fails if guarantees.md omits an invariant or links to a test that does not exist.
-func TestInvariantsNameTheirTests(t *testing.T) {
+// guarantees.md has a table row for each invariant, I1 to I12.
+func TestEveryInvariantLinksToTestsThatExist(t *testing.T) {
 	t.Parallel()
 	page, err := fs.ReadFile(docs.Files, "reference/guarantees.md")
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// savedAs returns text as editors and shells save it.
-func savedAs(t *testing.T, text string) map[string][]byte {
+// fileEncodings returns text in the encodings and line endings in which editors and shells save it.
+func fileEncodings(t *testing.T, text string) map[string][]byte {
 	t.Helper()
 	crlf := strings.ReplaceAll(text, "\n", "\r\n")
 	utf16 := func(order unicode.Endianness, bom unicode.BOMPolicy) []byte {
@@ -31,15 +31,16 @@ func savedAs(t *testing.T, text string) map[string][]byte {
 	}
 }
 
-func TestSecret(t *testing.T) {
+func TestSecretDecodesTextFilesAndKeepsBinaryKeys(t *testing.T) {
 	t.Parallel()
 	for _, secret := range []string{"wf_live_abc", "postgres://u:pässword@db/x"} {
-		for name, data := range savedAs(t, secret+"\n") {
+		for name, data := range fileEncodings(t, secret+"\n") {
 			if got := Secret(data); got != secret {
 				t.Errorf("%s: got %q, want %q", name, got, secret)
 			}
 		}
 	}
+	// These start like UTF-16, but are not text.
 	for _, binary := range []string{"\xff\xfe\x91\x5a\x07\xc3\x44\x9e", "\x41\x00\x91\x5a\x07\xc3\x44\x9e"} {
 		if got := Secret([]byte(binary)); got != binary {
 			t.Errorf("the binary key %x changed to %x", binary, got)
@@ -47,21 +48,21 @@ func TestSecret(t *testing.T) {
 	}
 }
 
-type endless struct{ read int }
+type endlessReader struct{ read int }
 
-func (e *endless) Read(p []byte) (int, error) {
+func (e *endlessReader) Read(p []byte) (int, error) {
 	e.read += len(p)
 	return len(p), nil
 }
 
 func TestReadStopsAtTheLimit(t *testing.T) {
 	t.Parallel()
-	var source endless
+	var source endlessReader
 	if _, err := Read(&source, 1000); !errors.Is(err, ErrTooLarge) || source.read != 1001 {
-		t.Errorf("got %v after %d bytes", err, source.read)
+		t.Errorf("error = %v after %d bytes, want ErrTooLarge after 1001", err, source.read)
 	}
 	if data, err := Read(strings.NewReader("abc"), 3); err != nil || string(data) != "abc" {
-		t.Errorf("at the limit: %q, %v", data, err)
+		t.Errorf("input at the limit = %q, error %v; want abc", data, err)
 	}
 }
 
@@ -80,7 +81,7 @@ type sample struct {
 	limits  `yaml:",inline"`
 }
 
-func TestYAMLAsSaved(t *testing.T) {
+func TestYAMLDecodesLenientValuesInEveryEncoding(t *testing.T) {
 	t.Parallel()
 	const text = `---
 # a comment with a` + "\u00a0" + `no-break space
@@ -106,15 +107,15 @@ items:
 			{Name: "a\u00a0", Lease: day, limits: limits{Keys: 10}},
 		},
 	}
-	for name, data := range savedAs(t, text) {
+	for name, data := range fileEncodings(t, text) {
 		var got sample
 		if err := YAML(data, &got); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: got %+v, %v", name, got, err)
+			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, want)
 		}
 	}
 }
 
-func TestYAMLErrors(t *testing.T) {
+func TestYAMLErrorsReportKindLineAndKey(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		text string
@@ -143,7 +144,7 @@ func TestYAMLErrors(t *testing.T) {
 		{"name:\u00a0a\n", ErrWhitespace, 1, ""},
 		{"name: a\u00a0\n", ErrWhitespace, 1, "name"},
 	} {
-		for name, data := range savedAs(t, c.text) {
+		for name, data := range fileEncodings(t, c.text) {
 			err := YAML(data, &sample{})
 			if got, ok := errors.AsType[*Error](err); !ok || !errors.Is(got, c.kind) || got.Line != c.line || got.Key != c.key {
 				t.Errorf("%q, %s: got %v; want %v for %q on line %d", c.text, name, err, c.kind, c.key, c.line)
@@ -152,7 +153,7 @@ func TestYAMLErrors(t *testing.T) {
 	}
 }
 
-func TestYAMLBounds(t *testing.T) {
+func TestYAMLRejectsAliasBombsAndTooManyKeys(t *testing.T) {
 	t.Parallel()
 	aliases := "items:\n  - &a0 {}\n"
 	for i := range 40 {
@@ -164,7 +165,7 @@ func TestYAMLBounds(t *testing.T) {
 		"many keys":           strings.Repeat("name: a\n", keysMax+1),
 	} {
 		if err := YAML([]byte(text), &sample{}); !errors.Is(err, ErrTooLarge) {
-			t.Errorf("%s: got %.200v", name, err)
+			t.Errorf("%s: error = %.200v, want ErrTooLarge", name, err)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func TestInvalidConfigurationKeepsPasswordsSecret(t *testing.T) {
 		"--broker sqs://h/1/queue", "--broker sqs://u:SECRET@h/1",
 	} {
 		if err := start(args); !errors.Is(err, errConfig) || strings.Contains(err.Error(), "SECRET") {
-			t.Errorf("%s: %v", args, err)
+			t.Errorf("%s: error = %v, want errConfig without the password", args, err)
 		}
 	}
 }
@@ -53,23 +53,23 @@ func TestURLFileOverridesTheEnvironment(t *testing.T) {
 	}
 	cfg, err := parseConfig([]string{"--broker-file", file}, func(name string) string { return name })
 	if err != nil || cfg.brokerURL != "nats://file" || cfg.databaseURL != "DATABASE_URL" {
-		t.Errorf("%+v, %v", cfg, err)
+		t.Errorf("config = %+v, error %v; want the broker URL from the file and the database URL from the environment", cfg, err)
 	}
 }
 
-func TestBrokerURLWithSeveralHosts(t *testing.T) {
+func TestBrokerURLSplitsHostsButNotThePassword(t *testing.T) {
 	u, err := parseBrokerURL("kafka://me:a,b%40@one:9092,[::1]:9093,three?sasl=plain")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if password, _ := u.User.Password(); password != "a,b@" || u.take("sasl") != "plain" || !slices.Equal(u.hosts, []string{"one:9092", "[::1]:9093", "three"}) {
-		t.Errorf("%v, %v", u, u.hosts)
+		t.Errorf("URL %v with hosts %v, want the password a,b@, sasl=plain and three hosts", u, u.hosts)
 	}
 }
 
 func TestEndlessURLFileIsRefused(t *testing.T) {
 	_, err := parseConfig([]string{"--database-file", "/dev/zero", "--broker", "nats://127.0.0.1"}, func(string) string { return "" })
 	if !errors.Is(err, readlimit.ErrTooLarge) {
-		t.Errorf("got %v", err)
+		t.Errorf("error = %v, want ErrTooLarge", err)
 	}
 }

@@ -27,7 +27,7 @@ import (
 )
 
 // Apache Kafka cannot check an IAM signature. A mock takes the sign-in, and the AWS SDK signs the same request.
-func TestMSKIAMSignsIn(t *testing.T) {
+func TestMSKIAMSignatureMatchesTheAWSSDK(t *testing.T) {
 	credentials := aws.Credentials{AccessKeyID: "test", SecretAccessKey: "secret", SessionToken: "session"}
 	listener, authority := listenTLS(t)
 	for name, value := range map[string]string{
@@ -47,7 +47,7 @@ func TestMSKIAMSignsIn(t *testing.T) {
 
 	conn, err := listener.Accept()
 	check(t, err)
-	defer conn.Close() //nolint:errcheck // the test has its answer
+	defer conn.Close() //nolint:errcheck // the sign-in has been read by then
 	var got map[string]string
 	check(t, json.Unmarshal(readSignIn(t, conn), &got))
 
@@ -74,7 +74,7 @@ func listenTLS(t *testing.T) (_ net.Listener, authorityFile string) {
 	return listener, authorityFile
 }
 
-// readSignIn answers Kafka requests until the client sends its SASL data.
+// readSignIn responds to Kafka requests until the client sends its SASL data.
 func readSignIn(t *testing.T, conn net.Conn) []byte {
 	t.Helper()
 	const mechanism = "AWS_MSK_IAM"
@@ -96,12 +96,12 @@ func readSignIn(t *testing.T, conn net.Conn) []byte {
 			}
 		case *kmsg.SASLHandshakeResponse:
 			if r.SupportedMechanisms = []string{mechanism}; string(body[2:]) != mechanism {
-				t.Fatalf("mechanism %q", body)
+				t.Fatalf("SASL mechanism = %q, want AWS_MSK_IAM", body)
 			}
 		case *kmsg.SASLAuthenticateResponse:
 			return body[4:]
 		default:
-			t.Fatalf("%T before the sign-in", request)
+			t.Fatalf("unexpected %T before the sign-in", request)
 		}
 		reply := response.AppendTo(frame[4:8:8]) // after the correlation ID
 		_, err = conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(reply))), reply...))

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func TestKafkaCompression(t *testing.T) {
+func TestKafkaUsesSnappyUnlessDisabledOrOnAzureEventHubs(t *testing.T) {
 	t.Parallel()
 	for address, want := range map[string]kgo.CompressionCodec{
 		"kafka://broker":                               kgo.SnappyCompression(),
@@ -18,7 +18,7 @@ func TestKafkaCompression(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := kafkaCompression(u); got != want || err != nil || u.RawQuery != "" {
-			t.Errorf("%s: %v, %v", address, got, err)
+			t.Errorf("%s: codec %v, error %v; want %v and the parameter consumed", address, got, err, want)
 		}
 	}
 }

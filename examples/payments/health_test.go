@@ -26,7 +26,7 @@ func TestHungHandlerIsCanceledAndThenFailsTheHealthCheck(t *testing.T) {
 		time.Sleep(handlerTimeout)
 		expect(http.StatusOK)
 		if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			t.Errorf("the handler's context has error %v", ctx.Err())
+			t.Errorf("the handler's context has error %v, want DeadlineExceeded", ctx.Err())
 		}
 		time.Sleep(stallTimeout)
 		expect(http.StatusServiceUnavailable)

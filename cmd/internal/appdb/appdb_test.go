@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-func TestParseURL(t *testing.T) {
+func TestParseURLAcceptsOnlyWellFormedPostgresURLs(t *testing.T) {
 	t.Parallel()
 	for address, want := range map[string]error{
 		"postgres://u@h/app":                   nil,
@@ -20,13 +20,13 @@ func TestParseURL(t *testing.T) {
 	} {
 		cfg, err := ParseURL(address)
 		if !errors.Is(err, want) {
-			t.Errorf("%s: %v, want %v", address, err, want)
+			t.Errorf("%s: error = %v, want %v", address, err, want)
 		}
 		if err != nil {
 			continue
 		}
 		if c := cfg.ConnConfig; c.Database != "app" || c.DefaultQueryExecMode != pgx.QueryExecModeExec || c.RuntimeParams["pool_max_conns"] != "" {
-			t.Errorf("%s: database %q, mode %v, parameters %v", address, c.Database, c.DefaultQueryExecMode, c.RuntimeParams)
+			t.Errorf("%s: database %q, mode %v, parameters %v; want app, exec mode and no pool_max_conns", address, c.Database, c.DefaultQueryExecMode, c.RuntimeParams)
 		}
 	}
 }

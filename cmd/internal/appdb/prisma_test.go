@@ -5,9 +5,10 @@ import (
 	"testing"
 )
 
-func TestPrismaParameters(t *testing.T) {
+func TestPrismaURLParametersAreTranslatedOrDropped(t *testing.T) {
 	t.Setenv("PGSSLKEY", "")
 	const base = "postgres://u:p%3F@h/app"
+	// Each row maps a Prisma query string to the one that pgx should get.
 	for query, want := range map[string]string{
 		"":               "",
 		"?schema=public": "",
@@ -21,15 +22,15 @@ func TestPrismaParameters(t *testing.T) {
 		"?sslcert=me.pem&sslkey=me.key":                    "?sslcert=me.pem&sslkey=me.key",
 	} {
 		if got, err := fromPrisma(base + query); got != base+want {
-			t.Errorf("%s: %s, %v", query, got, err)
+			t.Errorf("fromPrisma(%s) = %s, %v; want %s", query, got, err, base+want)
 		}
 	}
 	if _, err := ParseURL(base + "?sslidentity=me.p12&sslpassword=x"); !errors.Is(err, ErrIdentity) {
-		t.Error(err)
+		t.Errorf("a PKCS #12 identity: error = %v, want ErrIdentity", err)
 	}
 	for table, want := range map[string]string{"outbox": "shop.outbox", "other.outbox": "other.outbox"} {
 		if got := Table(base+"?schema=shop&pgbouncer=true", table); got != want {
-			t.Errorf("%s: %s", table, got)
+			t.Errorf("Table(%s) = %s, want %s", table, got, want)
 		}
 	}
 }

@@ -61,10 +61,10 @@ var blockChecks = map[string]func(*testing.T, *codeBlock) error{
 	"ts express":      nil, // by sdk/typescript/test/orm/guide.integration.test.ts, as are the next two
 	"sh express":      nil,
 	"prisma express":  nil,
-	"yaml prometheus": nil, // by TestProductionGuideAlerts in cmd/warifu/monitoring
+	"yaml prometheus": nil, // by cmd/warifu/monitoring/production_guide_test.go
 	"go adapter":      nil, // by TestDocsQuoteTestedCode
 	"go recipe":       nil, // by TestDocsQuoteTestedCode
-	"sh install":      nil, // by TestInstallFromCheckout in deploy/release/compat
+	"sh install":      nil, // by deploy/release/compat/install_test.go
 	"promql":          checkMetrics,
 
 	"http a minute later":   nil, // by TestProtocolPageShowsTheServersResponses, as is the next

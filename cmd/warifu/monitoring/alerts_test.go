@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// scenario causes a fault, and passes its alerts to monitor.cycle.
+// scenario causes a fault, and passes its alerts to monitor.checkFireAndClear.
 type scenario struct {
 	name   string
 	run    func(t *testing.T, alerts []string)
@@ -40,7 +40,7 @@ var scenarios = []scenario{
 	{"the filter is corrupt", filterCorrupt, []string{"WarifuFilterWrong"}},
 	{"a result is corrupt", resultCorrupt, []string{"WarifuSealedUnreadable"}},
 	{"claims wait in doubt on two servers", doubtOnTwoServers, []string{"WarifuInDoubt"}},
-	{"claims wait in doubt on the embedded store", doubtOnDisk, []string{"WarifuInDoubt"}},
+	{"claims wait in doubt on the embedded store", doubtOnEmbeddedStore, []string{"WarifuInDoubt"}},
 }
 
 func TestEveryPagingAlertHasAScenario(t *testing.T) {
@@ -60,7 +60,7 @@ func TestEveryPagingAlertHasAScenario(t *testing.T) {
 	}
 }
 
-func TestAlerts(t *testing.T) {
+func TestEachFaultFiresAndClearsItsAlerts(t *testing.T) {
 	testdb.Require(t)
 	testbinary.Track(t)
 	t.Parallel()
@@ -74,15 +74,15 @@ func TestAlerts(t *testing.T) {
 
 func rollingRestart(t *testing.T, _ []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
+	s := newPostgresInstallation(t)
 	// The other scenarios compete for the machine. A slow connection must not fail a claim here.
-	serve := func() *server { return s.serve("--store-acquire-timeout", "4s").load("orders") }
+	serve := func() *server { return s.serve("--store-acquire-timeout", "4s").withLoad("orders") }
 	fixed, replaced := serve(), serve()
-	m := watch(t, []*server{fixed, replaced})
+	m := startMonitor(t, []*server{fixed, replaced})
 	m.await("warifu:rpc_errors:ratio_rate5m == 0")
 	// The longest wait of an alert that a default setting could raise is ten minutes.
-	pause := func() { noError(t, backoff.Sleep(t.Context(), scaled(12*time.Minute))) }
-	pause()
+	outlastAlertDelays := func() { noError(t, backoff.Sleep(t.Context(), scaled(12*time.Minute))) }
+	outlastAlertDelays()
 
 	next := serve()
 	m.setTargets(fixed, replaced, next)
@@ -91,12 +91,12 @@ func rollingRestart(t *testing.T, _ []string) {
 	replaced.Stop()
 	fixed.Stop()
 	fixed.start()
-	pause()
+	outlastAlertDelays()
 
 	m.await(scaleRules(t, `count(sum by (instance) (rate(warifu_claims_total{decision="granted"}[5m])) > 0) == 2`, speedUp()))
 	for _, match := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(string(must[[]byte](t)(os.ReadFile(rulesFile))), -1) {
 		if len(m.Query("last_over_time("+firing(match[1])+"[1d])")) > 0 {
-			t.Errorf("%s fired", match[1])
+			t.Errorf("%s fired during a healthy rolling restart", match[1])
 		}
 	}
 	if len(m.Query("up == 0")) > 0 {
@@ -111,9 +111,9 @@ func rollingRestart(t *testing.T, _ []string) {
 
 func staticTargetDies(t *testing.T, alerts []string) {
 	t.Helper()
-	v, other := onDisk(t).serve().load("orders"), onDisk(t).serve()
-	m := watch(t, nil, v, other)
-	m.cycle(alerts, v.Kill, func() {
+	v, other := newEmbeddedInstallation(t).serve().withLoad("orders"), newEmbeddedInstallation(t).serve()
+	m := startMonitor(t, nil, v, other)
+	m.checkFireAndClear(alerts, v.Kill, func() {
 		if len(m.Query(firing("WarifuDown")+` and on (job) up == 0`)) != 1 {
 			t.Error("the alert does not name the job that is down")
 		}
@@ -123,24 +123,24 @@ func staticTargetDies(t *testing.T, alerts []string) {
 
 func targetsVanish(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onDisk(t)
-	v := s.serve().load("orders")
-	m := watch(t, []*server{v})
-	m.cycle(alerts, func() {
+	s := newEmbeddedInstallation(t)
+	v := s.serve().withLoad("orders")
+	m := startMonitor(t, []*server{v})
+	m.checkFireAndClear(alerts, func() {
 		m.setTargets()
 		m.await("absent(up)")
 		v.Kill()
-	}, func() { m.setTargets(s.serve().load("orders")) })
+	}, func() { m.setTargets(s.serve().withLoad("orders")) })
 }
 
-// shortTimeouts let a server answer a scrape within the scaled interval while its database is down.
+// shortTimeouts let a server respond to a scrape within the scaled interval while its database is down.
 var shortTimeouts = []string{"--store-timeout", "1s"}
 
 func databaseStops(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
-	m := watch(t, []*server{s.serve(shortTimeouts...).load("orders")})
-	m.cycle(alerts, func() { noError(t, s.database.Stop()) }, func() {
+	s := newPostgresInstallation(t)
+	m := startMonitor(t, []*server{s.serve(shortTimeouts...).withLoad("orders")})
+	m.checkFireAndClear(alerts, func() { noError(t, s.database.Stop()) }, func() {
 		m.await("warifu:rpc_errors:ratio_rate5m > 0.99") // failures inside batches count in full
 		m.await(`warifu_rpc_partial_failures_total{method="BatchClaim"} > 0`)
 		noError(t, s.database.Start())
@@ -149,20 +149,20 @@ func databaseStops(t *testing.T, alerts []string) {
 
 func claimsFailOpen(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
+	s := newPostgresInstallation(t)
 	v := s.serve(append([]string{"--journal", t.TempDir()}, shortTimeouts...)...)
-	s.change("consumers", "put", "orders", "--tenant", "shop", "--on-unavailable", "FAIL_OPEN")
-	m := watch(t, []*server{v.load("orders")})
-	m.cycle(alerts, func() { noError(t, s.database.Stop()) }, func() { noError(t, s.database.Start()) })
+	s.cliWithReason("consumers", "put", "orders", "--tenant", "shop", "--on-unavailable", "FAIL_OPEN")
+	m := startMonitor(t, []*server{v.withLoad("orders")})
+	m.checkFireAndClear(alerts, func() { noError(t, s.database.Stop()) }, func() { noError(t, s.database.Start()) })
 }
 
 // backUp dumps the database, changes its claims and its registry, and returns a function that
 // restores the dump.
 func backUp(v *server) (restore func()) {
-	s, t := v.site, v.site.t
+	s, t := v.installation, v.installation.t
 	dump := must[[]byte](t)(s.database.Run(t.Context(), nil, "pg_dump", "--format=custom", s.store))
-	noError(t, process(t.Context(), v.client(), "orders", "lost"))
-	s.change("tenants", "create", "lost")
+	noError(t, processEvent(t.Context(), v.client(), "orders", "lost"))
+	s.cliWithReason("tenants", "create", "lost")
 	return func() {
 		poll.EventuallyNoError(t, "pg_restore wins its locks", func() error {
 			_, err := s.database.Run(t.Context(), dump, "pg_restore", "--clean", "--single-transaction", "--dbname", s.store)
@@ -173,14 +173,14 @@ func backUp(v *server) (restore func()) {
 
 func newServerAfterRestore(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
-	old := s.serve().load("orders")
+	s := newPostgresInstallation(t)
+	old := s.serve().withLoad("orders")
 	restore := backUp(old)
-	m := watch(t, []*server{old})
-	m.cycle(alerts, func() {
+	m := startMonitor(t, []*server{old})
+	m.checkFireAndClear(alerts, func() {
 		old.Kill()
 		restore()
-		v := s.serve().load("orders")
+		v := s.serve().withLoad("orders")
 		v.MustAwait(t, "to count the loss before its first scrape", func() bool {
 			_, metrics := s.get("http://" + v.metrics + "/metrics")
 			return strings.Contains(metrics, "\nwarifu_history_lost_total 1\n")
@@ -191,71 +191,71 @@ func newServerAfterRestore(t *testing.T, alerts []string) {
 
 func restoreUnderServer(t *testing.T, alerts []string) {
 	t.Helper()
-	v := onPostgreSQL(t).serve().load("orders")
+	v := newPostgresInstallation(t).serve().withLoad("orders")
 	restore := backUp(v)
-	watch(t, []*server{v}).cycle(alerts, restore, func() {})
+	startMonitor(t, []*server{v}).checkFireAndClear(alerts, restore, func() {})
 }
 
-// startupHangs has the database accept connections, but tell the readiness check that it is read-only.
+// startupHangs has the database accept connections, but report to the readiness check that it is read-only.
 func startupHangs(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
-	v := s.serve().load("orders")
-	watch(t, []*server{v}).cycle(alerts, func() {
+	s := newPostgresInstallation(t)
+	v := s.serve().withLoad("orders")
+	startMonitor(t, []*server{v}).checkFireAndClear(alerts, func() {
 		v.Kill()
-		s.sql(`ALTER DATABASE warifu SET search_path = public, pg_catalog;
+		s.execSQL(`ALTER DATABASE warifu SET search_path = public, pg_catalog;
 			CREATE FUNCTION public.current_setting(text) RETURNS text
 			RETURN CASE $1 WHEN 'transaction_read_only' THEN 'on' ELSE pg_catalog.current_setting($1) END`)
 		v.launch()
-	}, func() { s.sql("DROP FUNCTION public.current_setting") })
+	}, func() { s.execSQL("DROP FUNCTION public.current_setting") })
 }
 
 const clockError = 5 * 24 * time.Hour
 
 func clockAhead(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onDisk(t)
+	s := newEmbeddedInstallation(t)
 	lag := clockError
 	store := must[*pebble.Store](t)(pebble.Open(pebble.Config{
 		Dir: strings.TrimPrefix(s.store, "pebble:"), Clock: func() time.Time { return time.Now().Add(-lag) }, Monotonic: func() time.Duration { return 0 },
 	}))
 	lag = 0 // the host wakes from a suspension
 	noError(t, store.Close())
-	v := s.serve().load("orders")
-	watch(t, []*server{v}).cycle(alerts, func() {}, func() { s.change("clock", "confirm") })
+	v := s.serve().withLoad("orders")
+	startMonitor(t, []*server{v}).checkFireAndClear(alerts, func() {}, func() { s.cliWithReason("clock", "confirm") })
 }
 
 func clockBehind(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onDisk(t)
-	v := s.serve().load("orders")
-	watch(t, []*server{v}).cycle(alerts, func() {
+	s := newEmbeddedInstallation(t)
+	v := s.serve().withLoad("orders")
+	startMonitor(t, []*server{v}).checkFireAndClear(alerts, func() {
 		v.Kill()
 		store := must[*pebble.Store](t)(pebble.Open(pebble.Config{
 			Dir: strings.TrimPrefix(s.store, "pebble:"), Clock: func() time.Time { return time.Now().Add(clockError) },
 		}))
 		noError(t, store.Close())
 		v.start()
-	}, func() { s.change("clock", "repair") })
+	}, func() { s.cliWithReason("clock", "repair") })
 }
 
 // databaseFills has PostgreSQL raise the error of a full disk for every new record.
 func databaseFills(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
-	s.sql(`CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'`)
-	watch(t, []*server{s.serve().load("orders")}).cycle(alerts,
-		func() { s.sql(`CREATE TRIGGER no_space BEFORE INSERT ON claims EXECUTE FUNCTION no_space()`) },
-		func() { s.sql(`DROP TRIGGER no_space ON claims`) })
+	s := newPostgresInstallation(t)
+	s.execSQL(`CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'`)
+	startMonitor(t, []*server{s.serve().withLoad("orders")}).checkFireAndClear(alerts,
+		func() { s.execSQL(`CREATE TRIGGER no_space BEFORE INSERT ON claims EXECUTE FUNCTION no_space()`) },
+		func() { s.execSQL(`DROP TRIGGER no_space ON claims`) })
 }
 
 func resultCorrupt(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
-	v := s.serve("--seal-key-files", "k1="+s.write("seal.key", "8f1c5a0e6d7b3924c0ae51f7d2b8460397e4a1cb5d02f8673b9e4c1a07d65f28")).load("orders")
-	noError(t, process(t.Context(), v.client(), "orders", "corrupt"))
-	watch(t, []*server{v}).cycle(alerts, func() {
-		s.sql(`UPDATE claims SET result = set_byte(result, length(result) - 1, get_byte(result, length(result) - 1) # 1) WHERE event_id = 'corrupt'`)
-		_ = process(t.Context(), v.client(), "orders", "corrupt") // a duplicate without its result
+	s := newPostgresInstallation(t)
+	v := s.serve("--seal-key-files", "k1="+s.write("seal.key", "8f1c5a0e6d7b3924c0ae51f7d2b8460397e4a1cb5d02f8673b9e4c1a07d65f28")).withLoad("orders")
+	noError(t, processEvent(t.Context(), v.client(), "orders", "corrupt"))
+	startMonitor(t, []*server{v}).checkFireAndClear(alerts, func() {
+		s.execSQL(`UPDATE claims SET result = set_byte(result, length(result) - 1, get_byte(result, length(result) - 1) # 1) WHERE event_id = 'corrupt'`)
+		_ = processEvent(t.Context(), v.client(), "orders", "corrupt") // a duplicate without its result
 	}, func() {})
 }

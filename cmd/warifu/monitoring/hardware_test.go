@@ -23,8 +23,8 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// serveHere runs a server in the test's process, where its disk and its memory can be made to fail.
-func (s *site) serveHere(disk vfs.FS) (*server, *pebble.Store) {
+// serveInProcess runs a server in the test's process, where its disk and its memory can be made to fail.
+func (s *installation) serveInProcess(disk vfs.FS) (*server, *pebble.Store) {
 	t, v := s.t, s.newServer("--drain-delay", "0s", "--log-level", "error")
 	sys := &system.System{Now: time.Now, Disk: disk, Stderr: t.Output()}
 	cmd := &cobra.Command{}
@@ -36,14 +36,14 @@ func (s *site) serveHere(disk vfs.FS) (*server, *pebble.Store) {
 	store := must[*stores.Store](t)(stores.Open(t.Context(), sys, cfg, sys.Logger(cfg.LogFormat, level)))
 	listener := must[net.Listener](t)(new(net.ListenConfig).Listen(t.Context(), "tcp", v.api))
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
-	ended := make(chan error, 1)
-	go func() { ended <- daemon.Serve(ctx, sys, cfg, listener, store) }()
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- daemon.Serve(ctx, sys, cfg, listener, store) }()
 	t.Cleanup(func() {
 		stop()
-		noError(t, <-ended)
+		noError(t, <-serveErr)
 		noError(t, store.Close())
 	})
-	v.open()
+	v.awaitReady()
 	return v, store.Embedded
 }
 
@@ -60,11 +60,12 @@ func (d *fillableDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: 1 << 40}, nil
 }
 
+// diskFills and filterCorrupt are alert scenarios; see scenarios in alerts_test.go.
 func diskFills(t *testing.T, alerts []string) {
 	t.Helper()
 	disk := &fillableDisk{FS: vfs.Default}
-	v, _ := onDisk(t).serveHere(disk)
-	watch(t, []*server{v.load("orders")}).cycle(alerts, func() { disk.full.Store(true) }, func() { disk.full.Store(false) })
+	v, _ := newEmbeddedInstallation(t).serveInProcess(disk)
+	startMonitor(t, []*server{v.withLoad("orders")}).checkFireAndClear(alerts, func() { disk.full.Store(true) }, func() { disk.full.Store(false) })
 }
 
 // wipeFilter zeroes the bits of a store's filter, as faulty memory might.
@@ -79,9 +80,10 @@ func wipeFilter(store *pebble.Store) {
 	}
 }
 
+// filterCorrupt wipes the Bloom filter, so that it wrongly reports stored keys as absent.
 func filterCorrupt(t *testing.T, alerts []string) {
 	t.Helper()
-	v, store := onDisk(t).serveHere(nil)
+	v, store := newEmbeddedInstallation(t).serveInProcess(nil)
 	// The store checks one in 1,024 of the keys that the filter reports as absent.
 	deliver := func() {
 		client := v.client()
@@ -94,7 +96,7 @@ func filterCorrupt(t *testing.T, alerts []string) {
 		all.Wait()
 	}
 	deliver()
-	watch(t, []*server{v.load("orders")}).cycle(alerts, func() {
+	startMonitor(t, []*server{v.withLoad("orders")}).checkFireAndClear(alerts, func() {
 		poll.Eventually(t, "a check finds a stored key", func() bool {
 			wipeFilter(store)
 			deliver()

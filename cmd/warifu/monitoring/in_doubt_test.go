@@ -12,35 +12,38 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// doubtOnTwoServers is an alert scenario. The servers keep reporting the last count while the
+// database is down, and a separate alert shows that the count is stale.
 func doubtOnTwoServers(t *testing.T, alerts []string) {
 	t.Helper()
-	s := onPostgreSQL(t)
+	s := newPostgresInstallation(t)
 	a, b := s.serve(shortTimeouts...), s.serve(shortTimeouts...)
-	doubtOutlastsRestart(t, alerts[0], []*server{a, b}, func(m *monitor) {
+	checkInDoubtAlertSurvivesRestart(t, alerts[0], []*server{a, b}, func(m *monitor) {
 		noError(t, s.database.Stop())
 		m.await(firing("WarifuInDoubtUncounted"))
 		m.await("count(warifu_in_doubt_claims == 37) == 2")
 		noError(t, s.database.Start())
 		m.await("absent(" + firing("WarifuInDoubtUncounted") + ")")
-		b.open()
+		b.awaitReady()
 	})
 }
 
-func doubtOnDisk(t *testing.T, alerts []string) {
+// doubtOnEmbeddedStore is an alert scenario. The alert keeps firing although no counter changes.
+func doubtOnEmbeddedStore(t *testing.T, alerts []string) {
 	t.Helper()
-	doubtOutlastsRestart(t, alerts[0], []*server{onDisk(t).serve()}, func(m *monitor) {
+	checkInDoubtAlertSurvivesRestart(t, alerts[0], []*server{newEmbeddedInstallation(t).serve()}, func(m *monitor) {
 		noError(t, backoff.Sleep(t.Context(), scaled(17*time.Minute))) // longer than any range over a counter
 		m.await("warifu_in_doubt_oldest_seconds > 17 * 60 / " + strconv.Itoa(speedUp()))
 	})
 }
 
-// doubtOutlastsRestart puts 37 claims in doubt, kills and restarts every server, calls meanwhile, and
-// resolves the claims. The alert must fire once, and without a gap.
-func doubtOutlastsRestart(t *testing.T, alert string, servers []*server, meanwhile func(*monitor)) {
+// checkInDoubtAlertSurvivesRestart puts 37 claims in doubt, kills and restarts every server, calls
+// meanwhile, and resolves the claims. The alert must fire once, and without a gap.
+func checkInDoubtAlertSurvivesRestart(t *testing.T, alert string, servers []*server, meanwhile func(*monitor)) {
 	t.Helper()
-	s := servers[0].site
-	s.change("consumers", "put", "payments", "--tenant", "shop", "--on-lease-loss", "HOLD")
-	m := watch(t, servers)
+	s := servers[0].installation
+	s.cliWithReason("consumers", "put", "payments", "--tenant", "shop", "--on-lease-loss", "HOLD")
+	m := startMonitor(t, servers)
 	allReport := func(claims int) {
 		m.await(fmt.Sprintf("count(warifu_in_doubt_claims == %d) == %d", claims, len(servers)))
 	}
@@ -49,7 +52,7 @@ func doubtOutlastsRestart(t *testing.T, alert string, servers []*server, meanwhi
 		return out
 	}
 	allReport(0)
-	m.cycle([]string{alert}, func() {
+	m.checkFireAndClear([]string{alert}, func() {
 		client := servers[len(servers)-1].client() // that server has made the change, so it knows the policy
 		for i := range 37 {
 			must[warifu.Claim](t)(client.Claim(t.Context(), warifu.Event{Consumer: "payments", ID: strconv.Itoa(i)}, warifu.WithLease(time.Second)))
@@ -67,7 +70,7 @@ func doubtOutlastsRestart(t *testing.T, alert string, servers []*server, meanwhi
 		meanwhile(m)
 		poll.Eventually(t, "the finding counts the claims", func() bool { return strings.Contains(findings("OPEN"), "37 in doubt") })
 		if !m.Firing(alert) {
-			t.Error("the alert cleared while the claims wait")
+			t.Error("the alert cleared while the claims are still in doubt")
 		}
 		s.cliAs(s.createKey("read,resolve"), "claims", "retry-all", "payments", "--states", "IN_DOUBT", "--reason", "test", "--yes")
 	})

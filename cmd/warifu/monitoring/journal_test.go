@@ -14,17 +14,17 @@ import (
 func TestCommandsWarnOfFailOpenWithoutAJournal(t *testing.T) {
 	testbinary.Track(t)
 	t.Parallel()
-	s := onDatabase(t, pgtest.Config{Durable: true}) // or doctor would fail
-	without := s.serve()
+	s := newInstallationWithDatabase(t, pgtest.Config{Durable: true}) // or doctor would fail
+	withoutJournal := s.serve()
 	s.serve("--journal", t.TempDir())
 	warnings := func(stdout, stderr string) int { return strings.Count(stdout+stderr, presence.NoJournalWarning) }
 	const declared = "tenants: [{name: team, consumers: [{name: mail, on_unavailable: POLICY}]}]"
-	check := func(policy string, want int) {
+	wantWarnings := func(policy string, want int) {
 		t.Helper()
 		file := s.write("team.yaml", strings.Replace(declared, "POLICY", policy, 1))
 		put := []string{"consumers", "put", "mail", "--tenant", "team", "--on-unavailable", policy}
 		for _, args := range [][]string{{"apply", "-f", file}, put, append(put, "--dry-run")} {
-			if got := warnings(s.change(args...)); min(got, 1) != want {
+			if got := warnings(s.cliWithReason(args...)); min(got, 1) != want {
 				t.Errorf("%s: %v printed %d warnings, want %d", policy, args, got, want)
 			}
 		}
@@ -35,14 +35,14 @@ func TestCommandsWarnOfFailOpenWithoutAJournal(t *testing.T) {
 	}
 
 	file := s.write("new.yaml", strings.Replace(declared, "POLICY", "FAIL_OPEN", 1))
-	if got := warnings(s.change("apply", "-f", file, "--dry-run")); got != 1 {
-		t.Errorf("the preview of a new tenant printed %d warnings", got)
+	if got := warnings(s.cliWithReason("apply", "-f", file, "--dry-run")); got != 1 {
+		t.Errorf("the preview of a new tenant printed %d warnings, want 1", got)
 	}
-	check("FAIL_CLOSED", 0)
-	check("FAIL_OPEN", 1)
-	if got := warnings(s.change("apply", "-f", file)); got != 1 {
-		t.Errorf("an unchanged file printed %d warnings", got)
+	wantWarnings("FAIL_CLOSED", 0)
+	wantWarnings("FAIL_OPEN", 1)
+	if got := warnings(s.cliWithReason("apply", "-f", file)); got != 1 {
+		t.Errorf("an unchanged file printed %d warnings, want 1", got)
 	}
-	without.Stop()
-	check("FAIL_OPEN", 0)
+	withoutJournal.Stop()
+	wantWarnings("FAIL_OPEN", 0)
 }

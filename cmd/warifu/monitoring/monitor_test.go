@@ -48,7 +48,7 @@ func scaleRules(t *testing.T, rules string, factor int) string {
 	return secondsInRule.ReplaceAllString(rules, fmt.Sprintf("$0 / %d", factor))
 }
 
-func TestScaleRules(t *testing.T) {
+func TestScaleRulesDividesDurationsButNotMetricNames(t *testing.T) {
 	t.Parallel()
 	got := scaleRules(t, "warifu:ratio_rate5m and f(a[6h], 24 * 3600) offset 1h < 10 * 60\nfor: 1m", 30)
 	if want := "warifu:ratio_rate5m and f(a[12m], 24 * 3600 / 30) offset 2m < 10 * 60 / 30\nfor: 2s"; got != want {
@@ -63,9 +63,9 @@ type monitor struct {
 	dir string
 }
 
-// watch starts a Prometheus that discovers the servers, and has the others as static targets of one
+// startMonitor starts a Prometheus that discovers the servers, and has the others as static targets of one
 // job each. No job is named after Warifu, because the rules must not depend on that.
-func watch(t *testing.T, discovered []*server, static ...*server) *monitor {
+func startMonitor(t *testing.T, discovered []*server, static ...*server) *monitor {
 	t.Helper()
 	m := &monitor{t: t, dir: t.TempDir()}
 	config := fmt.Sprintf(`global: {scrape_interval: %v, evaluation_interval: %v}
@@ -118,7 +118,7 @@ func awaitSeries(t *testing.T, p *promtest.Prometheus, expr string) {
 	deadline := time.Now().Add(scaled(35*time.Minute) + poll.Timeout)
 	for len(p.Query(expr)) == 0 {
 		if time.Now().After(deadline) {
-			t.Fatalf("still empty: %s", expr)
+			t.Fatalf("timed out waiting for a series that matches %s", expr)
 		}
 		noError(t, backoff.Sleep(t.Context(), 500*time.Millisecond))
 	}
@@ -128,8 +128,9 @@ func firing(alert string) string {
 	return fmt.Sprintf(`ALERTS{alertname=%q,alertstate="firing"}`, alert)
 }
 
-// cycle checks that the alerts are silent before a fault, start after it, and clear after the repair.
-func (m *monitor) cycle(alerts []string, fault, repair func()) {
+// checkFireAndClear checks that the alerts are silent before a fault, fire after it, and clear
+// after the repair.
+func (m *monitor) checkFireAndClear(alerts []string, fault, repair func()) {
 	m.t.Helper()
 	for _, alert := range alerts {
 		if m.Firing(alert) {

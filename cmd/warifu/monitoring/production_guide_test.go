@@ -9,14 +9,15 @@ import (
 	"github.com/warifu/warifu/internal/testbinary"
 )
 
-func TestProductionGuideAlerts(t *testing.T) {
+func TestProductionGuideScrapeConfigAlertsOnAStoppedServer(t *testing.T) {
 	testbinary.Track(t)
 	t.Parallel()
-	s := onPostgreSQL(t)
+	s := newPostgresInstallation(t)
 	v := s.serve()
 	read := func(name string) string { return string(must[[]byte](t)(os.ReadFile(repository + "/" + name))) }
 	_, config, _ := strings.Cut(read("docs/operate/production.md"), "<!-- prometheus -->\n```yaml\n")
 	config, _, _ = strings.Cut(config, "```")
+	// The rules run 60 times faster than in production.
 	s.write("warifu.rules.yaml", scaleRules(t, read("deploy/observability/prometheus/warifu.rules.yaml"), 60))
 	s.write("prometheus.yml", "global: {scrape_interval: 1s, evaluation_interval: 1s}\n"+strings.Replace(config, "127.0.0.1:9464", v.metrics, 1))
 	p := promtest.Start(t, s.dir)

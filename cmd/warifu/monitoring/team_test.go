@@ -18,8 +18,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// balance sends each request to the next server, and returns its address.
-func balance(t *testing.T, servers ...*server) string {
+// startRoundRobinBalancer sends each request to the next server. It returns its own address.
+func startRoundRobinBalancer(t *testing.T, servers ...*server) string {
 	t.Helper()
 	var next atomic.Int64
 	balancer := httptest.NewServer(&httputil.ReverseProxy{
@@ -33,12 +33,12 @@ func balance(t *testing.T, servers ...*server) string {
 }
 
 // followTeamGuide starts a Prometheus with the scrape job and the rules of the guide.
-func followTeamGuide(s *site, address string) *promtest.Prometheus {
+func followTeamGuide(s *installation, address string) *promtest.Prometheus {
 	t := s.t
 	guide := string(must[[]byte](t)(os.ReadFile(repository + "/docs/operate/team-alerts.md")))
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(guide, -1)
 	if len(blocks) < 2 {
-		t.Fatalf("the guide has %d YAML blocks", len(blocks))
+		t.Fatalf("the guide has %d YAML blocks, want at least 2", len(blocks))
 	}
 	s.write("warifu-read.key", s.createKey("read")+"\n")
 	s.write("team.rules.yml", scaleRules(t, blocks[1][1], 60))
@@ -47,14 +47,16 @@ func followTeamGuide(s *site, address string) *promtest.Prometheus {
 	return promtest.Start(t, s.dir)
 }
 
-func TestTeamScrapesThroughALoadBalancer(t *testing.T) {
+// A team scrapes its tenant's metrics from any server. Counters must not go backwards across
+// servers or restarts, and a database outage must not look like zero claims in doubt.
+func TestTeamMetricsAreConsistentThroughALoadBalancer(t *testing.T) {
 	testbinary.Track(t)
 	t.Parallel()
-	s := onPostgreSQL(t)
+	s := newPostgresInstallation(t)
 	a := s.serve()
-	s.change("consumers", "put", "payments", "--tenant", "shop", "--on-lease-loss", "HOLD")
+	s.cliWithReason("consumers", "put", "payments", "--tenant", "shop", "--on-lease-loss", "HOLD")
 	b := s.serve()
-	p := followTeamGuide(s, balance(t, a, b))
+	p := followTeamGuide(s, startRoundRobinBalancer(t, a, b))
 	const granted = `warifu_consumer_claims_total{tenant="shop",consumer="payments",decision="granted"}`
 	awaitSeries(t, p, granted+" == 0")
 
@@ -62,7 +64,7 @@ func TestTeamScrapesThroughALoadBalancer(t *testing.T) {
 	deliver := func() {
 		for _, client := range []*warifu.Client{a.client(), b.client(), a.client()} {
 			events++
-			noError(t, process(t.Context(), client, "payments", strconv.Itoa(events)))
+			noError(t, processEvent(t.Context(), client, "payments", strconv.Itoa(events)))
 		}
 		awaitSeries(t, p, fmt.Sprint(granted, " == ", events))
 	}
@@ -70,9 +72,9 @@ func TestTeamScrapesThroughALoadBalancer(t *testing.T) {
 	a.Stop()
 	a.start()
 	deliver()
-	awaitSeries(t, p, "count_over_time(("+granted+" == 6)[1h:1s]) > 3") // both servers have answered since
+	awaitSeries(t, p, "count_over_time(("+granted+" == 6)[1h:1s]) > 3") // both servers have been scraped since
 	if resets := p.Query("resets(" + granted + "[1h])"); resets[0] != 0 {
-		t.Errorf("the counter went backwards %v times", resets)
+		t.Errorf("the counter went backwards %v times, want 0", resets)
 	}
 	if p.Firing("ClaimsInDoubt") {
 		t.Error("the alert fires without a claim in doubt")

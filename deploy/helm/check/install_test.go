@@ -19,7 +19,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
 
-func TestInstall(t *testing.T) {
+// Helm talks to a real control plane, and a fake kubelet runs the pods as local processes.
+func TestChartInstallsAndUpgradesWithoutLosingRecords(t *testing.T) {
 	t.Parallel()
 	c := controlplane.Start(t)
 	for name, test := range map[string]func(*testing.T, *controlplane.Cluster){"embedded": testEmbedded, "sql": testSQL, "journal": testJournal} {
@@ -107,7 +108,7 @@ func testSQL(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subt
 	next := len(r.started)
 	r.upgrade(t, "--set=image.tag=v2,replicas=3")
 	if first := r.started[next].Spec.Containers[0]; first.Name != "migrate" || first.Image != "registry.example/warifu:v2" {
-		t.Errorf("the upgrade began with container %s of %s", first.Name, first.Image)
+		t.Errorf("the upgrade started with container %s of %s, want migrate with the new image", first.Name, first.Image)
 	}
 	r.checkReplay(t, 3)
 }
@@ -160,7 +161,7 @@ func checkPodOptions(t *testing.T, r *release) {
 			t.Errorf("%s has no native sidecar: %+v", p.Name, sidecars)
 		}
 		if p.Spec.NodeSelector["pool"] != "payments" || p.Spec.Tolerations[0].Key != "dedicated" {
-			t.Errorf("%s has node selector %v and tolerations %v", p.Name, p.Spec.NodeSelector, p.Spec.Tolerations)
+			t.Errorf("%s has node selector %v and tolerations %v, want those of options.yaml", p.Name, p.Spec.NodeSelector, p.Spec.Tolerations)
 		}
 		if p.account.Annotations["role"] != "database" {
 			t.Errorf("ServiceAccount %s lacks its annotation", p.Spec.ServiceAccountName)
@@ -174,7 +175,7 @@ func checkIngress(t *testing.T, r *release) {
 	r.Get(t, "/apis/networking.k8s.io/v1/namespaces/"+r.namespace+"/ingresses/warifu", &i)
 	backend := i.Spec.Rules[0].HTTP.Paths[0].Backend.Service
 	if !r.Responds(t, r.endpoints(t, backend.Name, backend.Port.Name)[0]+"/readyz") {
-		t.Error("the Ingress does not lead to the API")
+		t.Error("the Ingress does not route to the API")
 	}
 }
 
@@ -208,6 +209,6 @@ func checkServiceMonitor(t *testing.T, r *release) {
 	}
 	endpoint := monitor.Spec.Endpoints[0]
 	if !r.Responds(t, r.endpoints(t, selected[0].Name, endpoint.Port)[0]+endpoint.Path) {
-		t.Error("the ServiceMonitor does not lead to the metrics")
+		t.Error("the ServiceMonitor's endpoint does not serve the metrics")
 	}
 }

@@ -146,7 +146,7 @@ func (r *release) firstClaim(t *testing.T) {
 	r.deliver(t, url, "first")
 }
 
-// checkReplay checks that the given number of servers run, and that each remembers firstClaim.
+// checkReplay checks that the given number of servers run, and that each replays the result of firstClaim.
 func (r *release) checkReplay(t *testing.T, servers int) {
 	t.Helper()
 	urls := r.endpoints(t, "warifu", "api")

@@ -10,6 +10,7 @@ import (
 
 func TestRejectsUnsafeValues(t *testing.T) {
 	t.Parallel()
+	// Each row has a base values file, an unsafe override, and the field that the error must name.
 	for _, test := range []struct{ base, set, field string }{
 		{"embedded", "store=", "store"},
 		{"embedded", "replicas=2", "replicas"},
@@ -43,7 +44,7 @@ func TestRejectsUnsafeValues(t *testing.T) {
 	} {
 		message, err := helm(t, "template", chart, "--values=testdata/"+test.base+".yaml", "--set="+test.set).CombinedOutput()
 		if err == nil {
-			t.Errorf("%s accepts %s", test.base, test.set)
+			t.Errorf("%s values with %s render, want an error", test.base, test.set)
 		} else if !strings.Contains(string(message), test.field) {
 			t.Errorf("the error for %s does not name %s: %s", test.set, test.field, message)
 		}

@@ -15,13 +15,13 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func TestArchiveDeduplicates(t *testing.T) {
+func TestServerFromTheArchiveDeduplicates(t *testing.T) {
 	t.Parallel()
 	bin := unpackArchive(t)
 	checkCommand(t, shell{dir: bin, env: startServer(t, bin).ClientEnv()}, filepath.Join(bin, "warifu"))
 }
 
-func TestRelayPublishesAnEvent(t *testing.T) {
+func TestRelayFromTheArchivePublishesAnOutboxEvent(t *testing.T) {
 	t.Parallel()
 	sh := shell{dir: unpackArchive(t)}
 	if got := sh.run(t, "./warifu-relay", "--version"); got != "warifu-relay "+tag {
@@ -42,7 +42,7 @@ func TestRelayPublishesAnEvent(t *testing.T) {
 	}))
 
 	broker, redis := startRedis(t)
-	relay := subprocess.MustStart(t, sh.with("DATABASE_URL="+database, "BROKER_URL=redis://"+broker).command("./warifu-relay"))
+	relay := subprocess.MustStart(t, sh.withEnv("DATABASE_URL="+database, "BROKER_URL=redis://"+broker).command("./warifu-relay"))
 	relay.MustAwait(t, "to publish the event", func() bool {
 		return strings.Contains(redis("XRANGE", "orders", "-", "+"), "warifu-event-id\norder-1")
 	})

@@ -20,10 +20,10 @@ func TestDebDeduplicatesOnTheEmbeddedStore(t *testing.T) {
 	m := installDeb(t)
 	admin := find(t, `(wf_\S+)`, m.sudo(t, "-u warifu warifu keys bootstrap"))
 	client := m.startService(t)
-	operator := client.with("WARIFU_API_KEY=" + admin)
+	operator := client.withEnv("WARIFU_API_KEY=" + admin)
 	operator.run(t, "warifu", "tenants", "create", "shop", "--reason", "test")
 	key := operator.run(t, "warifu", "keys", "create", "--tenant", "shop", "--scope", "claim", "--reason", "test")
-	checkCommand(t, client.with("WARIFU_API_KEY="+find(t, `(wf_\S+)`, key)), "warifu")
+	checkCommand(t, client.withEnv("WARIFU_API_KEY="+find(t, `(wf_\S+)`, key)), "warifu")
 }
 
 func TestDebDeduplicatesOnPostgreSQL(t *testing.T) {
@@ -34,9 +34,9 @@ func TestDebDeduplicatesOnPostgreSQL(t *testing.T) {
 		m.sudo(t, command)
 	}
 	m.dpkgInstall(t) // an upgrade must keep the new configuration
-	checkCommand(t, m.startService(t).with("WARIFU_API_KEY_FILE=/etc/warifu/shop.key"), "warifu")
+	checkCommand(t, m.startService(t).withEnv("WARIFU_API_KEY_FILE=/etc/warifu/shop.key"), "warifu")
 	if files, err := os.ReadDir(filepath.Join(m.root, "var/lib/warifu")); err != nil || len(files) > 0 {
-		t.Errorf("the server used the embedded store: %v, %v", files, err)
+		t.Errorf("the embedded store's directory has %v (error %v), want it empty", files, err)
 	}
 }
 
@@ -101,7 +101,7 @@ func (m *machine) startService(t *testing.T) shell {
 	words := append(strings.Fields(find(t, `\nExecStart=(.*)`, unit)), "--listen", address, "--metrics-listen", "127.0.0.1:0")
 	server := subprocess.MustStart(t, m.as(t, find(t, `\nUser=(.*)`, unit)).command(words[0], words[1:]...))
 	server.MustAwaitOutput(t, `\bready\b`)
-	return m.as(t, "root").with("WARIFU_URL=http://" + address)
+	return m.as(t, "root").withEnv("WARIFU_URL=http://" + address)
 }
 
 // find returns the pattern's group in its first match.

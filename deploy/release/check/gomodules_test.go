@@ -15,9 +15,9 @@ import (
 
 const module = "github.com/warifu/warifu"
 
-// TestGoModules fetches the tagged modules as users do, without a replace directive.
+// The test fetches the tagged modules as users do, without a replace directive.
 // This catches missing tags, wrong requirements and embedded files that git ignores.
-func TestGoModules(t *testing.T) {
+func TestTaggedGoModulesBuildAndRunForUsers(t *testing.T) {
 	t.Parallel()
 	env := goEnvironment(t)
 	newApp := func(t *testing.T) shell {
@@ -51,7 +51,7 @@ func TestGoModules(t *testing.T) {
 	t.Run("go install", func(t *testing.T) {
 		bin := t.TempDir()
 		// The version is part of each package's cache key, so everything compiles again. -N -l shortens that.
-		shell{dir: bin, env: env}.with("GOBIN="+bin).run(t, "go", "install",
+		shell{dir: bin, env: env}.withEnv("GOBIN="+bin).run(t, "go", "install",
 			"-gcflags="+module+"/...=-N -l -dwarf=false", "-ldflags=-s -w", module+"/cmd/warifu@"+tag)
 		checkCommand(t, shell{env: startServer(t, bin).ClientEnv()}, filepath.Join(bin, "warifu"))
 	})
@@ -62,7 +62,7 @@ func checkConsumer(t *testing.T, app shell) {
 	t.Helper()
 	address, redis := startRedis(t)
 	redis("XGROUP", "CREATE", "orders", "workers", "0", "MKSTREAM")
-	worker := subprocess.MustStart(t, app.with(startServer(t, unpackArchive(t)).ClientEnv()...).command("./app", address))
+	worker := subprocess.MustStart(t, app.withEnv(startServer(t, unpackArchive(t)).ClientEnv()...).command("./app", address))
 	for _, id := range []string{"a", "a", "b"} {
 		entry := redis("XADD", "orders", "*", "id", id, "body", "placed")
 		worker.MustAwait(t, "to acknowledge "+entry, func() bool {

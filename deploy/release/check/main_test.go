@@ -102,8 +102,8 @@ func (s shell) run(t *testing.T, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// fails checks that a command fails with a message that contains want.
-func (s shell) fails(t *testing.T, want, name string, args ...string) {
+// wantFailure checks that a command fails with a message that contains want.
+func (s shell) wantFailure(t *testing.T, want, name string, args ...string) {
 	t.Helper()
 	cmd := s.command(name, args...)
 	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
@@ -111,7 +111,7 @@ func (s shell) fails(t *testing.T, want, name string, args ...string) {
 	}
 }
 
-func (s shell) with(env ...string) shell {
+func (s shell) withEnv(env ...string) shell {
 	s.env = slices.Concat(s.env, env)
 	return s
 }

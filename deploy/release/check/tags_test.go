@@ -25,20 +25,20 @@ func newClone(t *testing.T) shell {
 func TestOnlyTheTagHasTheReleaseVersion(t *testing.T) {
 	t.Parallel()
 	sh := newClone(t)
-	check := func(want string) {
+	wantVersion := func(want string) {
 		t.Helper()
 		if got := sh.run(t, "deploy/release/version.sh"); got != want {
 			t.Errorf("got the version %s, want %s", got, want)
 		}
 	}
 	development := func() string { return tag + "+dev." + sh.run(t, "git", "rev-parse", "--short=12", "HEAD") }
-	check(tag)
+	wantVersion(tag)
 	writeFile(t, sh.dir, "README.md", "changed")
-	check(development() + ".dirty")
-	sh.fails(t, "commit your changes", "deploy/release/tag.sh")
+	wantVersion(development() + ".dirty")
+	sh.wantFailure(t, "commit your changes", "deploy/release/tag.sh")
 	sh.run(t, "git", "commit", "--all", "--message", "change")
-	check(development())
-	sh.fails(t, "already exists", "deploy/release/tag.sh")
+	wantVersion(development())
+	sh.wantFailure(t, "already exists", "deploy/release/tag.sh")
 }
 
 func TestReleaseNeedsTheVersionsTag(t *testing.T) {
@@ -46,12 +46,12 @@ func TestReleaseNeedsTheVersionsTag(t *testing.T) {
 	sh := newClone(t)
 	useFakeGitHub(t, sh) // in case the script does not stop
 	sh.run(t, "git", "commit", "--all", "--message", "change")
-	sh.fails(t, "HEAD has no version tag", "deploy/release/build.sh", "--publish")
+	sh.wantFailure(t, "HEAD has no version tag", "deploy/release/build.sh", "--publish")
 	sh.run(t, "git", "tag", "v1.99.0")
-	sh.fails(t, "the tag is v1.99.0, but the file VERSION has "+tag[1:], "deploy/release/build.sh", "--publish")
+	sh.wantFailure(t, "the tag is v1.99.0, but the file VERSION has "+tag[1:], "deploy/release/build.sh", "--publish")
 }
 
-func TestOnlyAPrereleaseIsMarked(t *testing.T) {
+func TestOnlyAPrereleaseIsMarkedAsOneInEveryArtifact(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		version, linux string
@@ -81,15 +81,15 @@ func TestOnlyAPrereleaseIsMarked(t *testing.T) {
 			}
 			manifest := out.run(t, "tar", "-xzOf", "warifu-client-"+tc.version+".tgz", "package/package.json")
 			if next := strings.Contains(manifest, `"tag": "next"`); next != tc.prerelease {
-				t.Errorf("the npm package has the dist-tag next: %t", next)
+				t.Errorf("the npm package has the dist-tag next = %t, want %t", next, tc.prerelease)
 			}
 			chart := out.run(t, "tar", "-xzOf", "warifu-"+tc.version+".tgz", "warifu/Chart.yaml")
 			if !strings.Contains(chart, fmt.Sprintf(`artifacthub.io/prerelease: "%t"`, tc.prerelease)) {
-				t.Errorf("the chart has the wrong annotation:\n%s", chart)
+				t.Errorf("the chart's artifacthub.io/prerelease annotation does not match the version:\n%s", chart)
 			}
 			if tc.prerelease {
 				for _, name := range []string{"warifu", "warifu:latest"} {
-					sh.with("BUILDAH=false").fails(t, "is a prerelease", "deploy/container/publish.sh", "docker://localhost:5000/"+name)
+					sh.withEnv("BUILDAH=false").wantFailure(t, "is a prerelease", "deploy/container/publish.sh", "docker://localhost:5000/"+name)
 				}
 			}
 		})
@@ -108,7 +108,7 @@ func publish(t *testing.T, sh shell, version string) {
 	sh.run(t, "git", "add", "--all")
 	sh.run(t, "git", "commit", "--message", "release")
 	sh.run(t, "deploy/release/tag.sh")
-	sh.with("GITHUB_TOKEN=test", "PLATFORMS=linux_amd64").run(t, "deploy/release/build.sh", "--publish")
+	sh.withEnv("GITHUB_TOKEN=test", "PLATFORMS=linux_amd64").run(t, "deploy/release/build.sh", "--publish")
 }
 
 type release struct {

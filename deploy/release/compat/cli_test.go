@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestCommands walks the help of the released binary, and expects each command, alias
+// The test walks the help of the released binary, and expects each command, alias
 // and flag in the help of the current one. Hidden commands and flags are not public.
-func TestCommands(t *testing.T) {
+func TestReleasedCommandsAndFlagsStillExist(t *testing.T) {
 	t.Parallel()
 	var commands, flags int
 	for queue := [][]string{nil}; len(queue) > 0; queue = queue[1:] {
@@ -99,8 +99,7 @@ func readHelp(dir, binary string, path []string) (help, error) {
 	return h, nil
 }
 
-// TestSettings expects the key, variable and flag of each released setting.
-func TestSettings(t *testing.T) {
+func TestReleasedSettingsKeepTheirKeyVariableAndFlag(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	row := regexp.MustCompile(`(?m)^(\w+) +(WARIFU_\w+) +(--[\w-]+)`)

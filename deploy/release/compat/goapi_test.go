@@ -18,7 +18,7 @@ var apiExceptions = map[string]string{}
 // versionChange starts apidiff's message about the SDK's Version, which each release changes.
 const versionChange = "Warifu/sdk/go.Version: value changed"
 
-func TestGoAPI(t *testing.T) {
+func TestGoAPIIsCompatibleWithTheRelease(t *testing.T) {
 	t.Parallel()
 	breaks := apiBreaks(t, released.dir, current.dir)
 	for _, adapter := range released.adapters(t) {
@@ -72,9 +72,9 @@ func loadAPI(t *testing.T, dir string) *types.Package {
 	return m.merged
 }
 
-// TestAPIBreaks checks the comparison itself: a type that moves behind an alias is
+// This checks the comparison itself: a type that moves behind an alias is
 // accepted, and its fields and methods are still compared.
-func TestAPIBreaks(t *testing.T) {
+func TestAPIComparisonAllowsMovedTypesAndFindsBreaks(t *testing.T) {
 	t.Parallel()
 	const (
 		store = "package store\n"

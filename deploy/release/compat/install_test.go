@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// TestInstallFromCheckout runs the guide's steps for each adapter.
-func TestInstallFromCheckout(t *testing.T) {
+func TestGuideInstallStepsWorkForEveryAdapter(t *testing.T) {
 	t.Parallel()
 	_, steps, _ := strings.Cut(readFile(t, filepath.Join(current.dir, "docs/build/go.md")), "<!-- install -->\n```sh\n")
 	steps, _, _ = strings.Cut(steps, "```")

@@ -8,16 +8,16 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
-// TestTypeChecksForMacOS covers the tests too, because contributors run make test there.
+// The tests are included, because contributors run make test there.
 // It checks from source, which is several times faster than compiling for a second platform.
-func TestTypeChecksForMacOS(t *testing.T) {
+func TestCodeAndTestsTypeCheckForMacOS(t *testing.T) {
 	t.Parallel()
 	loaded, err := packages.Load(&packages.Config{
 		Context: t.Context(), Dir: current.dir, Env: subprocess.Environ("GOOS=darwin", "GOARCH=arm64"), Tests: true,
 		Mode: packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes,
 	}, "./...")
 	if err != nil || len(loaded) == 0 {
-		t.Fatalf("loaded %d packages: %v", len(loaded), err)
+		t.Fatalf("loaded %d packages (error %v), want at least one", len(loaded), err)
 	}
 	for p := range packages.Postorder(loaded) {
 		for _, err := range p.Errors {

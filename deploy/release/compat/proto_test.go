@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestProtobufAPI applies the breaking-change rules in api/buf.yaml.
-func TestProtobufAPI(t *testing.T) {
+// buf applies the breaking-change rules in api/buf.yaml.
+func TestProtobufAPIIsCompatibleWithTheRelease(t *testing.T) {
 	t.Parallel()
 	api := filepath.Join(current.dir, "api")
 	buf := filepath.Join(api, "tools/node_modules/.bin/buf")

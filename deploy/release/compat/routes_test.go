@@ -12,9 +12,8 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
-// TestRoutes sends each released route, without credentials, to both servers.
-// They must return the same status.
-func TestRoutes(t *testing.T) {
+// Each route is requested without credentials, from the released and the current server.
+func TestReleasedRoutesReturnTheSameStatus(t *testing.T) {
 	t.Parallel()
 	var spec struct{ Paths map[string]any }
 	if err := json.Unmarshal([]byte(readFile(t, filepath.Join(released.dir, "api/openapi.json"))), &spec); err != nil || len(spec.Paths) == 0 {
@@ -36,7 +35,7 @@ func TestRoutes(t *testing.T) {
 			t.Errorf("%s is not a released route: status %d", route, want)
 		}
 		if got != want {
-			t.Errorf("%s: status %d, released %d", route, got, want)
+			t.Errorf("%s: status %d, want %d as in the release", route, got, want)
 		}
 	}
 }

@@ -22,73 +22,75 @@ func testCockroachHA(t *testing.T, found tools, c *kube.Cluster) {
 	c.Create(t, "/api/v1/namespaces", "monitoring", kube.Object{})
 	e := w.example(t, "cockroach-ha", ns)
 	e.apply(t, "image="+imageOne, "cockroach_license_key=crl-0-Zmlyc3QgbGljZW5jZSBrZXkgb2YgdGhlIHRlc3Q")
-	mustShare(t, w, ns, "warifu", imageOne)
+	checkDatabaseServers(t, w, ns, "warifu", imageOne)
 	if !inOrder(
-		ns.at("create", "statefulsets", "cockroach"), ns.at("create", "jobs", "cockroach-init-"), ns.at("done", "jobs", "cockroach-init-"),
-		ns.at("create", "jobs", "warifu-migrate-"), ns.at("done", "jobs", "warifu-migrate-"), ns.at("create", "deployments", "warifu"),
+		ns.eventIndex("create", "statefulsets", "cockroach"), ns.eventIndex("create", "jobs", "cockroach-init-"), ns.eventIndex("done", "jobs", "cockroach-init-"),
+		ns.eventIndex("create", "jobs", "warifu-migrate-"), ns.eventIndex("done", "jobs", "warifu-migrate-"), ns.eventIndex("create", "deployments", "warifu"),
 	) {
-		t.Errorf("it is made in the order %v", ns.events())
+		t.Errorf("events = %v, want the nodes, init Job, migration Job and servers in this order", ns.events())
 	}
-	set := one(t, ns.statefulSets)
-	pod := mustSelect(t, "the nodes", set.Spec.Selector, &set.Spec.Template)
-	mustBeShut(t, "a node", &pod.Spec)
-	mustMount(t, "a node", ns, &pod.Spec, set.Spec.VolumeClaimTemplates)
-	mustBeApart(t, set)
+	set := onlyOne(t, ns.statefulSets)
+	pod := checkSelects(t, "the nodes", set.Spec.Selector, &set.Spec.Template)
+	checkHardened(t, "a node", &pod.Spec)
+	checkVolumes(t, "a node", ns, &pod.Spec, set.Spec.VolumeClaimTemplates)
+	checkNodesAreFaultTolerant(t, set)
 	if node := &pod.Spec.Containers[0]; node.LivenessProbe != nil || node.StartupProbe != nil || node.ReadinessProbe == nil {
 		t.Error("a node must have only a readiness probe, because the others restart a busy node")
 	}
 	for _, job := range ns.jobs {
-		mustBeShut(t, job.Name, &job.Spec.Template.Spec)
-		for _, sent := range strings.Split(strings.Join(job.Spec.Template.Spec.Containers[0].Command, " "), "--execute=")[1:] {
-			if strings.Contains(sent, ";") { // which would be one transaction, and no setting of the cluster may be in one
-				t.Errorf("statements are sent together: %s", sent)
+		checkHardened(t, job.Name, &job.Spec.Template.Spec)
+		for _, statement := range strings.Split(strings.Join(job.Spec.Template.Spec.Containers[0].Command, " "), "--execute=")[1:] {
+			if strings.Contains(statement, ";") { // they would share a transaction, which cannot change cluster settings
+				t.Errorf("one --execute has several statements: %s", statement)
 			}
 		}
-		mustMount(t, job.Name, ns, &job.Spec.Template.Spec, nil)
+		checkVolumes(t, job.Name, ns, &job.Spec.Template.Spec, nil)
 		for _, s := range ns.services {
 			if s.Spec.Selector.Selects(job.Spec.Template.Metadata) {
-				t.Errorf("Service %s leads to the pod of %s", s.Name, job.Name)
+				t.Errorf("Service %s selects the pod of Job %s", s.Name, job.Name)
 			}
 		}
 	}
-	mustKeepOut(t, ns, portsOf(&pod.Spec.Containers[0]))
-	mustKnowEachOther(t, ns, set)
+	checkDatabasePolicyAndBudget(t, ns, portsOf(&pod.Spec.Containers[0]))
+	checkDatabaseCertificates(t, ns, set)
 
 	e.setPodOptions(t)
 	e.apply(t, "image="+imageTwo, "cockroach_license_key=crl-0-c2Vjb25k")
 	ns.awaitServers(t, imageTwo)
-	if ns.at("delete", "jobs", "cockroach-init-") < 0 {
+	if ns.eventIndex("delete", "jobs", "cockroach-init-") < 0 {
 		t.Errorf("a renewed licence key did not replace the init Job: %v", ns.events())
 	}
 	e.destroy(t)
 }
 
-// mustBeApart demands that the loss of one machine is the loss of one node.
-func mustBeApart(t *testing.T, set *kube.Workload) {
+// checkNodesAreFaultTolerant checks that the loss of one machine costs one node, that volumes are
+// retained, and that nodes use TLS and have time to drain.
+func checkNodesAreFaultTolerant(t *testing.T, set *kube.Workload) {
 	t.Helper()
 	pod := &set.Spec.Template
 	if set.Spec.PodManagementPolicy != "Parallel" || set.Spec.Replicas != 3 {
-		t.Errorf("%d nodes are started %s", set.Spec.Replicas, set.Spec.PodManagementPolicy)
+		t.Errorf("%d nodes with the policy %s, want 3 and Parallel", set.Spec.Replicas, set.Spec.PodManagementPolicy)
 	}
-	apart := pod.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
-	if len(apart) != 1 || apart[0].TopologyKey != "kubernetes.io/hostname" {
-		t.Fatalf("two nodes may be on one machine: %+v", apart)
+	antiAffinity := pod.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
+	if len(antiAffinity) != 1 || antiAffinity[0].TopologyKey != "kubernetes.io/hostname" {
+		t.Fatalf("required anti-affinity = %+v, want one rule by hostname", antiAffinity)
 	}
-	mustSelect(t, "what keeps nodes apart", apart[0].LabelSelector, pod)
-	if kept := set.Spec.PersistentVolumeClaimRetentionPolicy; kept.WhenDeleted != "Retain" {
-		t.Errorf("the disks may go: %+v", kept)
+	checkSelects(t, "the anti-affinity rule", antiAffinity[0].LabelSelector, pod)
+	if retention := set.Spec.PersistentVolumeClaimRetentionPolicy; retention.WhenDeleted != "Retain" {
+		t.Errorf("volume retention = %+v, want Retain", retention)
 	}
 	if slices.ContainsFunc(pod.Spec.Containers[0].Args, func(a string) bool { return strings.Contains(a, "insecure") }) {
-		t.Error("the nodes are open to everybody")
+		t.Error("the nodes run with --insecure")
 	}
-	const drainAtMost = 8 + 7*60 // s: the cluster settings of the init Job
+	const drainAtMost = 8 + 7*60 // seconds, from the cluster settings of the init Job
 	if pod.Spec.TerminationGracePeriodSeconds <= drainAtMost {
-		t.Errorf("a node is killed after %d s, while it drains", pod.Spec.TerminationGracePeriodSeconds)
+		t.Errorf("grace period = %d s, want longer than a node's drain", pod.Spec.TerminationGracePeriodSeconds)
 	}
 }
 
-// mustKeepOut demands that SQL is for the namespace alone, and the console for somebody.
-func mustKeepOut(t *testing.T, ns *namespace, ports map[kube.IntOrString]int) {
+// checkDatabasePolicyAndBudget checks that every port has named sources, that SQL is open only to
+// this namespace, and that at most one node may be unavailable.
+func checkDatabasePolicyAndBudget(t *testing.T, ns *namespace, ports map[kube.IntOrString]int) {
 	t.Helper()
 	for _, p := range ns.policies {
 		if p.Name != "cockroach" {
@@ -97,42 +99,42 @@ func mustKeepOut(t *testing.T, ns *namespace, ports map[kube.IntOrString]int) {
 		for _, rule := range p.Spec.Ingress {
 			port := rule.Ports[0].Port
 			if ports[port] == 0 || len(rule.From) == 0 {
-				t.Errorf("port %q is open to %v", port, rule.From)
+				t.Errorf("port %q is open to %v, want a container port with named sources", port, rule.From)
 				continue
 			}
 			if from := rule.From[0]; port == "sql" && (from.PodSelector == nil || from.NamespaceSelector != nil) {
-				t.Errorf("SQL is open to %+v", from)
+				t.Errorf("SQL is open to %+v, want only pods of this namespace", from)
 			}
 		}
 	}
 	budgets := ns.budgets
 	if len(budgets) != 2 || budgets[0].Name != "cockroach" || budgets[0].Spec.MaxUnavailable != "1" {
-		t.Errorf("the budgets are %v", budgets)
+		t.Errorf("disruption budgets = %v, want two, that of cockroach with maxUnavailable 1", budgets)
 	}
 }
 
-// mustKnowEachOther demands certificates that fit: nodes by every name that they are
-// called by, and the two users as the database would know them.
-func mustKnowEachOther(t *testing.T, ns *namespace, set *kube.Workload) {
+// checkDatabaseCertificates checks that the node certificate covers every host name in use, and
+// that each client certificate names its database user.
+func checkDatabaseCertificates(t *testing.T, ns *namespace, set *kube.Workload) {
 	t.Helper()
-	secret := func(name string) *kube.Secret { return named(t, ns.secrets, name) }
+	secret := func(name string) *kube.Secret { return findByName(t, ns.secrets, name) }
 	store, err := url.Parse(string(secret("cockroach-url").Data["url"]))
 	if err != nil {
 		t.Fatal(err)
 	}
-	called := []string{store.Hostname(), "localhost"}
+	hostnames := []string{store.Hostname(), "localhost"}
 	for _, a := range set.Spec.Template.Spec.Containers[0].Args {
 		if list, ok := strings.CutPrefix(a, "--join="); ok {
 			for host := range strings.SplitSeq(list, ",") {
-				called = append(called, strings.Split(host, ":")[0])
+				hostnames = append(hostnames, strings.Split(host, ":")[0])
 			}
 		}
 	}
-	if len(called) != 5 {
-		t.Errorf("the nodes are called %q", called)
+	if len(hostnames) != 5 {
+		t.Errorf("host names = %q, want the service, localhost and 3 nodes", hostnames)
 	}
-	node := mustVerify(t, secret("cockroach-node-certs"), "node.crt", "node.key", x509.ExtKeyUsageServerAuth)
-	for _, name := range called {
+	node := verifyCertificate(t, secret("cockroach-node-certs"), "node.crt", "node.key", x509.ExtKeyUsageServerAuth)
+	for _, name := range hostnames {
 		if err := node.VerifyHostname(name); err != nil {
 			t.Error(err)
 		}
@@ -142,8 +144,8 @@ func mustKnowEachOther(t *testing.T, ns *namespace, set *kube.Workload) {
 		{"cockroach-root-certs", "client.root.crt", "client.root.key", "root"},
 		{"cockroach-client-certs", "tls.crt", "tls.key", store.User.Username()},
 	} {
-		if cert := mustVerify(t, secret(user.secret), user.cert, user.key, x509.ExtKeyUsageClientAuth); cert.Subject.CommonName != user.name {
-			t.Errorf("%s is the certificate of %q", user.secret, cert.Subject.CommonName)
+		if cert := verifyCertificate(t, secret(user.secret), user.cert, user.key, x509.ExtKeyUsageClientAuth); cert.Subject.CommonName != user.name {
+			t.Errorf("%s has the common name %q, want %q", user.secret, cert.Subject.CommonName, user.name)
 		}
 	}
 	for _, key := range []string{"sslrootcert", "sslcert", "sslkey"} {
@@ -154,8 +156,8 @@ func mustKnowEachOther(t *testing.T, ns *namespace, set *kube.Workload) {
 	}
 }
 
-// mustVerify demands a certificate of the authority beside it, and the key of it.
-func mustVerify(t *testing.T, secret *kube.Secret, cert, key string, use x509.ExtKeyUsage) *x509.Certificate {
+// verifyCertificate checks a Secret's certificate against its key and the Secret's ca.crt.
+func verifyCertificate(t *testing.T, secret *kube.Secret, cert, key string, use x509.ExtKeyUsage) *x509.Certificate {
 	t.Helper()
 	if _, err := tls.X509KeyPair(secret.Data[cert], secret.Data[key]); err != nil {
 		t.Fatalf("%s: %v", secret.Name, err)
@@ -192,7 +194,7 @@ func testMultiRegion(t *testing.T, found tools, c *kube.Cluster) {
 	w := newWorkspace(t, found, currentSource)
 	e := w.example(t, "multi-region", nil, "kubeconfig=kubeconfig", "store_urls={"+urls+"}", `contexts={primary="primary",second="second",third="third"}`)
 	for name, text := range map[string]string{"kubeconfig": "clusters:\n" + clusters + "contexts:\n" + contexts, "namespaces_override.tf": overrides} {
-		if err := os.WriteFile(filepath.Join(w.dir, e.folder, name), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(w.dir, e.dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -200,11 +202,11 @@ func testMultiRegion(t *testing.T, found tools, c *kube.Cluster) {
 	pageTokenKeys := map[string]bool{}
 	for region, ns := range regions {
 		ns.load(t)
-		mustShare(t, w, ns, "warifu", imageOne)
-		if got := string(named(t, ns.secrets, "warifu-store").Data["url"]); got != regionURL(region) {
-			t.Errorf("%s connects to %s", region, got)
+		checkDatabaseServers(t, w, ns, "warifu", imageOne)
+		if got := string(findByName(t, ns.secrets, "warifu-store").Data["url"]); got != regionURL(region) {
+			t.Errorf("%s connects to %s, want its own region's URL", region, got)
 		}
-		pageTokenKeys[string(named(t, ns.secrets, "warifu-keys").Data["page-token"])] = true
+		pageTokenKeys[string(findByName(t, ns.secrets, "warifu-keys").Data["page-token"])] = true
 	}
 	if len(pageTokenKeys) != 1 || pageTokenKeys[""] {
 		t.Errorf("the regions have the page token keys %v, want one", pageTokenKeys)

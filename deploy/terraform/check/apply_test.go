@@ -26,72 +26,72 @@ func testSingleNode(t *testing.T, found tools, c *kube.Cluster) {
 	e := w.example(t, "single-node", ns)
 	e.apply(t, "image="+imageOne)
 	ns.awaitServers(t, imageOne)
-	set := one(t, ns.statefulSets)
+	set := onlyOne(t, ns.statefulSets)
 	if n := set.Spec.Replicas; n != 1 {
-		t.Errorf("an embedded store has %v servers", n)
+		t.Errorf("an embedded store has %v servers, want 1", n)
 	}
 	if n := len(ns.deployments) + len(ns.autoscalers) + len(ns.jobs); n > 0 {
-		t.Errorf("%d Deployments, autoscalers and Jobs of an embedded store", n)
+		t.Errorf("an embedded store has %d Deployments, autoscalers and Jobs, want 0", n)
 	}
-	if kept := set.Spec.PersistentVolumeClaimRetentionPolicy; kept.WhenDeleted != "Retain" || kept.WhenScaled != kept.WhenDeleted {
-		t.Errorf("the disk may go: %+v", kept)
+	if retention := set.Spec.PersistentVolumeClaimRetentionPolicy; retention.WhenDeleted != "Retain" || retention.WhenScaled != retention.WhenDeleted {
+		t.Errorf("volume retention = %+v, want Retain on deletion and scaling", retention)
 	}
-	if !inOrder(ns.at("create", "services", set.Spec.ServiceName), ns.at("create", "statefulsets", "warifu")) {
-		t.Errorf("its service %q is not there before it", set.Spec.ServiceName)
+	if !inOrder(ns.eventIndex("create", "services", set.Spec.ServiceName), ns.eventIndex("create", "statefulsets", "warifu")) {
+		t.Errorf("Service %q was not created before the StatefulSet", set.Spec.ServiceName)
 	}
-	pod := server(t, ns, "warifu")
-	mustBeShut(t, "the server", &pod.Spec)
-	mustMount(t, "the server", ns, &pod.Spec, set.Spec.VolumeClaimTemplates)
-	mustReach(t, ns, "warifu", pod)
-	mustHideSecrets(t, ns)
-	m := mount(t, ns, &pod.Spec)
-	m.mustTake(t, w)
+	pod := serverPod(t, ns, "warifu")
+	checkHardened(t, "the server", &pod.Spec)
+	checkVolumes(t, "the server", ns, &pod.Spec, set.Spec.VolumeClaimTemplates)
+	checkNetworking(t, ns, "warifu", pod)
+	checkNoSecretLeaks(t, ns)
+	m := mountVolumes(t, ns, &pod.Spec)
+	m.checkConfigLoads(t, w)
 	if dir := m.config["data"]; !strings.HasPrefix(dir, m.path("/data")+"/") {
-		t.Errorf("the store is kept in %q, which is not on the volume", dir)
+		t.Errorf("the data directory %q is not on the volume", dir)
 	}
 
 	e.setPodOptions(t)
 	ns.addTracingSecret(t)
 	e.apply(t, "image="+imageTwo)
 	ns.awaitServers(t, imageTwo)
-	checkPlacement(t, &server(t, ns, "warifu").Spec)
-	checkSidecars(t, ns, &server(t, ns, "warifu").Spec)
-	if image := server(t, ns, "warifu").Spec.Containers[0].Image; image != imageTwo || ns.at("delete", "statefulsets", "warifu") >= 0 {
-		t.Errorf("after an upgrade there runs %s: %v", image, ns.events())
+	checkPlacement(t, &serverPod(t, ns, "warifu").Spec)
+	checkSidecars(t, ns, &serverPod(t, ns, "warifu").Spec)
+	if image := serverPod(t, ns, "warifu").Spec.Containers[0].Image; image != imageTwo || ns.eventIndex("delete", "statefulsets", "warifu") >= 0 {
+		t.Errorf("image after the upgrade = %s, want the new one without replacing the StatefulSet: %v", image, ns.events())
 	}
-	m = mount(t, ns, &server(t, ns, "warifu").Spec)
+	m = mountVolumes(t, ns, &serverPod(t, ns, "warifu").Spec)
 	exports := m.collectTraces(t)
-	mustMakeFirstKey(t, e, m, set)
-	m.mustServe(t, w, "warifu."+ns.name+".svc")
+	checkFirstKeyPod(t, e, m, set)
+	m.checkServes(t, w, "warifu."+ns.name+".svc")
 	if exports.Load() == 0 {
 		t.Error("the server exported no trace with the Secret's header")
 	}
 	e.destroy(t)
 }
 
-// mustMakeFirstKey demands a pod that the namespace lets in, that nobody takes for a
-// server, and that makes a key in the store that the server then opens.
-func mustMakeFirstKey(t *testing.T, e *example, m *mounted, set *kube.Workload) {
+// checkFirstKeyPod checks the pod that bootstraps the first API key. The namespace must admit it,
+// the servers' selector must not match it, and it must write to the servers' store.
+func checkFirstKeyPod(t *testing.T, e *example, m *containerFiles, set *kube.Workload) {
 	t.Helper()
-	manifest := json.RawMessage(e.w.run(t, e.folder, nil, "output", "-raw", "first_key_pod"))
+	manifest := json.RawMessage(e.w.run(t, e.dir, nil, "output", "-raw", "first_key_pod"))
 	e.ns.Request(t, http.MethodPost, e.ns.path("api/v1", "pods?fieldValidation=Strict&dryRun=All"), manifest)
 	var pod kube.Pod
 	if err := json.Unmarshal(manifest, &pod); err != nil {
 		t.Fatal(err)
 	}
-	mustBeShut(t, pod.Name, &pod.Spec)
+	checkHardened(t, pod.Name, &pod.Spec)
 	checkPlacement(t, &pod.Spec)
 	if set.Spec.Selector.MatchLabels.Selects(pod.Metadata) {
-		t.Errorf("%s is taken for a server", pod.Name)
+		t.Errorf("the servers' selector matches %s", pod.Name)
 	}
 	claim := set.Spec.VolumeClaimTemplates[0].Name + "-" + set.Name + "-0"
 	if v := pod.Spec.Volumes[0].PersistentVolumeClaim; v.ClaimName != claim || pod.Spec.Containers[0].VolumeMounts[0].MountPath != "/data" {
-		t.Errorf("%s has the volumes %+v, and the store's is %s", pod.Name, pod.Spec.Volumes, claim)
+		t.Errorf("%s has the volumes %+v, want the store's claim %s at /data", pod.Name, pod.Spec.Volumes, claim)
 	}
-	out, err := e.w.warifuRun(t, nil, m.words(pod.Spec.Containers[0].Args)...)
+	out, err := e.w.runWarifu(t, nil, m.localArgs(pod.Spec.Containers[0].Args)...)
 	key := regexp.MustCompile(`"(?:secret|key)":\s*"([^"]+)"`).FindSubmatch(out)
 	if err != nil || key == nil {
-		t.Fatalf("no key was made: %v\n%s", err, out)
+		t.Fatalf("the pod's command printed no key: %v\n%s", err, out)
 	}
 	m.apiKey = string(key[1])
 }
@@ -107,42 +107,42 @@ func testPostgres(t *testing.T, found tools, c *kube.Cluster) {
 	const urlWithCA = storeURL + "&sslrootcert=/run/warifu/store-certs/ca.crt"
 	e := w.example(t, "postgres", ns, "store_url="+urlWithCA, "store_ca_file="+writeDatabaseCA(t), "plan_file="+plan, "host=warifu.example.com")
 	e.apply(t, "image="+imageOne)
-	m := mustShare(t, w, ns, "warifu", imageOne)
+	m := checkDatabaseServers(t, w, ns, "warifu", imageOne)
 	for setting, want := range map[string]string{"filter_memory": "6239MiB", "store_conns": "4"} {
 		if m.config[setting] != want {
-			t.Errorf("%s is %q; the plan says %q", setting, m.config[setting], want)
+			t.Errorf("%s = %q, want %q from the capacity plan", setting, m.config[setting], want)
 		}
 	}
 	if cpu := m.pod.Containers[0].Resources.Requests.CPU; cpu != "4" {
-		t.Errorf("a server asks for %s cores; the plan says 4", cpu)
+		t.Errorf("CPU request = %s, want 4 from the capacity plan", cpu)
 	}
 	if memory := m.pod.Containers[0].Resources.Limits.Memory; memory != "10668Mi" {
-		t.Errorf("a server gets %s; the plan says 10667.05 MiB", memory)
+		t.Errorf("memory limit = %s, want the plan's 10667.05 MiB rounded up", memory)
 	}
-	if scaled := one(t, ns.autoscalers); scaled.Spec.MinReplicas != 2 || scaled.Spec.MaxReplicas != 6 ||
+	if scaled := onlyOne(t, ns.autoscalers); scaled.Spec.MinReplicas != 2 || scaled.Spec.MaxReplicas != 6 ||
 		scaled.Spec.ScaleTargetRef.Kind != "Deployment" || scaled.Spec.ScaleTargetRef.Name != "warifu" {
-		t.Errorf("the autoscaler is %+v", scaled.Spec)
+		t.Errorf("autoscaler = %+v, want 2-6 replicas of Deployment warifu", scaled.Spec)
 	}
-	ingress := one(t, ns.ingresses)
+	ingress := onlyOne(t, ns.ingresses)
 	if to := ingress.Spec.Rules[0].HTTP.Paths[0].Backend.Service; to.Name != "warifu" || to.Port.Name != "api" || len(ingress.Spec.TLS) != 1 {
-		t.Errorf("the Ingress is %+v", ingress.Spec)
+		t.Errorf("Ingress = %+v, want TLS and the api port of Service warifu", ingress.Spec)
 	}
 
-	if !mount(t, ns, &one(t, ns.jobs).Spec.Template.Spec).runMigration(t, w) {
+	if !mountVolumes(t, ns, &onlyOne(t, ns.jobs).Spec.Template.Spec).runMigration(t, w) {
 		t.Error("the Job does not trust store_ca_file")
 	}
 	checkRotation(t, e, strings.Replace(urlWithCA, "secret-word", "rotated-word", 1))
 
-	before := one(t, ns.jobs).Name
+	before := onlyOne(t, ns.jobs).Name
 	e.setPodOptions(t)
 	ns.addTracingSecret(t)
 	e.apply(t, "image="+imageTwo)
-	job := mustShare(t, w, ns, "warifu", imageTwo)
+	upgraded := checkDatabaseServers(t, w, ns, "warifu", imageTwo)
 	checkPodOptions(t, ns)
-	if after := one(t, ns.jobs); after.Name == before || !inOrder(ns.at("done", "jobs", after.Name), ns.at("change", "deployments", "warifu")) {
-		t.Errorf("the upgrade was not migrated for by %s before servers were replaced: %v", after.Name, ns.events())
+	if after := onlyOne(t, ns.jobs); after.Name == before || !inOrder(ns.eventIndex("done", "jobs", after.Name), ns.eventIndex("change", "deployments", "warifu")) {
+		t.Errorf("want a new Job to finish before the servers are replaced, got %s and the events %v", after.Name, ns.events())
 	}
-	if job.config["store_file"] == "" {
+	if upgraded.config["store_file"] == "" {
 		t.Error("the store's URL is not in a file")
 	}
 	e.destroy(t)
@@ -151,9 +151,8 @@ func testPostgres(t *testing.T, found tools, c *kube.Cluster) {
 // inOrder reports whether the events with these indexes all happened, in this order.
 func inOrder(indexes ...int) bool { return indexes[0] >= 0 && slices.IsSorted(indexes) }
 
-// TestPlanHasItsNames: what the module takes from a capacity plan is what the program
-// writes there (retention/capacity), and what the test's own plan has.
-func TestPlanHasItsNames(t *testing.T) {
+// Each field must exist both in the program's plan (retention/capacity) and in testdata/plan.json.
+func TestCapacityPlanHasTheFieldsThatTheModuleReads(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("../../../retention/capacity/capacity.go")
 	if err != nil {
@@ -171,34 +170,35 @@ func TestPlanHasItsNames(t *testing.T) {
 	tags := strings.ReplaceAll(string(source), ",omitempty", "") // the module rejects a plan that omits a value
 	for _, name := range names {
 		if _, ok := plan[name]; !ok || !strings.Contains(tags, "`json:\""+name+"\"`") {
-			t.Errorf("a plan has no %s", name)
+			t.Errorf("the field %s is missing from capacity.go or testdata/plan.json", name)
 		}
 	}
 }
 
-// mustShare demands what servers on a database have in common.
-func mustShare(t *testing.T, w *workspace, ns *namespace, name, image string) *mounted {
+// checkDatabaseServers checks what every deployment on a database must have: hardened pods, a
+// migration Job, topology spread, safe rollouts, a disruption budget and a valid configuration.
+func checkDatabaseServers(t *testing.T, w *workspace, ns *namespace, name, image string) *containerFiles {
 	t.Helper()
 	ns.awaitServers(t, image)
-	pod := server(t, ns, name)
-	mustBeShut(t, name, &pod.Spec)
-	mustMount(t, name, ns, &pod.Spec, nil)
-	mustReach(t, ns, name, pod)
-	mustHideSecrets(t, ns)
-	mustMigrate(t, w, ns, name, image)
+	pod := serverPod(t, ns, name)
+	checkHardened(t, name, &pod.Spec)
+	checkVolumes(t, name, ns, &pod.Spec, nil)
+	checkNetworking(t, ns, name, pod)
+	checkNoSecretLeaks(t, ns)
+	checkMigrationJob(t, w, ns, name, image)
 	for _, s := range pod.Spec.TopologySpreadConstraints {
-		mustSelect(t, "the spread over "+s.TopologyKey, s.LabelSelector, pod)
+		checkSelects(t, "the spread over "+s.TopologyKey, s.LabelSelector, pod)
 	}
 	if len(pod.Spec.TopologySpreadConstraints) != 2 || pod.Spec.Containers[0].Image != image {
-		t.Errorf("%s is spread over %d labels and runs %s", name, len(pod.Spec.TopologySpreadConstraints), pod.Spec.Containers[0].Image)
+		t.Errorf("%s has %d spread constraints and the image %s, want 2 and the applied image", name, len(pod.Spec.TopologySpreadConstraints), pod.Spec.Containers[0].Image)
 	}
 	for _, d := range ns.deployments {
 		scaled := len(ns.autoscalers) > 0
 		if d.Name == name && !scaled && d.Spec.Replicas < 2 {
-			t.Errorf("%s has %d servers", name, d.Spec.Replicas)
+			t.Errorf("%s has %d servers, want at least 2", name, d.Spec.Replicas)
 		}
 		if roll := d.Spec.Strategy.RollingUpdate; d.Name == name && roll.MaxUnavailable != "0" {
-			t.Errorf("%s is replaced by %+v", name, d.Spec.Strategy)
+			t.Errorf("%s has the strategy %+v, want maxUnavailable 0", name, d.Spec.Strategy)
 		}
 	}
 	budgets := 0
@@ -208,16 +208,16 @@ func mustShare(t *testing.T, w *workspace, ns *namespace, name, image string) *m
 		}
 	}
 	if budgets != 1 {
-		t.Errorf("%s has %d budgets", name, budgets)
+		t.Errorf("%s has %d disruption budgets with maxUnavailable 1, want 1", name, budgets)
 	}
-	m := mount(t, ns, &pod.Spec)
-	m.mustTake(t, w)
+	m := mountVolumes(t, ns, &pod.Spec)
+	m.checkConfigLoads(t, w)
 	return m
 }
 
-// mustMigrate demands a Job of the same image, done before the first server came,
-// whose arguments the program takes.
-func mustMigrate(t *testing.T, w *workspace, ns *namespace, name, image string) {
+// checkMigrationJob checks for a Job with the servers' image and valid arguments, which finished
+// before the first server was created.
+func checkMigrationJob(t *testing.T, w *workspace, ns *namespace, name, image string) {
 	t.Helper()
 	var job *kube.Workload
 	for _, j := range ns.jobs {
@@ -226,21 +226,21 @@ func mustMigrate(t *testing.T, w *workspace, ns *namespace, name, image string) 
 		}
 	}
 	if job == nil {
-		t.Fatalf("nobody migrates the schema of %s", name)
+		t.Fatalf("%s has no migration Job", name)
 	}
 	pod := &job.Spec.Template.Spec
-	mustBeShut(t, job.Name, pod)
-	mustMount(t, job.Name, ns, pod, nil)
+	checkHardened(t, job.Name, pod)
+	checkVolumes(t, job.Name, ns, pod, nil)
 	if pod.Containers[0].Image != image {
-		t.Errorf("the Job has the image %s", pod.Containers[0].Image)
+		t.Errorf("the Job has the image %s, want that of the servers", pod.Containers[0].Image)
 	}
-	if !inOrder(ns.at("done", "jobs", name+"-migrate-"), ns.at("create", "deployments", name)) {
-		t.Errorf("servers of %s came before the schema was migrated: %v", name, ns.events())
+	if !inOrder(ns.eventIndex("done", "jobs", name+"-migrate-"), ns.eventIndex("create", "deployments", name)) {
+		t.Errorf("the servers of %s were created before the schema was migrated: %v", name, ns.events())
 	}
-	m := mount(t, ns, pod)
-	words := m.words(pod.Containers[0].Args)
+	m := mountVolumes(t, ns, pod)
+	words := m.localArgs(pod.Containers[0].Args)
 	if len(words) < 2 || words[0] != "migrate" || words[1] != "up" {
-		t.Fatalf("the Job runs %q", words)
+		t.Fatalf("the Job runs %q, want migrate up", words)
 	}
 	m.runMigration(t, w)
 }

@@ -7,9 +7,9 @@ import (
 	kube "github.com/warifu/warifu/internal/controlplane"
 )
 
-// TestControlPlane applies the examples to Kubernetes' own API server and controllers, with their
-// validation, defaults, immutable fields and Pod Security admission. Each subtest has its own namespaces.
-func TestControlPlane(t *testing.T) {
+// Kubernetes' own API server and controllers supply validation, defaults, immutable fields and
+// Pod Security admission. Each subtest has its own namespaces.
+func TestExamplesApplyToARealControlPlane(t *testing.T) {
 	t.Parallel()
 	found := findTools(t)
 	c := kube.Start(t, "namespace", "serviceaccount")

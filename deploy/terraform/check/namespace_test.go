@@ -87,7 +87,7 @@ func (ns *namespace) record(r *http.Response) error {
 		e.verb = "delete"
 	case http.MethodGet:
 		e.verb = "done"
-		if e.resource != "jobs" || !bytes.Contains(object.Status, []byte(`"Complete"`)) || ns.at(e.verb, e.resource, e.name) >= 0 {
+		if e.resource != "jobs" || !bytes.Contains(object.Status, []byte(`"Complete"`)) || ns.eventIndex(e.verb, e.resource, e.name) >= 0 {
 			return nil
 		}
 	}
@@ -103,8 +103,8 @@ func (ns *namespace) events() []event {
 	return slices.Clone(ns.mu.events)
 }
 
-// at returns the index of the first matching event, or -1.
-func (ns *namespace) at(verb, resource, namePrefix string) int {
+// eventIndex returns the index of the first matching event, or -1.
+func (ns *namespace) eventIndex(verb, resource, namePrefix string) int {
 	return slices.IndexFunc(ns.events(), func(e event) bool {
 		return e.verb == verb && e.resource == resource && strings.HasPrefix(e.name, namePrefix)
 	})
@@ -145,8 +145,8 @@ func (ns *namespace) awaitServers(t *testing.T, image string) {
 	})
 }
 
-// one returns the only object.
-func one[T any](t *testing.T, objects []T) *T {
+// onlyOne returns the only object.
+func onlyOne[T any](t *testing.T, objects []T) *T {
 	t.Helper()
 	if len(objects) != 1 {
 		t.Fatalf("found %d objects of type %T, want 1", len(objects), objects)
@@ -154,8 +154,8 @@ func one[T any](t *testing.T, objects []T) *T {
 	return &objects[0]
 }
 
-// named returns the object with the name, which must exist.
-func named[T interface{ Meta() kube.Metadata }](t *testing.T, objects []T, name string) *T {
+// findByName returns the object with the name, which must exist.
+func findByName[T interface{ Meta() kube.Metadata }](t *testing.T, objects []T, name string) *T {
 	t.Helper()
 	i := slices.IndexFunc(objects, func(o T) bool { return o.Meta().Name == name })
 	if i < 0 {

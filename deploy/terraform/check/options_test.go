@@ -19,7 +19,7 @@ const collectorToken = "token-of-the-collector"
 func (e *example) setPodOptions(t *testing.T) {
 	t.Helper()
 	const name = "options_override.tf"
-	copyTree(t, filepath.Join(e.w.source, "terraform/check/testdata", name), filepath.Join(e.w.dir, e.folder, name))
+	copyTree(t, filepath.Join(e.w.source, "terraform/check/testdata", name), filepath.Join(e.w.dir, e.dir, name))
 }
 
 // addTracingSecret creates the Secret that the pod options refer to.
@@ -35,23 +35,23 @@ func checkPlacement(t *testing.T, pod *kube.PodSpec) {
 		{Key: "node.kubernetes.io/unreachable", Operator: "Exists", Effect: "NoExecute", TolerationSeconds: new(30)},
 	}
 	if pod.NodeSelector["pool"] != "payments" || !reflect.DeepEqual(pod.Tolerations, want) {
-		t.Errorf("%s has node selector %v and tolerations %+v", pod.Containers[0].Name, pod.NodeSelector, pod.Tolerations)
+		t.Errorf("%s has node selector %v and tolerations %+v, want those of the pod options", pod.Containers[0].Name, pod.NodeSelector, pod.Tolerations)
 	}
 }
 
 // checkPodOptions checks that the servers and the migration Job received the pod options.
 func checkPodOptions(t *testing.T, ns *namespace) {
 	t.Helper()
-	servers, job := server(t, ns, "warifu"), &one(t, ns.jobs).Spec.Template.Spec
-	account := named(t, ns.accounts, "warifu")
+	servers, job := serverPod(t, ns, "warifu"), &onlyOne(t, ns.jobs).Spec.Template.Spec
+	account := findByName(t, ns.accounts, "warifu")
 	if account.Annotations["eks.amazonaws.com/role-arn"] != "role" || servers.Annotations["warifu/service-account"] == "" {
-		t.Errorf("the ServiceAccount has annotations %v, and the pods %v", account.Annotations, servers.Annotations)
+		t.Errorf("the ServiceAccount has annotations %v, and the pods %v; want the role ARN and warifu/service-account", account.Annotations, servers.Annotations)
 	}
 	for _, pod := range []*kube.PodSpec{&servers.Spec, job} {
 		checkPlacement(t, pod)
 		checkSidecars(t, ns, pod)
 		if pod.ServiceAccountName != account.Name {
-			t.Errorf("%s uses ServiceAccount %q", pod.Containers[0].Name, pod.ServiceAccountName)
+			t.Errorf("%s uses ServiceAccount %q, want warifu", pod.Containers[0].Name, pod.ServiceAccountName)
 		}
 	}
 	// Decoded without a type, so that every field is compared.
@@ -88,14 +88,14 @@ func checkSidecars(t *testing.T, ns *namespace, pod *kube.PodSpec) {
 		t.Errorf("the proxy runs %q, want %q", got, want)
 	}
 	if proxy.StartupProbe.HTTPGet.Path != "/startup" || collector.StartupProbe.TCPSocket.Port != "4318" {
-		t.Errorf("the startup probes are %v and %v", proxy.StartupProbe, collector.StartupProbe)
+		t.Errorf("startup probes = %v and %v, want GET /startup and TCP 4318", proxy.StartupProbe, collector.StartupProbe)
 	}
 	volumes := map[string]kube.Volume{}
 	for _, m := range proxy.VolumeMounts {
 		volumes[m.MountPath] = pod.Volumes[slices.IndexFunc(pod.Volumes, func(v kube.Volume) bool { return v.Name == m.Name })]
 	}
 	if volumes["/credentials"].Secret.SecretName == "" || volumes["/etc/proxy"].ConfigMap.Name == "" || volumes["/tmp"].EmptyDir == nil {
-		t.Errorf("the proxy mounts %+v", volumes)
+		t.Errorf("the proxy mounts %+v, want a Secret, a ConfigMap and an emptyDir", volumes)
 	}
 }
 
@@ -104,7 +104,7 @@ func environment(t *testing.T, ns *namespace, container *kube.Container) (env []
 	t.Helper()
 	for _, e := range container.Env {
 		if from := e.ValueFrom.SecretKeyRef; from.Name != "" {
-			e.Value = string(named(t, ns.secrets, from.Name).Data[from.Key])
+			e.Value = string(findByName(t, ns.secrets, from.Name).Data[from.Key])
 		}
 		env = append(env, e.Name+"="+e.Value)
 	}
@@ -112,7 +112,7 @@ func environment(t *testing.T, ns *namespace, container *kube.Container) (env []
 }
 
 // collectTraces points the server at a local collector, which counts authorized exports.
-func (m *mounted) collectTraces(t *testing.T) *atomic.Int64 {
+func (m *containerFiles) collectTraces(t *testing.T) *atomic.Int64 {
 	t.Helper()
 	var exports atomic.Int64
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -23,19 +23,19 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
-// mounted is what a container would see: its volumes, below a folder of the test's.
-type mounted struct {
+// containerFiles holds the volumes that a container would see, below a temporary directory.
+type containerFiles struct {
 	root   string
-	config map[string]string // what the program makes of the settings
+	config map[string]string // the effective settings; set by checkConfigLoads
 	pod    *kube.PodSpec
 	env    []string
-	apiKey string // set by mustMakeFirstKey
+	apiKey string // set by checkFirstKeyPod
 }
 
-// mount writes the volumes of the first container as the kubelet would.
-func mount(t *testing.T, ns *namespace, pod *kube.PodSpec) *mounted {
+// mountVolumes writes the volumes of the first container as the kubelet would.
+func mountVolumes(t *testing.T, ns *namespace, pod *kube.PodSpec) *containerFiles {
 	t.Helper()
-	m := &mounted{root: t.TempDir(), pod: pod, env: environment(t, ns, &pod.Containers[0])}
+	m := &containerFiles{root: t.TempDir(), pod: pod, env: environment(t, ns, &pod.Containers[0])}
 	if err := os.MkdirAll(m.path("/data"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -49,18 +49,18 @@ func mount(t *testing.T, ns *namespace, pod *kube.PodSpec) *mounted {
 	return m
 }
 
-func (m *mounted) path(of string) string { return filepath.Join(m.root, filepath.FromSlash(of)) }
+func (m *containerFiles) path(of string) string { return filepath.Join(m.root, filepath.FromSlash(of)) }
 
-func (m *mounted) write(t *testing.T, ns *namespace, v *kube.Volume, at string) {
+func (m *containerFiles) write(t *testing.T, ns *namespace, v *kube.Volume, at string) {
 	t.Helper()
 	files := map[string]string{}
 	if v.ConfigMap.Name != "" {
-		for name, text := range named(t, ns.configMaps, v.ConfigMap.Name).Data {
+		for name, text := range findByName(t, ns.configMaps, v.ConfigMap.Name).Data {
 			files[name] = strings.NewReplacer("/run/warifu/", m.path("/run/warifu")+"/", "/data/", m.path("/data")+"/").Replace(text)
 		}
 	}
 	if v.Secret.SecretName != "" {
-		for name, text := range named(t, ns.secrets, v.Secret.SecretName).Data {
+		for name, text := range findByName(t, ns.secrets, v.Secret.SecretName).Data {
 			if len(v.Secret.Items) == 0 {
 				files[name] = string(text)
 			}
@@ -81,8 +81,8 @@ func (m *mounted) write(t *testing.T, ns *namespace, v *kube.Volume, at string) 
 	}
 }
 
-// words are the arguments with paths of the test's.
-func (m *mounted) words(args []string) []string {
+// localArgs returns the container's arguments with absolute paths moved below m.root.
+func (m *containerFiles) localArgs(args []string) []string {
 	words := slices.Clone(args)
 	for i, w := range words {
 		if strings.HasPrefix(w, "/") {
@@ -92,7 +92,7 @@ func (m *mounted) words(args []string) []string {
 	return words
 }
 
-func (w *workspace) warifuRun(t *testing.T, env []string, args ...string) ([]byte, error) {
+func (w *workspace) runWarifu(t *testing.T, env []string, args ...string) ([]byte, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
@@ -101,17 +101,17 @@ func (w *workspace) warifuRun(t *testing.T, env []string, args ...string) ([]byt
 	return cmd.CombinedOutput()
 }
 
-// mustTake demands that the program takes the arguments, the settings and the files
-// with secrets, as `serve` would, and that its ports are the container's.
-func (m *mounted) mustTake(t *testing.T, w *workspace) {
+// checkConfigLoads checks that the program accepts the arguments, settings and secret files as
+// `serve` would, and that it listens on the container's ports.
+func (m *containerFiles) checkConfigLoads(t *testing.T, w *workspace) {
 	t.Helper()
 	container := &m.pod.Containers[0]
 	if len(container.Args) == 0 || container.Args[0] != "serve" {
-		t.Fatalf("the server has the arguments %q", container.Args)
+		t.Fatalf("container arguments = %q, want serve first", container.Args)
 	}
-	out, err := w.warifuRun(t, m.env, append([]string{"config", "print", "--effective"}, m.words(container.Args)[1:]...)...)
+	out, err := w.runWarifu(t, m.env, append([]string{"config", "print", "--effective"}, m.localArgs(container.Args)[1:]...)...)
 	if err != nil {
-		t.Fatalf("the program refuses its settings: %v\n%s", err, out)
+		t.Fatalf("the program rejects its settings: %v\n%s", err, out)
 	}
 	if err := yaml.Unmarshal(out, &m.config); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -120,21 +120,21 @@ func (m *mounted) mustTake(t *testing.T, w *workspace) {
 	for setting, name := range map[string]kube.IntOrString{"listen": "api", "metrics_listen": "metrics"} {
 		host, port, err := net.SplitHostPort(m.config[setting])
 		if err != nil || host != "0.0.0.0" || ports[name] == 0 || port != strconv.Itoa(ports[name]) {
-			t.Errorf("%s is %q, and the port %s is %d", setting, m.config[setting], name, ports[name])
+			t.Errorf("%s = %q, want 0.0.0.0 and the container's port %s (%d)", setting, m.config[setting], name, ports[name])
 		}
 	}
 	if plain := m.config["tls_cert_file"] == ""; plain != (container.ReadinessProbe.HTTPGet.Scheme == "HTTP") {
-		t.Errorf("TLS of the server and of its probes differ: %q", m.config["tls_cert_file"])
+		t.Errorf("tls_cert_file = %q, want HTTPS probes if and only if it is set", m.config["tls_cert_file"])
 	}
-	m.mustHaveTime(t)
+	m.checkShutdownTiming(t)
 }
 
-// longPollGrace is what long polls get after the shutdown's time (cmd/warifu).
+// longPollGrace is the time that long polls get after the shutdown timeout (cmd/warifu).
 const longPollGrace = time.Second
 
-// mustHaveTime demands that a pod is not killed before it has ended by itself, and
-// serves on until whoever sends to it has seen that it is not ready.
-func (m *mounted) mustHaveTime(t *testing.T) {
+// checkShutdownTiming checks that a pod can stop before it is killed, and that it keeps serving
+// until the readiness probe has failed.
+func (m *containerFiles) checkShutdownTiming(t *testing.T) {
 	t.Helper()
 	drain, err1 := time.ParseDuration(m.config["drain_delay"])
 	shutdown, err2 := time.ParseDuration(m.config["shutdown_timeout"])
@@ -142,47 +142,47 @@ func (m *mounted) mustHaveTime(t *testing.T) {
 		t.Fatal(err1, err2)
 	}
 	if given := m.pod.TerminationGracePeriodSeconds; time.Duration(given)*time.Second <= drain+shutdown+longPollGrace {
-		t.Errorf("a server takes up to %v to end, and is killed after %v s", drain+shutdown+longPollGrace, given)
+		t.Errorf("a server takes up to %v to stop, but is killed after %v s", drain+shutdown+longPollGrace, given)
 	}
 	ready := m.pod.Containers[0].ReadinessProbe
 	if notice := time.Duration(ready.PeriodSeconds*ready.FailureThreshold) * time.Second; drain <= notice {
-		t.Errorf("it drains for %v, and the probe needs %v to notice", drain, notice)
+		t.Errorf("drain_delay = %v, want longer than the %v that the readiness probe needs to fail", drain, notice)
 	}
 }
 
-// mustServe starts the program with what the container would have, and asks what the
-// kubelet would ask. Ports alone are others: nobody knows which are free here.
-func (m *mounted) mustServe(t *testing.T, w *workspace, host string) {
+// checkServes starts the program with the container's files and sends the kubelet's probes.
+// It substitutes free loopback ports, and removes the drain delay.
+func (m *containerFiles) checkServes(t *testing.T, w *workspace, host string) {
 	t.Helper()
 	file := m.path("/etc/warifu/warifu.yaml")
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	free := strings.NewReplacer("0.0.0.0:8080", "127.0.0.1:0", "0.0.0.0:9090", "127.0.0.1:0", "10s", "0s").Replace(string(text))
+	localConfig := strings.NewReplacer("0.0.0.0:8080", "127.0.0.1:0", "0.0.0.0:9090", "127.0.0.1:0", "10s", "0s").Replace(string(text))
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(file, []byte(free), 0o440); err != nil {
+	if err := os.WriteFile(file, []byte(localConfig), 0o440); err != nil {
 		t.Fatal(err)
 	}
-	cmd := subprocess.Command(w.warifu, m.words(m.pod.Containers[0].Args)...)
+	cmd := subprocess.Command(w.warifu, m.localArgs(m.pod.Containers[0].Args)...)
 	cmd.Env = append([]string{"HOME=" + m.root}, m.env...)
 	p := subprocess.MustStart(t, cmd)
-	m.mustAnswer(t, p.MustAwaitOutput(t, `"msg":"ready".*?"listen":"([^"]+)"`), host)
+	m.checkResponds(t, p.MustAwaitOutput(t, `"msg":"ready".*?"listen":"([^"]+)"`), host)
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.MustAwaitExit(t); code != 0 {
-		t.Errorf("the server exited with code %d", code)
+		t.Errorf("the server exited with code %d, want 0", code)
 	}
 }
 
-// mustAnswer asks what the probes ask, and knows the server by the generated authority.
-func (m *mounted) mustAnswer(t *testing.T, address, host string) {
+// checkResponds sends the probes and one API call, and verifies the server with the generated CA.
+func (m *containerFiles) checkResponds(t *testing.T, address, host string) {
 	t.Helper()
 	pool := x509.NewCertPool()
 	ca, err := os.ReadFile(m.path("/run/warifu/tls/ca.crt"))
 	if err != nil || !pool.AppendCertsFromPEM(ca) {
-		t.Fatalf("the authority: %v", err)
+		t.Fatalf("reading the generated CA: %v", err)
 	}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: host}}}
 	container := &m.pod.Containers[0]
@@ -194,7 +194,7 @@ func (m *mounted) mustAnswer(t *testing.T, address, host string) {
 			continue
 		}
 		if err := response.Body.Close(); err != nil || response.StatusCode != http.StatusOK {
-			t.Errorf("%s: %s %v", path, response.Status, err)
+			t.Errorf("%s: status %s (error %v), want 200", path, response.Status, err)
 		}
 	}
 	// Probes are not traced, so also make one call.
@@ -208,6 +208,6 @@ func (m *mounted) mustAnswer(t *testing.T, address, host string) {
 		t.Fatal(err)
 	}
 	if err := response.Body.Close(); err != nil || response.StatusCode != http.StatusOK {
-		t.Errorf("a call with the first key: %s %v", response.Status, err)
+		t.Errorf("a call with the first key: status %s (error %v), want 200", response.Status, err)
 	}
 }

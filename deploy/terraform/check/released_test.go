@@ -43,7 +43,7 @@ func testReleasedState(t *testing.T, found tools, c *kube.Cluster) {
 				t.Fatal(err)
 			}
 			copyTree(t, "../modules", modules)
-			w.run(t, e.folder, nil, "get")
+			w.run(t, e.dir, nil, "get")
 			if plan := e.run(t, "plan"); !destroysNothing.MatchString(plan) {
 				t.Errorf("the current modules would destroy or replace a resource:\n%s", plan)
 			} else if strings.Contains(plan, "-> \"cockroachdb/") {

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/terraform-config-inspect/tfconfig"
 )
 
-// folders are those of all modules and examples, from deploy/terraform.
-func folders(t *testing.T) (found []string) {
+// moduleDirs returns the directories of all modules and examples, relative to deploy/terraform.
+func moduleDirs(t *testing.T) (found []string) {
 	t.Helper()
 	for _, kind := range []string{"modules", "examples"} {
 		names, err := filepath.Glob(filepath.Join("..", kind, "*"))
@@ -22,48 +22,45 @@ func folders(t *testing.T) (found []string) {
 		}
 	}
 	if len(found) < 7 {
-		t.Fatalf("the modules and examples are %q", found)
+		t.Fatalf("modules and examples = %q, want at least 7", found)
 	}
 	return found
 }
 
-// TestFoldersAreValid: each is formatted, is valid for the real providers, and passes
-// the tests beside it, of which there are some.
-func TestFoldersAreValid(t *testing.T) {
+func TestEveryModuleIsFormattedValidAndPassesItsTests(t *testing.T) {
 	t.Parallel()
 	w := newWorkspace(t, findTools(t), currentSource)
 	w.run(t, ".", nil, "fmt", "-check", "-recursive", "-diff")
-	for _, folder := range folders(t) {
-		t.Run(folder, func(t *testing.T) {
+	for _, dir := range moduleDirs(t) {
+		t.Run(dir, func(t *testing.T) {
 			t.Parallel()
-			w.run(t, folder, nil, "get")
-			w.run(t, folder, nil, "validate", "-no-color")
-			if tests, err := filepath.Glob(filepath.Join(w.dir, folder, "tests", "*.tftest.hcl")); err != nil || len(tests) == 0 {
-				t.Fatalf("it has no tests: %v", err)
+			w.run(t, dir, nil, "get")
+			w.run(t, dir, nil, "validate", "-no-color")
+			if tests, err := filepath.Glob(filepath.Join(w.dir, dir, "tests", "*.tftest.hcl")); err != nil || len(tests) == 0 {
+				t.Fatalf("the directory has no tests/*.tftest.hcl (error %v)", err)
 			}
-			if out := w.run(t, folder, nil, "test", "-no-color"); !strings.Contains(out, ", 0 failed") || strings.Contains(out, "Success! 0 passed") {
-				t.Errorf("terraform test said:\n%s", out)
+			if out := w.run(t, dir, nil, "test", "-no-color"); !strings.Contains(out, ", 0 failed") || strings.Contains(out, "Success! 0 passed") {
+				t.Errorf("terraform test failed or ran no tests:\n%s", out)
 			}
 		})
 	}
 }
 
-// TestVariablesAreDescribed: each variable and output says what it means.
 func TestVariablesAreDescribed(t *testing.T) {
 	t.Parallel()
-	for _, folder := range folders(t) {
-		module, faults := tfconfig.LoadModule(filepath.Join("..", folder))
-		if faults.HasErrors() {
-			t.Fatal(faults.Err())
+	for _, dir := range moduleDirs(t) {
+		module, diagnostics := tfconfig.LoadModule(filepath.Join("..", dir))
+		if diagnostics.HasErrors() {
+			t.Fatal(diagnostics.Err())
 		}
 		for name, v := range module.Variables {
 			if v.Description == "" || v.Type == "" {
-				t.Errorf("%s: variable %s has no description or no type", folder, name)
+				t.Errorf("%s: variable %s has no description or no type", dir, name)
 			}
 		}
 		for name, o := range module.Outputs {
 			if o.Description == "" {
-				t.Errorf("%s: output %s has no description", folder, name)
+				t.Errorf("%s: output %s has no description", dir, name)
 			}
 		}
 	}
@@ -73,7 +70,7 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 	t.Parallel()
 	files, err := generate("../modules")
 	if err != nil || len(files) < 4 {
-		t.Fatalf("generated %d files: %v", len(files), err)
+		t.Fatalf("generated %d files (error %v), want at least 4", len(files), err)
 	}
 	for name, want := range files {
 		if got, err := os.ReadFile(name); err != nil || string(got) != want {

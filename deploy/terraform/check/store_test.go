@@ -34,7 +34,7 @@ func writeDatabaseCA(t *testing.T) string {
 
 // runMigration runs the Job's command against a local listener that speaks PostgreSQL's
 // protocol up to the TLS handshake. It reports whether the command trusted databaseCertificate.
-func (m *mounted) runMigration(t *testing.T, w *workspace) (trusted bool) {
+func (m *containerFiles) runMigration(t *testing.T, w *workspace) (trusted bool) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -49,7 +49,7 @@ func (m *mounted) runMigration(t *testing.T, w *workspace) (trusted bool) {
 			trusted = handshake(conn) == nil || trusted
 		}
 	})
-	out, err := w.warifuRun(t, m.env, m.words(m.pod.Containers[0].Args)...)
+	out, err := w.runWarifu(t, m.env, m.localArgs(m.pod.Containers[0].Args)...)
 	listener.Close()
 	database.Wait()
 	if !connected {
@@ -71,7 +71,7 @@ func handshake(conn net.Conn) error {
 }
 
 // setStoreHost points the mounted URL at host and at the mounted certificates.
-func (m *mounted) setStoreHost(t *testing.T, host string) {
+func (m *containerFiles) setStoreHost(t *testing.T, host string) {
 	t.Helper()
 	file := m.path("/run/warifu/store/url")
 	text, err := os.ReadFile(file)
@@ -94,11 +94,11 @@ func checkRotation(t *testing.T, e *example, rotated string) {
 	w, ns := e.w, e.ns
 	before := len(ns.events())
 	e.apply(t, "store_url="+rotated)
-	if len(ns.events()) != before+1 || ns.at("change", "secrets", "warifu-store") != before {
+	if len(ns.events()) != before+1 || ns.eventIndex("change", "secrets", "warifu-store") != before {
 		t.Errorf("a rotation must change only the Secret, got %v", ns.events()[before:])
 	}
-	m := mount(t, ns, &server(t, ns, "warifu").Spec)
-	m.mustTake(t, w)
+	m := mountVolumes(t, ns, &serverPod(t, ns, "warifu").Spec)
+	m.checkConfigLoads(t, w)
 	if got, err := os.ReadFile(m.config["store_file"]); err != nil || string(got) != rotated {
 		t.Errorf("store_file holds %q, want %q: %v", got, rotated, err)
 	}

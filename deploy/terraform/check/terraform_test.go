@@ -17,14 +17,14 @@ import (
 // currentSource is the deploy directory of the working tree.
 const currentSource = "../.."
 
-// tools are what the tests run, and come from `make terraform-check`.
+// tools are the programs that the tests run. `make terraform-check` provides them.
 type tools struct {
 	terraform string // Terraform or OpenTofu
-	providers string // folder of the built providers
+	providers string // directory of the built providers
 	warifu    string // the program
 }
 
-// findTools demands all of them: a check that skips itself shows nothing.
+// findTools fails if a tool is missing, because a skipped check would prove nothing.
 func findTools(t *testing.T) tools {
 	t.Helper()
 	found := tools{os.Getenv("WARIFU_TERRAFORM"), os.Getenv("WARIFU_TERRAFORM_PROVIDERS"), testbinary.Path(t)}
@@ -44,7 +44,7 @@ type workspace struct {
 	tools
 	source string // the deploy directory that was copied
 	dir    string // the copy of deploy/terraform
-	rc     string
+	rc     string // Terraform's CLI configuration file
 }
 
 func newWorkspace(t *testing.T, found tools, source string) *workspace {
@@ -96,12 +96,12 @@ func copyTree(t *testing.T, from, to string) {
 }
 
 // run runs a Terraform command that must succeed. With a nil namespace, no cluster is configured.
-func (w *workspace) run(t *testing.T, folder string, ns *namespace, args ...string) string {
+func (w *workspace) run(t *testing.T, dir string, ns *namespace, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, w.terraform, args...)
-	cmd.Dir = filepath.Join(w.dir, folder)
+	cmd.Dir = filepath.Join(w.dir, dir)
 	// The environment is not inherited, so Terraform cannot find the developer's cluster or settings.
 	cmd.Env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + filepath.Dir(w.rc), "TMPDIR=" + os.Getenv("TMPDIR"), "TF_CLI_CONFIG_FILE=" + w.rc,
@@ -114,17 +114,17 @@ func (w *workspace) run(t *testing.T, folder string, ns *namespace, args ...stri
 	}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		t.Fatalf("terraform %s in %s: %v\n%s", strings.Join(args, " "), folder, err, out)
+		t.Fatalf("terraform %s in %s: %v\n%s", strings.Join(args, " "), dir, err, out)
 	}
 	return string(out)
 }
 
 // example is an installation of one example.
 type example struct {
-	w      *workspace
-	ns     *namespace // nil if the example's variables select its clusters
-	folder string
-	vars   []string // NAME=value; the last one of a name counts
+	w    *workspace
+	ns   *namespace // nil if the example's variables select its clusters
+	dir  string
+	vars []string // NAME=value; the last one of a name counts
 }
 
 func (w *workspace) example(t *testing.T, name string, ns *namespace, vars ...string) *example {
@@ -133,7 +133,7 @@ func (w *workspace) example(t *testing.T, name string, ns *namespace, vars ...st
 	if ns != nil {
 		e.vars = append(e.vars, "namespace="+ns.name)
 	}
-	w.run(t, e.folder, nil, "get")
+	w.run(t, e.dir, nil, "get")
 	return e
 }
 
@@ -142,7 +142,7 @@ func (e *example) run(t *testing.T, args ...string) string {
 	for _, v := range e.vars {
 		args = append(args, "-var", v)
 	}
-	return e.w.run(t, e.folder, e.ns, append(args, "-no-color")...)
+	return e.w.run(t, e.dir, e.ns, append(args, "-no-color")...)
 }
 
 // apply sets variables, applies, and checks that a second apply would change nothing.

@@ -17,13 +17,13 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// freezer can silence the latest connection without closing it.
-type freezer struct {
+// freezableListener can silence the latest connection without closing it.
+type freezableListener struct {
 	net.Listener
 	latest atomic.Pointer[freezableConn]
 }
 
-func (l *freezer) Accept() (net.Conn, error) {
+func (l *freezableListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	l.latest.Store(&freezableConn{Conn: c})
 	return l.latest.Load(), err
@@ -42,15 +42,15 @@ func (c *freezableConn) Read(p []byte) (int, error) {
 	}
 }
 
-func TestCallLeavesAFrozenHTTP2Connection(t *testing.T) {
+func TestCallReconnectsWhenItsHTTP2ConnectionFreezes(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
-			t.Errorf("the request uses %s", r.Proto)
+			t.Errorf("the request uses %s, want HTTP/2", r.Proto)
 		}
 		w.Header().Set("Content-Type", "application/proto")
 	}))
-	listener := &freezer{Listener: server.Listener}
+	listener := &freezableListener{Listener: server.Listener}
 	server.Listener, server.EnableHTTP2 = listener, true
 	server.StartTLS()
 	defer server.Close()
@@ -65,6 +65,7 @@ func TestCallLeavesAFrozenHTTP2Connection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The second call starts on the connection that was frozen after the first.
 	for range 2 {
 		if _, err := Call(t.Context(), &f, claims.GetPolicy, &warifuv1.GetPolicyRequest{}); err != nil {
 			t.Fatal(err)

@@ -53,6 +53,7 @@ func (p pagedList) print(t *testing.T, format string, args ...string) (stdout st
 	return out.String(), err
 }
 
+// After ProgressAfter (2.5 s), a list prints its rows as they arrive instead of at the end.
 func TestSlowListPrintsTheSameAsAQuickOne(t *testing.T) {
 	t.Parallel()
 	for _, format := range []string{output.Table, output.JSON, output.YAML} {
@@ -60,7 +61,7 @@ func TestSlowListPrintsTheSameAsAQuickOne(t *testing.T) {
 			quick, errQuick := pagedList{pages: 5, rows: rows}.print(t, format)
 			slow, errSlow := pagedList{pages: 5, rows: rows, delay: time.Second}.print(t, format)
 			if err := errors.Join(errQuick, errSlow); err != nil || quick != slow || quick == "" {
-				t.Errorf("%s: %v\nquick: %s\nslow: %s", format, err, quick, slow)
+				t.Errorf("%s: error %v, want the same non-empty output\nquick: %s\nslow: %s", format, err, quick, slow)
 			}
 		}
 	}
@@ -85,6 +86,6 @@ func TestFailedListResumesWithoutGapOrRepeat(t *testing.T) {
 		}
 	}
 	if out, err := (pagedList{pages: 3, rows: 2, failAt: 2}).print(t, output.Table); err == nil || out != "" {
-		t.Errorf("a short list that fails printed %q, %v", out, err)
+		t.Errorf("a short list that fails printed %q with error %v, want an error and no output", out, err)
 	}
 }

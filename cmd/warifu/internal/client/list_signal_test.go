@@ -23,13 +23,14 @@ type writerFunc func([]byte) (int, error)
 
 func (w writerFunc) Write(b []byte) (int, error) { return w(b) }
 
-func TestInterruptedListFinishesItsPart(t *testing.T) {
+// SIGTERM arrives while the first page is being written. Raise stands in for the process's exit.
+func TestInterruptedListFinishesItsPageAndPrintsAResumeToken(t *testing.T) {
 	t.Parallel()
 	var stderr bytes.Buffer
-	ended, end := context.WithTimeout(t.Context(), time.Minute)
-	defer end()
+	exited, exitProcess := context.WithTimeout(t.Context(), time.Minute)
+	defer exitProcess()
 	signalled := false
-	sys := &system.System{Stderr: &stderr, Raise: func(os.Signal) { end() }, Stdout: writerFunc(func(b []byte) (int, error) {
+	sys := &system.System{Stderr: &stderr, Raise: func(os.Signal) { exitProcess() }, Stdout: writerFunc(func(b []byte) (int, error) {
 		if signalled {
 			return len(b), nil
 		}
@@ -40,7 +41,7 @@ func TestInterruptedListFinishesItsPart(t *testing.T) {
 	})}
 	fetch := func(_ uint32, token string) (*warifuv1.ListClaimsResponse, error) {
 		if token != "" {
-			<-ended.Done()
+			<-exited.Done()
 			return nil, errors.New("the process has ended")
 		}
 		return &warifuv1.ListClaimsResponse{Claims: make([]*warifuv1.ClaimRecord, heldRowsMax), NextPageToken: "second"}, nil
@@ -50,6 +51,6 @@ func TestInterruptedListFinishesItsPart(t *testing.T) {
 	err := PrintList(sys, &flags, &output.Flag{Format: output.Table}, fetch, (*warifuv1.ListClaimsResponse).GetClaims,
 		[]string{"ID"}, func(*warifuv1.ClaimRecord) []string { return []string{"row"} })
 	if err == nil || !strings.Contains(stderr.String(), "--resume-from=second") {
-		t.Errorf("error %v, printed %q", err, &stderr)
+		t.Errorf("error %v, stderr %q; want an error and --resume-from=second", err, &stderr)
 	}
 }

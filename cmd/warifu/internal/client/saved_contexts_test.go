@@ -9,7 +9,7 @@ import (
 )
 
 // Deleting the last context by hand leaves a key without a value.
-func TestReadContextsWithoutEntries(t *testing.T) {
+func TestContextsFileWithoutEntriesReadsAsAnEmptyMap(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
 	if err := os.Mkdir(filepath.Join(home, "warifu"), 0o700); err != nil {

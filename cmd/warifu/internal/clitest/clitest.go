@@ -23,7 +23,7 @@ func (o Outcome) WantNoPassword(t *testing.T) {
 	t.Helper()
 	for _, form := range []string{Password, EscapedPassword, "s3cret", "halves"} {
 		if strings.Contains(o.Stdout+o.Stderr, form) {
-			t.Errorf("the password is said: stdout %q, stderr %q", o.Stdout, o.Stderr)
+			t.Errorf("the output reveals the password: stdout %q, stderr %q", o.Stdout, o.Stderr)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func (o Outcome) Decode(t *testing.T, into any) {
 	t.Helper()
 	o.Want(t, exit.OK, "", "")
 	if err := json.Unmarshal([]byte(o.Stdout), into); err != nil {
-		t.Fatalf("%q: %v", o.Stdout, err)
+		t.Fatalf("stdout %q is not the expected JSON: %v", o.Stdout, err)
 	}
 }
 

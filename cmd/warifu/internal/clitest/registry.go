@@ -31,23 +31,23 @@ func WantBootstrapped(t *testing.T, reg registry.Registry, n int, created Bootst
 		t.Fatal(err)
 	}
 	if len(all.Keys) != n || len(log.Entries) != n {
-		t.Fatalf("%d keys, %d entries, want %d", len(all.Keys), len(log.Entries), n)
+		t.Fatalf("%d keys and %d audit entries, want %d of each", len(all.Keys), len(log.Entries), n)
 	}
 	id, secret, ok := tenant.ParseKey(created.Key)
 	at := slices.IndexFunc(all.Keys, func(k registry.Key) bool { return k.ID == id })
 	if !ok || at < 0 || id != created.ID {
-		t.Fatalf("%+v is not stored", created)
+		t.Fatalf("the registry has no key for %+v", created)
 	}
 	k := all.Keys[at]
 	if k.Tenant != 0 || k.Secret != registry.Hash(sha256.Sum256([]byte(secret))) || !slices.Equal(k.Scopes, created.Scopes) {
-		t.Errorf("stored: %+v", k)
+		t.Errorf("stored key = %+v, want a platform key with the printed key's hash and scopes", k)
 	}
 	e := log.Entries[0] // the newest
 	if e.Actor != "bootstrap" || e.Action != "key.create" || e.Target != id || e.Reason != reason || e.Tenant != 0 {
-		t.Errorf("audit: %+v", e)
+		t.Errorf("audit entry = %+v, want key.create by bootstrap for this key, with the given reason", e)
 	}
 	if strings.Contains(string(e.After), secret) || !strings.Contains(string(e.After), "admin:platform") {
-		t.Errorf("audit: %s", e.After)
+		t.Errorf("audited state = %s, want the scopes and not the secret", e.After)
 	}
 }
 

@@ -16,21 +16,21 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-func TestLoadtestPublishes(t *testing.T) {
+func TestPublishPrintsASummaryAndWritesJSONAndHTML(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name   string
-		change func(*loadreport.Report)
-		want   error
-		says   []string
+		name       string
+		change     func(*loadreport.Report)
+		want       error
+		wantOutput []string
 	}{
 		{"passed", func(*loadreport.Report) {}, nil, []string{
 			"INTENDED P50", "warm-up (warm-up)", "ramp 2", "4,200", "25 µs", "20 µs", "decisions: GRANTED 88,000, DUPLICATE 22,000", "The knee is at 3,000 claims/s",
 			"fault kill_replica at 8s: recovered 2s after the fault ended", "steady: intended_p99 < 500ms", "pass", "All thresholds", "report: ",
 		}},
 		{"a threshold was missed", func(r *loadreport.Report) { r.Thresholds[1].Held = false }, errNotPassed, []string{"MISSED", "1 of 3 thresholds were missed"}},
-		{"it was interrupted", func(r *loadreport.Report) { r.Interrupted = true }, errNotPassed, []string{"The run was interrupted"}},
-		{"promises were broken", func(r *loadreport.Report) {
+		{"the run was interrupted", func(r *loadreport.Report) { r.Interrupted = true }, errNotPassed, []string{"The run was interrupted"}},
+		{"guarantees were violated", func(r *loadreport.Report) {
 			r.Violations = 12
 			for range 12 {
 				r.ViolationsFirst = append(r.ViolationsFirst, loadreport.Violation{Rule: "one winner", EventID: "bad\x1b[2J", What: "two grants"})
@@ -51,36 +51,36 @@ func TestLoadtestPublishes(t *testing.T) {
 			if err := f.publish(&system.System{Stdout: &out}, r); !errors.Is(err, c.want) {
 				t.Errorf("publish = %v, want %v", err, c.want)
 			}
-			for _, want := range c.says {
+			for _, want := range c.wantOutput {
 				if !strings.Contains(strings.ToLower(out.String()), strings.ToLower(want)) {
-					t.Errorf("it does not say %q:\n%s", want, out.String())
+					t.Errorf("the output lacks %q:\n%s", want, out.String())
 				}
 			}
 			if strings.Contains(out.String(), "\x1b") {
-				t.Error("a report's text reaches the terminal as it is")
+				t.Error("the output has an unescaped control character from the report")
 			}
 			if got, err := readReport(f.out + ".json"); err != nil || got.Violations != r.Violations {
-				t.Errorf("the JSON file: %v", err)
+				t.Errorf("JSON report: error %v, want it readable with the run's violations", err)
 			}
 			if page, err := os.ReadFile(f.out + ".html"); err != nil || !bytes.HasSuffix(bytes.TrimSpace(page), []byte("</html>")) {
-				t.Errorf("the HTML file: %v", err)
+				t.Errorf("HTML report: error %v, want a complete page", err)
 			}
 		})
 	}
 }
 
-func TestLoadtestSaysWhereItCannotWrite(t *testing.T) {
+func TestPublishPrintsTheSummaryEvenIfItCannotWriteFiles(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	f := &runFlags{out: filepath.Join(t.TempDir(), "no", "report")}
 	err := f.publish(&system.System{Stdout: &out}, reporttest.Sample())
 	if !errors.Is(err, os.ErrNotExist) || strings.Contains(out.String(), "report: ") || !strings.Contains(out.String(), "STAGE") {
-		t.Errorf("publish = %v:\n%s", err, out.String())
+		t.Errorf("publish = %v, want ErrNotExist, the summary and no file names:\n%s", err, out.String())
 	}
 }
 
-// secondOf is a second of the sample's steady stage.
-func secondOf(second int) loadrun.Progress {
+// progressAtSecond returns one second of the sample's steady stage.
+func progressAtSecond(second int) loadrun.Progress {
 	r := reporttest.Sample()
 	usage := r.Usage[second-1]
 	return loadrun.Progress{Stage: "steady", Interval: r.Intervals[second-1], Usage: &usage, Left: time.Duration(15-second) * time.Second}
@@ -88,58 +88,59 @@ func secondOf(second int) loadrun.Progress {
 
 func sampleScenario() *scenario.Scenario { return &reporttest.Sample().Scenario }
 
-func TestLoadtestIsLiveInPlace(t *testing.T) {
+func TestProgressIsRedrawnInPlaceOnATerminal(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	l := &progressDisplay{to: &out, scenario: sampleScenario(), inPlace: true}
-	l.lastAt = 9 * time.Second
-	l.observe(secondOf(10))
+	display := &progressDisplay{to: &out, scenario: sampleScenario(), inPlace: true}
+	display.lastAt = 9 * time.Second
+	display.observe(progressAtSecond(10))
 	first := out.String()
 	for _, want := range []string{
 		"steady           [###############...............] 5s left", "offered 2,000/s  arrived 2,000/s  answered 1,990/s", "intended p50 1 ms  p99 10 ms    service p50 500 µs  p99 5 ms",
 		"GRANTED 1,590, DUPLICATE 400", "0 failed  0 unstarted  0 violations", "server - cores, 95.4 MiB, 16,000 records",
 	} {
 		if !strings.Contains(first, want) {
-			t.Errorf("it does not show %q:\n%s", want, first)
+			t.Errorf("the first frame lacks %q:\n%s", want, first)
 		}
 	}
+	// ESC[2K clears a line, and ESC[6A moves the cursor up six lines.
 	if strings.Contains(first, "A\x1b[2K") || strings.Count(first, "\x1b[2K") != 6 || strings.Contains(first, red) {
-		t.Errorf("the first picture: %q", first)
+		t.Errorf("first frame = %q, want 6 cleared lines, no cursor movement and no color", first)
 	}
 	out.Reset()
-	p := secondOf(11)
+	p := progressAtSecond(11)
 	p.Violations = 3
-	l.observe(p)
+	display.observe(p)
 	second := out.String()
 	if !strings.HasPrefix(second, wrapOff+"\x1b[6A"+lineClear) || !strings.HasSuffix(second, wrapOn) || !strings.Contains(second, "server 0.05 cores") || !strings.Contains(second, "3 violations") {
-		t.Errorf("the second picture is not in the place of the first: %q", second)
+		t.Errorf("second frame = %q, want it drawn over the first with the new values", second)
 	}
 	if strings.Contains(second, red) {
-		t.Error("there are colours where none are wanted")
+		t.Error("the frame has colors although they are off")
 	}
 	out.Reset()
-	l.colour = true
+	display.colour = true
 	p.Interval.At += time.Second
-	l.observe(p)
+	display.observe(p)
 	if !strings.Contains(out.String(), red+"3 violations"+plainText) || strings.Contains(out.String(), red+"0") {
-		t.Errorf("alarms: %q", out.String())
+		t.Errorf("frame = %q, want only the non-zero violations in red", out.String())
 	}
 }
 
-func TestLoadtestIsLiveInLines(t *testing.T) {
+func TestProgressIsOneLinePerSecondWithoutATerminal(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	l := newProgressDisplay(&system.System{Stderr: &out}, sampleScenario())
+	display := newProgressDisplay(&system.System{Stderr: &out}, sampleScenario())
 	for i := 1; i <= 3; i++ {
-		p := secondOf(i)
-		if i == 3 { // it was started again
+		p := progressAtSecond(i)
+		if i == 3 { // the server restarted, which reset its CPU counter
 			p.Step, p.Usage.CPU = 2, 0
 		}
-		l.observe(p)
+		display.observe(p)
 	}
 	lines := strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
 	if len(lines) != 3 || strings.Contains(out.String(), "\x1b") {
-		t.Fatalf("%q", out.String())
+		t.Fatalf("output = %q, want 3 lines without escape sequences", out.String())
 	}
 	for i, want := range []string{
 		"1s steady left=14s offered=2000/s answered=1999/s waiting=0 intended_p50=1ms intended_p99=10ms service_p99=5ms failed=0 unstarted=0 violations=0 server_cores=- server_memory=100000000",
@@ -150,12 +151,12 @@ func TestLoadtestIsLiveInLines(t *testing.T) {
 		}
 	}
 	if !strings.Contains(lines[2], "server_cores=- ") {
-		t.Errorf("cores of a server that was started again: %q", lines[2])
+		t.Errorf("line after a server restart = %q, want unknown cores", lines[2])
 	}
-	p := secondOf(4)
+	p := progressAtSecond(4)
 	p.Usage = nil
-	l.observe(p)
+	display.observe(p)
 	if strings.Contains(out.String()[len(strings.Join(lines, "\n")):], "server_") {
-		t.Error("something is said of a server that nothing is known of")
+		t.Error("the line has server_ fields although the server's usage is unknown")
 	}
 }

@@ -15,7 +15,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-func TestLoadtestExitCodes(t *testing.T) {
+func TestWrappedSDKErrorsMapToExitCodes(t *testing.T) {
 	t.Parallel()
 	var f runFlags
 	f.client.Bind(&system.System{}, &cobra.Command{})
@@ -29,35 +29,35 @@ func TestLoadtestExitCodes(t *testing.T) {
 	}
 }
 
-// TestLoadtestKeepsTheReportBefore: of a full disk, half a report would be the only one.
-func TestLoadtestKeepsTheReportBefore(t *testing.T) {
+// On a full disk, a partial report must not replace the only complete one.
+func TestFailedWriteKeepsThePreviousReport(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "report.json")
-	text := func(s string, err error) func(io.Writer) error {
+	writeThenReturn := func(s string, err error) func(io.Writer) error {
 		return func(w io.Writer) error {
-			_, wrote := io.WriteString(w, s)
-			return errors.Join(wrote, err)
+			_, writeErr := io.WriteString(w, s)
+			return errors.Join(writeErr, err)
 		}
 	}
 	full := errors.New("the disk is full")
 	for _, step := range []struct {
 		write func(io.Writer) error
 		want  error
-	}{{text("first", nil), nil}, {text("sec", full), full}} {
+	}{{writeThenReturn("first", nil), nil}, {writeThenReturn("sec", full), full}} {
 		if err := writeReport(file, step.write); !errors.Is(err, step.want) {
-			t.Fatalf("%v, want %v", err, step.want)
+			t.Fatalf("writeReport = %v, want %v", err, step.want)
 		}
 		got, err := os.ReadFile(file)
 		if err != nil || string(got) != "first" {
-			t.Errorf("there is %q, %v", got, err)
+			t.Errorf("the file has %q (error %v), want the first report", got, err)
 		}
 		info, err := os.Stat(file)
 		if err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%v, %v", info, err)
+			t.Errorf("file info %v, error %v; want mode 0600", info, err)
 		}
 		if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-			t.Errorf("left behind: %v, %v", left, err)
+			t.Errorf("the directory has %v (error %v), want only the report", left, err)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestBuiltInScenariosNeedNoCheckout(t *testing.T) {
 	}
 	for _, name := range names {
 		if s, err := readScenario(name); err != nil || s.Name != name {
-			t.Errorf("%s: %+v, %v", name, s, err)
+			t.Errorf("readScenario(%s) = %+v, %v; want the scenario of that name", name, s, err)
 		}
 		if !slices.Contains(strings.Fields(scenarioHelp()), name) {
 			t.Errorf("the help omits %s", name)
@@ -30,11 +30,11 @@ func TestBuiltInScenariosNeedNoCheckout(t *testing.T) {
 	for _, arg := range []string{"calibrat", "calibrate.yaml", "./calibrate", "../scenarios/calibrate", ""} {
 		_, err := readScenario(arg)
 		if !errors.Is(err, fs.ErrNotExist) || exit.CodeOf(err) != exit.Usage || !strings.Contains(err.Error(), strings.Join(names, ", ")) {
-			t.Errorf("%q: %v", arg, err)
+			t.Errorf("readScenario(%q): error = %v, want a usage error that lists the built-in scenarios", arg, err)
 		}
 	}
 	if got, _ := completeScenario(nil, nil, "cal"); !slices.Equal(got, []string{"calibrate"}) {
-		t.Errorf("completions %q", got)
+		t.Errorf("completions = %q, want calibrate", got)
 	}
 }
 

@@ -57,10 +57,12 @@ func TestBackgroundProcessCanWriteAfterTheOutputTimeout(t *testing.T) {
 		return len(status) > 0
 	})
 	if string(status) != "0\n" || string(r.stdout.kept) != "first\n" {
-		t.Errorf("its writes ended with status %q, and the stored output is %q", status, r.stdout.kept)
+		t.Errorf("the background writes exited with %q and the stored output is %q, want 0 and only the first line", status, r.stdout.kept)
 	}
 }
 
+// The process that discards late output must not keep an inherited descriptor open, such as a lock.
+// If it did, reading the lock pipe would time out instead of reaching EOF.
 func TestOutputDiscarderHoldsNoInheritedDescriptor(t *testing.T) {
 	output, outputWriter, err := os.Pipe()
 	if err != nil {

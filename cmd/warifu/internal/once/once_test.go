@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-func TestLookPathExitCodes(t *testing.T) {
+func TestLookPathDistinguishesMissingFromNotExecutable(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, want := range map[string]int{

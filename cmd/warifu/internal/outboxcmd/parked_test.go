@@ -35,19 +35,19 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func TestSQLite(t *testing.T) {
+func TestParkedEventCommandsWorkOnSQLite(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "my #1 shop.db")
-	testCommands(t, "sqlite", path+"?_pragma=journal_mode(WAL)", "sqlite:"+path)
+	checkListRetryAndDiscard(t, "sqlite", path+"?_pragma=journal_mode(WAL)", "sqlite:"+path)
 }
 
-func TestPostgres(t *testing.T) {
+func TestParkedEventCommandsWorkOnPostgres(t *testing.T) {
 	t.Parallel()
 	url := testdb.Schema(t)
-	testCommands(t, "pgx", url, url)
+	checkListRetryAndDiscard(t, "pgx", url, url)
 }
 
-func testCommands(t *testing.T, driver, dsn, url string) {
+func checkListRetryAndDiscard(t *testing.T, driver, dsn, url string) {
 	t.Helper()
 	db, err := sql.Open(driver, dsn)
 	check(t, err)
@@ -55,6 +55,7 @@ func testCommands(t *testing.T, driver, dsn, url string) {
 	dialect, _, _ := strings.Cut(url, ":")
 	ddl, err := outbox.DDL(dialect, "")
 	check(t, err)
+	// Park 510 events (state 2), e100 to e609, with 100 for each topic t1-t5 and 10 for t6.
 	_, err = db.ExecContext(t.Context(), ddl+`INSERT INTO warifu_outbox
 		WITH RECURSIVE numbers (n) AS (SELECT 100 UNION ALL SELECT n + 1 FROM numbers WHERE n < 609)
 		SELECT 'e' || n, 'k', n, 0, 't' || (n / 100), '', '', '{}', 0, 2, 20, 0, 0, 'denied' FROM numbers`)
@@ -82,21 +83,21 @@ func testCommands(t *testing.T, driver, dsn, url string) {
 		{"list --output json", exit.OK, "[]"},
 	} {
 		if code, out := run(t, append(strings.Fields(step.args), "--database-file", file)...); code != step.code || !strings.Contains(out, step.prints) {
-			t.Errorf("%s: exit code %d\n%s", step.args, code, out)
+			t.Errorf("%s: exit code %d, want %d and %q\n%s", step.args, code, step.code, step.prints, out)
 		}
 	}
 	var waiting int
 	check(t, db.QueryRowContext(t.Context(), "SELECT count(*) FROM warifu_outbox WHERE state = 0").Scan(&waiting))
 	if waiting != 500 {
-		t.Errorf("%d events are waiting", waiting)
+		t.Errorf("%d events are waiting to be published, want the 500 that were retried", waiting)
 	}
 }
 
-func TestInvalidDatabase(t *testing.T) {
+func TestInvalidDatabaseURLIsAUsageErrorWithoutThePassword(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{"", "mysql://u:secret@/shop", "postgres://u:secret@[/shop", "sqlite:" + t.TempDir() + "/absent.db"} {
 		if code, out := run(t, "list", "--database", url); code != exit.Usage || strings.Contains(out, "secret") {
-			t.Errorf("%s: exit code %d\n%s", url, code, out)
+			t.Errorf("%s: exit code %d, want a usage error without the password\n%s", url, code, out)
 		}
 	}
 }

@@ -62,8 +62,8 @@ func benchApp(b *testing.B) string {
 	return app.URL
 }
 
-// drive sends requests with fresh keys on every connection and returns their rate.
-func drive(b *testing.B, url string, d time.Duration, body func() io.Reader, accept func(status int, err error) bool) float64 {
+// measureRate sends requests with fresh keys on every connection and returns their rate.
+func measureRate(b *testing.B, url string, d time.Duration, body func() io.Reader, accept func(status int, err error) bool) float64 {
 	b.Helper()
 	transport := &http.Transport{MaxIdleConnsPerHost: benchConnections}
 	defer transport.CloseIdleConnections()
@@ -83,7 +83,7 @@ func drive(b *testing.B, url string, d time.Duration, body func() io.Reader, acc
 					_ = response.Body.Close()
 				}
 				if !accept(status, err) {
-					b.Errorf("status %d, error %v", status, err)
+					b.Errorf("unexpected status %d, error %v", status, err)
 					return
 				}
 				done.Add(1)
@@ -98,21 +98,21 @@ func drive(b *testing.B, url string, d time.Duration, body func() io.Reader, acc
 // the medians of five rounds. The target ratio is 0.5.
 func BenchmarkFreshKeys(b *testing.B) {
 	in, app := newInstallation(b), benchApp(b)
-	proxy := in.proxy(app).url
+	proxy := in.startProxy(app).url
 	self, err := os.Executable()
 	must(b, err)
 	in.env = []string{bareUpstream + "=" + app}
 	bare := in.start(self).MustAwaitOutput(b, `listens on (\S+)\n`)
 	rate := func(url string, d time.Duration) float64 {
-		return drive(b, url, d, func() io.Reader { return strings.NewReader(`{"item":"snack","quantity":7}`) },
+		return measureRate(b, url, d, func() io.Reader { return strings.NewReader(`{"item":"snack","quantity":7}`) },
 			func(status int, _ error) bool { return status == http.StatusCreated })
 	}
 	rate(bare, time.Second)
 	rate(proxy, time.Second)
 	samples := map[string][]float64{}
 	for range 5 {
-		base, ours := rate(bare, 3*time.Second), rate(proxy, 3*time.Second)
-		for unit, value := range map[string]float64{"bare-req/s": base, "proxy-req/s": ours, "ratio": ours / base} {
+		base, proxied := rate(bare, 3*time.Second), rate(proxy, 3*time.Second)
+		for unit, value := range map[string]float64{"bare-req/s": base, "proxy-req/s": proxied, "ratio": proxied / base} {
 			samples[unit] = append(samples[unit], value)
 		}
 	}
@@ -126,7 +126,7 @@ func BenchmarkFreshKeys(b *testing.B) {
 // memory relative to connections × --max-request-bytes.
 func BenchmarkOversizedBodies(b *testing.B) {
 	in := newInstallation(b)
-	p := in.proxy(benchApp(b))
+	p := in.startProxy(benchApp(b))
 	peak := func() float64 {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
 		must(b, err)
@@ -138,7 +138,7 @@ func BenchmarkOversizedBodies(b *testing.B) {
 	}
 	idle := peak()
 	// A client that is still writing may see the closed connection before the 413.
-	rate := drive(b, p.url, 10*time.Second, func() io.Reader { return rand.Reader },
+	rate := measureRate(b, p.url, 10*time.Second, func() io.Reader { return rand.Reader },
 		func(status int, err error) bool { return status == http.StatusRequestEntityTooLarge || err != nil })
 	b.ReportMetric(rate, "req/s")
 	b.ReportMetric(peak(), "peak-MiB")

@@ -26,7 +26,7 @@ func TestChromiumReadsErrorsAndReplays(t *testing.T) {
 	app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/crash" {
 			w.Header().Set("X-Order", "1")
-			ok(w, r)
+			respondOK(w, r)
 		} else if !idemhttp.Fail(r.Context(), io.ErrUnexpectedEOF) {
 			panic(http.ErrAbortHandler)
 		}
@@ -40,8 +40,8 @@ func TestChromiumReadsErrorsAndReplays(t *testing.T) {
 		must(t, err)
 		return m.Wrap(next)
 	}
-	proxy := newRig(t, rigOptions{fresh: true}, allowOrigin(page.URL, app))
-	query := url.Values{"api": {proxy.url}, "closed": {newRig(t, rigOptions{}, allowOrigin(shopOrigin, app)).url}}
+	proxy := newProxyFixture(t, fixtureOptions{freshConnections: true}, allowOrigin(page.URL, app))
+	query := url.Values{"api": {proxy.url}, "closed": {newProxyFixture(t, fixtureOptions{}, allowOrigin(shopOrigin, app)).url}}
 	for _, h := range []http.Handler{cors(idempotent(nil, app)), idempotent(nil, cors(app)), idempotent(cors, cors(app))} {
 		server := httptest.NewServer(h)
 		t.Cleanup(server.Close)
@@ -55,6 +55,8 @@ func TestChromiumReadsErrorsAndReplays(t *testing.T) {
 		report <- string(body)
 	})
 
+	// testdata/cors.html sends five requests to each API: a first one, a replay, a reused key, a crash
+	// and its retry. It reports each status and the headers that CORS let it read.
 	const perAPI = `200 ok X-Order Idempotency-Event-Id
 200 ok X-Order Idempotent-Replayed Idempotency-Event-Id
 422 key-reused Idempotency-Event-Id

@@ -38,47 +38,47 @@ func bearer(secret, subject string, validFor time.Duration) string {
 	return "Authorization: Bearer " + token + "." + base64URL(sign(secret, token))
 }
 
-func TestCookieCaller(t *testing.T) {
+func TestCallerIsIdentifiedByTheNamedCookieOnly(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: "routes: [{path: /, principal_cookie: sid}]"}, ok)
-	r.want(r.send("POST /pay", "x", key, "Cookie: sid=a; seen=1"), "200 ok", 1)
-	r.want(r.send("POST /pay", "x", key, "Cookie: seen=2; sid=a"), "200 ok", 1)
-	r.want(r.send("POST /pay", "x", key, "Cookie: sid=b; seen=1"), "200 ok", 2)
-	r.want(r.send("POST /pay", "x", key, "Cookie: seen=1", alice), "403 caller-unknown", 2)
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, principal_cookie: sid}]"}, respondOK)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, "Cookie: sid=a; seen=1"), "200 ok", 1)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, "Cookie: seen=2; sid=a"), "200 ok", 1)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, "Cookie: sid=b; seen=1"), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, "Cookie: seen=1", asAlice), "403 caller-unknown", 2)
 }
 
 func TestJWTCallerSurvivesARefresh(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: `routes:
+	r := newProxyFixture(t, fixtureOptions{routes: `routes:
   - {path: /pay, principal_jwt: &jwt {issuer: idp, audience: shop, secret_files: [` + writeFile(t, jwtSecret+"\n") + `]}}
   - {path: /issuer, principal_jwt: {<<: *jwt, issuer: other}}
   - {path: /audience, principal_jwt: {<<: *jwt, audience: other}}
-  - {path: /algorithm, principal_jwt: {<<: *jwt, algorithms: [HS512], secret_files: [` + writeFile(t, jwtSecret+jwtSecret) + `]}}`}, ok)
-	pay := func(path, token string) string { return r.send("POST "+path, "x", key, token) }
-	r.want(pay("/pay", bearer(jwtSecret, "alice", time.Hour)), "200 ok", 1)
-	r.want(pay("/pay", bearer(jwtSecret, "alice", -time.Hour)), "401 token-invalid", 1)
-	r.want(pay("/pay", bearer(jwtSecret, "alice", 2*time.Hour)), "200 ok", 1)
-	r.want(pay("/pay", bearer(jwtSecret, "bob", time.Hour)), "200 ok", 2)
+  - {path: /algorithm, principal_jwt: {<<: *jwt, algorithms: [HS512], secret_files: [` + writeFile(t, jwtSecret+jwtSecret) + `]}}`}, respondOK)
+	pay := func(path, token string) string { return r.send("POST "+path, "x", keyHeader, token) }
+	r.wantResponseAndRuns(pay("/pay", bearer(jwtSecret, "alice", time.Hour)), "200 ok", 1)
+	r.wantResponseAndRuns(pay("/pay", bearer(jwtSecret, "alice", -time.Hour)), "401 token-invalid", 1)
+	r.wantResponseAndRuns(pay("/pay", bearer(jwtSecret, "alice", 2*time.Hour)), "200 ok", 1)
+	r.wantResponseAndRuns(pay("/pay", bearer(jwtSecret, "bob", time.Hour)), "200 ok", 2)
 	for path, secret := range map[string]string{"/pay": "wrong", "/issuer": jwtSecret, "/audience": jwtSecret, "/algorithm": jwtSecret + jwtSecret} {
-		r.want(pay(path, bearer(secret, "alice", time.Hour)), "401 token-invalid", 2)
+		r.wantResponseAndRuns(pay(path, bearer(secret, "alice", time.Hour)), "401 token-invalid", 2)
 	}
 }
 
-func memberOf(org string) string {
+func tokenForOrg(org string) string {
 	token := base64URL([]byte(`{"alg":"HS256"}`)) + "." +
 		base64URL(fmt.Appendf(nil, `{"iss":"idp","aud":"shop","sub":"alice","org":%q,"exp":%d}`, org, time.Now().Add(time.Hour).Unix()))
 	return "Authorization: Bearer " + token + "." + base64URL(sign(jwtSecret, token))
 }
 
-func TestOneUserInTwoOrganizations(t *testing.T) {
+func TestJWTClaimsSeparateOneUsersKeysByOrganization(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: "routes: [{path: /, principal_jwt: {claims: [sub, org], issuer: idp, audience: shop, secret_files: [" +
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, principal_jwt: {claims: [sub, org], issuer: idp, audience: shop, secret_files: [" +
 		writeFile(t, jwtSecret) + "]}}]"}, respond(func(r *http.Request) string { return r.Header.Get("X-Run") }))
-	r.want(r.send("POST /pay", "x", key, memberOf("acme"), "X-Run: 1"), "200 1", 1)
-	r.want(r.send("POST /pay", "x", key, memberOf("globex"), "X-Run: 2"), "200 2", 2)
-	r.want(r.send("POST /pay", "x", key, memberOf("acme"), "X-Run: 3"), "200 1", 2)
-	r.want(r.send("POST /pay", "x", key, memberOf("")), "403 caller-unknown", 2)
-	_, reader := r.open("POST /pay", "x", key, memberOf(""))
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, tokenForOrg("acme"), "X-Run: 1"), "200 1", 1)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, tokenForOrg("globex"), "X-Run: 2"), "200 2", 2)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, tokenForOrg("acme"), "X-Run: 3"), "200 1", 2)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, tokenForOrg("")), "403 caller-unknown", 2)
+	_, reader := r.startRequest("POST /pay", "x", keyHeader, tokenForOrg(""))
 	response, err := http.ReadResponse(reader, nil)
 	must(t, err)
 	var p struct{ Detail string }
@@ -88,41 +88,43 @@ func TestOneUserInTwoOrganizations(t *testing.T) {
 	}
 }
 
-func TestAddingAClaimWhileRequestsRun(t *testing.T) {
+// A route's "previous" settings let the proxy find keys stored before the caller's identity changed.
+func TestAddingAJWTClaimKeepsKeysThroughPrevious(t *testing.T) {
 	t.Parallel()
 	jwt := "{issuer: idp, audience: shop, secret_files: [" + writeFile(t, jwtSecret) + "]}"
 	started, proceed := make(chan struct{}), make(chan struct{})
-	r := newRig(t, rigOptions{routes: "routes: [{path: /, principal_jwt: " + jwt + "}]"}, func(w http.ResponseWriter, r *http.Request) {
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, principal_jwt: " + jwt + "}]"}, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/slow" {
 			close(started)
 			<-proceed
 		}
-		ok(w, r)
+		respondOK(w, r)
 	})
 	var log strings.Builder
 	r.handler.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	r.want(r.send("POST /done", "x", key, memberOf("acme")), "200 ok", 1)
-	_, slow := r.open("POST /slow", "x", key, memberOf("acme"))
+	r.wantResponseAndRuns(r.send("POST /done", "x", keyHeader, tokenForOrg("acme")), "200 ok", 1)
+	_, slow := r.startRequest("POST /slow", "x", keyHeader, tokenForOrg("acme"))
 	<-started
 	r.reload("routes: [{path: /, previous: {principal_jwt: &jwt " + jwt + "}, principal_jwt: {<<: *jwt, claims: [sub, org]}}]")
-	during := r.send("POST /slow", "x", key, memberOf("acme"))
+	during := r.send("POST /slow", "x", keyHeader, tokenForOrg("acme"))
 	close(proceed)
-	r.want(during, "409 in-flight", 2)
-	r.want(summary(http.ReadResponse(slow, nil)), "200 ok", 2)
-	r.want(r.send("POST /slow", "x", key, memberOf("acme")), "200 ok", 2)
-	r.want(r.send("POST /done", "x", key, memberOf("acme")), "200 ok", 2)
-	r.want(r.send("POST /new", "x", key, memberOf("acme")), "200 ok", 3)
-	r.want(r.send("POST /new", "x", key, memberOf("globex")), "200 ok", 4)
+	r.wantResponseAndRuns(during, "409 in-flight", 2)
+	r.wantResponseAndRuns(summarize(http.ReadResponse(slow, nil)), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /slow", "x", keyHeader, tokenForOrg("acme")), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /done", "x", keyHeader, tokenForOrg("acme")), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /new", "x", keyHeader, tokenForOrg("acme")), "200 ok", 3)
+	r.wantResponseAndRuns(r.send("POST /new", "x", keyHeader, tokenForOrg("globex")), "200 ok", 4)
 
+	// Reordering the claims changes no identity. Dropping one without "previous" logs a warning.
 	r.reload("routes: [{path: /, principal_jwt: {<<: " + jwt + ", claims: [org, sub]}}]")
 	wantText(t, log.String(), "")
 	r.reload("routes: [{path: /, principal_jwt: " + jwt + "}]")
 	if !strings.Contains(log.String(), "previous") {
-		t.Errorf("no warning of a change without previous: %q", &log)
+		t.Errorf("log = %q, want a warning that suggests previous", &log)
 	}
 }
 
-func TestJWTPublicKeys(t *testing.T) {
+func TestJWTIsVerifiedWithAPublicKeyFileOrJWKS(t *testing.T) {
 	t.Parallel()
 	public, private, err := ed25519.GenerateKey(nil)
 	must(t, err)
@@ -137,10 +139,11 @@ func TestJWTPublicKeys(t *testing.T) {
 		"cookie: token, public_key_files: [" + file + "]": "Cookie: token=",
 		"header: X-Token, jwks_url: '" + jwks.URL + "'":   "X-Token: ",
 	} {
-		r := newRig(t, rigOptions{routes: "routes: [{path: /, principal_jwt: {any_issuer: true, any_audience: true, claim: org, " + fields + "}}]"}, ok)
+		r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, principal_jwt: {any_issuer: true, any_audience: true, claim: org, " + fields + "}}]"}, respondOK)
+		// The caller is the organization, so both colleagues share one key.
 		for _, colleague := range []string{"alice", "bob"} {
 			token := unsignedToken("EdDSA", colleague, time.Hour)
-			r.want(r.send("POST /pay", "x", key, prefix+token+"."+base64URL(ed25519.Sign(private, []byte(token)))), "200 ok", 1)
+			r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, prefix+token+"."+base64URL(ed25519.Sign(private, []byte(token)))), "200 ok", 1)
 		}
 	}
 }
@@ -162,36 +165,36 @@ func TestRouteOverridesTheCallerOfTheFlags(t *testing.T) {
 		routes, err := parseRoutes([]byte("routes: [{path: /, "+c.field+"}]"), &Route{Caller: c.flags})
 		must(t, err)
 		if routes[0].Caller != c.want {
-			t.Errorf("%s over %+v: %+v", c.field, c.flags, routes[0].Caller)
+			t.Errorf("%s over %+v: caller = %+v, want %+v", c.field, c.flags, routes[0].Caller, c.want)
 		}
 	}
 }
 
-func TestScope(t *testing.T) {
+func TestScopeHeadersSeparateKeysOnlyOnTheirRoute(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: "routes: [{path: /scoped, scope_headers: [Host, X-Org]}]"},
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /scoped, scope_headers: [Host, X-Org]}]"},
 		respond(func(r *http.Request) string { return r.Host + r.Header.Get("X-Org") }))
-	r.want(r.send("POST http://a/scoped", "x", key, alice, "X-Org: 1"), "200 a1", 1)
-	r.want(r.send("POST http://b/scoped", "x", key, alice, "X-Org: 1"), "200 b1", 2)
-	r.want(r.send("POST http://a/scoped", "x", key, alice, "X-Org: 2"), "200 a2", 3)
-	r.want(r.send("POST http://a/scoped", "x", key, alice, "X-Org: 1"), "200 a1", 3)
-	r.want(r.send("POST http://a/default", "x", key, alice, "X-Org: 1"), "200 a1", 4)
-	r.want(r.send("POST http://b/default", "x", key, alice, "X-Org: 2"), "200 a1", 4)
+	r.wantResponseAndRuns(r.send("POST http://a/scoped", "x", keyHeader, asAlice, "X-Org: 1"), "200 a1", 1)
+	r.wantResponseAndRuns(r.send("POST http://b/scoped", "x", keyHeader, asAlice, "X-Org: 1"), "200 b1", 2)
+	r.wantResponseAndRuns(r.send("POST http://a/scoped", "x", keyHeader, asAlice, "X-Org: 2"), "200 a2", 3)
+	r.wantResponseAndRuns(r.send("POST http://a/scoped", "x", keyHeader, asAlice, "X-Org: 1"), "200 a1", 3)
+	r.wantResponseAndRuns(r.send("POST http://a/default", "x", keyHeader, asAlice, "X-Org: 1"), "200 a1", 4)
+	r.wantResponseAndRuns(r.send("POST http://b/default", "x", keyHeader, asAlice, "X-Org: 2"), "200 a1", 4)
 }
 
 func TestPreviousSettingsKeepStoredKeys(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: "routes: [{path: /, scope_headers: [Host], trailing_slash: append}]"}, ok)
-	r.want(r.send("POST /pay", "x", key, alice, "Cookie: sid=a"), "200 ok", 1)
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, scope_headers: [Host], trailing_slash: append}]"}, respondOK)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, asAlice, "Cookie: sid=a"), "200 ok", 1)
 	r.reload("routes: [{path: /, principal_cookie: sid, previous: {principal_header: Authorization, scope_headers: [Host], trailing_slash: append}}]")
-	r.want(r.send("POST /pay", "x", key, alice, "Cookie: sid=a"), "200 ok", 1)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, asAlice, "Cookie: sid=a"), "200 ok", 1)
 	r.reload("routes: [{path: /, principal_cookie: sid}]")
-	r.want(r.send("POST /pay", "x", key, alice, "Cookie: sid=a"), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, asAlice, "Cookie: sid=a"), "200 ok", 2)
 }
 
-func TestRedirectsThatAreNotFinal(t *testing.T) {
+func TestLoginAndTrailingSlashRedirectsAreNotStored(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: "routes: [{path: /, retry_redirects: [/login/], trailing_slash: append}]"}, func(w http.ResponseWriter, r *http.Request) {
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, retry_redirects: [/login/], trailing_slash: append}]"}, func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.URL.Path == "/pay":
 			http.Redirect(w, r, "/pay/", http.StatusPermanentRedirect)
@@ -201,17 +204,18 @@ func TestRedirectsThatAreNotFinal(t *testing.T) {
 			http.Redirect(w, r, "/thanks", http.StatusFound)
 		}
 	})
-	r.want(r.header("Location", "POST /pay", "x", key, alice), "308 /pay/", 1)
-	r.want(r.header("Location", "POST /pay/", "x", key, alice), "302 /login/?next=/pay/", 2)
+	r.wantResponseAndRuns(r.sendAndGetHeader("Location", "POST /pay", "x", keyHeader, asAlice), "308 /pay/", 1)
+	r.wantResponseAndRuns(r.sendAndGetHeader("Location", "POST /pay/", "x", keyHeader, asAlice), "302 /login/?next=/pay/", 2)
 	for _, path := range []string{"/pay/", "/pay/", "/pay"} {
-		r.want(r.header("Location", "POST "+path, "x", key, alice, "Cookie: sid=a"), "302 /thanks", 3)
+		r.wantResponseAndRuns(r.sendAndGetHeader("Location", "POST "+path, "x", keyHeader, asAlice, "Cookie: sid=a"), "302 /thanks", 3)
 	}
 }
 
 func TestRouteErrorsNameTheField(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, ok)
+	r := newProxyFixture(t, fixtureOptions{}, respondOK)
 	short, jwt := writeFile(t, "short"), "principal_jwt: {issuer: i, audience: a, "
+	// Each row is the field that the error must name, and the invalid route settings.
 	for _, c := range [][2]string{
 		{"principal_cookie", "principal_cookie: ''"},
 		{"principal_cookie", "principal_cookie: sid=1"},

@@ -37,10 +37,10 @@ func allowOrigin(origin string, next http.Handler) http.HandlerFunc {
 	}
 }
 
-// header returns the status and one header of the response.
-func (r *rig) header(name, target, body string, headers ...string) string {
+// sendAndGetHeader returns the status and one header of the response.
+func (r *proxyFixture) sendAndGetHeader(name, target, body string, headers ...string) string {
 	r.t.Helper()
-	_, reader := r.open(target, body, headers...)
+	_, reader := r.startRequest(target, body, headers...)
 	response, err := http.ReadResponse(reader, nil)
 	must(r.t, err)
 	_, err = io.Copy(io.Discard, response.Body)
@@ -49,68 +49,69 @@ func (r *rig) header(name, target, body string, headers ...string) string {
 	return fmt.Sprintf("%d %s", response.StatusCode, strings.Join(response.Header.Values(name), ", "))
 }
 
-func (r *rig) allowed(target, body string, headers ...string) string {
+func (r *proxyFixture) sendAndGetAllowOrigin(target, body string, headers ...string) string {
 	r.t.Helper()
-	return r.header("Access-Control-Allow-Origin", target, body, headers...)
+	return r.sendAndGetHeader("Access-Control-Allow-Origin", target, body, headers...)
 }
 
-// The browser's preflight may have gone through another proxy.
-func TestOwnResponsesAskTheServiceForItsCORSPolicy(t *testing.T) {
+// The proxy sends its own preflight, because the browser's may have gone through another proxy.
+// Preflights count as runs of the service.
+func TestProxyErrorsAndReplaysUseTheServicesCORSPolicy(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, func(w http.ResponseWriter, r *http.Request) {
+	r := newProxyFixture(t, fixtureOptions{}, func(w http.ResponseWriter, r *http.Request) {
 		if h := r.Header; r.Method == http.MethodOptions {
 			got := fmt.Sprint(r.Host, r.RequestURI, r.ContentLength, h["Authorization"], h["Cookie"], h["X-Forwarded-Proto"], h["Access-Control-Request-Method"])
 			if got != "shop.example/pay0 [] [] [https] [POST]" {
-				t.Errorf("preflight: %s", got)
+				t.Errorf("preflight = %s, want the host, path and protocol without the query, body or credentials", got)
 			}
 		}
-		allowOrigin(shopOrigin, ok)(w, r)
+		allowOrigin(shopOrigin, respondOK)(w, r)
 	})
-	const rest = key + "\r\n" + alice + "\r\nCookie: s=1\r\nX-Forwarded-Proto: https"
-	r.want(r.allowed("POST /pay?n=1", "x", rest), "200 ", 1)
-	r.want(r.allowed("POST /pay?n=1", "y", rest, fromShop), "422 "+shopOrigin, 2)
-	r.want(r.allowed("POST /pay?n=1", "x", rest, fromShop), "200 "+shopOrigin, 2)
-	r.want(r.header("Vary", "POST /pay?n=1", "y", rest, fromShop), "422 Origin", 2)
-	r.want(r.allowed("POST /pay?n=1", "x", rest, "Origin: https://other.example"), "200 ", 3)
+	const rest = keyHeader + "\r\n" + asAlice + "\r\nCookie: s=1\r\nX-Forwarded-Proto: https"
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay?n=1", "x", rest), "200 ", 1)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay?n=1", "y", rest, fromShop), "422 "+shopOrigin, 2)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay?n=1", "x", rest, fromShop), "200 "+shopOrigin, 2)
+	r.wantResponseAndRuns(r.sendAndGetHeader("Vary", "POST /pay?n=1", "y", rest, fromShop), "422 Origin", 2)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay?n=1", "x", rest, "Origin: https://other.example"), "200 ", 3)
 }
 
 func TestProxySendsNoPreflightThatABrowserWouldNot(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: `routes:
+	r := newProxyFixture(t, fixtureOptions{routes: `routes:
   - {path: /hook, webhook: github, secret_files: [` + writeFile(t, "secret") + `]}
-  - {path: /pay, require_key: true}`}, allowOrigin(shopOrigin, ok))
-	r.want(r.allowed("POST /hook", "x", key, fromShop), "403 ", 0)
-	r.want(r.allowed("POST /pay", "x", key, "Origin: http://shop.example"), "403 ", 0)
-	r.want(r.allowed("POST /pay", "x", key, fromShop, "Sec-Fetch-Site: same-origin"), "403 ", 0)
-	r.want(r.allowed("POST /pay", "x", fromShop, "Content-Type: text/plain; charset=utf-8"), "400 ", 0)
-	r.want(r.allowed("POST /pay", "x", fromShop, "Content-Type: application/json"), "400 "+shopOrigin, 1)
+  - {path: /pay, require_key: true}`}, allowOrigin(shopOrigin, respondOK))
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /hook", "x", keyHeader, fromShop), "403 ", 0)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", keyHeader, "Origin: http://shop.example"), "403 ", 0)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", keyHeader, fromShop, "Sec-Fetch-Site: same-origin"), "403 ", 0)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", fromShop, "Content-Type: text/plain; charset=utf-8"), "400 ", 0)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", fromShop, "Content-Type: application/json"), "400 "+shopOrigin, 1)
 }
 
 func TestServiceResponsesGetNoCORSHeaders(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, func(w http.ResponseWriter, r *http.Request) {
+	r := newProxyFixture(t, fixtureOptions{}, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodOptions {
 			w.Header().Set("Access-Control-Allow-Origin", "*")
 		}
 	})
-	r.want(r.allowed("OPTIONS /pay", "", fromShop, "Access-Control-Request-Method: POST"), "200 *", 1)
-	r.want(r.allowed("POST /pay", "x", key, alice, fromShop), "200 ", 2)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("OPTIONS /pay", "", fromShop, "Access-Control-Request-Method: POST"), "200 *", 1)
+	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", keyHeader, asAlice, fromShop), "200 ", 2)
 }
 
-func TestRememberedCORSPolicyExpiresUnlessTheServiceIsDown(t *testing.T) {
+func TestCachedCORSPolicyExpiresUnlessTheServiceIsDown(t *testing.T) {
 	t.Parallel()
 	var app atomic.Value
-	app.Store(allowOrigin(shopOrigin, ok))
-	runVirtual(t, warifutest.Policy{}, nil, func(w http.ResponseWriter, r *http.Request) {
+	app.Store(allowOrigin(shopOrigin, respondOK))
+	runOnVirtualTime(t, warifutest.Policy{}, nil, func(w http.ResponseWriter, r *http.Request) {
 		current, _ := app.Load().(http.HandlerFunc)
 		current(w, r)
-	}, func(r *virtualRig) {
-		r.want(r.allowed("OPTIONS /pay", "", fromShop, "Access-Control-Request-Method: POST"), "200 "+shopOrigin, 1)
-		r.want(r.allowed("POST /pay", "", key, fromShop), "403 "+shopOrigin, 1)
+	}, func(r *virtualFixture) {
+		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("OPTIONS /pay", "", fromShop, "Access-Control-Request-Method: POST"), "200 "+shopOrigin, 1)
+		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "", keyHeader, fromShop), "403 "+shopOrigin, 1)
 		time.Sleep(time.Hour)
 		app.Store(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
-		r.want(r.allowed("POST /pay", "", key, fromShop), "403 "+shopOrigin, 2)
-		app.Store(allowOrigin("https://new.example", ok))
-		r.want(r.allowed("POST /pay", "", key, fromShop), "403 ", 3)
+		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "", keyHeader, fromShop), "403 "+shopOrigin, 2)
+		app.Store(allowOrigin("https://new.example", respondOK))
+		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "", keyHeader, fromShop), "403 ", 3)
 	})
 }

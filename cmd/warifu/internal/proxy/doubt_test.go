@@ -8,30 +8,32 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-func TestOperatorFindsAPaymentInDoubt(t *testing.T) {
+func TestRequestInDoubtIsFoundByItsKeyWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	in.run("consumers", "put", "orders", "--redelivery-window", "1h", "--on-lease-loss", "HOLD", "--reason", "test")
-	r, p := in.proxyRig(t, func(w http.ResponseWriter, r *http.Request) {
+	// A 500 leaves the outcome unknown. The service echoes the event ID that it receives in X-Seen.
+	r, p := in.startProxyFixture(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["X-Seen"] = r.Header[headerEventID]
 		w.WriteHeader(http.StatusInternalServerError)
 	}, "--lease", "3s", "--routes", writeFile(t, "routes: [{path: /private, omit_key: true, name: '/private/{id}'}]"))
 	const pay, paymentKey = "POST /payments/17?token=secret", "Idempotency-Key: order-4711"
-	id := strings.TrimPrefix(r.header("X-Seen", pay, "x", paymentKey, alice, headerEventID+": from-the-client"), "500 ")
-	r.want(r.send("POST /private/1", "x", "Idempotency-Key: secret", alice), "500 ", 2)
-	poll.Eventually(t, "the lease to expire", func() bool { return r.send(pay, "x", paymentKey, alice) != "409 in-flight" })
-	r.want(r.send(pay, "x", paymentKey, alice), "409 in-doubt", 2)
-	r.want(r.header(headerEventID, pay, "x", paymentKey, alice), "409 "+id, 2)
+	id := strings.TrimPrefix(r.sendAndGetHeader("X-Seen", pay, "x", paymentKey, asAlice, headerEventID+": from-the-client"), "500 ")
+	r.wantResponseAndRuns(r.send("POST /private/1", "x", "Idempotency-Key: secret", asAlice), "500 ", 2)
+	poll.Eventually(t, "the lease to expire", func() bool { return r.send(pay, "x", paymentKey, asAlice) != "409 in-flight" })
+	r.wantResponseAndRuns(r.send(pay, "x", paymentKey, asAlice), "409 in-doubt", 2)
+	r.wantResponseAndRuns(r.sendAndGetHeader(headerEventID, pay, "x", paymentKey, asAlice), "409 "+id, 2)
 	p.MustAwaitOutput(t, `("event_id":"`+id+`")`)
 
 	for _, found := range []string{in.run("claims", "explain", "order-4711"), in.run("claims", "list", "--reference", "order-4711", "-o", "json")} {
 		if !strings.Contains(found, id) || !strings.Contains(found, "POST /payments/*") {
-			t.Errorf("the key does not lead to %s and its route:\n%s", id, found)
+			t.Errorf("looking up the key: want the event ID %s and its route in:\n%s", id, found)
 		}
 	}
 	all := in.run("claims", "list", "-o", "json") + p.Output()
 	if strings.Contains(all, "secret") || strings.Contains(all, "alice") || !strings.Contains(all, "POST /private/{id}") {
 		t.Errorf("want the route's name, and no query, credential or omitted key:\n%s", all)
 	}
-	r.want(r.header("X-Seen", pay, "x", headerEventID+": from-the-client"), "500 ", 3)
+	// Without a key, the event ID header that the client sent does not reach the service.
+	r.wantResponseAndRuns(r.sendAndGetHeader("X-Seen", pay, "x", headerEventID+": from-the-client"), "500 ", 3)
 }

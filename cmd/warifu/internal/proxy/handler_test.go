@@ -27,27 +27,28 @@ import (
 
 var testDefaults = Route{Consumer: "orders", Caller: Caller{PrincipalHeader: "Authorization"}, MaxRequestBytes: 1 << 10}
 
-type rig struct {
+// proxyFixture is an idempotency proxy in front of a test service (the upstream).
+type proxyFixture struct {
 	t        *testing.T
 	url      string
 	dial     func(ctx context.Context, network, address string) (net.Conn, error)
 	warifu   *warifutest.Server
 	upstream *httptest.Server
 	handler  *Handler
-	runs     atomic.Int32
+	runs     atomic.Int32 // requests that reached the service
 }
 
-type rigOptions struct {
-	routes      string
-	maxInFlight int
-	timeout     time.Duration
-	failOpen    bool
-	fresh       bool
+type fixtureOptions struct {
+	routes           string
+	maxInFlight      int
+	timeout          time.Duration
+	failOpen         bool
+	freshConnections bool
 }
 
-func newUpstreamRig(t *testing.T, app http.HandlerFunc) *rig {
+func newUpstreamFixture(t *testing.T, app http.HandlerFunc) *proxyFixture {
 	t.Helper()
-	r := &rig{t: t, dial: new(net.Dialer).DialContext}
+	r := &proxyFixture{t: t, dial: new(net.Dialer).DialContext}
 	r.upstream = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		r.runs.Add(1)
 		app(w, req)
@@ -56,9 +57,9 @@ func newUpstreamRig(t *testing.T, app http.HandlerFunc) *rig {
 	return r
 }
 
-func newRig(t *testing.T, o rigOptions, app http.HandlerFunc) *rig {
+func newProxyFixture(t *testing.T, o fixtureOptions, app http.HandlerFunc) *proxyFixture {
 	t.Helper()
-	r := newUpstreamRig(t, app)
+	r := newUpstreamFixture(t, app)
 	r.warifu = warifutest.NewServer(t)
 	r.warifu.Consumer("orders", warifutest.Policy{FailOpen: o.failOpen})
 	file := ""
@@ -71,7 +72,7 @@ func newRig(t *testing.T, o rigOptions, app http.HandlerFunc) *rig {
 	must(t, err)
 	h, err := New(Config{
 		Client: r.warifu.Client(), Upstream: target, Routes: routes, Logger: slog.New(slog.DiscardHandler),
-		UpstreamTimeout: o.timeout, MaxInFlight: o.maxInFlight, FreshConnections: o.fresh,
+		UpstreamTimeout: o.timeout, MaxInFlight: o.maxInFlight, FreshConnections: o.freshConnections,
 	})
 	must(t, err)
 	must(t, h.LoadPolicies(t.Context()))
@@ -96,8 +97,8 @@ func writeFile(t *testing.T, text string) string {
 	return file
 }
 
-// open sends raw HTTP, because Go's client would resend and normalize.
-func (r *rig) open(target, body string, headers ...string) (net.Conn, *bufio.Reader) {
+// startRequest sends raw HTTP, because Go's client would resend and normalize.
+func (r *proxyFixture) startRequest(target, body string, headers ...string) (net.Conn, *bufio.Reader) {
 	r.t.Helper()
 	conn, err := r.dial(r.t.Context(), "tcp", strings.TrimPrefix(r.url, "http://"))
 	must(r.t, err)
@@ -113,13 +114,14 @@ func (r *rig) open(target, body string, headers ...string) (net.Conn, *bufio.Rea
 }
 
 // send returns the status and the body, or the status and the problem's slug.
-func (r *rig) send(target, body string, headers ...string) string {
+func (r *proxyFixture) send(target, body string, headers ...string) string {
 	r.t.Helper()
-	_, reader := r.open(target, body, headers...)
-	return summary(http.ReadResponse(reader, nil))
+	_, reader := r.startRequest(target, body, headers...)
+	return summarize(http.ReadResponse(reader, nil))
 }
 
-func summary(response *http.Response, err error) string {
+// summarize returns "STATUS BODY" or "STATUS PROBLEM", or "cut" if the response is incomplete.
+func summarize(response *http.Response, err error) string {
 	if err != nil {
 		return "cut"
 	}
@@ -134,7 +136,8 @@ func summary(response *http.Response, err error) string {
 	return fmt.Sprintf("%d %s", response.StatusCode, body)
 }
 
-func (r *rig) want(got, want string, runs int32) {
+// wantResponseAndRuns checks a response, and how many requests have reached the service so far.
+func (r *proxyFixture) wantResponseAndRuns(got, want string, runs int32) {
 	r.t.Helper()
 	if got != want || r.runs.Load() != runs {
 		r.t.Fatalf("got %q after %d runs, want %q after %d", got, r.runs.Load(), want, runs)
@@ -142,30 +145,30 @@ func (r *rig) want(got, want string, runs int32) {
 }
 
 const (
-	alice = "Authorization: Bearer alice"
-	key   = "Idempotency-Key: k1"
+	asAlice   = "Authorization: Bearer alice"
+	keyHeader = "Idempotency-Key: k1"
 )
 
 func respond(text func(*http.Request) string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, text(r)) }
 }
 
-var ok = respond(func(*http.Request) string { return "ok" })
+var respondOK = respond(func(*http.Request) string { return "ok" })
 
 func TestCallersDoNotShareResponses(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, respond(func(r *http.Request) string { return r.Header.Get("Authorization") }))
-	r.want(r.send("POST /orders", "x", key, alice), "200 Bearer alice", 1)
-	r.want(r.send("POST /orders", "x", key, "Authorization: Bearer bob"), "200 Bearer bob", 2)
-	r.want(r.send("POST /orders", "x", key), "403 caller-unknown", 2)
-	r.want(r.send("POST /orders", "x", key, alice, "Authorization: Bearer bob"), "403 caller-unknown", 2)
-	r.want(r.send("POST /orders", "x", key, alice), "200 Bearer alice", 2)
-	r.want(r.send("POST /orders", "x"), "200 ", 3)
+	r := newProxyFixture(t, fixtureOptions{}, respond(func(r *http.Request) string { return r.Header.Get("Authorization") }))
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "200 Bearer alice", 1)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, "Authorization: Bearer bob"), "200 Bearer bob", 2)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader), "403 caller-unknown", 2)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice, "Authorization: Bearer bob"), "403 caller-unknown", 2)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "200 Bearer alice", 2)
+	r.wantResponseAndRuns(r.send("POST /orders", "x"), "200 ", 3)
 }
 
 func TestOnlyTheProxySetsTheFence(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, respond(func(r *http.Request) string {
+	r := newProxyFixture(t, fixtureOptions{}, respond(func(r *http.Request) string {
 		_, _ = io.Copy(io.Discard, r.Body)
 		var seen []string
 		for _, h := range []http.Header{r.Header, r.Trailer} {
@@ -178,31 +181,31 @@ func TestOnlyTheProxySetsTheFence(t *testing.T) {
 		return strings.Join(seen, " ")
 	}))
 	const forged = "Warifu-Fence: 9\r\nwarifu_fence: 9\r\nWarifu-Unprotected: true"
-	r.want(r.send("POST /a", "x", forged, key, alice), "200 Warifu-Fence:16", 1) // microseconds since 1970
-	r.want(r.send("POST /b", "x", "Connection: Warifu-Fence", key, alice), "200 Warifu-Fence:16", 2)
-	r.want(r.send("POST /c", "x", forged), "200 ", 3)
-	r.want(r.send("GET /d", "", forged), "200 ", 4)
-	r.want(r.send("POST /e", "1\r\nx\r\n0\r\nWarifu-Fence: 9\r\n\r\n", "Transfer-Encoding: chunked", "Trailer: Warifu-Fence"), "200 ", 5)
+	r.wantResponseAndRuns(r.send("POST /a", "x", forged, keyHeader, asAlice), "200 Warifu-Fence:16", 1) // 16 digits: microseconds since 1970
+	r.wantResponseAndRuns(r.send("POST /b", "x", "Connection: Warifu-Fence", keyHeader, asAlice), "200 Warifu-Fence:16", 2)
+	r.wantResponseAndRuns(r.send("POST /c", "x", forged), "200 ", 3)
+	r.wantResponseAndRuns(r.send("GET /d", "", forged), "200 ", 4)
+	r.wantResponseAndRuns(r.send("POST /e", "1\r\nx\r\n0\r\nWarifu-Fence: 9\r\n\r\n", "Transfer-Encoding: chunked", "Trailer: Warifu-Fence"), "200 ", 5)
 }
 
 func TestRequestReachesTheServiceUnchanged(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, respond(func(r *http.Request) string {
+	r := newProxyFixture(t, fixtureOptions{}, respond(func(r *http.Request) string {
 		body, _ := io.ReadAll(r.Body)
 		return strings.Join([]string{
 			r.Host, r.RequestURI, string(body), r.Header.Get("Idempotency-Key"), r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Forwarded-Proto"),
 		}, "|")
 	}))
-	got := r.send("POST /a%2Fb//c?x=1;y=%zz", "body", key, alice, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Proto: https")
-	r.want(got, "200 shop.example|/a%2Fb//c?x=1;y=%zz|body|k1|192.0.2.1, 127.0.0.1|https", 1)
+	got := r.send("POST /a%2Fb//c?x=1;y=%zz", "body", keyHeader, asAlice, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Proto: https")
+	r.wantResponseAndRuns(got, "200 shop.example|/a%2Fb//c?x=1;y=%zz|body|k1|192.0.2.1, 127.0.0.1|https", 1)
 }
 
 func TestRefusedConnectionReleasesTheKey(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, ok)
+	r := newProxyFixture(t, fixtureOptions{}, respondOK)
 	r.upstream.Close()
-	r.want(r.send("POST /orders", "x", key, alice), "502 upstream-unreachable", 0)
-	r.want(r.send("POST /orders", "x", key, alice), "502 upstream-unreachable", 0) // 409 if the claim were still held
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "502 upstream-unreachable", 0)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "502 upstream-unreachable", 0) // 409 if the claim were still held
 }
 
 // Go's transport resends such a request when a reused connection fails before the response.
@@ -213,22 +216,22 @@ func TestLostConnectionIsUnknownAndNotResent(t *testing.T) {
 		headers []string
 		want    string
 	}{
-		"body":                 {"x", []string{key, alice}, "503 outcome-unknown"},
-		"no body":              {"", []string{key, alice}, "503 outcome-unknown"},
-		"both header names":    {"", []string{key, alice, "X-Idempotency-Key: k1"}, "503 outcome-unknown"},
+		"body":                 {"x", []string{keyHeader, asAlice}, "503 outcome-unknown"},
+		"no body":              {"", []string{keyHeader, asAlice}, "503 outcome-unknown"},
+		"both header names":    {"", []string{keyHeader, asAlice, "X-Idempotency-Key: k1"}, "503 outcome-unknown"},
 		"key of another proxy": {"", []string{"X-Idempotency-Key: k1"}, "502 upstream-failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t, rigOptions{}, func(_ http.ResponseWriter, r *http.Request) {
+			r := newProxyFixture(t, fixtureOptions{}, func(_ http.ResponseWriter, r *http.Request) {
 				if r.Method == http.MethodPost {
 					panic(http.ErrAbortHandler)
 				}
 			})
-			r.want(r.send("GET /warm", ""), "200 ", 1)
-			r.want(r.send("POST /orders", c.body, c.headers...), c.want, 2)
-			if c.headers[0] == key {
-				r.want(r.send("POST /orders", c.body, c.headers...), "409 in-flight", 2)
+			r.wantResponseAndRuns(r.send("GET /warm", ""), "200 ", 1)
+			r.wantResponseAndRuns(r.send("POST /orders", c.body, c.headers...), c.want, 2)
+			if c.headers[0] == keyHeader {
+				r.wantResponseAndRuns(r.send("POST /orders", c.body, c.headers...), "409 in-flight", 2)
 			}
 		})
 	}
@@ -237,7 +240,7 @@ func TestLostConnectionIsUnknownAndNotResent(t *testing.T) {
 func TestTruncatedResponseIsNotStored(t *testing.T) {
 	t.Parallel()
 	for _, length := range []string{"", "100"} {
-		r := newRig(t, rigOptions{}, func(w http.ResponseWriter, _ *http.Request) {
+		r := newProxyFixture(t, fixtureOptions{}, func(w http.ResponseWriter, _ *http.Request) {
 			if length != "" {
 				w.Header().Set("Content-Length", length)
 			}
@@ -245,73 +248,73 @@ func TestTruncatedResponseIsNotStored(t *testing.T) {
 			_ = http.NewResponseController(w).Flush()
 			panic(http.ErrAbortHandler)
 		})
-		r.want(r.send("POST /orders", "x", key, alice), "cut", 1)
-		r.want(r.send("POST /orders", "x", key, alice), "409 in-flight", 1)
+		r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "cut", 1)
+		r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "409 in-flight", 1)
 	}
 }
 
-func TestUpstreamTimeoutIsUnknown(t *testing.T) {
+func TestUpstreamTimeoutLeavesTheOutcomeUnknown(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{timeout: time.Second}, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	r.want(r.send("POST /orders", "", key, alice), "503 outcome-unknown", 1)
-	r.want(r.send("POST /orders", "", key, alice), "409 in-flight", 1)
+	r := newProxyFixture(t, fixtureOptions{timeout: time.Second}, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	r.wantResponseAndRuns(r.send("POST /orders", "", keyHeader, asAlice), "503 outcome-unknown", 1)
+	r.wantResponseAndRuns(r.send("POST /orders", "", keyHeader, asAlice), "409 in-flight", 1)
 }
 
-func TestFailurePolicy(t *testing.T) {
+func TestStoreOutageRejectsOrForwardsByFailurePolicy(t *testing.T) {
 	t.Parallel()
 	app := respond(func(r *http.Request) string { return r.Header.Get(headerUnprotected) + r.Header.Get(headerFence) })
-	closed := newRig(t, rigOptions{}, app)
+	closed := newProxyFixture(t, fixtureOptions{}, app)
 	closed.warifu.StoreOutage()
-	closed.want(closed.send("POST /orders", "x", key, alice), "503 unavailable", 0)
-	closed.want(closed.send("POST /orders", "x"), "200 ", 1)
-	open := newRig(t, rigOptions{failOpen: true}, app)
+	closed.wantResponseAndRuns(closed.send("POST /orders", "x", keyHeader, asAlice), "503 unavailable", 0)
+	closed.wantResponseAndRuns(closed.send("POST /orders", "x"), "200 ", 1)
+	open := newProxyFixture(t, fixtureOptions{failOpen: true}, app)
 	open.warifu.StoreOutage()
-	open.want(open.send("POST /orders", "x", key, alice), "200 true", 1)
+	open.wantResponseAndRuns(open.send("POST /orders", "x", keyHeader, asAlice), "200 true", 1)
 }
 
 // The client sends less than it announces, so a response proves that the proxy did not wait.
 func TestLargeBodyGets413BeforeItEnds(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, ok)
-	r.want(r.send("POST /orders", "", key, alice, "Content-Length: 1000000000"), "413 body-too-large", 0)
-	r.want(r.send("POST /orders", "40000000\r\n"+strings.Repeat("x", 1<<10+1), key, alice, "Transfer-Encoding: chunked"), "413 body-too-large", 0)
-	r.want(r.send("POST /orders", strings.Repeat("x", 1<<12)), "200 ok", 1)
+	r := newProxyFixture(t, fixtureOptions{}, respondOK)
+	r.wantResponseAndRuns(r.send("POST /orders", "", keyHeader, asAlice, "Content-Length: 1000000000"), "413 body-too-large", 0)
+	r.wantResponseAndRuns(r.send("POST /orders", "40000000\r\n"+strings.Repeat("x", 1<<10+1), keyHeader, asAlice, "Transfer-Encoding: chunked"), "413 body-too-large", 0)
+	r.wantResponseAndRuns(r.send("POST /orders", strings.Repeat("x", 1<<12)), "200 ok", 1)
 }
 
-func TestInFlightLimit(t *testing.T) {
+func TestInFlightLimitRejectsOnlyRequestsWithAKey(t *testing.T) {
 	t.Parallel()
 	entered, proceed := make(chan struct{}), make(chan struct{})
-	r := newRig(t, rigOptions{maxInFlight: 1}, func(_ http.ResponseWriter, r *http.Request) {
+	r := newProxyFixture(t, fixtureOptions{maxInFlight: 1}, func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/slow" {
 			close(entered)
 			<-proceed
 		}
 	})
 	defer close(proceed)
-	r.open("POST /slow", "x", key, alice)
+	r.startRequest("POST /slow", "x", keyHeader, asAlice)
 	<-entered
-	r.want(r.send("POST /orders", "x", key, alice), "503 proxy-overloaded", 1)
-	r.want(r.send("POST /orders", "x"), "200 ", 2)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "503 proxy-overloaded", 1)
+	r.wantResponseAndRuns(r.send("POST /orders", "x"), "200 ", 2)
 }
 
 func TestStreamsPassThrough(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, func(w http.ResponseWriter, r *http.Request) {
+	r := newProxyFixture(t, fixtureOptions{}, func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, "first\n")
 		_ = http.NewResponseController(w).Flush()
 		<-r.Context().Done()
 	})
-	_, reader := r.open("GET /events", "")
+	_, reader := r.startRequest("GET /events", "")
 	response, err := http.ReadResponse(reader, nil) //nolint:bodyclose // the stream has no end; the connection closes
 	must(t, err)
 	line, err := bufio.NewReader(response.Body).ReadString('\n')
 	must(t, err)
-	r.want(line, "first\n", 1)
+	r.wantResponseAndRuns(line, "first\n", 1)
 }
 
-func TestUpgrades(t *testing.T) {
+func TestWebSocketUpgradePassesThroughButH2CIsIgnored(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, func(w http.ResponseWriter, r *http.Request) {
+	r := newProxyFixture(t, fixtureOptions{}, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") == "" {
 			return
 		}
@@ -324,50 +327,50 @@ func TestUpgrades(t *testing.T) {
 		_, _ = io.Copy(conn, rw)
 		_ = conn.Close()
 	})
-	conn, reader := r.open("GET /socket", "", key, "Connection: Upgrade", "Upgrade: websocket")
-	r.want(summary(http.ReadResponse(reader, nil)), "101 ", 1)
+	conn, reader := r.startRequest("GET /socket", "", keyHeader, "Connection: Upgrade", "Upgrade: websocket")
+	r.wantResponseAndRuns(summarize(http.ReadResponse(reader, nil)), "101 ", 1)
 	_, err := io.WriteString(conn, "ping\n")
 	must(t, err)
 	echoed, err := reader.ReadString('\n')
 	must(t, err)
-	r.want(echoed, "ping\n", 1)
+	r.wantResponseAndRuns(echoed, "ping\n", 1)
 	// Java's HttpClient offers h2c with every request.
 	for range 2 {
-		r.want(r.send("POST /orders", "x", key, alice, "Connection: Upgrade", "Upgrade: h2c"), "200 ", 2)
+		r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice, "Connection: Upgrade", "Upgrade: h2c"), "200 ", 2)
 	}
-	r.want(r.send("GET /orders", "", "Connection: Upgrade", "Upgrade: h2c"), "200 ", 3)
+	r.wantResponseAndRuns(r.send("GET /orders", "", "Connection: Upgrade", "Upgrade: h2c"), "200 ", 3)
 }
 
 func TestRoutesApplyToEverySpellingOfAPath(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: `routes:
+	r := newProxyFixture(t, fixtureOptions{routes: `routes:
   - {path: /hooks/github, webhook: github, secret_files: [` + writeFile(t, "secret") + `]}
   - {path: /shops/*/orders, require_key: true, methods: [put]}
   - {path: /uploads, pass_through: true}
-`}, ok)
+`}, respondOK)
 	for _, path := range []string{"/hooks/github", "/hooks/github/", "//hooks/GitHub", "/hooks/%67ithub", "/a/../hooks/github", "/hooks;v=1/github"} {
-		r.want(r.send("POST "+path, "{}", "X-GitHub-Delivery: 1"), "403 caller-unknown", 0)
+		r.wantResponseAndRuns(r.send("POST "+path, "{}", "X-GitHub-Delivery: 1"), "403 caller-unknown", 0)
 	}
-	r.want(r.send("PUT /hooks/github", "{}"), "405 ", 0)
-	r.want(r.send("PUT /shops/7/orders/1", "x", alice), "400 key-missing", 0)
-	r.want(r.send("POST /hooks/githubs", "x"), "200 ok", 1)
-	r.want(r.send("POST /uploads", "x", key, alice), "200 ok", 2)
-	r.want(r.send("POST /uploads", "x", key, alice), "200 ok", 3)
+	r.wantResponseAndRuns(r.send("PUT /hooks/github", "{}"), "405 ", 0)
+	r.wantResponseAndRuns(r.send("PUT /shops/7/orders/1", "x", asAlice), "400 key-missing", 0)
+	r.wantResponseAndRuns(r.send("POST /hooks/githubs", "x"), "200 ok", 1)
+	r.wantResponseAndRuns(r.send("POST /uploads", "x", keyHeader, asAlice), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /uploads", "x", keyHeader, asAlice), "200 ok", 3)
 }
 
 func TestKeyInTheBodyIsOptional(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{routes: "routes: [{path: /, key_pointer: /id}]"}, ok)
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, key_pointer: /id}]"}, respondOK)
 	for range 2 {
-		r.want(r.send("POST /orders", `{"id":1}`, alice), "200 ok", 1)
+		r.wantResponseAndRuns(r.send("POST /orders", `{"id":1}`, asAlice), "200 ok", 1)
 	}
-	r.want(r.send("POST /orders", "{}"), "200 ok", 2)
-	r.want(r.send("POST /orders", ""), "200 ok", 3)
-	r.want(r.send("POST /orders", "--b--", "Content-Type: multipart/form-data; boundary=b"), "200 ok", 4)
-	r.want(r.send("POST /orders", `{"id":`, alice), "400 key-invalid", 4)
+	r.wantResponseAndRuns(r.send("POST /orders", "{}"), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /orders", ""), "200 ok", 3)
+	r.wantResponseAndRuns(r.send("POST /orders", "--b--", "Content-Type: multipart/form-data; boundary=b"), "200 ok", 4)
+	r.wantResponseAndRuns(r.send("POST /orders", `{"id":`, asAlice), "400 key-invalid", 4)
 }
 
-func TestRoutesFile(t *testing.T) {
+func TestInvalidRoutesFilesAreRejected(t *testing.T) {
 	t.Parallel()
 	backend := warifutest.NewServer(t).Client()
 	load := func(text string) error {
@@ -392,7 +395,7 @@ func TestRoutesFile(t *testing.T) {
 		"routes: [{path: /a, webhook: standard, secret_files: [" + writeFile(t, "whpk_abc") + "]}]",
 	} {
 		if load(text) == nil {
-			t.Errorf("accepted %q", text)
+			t.Errorf("routes file %q was accepted, want an error", text)
 		}
 	}
 }
@@ -403,13 +406,13 @@ func TestDocumentedRoutesLoad(t *testing.T) {
 	must(t, err)
 	_, block, _ := strings.Cut(string(page), "```yaml\n")
 	block, _, _ = strings.Cut(block, "```")
-	r := newRig(t, rigOptions{routes: strings.ReplaceAll(block, "/run/secrets/stripe", writeFile(t, "whsec_test"))}, ok)
-	r.want(r.send("POST /payments", "{}", alice), "400 key-missing", 0)
-	r.want(r.send("POST /hooks/stripe", "{}"), "403 caller-unknown", 0)
+	r := newProxyFixture(t, fixtureOptions{routes: strings.ReplaceAll(block, "/run/secrets/stripe", writeFile(t, "whsec_test"))}, respondOK)
+	r.wantResponseAndRuns(r.send("POST /payments", "{}", asAlice), "400 key-missing", 0)
+	r.wantResponseAndRuns(r.send("POST /hooks/stripe", "{}"), "403 caller-unknown", 0)
 	page, err = os.ReadFile("../../../../docs/reference/proxy.md")
 	must(t, err)
 	_, block, _ = strings.Cut(string(page), "```yaml\n")
 	block, _, _ = strings.Cut(block, "```")
 	r.reload(block)
-	r.want(r.send("POST /payments", "{}", alice, "Idempotency-Key: k"), "403 caller-unknown", 0)
+	r.wantResponseAndRuns(r.send("POST /payments", "{}", asAlice, "Idempotency-Key: k"), "403 caller-unknown", 0)
 }

@@ -11,28 +11,29 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-func TestObserveAndThenEnforce(t *testing.T) {
+func TestObserveModeForwardsDuplicatesAndRecordsForLater(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
-	r, p := in.proxyRig(t, respond(func(r *http.Request) string { return r.Header.Get(headerEventID) }), "--observe", "--require-key", "--admin-listen", "127.0.0.1:0")
+	r, p := in.startProxyFixture(t, respond(func(r *http.Request) string { return r.Header.Get(headerEventID) }), "--observe", "--require-key", "--admin-listen", "127.0.0.1:0")
 	admin := "http://" + p.MustAwaitOutput(t, `"admin_address":"([^"]+)"`)
-	counted := func(result string) {
+	awaitCounted := func(result string) {
 		t.Helper()
 		poll.Eventually(t, result, func() bool {
 			return strings.Contains(call(http.MethodGet, admin+"/metrics"), `warifu_proxy_observed_total{result="`+result+`"} 1`)
 		})
 	}
-	first := r.send("POST /orders", "x", key, alice)
-	counted("recorded")
-	r.want(r.send("POST /orders", "x", key, alice), first, 2)
-	counted("duplicate")
-	r.want(r.send("POST /orders", "y", key, alice), first, 3)
-	counted("mismatch")
-	r.want(r.send("POST /orders", "x", alice), "200 ", 4)
-	counted("unusable")
+	first := r.send("POST /orders", "x", keyHeader, asAlice)
+	awaitCounted("recorded")
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), first, 2)
+	awaitCounted("duplicate")
+	r.wantResponseAndRuns(r.send("POST /orders", "y", keyHeader, asAlice), first, 3)
+	awaitCounted("mismatch")
+	r.wantResponseAndRuns(r.send("POST /orders", "x", asAlice), "200 ", 4)
+	awaitCounted("unusable")
 
-	r.url = in.proxy(r.upstream.URL).url
-	r.want(r.send("POST /orders", "x", key, alice), first, 4)
+	// An enforcing proxy replays what the observing one recorded.
+	r.url = in.startProxy(r.upstream.URL).url
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), first, 4)
 	poll.Eventually(t, "the history", func() bool {
 		history := in.run("claims", "explain", strings.TrimPrefix(first, "200 "))
 		return !strings.Contains(history, "rejected") && strings.Contains(history, "1 delivery was skipped as DUPLICATE") &&
@@ -41,28 +42,28 @@ func TestObserveAndThenEnforce(t *testing.T) {
 	})
 }
 
-func TestObservingStartsWithABadKey(t *testing.T) {
+func TestObserveModeStartsDespiteAnInvalidAPIKey(t *testing.T) {
 	t.Parallel()
-	r, _ := newInstallation(t).proxyRig(t, ok, "--observe", "--api-key-file", writeFile(t, "wrong"))
-	r.want(r.send("POST /orders", "x", key, alice), "200 ok", 1)
+	r, _ := newInstallation(t).startProxyFixture(t, respondOK, "--observe", "--api-key-file", writeFile(t, "wrong"))
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "200 ok", 1)
 }
 
-func TestFollowsItsKeyFile(t *testing.T) {
+func TestProxyReloadsARotatedAPIKeyFile(t *testing.T) {
 	t.Parallel()
 	in, path := newInstallation(t), filepath.Join(t.TempDir(), "key")
 	create := func() (id string) {
-		var made struct {
+		var created struct {
 			Key    struct{ ID string }
 			Secret string
 		}
-		must(t, json.Unmarshal([]byte(in.run("keys", "create", "--scope", "claim", "--reason", "test", "-o", "json")), &made))
-		must(t, os.WriteFile(path, []byte(made.Secret), 0o600))
-		return made.Key.ID
+		must(t, json.Unmarshal([]byte(in.run("keys", "create", "--scope", "claim", "--reason", "test", "-o", "json")), &created))
+		must(t, os.WriteFile(path, []byte(created.Secret), 0o600))
+		return created.Key.ID
 	}
 	old := create()
-	r, _ := in.proxyRig(t, ok, "--api-key-file", path)
-	r.want(r.send("POST /orders", "x", key, alice), "200 ok", 1)
+	r, _ := in.startProxyFixture(t, respondOK, "--api-key-file", path)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", keyHeader, asAlice), "200 ok", 1)
 	create()
 	in.run("keys", "revoke", old, "--reason", "test", "--yes")
-	r.want(r.send("POST /refunds", "x", key, alice), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /refunds", "x", keyHeader, asAlice), "200 ok", 2)
 }

@@ -65,16 +65,16 @@ func (in *installation) run(args ...string) string {
 	return string(out)
 }
 
-// proxyRig starts a proxy process in front of app.
-func (in *installation) proxyRig(t *testing.T, app http.HandlerFunc, flags ...string) (*rig, *process) {
+// startProxyFixture starts a proxy process in front of app.
+func (in *installation) startProxyFixture(t *testing.T, app http.HandlerFunc, flags ...string) (*proxyFixture, *process) {
 	t.Helper()
-	r := newUpstreamRig(t, app)
-	p := in.proxy(r.upstream.URL, flags...)
+	r := newUpstreamFixture(t, app)
+	p := in.startProxy(r.upstream.URL, flags...)
 	r.url = p.url
 	return r, p
 }
 
-func (in *installation) proxy(upstream string, flags ...string) *process {
+func (in *installation) startProxy(upstream string, flags ...string) *process {
 	in.t.Helper()
 	p := in.start(in.binary, slices.Concat([]string{"proxy", "--upstream", upstream, "--consumer", "orders", "--listen", "127.0.0.1:0"}, flags)...)
 	return &process{p, "http://" + p.MustAwaitOutput(in.t, `"address":"([^"]+)"`)}
@@ -87,7 +87,7 @@ func call(method, url string) string {
 		return err.Error()
 	}
 	request.Header = http.Header{"Idempotency-Key": {"k1"}, "Authorization": {"Bearer alice"}}
-	return summary((&http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request))
+	return summarize((&http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request))
 }
 
 // gatedApp reports each request's fence, and responds when proceed is closed.
@@ -107,8 +107,8 @@ func gatedApp(t *testing.T) (url string, fences chan int64, proceed chan struct{
 	return app.URL, fences, proceed
 }
 
-// begin sends a request and returns once the app has it.
-func begin(t *testing.T, p *process, fences chan int64) (fence int64, response chan string) {
+// startPayment sends a request and returns once the app has it.
+func startPayment(t *testing.T, p *process, fences chan int64) (fence int64, response chan string) {
 	t.Helper()
 	response = make(chan string, 1)
 	go func() { response <- call(http.MethodPost, p.url+"/pay") }()
@@ -127,7 +127,7 @@ func wantText(t *testing.T, got, want string) {
 	}
 }
 
-func TestKillMidRequest(t *testing.T) {
+func TestRequestOfAKilledProxyIsRetriedOrHeldByPolicy(t *testing.T) {
 	t.Parallel()
 	for policy, want := range map[string]struct {
 		response string
@@ -138,8 +138,8 @@ func TestKillMidRequest(t *testing.T) {
 			in := newInstallation(t)
 			in.run("consumers", "put", "orders", "--redelivery-window", "1h", "--on-lease-loss", policy, "--reason", "test")
 			app, fences, proceed := gatedApp(t)
-			doomed, survivor := in.proxy(app, "--lease", "4s"), in.proxy(app)
-			first, response := begin(t, doomed, fences)
+			doomed, survivor := in.startProxy(app, "--lease", "4s"), in.startProxy(app)
+			first, response := startPayment(t, doomed, fences)
 			wantText(t, call(http.MethodPost, survivor.url+"/pay"), "409 in-flight")
 			doomed.Kill()
 			wantText(t, <-response, "cut")
@@ -152,7 +152,7 @@ func TestKillMidRequest(t *testing.T) {
 			})
 			wantText(t, got, want.response)
 			survivor.Kill()
-			wantText(t, call(http.MethodPost, in.proxy(app).url+"/pay"), want.response)
+			wantText(t, call(http.MethodPost, in.startProxy(app).url+"/pay"), want.response)
 			if len(fences) != want.reruns || want.reruns > 0 && <-fences <= first {
 				t.Errorf("want %d more runs, with a fence above %d", want.reruns, first)
 			}
@@ -164,20 +164,21 @@ func TestShutdownFinishesRequests(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	app, fences, proceed := gatedApp(t)
-	p := in.proxy(app, "--admin-listen", "127.0.0.1:0", "--shutdown-timeout", "5m")
+	p := in.startProxy(app, "--admin-listen", "127.0.0.1:0", "--shutdown-timeout", "5m")
 	admin := "http://" + p.MustAwaitOutput(t, `"admin_address":"([^"]+)"`)
 	wantText(t, call(http.MethodGet, p.url+"/.warifu/readyz"), "200 ok\n")
-	_, response := begin(t, p, fences)
+	_, response := startPayment(t, p, fences)
 	p.MustSignal(t, syscall.SIGTERM)
 	poll.Eventually(t, "readiness to fail", func() bool { return call(http.MethodGet, admin+"/readyz") == "503 draining\n" })
 	wantText(t, call(http.MethodGet, admin+"/livez"), "200 ok\n")
 	close(proceed)
 	wantText(t, <-response, "200 paid")
 	if code := p.MustAwaitExit(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want 0", code)
 	}
 
-	p = in.proxy(app, "--admin-listen", "127.0.0.1:0")
+	// A new proxy replays the response that was stored during shutdown.
+	p = in.startProxy(app, "--admin-listen", "127.0.0.1:0")
 	admin = "http://" + p.MustAwaitOutput(t, `"admin_address":"([^"]+)"`)
 	wantText(t, call(http.MethodPost, p.url+"/pay"), "200 paid")
 	wantText(t, call(http.MethodPost, p.url+"/refund"), "200 paid")
@@ -192,8 +193,8 @@ func TestShutdownDuringAnOutageCompletesLate(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	app, fences, proceed := gatedApp(t)
-	p := in.proxy(app, "--lease", "3s", "--shutdown-timeout", "5m")
-	_, response := begin(t, p, fences)
+	p := in.startProxy(app, "--lease", "3s", "--shutdown-timeout", "5m")
+	_, response := startPayment(t, p, fences)
 	in.server.MustSignal(t, syscall.SIGSTOP)
 	p.MustAwaitOutput(t, "(lease lost)")
 	p.MustSignal(t, syscall.SIGTERM)
@@ -202,9 +203,9 @@ func TestShutdownDuringAnOutageCompletesLate(t *testing.T) {
 	in.server.MustSignal(t, syscall.SIGCONT)
 	<-response
 	if code := p.MustAwaitExit(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want 0", code)
 	}
-	wantText(t, call(http.MethodPost, in.proxy(app).url+"/pay"), "200 paid")
+	wantText(t, call(http.MethodPost, in.startProxy(app).url+"/pay"), "200 paid")
 	if len(fences) != 0 {
 		t.Error("the request ran again")
 	}
@@ -215,8 +216,8 @@ func respondDuringAnOutage(t *testing.T, flags ...string) (p *process, response 
 	t.Helper()
 	in := newInstallation(t)
 	app, fences, proceed := gatedApp(t)
-	p = in.proxy(app, flags...)
-	_, response = begin(t, p, fences)
+	p = in.startProxy(app, flags...)
+	_, response = startPayment(t, p, fences)
 	in.server.Kill()
 	close(proceed)
 	return p, response
@@ -229,7 +230,7 @@ func TestShutdownNamesUnstoredResponses(t *testing.T) {
 	p.MustSignal(t, syscall.SIGTERM)
 	p.MustAwaitOutput(t, `"event_id":"(http/v1/[^"]+)"`)
 	if p.MustAwaitExit(t) == 0 {
-		t.Error("the proxy reported a clean exit")
+		t.Error("exit code 0, want a failure because a response is not stored")
 	}
 }
 
@@ -240,7 +241,7 @@ func TestShutdownDoesNotWaitForTheLease(t *testing.T) {
 	p.MustAwaitOutput(t, "(the response is not stored)")
 	<-response
 	if p.MustAwaitExit(t) == 0 {
-		t.Error("the proxy reported a clean exit")
+		t.Error("exit code 0, want a failure because a response is not stored")
 	}
 }
 
@@ -248,13 +249,13 @@ func TestShutdownTimeoutIsAFailure(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	app, fences, _ := gatedApp(t)
-	p := in.proxy(app, "--shutdown-timeout", "100ms")
-	_, response := begin(t, p, fences)
+	p := in.startProxy(app, "--shutdown-timeout", "100ms")
+	_, response := startPayment(t, p, fences)
 	p.MustAwaitOutput(t, "(terminationGracePeriodSeconds)")
 	p.MustSignal(t, syscall.SIGTERM)
 	wantText(t, <-response, "cut")
 	if code := p.MustAwaitExit(t); code != 1 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want 1", code)
 	}
 }
 
@@ -263,14 +264,14 @@ func TestHistoryNamesWorkerAndTrace(t *testing.T) {
 	in := newInstallation(t)
 	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "paid") }))
 	t.Cleanup(app.Close)
-	p := in.proxy(app.URL, "--worker", "edge-1")
+	p := in.startProxy(app.URL, "--worker", "edge-1")
 	const traceID = "0af7651916cd43dd8448eb211c80319c"
 	for key, traceparent := range map[string]string{"traced": "00-" + traceID + "-b7ad6b7169203331-01", "malformed": "00-zz"} {
 		request, err := http.NewRequest(http.MethodPost, p.url+"/pay", nil)
 		must(t, err)
 		request.Header = http.Header{"Idempotency-Key": {key}, "Authorization": {"Bearer alice"}, "Traceparent": {traceparent}}
-		if got := summary((&http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)); !strings.Contains(got, "paid") {
-			t.Fatalf("%s: %s", key, got)
+		if got := summarize((&http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)); !strings.Contains(got, "paid") {
+			t.Fatalf("%s request: response = %s, want paid", key, got)
 		}
 	}
 	var histories string
@@ -278,11 +279,11 @@ func TestHistoryNamesWorkerAndTrace(t *testing.T) {
 		histories += in.run("claims", "explain", "--", m[1])
 	}
 	if strings.Count(histories, "worker edge-1,") != 2 || strings.Count(histories, ", trace ") != 1 || !strings.Contains(histories, traceID) {
-		t.Errorf("histories:\n%s", histories)
+		t.Errorf("histories:\n%s\nwant the worker in both, and the trace ID only for the valid traceparent", histories)
 	}
 }
 
-func TestStartupErrors(t *testing.T) {
+func TestInvalidFlagsOrKeyFailAtStartup(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	app, _, _ := gatedApp(t)

@@ -18,16 +18,17 @@ func TestSIGHUPReloadsSecretFiles(t *testing.T) {
 	app := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer app.Close()
 	file := writeFile(t, "old")
-	p := in.proxy(app.URL, "--routes", writeFile(t, "routes: [{path: /hook, webhook: github, secret_files: ["+file+"]}]"))
+	p := in.startProxy(app.URL, "--routes", writeFile(t, "routes: [{path: /hook, webhook: github, secret_files: ["+file+"]}]"))
 	deliver := func(secret, status string) {
 		t.Helper()
 		request, err := http.NewRequest(http.MethodPost, p.url+"/hook", strings.NewReader("{}"))
 		must(t, err)
 		request.Header = http.Header{"X-Github-Delivery": {"1"}, "X-Hub-Signature-256": {"sha256=" + hex.EncodeToString(sign(secret, "{}"))}}
-		if got := summary(app.Client().Do(request)); !strings.HasPrefix(got, status) {
+		if got := summarize(app.Client().Do(request)); !strings.HasPrefix(got, status) {
 			t.Errorf("signed with %q: %s, want %s", secret, got, status)
 		}
 	}
+	// An empty file cannot be used, so the secret "new" stays in effect.
 	for _, step := range []struct{ contents, log string }{{"new", "(reloaded)"}, {"", "(cannot be used)"}} {
 		must(t, os.WriteFile(file, []byte(step.contents), 0o600))
 		p.MustSignal(t, syscall.SIGHUP)
@@ -41,26 +42,26 @@ func TestSIGHUPReloadsRoutes(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	secret, file := writeFile(t, jwtSecret), writeFile(t, "routes: [{path: /pay, pass_through: true}]")
-	r, p := in.proxyRig(t, ok, "--routes", file, "--principal-cookie", "sid")
+	r, p := in.startProxyFixture(t, respondOK, "--routes", file, "--principal-cookie", "sid")
 	reload := func(routes, log string) {
 		must(t, os.WriteFile(file, []byte(routes), 0o600))
 		p.MustSignal(t, syscall.SIGHUP)
 		p.MustAwaitOutput(t, log)
 	}
-	r.want(r.send("POST /pay", "", key), "200 ok", 1)
+	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader), "200 ok", 1)
 	reload("routes: [{path: /pay, principal_jwt: {issuer: idp, audience: shop, secret_files: ["+secret+"]}}]", "(applied the routes)")
-	r.want(r.send("POST /pay", "", key), "401 token-invalid", 1)
-	r.want(r.send("POST /pay", "", key, bearer(jwtSecret, "alice", time.Hour)), "200 ok", 2)
-	r.want(r.send("POST /other", "", key, "Cookie: sid=1"), "200 ok", 3)
+	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader), "401 token-invalid", 1)
+	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader, bearer(jwtSecret, "alice", time.Hour)), "200 ok", 2)
+	r.wantResponseAndRuns(r.send("POST /other", "", keyHeader, "Cookie: sid=1"), "200 ok", 3)
 
 	// The invalid file changes no route, and the secret still rotates.
 	must(t, os.WriteFile(secret, []byte(jwtSecret+"2"), 0o600))
 	reload("routes: [{path: /pay, pass_through: true}, {path: /b, trailing_slash: yes}]", "(trailing_slash)")
-	r.want(r.send("POST /pay", "", key, bearer(jwtSecret, "alice", time.Hour)), "401 token-invalid", 3)
-	r.want(r.send("POST /pay", "", key, bearer(jwtSecret+"2", "alice", time.Hour)), "200 ok", 3)
+	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader, bearer(jwtSecret, "alice", time.Hour)), "401 token-invalid", 3)
+	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader, bearer(jwtSecret+"2", "alice", time.Hour)), "200 ok", 3)
 }
 
-func (r *rig) reload(routes string) {
+func (r *proxyFixture) reload(routes string) {
 	r.t.Helper()
 	must(r.t, r.handler.reloadSecrets())
 	must(r.t, r.handler.reloadRoutes(r.t.Context(), writeFile(r.t, routes), &testDefaults))
@@ -69,7 +70,7 @@ func (r *rig) reload(routes string) {
 func TestReloadKeepsUnchangedMiddleware(t *testing.T) {
 	t.Parallel()
 	route := "{path: /pay, principal_jwt: {issuer: idp, audience: shop, secret_files: [" + writeFile(t, jwtSecret) + "]}}"
-	r := newRig(t, rigOptions{routes: "routes: [" + route + "]"}, ok)
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [" + route + "]"}, respondOK)
 	before := (*r.handler.routes.Load())[0]
 	r.reload("routes: [{path: /new}, " + route + "]")
 	if (*r.handler.routes.Load())[1] != before {
@@ -77,14 +78,15 @@ func TestReloadKeepsUnchangedMiddleware(t *testing.T) {
 	}
 }
 
+// "previous" looks up old keys, which needs the read scope. The rejected reload keeps the old route.
 func TestReloadRejectsPreviousWithoutTheReadScope(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	apiKey := regexp.MustCompile(`wf_live_\S+`).FindString(in.run("keys", "create", "--scope", "claim", "--reason", "test"))
 	file := writeFile(t, "routes: [{path: /pay}]")
-	r, p := in.proxyRig(t, ok, "--routes", file, "--api-key-file", writeFile(t, apiKey))
+	r, p := in.startProxyFixture(t, respondOK, "--routes", file, "--api-key-file", writeFile(t, apiKey))
 	must(t, os.WriteFile(file, []byte("routes: [{path: /pay, scope_headers: [Host], previous: {}}]"), 0o600))
 	p.MustSignal(t, syscall.SIGHUP)
 	p.MustAwaitOutput(t, "(reloaded)")
-	r.want(r.send("POST /pay", "", key, alice), "200 ok", 1)
+	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader, asAlice), "200 ok", 1)
 }

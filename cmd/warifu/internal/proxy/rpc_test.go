@@ -11,7 +11,7 @@ import (
 
 func TestConnectIsDeduplicatedAndGRPCWebIsRefused(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rigOptions{}, connect.NewUnaryHandlerSimple("/s.S/Pay", func(_ context.Context, m *structpb.Struct) (*structpb.Struct, error) {
+	r := newProxyFixture(t, fixtureOptions{}, connect.NewUnaryHandlerSimple("/s.S/Pay", func(_ context.Context, m *structpb.Struct) (*structpb.Struct, error) {
 		return m, nil
 	}).ServeHTTP)
 	message, err := structpb.NewStruct(map[string]any{"a": 1, "b": 2, "c": 3, "d": 4})
@@ -29,8 +29,8 @@ func TestConnectIsDeduplicatedAndGRPCWebIsRefused(t *testing.T) {
 		return "ok"
 	}
 	for range 20 {
-		r.want(pay("k1"), "ok", 1)
+		r.wantResponseAndRuns(pay("k1"), "ok", 1)
 	}
-	r.want(pay("k2", connect.WithGRPCWeb()), "unimplemented", 1)
-	r.want(pay("", connect.WithGRPCWeb()), "ok", 2)
+	r.wantResponseAndRuns(pay("k2", connect.WithGRPCWeb()), "unimplemented", 1)
+	r.wantResponseAndRuns(pay("", connect.WithGRPCWeb()), "ok", 2)
 }

@@ -13,8 +13,8 @@ import (
 
 const exportBytes = 2 << 20
 
-// export sends a response that is too large to buffer, and works for pause before its end.
-func export(pause time.Duration) http.HandlerFunc {
+// largeExport sends a response that is too large to buffer, and works for pause before its end.
+func largeExport(pause time.Duration) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(exportBytes))
 		w.WriteHeader(http.StatusCreated)
@@ -25,8 +25,8 @@ func export(pause time.Duration) http.HandlerFunc {
 }
 
 // download reads 64 KiB per interval, and reports whether it got the whole response.
-func (r *virtualRig) download(interval time.Duration) bool {
-	_, reader := r.open("POST /pay", "", key, alice)
+func (r *virtualFixture) download(interval time.Duration) bool {
+	_, reader := r.startRequest("POST /pay", "", keyHeader, asAlice)
 	response, err := http.ReadResponse(reader, nil)
 	if err != nil {
 		return false
@@ -54,11 +54,12 @@ func TestSlowClientCannotPreventTheCompletion(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runVirtual(t, warifutest.Policy{}, nil, export(c.pause), func(r *virtualRig) {
+			runOnVirtualTime(t, warifutest.Policy{}, nil, largeExport(c.pause), func(r *virtualFixture) {
 				if whole := r.download(c.interval); whole != c.whole {
-					r.t.Errorf("got the whole response: %t", whole)
+					r.t.Errorf("got the whole response = %t, want %t", whole, c.whole)
 				}
-				r.want(r.pay(), "201 ", 1)
+				// The completion was stored without the large body, so a retry replays only the status.
+				r.wantResponseAndRuns(r.pay(), "201 ", 1)
 			})
 		})
 	}
@@ -66,14 +67,14 @@ func TestSlowClientCannotPreventTheCompletion(t *testing.T) {
 
 func TestSlowClientCannotPreventTheCompletionAtShutdown(t *testing.T) {
 	t.Parallel()
-	runVirtual(t, warifutest.Policy{}, nil, export(0), func(r *virtualRig) {
-		r.open("POST /pay", "", key, alice)
+	runOnVirtualTime(t, warifutest.Policy{}, nil, largeExport(0), func(r *virtualFixture) {
+		r.startRequest("POST /pay", "", keyHeader, asAlice)
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
 		defer cancel()
 		must(r.t, r.handler.Shutdown(ctx, r.server))
 		if n := r.warifu.Requests(warifutest.CallComplete); n != 1 {
-			r.t.Errorf("%d completions", n)
+			r.t.Errorf("%d Complete calls, want 1", n)
 		}
 	})
 }
@@ -84,11 +85,11 @@ func TestStalledClientFreesItsSlot(t *testing.T) {
 		w.Header().Set("Content-Length", "100000")
 		_, _ = w.Write(make([]byte, 100000))
 	}
-	runVirtual(t, warifutest.Policy{}, nil, app, func(r *virtualRig) {
-		r.open("POST /pay", "", key, alice)
+	runOnVirtualTime(t, warifutest.Policy{}, nil, app, func(r *virtualFixture) {
+		r.startRequest("POST /pay", "", keyHeader, asAlice)
 		time.Sleep(defaultUpstreamTimeout + time.Second)
 		if len(r.handler.slots) != 0 {
-			r.t.Error("the slot is still taken")
+			r.t.Error("the in-flight slot is still taken after the upstream timeout")
 		}
 	})
 }

@@ -32,9 +32,9 @@ func TestConnectionClosedBeforeTheFirstByteReleasesTheKey(t *testing.T) {
 		}
 		return conn
 	}
-	runVirtual(t, warifutest.Policy{}, func(c *Config) { wrapConns(c, closeFirst) }, ok, func(r *virtualRig) {
-		r.want(r.pay(), "502 upstream-unreachable", 0)
-		r.want(r.pay(), "200 ok", 1)
+	runOnVirtualTime(t, warifutest.Policy{}, func(c *Config) { wrapConns(c, closeFirst) }, respondOK, func(r *virtualFixture) {
+		r.wantResponseAndRuns(r.pay(), "502 upstream-unreachable", 0)
+		r.wantResponseAndRuns(r.pay(), "200 ok", 1)
 	})
 }
 
@@ -59,27 +59,27 @@ func TestFreshConnectionsSurviveRecycledWorkers(t *testing.T) {
 		want  string
 		runs  int32
 	}{{false, "503 outcome-unknown", 1}, {true, "200 ", 2}} {
-		runVirtual(t, warifutest.Policy{}, func(config *Config) {
+		runOnVirtualTime(t, warifutest.Policy{}, func(config *Config) {
 			config.FreshConnections = c.fresh
 			wrapConns(config, func(conn net.Conn) net.Conn { return &recycledConn{Conn: conn} })
-		}, func(http.ResponseWriter, *http.Request) {}, func(r *virtualRig) {
-			r.want(r.send("GET /warm", ""), "200 ", 1)
-			r.want(r.pay(), c.want, c.runs)
+		}, func(http.ResponseWriter, *http.Request) {}, func(r *virtualFixture) {
+			r.wantResponseAndRuns(r.send("GET /warm", ""), "200 ", 1)
+			r.wantResponseAndRuns(r.pay(), c.want, c.runs)
 		})
 	}
 }
 
-func TestLostTLSConnectionIsUnknown(t *testing.T) {
+func TestTLSConnectionLostAfterSendingIsNotReportedAsUnsent(t *testing.T) {
 	t.Parallel()
 	app := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer app.Close()
-	r := newRig(t, rigOptions{}, ok)
+	r := newProxyFixture(t, fixtureOptions{}, respondOK)
 	f := r.handler.forward
 	f.transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
 	f.transport.TLSClientConfig.RootCAs.AddCert(app.Certificate())
 	request, err := http.NewRequest(http.MethodPost, app.URL, nil)
 	must(t, err)
 	if _, err := f.RoundTrip(request); err == nil || errors.Is(err, errNotSent) { //nolint:bodyclose // there is no response
-		t.Errorf("a request that ran ended with %v", err)
+		t.Errorf("error = %v, want one other than errNotSent, because the request ran", err)
 	}
 }

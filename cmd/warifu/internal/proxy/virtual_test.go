@@ -13,44 +13,44 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// pipes is a listener for unbuffered in-memory connections, which work on virtual time.
-type pipes chan net.Conn
+// pipeListener is a listener for unbuffered in-memory connections, which work on virtual time.
+type pipeListener chan net.Conn
 
-func (p pipes) Addr() net.Addr { return &net.UnixAddr{} }
-func (p pipes) Close() error   { close(p); return nil }
+func (p pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
+func (p pipeListener) Close() error   { close(p); return nil }
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	if conn, open := <-p; open {
 		return conn, nil
 	}
 	return nil, net.ErrClosed
 }
 
-func (p pipes) dial(context.Context, string, string) (net.Conn, error) {
+func (p pipeListener) dial(context.Context, string, string) (net.Conn, error) {
 	near, far := net.Pipe()
 	p <- far
 	return near, nil
 }
 
-func servePipes(t *testing.T, h http.Handler) (pipes, *http.Server) {
+func servePipes(t *testing.T, h http.Handler) (pipeListener, *http.Server) {
 	t.Helper()
-	p, server := make(pipes), &http.Server{Handler: h, ReadHeaderTimeout: readHeaderTimeout}
+	p, server := make(pipeListener), &http.Server{Handler: h, ReadHeaderTimeout: readHeaderTimeout}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(p) })
 	t.Cleanup(func() { _ = server.Close(); serving.Wait() })
 	return p, server
 }
 
-// virtualRig is a proxy with the default timeouts, on virtual time.
-type virtualRig struct {
-	rig
+// virtualFixture is a proxy with the default timeouts, on virtual time.
+type virtualFixture struct {
+	proxyFixture
 	server *http.Server
 }
 
-func runVirtual(t *testing.T, policy warifutest.Policy, change func(*Config), app http.HandlerFunc, test func(*virtualRig)) {
+func runOnVirtualTime(t *testing.T, policy warifutest.Policy, change func(*Config), app http.HandlerFunc, test func(*virtualFixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &virtualRig{rig: rig{t: t, warifu: warifutest.NewServer(t)}}
+		r := &virtualFixture{proxyFixture: proxyFixture{t: t, warifu: warifutest.NewServer(t)}}
 		r.warifu.Clock.Run()
 		r.warifu.Consumer("orders", policy)
 		upstream, _ := servePipes(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -74,4 +74,4 @@ func runVirtual(t *testing.T, policy warifutest.Policy, change func(*Config), ap
 	})
 }
 
-func (r *virtualRig) pay() string { return r.send("POST /pay", "", key, alice) }
+func (r *virtualFixture) pay() string { return r.send("POST /pay", "", keyHeader, asAlice) }

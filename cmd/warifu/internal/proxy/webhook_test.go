@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-func github(delivery, body string) string {
+func githubHeaders(delivery, body string) string {
 	return "X-GitHub-Delivery: " + delivery + "\r\nX-Hub-Signature-256: sha256=" + hex.EncodeToString(sign("secret", body))
 }
 
@@ -24,33 +24,33 @@ var bodyLength = respond(func(r *http.Request) string {
 	return strconv.FormatInt(n, 10)
 })
 
-func TestGitHubWebhookWithDefaultFlags(t *testing.T) {
+func TestGitHubWebhookIsVerifiedPerHookAndAllows25MiB(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
-	r, p := in.proxyRig(t, bodyLength, "--routes", writeFile(t, "routes: [{path: /hook, webhook: github, secret_files: ["+writeFile(t, "secret")+"]}]"))
+	r, p := in.startProxyFixture(t, bodyLength, "--routes", writeFile(t, "routes: [{path: /hook, webhook: github, secret_files: ["+writeFile(t, "secret")+"]}]"))
 	p.MustAwaitOutput(t, `("route":"/hook".*warifu consumers put orders)`) // the default retention is too short
 
-	r.want(r.send("POST /hook", "{}", github("1", "{}"), "X-GitHub-Hook-ID: 7"), "200 2", 1)
-	r.want(r.send("POST /hook", "{}", github("1", "{}"), "X-GitHub-Hook-ID: 8"), "200 2", 2)
-	r.want(r.send("POST /hook", "{}", github("1", "{}"), "X-GitHub-Hook-ID: 7"), "200 2", 2)
+	r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("1", "{}"), "X-GitHub-Hook-ID: 7"), "200 2", 1)
+	r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("1", "{}"), "X-GitHub-Hook-ID: 8"), "200 2", 2)
+	r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("1", "{}"), "X-GitHub-Hook-ID: 7"), "200 2", 2)
 
 	large := strings.Repeat("x", 25<<20)
-	r.want(r.send("POST /hook", large, github("2", large)), "200 26214400", 3)
-	r.want(r.send("POST /pay", "", key, alice, "Content-Length: 1100000"), "413 body-too-large", 3)
-	r.want(r.send("POST /hook", "", github("3", ""), "Content-Length: 26214401"), "413 body-too-large", 3)
+	r.wantResponseAndRuns(r.send("POST /hook", large, githubHeaders("2", large)), "200 26214400", 3)
+	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader, asAlice, "Content-Length: 1100000"), "413 body-too-large", 3)
+	r.wantResponseAndRuns(r.send("POST /hook", "", githubHeaders("3", ""), "Content-Length: 26214401"), "413 body-too-large", 3)
 	p.MustAwaitOutput(t, `("problem":"body-too-large")`)
-	r.want(r.send("POST /hook", "changed", github("4", "{}")), "403 caller-unknown", 3)
+	r.wantResponseAndRuns(r.send("POST /hook", "changed", githubHeaders("4", "{}")), "403 caller-unknown", 3)
 	p.MustAwaitOutput(t, `("problem":"caller-unknown")`)
 }
 
 func TestStandardWebhookAcceptsSvixHeaders(t *testing.T) {
 	t.Parallel()
 	encode := base64.StdEncoding.EncodeToString
-	r := newRig(t, rigOptions{routes: "routes: [{path: /, webhook: standard, secret_files: [" + writeFile(t, "whsec_"+encode([]byte(jwtSecret))) + "]}]"}, ok)
+	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, webhook: standard, secret_files: [" + writeFile(t, "whsec_"+encode([]byte(jwtSecret))) + "]}]"}, respondOK)
 	now := strconv.FormatInt(time.Now().Unix(), 10)
 	signature := encode(sign(jwtSecret, "msg_1."+now+".{}"))
 	for _, prefix := range []string{"svix", "webhook"} {
-		r.want(r.send("POST /hook", "{}", prefix+"-id: msg_1", prefix+"-timestamp: "+now, prefix+"-signature: v1,"+signature), "200 ok", 1)
+		r.wantResponseAndRuns(r.send("POST /hook", "{}", prefix+"-id: msg_1", prefix+"-timestamp: "+now, prefix+"-signature: v1,"+signature), "200 ok", 1)
 	}
 }
 
@@ -66,26 +66,27 @@ func TestOnlyVerifiedDeliveriesCountAsInFlight(t *testing.T) {
 	t.Parallel()
 	routes := githubRoutes(t, "/hook")
 	slow := func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) }
-	runVirtual(t, warifutest.Policy{}, func(c *Config) { c.Routes, c.MaxInFlight = routes, 1 }, slow, func(r *virtualRig) {
-		r.open("POST /hook", "{", github("1", "{}"), "Content-Length: 2")
+	runOnVirtualTime(t, warifutest.Policy{}, func(c *Config) { c.Routes, c.MaxInFlight = routes, 1 }, slow, func(r *virtualFixture) {
+		// The first body never finishes, so it is never verified and must not take the only slot.
+		r.startRequest("POST /hook", "{", githubHeaders("1", "{}"), "Content-Length: 2")
 		synctest.Wait()
-		_, first := r.open("POST /hook", "{}", github("2", "{}"))
+		_, first := r.startRequest("POST /hook", "{}", githubHeaders("2", "{}"))
 		time.Sleep(time.Second / 2)
-		r.want(r.send("POST /hook", "{}", github("3", "{}")), "503 proxy-overloaded", 1)
-		r.want(summary(http.ReadResponse(first, nil)), "200 ", 1)
-		r.want(r.send("POST /hook", "{}", github("3", "{}")), "200 ", 2)
+		r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("3", "{}")), "503 proxy-overloaded", 1)
+		r.wantResponseAndRuns(summarize(http.ReadResponse(first, nil)), "200 ", 1)
+		r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("3", "{}")), "200 ", 2)
 	})
 }
 
 func TestWebhookRoutesShareOneMemoryLimit(t *testing.T) {
 	t.Parallel()
 	paths, body := []string{"/a", "/b", "/c", "/d", "/e", "/f"}, strings.Repeat("x", 13<<20)
-	routes, signature := githubRoutes(t, paths...), github("1", body)
+	routes, signature := githubRoutes(t, paths...), githubHeaders("1", body)
 	for i := range paths {
 		routes[i].MaxRequestBytes = int64(len(body)) // five such bodies fit
 	}
 	slow := func(w http.ResponseWriter, r *http.Request) { time.Sleep(3 * time.Second); bodyLength(w, r) }
-	runVirtual(t, warifutest.Policy{}, func(c *Config) { c.Routes = routes }, slow, func(r *virtualRig) {
+	runOnVirtualTime(t, warifutest.Policy{}, func(c *Config) { c.Routes = routes }, slow, func(r *virtualFixture) {
 		var senders sync.WaitGroup
 		responses := make([]string, len(paths))
 		for i, path := range paths {
@@ -97,7 +98,7 @@ func TestWebhookRoutesShareOneMemoryLimit(t *testing.T) {
 		}
 		senders.Wait()
 		for _, got := range responses {
-			r.want(got, "200 "+strconv.Itoa(len(body)), 6)
+			r.wantResponseAndRuns(got, "200 "+strconv.Itoa(len(body)), 6)
 		}
 	})
 }

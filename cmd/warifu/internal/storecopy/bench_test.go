@@ -46,30 +46,30 @@ func BenchmarkCopy(b *testing.B) {
 	var ratios, rates []float64
 	for b.Loop() {
 		var rows bytes.Buffer
-		var ours time.Duration
+		var copyTime time.Duration
 		onNewDatabase(func(url string, conn *pgx.Conn) {
-			began, target := time.Now(), config.Target{URL: url}
+			start, target := time.Now(), config.Target{URL: url}
 			c := Copy{
 				From:     &Store{Store: must(stores.OpenCopy(ctx, sys, source, stores.CopySource)), Location: source},
 				To:       &Store{Store: must(stores.OpenCopy(ctx, sys, target, stores.CopyTarget)), Location: target},
 				Progress: func(Progress) {},
 			}
 			must(c.Run(ctx))
-			ours = time.Since(began)
+			copyTime = time.Since(start)
 			check(b, c.From.Reopen(ctx, func(Mark) error { return nil }))
 			check(b, c.From.Close())
 			check(b, c.To.Close())
 			must(conn.PgConn().CopyTo(ctx, &rows, "COPY claims TO STDOUT (FORMAT binary)"))
 		})
 		onNewDatabase(func(_ string, conn *pgx.Conn) {
-			began := time.Now()
+			copyStart := time.Now()
 			tag := must(conn.PgConn().CopyFrom(ctx, &rows, "COPY claims FROM STDIN (FORMAT binary)"))
-			ratios = append(ratios, time.Since(began).Seconds()/ours.Seconds())
+			ratios = append(ratios, time.Since(copyStart).Seconds()/copyTime.Seconds())
 			if tag.RowsAffected() != int64(*benchRecords) {
-				b.Fatalf("COPY wrote %d rows", tag.RowsAffected())
+				b.Fatalf("COPY wrote %d rows, want %d", tag.RowsAffected(), *benchRecords)
 			}
 		})
-		rates = append(rates, float64(*benchRecords)/ours.Seconds())
+		rates = append(rates, float64(*benchRecords)/copyTime.Seconds())
 	}
 	slices.Sort(ratios)
 	slices.Sort(rates)

@@ -25,27 +25,28 @@ func wantError(t *testing.T, err, want error) {
 	}
 }
 
-func wantRefusal(t *testing.T, from, to *place, want error, changes ...func(*Copy)) {
+func wantCopyError(t *testing.T, from, to *testStore, want error, changes ...func(*Copy)) {
 	t.Helper()
 	_, err := runCopy(t, from, to, changes...)
 	wantError(t, err, want)
 }
 
-func TestCopyCarriesEverything(t *testing.T) {
+func TestCopyTransfersAllDataAndLocksTheSource(t *testing.T) {
 	t.Parallel()
-	directions(t, func(t *testing.T, from, to *place) { //nolint:thelper // a subtest
+	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
 		from.fill(t, transfer.BatchItems)
 		want := from.contents(t)
 		result := must(runCopy(t, from, to))
+		// fill adds 8 records in special states to the completed ones.
 		if v := result.Verified; v.Records != transfer.BatchItems+8 || v.RegistryRows != 6 || v.AuditEntries != 202 || v.KeyUses != 1 || v.Notes != 1 ||
 			v.ActivityRows <= transfer.BatchItems {
-			t.Errorf("verified %+v", v)
+			t.Errorf("verified = %+v, want the counts of everything that fill stored", v)
 		}
 		if !from.locked(t) {
-			t.Error("the source can be served")
+			t.Error("the source is not locked after the copy")
 		}
 		to.wantContents(t, want)
-		to.serve(t, func(s served) {
+		to.withServerStore(t, func(s serverStore) {
 			wantRegistryIndexes(t, s.Registry())
 			wantRecordIndexes(t, s, to)
 		})
@@ -56,7 +57,7 @@ func wantRegistryIndexes(t *testing.T, r registry.Registry) {
 	t.Helper()
 	ctx := t.Context()
 	if again := must(r.Apply(ctx, firstChange)); again.Revision != 1 {
-		t.Errorf("a resent change was answered with %+v", again)
+		t.Errorf("a resent change returned %+v, want its original revision 1", again)
 	}
 	create := func(id claim.TenantID, name string) (registry.Applied, error) {
 		return r.Apply(ctx, registry.Change{
@@ -68,17 +69,17 @@ func wantRegistryIndexes(t *testing.T, r registry.Registry) {
 	wantError(t, err, registry.ErrConflict)
 	_, err = create(5, "below")
 	if err == nil {
-		t.Error("a tenant ID was used out of order")
+		t.Error("a tenant ID below a deleted one was accepted, want an error")
 	}
 	if next := must(create(10, "gone")); next.Revision != 3 {
-		t.Errorf("the next revision is %d", next.Revision)
+		t.Errorf("the next revision is %d, want 3", next.Revision)
 	}
 	if leases := must(r.Leases(ctx)).Leases; len(leases) > 0 {
 		t.Errorf("leases were copied: %+v", leases)
 	}
 }
 
-func wantRecordIndexes(t *testing.T, s served, p *place) {
+func wantRecordIndexes(t *testing.T, s serverStore, p *testStore) {
 	t.Helper()
 	ctx := t.Context()
 	states := []claim.State{claim.InProgress, claim.Released, claim.InDoubt, claim.Forgotten}
@@ -95,11 +96,11 @@ func wantRecordIndexes(t *testing.T, s served, p *place) {
 	}
 	p.clock.Advance(100 * time.Hour)
 	if swept := sweep(ctx, s); overdue != 1 || swept != transfer.BatchItems+6 {
-		t.Errorf("the lease monitor found %d records and the sweep deleted %d", overdue, swept)
+		t.Errorf("the lease monitor found %d records and the sweep deleted %d, want 1 and all but 2", overdue, swept)
 	}
 }
 
-func sweep(ctx context.Context, s served) (deleted int) {
+func sweep(ctx context.Context, s serverStore) (deleted int) {
 	for shard := range must(s.Stats(ctx)).Shards {
 		for step := (storage.Sweep{Shard: shard, Limit: storage.SweepLimitMax}); ; {
 			swept := must(s.Sweep(ctx, step))
@@ -117,13 +118,13 @@ func sweep(ctx context.Context, s served) (deleted int) {
 func TestFencesKeepIncreasing(t *testing.T) {
 	t.Parallel()
 	const year = 365 * 24 * time.Hour
-	directions(t, func(t *testing.T, from, to *place) { //nolint:thelper // a subtest
+	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
 		var last claim.Fence
-		claimAndSweep := func(p *place) {
-			p.serve(t, func(s served) {
+		claimAndSweep := func(p *testStore) {
+			p.withServerStore(t, func(s serverStore) {
 				r := grant(t.Context(), s, request("swept"))
 				if r.Fence <= last {
-					t.Errorf("fence %d follows %d", r.Fence, last)
+					t.Errorf("fence = %d, want more than %d", r.Fence, last)
 				}
 				last = r.Fence
 				p.clock.Set(r.ExpiresAt.Std().Add(2 * claim.SweepGrace))
@@ -132,15 +133,15 @@ func TestFencesKeepIncreasing(t *testing.T) {
 				}
 			})
 		}
-		from.serve(t, func(s served) { addRegistry(t, s.Registry(), from.clock) })
+		from.withServerStore(t, func(s serverStore) { addRegistry(t, s.Registry(), from.clock) })
 		from.clock.Advance(year)
 		claimAndSweep(from)
 		if behind := must(runCopy(t, from, to)).ClockBehind; behind < year {
-			t.Errorf("the clock is said to be %v behind", behind)
+			t.Errorf("ClockBehind = %v, want at least a year", behind)
 		}
 		claimAndSweep(to)
 		claimAndSweep(to)
-		third := newPlace(t, "sql")
+		third := newTestStore(t, "sql")
 		must(runCopy(t, to, third))
 		claimAndSweep(third)
 	})
@@ -148,11 +149,11 @@ func TestFencesKeepIncreasing(t *testing.T) {
 
 func TestEmbeddedTargetKeepsTheSourcesTime(t *testing.T) {
 	t.Parallel()
-	from, to := newPlace(t, "embedded"), newPlace(t, "embedded")
+	from, to := newTestStore(t, "embedded"), newTestStore(t, "embedded")
 	from.fill(t, 0)
 	from.clock.Advance(time.Hour)
 	must(runCopy(t, from, to))
-	to.serve(t, func(s served) {
+	to.withServerStore(t, func(s serverStore) {
 		if got := grant(t.Context(), s, request("new")).GrantedAt; got != claim.FromTime(from.clock.Now()) {
 			t.Errorf("granted at %v, but the source had reached %v", got.Std(), from.clock.Now())
 		}
@@ -161,40 +162,40 @@ func TestEmbeddedTargetKeepsTheSourcesTime(t *testing.T) {
 
 var errKilled = errors.New("killed")
 
-// mortal ends the copy after a number of writes to either store.
-type mortal struct {
+// killableStore fails with errKilled after a number of writes to either store.
+type killableStore struct {
 	transfer.Store
-	writes *int
+	writesLeft *int
 }
 
-func (m mortal) wrote(err error) error {
-	if *m.writes--; err == nil && *m.writes == 0 {
+func (m killableStore) countWrite(err error) error {
+	if *m.writesLeft--; err == nil && *m.writesLeft == 0 {
 		return errKilled
 	}
 	return err
 }
 
-func (m mortal) Import(ctx context.Context, b *transfer.Batch, was, next []byte) error {
-	return m.wrote(m.Store.Import(ctx, b, was, next))
+func (m killableStore) Import(ctx context.Context, b *transfer.Batch, was, next []byte) error {
+	return m.countWrite(m.Store.Import(ctx, b, was, next))
 }
 
-func (m mortal) SetMark(ctx context.Context, was, next []byte, locked bool) error {
-	return m.wrote(m.Store.SetMark(ctx, was, next, locked))
+func (m killableStore) SetMark(ctx context.Context, was, next []byte, locked bool) error {
+	return m.countWrite(m.Store.SetMark(ctx, was, next, locked))
 }
 
-func (m mortal) Advance(ctx context.Context, c transfer.Clock) error {
-	return m.wrote(m.Store.Advance(ctx, c))
+func (m killableStore) Advance(ctx context.Context, c transfer.Clock) error {
+	return m.countWrite(m.Store.Advance(ctx, c))
 }
 
 func killAfter(writes int) func(*Copy) {
 	return func(c *Copy) {
-		c.From.Store, c.To.Store = mortal{c.From.Store, &writes}, mortal{c.To.Store, &writes}
+		c.From.Store, c.To.Store = killableStore{c.From.Store, &writes}, killableStore{c.To.Store, &writes}
 	}
 }
 
-func (p *place) state(t *testing.T) (m Mark) {
+func (p *testStore) copyMark(t *testing.T) (m Mark) {
 	t.Helper()
-	check(t, p.side(t, func(s *Store) (err error) {
+	check(t, p.withCopyStore(t, func(s *Store) (err error) {
 		m, _, err = s.Status(t.Context())
 		return err
 	}))
@@ -205,22 +206,22 @@ func (p *place) state(t *testing.T) (m Mark) {
 // batch. Every write is thus once the last of its run.
 func TestCopyResumesAfterEveryWrite(t *testing.T) {
 	t.Parallel()
-	directions(t, func(t *testing.T, from, to *place) { //nolint:thelper // a subtest
+	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
 		from.fill(t, transfer.BatchItems)
 		want := from.contents(t)
-		wantRefusal(t, from, to, errKilled, killAfter(1))
+		wantCopyError(t, from, to, errKilled, killAfter(1))
 		if from.locked(t) || !to.locked(t) {
 			t.Fatal("only the target should be locked")
 		}
 		kill := func(writes int) {
 			t.Helper()
-			wantRefusal(t, from, to, errKilled, killAfter(writes))
+			wantCopyError(t, from, to, errKilled, killAfter(writes))
 			if !from.locked(t) || !to.locked(t) {
-				t.Fatalf("a store can be served: %+v", to.state(t))
+				t.Fatalf("want both stores locked; the target's mark is %+v", to.copyMark(t))
 			}
 		}
 		kill(2)
-		for to.state(t).Records < transfer.BatchItems+8 {
+		for to.copyMark(t).Records < transfer.BatchItems+8 {
 			kill(3)
 		}
 		kill(3) // after Advance
@@ -241,7 +242,7 @@ func TestCopySurvivesLostResponses(t *testing.T) {
 	for scheme, announce := range map[string]map[string]string{"postgres": nil, "cockroach": {"crdb_version": "CockroachDB CCL v25.2.3"}} {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
-			from, to := newPlace(t, "embedded"), newPlace(t, "sql")
+			from, to := newTestStore(t, "embedded"), newTestStore(t, "sql")
 			from.fill(t, 10)
 			want := from.contents(t)
 			var commits atomic.Int32
@@ -254,24 +255,24 @@ func TestCopySurvivesLostResponses(t *testing.T) {
 			}}))
 			check(t, proxy.Start(t.Context()))
 			defer func() { check(t, proxy.Close()) }()
-			through := *to
-			through.URL = scheme + strings.TrimPrefix(must(proxy.URL(to.URL)), "postgres")
-			must(runCopy(t, from, &through))
+			viaProxy := *to
+			viaProxy.URL = scheme + strings.TrimPrefix(must(proxy.URL(to.URL)), "postgres")
+			must(runCopy(t, from, &viaProxy))
 			if commits.Load() < 4 {
-				t.Errorf("only %d responses were lost", commits.Load())
+				t.Errorf("%d commit responses were lost, want at least 4", commits.Load())
 			}
 			to.wantContents(t, want)
 		})
 	}
 }
 
-// altered changes the batches that a store imports.
-type altered struct {
+// alteringStore changes the batches that a store imports.
+type alteringStore struct {
 	transfer.Store
 	change func(*transfer.Batch)
 }
 
-func (a altered) Import(ctx context.Context, b *transfer.Batch, was, next []byte) error {
+func (a alteringStore) Import(ctx context.Context, b *transfer.Batch, was, next []byte) error {
 	a.change(b)
 	return a.Store.Import(ctx, b, was, next)
 }
@@ -279,7 +280,7 @@ func (a altered) Import(ctx context.Context, b *transfer.Batch, was, next []byte
 func TestVerificationFindsDifferences(t *testing.T) {
 	t.Parallel()
 	onImport := func(change func(*transfer.Batch)) func(*Copy) {
-		return func(c *Copy) { c.To.Store = altered{c.To.Store, change} }
+		return func(c *Copy) { c.To.Store = alteringStore{c.To.Store, change} }
 	}
 	for name, change := range map[string]func(*Copy){
 		"lost record": onImport(func(b *transfer.Batch) { b.Records = b.Records[min(1, len(b.Records)):] }),
@@ -297,73 +298,73 @@ func TestVerificationFindsDifferences(t *testing.T) {
 			}
 		},
 	} {
-		from, to := newPlace(t, "embedded"), newPlace(t, "embedded")
+		from, to := newTestStore(t, "embedded"), newTestStore(t, "embedded")
 		from.fill(t, 1)
 		if _, err := runCopy(t, from, to, change); !errors.Is(err, ErrMismatch) || !from.locked(t) || !to.locked(t) {
-			t.Errorf("%s: got %v, or a store is not locked", name, err)
+			t.Errorf("%s: error = %v, want ErrMismatch with both stores locked", name, err)
 		}
 	}
 }
 
-func TestBatchesAreBounded(t *testing.T) {
+func TestBatchesStayWithinTheByteLimit(t *testing.T) {
 	t.Parallel()
-	directions(t, func(t *testing.T, from, to *place) { //nolint:thelper // a subtest
+	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
 		const records = 2*transfer.BatchBytes/claim.ResultBytesMax + 1
-		from.serve(t, func(s served) {
+		from.withServerStore(t, func(s serverStore) {
 			for i := range records {
 				addCompleted(t.Context(), s, string(rune('a'+i)), 1, claim.ResultBytesMax)
 			}
 		})
 		result := must(runCopy(t, from, to, func(c *Copy) {
-			c.To.Store = altered{c.To.Store, func(b *transfer.Batch) {
+			c.To.Store = alteringStore{c.To.Store, func(b *transfer.Batch) {
 				if size := len(b.Records) * claim.ResultBytesMax; size > transfer.BatchBytes {
-					t.Errorf("a batch has %d bytes", size)
+					t.Errorf("a batch has %d bytes, want at most transfer.BatchBytes", size)
 				}
 			}}
 		}))
 		if got := result.Verified.ResultBytes; got != records*claim.ResultBytesMax {
-			t.Errorf("verified %d bytes", got)
+			t.Errorf("verified %d result bytes, want %d", got, records*claim.ResultBytesMax)
 		}
 	})
 }
 
-func TestRefusalsChangeNothing(t *testing.T) {
+func TestCopyThatFailsAPreconditionLocksNeitherStore(t *testing.T) {
 	t.Parallel()
-	directions(t, func(t *testing.T, from, to *place) { //nolint:thelper // a subtest
-		wantRefusal(t, from, to, ErrSourceEmpty)
+	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
+		wantCopyError(t, from, to, ErrSourceEmpty)
 		from.fill(t, 1)
-		to.serve(t, func(s served) {
+		to.withServerStore(t, func(s serverStore) {
 			_, _, err := s.Registry().Lease(t.Context(), "sweep/0", "stopped", time.Second)
 			check(t, err)
 		})
-		wantRefusal(t, from, to, ErrTargetNotEmpty)
-		wantRefusal(t, to, from, ErrTargetNotEmpty)
+		wantCopyError(t, from, to, ErrTargetNotEmpty)
+		wantCopyError(t, to, from, ErrTargetNotEmpty)
 		if from.IsSQL() {
-			wantRefusal(t, from, from, ErrTargetNotEmpty)
+			wantCopyError(t, from, from, ErrTargetNotEmpty)
 		}
 		to.clock.Advance(time.Hour)
-		wantRefusal(t, from, to, ErrClockAhead)
+		wantCopyError(t, from, to, ErrClockAhead)
 		if from.locked(t) || to.locked(t) {
-			t.Error("a refusal locked a store")
+			t.Error("a rejected copy locked a store")
 		}
 	})
 }
 
 func TestCopyRefusesRunningServers(t *testing.T) {
 	t.Parallel()
-	from, to := newPlace(t, "sql"), newPlace(t, "sql")
+	from, to := newTestStore(t, "sql"), newTestStore(t, "sql")
 	from.fill(t, 1)
 	heartbeat := func(r registry.Registry) {
 		check(t, r.PutNote(t.Context(), "server/a", []byte(`{"name":"a"}`), presence.ForgottenAfter))
 	}
 	ignoreSilent := func(c *Copy) { c.IgnoreSilentServers = true }
-	for _, p := range []*place{from, to} {
-		p.serve(t, func(s served) { heartbeat(s.Registry()) })
-		wantRefusal(t, from, to, ErrServersRunning, ignoreSilent)
+	for _, p := range []*testStore{from, to} {
+		p.withServerStore(t, func(s serverStore) { heartbeat(s.Registry()) })
+		wantCopyError(t, from, to, ErrServersRunning, ignoreSilent)
 		p.clock.Advance(presence.SilentAfter)
-		wantRefusal(t, from, to, ErrServersRunning)
+		wantCopyError(t, from, to, ErrServersRunning)
 	}
-	wantRefusal(t, from, to, ErrServersRunning, ignoreSilent, func(c *Copy) {
+	wantCopyError(t, from, to, ErrServersRunning, ignoreSilent, func(c *Copy) {
 		c.Progress = func(Progress) { heartbeat(c.From.Registry()) } // a silent server comes back
 	})
 	from.clock.Advance(presence.SilentAfter)
@@ -372,15 +373,15 @@ func TestCopyRefusesRunningServers(t *testing.T) {
 
 func TestReopenAbandonsTheCopy(t *testing.T) {
 	t.Parallel()
-	directions(t, func(t *testing.T, from, to *place) { //nolint:thelper // a subtest
-		reopen := func(p *place, answer error) error {
-			return p.side(t, func(s *Store) error { return s.Reopen(t.Context(), func(Mark) error { return answer }) })
+	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
+		reopen := func(p *testStore, confirmErr error) error {
+			return p.withCopyStore(t, func(s *Store) error { return s.Reopen(t.Context(), func(Mark) error { return confirmErr }) })
 		}
 		from.fill(t, 1)
-		want, other := from.contents(t), newPlace(t, "embedded")
-		wantRefusal(t, from, to, errKilled, killAfter(3))
-		wantRefusal(t, from, other, ErrSourceLocked)
-		wantRefusal(t, to, other, ErrUnfinished)
+		want, other := from.contents(t), newTestStore(t, "embedded")
+		wantCopyError(t, from, to, errKilled, killAfter(3))
+		wantCopyError(t, from, other, ErrSourceLocked)
+		wantCopyError(t, to, other, ErrUnfinished)
 		wantError(t, reopen(to, nil), ErrUnfinished)
 		if wantError(t, reopen(from, errKilled), errKilled); !from.locked(t) {
 			t.Fatal("reopened without confirmation")
@@ -390,9 +391,9 @@ func TestReopenAbandonsTheCopy(t *testing.T) {
 		}
 		check(t, reopen(from, nil))
 		from.wantContents(t, want)
-		wantRefusal(t, from, to, ErrTargetNotEmpty)
+		wantCopyError(t, from, to, ErrTargetNotEmpty)
 		must(runCopy(t, from, other))
-		wantRefusal(t, from, newPlace(t, "embedded"), ErrSourceLocked)
+		wantCopyError(t, from, newTestStore(t, "embedded"), ErrSourceLocked)
 		check(t, reopen(from, nil))
 		from.wantContents(t, want)
 	})
@@ -401,10 +402,10 @@ func TestReopenAbandonsTheCopy(t *testing.T) {
 // A process that seemed dead must not write after another has resumed its copy.
 func TestResumingStopsTheEarlierRun(t *testing.T) {
 	t.Parallel()
-	from, to := newPlace(t, "sql"), newPlace(t, "sql")
+	from, to := newTestStore(t, "sql"), newTestStore(t, "sql")
 	from.fill(t, 1)
 	want := from.contents(t)
-	wantRefusal(t, from, to, transfer.ErrMarkChanged, func(c *Copy) {
+	wantCopyError(t, from, to, transfer.ErrMarkChanged, func(c *Copy) {
 		c.Progress = func(Progress) { must(runCopy(t, from, to)) }
 	})
 	to.wantContents(t, want)
@@ -415,29 +416,29 @@ func TestResumingStopsTheEarlierRun(t *testing.T) {
 func TestDriversRejectEachOthersCursors(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	steps := map[string]func(served, []byte) ([]byte, error){
-		"list": func(s served, cursor []byte) ([]byte, error) {
+	steps := map[string]func(serverStore, []byte) ([]byte, error){
+		"list": func(s serverStore, cursor []byte) ([]byte, error) {
 			page, err := s.List(ctx, storage.List{Tenant: 1, Consumer: "orders", Cursor: cursor, Limit: 1})
 			return page.Cursor, err
 		},
-		"tally": func(s served, cursor []byte) ([]byte, error) {
+		"tally": func(s serverStore, cursor []byte) ([]byte, error) {
 			step, err := s.Tally(ctx, storage.TenantStep{Tenant: 1, Cursor: cursor, Limit: 1})
 			return step.Cursor, err
 		},
-		"purge": func(s served, cursor []byte) ([]byte, error) {
+		"purge": func(s serverStore, cursor []byte) ([]byte, error) {
 			step, err := s.Purge(ctx, storage.TenantStep{Tenant: 1, Cursor: cursor, Limit: 1})
 			return step.Cursor, err
 		},
 	}
-	embedded, sql := newPlace(t, "embedded"), newPlace(t, "sql")
+	embedded, sql := newTestStore(t, "embedded"), newTestStore(t, "sql")
 	embedded.fill(t, 10)
 	sql.fill(t, 10)
-	embedded.serve(t, func(a served) {
-		sql.serve(t, func(b served) {
+	embedded.withServerStore(t, func(a serverStore) {
+		sql.withServerStore(t, func(b serverStore) {
 			for name, step := range steps {
-				for _, pair := range [][2]served{{a, b}, {b, a}} {
+				for _, pair := range [][2]serverStore{{a, b}, {b, a}} {
 					if _, err := step(pair[1], must(step(pair[0], nil))); !errors.Is(err, storage.ErrCursor) {
-						t.Errorf("%s: %T took the cursor of %T: %v", name, pair[1], pair[0], err)
+						t.Errorf("%s: %T given the cursor of %T: error = %v, want ErrCursor", name, pair[1], pair[0], err)
 					}
 				}
 			}

@@ -46,16 +46,16 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// place is where a store lives, with a clock of its own.
-type place struct {
+// testStore is the location of an embedded or SQL store, with its own fake clock.
+type testStore struct {
 	config.Target
 	disk  *crashdisk.Disk
 	clock *storagetest.Clock
 }
 
-func newPlace(t testing.TB, driver string) *place {
+func newTestStore(t testing.TB, driver string) *testStore {
 	t.Helper()
-	p := &place{clock: storagetest.NewClock(time.Now())}
+	p := &testStore{clock: storagetest.NewClock(time.Now())}
 	if driver == "embedded" {
 		p.Dir, p.disk = "store", crashdisk.New()
 		return p
@@ -72,40 +72,40 @@ func migrateUp(ctx context.Context, url string) error {
 	return err
 }
 
-// directions runs test for each pair of drivers.
-func directions(t *testing.T, test func(t *testing.T, from, to *place)) {
+// forEachDriverPair runs test for each pair of drivers.
+func forEachDriverPair(t *testing.T, test func(t *testing.T, from, to *testStore)) {
 	t.Helper()
 	for _, from := range []string{"embedded", "sql"} {
 		for _, to := range []string{"embedded", "sql"} {
 			t.Run(from+" to "+to, func(t *testing.T) {
 				t.Parallel()
-				test(t, newPlace(t, from), newPlace(t, to))
+				test(t, newTestStore(t, from), newTestStore(t, to))
 			})
 		}
 	}
 }
 
-func (p *place) embeddedConfig() pebble.Config {
+func (p *testStore) embeddedConfig() pebble.Config {
 	return pebble.Config{Dir: p.Dir, FS: p.disk, Clock: p.clock.Now, MemTableBytes: 1 << 20, LogSegmentBytes: 1 << 20, FilterKeysMin: 1 << 12}
 }
 
-func (p *place) sqlConfig() sqlstore.Config {
-	const patience = time.Minute
+func (p *testStore) sqlConfig() sqlstore.Config {
+	const timeout = time.Minute
 	return sqlstore.Config{
 		URL: p.URL, Clock: p.clock.Now, Conns: 1, SweepConns: 1,
-		CallTimeout: patience, AcquireTimeout: patience, LockTimeout: patience, ConnectTimeout: patience,
+		CallTimeout: timeout, AcquireTimeout: timeout, LockTimeout: timeout, ConnectTimeout: timeout,
 	}
 }
 
-// served is a store as a server uses it.
-type served interface {
+// serverStore is a store as a server uses it.
+type serverStore interface {
 	storage.Store
 	Registry() registry.Registry
 	Activity() activity.Store
 }
 
 // open opens the store as a server does.
-func (p *place) open(ctx context.Context) (served, error) {
+func (p *testStore) open(ctx context.Context) (serverStore, error) {
 	if !p.IsSQL() {
 		s, err := pebble.Open(p.embeddedConfig())
 		if err != nil {
@@ -119,7 +119,7 @@ func (p *place) open(ctx context.Context) (served, error) {
 	return sqlstore.Open(ctx, p.sqlConfig())
 }
 
-func (p *place) serve(t testing.TB, use func(served)) {
+func (p *testStore) withServerStore(t testing.TB, use func(serverStore)) {
 	t.Helper()
 	s, err := p.open(t.Context())
 	check(t, err)
@@ -127,8 +127,8 @@ func (p *place) serve(t testing.TB, use func(served)) {
 	use(s)
 }
 
-// locked reports whether a server is refused.
-func (p *place) locked(t *testing.T) bool {
+// locked reports whether a copy's lock prevents a server from opening the store.
+func (p *testStore) locked(t *testing.T) bool {
 	t.Helper()
 	s, err := p.open(t.Context())
 	if errors.Is(err, storage.ErrCopyLock) {
@@ -139,8 +139,8 @@ func (p *place) locked(t *testing.T) bool {
 	return false
 }
 
-// side opens the store for a copy. An embedded store loses power after use.
-func (p *place) side(t testing.TB, use func(*Store) error) error {
+// withCopyStore opens the store for a copy. An embedded store then suffers a simulated power loss.
+func (p *testStore) withCopyStore(t testing.TB, use func(*Store) error) error {
 	t.Helper()
 	var s transfer.Store
 	if p.IsSQL() {
@@ -157,10 +157,10 @@ func (p *place) side(t testing.TB, use func(*Store) error) error {
 }
 
 // runCopy runs a copy once. Each change can alter it first.
-func runCopy(t testing.TB, from, to *place, changes ...func(*Copy)) (result Result, err error) {
+func runCopy(t testing.TB, from, to *testStore, changes ...func(*Copy)) (result Result, err error) {
 	t.Helper()
-	err = from.side(t, func(source *Store) error {
-		return to.side(t, func(target *Store) error {
+	err = from.withCopyStore(t, func(source *Store) error {
+		return to.withCopyStore(t, func(target *Store) error {
 			c := &Copy{From: source, To: target, Progress: func(Progress) {}}
 			for _, change := range changes {
 				change(c)
@@ -184,17 +184,17 @@ func completion(size int) *claim.Completion {
 	return new(claim.Completion{Outcome: claim.Succeeded, Body: bytes.Repeat([]byte{0xfe}, size)}.Summed())
 }
 
-// only returns the record of a call with one item.
-func only(found []storage.Found, err error) claim.Record {
+// onlyRecord returns the record of a call with one item.
+func onlyRecord(found []storage.Found, err error) claim.Record {
 	return must(must(found, err)[0].Record, found[0].Err)
 }
 
-func grant(ctx context.Context, s served, r claim.Request) claim.Record {
-	return only(s.InsertOrGet(ctx, []claim.Request{r}))
+func grant(ctx context.Context, s serverStore, r claim.Request) claim.Record {
+	return onlyRecord(s.InsertOrGet(ctx, []claim.Request{r}))
 }
 
 // addCompleted stores n completed records with results of the given size.
-func addCompleted(ctx context.Context, s served, prefix string, n, size int) {
+func addCompleted(ctx context.Context, s serverStore, prefix string, n, size int) {
 	for first := 0; first < n; first += claim.BatchItemsMax {
 		var reqs []claim.Request
 		for i := first; i < min(n, first+claim.BatchItemsMax); i++ {
@@ -207,12 +207,12 @@ func addCompleted(ctx context.Context, s served, prefix string, n, size int) {
 }
 
 // addEveryState stores records in every state, and with every optional field.
-func addEveryState(ctx context.Context, s served, clock *storagetest.Clock) {
+func addEveryState(ctx context.Context, s serverStore, clock *storagetest.Clock) {
 	end := func(r claim.Record, kind claim.TransitionKind, c *claim.Completion) claim.Record {
-		return only(s.Transition(ctx, []claim.Transition{{Kind: kind, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence, Completion: c}}))
+		return onlyRecord(s.Transition(ctx, []claim.Transition{{Kind: kind, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence, Completion: c}}))
 	}
 	swap := func(kind claim.SwapKind, r claim.Record, next *claim.Request) {
-		only(s.Replace(ctx, []claim.Swap{claim.NewSwap(kind, &r, next)}))
+		onlyRecord(s.Replace(ctx, []claim.Swap{claim.NewSwap(kind, &r, next)}))
 	}
 	held := func(event string) claim.Record {
 		r := request(event)
@@ -229,11 +229,11 @@ func addEveryState(ctx context.Context, s served, clock *storagetest.Clock) {
 	end(grant(ctx, s, request("omitted")), claim.Complete, completion(9).Without(claim.TooLarge))
 	end(grant(ctx, s, request("released")), claim.Release, nil)
 	swap(claim.Forget, end(grant(ctx, s, request("forgotten")), claim.Complete, completion(5000)), nil)
-	doubt, lapsed := held("in doubt"), grant(ctx, s, request("taken over"))
+	doubt, expired := held("in doubt"), grant(ctx, s, request("taken over"))
 	held("overdue")
 	clock.Advance(2 * time.Minute)
 	swap(claim.PutInDoubt, doubt, nil)
-	swap(claim.TakeOver, lapsed, new(request("taken over")))
+	swap(claim.TakeOver, expired, new(request("taken over")))
 }
 
 // firstChange creates two tenants and one row of every other kind.
@@ -251,7 +251,7 @@ var firstChange = registry.Change{
 }
 
 // addRegistry stores firstChange, a tombstone, more audit entries than one page
-// holds, and what is not a row.
+// holds, a key's last use, a note and a lease.
 func addRegistry(t testing.TB, r registry.Registry, clock *storagetest.Clock) {
 	t.Helper()
 	ctx := t.Context()
@@ -281,10 +281,10 @@ func addActivity(ctx context.Context, s activity.Store, n int) {
 }
 
 // fill stores everything that a copy carries, in several batches.
-func (p *place) fill(t *testing.T, completed int) {
+func (p *testStore) fill(t *testing.T, completed int) {
 	t.Helper()
 	p.clock.Set(time.Now().Add(-2 * time.Minute)) // addEveryState advances it
-	p.serve(t, func(s served) {
+	p.withServerStore(t, func(s serverStore) {
 		addRegistry(t, s.Registry(), p.clock)
 		addActivity(t.Context(), s.Activity(), completed)
 		addEveryState(t.Context(), s, p.clock)
@@ -293,10 +293,10 @@ func (p *place) fill(t *testing.T, completed int) {
 }
 
 // contents reads a store through a server's interfaces, and not through Export.
-func (p *place) contents(t *testing.T) map[string]any {
+func (p *testStore) contents(t *testing.T) map[string]any {
 	t.Helper()
 	ctx, all := t.Context(), map[string]any{}
-	p.serve(t, func(s served) {
+	p.withServerStore(t, func(s serverStore) {
 		var keys []claim.Key
 		check(t, s.Scan(ctx, func(k claim.Key) error { keys = append(keys, k); return nil }))
 		for chunk := range slices.Chunk(keys, claim.BatchItemsMax) {
@@ -323,7 +323,7 @@ func (p *place) contents(t *testing.T) map[string]any {
 	return all
 }
 
-func (p *place) wantContents(t *testing.T, want map[string]any) {
+func (p *testStore) wantContents(t *testing.T, want map[string]any) {
 	t.Helper()
 	got := p.contents(t)
 	if len(got) != len(want) {

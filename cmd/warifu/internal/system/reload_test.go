@@ -15,7 +15,8 @@ type closableTerminal struct {
 
 func (c *closableTerminal) IsTerminal() bool { return !c.closed }
 
-func TestHangupsReloadUntilTheTerminalCloses(t *testing.T) {
+// Closing a terminal also sends SIGHUP. That one must end Run instead of reloading.
+func TestSIGHUPReloadsUnlessTheTerminalHasClosed(t *testing.T) {
 	t.Parallel()
 	terminal := &closableTerminal{}
 	h := (&System{Stderr: terminal}).CatchHangups()

@@ -11,11 +11,12 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-func TestSignalWaitsForAStepWithinABound(t *testing.T) {
+func TestSignalWaitsUpTo5sForAnUninterruptibleStep(t *testing.T) {
+	// Each row maps a step's duration to the delay before the signal is raised again.
 	for step, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			began, raisedAfter := time.Now(), time.Duration(-1)
-			sys := &system.System{Stderr: io.Discard, Raise: func(os.Signal) { raisedAfter = time.Since(began) }}
+			start, raisedAfter := time.Now(), time.Duration(-1)
+			sys := &system.System{Stderr: io.Discard, Raise: func(os.Signal) { raisedAfter = time.Since(start) }}
 			task := &Task{sys: sys, step: make(chan struct{}, 1)}
 			task.Setf("listing")
 			task.Advise("resume")

@@ -15,9 +15,9 @@ import (
 	"github.com/warifu/warifu/internal/progress"
 )
 
-func TestOnlyASlowTaskPrints(t *testing.T) {
+func TestOnlyASlowTaskPrintsProgress(t *testing.T) {
 	t.Parallel()
-	for lasts, want := range map[time.Duration]string{
+	for duration, want := range map[time.Duration]string{
 		time.Second:      "",
 		23 * time.Second: "this takes a while, and you can interrupt it; try less\ncopying: 25% (2s)\ncopying: 25% (6s)\ncopying: 25% (14s)\ncopying: 25% (22s)\n",
 	} {
@@ -25,9 +25,9 @@ func TestOnlyASlowTaskPrints(t *testing.T) {
 			var stderr bytes.Buffer
 			task := StartWithoutSignals(&system.System{Stderr: &stderr, ProgressAfter: 2 * time.Second}, "starting", "try less")
 			progress.Report(task.Watch(t.Context()), progress.Step{Phase: "copying", Done: 1, Total: 4})
-			time.Sleep(lasts)
+			time.Sleep(duration)
 			if task.Stop(); stderr.String() != want || task.Slow() != (want != "") {
-				t.Errorf("after %v: slow %v, printed %q", lasts, task.Slow(), &stderr)
+				t.Errorf("after %v: slow %v, printed %q; want %q", duration, task.Slow(), &stderr, want)
 			}
 		})
 	}
@@ -44,6 +44,6 @@ func TestSignalPrintsTheLatestAdviceAndIsRaisedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if sig := <-raised; sig != syscall.SIGTERM || !strings.Contains(stderr.String(), "resume from 7") {
-		t.Errorf("raised %v, printed %q", sig, &stderr)
+		t.Errorf("raised %v and printed %q, want SIGTERM and the latest advice", sig, &stderr)
 	}
 }

@@ -52,8 +52,8 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// site is an installation. Its first server creates the tenant "shop".
-type site struct {
+// installation is one store and its servers. Its first server creates the tenant "shop".
+type installation struct {
 	t        *testing.T
 	dir      string
 	store    string
@@ -63,32 +63,32 @@ type site struct {
 	url      string         // of the latest server
 }
 
-func onDisk(t *testing.T) *site {
+func newEmbeddedInstallation(t *testing.T) *installation {
 	t.Helper()
 	dir := t.TempDir()
-	return &site{t: t, dir: dir, store: "pebble:" + filepath.Join(dir, "data")}
+	return &installation{t: t, dir: dir, store: "pebble:" + filepath.Join(dir, "data")}
 }
 
-func onPostgreSQL(t *testing.T) *site {
+func newPostgresInstallation(t *testing.T) *installation {
 	t.Helper()
-	return onDatabase(t, pgtest.Config{})
+	return newInstallationWithDatabase(t, pgtest.Config{})
 }
 
-func onDatabase(t *testing.T, cfg pgtest.Config) *site {
+func newInstallationWithDatabase(t *testing.T, cfg pgtest.Config) *installation {
 	t.Helper()
-	s := &site{t: t, dir: t.TempDir(), database: testdb.Private(t, cfg)}
+	s := &installation{t: t, dir: t.TempDir(), database: testdb.Private(t, cfg)}
 	s.store = s.database.URL()
 	s.cli("migrate", "up", "--store", s.store)
 	return s
 }
 
 // cli runs a command with the platform admin key, and returns its two outputs.
-func (s *site) cli(args ...string) (stdout, stderr string) {
+func (s *installation) cli(args ...string) (stdout, stderr string) {
 	s.t.Helper()
 	return s.cliAs(s.admin, args...)
 }
 
-func (s *site) cliAs(key string, args ...string) (stdout, stderr string) {
+func (s *installation) cliAs(key string, args ...string) (stdout, stderr string) {
 	s.t.Helper()
 	cmd := subprocess.Command(must[string](s.t)(program()), args...)
 	if cmd.Dir = s.dir; s.url != "" {
@@ -96,18 +96,18 @@ func (s *site) cliAs(key string, args ...string) (stdout, stderr string) {
 	}
 	p := subprocess.MustStart(s.t, cmd)
 	if code := p.MustAwaitExit(s.t); code != 0 {
-		s.t.Fatalf("warifu %v: exit code %d", args, code)
+		s.t.Fatalf("warifu %v: exit code %d, want 0", args, code)
 	}
 	return p.Stdout(), p.Stderr()
 }
 
-// change runs a command that needs a reason.
-func (s *site) change(args ...string) (stdout, stderr string) {
+// cliWithReason runs a command that needs a reason.
+func (s *installation) cliWithReason(args ...string) (stdout, stderr string) {
 	s.t.Helper()
 	return s.cli(append(args, "--reason", "test", "--yes")...)
 }
 
-func (s *site) secretIn(output, _ string) string {
+func (s *installation) secretIn(output, _ string) string {
 	s.t.Helper()
 	var created struct{ Key, Secret any }
 	noError(s.t, json.Unmarshal([]byte(output), &created))
@@ -117,19 +117,19 @@ func (s *site) secretIn(output, _ string) string {
 	return fmt.Sprint(created.Key)
 }
 
-func (s *site) createKey(scopes string) string {
+func (s *installation) createKey(scopes string) string {
 	s.t.Helper()
-	return s.secretIn(s.change("keys", "create", "--tenant", "shop", "--scope", scopes, "-o", "json"))
+	return s.secretIn(s.cliWithReason("keys", "create", "--tenant", "shop", "--scope", scopes, "-o", "json"))
 }
 
-func (s *site) write(name, text string) string {
+func (s *installation) write(name, text string) string {
 	s.t.Helper()
 	path := filepath.Join(s.dir, name)
 	noError(s.t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
-func (s *site) sql(statement string) {
+func (s *installation) execSQL(statement string) {
 	s.t.Helper()
 	conn := must[*pgx.Conn](s.t)(pgx.Connect(s.t.Context(), s.store))
 	_, err := conn.Exec(s.t.Context(), statement)
@@ -140,23 +140,23 @@ func (s *site) sql(statement string) {
 // server is a server's addresses and flags, which outlive its processes.
 type server struct {
 	*subprocess.Process
-	site         *site
+	installation *installation
 	api, metrics string
 	flags        []string
 }
 
-func (s *site) newServer(flags ...string) *server {
+func (s *installation) newServer(flags ...string) *server {
 	s.t.Helper()
 	if s.admin == "" {
 		s.admin = s.secretIn(s.cli("keys", "bootstrap", "--store", s.store, "-o", "json"))
 	}
-	v := &server{site: s, api: "127.0.0.1:" + subprocess.MustFreePort(s.t), metrics: "127.0.0.1:" + subprocess.MustFreePort(s.t)}
+	v := &server{installation: s, api: "127.0.0.1:" + subprocess.MustFreePort(s.t), metrics: "127.0.0.1:" + subprocess.MustFreePort(s.t)}
 	v.flags = slices.Concat([]string{"--store", s.store, "--listen", v.api, "--metrics-listen", v.metrics, "--drain-delay", "1s"}, flags)
 	return v
 }
 
 // serve starts a server on new addresses.
-func (s *site) serve(flags ...string) *server {
+func (s *installation) serve(flags ...string) *server {
 	s.t.Helper()
 	v := s.newServer(flags...)
 	v.start()
@@ -164,33 +164,33 @@ func (s *site) serve(flags ...string) *server {
 }
 
 func (v *server) start() {
-	v.site.t.Helper()
+	v.installation.t.Helper()
 	v.launch()
-	v.open()
+	v.awaitReady()
 }
 
 // launch starts a process, and does not wait until it is ready.
 func (v *server) launch() {
-	t := v.site.t
+	t := v.installation.t
 	t.Helper()
 	v.Process = subprocess.MustStart(t, subprocess.Command(must[string](t)(program()), append([]string{"serve"}, v.flags...)...))
 	v.MustAwaitTCP(t, v.metrics)
 }
 
-// open waits until the server is ready, and creates the tenant if there is none.
-func (v *server) open() {
-	s := v.site
+// awaitReady waits until the server is ready, and creates the tenant if there is none.
+func (v *server) awaitReady() {
+	s := v.installation
 	s.t.Helper()
 	s.url = "http://" + v.api
 	poll.Eventually(s.t, "the server is ready", func() bool { status, _ := s.get(s.url + "/readyz"); return status == http.StatusOK })
 	if s.key == "" {
-		s.change("tenants", "create", "shop")
+		s.cliWithReason("tenants", "create", "shop")
 		s.key = s.createKey("claim")
 	}
 }
 
 // get returns the status 0 if there is no response.
-func (s *site) get(url string) (status int, body string) {
+func (s *installation) get(url string) (status int, body string) {
 	s.t.Helper()
 	req := must[*http.Request](s.t)(http.NewRequestWithContext(s.t.Context(), http.MethodGet, url, nil))
 	res, err := http.DefaultClient.Do(req)
@@ -202,23 +202,23 @@ func (s *site) get(url string) (status int, body string) {
 }
 
 func (v *server) client() *warifu.Client {
-	t := v.site.t
+	t := v.installation.t
 	t.Helper()
-	client := must[*warifu.Client](t)(warifu.New("http://"+v.api, warifu.WithAPIKey(v.site.key), warifu.WithCloseTimeout(time.Second)))
+	client := must[*warifu.Client](t)(warifu.New("http://"+v.api, warifu.WithAPIKey(v.installation.key), warifu.WithCloseTimeout(time.Second)))
 	t.Cleanup(func() { _ = client.Close() }) // the server may be gone
 	return client
 }
 
-func process(ctx context.Context, client *warifu.Client, consumer, id string) error {
+func processEvent(ctx context.Context, client *warifu.Client, consumer, id string) error {
 	_, err := client.Do(ctx, warifu.Event{Consumer: consumer, ID: id}, func(context.Context, warifu.Grant) (warifu.Completion, error) {
 		return warifu.Completion{Body: []byte("the result of " + id)}, nil
 	})
 	return err
 }
 
-// load processes a few new events of a consumer every half second, until the test ends.
-func (v *server) load(consumer string) *server {
-	t, client := v.site.t, v.client()
+// withLoad processes a few new events of a consumer every half second, until the test ends.
+func (v *server) withLoad(consumer string) *server {
+	t, client := v.installation.t, v.client()
 	var workers sync.WaitGroup
 	workers.Go(func() {
 		for backoff.Sleep(t.Context(), 500*time.Millisecond) == nil {
@@ -226,7 +226,7 @@ func (v *server) load(consumer string) *server {
 				workers.Go(func() {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
-					_ = process(ctx, client, consumer, uuid.NewString()) // faults fail some
+					_ = processEvent(ctx, client, consumer, uuid.NewString()) // injected faults make some calls fail
 				})
 			}
 		}
