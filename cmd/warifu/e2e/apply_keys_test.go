@@ -40,7 +40,7 @@ func (s *applyFixture) applyAndSaveKeys(text string) {
 	got := s.apply(text, "--keys", s.path("keys"), "-o", "json")
 	var steps []applyStep
 	if err := json.Unmarshal([]byte(got.Stdout), &steps); err != nil || strings.Contains(got.Stdout+got.Stderr, "wf_") {
-		s.t.Fatalf("apply = %[2]+v (JSON error %[1]v), want JSON steps and no secret in the output", err, got)
+		s.t.Fatalf("apply = %+v (JSON error %v), want JSON steps and no secret in the output", got, err)
 	}
 	for i := range steps {
 		if k := &steps[i]; k.Key != "" {

@@ -46,7 +46,7 @@ func (b *codeBlock) httpMessage() (pathOrStatus, body string) {
 }
 
 // protocolServer is the server that the protocol page describes. Its clock moves only where the page
-// says so, which makes times and durations exact.
+// calls for it, which makes times and durations exact.
 type protocolServer struct {
 	*warifutest.Server
 	url string

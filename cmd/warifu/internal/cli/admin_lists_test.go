@@ -168,7 +168,7 @@ func TestYAMLOutputUsesTheAPIFieldNames(t *testing.T) {
 	}
 	got := f.run("consumers", "get", "inventory", "-o", "yaml")
 	if err := yaml.Unmarshal([]byte(got.Stdout), &row); err != nil || row.Version != "3" || len(row.Labels) != 2 || row.Policy.RedeliveryWindow != "14400s" {
-		t.Errorf("parsed %[2]+v (error %[1]v) from %[3]q, want version 3, 2 labels and redeliveryWindow 14400s", err, row, got.Stdout)
+		t.Errorf("parsed %+v (error %v) from %q, want version 3, 2 labels and redeliveryWindow 14400s", row, err, got.Stdout)
 	}
 }
 

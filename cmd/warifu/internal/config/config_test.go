@@ -105,7 +105,7 @@ func TestYAMLKeysAreCaseInsensitive(t *testing.T) {
 	}
 }
 
-func TestInvalidSettingsAreUsageErrorsThatNameTheCause(t *testing.T) {
+func TestBadSettingsAreUsageErrorsThatNameTheCause(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, yaml  string
